@@ -179,7 +179,7 @@ static int end(void **state)
 
 static bool all_are_right(struct cluster *c)
 {
-    return cluster_is_level(c) && cluster_info(c, 0).ladder == RGUARD_LADDER_SERVING &&
+    return cluster_has_converged(c) && cluster_info(c, 0).ladder == RGUARD_LADDER_SERVING &&
            sums[0].value == sums[1].value && sums[0].value == sums[2].value;
 }
 

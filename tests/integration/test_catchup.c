@@ -54,7 +54,7 @@ static void test_old_leader_comes_back_with_a_tail(void **state)
     }
     assert_true(cluster_until(&c, cluster_has_leader, 5000));
     write_common(&c, 1);
-    assert_true(cluster_until(&c, cluster_is_level, 5000));
+    assert_true(cluster_until(&c, cluster_has_converged, 5000));
     unsigned old = (unsigned)cluster_leader(&c), one = (old + 1) % 3, other = (old + 2) % 3;
     cluster_down(&c, one);
     cluster_down(&c, other);
@@ -72,7 +72,7 @@ static void test_old_leader_comes_back_with_a_tail(void **state)
     write_common(&c, 2);
     for (int life = 0; life < 2; life++) {
         cluster_up(&c, old);
-        assert_true(cluster_until(&c, cluster_is_level, 10000));
+        assert_true(cluster_until(&c, cluster_has_converged, 10000));
         assert_int_equal(cluster_info(&c, old).violations, 0);
         cluster_down(&c, old);
     }

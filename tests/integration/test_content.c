@@ -29,7 +29,7 @@ static void test_an_engine_that_is_not_deterministic(void **engine)
     const int odd = (leader + 1) % LAB_NODES;
     lab_kill(&lab, odd);
     start_erring(odd);
-    for (double end = lab_now() + 2 * LAB_PATIENCE_S; !says(odd, "is not deterministic");) {
+    for (double end = lab_now() + 2 * LAB_TIMEOUT_S; !says(odd, "is not deterministic");) {
         REQUIRE(lab_now() < end);
         lab_must_set(&lab, &leader, key++);
         if (waitpid(lab.nodes[odd].pid, NULL, WNOHANG) > 0) { /* for the re-sync */

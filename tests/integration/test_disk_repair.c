@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Real replicas in one process repair real directories. Crashes and bad luck are the simulator's
- * (tests/sim/sim_heal.c). */
+ * (tests/sim/sim_repair.c). */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -29,7 +29,7 @@ static bool is_healed(struct cluster *c)
             return false;
         }
     }
-    return cluster_is_level(c);
+    return cluster_has_converged(c);
 }
 
 static void write_singly(struct cluster *c, unsigned n)

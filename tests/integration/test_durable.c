@@ -219,7 +219,7 @@ static int run(struct life next)
     pid_t pid = fork();
     if (pid == 0) {
         life = next;
-        alarm(LAB_PATIENCE_S);
+        alarm(LAB_TIMEOUT_S);
         signal(SIGSEGV, SIG_DFL); /* was cmocka's */
         setenv("RGUARD_TEST_OFF", life.off != NULL ? life.off : "", 1);
         _exit(chdir(lab.dir) == 0 && freopen("said", "w", stderr) != NULL ? live() : 1);

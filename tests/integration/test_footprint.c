@@ -34,7 +34,7 @@ static bool set(int port, unsigned key, unsigned round)
 /* Busy: a snapshot is being stored, which makes room. */
 static bool set_in_time(unsigned key, unsigned round)
 {
-    double end = lab_now() + LAB_PATIENCE_S;
+    double end = lab_now() + LAB_TIMEOUT_S;
     while (!set(lab.nodes[0].port, key, round)) {
         if (strncmp(reply, "-BUSY", 5) != 0 || lab_now() > end) {
             return false;
@@ -142,7 +142,7 @@ static void test_a_full_disk_refuses_writes(void **state)
     for (unsigned i = 0; i < keys; i++) {
         REQUIRE(strcmp(lab_ask(&lab, 0, "DEL k%02u", i), ":1") == 0);
     }
-    double end = lab_now() + LAB_PATIENCE_S;
+    double end = lab_now() + LAB_TIMEOUT_S;
     while (!set(lab.nodes[0].port, 0, 0) && lab_now() < end) {
         lab_nap();
     }

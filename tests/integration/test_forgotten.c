@@ -197,7 +197,7 @@ static bool all_stopped(struct cluster *c)
 
 static bool at_rest(struct cluster *c)
 {
-    return stopped(c) > c->n / 2 || cluster_is_level(c);
+    return stopped(c) > c->n / 2 || cluster_has_converged(c);
 }
 
 static int run_ledger(void)

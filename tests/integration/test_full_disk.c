@@ -90,7 +90,7 @@ static bool set_large(void)
     snprintf(name, sizeof name, "large%u", ++round % 8);
     size_t len = lab_large_set(request, name, (char)('a' + round % 26), VALUE);
     memcpy(request + len, "QUIT\r\n", 6);
-    for (double end = lab_now() + LAB_PATIENCE_S; lab_now() < end; leader = lab_leader(&lab)) {
+    for (double end = lab_now() + LAB_TIMEOUT_S; lab_now() < end; leader = lab_leader(&lab)) {
         reply[0] = '\0';
         (void)lab_converse(lab.nodes[leader].port, request, len + 6, reply, sizeof reply);
         if (reply[0] == '+' || strncmp(reply, "-ERR No space left", 18) == 0) {

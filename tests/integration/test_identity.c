@@ -41,7 +41,7 @@ static void await(int id, const char *name, const char *value)
 static const char *ask(const char *command)
 {
     const char *got = "";
-    for (double end = lab_now() + LAB_PATIENCE_S; lab_now() < end; lab_nap()) {
+    for (double end = lab_now() + LAB_TIMEOUT_S; lab_now() < end; lab_nap()) {
         got = lab_ask(&lab, lab_leader(&lab), "%s", command);
         if (got[0] != '-' && got[0] != '\0') {
             break;

@@ -24,7 +24,7 @@ static void require_redirects(const struct lab *c, int leader, int follower)
     char moved[64];
     bool redirected = false;
     snprintf(moved, sizeof moved, "-MOVED 0 127.0.0.1:%d", c->nodes[leader].port);
-    for (double end = lab_now() + LAB_PATIENCE_S; lab_now() < end && !redirected; lab_nap()) {
+    for (double end = lab_now() + LAB_TIMEOUT_S; lab_now() < end && !redirected; lab_nap()) {
         redirected = strcmp(lab_ask(c, follower, "GET k0"), moved) == 0;
     }
     REQUIRE(redirected);
@@ -319,7 +319,7 @@ static void test_damage_is_healed_in_place(void **state)
             int node = follower ? (leader + 1) % LAB_NODES : leader;
             lab_arm(&lab, node, faults[f].site, faults[f].program);
             reloads[node]++;
-            for (double end = lab_now() + LAB_PATIENCE_S;
+            for (double end = lab_now() + LAB_TIMEOUT_S;
                  atoi(healed) != reloads[node] && lab_now() < end; lab_nap()) {
                 lab_ask(&lab, node, "GET k0");
                 lab_must_set(&lab, &leader, key++);
@@ -354,7 +354,7 @@ static void test_a_replica_that_differs_is_reloaded(void **state)
         for (int n = 0; n < 60; n++) {
             lab_must_set(&lab, &leader, key++);
         }
-        for (double end = lab_now() + LAB_PATIENCE_S;
+        for (double end = lab_now() + LAB_TIMEOUT_S;
              atoi(healed) != reloads[node] && lab_now() < end; lab_nap()) {
             REQUIRE(lab_is_running(&lab, node));
             REQUIRE(lab_info(&lab, node, "reloads", healed, sizeof healed));
@@ -434,7 +434,7 @@ static void test_dropin_counts(void **state)
     (void)state;
     lab_make(&lab, "guarded");
     for (int run = 1; run <= 2; run++) {
-        int code = lab_run(&lab, "timeout %d dropin %s", LAB_PATIENCE_S, lab.dir);
+        int code = lab_run(&lab, "timeout %d dropin %s", LAB_TIMEOUT_S, lab.dir);
         if (strstr(sh_output, "address already in use") != NULL) {
             skip(); /* its port is fixed */
         }

@@ -28,7 +28,7 @@ static void test_large_snapshot(void **state)
     assert_int_equal(cluster_write(&c, 250, 1), 250);
     cluster_run(&c, 1500);
     cluster_up(&c, away);
-    assert_true(cluster_until(&c, cluster_is_level, 60000));
+    assert_true(cluster_until(&c, cluster_has_converged, 60000));
     cluster_destroy(&c);
 }
 

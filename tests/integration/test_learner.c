@@ -199,7 +199,7 @@ static void test_founders_give_way(void **state)
     cluster_down(&c, 0);
     assert_true(cluster_until(&c, cluster_has_leader, 5000));
     cluster_commit(&c, 10, 100);
-    assert_true(cluster_until(&c, cluster_is_level, 5000));
+    assert_true(cluster_until(&c, cluster_has_converged, 5000));
     uint64_t digest = cluster_info(&c, (unsigned)cluster_leader(&c)).digest;
     for (unsigned i = 1; i < 5; i++) {
         cluster_down(&c, i);

@@ -73,14 +73,14 @@ static bool members_are(const char *expected)
 static void all_take_writes(void)
 {
     assert_int_equal(cluster_write(&c, 30, 1), 30);
-    AWAIT(cluster_is_level(&c))
+    AWAIT(cluster_has_converged(&c))
 }
 
 static void join(unsigned id, unsigned via)
 {
     NODE(id)->join = NODE(via)->address;
     cluster_up(&c, id - 1);
-    AWAIT(cluster_is_level(&c) && cluster_info(&c, id - 1).standing == RGUARD_STANDING_MEMBER)
+    AWAIT(cluster_has_converged(&c) && cluster_info(&c, id - 1).standing == RGUARD_STANDING_MEMBER)
 }
 
 static int set_up(void **state)
@@ -186,7 +186,7 @@ static void a_member_moves_and_finds_a_leader_that_it_never_knew(void **state)
     NODE(3)->join = NODE(2)->address;
     switch_off("hearsay");
     cluster_up(&c, 2);
-    assert_false(cluster_until(&c, cluster_is_level, 3 * c.election_ms));
+    assert_false(cluster_until(&c, cluster_has_converged, 3 * c.election_ms));
     switch_on();
     all_take_writes();
     AWAIT(members_are("1 2 3 4"))

@@ -69,7 +69,7 @@ static void test_a_log_built_against_it(void **version)
 static void start(void)
 {
     char role[16];
-    for (double end = lab_now() + LAB_PATIENCE_S; lab_now() < end; lab_nap()) {
+    for (double end = lab_now() + LAB_TIMEOUT_S; lab_now() < end; lab_nap()) {
         int busy = lab_count_in_log(&lab, 0, "address already in use", "");
         lab_start(&lab, 0);
         while (lab_is_running(&lab, 0)) {

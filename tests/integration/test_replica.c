@@ -48,7 +48,7 @@ static void test_single_node(void **state)
     assert_int_equal(cluster_write(&c, 20, 1), 20);
     cluster_down(&c, 0);
     cluster_up(&c, 0);
-    assert_true(cluster_until(&c, cluster_is_level, 3000));
+    assert_true(cluster_until(&c, cluster_has_converged, 3000));
     cluster_destroy(&c);
 }
 
@@ -58,11 +58,11 @@ static void test_replicates_and_restarts(void **state)
     (void)state;
     start_all(&c, 3);
     assert_int_equal(cluster_write(&c, 300, 7), 300);
-    assert_true(cluster_until(&c, cluster_is_level, 3000));
+    assert_true(cluster_until(&c, cluster_has_converged, 3000));
     uint64_t digest = cluster_info(&c, 0).digest;
     down_all(&c);
     up_all(&c);
-    assert_true(cluster_until(&c, cluster_is_level, 5000));
+    assert_true(cluster_until(&c, cluster_has_converged, 5000));
     assert_true(cluster_info(&c, 1).digest == digest);
     assert_int_equal(cluster_write(&c, 10, 8), 10);
     cluster_destroy(&c);
@@ -131,19 +131,19 @@ static void fault_on_leader(const char *site, const char *program, unsigned viol
     struct cluster c;
     start_all(&c, 3);
     assert_int_equal(cluster_write(&c, 50, 5), 50);
-    assert_true(cluster_until(&c, cluster_is_level, 3000));
+    assert_true(cluster_until(&c, cluster_has_converged, 3000));
     old_leader = (unsigned)cluster_leader(&c);
     assert_int_equal(rguard_fp_set(site, program, NULL), 0);
     cluster_write(&c, 1, 9);
     assert_true(cluster_until(&c, another_leads, 1000));
-    assert_true(cluster_until(&c, cluster_is_level, 3000));
+    assert_true(cluster_until(&c, cluster_has_converged, 3000));
     struct rguard_replica_info info = cluster_info(&c, old_leader);
     assert_int_equal(info.violations, violations);
     assert_int_equal(info.rewinds, violations);
     assert_int_equal(info.notices_sent, 1);
     assert_int_equal(info.ladder, RGUARD_LADDER_SERVING);
     assert_int_equal(cluster_write(&c, 20, 5), 20);
-    assert_true(cluster_until(&c, cluster_is_level, 3000));
+    assert_true(cluster_until(&c, cluster_has_converged, 3000));
     rguard_fp_off_all();
     cluster_destroy(&c);
 }
@@ -212,14 +212,14 @@ static void test_snapshots(void **state)
         cluster_write(&c, 50, 2);
     }
     cluster_up(&c, lagging);
-    assert_true(cluster_until(&c, cluster_is_level, 10000));
+    assert_true(cluster_until(&c, cluster_has_converged, 10000));
     assert_true(c.nodes[lagging].engine.restored >= 1);
     down_all(&c);
     up_all(&c);
     for (unsigned i = 0; i < 3; i++) {
         assert_int_equal(c.nodes[i].engine.restored, 1);
     }
-    assert_true(cluster_until(&c, cluster_is_level, 5000));
+    assert_true(cluster_until(&c, cluster_has_converged, 5000));
     cluster_destroy(&c);
 }
 

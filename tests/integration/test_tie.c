@@ -73,7 +73,7 @@ static void begin(const char *off)
         up(i);
     }
     write_one();
-    assert_true(cluster_until(&c, cluster_is_level, PATIENCE_MS));
+    assert_true(cluster_until(&c, cluster_has_converged, PATIENCE_MS));
     wrong = (unsigned)cluster_leader(&c);
     away = (wrong + 1) % 3;
     right = (wrong + 2) % 3;
@@ -108,7 +108,7 @@ static void long_tie(const char *off, unsigned confirmed)
 
 static bool all_serve_alike(struct cluster *all)
 {
-    return cluster_is_level(all) && cluster_info(all, wrong).ladder == RGUARD_LADDER_SERVING;
+    return cluster_has_converged(all) && cluster_info(all, wrong).ladder == RGUARD_LADDER_SERVING;
 }
 
 static void require_decided(void)

@@ -253,7 +253,7 @@ static void heal(void)
             }
         }
     }
-    for (double end = lab_now() + LAB_PATIENCE_S; !all_agree(); lab_nap()) {
+    for (double end = lab_now() + LAB_TIMEOUT_S; !all_agree(); lab_nap()) {
         REQUIRE(lab_now() < end);
         supervise(true);
     }

@@ -77,7 +77,7 @@ static void require_all_is_well(void)
 {
     unsigned before = client.n_acked;
     start_client();
-    for (double end = lab_now() + LAB_PATIENCE_S; client.n_acked < before + 100 && lab_now() < end;
+    for (double end = lab_now() + LAB_TIMEOUT_S; client.n_acked < before + 100 && lab_now() < end;
          lab_nap()) {
     }
     stop_client();
@@ -128,7 +128,7 @@ static void require_no_id(void)
 static void require_one_id(void)
 {
     char id[32] = NO_ID;
-    for (double end = lab_now() + LAB_PATIENCE_S; strcmp(id, NO_ID) == 0 && lab_now() < end;
+    for (double end = lab_now() + LAB_TIMEOUT_S; strcmp(id, NO_ID) == 0 && lab_now() < end;
          lab_nap()) {
         (void)lab_info(&lab, 0, "cluster", id, sizeof id);
     }

@@ -12,7 +12,7 @@
 
 #include <sys/stat.h>
 
-#define PATIENCE_NS           UINT64_C(20000000000)
+#define AWAIT_TIMEOUT_NS      UINT64_C(20000000000)
 #define LARGE_FRAME           (4u << 20)
 #define KEY(file)             ((struct rguard_tls_files){.key = (file)})
 #define CERT(file, authority) ((struct rguard_tls_files){NULL, (file), "node.key", (authority)})
@@ -20,7 +20,7 @@
 #define PAIR_TEST(name)       cmocka_unit_test_setup_teardown(name, setup_pair, teardown)
 
 #define AWAIT(w, condition)                                                                    \
-    for (uint64_t end_ = uv_hrtime() + PATIENCE_NS; !(condition); step(w)) {                   \
+    for (uint64_t end_ = uv_hrtime() + AWAIT_TIMEOUT_NS; !(condition); step(w)) {              \
         if (uv_hrtime() > end_) {                                                              \
             fail_msg("never: %s\nnode 1:\n%snode 2:\n%s", #condition, (w)->a.log, (w)->b.log); \
         }                                                                                      \
@@ -86,11 +86,13 @@ static inline void start_both(struct world *w, struct rguard_tls_files a, struct
     start_at(&w->b, "127.0.0.1", b);
 }
 
+/* Adds the peer @id at @address, which the node then dials. */
 static inline void call(struct node *n, uint64_t id, const char *address)
 {
     assert_int_equal(n->c->ops->peer(n->c, id, address), 0);
 }
 
+/* Makes each of the two nodes a peer of the other. */
 static inline void introduce(struct world *w)
 {
     call(&w->a, 2, w->b.address);
@@ -105,6 +107,7 @@ static inline void connect_both(struct world *w, struct rguard_tls_files a,
     AWAIT(w, both_connected(w))
 }
 
+/* Returns how many bad frames the node has counted. */
 static inline uint64_t counted(const struct node *n)
 {
     return n->c->ops->bad_frames(n->c);

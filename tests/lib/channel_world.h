@@ -32,7 +32,7 @@ struct node
     struct rguard_channel *c;
     uint64_t id;
     char address[32];
-    unsigned frames, ups, downs, notices, timers, bytes;
+    unsigned frames, ups, downs, handovers, timers, bytes;
     uint64_t last_peer;
     uint16_t last_type;
     uint8_t last[MAX_FRAME];
@@ -40,9 +40,9 @@ struct node
     uint64_t expect; /* The test of ordering expects this sequence number next. */
     bool out_of_order, closed;
     enum rguard_timer last_timer;
-    uint8_t notice[256];
-    size_t notice_len;
-    unsigned enquiries, answers;
+    uint8_t last_handover[256];
+    size_t last_handover_len;
+    unsigned queries, answers;
     char log[8192];
     struct shell *shell; /* This replica, unless NULL, prepares the node's handover messages. */
     struct rguard_channel_config more; /* open_node() takes the remaining settings from here. */
@@ -69,12 +69,12 @@ static inline void on_frame(void *user, uint64_t peer, uint16_t type, const uint
     memcpy(n->last, body, len < sizeof n->last ? len : sizeof n->last);
 }
 
-static inline void on_notice(void *user, const uint8_t *bytes, size_t len)
+static inline void on_handover(void *user, const uint8_t *bytes, size_t len)
 {
     struct node *n = user;
-    n->notices++;
-    n->notice_len = len;
-    memcpy(n->notice, bytes, len < sizeof n->notice ? len : sizeof n->notice);
+    n->handovers++;
+    n->last_handover_len = len;
+    memcpy(n->last_handover, bytes, len < sizeof n->last_handover ? len : sizeof n->last_handover);
 }
 
 static inline void on_link(void *user, uint64_t peer, bool up)
@@ -97,11 +97,11 @@ static inline void on_readable(void *user)
     (void)user;
 }
 
-static inline size_t on_enquiry(void *user, uint64_t from, const uint8_t *body, size_t len,
-                                uint8_t *answer)
+static inline size_t on_query(void *user, uint64_t from, const uint8_t *body, size_t len,
+                              uint8_t *answer)
 {
     struct node *n = user;
-    n->enquiries++;
+    n->queries++;
     n->last_peer = from;
     memcpy(answer, body, len);
     return len;
@@ -116,7 +116,7 @@ static inline void on_answer(void *user, uint64_t from, const uint8_t *body, siz
     n->last_len = len;
 }
 
-static inline void on_notice_stale(void *user)
+static inline void on_handover_stale(void *user)
 {
     struct node *n = user;
     if (n->shell != NULL) {
@@ -175,18 +175,19 @@ static inline int open_node(struct node *n, const char *address, uint64_t nonce,
     config.max_snapshot = 2 * max_frame;
     config.events = (struct rguard_channel_events){.user = n,
                                                    .frame = on_frame,
-                                                   .handover = on_notice,
-                                                   .handover_stale = on_notice_stale,
+                                                   .handover = on_handover,
+                                                   .handover_stale = on_handover_stale,
                                                    .link = on_link,
                                                    .timer = on_timer,
                                                    .readable = on_readable,
-                                                   .query = on_enquiry,
+                                                   .query = on_query,
                                                    .answer = on_answer,
                                                    .log = on_log};
     n->closed = false;
     return rguard__channel_uv(&n->w->loop, &config, &n->c);
 }
 
+/* Runs the loop until @done, for at most @ms. Returns false if that has not come true. */
 static inline bool run_until(struct world *w, bool (*done)(struct world *w), unsigned ms)
 {
     uint64_t end = uv_hrtime() + ms * UINT64_C(1000000);
@@ -266,6 +267,7 @@ static inline int teardown(void **state)
     return closed && rv == 0 ? 0 : -1;
 }
 
+/* Sends one frame, split into two pieces, and counts its callback in the world. */
 static inline int send_bytes(struct node *n, uint64_t to, uint16_t type, const void *bytes,
                              size_t len)
 {
@@ -274,6 +276,7 @@ static inline int send_bytes(struct node *n, uint64_t to, uint16_t type, const v
     return n->c->ops->send(n->c, to, type, iov, 2, on_sent, n->w);
 }
 
+/* Returns a plain, non-blocking socket connected to the port of @address on loopback. */
 static inline int raw_connect(const char *address)
 {
     struct sockaddr_in sa = {.sin_family = AF_INET, .sin_addr.s_addr = htonl(INADDR_LOOPBACK)};

@@ -426,7 +426,7 @@ void cluster_commit(struct cluster *c, unsigned n, uint64_t value)
     }
 }
 
-bool cluster_is_level(struct cluster *c)
+bool cluster_has_converged(struct cluster *c)
 {
     return cluster_has_leader(c) && cluster_alike(c);
 }

@@ -12,7 +12,7 @@
  * The failpoint test/apply mutates the scratch buffer. The engine refuses a command of less than 8
  * bytes. */
 
-#define CLUSTER_MAX   5
+#define CLUSTER_MAX 5
 /* A request that a change of leader may refuse or undo is tried this often. */
 #define CLUSTER_TRIES 200
 
@@ -60,20 +60,24 @@ struct cluster
     bool verbose;
 };
 
+/* Prepares the ports and directories of @n nodes, and starts none of them. */
 void cluster_init(struct cluster *c, unsigned n);
 /* Opens and starts node @i, and fails the test on an error. */
 void cluster_up(struct cluster *c, unsigned i);
 void cluster_down(struct cluster *c,
                   unsigned i); /* Closes node @i cleanly, and runs the loop until that is done. */
+/* Closes all nodes and the loop, and removes the directories. */
 void cluster_destroy(struct cluster *c);
 
 /* Runs the loop until @done, for at most @ms, and returns false on a timeout. Time in which the
  * process was stalled hardly counts. */
 bool cluster_until(struct cluster *c, bool (*done)(struct cluster *c), unsigned ms);
+/* Runs the loop for @ms. */
 void cluster_run(struct cluster *c, unsigned ms);
 
 /* Returns the index of the leader of the highest term, or -1. */
 int cluster_leader(struct cluster *c);
+/* Returns the result of rguard_replica_info() for node @i. */
 struct rguard_replica_info cluster_info(struct cluster *c, unsigned i);
 
 /* Proposes @n increments of @value at node @i, and returns how many it has accepted. */
@@ -89,8 +93,9 @@ void cluster_commit(struct cluster *c, unsigned n, uint64_t value);
 /* Returns true if all running nodes serve, have applied their whole logs, and have the same applied
  * index and digest. */
 bool cluster_alike(struct cluster *c);
+/* Returns true if some running node leads. */
 bool cluster_has_leader(struct cluster *c);
 /* Returns true if there is a leader and cluster_alike() holds. */
-bool cluster_is_level(struct cluster *c);
+bool cluster_has_converged(struct cluster *c);
 
 #endif

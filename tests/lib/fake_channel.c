@@ -95,7 +95,7 @@ static void fake_cluster(struct rguard_channel *c, uint64_t id, uint64_t peer)
     fake_of(c)->cluster = id;
 }
 
-static int fake_notice_fd(struct rguard_channel *c, uint64_t id)
+static int fake_handover_fd(struct rguard_channel *c, uint64_t id)
 {
     struct fake_peer *p = find(fake_of(c), id);
     return p != NULL ? p->out : -1;
@@ -158,7 +158,7 @@ const struct rguard_channel_ops fake_channel_ops = {
     .announced = fake_announced,
     .connected = fake_connected,
     .bad_frames = fake_bad_frames,
-    .handover_fd = fake_notice_fd,
+    .handover_fd = fake_handover_fd,
     .arm = fake_arm,
     .disarm = fake_disarm,
     .now_ms = fake_now,

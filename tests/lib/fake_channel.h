@@ -58,7 +58,9 @@ struct fake_channel
 
 extern const struct rguard_channel_ops fake_channel_ops;
 
+/* Makes @f a channel without peers. */
 void fake_channel_init(struct fake_channel *f);
+/* Cancels the recorded frames, and closes the peers' sockets. */
 void fake_channel_fini(struct fake_channel *f);
 
 /* Adds a peer with a boot nonce and with sockets for handover messages. */

@@ -19,6 +19,7 @@ struct history;
 /* Creates a history of at most @cap operations. More of them, or a lack of memory, abort the
  * process. */
 struct history *history_new(size_t cap);
+/* Frees the history, or NULL. */
 void history_free(struct history *h);
 
 /* Records the start of a write of @value, or of a read if that is NULL, and returns the operation's

@@ -79,7 +79,7 @@ const char *lab_tool(const char *build, const char *name)
 int lab_wait(pid_t pid)
 {
     int status;
-    for (double end = lab_now() + LAB_PATIENCE_S; lab_now() < end; lab_nap()) {
+    for (double end = lab_now() + LAB_TIMEOUT_S; lab_now() < end; lab_nap()) {
         if (waitpid(pid, &status, WNOHANG) == pid) {
             return WIFEXITED(status) ? WEXITSTATUS(status) : 128 + WTERMSIG(status);
         }
@@ -259,10 +259,10 @@ int lab_dial(int port)
     struct sockaddr_in a = {.sin_family = AF_INET,
                             .sin_addr.s_addr = htonl(INADDR_LOOPBACK),
                             .sin_port = htons((uint16_t)port)};
-    const struct timeval patience = {.tv_sec = 3};
+    const struct timeval timeout = {.tv_sec = 3};
     int fd = socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0);
-    setsockopt(fd, SOL_SOCKET, SO_RCVTIMEO, &patience, sizeof patience);
-    setsockopt(fd, SOL_SOCKET, SO_SNDTIMEO, &patience, sizeof patience);
+    setsockopt(fd, SOL_SOCKET, SO_RCVTIMEO, &timeout, sizeof timeout);
+    setsockopt(fd, SOL_SOCKET, SO_SNDTIMEO, &timeout, sizeof timeout);
     if (connect(fd, (struct sockaddr *)&a, sizeof a) != 0) {
         close(fd);
         return -1;
@@ -317,17 +317,17 @@ bool lab_info(const struct lab *l, int i, const char *name, char *value, size_t 
 void lab_await(const struct lab *l, int i, const char *name, const char *value)
 {
     char got[64] = "";
-    for (double end = lab_now() + LAB_PATIENCE_S; lab_now() < end; lab_nap()) {
+    for (double end = lab_now() + LAB_TIMEOUT_S; lab_now() < end; lab_nap()) {
         if (lab_info(l, i, name, got, sizeof got) && strcmp(got, value) == 0) {
             return;
         }
     }
-    lab_fail("node %d has %s:%s, and not %s, after %d s", i + 1, name, got, value, LAB_PATIENCE_S);
+    lab_fail("node %d has %s:%s, and not %s, after %d s", i + 1, name, got, value, LAB_TIMEOUT_S);
 }
 
 int lab_leader(const struct lab *l)
 {
-    for (double end = lab_now() + LAB_PATIENCE_S; lab_now() < end; lab_nap()) {
+    for (double end = lab_now() + LAB_TIMEOUT_S; lab_now() < end; lab_nap()) {
         for (int i = 0; i < LAB_NODES; i++) {
             char role[16];
             if (l->nodes[i].pid > 0 && lab_info(l, i, "role", role, sizeof role) &&
@@ -336,7 +336,7 @@ int lab_leader(const struct lab *l)
             }
         }
     }
-    lab_fail("no leader in %d s", LAB_PATIENCE_S);
+    lab_fail("no leader in %d s", LAB_TIMEOUT_S);
     return -1;
 }
 
@@ -357,13 +357,13 @@ void lab_require_no_leader(const struct lab *l)
 /* An UNKNOWN write is simply repeated: the same value to the same key. */
 void lab_must_set(const struct lab *l, int *leader, int key)
 {
-    for (double end = lab_now() + LAB_PATIENCE_S; lab_now() < end;) {
+    for (double end = lab_now() + LAB_TIMEOUT_S; lab_now() < end;) {
         if (strcmp(lab_ask(l, *leader, "SET k%d v%d", key, key), "+OK") == 0) {
             return;
         }
         *leader = lab_leader(l);
     }
-    lab_fail("no acknowledgement in %d s", LAB_PATIENCE_S);
+    lab_fail("no acknowledgement in %d s", LAB_TIMEOUT_S);
 }
 
 void lab_must_set_keys(const struct lab *l, int from, int to)
@@ -414,12 +414,12 @@ void lab_require_equal(const struct lab *l)
     char digest[LAB_NODES][32], index[LAB_NODES][32];
     /* Stock libraft waits 30 s before it resends a snapshot that a restarted node never got
      * (D9). */
-    int patience = LAB_PATIENCE_S + (strcmp(l->mode, "bare") == 0 ? 30 : 0);
+    int timeout = LAB_TIMEOUT_S + (strcmp(l->mode, "bare") == 0 ? 30 : 0);
     int first = 0;
     while (l->nodes[first].pid == 0) {
         first++;
     }
-    for (double end = lab_now() + patience; lab_now() < end; lab_nap()) {
+    for (double end = lab_now() + timeout; lab_now() < end; lab_nap()) {
         bool equal = true;
         for (int i = first; i < LAB_NODES && equal; i++) {
             equal = l->nodes[i].pid == 0 ||
@@ -432,7 +432,7 @@ void lab_require_equal(const struct lab *l)
             return;
         }
     }
-    lab_fail("not equal after %d s", patience);
+    lab_fail("not equal after %d s", timeout);
 }
 
 /* ---- tools ----------------------------------------------------------------------------------- */
@@ -566,12 +566,12 @@ void lab_must_set_many(const struct lab *l, unsigned from, unsigned to, lab_byte
                        uint8_t *acked)
 {
     int fd = -1;
-    double end = lab_now() + LAB_PATIENCE_S;
+    double end = lab_now() + LAB_TIMEOUT_S;
     while (from < to) {
         fd = fd < 0 ? lab_dial(l->nodes[lab_leader(l)].port) : fd;
         if (lab_set_many(fd, from, 50, bytes, acked) == 50) {
             from += 50;
-            end = lab_now() + LAB_PATIENCE_S;
+            end = lab_now() + LAB_TIMEOUT_S;
             continue;
         }
         REQUIRE(lab_now() < end);
@@ -644,12 +644,12 @@ int lab_count_in_log(const struct lab *l, int i, const char *one, const char *ot
 
 void lab_await_log(const struct lab *l, int i, const char *one, const char *other)
 {
-    for (double end = lab_now() + LAB_PATIENCE_S; lab_now() < end; lab_nap()) {
+    for (double end = lab_now() + LAB_TIMEOUT_S; lab_now() < end; lab_nap()) {
         if (lab_count_in_log(l, i, one, other) > 0) {
             return;
         }
     }
-    lab_fail("node %d has not said \"%s\" and \"%s\" in %d s", i + 1, one, other, LAB_PATIENCE_S);
+    lab_fail("node %d has not said \"%s\" and \"%s\" in %d s", i + 1, one, other, LAB_TIMEOUT_S);
 }
 
 bool lab_is_running(const struct lab *l, int i)

@@ -13,9 +13,9 @@
  * failpoints, and acts as a client. It needs RGUARD_BIN, and RGUARD_TESTING_BIN where detectors are
  * switched off; `make test` sets both. An action that fails or times out fails the running test. */
 
-#define LAB_NODES      3
-#define LAB_PATIENCE_S 20
-#define LAB_VALUE_MAX  4096u
+#define LAB_NODES     3
+#define LAB_TIMEOUT_S 20
+#define LAB_VALUE_MAX 4096u
 
 struct lab_node
 {
@@ -68,17 +68,22 @@ int lab_set_up(void **state);
 /* Calls lab_make() and lab_start_all(), with the detectors @off (or NULL) switched off. Returns the
  * leader. */
 int lab_begin(struct lab *l, const char *mode, const char *off);
+/* Prepares the ports and the directory of a cluster with --raft @mode, and starts no node. */
 void lab_make(struct lab *l, const char *mode);
 /* This cmocka teardown kills the nodes of the global lab, and removes its directory. */
 int lab_tear_down(void **state);
 /* Returns true if RGUARD_TEST_ENGINE makes the nodes use the LMDB engine. */
 bool lab_on_lmdb(const struct lab *l);
+/* Starts node @i, whose id is @i + 1. It does not wait for the node to listen. */
 void lab_start(struct lab *l, int i);
+/* Calls lab_start() for every node. */
 void lab_start_all(struct lab *l);
+/* Kills node @i with SIGKILL, and waits for it. */
 void lab_kill(struct lab *l, int i);
 void lab_stop(struct lab *l, int i); /* Stops node @i with SIGTERM, and requires the exit code 0. */
 /* Requires that node @i exits by itself with @code. */
 void lab_await_exit(struct lab *l, int i, int code);
+/* Returns true if the process of node @i has not ended. */
 bool lab_is_running(const struct lab *l, int i);
 /* Returns how many lines in the log of node @i contain both @one and @other. */
 int lab_count_in_log(const struct lab *l, int i, const char *one, const char *other);
@@ -117,6 +122,7 @@ size_t lab_converse(int port, const char *data, size_t len, char *out, size_t ca
  * was none. It is valid until the next call. */
 const char *lab_ask(const struct lab *l, int i, const char *fmt, ...)
     __attribute__((format(printf, 3, 4)));
+/* Copies the INFO field @name of node @i into @value. Returns false if the reply lacks it. */
 bool lab_info(const struct lab *l, int i, const char *name, char *value, size_t cap);
 /* Waits until the INFO field @name of node @i has @value. */
 void lab_await(const struct lab *l, int i, const char *name, const char *value);

@@ -34,6 +34,7 @@ static struct
     char applied;                  /* This is the first byte of the last applied command. */
 } pup;
 
+/* Returns a configuration of the voters @first to @last. */
 static inline struct raft_configuration servers(raft_id first, raft_id last)
 {
     struct raft_configuration conf = {0};
@@ -46,18 +47,19 @@ static inline struct raft_configuration servers(raft_id first, raft_id last)
 /* Builds the entries that @text describes, one for each character. "=" stands for entry 1. */
 static inline struct raft_entry *entries_of(const char *text)
 {
-    const size_t n = strlen(text), room = 128;
+    const size_t n = strlen(text), stride = 128;
     struct raft_entry *entries = n > 0 ? raft_calloc(n, sizeof *entries) : NULL;
-    char *batch = raft_calloc(n + 1, room);
+    char *batch = raft_calloc(n + 1, stride);
     for (size_t i = 0; i < n; i++) {
         struct raft_entry *e = &entries[i];
-        const char c = batch[i * room] = text[i];
-        *e = (struct raft_entry){(raft_term)(c - '0'), RAFT_COMMAND, {batch + i * room, 8}, batch};
+        const char c = batch[i * stride] = text[i];
+        *e =
+            (struct raft_entry){(raft_term)(c - '0'), RAFT_COMMAND, {batch + i * stride, 8}, batch};
         if (strchr("=+-", c) != NULL) {
             const struct raft_configuration conf =
                 servers(1u + (c == '-'), pup.voters + (c == '+'));
             GIVEN(raft_configuration_encode(&conf, &e->buf) == 0);
-            e->buf.base = memcpy(batch + i * room, e->buf.base, e->buf.len);
+            e->buf.base = memcpy(batch + i * stride, e->buf.base, e->buf.len);
             e->type = RAFT_CHANGE;
             e->term = c == '=' ? 1 : 2;
         }
@@ -215,17 +217,20 @@ static inline void boot_with(unsigned voters, const char *log)
     GIVEN((pup.adapted ? rguard__libraft_start(&pup.lr) : raft_start(&raft)) == 0);
 }
 
+/* Starts libraft as one of three voters, with only entry 1 in its log. */
 static inline void boot(void)
 {
     boot_with(3, "=");
 }
 
+/* Advances the clock by @ms, and runs libraft's tick. */
 static inline void tick_after(unsigned ms)
 {
     pup.now += ms;
     pup.lr.tick_cb(&pup.lr.io);
 }
 
+/* Completes the oldest pending append with @status. */
 static inline void end_append(int status)
 {
     GIVEN(pup.n_stored < pup.n_appends);
@@ -233,6 +238,7 @@ static inline void end_append(int status)
     req->cb(req, status);
 }
 
+/* Completes all pending appends successfully. */
 static inline void store_all(void)
 {
     while (pup.n_stored < pup.n_appends) {
@@ -240,6 +246,7 @@ static inline void store_all(void)
     }
 }
 
+/* Completes the pending write of a snapshot successfully. */
 static inline void store_snapshot(void)
 {
     GIVEN(pup.put != NULL);
@@ -252,6 +259,7 @@ static inline const struct raft_message *last_sent(void)
     return &pup.sent[pup.n_sent - 1];
 }
 
+/* Delivers the message @m from the server @from. */
 static inline void hear(raft_id from, struct raft_message m)
 {
     m.server_id = from;
@@ -281,6 +289,7 @@ static inline void hear_snapshot(raft_term term, raft_index last)
              .install_snapshot = {.term = term, last, 2, servers(1, 3), 1, {raft_malloc(8), 8}}});
 }
 
+/* Delivers an AppendEntries result from a server whose log ends at @has. */
 static inline void hear_result(raft_id from, raft_index rejected, raft_index has)
 {
     hear(from, (struct raft_message){
@@ -310,6 +319,7 @@ static inline struct raft_request_vote_result ask_vote(raft_id from, raft_term t
     return last_sent()->request_vote_result;
 }
 
+/* Lets the election timeout pass, and makes libraft win the pre-vote and the vote. */
 static inline void elect(void)
 {
     tick_after(2000);
@@ -327,6 +337,7 @@ static inline void lead(void)
     hear_result(2, 0, raft_last_index(&raft));
 }
 
+/* Proposes a command, and returns its index. */
 static inline raft_index propose(void)
 {
     const struct raft_buffer buf = {raft_calloc(1, 8), 8};

@@ -23,8 +23,8 @@
 #define SHELL_SERVERS  5
 #define SHELL_ENTRIES  64
 #define SHELL_ELECTION 300u
-#define SHELL_NONCE(id) \
-    (0x1001u + 2 * (id)) /* An odd nonce means release 0.1, so no handshake is needed. */
+/* An odd nonce means release 0.1, so no handshake is needed. */
+#define SHELL_NONCE(id) (0x1001u + 2 * (id))
 
 struct shell
 {
@@ -67,6 +67,7 @@ static inline void shell_log(void *user, int level, const char *line)
     }
 }
 
+/* Makes @s the node @id of @n voters, a follower in term 2 on a fake channel. */
 static inline void shell_init(struct shell *s, uint64_t id, unsigned n)
 {
     memset(s, 0, sizeof *s);
@@ -146,6 +147,7 @@ static inline void shell_append(struct shell *s, raft_term term, bool stored)
     }
 }
 
+/* Makes the node a follower of @leader in @term. */
 static inline void shell_follow(struct shell *s, uint64_t leader, raft_term term)
 {
     s->raft.state = RAFT_FOLLOWER;
@@ -154,6 +156,7 @@ static inline void shell_follow(struct shell *s, uint64_t leader, raft_term term
     s->raft.follower_state.current_leader.address = s->addresses[leader - 1];
 }
 
+/* Makes the node the leader of @term. */
 static inline void shell_lead(struct shell *s, raft_term term)
 {
     memset(&s->raft.leader_state, 0, sizeof s->raft.leader_state);

@@ -15,7 +15,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-void *sim__grab(size_t n, size_t size)
+void *sim__calloc(size_t n, size_t size)
 {
     void *p = calloc(n, size);
     RGUARD_ASSERT(p != NULL);
@@ -75,7 +75,7 @@ void sim__resize(struct sim_disk *s, struct inode *in, size_t size)
     in->size = size;
 }
 
-bool sim__has_room(const struct sim_disk *s, const struct inode *in, uint64_t end)
+bool sim__has_space(const struct sim_disk *s, const struct inode *in, uint64_t end)
 {
     uint64_t more = end > in->size ? end - in->size : 0;
     return s->capacity == 0 || more == 0 || s->used + more <= s->capacity;
@@ -89,13 +89,13 @@ static bool zeros(const uint8_t *p, size_t len)
 /* Adds a pending write that saves the old contents of the range, unless they are zeros. */
 struct pending *sim__remember(struct sim_disk *s, struct inode *in, uint64_t offset, size_t len)
 {
-    struct pending *p = sim__grab(1, sizeof *p);
+    struct pending *p = sim__calloc(1, sizeof *p);
     p->number = ++s->number;
     p->offset = offset;
     p->len = len;
     size_t have = offset >= in->size ? 0 : in->size - offset < len ? in->size - offset : len;
     if (have > 0 && !zeros(in->data + offset, have)) {
-        p->old = sim__grab(1, len);
+        p->old = sim__calloc(1, len);
         memcpy(p->old, in->data + offset, have);
     }
     struct pending **tail = &in->oldest;
@@ -119,7 +119,7 @@ static void persist_range(struct inode *in, uint64_t offset, size_t len)
             continue;
         }
         if (p->old == NULL) {
-            p->old = sim__grab(1, p->len);
+            p->old = sim__calloc(1, p->len);
         }
         memcpy(p->old + (from - p->offset), in->data + from, (size_t)(to - from));
     }
@@ -220,7 +220,7 @@ static void apply_change(struct sim_disk *s, struct names *names, const struct n
 
 void sim__change_names(struct sim_disk *s, const char *gone, const char *made, struct inode *in)
 {
-    struct name_change *c = sim__grab(1, sizeof *c), **tail = &s->changes;
+    struct name_change *c = sim__calloc(1, sizeof *c), **tail = &s->changes;
     c->number = ++s->number;
     (void)snprintf(c->gone, sizeof c->gone, "%s", gone);
     (void)snprintf(c->made, sizeof c->made, "%s", made);
@@ -264,7 +264,7 @@ void sim__changes_clear(struct sim_disk *s)
 
 struct sim_disk *sim_disk_new(uint64_t seed)
 {
-    struct sim_disk *s = sim__grab(1, sizeof *s);
+    struct sim_disk *s = sim__calloc(1, sizeof *s);
     s->random = seed;
     return s;
 }
@@ -283,7 +283,7 @@ void sim_disk_free(struct sim_disk *s)
 
 static struct inode *copy_inode(struct sim_disk *to, const struct inode *from)
 {
-    struct inode *in = sim__grab(1, sizeof *in);
+    struct inode *in = sim__calloc(1, sizeof *in);
     in->id = from->id;
     sim__resize(to, in, from->size);
     if (from->size > 0) {
@@ -292,12 +292,12 @@ static struct inode *copy_inode(struct sim_disk *to, const struct inode *from)
     in->stable_size = from->stable_size;
     struct pending **tail = &in->oldest;
     for (const struct pending *p = from->oldest; p != NULL; p = p->newer) {
-        struct pending *q = sim__grab(1, sizeof *q);
+        struct pending *q = sim__calloc(1, sizeof *q);
         *q = *p;
         q->newer = NULL;
         q->in_flight = false;
         if (p->old != NULL) {
-            q->old = sim__grab(1, p->len);
+            q->old = sim__calloc(1, p->len);
             memcpy(q->old, p->old, p->len);
         }
         *tail = q;
@@ -307,7 +307,7 @@ static struct inode *copy_inode(struct sim_disk *to, const struct inode *from)
 }
 
 /* Returns the copy of the inode @from in @to, and makes it if there is none yet. */
-static struct inode *twin(struct sim_disk *to, const struct inode *from)
+static struct inode *inode_in_clone(struct sim_disk *to, const struct inode *from)
 {
     if (from == NULL) {
         return NULL;
@@ -337,17 +337,17 @@ struct sim_disk *sim_disk_clone(const struct sim_disk *s, uint64_t seed)
     to->next_inode = s->next_inode;
     to->capacity = s->capacity;
     for (size_t i = 0; i < s->visible.n; i++) {
-        sim__set(to, &to->visible, s->visible.v[i].name, twin(to, s->visible.v[i].inode));
+        sim__set(to, &to->visible, s->visible.v[i].name, inode_in_clone(to, s->visible.v[i].inode));
     }
     for (size_t i = 0; i < s->stable.n; i++) {
-        sim__set(to, &to->stable, s->stable.v[i].name, twin(to, s->stable.v[i].inode));
+        sim__set(to, &to->stable, s->stable.v[i].name, inode_in_clone(to, s->stable.v[i].inode));
     }
     struct name_change **tail = &to->changes;
     for (const struct name_change *c = s->changes; c != NULL; c = c->newer) {
-        struct name_change *d = sim__grab(1, sizeof *d);
+        struct name_change *d = sim__calloc(1, sizeof *d);
         *d = *c;
         d->newer = NULL;
-        d->inode = sim__get(twin(to, c->inode));
+        d->inode = sim__get(inode_in_clone(to, c->inode));
         *tail = d;
         tail = &d->newer;
     }
@@ -442,11 +442,11 @@ static void crash_inode(struct sim_disk *s, const struct crash *c, struct inode 
     for (struct pending *p = in->oldest; p != NULL; p = p->newer) {
         n++;
     }
-    struct pending **order = sim__grab(n, sizeof(struct pending *));
+    struct pending **order = sim__calloc(n, sizeof(struct pending *));
     for (struct pending *p = in->oldest; p != NULL; p = p->newer) {
         order[n - ++i] = p;
     }
-    bool *decided = sim__grab(in->size / SIM_SECTOR + 1, sizeof(bool));
+    bool *decided = sim__calloc(in->size / SIM_SECTOR + 1, sizeof(bool));
     for (i = 0; i < n; i++) {
         const struct pending *p = order[i];
         for (size_t at = 0; at < p->len; at += SIM_SECTOR) {
@@ -542,7 +542,7 @@ uint8_t *sim_file(const struct sim_disk *s, const char *file, size_t *size)
 
 void sim_file_put(struct sim_disk *s, const char *file, const void *data, size_t size)
 {
-    struct inode *in = sim__grab(1, sizeof *in);
+    struct inode *in = sim__calloc(1, sizeof *in);
     in->id = ++s->next_inode;
     sim__resize(s, in, size);
     in->stable_size = size;

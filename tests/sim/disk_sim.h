@@ -24,6 +24,7 @@
 
 struct sim_disk;
 
+/* Creates an empty disk, whose random choices follow from @seed. */
 struct sim_disk *sim_disk_new(uint64_t seed);
 /* Frees the disk, or NULL. Every mount must have been destroyed. */
 void sim_disk_free(struct sim_disk *s);
@@ -46,7 +47,7 @@ enum sim_crash {
     SIM_CRASH_ALL,     /* Everything that was started survives. */
     /* Operations survive up to some point, the last with only its first sectors. */
     SIM_CRASH_ORDERED,
-    SIM_CRASH_RANDOM   /* Any subset survives. */
+    SIM_CRASH_RANDOM /* Any subset survives. */
 };
 
 /* Cuts the power. From now on every operation of the existing mounts returns -EIO. */
@@ -85,6 +86,7 @@ struct sim_event
 /* An observer is called at every point where a crash would leave something else than at the point
  * before. It may clone the disk, but must not change it. Passing NULL removes it. */
 typedef void (*sim_watch)(void *user, const struct sim_event *event);
+/* Sets the disk's one observer. */
 void sim_disk_watch(struct sim_disk *s, sim_watch fn, void *user);
 
 /* ---- faults of operations ---- */
@@ -101,6 +103,7 @@ enum sim_fault_kind {
 /* Makes the operation @op fail as @kind after @skip more of them have passed. At most 8 plans can
  * wait at a time. */
 void sim_disk_plan(struct sim_disk *s, enum sim_op op, enum sim_fault_kind kind, uint64_t skip);
+/* Cancels all planned faults. */
 void sim_disk_unplan(struct sim_disk *s);
 
 /* Limits the total size of all files to @bytes, beyond which calls get -ENOSPC. 0 means no
@@ -119,7 +122,9 @@ const char *sim_file_name(const struct sim_disk *s, size_t i);
 uint8_t *sim_file(const struct sim_disk *s, const char *file, size_t *size);
 /* Creates or replaces a file, durably. If @data is NULL, the file holds zeros. */
 void sim_file_put(struct sim_disk *s, const char *file, const void *data, size_t size);
+/* Truncates a file or extends it with zeros, durably. */
 void sim_file_resize(struct sim_disk *s, const char *file, size_t size);
+/* Removes a file, durably. */
 void sim_file_remove(struct sim_disk *s, const char *file);
 
 /* Returns a checksum of every name and byte that a reader can see. */

@@ -108,22 +108,39 @@ struct mount
     void *work_user;
 };
 
-void *sim__grab(size_t n, size_t size);
+/* Allocates zeroed memory, and aborts if there is none. */
+void *sim__calloc(size_t n, size_t size);
+/* Drops a reference to @in, which may be NULL. The last one frees the inode. */
 void sim__put(struct sim_disk *s, struct inode *in);
+/* Takes a reference to @in, which may be NULL, and returns it. */
 struct inode *sim__get(struct inode *in);
+/* Sets the visible size of a file, and fills any new part with zeros. */
 void sim__resize(struct sim_disk *s, struct inode *in, size_t size);
-bool sim__has_room(const struct sim_disk *s, const struct inode *in, uint64_t end);
+/* Returns true if the disk has the free space for @in to grow up to @end. */
+bool sim__has_space(const struct sim_disk *s, const struct inode *in, uint64_t end);
+/* Adds a pending write that saves the old contents of the range, and extends the file. */
 struct pending *sim__remember(struct sim_disk *s, struct inode *in, uint64_t offset, size_t len);
+/* Makes the pending write @p durable, and frees it. */
 void sim__persist_write(struct inode *in, struct pending *p);
+/* Makes all pending writes of a file durable, except those in flight. */
 void sim__persist_inode(struct inode *in);
+/* Returns the entry for @name, or NULL. */
 struct entry *sim__find(const struct names *names, const char *name);
+/* Returns the visible name of @in, or "". */
 const char *sim__name_of(const struct sim_disk *s, const struct inode *in);
+/* Removes @name from @names. */
 void sim__unset(struct sim_disk *s, struct names *names, const char *name);
+/* Makes @name in @names point to @in. */
 void sim__set(struct sim_disk *s, struct names *names, const char *name, struct inode *in);
+/* Makes a change to the visible names, and records it as pending. */
 void sim__change_names(struct sim_disk *s, const char *gone, const char *made, struct inode *in);
+/* Replaces the names in @to by those in @from. */
 void sim__names_copy(struct sim_disk *s, struct names *to, const struct names *from);
+/* Forgets all pending name changes. */
 void sim__changes_clear(struct sim_disk *s);
+/* Returns true, and sets @kind, if a planned fault hits this operation. */
 bool sim__strikes(struct sim_disk *s, enum sim_op op, enum sim_fault_kind *kind);
+/* Passes @event to the observer, if there is one. */
 void sim__tell(struct sim_disk *s, const struct sim_event *event);
 
 #endif

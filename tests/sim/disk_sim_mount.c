@@ -58,12 +58,12 @@ static int sim_open(struct rguard_disk *d, const char *name, int flags, struct r
         if (sim__strikes(s, SIM_CREATE, &kind)) {
             return kind == SIM_ENOSPC ? -ENOSPC : -EIO;
         }
-        in = sim__grab(1, sizeof *in);
+        in = sim__calloc(1, sizeof *in);
         in->id = ++s->next_inode;
         sim__change_names(s, "", name, in);
         tell(s, SIM_CREATE, true, name, 0);
     }
-    struct file *f = sim__grab(1, sizeof *f);
+    struct file *f = sim__calloc(1, sizeof *f);
     f->inode = sim__get(in);
     in->opened++;
     f->writable = (flags & O_ACCMODE) != O_RDONLY;
@@ -161,7 +161,7 @@ static int write_begin(struct mount *m, struct rguard_file *f, const void *buf, 
     if (!((struct file *)(void *)f)->writable) {
         return -EBADF;
     }
-    if (!sim__has_room(s, in, offset + len)) {
+    if (!sim__has_space(s, in, offset + len)) {
         return -ENOSPC;
     }
     *w = (struct write){sim__get(in), NULL, 0};
@@ -260,7 +260,7 @@ static int sim_zero(struct rguard_disk *d, struct rguard_file *f, uint64_t len, 
     if (len == 0) {
         return 0;
     }
-    if (!sim__has_room(s, in, offset + len)) {
+    if (!sim__has_space(s, in, offset + len)) {
         return -ENOSPC;
     }
     if (sim__strikes(s, SIM_ZERO, &kind)) {
@@ -458,7 +458,7 @@ static int sim_background(struct rguard_disk *d, int (*fn)(void *user),
     return 0;
 }
 
-static uint64_t sim_room(struct rguard_disk *d)
+static uint64_t sim_free_bytes(struct rguard_disk *d)
 {
     const struct sim_disk *s = mount_of(d)->disk;
     return s->capacity == 0 ? UINT64_MAX : s->capacity > s->used ? s->capacity - s->used : 0;
@@ -494,12 +494,12 @@ static const struct rguard_disk_ops ops = {
     .destroy = sim_destroy,
     .zero = sim_zero,
     .background = sim_background,
-    .free_bytes = sim_room,
+    .free_bytes = sim_free_bytes,
 };
 
 int sim_disk_mount(struct sim_disk *s, struct rguard_disk **out)
 {
-    struct mount *m = sim__grab(1, sizeof *m);
+    struct mount *m = sim__calloc(1, sizeof *m);
     m->base.ops = &ops;
     m->disk = s;
     m->epoch = s->epoch;

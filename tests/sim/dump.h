@@ -15,6 +15,7 @@
 #define DUMP_FILE_MAX (64u * 1024u)
 #define DUMP_FILES    12u
 
+/* Returns a new disk with the files that the dump describes. */
 struct sim_disk *dump_load(const uint8_t *data, size_t len);
 
 /* Returns a dump of @s from malloc(). Files with unknown names and files that are too long are left

@@ -74,53 +74,53 @@ typedef uint64_t vtime; /* A vtime is a virtual time in nanoseconds. */
 struct world;
 struct node;
 
-/* ---- events ------------------------------------------------------------------------------------ */
+/* ---- events ---------------------------------------------------------------------------------- */
 
 /* Each row gives an event's constant and its name in a trace. The handler is on_<name>(). The
  * letters a, b, c and p are the fields of struct event. */
-#define EVENTS(X)                                                      \
-    /* The timer a (enum rguard_timer) expires; b is the number of this request. */                \
-    X(TIMER, timer)    \
-    /* The frame in the packet p arrives. */                                                       \
-    X(FRAME, frame)                        \
-    /* The datagram in the packet p arrives: a handover message, or a membership query or          \
-     * reply. */                                                                                   \
-    X(NOTICE, notice)                        \
-    /* Node a asks to open its connection number b. */                                             \
-    X(CONNECT, connect)                 \
-    /* The connection number b to node a is up (c is 1) or down. */                                \
-    X(LINK, link)        \
-    /* Node a has closed its connection number b. */                                               \
-    X(HANGUP, hangup)                 \
-    /* The node dials node a again, unless its connection number b is up or outdated. */           \
-    X(RETRY, retry)                   \
-    /* The channel p runs the callbacks of the frames that it has sent. */                         \
-    X(SENT, sent)     \
-    /* A disk operation may have completed. */                                                     \
-    X(DISK, disk)                \
-    /* The background job p runs, or, if c is 1, reports that it is done. */                       \
-    X(WORK, work)       \
-    /* The channel has finished closing. */                                                        \
-    X(CLOSED, closed)              \
-    /* The supervisor starts the node's process. */                                                \
-    X(BOOT, boot)        \
-    /* The client operation p arrives at the node. */                                              \
-    X(CALL, call)       \
-    /* The reply to the operation p reaches client a. */                                           \
-    X(REPLY, reply)                \
-    /* Client a wakes up: to give up on operation b, or, if b is 0, to begin another. */           \
-    X(CLIENT, client)          \
-    /* The step with index a of the schedule is due. */                                            \
-    X(STEP, step)              \
-    /* The a ms that a `leader` step allows for an election are over. */                           \
-    X(LED, led)   \
-    /* The stall timeout of node a, in its boot b, has expired. */                                 \
-    X(STALL, stall) \
-    /* The node's loop resumes after a hang of a ms. */                                            \
-    X(RESUME, resume)            \
-    /* This event only marks the end of a membership change in a trace. */                         \
-    X(CHANGED, changed)   \
-    /* The new leader is asked to remove node a; b counts the earlier attempts. */                 \
+#define EVENTS(X)                                                                            \
+    /* The timer a (enum rguard_timer) expires; b is the number of this request. */          \
+    X(TIMER, timer)                                                                          \
+    /* The frame in the packet p arrives. */                                                 \
+    X(FRAME, frame)                                                                          \
+    /* The datagram in the packet p arrives: a handover message, or a membership query or */ \
+    /* reply. */                                                                             \
+    X(DATAGRAM, notice)                                                                      \
+    /* Node a asks to open its connection number b. */                                       \
+    X(CONNECT, connect)                                                                      \
+    /* The connection number b to node a is up (c is 1) or down. */                          \
+    X(LINK, link)                                                                            \
+    /* Node a has closed its connection number b. */                                         \
+    X(HANGUP, hangup)                                                                        \
+    /* The node dials node a again, unless its connection number b is up or outdated. */     \
+    X(RETRY, retry)                                                                          \
+    /* The channel p runs the callbacks of the frames that it has sent. */                   \
+    X(SENT, sent)                                                                            \
+    /* A disk operation may have completed. */                                               \
+    X(DISK, disk)                                                                            \
+    /* The background job p runs, or, if c is 1, reports that it is done. */                 \
+    X(WORK, work)                                                                            \
+    /* The channel has finished closing. */                                                  \
+    X(CLOSED, closed)                                                                        \
+    /* The supervisor starts the node's process. */                                          \
+    X(BOOT, boot)                                                                            \
+    /* The client operation p arrives at the node. */                                        \
+    X(CALL, call)                                                                            \
+    /* The reply to the operation p reaches client a. */                                     \
+    X(REPLY, reply)                                                                          \
+    /* Client a wakes up: to give up on operation b, or, if b is 0, to begin another. */     \
+    X(CLIENT, client)                                                                        \
+    /* The step with index a of the schedule is due. */                                      \
+    X(STEP, step)                                                                            \
+    /* The a ms that a `leader` step allows for an election are over. */                     \
+    X(LED, led)                                                                              \
+    /* The stall timeout of node a, in its boot b, has expired. */                           \
+    X(STALL, stall)                                                                          \
+    /* The node's loop resumes after a hang of a ms. */                                      \
+    X(RESUME, resume)                                                                        \
+    /* This event only marks the end of a membership change in a trace. */                   \
+    X(CHANGED, changed)                                                                      \
+    /* The new leader is asked to remove node a; b counts the earlier attempts. */           \
     X(EARLY, early)
 
 enum event_kind {
@@ -142,14 +142,15 @@ struct event
 };
 
 /* Queues an event for the time @at, or for now if that has passed. @node may be NULL. The event is
- * dropped if the node's process ends first, except for FRAME, NOTICE, CONNECT, HANGUP, BOOT and
+ * dropped if the node's process ends first, except for FRAME, DATAGRAM, CONNECT, HANGUP, BOOT and
  * CALL. Returns the event so that the caller can fill it in; it is valid until the next call. */
 struct event *world_at(struct world *w, vtime at, enum event_kind kind, struct node *node);
 
-/* ---- the system under test --------------------------------------------------------------------- */
+/* ---- the system under test ------------------------------------------------------------------- */
 
 struct op;
 
+/* A promise is the durable state that a node must still have after a restart. */
 struct promise
 {
     uint64_t last, last_term; /* These are the index and term of the last durable entry. */
@@ -174,6 +175,7 @@ struct system
      * which case op_done() follows unless the node dies. */
     int (*propose)(struct node *n, struct op *op, const void *cmd, size_t len);
     int (*read)(struct node *n, struct op *op);
+    /* Starts a planned handover of the leadership. */
     int (*handover)(struct node *n);
     /* Changes the membership like rguard_members_change(). It is NULL for a system that has only
      * libraft's own calls. */
@@ -196,16 +198,16 @@ struct system
     void (*promised)(const struct node *n, struct promise *p);
     /* Reads the resigning leader and its term from a handover message. Returns false if @bytes is
      * too short to be one. */
-    bool (*notice)(const uint8_t *bytes, size_t len, uint64_t *leader, uint64_t *term);
+    bool (*parse_handover)(const uint8_t *bytes, size_t len, uint64_t *leader, uint64_t *term);
     /* Returns how many handover messages the node has sent. */
-    uint64_t (*notices)(const struct node *n);
+    uint64_t (*handovers)(const struct node *n);
     /* Returns the recovery state as one word, such as "serving" or "contained". */
     const char *(*state)(const struct node *n);
 };
 
 extern const struct system system_guarded, system_bare;
 
-/* ---- nodes ------------------------------------------------------------------------------------- */
+/* ---- nodes ----------------------------------------------------------------------------------- */
 
 enum node_state {
     NODE_DOWN,   /* The process does not run, and the supervisor may start it. */
@@ -218,7 +220,7 @@ enum death { DEATH_NONE, DEATH_END, DEATH_POWER };
 
 struct channel;
 struct mount_sim;
-struct other;
+struct log_fork;
 
 struct digest_seen
 {
@@ -251,56 +253,57 @@ struct node
 
     /* The following fields describe the disk. */
     struct sim_disk *disk;
-    vtime slow;   /* This delay is added to each asynchronous completion. */
-    vtime blocks; /* Each blocking disk call takes this long. */
-    bool lacks;   /* Opens and new writes fail, for lack of descriptors and memory. */
-    vtime looked; /* This is the replica's last reading of the clock; see STEP_CLOCK. */
+    vtime slow;    /* This delay is added to each asynchronous completion. */
+    vtime blocks;  /* Each blocking disk call takes this long. */
+    bool shortage; /* Opens and new writes fail, for lack of descriptors and memory. */
+    vtime looked;  /* This is the replica's last reading of the clock; see STEP_CLOCK. */
     uint64_t disk_random, supervisor_random;
     uint64_t crash_ops; /* The power fails after this many more disk operations; 0 means never. */
     enum sim_crash crash_how;
     vtime restart_after;
     unsigned plans; /* This counts the disk faults that have been planned so far. */
+    /* The disk has returned these kinds of error to the current process. */
     struct
     {
         bool io, full, lack, unlink;
-    } failed;            /* The errors that the disk has returned to the present process. */
-    struct other *other; /* This is a fork of the log, for stale blocks (sim_stale.c), or NULL. */
+    } failed;
+    struct log_fork *fork; /* This is a fork of the log, for stale blocks (sim_stale.c), or NULL. */
     struct
     {
-        bool unjudged; /* The node is repairing; the oracles check its durable state afterwards. */
-        bool gave_up; /* The node has discarded records, and must not vote as if it had them. */
+        bool unjudged;  /* The node is repairing; the oracles check its durable state afterwards. */
+        bool discarded; /* The node has discarded records, and must not vote as if it had them. */
         bool by_records; /* Peers have every record that the node lacks, so it needs no leader. */
-        bool log_is_whole;  /* The log is intact, and only the snapshots are damaged. */
+        bool log_is_intact; /* The log is intact, and only the snapshots are damaged. */
         /* The directory is from release 0.1 and has no cluster id, so it cannot re-sync. */
-        bool nameless;
+        bool no_cluster_id;
         bool waits;         /* The node starts with RGUARD_TORN_WAIT. */
         uint64_t committed; /* This was the cluster's commit index when the repair began. */
         uint64_t permitted, permitted_in,
             /* As leader, the node last granted a re-sync to this peer, in this boot, until this
              * time on its own clock. */
             permitted_until;
-    } heal;
-    bool hurt;     /* Faults have damaged the disk, so the node may refuse to start. */
-    bool lied;     /* The disk may have lost durable data without leaving a trace. */
-    unsigned lies; /* How many writes its disk was told to lose. An ignored sync counts as two. */
-    bool unlinked; /* A segment has been deleted under the present process. */
+    } repair;
+    bool damaged;      /* Faults have damaged the disk, so the node may refuse to start. */
+    bool lied;         /* The disk may have lost durable data without leaving a trace. */
+    unsigned lies;     /* This counts the disk's silent faults. An ignored sync counts as two. */
+    bool unlinked;     /* A segment has been deleted under the present process. */
     char verdict[160]; /* This says why the node is NODE_BROKEN. */
 
     /* The following fields describe the network. */
     struct channel *channel;
     /* Each socket pair catches the handover messages for one peer; it is -1 until first used. */
-    int notice_fds[MAX_NODES][2];
-    uint64_t random;              /* libraft draws its random numbers from this stream. */
+    int handover_fds[MAX_NODES][2];
+    uint64_t random; /* libraft draws its random numbers from this stream. */
 
     /* The following fields describe faults in memory. */
     /* This failpoint, unless NULL, is armed during the node's events until it fires. */
     const char *failpoint;
     char program[32];
     uint64_t fired_before;
-    bool erred;        /* The node may have made its current state wrong itself. */
-    bool always_errs;  /* The node applies every entry wrongly until the faults end. */
+    bool erred;       /* The node may have made its current state wrong itself. */
+    bool always_errs; /* The node applies every entry wrongly until the faults end. */
     /* After its last event the node was marked as diverged at this entry, or 0. */
-    uint64_t outvoted;
+    uint64_t diverged_at;
     bool note_failed;  /* The disk may have refused to record that the node has diverged. */
     bool on_probation; /* It has been rolled back, and no peer has agreed with it since. */
     bool resync_asked; /* A step has told the present process to re-sync. */
@@ -319,15 +322,15 @@ struct node
     uint64_t run_time, run_time_read;
     uint64_t *stored_at;
     size_t n_stored_at;
-    uint64_t notices_seen, noticed_seen, rewinds_seen, reloads_seen;
+    uint64_t handovers_seen, handover_elections_seen, rewinds_seen, reloads_seen;
 
     /* The oracles keep what they have seen of the node in the following fields. */
     uint64_t seen_commit, seen_applied, seen_term, seen_last;
     bool has_led;         /* The node has led since its last start. */
     uint64_t skipped_to;  /* This is the index of the last snapshot that the node has loaded. */
     uint64_t wrong_since; /* The state has been wrong since this entry; 0 means it is right. */
-    vtime wrong_from;
-    vtime wrong_at;              /* The state became wrong at this time. */
+    vtime wrong_from;     /* A majority has been able to see the error since this time, or 0. */
+    vtime wrong_at;       /* The state became wrong at this time. */
     /* This lists the node's digests since a wrong result was first injected anywhere. */
     struct digest_seen *digests;
     size_t n_digests, digests_capacity;
@@ -346,12 +349,15 @@ _Noreturn void node_die(struct node *n);
 void node_crash(struct node *n, enum death how, enum sim_crash what_remains, vtime after);
 /* Arms or disarms the node's failpoint. The model disarms it while its own engine runs. */
 void node_failpoint(struct node *n, bool on);
+/* Starts the node's process, if the node is down. */
 void node_boot(struct node *n);
 /* The system under test calls this, inside node_enter(), when close() has finished. */
 void node_closed(struct node *n);
+/* Takes the node out of the run for good, for the reason @why. */
 void node_break(struct node *n, const char *why);
 /* Returns the time on the node's own clock, in nanoseconds. */
 uint64_t node_clock(const struct node *n);
+/* Makes the node's clock run fast by @ppm parts per million, or slow if that is negative. */
 void node_set_rate(struct node *n, int64_t ppm);
 /* Returns the virtual time at which @local_ns will have passed on the node's clock. */
 vtime node_due(const struct node *n, uint64_t local_ns);
@@ -363,7 +369,7 @@ static inline bool node_up(const struct node *n)
     return n->state == NODE_UP;
 }
 
-/* ---- disk -------------------------------------------------------------------------------------- */
+/* ---- disk ------------------------------------------------------------------------------------ */
 
 /* Mounts the node's disk, with latency and the node's clock. @log is true for the log's mount,
  * whose completions reach the replica through the channel's readable(). */
@@ -374,13 +380,13 @@ void node_disk_status(struct node *n, int64_t status);
 
 /* Forks the node's log. From now on, blocks of the fork lie behind the end of the log whenever it
  * is opened. */
-void stale_part(struct node *n, uint64_t chance);
+void stale_fork(struct node *n, uint64_t chance);
 /* Writes the stale blocks before a boot, or, with @away, removes them after it. */
 void stale_lay(struct node *n, bool away);
 
-/* ---- network ----------------------------------------------------------------------------------- */
+/* ---- network --------------------------------------------------------------------------------- */
 
-struct fates /* Each rate counts frames per 10,000; delay bounds the added latency. */
+struct wire_faults /* Each rate counts frames per 10,000; delay bounds the added latency. */
 {
     uint32_t drop, duplicate, reorder, flip;
     vtime delay;
@@ -389,16 +395,16 @@ struct fates /* Each rate counts frames per 10,000; delay bounds the added laten
 struct wire /* A wire is the one-way path between two nodes. */
 {
     bool cut;
-    struct fates fates;
+    struct wire_faults faults;
     vtime base; /* This is the least latency of the wire. */
     vtime last; /* The last frame arrives at this time; later ones do not overtake it. */
     uint64_t random;
     /* The following fields describe the connection, as its sender and its receiver see it. */
     uint64_t number; /* This numbers the sender's latest attempt to connect. */
     bool up;
-    uint64_t accepted;   /* This is the number of the last attempt that the receiver accepted. */
-    uint32_t in_boot;    /* The receiver accepted it in this boot; 0 means that it is closed. */
-    uint64_t nonce; /* The HELLO on the accepted connection had this nonce; 0 means none yet. */
+    uint64_t accepted; /* This is the number of the last attempt that the receiver accepted. */
+    uint32_t in_boot;  /* The receiver accepted it in this boot; 0 means that it is closed. */
+    uint64_t nonce;    /* The HELLO on the accepted connection had this nonce; 0 means none yet. */
     uint64_t last_nonce; /* This copy of the nonce outlasts the connection. */
     char announced[32];
 };
@@ -410,114 +416,123 @@ struct packet
     uint8_t bytes[];
 };
 
+/* Returns the wire from the node @from to the node @to. */
 struct wire *net_wire(struct world *w, uint64_t from, uint64_t to);
+/* Gives each wire its latency and its random stream. */
 void net_init(struct world *w);
+/* Begins a new attempt to connect @n to the node @to. */
 void net_connect(struct node *n, uint64_t to);
+/* Sends a frame on the current connection to @to. It takes ownership of @p. */
 void net_send(struct node *n, uint64_t to, struct packet *p);
 /* Puts the handover messages that the node has passed to send(2) on the wires. */
-void net_collect_notices(struct node *n);
+void net_collect_handovers(struct node *n);
 /* Replays a recorded handover message to the node @to. */
 void net_forge(struct world *w, uint64_t to, uint64_t which);
 /* Closes the connections of a process that has ended, as its kernel would. */
 void net_node_gone(struct node *n);
+/* Creates the simulated channel of a node. */
 int channel_open(struct node *n, const struct rguard_channel_config *config,
                  struct rguard_channel **out);
+/* Tells the replica that its disk may have completions. Call it inside node_enter(). */
 void channel_readable(struct node *n);
+/* Tells the replica that its connection to @peer is up or down. A new one sends HELLO first. */
 void channel_link(struct node *n, uint64_t peer, bool up);
+/* Checks a frame that has arrived, and delivers it or closes the connection. */
 void channel_frame(struct node *n, struct packet *p);
-void channel_notice(struct node *n, const struct packet *p);
+/* Delivers a datagram: a handover message, or a membership query or its reply. */
+void channel_datagram(struct node *n, const struct packet *p);
 /* Writes the names of the node's armed timers into @text. */
 void channel_describe(const struct node *n, char *text, size_t cap);
 
-/* ---- schedule ---------------------------------------------------------------------------------- */
+/* ---- schedule -------------------------------------------------------------------------------- */
 
 /* Each row gives a step's constant, its word in a schedule, and the number of its arguments. The
  * comment above it lists the arguments in brackets. For node*, 0 means whichever node leads at that
  * moment. `restart` is the delay in ms until the supervisor starts the node again. */
-#define STEPS(X)                                                                                   \
-    /* [node*, enum sim_crash, restart] The power fails. */                                        \
-    X(CRASH, "crash", 3)                \
-    /* [node*, n, enum sim_crash, restart] The power fails after n more disk operations. */        \
-    X(CRASH_AT, "crash_at", 4)      \
-    /* [node*, restart] The process is killed. */                                                  \
-    X(KILL, "kill", 2)                                             \
-    /* [node*, restart] The process shuts down cleanly. */                                         \
-    X(STOP, "stop", 2)                                  \
-    /* [node*, ms] The whole machine pauses. */                                                    \
-    X(PAUSE, "pause", 2)                                                     \
-    /* From now on every node has a watchdog. */                                                   \
-    X(WATCH, "watch", 0)                          \
-    /* [node*, ms] Only the loop pauses, so the watchdog notices. */                               \
-    X(HANG, "hang", 2)    \
-    /* [least, most] The term must have risen by this much since the last such step. */            \
-    X(TERM, "term", 2)     \
-    /* [node, 1000000 + ppm] The node's clock runs at this rate. */                                \
-    X(RATE, "rate", 2)                                                   \
-    /* [node*, us] Each disk completion is delayed; 0 0 ends that on all nodes. */                 \
-    X(SLOW, "slow", 2)                     \
-    /* [node*, enum sim_op, enum sim_fault_kind, skip] A later disk operation fails. */            \
-    X(DISK, "disk", 4)                         \
-    /* [node, bytes] The disk has only this much free space; 0 lifts the limit. */                 \
-    X(FULL, "full", 2)                                       \
-    /* [node, random] One bit flips in the log, a snapshot or the metadata. */                     \
-    X(ROT, "rot", 2)                             \
-    /* [node, random] One sector of those files becomes unreadable. */                             \
-    X(UNREADABLE, "unreadable", 2)                       \
-    /* [node, random] Stale blocks will lie behind the end of the log. */                          \
-    X(STALE, "stale", 2)        \
-    /* [from, to] The wire drops everything. */                                                    \
-    X(CUT, "cut", 2)                                                            \
-    /* [from, to] The wire works again; 0 0 means all wires. */                                    \
-    X(HEAL, "heal", 2)                                           \
-    /* [bit set of nodes] The set is cut off from the rest. Bit 0 inverts the leader's bit. */     \
-    X(PARTITION, "partition", 1) \
-    /* [from, to, drop, duplicate, reorder, flip, us] The wire gets these fault rates and this     \
-     * delay; 0 0 means all wires. */                                                              \
-    X(NET, "net", 7)     \
-    /* [node*, kind] The engine has a fault: 0 an overrun, 1 a double free, 2 a forced             \
-     * rollback, 3 a smashed canary, 4 two double frees, 5 one wrong result that the node          \
-     * cannot notice, 6 a wrong result in every entry. */                                          \
-    X(MEMORY, "memory", 2)    \
-    /* [node*, random] One bit of a value flips, and the scrubber must find it. */                 \
-    X(FLIP, "flip", 2)          \
-    /* The leader hands over. */                                                                   \
-    X(HANDOVER, "handover", 0)                                                 \
-    /* [node, which] A recorded handover message is replayed to the node. */                       \
-    X(FORGE, "forge", 2)                           \
-    /* [node] The node is removed, unless it leads; 0 makes the leader remove itself. */           \
-    X(REMOVE, "remove", 1)                   \
-    /* [node] The node is added as a spare and promoted; 0 means the first non-voter. */           \
-    X(ADD, "add", 1)              \
-    /* [ms] Some node must lead after this time, or the run fails. */                              \
-    X(LEADER, "leader", 1)             \
-    /* [node*, us] Each blocking disk call takes this long. */                                     \
-    X(BLOCK, "block", 2)          \
-    /* [node*, role] The node becomes a standby (0), a voter (1) or a spare (2). */                \
-    X(ROLE, "role", 2)                              \
-    /* [us] This much time passes whenever a replica reads its clock. */                           \
-    X(CLOCK, "clock", 1)            \
-    /* [node] The next new leader removes the node as soon as it may. */                           \
-    X(EARLY, "early", 1)        \
-    /* [node*, restart] The node loses its data directory. */                                      \
-    X(EMPTY, "empty", 2)                      \
-    /* [bit set of nodes, restart] All these nodes lose their data directories. */                 \
-    X(LOSE, "lose", 2)                   \
-    /* [node, kind, restart] The node gets the directory of another cluster, which has a           \
-     * cluster id (0) or none (1). */                                                              \
-    X(FOREIGN, "foreign", 3)   \
-    /* [node, restart] An operator cuts the node's damaged log. */                                 \
-    X(CUT_LOG, "cut_log", 2)                \
-    /* [node, release] The node restarts on release 0.1 (1) or on this one (0). */                 \
-    X(RELEASE, "release", 2)       \
-    /* [node*, enum rguard_change_kind, by] The leader calls rguard_members_change(). */           \
-    X(MEMBER, "member", 3)  \
-    /* [node*, enum damage, random, restart] Files are damaged; with restart 0 the node runs       \
-     * on. */                                                                                      \
-    X(DAMAGE, "damage", 4)        \
-    /* [node*] The node asks for a re-sync, as if its state had diverged. */                       \
-    X(RESYNC, "resync", 1)            \
-    /* [node*, on] A shortage of descriptors and memory for the disk begins (1) or ends            \
-     * (0). */                                                                                     \
+#define STEPS(X)                                                                                  \
+    /* [node*, enum sim_crash, restart] The power fails. */                                       \
+    X(CRASH, "crash", 3)                                                                          \
+    /* [node*, n, enum sim_crash, restart] The power fails after n more disk operations. */       \
+    X(CRASH_AT, "crash_at", 4)                                                                    \
+    /* [node*, restart] The process is killed. */                                                 \
+    X(KILL, "kill", 2)                                                                            \
+    /* [node*, restart] The process shuts down cleanly. */                                        \
+    X(STOP, "stop", 2)                                                                            \
+    /* [node*, ms] The whole machine pauses. */                                                   \
+    X(PAUSE, "pause", 2)                                                                          \
+    /* From now on every node has a watchdog. */                                                  \
+    X(WATCH, "watch", 0)                                                                          \
+    /* [node*, ms] Only the loop pauses, so the watchdog notices. */                              \
+    X(HANG, "hang", 2)                                                                            \
+    /* [least, most] The term must have risen by this much since the last such step. */           \
+    X(TERM, "term", 2)                                                                            \
+    /* [node, 1000000 + ppm] The node's clock runs at this rate. */                               \
+    X(RATE, "rate", 2)                                                                            \
+    /* [node*, us] Each disk completion is delayed; 0 0 ends that on all nodes. */                \
+    X(SLOW, "slow", 2)                                                                            \
+    /* [node*, enum sim_op, enum sim_fault_kind, skip] A later disk operation fails. */           \
+    X(DISK, "disk", 4)                                                                            \
+    /* [node, bytes] The disk has only this much free space; 0 lifts the limit. */                \
+    X(FULL, "full", 2)                                                                            \
+    /* [node, random] One bit flips in the log, a snapshot or the metadata. */                    \
+    X(ROT, "rot", 2)                                                                              \
+    /* [node, random] One sector of those files becomes unreadable. */                            \
+    X(UNREADABLE, "unreadable", 2)                                                                \
+    /* [node, random] Stale blocks will lie behind the end of the log. */                         \
+    X(STALE, "stale", 2)                                                                          \
+    /* [from, to] The wire drops everything. */                                                   \
+    X(CUT, "cut", 2)                                                                              \
+    /* [from, to] The wire works again; 0 0 means all wires. */                                   \
+    X(HEAL, "heal", 2)                                                                            \
+    /* [bit set of nodes] The set is cut off from the rest. Bit 0 inverts the leader's bit. */    \
+    X(PARTITION, "partition", 1)                                                                  \
+    /* [from, to, drop, duplicate, reorder, flip, us] The wire gets these fault rates and this */ \
+    /* delay; 0 0 means all wires. */                                                             \
+    X(NET, "net", 7)                                                                              \
+    /* [node*, kind] The engine has a fault: 0 an overrun, 1 a double free, 2 a forced */         \
+    /* rollback, 3 a smashed canary, 4 two double frees, 5 one wrong result that the node */      \
+    /* cannot notice, 6 a wrong result in every entry. */                                         \
+    X(MEMORY, "memory", 2)                                                                        \
+    /* [node*, random] One bit of a value flips, and the scrubber must find it. */                \
+    X(FLIP, "flip", 2)                                                                            \
+    /* The leader hands over. */                                                                  \
+    X(HANDOVER, "handover", 0)                                                                    \
+    /* [node, which] A recorded handover message is replayed to the node. */                      \
+    X(FORGE, "forge", 2)                                                                          \
+    /* [node] The node is removed, unless it leads; 0 makes the leader remove itself. */          \
+    X(REMOVE, "remove", 1)                                                                        \
+    /* [node] The node is added as a spare and promoted; 0 means the first non-voter. */          \
+    X(ADD, "add", 1)                                                                              \
+    /* [ms] Some node must lead after this time, or the run fails. */                             \
+    X(LEADER, "leader", 1)                                                                        \
+    /* [node*, us] Each blocking disk call takes this long. */                                    \
+    X(BLOCK, "block", 2)                                                                          \
+    /* [node*, role] The node becomes a standby (0), a voter (1) or a spare (2). */               \
+    X(ROLE, "role", 2)                                                                            \
+    /* [us] This much time passes whenever a replica reads its clock. */                          \
+    X(CLOCK, "clock", 1)                                                                          \
+    /* [node] The next new leader removes the node as soon as it may. */                          \
+    X(EARLY, "early", 1)                                                                          \
+    /* [node*, restart] The node loses its data directory. */                                     \
+    X(EMPTY, "empty", 2)                                                                          \
+    /* [bit set of nodes, restart] All these nodes lose their data directories. */                \
+    X(LOSE, "lose", 2)                                                                            \
+    /* [node, kind, restart] The node gets the directory of another cluster, which has a */       \
+    /* cluster id (0) or none (1). */                                                             \
+    X(FOREIGN, "foreign", 3)                                                                      \
+    /* [node, restart] An operator cuts the node's damaged log. */                                \
+    X(CUT_LOG, "cut_log", 2)                                                                      \
+    /* [node, release] The node restarts on release 0.1 (1) or on this one (0). */                \
+    X(RELEASE, "release", 2)                                                                      \
+    /* [node*, enum rguard_change_kind, by] The leader calls rguard_members_change(). */          \
+    X(MEMBER, "member", 3)                                                                        \
+    /* [node*, enum damage, random, restart] Files are damaged; with restart 0 the node runs */   \
+    /* on. */                                                                                     \
+    X(DAMAGE, "damage", 4)                                                                        \
+    /* [node*] The node asks for a re-sync, as if its state had diverged. */                      \
+    X(RESYNC, "resync", 1)                                                                        \
+    /* [node*, on] A shortage of descriptors and memory for the disk begins (1) or ends */        \
+    /* (0). */                                                                                    \
     X(LACK, "lack", 2)
 
 enum step_kind {
@@ -542,15 +557,15 @@ struct schedule
     unsigned nodes;
     /* The faults exceed the budget: the cluster may be unavailable, but never unsafe. */
     bool beyond;
-    vtime end;   /* The fault phase ends at this time. */
+    vtime end; /* The fault phase ends at this time. */
     /* These are the snapshot settings, in entries. If threshold is 0, snapshots go by the size of
      * the log, and trailing sets the log's budget in units of 512 bytes. */
     unsigned threshold, trailing;
-    unsigned think_us;        /* A client waits this long, on average, between two operations. */
+    unsigned think_us; /* A client waits this long, on average, between two operations. */
     /* These are the entries between two images (0: no images) and between two digests (0: every
      * 1024). */
     unsigned images, digests;
-    struct step *steps;       /* The steps are sorted by time. */
+    struct step *steps; /* The steps are sorted by time. */
     size_t n, capacity;
 };
 
@@ -560,30 +575,39 @@ void schedule_generate(struct schedule *s, uint64_t seed, unsigned nodes, bool f
 /* Generates a schedule that aims a few faults at one kind of defect (sim_profile.c). Returns -1 if
  * there is no such profile. */
 int schedule_profile(struct schedule *s, const char *profile, uint64_t seed, unsigned nodes);
+/* Prints the name and the purpose of every profile. */
 void profile_list(FILE *to);
+/* Appends a copy of @step, without sorting. */
 void schedule_add(struct schedule *s, const struct step *step);
+/* Sorts the steps by time. */
 void schedule_sort(struct schedule *s);
+/* Frees the steps, and zeroes @s. */
 void schedule_free(struct schedule *s);
+/* Prints @s in the form that schedule_read() parses. */
 void schedule_print(const struct schedule *s, FILE *to);
 /* Parses a schedule. Returns 0, or -1 with the reason in @why. */
 int schedule_read(struct schedule *s, FILE *from, char *why, size_t cap);
 /* Returns true if the arguments of the step @x are in range. */
 bool schedule_sane(const struct schedule *s, const struct step *x);
+/* Writes a step's word and arguments into @text. */
 void step_text(const struct step *s, char *text, size_t cap);
 
-void member_step(struct world *w, struct node *n, const struct step *s);
+/* Runs an `empty`, `lose`, `foreign`, `cut_log` or `release` step. */
+void directory_step(struct world *w, struct node *n, const struct step *s);
 /* Before a boot, does to the directory what release 0.1 would do, if the node runs that. */
-void member_prepare(struct node *n);
+void release_prepare(struct node *n);
 /* Checks, after each event, that a node with another cluster's directory has stayed isolated. */
-void member_foreign(struct node *n);
+void oracle_foreign(struct node *n);
 /* Runs a `watch`, `hang` or `term` step. Returns false for any other step. */
-bool watch_step(struct world *w, struct node *n, const struct step *s);
-void watch_tell(struct node *n);
+bool watchdog_step(struct world *w, struct node *n, const struct step *s);
+/* Sends the node's handover message as its watchdog would, if it has one. */
+void watchdog_fire(struct node *n);
+/* Carries out one step of the schedule. */
 void step_do(struct world *w, const struct step *s);
-void world_mend_engines(struct world *w); /* Restarts every replica that is poisoned. */
-void world_heal(struct world *w);         /* Ends all faults, and starts every node that may run. */
+void world_restart_poisoned(struct world *w); /* Restarts every replica that is poisoned. */
+void world_end_faults(struct world *w); /* Ends all faults, and starts every node that may run. */
 
-/* ---- clients ----------------------------------------------------------------------------------- */
+/* ---- clients --------------------------------------------------------------------------------- */
 
 enum op_kind { OP_SET, OP_GET };
 enum op_state {
@@ -616,15 +640,16 @@ struct client
     uint64_t random;
 };
 
+/* Seeds the clients, and starts those of the fault phase. */
 void clients_start(struct world *w);
-void clients_heal(struct world *w); /* Starts the extra client of the liveness phase. */
+void clients_start_liveness(struct world *w); /* Starts the extra client of the liveness phase. */
 /* Fills @value with what the SET with the id @op writes. Returns its length, at most
  * VALUE_BYTES. */
 size_t client_value(uint64_t op, unsigned key, char *value);
 /* The system under test calls this, inside node_enter(), to complete an operation. */
 void op_done(struct op *op, int status, uint64_t index);
 
-/* ---- oracle ------------------------------------------------------------------------------------ */
+/* ---- oracle ---------------------------------------------------------------------------------- */
 
 struct model_entry
 {
@@ -652,28 +677,33 @@ struct model
         struct model_version *v;
         size_t n, capacity;
     } keys[KEYS];
-    uint64_t *leaders; /* leaders[t] is the leader of term t, or 0. */
-    uint64_t *noticed; /* resigned[t] is that leader once it has sent a handover message. */
+    uint64_t *leaders;  /* leaders[t] is the leader of term t, or 0. */
+    uint64_t *resigned; /* resigned[t] is that leader once it has sent a handover message. */
     size_t n_leaders;
-    uint64_t acked;            /* This is the highest index acknowledged to a client. */
+    uint64_t acked; /* This is the highest index acknowledged to a client. */
     /* logs[i] lists every entry seen at index i, committed or not (sim_matching.c). */
     struct named_entry **logs;
     size_t n_logs;
 };
 
+/* Opens the model's engine. */
 void oracle_init(struct world *w);
 void oracle_node(struct node *n); /* Runs the oracles on a node, after each event at it. */
+/* Checks the entries that the node has newly committed, and extends the model. */
 void oracle_committed(struct node *n);
 /* Checks log matching for the new entries of the node's log, or for @all of them. */
 void oracle_log(struct node *n, bool all);
 /* Records that @leader has really sent a handover message for @term. */
-void oracle_notice(struct world *w, uint64_t leader, uint64_t term);
+void oracle_handover(struct world *w, uint64_t leader, uint64_t term);
 void oracle_memory(struct node *n); /* Compares the bytes in the node's engine with the model. */
-bool oracle_noticed(const struct world *w, uint64_t leader, uint64_t term);
-void oracle_op(struct op *op);    /* Checks an operation that has been answered with success. */
+/* Returns true if @leader has sent a handover message for @term. */
+bool oracle_has_resigned(const struct world *w, uint64_t leader, uint64_t term);
+void oracle_op(struct op *op); /* Checks an operation that has been answered with success. */
 /* Checks that a node that has just started still has its durable state. */
 void oracle_boot(struct node *n);
+/* Records the node's current durable state in n->promise. */
 void oracle_promise(struct node *n);
+/* Makes the final checks of all running nodes, and of the clients' history. */
 void oracle_end(struct world *w);
 /* Judges a process that is ending itself, for the reason in n->why. */
 void oracle_death(struct node *n);
@@ -682,7 +712,7 @@ void oracle_applied(struct node *n, uint64_t index);
 /* Returns true if the node, in any of its boots, has had a wrong digest at the entry @index. */
 bool oracle_was_wrong(const struct node *n, uint64_t index);
 
-/* ---- trace ------------------------------------------------------------------------------------- */
+/* ---- trace ----------------------------------------------------------------------------------- */
 
 struct trace_line
 {
@@ -704,21 +734,25 @@ struct trace
     char note[72]; /* The current event has added this text to its line. */
 };
 
+/* Describes the current event in the trace. The text does not enter the digest. */
 void trace_note(struct world *w, const char *fmt, ...) __attribute__((format(printf, 2, 3)));
+/* Adds an event that has just been handled to the digest and the trace. */
 void trace_event(struct world *w, const struct event *e);
+/* Prints the last @lines events, with one column for each node. */
 void trace_strip(struct world *w, FILE *to, size_t lines);
+/* Prints the state of the nodes and wires, and the kinds of event that are still queued. */
 void trace_pending(struct world *w, FILE *to);
 
-/* ---- the world --------------------------------------------------------------------------------- */
+/* ---- the world ------------------------------------------------------------------------------- */
 
 enum outcome { RUN_OK = 0, RUN_CRASH = 127, RUN_LIVENESS = 128, RUN_SAFETY = 129 };
 
 struct counters
 {
-    uint64_t frames, dropped, flipped, notices, crashes, deaths, boots, refused, broken, acked,
+    uint64_t frames, dropped, flipped, handovers, crashes, deaths, boots, refused, broken, acked,
         reads, unknown, elections, rewinds, reloads, installs, changes, forged, unavailable;
-    uint64_t virtual_ms, healing_ms;
-    uint64_t excused, excuses[EXCUSE_KINDS]; /* A run counts once, for any and for each. */
+    uint64_t virtual_ms, liveness_ms;
+    uint64_t excused, excuses[EXCUSE_KINDS]; /* Each is 0 or 1 in one run. */
 };
 
 struct world
@@ -733,8 +767,8 @@ struct world
     unsigned n;
     struct node nodes[MAX_NODES];
     struct wire wires[MAX_NODES][MAX_NODES];
-    bool watched;
-    uint64_t marked_term;
+    bool watched;                /* The nodes have watchdogs. */
+    uint64_t marked_term;        /* The last `term` step has seen this term. */
     struct packet *captured[32]; /* These handover messages are kept for replay. */
     unsigned n_captured;
 
@@ -751,7 +785,7 @@ struct world
     sigjmp_buf landing;
     enum death death;
 
-    bool healing;         /* The faults have ended, and the cluster must converge. */
+    bool liveness_phase;  /* The faults have ended, and the cluster must converge. */
     bool changing;        /* A membership change is under way. */
     bool lost;            /* More directories were lost than the cluster can tolerate. */
     bool empty_majority;  /* A majority has been empty, and may bootstrap a second cluster. */
@@ -773,11 +807,13 @@ void world_run(struct world *w, const struct schedule *s, const struct system *s
 /* Ends the run because a property does not hold. Only the first failure is kept. */
 void world_fail(struct world *w, enum outcome outcome, const char *fmt, ...)
     __attribute__((format(printf, 3, 4)));
+/* Returns the node with this id, or NULL. */
 struct node *world_node(struct world *w, uint64_t id);
 struct node *world_leader(struct world *w); /* Returns the leader of the highest term, or NULL. */
-void *world_grab(size_t n, size_t size); /* Allocates zeroed memory, and aborts if there is none. */
+void *world_calloc(size_t n,
+                   size_t size); /* Allocates zeroed memory, and aborts if there is none. */
 
-/* ---- a run in a process of its own ------------------------------------------------------------- */
+/* ---- a run in a process of its own ----------------------------------------------------------- */
 
 #define RUN_SECONDS 120u /* A run that takes more real time than this counts as hung. */
 
@@ -803,15 +839,18 @@ struct run_options
 /* Allocates @n results that are shared with child processes. Returns NULL and sets errno on
  * failure. */
 struct result *run_results(size_t n);
+/* Forks a child that runs @s and fills in @out. Returns its pid, or -1. */
 pid_t run_launch(const struct schedule *s, const struct run_options *o, struct result *out);
 /* Records a crash or a hang in @r if the child, with this wait status, did not finish its run. */
 void run_judge(struct result *r, int status);
 /* Waits for a child like waitpid(). Returns 0 if SIGINT or SIGTERM comes first. */
 pid_t run_ended(pid_t pid, int *status);
+/* Kills the child and waits for it. */
 void run_kill(pid_t pid);
 /* Waits for the child and judges its run. Returns false if it never ran, or after an interrupt,
  * which kills it and sets r->interrupted. */
 bool run_wait(pid_t pid, struct result *r);
+/* Returns the word for @outcome in a report. */
 const char *outcome_name(enum outcome outcome);
 
 /* Removes from @s what is not needed for @failure, for at most @seconds or until an interrupt. The
@@ -822,6 +861,7 @@ bool schedule_shrink(struct schedule *s, const struct run_options *o, const stru
 
 /* Returns the entry @index of libraft's log in memory, or NULL if it is not there. */
 const struct raft_entry *log_entry(const struct raft *r, uint64_t index);
+/* Returns the last index of libraft's log in memory. */
 uint64_t log_last(const struct raft *r);
 
 /* ---- disk repair
@@ -841,17 +881,21 @@ enum damage {
     DAMAGE_END /* The newest segment is deleted, or is cut or zeroed from a batch on, at random. */
 };
 
-void heal_damage(struct node *n, const struct step *s);
+/* Runs a `damage` step. */
+void step_damage(struct node *n, const struct step *s);
 /* Returns true while the node's process runs a repair or a re-sync, before libraft has started. */
-bool node_heals(const struct node *n);
-void heal_begins(struct node *n);
+bool node_is_repairing(const struct node *n);
+/* Notes that the node has begun a repair, and perhaps plans a power failure in it. */
+void repair_begins(struct node *n);
 /* Checks every outgoing frame for a second re-sync grant. Returns true for a frame that a repairing
  * node may send although it acknowledges nothing. */
-bool heal_may_send(struct node *n, uint64_t to, uint16_t type, const struct iovec *iov);
-void heal_gives_up(struct node *n, bool forgetful);
+bool repair_may_send(struct node *n, uint64_t to, uint16_t type, const struct iovec *iov);
+/* Checks that the node may discard its log now. @forgetful says that it has lost term and vote
+ * too. */
+void repair_discards_log(struct node *n, bool lost_vote);
 /* Tells whether @n lacks only snapshots, and a running peer has a log that reaches as far. */
-bool heal_needs_no_leader(const struct node *n);
+bool repair_needs_no_leader(const struct node *n);
 /* Removes from the node's promise the entries that it was allowed to discard. */
-void heal_excuse(struct node *n);
+void repair_adjust_promise(struct node *n);
 
 #endif

@@ -20,9 +20,9 @@ static struct bare *sut(const struct node *n)
 
 /* Ends a loop step, once libraft has returned: it submits the queued writes, and ends the process
  * if libraft has become unavailable. */
-static void turn_end(struct bare *b)
+static void end_loop_step(struct bare *b)
 {
-    bare_disk_turn(b);
+    bare_disk_process(b);
     rguard__answer_requests(&b->raft);
     if (b->started && !b->closing && b->raft.state == RAFT_UNAVAILABLE) {
         snprintf(b->n->why, sizeof b->n->why, "libraft is unavailable: %.200s", b->raft.errmsg);
@@ -30,7 +30,7 @@ static void turn_end(struct bare *b)
     }
 }
 
-/* ---- the state machine ------------------------------------------------------------------------- */
+/* ---- the state machine ----------------------------------------------------------------------- */
 
 static int fsm_apply(struct raft_fsm *fsm, const struct raft_buffer *buf, void **result)
 {
@@ -64,7 +64,7 @@ static int fsm_restore(struct raft_fsm *fsm, struct raft_buffer *buf)
     return rv == 0 ? 0 : RAFT_INVALID;
 }
 
-/* ---- raft_io: the loop's part ------------------------------------------------------------------ */
+/* ---- raft_io: the loop's part ---------------------------------------------------------------- */
 
 static int io_init(struct raft_io *io, raft_id id, const char *address)
 {
@@ -122,7 +122,7 @@ static int io_recover(struct raft_io *io, const struct raft_configuration *conf)
     return RAFT_INVALID;
 }
 
-/* ---- the loop ---------------------------------------------------------------------------------- */
+/* ---- the loop -------------------------------------------------------------------------------- */
 
 static void on_timer(void *user, enum rguard_timer which)
 {
@@ -136,21 +136,21 @@ static void on_timer(void *user, enum rguard_timer which)
     } else {
         bare_net_flush(b);
     }
-    turn_end(b);
+    end_loop_step(b);
 }
 
 static void on_readable(void *user)
 {
-    turn_end(user);
+    end_loop_step(user);
 }
 
 static void on_frame(void *user, uint64_t peer, uint16_t type, const uint8_t *body, size_t len)
 {
     bare_net_frame(user, peer, type, body, len);
-    turn_end(user);
+    end_loop_step(user);
 }
 
-static void on_notice(void *user, const uint8_t *bytes, size_t len)
+static void on_handover(void *user, const uint8_t *bytes, size_t len)
 {
     (void)user; /* Stock libraft has no handover messages. */
     (void)bytes;
@@ -186,7 +186,7 @@ static int open_channel(struct bare *b)
         .max_snapshot = (size_t)64 << 20,
         .events = {.user = b,
                    .frame = on_frame,
-                   .handover = on_notice,
+                   .handover = on_handover,
                    .link = on_link,
                    .timer = on_timer,
                    .readable = on_readable}};
@@ -230,7 +230,7 @@ static int start(struct bare *b, bool fresh)
 
 static int bare_boot(struct node *n)
 {
-    struct bare *b = world_grab(1, sizeof *b);
+    struct bare *b = world_calloc(1, sizeof *b);
     bool fresh = false;
     n->sut = b;
     b->n = n;
@@ -267,7 +267,7 @@ static int bare_boot(struct node *n)
     }
     b->started = true;
     n->raft = &b->raft;
-    bare_disk_turn(b);
+    bare_disk_process(b);
     return 0;
 }
 
@@ -322,7 +322,7 @@ static void on_applied(struct raft_apply *req, int status, void *result)
 static int bare_propose(struct node *n, struct op *op, const void *cmd, size_t len)
 {
     struct bare *b = sut(n);
-    struct write *x = world_grab(1, sizeof *x);
+    struct write *x = world_calloc(1, sizeof *x);
     struct raft_buffer buf = {raft_malloc(len), len};
     if (b->closing) {
         return RGUARD_ENOTLEADER;
@@ -330,7 +330,7 @@ static int bare_propose(struct node *n, struct op *op, const void *cmd, size_t l
     memcpy(buf.base, cmd, len);
     x->op = op;
     int rv = raft_apply(&b->raft, &x->req, &buf, 1, on_applied);
-    turn_end(b);
+    end_loop_step(b);
     return rv == 0 ? 0 : refused(rv);
 }
 
@@ -344,13 +344,13 @@ static void on_barrier(struct raft_barrier *req, int status)
 static int bare_read(struct node *n, struct op *op)
 {
     struct bare *b = sut(n);
-    struct read *x = world_grab(1, sizeof *x);
+    struct read *x = world_calloc(1, sizeof *x);
     if (b->closing) {
         return RGUARD_ENOTLEADER;
     }
     x->op = op;
     int rv = raft_barrier(&b->raft, &x->req, on_barrier);
-    turn_end(b);
+    end_loop_step(b);
     return rv == 0 ? 0 : refused(rv);
 }
 
@@ -371,7 +371,7 @@ static int bare_handover(struct node *n)
     if (rv != 0) {
         b->transferring = false;
     }
-    turn_end(b);
+    end_loop_step(b);
     return rv == 0 ? 0 : refused(rv);
 }
 

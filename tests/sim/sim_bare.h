@@ -59,14 +59,17 @@ static inline struct bare *bare_of(const struct raft_io *io)
     return io->impl;
 }
 
+/* Mounts the disk and reads term and vote. *@fresh is true if nothing was ever stored. */
 int bare_disk_open(struct bare *b, bool *fresh);
 void bare_disk_io(struct raft_io *io); /* Sets the storage functions of @io. */
 /* Runs the disk's completions, and then starts the next write. */
-void bare_disk_turn(struct bare *b);
+void bare_disk_process(struct bare *b);
+/* Waits for all queued writes, and unmounts the disk. */
 void bare_disk_close(struct bare *b);
 void bare_net_io(struct raft_io *io); /* Sets the send function of @io. */
 /* Fails the callbacks of the messages that could not be sent. */
 void bare_net_flush(struct bare *b);
+/* Decodes a frame, and passes the message to libraft. */
 void bare_net_frame(void *user, uint64_t peer, uint16_t type, const uint8_t *body, size_t len);
 
 #endif

@@ -45,7 +45,7 @@ static size_t padded(size_t len)
     return (len + BLOCK - 1) / BLOCK * BLOCK;
 }
 
-/* ---- records ----------------------------------------------------------------------------------- */
+/* ---- records --------------------------------------------------------------------------------- */
 
 static size_t payload_bytes(const struct bare_job *j)
 {
@@ -178,7 +178,7 @@ static void submit(struct bare *b)
     }
 }
 
-void bare_disk_turn(struct bare *b)
+void bare_disk_process(struct bare *b)
 {
     struct bare_disk *d = &b->disk;
     if (d->log != NULL) {
@@ -189,7 +189,7 @@ void bare_disk_turn(struct bare *b)
 
 static struct bare_job *enqueue(struct bare *b, uint32_t type, uint64_t index)
 {
-    struct bare_job *j = world_grab(1, sizeof *j);
+    struct bare_job *j = world_calloc(1, sizeof *j);
     j->b = b;
     j->type = type;
     j->index = index;
@@ -217,7 +217,7 @@ static int io_truncate(struct raft_io *io, raft_index index)
     return 0;
 }
 
-/* ---- term and vote ----------------------------------------------------------------------------- */
+/* ---- term and vote --------------------------------------------------------------------------- */
 
 static int meta_write(struct bare *b, uint64_t term, uint64_t vote)
 {
@@ -258,7 +258,7 @@ static int meta_read(struct bare_disk *d, unsigned which)
     return n < 0 ? (int)n : 0;
 }
 
-/* ---- opening ----------------------------------------------------------------------------------- */
+/* ---- opening --------------------------------------------------------------------------------- */
 
 /* This struct holds the entries that were read from the journal. */
 struct loaded
@@ -410,7 +410,7 @@ static int io_bootstrap(struct raft_io *io, const struct raft_configuration *con
     return rv;
 }
 
-/* ---- snapshots --------------------------------------------------------------------------------- */
+/* ---- snapshots ------------------------------------------------------------------------------- */
 
 struct put
 {
@@ -429,8 +429,8 @@ static void put_work(void *user)
     struct put *p = user;
     const struct raft_snapshot *s = p->s;
     size_t conf = rguard__conf_size(&s->configuration);
-    uint8_t *head = world_grab(1, 32 + conf), *at = head;
-    struct iovec *iov = world_grab(s->n_bufs + 1u, sizeof *iov);
+    uint8_t *head = world_calloc(1, 32 + conf), *at = head;
+    struct iovec *iov = world_calloc(s->n_bufs + 1u, sizeof *iov);
     char name[64];
     at = rguard__put64(at, s->index);
     at = rguard__put64(at, s->term);
@@ -458,14 +458,14 @@ static void put_done(void *user)
         j->req = p.req;
         j->put_cb = p.cb;
     }
-    bare_disk_turn(p.b);
+    bare_disk_process(p.b);
 }
 
 static int io_snapshot_put(struct raft_io *io, unsigned trailing, struct raft_io_snapshot_put *req,
                            const struct raft_snapshot *snapshot, raft_io_snapshot_put_cb cb)
 {
     struct bare *b = bare_of(io);
-    struct put *p = world_grab(1, sizeof *p);
+    struct put *p = world_calloc(1, sizeof *p);
     *p = (struct put){b, req, snapshot, trailing, cb, 0};
     return b->channel->ops->work(b->channel, put_work, put_done, p);
 }
@@ -530,19 +530,19 @@ static void get_done(void *user)
     struct get g = *(struct get *)user;
     free(user);
     g.cb(g.req, g.s, g.status == 0 && g.s != NULL ? 0 : RAFT_IOERR);
-    bare_disk_turn(g.b);
+    bare_disk_process(g.b);
 }
 
 static int io_snapshot_get(struct raft_io *io, struct raft_io_snapshot_get *req,
                            raft_io_snapshot_get_cb cb)
 {
     struct bare *b = bare_of(io);
-    struct get *g = world_grab(1, sizeof *g);
+    struct get *g = world_calloc(1, sizeof *g);
     *g = (struct get){b, req, cb, NULL, 0};
     return b->channel->ops->work(b->channel, get_work, get_done, g);
 }
 
-/* ---- load -------------------------------------------------------------------------------------- */
+/* ---- load ------------------------------------------------------------------------------------ */
 
 static void drop_first(struct loaded *l, size_t n)
 {

@@ -27,7 +27,7 @@ static void sent(void *user, int status)
     struct bare_send *s = user;
     struct bare *b = s->b;
     finish(s, status);
-    bare_disk_turn(b);
+    bare_disk_process(b);
 }
 
 void bare_net_flush(struct bare *b)
@@ -49,7 +49,7 @@ static int encode(struct bare *b, const struct raft_message *m)
     }
     b->out.len = 24;
     if (b->out.cap < b->out.len) {
-        b->out.bytes = world_grab(1, b->out.len);
+        b->out.bytes = world_calloc(1, b->out.len);
         b->out.cap = b->out.len;
     }
     rguard__put64(rguard__put64(rguard__put64(b->out.bytes, t->term), t->last_log_index),
@@ -61,7 +61,7 @@ static int io_send(struct raft_io *io, struct raft_io_send *req, const struct ra
                    raft_io_send_cb cb)
 {
     struct bare *b = bare_of(io);
-    struct bare_send *s = world_grab(1, sizeof *s);
+    struct bare_send *s = world_calloc(1, sizeof *s);
     *s = (struct bare_send){NULL, b, req, cb};
     int rv = encode(b, m);
     struct iovec iov[2] = {{b->out.bytes, b->out.len}};
@@ -103,7 +103,7 @@ void bare_net_frame(void *user, uint64_t peer, uint16_t type, const uint8_t *bod
     m.server_id = peer;
     m.server_address = world_node(b->n->w, peer)->address;
     b->recv_cb(&b->io, &m);
-    bare_disk_turn(b);
+    bare_disk_process(b);
 }
 
 void bare_net_io(struct raft_io *io)

@@ -21,7 +21,7 @@ struct channel
     bool old; /* This end plays release 0.1. */
     uint64_t cluster;
     /* Frames to a peer carry the cluster id on the connection with this number. */
-    uint64_t kin[MAX_NODES + 1];
+    uint64_t same_cluster[MAX_NODES + 1];
     bool started, closing;
     /* Each timer is due at this time, or is disarmed if that is 0. */
     vtime armed[RGUARD_TIMER_COUNT];
@@ -53,10 +53,10 @@ struct work
     void *user;
 };
 
-void net_send_alone(struct node *n, uint64_t to, struct packet *p);
+void net_send_datagram(struct node *n, uint64_t to, struct packet *p);
 void net_forget(struct node *n, uint64_t peer);
 void net_reject(struct node *n, uint64_t from);
-int net_notice_fd(struct node *n, uint64_t to);
+int net_handover_fd(struct node *n, uint64_t to);
 
 static struct channel *channel_of(struct rguard_channel *c)
 {
@@ -79,20 +79,21 @@ static uint64_t nonce_of(const struct channel *c)
     return c->cfg.nonce | c->old;
 }
 
-/* ---- sending ----------------------------------------------------------------------------------- */
+/* ---- sending --------------------------------------------------------------------------------- */
 
 static int send_frame(struct channel *c, uint64_t to, uint16_t type, const struct iovec *iov, int n,
                       size_t len)
 {
-    struct packet *p = world_grab(1, sizeof *p + RGUARD_FRAME_HEAD + len);
+    struct packet *p = world_calloc(1, sizeof *p + RGUARD_FRAME_HEAD + len);
     uint8_t *at = p->bytes + RGUARD_FRAME_HEAD;
-    bool kin = c->kin[to] != 0 && c->kin[to] == net_wire(c->n->w, c->cfg.id, to)->number;
+    bool same_cluster =
+        c->same_cluster[to] != 0 && c->same_cluster[to] == net_wire(c->n->w, c->cfg.id, to)->number;
     struct rguard_frame frame = {.type = type,
                                  .from = c->cfg.id,
                                  .to = to,
                                  .nonce = nonce_of(c),
                                  .len = len,
-                                 .cluster = kin ? c->cluster : 0};
+                                 .cluster = same_cluster ? c->cluster : 0};
     for (int i = 0; i < n; i++) {
         if (iov[i].iov_len > 0) {
             memcpy(at, iov[i].iov_base, iov[i].iov_len);
@@ -120,7 +121,7 @@ static int c_send(struct rguard_channel *base, uint64_t to, uint16_t type, const
     if (c->old && is_unknown_to_it(type, len)) {
         return 0;
     }
-    if (!heal_may_send(c->n, to, type, iov) && !w->system->may_ack(c->n)) {
+    if (!repair_may_send(c->n, to, type, iov) && !w->system->may_ack(c->n)) {
         world_fail(w, RUN_SAFETY, "node %u is %s and sends a message of type %u",
                    (unsigned)c->cfg.id, w->system->state(c->n), type);
     }
@@ -129,7 +130,7 @@ static int c_send(struct rguard_channel *base, uint64_t to, uint16_t type, const
     }
     send_frame(c, to, type, iov, n, len);
     if (fn != NULL) {
-        struct sent *s = world_grab(1, sizeof *s);
+        struct sent *s = world_calloc(1, sizeof *s);
         *s = (struct sent){NULL, to, net_wire(w, c->cfg.id, to)->number, fn, user};
         c->pending++;
         if (c->sent == NULL) { /* One event completes all sends of a loop step. */
@@ -142,7 +143,7 @@ static int c_send(struct rguard_channel *base, uint64_t to, uint16_t type, const
     return 0;
 }
 
-static void sent_turn(struct node *n, void *arg)
+static void sent_in_node(struct node *n, void *arg)
 {
     struct channel *c = arg;
     struct sent *s = c->sent;
@@ -161,13 +162,13 @@ static void sent_turn(struct node *n, void *arg)
 void on_sent(struct world *w, struct event *e)
 {
     (void)w;
-    node_enter(e->node, sent_turn, e->p);
+    node_enter(e->node, sent_in_node, e->p);
     e->p = NULL;
 }
 
-/* ---- receiving --------------------------------------------------------------------------------- */
+/* ---- receiving ------------------------------------------------------------------------------- */
 
-static void frame_turn(struct node *n, void *arg)
+static void frame_in_node(struct node *n, void *arg)
 {
     const struct rguard_frame *f = arg;
     const struct rguard_channel_events *e = &n->channel->cfg.events;
@@ -253,36 +254,36 @@ void channel_frame(struct node *n, struct packet *p)
         reject(n, p, "against its HELLO");
     } else if (!c->old || !is_unknown_to_it(f.type, f.len)) {
         describe(n->w, &f);
-        node_enter(n, frame_turn, &f);
+        node_enter(n, frame_in_node, &f);
     }
 }
 
 /* Membership queries travel as datagrams, which is less reliable than the real connection. They are
  * encoded as frames to get a checksum. */
-enum { ENQUIRY = 100, ANSWER };
+enum { QUERY = 100, ANSWER };
 
-static void send_alone(struct channel *c, uint64_t to, uint16_t type, const void *body, size_t len)
+static void send_datagram(struct channel *c, uint64_t to, uint16_t type, const void *body,
+                          size_t len)
 {
-    struct packet *p = world_grab(1, sizeof *p + RGUARD_FRAME_HEAD + len);
+    struct packet *p = world_calloc(1, sizeof *p + RGUARD_FRAME_HEAD + len);
     memcpy(p->bytes + RGUARD_FRAME_HEAD, body, len);
     rguard__frame_seal(
         p->bytes, &(struct rguard_frame){.type = type, .from = c->cfg.id, .to = to, .len = len});
     p->len = RGUARD_FRAME_HEAD + len;
-    net_send_alone(c->n, to, p);
+    net_send_datagram(c->n, to, p);
 }
 
-static void c_enquire(struct rguard_channel *base, const char *address, const void *body,
-                      size_t len)
+static void c_query(struct rguard_channel *base, const char *address, const void *body, size_t len)
 {
     struct channel *c = channel_of(base);
     for (uint64_t id = 1; id <= c->n->w->n && !c->old; id++) {
         if (strcmp(address, world_node(c->n->w, id)->address) == 0) {
-            send_alone(c, id, ENQUIRY, body, len);
+            send_datagram(c, id, QUERY, body, len);
         }
     }
 }
 
-static void notice_turn(struct node *n, void *arg)
+static void datagram_in_node(struct node *n, void *arg)
 {
     const struct packet *p = arg;
     struct channel *c = n->channel;
@@ -296,18 +297,18 @@ static void notice_turn(struct node *n, void *arg)
         e->answer(e->user, f.from, f.body, f.len);
     } else {
         size_t len = e->query(e->user, f.from, f.body, f.len, answer);
-        send_alone(c, f.from, ANSWER, answer, len);
+        send_datagram(c, f.from, ANSWER, answer, len);
     }
 }
 
-void channel_notice(struct node *n, const struct packet *p)
+void channel_datagram(struct node *n, const struct packet *p)
 {
     if (!n->channel->closing) {
-        node_enter(n, notice_turn, (void *)(uintptr_t)p);
+        node_enter(n, datagram_in_node, (void *)(uintptr_t)p);
     }
 }
 
-static void link_turn(struct node *n, void *arg)
+static void link_in_node(struct node *n, void *arg)
 {
     const struct rguard_channel_events *e = &n->channel->cfg.events;
     const uint64_t *v = arg;
@@ -326,7 +327,7 @@ void channel_link(struct node *n, uint64_t peer, bool up)
         struct iovec iov = {(void *)(uintptr_t)announce, strlen(announce)};
         send_frame(c, peer, RGUARD_FRAME_HELLO, &iov, 1, iov.iov_len);
     }
-    node_enter(n, link_turn, v);
+    node_enter(n, link_in_node, v);
 }
 
 void channel_readable(struct node *n)
@@ -336,9 +337,9 @@ void channel_readable(struct node *n)
     }
 }
 
-/* ---- timers, clock, work ----------------------------------------------------------------------- */
+/* ---- timers, clock, work --------------------------------------------------------------------- */
 
-static void timer_turn(struct node *n, void *arg)
+static void timer_in_node(struct node *n, void *arg)
 {
     const struct rguard_channel_events *e = &n->channel->cfg.events;
     e->timer(e->user, *(enum rguard_timer *)arg);
@@ -366,7 +367,7 @@ void on_timer(struct world *w, struct event *e)
     } else if (c->armed[which] != 0) {
         e->seq = 1;
         c->armed[which] = 0;
-        node_enter(e->node, timer_turn, &which);
+        node_enter(e->node, timer_in_node, &which);
     }
 }
 
@@ -413,7 +414,7 @@ static int c_work(struct rguard_channel *base, void (*work)(void *user), void (*
                   void *user)
 {
     struct channel *c = channel_of(base);
-    struct work *x = world_grab(1, sizeof *x);
+    struct work *x = world_calloc(1, sizeof *x);
     *x = (struct work){c, work, done, user};
     c->pending++;
     vtime takes = 200 * US + sim_below(&c->n->disk_random, 4 * MS);
@@ -421,14 +422,14 @@ static int c_work(struct rguard_channel *base, void (*work)(void *user), void (*
     return 0;
 }
 
-static void work_turn(struct node *n, void *arg)
+static void work_in_node(struct node *n, void *arg)
 {
     const struct work *x = arg;
     x->work(x->user);
     n->busy = 0; /* A worker thread has waited for the disk, not the loop. */
 }
 
-static void done_turn(struct node *n, void *arg)
+static void done_in_node(struct node *n, void *arg)
 {
     const struct work *x = arg;
     (void)n;
@@ -439,7 +440,7 @@ void on_work(struct world *w, struct event *e)
 {
     struct work *x = e->p;
     if (e->c == 0) {
-        if (node_enter(e->node, work_turn, x)) {
+        if (node_enter(e->node, work_in_node, x)) {
             struct event *next = world_at(w, w->now + 20 * US, EV_WORK, e->node);
             next->p = x;
             next->c = 1;
@@ -447,12 +448,12 @@ void on_work(struct world *w, struct event *e)
         return;
     }
     x->c->pending--;
-    node_enter(e->node, done_turn, x);
+    node_enter(e->node, done_in_node, x);
     free(x);
     e->p = NULL;
 }
 
-/* ---- the rest ---------------------------------------------------------------------------------- */
+/* ---- the rest -------------------------------------------------------------------------------- */
 
 static int c_start(struct rguard_channel *base)
 {
@@ -502,7 +503,7 @@ static void c_cluster(struct rguard_channel *base, uint64_t id, uint64_t peer)
     struct channel *c = channel_of(base);
     c->cluster = id;
     if (peer >= 1 && peer <= MAX_NODES && net_wire(c->n->w, c->cfg.id, peer)->up) {
-        c->kin[peer] = net_wire(c->n->w, c->cfg.id, peer)->number;
+        c->same_cluster[peer] = net_wire(c->n->w, c->cfg.id, peer)->number;
     }
 }
 
@@ -515,8 +516,8 @@ static uint64_t c_nonce(struct rguard_channel *base, uint64_t id)
 
 /* Checks the nonce of a handover message against the peer's last one, because the end of the
  * connection may overtake the message. */
-static bool c_notice_is_from(struct rguard_channel *base, uint64_t id, uint64_t nonce,
-                             const uint8_t *head, const uint8_t *code)
+static bool c_handover_is_from(struct rguard_channel *base, uint64_t id, uint64_t nonce,
+                               const uint8_t *head, const uint8_t *code)
 {
     struct channel *c = channel_of(base);
     (void)head;
@@ -549,10 +550,10 @@ static uint64_t c_bad_frames(struct rguard_channel *base)
     return channel_of(base)->bad_frames;
 }
 
-static int c_notice_fd(struct rguard_channel *base, uint64_t id)
+static int c_handover_fd(struct rguard_channel *base, uint64_t id)
 {
     struct channel *c = channel_of(base);
-    return id >= 1 && id <= c->n->w->n && c->peers[id] ? net_notice_fd(c->n, id) : -1;
+    return id >= 1 && id <= c->n->w->n && c->peers[id] ? net_handover_fd(c->n, id) : -1;
 }
 
 static void c_close(struct rguard_channel *base, void (*closed)(void *user), void *user)
@@ -564,7 +565,7 @@ static void c_close(struct rguard_channel *base, void (*closed)(void *user), voi
     world_at(c->n->w, c->n->w->now + 50 * US, EV_CLOSED, c->n)->p = c;
 }
 
-static void closed_turn(struct node *n, void *arg)
+static void closed_in_node(struct node *n, void *arg)
 {
     struct channel *c = arg;
     (void)n;
@@ -582,7 +583,7 @@ void on_closed(struct world *w, struct event *e)
         return;
     }
     e->node->channel = NULL;
-    node_enter(e->node, closed_turn, c);
+    node_enter(e->node, closed_in_node, c);
     e->p = NULL;
 }
 
@@ -591,15 +592,15 @@ static const struct rguard_channel_ops ops = {
     .peer = c_peer,
     .forget = c_forget,
     .check = c_check,
-    .query = c_enquire,
+    .query = c_query,
     .send = c_send,
     .cluster = c_cluster,
     .nonce = c_nonce,
     .announced = c_announced,
     .connected = c_connected,
     .bad_frames = c_bad_frames,
-    .handover_fd = c_notice_fd,
-    .handover_is_from = c_notice_is_from,
+    .handover_fd = c_handover_fd,
+    .handover_is_from = c_handover_is_from,
     .arm = c_arm,
     .disarm = c_disarm,
     .now_ms = c_now_ms,
@@ -612,7 +613,7 @@ static const struct rguard_channel_ops ops = {
 int channel_open(struct node *n, const struct rguard_channel_config *config,
                  struct rguard_channel **out)
 {
-    struct channel *c = world_grab(1, sizeof *c);
+    struct channel *c = world_calloc(1, sizeof *c);
     c->base.ops = &ops;
     c->n = n;
     c->old = n->old;

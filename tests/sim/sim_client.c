@@ -9,7 +9,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-#define PATIENCE (400 * MS)
+#define CLIENT_TIMEOUT (400 * MS)
 
 static void schedule_client(struct world *w, unsigned client, vtime at, uint64_t op)
 {
@@ -30,17 +30,17 @@ void clients_start(struct world *w)
     }
 }
 
-void clients_heal(struct world *w)
+void clients_start_liveness(struct world *w)
 {
     schedule_client(w, CLIENTS, w->now + 100 * MS, 0);
 }
 
-/* ---- asking ------------------------------------------------------------------------------------ */
+/* ---- asking ---------------------------------------------------------------------------------- */
 
 static struct op *new_op(struct world *w, unsigned client)
 {
     struct client *c = &w->clients[client];
-    struct op *op = world_grab(1, sizeof *op);
+    struct op *op = world_calloc(1, sizeof *op);
     if (w->n_history == w->history_capacity) {
         w->history_capacity = w->history_capacity == 0 ? 512 : 2 * w->history_capacity;
         w->history = realloc(w->history, w->history_capacity * sizeof(struct op *));
@@ -66,7 +66,7 @@ static void ask(struct world *w, unsigned client)
     vtime way = 50 * US + sim_below(&c->random, 200 * US);
     c->waits = op;
     world_at(w, w->now + way, EV_CALL, op->node)->p = op;
-    schedule_client(w, client, w->now + PATIENCE, op->id);
+    schedule_client(w, client, w->now + CLIENT_TIMEOUT, op->id);
 }
 
 void on_client(struct world *w, struct event *e)
@@ -85,7 +85,7 @@ void on_client(struct world *w, struct event *e)
         c->waits = NULL;
         c->target = c->target % w->n + 1;
     }
-    if ((e->a < CLIENTS) != w->healing && w->last_ok == NULL) {
+    if ((e->a < CLIENTS) != w->liveness_phase && w->last_ok == NULL) {
         ask(w, (unsigned)e->a);
     }
 }
@@ -119,7 +119,7 @@ static int propose(struct node *n, struct op *op)
     int key_len = snprintf(key, sizeof key, "k%u", op->key);
     const struct kv_slice args[2] = {{key, (size_t)key_len}, {value, len}};
     size_t size = kv_command_size(args, 2);
-    void *cmd = world_grab(1, size);
+    void *cmd = world_calloc(1, size);
     kv_command_encode(cmd, KV_OP_SET, args, 2);
     int rv = n->w->system->propose(n, op, cmd, size);
     free(cmd);
@@ -136,7 +136,7 @@ static void reply(struct op *op, struct node *n)
     e->p = op;
 }
 
-static void call_turn(struct node *n, void *arg)
+static void call_in_node(struct node *n, void *arg)
 {
     struct op *op = arg;
     op->hint = n->w->system->leader(n);
@@ -164,10 +164,10 @@ void on_call(struct world *w, struct event *e)
     }
     trace_note(w, "%s k%u op %llu", op->kind == OP_SET ? "SET" : "GET", op->key,
                (unsigned long long)op->id);
-    node_enter(n, call_turn, op);
+    node_enter(n, call_in_node, op);
 }
 
-/* ---- answers ----------------------------------------------------------------------------------- */
+/* ---- answers --------------------------------------------------------------------------------- */
 
 void op_done(struct op *op, int status, uint64_t index)
 {

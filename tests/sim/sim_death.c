@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Judges a process that ends itself.
+/* This oracle judges a process that ends itself.
  *
  * The supervisor starts such a process again, so no other oracle would notice a replica that ends
  * for nothing. An end is accepted only if the table below has the reason that the replica gives,
@@ -16,7 +16,7 @@ static bool cannot_write(const struct node *n)
 /* A running log survives a shortage of descriptors. A re-sync, which opens a new log, cannot. */
 static bool log_failed(const struct node *n)
 {
-    return n->failed.io || (n->failed.lack && n->heal.unjudged);
+    return n->failed.io || (n->failed.lack && n->repair.unjudged);
 }
 
 static bool disk_was_full(const struct node *n)
@@ -33,7 +33,7 @@ static bool cannot_start(const struct node *n)
 
 static bool cannot_read(const struct node *n)
 {
-    return n->failed.io || n->failed.lack || n->hurt;
+    return n->failed.io || n->failed.lack || n->damaged;
 }
 
 static bool lost_a_segment(const struct node *n)
@@ -53,7 +53,7 @@ static bool somebody_differs(const struct node *n)
 
 static bool needs_resync(const struct node *n)
 {
-    return n->outvoted || n->resync_asked;
+    return n->diverged_at || n->resync_asked;
 }
 
 /* Only the leader of a later term can contradict an entry. */

@@ -17,9 +17,9 @@
 #define TRAPS true
 #endif
 
-/* ---- nodes ------------------------------------------------------------------------------------- */
+/* ---- nodes ----------------------------------------------------------------------------------- */
 
-static void close_turn(struct node *n, void *arg)
+static void close_in_node(struct node *n, void *arg)
 {
     (void)arg;
     n->w->system->close(n);
@@ -29,7 +29,7 @@ static void step_stop(struct node *n, vtime after)
 {
     if (node_up(n) && n->raft != NULL) {
         n->restart_after = after;
-        node_enter(n, close_turn, NULL);
+        node_enter(n, close_in_node, NULL);
     }
 }
 
@@ -42,7 +42,7 @@ static void step_crash_at(struct node *n, const struct step *s)
     }
 }
 
-/* ---- disk -------------------------------------------------------------------------------------- */
+/* ---- disk ------------------------------------------------------------------------------------ */
 
 static uint64_t used_bytes(const struct sim_disk *d)
 {
@@ -90,7 +90,7 @@ static void step_rot(struct node *n, uint64_t chance)
     size_t offset;
     uint8_t *data = pick(n, chance, &name, &offset);
     if (data != NULL) {
-        n->hurt = true;
+        n->damaged = true;
         data[offset] ^= (uint8_t)(1u << (chance >> 61));
         trace_note(n->w, "%s byte %zu", name, offset);
     }
@@ -101,7 +101,7 @@ static void step_unreadable(struct node *n, uint64_t chance)
     const char *name;
     size_t offset;
     if (pick(n, chance, &name, &offset) != NULL) {
-        n->hurt = true;
+        n->damaged = true;
         sim_disk_bad_sectors(n->disk, name, offset / 512 * 512, 512);
         trace_note(n->w, "%s byte %zu", name, offset);
     }
@@ -114,7 +114,7 @@ static void step_disk(struct node *n, const struct step *s)
     /* Count the faults that the disk does not report. */
     n->lies += sync ? 2u * (kind != SIM_EIO) : kind >= SIM_LOST;
     n->lied = n->lied || n->lies > 0;
-    n->hurt = n->hurt || n->lied;
+    n->damaged = n->damaged || n->lied;
     /* The disk holds only so many plans; some may have fired already. */
     if (n->plans < MAX_PLANS) {
         n->plans++;
@@ -122,7 +122,7 @@ static void step_disk(struct node *n, const struct step *s)
     }
 }
 
-/* ---- memory ------------------------------------------------------------------------------------ */
+/* ---- memory ---------------------------------------------------------------------------------- */
 
 /* Overwrites a byte of the canary before some value. That is detected when the value is freed. */
 __attribute__((no_sanitize("address"))) static void smash(struct node *n)
@@ -144,7 +144,7 @@ __attribute__((no_sanitize("address"))) static void smash(struct node *n)
 
 /* Flips a bit of a value. The scrubber compares with its previous pass, so it runs before and
  * after. */
-static void flip_turn(struct node *n, void *arg)
+static void flip_in_node(struct node *n, void *arg)
 {
     uint64_t chance = *(const uint64_t *)arg;
     char key[8];
@@ -167,7 +167,7 @@ static void step_flip(struct node *n, uint64_t chance)
 {
     if (node_up(n) && n->engine != NULL && n->w->system->scrub != NULL &&
         node_free(n) <= n->w->now) {
-        node_enter(n, flip_turn, &chance);
+        node_enter(n, flip_in_node, &chance);
     }
 }
 
@@ -189,7 +189,7 @@ static void step_memory(struct node *n, uint64_t what)
     what = always ? 5 : what;
     if (!node_up(n) || n->engine == NULL || n->w->system->envelope == 0 || n->always_errs ||
         (what == 5 && somebody_errs(n->w) && excused(n->w, EXCUSE_SECOND_ERROR))) {
-        return; /* A bare node, for one, has nothing that could detect the fault. */
+        return; /* A bare node (envelope 0) has nothing that could detect the fault. */
     }
     n->w->errs = n->w->errs || what == 5;
     n->always_errs = always;
@@ -209,15 +209,15 @@ static void step_memory(struct node *n, uint64_t what)
                          : "1*double_free");
 }
 
-/* ---- the cluster ------------------------------------------------------------------------------- */
+/* ---- the cluster ----------------------------------------------------------------------------- */
 
-static void handover_turn(struct node *n, void *arg)
+static void handover_in_node(struct node *n, void *arg)
 {
     (void)arg;
     (void)n->w->system->handover(n);
 }
 
-static void member_turn(struct node *n, void *arg)
+static void member_in_node(struct node *n, void *arg)
 {
     const uint64_t *a = ((const struct step *)arg)->arg;
     n->w->system->change(n, (int)a[1], a[0] != 0 ? a[0] : n->id, a[2]);
@@ -252,13 +252,13 @@ static void added(struct raft_change *req, int status)
     assigned(req, status);
 }
 
-static void remove_turn(struct node *n, void *arg)
+static void remove_in_node(struct node *n, void *arg)
 {
     struct change *c = arg;
     n->w->changing = raft_remove(n->raft, &c->req, c->id, added) == 0;
 }
 
-static void add_turn(struct node *n, void *arg)
+static void add_in_node(struct node *n, void *arg)
 {
     struct change *c = arg;
     const struct node *other = world_node(n->w, c->id);
@@ -271,7 +271,7 @@ static void add_turn(struct node *n, void *arg)
     n->w->changing = rv == 0;
 }
 
-static void role_turn(struct node *n, void *arg)
+static void role_in_node(struct node *n, void *arg)
 {
     struct change *c = arg;
     n->w->changing = raft_assign(n->raft, &c->req, c->id, c->role, assigned) == 0;
@@ -293,22 +293,22 @@ static uint64_t missing(const struct node *leader)
     return 0;
 }
 
-static void step_change(struct world *w, uint64_t id, void (*turn)(struct node *n, void *arg))
+static void step_change(struct world *w, uint64_t id, void (*action)(struct node *n, void *arg))
 {
     struct node *leader = world_leader(w);
     if (leader != NULL && id == 0) {
-        id = turn == remove_turn ? leader->id : missing(leader);
-    } else if (leader != NULL && turn == remove_turn && id == leader->id) {
+        id = action == remove_in_node ? leader->id : missing(leader);
+    } else if (leader != NULL && action == remove_in_node && id == leader->id) {
         return;
     }
     if (id == 0) {
         return;
     }
     if (leader != NULL && node_free(leader) <= w->now) {
-        struct change *c = world_grab(1, sizeof *c);
+        struct change *c = world_calloc(1, sizeof *c);
         c->n = leader;
         c->id = id;
-        node_enter(leader, turn, c);
+        node_enter(leader, action, c);
     }
 }
 
@@ -316,9 +316,9 @@ static void step_role(struct world *w, uint64_t id, uint64_t role)
 {
     struct node *leader = world_leader(w);
     if (leader != NULL && node_free(leader) <= w->now) {
-        struct change *c = world_grab(1, sizeof *c);
+        struct change *c = world_calloc(1, sizeof *c);
         *c = (struct change){.n = leader, .id = id != 0 ? id : leader->id, .role = (int)role};
-        node_enter(leader, role_turn, c);
+        node_enter(leader, role_in_node, c);
     }
 }
 
@@ -327,15 +327,15 @@ static void step_role(struct world *w, uint64_t id, uint64_t role)
 void on_early(struct world *w, struct event *e)
 {
     w->changing = false;
-    step_change(w, e->a, remove_turn);
-    if (!w->changing && !w->healing && e->b < 100) {
+    step_change(w, e->a, remove_in_node);
+    if (!w->changing && !w->liveness_phase && e->b < 100) {
         struct event *again = world_at(w, w->now + 200 * US, EV_EARLY, NULL);
         again->a = e->a;
         again->b = e->b + 1;
     }
 }
 
-/* ---- the network ------------------------------------------------------------------------------- */
+/* ---- the network ----------------------------------------------------------------------------- */
 
 static void step_partition(struct world *w, uint64_t set)
 {
@@ -375,12 +375,12 @@ static void step_heal(struct world *w, uint64_t from, uint64_t to)
 static void step_net(struct world *w, const struct step *s)
 {
     const uint64_t *a = s->arg;
-    const struct fates fates = {(uint32_t)a[2], (uint32_t)a[3], (uint32_t)a[4], (uint32_t)a[5],
-                                a[6] * US};
+    const struct wire_faults faults = {(uint32_t)a[2], (uint32_t)a[3], (uint32_t)a[4],
+                                       (uint32_t)a[5], a[6] * US};
     for (unsigned i = 0; i < w->n; i++) {
         for (unsigned k = 0; k < w->n; k++) {
             if (a[0] == 0 || (i + 1 == a[0] && k + 1 == a[1])) {
-                w->wires[i][k].fates = fates;
+                w->wires[i][k].faults = faults;
             }
         }
     }
@@ -416,7 +416,7 @@ static bool hit_process(struct world *w, struct node *n, const struct step *s)
             step_crash_at(n, s);
             return true;
         case STEP_KILL:
-            watch_tell(n);
+            watchdog_fire(n);
             node_crash(n, DEATH_END, SIM_CRASH_ALL, s->arg[1] * MS);
             return true;
         case STEP_STOP:
@@ -452,7 +452,7 @@ static bool hit_disk(struct world *w, struct node *n, const struct step *s)
             n->blocks = s->arg[1] * US;
             return true;
         case STEP_LACK:
-            n->lacks = s->arg[1] != 0;
+            n->shortage = s->arg[1] != 0;
             return true;
         case STEP_DISK:
             step_disk(n, s);
@@ -467,7 +467,7 @@ static bool hit_disk(struct world *w, struct node *n, const struct step *s)
             step_unreadable(n, s->arg[1]);
             return true;
         case STEP_DAMAGE:
-            heal_damage(n, s);
+            step_damage(n, s);
             return true;
         case STEP_RESYNC:
             if (node_up(n) && n->raft != NULL && w->system->resync != NULL &&
@@ -477,7 +477,7 @@ static bool hit_disk(struct world *w, struct node *n, const struct step *s)
             }
             return true;
         case STEP_STALE:
-            stale_part(n, s->arg[1]);
+            stale_fork(n, s->arg[1]);
             return true;
         default:
             return false;
@@ -513,19 +513,19 @@ static bool hit_cluster(struct world *w, struct node *n, const struct step *s)
     switch (s->kind) {
         case STEP_HANDOVER:
             if (leader != NULL && node_free(leader) <= w->now) {
-                node_enter(leader, handover_turn, NULL);
+                node_enter(leader, handover_in_node, NULL);
             }
             return true;
         case STEP_MEMBER:
             if (leader != NULL && node_free(leader) <= w->now && w->system->change != NULL) {
-                node_enter(leader, member_turn, (void *)(uintptr_t)s);
+                node_enter(leader, member_in_node, (void *)(uintptr_t)s);
             }
             return true;
         case STEP_REMOVE:
-            step_change(w, s->arg[0], remove_turn);
+            step_change(w, s->arg[0], remove_in_node);
             return true;
         case STEP_ADD:
-            step_change(w, s->arg[0], add_turn);
+            step_change(w, s->arg[0], add_in_node);
             return true;
         case STEP_ROLE:
             step_role(w, s->arg[0], s->arg[1]);
@@ -544,7 +544,7 @@ static bool hit_cluster(struct world *w, struct node *n, const struct step *s)
         case STEP_FOREIGN:
         case STEP_CUT_LOG:
         case STEP_RELEASE:
-            member_step(w, n, s);
+            directory_step(w, n, s);
             return true;
         default:
             return false;
@@ -557,7 +557,7 @@ void step_do(struct world *w, const struct step *s)
     if (n == NULL && s->kind == STEP_SLOW && s->arg[1] == 0) {
         n = &w->nodes[0]; /* `slow 0 0` applies to all nodes, even when none leads. */
     }
-    if (watch_step(w, n, s)) {
+    if (watchdog_step(w, n, s)) {
         return;
     }
     if (n == NULL && names_a_node(s->kind)) {
@@ -568,15 +568,15 @@ void step_do(struct world *w, const struct step *s)
     }
 }
 
-/* ---- the liveness phase ------------------------------------------------------------------------ */
+/* ---- the liveness phase ---------------------------------------------------------------------- */
 
-static void heal_node(struct node *n)
+static void end_node_faults(struct node *n)
 {
     struct world *w = n->w;
     sim_disk_unplan(n->disk);
     sim_disk_capacity(n->disk, 0);
     n->slow = n->blocks = 0;
-    n->lacks = false;
+    n->shortage = false;
     n->crash_ops = 0;
     n->failpoint = NULL;
     n->always_errs = false;
@@ -592,7 +592,7 @@ static void heal_node(struct node *n)
     }
 }
 
-void world_mend_engines(struct world *w)
+void world_restart_poisoned(struct world *w)
 {
     for (unsigned i = 0; i < w->n; i++) {
         struct node *n = &w->nodes[i];
@@ -603,18 +603,18 @@ void world_mend_engines(struct world *w)
     }
 }
 
-void world_heal(struct world *w)
+void world_end_faults(struct world *w)
 {
     step_heal(w, 0, 0);
     w->early = w->look = 0;
     for (unsigned i = 0; i < w->n; i++) {
         for (unsigned k = 0; k < w->n; k++) {
-            w->wires[i][k].fates = (struct fates){0};
+            w->wires[i][k].faults = (struct wire_faults){0};
         }
     }
     for (unsigned i = 0; i < w->n; i++) {
-        heal_node(&w->nodes[i]);
+        end_node_faults(&w->nodes[i]);
     }
-    world_mend_engines(w);
-    clients_heal(w);
+    world_restart_poisoned(w);
+    clients_start_liveness(w);
 }

@@ -34,7 +34,7 @@ static rguard_replica *replica_of(const struct node *n)
     return n->sut != NULL ? ((struct guarded *)n->sut)->rep : NULL;
 }
 
-/* ---- seams ------------------------------------------------------------------------------------- */
+/* ---- seams ----------------------------------------------------------------------------------- */
 
 static int open_log(void *user, const char *dir, const struct rguard_wal_options *options,
                     rguard_wal **out, struct rguard_wal_report *report)
@@ -62,11 +62,12 @@ static int open_unrepairable(void *user, const char *dir, const struct rguard_wa
     if (rv == 0) {
         rv = rguard__wal_open_unrepairable(disk, NULL, options, out);
     }
-    if (rv == 0 && node_heals(user)) {
-        /* A node may have repaired its log since it started, and then found its snapshots damaged. */
+    if (rv == 0 && node_is_repairing(user)) {
+        /* A node may have repaired its log since it started, and then found its snapshots
+         * damaged. */
         struct node *n = user;
-        n->heal.log_is_whole = replica_of(n)->node.damage == RGUARD_DAMAGE_SNAPSHOT;
-        heal_gives_up(user, rguard__wal_has_lost_vote(*out));
+        n->repair.log_is_intact = replica_of(n)->node.damage == RGUARD_DAMAGE_SNAPSHOT;
+        repair_discards_log(user, rguard__wal_has_lost_vote(*out));
     }
     return rv;
 }
@@ -148,7 +149,7 @@ static int open_engine(struct node *n, struct guarded *g)
 static int guarded_boot(struct node *n)
 {
     struct world *w = n->w;
-    struct guarded *g = world_grab(1, sizeof *g);
+    struct guarded *g = world_calloc(1, sizeof *g);
     struct rguard_peer peers[MAX_NODES];
     const bool by_size = w->schedule->threshold == 0;
     n->sut = g;
@@ -178,7 +179,7 @@ static int guarded_boot(struct node *n)
         .digest_every = w->schedule->digests,
         .max_entry_bytes = ENTRY_BYTES,
         .wal_segment_bytes = SIM_SEGMENT_BYTES,
-        .torn_tail = n->heal.waits ? RGUARD_TORN_WAIT : RGUARD_TORN_VOTE,
+        .torn_tail = n->repair.waits ? RGUARD_TORN_WAIT : RGUARD_TORN_VOTE,
         /* Half of the seeds run without the scrubber, because it hides faults. */
         .scrub_bytes_per_second = w->schedule->seed % 2 == 0 ? UINT64_MAX : 0,
         .policy = RGUARD_POLICY_REWIND,
@@ -200,15 +201,17 @@ static int guarded_boot(struct node *n)
     if (rv == 0) {
         rv = rguard_replica_start(g->rep, n->why, sizeof n->why);
     }
-    if (rv == 0 && node_heals(n) && g->rep->node.damage != RGUARD_DAMAGE_STATE && !n->hurt) {
-        world_fail(w, RUN_SAFETY, "node %u heals what nobody has damaged", (unsigned)n->id);
+    if (rv == 0 && node_is_repairing(n) && g->rep->node.damage != RGUARD_DAMAGE_STATE &&
+        !n->damaged) {
+        world_fail(w, RUN_SAFETY, "node %u repairs a disk that no fault has damaged",
+                   (unsigned)n->id);
     }
     if (rv == 0 && (g->rep->repair.notes.flags & RGUARD_NOTE_DIVERGED) == 0) {
         n->resync_asked = false; /* A request outlives the process only by that note. */
     }
-    n->heal.log_is_whole = rv == 0 && g->rep->node.damage == RGUARD_DAMAGE_SNAPSHOT;
-    n->heal.nameless = rv == 0 && w->mixed && g->rep->node.member.cluster == 0 &&
-                       g->rep->node.member.proposed == 0;
+    n->repair.log_is_intact = rv == 0 && g->rep->node.damage == RGUARD_DAMAGE_SNAPSHOT;
+    n->repair.no_cluster_id = rv == 0 && w->mixed && g->rep->node.member.cluster == 0 &&
+                              g->rep->node.member.proposed == 0;
     n->raft = rv == 0 ? &g->raft : NULL;
     return rv;
 }
@@ -329,14 +332,15 @@ static void guarded_promised(const struct node *n, struct promise *p)
     }
 }
 
-static uint64_t guarded_notices(const struct node *n)
+static uint64_t guarded_handovers(const struct node *n)
 {
     const rguard_replica *rep = replica_of(n);
     return rep != NULL ? rep->peers.handover.notices_sent : 0;
 }
 
 /* Reads the leader and the term at the offsets where protocol/handover.c puts them. */
-static bool guarded_notice(const uint8_t *bytes, size_t len, uint64_t *leader, uint64_t *term)
+static bool guarded_parse_handover(const uint8_t *bytes, size_t len, uint64_t *leader,
+                                   uint64_t *term)
 {
     if (len < 40) {
         return false;
@@ -353,17 +357,17 @@ static const char *guarded_state(const struct node *n)
 }
 
 /* A node may campaign on a handover message only if the leader of that term has sent one. */
-static void check_notice(struct node *n)
+static void check_handover(struct node *n)
 {
     const rguard_replica *rep = replica_of(n);
     const struct rguard_handover_state *h = &rep->peers.handover;
-    if (rep->peers.handover.elections == n->noticed_seen) {
+    if (rep->peers.handover.elections == n->handover_elections_seen) {
         return;
     }
-    n->noticed_seen = rep->peers.handover.elections;
-    if (!oracle_noticed(n->w, h->wanted_leader, h->wanted_term)) {
+    n->handover_elections_seen = rep->peers.handover.elections;
+    if (!oracle_has_resigned(n->w, h->wanted_leader, h->wanted_term)) {
         world_fail(n->w, RUN_SAFETY,
-                   "node %u campaigns by notice of node %llu in term %llu, which has sent none",
+                   "node %u campaigns on a handover that node %llu never sent in term %llu",
                    (unsigned)n->id, (unsigned long long)h->wanted_leader,
                    (unsigned long long)h->wanted_term);
     }
@@ -417,22 +421,22 @@ static void check_commit_rule(struct node *n)
 
 /* Returns true if @n leads and a member is recovering, or about to. It then blocks membership
  * changes. */
-static bool somebody_learns(const struct node *n)
+static bool any_member_recovers(const struct node *n)
 {
     const rguard_replica *rep = replica_of(n);
-    bool learns = false;
+    bool recovering = false;
     for (unsigned i = 0; i < rep->peers.n_states; i++) {
         const struct rguard_handshake *a = &rep->peers.states[i].handshake;
-        learns = learns || a->returning != 0 || a->fresh;
+        recovering = recovering || a->returning != 0 || a->fresh;
     }
-    return learns && n->raft->state == RAFT_LEADER;
+    return recovering && n->raft->state == RAFT_LEADER;
 }
 
 /* libraft must not take an applied configuration for uncommitted, which would block all changes. */
 static void check_changes(struct node *n)
 {
     const struct raft *r = n->raft;
-    const bool held = somebody_learns(n) &&
+    const bool held = any_member_recovers(n) &&
                       r->configuration_uncommitted_index == replica_of(n)->libraft.change_gate;
     if (r->state == RAFT_UNAVAILABLE) { /* The replica is closing. */
         return;
@@ -468,21 +472,21 @@ static void check_stored(struct node *n)
 }
 
 /* A leader may give the cluster an id only when all running voters support cluster ids. */
-static void check_name(struct node *n)
+static void check_cluster_id(struct node *n)
 {
     struct guarded *g = n->sut;
     const struct rguard_identity *i = &g->rep->peers.identity;
     /* An id that is given at bootstrap, up to entry 2, does not wait for silent nodes. */
-    bool new_name = n->raft->state == RAFT_LEADER && i->named_at != g->named_at &&
-                    i->named_at > 2 && i->named_at == log_last(n->raft) &&
-                    g->rep->node.member.cluster == 0;
+    bool new_id = n->raft->state == RAFT_LEADER && i->named_at != g->named_at && i->named_at > 2 &&
+                  i->named_at == log_last(n->raft) && g->rep->node.member.cluster == 0;
     g->named_at = i->named_at;
-    for (unsigned k = 0; k < n->w->n && new_name; k++) {
+    for (unsigned k = 0; k < n->w->n && new_id; k++) {
         const struct node *x = &n->w->nodes[k];
         if (x != n && x->old && node_up(x) && !x->booting &&
             rguard__conf_votes(&n->raft->configuration, x->id)) {
-            world_fail(n->w, RUN_SAFETY, "node %u names the cluster, and node %u knows no ids",
-                       (unsigned)n->id, (unsigned)x->id);
+            world_fail(n->w, RUN_SAFETY,
+                       "node %u sets a cluster id, which node %u does not support", (unsigned)n->id,
+                       (unsigned)x->id);
         }
     }
 }
@@ -514,22 +518,23 @@ static bool majority_was_wrong(const struct node *n, uint64_t index)
 
 /* A node may be marked as diverged only at an entry at which it was wrong, and a restart must not
  * clear the mark. */
-static void check_outvoted(struct node *n)
+static void check_diverged(struct node *n)
 {
     struct guarded *g = n->sut;
-    const uint64_t outvoted = g->rep->peers.probation.diverged_at;
+    const uint64_t diverged_at = g->rep->peers.probation.diverged_at;
     if (!g->rep->node.started) {
         return;
     }
-    if (outvoted != 0 && outvoted != n->outvoted && !oracle_was_wrong(n, outvoted) &&
-        !(majority_was_wrong(n, outvoted) && excused(n->w, EXCUSE_WRONG_MAJORITY))) {
-        world_fail(n->w, RUN_SAFETY, "node %u is right, and outvoted", (unsigned)n->id);
+    if (diverged_at != 0 && diverged_at != n->diverged_at && !oracle_was_wrong(n, diverged_at) &&
+        !(majority_was_wrong(n, diverged_at) && excused(n->w, EXCUSE_WRONG_MAJORITY))) {
+        world_fail(n->w, RUN_SAFETY, "node %u is right, but is marked as diverged",
+                   (unsigned)n->id);
     }
     /* The power may have failed in the event that cleared the mark; then the note is gone. */
     const bool noted = g->rep->divergence.noted != 0 || (n->always_errs && !n->emptied);
-    if (!g->checked && n->outvoted != 0 && outvoted == 0 && noted &&
+    if (!g->checked && n->diverged_at != 0 && diverged_at == 0 && noted &&
         !(n->note_failed && excused(n->w, EXCUSE_NOTE_FAILED))) {
-        world_fail(n->w, RUN_SAFETY, "node %u has forgotten that it was outvoted", (unsigned)n->id);
+        world_fail(n->w, RUN_SAFETY, "node %u has forgotten that it has diverged", (unsigned)n->id);
     }
     if (g->rep->divergence.resyncs && rguard__was_resynced(g->rep)) {
         world_fail(n->w, RUN_LIVENESS, "node %u re-syncs again and again", (unsigned)n->id);
@@ -537,7 +542,7 @@ static void check_outvoted(struct node *n)
     const bool refused = n->failed.io || n->failed.full || n->failed.lack;
     n->note_failed = n->lied || (refused && g->rep->divergence.noted == 0);
     g->checked = true;
-    n->outvoted = outvoted;
+    n->diverged_at = diverged_at;
 }
 
 /* Checks the replica's invariants, above all those of its recovery state, between two events. */
@@ -545,11 +550,11 @@ static void guarded_check(struct node *n)
 {
     const rguard_replica *rep = replica_of(n);
     n->on_probation = rep->node.recovery_state != RGUARD_LADDER_SERVING;
-    check_notice(n);
+    check_handover(n);
     check_rewind(n);
     check_stored(n);
     note_unconfirmed(n);
-    check_outvoted(n);
+    check_diverged(n);
     bool mute = rep->node.recovery_state != RGUARD_LADDER_SERVING &&
                 rep->node.recovery_state != RGUARD_LADDER_PROBATION;
     if (rep->node.muted != mute) {
@@ -573,7 +578,7 @@ static void guarded_check(struct node *n)
     }
     check_commit_rule(n);
     check_changes(n);
-    check_name(n);
+    check_cluster_id(n);
 }
 
 const struct system system_guarded = {
@@ -593,7 +598,7 @@ const struct system system_guarded = {
     .may_ack = guarded_may_ack,
     .votes = guarded_votes,
     .promised = guarded_promised,
-    .notice = guarded_notice,
-    .notices = guarded_notices,
+    .parse_handover = guarded_parse_handover,
+    .handovers = guarded_handovers,
     .state = guarded_state,
 };

@@ -82,7 +82,7 @@ static void usage(FILE *to)
         "violated, 130 interrupted before any of that, 1 it could not run, 64 bad usage\n");
 }
 
-/* ---- one run, in a process of its own ---------------------------------------------------------- */
+/* ---- one run, in a process of its own -------------------------------------------------------- */
 
 static int make_schedule(const struct options *o, uint64_t seed, struct schedule *s)
 {
@@ -122,7 +122,7 @@ static int read_schedule(struct options *o)
     return rc;
 }
 
-/* ---- results ----------------------------------------------------------------------------------- */
+/* ---- results --------------------------------------------------------------------------------- */
 
 static struct run_options run_options(const struct options *o, bool verbose, bool report)
 {
@@ -207,7 +207,7 @@ static void add(struct totals *t, const struct result *r)
     for (size_t i = 0; i < sizeof r->count / sizeof *from; i++) {
         to[i] += from[i];
     }
-    t->slowest = r->count.healing_ms > t->slowest ? r->count.healing_ms : t->slowest;
+    t->slowest = r->count.liveness_ms > t->slowest ? r->count.liveness_ms : t->slowest;
     t->seeds++;
     t->events += r->events;
     t->traces += sim_fork(r->digest, 1);
@@ -232,7 +232,7 @@ static void summary(const struct options *o, const struct totals *t)
             (unsigned long long)t->seeds, (unsigned long long)t->failures, (int)t->outcome,
             t->seconds, rate, speed, (unsigned long long)t->events, (unsigned long long)t->traces,
             N(acked), N(reads), N(unknown), N(elections), N(crashes), N(deaths), N(refused),
-            N(broken), N(frames), N(dropped), N(flipped), N(notices), N(forged), N(changes),
+            N(broken), N(frames), N(dropped), N(flipped), N(handovers), N(forged), N(changes),
             N(unavailable), N(excused));
         excuse_report(c->excuses, true, stdout);
         printf("}\n");
@@ -246,7 +246,7 @@ static void summary(const struct options *o, const struct totals *t)
     printf(
         "%llu writes and %llu reads acknowledged, %llu unknown; %llu elections, %llu membership "
         "changes, %llu notices (%llu replayed)\n",
-        N(acked), N(reads), N(unknown), N(elections), N(changes), N(notices), N(forged));
+        N(acked), N(reads), N(unknown), N(elections), N(changes), N(handovers), N(forged));
     printf(
         "%llu crashes, %llu processes ended by themselves, %llu starts refused, %llu disks given "
         "up, %llu frames (%llu dropped, %llu damaged), %llu runs unavailable\n",
@@ -257,7 +257,7 @@ static void summary(const struct options *o, const struct totals *t)
         "%.0f "
         "on average\n",
         N(rewinds), N(reloads), N(installs), (unsigned long long)t->slowest,
-        t->seeds > 0 ? (double)c->healing_ms / (double)t->seeds : 0);
+        t->seeds > 0 ? (double)c->liveness_ms / (double)t->seeds : 0);
     printf("%llu seeds used an excuse\n", N(excused));
     excuse_report(c->excuses, false, stdout);
     printf("traces %016llx\n", (unsigned long long)t->traces);
@@ -279,7 +279,7 @@ static void progress(const struct totals *t, const struct options *o, bool last)
     }
 }
 
-/* ---- many runs --------------------------------------------------------------------------------- */
+/* ---- many runs ------------------------------------------------------------------------------- */
 
 struct pool
 {
@@ -433,7 +433,7 @@ static int run_one(const struct options *o, struct pool *p)
     return 0;
 }
 
-/* ---- command line ------------------------------------------------------------------------------ */
+/* ---- command line ---------------------------------------------------------------------------- */
 
 static bool number(const char *text, uint64_t *out)
 {

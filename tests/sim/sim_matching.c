@@ -57,7 +57,7 @@ static void check_name(struct node *n, uint64_t index, const struct raft_entry *
         x = x->next;
     }
     if (x == NULL) {
-        x = world_grab(1, sizeof *x);
+        x = world_calloc(1, sizeof *x);
         *x = (struct named_entry){m->logs[index], e->term, before, crc, e->type, n->id};
         m->logs[index] = x;
     } else if (x->crc != crc || x->type != e->type) {

@@ -52,8 +52,8 @@ static int noted(struct rguard_disk *d, int status)
 
 static int m_open(struct rguard_disk *d, const char *name, int flags, struct rguard_file **out)
 {
-    return noted(d,
-                 mount_of(d)->n->lacks ? -EMFILE : INNER(d)->ops->open(INNER(d), name, flags, out));
+    return noted(
+        d, mount_of(d)->n->shortage ? -EMFILE : INNER(d)->ops->open(INNER(d), name, flags, out));
 }
 
 static void m_close(struct rguard_disk *d, struct rguard_file *f)
@@ -112,7 +112,7 @@ static int m_sync_dir(struct rguard_disk *d)
 
 static int m_list(struct rguard_disk *d, int (*fn)(void *user, const char *name), void *user)
 {
-    return noted(d, mount_of(d)->n->lacks ? -EMFILE : INNER(d)->ops->list(INNER(d), fn, user));
+    return noted(d, mount_of(d)->n->shortage ? -EMFILE : INNER(d)->ops->list(INNER(d), fn, user));
 }
 
 static int m_fd(struct rguard_disk *d)
@@ -121,7 +121,7 @@ static int m_fd(struct rguard_disk *d)
     return -1; /* EV_DISK takes the place of a descriptor. */
 }
 
-/* ---- time -------------------------------------------------------------------------------------- */
+/* ---- time ------------------------------------------------------------------------------------ */
 
 /* Draws a latency. Most are a few hundred microseconds; one in a hundred takes milliseconds. */
 static vtime latency(struct node *n)
@@ -137,7 +137,7 @@ static int m_write_start(struct rguard_disk *d, struct rguard_file *f, const voi
                          uint64_t offset, rguard_disk_write_cb cb, void *user)
 {
     struct mount_sim *m = mount_of(d);
-    if (m->n->lacks) {
+    if (m->n->shortage) {
         return noted(d, -ENOMEM); /* Nothing of the write has begun. */
     }
     int rc = m->inner->ops->write_start(m->inner, f, buf, len, offset, cb, user);
@@ -212,7 +212,7 @@ static uint64_t m_now_ms(struct rguard_disk *d)
     return node_clock(mount_of(d)->n) / MS;
 }
 
-static uint64_t m_room(struct rguard_disk *d)
+static uint64_t m_free_bytes(struct rguard_disk *d)
 {
     return INNER(d)->ops->free_bytes(INNER(d));
 }
@@ -246,12 +246,12 @@ static const struct rguard_disk_ops ops = {
     .zero = m_zero,
     .background = m_background,
     .now_ms = m_now_ms,
-    .free_bytes = m_room,
+    .free_bytes = m_free_bytes,
 };
 
 int node_mount(struct node *n, bool log, struct rguard_disk **out)
 {
-    struct mount_sim *m = world_grab(1, sizeof *m);
+    struct mount_sim *m = world_calloc(1, sizeof *m);
     m->base.ops = &ops;
     m->n = n;
     m->log = log;
@@ -259,7 +259,7 @@ int node_mount(struct node *n, bool log, struct rguard_disk **out)
     return sim_disk_mount(n->disk, &m->inner);
 }
 
-static void disk_turn(struct node *n, void *arg)
+static void disk_in_node(struct node *n, void *arg)
 {
     (void)arg;
     channel_readable(n);
@@ -268,5 +268,5 @@ static void disk_turn(struct node *n, void *arg)
 void on_disk(struct world *w, struct event *e)
 {
     (void)w;
-    node_enter(e->node, disk_turn, NULL);
+    node_enter(e->node, disk_in_node, NULL);
 }

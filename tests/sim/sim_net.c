@@ -51,15 +51,15 @@ static bool strikes(struct wire *x, uint32_t chance)
 static vtime travel(struct wire *x)
 {
     vtime t = x->base + sim_below(&x->random, x->base);
-    if (x->fates.delay > 0) {
-        t += sim_below(&x->random, x->fates.delay);
+    if (x->faults.delay > 0) {
+        t += sim_below(&x->random, x->faults.delay);
     }
     return t;
 }
 
 static struct packet *packet_copy(const struct packet *p)
 {
-    struct packet *q = world_grab(1, sizeof *q + p->len);
+    struct packet *q = world_calloc(1, sizeof *q + p->len);
     memcpy(q, p, sizeof *p + p->len);
     return q;
 }
@@ -77,23 +77,23 @@ static void carry(struct world *w, enum event_kind kind, struct packet *p, bool 
     struct wire *x = net_wire(w, p->from, p->to);
     vtime leaves = w->now + world_node(w, p->from)->busy;
     w->count.frames++;
-    if (x->cut || strikes(x, x->fates.drop)) {
+    if (x->cut || strikes(x, x->faults.drop)) {
         w->count.dropped++;
         free(p);
         return;
     }
-    if (strikes(x, x->fates.duplicate)) {
+    if (strikes(x, x->faults.duplicate)) {
         vtime again = leaves + travel(x);
         again += sim_below(&x->random, 10 * MS);
         launch(w, kind, packet_copy(p), again);
     }
-    if (strikes(x, x->fates.flip)) {
+    if (strikes(x, x->faults.flip)) {
         uint64_t bit = sim_below(&x->random, p->len * 8);
         p->bytes[bit / 8] ^= (uint8_t)(1u << (bit % 8));
         w->count.flipped++;
     }
     vtime at = leaves + travel(x);
-    if (strikes(x, x->fates.reorder)) {
+    if (strikes(x, x->faults.reorder)) {
         at += sim_below(&x->random, 5 * MS);
     } else if (in_order) {
         at = at > x->last ? at : x->last + 1;
@@ -102,7 +102,7 @@ static void carry(struct world *w, enum event_kind kind, struct packet *p, bool 
     launch(w, kind, p, at);
 }
 
-/* ---- connections ------------------------------------------------------------------------------- */
+/* ---- connections ----------------------------------------------------------------------------- */
 
 static void retry_at(struct world *w, vtime at, uint64_t from, uint64_t to)
 {
@@ -221,7 +221,7 @@ void net_node_gone(struct node *n)
     }
 }
 
-/* ---- frames ------------------------------------------------------------------------------------ */
+/* ---- frames ---------------------------------------------------------------------------------- */
 
 void net_send(struct node *n, uint64_t to, struct packet *p)
 {
@@ -239,11 +239,11 @@ void net_reject(struct node *n, uint64_t from)
     x->nonce = 0;
 }
 
-void net_send_alone(struct node *n, uint64_t to, struct packet *p)
+void net_send_datagram(struct node *n, uint64_t to, struct packet *p)
 {
     p->from = n->id;
     p->to = to;
-    carry(n->w, EV_NOTICE, p, false);
+    carry(n->w, EV_DATAGRAM, p, false);
 }
 
 void net_forget(struct node *n, uint64_t peer)
@@ -278,8 +278,8 @@ void on_frame(struct world *w, struct event *e)
 static void capture(struct world *w, const struct packet *p)
 {
     uint64_t leader, term;
-    if (w->system->notice(p->bytes, p->len, &leader, &term)) {
-        oracle_notice(w, leader, term);
+    if (w->system->parse_handover(p->bytes, p->len, &leader, &term)) {
+        oracle_handover(w, leader, term);
     }
     size_t at = w->n_captured++ % (sizeof w->captured / sizeof w->captured[0]);
     free(w->captured[at]);
@@ -290,36 +290,37 @@ static void collect(struct node *n, uint64_t to)
 {
     uint8_t bytes[1500];
     ssize_t len;
-    while ((len = recv(n->notice_fds[to - 1][1], bytes, sizeof bytes, MSG_DONTWAIT)) > 0) {
-        struct packet *p = world_grab(1, sizeof *p + (size_t)len);
+    while ((len = recv(n->handover_fds[to - 1][1], bytes, sizeof bytes, MSG_DONTWAIT)) > 0) {
+        struct packet *p = world_calloc(1, sizeof *p + (size_t)len);
         p->from = n->id;
         p->to = to;
         p->len = (size_t)len;
         memcpy(p->bytes, bytes, p->len);
-        n->w->count.notices++;
+        n->w->count.handovers++;
         capture(n->w, p);
-        carry(n->w, EV_NOTICE, p, false);
+        carry(n->w, EV_DATAGRAM, p, false);
     }
 }
 
 /* The replica sends handover messages with send(2), perhaps from a signal handler. */
-void net_collect_notices(struct node *n)
+void net_collect_handovers(struct node *n)
 {
     const struct world *w = n->w;
-    if (n->sut == NULL || w->system->notices == NULL || w->system->notices(n) == n->notices_seen) {
+    if (n->sut == NULL || w->system->handovers == NULL ||
+        w->system->handovers(n) == n->handovers_seen) {
         return;
     }
-    n->notices_seen = w->system->notices(n);
+    n->handovers_seen = w->system->handovers(n);
     for (uint64_t id = 1; id <= w->n; id++) {
-        if (n->notice_fds[id - 1][1] >= 0) {
+        if (n->handover_fds[id - 1][1] >= 0) {
             collect(n, id);
         }
     }
 }
 
-int net_notice_fd(struct node *n, uint64_t to)
+int net_handover_fd(struct node *n, uint64_t to)
 {
-    int *fds = n->notice_fds[to - 1];
+    int *fds = n->handover_fds[to - 1];
     if (fds[0] < 0 && socketpair(AF_UNIX, SOCK_DGRAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0, fds) != 0) {
         abort();
     }
@@ -330,7 +331,7 @@ void on_notice(struct world *w, struct event *e)
 {
     struct packet *p = e->p;
     if (!net_wire(w, p->from, p->to)->cut && node_up(e->node) && e->node->channel != NULL) {
-        channel_notice(e->node, p);
+        channel_datagram(e->node, p);
     }
     free(p);
     e->p = NULL;
@@ -346,5 +347,5 @@ void net_forge(struct world *w, uint64_t to, uint64_t which)
     struct packet *p = packet_copy(w->captured[which % n]);
     p->to = to;
     w->count.forged++;
-    launch(w, EV_NOTICE, p, w->now + 100 * US);
+    launch(w, EV_DATAGRAM, p, w->now + 100 * US);
 }

@@ -15,7 +15,7 @@
 
 #define BOOT_TRIES 6
 
-/* ---- clocks ------------------------------------------------------------------------------------ */
+/* ---- clocks ---------------------------------------------------------------------------------- */
 
 uint64_t node_clock(const struct node *n)
 {
@@ -81,7 +81,7 @@ bool node_enter(struct node *n, void (*fn)(struct node *n, void *arg), void *arg
     }
     node_failpoint(n, false);
     w->current = NULL;
-    net_collect_notices(n);
+    net_collect_handovers(n);
     if (n->busy > 0) {
         n->busy_until = (n->busy_until > w->now ? n->busy_until : w->now) + n->busy;
         n->busy = 0;
@@ -180,7 +180,7 @@ static void enter_boot(struct node *n, void *arg)
 /* Returns true if the node's disk is damaged and it cannot be repaired from a peer. */
 static bool may_stay_down(const struct node *n)
 {
-    return n->hurt &&
+    return n->damaged &&
            (n->w->system->resync == NULL || (n->w->n == 1 && excused(n->w, EXCUSE_NO_PEER)));
 }
 
@@ -220,9 +220,9 @@ void node_boot(struct node *n)
     n->erred = n->on_probation = n->unlinked = n->has_led = false;
     memset(&n->failed, 0, sizeof n->failed);
     n->seen_state = 0;
-    n->notices_seen = n->noticed_seen = n->rewinds_seen = n->reloads_seen = 0;
+    n->handovers_seen = n->handover_elections_seen = n->rewinds_seen = n->reloads_seen = 0;
     n->why[0] = '\0';
-    member_prepare(n);
+    release_prepare(n);
     sim_disk_watch(n->disk, on_disk_operation, n);
     n->booting = true;
     bool alive = node_enter(n, enter_boot, &rc);

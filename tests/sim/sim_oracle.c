@@ -51,7 +51,7 @@ static void *grow(void *v, size_t n, size_t *capacity, size_t size)
     return v;
 }
 
-/* ---- the model --------------------------------------------------------------------------------- */
+/* ---- the model ------------------------------------------------------------------------------- */
 
 static uint64_t id_of_value(struct kv_slice value)
 {
@@ -143,7 +143,7 @@ static uint64_t version_at(const struct model *m, unsigned key, uint64_t index)
     return 0;
 }
 
-/* ---- after an event ---------------------------------------------------------------------------- */
+/* ---- after an event -------------------------------------------------------------------------- */
 
 /* Returns true if the node has the entry on its disk, or had it there before the disk lost it. */
 static bool stores(const struct node *n, uint64_t index, uint64_t term)
@@ -152,7 +152,7 @@ static bool stores(const struct node *n, uint64_t index, uint64_t term)
     if (index <= n->had) {
         return true;
     }
-    if (!node_up(n) || n->booting || r == NULL || node_heals(n)) {
+    if (!node_up(n) || n->booting || r == NULL || node_is_repairing(n)) {
         return index <= n->promise.last;
     }
     const struct raft_entry *e = log_entry(r, index);
@@ -247,22 +247,22 @@ static bool know_term(struct world *w, uint64_t term)
     while (m->n_leaders <= term) {
         size_t wanted = m->n_leaders == 0 ? 64 : 2 * m->n_leaders;
         m->leaders = grow_terms(m->leaders, m->n_leaders, wanted);
-        m->noticed = grow_terms(m->noticed, m->n_leaders, wanted);
+        m->resigned = grow_terms(m->resigned, m->n_leaders, wanted);
         m->n_leaders = wanted;
     }
     return true;
 }
 
-void oracle_notice(struct world *w, uint64_t leader, uint64_t term)
+void oracle_handover(struct world *w, uint64_t leader, uint64_t term)
 {
     if (know_term(w, term)) {
-        w->model.noticed[term] = leader;
+        w->model.resigned[term] = leader;
     }
 }
 
-bool oracle_noticed(const struct world *w, uint64_t leader, uint64_t term)
+bool oracle_has_resigned(const struct world *w, uint64_t leader, uint64_t term)
 {
-    return term < w->model.n_leaders && w->model.noticed[term] == leader;
+    return term < w->model.n_leaders && w->model.resigned[term] == leader;
 }
 
 static void check_leader(struct node *n)
@@ -400,7 +400,7 @@ static bool reaches(const struct node *from, const struct node *to)
 
 /* Returns true if @x has a digest that shows the error of @n, and can talk to @n. A snapshot may
  * have taken @x past the first such digest. */
-static bool can_testify(const struct node *x, const struct node *n)
+static bool can_show_error(const struct node *x, const struct node *n)
 {
     const uint64_t first = x->skipped_to > n->wrong_since ? x->skipped_to : n->wrong_since;
     const uint64_t index = compared_at(n->w, first);
@@ -410,17 +410,17 @@ static bool can_testify(const struct node *x, const struct node *n)
 
 /* Returns true if a majority of the voters of @n, not counting @n, can show its error. All nodes
  * must be up. */
-static bool majority_can_testify(const struct node *n)
+static bool majority_can_show_error(const struct node *n)
 {
     const struct raft_configuration *c = &n->raft->configuration;
-    unsigned voters = 0, witnesses = 0;
+    unsigned voters = 0, able = 0;
     for (unsigned i = 0; i < c->n; i++) {
         const struct node *x = &n->w->nodes[c->servers[i].id - 1];
         bool votes = c->servers[i].role == RAFT_VOTER;
         voters += votes;
-        witnesses += votes && x != n && can_testify(x, n);
+        able += votes && x != n && can_show_error(x, n);
     }
-    return witnesses > voters / 2;
+    return able > voters / 2;
 }
 
 void oracle_applied(struct node *n, uint64_t index)
@@ -487,7 +487,7 @@ static bool errs(struct node *n, uint64_t from)
         n->wrong_since = applied;
         n->wrong_from = n->wrong_at = w->now;
     }
-    if (!decidable(n) || from < compared_at(w, n->wrong_since) || !majority_can_testify(n)) {
+    if (!decidable(n) || from < compared_at(w, n->wrong_since) || !majority_can_show_error(n)) {
         n->wrong_from = 0;
     } else if (n->wrong_from == 0) {
         n->wrong_from = w->now;
@@ -546,11 +546,11 @@ void oracle_promise(struct node *n)
 {
     const struct promise was = n->promise;
     const uint64_t passed = node_clock(n) - n->run_time_read;
-    if (n->heal.unjudged) {
+    if (n->repair.unjudged) {
         return;
     }
     n->run_time_read += passed;
-    if (n->slow == 0 && n->blocks == 0 && !n->lacks && passed <= 2 * HEARTBEAT_MS * MS) {
+    if (n->slow == 0 && n->blocks == 0 && !n->shortage && passed <= 2 * HEARTBEAT_MS * MS) {
         n->run_time += passed;
     }
     n->w->system->promised(n, &n->promise);
@@ -560,7 +560,7 @@ void oracle_promise(struct node *n)
 
 /* Returns true, and ends the run, if the node has just become the first leader of a second cluster.
  * The model knows one history only. Entry 2 carries the cluster id, and the two ids must differ. */
-static bool founds_second_cluster(struct node *n)
+static bool bootstraps_second_cluster(struct node *n)
 {
     struct world *w = n->w;
     const bool elected = n->raft->state == RAFT_LEADER && !n->has_led;
@@ -573,7 +573,7 @@ static bool founds_second_cluster(struct node *n)
     }
     if (x != NULL && w->system->envelope != 0 &&
         x->crc == rguard_crc32c(0, e->buf.base, e->buf.len)) {
-        world_fail(w, RUN_SAFETY, "node %u founds a second cluster with the id of the first",
+        world_fail(w, RUN_SAFETY, "node %u bootstraps a second cluster with the id of the first",
                    (unsigned)n->id);
     }
     w->over = w->over || excused(w, EXCUSE_EMPTY_MAJORITY);
@@ -583,17 +583,17 @@ static bool founds_second_cluster(struct node *n)
 void oracle_node(struct node *n)
 {
     struct world *w = n->w;
-    if (n->heal.unjudged && !node_heals(n)) {
+    if (n->repair.unjudged && !node_is_repairing(n)) {
         oracle_boot(n);
     }
-    if (n->heal.unjudged || !node_up(n)) {
+    if (n->repair.unjudged || !node_up(n)) {
         return;
     }
     if (n->foreign != 0) {
-        member_foreign(n);
+        oracle_foreign(n);
         return;
     }
-    if (founds_second_cluster(n)) {
+    if (bootstraps_second_cluster(n)) {
         return;
     }
     if (n->raft->current_term < n->seen_term) {
@@ -644,11 +644,11 @@ void oracle_boot(struct node *n)
     const struct raft *r = n->raft;
     const char *lost = NULL;
     uint64_t entry = 0;
-    if (node_heals(n)) {
-        heal_begins(n);
+    if (node_is_repairing(n)) {
+        repair_begins(n);
         return;
     }
-    heal_excuse(n);
+    repair_adjust_promise(n);
     check_leftovers(n);
     n->w->system->promised(n, &now);
     const struct raft_entry *e = log_entry(r, was->last);
@@ -676,7 +676,7 @@ void oracle_boot(struct node *n)
                UINT(now.last), UINT(r->current_term), UINT(r->voted_for));
 }
 
-/* ---- answers ----------------------------------------------------------------------------------- */
+/* ---- answers --------------------------------------------------------------------------------- */
 
 static void check_read(struct world *w, struct op *op)
 {
@@ -728,7 +728,7 @@ void oracle_op(struct op *op)
     }
 }
 
-/* ---- the end ----------------------------------------------------------------------------------- */
+/* ---- the end --------------------------------------------------------------------------------- */
 
 void oracle_memory(struct node *n)
 {
@@ -762,7 +762,7 @@ static int by_number(const void *a, const void *b)
 static void check_history(struct world *w)
 {
     size_t n = 0;
-    uint64_t *ids = world_grab(w->model.n + 1, sizeof *ids);
+    uint64_t *ids = world_calloc(w->model.n + 1, sizeof *ids);
     for (size_t i = 0; i < w->model.n; i++) {
         if (w->model.v[i].op != 0) {
             ids[n++] = w->model.v[i].op;

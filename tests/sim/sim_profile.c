@@ -55,7 +55,7 @@ static void cut_leader_off(struct maker *m, uint64_t ms)
     }
 }
 
-/* ---- profiles ---------------------------------------------------------------------------------- */
+/* ---- profiles -------------------------------------------------------------------------------- */
 
 static void make_append(struct maker *m)
 {
@@ -125,21 +125,21 @@ static void clock_of(struct maker *m, uint64_t id, uint64_t ms, uint64_t rate)
 static void make_transfer(struct maker *m)
 {
     vtime now = m->at;
-    uint64_t leader = node(m), heir = leader % 3 + 1, rival = heir % 3 + 1;
+    uint64_t leader = node(m), successor = leader % 3 + 1, rival = successor % 3 + 1;
     uint64_t hands = between(m, 100, 200), heals = between(m, 200, 300), wakes = hands + 140;
     m->s->nodes = 3;
     m->s->think_us = 2000000;
     m->at = MS;
-    clock_of(m, heir, 0, 100000);
+    clock_of(m, successor, 0, 100000);
     clock_of(m, rival, 0, 100000);
     m->at = now;
-    put(m, 0, STEP_PAUSE, heir, wakes, 0, 0);
+    put(m, 0, STEP_PAUSE, successor, wakes, 0, 0);
     put(m, 0, STEP_CUT, leader, rival, 0, 0);
     put(m, 0, STEP_CUT, rival, leader, 0, 0);
     put(m, hands, STEP_HANDOVER, 0, 0, 0, 0);
     clock_of(m, rival, between(m, 0, 200), 1000000);
     put(m, heals, STEP_HEAL, 0, 0, 0, 0);
-    put(m, heals, STEP_CUT, rival, heir, 0, 0);
+    put(m, heals, STEP_CUT, rival, successor, 0, 0);
     clock_of(m, rival, heals, between(m, 1000000, 10000000));
     pass(m, 400, 400);
 }
@@ -239,8 +239,8 @@ static void make_churn(struct maker *m)
             put(m, later, once_in(m, 2) ? STEP_REMOVE : STEP_ADD, next, 0, 0, 0);
         }
         if (once_in(m, 3)) {
-            uint64_t hurt = once_in(m, 2) ? id : 0, later = between(m, 0, lasts);
-            put(m, later, STEP_MEMORY, hurt, between(m, 0, 1), 0, 0);
+            uint64_t victim = once_in(m, 2) ? id : 0, later = between(m, 0, lasts);
+            put(m, later, STEP_MEMORY, victim, between(m, 0, 1), 0, 0);
         } else if (once_in(m, 2)) {
             put(m, soon, STEP_HANDOVER, 0, 0, 0, 0);
         }
@@ -372,7 +372,7 @@ static void make_directories(struct maker *m)
             put(m, restart + soon, STEP_KILL, 0, lasts, 0, 0);
         } else if (how == 1) {
             put(m, restart + soon, STEP_PARTITION, 1, 0, 0, 0);
-        /* This may leave only the emptied node and one that has missed entries. */
+            /* This may leave only the emptied node and one that has missed entries. */
         } else if (how == 2) {
             put(m, 0, STEP_PARTITION, UINT64_C(1) << other, 0, 0, 0);
             put(m, restart + soon, STEP_PARTITION, 1, 0, 0, 0);

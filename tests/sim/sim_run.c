@@ -66,7 +66,7 @@ static void shorten_environment(void)
 
 static void run(const struct schedule *s, const struct run_options *o, struct result *out)
 {
-    struct world *w = world_grab(1, sizeof *w);
+    struct world *w = world_calloc(1, sizeof *w);
     alarm(o->seconds != 0 ? o->seconds : RUN_SECONDS);
     limit_memory();
     keep_memory();

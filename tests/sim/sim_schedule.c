@@ -33,7 +33,7 @@ static const struct
 #undef STEP_ROW
 };
 
-/* ---- the list ---------------------------------------------------------------------------------- */
+/* ---- the list -------------------------------------------------------------------------------- */
 
 /* Sorts the steps by time. Steps of the same time keep their order. */
 void schedule_sort(struct schedule *s)
@@ -66,7 +66,7 @@ void schedule_free(struct schedule *s)
     memset(s, 0, sizeof *s);
 }
 
-/* ---- text -------------------------------------------------------------------------------------- */
+/* ---- text ------------------------------------------------------------------------------------ */
 
 void step_text(const struct step *s, char *text, size_t cap)
 {
@@ -343,7 +343,7 @@ static void make_partition(struct maker *m, vtime at)
     put(m, at + lasts, STEP_HEAL, 0, 0, 0, 0);
 }
 
-static void make_weather(struct maker *m, vtime at)
+static void make_network_faults(struct maker *m, vtime at)
 {
     uint64_t from = 0, to = 0;
     vtime lasts = (50 + below(m, 1000)) * MS;
@@ -382,17 +382,17 @@ static void make_rate(struct maker *m, vtime at)
 }
 
 /* A disk fails or fills up, and reports the error. */
-static void make_honest(struct maker *m, vtime at)
+static void make_reported_disk_fault(struct maker *m, vtime at)
 {
     static const uint64_t ops[] = {SIM_CREATE, SIM_READ,   SIM_WRITE,  SIM_WRITE,   SIM_ZERO,
                                    SIM_SYNC,   SIM_RENAME, SIM_UNLINK, SIM_SYNC_DIR};
     uint64_t node = some_node(m), op = ops[below(m, sizeof ops / sizeof ops[0])];
     uint64_t kind = below(m, 3), skip = below(m, 12);
     if (below(m, 4) == 0) {
-        uint64_t room = 1 + below(m, 200000);
+        uint64_t free_bytes = 1 + below(m, 200000);
         node = node != 0 ? node : 1;
         vtime lasts = (50 + below(m, 500)) * MS;
-        put(m, at, STEP_FULL, node, room, 0, 0);
+        put(m, at, STEP_FULL, node, free_bytes, 0, 0);
         put(m, at + lasts, STEP_FULL, node, 0, 0, 0);
         return;
     }
@@ -401,7 +401,7 @@ static void make_honest(struct maker *m, vtime at)
 }
 
 /* A disk loses or damages data silently. */
-static void make_lie(struct maker *m, vtime at)
+static void make_silent_disk_fault(struct maker *m, vtime at)
 {
     static const uint64_t ops[] = {SIM_WRITE, SIM_WRITE,    SIM_WRITE,
                                    SIM_SYNC,  SIM_SYNC_DIR, SIM_ZERO};
@@ -535,10 +535,24 @@ static void make_early(struct maker *m, vtime at)
     put(m, at + 300 * MS, STEP_ADD, 0, 0, 0, 0);
 }
 
-static void (*const makers[])(struct maker *m, vtime at) = {
-    make_crash, make_crash,  make_blackout, make_partition, make_partition,  make_weather,
-    make_pause, make_slow,   make_rate,     make_honest,    make_lie,        make_lie,
-    make_stale, make_memory, make_handover, make_storm,     make_old_leader, make_change};
+static void (*const makers[])(struct maker *m, vtime at) = {make_crash,
+                                                            make_crash,
+                                                            make_blackout,
+                                                            make_partition,
+                                                            make_partition,
+                                                            make_network_faults,
+                                                            make_pause,
+                                                            make_slow,
+                                                            make_rate,
+                                                            make_reported_disk_fault,
+                                                            make_silent_disk_fault,
+                                                            make_silent_disk_fault,
+                                                            make_stale,
+                                                            make_memory,
+                                                            make_handover,
+                                                            make_storm,
+                                                            make_old_leader,
+                                                            make_change};
 #define MAKERS (sizeof makers / sizeof makers[0])
 
 /* Chooses as many victims as the cluster can lose for good. With membership changes, one voter may
@@ -659,8 +673,8 @@ static void make_full_disks(struct maker *m)
     vtime at = 150 * MS + below(m, m->s->end - 150 * MS);
     uint64_t n = below(m, 6) == 0 ? 1 + below(m, m->s->nodes) : 0;
     for (uint64_t node = 1; node <= n; node++) {
-        uint64_t room = 1 + below(m, 100000), lasts = below(m, 1500 * MS);
-        put(m, at, STEP_FULL, node, room, 0, 0);
+        uint64_t free_bytes = 1 + below(m, 100000), lasts = below(m, 1500 * MS);
+        put(m, at, STEP_FULL, node, free_bytes, 0, 0);
         put(m, at + lasts, STEP_FULL, node, 0, 0, 0);
     }
 }
@@ -674,13 +688,13 @@ static void make_members(struct maker *m)
         vtime at = 300 * MS + below(m, m->s->end - 300 * MS);
         uint64_t id = m->victims != 0 ? any_victim(m) : any_node(m);
         uint64_t other = m->victims != 0 ? any_victim(m) : some_node(m);
-        uint64_t heir = any_node(m), how = below(m, 4);
+        uint64_t successor = any_node(m), how = below(m, 4);
         const uint64_t steps[][3] = {
             {id, how & 1 ? RGUARD_CHANGE_REMOVE : RGUARD_CHANGE_DEMOTE},
             {id, RGUARD_CHANGE_ADD},
             {other, how & 2 ? RGUARD_CHANGE_REPLACE : RGUARD_CHANGE_ADD, id},
             {id, RGUARD_CHANGE_PROMOTE},
-            {heir, RGUARD_CHANGE_LEAD}};
+            {successor, RGUARD_CHANGE_LEAD}};
         for (size_t i = 0; i < sizeof steps / sizeof steps[0]; i++) {
             vtime soon = below(m, 3 * MS), pause = below(m, 250 * MS);
             put(m, at, STEP_MEMBER, steps[i][0], steps[i][1], steps[i][2], 0);
@@ -731,7 +745,7 @@ static void make_hangs(struct maker *m)
 void schedule_generate(struct schedule *s, uint64_t seed, unsigned nodes, bool faults)
 {
     struct maker m = {.s = s, .random = sim_fork(seed, 1)};
-    bool likes[MAKERS] = {false};
+    bool enabled[MAKERS] = {false};
     memset(s, 0, sizeof *s);
     s->seed = seed;
     uint64_t by_seed = below(&m, 20);
@@ -744,18 +758,18 @@ void schedule_generate(struct schedule *s, uint64_t seed, unsigned nodes, bool f
     s->digests = seed / 4 % 2 == 0 ? 24 : 0;
     uint64_t beyond = below(&m, 16);
     s->beyond = beyond == 0;
-    uint64_t zeal = below(&m, 4);
+    uint64_t density = below(&m, 4);
     for (size_t i = 0; i < MAKERS; i++) {
-        likes[i] = below(&m, 4) <= zeal;
+        enabled[i] = below(&m, 4) <= density;
     }
     /* Both of these generators may remove a voter. */
-    bool changes = likes[MAKERS - 1] || likes[MAKERS - 2];
+    bool changes = enabled[MAKERS - 1] || enabled[MAKERS - 2];
     choose_victims(&m, changes);
     uint64_t n = 3 + below(&m, 25);
     for (uint64_t i = 0; i < n && faults; i++) {
         size_t which = (size_t)below(&m, MAKERS);
         vtime at = 150 * MS + below(&m, s->end - 150 * MS);
-        if (likes[which]) {
+        if (enabled[which]) {
             makers[which](&m, at);
         }
     }

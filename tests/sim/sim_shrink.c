@@ -85,13 +85,13 @@ static bool fails(struct shrinker *k, const struct schedule *s)
     return strcmp(words, k->words) == 0;
 }
 
-/* ---- candidates -------------------------------------------------------------------------------- */
+/* ---- candidates ------------------------------------------------------------------------------ */
 
 static struct schedule copy_of(const struct schedule *s)
 {
     struct schedule c = *s;
     c.capacity = s->n;
-    c.steps = world_grab(s->n + 1, sizeof *c.steps);
+    c.steps = world_calloc(s->n + 1, sizeof *c.steps);
     if (s->n > 0) {
         memcpy(c.steps, s->steps, s->n * sizeof *c.steps);
     }
@@ -225,7 +225,7 @@ static void fewer_nodes(struct shrinker *k)
     }
 }
 
-/* ---- arguments --------------------------------------------------------------------------------- */
+/* ---- arguments ------------------------------------------------------------------------------- */
 
 /* Returns the index of a step's first argument that may be shrunk. Those before it name nodes. */
 static unsigned first_amount(enum step_kind kind)

@@ -21,7 +21,7 @@
 
 #define BATCHES 160u /* This many one-block batches fill ten segments. */
 
-struct other
+struct log_fork
 {
     struct sim_disk *disk;
     char newest[WAL_NAME_MAX]; /* This was the newest segment at the time of the fork. */
@@ -40,7 +40,7 @@ static void newest_segment(const struct sim_disk *d, char name[WAL_NAME_MAX])
 
 /* Fills some segments of the fork with one-block batches. The end of a longer batch, without its
  * header, would look like garbage and not like a stale block. */
-static bool live_on(struct sim_disk *d, uint64_t seed)
+static bool extend_fork(struct sim_disk *d, uint64_t seed)
 {
     struct rguard_disk *mount;
     struct rguard_wal_report report = {.size = sizeof report};
@@ -69,18 +69,18 @@ static bool live_on(struct sim_disk *d, uint64_t seed)
     return good;
 }
 
-void stale_part(struct node *n, uint64_t chance)
+void stale_fork(struct node *n, uint64_t chance)
 {
-    struct other *x = world_grab(1, sizeof *x);
-    if (n->other != NULL || n->hurt || n->state == NODE_BROKEN) {
+    struct log_fork *x = world_calloc(1, sizeof *x);
+    if (n->fork != NULL || n->damaged || n->state == NODE_BROKEN) {
         free(x);
         return;
     }
     newest_segment(n->disk, x->newest);
     x->disk = sim_disk_clone(n->disk, chance);
     sim_disk_kill(x->disk);
-    if (x->newest[0] != '\0' && live_on(x->disk, chance)) {
-        n->other = x;
+    if (x->newest[0] != '\0' && extend_fork(x->disk, chance)) {
+        n->fork = x;
     } else {
         sim_disk_free(x->disk);
         free(x);
@@ -118,7 +118,7 @@ static void take_away(uint8_t *data, const uint8_t *stale, size_t size)
 
 void stale_lay(struct node *n, bool away)
 {
-    const struct other *x = n->other;
+    const struct log_fork *x = n->fork;
     for (size_t i = 0; x != NULL && sim_file_name(n->disk, i) != NULL; i++) {
         const char *name = sim_file_name(n->disk, i);
         size_t size, other_size;

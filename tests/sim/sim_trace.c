@@ -67,7 +67,7 @@ void trace_event(struct world *w, const struct event *e)
     }
 }
 
-/* ---- the strip --------------------------------------------------------------------------------- */
+/* ---- the strip ------------------------------------------------------------------------------- */
 
 #define COLUMN 30
 
@@ -127,7 +127,7 @@ void trace_strip(struct world *w, FILE *to, size_t lines)
     }
 }
 
-/* ---- what is pending --------------------------------------------------------------------------- */
+/* ---- what is pending ------------------------------------------------------------------------- */
 
 static void pending_node(const struct node *n, FILE *to)
 {

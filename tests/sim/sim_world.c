@@ -17,7 +17,7 @@
 #define LIVENESS (20 * 1000 * MS)
 #define LOOK     (10 * MS)
 
-void *world_grab(size_t n, size_t size)
+void *world_calloc(size_t n, size_t size)
 {
     void *p = calloc(n, size);
     if (p == NULL) {
@@ -26,7 +26,7 @@ void *world_grab(size_t n, size_t size)
     return p;
 }
 
-/* ---- the queue: a binary heap ------------------------------------------------------------------ */
+/* ---- the queue: a binary heap ---------------------------------------------------------------- */
 
 static bool before(const struct event *a, const struct event *b)
 {
@@ -67,7 +67,7 @@ static struct event heap_pop(struct world *w)
 
 static bool outlives(enum event_kind kind)
 {
-    return kind == EV_FRAME || kind == EV_NOTICE || kind == EV_CONNECT || kind == EV_HANGUP ||
+    return kind == EV_FRAME || kind == EV_DATAGRAM || kind == EV_CONNECT || kind == EV_HANGUP ||
            kind == EV_BOOT || kind == EV_CALL;
 }
 
@@ -81,7 +81,7 @@ struct event *world_at(struct world *w, vtime at, enum event_kind kind, struct n
     return heap_push(w, &e);
 }
 
-/* ---- events ------------------------------------------------------------------------------------ */
+/* ---- events ---------------------------------------------------------------------------------- */
 
 #define HANDLER(name, text) void on_##text(struct world *w, struct event *e);
 EVENTS(HANDLER)
@@ -133,7 +133,7 @@ static void run_until(struct world *w, vtime end)
     }
 }
 
-/* ---- a run ------------------------------------------------------------------------------------- */
+/* ---- a run ----------------------------------------------------------------------------------- */
 
 struct node *world_node(struct world *w, uint64_t id)
 {
@@ -180,7 +180,7 @@ static void make_node(struct world *w, unsigned i)
     n->random = sim_fork(seed, 400 + i);
     n->local_at_since = sim_fork(seed, 500 + i) % (1000 * 1000 * MS);
     for (unsigned k = 0; k < MAX_NODES; k++) {
-        n->notice_fds[k][0] = n->notice_fds[k][1] = -1;
+        n->handover_fds[k][0] = n->handover_fds[k][1] = -1;
     }
     world_at(w, (i + 1) * MS, EV_BOOT, n);
 }
@@ -193,7 +193,8 @@ static bool is_missing(const struct node *n)
     bool votes =
         !node_up(n) || n->raft == NULL || n->w->system->votes == NULL || n->w->system->votes(n);
     return n->state == NODE_BROKEN || n->foreign != 0 ||
-           (node_heals(n) && n->hurt && !n->heal.by_records && !heal_needs_no_leader(n)) ||
+           (node_is_repairing(n) && n->damaged && !n->repair.by_records &&
+            !repair_needs_no_leader(n)) ||
            ((n->emptied || n->w->mixed || n->w->empty_majority) && !votes);
 }
 
@@ -224,23 +225,23 @@ static bool all_are_missing(const struct world *w)
     unsigned missing = 0;
     for (unsigned i = 0; i < w->n; i++) {
         const struct node *n = &w->nodes[i];
-        missing += n->state == NODE_BROKEN || (node_heals(n) && is_missing(n));
+        missing += n->state == NODE_BROKEN || (node_is_repairing(n) && is_missing(n));
     }
     return missing == w->n && w->schedule->beyond;
 }
 
 /* Ends all faults, and waits until a write is acknowledged and every voter has applied it. */
-static void heal_and_converge(struct world *w)
+static void run_liveness_phase(struct world *w)
 {
     vtime limit = w->now + LIVENESS;
     vtime began = w->now;
-    w->healing = true;
-    world_heal(w);
+    w->liveness_phase = true;
+    world_end_faults(w);
     while (!w->over && w->now < limit) {
         run_until(w, w->now + LOOK);
-        world_mend_engines(w); /* An earlier fault may have been detected only now. */
+        world_restart_poisoned(w); /* An earlier fault may have been detected only now. */
         if (w->last_ok != NULL && not_converged(w) == NULL) {
-            w->count.healing_ms = (w->now - began) / MS;
+            w->count.liveness_ms = (w->now - began) / MS;
             return;
         }
     }
@@ -271,11 +272,12 @@ static const struct node *not_converged(const struct world *w)
         const struct raft_server *s = &leader->raft->configuration.servers[i];
         const struct node *n = &w->nodes[s->id - 1];
         if (s->role != RAFT_VOTER || n->state == NODE_BROKEN || n->foreign != 0 ||
-            (n->heal.nameless && node_heals(n) && excused(n->w, EXCUSE_OLD_DIRECTORY))) {
+            (n->repair.no_cluster_id && node_is_repairing(n) &&
+             excused(n->w, EXCUSE_OLD_DIRECTORY))) {
             continue;
         }
         if (!node_up(n) || n->raft == NULL || w->last_ok == NULL ||
-            n->raft->last_applied < w->last_ok->index || !w->system->may_ack(n) || n->outvoted ||
+            n->raft->last_applied < w->last_ok->index || !w->system->may_ack(n) || n->diverged_at ||
             is_missing(n)) {
             return n;
         }
@@ -292,7 +294,7 @@ void world_run(struct world *w, const struct schedule *s, const struct system *s
     w->verbose = verbose;
     w->notes = verbose || notes;
     w->n = s->nodes;
-    w->trace.ring = world_grab(TRACE_LINES, sizeof *w->trace.ring);
+    w->trace.ring = world_calloc(TRACE_LINES, sizeof *w->trace.ring);
     w->trace.digest = s->seed;
     oracle_init(w);
     net_init(w);
@@ -305,7 +307,7 @@ void world_run(struct world *w, const struct schedule *s, const struct system *s
     clients_start(w);
     run_until(w, s->end);
     if (!w->over) {
-        heal_and_converge(w);
+        run_liveness_phase(w);
     }
     if (!w->over) {
         oracle_end(w);
@@ -313,7 +315,7 @@ void world_run(struct world *w, const struct schedule *s, const struct system *s
     w->count.virtual_ms = w->now / MS;
 }
 
-/* ---- libraft's log ----------------------------------------------------------------------------- */
+/* ---- libraft's log --------------------------------------------------------------------------- */
 
 uint64_t log_last(const struct raft *r)
 {

@@ -144,7 +144,7 @@ static int trace_life(struct trace *t, bool last, bool errors)
 }
 
 /* The next life starts where the fork was made, or where this life has ended. */
-static void reincarnate(struct trace *t)
+static void begin_next_life(struct trace *t)
 {
     workload_abandon(&t->life);
     if (t->next_disk != NULL) {
@@ -175,7 +175,7 @@ static int trace_run(struct trace *t, bool may_fail)
         }
         rc = trace_life(t, i + 1 == lives, errors);
         if (rc == 0) {
-            reincarnate(t);
+            begin_next_life(t);
         }
         if (t->run->steps > 0 && t->run->steps_made >= t->run->steps) {
             break;
@@ -270,7 +270,7 @@ static int run_faults(struct case_run *c, size_t n)
 /* ---- stale blocks ---- */
 
 /* Appends until a new segment has @batches batches, and stores that segment's name in @file. */
-static int live_on(struct life *l, unsigned batches, char *file)
+static int fill_new_segment(struct life *l, unsigned batches, char *file)
 {
     char first[WAL_NAME_MAX] = "";
     int rc = workload_open(l);
@@ -333,7 +333,7 @@ static int run_stale(struct case_run *c)
         struct trace t = {.run = c, .life = lives[i], .model = &models[i]};
         sim_disk_watch(lives[i].disk, on_event, &t);
         if (rc == 0) {
-            rc = live_on(&lives[i], i == 0 ? 4 : 1, file[i]);
+            rc = fill_new_segment(&lives[i], i == 0 ? 4 : 1, file[i]);
         }
         sim_disk_watch(lives[i].disk, NULL, NULL);
     }

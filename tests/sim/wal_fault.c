@@ -65,16 +65,16 @@ static void any_place(const struct sim_disk *disk, const struct model *m, struct
         file = b->file;
     }
     (void)sim_file(disk, file, &size);
-    uint64_t from = 0, room = size;
+    uint64_t from = 0, span = size;
     if (dice >= 1 && dice < 8 && b != NULL) {
         from = b->offset;
         /* Aim at the batch's header, or at any part of it. */
-        room = sim_below(&f->random, 2) == 0 ? 512 : b->length;
+        span = sim_below(&f->random, 2) == 0 ? 512 : b->length;
     } else if (dice == 9) {
-        room = size < SECTOR ? size : SECTOR;
+        span = size < SECTOR ? size : SECTOR;
     }
     (void)snprintf(f->file, sizeof f->file, "%s", file);
-    f->offset = room == 0 ? 0 : (from + sim_below(&f->random, room)) / align * align;
+    f->offset = span == 0 ? 0 : (from + sim_below(&f->random, span)) / align * align;
     f->len = f->offset + len > size ? (f->offset < size ? size - f->offset : 0) : len;
 }
 

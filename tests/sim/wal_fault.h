@@ -39,8 +39,11 @@ struct fault
     uint64_t random;
 };
 
+/* Draws a fault for this disk, without applying it. */
 struct fault fault_random(const struct sim_disk *disk, const struct model *m, uint64_t *random);
+/* Damages the disk as @f says. It does nothing if the target is gone. */
 void fault_apply(struct sim_disk *disk, const struct model *m, const struct fault *f);
+/* Prints one line about @f to stdout. */
 void fault_print(const struct fault *f);
 
 /* This struct says what the faults have changed, found by comparing the disk before and after. */
@@ -64,6 +67,7 @@ struct damage
     bool unused_files; /* Some segments are waiting to be recycled. */
     bool moved;        /* A fault has put the contents of one place into another. */
 };
+/* Fills in @d by comparing the disk @before and @after the @n faults. */
 void damage_assess(const struct sim_disk *before, const struct sim_disk *after,
                    const struct model *m, const struct fault *faults, size_t n, struct damage *d);
 

@@ -65,11 +65,12 @@ struct model
     } metas;
     /* These are the highest completed and the highest started prefix truncation. */
     uint64_t base_floor, base_ceiling;
-    bool recovering;                   /* The current writes are those of an open. */
-    uint64_t term;                     /* The next record gets this term. */
-    char broken[160];                  /* If not empty, this says which rule the log has broken. */
+    bool recovering;  /* The current writes are those of an open. */
+    uint64_t term;    /* The next record gets this term. */
+    char broken[160]; /* If not empty, this says which rule the log has broken. */
 };
 
+/* Makes @m the model of a new, empty log. */
 void model_init(struct model *m);
 
 /* Forgets what a crash has taken. The open log @w is in state @k, and all of it counts as
@@ -82,9 +83,11 @@ void model_event(struct model *m, const struct sim_event *event);
 /* Adds a record that is about to be appended, and returns its serial, which decides its
  * contents. */
 uint32_t model_record(struct model *m, uint64_t index, uint32_t len);
+/* Fills @buf with the contents of the record @serial. */
 void model_contents(const struct model *m, uint32_t serial, uint8_t *buf);
 /* Records the acknowledgement of the append whose last record is @serial. */
 void model_ack(struct model *m, uint32_t serial);
+/* Records that every batch started so far is acknowledged. */
 void model_ack_all(struct model *m);
 /* Records that the log has been idle long enough to write its high-water mark. */
 void model_idle(struct model *m);
@@ -94,6 +97,7 @@ uint32_t model_high_water(const struct model *m);
 
 /* Returns the log in state @k. */
 const struct model_log *model_log(const struct model *m, uint32_t k);
+/* Returns true if the states @j and @k have the same records. */
 bool model_same(const struct model *m, uint32_t j, uint32_t k);
 /* Returns the lowest state that has everything that was acknowledged. */
 uint32_t model_floor(const struct model *m);
@@ -104,6 +108,7 @@ int model_find(const struct model *m, rguard_wal *w, uint32_t low, char *why, si
 /* Returns true if the log's term and vote are those of metas.v[@from] or a later generation. */
 bool model_vote_ok(const struct model *m, const rguard_wal *w, uint32_t from);
 
+/* Prints the batches and the last generations of metadata to stdout. */
 void model_print(const struct model *m);
 
 #endif

@@ -41,7 +41,7 @@ struct options
 };
 
 /* The worker processes share this struct. */
-struct board
+struct shared_state
 {
     _Atomic uint64_t next[CASE_CLASS_COUNT]; /* The next chunk of each class starts at this case. */
     _Atomic uint64_t done[CASE_CLASS_COUNT];
@@ -77,7 +77,7 @@ static void usage(FILE *to)
 
 /* ---- running ---- */
 
-static void add(struct board *b, const struct case_run *c)
+static void add(struct shared_state *b, const struct case_run *c)
 {
     for (size_t v = 0; v < CHECK_VERDICTS; v++) {
         atomic_fetch_add(&b->verdicts[c->class][v], c->tally.verdicts[v]);
@@ -88,7 +88,7 @@ static void add(struct board *b, const struct case_run *c)
 }
 
 /* Runs chunks of one class until none is left or a case has failed. */
-static void work_class(const struct options *o, struct board *b, enum case_class class,
+static void work_class(const struct options *o, struct shared_state *b, enum case_class class,
                        unsigned job)
 {
     struct case_run c = {.seed = o->seed, .class = class};
@@ -120,14 +120,14 @@ static void work_class(const struct options *o, struct board *b, enum case_class
     case_end(&c);
 }
 
-static void work(const struct options *o, struct board *b, unsigned job)
+static void work(const struct options *o, struct shared_state *b, unsigned job)
 {
     for (int class = 0; class < CASE_CLASS_COUNT; class ++) {
         work_class(o, b, (enum case_class) class, job);
     }
 }
 
-static void progress(const struct options *o, struct board *b, bool last)
+static void progress(const struct options *o, struct shared_state *b, bool last)
 {
     static struct timespec before;
     struct timespec now;
@@ -147,7 +147,7 @@ static void progress(const struct options *o, struct board *b, bool last)
 
 /* ---- results ---- */
 
-static void summary(const struct options *o, struct board *b, double seconds)
+static void summary(const struct options *o, struct shared_state *b, double seconds)
 {
     printf("%-8s %9s", "class", "cases");
     for (uint32_t v = 0; v < CHECK_VERDICTS; v++) {
@@ -213,7 +213,7 @@ static int run_one(const struct options *o)
 
 static int run_all(const struct options *o)
 {
-    struct board *b =
+    struct shared_state *b =
         mmap(NULL, sizeof *b, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
     pid_t pids[MAX_JOBS];
     struct timespec start, end;

@@ -144,8 +144,8 @@ static int check_listed(struct repair *r, const struct rguard_wal_fault *f, uint
     const struct model_log *log = newest(r);
     for (uint64_t i = f->first_index; i != 0 && i <= last; i++) {
         uint32_t batch = i <= log->last ? r->m->records[log->serial[i]].batch : 0;
-        bool whole = batch != 0 && batch <= r->m->durable && !r->d->hit[batch - 1];
-        if (whole && !r->d->headers_hit && !r->d->files) {
+        bool intact = batch != 0 && batch <= r->m->durable && !r->d->hit[batch - 1];
+        if (intact && !r->d->headers_hit && !r->d->files) {
             return wrong(r, "record %" PRIu64 " is intact and listed as damaged: %s", i, f->text);
         }
     }
@@ -295,7 +295,7 @@ static int use_and_close(rguard_wal *wal, const struct rguard_wal_record *more)
 }
 
 /* A repaired log must take an append, and the next open must find all of it. */
-static int check_whole(struct repair *r, struct tally *tally)
+static int check_repaired(struct repair *r, struct tally *tally)
 {
     static const uint8_t zero;
     uint64_t last = rguard_wal_last_index(r->wal);
@@ -342,7 +342,7 @@ static int once(struct repair *r, struct tally *tally)
     }
     sim_disk_watch(r->disk, NULL, NULL);
     if (rc == 0) {
-        rc = check_whole(r, tally);
+        rc = check_repaired(r, tally);
     }
     (void)rguard_wal_close(r->wal);
     r->wal = NULL;

@@ -287,7 +287,7 @@ static int check(struct scrubbing *s, const struct sim_disk *before, struct tall
         return -1;
     }
     if (s->any) {
-        return wrong(s, "it is whole, and the next round does not believe it");
+        return wrong(s, "the log is repaired, but the next pass reports damage");
     }
     tally->repaired += found;
     return check_records(s) == 0 ? check_reopened(s, d.beyond && (d.moved || d.unreadable)) : -1;

@@ -14,7 +14,7 @@
 #define DATA_BYTES (512u * 1024u)
 
 /* An append's callback gets this struct as its argument. */
-struct ticket
+struct append_context
 {
     struct life *life;
     uint32_t serial;
@@ -76,8 +76,8 @@ int workload_open(struct life *l)
     l->model->term++; /* A new term tells new records from those that a crash has taken. */
     if (l->data == NULL) {
         l->data = malloc(DATA_BYTES);
-        l->tickets = calloc(MODEL_RECORDS, sizeof *l->tickets);
-        RGUARD_ASSERT(l->data != NULL && l->tickets != NULL);
+        l->contexts = calloc(MODEL_RECORDS, sizeof *l->contexts);
+        RGUARD_ASSERT(l->data != NULL && l->contexts != NULL);
     }
     l->data_used = 0;
     l->refused = false;
@@ -88,7 +88,7 @@ int workload_open(struct life *l)
 
 static void on_append(void *user, int status)
 {
-    const struct ticket *t = user;
+    const struct append_context *t = user;
     if (status == 0) {
         model_ack(t->life->model, t->serial);
     } else if (rguard_wal_poisoned(t->life->wal) == 0) {
@@ -124,8 +124,8 @@ static int step_append(struct life *l)
             .index = r->index, .term = r->term, .type = r->type, .len = len, .data = data};
     }
     say(l, "append", next, next + n - 1);
-    l->tickets[serial] = (struct ticket){l, serial};
-    int rc = rguard_wal_append(l->wal, records, n, on_append, &l->tickets[serial]);
+    l->contexts[serial] = (struct append_context){l, serial};
+    int rc = rguard_wal_append(l->wal, records, n, on_append, &l->contexts[serial]);
     return rc == 0 || rc == RGUARD_EPOISONED ? rc : fail(l, "append", rc);
 }
 
@@ -278,7 +278,7 @@ static int step(struct life *l)
 }
 
 /* Returns true if @rc is a disk error that the log has reported properly, which is no failure. */
-static bool honest(const struct life *l, int rc)
+static bool is_reported_error(const struct life *l, int rc)
 {
     return l->why[0] == '\0' && (rc == RGUARD_EPOISONED || rguard_wal_poisoned(l->wal) != 0 ||
                                  (l->errors && rc == -ENOSPC));
@@ -286,7 +286,7 @@ static bool honest(const struct life *l, int rc)
 
 /* Returns true if @rc only means a full disk. That refuses the queued appends, and the log goes
  * on. */
-static bool no_room(struct life *l, int rc)
+static bool is_disk_full(struct life *l, int rc)
 {
     if (l->refused) {
         l->refused = false;
@@ -301,7 +301,7 @@ int workload_run(struct life *l)
     int rc = 0;
     for (; l->lived < l->steps && rc == 0; l->lived++) {
         rc = step(l);
-        rc = no_room(l, rc) ? 0 : rc;
+        rc = is_disk_full(l, rc) ? 0 : rc;
     }
     if (rc == 0 && (l->close || l->quiet)) {
         rc = flush(l);
@@ -320,7 +320,7 @@ int workload_run(struct life *l)
     if (l->wal == NULL) {
         return rc == 0 || l->why[0] == '\0' ? 0 : -1;
     }
-    return rc == 0 || honest(l, rc) ? 0 : fail(l, "a step failed", rc);
+    return rc == 0 || is_reported_error(l, rc) ? 0 : fail(l, "a step failed", rc);
 }
 
 int workload_append(struct life *l, unsigned n)
@@ -345,7 +345,7 @@ void workload_abandon(struct life *l)
     (void)rguard_wal_close(l->wal);
     l->wal = NULL;
     free(l->data);
-    free(l->tickets);
+    free(l->contexts);
     l->data = NULL;
-    l->tickets = NULL;
+    l->contexts = NULL;
 }

@@ -4,7 +4,7 @@
 
 #include "wal_model.h"
 
-struct ticket;
+struct append_context;
 
 /* A life is the use of a log by one process, on a simulated disk. It opens the log, uses it at
  * random, and tells the model what it has asked for and what was acknowledged. */
@@ -21,13 +21,14 @@ struct life
     bool print;      /* Each step is printed. */
     bool refused;    /* The log has refused appends for lack of free space. */
     rguard_wal *wal; /* workload_open() sets this. */
-    struct ticket *tickets;
+    struct append_context *contexts;
     uint8_t *data; /* This buffer holds the data of the queued records. */
     size_t data_used;
     unsigned lived; /* This counts the steps made so far. */
     char why[384];  /* This has the reason when a function returns a negative value. */
 };
 
+/* Returns the options with which this life opens the log. */
 struct rguard_wal_options workload_options(const struct life *l);
 
 /* Opens the log, which must be in a state that the model allows after a crash. The model adopts

@@ -35,7 +35,7 @@ static void assert_all_arrives(struct world *w)
     AWAIT(w, both_connected(w))
     assert_still_works(w);
     assert_int_equal(send(w->a.c->ops->handover_fd(w->a.c, 2), "x", 1, 0), 1);
-    AWAIT(w, w->b.notices == 1)
+    AWAIT(w, w->b.handovers == 1)
 }
 
 static void test_name_is_resolved_for_each_call(void **state)

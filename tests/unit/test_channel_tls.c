@@ -32,7 +32,7 @@ static void assert_carries_all(struct world *w)
     enquire(w);
     AWAIT(w, w->a.answers == 1)
     assert_int_equal(w->a.last_len, RGUARD_QUERY_BYTES);
-    assert_int_equal(w->b.enquiries, 1);
+    assert_int_equal(w->b.queries, 1);
     assert_int_equal(counted(&w->a) + counted(&w->b), 0);
 }
 
@@ -109,7 +109,7 @@ static void test_id_is_bound_to_the_certificate(void **state)
     transport_of(w->a.c)->cfg.id = 3;
     enquire(w);
     AWAIT(w, said(&w->b, "does not name the node"))
-    assert_int_equal(w->b.enquiries, 1);
+    assert_int_equal(w->b.queries, 1);
     assert_int_equal(w->a.answers, 0);
     call(&w->a, 2, w->b.address);
     call(&w->b, 3, w->a.address);

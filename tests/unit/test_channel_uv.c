@@ -30,7 +30,7 @@ static void test_frames_in_order(void **state)
                                            .max_snapshot = MAX_FRAME,
                                            .events = {.user = &w->b,
                                                       .frame = on_ordered,
-                                                      .handover = on_notice,
+                                                      .handover = on_handover,
                                                       .link = on_link,
                                                       .timer = on_timer,
                                                       .readable = on_readable}};
@@ -241,7 +241,7 @@ static void test_close_with_sends_in_flight(void **state)
 
 static bool b_noticed(struct world *w)
 {
-    return w->b.notices > 0;
+    return w->b.handovers > 0;
 }
 
 static void test_handover_datagrams(void **state)
@@ -252,12 +252,12 @@ static void test_handover_datagrams(void **state)
     assert_int_equal(w->a.c->ops->handover_fd(w->a.c, 99), -1);
     assert_int_equal(send(fd, "notice", 6, MSG_DONTWAIT), 6);
     assert_true(run_until(w, b_noticed, 2000));
-    assert_int_equal(w->b.notice_len, 6);
-    assert_memory_equal(w->b.notice, "notice", 6);
+    assert_int_equal(w->b.last_handover_len, 6);
+    assert_memory_equal(w->b.last_handover, "notice", 6);
     static uint8_t huge[9000]; /* An overlong datagram is truncated, and so dropped. */
     assert_int_equal(send(fd, huge, sizeof huge, MSG_DONTWAIT), (ssize_t)sizeof huge);
     assert_still_works(w);
-    assert_int_equal(w->b.notices, 1);
+    assert_int_equal(w->b.handovers, 1);
 }
 
 static bool a_timer_fired(struct world *w)

@@ -160,16 +160,17 @@ static int teardown_leader(void **state)
 
 static void catch_notice(struct world *w)
 {
-    w->b.notices = 0;
+    w->b.handovers = 0;
     assert_int_equal(rguard__handover_send(&leader.rep.peers), 1);
     rguard__handover_rearm(&leader.rep.peers);
-    AWAIT(w, w->b.notices == 2)
+    AWAIT(w, w->b.handovers == 2)
 }
 
 static bool is_taken(const struct world *w)
 {
     follower.rep.peers.handover.wanted_term = 0; /* it has given up on the last one */
-    return rguard__handover_receive(&follower.rep.peers, w->b.notice, w->b.notice_len);
+    return rguard__handover_receive(&follower.rep.peers, w->b.last_handover,
+                                    w->b.last_handover_len);
 }
 
 static void test_handover_message_is_good_once(void **state)
@@ -187,17 +188,18 @@ static void test_handover_message_altered(void **state)
 {
     struct world *w = *state;
     catch_notice(w);
-    for (size_t at = w->b.notice_len - RGUARD_HANDOVER_MAC; at < w->b.notice_len; at++) {
-        w->b.notice[at] ^= 0x10;
+    for (size_t at = w->b.last_handover_len - RGUARD_HANDOVER_MAC; at < w->b.last_handover_len;
+         at++) {
+        w->b.last_handover[at] ^= 0x10;
         assert_false(is_taken(w));
-        w->b.notice[at] ^= 0x10;
+        w->b.last_handover[at] ^= 0x10;
     }
-    w->b.notice_len -= RGUARD_HANDOVER_MAC;
+    w->b.last_handover_len -= RGUARD_HANDOVER_MAC;
     assert_false(is_taken(w));
-    w->b.notice_len += RGUARD_HANDOVER_MAC;
+    w->b.last_handover_len += RGUARD_HANDOVER_MAC;
     assert_int_equal(counted(&w->b), RGUARD_HANDOVER_MAC + 1);
     switch_off("notice_code");
-    w->b.notice[w->b.notice_len - 1] ^= 1;
+    w->b.last_handover[w->b.last_handover_len - 1] ^= 1;
     assert_true(is_taken(w));
 }
 

@@ -199,7 +199,7 @@ static int setup(void **state)
     for (unsigned i = 0; i < c.n; i++) {
         up(i);
     }
-    UNTIL(cluster_is_level(&c) && cluster_info(&c, away).cluster != 0)
+    UNTIL(cluster_has_converged(&c) && cluster_info(&c, away).cluster != 0)
     raft_set_election_timeout(rep(leader)->raft, 60000);
     rep(leader)->node.opt.election_ms = 60000;
     cluster_down(&c, away);
@@ -239,7 +239,7 @@ static void hold_half_way(void)
 static void finish(void)
 {
     t.hold_at = UINT64_MAX;
-    UNTIL(cluster_is_level(&c))
+    UNTIL(cluster_has_converged(&c))
     UNTIL(rep(leader)->transfers.senders == NULL && rep(away)->transfers.receiver == NULL)
 }
 
@@ -430,7 +430,7 @@ static void test_answers_while_it_loads(void **state)
 static void test_view_is_abandoned(void **state)
 {
     (void)state;
-    UNTIL(cluster_is_level(&c) && !rguard__stores_snapshot(rep(1)->raft))
+    UNTIL(cluster_has_converged(&c) && !rguard__stores_snapshot(rep(1)->raft))
     const uint64_t before = rguard__snapshot_index(rep(1)->raft);
     t.views_wait = true;
     rguard__snapshot_now(&rep(1)->libraft);

@@ -13,7 +13,7 @@ enum ending { KILLED, MARKED, CLOSED };
 
 #define RECORDS 15u
 UNUSED static const uint32_t batch_len[5] = {700, 10, 3500, 1000, 3300};
-UNUSED static const uint64_t batch_at[6] = {4096,  8192,  12288,
+UNUSED static const uint64_t batch_at[6] = {4096, 8192, 12288,
                                             /* Batch i starts at offset batch_at[i], and the log
                                              * ends at batch_at[5]. */
                                             24576, 28672, 40960};

@@ -119,14 +119,14 @@ static void damage(struct node *n, enum damage what, uint64_t chance)
         return;
     }
     const struct batch *last = &all[count - 1], *some = &all[count - 6 - chance % (count - 6)];
-    n->hurt = true;
-    n->heal.by_records = what == DAMAGE_OWN_SHARE;
+    n->damaged = true;
+    n->repair.by_records = what == DAMAGE_OWN_SHARE;
     switch (what) {
         case DAMAGE_RECORDS:
         case DAMAGE_OWN_SHARE:
             for (const struct batch *b = some; b <= last; b++) {
                 flip_records(b, n->w->n, n->id - 1,
-                             n->heal.by_records ? everywhere(n->w) : UINT64_MAX);
+                             n->repair.by_records ? everywhere(n->w) : UINT64_MAX);
             }
             break;
         case DAMAGE_HEADER:
@@ -162,12 +162,12 @@ static void damage(struct node *n, enum damage what, uint64_t chance)
                 last--;
             }
             memset(last->at + WAL_SECTOR, 0, last->h.length - WAL_SECTOR);
-            n->heal.waits = n->heal.gave_up = true;
+            n->repair.waits = n->repair.discarded = true;
             break;
     }
 }
 
-void heal_damage(struct node *n, const struct step *s)
+void step_damage(struct node *n, const struct step *s)
 {
     if (n->state == NODE_BROKEN || n->foreign != 0 || n->w->system->resync == NULL ||
         (n->w->mixed && excused(n->w, EXCUSE_OLD_PEERS))) {
@@ -181,7 +181,7 @@ void heal_damage(struct node *n, const struct step *s)
 
 /* ---- what must hold -------------------------------------------------------------------------- */
 
-bool node_heals(const struct node *n)
+bool node_is_repairing(const struct node *n)
 {
     const char *state = node_up(n) ? n->w->system->state(n) : "";
     return strcmp(state, "repairing") == 0 || strcmp(state, "resyncing") == 0;
@@ -189,34 +189,34 @@ bool node_heals(const struct node *n)
 
 static void perhaps_crash(struct node *n)
 {
-    if (!n->w->healing && sim_below(&n->supervisor_random, 3) == 0) {
+    if (!n->w->liveness_phase && sim_below(&n->supervisor_random, 3) == 0) {
         n->crash_ops = 1 + sim_below(&n->supervisor_random, 48);
         n->crash_how = (enum sim_crash)sim_below(&n->supervisor_random, 4);
         n->restart_after = 10 * MS;
     }
 }
 
-void heal_begins(struct node *n)
+void repair_begins(struct node *n)
 {
-    n->heal.unjudged = true;
-    n->heal.committed = n->w->model.n;
+    n->repair.unjudged = true;
+    n->repair.committed = n->w->model.n;
     perhaps_crash(n);
 }
 
-bool heal_may_send(struct node *n, uint64_t to, uint16_t type, const struct iovec *iov)
+bool repair_may_send(struct node *n, uint64_t to, uint16_t type, const struct iovec *iov)
 {
     if (type == RGUARD_FRAME_REPAIR &&
         rguard__get32((const uint8_t *)iov->iov_base + 4) == RGUARD_REPAIR_MSG_RESYNC_GRANT) {
-        if (n->heal.permitted != to && node_clock(n) < n->heal.permitted_until &&
-            n->heal.permitted_in == n->boot) {
+        if (n->repair.permitted != to && node_clock(n) < n->repair.permitted_until &&
+            n->repair.permitted_in == n->boot) {
             world_fail(n->w, RUN_SAFETY, "node %u lets nodes %u and %u re-sync at once",
-                       (unsigned)n->id, (unsigned)n->heal.permitted, (unsigned)to);
+                       (unsigned)n->id, (unsigned)n->repair.permitted, (unsigned)to);
         }
-        n->heal.permitted = to;
-        n->heal.permitted_in = n->boot;
-        n->heal.permitted_until = node_clock(n) + ELECTION_MS * MS;
+        n->repair.permitted = to;
+        n->repair.permitted_in = n->boot;
+        n->repair.permitted_until = node_clock(n) + ELECTION_MS * MS;
     }
-    return (type == RGUARD_FRAME_REPAIR || type == RGUARD_FRAME_HANDSHAKE) && node_heals(n);
+    return (type == RGUARD_FRAME_REPAIR || type == RGUARD_FRAME_HANDSHAKE) && node_is_repairing(n);
 }
 
 /* Tells whether a running peer has a log that is as up to date as the one that @n has promised. */
@@ -224,7 +224,7 @@ static bool another_has_it(const struct node *n)
 {
     const struct rguard_log_end own = {n->promise.last_term, n->promise.last};
     for (const struct node *x = n->w->nodes; x < n->w->nodes + n->w->n; x++) {
-        const struct raft *r = x != n && node_up(x) && !node_heals(x) ? x->raft : NULL;
+        const struct raft *r = x != n && node_up(x) && !node_is_repairing(x) ? x->raft : NULL;
         const uint64_t last = r != NULL ? log_last(r) : 0;
         if (r != NULL &&
             rguard__log_reaches((struct rguard_log_end){rguard__log_term(r, last), last}, own)) {
@@ -234,31 +234,31 @@ static bool another_has_it(const struct node *n)
     return false;
 }
 
-bool heal_needs_no_leader(const struct node *n)
+bool repair_needs_no_leader(const struct node *n)
 {
-    return n->heal.log_is_whole && another_has_it(n);
+    return n->repair.log_is_intact && another_has_it(n);
 }
 
-void heal_gives_up(struct node *n, bool forgetful)
+void repair_discards_log(struct node *n, bool lost_vote)
 {
-    if ((n->w->model.n == n->heal.committed && !heal_needs_no_leader(n)) || n->foreign != 0) {
+    if ((n->w->model.n == n->repair.committed && !repair_needs_no_leader(n)) || n->foreign != 0) {
         world_fail(n->w, RUN_SAFETY, "node %u gives up its log, and nobody is known to have it all",
                    (unsigned)n->id);
     }
-    if (forgetful) {
+    if (lost_vote) {
         n->promise.term = n->promise.vote = 0;
     }
     /* A crash from here on leaves an unrepairable log. */
-    n->heal.gave_up = n->emptied = n->hurt = true;
-    n->other = NULL;
+    n->repair.discarded = n->emptied = n->damaged = true;
+    n->fork = NULL;
     perhaps_crash(n);
 }
 
-void heal_excuse(struct node *n)
+void repair_adjust_promise(struct node *n)
 {
-    if (n->heal.gave_up && !n->w->system->votes(n)) {
+    if (n->repair.discarded && !n->w->system->votes(n)) {
         n->had = n->promise.last > n->had ? n->promise.last : n->had;
         n->promise.last = 0;
     }
-    n->heal.gave_up = n->heal.unjudged = false;
+    n->repair.discarded = n->repair.unjudged = false;
 }

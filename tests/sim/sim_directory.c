@@ -52,7 +52,7 @@ static void append(rguard_wal *log, uint64_t term, unsigned type, const void *da
 }
 
 /* Appends the first configuration, which every node writes at bootstrap. */
-static void append_founders(rguard_wal *log, const struct world *w)
+static void append_first_configuration(rguard_wal *log, const struct world *w)
 {
     struct raft_configuration conf;
     struct raft_buffer buf;
@@ -67,7 +67,7 @@ static void append_founders(rguard_wal *log, const struct world *w)
     raft_free(buf.base);
 }
 
-/* ---- releases ---------------------------------------------------------------------------------- */
+/* ---- releases -------------------------------------------------------------------------------- */
 
 static bool somebody_is_old(const struct world *w)
 {
@@ -80,11 +80,11 @@ static bool somebody_is_old(const struct world *w)
 
 /* Release 0.1 refuses the metadata of a cluster that has an id, and writes its first entry without
  * asking any peer. */
-void member_prepare(struct node *n)
+void release_prepare(struct node *n)
 {
     struct rguard_wal_member m = {.size = sizeof m};
     uint64_t term, vote;
-    if (!n->old || n->hurt) {
+    if (!n->old || n->damaged) {
         return;
     }
     rguard_wal *log = open_log(n, 31000);
@@ -96,7 +96,7 @@ void member_prepare(struct node *n)
     n->old = m.cluster == 0 && m.returning == 0;
     if (n->old && rguard_wal_last_index(log) == 0 && term <= 1 && vote == 0) {
         sim_disk_capacity(n->disk, 0);
-        append_founders(log, n->w);
+        append_first_configuration(log, n->w);
     }
     sim_disk_kill(n->disk); /* The handle is leaked, like that of a dead node. */
 }
@@ -119,20 +119,20 @@ static void step_release(struct node *n, bool old)
     }
 }
 
-/* ---- directories ------------------------------------------------------------------------------- */
+/* ---- directories ----------------------------------------------------------------------------- */
 
 static void start_again(struct node *n, vtime after)
 {
     n->state = NODE_DOWN;
     n->boot_failures = 0;
-    n->hurt = n->lied = false;
+    n->damaged = n->lied = false;
     n->lies = 0;
     n->seen_commit = 0;
     world_at(n->w, n->w->now + after, EV_BOOT, n);
 }
 
-/* Returns true if emptying @n leaves a majority with nothing, and one of that majority has never heard
- * of a leader. Such a node cannot tell the others that there is a cluster. */
+/* Returns true if emptying @n leaves a majority with nothing, and one of that majority has never
+ * heard of a leader. Such a node cannot tell the others that there is a cluster. */
 static bool makes_empty_majority(const struct node *n)
 {
     unsigned empty = 0, ignorant = 0;
@@ -159,7 +159,7 @@ static bool wipe(struct node *n)
     }
     sim_disk_unplan(n->disk);
     sim_disk_capacity(n->disk, 0);
-    n->other = NULL; /* The fork belongs to the log that is gone. */
+    n->fork = NULL; /* The fork belongs to the log that is gone. */
     n->had = n->promise.last > n->had ? n->promise.last : n->had;
     n->promise = (struct promise){0};
     n->emptied = true;
@@ -211,7 +211,7 @@ static void step_foreign(struct node *n, bool has_id, vtime after)
     has_id = has_id || (!comparable(n, count) && excused(n->w, EXCUSE_NO_CLUSTER_ID));
     rguard_wal *log = open_log(n, 33000);
     RGUARD_ASSERT(log != NULL);
-    append_founders(log, w);
+    append_first_configuration(log, w);
     for (size_t i = 2; i <= count; i++) {
         uint64_t what = id + i;
         memcpy(command + RGUARD_ENVELOPE_BYTES, &what, 8);
@@ -233,7 +233,7 @@ static void step_cut_log(struct node *n, vtime after)
 {
     struct rguard_wal_report report = {.size = sizeof report};
     struct rguard_disk *mount;
-    if (n->state != NODE_BROKEN && !(node_heals(n) && n->hurt)) {
+    if (n->state != NODE_BROKEN && !(node_is_repairing(n) && n->damaged)) {
         return;
     }
     if ((somebody_is_old(n->w) && excused(n->w, EXCUSE_OLD_PEERS)) ||
@@ -241,7 +241,7 @@ static void step_cut_log(struct node *n, vtime after)
         return; /* A cut keeps term and vote, and cannot know that a disk has reverted them. */
     }
     if (n->state != NODE_BROKEN) {
-        node_break(n, "somebody does not wait for it to heal");
+        node_break(n, "an operator does not wait for its repair");
     }
     if (sim_disk_mount(n->disk, &mount) != 0 ||
         rguard__wal_drop_tail_disk(mount, options_of(n, 34000), true, &report) != 0) {
@@ -254,10 +254,10 @@ static void step_cut_log(struct node *n, vtime after)
     n->emptied = true;
     n->foreign = n->foreign != 0 && report.last_index != 0 ? report.last_index : n->foreign;
     start_again(n, after);
-    n->hurt = true; /* A snapshot may be damaged as well. */
+    n->damaged = true; /* A snapshot may be damaged as well. */
 }
 
-void member_step(struct world *w, struct node *n, const struct step *s)
+void directory_step(struct world *w, struct node *n, const struct step *s)
 {
     if (s->kind == STEP_EMPTY) {
         step_empty(n, s->arg[1] * MS);
@@ -274,7 +274,7 @@ void member_step(struct world *w, struct node *n, const struct step *s)
 
 /* A node with another cluster's directory starts, but every peer refuses it. It must neither lead
  * nor apply anything, and its log must not change. */
-void member_foreign(struct node *n)
+void oracle_foreign(struct node *n)
 {
     const struct raft *r = n->raft;
     if (r->state == RAFT_LEADER || r->last_applied > 1 || log_last(r) != n->foreign) {

@@ -20,14 +20,14 @@ static rguard_replica *watched(const struct node *n)
 }
 
 /* Sends the handover message as the watchdog would, whether or not the replica sends it too. */
-void watch_tell(struct node *n)
+void watchdog_fire(struct node *n)
 {
     rguard_replica *rep = watched(n);
     if (rep != NULL && !RGUARD_TEST_OFF("watcher")) {
         rguard__handover_rearm(&rep->peers);
         rguard__handover_send(&rep->peers);
         rguard__handover_rearm(&rep->peers);
-        net_collect_notices(n);
+        net_collect_handovers(n);
     }
 }
 
@@ -35,7 +35,7 @@ void on_stall(struct world *w, struct event *e)
 {
     struct node *n = world_node(w, e->a);
     if (n->boot == e->b) {
-        watch_tell(n);
+        watchdog_fire(n);
     }
 }
 
@@ -56,10 +56,10 @@ static void hang(struct world *w, struct node *n, uint64_t ms)
     if (rep == NULL) {
         return;
     }
-    const uint64_t patience =
+    const uint64_t stall_timeout =
         rguard__stall_timeout_ms(rguard__replica_stall_timeout(rep), node_clock(n) / MS);
-    if (patience < ms) {
-        struct event *e = world_at(w, w->now + patience * MS, EV_STALL, NULL);
+    if (stall_timeout < ms) {
+        struct event *e = world_at(w, w->now + stall_timeout * MS, EV_STALL, NULL);
         e->a = n->id;
         e->b = n->boot;
     }
@@ -91,7 +91,7 @@ static void check_term(struct world *w, uint64_t least, uint64_t most)
     w->marked_term = term;
 }
 
-bool watch_step(struct world *w, struct node *n, const struct step *s)
+bool watchdog_step(struct world *w, struct node *n, const struct step *s)
 {
     switch (s->kind) {
         case STEP_WATCH:
