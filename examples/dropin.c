@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The smallest adoption: a replicated counter of one node. dropin DIR adds 1 and prints the sum;
- * DIR must exist. */
+/* The smallest program on raftguard: a replicated counter on one node. "dropin DIR" adds 1 and
+ * prints the sum. DIR must exist. */
 #include <raftguard/raftlog.h>
 #include <stdio.h>
 #include <string.h>
@@ -11,13 +11,14 @@ static rguard_replica *replica;
 static int apply(void *sum, uint64_t index, const void *cmd, size_t len, void **result)
 {
     (void)index, (void)len;
-    rguard_touch(sum, sizeof(uint64_t)); /* about to be written: a fault from here on is undone */
+    rguard_touch(sum, sizeof(uint64_t)); /* Declare the write, so that a rewind can undo it. */
     *(uint64_t *)sum += *(const unsigned char *)cmd;
     *result = sum;
     return 0;
 }
 
-static uint64_t digest(void *sum) /* a rewind is checked by it */
+/* Returns a hash of the state, with which raftguard checks a rewind. */
+static uint64_t digest(void *sum)
 {
     return *(uint64_t *)sum;
 }

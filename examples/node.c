@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The least that `rguard-converge --node` asks of a program (docs/testing/measuring-recovery.md):
- * its flags, SET, GET and INFO, around an engine of one fixed table. Of rguard-kv it borrows the
- * parser of RESP.
+ * its flags, and SET, GET and INFO on an engine with one fixed table. It borrows the RESP parser of
+ * rguard-kv.
  *
- * It is for measuring: it listens on loopback, and ends when it has no memory. */
+ * It is meant for measurements only: it listens on loopback, and exits when memory runs out. */
 #include <err.h>
 #include <raftguard/crc32c.h>
 #include <raftguard/failpoint.h>
@@ -50,7 +50,8 @@ static void *zeroed(size_t bytes)
 
 /* ---- the engine ------------------------------------------------------------------------------ */
 
-/* Where @key is, or would be. NULL: the table is full. */
+/* Returns the pair that has @key, or else the free one where it belongs. Returns NULL if the table
+ * is full. */
 static struct pair *place_of(const char *key)
 {
     uint32_t hash = rguard_crc32c(0, key, strlen(key));
@@ -63,6 +64,8 @@ static struct pair *place_of(const char *key)
     return NULL;
 }
 
+/* Applies a SET. The command is first copied into a guarded slot, so that the failpoints have a
+ * target. */
 static int apply(void *user, uint64_t index, const void *cmd, size_t len, void **result)
 {
     (void)user, (void)index;
@@ -98,6 +101,7 @@ static int snapshot(void *user, void **data, size_t *len)
     return 0;
 }
 
+/* Replaces the state by a snapshot, or by the empty state if @len is 0. */
 static int restore(void *user, const void *data, size_t len)
 {
     (void)user;
@@ -109,14 +113,14 @@ static int restore(void *user, const void *data, size_t len)
     return 0;
 }
 
-/* ---- commands: a client's are under way together, and answered in order ---------------------- */
+/* ---- commands: a client's commands run concurrently, and are answered in order --------------- */
 
 struct request
 {
     struct request *next;
-    struct client *client; /* NULL: it has gone */
+    struct client *client; /* This is NULL once the client has disconnected. */
     struct pair pair;
-    struct resp_out reply; /* empty while under way */
+    struct resp_out reply; /* This is empty until the command has finished. */
     uv_write_t write;
 };
 
@@ -139,6 +143,7 @@ static void on_written(uv_write_t *write, int status)
     forget(write->data);
 }
 
+/* Finishes @r, and sends the replies that are ready at the head of its client's queue. */
 static void answer(struct request *r, int status)
 {
     struct client *c = r->client;
@@ -200,7 +205,8 @@ static bool take(struct resp_arg arg, char *to, size_t cap)
     return arg.len != 0 && (size_t)snprintf(to, cap, "%.*s", (int)arg.len, arg.data) < cap;
 }
 
-/* 0: it will be answered, or has been. */
+/* Starts a command. Returns 0 if it has been or will be answered, and otherwise an error for the
+ * reply. */
 static int begin(struct request *r, struct resp_request q)
 {
     char name[8];

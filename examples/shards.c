@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A sharded store in the small: many groups on one host, each with a counter in an arena. */
+/* A small sharded store: many Raft groups on one multi-Raft host, each with a counter in an
+ * arena. */
 #include <raftguard/host.h>
 
 #include <errno.h>
@@ -33,7 +34,9 @@ struct shard
 };
 
 static rguard_host *host;
-static struct shard *shards; /* group g is shards[g - 1] */
+
+/* Group g is shards[g - 1]. */
+static struct shard *shards;
 static size_t n_shards, n_open, n_unanswered;
 static bool input_ended;
 static char why[256];

@@ -5,10 +5,10 @@
 //
 //	make && cd examples/cgo && go build && ./cgo
 //
-// What makes the two runtimes get along: the trap, which leaves faults outside running windows
-// to the handler that was there first, Go's; LockOSThread, because a window belongs to a thread; and
-// a body that is C from end to end, because a landing may not jump over Go frames. Arenas and windows are
-// C's: the collector neither moves nor frees them.
+// Three things let the two runtimes work together. The trap passes faults outside running windows on
+// to Go's handler. LockOSThread keeps the goroutine on the thread that owns the window. The window's
+// body is C from end to end, because the jump out of a fault must not cross Go frames. Arenas and
+// windows are C memory, so the collector neither moves nor frees them.
 package main
 
 /*
@@ -44,7 +44,7 @@ static int overrun_body(void *user) {
 	return 0;
 }
 
-// 0: trapped, PRECISE, and rolled back.
+// Returns 0 if the overrun was trapped as a precise violation and rolled back.
 static int overrun(void) {
 	struct rguard_violation v;
 	memset(&v, 0, sizeof v);
@@ -78,7 +78,7 @@ func die(format string, args ...any) {
 	os.Exit(1)
 }
 
-// The text of the panic of a nil dereference.
+// nilDereference returns the text of the panic that dereferencing p causes.
 func nilDereference(p *int) (text string) {
 	defer func() { text = fmt.Sprint(recover()) }()
 	return fmt.Sprint(*p)
@@ -90,7 +90,7 @@ func main() {
 		die("guard: %s", C.GoString(C.rguard_strerror(rv)))
 	}
 	done := make(chan bool)
-	go func() { // work for the collector, and its signals, meanwhile
+	go func() { // Keep the collector and its signals busy meanwhile.
 		for i := 0; i < 200; i++ {
 			_ = make([]byte, 1<<20)
 			runtime.GC()

@@ -5,7 +5,7 @@
  *     g++ -std=c++17 -I../../build/include map.cpp -o map \
  *         -L../../build -Wl,-rpath,$PWD/../../build -lraftguard -luv
  *     ./map DIR 9001 9002 9003                 ports of 127.0.0.1; DIR keeps the map for the next time
- * What is different from C stands at the top of raftguard.hpp. */
+ * The top of raftguard.hpp explains what differs from C. */
 #include "raftguard.hpp"
 
 #include <array>
@@ -14,15 +14,15 @@
 #include <filesystem>
 #include <vector>
 
-/* The state machine. It lies in guarded memory: no pointers, no std::string. */
+/* The state machine. It lies in guarded memory, so it has no pointers and no std::string. */
 struct map
 {
     struct entry
     {
-        char key[16], value[48]; /* end with a zero */
+        char key[16], value[48]; /* Both end with a zero byte. */
     } entries[64];
 
-    /* The entry of @key, or the first free one; nullptr when there is neither. */
+    /* Returns the entry of @key, or else the first free one, or else nullptr. */
     constexpr const entry *find(std::string_view key) const noexcept
     {
         for (const entry &e : entries) {
@@ -33,7 +33,7 @@ struct map
         return nullptr;
     }
 
-    /* Carries out "key=value"; answers with the entry, or nullptr when that does not fit. */
+    /* Applies "key=value". Returns the entry, or nullptr if the pair does not fit. */
     constexpr entry *apply(std::string_view command) noexcept
     {
         std::size_t equals = command.find('=');
@@ -52,7 +52,8 @@ struct map
     }
 };
 
-/* Memory without a replica: the store past the end is stopped, those before it are undone. */
+/* Shows a window without a replica. The write past the end is stopped, and the writes before it
+ * are undone. */
 void overrun()
 {
     raftguard::trap trap;
@@ -80,8 +81,8 @@ struct node
     raftguard::replica replica;
 };
 
-/* Asks one node after the other until one says yes, which only a leader does. A command whose leader was
- * lost may be carried out twice: that makes no difference to this map. */
+/* Asks one node after the other until one says yes, which only a leader does. A command whose
+ * leader was lost may be carried out twice: that makes no difference to this map. */
 template <class Question>
 void ask(std::deque<node> &nodes, Question question)
 {
@@ -123,7 +124,7 @@ void play(const std::string &dir, const std::vector<std::string> &addresses)
     ask(nodes, [](auto &leader, auto done) { return leader.read(done); });
     for (std::size_t i = 0; i < nodes.size(); i++) {
         const auto &state = nodes[i].state;
-        while (state->find("colour")->value != std::string_view("green")) { /* followers, soon */
+        while (state->find("colour")->value != std::string_view("green")) { /* Followers lag. */
             uv_run(options.loop, UV_RUN_ONCE);
         }
         std::printf("node %zu of %zu: colour %s, size %s\n", i + 1, nodes.size(),

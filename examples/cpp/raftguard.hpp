@@ -2,25 +2,26 @@
 #ifndef RAFTGUARD_HPP
 #define RAFTGUARD_HPP
 
-/* raftguard for C++17: each class owns one handle of the C library, each call is one call of it, and
- * nothing is allocated that C would not allocate. The C headers stay the manual.
+/* raftguard for C++17: each class owns one handle of the C library, each call is one call of it,
+ * and nothing is allocated that C would not allocate. The C headers stay the manual.
  *
- * ERRORS. What cannot be built throws std::system_error, a violation throws `violation`; what a running
- * replica answers every day (not the leader, busy) is a std::error_code.
+ * ERRORS. A constructor that fails throws std::system_error, and a violation throws `violation`.
+ * The routine refusals of a running replica (not the leader, busy) are a std::error_code.
  *
- * EXCEPTIONS end before C: a function that C calls has to be noexcept, or the program does not compile.
- * One that throws all the same ends the process, as everywhere in C++.
+ * EXCEPTIONS must not reach C: a function that C calls has to be noexcept, or the program does not
+ * compile. One that throws all the same ends the process, as everywhere in C++.
  *
- * DESTRUCTORS. A violation leaves a window by longjmp, which runs none. The compiler refuses them in an
- * engine's apply(), which has to be constexpr (in C++17 no local of such a function has a destructor),
- * in what a window's body captures, and in whatever lies in an arena. It does not see the locals of a
- * window's body, nor those of functions that are called: a string there is lost, a lock is held for ever.
+ * DESTRUCTORS. A violation leaves a window by longjmp, which runs none. The compiler refuses them
+ * in an engine's apply(), which has to be constexpr (in C++17 no local of such a function has a
+ * destructor), in what a window's body captures, and in whatever lies in an arena. It does not see
+ * the locals of a window's body, nor those of functions that are called: a string there is lost, a
+ * lock is held for ever.
  *
  * SIGNALS AND THREADS are as in C: a fault outside a window goes on to the handler that was there
  * before, and a replica with its callbacks belongs to the thread of its loop.
  *
- * WHO FREES WHAT. Objects free what they own, so they are declared in the order of the C calls: arena
- * before window, engine before replica. */
+ * WHO FREES WHAT. Objects free what they own, so they are declared in the order of the C calls:
+ * arena before window, engine before replica. */
 #include <raftguard/raftlog.h>
 #include <uv.h>
 
@@ -113,7 +114,7 @@ class arena
         handle.reset(created);
     }
 
-    /* A T{}. It goes with the arena, or with rguard_free(). */
+    /* Allocates a T{}, which lives until the arena is destroyed or rguard_free() is called. */
     template <class T>
     T *make()
     {
@@ -133,7 +134,8 @@ class arena
     std::unique_ptr<rguard_arena, destroyed_by<rguard_arena_destroy>> handle;
 };
 
-/* Declares that @object is about to be written, so that a violation can undo it: touch(x).field = 1 */
+/* Declares that @object is about to be written, so that a violation can undo it: touch(x).field =
+ * 1 */
 template <class T>
 constexpr T &touch(T &object) noexcept
 {
@@ -144,7 +146,8 @@ constexpr T &touch(T &object) noexcept
     return object;
 }
 
-/* Installs the signal handlers that windows need, for as long as it lives. A replica brings its own. */
+/* Installs the signal handlers that windows need, for as long as it lives. A replica brings its
+ * own. */
 class trap
 {
   public:
@@ -159,7 +162,7 @@ class trap
     }
 };
 
-/* For memory without a replica, which has a window of its own. */
+/* A window for code that runs without a replica. A replica has a window of its own. */
 class window
 {
   public:
@@ -174,7 +177,8 @@ class window
         handle.reset(created);
     }
 
-    /* Runs @body() in the window. True: what it wrote stays. False: it said so, and it is undone. */
+    /* Runs @body() in the window and returns its result. If that is false, its writes are
+     * undone. */
     template <class Body>
     bool run(std::uint64_t term, std::uint64_t index, Body body)
     {
@@ -211,9 +215,9 @@ constexpr bool is_constexpr()
  *
  *     constexpr Answer *apply(std::string_view command) noexcept;
  *
- * That runs in a window and declares what it writes with touch(). Being constexpr it can ask no clock and
- * no file either, and so does the same on every replica. An engine of another shape fills a struct
- * rguard_engine itself, and keeps the rules of guard.h without a compiler's help. */
+ * That runs in a window and declares what it writes with touch(). Being constexpr it can ask no
+ * clock and no file either, and so does the same on every replica. An engine of another shape fills
+ * a struct rguard_engine itself, and keeps the rules of guard.h without a compiler's help. */
 template <class State>
 class engine
 {
@@ -283,12 +287,14 @@ class engine
 
 /* ---- replica --------------------------------------------------------------------------------- */
 
-/* Runs on the thread of options.loop, and so do all callbacks. A callback is a noexcept lambda that
- * captures one pointer or reference at most: it travels in the `void *user` of C. */
+/* A replica. It runs on the thread of options.loop, and so do all callbacks. A callback is a
+ * noexcept lambda that captures one pointer or reference at most: it travels in the `void *user` of
+ * C. */
 class replica
 {
   public:
-    /* Of @options, size, raft and engine are set here. @engine and the strings outlive the replica. */
+    /* Opens the replica, and sets size, raft and engine in @options. @engine and the strings in
+     * @options must outlive it. */
     replica(rguard_replica_options options, const rguard_engine *engine) : loop(options.loop)
     {
         char why[256] = "";
@@ -299,7 +305,7 @@ class replica
     }
     replica(const replica &) = delete;
 
-    /* Closes it, if that has not been done. Neither may happen in a callback. */
+    /* Closes the replica if it is open. A callback must neither close nor destroy it. */
     ~replica()
     {
         close();
@@ -311,7 +317,8 @@ class replica
         check(rguard_replica_start(handle, why, sizeof why), why);
     }
 
-    /* @done(std::error_code status, void *answer, std::uint64_t index), unless an error is returned. */
+    /* Proposes @command. Unless this returns an error, it later calls @done(std::error_code status,
+     * void *answer, std::uint64_t index). */
     template <class Done>
     std::error_code propose(std::string_view command, Done done) noexcept
     {
@@ -322,7 +329,8 @@ class replica
         return code(rguard_propose(handle, command.data(), command.size(), call, pack(done)));
     }
 
-    /* @done(std::error_code status): after success the engine shows all that was committed before. */
+    /* Starts a read barrier. When it calls @done(std::error_code status) with success, the engine
+     * shows all that was committed before. */
     template <class Done>
     std::error_code read(Done done) noexcept
     {
@@ -338,7 +346,7 @@ class replica
         return info;
     }
 
-    /* Runs the loop until it is done. Afterwards there is nothing left to call. */
+    /* Closes the replica, and runs the loop until that is done. Call no other method afterwards. */
     void close() noexcept
     {
         bool open = handle != nullptr;

@@ -30,53 +30,59 @@
 #include <unistd.h>
 
 #define TRACE_RECORDS (1u << 18)
-#define BOOTSTRAP_MS  200 /* How much longer than listen_ms() clients may have to wait. */
+#define BOOTSTRAP_MS  200 /* Clients may have to wait this much longer than listen_ms(). */
 
 struct program
 {
     uv_loop_t loop;
-    int64_t stretch_us, cpu_us; /* RGUARD_KV_STRETCH; used by the loop until its last pass */
+    /* A loop iteration that uses stretch_us of processor time (RGUARD_KV_STRETCH) is logged. cpu_us
+     * is the time used up to the last iteration. */
+    int64_t stretch_us, cpu_us;
     uv_signal_t term, interrupt, hangup;
     uv_prepare_t turn;
     uv_timer_t ready;
-    uint64_t ready_by_ms; /* Clients are let in then, whether or not a cluster has been founded. */
+    /* Clients are accepted from this time on, even if no cluster has been bootstrapped. */
+    uint64_t ready_by_ms;
     const struct kv_settings *set;
     struct kv_store *store;
     struct kv_server *server;
     struct kv_backend *backend;
     const struct kv_backend_ops *ops;
-    bool keyed; /* the peers speak TLS */
+    bool keyed; /* True if the peers use TLS. */
     bool ending;
-    bool disk_full, waited; /* to start; that has been said */
-    int code;               /* of the exit */
+    /* disk_full is true if the start failed for lack of disk space, and waited if that was already
+     * reported. */
+    bool disk_full, waited;
+    int code; /* This is the exit code. */
 };
 
 static int make_directory(const char *dir);
 static int run(struct program *p, const struct kv_settings *set);
 static void end(void *user);
 
-/* Started with a standard stream closed: its number must not become that of a file, into which whatever
- * is printed would go. */
+/* Fills any standard stream that was closed at the start. Otherwise a data file could get its
+ * descriptor, and whatever is printed would go into that file. */
 static void open_streams(void)
 {
     int fd;
     do {
         fd = open("/dev/null", O_RDWR);
-        fd = fd >= 0 ? fd : open("/", O_RDONLY); /* in a root that has nothing */
+        fd = fd >= 0 ? fd : open("/", O_RDONLY); /* A chroot may have no /dev/null. */
     } while (fd >= 0 && fd <= STDERR_FILENO);
     if (fd >= 0) {
         close(fd);
     }
 }
 
-/* Else SIGHUP ends the process, as it does any that has nothing to read again. */
+/* Returns whether SIGHUP reloads files. If not, it ends the process, as it does by default. */
 static bool reloads(const struct kv_settings *set)
 {
     return set->key_file != NULL || set->cert != NULL || set->client_cert != NULL ||
            set->users != NULL || getenv("NOTIFY_SOCKET") != NULL;
 }
 
-/* For measurements: the kernel takes long to clear such a process away. */
+/* Makes @bytes more memory resident, for measurements: the kernel takes long to tear down a large
+ * process. */
 static bool take_ballast(size_t bytes)
 {
     void *p = mmap(NULL, bytes, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
@@ -103,9 +109,9 @@ static int run_node(int argc, char **argv)
         return rc;
     }
     if (reloads(&set)) {
-        signal(SIGHUP, SIG_IGN); /* until the files have been read once */
+        signal(SIGHUP, SIG_IGN); /* The handler is installed once the files have been read. */
     }
-    signal(SIGXFSZ, SIG_IGN); /* of standard error, when that is a file at its limit */
+    signal(SIGXFSZ, SIG_IGN); /* Standard error may be a file at its size limit. */
     if (RGUARD_FP_IF("kv/ballast", "at the start: 1 GiB more resident") && !take_ballast(1 << 30)) {
         return kv_complain(EXIT_FAILURE, "kv/ballast", strerror(errno));
     }
@@ -158,8 +164,8 @@ static int make_directory(const char *dir)
     return S_ISDIR(st.st_mode) ? 0 : -ENOTDIR;
 }
 
-/* The node's log is where a violation must be found afterwards. Those of a window (index != 0) have
- * been logged by the replica when it dealt with them, and so have findings of the scrubber. */
+/* Logs the violations that the replica has not logged itself, so that the log has them all. The
+ * replica logs those in a window (index != 0) and the findings of the scrubber. */
 static void log_violations(const struct program *p)
 {
     struct rguard_violation v;
@@ -177,6 +183,8 @@ static void log_violations(const struct program *p)
     }
 }
 
+/* Logs the last loop iteration if it used at least RGUARD_KV_STRETCH microseconds of processor
+ * time. */
 static void log_stretch(struct program *p)
 {
     struct timespec used;
@@ -244,6 +252,7 @@ static void on_backend_closed(void *user)
     kv_server_close(p->server, on_server_closed, p);
 }
 
+/* Begins a clean shutdown. The backend closes first, and then the server. */
 static void end(void *user)
 {
     struct program *p = user;
@@ -289,8 +298,9 @@ static int open_store(const struct kv_settings *set, struct kv_store **store)
     return rc;
 }
 
-/* A node that began alone may have got members since, and lost its disk. Those call it again every
- * half election timeout, or 500 ms, so it listens for half as long again before it founds. */
+/* Returns how long an empty node waits before it bootstraps a cluster of one. Such a node may have
+ * gained members and then lost its disk. Those redial it every half election timeout, or every 500
+ * ms if that is less, so it waits one and a half times as long. */
 static unsigned listen_ms(const struct kv_settings *set)
 {
     const bool may_bootstrap_alone = set->n_peers == 1 && !set->never_bootstrap && !set->bare;
@@ -376,7 +386,8 @@ static int open_monitor(struct program *p, const struct kv_settings *set, char *
     return 0;
 }
 
-/* The first client of a cluster of one finds a leader: it waits while the empty node listens. */
+/* Holds clients back while an empty node waits to bootstrap, so that the first client of a cluster
+ * of one finds a leader. Then it reports that the node is ready. */
 static void on_ready(uv_timer_t *timer)
 {
     struct program *p = timer->data;

@@ -8,7 +8,7 @@
 //!     rustc --edition 2021 -O map.rs -L../../build -lraftguard -luv -C link-arg=-Wl,-rpath,$PWD/../../build
 //!     ./map DIR 9001 9002 9003                ports of 127.0.0.1; DIR keeps the map for the next time
 //!
-//! What is different from C stands at the top of raftguard.rs.
+//! The top of raftguard.rs explains what differs from C.
 
 mod raftguard;
 
@@ -18,11 +18,11 @@ use std::{cell::Cell, env, fs, process, rc::Rc, thread, time::Duration};
 plain! {
     struct Entry {
         key: [u8; 16],
-        value: [u8; 48], // both are filled up with zeros
+        value: [u8; 48], // Both fields are padded with zeros.
     }
 }
 
-/// `text`, filled up with zeros, if it fits.
+/// Returns `text` padded with zeros, if it fits.
 fn padded<const N: usize>(text: &[u8]) -> Option<[u8; N]> {
     let mut bytes = [0; N];
     bytes.get_mut(..text.len())?.copy_from_slice(text);
@@ -54,7 +54,7 @@ fn get(map: &Table<Entry>, key: &str) -> String {
 
 fn turn(nodes: &mut [Replica<Entry>]) {
     nodes.iter_mut().for_each(|node| node.turn(false));
-    thread::sleep(Duration::from_millis(1)); // one node alone would do turn(true)
+    thread::sleep(Duration::from_millis(1)); // A single node would call turn(true) instead.
 }
 
 /// Asks one node after the other until one says yes, which only a leader does. A command whose leader
@@ -63,7 +63,7 @@ fn ask<Q>(nodes: &mut [Replica<Entry>], question: Q)
 where
     Q: Fn(&mut Replica<Entry>, Rc<Cell<Option<bool>>>) -> Result<(), Error>,
 {
-    let answer = Rc::new(Cell::new(Some(false))); // None: awaited
+    let answer = Rc::new(Cell::new(Some(false))); // None while an answer is awaited.
     while answer.get() != Some(true) {
         for node in nodes.iter_mut() {
             if answer.get() == Some(false) {
@@ -92,7 +92,7 @@ fn play(dir: &str, addresses: &[String]) -> Result<(), Box<dyn std::error::Error
     ask(&mut nodes, |node, answer| node.read(move |r| answer.set(Some(r.is_ok()))));
     for i in 0..nodes.len() {
         while get(nodes[i].table(), "colour") != "green" {
-            turn(&mut nodes); // the leader knows already, the others soon
+            turn(&mut nodes); // Followers apply the entry a little later.
         }
         let [colour, size] = ["colour", "size"].map(|key| get(nodes[i].table(), key));
         println!("node {} of {}: colour {colour}, size {size}", i + 1, nodes.len());

@@ -9,8 +9,8 @@
 //! ends does jump, but then the process ends, and no Rust runs before that but `log`. `unsafe` code in
 //! `apply`, such as a call of a C library, has to see to it that nothing above it has a destructor.
 //!
-//! PANICS end before C: one in `apply` is undone and stops the node, because a replica that skips an
-//! entry has diverged; one in a callback ends the process.
+//! PANICS never reach C. One in `apply` is undone and stops the node, because a replica that skips an
+//! entry has diverged. One in a callback ends the process.
 //!
 //! SIGNALS. The trap passes faults outside windows on to Rust's own handler, so that a stack overflow
 //! elsewhere is reported as always.
@@ -32,7 +32,7 @@ mod c {
 
 // ---- errors ---------------------------------------------------------------------------------------
 
-/// A code of error.h, and what the library said beyond it.
+/// An error code from error.h, with the library's message if it gave one.
 #[derive(Debug)]
 pub struct Error(c_int, String);
 
@@ -104,12 +104,12 @@ impl<T: Plain> Deref for Table<T> {
 
 // ---- replica --------------------------------------------------------------------------------------
 
-/// Carries out a command, on every replica the same; who proposed it gets what this returns.
+/// Applies a command, in the same way on every replica. The proposer gets the result.
 pub type Apply<T> = fn(&mut Table<T>, &[u8]) -> usize;
 
 pub struct Replica<T: Plain>(*mut Node<T>);
 
-/// What C points to, and what therefore never moves.
+/// The part of a replica that C points to, and that must therefore never move.
 struct Node<T> {
     uv: c::uv_loop_t,
     raft: c::raft,
@@ -122,8 +122,8 @@ struct Node<T> {
 }
 
 impl<T: Plain> Replica<T> {
-    /// Node `id` (1, 2, ...) of the cluster at `addresses` ("127.0.0.1:9001", ...). Its log is in `dir`,
-    /// which must exist, its state a table of `records`.
+    /// Starts node `id` (1, 2, ...) of the cluster at `addresses` ("127.0.0.1:9001", ...). Its log
+    /// is in `dir`, which must exist. Its state is a table of `records` records.
     pub fn start(
         dir: &str,
         id: usize,
@@ -196,7 +196,7 @@ impl<T: Plain> Replica<T> {
         })
     }
 
-    /// Does what is due, callbacks included; with `wait` it sleeps until something is.
+    /// Runs the event loop once, callbacks included. With `wait` it sleeps until there is work.
     pub fn turn(&mut self, wait: bool) {
         let mode = if wait { c::UV_RUN_ONCE } else { c::UV_RUN_NOWAIT };
         unsafe { c::uv_run(addr_of_mut!((*self.0).uv), mode) };
@@ -312,7 +312,7 @@ unsafe extern "C" fn snapshot<T: Plain>(
     let table = &(*(node as *mut Node<T>)).table;
     let copy = c::malloc(table.bytes() as _); // libraft frees it
     if copy.is_null() {
-        return c::RGUARD_EBUSY; // not now
+        return c::RGUARD_EBUSY; // The replica tries again later.
     }
     ptr::copy_nonoverlapping(table.records as *const u8, copy as *mut u8, table.bytes());
     *data = copy;

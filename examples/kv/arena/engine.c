@@ -1,13 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The arena engine: what raftguard calls, on the table of table.c.
+/* The arena engine: the callbacks that raftguard calls, on top of the hash table in table.c.
  *
  * Invariants:
- *  - All state, the counters and the digest included, lives in the two arenas, and every write to memory that
- *    existed before the window is declared with rguard_touch() first. So an aborted window leaves exactly the state
- *    before it, and nothing outside the arenas needs to be put back.
- *  - A value that is put as guarded is first stored at a guard page, so that a store past its end is stopped and
- *    rolled back, whatever the state holds. It is the table's affair whether it stays there.
+ *  - All state, the counters and the digest included, lives in the two arenas, and every write to
+ *    memory that existed before the window is declared with rguard_touch() first. So an aborted
+ *    window leaves exactly the state before it, and nothing outside the arenas needs to be put
+ *    back.
+ *  - A value that is put as guarded is first stored at a guard page, so that a store past its end
+ *    is stopped and rolled back, whatever the state holds. The table decides whether it stays
+ *    there.
  *
  * apply runs inside the replica's window: no malloc, no lock, no I/O (guard.h). */
 
@@ -24,13 +26,15 @@
 #include <string.h>
 #include <sys/resource.h>
 
-#define BUCKETS    (1u << 13)
-#define SAMPLES    512u
-#define NODE_SCRUB (16u << 20) /* bytes a second: some 100,000 small pairs */
+#define BUCKETS (1u << 13)
+#define SAMPLES 512u
+/* The scrubber checks this many bytes of nodes a second, which is some 100,000 small pairs. */
+#define NODE_SCRUB (16u << 20)
 #define PAGE       4096u
 
-/* Address space, not memory, and several times what the limits allow: slots of one size are never cut up for
- * another. ASan's shadow of an arena is real memory, and that build is for short runs. */
+/* An arena is address space, not memory. It is several times what the limits allow, because slots
+ * of one size are never split for another. ASan's shadow of an arena is real memory, so that build,
+ * which is for short runs, gets less. */
 #ifdef __SANITIZE_ADDRESS__
 #define ARENA_BYTES ((size_t)160 << 20)
 #else
@@ -42,11 +46,12 @@ struct kv_engine
     struct kv_store store;
     rguard_arena *arenas[2];
     struct kv_table table;
-    struct kv_snapshot frozen;
+    struct kv_snapshot frozen; /* This is the snapshot that is being read in slices, if any. */
     struct kv_engine_limits limits;
-    rguard_arena *settings_arena;      /* with detector seal: NULL otherwise */
-    struct kv_engine_limits *settings; /* the limits; in that arena, or &limits */
-    uint64_t after_scrub;              /* what kv_engine_after_scrub() saw the last time */
+    rguard_arena *settings_arena; /* This is NULL without KV_DETECT_SEAL. */
+    /* This points to the limits in use: in settings_arena, or to the field limits. */
+    struct kv_engine_limits *settings;
+    uint64_t after_scrub; /* This is a hash of the value that kv_engine_after_scrub() last chose. */
 };
 
 #define NODES(e)    ((e)->arenas[0])
@@ -55,7 +60,7 @@ struct kv_engine
 
 static int make_store(struct kv_engine *e);
 
-/* ---- life ------------------------------------------------------------------------------------ */
+/* ---- opening and closing --------------------------------------------------------------------- */
 
 unsigned kv_detect_parse(const char *list)
 {
@@ -71,7 +76,8 @@ unsigned kv_detect_parse(const char *list)
     return bits;
 }
 
-/* Writing outside windows is meant: set-up, restore. No more than a count where nothing is sealed. */
+/* Unseals both arenas if @begin, or seals them again, around writes outside a window: set-up and
+ * restore. Where nothing is write-protected, this only changes a counter. */
 static int set_writable(struct kv_engine *e, bool begin)
 {
     int rc = begin ? rguard_unseal(NODES(e)) : rguard_seal(NODES(e));
@@ -81,7 +87,7 @@ static int set_writable(struct kv_engine *e, bool begin)
     return begin ? rguard_unseal(VALUES(e)) : rguard_seal(VALUES(e));
 }
 
-/* The limits move into an arena that is read-only from then on. */
+/* With KV_DETECT_SEAL, moves the limits into an arena that is read-only from then on. */
 static int seal_settings(struct kv_engine *e)
 {
     const struct rguard_arena_options o = {.size = sizeof o,
@@ -126,7 +132,9 @@ static int make_table(struct kv_engine *e)
     return rc;
 }
 
-/* Under ulimit -v: two arenas, their images, and as much for all the rest. Never less than the limits need. */
+/* Returns the size of each arena. ulimit -v must allow five times that: two arenas, their images,
+ * and as much for all the rest. Under a lower limit a third is taken, which is still enough for the
+ * store's limits. */
 static size_t arena_bytes(void)
 {
     struct rlimit limit = {.rlim_cur = RLIM_INFINITY};
@@ -194,7 +202,7 @@ rguard_arena **kv_engine_arenas(struct kv_engine *e, size_t *n)
 
 /* ---- writes ---------------------------------------------------------------------------------- */
 
-/* A new slot that holds @value; NULL in *@out for an empty one. */
+/* Copies @value into a new guarded slot. *@out is NULL for an empty value. */
 static int store_value(struct kv_engine *e, struct kv_slice value, unsigned char **out)
 {
     void *slot = NULL;
@@ -209,7 +217,7 @@ static int store_value(struct kv_engine *e, struct kv_slice value, unsigned char
     }
     memcpy(slot, value.data, value.len);
     if (RGUARD_TEST_OFF("kv_value") && value.len > 2000) {
-        ((char *)slot)[value.len - 1] = 0; /* a planted bug that every replica shares */
+        ((char *)slot)[value.len - 1] = 0; /* This planted bug hits every replica alike. */
     }
     *out = slot;
     return 0;
@@ -314,12 +322,12 @@ static int add_share(const struct kv_node *n, void *user)
 uint64_t kv_engine_digest_memory(const struct kv_engine *e)
 {
     uint64_t sum = 0;
-    (void)kv_table_walk(&e->table, add_share,
-                        &sum); /* what was lost on the way is a difference, too */
+    (void)kv_table_walk(&e->table, add_share, &sum); /* A walk that fails gives a wrong sum. */
     return sum;
 }
 
-/* A value with a page of its own if there is one: no neighbour's write takes that page's digest away. */
+/* Stops the walk at a value that has a page of its own, if there is one. No write to a neighbour
+ * invalidates the scrubber's digest of such a page. */
 static int find_idle_value(const struct kv_node *n, void *user)
 {
     *(struct kv_slice *)user = kv_node_pair(n).value;
@@ -340,7 +348,7 @@ void kv_engine_after_scrub(void *user)
     }
 }
 
-/* ---- whole states ---------------------------------------------------------------------------- */
+/* ---- snapshots ------------------------------------------------------------------------------- */
 
 int kv_engine_snapshot(void *user, void **data, size_t *len)
 {
@@ -365,6 +373,7 @@ void kv_engine_thaw(void *user)
     kv_snapshot_thaw(&((struct kv_engine *)user)->frozen);
 }
 
+/* Empties both arenas, and makes a table with buckets for @keys. */
 static int restore_none(void *user, uint64_t keys)
 {
     struct kv_engine *e = user;
@@ -380,7 +389,7 @@ static int restore_pair(void *user, const struct kv_pair *p)
     unsigned char *slot = NULL;
     int rc = kv_table_find(&e->table, p->key, &at);
     if (rc != 0 || at.node != NULL) {
-        return rc != 0 ? rc : RGUARD_EPROTO; /* a key is there twice */
+        return rc != 0 ? rc : RGUARD_EPROTO; /* The snapshot has a key twice. */
     }
     if (kv_table_keeps_guarded(&e->table, &at, p->value.len)) {
         rc = store_value(e, p->value, &slot);
@@ -403,7 +412,8 @@ static int restore(struct kv_engine *e, struct kv_source from)
 int kv_engine_restore(void *user, const void *data, size_t len)
 {
     const struct kv_source from = {.bytes = data, .left = len};
-    int rc = kv_snapshot_parse(from, NULL); /* before the present state is thrown away */
+    /* Check the snapshot before the present state is thrown away. */
+    int rc = kv_snapshot_parse(from, NULL);
     return rc != 0 ? rc : restore(user, from);
 }
 

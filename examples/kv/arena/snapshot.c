@@ -2,8 +2,9 @@
 
 /* Snapshots of the table; data/pairs.c has the format.
  *
- * Pairs stand in any order. So a frozen table needs no copy: a cursor saves bucket after bucket as the bytes are
- * asked for, and a bucket that is about to change before its turn is saved then. */
+ * Pairs may come in any order. So a frozen table needs no copy: a cursor saves bucket after bucket
+ * as the bytes are asked for, and a bucket that is about to change before its turn is saved
+ * then. */
 
 #include "snapshot.h"
 
@@ -23,7 +24,8 @@ static struct kv_slice append(struct kv_snapshot *s, struct kv_slice piece)
     return copy;
 }
 
-/* Apply may not allocate, so there is room for all; what is never written takes no memory. */
+/* Starts a snapshot. Apply saves buckets too and must not allocate, so the buffer has the full size
+ * at once. The part that is never written takes no memory. */
 static int begin(struct kv_snapshot *s, struct kv_table *t)
 {
     int rc = kv_table_check(t);
@@ -58,7 +60,7 @@ static int save_pair(const struct kv_node *n, void *user)
     return rguard_expect(value.data, value.len, n->value_sum);
 }
 
-/* Behind the last pair. */
+/* Checks the digest and the size after the last pair, and pads the snapshot. */
 static int finish(struct kv_snapshot *s)
 {
     static const char zeros[7];
@@ -69,7 +71,7 @@ static int finish(struct kv_snapshot *s)
     return 0;
 }
 
-/* How many of the bytes are left. */
+/* Runs the failpoint kv/snapshot on @bytes, and returns how many of them are left. */
 static size_t inject_damage(void *bytes, size_t len)
 {
     (void)RGUARD_FP_CUT("kv/snapshot", "a snapshot or a slice of it, before it is handed over", 0,
@@ -95,7 +97,8 @@ int kv_snapshot_take(struct kv_table *t, void **data, size_t *len)
 
 /* ---- in slices ------------------------------------------------------------------------------- */
 
-/* A bucket that was added since has its keys from one that was saved before it was split. */
+/* Saves @bucket unless it is already saved. A bucket that was added since the freeze is skipped:
+ * its keys come from one that was saved before the split. */
 static int save_bucket(void *user, uint32_t bucket)
 {
     struct kv_snapshot *s = user;
@@ -123,13 +126,14 @@ int kv_snapshot_freeze(struct kv_snapshot *s, struct kv_table *t)
     return 0;
 }
 
-/* Until @len bytes wait. The last ones are not given out before every bucket was seen and the digest is right. */
+/* Saves buckets until @len bytes are ready. The last bytes are held back until every bucket has
+ * been seen and the digest is right. */
 static int save_more(struct kv_snapshot *s, size_t len)
 {
     int rc = kv_table_check(s->table);
     while (rc == 0 && s->cursor < s->root.buckets &&
            (s->tail - s->head < len || s->made == s->size)) {
-        if (s->cursor < s->table->root->buckets) { /* FLUSHALL takes segments away */
+        if (s->cursor < s->table->root->buckets) { /* FLUSHALL may have freed this segment. */
             kv_table_prefetch(s->table, s->cursor);
         }
         rc = save_bucket(s, s->cursor++);

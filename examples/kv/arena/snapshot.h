@@ -4,26 +4,32 @@
 
 #include "table.h"
 
-/* The table as bytes (snapshot.c). RGUARD_ECHECKSUM: its memory is not what its commands were. */
+/* Snapshots of the hash table. RGUARD_ECHECKSUM means that its memory no longer holds what the
+ * commands wrote. */
 
+/* A snapshot while it is being written. */
 struct kv_snapshot
 {
     struct kv_table *table;
-    struct kv_root root;  /* when it was begun */
-    unsigned char *bytes; /* room for all; those from head to tail have not been read */
-    size_t head, tail;
-    size_t size, made;    /* bytes in all, and so far */
-    uint64_t digest;      /* of those */
-    uint32_t cursor;      /* the next bucket */
-    unsigned char *saved; /* a bit for each bucket */
+    struct kv_root root;  /* This is a copy of the root from when the snapshot began. */
+    unsigned char *bytes; /* This buffer is as large as the whole snapshot. */
+    size_t head, tail;    /* The bytes from head to tail are saved, but have not been read. */
+    size_t size, made;    /* The snapshot will have size bytes, and has made bytes so far. */
+    uint64_t digest;      /* This is the digest of the pairs that are saved so far. */
+    uint32_t cursor;      /* This bucket is saved next. */
+    unsigned char *saved; /* This has a bit for each bucket that is already saved. */
 };
 
-/* In one piece, from malloc(). */
+/* Writes a whole snapshot into one buffer from malloc(), which the caller frees. */
 int kv_snapshot_take(struct kv_table *t, void **data, size_t *len);
 
-/* In slices, s->size bytes, while the table goes on changing. */
+/* Begins a snapshot of s->size bytes that is read in slices, while the table goes on changing. */
 int kv_snapshot_freeze(struct kv_snapshot *s, struct kv_table *t);
+
+/* Copies the next @len bytes of the snapshot to @buf. */
 int kv_snapshot_read(struct kv_snapshot *s, void *buf, size_t len);
+
+/* Ends the snapshot, whether or not all of it was read, and frees its buffers. */
 void kv_snapshot_thaw(struct kv_snapshot *s);
 
 #endif

@@ -1,24 +1,28 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The hash table.
+/* The arena engine's hash table.
  *
  *     arena kv.nodes, packed slots                                  arena kv.values, guarded slots
  *     directory -> segment of buckets -> [node | value | key]
  *                                           v next
  *                                        [node | address | key] --> [slack ... value][guard page]
  *
- * A page for each value would be fifty times what a small one needs. So large values and a sample of the others
- * keep the guarded slot that they came in; the rest move into their nodes, between canaries.
+ * A page for each value would be fifty times what a small one needs. So large values and a sample
+ * of the others keep the guarded slot that they came in; the rest move into their nodes, between
+ * canaries.
  *
- * The table grows by one bucket for each key, never all at once: the new bucket takes its keys from one other.
+ * The table grows by one bucket for each key, never all at once: the new bucket takes its keys from
+ * one other.
  *
  * Invariants:
- *  - root->digest is the sum over all keys of hash(key, value, deadline). A share is computed from the bytes *in
- *    the arena* when it is added and again when it is taken away: it describes what GET returns, not what the client
- *    sent, and a bit that flips in between leaves a difference for good.
- *  - Nothing that was damaged is believed. Root and nodes carry a CRC32C, values have theirs in the node, and a link
- *    checks itself; all are made of the command's own bytes, before these are copied. Who follows a link checks what
- *    it leads to, so that "there is no such key" is as good as a value.
+ *  - root->digest is the sum over all keys of hash(key, value, deadline). A pair's hash is computed
+ *    from the bytes *in the arena* when it is added and again when it is taken away: it describes
+ *    what GET returns, not what the client sent, and a bit that flips in between leaves a
+ *    difference for good.
+ *  - Damaged memory is never trusted. Root and nodes carry a CRC32C, values have theirs in the
+ *    node, and a link checks itself; all are made of the command's own bytes, before these are
+ *    copied. Following a link checks the node that it leads to, so "there is no such key" is as
+ *    reliable as a value.
  *
  * @source Litwin 1980, linear hashing. */
 
@@ -29,17 +33,18 @@
 #include <raftguard/testing.h>
 #include <string.h>
 
-#define SAMPLE_EVERY 1024u /* keys */
+#define SAMPLE_EVERY 1024u /* For so many keys, one more small value keeps its guarded slot. */
 #define MAX_SEGMENTS 2048u
-#define AHEAD        8u     /* buckets: about what is walked while memory answers */
-#define SCAN_BUCKETS 16384u /* in one call, however empty they are */
-#define LOW_BITS     20     /* of a length, in value_len */
+#define AHEAD        8u     /* About this many buckets are walked while a prefetch completes. */
+#define SCAN_BUCKETS 16384u /* One scan visits at most this many buckets, even if they are empty. */
+#define LOW_BITS     20     /* This many bits of a value's length lie in kv_node.value_len. */
 
 #define LINK_ADDRESS 0xffffffffffffULL
-#define LINK_END     (0x6b76ULL << 48) /* so that zeros are no link */
-#define NODE_HEAD    offsetof(struct kv_node, bytes)
+/* This ends a chain. It is not 0, so that zeroed memory is no valid link. */
+#define LINK_END  (0x6b76ULL << 48)
+#define NODE_HEAD offsetof(struct kv_node, bytes)
 
-/* ---- nodes, and what is believed of them ----------------------------------------------------- */
+/* ---- nodes and their checksums --------------------------------------------------------------- */
 
 static size_t before_key(const struct kv_node *n)
 {
@@ -117,6 +122,7 @@ static void *target(kv_link link)
     return (void *)(uintptr_t)(link & LINK_ADDRESS);
 }
 
+/* Changes a link, and declares the write first so that a rewind can undo it. */
 static void set_link(kv_link *link, kv_link to)
 {
     if (*link != to) {
@@ -125,7 +131,7 @@ static void set_link(kv_link *link, kv_link to)
     }
 }
 
-/* *@out: the node, intact, or NULL at the end of a chain. */
+/* Sets *@out to the node that @link leads to and checks it, or to NULL at the end of a chain. */
 static int follow(kv_link link, struct kv_node **out)
 {
     const struct kv_node *n = *out = target(link);
@@ -133,7 +139,7 @@ static int follow(kv_link link, struct kv_node **out)
         return 0;
     }
     __builtin_prefetch(
-        target(link - 16)); /* canaries and key, beside the head instead of after it */
+        target(link - 16)); /* Fetch the canaries and the key together with the head. */
     __builtin_prefetch(target(link + 64));
     __builtin_prefetch(target(link + 112));
     if (link != link_to(n) || before_key(n) >= KV_LARGE) {
@@ -170,7 +176,7 @@ static uint32_t top_bit(uint32_t n)
     return 0x80000000u >> __builtin_clz(n);
 }
 
-/* Buckets that have been split go by one more bit of the hash. */
+/* Returns the bucket for @hash. Buckets that have been split use one more bit of it. */
 static uint32_t bucket_of(const struct kv_table *t, uint64_t hash)
 {
     uint32_t top = top_bit(t->root->buckets);
@@ -201,7 +207,7 @@ static int new_links(const struct kv_table *t, uint32_t n, kv_link **out)
     return rc;
 }
 
-/* For the buckets behind the last one. */
+/* Allocates the segment for the buckets after the last one. */
 static int add_segment(struct kv_table *t)
 {
     kv_link *segment;
@@ -217,11 +223,11 @@ static bool lacks_buckets(const struct kv_table *t, uint64_t keys)
     return t->root->buckets < keys && t->root->buckets < max_segments(t) * t->segment;
 }
 
-/* One more bucket. The root is touched. */
+/* Adds one bucket, which takes its keys from one other. The caller has declared the root. */
 static int split(struct kv_table *t)
 {
     const uint32_t added = t->root->buckets, parent = added - top_bit(added);
-    kv_link *ends[2]; /* of the chain that stays, and of the one that goes */
+    kv_link *ends[2]; /* These are the ends of the old chain and of the new one. */
     struct kv_node *n;
     int rc = added % t->segment == 0 ? add_segment(t) : 0;
     if (rc != 0 || (rc = will_change(t, parent)) != 0 || (rc = head_of(t, parent, &ends[0])) != 0 ||
@@ -277,7 +283,8 @@ int kv_table_find(const struct kv_table *t, struct kv_slice key, struct kv_looku
     return rc;
 }
 
-/* Nodes lie anywhere, and a walk would wait for each: the first of a chain is sent for, later its second and third. */
+/* Nodes are scattered in memory, and a walk would stall on each. So the first node of a chain is
+ * prefetched well ahead, and its second and third nodes as the walk comes closer. */
 void kv_table_prefetch(const struct kv_table *t, uint32_t bucket)
 {
     kv_link *head;
@@ -333,7 +340,8 @@ static int scan_node(const struct kv_node *n, void *user)
     return 0;
 }
 
-/* Adds 1 at the highest bit that @bucket goes by, and carries downwards. */
+/* Returns the cursor after @bucket, in reverse binary order: it adds 1 at the highest bit that the
+ * bucket uses, and carries downwards. */
 static uint32_t next_cursor(const struct kv_table *t, uint32_t bucket)
 {
     const uint32_t top = top_bit(t->root->buckets);
@@ -344,14 +352,14 @@ static uint32_t next_cursor(const struct kv_table *t, uint32_t bucket)
     return bucket | bit;
 }
 
-/* The cursor is a hash. Ordered by their bits from the lowest on, the hashes of a bucket lie together
- * in a table of any size: so it may grow or be another replica's, and no key is passed over. */
+/* The cursor is a hash. In reverse binary order, the hashes of a bucket are adjacent in a table of
+ * any size. So no key is skipped if the table grows or the scan moves to another replica. */
 int kv_table_scan(const struct kv_table *t, uint64_t *cursor, kv_scan_cb visit, void *user)
 {
     struct scan s = {visit, user, true};
     unsigned left = SCAN_BUCKETS;
     int rc;
-    *cursor = *cursor <= UINT32_MAX ? *cursor : 0; /* one of LMDB's */
+    *cursor = *cursor <= UINT32_MAX ? *cursor : 0; /* A cursor from LMDB starts over. */
     do {
         const uint32_t bucket = bucket_of(t, *cursor);
         rc = kv_table_walk_bucket(t, bucket, scan_node, &s);
@@ -362,10 +370,11 @@ int kv_table_scan(const struct kv_table *t, uint64_t *cursor, kv_scan_cb visit, 
 
 /* ---- writing --------------------------------------------------------------------------------- */
 
-/* Adds what @n holds to the counters (@sign 1), or takes it away (-1). The root is touched. */
+/* Adds the pair in @n to the root (@sign 1), or subtracts it (-1). The caller has declared the
+ * root. */
 static void account(struct kv_root *r, const struct kv_node *n, int sign)
 {
-    uint64_t s = (uint64_t)(int64_t)sign; /* arithmetic modulo 2^64 */
+    uint64_t s = (uint64_t)(int64_t)sign; /* -1 subtracts, modulo 2^64. */
     const struct kv_pair p = kv_node_pair(n);
     r->keys += s;
     r->bytes += s * (p.key.len + p.value.len);
@@ -381,7 +390,8 @@ bool kv_table_keeps_guarded(const struct kv_table *t, const struct kv_lookup *at
     return len >= KV_LARGE || (len > 0 && t->root->samples - is_sample(at->node) < budget);
 }
 
-/* Makes at->node one that has @room bytes before its key, all of them declared: the one that is there, or a new one. */
+/* Makes at->node a node with @room bytes before its key, ready to be written. It declares the
+ * existing node if that has the right size, and otherwise replaces it. */
 static int resize_node(struct kv_table *t, struct kv_lookup *at, const struct kv_pair *p,
                        size_t room)
 {
@@ -412,7 +422,8 @@ static int resize_node(struct kv_table *t, struct kv_lookup *at, const struct kv
     return rguard_free(t->nodes, old);
 }
 
-/* What is to be believed of @n from now on. @p is the command's. */
+/* Writes the value, the deadline and the checksums of @n. The checksums are computed from the
+ * command's bytes in @p, so that damage to the copy shows. */
 static void fill(struct kv_node *n, const struct kv_pair *p, const unsigned char *slot,
                  bool guarded)
 {
@@ -436,7 +447,8 @@ static void fill(struct kv_node *n, const struct kv_pair *p, const unsigned char
     n->sum = sum_of_head(n) ^ sum;
 }
 
-/* The pair at @at, if there is one, is about to go: the root is touched, and only its node is left. */
+/* Declares the root, and takes any pair at @at out of the totals and frees its value. The node
+ * stays. */
 static int vacate(struct kv_table *t, const struct kv_lookup *at)
 {
     int rc = will_change(t, at->bucket);
@@ -451,6 +463,7 @@ static int vacate(struct kv_table *t, const struct kv_lookup *at)
 int kv_table_put(struct kv_table *t, struct kv_lookup *at, const struct kv_pair *p,
                  unsigned char *slot)
 {
+    RGUARD_TEST_ASSERT(slot != NULL || p->value.len < KV_LARGE);
     const bool guarded = slot != NULL && kv_table_keeps_guarded(t, at, p->value.len);
     int rc = vacate(t, at);
     if (rc != 0 || (rc = resize_node(t, at, p, guarded ? sizeof slot : p->value.len)) != 0) {
@@ -458,7 +471,7 @@ int kv_table_put(struct kv_table *t, struct kv_lookup *at, const struct kv_pair 
     }
     fill(at->node, p, slot, guarded);
     if (!guarded && slot != NULL) {
-        (void)rguard_free(t->values, slot); /* a refusal ends the window */
+        (void)rguard_free(t->values, slot); /* An error here ends the window. */
     }
     account(t->root, at->node, 1);
     rc = lacks_buckets(t, t->root->keys) ? split(t) : 0;

@@ -4,76 +4,98 @@
 
 #include "engine.h"
 
-/* The engine's hash table (table.c), for engine.c and snapshot.c. What meets damage ends the window that is
- * running; where there is none it returns RGUARD_ECHECKSUM. */
+/* The arena engine's hash table, for engine.c and snapshot.c. A function that meets damage ends the
+ * running window. Outside a window it returns RGUARD_ECHECKSUM. */
 
-#define KV_LARGE (16u << 10) /* from here on whole pages are at most half as much again */
+/* A value of this size or more always keeps its guarded slot, as whole pages then add at most
+ * 50%. */
+#define KV_LARGE (16u << 10)
 
-/* An address, and in the 16 bits above it a sum of the others: a link changes when its chain does, and not with
- * the node that it lies in. */
+/* A pointer with a checksum of its own in the upper 16 bits. The node's checksum does not cover it,
+ * because a link changes with the chain and not with the node. */
 typedef uint64_t kv_link;
 
+/* One pair in a bucket's chain. */
 struct kv_node
 {
     kv_link next;
-    uint32_t sum; /* of the rest, but for a value that lies in the node */
-    uint32_t value_sum;
+    /* This CRC32C covers the rest of the node, except next and a value that lies in the node. */
+    uint32_t sum;
+    uint32_t value_sum; /* This is the CRC32C of the value. */
     unsigned value_len : 20, key_len : 10;
     unsigned expires : 1;
-    unsigned guarded : 1; /* the value has a guarded slot */
-    /* The value, or the address of that slot under the upper bits of its length; the key; the
-     * deadline, if it expires. */
+    unsigned guarded : 1; /* The value lies in a guarded slot, and not in the node. */
+    /* First comes the value, or the address of its guarded slot with the high bits of its length on
+     * top. The key follows, and then the deadline if the key expires. */
     unsigned char bytes[];
 };
 
+/* The table's totals and digest. */
 struct kv_root
 {
     uint64_t keys, bytes, pages, digest;
     uint32_t buckets;
-    uint32_t samples; /* small values that lie apart */
+    uint32_t samples; /* This many small values have a guarded slot. */
     uint32_t expiring;
-    uint32_t sum; /* of all before it */
+    uint32_t sum; /* This is the CRC32C of the fields above. */
 };
 
 struct kv_table
 {
     rguard_arena *nodes, *values;
-    uint32_t segment;     /* buckets in one, a power of two */
-    uint32_t samples;     /* that an empty table may have */
-    bool unguarded;       /* it has none at all */
-    struct kv_root *root; /* in the arena, */
-    kv_link *directory;   /* and so is this */
-    /* NULL, or told of a bucket before its chain changes. */
+    uint32_t segment; /* A segment has this many buckets, a power of two. */
+    /* This many small values may keep a guarded slot, and more as the table grows. */
+    uint32_t samples;
+    bool unguarded;       /* If true, no small value keeps one. */
+    struct kv_root *root; /* The root lies in the arena of nodes. */
+    kv_link *directory;   /* This array links to the segments, and lies in that arena too. */
+    /* If set, this is called before a bucket's chain changes, so that a snapshot can save it. */
     int (*changing)(void *user, uint32_t bucket);
     void *user;
 };
 
-typedef int (*kv_visit)(const struct kv_node *n, void *user); /* not 0: the walk ends with it */
+/* The callback of a walk. A result other than 0 ends the walk, which returns it. */
+typedef int (*kv_visit)(const struct kv_node *n, void *user);
 
-/* An empty table in empty arenas, with buckets for @keys. */
+/* Makes an empty table in empty arenas, with enough buckets for @keys. */
 int kv_table_init(struct kv_table *t, uint64_t keys);
 
-/* Of the root; comes before all that follows. */
+/* Checks the root against its checksum. Call it before the functions below. */
 int kv_table_check(const struct kv_table *t);
+
+/* These act like their namesakes in struct kv_store. */
 struct kv_engine_stats kv_table_stats(const struct kv_table *t);
 
 int kv_table_find(const struct kv_table *t, struct kv_slice key, struct kv_lookup *at);
-int kv_table_walk(const struct kv_table *t, kv_visit visit, void *user);
-int kv_table_walk_bucket(const struct kv_table *t, uint32_t bucket, kv_visit visit, void *user);
-int kv_table_scan(const struct kv_table *t, uint64_t *cursor, kv_scan_cb visit, void *user);
-void kv_table_prefetch(const struct kv_table *t,
-                       uint32_t bucket); /* for who goes on to the next ones */
 
-/* Is a value of @len bytes at @at one that keeps its guard page? */
+/* Visits every node. */
+int kv_table_walk(const struct kv_table *t, kv_visit visit, void *user);
+
+/* Visits the nodes of one bucket. */
+int kv_table_walk_bucket(const struct kv_table *t, uint32_t bucket, kv_visit visit, void *user);
+
+/* Works like kv_store.scan. */
+int kv_table_scan(const struct kv_table *t, uint64_t *cursor, kv_scan_cb visit, void *user);
+
+/* Prefetches the chains that follow @bucket, for a caller that goes through the buckets in
+ * order. */
+void kv_table_prefetch(const struct kv_table *t, uint32_t bucket);
+
+/* Returns whether a value of @len bytes that is put at @at would keep its guarded slot. */
 bool kv_table_keeps_guarded(const struct kv_table *t, const struct kv_lookup *at, size_t len);
 
-/* @slot holds a copy of the value in t->values, and is the table's from now on; it may be NULL below
- * KV_LARGE. @at is void afterwards, as after a removal. */
+/* Stores @p at @at. @slot holds a copy of the value in t->values, and now belongs to the table. It
+ * may be NULL for a value below KV_LARGE. @at is invalid afterwards. */
 int kv_table_put(struct kv_table *t, struct kv_lookup *at, const struct kv_pair *p,
                  unsigned char *slot);
+
+/* Removes the pair at @at, which must exist. @at is invalid afterwards. */
 int kv_table_remove(struct kv_table *t, const struct kv_lookup *at);
+
+/* Removes all pairs, and shrinks the table to one segment. */
 int kv_table_clear(struct kv_table *t);
 
+/* Returns the pair in @n, which points into the arenas. The value is not checked. */
 struct kv_pair kv_node_pair(const struct kv_node *n);
 
 #endif

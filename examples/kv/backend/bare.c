@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The baseline: the same server and the same engine on stock libraft with its own raft_uv. No trap,
- * no window, no checks, no notices; libraft's settings as they come. It exists to be measured
- * against and keeps nobody's data safe.
+/* The baseline: the same server and the same engine on stock libraft with its own raft_uv. It has
+ * no trap, windows, checks or handover messages, and keeps libraft's defaults. It exists to be
+ * measured against and keeps nobody's data safe.
  *
- * Three things are done for it, so that it is a fair opponent and not a crash:
+ * Three workarounds make it a fair baseline that does not simply crash:
  *  - raft_uv's close callback can fire twice, and its memory may be freed too early (canonical/raft
  *    0.15: uvMaybeFireCloseCb has no flag). The second call is counted and swallowed, and the first
  *    is passed on 2 ms late.
@@ -30,8 +30,9 @@
 #include <sys/file.h>
 #include <unistd.h>
 
-#define WATCH_MS      1   /* how late a change of role may be traced */
-#define HELLO_EVERY   100 /* watches */
+/* The role is polled this often, so a change is traced at most this late. */
+#define WATCH_MS      1
+#define HELLO_EVERY   100 /* The RESP address is sent to the peers once in so many polls. */
 #define CLOSE_LATE_MS 2
 #define MAX_INFLIGHT  ((size_t)64 << 20)
 #define MAX_PEERS     16
@@ -44,12 +45,12 @@ struct kv_backend
     struct raft_io io;
     struct raft_uv_transport transport;
     struct raft_fsm fsm;
-    int marker;
-    int role; /* last one traced */
-    uv_timer_t watch, late;
-    uv_udp_t hello;
+    int marker;             /* This is the locked marker file. */
+    int role;               /* This is the role that was traced last. */
+    uv_timer_t watch, late; /* watch polls the role, and late delays raft_uv's close callback. */
+    uv_udp_t hello;         /* This socket exchanges the nodes' RESP addresses. */
     unsigned until_hello;
-    unsigned handles; /* of the three above, open */
+    unsigned handles; /* This many of watch, late and hello are still open. */
     struct sockaddr_in peers[MAX_PEERS];
     char announced[MAX_PEERS][64];
     size_t inflight;
@@ -181,7 +182,9 @@ static bool has_file(const char *dir, const char *name)
     return access(path, F_OK) == 0;
 }
 
-/* An export may have no marker yet, and an import has brought it along. */
+/* Locks the directory's marker file, and checks that it names this node. A directory that was
+ * exported for raft_uv may have no marker yet, and one that was imported from raft_uv may still
+ * have it. */
 static int take_directory(struct kv_backend *b, char *errmsg, size_t cap)
 {
     char path[512], text[64] = {0}, mine[64];
@@ -275,8 +278,8 @@ static void say_hello(struct kv_backend *b)
     }
 }
 
-/* The timers and the datagram socket. It is the first to bind the raft port, so a busy one is found
- * before libraft has touched the directory. */
+/* Starts the timers and the datagram socket. The socket binds the raft port first, so a busy port
+ * is found before libraft has touched the directory. */
 static int start_hello(struct kv_backend *b, char *errmsg, size_t cap)
 {
     const struct kv_backend_options *o = &b->options;
@@ -327,7 +330,7 @@ static int start_raft(struct kv_backend *b, char *errmsg, size_t cap)
     }
     if (rc == 0) {
         rc = raft_bootstrap(&b->raft, &conf);
-        rc = rc == RAFT_CANTBOOTSTRAP ? 0 : rc; /* not its first start */
+        rc = rc == RAFT_CANTBOOTSTRAP ? 0 : rc; /* The node has been started before. */
     }
     raft_configuration_close(&conf);
     if (rc == 0) {
@@ -352,7 +355,7 @@ static int role_of(struct kv_backend *b)
         case RAFT_FOLLOWER:
             return RGUARD_ROLE_FOLLOWER;
         default:
-            return RGUARD_ROLE_CONTAINED; /* libraft's UNAVAILABLE: only a restart leaves it */
+            return RGUARD_ROLE_CONTAINED; /* Only a restart ends libraft's UNAVAILABLE. */
     }
 }
 
@@ -390,7 +393,7 @@ static int fsm_apply(struct raft_fsm *fsm, const struct raft_buffer *buf, void *
 {
     struct kv_backend *b = fsm->data;
     const struct raft_buffer cmd = *buf;
-    /* 0.22 would answer later, but a result lasts only until the next apply. */
+    /* libraft 0.22 would run the callbacks later, but a result lasts only until the next apply. */
     rguard__answer_requests(&b->raft);
     uint64_t index = b->raft.last_applied + 1;
     int rc = kv_engine_apply(b->options.store->engine.user, index, cmd.base, cmd.len, result);
@@ -433,7 +436,8 @@ static int fsm_restore(struct raft_fsm *fsm, struct raft_buffer *buf)
     return 0;
 }
 
-/* Never RGUARD_ENOTLEADER for what was once accepted: its outcome is not known. */
+/* Converts libraft's status for an accepted request. A failure is never RGUARD_ENOTLEADER, because
+ * the outcome is not known. */
 static int status_of(int raft_status)
 {
     return raft_status == 0 ? 0 : RGUARD_ELOST;
@@ -589,7 +593,7 @@ static void bare_close(struct kv_backend *b, void (*cb)(void *user), void *user)
     raft_close(&b->raft, on_raft_closed);
 }
 
-/* Nothing protects a read here: a fault in it is the end. */
+/* There is no window here, so a fault in a read ends the process. */
 static int bare_read_window(struct kv_backend *b, int (*body)(void *user), void *user)
 {
     (void)b;

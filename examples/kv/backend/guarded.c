@@ -1,7 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The engine under raftguard: everything that an adopter writes, and nothing else. Policy REWIND,
- * because the engine declares every write to its arenas (engine.c). */
+/* The backend on raftguard. This is all the glue that an engine's author writes, so read it first.
+ *
+ *     guarded_open()    fills in the options, then opens and starts the replica
+ *     on_scrub()        checks a little idle memory every SCRUB_MS
+ *     guarded_*()       each pass one request of the server on to the replica
+ *
+ * The rollback policy is REWIND, because both engines declare every write to their arenas. */
 
 #include "backend.h"
 #include "examples/kv/monitor/monitor.h"
@@ -14,18 +19,20 @@
 #include <stdlib.h>
 #include <sys/stat.h>
 
-#define SCRUB_MS    10u        /* the arenas' rates say how much that is */
-#define SCRUB_BYTES (4u << 20) /* at most, however late the timer is */
+/* The scrubber runs this often. The arenas' rates say how much it checks. */
+#define SCRUB_MS    10u
+#define SCRUB_BYTES (4u << 20) /* One run checks at most this much, however late the timer is. */
 
 struct kv_backend
 {
-    struct raft raft; /* the replica's to initialise */
+    struct raft raft; /* The replica initialises this. */
     const struct kv_store *store;
     struct rguard_engine engine;
     rguard_replica *replica;
     uv_timer_t scrub;
+    /* This is the number of passes at the last call of store->after_scrub. */
     uint64_t scrub_passes;
-    unsigned open; /* replica, timer */
+    unsigned open; /* This many of the replica and the timer are not closed yet. */
     void (*closed)(void *user);
     void *user;
 };
@@ -67,13 +74,13 @@ static int nothing(void *user)
     return 0;
 }
 
-/* How often the scrubber has been through all of the state, and how long ago at least each page was
- * looked at; UINT64_MAX: not yet. */
+/* Reports over all arenas: the scrubber's complete passes, the longest time since a page was
+ * checked (UINT64_MAX if not known yet), and the mismatches that it has found. */
 static void scrub_stats(const struct kv_backend *b, uint64_t *passes, uint64_t *age_ns,
                         uint64_t *findings)
 {
     if (rguard_replica_read(b->replica, nothing, NULL) == RGUARD_ESTATE) {
-        *passes = b->scrub_passes; /* a worker may be loading the arenas */
+        *passes = b->scrub_passes; /* A worker may be loading the arenas. */
         *age_ns = UINT64_MAX;
         *findings = 0;
         return;
@@ -93,7 +100,7 @@ static void on_scrub(uv_timer_t *timer)
 {
     struct kv_backend *b = timer->data;
     uint64_t passes, age_ns, findings;
-    (void)rguard_replica_scrub(b->replica, SCRUB_BYTES); /* what it finds, it deals with */
+    (void)rguard_replica_scrub(b->replica, SCRUB_BYTES); /* The replica handles any damage. */
     if (b->store->scrub != NULL) {
         (void)rguard_replica_read(b->replica, b->store->scrub, b->engine.user);
     }
@@ -109,6 +116,8 @@ static void flag_closed(void *user)
     *(bool *)user = true;
 }
 
+/* Returns the store's callbacks, with what both stores share and without what --guards off
+ * removes. */
 static struct rguard_engine engine_of(const struct kv_backend_options *o)
 {
     struct rguard_engine engine = o->store->engine;
@@ -163,6 +172,7 @@ static struct rguard_replica_options options_of(const struct kv_backend_options 
     return options;
 }
 
+/* Opens the store's own files, now that the replica has locked @dir, and starts the replica. */
 static int start(struct kv_backend *b, const char *dir, char *errmsg, size_t cap)
 {
     int rc = b->store->attach != NULL ? b->store->attach(b->engine.user, dir) : 0;
@@ -184,7 +194,8 @@ static int guarded_open(const struct kv_backend_options *o, struct kv_backend **
         snprintf(errmsg, cap, "out of memory");
         return -ENOMEM;
     }
-    snprintf(metadata, sizeof metadata, "%s/metadata1", o->dir); /* raft_uv's */
+    /* Only raft_uv writes this file. */
+    snprintf(metadata, sizeof metadata, "%s/metadata1", o->dir);
     if (stat(metadata, &st) == 0) {
         snprintf(errmsg, cap, "%s: belongs to a bare node, or was imported without --replica",
                  o->dir);

@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* How commands reach the store: deadlines and limits hold here, for all of them.
+/* The commands' access to the store. Expiry and the limits are enforced here, for all commands.
  *
  * Invariants:
- *  - Nobody is told that a key has expired before an entry has removed it. So no leader with a slower
- *    clock can bring it back, and the state needs no clock of its own.
+ *  - Nobody is told that a key has expired before an entry has removed it. So no leader with a
+ *    slower clock can bring it back, and the state needs no clock of its own.
  *  - Whether a write fits is decided by counting, never by asking an allocator: replicas with a
  *    different past refuse the same ones. */
 
@@ -71,7 +71,7 @@ bool kv_find(struct kv_run *r, struct kv_slice key, struct kv_lookup *at)
     return false;
 }
 
-/* Returns a checked copy of the value at @at, in a buffer that has room for @len bytes. */
+/* Returns a checked copy of the value at @at, in a buffer of at least @len bytes. */
 static char *buffer_for(struct kv_run *r, const struct kv_lookup *at, size_t len)
 {
     char *buffer = r->workspace->value;
@@ -130,6 +130,7 @@ struct kv_engine_stats kv_stats(const struct kv_run *r)
 
 /* ---- limits ---------------------------------------------------------------------------------- */
 
+/* Returns the limit that a store with the totals @after would exceed, or KV_OK. */
 static enum kv_result_code fits(const struct kv_run *r, bool new_key,
                                 const struct kv_engine_stats *after)
 {
@@ -154,6 +155,7 @@ bool kv_needs_wide(const struct kv_store *store, uint64_t pending)
 enum kv_result_code kv_try_put(struct kv_run *r, struct kv_lookup *at, struct kv_slice value,
                                int64_t deadline)
 {
+    RGUARD_TEST_ASSERT(r->logged); /* may_run() keeps writes out of reads. */
     struct kv_store *store = r->store;
     const struct kv_pair p = {
         at->pair.key, {value.data, kv_inject_wrong_length(value.len)}, deadline};
@@ -180,6 +182,7 @@ enum kv_result_code kv_try_put(struct kv_run *r, struct kv_lookup *at, struct kv
     return KV_OK;
 }
 
+/* Returns whether @code is KV_OK. If not, the limit's error becomes the command's reply. */
 static bool is_ok(struct kv_run *r, enum kv_result_code code)
 {
     if (code != KV_OK) {
@@ -203,6 +206,7 @@ bool kv_has_space(struct kv_run *r, uint64_t more_keys, uint64_t more_bytes)
     return is_ok(r, fits(r, more_keys > 0, &after));
 }
 
+/* Replies with @error and notes that a limit was met, which discards an atomic transaction. */
 static bool at_limit(struct kv_run *r, const char *error)
 {
     r->limited = true;
@@ -239,7 +243,8 @@ bool kv_work_fits(struct kv_run *r)
            at_limit(r, "ERR the transaction has already gone through 64 MiB of values");
 }
 
-/* More than any store holds. LMDB checks a value each time that its key is named. */
+/* The bound is twice what a store can hold, so only repeated keys reach it. It is needed because
+ * LMDB checks a value each time that its key is named. */
 bool kv_may_go_on(struct kv_run *r)
 {
     return work_of(r) / 2 <= KV_MAX_BYTES || at_limit(r, "ERR large keys are named too often");
@@ -247,7 +252,6 @@ bool kv_may_go_on(struct kv_run *r)
 
 /* ---- replies --------------------------------------------------------------------------------- */
 
-/* The error takes the place of what the command has said so far. */
 bool kv_refuse(struct kv_run *r, const char *error)
 {
     r->out.len = r->reply_start;

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* How much address space an engine maps. Under Valgrind it is not free: a map of 128 GiB is
- * refused, and every byte is walked at mprotect() and in the search for leaks. */
+/* KV_SPACE() limits how much address space an engine maps under Valgrind. Valgrind refuses a map of
+ * 128 GiB, and walks every byte at mprotect() and in its search for leaks. */
 #ifndef KV_ADDRESS_SPACE_H
 #define KV_ADDRESS_SPACE_H
 

@@ -3,8 +3,9 @@
 /* Runs an entry, or a read, on any store. All of it happens inside a window: no malloc, no lock, no
  * I/O (guard.h).
  *
- * Invariant: what an entry changes and answers follows from its bytes and the pairs alone. Logs are
- * replayed by later releases, so that neither may ever change for an entry that can exist. */
+ * Invariant: what an entry changes and answers follows from its bytes and the pairs alone. Later
+ * releases replay old logs, so the effect and the reply of an existing kind of entry must never
+ * change. */
 
 #include "run.h"
 
@@ -14,7 +15,7 @@
 #include <string.h>
 #include <sys/mman.h>
 
-#define MAX_COUNT 9999999999999999 /* what the result of a short INCR can hold */
+#define MAX_COUNT 9999999999999999 /* The result of a short INCR can hold numbers up to this. */
 
 /* Reserves address space. This takes no lock in the process, so a window may do it. */
 static void *reserve(size_t len)
@@ -43,7 +44,9 @@ void kv_workspace_free(struct kv_workspace *workspace)
     }
 }
 
-/* A second try gets the first one's result, whichever kind that was. No code looks like an address. */
+/* A retried ONCE gets the first attempt's result, which may be of either kind. So the pointer
+ * itself must tell: an answer is aligned to 8, and a packed result is either NULL or not
+ * aligned. */
 const struct kv_answer *kv_result_answer(const void *result)
 {
     return (uintptr_t)result % 8 == 0 ? result : NULL;
@@ -51,6 +54,7 @@ const struct kv_answer *kv_result_answer(const void *result)
 
 /* ---- short commands -------------------------------------------------------------------------- */
 
+/* Returns whether @n is too large, or too small, for the short INCR. */
 static bool is_long(int64_t n)
 {
     return n < -MAX_COUNT || n >= MAX_COUNT;
@@ -85,6 +89,7 @@ static uintptr_t short_incr(struct kv_run *r, struct kv_lookup *at)
     return code == KV_OK ? (uintptr_t)n << 8 | KV_COUNT : code;
 }
 
+/* Runs a short command with @n arguments, and returns its packed result. */
 static uintptr_t run_short(struct kv_run *r, enum kv_op op, const void *cmd, unsigned n)
 {
     size_t cursor = KV_COMMAND_HEADER;
@@ -109,7 +114,8 @@ static uintptr_t run_short(struct kv_run *r, enum kv_op op, const void *cmd, uns
 
 /* ---- transactions ---------------------------------------------------------------------------- */
 
-/* The order of all keys differs from replica to replica, so no entry may list them. */
+/* Returns whether the command is known and allowed here. A read must not write. An entry must not
+ * list all keys, because their order differs from replica to replica. */
 static bool may_run(const struct kv_run *r)
 {
     const unsigned forbidden = r->logged ? KV_READS | KV_ALL_KEYS : KV_WRITES;
@@ -148,6 +154,7 @@ static void begin_write_buffer(struct kv_run *r)
     kv_wbuf_begin(r->wbuf, r->store);
 }
 
+/* Commits the write buffer, unless a limit was met or the run is a read or a dry run. */
 static void end_write_buffer(struct kv_run *r, bool dry)
 {
     if (r->rc == 0 && r->limited) {
@@ -158,7 +165,7 @@ static void end_write_buffer(struct kv_run *r, bool dry)
     kv_wbuf_end(r->wbuf);
 }
 
-/* With @dry, the store is left as it is. */
+/* Runs the steps of a transaction. With @dry, the store is left as it is. */
 static void run_transaction(struct kv_run *r, const char *bytes, bool dry)
 {
     struct kv_transaction head;
@@ -227,7 +234,7 @@ int kv_apply(struct kv_store *store, const void *cmd, size_t len, void **result)
         memcpy(answer->bytes, r.out.data, answer->len <= sizeof answer->bytes ? answer->len : 0);
         *result = answer;
     } else {
-        *result = (void *)(uintptr_t)KV_MALFORMED; /* every replica says so: nothing diverges */
+        *result = (void *)(uintptr_t)KV_MALFORMED; /* Every replica agrees, so none diverges. */
     }
     return r.rc;
 }

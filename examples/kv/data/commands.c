@@ -1,13 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The table of the commands on keys. One that is added needs a higher KV_VERSION. */
+/* The table of the commands on keys. A new command needs a higher KV_VERSION. */
 
 #include "run.h"
 
 #include <ctype.h>
 #include <string.h>
 
-/* SAY reply: stands in MULTI for a command that the server has answered itself. */
+/* Runs the internal step "SAY reply". Inside MULTI it stands for a command that the server has
+ * already answered itself, such as PING. */
 static void say(struct kv_run *r)
 {
     resp_raw(&r->out, r->argv[1].data, r->argv[1].len);

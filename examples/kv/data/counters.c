@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Values that are numbers. */
+/* INCR, DECR and their variants: the commands on values that are numbers. */
 
 #include "run.h"
 
@@ -15,7 +15,7 @@
 #define DECIMALS    17
 #define FLOAT_BYTES (DBL_MAX_10_EXP + DECIMALS + 8)
 
-/* The variant is the sign. */
+/* The command's variant is 1 to add and -1 to subtract. */
 void kv_incr(struct kv_run *r)
 {
     struct kv_lookup at;
@@ -51,7 +51,7 @@ static bool take_float(struct kv_run *r, struct kv_slice word, double *out)
            kv_refuse(r, "ERR value is not a valid float");
 }
 
-/* With as few decimals as tell @x from its neighbours. */
+/* Prints @x with the fewest decimals that read back as @x, but at most DECIMALS. */
 static struct kv_slice print_float(char text[FLOAT_BYTES], double x)
 {
     int len, decimals = 0;
@@ -61,7 +61,8 @@ static struct kv_slice print_float(char text[FLOAT_BYTES], double x)
     return (struct kv_slice){text, (size_t)len};
 }
 
-/* Redis adds long doubles, which differ between x86-64 and arm64. Replicas must not. */
+/* Redis adds long doubles, which differ between x86-64 and arm64. This adds doubles, so that
+ * replicas on different processors agree. */
 void kv_incrbyfloat(struct kv_run *r)
 {
     struct kv_lookup at;

@@ -5,56 +5,80 @@
 #include "examples/kv/support/resp.h"
 #include "store.h"
 
-/* The commands on keys, as the server and the stores see them. */
+/* The commands on keys: their table, and how an entry or a read is run on any store. */
 
+/* The properties of a command, as bits of kv_command.traits. */
 enum kv_trait {
     KV_READS = 1,
     KV_WRITES = 2,
-    KV_GIVES_VALUES = 4, /* its reply may be large */
-    KV_ALL_KEYS = 8,
-    KV_INTERNAL = 16 /* a step that the server adds */
+    KV_GIVES_VALUES = 4, /* The reply holds values, so it may be large. */
+    KV_ALL_KEYS = 8,     /* The command lists or removes all keys. */
+    /* Only the server adds this command to a transaction; clients cannot send it. */
+    KV_INTERNAL = 16
 };
 
 struct kv_run;
 
+/* One row of the table of commands. A word is one argument of a request, and word 0 is the
+ * command's name. */
 struct kv_command
 {
-    const char *name; /* upper case */
-    int arity;        /* words, the name included; negative: at least so many */
-    unsigned traits;
-    int last_key; /* word 1 is the first; 0: none; negative: from the end, and at that stride */
+    const char *name; /* The name is in upper case. */
+    int arity;        /* The number of words, the name included. -N means at least N. */
+    unsigned traits;  /* These are bits of enum kv_trait. */
+    /* Words 1 to last_key are keys, and 0 means none. -N means every Nth word from word 1 to the
+     * end. */
+    int last_key;
     void (*run)(struct kv_run *r);
-    int variant; /* where commands share a function */
+    int variant; /* This tells commands apart that share a function, such as INCR and DECR. */
 };
 
-extern const struct kv_command kv_commands[]; /* up to one without a name */
+/* The table of commands. It ends with a row whose name is NULL. */
+extern const struct kv_command kv_commands[];
 
+/* Returns the command called @name, in upper or lower case, or NULL. */
 const struct kv_command *kv_command_find(struct kv_slice name);
+
+/* Returns whether @c takes @argc words. */
 bool kv_arity_fits(const struct kv_command *c, unsigned argc);
-/* Checks the number of words and the lengths of keys. If not, @out has got the error. */
+
+/* Checks the number of words and the lengths of the keys. On failure it writes the error reply to
+ * @out and returns false. */
 bool kv_command_takes(const struct kv_command *c, const struct kv_slice *argv, unsigned argc,
                       struct resp_out *out);
-/* Those of @c, and what its options add. */
+
+/* Returns the traits of @c with these arguments: the option GET adds KV_GIVES_VALUES to SET. */
 unsigned kv_traits(const struct kv_command *c, const struct kv_slice *argv, unsigned argc);
-/* The next word behind word @i that is a key, or 0. */
+
+/* Returns the index of the first key after word @i, or 0 if there is none. Start with 0. */
 unsigned kv_next_key(const struct kv_command *c, unsigned argc, unsigned i);
-/* As Redis spells a name. Valid until the next call. */
+
+/* Returns a command's name in lower case, as Redis prints it. The next call overwrites the
+ * result. */
 const char *kv_lower(const char *name);
+
+/* Writes the error reply for a wrong number of arguments to command @name. */
 void kv_reply_arity(const char *name, struct resp_out *out);
-/* The reply for the result of a short command. */
+
+/* Writes the reply for the @result of a short command (see encoding.h). */
 void kv_reply_result(const void *result, struct resp_out *out);
 
-/* The keys of a sound entry of either kind; @key NULL: all. @argv has room for KV_MAX_WORDS. */
+/* The callback of kv_each_key(). @key is NULL if command @c touches all keys. */
 typedef void (*kv_key_cb)(void *user, const struct kv_command *c, const struct kv_slice *key);
+
+/* Calls @visit for each key of @entry, which is a well-formed short command or transaction. @argv
+ * is scratch space for KV_MAX_WORDS slices. */
 void kv_each_key(const void *entry, struct kv_slice *argv, kv_key_cb visit, void *user);
 
+/* Returns whether @text matches @pattern, by the rules of Redis's KEYS. */
 bool kv_glob(struct kv_slice pattern, struct kv_slice text);
 
-#define KV_MAX_REPLY   (32u << 20) /* beyond this, no further value is added */
-#define KV_MAX_ERROR   128u
-#define KV_MAX_EXPIRED 1024u
+/* A reply that has grown beyond this many bytes gets no further value. */
+#define KV_MAX_REPLY   (32u << 20)
+#define KV_MAX_ERROR   128u  /* An error reply needs at most this many bytes. */
+#define KV_MAX_EXPIRED 1024u /* One read collects at most this many expired keys. */
 
-/* Copies of keys whose deadline has passed. */
+/* Copies of the expired keys that a read has found. The leader proposes an entry to remove them. */
 struct kv_expired_keys
 {
     unsigned n;
@@ -62,54 +86,60 @@ struct kv_expired_keys
     char bytes[KV_MAX_EXPIRED][KV_MAX_KEY];
 };
 
-/* False: it is full now. */
+/* Adds a copy of @key unless the list is full. Returns whether there is space for another. */
 bool kv_expired_add(struct kv_expired_keys *expired, struct kv_slice key);
 
-/* Unless @deadline is later, or none. */
+/* Sets *@soonest to @deadline if that is earlier. A @deadline of 0 means none, and is ignored. */
 void kv_lower_to(int64_t *soonest, int64_t deadline);
 
-/* The result of a transaction: what ONCE keeps of its reply. */
+/* The result of a transaction, which the client session keeps so that a retried ONCE gets the same
+ * reply. A reply that does not fit into bytes is not kept. */
 struct kv_answer
 {
-    uint32_t len; /* of the whole reply */
+    uint32_t len; /* This is the length of the whole reply, even if it does not fit. */
     char bytes[RGUARD_MAX_ANSWER - sizeof(uint32_t)];
 };
 
-/* NULL if @result is that of a short command. */
+/* Returns @result as the answer of a transaction, or NULL if it is the result of a short
+ * command. */
 const struct kv_answer *kv_result_answer(const void *result);
 
-/* All the memory that a transaction may need, for a window may not allocate. It is address space
- * until it is used, and no part of the state. */
+/* All the memory that a transaction may need, because code in a window must not call malloc. It is
+ * only address space until it is used, and is no part of the replicated state. */
 struct kv_workspace
 {
-    struct kv_answer answer;
-    int64_t soonest; /* deadline among the keys that a read has found */
+    struct kv_answer answer; /* This is the result of the last transaction. */
+    int64_t soonest; /* This is the earliest deadline among the keys that a read has found. */
     struct kv_expired_keys expired;
-    struct kv_slice argv[KV_MAX_WORDS];
-    char value[KV_MAX_VALUE];
+    struct kv_slice argv[KV_MAX_WORDS]; /* These are the words of the running command. */
+    char value[KV_MAX_VALUE];           /* This holds a checked copy of one value. */
     char reply[KV_MAX_REPLY + KV_MAX_TRANSACTION + KV_MAX_WORDS * KV_MAX_ERROR];
-    struct kv_wbuf *wbuf; /* The first transaction that needs it maps it. */
+    struct kv_wbuf *wbuf; /* The first transaction that needs the write buffer maps it. */
 };
 
+/* Maps a workspace, or returns NULL. kv_workspace_free() unmaps it, and accepts NULL. */
 struct kv_workspace *kv_workspace_new(void);
 void kv_workspace_free(struct kv_workspace *workspace);
 
-/* An entry of the log. The whole reply of a transaction is on store->desk until the next one. */
+/* Applies one log entry to @store, inside a window. Returns 0 or the store's error. The whole reply
+ * of a transaction stays in store->workspace until the next one. */
 int kv_apply(struct kv_store *store, const void *cmd, size_t len, void **result);
 
-/* A transaction that only reads. Its reply is on @desk, and void if keys are due there: an entry has
- * to remove these first. */
+/* Runs a transaction that only reads, and leaves its reply in @workspace. If it finds expired keys,
+ * it lists them in workspace->expired and the reply must not be sent: an entry has to remove them
+ * first. */
 int kv_read(struct kv_store *store, struct kv_workspace *workspace, const void *transaction);
 
 /* Runs an EXEC that lacks KV_ATOMIC without changing the store, in a read window. Sets *@stops if a
- * limit would stop it halfway. The error for the client is then the reply on @desk. */
+ * limit would stop it halfway. The error for the client is then the reply in @workspace. */
 int kv_dry_run(struct kv_store *store, struct kv_workspace *workspace, const void *transaction,
                bool *stops);
 
-/* Has @key a number that is too long for the short INCR? Inside a window. */
+/* Sets *@out if @key holds a number that is too large for the short INCR. Call it in a window. */
 int kv_outgrows_incr(const struct kv_store *store, struct kv_slice key, bool *out);
 
-/* Might a SET behind @pending commands come near the narrow limits? */
+/* Returns whether a SET after @pending unapplied entries may come near the limits of release 0.1,
+ * and should therefore be proposed as KV_OP_SET_WIDE. */
 bool kv_needs_wide(const struct kv_store *store, uint64_t pending);
 
 #endif

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Commands as they stand in the log, and their results; encoding.h has the layout. */
+/* Encodes and checks log entries and their results. encoding.h describes the format. */
 
 #include "encoding.h"
 
@@ -57,7 +57,8 @@ struct kv_slice kv_command_next(const void *cmd, size_t *cursor)
     return (struct kv_slice){p + sizeof len, len};
 }
 
-/* The length of the command at @p, without padding; 0 unless its arguments fill just that. */
+/* Returns the length of the command at @p without padding, or 0 unless its arguments fill exactly
+ * that length. */
 static size_t measure(const unsigned char *p, size_t len)
 {
     uint32_t length;

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Commands that set or tell a deadline. What a deadline does is in access.c. */
+/* The commands that set or report a deadline. access.c enforces deadlines. */
 
 #include "run.h"
 
@@ -15,7 +15,7 @@ bool kv_take_deadline(struct kv_run *r, struct kv_slice word, int form, int64_t 
         resp_error(&r->out, "ERR invalid expire time in '%s' command", kv_lower(r->command->name));
         return false;
     }
-    *out = t > 0 ? t : 1; /* 0 would be none */
+    *out = t > 0 ? t : 1; /* A deadline of 0 would mean none. */
     return true;
 }
 
@@ -24,10 +24,12 @@ void kv_set_deadline(struct kv_run *r, struct kv_lookup *at, int64_t deadline)
     if (deadline != 0 && deadline <= r->now) {
         kv_remove(r, at);
     } else if (deadline != at->pair.deadline) {
-        (void)kv_try_put(r, at, kv_value(r, at), deadline); /* which counts for no limit */
+        /* The size stays, so no limit is met. */
+        (void)kv_try_put(r, at, kv_value(r, at), deadline);
     }
 }
 
+/* The options NX, XX, GT and LT of EXPIRE. */
 struct conditions
 {
     bool nx, xx, gt, lt;

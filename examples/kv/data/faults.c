@@ -1,17 +1,19 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* What either engine does wrong when a failpoint asks for it: the memory faults of rguard-converge.
+/* Deliberate memory errors, which either engine commits when a failpoint asks for one.
+ * rguard-converge uses them to measure recovery.
  *
  *     fp set kv/stray '1*return(use_after_free)'
  *
- * Invariant: each deed is one that a bug could do, done by ordinary code inside the window; whoever
- * is to find it is the guard. A deed that needs a detector which is off goes unnoticed, as it would
- * without one. */
+ * Invariant: each fault is one that a real bug could cause, and ordinary code commits it inside the
+ * window. Only raftguard's detectors can find it, so it goes unnoticed if the one that it needs is
+ * off. */
 #include "faults.h"
 
 #include <raftguard/failpoint.h>
 #include <raftguard/plant.h>
 #include <string.h>
 
+/* Recurses with frames of 4 KiB until the stack overflows. */
 static __attribute__((noinline)) int descend(volatile char *above, unsigned depth)
 {
     volatile char frame[4096];
@@ -20,7 +22,7 @@ static __attribute__((noinline)) int descend(volatile char *above, unsigned dept
     return depth == 0 ? 0 : descend(frame, depth - 1) + frame[sizeof frame - 1];
 }
 
-/* A value that was freed, through the pointer that somebody kept. */
+/* Writes to a slot after freeing it. */
 static void use_after_free(const struct kv_fault_targets *s)
 {
     void *slot = NULL;
@@ -29,7 +31,7 @@ static void use_after_free(const struct kv_fault_targets *s)
     }
 }
 
-/* One byte too many: the terminator of a string. Found when the slot is freed. */
+/* Writes one byte past a slot, like a forgotten string terminator. The free finds it. */
 static void canary_smash(const struct kv_fault_targets *s)
 {
     void *slot = NULL;
@@ -76,7 +78,7 @@ void kv_inject_in_value(rguard_arena *values, void *slot, size_t len)
         RGUARD_FP_MUTATE("kv/apply", "a value was stored, the table does not know it yet",
                          RGUARD_FP_CAN_DOUBLE_FREE, slot, len) == RGUARD_FP_DOUBLE_FREE) {
         (void)rguard_free(values, slot);
-        (void)rguard_free(values, slot); /* and the table takes it all the same */
+        (void)rguard_free(values, slot); /* The caller still links the slot into its table. */
     }
 }
 

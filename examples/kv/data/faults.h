@@ -4,24 +4,29 @@
 
 #include <raftguard/guard.h>
 
-/* Where the deeds of kv/stray strike; see faults.c. */
+/* The memory that the faults of the failpoint kv/stray hit. */
 struct kv_fault_targets
 {
     rguard_arena *nodes, *values;
-    const volatile unsigned char *value; /* just stored; NULL: empty */
+    /* This value was just stored. It is NULL if the value has no guarded slot. */
+    const volatile unsigned char *value;
     size_t value_len;
-    volatile char *sealed;    /* a byte that no window may write */
-    volatile char *elsewhere; /* a byte of the table that this command has no business with */
+    volatile char *sealed;    /* No window may write this byte. */
+    volatile char *elsewhere; /* The running command has not declared this byte. */
 };
 
-/* kv/stray: oob_read, use_after_free, canary_smash, sealed_write, undeclared_write, stack_overflow,
- * wild_pointer; anything else does nothing. */
+/* Commits the memory error that the failpoint kv/stray names: oob_read, use_after_free,
+ * canary_smash, sealed_write, undeclared_write, stack_overflow or wild_pointer. Other names do
+ * nothing. */
 void kv_inject_fault(const struct kv_fault_targets *s);
-/* kv/apply, on a slot of @values or NULL. */
+
+/* Runs the failpoint kv/apply on @slot, which belongs to @values or is NULL. */
 void kv_inject_in_value(rguard_arena *values, void *slot, size_t len);
-/* kv/errs: @len, or one less. */
+
+/* Returns @len, or one less if the failpoint kv/errs fires. */
 size_t kv_inject_wrong_length(size_t len);
-/* kv/rest */
+
+/* Runs the failpoint kv/rest, which damages a value that no entry is writing. */
 void kv_inject_idle_damage(void *value, size_t len);
 
 #endif

@@ -8,7 +8,8 @@
 
 #include <sys/param.h>
 
-/* These two move *@at behind what they have read. A class that is not closed ends with the pattern. */
+/* Returns whether @c is in the class at *@at, and advances past it. A class that is not closed ends
+ * with the pattern. */
 static bool is_in_class(const uint8_t **at, const uint8_t *end, uint8_t c)
 {
     const uint8_t *p = *at;
@@ -28,6 +29,7 @@ static bool is_in_class(const uint8_t **at, const uint8_t *end, uint8_t c)
     return found != negated;
 }
 
+/* Returns whether @c matches the pattern element at *@at, and advances past it. */
 static bool matches_one(const uint8_t **at, const uint8_t *end, uint8_t c)
 {
     const uint8_t first = *(*at)++;

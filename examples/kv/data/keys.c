@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Commands on keys, whatever their values; and on all keys. */
+/* The commands that do not interpret values (DEL, EXISTS, RENAME, COPY), and those on all keys. */
 
 #include "run.h"
 
@@ -10,8 +10,9 @@
 #include <sys/param.h>
 
 #define MAX_PATTERN (2 * KV_MAX_KEY)
-#define MAX_COUNT   16384       /* keys that one SCAN looks at */
-#define MAX_WORK    (16u << 20) /* and bytes that it may compare, or that LMDB checks for it */
+#define MAX_COUNT   16384 /* One SCAN looks at no more than about this many keys. */
+/* One SCAN compares, or has LMDB check, about this many bytes at most. */
+#define MAX_WORK (16u << 20)
 
 void kv_del(struct kv_run *r)
 {
@@ -24,6 +25,7 @@ void kv_del(struct kv_run *r)
     resp_integer(&r->out, n);
 }
 
+/* Adds to *@n how many of the command's keys exist. Returns false at a limit. */
 static bool count(struct kv_run *r, int64_t *n)
 {
     for (unsigned i = 1; i < r->argc; i++) {
@@ -43,7 +45,7 @@ void kv_exists(struct kv_run *r)
     }
 }
 
-/* REAP key ...: looking for them is what removes those that are due. */
+/* Runs the internal step "REAP key ...". Looking the keys up is what removes the expired ones. */
 void kv_reap(struct kv_run *r)
 {
     if (count(r, &(int64_t){0})) {
@@ -116,12 +118,14 @@ void kv_flush(struct kv_run *r)
     kv_reply_done(r);
 }
 
+/* The state of a running KEYS or SCAN. */
 struct listing
 {
     struct kv_run *run;
     struct kv_slice pattern;
+    /* True if TYPE asks for something other than strings, so that no key matches. */
     bool other_type;
-    int64_t left; /* keys to look at */
+    int64_t left; /* This many more keys are to be looked at. */
     uint64_t work;
     size_t listed;
     uint64_t cursor;
@@ -133,7 +137,7 @@ static bool list_key(void *user, const struct kv_pair *p)
     struct kv_run *r = l->run;
     kv_spend(r, p->key.len + KV_PAIR_BYTES);
     if (r->out.len > KV_MAX_REPLY || r->workspace->expired.n == KV_MAX_EXPIRED) {
-        l->left = 0; /* this reply is void */
+        l->left = 0; /* This reply will not be sent. */
     } else if (!l->other_type && kv_glob(l->pattern, p->key)) {
         if (kv_is_expired(r, p)) {
             (void)kv_expired_add(&r->workspace->expired, p->key);
@@ -156,7 +160,8 @@ static bool list_more(struct kv_run *r, struct listing *l)
     return r->rc == 0 && kv_reply_fits(r);
 }
 
-/* What stands before the keys is known only after them. */
+/* Inserts the array header, and the cursor, before the listed keys. They are known only
+ * afterwards. */
 static void put_head(struct kv_run *r, const struct listing *l, bool with_cursor)
 {
     char bytes[64], cursor[24], *keys = r->out.data + r->reply_start;

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The digest is the sum of the pairs' shares. A snapshot:
+/* The digest and the snapshot format of all stores. The digest is the sum of kv_pair_digest() over
+ * all pairs. A snapshot looks like this:
  *
  *     0   u64 magic
  *     8   u64 keys
@@ -9,10 +10,11 @@
  *     32  keys x { u32 key length, u32 value length, [i64 deadline], key, value }
  *     ..  zeros up to a multiple of 8
  *
- * A release that knows no deadlines takes KV_HAS_DEADLINE for a key that is too long, and refuses.
+ * A release that knows no deadlines takes KV_HAS_DEADLINE for a key that is too long, and refuses
+ * the snapshot.
  *
- * Who stores or sends a snapshot checksums it; the digest here says something else: that memory
- * held what was applied when the snapshot was taken. */
+ * raftguard checksums a snapshot when it stores or sends it. The digest here proves something else:
+ * that memory held what was applied when the snapshot was taken. */
 
 #include "pairs.h"
 
@@ -26,7 +28,7 @@
 
 void kv_count(struct kv_engine_stats *stats, const struct kv_pair *p, int sign)
 {
-    const uint64_t times = (uint64_t)sign; /* arithmetic modulo 2^64 */
+    const uint64_t times = (uint64_t)sign; /* -1 subtracts, modulo 2^64. */
     stats->keys += times;
     stats->bytes += times * (p->key.len + p->value.len);
     stats->pages += times * KV_PAGES(p->value.len);
@@ -42,8 +44,8 @@ static uint64_t mix(uint64_t h)
     return h ^ (h >> 32);
 }
 
-/* Every step is a bijection of h for given data, so two inputs that differ in one word never meet.
- */
+/* Mixes @data into @h. Each step is a bijection of h for given data, so two inputs that differ in
+ * only one word never collide. */
 static uint64_t hash(uint64_t h, const void *data, size_t len)
 {
     const unsigned char *p = data;
@@ -124,7 +126,8 @@ static int parse_pair(struct kv_source *from, const struct kv_sink *to, char *ro
     return to != NULL ? to->pair(to->user, &p) : 0;
 }
 
-/* *@sum becomes the digest of the pairs that were read. */
+/* Works like kv_snapshot_parse(), and also sets *@sum to the digest of the pairs that it has
+ * read. */
 static int parse(struct kv_source from, const struct kv_sink *to, uint64_t *sum)
 {
     const uint64_t len = from.left, longest = KV_MAX_KEY + KV_MAX_VALUE;

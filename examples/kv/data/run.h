@@ -5,71 +5,125 @@
 #include "data.h"
 #include "write_buffer.h"
 
-/* One entry or read while it runs: what commands are written with. */
+/* The interface with which the commands on keys are written: the state of a running entry or read,
+ * and its access to the store. */
 
 #define KV_SYNTAX     "ERR syntax error"
 #define KV_NO_INTEGER "ERR value is not an integer or out of range"
 
-/* So many values of an entry meet a guard page. Each holds a page until the window closes. */
+/* The first so many values that an entry stores are copied next to a guard page. The number is
+ * limited because each holds a page until the window closes. */
 #define KV_GUARDED_VALUES 256u
 
+/* One entry or read while it runs. */
 struct kv_run
 {
     struct kv_store *store;
     struct kv_workspace *workspace;
-    struct kv_wbuf *wbuf; /* Commands go through this if it is set, or else to the store. */
-    int64_t now;          /* 0: nothing is due, as in a short command */
-    bool logged;          /* it is an entry, and may change the store */
-    bool narrow;          /* the limits are those of release 0.1 */
+    /* Commands go through this write buffer if it is set, or else straight to the store. */
+    struct kv_wbuf *wbuf;
+    /* This is the leader's clock from the entry. It is 0 in a short command, where nothing
+     * expires. */
+    int64_t now;
+    bool logged; /* True for a log entry, which may change the store. False for a read. */
+    bool narrow; /* True if the limits of release 0.1 apply. */
     bool resp3;
-    bool atomic;        /* The transaction has KV_ATOMIC. */
-    bool limited;       /* A command has met a limit. */
-    int rc;             /* the store's first error; from then on nothing is found or changed */
-    uint64_t effort;    /* Without KV_ATOMIC, work is the length of a value each time it is met. */
-    unsigned stored;    /* values so far */
-    size_t reply_start; /* where this command's reply does, in out */
+    bool atomic;  /* The transaction has KV_ATOMIC. */
+    bool limited; /* A command has met a limit. */
+    int rc;       /* This is the store's first error. After it, nothing is found or changed. */
+    /* This is the measure of work without KV_ATOMIC: a value's length counts each time that it is
+     * found or stored. */
+    uint64_t effort;
+    unsigned stored;    /* This many values have been stored so far. */
+    size_t reply_start; /* The reply of the running command begins at this offset in out. */
     struct resp_out out;
     const struct kv_command *command;
     const struct kv_slice *argv;
     unsigned argc;
 };
 
-/* access.c */
+/* ---- access.c -------------------------------------------------------------------------------- */
+
+/* Returns whether the deadline of @p lies before the clock of this run. */
 bool kv_is_expired(const struct kv_run *r, const struct kv_pair *p);
-/* Returns at->there. A key that is due is not. */
+
+/* Looks up @key, fills @at and returns at->exists. An expired key counts as missing: an entry
+ * removes it, and a read adds it to workspace->expired. */
 bool kv_find(struct kv_run *r, struct kv_slice key, struct kv_lookup *at);
-/* Returns a checked copy, valid until the next call. It is empty if there is no such key. */
+
+/* Returns a checked copy of the value at @at, valid until the next call. It is empty if there is no
+ * such key. */
 struct kv_slice kv_value(struct kv_run *r, const struct kv_lookup *at);
-/* Returns that copy with @part written at @offset and any gap zeroed. Pass it to kv_put(). */
+
+/* Returns a copy of the value with @part written at @offset and any gap zeroed. Pass it to
+ * kv_put(). */
 struct kv_slice kv_value_with(struct kv_run *r, const struct kv_lookup *at, size_t offset,
                               struct kv_slice part);
+
+/* Returns the store's totals, including the changes in the write buffer. */
 struct kv_engine_stats kv_stats(const struct kv_run *r);
+
+/* Removes all keys. */
 void kv_clear(struct kv_run *r);
-/* Counts @bytes against the limit of work. */
+
+/* Counts @bytes against KV_MAX_WORK. */
 void kv_spend(struct kv_run *r, uint64_t bytes);
+
+/* Stores @value under the key at @at, unless that would exceed a limit, which it then returns. It
+ * writes no reply. A @deadline that has passed removes the key. */
 enum kv_result_code kv_try_put(struct kv_run *r, struct kv_lookup *at, struct kv_slice value,
                                int64_t deadline);
+
+/* Removes the key at @at, if it exists. */
 void kv_remove(struct kv_run *r, const struct kv_lookup *at);
+
+/* Replies with the value at @at, or with nil. */
 void kv_reply_value(struct kv_run *r, const struct kv_lookup *at);
-/* OK; or 1, from the variant that writes only new keys. */
+
+/* The variant of a command that writes only keys that do not exist, such as SETNX. */
 enum { KV_IF_NEW = 1 };
+
+/* Replies OK, or 1 if the command's variant is KV_IF_NEW. */
 void kv_reply_done(struct kv_run *r);
-/* Where these return false, the error has been said. */
+
+/* Replaces the running command's reply by @error, and returns false. The functions below have
+ * written such an error whenever they return false. */
 bool kv_refuse(struct kv_run *r, const char *error);
+
+/* Stores @value like kv_try_put(), and also checks its length. */
 bool kv_put(struct kv_run *r, struct kv_lookup *at, struct kv_slice value, int64_t deadline);
+
+/* Checks that the store may grow by so many keys and bytes. */
 bool kv_has_space(struct kv_run *r, uint64_t more_keys, uint64_t more_bytes);
+
+/* Checks @len against KV_MAX_VALUE. */
 bool kv_value_fits(struct kv_run *r, uint64_t len);
+
+/* Checks the reply so far against KV_MAX_REPLY. */
 bool kv_reply_fits(struct kv_run *r);
-bool kv_work_fits(struct kv_run *r); /* It is asked before each command. */
-bool kv_may_go_on(struct kv_run *r); /* to the next of many keys */
+
+/* Checks the work so far against KV_MAX_WORK. It is called before each command. */
+bool kv_work_fits(struct kv_run *r);
+
+/* Checks whether a command with many keys may go on to the next one, given its work so far. */
+bool kv_may_go_on(struct kv_run *r);
+
+/* Parses @word as an integer. */
 bool kv_take_integer(struct kv_run *r, struct kv_slice word, int64_t *out);
 
-/* expiry.c. How a time is given; 0: in seconds from now. */
+/* These bits say how a time is given: in milliseconds (KV_MS) and since 1970 (KV_AT). Without them
+ * it is in seconds from now. */
 enum { KV_MS = 1, KV_AT = 2 };
+
+/* Converts @word, a time in @form, to a deadline. A number below @least is an error. */
 bool kv_take_deadline(struct kv_run *r, struct kv_slice word, int form, int64_t least,
                       int64_t *out);
-/* Of a key that is there. */
+
+/* Sets the deadline of an existing key. 0 clears it, and one that is not in the future removes the
+ * key. */
 void kv_set_deadline(struct kv_run *r, struct kv_lookup *at, int64_t deadline);
+
+/* The remaining functions each run the Redis commands that commands.c assigns to them. */
 void kv_expire(struct kv_run *r);
 void kv_persist(struct kv_run *r);
 void kv_ttl(struct kv_run *r);

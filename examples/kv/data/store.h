@@ -6,78 +6,100 @@
 
 #include <raftguard/raftlog.h>
 
-/* A store keeps pairs: in arenas (arena/), or in LMDB (lmdb/). It knows no command and no clock. */
+/* The interface of a store, which keeps pairs in arenas (arena/) or in LMDB (lmdb/). A store knows
+ * no command and no clock. */
 
-/* Detectors that cost something on every command; rguard-kv takes them from RGUARD_KV_DETECT, a list
- * of these names. Default: none but the guards, canaries and checks that are always there. */
-#define KV_DETECT_QUARANTINE 1u /* quarantine: values are held after they were freed */
-#define KV_DETECT_AUDIT      2u /* audit: what was written is compared with what was declared */
-#define KV_DETECT_SEAL       4u /* seal: the engine's settings are read-only */
-unsigned kv_detect_parse(const char *list); /* NULL: none */
+/* "quarantine": the slots of freed values are not reused at once. */
+#define KV_DETECT_QUARANTINE 1u
+#define KV_DETECT_AUDIT      2u /* "audit": what was written is compared with what was declared. */
+#define KV_DETECT_SEAL       4u /* "seal": the engine's settings are read-only. */
+/* Returns the KV_DETECT_* bits for a comma-separated @list of names, which may be NULL. */
+unsigned kv_detect_parse(const char *list);
 
-/* Lower limits, for tests that reach them, and, for a process with
- * many engines, smaller tables and arenas. The same on every replica; 0 is the default. */
+/* The settings of the arena engine. Tests lower the limits to reach them, and a process with many
+ * engines takes smaller tables and arenas. They must be the same on every replica. 0 selects the
+ * default. */
 struct kv_engine_limits
 {
-    uint64_t keys, pages; /* the narrow ones */
-    uint64_t bytes;
-    uint32_t buckets; /* at first, a power of two; at most its square later */
-    uint32_t samples; /* small values that keep their guard page, and one for each 1024 keys */
-    bool unguarded;   /* none has one at any time: to measure against */
-    size_t node_bytes, value_bytes;
-    unsigned detect; /* KV_DETECT_* */
+    uint64_t keys, pages; /* These replace KV_NARROW_KEYS and KV_NARROW_PAGES. */
+    uint64_t bytes;       /* This replaces KV_MAX_BYTES. */
+    /* The table starts with this many buckets, a power of two, and grows to at most its square. */
+    uint32_t buckets;
+    /* This many small values keep their guard page, and one more for each 1024 keys. */
+    uint32_t samples;
+    /* If true, no small value ever gets a guard page. This is a baseline for measurements. */
+    bool unguarded;
+    size_t node_bytes, value_bytes; /* These are the sizes of the two arenas. */
+    unsigned detect;                /* These are KV_DETECT_* bits. */
 };
 
-/* Where a key is, or would be. Valid until the next change. */
+/* The result of a lookup: where a key is, or would be. It is valid until the store next changes. */
 struct kv_lookup
 {
     bool exists;
-    struct kv_pair pair; /* with the key that was asked for; copy() checks the value's bytes */
-    uint32_t bucket;     /* these are the arena's */
+    /* pair.key is the key that was asked for. Read the value with copy(), which checks it. */
+    struct kv_pair pair;
+    uint32_t bucket; /* Only the arena engine uses bucket, link and node. */
     uint64_t *link;
     struct kv_node *node;
     struct kv_wbuf_key *buffered; /* Only kv_wbuf_find() sets this. */
 };
 
-/* False: enough. A few more pairs may follow. */
+/* The callback of a scan. It returns false when it has seen enough, but a few more pairs may
+ * follow. */
 typedef bool (*kv_scan_cb)(void *user, const struct kv_pair *p);
 
-/* Every call gets engine.user. Damage, of one flipped bit or more, ends the window that is running
- * (RGUARD_V_VALUE); where there is none the result is RGUARD_ECHECKSUM. */
+/* A store. Every function gets engine.user as @user, and those that return int give 0 or an error.
+ * Damage, even one flipped bit, ends the running window with RGUARD_V_VALUE. Outside a window the
+ * result is RGUARD_ECHECKSUM. */
 struct kv_store
 {
     const char *name;
-    struct rguard_engine engine;
+    struct rguard_engine engine; /* These are the callbacks that raftguard calls. */
     const struct kv_engine_limits *limits;
-    struct kv_workspace *workspace; /* for kv_apply() */
-    int64_t soonest; /* no part of the state: lowered by each deadline that is set, for the sweep */
+    struct kv_workspace *workspace; /* kv_apply() works here. */
+    /* Each deadline that is set lowers this, so that active expiry knows when to look. It is no
+     * part of the replicated state. */
+    int64_t soonest;
 
-    /* NULL, or called when the replica has locked @dir, before it starts. */
+    /* Opens the store's files, after the replica has locked @dir and before it starts. It may be
+     * NULL. */
     int (*attach)(void *user, const char *dir);
+    /* Frees the store. */
     void (*close)(void *user);
 
-    /* Once in a window, before the calls that follow. */
+    /* Checks that the store can be used. Call it once in each window, before the functions
+     * below. */
     int (*check)(void *user);
+    /* Returns the totals over all pairs. */
     struct kv_engine_stats (*stats)(void *user);
+    /* Looks up @key and fills @at. A missing key is no error. */
     int (*find)(void *user, struct kv_slice key, struct kv_lookup *at);
+    /* Copies the value at @at to @to. The bytes have been checked when this returns. */
     int (*copy)(void *user, const struct kv_lookup *at, void *to);
-    /* Goes on from *@cursor, which is 0 at the beginning and at the end. A pair that is there all the
-     * time is visited at least once, even if the cursors come from different replicas. */
+    /* Visits some pairs from *@cursor on, and advances the cursor, which is 0 at the beginning and
+     * at the end. A pair that exists all the time is visited at least once, even if the cursors
+     * come from different replicas. */
     int (*scan)(void *user, uint64_t *cursor, kv_scan_cb visit, void *visitor);
 
-    /* No byte of @p lies in the store. Without @guarded, a small value meets no guard page. */
+    /* Stores @p at @at. @p must not point into the store. With @guarded, even a small value is
+     * first copied next to a guard page. */
     int (*put)(void *user, struct kv_lookup *at, const struct kv_pair *p, bool guarded);
+    /* Removes the pair at @at, which must exist. */
     int (*remove)(void *user, const struct kv_lookup *at);
+    /* Removes all pairs. */
     int (*clear)(void *user);
 
-    /* As their namesakes in arena/engine.h; at_rest may be NULL. */
+    /* Recomputes the digest from all pairs, where engine.digest returns a running sum. */
     uint64_t (*digest_memory)(void *user);
+    /* Is called after each full pass of the scrubber, for the failpoint kv/rest. It may be NULL. */
     void (*after_scrub)(void *user);
-    /* NULL, or a read that checks a little more of what lies outside the arenas. */
+    /* Checks the next part of the state that lies outside the arenas, in a read window. It may be
+     * NULL. */
     int (*scrub)(void *user);
 };
 
-/* @detect: KV_DETECT_* */
+/* Creates a store on LMDB with the KV_DETECT_* bits @detect. Its file is opened by attach(). */
 int kv_store_lmdb(unsigned detect, struct kv_store **out);
 
 #endif

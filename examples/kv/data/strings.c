@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* GET, SET and their kin. */
+/* GET, SET and the other commands on string values. */
 
 #include "run.h"
 
@@ -23,12 +23,12 @@ enum {
 
 struct options
 {
-    unsigned given;
-    int form; /* with one of TIMES */
+    unsigned given; /* This has BIT(option) for each option that was given. */
+    int form;       /* With one of TIMES, this holds KV_MS and KV_AT for time. */
     struct kv_slice time;
 };
 
-/* Those of SET and GETEX, from word @i on. */
+/* Parses the options of SET or GETEX from word @i on. @allowed has a BIT() for each valid one. */
 static bool take_options(struct kv_run *r, unsigned i, unsigned allowed, struct options *o)
 {
     static const char *const names[N_OPTIONS] = {"EX",      "PX", "EXAT", "PXAT", "KEEPTTL",
@@ -140,7 +140,8 @@ void kv_getset(struct kv_run *r)
     set(r, r->argv[2], &(struct options){.given = BIT(GET)});
 }
 
-/* All or nothing: there must be room for the values that grow, whatever the others give back. */
+/* MSET stores all pairs or none. So it first checks that there is space for the values that grow,
+ * without counting on those that shrink. */
 void kv_mset(struct kv_run *r)
 {
     const bool if_new = r->command->variant == KV_IF_NEW;

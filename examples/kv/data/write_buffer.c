@@ -2,16 +2,18 @@
 
 /* The write buffer of an atomic transaction.
  *
- *     commands --> stage --(first use of a key)--> store->find()
- *                        --(commit)--------------> store->clear(), put(), remove()
+ *     commands --> buffer --(first use of a key)--> store->find()
+ *                         --(commit)--------------> store->clear(), put(), remove()
  *
- * The keys form a binary tree that branches on the bits of their hash, so an empty stage needs no
- * table to be cleared. A value gets a buffer when a command needs its bytes, and grows in place.
+ * The keys form a binary tree that branches on the bits of their hash, so emptying the buffer needs
+ * no table to be cleared. A value gets bytes of its own when a command needs them, and grows in
+ * place.
  *
  * Invariants:
  *  - The store does not change before the commit, so its values stay where find() saw them.
- *  - The count of work follows from the commands and the pairs alone. It decides whether an entry is
- *    applied, so it is the same for every engine, and a change to it needs a higher KV_VERSION. */
+ *  - The count of work follows from the commands and the pairs alone. It decides whether an entry
+ *    is applied, so it is the same for every engine, and a change to it needs a higher
+ *    KV_VERSION. */
 
 #include "write_buffer.h"
 
@@ -20,7 +22,7 @@
 #include <sys/mman.h>
 #include <sys/param.h>
 
-/* This much of each array stays in memory. Any page size divides it. */
+/* This much of each array stays in memory between transactions. Any page size divides it. */
 #define KEPT_BYTES ((uintptr_t)1 << 20)
 
 void kv_wbuf_begin(struct kv_wbuf *s, const struct kv_store *store)
@@ -31,7 +33,8 @@ void kv_wbuf_begin(struct kv_wbuf *s, const struct kv_store *store)
     s->cleared = false;
 }
 
-/* Returns NULL if the stage does not have @key. Then *@link is where it belongs, or NULL at the root. */
+/* Returns the buffer's record of @key, or NULL. In that case *@link is where the record belongs, or
+ * NULL if it is the root. */
 static struct kv_wbuf_key *search(struct kv_wbuf *s, struct kv_slice key, uint32_t **link)
 {
     uint64_t hash = kv_hash(key);
@@ -99,6 +102,7 @@ void kv_wbuf_put(struct kv_wbuf *s, const struct kv_lookup *at, const struct kv_
 {
     struct kv_wbuf_key *k = at->buffered;
     const size_t len = p->value.len;
+    RGUARD_ASSERT(k != NULL); /* @at comes from kv_wbuf_find(). */
     kv_wbuf_remove(s, at);
     if (k->room == 0 || k->room < len) {
         k->pair.value.data = take_bytes(s, len);
@@ -176,6 +180,7 @@ int kv_wbuf_commit(const struct kv_wbuf *s, unsigned guarded)
     return rc;
 }
 
+/* Returns the pages among the first @used bytes of @array to the kernel, except the first ones. */
 static void release(void *array, size_t used)
 {
     const uintptr_t from = roundup((uintptr_t)array + KEPT_BYTES, KEPT_BYTES);

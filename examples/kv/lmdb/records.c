@@ -1,12 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Pairs in LMDB.
+/* The records of the LMDB store: their format, their checksum index, and the scrub.
  *
  *     name in LMDB                       record
  *     'k' key, or 'h' SHA-256(key)       {crc32c u32, key length u32, key, value, [deadline i64]}
  *     'r'                                the same, with a struct root for a value
  *
- * KV_HAS_DEADLINE in the key's length says that there is one.
+ * KV_HAS_DEADLINE in the key's length says that the record has a deadline.
  *
  * A record's checksum says nothing about the way to it. A flipped bit in a name, a page header or a
  * branch page can hide a record, or lead to an older copy in a free page. So a second tree, the
@@ -31,11 +31,13 @@
 #include <string.h>
 #include <sys/param.h>
 
-#define SCRUB_BYTES (32u << 10) /* a step */
+#define SCRUB_BYTES (32u << 10) /* One step of the scrub checks about this many bytes. */
 #define LOOKUP_COST 128u        /* The scrub counts so many bytes for finding a pair. */
 #define NODE_BYTES  16u         /* An entry of the index needs about so many besides its name. */
 #define SHORT_ROOT  offsetof(struct root, counters.expiring)
-#define CURSOR_BIT  ((uint64_t)1 << 52) /* above the arena's cursors, and exact in JavaScript */
+/* Every SCAN cursor has this bit. It sets them apart from the arena engine's, and is low enough for
+ * JavaScript's numbers. */
+#define CURSOR_BIT ((uint64_t)1 << 52)
 
 static const struct name root_name = {1, "r"};
 
@@ -51,7 +53,7 @@ int db_checked(int rc)
 
 /* ---- the checksum index ---------------------------------------------------------------------- */
 
-/* Returns the index's key for @name. Its bytes are in @room. */
+/* Returns the index's key for @name. Its bytes are in @buffer. */
 static MDB_val index_key(const struct name *name, unsigned char buffer[NAME_BYTES])
 {
     memcpy(buffer, name->bytes, name->len);
@@ -99,6 +101,7 @@ static bool index_follows(MDB_cursor *index, MDB_cursor_op op, const struct name
            is_sum_of(sum, record);
 }
 
+/* Treats a disagreement between the two trees as damage. */
 static int require_agreement(bool agrees)
 {
     return agrees || RGUARD_TEST_OFF("lmdb_index") ? 0 : db_checked(MDB_CORRUPTED);
@@ -106,6 +109,7 @@ static int require_agreement(bool agrees)
 
 /* ---- records --------------------------------------------------------------------------------- */
 
+/* Returns the LMDB key for a client's @key. A key that is too long for LMDB is hashed. */
 static struct name name_of(struct kv_slice key)
 {
     struct name name = {1 + key.len, "k"};
@@ -114,11 +118,12 @@ static struct name name_of(struct kv_slice key)
         return name;
     }
     name = (struct name){1 + SHA256_DIGEST_LENGTH, "h"};
-    RGUARD_ASSERT(SHA256(key.data, key.len, name.bytes + 1) != NULL);
+    const bool hashed = SHA256(key.data, key.len, name.bytes + 1) != NULL;
+    RGUARD_ASSERT(hashed);
     return name;
 }
 
-/* LMDB has no checksums of its own. */
+/* Returns the checksum of a record, which covers its name too. LMDB has no checksums of its own. */
 static uint32_t sum_of(const struct name *name, struct kv_pair p)
 {
     uint32_t sum = rguard_crc32c((uint32_t)p.key.len, name->bytes, name->len);
@@ -128,6 +133,7 @@ static uint32_t sum_of(const struct name *name, struct kv_pair p)
     return rguard_crc32c(rguard_crc32c(sum, p.key.data, p.key.len), p.value.data, p.value.len);
 }
 
+/* Writes a record with the checksum @sum, and its entry in the index. */
 static int put(struct db *db, MDB_txn *txn, struct name name, struct kv_pair p, uint32_t sum)
 {
     const size_t tail = p.deadline != 0 ? sizeof p.deadline : 0;
@@ -146,6 +152,7 @@ static int put(struct db *db, MDB_txn *txn, struct name name, struct kv_pair p, 
     return index_put(db, txn, &name, sum);
 }
 
+/* Checks @record against its checksum, and points @p into it. */
 static int unpack(const struct name *name, MDB_val record, struct kv_pair *p)
 {
     uint32_t head[2];
@@ -166,7 +173,8 @@ static int unpack(const struct name *name, MDB_val record, struct kv_pair *p)
                                                                       : db_checked(MDB_CORRUPTED);
 }
 
-/* -ENOENT: there is none. @p is valid until the next change. */
+/* Looks up @name in both trees. Returns -ENOENT if it does not exist. @p is valid until the next
+ * change. */
 static int get(const struct db *db, MDB_txn *txn, struct name name, struct kv_pair *p)
 {
     MDB_val key = {name.len, name.bytes}, record;
@@ -181,8 +189,8 @@ static int get(const struct db *db, MDB_txn *txn, struct name name, struct kv_pa
     return require_agreement(index_agrees(db, txn, &name, &record));
 }
 
-/* Moves @cursor by @op, and @index with it unless that is NULL. Sets *@at and *@p to the record that
- * it finds, or returns -ENOENT at the end. */
+/* Moves @cursor by @op, and @index with it unless that is NULL. Sets *@at and *@p to the record
+ * that it finds, or returns -ENOENT at the end. */
 static int step(MDB_cursor *cursor, MDB_cursor *index, MDB_cursor_op op, struct name *at,
                 struct kv_pair *p)
 {
@@ -253,7 +261,8 @@ int db_put_root(struct db *db)
     return put(db, db->batch, root_name, root, sum_of(&root_name, root));
 }
 
-/* Release 0.2 writes no index and leaves one that is there alone, but it does change the root. */
+/* Release 0.2 does not update the index, but it does change the root. So an index that agrees about
+ * the root is current. */
 bool db_get_root(struct db *db, bool *indexed)
 {
     struct name name = root_name;
@@ -288,6 +297,7 @@ void db_count(struct counters *c, struct kv_pair p, int sign)
 
 /* ---- checks of a whole file ------------------------------------------------------------------ */
 
+/* The state of a walk that adds up pairs. */
 struct check
 {
     struct db *db;
@@ -340,7 +350,8 @@ static bool is_before(const struct name *a, const struct name *b)
     return order != 0 ? order < 0 : a->len < b->len;
 }
 
-/* Counts a pair that comes or goes. If the scrub has passed @name, its totals change too. */
+/* Counts a pair that is added (@sign 1) or removed (-1). If the scrub has passed @name, the scrub's
+ * totals change too. */
 static void account(struct db *db, const struct name *name, struct kv_pair p, int sign)
 {
     const uint64_t before = db->counters->digest;
@@ -350,8 +361,8 @@ static void account(struct db *db, const struct name *name, struct kv_pair p, in
     }
 }
 
-/* The value passes through a guarded slot, where an engine would compress or merge it: an overrun
- * is stopped there, and would not be in LMDB's pages. */
+/* Stores @p by way of a guarded slot, where a real engine would compress or merge the value. An
+ * overrun is stopped there, which it would not be in LMDB's pages. */
 static int store_pair(struct db *db, const struct name *name, struct kv_pair p)
 {
     const uint32_t sum = sum_of(name, p);
@@ -428,7 +439,7 @@ static int find(void *user, struct kv_slice key, struct kv_lookup *at)
     return rc == -ENOENT ? 0 : rc;
 }
 
-/* find() has checked it. */
+/* find() has already checked the value. */
 static int copy(void *user, const struct kv_lookup *at, void *to)
 {
     (void)user;
@@ -453,8 +464,9 @@ static int scan_pair(void *user, struct kv_pair p)
     return 0;
 }
 
-/* A name does not fit into a cursor, so the cursor stands for a bookmark. A scan takes turns with two,
- * so that its last call can be made again. With a cursor that is not known here, it starts over. */
+/* A name does not fit into a cursor, so the cursor refers to a bookmark. A scan alternates between
+ * two bookmarks, so that a client can repeat its last call. An unknown cursor starts the scan
+ * over. */
 static int scan(void *user, uint64_t *cursor, kv_scan_cb visit, void *visitor)
 {
     struct db *db = user;
@@ -483,7 +495,8 @@ static uint64_t recompute_digest(void *user)
     const struct db *db = user;
     struct name from = FIRST_NAME;
     uint64_t sum = 0;
-    (void)db_walk(db, db->batch, &from, add_digest, &sum); /* what is missed is a difference, too */
+    /* A walk that fails gives a wrong sum, which the caller notices. */
+    (void)db_walk(db, db->batch, &from, add_digest, &sum);
     return sum;
 }
 
@@ -508,7 +521,8 @@ void db_restart_scrub(struct db *db)
     db->scrubbed = (struct counters){.digest = 0};
 }
 
-/* For failpoint kv/rest: the value at @name changes in the database, and its sum does not. */
+/* Runs the failpoint kv/rest: the value at @name changes in the database, and its checksum does
+ * not. */
 static int inject_damage(struct db *db, const struct name *name)
 {
     unsigned char key[KV_MAX_KEY], value[PAGE];
@@ -523,7 +537,8 @@ static int inject_damage(struct db *db, const struct name *name)
     return sum_of(name, p) != sum ? put(db, db->batch, *name, p, sum) : 0;
 }
 
-/* At the end of a pass, the pairs that it has seen must add up to the counters and the digest. */
+/* Checks the next SCRUB_BYTES of pairs. At the end of a pass, the pairs that it has seen must add
+ * up to the counters and the digest. */
 static int scrub(void *user)
 {
     struct db *db = user;

@@ -1,12 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The engine on LMDB; docs/guide/disk-engines.md walks through it.
+/* The engine on LMDB: raftguard's callbacks for an engine that keeps its state on disk.
+ * docs/guide/disk-engines.md walks through it.
  *
  *     batch    begin ........................................... root and mark, commit (no sync)
  *     entry      | begin, put, commit | begin, put, FAULT, abort | begin, put, commit |
  *
  * Invariants:
- *  - Pairs, counters and the mark reach the file in one transaction.
+ *  - Pairs, counters and the applied position (mark) reach the file in one transaction.
  *  - What an entry changes lies in its transaction, or in an arena and is declared.
  *  - A file that a loss of power may have torn is never opened. */
 
@@ -27,16 +28,19 @@
 #include <unistd.h>
 #include <uv.h>
 
-#define MAP_BYTES   KV_SPACE((size_t)1 << 37) /* address space, not disk */
-#define ARENA_BYTES ((size_t)1 << 30)         /* likewise */
-#define BATCH_BYTES (2u << 20)                /* of pages, roughly */
-#define BATCH_NS    50000000u
-#define WORD_BYTES  36u /* of a boot id */
+#define MAP_BYTES   KV_SPACE((size_t)1 << 37) /* This is address space, not disk space. */
+#define ARENA_BYTES ((size_t)1 << 30)         /* This is address space, not memory. */
+/* A batch is written when it has changed about this many bytes of pages. */
+#define BATCH_BYTES (2u << 20)
+/* A batch is also written by the first entry after it has reached this age. */
+#define BATCH_NS   50000000u
+#define WORD_BYTES 36u /* The word in the file "state" is as long as a boot id. */
 
 static void distrust_file(const struct db *db);
 
 /* ---- an entry: apply, then commit or rollback ------------------------------------------------ */
 
+/* Applies an entry in a nested transaction, which commit() or rollback() ends. */
 static int apply(void *user, uint64_t index, const void *cmd, size_t len, void **result)
 {
     struct db *db = user;
@@ -68,9 +72,10 @@ static void abort_batch(struct db *db)
     db->batch = db->entry = NULL;
 }
 
-/* A commit that meets a full disk loses the batch. So the file is given its blocks first: for the
- * records, for a path through both trees to each, and for the list of free pages. Without them the
- * batch stays in memory; the log has its entries, and soon takes no more. */
+/* Allocates the blocks that the batch will need, and returns false if the disk is too full. A
+ * commit that meets a full disk would lose the batch. The estimate covers the records, a path
+ * through both trees to each, and the list of free pages. Without the blocks the batch stays in
+ * memory: the Raft log has its entries, and soon refuses new ones. */
 static bool reserve_disk_space(const struct db *db)
 {
     MDB_envinfo info;
@@ -96,7 +101,8 @@ static bool reserve_disk_space(const struct db *db)
             (errno != ENOSPC && errno != EDQUOT));
 }
 
-/* Ends a commit that had the result @rc, and returns that. */
+/* Ends a commit that had the result @rc, and returns that. Damage or an I/O error marks the file as
+ * untrusted. */
 static int end_commit(struct db *db, int rc)
 {
     db->committing = false;
@@ -106,7 +112,8 @@ static int end_commit(struct db *db, int rc)
     return rc;
 }
 
-/* Writes the batch and begins the next. After an error there is none, and all that follows fails. */
+/* Writes the batch and begins the next. After an error no batch is open, and all later calls
+ * fail. */
 static int flush(struct db *db)
 {
     db->committing = true;
@@ -120,6 +127,7 @@ static int flush(struct db *db)
     return rc != 0 ? rc : begin_batch(db);
 }
 
+/* Keeps the entry's changes, and writes the batch if it is due or if a snapshot was just loaded. */
 static int commit(void *user, const struct rguard_mark *mark)
 {
     struct db *db = user;
@@ -146,12 +154,14 @@ static void rollback(void *user)
     db->entry = NULL;
 }
 
+/* Tells raftguard the applied position of the stored state, so that replay begins after it. */
 static int durable(void *user, struct rguard_mark *mark)
 {
     *mark = ((const struct db *)user)->root.mark;
     return 0;
 }
 
+/* Stores the record of a client session (seat) in the entry's transaction. */
 static int put_seat(void *user, uint32_t seat, const void *record)
 {
     struct db *db = user;
@@ -183,6 +193,7 @@ struct writing
     struct counters counters;
 };
 
+/* Writes the batch, and opens a read transaction from which the snapshot will be written. */
 static int view_open(void *user, uint64_t index, void **view)
 {
     struct db *db = user;
@@ -198,12 +209,13 @@ static int write_pair(void *user, struct kv_pair p)
     struct writing *w = user;
     struct kv_pair_head head;
     db_count(&w->counters, p, 1);
-    (void)rguard_stream_write(w->out, &head, kv_pair_head(&p, &head)); /* an error stays */
+    /* The last write reports any error. */
+    (void)rguard_stream_write(w->out, &head, kv_pair_head(&p, &head));
     (void)rguard_stream_write(w->out, p.key.data, p.key.len);
     return rguard_stream_write(w->out, p.value.data, p.value.len);
 }
 
-/* On a worker. */
+/* Writes the snapshot, on a worker thread. It fails unless the pairs add up to the counters. */
 static int view_write(void *user, void *view, rguard_stream *out)
 {
     const struct db *db = user;
@@ -231,8 +243,8 @@ static void view_close(void *user, void *view)
 
 /* ---- a snapshot is loaded: into a new file, for the old one may be damaged ------------------- */
 
-/* LMDB would meet the end of such a file by SIGBUS. One whose last pages were freed before they were
- * written looks the same, which costs only a load. */
+/* Returns whether the file ends before its last page, which LMDB would meet as SIGBUS. A file whose
+ * last pages were freed before they were written looks the same, which only costs a reload. */
 static bool is_truncated(const struct db *db)
 {
     MDB_envinfo info;
@@ -262,7 +274,8 @@ static int open_new_file(struct db *db)
     return unlink(db->path) == 0 || errno == ENOENT ? open_file(db) : -errno;
 }
 
-/* Uses nothing of what is in the arenas. */
+/* Empties the arenas and rebuilds the limits and counters in them. It reads nothing from them, as
+ * they may be damaged. */
 static int reset_arenas(struct db *db)
 {
     void *counters = NULL, *limits = NULL;
@@ -305,7 +318,8 @@ static int load_pairs(struct db *db, const struct rguard_load *what)
     return reserve_disk_space(db) ? flush(db) : -ENOSPC;
 }
 
-/* A write transaction belongs to its thread: the loop gives up its batch, and takes a new one. */
+/* An LMDB write transaction belongs to its thread. So the loop aborts its batch before the load,
+ * and load_end() begins a new one. */
 static int load_begin(void *user, const struct rguard_load *what)
 {
     (void)what;
@@ -313,7 +327,7 @@ static int load_begin(void *user, const struct rguard_load *what)
     return 0;
 }
 
-/* Perhaps on a worker. */
+/* Replaces the database by the snapshot. This may run on a worker thread. */
 static int load(void *user, const struct rguard_load *what)
 {
     struct db *db = user;
@@ -326,7 +340,7 @@ static int load(void *user, const struct rguard_load *what)
     return rc;
 }
 
-/* Without a batch, the commit that follows fails. */
+/* If this fails, no batch is open, so the commit() that follows reports the error. */
 static void load_end(void *user, int status)
 {
     if (status == 0 && reset_arenas(user) == 0) {
@@ -337,11 +351,11 @@ static void load_end(void *user, int status)
 /* ---- start and end --------------------------------------------------------------------------- */
 
 /* Without syncs, LMDB's file survives the end of a process but not that of the kernel. So one word
- * in the file "state" says what it is worth:
+ * in the file "state" says whether the database can be trusted:
  *
- *     closed                 it was synced, and not written since
- *     the id of this boot    the kernel has all writes, unless the disk has failed: it is checked
- *     anything else          nothing */
+ *     closed                 yes: it was synced, and not written since
+ *     the id of this boot    after a check: the kernel has all writes, unless the disk has failed
+ *     anything else          no */
 static const char closed[WORD_BYTES] = "closed", doubted[WORD_BYTES] = "doubted";
 
 static int set_state(const struct db *db, const char word[WORD_BYTES])
@@ -352,8 +366,9 @@ static int set_state(const struct db *db, const char word[WORD_BYTES])
                : -errno;
 }
 
-/* Some damage to a page's header troubles only a write. The check at the start would pass the file,
- * and the replay would fail in the same place for ever. A signal handler may call this. */
+/* Makes the next start discard the file. Some damage to a page's header troubles only a write, so
+ * the check at the start would pass and the replay would fail in the same place for ever. A signal
+ * handler may call this. */
 static void distrust_file(const struct db *db)
 {
     if (!RGUARD_TEST_OFF("lmdb_doubt")) {
@@ -361,6 +376,7 @@ static void distrust_file(const struct db *db)
     }
 }
 
+/* A fatal fault during an entry or a commit may come from a damaged file. */
 static void on_violation(void *user, const struct rguard_violation *v)
 {
     const struct db *db = user;
@@ -380,6 +396,8 @@ static void this_boot(char word[WORD_BYTES])
     }
 }
 
+/* Opens the existing file if the word @state allows it, and returns whether the file can be
+ * used. */
 static bool open_old_file(struct db *db, const char *state, const char *boot)
 {
     const bool synced = memcmp(state, closed, WORD_BYTES) == 0;
@@ -420,7 +438,8 @@ static int attach(void *user, const char *dir)
     if (rc != 0) {
         return rc;
     }
-    rc = set_state(db, doubted); /* a damaged file may crash LMDB, but only once */
+    /* If a damaged file crashes LMDB now, the next start discards it. */
+    rc = set_state(db, doubted);
     if (rc == 0 && !open_old_file(db, state, boot)) {
         if (state[0] != '\0') {
             kv_log(RGUARD_LOG_WARN, "%s may be torn or damaged: it is made anew", db->path);
@@ -488,7 +507,8 @@ int kv_store_lmdb(unsigned detect, struct kv_store **out)
         .size = sizeof engine,
         .user = db,
         .arenas = db->arenas,
-        .n_arenas = detect & KV_DETECT_SEAL ? SETTINGS : N_ARENAS, /* a window unseals its own */
+        /* A window unseals the arenas listed here, so sealed settings are left out. */
+        .n_arenas = detect & KV_DETECT_SEAL ? SETTINGS : N_ARENAS,
         .apply = apply,
         .commit = commit,
         .rollback = rollback,

@@ -2,8 +2,8 @@
 
 /* Appends events to a file, each with one write, so that the last one before a crash is there.
  *
- * A file that was renamed or removed is made anew: rotating needs no signal. What a full disk or
- * pipe does not take is dropped and counted. */
+ * A file that was renamed or removed is created again, so log rotation needs no signal. What a full
+ * disk or pipe does not take is dropped and counted. */
 
 #include "examples/kv/support/log.h"
 #include "monitor.h"
@@ -19,8 +19,8 @@ static struct
 {
     const char *path;
     int fd;
-    bool failing; /* and the log says so */
-    bool torn;    /* the last line has no end */
+    bool failing; /* True while writes fail, which has been logged once. */
+    bool torn;    /* True if the last line was written without its newline. */
     uint64_t dropped;
 } events;
 
@@ -55,7 +55,7 @@ void kv_events_write(void *user, const char *json)
 {
     (void)user;
     if (rotated()) {
-        (void)kv_events_open(events.path); /* else the old one goes on */
+        (void)kv_events_open(events.path); /* On failure the old file stays in use. */
     }
     const size_t lead = events.torn ? 1 : 0, len = strlen(json);
     const struct iovec line[] = {{"\n", lead}, {(void *)json, len}, {"\n", 1}};

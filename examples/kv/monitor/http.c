@@ -1,11 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* /metrics, /health and /ready. libmicrohttpd speaks HTTP, on the node's own loop: an answer proves
- * that the loop runs.
+/* The HTTP port, with /metrics, /health and /ready. libmicrohttpd runs on the node's own loop, so
+ * an answer proves that the loop runs.
  *
- * What clients can cost is bounded. Time: one is accepted every ACCEPT_MS, for one request. Memory:
- * there are SEATS of them, with CLIENT_BYTES and one page each. A newcomer takes the seat that was
- * given longest ago, so slow clients cannot keep a supervisor out. */
+ * The cost of clients is bounded. One is accepted every ACCEPT_MS, for one request. At most SLOTS
+ * are connected, with CLIENT_BYTES and one response each. A new client evicts the one that came
+ * SLOTS connections earlier, so slow clients cannot keep a supervisor out. */
 
 #include "examples/kv/support/address.h"
 #include "monitor.h"
@@ -70,7 +70,7 @@ static enum MHD_Result metrics(struct MHD_Connection *c)
     return reply(c, MHD_HTTP_OK, page);
 }
 
-/* @objection NULL: there is none. */
+/* Replies 200 "ok" if @objection is NULL, and otherwise 503 with that text. */
 static enum MHD_Result verdict(struct MHD_Connection *c, const char *objection)
 {
     char line[64];
@@ -121,7 +121,7 @@ static void serve(uv_timer_t *due)
     MHD_UNSIGNED_LONG_LONG ms;
     MHD_run(http.daemon);
     if (MHD_get_timeout(http.daemon, &ms) == MHD_YES) {
-        uv_timer_start(due, serve, ms + 1, 0); /* with 0 libuv would run nothing else */
+        uv_timer_start(due, serve, ms + 1, 0); /* With 0, libuv would run nothing else. */
     }
 }
 
@@ -171,7 +171,7 @@ static void accept_one(uv_timer_t *timer)
 {
     uv_tcp_t *tcp = malloc(sizeof *tcp);
     if (tcp == NULL) {
-        return; /* the timer repeats */
+        return; /* The timer will try again. */
     }
     uv_timer_stop(timer);
     uv_tcp_init(timer->loop, tcp);
@@ -191,13 +191,13 @@ static void on_connection(uv_stream_t *listener, int status)
     }
 }
 
-/* ---- life ------------------------------------------------------------------------------------ */
+/* ---- opening and closing --------------------------------------------------------------------- */
 
 static int listen_at(uv_loop_t *loop, const struct sockaddr *address)
 {
     struct MHD_Daemon *daemon = MHD_start_daemon(
         MHD_USE_EPOLL | MHD_USE_NO_LISTEN_SOCKET, 0, NULL, NULL, on_request, NULL,
-        MHD_OPTION_CONNECTION_LIMIT, 2 * SLOTS, /* with those that are leaving */
+        MHD_OPTION_CONNECTION_LIMIT, 2 * SLOTS, /* Evicted clients count until they have gone. */
         MHD_OPTION_CONNECTION_MEMORY_LIMIT, CLIENT_BYTES, MHD_OPTION_CONNECTION_TIMEOUT,
         IDLE_SECONDS, MHD_OPTION_NOTIFY_CONNECTION, on_client, NULL, MHD_OPTION_END);
     if (daemon == NULL) {

@@ -5,29 +5,39 @@
 #include <raftguard/raftlog.h>
 #include <uv.h>
 
-/* How the process is seen from outside (docs/operate/monitoring.md). Like its log, it has one of
- * each. What was not opened may be closed all the same. */
+/* The interfaces for monitoring (docs/operate/monitoring.md). A process has one of each, so they
+ * need no handles. Closing one that was never opened does nothing. */
 
 /* ---- monitor/http.c: /metrics, /health, /ready ----------------------------------------------- */
 
-/* NULL, or what is wrong. */
+/* Starts to serve HTTP at @address. Returns NULL, or a text that says what is wrong. */
 const char *kv_http_open(uv_loop_t *loop, const char *address);
-/* Whom the pages are about. NULL: nobody, the node is starting or closing. */
+
+/* Sets the replica that the pages report on. It is NULL while the node starts or closes. */
 void kv_http_show(rguard_replica *replica);
 void kv_http_close(void);
 
 /* ---- monitor/events.c: JSON lines in a file -------------------------------------------------- */
 
-/* For the rest of the process; @path must live as long. 0 or -errno. */
+/* Opens the event file for the rest of the process, which @path must outlive. Returns 0 or
+ * -errno. */
 int kv_events_open(const char *path);
+
+/* Returns whether an event file is open. */
 bool kv_events_wanted(void);
-/* An options.event. */
+
+/* Appends one event. This is the callback for rguard_replica_options.event. */
 void kv_events_write(void *user, const char *json);
+
+/* Returns how many events could not be written. */
 uint64_t kv_events_dropped(void);
 
 /* ---- monitor/systemd.c: nothing happens without NOTIFY_SOCKET -------------------------------- */
 
+/* Tells systemd that the node has started, and begins to feed systemd's watchdog. */
 void kv_systemd_ready(uv_loop_t *loop);
+
+/* Tells systemd that the node is shutting down. */
 void kv_systemd_stopping(void);
 
 #endif

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Type=notify and the watchdog: the datagrams of sd_notify(3), sent without ever waiting.
+/* Supports systemd's Type=notify and WatchdogSec. It sends the datagrams of sd_notify(3), and never
+ * waits.
  *
  * READY means that the directory is recovered and the ports are open. It does not wait for a
  * leader: the nodes that could elect one may be waiting for this start to end. The watchdog is fed
@@ -21,7 +22,7 @@
 static struct
 {
     bool open;
-    int fd; /* kept: clients may use up all others */
+    int fd; /* The socket stays open, because clients may use up all other descriptors. */
     struct sockaddr_un address;
     socklen_t address_len;
     uv_timer_t timer;
@@ -33,7 +34,7 @@ static bool notify(const char *text)
                   (const struct sockaddr *)&manager.address, manager.address_len) >= 0;
 }
 
-/* 0: there is none, or it watches another process. */
+/* Returns the timeout of systemd's watchdog, or 0 if there is none for this process. */
 static uint64_t watchdog_ms(void)
 {
     const char *us = getenv("WATCHDOG_USEC"), *pid = getenv("WATCHDOG_PID");
@@ -74,7 +75,7 @@ void kv_systemd_ready(uv_loop_t *loop)
     manager.address.sun_family = AF_UNIX;
     memcpy(manager.address.sun_path, name, len);
     if (name[0] == '@') {
-        manager.address.sun_path[0] = '\0'; /* an abstract name */
+        manager.address.sun_path[0] = '\0'; /* The name is in the abstract namespace. */
     }
     manager.address_len = (socklen_t)(offsetof(struct sockaddr_un, sun_path) + len);
     manager.fd = socket(AF_UNIX, SOCK_DGRAM | SOCK_CLOEXEC, 0);

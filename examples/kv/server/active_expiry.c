@@ -1,26 +1,29 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The leader looks for keys that are due and that nobody asks for, and proposes to remove them.
+/* Active expiry: the leader looks for expired keys that nobody asks for, and proposes to remove
+ * them.
  *
- * It goes through all keys in small steps, and notes the soonest deadline: until then there is no
- * further pass. Where many are due it hurries, so that it keeps up with those who write them. */
+ * It scans all keys in small steps and notes the earliest deadline. No further pass begins before
+ * that time. Where many keys have expired it skips the pauses, to keep up with the clients that
+ * write them. */
 
 #include "client.h"
 
 #include <raftguard/testing.h>
 
-#define IDLE_MS     100u
-#define STEP_MS     10u
-#define BACKOFF_MS  1u
-#define STEP_KEYS   768 /* a KiB of a value counts as one more */
-#define MAX_ENTRIES 8u
+#define IDLE_MS    100u
+#define STEP_MS    10u
+#define BACKOFF_MS 1u
+/* One step looks at this many keys. Each KiB of a value counts as one more. */
+#define STEP_KEYS   768
+#define MAX_ENTRIES 8u /* At most this many REAP entries are in flight. */
 
 struct step
 {
     struct kv_context *ctx;
-    uint64_t from, to;
+    uint64_t from, to; /* These are the scan's cursor before and after the step. */
     int64_t now;
-    int64_t seen, expired; /* counted as for STEP_KEYS */
+    int64_t seen, expired; /* These count keys in the same way as STEP_KEYS. */
 };
 
 static bool see(void *user, const struct kv_pair *p)
@@ -28,7 +31,7 @@ static bool see(void *user, const struct kv_pair *p)
     struct step *step = user;
     const int64_t weight = 1 + (int64_t)(p->value.len >> 10);
     kv_lower_to(&step->ctx->store->soonest,
-                p->deadline); /* if it is due, too: its entry may be lost */
+                p->deadline); /* An expired key counts too, as its REAP may be lost. */
     if (p->deadline != 0 && p->deadline < step->now) {
         (void)kv_expired_add(&step->ctx->workspace->expired, p->key);
         step->expired += weight;
@@ -55,7 +58,8 @@ static void on_reaped(void *user, int status, void *result, uint64_t index)
     ((struct active_expiry *)user)->entries--;
 }
 
-/* Returns the time until the next one; 0: at once. */
+/* Scans the next keys, and proposes to remove the expired ones. Returns the ms to wait before the
+ * next step. */
 static unsigned take_step(struct kv_context *ctx, struct active_expiry *expiry)
 {
     struct kv_store *store = ctx->store;
@@ -63,7 +67,7 @@ static unsigned take_step(struct kv_context *ctx, struct active_expiry *expiry)
     if (info.role != RGUARD_ROLE_LEADER || store->stats(store->engine.user).expiring == 0) {
         return IDLE_MS;
     }
-    if (expiry->term != info.term) { /* a snapshot may have brought any deadline */
+    if (expiry->term != info.term) { /* A snapshot may have brought any deadline. */
         expiry->term = info.term;
         expiry->cursor = 0;
         store->soonest = 0;

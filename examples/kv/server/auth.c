@@ -7,8 +7,9 @@
  *
  * Invariants:
  *  - One hash is computed at a time and none on the loop, so guessing takes one processor at most.
- *  - Every wrong guess costs a whole hash, whether its user exists or not. Even a proven password
- *    waits for its turn: or the lack of a quick answer would be a quick answer.
+ *  - Every wrong guess costs a whole hash, whether its user exists or not. Even a password that was
+ *    proven before waits for its turn. Otherwise a guesser would know from the mere delay that a
+ *    guess is wrong.
  *  - The host that has not failed for longest is next, so a guesser delays mostly itself. */
 
 #include "client.h"
@@ -17,17 +18,20 @@
 #include <stdlib.h>
 #include <string.h>
 
-#define MAX_FAILURES 3  /* of one connection */
-#define MAX_REFUSED  16 /* commands before AUTH */
+#define MAX_FAILURES 3  /* A connection is closed after this many failed logins. */
+#define MAX_REFUSED  16 /* A connection is closed after this many commands before AUTH. */
 
+/* One attempt to log in. */
 struct attempt
 {
     uv_work_t work;
     struct client *client;
-    struct kv_user user; /* a copy, as the file may be read again. Without a name: none such */
+    /* This is a copy, because the users file may be read again. Its name is empty for an unknown
+     * user. */
+    struct kv_user user;
     struct kv_password password;
-    uint8_t proof[KV_HASH_BYTES];
-    bool right;
+    uint8_t proof[KV_HASH_BYTES]; /* This is the password's hash after one round. */
+    bool right;                   /* True if the password is right. */
 };
 
 static void check_next(struct kv_server *s);
@@ -110,11 +114,13 @@ void kv_auth_use(struct kv_server *s, struct kv_users *users)
 
 /* ---- one attempt after the other ------------------------------------------------------------- */
 
+/* Returns where the serial number of the last failed login from the host of @c is kept. */
 static uint64_t *last_failure(const struct client *c)
 {
     return &c->server->auth.last_failure[kv_address_hash(&c->from) % AUTH_HOSTS];
 }
 
+/* Logs the client in or counts a failure, and writes the reply. */
 static void conclude(struct attempt *a)
 {
     struct client *c = a->client;
@@ -140,6 +146,7 @@ static void conclude(struct attempt *a)
     end_attempt(c);
 }
 
+/* Checks the password, on a worker thread. One that was proven before needs only one round. */
 static void check(uv_work_t *work)
 {
     struct attempt *a = work->data;
@@ -151,7 +158,7 @@ static void check(uv_work_t *work)
         a->right = kv_user_hash(user, &a->password, user->rounds, hash) &&
                    CRYPTO_memcmp(hash, user->hash, sizeof hash) == 0;
     }
-    OPENSSL_thread_stop(); /* libuv's threads end after OpenSSL has */
+    OPENSSL_thread_stop(); /* libuv's threads outlive OpenSSL's cleanup. */
 }
 
 static void on_checked(uv_work_t *work, int status)
@@ -165,7 +172,8 @@ static void on_checked(uv_work_t *work, int status)
     kv_server_end_if_empty(s);
 }
 
-/* Among equals, that of the oldest connection. */
+/* Returns the waiting attempt whose host has not failed for longest. The oldest connection wins a
+ * tie. */
 static struct attempt *whose_turn(const struct kv_server *s)
 {
     const struct client *best = NULL;
@@ -186,7 +194,7 @@ static void check_next(struct kv_server *s)
     }
     const struct kv_user *user = kv_users_same(s->auth.users, &a->user);
     if (user != NULL) {
-        a->user = *user; /* it may have been proven meanwhile */
+        a->user = *user; /* The password may have been proven meanwhile. */
     }
     s->auth.hashing = a;
     (void)uv_queue_work(s->loop, &a->work, check, on_checked);

@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* One connection: its socket and its life.
+/* One client connection: reading, writing and closing its socket.
  *
  * Invariants:
- *  - A client outlives its socket until the last thing that it waits for has come back.
+ *  - A client outlives its socket until its last outstanding callback has come.
  *  - Under TLS, out is plain text and sending is encrypted. */
 
 #include "client.h"
@@ -11,7 +11,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-#define SHORT_REPLY (16u << 10)
+#define SHORT_REPLY (16u << 10) /* Output below this size is first tried as a direct write. */
 
 static void on_client_closed(uv_handle_t *handle);
 static void free_if_unused(struct client *c);
@@ -94,7 +94,7 @@ static void receive(struct client *c, const char *bytes, size_t len)
 {
     if (c->unauthenticated) {
         c->pending.bytes += len;
-        c->reading = false; /* until it has been served */
+        c->reading = false; /* Reading resumes when the client has been served. */
         (void)uv_read_stop((uv_stream_t *)&c->tcp);
     }
     if (c->server->tls == NULL) {
@@ -116,7 +116,7 @@ static void on_read(uv_stream_t *stream, ssize_t n, const uv_buf_t *buf)
         receive(c, buf->base, (size_t)n);
         kv_client_schedule(c);
     } else if (n == UV_EOF) {
-        c->eof = true; /* it may still wait for replies */
+        c->eof = true; /* The client may still be waiting for replies. */
         kv_client_schedule(c);
     } else if (n < 0) {
         kv_client_close(c);
@@ -143,7 +143,7 @@ static void on_written(uv_write_t *write, int status)
     struct client *c = write->data;
     c->sending.len = 0;
     if (c->sending.cap > MAX_QUEUED / 4) {
-        resp_out_free(&c->sending); /* one large reply must not be paid for ever after */
+        resp_out_free(&c->sending); /* Do not keep the buffer of one large reply for ever. */
     }
     if (status != 0) {
         kv_client_close(c);
@@ -152,7 +152,8 @@ static void on_written(uv_write_t *write, int status)
     }
 }
 
-/* A queued write costs another system call, and another turn. It gets what is left, and meets the error if there is one. */
+/* Tries to write the replies directly, as a queued write costs another system call and another loop
+ * iteration. What is left goes to the queued write, which also reports any error. */
 static void write_at_once(struct client *c)
 {
     uv_buf_t buf = uv_buf_init(c->out.data, (unsigned)c->out.len);
@@ -163,7 +164,8 @@ static void write_at_once(struct client *c)
     }
 }
 
-/* Starts the next write, stops or resumes reading, closes what has nothing left to say. */
+/* Starts the next write, stops or resumes reading, and closes a connection that has sent its last
+ * reply. */
 static void transmit(struct client *c)
 {
     if (c->closing) {
@@ -262,7 +264,7 @@ static void on_client_closed(uv_handle_t *handle)
 static void free_if_unused(struct client *c)
 {
     if (c->closed && c->waiting == 0) {
-        resp_out_free(&c->out); /* a reply that came too late */
+        resp_out_free(&c->out); /* A reply may have come after the socket closed. */
         free(c);
     }
 }

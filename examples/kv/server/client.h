@@ -10,60 +10,69 @@
 
 #include <sys/queue.h>
 
-/* Inside the server: what its files share. */
+/* The internals that the files of the server share. */
 
+/* A connection is not read while this many bytes of its requests and replies wait. */
 #define MAX_QUEUED    ((size_t)1 << 20)
 #define AUTH_HOSTS    1024u
 #define WATCH_BUCKETS 4096u
 
-/* Of a stranger in the lobby. */
+/* The state of a connection that has yet to finish its TLS handshake or to log in. */
 struct pending_login
 {
     TAILQ_ENTRY(client) link;
     uint64_t since_ms;
-    size_t bytes;     /* received */
-    unsigned refused; /* commands */
-    bool deferred;    /* due at the next tick */
+    size_t bytes;     /* It has sent this many bytes. */
+    unsigned refused; /* This many of its commands were refused with NOAUTH. */
+    bool deferred;    /* True if it is to be served at the next tick. */
 };
 
+/* All connections that have yet to log in, and their budget of processor time (preauth.c). */
 struct preauth
 {
-    TAILQ_HEAD(clients, client) clients; /* oldest first */
+    /* The oldest connection comes first. */
+    TAILQ_HEAD(clients, client) clients;
     uv_timer_t tick;
+    /* spent_ns is the processor time that they have used and not yet paid off. No warning about a
+     * client is logged before quiet_until_ms. */
     uint64_t spent_ns, quiet_until_ms;
 };
 
 struct auth
 {
-    struct kv_users *users; /* NULL: everybody is an operator */
+    struct kv_users *users; /* If this is NULL, every client is an operator. */
+    /* A worker thread is hashing the password of this attempt, if it is not NULL. */
     struct attempt *hashing;
-    uint64_t last_failure[AUTH_HOSTS]; /* its serial number, by the hash of the host */
+    /* This holds the serial number of each host's last failed login, by the hash of its address. */
+    uint64_t last_failure[AUTH_HOSTS];
 };
 
-/* What HELLO and CLIENT set. */
+/* The settings of a connection that HELLO and CLIENT change. */
 struct client_settings
 {
     bool resp3;
     char name[256];
 };
 
-/* Between MULTI and EXEC. */
+/* A connection's transaction between MULTI and EXEC. */
 struct multi
 {
-    bool open, aborted;
-    bool lists; /* all keys */
-    unsigned steps, traits;
-    unsigned passes; /* over all keys */
-    struct resp_out transaction;
+    bool open, aborted; /* aborted is true once a command was refused, so that EXEC will fail. */
+    bool lists;         /* True if a step is KEYS or SCAN. */
+    unsigned steps, traits;      /* traits is the union of the steps' enum kv_trait. */
+    unsigned passes;             /* This many steps go over all keys. */
+    struct resp_out transaction; /* This is the encoded entry so far. */
 };
 
+/* The leader's search for expired keys (active_expiry.c). */
 struct active_expiry
 {
     uv_timer_t timer;
     uint64_t term, cursor;
-    unsigned entries; /* on their way */
+    unsigned entries; /* This many REAP entries are proposed and not yet applied. */
 };
 
+/* One client connection. */
 struct client
 {
     uv_tcp_t tcp;
@@ -72,29 +81,35 @@ struct client
     struct client *prev, *next;
     struct client *next_scheduled;
     struct resp_parser in;
-    struct resp_request held; /* argc 0, or a request that may not run yet */
-    struct resp_out out;      /* the next write */
-    struct resp_out sending;  /* the one under way, len 0: none */
-    struct op *head, *tail;
-    unsigned ops, reads;  /* in the queue; reads among them */
-    unsigned waiting;     /* ops the backend holds, also those whose socket is gone */
-    size_t queued;        /* bytes of the ops in the queue */
-    bool scheduled;       /* in server->due */
-    bool reading;         /* from the socket */
-    bool more;            /* parsing stopped because too much is queued */
-    bool eof;             /* the client sends nothing more */
-    bool ignores_input;   /* nothing more is parsed: the connection ends when all is said */
-    bool paused;          /* AUTH or MEMBER is under way, and will write to out */
-    bool unauthenticated; /* in the lobby */
+    /* This request is parsed but may not run yet. Its argc is 0 if there is none. */
+    struct resp_request held;
+    struct resp_out out; /* Replies collect here for the next write. */
+    /* These bytes are being written. Its len is 0 if no write is under way. */
+    struct resp_out sending;
+    struct op *head, *tail; /* This is the queue of unanswered commands, oldest first (queue.c). */
+    unsigned ops, reads;    /* These count the queued commands, and the reads among them. */
+    /* This many callbacks are outstanding. The client is not freed before they have come. */
+    unsigned waiting;
+    size_t queued;  /* The commands in the queue count for this many bytes. */
+    bool scheduled; /* True while the client is in the list server->scheduled. */
+    bool reading;   /* True while the socket is being read. */
+    bool more;      /* True if parsing has stopped because the queue is full. */
+    bool eof;       /* True once the client has closed its side. */
+    /* If true, nothing more is parsed, and the connection closes after its last reply. */
+    bool ignores_input;
+    bool paused; /* True while AUTH or MEMBER is under way, which will write its reply to out. */
+    bool unauthenticated; /* True while the client is in the list server->preauth. */
     bool closing, closed;
-    SSL *tls;                /* NULL: plain text, or nothing has arrived */
-    struct attempt *attempt; /* to log in */
+    SSL *tls; /* This is NULL for plain text, and before the first byte has arrived. */
+    struct attempt *attempt; /* This is the login that is under way, or NULL. */
     unsigned auth_failures;
     struct kv_user user;
     uint64_t id;
-    struct client_settings settings, requested; /* by a HELLO whose password is being checked */
-    bool in_hello;                              /* there is such a HELLO */
-    bool modern; /* it has introduced itself as no client of release 0.1 could (hello.c) */
+    /* requested holds the settings of a HELLO until its password has been checked. */
+    struct client_settings settings, requested;
+    bool in_hello; /* True if the login under way came from HELLO, not from AUTH. */
+    /* True if the client gets Redis's replies where release 0.1 gave others (see hello.c). */
+    bool modern;
     struct multi multi;
     struct watch *watch;
     struct pending_login pending;
@@ -108,33 +123,41 @@ struct kv_server
     struct sockaddr_storage address;
     uv_tcp_t listener;
     bool held, caller_waits; /* See kv_server_hold(). */
-    uv_prepare_t turn;
-    uv_timer_t linger; /* before the server stops: until it listens again */
+    uv_prepare_t turn;       /* This serves the scheduled clients once in each loop iteration. */
+    /* This timer limits the wait for the last replies. Before the server stops, it times the retry
+     * of a failed listener. */
+    uv_timer_t linger;
     unsigned max_clients;
     bool stopped;
-    unsigned handles; /* listener, turn, linger, lobby.tick, sweep.timer */
+    /* This many of listener, turn, linger, preauth.tick and expiry.timer are not closed yet. */
+    unsigned handles;
     struct client *clients;
-    struct client *scheduled;
-    struct op *reads, **reads_end; /* wait for the next barrier */
-    struct op *barrier;            /* wait for the one under way */
-    struct resp_out scratch;       /* one encoded command */
+    struct client *scheduled;      /* These clients have work to do in the next turn. */
+    struct op *reads, **reads_end; /* These reads wait for the next read barrier. */
+    struct op *barrier;            /* These reads wait for the barrier that is under way. */
+    struct resp_out scratch;       /* One command at a time is encoded here. */
     struct kv_slice argv[RESP_MAX_ARGS];
+    /* This hash table holds the keys of all WATCHes. */
     LIST_HEAD(watchers, watched) watched[WATCH_BUCKETS];
     unsigned watches;
-    uint64_t flushes; /* proposed while there were any */
-    bool transacted;  /* a transaction was proposed here: there is no way back to keep open */
+    uint64_t flushes; /* This counts the FLUSHALLs that were proposed while any WATCH was active. */
+    /* True once this node has proposed a transaction. A downgrade to 0.1 is then ruled out, so INCR
+     * need not be short. */
+    bool transacted;
     struct active_expiry expiry;
-    unsigned changes; /* of members, under way */
+    unsigned changes; /* This many membership changes are under way. */
     struct kv_server_files files;
-    SSL_CTX *tls;    /* NULL: plain text */
-    bool local_only; /* it listens off loopback, without protection */
+    SSL_CTX *tls; /* This is NULL if clients use plain text. */
+    /* True if the server listens beyond loopback without TLS and users. It then serves only its own
+     * machine. */
+    bool local_only;
     struct preauth preauth;
     struct auth auth;
     void (*closed)(void *user);
     void *user;
 };
 
-/* One request. */
+/* One request while it is dispatched. */
 struct call
 {
     struct client *client;
@@ -142,18 +165,21 @@ struct call
     struct kv_slice *argv;
     unsigned argc;
     struct resp_out *out;
-    struct rguard_once once;
+    struct rguard_once once; /* once.client is 0 unless the request began with ONCE. */
     const struct kv_command *command;
-    const struct server_command *server_command; /* NULL: a command on keys */
-    bool deferred; /* nothing was done; it comes again when the client is next served */
+    const struct server_command *server_command; /* This is NULL for a command on keys. */
+    /* A handler sets this if it has done nothing, and wants the request again when the client is
+     * next served. */
+    bool deferred;
 };
 
+/* When a server command runs, relative to the earlier commands of its connection. */
 enum timing {
-    IN_ORDER,  /* when everything before it is answered */
-    NO_EFFECT, /* likewise; in MULTI at once, for it changes nothing */
-    LAST,      /* in turn, and the connection ends behind it */
-    ALONE,     /* in turn, and nothing more is parsed until then */
-    AT_ONCE
+    IN_ORDER,  /* It runs when all earlier commands are answered. */
+    NO_EFFECT, /* It runs in order, but inside MULTI at once, as it changes nothing. */
+    LAST,      /* It runs in order, and the connection closes after it. */
+    ALONE,     /* It runs in order, and nothing more is parsed until then. */
+    AT_ONCE    /* It runs as soon as it is parsed. */
 };
 
 /* A command that the server answers itself. */
@@ -166,64 +192,120 @@ struct server_command
     void (*run)(struct call *call);
 };
 
-/* server.c */
+/* Closes the server's handles, once it has stopped and its backend and all clients are gone. */
 void kv_server_end_if_empty(struct kv_server *s);
 
-/* client.c */
+/* Adds a client whose socket is yet to be accepted. Returns NULL if there is no memory. */
 struct client *kv_client_new(struct kv_server *s);
-void kv_client_schedule(struct client *c); /* it is served in this turn of the loop or the next */
+
+/* Has @c served in this iteration of the loop or the next. */
+void kv_client_schedule(struct client *c);
+
+/* Answers what is finished, dispatches new requests, and writes the replies. */
 void kv_client_serve(struct client *c);
-bool kv_client_decrypt(struct client *c); /* true: there is more to parse */
+
+/* Decrypts received bytes, and returns whether there is more to parse. */
+bool kv_client_decrypt(struct client *c);
+
+/* Stops parsing requests until kv_client_resume(), and keeps @c alive until then. */
 void kv_client_pause(struct client *c);
-void kv_client_resume(struct client *c);  /* may free it */
-void kv_client_release(struct client *c); /* it waits for one thing less; may free it */
-void kv_client_dismiss(struct client *c); /* closes it when what has begun is answered */
+
+/* Ends a pause. This may free @c. */
+void kv_client_resume(struct client *c);
+
+/* Notes that one outstanding callback has come. This may free @c. */
+void kv_client_release(struct client *c);
+
+/* Reads no more requests, and closes the connection when those that have begun are answered. */
+void kv_client_dismiss(struct client *c);
+
+/* Closes the connection now, and drops its unsent replies. */
 void kv_client_close(struct client *c);
 
-/* dispatch.c */
+/* Parses and starts the requests of @c, until the input ends or one has to wait. */
 void kv_dispatch(struct client *c);
 
-/* commands.c */
+/* Returns the server command called @name, or NULL. */
 const struct server_command *kv_server_command_find(struct kv_slice name);
+
+/* Returns the command on keys called @name, or NULL if there is none that clients may send. */
 const struct kv_command *kv_public_command(struct kv_slice name);
+
+/* Returns whether the request has @argc words, and @subcommand as its second. */
 bool kv_is_subcommand(const struct call *call, const char *subcommand, unsigned argc);
+
+/* These two write the errors for a wrong number of arguments and for an unknown subcommand. */
 void kv_reply_call_arity(const struct call *call, const char *name);
 void kv_reply_no_subcommand(const struct call *call);
 
-/* queue.c */
-void kv_queue_reply(struct client *c, struct resp_out *reply); /* frees it */
+/* Queues a finished @reply behind the earlier commands, and frees it. */
+void kv_queue_reply(struct client *c, struct resp_out *reply);
+
+/* Queues a server command, to run when the earlier commands are answered. */
 void kv_queue_server_command(struct call *call);
-/* @watch: NULL; the client's, which this read confirms; or that of an EXEC, which is taken over. */
+
+/* Queues a read-only @transaction, to run after the next read barrier. @watch may be NULL. If it is
+ * c->watch, this is the read that confirms a WATCH. Otherwise it belongs to an EXEC, and the queue
+ * takes it over. */
 void kv_queue_read(struct client *c, const struct resp_out *transaction, struct watch *watch);
-/* May put @call off. After an error nothing is queued, and kv_queue_refusal() has the reply. */
+
+/* Proposes @entry and queues its reply, or defers @call. After an error nothing is queued: pass the
+ * error to kv_queue_refusal(). */
 int kv_queue_write(struct call *call, const struct resp_out *entry, unsigned traits);
+
+/* Writes the error reply for an @entry that was not proposed. It does nothing if @status is 0. */
 void kv_queue_refusal(struct call *call, const struct resp_out *entry, int status);
+
+/* Runs REGISTER, which opens a client session for ONCE. */
 void kv_serve_register(struct call *call);
+
+/* Answers commands from the head of the queue, as far as results and the socket allow. */
 void kv_queue_answer(struct client *c);
+
+/* Discards the queue of a client that is closing. */
 void kv_queue_drop(struct client *c);
+
+/* Returns whether so much is queued that no further request may be parsed. */
 bool kv_queue_is_full(const struct client *c);
+
+/* Starts one read barrier for all waiting reads, unless one is under way. */
 void kv_queue_barrier(struct kv_server *s);
 
-/* preauth.c */
+/* These two put @c under the limits for connections that have not logged in, and lift them. */
 void kv_preauth_enter(struct client *c);
 void kv_preauth_leave(struct client *c);
-bool kv_preauth_evict(struct kv_server *s); /* false: nobody is there */
+
+/* Closes the oldest connection that has not logged in. Returns false if there is none. */
+bool kv_preauth_evict(struct kv_server *s);
+
+/* Serves @c like kv_client_serve() if the budget allows it, and otherwise at a later tick. */
 void kv_preauth_serve(struct client *c);
-/* A line in the log, unless there was one just now. */
+
+/* Logs a warning about @c, unless one about any client was logged in the last 5 seconds. */
 void kv_client_warn(const struct client *c, const char *what, const char *detail);
 
-/* auth.c. Is a stranger's command looked at? If not, @out has the error. */
+/* Returns whether command @name may run before login. If not, it writes the error to @out. */
 bool kv_auth_allows(struct client *c, struct kv_slice name, struct resp_out *out);
+
+/* Runs AUTH. */
 void kv_serve_auth(struct call *call);
+
+/* Pauses @c and queues the check of its password. The reply is written when that is done. */
 void kv_auth_begin(struct client *c, struct kv_slice name, struct kv_slice password);
+
+/* Drops the pending login of @c, unless its password is already being hashed. */
 void kv_auth_cancel(struct client *c);
-void kv_auth_use(struct kv_server *s, struct kv_users *users); /* takes them over */
+
+/* Takes over a new list of @users, and dismisses the clients whose user has changed or gone. */
+void kv_auth_use(struct kv_server *s, struct kv_users *users);
 
 /* member.c */
 void kv_serve_member(struct call *call);
 
-/* hello.c */
-void kv_finish_hello(struct client *c); /* carries out c->asked */
+/* Applies c->requested and writes the reply to HELLO. */
+void kv_finish_hello(struct client *c);
+
+/* Each kv_serve_*() runs the server commands that commands.c assigns to it. */
 void kv_serve_hello(struct call *call);
 void kv_serve_client(struct call *call);
 void kv_serve_ping(struct call *call);
@@ -232,35 +314,52 @@ void kv_serve_select(struct call *call);
 void kv_serve_readonly(struct call *call);
 void kv_serve_ok(struct call *call);
 
-/* info.c */
-#define KV_REDIS_VERSION "7.0.0" /* whose commands these are */
+/* Clients are told this version, whose commands the server follows. */
+#define KV_REDIS_VERSION "7.0.0"
 void kv_serve_info(struct call *call);
 void kv_serve_role(struct call *call);
 void kv_serve_config(struct call *call);
 void kv_serve_time(struct call *call);
 
-/* cluster.c */
+/* Returns the Redis Cluster hash slot of @key. */
 unsigned kv_slot(struct kv_slice key);
-unsigned kv_slot_of_entry(const struct client *c, const void *entry); /* for -MOVED */
+
+/* Returns the slot for a -MOVED reply to @entry: that of its first key, or 0 unless @c is
+ * modern. */
+unsigned kv_slot_of_entry(const struct client *c, const void *entry);
 void kv_serve_cluster(struct call *call);
 
-/* multi.c */
-bool kv_multi_takes(struct call *call); /* false: it is to run now */
+/* Adds the request to the open transaction, or refuses it. Returns false if it has to run now
+ * instead, as EXEC does. */
+bool kv_multi_takes(struct call *call);
+
+/* Forgets the transaction and the WATCH of @c. */
 void kv_multi_end(struct client *c);
 void kv_serve_multi(struct call *call);
 void kv_serve_exec(struct call *call);
 void kv_serve_discard(struct call *call);
 
-/* watch.c. A watch may be NULL. */
+/* watch.c */
 void kv_serve_watch(struct call *call);
 void kv_serve_unwatch(struct call *call);
-bool kv_watch_defers(struct call *call); /* until every WATCH is answered */
+
+/* Defers @call and returns true while the client has a WATCH and unanswered reads. */
+bool kv_watch_defers(struct call *call);
+
+/* Records the outcome of a WATCH's read: whether it succeeded, and the earliest deadline of its
+ * keys. */
 void kv_watch_confirm(struct watch *w, bool read, int64_t soonest);
+
+/* Breaks every watch on a key that @entry writes. Call it for each entry that is proposed. */
 void kv_watch_proposed(struct kv_server *s, const void *entry);
+
+/* Returns whether no watched key can have changed. @w may be NULL, which always holds. */
 bool kv_watch_holds(const struct watch *w);
+
+/* Frees @w, which may be NULL. */
 void kv_watch_free(struct watch *w);
 
-/* active_expiry.c */
+/* Starts the timer with which a leader looks for expired keys. */
 void kv_active_expiry_start(struct kv_server *s);
 
 #endif

@@ -12,7 +12,7 @@
 #define ID     "%040" PRIx64
 #define ID_CAP 41
 
-/* CRC-16/XMODEM of the key, or of what stands in its first braces. */
+/* The slot is the CRC-16/XMODEM of the key, or of the hash tag in its first braces. */
 unsigned kv_slot(struct kv_slice key)
 {
     const unsigned char *from = key.data, *to = from + key.len;
@@ -62,8 +62,8 @@ struct node
 struct shard
 {
     struct kv_backend_info info;
-    unsigned n;                                /* 0: no leader is known */
-    struct node nodes[1 + RGUARD_MAX_MEMBERS]; /* the leader first */
+    unsigned n; /* This is the number of nodes, or 0 if no leader is known. */
+    struct node nodes[1 + RGUARD_MAX_MEMBERS]; /* The leader comes first. */
 };
 
 static void add_node(struct shard *shard, uint64_t id, const char *announce)
@@ -85,6 +85,7 @@ static void add_replica(void *user, const struct rguard_member *m)
     }
 }
 
+/* Fills @shard with the leader and the other members that are up. */
 static void survey(const struct kv_context *ctx, struct shard *shard)
 {
     *shard = (struct shard){.info = kv_info(ctx)};

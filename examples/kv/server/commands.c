@@ -1,13 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The table of the commands that the server answers itself; and COMMAND, from which a cluster client
- * learns where the keys are in a request. */
+/* The table of the commands that the server answers itself. COMMAND is here too, from which a
+ * cluster client learns where the keys are in a request. */
 
 #include "client.h"
 
 static void serve_command(struct call *call);
 
-/* As in Redis, the answer is the end of the connection. */
+/* As in Redis, SHUTDOWN has no reply: the connection just closes. */
 static void serve_shutdown(struct call *call)
 {
     call->ctx->shutdown(call->ctx->user);
@@ -74,7 +74,8 @@ void kv_reply_no_subcommand(const struct call *call)
 
 /* ---- COMMAND --------------------------------------------------------------------------------- */
 
-/* Of both tables, in which the internal commands come last. */
+/* Returns the number of public commands in both tables. It relies on the internal ones coming
+ * last. */
 static size_t n_commands(void)
 {
     size_t n = 0;
@@ -107,7 +108,7 @@ static void describe(struct resp_out *out, struct kv_command c)
     resp_integer(out, c.last_key < 0 ? -1 : c.last_key);
     resp_integer(out, c.last_key < 0 ? -c.last_key : c.last_key != 0);
     for (int i = 0; i < 4; i++) {
-        resp_array(out, 0); /* categories, tips, key specifications, subcommands */
+        resp_array(out, 0); /* There are no categories, tips, key specifications or subcommands. */
     }
 }
 

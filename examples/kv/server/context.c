@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The way to the backend, and what a client is told when that fails.
+/* Encodes and proposes entries, and turns the backend's errors into replies.
  *
  * Errors tell a client what it may conclude:
  *     -MOVED SLOT HOST:PORT not carried out; that node leads
@@ -28,7 +28,7 @@ struct kv_backend_info kv_info(const struct kv_context *ctx)
     return info;
 }
 
-/* After the backend has closed there is no window any more, but replies that are still to be given. */
+/* Replies may still be due after the backend has closed, and then there is no window. */
 int kv_in_read_window(const struct kv_context *ctx, int (*body)(void *user), void *user)
 {
     return ctx->backend != NULL ? ctx->ops->read_window(ctx->backend, body, user) : body(user);
@@ -85,7 +85,8 @@ void kv_stamp(struct kv_context *ctx, void *transaction, int64_t now)
     ctx->latest = MAX(ctx->latest, now);
 }
 
-/* Only a leader's state is sure not to be with a worker that loads it. Others propose in vain. */
+/* Only a leader looks at its state, because a worker may be loading a follower's. A follower's
+ * proposal fails anyway. */
 enum kv_op kv_set_op(const struct kv_context *ctx)
 {
     const struct kv_backend_info info = kv_info(ctx);
@@ -94,8 +95,9 @@ enum kv_op kv_set_op(const struct kv_context *ctx)
     return wide ? KV_OP_SET_WIDE : KV_OP_SET;
 }
 
-/* An older member would take what it does not know for malformed, and differ. The short INCR is as
- * old as tickets are. */
+/* An older member would take an unknown entry for malformed, and diverge. So newer kinds go through
+ * propose_once(), which checks the members' versions. The short INCR came in the same release as
+ * client sessions. */
 int kv_propose(struct kv_context *ctx, struct rguard_once once, const struct resp_out *entry,
                rguard_propose_cb cb, void *user)
 {
@@ -139,7 +141,8 @@ int kv_propose_reap(struct kv_context *ctx, int64_t now, rguard_propose_cb cb, v
 static void reply_moved(const struct kv_context *ctx, unsigned slot, struct resp_out *out)
 {
     const struct kv_backend_info info = kv_info(ctx);
-    /* Its own address would send the client round in circles: this node just refused. */
+    /* Only a follower redirects. A node that has just refused must not name itself as the
+     * leader. */
     if (info.role == RGUARD_ROLE_FOLLOWER && info.leader_announce != NULL) {
         resp_error(out, "MOVED %u %s", slot, info.leader_announce);
     } else {

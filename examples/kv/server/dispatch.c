@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* From a connection's bytes to the queue: which command it is, whether it may run, and as what.
+/* Parses a connection's requests, checks whether each may run, and starts it as a write, a read or
+ * a server command.
  *
  * Invariant: every request passes admit(), also one that MULTI only collects. */
 
@@ -8,7 +9,8 @@
 
 #include <raftguard/testing.h>
 
-/* Takes "ONCE client number" off the front. */
+/* Moves a leading "ONCE client number" from the request into call->once. Returns false, with an
+ * error reply, if it is malformed. */
 static bool take_once(struct call *call)
 {
     int64_t client, number;
@@ -27,6 +29,8 @@ static bool take_once(struct call *call)
     return true;
 }
 
+/* Checks the arguments, the use of ONCE and the user's rights. On failure it writes the error
+ * reply. */
 static bool permits(struct call *call, const struct kv_command *command, enum kv_right needs)
 {
     if (!kv_arity_fits(command, call->argc)) {
@@ -59,7 +63,7 @@ static enum kv_right right_for(unsigned traits)
                                   : KV_MAY_WRITE;
 }
 
-/* Finds the command or the service. False: the error has been said. */
+/* Finds and checks the request's command. Returns false after writing an error reply. */
 static bool admit(struct call *call)
 {
     struct client *c = call->client;
@@ -81,7 +85,8 @@ static bool admit(struct call *call)
 
 /* ---- commands on keys ------------------------------------------------------------------------ */
 
-/* A short DEL or INCR would count keys that are due. */
+/* Returns whether this node leads and no key has a deadline. Otherwise a short DEL or INCR, which
+ * ignores deadlines, could count an expired key. */
 static bool nothing_expires(const struct kv_context *ctx)
 {
     return kv_info(ctx).role == RGUARD_ROLE_LEADER &&
@@ -100,7 +105,8 @@ static int read_counter(void *user)
     return kv_outgrows_incr(n->call->ctx->store, n->call->argv[1], &n->outgrown);
 }
 
-/* If a write that is on its way makes the number too long, the short one refuses it. */
+/* Chooses between the short INCR and a transaction. If a write in flight makes the number too large
+ * for the short one, that fails with an error. */
 static enum kv_op incr_op(const struct call *call)
 {
     struct counter n = {.call = call};
@@ -111,7 +117,8 @@ static enum kv_op incr_op(const struct call *call)
                                                                              : KV_OP_INCR;
 }
 
-/* The short commands are faster, and leave the way back to an older release open. */
+/* Chooses the kind of entry for a write. Short commands are preferred: they are faster, and older
+ * releases can replay them after a downgrade. */
 static enum kv_op op_of(const struct call *call)
 {
     if (call->argc == 3 && kv_is_word(call->argv[0], "SET") &&
@@ -143,7 +150,7 @@ static const struct resp_out *encode(const struct call *call, enum kv_op op)
 static void begin_write(struct call *call)
 {
     if (call->client->reads > 0) {
-        call->deferred = true; /* as the queue would say, after the work of encoding */
+        call->deferred = true; /* The queue would defer it too, but only after it was encoded. */
         return;
     }
     const enum kv_op op = op_of(call);
@@ -153,7 +160,8 @@ static void begin_write(struct call *call)
     }
     int rc = kv_queue_write(call, entry, kv_traits(call->command, call->argv, call->argc));
     if (rc == RGUARD_EOLDMEMBER && kv_is_word(call->argv[0], "INCR")) {
-        rc = kv_queue_write(call, encode(call, KV_OP_INCR), 0); /* no key has a deadline yet */
+        /* With so old a member, no key can have a deadline. */
+        rc = kv_queue_write(call, encode(call, KV_OP_INCR), 0);
     }
     kv_queue_refusal(call, entry, rc);
 }
@@ -177,7 +185,7 @@ static void begin_server_command(struct call *call)
     }
 }
 
-/* False: not yet. */
+/* Starts one request. Returns false if it was deferred, and has to be passed again. */
 static bool begin(struct client *c, struct resp_request request, struct resp_out *reply)
 {
     struct kv_server *s = c->server;
@@ -200,6 +208,8 @@ static bool begin(struct client *c, struct resp_request request, struct resp_out
     return !call.deferred;
 }
 
+/* Writes the error for a request that could not be parsed. Only one that was too big leaves the
+ * connection open. */
 static void refuse(struct client *c, int status, struct resp_out *reply)
 {
     if (status == RESP_TOO_BIG) {

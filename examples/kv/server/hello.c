@@ -1,9 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* What a client library says to a new connection.
+/* HELLO, CLIENT, PING, SELECT and the other commands that a client library sends on a new
+ * connection.
  *
- * Scripts match the replies of release 0.1, such as "-MOVED 0". Where Redis answers otherwise, only a
- * modern connection gets that: one that has used HELLO, CLUSTER, READONLY, or more of CLIENT than
+ * Scripts match the replies of release 0.1, such as "-MOVED 0". Where Redis answers otherwise, only
+ * a modern connection gets that: one that has used HELLO, CLUSTER, READONLY, or more of CLIENT than
  * 0.1 had. */
 
 #include "client.h"
@@ -11,7 +12,7 @@
 #include <inttypes.h>
 #include <string.h>
 
-/* NULL, or the error. */
+/* Sets the connection's name. Returns NULL, or the text of the error reply. */
 static const char *set_name(struct client_settings *to, struct kv_slice name)
 {
     const unsigned char *s = name.data;

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* What a node says of itself. */
+/* INFO, ROLE, CONFIG and TIME: the commands with which a node reports on itself. */
 
 #include "client.h"
 
@@ -9,7 +9,8 @@
 #include <string.h>
 #include <unistd.h>
 
-/* INFO recomputes the digest from memory below these, which takes a few milliseconds at most. */
+/* INFO recomputes the digest from memory if the state is within these limits, which takes a few
+ * milliseconds at most. */
 #define DIGEST_KEYS  (1u << 14)
 #define DIGEST_BYTES (4u << 20)
 
@@ -18,7 +19,7 @@ struct state_summary
     const struct kv_store *store;
     struct kv_engine_stats stats;
     uint64_t digest;
-    bool cheap; /* the digest was computed from memory */
+    bool cheap; /* True if the state is small, so that digest was recomputed from memory. */
 };
 
 static int read_state(void *user)
@@ -30,7 +31,8 @@ static int read_state(void *user)
     l->digest = l->cheap ? l->store->digest_memory(l->store->engine.user) : 0;
     if (l->cheap && l->digest != l->store->engine.digest(l->store->engine.user) &&
         !RGUARD_TEST_OFF("kv_info")) {
-        return rguard_window_raise(RGUARD_V_VALUE); /* the state is reloaded, and looked at again */
+        /* The replica reloads, and then runs this again. */
+        return rguard_window_raise(RGUARD_V_VALUE);
     }
     return rv;
 }
@@ -45,7 +47,8 @@ static void about_replica(const struct kv_context *ctx, struct state_summary *l,
 {
     char counters[1024] = "";
     const bool exists =
-        kv_in_read_window(ctx, read_state, l) != RGUARD_ESTATE; /* a worker may be loading it */
+        /* A worker may be loading the state. */
+        kv_in_read_window(ctx, read_state, l) != RGUARD_ESTATE;
     const struct kv_backend_info info = kv_info(ctx);
     const uint64_t incremental = exists ? ctx->store->engine.digest(ctx->store->engine.user) : 0;
     if (ctx->backend != NULL) {
@@ -66,7 +69,7 @@ static void about_replica(const struct kv_context *ctx, struct state_summary *l,
     resp_raw(text, counters, strlen(counters));
 }
 
-/* A section's name is accepted, and everything is answered. */
+/* INFO accepts the name of a section, but always replies with all sections. */
 void kv_serve_info(struct call *call)
 {
     const struct kv_context *ctx = call->ctx;

@@ -1,9 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* MEMBER: the list, and changes. Its errors mean what those of a write mean (context.c).
+/* MEMBER, which lists and changes the members. Its errors mean the same as those of a write
+ * (context.c).
  *
- * LIST is a read. Behind its barrier the leader has committed whatever it inherited, so a change
- * of an earlier leader that the list does not show will never happen. */
+ * LIST is a read. After its barrier the leader has committed all that it inherited, so a change by
+ * an earlier leader that the list does not show will never happen. */
 
 #include "client.h"
 #include "examples/kv/support/log.h"
@@ -49,6 +50,8 @@ static void list_as_leader(struct client *c)
     }
 }
 
+/* Replies to a finished change, and schedules all clients, because their writes may have been
+ * deferred for it. */
 static void on_changed(void *user, int status)
 {
     struct client *c = user;
@@ -100,7 +103,8 @@ void kv_serve_member(struct call *call)
     char text[KV_CHANGE_WORDS][KV_ADDRESS_CAP] = {""}, *words[] = {text[0], text[1], text[2]};
     for (unsigned i = 1; i < argc && i <= KV_CHANGE_WORDS; i++) {
         if (argv[i].len < KV_ADDRESS_CAP && memchr(argv[i].data, '\0', argv[i].len) == NULL) {
-            memcpy(text[i - 1], argv[i].data, argv[i].len); /* else empty, and refused as that */
+            /* A bad word stays empty, and is refused. */
+            memcpy(text[i - 1], argv[i].data, argv[i].len);
         }
     }
     if (argc > 1 + KV_CHANGE_WORDS) {

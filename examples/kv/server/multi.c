@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* MULTI collects commands as the steps of one transaction. EXEC makes that one entry, or one read if
- * no step writes.
+/* MULTI collects commands as the steps of one transaction. EXEC makes that one entry, or one read
+ * if no step writes.
  *
  * Invariant: after a command that was refused, or at a limit, EXEC carries out nothing. */
 
@@ -9,7 +9,8 @@
 
 #include <raftguard/testing.h>
 
-#define MAX_PASSES 16u /* a few bytes ask for one, and the loop waits for all */
+/* A transaction may go over all keys only this often, because each pass blocks the loop. */
+#define MAX_PASSES 16u
 
 void kv_serve_multi(struct call *call)
 {
@@ -46,10 +47,12 @@ static bool add_step(struct call *call, const struct kv_slice *argv, unsigned ar
     return true;
 }
 
+/* Runs a server command that has no effect now, and adds its reply to the transaction as a SAY
+ * step. */
 static bool add_server_command(struct call *call)
 {
     const struct server_command *s = call->server_command;
-    const bool unwatches = s->run == kv_serve_unwatch; /* which EXEC does anyway */
+    const bool unwatches = s->run == kv_serve_unwatch; /* EXEC unwatches anyway. */
     struct resp_out reply = {0};
     struct call now = *call;
     if (s->timing != NO_EFFECT && !unwatches) {
@@ -69,7 +72,8 @@ static bool add_command(struct call *call)
 {
     struct multi *m = &call->client->multi;
     const unsigned traits = kv_traits(call->command, call->argv, call->argc);
-    if (kv_info(call->ctx).role != RGUARD_ROLE_LEADER) { /* cluster clients expect it here */
+    /* Cluster clients expect the redirection now, not at EXEC. */
+    if (kv_info(call->ctx).role != RGUARD_ROLE_LEADER) {
         const unsigned slot =
             call->client->modern && call->command->last_key != 0 ? kv_slot(call->argv[1]) : 0;
         kv_reply_failed(call->ctx, traits, RGUARD_ENOTLEADER, slot, call->out);
@@ -124,8 +128,9 @@ static int dry_run(void *user)
     return kv_dry_run(d->ctx->store, d->ctx->workspace, d->transaction, &d->stops);
 }
 
-/* While a member may run release 0.2, the entry must lack KV_ATOMIC, and a limit could stop it halfway.
- * So the leader tries it on its own state first, once the connection's earlier writes are in that. */
+/* Proposes an EXEC while a member may run release 0.2. The entry must then lack KV_ATOMIC, so a
+ * limit could stop it halfway. The leader therefore makes a dry run on its own state first, once
+ * the connection's earlier writes are applied. */
 static int propose_for_old_members(struct call *call)
 {
     struct multi *m = &call->client->multi;
@@ -143,7 +148,7 @@ static int propose_for_old_members(struct call *call)
     } else if (rc == 0) {
         rc = kv_queue_write(call, &m->transaction, m->traits);
     }
-    head->flags ^= KV_ATOMIC; /* A call that was put off comes again. */
+    head->flags ^= KV_ATOMIC; /* A deferred call comes again, and needs the flag. */
     return rc;
 }
 

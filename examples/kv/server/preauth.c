@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Strangers: connections that have yet to finish their handshake or to log in.
+/* Limits on connections that have yet to finish their TLS handshake or to log in.
  *
- * Invariant: however many they are and whatever they send, together they have SHARE_NS of the loop
- * in every TICK_MS, so the replica keeps its heartbeat. Each has STAY_MS and MAX_BYTES, and the
- * oldest gives its place to a newcomer when the server is full. */
+ * Invariant: however many they are and whatever they send, together they get SHARE_NS of the loop
+ * in every TICK_MS, so the replica keeps up its heartbeats. Each has LOGIN_MS and MAX_BYTES to log
+ * in, and the oldest makes way for a new connection when the server is full. */
 
 #include "client.h"
 #include "examples/kv/support/log.h"
@@ -16,8 +16,9 @@
 #define SHARE_NS  3000000
 #define LOGIN_MS  10000
 #define MAX_BYTES (64u << 10)
-#define QUIET_MS  5000
+#define QUIET_MS  5000 /* Warnings about clients are at least this far apart. */
 
+/* Renews the budget, closes connections that took too long, and schedules the deferred ones. */
 static void on_tick(uv_timer_t *tick)
 {
     struct kv_server *s = tick->data;
@@ -26,7 +27,7 @@ static void on_tick(uv_timer_t *tick)
     if (c == NULL && s->preauth.spent_ns == 0) {
         uv_timer_stop(tick);
     }
-    /* Who is made due last is served first: the oldest. */
+    /* The client that is scheduled last is served first, so go from the newest to the oldest. */
     for (struct client *older; c != NULL; c = older) {
         older = TAILQ_PREV(c, clients, pending.link);
         if (uv_now(s->loop) - c->pending.since_ms > LOGIN_MS) {
@@ -67,7 +68,8 @@ bool kv_preauth_evict(struct kv_server *s)
     return true;
 }
 
-/* By the wall clock, strangers would pay for other programs on a busy machine. */
+/* Returns this thread's processor time. By the wall clock, clients would be charged for other
+ * programs on a busy machine. */
 static uint64_t processor_ns(void)
 {
     struct timespec used = {0};

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The order of a connection's commands.
+/* The queue that keeps a connection's commands in order.
  *
  *     socket -> dispatch.c --> command -+- propose --- applied --+
  *                                       +- read ------ barrier --+-> head of the queue -> reply
@@ -9,15 +9,16 @@
  *     client->head -> op -> op -> op     oldest first; only the head may be answered
  *
  * Invariants:
- *  - Replies leave in the order of the requests, and a connection sees its own commands in order: a
- *    read looks into the engine only when everything before it has been answered, and a write is
- * not proposed while an earlier read of the same connection is unanswered.
- *  - A read is answered after a barrier that began after the read arrived. All reads that wait
- * share one barrier, and there is at most one under way.
- *  - A client that sends faster than it reads, or than the cluster applies, is not read: no more
- * than MAX_OPS commands and about MAX_QUEUED bytes of it wait here.
- *  - A read that meets keys that are due waits for an entry that removes them, and looks again.
- *  - When a connection's reads have had the loop for SHARE_NS, the next waits for another barrier. */
+ *  - Replies leave in the order of the requests, and a connection sees its own commands in order. A
+ *    read runs only when everything before it has been answered, and a write is not proposed while
+ *    an earlier read of the same connection is unanswered.
+ *  - A read is answered after a read barrier that began after the read arrived. All waiting reads
+ *    share one barrier, and at most one is under way.
+ *  - A client that sends faster than it reads, or than the cluster applies, is not read. No more
+ *    than MAX_OPS of its commands and about MAX_QUEUED bytes wait here.
+ *  - A read that meets expired keys waits for an entry that removes them, and then runs again.
+ *  - When a connection's reads have had the loop for SHARE_NS, the next waits for another
+ *    barrier. */
 
 #include "client.h"
 
@@ -27,39 +28,42 @@
 #include <string.h>
 #include <sys/param.h>
 
-#define MAX_OPS     1024u
-#define SHARE_NS    10000000u
-#define LARGE_REPLY (MAX_QUEUED / 8) /* what a write counts for whose reply may be so */
+#define MAX_OPS  1024u
+#define SHARE_NS 10000000u
+/* A write whose reply may hold a value counts for this many bytes more. */
+#define LARGE_REPLY (MAX_QUEUED / 8)
 
 enum kind { REPLY, SERVER_COMMAND, READ, WRITE };
 
 /* One command, or one finished reply, that waits for its turn. */
 struct op
 {
-    struct op *next; /* of the same client */
+    struct op *next; /* This is the next command of the same client. */
     struct client *client;
     enum kind kind;
-    bool waiting;  /* for the backend */
-    bool confirms; /* the client's watch */
+    bool waiting;  /* True while the backend has yet to call back. */
+    bool confirms; /* True for the read of a WATCH. */
     int status;
-    uint32_t len;   /* what it counts for in client->queued */
-    uint64_t index; /* of a write's entry; WATCH: the last one that was proposed before it */
+    uint32_t len; /* The command counts for this many bytes in client->queued. */
+    /* For a write, this is the index of its entry. For a WATCH, it is the last index that was
+     * proposed before it. */
+    uint64_t index;
     union
     {
         struct
         {
-            struct op *after;    /* in the same batch of reads */
-            struct watch *watch; /* of an EXEC */
-            int64_t now;         /* of its first look */
+            struct op *after;    /* This is the next read that waits for the same barrier. */
+            struct watch *watch; /* A read-only EXEC keeps its watch here. */
+            int64_t now;         /* This is the clock at the read's first run. */
         } read;
         struct
         {
-            void *result; /* of a short command */
-            char *reply;  /* of any other */
+            void *result; /* A short command has a packed result. */
+            char *reply;  /* Any other write has an encoded reply. */
             size_t reply_len;
         } write;
     };
-    char bytes[]; /* the reply; a service's words; a read's transaction */
+    char bytes[]; /* These hold the reply, a server command's words, or a read's transaction. */
 };
 
 bool kv_queue_is_full(const struct client *c)
@@ -82,7 +86,7 @@ void kv_queue_drop(struct client *c)
     for (struct op *op = c->head, *next; op != NULL; op = next) {
         next = op->next;
         if (!op->waiting) {
-            free_op(op); /* the others are freed when the backend gives them back */
+            free_op(op); /* complete() frees those that the backend still holds. */
         }
     }
     c->head = NULL;
@@ -92,7 +96,7 @@ static struct op *new_op(struct client *c, enum kind kind, const struct resp_out
 {
     struct op *op = bytes->failed ? NULL : malloc(sizeof *op + bytes->len);
     if (op == NULL) {
-        kv_client_close(c); /* an order with a gap in it is no order */
+        kv_client_close(c); /* Skipping a reply would mismatch all later ones. */
         return NULL;
     }
     *op = (struct op){.client = c, .kind = kind, .len = (uint32_t)bytes->len, .write = {0}};
@@ -164,8 +168,8 @@ static void answer_server_command(struct client *c, const char *words)
 
 /* ---- writes ---------------------------------------------------------------------------------- */
 
-/* The first try finds all of its reply on the desk; a later one has what was kept, perhaps for a
- * connection with the other protocol. */
+/* Writes the reply to a transaction. After a first attempt, the whole reply is in the workspace. A
+ * retried ONCE gets what the client session has kept, which may be in the other version of RESP. */
 static void reply_answer(const struct client *c, const struct kv_answer *answer,
                          struct resp_out *reply)
 {
@@ -241,8 +245,9 @@ static int weigh(void *user)
     return w->rc;
 }
 
-/* What a write counts for. In a pipeline, so do the values that it meets: a short APPEND copies a
- * large one, and all that commits together is applied in one turn. */
+/* Returns how many bytes a write counts for in the queue. In a pipeline that includes the values
+ * that it touches: a small APPEND copies a large value, and all entries that commit together are
+ * applied without a pause. */
 static size_t weight_of(const struct client *c, const struct resp_out *entry, unsigned traits)
 {
     struct weighing w = {.ctx = &c->server->ctx, .entry = entry->data, .bytes = entry->len};
@@ -252,8 +257,8 @@ static size_t weight_of(const struct client *c, const struct resp_out *entry, un
     return w.bytes + (traits & KV_GIVES_VALUES ? LARGE_REPLY : 0);
 }
 
-/* @entry NULL: a new client. While leadership is handed over the backend is busy; the end of that
- * makes every client due. */
+/* A NULL @entry registers a client session. The backend is busy while MEMBER hands leadership over,
+ * so the write is deferred then. The end of the change schedules every client again. */
 int kv_queue_write(struct call *call, const struct resp_out *entry, unsigned traits)
 {
     struct client *c = call->client;
@@ -367,7 +372,8 @@ void kv_queue_barrier(struct kv_server *s)
     }
 }
 
-/* From one look to the next its time stands still, or ever more keys could become due. */
+/* Runs a read, inside a read window. A repeated run keeps the clock of the first, or ever more keys
+ * could expire and the read would never finish. */
 static int read_body(void *user)
 {
     struct op *op = user;
@@ -386,15 +392,16 @@ static void on_reaped(void *user, int status, void *result, uint64_t index)
     complete(user, status);
 }
 
-/* The barrier of a node that leads alone, or has a full disk, passes entries that are on their way.
- * A WATCH has to see those, and gets behind them by an entry of its own. */
+/* Returns whether the read has to wait for a REAP entry. That is so if it has met expired keys. A
+ * WATCH also needs one if earlier entries are not applied yet, because the barrier of a sole voter,
+ * or of a leader with a full disk, does not wait for them. */
 static bool needs_entry(const struct kv_context *ctx, const struct op *op)
 {
     return (ctx->workspace->expired.n > 0 && !RGUARD_TEST_OFF("kv_reap")) ||
            (op->confirms && kv_info(ctx).applied_index < op->index);
 }
 
-/* False: not yet. */
+/* Runs a read and writes its reply. Returns false if it has to wait for an entry first. */
 static bool answer_read(struct client *c, struct op *op)
 {
     struct kv_context *ctx = &c->server->ctx;
@@ -423,7 +430,8 @@ static bool answer_read(struct client *c, struct op *op)
 
 /* ---- the head -------------------------------------------------------------------------------- */
 
-/* The first call starts the clock. */
+/* Returns whether SHARE_NS have passed since the first call with this *@since_ns, which starts as
+ * 0. */
 static bool has_had_share(uint64_t *since_ns)
 {
     const uint64_t now = uv_hrtime();
@@ -431,7 +439,6 @@ static bool has_had_share(uint64_t *since_ns)
     return now - *since_ns > SHARE_NS;
 }
 
-/* Answers from the head of the queue on, as far as results and the socket allow. */
 void kv_queue_answer(struct client *c)
 {
     uint64_t since_ns = 0;

@@ -1,11 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The client port: its listener, its life and who is let in.
+/* The client port: its listener, its opening and closing, and which connections it accepts.
  *
  * Invariant: no client on another machine is served without TLS and a password.
  *
- * Work that any callback makes due is done in on_turn(), once per loop turn: one write per client.
- */
+ * Callbacks only schedule clients. on_turn() serves them once in each loop iteration, so that a
+ * client's replies share one write. */
 
 #include "server.h"
 
@@ -19,10 +19,10 @@
 #include <sys/resource.h>
 
 #define MAX_CLIENTS 1024u
-#define LINGER_MS   500
+#define LINGER_MS   500 /* At the end, the last replies have this long to leave. */
 #define BACKLOG     511
-#define KEPT_FREE   16u /* descriptors, for the log and the other nodes */
-#define RELISTEN_MS 500 /* without a descriptor for a new connection */
+#define KEPT_FREE   16u /* This many descriptors stay free for the log and the other nodes. */
+#define RELISTEN_MS 500 /* After accept has failed, the port stays closed for this long. */
 
 #define FULL   "-ERR max number of clients reached\r\n"
 #define DENIED "-DENIED without TLS and users, only this node's own machine is served\r\n"
@@ -63,8 +63,8 @@ static void on_listener_closed(uv_handle_t *listener)
     uv_timer_start(&s->linger, on_listen_again, RELISTEN_MS, 0);
 }
 
-/* Libuv would offer a connection for which there is no descriptor again and again, without end. Whoever is refused
- * tries another node. */
+/* Closes the listener. Otherwise libuv would offer a connection for which there is no descriptor
+ * again and again. A client that is refused tries another node. */
 static void stop_listening(struct kv_server *s)
 {
     if (!uv_is_closing((uv_handle_t *)&s->listener)) {
@@ -72,7 +72,7 @@ static void stop_listening(struct kv_server *s)
     }
 }
 
-/* ---- life ------------------------------------------------------------------------------------ */
+/* ---- opening and closing --------------------------------------------------------------------- */
 
 static int choose_address(struct kv_server *s, const struct kv_server_options *o, char *errmsg,
                           size_t cap)
@@ -103,7 +103,7 @@ int kv_server_reload(struct kv_server *s, char *errmsg, size_t cap)
     SSL_CTX *tls = f->cert != NULL ? kv_tls_server(f->cert, f->key, errmsg, cap) : NULL;
     struct kv_users *users = f->users != NULL ? kv_users_load(f->users, errmsg, cap) : NULL;
     if (tls != NULL) {
-        SSL_CTX_free(s->tls); /* its connections keep it alive */
+        SSL_CTX_free(s->tls); /* Open connections hold references of their own. */
         s->tls = tls;
     }
     if (users != NULL) {
@@ -240,7 +240,7 @@ static void on_turn(uv_prepare_t *turn)
 {
     struct kv_server *s = turn->data;
     if (s->scheduled == NULL) {
-        kv_queue_barrier(s); /* all who waited for the last one may be gone */
+        kv_queue_barrier(s); /* The clients of the last barrier may all have gone. */
     }
     while (s->scheduled != NULL) {
         struct client *c = s->scheduled;
@@ -252,14 +252,15 @@ static void on_turn(uv_prepare_t *turn)
             kv_client_serve(c);
         }
         if (s->scheduled == NULL) {
-            kv_queue_barrier(s); /* when it fails at once, its reads are due now */
+            kv_queue_barrier(s); /* If this fails at once, it schedules its clients again. */
         }
     }
 }
 
-/* ---- newcomers ------------------------------------------------------------------------------- */
+/* ---- new connections ------------------------------------------------------------------------- */
 
-/* A new descriptor has the lowest number that is free, so @tcp's says how many are in use. */
+/* Returns whether KEPT_FREE descriptors remain. A new descriptor has the lowest free number, so
+ * that of @tcp says how many are in use. */
 static bool leaves_descriptors(const uv_tcp_t *tcp)
 {
     struct rlimit limit;
@@ -277,7 +278,7 @@ static bool is_local(const struct client *c)
             kv_address_same_host(&c->from, &to));
 }
 
-/* NULL: @c may stay. */
+/* Returns the error with which the new connection @c is refused, or NULL if it may stay. */
 static const char *refusal(struct client *c)
 {
     struct kv_server *s = c->server;
@@ -287,7 +288,7 @@ static const char *refusal(struct client *c)
         return DENIED;
     }
     if (!leaves_descriptors(&c->tcp)) {
-        (void)kv_preauth_evict(s); /* for the next one */
+        (void)kv_preauth_evict(s); /* This frees a descriptor for the next connection. */
         return FULL;
     }
     return s->ctx.clients <= s->max_clients || kv_preauth_evict(s) ? NULL : FULL;

@@ -4,11 +4,12 @@
 
 #include "examples/kv/backend/backend.h"
 
-/* RESP over TCP for many clients on one loop. */
+/* The client port of rguard-kv: RESP over TCP, for many clients on one loop. */
 
 struct kv_server;
 
-/* Each may be NULL. The names must outlive the server. */
+/* The paths of the certificate, its key and the users file. Each may be NULL, and must outlive the
+ * server. */
 struct kv_server_files
 {
     const char *cert, *key, *users;
@@ -17,22 +18,25 @@ struct kv_server_files
 struct kv_server_options
 {
     uv_loop_t *loop;
-    const char *listen; /* "host:port" */
+    const char *listen; /* The server listens at this "host:port". */
     struct kv_server_files files;
-    /* The peers are on loopback. Without files, any address is then taken, for local clients. */
+    /* True if the peers are on loopback. A server without files may then listen at any address, but
+     * serves only local clients. */
     bool one_machine;
     uint64_t id;
     struct kv_store *store;
-    unsigned max_clients;         /* 0 = 1024 */
-    void (*shutdown)(void *user); /* a client sent SHUTDOWN */
+    unsigned max_clients; /* 0 means 1024. */
+    /* This is called when a client sends SHUTDOWN. */
+    void (*shutdown)(void *user);
     void *user;
 };
 
-/* Binds and listens; nobody is accepted before the loop runs. On failure nothing is left open. */
+/* Binds and listens. No client is accepted before the loop runs. On failure nothing is left open,
+ * and @errmsg explains. */
 int kv_server_open(const struct kv_server_options *options, struct kv_server **out, char *errmsg,
                    size_t cap);
 
-/* Whom to propose to and read from. Before the loop runs. */
+/* Gives the server the backend to propose to and read from. Call it before the loop runs. */
 void kv_server_attach(struct kv_server *s, const struct kv_backend_ops *ops,
                       struct kv_backend *backend);
 /* While the server is @held, new connections wait in the kernel's queue. */
@@ -42,11 +46,11 @@ void kv_server_hold(struct kv_server *s, bool held);
  * whose line has changed or gone is disconnected. */
 int kv_server_reload(struct kv_server *s, char *errmsg, size_t cap);
 
-/* Accepts nobody and reads nothing from now on; what was read is still answered. */
+/* Stops accepting and reading. Requests that have begun are still answered. */
 void kv_server_stop(struct kv_server *s);
 
-/* After stop, and after the backend has closed: gives the last replies half a second to leave, then
- * closes every connection. @cb runs when the server is gone. */
+/* Gives the last replies half a second to leave, then closes every connection and frees the server.
+ * Call it after kv_server_stop(), once the backend has closed. @cb runs at the end. */
 void kv_server_close(struct kv_server *s, void (*cb)(void *user), void *user);
 
 #endif

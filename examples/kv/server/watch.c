@@ -1,13 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* WATCH is the leader's affair alone, and costs a key nothing: within one term, every write passes
- * here in the order of the log.
+/* WATCH. Only the leader keeps track of it, and nothing is stored with the keys, because within one
+ * term every write passes here in log order. A write that was
  *
- *     proposed before WATCH    is applied when WATCH is answered, for that is a read
- *     proposed after it        breaks the watch, even if it comes to change nothing
- *     in another term          may be anything: that breaks it, too
+ *     proposed before WATCH    is applied when WATCH is answered, because WATCH is a read
+ *     proposed after it        breaks the watch, even if it turns out to change nothing
+ *     in another term          may be anything, so a new term breaks the watch too
  *
- * So does the first deadline among its keys. Nothing can come between the check and EXEC's entry. */
+ * A watch also breaks when the earliest deadline among its keys passes. Nothing can come between
+ * the check and EXEC's entry. */
 
 #include "client.h"
 
@@ -15,13 +16,15 @@
 #include <stdlib.h>
 #include <string.h>
 
-#define MAX_KEYS 1024u /* of one connection */
+#define MAX_KEYS 1024u /* One connection may watch this many keys. */
 
+/* One watched key of one connection. */
 struct watched
 {
-    LIST_ENTRY(watched) link; /* in its bucket */
-    struct watched *next;     /* of the same watch */
-    struct watch *watch;
+    /* This links the keys in one bucket of server->watched. */
+    LIST_ENTRY(watched) link;
+    struct watched *next; /* This is the next key of the same watch. */
+    struct watch *watch;  /* All keys that one connection watches. */
     size_t len;
     char key[];
 };
@@ -31,8 +34,8 @@ struct watch
     struct kv_server *server;
     struct watched *keys;
     unsigned n;
-    uint64_t term, flushes;
-    int64_t soonest;
+    uint64_t term, flushes; /* These are the term and server->flushes when the watch began. */
+    int64_t soonest;        /* This is the earliest deadline among the keys. */
     bool broken;
 };
 
@@ -50,7 +53,7 @@ static struct watch *new_watch(struct kv_server *s)
     *w = (struct watch){
         .server = s, .term = kv_info(&s->ctx).term, .flushes = s->flushes, .soonest = INT64_MAX};
     if (s->watches++ == 0) {
-        s->ctx.latest = 0; /* a clock that was ahead once is forgotten */
+        s->ctx.latest = 0; /* Forget a time from when the clock was ahead. */
     }
     return w;
 }

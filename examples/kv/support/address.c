@@ -1,8 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*     address = ( name | IPv4 | "[" IPv6 "]" ) ":" port
+/* Parses and compares network addresses.
  *
- * What is accepted has no blank, quote or control character, so it can be printed anywhere. */
+ *     address = ( name | IPv4 | "[" IPv6 "]" ) ":" port
+ *
+ * An accepted address has no blank, quote or control character, so it can be printed anywhere. */
 
 #include "address.h"
 
@@ -71,14 +73,15 @@ const char *kv_address_resolve(const char *text, struct addrinfo **out)
         return KV_NO_ADDRESS;
     }
     int rc = getaddrinfo(host, strrchr(text, ':') + 1, &hints, out);
-    /* A bare root has no /etc/hosts. There, too, localhost means what it means to kv_address(). */
+    /* A chroot may have no /etc/hosts. There, too, localhost means 127.0.0.1, as in
+     * kv_address(). */
     if (rc != 0 && strcmp(host, "localhost") == 0) {
         rc = getaddrinfo("127.0.0.1", strrchr(text, ':') + 1, &hints, out);
     }
     return rc == 0 ? NULL : gai_strerror(rc);
 }
 
-/* IPv4 as ::ffff:a.b.c.d */
+/* Returns the host as an IPv6 address. IPv4 is mapped to ::ffff:a.b.c.d. */
 static struct in6_addr host_of(const struct sockaddr_storage *address)
 {
     struct in6_addr mapped = {.s6_addr = {[10] = 0xff, [11] = 0xff}};

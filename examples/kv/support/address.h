@@ -6,28 +6,33 @@
 #include <stdbool.h>
 #include <stdint.h>
 
-/* Numbers and addresses, as people write them. */
+/* Parses numbers and network addresses, as people write them. */
 
 #define KV_HOST_CAP    254
 #define KV_ADDRESS_CAP (KV_HOST_CAP + 8)
 #define KV_NO_ADDRESS  "not HOST:PORT with a name, an IPv4 address or an [IPv6] address"
 
-/* Nothing but decimal digits, from @min to @max. */
+/* Parses @text, which must be only decimal digits, as a number from @min to @max. */
 bool kv_number(const char *text, uint64_t min, uint64_t max, uint64_t *out);
 
-/* "name:80", "10.0.0.1:80" or "[::1]:80". @host has no brackets. */
+/* Splits "name:80", "10.0.0.1:80" or "[::1]:80" into @host, without brackets, and @port. Returns
+ * false if @text is malformed. */
 bool kv_address_split(const char *text, char host[KV_HOST_CAP], uint16_t *port);
 
-/* The spelling that a cluster stores, in which localhost is 127.0.0.1. */
+/* Writes @text in the spelling that a cluster stores, in which localhost is 127.0.0.1. Returns
+ * false if it is malformed. */
 bool kv_address(const char *text, char out[KV_ADDRESS_CAP]);
 
-/* Blocks. NULL, and *@out is for freeaddrinfo(); or what is wrong. */
+/* Resolves @text, which may block. Returns NULL and a list for freeaddrinfo(), or a text that says
+ * what is wrong. */
 const char *kv_address_resolve(const char *text, struct addrinfo **out);
 
 bool kv_address_is_loopback(const struct sockaddr_storage *address);
 
-/* These two disregard the port. The hash is the same for a whole /64 of IPv6. */
+/* Returns whether two addresses are equal, ignoring their ports. */
 bool kv_address_same_host(const struct sockaddr_storage *a, const struct sockaddr_storage *b);
+
+/* Returns a hash of the host, without the port. It is the same for a whole /64 of IPv6. */
 unsigned kv_address_hash(const struct sockaddr_storage *address);
 
 #endif

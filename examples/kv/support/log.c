@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* One line is one write(2): lines of three nodes that share a terminal do not mix. */
+/* The node's log. Each line is one write(2), so the lines of nodes that share a terminal do not
+ * mix. */
 
 #include "log.h"
 
@@ -34,8 +35,8 @@ void kv_log(int level, const char *fmt, ...)
     int n = vsnprintf(line + at, sizeof line - at, fmt, ap);
     va_end(ap);
     at += n < 0 ? 0 : (size_t)n;
-    at = at < sizeof line - 1 ? at : sizeof line - 2; /* a longer line is cut */
+    at = at < sizeof line - 1 ? at : sizeof line - 2; /* A longer line is cut. */
     line[at++] = '\n';
     ssize_t written = write(STDERR_FILENO, line, at);
-    (void)written; /* nowhere to complain */
+    (void)written; /* There is nowhere to report an error. */
 }

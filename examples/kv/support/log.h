@@ -4,9 +4,10 @@
 
 /* The node's log: lines on stderr, each with the time, the node and a level. */
 
+/* Sets the node id that each line shows. */
 void kv_log_node(unsigned long long id);
 
-/* @level: enum rguard_log_level. Not from a signal handler. */
+/* Writes one line at @level, an enum rguard_log_level. A signal handler must not call it. */
 void kv_log(int level, const char *fmt, ...) __attribute__((format(printf, 2, 3)));
 
 #endif

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Members as text. A line of the list, to whose end later releases may add:
+/* Prints and parses the member list and membership changes. Each member has a line like this, to
+ * whose end later releases may add fields:
  *
  *     id=1 address=a:7101 announce=a:7201 votes=1 leads=0 alive=1 learns=0 lag=0 */
 
@@ -75,7 +76,8 @@ void kv_member_list_line(void *out, const struct rguard_member *m)
     resp_raw(out, line, strlen(line));
 }
 
-/* The value of the next word; empty unless that begins with @key. */
+/* Consumes the next word of *@line, and returns what follows @key in it, or "" if it has another
+ * key. */
 static const char *take(char **line, const char *key)
 {
     const char *word = strsep(line, " ");

@@ -7,45 +7,52 @@
 
 #include <raftguard/raftlog.h>
 
-/* The words of MEMBER, for the server and the operator's tool: a change, and the list. */
+/* The text forms of a membership change and of the member list, which the MEMBER command and
+ * rguard-kv member share. */
 
 #define KV_CHANGE_WORDS    3
-#define KV_MEMBER_LIST_CAP (16u << 10) /* of the list as text */
+#define KV_MEMBER_LIST_CAP (16u << 10) /* The list has at most this many bytes as text. */
 
 struct kv_change
 {
-    struct rguard_change what; /* its address is the one below */
+    struct rguard_change what; /* what.address points to the field below. */
     char address[KV_ADDRESS_CAP];
-    char text[KV_ADDRESS_CAP + 64]; /* "replace 2 4" */
+    char text[KV_ADDRESS_CAP + 64]; /* This is the change in words, such as "replace 2 4". */
 };
 
 struct kv_member
 {
     uint64_t id, lag;
-    char address[KV_ADDRESS_CAP], announce[KV_ADDRESS_CAP]; /* "-": not known */
-    bool votes, leads, alive, learns;
+    /* An address that is not known is "-". */
+    char address[KV_ADDRESS_CAP], announce[KV_ADDRESS_CAP];
+    bool votes, leads, alive, learns; /* learns is true for a recovering member. */
 };
 
 struct kv_member_list
 {
     struct kv_member all[RGUARD_MAX_MEMBERS];
     unsigned n;
-    bool changing;
+    bool changing; /* True while a change is under way. */
 };
 
-/* NULL, or what is wrong. Of @n words, at least 1, it looks at KV_CHANGE_WORDS at most. */
+/* Parses a change from @n words (@n >= 1), of which it reads at most KV_CHANGE_WORDS. Returns NULL,
+ * or a text that says what is wrong. */
 const char *kv_change_parse(char *const *words, unsigned n, struct kv_change *change);
 
-/* The list is a line for each member, written to a struct resp_out, and perhaps this one. */
+/* This line ends the list while a change is under way. */
 #define KV_MEMBER_LIST_CHANGING "changing\n"
+
+/* Appends the line for @member to @out, a struct resp_out. It is a callback for
+ * rguard_members(). */
 void kv_member_list_line(void *out, const struct rguard_member *member);
 
-/* Cuts @text up. */
+/* Parses @text, which it overwrites. Returns false if that is no member list. */
 bool kv_member_list_parse(char *text, struct kv_member_list *list);
 
+/* Returns the member with @id, or NULL. */
 const struct kv_member *kv_member_list_find(const struct kv_member_list *list, uint64_t id);
 
-/* Is it as @change wants it? */
+/* Returns whether the list shows the result of @change. */
 bool kv_member_list_shows(const struct kv_member_list *list, const struct rguard_change *change);
 
 #endif

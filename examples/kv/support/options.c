@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* A node's command line: each option by itself, then whether they fit together. Nothing is opened
- * and no name is looked up here. */
+/* Parses a node's command line: first each option by itself, then whether they fit together.
+ * Nothing is opened and no name is looked up here. */
 
 #include "options.h"
 
@@ -10,7 +10,8 @@
 #include <stdlib.h>
 #include <string.h>
 
-#define LONG(c) (256 + (c)) /* of an option: no letter is one */
+/* This gives a long option a getopt value that no short option can have. */
+#define LONG(c) (256 + (c))
 
 static const char usage[] =
     "usage: rguard-kv --id N --listen HOST:PORT --peers 1=HOST:PORT,2=HOST:PORT,... --dir D "
@@ -28,8 +29,8 @@ static const char usage[] =
     "  --listen HOST:PORT    RESP; the other nodes send clients here with -MOVED\n"
     "  --peers ID=HOST:PORT,...  raft addresses of all nodes, this one included; an empty "
     "directory\n"
-    "                        joins or founds with them. Notices use UDP on the same port.\n"
-    "                        Given more than once, the lists add up\n"
+    "                        joins or bootstraps with them. Handover messages use UDP on the\n"
+    "                        same port. Given more than once, the lists add up\n"
     "  --founding auto|never  never: an empty directory waits for a leader. Use it for every\n"
     "                        start after the cluster's first\n"
     "  --address HOST:PORT   instead of --peers: this node's raft address\n"
@@ -47,11 +48,11 @@ static const char usage[] =
     "  --engine arena|lmdb   the state in memory (default), or on disk in D/lmdb\n"
     "  --election MS         election timeout, default 1000\n"
     "  --heartbeat MS        default 100, at most half of the election timeout\n"
-    "  --watch on|off|MS     a small process hands over for a leader that is killed, or whose\n"
+    "  --watch on|off|MS     a watchdog process hands over for a leader that is killed, or whose\n"
     "                        loop stands still for MS; default on: 25 to 100, by --election\n"
     "  --snapshot-threshold N  entries after which there is a snapshot in any case\n"
     "  --digest-every N      entries between two comparisons of the replicas' contents\n"
-    "  --image-every N       entries between two images of memory, to heal from (256; 0: none)\n"
+    "  --image-every N       entries between two images of memory, to reload from (256; 0: none)\n"
     "  --repair auto|off     off: refuses to start on a damaged directory\n"
     "  --torn-tail vote|wait  wait: after a torn write, asks the others before it votes\n"
     "  --handover gasp|timeout  timeout: a failing leader tells nobody (for measurements)\n"
@@ -198,7 +199,8 @@ static int check_protection(const struct kv_settings *set)
     return -1;
 }
 
-/* Also fills in what follows from other options. */
+/* Checks that the options fit together, and fills in what follows from them. Returns -1 or an exit
+ * code. */
 static int check_settings(struct kv_settings *set)
 {
     if (set->id == 0 || set->listen[0] == '\0' || set->dir == NULL ||
@@ -260,7 +262,7 @@ static const char *take_network_option(struct kv_settings *set, int c, const cha
             set->listen_as_given = arg;
             return take_address(arg, set->listen);
         case 'A':
-            set->announce = arg; /* as it is spelt, which is how a certificate has it */
+            set->announce = arg; /* Keep the spelling, which a certificate has to match. */
             return take_address(arg, unused);
         case 'p':
             return parse_peers(arg, set);
@@ -293,7 +295,7 @@ static const char *take_network_option(struct kv_settings *set, int c, const cha
     }
 }
 
-/* NULL, or what is wrong with @arg of option @c. */
+/* Stores @arg of option @c. Returns NULL, or a text that says what is wrong. */
 static const char *take_option(struct kv_settings *set, int c, const char *arg)
 {
     switch (c) {

@@ -10,9 +10,9 @@
 
 #define EXIT_REMOVED 3
 #define EXIT_USAGE   64
-#define EXIT_SPEC    78
+#define EXIT_SPEC    78 /* RGUARD_FAILPOINTS is malformed or refused. */
 
-/* What was not given is NULL or empty. */
+/* The parsed options. A text that was not given is NULL or empty. */
 struct kv_settings
 {
     uint64_t id;
@@ -32,10 +32,11 @@ struct kv_settings
     bool never_bootstrap;
 };
 
-/* -1: go on; otherwise the exit code, and all has been said. */
+/* Parses the command line into @set. Returns -1 if the node is to run. Otherwise it has printed the
+ * help, the version or an error, and returns the exit code. */
 int kv_options_parse(int argc, char **argv, struct kv_settings *set);
 
-/* One line on standard error. Returns @code. */
+/* Prints "rguard-kv: @what: @why" on standard error, and returns @code. */
 int kv_complain(int code, const char *what, const char *why);
 
 #endif

@@ -3,8 +3,7 @@
 /* The request parser and the reply writer.
  *
  *     request = "*" argc CRLF { "$" length CRLF bytes CRLF }        an array of bulk strings
- *             | words separated by blanks, "quoted" or 'quoted', LF   inline, for humans with
- * telnet
+ *             | words separated by blanks, "quoted" or 'quoted', LF   inline, for telnet
  *
  *     buf   | consumed | understood | not looked at | free |
  *           0        start      start + pos        len    cap
@@ -22,12 +21,14 @@
 #include <stdlib.h>
 #include <string.h>
 
-#define READ_ROOM   (16u << 10) /* smallest read that is offered to the socket */
-#define KEEP_CAP    (64u << 10) /* what a larger buffer shrinks to at the next read */
-#define IDLE_CAP    (1u << 20)  /* an idle connection keeps no more than this */
-#define MAX_HEADER  32          /* "*1024", "$1048576": longer is garbage */
-#define FIRST_ARGS  8
-#define ABSURD_ARGS (1 << 24) /* beyond these, a request is not even passed over */
+#define READ_ROOM (16u << 10) /* The socket is offered at least this much space for a read. */
+/* A larger buffer that is nearly empty shrinks to this at the next read. */
+#define KEEP_CAP   (64u << 10)
+#define IDLE_CAP   (1u << 20) /* An idle connection keeps no larger buffer than this. */
+#define MAX_HEADER 32         /* A header such as "*1024" or "$1048576" is never longer. */
+#define FIRST_ARGS 8
+/* A request beyond these two limits is a protocol error, and is not even skipped. */
+#define ABSURD_ARGS (1 << 24)
 #define ABSURD_BULK UINT32_MAX
 
 _Static_assert(RESP_MAX_INLINE / 2 < RESP_MAX_ARGS, "a line has no room for too many words");
@@ -104,7 +105,7 @@ int resp_next(struct resp_parser *p, struct resp_request *out)
 {
     int status = RESP_REQUEST;
     if (p->want == 0 && p->argc > 0) {
-        consume(p); /* the request handed out last time */
+        consume(p); /* The caller is done with the previous request. */
     }
     do {
         if (p->error != NULL) {
@@ -122,7 +123,7 @@ int resp_next(struct resp_parser *p, struct resp_request *out)
             status = next_inline(p);
         }
         if (status == RESP_REQUEST && p->argc == 0) {
-            consume(p); /* an empty line or "*0": nothing was asked */
+            consume(p); /* An empty line or "*0" is no request. */
         }
     } while (status == RESP_REQUEST && p->argc == 0);
     if (status != RESP_REQUEST) {
@@ -136,7 +137,8 @@ int resp_next(struct resp_parser *p, struct resp_request *out)
     return RESP_REQUEST;
 }
 
-/* The line at pos. RESP_REQUEST: it ends at offset *@end (of its LF); RESP_MORE or RESP_ERROR. */
+/* Finds the end of the line at pos. Returns RESP_REQUEST with the offset of its LF in *@end, or
+ * RESP_MORE or RESP_ERROR. */
 static int find_line(struct resp_parser *p, size_t max, const char *too_long, size_t *end)
 {
     size_t from = p->start + p->pos + p->scan;
@@ -154,7 +156,7 @@ static int find_line(struct resp_parser *p, size_t max, const char *too_long, si
     return RESP_REQUEST;
 }
 
-/* The header at pos, one type byte already known: its number goes to *@value. */
+/* Parses the number in the header at pos into *@value. The caller has checked the type byte. */
 static int read_header(struct resp_parser *p, int64_t max, const char *invalid, int64_t *value)
 {
     size_t end = 0;
@@ -202,7 +204,7 @@ static int add_arg(struct resp_parser *p, size_t offset, size_t len)
     return RESP_REQUEST;
 }
 
-/* All that has come of the request, up to the end of the present argument. */
+/* Discards what has arrived of a request that is too big, up to the end of the current argument. */
 static void drop_bytes(struct resp_parser *p)
 {
     const size_t have = p->len - p->start - p->pos;
@@ -306,8 +308,8 @@ static bool is_blank(char c)
     return c == ' ' || c == '\t' || c == '\r' || c == '\v' || c == '\f' || c == '\0';
 }
 
-/* One word of [*at, end), unquoted in place (that never makes it longer). Its length, or -1 when a
- * quote is not closed or is followed by more than a blank. */
+/* Unquotes the word at *@at in place, which never makes it longer. Returns its length, or -1 if a
+ * quote is not closed or is not followed by a blank. */
 static int64_t take_word(char **at, char *end)
 {
     char *r = *at;
@@ -409,7 +411,8 @@ void resp_print(struct resp_out *o, const char *fmt, ...)
     resp_raw(o, text, strlen(text));
 }
 
-/* Without snprintf(), which would be the largest part of a GET. */
+/* Appends a line with @type and @value. It avoids snprintf(), which would be the largest cost of a
+ * GET. */
 static void put_number(struct resp_out *o, char type, int64_t value)
 {
     char line[24], *at = line + sizeof line;

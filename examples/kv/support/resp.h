@@ -6,95 +6,125 @@
 #include <stddef.h>
 #include <stdint.h>
 
-/* RESP, the protocol of Redis clients: requests in, replies out. No sockets here. */
+/* A parser of requests and a writer of replies in RESP, the protocol of Redis. It uses no
+ * sockets. */
 
-#define RESP_MAX_ARGS    65535       /* arguments of one request, the command's name included */
-#define RESP_MAX_INLINE  (64u << 10) /* bytes of one inline request */
-#define RESP_MAX_REQUEST (8u << 20)  /* bytes of one request with its framing */
+#define RESP_MAX_ARGS    65535       /* A request has at most this many words, with its name. */
+#define RESP_MAX_INLINE  (64u << 10) /* An inline request has at most this many bytes. */
+#define RESP_MAX_REQUEST (8u << 20)  /* A request has at most this many bytes, with its framing. */
 
 struct resp_arg
 {
-    const char *data; /* not NUL-terminated; into the parser's buffer */
+    const char *data; /* This points into the parser's buffer, and has no terminating NUL. */
     size_t len;
-    size_t offset; /* of data, from the start of the request */
+    size_t offset; /* This is the offset of data from the start of the request. */
 };
 
 struct resp_parser
 {
-    char *buf; /* bytes [start, len) are not consumed yet */
+    char *buf; /* The bytes from start to len are not consumed yet. */
     size_t start, len, cap;
-    size_t pos;    /* next byte to look at, from start; all before it are understood */
-    size_t scan;   /* bytes from pos on that hold no line end; so a slow line costs one pass */
-    unsigned want; /* arguments still to come of the request at start, 0: none begun */
-    int64_t bulk;  /* length of the argument at pos, -1: its header has not been read */
+    size_t pos; /* The request is parsed up to this offset from start. */
+    /* This many bytes from pos on are known to have no line end, so a slow line is searched only
+     * once. */
+    size_t scan;
+    /* This many arguments of the request are still to come. It is 0 between requests. */
+    unsigned want;
+    int64_t bulk; /* This is the length of the argument at pos, or -1 before its header is read. */
     struct resp_arg *args;
     unsigned argc, args_cap;
-    bool skips;        /* the request is too big: its bytes are dropped as they come */
-    const char *error; /* set once, stays */
+    bool skips;        /* True while a request that is too big is dropped as it arrives. */
+    const char *error; /* This describes the first protocol error, and is never cleared. */
 };
 
 struct resp_request
 {
-    unsigned argc;               /* at least 1 */
-    const struct resp_arg *argv; /* valid until the next call with this parser */
+    unsigned argc;               /* A request has at least one word. */
+    const struct resp_arg *argv; /* The words are valid until the next call with this parser. */
 };
 
 void resp_init(struct resp_parser *p);
 void resp_free(struct resp_parser *p);
 
-/* Where the next bytes may be stored, at least one. The buffer grows with what has arrived, never
- * with what a length announces, and never beyond 2 * RESP_MAX_REQUEST. 0 or -ENOMEM. */
+/* Sets *@where and *@room to space for at least one more byte of input. Returns 0 or -ENOMEM. The
+ * buffer grows with what has arrived, never with what a length announces, and never beyond 2 *
+ * RESP_MAX_REQUEST. */
 int resp_reserve(struct resp_parser *p, char **where, size_t *room);
 
-/* @n bytes were stored there. */
+/* Tells the parser that @n bytes were stored in the space from resp_reserve(). */
 void resp_received(struct resp_parser *p, size_t n);
 
 enum resp_status {
-    RESP_ERROR = -1,  /* p->error says why; the connection must be closed */
-    RESP_MORE = 0,    /* nothing complete yet */
-    RESP_REQUEST = 1, /* @out is filled */
-    RESP_TOO_BIG = 2, /* a request was passed over; the next one may follow */
+    RESP_ERROR = -1,  /* p->error says why. The connection must be closed. */
+    RESP_MORE = 0,    /* No request is complete yet. */
+    RESP_REQUEST = 1, /* @out holds the next request. */
+    RESP_TOO_BIG = 2, /* A request was too big and was skipped. More may follow. */
     RESP_NOMEM = -2
 };
+
+/* Parses the next request into @out, and returns an enum resp_status. */
 int resp_next(struct resp_parser *p, struct resp_request *out);
 
-/* Bytes that have arrived and are not consumed. */
+/* Returns how many bytes have arrived and are not consumed. */
 size_t resp_pending(const struct resp_parser *p);
 
 /* ---- replies --------------------------------------------------------------------------------- */
 
+/* A growing buffer of replies. All zero is an empty one. */
 struct resp_out
 {
     char *data;
     size_t len, cap;
-    int failed; /* memory ran out: what is in data is cut, the connection must be closed */
-    bool fixed; /* data is the caller's, and nothing is allocated */
+    /* Nonzero once memory has run out. data is then incomplete, and the connection must be
+     * closed. */
+    int failed;
+    bool fixed; /* True if data belongs to the caller, and never grows. */
 };
 
 void resp_out_free(struct resp_out *o);
+
+/* Appends @len bytes as they are. */
 void resp_raw(struct resp_out *o, const void *data, size_t len);
-void resp_simple(struct resp_out *o, const char *text);   /* +text */
-void resp_error(struct resp_out *o, const char *fmt, ...) /* -text, line ends blanked */
-    __attribute__((format(printf, 2, 3)));
-void resp_integer(struct resp_out *o, int64_t value);             /* :value */
-void resp_bulk(struct resp_out *o, const void *data, size_t len); /* $len data */
-void resp_null(struct resp_out *o);                               /* $-1 */
-void resp_array(struct resp_out *o, size_t n);                    /* *n, n replies follow */
 
-void resp_string(struct resp_out *o, const char *text);   /* as a bulk string */
-void resp_print(struct resp_out *o, const char *fmt, ...) /* raw, up to 1 KiB */
-    __attribute__((format(printf, 2, 3)));
+/* Appends the simple string "+text". */
+void resp_simple(struct resp_out *o, const char *text);
 
-/* @len bytes for the caller to fill, raw or in a bulk string; or NULL. */
+/* Appends the error "-text", with control characters replaced by blanks. */
+void resp_error(struct resp_out *o, const char *fmt, ...) __attribute__((format(printf, 2, 3)));
+
+/* Appends the integer ":value". */
+void resp_integer(struct resp_out *o, int64_t value);
+
+/* Appends a bulk string. */
+void resp_bulk(struct resp_out *o, const void *data, size_t len);
+
+/* Appends RESP2's nil, "$-1". */
+void resp_null(struct resp_out *o);
+
+/* Appends the header of an array. The caller appends its @n elements. */
+void resp_array(struct resp_out *o, size_t n);
+
+/* Appends @text as a bulk string. */
+void resp_string(struct resp_out *o, const char *text);
+
+/* Appends up to 1 KiB of formatted text, without framing. */
+void resp_print(struct resp_out *o, const char *fmt, ...) __attribute__((format(printf, 2, 3)));
+
+/* These two append @len bytes for the caller to fill, unframed or as a bulk string. They return the
+ * bytes, or NULL. */
 char *resp_room(struct resp_out *o, size_t len);
 char *resp_bulk_room(struct resp_out *o, size_t len);
 
-/* Where RESP3 has types of its own. */
-void resp_nothing(struct resp_out *o, bool resp3, char type); /* in place of a '$' or a '*' */
-void resp_map(struct resp_out *o, bool resp3, size_t n); /* n names follow, each with a value */
-void resp_text(struct resp_out *o, bool resp3, struct resp_out *text); /* for people; frees it */
+/* Appends nil. In RESP2 that is "$-1" or "*-1", as @type says. */
+void resp_nothing(struct resp_out *o, bool resp3, char type);
 
-/* One of a map. */
+/* Appends the header of a map, which in RESP2 is an array. The caller appends @n fields. */
+void resp_map(struct resp_out *o, bool resp3, size_t n);
+
+/* Appends @text as a verbatim string, which in RESP2 is a bulk string, and frees @text. */
+void resp_text(struct resp_out *o, bool resp3, struct resp_out *text);
+
+/* These two append one field of a map. */
 void resp_field(struct resp_out *o, const char *name, const char *value);
 void resp_number_field(struct resp_out *o, const char *name, int64_t value);
 

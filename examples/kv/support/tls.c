@@ -1,10 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*     socket -> kv_tls_received() -> memory -> kv_tls_decrypt() -> the parser
+/* TLS for the client port.
+ *
+ *     socket -> kv_tls_received() -> memory -> kv_tls_decrypt() -> the parser
  *     socket <----------------------------- kv_tls_encrypt() <--- replies
  *
- * Receiving costs a copy, so the server decides when to spend the time for a handshake. Nothing is
- * kept of a session that has ended. */
+ * Receiving only copies bytes, so the server decides when to spend the time for a handshake.
+ * Sessions are not cached or resumed. */
 
 #include "tls.h"
 
@@ -23,7 +25,7 @@ const char *kv_tls_error(void)
 
 static SSL_CTX *new_context(const SSL_METHOD *method)
 {
-    static char no_passphrase[] = ""; /* or OpenSSL would wait for one at the terminal */
+    static char no_passphrase[] = ""; /* Without this, OpenSSL would prompt at the terminal. */
     ERR_clear_error();
     SSL_CTX *ctx = SSL_CTX_new(method);
     if (ctx != NULL) {
@@ -126,7 +128,7 @@ static void drain(SSL *ssl, struct resp_out *wire)
 void kv_tls_encrypt(SSL *ssl, struct resp_out *out, bool last)
 {
     struct resp_out wire = {.failed = out->failed};
-    /* Record by record: the memory between would stay as large as the largest reply. */
+    /* Encrypt one record at a time, or the memory BIO would stay as large as the largest reply. */
     for (size_t at = 0; at < out->len && !wire.failed; at += KV_TLS_RECORD) {
         size_t n = out->len - at < KV_TLS_RECORD ? out->len - at : KV_TLS_RECORD;
         wire.failed = !SSL_is_init_finished(ssl) || SSL_write(ssl, out->data + at, (int)n) <= 0;
@@ -135,7 +137,7 @@ void kv_tls_encrypt(SSL *ssl, struct resp_out *out, bool last)
     if (last && SSL_is_init_finished(ssl) && (SSL_get_shutdown(ssl) & SSL_SENT_SHUTDOWN) == 0) {
         (void)SSL_shutdown(ssl);
     }
-    ERR_clear_error(); /* the peers' connections share this thread's errors */
+    ERR_clear_error(); /* The peers' connections share this thread's error queue. */
     drain(ssl, &wire);
     resp_out_free(out);
     *out = wire;

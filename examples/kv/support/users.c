@@ -22,7 +22,8 @@
 #define LINE_CAP 1024
 #define FIELDS   6
 
-/* Without its end, and without the mark that some editors put in front. */
+/* Reads a line, without its line end and without a byte order mark. Returns NULL, or what is
+ * wrong. */
 static const char *read_line(FILE *file, char line[LINE_CAP])
 {
     size_t len = 0;
@@ -52,7 +53,8 @@ static const char *take_line(char *line, struct kv_users *users)
     struct kv_user user;
     uint64_t rounds = 0;
     const char *cr = strchr(line, '\r');
-    if (cr != NULL && cr[strspn(cr, " \t\r")] != '\0') { /* a comment would swallow what follows */
+    /* A comment would swallow the following lines. */
+    if (cr != NULL && cr[strspn(cr, " \t\r")] != '\0') {
         return "lines must end with LF or CRLF";
     }
     line[strcspn(line, "#")] = '\0';

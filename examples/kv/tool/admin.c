@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*     list at the leader -> the change -+- OK, ERR: done, refused
+/* Finds the leader and has it change the members.
+ *
+ *     list at the leader -> the change -+- OK, ERR: done, refused
  *             ^                         +- UNKNOWN, or no reply -> list: finished or undone
  *             +-------------------------+- BUSY, MOVED, CLUSTERDOWN
  *
@@ -42,7 +44,8 @@ static bool is_transient(const struct kv_conn *conn)
            kv_conn_reply_starts(conn, "BUSY");
 }
 
-/* A reply that the deadline has cut short says less than the one before it. */
+/* Remembers why the last try failed. After the deadline the earlier reason is kept, because a reply
+ * that was cut short says less. */
 static void note_error(struct kv_admin *e, const char *what)
 {
     char text[sizeof e->last_error];
@@ -52,7 +55,8 @@ static void note_error(struct kv_admin *e, const char *what)
     }
 }
 
-/* False: the time is up. */
+/* Notes the error and sleeps briefly. Returns false, after reporting a timeout, if the time is
+ * up. */
 static bool pause_before_retry(struct kv_admin *e, const char *last_error)
 {
     note_error(e, last_error);
@@ -106,7 +110,8 @@ int kv_admin_list(struct kv_admin *e, bool local)
 
 /* ---- changing -------------------------------------------------------------------------------- */
 
-/* EXIT_UNKNOWN is not explained yet. */
+/* Sends a change until a leader accepts or refuses it. Returns an exit code. The caller has to
+ * explain EXIT_UNKNOWN. */
 static int submit(struct kv_admin *e, const char *words)
 {
     struct kv_conn *conn = &e->conn;
@@ -115,7 +120,7 @@ static int submit(struct kv_admin *e, const char *words)
         if (code != 0) {
             return code;
         }
-        conn->deadline_ms += 1000; /* a reply that is a little late is better than none */
+        conn->deadline_ms += 1000; /* A reply that is a little late is better than none. */
         enum kv_reply reply = kv_conn_ask(conn, words);
         conn->deadline_ms -= 1000;
         if (reply == KV_REPLY_OK) {
@@ -132,7 +137,8 @@ static int submit(struct kv_admin *e, const char *words)
     return EXIT_TIMEOUT;
 }
 
-/* Until the roster is that of a leader with no change under way. */
+/* Fetches the list until it comes from a leader with no change under way. Returns false if that
+ * fails or times out. */
 static bool await_no_change(struct kv_admin *e)
 {
     try_next_node(e);

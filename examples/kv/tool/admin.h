@@ -4,8 +4,8 @@
 
 #include "connection.h"
 
-/* What the operator wants, carried to whichever node leads. The functions return an exit code, and
- * have explained any but 0 on standard error. */
+/* Lists and changes the members for rguard-kv member, at whichever node leads. The list and change
+ * functions return an exit code, and have explained any but 0 on standard error. */
 
 enum { EXIT_REFUSED = 2, EXIT_UNDONE = 3, EXIT_TIMEOUT = 4, EXIT_UNKNOWN = 5 };
 
@@ -14,20 +14,27 @@ enum { EXIT_REFUSED = 2, EXIT_UNDONE = 3, EXIT_TIMEOUT = 4, EXIT_UNKNOWN = 5 };
 struct kv_admin
 {
     struct kv_conn conn;
-    char nodes[KV_MAX_NODES][KV_ADDRESS_CAP]; /* client ports: given, listed or redirected to */
+    /* These are the known client addresses: from --at, from a member list, or from a
+     * redirection. */
+    char nodes[KV_MAX_NODES][KV_ADDRESS_CAP];
     unsigned n_nodes;
-    unsigned at;                           /* the one that is asked */
-    unsigned turn;                         /* the one that was last tried without a hint */
-    char last_error[KV_ADDRESS_CAP + 512]; /* the last one */
+    unsigned at;   /* The node with this index is being asked. */
+    unsigned turn; /* This counter picks the next node when no redirection names one. */
+    /* This is the last reason to retry, which is shown after a timeout. */
+    char last_error[KV_ADDRESS_CAP + 512];
     struct kv_member_list members;
 };
 
-/* Its place among the nodes; -1: no address, or too many. */
+/* Adds @address to the known nodes unless it is there, and returns its index. Returns -1 if it is
+ * malformed or the list is full. */
 int kv_admin_add_node(struct kv_admin *e, const char *address);
 
-/* Fills the roster: the leader's, or if @local that of the first node that answers. */
+/* Fetches the member list into e->members: from the leader, or with @local from the first node that
+ * answers. */
 int kv_admin_list(struct kv_admin *e, bool local);
 
+/* Has the leader make @change. If the leader is lost meanwhile, it finds out from the next one
+ * whether the change was made. */
 int kv_admin_change(struct kv_admin *e, const struct kv_change *change);
 
 #endif

@@ -15,7 +15,7 @@
 #include <unistd.h>
 #include <uv.h>
 
-#define SILENCE_MS 5000 /* then another node is tried */
+#define SILENCE_MS 5000 /* After so long without an answer, another node is tried. */
 
 uint64_t kv_now_ms(void)
 {
@@ -48,7 +48,7 @@ static bool await(const struct kv_conn *conn, short events)
     return poll(&fd, 1, left < SILENCE_MS ? (int)left : SILENCE_MS) == 1;
 }
 
-/* After a call on the BIO that did not succeed. */
+/* Returns whether a failed call on the BIO can be repeated, after waiting for the socket. */
 static bool may_repeat(const struct kv_conn *conn)
 {
     return BIO_should_retry(conn->bio) &&

@@ -6,23 +6,23 @@
 #include "examples/kv/support/tls.h"
 #include "examples/kv/support/users.h"
 
-/* The operator's connection to one node. Every call blocks, but not beyond the deadline. */
+/* The connection of rguard-kv member to one node. Every call blocks, but not beyond deadline_ms. */
 
 struct kv_conn
 {
-    SSL_CTX *tls;     /* NULL: plain text */
-    const char *user; /* NULL: no AUTH */
+    SSL_CTX *tls;     /* This is NULL for plain text. */
+    const char *user; /* If this is NULL, no AUTH is sent. */
     struct kv_password password;
     uint64_t deadline_ms;
-    BIO *bio;                      /* NULL: not connected */
-    char text[KV_MEMBER_LIST_CAP]; /* the last reply, or what has gone wrong */
+    BIO *bio;                      /* This is NULL while there is no connection. */
+    char text[KV_MEMBER_LIST_CAP]; /* This holds the last reply, or what has gone wrong. */
 };
 
 enum kv_reply {
     KV_REPLY_OK,
-    KV_REPLY_ERROR, /* the node's */
-    KV_REPLY_NONE,  /* the node is down, silent or has hung up */
-    KV_REPLY_FATAL  /* trying again will not help */
+    KV_REPLY_ERROR, /* The node has replied with an error. */
+    KV_REPLY_NONE,  /* The node is down or silent, or has hung up. */
+    KV_REPLY_FATAL  /* Trying again will not help. */
 };
 
 /* Connects, verifies that the certificate bears the host of @address, and logs in. */
@@ -31,14 +31,16 @@ enum kv_reply kv_conn_open(struct kv_conn *conn, const char *address);
 /* Sends MEMBER with @words, and waits for the reply. */
 enum kv_reply kv_conn_ask(struct kv_conn *conn, const char *words);
 
-/* The second half of that. */
+/* Waits for one reply, and stores it in conn->text. */
 enum kv_reply kv_conn_receive(struct kv_conn *conn);
 
-/* Does the text begin with @prefix? */
+/* Returns whether conn->text begins with @prefix. */
 bool kv_conn_reply_starts(const struct kv_conn *conn, const char *prefix);
 
+/* Closes the connection, if there is one. */
 void kv_conn_close(struct kv_conn *conn);
 
+/* Returns the monotonic clock in ms, on which deadline_ms is based. */
 uint64_t kv_now_ms(void);
 
 #endif

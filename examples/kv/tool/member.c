@@ -19,7 +19,7 @@ static const char usage[] =
     "Lists and changes the members of a cluster. Finds the leader, and waits while it is busy.\n"
     "\n"
     "  list [--json] [--local]  --local: what the node itself knows, also without a leader\n"
-    "  add ID HOST:PORT      a standby, at its raft address\n"
+    "  add ID HOST:PORT      adds a standby (non-voter) at its raft address\n"
     "  promote ID            gives a standby a vote, when it has caught up\n"
     "  demote ID             makes a voter a standby\n"
     "  remove ID\n"
@@ -55,7 +55,7 @@ struct arguments
     struct kv_change change;
 };
 
-/* ---- the command line: -1 to go on, or the exit code ----------------------------------------- */
+/* ---- the command line: these return -1 to go on, or an exit code ----------------------------- */
 
 static int parse_command(char **words, unsigned n, struct arguments *w)
 {

@@ -2,7 +2,7 @@
 #ifndef KV_TOOLS_H
 #define KV_TOOLS_H
 
-/* The subcommands. @argv[0] is their name; they return the exit code. */
+/* The subcommands of rguard-kv. Each gets its own name as @argv[0], and returns the exit code. */
 
 int kv_tool_keygen(int argc, char **argv);
 int kv_tool_user(int argc, char **argv);
