@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* RGUARD_TEST_ONLY=name makes a test program run only the test function of that name. */
+/* RGUARD_TEST_ONLY=name makes a test program run only the tests whose names begin so. A
+ * function that runs once for each back end has a test for each. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -15,7 +16,7 @@ __attribute__((constructor)) static void pick_one_test(void)
     static char name[128];
     const char *only = getenv("RGUARD_TEST_ONLY");
     if (only != NULL && only[0] != '\0') {
-        (void)snprintf(name, sizeof name, "%s", only);
+        (void)snprintf(name, sizeof name, "%s*", only);
         cmocka_set_test_filter(name);
     }
     (void)unsetenv("RGUARD_TEST_ONLY");
