@@ -49,12 +49,26 @@ static void zero_the_end(const struct fixture *f)
     zero(f->dir, FIRST_SEGMENT, FIRST_LOST_AT, 16 * WAL_BLOCK);
 }
 
-/* ---- three ways to lose the end; each returns the verdict ---- */
+/* ---- ways to lose the end; each returns the verdict ---- */
 
 static int zeroed(struct fixture *f)
 {
     ten_records_and_a_mark(f);
     zero_the_end(f);
+    return (int)verify(f).verdict;
+}
+
+/* A node that waits for its repair runs its event loop, and may store a later term. */
+static int zeroed_and_voted(struct fixture *f)
+{
+    struct rguard_wal_options o = small(f);
+    o.open_damaged = true;
+    ten_records_and_a_mark(f);
+    zero_the_end(f);
+    rguard_wal *w = must_open(f, &o);
+    (void)rguard_wal_process(w);
+    assert_int_equal(rguard_wal_meta_set(w, 2, 0), 0);
+    assert_int_equal(rguard_wal_close(w), 0);
     return (int)verify(f).verdict;
 }
 
@@ -99,6 +113,12 @@ static void is_found(struct fixture *f, int (*lose)(struct fixture *), const cha
 static void a_zeroed_end_is_damage(void **state)
 {
     is_found(*state, zeroed, "high_water", 5, "ends below an address that was acknowledged");
+}
+
+static void a_new_term_does_not_hide_a_lost_end(void **state)
+{
+    is_found(*state, zeroed_and_voted, "keep_evidence", 5,
+             "ends below an address that was acknowledged");
 }
 
 static void a_missing_segment_is_damage_from_its_first_record_on(void **state)
@@ -270,6 +290,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         EACH(a_zeroed_end_is_damage),
+        EACH(a_new_term_does_not_hide_a_lost_end),
         EACH(a_missing_segment_is_damage_from_its_first_record_on),
         T(a_short_segment_is_damage),
         T(a_peer_refills_a_short_segment),

@@ -177,7 +177,8 @@ static void acknowledge(rguard_wal *w)
             w->delivering--;
         }
     }
-    if (w->delivering == 0) {
+    /* In a damaged log acked_lsn lies beyond the end, and is the evidence that records are lost. */
+    if (w->delivering == 0 && (!w->damaged || RGUARD_TEST_OFF("keep_evidence"))) {
         w->acked_lsn = w->completed_lsn;
     }
 }
