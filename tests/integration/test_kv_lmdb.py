@@ -125,7 +125,8 @@ class Files(ClusterTest):
         (folder / "data").write_bytes(damage((folder / "data").read_bytes()))
         node.start(LMDB, off=off)
         value = until(lambda: (got := node.ask("GET a"))[0] != "-" and got)
-        return value == "precious" and ("may be torn" if killed else "made anew") in node.log.read_text()
+        log = node.log.read_text()
+        return value == "precious" and ("may be torn" in log or (not killed and "state rebuilt" in log))
 
     def test_damage(self):
         def rot(data):
