@@ -349,7 +349,9 @@ static enum rguard_verdict diverged_at(struct rguard_peers *ps, uint64_t digest)
 }
 
 /* A voter that lags cannot break a tie at the entry in question, and answers with its newest digest
- * instead. If this replica had another digest at that earlier entry, the comparison moves there. */
+ * instead. If this replica had another digest at that earlier entry, the comparison moves there.
+ * Other voters may have forgotten that entry, so the later comparisons become due again. Each move
+ * goes to a higher index than the one before, so the two cannot alternate for ever. */
 static void move_to_lagging_voter(struct rguard_peers *ps, struct rguard_digest_reply heard)
 {
     struct rguard_agreement *a = &ps->agreement;
@@ -358,8 +360,10 @@ static void move_to_lagging_voter(struct rguard_peers *ps, struct rguard_digest_
     for (unsigned i = 0; i < a->n_heard; i++) {
         disputed = disputed || (a->heard[i].known && a->heard[i].digest != a->digest);
     }
-    if (heard.index < a->index && heard.known && own != NULL && own->digest != heard.digest &&
-        disputed && (a->tie != 0 || is_old(ps)) && !RGUARD_TEST_OFF("lagging_voter")) {
+    if (heard.index < a->index && heard.index > a->moved_to && heard.known && own != NULL &&
+        own->digest != heard.digest && disputed && (a->tie != 0 || is_old(ps)) &&
+        ps->node->recovery_state == RGUARD_LADDER_SERVING && !RGUARD_TEST_OFF("lagging_voter")) {
+        a->last = a->moved_to = heard.index;
         a->index = 0;
         open_comparison(ps, *own);
         query_once(ps, heard.index);

@@ -239,8 +239,9 @@ struct rguard_agreement
     uint64_t began_ms; /* The latest comparison began at this time. */
     struct rguard_digest_reply heard[RGUARD_CHANNEL_MAX_PEERS]; /* These voters have replied. */
     unsigned n_heard;
-    uint64_t tie;     /* No digest had a majority at this index; 0 if one has had since. */
-    bool undecidable; /* Every voter has taken part in the tie, so waiting cannot break it. */
+    uint64_t moved_to; /* A comparison was last moved back to this index, for a voter that lags. */
+    uint64_t tie;      /* No digest had a majority at this index; 0 if one has had since. */
+    bool undecidable;  /* Every voter has taken part in the tie, so waiting cannot break it. */
     /* These count the comparisons in which this replica agreed, diverged, or found a tie. */
     uint64_t agreed, lost, ties;
     /* This was the applied index at the last tick, and the time since which it has not moved. */

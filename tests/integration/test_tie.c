@@ -127,13 +127,20 @@ static int finish(void **state)
 
 /* ---- a member returns ------------------------------------------------------------------------ */
 
+static bool wrong_one_knows(struct cluster *all)
+{
+    return all->nodes[wrong].rep->peers.agreement.lost > 0;
+}
+
+/* Once the tie is decided, a confirmed snapshot may bring the member the rest of the way. */
 static void test_the_returning_member_decides_from_the_log(void **state)
 {
     (void)state;
     long_tie("", 0);
     up(away);
-    require_decided();
+    assert_true(cluster_until(&c, wrong_one_knows, PATIENCE_MS));
     assert_int_equal(c.nodes[away].engine.restored, 0);
+    require_decided();
 
     write_snapshots(3); /* What was retained goes. */
     for (unsigned i = 0; i < 3; i++) {
