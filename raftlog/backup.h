@@ -21,10 +21,11 @@ struct rguard_backup_info
      * they name the new cluster and member. */
     uint64_t cluster, node;
     uint64_t taken_at; /* The backup was taken at this time, in seconds since 1970. */
-    /* The backup holds a snapshot of the state at this index and term. All three are 0 if it has
-     * none. */
+    /* The backup holds a snapshot of the state at this index and term, whose data has this many
+     * bytes. All three are 0 if it has no snapshot. */
     uint64_t snapshot_index, snapshot_term, snapshot_bytes;
-    /* The backup holds the entries after the snapshot, up to this index and term. */
+    /* The backup holds the entries after the snapshot, up to and including the one of this index
+     * and term. */
     uint64_t last_index, last_term;
 };
 
@@ -32,7 +33,8 @@ struct rguard_backup_info
  * The file gets its name once it is durable and has been read back. The node is not held up. The
  * call needs a descriptor for each log segment, and memory for four segments. It returns 0, or:
  *   -EEXIST           @file exists
- *   RGUARD_EREFUSED   the node is a recovering member (a "learner"), or has no entries
+ *   RGUARD_EREFUSED   the node has no entries, or has lost data and not yet got it back
+ *                     (a recovering member, shown as "learner")
  *   an error of rguard_wal_open(), if the directory is damaged */
 RGUARD_API int rguard_backup_save(const char *dir, const char *file,
                                   struct rguard_backup_info *info, char *errmsg, size_t errmsg_cap);

@@ -35,15 +35,16 @@ struct rguard_host_options
     const char *key_file;
     const char *cert_file, *cert_key_file, *ca_file;
 
-    /* A group takes a snapshot when its log has grown by this many bytes plus half the size of
-     * its state. That log is also held in memory. 0 means 256 KiB. */
+    /* A group takes a snapshot when its log has grown, since the last one, by this many bytes plus
+     * half the size of its state. That part of the log is also held in memory. 0 means 256 KiB. */
     size_t group_log_bytes;
-    /* This callback gets the log lines that concern no single group. */
+    /* This callback gets the log messages that concern no single group. */
     void (*log)(void *user, int level, const char *line);
     void *log_user;
 
-    /* If this is true, one watchdog process covers all groups and hands them over when the loop
-     * stalls. */
+    /* If @watch is true, one watchdog process covers all groups. When the host's loop stalls for
+     * @stall_ms, it tells the other hosts, so that the groups led here elect new leaders at
+     * once. */
     bool watch;
     unsigned stall_ms;
 };
@@ -71,19 +72,22 @@ RGUARD_API int rguard_host_delete_group(rguard_host *host, uint64_t group);
 struct rguard_host_info
 {
     size_t size; /* The caller sets this to sizeof(struct rguard_host_info). */
-    /* These count the open groups, and those among them that are quiesced ("resting"): the
-     * host's heartbeat stands in for theirs. */
+    /* These count the open groups, and those among them that are quiesced ("resting"). Such a group
+     * is idle and sends no heartbeats; the one between the hosts stands in for them. */
     uint64_t groups, resting;
     uint64_t hosts_connected; /* This many other hosts are connected. */
     /* These count the durable writes to the shared log since the open, and their bytes. */
     uint64_t log_syncs, log_bytes;
-    /* This counts the handover datagrams that were malformed, forged or out of date. */
+    /* This counts the received handover messages (datagrams in which another host says that it is
+     * failing) that were ignored as malformed, forged or out of date. */
     uint64_t notices_ignored;
-    /* This counts the stalls of the loop for which the watchdog has handed over. */
+    /* This counts the stalls of the host's loop during which the watchdog has told the other hosts
+     * to take over the leadership of its groups. */
     uint64_t stalls;
 };
 
-/* Fills as much of @info as @info->size says. Returns -EINVAL if that is too small to be a size. */
+/* Fills the first @info->size bytes of @info. Returns -EINVAL if @info->size is less than
+ * sizeof(size_t). */
 RGUARD_API int rguard_host_info(const rguard_host *host, struct rguard_host_info *info);
 
 #ifdef __cplusplus

@@ -73,8 +73,8 @@ struct raft_buffer rguard__log_swap_last(struct raft *r, const struct raft_entry
 
 /* ---- the loop stalls after a snapshot -------------------------------------------------------- */
 
-/* For each entry with a batch that libraft drops, it searches the whole log for others of that
- * batch. */
+/* Whenever libraft drops an entry that points to a shared allocation (its `batch`), it searches the
+ * whole log for other entries in that allocation. */
 void rguard__log_unbatch(struct raft *r)
 {
     struct raft_log *l = RGUARD_RAFT_LOG(r);
@@ -169,7 +169,7 @@ void rguard__await_snapshot(struct rguard_libraft *lr, uint64_t peer, raft_index
     }
 }
 
-/* Otherwise the leader would never resend what the peer once had. */
+/* Without this reset the leader would never resend the entries that the peer once had. */
 void rguard__forget_progress(struct rguard_libraft *lr, uint64_t peer)
 {
     struct raft_progress *p = rguard__peer(lr->raft, peer);

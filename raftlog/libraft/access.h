@@ -74,7 +74,7 @@ static inline const struct raft_configuration *rguard__members(const struct raft
     return &r->configuration;
 }
 
-/* Returns the index of the last entry that was dropped from memory. */
+/* Returns the index just before the first entry that libraft has in memory. */
 static inline raft_index rguard__log_offset(const struct raft *r)
 {
     return RGUARD_RAFT_LOG(r)->offset;
@@ -123,7 +123,7 @@ struct rguard_progress
 {
     raft_index has;      /* This is Raft's matchIndex. */
     raft_index snapshot; /* The snapshot being sent ends at this index; 0 if none. */
-    bool answers;        /* True if the peer has answered since the last election timeout. */
+    bool answers;        /* True if the peer has answered within about the last election timeout. */
     raft_index next;     /* This is Raft's nextIndex. */
 };
 

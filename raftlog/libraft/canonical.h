@@ -7,7 +7,8 @@
 #include <raft.h>
 
 /* These locate fields of a struct raft: the pending membership change, a candidate's vote from
- * voter @i, the request that stores a snapshot, the snapshot being taken, and the two settings. */
+ * voter @i, the request that stores a snapshot, the snapshot being taken, and the settings for the
+ * snapshot threshold and the trailing entries. */
 #define RGUARD_RAFT_CHANGE(r)    ((r)->leader_state.change)
 #define RGUARD_RAFT_VOTE(r, i)   ((r)->candidate_state.votes[i])
 #define RGUARD_RAFT_PUT(r)       ((r)->snapshot.put)

@@ -56,7 +56,7 @@ void rguard__hold_success(struct rguard_libraft *lr, struct raft_message *m)
     RGUARD_ASSERT(m->type == RAFT_IO_APPEND_ENTRIES_RESULT);
     if (must_hold(lr, m)) {
         hold(lr, m);
-        m->append_entries_result.last_log_index = 0; /* It now only counts as contact. */
+        m->append_entries_result.last_log_index = 0; /* It now shows only that the peer lives. */
     }
 }
 
@@ -140,7 +140,7 @@ void rguard__clamp_success(const struct rguard_libraft *lr, struct raft_append_e
     }
 }
 
-/* ---- D40: a follower applies what a dead leader left behind ---------------------------------- */
+/* ---- D40: a follower applies a dead leader's uncommitted entries ----------------------------- */
 
 /* Figure 3.1 says commitIndex = min(leaderCommit, index of last new entry). libraft 0.15 uses
  * its last stored index instead. That is right only for a message that reaches the end of the

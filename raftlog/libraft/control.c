@@ -74,8 +74,9 @@ int rguard__barrier(struct raft *r, struct rguard_barrier *b)
     return rv;
 }
 
-/* The workarounds for D11 and D20 wait for this entry. It also commits entries of older terms
- * without new traffic. */
+/* A new leader counts no acknowledgements until this no-op entry is durable (D11), and changes no
+ * members until it is committed (D20). The entry also commits those of older terms without new
+ * traffic. */
 int rguard__libraft_lead(struct rguard_libraft *lr, bool has_space)
 {
     lr->n_held = 0;
@@ -95,7 +96,8 @@ int rguard__libraft_lead(struct rguard_libraft *lr, bool has_space)
 }
 
 /* raft_apply() would send one AppendEntries for each entry. So the peers, and any pending
- * promotion, are hidden during the call; the batch is sent later. */
+ * promotion, are hidden during the call; rguard__libraft_send_all() later sends the entries
+ * together. */
 int rguard__libraft_propose(struct rguard_libraft *lr, struct raft_apply *req,
                             const struct raft_buffer *buf, raft_apply_cb cb)
 {
@@ -233,7 +235,8 @@ int rguard__configure(struct rguard_libraft *lr, const struct raft_configuration
         raft_free(progress);
         return RAFT_NOMEM;
     }
-    /* The caller has checked the change without counting on recovering members. */
+    /* The block on changes is lifted, because the caller has checked that this one is safe without
+     * the members that are recovering lost data. */
     rguard__allow_changes(lr);
     swap(r, &conf, &progress);
     int rv = append_configuration(r, req, cb);

@@ -147,9 +147,9 @@ void rguard__left_out_tick(struct rguard_libraft *lr)
     rguard__end_pose(r, own);
 }
 
-/* Sets the posing server's own vote so that it wins with a majority of the real @voters. If they
- * are odd in number, the pose has raised the majority by one, and its own vote makes up for
- * that. */
+/* A candidate that is no voter is shown to libraft as one more voter. This sets its own vote so
+ * that it wins with exactly a majority of the real @voters. If they are odd in number, the extra
+ * voter has raised the majority by one, and its own vote makes up for that. */
 static void even_out_own_vote(struct raft *r, unsigned voters)
 {
     RGUARD_TEST_ASSERT(rguard__conf_votes(&r->configuration, r->id));

@@ -32,7 +32,8 @@ struct rguard_restart rguard__libraft_incoming(struct rguard_libraft *lr, struct
                 match_blindly(lr->raft, &m->append_entries);
             }
             if (m->append_entries.term >= lr->raft->current_term) {
-                /* Otherwise a truncation would roll back a configuration that does not exist. */
+                /* Changes are blocked by a made-up uncommitted configuration. It is withdrawn here,
+                 * or a truncation would try to revert it. */
                 rguard__allow_changes(lr);
             }
             rguard__clamp_commit(lr, &m->append_entries);

@@ -4,7 +4,7 @@
  * differ.
  *
  * replica/ calls five hooks (hooks.c): before a message is received, to receive it, before one
- * is sent, at a tick, and after a loop step. The workarounds behind them are sorted by what a
+ * is sent, at a tick, and after a loop step. The workarounds that they run are sorted by what a
  * user would see without them:
  *
  *     commit.c      an acknowledged write is lost, or none is acknowledged
@@ -23,9 +23,9 @@
 /* An install tracks one InstallSnapshot that this leader is sending to a peer. */
 struct rguard_install
 {
-    uint64_t peer;    /* This is 0 if the slot is free. */
-    uint64_t sent_ms; /* The last byte left at this time. */
-    bool queued;      /* True until all of the snapshot has left. */
+    uint64_t peer;    /* This peer is being sent the snapshot; 0 if the slot is free. */
+    uint64_t sent_ms; /* The snapshot's last byte was sent at this time. */
+    bool queued;      /* True until all of the snapshot has been sent. */
 };
 
 /* A barrier is a no-op entry. @busy is true until libraft has called back for it. */
@@ -47,13 +47,15 @@ struct rguard_libraft
     struct rguard_adapter adapter;
 
     uint64_t leader_heard_ms; /* This follower last heard from a current leader at this time. */
-    /* The log is known to match that of the leader of this term up to this index (D13). */
+    /* This follower's log is known to match that of the leader of @matched_term up to
+     * @matched_index, so it acknowledges no more than that (libraft defect D13). */
     uint64_t matched_term, matched_index;
     /* This is the highest commit index that a leader has named. The log may not reach it yet. */
     uint64_t committed;
 
-    /* This is the leader's first entry in its term. Until it is durable, each peer's latest
-     * successful AppendEntries result waits in @held (D11). */
+    /* This is the no-op entry with which this leader began its term, and its index. Until it is
+     * durable, each peer's latest successful AppendEntries result waits in @held, so that no entry
+     * of an older term is committed by counting replicas (libraft defect D11). */
     struct rguard_barrier term_barrier;
     uint64_t barrier_index;
     struct raft_message held[RGUARD_CHANNEL_MAX_PEERS];
@@ -61,18 +63,18 @@ struct rguard_libraft
     unsigned n_held;
 
     /* libraft is told that this index is an uncommitted configuration, so that it refuses
-     * membership changes (D20). 0 if it is told nothing. */
+     * membership changes (libraft defect D20). 0 if it is told nothing. */
     uint64_t change_gate;
-    /* True if this recovering member is the only voter, and was made a non-voter while
-     * raft_start() runs. */
+    /* True while raft_start() runs, if this node has lost data and its configuration names it as
+     * the only voter. It is made a non-voter for that time, or it would become leader at once. */
     bool lone_recovering;
 
     /* This is the configuration in the snapshot that the log follows, or empty if that is
      * unknown. */
     struct raft_configuration base_conf;
     uint64_t base_conf_index;
-    /* True while rguard__snapshot_now() begins a snapshot whose configuration it has chosen
-     * itself. */
+    /* True while rguard__snapshot_now() begins a snapshot. That call picks the last applied
+     * configuration itself, so an uncommitted one need not block the snapshot. */
     bool describes;
     struct rguard_install installs[RGUARD_CHANNEL_MAX_PEERS];
 };
@@ -87,11 +89,12 @@ struct rguard_restart
 
 /* ---- hooks.c --------------------------------------------------------------------------------- */
 
-/* Tells whether the received message @m must be dropped for now (D27). The leader sends it
+/* Tells whether the received message @m must be dropped for now, because it brings back a truncated
+ * entry whose old copy is still being written or sent (libraft defect D27). The leader sends it
  * again. */
 bool rguard__libraft_must_wait(struct rguard_libraft *lr, const struct raft_message *m);
 /* Corrects message @m before libraft receives it, and says whether a restart is needed instead.
- * @from_recovering is true if the sender is a recovering member. */
+ * @from_recovering is true if the sender has lost data and not yet got it back. */
 struct rguard_restart rguard__libraft_incoming(struct rguard_libraft *lr, struct raft_message *m,
                                                bool from_recovering);
 /* Passes message @m to libraft. */
@@ -100,8 +103,9 @@ void rguard__libraft_receive(struct rguard_libraft *lr, struct raft_message *m);
 void rguard__libraft_outgoing(struct rguard_libraft *lr, struct raft_message *m);
 /* Gives libraft a tick. @storing is true while appends are on their way to the disk. */
 void rguard__libraft_tick(struct rguard_libraft *lr, bool storing);
-/* Finishes a loop step: allows or blocks membership changes, and delivers held results.
- * @a_voter_recovers is true while some voter is a recovering member. */
+/* Finishes a loop step: allows or blocks membership changes, and gives libraft the AppendEntries
+ * results that were held back until the leader's no-op entry was durable. @a_voter_recovers is true
+ * while some voter has lost data and not yet got it back. */
 void rguard__libraft_after_step(struct rguard_libraft *lr, bool a_voter_recovers);
 
 /* ---- version.c, and the version's adapter.c -------------------------------------------------- */
@@ -123,8 +127,8 @@ void rguard__libraft_starting(struct rguard_libraft *lr, raft_io_tick_cb tick,
 /* Call this after raft_start(). Returns true if this node is the only voter, and the tick that
  * elects it is due now. */
 bool rguard__libraft_started(struct rguard_libraft *lr);
-/* Appends a newly elected leader's no-op entry, unless the disk has no @has_space for it. Returns 0
- * or a libraft error. */
+/* Appends a newly elected leader's no-op entry, unless @has_space is false because the disk is
+ * full. Returns 0 or a libraft error. */
 int rguard__libraft_lead(struct rguard_libraft *lr, bool has_space);
 /* Appends a command like raft_apply(), but leaves the sending to rguard__libraft_send_all(). */
 int rguard__libraft_propose(struct rguard_libraft *lr, struct raft_apply *req,
@@ -146,7 +150,7 @@ void rguard__campaign_if_alone(struct raft *r);
 
 /* Drops the oldest entry from memory. Returns false if it cannot be dropped yet. */
 bool rguard__log_drop_first(struct raft *r);
-/* Replaces the data of the barrier that was just appended by @buf, and returns its old data.
+/* Replaces the data of the no-op entry that was just appended by @buf, and returns its old data.
  * @copy is the entry as libraft has passed it to raft_io. */
 struct raft_buffer rguard__log_swap_last(struct raft *r, const struct raft_entry *copy,
                                          struct raft_buffer buf);
@@ -162,13 +166,14 @@ void rguard__forget_progress(struct rguard_libraft *lr, uint64_t peer);
  * can have become leader. */
 bool rguard__leads_alone(const struct rguard_libraft *lr);
 /* Tells whether @entries, which libraft wants to append, would leave the cluster without a voter
- * (D41). If so, it drops libraft's request, and the caller must refuse the append. */
+ * (libraft defect D41). If so, it drops libraft's request, and the caller must refuse the
+ * append. */
 bool rguard__leaves_no_voter(struct rguard_libraft *lr, const struct raft_entry *entries,
                              unsigned n);
 /* Call this when libraft has truncated its log from @index. It asks for a restart if that has
- * removed the configuration in force (D15). */
+ * removed the configuration in force (libraft defect D15). */
 struct rguard_restart rguard__libraft_truncated(const struct raft *r, raft_index index);
-/* Tells whether a snapshot taken now would hold a committed configuration (D24). */
+/* Tells whether a snapshot taken now would hold a committed configuration (libraft defect D24). */
 bool rguard__may_snapshot(const struct rguard_libraft *lr);
 
 /* ---- control.c: membership changes ----------------------------------------------------------- */
@@ -176,8 +181,8 @@ bool rguard__may_snapshot(const struct rguard_libraft *lr);
 /* Tells whether no membership change is under way. A leader knows that only once it has applied
  * an entry of its own term. */
 bool rguard__members_committed(const struct rguard_libraft *lr);
-/* Makes the leader append configuration @next, which must have a voter and differ from the
- * present one in at most one. Call it only if rguard__members_committed() is true, and not from
+/* Makes the leader append configuration @next, which must have a voter and differ from the present
+ * one in at most one voter. Call it only if rguard__members_committed() is true, and not from
  * inside libraft. Returns 0 or a libraft error. */
 int rguard__configure(struct rguard_libraft *lr, const struct raft_configuration *next,
                       struct raft_change *req, raft_change_cb cb);
@@ -192,10 +197,11 @@ void rguard__snapshot_now(struct rguard_libraft *lr);
 /* Tells whether libraft would replace its log by the leader's snapshot @s, once it is storing no
  * other. If not, the snapshot's data need not be fetched. */
 bool rguard__lacks_snapshot(const struct raft *r, const struct raft_install_snapshot *s);
-/* Notes that a snapshot starts on its way to @peer. Returns NULL if the previous one has not
- * left yet, or no slot is free. */
+/* Notes that this leader begins to send a snapshot to @peer, and returns the slot that tracks it.
+ * Returns NULL if the previous one is still being sent, or no slot is free. */
 struct rguard_install *rguard__install_begin(struct rguard_libraft *lr, uint64_t peer);
-/* Notes that the snapshot of @i has left or, if @status is not 0, could not be sent. */
+/* Notes that the snapshot tracked by @i has been sent in full or, if @status is not 0, could not be
+ * sent. */
 void rguard__install_sent(struct rguard_libraft *lr, struct rguard_install *i, int status);
 
 /* ---- access.c: configurations ---------------------------------------------------------------- */

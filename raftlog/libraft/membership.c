@@ -72,8 +72,8 @@ struct rguard_restart rguard__libraft_truncated(const struct raft *r, raft_index
 
 /* A new leader may change the configuration before it has committed anything in its term. A
  * majority of its configuration then need not overlap with a majority of one that another leader
- * left behind. That allows two leaders in a term, and the loss of committed entries. So until
- * the no-op entry is committed, libraft is told that a change is under way, and refuses another
+ * has appended. That allows two leaders in a term, and the loss of committed entries. So until the
+ * no-op entry is committed, libraft is told that a change is under way, and refuses another
  * (RAFT_CANTCHANGE). */
 
 /* Changes are also held while a voter is a recovering member. One voter less could leave a

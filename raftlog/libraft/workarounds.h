@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The workarounds, for hooks.c, control.c and the adapters. The defect behind each is explained
+/* The workarounds, for hooks.c, control.c and the adapters. The defect that each mends is explained
  * where the function is defined.
  *
  * @source Ongaro 2014, sections 3.6.2, 4.2.3; Ongaro 2015, bug in single-server membership
@@ -29,70 +29,86 @@ struct raft_progress *rguard__peer(const struct raft *r, raft_id peer);
 
 /* ---- commit.c -------------------------------------------------------------------------------- */
 
-/* Holds back the successful result @m while the leader's no-op entry is not durable (D11). @m
- * then acknowledges nothing. */
+/* Saves a copy of the successful AppendEntries result @m while the leader's no-op entry is not
+ * durable, and changes @m to acknowledge nothing. Otherwise libraft would commit entries of older
+ * terms by counting replicas (libraft defect D11). */
 void rguard__hold_success(struct rguard_libraft *lr, struct raft_message *m);
-/* Delivers the held results once the leader's no-op entry is durable (D11). */
+/* Gives libraft the AppendEntries results that rguard__hold_success() has saved, once the leader's
+ * no-op entry is durable (libraft defect D11). */
 void rguard__release_successes(struct rguard_libraft *lr);
-/* Notes when the leader was heard, and how far its message @m proves that the logs match (D13). */
+/* Notes when the leader was heard, and how far its message @m proves that the logs match (libraft
+ * defect D13). */
 void rguard__note_leader_message(struct rguard_libraft *lr, const struct raft_message *m);
-/* Lowers this follower's result @a to the index that is known to match the leader's log (D13). */
+/* Lowers this follower's AppendEntries result @a to the index that is known to match the leader's
+ * log (libraft defect D13). */
 void rguard__clamp_success(const struct rguard_libraft *lr, struct raft_append_entries_result *a);
-/* Lowers leaderCommit in @a to the index of the message's last entry (D40). */
+/* Lowers leaderCommit in @a to the index of the message's last entry (libraft defect D40). */
 void rguard__clamp_commit(struct rguard_libraft *lr, struct raft_append_entries *a);
-/* Advances the commit index if result @m completes a majority for an entry before the last
- * stored one (D30). */
+/* Advances the commit index if the AppendEntries result @m completes a majority for an entry before
+ * the last stored one (libraft defect D30). */
 void rguard__commit_acknowledged(struct raft *r, const struct raft_message *m);
 
 /* ---- elections.c ----------------------------------------------------------------------------- */
 
-/* Lets vote request @v override the known leader, if that has been silent for an election
- * timeout (D8). */
+/* Marks vote request @v so that this follower may grant it although it knows a leader, if that
+ * leader has been silent for an election timeout (libraft defect D8). */
 void rguard__allow_disruption(const struct rguard_libraft *lr, struct raft_request_vote *v);
-/* Gives the only voter a new term if this tick will make it leader (D16). Returns false if the
- * tick must be skipped. */
+/* Gives the only voter a new term if this tick will make it leader (libraft defect D16). Returns
+ * false if the tick must be skipped. */
 bool rguard__lone_tick(struct rguard_libraft *lr);
-/* Gives a follower that is the only voter a new term and its own vote (D16). */
+/* Gives a follower that is the only voter a new term and its own vote (libraft defect D16). */
 void rguard__lone_candidate(struct rguard_libraft *lr);
-/* Lets a server stand for election whose removal may not be committed (D17). */
+/* Lets this server stand for election although its newest configuration takes its vote away, as
+ * long as that configuration may be uncommitted (libraft defect D17). */
 void rguard__left_out_tick(struct rguard_libraft *lr);
-/* Passes vote result @m, or a tick if @m is NULL, to a candidate that may be no voter (D17). */
+/* Passes vote result @m, or a tick if @m is NULL, to libraft. If this node is a candidate but no
+ * voter in its own configuration, libraft is shown one in which it votes (libraft defect D17). */
 void rguard__candidate_step(struct rguard_libraft *lr, struct raft_message *m);
-/* Puts this node's term into refusal @v, if that is the higher one (D18). */
+/* Puts this node's term into the refused vote @v, if it is higher than the term there (libraft
+ * defect D18). */
 void rguard__tell_own_term(const struct raft *r, struct raft_request_vote_result *v);
 /* Changes this server's role in libraft's configuration in memory, without an entry. */
 void rguard__set_own_role(struct raft *r, int role);
-/* Ends this server's pose as a voter, and restores its real configuration @own. */
+/* Restores the real configuration @own, after libraft was briefly shown a copy in which this server
+ * is a voter. */
 void rguard__end_pose(struct raft *r, struct raft_configuration own);
-/* Lets a non-voter pose as a voter while it handles vote request @m (D22). If it returns true,
- * call rguard__end_pose() afterwards. */
+/* If @m is a vote request and this server is no voter, shows libraft a configuration in which it is
+ * one, so that it answers (libraft defect D22). If it returns true, call rguard__end_pose() once @m
+ * is handled. */
 bool rguard__lend_vote(struct raft *r, const struct raft_message *m);
-/* Makes a candidate whose election has timed out begin the next with a pre-vote (D28). */
+/* Makes a candidate whose election has timed out begin the next with a pre-vote (libraft defect
+ * D28). */
 void rguard__begin_with_pre_vote(struct rguard_libraft *lr);
 
 /* ---- membership.c ---------------------------------------------------------------------------- */
 
-/* Asks for a restart if @a would truncate a configuration that libraft cannot roll back (D15). */
+/* Asks for a restart of the process if the AppendEntries @a would truncate a configuration that
+ * libraft cannot roll back (libraft defect D15). */
 struct rguard_restart rguard__check_truncation(const struct raft *r,
                                                const struct raft_append_entries *a);
-/* Makes libraft refuse membership changes until @index is committed (D20). */
+/* Makes libraft refuse membership changes until @index is committed (libraft defect D20). */
 void rguard__hold_changes(struct rguard_libraft *lr, raft_index index);
 /* Undoes rguard__hold_changes(). */
 void rguard__allow_changes(struct rguard_libraft *lr);
-/* Lowers result @a of the recovering non-voter @peer, so that libraft does not promote it yet. */
+/* If @peer, which has lost data and is still recovering it, is no voter, lowers its AppendEntries
+ * result @a so that libraft does not promote it yet. */
 void rguard__not_caught_up(struct rguard_libraft *lr, struct raft_append_entries_result *a,
                            uint64_t peer);
-/* Clears libraft's index of an uncommitted configuration, if that is stale (D25). */
+/* Clears libraft's index of an uncommitted configuration, if that is stale (libraft defect D25). */
 void rguard__forget_applied_change(struct raft *r);
 
 /* ---- snapshot.c ------------------------------------------------------------------------------ */
 
-/* Cuts off the part of @a that this follower's snapshot covers and its log has dropped (D19). */
+/* Cuts off the first entries of the AppendEntries @a, those that this follower's snapshot covers
+ * and its log has dropped (libraft defect D19). */
 void rguard__begin_at_snapshot(const struct raft *r, struct raft_append_entries *a);
-/* Asks for a restart if an uncommitted entry keeps the leader's snapshot @s out (D26). */
+/* Asks for a truncation and a restart if this follower has an uncommitted entry of a newer term at
+ * the last index of the leader's snapshot @s. libraft would never install @s then (libraft defect
+ * D26). */
 struct rguard_restart rguard__drop_leftovers(const struct raft *r,
                                              const struct raft_install_snapshot *s);
-/* Neutralises rejection @m if a snapshot is on its way to the sender (D29). */
+/* Makes libraft ignore the rejected AppendEntries result @m if a snapshot is on its way to the
+ * sender. It would otherwise send the snapshot again (libraft defect D29). */
 void rguard__ignore_rejection(struct rguard_libraft *lr, struct raft_message *m);
 /* Takes a snapshot at the applied index. @s supplies the configuration, which this call takes
  * over. */
@@ -104,7 +120,8 @@ void rguard__snapshot_take(struct rguard_libraft *lr, struct raft_snapshot s);
 bool rguard__log_matches(const struct raft *r, raft_index index, raft_term term);
 /* Makes each loaded entry own its memory, so that dropping it needs no search. */
 void rguard__log_unbatch(struct raft *r);
-/* Tells whether @a brings back a truncated entry whose old copy is still in use (D27). */
+/* Tells whether the AppendEntries @a brings back a truncated entry whose old copy is still in use
+ * (libraft defect D27). */
 bool rguard__revives_entry_in_use(const struct raft *r, const struct raft_append_entries *a);
 
 #endif

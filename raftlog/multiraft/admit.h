@@ -6,7 +6,8 @@
 #include "raftlog/util/util.h"
 
 /* Registers group @o->group on @o->host. Overwrites the options in @o that the host decides, and
- * fills @seams with the host's log and transport. seams->release() undoes it. */
+ * fills @seams, the replica's replaceable I/O functions, so that it uses the host's log and
+ * transport. seams->release() undoes it. */
 int rguard__host_admit(struct rguard_replica_options *o, struct rguard_seams *seams, char *errmsg,
                        size_t cap);
 
@@ -17,7 +18,7 @@ const char *rguard__top_dir(const struct rguard_node *node);
 /* Tells whether this replica may start to send a snapshot to @peer. A transfer takes memory and
  * descriptors at both ends, so only a few groups of a host send one to the same peer at a time. */
 bool rguard__may_send_snapshot(const struct rguard_node *node, uint64_t peer);
-/* Notes that a snapshot transfer to @peer @begins, or else ends. */
+/* Counts a snapshot transfer to @peer as begun if @begins is true, and otherwise as ended. */
 void rguard__count_snapshot_send(const struct rguard_node *node, uint64_t peer, bool begins);
 
 #endif

@@ -10,8 +10,10 @@
 #include <string.h>
 #include <sys/param.h>
 
-#define STEPS_MS      20u /* This allows for a loop step on two hosts, and a write. */
-#define GROUPS_PER_MS 4u  /* A loop step serves about this many groups in a millisecond. */
+/* A message's round trip is allowed this long for a loop step on each of two hosts and a disk
+ * write. */
+#define STEPS_MS      20u
+#define GROUPS_PER_MS 4u /* A loop step serves about this many groups in a millisecond. */
 
 static struct group *group_of(struct rguard_channel *c)
 {
@@ -40,7 +42,7 @@ static void group_forget(struct rguard_channel *c, uint64_t id)
     }
 }
 
-/* Tells whether a batch has arrived from the present process of @n. */
+/* Tells whether a message batch has arrived from the present process of @n. */
 static bool is_heard(const struct neighbour *n)
 {
     const struct rguard_node *node = &n->host->node;
@@ -53,8 +55,9 @@ static uint64_t group_nonce(struct rguard_channel *c, uint64_t id)
     return n != NULL && is_heard(n) ? group_of(c)->nonces[n->slot] : 0;
 }
 
-/* Asks the real channel only while the peer's host is not heard. A host that is heard, but has
- * not opened this group, leaves the group silent. */
+/* Asks the host's channel whether peer @id accepts connections, but only while no process of that
+ * host is known. Otherwise it returns false: a running host that has not opened this group does not
+ * answer for it. */
 static bool group_accepts(struct rguard_channel *c, uint64_t id)
 {
     const struct rguard_node *node = &group_of(c)->host->node;
@@ -80,7 +83,7 @@ static unsigned group_round_trip_ms(struct rguard_channel *c)
     return h->round_trip_ms + MIN(queue, h->opt.election_ms / 4);
 }
 
-/* Does nothing, because a batch mixes many clusters. Each message carries the nonce of its
+/* Does nothing, because a message batch mixes many clusters. Each message carries the nonce of its
  * sender's handshake, and is judged by that (protocol/handshake.c). */
 static void group_cluster(struct rguard_channel *c, uint64_t id, uint64_t peer)
 {
@@ -133,7 +136,7 @@ static void group_query(struct rguard_channel *c, const char *address, const voi
 
 /* ---- time ------------------------------------------------------------------------------------ */
 
-/* All groups tick at the host's heartbeat, so that their own heartbeats share a batch. */
+/* All groups tick at the host's heartbeat, so that their own heartbeats share a message batch. */
 static void group_arm(struct rguard_channel *c, enum rguard_timer which, uint64_t ms)
 {
     struct group *g = group_of(c);

@@ -19,7 +19,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-/* The options had this size in their first release. */
+/* struct rguard_host_options had this size in its first release, so no caller may pass less. */
 #define FIRST_OPTIONS   (offsetof(struct rguard_host_options, log_user) + sizeof(void *))
 #define GROUP_LOG_BYTES (256u << 10)
 #define LARGEST_RECORD  (256u << 20) /* No log takes a larger record. */
@@ -230,7 +230,7 @@ int rguard_host_info(const rguard_host *h, struct rguard_host_info *out)
 
 /* ---- admitting a replica: its options and its seams ------------------------------------------ */
 
-#define DIGEST_RING        512u /* Each group remembers this many digests. */
+#define DIGEST_RING        512u /* Each group remembers this many recent digests of its state. */
 #define MAX_SNAPSHOT_SENDS 8u   /* This many groups may send a snapshot to one peer at a time. */
 
 static int open_log(void *user, const char *dir, const struct rguard_wal_options *options,

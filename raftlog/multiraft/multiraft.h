@@ -30,7 +30,7 @@
 struct neighbour
 {
     rguard_host *host;
-    uint64_t id; /* This is 0 if the slot is free. */
+    uint64_t id; /* This is the other host's node id, or 0 if the slot is free. */
     /* The slot is the neighbour's index in host->neighbours, and the bit is 1 << slot. */
     unsigned slot, bit;
     unsigned groups;         /* This many groups have the neighbour as a peer. */
@@ -40,14 +40,20 @@ struct neighbour
     bool up;               /* True while the connection to the neighbour is up. */
     bool said_plain; /* True once it was logged that the peer is a plain replica, not a host. */
 
-    /* These are the boot nonce and the serial number of the neighbour's last message batch. */
+    /* @boot is the random number that identifies the neighbour's present process, and @serial_in
+     * the serial number of the last message batch from it. A change in the one or a gap in the
+     * other means that messages may be lost. */
     uint64_t boot, serial_in;
     unsigned silent_beats; /* The neighbour has been silent for this many heartbeats. */
 
-    /* These batches wait to be sent, and are being sent. */
+    /* These lists hold the message batches for the neighbour that wait to be sent, and that are
+     * being sent. */
     TAILQ_HEAD(batches, batch) waiting, leaving;
-    size_t queued;       /* Both lists together take this many bytes. */
-    uint64_t serial_out; /* This is the last serial number used. */
+    /* The waiting and the leaving message batches together take this many bytes. */
+    size_t queued;
+    /* This is the last serial number used for a message batch to the neighbour. A message that
+     * could not be queued uses one up, so that the neighbour sees a gap. */
+    uint64_t serial_out;
 };
 
 /* A group is the host's side of one replica, and that replica's channel. Its sets of neighbours
@@ -69,29 +75,37 @@ struct group
 
     /* These sets hold the group's peers, and those of them that it is sending a snapshot to. */
     unsigned peers, sending_snapshot;
-    /* These are the boot nonces of its replicas on each neighbour; 0 until one is heard. */
+    /* For each neighbour slot, this is the random number that the group's replica there drew when
+     * it was opened. It is 0 until that replica is heard. */
     uint64_t nonces[NEIGHBOURS];
 
-    /* These say that the group is on the host's ready list, that it wants the next tick, and
-     * that its log has completed a write. */
+    /* These say that the group waits to be served in the host's next loop step, that it wants a
+     * tick at the next heartbeat, and that its log has completed a write. */
     bool is_ready, ticks, stored;
-    unsigned to_greet; /* The replica is yet to be told that the connections to this set are up. */
+    /* The replica is yet to be told that the connections to these neighbours, a mask of
+     * neighbour.bit, are up. */
+    unsigned to_greet;
     /* Each timer is due at this time on the host's clock; 0 if not armed. */
     uint64_t due_ms[RGUARD_TIMER_COUNT];
 
     unsigned idle_beats; /* The group has been idle for this many heartbeats (quiesce.c). */
-    /* The partners are the hosts that the group quiesces with: those of its followers, or of its
-     * leader. @answered holds the followers among them that have answered a heartbeat. */
+    /* An idle group stops its own heartbeats (quiesces) and relies on those between the hosts.
+     * @partners is the mask of the hosts that it then depends on: its followers', or its leader's.
+     * @answered has the followers among them that have answered a heartbeat. */
     unsigned partners, answered;
-    uint64_t quiesced_since_ms; /* The group has been quiesced since this time; 0 if it is awake. */
-    /* The group's clock is behind the host's by this much, from earlier quiescence. */
+    /* The group has been quiesced (idle, without ticks) since this time on the host's clock; 0 if
+     * it is awake. */
+    uint64_t quiesced_since_ms;
+    /* The group's clock stands still while the group is quiesced. Earlier such periods have put it
+     * behind the host's clock by this much. */
     uint64_t quiesced_ms;
 };
 
 /* This is the state of one multi-Raft host. */
 struct rguard_host
 {
-    /* This node has the real channel, and the log that all groups share. */
+    /* This node belongs to no group. It owns the network connections and the log that all groups
+     * share. */
     struct rguard_node node;
     struct rguard_host_options opt;
     char log_dir[PATH_MAX];
@@ -106,7 +120,9 @@ struct rguard_host
     unsigned round_trip_ms; /* The channel's round trip was this long at the last heartbeat. */
     uv_idle_t idle; /* This handle runs the next loop step, by calling the function below. */
     uv_idle_cb step;
-    struct handover_page *handover_page; /* This read-only page holds the handover datagrams. */
+    /* This read-only page holds the prepared handover messages: one datagram for each other host,
+     * which says that this one is failing. */
+    struct handover_page *handover_page;
     uint64_t notices_ignored, stalls;
     void (*closed)(void *user);
     void *closed_user;
@@ -140,30 +156,34 @@ void rguard__peer_drop(struct group *g, struct neighbour *n);
 void rguard__neighbour_drop_if_unused(struct neighbour *n);
 /* Schedules a loop step of the host. */
 void rguard__host_schedule(rguard_host *h);
-/* Puts @g on the ready list, without scheduling a loop step. */
+/* Puts @g on the list of groups that the host's next loop step serves, without scheduling that
+ * step. */
 void rguard__ready_add(struct group *g);
-/* Puts @g on the ready list, and schedules a loop step. */
+/* Puts @g on the list of groups that the host's next loop step serves, and schedules that step. */
 void rguard__group_schedule(struct group *g);
-/* Takes @g off the ready list, if it is on it. */
+/* Takes @g off the list of groups to be served, if it is on it. */
 void rguard__ready_remove(struct group *g);
 
 /* ---- transport.c: the format of a message batch ---------------------------------------------- */
 
-#define BATCH_HEAD   8u  /* A batch begins with this many bytes. */
-#define MESSAGE_HEAD 24u /* Each message in it begins with this many. */
+#define BATCH_HEAD   8u  /* A message batch begins with a header of this many bytes. */
+#define MESSAGE_HEAD 24u /* Each message in a batch begins with a header of this many bytes. */
 
 /* A message has one of these types, or the type of the replica's frame that it carries. */
 enum {
-    MESSAGE_QUERY = 0x10000, /* The body is a membership query. */
+    MESSAGE_QUERY = 0x10000, /* The body is a request about membership, such as to join. */
     MESSAGE_REPLY,           /* The body is the reply to one. */
     MESSAGE_HANDOVER,        /* The body is one group's handover message. */
-    MESSAGE_STRANGER,        /* The receiver is no peer of the sender's group. */
+    MESSAGE_STRANGER,        /* The sender's group does not have the receiver as a peer. */
     MESSAGE_CLOSED,          /* The sender's replica has closed. */
-    MESSAGE_QUIESCE,         /* The leader has quiesced, and asks the follower to. */
-    MESSAGE_WAKE             /* The sender is awake, and the receiver must be too. */
+    /* The idle leader has stopped its heartbeats, and asks the follower to stop its ticks. */
+    MESSAGE_QUIESCE,
+    /* The sender's replica is not quiesced, so the receiver must resume its ticks too. */
+    MESSAGE_WAKE
 };
 
-/* This is one group's message in a batch. @nonce is the boot nonce of the sending replica. */
+/* This is one group's message in a batch. @nonce is the random number that the sending replica drew
+ * when it was opened. */
 struct message
 {
     uint64_t group, nonce;
@@ -187,12 +207,13 @@ bool rguard__vote_is_durable(const struct group *g);
 /* Queues a message from @g to @n. It behaves like a channel's send(). */
 int rguard__post(struct group *g, struct neighbour *n, uint32_t type, const struct iovec *iov,
                  int parts, rguard_channel_sent sent, void *user);
-/* Queues a message for each neighbour in @set, best effort. A loss leaves a gap in the serial
- * numbers. */
+/* Queues a message for each neighbour in @set, best effort. If one cannot be queued, the receiver
+ * sees a gap in the serial numbers of the message batches. */
 void rguard__post_to(struct group *g, unsigned set, uint32_t type, const void *body, size_t len);
-/* Queues an empty batch as the host's heartbeat, unless something is queued for @n already. */
+/* Queues an empty message batch as the host's heartbeat, unless something is queued for @n
+ * already. */
 void rguard__outbox_beat(struct neighbour *n);
-/* Sends the batches for @n whose senders' terms and votes are durable. If the connection is
+/* Sends the message batches for @n whose senders' terms and votes are durable. If the connection is
  * down, it fails them all. */
 void rguard__outbox_flush(struct neighbour *n);
 /* Calls the pending send callbacks of @g with RGUARD_ECANCELED. The messages may still leave. */
@@ -204,25 +225,29 @@ void rguard__outbox_cancel(struct group *g);
 uint64_t rguard__group_now(const struct group *g);
 /* Wakes @g if it is quiesced, and restarts its count of idle heartbeats. */
 void rguard__wake(struct group *g);
-/* Wakes all groups that are quiesced together with @n, as if they had been awake for @ago_ms. */
+/* Resumes the ticks of all quiesced groups that have their leader or a follower on host @n. Their
+ * clocks advance by up to @ago_ms, so that time already spent waiting counts towards an
+ * election. */
 void rguard__wake_all(struct neighbour *n, uint64_t ago_ms);
 /* Quiesces or wakes @g as needed; call it at each heartbeat. Returns true if @g is quiesced and
  * needs no tick. */
 bool rguard__quiesce_tick(struct group *g);
-/* Counts a heartbeat of silence from @n. After half an election timeout its groups wake. */
+/* Counts one more heartbeat interval in which nothing came from @n. After half an election timeout,
+ * the quiesced groups that depend on @n resume their ticks. */
 void rguard__quiesce_count_silence(struct neighbour *n);
 /* Handles a leader's MESSAGE_QUIESCE: @g quiesces if it is an idle follower of @by, and otherwise
  * wakes the leader. */
 void rguard__quiesce_asked(struct group *g, const struct neighbour *by);
 /* Notes that @g sends a message of @type. Anything but an awake leader's AppendEntries wakes it. */
 void rguard__quiesce_on_send(struct group *g, const struct neighbour *to, uint32_t type);
-/* Notes that @g receives a message of @type, which usually wakes it. Returns false if the
- * message is to be dropped instead. */
+/* Notes that @g receives a message of @type. Anything but an AppendEntries result wakes a quiesced
+ * group. Returns false for such a result while @g is quiesced; the caller then drops it. */
 bool rguard__quiesce_on_receive(struct group *g, const struct neighbour *from, uint32_t type);
 
 /* ---- handover.c ------------------------------------------------------------------------------ */
 
-/* Maps the page for the handover datagrams, and has them sent on a fatal violation. */
+/* Maps the page for the handover messages, the datagrams that tell the other hosts that this one is
+ * failing. They are sent when a memory violation ends the process. */
 int rguard__host_handover_open(rguard_host *h);
 /* Undoes rguard__host_handover_open(), if that was called. */
 void rguard__host_handover_close(rguard_host *h);

@@ -188,9 +188,10 @@ bool rguard__message_next(const uint8_t **at, const uint8_t *end, struct message
  * Invariant: no message leaves before the term and vote of its sender are durable. A single
  * replica waits for the disk. Here the batch waits, so that a thousand votes share one write. */
 
-#define FULL       (64u << 10) /* A batch of this size takes no more messages. */
+#define FULL       (64u << 10) /* A message batch of this many bytes takes no more messages. */
 #define MAX_QUEUED (32u << 20) /* This many bytes may be queued for one neighbour. */
-/* Messages this short, such as heartbeats and votes, may exceed MAX_QUEUED by half. */
+/* A message of up to this many bytes, such as a heartbeat or a vote, is still accepted until the
+ * queue reaches 1.5 times MAX_QUEUED. */
 #define SHORT 256u
 
 /* A receipt is a sender's callback, which runs when its batch has left. */
@@ -207,8 +208,10 @@ struct batch
     TAILQ_ENTRY(batch) link;
     struct neighbour *to;
     uint64_t serial;
-    uint64_t awaits; /* It may leave once this record of the shared log is durable. */
-    bool sealed;     /* True once it takes no more messages. */
+    /* The batch may be sent once the shared log is durable up to this record, and with it the
+     * senders' terms and votes. */
+    uint64_t awaits;
+    bool sealed; /* True once it takes no more messages. */
     uint8_t *bytes;
     size_t len, cap;
     struct receipt *receipts;
@@ -371,7 +374,8 @@ static void send_off(struct neighbour *n, struct batch *c)
     }
 }
 
-/* The last batch is sealed even if it has to wait, or later votes could hold it back for ever. */
+/* The last batch is closed to new messages even if it has to wait, or later votes could hold it
+ * back for ever. */
 void rguard__outbox_flush(struct neighbour *n)
 {
     struct batch *c = TAILQ_LAST(&n->waiting, batches);
@@ -457,8 +461,8 @@ static void deliver(const struct neighbour *n, const struct message *m)
     }
 }
 
-/* Notes a batch from @n. If @n has restarted or a batch was lost, the groups quiesced with it
- * wake. */
+/* Notes a message batch from @n. If @n has restarted or a batch was lost, the groups quiesced with
+ * it wake. */
 static void hear(struct neighbour *n, uint64_t serial)
 {
     const struct rguard_node *node = &n->host->node;

@@ -21,7 +21,8 @@
 #include <time.h>
 #include <unistd.h>
 
-/* The open is tried this often, because a race with the running node looks like damage. */
+/* Opening the node's directory is tried this many times, because a race with the running node looks
+ * like damage. */
 #define ATTEMPTS 8
 
 /* The source is the directory that is being backed up. */
@@ -210,9 +211,10 @@ int rguard_backup_save(const char *dir, const char *file, struct rguard_backup_i
  * It is valid if and only if every CRC matches, terms never fall, every command's envelope is
  * intact, and the file ends after the last entry. No length is used before its CRC is checked. */
 
-#define MAGIC       0x50554b4341424752ULL
-#define PLAIN       1u /* This format version has no form. */
-#define WITH_FORM   2u /* This format version has one. */
+#define MAGIC 0x50554b4341424752ULL
+#define PLAIN 1u /* In this format version the snapshot's data is only the engine's bytes. */
+/* This format version also stores the layout of the data, a struct rguard_form. */
+#define WITH_FORM   2u
 #define STATE_PIECE (1u << 20)
 
 static size_t state_piece(const struct rguard_backup *b, uint64_t at)

@@ -16,18 +16,22 @@ struct rguard_backup
 {
     FILE *file;
     uint64_t left; /* This many bytes have not been read yet. */
-    uint32_t crc;  /* This is the CRC32C of all pieces so far. */
+    /* This is the running CRC32C of the file's content so far, without the checksums stored in
+     * it. */
+    uint32_t crc;
     struct rguard_backup_info info;
     struct rguard_form form; /* This is the layout of the snapshot's data. */
 };
 
 /* Writes b->info, and then the snapshot's data, which it reads from @state. */
 int rguard__backup_put_head(struct rguard_backup *b, rguard_stream *state);
-/* Writes the next entry. Call it after the head, for each entry in order. */
+/* Writes one log entry to the backup. Call it after rguard__backup_put_head(), for each entry in
+ * order. */
 int rguard__backup_put_entry(struct rguard_backup *b, const struct rguard_wal_record *entry);
 
-/* A sink receives each piece of a backup once it is verified. The piece is valid only during the
- * call. An error from the sink ends the reading. */
+/* A sink receives the content of a backup as it is read and verified: the snapshot's data piece by
+ * piece, then each log entry. The data is valid only during the call. An error from the sink ends
+ * the reading. */
 struct rguard_backup_sink
 {
     void *user;

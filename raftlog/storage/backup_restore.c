@@ -29,8 +29,9 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-#define CHECK_BITS  0x1ffffffULL /* These bits of the cluster id are not random. */
-#define QUEUE_BYTES (1u << 20)   /* The new log is flushed after this many bytes. */
+/* These bits of a restored cluster's id hold a checksum and a final 1. The others are random. */
+#define CHECK_BITS  0x1ffffffULL
+#define QUEUE_BYTES (1u << 20) /* The new log is flushed after this many bytes. */
 
 /* This is the state of one restore. */
 struct restore
@@ -56,7 +57,8 @@ bool rguard__half_restored(const char *dir)
 
 /* ---- the id ---------------------------------------------------------------------------------- */
 
-/* Returns @id with its check bits computed for this backup and these members. */
+/* Returns the cluster id @id with its low bits (CHECK_BITS) replaced by the checksum for this
+ * backup and these members. */
 static uint64_t with_check(const struct restore *r, uint64_t id)
 {
     uint8_t drawn[12];
@@ -203,7 +205,8 @@ static int refuse_file(void *user, const char *name)
     return strcmp(name, "lost+found") == 0 ? 0 : -ENOTEMPTY;
 }
 
-/* Creates the directory, or checks that it is empty, and durably puts `restoring` into it. */
+/* Creates the directory, or checks that it is empty, and durably puts the marker file `restoring`
+ * into it. */
 static int claim(struct restore *r)
 {
     const char *dir = r->to->dir;

@@ -29,17 +29,25 @@
 #include <limits.h>
 #include <sys/param.h>
 
-#define ENTRY_BYTES   128u        /* An entry counts this much more than its data. */
-#define BASE_BUDGET   (16u << 20) /* This is the log's budget for an empty state. */
-#define MOST_KEPT     (64u << 20) /* Trailing entries take at most this much. */
-#define FOR_PEERS     4u          /* A leader keeps this many budgets for a lagging peer. */
-#define SEGMENT       (8u << 20)  /* This is the default size of a log segment. */
-#define RESERVE       (1u << 20)  /* At most this much is held back from commands. */
-#define SHED          512u /* A loop step frees this many entries, plus two for each one applied. */
+/* Each entry counts as its data plus this many bytes, for its records in memory. */
+#define ENTRY_BYTES 128u
+/* With an empty state, a snapshot is due when the log has grown by this many bytes. */
+#define BASE_BUDGET (16u << 20)
+/* Of the entries that a snapshot covers, at most this many bytes are kept by default. */
+#define MOST_KEPT (64u << 20)
+/* For a lagging peer, a leader keeps up to this many times the bytes that make a snapshot due. */
+#define FOR_PEERS 4u
+#define SEGMENT   (8u << 20) /* This is the default size of a log segment. */
+/* At most this many bytes of the log's free space are kept for small commands and for Raft. */
+#define RESERVE (1u << 20)
+/* A loop step drops at most this many old entries from memory, plus two for each one applied. */
+#define SHED          512u
 #define PAUSE_MS      1000u  /* The first failed snapshot is followed by this pause. */
 #define LONGEST_PAUSE 60000u /* The pause doubles up to this many milliseconds. */
-#define SILENCE_MS    10000u /* A silent peer counts as live for this long. */
-#define LOADING_MS    60000u /* A peer that was sent a snapshot counts as live for this long. */
+/* A leader keeps log entries for a peer that it has heard within this time. */
+#define SILENCE_MS 10000u
+/* It keeps them for this long after it has sent the peer a snapshot. */
+#define LOADING_MS 60000u
 
 /* Returns the log's budget: the bytes by which it may grow before a snapshot is due. */
 static uint64_t budget(const struct rguard_storage *st)
@@ -50,7 +58,7 @@ static uint64_t budget(const struct rguard_storage *st)
                : (least + st->compaction.state_bytes / 2) >> st->compaction.tight;
 }
 
-/* Returns how many bytes of trailing entries are kept. */
+/* Returns how many bytes of the entries that a snapshot covers stay in the log. */
 static uint64_t kept(const struct rguard_storage *st)
 {
     return budget(st) / 2 < MOST_KEPT ? budget(st) / 2 : MOST_KEPT;
@@ -112,7 +120,8 @@ int rguard__log_admit(const struct rguard_storage *st, uint64_t bytes)
     return due || rguard__stores_snapshot(r) ? RGUARD_EBUSY : -ENOSPC;
 }
 
-/* Returns the value for compaction.tight on a disk that @needs bytes and has @free bytes. */
+/* Returns how short space is, from 0 (enough) to 2, on a disk that has @free bytes where @needs are
+ * wanted. */
 static unsigned tightness(uint64_t needs, uint64_t free)
 {
     return free >= needs || RGUARD_TEST_OFF("tight") ? 0 : free >= needs / 2 ? 1 : 2;
@@ -332,8 +341,8 @@ uint64_t rguard__snapshot_keep_one(struct rguard_disk *d, const struct rguard_wa
     return 0;
 }
 
-/* Truncates the log to the trailing entries of the snapshot at @index, which is the only one
- * kept. */
+/* Drops the entries that the snapshot at @index covers from the log, except for the usual few at
+ * its end. Call it when no older snapshot is left. */
 static void rely_on(struct rguard_storage *st, uint64_t index)
 {
     uint64_t first = rguard_wal_first_index(st->node->wal);

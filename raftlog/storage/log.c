@@ -151,9 +151,9 @@ static int keep_damaged(struct rguard_node *node, struct rguard_wal_report *repo
     return rv;
 }
 
-/* Under RGUARD_TORN_WAIT, leaves a marker if the last writes may be missing. Only a clean close
- * proves that they are there. The marker comes before the real open, which may drop a torn
- * batch. */
+/* Under RGUARD_TORN_WAIT, creates a marker file if the log's last writes may be missing. Only a
+ * clean close proves that they are there. The file is made before the log is opened for writing,
+ * which may drop a torn write batch. */
 static int note_tear(struct rguard_node *node)
 {
     struct rguard_wal_report look;
@@ -420,7 +420,8 @@ static int load_entries(struct rguard_storage *st, uint64_t first, struct raft_e
         entries[i].buf = (struct raft_buffer){data, rec.len};
         rv = rguard_wal_read(st->node->wal, first + i, &rec, data, rec.len);
         if (rv == RGUARD_ECHECKSUM && !RGUARD_TEST_OFF("load_again")) {
-            /* The record was intact at the open. The next open judges it, and may repair it. */
+            /* The record was intact at the open. The next open of the log examines it, and may
+             * repair it. */
             return -EIO;
         }
         if (rv != 0) {

@@ -25,8 +25,8 @@
 #include <stdlib.h>
 #include <string.h>
 
-/* member.returning has this value during the change. A recovering member has a random number
- * there. */
+/* The log's metadata has this value in member.returning while a survivor is being made a new
+ * cluster. A member that is recovering lost data has a random number there. */
 #define HALF_DONE 1u
 
 static int explain(char *why, size_t cap, int rv, const char *what)
@@ -60,7 +60,7 @@ static int find_configuration(struct rguard_survivor *s, struct raft_snapshot *s
     return rv;
 }
 
-/* Finds the newest snapshot and the last configuration, and checks that the log is not behind
+/* Finds the newest snapshot and the last configuration, and checks that the log does not end before
  * that snapshot. */
 static int look_around(struct rguard_survivor *s, const char *dir, char *why, size_t cap)
 {

@@ -16,7 +16,8 @@
 #include <sys/param.h>
 
 #define STEP_BYTES (256u << 10) /* One step of the scrub reads this much. */
-#define STEP_MS    500u         /* The watchdog allows a step this long, as the disk may be busy. */
+/* The watchdog lets one read of the scrub block the loop for this long, as the disk may be busy. */
+#define STEP_MS 500u
 
 static void report_damage(const struct rguard_storage *st, const char *file, const char *remedy)
 {

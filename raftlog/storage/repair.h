@@ -11,23 +11,30 @@
 
 /* These are the bits of rguard_notes.flags. */
 enum {
-    RGUARD_NOTE_DIVERGED = 2, /* The state has diverged, so the next start asks for a re-sync. */
-    RGUARD_NOTE_RESYNCED = 4  /* The node was re-synced because its state had diverged. */
+    /* The node's state has diverged from its peers', so the next start asks the leader for a
+     * re-sync: permission to discard the data and fetch it again. */
+    RGUARD_NOTE_DIVERGED = 2,
+    /* The node has discarded its data to fetch it again (a re-sync), because its state had
+     * diverged. */
+    RGUARD_NOTE_RESYNCED = 4
 };
 
 /* The notes are what one process tells the next about repairs, in the file "healing". */
 struct rguard_notes
 {
     uint32_t flags;
-    uint32_t resyncs; /* This counts recent re-syncs. Each doubles the pause before the next. */
-    /* These are the members, which an emptied log no longer names. */
+    /* This counts how often the node has recently discarded its data to fetch it again (a re-sync).
+     * Each time doubles the pause before the next. */
+    uint32_t resyncs;
+    /* These are the cluster's members, saved here because a log that a repair has emptied no longer
+     * names them. */
     struct raft_configuration members;
 };
 
-/* Reads the notes. They are empty if the file is missing or damaged. The caller closes
- * notes->members. */
+/* Reads the repair notes from the file "healing". They are empty if the file is missing or damaged.
+ * The caller closes notes->members. */
 void rguard__notes_load(const struct rguard_node *node, struct rguard_notes *notes);
-/* Replaces the notes durably. A failure is logged and returned. */
+/* Replaces the repair notes in the file "healing" durably. A failure is logged and returned. */
 int rguard__notes_store(const struct rguard_node *node, const struct rguard_notes *notes);
 
 /* ---- salvaging a damaged directory ----------------------------------------------------------- */
@@ -35,7 +42,7 @@ int rguard__notes_store(const struct rguard_node *node, const struct rguard_note
 /* Returns the options with which @node opens its log. */
 struct rguard_wal_options rguard__log_options(const struct rguard_node *node);
 /* Sets @members to the last configuration that can be read from @wal, else from a snapshot, else
- * from the notes. The caller closes it. Returns the cluster id in the snapshot, or 0. */
+ * from the file "healing". The caller closes it. Returns the cluster id in the snapshot, or 0. */
 uint64_t rguard__last_members(const struct rguard_node *node, rguard_wal *wal,
                               struct raft_configuration *members);
 /* Tells whether the node knows of a peer that could help with a repair. If @wal is NULL, only
@@ -44,28 +51,32 @@ bool rguard__knows_a_peer(const struct rguard_node *node, rguard_wal *wal);
 /* Drops the damaged part of the log, if the newest snapshot covers every lost record. Otherwise
  * it returns RGUARD_ECORRUPT. */
 int rguard__cover_by_snapshot(const struct rguard_node *node, rguard_wal *wal);
-/* Closes the log, and discards it from its first damage on. If that does not help, or *@all is
- * set, it discards the whole log and the snapshots, and sets *@all. @term is the term of the
- * leader that granted the re-sync. */
+/* Closes the log, and discards it from its first damage on. If that does not help, or *@all is set,
+ * it discards the whole log and the snapshots, and sets *@all. @term is the term of the leader that
+ * has allowed this, and will send the data again. */
 int rguard__discard_log(struct rguard_node *node, uint64_t term, bool *all);
 
 /* ---- scrubbing ------------------------------------------------------------------------------- */
 
-/* This is the position and the findings of the background scrub. */
+/* This is the position and the findings of the scrub, which rereads the node's files in the
+ * background to find damage early. */
 struct rguard_scrub
 {
-    /* The next step is due at next_ms; rounds counts the completed passes. */
+    /* The scrub reads its next piece at @next_ms on the node's clock. @rounds counts its completed
+     * passes over all files. */
     uint64_t next_ms, rounds;
     /* This reader is open while the snapshot is being scrubbed. */
     struct rguard_snapshot_reader snapshot;
     uint64_t bad_snapshot; /* The snapshot last found damaged has this index. */
-    uint64_t gone;         /* This is the last log segment that was found deleted. */
+    /* This is the sequence number of the last log segment whose file was found deleted, or 0. */
+    uint64_t gone;
     /* These count the snapshots and metadata files that were found damaged. */
     uint64_t snapshots, metas;
 };
 
-/* Scrubs the next piece of the directory, if one is due. Damage in the log is added to the log's
- * list of faults. Returns false if the segment being written has been deleted. */
+/* Rereads and verifies the next piece of the node's filesectory, if one is due. Damage in the log
+ * is added to the log's list of faults. Returns false if the segment being written has been
+ * deleted. */
 bool rguard__scrub_tick(struct rguard_storage *st, struct rguard_scrub *s);
 
 #endif

@@ -30,7 +30,8 @@
 #define VERSIONS       3u
 #define LONGEST_HEAD   (HEAD_BYTES + 16)
 #define BLOCK          4096u
-#define READ_BYTES     (1u << 20) /* One read takes this much. No configuration is longer. */
+/* One read from the file takes this many bytes. No configuration is longer. */
+#define READ_BYTES (1u << 20)
 
 void rguard__snapshot_name(char name[64], uint64_t index, uint64_t term)
 {

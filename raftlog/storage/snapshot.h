@@ -12,7 +12,8 @@
 struct found
 {
     uint64_t index, term;
-    uint64_t cluster; /* The file names this cluster. It is 0 until the file has been read. */
+    /* This is the cluster id in the file's header. It is 0 until the file has been read. */
+    uint64_t cluster;
 };
 
 /* A listing holds the snapshot files of a directory. */
@@ -27,7 +28,8 @@ void rguard__snapshot_name(char name[64], uint64_t index, uint64_t term);
 /* Lists the snapshot files of @d, newest first, without reading them. */
 int rguard__snapshots_list(struct rguard_disk *d, struct listing *l);
 /* Verifies snapshot @f, with all its data if @with_data is set, and describes it in *@out unless
- * @out is NULL. Returns RGUARD_EFOREIGN if it belongs to another cluster than @own. */
+ * @out is NULL. Returns RGUARD_EFOREIGN if it belongs to another cluster than the one in @own, this
+ * node's membership record. */
 int rguard__snapshot_read(struct rguard_disk *d, struct found *f,
                           const struct rguard_wal_member *own, bool with_data,
                           struct raft_snapshot **out);

@@ -15,20 +15,31 @@
 
 #include "raftlog/libraft/libraft.h"
 
-/* This state decides when the next snapshot is due, and how much of the log is kept. */
+/* This state decides when the next snapshot is due, and how much of the log is kept. A snapshot is
+ * due when the log has grown by its budget: by default 16 MiB plus half the size of the state. */
 struct rguard_compaction
 {
-    uint64_t counted;     /* The entries up to this applied index are included in bytes. */
+    /* The applied entries up to and including this index have been counted in @bytes. */
+    uint64_t counted;
     uint64_t bytes;       /* The entries applied since the last snapshot take this many bytes. */
-    uint64_t state_bytes; /* The last snapshot has this size. */
-    uint64_t shed_to;     /* The entries up to this index are to be dropped from memory. */
-    uint64_t retry_ms;    /* After a failed snapshot, none is tried before this time. */
-    uint64_t failed_at;   /* This was the applied index when a snapshot last failed. */
-    bool yielded;         /* True if the log has given disk space back since the last snapshot. */
-    /* True if a snapshot was stored since the start, so that the next needs no staggering. */
+    uint64_t state_bytes; /* The data of the last snapshot has this many bytes. */
+    /* A snapshot covers the entries up to and including this index, so they are dropped from
+     * memory, a few in each loop step. */
+    uint64_t shed_to;
+    /* After a failed snapshot, none is tried before this time on the node's clock. */
+    uint64_t retry_ms;
+    /* This was the applied index when a snapshot last failed, or 0. On a full disk the next attempt
+     * waits until a later entry is applied. */
+    uint64_t failed_at;
+    /* True if a full disk has made the log give up its preallocated space since the last
+     * snapshot. */
+    bool yielded;
+    /* True once a snapshot was stored since the start. The first one comes early, by an amount that
+     * depends on the node's id, so that the members do not all take theirs at once. */
     bool phased;
     unsigned pause_ms; /* The pause after a failed snapshot has grown to this length. */
-    /* This is 0 if the disk has enough space. At 1 the log's budget is halved, at 2 quartered. */
+    /* This says how short disk space is. At 0 there is enough. At 1 the log may grow only half as
+     * much as usual before a snapshot is due, and at 2 a quarter. */
     unsigned tight;
 };
 
@@ -55,7 +66,8 @@ struct rguard_storage
     unsigned appends_in_flight;
     /* Appends last made progress at this time: the first was queued, or one completed. */
     uint64_t append_moved_ms;
-    /* The log was last seen waiting because of this resource shortage, a -errno, or 0. */
+    /* At the last tick, appends were waiting because the log lacked a resource. This is the -errno
+     * that says which, such as -EMFILE, or 0 if they were not waiting. */
     int shortage;
     struct rguard_append *append_free; /* Finished appends wait in this list to be used again. */
     struct rguard_wal_record *records; /* This scratch array passes entries to the log. */
@@ -63,9 +75,11 @@ struct rguard_storage
 
     struct rguard_compaction compaction;
     bool baseless; /* True if the last load found no snapshot that the log continues from. */
-    /* This is the index of the newest snapshot that was removed as possibly wrong. */
+    /* This is the index of the newest snapshot that was removed because its state may be wrong, or
+     * 0. The scrub does not report such a file as missing. */
     uint64_t dropped;
-    /* The data of snapshots up to this index is not needed, and so not verified. */
+    /* The engine's own files already hold the state up to this index. So the data of snapshots up
+     * to it is not needed at the start, and is not verified. 0 means that all are verified. */
     uint64_t unread;
     /* This is the index of the oldest snapshot that the engine could not load, or 0. It and
      * newer ones count as damaged until another has replaced them. */
@@ -79,18 +93,19 @@ struct rguard_storage
 int rguard__storage_open(struct rguard_node *node, char *errmsg, size_t cap);
 /* Logs which I/O back end the log uses, and why. */
 void rguard__say_backend(struct rguard_node *node);
-/* Implements seams.open_log on the file system. It refuses an unfinished restore, and a
- * directory that has foreign files but no log. */
+/* Opens the log in @dir on the real file system, as the default for seams.open_log. It refuses an
+ * unfinished restore, and a directory that has foreign files but no log. */
 int rguard__real_log(void *user, const char *dir, const struct rguard_wal_options *options,
                      rguard_wal **out, struct rguard_wal_report *report);
-/* Implements seams.open_log for a node with peers. Unlike rguard__real_log(), it reports
- * snapshots without a log as damage instead of starting a new log beside them. */
+/* Opens the log in @dir for a node that has peers. Unlike rguard__real_log(), it reports snapshots
+ * without a log as damage instead of starting a new log beside them. */
 int rguard__real_member_log(void *user, const char *dir, const struct rguard_wal_options *options,
                             rguard_wal **out, struct rguard_wal_report *report);
 /* Opens the log in @dir read-only whatever its damage, and holds its lock. */
 int rguard__real_unrepairable(void *user, const char *dir, const struct rguard_wal_options *options,
                               rguard_wal **out);
-/* Implements seams.open_disk on the file system. */
+/* Opens @dir on the real file system for snapshots and small files, as the default for
+ * seams.open_disk. */
 int rguard__real_disk(void *user, const char *dir, struct rguard_disk **out);
 
 /* ---- log.c: term, vote and appends ----------------------------------------------------------- */
@@ -103,14 +118,15 @@ int rguard__set_vote(struct rguard_storage *st, raft_id id);
 int rguard__vote_flush(struct rguard_storage *st);
 /* Allocates an append for @n entries, or returns NULL if memory is short. */
 struct rguard_append *rguard__append_new(struct rguard_storage *st, unsigned n);
-/* Gives back an append that was not begun, or whose beginning failed. */
+/* Returns @a to the free list. Call it if rguard__append_begin() was not called for @a, or has
+ * failed. */
 void rguard__append_drop(struct rguard_storage *st, struct rguard_append *a);
 /* Queues @entries at the end of the log. @done gets @a when they are durable or have failed, and
  * must call rguard__append_done(). */
 int rguard__append_begin(struct rguard_storage *st, struct rguard_append *a,
                          const struct raft_entry *entries, unsigned n,
                          void (*done)(void *a, int status));
-/* Notes that append @a has completed, and gives it back. */
+/* Notes that append @a has completed, and returns it to the free list. */
 void rguard__append_done(struct rguard_storage *st, struct rguard_append *a);
 /* Logs, once, that appends are waiting for descriptors or memory. Call it at each tick. */
 void rguard__say_shortage(struct rguard_storage *st);
@@ -119,11 +135,12 @@ void rguard__storage_free(struct rguard_storage *st);
 
 /* ---- log.c: what libraft starts with --------------------------------------------------------- */
 
-/* Makes the log continue from snapshot @s, which may be NULL, by resetting a log that is older
- * or conflicts with it. Returns RGUARD_ECORRUPT if entries are missing between the two. */
+/* Makes the log continue from snapshot @s, which may be NULL. A log that ends before @s, or has
+ * another term at its index, is emptied. Returns RGUARD_ECORRUPT if entries are missing before the
+ * log's first that @s does not cover. */
 int rguard__reconcile(struct rguard_storage *st, const struct raft_snapshot *s);
-/* Sets *@out to the newest usable snapshot or NULL, reconciles the log with it, and sets *@first
- * to the first index that libraft is to load. */
+/* Sets *@out to the newest usable snapshot or NULL, makes the log continue from it, and sets
+ * *@first to the first index that libraft is to load. */
 int rguard__load_base(struct rguard_storage *st, struct raft_snapshot **out, raft_index *first);
 /* Reads and verifies the entries from @first on, in memory from raft_malloc(), and loads term
  * and vote into @st. */
@@ -140,7 +157,7 @@ struct rguard_snapshot_head
     uint64_t index, term, cluster;
     /* These give the configuration's log index and its encoded size. */
     uint64_t conf_index, conf_bytes;
-    uint64_t bytes;         /* The data, which follows the configuration, has this size. */
+    uint64_t bytes;         /* The data, which follows the configuration, has this many bytes. */
     uint32_t conf_crc, crc; /* These are the CRC32Cs of the configuration and of the data. */
     struct rguard_form form;
 };
@@ -154,8 +171,8 @@ struct rguard_snapshot_writer
     bool complete; /* True once rguard__writer_reread() has written the header. */
 };
 
-/* Begins the file for @s under a temporary name. Returns -ENOSPC unless the disk has space for
- * the lengths in s->bufs. */
+/* Begins the file for snapshot @s of cluster @cluster under a temporary name. Returns -ENOSPC
+ * unless the disk has space for the lengths in s->bufs. */
 int rguard__writer_begin(struct rguard_snapshot_writer *w, struct rguard_disk *d,
                          const struct raft_snapshot *s, uint64_t cluster, struct rguard_form form);
 /* Appends snapshot data to the file of @writer, a struct rguard_snapshot_writer. */
@@ -176,7 +193,8 @@ struct rguard_snapshot_reader
     uint8_t *blocks; /* This buffer holds the file's bytes from offset @from up to @to. */
     size_t cap;
     uint64_t from, to;
-    uint64_t checked; /* The data before this offset is included in @crc. */
+    /* The snapshot's data before this offset has been added to @crc, the running checksum. */
+    uint64_t checked;
     uint32_t crc;
 };
 
@@ -184,15 +202,16 @@ struct rguard_snapshot_reader
  * reader even after an error. */
 int rguard__reader_open(struct rguard_snapshot_reader *r, struct rguard_disk *d, uint64_t index,
                         uint64_t term);
-/* Completes the file of @w without naming it, and opens it like rguard__reader_open(). */
+/* Completes the file of @w under its temporary name, and opens it in @r like rguard__reader_open(),
+ * so that it can be checked before it counts as a snapshot. */
 int rguard__writer_reread(struct rguard_snapshot_writer *w, struct rguard_disk *d,
                           struct rguard_snapshot_reader *r);
-/* Reads the next @len bytes of data into @buf, or only verifies them if @buf is NULL. If nothing
- * was skipped and the data is damaged, the read that reaches its end fails with RGUARD_ECORRUPT,
- * if an earlier one has not. */
+/* Reads the next @len bytes of the snapshot's data into @buf, or only verifies them if @buf is
+ * NULL. One checksum covers all the data. So damage shows as RGUARD_ECORRUPT at the latest in the
+ * read that reaches the end, and only if no data was skipped. */
 int rguard__reader_read(void *reader, void *buf, size_t len);
-/* Reads and verifies the library's own state, which may be empty. Call it before any other read.
- * The caller frees out->base. */
+/* Reads and verifies the part of the snapshot that holds raftguard's own state and not the
+ * engine's, which may be empty. Call it before any other read. The caller frees out->base. */
 int rguard__reader_section(struct rguard_snapshot_reader *r, struct raft_buffer *out);
 /* Releases the reader. It may be zeroed, or closed already. */
 void rguard__reader_close(struct rguard_snapshot_reader *r);
@@ -205,12 +224,13 @@ void rguard__reader_close(struct rguard_snapshot_reader *r);
 /* The note says what a search for the newest snapshot came across. */
 struct rguard_snapshot_note
 {
-    char bad[64];     /* This is the name of the newest snapshot, if that is not valid. */
-    int why;          /* This error says why it is not valid; 0 if it is. */
-    uint64_t cluster; /* The snapshot that was chosen names this cluster. */
+    char bad[64]; /* This is the name of the newest snapshot, if that is not valid. */
+    /* This error says why the newest snapshot file is not valid. It is 0 if that file is valid. */
+    int why;
+    uint64_t cluster; /* This is the cluster id in the snapshot that was chosen, or 0. */
 };
 
-/* Returns the size of the data of @s. */
+/* Returns how many bytes of data snapshot @s has. */
 uint64_t rguard__snapshot_bytes(const struct raft_snapshot *s);
 /* Allocates an empty snapshot with one buffer, or returns NULL. */
 struct raft_snapshot *rguard__snapshot_new(void);
@@ -231,17 +251,19 @@ int rguard__snapshot_load(struct rguard_storage *st, struct raft_snapshot **out)
 /* Sets *@out to the oldest snapshot that the log can be replayed from, or to NULL if the log
  * begins at index 1. Returns RGUARD_ECORRUPT if there is no such starting point. */
 int rguard__snapshot_load_oldest(struct rguard_storage *st, struct raft_snapshot **out);
-/* Returns the newest valid snapshot before entry @index, or NULL, on any thread. Its data is
- * verified only if @verified is set. */
+/* Returns the newest valid snapshot whose index is below @index, or NULL. It may run on any thread.
+ * Its data is verified only if @verified is set. */
 struct raft_snapshot *rguard__snapshot_before(struct rguard_disk *d,
                                               const struct rguard_wal_member *own, uint64_t index,
                                               bool verified);
-/* Durably removes all snapshots after entry @index. A failure is logged. */
+/* Durably removes all snapshots whose index is above @index. A failure is logged. */
 void rguard__snapshot_drop_after(struct rguard_storage *st, uint64_t index);
-/* Removes the file of @s, which has been stored but has not replaced the log yet. */
+/* Durably removes the file of snapshot @s. Call it only while the log has not been trimmed or reset
+ * for @s. */
 int rguard__snapshot_remove(struct rguard_storage *st, const struct raft_snapshot *s);
-/* Removes all snapshots newer than the oldest starting point for a replay. Call it when the
- * state has diverged, because they may hold the same error. */
+/* Removes all snapshots but the oldest that the log can be replayed from, and any before it. If the
+ * log begins at index 1, it removes all. Call it when this node's state has diverged from its
+ * peers', because the newer snapshots may hold the same error. */
 void rguard__snapshot_distrust(struct rguard_storage *st);
 
 /* ---- compaction.c: storing a snapshot -------------------------------------------------------- */
@@ -251,19 +273,25 @@ struct rguard_put
 {
     const struct raft_snapshot *snapshot;
     bool installs; /* True if the snapshot came from the leader, and replaces the log. */
-    /* These buffers are written next: the snapshot's own, or one slice. */
+    /* The next rguard__put_write() writes these buffers: all of the snapshot's data, or the next
+     * part of it. */
     const struct raft_buffer *bufs;
     bool last; /* True if no data follows these buffers. */
     int status;
-    struct raft_buffer section; /* This is the library's own state, which precedes the engine's. */
-    bool files;                 /* True if the engine's data is a bundle of files. */
-    /* The snapshot at this index is being sent to a peer, and is kept if space allows. */
+    /* This is raftguard's own state, which precedes the engine's data in the snapshot file. */
+    struct raft_buffer section;
+    bool files; /* True if the engine's data is a bundle of files. */
+    /* The older snapshot at this index is being sent to a peer, so it is kept if disk space allows.
+     * It is UINT64_MAX if there is none. */
     uint64_t spared;
     /* The log from this index on is kept, with the snapshot before it, if space allows; 0 asks
      * for nothing. */
     uint64_t retained;
-    uint64_t unloadable; /* This is a copy of storage.unloadable, for the worker. */
-    /* True if all older snapshots are to be removed. A nonzero @tight then says that they were. */
+    /* The engine could not load the snapshots from this index on, so they are removed once this one
+     * is stored; 0 if there are none. It is the worker thread's copy of storage.unloadable. */
+    uint64_t unloadable;
+    /* True if all older snapshots are to be removed once this one is stored. Afterwards @tight is
+     * nonzero if they were. */
     bool alone;
     /* If set, this function reads the complete file before it gets its name. If it fails, the
      * file is deleted. */
@@ -274,8 +302,11 @@ struct rguard_put
     struct rguard_wal_member own;
     struct rguard_snapshot_writer writer;
     const struct rguard_storage *storage;
-    unsigned tight; /* The worker found this new value for compaction.tight. */
-    /* If the disk was full, this is the index of the one older snapshot that was kept, or 0. */
+    /* This says how short disk space is after the write, from 0 (enough) to 2, and becomes
+     * compaction.tight. If it is not 0, all older snapshots were removed. */
+    unsigned tight;
+    /* If the write ran out of disk space, the snapshots before the newest valid one were removed.
+     * This is the index of that one, or 0. */
     uint64_t instead;
     bool log_reset; /* True if the put has discarded the entries in the log. */
 };
@@ -291,61 +322,68 @@ struct rguard_followers
     unsigned n;
 };
 
-/* Returns a put for @s that writes all of s->bufs at once. The caller may adjust its fields. */
+/* Returns a request to store snapshot @s, with all of s->bufs in one write. @installs is true if @s
+ * came from the leader and replaces the log. The caller may adjust its fields. */
 struct rguard_put rguard__put_begin(const struct rguard_storage *st, const struct raft_snapshot *s,
                                     bool installs);
-/* Writes p->bufs, on any thread. After the last buffers it names the file and removes older
- * snapshots. If p->status is or becomes an error, the partial file is deleted. */
+/* Appends p->bufs to the snapshot file, on any thread. After the last buffers it gives the file its
+ * final name and removes older snapshots. If p->status is or becomes an error, the partial file is
+ * deleted. */
 void rguard__put_write(struct rguard_put *p);
 /* Removes all snapshots before the newest valid one, and returns that one's index, or 0 if there
  * is none. It may run on any thread. */
 uint64_t rguard__snapshot_keep_one(struct rguard_disk *d, const struct rguard_wal_member *own);
-/* Finishes a put after its last write. On success it trims the log; on failure it schedules the
- * next attempt. */
+/* Finishes storing a snapshot, after the last rguard__put_write(). On success it trims the log, but
+ * keeps what the followers @f still need. On failure it schedules the next attempt. */
 void rguard__put_end(struct rguard_storage *st, struct rguard_put *p,
                      const struct rguard_followers *f);
-/* Frees disk space at the start, if that is short, by keeping only @s, the newest snapshot, and
- * little of the log before it. @s may be NULL. */
+/* If disk space is short when the node starts, removes the snapshots before @s, the newest, and
+ * most of the log that @s covers. @s may be NULL; then nothing is removed. */
 void rguard__snapshot_reclaim_space(struct rguard_storage *st, const struct raft_snapshot *s);
 
 /* ---- compaction.c: when a snapshot is due, and what is kept ---------------------------------- */
 
-/* Counts newly applied entries, drops a few old ones from memory, and makes a snapshot due once
- * the log has used up its budget. Call it in each loop step. */
+/* Counts newly applied entries, drops a few old ones from memory, and makes a snapshot due once the
+ * log has grown enough since the last one. Call it in each loop step. */
 void rguard__compaction_step(struct rguard_storage *st);
 /* Restores libraft's snapshot threshold to the program's option, so that no snapshot is due by
  * size. */
 void rguard__compaction_not_due(struct rguard_storage *st);
-/* Starts counting anew from snapshot @s, which was just stored or loaded. */
+/* Restarts the count of log bytes that makes the next snapshot due, from snapshot @s, which was
+ * just stored or loaded. */
 void rguard__compaction_restart(struct rguard_storage *st, const struct raft_snapshot *s);
 /* Notes a failed snapshot, and doubles the pause before the next attempt, up to a minute. */
 void rguard__compaction_failed(struct rguard_storage *st);
-/* Allows the next attempt after one election timeout. Call it if the disk was not to blame for a
- * failure, so that the pause does not grow. */
+/* Allows the next attempt at a snapshot after one election timeout. Call it if the disk was not to
+ * blame for a failure, so that the pause does not grow. */
 void rguard__compaction_retry_soon(struct rguard_storage *st);
-/* Tells whether the log has grown to four times its budget since the last snapshot. */
+/* Tells whether the log has grown, since the last snapshot, by four times the amount that makes a
+ * snapshot due, and by at least 4 MiB. */
 bool rguard__compaction_overdue(const struct rguard_storage *st);
-/* Takes a snapshot that is due if the disk is too full for the entry that would trigger it. */
+/* Takes a snapshot now if one is due and the disk is too full for another entry. libraft itself
+ * takes one only after a new entry. */
 void rguard__compaction_tick(struct rguard_storage *st);
 /* Tells whether the pause after a failed snapshot is still running. */
 bool rguard__compaction_pauses(const struct rguard_storage *st);
-/* Returns how many trailing entries, the one at @index included, the log keeps of those that a
- * snapshot at @index covers. */
+/* Returns how many of the entries that a snapshot at @index covers stay in the log, counting back
+ * from @index and including it. A leader keeps more if one of the followers @all needs them. */
 unsigned rguard__compaction_keep(struct rguard_storage *st, raft_index index,
                                  const struct rguard_followers *all);
-/* Returns the first index that libraft is given at the start, if its snapshot ends at @index. */
+/* Returns the index of the first entry to load into memory when the node starts from a snapshot at
+ * @index. It is at most @index, since some entries that the snapshot covers are kept. */
 uint64_t rguard__compaction_begin(const struct rguard_storage *st, uint64_t index);
-/* Returns the disk space that is needed for the log to grow after a snapshot of @state bytes,
- * and for the next snapshot. */
+/* Returns how many bytes of disk space are needed for the log to grow after a snapshot of @state
+ * bytes, and for the next snapshot. */
 uint64_t rguard__compaction_needs(const struct rguard_storage *st, uint64_t state);
 /* Returns the free bytes on the disk, or UINT64_MAX if that is unknown. */
 uint64_t rguard__disk_space(const struct rguard_storage *st);
 /* Returns how many more bytes the log can take, up to @most. */
 uint64_t rguard__log_space(const struct rguard_storage *st, uint64_t most);
-/* Returns how many bytes of the log's free space are held back from ordinary commands. */
+/* Returns how many of the log's last free bytes are kept for small commands, which may delete data,
+ * and for what Raft itself must write. Other commands are refused sooner. */
 uint64_t rguard__log_reserve(const struct rguard_storage *st);
-/* Returns the free bytes that remain if the log preallocates its next segment, as it may at any
- * time. */
+/* Returns the disk's free bytes less one log segment, which the log may preallocate at any time. If
+ * less than a segment is free, nothing is subtracted. */
 uint64_t rguard__space_beside_log(const struct rguard_storage *st);
 /* Returns 0 if the log has space for @bytes more, RGUARD_EBUSY if a snapshot may soon free some,
  * and otherwise -ENOSPC. */
@@ -377,9 +415,11 @@ struct rguard_survivor
     struct rguard_wal_member member;
     struct raft_configuration conf; /* This is the last configuration that the member knows. */
     const char *address; /* This is its own address in conf, or NULL if it is not in it. */
-    /* These are the newest snapshot's index and cluster id; each is 0 if there is none. */
+    /* These are the index and the cluster id of the member's newest snapshot, or 0 if it has
+     * none. */
     uint64_t snapshot_index, snapshot_cluster;
-    bool half_done; /* True if the change to a new cluster was begun, and not finished. */
+    /* True if an earlier rguard__survivor_new_cluster() on this directory was interrupted. */
+    bool half_done;
     bool forgetful; /* True if the log's metadata, with term and vote, was lost. */
 };
 

@@ -38,8 +38,10 @@ static struct voters last_voters(const struct rguard_uv_storage *o)
     return v;
 }
 
-/* Tells whether the vote floor is in its file. Only such a floor ever ends here, because the
- * peers may be stock raft_uv, which announces no member's return. */
+/* Tells whether a file records the vote floor: how far the log reached before entries were lost,
+ * which a candidate's log must reach to get this node's vote. Only a floor from that file is ever
+ * lifted here, because the peers may be stock raft_uv, which never announces that a member has
+ * recovered. */
 static bool has_noted_floor(const struct rguard_uv_storage *o)
 {
     return o->node.floor.in_file;
@@ -76,8 +78,8 @@ static int quarantine(struct rguard_uv_storage *o, const rguard_wal *damaged, bo
                    : rguard__wal_start_over(disk, &options, damaged, o->node.member.cluster, 0);
 }
 
-/* Notes the vote floor, discards the damaged part of the log or @all of it, and opens the
- * directory again. */
+/* Records how far the log reached (the vote floor), discards the damaged part of the log or @all of
+ * it, and opens the directory again. */
 static int give_up(struct rguard_uv_storage *o, bool all)
 {
     struct rguard_node *node = &o->node;
@@ -108,7 +110,7 @@ static int give_up(struct rguard_uv_storage *o, bool all)
     return rv == 0 && node->damage != RGUARD_DAMAGE_NONE ? RGUARD_ECORRUPT : rv;
 }
 
-/* Sets *@base to the newest valid snapshot, without data, or NULL, and reconciles the log with
+/* Sets *@base to the newest valid snapshot, without data, or NULL, and makes the log continue from
  * it. Free *@base even after an error. */
 static int find_base(struct rguard_uv_storage *o, struct raft_snapshot **base)
 {
@@ -149,7 +151,8 @@ static int discard_damage(struct rguard_uv_storage *o, struct raft_snapshot **ba
 }
 
 /* Starts a new term, because a leader counts what this node has acknowledged in the old one and
- * would not send it again. It also sets `returning` in the metadata, for the tools. */
+ * would not send it again. It also marks the node as a recovering member in the metadata
+ * (`returning`), for the tools. */
 static int begin_return(struct rguard_uv_storage *o)
 {
     uint64_t term, vote;
@@ -268,7 +271,8 @@ static int io_bootstrap(struct raft_io *io, const struct raft_configuration *mem
     return rv != 0 ? rguard__fail(io->errmsg, sizeof io->errmsg, rv, "%s", raft_strerror(rv)) : 0;
 }
 
-/* Appends configuration @members in a new term, so that the log reaches any vote floor. */
+/* Appends configuration @members in a new term, so that the log counts as newer than any entries
+ * that it has lost. */
 static int append_members(rguard_wal *wal, const struct raft_configuration *members)
 {
     struct raft_buffer buf;
@@ -327,7 +331,8 @@ void rguard__uv_storage_load_methods(struct raft_io *io)
 #define FENCE          "metadata1"
 #define METADATA_BYTES 32 /* raft_uv's own metadata file has this size. */
 
-/* This says whether the directory has a log, a vote floor's file, the fence, and raft_uv's data. */
+/* This says whether the directory has a log, the file that records lost entries (the vote floor),
+ * the file metadata1 that keeps raft_uv out (the fence), and raft_uv's own data. */
 struct contents
 {
     struct rguard_disk *disk;
@@ -408,7 +413,7 @@ static int open_ours(struct rguard_uv_storage *o)
     /* An existing log's id is not compared, because raft_recover() may be called under any id
      * and its result copied to other nodes. */
     node->opt.id = c.log ? 0 : o->id;
-    /* A floor proves that there are peers, even if the remaining log names none. */
+    /* A vote floor is recorded only if there are peers, even if the remaining log names none. */
     node->opt.n_peers = c.floor_file ? 2 : 0;
     rv = rguard__storage_open(node, o->why, sizeof o->why);
     if (rv != 0) {

@@ -24,19 +24,21 @@ static struct rguard_uv_storage *storage_new(struct raft_io *io, uv_loop_t *loop
 
 /* ---- elections ------------------------------------------------------------------------------- */
 
-/* Tells whether vote request @v may reach libraft: it asks for no second vote in this term, and
- * its log reaches the vote floor. */
+/* Tells whether vote request @v may reach libraft: it asks for no second vote in this term, and the
+ * candidate's log reaches as far as this node's did before it lost any entries (the vote floor). */
 static bool may_vote(const struct rguard_uv_storage *o, const struct raft_request_vote *v)
 {
     const struct rguard_log_end theirs = {v->last_log_term, v->last_log_index};
     uint64_t term, vote;
     rguard_wal_meta_get(o->node.wal, &term, &vote);
-    /* The log would refuse a second vote (D14), and libraft would then stop for good. */
+    /* The log would refuse a second vote (libraft defect D14), and libraft would then stop for
+     * good. */
     const bool second = !v->pre_vote && v->term == term && vote != 0 && vote != v->candidate_id;
     return !second && rguard__may_vote_for(&o->node, theirs);
 }
 
-/* Withholds ticks while a vote floor holds. A follower uses them only to stand for election. */
+/* Withholds ticks from libraft while this node has lost entries and may not stand for election. A
+ * follower uses ticks for nothing else. */
 static void on_tick(struct raft_io *io)
 {
     struct rguard_uv_storage *o = rguard__uv_storage_of(io);
@@ -62,7 +64,7 @@ static void on_message(struct raft_io *io, struct raft_message *m)
 }
 
 /* Puts this node's term into a refused vote while it may not stand, because the candidate would
- * learn a newer term in no other way (D18). */
+ * learn a newer term in no other way (libraft defect D18). */
 static int io_send(struct raft_io *io, struct raft_io_send *req, const struct raft_message *message,
                    raft_io_send_cb cb)
 {

@@ -22,7 +22,8 @@ struct job
     struct raft_io_snapshot_put *put;
     const struct raft_snapshot *given;
     unsigned trailing;
-    /* True if the log on disk lacks the snapshot's last entry, as when it is the leader's. */
+    /* True if the log on disk lacks the snapshot's last entry, as when the snapshot comes from the
+     * leader. */
     bool installs;
     uint64_t older; /* This is the index of the older snapshot that is kept, or 0. */
 

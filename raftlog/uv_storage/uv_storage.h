@@ -41,8 +41,8 @@ struct rguard_uv_storage
     uv_idle_t at_once;
     bool was_full; /* True from when a full disk was logged until the next append completes. */
 
-    /* These changes to the log wait while a leader's snapshot is being stored. held_end is NULL
-     * at other times. */
+    /* These changes to the log (appends and truncations) wait while a leader's snapshot is being
+     * stored. @held_end is NULL at other times. */
     struct rguard_log_change *held, **held_end;
     unsigned users; /* This counts references: raft_uv, each closing handle, and each worker. */
     struct rguard_uv_storage *next; /* This links all adapters of the process. */
@@ -76,7 +76,7 @@ int rguard__uv_storage_attach(struct rguard_uv_storage *o);
 void rguard__uv_storage_wake(struct rguard_uv_storage *o);
 /* Makes appends and truncations wait, while a leader's snapshot is being stored. */
 void rguard__uv_storage_hold(struct rguard_uv_storage *o);
-/* Carries out the changes that have waited since rguard__uv_storage_hold(). */
+/* Carries out the appends and truncations that have waited since rguard__uv_storage_hold(). */
 void rguard__uv_storage_resume(struct rguard_uv_storage *o);
 /* Drops one reference. The last one closes the directory, frees @o and calls libraft's close
  * callback. */
@@ -98,7 +98,9 @@ struct rguard_uv_storage *rguard__uv_storage_of(const struct raft_io *io);
 int rguard__uv_storage_result(struct rguard_uv_storage *o, int rv, const char *doing);
 /* Reports @rv and aborts the process, unless @rv is 0. */
 void rguard__uv_storage_abort_on(struct rguard_uv_storage *o, int rv, const char *doing);
-/* Ends the vote floor if the log, which is durable up to @index, has reached it. */
+/* Notes that the log is durable up to @index. A node that has lost entries does not stand for
+ * election, and votes only for a log that reaches as far as its own did (the vote floor). That ends
+ * here once its log reaches that far again. */
 void rguard__uv_storage_stored(struct rguard_uv_storage *o, uint64_t index);
 
 #endif

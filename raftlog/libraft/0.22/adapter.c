@@ -85,7 +85,8 @@ static void tick(struct raft_io *io)
     struct raft *r = lr->raft;
     if (r->state == RAFT_UNAVAILABLE ||
         (r->state == RAFT_FOLLOWER && !rguard__conf_votes(&r->configuration, r->id))) {
-        return; /* The tick would only restart the timer that the workaround for D17 reads. */
+        /* The tick would only restart the election timer, which rguard__left_out_tick() reads. */
+        return;
     }
     rguard__legacy_enter(lr);
     if (r->state == RAFT_LEADER &&

@@ -25,12 +25,14 @@ static inline struct rguard_libraft *rguard__adapted(struct raft_io *io)
 /* Builds lr->adapter.io, the raft_io that libraft is given, in front of lr->io. */
 void rguard__adapt_io(struct rguard_libraft *lr);
 
-/* Call this before any call into libraft that may commit, and rguard__legacy_leave() after it. */
+/* Makes libraft 0.22 leave committed entries unapplied, until rguard__legacy_leave() applies them.
+ * Call it before any call into libraft that may commit. */
 void rguard__legacy_enter(struct rguard_libraft *lr);
-/* Hides a new commit index from the legacy layer. libraft calls it after each raft_step(). */
+/* Hides a new commit index from libraft's legacy layer, which would apply entries before they are
+ * stored. libraft calls it after each raft_step(). */
 void rguard__legacy_stepped(struct raft *r);
-/* Restores the commit index, and applies what is committed and stored. Returns the error of
- * raft_fsm.apply. */
+/* Ends what rguard__legacy_enter() began: restores libraft's commit index, and applies what is
+ * committed and stored. Returns the error of raft_fsm.apply. */
 int rguard__legacy_leave(struct rguard_libraft *lr);
 /* Makes a leader a follower in its own term. */
 void rguard__resign(struct raft *r);

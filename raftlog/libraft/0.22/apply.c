@@ -28,7 +28,7 @@ void rguard__legacy_stepped(struct raft *r)
     a->stepped = true;
     a->last = rguard__log_last(r);
     a->committed = MAX(a->committed, r->commit_index);
-    /* Otherwise the legacy layer has a snapshot to restore. */
+    /* The commit index is hidden, unless the legacy layer has a snapshot to restore. */
     if (a->inside && r->legacy.snapshot_index == 0) {
         r->commit_index = r->last_applied;
     }

@@ -53,9 +53,12 @@ struct rguard_adapter
     struct raft_io io;    /* libraft is given this raft_io. */
     raft_io_tick_cb tick; /* These two are libraft's own callbacks. */
     raft_io_recv_cb recv;
-    raft_index committed; /* This is the core's commit index, which may not be stored yet. */
-    raft_index shown;     /* This saves commit_index while that is hidden from libraft. */
-    raft_index last;      /* This was the log's last index before the present step. */
+    /* This is libraft's true commit index. The entries up to it may not be stored here yet. */
+    raft_index committed;
+    /* This saves raft.commit_index during a call into libraft, which is shown the applied index
+     * instead. */
+    raft_index shown;
+    raft_index last; /* This was the log's last index before the present step. */
     /* These say that a call into libraft is running, that it has reached raft_step(), and that
      * entries are being applied. */
     bool inside, stepped, applying;

@@ -19,7 +19,8 @@ struct cv_scale
 
 /* Returns the shortest scale of round numbers that reaches @ms. */
 struct cv_scale cv_scale_for(double ms);
-/* Returns the scale of report.html, which holds every write recovery and every timeline. */
+/* Returns the scale of report.html, which is long enough for every timeline, and for every time
+ * from a fault to the next acknowledged write. */
 struct cv_scale cv_scale_of(const struct cv_report *r);
 
 /* Returns the election timeout that @row was measured with. */
@@ -28,9 +29,11 @@ unsigned cv_election_ms(const struct cv_report *r, const struct cv_row *row);
 /* summary.svg and report.html share this CSS, which has a light and a dark theme. */
 extern const char cv_svg_style[];
 
-/* Appends the bar chart of every row's write recovery. */
+/* Appends the bar chart that shows, for each row of the report, the time from the fault to the next
+ * acknowledged write. */
 void cv_svg_summary(const struct cv_report *r, struct cv_text *out);
-/* Appends the cumulative distribution of write recovery for the case that begins at row @first. */
+/* Appends the cumulative distribution of the time from the fault to the next acknowledged write,
+ * for the rows from @first on that have its fault and role. */
 void cv_svg_cdf(const struct cv_report *r, size_t first, struct cv_text *out);
 /* Appends the timeline of the row's worst run, and the list of its events. */
 void cv_svg_timeline(const struct cv_report *r, const struct cv_row *row, struct cv_text *out);

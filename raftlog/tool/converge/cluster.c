@@ -444,7 +444,7 @@ void cv_cluster_close(struct cv_cluster *c, bool keep)
         }
     }
     if (c->relay > 0) {
-        close(c->relay_fd); /* which ends it */
+        close(c->relay_fd); /* The relay exits when this socket closes. */
         waitpid(c->relay, NULL, 0);
     }
     for (unsigned i = 0; i < CV_MAX_NODES; i++) {

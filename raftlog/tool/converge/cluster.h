@@ -14,7 +14,8 @@ struct cv_node
 {
     /* Clients connect to @port, and peers to @raft_port. */
     unsigned id, port, raft_port;
-    /* The node listens on this port when the relay has taken its @raft_port. */
+    /* The node listens on this port if the relay, a proxy that injects network faults, listens on
+     * its @raft_port. */
     unsigned bind_port;
     /* The process id is 0 while the node is down. */
     pid_t pid;
@@ -93,7 +94,8 @@ void cv_cluster_trace(struct cv_cluster *c, struct cv_events *ev);
  * describes the first of them in @complaint. */
 unsigned cv_cluster_end(struct cv_cluster *c, unsigned timeout_ms, char *complaint, size_t cap);
 
-/* Copies the first violation record that node @id printed in this run to @buf, or "". */
+/* Copies to @buf the first line in which node @id reported a memory violation in this run, or
+ * "". */
 void cv_cluster_violation(const struct cv_cluster *c, unsigned id, char *buf, size_t cap);
 
 /* Writes the path of the data directory of node @id to @buf. */

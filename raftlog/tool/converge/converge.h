@@ -27,7 +27,7 @@ enum cv_needs {
     CV_NEEDS_QUARANTINE = 1,
     /* The engine seals its settings against writes. */
     CV_NEEDS_SEAL = 2,
-    /* The engine is audited for writes that it has not declared. */
+    /* The engine is checked for writes that it has not declared. */
     CV_NEEDS_AUDIT = 4,
     /* Traffic between the nodes passes through the relay of relay.h. */
     CV_NEEDS_RELAY = 8,
@@ -56,11 +56,13 @@ struct cv_fault
     /* The class is an enum cv_fault_class. */
     int fault_class;
     const char *description;
-    /* The script injects the fault, and returns when the cause of the fault is over. */
+    /* This function injects the fault. For a lasting one, such as a partition, it returns when it
+     * has ended the fault. */
     void (*script)(struct cv_supervisor *s);
     /* The fault needs this failpoint armed with this program. Both are NULL if it needs none. */
     const char *failpoint, *program;
-    /* The script's argument is an enum cv_damage or an enum cv_net_fault. */
+    /* This tells @script which damage or network fault to cause: an enum cv_damage or an enum
+     * cv_net_fault. */
     int how;
     /* The cluster is started with these flags of enum cv_needs. */
     unsigned needs;
@@ -74,7 +76,8 @@ struct cv_fault
     bool raises_stall_timeout;
     /* True if the cluster is not expected to recover from the fault. */
     bool permanent;
-    /* True if the fault is also measured on that baseline. */
+    /* These are true if the fault is also measured, for comparison, on stock libraft and on
+     * etcd. */
     bool libraft, etcd;
 };
 
@@ -106,12 +109,13 @@ struct cv_options
     /* True if no fault was asked for by name. */
     bool all_faults;
     bool engines[CV_ENGINES];
-    /* The roles to hit are indexed by enum cv_role. */
+    /* For each enum cv_role, this is true if faults are to hit a node in that role. */
     bool roles[2];
     unsigned runs, nodes, election_ms, heartbeat_ms;
     /* One cluster is used for at most this many runs. */
     unsigned strikes;
-    /* A soak lasts this many seconds. It is 0 without --soak. */
+    /* A soak, which injects random faults one after another, lasts this many seconds. It is 0
+     * without --soak. */
     unsigned soak_s;
     uint64_t seed;
     bool baseline_libraft, baseline_etcd, resume, timeout_handover, keep, json;
@@ -126,8 +130,10 @@ struct cv_options
     char command[4096];
 };
 
-/* Gives the phases of one recovery in ms; a phase that did not happen is NaN. A run has either a
- * handover (the new leader got a handover message) or an election (a timeout), never both. */
+/* Gives the phases of one recovery in ms, or NaN for one that did not happen. The victim detects
+ * the fault, stops serving (@contain), verifies its log and rolls its state back. The time until a
+ * new leader is elected counts as @handover if the old one's handover message caused the election,
+ * and as @election if a timeout did. */
 struct cv_phases
 {
     double detect, contain, verify, rollback, handover, election;
@@ -143,11 +149,14 @@ struct cv_run
     double write_recovery_ms, convergence_ms;
     /* This is the longest time without an acknowledged write, from the fault on. */
     double longest_gap_ms;
-    /* This runs from the handover message until a new write is acknowledged. */
+    /* This is the time from the failing leader's handover message until a new write is
+     * acknowledged. */
     double after_notice_ms;
-    /* This runs from the end of the fault until all replicas agree. run.json calls it level_ms. */
+    /* This is the time until all replicas agree, from the end of a lasting fault or else from the
+     * fault itself. run.json calls it level_ms. */
     double catch_up_ms;
-    /* While replicas caught up, acknowledged writes fell short of offered ones by this much. */
+    /* From the end of a lasting fault until all replicas agreed, acknowledged writes fell short of
+     * those offered to the leader by this percentage. It is NaN for other faults. */
     double fall_percent;
     /* Load was offered for this many seconds. */
     double load_s;
@@ -163,7 +172,7 @@ struct cv_run
     uint64_t trace_lost;
     /* The logs of this many replicas were searched for the acknowledged writes. */
     unsigned logs_checked;
-    /* This is the violation record in the victim's output, or "". */
+    /* This is the line in which the victim reported a memory violation, or "". */
     char violation[400];
     /* The run's files were kept in this directory. It is "" if they were removed. */
     char kept[512];
@@ -190,9 +199,12 @@ struct cv_row
     const struct cv_fault *fault;
     struct cv_run *runs;
     size_t n_runs, cap_runs;
-    /* These count runs. A run is redone if its fault missed, and is then not among @runs. */
+    /* These count the row's runs: by verdict, those repeated because the fault missed (they are not
+     * among @runs), and those with cv_run.fast or cv_run.died. */
     unsigned correct, unavailable, unsafe, redone, fast, died;
-    /* These count the runs with the flag of the same name in cv_times or cv_judgement. */
+    /* These count the runs in which a memory fault went undetected, digests differed, the
+     * acknowledged writes could not be looked for, and replicas stopped as required at an entry
+     * that always fails. */
     unsigned unnoticed, diverged, unread, quiet;
     /* These count the acknowledged writes, and those of them that were lost. */
     uint64_t acked, lost;
@@ -200,8 +212,9 @@ struct cv_row
     double load_s;
     /* These have a sample from each run that has the figure; see struct cv_run. */
     struct cv_samples write_recovery, convergence, longest_gap, after_notice, catch_up, fall;
-    /* These are the phases. @rejoin runs from the rollback to convergence, and @first_ack from the
-     * end of the election to the first acknowledged write. */
+    /* These are the phases of struct cv_phases, in ms, and two more. @rejoin runs from the rollback
+     * to convergence, and @first_ack from the end of the election to the first acknowledged
+     * write. */
     struct cv_samples detect, contain, verify, rollback, handover, election, rejoin, first_ack;
     /* The worst run is the one with the worst verdict, and among those the slowest recovery. */
     struct cv_timeline worst;
@@ -259,7 +272,7 @@ int cv_plan_and_run(struct cv_report *r);
 struct cv_strike
 {
     struct cv_row *row;
-    /* The row has had this many runs before. */
+    /* This many runs of the same system, engine, fault and role came before this one. */
     unsigned earlier_runs;
     uint64_t seed;
     /* True if the fault was not injected as intended. */
@@ -270,14 +283,15 @@ struct cv_strike
     struct cv_trial trial;
 };
 
-/* Performs up to *@n runs on one new cluster, for as long as it recovers and the time @until has
- * not passed. Sets *@n to the number of runs that happened. */
+/* Performs up to *@n runs on one new cluster, for as long as it recovers and the time @until (in
+ * ns, as cv_now() counts) has not passed. Sets *@n to the number of runs that happened. */
 int cv_run_series(const struct cv_options *o, struct cv_strike *strikes, size_t *n, uint64_t until);
 
 struct rguard_wal;
 /* Opens the journal of --resume, and adds the runs of earlier invocations to the rows. */
 int cv_journal_open(struct cv_report *r, struct rguard_wal **w);
-/* Stores @run durably in the journal. If it is the @worst of @row, its timeline is stored too. */
+/* Stores @run durably in the journal. If @worst says that it is the worst run of @row so far, its
+ * timeline is stored too. */
 int cv_journal_add(struct rguard_wal *w, const struct cv_row *row, const struct cv_run *run,
                    bool worst);
 
@@ -299,12 +313,13 @@ void cv_run_derive(struct cv_run *run, const struct cv_trial *t, const struct cv
 bool cv_row_add(struct cv_row *row, const struct cv_run *run, const struct cv_trial *trial);
 /* Frees the runs, the samples and the timeline of @row. */
 void cv_row_free(struct cv_row *row);
-/* Returns true if @run was correct, or stopped quietly as a poisoned entry requires. */
+/* Returns true if @run was correct, or its replicas stopped, as they must, at an entry that makes
+ * the engine fail at every attempt. */
 bool cv_as_required(const struct cv_run *run);
 /* Returns the CSS class for the row's verdicts: "good", "warn" or "bad". */
 const char *cv_row_grade(const struct cv_row *row);
-/* Returns true if the failed run at position @run is described in full. That holds for every run of
- * raftguard, and for the first failed run of a baseline's row. */
+/* Returns true if the report describes the failed run row->runs[@run] in full. It does so for every
+ * run of raftguard, but only for the first failed one of stock libraft or etcd. */
 bool cv_row_lists(const struct cv_row *row, size_t run);
 /* Returns true if most of the row's recovery time passed before detection, while writes went on. */
 bool cv_row_found_late(const struct cv_row *row);
@@ -312,7 +327,8 @@ bool cv_row_found_late(const struct cv_row *row);
 size_t cv_case_rows(const struct cv_report *r, size_t first);
 /* Returns true if @row is the first of its fault and role. */
 bool cv_begins_case(const struct cv_report *r, size_t row);
-/* Returns the first baseline's row after @row with the same fault and role, or NULL. */
+/* Returns the first row after @row that has the same fault and role and measures stock libraft or
+ * etcd, or NULL. */
 const struct cv_row *cv_baseline_of(const struct cv_report *r, size_t row);
 /* Returns the number of runs in all rows. */
 size_t cv_runs_done(const struct cv_report *r);
@@ -333,9 +349,10 @@ struct cv_figure cv_figure(double ms);
 struct cv_figure cv_lost_figure(const struct cv_row *row);
 /* Returns the label of the row's system and engine, such as "raftguard+lmdb". */
 const char *cv_row_words(const struct cv_row *row);
-/* Appends the title of the row's case, such as "Leader hit by a double free". */
+/* Appends the title for the row's fault and role, such as "Leader hit by a double free". */
 void cv_say_case(const struct cv_row *row, struct cv_text *out);
-/* Appends two sentences on the first case: what happened, and how long clients waited. */
+/* Appends two sentences on the report's first fault and role: what happened, and how long clients
+ * waited. */
 void cv_say_story(const struct cv_report *r, struct cv_text *out);
 /* Appends how many of raftguard's runs were correct, and how many writes they lost. */
 void cv_say_totals(const struct cv_report *r, struct cv_text *out);
@@ -345,7 +362,8 @@ void cv_report_headline(const struct cv_report *r, struct cv_text *out);
 void cv_say_runs(const struct cv_report *r, struct cv_text *out);
 /* Appends the warning that the count of acknowledged writes does not measure throughput. */
 void cv_say_load(struct cv_text *out);
-/* Returns the heading above the failed runs of the @baselines, or else above raftguard's. */
+/* Returns the heading above the failed runs: those of stock libraft and etcd if @baselines is true,
+ * and otherwise raftguard's. */
 const char *cv_problems_title(bool baselines);
 /* Appends the footnote with the figures that others have published. */
 void cv_say_published(struct cv_text *out);

@@ -41,7 +41,8 @@ static void hit_records(struct target *a, char *bytes, size_t len)
 
 static void hit_bytes(struct target *a, char *bytes, size_t len)
 {
-    /* Offset 56 holds the term, in the first copy of each of the two generations. */
+    /* The metadata file has two halves, one for each generation. In each, the first copy of the
+     * term is at offset 56. */
     if (a->what == CV_META) {
         bytes[56] ^= 1;
         bytes[len / 2 + 56] ^= 1;

@@ -170,9 +170,10 @@ const struct cv_fault *cv_fault_find(const char *name, size_t len)
  * except where expiring election timeouts are the fault or are what has to be observed. */
 
 #define SOME_WRITES 20u
-/* A rollback by rewinding passes through this many changes of the recovery state. */
+/* A rollback that rewinds memory changes the node's health state this many times. */
 #define ROLLBACK_STEPS 5u
-/* This is longer than the scrubber needs for a pass over 1 GiB, at its default rate. */
+/* This many ms is longer than the memory scrubber needs for a pass over 1 GiB, at its default
+ * rate. */
 #define SCRUB_MS 20000u
 
 /* ---- steps ----------------------------------------------------------------------------------- */

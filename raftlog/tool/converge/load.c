@@ -43,7 +43,8 @@ struct conn
     uint64_t period_ns, rng;
     bool probe;
     uint64_t count;
-    /* The last register write is answered once the queue's head has reached this position. */
+    /* The last write to the register key has been answered once @head has reached this position in
+     * the queue. */
     size_t after_register;
     char *out, *in;
     size_t out_len, out_cap, in_len, in_cap;

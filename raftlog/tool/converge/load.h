@@ -15,7 +15,8 @@
 
 /* Each node is offered this many writes a second. */
 #define CV_RATE_PER_NODE 1000u
-/* A probe reads the register at most this many times a second. */
+/* The client that looks for stale reads, the probe, reads the register key at most this many times
+ * a second. */
 #define CV_PROBE_RATE 250u
 /* Each node of etcd is offered this many writes a second. */
 #define CV_ETCD_RATE 100u
@@ -30,7 +31,8 @@ struct cv_load;
 struct cv_load *cv_load_open(unsigned nodes, const unsigned *ports, bool etcd, unsigned run,
                              uint64_t seed, struct cv_history *history);
 
-/* Starts the reads of the register at @node. */
+/* Starts a client that keeps reading the register, the one key that is overwritten again and again,
+ * at @node to find stale reads. */
 void cv_load_probe(struct cv_load *l, unsigned node);
 
 /* Stops sending new operations. Answers to earlier ones are still recorded. */
@@ -52,9 +54,10 @@ uint64_t cv_load_acked(const struct cv_load *l);
 /* Closes all connections and frees @l, which may be NULL. */
 void cv_load_close(struct cv_load *l);
 
-/* Writes the key of the ordinary write @seq to @buf, and returns its length. */
+/* Writes "op:<run>:<seq>", the key of write number @seq, to @buf, and returns its length. */
 int cv_load_key(char *buf, size_t cap, unsigned run, uint32_t seq);
-/* Writes the key of the run's register to @buf, and returns its length. */
+/* Writes "reg:<run>", the one key that the run overwrites again and again, to @buf, and returns its
+ * length. */
 int cv_load_register(char *buf, size_t cap, unsigned run);
 /* Writes the value of write @seq, "=<run>.<seq>=" padded to 64 bytes, and returns its length. */
 int cv_load_value(char *buf, size_t cap, unsigned run, uint32_t seq);

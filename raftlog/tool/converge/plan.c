@@ -49,8 +49,9 @@ static void make_case(struct cv_report *r, const struct cv_fault *f, int role, b
     }
 }
 
-/* Returns true if @f at @role gets rows. A soak leaves out the kills with ballast or default
- * timeouts: they add nothing new, and would slow every fault on their cluster. */
+/* Returns true if @f at @role gets rows. A soak leaves out the kills that need 1 GiB of extra
+ * memory or the default timeouts: they add nothing new, and would slow every fault on their
+ * cluster. */
 static bool is_wanted(const struct cv_options *o, const struct cv_fault *f, int role)
 {
     return o->roles[role] && (role == CV_LEADER || !f->leader_only) &&

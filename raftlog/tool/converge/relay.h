@@ -19,7 +19,8 @@ enum cv_net_fault {
     CV_NET_SLOW,
     /* A bit flips in every 50th chunk of TCP traffic, starting with the next one. */
     CV_NET_CORRUPT,
-    /* The next command closes the victim's connections, so bytes held back never arrive. */
+    /* The next cv_relay_set() closes the victim's connections, so the bytes that the relay has held
+     * back never arrive. */
     CV_NET_RESET
 };
 

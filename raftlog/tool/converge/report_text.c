@@ -69,7 +69,7 @@ static bool say_cost(const struct cv_row *row, bool again, struct cv_text *out)
                     cv_figure(cv_summarise(&row->detect).p50).text);
     }
     /* Writes went on at first. The pause comes when the fault is detected, or when the follower
-     * returns. */
+     * comes back. */
     if (w.n == row->n_runs && (cv_row_found_late(row) || row->role == CV_FOLLOWER)) {
         cv_text_add(out, "writes paused for at most %s ms",
                     cv_figure(cv_summarise(&row->longest_gap).max).text);

@@ -30,7 +30,8 @@ struct cv_ring
     uint64_t lost;
     /* This many records were left unfinished by a writer that died. */
     uint64_t torn;
-    /* Records with a lower number than this were claimed by a writer that has exited. */
+    /* Records with a lower number than this were begun by a process that has exited. If one of them
+     * is unfinished, it is skipped instead of waited for. */
     uint64_t orphans;
 };
 

@@ -49,7 +49,7 @@ static int ascending(const void *a, const void *b)
 }
 
 /* Returns the longest time after the fault without an acknowledged write. The first write alone can
- * mislead, since a returning follower may cause an election later. */
+ * mislead, since a follower that comes back may cause an election later. */
 static double longest_gap(const struct cv_trial *t, uint64_t fault)
 {
     uint64_t *at = NULL;

@@ -17,7 +17,7 @@ struct cv_supervisor
     struct cv_trial *t;
     /* The run has this number. */
     unsigned number;
-    /* The run's row has had this many runs before. */
+    /* This many runs of the same system, engine, fault and role came before this one. */
     unsigned earlier_runs;
     /* These are the steps of recovery that had happened by the time @measured. */
     struct cv_times times;
@@ -47,7 +47,7 @@ void cv_reap(struct cv_supervisor *s);
 
 /* Returns the time @ms milliseconds from now, as a deadline for cv_step(). */
 uint64_t cv_in_ms(unsigned ms);
-/* Returns how long the cluster gets to recover before the run counts as unavailable. */
+/* Returns how many ms the cluster gets to recover before the run counts as unavailable. */
 unsigned cv_recovery_timeout_ms(const struct cv_supervisor *s);
 
 /* Waits for @n more acknowledged writes. Returns false if they do not come in time. */

@@ -94,9 +94,11 @@ struct cv_trial
     bool guarded;
     /* True if the nodes write no trace (etcd), so that only the clients have evidence. */
     bool untraced;
-    /* True if the trace has the time of the fault. It always does for a memory fault. */
+    /* True if a failpoint injects the fault, so that the time of the fault is read from the
+     * victim's trace and not from @inject_ns. For a memory fault that is done in any case. */
     bool by_failpoint;
-    /* A poisoned entry has to stop this many replicas. It is 0 for other faults. */
+    /* If the fault is a poisoned entry, one that makes the engine fail at every attempt, this many
+     * replicas must stop applying. It is 0 for other faults. */
     unsigned must_stop;
     int fault_class;
 
@@ -135,14 +137,16 @@ struct cv_trial
     bool state_read;
     /* This node was the final leader, at which the writes were read back. */
     unsigned read_at;
-    /* These are the ordinary writes that could be read back. */
+    /* These are the writes, other than those to the register key, that could be read back from the
+     * final leader. */
     struct cv_bits in_state;
-    /* The register held this value at the end, encoded as cv_op.value is. */
+    /* At the end the register, the one key that is overwritten again and again, held this value:
+     * the seq of a write, -1 for nil, or CV_GARBAGE. */
     int64_t final_register;
-    /* Reading back began at this time. */
+    /* At this time the harness began to read the acknowledged writes back from the final leader. */
     uint64_t final_read_ns;
     struct cv_final final[CV_MAX_NODES];
-    /* This is the violation record in the victim's output, or "". */
+    /* This is the line in which the victim reported a memory violation, or "". */
     char violation[400];
 };
 
@@ -154,26 +158,31 @@ void cv_trial_free(struct cv_trial *t);
 struct cv_times
 {
     uint64_t fault;
-    /* The victim recorded these steps. */
+    /* At these times the node that was hit detected the fault, had stopped serving (containment),
+     * and sent its handover message. */
     uint64_t detected, contained, notice_sent;
-    /* The victim recorded these steps too. After a restart they are those of its new process. */
+    /* At these times the node that was hit had verified its log, had restored its state, and served
+     * again. After a restart they are those of its new process. */
     uint64_t wal_verified, rolled_back, serving;
     /* The victim's new process opened its replica at this time. */
     uint64_t restarted;
-    /* The node that won the election recorded these steps. */
+    /* At these times the new leader received the handover message, became a candidate, and won the
+     * election. */
     uint64_t notice_recv, candidate, leader;
-    /* The first write that was sent after the fault and counts as recovery was acknowledged now. */
+    /* At this time a write that was sent after the fault was first acknowledged. If the leader had
+     * to be replaced, only a write acknowledged in a newer term counts. */
     uint64_t first_ack;
     /* The last write before the fault was acknowledged at this time, where the outage begins. */
     uint64_t last_ack_before;
-    /* At this time all replicas had the same digest at @converged_index. */
+    /* At this time all replicas had applied entry @converged_index, with the same digest of their
+     * state. */
     uint64_t converged;
     uint64_t converged_index;
     /* This node became leader. It is 0 if the fault needs no new leader, or none came. */
     unsigned winner;
     /* The new leader leads in this term. */
     uint64_t term;
-    /* True if the winner campaigned because of a handover message, and not after a timeout. */
+    /* True if the new leader campaigned because of a handover message, and not after a timeout. */
     bool by_notice;
     /* True if a memory fault was neither detected nor ended the process. */
     bool unnoticed;
@@ -184,7 +193,8 @@ void cv_measure(const struct cv_trial *t, struct cv_times *out);
 
 /* Returns the time of the first @event at or after @ns. Returns 0 if there is none or @ns is 0. */
 uint64_t cv_event_after(const struct cv_events *e, uint32_t event, uint64_t ns);
-/* Returns the time at which the replica gave up on a poisoned entry, or 0. */
+/* Returns the time at which the replica gave up on an entry that makes its engine fail at every
+ * attempt (a poisoned entry), or 0. */
 uint64_t cv_poisoned_at(const struct cv_events *e);
 
 /* Returns the highest index that any replica had applied at @ns. */
@@ -209,11 +219,12 @@ struct cv_judgement
     uint64_t acked, lost;
     /* True if neither the state nor any log could be searched for the acknowledged writes. */
     bool unread;
-    /* True if the run is unavailable only because replicas stopped at a poisoned entry. */
+    /* True if the run is unavailable only because replicas stopped, as they must, at an entry that
+     * makes the engine fail at every attempt. */
     bool quiet;
-    /* True if two different digests were seen at one index. */
+    /* True if two different digests of the state were seen at one log index. */
     bool diverged;
-    /* Each reason is one objection of an oracle. A correct run has none. */
+    /* Each reason describes one check of the run that has failed. A correct run has none. */
     unsigned n_reasons;
     char reasons[CV_MAX_REASONS][200];
 };

@@ -204,7 +204,7 @@ static void intact_text(const struct tool_advice *m, const char *dir, char *text
     }
 }
 
-/* Adds the advice for a log that a cut would make usable. */
+/* Adds the advice for a log that would be usable once it is cut: truncated at its first damage. */
 static void say_cut(struct tool_advice *m, const char *dir)
 {
     const struct rguard_wal_report *p = &m->plan;

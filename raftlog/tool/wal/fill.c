@@ -18,7 +18,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-/* One batch may hold at most this many bytes. */
+/* The records of one append (--batch) may hold at most this many bytes. */
 #define FILL_BYTES_MAX (64u * 1024u * 1024u)
 
 static int count_file(void *user, const char *name)
@@ -200,7 +200,8 @@ static int fill(rguard_wal *w, const struct tool_args *a)
 
 static int open_log(const struct tool_args *a, rguard_wal **w)
 {
-    /* The idle timer is off, so that the same seed always gives the same bytes. */
+    /* The timer that writes a MARK batch to an idle log is off, so that the same seed always gives
+     * the same bytes. */
     struct rguard_wal_options options = {.size = sizeof options,
                                          .mark_idle_ms = UINT32_MAX,
                                          .seed = a->seed != 0 ? a->seed : UINT64_MAX};

@@ -56,7 +56,8 @@ struct migration
     struct raft_snapshot snapshot;
     /* This counts the application's own files that have been copied. */
     uint64_t other_files;
-    /* The report lists what the user should know, and what could not be verified. */
+    /* These lists go into the final report: what the user should know, and what could not be
+     * verified. */
     struct sentences notes, unchecked;
 };
 
@@ -96,11 +97,11 @@ int uv_snapshot_export(struct migration *m, struct rguard_snapshot_reader *from,
 
 /* ---- raft_uv_directory.c --------------------------------------------------------------------- */
 
-/* A direction has all that differs between import and export. */
+/* This holds all that differs between a conversion from raft_uv's format and one to it. */
 struct direction
 {
-    /* This names the file that is created first. It keeps a node from starting on the unfinished
-     * directory. */
+    /* This names the blocker, the first file that is created in the new directory. It keeps a node
+     * from starting there while the directory is unfinished. */
     const char *blocker;
     /* This names the file that is renamed over the blocker at the end. If it is NULL, the blocker
      * is removed instead. */
@@ -113,7 +114,8 @@ struct direction
     bool (*target_owns)(const char *name);
 };
 
-/* Runs the whole migration and prints its result. A failure removes the staging directory. */
+/* Converts the whole directory and prints the result. A failure removes the unfinished new
+ * directory. */
 int migration_run(struct migration *m, const struct direction *d);
 
 /* Returns true if raft_uv uses this file name in a data directory. */

@@ -10,8 +10,8 @@
 #include <unistd.h>
 
 #define SEGMENT_BYTES (8u << 20)
-/* metadata1 is written under this name. Until the end the blocker has the real name, and raft_uv
- * refuses to start because the blocker is too long for a metadata file. */
+/* The real metadata1 is written under this name, and renamed at the end. Until then a placeholder
+ * has its name, which is too long for a metadata file, so that raft_uv refuses to start. */
 #define METADATA1 "tmp-metadata1"
 
 struct exporter

@@ -22,7 +22,8 @@
 #define RUV_FORMAT 1u
 /* The length of every entry is a multiple of this many bytes. */
 #define RUV_WORD 8u
-/* This is the size of the header of a batch with one entry, and also of a snapshot's .meta file. */
+/* A write batch with one entry has a header of this many bytes, and so has a snapshot's .meta
+ * file. */
 #define RUV_HEAD_BYTES 32u
 /* The files metadata1 and metadata2 have this size. */
 #define RUV_METADATA_BYTES 32u
@@ -60,7 +61,7 @@ struct ruv_cursor
 {
     const uint8_t *bytes;
     size_t len;
-    /* This is the offset at which the valid batches found so far end. */
+    /* This is the offset at which the valid write batches found so far end. */
     size_t end;
     /* These point to the header row and the data of the next entry in the current batch. */
     const uint8_t *head, *data;
@@ -72,8 +73,9 @@ struct ruv_cursor
  * @c->end. */
 bool ruv_next(struct ruv_cursor *c, struct rguard_wal_record *out);
 
-/* Judges the bytes after @c->end once ruv_next() has returned false, assuming that this is the last
- * open segment that was written to. Sets @why unless the verdict is a clean end. */
+/* Says whether the bytes after @c->end are a clean end, a torn write or damage. Call it once
+ * ruv_next() has returned false. It assumes that this is the last open segment that was written to.
+ * Sets @why unless the verdict is a clean end. */
 enum rguard_wal_verdict ruv_judge_tail(const struct ruv_cursor *c, const char **why);
 
 /* Returns true if all @len bytes are zero. */
@@ -82,7 +84,7 @@ bool ruv_is_zero(const uint8_t *bytes, size_t len);
 /* Returns true if raft_uv can store an entry of this term, type and length. */
 bool ruv_can_hold(const struct rguard_wal_record *entry);
 
-/* Writes the header of a batch whose only entry is @entry. */
+/* Writes the header of a write batch whose only entry is @entry. */
 void ruv_put_head(uint8_t head[RUV_HEAD_BYTES], const struct rguard_wal_record *entry);
 
 /* ---- small files; each ruv_get function returns NULL, or what is wrong ----------------------- */

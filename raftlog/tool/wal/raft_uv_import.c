@@ -145,8 +145,8 @@ static int copy_segment(struct importer *im, const struct ruv_name *file)
     return code;
 }
 
-/* Marks the node as a recovering member, as a cut by repair does. That holds even if it seems to be
- * alone, because the lost entries may have added members. */
+/* Marks the node as a recovering member, one that has lost data, as repair --drop-tail does. That
+ * holds even if it seems to be alone, because the lost entries may have added members. */
 static int mark_recovering(struct importer *im)
 {
     struct rguard_wal_member member = {.size = sizeof member, .company = 1};

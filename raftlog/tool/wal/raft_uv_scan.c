@@ -91,7 +91,7 @@ struct walk
     struct uv_scan *s;
     /* This is the term of the last entry that was read. */
     uint64_t term;
-    /* This is the last index in the name of the latest closed segment. */
+    /* This is the last index according to the file name of the latest closed segment. */
     uint64_t named;
     /* This is true if the log and the snapshot disagree on the term of the snapshot's last
      * entry. */
@@ -263,8 +263,8 @@ static int join(struct walk *w, const struct ruv_name *file)
 }
 
 /* Checks that the log continues the snapshot, and drops a log that the snapshot has superseded. A
- * crash during the installation of a leader's snapshot leaves a log that is older or has diverged,
- * but in that case no open segment has entries. */
+ * crash during the installation of a leader's snapshot leaves a log that ends before the snapshot
+ * or conflicts with it, but in that case no open segment has entries. */
 static int fit_to_snapshot(struct walk *w)
 {
     struct migration *m = w->m;

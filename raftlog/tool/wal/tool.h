@@ -36,14 +36,15 @@ enum tool_code {
     CODE_INTERRUPTED = 130
 };
 
-/* The parsed command line has a field for each option of the same name. */
+/* This is the parsed command line. Each field holds the option of the same name. */
 struct tool_args
 {
     const char *dir;
     bool json;
     /* repair and import --raft-uv drop records only with these two flags. */
     bool drop_tail, accept_data_loss;
-    /* export writes this range of indexes. 0 stands for the first or the last record. */
+    /* export writes this range of indexes, both ends included. 0 stands for the first or the last
+     * record. */
     uint64_t from, to;
     const char *out;
     bool binary;
@@ -161,15 +162,18 @@ bool tool_damaged(const struct rguard_wal_report *r);
 /* The advice tells an operator what to do about a damaged log, and in which order. */
 struct tool_advice
 {
-    /* This is 0 if the log can be cut. Otherwise it is the error of the trial run of a cut. */
+    /* This is 0 if the log can be cut, that is, truncated at its first damaged record. Otherwise it
+     * is the error from a dry run of the cut. */
     int cut;
-    /* This is the report of that trial run. Its last_index is where the log would end, and the
-     * records from damage_first_index to damage_last_index would be dropped. */
+    /* This is the report of a dry run of truncating the log at its first damage. Its last_index is
+     * where the log would end, and the records from damage_first_index to damage_last_index would
+     * be dropped. */
     struct rguard_wal_report plan;
-    /* This counts the intact records among those that a cut would drop. If no cut is advised, it
-     * counts all intact records. */
+    /* This counts the intact records among those that truncating the log at its first damage would
+     * drop. If that is not advised, it counts all intact records. */
     uint64_t intact;
-    /* Those records form @n_runs ranges, the first of which are in @runs. */
+    /* The intact records that @intact counts form @n_runs ranges of indexes. @runs has the first
+     * TOOL_RUNS of them, with both ends inclusive. */
     size_t n_runs;
     struct
     {

@@ -15,7 +15,7 @@
 #include <string.h>
 #include <sys/stat.h>
 
-/* A batch is remembered by its header and its offset in its segment. */
+/* This remembers one write batch of the log by its header and its byte offset in its segment. */
 struct batch
 {
     struct wal_batch_header h;
@@ -32,8 +32,8 @@ struct view
     bool out_of_memory;
 };
 
-/* The scan calls this for each batch. An LSN that does not grow means that a second scan has begun,
- * so the list starts over. */
+/* The scan calls this for each batch. A byte offset in the log (LSN) that does not grow means that
+ * a second scan has begun, so the list starts over. */
 static void visit(void *user, const struct wal_segment *segment, uint64_t offset,
                   const uint8_t *buf, const struct wal_batch_header *h)
 {
