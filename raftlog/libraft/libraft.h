@@ -75,7 +75,7 @@ struct rguard_libraft
     uint64_t base_conf_index;
     /* True while rguard__snapshot_now() begins a snapshot. That call picks the last applied
      * configuration itself, so an uncommitted one need not block the snapshot. */
-    bool describes;
+    bool snapshot_conf_chosen;
     struct rguard_install installs[RGUARD_CHANNEL_MAX_PEERS];
 };
 

@@ -196,9 +196,9 @@ void rguard__snapshot_now(struct rguard_libraft *lr)
         describe(lr, &s) != 0) {
         return;
     }
-    lr->describes = true;
+    lr->snapshot_conf_chosen = true;
     rguard__snapshot_take(lr, s);
-    lr->describes = false;
+    lr->snapshot_conf_chosen = false;
 }
 
 /* ---- a snapshot from the leader -------------------------------------------------------------- */

@@ -289,7 +289,7 @@ static int take_part(rguard_replica *rep, bool found, char *errmsg, size_t errms
     }
     rep->apply.digests.present = rguard__engine_digest(&rep->apply);
     rv = rguard__libraft_start(&rep->libraft);
-    if (rv != 0 && rep->storage.baseless && rguard__repairs_itself(&rep->node) &&
+    if (rv != 0 && rep->storage.lacks_base_snapshot && rguard__repairs_itself(&rep->node) &&
         rguard__knows_a_peer(&rep->node, rep->node.wal)) {
         rep->node.damage = RGUARD_DAMAGE_SNAPSHOT;
         return rguard__disk_repair_begin(rep, errmsg, errmsg_cap);

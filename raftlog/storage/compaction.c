@@ -146,7 +146,7 @@ static uint64_t head_start(const struct rguard_storage *st)
     uint64_t eighths = (st->node->opt.id - 1) * 3 % 8;
     /* With a threshold of its own, the program decides when snapshots are taken. */
     bool by_size = st->node->opt.snapshot_threshold == UINT_MAX;
-    return st->compaction.phased || !by_size ? 0 : budget(st) / 8 * eighths;
+    return st->compaction.staggered || !by_size ? 0 : budget(st) / 8 * eighths;
 }
 
 void rguard__compaction_step(struct rguard_storage *st)
@@ -239,7 +239,7 @@ static raft_index reaches(const struct rguard_storage *st, struct rguard_followe
 {
     const struct rguard_progress p = rguard__progress(st->raft, f.peer);
     raft_index last = p.has > p.snapshot ? p.has : p.snapshot;
-    return f.given > last ? f.given : last;
+    return f.snapshot_sent > last ? f.snapshot_sent : last;
 }
 
 /* Tells whether follower @f counts as live. libraft's own flag is not enough: it is cleared at
@@ -509,8 +509,8 @@ void rguard__put_write(struct rguard_put *p)
     }
     p->status = store(p, p->status);
     if (p->status == -ENOSPC) {
-        p->instead = rguard__snapshot_keep_one(d, &p->own);
-        p->status = p->instead != 0 && first ? store(p, 0) : p->status;
+        p->kept_snapshot = rguard__snapshot_keep_one(d, &p->own);
+        p->status = p->kept_snapshot != 0 && first ? store(p, 0) : p->status;
     }
     if (p->status == 0 && p->last) {
         drop_unloadable(p);
@@ -562,7 +562,7 @@ void rguard__put_end(struct rguard_storage *st, struct rguard_put *p,
     if (p->status == 0) {
         rguard__snapshot_base(st->libraft, s);
         st->compaction.shed_to = s->index > trailing ? s->index - trailing : 0;
-        st->compaction.phased = true;
+        st->compaction.staggered = true;
         return;
     }
     bool given_up = p->status == RGUARD_ECANCELED;
@@ -571,6 +571,6 @@ void rguard__put_end(struct rguard_storage *st, struct rguard_put *p,
                 "snapshot at index %llu not stored: %s", s->index,
                 given_up ? "given up" : rguard_strerror(p->status));
     if (p->status == -ENOSPC && !p->installs && !st->node->dead) {
-        free_more_space(st, p->instead);
+        free_more_space(st, p->kept_snapshot);
     }
 }

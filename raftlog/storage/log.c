@@ -380,12 +380,12 @@ int rguard__load_base(struct rguard_storage *st, struct raft_snapshot **out, raf
     if (rv == -EIO) {
         rv = rguard__snapshot_load(st, &s); /* A read error may be transient, so try again. */
     }
-    st->baseless = rv == RGUARD_ECORRUPT || rv == RGUARD_ECHECKSUM || rv == -EIO;
+    st->lacks_base_snapshot = rv == RGUARD_ECORRUPT || rv == RGUARD_ECHECKSUM || rv == -EIO;
     if (rv != 0) {
         return rv;
     }
     rv = rguard__reconcile(st, s);
-    st->baseless = rv == RGUARD_ECORRUPT;
+    st->lacks_base_snapshot = rv == RGUARD_ECORRUPT;
     if (rv != 0) {
         rguard__snapshot_free(s);
         return rv;

@@ -98,7 +98,7 @@ static int open_log(struct rguard_survivor *s, const char *dir, bool look)
         .size = sizeof options, .backend = "sync", .read_only = look};
     int rv = rguard_wal_open(dir, &options, &s->wal, &s->report);
     if (rv == RGUARD_ECORRUPT && rguard_wal_renew_meta(dir, look, NULL) == 0) {
-        s->forgetful = true;
+        s->vote_lost = true;
         options.open_damaged = look;
         rv = rguard_wal_open(dir, &options, &s->wal, &s->report);
     }
@@ -227,9 +227,9 @@ static int store_addresses(const char *dir, const struct raft_configuration *lis
 static int check_addresses(const struct rguard_survivor *s, const struct raft_configuration *list,
                            char *errmsg, size_t cap)
 {
-    if (s->member.cluster == 0 || s->forgetful) {
+    if (s->member.cluster == 0 || s->vote_lost) {
         return rguard__fail(errmsg, cap, RGUARD_EREFUSED,
-                            s->forgetful ? "term and vote are lost" : "its cluster has no id yet");
+                            s->vote_lost ? "term and vote are lost" : "its cluster has no id yet");
     }
     for (unsigned i = 0; i < s->conf.n; i++) {
         if (rguard__conf_find(list, s->conf.servers[i].id) == NULL) {

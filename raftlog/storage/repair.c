@@ -75,8 +75,8 @@ static bool goes_on_without_segment(struct rguard_storage *st, struct rguard_scr
         return false;
     }
     const uint64_t segment = rguard__wal_scrub_skip(st->node->wal);
-    if (segment > s->gone) {
-        s->gone = segment;
+    if (segment > s->deleted_segment) {
+        s->deleted_segment = segment;
         report_damage(
             st, "log",
             "a segment has been deleted; a snapshot is taken, and the next start may need a "

@@ -69,7 +69,7 @@ struct rguard_scrub
     struct rguard_snapshot_reader snapshot;
     uint64_t bad_snapshot; /* The snapshot last found damaged has this index. */
     /* This is the sequence number of the last log segment whose file was found deleted, or 0. */
-    uint64_t gone;
+    uint64_t deleted_segment;
     /* These count the snapshots and metadata files that were found damaged. */
     uint64_t snapshots, metas;
 };

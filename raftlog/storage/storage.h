@@ -36,7 +36,7 @@ struct rguard_compaction
     bool yielded;
     /* True once a snapshot was stored since the start. The first one comes early, by an amount that
      * depends on the node's id, so that the members do not all take theirs at once. */
-    bool phased;
+    bool staggered;
     unsigned pause_ms; /* The pause after a failed snapshot has grown to this length. */
     /* This says how short disk space is. At 0 there is enough. At 1 the log may grow only half as
      * much as usual before a snapshot is due, and at 2 a quarter. */
@@ -74,7 +74,8 @@ struct rguard_storage
     size_t records_cap;
 
     struct rguard_compaction compaction;
-    bool baseless; /* True if the last load found no snapshot that the log continues from. */
+    bool
+        lacks_base_snapshot; /* True if the last load found no snapshot that the log continues from. */
     /* This is the index of the newest snapshot that was removed because its state may be wrong, or
      * 0. The scrub does not report such a file as missing. */
     uint64_t dropped;
@@ -307,7 +308,7 @@ struct rguard_put
     unsigned tight;
     /* If the write ran out of disk space, the snapshots before the newest valid one were removed.
      * This is the index of that one, or 0. */
-    uint64_t instead;
+    uint64_t kept_snapshot;
     bool log_reset; /* True if the put has discarded the entries in the log. */
 };
 
@@ -317,7 +318,8 @@ struct rguard_followers
     struct rguard_follower
     {
         uint64_t peer, heard_ms; /* The peer was last heard at heard_ms; 0 means never. */
-        uint64_t given; /* The snapshot that the peer was sent ends at this index; 0 if none. */
+        uint64_t
+            snapshot_sent; /* The snapshot that the peer was sent ends at this index; 0 if none. */
     } each[RGUARD_CHANNEL_MAX_PEERS];
     unsigned n;
 };
@@ -420,7 +422,7 @@ struct rguard_survivor
     uint64_t snapshot_index, snapshot_cluster;
     /* True if an earlier rguard__survivor_new_cluster() on this directory was interrupted. */
     bool half_done;
-    bool forgetful; /* True if the log's metadata, with term and vote, was lost. */
+    bool vote_lost; /* True if the log's metadata, with term and vote, was lost. */
 };
 
 /* Opens the member's directory @dir, read-only if @look is set. After an error nothing is left

@@ -81,7 +81,7 @@ static void show(const struct rguard_survivor *s)
     }
     if (s->half_done) {
         (void)printf("a new cluster was begun here and not finished: say --new-cluster again\n");
-    } else if (s->forgetful) {
+    } else if (s->vote_lost) {
         (void)printf("term and vote are lost: it cannot start as the member that it was\n");
     } else if (s->member.returning != 0) {
         (void)printf("records may be missing: this member had lost some, and had not caught up\n");

@@ -20,7 +20,7 @@ struct job
     int status;
 
     struct raft_io_snapshot_put *put;
-    const struct raft_snapshot *given;
+    const struct raft_snapshot *snapshot;
     unsigned trailing;
     /* True if the log on disk lacks the snapshot's last entry, as when the snapshot comes from the
      * leader. */
@@ -89,7 +89,7 @@ static void write_file(uv_work_t *work)
 {
     struct job *j = (struct job *)work;
     struct rguard_disk *d = j->adapter->node.disk;
-    const struct raft_snapshot *s = j->given;
+    const struct raft_snapshot *s = j->snapshot;
     struct rguard_snapshot_writer w = {.draft = NULL};
     int rv = check_members(&s->configuration);
     if (rv == 0) {
@@ -117,7 +117,7 @@ static void written(uv_work_t *work, int canceled)
 {
     struct job *j = (struct job *)work;
     struct rguard_uv_storage *o = j->adapter;
-    const struct raft_snapshot *s = j->given;
+    const struct raft_snapshot *s = j->snapshot;
     (void)canceled;
     if (j->installs) { /* libraft has dropped its log already, so a failure is fatal. */
         int rv = j->status != 0 ? j->status : install(o->node.wal, s);
@@ -138,7 +138,7 @@ static int io_put(struct raft_io *io, unsigned trailing, struct raft_io_snapshot
                   const struct raft_snapshot *s, raft_io_snapshot_put_cb cb)
 {
     struct rguard_uv_storage *o = rguard__uv_storage_of(io);
-    struct job j = {.put = req, .given = s, .trailing = trailing};
+    struct job j = {.put = req, .snapshot = s, .trailing = trailing};
     req->cb = cb;
     int rv = rguard__uv_storage_attach(o);
     if (rv == 0) {

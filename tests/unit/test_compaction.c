@@ -159,7 +159,7 @@ static void test_kept_for_a_peer_that_loads_a_snapshot(void **state)
     assert_int_equal(kept(&f, 50), 11);
     f.progress[2].snapshot_index = 0;
     assert_int_equal(kept(&f, 50), 5);
-    f.followers = (struct rguard_followers){{{.peer = 3, .given = 35}}, 1};
+    f.followers = (struct rguard_followers){{{.peer = 3, .snapshot_sent = 35}}, 1};
     assert_int_equal(kept(&f, 50), 16);
     shell_fini(&f.s);
 }
@@ -219,7 +219,7 @@ static unsigned entries_until_due(uint64_t id, bool first)
     set_up(&f, 20, ENTRY);
     f.s.rep.node.opt.id = id;
     f.s.rep.node.opt.snapshot_threshold = UINT32_MAX;
-    f.s.rep.storage.compaction.phased = !first;
+    f.s.rep.storage.compaction.staggered = !first;
     do {
         f.s.raft.last_applied = ++n;
     } while (!due(&f));

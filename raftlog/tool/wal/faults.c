@@ -78,7 +78,7 @@ bool tool_damaged(const struct rguard_wal_report *r)
 }
 
 /* Returns true if both ends of the fault's range of records are known. */
-static bool named(const struct rguard_wal_fault *f)
+static bool has_known_range(const struct rguard_wal_fault *f)
 {
     return f->first_index != 0 && f->last_index >= f->first_index;
 }
@@ -97,7 +97,7 @@ static void json_identities(const rguard_wal *w, const struct rguard_wal_fault *
 {
     const char *comma = "";
     (void)printf(", \"records\": [");
-    for (uint64_t i = f->first_index; w != NULL && named(f) && i <= f->last_index; i++) {
+    for (uint64_t i = f->first_index; w != NULL && has_known_range(f) && i <= f->last_index; i++) {
         struct rguard_wal_record r;
         if (rguard_wal_fault_record(w, i, &r) == 0) {
             (void)printf("%s{\"index\": %" PRIu64 ", \"term\": %" PRIu64

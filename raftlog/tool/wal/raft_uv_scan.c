@@ -92,7 +92,7 @@ struct walk
     /* This is the term of the last entry that was read. */
     uint64_t term;
     /* This is the last index according to the file name of the latest closed segment. */
-    uint64_t named;
+    uint64_t closed_last;
     /* This is true if the log and the snapshot disagree on the term of the snapshot's last
      * entry. */
     bool forked;
@@ -179,7 +179,7 @@ static int end_closed(struct walk *w, const struct ruv_name *file, const struct 
 {
     struct migration *m = w->m;
     RGUARD_ASSERT(file->kind == RUV_CLOSED);
-    w->named = file->last;
+    w->closed_last = file->last;
     if (c->end == c->len && m->last == file->last) {
         return CODE_CLEAN;
     }
@@ -249,7 +249,7 @@ static int walk_segment(struct walk *w, struct ruv_name *file)
 /* Checks that a closed segment continues the one before it, or else the snapshot. */
 static int join(struct walk *w, const struct ruv_name *file)
 {
-    if (file->first <= w->named) {
+    if (file->first <= w->closed_last) {
         return report_refusal(w->m, CODE_CORRUPT, "%s overlaps the segment before it", file->text);
     }
     if (file->first == w->m->last + 1) {
@@ -268,9 +268,9 @@ static int join(struct walk *w, const struct ruv_name *file)
 static int fit_to_snapshot(struct walk *w)
 {
     struct migration *m = w->m;
-    const bool has_open = m->last > w->named && m->last >= m->first;
+    const bool has_open = m->last > w->closed_last && m->last >= m->first;
     if (m->last >= m->snapshot.index && !w->forked) {
-        if (has_open && w->named < m->snapshot.index) {
+        if (has_open && w->closed_last < m->snapshot.index) {
             report_add(&m->unchecked,
                        "where the open segments begin: no closed one reaches the "
                        "snapshot, and they are counted as raft_uv would");
