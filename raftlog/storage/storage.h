@@ -74,8 +74,8 @@ struct rguard_storage
     size_t records_cap;
 
     struct rguard_compaction compaction;
-    bool
-        lacks_base_snapshot; /* True if the last load found no snapshot that the log continues from. */
+    /* True if the last load found no snapshot that the log continues from. */
+    bool lacks_base_snapshot;
     /* This is the index of the newest snapshot that was removed because its state may be wrong, or
      * 0. The scrub does not report such a file as missing. */
     uint64_t dropped;
