@@ -12,15 +12,18 @@
 
 /* A writer holds a lock on this empty file. */
 #define RGUARD_FILE_LOCK "lock"
-/* This file holds term, vote, member state and the high-water marks. */
+/* This file holds term, vote, the cluster id and other member state, and how far the log is durable
+ * (the high-water marks). */
 #define RGUARD_FILE_META "meta"
 /* The repair journal exists only while a repair is unfinished. */
 #define RGUARD_FILE_JOURNAL "repair"
 /* A segment is named by its sequence number, in 20 digits, and this suffix. */
 #define RGUARD_SUFFIX_SEGMENT ".wal"
-/* Dropped bytes are kept as "quarantine-<lsn>", and dropped files as "quarantine-<name>". */
+/* Bytes that are cut off a damaged log are kept as "quarantine-<lsn>", and the files of a log that
+ * is given up as "quarantine-<name>". */
 #define RGUARD_PREFIX_QUARANTINE "quarantine-"
-/* A tail that a re-sync has dropped is kept under this prefix until the next re-sync. */
+/* The damaged end of a log, dropped so that the leader sends it again (a re-sync), is kept under
+ * this prefix until the next re-sync. */
 #define RGUARD_PREFIX_QUARANTINE_TAIL "quarantine-tail-"
 
 /* ---- raftlog ---- */
@@ -35,7 +38,8 @@
 #define RGUARD_FILE_CRASH "crash"
 /* This file holds what disk repair must remember across restarts, such as recent re-syncs. */
 #define RGUARD_FILE_REPAIR_STATE "healing"
-/* This file says which state an engine on disk may start with (raftlog/apply/durable.c). */
+/* For an engine that keeps its state on disk, this file says which state it may start with
+ * (raftlog/apply/durable.c). */
 #define RGUARD_FILE_DURABLE "durable"
 /* This file holds the vote floor: how far a log must reach to get this node's vote. */
 #define RGUARD_FILE_VOTE_FLOOR "owed"
@@ -53,9 +57,11 @@
 #define RGUARD_MARKER_SOURCE "source"
 /* "refused-<index>" says that the leader's snapshot at this index did not load. */
 #define RGUARD_MARKER_REFUSED "refused"
-/* "outvoted-<index>" says that this replica has diverged, and is on probation. */
+/* "outvoted-<index>" says that this replica's state has diverged from the majority's, so it may
+ * vote but not lead (probation). */
 #define RGUARD_MARKER_OUTVOTED "outvoted"
-/* "withheld-<index>" says that no peer has confirmed this snapshot, so it is sent to nobody. */
+/* "withheld-<index>" says that no peer has confirmed the state in the snapshot at this index, so
+ * that snapshot is sent to nobody. */
 #define RGUARD_MARKER_WITHHELD "withheld"
 /* "origin-<number>" ties the state of an engine on disk to this directory. */
 #define RGUARD_MARKER_ORIGIN "origin"

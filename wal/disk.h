@@ -33,7 +33,8 @@ struct rguard_disk_ops
     int64_t (*size)(struct rguard_disk *d, struct rguard_file *f);
     int64_t (*read)(struct rguard_disk *d, struct rguard_file *f, void *buf, size_t len,
                     uint64_t offset);
-    /* Starts a durable write, whose @cb runs from process(). At most one is in flight. */
+    /* Starts a durable write, whose @cb runs from process(). At most one such write is in
+     * flight. */
     int (*write_start)(struct rguard_disk *d, struct rguard_file *f, const void *buf, size_t len,
                        uint64_t offset, rguard_disk_write_cb cb, void *user);
     /* Writes durably, and blocks until the write is complete. */
@@ -51,13 +52,14 @@ struct rguard_disk_ops
     /* Returns the descriptor to poll for completions, or -1 if nothing is asynchronous. */
     int (*fd)(struct rguard_disk *d);
     /* Runs the callbacks of completed writes and background jobs, and returns their number. With
-     * @wait it blocks until there is one, unless nothing has been started. */
+     * @wait it blocks until one completes, unless none is in progress. */
     int (*process)(struct rguard_disk *d, int wait);
-    /* Waits for all that was started, without running its callbacks, and frees the disk. */
+    /* Waits for the write and the background job in progress, without running their callbacks, and
+     * frees the disk. */
     void (*destroy)(struct rguard_disk *d);
-    /* Writes zeros, which are durable only after sync(). Overwriting them later needs no further
-     * disk space. On copy-on-write file systems that holds only for a file whose first write is a
-     * zero() at offset 0; @len may be 0 for that purpose. */
+    /* Writes @len bytes of zeros at @offset, which are durable only after sync(). Overwriting them
+     * later needs no further disk space. On copy-on-write file systems that holds only for a file
+     * whose first write is a zero() at offset 0; @len may be 0 for that purpose. */
     int (*zero)(struct rguard_disk *d, struct rguard_file *f, uint64_t len, uint64_t offset);
     /* Runs the job fn(user) in the background, and then done(user, result of fn) from process(). At
      * most one job runs at a time, beside at most one write_start(). A job is short. It may call
@@ -73,7 +75,8 @@ struct rguard_disk_ops
      * If this operation is NULL, the caller does the work itself. */
     int (*background)(struct rguard_disk *d, int (*fn)(void *user),
                       void (*done)(void *user, int status), void *user);
-    /* Returns the time in milliseconds. If this operation is NULL, CLOCK_MONOTONIC is used. */
+    /* Returns a monotonic time in milliseconds. If this operation is NULL, CLOCK_MONOTONIC is
+     * used. */
     uint64_t (*now_ms)(struct rguard_disk *d);
     /* Returns the free space in bytes, or UINT64_MAX if it is not known. The operation may be
      * NULL. */
@@ -83,10 +86,11 @@ struct rguard_disk_ops
      * NULL, use unlink(). */
     int (*unlink_slowly)(struct rguard_disk *d, const char *name);
     /* Returns true if a reader, such as a backup, relies on the contents of the file, so that it
-     * must not be recycled. If this operation is NULL, there are no such readers. */
+     * must not be overwritten and reused as a new segment. If this operation is NULL, there are no
+     * such readers. */
     bool (*is_pinned)(struct rguard_disk *d, struct rguard_file *f);
-    /* True if the file `meta` may be older than the segments without being damaged, as in a live
-     * read. */
+    /* True if the file `meta` may be older than the segments without being damaged, as in the view
+     * that rguard__wal_open_live() takes of a log that is being written. */
     bool meta_lags;
 };
 
@@ -123,23 +127,24 @@ int rguard__wal_open_live(const char *dir, const char *also, struct rguard_wal *
  * contents are followed by padding and a trailer with their length and CRC32C. */
 int rguard__disk_write_file(struct rguard_disk *d, const char *name, const struct iovec *iov,
                             int n);
-/* Reads such a file into *@buf, which the caller frees. Returns -EFBIG if it has more than @max
- * bytes, and RGUARD_ECHECKSUM if it does not match its trailer. */
+/* Reads a file that rguard__disk_write_file() or a draft has written into *@buf, which the caller
+ * frees, and sets *@len. Returns -EFBIG if it has more than @max bytes, and RGUARD_ECHECKSUM if it
+ * does not match the length and CRC stored with it. */
 int rguard__disk_read_file(struct rguard_disk *d, const char *name, size_t max, void **buf,
                            size_t *len);
 
 /* A draft is a file like those of rguard__disk_write_file() that is written piece by piece. */
 struct rguard_draft;
-/* Creates the temporary file for a draft of @name. Returns -ENOSPC if the disk does not have
- * @bytes free. */
+/* Begins to write the file @name piece by piece (a draft), under a temporary name. Returns -ENOSPC
+ * if the disk does not have @bytes free. */
 int rguard__draft_begin(struct rguard_disk *d, const char *name, uint64_t bytes,
                         struct rguard_draft **out);
 /* Appends @len bytes to the draft. */
 int rguard__draft_add(struct rguard_draft *w, const void *data, size_t len);
-/* Overwrites the first @len bytes that were added, at most 4096. */
+/* Replaces the first @len bytes of the draft, at most 4096, by @head. */
 int rguard__draft_amend(struct rguard_draft *w, const void *head, size_t len);
-/* Completes the file early, so that it can be read under its temporary *@name until
- * rguard__draft_end(). Nothing can be added afterwards. The call is optional. */
+/* Completes and syncs the draft's file early, so that it can be read under its temporary *@name
+ * until rguard__draft_end(). Nothing can be added afterwards. The call is optional. */
 int rguard__draft_finish(struct rguard_draft *w, const char **name);
 /* Frees the draft, and must always be called. With @status 0 the file durably gets its final
  * name. With an error the file is removed, and that error is returned. */

@@ -16,7 +16,8 @@
  *  - Any write that fails or is refused poisons all group logs.
  *  - Statistics and free space are those of the shared log. */
 
-/* The shared log's max_record_bytes must exceed the longest record of a group by this much. */
+/* The shared log's max_record_bytes must exceed the longest record of a group by this many
+ * bytes. */
 #define RGUARD_GROUP_LOG_OVERHEAD 96u
 
 struct rguard_shared;

@@ -38,7 +38,7 @@ struct rguard_wal_record
     /* The Raft index and term. Indexes are consecutive, and terms never decrease. */
     uint64_t index;
     uint64_t term;
-    /* The type is for the caller's own use, from 0 to 65535. */
+    /* The log stores this number, from 0 to 65535, with the record and does not interpret it. */
     uint32_t type;
     /* The length of `data` in bytes, from 0 to max_record_bytes. */
     uint32_t len;
@@ -50,29 +50,33 @@ struct rguard_wal_record
 
 /* ---- opening and closing --------------------------------------------------------------------- */
 
-/* Options for rguard_wal_open(). Fields beyond `size` count as 0. */
+/* Options for rguard_wal_open(). The caller sets `size` to the size of its struct, and fields
+ * beyond that count as 0. */
 struct rguard_wal_options
 {
     size_t size;
     /* The id of the node. It is stored when the log is created, even if it is 0. Every later open
      * that gives a nonzero id must give the same one. */
     uint64_t node_id;
-    /* The size of a segment file: a multiple of 4096, from 12 KiB to 1 GiB. 0 means 8 MiB. */
+    /* The size in bytes of one file of the log (a segment). It is a multiple of 4096, at least 12
+     * KiB and at most 1 GiB. 0 means 8 MiB. */
     size_t segment_bytes;
-    /* The length of the longest record that may be appended, at most 256 MiB. 0 means 8 MiB. */
+    /* The length in bytes of the longest record that may be appended. It may be at most 256 MiB,
+     * and 0 means 8 MiB. */
     size_t max_record_bytes;
     /* The I/O back end: "uring", "thread" or "sync". NULL takes the environment variable
      * RGUARD_WAL_BACKEND; without that it is "uring", or "thread" where io_uring is refused. */
     const char *backend;
-    /* After this many idle milliseconds the log writes an empty MARK batch, which proves on disk
-     * that the last batch was acknowledged. 0 means 20. A value above 100 also becomes the delay of
-     * the high-water mark. */
+    /* After this many idle milliseconds the log writes an empty batch (a MARK batch), which proves
+     * on disk that the write before it was reported durable. 0 means 20. A value above 100 also
+     * replaces the 100 ms within which the file `meta` records the end of the log (the high-water
+     * mark). */
     unsigned mark_idle_ms;
     /* A read-only open takes no lock, repairs nothing and writes nothing. Calls that would write
      * return -EROFS. */
     bool read_only;
-    /* For tests: a nonzero seed makes the log's UUID and salts repeatable. With 0 they are
-     * random. */
+    /* For tests: a nonzero seed makes the log's UUID and the random salts of its checksums
+     * repeatable. With 0 they are random. */
     uint64_t seed;
     /* If true, a damaged log is opened for reading and repair; see "damaged logs" below. */
     bool open_damaged;
@@ -110,31 +114,33 @@ RGUARD_API const char *rguard_wal_verdict_name(uint32_t verdict);
 struct rguard_wal_report
 {
     size_t size;
-    /* The verdict is an enum rguard_wal_verdict. */
+    /* What the open concluded about the log, as an enum rguard_wal_verdict. */
     uint32_t verdict;
     /* True if the directory had no log, and the open has created one. */
     bool created;
     /* True if the log's previous user closed it cleanly. */
     bool clean_close;
-    /* The range of records in the log. first_index is 0 if the log is empty. */
+    /* The first and last record of the log, both inclusive. If the log is empty, first_index is 0
+     * and last_index is base_index. */
     uint64_t first_index;
     uint64_t last_index;
     uint64_t last_term;
-    /* Records up to base_index were compacted away behind a snapshot. base_term is the term of that
-     * record, or 0 if it is not known. */
+    /* Records up to and including base_index were compacted away, because a snapshot covers them.
+     * base_term is the term of the record at base_index, or 0 if it is not known. */
     uint64_t base_index;
     uint64_t base_term;
     /* The newest term and vote that could be read. If the log is refused because the latest ones
      * are lost, these are older ones. */
     uint64_t term, vote;
-    /* The highest LSN that is proven to have been acknowledged. */
+    /* Every log byte below this offset (LSN) was provably reported durable to the log's user. */
     uint64_t acked_lsn;
-    /* With TORN_TAIL, the number of records in the batch that was dropped, or 0 if it is not
-     * known. */
+    /* With the verdict TORN_TAIL, the number of records in the incomplete last write, which was
+     * dropped, or 0 if it is not known. */
     uint64_t dropped_records;
-    /* With CORRUPT or SUSPECT_TAIL, the range of records in the damaged batches, intact records
-     * included; rguard_wal_faults() lists only the missing ones. Both are 0 if the range is not
-     * known. Only the last is 0 if its end is not known. */
+    /* With the verdict CORRUPT or SUSPECT_TAIL, the indexes of the first and last record
+     * (inclusive) in the damaged write batches. That includes intact records; rguard_wal_faults()
+     * lists only the missing ones. Both are 0 if the range is not known. Only damage_last_index is
+     * 0 if just its end is not known. */
     uint64_t damage_first_index, damage_last_index;
     /* The name of the damaged file, and the offset of the damage in it, in bytes. */
     char file[64];
@@ -168,9 +174,9 @@ struct rguard_wal_report
 RGUARD_API int rguard_wal_open(const char *dir, const struct rguard_wal_options *options,
                                rguard_wal **out, struct rguard_wal_report *report);
 
-/* Waits for all queued appends, writes a CLOSE batch and the clean flag if all went well, and frees
- * @w, which may be NULL. Outstanding callbacks run, with RGUARD_ECANCELED only if the log is
- * poisoned. Appends that they make are refused with RGUARD_ESTATE.
+/* Waits for all queued appends, records a clean close on disk if all went well, and frees @w, which
+ * may be NULL. Outstanding callbacks run, with RGUARD_ECANCELED only if the log is poisoned.
+ * Appends that those callbacks make are refused with RGUARD_ESTATE.
  *
  *   RGUARD_ESTATE        called from a callback; nothing happens
  *   any other error      the reason why the close was not clean */
@@ -181,7 +187,7 @@ RGUARD_API int rguard_wal_close(rguard_wal *w);
 /* The completion callback of an append. It is called from rguard_wal_process(), _flush() or
  * _close(), never from the append itself. @status 0 means that the records are durable. After an
  * error, ask rguard_wal_poisoned(): a poisoned log fails every later append. If the log is not
- * poisoned, the append was refused, together with all that was queued behind it. Nothing of it was
+ * poisoned, the append was refused, together with all that was queued after it. Nothing of it was
  * written, and the log continues after its last durable record.
  *
  *   -ENOSPC, -EDQUOT     refused: the disk or the quota is full
@@ -196,12 +202,16 @@ typedef void (*rguard_wal_append_cb)(void *user, int status);
  *
  *   -EINVAL              no record, a gap in the indexes, a decreasing term, a type above 65535
  *   RGUARD_ETOOBIG       longer than max_record_bytes
- *   RGUARD_EPOISONED     an earlier write has failed */
+ *   RGUARD_EPOISONED     an earlier write has failed
+ *   RGUARD_ECORRUPT      the log is damaged, and not repaired yet
+ *   RGUARD_ESTATE        the log is being closed
+ *   -EROFS               the log was opened read-only
+ *   -ENOMEM              no memory to queue the records */
 RGUARD_API int rguard_wal_append(rguard_wal *w, const struct rguard_wal_record *records, size_t n,
                                  rguard_wal_append_cb cb, void *user);
 
-/* Returns the descriptor that an event loop polls. Call rguard_wal_process() when it is
- * readable. */
+/* Returns the file descriptor that an event loop polls for finished writes. Call
+ * rguard_wal_process() when it is readable. */
 RGUARD_API int rguard_wal_fd(const rguard_wal *w);
 /* Returns the milliseconds after which rguard_wal_process() must be called even if the
  * descriptor is not readable, or -1 if there is no such time. */
@@ -242,7 +252,8 @@ RGUARD_API int rguard_wal_truncate_suffix(rguard_wal *w, uint64_t from_index);
  * stay on disk but cannot be read. The call costs a flush, callbacks included, and about 0.4 ms.
  *
  *   -EINVAL              above the last index
- *   RGUARD_EBUSY         the log waits for descriptors or memory; nothing happens */
+ *   RGUARD_EBUSY         the log waits for descriptors or memory, or a full disk holds up that
+ *                        record or a truncation; nothing is dropped */
 RGUARD_API int rguard_wal_truncate_prefix(rguard_wal *w, uint64_t upto_index);
 
 /* Replaces the whole log by a snapshot at (@index, @term), so that the next append has @index + 1.
@@ -254,13 +265,14 @@ RGUARD_API int rguard_wal_reset(rguard_wal *w, uint64_t index, uint64_t term);
 
 /* Returns the index of the first record, queued records included, or 0 if the log is empty. */
 RGUARD_API uint64_t rguard_wal_first_index(const rguard_wal *w);
-/* Returns the index of the last record, queued records included, or base_index if the log is
- * empty. */
+/* Returns the index of the last record, queued records included. If the log is empty, it returns
+ * the index of the last record that was compacted away, or 0. */
 RGUARD_API uint64_t rguard_wal_last_index(const rguard_wal *w);
 
 /* Describes a durable record from memory: fills in every field of @out except the data.
  *
- *   -ENOENT              no such record */
+ *   -ENOENT              no such record, or it is not durable yet
+ *   RGUARD_ECORRUPT      the record is damaged, and not repaired yet */
 RGUARD_API int rguard_wal_stat(const rguard_wal *w, uint64_t index, struct rguard_wal_record *out);
 
 /* Reads a durable record into @buf and verifies it. Each read goes to the device, not to the page
@@ -276,8 +288,8 @@ RGUARD_API int rguard_wal_read(rguard_wal *w, uint64_t index, struct rguard_wal_
 
 /* ---- term, vote and membership --------------------------------------------------------------- */
 
-/* Durably stores the current term and vote. It writes two checksummed copies, which takes about
- * 0.4 ms.
+/* Durably stores the current term and vote. The call blocks to write two checksummed copies, which
+ * takes about 0.4 ms.
  *
  *   RGUARD_EVOTED        a second, different vote in one term
  *   -EINVAL              a lower term */
@@ -295,12 +307,12 @@ struct rguard_wal_member
     /* The id of the earlier cluster from whose data this cluster was created. */
     uint64_t former;
     /* Nonzero while this is a recovering member: records that it has acknowledged may be missing,
-     * and it has not yet got them back. rguard_wal_drop_tail() sets the field when its cut may have
+     * and it has not yet got them back. rguard_wal_drop_tail() sets the field when it may have
      * dropped such records. */
     uint64_t returning;
-    /* Nonzero if the cluster has ever had other members than this one. */
+    /* Nonzero if the cluster has, or may have, ever had members other than this one. */
     uint64_t company;
-    /* The cluster id that has been proposed, and that the cluster may be about to get. */
+    /* The cluster id that was proposed while bootstrapping and is not confirmed yet, or 0. */
     uint64_t proposed;
 };
 
@@ -312,10 +324,10 @@ RGUARD_API void rguard_wal_member_get(const rguard_wal *w, struct rguard_wal_mem
 /* ---- damaged logs ---------------------------------------------------------------------------- */
 
 /* With options.open_damaged, a log whose verdict is SUSPECT_TAIL, CORRUPT or UNREADABLE is opened
- * as well, unless term and vote are lost or stale, or valid batches contradict each other. Intact
- * records can be read, even in a damaged batch, and term and vote can be set. Reads of damaged
- * records, appends and truncations return RGUARD_ECORRUPT, and the close leaves everything as it
- * was.
+ * as well, unless term and vote are lost or stale, valid batches contradict each other, or a
+ * segment file is lost that does not lie between two surviving ones. Intact records can be read,
+ * even in a damaged batch, and term and vote can be set. Reads of damaged records, appends and
+ * truncations return RGUARD_ECORRUPT, and the close leaves everything as it was.
  *
  * Each damaged extent of the log is called a fault. The open repairs a fault in which no record is
  * missing; any other is repaired when its records have been put back. When no fault is left, the
@@ -333,11 +345,12 @@ enum rguard_wal_fault_kind {
     /* The batch header or record table is damaged. The range of indexes is known from the
      * neighbouring batches. */
     RGUARD_WAL_FAULT_TABLE = 2,
-    /* No header has survived, so only the position of the extent is known. */
+    /* No batch header has survived in the damaged extent, so at most its position and the range of
+     * its indexes are known. */
     RGUARD_WAL_FAULT_LOST = 3,
-    /* The device returns EIO for the extent. */
+    /* The device returns EIO for a part of the damaged extent. */
     RGUARD_WAL_FAULT_UNREADABLE = 4,
-    /* A misdirected write has put a valid batch here that belongs elsewhere. */
+    /* A misdirected write has put a valid batch into the extent that belongs elsewhere. */
     RGUARD_WAL_FAULT_MISDIRECTED = 5
 };
 
@@ -345,14 +358,17 @@ enum rguard_wal_fault_kind {
 struct rguard_wal_fault
 {
     size_t size;
-    /* The kind is an enum rguard_wal_fault_kind. */
+    /* What is damaged, as an enum rguard_wal_fault_kind. */
     uint32_t kind;
-    /* The verdict for this fault is RGUARD_WAL_SUSPECT_TAIL or RGUARD_WAL_CORRUPT. */
+    /* RGUARD_WAL_SUSPECT_TAIL if the damage is at the end of the log and may never have been
+     * reported durable, and otherwise RGUARD_WAL_CORRUPT. */
     uint32_t verdict;
-    /* The LSN and the length of the damaged batch, or run of batches. */
+    /* The byte offset in the log (LSN) and the length in bytes of the damaged write batch, or run
+     * of batches. */
     uint64_t lsn, bytes;
-    /* The range of records that must be put back. Both are 0 if none is missing. Only the last is 0
-     * if the end of the range is not known. */
+    /* The indexes of the first and last record (inclusive) that rguard_wal_repair_put() must
+     * supply. Both are 0 if none is missing. Only last_index is 0 if the end of the range is not
+     * known. */
     uint64_t first_index, last_index;
     /* The term of the record at last_index, or 0 if it is not known. */
     uint64_t term;
@@ -364,9 +380,9 @@ struct rguard_wal_fault
     char text[128];
 };
 
-/* Copies up to @cap faults into @out, oldest first, and sets *@n to the total number of faults.
- * @out may be NULL if @cap is 0. Faults that the scrubber has found are included. The call does no
- * I/O. */
+/* Copies up to @cap faults (damaged extents of the log) into @out, oldest first, and sets *@n to
+ * the total number of faults. @out may be NULL if @cap is 0. Faults that the scrubber has found are
+ * included. The call does no I/O. */
 RGUARD_API int rguard_wal_faults(const rguard_wal *w, struct rguard_wal_fault *out, size_t cap,
                                  size_t *n);
 
@@ -437,10 +453,10 @@ RGUARD_API int rguard_wal_renew_meta(const char *dir, bool dry_run,
 RGUARD_API int rguard_wal_drop_tail(const char *dir, bool accept_data_loss, bool dry_run,
                                     struct rguard_wal_report *report);
 
-/* Scrubs the log: verifies the next @max_bytes of acknowledged batches on the device, and starts
- * over after the last one. *@done is set to 1 when a pass has just ended. The caller limits the
- * rate. On damage the call reads the whole segment, and the log stays in use. A fault in which no
- * record is missing is repaired at once. For other faults, rguard_wal_repair_put() takes the
+/* Scrubs the log: verifies the next @max_bytes of durable, acknowledged batches on the device, and
+ * starts over after the last one. *@done is set to 1 when a pass has just ended. The caller limits
+ * the rate. On damage the call reads the whole segment, and the log stays in use. A fault in which
+ * no record is missing is repaired at once. For other faults, rguard_wal_repair_put() takes the
  * records, whose identity is known from memory.
  *
  *   RGUARD_ECORRUPT      a new fault was found; or, at once and with *@done 0, the log was
@@ -454,8 +470,8 @@ RGUARD_API int rguard_wal_scrub_step(rguard_wal *w, size_t max_bytes, int *done)
  * than its length, and a batch at least 4 KiB. */
 RGUARD_API uint64_t rguard_wal_room(const rguard_wal *w);
 
-/* Releases the disk space of the spare segment and of freed segments, and preallocates no segment
- * for some seconds unless an append needs one. */
+/* Releases the disk space of the preallocated next segment file and of old ones that were kept for
+ * reuse, and preallocates no segment for 5 s unless an append needs one. */
 RGUARD_API void rguard_wal_yield(rguard_wal *w);
 
 /* Makes appends wait for free space on a full disk instead of being refused, while @wait is set.
@@ -481,9 +497,11 @@ RGUARD_API int rguard_wal_uring_error(const rguard_wal *w);
 struct rguard_wal_stats
 {
     size_t size;
-    /* The batches, records and bytes that have become durable. The bytes include padding. */
+    /* The write batches, records and bytes that have become durable. The bytes include headers and
+     * padding. */
     uint64_t batches, records, bytes;
-    /* The number of MARK batches written, and of segments taken into use. */
+    /* `marks` counts the empty MARK batches written when idle (see mark_idle_ms), and `segments`
+     * the segment files taken into use. */
     uint64_t marks, segments;
     /* The number of records that are queued or being written. */
     uint64_t in_flight_records;
@@ -493,7 +511,8 @@ struct rguard_wal_stats
     uint64_t segment_waits;
     /* The number of failed attempts to create or remove a segment, or to start a write. */
     uint64_t segment_failures;
-    /* The error of the latest such attempt, or 0 if it succeeded. */
+    /* The error of the latest failure that segment_failures counts, or 0 once that problem has
+     * passed. */
     int32_t segment_error;
     uint32_t reserved;
 };

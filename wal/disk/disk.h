@@ -36,9 +36,9 @@ static inline int grow_buffer(uint8_t **buf, size_t *have, size_t want)
 /* ---- salvage.c ---- */
 
 /* Reads @len bytes at @offset, both multiples of a block, and works around bad sectors. Sectors
- * that cannot be read are zeroed in @buf, flagged in @bad (one byte each, zeroed by the caller) and
- * counted in *@n_bad. Returns the number of bytes before the end of the file, or a negative error
- * other than -EIO. */
+ * that cannot be read are zeroed in @buf, flagged in @bad (one byte per 512-byte sector, zeroed by
+ * the caller) and counted in *@n_bad. Returns the number of bytes before the end of the file, or a
+ * negative error other than -EIO. */
 int64_t rguard__disk_salvage(struct rguard_disk *disk, struct rguard_file *f, uint8_t *buf,
                              size_t len, uint64_t offset, uint8_t *bad, size_t *n_bad);
 

@@ -44,7 +44,8 @@ struct rguard_draft
     /* The buffer in which data is gathered. It has one block more than BOUNCE, for the trailer. */
     uint8_t *bounce;
     size_t fill;
-    /* A copy of the file's first block, kept for amend() once that block has been written. */
+    /* A copy of the file's first block, kept for rguard__draft_amend() once that block has been
+     * written. */
     uint8_t *first;
     /* True once the file is complete and synced, and only has to be renamed. */
     bool durable;

@@ -26,7 +26,7 @@
 #define ZERO_BYTES (256u * 1024u)
 #define ZERO_IOV   4
 
-/* These zeros are never written to, so they stay untouched .bss. */
+/* This source buffer for zeroing files is never written to, so it stays untouched .bss. */
 static _Alignas(DISK_BLOCK) unsigned char zeros[ZERO_BYTES];
 
 static void reserve_init(struct disk_posix *d);

@@ -18,7 +18,8 @@ struct rguard_file
     int fd;
 };
 
-/* A disk keeps this many file descriptors in reserve. */
+/* A disk keeps this many file descriptors in reserve, so that it can still open files when the
+ * process has reached its limit. */
 #define DISK_RESERVE 4
 
 /* The state that is common to the real back ends. */
@@ -56,8 +57,8 @@ int rguard__posix_list(struct rguard_disk *d, int (*fn)(void *user, const char *
 int rguard__posix_zero(struct rguard_disk *d, struct rguard_file *f, uint64_t len, uint64_t offset);
 uint64_t rguard__posix_free_bytes(struct rguard_disk *d);
 bool rguard__posix_is_pinned(struct rguard_disk *d, struct rguard_file *f);
-/* Pins @f against recycling until it is closed, with a shared flock(). It has no effect on a file
- * system without locks. */
+/* Keeps the log's writer from reusing the file @f as a new segment until @f is closed, with a
+ * shared flock(). It has no effect on a file system without locks. */
 void rguard__posix_pin(struct rguard_file *f);
 
 /* These macros put the functions above into a back end's table of operations. */
@@ -106,7 +107,8 @@ int rguard__worker_start(struct disk_worker *h, int eventfd);
 void rguard__worker_stop(struct disk_worker *h);
 /* Hands the job fn(user) to the worker. Returns -EBUSY if it already has one. */
 int rguard__worker_run(struct disk_worker *h, int (*fn)(void *user), void *user);
-/* Returns true from rguard__worker_run() until rguard__worker_take(). */
+/* Returns true while the worker has a job: from rguard__worker_run() until rguard__worker_take()
+ * has collected the result. */
 bool rguard__worker_busy(const struct disk_worker *h);
 /* Returns true if the job has finished and its result can be taken. */
 bool rguard__worker_done(const struct disk_worker *h);

@@ -8,7 +8,7 @@
 #include <errno.h>
 #include <string.h>
 
-#define PIECE (2u * 1024u * 1024u) /* One read has this size while there are no errors. */
+#define PIECE (2u * 1024u * 1024u) /* One read has this many bytes while there are no errors. */
 
 /* Reads one block sector by sector, and flags the sectors that fail. */
 static int64_t read_sectors(struct rguard_disk *disk, struct rguard_file *f, uint8_t *buf,

@@ -33,7 +33,8 @@ struct disk_uring
     struct io_uring ring;
     /* The error of a submit that has made the ring unusable, or 0. */
     int broken;
-    /* An SQE that is in the ring but was not taken by the kernel, or NULL. */
+    /* A submission queue entry that the kernel did not take for lack of memory, or NULL. The next
+     * submission overwrites it. */
     struct io_uring_sqe *left;
     bool pending;
     size_t len;

@@ -198,13 +198,15 @@ void rguard__wal_cancel(rguard_wal *w)
 
 /* One step of the event loop collects what the disk has finished, runs the callbacks, starts the
  * next batch and starts background jobs. rguard_wal_process() does one step, and rguard_wal_flush()
- * repeats it until all is durable. A log that has been idle for a while writes a MARK, which proves
- * that its last batch was acknowledged.
+ * repeats it until all is durable. A log that has been idle for a while writes a MARK batch, which
+ * proves that its last batch was acknowledged.
  *
  * Invariant: the callbacks of a batch run before the next batch is built, so that the next one can
  * record on disk that they have. */
 
-#define FLUSH_RETRIES 500u /* A flush retries this often during a resource shortage. */
+/* A flush retries this many times, WAL_RETRY_MS apart, while descriptors, memory or disk space are
+ * short. */
+#define FLUSH_RETRIES 500u
 
 void rguard_wal_hold(rguard_wal *w, uint64_t index)
 {
@@ -224,8 +226,8 @@ static bool idle(const rguard_wal *w)
            !w->options.read_only && !w->damaged;
 }
 
-/* Returns true if no batch on disk records the latest acknowledgement yet, and a MARK could be
- * written without waiting for space. */
+/* Returns true if no batch on disk proves yet that the last one was reported durable, and an empty
+ * MARK batch that proves it could be written without waiting for space. */
 static bool mark_wanted(const rguard_wal *w)
 {
     return w->recorded_lsn < w->acked_lsn && w->last.lsn != 0 && w->last.type != WAL_MARK &&

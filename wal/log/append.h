@@ -8,21 +8,23 @@
 
 #include <errno.h>
 
-/* A request is one call of rguard_wal_append(), or one control batch. */
+/* A request is one call of rguard_wal_append(), or one batch without records (MARK, CLOSE, TRUNC or
+ * RESET) that is to be written. */
 struct wal_request
 {
     struct wal_request *next;
-    /* The type is an enum wal_batch_type. */
+    /* The type of batch that the request needs, as an enum wal_batch_type. */
     uint32_t type;
     int status;
-    /* A copy of the caller's array. It stays allocated when the request is reused. */
+    /* A copy of the array that was passed to rguard_wal_append(). It stays allocated when the
+     * request is reused. */
     struct rguard_wal_record *records;
     size_t n, capacity;
     /* The number of the request's records that are durable. A large request spans several
      * batches. */
     size_t taken;
-    /* Records above this index never enter the log's index, because a later truncation has removed
-     * them. */
+    /* The request's records above this Raft index were truncated while it was queued. They are
+     * still written, but never become readable. It is UINT64_MAX without a truncation. */
     uint64_t visible_to;
     uint64_t arg_index, arg_term;
     rguard_wal_append_cb cb;
@@ -66,7 +68,8 @@ static inline bool is_full(int err)
     return err == -ENOSPC || err == -EDQUOT || err == -EFBIG;
 }
 
-/* During a resource shortage, the attempts to start a batch are this many milliseconds apart. */
+/* While file descriptors or memory are short, the attempts to start a write are this many
+ * milliseconds apart. */
 #define WAL_RETRY_MS 20u
 
 #endif

@@ -19,8 +19,10 @@
 
 #include <stdlib.h>
 
-#define BATCH_BODY (1024u * 1024u) /* A batch takes at most this much of records and table rows. */
-/* After this many retries, WAL_RETRY_MS apart, a shortage counts as permanent. */
+/* One write batch takes at most this many bytes of records and table rows. */
+#define BATCH_BODY (1024u * 1024u)
+/* After this many retries, WAL_RETRY_MS apart, a shortage of descriptors or memory counts as
+ * permanent, and the queued appends fail. */
 #define RETRY_LIMIT     1500u
 #define FULL_DISK_DELAY 5u /* On a full disk, retries are this many times WAL_RETRY_MS apart. */
 
@@ -358,7 +360,7 @@ static bool refuse_queue(rguard_wal *w, int err)
     rguard__wal_fail_queue(w, SIZE_MAX, err);
     w->refused = err;
     w->refusals++;
-    /* Otherwise a MARK would be retried without a pause. */
+    /* Otherwise a refused MARK batch would be retried without a pause. */
     w->idle_since_ms = rguard__wal_now_ms(w);
     w->retries = 0;
     w->tail_index = w->base_index;

@@ -36,7 +36,8 @@ uint32_t rguard__wal_seed(const struct wal_batch_pos *pos)
 
 /* ---- headers of one sector ---- */
 
-/* Segment, batch and metadata headers all begin with these fields. */
+/* Segment headers, batch headers, metadata slots and high-water marks all begin with these
+ * fields. */
 struct prefix
 {
     uint64_t magic;

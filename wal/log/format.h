@@ -41,7 +41,7 @@
  * A valid batch belongs to the log if and only if prev_lsn and prev_header_crc are those of the
  * valid batch before it (or those that it stands in for), and it starts where that one ends or at
  * the start of the next segment. Blocks are written once: while a segment is in use, what lies
- * behind the last batch is zero.
+ * after the last batch is zero.
  *
  * acked_lsn is the LSN below which every completion callback had returned when the batch was built.
  * There is one write in flight, so a valid batch also proves that its predecessor was complete; and
@@ -67,8 +67,10 @@ _Static_assert(__BYTE_ORDER__ == __ORDER_LITTLE_ENDIAN__, "the format is the hos
 #define WAL_BLOCK       4096u
 #define WAL_SECTOR      512u
 #define WAL_UUID        16u
-#define WAL_FIRST_BATCH WAL_BLOCK        /* The first batch of a segment is at this offset. */
-#define WAL_OVERHEAD    (2u * WAL_BLOCK) /* The two copies of a segment's header take this much. */
+/* The first batch of a segment is at this byte offset in its file. */
+#define WAL_FIRST_BATCH WAL_BLOCK
+/* The two copies of a segment's header take this many bytes. */
+#define WAL_OVERHEAD (2u * WAL_BLOCK)
 /* A batch's header and the copy of its predecessor's fill one sector, so they are written
  * atomically. */
 #define WAL_BATCH_HEAD 512u
@@ -99,7 +101,7 @@ struct wal_segment_header
     /* A random number that is new each time a file is created or recycled, so that old batches in
      * it fail their CRCs. */
     uint64_t salt;
-    /* The LSN of byte 0 of this file. */
+    /* The byte offset in the whole log (LSN) at which this file begins. */
     uint64_t first_lsn;
     /* The size of the file in bytes. */
     uint64_t bytes;
@@ -109,18 +111,21 @@ struct wal_segment_header
 enum wal_batch_type {
     /* A DATA batch holds records. */
     WAL_DATA = 1,
-    /* A MARK batch is empty. Its acked_lsn proves that the batch before it was acknowledged. */
+    /* A MARK batch has no records. An idle log writes one, whose acked_lsn proves that the batch
+     * before it was reported durable. */
     WAL_MARK,
     /* A CLOSE batch is empty, and is the last batch after a clean close. */
     WAL_CLOSE,
-    /* A TRUNC batch removes the records from arg_index on. */
+    /* A TRUNC batch removes the records from its header's arg_index on, inclusive. */
     WAL_TRUNC,
-    /* A RESET batch removes all records. The log continues after (arg_index, arg_term). */
+    /* A RESET batch removes all records. The log continues after a snapshot whose index and term
+     * are the header's arg_index and arg_term. */
     WAL_RESET,
     WAL_TYPE_MAX
 };
 
-/* This bit of a batch's `flags` marks a stand-in batch, which a repair has written. */
+/* This bit of a batch's `flags` marks a stand-in batch: one that a repair wrote in place of damaged
+ * batches that it could not restore byte for byte. */
 #define WAL_STANDS_IN 1u
 
 /* The header of a batch, which is the unit of one durable write. */
@@ -144,17 +149,19 @@ struct wal_batch_header
     uint64_t segment;
     uint64_t salt;
     uint64_t lsn;
-    /* Everything below this LSN had been acknowledged when the batch was built. */
+    /* Every log byte below this offset (LSN) had been reported durable when the batch was built. */
     uint64_t acked_lsn;
-    /* The range of the records in a DATA batch. Both are 0 in other batches. */
+    /* The indexes of the first and last record of a DATA batch. Both are 0 in other batches. */
     uint64_t first_index, last_index;
     uint64_t first_term, last_term;
-    /* The arguments of a TRUNC or RESET batch. */
+    /* In a TRUNC batch, arg_index is the first record to remove. In a RESET batch, these are the
+     * index and term of the snapshot after which the log continues. */
     uint64_t arg_index, arg_term;
     /* The LSN of the preceding batch, or 0 in the first batch of the log. */
     uint64_t prev_lsn;
     uint32_t prev_header_crc;
-    /* In a stand-in batch, the header_crc and the LSN by which the next batch names its
+    /* If a repair wrote this batch in place of others (WAL_STANDS_IN), these are the header_crc and
+     * the LSN of the last one that it replaces, by which the next batch still names its
      * predecessor. Otherwise both are 0. */
     uint32_t stands_crc;
     uint64_t stands_lsn;
@@ -162,8 +169,8 @@ struct wal_batch_header
     uint64_t tail_index;
     /* The LSN of the newest TRUNC or RESET batch before this one, or 0 if there is none. */
     uint64_t cut_lsn;
-    /* The generation of the metadata when the batch was built. Metadata of an older generation is
-     * stale. */
+    /* The generation (write count) of the file `meta` when the batch was built. If that file has an
+     * older one, it has lost a write. */
     uint64_t meta_generation;
     uint8_t reserved[64];
 };
@@ -197,23 +204,26 @@ struct wal_meta
     /* The CRC32C of these 512 bytes, seeded with the slot number and computed with this field 0. */
     uint32_t crc;
     uint32_t slot;
-    /* The clean flag is 1 while CLOSE is the last batch of the log. */
+    /* The clean flag is 1 from a clean close, when a CLOSE batch ends the log, until the next batch
+     * is about to be written. */
     uint32_t clean;
     uint8_t uuid[WAL_UUID];
     uint64_t node_id;
     uint64_t generation;
     uint64_t term;
     uint64_t vote;
-    /* The log was durable up to this LSN when this generation was written. */
+    /* Every log byte below this offset (LSN) was durable when this metadata was written. */
     uint64_t acked_lsn;
-    /* The first segment that is needed. Lower ones are left over from a prefix truncation. */
+    /* The number of the first segment file that is needed. Lower ones are left over from
+     * compaction. */
     uint64_t first_segment;
-    /* The records up to this index have been compacted away. base_lsn is the end of the log at that
-     * time. */
+    /* The records up to and including base_index have been compacted away. base_term is the term of
+     * that record, and base_lsn the byte offset at which the log ended at that time. */
     uint64_t base_index;
     uint64_t base_term;
     uint64_t base_lsn;
-    /* In version 3, these are the fields of struct rguard_wal_member. */
+    /* In version 3 of the metadata, these store the fields of the same names in struct
+     * rguard_wal_member (wal.h). */
     uint64_t cluster, former, returning, company, proposed;
     uint8_t reserved[360];
 };
@@ -231,9 +241,9 @@ struct wal_high_water_mark
     /* The CRC32C of these 512 bytes, computed with this field 0. */
     uint32_t crc;
     uint8_t uuid[WAL_UUID];
-    /* The mark counts only while the metadata has this generation. */
+    /* The high-water mark is valid only while the newest metadata has this generation. */
     uint64_t generation;
-    uint64_t lsn; /* Every batch below this LSN was durable. */
+    uint64_t lsn; /* Every log byte below this offset (LSN) was durable. */
     uint8_t reserved[464];
 };
 
@@ -355,12 +365,14 @@ struct wal_batch_pos
     uint64_t segment;
     uint64_t salt;
     uint64_t lsn;
-    /* The number of bytes from this position to the end of the segment's space for batches. */
+    /* The number of bytes from this position to the segment's last block, which holds the copy of
+     * its header. */
     uint64_t space;
 };
 
-/* The state of one 512-byte sector of a batch whose header is good. It is UNKNOWN if the sector's
- * CRC is lost, and ROTTEN if it is damaged and not zero (bit rot). */
+/* The state of one 512-byte sector of a batch whose header is good. It is GOOD if it matches its
+ * CRC, UNKNOWN if that CRC is lost, ZEROED if it is damaged and all zeros (as after a torn write),
+ * and ROTTEN if it is damaged otherwise. */
 enum wal_sector { WAL_SECTOR_GOOD, WAL_SECTOR_UNKNOWN, WAL_SECTOR_ZEROED, WAL_SECTOR_ROTTEN };
 
 /* Returns the seed for the CRCs of a batch at @pos. */
@@ -392,10 +404,12 @@ static inline uint64_t padded_len(uint32_t len)
     return (len + 7ULL) & ~7ULL;
 }
 
-/* Returns the length of a batch of @n records whose 8-aligned payloads add up to @payload. */
+/* Returns the length in bytes of a batch of @n records whose 8-aligned payloads add up to
+ * @payload. */
 uint64_t rguard__wal_batch_bytes(uint64_t n, uint64_t payload);
 
-/* An encoder builds one batch in a buffer, with the four functions below in their order. */
+/* An encoder builds one batch in a buffer, with rguard__wal_encode_start(), _follow(), _put() for
+ * each record, and _finish(). */
 struct wal_encoder
 {
     uint8_t *buf;
@@ -406,18 +420,20 @@ struct wal_encoder
     /* The offset in the batch at which the next record's data goes. */
     uint32_t offset;
 };
-/* Lays @buf out for h->n_records and h->payload_length, and zeroes all but the payload. It sets
- * h->length, except for a stand-in batch, whose length is given. */
+/* Begins a batch in @buf for h->n_records records with h->payload_length bytes, and zeroes all but
+ * the payload. It sets h->length, unless @h has the flag WAL_STANDS_IN: the caller has set it
+ * then. */
 void rguard__wal_encode_start(struct wal_encoder *e, uint8_t *buf, struct wal_batch_header *h);
-/* Makes the batch the successor of @prev. For the first batch of a log, prev->lsn is 0. */
+/* Chains the batch that is being encoded to the batch @prev before it, whose header it copies. For
+ * the first batch of a log, prev->lsn is 0. */
 void rguard__wal_encode_follow(struct wal_encoder *e, const struct wal_batch_header *prev);
-/* Adds the next record, and copies its data. */
+/* Adds the next record to the batch that is being encoded, and copies its data. */
 void rguard__wal_encode_put(struct wal_encoder *e, const struct rguard_wal_record *record);
 /* Computes every CRC for the position @pos, and stores the header in the buffer. */
 void rguard__wal_encode_finish(struct wal_encoder *e, const struct wal_batch_pos *pos);
 
-/* Checks the batch at @buf, which must have pos->space readable bytes. @h is valid for every result
- * that implies a good header. */
+/* Checks the batch at @buf, which must have pos->space readable bytes. Its header is copied to @h,
+ * and can be used after WAL_VALID, WAL_BODY_BAD and WAL_MISPLACED. */
 enum wal_found rguard__wal_batch_check(const uint8_t *buf, const struct wal_batch_pos *pos,
                                        struct wal_batch_header *h);
 
@@ -430,7 +446,8 @@ bool rguard__wal_header_sane(const struct wal_batch_header *h, uint64_t space);
 bool rguard__wal_batch_prev(const uint8_t *buf, const struct wal_batch_header *h,
                             struct wal_batch_header *prev);
 
-/* Returns true if @h names @prev, or the batch that @prev stands in for, as its predecessor. */
+/* Returns true if @h names @prev, or the batch that a repair has replaced by @prev, as its
+ * predecessor. */
 bool rguard__wal_follows(const struct wal_batch_header *h, const struct wal_batch_header *prev);
 
 /* Returns the record table of the batch at @buf, whose header is @h. */

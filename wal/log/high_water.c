@@ -95,7 +95,7 @@ static void postpone(rguard_wal *w)
     w->high_water.due_ms = rguard__wal_now_ms(w) + (idle > INTERVAL_MS ? idle : INTERVAL_MS);
 }
 
-/* Writes the mark. This function runs on the worker thread. */
+/* Writes the high-water mark to the file `meta`. This function runs on the worker thread. */
 static int write_mark(void *user)
 {
     const rguard_wal *w = user;

@@ -18,8 +18,10 @@
 #include <stdlib.h>
 #include <string.h>
 
-#define CHUNK   ((size_t)1024) /* A chunk has this many locators, in 32 KiB. */
-#define AT_ONCE 4096u          /* A request for more chunks than this (128 MiB) is probed first. */
+#define CHUNK ((size_t)1024) /* A chunk has this many locators, in 32 KiB. */
+/* Before more chunks than this (128 MiB) are added at once, one trial malloc() checks that the
+ * memory exists. */
+#define AT_ONCE 4096u
 
 static struct wal_locator **dir_slot(const struct wal_index *ix, size_t chunk)
 {
@@ -110,7 +112,7 @@ void rguard__wal_index_drop_from(struct wal_index *ix, uint64_t from)
     }
 }
 
-/* Drops the first @n locators. Emptied chunks move behind the last one, so that no reserved space
+/* Drops the first @n locators. Emptied chunks move to after the last one, so that no reserved space
  * is lost. */
 static void advance(struct wal_index *ix, size_t n)
 {

@@ -6,17 +6,18 @@
  * disk. */
 #include "wal/log/format.h"
 
-/* A locator is the index's entry for one record. */
+/* A locator is the in-memory description of one record of the log, with the position of its data on
+ * disk. */
 struct wal_locator
 {
     uint64_t term;
-    /* The LSN of the record's data, or 0 if its position is not known. */
+    /* The byte offset in the log (LSN) of the record's data, or 0 if it is not known. */
     uint64_t lsn;
     uint32_t len;
     uint32_t crc;
     uint32_t type;
-    /* The number of the fault that has damaged the record, counted from 1, or 0 if the record is
-     * intact. */
+    /* If the record is damaged, the position of its damaged extent in the log's list of faults,
+     * counted from 1. It is 0 if the record is intact. */
     uint32_t fault;
 };
 
@@ -27,11 +28,11 @@ static inline struct wal_locator locate(const struct wal_table_row *row, uint64_
                                 0};
 }
 
-/* The index holds the locators of the records `first` to `first + n - 1`, in chunks. index.c has a
- * picture. */
+/* The in-memory index holds one struct wal_locator for each of the records `first` to `first + n -
+ * 1`, in chunks of 1024. index.c has a picture. */
 struct wal_index
 {
-    /* The directory is a ring of pointers to chunks. Its size is a power of two. */
+    /* A ring of `dir_size` pointers to the chunks of locators. `dir_size` is a power of two. */
     struct wal_locator **dir;
     size_t dir_size;
     /* The position of the first chunk in `dir`. */
@@ -48,7 +49,8 @@ struct wal_index
 int rguard__wal_index_reserve(struct wal_index *ix, size_t n);
 /* Appends a locator, for which space must have been reserved. */
 void rguard__wal_index_push(struct wal_index *ix, const struct wal_locator *loc);
-/* Drops every locator. The one that is pushed next is for the record @next. */
+/* Empties the index. The locator that is pushed next is for the record with the Raft index
+ * @next. */
 void rguard__wal_index_clear(struct wal_index *ix, uint64_t next);
 /* Drops the locators of the records from @from on. */
 void rguard__wal_index_drop_from(struct wal_index *ix, uint64_t from);

@@ -16,8 +16,8 @@
 #include "wal/log/segment.h"
 #include "wal/log/segment_prealloc.h"
 
-/* The operations that replace the usual ones when a handle is a group log inside a shared log
- * (shared.h). */
+/* The operations that replace the usual ones when a handle is one Raft group's log inside a log
+ * that many groups share (shared.h). */
 struct wal_group_ops
 {
     int (*append)(rguard_wal *w, const struct rguard_wal_record *records, size_t n,
@@ -36,7 +36,8 @@ struct wal_group_ops
 /* The state of an open log. */
 struct rguard_wal
 {
-    /* The operations of a group log, or NULL if this log has files of its own. */
+    /* The operations to use if this is one Raft group's log inside a shared log, or NULL if this
+     * log has files of its own. */
     const struct wal_group_ops *group_ops;
     /* The shared log that holds this group log, or NULL if this log has files of its own. */
     rguard_wal *shared_log;
@@ -48,7 +49,7 @@ struct rguard_wal
     /* The state of the random generator, if options.seed is set. */
     uint64_t random_state;
 
-    /* The newest durable generation of the metadata. */
+    /* The newest durable contents of the file `meta`: term, vote and the bounds of the log. */
     struct wal_meta meta;
     struct rguard_file *meta_file;
     /* One aligned block, from which metadata and segment headers are written. */
@@ -58,16 +59,17 @@ struct rguard_wal
     struct wal_segments segments;
     /* The open file of the current segment, which is the last one. */
     struct rguard_file *file;
-    /* The LSN at which the next batch will be written. */
+    /* The byte offset in the log (LSN) at which the next batch will be written. */
     uint64_t end;
-    /* The headers of the last batch and of the one before it. An lsn of 0 means that one is not
+    /* The headers of the last batch and of the one before it. A header whose `lsn` is 0 is not
      * known. */
     struct wal_batch_header last, last_prev;
     struct wal_prealloc prealloc;
 
     /* True while damage that the open has found is not repaired. Nothing is appended until then. */
     bool damaged;
-    /* The faults and the repair state, which belong to the modules recovery and repair. */
+    /* The list of damaged extents and the state of their repair, which belong to the modules
+     * recovery and repair. */
     struct wal_damage *damage;
 
     struct wal_index index;
@@ -96,23 +98,26 @@ struct rguard_wal
     /* The header of the batch in flight. */
     struct wal_batch_header batch;
     bool in_flight;
-    /* True while the batch is durable, but counts as in flight until the high-water mark has passed
-     * it. */
+    /* True while the first batch of a segment is durable, but its callbacks wait until the file
+     * `meta` records that this segment exists (high_water.c). `in_flight` stays true meanwhile. */
     bool batch_waits;
-    /* The number of requests at the head of the queue from which the batch takes records. */
+    /* The number of requests at the head of the queue from which the batch in flight takes
+     * records. */
     size_t batch_requests;
     /* The nesting depth of the append callbacks that are running. */
     unsigned delivering;
-    /* The error that has poisoned the log, or 0. */
+    /* The error after which the log writes nothing any more (it is poisoned), or 0. */
     int poisoned;
     /* True while the next batch waits for file descriptors, memory or disk space. */
     bool deferred;
-    /* The time at which a deferred batch is tried again. */
+    /* The time (ms) at which a write that waits for descriptors, memory or disk space is tried
+     * again. */
     uint64_t again_ms;
-    /* The number of attempts, WAL_RETRY_MS apart, that have met a shortage of descriptors or
-     * memory. */
+    /* The number of consecutive attempts to start a write, WAL_RETRY_MS apart, that have met a
+     * shortage of descriptors or memory. */
     unsigned retries;
-    /* No batch is started with the record of this index; see rguard_wal_hold(). */
+    /* rguard_wal_process() starts no batch whose first record has this index. 0 holds nothing back.
+     * See rguard_wal_hold(). */
     uint64_t held;
     /* True if appends wait on a full disk; see rguard_wal_wait_for_room(). */
     bool waits_for_space;
@@ -121,32 +126,39 @@ struct rguard_wal
     /* The error with which the queued appends were last refused. */
     int refused;
 
-    /* Everything below this LSN is durable. */
+    /* Every log byte below this offset (LSN) is durable. */
     uint64_t completed_lsn;
-    /* Everything below this LSN is durable, and its callbacks have returned. */
+    /* Every log byte below this offset (LSN) is durable, and the callbacks of its appends have
+     * returned. In a damaged log it may lie past `end`, as evidence that records are lost. */
     uint64_t acked_lsn;
-    /* The highest acked_lsn that a durable batch has in its header. */
+    /* The value of `acked_lsn` that the last durable batch has in its header. While it is lower
+     * than `acked_lsn`, an idle log writes a MARK batch to catch up. */
     uint64_t recorded_lsn;
-    /* The time at which the last batch ended. A MARK is written mark_idle_ms later. */
+    /* The time (ms) at which the last write finished or was refused. If no other follows, an empty
+     * MARK batch is written options.mark_idle_ms later. */
     uint64_t idle_since_ms;
 
     /* The open file of the segment that was read last, whose number is `read_sequence`. */
     struct rguard_file *read_file;
     uint64_t read_sequence;
-    /* The read buffer holds the log from LSN `read_from` to `read_until`. */
+    /* The read buffer holds the log's bytes from the offset (LSN) `read_from` up to, but not
+     * including, `read_until`. */
     uint8_t *read_buf;
     size_t read_bytes;
     uint64_t read_from, read_until;
-    /* The index after that of the record that was read last. A read of it counts as sequential. */
+    /* The index of the record that was read last, plus 1. A read of this record counts as
+     * sequential, and reads ahead. */
     uint64_t read_next;
 
     struct rguard_wal_stats stats;
 
-    /* The damaged copy of the batch that is being written for a failpoint, or NULL. */
+    /* While a failpoint injects a fault into the write in flight, the copy of the batch that it may
+     * damage; otherwise NULL. */
     void *injected;
-    /* The description of that write, as the failpoint has seen it. */
+    /* The buffer, length and offset of the write in flight, as they were passed to the
+     * failpoint. */
     struct rguard_fp_io injected_io;
-    /* The result that the injected write is to report if it succeeds. */
+    /* The result that a failpoint makes the write in flight report even if it succeeds, or 0. */
     int injected_status;
 };
 
@@ -156,7 +168,8 @@ static inline const struct wal_segment *current_segment(const rguard_wal *w)
     return &w->segments.v[w->segments.n - 1];
 }
 
-/* Returns true while the disk runs a background job for this log. It runs only one at a time. */
+/* Returns true while the disk's worker thread prepares or removes a segment, or writes a high-water
+ * mark, for this log. It runs only one at a time. */
 static inline bool worker_is_busy(const rguard_wal *w)
 {
     return w->prealloc.running || w->high_water.running;
@@ -179,7 +192,7 @@ static inline int writable(const rguard_wal *w)
 
 /* ---- state.c ---- */
 
-/* Returns the time in milliseconds, from the disk's clock if it has one. */
+/* Returns a monotonic time in milliseconds, from the disk's clock if it has one. */
 uint64_t rguard__wal_now_ms(const rguard_wal *w);
 /* Fills @out with random bytes, which are repeatable if options.seed is set. */
 void rguard__wal_random(rguard_wal *w, void *out, size_t len);
@@ -203,21 +216,23 @@ void rguard__wal_queue_free(rguard_wal *w);
 
 /* ---- batch.c ---- */
 
-/* Starts to write the next batch, if there is one and none is in flight. With @last_try, a resource
- * shortage fails the queued appends instead of deferring them. */
+/* Starts to write the next batch, if there is one and none is in flight. With @last_try, a shortage
+ * of descriptors, memory or disk space fails the queued appends instead of making them wait. */
 void rguard__wal_submit(rguard_wal *w, bool last_try);
-/* Completes a durable batch that was waiting for the high-water mark, if the mark has passed it. */
+/* Completes the durable first batch of a segment once the file `meta` records that this segment
+ * exists (see `batch_waits`). Otherwise it does nothing. */
 void rguard__wal_resume(rguard_wal *w);
 
 /* ---- segment.c ---- */
 
 /* Creates the first segment of a new log, synchronously. */
 int rguard__wal_segment_first(rguard_wal *w);
-/* Makes sure that a batch of @bytes fits into the current segment, and switches to the spare if
- * necessary. Returns 0 if it fits, WAL_WAIT while the spare is being prepared, or the error of
- * preparing it; the log is then unchanged. */
+/* Makes sure that a batch of @bytes fits into the current segment, and switches to the preallocated
+ * next one if necessary. Returns 0 if it fits, WAL_WAIT while the next segment is being prepared,
+ * or the error of preparing it; the log is then unchanged. */
 int rguard__wal_segment_ensure_space(rguard_wal *w, uint64_t bytes);
-/* Returns true if a batch of @bytes could be written without waiting for a spare. */
+/* Returns true if a batch of @bytes could be written without waiting for the next segment to be
+ * preallocated. */
 bool rguard__wal_segment_ready(const rguard_wal *w, uint64_t bytes);
 /* Hands the segments below @first_sequence to the preallocator, to be recycled or removed. */
 void rguard__wal_segments_drop(rguard_wal *w, uint64_t first_sequence);
@@ -229,8 +244,8 @@ int rguard__wal_meta_create(rguard_wal *w);
 /* Durably writes @next as the next generation of the metadata. A failure poisons the log, because
  * it is then unknown which generation the disk holds. */
 int rguard__wal_meta_write(rguard_wal *w, const struct wal_meta *next);
-/* Durably sets or clears the clean flag, which says that CLOSE is the last batch. Nothing is
- * written if the flag already has that value. */
+/* Durably sets or clears the metadata's clean flag, which says that the log was closed cleanly and
+ * ends in a CLOSE batch. Nothing is written if the flag already has that value. */
 int rguard__wal_meta_clean(rguard_wal *w, bool clean);
 
 #endif

@@ -19,7 +19,7 @@ struct wal_segment
     uint64_t sequence, salt, first_lsn, bytes;
     /* The WAL_BAD_* bits of the header copies that were found damaged. */
     uint32_t bad_headers;
-    /* The number of bytes that recovery has found missing from the end of the file. */
+    /* The number of bytes that were missing from the end of the file when the log was opened. */
     uint32_t missing;
 };
 
@@ -32,7 +32,8 @@ int rguard__wal_segment_open(struct rguard_disk *disk, uint64_t sequence, int fl
                              struct rguard_file **out);
 /* Removes the file of segment @sequence, without syncing the directory. */
 int rguard__wal_segment_unlink(struct rguard_disk *disk, uint64_t sequence);
-/* Returns the LSN at which the space for batches in @g ends, before the second header. */
+/* Returns the log offset (LSN, exclusive) at which the space for batches in segment @g ends. The
+ * copy of its header follows. */
 uint64_t rguard__wal_segment_limit(const struct wal_segment *g);
 /* Fills @block with the header of segment @g in the log that @meta belongs to. */
 void rguard__wal_segment_header(const struct wal_meta *meta, const struct wal_segment *g,

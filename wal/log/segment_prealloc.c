@@ -29,11 +29,17 @@
 
 /* One job zeroes this many bytes. Larger pieces would delay fewer appends, but each for longer. */
 #define ZERO_STEP (256u * 1024u)
-#define PAUSE_MS  10u                 /* The pause between two pieces, while there is no hurry. */
-#define PLENTY    (UINT64_C(2) << 30) /* This much free space is more than any snapshot needs. */
-#define KEEP      2u                  /* This many freed files may always be kept for recycling. */
-#define RETRY_MS  1000u               /* The pause after a failure, as long as no batch waits. */
-#define YIELD_MS  5000u               /* rguard_wal_yield() gives disk space up for this long. */
+/* Zeroing pauses this long after each ZERO_STEP bytes, unless the log is filling up fast. */
+#define PAUSE_MS 10u
+/* With this many bytes free, more than KEEP old segment files may be kept for reuse. It is more
+ * than any snapshot needs. */
+#define PLENTY (UINT64_C(2) << 30)
+/* This many old segment files may always be kept for reuse. */
+#define KEEP 2u
+/* After a failure to prepare a segment, the next attempt waits this long, unless a write needs
+ * it. */
+#define RETRY_MS 1000u
+#define YIELD_MS 5000u /* rguard_wal_yield() gives disk space up for this long. */
 
 int rguard__wal_prealloc_open(rguard_wal *w)
 {
@@ -296,16 +302,17 @@ static void done(void *user, int status)
     }
 }
 
-/* Returns true once a quarter of the current segment is used, or a batch waits. If the spare were
- * begun sooner, every new log would write a segment of zeros beside its first appends. */
+/* Returns true if the next segment file should be begun: a quarter of the current one is used, or a
+ * batch waits. If it were begun sooner, every new log would write a segment of zeros beside its
+ * first appends. */
 static bool spare_is_due(const rguard_wal *w)
 {
     const struct wal_segment *current = current_segment(w);
     return w->prealloc.waiting || (w->end - current->first_lsn) >= current->bytes / 4;
 }
 
-/* Returns true while zeroing should pause. Appends queue behind the zeros at the device, so the
- * zeros are spread out at just twice the pace of the log. The spare is then ready when three
+/* Returns true while zeroing should pause. At the device, appends have to wait for the zeros, so
+ * the zeros are spread out at just twice the pace of the log. The spare is then ready when three
  * quarters of the current segment are used. */
 static bool pauses(const rguard_wal *w)
 {

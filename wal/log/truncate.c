@@ -11,7 +11,8 @@
 
 #include <errno.h>
 
-/* Keeps queued records above @index from entering the index when they become durable. */
+/* Keeps queued records above the Raft index @index from becoming readable when they become
+ * durable. */
 static void hide(rguard_wal *w, uint64_t index)
 {
     for (struct wal_request *r = w->queue.head; r != NULL; r = r->next) {
@@ -21,7 +22,8 @@ static void hide(rguard_wal *w, uint64_t index)
     }
 }
 
-/* Returns the term of record @index, which may be durable, queued, or the base. */
+/* Returns the term of record @index, which may be durable, queued, or the last one that was
+ * compacted away. */
 static uint64_t term_at(const rguard_wal *w, uint64_t index)
 {
     const struct wal_locator *loc = rguard__wal_index_get(&w->index, index);
@@ -62,8 +64,8 @@ int rguard_wal_truncate_suffix(rguard_wal *w, uint64_t from_index)
     return 0;
 }
 
-/* Writes the base and the first needed segment to the metadata, and then frees the files below that
- * segment. */
+/* Writes the last compacted record (the base) and the first needed segment to the metadata, and
+ * then frees the files below that segment. */
 static int prune(rguard_wal *w)
 {
     RGUARD_ASSERT(w->base_index <= w->tail_index);

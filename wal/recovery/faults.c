@@ -315,8 +315,8 @@ static struct position base_of(const struct wal_scan *s)
                              later ? s->meta.base_term : s->base_term};
 }
 
-/* Returns the last record that is known, or the base if that is later: records that a snapshot
- * covers are not missing. */
+/* Returns the last record that is known, or the last compacted one (the base) if that is later:
+ * records that a snapshot covers are not missing. */
 static struct position last_of(const struct wal_scan *s)
 {
     struct position base = base_of(s);

@@ -15,17 +15,19 @@
 /* One record that a damaged extent held. */
 struct wal_lost_record
 {
-    /* The record as far as it is known. `data` is a heap copy of what a peer has sent, or NULL. */
+    /* The record's index, term, type, length and CRC, as far as they are known. `data` is a heap
+     * copy of what a peer has sent, or NULL. */
     struct rguard_wal_record id;
-    /* The value that `id` had before a peer's copy replaced it. */
+    /* What had survived in `id` before a peer's copy replaced it. It is restored if that copy turns
+     * out wrong. */
     struct rguard_wal_record left;
     /* True if the term, type, len and crc in `id` have survived the damage. */
     bool known;
-    /* True if the record's data has survived too. */
+    /* True if the record's data on disk still matches its CRC. */
     bool intact;
     /* True if the record is still part of the log: it is neither truncated nor compacted away. */
     bool live;
-    /* True if the record is live and damaged, so that a peer has to supply it. */
+    /* True if the record is damaged and still part of the log, so that a peer has to supply it. */
     bool needed;
     /* The offset of the record's data in its batch, if that is known. */
     uint32_t offset;
@@ -46,15 +48,17 @@ struct wal_fault
     struct rguard_wal_fault pub;
     /* The segment in which the extent begins. Its `bytes` are 0 if the fault cannot be repaired. */
     struct wal_segment segment;
-    /* The extent has two pieces if it continues in the next segment. */
+    /* The parts of the damaged extent, one for each segment that it touches: two if it continues in
+     * the next segment. */
     struct wal_piece pieces[2];
     size_t n_pieces;
     /* The header of the damaged batch. Its lsn is 0 if the header is lost. */
     struct wal_batch_header h;
     /* The header of the preceding batch. Its lsn is 0 if that is unknown, or if there is none. */
     struct wal_batch_header prev;
-    /* The LSN and header CRC by which the batch after a lost stretch names its predecessor. Both
-     * are 0 if no batch follows. */
+    /* If the extent's own headers are lost, the LSN and header CRC by which the batch after it
+     * names its predecessor. The batch that a repair writes here must answer to them. Both are 0 if
+     * no batch follows. */
     uint64_t stands_lsn;
     uint32_t stands_crc;
     /* True if the extent has no header and no valid batch follows it. */
@@ -63,8 +67,8 @@ struct wal_fault
     bool online;
     /* True once the fault has been repaired. */
     bool repaired;
-    /* The bounds that the neighbours set on the terms of the records. They are 0 and UINT64_MAX if
-     * not known. */
+    /* The lowest and highest term (inclusive) that a record of the extent can have, as surviving
+     * headers tell. They are 0 and UINT64_MAX if not known. */
     uint64_t least_term, most_term;
     /* The `n` records of the extent, in index order. */
     struct wal_lost_record *records;
@@ -96,8 +100,8 @@ static inline bool is_strays(const struct wal_fault *f)
     return f->tail && f->pub.first_index == 0;
 }
 
-/* Returns true if @f cannot be repaired: its file is gone, or no stand-in batch could have the
- * effect of the lost ones. */
+/* Returns true if @f cannot be repaired: its file is gone, or no batch that a repair can write
+ * would have the effect of the lost ones, such as a truncation. */
 static inline bool is_beyond_repair(const struct wal_fault *f)
 {
     return f->segment.bytes == 0;
@@ -123,7 +127,8 @@ uint32_t rguard__wal_fault_push(struct wal_fault_list *l, const struct wal_fault
  * Otherwise it returns NULL. */
 struct wal_lost_record *rguard__wal_fault_find(const struct wal_fault_list *l, uint64_t index,
                                                struct wal_fault **fault);
-/* Narrows the range in f->pub to the records that a peer has to supply. */
+/* Narrows f->pub.first_index and last_index to the records that a peer has to supply. It does
+ * nothing if @f is a lost end of the log, whose length is not known. */
 void rguard__wal_fault_narrow(struct wal_fault *f);
 /* Writes the description f->pub.text from the kind and the range of @f. */
 void rguard__wal_fault_text(struct wal_fault *f);

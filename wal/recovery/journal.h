@@ -21,13 +21,13 @@ enum wal_journal_kind {
 struct wal_journal_item
 {
     uint32_t kind;
-    /* In a PUT, the type of the record. */
+    /* In a PUT item, which stores a peer's copy of a record, the type of that record. */
     uint32_t type;
     uint8_t uuid[WAL_UUID];
-    /* The LSN of the damaged extent that the item is about. */
+    /* The byte offset in the log (LSN) of the damaged extent that the item is about. */
     uint64_t lsn;
     uint64_t index, term;
-    /* In a WRITE or a ZERO, the segment and the byte range to overwrite. */
+    /* In a WRITE or ZERO item, the segment and the byte range to overwrite. */
     uint64_t segment, salt, offset, bytes;
     uint32_t data_bytes;
 };
@@ -51,7 +51,8 @@ int rguard__wal_journal_append(rguard_wal *w, const struct wal_journal_item *e, 
  * goes. */
 int rguard__wal_journal_read(struct rguard_disk *disk, const uint8_t *uuid, wal_journal_fn fn,
                              void *user, struct wal_journal *j);
-/* Performs the WRITE or ZERO item @e, unless its segment is gone. */
+/* Writes the @data of the WRITE item @e, or the zeros of a ZERO item, to its segment file. It does
+ * nothing if that file has been removed or reused. */
 int rguard__wal_journal_apply(struct rguard_disk *disk, const struct wal_journal_item *e,
                               const uint8_t *data);
 /* Performs the last committed repair again, if the journal does not say that it was completed. */

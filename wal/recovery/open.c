@@ -79,8 +79,8 @@ int rguard__wal_create(rguard_wal *w, const struct wal_scan *s)
 
 /* ---- an intact log ---- */
 
-/* Zeroes the gap, because batches must be written over zeros. Files after the last used segment are
- * removed whole: at most they hold parts of the torn batch. */
+/* Zeroes what follows the last valid batch, because batches must be written over zeros. Files after
+ * the last used segment are removed whole: at most they hold parts of the torn batch. */
 static int wipe_gap(rguard_wal *w, struct wal_scan *s)
 {
     RGUARD_ASSERT(!w->options.read_only && !w->damaged);
@@ -150,7 +150,8 @@ static int repair_copies(rguard_wal *w, const struct wal_scan *s)
 }
 
 /* The caller counts every record that it finds as acknowledged, so the high-water mark has to cover
- * them. A crash, or a release without marks, may have left the mark in an earlier segment. */
+ * them. A crash, or an older release that writes no high-water marks, may have left it in an
+ * earlier segment. */
 static int adopt_high_water(rguard_wal *w, const struct wal_scan *s)
 {
     const struct wal_batch_header *last = changes_the_log(&w->last) ? &w->last : &w->last_prev;

@@ -25,7 +25,8 @@ struct wal_damage
     bool unrepairable;
     /* True if this unrepairable log has also lost its latest term and vote. */
     bool vote_lost;
-    /* The LSN at which the scrubber continues, or 0 for the start of the log. */
+    /* The byte offset in the log (LSN) at which the scrubber continues, or 0 for the start of the
+     * log. */
     uint64_t scrub_lsn;
     /* The header of the batch before `scrub_lsn`. */
     struct wal_batch_header scrub_prev;
@@ -41,8 +42,9 @@ void rguard__wal_scan_free(struct wal_scan *s);
  * only lists the directory, so it can be called before the lock file is created. */
 bool rguard__wal_foreign(struct rguard_disk *disk, bool *empty);
 
-/* Scans the directory for an open, and fills in @report. A writer first completes an interrupted
- * repair. A reader repeats the scan until its result is stable, because a writer may be at work. */
+/* Scans the directory for an open, and fills in @report. An open for writing first completes an
+ * interrupted repair. A read-only open repeats the scan until its result is stable, because a
+ * writer may be at work. */
 void rguard__wal_scan_stable(struct wal_scan *s, struct rguard_wal_report *report);
 
 /* ---- verdict.c ---- */
@@ -50,14 +52,16 @@ void rguard__wal_scan_stable(struct wal_scan *s, struct rguard_wal_report *repor
 /* Returns the verdict for a set of WAL_C_* @conditions. Unless @advice is NULL, it gets the advice
  * for the operator. */
 enum rguard_wal_verdict rguard__wal_verdict(uint32_t conditions, const char **advice);
-/* Copies out row @i of the verdict table, counted from 0, for tests. Returns false if there is no
- * such row. */
+/* Copies out row @i of the verdict table, counted from 0, for tests. *@outranks gets the conditions
+ * of later rows that would give another verdict. Returns false if there is no such row. */
 bool rguard__wal_verdict_row(size_t i, uint32_t *condition, uint32_t *verdict, uint32_t *beats);
 /* Returns 0 if the scanned log can be used as it is. Otherwise it returns the scan's error, or the
  * error for its verdict. */
 int rguard__wal_scan_result(const struct wal_scan *s);
-/* Returns true if the damaged log can be opened for repair. That is not so if its owner or its vote
- * is in doubt, or if valid batches contradict each other. */
+/* Returns true if the damaged log can be opened for repair. It cannot if the scan failed or listed
+ * no fault, the log is another node's or has another version, its term and vote are lost or stale,
+ * valid batches contradict each other, or a segment is lost that does not lie between two surviving
+ * ones. */
 bool rguard__wal_openable(const struct wal_scan *s);
 /* Returns true if records of the damaged log can be read, provided that nothing is ever written. */
 bool rguard__wal_readable(const struct wal_scan *s);

@@ -256,7 +256,7 @@ static void check_node(struct wal_scan *s)
 }
 
 /* Reads both high-water marks. A damaged one is only a warning: it proves nothing, and the other is
- * at most one interval older. */
+ * at most one write older. */
 static void scan_high_water(struct wal_scan *s, struct rguard_file *f)
 {
     if (rguard__wal_load_file(s, RGUARD_FILE_META, f, WAL_HIGH_WATER_BYTES, WAL_META_BYTES) < 0) {

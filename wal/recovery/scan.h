@@ -18,24 +18,28 @@ enum wal_condition {
     WAL_C_FOREIGN = 1u << 2,
     /* The latest term and vote are lost. */
     WAL_C_META = 1u << 3,
-    /* The metadata is older than the generation under which a batch was written. */
+    /* The file `meta` is older than it was when a batch was written, so a vote may be lost. */
     WAL_C_STALE_META = 1u << 4,
     /* A segment is missing, or has data but has lost both its headers. */
     WAL_C_SEGMENT = 1u << 5,
-    /* Valid batches contradict each other. */
+    /* Valid batches contradict each other or the metadata, or a truncation is among the lost
+     * batches. */
     WAL_C_LOGIC = 1u << 6,
     /* A valid batch follows the damage. */
     WAL_C_BEHIND = 1u << 7,
-    /* The log ends below an LSN that was acknowledged. */
+    /* The log ends below an offset (LSN) that was reported durable, or a file that may have held
+     * records is cut short. */
     WAL_C_ACKED = 1u << 8,
-    /* The clean flag is set, but CLOSE is not the last batch. */
+    /* The metadata says that the log was closed cleanly, but its last batch is not a CLOSE
+     * batch. */
     WAL_C_NOT_CLOSED = 1u << 9,
     /* A batch lies where it does not belong, after a misdirected write. */
     WAL_C_MISPLACED = 1u << 10,
-    /* The clean flag and a final CLOSE agree, so no write was in flight. */
+    /* The log was closed cleanly, so no write was in flight: the metadata says so, and the CLOSE
+     * batch is last or is all that is missing. */
     WAL_C_CLOSED = 1u << 11,
-    /* After the last valid batch there are bytes that are not zero, not stale and not a torn
-     * write. */
+    /* After the last valid batch there are nonzero bytes that neither a torn write nor an earlier
+     * use of the file explains. */
     WAL_C_ROTTEN = 1u << 12,
     /* After the last valid batch there are parts of a batch, as a torn write leaves them. */
     WAL_C_TORN = 1u << 13,
@@ -68,7 +72,8 @@ struct wal_warning
  * a lost batch held. */
 struct wal_seen_header
 {
-    /* The LSN at which the header was seen. */
+    /* The byte offset in the log (LSN) at which the header was found. It differs from h.lsn after a
+     * misdirected write. */
     uint64_t at;
     struct wal_batch_header h;
     /* The batch's copy of its predecessor's header. Its lsn is 0 if it is not known. */
@@ -78,7 +83,8 @@ struct wal_seen_header
 /* A damaged extent that the journal lists, because a repair of the log has begun. */
 struct wal_pending_repair
 {
-    /* The extent. `bytes` is 0 once it has been repaired. */
+    /* The extent's byte offset in the log (LSN) and its length. `bytes` is 0 once it has been
+     * repaired. */
     uint64_t lsn, bytes;
     /* The header of the damaged batch. Its lsn is 0 if it is not known. */
     struct wal_batch_header h;
@@ -88,17 +94,17 @@ struct wal_pending_repair
  * dropped. */
 struct wal_cut
 {
-    /* True once the scan has fixed the cut, and the other fields are set. */
+    /* True once the scan has found where the intact prefix ends, and has set the other fields. */
     bool known;
-    /* True if the prefix holds the record that the metadata names as the base, with the same
-     * term. */
+    /* True if the intact prefix still holds the last compacted record that the metadata names
+     * (base_index), with the same term. */
     bool has_meta_base;
-    /* The LSN at which the prefix ends, or 0 if it has no batch. */
+    /* The log offset (LSN, exclusive) at which the intact prefix ends, or 0 if it has no batch. */
     uint64_t end;
     uint64_t last_index, last_term;
     /* The sequence number of the segment in which the prefix ends. */
     uint64_t segment;
-    /* The position of that segment in the scan's `segments`. */
+    /* The position in the scan's `segments` of the segment in which the intact prefix ends. */
     size_t k;
 };
 
@@ -120,8 +126,8 @@ struct wal_load
     struct rguard_disk *disk;
     /* The position of the segment `now` in the scan's `segments`. */
     size_t k;
-    /* The segment that is being walked, in the scan's own buffers. If its `bytes` are 0, there is
-     * nothing more to read. */
+    /* The segment whose batches are being checked, in the scan's own buffers. If its `bytes` are 0,
+     * there is nothing more to read. */
     struct wal_loading now;
     /* Segment k + 1, which is read ahead into buffers of its own once segment k is in memory. */
     struct wal_loading next;
@@ -173,11 +179,13 @@ struct wal_scan
     bool have_meta;
     /* True if a slot of the metadata is damaged or out of date. */
     bool meta_bad_copy;
-    /* The highest high-water mark for the current generation of the metadata, or 0. */
+    /* The file `meta` says, in its highest valid high-water mark, that the log was durable below
+     * this offset (LSN). It is 0 if there is no such mark. */
     uint64_t high_water;
-    /* The slot that holds that mark. */
+    /* Which of the two slots in the file `meta` holds `high_water`. */
     uint32_t high_water_slot;
-    uint32_t bad_marks; /* One bit for each slot whose mark is damaged. */
+    /* One bit for each slot in the file `meta` whose high-water mark is damaged. */
+    uint32_t bad_marks;
     /* The sequence numbers of all segment files, in ascending order. */
     uint64_t *sequences;
     size_t n_sequences, sequences_capacity;
@@ -195,9 +203,10 @@ struct wal_scan
     size_t n_bad;
     struct wal_load load;
 
-    /* The index of the log, as far as it has been replayed. */
+    /* The in-memory index of the records that the scan has found so far. */
     struct wal_index index;
-    /* True once a batch has told the index which record comes next. */
+    /* True once a batch has told the scan at which Raft index `index` begins. Until then any first
+     * index is accepted. */
     bool anchored;
     uint64_t base_index, base_term, base_lsn;
     /* The header of the last batch so far. Its lsn is 0 if there is none. */
@@ -205,25 +214,32 @@ struct wal_scan
     struct wal_batch_header last_prev;
     /* The position in `segments` of the segment that holds the last batch. */
     size_t last_segment;
-    /* The LSN after the last batch, or 0 if there is no segment. */
+    /* The log offset (LSN) just past the last batch so far. Without a batch it is where the first
+     * one belongs, and without a segment 0. */
     uint64_t end;
     uint64_t last_index, last_term;
-    /* The highest LSN that any evidence proves acknowledged. */
+    /* Every log byte below this offset (LSN) was provably reported durable, by the evidence found
+     * so far. */
     uint64_t acked_lsn;
     uint64_t batches;
-    /* The LSN that batches may have reached in a file that is cut short, or 0. */
+    /* If a segment file is cut short, the log offset (LSN) up to which its lost part may have held
+     * batches; otherwise 0. */
     uint64_t lost_until;
 
     /* The gap is the nonzero bytes after the last valid batch so far. This field has its
      * conditions: WAL_C_ROTTEN, _TORN, _STALE and _MISPLACED. */
     uint32_t gap;
-    /* The segment and the offset of the gap's first block. */
+    /* The segment number and the file offset of the first nonzero block after the last valid
+     * batch. */
     uint64_t gap_segment, gap_offset;
-    /* The number of records in the gap's first batch, if that has a good header. */
+    /* The number of records in a damaged batch that comes first after the last valid one, if its
+     * header is good; otherwise 0. */
     uint64_t gap_records;
-    /* The LSN at which that batch ends, or 0. */
+    /* The log offset (LSN) at which the damaged batch of `gap_records` ends, or 0 if there is
+     * none. */
     uint64_t gap_known_end;
-    /* The LSN after the last block of the gap. */
+    /* The log offset (LSN) just past the last nonzero block that follows the last valid batch, or 0
+     * if there is none. */
     uint64_t gap_end;
 
     /* The good headers that were seen outside valid batches. */
@@ -255,7 +271,7 @@ static inline bool is_candidate(const struct wal_scan *s, size_t k, uint64_t off
     return k == s->last_segment + 1 && offset == WAL_FIRST_BATCH;
 }
 
-/* Records evidence that the log was acknowledged up to @lsn. */
+/* Records evidence that every log byte below the offset @lsn was reported durable. */
 static inline void note_acked(struct wal_scan *s, uint64_t lsn)
 {
     if (lsn > s->acked_lsn) {
@@ -273,8 +289,8 @@ void rguard__wal_warn(struct wal_scan *s, uint64_t segment, uint64_t offset, con
 /* Records an error that says nothing about the log, and that occurred on @name. The first error is
  * kept. */
 void rguard__wal_scan_failed(struct wal_scan *s, int error, const char *name);
-/* Records in s->cut that the intact prefix of the log ends here. Only the first call has an
- * effect. */
+/* Records in s->cut that the intact prefix of the log ends with the last batch that the scan has
+ * accepted so far. Only the first call has an effect. */
 void rguard__wal_mark_cut(struct wal_scan *s);
 /* Records that the valid batch @h contradicts the batches before it. */
 void rguard__wal_contradiction(struct wal_scan *s, const struct wal_batch_header *h,
@@ -298,10 +314,11 @@ const struct wal_seen_header *rguard__wal_find_misplaced(const struct wal_scan *
  * also records in @s. */
 int64_t rguard__wal_load_file(struct wal_scan *s, const char *name, struct rguard_file *f,
                               uint64_t len, uint64_t offset);
-/* Makes segment @k the current one if it is already being read ahead. Returns false if it is
- * not. */
+/* Makes s->segments.v[@k] the segment that is read into s->buf, if it is already being read ahead.
+ * Returns false if it is not. */
 bool rguard__wal_load_ahead(struct wal_scan *s, size_t k);
-/* Makes segment @k the current one, and takes ownership of its open file @f. */
+/* Makes s->segments.v[@k] the segment that is read into s->buf, and takes ownership of its open
+ * file @f. */
 void rguard__wal_load_start(struct wal_scan *s, size_t k, struct rguard_file *f);
 /* Waits until the first @upto bytes of the current segment are in s->buf. Returns false if the scan
  * has an error. */
@@ -313,30 +330,32 @@ void rguard__wal_load_free(struct wal_scan *s);
 
 /* ---- journal.c ---- */
 
-/* Reads the repair journal, and counts each extent that it lists as unrepaired as acknowledged. So
- * a half-repaired log is still found damaged. */
+/* Reads the repair journal. Each extent that it lists as damaged and not yet repaired counts as
+ * having been reported durable, so that a half-repaired log is still found damaged. */
 void rguard__wal_scan_journal(struct wal_scan *s);
 
 /* ---- walk.c, walk_end.c ---- */
 
-/* Checks and replays the batches of segment @k from @offset on. It must be the current segment. */
+/* Checks the batches of s->segments.v[@k] from the file offset @offset on, and applies them to
+ * s->index. That segment must be the one that is read into s->buf. */
 void rguard__wal_walk(struct wal_scan *s, size_t k, uint64_t offset);
 /* Checks both ends of the log against the metadata, after all segments have been walked. */
 void rguard__wal_walk_end(struct wal_scan *s);
 
-/* Sets *@segment and *@offset to the first block of the gap, or to the end of the log if there is
- * no gap. */
+/* Sets *@segment and *@offset to the first nonzero block after the last valid batch, or to the end
+ * of the log if there is none. */
 void rguard__wal_gap_start(const struct wal_scan *s, uint64_t *segment, uint64_t *offset);
-/* Records a warning for the gap, if there is one, now that it is known never to have been part of
- * the log. */
+/* Records a warning if nonzero bytes follow the last valid batch. Call it once they are known never
+ * to have been part of the log. */
 void rguard__wal_gap_harmless(struct wal_scan *s);
 
-/* Applies the batch @h to the index. It is either valid and lies at @batch, or damaged and has the
- * fault number @fault. */
+/* Adds the records of the batch @h to s->index, or applies its truncation. Either the batch is
+ * valid, lies at @batch and @fault is 0; or it is damaged, @batch is NULL and @fault is its number
+ * in s->faults, counted from 1. */
 void rguard__wal_replay(struct wal_scan *s, const struct wal_batch_header *h, const uint8_t *batch,
                         uint32_t fault);
-/* Adds the records up to @last to the index as lost in @fault. Returns false if an extent of @bytes
- * cannot have held so many. */
+/* Extends s->index up to and including record @last with records that were lost in the fault number
+ * @fault. Returns false if an extent of @bytes cannot have held so many, or if memory is short. */
 bool rguard__wal_bridge(struct wal_scan *s, uint64_t last, uint64_t bytes, uint32_t fault);
 
 /* ---- faults.c ---- */

@@ -240,7 +240,8 @@ void rguard__wal_load_stop(struct wal_scan *s)
 void rguard__wal_load_free(struct wal_scan *s)
 {
     if (s->load.running) {
-        return; /* The ring is broken, and the read may still write to these buffers. */
+        /* Waiting for the read has failed, and the read may still write to these buffers. */
+        return;
     }
     free(s->buf);
     free(s->bad);

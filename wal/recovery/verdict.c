@@ -23,7 +23,7 @@ struct row
     const char *advice;
 };
 
-/* Within each of these groups of rows, the order affects only the message. */
+/* Within each of these groups of conditions, the order affects only the message. */
 #define NOT_OURS (WAL_C_VERSION | WAL_C_FOREIGN)
 #define LOST                                                                                    \
     (WAL_C_META | WAL_C_STALE_META | WAL_C_SEGMENT | WAL_C_LOGIC | WAL_C_BEHIND | WAL_C_ACKED | \

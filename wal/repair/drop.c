@@ -55,8 +55,8 @@ static void report_cut(const struct wal_scan *s, const struct wal_cut *cut,
     }
 }
 
-/* Returns true if the prefix that the cut leaves holds the base record itself, or ends in the
- * base's term. */
+/* Returns true if the intact prefix that would be left holds the last compacted record (the base)
+ * itself, or ends in that record's term. */
 static bool follows_base(const struct wal_scan *s)
 {
     return s->cut.last_term == s->base_term ||

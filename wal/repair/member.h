@@ -9,8 +9,9 @@
 
 /* ---- peer.c, repair.c ---- */
 
-/* A request for the missing record @index. Any log whose record @anchor has @term holds the same
- * record at @index, by Raft's Log Matching property (section 5.3). */
+/* A request to a peer for the missing record @index. @anchor is the first record at or after it
+ * whose term is still readable, and @term is that term. By Raft's Log Matching property (section
+ * 5.3), any log whose record @anchor has @term holds the right record at @index. */
 struct rguard_want
 {
     uint64_t index, anchor, term;
@@ -23,7 +24,7 @@ struct rguard_damage_summary
     size_t extents, records;
     /* The number of extents that were damaged when the log was opened. */
     size_t at_open;
-    /* The highest index among the damaged records. */
+    /* The highest index that a peer has to supply, or 0 if none is known. */
     uint64_t last;
     /* True if the log would not be intact even if peers supplied all those records. */
     bool unrepairable;
@@ -36,21 +37,25 @@ bool rguard__wal_misses(const rguard_wal *w, uint64_t index);
 /* Fills @out with up to @cap requests for missing records, from index @from on. Returns their
  * number. */
 size_t rguard__wal_wants(const rguard_wal *w, uint64_t from, struct rguard_want *out, size_t cap);
-/* Returns true if this log's record at want.index is provably the one that a peer asks for. */
+/* Returns true if this log's record at want.index is provably the one that a peer asks for, because
+ * this log has the term want.term at want.anchor. */
 bool rguard__wal_matches(const rguard_wal *w, struct rguard_want want);
-/* Returns the term of record @index, even if it is damaged or the base. Returns 0 if the term is
- * not known. */
+/* Returns the term of record @index, even if it is damaged or is the last one that was compacted
+ * away. Returns 0 if the term is not known. */
 uint64_t rguard__wal_term(const rguard_wal *w, uint64_t index);
 /* Accepts a peer's copy of a damaged record, like rguard_wal_repair_put(), but only into memory.
- * The peer's log must be known to match. This is cheaper when many records are missing. */
+ * The peer must have confirmed, with rguard__wal_matches(), that it has the right record. This is
+ * cheaper when many records are missing. */
 int rguard__wal_offer(rguard_wal *w, const struct rguard_wal_record *record, uint64_t prev_term);
-/* Repairs on disk every extent whose missing records have all been offered. */
+/* Repairs on disk every damaged extent whose missing records rguard__wal_offer() has all
+ * received. */
 int rguard__wal_repair_offered(rguard_wal *w);
 
 /* ---- scrub.c ---- */
 
-/* Moves the scrubber past the segment on which a step has failed with -ENOENT. Returns that
- * segment's number, or 0 if it is the current segment, which cannot be skipped. */
+/* Moves the scrubber past the segment whose missing file has made rguard_wal_scrub_step() fail with
+ * -ENOENT. Returns that segment's number. Returns 0 and skips nothing if the scrubber is in no
+ * segment, or in the one that is being written. */
 uint64_t rguard__wal_scrub_skip(rguard_wal *w);
 /* Returns true if the file of the current segment has been deleted, so that a restart would not
  * find what is appended now. */
@@ -74,12 +79,13 @@ int rguard__wal_clear_quarantine(const rguard_wal *old);
 /* Does the work of rguard_wal_drop_tail() on any disk. */
 int rguard__wal_drop_tail_disk(struct rguard_disk *disk, const struct rguard_wal_options *options,
                                bool accept, struct rguard_wal_report *report);
-/* Drops the damaged tail for a re-sync, in which a leader has all that is dropped. The next re-sync
- * removes the quarantined copy. */
+/* Drops the log from its first damage on, so that the leader, which has all of it, can send it
+ * again (a re-sync). The dropped bytes are kept in a quarantine file until the next re-sync. */
 int rguard__wal_give_up_tail(struct rguard_disk *disk, const struct rguard_wal_options *options);
-/* Moves the log and the snapshots into quarantine, and creates an empty log for a recovering member
- * of @cluster. The new log has the term and vote of @old. If those are lost, its term is at least
- * @term, and its vote in that term counts as cast. */
+/* Moves the log and the snapshots into quarantine, and creates an empty log that marks the node as
+ * a member of @cluster that has lost data (a recovering member). The new log has the term and vote
+ * of @old. If those are lost, its term is at least @term, and its vote in that term counts as
+ * cast. */
 int rguard__wal_start_over(struct rguard_disk *disk, const struct rguard_wal_options *options,
                            const rguard_wal *old, uint64_t cluster, uint64_t term);
 

@@ -2,9 +2,10 @@
 /* Record exchange with peers: which records a log is missing, and whether another log has exactly
  * those.
  *
- * An index and a term identify a record and all records before it. So a missing record whose term
- * has survived is its own anchor, and any other is anchored by the next record whose term has
- * survived. Neither side needs to know what is committed. */
+ * An index and a term identify a record and all records before it. So a request for a missing
+ * record names an anchor: the first record at or after it whose term is still readable. By Log
+ * Matching, a peer that holds the anchor has the right record. Neither side needs to know what is
+ * committed. */
 #include "wal/repair/repair.h"
 
 #include <raftguard/testing.h>
@@ -91,7 +92,8 @@ bool rguard__wal_matches(const rguard_wal *w, struct rguard_want want)
         rguard__wal_term(w, want.anchor) != want.term) {
         return false;
     }
-    /* A lost stretch between the record and its anchor may have held a truncation. */
+    /* Batches that were lost without a header between the wanted record and the later one whose
+     * term was compared (want.anchor) may have held a truncation. */
     for (size_t i = 0; w->damaged && i < w->damage->faults.n; i++) {
         const struct wal_fault *f = &w->damage->faults.v[i];
         if (!f->repaired && !is_known_batch(f) && f->pub.first_index > want.index &&

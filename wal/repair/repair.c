@@ -112,8 +112,9 @@ static int repair_fault(rguard_wal *w, struct wal_fault *f)
 
 /* ---- 3. finish ---- */
 
-/* Returns the first unrepaired fault, or NULL. Stray batches come last, because one of them may be
- * the only evidence of the extent that it was meant for. */
+/* Returns the first unrepaired fault, or NULL. Misdirected batches after the end of the log
+ * (strays) come last, because one of them may be the only evidence of the extent that it was meant
+ * for. */
 static struct wal_fault *first_left(const rguard_wal *w)
 {
     struct wal_fault *strays = NULL;
@@ -130,9 +131,9 @@ static struct wal_fault *first_left(const rguard_wal *w)
     return strays;
 }
 
-/* Ends the repair once only stray batches are left: zeroes those, removes the journal, and rescans
- * a log that was opened damaged. That replaces the list of faults. While a fault waits for records,
- * it does nothing. */
+/* Ends the repair once only misdirected batches after the end of the log are left: zeroes those,
+ * removes the journal, and rescans a log that was opened damaged. That replaces the list of faults.
+ * While a fault waits for records, it does nothing. */
 static int finish(rguard_wal *w)
 {
     struct wal_fault *left;
@@ -160,7 +161,8 @@ static int finish(rguard_wal *w)
 
 /* ---- faults that need no peer, after an open ---- */
 
-/* Passes nest at most this deep, because a device may produce new damage for ever. */
+/* A repair may uncover further damage, which starts a new pass over the faults. Passes nest at most
+ * this deep, because a device may produce new damage for ever. */
 #define PASSES 8
 
 static bool needs_no_peer(const rguard_wal *w, const struct wal_fault *f)
@@ -364,8 +366,8 @@ static int keep_durably(rguard_wal *w, const struct wal_fault *f, struct wal_los
     return rc != 0 ? rc : keep(r, record);
 }
 
-/* Adds a record of @len bytes to a lost tail. Returns RGUARD_ETOOBIG if the extent has no space for
- * it. */
+/* Adds a record of @len bytes to @f, a lost end of the log whose number of records is unknown.
+ * Returns RGUARD_ETOOBIG if the extent has no space for it. */
 static int extend_tail(struct wal_fault *f, uint32_t len)
 {
     RGUARD_ASSERT(is_lost_tail(f));

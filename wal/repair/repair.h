@@ -20,10 +20,11 @@ int rguard__wal_open_disk(struct rguard_disk *disk, const struct rguard_wal_opti
 
 /* ---- repair.c ---- */
 
-/* Repairs every extent that waits for no record, in a log that has just been adopted with its
- * damage. Records in the journal count as received. */
+/* Repairs every damaged extent that needs no further record from a peer, in a log that has just
+ * been opened with its damage. Records in the repair journal count as received. */
 int rguard__wal_repair_damaged(rguard_wal *w);
-/* Repairs every extent that the scrubber has found and that waits for no record. */
+/* Repairs every damaged extent that the scrubber has found and that needs no further record from a
+ * peer. */
 int rguard__wal_repair_online(rguard_wal *w);
 
 /* Returns true if @f can be repaired, and has every record that it is known to need. */
@@ -31,29 +32,32 @@ bool rguard__wal_has_all_records(const struct wal_fault *f);
 
 /* ---- repair_write.c ---- */
 
-/* A patch is the batch that a repair writes into one piece of a damaged extent. */
+/* A patch is the batch that a repair writes over a damaged extent, or over the part of it that lies
+ * in one segment. */
 struct wal_patch
 {
     const struct wal_piece *piece;
     uint8_t *buf;
     struct wal_batch_header h;
-    /* The patch holds the `n` records of the fault from position `from` on. */
+    /* The patch holds `n` records of its struct wal_fault, from records[from] on. */
     size_t from, n;
 };
 
 /* Returns true if the records of @f fit into its extent. */
 bool rguard__wal_all_fit(const struct wal_fault *f);
-/* Builds a patch for each piece of @f. The caller frees the patches' buffers, also after an error.
- * RGUARD_ECHECKSUM and RGUARD_ETOOBIG mean that the records are not those that were in the
- * extent. */
+/* Builds the batches that replace the damaged extent @f, one for each segment that it touches. The
+ * caller frees the patches' buffers, also after an error. RGUARD_ECHECKSUM and RGUARD_ETOOBIG mean
+ * that the records are not those that were in the extent. */
 int rguard__wal_build(rguard_wal *w, const struct wal_fault *f, struct wal_patch patches[2]);
 
-/* Writes the patches over @f through the journal, or zeros if @f is stray batches. On 0 the fault
- * is repaired. */
+/* Writes the @patches over the damaged extent @f, atomically through the repair journal. If @f is
+ * only misdirected batches after the end of the log, it writes zeros instead. On 0 the fault is
+ * repaired. */
 int rguard__wal_rewrite(rguard_wal *w, struct wal_fault *f, const struct wal_patch patches[2]);
 
-/* Repairs the complete known batches that lie close together in runs, with one journal commit for
- * each run. Other faults are left alone. */
+/* Repairs the damaged batches whose header has survived and whose records are all at hand. Those
+ * within 1 MiB of a segment are written together, with one commit of the repair journal. Other
+ * faults are left alone. */
 int rguard__wal_repair_runs(rguard_wal *w);
 
 /* ---- quarantine.c ---- */

@@ -36,8 +36,8 @@ static int encode_record(struct wal_encoder *e, const struct wal_lost_record *r,
 
 /* ---- the original batch ---- */
 
-/* Returns true if every record of the known batch @f is intact or has been supplied, so that the
- * batch can be rebuilt byte for byte. */
+/* Returns true if every record of @f, a batch whose header has survived, is intact or has been
+ * supplied, so that the batch can be rebuilt byte for byte. */
 static bool is_exact(const struct wal_fault *f)
 {
     for (size_t i = 0; i < f->n; i++) {
@@ -114,8 +114,8 @@ static void stand_in_header(const rguard_wal *w, const struct wal_fault *f,
     p->h = h;
 }
 
-/* Builds a stand-in batch for the piece of @p. @prev is the batch before it, and @last says that
- * this is the extent's last piece. */
+/* Builds a stand-in batch, which replaces batches that cannot be restored byte for byte, to fill
+ * p->piece. @prev is the batch before it, and @last says that this is the extent's last piece. */
 static int build_stand_in(const rguard_wal *w, const struct wal_fault *f,
                           const struct wal_batch_header *prev, const uint8_t *old, bool last,
                           struct wal_patch *p)

@@ -134,8 +134,8 @@ int rguard__wal_clear_quarantine(const rguard_wal *old)
 }
 
 /* Renames the log's files and the snapshots into quarantine. If the new name is taken, the file is
- * the segment of an interrupted step 3, and is removed. A @dispensable copy is kept only if the
- * disk has as much space again. */
+ * the segment of an interrupted step 3, and is removed. If the files are @dispensable, because a
+ * leader has the data, they are kept only if the disk has their size plus SPARE_BYTES free. */
 static int move_to_quarantine(struct rguard_disk *d, bool dispensable)
 {
     uint64_t bytes = SPARE_BYTES;

@@ -29,7 +29,8 @@ struct scrub
     uint8_t *buf;
     size_t capacity, have;
     uint64_t from;
-    /* The scrubber stops at this LSN, below which all is acknowledged. */
+    /* The scrubber stops at this log offset (LSN). Every byte below it has been reported
+     * durable. */
     uint64_t limit;
 };
 

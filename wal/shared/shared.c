@@ -343,7 +343,8 @@ int rguard__shared_read(struct rguard_shared *s, uint64_t at, struct shared_reco
  * Invariant: the front is freed only when the copies, and the records that have made the rest
  * obsolete, are durable. */
 
-/* One step covers this many bytes, plus twice what was written since the last step. */
+/* One compaction step covers this many bytes, plus twice what was written since the last step, but
+ * at most MOST_BYTES. */
 #define STEP_BYTES (128u << 10)
 #define MOST_BYTES (8u << 20)
 #define STUCK_MS   10000u
@@ -373,8 +374,8 @@ static bool is_due(const struct rguard_shared *s)
            (s->stuck == 0 || rguard__wal_now_ms(s->shared_log) >= s->again_ms);
 }
 
-/* Passes over a record that cannot be read. A live STATE is written again from memory. A live ENTRY
- * stops compaction with @error until its group drops it. */
+/* Lets compaction pass the unreadable record @at. A live STATE is written again from memory. A live
+ * ENTRY stops compaction with @error until its group drops it. */
 static int pass_unreadable(struct rguard_shared *s, uint64_t at, int error)
 {
     for (size_t i = 0; i < s->n; i++) {

@@ -24,7 +24,8 @@
 /* The types of the records in the shared log. */
 enum { GROUP_ENTRY = 0x4c01, GROUP_STATE, GROUP_DELETE };
 
-/* The header of an ENTRY record on disk, little endian. */
+/* The header, little endian, of a shared log's record that holds one record of one Raft group (an
+ * ENTRY). */
 struct group_entry
 {
     uint64_t group, index, term;
@@ -32,7 +33,8 @@ struct group_entry
     uint32_t type, crc;
 };
 
-/* A STATE record on disk, little endian. */
+/* The contents, little endian, of a shared log's record that holds one Raft group's term, vote,
+ * member state and range of indexes (a STATE). */
 struct group_state
 {
     uint64_t group, base_index, base_term, last_index;
@@ -44,11 +46,11 @@ _Static_assert(sizeof(struct group_entry) == 32 && sizeof(struct group_state) ==
 /* The in-memory description of one record of a group log. */
 struct entry_ref
 {
-    /* The index of its ENTRY in the shared log. */
+    /* The index of the shared log's record that holds this record of the group. */
     uint64_t at;
     uint64_t term;
     uint32_t type, len, crc;
-    /* The record's data as the open has read it, or NULL once that cache has been dropped. */
+    /* The record's data, cached when the shared log was opened, or NULL if it is not cached. */
     void *loaded;
 };
 
@@ -57,9 +59,10 @@ struct shared_write
 {
     STAILQ_ENTRY(shared_write) link;
     struct group_log *group;
-    /* The index of its last record in the shared log. */
+    /* The index in the shared log of the last record of this append. */
     uint64_t last;
-    /* For a copy that compaction makes, the index of the original ENTRY; otherwise 0. */
+    /* If compaction is copying a record to the end of the shared log with this append, the index of
+     * the original there; otherwise 0. */
     uint64_t copies;
     rguard_wal_append_cb cb;
     void *user;
@@ -72,7 +75,8 @@ struct shared_write
 /* The log of one Raft group. */
 struct group_log
 {
-    /* The handle comes first, for casts. Its base, tail, metadata and poison state are used. */
+    /* The handle that the group uses comes first, for casts. Its base_index, tail_index, their
+     * terms, `meta` and `poisoned` describe this group's log. */
     rguard_wal wal;
     struct rguard_shared *shared;
     uint64_t id;
@@ -83,8 +87,9 @@ struct group_log
     size_t capacity;
     /* True while some records may have their data cached from the open. */
     bool loaded;
-    /* Indexes in the shared log: of the newest STATE, of the STATE that last changed the metadata,
-     * and of the last ENTRY that was appended. */
+    /* Indexes in the shared log of this group's newest STATE record (`state_at`), of the one that
+     * last changed its term, vote or member state (`vote_at`), and of its last appended record
+     * (`appended`). */
     uint64_t state_at, vote_at, appended;
     /* The finished appends whose callbacks have not run yet. */
     STAILQ_HEAD(writes, shared_write) done;
@@ -109,7 +114,8 @@ struct rguard_shared
     uint64_t durable;
     /* The error that has poisoned all group logs, or 0. */
     int failed;
-    /* The time at which the data cached by the open is dropped, or 0 once that is done. */
+    /* The time (ms) at which the record data that was cached when the shared log was opened is
+     * freed, or 0 once that is done. */
     uint64_t unload_ms;
     /* The buffer holds the record that was read last. */
     uint8_t *buf;
@@ -117,11 +123,15 @@ struct rguard_shared
 
     /* The approximate size of the records that are still needed, in bytes. */
     uint64_t live;
-    /* No record up to this index is needed once the copies are durable. */
+    /* Compaction has passed the shared log's records up to and including this index, and has
+     * appended copies of those that are still needed. They can be freed once the copies are
+     * durable. */
     uint64_t compacted;
-    /* The last index of the shared log after the latest compaction step. */
+    /* The last index of the shared log after the latest compaction step. The next step waits until
+     * this index is durable. */
     uint64_t copied;
-    /* The end of the shared log after the latest step, or when no compaction was due. */
+    /* The byte offset (LSN) at which the shared log ended after the latest compaction step, or when
+     * last no compaction was needed. The growth since then sets the size of the next step. */
     uint64_t stepped_lsn;
     /* The error of the latest compaction step, or 0. After an error the next step waits until
      * `again_ms`. */
