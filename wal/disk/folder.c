@@ -14,7 +14,7 @@ struct disk_folder
     /* The base struct comes first. It serves the operations that need no directory. */
     struct disk_posix posix;
     /* True once the directory's own name has been synced in its parent. */
-    atomic_bool rooted;
+    atomic_bool name_synced;
     char path[];
 };
 
@@ -88,8 +88,8 @@ static int folder_sync_dir(struct rguard_disk *d)
     if (!enter(d, &in)) {
         return -errno;
     }
-    int rc = f->rooted ? 0 : rguard__sync_dir_at(in.dirfd, "..");
-    f->rooted = rc == 0;
+    int rc = f->name_synced ? 0 : rguard__sync_dir_at(in.dirfd, "..");
+    f->name_synced = rc == 0;
     return leave(&in, rc != 0 ? rc : rguard__posix_sync_dir(&in.base));
 }
 

@@ -35,7 +35,7 @@ struct disk_uring
     int broken;
     /* A submission queue entry that the kernel did not take for lack of memory, or NULL. The next
      * submission overwrites it. */
-    struct io_uring_sqe *left;
+    struct io_uring_sqe *unsubmitted;
     bool pending;
     size_t len;
     rguard_disk_write_cb cb;
@@ -50,14 +50,14 @@ enum { TAG_WRITE = 1, TAG_WORKER };
 
 static struct io_uring_sqe *get_sqe(struct disk_uring *u)
 {
-    struct io_uring_sqe *sqe = u->left;
+    struct io_uring_sqe *sqe = u->unsubmitted;
     if (u->broken != 0) {
         return NULL;
     }
     if (sqe == NULL) {
         return io_uring_get_sqe(&u->ring);
     }
-    u->left = NULL;
+    u->unsubmitted = NULL;
     memset(sqe, 0, sizeof *sqe);
     return sqe;
 }
@@ -65,7 +65,7 @@ static struct io_uring_sqe *get_sqe(struct disk_uring *u)
 /* Submits @sqe. After -ENOMEM the caller may try again; any other error is permanent. */
 static int submit(struct disk_uring *u, struct io_uring_sqe *sqe, uint64_t tag)
 {
-    RGUARD_ASSERT(u->broken == 0 && u->left == NULL);
+    RGUARD_ASSERT(u->broken == 0 && u->unsubmitted == NULL);
     int n;
     sqe->user_data = tag;
     do {
@@ -73,7 +73,7 @@ static int submit(struct disk_uring *u, struct io_uring_sqe *sqe, uint64_t tag)
     } while (n == -EINTR);
     bool shortage = n == -ENOMEM || n == -EAGAIN || n == -EBUSY;
     if (shortage && !RGUARD_TEST_OFF("lack")) {
-        u->left = sqe;
+        u->unsubmitted = sqe;
         return -ENOMEM;
     }
     u->broken = n == 1 ? 0 : n < 0 ? n : -EIO;

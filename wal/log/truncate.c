@@ -93,7 +93,7 @@ static int prune(rguard_wal *w)
 
 /* Returns true if the queue holds no truncation and record @index is durable. Compaction up to
  * @index can then free disk space while the queued appends wait for it. */
-static bool only_appends_behind(const rguard_wal *w, uint64_t index)
+static bool can_compact_while_full(const rguard_wal *w, uint64_t index)
 {
     for (const struct wal_request *r = w->queue.head; r != NULL; r = r->next) {
         if (r->type == WAL_TRUNC || r->type == WAL_RESET) {
@@ -127,7 +127,7 @@ int rguard_wal_truncate_prefix(rguard_wal *w, uint64_t upto_index)
     if (rc != 0) {
         return rc;
     }
-    if (rguard_wal_is_full(w) && !only_appends_behind(w, upto_index)) {
+    if (rguard_wal_is_full(w) && !can_compact_while_full(w, upto_index)) {
         return RGUARD_EBUSY;
     }
     const struct wal_locator *loc = rguard__wal_index_get(&w->index, upto_index);

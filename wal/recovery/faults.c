@@ -268,7 +268,7 @@ static void list_lost_stretch(struct wal_scan *s, const struct wal_batch_header 
     };
     set_extent(s, &f, s->end, next->lsn, next->prev_lsn);
     uint64_t last = last_index_before(s, next), bytes = next->lsn - s->end;
-    uint64_t first = s->anchored ? s->last_index + 1 : s->meta.base_index + 1;
+    uint64_t first = s->index_started ? s->last_index + 1 : s->meta.base_index + 1;
     if (last >= first) {
         f.pub.first_index = first;
         f.pub.last_index = last;
@@ -334,7 +334,7 @@ static void drop_truncated(struct wal_scan *s)
 {
     struct position base = base_of(s);
     bool whole = (s->conditions & WAL_C_SEGMENT) == 0;
-    if (whole && s->anchored && s->index.first > base.index + 1) {
+    if (whole && s->index_started && s->index.first > base.index + 1) {
         rguard__wal_index_clear(&s->index, base.index + 1);
         s->last_index = base.index;
         s->last_term = base.term;
@@ -342,7 +342,7 @@ static void drop_truncated(struct wal_scan *s)
 }
 
 /* Returns true if the damaged tail went further than its known batches, which reach up to @end. */
-static bool more_behind(const struct wal_scan *s, uint64_t end)
+static bool tail_goes_further(const struct wal_scan *s, uint64_t end)
 {
     if (end == s->end) {
         return true; /* No batch of the tail is known. */
@@ -410,7 +410,7 @@ void rguard__wal_list_tail_faults(struct wal_scan *s)
         end = h->lsn + h->length;
     }
     drop_truncated(s);
-    if (s->error == 0 && more_behind(s, end)) {
+    if (s->error == 0 && tail_goes_further(s, end)) {
         list_lost_tail(s, prev, end, verdict);
     }
 }
@@ -454,8 +454,8 @@ static void list_known(struct wal_scan *s, const struct wal_batch_header *h,
     }
 }
 
-/* Records WAL_C_BEHIND for @f. If a misdirected batch lies in the extent, the message also says
- * where that belongs. */
+/* Records WAL_C_VALID_AFTER for the fault @f. If a misdirected batch lies in the extent, the
+ * message also says where that belongs. */
 static void report_fault(struct wal_scan *s, const struct wal_fault *f)
 {
     uint64_t offset = f->pub.lsn - f->segment.first_lsn;
@@ -463,12 +463,12 @@ static void report_fault(struct wal_scan *s, const struct wal_fault *f)
     const struct wal_segment *own =
         other != NULL ? rguard__wal_segments_find(&s->segments, other->h.lsn) : NULL;
     if (own != NULL) {
-        rguard__wal_note(s, WAL_C_BEHIND, f->segment.sequence, offset,
+        rguard__wal_note(s, WAL_C_VALID_AFTER, f->segment.sequence, offset,
                          "a misdirected batch lies here, that of segment %" PRIu64
                          ", offset %" PRIu64 ", and valid ones lie behind it",
                          own->sequence, other->h.lsn - own->first_lsn);
     } else {
-        rguard__wal_note(s, WAL_C_BEHIND, f->segment.sequence, offset,
+        rguard__wal_note(s, WAL_C_VALID_AFTER, f->segment.sequence, offset,
                          "a batch is damaged or missing, and a valid one lies behind it");
     }
 }

@@ -20,7 +20,7 @@ struct wal_lost_record
     struct rguard_wal_record id;
     /* What had survived in `id` before a peer's copy replaced it. It is restored if that copy turns
      * out wrong. */
-    struct rguard_wal_record left;
+    struct rguard_wal_record surviving;
     /* True if the term, type, len and crc in `id` have survived the damage. */
     bool known;
     /* True if the record's data on disk still matches its CRC. */

@@ -36,7 +36,7 @@ void rguard__wal_note(struct wal_scan *s, uint32_t conditions, uint64_t segment,
 
 void rguard__wal_warn(struct wal_scan *s, uint64_t segment, uint64_t offset, const char *what)
 {
-    if (s->warnings < WAL_WARNINGS_NAMED) {
+    if (s->warnings < WAL_WARNINGS_KEPT) {
         s->warned[s->warnings] = (struct wal_warning){what, segment, offset};
     }
     s->warnings++;

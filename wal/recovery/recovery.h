@@ -54,7 +54,7 @@ void rguard__wal_scan_stable(struct wal_scan *s, struct rguard_wal_report *repor
 enum rguard_wal_verdict rguard__wal_verdict(uint32_t conditions, const char **advice);
 /* Copies out row @i of the verdict table, counted from 0, for tests. *@outranks gets the conditions
  * of later rows that would give another verdict. Returns false if there is no such row. */
-bool rguard__wal_verdict_row(size_t i, uint32_t *condition, uint32_t *verdict, uint32_t *beats);
+bool rguard__wal_verdict_row(size_t i, uint32_t *condition, uint32_t *verdict, uint32_t *outranks);
 /* Returns 0 if the scanned log can be used as it is. Otherwise it returns the scan's error, or the
  * error for its verdict. */
 int rguard__wal_scan_result(const struct wal_scan *s);

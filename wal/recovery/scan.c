@@ -279,8 +279,8 @@ static void scan_high_water(struct wal_scan *s, struct rguard_file *f)
 static void scan_meta(struct wal_scan *s)
 {
     struct rguard_file *f;
-    if (s->assumed != NULL) {
-        s->meta = *s->assumed;
+    if (s->meta_override != NULL) {
+        s->meta = *s->meta_override;
         s->have_meta = true;
         return;
     }
@@ -324,8 +324,8 @@ static struct rguard_file *open_segment(struct wal_scan *s, uint64_t sequence, b
 
 /* Returns true if a file without a usable header holds no batches either. It is then an unfinished
  * segment that a crash has left, or a spare with damaged headers. The whole file is read. */
-static bool nothing_behind_header(struct wal_scan *s, const char *name, struct rguard_file *f,
-                                  int64_t size)
+static bool holds_no_batches(struct wal_scan *s, const char *name, struct rguard_file *f,
+                             int64_t size)
 {
     uint64_t len = ((uint64_t)size + WAL_BLOCK - 1) / WAL_BLOCK * WAL_BLOCK;
     for (uint64_t at = WAL_BLOCK; at < len; at += PIECE) {
@@ -432,7 +432,7 @@ static void check_header(struct wal_scan *s, size_t i, struct rguard_file *f, co
     } else if (state == WAL_HEADER_OTHER) {
         rguard__wal_note(s, WAL_C_VERSION, sequence, 0,
                          "%s has the format version of another release", name);
-    } else if (i + 1 == s->n_sequences && !unreadable && nothing_behind_header(s, name, f, size)) {
+    } else if (i + 1 == s->n_sequences && !unreadable && holds_no_batches(s, name, f, size)) {
         struct wal_segment nothing = {.sequence = sequence};
         if (first == WAL_HEADER_BAD) {
             rguard__wal_warn(s, sequence, 0, "an unfinished file has a damaged header");

@@ -26,7 +26,7 @@ enum wal_condition {
      * batches. */
     WAL_C_LOGIC = 1u << 6,
     /* A valid batch follows the damage. */
-    WAL_C_BEHIND = 1u << 7,
+    WAL_C_VALID_AFTER = 1u << 7,
     /* The log ends below an offset (LSN) that was reported durable, or a file that may have held
      * records is cut short. */
     WAL_C_ACKED = 1u << 8,
@@ -66,7 +66,7 @@ struct wal_warning
     uint64_t segment;
     uint64_t offset;
 };
-#define WAL_WARNINGS_NAMED 16 /* A scan keeps this many warnings, and only counts the rest. */
+#define WAL_WARNINGS_KEPT 16 /* A scan keeps this many warnings, and only counts the rest. */
 
 /* A good batch header that was seen in a damaged extent, or at the wrong position. It may tell what
  * a lost batch held. */
@@ -132,7 +132,7 @@ struct wal_load
     /* Segment k + 1, which is read ahead into buffers of its own once segment k is in memory. */
     struct wal_loading next;
     /* True once an attempt has been made to open `next`. */
-    bool tried;
+    bool next_tried;
     /* True while `piece` is being read. It then belongs to the worker thread. */
     bool running;
     struct wal_piece_read
@@ -153,7 +153,7 @@ struct wal_scan
     struct rguard_disk *disk;
     const struct rguard_wal_options *options;
     /* Metadata to use instead of that in the file, or NULL. */
-    const struct wal_meta *assumed;
+    const struct wal_meta *meta_override;
     wal_visit visit;
     void *visit_user;
 
@@ -162,7 +162,7 @@ struct wal_scan
     /* An error that says nothing about the log, such as no memory or no permission; or 0. */
     int error;
     unsigned warnings;
-    struct wal_warning warned[WAL_WARNINGS_NAMED];
+    struct wal_warning warned[WAL_WARNINGS_KEPT];
     /* The description of `error`. */
     char what[160];
     /* The first finding for each condition. */
@@ -207,7 +207,7 @@ struct wal_scan
     struct wal_index index;
     /* True once a batch has told the scan at which Raft index `index` begins. Until then any first
      * index is accepted. */
-    bool anchored;
+    bool index_started;
     uint64_t base_index, base_term, base_lsn;
     /* The header of the last batch so far. Its lsn is 0 if there is none. */
     struct wal_batch_header last;

@@ -120,10 +120,10 @@ static void open_next(struct wal_scan *s)
 {
     struct wal_loading *next = &s->load.next;
     size_t k = s->load.k + 1;
-    if (s->load.tried || k >= s->segments.n) {
+    if (s->load.next_tried || k >= s->segments.n) {
         return;
     }
-    s->load.tried = true;
+    s->load.next_tried = true;
     char name[WAL_NAME_MAX];
     uint64_t bytes = s->segments.v[k].bytes;
     rguard__wal_segment_name(s->segments.v[k].sequence, name);
@@ -205,7 +205,7 @@ void rguard__wal_load_start(struct wal_scan *s, size_t k, struct rguard_file *f)
     s->n_bad = 0;
     s->load.disk = s->disk;
     s->load.k = k;
-    s->load.tried = false;
+    s->load.next_tried = false;
     s->load.now = (struct wal_loading){.file = f, .bytes = bytes, .buf = s->buf, .bad = s->bad};
 }
 
@@ -224,7 +224,7 @@ bool rguard__wal_load_ahead(struct wal_scan *s, size_t k)
     s->buf_bytes = l->now.buf_bytes;
     s->n_bad = l->now.n_bad;
     l->k = k;
-    l->tried = false;
+    l->next_tried = false;
     return true;
 }
 

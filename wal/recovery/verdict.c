@@ -19,15 +19,15 @@ struct row
     uint32_t condition;
     uint32_t verdict;
     /* The conditions of later rows that would give another verdict if they came first. */
-    uint32_t beats;
+    uint32_t outranks;
     const char *advice;
 };
 
 /* Within each of these groups of conditions, the order affects only the message. */
 #define NOT_OURS (WAL_C_VERSION | WAL_C_FOREIGN)
-#define LOST                                                                                    \
-    (WAL_C_META | WAL_C_STALE_META | WAL_C_SEGMENT | WAL_C_LOGIC | WAL_C_BEHIND | WAL_C_ACKED | \
-     WAL_C_NOT_CLOSED | WAL_C_MISPLACED)
+#define LOST                                                                           \
+    (WAL_C_META | WAL_C_STALE_META | WAL_C_SEGMENT | WAL_C_LOGIC | WAL_C_VALID_AFTER | \
+     WAL_C_ACKED | WAL_C_NOT_CLOSED | WAL_C_MISPLACED)
 #define TAIL (WAL_C_CLOSED | WAL_C_ROTTEN | WAL_C_TORN | WAL_C_STALE)
 
 static const char resync[] = "nothing was changed; keep this directory";
@@ -36,9 +36,9 @@ static const char dropped[] = "taken for a write that was never acknowledged, an
 static const char to_drop[] =
     "taken for a write that was never acknowledged; the next open drops it";
 
-/* The verdict is that of the first row whose condition was found. The order matters where `beats`
- * says so, and the row's comment says why. Among the rows with the verdict CORRUPT, the order
- * decides which finding is reported: causes come before symptoms. */
+/* The verdict is that of the first row whose condition was found. The order matters wherever
+ * `outranks` says so, and the row's comment says why. Among the rows with the verdict CORRUPT, the
+ * order decides which finding is reported: causes come before symptoms. */
 static const struct row verdicts[] = {
     /* Bytes that could not be read may be anything: a later version, another node's log, a torn
      * batch. No later row may draw conclusions from their absence, so this row comes first. A
@@ -75,7 +75,7 @@ static const struct row verdicts[] = {
     /* One write is in flight at a time, so the valid batch after the damage was written only after
      * the damaged one was complete and acknowledged. This row comes before those for the tail: the
      * damage is not at the tail, whatever its sectors look like. */
-    {WAL_C_BEHIND, RGUARD_WAL_CORRUPT, TAIL, repair},
+    {WAL_C_VALID_AFTER, RGUARD_WAL_CORRUPT, TAIL, repair},
 
     /* No valid batch follows, but the metadata, the high-water mark or a damaged batch's own header
      * has an acknowledged LSN beyond the end, or a file is cut short. Acknowledged records are
@@ -114,14 +114,14 @@ static const struct row verdicts[] = {
     {0, RGUARD_WAL_CLEAN_END, 0, ""},
 };
 
-bool rguard__wal_verdict_row(size_t i, uint32_t *condition, uint32_t *verdict, uint32_t *beats)
+bool rguard__wal_verdict_row(size_t i, uint32_t *condition, uint32_t *verdict, uint32_t *outranks)
 {
     if (i >= sizeof verdicts / sizeof verdicts[0]) {
         return false;
     }
     *condition = verdicts[i].condition;
     *verdict = verdicts[i].verdict;
-    *beats = verdicts[i].beats;
+    *outranks = verdicts[i].outranks;
     return true;
 }
 

@@ -5,7 +5,7 @@
  *     valid, valid, valid, X ????????? Y valid ...
  *                          |           +- chained to the batch before X: nothing is missing, the
  *                          |              log just went on in the next segment; else the batch at X
- *                          |              is lost, and Y proves that it was complete (WAL_C_BEHIND)
+ *                          |              is lost, and Y proves it was complete (WAL_C_VALID_AFTER)
  *                          +- the gap: zeros, parts of a batch, stale blocks, garbage
  *
  * Invariant: a length is used to skip only if it comes from a header whose CRC is good. Everything
@@ -91,7 +91,7 @@ static void accept(struct wal_scan *s, size_t k, uint64_t offset, const struct w
         rguard__wal_warn(s, g->sequence, offset, "the padding of a batch is not zero");
     }
     rguard__wal_replay(s, h, batch, 0);
-    if (s->anchored && h->tail_index != s->last_index) {
+    if (s->index_started && h->tail_index != s->last_index) {
         rguard__wal_contradiction(s, h, "a batch does not fit the records before it");
     }
     if (!rguard__wal_batch_prev(batch, h, &s->last_prev)) {
@@ -254,7 +254,7 @@ static uint64_t gap_note(struct wal_scan *s, size_t k, uint64_t offset, enum wal
                 uint64_t at_segment, at;
                 rguard__wal_gap_start(s, &at_segment, &at);
                 rguard__wal_mark_cut(s);
-                rguard__wal_note(s, WAL_C_BEHIND, at_segment, at,
+                rguard__wal_note(s, WAL_C_VALID_AFTER, at_segment, at,
                                  "a batch is missing before a later one");
             }
             condition = judge_body(s, k, offset, h);
@@ -381,9 +381,9 @@ static void replay_data(struct wal_scan *s, const struct wal_batch_header *h, co
     if (h->first_index == 0) {
         return; /* This is a stand-in for batches that had no records. */
     }
-    if (!s->anchored) {
+    if (!s->index_started) {
         rguard__wal_index_clear(ix, h->first_index);
-        s->anchored = true;
+        s->index_started = true;
     } else if (h->first_index != ix->first + ix->n) {
         rguard__wal_contradiction(s, h, "record indexes have a gap or repeat");
         return;
@@ -408,13 +408,13 @@ static void replay_data(struct wal_scan *s, const struct wal_batch_header *h, co
 static void replay_trunc(struct wal_scan *s, const struct wal_batch_header *h)
 {
     struct wal_index *ix = &s->index;
-    if (h->arg_index == 0 || (s->anchored && h->arg_index > ix->first + ix->n)) {
+    if (h->arg_index == 0 || (s->index_started && h->arg_index > ix->first + ix->n)) {
         rguard__wal_contradiction(s, h, "a truncation starts behind the end");
         return;
     }
-    if (!s->anchored) {
+    if (!s->index_started) {
         rguard__wal_index_clear(ix, h->arg_index);
-        s->anchored = true;
+        s->index_started = true;
     } else {
         rguard__wal_index_drop_from(ix, h->arg_index);
     }
@@ -436,7 +436,7 @@ void rguard__wal_replay(struct wal_scan *s, const struct wal_batch_header *h, co
             break;
         case WAL_RESET:
             rguard__wal_index_clear(&s->index, h->arg_index + 1);
-            s->anchored = true;
+            s->index_started = true;
             s->base_index = h->arg_index;
             s->base_term = h->arg_term;
             s->base_lsn = h->lsn;
@@ -444,9 +444,9 @@ void rguard__wal_replay(struct wal_scan *s, const struct wal_batch_header *h, co
             s->last_term = h->arg_term;
             break;
         default: /* MARK and CLOSE change no record, but tell how far the log went. */
-            if (!s->anchored) {
+            if (!s->index_started) {
                 rguard__wal_index_clear(&s->index, h->tail_index + 1);
-                s->anchored = true;
+                s->index_started = true;
                 s->last_index = h->tail_index;
             }
             break;
@@ -456,13 +456,13 @@ void rguard__wal_replay(struct wal_scan *s, const struct wal_batch_header *h, co
 bool rguard__wal_bridge(struct wal_scan *s, uint64_t last, uint64_t bytes, uint32_t fault)
 {
     uint64_t next = s->index.first + s->index.n;
-    if (!s->anchored && last <= s->meta.base_index) {
+    if (!s->index_started && last <= s->meta.base_index) {
         return true;
     }
-    if (!s->anchored) {
+    if (!s->index_started) {
         next = s->meta.base_index + 1;
         rguard__wal_index_clear(&s->index, next);
-        s->anchored = true;
+        s->index_started = true;
     }
     if (last < next) {
         return true;

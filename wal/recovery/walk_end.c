@@ -48,7 +48,8 @@ static bool may_have_lost_batches(const struct wal_scan *s, size_t k)
 static void judge_short_files(struct wal_scan *s, uint64_t segment, uint64_t offset)
 {
     const bool closed = s->meta.clean != 0 && only_close_is_missing(s);
-    const bool whole = (s->conditions & WAL_C_BEHIND) == 0 && (s->acked_lsn <= s->end || closed);
+    const bool whole =
+        (s->conditions & WAL_C_VALID_AFTER) == 0 && (s->acked_lsn <= s->end || closed);
     for (size_t k = 0; k < s->segments.n; k++) {
         const struct wal_segment *g = &s->segments.v[k];
         const bool unknown = may_have_lost_batches(s, k);
@@ -149,7 +150,7 @@ static void choose_base(struct wal_scan *s)
         s->base_term = s->meta.base_term;
         s->base_lsn = s->meta.base_lsn;
     }
-    if (!s->anchored) {
+    if (!s->index_started) {
         rguard__wal_index_clear(&s->index, s->base_index + 1);
     }
     bool reaches = s->index.first <= s->base_index + 1;

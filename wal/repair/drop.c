@@ -109,7 +109,8 @@ static int may_cut(const struct wal_scan *s, bool accept, struct rguard_wal_repo
 
 /* Points *@v at the numbers of the segment files after the cut, with good headers or not, and
  * returns their count. */
-static size_t files_behind(const struct wal_scan *s, const struct wal_cut *cut, const uint64_t **v)
+static size_t files_after_cut(const struct wal_scan *s, const struct wal_cut *cut,
+                              const uint64_t **v)
 {
     size_t i = 0;
     while (i < s->n_sequences && s->sequences[i] <= cut->segment) {
@@ -143,7 +144,7 @@ static int drop(rguard_wal *w, struct wal_scan *s, const char *copy, bool acked)
     struct wal_cut cut = s->cut;
     const struct wal_segment segment = s->segments.v[cut.k];
     const uint64_t *files;
-    size_t n = files_behind(s, &cut, &files);
+    size_t n = files_after_cut(s, &cut, &files);
     if (cut.end == 0) {
         cut.end = segment.first_lsn + WAL_FIRST_BATCH; /* No batch is left. */
     }
@@ -380,7 +381,7 @@ static int scan_for_renewal(struct rguard_disk *disk, struct wal_meta *m,
         rc = RGUARD_ESTATE;
     } else if ((lost.conditions & (WAL_C_META | WAL_C_STALE_META)) != 0 &&
                rguard__wal_readable(&lost) && lost.segments.n > 0) {
-        struct wal_scan again = {.disk = disk, .options = &options, .assumed = m};
+        struct wal_scan again = {.disk = disk, .options = &options, .meta_override = m};
         derive_meta(&lost, m);
         rguard__wal_scan(&again);
         rguard__wal_report(&again, r);

@@ -345,7 +345,7 @@ static int keep(struct wal_lost_record *r, const struct rguard_wal_record *recor
         memcpy(copy, record->data, record->len);
     }
     if (r->id.data == NULL) {
-        r->left = r->id;
+        r->surviving = r->id;
     }
     free((void *)(uintptr_t)r->id.data);
     r->id = *record;
@@ -484,7 +484,7 @@ static void discard_records(struct wal_fault *f, bool known_too)
     for (size_t i = 0; i < f->n; i++) {
         if (f->records[i].id.data != NULL && (known_too || !f->records[i].known)) {
             free((void *)(uintptr_t)f->records[i].id.data);
-            f->records[i].id = f->records[i].left;
+            f->records[i].id = f->records[i].surviving;
         }
     }
     if (is_lost_tail(f)) {

@@ -342,7 +342,7 @@ static int examine(struct scrub *s, uint64_t lsn, size_t *n)
                             .segments = {w->segments.v + k, w->segments.n - k, 0},
                             .last = w->damage->scrub_prev,
                             .last_index = w->damage->scrub_prev.tail_index,
-                            .anchored = w->damage->scrub_prev.lsn != 0,
+                            .index_started = w->damage->scrub_prev.lsn != 0,
                             .end = lsn};
     rguard__wal_index_clear(&scan.index, scan.last_index + 1);
     int rc = find_faults(s, &scan, lsn);

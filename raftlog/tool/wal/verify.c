@@ -103,7 +103,7 @@ static void json_report(const char *dir, const struct rguard_wal_report *r, int 
     tool_json_string("file", r->file, ",");
     (void)printf(" \"offset\": %" PRIu64 ",\n ", r->offset);
     tool_json_string("message", r->message, ",\n \"harmless\": [");
-    for (unsigned i = 0; i < s->warnings && i < WAL_WARNINGS_NAMED; i++) {
+    for (unsigned i = 0; i < s->warnings && i < WAL_WARNINGS_KEPT; i++) {
         warning_file(&s->warned[i], name);
         (void)printf("%s\n  {", i > 0 ? "," : "");
         tool_json_string("file", name, "");
@@ -200,7 +200,7 @@ static void text_report(const struct rguard_wal_report *r, const struct wal_scan
 static void warn(const char *dir, const struct wal_scan *s)
 {
     unsigned i;
-    for (i = 0; i < s->warnings && i < WAL_WARNINGS_NAMED; i++) {
+    for (i = 0; i < s->warnings && i < WAL_WARNINGS_KEPT; i++) {
         char name[WAL_NAME_MAX], why[256];
         warning_file(&s->warned[i], name);
         (void)snprintf(why, sizeof why, "%s offset %" PRIu64 ": %s (harmless)", name,
