@@ -78,9 +78,9 @@ static void note(struct rguard_peers *ps, uint64_t index, const struct raft_buff
     }
     uint32_t kind = rguard__get32(p + 8);
     uint64_t a = rguard__get64(p + 16), b = rguard__get64(p + 24);
-    if (kind == RGUARD_CONTROL_CLUSTER_ID && i->named_at == 0) {
-        i->named_at = index;
-        i->named = a;
+    if (kind == RGUARD_CONTROL_CLUSTER_ID && i->assigned_at == 0) {
+        i->assigned_at = index;
+        i->assigned = a;
     } else if (kind == RGUARD_CONTROL_PROPOSED_ID) {
         i->proposed_at = index;
         i->proposed = a;
@@ -120,8 +120,8 @@ int rguard__control_entries_read(struct rguard_peers *ps, uint64_t end)
 void rguard__control_entries_truncate(struct rguard_peers *ps, uint64_t from)
 {
     struct rguard_identity *i = &ps->identity;
-    if (i->named_at >= from) {
-        i->named_at = i->named = 0;
+    if (i->assigned_at >= from) {
+        i->assigned_at = i->assigned = 0;
     }
     if (i->proposed_at >= from) {
         i->proposed_at = i->proposed = 0;

@@ -39,7 +39,7 @@
 
 _Static_assert(RGUARD_CHANNEL_MAX_PEERS <= 32, "struct rguard_founding has a bit for each peer");
 
-static bool never_founds(const struct rguard_peers *ps)
+static bool never_bootstraps(const struct rguard_peers *ps)
 {
     return ps->node->opt.founding == RGUARD_FOUNDING_NEVER;
 }
@@ -59,13 +59,13 @@ bool rguard__bootstrap_must_ask(const struct rguard_peers *ps)
 {
     const struct rguard_replica_options *o = &ps->node->opt;
     return rguard_wal_last_index(ps->node->wal) == 0 && rguard__is_fresh(ps) &&
-           (o->n_peers != 1 || o->listen_ms != 0 || never_founds(ps)) &&
+           (o->n_peers != 1 || o->listen_ms != 0 || never_bootstraps(ps)) &&
            !RGUARD_TEST_OFF("ask_first");
 }
 
 /* Returns a token that is the same for all nodes that found together, and for no other node,
  * because it is computed from their boot nonces. Its lower half is 0. */
-static uint64_t founding_token(const struct rguard_peers *ps)
+static uint64_t bootstrap_token(const struct rguard_peers *ps)
 {
     uint64_t id = 0;
     for (size_t i = 0; i < ps->node->opt.n_peers; i++) {
@@ -78,19 +78,19 @@ static uint64_t founding_token(const struct rguard_peers *ps)
 }
 
 /* Stops asking, and stores the decision to found a cluster or to join one. */
-static enum rguard_bootstrap_decision decide(struct rguard_peers *ps, bool found)
+static enum rguard_bootstrap_decision decide(struct rguard_peers *ps, bool bootstrap)
 {
     RGUARD_ASSERT(ps->founding.asking);
     ps->founding.asking = false;
-    if (found) {
-        RGUARD_ASSERT(!never_founds(ps) && !ps->founding.claimed);
+    if (bootstrap) {
+        RGUARD_ASSERT(!never_bootstraps(ps) && !ps->founding.called_by_cluster);
         rguard__identity_mark_intact(ps);
-        rguard__cluster_id_propose(ps, founding_token(ps));
+        rguard__cluster_id_propose(ps, bootstrap_token(ps));
         ps->founding.founder = true;
     } else {
         rguard__identity_mark_lost(ps); /* This node may be a member that has lost everything. */
     }
-    return found ? RGUARD_BEGIN_FOUND : RGUARD_BEGIN_JOIN;
+    return bootstrap ? RGUARD_BOOTSTRAP_NEW : RGUARD_BOOTSTRAP_JOIN;
 }
 
 static uint64_t left_to_listen_ms(const struct rguard_peers *ps)
@@ -110,14 +110,14 @@ void rguard__bootstrap_begin(struct rguard_peers *ps)
     RGUARD_TEST_ASSERT(!ps->node->started);
     ps->founding.asking = true;
     ps->founding.since_ms = rguard__now(ps->node);
-    ps->founding.claimed = ps->node->opt.n_peers == 1 && ps->node->member.company != 0;
-    if (never_founds(ps)) {
+    ps->founding.called_by_cluster = ps->node->opt.n_peers == 1 && ps->node->member.company != 0;
+    if (never_bootstraps(ps)) {
         rguard__say(ps->node, RGUARD_LOG_WARN,
                     "%s is empty, and founding is set to never: this node waits for a leader%s. To "
                     "found a new cluster, set founding to auto for one start",
                     ps->node->opt.dir,
                     ps->node->opt.n_peers == 1 ? ", and needs peers or an address to join" : "");
-    } else if (ps->founding.claimed) {
+    } else if (ps->founding.called_by_cluster) {
         rguard__say(ps->node, RGUARD_LOG_ERROR,
                     "a cluster has called this node before, so it founds none: give it all members "
                     "as peers, or an address to join. To found a new cluster, empty %s",
@@ -130,8 +130,8 @@ void rguard__bootstrap_begin(struct rguard_peers *ps)
 static void note_answer(struct rguard_peers *ps, uint64_t peer, bool say)
 {
     ps->founding.answered_ms = rguard__now(ps->node);
-    if (say && (ps->founding.said & bit_of(ps, peer)) == 0) {
-        ps->founding.said |= bit_of(ps, peer);
+    if (say && (ps->founding.reported_peers & bit_of(ps, peer)) == 0) {
+        ps->founding.reported_peers |= bit_of(ps, peer);
         rguard__say(ps->node, RGUARD_LOG_INFO,
                     "peer %llu closes connections or sends no handshake, so no cluster is "
                     "founded: it has another key, does not know this node, which waits to be "
@@ -146,7 +146,7 @@ static bool answers(struct rguard_peers *ps, uint64_t peer)
     const struct rguard_node *node = ps->node;
     if (RGUARD_TEST_OFF("shut_out") ||
         (rguard__peer_status(ps, peer) == RGUARD_PEER_FIRST_RELEASE &&
-         (ps->founding.blank & bit_of(ps, peer)) != 0)) {
+         (ps->founding.empty_old_peers & bit_of(ps, peer)) != 0)) {
         return false;
     }
     return node->net->nonce(node->channel, peer) != 0 ||
@@ -157,7 +157,7 @@ enum rguard_bootstrap_decision rguard__bootstrap_poll(struct rguard_peers *ps)
 {
     size_t fresh = 1, silent = 0;
     if (!ps->founding.asking || ps->node->closing) {
-        return RGUARD_BEGIN_NOT_YET;
+        return RGUARD_BOOTSTRAP_UNDECIDED;
     }
     for (size_t i = 0; i < ps->node->opt.n_peers; i++) {
         const struct rguard_peer_state *c = rguard__peer_state(ps, ps->node->opt.peers[i].id);
@@ -165,18 +165,18 @@ enum rguard_bootstrap_decision rguard__bootstrap_poll(struct rguard_peers *ps)
             continue;
         }
         if (c != NULL && !c->handshake.fresh) {
-            if (!ps->founding.history) {
+            if (!ps->founding.cluster_seen) {
                 rguard__say(ps->node, RGUARD_LOG_INFO,
                             "peer %llu has a cluster already: this node joins it as soon as "
                             "somebody leads it",
                             (unsigned long long)c->peer);
             }
-            ps->founding.history = true;
+            ps->founding.cluster_seen = true;
             if (c->handshake.last > 1 || c->handshake.cluster != 0) {
                 /* Those peers may be silent after this node's next start. */
                 rguard__identity_remember_others(ps);
             }
-            return RGUARD_BEGIN_NOT_YET;
+            return RGUARD_BOOTSTRAP_UNDECIDED;
         }
         fresh += c != NULL && (c->handshake.last == 0 || c->handshake.founder);
         silent += c == NULL;
@@ -185,12 +185,12 @@ enum rguard_bootstrap_decision rguard__bootstrap_poll(struct rguard_peers *ps)
                         rguard__now(ps->node) - ps->founding.since_ms > ps->node->opt.election_ms);
         }
     }
-    if (never_founds(ps) || ps->founding.claimed || left_to_listen_ms(ps) > 0) {
-        return RGUARD_BEGIN_NOT_YET;
+    if (never_bootstraps(ps) || ps->founding.called_by_cluster || left_to_listen_ms(ps) > 0) {
+        return RGUARD_BOOTSTRAP_UNDECIDED;
     }
     uint64_t since = MAX(ps->founding.answered_ms, ps->founding.since_ms);
     bool must_wait =
-        ps->founding.history || ps->node->member.company != 0 ||
+        ps->founding.cluster_seen || ps->node->member.company != 0 ||
         rguard__now(ps->node) - since < (uint64_t)WAIT_TIMEOUTS * ps->node->opt.election_ms;
     if (silent > 0 && fresh > ps->node->opt.n_peers / 2 && !must_wait) {
         rguard__say(ps->node, RGUARD_LOG_WARN,
@@ -201,7 +201,7 @@ enum rguard_bootstrap_decision rguard__bootstrap_poll(struct rguard_peers *ps)
     if (silent == 0 || (fresh > ps->node->opt.n_peers / 2 && !must_wait)) {
         return decide(ps, true);
     }
-    return RGUARD_BEGIN_NOT_YET;
+    return RGUARD_BOOTSTRAP_UNDECIDED;
 }
 
 enum rguard_bootstrap_decision rguard__bootstrap_tick(struct rguard_peers *ps)
@@ -215,7 +215,7 @@ enum rguard_bootstrap_decision rguard__bootstrap_tick(struct rguard_peers *ps)
 
 void rguard__bootstrap_stranger(struct rguard_peers *ps)
 {
-    ps->founding.history = ps->founding.history || ps->founding.asking;
+    ps->founding.cluster_seen = ps->founding.cluster_seen || ps->founding.asking;
 }
 
 /* An unknown node without data does not prevent founding. It is a new node that lists this one, and
@@ -223,12 +223,12 @@ void rguard__bootstrap_stranger(struct rguard_peers *ps)
 bool rguard__bootstrap_stranger_frame(struct rguard_peers *ps, uint64_t id, uint16_t type,
                                       const uint8_t *body, size_t len)
 {
-    if (!ps->founding.asking || ps->founding.claimed || ps->node->closing ||
+    if (!ps->founding.asking || ps->founding.called_by_cluster || ps->node->closing ||
         RGUARD_TEST_OFF("overhear")) {
         return false;
     }
     if (rguard__handshake_shows_data(type, body, len)) {
-        ps->founding.claimed = true;
+        ps->founding.called_by_cluster = true;
         rguard__identity_remember_others(ps);
         rguard__say(ps->node, RGUARD_LOG_WARN,
                     "node %llu has a cluster and calls this node, so it founds none. Unless one of "
@@ -253,8 +253,8 @@ static void note_old_candidate(struct rguard_peers *ps, uint64_t peer, const uin
 {
     struct raft_message m;
     if (rguard__message_decode(ps, peer, RAFT_IO_REQUEST_VOTE, body, len, &m)) {
-        ps->founding.blank &= ~bit_of(ps, peer);
-        ps->founding.blank |= m.request_vote.last_log_index <= 1 ? bit_of(ps, peer) : 0;
+        ps->founding.empty_old_peers &= ~bit_of(ps, peer);
+        ps->founding.empty_old_peers |= m.request_vote.last_log_index <= 1 ? bit_of(ps, peer) : 0;
     }
 }
 
@@ -274,7 +274,7 @@ enum rguard_bootstrap_decision rguard__bootstrap_frame(struct rguard_peers *ps, 
          rguard__peer_status(ps, peer) == RGUARD_PEER_SAME_CLUSTER)) {
         return decide(ps, false);
     }
-    return RGUARD_BEGIN_NOT_YET;
+    return RGUARD_BOOTSTRAP_UNDECIDED;
 }
 
 /* ==== the cluster id ========================================================================== */
@@ -330,9 +330,10 @@ static bool all_know(struct rguard_peers *ps, uint64_t proposed, bool silent)
         }
         const struct rguard_peer_state *c = rguard__peer_state(ps, s->id);
         enum rguard_peer_status status = rguard__peer_status(ps, s->id);
-        bool knows = status == RGUARD_PEER_REFUSED ||
-                     (status == RGUARD_PEER_SAME_CLUSTER && c != NULL &&
-                      (proposed == 0 || s->role == RAFT_SPARE || c->handshake.named == proposed));
+        bool knows =
+            status == RGUARD_PEER_REFUSED ||
+            (status == RGUARD_PEER_SAME_CLUSTER && c != NULL &&
+             (proposed == 0 || s->role == RAFT_SPARE || c->handshake.expected_id == proposed));
         if (!knows && !(silent && status == RGUARD_PEER_UNKNOWN)) {
             return RGUARD_TEST_OFF("all_know");
         }
@@ -342,7 +343,7 @@ static bool all_know(struct rguard_peers *ps, uint64_t proposed, bool silent)
 
 static bool has_no_id(const struct rguard_peers *ps)
 {
-    return ps->node->member.cluster == 0 && ps->identity.named_at == 0;
+    return ps->node->member.cluster == 0 && ps->identity.assigned_at == 0;
 }
 
 /* Tells whether this is the cluster's first election. Nobody can have led before, so an absent
@@ -394,9 +395,9 @@ void rguard__identity_tick(struct rguard_peers *ps)
 void rguard__cluster_id_applied(struct rguard_peers *ps)
 {
     const struct rguard_identity *i = &ps->identity;
-    if (i->named_at != 0 && rguard__applied(ps->raft) >= i->named_at &&
+    if (i->assigned_at != 0 && rguard__applied(ps->raft) >= i->assigned_at &&
         ps->node->member.cluster == 0) {
-        rguard__cluster_id_adopt(ps, i->named);
+        rguard__cluster_id_adopt(ps, i->assigned);
     }
 }
 

@@ -329,7 +329,7 @@ static enum rguard_verdict diverged_at(struct rguard_peers *ps, uint64_t digest)
     /* A snapshot that is being stored may contain the error. The verdict waits until that write has
      * ended, because only then is it known which snapshots exist. */
     if (rguard__stores_snapshot(ps->raft) || RGUARD_TEST_OFF("agreement")) {
-        return RGUARD_VERDICT_DOUBTED;
+        return RGUARD_VERDICT_DEFERRED;
     }
     a->tie = 0;
     a->undecidable = false;
@@ -342,7 +342,7 @@ static enum rguard_verdict diverged_at(struct rguard_peers *ps, uint64_t digest)
                 (unsigned long long)a->digest, (unsigned long long)a->index,
                 (unsigned long long)digest);
     RGUARD_TEST_ASSERT(a->index != 0);
-    a->lost++;
+    a->diverged++;
     ps->probation.diverged_at = a->index;
     conclude(ps);
     return RGUARD_VERDICT_DIVERGED;
@@ -581,7 +581,7 @@ static enum rguard_verdict disagrees(struct rguard_peers *ps, uint64_t peer,
     p->forgotten = p->forgotten || p->diverged_at;
     open_comparison(ps, *own);
     if (p->told || (rguard__stores_snapshot(ps->raft) && !p->diverged_at)) {
-        return p->diverged_at ? RGUARD_VERDICT_NONE : RGUARD_VERDICT_DOUBTED;
+        return p->diverged_at ? RGUARD_VERDICT_NONE : RGUARD_VERDICT_DEFERRED;
     }
     p->told = true;
     rguard__say(ps->node, RGUARD_LOG_ERROR,
@@ -699,7 +699,7 @@ bool rguard__confirmation_on_reply(struct rguard_peers *ps, struct rguard_digest
         }
         return false;
     }
-    v->given = exact || (v->forgotten && !v->disputed);
-    v->open = !v->given;
-    return v->given;
+    v->confirmed = exact || (v->forgotten && !v->disputed);
+    v->open = !v->confirmed;
+    return v->confirmed;
 }

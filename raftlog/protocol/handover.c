@@ -339,7 +339,7 @@ static int parse_message(const uint8_t *bytes, size_t len, const struct rguard_p
 {
     /* The leader has applied the entry that assigns the cluster id, but this node may so far have
      * it only in its log. */
-    uint64_t id = ps->node->member.cluster != 0 ? ps->node->member.cluster : ps->identity.named;
+    uint64_t id = ps->node->member.cluster != 0 ? ps->node->member.cluster : ps->identity.assigned;
     uint64_t cluster = 0;
     uint8_t head[MESSAGE_HEAD];
     if (len < MESSAGE_HEAD || rguard__get32(bytes) != MESSAGE_MAGIC) {

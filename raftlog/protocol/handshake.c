@@ -31,8 +31,8 @@
  * the leader that it follows. The first entry is not compared, because nodes of release 0.1 may
  * have listed the members in different orders.
  *
- *     handshake     {serial u32, flags u32, can, cluster, returning, named, committed, last,
- *                    heard u64}; later releases may append fields
+ *     handshake     {serial u32, flags u32, can, cluster, returning, expected_id, committed,
+ *                    last, heard u64}; later releases may append fields
  *     range query   {from, to u64}
  *     range reply   {from, to, hash, term of the last u64}; to < from if it has none of them */
 #include "guard/support/hash.h"
@@ -172,7 +172,7 @@ static void refuse(struct rguard_peers *ps, struct rguard_peer_state *c, const c
     bool told = c->refused_as == c->handshake.cluster + 1;
     c->status = RGUARD_PEER_REFUSED;
     c->refused_as = c->handshake.cluster + 1;
-    ps->strangers++;
+    ps->refusals++;
     if (!told) {
         rguard__say(ps->node, RGUARD_LOG_ERROR,
                     "peer %llu of cluster %016llx is refused by this node of cluster "
@@ -207,18 +207,19 @@ static enum rguard_peer_status classify(const struct rguard_peers *ps,
         return RGUARD_PEER_SAME_CLUSTER;
     }
     if (ps->node->member.cluster != 0) {
-        return a->named == ps->node->member.cluster || a->returning != 0 ? RGUARD_PEER_SAME_CLUSTER
-                                                                         : RGUARD_PEER_UNPROVEN;
+        return a->expected_id == ps->node->member.cluster || a->returning != 0
+                   ? RGUARD_PEER_SAME_CLUSTER
+                   : RGUARD_PEER_UNPROVEN;
     }
     if (!has_records(ps)) {
         return RGUARD_PEER_SAME_CLUSTER;
     }
     if (a->cluster != 0) {
-        if (a->cluster == own->named || a->cluster == ps->node->member.proposed) {
+        if (a->cluster == own->assigned || a->cluster == ps->node->member.proposed) {
             return RGUARD_PEER_SAME_CLUSTER;
         }
         const bool was_founding =
-            (own->named != 0 && own->named_at <= 2) ||
+            (own->assigned != 0 && own->assigned_at <= 2) ||
             (rguard__same_founders(a->cluster, ps->node->member.proposed) && committed(ps) <= 1);
         return was_founding ? RGUARD_PEER_COMPARING : RGUARD_PEER_REFUSED;
     }
@@ -249,9 +250,9 @@ static void join(struct rguard_peers *ps, struct rguard_peer_state *c)
     const uint64_t proposed = ps->node->member.proposed;
     bool ours =
         a->cluster != 0
-            ? a->cluster == own->named || a->cluster == proposed ||
+            ? a->cluster == own->assigned || a->cluster == proposed ||
                   (!has_records(ps) && rguard__same_founders(a->cluster, proposed))
-            : a->last <= 1 || a->returning != 0 || rguard__same_founders(a->named, proposed);
+            : a->last <= 1 || a->returning != 0 || rguard__same_founders(a->expected_id, proposed);
     /* The result is kept, because the next term erases the vote. */
     c->met_fresh = c->met_fresh || was_elected_here(ps, c);
     if (ours) {
@@ -331,7 +332,7 @@ static void send_handshake(struct rguard_peers *ps, uint64_t peer, bool asks)
                              (RGUARD_TEST_OFF("can_tickets") ? 0 : RGUARD_CAN_SESSIONS));
     p = rguard__put64(p, ps->node->member.cluster);
     p = rguard__put64(p, ps->node->member.returning);
-    p = rguard__put64(p, own->named != 0 ? own->named : ps->node->member.proposed);
+    p = rguard__put64(p, own->assigned != 0 ? own->assigned : ps->node->member.proposed);
     p = rguard__put64(p, committed(ps));
     p = rguard__put64(p, rguard_wal_last_index(ps->node->wal));
     rguard__put64(p, c != NULL ? c->serial : 0);
@@ -404,7 +405,7 @@ static void on_handshake(struct rguard_peers *ps, uint64_t peer, const uint8_t *
                                          .can = rguard__get64(p + 8),
                                          .cluster = rguard__get64(p + 16),
                                          .returning = rguard__get64(p + 24),
-                                         .named = rguard__get64(p + 32),
+                                         .expected_id = rguard__get64(p + 32),
                                          .committed = rguard__get64(p + 40),
                                          .last = rguard__get64(p + 48),
                                          .heard = rguard__get64(p + 56)};
@@ -577,7 +578,7 @@ static bool is_too_old(struct rguard_peers *ps, uint64_t peer)
         return false;
     }
     struct rguard_peer_state *c = slot_for(ps, peer);
-    ps->strangers++;
+    ps->refusals++;
     if (c != NULL && c->refused_as != TOO_OLD) {
         c->refused_as = TOO_OLD;
         rguard__say(ps->node, RGUARD_LOG_ERROR,

@@ -49,8 +49,8 @@ enum {
 /* What the control entries in this node's log say about the cluster and about this node. */
 struct rguard_identity
 {
-    /* The entry at named_at assigns the cluster id `named`. Both are 0 if there is none. */
-    uint64_t named_at, named;
+    /* The entry at assigned_at assigns the cluster id `assigned`. Both are 0 if there is none. */
+    uint64_t assigned_at, assigned;
     /* The entry at proposed_at proposes the cluster id `proposed`. Both are 0 if there is none. */
     uint64_t proposed_at, proposed;
     /* The entry at this index announces this node's return after a loss; 0 if there is none. */
@@ -80,16 +80,16 @@ enum rguard_peer_status {
 /* What a node says about itself in its handshake. */
 struct rguard_handshake
 {
-    bool fresh;         /* The sender has no data, and has never voted. */
-    bool founder;       /* The sender has founded a cluster during its present boot. */
-    uint64_t can;       /* These are the sender's RGUARD_CAN_ bits. */
-    uint64_t cluster;   /* This is the sender's stored cluster id, or 0. */
-    uint64_t returning; /* This number is not 0 while the sender is a recovering member. */
-    uint64_t named;     /* This is the id in the sender's log, or else its stored proposal. */
-    uint64_t committed; /* The sender knows its log to be committed up to this index. */
-    uint64_t last;      /* The sender's log ends at this index. */
-    uint64_t heard;     /* This is the serial of the last handshake that the sender got from us. */
-    bool stopped;       /* The sender has stopped because its engine makes undeclared writes. */
+    bool fresh;           /* The sender has no data, and has never voted. */
+    bool founder;         /* The sender has founded a cluster during its present boot. */
+    uint64_t can;         /* These are the sender's RGUARD_CAN_ bits. */
+    uint64_t cluster;     /* This is the sender's stored cluster id, or 0. */
+    uint64_t returning;   /* This number is not 0 while the sender is a recovering member. */
+    uint64_t expected_id; /* This is the id in the sender's log, or else its stored proposal. */
+    uint64_t committed;   /* The sender knows its log to be committed up to this index. */
+    uint64_t last;        /* The sender's log ends at this index. */
+    uint64_t heard; /* This is the serial of the last handshake that the sender got from us. */
+    bool stopped;   /* The sender has stopped because its engine makes undeclared writes. */
 };
 
 /* What this node knows about one peer. */
@@ -119,7 +119,7 @@ struct rguard_peer_state
     /* This is the last ReadIndex round that the peer has acknowledged. */
     uint64_t read_index_acked;
     /* The last snapshot that was sent to the peer ends at this index; 0 if none was sent. */
-    uint64_t given;
+    uint64_t sent_snapshot;
 };
 
 /* Where the peers' logs ended when they answered this process. Peer 0 stands for no answer. */
@@ -136,12 +136,15 @@ struct rguard_peer_ends
 /* The state of a node with an empty directory that decides between founding and joining. */
 struct rguard_founding
 {
-    bool asking;    /* The node has not decided yet, and libraft has not been started. */
-    bool founder;   /* This boot has founded a cluster. */
-    bool history;   /* The node has seen a sign that a cluster exists already. */
-    bool claimed;   /* A node with data, which is not among the peers, has connected to this one. */
-    uint32_t blank; /* Bit i is set if peer i of the options runs 0.1 and has only one entry. */
-    uint32_t said;  /* Bit i is set once it was logged that peer i answers without a handshake. */
+    bool asking;       /* The node has not decided yet, and libraft has not been started. */
+    bool founder;      /* This boot has founded a cluster. */
+    bool cluster_seen; /* The node has seen a sign that a cluster exists already. */
+    bool
+        called_by_cluster; /* A node with data, which is not among the peers, has connected to this one. */
+    uint32_t
+        empty_old_peers; /* Bit i is set if peer i of the options runs 0.1 and has only one entry. */
+    uint32_t
+        reported_peers; /* Bit i is set once it was logged that peer i answers without a handshake. */
     uint64_t since_ms;    /* The node began to ask at this time. */
     uint64_t answered_ms; /* A peer last answered without a handshake at this time; 0 if never. */
 };
@@ -243,7 +246,7 @@ struct rguard_agreement
     uint64_t tie;      /* No digest had a majority at this index; 0 if one has had since. */
     bool undecidable;  /* Every voter has taken part in the tie, so waiting cannot break it. */
     /* These count the comparisons in which this replica agreed, diverged, or found a tie. */
-    uint64_t agreed, lost, ties;
+    uint64_t agreed, diverged, ties;
     /* This was the applied index at the last tick, and the time since which it has not moved. */
     uint64_t applied, applied_ms;
 };
@@ -254,7 +257,7 @@ struct rguard_confirmation
     struct rguard_digest_at own; /* The snapshot has this index and digest. */
     uint64_t began_ms;
     bool open;      /* The replica is still waiting for a confirmation. */
-    bool given;     /* A peer has confirmed the digest. */
+    bool confirmed; /* A peer has confirmed the digest. */
     bool disputed;  /* A peer has replied with another digest. */
     bool forgotten; /* A peer no longer remembers its digest at the snapshot's index. */
 };
@@ -281,7 +284,7 @@ struct rguard_peers
     /* This many handshakes were sent; this is the last one's serial. */
     uint32_t handshakes_sent;
     uint32_t changed_in; /* Handshakes from this serial on show this node's present identity. */
-    uint64_t strangers;  /* This counts the times that a peer was refused. */
+    uint64_t refusals;   /* This counts the times that a peer was refused. */
     struct rguard_founding founding;
     struct rguard_peer_ends ends;
 
@@ -349,7 +352,11 @@ void rguard__control_entries_truncate(struct rguard_peers *ps, uint64_t from);
 /* ---- cluster_id_bootstrap.c ------------------------------------------------------------------ */
 
 /* What a node with an empty directory is to do: keep asking, found a cluster, or join one. */
-enum rguard_bootstrap_decision { RGUARD_BEGIN_NOT_YET, RGUARD_BEGIN_FOUND, RGUARD_BEGIN_JOIN };
+enum rguard_bootstrap_decision {
+    RGUARD_BOOTSTRAP_UNDECIDED,
+    RGUARD_BOOTSTRAP_NEW,
+    RGUARD_BOOTSTRAP_JOIN
+};
 
 /* Tells whether this node is empty and must ask its peers before it may found a cluster. */
 bool rguard__bootstrap_must_ask(const struct rguard_peers *ps);
@@ -535,7 +542,7 @@ bool rguard__split_vote_retry_is_due(struct rguard_peers *ps, bool may_campaign)
 enum rguard_verdict {
     RGUARD_VERDICT_NONE,          /* There is nothing to act on. */
     RGUARD_VERDICT_CLEARED,       /* A quorum has the same digest, so probation is over. */
-    RGUARD_VERDICT_DOUBTED,       /* A digest differs; the verdict waits for a snapshot's write. */
+    RGUARD_VERDICT_DEFERRED,      /* A digest differs; the verdict waits for a snapshot's write. */
     RGUARD_VERDICT_DIFFERS,       /* After a rollback, a peer has another digest. */
     RGUARD_VERDICT_DIVERGED,      /* A majority agrees on another digest. */
     RGUARD_VERDICT_STILL_DIVERGED /* A majority agrees on another digest even after a reload. */

@@ -59,7 +59,7 @@ int rguard__message_send(struct rguard_peers *ps, const struct raft_message *m,
     struct rguard_peer_state *c =
         m->type == RAFT_IO_INSTALL_SNAPSHOT ? rguard__peer_state(ps, m->server_id) : NULL;
     if (c != NULL) {
-        c->given = m->install_snapshot.last_index;
+        c->sent_snapshot = m->install_snapshot.last_index;
     }
     rguard__reach(ps, m->server_id);
     do {

@@ -68,8 +68,8 @@ void rguard__repair_msg_send(struct rguard_peers *ps, uint64_t peer, struct rgua
 /* ---- asking ---------------------------------------------------------------------------------- */
 
 /* Advances @from past the missing records that some peer is being asked for already. */
-static uint64_t behind_open_questions(const struct rguard_peers *ps, const struct rguard_fetch *f,
-                                      uint64_t from)
+static uint64_t past_open_requests(const struct rguard_peers *ps, const struct rguard_fetch *f,
+                                   uint64_t from)
 {
     struct rguard_want first;
     for (unsigned i = 0; i < ps->n_states && rguard__wal_wants(ps->node->wal, from, &first, 1);) {
@@ -88,7 +88,7 @@ static void ask(struct rguard_peers *ps, struct rguard_fetch *f, unsigned i)
     struct rguard_source *s = &f->sources[i];
     struct rguard_want wants[RGUARD_MOST_WANTS];
     uint8_t items[RGUARD_MOST_WANTS * RGUARD_WANT_BYTES];
-    const uint64_t from = s->sweeps == 0 ? behind_open_questions(ps, f, s->next) : s->next;
+    const uint64_t from = s->sweeps == 0 ? past_open_requests(ps, f, s->next) : s->next;
     const size_t most = ps->node->started ? IN_USE : RGUARD_MOST_WANTS;
     const size_t n = rguard__wal_wants(ps->node->wal, from, wants, most);
     if (n == 0) {
@@ -341,7 +341,7 @@ void rguard__resync_grant_consider(struct rguard_peers *ps, struct rguard_resync
         p->echo = echo;
         p->term = term;
         p->proof = p->barrier.request.index;
-        p->given = false;
+        p->granted = false;
         p->since_ms = rguard__now(ps->node);
     }
     if (!others_have(ps, peer, p->proof)) {
@@ -351,8 +351,8 @@ void rguard__resync_grant_consider(struct rguard_peers *ps, struct rguard_resync
     }
     p->since_ms = rguard__now(ps->node);
     RGUARD_TEST_ASSERT(p->peer == peer && p->term == term && p->proof != 0);
-    if (!p->given) {
-        p->given = true;
+    if (!p->granted) {
+        p->granted = true;
         rguard__say(ps->node, RGUARD_LOG_WARN, "member %llu may re-sync", (unsigned long long)peer);
     }
     rguard__repair_msg_send(

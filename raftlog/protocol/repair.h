@@ -71,7 +71,7 @@ struct rguard_resync_grant
     uint64_t recovering, recovering_ms;
     struct rguard_barrier barrier;
     /* True once the present request has been granted. */
-    bool given;
+    bool granted;
 };
 
 /* Handles a member's request to re-sync, and sends the grant once that is safe. The member repeats

@@ -153,7 +153,7 @@ enum rguard_fate rguard__snapshot_fate(rguard_replica *rep)
 {
     struct rguard_divergence *c = &rep->divergence;
     const struct rguard_confirmation *v = &rep->peers.confirmation;
-    if (v->given) {
+    if (v->confirmed) {
         return RGUARD_FATE_TRUSTED;
     }
     rguard__say(&rep->node, RGUARD_LOG_WARN, "no peer confirms the snapshot at %" PRIu64 ": %s",

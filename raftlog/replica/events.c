@@ -47,7 +47,7 @@ static void on_transfer(rguard_replica *rep, uint64_t peer, uint16_t type, const
 /* Starts libraft if the repair of the data directory has just ended. */
 static void begin_if(rguard_replica *rep, bool repaired)
 {
-    rguard__replica_begin(rep, repaired ? RGUARD_BEGIN_JOIN : RGUARD_BEGIN_NOT_YET);
+    rguard__replica_begin(rep, repaired ? RGUARD_BOOTSTRAP_JOIN : RGUARD_BOOTSTRAP_UNDECIDED);
 }
 
 static void on_repair_frame(rguard_replica *rep, uint64_t peer, const uint8_t *body, size_t len)

@@ -229,7 +229,7 @@ static void content(struct page *p, const rguard_replica *rep)
     const struct rguard_agreement *a = &rep->peers.agreement;
     family(p, "counter", "comparisons_total", "Of the digest with those of the other voters.");
     labelled(p, "outcome", "agreed", a->agreed);
-    labelled(p, "outcome", "outvoted", a->lost);
+    labelled(p, "outcome", "outvoted", a->diverged);
     labelled(p, "outcome", "tie", a->ties);
     family(p, "gauge", "content_doubt", "1 for each reason to doubt this node's content.");
     labelled(p, "reason", "outvoted", rep->peers.probation.diverged_at != 0);

@@ -267,8 +267,8 @@ int rguard_replica_start(rguard_replica *rep, char *errmsg, size_t errmsg_cap)
 void rguard__replica_begin(rguard_replica *rep, enum rguard_bootstrap_decision begin)
 {
     char why[256];
-    if (begin != RGUARD_BEGIN_NOT_YET &&
-        take_part(rep, begin == RGUARD_BEGIN_FOUND, why, sizeof why) != 0) {
+    if (begin != RGUARD_BOOTSTRAP_UNDECIDED &&
+        take_part(rep, begin == RGUARD_BOOTSTRAP_NEW, why, sizeof why) != 0) {
         rguard__say(&rep->node, RGUARD_LOG_ERROR, "%s", why);
         rguard__node_die(&rep->node, "it cannot take part");
     }

@@ -302,7 +302,7 @@ int rguard__replica_open(const struct rguard_replica_options *given,
 /* Gives each module its pointers to the node, to libraft and to what else it may use. */
 void rguard__replica_wire(rguard_replica *rep);
 /* Starts libraft after a delayed start: an empty node has heard from its peers, or a damaged one is
- * repaired. It does nothing for RGUARD_BEGIN_NOT_YET, and ends the process if the start fails. */
+ * repaired. It does nothing for RGUARD_BOOTSTRAP_UNDECIDED, and ends the process if the start fails. */
 void rguard__replica_begin(rguard_replica *rep, enum rguard_bootstrap_decision begin);
 
 /* ---- loop.c ---------------------------------------------------------------------------------- */

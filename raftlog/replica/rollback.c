@@ -369,7 +369,7 @@ void rguard__follow_verdict(rguard_replica *rep, enum rguard_verdict verdict)
             rguard__set_recovery_state(rep, RGUARD_LADDER_SERVING);
             rguard__campaign_if_alone(rep->raft);
             break;
-        case RGUARD_VERDICT_DOUBTED:
+        case RGUARD_VERDICT_DEFERRED:
             rep->divergence.doubted = true;
             /* The snapshot that is being taken may hold the error. */
             rguard__frozen_thaw(&rep->apply);

@@ -235,7 +235,7 @@ static struct rguard_followers followers(rguard_replica *rep)
         const struct rguard_peer_state *c =
             rguard__peer_state(&rep->peers, rep->peers.states[i].peer);
         if (c != NULL) {
-            all.each[all.n++] = (struct rguard_follower){c->peer, c->heard_ms, c->given};
+            all.each[all.n++] = (struct rguard_follower){c->peer, c->heard_ms, c->sent_snapshot};
         }
     }
     return all;

@@ -142,7 +142,7 @@ static void offer(struct rguard_snapshot_sender *snd)
     const struct raft_message m = message(snd);
     struct rguard_transfer t = snd->position;
     if (takes_chunks(rep, snd->peer) && rguard__rpc_encode(&rep->peers.out, &m, 0, 0) == 0) {
-        rguard__peer_state(&rep->peers, snd->peer)->given = t.index;
+        rguard__peer_state(&rep->peers, snd->peer)->sent_snapshot = t.index;
         t.rest = rep->peers.out.bytes;
         t.len = rep->peers.out.len;
         t.rest_crc = rguard_crc32c(0, t.rest, t.len);

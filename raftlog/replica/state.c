@@ -275,7 +275,7 @@ int rguard_replica_info(rguard_replica *rep, struct rguard_replica_info *out)
         .inflight_bytes = rep->requests.inflight_bytes,
         .cluster = rep->node.member.cluster,
         .standing = rguard__standing(rep),
-        .strangers = rep->peers.strangers};
+        .strangers = rep->peers.refusals};
     if (rep->node.channel != NULL) {
         info.bad_frames = rep->node.net->bad_frames(rep->node.channel);
         info.peers_connected = rep->node.net->connected(rep->node.channel);

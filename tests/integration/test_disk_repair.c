@@ -433,7 +433,7 @@ static bool trusts_a_later_one(void)
     write_singly(&c, 20);
     assert_true(cluster_until(&c, leader_stores_nothing, PATIENCE_MS));
 
-    rep->peers.confirmation.given = false;
+    rep->peers.confirmation.confirmed = false;
     const bool trusts = rguard__snapshot_fate(rep) == RGUARD_FATE_TRUSTED;
     cluster_destroy(&c);
     return trusts;

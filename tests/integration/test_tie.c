@@ -114,8 +114,9 @@ static bool all_serve_alike(struct cluster *all)
 static void require_decided(void)
 {
     assert_true(cluster_until(&c, all_serve_alike, PATIENCE_MS));
-    assert_int_equal(replica(wrong)->peers.agreement.lost, 1);
-    assert_int_equal(replica(right)->peers.agreement.lost + replica(away)->peers.agreement.lost, 0);
+    assert_int_equal(replica(wrong)->peers.agreement.diverged, 1);
+    assert_int_equal(
+        replica(right)->peers.agreement.diverged + replica(away)->peers.agreement.diverged, 0);
 }
 
 static int finish(void **state)

@@ -25,7 +25,7 @@ struct guarded
     rguard_replica *rep;
     bool checked;                  /* check_diverged() has run since this start. */
     uint64_t led_term, led_commit; /* These are the term and commit index when it last led. */
-    uint64_t named_at; /* After the previous event, this entry carried the cluster id. */
+    uint64_t assigned_at; /* After the previous event, this entry carried the cluster id. */
     struct raft_transfer transfer; /* This is used only with the workaround for D14 switched off. */
 };
 
@@ -477,9 +477,10 @@ static void check_cluster_id(struct node *n)
     struct guarded *g = n->sut;
     const struct rguard_identity *i = &g->rep->peers.identity;
     /* An id that is given at bootstrap, up to entry 2, does not wait for silent nodes. */
-    bool new_id = n->raft->state == RAFT_LEADER && i->named_at != g->named_at && i->named_at > 2 &&
-                  i->named_at == log_last(n->raft) && g->rep->node.member.cluster == 0;
-    g->named_at = i->named_at;
+    bool new_id = n->raft->state == RAFT_LEADER && i->assigned_at != g->assigned_at &&
+                  i->assigned_at > 2 && i->assigned_at == log_last(n->raft) &&
+                  g->rep->node.member.cluster == 0;
+    g->assigned_at = i->assigned_at;
     for (unsigned k = 0; k < n->w->n && new_id; k++) {
         const struct node *x = &n->w->nodes[k];
         if (x != n && x->old && node_up(x) && !x->booting &&
@@ -500,7 +501,7 @@ static void note_unconfirmed(struct node *n)
     const bool wrong = v->own.index != 0 && v->own.index <= w->model.n &&
                        v->own.digest != w->model.v[v->own.index - 1].digest;
     const bool replaces = rep->transfers.awaited && n->raft->state == RAFT_LEADER;
-    const bool unasked = wrong && !v->disputed && (v->given ? v->forgotten : replaces);
+    const bool unasked = wrong && !v->disputed && (v->confirmed ? v->forgotten : replaces);
     const bool lone = n->wrong_since != 0 && rguard__conf_lone(&n->raft->configuration, n->id);
     const uint64_t index = lone ? n->raft->last_applied : unasked ? v->own.index : 0;
     w->unconfirmed = index > w->unconfirmed ? index : w->unconfirmed;

@@ -225,7 +225,7 @@ static void test_one_id(void **state)
     rguard__cluster_id_adopt(&p->b.s.rep.peers, OURS);
     meet(p);
     assert_true(both_listen(p));
-    assert_int_equal(p->a.s.rep.peers.strangers + p->b.s.rep.peers.strangers, 0);
+    assert_int_equal(p->a.s.rep.peers.refusals + p->b.s.rep.peers.refusals, 0);
 }
 
 static void test_two_ids(void **state)
@@ -254,7 +254,7 @@ static void test_a_refusal_is_logged_once(void **state)
         reboot(&p->b, &p->a);
         rguard__handshake_send(&p->b.s.rep.peers, 1, false);
         exchange(p);
-        assert_int_equal(p->a.s.rep.peers.strangers, starts);
+        assert_int_equal(p->a.s.rep.peers.refusals, starts);
     }
     assert_int_equal(complaints(&p->a), 1);
     assert_non_null(strstr(p->a.s.log, "the ids differ"));
@@ -292,7 +292,7 @@ static void test_first_release(void **state)
     rguard__cluster_id_adopt(&n->s.rep.peers, OURS);
     for (unsigned messages = 1; messages <= 5; messages++) {
         assert_false(listens(n));
-        assert_int_equal(n->s.rep.peers.strangers, messages);
+        assert_int_equal(n->s.rep.peers.refusals, messages);
     }
     assert_false(rguard__may_send_to(&n->s.rep.peers, 2));
     assert_int_equal(complaints(n), 1);
@@ -307,7 +307,7 @@ static void meet_a_member(struct pair *p, uint64_t named, uint64_t proposed)
     rguard__cluster_id_adopt(&p->a.s.rep.peers, OURS);
     reboot(&p->a, &p->b);
     reboot(&p->b, &p->a);
-    p->b.s.rep.peers.identity.named = named;
+    p->b.s.rep.peers.identity.assigned = named;
     p->b.s.rep.node.member.proposed = proposed;
     connect_both(p);
     exchange(p);

@@ -175,7 +175,7 @@ static void test_an_id_is_taken_when_it_counts(void **state)
 {
     struct node *n = *state;
     uint64_t at = receive(n, SAYS_CLUSTER, OURS, 0);
-    assert_int_equal(n->s.rep.peers.identity.named, OURS);
+    assert_int_equal(n->s.rep.peers.identity.assigned, OURS);
     apply_up_to(n, at - 1);
     assert_int_equal(cluster_of(n), 0);
     apply_up_to(n, at);
@@ -201,8 +201,8 @@ static void test_known_again_after_a_restart(void **state)
     struct node *n = *state;
     uint64_t at = receive(n, SAYS_CLUSTER, OURS, 0);
     restart(n);
-    assert_int_equal(n->s.rep.peers.identity.named_at, at);
-    assert_int_equal(n->s.rep.peers.identity.named, OURS);
+    assert_int_equal(n->s.rep.peers.identity.assigned_at, at);
+    assert_int_equal(n->s.rep.peers.identity.assigned, OURS);
     assert_int_equal(cluster_of(n), 0);
 }
 
@@ -222,9 +222,9 @@ static void test_truncated_entries_say_nothing(void **state)
     struct node *n = *state;
     uint64_t at = receive(n, SAYS_CLUSTER, OURS, 0);
     cut_log(n, at + 1); /* nothing */
-    assert_int_equal(n->s.rep.peers.identity.named, OURS);
+    assert_int_equal(n->s.rep.peers.identity.assigned, OURS);
     cut_log(n, at);
-    assert_int_equal(n->s.rep.peers.identity.named, 0);
+    assert_int_equal(n->s.rep.peers.identity.assigned, 0);
     assert_int_equal(receive(n, SAYS_CLUSTER, THEIRS, 0), at);
     apply_up_to(n, at);
     assert_int_equal(cluster_of(n), THEIRS);
@@ -351,9 +351,9 @@ static void test_a_new_cluster_gets_its_id(void **state)
     n->s.rep.peers.n_states = 0; /* they have nothing to remember */
     n->s.raft.current_term = 2;  /* the first that anybody can have led */
     assert_int_equal(begin_term(n), 0);
-    assert_int_equal(n->s.rep.peers.identity.named_at, 2);
-    assert_int_not_equal(n->s.rep.peers.identity.named, 0);
-    assert_said(n, SAYS_CLUSTER, n->s.rep.peers.identity.named, 0);
+    assert_int_equal(n->s.rep.peers.identity.assigned_at, 2);
+    assert_int_not_equal(n->s.rep.peers.identity.assigned, 0);
+    assert_said(n, SAYS_CLUSTER, n->s.rep.peers.identity.assigned, 0);
     assert_int_equal(begin_term(n), 0); /* once */
     assert_int_equal(rguard__log_entry(&n->s.raft, 3)->buf.len, 8);
 }
@@ -366,7 +366,7 @@ static uint64_t first_id(struct node *n, uint32_t random)
     n->s.net.random = random;
     n->s.raft.current_term = 2;
     assert_int_equal(begin_term(n), 0);
-    const uint64_t id = n->s.rep.peers.identity.named;
+    const uint64_t id = n->s.rep.peers.identity.assigned;
     cut_log(n, 2);
     return id;
 }
@@ -391,9 +391,9 @@ static void test_a_later_leader_proposes_a_fresh_id(void **state)
     struct rguard_peers *ps = &n->s.rep.peers;
     rguard__cluster_id_propose(ps, TOKEN);
     lead(n);
-    ps->states[0].handshake.named = ps->states[1].handshake.named = TOKEN;
+    ps->states[0].handshake.expected_id = ps->states[1].handshake.expected_id = TOKEN;
     rguard__identity_tick(ps);
-    assert_int_equal(ps->identity.named, 0);
+    assert_int_equal(ps->identity.assigned, 0);
     assert_int_not_equal(ps->identity.proposed, TOKEN);
     assert_true(rguard__same_founders(ps->identity.proposed, TOKEN));
 }
@@ -406,7 +406,7 @@ static void test_a_cluster_that_is_not_new(void **state)
     lead(n);
     n->s.rep.peers.n_states = 0;
     assert_int_equal(begin_term(n), 0);
-    assert_int_equal(n->s.rep.peers.identity.named, 0);
+    assert_int_equal(n->s.rep.peers.identity.assigned, 0);
 }
 
 /* Members of the first release could not follow. */
@@ -418,7 +418,7 @@ static void test_no_id_while_a_member_runs_the_first_release(void **state)
     assert_int_equal(begin_term(n), 0);
     rguard__identity_process(&n->s.rep.peers);
     assert_int_equal(last_index(n), 2);
-    assert_int_equal(n->s.rep.peers.identity.named, 0);
+    assert_int_equal(n->s.rep.peers.identity.assigned, 0);
     switch_off("all_know");
     assert_int_equal(begin_term(n), 0);
     assert_int_equal(last_index(n), 3);
@@ -431,7 +431,7 @@ static void test_an_entry_that_is_refused(void **state)
     lead(n);
     n->s.raft.current_term = 0; /* the log takes none of an older term */
     assert_int_equal(begin_term(n), RAFT_IOERR);
-    assert_int_equal(n->s.rep.peers.identity.named, 0);
+    assert_int_equal(n->s.rep.peers.identity.assigned, 0);
     assert_int_equal(last_index(n), 1);
 }
 
@@ -468,7 +468,8 @@ static void test_an_old_cluster_gets_its_id_in_two_steps(void **state)
     rguard__identity_process(&n->s.rep.peers);
     assert_int_equal(n->s.rep.node.member.proposed, id);
 
-    n->s.rep.peers.states[0].handshake.named = id; /* the other one was sent a snapshot instead */
+    n->s.rep.peers.states[0].handshake.expected_id =
+        id; /* the other one was sent a snapshot instead */
     rguard__identity_process(&n->s.rep.peers);
     assert_int_equal(last_index(n), 3);
     rguard__identity_tick(&n->s.rep.peers);
@@ -476,7 +477,7 @@ static void test_an_old_cluster_gets_its_id_in_two_steps(void **state)
     assert_said(n, SAYS_MAYBE, id, 0);
     commit(n);
 
-    n->s.rep.peers.states[1].handshake.named = id;
+    n->s.rep.peers.states[1].handshake.expected_id = id;
     rguard__identity_process(&n->s.rep.peers);
     assert_int_equal(last_index(n), 5);
     assert_said(n, SAYS_CLUSTER, id, 0);

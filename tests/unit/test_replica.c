@@ -263,7 +263,7 @@ static void test_info_of_another_release(void **state)
     struct shell s;
     (void)state;
     start(&s);
-    s.rep.peers.strangers = 7;
+    s.rep.peers.refusals = 7;
     for (size_t i = 0; i < sizeof sizes / sizeof sizes[0]; i++) {
         memset(&out, 0xa5, sizeof out);
         out.info.size = sizes[i];
