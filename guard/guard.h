@@ -49,11 +49,11 @@ typedef struct rguard_window rguard_window;
 /* This table lists the kinds of violation: constant, value, and name in logs and JSON. */
 #define RGUARD_VIOLATION_KINDS(X)                                             \
     X(RGUARD_V_NONE, 0, "none")                                               \
-    /* An access hit the guard before an arena. */                            \
+    /* An access hit the guard pages before an arena. */                      \
     X(RGUARD_V_GUARD_LOW, 1, "guard_low")                                     \
-    /* An access hit the guard after an arena. */                             \
+    /* An access hit the guard pages after an arena. */                       \
     X(RGUARD_V_GUARD_HIGH, 2, "guard_high")                                   \
-    /* An access hit the guard page behind a guarded slot. */                 \
+    /* An access hit the guard page after a guarded slot. */                  \
     X(RGUARD_V_SLOT_GUARD, 3, "slot_guard")                                   \
     /* A magic word at either end of an arena was overwritten. */             \
     X(RGUARD_V_MAGIC, 4, "magic")                                             \
@@ -63,9 +63,11 @@ typedef struct rguard_window rguard_window;
     X(RGUARD_V_DOUBLE_FREE, 6, "double_free")                                 \
     /* rguard_free() got an address that is no slot of the arena. */          \
     X(RGUARD_V_WRONG_ARENA, 7, "wrong_arena")                                 \
-    /* An access faulted at an address that no arena owns. */                 \
+    /* SIGSEGV or SIGBUS hit an address that no arena owns, or a SIGSEGV */   \
+    /* in an arena has no other explanation. */                               \
     X(RGUARD_V_WILD, 8, "wild")                                               \
-    /* The thread got SIGILL, SIGFPE, SIGBUS or SIGABRT. */                   \
+    /* The thread got SIGILL, SIGFPE, SIGABRT or (on arm64) SIGTRAP, or */    \
+    /* SIGBUS at an address in an arena. */                                   \
     X(RGUARD_V_SIGNAL, 9, "signal")                                           \
     /* A command failed its checksum when it was to be applied. */            \
     X(RGUARD_V_ENVELOPE, 10, "envelope")                                      \
@@ -87,13 +89,13 @@ typedef struct rguard_window rguard_window;
     X(RGUARD_V_STACK_OVERFLOW, 18, "stack_overflow")                          \
     /* A system call overran its buffer: see rguard_io_check(). */            \
     X(RGUARD_V_IO, 19, "io")                                                  \
-    /* A scrub found a page that changed without a declared write. */         \
+    /* rguard_scrub_step() found a page changed without rguard_touch(). */    \
     X(RGUARD_V_PAGE_DIGEST, 21, "page_digest")                                \
     /* AddressSanitizer reported an error and continued. */                   \
     X(RGUARD_V_ASAN, 22, "asan")                                              \
     /* A stored value failed its checksum: see rguard_expect(). */            \
     X(RGUARD_V_VALUE, 23, "value")                                            \
-    /* A window called malloc, a lock or I/O. This is only reported. */       \
+    /* Code in a window called malloc, a lock or I/O; it is only reported. */ \
     X(RGUARD_V_FOREIGN_CALL, 20, "foreign_call")
 
 enum rguard_violation_kind {
@@ -106,12 +108,14 @@ enum rguard_violation_kind {
 enum rguard_violation_class {
     /* Nothing was damaged, and the violation is only reported. FOREIGN_CALL has this class. */
     RGUARD_CLASS_NONE = 0,
-    /* The fault was stopped before it did damage, and the window was rewound and verified. The
-     * state is as before the window, except for undeclared writes (see rguard_window_run()). */
+    /* The fault was stopped before it did damage, and the window was rolled back and verified. The
+     * state is as before the window, except for what was written without rguard_touch() (see
+     * rguard_window_run()). */
     RGUARD_CLASS_PRECISE = 1,
-    /* Memory may have been damaged at an earlier moment. Trust only an image, the log or a peer. */
+    /* Memory may have been damaged before the violation was detected, so rolling back the window is
+     * not enough. Trust only an image (rguard_image), the Raft log or a peer. */
     RGUARD_CLASS_IMPRECISE = 2,
-    /* The log on disk is damaged. Only the replica (raftlog.h) assigns this class. */
+    /* The write-ahead log on disk is damaged. Only the replica (raftlog.h) assigns this class. */
     RGUARD_CLASS_LOG = 3,
     /* The states of the replicas differ. Only the replica (raftlog.h) assigns this class. */
     RGUARD_CLASS_DIVERGED = 4,
@@ -134,7 +138,7 @@ struct rguard_violation
     /* The kind says what happened (enum rguard_violation_kind). */
     uint32_t kind;
     /* The class says what can be trusted (enum rguard_violation_class). It is final once the window
-     * has been rewound and verified. */
+     * in which the violation happened has been rolled back and verified. */
     uint32_t class_;
     /* The access says whether a read or a write was at fault (enum rguard_access). */
     uint32_t access;
@@ -142,19 +146,22 @@ struct rguard_violation
      * if no arena does. */
     uint32_t arena_id;
     char arena[24];
-    /* This is the offset of the address from the start of the arena's body. */
+    /* This is the offset in bytes of `address` from the start of the arena's body, the part that
+     * holds slots. It is negative before the body. */
     int64_t offset;
-    /* This is the offset of the address from the end of the nearest object: 0 is the first byte
-     * past it. */
+    /* For SLOT_GUARD and USE_AFTER_FREE, this is the offset in bytes of `address` from the end of
+     * the slot's object: 0 is the first byte past it. It is 0 for other kinds. */
     int64_t slot_offset;
-    /* This is the address that faulted, or the pointer given to a refused free. */
+    /* This is the address that faulted, the pointer given to a refused free, or the address at
+     * which a check found damage. It is 0 if there is none. */
     uint64_t address;
-    /* This is the program counter of the faulting access, or of the caller of rguard_free(). */
+    /* This is the program counter of the faulting access, or of the caller of the function that
+     * found the violation, such as rguard_free(). It may be 0 if a window's own check found it. */
     uint64_t pc;
     /* These are the signal and its si_code. Both are 0 when a check found the violation. */
     int32_t signo;
     int32_t si_code;
-    /* These identify the log entry being applied. Both are 0 outside a window. */
+    /* These identify the Raft log entry being applied. Both are 0 outside a window. */
     uint64_t term, index;
     /* This is the time of detection, on CLOCK_MONOTONIC. */
     uint64_t monotonic_ns;
@@ -172,8 +179,9 @@ struct rguard_violation
     uint32_t n_alloc_frames, n_free_frames;
     uint64_t alloc_frames[RGUARD_SLOT_FRAMES];
     uint64_t free_frames[RGUARD_SLOT_FRAMES];
-    /* For UNDECLARED_WRITE, this many pages were written, and `address` is the first. If it is 0,
-     * `address` is the exact byte. */
+    /* This many pages were found changed without rguard_touch(). For UNDECLARED_WRITE and
+     * PAGE_DIGEST, `address` is then the start of the first; for an UNDECLARED_WRITE with 0 pages,
+     * it is the exact byte. */
     uint32_t pages;
     /* For FOREIGN_CALL, this is the name of the function that was called. */
     char what[20];
@@ -226,16 +234,18 @@ struct rguard_guard_options
     /* A fatal violation is written to this path, unless it is NULL. The path of a later
      * rguard_guard_init() replaces that of an earlier one. */
     const char *crash_file;
-    /* If true, a fault outside a running window always goes first to the handler that the program
-     * had installed, even one that cannot repair faults, and even for addresses in arenas. Signals
-     * sent by kill(2) and the like go to that handler and are not recorded. */
+    /* If true, a fault outside a running window always goes first to the signal handler that the
+     * program had installed, even one that cannot repair faults, and even for addresses in arenas.
+     * Signals sent by kill(2) and the like go to that handler and are not recorded as
+     * violations. */
     bool share_signals;
 };
 
 /* Installs the library's signal handler, called the trap, for SIGSEGV, SIGBUS, SIGILL, SIGFPE and
- * SIGABRT, on arm64 for SIGTRAP too. A fault outside a running window is recorded as FATAL, hooks
- * run, and the previous handler is called; without one the process dumps core as it would have. A
- * program with handlers, signal masks or alternate stacks of its own should read "limits" below.
+ * SIGABRT, on arm64 for SIGTRAP too. A fault outside a running window (rguard_window_run()) is
+ * recorded as FATAL, hooks run, and the previous handler is called; without one the process dumps
+ * core as it would have. A program with handlers, signal masks or alternate stacks of its own
+ * should read "limits" below.
  *
  * Calls are reference-counted: pair each with rguard_guard_fini(). Two threads must not call it at
  * once.
@@ -322,7 +332,8 @@ enum rguard_slot_kind {
     RGUARD_SLOTS_PACKED = 0,
     /* Each slot ends at a guard page. */
     RGUARD_SLOTS_GUARDED = 1,
-    /* Slots are packed, but one allocation in sample_every is treated as with QUARANTINED. */
+    /* Slots lie next to each other as with PACKED, but one allocation in sample_every gets a guard
+     * page and the quarantine, as with QUARANTINED. */
     RGUARD_SLOTS_SAMPLED = 2,
     /* Slots are guarded, and catch a use after free. A freed slot that has a guard page loses its
      * pages at once, and is handed out again only after quarantine_bytes of later frees. The
@@ -334,7 +345,8 @@ enum rguard_slot_kind {
  * processor lacks what a seal needs, the arena falls back to another, which its statistics show:
  * ALIAS and PKEY fall back to MPROTECT, and AUDIT to CANARY. */
 enum rguard_seal {
-    /* The arena is always writable. Its magic words are checked before and after every window. */
+    /* The arena is always writable. Its magic words, the known values at both of its ends, are
+     * checked before and after every window. */
     RGUARD_SEAL_CANARY = 0,
     /* The arena is read-only between windows, when rguard_alloc() and rguard_free() return
      * RGUARD_ESTATE. */
@@ -348,10 +360,10 @@ enum rguard_seal {
      * then a system call that reads there fails with EFAULT. A thread that is created while the
      * arena is unsealed inherits its creator's write access. */
     RGUARD_SEAL_PKEY = 3,
-    /* The kernel tracks written pages, and one that was written without rguard_touch() is a
-     * violation at commit. Stores between windows count too, and the next audit or image finds
-     * them, except on pages where something was declared, allocated, freed or rewound since the
-     * last one. */
+    /* The kernel tracks written pages. An audit, made when a window commits, compares them with
+     * those declared by rguard_touch(), and any other is a violation. Stores between windows count
+     * too, and the next audit or image finds them, except on pages where something was declared,
+     * allocated, freed or rolled back since the last one. */
     RGUARD_SEAL_AUDIT = 4
 };
 
@@ -360,20 +372,21 @@ struct rguard_arena_options
     size_t size;
     /* The name is shown in violations. It is copied, and has at most 23 bytes. */
     const char *name;
-    /* This is the size of the body, rounded up to a page. It reserves address space only: pages
-     * take memory once they are used. */
+    /* This is the size in bytes of the arena's body, the part that holds slots; it is rounded up to
+     * a page. It reserves address space only: pages take memory once they are used. */
     size_t bytes;
     /* This selects the layout of the slots (enum rguard_slot_kind). */
     int slots;
     /* With SAMPLED slots, one allocation in this many is guarded, chosen by a hash of the process's
      * random secret. 0 means 1000. */
     uint32_t sample_every;
-    /* With SAMPLED and QUARANTINED slots, the quarantine holds at most this many bytes, but always
-     * the slot freed last. 0 means bytes / 8. */
+    /* With SAMPLED and QUARANTINED slots, the quarantine (freed slots that are kept inaccessible)
+     * holds at most this many bytes, but always the slot freed last. 0 means bytes / 8. */
     size_t quarantine_bytes;
     /* This selects how the arena is protected between windows (enum rguard_seal). */
     int seal;
-    /* This limits the rate of rguard_scrub_step(). 0 means 64 MiB; above 2^34 there is no limit. */
+    /* This limits the rate of rguard_scrub_step(). 0 means 64 MiB a second; above 2^34 there is no
+     * limit. */
     uint64_t scrub_bytes_per_second;
 };
 
@@ -398,8 +411,8 @@ struct rguard_arena_stats
     size_t size;
     /* These count the slots that are allocated now, and their bytes. */
     uint64_t live_slots, live_bytes;
-    /* The body reserves body_bytes of address space, and used_bytes is the high-water mark in
-     * it. */
+    /* The arena reserves body_bytes of address space for slots. Slots have so far been placed in
+     * the first used_bytes of it. */
     uint64_t body_bytes;
     uint64_t used_bytes;
     uint64_t allocs, frees, refused_frees;
@@ -413,8 +426,8 @@ struct rguard_arena_stats
     uint64_t seal;
     uint64_t audits, undeclared_pages;
     uint64_t scrubbed_bytes, scrub_passes, scrub_mismatches;
-    /* Every page in use was scrubbed within this time. It is UINT64_MAX before the first full
-     * pass. */
+    /* This is the time in ns within which rguard_scrub_step() has visited every page in use. It is
+     * UINT64_MAX before the first full pass. */
     uint64_t scrub_age_ns;
     /* This counts the slots, free ones too, that end at a guard page. The others end at a canary or
      * a fill pattern. */
@@ -427,12 +440,13 @@ struct rguard_arena_stats
 RGUARD_API int rguard_arena_stats(const rguard_arena *a, struct rguard_arena_stats *stats);
 
 /* rguard_unseal() makes @a writable until the matching rguard_seal(). rguard_seal() ends the write
- * access that rguard_unseal() gave. Such a pair is called a bracket, and brackets nest. Put one
- * around a batch of windows, to pay for the seal only once, or around set-up outside windows, whose
- * writes then all count as declared.
+ * access that rguard_unseal() gave. Such pairs of calls nest. Put one around a series of windows,
+ * to pay for the seal only once, or around set-up outside windows, whose writes then all count as
+ * declared.
  *
- * In AUDIT arenas, what windows write in a bracket is audited as elsewhere. Set-up must be declared
- * when it follows, in the same bracket, windows whose audit is still to come (audit_every).
+ * In AUDIT arenas, what windows write between the two calls is audited as elsewhere. Set-up must be
+ * declared with rguard_touch() when it follows, before rguard_seal(), windows whose audit is still
+ * to come (audit_every).
  *
  * Errors: -errno; RGUARD_ESTATE from an rguard_seal() without a matching rguard_unseal(). */
 RGUARD_API int rguard_unseal(rguard_arena *a);
@@ -470,7 +484,8 @@ RGUARD_API void *rguard_writable(const rguard_arena *a, void *p);
 
 /* These states say what rguard_owner() found at an address. */
 enum rguard_owner_state {
-    /* The address is in an arena's guards or magic words. */
+    /* The address is in an arena's mapping but outside its body: in the guard pages or the magic
+     * words at either end. */
     RGUARD_OWNER_OUTER = 1,
     /* The address was never part of a slot. */
     RGUARD_OWNER_UNUSED = 2,
@@ -495,7 +510,8 @@ struct rguard_owner
     /* The state says what is at the address (enum rguard_owner_state). */
     uint32_t state;
     uint32_t reserved;
-    /* These are the start and the length of the slot's object. It is NULL for OUTER and UNUSED. */
+    /* These are the start and the length of the slot's object. The start is NULL for the states
+     * OUTER and UNUSED. */
     void *object;
     size_t len;
     /* This is the offset of the address from the object: negative before it, len or more past
@@ -539,9 +555,9 @@ RGUARD_API int rguard_check_range(const rguard_arena *a, size_t offset, size_t l
                                   struct rguard_violation *out);
 
 /* Looks for flipped bits and undeclared writes in the next pages, as many as the arena's rate
- * allows. A page that was declared since it was last scrubbed gets a new digest (checksum); any
- * other page must still match its digest. Call it between windows, from an idle handler for
- * example. Once an arena is scrubbed, stores outside windows must be declared too.
+ * allows. A page that was declared since it was last scrubbed gets a new page checksum; any other
+ * page must still match its checksum. Call it between windows, from an idle handler for example.
+ * Once an arena is scrubbed, stores outside windows must be declared too.
  *
  * @max_bytes: a further limit, or 0.
  * Errors:     RGUARD_ESTATE inside a window; RGUARD_ECHECKSUM at the first page that changed, with
@@ -553,8 +569,8 @@ RGUARD_API int rguard_scrub_step(rguard_arena *a, size_t max_bytes, struct rguar
 /* ---- images ---------------------------------------------------------------------------------- */
 
 /* An image is an in-memory checkpoint of an arena: its last verified state, to go back to after an
- * IMPRECISE violation. It is a read-only copy between guard pages, with a digest for each page. It
- * takes as much memory as the arena uses. An arena may have several. Inside a window, take, step
+ * IMPRECISE violation. It is a read-only copy between guard pages, with a checksum for each page.
+ * It takes as much memory as the arena uses. An arena may have several. Inside a window, take, step
  * and restore return RGUARD_ESTATE. */
 typedef struct rguard_image rguard_image;
 
@@ -596,7 +612,7 @@ RGUARD_API int rguard_image_step(rguard_image *image, size_t max_pages, uint64_t
  *
  * @scope: after damage only RGUARD_IMAGE_ALL is safe.
  * Errors: RGUARD_ESTATE when @image is not valid, RGUARD_ECHECKSUM when a page of it fails its
- *         digest: nothing was changed. After any other error, reset the arena. */
+ *         checksum: nothing was changed. After any other error, reset the arena. */
 RGUARD_API int rguard_image_restore(rguard_image *image, int scope);
 
 /* Returns true if the arena still equals @image on every page where nothing was declared since. A
@@ -629,13 +645,13 @@ struct rguard_window_options
     /* The window covers these 1 to 256 arenas, which must outlive it. The array is copied. */
     rguard_arena **arenas;
     size_t n_arenas;
-    /* This is the capacity of the undo log; 0 means 1 MiB. A window that declares more can still
-     * commit, but a violation in it is IMPRECISE. */
+    /* This is the capacity of the undo log in bytes; 0 means 1 MiB. A window that declares more
+     * bytes than fit can still commit, but a violation in it is IMPRECISE. */
     size_t undo_bytes;
-    /* AUDIT arenas are audited at every n-th commit; 0 means 1. Aborts and violations are always
-     * audited. With 1, every undeclared page is found. With more, an undeclared write is missed,
-     * and a rewind passes for PRECISE, if any window of the batch declared the same page: that is
-     * what makes batches cheap. */
+    /* AUDIT arenas are searched for pages written without rguard_touch() at every n-th commit of
+     * the window; 0 means 1. Aborts and violations are always audited. With 1, every undeclared
+     * page is found. With more, an undeclared write is missed, and a rollback passes for PRECISE,
+     * if any window since the last audit declared the same page: that is what makes it cheaper. */
     uint32_t audit_every;
 };
 
@@ -692,10 +708,11 @@ RGUARD_API int rguard_window_examine(rguard_window *w, bool on);
 RGUARD_API int rguard_window_read(rguard_window *w, uint64_t term, uint64_t index,
                                   int (*body)(void *user), void *user, struct rguard_violation *v);
 
-/* rguard_window_begin() opens a window without the trap, for code that cannot be left by _longjmp.
- * rguard_window_commit() closes such a window and keeps its changes. rguard_window_abort() closes
- * such a window and rewinds it. Each call verifies the arenas first. A fault inside such a window
- * is FATAL, and a refused free returns.
+/* rguard_window_begin() opens a window for code that a fault must not leave by _longjmp.
+ * rguard_window_commit() closes such a window and keeps its changes.
+ * rguard_window_abort() closes such a window and rolls it back.
+ * Each call verifies the arenas first. A fault inside such a window is FATAL, and a refused free
+ * returns.
  *
  * Errors: RGUARD_ESTATE when the calls do not pair up. RGUARD_EVIOLATION when a check fails: the
  *         window is closed then, and the violation of begin or abort can be read with
@@ -723,8 +740,8 @@ RGUARD_API int rguard_touch(void *p, size_t len);
 
 /* Ends the window that is running on this thread with a violation, and does not return.
  *
- * @kind:  ENVELOPE, INJECTED, DOUBLE_FREE and WRONG_ARENA are PRECISE when nothing else is damaged;
- *         other kinds are IMPRECISE.
+ * @kind:  ENVELOPE, INJECTED, SELFTEST, DOUBLE_FREE and WRONG_ARENA are PRECISE when nothing else
+ *         is damaged; other kinds are IMPRECISE.
  * Errors: RGUARD_ESTATE when no window is running. */
 RGUARD_API int rguard_window_raise(uint32_t kind);
 

@@ -24,7 +24,8 @@ struct rguard__signal
     uint32_t access;
     /* True if an instruction faulted and the kernel reports the address. */
     bool located;
-    /* True if the signal was sent, so that returning from the handler will not raise it again. */
+    /* True if the signal came from kill(2) or the like and not from a faulting instruction, so that
+     * returning from the handler will not raise it again. */
     bool sent;
 };
 
@@ -55,7 +56,8 @@ void rguard__trap(int signo, siginfo_t *info, void *context);
 /* Handles the SIGTRAP that follows a single-stepped store in strict mode. */
 void rguard__trap_step(int signo, siginfo_t *info, void *context);
 
-/* Sets the kind, the provisional class and the arena of @v from its address and its access. */
+/* Classifies a fault: sets the kind, the provisional class and the arena of @v from @signo,
+ * v->address and v->access. */
 void rguard__attribute(struct rguard_violation *v, int signo);
 
 /* Returns true if a fault at @address, which is in no arena, is an overflow of this thread's
@@ -64,28 +66,32 @@ bool rguard__is_stack_overflow(uintptr_t address, uintptr_t sp);
 
 /* ---- handlers.c: the program's own signal handlers ------------------------------------------- */
 
-/* Returns the action that the program had for @signo when the trap was last installed. */
+/* Returns the "previous" action: the one that the program had for @signo when the library's handler
+ * (the trap) was last installed. */
 const struct sigaction *rguard__previous(int signo);
 
-/* Returns the action from before the trap was first installed. It differs from the previous one
- * only if the program put a handler on top of the trap that chains back to it. */
+/* Returns the "original" action: the one for @signo from before the library's handler (the trap)
+ * was first installed. It differs from rguard__previous() only if the program put a handler on top
+ * of the trap that chains back to it. */
 const struct sigaction *rguard__original(int signo);
 
 /* Returns true if @act is a function, and neither SIG_DFL nor SIG_IGN. */
 bool rguard__is_handler(const struct sigaction *act);
 
-/* Passes @s to the previous handler, or to the default action if there is none. */
+/* Passes the signal @s to the program's handler, rguard__previous(), or to the default action if
+ * there is none. */
 void rguard__chain(const struct rguard__signal *s);
 
-/* Passes @s to the original handler, or to the default action if there is none. */
+/* Passes the signal @s to the program's earliest handler, rguard__original(), or to the default
+ * action if there is none. */
 void rguard__chain_original(const struct rguard__signal *s);
 
-/* Returns true if @s is a signal that the trap passed to the previous handler, which is now passing
- * it back. */
+/* Returns true if the library's handler has passed the signal @s to the program's, which is now
+ * passing it back. */
 bool rguard__called_back(const struct rguard__signal *s);
 
-/* Returns true if the code with the stack pointer @sp runs inside the trap, a hook, or a handler
- * that the trap has called. */
+/* Returns true if the code with the stack pointer @sp runs inside the library's signal handler, or
+ * in a violation hook or a program's handler that it has called. */
 bool rguard__inside_handler(uintptr_t sp);
 
 /* ---- handlers_repair.c: letting the program's handler repair a fault ------------------------- */
@@ -93,27 +99,30 @@ bool rguard__inside_handler(uintptr_t sp);
 /* Returns true if the handler @act could repair a fault: it has SA_SIGINFO, and not SA_NODEFER. */
 bool rguard__can_repair(const struct sigaction *act);
 
-/* Lets the previous handler try to repair the fault. Returns true if the program can continue, and
- * false if @v was reported as fatal. */
+/* Lets the program's own signal handler try to repair the fault @s, as a JVM's does. Returns true
+ * if the program can continue, and false if the fault's violation @v was reported as fatal. */
 bool rguard__repair_try(const struct rguard__signal *s, struct rguard_violation *v);
 
-/* Ends this thread's repair attempt, if it has one, and reports its fault as fatal. */
+/* If the program's handler is trying to repair a fault on this thread, ends that attempt and
+ * reports the fault as fatal. */
 void rguard__repair_failed(int signo);
 
-/* Ends this thread's repair attempt, if it has one, without reporting the fault. */
+/* If the program's handler was trying to repair a fault on this thread, ends that attempt without
+ * reporting the fault. */
 void rguard__repair_forget(void);
 
 /* ---- handlers_timeout.c: a repair that takes too long ---------------------------------------- */
 
-/* This signal is never sent. It is blocked during a repair attempt, so that the thread's signal
- * mask shows whether the attempt is still running. */
+/* This signal is never sent. It is blocked while the program's handler attempts to repair a fault,
+ * so that the thread's signal mask shows whether the attempt is still running. */
 #define RGUARD__MARKER_SIGNAL 64
 
-/* Starts the timeout for an attempt to repair @v. Returns NULL if the attempt cannot be timed. */
+/* Starts the timeout for the program's handler, which is about to try to repair the fault @v. @fp
+ * is the frame pointer at the fault. Returns NULL if the attempt cannot be timed. */
 struct rguard__attempt *rguard__timeout_begin(const struct rguard_violation *v, uintptr_t fp);
 
-/* Stops the timeout @p, which may be NULL. Returns false if it has expired, in which case the
- * timeout thread has dealt with the fault. */
+/* Stops the timeout @p, which may be NULL, that the thread @tid got from rguard__timeout_begin().
+ * Returns false if it has expired, in which case the timeout thread has dealt with the fault. */
 bool rguard__timeout_end(struct rguard__attempt *p, uint32_t tid);
 
 /* ---- never in a signal handler --------------------------------------------------------------- */
@@ -131,19 +140,21 @@ void rguard__handlers_remove(void);
  * refuses. */
 bool rguard__handlers_own_segv(rguard__handler *handler);
 
-/* Starts the thread that times repair attempts, unless it is running. */
+/* Starts the thread that times the program's attempts to repair faults, unless it is running. */
 void rguard__timeout_thread_start(void);
 
 /* Stops and joins the timeout thread, if this process has started it. */
 void rguard__timeout_thread_stop(void);
 
-/* Registers an atexit() function that reports the fault if a repair attempt calls exit(). */
+/* Registers an atexit() function that reports the fault if the program's handler calls exit() while
+ * it tries to repair one. */
 void rguard__repair_hook_exit(void);
 
 /* In ASan builds, registers the callback that turns ASan's reports into violations. */
 void rguard__asan_listen(void);
 
-/* Returns true if the library was initialized only with keep_signals, so that there is no trap. */
+/* Returns true if the library was initialized only with keep_signals, so that its signal handler is
+ * not installed. */
 bool rguard__trap_declined(void);
 
 #pragma GCC visibility pop

@@ -17,7 +17,8 @@ static struct sigaction previous[RGUARD__SIGNALS], original[RGUARD__SIGNALS];
 /* True for a signal whose trap could not be removed, because another handler lay on top of it. */
 static bool buried[RGUARD__SIGNALS];
 
-/* While the previous handler runs, these are the trap's frame address and the context passed on. */
+/* While the library's handler is calling the program's, these are the caller's frame address and
+ * the signal context that it passed on. */
 static RGUARD__PER_THREAD uintptr_t chained_at;
 static RGUARD__PER_THREAD const void *chained_for;
 
@@ -73,9 +74,9 @@ void rguard__chain_original(const struct rguard__signal *s)
     hand_to(rguard__original(s->signo), s);
 }
 
-/* After a handler has jumped away, the next signal may get the same context address. Only the depth
- * of the stack tells the two cases apart, so call this from a frame no deeper than that of
- * rguard__chain(). */
+/* A signal that is passed back has the same context address, but so may a new signal after a
+ * handler has jumped away. Only the depth of the stack tells the two cases apart, so call this from
+ * a frame no deeper than that of rguard__chain(). */
 bool rguard__called_back(const struct rguard__signal *s)
 {
     return s->context == chained_for && (uintptr_t)__builtin_frame_address(0) < chained_at;

@@ -18,12 +18,14 @@
 #include <ucontext.h>
 #include <unistd.h>
 
-/* Each time the handler returns without a visible repair, the doubt about it grows. It grows by
- * DOUBT_UNCLEAR if the address is accessible, and by DOUBT_UNUSABLE if it is not. */
-#define DOUBT_UNCLEAR  1u
-#define DOUBT_UNUSABLE 8u
-/* The fault is fatal once consecutive faults at one pc and address have added up to this doubt. */
-#define DOUBT_LIMIT 16u
+/* Each time the program's handler returns without a visible repair, the fault's failure score
+ * grows: by SCORE_ACCESSIBLE if the address is accessible, and by SCORE_INACCESSIBLE if it is
+ * not. */
+#define SCORE_ACCESSIBLE   1u
+#define SCORE_INACCESSIBLE 8u
+/* The fault is fatal once consecutive faults at one pc and address have added up to this failure
+ * score. */
+#define SCORE_LIMIT 16u
 
 #if defined(__x86_64__)
 #define REGISTERS(uc) ((uc)->uc_mcontext.gregs)
@@ -46,8 +48,8 @@ static RGUARD__PER_THREAD struct
 static RGUARD__PER_THREAD struct
 {
     uintptr_t pc, address;
-    uint32_t sum;
-} doubt;
+    uint32_t score;
+} failures;
 
 /* With SA_SIGINFO, the handler learns where the fault was. Without SA_NODEFER, a signal that it
  * raises to end the process stays blocked until it has returned to the trap. */
@@ -100,8 +102,8 @@ static bool repairs(const struct rguard__signal *s, const struct rguard_violatio
     const ucontext_t *uc = s->context;
     uint8_t before[REGISTERS_LEN];
     bool was_usable = usable(v->address, v->access);
-    if (doubt.pc != v->pc || doubt.address != v->address) {
-        doubt.sum = 0;
+    if (failures.pc != v->pc || failures.address != v->address) {
+        failures.score = 0;
     }
     memcpy(before, REGISTERS(uc), sizeof before);
     call_previous(s);
@@ -110,13 +112,13 @@ static bool repairs(const struct rguard__signal *s, const struct rguard_violatio
     }
     bool is_usable = usable(v->address, v->access);
     if (memcmp(before, REGISTERS(uc), sizeof before) != 0 || (is_usable && !was_usable)) {
-        doubt.sum = 0;
+        failures.score = 0;
         return true;
     }
-    doubt.pc = v->pc;
-    doubt.address = v->address;
-    doubt.sum += is_usable ? DOUBT_UNCLEAR : DOUBT_UNUSABLE;
-    return doubt.sum < DOUBT_LIMIT;
+    failures.pc = v->pc;
+    failures.address = v->address;
+    failures.score += is_usable ? SCORE_ACCESSIBLE : SCORE_INACCESSIBLE;
+    return failures.score < SCORE_LIMIT;
 }
 
 bool rguard__repair_try(const struct rguard__signal *s, struct rguard_violation *v)

@@ -27,11 +27,13 @@
 
 #define MAX_ATTEMPTS 64u
 #define TICK_NS      2000000
-/* An attempt may use this much processor time. Even an emulated machine repairs within 1 ms. */
+/* An attempt to repair a fault may use this many ns of processor time. Even an emulated machine
+ * repairs within 1 ms. */
 #define CPU_NS 5000000u
-/* After a stack overflow an attempt may use this much, because a runtime walks the whole stack. */
+/* After a stack overflow an attempt may use this many ns of processor time, because a runtime walks
+ * the whole stack. */
 #define OVERFLOW_CPU_NS 20000000u
-/* An attempt may take this much elapsed time in all. */
+/* An attempt to repair a fault may take this many ns of elapsed time in all. */
 #define LIMIT_NS 100000000u
 
 enum phase { FREE = 0, FILLING = 1, RUNNING = 2, TAKEN = 3 };
@@ -44,8 +46,9 @@ struct rguard__attempt
     /* The two low bits hold the phase. The rest counts the uses of this struct, so that a
      * compare-and-swap cannot mistake a later attempt for the one that timed out. */
     uint64_t state;
-    /* The attempt began at this time. The timeout thread may read this and the next three fields
-     * while a new attempt overwrites them; its compare-and-swap on `state` then fails. */
+    /* The attempt began at this time, in ns on CLOCK_MONOTONIC. The timeout thread may read this
+     * and the next three fields while a new attempt overwrites them; its compare-and-swap on
+     * `state` then fails. */
     uint64_t since;
     uint32_t tid;
     /* This is the CPU-time clock of the faulting thread. */
@@ -55,7 +58,8 @@ struct rguard__attempt
     /* These are the state and the thread's CPU time when the timeout thread first saw the attempt.
      * No other thread uses them. */
     uint64_t seen, used_ns;
-    /* These describe the fault. Only the thread that has claimed the struct accesses them. */
+    /* These describe the fault. Only the thread that has moved `state` to FILLING or TAKEN accesses
+     * them. */
     uintptr_t fp;
     struct rguard_violation v;
 };

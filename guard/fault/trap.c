@@ -106,7 +106,8 @@ static bool may_land(const struct rguard__signal *s)
            !RGUARD__IS_OFF(rguard__trap_options.off, RGUARD__OFF_TRAP);
 }
 
-/* Announces @v, takes its backtrace, and jumps to the running window's landing point (window.c). */
+/* Runs the hooks for @v, takes its backtrace, and jumps out of the running window's body, to the
+ * _setjmp() in window.c. */
 __attribute__((noreturn)) static void land(const struct rguard__signal *s,
                                            struct rguard_violation *v, int saved_errno)
 {
@@ -115,7 +116,7 @@ __attribute__((noreturn)) static void land(const struct rguard__signal *s,
     errno = saved_errno;
     rguard_window *w = rguard__thread.window;
     w->violation = *v;
-    w->mode = RGUARD__BRACKET;
+    w->mode = RGUARD__OPEN;
     rguard__thread.in_handler = 0;
     if (RGUARD__TSAN) { /* TSan's handler blocks all signals before it calls ours */
         pthread_sigmask(SIG_SETMASK, &((const ucontext_t *)s->context)->uc_sigmask, NULL);

@@ -264,7 +264,7 @@ static void forget_slots(rguard_arena *a)
     a->used_pages = 0;
     a->audit.armed_pages = 0;
     a->audit.pending = false;
-    a->audit.kept = (struct rguard__undeclared){0};
+    a->audit.unreported = (struct rguard__undeclared){0};
     a->guarded_pages = 0;
     a->held = (struct rguard__held){0};
     a->reset_slots = a->allocs - a->frees;

@@ -15,7 +15,7 @@
 /* A process has at most this many arenas, and a window covers at most RGUARD__WINDOW_ARENAS. */
 #define RGUARD__ARENAS        65536u
 #define RGUARD__WINDOW_ARENAS 256u
-/* This many pages share one group stamp. */
+/* This many pages share one entry of group_stamps[], which says when any of them last changed. */
 #define RGUARD__GROUP 32u
 /* No object is longer than this. */
 #define RGUARD__SLOT_MAX ((size_t)16 << 20)
@@ -29,32 +29,38 @@
 enum rguard__state {
     RGUARD__FREE = 0xf1,
     RGUARD__LIVE = 0xa7,
-    /* The slot was freed in an open window, so a rewind may still bring it back. */
+    /* The slot was freed in an open window, so a rollback of that window may still bring it
+     * back. */
     RGUARD__DYING = 0xd5,
     /* The slot was freed, and is in quarantine. */
     RGUARD__HELD = 0x93
 };
 
-/* These values say what follows a guarded slot. The record of the span's last page holds one. */
+/* These values say what the last page of a guarded slot is. That page's record holds one in
+ * `state`. */
 enum rguard__slot_guard {
     /* The last page is accessible, and a fill pattern stands in for the guard. */
     RGUARD__NO_GUARD = 0,
-    /* The last page is a lightweight guard, which needs no mapping of its own. */
+    /* The last page is a lightweight guard (MADV_GUARD_INSTALL), which needs no mapping of its
+     * own. */
     RGUARD__LIGHT_GUARD = 1,
-    /* The last page is PROT_NONE. Its record's `next` links to the next newer hard guard. */
+    /* The last page is a "hard" guard, a PROT_NONE page. Its record's `next` links to the arena's
+     * next newer one. */
     RGUARD__HARD_GUARD = 2
 };
 
-/* A page record describes one page of a body. Every page in use has `first`. The other fields
- * describe the span, and are kept in the record of its first page. */
+/* A page record describes one page of an arena's body. Pages are handed out in spans, runs of pages
+ * with slots of one size class. Every page in use has `first`. The other fields describe the span,
+ * and are kept in the record of its first page. */
 struct rguard__page
 {
-    /* This is the first page of the span + 1, or 0 if this page is not in use. */
+    /* This is 1 + the number of the first page of the span that this page belongs to, or 0 if this
+     * page is not in use. */
     uint32_t first;
     /* This is the length of the span in pages, including a guard page. */
     uint32_t pages;
-    /* For a free or quarantined guarded slot, this is the first page + 1 of the next in its
-     * list. */
+    /* For a free or quarantined guarded slot, this is 1 + the number of the first page of the next
+     * slot in its list, or 0 at the end. */
     uint32_t next;
     /* For a guarded slot, this is the length of its object; while it is free, of its last
      * object. */
@@ -84,15 +90,15 @@ struct rguard__packed_class
 {
     /* The next new slot is cut from this address. */
     uint8_t *next;
-    /* This is the end of the span that slots are being cut from. */
+    /* This is the exclusive end of the run of pages that slots are being cut from. */
     uint8_t *end;
-    /* This is the first page of the span that slots are being cut from. */
+    /* This is the number of the first page of the run of pages that slots are being cut from. */
     uint32_t page;
     /* This is the size of a slot in bytes, or 0 before the class has a span. */
     uint32_t size;
 };
 
-/* This is the result of an audit: the number of pages that were written without a declaration. */
+/* This is the result of an audit: the number of pages that were written without rguard_touch(). */
 struct rguard__undeclared
 {
     uint64_t pages;
@@ -105,32 +111,36 @@ struct rguard__audit
 {
     /* The kernel tracks writes to the pages below this number. */
     uint32_t armed_pages;
-    /* This is the rguard__generation of the process in which tracking was set up. */
+    /* This is the fork generation (rguard__generation) of the process in which write tracking was
+     * set up. */
     uint32_t generation;
-    /* A page counts as declared in the current audit period if its stamp is at least this epoch. */
+    /* The current audit period began at this value of the arena's logical clock (`epoch`). A write
+     * to a page counts as declared if the page's entry in stamps[] is at least this. */
     uint64_t from;
-    /* True if a window was opened since the last scan. */
+    /* True if a window was opened since the kernel was last asked which pages were written. */
     bool pending;
     /* rguard__audit_boundary() found these undeclared pages, and the next audit reports them. */
-    struct rguard__undeclared kept;
+    struct rguard__undeclared unreported;
     uint64_t scans, undeclared_pages;
 };
 
 /* This is an arena's state for the background scrub (scrub.c). */
 struct rguard__scrubber
 {
-    /* This array has a digest for each page. It is NULL until the first scrub step. */
-    struct rguard__page_digest *digests;
+    /* This array has a checksum for each page. It is NULL until the first scrub step. */
+    struct rguard__page_checksum *checksums;
     /* The next scrub step starts at this page. */
     uint32_t next;
-    /* This is the xor of the old and the new digest of the page that was scrubbed last. */
-    uint32_t change;
+    /* This is the xor of the old and the new checksum of the page that was scrubbed last. */
+    uint32_t crc_change;
     /* The scrub may read `rate` bytes a second, and has `credit` bytes of that allowance left. */
     uint64_t rate, credit;
-    /* These are the times of the last step and of the start of the current pass. */
+    /* These are the times of the last step and of the start of the current pass over all pages, in
+     * ns on CLOCK_MONOTONIC. */
     uint64_t last, pass_began;
-    /* Every page has been scrubbed since this time. It is 0 before the first full pass. */
-    uint64_t covered;
+    /* Every page has been scrubbed since this time, in ns on CLOCK_MONOTONIC. It is 0 before the
+     * first full pass. */
+    uint64_t complete_since;
     uint64_t bytes, passes, mismatches;
 };
 
@@ -146,12 +156,14 @@ struct rguard_arena
 {
     /* The fields from here to `window` share the one cache line that an allocation needs. */
     uint8_t *body, *body_end;
-    /* This is a copy of the process's secret, kept here to save a load. */
+    /* This is a copy of the process's random secret, from which canaries derive, kept here to save
+     * a load. */
     uint64_t key;
-    /* This counts the users of the page stamps: the audit, the scrub and each image. */
+    /* This counts the features that need stamps[] to say which pages have changed: the audit, the
+     * scrub and each image. */
     uint32_t tracked;
-    /* rguard_free() may take its fast path for packed slots within this many bytes of the body. 0
-     * disables it. */
+    /* rguard_free() may take its fast path for packed slots in the first this many bytes of the
+     * body. 0 disables it. */
     size_t fast_bytes;
     /* rguard_alloc() may take its fast path for packed slots up to this length. 0 disables it. */
     size_t fast_len;
@@ -168,8 +180,8 @@ struct rguard_arena
     uint64_t header_magic, footer_magic;
     struct rguard__page *pages;
     uint64_t *stamps;
-    /* Each entry is the newest stamp of RGUARD__GROUP pages, so that scans can skip unchanged
-     * groups. */
+    /* Each entry is the highest of RGUARD__GROUP consecutive stamps[], which say when each page
+     * last changed, so that scans can skip unchanged groups of pages. */
     uint64_t *group_stamps;
     uint32_t n_pages, used_pages;
 
@@ -187,10 +199,10 @@ struct rguard_arena
     /* Keep allocs and frees away from live_bytes. A compiler may update two adjacent counters with
      * one wide operation, which then stalls until earlier stores to both have completed. */
     uint64_t allocs, frees, refused_frees, live_bytes, peak_bytes, samples;
-    /* This counts the slots that resets have dropped while they were live. */
+    /* This counts the slots that rguard_arena_reset() has dropped while they were live. */
     uint64_t reset_slots;
-    /* The epoch is a logical clock that is never 0. Windows, audits, scrubs and images advance
-     * it. */
+    /* The epoch is a logical clock that is never 0, and stamps[] has its value at each page's last
+     * change. Windows, audits, scrubs and images advance it. */
     uint64_t epoch;
 
     /* Adding this to an address of the body gives the same byte in the writable view. It is 0
@@ -199,24 +211,28 @@ struct rguard_arena
     /* This is the enum rguard_seal that is in effect, after any fallback. */
     int seal;
     int memfd, pkey;
-    /* This counts the open unseal brackets. The arena is sealed while it is 0. */
+    /* This counts the calls of rguard__seal_open() that rguard__seal_close() has not matched yet.
+     * The arena is sealed against writes while it is 0. */
     uint32_t unsealed;
     /* For an ALIAS seal, this is the writable view, starting with the header page. */
     uint8_t *hidden;
     size_t hidden_bytes;
-    /* True if a window opened one of the brackets that are open. */
+    /* True if one of the calls counted in `unsealed` was made for a window, and not by the
+     * program. */
     bool unsealed_by_window;
 
     struct rguard__audit audit;
     struct rguard__scrubber scrub;
-    /* This version number changes whenever spans are taken away, by a reset or a restore. */
+    /* This version number changes whenever pages in use are taken away, by a reset or by the
+     * restore of an image. */
     uint32_t layout;
 
     /* These count the slots that have a guard page, and those whose guard is PROT_NONE. */
     uint32_t guards, hard_guards;
-    /* These are the head and the tail (page + 1) of the queue of hard guards, oldest first. */
+    /* These are the head and the tail of the queue of PROT_NONE guard pages, oldest first. Each is
+     * a page number + 1, or 0 if the queue is empty. */
     uint32_t guard_first, guard_last;
-    /* True if the arena may contain both packed and guarded spans. */
+    /* True if the arena may contain both packed and guarded slots. */
     bool mixed;
 
     /* In a sampled arena, one allocation in this many gets a guarded slot. */
@@ -230,7 +246,8 @@ struct rguard_arena
     struct rguard__packed_class packed[RGUARD__PACKED_CLASSES];
     /* For each size class, this points to the header of the first free packed slot. */
     uint8_t *packed_free[RGUARD__PACKED_CLASSES];
-    /* For each size class, this is the first page + 1 of the first free guarded slot. */
+    /* For each size class, this is 1 + the number of the first page of the first free guarded slot,
+     * or 0 if none is free. */
     uint32_t guarded_free[RGUARD__GUARDED_CLASSES];
 };
 

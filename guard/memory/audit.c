@@ -9,14 +9,15 @@
  *
  *     written, stamp older than the window  =  UNDECLARED_WRITE, named by its page
  *
- * A declaration from before a batch of windows (by the last batch's frees or rewind, or between the
- * two) justifies no write in that batch. Such pages are therefore write-protected again when the
- * batch's first window opens. Pages that were written but not declared wait for the next scan.
- * Nothing is done between the windows of a batch, which is what makes batches cheap.
+ * An audit period is the series of windows that one audit covers. A declaration from before it (by
+ * the last period's frees or rollback, or between the two) justifies no write in it. Such pages are
+ * therefore write-protected again when the period's first window opens. Pages that were written but
+ * not declared wait for the next scan. Nothing is done between the windows of a period, which is
+ * what makes long periods cheap.
  *
- * Writes by the program inside its own bracket (rguard_unseal()) count as declared. To tell them
- * from a window's writes, the arena is scanned whenever such a bracket begins or ends, or a window
- * opens inside it.
+ * Writes by the program between rguard_unseal() and rguard_seal() count as declared. To tell them
+ * from a window's writes, the arena is scanned at those two calls, and when a window opens between
+ * them.
  *
  * Stores by the kernel (read(2) into the page) are seen too. Both facilities work for an ordinary
  * user (UFFD_USER_MODE_ONLY). A scan walks the page tables of all that the arena uses, however
@@ -119,7 +120,7 @@ int rguard__audit_open(rguard_arena *a)
 int rguard__audit_begin(rguard_arena *a)
 {
     RGUARD_ASSERT(a->seal == RGUARD_SEAL_AUDIT);
-    bool set_up = a->unsealed > 1; /* the program has a bracket open, and may have written */
+    bool set_up = a->unsealed > 1; /* the program has unsealed it, and may have written */
     int rv = set_up ? rguard__audit_boundary(a) : rguard__audit_open(a);
     for (uint32_t page = 0; page < a->audit.armed_pages && rv == 0;) {
         uint32_t first = page = rguard__next_stamped(a, page, a->audit.armed_pages, a->audit.from);
@@ -196,20 +197,20 @@ static int scan_arena(rguard_arena *a, struct rguard__undeclared *found)
 
 int rguard__audit_scan(rguard_arena *a, struct rguard__undeclared *found)
 {
-    *found = a->audit.kept;
-    a->audit.kept = (struct rguard__undeclared){0};
+    *found = a->audit.unreported;
+    a->audit.unreported = (struct rguard__undeclared){0};
     return scan_arena(a, found);
 }
 
 int rguard__audit_boundary(rguard_arena *a)
 {
     bool by_windows = a->audit.pending;
-    struct rguard__undeclared found = a->audit.kept;
+    struct rguard__undeclared found = a->audit.unreported;
     int rv = scan_arena(a, &found);
     if (by_windows) {
-        a->audit.kept = found;
+        a->audit.unreported = found;
     } else {
-        a->audit.undeclared_pages -= found.pages - a->audit.kept.pages;
+        a->audit.undeclared_pages -= found.pages - a->audit.unreported.pages;
     }
     return rv;
 }

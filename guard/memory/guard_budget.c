@@ -23,17 +23,19 @@
 
 /* This is the kernel's default vm.max_map_count, used if /proc cannot be read. */
 #define USUAL_MAPPINGS 65530u
-/* When guards are short, one small allocation in this many takes over an older slot's guard. */
+/* When no more guard pages can be made, one small allocation in this many takes over an older
+ * slot's guard. */
 #define MOVE_EVERY 16u
-/* An object of more than this many pages always takes over a guard. */
+/* An object of more than this many pages always gets a guard page, if need be from an older
+ * slot. */
 #define LARGE 16u
 /* A slot without a guard page ends with this many bytes of pattern. */
 #define PATTERN_BYTES 128u
-/* take_oldest() tries at most this many guards. */
+/* take_oldest() looks at no more than this many guard pages for one that it can remove. */
 #define TRIES 4u
 
-/* The process may still make this many hard guards. It can fall slightly below 0 when threads take
- * the last ones at once. */
+/* The process may still make this many hard (PROT_NONE) guard pages. It can fall slightly below 0
+ * when threads take the last ones at once. */
 static int64_t budget;
 
 void rguard__slot_guards_init(void)
@@ -100,7 +102,7 @@ static void count(rguard_arena *a, int change)
 }
 
 /* Removes the arena's oldest hard guard, and gives its slot a pattern instead. The guard of a
- * hidden slot stays, and goes to the back of the queue. */
+ * freed, inaccessible slot stays, and goes to the back of the queue. */
 static void take_oldest(rguard_arena *a)
 {
     for (unsigned i = 0; i < TRIES && a->guard_first != 0; i++) {

@@ -19,7 +19,8 @@
 #include <errno.h>
 #include <sys/mman.h>
 
-/* The shadow is made writable in aligned pieces of this size, so that huge pages are not split. */
+/* The image's copy of the pages (the shadow) is made writable in aligned pieces of this size, so
+ * that huge pages are not split. */
 #define PIECE ((uintptr_t)2 << 20)
 
 struct rguard_image
@@ -27,7 +28,8 @@ struct rguard_image
     rguard_arena *arena;
     bool valid;
     uint64_t term, index;
-    /* A page whose stamp is at least this epoch has changed since the image was taken. */
+    /* This is the arena's logical clock when the image was taken. A page whose entry in the arena's
+     * stamps[] is at least this has changed since. */
     uint64_t epoch;
     /* These count the pages that the last take and the last restore copied. */
     uint64_t taken, restored;
@@ -35,15 +37,16 @@ struct rguard_image
     rguard_arena state;
     /* This is a copy of the arena's page records. */
     struct rguard__page *records;
-    /* For each page, this is the epoch of its last copy. A step may have copied it after
-     * `epoch`. */
+    /* For each page, this is the arena's logical clock when it was last copied. rguard_image_step()
+     * may have copied it after `epoch`. */
     uint64_t *epochs;
     /* This array has the CRC32C of each page of the shadow. */
-    uint32_t *digests;
+    uint32_t *checksums;
     /* This lists the pages that the current take or restore has to process. */
     uint32_t *list;
     uint32_t n_list;
-    /* The next step starts at this page, so that busy pages cannot starve the others. */
+    /* The next rguard_image_step() starts at this page, so that busy pages cannot starve the
+     * others. */
     uint32_t cursor;
     /* The shadow is the copy of the body's pages. */
     uint8_t *shadow;
@@ -81,8 +84,8 @@ int rguard_image_create(rguard_arena *a, rguard_image **out)
     i->arena = a;
     i->epochs = (uint64_t *)(void *)(i + 1);
     i->records = (struct rguard__page *)(void *)(i->epochs + a->n_pages);
-    i->digests = (uint32_t *)(void *)(i->records + a->n_pages);
-    i->list = i->digests + a->n_pages;
+    i->checksums = (uint32_t *)(void *)(i->records + a->n_pages);
+    i->list = i->checksums + a->n_pages;
     rguard__tracking(a, 1);
     if (a->slots == RGUARD_SLOTS_PACKED && !rguard__forced("no-huge-pages")) {
         (void)madvise(i->shadow, i->shadow_bytes, MADV_HUGEPAGE); /* fewer entries to protect */
@@ -112,7 +115,7 @@ static bool ends_slot(const struct rguard__page *records, uint32_t page)
     return span != NULL && page == rguard__guard_page(span);
 }
 
-/* Returns true if @page differs from the image, in its digest or in whether it is readable. */
+/* Returns true if @page differs from the image, in its checksum or in whether it is readable. */
 static bool differs(const rguard_image *i, uint32_t page)
 {
     const rguard_arena *a = i->arena;
@@ -123,7 +126,7 @@ static bool differs(const rguard_image *i, uint32_t page)
     if (!had) {
         return ends_slot(i->records, page) && !rguard__slot_end_intact(a, page);
     }
-    return rguard__page_crc(rguard__page_at(a, page)) != i->digests[page];
+    return rguard__page_crc(rguard__page_at(a, page)) != i->checksums[page];
 }
 
 /* Copies the allocator's state: its counters, free lists and quarantine. */
@@ -192,7 +195,7 @@ static int copy_pages(rguard_image *i, uint32_t from, uint32_t to)
         if (rguard__page_readable(a, a->pages, page)) {
             size_t at = (size_t)page << rguard__page_shift;
             rguard__raw_copy(i->shadow + at, a->body + at, rguard__page);
-            i->digests[page] = rguard__page_crc(i->shadow + at);
+            i->checksums[page] = rguard__page_crc(i->shadow + at);
             i->taken++;
         }
         if (!rguard__slots_check(a, page, page, &bad)) { /* cheap while the page is cached */
@@ -330,14 +333,15 @@ static int verify(const rguard_image *i)
         uint32_t page = i->list[k];
         if (rguard__page_readable(i->arena, i->records, page) &&
             rguard__page_crc(i->shadow + ((size_t)page << rguard__page_shift)) !=
-                i->digests[page]) {
+                i->checksums[page]) {
             return RGUARD_ECHECKSUM;
         }
     }
     return 0;
 }
 
-/* Discards the spans that were made after the image, or all spans if the layout has changed. */
+/* Discards the spans that were made after the image, or all spans if a reset or another restore has
+ * taken pages away since. */
 static int drop_newer(const rguard_image *i)
 {
     rguard_arena *a = i->arena;

@@ -19,7 +19,7 @@
 int rguard__memory_init(void);
 
 /* Returns true if a window holds @a, or if the calling thread has any window open. Operations that
- * a rewind cannot undo are refused then. */
+ * a window's rollback cannot undo are refused then. */
 static inline bool rguard__in_window(const rguard_arena *a)
 {
     return a->window != NULL || rguard__thread.window != NULL;
@@ -48,13 +48,14 @@ int rguard__table_add(rguard_arena *a);
 /* Removes @a from the table. */
 void rguard__table_remove(const rguard_arena *a);
 
-/* Removes only the hidden view of @a from the table. The child of a fork does not inherit it. */
+/* Removes from the table only the second, writable mapping that @a has under an ALIAS seal. The
+ * child of a fork does not inherit it. */
 void rguard__table_remove_hidden(const rguard_arena *a);
 
 /* ---- owner.c: what a violation says about an address ----------------------------------------- */
 
-/* Fills @v for a violation that a check has found, without a signal. The backtrace starts at @pc.
- * @a may be NULL. */
+/* Fills @v for a violation at @address in the arena @a that a check has found, without a signal.
+ * The backtrace starts at @pc. @a may be NULL. */
 void rguard__violation_init(struct rguard_violation *v, uint32_t kind, uint32_t class_,
                             const rguard_arena *a, uintptr_t address, uintptr_t pc);
 
@@ -86,43 +87,48 @@ RGUARD__RAW static inline bool rguard__magic_intact(const rguard_arena *a)
 
 /* ---- seal.c; functions of type int return 0 or -errno ---------------------------------------- */
 
-/* Sets up the seal @wanted for a new arena. If a facility is missing, a->seal gets the fallback:
- * MPROTECT for ALIAS and PKEY, CANARY for AUDIT. Returns 0 or -ENOMEM. */
+/* Sets up the write protection @wanted (enum rguard_seal) for a new arena. If a facility is
+ * missing, a->seal gets the fallback: MPROTECT for ALIAS and PKEY, CANARY for AUDIT. Returns 0 or
+ * -ENOMEM. */
 int rguard__seal_make(rguard_arena *a, int wanted);
 
 /* Seals a new arena for the first time, after its magic words were written. */
 int rguard__seal_first(rguard_arena *a);
 
-/* Releases what the seal holds: the hidden view and its file, or the protection key. */
+/* Releases what the arena's seal holds: the writable mapping and its file, or the protection
+ * key. */
 void rguard__seal_free(rguard_arena *a);
 
-/* In the child of a fork, closes the bracket of a window that was open, and replaces an ALIAS seal,
- * whose memory is the parent's. */
+/* In the child of a fork, seals @a again if a window had made it writable, and replaces an ALIAS
+ * seal, whose memory is the parent's. */
 void rguard__seal_forked(rguard_arena *a);
 
-/* Opens a bracket in which @a is writable. Brackets nest. */
+/* Makes @a writable until the matching rguard__seal_close(). Calls nest. */
 int rguard__seal_open(rguard_arena *a);
 
-/* Closes a bracket. Closing the last one seals @a again. */
+/* Undoes one rguard__seal_open(). Undoing the outermost one protects @a from writes again. */
 int rguard__seal_close(rguard_arena *a);
 
-/* Opens the bracket of a window. @new_batch says that all earlier windows have been audited, so a
- * new audit period begins. */
+/* Makes @a writable for a window, until rguard__seal_close_window(). @new_batch says that all
+ * earlier windows have been audited for undeclared writes, so a new audit period begins. */
 int rguard__seal_open_window(rguard_arena *a, bool new_batch);
 
-/* Closes the bracket of a window. */
+/* Ends the write access to @a that rguard__seal_open_window() gave. */
 void rguard__seal_close_window(rguard_arena *a);
 
-/* Sets the protection of the view that stores go through to @prot. Call it inside a bracket. */
+/* Sets the protection of the mapping of @a that stores go through to @prot (PROT_*). Call it only
+ * between rguard__seal_open() and rguard__seal_close(). */
 int rguard__seal_stores(const rguard_arena *a, int prot);
 
 /* Lets this thread read @a, even if the thread is older than the arena's protection key. */
 void rguard__seal_read(const rguard_arena *a);
 
-/* Discards whole pages of the body: afterwards they are zero, and none is a guard. */
+/* Discards the whole pages [from, from + bytes) of the arena's body: afterwards they are zero, and
+ * none is a guard page. */
 int rguard__seal_discard(rguard_arena *a, uint8_t *from, size_t bytes);
 
-/* Discards the pages of all spans from page @keep on, including hidden ones. */
+/* Discards all pages in use from page number @keep on, including the inaccessible ones of freed
+ * slots. */
 int rguard__seal_discard_spans(rguard_arena *a, uint32_t keep);
 
 /* Returns true if @a is read-only at the moment. */
@@ -139,16 +145,17 @@ int rguard__audit_attach(rguard_arena *a);
 /* Makes the kernel track writes to every page of @a that is in use. */
 int rguard__audit_open(rguard_arena *a);
 
-/* Starts an audit period for a batch of windows. Only what those windows declare can justify what
- * they write. */
+/* Starts an audit period: the windows from now until the next rguard__audit_scan(). Only what those
+ * windows declare with rguard_touch() can justify what they write. */
 int rguard__audit_begin(rguard_arena *a);
 
-/* Ends the audit period, and stores in @found the pages that were written but not declared. */
+/* Asks the kernel which pages were written in this audit period, stores in @found those that were
+ * not declared with rguard_touch(), and starts a new period. */
 int rguard__audit_scan(rguard_arena *a, struct rguard__undeclared *found);
 
-/* Ends the audit period at the start or the end of the program's own bracket (rguard_unseal()).
- * Writes by the program count as declared; undeclared writes by windows are kept for the next
- * audit. */
+/* Ends the audit period where writes by the program and by windows must be told apart, as in
+ * rguard_unseal() and rguard_seal(). Writes by the program count as declared; undeclared writes by
+ * windows are kept for the next rguard__audit_scan(). */
 int rguard__audit_boundary(rguard_arena *a);
 
 /* Restarts write tracking for pages that were just discarded or mapped anew. */
@@ -156,7 +163,7 @@ void rguard__audit_cleared(rguard_arena *a, const uint8_t *p, size_t len);
 
 /* ---- scrub.c, image.c ------------------------------------------------------------------------ */
 
-/* Releases the page digests of @a, if it was ever scrubbed. */
+/* Releases the page checksums of @a, if it was ever scrubbed. */
 void rguard__scrub_free(rguard_arena *a);
 
 /* Returns the nanoseconds within which every page was scrubbed, or UINT64_MAX before a full

@@ -44,7 +44,8 @@ uint32_t rguard__page_crc(const uint8_t *page);
 
 /* ---- spans; @records are the page records of an arena or of an image ------------------------- */
 
-/* Makes a span of the next @n unused pages. Returns its first page, or -1 if the arena is full. */
+/* Reserves the next @n unused pages as a span, a run of pages for slots of the size @class_.
+ * Returns the number of its first page, or -1 if the arena is full. */
 int64_t rguard__span_take(rguard_arena *a, size_t n, unsigned class_);
 
 /* Returns the record of the guarded slot that @page belongs to, or NULL. */
@@ -55,14 +56,16 @@ static inline const struct rguard__page *rguard__guarded_span(const struct rguar
     return first != 0 && records[first - 1].guarded ? &records[first - 1] : NULL;
 }
 
-/* Returns the last page of a guarded slot's span, which holds its guard or a pattern instead. */
+/* Returns the number of the last page of the guarded slot with the record @span. That page is the
+ * guard, or holds a fill pattern instead. */
 static inline size_t rguard__guard_page(const struct rguard__page *span)
 {
     return (size_t)span->first - 1 + span->pages - 1;
 }
 
 /* Returns true if the guarded slot with the record @span is inaccessible. It is so in quarantine,
- * and while it is DYING in an arena with a quarantine, provided that it has a guard page. */
+ * and while it is DYING (freed by a window that is still open) in an arena with a quarantine,
+ * provided that it has a guard page. */
 static inline bool rguard__span_hidden(const rguard_arena *a, const struct rguard__page *span)
 {
     return span->state == RGUARD__HELD || (span->state == RGUARD__DYING && a->quarantine_cap != 0 &&
@@ -76,8 +79,9 @@ static inline bool rguard__page_empty(const rguard_arena *a, size_t page)
     return span != NULL && (page == rguard__guard_page(span) || span->state == RGUARD__HELD);
 }
 
-/* Returns true if @page has contents that can be read. Those of a DYING slot may be hidden, and
- * stay hidden after a window that could not be rewound. */
+/* Returns true if @page has contents that can be read, according to @records. Those of a slot that
+ * an open window has freed may be inaccessible, and stay so after a window that could not be rolled
+ * back. */
 static inline bool rguard__page_readable(const rguard_arena *a, const struct rguard__page *records,
                                          uint32_t page)
 {
@@ -87,7 +91,7 @@ static inline bool rguard__page_readable(const rguard_arena *a, const struct rgu
 
 /* ---- stamps ---------------------------------------------------------------------------------- */
 
-/* Marks @page as changed in the current epoch. */
+/* Records that @page has changed now, by setting its stamp to the arena's logical clock (epoch). */
 static inline void rguard__stamp_page(rguard_arena *a, size_t page)
 {
     a->stamps[page] = a->group_stamps[page / RGUARD__GROUP] = a->epoch;
@@ -104,8 +108,8 @@ static inline void rguard__stamp(rguard_arena *a, const uint8_t *from, const uin
     } while (page++ < last);
 }
 
-/* Returns the first page in [page, end) whose stamp is @since or later, or @end if there is
- * none. */
+/* Returns the first page in [page, end) that has changed at or after the time @since of the arena's
+ * logical clock, or @end if there is none. */
 static inline uint32_t rguard__next_stamped(const rguard_arena *a, uint32_t page, uint32_t end,
                                             uint64_t since)
 {
@@ -121,12 +125,13 @@ static inline uint32_t rguard__next_stamped(const rguard_arena *a, uint32_t page
     return end;
 }
 
-/* Adds or removes (@change is 1 or -1) a user of the page stamps of @a, such as the scrub or an
- * image. While there is none, stores outside windows need no stamps, because each new user starts
- * by reading every page. */
+/* Adds or removes (@change is 1 or -1) a user of the stamps that say when each page of @a last
+ * changed, such as the scrub or an image. While there is none, stores outside windows need no
+ * stamps, because each new user starts by reading every page. */
 void rguard__tracking(rguard_arena *a, int change);
 
-/* This atomic counter is the sum of the rguard__tracking() changes of all arenas. */
+/* This atomic counter is the number of images and scrubbed arenas in the process. While it is 0,
+ * rguard_touch() outside a window has nothing to record. */
 extern uint32_t rguard__tracked;
 
 #pragma GCC visibility pop

@@ -1,15 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The scrub finds silent memory corruption: a page without a declared write must not change.
  *
- *     page     written since its digest was made?   yes: new digest   (nothing can be said)
+ *     page     written since its CRC was made?      yes: new CRC      (nothing can be said)
  *                                                   no:  compare      (PAGE_DIGEST if it differs)
  *
- * A page's stamp says when it last had a declared write. Its digest is valid as long as the stamp
- * is the one recorded with the digest. Each step covers the next few pages, round-robin; the
- * statistics report how long a full pass takes to cover them all.
+ * A page's stamp says when it last had a declared write. Its page checksum (CRC) is valid as long
+ * as the stamp is the one recorded with the checksum. Each step covers the next few pages,
+ * round-robin; the statistics report how long a full pass takes to cover them all.
  *
- * Invariant: a step ends by moving the epoch on, so that the next write changes the stamp. Digests
- * live in a control mapping of their own, read-only between steps. */
+ * Invariant: a step ends by moving the epoch on, so that the next write changes the stamp. Page
+ * checksums live in a control mapping of their own, read-only between steps. */
 #include "guard/memory/memory.h"
 
 #include <errno.h>
@@ -20,9 +20,10 @@
 #define POLYNOMIAL 0x82f63b78u
 #define SECOND     1000000000u
 
-struct rguard__page_digest
+struct rguard__page_checksum
 {
-    /* This is the page's stamp when its CRC was computed, or 0 if there is no CRC. */
+    /* This is the page's stamp, the logical time of its last declared write, as it was when `crc`
+     * was computed, or 0 if there is no CRC. */
     uint64_t stamp;
     uint32_t crc;
     uint32_t reserved;
@@ -30,14 +31,14 @@ struct rguard__page_digest
 
 static size_t table_bytes(const rguard_arena *a)
 {
-    return rguard__page_align(a->n_pages * sizeof(struct rguard__page_digest));
+    return rguard__page_align(a->n_pages * sizeof(struct rguard__page_checksum));
 }
 
 void rguard__scrub_free(rguard_arena *a)
 {
-    if (a->scrub.digests != NULL) {
+    if (a->scrub.checksums != NULL) {
         rguard__tracking(a, -1);
-        rguard__control_unmap(a->scrub.digests, table_bytes(a));
+        rguard__control_unmap(a->scrub.checksums, table_bytes(a));
     }
 }
 
@@ -70,12 +71,12 @@ static bool is_one_bit(uint32_t change)
     return false;
 }
 
-/* Compares @page with its digest, and renews the digest. Returns false if the page changed without
- * a declared write. */
+/* Compares @page with its checksum, and renews the checksum. Returns false if the page changed
+ * without a declared write. */
 static bool check_page(rguard_arena *a, uint32_t page)
 {
     RGUARD_TEST_ASSERT(page < a->used_pages);
-    struct rguard__page_digest *d = &a->scrub.digests[page];
+    struct rguard__page_checksum *d = &a->scrub.checksums[page];
     if (!rguard__page_readable(a, a->pages, page)) {
         d->stamp = 0;
         return true;
@@ -84,7 +85,7 @@ static bool check_page(rguard_arena *a, uint32_t page)
     bool good =
         d->stamp != a->stamps[page] || d->crc == crc || RGUARD__IS_OFF(a->off, RGUARD__OFF_SCRUB);
     d->stamp = a->stamps[page];
-    a->scrub.change = d->crc ^ crc;
+    a->scrub.crc_change = d->crc ^ crc;
     d->crc = crc; /* so that a change is reported only once */
     return good;
 }
@@ -93,7 +94,7 @@ static void end_of_pass(rguard_arena *a, uint64_t now)
 {
     a->scrub.next = 0;
     a->scrub.passes++;
-    a->scrub.covered = a->scrub.pass_began;
+    a->scrub.complete_since = a->scrub.pass_began;
     a->scrub.pass_began = now;
 }
 
@@ -124,13 +125,13 @@ static uintptr_t scrub(rguard_arena *a, uint64_t pages, uint64_t now)
     return bad;
 }
 
-/* Sets the protection of the digests of @pages pages from @first on, or of all digests if that
+/* Sets the protection of the checksums of @pages pages from @first on, or of all checksums if that
  * range wraps around. */
 static int protect(const rguard_arena *a, uint64_t first, uint64_t pages, int prot)
 {
     bool wraps = first + pages > a->used_pages;
-    uintptr_t from = (uintptr_t)&a->scrub.digests[wraps ? 0 : first] & ~(rguard__page - 1);
-    uintptr_t to = (uintptr_t)&a->scrub.digests[wraps ? a->used_pages : first + pages];
+    uintptr_t from = (uintptr_t)&a->scrub.checksums[wraps ? 0 : first] & ~(rguard__page - 1);
+    uintptr_t to = (uintptr_t)&a->scrub.checksums[wraps ? a->used_pages : first + pages];
     return mprotect((void *)from, to - from, prot);
 }
 
@@ -142,13 +143,13 @@ int rguard_scrub_step(rguard_arena *a, size_t max_bytes, struct rguard_violation
     if (rguard__in_window(a)) {
         return RGUARD_ESTATE;
     }
-    if (a->scrub.digests == NULL) {
-        a->scrub.digests = rguard__control_map(table_bytes(a));
-        if (a->scrub.digests == NULL) {
+    if (a->scrub.checksums == NULL) {
+        a->scrub.checksums = rguard__control_map(table_bytes(a));
+        if (a->scrub.checksums == NULL) {
             return -ENOMEM;
         }
         rguard__tracking(a, 1);
-        (void)mprotect(a->scrub.digests, table_bytes(a), PROT_READ);
+        (void)mprotect(a->scrub.checksums, table_bytes(a), PROT_READ);
     }
     uint64_t now = rguard__clock_ns(CLOCK_MONOTONIC);
     uint64_t allowed = allowance(a, now);
@@ -169,13 +170,14 @@ int rguard_scrub_step(rguard_arena *a, size_t max_bytes, struct rguard_violation
     rguard__violation_init(&v, RGUARD_V_PAGE_DIGEST, RGUARD_CLASS_IMPRECISE, a, bad,
                            (uintptr_t)__builtin_return_address(0));
     v.pages = 1;
-    v.access = is_one_bit(a->scrub.change) ? RGUARD_ACCESS_UNKNOWN : RGUARD_ACCESS_WRITE;
+    v.access = is_one_bit(a->scrub.crc_change) ? RGUARD_ACCESS_UNKNOWN : RGUARD_ACCESS_WRITE;
     rguard__report(&v, out);
     return RGUARD_ECHECKSUM;
 }
 
 uint64_t rguard__scrub_age(const rguard_arena *a)
 {
-    return a->scrub.covered == 0 ? UINT64_MAX
-                                 : rguard__clock_ns(CLOCK_MONOTONIC) - a->scrub.covered;
+    return a->scrub.complete_since == 0
+               ? UINT64_MAX
+               : rguard__clock_ns(CLOCK_MONOTONIC) - a->scrub.complete_since;
 }

@@ -14,12 +14,12 @@
  *     audit     writable, tracked              tracked; the written pages are    1 us for each
  *                                              compared with the declared ones
  *
- * A bracket is a period in which the arena is writable. Each window opens one; with rguard_unseal()
- * and rguard_seal() the program opens its own, around several windows or around set-up.
+ * Each window unseals its arenas while it is open. With rguard_unseal() and rguard_seal() the
+ * program does so itself, around several windows or around set-up.
  *
- * Invariant: a->unsealed counts the brackets that are open; memory is writable only while it is not
- * 0. PROT_NONE guards have to be skipped, because an mprotect() of the whole arena would open them.
- * Lightweight guards survive mprotect(), so with those one call is enough. */
+ * Invariant: a->unsealed counts the nested unseals that are in effect; memory is writable only
+ * while it is not 0. PROT_NONE guards have to be skipped, because an mprotect() of the whole arena
+ * would open them. Lightweight guards survive mprotect(), so with those one call is enough. */
 #include "guard/memory/memory.h"
 
 #include <errno.h>
@@ -63,7 +63,7 @@ int rguard__seal_stores(const rguard_arena *a, int prot)
     return mprotect(a->hidden, a->hidden_bytes, prot) == 0 ? 0 : -errno;
 }
 
-/* ---- one bracket ----------------------------------------------------------------------------- */
+/* ---- unseal, seal ---------------------------------------------------------------------------- */
 
 static int open_seal(rguard_arena *a)
 {
@@ -93,7 +93,7 @@ static int close_seal(rguard_arena *a)
 
 int rguard__seal_open(rguard_arena *a)
 {
-    /* Count the bracket first, so that the child of a fork in between still closes it. */
+    /* Count first, so that the child of a fork in between still seals the arena again. */
     a->unsealed++;
     int rv = a->unsealed > 1 || RGUARD__IS_OFF(a->off, RGUARD__OFF_SEAL) ? 0 : open_seal(a);
     a->unsealed -= rv != 0;

@@ -8,7 +8,7 @@
  *     packed         packed
  *     guarded        guarded, and packed where guards are scarce (guard_budget.c)
  *     sampled        packed, and one allocation in N guarded, with backtraces and quarantine
- *     quarantined    as guarded, with backtraces; freed slots are held behind guards for a while
+ *     quarantined    as guarded, with backtraces; freed slots are kept inaccessible for a while
  *
  * Invariant: which slot an address belongs to is decided by the page records in the control mapping
  * alone, never by a byte of the body. A damaged header thus affects only its own slot, and cannot

@@ -17,12 +17,12 @@ struct rguard__slot
 {
     /* This is the first byte of the slot. */
     uint8_t *base;
-    /* This is the end of the slot, without its guard page. */
+    /* This is the exclusive end of the slot, before its guard page if it has one. */
     uint8_t *end;
     /* These are the start and the length of the engine's object in the slot. */
     uint8_t *obj;
     size_t len;
-    /* This is the first page of the slot's span. */
+    /* This is the number of the first page of the slot's span, the run of pages that it lies in. */
     uint32_t page;
     uint8_t class_;
     /* This is the slot's enum rguard__state. */
@@ -38,7 +38,7 @@ struct rguard__slot
 bool rguard__slot_find(const rguard_arena *a, uintptr_t addr, struct rguard__slot *s);
 
 /* Returns true if the canaries and free-list links of @s are intact. With @full it verifies all the
- * slack pattern of a guarded slot, and not only the part next to the object. */
+ * fill pattern before a guarded slot's object, and not only the part next to the object. */
 bool rguard__slot_intact(const rguard_arena *a, const struct rguard__slot *s, bool full);
 
 /* Checks whether a store into the object at @obj went out of bounds. It verifies the slot's
@@ -59,12 +59,13 @@ bool rguard__slots_near(const rguard_arena *a, uintptr_t address, size_t len, si
  * RGUARD_EARENAFULL, or RGUARD_ECANARY with the address of the damaged free slot in *obj. */
 int rguard__slot_take(rguard_arena *a, size_t len, void **obj);
 
-/* Changes a slot from LIVE to DYING when an open window frees it, or back when the window is
- * rewound. Returns false if its pages cannot be made accessible again, for lack of a mapping. */
+/* Changes the @state of a slot from LIVE to DYING when an open window frees it, or back when the
+ * window is rolled back. Returns false if its pages cannot be made accessible again, for lack of a
+ * mapping. */
 bool rguard__slot_mark(rguard_arena *a, struct rguard__slot *s, uint8_t state);
 
-/* Frees the slot @s. With @hold it goes through the quarantine, if the arena has one. A rewind
- * passes false to undo an allocation. */
+/* Frees the slot @s. With @hold it goes through the quarantine, if the arena has one. A window's
+ * rollback passes false to undo an allocation. */
 void rguard__slot_release(rguard_arena *a, struct rguard__slot *s, bool hold);
 
 /* Adds @len to the arena's live bytes, and updates their peak. */
@@ -76,7 +77,8 @@ static inline void rguard__count_live(rguard_arena *a, size_t len)
     }
 }
 
-/* Tells ASan, for both views, and Valgrind that @len bytes at @p must not be accessed. */
+/* Tells ASan and Valgrind that @len bytes at @p must not be accessed. ASan is also told of their
+ * writable alias. */
 static inline void rguard__slot_poison(const rguard_arena *a, uint8_t *p, size_t len)
 {
     rguard__poison(p, len);
@@ -86,7 +88,8 @@ static inline void rguard__slot_poison(const rguard_arena *a, uint8_t *p, size_t
     }
 }
 
-/* Tells ASan, for both views, and Valgrind that @len bytes at @p may be accessed. */
+/* Tells ASan and Valgrind that @len bytes at @p may be accessed. ASan is also told of their
+ * writable alias. */
 static inline void rguard__slot_unpoison(const rguard_arena *a, uint8_t *p, size_t len)
 {
     rguard__unpoison(p, len);
@@ -96,9 +99,9 @@ static inline void rguard__slot_unpoison(const rguard_arena *a, uint8_t *p, size
     }
 }
 
-/* Returns true for one allocation in @every, by a hash of the allocation's number and the secret.
- * The choice thus follows no pattern of the program, differs between replicas, and is the same
- * again after a rewind. */
+/* Returns true for one allocation in @every, by a hash of the allocation's number and the process's
+ * random secret. The choice thus follows no pattern of the program, differs between replicas, and
+ * is the same again after a rewind. */
 static inline bool rguard__one_in(const rguard_arena *a, uint32_t every)
 {
     uint64_t h = (a->allocs ^ rguard__secret()) * RGUARD__GOLDEN;
@@ -145,8 +148,8 @@ int rguard__guarded_take(rguard_arena *a, size_t len, bool guard, void **obj);
 /* Returns true if a free guarded slot for @len bytes is available. */
 bool rguard__guarded_ready(const rguard_arena *a, size_t len);
 
-/* Sets the @state of the guarded slot @s, and hides or shows its pages to match. Returns false, and
- * changes nothing, if hidden pages cannot be made accessible. */
+/* Sets the @state of the guarded slot @s, and makes its pages inaccessible or accessible to match.
+ * Returns false, and changes nothing, if they cannot be made accessible. */
 bool rguard__guarded_state(rguard_arena *a, const struct rguard__slot *s, uint8_t state);
 
 /* Frees the guarded slot @s. With @hold it goes through the quarantine, if the arena has one. */
@@ -162,30 +165,33 @@ size_t rguard__guarded_fast_release(rguard_arena *a, uint8_t *obj);
 
 /* ---- guard_budget.c -------------------------------------------------------------------------- */
 
-/* Computes the process's budget of hard guards from vm.max_map_count. */
+/* Computes how many PROT_NONE guard pages the process may make, from vm.max_map_count. */
 void rguard__slot_guards_init(void);
 
-/* In the child of a fork, stops moving the hard guards that @a has inherited. */
+/* In the child of a fork, pins the PROT_NONE guard pages that @a has inherited, so that they are no
+ * longer moved to newer slots. */
 void rguard__slot_guards_forked(rguard_arena *a);
 
 /* Returns true if the next allocation, of @len bytes, should get a guard page. */
 bool rguard__slot_guard_due(const rguard_arena *a, size_t len);
 
-/* Gives the slot whose span starts at page @first a guard page or, failing that, a pattern. Returns
- * true if the slot now has a guard page. */
+/* Gives the slot whose span starts at page @first a guard page or, failing that, a fill pattern in
+ * its place. Returns true if the slot now has a guard page. */
 bool rguard__slot_guard_give(rguard_arena *a, uint32_t first);
 
-/* Returns true if guards are short and the quarantine ties up more than half of the arena's. */
+/* Returns true if @a may make no more PROT_NONE guard pages, and the slots in its quarantine number
+ * more than half of those that it has. */
 bool rguard__slot_guards_scarce(const rguard_arena *a);
 
-/* Forgets the guards from page @keep on, whose pages are being discarded, and returns them to the
- * budget. */
+/* Forgets the guard pages from page number @keep on, which are being discarded, so that the process
+ * may make as many new ones. */
 void rguard__slot_guards_drop(rguard_arena *a, uint32_t keep);
 
-/* Returns true if @page, the last of a guarded slot, is a guard or has an intact pattern. */
+/* Returns true if @page, the last of a guarded slot, is a guard page, or has an intact fill pattern
+ * instead. */
 bool rguard__slot_end_intact(const rguard_arena *a, uint32_t page);
 
-/* Writes the pattern to @page, the last of a guarded slot, unless that page is a guard. */
+/* Writes the fill pattern to @page, the last of a guarded slot, unless that page is a guard. */
 void rguard__slot_end_renew(const rguard_arena *a, uint32_t page);
 
 #pragma GCC visibility pop

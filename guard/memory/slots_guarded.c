@@ -12,17 +12,18 @@
  *                        +--------------> DYING -------+ commit;  back to LIVE by an abort
  *
  * In arenas with a quarantine (kinds quarantined and sampled) a freed slot loses its pages at once,
- * if it has a guard or can have one: a DYING slot keeps its contents behind PROT_NONE, and the
- * pages of a HELD slot become guards. The oldest HELD slot leaves the quarantine first.
+ * if it has a guard or can have one: a DYING slot keeps its contents under PROT_NONE, and the pages
+ * of a HELD slot become guards. The oldest HELD slot leaves the quarantine first.
  *
  * Invariant: state, length and place of a slot are in the page record, out of any overrun's reach;
  * a page that this file made inaccessible is never read by it. */
 #include "guard/memory/memory.h"
 
-/* Every free verifies this many bytes of slack before the object. A FULL check verifies the
- * rest. */
+/* Every free verifies this many bytes of the fill pattern before the object. A FULL check verifies
+ * the rest. */
 #define NEAR_SLACK 128u
-/* This many bytes at the start of a free object hold the pattern, to detect a write after free. */
+/* This many bytes at the start of a free object hold the fill pattern, to detect a write after
+ * free. */
 #define FREE_PATTERN 16u
 /* Sampled slots use at most 1/8 of an arena. */
 #define SAMPLE_SHARE 8u

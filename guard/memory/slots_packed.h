@@ -61,7 +61,8 @@ RGUARD__RAW static inline void rguard__put_word(uint8_t *p, uint64_t word)
     *(volatile rguard__aliased *)(void *)p = word;
 }
 
-/* These three extract the object's length, the state and the size class from a meta word. */
+/* These three extract the object's length, the state and the size class from a meta word, the
+ * second word of a packed slot's header. */
 static inline uint32_t rguard__meta_len(uint64_t meta)
 {
     return (uint32_t)meta;
@@ -81,7 +82,8 @@ static inline uint64_t rguard__meta_with(uint64_t meta, uint8_t state)
     return (meta & ~((uint64_t)0xff << 56)) | (uint64_t)state << 56;
 }
 
-/* Xoring a meta word with this mask changes its state from LIVE to FREE. */
+/* Xoring the meta word of a packed slot's header with this mask changes its state from LIVE to
+ * FREE. */
 #define RGUARD__META_FLIP ((uint64_t)(RGUARD__LIVE ^ RGUARD__FREE) << 56)
 
 /* Returns the meta word of a free slot that was never allocated. */
@@ -89,15 +91,16 @@ static inline uint64_t rguard__meta_new(unsigned class_)
 {
     return (uint64_t)class_ << 32 | (uint64_t)RGUARD__FREE << 56;
 }
-/* Returns the meta word for the next allocation of a free slot: gen is incremented, the length is
- * @len, and the state is LIVE. */
+/* Returns the meta word for the next allocation of a free slot: its count of allocations (gen) is
+ * incremented, the length is @len, and the state is LIVE. */
 static inline uint64_t rguard__meta_next(uint64_t last, size_t len)
 {
     uint32_t high = (uint32_t)(last >> 32) + (1u << 8);
     return (uint64_t)((high & 0xffffffu) | (uint32_t)RGUARD__LIVE << 24) << 32 | len;
 }
 
-/* Returns the check word for a header at @slot with the meta word @meta. */
+/* Returns the check word, the canary in the header at @slot, for its meta word @meta and the
+ * process's secret @key. */
 static inline uint64_t rguard__packed_check(uint64_t key, const uint8_t *slot, uint64_t meta)
 {
     return key ^ (uintptr_t)slot ^ (meta * RGUARD__GOLDEN);
@@ -117,7 +120,7 @@ static inline uint64_t rguard__packed_link(uint64_t free_check, uint64_t next)
 }
 
 /* Writes the header and the trailer that make @slot, free or never used, a live slot. @to is the
- * same slot in the writable view. The caller stamps the pages. */
+ * same slot in the arena's writable mapping. The caller calls rguard__stamp(). */
 RGUARD__RAW static inline void rguard__packed_make_live(const rguard_arena *a, const uint8_t *slot,
                                                         uint8_t *to, uint64_t meta)
 {
@@ -128,7 +131,7 @@ RGUARD__RAW static inline void rguard__packed_make_live(const rguard_arena *a, c
 }
 
 /* Puts @slot at the head of its size class's free list. @meta must have the state FREE, and @to is
- * the same slot in the writable view. The caller stamps the pages. */
+ * the same slot in the arena's writable mapping. The caller calls rguard__stamp(). */
 RGUARD__RAW static inline void rguard__packed_push(rguard_arena *a, uint8_t *slot, uint8_t *to,
                                                    uint64_t meta)
 {
@@ -180,7 +183,8 @@ RGUARD__RAW static inline size_t rguard__packed_live(const rguard_arena *a, cons
                : 0;
 }
 
-/* Verifies the trailer of @slot, or its link if it is free. Its header must have passed already. */
+/* Returns true if the trailing canary of @slot is intact, or its free-list link if it is free. The
+ * caller must have verified its header. */
 RGUARD__RAW static inline bool rguard__packed_intact(const rguard_arena *a, const uint8_t *slot)
 {
     uint64_t meta = rguard__word(slot + 8);

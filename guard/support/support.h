@@ -42,7 +42,7 @@ int rguard__process_init(void);
  * stores it can tell that it was inherited from the parent. */
 extern uint32_t rguard__generation;
 
-/* This points to the read-only page that holds the secret. */
+/* This points to the read-only page that holds the process's random secret. */
 extern const uint64_t *rguard__secret_page;
 
 /* Returns the process's random secret, from which every canary, magic word and check word
@@ -71,7 +71,8 @@ static inline size_t rguard__page_align(size_t bytes)
     return (bytes + rguard__page - 1) & ~(rguard__page - 1);
 }
 
-/* True if MADV_GUARD_INSTALL works and RGUARD_FORCE does not disable it. */
+/* True if MADV_GUARD_INSTALL works and the environment variable RGUARD_FORCE does not disable
+ * it. */
 extern bool rguard__madv_guard;
 
 /* True if backtraces may use process_vm_readv(2). */
@@ -122,7 +123,7 @@ bool rguard__hard_guards(void);
 /* Makes whole pages inaccessible, but keeps their contents. Returns 0 or -errno. */
 int rguard__hide(void *p, size_t len);
 
-/* Makes hidden pages readable and writable again. Returns 0 or -errno. */
+/* Undoes rguard__hide(): makes the pages readable and writable again. Returns 0 or -errno. */
 int rguard__show(void *p, size_t len);
 
 /* Works as rguard__guard_set(), for pages that rguard__hide() may have hidden (@is_hidden). Under a
@@ -144,10 +145,10 @@ void rguard__control_unmap(void *p, size_t bytes);
 #define RGUARD__SIGNALS 5u
 #endif
 
-/* These are the signals that the trap handles. */
+/* These are the fault signals that the library's signal handler is installed for. */
 extern const int rguard__signals[RGUARD__SIGNALS];
 
-/* Unblocks the trap's signals, except SIGABRT, on the calling thread. */
+/* Unblocks the fault signals in rguard__signals[], except SIGABRT, on the calling thread. */
 void rguard__unblock_faults(void);
 
 /* Restores the default action of @sig, so that it ends the process. @sent says that no instruction
@@ -172,9 +173,9 @@ bool rguard__pkru_grant_read(void *context, int key);
 
 /* ---- backtrace.c ----------------------------------------------------------------------------- */
 
-/* No stack frame is assumed to be larger than this. */
+/* A stack frame is assumed to have at most this many bytes. */
 #define RGUARD__FRAME_MAX ((uintptr_t)1 << 20)
-/* The guard below a thread's stack is assumed to be no larger than this. */
+/* The guard below a thread's stack is assumed to have at most this many bytes. */
 #define RGUARD__STACK_GUARD_MAX ((uintptr_t)64 << 10)
 
 /* Walks the frame pointers from @fp, stores at most @cap return addresses in @frames, and returns

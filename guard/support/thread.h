@@ -19,16 +19,17 @@ struct rguard__thread
     rguard_window *volatile window;
     /* These identify the log entry that the window was opened for. */
     uint64_t term, index;
-    /* This is above 0 while the library works on an arena. The trap must not _longjmp out of
-     * that. */
+    /* This is above 0 while the library works on an arena. The fault handler must not _longjmp out
+     * of that. */
     volatile uint32_t in_library;
-    /* This is 1 while the trap is describing or reporting a violation on this thread. */
+    /* This is 1 while the fault handler is describing or reporting a violation on this thread. */
     volatile uint32_t in_handler;
     /* This is 1 during the self-test, whose violation is kept from hooks and records. */
     volatile uint32_t in_selftest;
     /* This caches gettid(2). It is 0 until the first use. */
     uint32_t tid;
-    /* True once rguard__thread_init() has prepared this thread for the trap. */
+    /* True once rguard__thread_init() has given this thread an alternate signal stack and unblocked
+     * the fault signals. */
     bool ready;
     /* These are the bounds of the thread's stack, or 0 if they are unknown. */
     uintptr_t stack_low, stack_high;
@@ -68,8 +69,8 @@ static inline void rguard__leave(void)
     rguard__thread.in_library--;
 }
 
-/* Prepares the calling thread for the trap, before its first window: gives it an alternate signal
- * stack and unblocks the fault signals. Returns 0 or -errno. */
+/* Prepares the calling thread for the fault handler, before its first window: gives it an alternate
+ * signal stack and unblocks the fault signals. Returns 0 or -errno. */
 int rguard__thread_init(void);
 
 /* Returns gettid(2), cached per thread and refreshed after a fork. This is signal-safe. */

@@ -19,8 +19,9 @@ void rguard__symbolize_fault(const struct rguard_violation *v, char out[RGUARD__
  * or NULL. The string points into @file. */
 const char *rguard__elf_function(const void *file, size_t len, uint64_t offset);
 
-/* Makes @path the crash file. Returns false, and changes nothing, if the program has chosen a crash
- * file of its own or if @path is too long. */
+/* Makes @path the crash file, to which a dying process writes its fatal violation. Returns false,
+ * and changes nothing, if the program has chosen a crash file of its own or if @path is too
+ * long. */
 bool rguard__crash_default_path(const char *path);
 /* Sets whether a fatal fault is also reported on standard error. */
 void rguard__crash_to_stderr(bool on);

@@ -23,12 +23,12 @@ void rguard__detected(const struct rguard_violation *v);
  * signal-safe. */
 void rguard__record(const struct rguard_violation *v);
 
-/* Announces and records a violation whose class is final from the start. Copies it to @out, unless
- * that is NULL. */
+/* Calls rguard__detected() and rguard__record() for a violation whose class is final from the
+ * start. Copies it to @out, unless that is NULL. */
 void rguard__report(const struct rguard_violation *v, struct rguard_violation *out);
 
-/* Classifies @v as FATAL, announces and records it, and writes the crash file. @fp is the frame
- * pointer of the function that contains @v->pc. This is signal-safe. */
+/* Classifies @v as FATAL, runs the hooks, adds it to the violation ring, and writes the crash file.
+ * @fp is the frame pointer of the function that contains @v->pc. This is signal-safe. */
 void rguard__fatal(struct rguard_violation *v, int signo, uintptr_t fp);
 
 /* Reports @v as rguard__fatal() does, then aborts the process. */

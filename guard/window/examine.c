@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Examines a window, to check that every byte was declared before it was written. This is the
- * debugging mode behind rguard_window_examine() and RGUARD_STRICT.
+ * debugging mode of rguard_window_examine() and RGUARD_STRICT.
  *
  * The arenas are read-only while the body runs, so that the first store to a page is trapped.
  *
@@ -22,7 +22,8 @@
 /* At most this many pages are writable at once, which is more than one instruction can store to. */
 #define OPEN_PAGES 32u
 
-/* An open page was made writable for the store `first`, and awaits the next review. */
+/* An open page was made writable for the store `first`. The next rguard__examine_review() checks
+ * what changed on it. */
 struct open_page
 {
     const rguard_arena *arena;
@@ -127,7 +128,8 @@ static void record_undeclared(rguard_window *w, const struct open_page *page, co
     rguard__violation_now(v);
 }
 
-/* Returns true if @p is in a guard page or a hidden slot, whose protection must not be changed. */
+/* Returns true if @p is in a guard page or a freed, inaccessible slot, whose protection must not be
+ * changed. */
 static bool out_of_reach(const rguard_arena *a, const uint8_t *p)
 {
     size_t page = rguard__page_of(a, (uintptr_t)p);

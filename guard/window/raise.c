@@ -23,7 +23,7 @@ static uint32_t class_of(uint32_t kind)
 void rguard__window_leave(rguard_window *w)
 {
     RGUARD_TEST_ASSERT(w == rguard__thread.window && w->mode == RGUARD__RUNNING);
-    w->mode = RGUARD__BRACKET; /* a fault in a hook must not jump into this window */
+    w->mode = RGUARD__OPEN; /* a fault in a hook must not jump into this window */
     rguard__detected(&w->violation);
     _longjmp(w->env, 1);
 }

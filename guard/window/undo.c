@@ -10,7 +10,7 @@
  * Invariant: a change is taken back only after its check word, its bounds and the arena its address
  * lies in were verified; walking back over all of them restores every declared byte, every slot
  * that was freed and the free lists in their old order. Freed slots keep their contents until
- * commit, and are handed back only after every slot that the log names was found whole. */
+ * commit, and are handed back only after every slot that the undo log names was found intact. */
 #include "guard/memory/slots_packed.h"
 #include "guard/window/window.h"
 
@@ -52,8 +52,8 @@ static inline uint64_t mix(uint64_t sum, uint64_t word)
 }
 
 /* Returns the check word over @ch and its old bytes. It keeps four independent sums, which the
- * processor computes in parallel. Whole words are read from @data, which is the log's copy or the
- * original; a partial last word is read from the log, where it is padded with zeros. */
+ * processor computes in parallel. Whole words are read from @data, which is the undo log's copy or
+ * the original; a partial last word is read from the undo log, where it is padded with zeros. */
 static inline uint64_t change_check(const struct change *ch, const uint8_t *data)
 {
     uint64_t a = rguard__secret() ^ (uintptr_t)ch, b = ch->address, c = ch->what, d = 0;
@@ -74,7 +74,7 @@ static inline uint64_t change_check(const struct change *ch, const uint8_t *data
     return mix(mix(a, b) * RGUARD__GOLDEN, mix(c * RGUARD__GOLDEN, d));
 }
 
-/* Returns where the offset of change number @nth is stored. Offsets grow down from the log's
+/* Returns where the offset of change number @nth is stored. Offsets grow down from the undo log's
  * end. */
 static inline uint32_t *change_offset(const rguard_window *w, uint32_t nth)
 {
@@ -84,7 +84,7 @@ static inline uint32_t *change_offset(const rguard_window *w, uint32_t nth)
 /* ---- while the body runs --------------------------------------------------------------------- */
 
 /* Appends a change with the @len old bytes at @p, which lies @into bytes inside its object. Returns
- * false if the log is full. */
+ * false if the undo log is full. */
 static inline bool append(rguard_window *w, uint32_t kind, const void *p, size_t len, size_t into)
 {
     size_t data = padded(len);

@@ -2,7 +2,7 @@
 /* Opens, runs and closes a window, the transaction around one apply. After a violation, the
  * _longjmp out of the body lands here.
  *
- *     CLOSED --open: magic words pass--> RUNNING (trap armed) or BRACKET (no trap)
+ *     CLOSED --open: magic words pass--> RUNNING (trap armed) or OPEN (no trap)
  *        ^                                 |            |            |
  *        |            body returned 0: checked, frees done           |
  *        +---------------------------------+            |            |
@@ -129,7 +129,7 @@ static inline void close_window(rguard_window *w)
 
 /* ---- ending with a violation ----------------------------------------------------------------- */
 
-/* Rewinds and closes the window for @w->violation, which was announced already, and records it. */
+/* Rewinds and closes the window for @w->violation, whose hooks have run already, and records it. */
 static int close_violated(rguard_window *w)
 {
     rguard__window_verdict(w);
@@ -203,7 +203,7 @@ static int open_window(rguard_window *w, uint64_t term, uint64_t index, bool rea
     if (__builtin_expect(bad != NULL, 0)) {
         return found_magic(w, bad);
     }
-    w->mode = RGUARD__BRACKET;
+    w->mode = RGUARD__OPEN;
     return 0;
 }
 
@@ -212,7 +212,7 @@ static int open_window(rguard_window *w, uint64_t term, uint64_t index, bool rea
 static int finish(rguard_window *w, int body_rv)
 {
     RGUARD_TEST_ASSERT(w->mode != RGUARD__CLOSED);
-    w->mode = RGUARD__BRACKET; /* from here on, no fault may jump to w->env */
+    w->mode = RGUARD__OPEN; /* from here on, no fault may jump to w->env */
     if (__builtin_expect(w->reported, 0)) {
         return close_violated(w);
     }
@@ -287,7 +287,7 @@ static int landed(uint64_t low, uint64_t high)
 {
     rguard_window *w = rguard__thread.window;
     uint64_t key = rguard__secret() ^ (uintptr_t)w;
-    w->mode = RGUARD__BRACKET;
+    w->mode = RGUARD__OPEN;
     rguard__thread.in_library = 0;
     load_modes(&w->modes);
     if (low != (key ^ CANARY_LOW) || high != (key ^ CANARY_HIGH) || low != w->canary_low ||
@@ -373,7 +373,7 @@ int rguard_window_commit(rguard_window *w, struct rguard_violation *v)
     if (w == NULL) {
         return -EINVAL;
     }
-    if (rguard__thread.window != w || w->mode != RGUARD__BRACKET) {
+    if (rguard__thread.window != w || w->mode != RGUARD__OPEN) {
         return RGUARD_ESTATE;
     }
     w->out = v;
@@ -385,7 +385,7 @@ int rguard_window_abort(rguard_window *w)
     if (w == NULL) {
         return -EINVAL;
     }
-    if (rguard__thread.window != w || w->mode != RGUARD__BRACKET) {
+    if (rguard__thread.window != w || w->mode != RGUARD__OPEN) {
         return RGUARD_ESTATE;
     }
     int rv = finish(w, RGUARD_ECANCELED);

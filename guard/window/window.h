@@ -16,9 +16,11 @@
 
 enum rguard__mode {
     RGUARD__CLOSED = 0,
-    /* The window is open, but no body is running, so nothing may jump to `env`. */
-    RGUARD__BRACKET = 1,
-    /* The window is open and its body is running, so a violation jumps to `env`. */
+    /* The window is open, but rguard_window_run() is not inside the engine's function (the body),
+     * so a violation must not _longjmp. */
+    RGUARD__OPEN = 1,
+    /* The window is open and the engine's function (the body) is running, so a violation leaves
+     * that by _longjmp. */
     RGUARD__RUNNING = 2
 };
 
@@ -31,7 +33,8 @@ struct rguard__float_modes
     uint16_t x87;
 };
 
-/* A window lives in a control mapping, out of reach of an engine's overruns. */
+/* A window lives in a mapping of its own between guard pages, out of reach of an engine's
+ * overruns. */
 struct rguard_window
 {
     uint64_t canary_low;
@@ -42,11 +45,12 @@ struct rguard_window
     volatile uint32_t mode;
     /* These enum rguard__off bits name the detectors that a test has turned off. */
     uint32_t off;
-    /* This is the rguard__generation at creation. The child of a fork cannot use the window. */
+    /* This is the process's fork generation (rguard__generation) at creation. The child of a fork
+     * cannot use the window. */
     uint32_t generation;
     uint32_t n_arenas;
-    /* An audit is due every audit_every commits, and `unaudited` counts those since the last
-     * one. */
+    /* An audit for undeclared writes is due every audit_every commits of the window, and
+     * `unaudited` counts those since the last one. */
     uint32_t audit_every, unaudited;
     /* `seals` is true if any arena has a seal other than CANARY, and `audits` if any has AUDIT. */
     bool seals, audits;
@@ -57,10 +61,11 @@ struct rguard_window
 
     /* True if rguard_window_examine() has turned on the search for undeclared writes. */
     bool examined;
-    /* This points to rguard__examine_review() while an examined body runs, and is NULL
-     * otherwise. */
+    /* This points to rguard__examine_review() while the engine's function runs under
+     * rguard_window_examine() or RGUARD_STRICT, and is NULL otherwise. */
     bool (*review)(rguard_window *w);
-    /* This is the state of the examination while an examined body runs, and NULL otherwise. */
+    /* This is the state of the search for undeclared writes (examine.c) while one is under way, and
+     * NULL otherwise. */
     struct rguard__examination *examination;
 
     /* This is the undo log (undo.c), which has a control mapping of its own. */
@@ -71,14 +76,16 @@ struct rguard_window
     bool broken;
     /* True if the undo log has run out of room. */
     bool overflowed;
-    /* These are the address and the caller of the first rguard_touch() that could not be logged. */
+    /* These are the address and the caller of the first rguard_touch() that could not be added to
+     * the undo log. */
     uintptr_t broken_at, broken_pc;
 
     /* A violation is copied here for the caller, unless this is NULL. */
     struct rguard_violation *out;
     /* This is the violation that is ending the window, or that last ended it. */
     struct rguard_violation violation;
-    /* This is the caller of the function that made an undeclared store, if that has no frame. */
+    /* This is the return address of the function that made an undeclared store. It is right only if
+     * that function has no stack frame, as memcpy() has none. */
     uintptr_t violation_caller;
     /* These identify the log entry of the last violation. */
     uint64_t bad_term, bad_index;
@@ -89,13 +96,16 @@ struct rguard_window
     uint64_t canary_high;
 };
 
-/* True while the trap is installed. Each thread's first window then prepares that thread for it. */
+/* True while the library's signal handler is installed. Each thread's first window then prepares
+ * that thread for it. */
 extern bool rguard__trap_installed;
 
-/* This is the trap's signal handler, so that this module can test whether it is still installed. */
+/* This is the library's signal handler, so that this module can test whether it is still
+ * installed. */
 extern void (*rguard__trap_handler)(int signo, siginfo_t *info, void *context);
 
-/* True with RGUARD_STRICT=1: every window is examined, and an undeclared write ends the process. */
+/* True with RGUARD_STRICT=1: every window checks its stores as with rguard_window_examine(), and a
+ * write without rguard_touch() ends the process. */
 extern bool rguard__strict;
 
 /* Returns the window whose body is running on this thread, or NULL. This is signal-safe. */
@@ -136,8 +146,8 @@ static inline const rguard_arena *rguard__window_bad_magic(const rguard_window *
 /* A record of the undo log holds the old bytes of a declared range, an allocation or a free. */
 enum rguard__undo_kind { RGUARD__UNDO_BYTES = 1, RGUARD__UNDO_ALLOC = 2, RGUARD__UNDO_FREE = 3 };
 
-/* Logs that the slot of @obj was allocated or freed (@kind). Returns false if the undo log is full,
- * and the window then cannot be rewound. */
+/* Notes in the undo log that the slot of @obj was allocated or freed (@kind). Returns false if the
+ * undo log is full, and the window then cannot be rewound. */
 bool rguard__undo_note(rguard_window *w, uint32_t kind, const void *obj);
 
 /* Undoes the logged changes, newest first, and stops at a damaged record. A damaged record or slot
@@ -145,7 +155,7 @@ bool rguard__undo_note(rguard_window *w, uint32_t kind, const void *obj);
 void rguard__undo_rewind(rguard_window *w);
 
 /* Verifies the slots that the undo log names, and their neighbours. Returns the address of the
- * first damaged object, that of the log if it is damaged itself, or 0. */
+ * first damaged object, that of the undo log if it is damaged itself, or 0. */
 uintptr_t rguard__undo_damage(const rguard_window *w);
 
 /* Makes the window's frees final, so that their slots can be reused. Call it only after
@@ -164,7 +174,8 @@ size_t rguard__undo_covers(const rguard_window *w, const struct rguard__slot *s,
 
 /* ---- examine.c, advice.c --------------------------------------------------------------------- */
 
-/* This struct describes a store that faulted on a write-protected page of an examined window. */
+/* This struct describes a store that faulted because rguard_window_examine() or RGUARD_STRICT has
+ * write-protected its page. */
 struct rguard__store
 {
     uintptr_t address, pc;
@@ -172,34 +183,40 @@ struct rguard__store
     uintptr_t caller;
 };
 
-/* These values tell the trap what to do about a store that faulted in an examined window. */
+/* These values tell the signal handler what to do about a store that faulted while the window's
+ * arenas were write-protected to find undeclared writes. */
 enum rguard__store_verdict {
-    /* The store would have faulted without the examination too, so it is an ordinary violation. */
+    /* The store would have faulted without that write protection too, so it is an ordinary
+     * violation. */
     RGUARD__STORE_FAULT,
     /* This store or an earlier one was not declared, and w->violation describes it. */
     RGUARD__STORE_UNDECLARED,
-    /* The store's first byte is declared, so it may be retried. A review will show how far it
-     * went. */
+    /* The store's first byte is declared, so it may be retried. rguard__examine_review() will show
+     * whether it ran on into undeclared bytes. */
     RGUARD__STORE_NEEDS_REVIEW,
     /* The store may be retried, and cannot reach undeclared bytes on this page. */
     RGUARD__STORE_SAFE
 };
 
-/* Returns true if windows can be examined: the trap gets SIGSEGV first, and Valgrind is absent. */
+/* Returns true if rguard_window_examine() can work: the library's handler gets SIGSEGV first, and
+ * Valgrind is absent. */
 bool rguard__can_examine(void);
 
-/* Starts an examination by write-protecting the window's arenas. Returns 0 or -errno. */
+/* Starts the search for writes without rguard_touch() by write-protecting the window's arenas.
+ * Returns 0 or -errno. */
 int rguard__examine_begin(rguard_window *w);
 
-/* Ends the examination, if there is one, and makes the arenas writable again. */
+/* Ends the search that rguard__examine_begin() started, if there is one, and makes the arenas
+ * writable again. */
 void rguard__examine_end(rguard_window *w);
 
-/* Judges a store that faulted, and makes its page writable if it may be retried. This is
- * signal-safe. */
+/* Decides whether a store that faulted after rguard__examine_begin() was declared with
+ * rguard_touch(), and makes its page writable if it may be retried. This is signal-safe. */
 enum rguard__store_verdict rguard__examine_store(rguard_window *w, struct rguard__store store);
 
-/* Compares the pages that were made writable with their copies, and protects them again. Returns
- * false, with w->violation filled, if an undeclared byte has changed. This is signal-safe. */
+/* Compares the pages that rguard__examine_store() made writable with the copies that it took, and
+ * protects them again. Returns false, with w->violation filled, if an undeclared byte has changed.
+ * This is signal-safe. */
 bool rguard__examine_review(rguard_window *w);
 
 /* Attributes @v to @caller if its store was made inside libc, for example by memcpy(). */
@@ -210,8 +227,8 @@ __attribute__((noreturn)) void rguard__strict_stop(struct rguard_violation *v);
 
 /* ---- verdict.c ------------------------------------------------------------------------------- */
 
-/* Audits the window's AUDIT arenas. Returns the first that has undeclared writes, described in
- * @found, or whose scan failed; NULL if there is none. */
+/* Asks the kernel which pages of the window's AUDIT arenas were written. Returns the first arena
+ * that has undeclared writes, described in @found, or whose scan failed; NULL if there is none. */
 rguard_arena *rguard__window_audit(rguard_window *w, struct rguard__undeclared *found);
 
 /* Rewinds @w after a violation, and gives @w->violation its final class. */
@@ -226,7 +243,7 @@ void rguard__raise(const struct rguard_violation *v, struct rguard_violation *ou
  * @err. */
 int rguard__refuse(const rguard_arena *a, int err, uintptr_t address, uintptr_t pc);
 
-/* Announces @w->violation, and jumps out of the body of the running window @w. */
+/* Runs the hooks for @w->violation, and jumps out of the body of the running window @w. */
 __attribute__((noreturn)) void rguard__window_leave(rguard_window *w);
 
 /* Runs rguard__examine_review() if @w, which may be NULL, is being examined. If that finds an
