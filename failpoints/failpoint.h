@@ -20,7 +20,7 @@
  * signal handler, takes a lock that no hit needs, and walks the list of sites.
  *
  * In this order: the language, arming, pausing and waiting, inspection, context, control from
- * outside, sites, and what is behind the macros. */
+ * outside, sites, and the internals of the macros. */
 
 #ifdef __cplusplus
 extern "C" {
@@ -45,7 +45,7 @@ extern "C" {
  *           | abort | exit | kill | break | callback | bitflip | torn | truncate | zero | garbage
  *           | overrun | short | lost | misdirect | double_free
  *
- * Blanks between tokens are free. A hit is judged in this order: filter, window (after, every,
+ * Blanks between tokens are free. A hit is judged in this order: filter, range (after, every,
  * between, at: over the hits that pass the filter, counted from 1 since the program was armed),
  * probability, what is left of the count; a hit that misses uses nothing up. With per(key) the
  * count is for each value of the key. */
@@ -55,11 +55,11 @@ extern "C" {
 enum rguard_fp_action {
     /* No action fired. */
     RGUARD_FP_NONE = 0,
-    /* off does nothing, and keeps the later terms of the program from firing. */
+    /* off does nothing, and keeps the program's later alternatives (after "->") from firing. */
     RGUARD_FP_OFF,
-    /* return(V) gives the site the integer or text V; the default is 1. */
+    /* return(V) gives the code at the site the integer or text V; the default is 1. */
     RGUARD_FP_RETURN,
-    /* errno(E) gives the site the error E: EIO, ENOSPC, ... or a number. */
+    /* errno(E) gives the code at the site the error E: EIO, ENOSPC, ... or a number. */
     RGUARD_FP_ERRNO,
     /* sleep(D) sleeps for the duration D: 10us, 10ms, 1s, 1m; a bare number is milliseconds. */
     RGUARD_FP_SLEEP,
@@ -81,7 +81,8 @@ enum rguard_fp_action {
     RGUARD_FP_DELAY,
     /* yield calls sched_yield(). */
     RGUARD_FP_YIELD,
-    /* pause(D) blocks until it is released or disarmed, for at most D; the default is 60s. */
+    /* pause(D) blocks the thread until rguard_fp_release() or until the site is disarmed, for at
+     * most D; the default is 60s. */
     RGUARD_FP_PAUSE,
     /* hang(D) works as pause, but rguard_fp_release() does not end it. */
     RGUARD_FP_HANG,
@@ -105,7 +106,8 @@ enum rguard_fp_action {
     RGUARD_FP_SHORT,
     /* lost transfers nothing, but reports success. */
     RGUARD_FP_LOST,
-    /* misdirect(N) shifts the transfer by N bytes, by default one unit, and reports success. */
+    /* misdirect(N) shifts the transfer by N bytes, by default rguard_fp_io.unit, and reports
+     * success. */
     RGUARD_FP_MISDIRECT,
     RGUARD_FP_ACTION_MAX
 };
@@ -127,7 +129,7 @@ RGUARD_API int rguard_fp_check(const char *text, struct rguard_fp_error *err);
 
 /* ---- arming ---------------------------------------------------------------------------------- */
 
-/* Arms all of @config, or nothing.
+/* Arms all the "name=program" and "order A < B" lines of @config, or none of them.
  * Errors: RGUARD_ESPEC (bad grammar, or a cycle of order lines), RGUARD_EUNKNOWN (no such site),
  *         RGUARD_EREFUSED (a site cannot do that, or it is not allowed), -ENOMEM. */
 RGUARD_API int rguard_fp_configure(const char *config, struct rguard_fp_error *err);
@@ -136,8 +138,9 @@ RGUARD_API int rguard_fp_configure(const char *config, struct rguard_fp_error *e
  * Errors: as rguard_fp_configure(). */
 RGUARD_API int rguard_fp_set(const char *name, const char *program, struct rguard_fp_error *err);
 
-/* Disarms @name, if it is armed, and takes it out of order lines. Threads that sleep or wait there
- * are woken; the call does not wait for them to leave.
+/* Disarms @name, if it is armed. It also removes all "order" lines of @name, and all those of each
+ * name that waits for @name. Threads that sleep or wait there are woken; the call does not wait for
+ * them to leave.
  * Errors: RGUARD_EUNKNOWN. */
 RGUARD_API int rguard_fp_off(const char *name);
 
@@ -187,8 +190,8 @@ struct rguard_fp_stat
     /* These count the hits while the name was armed, and those of them that fired. */
     uint64_t hits;
     uint64_t fired;
-    /* This is the time of the last firing, on CLOCK_MONOTONIC. Without a journal it is exact to a
-     * few milliseconds only. */
+    /* This is the time of the last firing, in ns on CLOCK_MONOTONIC, or 0. The action `count` does
+     * not set it. Without RGUARD_FAILPOINTS_JOURNAL it is exact to a few milliseconds only. */
     uint64_t last_ns;
     /* This counts how often the name was armed. */
     uint64_t arming;
@@ -230,7 +233,8 @@ typedef void (*rguard_fp_site_fn)(void *user, const struct rguard_fp_site *site,
  * header. */
 RGUARD_API void rguard_fp_foreach(rguard_fp_site_fn fn, void *user);
 
-/* Returns how many names are armed, for a gauge that tells an operator that faults are on. */
+/* Returns how many names have a program, or wait for another name in an "order" line, for a gauge
+ * that tells an operator that faults are on. */
 RGUARD_API uint32_t rguard_fp_armed(void);
 
 /* Returns true if this library was built with failpoint sites. */
@@ -238,7 +242,8 @@ RGUARD_API bool rguard_fp_compiled(void);
 
 /* ---- context: what filters and per(key) look at ---------------------------------------------- */
 
-/* A key names a value of a thread's context, which filters and per(key) can test. */
+/* A key names a value that a thread sets with rguard_fp_context(). A program can test it in a
+ * filter such as [role=leader], or count by it with @per(key). */
 enum rguard_fp_key {
     /* This key is the node's id. With the value 0, the name in RGUARD_FAILPOINTS_NODE is used. */
     RGUARD_FP_KEY_NODE,
@@ -282,7 +287,8 @@ RGUARD_API uint64_t rguard_fp_context(enum rguard_fp_key key, uint64_t value);
  *   RGUARD_FAILPOINTS_FILE      path of a config that is armed first
  *   RGUARD_FAILPOINTS_SEED      a number of 64 bits; random when absent
  *   RGUARD_FAILPOINTS_NODE      name of this node
- *   RGUARD_FAILPOINTS_ALLOW     "safe": nothing that damages or ends anything; "none": nothing
+ *   RGUARD_FAILPOINTS_ALLOW     "safe": nothing that damages or ends anything; "none": nothing;
+ *                               "destructive", the default: everything
  *   RGUARD_FAILPOINTS_JOURNAL   path of a journal of firings; %p is the process id, %n the node
  *   RGUARD_FAILPOINTS_SOCK      path of the control socket; the same
  *
@@ -331,7 +337,7 @@ RGUARD_API void rguard_fp_fini(void);
 /* The site supports return(text). */
 #define RGUARD_FP_CAN_TEXT 256u
 /* This flag restricts a site that is reached from a signal handler, or under a lock that the
- * control thread needs. It allows only off, count, return, errno, mutations, kill and abort. */
+ * control thread needs. It refuses sleep, delay, yield, pause, hang, print, panic and callback. */
 #define RGUARD_FP_ASYNC 512u
 
 /* This statement is a site with only the actions that every site supports, such as sleep and
@@ -439,8 +445,8 @@ struct rguard_fp_io
     uint64_t offset;
     /* The device writes this many bytes atomically. Random lengths are multiples of it. */
     size_t unit;
-    /* When RGUARD_FP_IO is above 0, this many bytes are to be transferred. It equals len, except
-     * after short, torn and lost. */
+    /* When RGUARD_FP_IO() evaluates to more than 0, this many bytes are to be transferred. It
+     * equals len, except after short, torn and lost. */
     size_t intact;
     /* These two tell rguard_fp_io_done() how to end the process. Initialize them to 0. */
     uint32_t ending;
@@ -459,7 +465,7 @@ struct rguard_fp_io
  * Cost: one comparison. */
 RGUARD_API void rguard_fp_io_done(const struct rguard_fp_io *io);
 
-/* ---- behind the macros ----------------------------------------------------------------------- */
+/* ---- internals of the macros ----------------------------------------------------------------- */
 
 /* This is the outcome of a hit. It is small enough to be returned in registers. */
 struct rguard_fp_hit
@@ -470,7 +476,8 @@ struct rguard_fp_hit
      * is the argument of exit. */
     uint8_t ending;
     uint8_t status;
-    /* This is the action's number of bytes or bits, or UINT32_MAX if none was given. */
+    /* For an action that damages data, this is its number of bytes or bits. UINT32_MAX means the
+     * default of torn, truncate and short (random) or of zero and garbage (all). */
     uint32_t len;
     /* This is the value or the text's address for RETURN, a positive errno for ERRNO, the distance
      * for MISDIRECT, and a random number for other actions. */

@@ -21,7 +21,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-/* This statement is the failpoint site kv/plant. It commits the bug that return(text) names. */
+/* This statement is the failpoint site kv/plant. It triggers the bug that return(text) names. */
 #define RGUARD_FP_PLANT()                                                               \
     do {                                                                                \
         const char *rguard_fault_ = RGUARD_FP_TEXT("kv/plant", "a command is applied"); \
@@ -31,7 +31,7 @@
         }                                                                               \
     } while (0)
 
-/* ---- behind the macro ------------------------------------------------------------------------ */
+/* ---- internals of the macro ------------------------------------------------------------------ */
 
 /* Returns @p in a way that keeps compilers and analysers from knowing where it points. */
 static __attribute__((unused)) volatile int *rguard_plant_hide_(void *p)
@@ -48,7 +48,7 @@ static __attribute__((unused)) void *rguard_plant_rival_(void *words)
     return NULL;
 }
 
-/* Commits a data race. The two stores come one after the other, with no synchronization between
+/* Causes a data race. The two stores come one after the other, with no synchronization between
  * them, because TSan can miss two simultaneous stores. */
 static __attribute__((unused)) void rguard_plant_race_(void)
 {
@@ -64,7 +64,7 @@ static __attribute__((unused)) void rguard_plant_race_(void)
     pthread_join(rival, NULL);
 }
 
-/* Commits the bug that @fault names. */
+/* Triggers the bug that @fault names. */
 static __attribute__((unused, noinline)) void rguard_plant_(const char *fault)
 {
     void *block = malloc(sizeof(int));

@@ -41,7 +41,8 @@ void rguard__fp_socket_unlink(const struct fp_socket *s);
 struct fp_answer
 {
     struct fp_buf reply;
-    /* This plan is published only after the reply has been sent, because it may end the process. */
+    /* This is what the request arms, or NULL. It is armed only after the reply has been sent,
+     * because it may end the process. */
     struct fp_plan *plan;
     /* True while a wait command is pending. Its reply is made when the wait ends. */
     bool waits;
@@ -51,8 +52,8 @@ struct fp_answer
 
 /* Carries out one request, and fills @answer. @line has no newline, and a NUL at @len. */
 void rguard__fp_command(char *line, size_t len, struct fp_answer *answer);
-/* Checks a pending wait, and makes its reply if the event has happened, the point was disarmed, or
- * the time is up. */
+/* Checks a pending wait command, and makes its reply if the event has happened, the failpoint was
+ * disarmed, or the time is up. */
 void rguard__fp_poll_wait(struct fp_answer *answer);
 
 /* Appends an error reply with the name of @code and the message @why. */
@@ -72,7 +73,8 @@ struct fp_client
     /* True while the rest of a line that was too long is being skipped. */
     bool discarding;
     bool eof;
-    /* True if the client used up its share of lines, and must be served again without waiting. */
+    /* True if the client has had as many requests answered as one round of poll() allows, and must
+     * be served again without waiting. */
     bool more;
     int64_t active_ms;
 };
@@ -86,7 +88,8 @@ short rguard__fp_client_events(const struct fp_client *c, int *timeout_ms);
  * gone. */
 bool rguard__fp_client_serve(struct fp_client *c, short revents);
 
-/* Closes the connection, and drops its pending wait and any plan that was not published. */
+/* Closes the connection, and drops its pending wait command and whatever its last request has not
+ * armed yet. */
 void rguard__fp_client_close(struct fp_client *c);
 
 /* Returns the time of CLOCK_MONOTONIC in milliseconds. */

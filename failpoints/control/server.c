@@ -20,9 +20,9 @@
 #include <unistd.h>
 
 #define MAX_CLIENTS 64
-/* When all connections are taken, a client that has been idle this long may be dropped. */
+/* When all connections are taken, a client that has been idle for this many ms may be dropped. */
 #define IDLE_MS 1000
-/* After a client could not be accepted, the thread waits this long before it tries again. */
+/* After a client could not be accepted, the thread waits this many ms before it tries again. */
 #define RETRY_MS 100
 
 static struct

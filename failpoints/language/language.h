@@ -26,13 +26,14 @@
 #define FP_MAX_MESSAGE 128u
 /* An action damages at most this many bytes, or bits in the case of bitflip. */
 #define FP_MAX_SPAN (1u << 20)
-/* No duration is longer than this: one day. */
+/* No duration is longer than this many ns: one day. */
 #define FP_MAX_SLEEP_NS 86400000000000LL
-/* This is the default timeout of pause, hang and order lines: one minute. */
+/* This is the default timeout of pause, hang and "order A < B" lines: one minute, in ns. */
 #define FP_PAUSE_NS 60000000000LL
 /* This is a probability of 100 %. Probabilities are in billionths of a percent. */
 #define FP_ALWAYS_PCT 100000000000ull
-/* This length means that none was given, so it is drawn at random or covers the whole buffer. */
+/* As the length of torn, truncate, short, zero or garbage, this value means that the program gave
+ * none. It is then drawn at random or, for the last two, covers the whole buffer. */
 #define FP_DRAWN UINT32_MAX
 
 /* ---- keywords -------------------------------------------------------------------------------- */
@@ -54,13 +55,15 @@ enum fp_arg {
 
 /* These flags describe the properties of an action. */
 enum fp_trait {
-    /* The action may block or is otherwise unsafe in a signal handler, so ASYNC sites refuse it. */
+    /* The action may block or is otherwise unsafe in a signal handler, so sites with
+     * RGUARD_FP_ASYNC refuse it. */
     FP_BLOCKS = 1,
     /* The action is destructive, so RGUARD_FAILPOINTS_ALLOW=safe refuses it. */
     FP_HARMS = 2,
     /* The action ends the process. */
     FP_ENDS = 4,
-    /* The site damages data for this action. A step that ends the process waits until it has. */
+    /* The code at the site damages data for this action. In a program such as torn+kill, the
+     * process is ended only after that. */
     FP_DAMAGES = 8,
     /* The site is given a random number, which decides where the damage goes. */
     FP_DRAWS = 16
@@ -75,7 +78,8 @@ struct fp_action
     /* If the site itself carries out the action, it needs one of these RGUARD_FP_CAN_* flags. 0
      * means that every site supports the action. */
     uint32_t needs;
-    /* These are the defaults for a step without an argument. */
+    /* These are the defaults of fp_step.len and fp_step.value, for when the action is written
+     * without an argument. */
     uint32_t len;
     int64_t value;
     /* If the argument is required, this describes it for the error message. Otherwise it is
@@ -115,18 +119,21 @@ struct fp_step
     int64_t value;
     /* This is the step's enum rguard_fp_action. */
     uint32_t action;
-    /* This is the number of bits or bytes to damage or keep, or FP_DRAWN. */
+    /* This is the number of bits or bytes to damage or keep, as in bitflip(3) or torn(512), or
+     * FP_DRAWN if that is left to the default. */
     uint32_t len;
-    /* For return, print and panic, this is the offset of the argument in the program's text. */
+    /* For return, print and panic, this is the byte offset of the action's argument in the
+     * program's text, after any opening quote. */
     uint32_t text;
-    /* This is the argument's length without its quotes, but with its escapes. */
+    /* This is the length in bytes of the argument of return, print or panic as it is written in the
+     * program's text: without its quotes, and with escapes such as \n unresolved. */
     uint32_t text_len;
-    /* These locate the action's word in the program's text, for errors that are found when
-     * arming. */
+    /* These are the byte offset and the length of the action's name, such as "sleep", in the
+     * program's text, for errors that are found when arming. */
     uint32_t offset;
     uint32_t length;
     /* True if the step was written with an argument. */
-    bool given;
+    bool has_argument;
     /* True if the argument of return is an integer, which is then in `value`. */
     bool integer;
     bool quoted;
@@ -146,35 +153,41 @@ enum fp_filter_key {
 };
 enum fp_filter_op { FP_EQ, FP_NE, FP_LT, FP_LE, FP_GT, FP_GE };
 
-/* A filter is one comparison in a term's brackets, such as role=leader. */
+/* A filter is one comparison that restricts when an action fires, such as role=leader in
+ * kill[role=leader]. */
 struct fp_filter
 {
     uint64_t value;
     uint32_t key;
     uint32_t op;
-    /* For the keys node and thread, these locate a glob pattern in the program's text. */
+    /* For the keys node and thread, these are the byte offset and the length of the glob pattern in
+     * the program's text. */
     uint32_t text;
     uint32_t text_len;
 };
 
-/* A term is one alternative of a program: its conditions, and the steps that it then runs. */
+/* A term is one of the alternatives that "->" separates in a failpoint's program: its conditions,
+ * and the actions (steps) that it then runs. It is not a Raft term. */
 struct fp_term
 {
     /* This is the probability of firing, in billionths of a percent. */
     uint64_t pct;
     /* The term fires at most this many times. 0 means no limit. */
     uint64_t count;
-    /* The term lets this many hits pass before it may fire. */
+    /* With @after(N), the term lets this many hits of the site pass before it may fire. */
     uint64_t after;
-    /* The term may fire only at every n-th hit. 0 means at any. */
+    /* With @every(N), the term may fire only at every N-th hit, counted from the end of `after`. 0
+     * means at any hit. */
     uint64_t every;
-    /* With @between, the term may fire only from hit `from` to hit `to`. Otherwise `from` is 0. */
+    /* With @between, the term may fire only from hit `from` to hit `to`, both included and counted
+     * from 1. Otherwise `from` is 0. */
     uint64_t from;
     uint64_t to;
     uint64_t seed;
-    /* The term expires this long after it was armed. 0 means never. */
+    /* With @ttl, the term expires this many ns after it was armed. 0 means never. */
     int64_t ttl_ns;
-    /* With @at, these are the offset of the list of hits in the program's text, and its length. */
+    /* With @at(...), these are the byte offset of its list of hit numbers in the program's text,
+     * and how many numbers the list has. */
     uint32_t at;
     uint32_t n_at;
     /* With @per(key), this is 1 + the enum fp_filter_key. Otherwise it is 0. */
@@ -188,7 +201,7 @@ struct fp_term
     uint32_t n_filters;
 };
 
-/* A spec is a parsed program. */
+/* A spec is a parsed failpoint program, such as 1%errno(EIO)->sleep(5ms). */
 struct fp_spec
 {
     uint32_t nterms;
@@ -208,7 +221,8 @@ struct fp_binding
     size_t name_len;
     size_t text;
     size_t text_len;
-    /* These locate the file name after "@". The length is 0 if there is none. */
+    /* These are the offset and the length of the file name in name@file:line. The length is 0 if
+     * there is none. */
     size_t file;
     size_t file_len;
     /* This is the line number after the file name, or 0 for any line. */
@@ -240,8 +254,9 @@ struct fp_config
 
 /* ---- from text and back ---------------------------------------------------------------------- */
 
-/* Parses one program into @spec. @text_off and @text_len get its extent without the outer blanks,
- * and the offsets in @spec count from there. Returns 0 or RGUARD_ESPEC. */
+/* Parses one program into @spec. @text_off and @text_len get its byte offset and length in @text,
+ * without the white space around it, and the offsets in @spec count from there. Returns 0 or
+ * RGUARD_ESPEC. */
 int rguard__fp_parse_program(const char *text, struct fp_spec *spec, size_t *text_off,
                              size_t *text_len, struct rguard_fp_error *err);
 /* Parses a program that was cut out of a config, and so may span lines and contain comments. The

@@ -364,7 +364,7 @@ int rguard__fp_parse_arg(struct cursor *c, struct fp_step *step)
     if (action->arg == FP_ARG_VALUE && fp_take(c, ')')) { /* "return()" means "return" */
         return 0;
     }
-    step->given = true;
+    step->has_argument = true;
     int rv = parse_kind(c, action->arg, step);
     if (rv != 0) {
         return rv;

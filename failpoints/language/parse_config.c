@@ -261,9 +261,9 @@ static bool looks_like_config(const char *text)
     while (name_byte(*text)) {
         text++;
     }
-    bool named = text > name;
+    bool has_name = text > name;
     bool order = text - name == 5 && memcmp(name, "order", 5) == 0;
-    if (named && (*text == '*' || *text == '@')) {
+    if (has_name && (*text == '*' || *text == '@')) {
         /* This is a pattern, unless it is a count as in "5*return". */
         return strpbrk(name, "=") != NULL && !isdigit((unsigned char)*name);
     }
@@ -271,7 +271,7 @@ static bool looks_like_config(const char *text)
     while (fp_blank(*text)) {
         text++;
     }
-    return named && (*text == '=' || (order && apart && name_byte(*text)));
+    return has_name && (*text == '=' || (order && apart && name_byte(*text)));
 }
 
 int rguard_fp_check(const char *text, struct rguard_fp_error *err)

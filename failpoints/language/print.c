@@ -144,7 +144,7 @@ void rguard__fp_print(struct fp_buf *out, const char *text, const struct fp_spec
         for (uint32_t k = 0; k < t->n_steps; k++) {
             const struct fp_step *s = &spec->steps[t->first_step + k];
             rguard__fp_put(out, "%s%s", k > 0 ? "+" : "", rguard__fp_actions[s->action].name);
-            if (s->given) {
+            if (s->has_argument) {
                 rguard__fp_put(out, "(");
                 put_argument(out, text, s);
                 rguard__fp_put(out, ")");

@@ -4,14 +4,14 @@
  *   1. enters the point, so that nobody frees the program under it;
  *   2. waits its turn, if an order line says that another name comes first;
  *   3. takes a number, the ordinal: 1 for the first hit since the program was armed, and so on;
- *   4. chooses the first term whose filters, window, probability and count all let it fire;
+ *   4. chooses the first term whose filters, range, probability and count all let it fire;
  *   5. fires that term: each step is put on record, then done, or kept for the site to do;
  *   6. wakes the threads that wait for this point;
  *   7. leaves, and only then ends the process if a step said so: a SIGABRT handler may jump away.
  *
  * Example: @after(2) 1* sleep(5ms)+errno(EIO) -> print
  *
- *     hits 1, 2   are outside the window of the first term; the second term prints
+ *     hits 1, 2   are outside the range of the first term; the second term prints
  *     hit 3       takes the first term's only firing, sleeps, and hands EIO to the site
  *     hit 4       finds that count used up, and prints
  *
@@ -78,7 +78,8 @@ static __attribute__((hot)) NOINLINE struct rguard_fp_hit enter(const struct rgu
     return fast_path(site, point, self);
 }
 
-/* Stages 2 and 3 wait for any order lines, and take the hit's ordinal. */
+/* Stages 2 and 3 wait for the failpoints that "order" lines put first, and give the hit its number
+ * (ordinal). */
 static NOINLINE struct rguard_fp_hit begin_hit(const struct rguard_fp_site *site,
                                                struct fp_point *point, struct fp_hazard *self)
 {
@@ -118,7 +119,8 @@ static NOINLINE struct rguard_fp_hit finish_hit(const struct rguard_fp_site *sit
     return hit;
 }
 
-/* Runs stages 6 and 7 for a hit that does not fire. */
+/* Wakes the waiters and leaves the point (stages 6 and 7), for a hit that does not fire. @counted
+ * says that the hit got an ordinal. */
 static inline struct rguard_fp_hit pass_by(struct fp_point *point, struct fp_hazard *self,
                                            bool counted)
 {
@@ -209,7 +211,7 @@ static bool take_firing(struct fp_armed_term *a, uint64_t ordinal, bool alone)
 
 /* Returns the first term that fires at this hit, or NULL. The count is tested last, so that a miss
  * uses nothing up. A term with filters has its own numbering of the hits that pass them, which
- * includes hits that an earlier term has won. */
+ * includes hits on which an earlier term has fired. */
 static const struct fp_armed_term *choose(struct fp_program *program, uint64_t ordinal, bool alone)
 {
     const struct fp_armed_term *chosen = NULL;
@@ -257,7 +259,7 @@ static NOINLINE void trace_and_journal(struct fp_point *point, const struct fp_p
                                        int64_t value)
 {
     const struct fp_step *step = &program->steps[i];
-    bool text = program->texts[i] != NULL && step->given && !step->integer;
+    bool text = program->texts[i] != NULL && step->has_argument && !step->integer;
     struct fp_journal_record r = {
         .ns = (uint64_t)rguard__fp_now_ns(),
         .hash = point->hash,
@@ -269,7 +271,7 @@ static NOINLINE void trace_and_journal(struct fp_point *point, const struct fp_p
         .term = (uint32_t)(a - program->terms),
         .step = i - a->term.first_step,
         .arming = (uint32_t)program->arming,
-        .flags = (step->given ? FP_JOURNAL_GIVEN : 0) | (text ? FP_JOURNAL_TEXT : 0)};
+        .flags = (step->has_argument ? FP_JOURNAL_HAS_ARGUMENT : 0) | (text ? FP_JOURNAL_TEXT : 0)};
     if (text) {
         strncpy(r.text, program->texts[i], sizeof r.text - 1);
     }
@@ -342,7 +344,8 @@ static inline void notify_observers(struct fp_point *point, bool counted, bool p
 
 /* ---- the fast path --------------------------------------------------------------------------- */
 
-/* Runs stages 5 to 7 for a firing that only hands a return value or an errno to the site. */
+/* Fires and leaves the point (stages 5 to 7), for a firing that only hands a return value or an
+ * errno to the site. */
 static NOINLINE struct rguard_fp_hit answer(const struct rguard_fp_site *site,
                                             struct fp_point *point, struct fp_hazard *self,
                                             struct fp_program *program, uint64_t ordinal)

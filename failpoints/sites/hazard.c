@@ -83,7 +83,7 @@ static bool take(struct fp_hazard *v, uint32_t tid, bool look)
 
 struct fp_hazard *rguard__fp_hazard_acquire(void)
 {
-    if (!barriers || rguard__fp_thread.refused) {
+    if (!barriers || rguard__fp_thread.no_free_slot) {
         return NULL;
     }
     int saved = errno;
@@ -97,7 +97,7 @@ struct fp_hazard *rguard__fp_hazard_acquire(void)
         __atomic_store_n(&self->inside, 0, __ATOMIC_RELEASE);
     }
     rguard__fp_thread.hazard = self;
-    rguard__fp_thread.refused = self == NULL;
+    rguard__fp_thread.no_free_slot = self == NULL;
     errno = saved;
     return self;
 }

@@ -6,18 +6,22 @@
  * why. */
 #include "failpoints/sites/point.h"
 
-/* A hazard slot is one thread's hazard pointer. */
+/* A hazard slot is one thread's hazard pointer. It shows which failpoint the thread is evaluating,
+ * so that no other thread frees that failpoint's program. */
 struct fp_hazard
 {
-    /* This atomic word is the point that the thread is inside, perhaps with FP_COUNTING, or 0. */
+    /* This atomic word is the address of the fp_point that the thread is evaluating, perhaps with
+     * the bit FP_COUNTING, or 0. */
     _Alignas(64) uintptr_t inside;
-    /* This atomic word is the number of threads that have had the slot << 32 | the thread's id. */
+    /* This atomic word has the id of the slot's thread in its low 32 bits, 0 if it is free. The
+     * high 32 bits count the threads that have had the slot. */
     uint64_t owner;
 };
-/* This bit of fp_hazard.inside says that the thread may be updating counters without a lock
- * prefix. */
+/* This bit of fp_hazard.inside says that the thread may be updating a program's counters without
+ * atomic read-modify-write instructions. */
 #define FP_COUNTING ((uintptr_t)1)
-/* This bit of fp_program.owner says that another thread is taking the counters from their owner. */
+/* This bit of fp_program.owner says that a second thread is ending the first one's sole right to
+ * update the program's counters. */
 #define FP_ENDING ((uintptr_t)1)
 /* This value of fp_program.owner says that all threads update the counters atomically. */
 #define FP_SHARED ((uintptr_t)2)
@@ -32,7 +36,7 @@ extern _Thread_local struct fp_thread
      * thread. */
     bool masked;
     /* True if the thread found no free hazard slot, and so does not search again. */
-    bool refused;
+    bool no_free_slot;
 } rguard__fp_thread __attribute__((tls_model("initial-exec")));
 
 /* Registers the process for membarrier(2). Call it before threads are started. */
@@ -45,10 +49,12 @@ void rguard__fp_hazards_barrier(void);
 /* Claims a hazard slot for the calling thread, or returns NULL if none is available. This is
  * async-signal-safe. */
 struct fp_hazard *rguard__fp_hazard_acquire(void);
-/* Returns true if a thread is inside @point, and so may still use an object that was replaced. */
+/* Returns true if a thread is evaluating @point, and so may still use a program, order or callback
+ * of it that was replaced. */
 bool rguard__fp_in_use(const struct fp_point *point);
-/* Tries to make @self the owner of the program's counters. Returns true if it is; otherwise the
- * counters are shared from now on. @self has FP_COUNTING set, or is NULL. */
+/* Tries to make @self the owner of the program's counters, the only thread that updates them.
+ * Returns true if it is; otherwise the counters are shared from now on. @self has FP_COUNTING set,
+ * or is NULL. */
 bool rguard__fp_own(struct fp_program *program, struct fp_hazard *self);
 
 /* Returns true if @self, which may be NULL, owns the counters of @program. */
@@ -57,8 +63,9 @@ static inline bool fp_owns(const struct fp_hazard *self, const struct fp_program
     return self != NULL && __atomic_load_n(&program->owner, __ATOMIC_ACQUIRE) == (uintptr_t)self;
 }
 
-/* Marks the thread as inside @point. Until fp_leave(), nothing of the point is freed, and the owner
- * of its program may count. @self is NULL for a thread without a hazard slot. */
+/* Announces that this thread is evaluating @point. Until fp_leave(), nothing of the point is freed,
+ * and if the thread owns the program's counters, it may update them non-atomically. @self is the
+ * thread's hazard slot, or NULL if it has none. */
 static inline void fp_enter(struct fp_hazard *self, struct fp_point *point)
 {
     if (self == NULL) {
@@ -69,7 +76,8 @@ static inline void fp_enter(struct fp_hazard *self, struct fp_point *point)
     }
 }
 
-/* Clears FP_COUNTING, but stays inside @point. A thread must do this before it blocks. */
+/* Announces that this thread updates no more counters non-atomically, though it is still evaluating
+ * @point. A thread must do this before it blocks, because another may be waiting for it. */
 static inline void fp_stop_counting(struct fp_hazard *self, struct fp_point *point)
 {
     if (self != NULL) {
@@ -77,7 +85,7 @@ static inline void fp_stop_counting(struct fp_hazard *self, struct fp_point *poi
     }
 }
 
-/* Marks the thread as outside @point, and enables sites for it again. */
+/* Announces that this thread has finished evaluating @point, and enables sites for it again. */
 static inline void fp_leave(struct fp_hazard *self, struct fp_point *point)
 {
     if (self == NULL) {

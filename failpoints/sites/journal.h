@@ -2,8 +2,8 @@
 #ifndef RGUARD_FP_JOURNAL_H
 #define RGUARD_FP_JOURNAL_H
 
-/* The journal records every firing in a memory-mapped file, so that the record survives abort() and
- * SIGKILL.
+/* The journal records every action that fires, except `count`, in a memory-mapped file, so that the
+ * record survives abort() and SIGKILL.
  *
  *     offset 0      struct fp_journal_header (4096 bytes)
  *     offset 4096   capacity x struct fp_journal_record; record n is at slot n % capacity */
@@ -29,24 +29,26 @@ struct fp_journal_header
     char node[FP_MAX_NODE + 1];
 };
 
-/* A record describes one step of one firing. Record number n is valid if and only if its seq is n +
- * 1. As in the trace ring, seq is written last. */
+/* A record describes one action that a failpoint carried out when it fired. Record number n is
+ * valid if and only if its seq is n + 1. As in the trace ring, seq is written last. */
 struct fp_journal_record
 {
-    /* This is the time of the firing, on CLOCK_MONOTONIC. */
+    /* This is the time of the firing, in ns on CLOCK_MONOTONIC. */
     uint64_t ns;
     /* This is the hash of the failpoint's whole name. */
     uint64_t hash;
     /* This is the number of the hit since the program was armed, counted from 1. */
     uint64_t ordinal;
     int64_t value;
-    /* This is the seed of the term's random draws. */
+    /* This is the seed from which the program drew its random numbers for this firing. */
     uint64_t seed;
     uint32_t action;
     uint32_t len;
-    /* This is the index of the program's term that fired, counted from 0. It is not a Raft term. */
+    /* This is the index of the alternative that fired, among those that "->" separates in the
+     * program, counted from 0. It is not a Raft term. */
     uint32_t term;
-    /* This is the index of the step within its term. */
+    /* This is the index of the action among those that "+" joins in the alternative, counted from
+     * 0. */
     uint32_t step;
     uint32_t pid;
     uint32_t tid;
@@ -59,9 +61,9 @@ struct fp_journal_record
     char text[112];
     uint64_t seq;
 };
-/* This flag says that the step had an argument. */
-#define FP_JOURNAL_GIVEN 1u
-/* This flag says that the argument was a text. */
+/* This bit of fp_journal_record.flags says that the action was written with an argument. */
+#define FP_JOURNAL_HAS_ARGUMENT 1u
+/* This bit of fp_journal_record.flags says that the action's argument was a text. */
 #define FP_JOURNAL_TEXT 2u
 
 #define FP_JOURNAL_BYTES \

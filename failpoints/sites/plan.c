@@ -21,7 +21,7 @@
 struct planned
 {
     struct fp_point *point;
-    /* This is the new program. It is NULL to disarm the point, and with `keep`. */
+    /* This is the new program. NULL disarms the point, unless `keep` is set. */
     struct fp_program *program;
     struct fp_order *order;
     /* True if the point's present program stays, because only order lines concern it. */
@@ -36,7 +36,7 @@ struct fp_plan
     struct planned *items;
 };
 
-/* This is the state of planning one binding. */
+/* This is the state of planning one line "pattern=program". */
 struct work
 {
     struct fp_plan *plan;
@@ -335,7 +335,8 @@ static int fail_unknown(const char *name, size_t len, struct rguard_fp_error *er
     return rguard__fp_error(err, RGUARD_EUNKNOWN, 0, len, "no site is named \"%s\"", shown);
 }
 
-static bool named(const struct rguard_fp_site *site, const char *name, size_t len, bool prefix)
+static bool name_matches(const struct rguard_fp_site *site, const char *name, size_t len,
+                         bool prefix)
 {
     size_t n = strlen(site->name);
     return (prefix ? n >= len : n == len) && memcmp(site->name, name, len) == 0;
@@ -370,7 +371,7 @@ static int check_sites(const struct work *w, const char *name, size_t len, bool 
     bool elsewhere = false;
     FOREACH_SITE(s)
     {
-        if (!named(*s, name, len, prefix)) {
+        if (!name_matches(*s, name, len, prefix)) {
             continue;
         }
         if (!rguard__fp_site_at(*s, &w->from.location)) {
@@ -404,7 +405,7 @@ static int plan_names(struct work *w, const char *name, size_t len, bool prefix)
     }
     FOREACH_SITE(s)
     {
-        if (named(*s, name, len, true) && rguard__fp_site_at(*s, &w->from.location)) {
+        if (name_matches(*s, name, len, true) && rguard__fp_site_at(*s, &w->from.location)) {
             rv = plan_point(w, (*s)->name, strlen((*s)->name));
             if (rv != 0) {
                 return rv;
@@ -472,7 +473,7 @@ static struct fp_point *ordered_point(const char *text, size_t name, size_t len,
 {
     FOREACH_SITE(s)
     {
-        if (named(*s, text + name, len, false)) {
+        if (name_matches(*s, text + name, len, false)) {
             return rguard__fp_make_point(text + name, len);
         }
     }

@@ -15,10 +15,12 @@
  * need the registry's lock. */
 #include "failpoints/sites/program.h"
 
-/* An order lists the points that must each be passed before a hit of this point may continue. */
+/* An order holds the lines "order A < B" of one failpoint B. It lists the failpoints A that must
+ * each have been hit before a hit of B may continue. */
 struct fp_order
 {
-    /* The retirement header comes first, so that freeing it frees the whole order. */
+    /* This link in the list of replaced objects comes first, so that freeing it frees the whole
+     * order. */
     struct fp_retired retired;
     /* This atomic flag is set once the order has been replaced or removed. */
     uint32_t revoked;
@@ -26,7 +28,8 @@ struct fp_order
     struct fp_edge
     {
         struct fp_point *before;
-        /* This was before->passes when the line was armed. The wait ends when that has changed. */
+        /* This was before->passes when the "order" line was armed. The wait ends when that has
+         * changed. */
         uint64_t base;
         int64_t timeout_ns;
     } edges[];
@@ -35,7 +38,8 @@ struct fp_order
 /* This is the function that rguard_fp_callback() has registered for a point. */
 struct fp_callback
 {
-    /* The retirement header comes first, so that freeing it frees the whole callback. */
+    /* This link in the list of replaced objects comes first, so that freeing it frees the whole
+     * callback. */
     struct fp_retired retired;
     void (*fn)(void *arg);
     void *arg;
@@ -58,17 +62,19 @@ struct fp_point
 
     /* This atomic pointer is the armed program, or NULL. */
     struct fp_program *program;
-    /* This atomic pointer is the point's order, or NULL if its hits wait for no other point. */
+    /* This atomic pointer lists the failpoints that a hit of this one waits for ("order A < B"), or
+     * is NULL if there are none. */
     struct fp_order *order;
     /* This atomic pointer is the registered callback, or NULL. */
     struct fp_callback *callback;
-    /* This atomic counter is the number of order edges that wait for this point. */
+    /* This atomic counter is the number of armed lines "order A < B" in which this point is A. */
     uint32_t watched;
     /* True if the point's sites have been enabled. */
     bool hot;
 
     uint64_t armings;
-    /* This lists the replaced objects that are not freed yet, newest first. */
+    /* This lists the replaced programs, orders and callbacks that are not freed yet, newest
+     * first. */
     struct fp_retired *retired;
     /* This is the newest program in the retired list, or NULL. */
     struct fp_program *newest;
@@ -77,8 +83,9 @@ struct fp_point
     /* These are the counters of the newest program that was freed. */
     struct fp_counts last;
 
-    /* This counts the threads inside the point that have no hazard slot. Hits change the fields
-     * from here on, so all are atomic and have a cache line of their own. */
+    /* This counts the threads that are evaluating the point and have no hazard slot (hazard.h) to
+     * show it. Hits change the fields from here on, so all are atomic and have a cache line of
+     * their own. */
     _Alignas(64) uint32_t users;
     uint32_t waiters;
     /* This futex word changes whenever a counter has changed while a thread waits for one. */
@@ -86,14 +93,14 @@ struct fp_point
     uint32_t paused_now;
     uint64_t paused_ns;
     uint64_t last_ns;
-    /* This counts the hits that were completed while an order line watched the point. */
+    /* This counts the hits that were completed while the point was A in a line "order A < B". */
     uint64_t passes;
     /* This futex word changes together with `passes`. */
     uint32_t passed;
 };
 
-/* Adds a replaced object, which may be NULL, to the point's retired list. It then frees the list,
- * unless a thread may still be inside the point. */
+/* Adds a replaced program, order or callback, which may be NULL, to the point's retired list. It
+ * then frees the list, unless a thread may still be evaluating the point. */
 void rguard__fp_retire(struct fp_point *point, struct fp_retired *retired);
 
 /* Returns the counters of the point's most recent program, whether or not that is still armed. */

@@ -7,8 +7,8 @@
 #include "failpoints/sites/sites.h"
 #include "guard/support/hash.h"
 
-/* This header starts every object that can be retired: a program, an order or a callback. A single
- * free() releases any of them. */
+/* This header starts every object whose freeing is put off until no thread uses it: a program, an
+ * order or a callback. A single free() releases any of them. */
 struct fp_retired
 {
     struct fp_retired *next;
@@ -17,18 +17,20 @@ struct fp_retired
     bool program;
 };
 
-/* This `chance` stands for a probability of 100 %. */
+/* As fp_armed_term.chance, this value stands for a probability of 100 %. */
 #define FP_CERTAIN (1ull << 63)
 /* A term with @per(key) remembers the counts of this many values, in sets of four. */
 #define FP_PER_SLOTS 256u
 
-/* This is a term together with the state that its evaluation needs. */
+/* This is a term, one of the alternatives that "->" separates in a program, together with the state
+ * that its evaluation needs. */
 struct fp_armed_term
 {
     struct fp_term term;
     /* The term fires if a 63-bit random draw is below this. */
     uint64_t chance;
-    /* This key of the term's random draws derives from the seed, the node and the name. */
+    /* The term's random draws are hashes of this key, which derives from the seed, the node's name
+     * and the failpoint's name. */
     uint64_t key;
     /* The seed is kept for the journal. */
     uint64_t seed;
@@ -44,7 +46,7 @@ struct fp_armed_term
     uint64_t seen;
     /* True if the term has no condition but a probability and a count. */
     bool plain;
-    /* True if a later term has filters, and so must count the hit even if this term wins it. */
+    /* True if a later term has filters, and so must count the hit even if this term fires on it. */
     bool filters_follow;
 };
 
@@ -60,14 +62,15 @@ struct fp_location
 
 struct fp_program
 {
-    /* The retirement header comes first, so that freeing it frees the whole program. */
+    /* This link in the list of replaced objects comes first, so that freeing it frees the whole
+     * program. */
     struct fp_retired retired;
 
-    /* True if the program is one plain term for all sites of the name. eval.c has a fast path for
-     * it. */
+    /* True if the program is a single term, with no condition but a probability and a count, for
+     * all sites of the name. eval.c has a fast path for it. */
     bool simple;
-    /* If a simple program only hands the site a value or an errno, this is that result. Otherwise
-     * its action is RGUARD_FP_NONE. */
+    /* If the program is `simple`, has no count, and only hands the site a value or an errno, this
+     * is that result. Otherwise its action is RGUARD_FP_NONE. */
     struct rguard_fp_hit answer;
 
     uint32_t nterms;
@@ -75,7 +78,8 @@ struct fp_program
     struct fp_armed_term *terms;
     const struct fp_step *steps;
     const struct fp_filter *filters;
-    /* For each step, this is its interned text without escapes, or NULL if it has none. */
+    /* For each step, this is its text argument with escapes resolved, or NULL if it has none. The
+     * strings are never freed. */
     const char **texts;
     /* This is the program's text, from which the offsets in its steps and filters count. */
     const char *source;
@@ -83,19 +87,21 @@ struct fp_program
     const char *text;
     struct fp_location location;
 
-    /* This is the number of the point's arming that installed the program, counted from 1. It and
-     * the next two fields are set when the program is published. */
+    /* This counts how often the failpoint had been armed, from 1, when this program was installed.
+     * It and the next two fields are set at that moment. */
     uint64_t arming;
     int64_t armed_ns;
-    /* The last ttl of the program's terms ends at this time. INT64_MAX means never. */
+    /* The last @ttl of the program's terms ends at this time, in ns on CLOCK_MONOTONIC. INT64_MAX
+     * means never. */
     int64_t expires_ns;
 
     /* This counts the hits so far. Hits change the fields from here on, so all are atomic and have
      * a cache line of their own. */
     _Alignas(64) uint64_t ordinal;
     uint64_t fired;
-    /* This is the hazard slot of the thread that may count without locked instructions
-     * (hazard.c). */
+    /* This is the hazard slot of the thread that alone updates the counters, without locked
+     * instructions (hazard.c). It is 0 before the first hit, and FP_SHARED once all threads update
+     * them atomically. */
     uintptr_t owner;
     /* These count the pauses that have begun and that have ended. */
     uint64_t paused;
@@ -103,7 +109,8 @@ struct fp_program
     /* The high half counts the paused threads, and the low half the permits for them to
      * continue. */
     uint64_t gate;
-    /* This futex word changes when the program is revoked, or when permits are given. */
+    /* This futex word changes when the program is replaced or disarmed, or when paused threads are
+     * released. */
     uint32_t wakeups;
     /* This is 1 once the program has been replaced or disarmed. */
     uint32_t revoked;

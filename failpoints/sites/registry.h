@@ -41,8 +41,8 @@ bool rguard__fp_site_exists(const char *name);
 struct fp_point *rguard__fp_find_point(const char *name);
 /* Returns the point called @name, creating it if necessary. Returns NULL if memory is short. */
 struct fp_point *rguard__fp_make_point(const char *name, size_t len);
-/* Makes each site of @point hot or cold, as the point's order lines and @program require. @program
- * may be NULL. */
+/* Enables (makes hot) each site of @point that @program applies to, or all of them if the point is
+ * in an "order" line, and disables the others. @program may be NULL. */
 void rguard__fp_update_hot(struct fp_point *point, const struct fp_program *program);
 
 /* ---- arm.c ----------------------------------------------------------------------------------- */
@@ -51,9 +51,11 @@ void rguard__fp_update_hot(struct fp_point *point, const struct fp_program *prog
  * it. */
 void rguard__fp_arm(struct fp_point *point, struct fp_program *program);
 
-/* Replaces the point's order, and wakes the threads that wait in the old one. NULL removes it. */
+/* Replaces the list of failpoints that @point waits for ("order A < B"), and wakes the threads that
+ * wait in the old one. NULL removes it. */
 void rguard__fp_arm_order(struct fp_point *point, struct fp_order *order);
-/* Disarms @point if the ttls of all terms of its program have ended. */
+/* Disarms @point if every alternative of its program has a time limit (@ttl), and all have
+ * ended. */
 void rguard__fp_expire(struct fp_point *point);
 
 #endif

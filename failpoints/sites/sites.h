@@ -55,7 +55,7 @@ void rguard__fp_set_allow(enum fp_allow allow);
 
 /* Appends the names that a hit of @name waits for, as JSON strings separated by commas. */
 void rguard__fp_put_order(struct fp_buf *out, const char *name);
-/* Prints a warning line to stderr if anything is armed. @source says what has armed it. */
+/* Prints a warning line to stderr if any failpoint is armed. @source says what has armed it. */
 void rguard__fp_banner(const char *source);
 /* Returns the calling thread's value of an enum rguard_fp_key. */
 uint64_t rguard__fp_context_value(uint32_t key);
@@ -73,13 +73,16 @@ struct fp_waiting
     struct fp_point *point;
     enum rguard_fp_event event;
     uint64_t n;
-    /* The wait is for this arming of the point. A later arming cancels it. */
+    /* This is point->armings when the wait began. If the point is armed again, the wait is
+     * canceled. */
     uint64_t arming;
-    /* The ttl of the armed program ends at this time. INT64_MAX means never. */
+    /* The armed program's time limit (@ttl) ends at this time, in ns on CLOCK_MONOTONIC. INT64_MAX
+     * means never. */
     int64_t expires_ns;
 };
-/* Starts a wait without blocking. Returns 0 if the event has happened already, RGUARD_EUNKNOWN,
- * RGUARD_ECANCELED, or FP_PENDING, after which rguard__fp_wait_end() must follow. */
+/* Starts a wait for the @n-th @event at the failpoint @name, without blocking. Returns 0 if the
+ * event has happened already, RGUARD_EUNKNOWN, RGUARD_ECANCELED if the name is not armed, or
+ * FP_PENDING, after which rguard__fp_wait_end() must follow. */
 int rguard__fp_wait_begin(struct fp_waiting *w, const char *name, enum rguard_fp_event event,
                           uint64_t n);
 

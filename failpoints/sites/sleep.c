@@ -62,7 +62,8 @@ void rguard__fp_sleep(struct fp_program *program, int64_t ns)
     }
 }
 
-/* Leaves the gate by using up a permit. Returns false if there is none. */
+/* Ends this thread's pause by using up a permit in @gate (fp_program.gate). Returns false if there
+ * is none. */
 static bool take_permit(uint64_t *gate)
 {
     uint64_t g = __atomic_load_n(gate, __ATOMIC_SEQ_CST);
@@ -75,7 +76,8 @@ static bool take_permit(uint64_t *gate)
     return false;
 }
 
-/* Leaves the gate without a permit, and drops one if there would be more permits than threads. */
+/* Takes this thread out of the count of paused threads in @gate without using a permit, and drops
+ * one if there would be more permits than threads. */
 static void leave_gate(uint64_t *gate)
 {
     uint64_t g = __atomic_load_n(gate, __ATOMIC_SEQ_CST);

@@ -5,13 +5,13 @@
 /* Blocks threads inside a point, and wakes them. Nothing here takes a lock. */
 #include "failpoints/sites/point.h"
 
-/* Waits while *word equals @value, and may return early. Returns false once @deadline_ns has
- * passed. */
+/* Waits while *word equals @value, and may return early. Returns false once @deadline_ns, on
+ * CLOCK_MONOTONIC, has passed. */
 bool rguard__fp_futex_wait(uint32_t *word, uint32_t value, int64_t deadline_ns);
 /* Increments *word, and wakes all threads that wait on it. */
 void rguard__fp_futex_wake(uint32_t *word);
 
-/* Sleeps for @ns, or until @program is revoked or its ttl ends. */
+/* Sleeps for @ns, or until @program is replaced or disarmed, or its time limit (@ttl) ends. */
 void rguard__fp_sleep(struct fp_program *program, int64_t ns);
 /* Blocks as rguard__fp_sleep() does, and counts as a pause. Unless it is a @hang, a permit from
  * rguard__fp_permit() ends it too. */

@@ -79,7 +79,7 @@ static void put_text(struct fp_buf *out, const char *text)
 static void put_step(struct fp_buf *out, const struct fp_journal_record *r)
 {
     rguard__fp_put(out, "%s", rguard__fp_actions[r->action].name);
-    if (!(r->flags & FP_JOURNAL_GIVEN)) {
+    if (!(r->flags & FP_JOURNAL_HAS_ARGUMENT)) {
         return;
     }
     if (r->flags & FP_JOURNAL_TEXT) {

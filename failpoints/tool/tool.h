@@ -53,8 +53,8 @@ int fp_tool_journal(const struct options *o, int argc, char **argv);
 
 /* Writes the path of the control socket, from -s or RGUARD_FAILPOINTS_SOCK, to @path. */
 int fp_tool_find_socket(const struct options *o, char *path, size_t cap);
-/* Sends the words of @argv as one request, and stores the reply, without its newline, in @reply.
- * The process may take @timeout_ms longer than the usual 10 s. */
+/* Sends the words of @argv as one request, and stores the reply, without its newline, in @reply. It
+ * waits for the reply for 10 s plus @timeout_ms. */
 int fp_tool_exchange(const char *path, int argc, char **argv, int64_t timeout_ms,
                      struct fp_buf *reply);
 
