@@ -19,9 +19,11 @@
 
 /* A channel connects to at most this many peers. */
 #define RGUARD_CHANNEL_MAX_PEERS 16
-/* A membership query or its reply has at most this many bytes. */
+/* A membership query (which asks a node who the members are) or its reply has at most this many
+ * bytes. */
 #define RGUARD_QUERY_BYTES 8192u
-/* The head of a handover message has this many bytes. Its MAC covers only the head. */
+/* The fixed head of a handover message, by which a failing leader has its followers campaign at
+ * once, has this many bytes. The message's MAC covers only the head. */
 #define RGUARD_HANDOVER_HEAD 40u
 /* The MAC of a handover message has this many bytes, its serial number included. */
 #define RGUARD_HANDOVER_MAC 40u
@@ -29,11 +31,12 @@
 /* These are the channel's timers. Each fires once after it is started, and can be restarted. */
 enum rguard_timer {
     RGUARD_TIMER_TICK, /* This timer drives libraft's tick, once per heartbeat. */
-    RGUARD_TIMER_WAL,  /* This timer fires after rguard_wal_timeout_ms(). */
-    /* This timer delays a follower's campaign by its rank, and limits how long a closing leader
-     * waits for its successor. */
+    /* This timer fires when the WAL's next timeout, rguard_wal_timeout_ms(), is due. */
+    RGUARD_TIMER_WAL,
+    /* This timer delays a follower's campaign after a handover message, and a candidate's retry
+     * after a split vote. It also limits how long a closing leader waits for its successor. */
     RGUARD_TIMER_HANDOVER,
-    RGUARD_TIMER_PROBE, /* This timer repeats the digest queries. */
+    RGUARD_TIMER_PROBE, /* This timer repeats the queries for the peers' state digests. */
     RGUARD_TIMER_SOON,  /* This timer fires once the present callback has returned. */
     RGUARD_TIMER_COUNT
 };
@@ -49,11 +52,12 @@ struct rguard_channel_events
     /* Reports that earlier results of handover_fd() and handover_mac() are no longer valid. It may
      * run inside peer() and forget(). May be NULL. */
     void (*handover_stale)(void *user);
-    /* Reports that node @id, which is not a peer, has connected and is being refused. May
-     * be NULL. */
+    /* Reports that node @id, which has not been added with peer(), has connected and is being
+     * refused. May be NULL. */
     void (*stranger)(void *user, uint64_t id);
-    /* Shows a frame of a node that is not a peer, beginning with its HELLO. If this returns true,
-     * the refusal waits for the next frame, which is shown as well. May be NULL. */
+    /* Shows the owner a frame from node @id, which has not been added with peer() and will be
+     * refused. The first one is the HELLO that opens the connection. If this returns true, the
+     * refusal waits for the next frame, which is shown as well. May be NULL. */
     bool (*stranger_frame)(void *user, uint64_t id, uint16_t type, const uint8_t *body, size_t len);
     /* Reports that the outgoing connection to @peer has come up or gone down. */
     void (*link)(void *user, uint64_t peer, bool up);
@@ -61,18 +65,20 @@ struct rguard_channel_events
     void (*timer)(void *user, enum rguard_timer which);
     /* Reports that the descriptor given to watch() is readable. */
     void (*readable)(void *user);
-    /* Delivers a query from node @from, which need not be a peer. The callback writes at most
-     * RGUARD_QUERY_BYTES to @answer and returns their number, or 0 for no reply. May be NULL. */
+    /* Delivers a membership query from node @from, which need not be a peer. The callback writes at
+     * most RGUARD_QUERY_BYTES to @answer and returns their number, or 0 for no reply. May be
+     * NULL. */
     size_t (*query)(void *user, uint64_t from, const uint8_t *body, size_t len, uint8_t *answer);
-    /* Delivers the reply of node @from to a query that this node has sent. */
+    /* Delivers the reply of node @from to a membership query that this node has sent. */
     void (*answer)(void *user, uint64_t from, const uint8_t *body, size_t len);
-    /* Passes on a line for the program's log, at an RGUARD_LOG_ level. */
+    /* Delivers a log message, at an RGUARD_LOG_ level. */
     void (*log)(void *user, int level, const char *line);
     /* Reports that the process of @peer has said that it is ending. Only a multi-Raft host calls
      * it. */
     void (*gone)(void *user, uint64_t peer);
-    /* Asks whether the group can quiesce. The callback returns the leader's id if there is nothing
-     * to do but heartbeats, and else 0. Only a multi-Raft host calls it. */
+    /* Asks whether this Raft group is idle, so that it can quiesce (stop its own heartbeats). The
+     * callback returns the leader's id if there is nothing to do but heartbeats, and else 0. Only a
+     * multi-Raft host calls it. */
     uint64_t (*calm)(void *user);
 };
 
@@ -93,7 +99,7 @@ struct rguard_channel_ops
     /* Returns 0 if peer() would accept @address, -EINVAL if it is malformed, and RGUARD_EREFUSED if
      * it would need TLS. A host name is not looked up. */
     int (*check)(struct rguard_channel *c, const char *address);
-    /* Sends one query to whoever listens at @address, on a connection of its own that is
+    /* Sends one membership query to whoever listens at @address, on a connection of its own that is
      * authenticated like any other. There may be no reply. While a query to that address is open,
      * further ones are dropped. */
     void (*query)(struct rguard_channel *c, const char *address, const void *body, size_t len);
@@ -104,7 +110,8 @@ struct rguard_channel_ops
     /* Sets this node's cluster @id. Unless @peer is 0, that peer is known to have the same id, so
      * the checksums of frames to it include the id for as long as the present connection lives. */
     void (*cluster)(struct rguard_channel *c, uint64_t id, uint64_t peer);
-    /* Returns the boot nonce that @peer sent on its present connection, or 0 if it has none. */
+    /* Returns the random number that identifies the present run of the process of @peer (its boot
+     * nonce), or 0 if that peer has no connection to this node. */
     uint64_t (*nonce)(struct rguard_channel *c, uint64_t peer);
     /* Tells whether something at the address of @peer has accepted the present or the latest TCP
      * connection, whatever became of the TLS handshake. May be NULL. */
@@ -113,7 +120,7 @@ struct rguard_channel_ops
     const char *(*announced)(struct rguard_channel *c, uint64_t peer);
     /* Returns how many peers are connected in both directions. */
     unsigned (*connected)(struct rguard_channel *c);
-    /* Returns the round-trip time to the farthest connected peer. May be NULL. */
+    /* Returns the round-trip time to the farthest connected peer, in ms. May be NULL. */
     unsigned (*round_trip_ms)(struct rguard_channel *c);
     /* Returns how many frames, datagrams and connections the channel has rejected. */
     uint64_t (*bad_frames)(struct rguard_channel *c);
@@ -123,13 +130,14 @@ struct rguard_channel_ops
     /* Sends a handover message to @peer the way a frame is sent. A multi-Raft host provides this
      * instead of a socket. It is not async-signal-safe. */
     int (*handover)(struct rguard_channel *c, uint64_t peer, void *bytes, size_t len);
-    /* Computes the MAC with which @peer accepts one handover message that begins with @head.
-     * Returns the MAC's length, which is 0 without TLS. This operation and the next two are NULL in
-     * a channel that does not support TLS. */
+    /* Writes to @mac the MAC with which @peer accepts one handover message that begins with @head.
+     * Returns the MAC's length in bytes, which is 0 without TLS. This operation, handover_is_from()
+     * and reload_keys() are NULL in a channel that does not support TLS. */
     size_t (*handover_mac)(struct rguard_channel *c, uint64_t peer, const uint8_t *head,
                            uint8_t *mac);
-    /* Tells whether a handover message comes from the boot @nonce of @peer, even if the connection
-     * has ended since. Each MAC is accepted only once. Pass NULL for a message that has none. */
+    /* Tells whether the handover message with @head and @mac comes from the run of @peer that has
+     * the boot @nonce, even if the connection has ended since. Each MAC is accepted only once. @mac
+     * is NULL for a message that has none. */
     bool (*handover_is_from)(struct rguard_channel *c, uint64_t peer, uint64_t nonce,
                              const uint8_t *head, const uint8_t *mac);
     /* Reads the key or the certificates again; see rguard_replica_reload_keys(). */
@@ -138,7 +146,7 @@ struct rguard_channel_ops
     void (*arm)(struct rguard_channel *c, enum rguard_timer which, uint64_t ms);
     /* Stops the timer @which, if it is running. */
     void (*disarm)(struct rguard_channel *c, enum rguard_timer which);
-    /* Returns the time of a monotonic clock. */
+    /* Returns the time of a monotonic clock, in ms. */
     uint64_t (*now_ms)(struct rguard_channel *c);
     /* Returns a pseudo-random number, which is not fit for keys. */
     uint32_t (*random)(struct rguard_channel *c);
@@ -168,18 +176,20 @@ struct rguard_tls_files
 /* The settings with which a channel is opened. */
 struct rguard_channel_config
 {
-    uint64_t id;          /* This is the node's own id. */
-    uint64_t nonce;       /* This random number identifies the present run of the process. */
-    const char *address;  /* This is the node's own address, as "host:port". */
-    const char *announce; /* Peers are told this address for clients. May be NULL. */
-    size_t max_frame;     /* No frame may have a longer body, except an InstallSnapshot. */
-    /* No InstallSnapshot may have a longer body than this. */
+    uint64_t id;         /* This is the node's own id. */
+    uint64_t nonce;      /* This random number identifies the present run of the process. */
+    const char *address; /* This is the node's own address, as "host:port". */
+    /* Peers are told that clients reach this node at this address. May be NULL. */
+    const char *announce;
+    /* A frame's body has at most this many bytes, except in an InstallSnapshot. */
+    size_t max_frame;
+    /* The body of an InstallSnapshot frame has at most this many bytes. */
     size_t max_snapshot;
     struct rguard_channel_events events;
     const char *bind; /* The channel listens here, or at `address` if this is NULL. */
     struct rguard_tls_files tls;
-    /* A connection ends if its TLS handshake takes this long, or its path is dead for this long. 0
-     * means 5000. */
+    /* A connection ends if its TLS handshake takes this many ms, or the other end acknowledges
+     * nothing for that long. 0 means 5000. */
     unsigned timeout_ms;
     unsigned max_retry_ms; /* Attempts to reconnect to a peer are at most this far apart. */
     char *errmsg;          /* If opening fails, the reason is put here. May be NULL. */

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The encoding of what goes over a connection: frames, and libraft's messages inside them. The
- * connections themselves are behind channel.h; transport.h describes their implementation. */
+ * connections themselves are used through channel.h; transport.h implements them. */
 #ifndef RGUARD_RAFTLOG_NET_CODEC_H
 #define RGUARD_RAFTLOG_NET_CODEC_H
 
@@ -27,7 +27,7 @@ enum {
     /* This frame is a free space report or a ReadIndex message (protocol/disk_full.c). It needs a
      * peer with RGUARD_CAN_DISK_FULL. */
     RGUARD_FRAME_DISK_FULL = 29,
-    /* This frame carries a batch of messages from one multi-Raft host to another. */
+    /* This frame carries the messages of many Raft groups from one multi-Raft host to another. */
     RGUARD_FRAME_BATCH = 31,
     /* A membership query opens a connection in place of a HELLO, and is addressed to node 0. */
     RGUARD_FRAME_QUERY = 32,
@@ -37,21 +37,22 @@ enum {
     RGUARD_FRAME_ANNOUNCE = 34
 };
 
-/* An AppendEntries is split into frames of about this size. */
+/* An AppendEntries is split into frames of about this many bytes. */
 #define RGUARD_FRAME_CHUNK (1u << 20)
 #define RGUARD_MAX_ENTRIES 65536u /* One frame holds at most this many entries. */
 
-/* A peer that does not support chunks gets a snapshot in one frame, of at most this size. */
+/* A peer that does not support chunks gets a snapshot in one frame, of at most this many bytes. */
 #define RGUARD_MAX_ONE_PIECE ((size_t)1 << 30)
 
-/* Every frame begins with a header of this length. */
+/* Every frame begins with a header of this many bytes. */
 #define RGUARD_FRAME_HEAD 40u
 
 /* A decoded frame. */
 struct rguard_frame
 {
     uint16_t type;
-    /* These are the ids of the sender and the receiver, and the sender's boot nonce. */
+    /* These are the ids of the sender and the receiver, and the random number that identifies the
+     * present run of the sender's process. */
     uint64_t from, to, nonce;
     size_t len;
     const uint8_t *body; /* Only rguard__frame_open() sets this pointer. */
@@ -61,15 +62,17 @@ struct rguard_frame
 /* Writes the header and checksum of @f to @bytes. The body of f->len bytes must already be at
  * @bytes + RGUARD_FRAME_HEAD. */
 void rguard__frame_seal(uint8_t *bytes, const struct rguard_frame *f);
-/* Returns the longest body that a frame of @type may have. @known is true once a HELLO has come. */
+/* Returns how many bytes the body of a frame of @type may have. @known is true once the
+ * connection's opening HELLO frame has come. */
 size_t rguard__frame_limit(const struct rguard_channel_config *cfg, bool known, uint16_t type);
 /* Returns the length, header included, of the frame that begins in the @have bytes at @bytes.
  * Returns 0 if more bytes are needed to tell, and a negative error if this is no acceptable frame.
- * @known is true once a HELLO has come. */
+ * @known is true once the connection's opening HELLO frame has come. */
 int64_t rguard__frame_measure(const struct rguard_channel_config *cfg, bool known,
                               const uint8_t *bytes, size_t have);
-/* Verifies and decodes a frame that has been measured and has arrived in full. Returns 0 or
- * RGUARD_ECHECKSUM. A frame from a cluster other than @cluster fails its checksum too. */
+/* Verifies and decodes a frame that has passed rguard__frame_measure() and has arrived in full.
+ * Returns 0 or RGUARD_ECHECKSUM. A frame from a cluster other than @cluster fails its checksum
+ * too. */
 int rguard__frame_open(const uint8_t *bytes, uint64_t cluster, struct rguard_frame *out);
 
 /* The buffer into which a Raft message is encoded. */
@@ -92,8 +95,8 @@ int rguard__rpc_decode(uint16_t type, const uint8_t *body, size_t len, struct ra
 /* Frees what a decoded message owns, if the message is not delivered to libraft. */
 void rguard__rpc_discard(struct raft_message *m);
 
-/* Returns the shortest round-trip time seen on a TCP socket, or 0 if that is unknown or below
- * 1 ms. */
+/* Returns the shortest round-trip time seen on a TCP socket, in ms, or 0 if that is unknown or
+ * below 1 ms. */
 unsigned rguard__round_trip_ms(int fd);
 
 #endif

@@ -116,8 +116,8 @@ void rguard__connection_end(struct connection *conn)
     }
 }
 
-/* For the rate limit all strangers count as one, so that they can neither fill the log nor crowd
- * the warnings about peers out of it. */
+/* For the rate limit of warnings, all unidentified incoming connections count as one, so that they
+ * can neither flood the log messages nor crowd out the warnings about peers. */
 void rguard__connection_fail(struct connection *conn, const char *why)
 {
     const char *who = conn->session.is_client || conn->peer != NULL ? conn->address : "";
@@ -179,7 +179,7 @@ void rguard__connection_deadline(struct connection *conn, unsigned ms)
  * answer would hold up snapshots and the closing of the replica. The thread shares no memory with
  * the loop. Request and result go through a socket pair, so either side can leave at any time. */
 
-/* The process runs at most this many lookups, abandoned ones included. */
+/* The process runs at most this many host name lookups at a time, abandoned ones included. */
 #define MAX_THREADS 128u
 
 /* The loop's side of a lookup that is under way. */
@@ -309,8 +309,8 @@ static int begin_lookup(struct connection *conn, void (*done)(struct connection 
 
 /* A host name is looked up anew for every connection, and its endpoints are tried in turn. */
 
-/* An attempt to connect gets the time for two SYNs. The kernel sends further ones ever more rarely,
- * so a path that has come back would lie unused. */
+/* An attempt to connect gets this many ms, the time for two SYNs. The kernel sends further ones
+ * ever more rarely, so a path that has come back would lie unused. */
 #define CONNECT_MS 2000u
 
 static void on_connected(uv_connect_t *req, int status)

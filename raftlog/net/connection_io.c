@@ -10,7 +10,7 @@
  * all that TLS will add.
  *
  * A large frame is encrypted one slice at a time, as the socket takes it. So a snapshot needs no
- * second buffer and does not hold up the loop. Later frames wait behind it. */
+ * second buffer and does not hold up the loop. Later frames wait for it. */
 #include "raftlog/net/transport.h"
 
 #include <raftguard/failpoint.h>
@@ -24,7 +24,7 @@
  * not count. */
 #define MAX_QUEUED   (64u << 20)
 #define LEAST_BUFFER 4096u
-/* A connection ends this long after a write has failed. */
+/* A connection ends this many ms after a write has failed. */
 #define BROKEN_MS 100u
 /* At most this many bytes of a frame are encrypted at a time. */
 #define SLICE (2 * RGUARD_FRAME_CHUNK)
@@ -194,7 +194,7 @@ int rguard__connection_send(struct connection *conn, struct rguard_frame f, cons
                            frame, len);
     p->sent = sent;
     p->user = user;
-    /* A snapshot does not count towards the limit, so that heartbeats can still be queued behind
+    /* A snapshot does not count towards MAX_QUEUED, so that heartbeats can still be queued after
      * it. */
     p->counts = f.type == RAFT_IO_INSTALL_SNAPSHOT ? 0 : len;
     conn->queued += p->counts;
@@ -221,10 +221,11 @@ int rguard__connection_send_bytes(struct connection *conn, uint16_t type, uint64
 #define FIRST_BUFFER (64u * 1024u)
 /* A read buffer that has grown beyond this size is shrunk once it is empty. */
 #define KEEP_BUFFER (4u << 20)
-/* A plain-text frame must arrive at this many bytes per ms, which is safe because it stays on
- * loopback. */
+/* A plain-text frame must arrive at no less than this many bytes per ms, after an allowance of
+ * timeout_ms. That is safe because it stays on loopback. */
 #define SLOWEST_PER_MS 10000
-/* After this much work on incoming TLS handshakes, those handshakes pause for just as long. */
+/* After this many ms of work on incoming TLS handshakes, those handshakes pause for just as
+ * long. */
 #define HANDSHAKE_MS 10u
 
 static void start_reading(struct connection *conn);
@@ -259,7 +260,7 @@ static size_t take_frame(struct connection *conn, const uint8_t *bytes, size_t h
 
 /* Sets a deadline for the rest of a partly received plain-text frame; @begun is true if it is a new
  * one. The checksum can be verified only on a whole frame. So a length that was corrupted upwards
- * would swallow the frames behind it, for hours on a quiet connection. TLS detects such corruption
+ * would swallow the frames after it, for hours on a quiet connection. TLS detects such corruption
  * by itself, and only TLS may cross a slow network. */
 static void await_rest(struct connection *conn, bool begun)
 {

@@ -8,7 +8,7 @@
  * serial numbers are accepted only in rising order, so each is accepted once.
  *
  * Invariant: a peer's descriptor stays open as long as the channel does, because a signal handler
- * on any thread may be using it. Only the socket behind the descriptor is replaced. */
+ * on any thread may be using it. Only the socket that it refers to is replaced. */
 #include "raftlog/net/transport.h"
 
 #include <raftguard/testing.h>
@@ -126,7 +126,8 @@ bool rguard__transport_handover_is_from(struct rguard_channel *base, uint64_t id
         return false;
     }
     if (rguard__get64(mac) <= p->from.serial && !RGUARD_TEST_OFF("notice_serial")) {
-        return false; /* A replay is not counted, because every message is sent twice. */
+        /* A replay does not count in bad_frames, because every message is sent twice. */
+        return false;
     }
     p->from.serial = rguard__get64(mac);
     return true;

@@ -6,6 +6,10 @@
  *     want      {index, anchor, term u64}
  *     copy      {index, term, previous term u64, type, len u32} data
  *
+ * A *want* requests the record at `index`. Its anchor is the index of that record or a later one,
+ * whose `term` the asker still knows. By Log Matching, a peer that holds the anchor has the right
+ * record. A *copy* is a record that a peer supplies.
+ *
  * A reply repeats the echo of its request. No echo is used for two different requests. */
 #ifndef RGUARD_RAFTLOG_NET_REPAIR_H
 #define RGUARD_RAFTLOG_NET_REPAIR_H
@@ -13,22 +17,24 @@
 #include "raftlog/net/codec.h"
 #include "wal/repair/member.h"
 
-/* These are the encoded lengths of a message's head, of a want, and of a copy without its data. */
+/* These are the encoded lengths in bytes of a repair message's head, of the request for one record,
+ * and of a supplied record without its data. */
 #define RGUARD_REPAIR_MSG_HEAD 40u
 #define RGUARD_WANT_BYTES      24u
 #define RGUARD_COPY_HEAD       32u
-/* A message has at most this many items. */
+/* A repair message requests or supplies at most this many records. */
 #define RGUARD_MOST_WANTS 256u
 
 /* These are the kinds of repair messages. */
 enum {
-    /* The sender requests the records that the items, which are wants, describe. */
+    /* The sender requests missing records. Each item is a struct rguard_want. */
     RGUARD_REPAIR_MSG_WANTS = 1,
-    /* The items are copies of requested records; `index` is the last want that was looked at. */
+    /* The items are copies of requested records. `index` is that of the last requested record that
+     * the sender has looked for. */
     RGUARD_REPAIR_MSG_COPIES,
     /* The sender asks the leader for a grant to discard its log and re-sync. */
     RGUARD_REPAIR_MSG_RESYNC_REQUEST,
-    /* The leader of `term` grants the re-sync. */
+    /* The leader of `term` allows the receiver to discard its log and re-sync. */
     RGUARD_REPAIR_MSG_RESYNC_GRANT,
     /* The sender, which is in `term`, asks where the receiver's log ends. */
     RGUARD_REPAIR_MSG_ENDS_ASK,
@@ -41,7 +47,7 @@ enum {
     RGUARD_REPAIR_MSG_LOST
 };
 
-/* A decoded repair message. `items` points to @len encoded bytes that the struct does not own. */
+/* A decoded repair message. `items` points to `len` encoded bytes that the struct does not own. */
 struct rguard_repair_msg
 {
     uint32_t kind;
@@ -66,11 +72,14 @@ bool rguard__repair_msg_decode(const uint8_t *body, size_t len, struct rguard_re
 
 /* Encodes the request for one record into RGUARD_WANT_BYTES at @p. */
 void rguard__want_put(uint8_t *p, struct rguard_want want);
-/* Encodes the head of a copy into RGUARD_COPY_HEAD bytes at @p. The caller appends the data. */
+/* Encodes the head of the supplied record @c into RGUARD_COPY_HEAD bytes at @p. The caller appends
+ * the data. */
 void rguard__copy_put(uint8_t *p, const struct rguard_copy *c);
-/* Decodes the next want of @a and advances past it. Returns false if none is left. */
+/* Decodes the next request for a record in the message @a and advances past it. Returns false if
+ * none is left. */
 bool rguard__want_next(struct rguard_repair_msg *a, struct rguard_want *want);
-/* Decodes the next copy of @a and advances past it. Returns false if none is left. */
+/* Decodes the next supplied record in the message @a and advances past it. Returns false if none is
+ * left. */
 bool rguard__copy_next(struct rguard_repair_msg *a, struct rguard_copy *c);
 
 #endif

@@ -15,44 +15,51 @@
 
 #include "raftlog/net/codec.h"
 
-/* OFFER, WANT and PART all begin with a head of this length. */
+/* The snapshot messages OFFER, WANT and PART all begin with a head of this many bytes. */
 #define RGUARD_TRANSFER_HEAD 56u
-#define RGUARD_WINDOW_CHUNKS 8u /* A follower buffers this many chunks. */
+#define RGUARD_WINDOW_CHUNKS 8u /* A follower buffers this many chunks of an incoming snapshot. */
 
-/* A WANT with one of these round numbers requests no bytes. It is a complaint about the receiver's
- * snapshot. A release that knows no complaints at most pauses its transfer. */
-/* The follower's engine could not load the offered snapshot. */
+/* A follower's WANT with one of these round numbers requests no bytes. It is a complaint about the
+ * snapshot that the WANT's receiver has sent. A release that knows no complaints at most pauses its
+ * transfer. */
+/* With this round number, a follower complains that its engine could not load the offered
+ * snapshot. */
 #define RGUARD_ROUND_UNLOADABLE (UINT64_MAX - 2)
-/* The last snapshot from the receiver has led to a digest that differs from the majority's. */
+/* With this round number, a follower reports that the last snapshot from the WANT's receiver has
+ * given it a digest that differs from the majority's. The snapshot is only suspected so far. */
 #define RGUARD_ROUND_DOUBTED (UINT64_MAX - 1)
-/* The receiver's snapshot has led to a wrong digest, and another member's to the right one. */
+/* With this round number, a follower reports that the snapshot from the WANT's receiver is wrong:
+ * it led to a wrong digest, and another member's to the right one. */
 #define RGUARD_ROUND_WRONG UINT64_MAX
 
-/* A decoded OFFER, WANT or PART. */
+/* A decoded snapshot message: the leader's OFFER, the follower's WANT, or a PART of the data. */
 struct rguard_transfer
 {
-    /* These four fields identify the snapshot's data. The index alone does not, because replicas
-     * may serialise the same state in different ways. */
+    /* The fields index, bytes, form and crc identify the snapshot's data. The index alone does not,
+     * because replicas may serialise the same state in different ways. */
     uint64_t index, bytes;
     struct rguard_form form;
     uint32_t crc;
 
-    uint64_t round; /* This is the round number. In a WANT, 0 tells the leader not to seek. */
+    /* The leader begins a new round whenever it seeks in the snapshot, so that it can ignore
+     * replies to older offers. In a WANT, 0 tells the leader not to seek. */
+    uint64_t round;
     /* This is the sender's byte offset in the snapshot's data. */
     uint64_t at;
-    uint64_t upto; /* In a WANT, the leader may send up to this byte offset. */
+    uint64_t upto; /* In a WANT, the leader may send the bytes before this offset. */
     /* The payload is an InstallSnapshot without data in an OFFER, and the chunk in a PART. */
     const uint8_t *rest;
     size_t len;
     uint32_t rest_crc;
 };
 
-/* Returns the size of a chunk, which is 256 KiB unless a test has set another. */
+/* Returns how many bytes of a snapshot one message carries: 256 KiB, unless a test has set another
+ * size. */
 size_t rguard__chunk_bytes(const struct rguard_node *node);
 /* Tells whether two messages are about the same snapshot data, byte for byte. */
 bool rguard__same_data(const struct rguard_transfer *a, const struct rguard_transfer *b);
-/* Sends @t as a frame of @type. Returns 0 or a negative error, which is -ENOTCONN for a
- * muted node. */
+/* Sends @t as a frame of @type. Returns 0 or a negative error, which is -ENOTCONN if this node is
+ * muted (cut off from its peers after a fault) or has closed libraft. */
 int rguard__transfer_send(const struct rguard_node *node, uint64_t peer, uint16_t type,
                           const struct rguard_transfer *t);
 /* Decodes a frame into @t, which then points into @body. Returns 0, RGUARD_EPROTO or

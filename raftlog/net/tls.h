@@ -28,7 +28,7 @@ struct rguard_tls
 {
     SSL_CTX *ctx;
     struct rguard_keys keys; /* There are no keys if certificates are used. */
-    /* In the certificates of this cluster, this domain follows the node's id. */
+    /* This cluster's certificates have the DNS name "raftguard-<id>" followed by this domain. */
     char domain[RGUARD_MAX_ADDRESS];
     /* This says why peers will refuse our certificate, or is NULL. */
     const char *flaw;
@@ -45,13 +45,14 @@ struct rguard_session
     /* True on the side that has dialled the connection. */
     bool is_client;
     uint64_t server_id; /* A client expects the node with this id, or any node if it is 0. */
-    /* A client offers the cluster key with this number, modulo the number of keys. */
+    /* This counts a client's failed TLS handshakes. It offers the cluster key with this number,
+     * modulo the number of keys. */
     unsigned attempt;
     const uint8_t *fed; /* These n_fed bytes from the network have not been processed yet. */
     size_t n_fed;
 
     SSL *ssl;
-    /* This is the public name of the cluster key that the session uses. */
+    /* This hash of the session's cluster key identifies that key, and is sent in the clear. */
     uint8_t key_name[RGUARD_KEY_BYTES];
     /* These count the bytes received in the handshake, and the records sent since the last key
      * update. */
@@ -84,9 +85,10 @@ ssize_t rguard__session_read(struct rguard_session *s, void *buf, size_t cap);
 /* Encrypts @len bytes and emits the records. Returns false on failure. A record is emitted only
  * after its plain text has been read, so the caller may encrypt in place. */
 bool rguard__session_write(struct rguard_session *s, const void *bytes, size_t len);
-/* Returns the most that encryption adds to @len bytes. */
+/* Returns how many bytes encryption adds to @len bytes of plain text, at most. */
 size_t rguard__session_overhead(size_t len);
-/* Derives a key of RGUARD_KEY_BYTES that only the two ends of this session know. */
+/* Writes to @key a key of RGUARD_KEY_BYTES for the purpose @label, which only the two ends of this
+ * session know. Returns false on failure. */
 bool rguard__session_export(const struct rguard_session *s, const char *label, uint8_t *key);
 /* Frees OpenSSL's state of the session, but not the struct itself. */
 void rguard__session_free(struct rguard_session *s);

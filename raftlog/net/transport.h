@@ -22,8 +22,8 @@
 
 #include <uv.h>
 
-/* The rate limit of the log remembers this many warnings about peers, and as many
- * about strangers. */
+/* The rate limit of log messages remembers this many warnings about peers, and as many about
+ * incoming connections that have not identified themselves as a peer's. */
 #define MAX_WARNINGS 64u
 /* These texts follow an address in error messages. */
 #define NOT_AN_ADDRESS "is not the HOST:PORT of one machine"
@@ -52,7 +52,8 @@ struct connection
     struct connection *next;
     const struct connection_role *role;
     enum connection_state state;
-    /* The peer is NULL on a connection for a query, and before the HELLO. */
+    /* The peer is NULL on a connection for a query, and on an incoming one before its HELLO
+     * frame. */
     struct peer *peer;
     char address[RGUARD_MAX_ADDRESS]; /* This is the address of the other end. */
     /* The connection was created at began_ms. It times out at deadline_ms, unless that is 0. */
@@ -60,7 +61,7 @@ struct connection
     struct rguard_session session; /* Without TLS, only session.is_client has a meaning. */
     bool replied;                  /* This side has sent a message of the TLS handshake. */
 
-    /* The next fields serve to dial the other end. */
+    /* The fields from here to `redial` are used only while this node dials the other end. */
     bool accepted; /* The other end has accepted the TCP connection. */
     struct lookup *lookup;
     struct rguard_endpoints endpoints;
@@ -85,7 +86,8 @@ struct connection
     bool broken;
 };
 
-/* The buffer of one outgoing frame. connection_io.c shows its layout, with the offsets below. */
+/* The buffer of one outgoing frame. Of its `cap` bytes, those before offset `wire` are TLS records,
+ * and those from `text` to `end` have yet to be encrypted. */
 struct write_buffer
 {
     uv_write_t req;
@@ -120,9 +122,10 @@ struct peer
     bool up; /* The owner has been told that the outgoing connection is up. */
     /* The peer has our cluster id, so frames to it are checksummed with that. */
     bool same_cluster;
-    bool heard;     /* A frame has arrived since the outgoing connection came up. */
-    bool accepted;  /* The other end accepted the last outgoing connection that has ended. */
-    uint64_t nonce; /* The peer's latest HELLO had this boot nonce. */
+    bool heard;    /* A frame has arrived since the outgoing connection came up. */
+    bool accepted; /* The other end accepted the last outgoing connection that has ended. */
+    /* The peer's latest HELLO had this nonce, which identifies one run of its process. */
+    uint64_t nonce;
     /* The peer has announced this address for its clients; it is empty if there is none. */
     char announced[RGUARD_MAX_ADDRESS];
     /* This timer redials the peer. The next pause is retry_ms, and `attempt` selects the cluster
@@ -161,10 +164,12 @@ struct transport
     struct peer peers[RGUARD_CHANNEL_MAX_PEERS];
     struct connection *connections; /* This lists all connections, oldest first. */
     struct write_buffer *free_buffers;
-    /* Row 0 has the recent warnings about peers, and row 1 those about strangers. */
+    /* Row 0 has the recent warnings about peers, and row 1 those about unidentified incoming
+     * connections. */
     struct warning warnings[2][MAX_WARNINGS];
     uint64_t bad_frames, rng, cluster;
-    /* Incoming TLS handshakes have taken this long since their last pause. */
+    /* The TLS handshakes of incoming connections have taken this many ns of the loop's time since
+     * they were last paused to let other work run. */
     uint64_t handshake_ns;
     /* This number selects the cluster key that the next membership query offers. */
     unsigned query_attempt;
@@ -187,11 +192,12 @@ static inline struct transport *transport_of(struct rguard_channel *c)
 }
 
 /* ---- transport_util.c ------------------------------------------------------------------------ */
-/* Passes a line to the owner's log, unless the channel is closing. */
+/* Passes a log message to the channel's owner, unless the channel is closing. */
 __attribute__((format(printf, 3, 4))) void rguard__transport_say(struct transport *c, int level,
                                                                  const char *fmt, ...);
 /* Limits the rate of warnings: returns true at most once a minute for the same @who and @what. An
- * empty @who stands for all strangers. */
+ * empty @who stands for all incoming connections that have not identified themselves as a
+ * peer's. */
 bool rguard__transport_should_warn(struct transport *c, const char *who, const char *what);
 /* Drops the reference of a closed handle or of finished work. The last one frees a
  * closing channel. */
@@ -201,7 +207,8 @@ struct peer *rguard__transport_find_peer(struct transport *c, uint64_t id);
 /* Tells whether the transport may use the endpoints @e. Without TLS they must all be
  * loopback ones. */
 bool rguard__transport_allows(const struct transport *c, const struct rguard_endpoints *e);
-/* Implements rguard_channel_ops.check. */
+/* Implements rguard_channel_ops.check: returns 0 if @address is usable, -EINVAL if it is malformed
+ * or a wildcard, and RGUARD_EREFUSED if it would need TLS. */
 int rguard__transport_check(struct rguard_channel *base, const char *address);
 /* Checks an address like rguard__transport_check(), and logs why it is refused. */
 int rguard__transport_check_and_warn(struct transport *c, const char *address);
@@ -226,7 +233,8 @@ void rguard__write_buffer_done(struct write_buffer *p, int status);
  * RGUARD_EBUSY or -ENOMEM. */
 int rguard__connection_send(struct connection *conn, struct rguard_frame f, const struct iovec *iov,
                             int n, rguard_channel_sent sent, void *user);
-/* Queues a frame that has no cluster id and needs no report of its end. */
+/* Queues a frame like rguard__connection_send(), but without a cluster id in its checksum and
+ * without a callback for when it has been sent. */
 int rguard__connection_send_bytes(struct connection *conn, uint16_t type, uint64_t to,
                                   const void *body, size_t len);
 
@@ -249,27 +257,31 @@ void rguard__transport_handover_to(struct peer *p);
 void rguard__transport_handover_from(struct peer *p);
 /* Drops the key and disconnects the socket, so that no handover message reaches @p any more. */
 void rguard__transport_handover_stop(struct peer *p);
-/* Implements rguard_channel_ops.handover_fd. */
+/* Implements rguard_channel_ops.handover_fd: returns the UDP socket connected to peer @id, or
+ * -1. */
 int rguard__transport_handover_fd(struct rguard_channel *base, uint64_t id);
-/* Implements rguard_channel_ops.handover_mac. */
+/* Implements rguard_channel_ops.handover_mac: writes the MAC of one handover message for peer @id,
+ * and returns its length, or 0 if there is no key. */
 size_t rguard__transport_handover_mac(struct rguard_channel *base, uint64_t id, const uint8_t *head,
                                       uint8_t *mac);
-/* Implements rguard_channel_ops.handover_is_from. */
+/* Implements rguard_channel_ops.handover_is_from: tells whether a handover message is a new one
+ * from the run of peer @id that has this @nonce. */
 bool rguard__transport_handover_is_from(struct rguard_channel *base, uint64_t id, uint64_t nonce,
                                         const uint8_t *head, const uint8_t *mac);
 
 /* ---- transport_peers.c ----------------------------------------------------------------------- */
-/* Implements rguard_channel_ops.query. */
+/* Implements rguard_channel_ops.query: sends a membership query to @address on a connection of its
+ * own. */
 void rguard__transport_query(struct rguard_channel *base, const char *address, const void *body,
                              size_t len);
 
-/* Implements rguard_channel_ops.peer. */
+/* Implements rguard_channel_ops.peer: adds peer @id or changes its address, and dials it. */
 int rguard__transport_peer(struct rguard_channel *base, uint64_t id, const char *address);
-/* Implements rguard_channel_ops.forget. */
+/* Implements rguard_channel_ops.forget: removes peer @id and ends its connections. */
 void rguard__transport_forget(struct rguard_channel *base, uint64_t id);
 /* Dials @p, unless its slot is free, a connection to it exists, or the channel is not running. */
 void rguard__transport_dial(struct peer *p);
-/* Implements rguard_channel_ops.send. */
+/* Implements rguard_channel_ops.send: queues a frame on the outgoing connection to peer @to. */
 int rguard__transport_send(struct rguard_channel *base, uint64_t to, uint16_t type,
                            const struct iovec *iov, int n, rguard_channel_sent sent, void *user);
 

@@ -15,10 +15,11 @@
 #include <string.h>
 
 #define FIRST_RETRY_MS 20u
-#define STEADY_MS      1000u /* A connection that has lived this long resets the pause. */
+/* A connection that has lived for this many ms resets the pause before the next redial. */
+#define STEADY_MS 1000u
 /* An attempt to connect that takes longer than this has probably lost its SYN. */
 #define LOST_SYN_MS 300u
-#define HELLO_BYTES 64u /* Release 0.1 accepts only a HELLO that is shorter than this. */
+#define HELLO_BYTES 64u /* Release 0.1 accepts only a HELLO whose body has fewer bytes than this. */
 
 /* ---- dialling peers -------------------------------------------------------------------------- */
 
@@ -357,7 +358,8 @@ static void welcome(struct connection *conn, struct peer *p, uint64_t nonce)
 /* ---- strangers ------------------------------------------------------------------------------- */
 
 /* Refuses a node that is not a peer, after showing its frame to the channel's owner. If the owner
- * wants the next frame too, the connection stays open until a stranger's deadline. */
+ * wants the next frame too, the connection stays open until the deadline that it got when it was
+ * accepted. */
 static void refuse_stranger(struct connection *conn, const struct rguard_frame *f)
 {
     static const struct connection_role observed = {.frame = refuse_stranger};
@@ -396,9 +398,10 @@ static void on_first_frame(struct connection *conn, const struct rguard_frame *f
     }
 }
 
-/* Ends one stranger's connection if there are too many. The victim is the oldest of those in the
- * middle of a TLS handshake or of the others, whichever group is larger. So no number of idle
- * connections can push out a distant member that is slow to complete its handshake. */
+/* Ends one incoming connection that is not yet known to be a peer's, if there are too many such.
+ * The victim is the oldest of those in the middle of a TLS handshake or of the others, whichever
+ * group is larger. So no number of idle connections can push out a distant member that is slow to
+ * complete its handshake. */
 static void evict_stranger(struct transport *c, struct connection *newcomer)
 {
     struct connection *oldest[2] = {NULL, NULL};

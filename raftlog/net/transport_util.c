@@ -14,7 +14,7 @@
 #include <string.h>
 #include <unistd.h>
 
-/* The same warning is not repeated for this long. */
+/* The same warning is not repeated for this many ms. */
 #define QUIET_MS 60000u
 
 void rguard__transport_say(struct transport *c, int level, const char *fmt, ...)

@@ -1,12 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Bootstrap: how empty nodes found a cluster, and how that cluster then gets its id.
+/* Bootstrap: how empty nodes make a new cluster, and how that cluster then gets its id.
  *
  * A node whose directory is empty asks its peers before it writes anything:
  *
  *     a leader contacts it                   it joins, as a recovering member (vote_floor.c)
  *     all peers are empty too, or a
  *     majority is and the rest has been
- *     silent for two election timeouts       it founds a cluster; all write the same first entry
+ *     silent for two election timeouts       it bootstraps; all write the same first entry
  *     otherwise                              it keeps asking
  *
  * A peer is silent only if nothing at its address accepts a connection. One that refuses the TLS
@@ -14,12 +14,13 @@
  * yet to be added there. No peer counts as silent once this node has seen a sign of an existing
  * cluster in this boot, or has met a node with data in any boot.
  *
- * A node founds nothing with RGUARD_FOUNDING_NEVER, or before listen_ms has passed. Nor does it
+ * A node does not bootstrap with RGUARD_FOUNDING_NEVER, or before listen_ms has passed. Nor does it
  * once a node with data that is not among its peers has connected: that cluster has grown since the
  * options were written.
  *
- * The founders store a token that is computed from all their boot nonces, and the cluster id begins
- * with it. So a founder that restarts with only its first entry recognises the others.
+ * The nodes that bootstrap together (the founders) store a bootstrap token that is computed from
+ * all their boot nonces, and the cluster id begins with it. So a founder that restarts with only
+ * its first entry recognises the others.
  *
  * Members that run release 0.1 write their first entry by themselves and cannot be asked. Such a
  * peer counts as silent once it has requested votes with only that entry.
@@ -34,7 +35,8 @@
 
 #include <sys/param.h>
 
-/* Peers must be silent for this many election timeouts before a majority founds without them. */
+/* Peers must be unreachable for this many election timeouts before a majority of empty nodes
+ * bootstraps a cluster without them. */
 #define WAIT_TIMEOUTS 2u
 
 _Static_assert(RGUARD_CHANNEL_MAX_PEERS <= 32, "struct rguard_founding has a bit for each peer");
@@ -63,8 +65,8 @@ bool rguard__bootstrap_must_ask(const struct rguard_peers *ps)
            !RGUARD_TEST_OFF("ask_first");
 }
 
-/* Returns a token that is the same for all nodes that found together, and for no other node,
- * because it is computed from their boot nonces. Its lower half is 0. */
+/* Returns a token that is the same for all nodes that bootstrap a cluster together, and for no
+ * other node, because it is computed from their boot nonces. Its lower half is 0. */
 static uint64_t bootstrap_token(const struct rguard_peers *ps)
 {
     uint64_t id = 0;
@@ -77,7 +79,7 @@ static uint64_t bootstrap_token(const struct rguard_peers *ps)
     return MAX(id >> 32, 1) << 32;
 }
 
-/* Stops asking, and stores the decision to found a cluster or to join one. */
+/* Stops asking, and stores the decision to bootstrap a cluster or to join one. */
 static enum rguard_bootstrap_decision decide(struct rguard_peers *ps, bool bootstrap)
 {
     RGUARD_ASSERT(ps->founding.asking);
@@ -173,7 +175,7 @@ enum rguard_bootstrap_decision rguard__bootstrap_poll(struct rguard_peers *ps)
             }
             ps->founding.cluster_seen = true;
             if (c->handshake.last > 1 || c->handshake.cluster != 0) {
-                /* Those peers may be silent after this node's next start. */
+                /* The peers that have data may be unreachable after this node's next start. */
                 rguard__identity_remember_others(ps);
             }
             return RGUARD_BOOTSTRAP_UNDECIDED;
@@ -218,8 +220,8 @@ void rguard__bootstrap_stranger(struct rguard_peers *ps)
     ps->founding.cluster_seen = ps->founding.cluster_seen || ps->founding.asking;
 }
 
-/* An unknown node without data does not prevent founding. It is a new node that lists this one, and
- * it can be added afterwards. */
+/* An unknown node without data does not prevent a bootstrap. It is a new node that lists this one,
+ * and it can be added afterwards. */
 bool rguard__bootstrap_stranger_frame(struct rguard_peers *ps, uint64_t id, uint16_t type,
                                       const uint8_t *body, size_t len)
 {
@@ -286,13 +288,13 @@ enum rguard_bootstrap_decision rguard__bootstrap_frame(struct rguard_peers *ps, 
  * proposal in its metadata, a second entry makes it final. From then on the metadata, snapshots,
  * frames and handover messages all lock out release 0.1; until then nothing changes for it. A
  * member that missed the second entry remembers the proposal, and so recognises the id. A cluster
- * that has just been founded gets its id at once. Two leaders may assign two ids; the entry that is
- * committed first counts, and the id never changes.
+ * that has just been bootstrapped gets its id at once. Two leaders may assign two ids; the entry
+ * that is committed first counts, and the id never changes.
  *
- * The upper half of an id is the founders' token, by which a founder that has missed the first
+ * The upper half of an id is the bootstrap token, by which a founder that has missed the first
  * election recognises its cluster. The leader draws the lower half at random. So if that founder
- * helps to found a second cluster, after the others have lost their data, the two ids differ. A
- * token is even and an id is odd.
+ * helps to bootstrap a second cluster, after the others have lost their data, the two ids differ.
+ * A token is even and an id is odd.
  *
  * Invariant: a node has the id on its disk before it applies the first command after the entry that
  * assigns it. So a directory that has an id only in its log has answered no client since that
@@ -300,7 +302,8 @@ enum rguard_bootstrap_decision rguard__bootstrap_frame(struct rguard_peers *ps, 
 
 /* ---- the leader assigns the id --------------------------------------------------------------- */
 
-/* Draws a cluster id. It is odd, and begins with the founders' token if this node has one. */
+/* Draws a cluster id. It is odd, and its upper half is the token that this node shares with those
+ * it bootstrapped with, if it has one. */
 static uint64_t new_id(struct rguard_peers *ps)
 {
     const uint64_t token = ps->node->member.proposed >> 32;
@@ -347,7 +350,7 @@ static bool has_no_id(const struct rguard_peers *ps)
 }
 
 /* Tells whether this is the cluster's first election. Nobody can have led before, so an absent
- * member has only the founding entry. With a further entry and no id, it would be refused later. */
+ * member has only the first entry. With a further entry and no id, it would be refused later. */
 static bool is_new(const struct rguard_peers *ps)
 {
     const struct raft *r = ps->raft;
@@ -366,7 +369,8 @@ void rguard__cluster_id_lead(struct rguard_peers *ps)
 }
 
 /* Makes the proposed id final once every member has stored it. Until then the proposal is appended
- * at every @tick, because a snapshot may have taken a member past the previous one. */
+ * again whenever @tick is true, because a snapshot may have taken a member past the previous
+ * one. */
 static void assign_id(struct rguard_peers *ps, bool tick)
 {
     RGUARD_TEST_ASSERT(rguard__leads(ps->raft));

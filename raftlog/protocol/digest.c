@@ -146,7 +146,7 @@ void rguard__comparisons_abandon(struct rguard_peers *ps)
 
 static void report_tie(struct rguard_peers *ps);
 
-/* Tells whether this replica's recovery state lets it judge itself by a majority's digest. */
+/* Tells whether this replica's health state lets it judge itself by a majority's digest. */
 static bool compares(const struct rguard_peers *ps)
 {
     return ps->node->recovery_state == RGUARD_LADDER_SERVING ||
@@ -242,7 +242,7 @@ void rguard__agreement_ask(struct rguard_peers *ps)
         return;
     }
     if (is_old(ps)) {
-        report_tie(ps); /* The tie stands until the voters reply who could break it. */
+        report_tie(ps); /* The tie stands until the missing voters reply. */
     }
     query_and_retry(ps, ps->agreement.index);
 }
@@ -289,8 +289,8 @@ static const struct rguard_digest_reply *majority(const struct rguard_agreement 
     return NULL;
 }
 
-/* Reports a tie in the log and as an event, if the open comparison has one. No further tie is
- * reported until a comparison has had a majority again. */
+/* Logs a tie and emits it as an event, if the digests in the open comparison differ and none has a
+ * majority. No further tie is reported until a comparison has had a majority again. */
 static void report_tie(struct rguard_peers *ps)
 {
     struct rguard_agreement *a = &ps->agreement;
@@ -430,7 +430,8 @@ enum rguard_verdict rguard__agreement_on_reply(struct rguard_peers *ps,
  * only this replica can lead. So after some election timeouts without a leader, the newest entry
  * that a peer has applied is good enough. */
 
-/* After this many election timeouts without a leader, an older entry may be compared. */
+/* After this many election timeouts without a leader, a replica on probation may compare its digest
+ * at an older entry than the one that it asked about. */
 #define LEADERLESS_TIMEOUTS 3u
 /* After this many election timeouts without a leader, probation may end without a comparison. */
 #define DEADLOCK 10u
@@ -629,7 +630,7 @@ enum rguard_verdict rguard__probation_on_reply(struct rguard_peers *ps,
  * If the peers have forgotten that entry, a later one will do: whoever replays the log from this
  * snapshot arrives at the state that they have confirmed. */
 
-/* A snapshot waits for its confirmation for this many election timeouts. */
+/* A snapshot waits for at most this many election timeouts for a peer to confirm its digest. */
 #define CONFIRM_TIMEOUTS 2u
 
 bool rguard__needs_confirmation(const struct rguard_peers *ps)

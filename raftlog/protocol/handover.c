@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Handover: a failing leader sends its followers a handover message, so that one of them campaigns
- * at once instead of waiting for an election timeout. Options and metrics call that message a
- * notice.
+ * at once instead of waiting for an election timeout. The names of options and metrics call that
+ * message a notice.
  *
  *  1. A new leader builds the message for its term in a page of its own, and makes the page
  *     read-only. So the fault that the message will report cannot overwrite it.
@@ -54,9 +54,11 @@
 #define MESSAGE_HEAD    RGUARD_HANDOVER_HEAD
 #define HINT_BYTES      16u
 #define MESSAGE_MAX     (MESSAGE_HEAD + HINT_BYTES * RGUARD_CHANNEL_MAX_PEERS + RGUARD_HANDOVER_MAC)
-/* A hint with this value as its index names the only follower that is to campaign. */
+/* A handover message lists each follower's acknowledged index. This value in place of an index
+ * marks the only follower that is to campaign. */
 #define SUCCESSOR UINT64_C(0x5249454852494548)
-/* Each rank waits this much longer than the one before it, plus a round trip. */
+/* After a handover message, the followers campaign in turn, longest log first. Each waits this many
+ * ms, plus a round trip, longer than the one before it. */
 #define STEP_MS 8u
 
 /* The prepared handover message and its receivers. The page is read-only except while it is being
@@ -314,15 +316,17 @@ static unsigned own_rank(uint64_t self, const uint8_t *hints, uint32_t n)
     return rank;
 }
 
-/* Returns the delay between two ranks. It is long enough for the RequestVote of the previous rank
- * to arrive, because two followers that campaign at once split the vote. */
+/* Returns how many ms apart the followers campaign after a handover message. That is long enough
+ * for the RequestVote of the previous one to arrive, because two followers that campaign at once
+ * split the vote. */
 static uint64_t rank_step_ms(const struct rguard_node *node)
 {
     return STEP_MS +
            (node->net->round_trip_ms != NULL ? node->net->round_trip_ms(node->channel) : 0);
 }
 
-/* Tells whether the hints name a successor, and that successor is not this node. */
+/* Tells whether a handover message's @hints name a single follower to campaign, and it is not this
+ * node. */
 static bool names_another(uint64_t self, const uint8_t *hints, uint32_t n)
 {
     for (uint32_t i = 0; i < n; i++) {
@@ -361,8 +365,8 @@ static int parse_message(const uint8_t *bytes, size_t len, const struct rguard_p
     return message_crc(head, cluster) == rguard__get32(bytes + 8) ? (int)n : RGUARD_ECHECKSUM;
 }
 
-/* Tells whether the message comes from the given boot of @leader. With TLS, its MAC must prove
- * that. */
+/* Tells whether the message comes from the run of @leader that has the boot @nonce. With TLS, its
+ * MAC must prove that. */
 static bool is_from(const struct rguard_node *node, uint64_t leader, uint64_t nonce,
                     const uint8_t *bytes, size_t len)
 {
@@ -390,8 +394,8 @@ static bool still_follows(const struct rguard_peers *ps, uint64_t term, uint64_t
            (rguard__term(r) == term || refused);
 }
 
-/* Schedules this node's campaign by its @rank. Returns false for a duplicate message, or one that
- * is not from this node's leader. */
+/* Schedules this node's campaign by its @rank among the followers, where 0 goes at once. Returns
+ * false for a duplicate message, or one that is not from this node's leader. */
 static bool schedule_campaign(struct rguard_peers *ps, uint64_t term, uint64_t leader,
                               unsigned rank)
 {
@@ -431,8 +435,9 @@ bool rguard__handover_receive(struct rguard_peers *ps, const uint8_t *bytes, siz
                              own_rank(ps->node->opt.id, bytes + MESSAGE_HEAD, (uint32_t)n));
 }
 
-/* A host's message has no hints. The ranks rotate with the group's id instead, so that the
- * remaining hosts share the leadership of the groups. */
+/* A multi-Raft host's handover message has no acknowledged indexes to rank the followers by. Their
+ * order rotates with the group's id instead, so that the remaining hosts share the leadership of
+ * the groups. */
 bool rguard__leader_is_gone(struct rguard_peers *ps, uint64_t peer)
 {
     const struct raft_configuration *members = rguard__members(ps->raft);

@@ -14,10 +14,10 @@
  *     only this node has an id            the peer must first adopt it, or become recovering
  *     only the peer has an id
  *         our log has that id             we adopt it; every member has it before it is final
- *         our log has only one entry      it is our cluster if the id begins with our token, or
+ *         our log has only one entry      it is our cluster if the id has our bootstrap token, or
  *                                         if the peer was empty when we met; else we may have
  *                                         lost everything, and become a recovering member
- *         our log has another id          our cluster was only being founded: compare the logs
+ *         our log has another id          our bootstrap was unfinished: compare the logs
  *         our token, nothing committed    compare the logs
  *         otherwise                       refuse the peer
  *     neither has an id
@@ -49,8 +49,10 @@
 enum {
     HANDSHAKE_ASKS = 1,    /* The receiver is to reply with its own handshake. */
     HANDSHAKE_FRESH = 2,   /* The sender has no data, and has never voted. */
-    HANDSHAKE_FOUNDER = 4, /* The sender has founded a cluster in its present boot. */
-    HANDSHAKE_STOPPED = 8  /* The sender has stopped for undeclared writes, and says no more. */
+    HANDSHAKE_FOUNDER = 4, /* The sender has bootstrapped a cluster since its process started. */
+    /* The sender has stopped because its engine writes to guarded memory without declaring it, and
+     * will send nothing more. */
+    HANDSHAKE_STOPPED = 8
 };
 
 /* Returns the highest index that this node knows to be committed. Right after a start, that is the
@@ -186,7 +188,7 @@ static void refuse(struct rguard_peers *ps, struct rguard_peer_state *c, const c
     }
 }
 
-/* Tells whether this node's log holds more than the founding entry. */
+/* Tells whether this node's log holds more than the first entry, which the bootstrap writes. */
 static bool has_records(const struct rguard_peers *ps)
 {
     return rguard_wal_last_index(ps->node->wal) > 1;
@@ -230,8 +232,8 @@ static enum rguard_peer_status classify(const struct rguard_peers *ps,
 static void compare_on(struct rguard_peers *ps, struct rguard_peer_state *c);
 
 /* Tells whether the peer is the cluster's first leader, restarted before anybody stored its
- * entries. Its token differs from ours if other founders were restarted too, but this node's vote
- * for it shows that the two have met as founders. */
+ * entries. Its bootstrap token differs from ours if other nodes were restarted too, but this node's
+ * vote for it shows that the two have bootstrapped together. */
 static bool was_elected_here(const struct rguard_peers *ps, const struct rguard_peer_state *c)
 {
     uint64_t term, vote;
@@ -241,7 +243,8 @@ static bool was_elected_here(const struct rguard_peers *ps, const struct rguard_
 }
 
 /* Handles an accepted peer while this node has no cluster id. The node adopts the peer's id if it
- * recognises it. If its own log is empty and the peer's cluster is older, it starts to recover. */
+ * recognises it. If its own log has at most the first entry and the peer's cluster is older, it
+ * assumes that it has lost its data, and becomes a recovering member. */
 static void join(struct rguard_peers *ps, struct rguard_peer_state *c)
 {
     const struct rguard_identity *own = &ps->identity;
@@ -259,7 +262,8 @@ static void join(struct rguard_peers *ps, struct rguard_peer_state *c)
         rguard__cluster_id_adopt(ps, a->cluster);
     } else if (!has_records(ps) && !c->met_fresh && ps->node->started &&
                !RGUARD_TEST_OFF("founders")) {
-        rguard__identity_mark_lost(ps); /* This node has founded a second cluster by mistake. */
+        /* This node has bootstrapped a second cluster by mistake. */
+        rguard__identity_mark_lost(ps);
     }
 }
 
@@ -343,7 +347,7 @@ void rguard__handshake_send(struct rguard_peers *ps, uint64_t peer, bool asks)
 {
     const struct raft *r = ps->raft;
     if (rguard__is_silent(ps->node) || ps->node->wal == NULL) {
-        return; /* A peer that hears from this node later will ask for it. */
+        return; /* A peer that hears from this node later will ask for its handshake. */
     }
     if (peer != 0) {
         send_handshake(ps, peer, asks);
@@ -457,7 +461,7 @@ static void ask_for_records(struct rguard_peers *ps, struct rguard_peer_state *c
 {
     uint8_t body[16];
     if (ps->node->muted) {
-        return; /* The first tick after the muting asks again. */
+        return; /* The first tick after the node is unmuted asks again. */
     }
     uint64_t to =
         c->differs != 0 ? (c->from + c->differs) / 2 : rguard_wal_last_index(ps->node->wal);
@@ -484,8 +488,8 @@ static void answer_records(struct rguard_peers *ps, uint64_t peer, uint64_t from
 }
 
 /* Accepts the peer after a comparison; Raft resolves any remaining difference. If the peer has a
- * cluster id, this node's log came from a founding that never took effect, so it starts
- * to recover. */
+ * cluster id, this node's log came from a bootstrap that never took effect, so it becomes a
+ * recovering member. */
 static void compared(struct rguard_peers *ps, struct rguard_peer_state *c)
 {
     RGUARD_TEST_ASSERT(c->status == RGUARD_PEER_COMPARING);

@@ -388,7 +388,7 @@ void rguard__membership_query_tick(struct rguard_peers *ps)
     struct rguard_membership_query *e = &ps->query;
     const struct rguard_replica_options *o = &ps->node->opt;
     /* A leader whose address has changed is still heard, but the responses go to its old address.
-     * That shows as a commit index that stays behind the leader's. */
+     * That shows as a commit index that lags behind the leader's. */
     bool stuck =
         rguard__committed(ps->raft) == e->committed && e->committed < ps->libraft->committed;
     bool heard = rguard__leads(ps->raft) || ps->libraft->leader_heard_ms != e->heard_ms;
@@ -430,8 +430,9 @@ size_t rguard__membership_query_answer(struct rguard_peers *ps,
 
 /* ---- the answer ------------------------------------------------------------------------------ */
 
-/* Tells whether a reply is authoritative enough to prove a removal. It must be a leader's final
- * one, no leader may have been heard since the query, and no later leader or log may be known. */
+/* Tells whether a reply is authoritative enough to prove a removal. It must come from a leader with
+ * no membership change under way, no leader may have been heard since the query, and no later
+ * leader or log may be known. */
 static bool proves_removal(const struct rguard_peers *ps, const struct rguard_membership_msg *msg)
 {
     const struct rguard_membership_msg own = own_view(ps, ps->libraft->leader_heard_ms);
@@ -441,8 +442,9 @@ static bool proves_removal(const struct rguard_peers *ps, const struct rguard_me
                           RGUARD_TEST_OFF("last_word"));
 }
 
-/* Handles a reply that lists this node's id at @address. A final reply ends the joining, and an
- * address other than this node's own is logged as an error. */
+/* Handles a reply that lists this node's id at @address. If the reply is @final (from a leader with
+ * no membership change under way), this node has joined. In either case an address other than this
+ * node's own is logged as an error. */
 static void is_listed(struct rguard_peers *ps, const char *address, bool final)
 {
     const struct rguard_replica_options *o = &ps->node->opt;

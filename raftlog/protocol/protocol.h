@@ -2,7 +2,7 @@
 /* The protocols that nodes speak beside Raft, and the path of libraft's own messages.
  *
  *     cluster_id.c             the stored cluster id, and control entries in the log
- *     cluster_id_bootstrap.c   how empty nodes found a cluster, and how it gets its id
+ *     cluster_id_bootstrap.c   how empty nodes bootstrap a cluster, and how it gets its id
  *     handshake.c              who a peer is, and whether it belongs to this cluster
  *     membership.c             the members' addresses; joining; learning of a removal
  *     handover.c               a failing leader has a follower campaign at once
@@ -25,42 +25,54 @@
 #include "raftlog/net/codec.h"
 
 /* A node announces its capabilities in the handshake, as these bits. */
-#define RGUARD_CAN_CLUSTER   1u    /* It knows cluster ids and recovering members. */
-#define RGUARD_CAN_CHUNKS    16u   /* It takes snapshots of any form, in chunks (net/snapshot.h). */
-#define RGUARD_CAN_SESSIONS  64u   /* It knows commands that carry a request id. */
-#define RGUARD_CAN_DISK_FULL 512u  /* It knows free space reports and ReadIndex (disk_full.c). */
-#define RGUARD_CAN_REPAIR    1024u /* It knows repair messages (net/repair.h). */
+/* The node supports cluster ids and recovering members (those that lost data). */
+#define RGUARD_CAN_CLUSTER 1u
+/* The node accepts snapshots in chunks, whatever their layout (net/snapshot.h). */
+#define RGUARD_CAN_CHUNKS 16u
+/* The node supports commands that carry a client session's request id. */
+#define RGUARD_CAN_SESSIONS 64u
+/* The node supports free space reports and ReadIndex (disk_full.c). */
+#define RGUARD_CAN_DISK_FULL 512u
+#define RGUARD_CAN_REPAIR    1024u /* The node supports repair messages (net/repair.h). */
 /* The capability bits from this one upwards hold the node's engine.version. */
 #define RGUARD_CAN_VERSION_SHIFT 48
 
-/* The payload of every control entry has this length. */
+/* A control entry is a Raft barrier entry with a payload for this library, of this many bytes. */
 #define RGUARD_CONTROL_ENTRY_BYTES 32u
 
-/* These are the kinds of control entries. Each entry has two arguments, a and b. */
+/* These are the kinds of control entries, which are Raft barrier entries with a payload for this
+ * library. Each entry has two arguments, a and b. */
 enum {
-    RGUARD_CONTROL_CLUSTER_ID = 1, /* The cluster's id is a. */
-    RGUARD_CONTROL_RETURNED = 2,   /* Member a has returned from the loss with the number b. */
-    RGUARD_CONTROL_RETURNED_OF_TWO =
-        3, /* Member a, one of only two voters, has returned from loss b. */
+    RGUARD_CONTROL_CLUSTER_ID = 1, /* The entry makes its argument a the cluster's final id. */
+    /* Member a is back after the loss of data that the number b identifies. It may vote again once
+     * it has applied this entry. */
+    RGUARD_CONTROL_RETURNED = 2,
+    /* This is RGUARD_CONTROL_RETURNED for one of only two voters, who may vote again as soon as it
+     * has stored the entry. */
+    RGUARD_CONTROL_RETURNED_OF_TWO = 3,
     RGUARD_CONTROL_PROPOSED_ID = 4, /* The leader proposes a as the cluster's id. */
     RGUARD_CONTROL_REPLACE = 5 /* Non-voter b, which the next entry promotes, replaces voter a. */
 };
 
-/* What the control entries in this node's log say about the cluster and about this node. */
+/* What the control entries (barriers with a payload for this library) in this node's log say about
+ * the cluster and about this node. */
 struct rguard_identity
 {
     /* The entry at assigned_at assigns the cluster id `assigned`. Both are 0 if there is none. */
     uint64_t assigned_at, assigned;
     /* The entry at proposed_at proposes the cluster id `proposed`. Both are 0 if there is none. */
     uint64_t proposed_at, proposed;
-    /* The entry at this index announces this node's return after a loss; 0 if there is none. */
+    /* In the entry at this index, a leader announces that this node is back after its loss of data;
+     * 0 if there is no such entry. */
     uint64_t return_at;
-    /* True if the announcement of the return counts once it is stored, without being committed. */
+    /* True if the entry at return_at lets this node vote again once it is stored, without being
+     * committed. That is so in a cluster of two voters. */
     bool return_counts_stored;
-    /* True if this node's cluster id or recovery state has changed and no peer has been told. */
+    /* True if this node's stored identity (its cluster id, or whether it has lost data) has
+     * changed, and the peers have yet to be told. */
     bool changed;
 
-    /* While the flag below is set, the leader's next barrier entry carries this payload. */
+    /* While control_pending is set, the leader's next barrier entry carries this payload. */
     uint8_t control[RGUARD_CONTROL_ENTRY_BYTES];
     bool control_pending;
     /* A leader appends control entries through this request, so only one is in flight. */
@@ -69,52 +81,66 @@ struct rguard_identity
 
 /* Tells whether a peer belongs to this node's cluster, as far as the handshake has shown. */
 enum rguard_peer_status {
-    RGUARD_PEER_UNKNOWN,       /* The peer's present boot has not been evaluated yet. */
+    /* No handshake from the peer's present process has been evaluated yet. */
+    RGUARD_PEER_UNKNOWN,
     RGUARD_PEER_FIRST_RELEASE, /* The peer runs release 0.1, which sends no handshake. */
     RGUARD_PEER_COMPARING,     /* This node is comparing its log with the peer's. */
-    RGUARD_PEER_UNPROVEN,      /* Only this node has a cluster id; the peer must act first. */
-    RGUARD_PEER_SAME_CLUSTER,  /* The peer belongs to this cluster. */
-    RGUARD_PEER_REFUSED        /* The peer belongs to another cluster. */
+    /* Only this node has a cluster id. The peer is not accepted until it shows the same id, or says
+     * that it has lost its data. */
+    RGUARD_PEER_UNPROVEN,
+    RGUARD_PEER_SAME_CLUSTER, /* The peer belongs to this cluster. */
+    RGUARD_PEER_REFUSED       /* The peer belongs to another cluster. */
 };
 
 /* What a node says about itself in its handshake. */
 struct rguard_handshake
 {
-    bool fresh;           /* The sender has no data, and has never voted. */
-    bool founder;         /* The sender has founded a cluster during its present boot. */
-    uint64_t can;         /* These are the sender's RGUARD_CAN_ bits. */
-    uint64_t cluster;     /* This is the sender's stored cluster id, or 0. */
-    uint64_t returning;   /* This number is not 0 while the sender is a recovering member. */
-    uint64_t expected_id; /* This is the id in the sender's log, or else its stored proposal. */
-    uint64_t committed;   /* The sender knows its log to be committed up to this index. */
-    uint64_t last;        /* The sender's log ends at this index. */
-    uint64_t heard; /* This is the serial of the last handshake that the sender got from us. */
-    bool stopped;   /* The sender has stopped because its engine makes undeclared writes. */
+    bool fresh;       /* The sender has no data, and has never voted. */
+    bool founder;     /* The sender has bootstrapped a cluster since its process started. */
+    uint64_t can;     /* These are the sender's RGUARD_CAN_ bits. */
+    uint64_t cluster; /* This is the sender's stored cluster id, or 0. */
+    /* While the sender is recovering from a loss of data, this number identifies that loss; else it
+     * is 0. */
+    uint64_t returning;
+    /* This is the cluster id that the sender's log assigns, or else the proposed id or bootstrap
+     * token in its metadata; 0 if it has none. */
+    uint64_t expected_id;
+    uint64_t committed; /* The sender knows its log to be committed up to this index. */
+    uint64_t last;      /* The sender's log ends at this index. */
+    uint64_t heard;     /* This is the serial of the last handshake that the sender got from us. */
+    /* The sender has stopped because its engine writes to guarded memory without declaring it. */
+    bool stopped;
 };
 
 /* What this node knows about one peer. */
 struct rguard_peer_state
 {
     uint64_t peer;
-    uint64_t nonce;  /* The handshake below came from the peer's boot with this nonce. */
-    uint32_t serial; /* The peer gave that handshake this serial number. */
-    /* True if that boot of the peer was seen without data, or is known to be a fellow founder. */
+    /* The peer's last handshake came from the run of its process that has this nonce. */
+    uint64_t nonce;
+    uint32_t serial; /* The peer's last handshake had this serial number. */
+    /* True if the peer's present process was seen without data, or is known to have bootstrapped
+     * the cluster together with this node. */
     bool met_fresh;
     struct rguard_handshake handshake;
     enum rguard_peer_status status;
-    /* While the two logs are compared, no record before this index is known to differ. */
+    /* While this node compares its log with the peer's, the comparison goes on at this index. No
+     * earlier record is known to differ. */
     uint64_t from;
-    /* While the two logs are compared, a record up to this index differs; 0 if none is known to. */
+    /* While this node compares its log with the peer's, some record between `from` and this index
+     * (inclusive) differs; 0 if none is known to. */
     uint64_t differs;
     /* This is the peer's cluster id + 1 when a refusal was last logged, so each is logged once. */
     uint64_t refused_as;
-    /* This leader has announced the peer's return in the entry at this index; 0 if it has not. */
+    /* In the entry at this index, this leader has announced that the peer is back after a loss of
+     * data; 0 if it has not. */
     uint64_t announced_at;
     /* The peer last sent a Raft, digest, snapshot or free space message at this time. */
     uint64_t heard_ms;
     /* The peer last answered an RPC at this time, which shows that it hears us; 0 if never. */
     uint64_t answered_ms;
-    /* The peer's log can take this many more bytes. That report expires at the given time. */
+    /* The peer has reported that its log can take free_space more bytes. The report expires at
+     * free_space_until_ms, which is 0 if there is none. */
     uint64_t free_space, free_space_until_ms;
     /* This is the last ReadIndex round that the peer has acknowledged. */
     uint64_t read_index_acked;
@@ -122,7 +148,8 @@ struct rguard_peer_state
     uint64_t sent_snapshot;
 };
 
-/* Where the peers' logs ended when they answered this process. Peer 0 stands for no answer. */
+/* Where the peers' logs ended when they answered this process, which asks after a loss of data to
+ * learn when it may vote again. `leader` is a leader's answer; peer 0 means no answer. */
 struct rguard_peer_ends
 {
     struct rguard_peer_end
@@ -133,28 +160,37 @@ struct rguard_peer_ends
     unsigned n;
 };
 
-/* The state of a node with an empty directory that decides between founding and joining. */
+/* The state of a node with an empty directory that decides whether to bootstrap a new cluster or to
+ * join an existing one. */
 struct rguard_founding
 {
     bool asking;       /* The node has not decided yet, and libraft has not been started. */
-    bool founder;      /* This boot has founded a cluster. */
+    bool founder;      /* This node has bootstrapped a cluster since its process started. */
     bool cluster_seen; /* The node has seen a sign that a cluster exists already. */
     bool
-        called_by_cluster; /* A node with data, which is not among the peers, has connected to this one. */
+        /* A node with data that is not among options.peers has connected to this one, which
+         * therefore must not bootstrap a cluster. */
+        called_by_cluster;
     uint32_t
-        empty_old_peers; /* Bit i is set if peer i of the options runs 0.1 and has only one entry. */
+        /* Bit i is set if options.peers[i] runs release 0.1 and has only the first entry. */
+        empty_old_peers;
     uint32_t
-        reported_peers; /* Bit i is set once it was logged that peer i answers without a handshake. */
-    uint64_t since_ms;    /* The node began to ask at this time. */
-    uint64_t answered_ms; /* A peer last answered without a handshake at this time; 0 if never. */
+        /* Bit i is set once a log message has said that options.peers[i] is alive but sends no
+         * handshake. */
+        reported_peers;
+    /* The node began to ask its peers whether a cluster exists at this time. */
+    uint64_t since_ms;
+    /* A peer last showed a sign of life without sending a handshake at this time; 0 if never. */
+    uint64_t answered_ms;
 };
 
 /* A membership query or its reply. Both tell how long the sender's log is, and list its members. */
 struct rguard_membership_msg
 {
-    bool joins;  /* The sender is a new node that asks to be added; `members` lists only it. */
-    bool moving; /* The sender has a list of new addresses, so those in `members` may be old. */
-    bool final;  /* The sender is a leader, and no membership change is under way. */
+    bool joins; /* The sender is a new node that asks to be added; `members` lists only it. */
+    /* The sender has an operator's list of new addresses, so those in `members` may be old. */
+    bool moving;
+    bool final; /* The sender is a leader, and no membership change is under way. */
     uint64_t cluster, last_term, last_index;
     uint64_t echo; /* A reply repeats this value from its query. */
     struct raft_configuration members;
@@ -163,15 +199,21 @@ struct rguard_membership_msg
 /* The state of this node's membership queries. */
 struct rguard_membership_query
 {
-    bool joining; /* This node asks to be added, and has not seen that committed. */
+    /* This node asks to be added to the cluster, and has not seen that change committed. */
+    bool joining;
     bool removed; /* A leader has told this node that it is no longer a member. */
-    struct rguard_membership_msg
-        newest;         /* Of all messages seen, this one showed the most recent log. */
+    /* Of all membership queries and replies received, this one showed the most up-to-date log. */
+    struct rguard_membership_msg newest;
     uint64_t heard_ms;  /* As of the last tick, a leader was last heard at this time. */
     uint64_t committed; /* This was the commit index at the last tick. */
-    uint64_t quiet_ms;  /* No leader has served this node for this long, counted in ticks. */
-    uint64_t pause_ms;  /* The next query waits this long, counted in ticks. */
-    /* Each flag is set once its warning has been logged, so that it is not repeated. */
+    /* This node has gone without a working leader for this many ms. Each tick adds one heartbeat
+     * interval. */
+    uint64_t quiet_ms;
+    /* The next membership query is sent in this many ms at the earliest. Each tick subtracts one
+     * heartbeat interval. */
+    uint64_t pause_ms;
+    /* Each flag is set once its warning has been logged: that this node has not been added yet,
+     * that the cluster lists it at another address, or that another cluster has replied. */
     bool said_waits, said_elsewhere, said_foreign;
 };
 
@@ -182,20 +224,24 @@ struct rguard_reached
     char address[RGUARD_MAX_ADDRESS];
 };
 
-/* The state of handovers: the message that a leader keeps ready, and a follower's reaction. */
+/* The state of handovers, in which a failing leader has a follower campaign at once: the message
+ * that a leader keeps ready, and a follower's reaction to one. */
 struct rguard_handover_state
 {
     struct rguard_handover_message *message;
     bool wanted;            /* A valid handover message has come and has not been acted on. */
     uint64_t wanted_term;   /* The last handover message was for this term. */
     uint64_t wanted_leader; /* The last handover message came from this leader. */
-    uint64_t wanted_at_ms;  /* This node's rank lets it campaign at this time. */
+    /* After a handover message, this node campaigns at this time. Followers with longer logs go
+     * first. */
+    uint64_t wanted_at_ms;
     uint64_t give_up_ms;    /* After this time the handover message is too old to act on. */
     bool campaigning;       /* A handover message started the present candidacy. */
     uint64_t campaigned_ms; /* The last candidacy after a handover began at this time. */
     uint64_t split_term;    /* This candidate has seen a rival in this term. */
     uint64_t retry_ms;      /* After a split vote, this candidate campaigns again at this time. */
-    /* These count handover messages and the elections that they started, for the metrics. */
+    /* These count, for the metrics, the handover messages that were sent, accepted and ignored, and
+     * the elections that they started. */
     uint64_t notices_sent, notices_received, notices_ignored, elections;
 };
 
@@ -212,17 +258,21 @@ struct rguard_digest_queries
     unsigned n_asked;
 };
 
-/* The state of a replica that may not campaign until a quorum has confirmed its digest. */
+/* The state of probation: after a rollback or a reload, a replica may not campaign until a quorum
+ * has confirmed the digest of its state. */
 struct rguard_probation
 {
     uint64_t began_ms;
     uint64_t index;  /* The peers are asked for their digest at this index; 0 if not chosen yet. */
-    uint64_t digest; /* This is the replica's own digest at that index. */
+    uint64_t digest; /* This is the replica's own digest after the entry at `index`. */
     uint64_t agreed[RGUARD_CHANNEL_MAX_PEERS]; /* These voters have confirmed the digest. */
     unsigned n_agreed;
-    bool told;      /* A peer's differing digest has been logged during this probation. */
-    bool forgotten; /* It is no use to wait for that index, so a newer one is to be chosen. */
-    /* A majority had another digest at this index. It is 0 again once a quorum has agreed. */
+    bool told; /* A peer's differing digest has been logged during this probation. */
+    /* It is no use to wait for replies about `index`, mostly because a peer has forgotten that
+     * digest. A newer index is to be chosen. */
+    bool forgotten;
+    /* At this log index, a majority had another digest than this replica. It is 0 if that has not
+     * happened, or a quorum has agreed with the replica since. */
     uint64_t diverged_at;
 };
 
@@ -236,15 +286,20 @@ struct rguard_digest_reply
 /* The state of the periodic comparison of digests, which detects a diverged replica. */
 struct rguard_agreement
 {
-    uint64_t last;     /* The latest periodic comparison was about this index. */
-    uint64_t index;    /* The open comparison is about this index; 0 if none is open. */
+    uint64_t last; /* The latest periodic comparison of digests was about this log index. */
+    /* The comparison of digests that is under way is about this log index; 0 if there is none. */
+    uint64_t index;
     uint64_t digest;   /* This is the replica's own digest in the open comparison. */
     uint64_t began_ms; /* The latest comparison began at this time. */
     struct rguard_digest_reply heard[RGUARD_CHANNEL_MAX_PEERS]; /* These voters have replied. */
     unsigned n_heard;
     uint64_t moved_to; /* A comparison was last moved back to this index, for a voter that lags. */
-    uint64_t tie;      /* No digest had a majority at this index; 0 if one has had since. */
-    bool undecidable;  /* Every voter has taken part in the tie, so waiting cannot break it. */
+    /* At this log index the replicas' digests differed and none had a majority (a tie). It is 0 if
+     * there was no tie, or a majority has been found since. */
+    uint64_t tie;
+    /* True if every voter has given its digest and still none has a majority, so waiting cannot
+     * break the tie. */
+    bool undecidable;
     /* These count the comparisons in which this replica agreed, diverged, or found a tie. */
     uint64_t agreed, diverged, ties;
     /* This was the applied index at the last tick, and the time since which it has not moved. */
@@ -257,7 +312,7 @@ struct rguard_confirmation
     struct rguard_digest_at own; /* The snapshot has this index and digest. */
     uint64_t began_ms;
     bool open;      /* The replica is still waiting for a confirmation. */
-    bool confirmed; /* A peer has confirmed the digest. */
+    bool confirmed; /* A peer has confirmed the snapshot's digest. */
     bool disputed;  /* A peer has replied with another digest. */
     bool forgotten; /* A peer no longer remembers its digest at the snapshot's index. */
 };
@@ -265,7 +320,8 @@ struct rguard_confirmation
 /* The new addresses that an operator has put into the directory while the cluster was down. */
 struct rguard_moves
 {
-    struct raft_configuration list; /* The list is empty if the directory has no such file. */
+    /* The list is empty if the operator has left no file of new addresses. */
+    struct raft_configuration list;
     /* The cluster's log has the new addresses by this index; 0 while that is not known. */
     uint64_t done_by;
 };
@@ -281,10 +337,14 @@ struct rguard_peers
     struct rguard_identity identity;
     struct rguard_peer_state states[RGUARD_CHANNEL_MAX_PEERS];
     unsigned n_states;
-    /* This many handshakes were sent; this is the last one's serial. */
+    /* This node has sent this many handshakes, which is also the last one's serial number. */
     uint32_t handshakes_sent;
-    uint32_t changed_in; /* Handshakes from this serial on show this node's present identity. */
-    uint64_t refusals;   /* This counts the times that a peer was refused. */
+    /* This node's handshakes show its present cluster id and recovery from this serial number on.
+     * They are repeated until each peer has acknowledged such a one. */
+    uint32_t changed_in;
+    /* This counts the times that a peer was refused for being of another cluster, or of release
+     * 0.1. */
+    uint64_t refusals;
     struct rguard_founding founding;
     struct rguard_peer_ends ends;
 
@@ -307,102 +367,121 @@ struct rguard_peers
     bool connected;            /* The channel has been started. */
     struct rguard_rpc_out out; /* Every outgoing Raft message is encoded in this buffer. */
     struct raft_message vote;  /* The last RequestVote is kept, to repeat it on a new connection. */
-    uint64_t bad_envelopes;    /* This counts the AppendEntries dropped for a damaged command. */
+    /* This counts the AppendEntries dropped because a command failed its checksum. */
+    uint64_t bad_envelopes;
 };
 
 /* ---- cluster_id.c ---------------------------------------------------------------------------- */
 
-/* Loads the cluster id, the recovery state and the vote floor from the directory. The functions
- * below that change them write to the disk at once, and end the process if that fails. */
+/* Loads from the directory the cluster id, whether this node is recovering from a loss of data, and
+ * its vote floor (util/vote_floor.h). Returns 0 or a negative error. The functions below that
+ * change these write to the disk at once, and end the process if that fails. */
 int rguard__identity_open(struct rguard_peers *ps);
 /* Tells whether this node is as good as new: it has no damage, no cluster id, no vote, and at most
  * the first entry and term. */
 bool rguard__is_fresh(const struct rguard_peers *ps);
 /* Stores @cluster as this node's cluster id, unless it has one already or @cluster is 0. */
 void rguard__cluster_id_adopt(struct rguard_peers *ps, uint64_t cluster);
-/* Stores @cluster, a proposed id or a founders' token, so that this node knows the id later. */
+/* Stores @cluster durably as the proposed cluster id, by which this node recognises the final id
+ * later. It is a leader's proposal, or the token shared by the nodes that bootstrapped together. */
 void rguard__cluster_id_propose(struct rguard_peers *ps, uint64_t cluster);
-/* Stores that other members exist, so that this node never again takes silent peers for empty. */
+/* Stores durably that other members exist, so that this node never again bootstraps a cluster on
+ * the assumption that unreachable peers are empty. */
 void rguard__identity_remember_others(struct rguard_peers *ps);
-/* Tells whether two cluster ids, proposals or tokens stem from the same founding nodes. */
+/* Tells whether @a and @b stem from the same bootstrap of a cluster. Each is a cluster id, a
+ * proposed id or a bootstrap token; the upper 32 bits identify the bootstrap. */
 bool rguard__same_founders(uint64_t a, uint64_t b);
 /* Stores that this node may have lost everything, term and vote included. It is a recovering member
  * without a vote from then on (rule 5 of util/vote_floor.h). */
 void rguard__identity_mark_lost(struct rguard_peers *ps);
-/* Ends this node's vote floor and its time as a recovering member, if it has either. */
+/* Stores that this node has got back all that it may have lost. It is then no longer a recovering
+ * member, and no vote floor restricts its votes. */
 void rguard__identity_mark_intact(struct rguard_peers *ps);
 
-/* Makes the next barrier that libraft appends a control entry with this content. */
+/* Makes the next barrier entry that libraft appends a control entry of the RGUARD_CONTROL_ @kind,
+ * with the arguments @a and @b. */
 void rguard__control_entry_prepare(struct rguard_peers *ps, uint32_t kind, uint64_t a, uint64_t b);
-/* Appends a control entry on a leader, and returns its index, or 0 if libraft refuses. Do not call
- * it while identity.barrier is busy. */
+/* Appends a control entry (a barrier that carries @kind, @a and @b) on a leader, and returns its
+ * index, or 0 if libraft refuses. Do not call it while identity.barrier is busy. */
 uint64_t rguard__control_entry_append(struct rguard_peers *ps, uint32_t kind, uint64_t a,
                                       uint64_t b);
-/* Returns the voter that a half-finished replacement has yet to remove, or 0. Searches the log. */
+/* Returns the id of the voter that is being replaced, if the latest membership change has promoted
+ * its replacement; else returns 0. It searches the log. */
 uint64_t rguard__pending_replacement(const struct rguard_peers *ps);
-/* Takes note of the control entries among @n entries that are in the log from index @first on. */
+/* Updates ps->identity from the control entries (RGUARD_CONTROL_) among the @n @entries, which are
+ * in the log from index @first on. */
 void rguard__control_entries_note(struct rguard_peers *ps, uint64_t first,
                                   const struct raft_entry *entries, size_t n);
-/* Takes note of the control entries on disk before index @end, which libraft does not load. What
- * they say may not be in the metadata yet. Returns 0 or the log's error. */
+/* Updates ps->identity from the control entries on disk before index @end, which libraft does not
+ * load. What they say may not be in the metadata yet. Returns 0 or the log's error. */
 int rguard__control_entries_read(struct rguard_peers *ps, uint64_t end);
 /* Forgets the control entries from index @from on, which have been removed from the log. */
 void rguard__control_entries_truncate(struct rguard_peers *ps, uint64_t from);
 
 /* ---- cluster_id_bootstrap.c ------------------------------------------------------------------ */
 
-/* What a node with an empty directory is to do: keep asking, found a cluster, or join one. */
+/* What a node with an empty directory is to do: keep asking its peers, bootstrap a new cluster, or
+ * join an existing one. */
 enum rguard_bootstrap_decision {
     RGUARD_BOOTSTRAP_UNDECIDED,
     RGUARD_BOOTSTRAP_NEW,
     RGUARD_BOOTSTRAP_JOIN
 };
 
-/* Tells whether this node is empty and must ask its peers before it may found a cluster. */
+/* Tells whether this node is empty and must ask its peers before it may bootstrap a cluster. */
 bool rguard__bootstrap_must_ask(const struct rguard_peers *ps);
 /* Begins to ask the peers whether a cluster exists, and starts the tick timer. */
 void rguard__bootstrap_begin(struct rguard_peers *ps);
-/* Decides whether to found a cluster now. Call it after each handshake from a peer. */
+/* Decides, from the peers' handshakes so far, whether this empty node bootstraps a cluster now.
+ * Call it after each handshake from a peer. */
 enum rguard_bootstrap_decision rguard__bootstrap_poll(struct rguard_peers *ps);
-/* Asks the peers again, restarts the tick timer, and decides whether to found a cluster now. */
+/* Asks the peers again whether a cluster exists, restarts the tick timer, and decides whether this
+ * empty node bootstraps one now. */
 enum rguard_bootstrap_decision rguard__bootstrap_tick(struct rguard_peers *ps);
-/* Looks at a frame that reaches an undecided node. One from a leader makes the node join. */
+/* Handles a frame that reaches an empty node which has not decided whether to bootstrap a cluster.
+ * An AppendEntries or InstallSnapshot from an accepted peer makes it join that peer's cluster. */
 enum rguard_bootstrap_decision rguard__bootstrap_frame(struct rguard_peers *ps, uint64_t peer,
                                                        uint16_t type, const uint8_t *body,
                                                        size_t len);
 /* Notes that a node which is not a peer has connected. A cluster may exist that has grown since
- * this node's options were written, so silent peers no longer count as empty. */
+ * this node's options were written, so this node no longer bootstraps one on the assumption that
+ * unreachable peers are empty. */
 void rguard__bootstrap_stranger(struct rguard_peers *ps);
-/* Looks at a frame of a node that is not a peer. Returns true if its next frame is wanted too. */
+/* Handles a frame from node @id, which is not a peer. If it shows that the node has data, this
+ * empty node will not bootstrap a cluster. Returns true if the next frame is wanted too. */
 bool rguard__bootstrap_stranger_frame(struct rguard_peers *ps, uint64_t id, uint16_t type,
                                       const uint8_t *body, size_t len);
 /* Notes that the connection to @peer has ended. If the peer has not connected back, it is alive but
- * refuses this node, so it does not count as silent. */
+ * refuses this node, so this node must not bootstrap a cluster as if the peer were down. */
 void rguard__bootstrap_disconnected(struct rguard_peers *ps, uint64_t peer);
 
 /* Lets a new leader's first entry assign the cluster id, if the cluster is new or has one member.
  * Call it before the first entry of the term is appended. */
 void rguard__cluster_id_lead(struct rguard_peers *ps);
-/* Stores the cluster id once the entry that assigns it is applied. Call it before each command. */
+/* Stores the cluster id once the entry that assigns it is applied. Call it before each command is
+ * applied. */
 void rguard__cluster_id_applied(struct rguard_peers *ps);
-/* Does the pending work on the cluster id and the vote floor, and tells the peers of any change.
- * Call it at the end of each loop step. */
+/* Stores a proposed or final cluster id, lets a leader make a proposed id final, runs
+ * rguard__floor_process(), and tells the peers of any change. Call it at the end of each loop
+ * step. */
 void rguard__identity_process(struct rguard_peers *ps);
 /* Lets a leader propose a cluster id if there is none, and runs rguard__floor_tick(). */
 void rguard__identity_tick(struct rguard_peers *ps);
 
 /* ---- handshake.c ----------------------------------------------------------------------------- */
 
-/* Returns what is known of @peer, or NULL unless it is connected and this boot of it has sent a
+/* Returns what is known of @peer, or NULL unless it is connected and its present process has sent a
  * handshake. */
 struct rguard_peer_state *rguard__peer_state(struct rguard_peers *ps, uint64_t peer);
-/* Tells whether the present boot of @peer belongs to this cluster. */
+/* Returns what the handshake has shown about whether the present process of @peer belongs to this
+ * cluster. */
 enum rguard_peer_status rguard__peer_status(const struct rguard_peers *ps, uint64_t peer);
-/* Tells whether @peer is connected and has said that it is a recovering member. */
+/* Tells whether @peer is connected and has said that it is recovering from a loss of data. */
 bool rguard__peer_is_recovering(struct rguard_peers *ps, uint64_t peer);
-/* Tells whether a connected voter is a recovering member, or is empty and about to become one. */
+/* Tells whether a connected voter is recovering from a loss of data, or is empty and so about
+ * to. */
 bool rguard__any_voter_is_recovering(struct rguard_peers *ps);
-/* Tells whether the present boot of @peer has shown that it lacks the RGUARD_CAN_ bit @what. */
+/* Tells whether the present process of @peer has shown that it lacks the RGUARD_CAN_ bit @what. */
 bool rguard__peer_lacks_capability(struct rguard_peers *ps, uint64_t peer, uint64_t what);
 /* Tells whether the last handshake of @peer, connected or not, had the RGUARD_CAN_ bit @what. */
 bool rguard__peer_supported(const struct rguard_peers *ps, uint64_t peer, uint64_t what);
@@ -420,31 +499,42 @@ bool rguard__handshake_frame(struct rguard_peers *ps, uint64_t peer, uint16_t ty
 /* Tells whether a frame is the handshake of a node that has a cluster id or more than one entry. */
 bool rguard__handshake_shows_data(uint16_t type, const uint8_t *body, size_t len);
 /* Tells whether a frame of @type from @peer may be processed, and notes that the peer was heard.
- * If the frame is a leader's, a node without a cluster id adopts that leader's. */
+ * The peer must be of this cluster. If the frame is a leader's, a node without a cluster id adopts
+ * that leader's. */
 bool rguard__peer_accept_frame(struct rguard_peers *ps, uint64_t peer, uint16_t type);
-/* Tells whether Raft messages may be sent to @peer, which holds unless the peer is refused. */
+/* Tells whether Raft messages may be sent to @peer. They may, unless it is of another cluster, or
+ * runs release 0.1 while this node has a cluster id. */
 bool rguard__may_send_to(const struct rguard_peers *ps, uint64_t peer);
-/* Re-evaluates every peer after this node's identity has changed. */
+/* Decides anew for every connected peer whether it belongs to this cluster. Call it when this
+ * node's stored identity has changed. */
 void rguard__peers_reevaluate(struct rguard_peers *ps);
-/* Forgets which members' returns this node has announced. A new leader announces them again. */
+/* Forgets for which recovering members this node has appended an entry that announces their return,
+ * so that it does so again in its new term as leader. */
 void rguard__forget_announcements(struct rguard_peers *ps);
-/* Repeats the handshakes that peers have not acknowledged, and the queries of open comparisons. */
+/* Repeats the handshakes that peers have not acknowledged, and the queries of unfinished
+ * comparisons of this node's log with a peer's. */
 void rguard__handshake_tick(struct rguard_peers *ps);
-/* Tells every known peer that this replica has stopped because of undeclared writes. */
+/* Tells every known peer that this replica has stopped because its engine wrote to guarded memory
+ * without declaring it. */
 void rguard__announce_stopped(struct rguard_peers *ps);
-/* Returns how many connected voters have said that they stopped because of undeclared writes. */
+/* Returns how many connected voters have said that they stopped because their engine wrote to
+ * guarded memory without declaring it. */
 unsigned rguard__count_stopped_voters(struct rguard_peers *ps);
 
 /* ---- vote_floor.c ---------------------------------------------------------------------------- */
 
-/* Tells whether the vote floor lets this node consider the RequestVote @v. */
+/* Tells whether this node may consider the RequestVote @v. After a loss of data, the candidate's
+ * log must reach the node's vote floor, which bounds what the node may have acknowledged. */
 bool rguard__floor_admits(const struct rguard_peers *ps, const struct raft_request_vote *v);
-/* Ends the vote floor if the stored log has reached it. Call it before each acknowledgement. */
+/* Ends the restriction on this node's votes after a loss of data (its vote floor), if its stored
+ * log has caught up. Call it before each acknowledgement of entries. */
 void rguard__floor_check(struct rguard_peers *ps);
-/* Ends the vote floor if it is reached, and lets a leader announce members that have returned. */
+/* Runs rguard__floor_check(). On a leader, also appends the entries that announce that recovering
+ * members are back after their loss of data. */
 void rguard__floor_process(struct rguard_peers *ps);
-/* Asks the peers where their logs end while this node has a vote floor that can be lowered, and
- * lets a leader repeat the announcements that a member has missed. */
+/* After a loss of data, asks the peers where their logs end, which may let this node vote sooner
+ * (rule 4 of util/vote_floor.h). On a leader, announces again the return of each recovering member
+ * that has missed the entry which said so. */
 void rguard__floor_tick(struct rguard_peers *ps);
 
 /* ---- membership.c ---------------------------------------------------------------------------- */
@@ -460,16 +550,20 @@ int rguard__membership_decode(const uint8_t *bytes, size_t len, struct rguard_me
 int rguard__moves_load(struct rguard_peers *ps, char *errmsg, size_t cap);
 /* Tells whether an operator's list of new addresses overrides the addresses in the log. */
 bool rguard__is_moving(const struct rguard_peers *ps);
-/* Returns the address of member @id in the operator's list if that applies, and else @address. */
+/* Returns the address of member @id in the operator's list of new addresses while that list is in
+ * force, and else @address. */
 const char *rguard__moved(const struct rguard_peers *ps, uint64_t id, const char *address);
-/* Tells whether the operator's list has an address that a leader has yet to put into the log. */
+/* Tells whether the operator's list of new addresses has an address that a leader has yet to put
+ * into the log. */
 bool rguard__moves_due(const struct rguard_peers *ps);
-/* Stops using the operator's list if a reply shows that the cluster's log has the new addresses. */
+/* Stops using the operator's list of addresses if the membership reply @msg shows that the
+ * cluster's log has the new addresses. */
 void rguard__moves_on_reply(struct rguard_peers *ps, const struct rguard_membership_msg *msg);
 /* Deletes the operator's list of addresses once this node's own log has them. */
 void rguard__moves_tick(struct rguard_peers *ps);
 
-/* Returns the members in this node's log, or those of a more recent log that a peer has shown. */
+/* Returns the members in this node's log, or those of a more up-to-date log that a peer has
+ * shown. */
 const struct raft_configuration *rguard__newest_members(const struct rguard_peers *ps);
 /* Returns the best known address of node @id, or NULL if none is known. */
 const char *rguard__address_of(const struct rguard_peers *ps, uint64_t id);
@@ -494,7 +588,8 @@ bool rguard__membership_on_reply(struct rguard_peers *ps, uint64_t from,
 
 /* ---- handover.c ------------------------------------------------------------------------------ */
 
-/* Allocates the page for the handover message. Returns 0 or -ENOMEM. */
+/* Allocates the read-only page in which a leader keeps its handover message ready. Returns 0 or
+ * -ENOMEM. */
 int rguard__handover_open(struct rguard_peers *ps);
 /* Frees the page for the handover message, if there is one. */
 void rguard__handover_close(struct rguard_peers *ps);
@@ -515,20 +610,21 @@ unsigned rguard__handover_send(struct rguard_peers *ps);
 /* Allows another handover message in this term. The last one may have been lost, or no follower may
  * have been able to lead, and a later fault must still be reported. */
 void rguard__handover_rearm(struct rguard_peers *ps);
-/* Sends a handover message on which only the given successor campaigns. */
+/* Sends a handover message that tells only the follower @successor to campaign. */
 void rguard__handover_to_successor(struct rguard_peers *ps, uint64_t successor);
 /* Refreshes the sockets and MACs of the prepared handover message after a connection
  * has changed. */
 void rguard__handover_renew(struct rguard_peers *ps);
 
-/* Handles a datagram. Returns true if it is a new handover message from this node's leader; the
- * campaign is then scheduled by this node's rank. */
+/* Handles a datagram. Returns true if it is a new handover message from this node's leader; this
+ * node then schedules its campaign, after those of the followers with longer logs. */
 bool rguard__handover_receive(struct rguard_peers *ps, const uint8_t *bytes, size_t len);
 /* Handles the news that the multi-Raft host of @peer is ending. If @peer led this group, that
  * counts as its handover message, and the result is true. */
 bool rguard__leader_is_gone(struct rguard_peers *ps, uint64_t peer);
 /* Returns true, once, when a handover message requires this node to campaign now. If it is too
- * early, it starts RGUARD_TIMER_HANDOVER. While an append is @storing, the campaign waits. */
+ * early, it starts RGUARD_TIMER_HANDOVER. While @storing is true, because an append is in flight,
+ * the campaign waits. */
 bool rguard__handover_is_due(struct rguard_peers *ps, bool may_campaign, bool storing);
 /* Looks at another candidate's RequestVote, and schedules a retry if a handover has split the vote
  * and this node is the better candidate. */
@@ -540,12 +636,16 @@ bool rguard__split_vote_retry_is_due(struct rguard_peers *ps, bool may_campaign)
 
 /* What the peers' digests say about this replica's state. */
 enum rguard_verdict {
-    RGUARD_VERDICT_NONE,          /* There is nothing to act on. */
-    RGUARD_VERDICT_CLEARED,       /* A quorum has the same digest, so probation is over. */
-    RGUARD_VERDICT_DEFERRED,      /* A digest differs; the verdict waits for a snapshot's write. */
-    RGUARD_VERDICT_DIFFERS,       /* After a rollback, a peer has another digest. */
-    RGUARD_VERDICT_DIVERGED,      /* A majority agrees on another digest. */
-    RGUARD_VERDICT_STILL_DIVERGED /* A majority agrees on another digest even after a reload. */
+    RGUARD_VERDICT_NONE,    /* The peers' digests call for no action yet. */
+    RGUARD_VERDICT_CLEARED, /* A quorum has the same digest, so probation is over. */
+    /* A peer's digest differs, but the verdict waits until the snapshot that is being written is
+     * complete. */
+    RGUARD_VERDICT_DEFERRED,
+    /* After this replica's rollback, a peer has another digest at the same entry. */
+    RGUARD_VERDICT_DIFFERS,
+    RGUARD_VERDICT_DIVERGED, /* A majority shares a digest that differs from this replica's. */
+    /* A majority shares another digest even after this replica has reloaded its state. */
+    RGUARD_VERDICT_STILL_DIVERGED
 };
 
 /* Answers a digest query, or decodes a reply into *@heard. Returns true only for a valid reply. */
@@ -561,25 +661,30 @@ void rguard__comparisons_abandon(struct rguard_peers *ps);
 void rguard__agreement_process(struct rguard_peers *ps);
 /* Compares the digest at the last applied entry once the replica has become idle. */
 void rguard__agreement_tick(struct rguard_peers *ps);
-/* Tells whether the digest at the last applied entry has yet to be compared. A group on a
- * multi-Raft host does not quiesce before that. */
+/* Tells whether the digest at the last applied entry has yet to be compared. Until it has been, an
+ * idle group on a multi-Raft host does not stop its heartbeats. */
 bool rguard__agreement_is_due(const struct rguard_peers *ps);
-/* Repeats the query of the open comparison. Call it when RGUARD_TIMER_PROBE fires. */
+/* Asks the peers again for their digests, if a comparison is under way. Call it when
+ * RGUARD_TIMER_PROBE fires. */
 void rguard__agreement_ask(struct rguard_peers *ps);
-/* Counts a voter's digest in the open comparison, and returns what follows from the count. */
+/* Counts a voter's digest in the comparison that is under way. Returns whether that shows this
+ * replica to have diverged from the majority. */
 enum rguard_verdict rguard__agreement_on_reply(struct rguard_peers *ps,
                                                struct rguard_digest_reply heard);
 
-/* Begins probation. It may be called inside fsm.apply, so the first query waits for a timer. */
+/* Begins probation, in which this replica does not campaign until a quorum has confirmed its
+ * digest. It may be called inside fsm.apply, so the first digest query waits for a timer. */
 void rguard__probation_begin(struct rguard_peers *ps);
-/* Chooses an entry and asks the peers for their digests, or ends probation if no comparison is
- * needed or possible. Call it when RGUARD_TIMER_PROBE fires. */
+/* Chooses an entry for a replica on probation and asks the peers for their digests at it, or ends
+ * probation if no comparison is needed or possible. Call it when RGUARD_TIMER_PROBE fires. */
 enum rguard_verdict rguard__probation_ask(struct rguard_peers *ps);
-/* Compares a peer's digest with that of a replica on probation, and returns what follows. */
+/* Compares a peer's digest with that of a replica on probation, and returns whether the probation
+ * is over, has failed, or goes on. */
 enum rguard_verdict rguard__probation_on_reply(struct rguard_peers *ps,
                                                struct rguard_digest_reply heard);
 
-/* Tells whether a snapshot needs a peer's confirmation: digests are in use, and there are peers. */
+/* Tells whether a peer must confirm a snapshot's digest before it is stored. That is so if digests
+ * are in use, and there are peers. */
 bool rguard__needs_confirmation(const struct rguard_peers *ps);
 /* Asks the peers to confirm @own, the digest of a snapshot that is about to be stored. */
 void rguard__confirmation_begin(struct rguard_peers *ps, struct rguard_digest_at own);
@@ -592,7 +697,8 @@ bool rguard__confirmation_on_reply(struct rguard_peers *ps, struct rguard_digest
 
 /* Tells @peer that this node's log can take @bytes more. UINT64_MAX means that space is ample. */
 void rguard__free_space_report(struct rguard_peers *ps, uint64_t peer, uint64_t bytes);
-/* Returns how many more bytes the log of @peer can take, or UINT64_MAX without a recent report. */
+/* Returns how many more bytes the on-disk log of @peer can take, or UINT64_MAX without a recent
+ * report. */
 uint64_t rguard__free_space_of(struct rguard_peers *ps, uint64_t peer);
 /* Handles a free space report, a ReadIndex request or a ReadIndex acknowledgement from @peer. */
 void rguard__disk_full_frame(struct rguard_peers *ps, uint64_t peer, const uint8_t *body,

@@ -12,7 +12,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-/* Returns this node's cluster id, or else the proposal or founders' token that it has stored. */
+/* Returns this node's cluster id, or else the proposed id or bootstrap token that it has stored. */
 static uint64_t own_cluster_id(const struct rguard_peers *ps)
 {
     const struct rguard_wal_member *m = &ps->node->member;
@@ -58,8 +58,9 @@ void rguard__repair_msg_send(struct rguard_peers *ps, uint64_t peer, struct rgua
  * Invariant: a record is sent only if it has the checksum that it was stored with, and the log is
  * offered only records that answer an open request. */
 
-#define ANSWER_BYTES (256u << 10) /* A reply takes no further record once it has this size. */
-/* A peer is taken not to have the records after this many fruitless sweeps. */
+#define ANSWER_BYTES (256u << 10) /* A reply takes no further record once it has this many bytes. */
+/* A peer is taken not to have the records after it has been asked for all of them this many times
+ * in vain. */
 #define SWEEPS 3u
 /* While libraft runs, only this many records are repaired at a time, because that blocks
  * the loop. */
@@ -81,8 +82,9 @@ static uint64_t past_open_requests(const struct rguard_peers *ps, const struct r
     return from;
 }
 
-/* Sends peer number @i the next request of its sweep, or ends the sweep. Only the first sweep
- * divides the records among the peers; later ones ask every peer for everything. */
+/* Sends peer number @i the next request of its sweep (one pass over all the missing records), or
+ * ends the sweep. Only the first sweep divides the records among the peers; later ones ask every
+ * peer for everything. */
 static void ask(struct rguard_peers *ps, struct rguard_fetch *f, unsigned i)
 {
     struct rguard_source *s = &f->sources[i];
@@ -268,10 +270,12 @@ bool rguard__fetch_from_memory(struct rguard_peers *ps)
  * while a voter is recovering, unless that takes so long that it may never end. The majority is
  * needed in any case. */
 
-/* A member's turn lasts this many election timeouts: first for the majority to store the entry, and
- * again after the grant, until the member's handshake shows that it is recovering. */
+/* A member's request to re-sync keeps other members waiting for this many election timeouts: first
+ * for the majority to store the entry, and again after the grant, until the member's handshake
+ * shows that it is recovering. */
 #define TURN_TIMEOUTS 4u
-/* The same recovering voters hold up other members for at most this many election timeouts. */
+/* The same recovering voters hold up other members' re-syncs for at most this many election
+ * timeouts. */
 #define STUCK_TIMEOUTS 50u
 
 /* Returns a number that identifies the present losses of all recovering voters, or 0 if no voter is
@@ -345,8 +349,8 @@ void rguard__resync_grant_consider(struct rguard_peers *ps, struct rguard_resync
         p->since_ms = rguard__now(ps->node);
     }
     if (!others_have(ps, peer, p->proof)) {
-        /* The turn is left to expire, because the voter that is missing may be waiting for
-         * its own. */
+        /* This member's turn is left to expire, because the voter that the majority lacks may be
+         * waiting for its own turn to re-sync. */
         return;
     }
     p->since_ms = rguard__now(ps->node);

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Help for a member whose directory is damaged. It fetches the missing records from its peers, asks
- * the leader for a re-sync grant if they cannot be had, and asks where the others' logs end to
- * lower its vote floor. net/repair.h has the format of the messages. */
+ * the leader for permission to discard its log and re-sync if they cannot be had, and asks where
+ * the others' logs end to lower its vote floor. net/repair.h has the format of the messages. */
 #ifndef RGUARD_RAFTLOG_PROTOCOL_REPAIR_H
 #define RGUARD_RAFTLOG_PROTOCOL_REPAIR_H
 
@@ -13,8 +13,8 @@
 /* Tells whether repair messages may be exchanged with the peer @c: it is connected, supports them,
  * and is not known to belong to another cluster. @c may be NULL. */
 bool rguard__can_repair_with(struct rguard_peers *ps, const struct rguard_peer_state *c);
-/* Tells whether @a comes from this node's cluster, judging by the cluster id or the
- * proposed one. */
+/* Tells whether the repair message @a comes from this node's cluster, judging by the cluster id or
+ * the proposed one. */
 bool rguard__repair_msg_is_ours(const struct rguard_peers *ps, const struct rguard_repair_msg *a);
 /* Sends @a to @peer, or to all peers if @peer is 0, as far as they can take part in a repair. */
 void rguard__repair_msg_send(struct rguard_peers *ps, uint64_t peer, struct rguard_repair_msg a);
@@ -26,14 +26,18 @@ struct rguard_fetch
 {
     struct rguard_source
     {
-        /* This value identifies the open request to the peer; 0 if none is open. */
+        /* The peer's reply to the open request for records must repeat this value; 0 if no request
+         * is open. */
         uint64_t echo;
-        /* The last request was for records from first to last, and was sent at asked_ms. */
+        /* The last request was for records with the indexes first to last (inclusive), and was sent
+         * at asked_ms. */
         uint64_t first, last, asked_ms;
-        uint64_t next; /* The sweep goes on at this index. */
-        /* This many sweeps have ended or timed out since any peer last supplied a record. */
+        /* The next request to this peer asks for the missing records from this index on. */
+        uint64_t next;
+        /* This many passes over all the missing records have ended or timed out with this peer,
+         * since the last record was repaired. */
         unsigned sweeps;
-    } sources[RGUARD_CHANNEL_MAX_PEERS]; /* The order is that of rguard_peers.states. */
+    } sources[RGUARD_CHANNEL_MAX_PEERS]; /* Source i is the peer rguard_peers.states[i]. */
     /* These count the requests sent, the records taken from peers, and those given to peers. */
     uint64_t questions, fetched, served;
 };
@@ -49,10 +53,11 @@ void rguard__fetch_serve(struct rguard_peers *ps, struct rguard_fetch *f, uint64
  * rguard__can_repair_with(). */
 bool rguard__fetch_on_reply(struct rguard_peers *ps, struct rguard_fetch *f, uint64_t peer,
                             struct rguard_repair_msg a);
-/* Restarts the count of sweeps. Call it when fewer records are missing, because every peer is then
- * worth asking again. */
+/* Forgets how often each peer has been asked in vain for the missing records. Call it when fewer
+ * records are missing, because every peer is then worth asking again. */
 void rguard__fetch_restart_sweeps(struct rguard_fetch *f);
-/* Repairs a few records of the log from libraft's entries in memory. Returns true if it could. */
+/* Offers the damaged log a few of its missing records from libraft's entries in memory. Returns
+ * true if it accepted any. */
 bool rguard__fetch_from_memory(struct rguard_peers *ps);
 /* Tells whether fetching has failed: at least one peer was asked, and none has any
  * missing record. */
@@ -63,19 +68,23 @@ bool rguard__fetch_has_failed(struct rguard_peers *ps, const struct rguard_fetch
 /* A leader's state for letting one member at a time discard its log and re-sync. */
 struct rguard_resync_grant
 {
-    /* This member's request, identified by echo, has had its turn since since_ms. */
+    /* The leader has been handling the re-sync request `echo` of member `peer`. Other members wait
+     * until a few election timeouts after since_ms. */
     uint64_t peer, echo, since_ms;
-    /* The leader appended the entry at index proof in this term, and a majority must store it. */
+    /* After the request, the leader appended a barrier at index `proof` in `term`. It grants the
+     * re-sync once a majority without the asker has stored that entry. */
     uint64_t term, proof;
-    /* This sum identifies the recovering voters that hold up a grant, and since when they do. */
+    /* `recovering` is a fingerprint of the voters that are still recovering from a loss of data,
+     * and so hold up a grant; 0 if none is. It has not changed since recovering_ms. */
     uint64_t recovering, recovering_ms;
     struct rguard_barrier barrier;
     /* True once the present request has been granted. */
     bool granted;
 };
 
-/* Handles a member's request to re-sync, and sends the grant once that is safe. The member repeats
- * its request until then. Call it inside a loop step, because it may append an entry. */
+/* Handles a member's request to discard its log and re-sync, and sends the grant once that is safe.
+ * The member repeats its request until then. Call it inside a loop step, because it may append an
+ * entry. */
 void rguard__resync_grant_consider(struct rguard_peers *ps, struct rguard_resync_grant *p,
                                    uint64_t peer, uint64_t echo);
 

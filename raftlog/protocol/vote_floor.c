@@ -5,13 +5,15 @@
  * is in the log of every leader of its term or a later one, and in the longest log among all other
  * voters. Only answers to this process count, because it has lost nothing since it started.
  *
- * A voter that has lost entries cannot tell where its log ended. A node whose floor is only a
- * precaution goes on without it, or one damaged disk would stop a cluster after a power failure.
+ * A voter that has lost entries cannot tell where its log ended. A node whose floor stems only from
+ * a crash with no sign of a loss goes on without that voter's answer. Otherwise one damaged disk
+ * would stop a cluster after a power failure.
  *
- * RULE 5. A leader that hears of a returning member appends an entry that announces it. The member
- * acknowledges only what is committed, so a majority of the others commits that entry. From then on
- * every leader has it, and no candidate that counted on a forgotten vote can win. Of two voters,
- * the one that has not forgotten has everything, so the entry counts as soon as it is stored. */
+ * RULE 5. A leader that hears of a recovering member appends an entry that announces its return.
+ * The member acknowledges only what is committed, so a majority of the others commits that entry.
+ * From then on every leader has it, and no candidate that counted on a forgotten vote can win. Of
+ * two voters, the one that has not forgotten has everything, so the entry counts as soon as it is
+ * stored. */
 #include "raftlog/protocol/repair.h"
 
 #include <raftguard/testing.h>
@@ -169,7 +171,7 @@ static bool return_is_committed(const struct rguard_peers *ps)
     const struct raft *r = ps->raft;
     if (rguard__applied(r) > 0 && rguard__applied(r) >= ps->libraft->committed &&
         RGUARD_TEST_OFF("whole")) {
-        return true; /* This planted bug trusts any node that claims to lead. */
+        return true; /* A test plants this bug, which trusts any node that claims to lead. */
     }
     return i->return_at != 0 &&
            (i->return_counts_stored ? rguard__stored(r) : rguard__applied(r)) >= i->return_at;
@@ -195,7 +197,7 @@ void rguard__floor_process(struct rguard_peers *ps)
 {
     rguard__floor_check(ps);
     if (rguard__leads(ps->raft) && rguard__is_recovering(ps->node)) {
-        /* This node led a cluster whose founding never took effect. */
+        /* This node led a cluster whose bootstrap never took effect. */
         rguard__step_down(ps->libraft);
     }
     announce_returns(ps, false);

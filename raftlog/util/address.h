@@ -8,7 +8,8 @@
 
 #include <netinet/in.h>
 
-#define RGUARD_MAX_ENDPOINTS 8u /* Further results of a name lookup are ignored. */
+/* A host name yields at most this many socket addresses; further ones are ignored. */
+#define RGUARD_MAX_ENDPOINTS 8u
 
 /* An endpoint is one IPv4 or IPv6 socket address. */
 union rguard_endpoint

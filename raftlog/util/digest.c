@@ -26,8 +26,8 @@ static void keep(struct rguard_digests *d, uint64_t index)
     }
 }
 
-/* The entries skipped since the last call were not commands and left the state unchanged. They
- * get the previous digest, because a peer may have stopped at any of them. */
+/* In the history of digests, the entries skipped since the last call were not commands and left the
+ * state unchanged. They get the previous digest, because a peer may have stopped at any of them. */
 void rguard__digests_add(struct rguard_digests *d, uint64_t index, uint64_t digest)
 {
     RGUARD_ASSERT(d->n != 0 && (d->n & (d->n - 1)) == 0);

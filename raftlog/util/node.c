@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The services that every module gets from its node: log lines, events, the clock and timers,
+/* The services that every module gets from its node: log messages, events, the clock and timers,
  * the end of the process, and marker files. Nothing here calls into another module of raftlog,
  * except through a pointer in the node. */
 #include "guard/violation/crash.h"
@@ -31,8 +31,8 @@ void rguard__say(const struct rguard_node *node, int level, const char *fmt, ...
     node->opt.log(node->opt.log_user, level, line);
 }
 
-/* Logs the function names of a violation's backtrace. That reads the executable, so it is
- * skipped before a rewind, which takes only microseconds. */
+/* Logs the function names of a violation's backtrace. That reads the executable, so it is skipped
+ * before a rollback of memory, which takes only microseconds. */
 static void say_where(const struct rguard_node *node, const struct rguard_violation *v)
 {
     char names[RGUARD__SYMBOLS_BYTES];
@@ -205,12 +205,12 @@ void rguard__event(const struct rguard_node *node, const char *name, const char 
 
 /* ---- markers --------------------------------------------------------------------------------- */
 
-/* A marker tells the next process something about the state or the log. It is an empty file
- * whose name holds a word and an index. So it cannot be torn, and needs no block on a full disk. */
+/* A marker file tells the next process something about the state or the log. It is empty, and its
+ * name holds a word and an index. So it cannot be torn, and needs no block on a full disk. */
 
 #define NAME_BYTES 64
 
-/* A search collects the highest index among the markers called @word. */
+/* A search of the directory for the highest index among the marker files named <word>-<index>. */
 struct search
 {
     const char *word;
@@ -258,7 +258,7 @@ int rguard__marker_make(const struct rguard_node *node, const char *word, uint64
 }
 
 /* The directory is synced first, so that earlier removals are durable before the marker goes. A
- * marker that stays, or comes back, only costs one more digest comparison. */
+ * marker that stays, or comes back, only makes the next process more careful than it need be. */
 void rguard__marker_drop(const struct rguard_node *node, const char *word)
 {
     struct rguard_disk *d = node->disk;

@@ -17,7 +17,7 @@
 /* An address fits in this many bytes: the longest host name, a port and a NUL. */
 #define RGUARD_MAX_ADDRESS 264u
 
-/* These three defaults apply where election_ms, heartbeat_ms or max_entry_bytes is 0. */
+/* These defaults apply where the option election_ms, heartbeat_ms or max_entry_bytes is 0. */
 #define RGUARD_ELECTION_MS  1000u
 #define RGUARD_HEARTBEAT_MS 100u
 #define RGUARD_ENTRY_BYTES  ((size_t)8 << 20)
@@ -46,22 +46,24 @@ struct rguard_seams
                     rguard_wal **out, struct rguard_wal_report *report);
     /* Opens @dir for snapshots and other small files. */
     int (*open_disk)(void *user, const char *dir, struct rguard_disk **out);
-    /* Opens a log read-only whatever its damage, like rguard__wal_open_unrepairable(). It is
-     * NULL if the log is shared with other replicas; such a replica does not repair its
-     * directory. */
+    /* Opens a log read-only whatever its damage, like rguard__wal_open_unrepairable(). It is NULL
+     * if the WAL is shared with other replicas; such a replica does not repair its directory. */
     int (*open_unrepairable)(void *user, const char *dir, const struct rguard_wal_options *options,
                              rguard_wal **out);
     /* Opens the transport to the peers. */
     int (*open_channel)(void *user, const struct rguard_channel_config *config,
                         struct rguard_channel **out);
-    /* Draws the random number that identifies this boot. */
+    /* Draws the random number that identifies this run of the process. */
     int (*nonce)(void *user, uint64_t *out);
-    void (*die)(void *user);     /* Ends the process, and does not return. */
+    /* Simulates the end of the process, and does not return. It is NULL outside tests. */
+    void (*die)(void *user);
     void (*release)(void *user); /* Runs when the replica is gone. It may be NULL. */
     size_t digest_ring; /* The replica remembers this many digests; 0 means RGUARD_DIGEST_RING. */
-    size_t frame_chunk; /* An AppendEntries is split into frames of this many bytes. */
-    /* The log may grow by this many bytes between snapshots of an empty state. 0 means the
-     * default of storage/compaction.c. */
+    /* An AppendEntries is split into frames of about this many bytes; 0 means
+     * RGUARD_FRAME_CHUNK. */
+    size_t frame_chunk;
+    /* While the engine's state is empty, the log may grow by this many bytes before a snapshot is
+     * taken. 0 means the default of storage/compaction.c. */
     size_t log_budget;
     /* A snapshot is written in slices of this many bytes; 0 means the default of
      * apply/snapshot.c. */
@@ -89,15 +91,18 @@ struct rguard_node
     /* This is the node's slot in the watchdog's shared page, or NULL if it has none of its own. */
     struct rguard_watchdog_slot *watchdog_slot;
     struct rguard_disk *disk; /* Snapshots and other small files go through this handle. */
-    /* This is a copy of the membership record in the log's metadata; protocol/cluster_id.c keeps
-     * it. */
+    /* This is a copy of the node's identity in the log's metadata: its cluster id, and whether it
+     * has lost data. protocol/cluster_id.c keeps it up to date. */
     struct rguard_wal_member member;
     struct rguard_vote_floor floor;
-    uint64_t nonce; /* This random number identifies the present boot. */
+    uint64_t nonce; /* This random number identifies the present run of the process. */
 
-    uint32_t recovery_state; /* This is the recovery state, an enum rguard_ladder_state. */
-    /* While this is true (from the state CONTAINED on), the node sends, acknowledges and
-     * receives nothing. */
+    /* This is the node's health state (serving, rolled back, repairing ...), an enum
+     * rguard_ladder_state. */
+    uint32_t recovery_state;
+    /* True while the node is cut off from Raft after a fault, or during a repair of its directory:
+     * it then sends, acknowledges and accepts no Raft messages. replica/state.c lists those
+     * states. */
     bool muted;
     bool started, closing;
     bool ended; /* True once libraft has been closed, or is about to be. */
@@ -105,7 +110,8 @@ struct rguard_node
 
     uint64_t violations[RGUARD_KINDS]; /* This counts the reported violations, by kind. */
     uint64_t repaired; /* This counts the damaged extents of the log that were repaired. */
-    /* The damage says what keeps libraft from being started (replica/repair.c). */
+    /* This says which damage keeps libraft from being started: none, a damaged log, a damaged
+     * snapshot, or a state that has diverged from the majority's (replica/repair.c). */
     enum {
         RGUARD_DAMAGE_NONE,
         RGUARD_DAMAGE_LOG,
@@ -118,7 +124,7 @@ struct rguard_node
     void (*on_fatal)(struct rguard_node *node, const char *why);
 };
 
-/* Passes one formatted line to the program's log callback, if it has one. */
+/* Passes one formatted log message to the program's log callback, if it has one. */
 void rguard__say(const struct rguard_node *node, int level, const char *fmt, ...)
     __attribute__((format(printf, 3, 4)));
 /* Logs violation @v, emits it as an event, and counts it under its kind. */
@@ -126,10 +132,10 @@ void rguard__say_violation(struct rguard_node *node, const struct rguard_violati
 /* Formats an error text into @errmsg, which may be NULL, and returns @rv. */
 int rguard__fail(char *errmsg, size_t cap, int rv, const char *fmt, ...)
     __attribute__((format(printf, 4, 5)));
-/* Copies a caller's struct that begins with its size into @out, which must be zeroed. The caller
- * may have been compiled for another release: fields that it lacks stay 0. Returns -EINVAL for a
- * size below @least or above 4096, and RGUARD_EUNSUPPORTED if a field unknown to this release is
- * set. */
+/* Copies the caller's struct @in, whose first field is its size, into @out, which has @size bytes
+ * and must be zeroed. The caller may have been compiled for another release: fields that it lacks
+ * stay 0. Returns -EINVAL for a size below @least or above 4096, and RGUARD_EUNSUPPORTED if a field
+ * unknown to this release is set. */
 int rguard__take_struct(void *out, size_t size, const void *in, size_t least);
 /* Logs @why, sends the handover message if this node leads, and ends the process. */
 __attribute__((noreturn)) void rguard__node_die(struct rguard_node *node, const char *why);
@@ -147,7 +153,8 @@ bool rguard__repairs_itself(const struct rguard_node *node);
 /* Tells whether the node is repairing or re-syncing its directory now, instead of running
  * libraft. */
 bool rguard__is_repairing(const struct rguard_node *node);
-/* Tells whether the node is muted for another reason than a repair or re-sync. */
+/* Tells whether the node must send nothing at all, because a fault has muted it. A node that is
+ * muted for a repair or re-sync is not silent: it still sends handshakes and repair messages. */
 bool rguard__is_silent(const struct rguard_node *node);
 /* Tells whether this node is a recovering member: it has given up entries and has not got them
  * back yet (vote_floor.h). */
@@ -157,7 +164,9 @@ uint64_t rguard__log_begins(const struct rguard_node *node);
 
 /* ---- node.c: text and events ----------------------------------------------------------------- */
 
-#define RGUARD_EVENT_BYTES 8192u /* An event's own JSON members must be shorter than this. */
+/* The JSON members of an event, without its time, node and name, must take fewer bytes than
+ * this. */
+#define RGUARD_EVENT_BYTES 8192u
 
 /* A text is built by appending to a fixed buffer, and is cut off if it does not fit. */
 struct rguard_text
@@ -171,7 +180,7 @@ struct rguard_text
 /* Appends formatted text to @t. */
 void rguard__text_add(struct rguard_text *t, const char *fmt, ...)
     __attribute__((format(printf, 2, 3)));
-/* As a JSON string, whatever bytes @s has. */
+/* Appends @s to @t as a quoted JSON string, which is valid whatever bytes @s has. */
 void rguard__text_quote(struct rguard_text *t, const char *s);
 /* Passes a JSON event called @name to options.event. @fmt gives the event's own members. If they
  * reach RGUARD_EVENT_BYTES, "truncated":true takes their place. */
@@ -189,23 +198,28 @@ uint64_t rguard__get64(const uint8_t *p);
 
 /* ---- stream.c -------------------------------------------------------------------------------- */
 
-/* The library's own state in a snapshot may take this many bytes. */
+/* The library's own state in a snapshot, such as the client sessions, may take at most this many
+ * bytes. */
 #define RGUARD_MAX_SECTION (32u << 20)
 
 /* The form says how a snapshot's data is laid out. If it is all zero ("plain"), the data is only
  * the engine's bytes. */
 struct rguard_form
 {
-    /* This many bytes precede the engine's: the library's own state, and its CRC32C. */
+    /* The snapshot's data begins with this many bytes of the library's own state, their CRC32C
+     * included. The engine's bytes follow. */
     uint32_t section;
-    uint32_t files; /* This is 1 if the engine's bytes are a bundle of files, else 0. */
+    /* This is 1 if the engine's bytes are a folder of files packed into one stream, else 0. */
+    uint32_t files;
 };
 
-/* Tells whether data of this form consists only of the engine's bytes. */
+/* Tells whether snapshot data with the layout @form is one stream from the engine, with no state of
+ * the library before it and no packed files. */
 bool rguard__form_is_plain(struct rguard_form form);
 /* Encodes @form in 8 bytes at @p, and returns the address after them. */
 uint8_t *rguard__form_put(uint8_t *p, struct rguard_form form);
-/* Decodes a form. Returns false if it is impossible for snapshot data of @bytes bytes. */
+/* Decodes the layout of a snapshot's data from the 8 bytes at @p. Returns false if it is impossible
+ * for snapshot data of @bytes bytes. */
 bool rguard__form_get(const uint8_t *p, uint64_t bytes, struct rguard_form *form);
 
 /* An engine writes or reads a snapshot's bytes through a stream. */
@@ -229,21 +243,27 @@ int rguard__bundle_pack(const char *parent, int (*fill)(void *user, const char *
  * the folder. */
 int rguard__bundle_unpack(const char *parent, rguard_stream *in, uint64_t bytes,
                           int (*use)(void *user, const char *dir), void *user);
-/* Writes the scratch folder's path into @path, which has PATH_MAX bytes. */
+/* Writes the path of the scratch folder for snapshot files under @parent into @path, which has
+ * PATH_MAX bytes. */
 int rguard__bundle_path(const char *parent, char *path);
-/* Creates an empty scratch folder, and writes its path into @path, which has PATH_MAX bytes. */
+/* Creates an empty scratch folder for snapshot files under @parent, and writes its path into @path,
+ * which has PATH_MAX bytes. */
 int rguard__bundle_folder(const char *parent, char *path);
-/* Removes the scratch folder with its contents, such as a killed process leaves behind. */
+/* Removes the scratch folder for snapshot files under @parent with its contents, such as a killed
+ * process leaves behind. */
 void rguard__bundle_remove(const char *parent);
 
 /* ---- codec.c: an envelope is the checksummed header of a command ----------------------------- */
 
 #define RGUARD_ENVELOPE_BYTES 16u
-/* Writes the envelope for command @cmd into @head, which has RGUARD_ENVELOPE_BYTES bytes. */
+/* Writes the envelope (a header with the length and checksum) for command @cmd into @head, which
+ * has RGUARD_ENVELOPE_BYTES bytes. */
 void rguard__envelope_write(uint8_t *head, const void *cmd, size_t len);
-/* Returns 0 if @buf is exactly one intact envelope with its command, else RGUARD_ECHECKSUM. */
+/* Returns 0 if @buf is exactly one command with its envelope (header), and the checksum matches,
+ * else RGUARD_ECHECKSUM. */
 int rguard__envelope_check(const void *buf, size_t len);
-/* Tells whether every command among the @n entries matches its envelope. */
+/* Tells whether every command among the @n entries matches the checksum in its envelope
+ * (header). */
 bool rguard__entries_intact(const struct raft_entry *entries, unsigned n);
 
 /* A request id says which write of which client session a command is (apply/sessions.c). */
@@ -257,8 +277,8 @@ struct rguard_request_id
 };
 
 #define RGUARD_REQUEST_ID_BYTES 24u
-/* Writes the envelope for @cmd, followed by request id @t, into @head, which has
- * RGUARD_ENVELOPE_BYTES + RGUARD_REQUEST_ID_BYTES bytes. */
+/* Writes the envelope (checksummed header) for @cmd, followed by request id @t, into @head, which
+ * has RGUARD_ENVELOPE_BYTES + RGUARD_REQUEST_ID_BYTES bytes. */
 void rguard__request_id_write(uint8_t *head, const struct rguard_request_id *t, const void *cmd,
                               size_t len);
 /* Tells whether @entry carries a request id. The checksum is not verified. */
@@ -268,18 +288,20 @@ bool rguard__request_id_read(const struct raft_buffer *entry, struct rguard_requ
 
 /* ---- node.c: a marker is an empty file, named <word>-<index>, for the next process ----------- */
 
-/* Sets *@index to the highest index among the markers called @word, or to 0 if there is none. */
+/* Sets *@index to the highest index among the marker files named <@word>-<index>, or to 0 if there
+ * is none. */
 int rguard__marker_find(const struct rguard_node *node, const char *word, uint64_t *index);
-/* Creates the marker <@word>-<@index>, durably. */
+/* Creates the empty marker file <@word>-<@index>, durably. */
 int rguard__marker_make(const struct rguard_node *node, const char *word, uint64_t index);
-/* Removes all markers called @word, best effort. They may come back after a crash. */
+/* Removes all marker files named <@word>-<index>, best effort. They may come back after a crash. */
 void rguard__marker_drop(const struct rguard_node *node, const char *word);
 
 /* ---- digest.c -------------------------------------------------------------------------------- */
 
 /* By default, the digests of this many entries are remembered. */
 #define RGUARD_DIGEST_RING 8192u
-/* The array for a ring of @ring digests has this many slots. The extra eighth holds milestones. */
+/* The array for a ring of @ring digests has this many slots. The extra eighth keeps, for longer,
+ * the digests at the indexes where all replicas compare them. */
 #define RGUARD_DIGEST_SLOTS(ring) ((ring) + (ring) / 8)
 
 /* This is the digest that the engine's state had after the entry at @index. */
@@ -292,7 +314,9 @@ struct rguard_digest_at
  * index at which all replicas compare their digests. */
 struct rguard_digests
 {
-    uint64_t every;   /* Milestones are this many entries apart; 0 means none. */
+    /* Replicas compare their digests at every multiple of this many entries (a milestone); 0 means
+     * never. */
+    uint64_t every;
     uint64_t present; /* This is the digest of the present state. */
     /* This is the newest index remembered, or 0 if there is none since a snapshot was loaded. */
     uint64_t index;
@@ -302,13 +326,14 @@ struct rguard_digests
 
 /* Records that the state has @digest after the entry at @index. */
 void rguard__digests_add(struct rguard_digests *d, uint64_t index, uint64_t digest);
-/* Empties the history. */
+/* Forgets all remembered digests. */
 void rguard__digests_forget(struct rguard_digests *d);
 /* Returns the digest after entry @index, or NULL if that is not, or no longer, known. */
 const struct rguard_digest_at *rguard__digest_at(const struct rguard_digests *d, uint64_t index);
 /* Returns the newest known digest at or before @upto, looking back one ring's length, or NULL. */
 const struct rguard_digest_at *rguard__digest_newest(const struct rguard_digests *d, uint64_t upto);
-/* Returns the last milestone index at or before @upto, or 0 if there is none. */
+/* Returns the last index at or before @upto at which all replicas compare their digests, which is a
+ * multiple of d->every. Returns 0 if there is none. */
 uint64_t rguard__last_milestone(const struct rguard_digests *d, uint64_t upto);
 
 #endif

@@ -18,9 +18,10 @@
 #include <errno.h>
 #include <stdlib.h>
 
-#define FLOOR_BYTES 16u /* The file has this size without `returning`. */
-#define TIED_BYTES  24u /* The file has this size with `returning`. */
-#define FEW_FAULTS  16u /* With more faults than this, the log's end counts as unknown. */
+#define FLOOR_BYTES 16u /* The floor's file has this many bytes without `returning`. */
+#define TIED_BYTES  24u /* The floor's file has this many bytes with `returning`. */
+/* If the log has more damaged places than this, its end counts as unknown. */
+#define FEW_FAULTS 16u
 
 /* ---- the rule -------------------------------------------------------------------------------- */
 
@@ -98,7 +99,8 @@ static void raise_to(struct rguard_vote_floor *floor, struct rguard_log_end end)
     }
 }
 
-/* Writes @end into the floor's file. With @returning 0 the file is tied to no loss. */
+/* Writes @end into the floor's file. @returning identifies the loss of data that the floor is for;
+ * with 0 the file names none. */
 static int write_file(struct rguard_node *node, struct rguard_log_end end, uint64_t returning)
 {
     uint8_t bytes[TIED_BYTES];
@@ -122,8 +124,8 @@ static int store(struct rguard_node *node, struct rguard_log_end end)
     return rv;
 }
 
-/* Reads the floor's file. A damaged one proves only that there was a loss, so a replica then has
- * the floor that no log reaches (rule 5). */
+/* Reads the floor's file. A damaged one proves only that there was a loss, so a recovering member
+ * then votes for nobody (rule 5). */
 static int load_file(struct rguard_node *node)
 {
     struct rguard_vote_floor *floor = &node->floor;
@@ -162,7 +164,7 @@ int rguard__floor_load(struct rguard_node *node)
     return rv;
 }
 
-/* If the disk takes no new file, the old one still holds the floor. */
+/* A failure to rewrite the floor's file is ignored, because the old file still holds the floor. */
 int rguard__floor_tie(struct rguard_node *node)
 {
     if (node->floor.file_may_exist && node->member.returning == 0) {
@@ -208,8 +210,8 @@ int rguard__floor_forget(struct rguard_node *node)
     return rv;
 }
 
-/* The metadata is cleared first. With `returning` set and no file, a crash would leave the floor
- * that no log reaches. */
+/* The metadata is cleared first. With `returning` set and no file, a crash would leave a node that
+ * votes for nobody. */
 int rguard__floor_lift(struct rguard_node *node)
 {
     struct rguard_wal_member next = node->member;

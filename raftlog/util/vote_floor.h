@@ -19,8 +19,8 @@
 #include <stdbool.h>
 #include <stdint.h>
 
-/* The marker has this index after a crash that left no sign of a loss. Otherwise its index is
- * greater. */
+/* The marker file "torn-<index>" has this index after a crash that left the log with no sign of a
+ * loss. If the log was torn or damaged, the index is greater. */
 #define RGUARD_NO_SIGN_OF_LOSS 1u
 
 struct rguard_node;
@@ -31,14 +31,17 @@ struct rguard_log_end
     uint64_t term, index;
 };
 
-/* This is a node's vote floor, and what is known about the file that stores it. */
+/* A node that may have lost entries votes only for logs that are at least as up to date as its own
+ * was. That log end is its vote floor. This struct also says what is known of the floor's file. */
 struct rguard_vote_floor
 {
     struct rguard_log_end end; /* This is the floor. Its index is 0 if the directory notes none. */
-    bool in_file;              /* True if the file holds the floor. */
-    /* Unlike in_file, this is also true of an outdated file or a failed write. */
+    bool in_file;              /* True if the floor's file exists, is intact and is not outdated. */
+    /* True if the floor's file may be on the disk. Unlike in_file, this is also true of an outdated
+     * file or after a failed write. */
     bool file_may_exist;
-    bool is_tied; /* True if the file names the loss that it was written for. */
+    /* True if the floor's file records which loss of data it was written for (member.returning). */
+    bool is_tied;
     /* True if the floor's only reason is a crash that left no sign of a loss. */
     bool is_precaution;
 };
@@ -48,36 +51,45 @@ bool rguard__log_reaches(struct rguard_log_end end, struct rguard_log_end other)
 /* Returns where the node's log on disk ends. The term is 0 if damage hides it. */
 struct rguard_log_end rguard__log_end(const struct rguard_node *node);
 
-/* Reads the floor from the directory. The log and node->member must have been loaded. */
+/* Reads the vote floor from the directory. The log and node->member must have been loaded. */
 int rguard__floor_load(struct rguard_node *node);
-/* Ties a loaded floor to node->member.returning, or drops it if nothing was given up after all.
- * Then a later cut by a tool or an older release cannot inherit a floor that is too low. */
+/* Records in the vote floor's file which loss of data it is for (node->member.returning), or
+ * deletes the file if no entry was given up after all. If a tool or an older release cuts the log
+ * later, that loss then cannot inherit a floor that is too low. */
 int rguard__floor_tie(struct rguard_node *node);
-/* Notes the end of the log as the floor, durably (rule 1). Call it before any entry is given up. */
+/* Stores the present end of the log durably as the vote floor, so that the node will not vote for a
+ * less up-to-date log (rule 1). Call it before any entry is given up. */
 int rguard__floor_raise(struct rguard_node *node);
-/* Deletes the noted floor. While node->member.returning is set, the node then has the floor that
- * no log reaches (rule 5). */
+/* Deletes the vote floor's file. While node->member.returning says that data was lost, the node
+ * then votes for nobody (rule 5). */
 int rguard__floor_forget(struct rguard_node *node);
-/* Replaces the floor that no log reaches by the end of the term, for a node that has kept its
- * term and vote. */
+/* Stores the last possible entry of the node's term as its vote floor, so that it votes only for
+ * logs that end in a later term. This is for a node that does not know where its log ended, but has
+ * kept its term and vote. */
 int rguard__floor_bound_by_term(struct rguard_node *node);
-/* Ends the floor durably, and clears node->member.returning. Call it before the node acknowledges
- * an entry beyond the floor, because a floor that came back would promise too little. */
+/* Removes the vote floor durably, and clears node->member.returning. Call it before the node
+ * acknowledges an entry beyond the floor, because a floor that came back would promise too
+ * little. */
 int rguard__floor_lift(struct rguard_node *node);
 
-/* Tells whether a vote floor, known or unknown, restricts this node. */
+/* Tells whether this node may have lost entries, so that a vote floor, known or unknown, restricts
+ * whom it votes for. */
 bool rguard__has_floor(const struct rguard_node *node);
-/* Tells whether the node has lost data and does not know how much, so that no log reaches its
- * floor (rule 5). */
+/* Tells whether the node has lost data and does not know how much, so that it may vote for nobody
+ * (rule 5). */
 bool rguard__floor_is_unknown(const struct rguard_node *node);
-/* Tells whether a log that ends at @end reaches this node's floor. */
+/* Tells whether a log that ends at @end is at least as up to date as this node's vote floor. That
+ * is true if there is no floor, and false if it is unknown. */
 bool rguard__floor_is_reached(const struct rguard_node *node, struct rguard_log_end end);
 
-/* Tells whether the floor allows a vote for a log that ends at @candidate (rule 2). */
+/* Tells whether this node's vote floor allows a vote for a candidate whose log ends at @candidate
+ * (rule 2). */
 bool rguard__may_vote_for(const struct rguard_node *node, struct rguard_log_end candidate);
-/* Tells whether the node may stand for election, which it may only without a floor (rule 3). */
+/* Tells whether the node may stand for election, which it may only once it has got back all the
+ * entries that it may have lost (rule 3). */
 bool rguard__floor_allows_campaign(const struct rguard_node *node);
-/* Tells whether this node's acknowledgements may count towards a commit (rule 5). */
+/* Tells whether this node's acknowledgements may count towards committing an entry. They may not
+ * while it has lost data and does not know how much (rule 5). */
 bool rguard__counts_for_commit(const struct rguard_node *node);
 
 #endif

@@ -25,11 +25,12 @@
 #include <sys/prctl.h>
 #include <sys/syscall.h>
 
-/* The watchdog first checks on the loop this long after a pulse. */
+/* The watchdog first checks on the loop this many ns after the loop last reported progress. */
 #define FIRST_SAMPLE (22 * MS)
-/* Further checks are at least this far apart. */
+/* After its first check on a loop that is overdue, the watchdog checks at least this many ns
+ * apart. */
 #define NEXT_SAMPLE MS
-#define IDLE_SLEEP  (500 * MS) /* The watchdog sleeps this long while it has nothing to send. */
+#define IDLE_SLEEP  (500 * MS) /* The watchdog sleeps this many ns while it has nothing to send. */
 /* Without /proc, the stall timeout is multiplied by this factor. */
 #define BLIND        4u
 #define LAST_ADDRESS ((uintptr_t)1 << 56)
@@ -51,13 +52,14 @@ struct process
     uint32_t thread;
     long proc[PROC_FILES];
     struct sample last;
-    /* These are the times of the last pulse seen, and of the pulse after which datagrams
-     * were sent. */
+    /* A pulse is the loop's report of progress. These are the times, in ns, of the last pulse seen,
+     * and of the last pulse that was followed by a stall and the sending of the datagrams. */
     uint64_t pulse, told;
-    /* The thread had waited this long for a processor at the last sample before that pulse. */
+    /* The loop's thread had waited this many ns in all for a processor, at the last sample before
+     * its latest pulse. */
     uint64_t waited;
-    /* This process has woken this much too late since that pulse. The whole machine may have stood
-     * still, so that time is not held against the loop. */
+    /* This process has woken this many ns too late, in all, since the loop's latest pulse. The
+     * whole machine may have stood still, so that time is not held against the loop. */
     uint64_t overslept;
 };
 

@@ -14,18 +14,21 @@
 
 /* One watchdog serves at most this many nodes. */
 #define MAX_SLOTS 256u
-/* A hint of a handover message is a voter's id and its acknowledged index. */
+/* A handover message has one hint of this many bytes for each other voter: its id and the index
+ * that it has acknowledged. The hints decide which follower campaigns first. */
 #define HINT_BYTES 16u
 #define MS         UINT64_C(1000000) /* A millisecond has this many nanoseconds. */
-/* A loop sleeps for at most this long while any of its nodes has a datagram in its slot. */
+/* An event loop sleeps for at most this many ms while the watchdog holds a handover message for any
+ * of its nodes, so that a stall shows soon. */
 #define PULSE_MS 12u
 
-/* A leader's handover message without its hints, and the receivers to send it to. */
+/* A leader's handover message without its hints (the voters' acknowledged indexes), and the
+ * receivers to send it to. */
 struct datagram
 {
     uint64_t check; /* This is the checksum of the rest of the struct. */
-    /* The message has this many receivers and hints. Without receivers, there is nothing
-     * to send. */
+    /* The message goes to n receivers, and lists the acknowledged indexes of n_hints voters.
+     * Without receivers, there is nothing to send. */
     uint32_t n, n_hints;
     uint8_t head[RGUARD_HANDOVER_HEAD];
     struct
@@ -48,23 +51,28 @@ struct shared_page
     /* True once the watchdog process has let go of its parent's memory and descriptors. */
     _Atomic bool ready;
 
-    /* The loop gave its last pulse at this time. */
+    /* The event loop last reported progress (gave a pulse) at this time, in ns of the monotonic
+     * clock. */
     _Atomic uint64_t pulse_ns;
-    /* The loop has stalled if no further pulse comes for this long. */
+    /* The loop has stalled if it reports no further progress for this many ns. */
     _Atomic uint64_t timeout_ns;
-    /* This timeout applies instead to a process that a signal has stopped. */
+    /* This timeout, in ns, replaces timeout_ns while a signal such as SIGSTOP has stopped the
+     * loop's process. */
     uint64_t stopped_ns;
-    /* This number rises when the loop has moved to another thread, whose /proc paths follow. */
+    /* This number rises when the loop has moved to another thread, whose /proc paths are then in
+     * `proc`. */
     _Atomic uint32_t thread;
     char proc[PROC_FILES][64];
-    bool counts_waiting; /* This planted bug makes a wait for a processor count as a stall. */
+    /* A test sets this to plant a bug: a wait for a processor then counts as a stall. */
+    bool counts_waiting;
 
-    /* This many slots hold a datagram, and this many slots have ever been in use. */
+    /* n_datagrams slots hold a handover message now, and n_slots have ever been in use. */
     _Atomic uint32_t n_datagrams, n_slots;
     struct
     {
         struct datagram datagram;
-        /* The hints are encoded as on the wire, and no checksum covers them there or here. */
+        /* The hints (each voter's id and acknowledged index) are encoded as on the wire, and no
+         * checksum covers them there or here. */
         uint8_t hints[RGUARD_CHANNEL_MAX_PEERS][HINT_BYTES];
         /* The watchdog sets this when it has sent the datagram, and the loop clears it. */
         _Atomic bool sent;
@@ -110,7 +118,7 @@ struct starter
     pthread_cond_t stop;
     bool stopping;
     pid_t child;       /* This is the id of the watchdog process, or 0 if there is none. */
-    _Atomic int error; /* This says why the last process did not get ready, or is 0. */
+    _Atomic int error; /* This says why the last watchdog process did not get ready, or is 0. */
 };
 
 #endif

@@ -26,7 +26,8 @@
 #include <unistd.h>
 #include <uv.h>
 
-/* A process may be stopped by a signal for this long, unless options.stall_ms is set. */
+/* The watchdog sends the handover message once a signal has stopped the leader's process for this
+ * many ms, unless options.stall_ms is set. */
 #define STOPPED_MS 24u
 
 static int start_watchdog(struct starter *k);
@@ -102,8 +103,8 @@ static void show_thread(struct rguard_watchdog *w)
     b->thread++;
 }
 
-/* Logs that the watchdog process has died or is back, and tells nodes whose datagram it
- * has sent. */
+/* Logs that the watchdog process has died or is back, and calls `told` for each node whose handover
+ * message the watchdog has sent. */
 static void tell_news(struct rguard_watchdog *w)
 {
     struct shared_page *b = w->starter.shared_page;
@@ -126,8 +127,8 @@ static void on_alarm(uv_timer_t *alarm)
     (void)alarm;
 }
 
-/* Gives a pulse before the loop sleeps. While a node leads, an alarm limits that sleep to PULSE_MS;
- * it fires only if nothing else wakes the loop. */
+/* Reports progress to the watchdog before the loop sleeps. While a node leads, an alarm limits that
+ * sleep to PULSE_MS; it fires only if nothing else wakes the loop. */
 static void on_before_sleep(uv_prepare_t *handle)
 {
     struct rguard_watchdog *w = handle->data;
@@ -485,7 +486,7 @@ static void stop_watchdog(struct starter *k)
  *
  * So an engine that takes 60 ms now and then costs one election, the first time. */
 
-#define SHORTEST_MS  25u /* The default stall timeout lies between these two bounds. */
+#define SHORTEST_MS  25u /* The default stall timeout lies between SHORTEST_MS and LONGEST_MS. */
 #define LONGEST_MS   100u
 #define GRACE_MS     1000u
 #define HALF_LIFE_MS 60000u
@@ -508,9 +509,9 @@ uint64_t rguard__stall_timeout_ms(const struct rguard_stall_timeout *p, uint64_t
     return now < p->grace_until_ms ? RGUARD_ENDLESS : MAX(p->least_ms, remembered(p, now));
 }
 
-/* The timeout becomes more than twice the stall, to allow for a table that doubles next time. A
- * stall of seconds, or one that no leader would outlast, teaches nothing: the sooner such a stall
- * leads to a handover, the better. */
+/* The timeout becomes 2.5 times the stall, to allow for an engine's hash table that is twice as
+ * large at its next resize. A stall of seconds, or one that no leader would outlast, teaches
+ * nothing: the sooner such a stall leads to a handover, the better. */
 void rguard__stall_timeout_learn(struct rguard_stall_timeout *p, uint64_t ms, uint64_t now)
 {
     const uint64_t allowed = ms * 5 / 2;

@@ -18,15 +18,17 @@
 
 /* ---- the stall timeout ----------------------------------------------------------------------- */
 
-/* The state from which follows how long a leader may stall before it hands over. */
+/* The state that determines how long a leader's event loop may stall before the watchdog sends its
+ * handover message. */
 struct rguard_stall_timeout
 {
     /* The timeout is never shorter than least_ms. election_ms is the replica's election timeout. */
     uint64_t least_ms, election_ms;
-    /* An earlier stall raised the timeout to learnt_ms at the given time; that halves
-     * every minute. */
+    /* A stall that the loop survived raised the timeout to learnt_ms, at the time learnt_at_ms. The
+     * raised value halves every minute. */
     uint64_t learnt_ms, learnt_at_ms;
-    /* No stall counts before this time. */
+    /* No stall leads to a handover before this time, which gives a new leader time to work off what
+     * it has inherited. */
     uint64_t grace_until_ms;
 };
 
@@ -36,7 +38,8 @@ struct rguard_stall_timeout
 /* Returns the initial stall timeout: stall_ms, or else a sixth of the election timeout, kept
  * between 25 and 100 ms. */
 struct rguard_stall_timeout rguard__stall_timeout_of(const struct rguard_replica_options *o);
-/* Returns how long a stall that begins @now may last, or RGUARD_ENDLESS during a grace period. */
+/* Returns for how many ms a stall that begins @now may last before it leads to a handover. Returns
+ * RGUARD_ENDLESS in the grace period after another node's handover. */
 uint64_t rguard__stall_timeout_ms(const struct rguard_stall_timeout *p, uint64_t now);
 /* Notes that a stall of @ms has ended, so that a stall of that length is tolerated for a while. */
 void rguard__stall_timeout_learn(struct rguard_stall_timeout *p, uint64_t ms, uint64_t now);
@@ -59,8 +62,9 @@ struct rguard_receiver
 void rguard__watchdog_open(struct rguard_node *node, void (*told)(void *user), void *user);
 /* Frees the slot of @node, and stops the watchdog if no other node uses it. */
 void rguard__watchdog_close(struct rguard_node *node);
-/* Gives the watchdog the handover message to send for @node: @head, @n_hints hints, and each
- * receiver's MAC. With @n of 0 receivers, the message is withdrawn. */
+/* Gives the watchdog the handover message to send for @node: @head, the number of hints (see
+ * rguard__watchdog_set_hint()), and each receiver's MAC. With @n of 0 receivers, the message is
+ * withdrawn. */
 void rguard__watchdog_set_datagram(const struct rguard_node *node, const uint8_t *head,
                                    uint32_t n_hints, const struct rguard_receiver *to, uint32_t n);
 /* Sets hint number @i of the node's handover message: voter @id has acknowledged index @acked. */
@@ -68,10 +72,11 @@ void rguard__watchdog_set_hint(const struct rguard_node *node, uint32_t i, uint6
                                uint64_t acked);
 /* Tells the watchdog that the loop is making progress. */
 void rguard__watchdog_pulse(const struct rguard_node *node);
-/* Gives a pulse, and allows the next one to come @ms later than usual. Call it before a blocking
- * call that is not worth an election. */
+/* Tells the watchdog that the loop is making progress, and that the next such report may come @ms
+ * later than usual. Call it before a blocking call that is not worth an election. */
 void rguard__watchdog_extend(const struct rguard_node *node, uint64_t ms);
-/* Returns the stall timeout that the nodes of this loop share, or NULL if @node has no slot. */
+/* Returns the stall timeout that the nodes of this loop share, or NULL if @node is not registered
+ * with a watchdog. */
 struct rguard_stall_timeout *rguard__watchdog_stall_timeout(const struct rguard_node *node);
 /* Tells whether a watchdog process is running for the loop of @node. */
 bool rguard__has_watchdog(const struct rguard_node *node);
