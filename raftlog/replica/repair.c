@@ -127,6 +127,14 @@ static bool has_waited_enough(const rguard_replica *rep)
                rguard__resync_pause(rep) + (uint64_t)RESYNC_WAIT * rep->node.opt.election_ms;
 }
 
+/* A re-sync without a grant keeps the old log and snapshots, so new ones must fit beside them. */
+static bool fits_beside_quarantine(const rguard_replica *rep)
+{
+    const struct rguard_storage *st = &rep->storage;
+    return rguard__disk_space(st) >=
+           rguard__compaction_needs(st, rguard__largest_snapshot_file(st));
+}
+
 /* Does the periodic work of a replica whose libraft is not running: handshakes, membership queries,
  * and a reminder in the log. */
 static void keep_in_touch(rguard_replica *rep, struct rguard_damage_summary lack)
@@ -135,11 +143,14 @@ static void keep_in_touch(rguard_replica *rep, struct rguard_damage_summary lack
     rguard__handshake_send(&rep->peers, 0, true);
     rguard__membership_query_tick(&rep->peers);
     if (rguard__now(&rep->node) - rep->repair.said_ms >= REMINDER_MS) {
+        const bool has_space =
+            has_space_to_repair(rep) &&
+            (rep->node.damage != RGUARD_DAMAGE_SNAPSHOT || fits_beside_quarantine(rep));
         rep->repair.said_ms = rguard__now(&rep->node);
         rguard__say(
             &rep->node, RGUARD_LOG_ERROR,
             "not repaired yet: waiting for %s%s%s; nothing has been given up",
-            has_space_to_repair(rep) ? "" : "free space on the disk, and for ",
+            has_space ? "" : "free space on the disk, and for ",
             lack.records > 0 && !lack.unrepairable ? "a peer that has the records, or " : "",
             has_no_cluster_id(rep)
                 ? "a person: a directory of release 0.1 is not re-synced, so move it away "
@@ -422,13 +433,11 @@ static bool resync_needs_no_grant(const rguard_replica *rep, uint64_t peer,
     }
     const struct rguard_log_end own = rguard__log_end(node), theirs = {a->term, a->index};
     const uint64_t wait = rguard__resync_pause(rep) + (uint64_t)GRANT_WAIT * node->opt.election_ms;
-    /* Without a grant the old log stays in quarantine, so the new one has to fit beside it. */
-    const bool fits =
-        rguard__disk_space(&rep->storage) >= rguard__compaction_needs(&rep->storage, 0);
-    return rguard__now(node) - rep->repair.since_ms >= wait && own.term != 0 && fits &&
+    return rguard__now(node) - rep->repair.since_ms >= wait && own.term != 0 &&
            rguard__conf_votes(rguard__newest_members(&rep->peers), peer) &&
            rguard__floor_is_reached(node, theirs) &&
-           (rguard__log_reaches(theirs, own) || RGUARD_TEST_OFF("resync_last_copy"));
+           (rguard__log_reaches(theirs, own) || RGUARD_TEST_OFF("resync_last_copy")) &&
+           fits_beside_quarantine(rep);
 }
 
 static void resync_tick(rguard_replica *rep)

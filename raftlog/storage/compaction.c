@@ -100,8 +100,10 @@ uint64_t rguard__log_space(const struct rguard_storage *st, uint64_t most)
 uint64_t rguard__space_beside_log(const struct rguard_storage *st)
 {
     const uint64_t free = rguard__disk_space(st);
-    return free >= segment_bytes(st) && !RGUARD_TEST_OFF("resync_spare") ? free - segment_bytes(st)
-                                                                         : free;
+    const bool may_preallocate = st->node->damage != RGUARD_DAMAGE_LOG &&
+                                 free >= segment_bytes(st) &&
+                                 rguard_wal_room(st->node->wal) < segment_bytes(st);
+    return may_preallocate && !RGUARD_TEST_OFF("resync_spare") ? free - segment_bytes(st) : free;
 }
 
 uint64_t rguard__log_reserve(const struct rguard_storage *st)

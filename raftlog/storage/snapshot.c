@@ -20,6 +20,7 @@
 #include <raftguard/testing.h>
 
 #include <errno.h>
+#include <fcntl.h>
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -67,6 +68,25 @@ int rguard__snapshots_list(struct rguard_disk *d, struct listing *l)
     int rv = d->ops->list(d, list_one, l);
     qsort(l->files, (size_t)l->n, sizeof l->files[0], newest_first);
     return rv;
+}
+
+uint64_t rguard__largest_snapshot_file(const struct rguard_storage *st)
+{
+    struct rguard_disk *d = st->node->disk;
+    struct listing l;
+    int64_t largest = 0;
+    (void)rguard__snapshots_list(d, &l);
+    for (int i = 0; i < l.n; i++) {
+        struct rguard_file *f;
+        char name[64];
+        rguard__snapshot_name(name, l.files[i].index, l.files[i].term);
+        if (d->ops->open(d, name, O_RDONLY, &f) == 0) {
+            const int64_t size = d->ops->size(d, f);
+            largest = size > largest ? size : largest;
+            d->ops->close(d, f);
+        }
+    }
+    return (uint64_t)largest;
 }
 
 /* Returns the lowest format version that can express @h, so that older releases can read the

@@ -384,9 +384,10 @@ uint64_t rguard__log_space(const struct rguard_storage *st, uint64_t most);
 /* Returns how many of the log's last free bytes are kept for small commands, which may delete data,
  * and for what Raft itself must write. Other commands are refused sooner. */
 uint64_t rguard__log_reserve(const struct rguard_storage *st);
-/* Returns the disk's free bytes less one log segment, which the log may preallocate at any time. If
- * less than a segment is free, nothing is subtracted. */
+/* Returns the disk's free bytes, less one log segment if the log may still preallocate its next. */
 uint64_t rguard__space_beside_log(const struct rguard_storage *st);
+/* Returns the size in bytes of the largest snapshot file in the directory, damaged or not. */
+uint64_t rguard__largest_snapshot_file(const struct rguard_storage *st);
 /* Returns 0 if the log has space for @bytes more, RGUARD_EBUSY if a snapshot may soon free some,
  * and otherwise -ENOSPC. */
 int rguard__log_admit(const struct rguard_storage *st, uint64_t bytes);
