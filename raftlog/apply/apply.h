@@ -198,6 +198,8 @@ struct rguard_apply
     volatile bool applying;
     /* True if the last violation in a replay was of a kind that another reload can cure. */
     bool replay_may_repeat;
+    /* True after a failed load has left the state damaged or half replaced. Nobody may read it. */
+    bool is_unusable;
     /* These count the bytes of all commands applied, and the commands whose checksum was wrong. */
     uint64_t applied_bytes, bad_envelopes;
 

@@ -355,6 +355,7 @@ int rguard__loading_end(struct rguard_apply *ap)
     if (rv == 0 && ap->section.give != NULL) {
         rv = ap->section.give(ap, l->section.base, l->section.len);
     }
+    ap->is_unusable = rv != 0 && rguard__state_is_loading(ap);
     free(l->buffer.base);
     free(l->section.base);
     *l = (struct rguard_loading){.status = 0};

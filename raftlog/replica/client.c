@@ -502,7 +502,8 @@ int rguard_replica_scrub(rguard_replica *rep, size_t max_bytes)
 int rguard_replica_read(rguard_replica *rep, int (*body)(void *user), void *user)
 {
     struct rguard_violation v;
-    if (!may_read(rep) || is_early(rep) || rguard__state_is_loading(&rep->apply)) {
+    if (!may_read(rep) || is_early(rep) || rguard__state_is_loading(&rep->apply) ||
+        rep->apply.is_unusable) {
         return RGUARD_ESTATE;
     }
     if (rep->apply.window == NULL) {
@@ -516,6 +517,8 @@ int rguard_replica_read(rguard_replica *rep, int (*body)(void *user), void *user
     rguard__contain_damage(rep, &v);
     if (rep->node.recovery_state == RGUARD_LADDER_CONTAINED && !RGUARD_TEST_OFF("read_anew")) {
         rv = reload_and_read(rep, body, user);
+    } else if (rguard__state_is_loading(&rep->apply)) {
+        rv = RGUARD_ESTATE; /* The leader's snapshot is about to replace the damaged state. */
     }
     rguard__loop_step_end(rep);
     return rv;

@@ -165,6 +165,10 @@ bool rguard__recover_entry(rguard_replica *rep, struct rguard_command *c, int rv
                            struct rguard_violation *v, void **copy)
 {
     RGUARD_ASSERT(rv != 0 && !rep->apply.applying);
+    if (rep->node
+            .dead) { /* libraft 0.22 still applies entries in the call in which storage failed. */
+        rguard__node_die(&rep->node, "its storage failed");
+    }
     if (rv == RGUARD_EVIOLATION) {
         roll_back(rep, c, v, copy);
     } else {
