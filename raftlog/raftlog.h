@@ -23,8 +23,9 @@
  * DECLARE EVERY WRITE to an arena with rguard_touch(), before it. Forgetting that is the commonest
  * mistake, and nothing shows it until a rollback or the scrubber does. So run your tests with
  * RGUARD_STRICT=1: the process ends at the store, and prints file, line, slot and the declaration
- * that is missing. In production the log names the slot; a rollback that fails its checks is not
- * used; and where the alarm would repeat, the replicas stop with their logs intact. */
+ * that is missing. In production a log message names the slot; a rollback that fails its checks is
+ * not used; and if the violation would only repeat, the replicas stop with their Raft logs
+ * intact. */
 
 #include <raftguard/guard.h>
 
@@ -76,14 +77,15 @@ typedef struct rguard_stream rguard_stream;
 RGUARD_API int rguard_replica_open(const struct rguard_replica_options *options,
                                    rguard_replica **out, char *errmsg, size_t errmsg_cap);
 
-/* Loads the snapshot, gives libraft the log to replay, and joins the cluster's work. A replica with
- * an empty directory and other peers does that later, from the loop, once it knows whether there is
- * a cluster already. After an error the replica must still be closed.
+/* Loads the snapshot, gives libraft the log to replay, and begins to take part in the cluster. A
+ * replica with an empty directory and other peers does that later, from the loop, once it knows
+ * whether there is a cluster already. After an error the replica must still be closed.
  *
  * Errors:  RGUARD_EREFUSED if the cluster in the directory knows this node by another address;
- *          RGUARD_EFOREIGN if a durable engine has the state of another directory; RGUARD_ESTATE
- *          if it is started or closing; -EINVAL for a wrong options.join; RGUARD_ECORRUPT,
- *          -ENOSPC or -EIO if snapshot and log cannot be loaded; an error of engine.durable().
+ *          RGUARD_EFOREIGN if engine.durable() reports the state of another directory;
+ *          RGUARD_ESTATE if the replica is started or closing; -EINVAL for a wrong options.join;
+ *          RGUARD_ECORRUPT, -ENOSPC or -EIO if snapshot and log cannot be loaded; an error of
+ *          engine.durable().
  * Thread:  the loop's. */
 RGUARD_API int rguard_replica_start(rguard_replica *rep, char *errmsg, size_t errmsg_cap);
 
@@ -97,7 +99,8 @@ typedef void (*rguard_propose_cb)(void *user, int status, void *result, uint64_t
  *
  * All that is proposed before the caller returns to the loop goes to the disk in one write and to
  * each peer in one message, in the next pass of the loop (group commit). While earlier proposals
- * are in flight it waits for them, about 2 ms at most. It never waits for more proposals.
+ * are uncommitted, that write is held back for about 2 ms at most. It is never held back to collect
+ * more proposals. This call itself does not block.
  *
  * Returns: 0 if @cb will run, with @user. After an error it will not.
  * Errors:  RGUARD_ENOTLEADER; RGUARD_EBUSY, to be tried again later; RGUARD_ETOOBIG; -ENOMEM;
@@ -115,7 +118,8 @@ typedef void (*rguard_read_cb)(void *user, int status);
 
 /* Prepares a linearizable read. @cb runs with status 0 when this node was the leader at some moment
  * after the call, and has applied everything that was committed then. The reads of one pass of the
- * loop share one barrier. There are no leases.
+ * loop share one check of leadership: a barrier entry or, while disks are full, a ReadIndex round.
+ * There are no leader leases.
  *
  * Returns: 0 if @cb will run, with @user. After an error it will not.
  * Errors:  RGUARD_ENOTLEADER and RGUARD_ESTATE, as for rguard_propose(); -ENOMEM.
@@ -149,17 +153,18 @@ struct rguard_engine
     /* Every callback gets this pointer as its first argument. */
     void *user;
 
-    /* Applies the command of entry @index, and must be deterministic. It runs inside a window over
-     * @arenas; guard.h says what that allows. @cmd is valid during the call only, and may have any
-     * alignment. *@result is passed to the proposer's callback, and must stay valid until that
-     * returns. A non-zero return means that the engine cannot apply the entry. The window is then
-     * undone and the process ends as after a FATAL violation, because a replica that skips an entry
-     * has diverged. */
+    /* Applies the command of entry @index, and must be deterministic. It runs inside a guard window
+     * over @arenas, which catches memory faults and can undo the writes; guard.h says what is
+     * allowed there. @cmd is valid during the call only, and may have any alignment. *@result is
+     * passed to the proposer's callback, and must stay valid until that returns. A non-zero return
+     * means that the engine cannot apply the entry. The window is then undone and the process ends
+     * as after a FATAL violation, because a replica that skips an entry has diverged. */
     int (*apply)(void *user, uint64_t index, const void *cmd, size_t len, void **result);
 
     /* Serialises the whole state into one buffer from malloc(), which the replica frees. An error
      * means "not now", except RGUARD_ECHECKSUM, RGUARD_ECANARY and RGUARD_EVIOLATION. These say
-     * that the engine has found its state damaged, which is treated as an IMPRECISE violation. */
+     * that the engine has found its state damaged, which is treated as an IMPRECISE violation
+     * (guard.h): a reload of the state, or the end of the process, by options.policy. */
     int (*snapshot)(void *user, void **data, size_t *len);
 
     /* Replaces the whole state with a snapshot, or with the empty state if @len is 0. It must use
@@ -171,40 +176,42 @@ struct rguard_engine
      * alone: replicas that hold the same have the same digest, whatever their past. */
     uint64_t (*digest)(void *user);
 
-    /* The state lives in these arenas. If there are none, apply() runs without a window. */
+    /* The engine's state lives in these guarded memory regions (guard.h). If there are none and no
+     * rollback() either, apply() runs without a guard window. */
     rguard_arena **arenas;
     size_t n_arenas;
 
     /* A first program leaves all further fields zero. */
 
-    /* These three are for a special case: a state that takes too long to serialise at once, and
-     * that no other thread may read. They give the bytes of snapshot() in slices. Set all three
-     * beside snapshot(), or none. freeze() says how many bytes there are. read_frozen() gives the
-     * next @len of them as the state was at freeze(), although entries are applied between the
-     * calls. thaw() follows every freeze() that succeeded: after the last slice, or when the
-     * snapshot is abandoned, as after any violation. So it must not look into the arenas. The
-     * errors are those of snapshot(). */
+    /* freeze(), read_frozen() and thaw() are for a special case: a state that takes too long to
+     * serialise at once, and that no other thread may read. They give the bytes of snapshot() in
+     * slices. Set all three beside snapshot(), or none. freeze() says how many bytes there are.
+     * read_frozen() gives the next @len of them as the state was at freeze(), although entries are
+     * applied between the calls. thaw() follows every freeze() that succeeded: after the last
+     * slice, or when the snapshot is abandoned, as after any violation. So it must not look into
+     * the arenas. The errors are those of snapshot(). */
     int (*freeze)(void *user, size_t *len);
     int (*read_frozen)(void *user, void *buf, size_t len);
     void (*thaw)(void *user);
 
-    /* A view takes the place of snapshot() and freeze(), for a state that another thread can read
-     * while entries are applied. view_open() pins the state after entry @index, cheaply: with a
-     * read transaction, say. Then view_write() writes it to @out, ON A WORKER THREAD. A database
-     * that makes its own copies has view_files() instead of view_write(), which puts plain files
-     * into the empty directory @dir, also on the worker. view_close() follows every view_open()
-     * that succeeded, when the worker has returned. There is one view at a time, and none during a
-     * load. The errors are those of snapshot(). */
+    /* A view is a pinned version of the state. It takes the place of snapshot() and freeze(), for a
+     * state that another thread can read while entries are applied. view_open() pins the state
+     * after entry @index, cheaply: with a read transaction, say. Then view_write() writes it to
+     * @out, ON A WORKER THREAD. A database that makes its own copies has view_files() instead of
+     * view_write(), which puts plain files into the empty directory @dir, also on the worker.
+     * view_close() follows every view_open() that succeeded, when the worker has returned. There is
+     * one view at a time, and none during a load. The errors are those of snapshot(). */
     int (*view_open)(void *user, uint64_t index, void **view);
     int (*view_write)(void *user, void *view, rguard_stream *out);
     int (*view_files)(void *user, void *view, const char *dir);
     void (*view_close)(void *user, void *view);
 
-    /* load() takes the place of restore(). It replaces the whole state with a snapshot whose
-     * checksums have been verified. For RGUARD_LOAD_LEADER it runs ON A WORKER THREAD. An error,
-     * here or of restore(), means that the snapshot is damaged, unless it names a shortage or a
-     * missing feature (docs/guide/snapshots.md). load() may then be called again, with an older
-     * snapshot or the empty state.
+    /* load() takes the place of restore(), and reads a stream or files instead of one buffer. It
+     * replaces the whole state with a snapshot whose checksums have been verified. For
+     * RGUARD_LOAD_LEADER it runs ON A WORKER THREAD. An error, here or of restore(), means that the
+     * snapshot is damaged, unless it names a shortage, such as -ENOMEM, or a missing feature
+     * (docs/guide/snapshots.md). load() may then be called again, with an older snapshot or the
+     * empty state.
      *
      * load_begin() and load_end() are optional. load_begin() comes first, and may refuse the
      * snapshot with an error. Nothing has changed then: a leader offers it again, and a start or a
@@ -215,12 +222,12 @@ struct rguard_engine
     int (*load)(void *user, const struct rguard_load *what);
     void (*load_end)(void *user, int status);
 
-    /* These two are for a state outside the arenas (docs/guide/disk-engines.md). apply() leaves its
-     * transaction open, and one of them ends it when the window has closed. Either may also be
-     * called while none is open. An error of commit() ends the process. rollback() follows an error
-     * of apply() or a violation, but not one after which nothing can be trusted, such as a wild
-     * store. With rollback(), apply() and reads run in a window even without arenas, and there are
-     * no images. */
+    /* commit() and rollback() are for a state outside the arenas (docs/guide/disk-engines.md).
+     * apply() leaves its transaction open, and one of them ends it when the guard window around
+     * apply() has closed. Either may also be called while none is open. An error of commit() ends
+     * the process. rollback() follows an error of apply() or a violation, but not one after which
+     * nothing can be trusted, such as a wild store. With rollback(), apply() and reads run in a
+     * guard window even without arenas. With either callback, options.image_every is ignored. */
     int (*commit)(void *user, const struct rguard_mark *mark);
     void (*rollback)(void *user);
 
@@ -233,11 +240,12 @@ struct rguard_engine
      * RGUARD_EFOREIGN. */
     int (*durable)(void *user, struct rguard_mark *mark);
 
-    /* A durable engine needs these two for rguard_propose_once(), because its replay computes no
-     * answers. They store client sessions ("seats") in an array of RGUARD_MAX_CLIENTS records of
-     * RGUARD_SEAT_BYTES, outside the engine's snapshots and digest. A load may drop them.
-     * put_seat() comes between apply() and commit(), and belongs to their transaction; its error
-     * ends the process. get_seat() returns an error where nothing was put. */
+    /* An engine with durable() needs put_seat() and get_seat() for rguard_propose_once(), because
+     * after a restart its entries are not applied again, so their answers would be lost. They store
+     * client sessions ("seats") in an array of RGUARD_MAX_CLIENTS records of RGUARD_SEAT_BYTES,
+     * outside the engine's snapshots and digest. A load may drop them. put_seat() comes between
+     * apply() and commit(), and belongs to their transaction; its error ends the process.
+     * get_seat() returns an error where nothing was put. */
     int (*put_seat)(void *user, uint32_t seat, const void *record);
     int (*get_seat)(void *user, uint32_t seat, void *record);
 
@@ -249,8 +257,9 @@ struct rguard_engine
      * snapshot that this replica has just made. @what is as for load(), with reason 0; its files
      * must stay as they are. It runs ON A WORKER THREAD, beside any other call, so it must not
      * touch the state. The snapshot is kept only if the result is what digest() returned at its
-     * entry; without digest(), if there is no error. Two bad snapshots in a row are an IMPRECISE
-     * violation. An error that names a shortage, such as -ENOMEM, only means "not now". */
+     * entry; without digest(), if there is no error. Two bad snapshots in a row count as damage to
+     * the state (an IMPRECISE violation). An error that names a shortage, such as -ENOMEM, only
+     * means "not now". */
     int (*digest_snapshot)(void *user, const struct rguard_load *what, uint64_t *digest);
 };
 
@@ -265,7 +274,7 @@ struct rguard_peer
     const char *address;
 };
 
-/* These are the options of rguard_replica_open(). Those behind @engine may all be left zero. */
+/* These are the options of rguard_replica_open(). Those after @engine may all be left zero. */
 struct rguard_replica_options
 {
     /* Set this to sizeof(struct rguard_replica_options). */
@@ -281,18 +290,20 @@ struct rguard_replica_options
     uint64_t id;
     /* The peers reach this node at this "host:port". Handover messages use UDP on the same port. */
     const char *address;
-    /* The peers are told this address, at which the program serves its clients; it may be NULL. */
+    /* The program serves its own clients at this address, which may be NULL. The library only
+     * passes it on, so that a follower can redirect clients
+     * (rguard_replica_info.leader_announce). */
     const char *announce;
-    /* These are all voters, this node included. A node with an empty directory asks them, and
-     * bootstraps a cluster with them if none has one; alone it does so at once (see @founding).
-     * With no peers it waits to be added to a cluster. Afterwards the configuration in the log
-     * decides. */
+    /* These are the cluster's initial voters, this node included. A node with an empty directory
+     * asks them, and bootstraps a cluster with them if none has one; alone it does so at once (see
+     * @founding). With no peers it waits to be added to a cluster. Afterwards the configuration in
+     * the log decides. */
     const struct rguard_peer *peers;
     size_t n_peers;
     /* The replica applies its log to this engine. */
     const struct rguard_engine *engine;
 
-    /* These are the election timeout and the heartbeat interval; 0 means 1000 and 100. */
+    /* These are the election timeout and the heartbeat interval, in ms; 0 means 1000 and 100. */
     unsigned election_ms;
     unsigned heartbeat_ms;
 
@@ -300,37 +311,40 @@ struct rguard_replica_options
      * is taken when the log has grown by 16 MiB and half of the state, with each entry counted as
      * 128 bytes more than it has. */
     unsigned snapshot_threshold;
-    /* This many entries are kept in front of a snapshot. With 0 the log keeps half of the size that
-     * triggers a snapshot, at most 64 MiB. */
+    /* When a snapshot is taken, the log keeps this many of the entries that it covers, for
+     * followers that lag. With 0 the log keeps half of the size that triggers a snapshot, at most
+     * 64 MiB. */
     unsigned snapshot_trailing;
     /* The replicas compare engine.digest every so many entries; 0 means 1024, and UINT_MAX never. A
-     * replica that differs from a majority is reloaded, and a snapshot needs a peer that confirms
-     * its digest (docs/concepts/divergence.md). */
+     * replica that differs from a majority rebuilds its state, and a snapshot is sent to followers
+     * only if a peer has confirmed its digest (docs/concepts/divergence.md). */
     unsigned digest_every;
-    /* An image, an in-memory copy of the arenas, is taken every so many entries; 0 means never. A
-     * reload from an image takes milliseconds. Images double the memory that the arenas use, and
-     * all of the state must lie in these. At most 4000 changed pages a second are copied. Under
-     * more load images are rarer or, if the engine has restore(), there is none until it eases. */
+    /* An image, an in-memory copy of the arenas, is taken every so many entries; 0 means never.
+     * After a memory fault, rebuilding the state from an image takes milliseconds. Images double
+     * the memory that the arenas use, and all of the state must lie in these. At most 4000 changed
+     * pages a second are copied. Under more load images are rarer or, if the engine has restore(),
+     * there is none until it eases. */
     unsigned image_every;
 
-    /* With more unanswered proposals than this, rguard_propose() returns RGUARD_EBUSY; 0 means 64
-     * MiB. */
+    /* rguard_propose() returns RGUARD_EBUSY if the unanswered proposals would have more than this
+     * many bytes together; 0 means 64 MiB. */
     size_t max_inflight_bytes;
-    /* An entry has at most this size, and its command 16 bytes less; 0 means 8 MiB. */
+    /* A log entry has at most this many bytes, 16 of which are the library's and the rest the
+     * command's; 0 means 8 MiB. */
     size_t max_entry_bytes;
-    /* This enum rguard_policy says whether a violation ends the process or is rolled back. */
+    /* This enum rguard_policy says whether a memory fault ends the process or is rolled back. */
     int policy;
-    /* If true, a failing leader sends no handover message ("notice"). It is meant for
-     * measurements. */
+    /* If true, a leader never sends the handover message ("notice") that makes its followers elect
+     * another at once; they wait for their election timeout. It is meant for measurements. */
     bool no_notice;
-    /* If true, the replica leaves the fault signals, or SIGPIPE, alone: see the section on
-     * signals. */
+    /* With @keep_signals the replica installs no handlers for SIGSEGV and the other fault signals,
+     * and with @keep_sigpipe it does not ignore SIGPIPE: see the section on signals. */
     bool keep_signals, keep_sigpipe;
     /* These choose the log's I/O backend and the size of its segment files: see wal.h. */
     const char *wal_backend;
     size_t wal_segment_bytes;
-    /* This callback gets each log line, with an enum rguard_log_level. With NULL nothing is
-     * logged. */
+    /* This callback gets each diagnostic log message, with an enum rguard_log_level. With NULL
+     * nothing is logged. */
     void (*log)(void *user, int level, const char *line);
     /* The callbacks @log, @removed and @event get this pointer. */
     void *log_user;
@@ -343,9 +357,9 @@ struct rguard_replica_options
     const char *key_file;
     const char *cert_file, *cert_key_file, *ca_file;
 
-    /* This address of any member takes the place of @peers. A node with an empty directory asks to
-     * be added there, as a non-voter. It also lets a member start at another @address than its own
-     * log has (RGUARD_CHANGE_MOVE). */
+    /* To join a running cluster, set this to the "host:port" of any member, and give no @peers. A
+     * node with an empty directory asks to be added there, as a non-voter. It also lets a member
+     * start at another @address than its own log has (RGUARD_CHANGE_MOVE). */
     const char *join;
     /* This callback runs from the loop when a leader has said that this node is no longer a member.
      * It may close the replica. If it does not, or is NULL, the node waits to be added again. */
@@ -356,8 +370,8 @@ struct rguard_replica_options
      * replica. */
     void (*event)(void *user, const char *json);
 
-    /* A snapshot goes to a follower at this rate while this node also serves clients; 0 means 128
-     * MiB. */
+    /* A leader sends a snapshot at this rate at most, to each follower, as long as it also applies
+     * entries; an idle leader has no limit. 0 means 128 MiB a second. */
     uint64_t transfer_bytes_per_second;
 
     /* For many groups in one process (multi-Raft, host.h), these are the host and the id of this
@@ -366,27 +380,30 @@ struct rguard_replica_options
     struct rguard_host *host;
     uint64_t group;
 
-    /* These are an enum rguard_repair and an enum rguard_torn_tail (docs/concepts/disk-repair.md).
-     * They are not for groups on a host. */
+    /* @repair (enum rguard_repair) says what to do about a damaged directory, and @torn_tail (enum
+     * rguard_torn_tail) when to vote again after a crash (docs/concepts/disk-repair.md). They are
+     * not for the groups of a multi-Raft host. */
     int repair, torn_tail;
-    /* The directory is read at this rate in search of damage; 0 means 1 MiB, and UINT64_MAX
-     * never. */
+    /* The data directory is read in the background at this rate, in search of damage; 0 means 1 MiB
+     * a second, and UINT64_MAX never. */
     uint64_t scrub_bytes_per_second;
 
     /* If true, a watchdog makes a leader hand over at once also when it is killed or its loop
      * hangs, and sooner when its disk or network stalls (docs/concepts/failover.md). It costs the
-     * loop one thread and one small process, which raises no SIGCHLD and is not seen by wait().
-     * Where those cannot be had, the log says so. */
+     * loop one thread and one small process, which raises no SIGCHLD and is not seen by wait(). If
+     * they cannot be created, a log message says so. */
     bool watch;
-    /* With @watch, the loop may stand still for this long. 0 means a sixth of election_ms, from 25
-     * to 100. The first replica of a loop decides. */
+    /* With @watch, a leader hands over when its event loop has been blocked for this many ms. 0
+     * means a sixth of election_ms, but from 25 to 100. Of several replicas on one loop, the first
+     * one's value counts. */
     unsigned stall_ms;
 
     /* This enum rguard_founding_mode says whether an empty replica may bootstrap a cluster. */
     int founding;
-    /* An empty replica listens for this long before it bootstraps a cluster, and does not if a node
-     * with data calls it meanwhile. Members call a lost one again after half of election_ms, and
-     * after 500 ms at most. It is not for groups on a host. */
+    /* A replica with an empty directory waits this many ms before it bootstraps a new cluster, and
+     * does not bootstrap if a node with data connects meanwhile. The members of an existing cluster
+     * try to reconnect every half election_ms, and at least every 500 ms. It is not for the groups
+     * of a multi-Raft host. */
     unsigned listen_ms;
 };
 
@@ -394,47 +411,51 @@ struct rguard_replica_options
 
 /* The policy says what follows a violation, which is a memory fault that the guard has caught. */
 enum rguard_policy {
-    /* The replica records the violation, hands over and aborts. A supervisor restarts the
-     * process. */
+    /* The replica records the violation, hands leadership over if it leads, and aborts the process.
+     * A supervisor restarts the process. */
     RGUARD_POLICY_ABORT = 0,
-    /* The process goes on. A PRECISE violation is rewound, for which the engine must declare every
-     * write with rguard_touch(). After an IMPRECISE one, or with restore() but no digest() to check
-     * a rewind by, the state is reloaded: all of it must lie in the arenas, or be set by
-     * restore(). */
+    /* The process goes on, and the state is rolled back. If the damage is known exactly (a PRECISE
+     * violation), the writes of the failed apply() are undone: a rewind, for which the engine must
+     * declare every write with rguard_touch(). Otherwise (IMPRECISE), or with restore() but no
+     * digest() to check a rewind by, the state is rebuilt from an image or a snapshot, and the log:
+     * a reload, for which all of it must lie in the arenas, or be set by restore(). */
     RGUARD_POLICY_REWIND = 1
 };
 
 /* The repair mode says what a replica does if its data directory is damaged. */
 enum rguard_repair {
-    /* The replica repairs it from its peers. One that knows of no peer refuses to start. */
+    /* The replica repairs a damaged directory from its peers. One that knows of no peer refuses to
+     * start. */
     RGUARD_REPAIR_AUTO = 0,
-    /* The replica refuses to start, and does not scrub its directory. It still helps others. */
+    /* The replica refuses to start on a damaged directory, and does not search its directory for
+     * damage while it runs. It still helps its peers to repair theirs. */
     RGUARD_REPAIR_OFF = 1
 };
 
 /* This mode says what a node does after a crash, when its disk may have lost the last writes
  * unnoticed. */
 enum rguard_torn_tail {
-    /* The node votes at once. The risk is that it lacks a write that it acknowledged in its last
-     * 100 ms. */
+    /* After a crash the node votes at once. The risk is that it lacks a write that it acknowledged
+     * in the last 100 ms before the crash, and helps to elect a leader without it. */
     RGUARD_TORN_VOTE = 0,
-    /* The node first hears from a leader, or from all voters, where their logs end. The risk is
-     * that nobody can be elected after a power failure that one voter does not survive. */
+    /* After a crash the node waits before it votes, until a leader, or all voters, have told it
+     * where their logs end. The risk is that nobody can be elected after a power failure that one
+     * voter does not survive. */
     RGUARD_TORN_WAIT = 1
 };
 
 /* This mode says whether a replica with an empty directory may bootstrap ("found") a cluster
  * (docs/operate/cluster.md). */
 enum rguard_founding_mode {
-    /* The replica bootstraps one with its peers, unless one of them shows that there is one
-     * already. */
+    /* A replica with an empty directory bootstraps a cluster with its peers, unless one of them
+     * shows that there is one already. */
     RGUARD_FOUNDING_AUTO = 0,
-    /* The replica waits for a leader, however long. Use this for every start after the cluster's
-     * first. */
+    /* A replica with an empty directory never bootstraps a cluster, but waits for a leader, however
+     * long. Use this for every start after the cluster's first. */
     RGUARD_FOUNDING_NEVER = 1
 };
 
-/* options.log gets one of these levels with each line. */
+/* options.log gets one of these levels with each message. */
 enum rguard_log_level { RGUARD_LOG_DEBUG, RGUARD_LOG_INFO, RGUARD_LOG_WARN, RGUARD_LOG_ERROR };
 
 /* ---- status and metrics ---------------------------------------------------------------------- */
@@ -448,10 +469,11 @@ enum rguard_role {
     RGUARD_ROLE_CONTAINED = 4
 };
 
-/* These are the recovery states, the "ladder" (docs/concepts/failover.md). A healthy replica is
- * SERVING. After a memory fault it goes through the next five and back. REPAIRING and RESYNCING are
- * for a damaged directory. GASPED means that the process is about to end, and POISONED that the
- * replica applies nothing any more. */
+/* These are a replica's health states, which the API calls its "ladder"
+ * (docs/concepts/failover.md). A healthy replica is SERVING. After a memory fault it goes through
+ * the next five (a rewind skips LOG_VERIFIED) and back to SERVING. REPAIRING and RESYNCING are for
+ * a damaged directory. GASPED means that the process is about to end, and POISONED that the replica
+ * applies nothing any more. */
 #define RGUARD_LADDER_STATES(X)                      \
     X(RGUARD_LADDER_SERVING, 0, "serving")           \
     X(RGUARD_LADDER_VIOLATED, 1, "violated")         \
@@ -478,7 +500,7 @@ enum rguard_standing {
     RGUARD_STANDING_ASKING = 1,
     /* The node is a recovering member, which is not what etcd calls a learner: it has lost entries,
      * or all of its directory. Until a leader has sent them again it does not stand for election,
-     * and votes at most for a log that has them (docs/concepts/disk-repair.md). */
+     * and votes only for a candidate whose log has them (docs/concepts/disk-repair.md). */
     RGUARD_STANDING_LEARNER = 2,
     /* A leader has said that the node is not a member. */
     RGUARD_STANDING_REMOVED = 3
@@ -492,7 +514,7 @@ struct rguard_replica_info
     size_t size;
     /* The role is an enum rguard_role. */
     int role;
-    /* The recovery state is an enum rguard_ladder_state. */
+    /* The health state is an enum rguard_ladder_state. */
     uint32_t ladder;
     uint64_t term, last_index, commit_index, applied_index;
     /* This is the digest of the state at applied_index; 0 without engine.digest. */
@@ -503,14 +525,15 @@ struct rguard_replica_info
     const char *leader_announce;
     /* This many memory faults were found. */
     uint64_t violations;
-    /* This many faults were undone by a rewind of one entry. */
+    /* This many faults were cured by undoing the writes of one entry. */
     uint64_t rewinds;
-    /* This many faults were cured by a reload of the state. */
+    /* The state was rebuilt this many times, from an image or a snapshot, and the log. */
     uint64_t reloads;
-    /* These count handover messages, and the elections that this node began because of one. */
+    /* These count the handover messages, by which a leader asks its followers to elect another at
+     * once, and the elections that this node began because of one. */
     uint64_t notices_sent, notices_received, elections_by_notice;
-    /* These count refused frames, commands with a wrong checksum, and messages that were not
-     * sent. */
+    /* These count the network frames that were refused, the commands with a wrong checksum, and the
+     * Raft messages that could not be sent. */
     uint64_t bad_frames, bad_envelopes, send_dropped;
     /* The proposals that are not answered yet have this many bytes. */
     size_t inflight_bytes;
@@ -520,7 +543,7 @@ struct rguard_replica_info
     uint64_t cluster;
     /* The standing is an enum rguard_standing. */
     uint64_t standing;
-    /* A node was refused this many times because it belongs to another cluster. */
+    /* This node has refused a peer this many times because that belongs to another cluster. */
     uint64_t strangers;
 };
 
@@ -544,7 +567,7 @@ RGUARD_API int rguard_replica_metrics(rguard_replica *rep, char *buf, size_t cap
  * Thread:  any. */
 RGUARD_API const char *rguard_role_name(int role);
 
-/* Returns the name of a recovery state as a static string, or "?" for any other value.
+/* Returns the name of a health state as a static string, or "?" for any other value.
  *
  * Thread:  any. */
 RGUARD_API const char *rguard_ladder_state_name(uint32_t state);
@@ -557,13 +580,13 @@ RGUARD_API const char *rguard_standing_name(uint64_t standing);
 /* ---- guarded reads and scrubbing ------------------------------------------------------------- */
 
 /* Runs @body(@user) so that a fault in it is a violation, and not the end of the process. @body
- * reads the engine's arenas, and follows the rules of windows (guard.h).
+ * reads the engine's arenas, and follows the rules of guard windows (guard.h).
  *
  * If @body meets damage, the state is reloaded from snapshot and log, and @body runs a second time.
- * What it has put out before is void, and so is every pointer into the arenas, such as the result
- * of a proposal whose callback this is. The answer is still linearizable, although a leader steps
- * down when libraft has returned: the state is that of the last entry applied, to which the barrier
- * that was waited for belongs.
+ * Whatever the first run has produced must be discarded, and so must every pointer into the arenas,
+ * such as the result of a proposal whose callback this is. A leader then steps down, but a read
+ * after rguard_read_barrier() is still linearizable: the reloaded state is that of the last entry
+ * applied, which is at or after the barrier.
  *
  * Returns: what @body returns.
  * Errors:  RGUARD_EVIOLATION if the second run has met damage too, which shows a bug in the
@@ -605,7 +628,8 @@ RGUARD_API int rguard_stream_read(rguard_stream *in, void *buf, size_t len);
 enum rguard_load_reason {
     /* The replica is starting. */
     RGUARD_LOAD_START = 1,
-    /* The replica is too far behind for the log, and the leader has sent its snapshot. */
+    /* The replica lacks entries that the leader's log no longer has, so the leader has sent its
+     * snapshot. */
     RGUARD_LOAD_LEADER = 2,
     /* The present state is damaged, or differs from the others'. */
     RGUARD_LOAD_REPAIR = 3
@@ -630,14 +654,14 @@ struct rguard_load
 
 /* ---- engines on disk (docs/guide/disk-engines.md) -------------------------------------------- */
 
-/* A mark is the applied position of a durable state. The engine stores all of it, and need not look
- * into it. */
+/* This struct is the applied position of a state that outlives the process: see engine.durable().
+ * The engine stores all of it, and need not look into it. */
 struct rguard_mark
 {
     /* These identify the last entry that the state contains. */
     uint64_t index, term;
-    /* The origin identifies the data directory, and the generation the load that the state stems
-     * from. */
+    /* The origin is a random id of the data directory. The generation changes whenever the library
+     * replaces or distrusts the state, so that a half-loaded state is never kept. */
     uint64_t origin, generation;
 };
 
@@ -688,18 +712,18 @@ struct rguard_once
     /* Set this to sizeof(struct rguard_once). */
     size_t size;
     /* This is the id from rguard_register_client(). With client 0 and number 0 the command is
-     * applied each time, but still refused while a member is too old. */
+     * applied each time, but is still refused while a member lacks sessions or @version. */
     uint64_t client;
     /* The number starts at 1, is higher for each new command of the client, and the same for each
      * try. */
     uint64_t number;
-    /* So many bytes at apply()'s *result are the answer, at most RGUARD_MAX_ANSWER. With 0 the
-     * value of the pointer itself is. Other replicas give that answer too, so it must hold no
-     * address. */
+    /* The session stores this many bytes from apply()'s *result, at most RGUARD_MAX_ANSWER, as the
+     * answer to a retry. With 0 it stores the value of the pointer itself. Other replicas give that
+     * answer too, so it must hold no memory address. */
     size_t answer_bytes;
-    /* The command needs this engine.version. The first such command is refused until all members
-     * have it. From then on, a member with a lower one is sent neither these entries nor a
-     * snapshot. */
+    /* The command needs at least this engine.version; 0 means any. The first such command is
+     * refused until all members have it. From then on, a member with a lower one is sent neither
+     * these entries nor a snapshot. */
     uint64_t version;
 };
 
@@ -768,8 +792,8 @@ enum rguard_change_kind {
     RGUARD_CHANGE_REPLACE = 5,
     /* The member @id is at @address from now on. */
     RGUARD_CHANGE_MOVE = 6,
-    /* The voter @id becomes the leader. Until it has every entry, for an election timeout at most,
-     * proposals are answered with RGUARD_EBUSY. */
+    /* The voter @id becomes the leader, once it has every entry. Until the change is over, for
+     * about an election timeout at most, proposals are refused with RGUARD_EBUSY. */
     RGUARD_CHANGE_LEAD = 7
 };
 
@@ -791,7 +815,10 @@ struct rguard_change
  *                       the change, and rguard_members() there shows which
  *     RGUARD_EREFUSED   the majority that the change would leave has not answered within an
  *                       election timeout of the request, and nothing has changed
- *     -ETIMEDOUT        nobody has taken the lead */
+ *     -ETIMEDOUT        after RGUARD_CHANGE_LEAD this node still leads
+ *
+ * The checks of rguard_members_change() are repeated just before the change is appended, so their
+ * errors are possible too. RGUARD_ELOST is also the status when the replica closes. */
 typedef void (*rguard_change_cb)(void *user, int status);
 
 /* Begins a membership change on the leader. @change and its address are copied.
@@ -825,8 +852,9 @@ RGUARD_API int rguard_handover(rguard_replica *rep);
  * Thread:  any. */
 RGUARD_API int rguard_keygen(const char *path, char *errmsg, size_t errmsg_cap);
 
-/* Reads the files of keys or certificates again; without any it does nothing. Connections that rest
- * on a key or an authority that is gone end, and the others stay.
+/* Reads the files of keys or certificates again; without any it does nothing. Connections that were
+ * authenticated by a key or a certificate authority that is no longer listed are closed, and the
+ * others stay.
  *
  * Errors:  RGUARD_ESTATE if the replica is closing; those of reading the files. After an error
  *          all is as it was.
@@ -842,10 +870,10 @@ RGUARD_API int rguard_replica_reload_keys(rguard_replica *rep, char *errmsg, siz
  *
  * A JVM and Go repair some faults in handlers of their own. Outside apply() such a fault does not
  * count, if that handler was there first: the leader stays the leader, and nothing has to be set.
- * Any other fault outside apply() is told to the peers and ends the process; rguard_guard_init()
- * says how the two are told apart. It leaves a record in options.dir, which the next open logs,
- * unless the program has a crash_file of its own. Unless options.log is NULL, it also writes a line
- * with the functions to standard error. */
+ * Any other fault outside apply() makes a leader hand over, and ends the process;
+ * rguard_guard_init() says how the two are told apart. It leaves a record in options.dir, which the
+ * next open logs, unless the program has a crash_file of its own. Unless options.log is NULL, it
+ * also writes a line with the backtrace's function names to standard error. */
 
 #ifdef __cplusplus
 }

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The guarded call: this file gives a committed entry to the engine's apply(), inside a window.
+/* The guarded call: this file gives a committed entry to the engine's apply(), in a guard window.
  *
  *     rguard__apply()
  *       run_window()           rguard_window_run() arms the fault trap and the undo log
@@ -50,7 +50,7 @@ int rguard__apply(struct rguard_apply *ap, const struct rguard_command *c,
 }
 
 /* Runs @body for ap->command inside the window. A retry after a rollback, and an entry that is
- * suspected of undeclared writes, run with every store examined. */
+ * suspected of undeclared writes, run with every store trapped and checked. */
 static int run_window(struct rguard_apply *ap, int (*body)(void *ap), struct rguard_violation *v)
 {
     struct rguard_undeclared *d = &ap->undeclared;
@@ -199,13 +199,13 @@ int rguard__verify_command(const struct rguard_apply *ap, struct rguard_command 
  *     an entry that is applied again after a rollback    a finding voids the rollback
  *     the entries that an audit or the scrubber blames   a finding shows a bug, not a bit flip */
 
-/* When an undeclared write is found, at most so many entries before it are examined: the first
- * number if it may be an old store, the second if an audit names the entry or one bit has
- * flipped. */
+/* After an undeclared write is found, at most so many of the latest entries are applied again with
+ * every store trapped: MOST_SUSPECTS if the scrubber has found what looks like an earlier store,
+ * and FEW_SUSPECTS if the entry is known or only one bit has flipped. */
 #define MOST_SUSPECTS 256u
 #define FEW_SUSPECTS  8u
-/* Examining an entry protects all arenas. The suspects together may cost this many bytes of
- * that. */
+/* Trapping an entry's stores means write-protecting all arenas, which costs time by their size. So
+ * the number of suspected entries times the arenas' used bytes is limited to this. */
 #define SUSPECT_BYTES ((uint64_t)512 << 20)
 
 static bool is_suspect(const struct rguard_apply *ap, uint64_t index)
@@ -223,8 +223,8 @@ static bool is_suspect(const struct rguard_apply *ap, uint64_t index)
     return (last - index) * used <= SUSPECT_BYTES;
 }
 
-/* Examining the retry is not enough by itself: an undeclared write that the rewind has left behind
- * may steer the retry past that very store. */
+/* Trapping the stores of the retry is not enough by itself: an undeclared write that the rewind has
+ * not undone may steer the retry past that very store. */
 const char *rguard__rewind_doubt(struct rguard_apply *ap)
 {
     if (RGUARD_TEST_OFF("rewind_check")) {

@@ -24,7 +24,8 @@ struct rguard_apply;
 struct rguard_command
 {
     uint64_t term, index;
-    /* The buffer holds the checksummed envelope, followed by the program's bytes. */
+    /* The buffer holds the library's header with the checksum (the "envelope"), a request id if
+     * there is one, and then the program's bytes. */
     struct raft_buffer buf;
 };
 
@@ -33,8 +34,9 @@ struct rguard_poison
 {
     /* This is the index of the entry that failed last. */
     uint64_t index;
-    /* The entry has failed this many times. A count of 0 means that the record only carries
-     * undeclared.last_suspect over to the next process. */
+    /* The entry has failed this many times. With a count of 0 no entry has failed, and @index
+     * instead tells the next process up to which entry to look for undeclared writes
+     * (undeclared.last_suspect). */
     unsigned count;
 };
 
@@ -42,20 +44,23 @@ struct rguard_poison
  * "examine" an entry is to apply it with every store trapped (rguard_window_examine()). */
 struct rguard_undeclared
 {
-    /* The entries up to this index are examined when they are applied again; 0 means none. */
+    /* The last entries up to and including this index are suspected of undeclared writes, and run
+     * with every store trapped when they are applied again; 0 means none. */
     uint64_t last_suspect;
-    /* True if only a few entries up to last_suspect are examined, and not some hundreds. */
+    /* True if only the last 8 entries up to last_suspect are suspected of undeclared writes, and
+     * not the last 256. */
     bool few;
     /* True if the next apply is the retry of an entry after a rollback. */
     bool retries;
-    /* True if the last apply was such a retry. */
+    /* True if the last apply was the retry of an entry after a rollback. */
     bool retried;
-    /* True if the last window got as far as calling engine.apply(). */
+    /* True if the last guard window got as far as calling engine.apply(). */
     bool engine_ran;
-    /* True once a retry has made an undeclared write. No rewind or image is trusted afterwards. */
+    /* True once the retry of an entry has written without rguard_touch(). Undo log and images miss
+     * such writes, so neither is trusted afterwards. */
     bool forgets;
-    /* True once a suspected entry has made an undeclared write. The replica then stops, and its
-     * state matches no log index. */
+    /* True once an entry that was suspected of writing without rguard_touch() has been caught doing
+     * so. The replica then stops, and its state matches no log index. */
     bool convicted;
 };
 
@@ -64,15 +69,18 @@ struct rguard_sessions
 {
     /* The table has the same bytes in memory as in a snapshot. */
     struct raft_buffer table;
-    /* This copy of the table was made together with the images of the arenas. */
+    /* This copy of the table was made together with the in-memory copies of the arenas (images),
+     * and is restored with them. */
     struct raft_buffer image;
     /* This many bytes are allocated for the table. */
     size_t capacity;
     /* True while the copy in @image equals the table. */
     bool imaged;
-    /* The proposer of the entry that was applied last is answered with this status. */
+    /* If the entry that was applied last has a request id, its proposer gets this status: 0,
+     * RGUARD_EEVICTED or RGUARD_ENOANSWER. */
     int status;
-    /* That proposer is told this index. For a retried write it is the index of the first try. */
+    /* The proposer of the entry that was applied last is told this index. For a retried write it is
+     * the index of the first try. */
     uint64_t index;
     /* This is the id of the client that was registered last. The proposer's result points here. */
     uint64_t registered;
@@ -85,9 +93,10 @@ struct rguard_images
     rguard_image **each;
     /* The images hold the state after this entry, with this digest. Index 0 means: not usable. */
     uint64_t index, digest;
-    /* New images are due when this entry has been applied. */
+    /* New images are due once the entry with this index has been applied. */
     uint64_t next;
-    /* No pages are copied before this time, which limits the load on the loop. */
+    /* No pages are copied into the images before this time (ms), which limits the load on the
+     * loop. */
     uint64_t pause_ms;
 };
 
@@ -98,10 +107,12 @@ struct rguard_frozen
     struct raft_buffer slice;
     /* This many bytes of the snapshot have not been read yet. */
     size_t left;
-    /* This is the value that applied_bytes had when the last slice was read. */
+    /* rguard_apply.applied_bytes had this value when the last slice of the snapshot was read. The
+     * more has been applied since, the larger the next slice. */
     uint64_t bytes_then;
-    /* The final integrity check is at this arena, which it walks from its end to its start, and has
-     * this many bytes of it left. */
+    /* After the last slice the arenas are checked for damage, in parts. The check has reached the
+     * arena with this number, and has yet to cover its first @unchecked bytes; 0 if it has not
+     * begun there. */
     size_t arena, unchecked;
     /* True while the engine keeps the state frozen, or pinned by a view, for this snapshot. */
     bool held;
@@ -110,7 +121,7 @@ struct rguard_frozen
 /* This is what is known about an engine's state that outlives the process (durable.c). */
 struct rguard_durable
 {
-    /* The origin identifies the data directory. The generation changes whenever the state is
+    /* The origin is a random id of the data directory. The generation changes whenever the state is
      * replaced or distrusted. A state is kept only if its applied position has both values. */
     uint64_t origin, generation;
     /* The engine reported this applied position at the start. */
@@ -118,7 +129,7 @@ struct rguard_durable
     /* The state that was kept at the start has the entries up to this index; 0 if it was
      * replaced. */
     uint64_t kept;
-    /* The engine's last committed applied position has this index. */
+    /* engine.commit() last stored an applied position with this index. */
     uint64_t committed;
 };
 
@@ -136,8 +147,8 @@ struct rguard_view
 };
 
 /* These callbacks save and load the library's own replicated state, the session table, which forms
- * a section in front of the engine's bytes in every snapshot. Both run on the loop. If they are
- * NULL, snapshots have no section. */
+ * a section before the engine's bytes in every snapshot. Both run on the loop. If they are NULL,
+ * snapshots have no section. */
 struct rguard_section
 {
     /* Returns the section in memory from malloc(), at most RGUARD_MAX_SECTION bytes. It must be
@@ -166,7 +177,8 @@ struct rguard_loading
     bool replaces_damage;
 };
 
-/* The content check compares a new snapshot with the digest of the state that it was taken from. */
+/* The content check, by engine.digest_snapshot(), compares a new snapshot with the digest of the
+ * state that it was taken from. */
 struct rguard_check
 {
     /* The snapshot ends at this index, and must have the expected digest. */
@@ -184,19 +196,21 @@ struct rguard_apply
     const struct raft *raft;
     /* This is the library's copy of options.engine. */
     struct rguard_engine engine;
-    /* Entries are applied in this window. It is NULL if the engine has neither arenas nor
-     * rollback(). */
+    /* Entries are applied in this guard window (guard.h). It is NULL if the engine has neither
+     * arenas nor rollback(). */
     rguard_window *window;
-    /* A window needs an arena, so an engine with rollback() but no arenas gets this empty one. */
+    /* A guard window needs an arena, so an engine with rollback() but no arenas gets this empty
+     * one. */
     rguard_arena *stand_in;
 
     /* This command is being applied, or was applied last. */
     struct rguard_command command;
-    /* The proposer of that command is given this result. */
+    /* The proposer of the command that was applied last is given this result. */
     void *result;
     /* True while rguard__apply() is in the guarded call. The signal handler reads it. */
     volatile bool applying;
-    /* True if the last violation in a replay was of a kind that another reload can cure. */
+    /* True if the last memory fault during the replay of a reload was confined to the engine's
+     * state, so that the reload may start over. */
     bool replay_may_repeat;
     /* True after a failed load has left the state damaged or half replaced. Nobody may read it. */
     bool is_unusable;
@@ -224,8 +238,9 @@ struct rguard_apply
  * error. */
 int rguard__apply(struct rguard_apply *ap, const struct rguard_command *c,
                   struct rguard_violation *v);
-/* Applies @c once more, while a reload replays the log up to last_applied. It returns what
- * rguard__apply() does, or RGUARD_ECHECKSUM for a damaged command, and logs a violation itself. */
+/* Applies @c once more, while the rebuilding of the state (a reload) replays the log up to
+ * last_applied. It returns what rguard__apply() does, or RGUARD_ECHECKSUM for a damaged command,
+ * and logs a violation itself. */
 int rguard__apply_again(struct rguard_apply *ap, const struct rguard_command *c);
 /* Skips a command that the engine's durable state contains already. Only the session table is
  * updated. The process ends if the command is damaged both in memory and on disk. */
@@ -233,14 +248,17 @@ void rguard__skip_entry(struct rguard_apply *ap, struct rguard_command c);
 /* Verifies the checksum of @c. If it is wrong, reads the entry from the log on disk into *@copy,
  * which the caller frees, and points @c at that. Returns 0 if @c is intact afterwards. */
 int rguard__verify_command(const struct rguard_apply *ap, struct rguard_command *c, void **copy);
-/* Returns why the rewind of the last window cannot be trusted, or NULL if it can. */
+/* After a failed apply was undone from the undo log (a rewind), returns a text that says why the
+ * state may still differ from that before the entry, or NULL if it can be trusted. */
 const char *rguard__rewind_doubt(struct rguard_apply *ap);
 
-/* Reads the failure count that an earlier process has stored, if there is a valid one. */
+/* Reads which entry has failed in the engine in an earlier process, and how often, if the data
+ * directory has a valid record of that. */
 void rguard__poison_load(struct rguard_apply *ap);
 /* Counts a failure of entry @index, and returns how often it has failed, this time included. */
 unsigned rguard__poison_count(struct rguard_apply *ap, uint64_t index);
-/* Writes the failure count to the data directory. An error is only logged. */
+/* Writes to the data directory which entry has failed in the engine, with its @term, and how often.
+ * An error is only logged. */
 void rguard__poison_store(struct rguard_apply *ap, uint64_t term);
 /* Forgets the failures of entry @index, which has been applied after all. */
 void rguard__poison_clear(struct rguard_apply *ap, uint64_t index);
@@ -271,16 +289,18 @@ bool rguard__snapshot_failed(const struct rguard_apply *ap, int why, struct rgua
 
 /* ---- rollback.c: rebuilding the state -------------------------------------------------------- */
 
-/* Returns true if a reload can cure @v, because the damage is confined to the engine's state. */
+/* Returns true if rebuilding the state (a reload) can cure the violation @v, because the damage is
+ * confined to the engine's state. */
 bool rguard__reload_helps(const struct rguard_violation *v);
-/* Rebuilds the state after entry @to from the images and the log, and sets *@base to the index of
- * the images. After an error the arenas may hold anything. */
+/* Rebuilds the state as of entry @to from the in-memory copies of the arenas (images) and the log,
+ * and sets *@base to the index of the images. After an error the arenas may hold anything. */
 int rguard__reload_from_image(struct rguard_apply *ap, uint64_t to, uint64_t *base);
-/* Applies the entries behind @base, up to and including @to, to the state after entry @base. */
+/* Applies the entries after @base, up to and including @to. The state must be that as of entry
+ * @base. */
 int rguard__replay(struct rguard_apply *ap, uint64_t base, uint64_t to);
 
-/* Creates an image for each arena, if the options ask for images and the engine has no transactions
- * of its own. */
+/* Creates an image, an in-memory copy, for each arena, if the options ask for images and the engine
+ * has no transactions of its own. */
 int rguard__images_open(struct rguard_apply *ap);
 /* Destroys the images. It does nothing if there are none. */
 void rguard__images_close(struct rguard_apply *ap);
@@ -300,57 +320,62 @@ int rguard__serialise(struct rguard_apply *ap, struct raft_buffer *out);
 /* Returns true if the engine saves its state in one call of snapshot(), without slices or a
  * view. */
 bool rguard__in_one_piece(const struct rguard_apply *ap);
-/* Reads the next slice into ap->frozen.slice, and sets *@last when the snapshot is complete and the
- * arenas are checked. After RGUARD_ECANCELED or RGUARD_EVIOLATION the snapshot is abandoned. */
+/* Reads the next slice of the snapshot from the engine into ap->frozen.slice, and sets *@last when
+ * the snapshot is complete and the arenas are checked. After RGUARD_ECANCELED or RGUARD_EVIOLATION
+ * the snapshot is abandoned. */
 int rguard__frozen_next(struct rguard_apply *ap, bool *last, struct rguard_violation *v);
-/* Lets the engine release its frozen state. A snapshot that is not complete is thereby
- * abandoned. */
+/* Lets the engine release the state that it has frozen or pinned for a snapshot, if any. A snapshot
+ * that is not complete is thereby abandoned. */
 void rguard__frozen_thaw(struct rguard_apply *ap);
 /* Releases all that rguard__serialise() holds for slices or a view. It may wait for the worker. */
 void rguard__frozen_end(struct rguard_apply *ap);
 /* Has the engine write its open view to @out. It runs on a worker. */
 int rguard__view_write(struct rguard_apply *ap, rguard_stream *out);
 
-/* Notes the digest that a snapshot of the present state, that after entry @index, must have. */
+/* Notes the engine's present digest, as of entry @index, for rguard__check_content() to compare the
+ * new snapshot with. */
 void rguard__check_begin(struct rguard_apply *ap, uint64_t index);
-/* Runs engine.digest_snapshot() on a worker. After an error the snapshot must not be kept;
+/* Has engine.digest_snapshot() compute the digest of the new snapshot @what, and compares it with
+ * that of the state. It runs on a worker. After an error the snapshot must not be kept;
  * check.failed says whether its content was the reason. */
 int rguard__check_content(struct rguard_apply *ap, struct rguard_load what);
-/* Returns true if this error of an engine blames the snapshot, and not a shortage or a missing
- * feature. */
+/* Returns true if @error, from an engine that loads or checks a snapshot, means that the snapshot
+ * is damaged. It returns false for 0, a shortage, a cancellation or a missing feature. */
 bool rguard__blames_snapshot(int error);
 
 /* Begins to load the snapshot at @index, which has @bytes for the engine. After an error the state
  * is unchanged: the engine has refused, or another load is under way. Otherwise the caller must
  * call rguard__loading_end(). */
 int rguard__loading_begin(struct rguard_apply *ap, int reason, uint64_t index, uint64_t bytes);
-/* Passes the snapshot's bytes from @in to the engine, on any thread. @files says that they are a
- * bundle of files. */
+/* Passes the snapshot's bytes from @in to the engine, on any thread. @files says that they hold the
+ * packed files of engine.view_files(). */
 int rguard__loading_read(struct rguard_apply *ap, rguard_stream *in, bool files);
-/* Ends the load and returns its outcome, which includes an error in ap->loading.status. */
+/* Ends the load of a snapshot, by engine.load_end() or engine.restore(). Returns 0 or the first
+ * error of the load, which may be one that the caller has put into ap->loading.status. */
 int rguard__loading_end(struct rguard_apply *ap);
 
 /* ---- sessions.c: client sessions ------------------------------------------------------------- */
 
-/* Returns true if the engine is to apply ap->command, and false for a registration, a duplicate or
- * an unknown client. It changes nothing. */
+/* Returns true if the engine is to apply ap->command, and false if it registers a client, repeats
+ * an earlier write, or comes from a client without an intact session. It changes nothing. */
 bool rguard__sessions_admit(const struct rguard_apply *ap);
-/* Records ap->command and its answer in the table. Call it after the window has closed cleanly. */
+/* Records ap->command and its answer in the session table. Call it after the guard window has
+ * closed cleanly. */
 void rguard__sessions_applied(struct rguard_apply *ap);
 /* Records ap->command, which a durable engine applied in an earlier run, with the answer that the
  * engine has stored for it. */
 void rguard__sessions_skipped(struct rguard_apply *ap);
 /* Returns the highest engine.version that an applied entry has needed. */
 uint64_t rguard__version_in_use(const struct rguard_apply *ap);
-/* Copies the table for a snapshot, into memory from malloc(). The copy is empty until an entry has
- * carried a request id. */
+/* Copies the session table for a snapshot, into memory from malloc(). The copy is empty until an
+ * entry has carried a request id. */
 int rguard__sessions_save(struct rguard_apply *ap, struct raft_buffer *out);
-/* Replaces the table with a saved one. Returns RGUARD_ECHECKSUM if that is damaged, and
+/* Replaces the session table with a saved one. Returns RGUARD_ECHECKSUM if that is damaged, and
  * RGUARD_EUNSUPPORTED if it is malformed or needs a newer engine. */
 int rguard__sessions_load(struct rguard_apply *ap, const void *bytes, size_t len);
-/* Copies the table into sessions.image, to go with the images of the arenas. */
+/* Copies the session table into sessions.image, to go with the images of the arenas. */
 int rguard__sessions_image(struct rguard_apply *ap);
-/* Frees the table and its image. */
+/* Frees the session table and its copy in sessions.image. */
 void rguard__sessions_free(struct rguard_apply *ap);
 
 /* ---- durable.c: a state that outlives the process -------------------------------------------- */
@@ -358,7 +383,8 @@ void rguard__sessions_free(struct rguard_apply *ap);
 /* Asks a durable engine for its applied position. Returns RGUARD_EFOREIGN if the engine's state
  * belongs to another data directory. */
 int rguard__durable_open(struct rguard_apply *ap, char *errmsg, size_t cap);
-/* Returns the index up to which the engine's own state makes snapshots unnecessary, or 0. */
+/* Returns the applied index of the state that a durable engine had at the start, if that state can
+ * be kept, and otherwise 0. The data of snapshots up to that index need not be read. */
 uint64_t rguard__durable_covers(const struct rguard_apply *ap);
 /* Decides at the start whether the engine keeps its state instead of loading the snapshot at
  * @index, which is 0 if there is none. Returns true if it does. */
@@ -368,8 +394,10 @@ bool rguard__durable_ahead(const struct rguard_apply *ap);
 /* Has the engine commit its transaction, with this entry as its applied position. The process ends
  * if the engine fails. */
 void rguard__commit(struct rguard_apply *ap, uint64_t index, uint64_t term);
-/* Commits a new applied position if the newest snapshot is ahead of the last one, as it is after a
- * load or when the snapshot ends with a barrier. Call it at the end of a loop step. */
+/* Has the engine commit last_applied as its applied position, if the one that it has stored is
+ * before the newest snapshot; the next start would replace such a state. That happens after a load,
+ * or when a snapshot ends with an entry that the engine never sees, such as a barrier. Call it at
+ * the end of a loop step. */
 void rguard__durable_catch_up(struct rguard_apply *ap);
 /* Makes sure that no later start keeps the engine's present state. Call it before the state is
  * replaced, or when it is distrusted. Returns the error of the disk, which it has logged. */

@@ -5,18 +5,19 @@
  *     the position is                               the state is
  *     of another origin than the directory          refused, and left alone
  *     missing, or of another generation             replaced: half loaded, or distrusted
- *     behind the snapshot                           replaced
+ *     before the snapshot's last entry              replaced
  *     of an entry that the log does not have        replaced: the log decides what has happened
  *     good, but an entry failed in the last run     replaced: it may have caused that failure
  *     good                                          kept
  *
- * libraft replays the log behind its snapshot all the same. Until it reaches the position, the
- * state is AHEAD: the engine is given no entries, and the state is neither read nor saved.
+ * libraft replays the log after its snapshot all the same. Until it reaches the position, the state
+ * is ahead of libraft: the engine is given no entries, and the state is neither read nor saved.
  *
  *     file "durable" = {origin u64, generation u64}
  *
- * The origin is also in the name of an empty file. If "durable" is lost, that still says whose the
- * state is, but not its generation: it is replaced.
+ * The origin is a random id of the directory, and the generation changes whenever the state is
+ * replaced or distrusted. The origin is also in the name of an empty marker file. If "durable" is
+ * lost, that still says whose the state is, but not its generation: it is replaced.
  *
  * Invariant: a new generation is on the disk before a load changes the state, and in an applied
  * position only after the load has succeeded. So a half-loaded state is never kept, whatever the

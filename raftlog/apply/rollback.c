@@ -93,7 +93,7 @@ int rguard__reload_from_image(struct rguard_apply *ap, uint64_t to, uint64_t *ba
 
 /* Images are copies of the engine's arenas (guard.h), and a reload starts from them if it can. That
  * costs the pages that differ and the entries since, instead of a whole snapshot and all entries
- * behind it.
+ * after it.
  *
  * Images are taken in steps. Each step is followed by a pause in proportion to the pages copied, so
  * that they take about one percent of the loop's time. If pages change faster than that, there is
@@ -106,9 +106,9 @@ int rguard__reload_from_image(struct rguard_apply *ap, uint64_t to, uint64_t *ba
  * An image has what the arenas held. So it does not help a replica that has diverged or has read a
  * wrong value, and it shares any damage that no check can see. */
 
-/* One step copies at most this many pages of each arena. */
+/* One step of taking images copies at most this many pages of each arena. */
 #define STEP_PAGES 1024u
-/* The pause after a step is one millisecond for this many pages. */
+/* After a step of taking images, the next waits one millisecond for every so many pages copied. */
 #define PAGES_PER_MS 4u
 
 int rguard__images_open(struct rguard_apply *ap)
@@ -191,8 +191,9 @@ int rguard__images_take(struct rguard_apply *ap, struct rguard_violation *v)
     return rv == RGUARD_EVIOLATION || !rguard__arenas_intact(ap, v) ? RGUARD_EVIOLATION : 0;
 }
 
-/* Returns true if the images can be trusted. They have only the declared writes, so a page that
- * differs in another way may be right as it is now. */
+/* Returns true if the images can be trusted. They have only the writes that were declared with
+ * rguard_touch(). If a page has changed in another way, that may have been a real write, which
+ * restoring the image would lose. */
 static bool complete(const struct rguard_apply *ap)
 {
     bool all = !ap->undeclared.forgets;
@@ -202,7 +203,7 @@ static bool complete(const struct rguard_apply *ap)
     return all || RGUARD_TEST_OFF("image_proof");
 }
 
-/* Copies the images back into the arenas. Returns 0 if the state is now that after entry
+/* Copies the images back into the arenas. Returns 0 if the state is now that as of entry
  * *@index. */
 static int images_restore(struct rguard_apply *ap, uint64_t *index)
 {

@@ -15,7 +15,7 @@
  * backup. The table has the same bytes in memory and in a snapshot:
  *
  *     table     {magic u64, version in use u64} session ...    empty until the first request id
- *     session   {crc32c of the rest u32, form u32, id u64, number u64, index u64, answer}
+ *     session   {crc32c of the rest u32, kind u32, id u64, number u64, index u64, answer}
  *
  * Invariant: the table follows from the log alone, and changes only after an entry's window has
  * closed without a violation. So a rewind has nothing to undo here.
@@ -34,12 +34,14 @@
 #define TABLE_MAGIC 0x3153544e4c434752u /* "RGCLNTS1" */
 #define HEAD_BYTES  16u
 #define VERSION_AT  8u
-/* Every id has this as its highest bit, so that it is positive as a signed number too. */
+/* This is the highest bit that is set in every client id, so that an id is never 0, and is positive
+ * as a signed number too. */
 #define ID_BIT ((uint64_t)1 << 62)
 
-/* These are the offsets of a session's fields. */
+/* These are the byte offsets of the fields in a session's record. */
 enum { FORM = 4, ID = 8, NUMBER = 16, INDEX = 24, ANSWER = 32 };
-/* The answer is not known, is the value of the engine's result pointer, or is the bytes at it. */
+/* A session's stored answer is of one of these kinds: not known, the value of the engine's result
+ * pointer, or a copy of the bytes at that pointer. */
 enum { FORM_LOST, FORM_POINTER, FORM_BYTES };
 
 _Static_assert(ANSWER + RGUARD_MAX_ANSWER == RGUARD_SEAT_BYTES, "size of a session");

@@ -20,9 +20,10 @@
 #include <stdlib.h>
 
 #define SLICE_BYTES (1u << 20) /* A slice has at most this many bytes. */
-/* A slice grows by this many bytes for each byte that was applied since the last one. */
+/* The next slice of a snapshot grows by this many bytes for each byte of commands applied since the
+ * last slice. */
 #define PACE 8u
-/* One part of the final check covers this many bytes of the arenas. */
+/* After a snapshot's last slice the arenas are checked for damage, this many bytes at a time. */
 #define CHECK_BYTES (2u << 20)
 
 static int open_view(struct rguard_apply *ap);
@@ -207,9 +208,9 @@ static void close_view(struct rguard_apply *ap)
 
 /* The content of a new snapshot is compared with the engine's digest.
  *
- * Peers confirm the digest, and the file's checksums cover the bytes as they were handed over.
- * Neither shows a stray write into a live value, or a bit that flips while the state is serialised.
- * So the engine computes the digest again, from the snapshot.
+ * Peers confirm the state's digest, and the file's checksums cover the bytes as they were handed
+ * over. Neither shows a stray write into a live value, or a bit that flips while the state is
+ * serialised. So the engine computes the digest again, from the snapshot.
  *
  * Invariant: with engine.digest_snapshot(), a snapshot's file gets its final name only if its
  * content has the digest that the state had at its entry. */

@@ -3,7 +3,7 @@
  * access to the state.
  *
  * A write is acknowledged in on_applied(), when a majority has stored its entry and this replica
- * has applied it (raft_fsm.c).
+ * has applied it (raft_fsm.c). For linearizable reads, see rguard_read_barrier().
  *
  * Invariant: no proposal or read barrier is accepted while the replica is contained or closing, or
  * is not a leader that takes proposals. Whatever was accepted is answered exactly once. */
@@ -78,8 +78,8 @@ int rguard_proposev(rguard_replica *rep, const struct rguard_proposal *proposals
     return rv;
 }
 
-/* Returns 0 if all @n proposals can be taken now, each with @head bytes in front of its command.
- * Otherwise it returns the error for the program. */
+/* Returns 0 if all @n proposals can be taken now, each with a header of @head bytes before its
+ * command. Otherwise it returns the error for the program. */
 static int admit(rguard_replica *rep, const struct rguard_proposal *proposals, size_t n,
                  size_t head)
 {
@@ -120,7 +120,8 @@ static int may_serve(const rguard_replica *rep)
     return rguard__takes_proposals(rep->raft) ? 0 : RGUARD_ENOTLEADER;
 }
 
-/* Appends one command to libraft's log and to the pending batch. @t is its request id, or NULL. */
+/* Appends one command to libraft's log and to the pending proposal batch. @t is its request id, or
+ * NULL. */
 static int propose_one(rguard_replica *rep, const struct rguard_proposal *p,
                        const struct rguard_request_id *t)
 {
@@ -264,9 +265,9 @@ static int propose_with(rguard_replica *rep, const struct rguard_proposal *p,
     return old != 0 ? RGUARD_EOLDMEMBER : propose_one(rep, p, t);
 }
 
-/* Returns a member that may not support request ids or this @version of the engine, or 0. Once an
- * entry with a request id has been applied, all members have supported them, so one that is away
- * holds nothing up. */
+/* Returns the id of a member that may not support request ids or this @version of the engine, or 0.
+ * Once an entry with a request id has been applied, all members have supported them, so one that is
+ * away holds nothing up. */
 static uint64_t old_member(rguard_replica *rep, uint64_t version)
 {
     const struct raft_configuration *members = rguard__members(rep->raft);
@@ -287,6 +288,14 @@ static uint64_t old_member(rguard_replica *rep, uint64_t version)
 
 /* ---- reads ----------------------------------------------------------------------------------- */
 
+/* A linearizable read waits until a majority has confirmed that this node still leads. As a rule
+ * the commit of a barrier entry shows that. While disks are full a ReadIndex round does, which
+ * writes nothing, and so the ReadIndex code is in the two files named disk_full.c:
+ *
+ *     replica/disk_full.c    rguard__disk_full_avoids_barriers() says when reads use ReadIndex
+ *     protocol/disk_full.c   rguard__read_index_*() send a round and count its answers
+ *
+ * This function only queues the read. rguard__reads_issue() starts the barrier or the round. */
 int rguard_read_barrier(rguard_replica *rep, rguard_read_cb cb, void *user)
 {
     int rv = may_serve(rep);
@@ -379,8 +388,8 @@ static void reads_confirmed(rguard_replica *rep, int status)
     if (rep->requests.reads_waiting != NULL) {
         rguard__arm(&rep->node, RGUARD_TIMER_SOON, 0);
     }
-    /* Damage may have been found since the last apply. The next apply would reload the state first,
-     * but a barrier does not. */
+    /* Damage may have been found since the last apply. A command would have the state reloaded
+     * before it is applied, but a barrier entry does not, so the reads must fail. */
     bool contained = rep->node.muted && !RGUARD_TEST_OFF("muted_read");
     reads_complete(rep, list, status == 0 && !contained ? 0 : RGUARD_ENOTLEADER);
 }
@@ -389,7 +398,8 @@ static void on_read_barrier(struct raft_barrier *req, int status)
 {
     rguard_replica *rep = req->data;
     rep->requests.read_barrier_busy = false;
-    /* Otherwise the running reads may have arrived after this barrier. */
+    /* Reads that wait for a ReadIndex round may have arrived after this barrier was appended, so it
+     * does not answer them. */
     if (rep->requests.read_index_term == 0) {
         reads_confirmed(rep, status);
     }
@@ -402,7 +412,8 @@ static void begin_read_index(rguard_replica *rep)
     rguard__read_index_begin(&rep->peers);
 }
 
-/* A leader has every acknowledged write once it has applied an entry of its own term. */
+/* Beside a majority's answer, ReadIndex needs the state to have every acknowledged write. That
+ * holds once the leader has applied all committed entries, and one of its own term. */
 void rguard__reads_process(rguard_replica *rep)
 {
     const struct raft *r = rep->raft;
@@ -420,8 +431,9 @@ void rguard__reads_process(rguard_replica *rep)
     }
 }
 
-/* A barrier may be stuck behind entries that do not fit on a disk. Peers of a release without
- * ReadIndex never answer one, so the callers are told to try again once there is space. */
+/* A barrier entry cannot commit while earlier entries do not fit on a disk. Peers of a release
+ * without ReadIndex never answer a round, so the callers are told to try again once there is
+ * space. */
 void rguard__reads_tick(rguard_replica *rep)
 {
     struct rguard_requests *q = &rep->requests;

@@ -24,7 +24,8 @@
 
 #include <inttypes.h>
 
-/* The reload is first repeated after this many election timeouts. The pause doubles each time. */
+/* A diverged replica first repeats the reload of its state after this many election timeouts. The
+ * pause doubles each time. */
 #define RETRY 20u
 
 int rguard__divergence_load(rguard_replica *rep)
@@ -162,7 +163,8 @@ enum rguard_fate rguard__snapshot_fate(rguard_replica *rep)
         rep->peers.agreement.tie == 0) {
         return RGUARD_FATE_TRUSTED;
     }
-    /* A snapshot in front of the first withheld one would pass for confirmed. */
+    /* Snapshots before the first withheld index count as confirmed, so an unconfirmed one must not
+     * be stored there. */
     if (!log_must_go(rep) || v->own.index < c->withheld ||
         (c->withheld == 0 &&
          rguard__marker_make(&rep->node, RGUARD_MARKER_WITHHELD, v->own.index) != 0)) {

@@ -11,8 +11,8 @@
  *     ... any command | small ones, which may delete | first entries of terms | truncations |
  *                     1                             1/4                      1/16           0
  *
- * All that is an estimate. An append that finds no space after all waits in the log, as for a slow
- * disk, so libraft never hears of a failure (its defects D1 and D2). */
+ * The free space is an estimate. An append that finds no space after all waits in the log, as for a
+ * slow disk, so libraft never hears of a failure (its defects D1 and D2). */
 #include "raftlog/replica/replica.h"
 
 #include <raftguard/testing.h>
@@ -20,13 +20,13 @@
 #include <errno.h>
 #include <sys/param.h>
 
-/* A command of at most this many bytes may use the reserve. */
+/* A command of at most this many bytes may use the log's last free space, the reserve. */
 #define SMALL 4096u
 /* The log needs about this many bytes for an entry, beside the entry's own. */
 #define RECORD 64u
 /* Up to this many bytes at the end of a received snapshot may still be buffered. */
 #define FILE_END (256u << 10)
-/* A full node waits this many election timeouts for another to campaign. */
+/* A node with a full disk campaigns only after this many election timeouts without a leader. */
 #define RELUCTANCE 3u
 
 static uint64_t reserve(const rguard_replica *rep)
@@ -41,8 +41,9 @@ static bool lacks(const rguard_replica *rep, uint64_t bytes)
 
 /* ---- becoming full, and free again ----------------------------------------------------------- */
 
-/* Returns true if the disk counts as full. A full disk needs one more reserve to count as free
- * again, so that the state does not flap. */
+/* Returns true if the disk counts as full. It becomes full when the log's free space is below twice
+ * its reserve, or a refused proposal or snapshot would still not fit. To count as free again the
+ * log needs one reserve more, so that this does not flap. */
 static bool is_full(const rguard_replica *rep)
 {
     const struct rguard_disk_full *f = &rep->full;
@@ -128,8 +129,8 @@ void rguard__disk_full_tick(rguard_replica *rep)
     }
 }
 
-/* The bar ends after a while, because this node's log may be the only one that is long enough, or
- * all disks may be full. */
+/* The node campaigns after all if no leader appears, because this node's log may be the only one
+ * that is long enough, or all disks may be full. */
 bool rguard__disk_full_bars_campaign(const rguard_replica *rep)
 {
     return rep->full.now && half(rep) > 0 &&

@@ -119,7 +119,8 @@ static void on_gone(void *user, uint64_t peer)
     }
 }
 
-/* Prepares the handover message again, because the channel's sockets or codes have changed. */
+/* Prepares the handover message again, because the channel's sockets or authentication codes have
+ * changed. */
 static void on_handover_stale(void *user)
 {
     rguard_replica *rep = user;
@@ -226,7 +227,8 @@ static void on_timer(void *user, enum rguard_timer which)
             rguard__reads_issue(rep);
             rguard__changes_append(rep);
             break;
-        /* The end of the step campaigns if that is due. A closing leader has waited long enough. */
+        /* If a campaign is due after a handover message, the end of the loop step begins it. For a
+         * closing leader this timer ends the wait for a successor. */
         case RGUARD_TIMER_HANDOVER:
             if (rep->node.closing) {
                 rguard__loop_step_end(rep);
@@ -234,7 +236,7 @@ static void on_timer(void *user, enum rguard_timer which)
                 return;
             }
             break;
-        case RGUARD_TIMER_WAL: /* The end of the step processes the log. */
+        case RGUARD_TIMER_WAL: /* The end of the loop step processes the WAL. */
         case RGUARD_TIMER_COUNT:
         default:
             break;

@@ -14,10 +14,12 @@
 
 #include <sys/param.h>
 
-/* A disk has stalled after so many election timeouts, or so many stall timeouts. */
+/* A leader hands over when its disk has made no progress for so many election timeouts, or has
+ * lagged behind a majority's for so many stall timeouts (options.stall_ms, adapted). */
 #define DISK_ELECTIONS      3u
 #define DISK_STALL_TIMEOUTS 2u
-/* The network has stalled after so many stall timeouts, but never in fewer than so many ticks. */
+/* A leader hands over when it has heard from no majority for so many stall timeouts, or an election
+ * timeout if that is less, but never after fewer than so many ticks. */
 #define NETWORK_STALL_TIMEOUTS 10u
 #define NETWORK_TICKS          4u
 

@@ -27,7 +27,8 @@
 #include <raftguard/testing.h>
 #include <raftguard/trace.h>
 
-/* A step makes at most this many passes over its pending work. A timer continues with the rest. */
+/* A loop step makes at most this many passes over its pending work. A timer continues with the
+ * rest. */
 #define MOST_PASSES 64
 /* A lone leader appends the first entry of its term only if the log has this many bytes free. */
 #define BARRIER_SPACE (64u << 10)
@@ -127,8 +128,8 @@ static void process_once(rguard_replica *rep)
     run_wal(rep);
     rguard__latency_record(&rep->latency);
 
-    /* Damage is handled first, because a reload steps down, and all that follows goes by the
-     * role. */
+    /* Damage is handled first, because a reload steps down, and the rest of this pass depends on
+     * the role. */
     rguard__reload_if_suspect(rep);
     if (rguard__disk_full_check(rep)) {
         rguard__batch_flush(rep);
@@ -191,7 +192,7 @@ static void arm_wal(rguard_replica *rep)
 {
     int ms = rguard_wal_timeout_ms(rep->node.wal);
     if (rep->batch.first != 0 && ms != 0) {
-        ms = 1; /* A batch is held back, so look again soon whether it is due. */
+        ms = 1; /* A proposal batch is held back, so look again soon whether it is due. */
     }
     if (ms < 0) {
         rguard__disarm(&rep->node, RGUARD_TIMER_WAL);
@@ -349,7 +350,8 @@ void rguard__loop_tick(rguard_replica *rep)
  * apply ends this node's leadership, and it would refuse its vote to a successor that lacks
  * entries. */
 
-/* A batch waits at most this long for the previous one. */
+/* A proposal batch is held back until the previous one is about to commit, but at most until this
+ * many ms after that was sent. */
 #define BATCH_WAIT_MS 2u
 
 void rguard__batch_add(rguard_replica *rep, uint64_t index)
@@ -365,8 +367,8 @@ static bool leads(const rguard_replica *rep)
     return rguard__leads(rep->raft) && !rep->node.muted;
 }
 
-/* Returns true if the pending batch is to wait: the previous one is recent and not about to
- * commit. */
+/* Returns true if the pending proposal batch is to wait: the previous one is recent and not about
+ * to commit. */
 static bool waits(const rguard_replica *rep)
 {
     const struct rguard_proposal_batch *batch = &rep->batch;

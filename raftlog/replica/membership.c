@@ -5,12 +5,12 @@
  *
  * An entry is appended from the loop, never inside libraft, which holds pointers into its
  * configuration. While a change is WANTED, the voters that will remain must answer a ReadIndex
- * round (see the last section).
+ * round, to show that they are alive (see the last section).
  *
  * A change is one entry, so Raft itself finishes or undoes it when the leader dies. Only a
  * replacement is two. For example, "3 by 4" appends a control entry that says so together with the
  * promotion of 4, and then removes 3. A new leader whose last configuration follows such an entry
- * makes up for the removal. */
+ * carries out the removal. */
 #include "raftlog/replica/replica.h"
 
 #include <raftguard/testing.h>
@@ -85,7 +85,7 @@ static void finish_moves(rguard_replica *rep)
     }
 }
 
-/* Removes the voter that an interrupted replacement has left behind, as soon as a majority stays
+/* Removes the voter that an interrupted replacement has yet to remove, as soon as a majority stays
  * alive without it. Any other change that is appended first cancels this. */
 static void finish_replacement(rguard_replica *rep)
 {
@@ -110,7 +110,8 @@ static void finish_replacement(rguard_replica *rep)
 static void finish_pending_changes(rguard_replica *rep)
 {
     finish_replacement(rep);
-    /* A list of addresses that is done with must go, or it would undo the next move. */
+    /* Once the addresses from rguard-recover --addresses are in the log, their list is deleted, or
+     * it would undo a later change of address. */
     rguard__moves_tick(&rep->peers);
     finish_moves(rep);
 }
@@ -199,8 +200,9 @@ static void on_committed(struct raft_change *req, int status)
     rguard__arm(&rep->node, RGUARD_TIMER_SOON, 0);
 }
 
-/* Returns 0 when the majority after @plan has answered since the request, RGUARD_EBUSY while it
- * still may, and RGUARD_EREFUSED after an election timeout. A new non-voter changes no majority. */
+/* Returns 0 when a majority of the voters in @plan has answered since the request, RGUARD_EBUSY
+ * while it still may, and RGUARD_EREFUSED after an election timeout. A new non-voter changes no
+ * majority. */
 static int confirm(rguard_replica *rep, struct rguard_plan *plan)
 {
     struct rguard_changes *c = &rep->changes;
@@ -347,8 +349,7 @@ void rguard__changes_cancel(rguard_replica *rep)
  * Invariant: after an allowed change, more than half of the voters are alive and can vote. A
  * request is judged by the answers of the last election timeout. A member may have hung since, so
  * the entry is appended only when that majority has also answered a ReadIndex round which began
- * after the request. A non-voter that is behind is not promoted, and is in no other change's
- * way. */
+ * after the request. A non-voter that lags is not promoted, but blocks no other change. */
 
 struct rguard_member rguard__member(rguard_replica *rep, const struct raft_server *s)
 {
@@ -416,8 +417,8 @@ static int check_caught_up(rguard_replica *rep, const struct raft_server *s,
     return 0;
 }
 
-/* Returns true if member @id has answered that ReadIndex round or a later one. A member of release
- * 0.1 cannot, so its connection has to do. */
+/* Returns true if member @id has answered that ReadIndex round or a later one. A member whose
+ * release has no ReadIndex always counts as having answered. */
 static bool has_answered(rguard_replica *rep, uint64_t id, uint64_t read_index_round)
 {
     const struct rguard_peer_state *c = rguard__peer_state(&rep->peers, id);

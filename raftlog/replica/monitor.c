@@ -35,7 +35,7 @@ const char *rguard__outcome_name(enum rguard_outcome outcome)
 
 /* ---- what is found by comparing -------------------------------------------------------------- */
 
-/* Stores @now in *@seen, and returns true if that is a change. */
+/* Stores the value @now in *@seen, and returns true if that is a change. */
 static bool changed(uint64_t *seen, uint64_t now)
 {
     bool differs = *seen != now;

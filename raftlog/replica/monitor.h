@@ -30,8 +30,8 @@ struct rguard_latency
 
 /* Counts a proposal and returns its time, to be passed to rguard__latency_acknowledged(). */
 uint64_t rguard__latency_proposed(struct rguard_latency *l);
-/* Counts a command that is about to be applied. The first of a batch gives the time of the
- * commit. */
+/* Counts a command that is about to be applied. The first call since rguard__latency_record() reads
+ * the clock, which gives the Raft commit time of all those commands. */
 void rguard__latency_applying(struct rguard_latency *l);
 /* Adds a proposal that has succeeded to the commit histogram. */
 void rguard__latency_acknowledged(struct rguard_latency *l, uint64_t proposed_ns);
@@ -50,10 +50,13 @@ struct rguard_monitor
 {
     uint64_t elections[RGUARD_CAUSES], snapshots[RGUARD_OUTCOMES], leader_changes;
 
-    /* These fields hold what rguard__monitor() saw at its last call. */
+    /* rguard__monitor() saw these values at its last call, and reports an event when one has
+     * changed. election_term is the last term in which this node stood for election, and campaigns
+     * counts its elections after a handover message. */
     uint64_t term, leader, election_term, campaigns, notices_sent, notices_received;
     const char *role, *standing;
-    /* This is a checksum of the configuration that was last reported. */
+    /* This is a checksum of the cluster's members, with their roles and addresses, in the
+     * configuration that was last reported. */
     uint32_t members;
 };
 
@@ -63,7 +66,7 @@ const char *rguard__cause_name(enum rguard_cause cause);
 const char *rguard__outcome_name(enum rguard_outcome outcome);
 /* Counts and reports the changes of term, leader, role and members since the last call. */
 void rguard__monitor(rguard_replica *rep);
-/* Reports a change of the recovery state, as an event and a USDT probe. */
+/* Reports a change of the health state, as an event and a USDT probe. */
 void rguard__monitor_recovery_state(rguard_replica *rep, uint32_t from, uint32_t to);
 /* Counts and reports a snapshot that has been stored, or has failed. */
 void rguard__monitor_snapshot(rguard_replica *rep, const struct rguard_put *put);

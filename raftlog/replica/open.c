@@ -184,7 +184,8 @@ static int open_channel(rguard_replica *rep, char *errmsg, size_t cap)
         .bind = o->bind,
         .tls = {o->key_file, o->cert_file, o->cert_key_file, o->ca_file},
         .timeout_ms = 5 * MAX(o->election_ms, 1000),
-        /* Peers redial often enough for a bootstrapping node to see that it is being shut out. */
+        /* Members reconnect often enough for an empty node to notice their cluster before it
+         * bootstraps another. */
         .max_retry_ms = MIN(o->election_ms, 1000) / 2,
         .errmsg = errmsg,
         .errmsg_cap = cap};
@@ -415,8 +416,8 @@ static void log_recovery(rguard_replica *rep, uint64_t began_ms)
 /* A closing replica hands over, then closes libraft, the channel and the log (raft_io.c), and runs
  * the program's callback last. */
 
-/* A closing leader waits at most this long for a successor. One that takes longer is closing
- * too. */
+/* A closing leader waits at most this many ms for a successor to be elected. If that takes longer,
+ * the followers are probably closing too. */
 #define SUCCESSOR_WAIT_MS 1000u
 
 /* A leader sends its handover message and waits, for half an election timeout at most, until a
@@ -492,7 +493,8 @@ static void replica_free(rguard_replica *rep)
 /* The options are accepted from a program that was compiled for any release. They are checked, and
  * given their defaults. */
 
-/* The two structs had these sizes in release 0.1, and no valid caller passes less. */
+/* The options and struct rguard_engine had these sizes in release 0.1, and no valid caller passes
+ * less. */
 #define FIRST_OPTIONS (offsetof(struct rguard_replica_options, log_user) + sizeof(void *))
 #define FIRST_ENGINE  (offsetof(struct rguard_engine, n_arenas) + sizeof(size_t))
 

@@ -73,9 +73,10 @@ static int io_append(struct raft_io *io, struct raft_io_append *req,
     return 0;
 }
 
-/* Submits the entries to the log. A barrier that is to be a control entry gets its bytes here, and
- * gives them back if the log does not take it. A leader's other barriers carry eight uninitialised
- * bytes of the heap, which are zeroed so that they reach neither disk nor peers. */
+/* Submits the entries to the log. A control entry (protocol/cluster_id.c) is appended as a barrier,
+ * whose payload is swapped in here, and swapped back if the log does not take it. A leader's other
+ * barriers carry eight uninitialised bytes of the heap, which are zeroed so that they reach neither
+ * disk nor peers. */
 static int append(rguard_replica *rep, struct rguard_append *a, const struct raft_entry *entries,
                   unsigned n)
 {

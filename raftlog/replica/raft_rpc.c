@@ -129,7 +129,7 @@ void rguard__sends_failed(rguard_replica *rep)
 }
 
 /* Returns true if @m has an entry that its receiver is too old to apply. A member that has come
- * with an older release or engine waits in front of that entry until it is upgraded. */
+ * with an older release or engine is sent nothing from that entry on until it is upgraded. */
 static bool is_too_new(rguard_replica *rep, const struct raft_message *m)
 {
     if (m->type != RAFT_IO_APPEND_ENTRIES || RGUARD_TEST_OFF("too_new")) {
@@ -183,8 +183,9 @@ void rguard__deliver(rguard_replica *rep, struct raft_message *m)
     rguard__libraft_receive(&rep->libraft, m);
 }
 
-/* Returns true for a RequestVote from a log below this node's vote floor, and for a granted vote if
- * this node may no longer campaign, as when it was rolled back while it was a candidate. */
+/* Returns true for a RequestVote whose log ends before this node's vote floor, and so may lack
+ * entries that this node has acknowledged and lost (util/vote_floor.h). It also does for a granted
+ * vote if this node may no longer campaign, as when it was rolled back while it was a candidate. */
 static bool is_barred_vote(const rguard_replica *rep, const struct raft_message *m)
 {
     if (m->type == RAFT_IO_REQUEST_VOTE) {

@@ -8,8 +8,8 @@
  * For example, record 8 has rotted on node 1 and record 9 on node 2, and node 3 is gone. Each gets
  * its record from the other. Both logs are what they were, so both start as voters.
  *
- * A replica that runs has in memory all that it has promised. What the scrub finds on its disk is
- * repaired while it works. */
+ * A running replica still has in memory all that it has acknowledged. What the scrub finds on its
+ * disk is repaired while it works. */
 #include "raftlog/replica/replica.h"
 
 #include <raftguard/testing.h>
@@ -19,9 +19,10 @@
 
 /* A repair needs at least this many free bytes on the disk. */
 #define LEAST_SPACE (64u << 10)
-/* A replica that waits to be repaired says so in the log at this interval. */
+/* A replica that waits to be repaired repeats a log message about that every so many ms. */
 #define REMINDER_MS 10000u
-/* A busy disk may need this long to read the records for one answer. */
+/* While records are read for a damaged peer, the watchdog lets the loop block for this many ms,
+ * which a busy disk may need. */
 #define SERVING_MS 500u
 /* A diverged replica waits this many election timeouts for a re-sync, and then starts as it is. */
 #define RESYNC_WAIT 10u
@@ -35,8 +36,8 @@ static bool resync_needs_no_grant(const rguard_replica *rep, uint64_t peer,
 static void resync_tick(rguard_replica *rep);
 static bool resync_now(rguard_replica *rep, uint64_t term);
 
-/* Returns true if the disk has space for the notes and the new metadata, which are written before
- * anything is freed. */
+/* Returns true if the disk has space for the record of the re-sync and the new metadata, which are
+ * written before anything is freed. */
 static bool has_space_to_repair(const rguard_replica *rep)
 {
     return rguard__space_beside_log(&rep->storage) >= LEAST_SPACE ||
@@ -50,8 +51,8 @@ static bool backs_off(const rguard_replica *rep)
     return rguard__now(&rep->node) - rep->repair.tried_ms < rep->repair.backoff_ms;
 }
 
-/* Writes the records that have been offered to the log. @before is what the log lacked until
- * then. */
+/* Writes the records that peers or libraft's memory have supplied into the damaged log. @before is
+ * what the log lacked until then. */
 static void repair_offered(rguard_replica *rep, struct rguard_damage_summary before)
 {
     struct rguard_disk_repair *h = &rep->repair;
@@ -136,7 +137,7 @@ static bool fits_beside_quarantine(const rguard_replica *rep)
 }
 
 /* Does the periodic work of a replica whose libraft is not running: handshakes, membership queries,
- * and a reminder in the log. */
+ * and a log message that it is still waiting. */
 static void keep_in_touch(rguard_replica *rep, struct rguard_damage_summary lack)
 {
     rguard__arm(&rep->node, RGUARD_TIMER_TICK, rep->node.opt.heartbeat_ms);
@@ -300,21 +301,23 @@ bool rguard__disk_repair_frame(rguard_replica *rep, uint64_t peer, const uint8_t
  * content with a running voter whose log reaches as far as its own.
  *
  * Invariant: a grant counts only in the process that has asked for it, and in which libraft has
- * never run. So the cluster has shown that it works without this member since its last promise. A
- * running replica that gets one ends, and the next process asks again. */
+ * never run. So the cluster has shown that it works without this member since it last voted or
+ * acknowledged an entry. A running replica that gets one ends, and the next process asks again. */
 
-/* At most this many recent re-syncs are counted. The pause before the next doubles with each. */
+/* The count of recent re-syncs stops at this number. The pause before the next doubles with
+ * each. */
 #define MOST_RECENT 7u
-/* After this many election timeouts, one recent re-sync is no longer counted. */
+/* The count of recent re-syncs drops by one after this many election timeouts without one. */
 #define FORGIVEN 100u
-/* A node that could re-sync without a grant waits this many election timeouts for one. */
+/* A node that lacks only its snapshots waits this many election timeouts for the leader's
+ * permission to re-sync, and may then do without it. */
 #define GRANT_WAIT 2u
 #define HOUR_MS    3600000u
 
 /* ---- what the last process has left ---------------------------------------------------------- */
 
-/* Finds out from the directory who the peers are, without libraft. That list counts as hearsay,
- * which any log and any reply to a membership query overrides. */
+/* Finds out from the directory who the peers are, without libraft. That list is provisional: any
+ * log, and any reply to a membership query, overrides it. */
 static void recall_members(rguard_replica *rep)
 {
     struct rguard_membership_msg *newest = &rep->peers.query.newest;

@@ -12,22 +12,27 @@ struct rguard_disk_repair
 {
     /* These facts about earlier re-syncs are stored in the data directory. */
     struct rguard_notes notes;
-    /* This tracks the requests to the peers for missing records. */
+    /* This struct tracks the requests to the peers for missing records. */
     struct rguard_fetch fetch;
-    /* A leader tracks here which member it grants a re-sync. */
+    /* A leader tracks here which member it allows to discard its log and be sent everything again
+     * (a re-sync). */
     struct rguard_resync_grant grant;
     /* This is the progress of the background scrub of the data directory. */
     struct rguard_scrub scrub;
 
-    /* At this time the replica was opened, began to repair, or last failed to begin a re-sync. */
+    /* The pause before a re-sync is counted from this time (ms), at which the replica was opened,
+     * began to repair, or last failed to begin a re-sync. */
     uint64_t since_ms;
-    /* At this time the count of recent re-syncs last changed. A quiet period lowers the count. */
+    /* At this time (ms) notes.resyncs, the count of recent re-syncs, last changed. It drops by one
+     * after every 100 election timeouts without a re-sync. */
     uint64_t forgiven_ms;
-    /* At this time the replica last logged that it is still waiting to be repaired. */
+    /* At this time (ms) the replica last logged that it is still waiting to be repaired. */
     uint64_t said_ms;
-    /* The last repair was tried at this time. If it failed, the next one waits for backoff_ms. */
+    /* Fetched records were last written into the damaged log at this time (ms). If it failed, the
+     * next one waits for backoff_ms. */
     uint64_t tried_ms, backoff_ms;
-    /* This many records were missing when a snapshot was last tried as a substitute for them. */
+    /* The log lacked this many records when the repair began, or when it last looked for a snapshot
+     * that makes them unnecessary. It looks again only when the number has changed. */
     size_t uncovered;
     /* True while a running replica asks for a re-sync, because its state has diverged. */
     bool diverged;
@@ -43,7 +48,8 @@ int rguard__disk_repair_begin(rguard_replica *rep, char *errmsg, size_t cap);
 /* Advances the repair that precedes the start; @tick is true if the timer is the cause. Returns
  * true when the repair is over and libraft is to be started now. */
 bool rguard__disk_repair_step(rguard_replica *rep, bool tick);
-/* Handles a repair frame from @peer. Returns true when libraft is to be started now. */
+/* Handles a repair frame from @peer. Returns true if that has completed the repair or re-sync, so
+ * that the caller must start libraft now. */
 bool rguard__disk_repair_frame(rguard_replica *rep, uint64_t peer, const uint8_t *body, size_t len);
 /* Scrubs the directory of a running replica and repairs what is found. Call it at every tick. */
 void rguard__disk_repair_tick(rguard_replica *rep);
@@ -55,9 +61,12 @@ void rguard__disk_repair_tick(rguard_replica *rep);
 bool rguard__resync(rguard_replica *rep);
 /* Withdraws the request for a re-sync, because the state has turned out to be right after all. */
 void rguard__resync_cancel(rguard_replica *rep);
-/* Returns true if a diverged state has been re-synced, and no process has run for an hour since. */
+/* Returns true if this node has discarded log and snapshots to cure a diverged state (a re-sync).
+ * That is forgotten once a process has run for an hour. To diverge again before then shows that the
+ * engine is not deterministic. */
 bool rguard__was_resynced(const rguard_replica *rep);
-/* Returns how many milliseconds this process waits before it asks for a re-sync. */
+/* Returns how many milliseconds this process waits before it asks for a re-sync: 0 without a recent
+ * one, and otherwise an election timeout, doubled for each further recent one. */
 uint64_t rguard__resync_pause(const rguard_replica *rep);
 
 #endif

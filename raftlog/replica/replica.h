@@ -5,7 +5,7 @@
  * One write takes this path on the leader:
  *
  *     client.c        rguard_propose() puts the command into libraft's log
- *     loop.c          the batch of proposals is released to the disk and the peers
+ *     loop.c          the proposal batch is released to the disk and the peers
  *     raft_io.c       the entries become durable; raft_rpc.c sends them and gets the answers
  *     raft_fsm.c      libraft has committed the entry
  *     apply/apply.c   the engine applies it under guard; a fault leads to rollback.c
@@ -23,14 +23,16 @@
 #include "raftlog/storage/storage.h"
 #include "raftlog/watchdog/watchdog.h"
 
-/* This is what the replica remembers from one loop step to the next (loop.c). */
+/* This is what the replica remembers from one loop step to the next (loop.c). A loop step handles
+ * one event, and then all the work that the event has made necessary. */
 struct rguard_loop_state
 {
     /* This many loop steps are open, nested in each other. It is 0 between steps. */
     unsigned depth;
-    /* libraft wants a tick at this interval. */
+    /* libraft's tick callback is called every so many ms. */
     unsigned tick_ms;
-    /* The other modules were last told of this libraft role, term and followed leader. */
+    /* libraft had this role, term and leader (0 if none is followed) when loop.c last looked. A
+     * difference is a change that the other modules must be told of. */
     int role;
     uint64_t term, leader;
 };
@@ -41,13 +43,17 @@ enum rguard_stall { RGUARD_STALL_LOOP, RGUARD_STALL_DISK, RGUARD_STALL_NETWORK, 
 /* A leader detects its own stalls with this state (handover.c). */
 struct rguard_stall_state
 {
-    /* This stall timeout is used if the loop has no watchdog, which would have its own. */
+    /* This adaptive limit says how long a leader may stall before it hands over. It is used only if
+     * the loop has no watchdog, which has its own. */
     struct rguard_stall_timeout timeout;
-    /* Since this time the leader's disk has been behind those of a majority; 0 if it is not. */
+    /* Since this time (ms) a majority has stored entries that the leader's own disk has not, with
+     * no progress of that disk; 0 if it does not lag. */
     uint64_t behind_since_ms;
-    /* Bit i is set if member i of the configuration was heard since a majority last was. */
+    /* Bit i is set once a frame has come from member i of the configuration. All bits are cleared
+     * when they make a majority. */
     unsigned heard;
-    /* This many ticks have passed since a majority was last heard. */
+    /* This many ticks (heartbeat intervals) have passed since the leader last heard from a
+     * majority. */
     unsigned silent_ticks;
     /* True if the handover message for the present network stall has been sent. */
     bool network_reported;
@@ -58,13 +64,16 @@ struct rguard_stall_state
 /* Proposals go to the disk and the peers in batches (group commit, loop.c). */
 struct rguard_proposal_batch
 {
-    /* This is the first entry of the batch that has not been sent yet; 0 if there is none. */
+    /* The pending proposal batch, which has gone to neither disk nor peers yet, begins at this
+     * index; 0 if there is none. */
     uint64_t first;
-    /* The previous batch ended with this entry, and was sent at this time. */
+    /* The previous proposal batch ended at this index, and was sent at this time (ms). Setting
+     * @sent to 0 keeps the pending batch from waiting for it. */
     uint64_t sent, sent_ms;
-    /* A peer last acknowledged this entry while it was still uncommitted. */
+    /* This is the index in the latest acknowledgement from a follower that was beyond the commit
+     * index when it arrived. */
     uint64_t acked;
-    /* True if the pending batch has been held back, to wait for the previous one. */
+    /* True if the pending proposal batch is held back until the previous one is about to commit. */
     bool waits;
 };
 
@@ -73,20 +82,23 @@ struct rguard_requests
 {
     /* The proposals that are not answered yet have this many bytes together. */
     size_t inflight_bytes;
-    /* The log last named this member as too old for client sessions or the engine's version. */
+    /* The last warning about a member that is too old for client sessions, or for the engine's
+     * version, named this id. It keeps the warning from being repeated. */
     uint64_t old_member;
-    /* Finished proposals are kept in this list for reuse. */
+    /* The structs of finished proposals are kept in this list for reuse. */
     struct rguard_propose_req *propose_free;
     /* These reads wait for the next check of leadership, in the order of their arrival. */
     struct rguard_read_req *reads_waiting, **reads_waiting_tail;
     /* These reads share the check of leadership that is under way. */
     struct rguard_read_req *reads_running;
-    /* Finished reads are kept in this list for reuse. */
+    /* The structs of finished reads are kept in this list for reuse. */
     struct rguard_read_req *read_free;
-    /* This barrier entry confirms leadership for reads. It is busy until libraft calls back. */
+    /* This request appends an empty entry, whose commit proves to the running reads that this node
+     * still leads. It is busy until libraft calls back. */
     struct raft_barrier read_barrier;
     bool read_barrier_busy;
-    /* The running reads wait for a ReadIndex round that began in this term; 0 if they do not. */
+    /* If this is not 0, the running reads wait for a ReadIndex round (protocol/disk_full.c) that
+     * began in this term, instead of a barrier entry. */
     uint64_t read_index_term;
 };
 
@@ -94,7 +106,8 @@ struct rguard_requests
 struct rguard_changes
 {
     /* A change is WANTED until its entry is appended, UNDER_WAY until that is committed, and OVER
-     * until its callback has run. */
+     * until its callback has run. A transfer of leadership has no entry: it is UNDER_WAY once the
+     * successor has been told to campaign. */
     enum {
         RGUARD_CHANGE_NONE,
         RGUARD_CHANGE_WANTED,
@@ -107,20 +120,25 @@ struct rguard_changes
     rguard_change_cb cb;
     void *user;
     struct raft_change request;
-    /* The change was requested in this term, and has waited this long for the members' answers. */
+    /* The change was requested in this term, and has waited this many ms for the members' answers
+     * or for a successor. */
     uint64_t term, waited_ms;
-    /* This is the number of the first ReadIndex round after the request; 0 until it has begun. */
+    /* Before the change is appended, a majority must show that it is alive by answering the
+     * ReadIndex round with this number, or a later one; 0 until that round has begun. */
     uint64_t read_index_round;
     /* The callback of a change that is OVER gets this status. */
     int status;
 
-    /* A replacement has yet to remove this voter, or 0. The log was searched for it in that
-     * term. */
+    /* A replacement (RGUARD_CHANGE_REPLACE) has promoted the new voter and has yet to remove this
+     * old one; 0 if none. A leader searches its log for such a voter once a term, last in
+     * to_remove_term. */
     uint64_t to_remove, to_remove_term;
-    /* The log last named this node as unable to join. */
+    /* The last warning about a node that cannot join named this id. It keeps the warning from being
+     * repeated. */
     uint64_t not_admitted;
-    /* The commit index is sampled every half election timeout, and the last sample is sampled_ms
-     * old. A member has caught up if it has the older of the two samples. */
+    /* The commit index is sampled every half election timeout, and the newer sample,
+     * committed_lately, is sampled_ms old. A member counts as caught up, and may be promoted, if
+     * its log reaches the older one, committed_before. */
     uint64_t committed_before, committed_lately, sampled_ms;
 };
 
@@ -129,14 +147,17 @@ struct rguard_recovery
 {
     /* True if the state is damaged, and must be reloaded before anything else uses it. */
     bool suspect;
-    /* True if the newest snapshot may share the damage, so that the reload starts at the oldest. */
+    /* True if the state differs from other replicas', so that the images and the newest snapshot
+     * may be wrong too. The next reload then starts at the oldest snapshot. */
     bool diverged;
-    /* True if a read has failed on a freshly reloaded state, which shows a bug in the engine. Reads
-     * then cause no more reloads. */
+    /* True if a read has failed on a freshly reloaded state, which shows a bug in the engine.
+     * Failing reads then cause no reload, until something else has caused one. */
     bool misreads;
-    /* These count the violations found, and those that were cured by a rewind or by a reload. */
+    /* These count the memory faults found, those cured by undoing one entry's writes (rewinds), and
+     * the times that the state was rebuilt (reloads). */
     uint64_t violations, rewinds, reloads;
-    /* The scrubber has found this many undeclared changes in a row, the last one at finding_ms. */
+    /* The memory scrubber has found this many pages changed without rguard_touch(), each within a
+     * minute of the one before, and the last at the time finding_ms. */
     unsigned findings;
     uint64_t finding_ms;
 };
@@ -145,53 +166,64 @@ struct rguard_recovery
  * has confirmed (digest.c). */
 struct rguard_divergence
 {
-    /* The data directory records that the replica diverged at this index; 0 if it does not. */
+    /* A marker file records that the replica's digest differed from a majority's at this index; 0
+     * if there is no such file. */
     uint64_t noted;
-    /* This is the index of the first stored snapshot that no peer has confirmed, or 0. Neither it
-     * nor a later one is sent to a follower. */
+    /* This is the index of the first stored snapshot whose digest no peer has confirmed, or 0.
+     * Neither it nor a later one is sent to a follower. */
     uint64_t withheld;
-    /* This many digest comparisons had been won when a withheld snapshot was last stored, or its
-     * replacement tried. */
+    /* peers.agreement.agreed, which counts the digest comparisons in which a majority agreed with
+     * this replica, had this value when an unconfirmed snapshot was last stored, or its replacement
+     * tried. When the count rises, a new snapshot is taken. */
     uint64_t agreed;
-    /* The reload has been repeated this many times since the replica diverged. */
+    /* The state has been rebuilt this many more times since the first reload failed to cure the
+     * divergence. The pause doubles with each. */
     unsigned retries;
-    /* True if the replica has asked for a re-sync. */
+    /* True if the replica has asked for a re-sync: to discard log and snapshots, and get the
+     * leader's. */
     bool resyncs;
     /* True if the replica has stopped, because it diverged again after a re-sync. */
     bool stopped;
     /* This snapshot waits for a peer to confirm its digest before it is written (snapshot.c). */
     struct put *waiting;
-    /* True if the state has come into doubt since the waiting snapshot was taken. */
+    /* True if the state was rolled back, or its digest disputed, after the snapshot in @waiting was
+     * taken. That snapshot is then discarded. */
     bool doubted;
 };
 
 /* This struct tracks snapshots that are bad although their checksums match (snapshot_blame.c). */
 struct rguard_blame
 {
-    /* This many snapshots of this replica in a row did not have the digest of its state. */
+    /* For this many of this replica's snapshots in a row, the digest computed from their content
+     * was not that of the state. The second one causes a reload. */
     unsigned bad_content;
-    /* Followers have failed to load this many of its snapshots since one was acknowledged. */
+    /* Followers have failed to load this many of this replica's snapshots since one last
+     * acknowledged a snapshot. From the second on, the leader hands over. */
     unsigned complaints;
     /* A follower could not load this replica's snapshot at this index; 0 if there is no such
      * one. */
     uint64_t rejected;
-    /* This leader has handed over this many times because of complaints. */
+    /* This node has handed leadership over this many times so that a follower gets another member's
+     * snapshot. The pause between such handovers doubles with each. */
     unsigned handovers;
-    /* The leader does not hand over for a complaint again before this time. */
+    /* Before this time (ms) the leader does not hand over again for a follower that cannot use its
+     * snapshots. */
     uint64_t handover_ms;
-    /* True if a follower has shown a snapshot of this replica to be wrong, so that a reload is
-     * due. */
+    /* True if a follower has reported that this replica's snapshot gave it a wrong state, and
+     * another member's the right one. This replica then reloads its own state. */
     bool accused;
 
     /* The leader's snapshot at this index did not load here, and the leader has not been told
      * yet. */
     uint64_t refused;
-    /* The state came from this member's snapshot, and no majority has agreed with it since; or
-     * 0. */
+    /* The state was installed from a snapshot of the member with this id, and no majority has
+     * agreed with its digest since; otherwise 0. */
     uint64_t source;
-    /* This many digest comparisons had been won before that snapshot was loaded. */
+    /* peers.agreement.agreed, which counts the digest comparisons in which a majority agreed with
+     * this replica, had this value when the snapshot of @source was installed. */
     uint64_t agreed;
-    /* This follower declines the snapshots of this member, or 0, until the time until_ms. */
+    /* This follower diverged after it had loaded a snapshot of the member with this id, and
+     * declines that member's snapshots until the time until_ms; 0 if there is none. */
     uint64_t doubted, until_ms;
 };
 
@@ -200,7 +232,8 @@ struct rguard_disk_full
 {
     /* True while the disk counts as full. */
     bool now;
-    /* At this time the disk last became full or free, or this node handed over because of it. */
+    /* At this time (ms) the disk last became full or free, or this node handed over because of
+     * it. */
     uint64_t since_ms;
     /* The last proposal that did not fit needed this many bytes in the log. */
     uint64_t wanted;
@@ -210,10 +243,12 @@ struct rguard_disk_full
     uint64_t times, refused;
 };
 
-/* These are requests of libraft whose callbacks must run from the loop, and not at once. */
+/* These requests of libraft are finished or refused, but their callbacks must run later, from the
+ * loop, and not inside the call that made the request. */
 struct rguard_pending
 {
-    /* The first list keeps finished sends for reuse. The second has those that queued no frame. */
+    /* @sending_free keeps the structs of finished sends for reuse. @sends_failed has the sends that
+     * put nothing on the wire, and whose callbacks have yet to run. */
     struct rguard_sending *sending_free, *sends_failed;
     /* This counts the messages that could not be sent. */
     uint64_t send_dropped;
@@ -222,7 +257,8 @@ struct rguard_pending
     raft_io_snapshot_put_cb put_refused_cb;
 };
 
-/* This record describes the last batch of entries that a follower was sent from the disk. */
+/* This record describes the last AppendEntries that the follower @peer was sent from the log on
+ * disk, and not from libraft's memory: its first index, and the time (ms). */
 struct rguard_backfill
 {
     uint64_t peer, first, sent_ms;
@@ -234,19 +270,22 @@ struct rguard_transfers
     struct rguard_backfill backfills[RGUARD_CHANNEL_MAX_PEERS];
     /* This list has one sender for each follower that is being sent a snapshot. */
     struct rguard_snapshot_sender *senders;
-    /* True if a snapshot file could not be sent, so that the next is verified before it is. */
+    /* True if a snapshot file was damaged or unfit to send. The next one is then read and verified
+     * in full before it is offered to a follower. */
     bool doubt;
     /* True if no snapshot was fit to send, so that a follower waits for the next one. */
     bool awaited;
     /* This receiver takes in the leader's snapshot; NULL if none is arriving. */
     struct rguard_snapshot_receiver *receiver;
-    /* The follower accepts no offer of a snapshot before this time. */
+    /* After a failed transfer, this follower ignores the leader's offers of a snapshot until this
+     * time (ms). */
     uint64_t pause_ms;
     /* This many received snapshots in a row could not be stored. */
     unsigned failures;
 };
 
-/* This struct holds the callbacks that run while a replica closes, in the order of its fields. */
+/* This struct holds the callbacks that run while a replica closes, in this order: io_closed,
+ * raft_closed, closed. */
 struct rguard_closing
 {
     raft_io_close_cb io_closed;
@@ -294,48 +333,53 @@ struct rguard_replica
 
 /* ---- open.c ---------------------------------------------------------------------------------- */
 
-/* Does the work of rguard_replica_open() on the given @seams, through which a simulator replaces
- * the disk, the network and the clock. */
+/* Does the work of rguard_replica_open() with @seams, the table of functions through which a
+ * simulator replaces the disk, the network and the clock. */
 int rguard__replica_open(const struct rguard_replica_options *given,
                          const struct rguard_seams *seams, rguard_replica **out, char *errmsg,
                          size_t errmsg_cap);
 /* Gives each module its pointers to the node, to libraft and to what else it may use. */
 void rguard__replica_wire(rguard_replica *rep);
 /* Starts libraft after a delayed start: an empty node has heard from its peers, or a damaged one is
- * repaired. It does nothing for RGUARD_BOOTSTRAP_UNDECIDED, and ends the process if the start fails. */
+ * repaired. @begin says whether to bootstrap a new cluster, to join one, or to do nothing yet. The
+ * process ends if the start fails. */
 void rguard__replica_begin(rguard_replica *rep, enum rguard_bootstrap_decision begin);
 
 /* ---- loop.c ---------------------------------------------------------------------------------- */
 
-/* Opens a loop step. Every call from the event loop into libraft must be inside one. Steps nest. */
+/* Opens a loop step: the handling of one event, at whose end the pending work of all modules is
+ * done. Every call from the event loop into libraft must be inside one. Steps nest. */
 void rguard__loop_step_begin(rguard_replica *rep);
-/* Closes a loop step. The outermost one then does the work that the step has made necessary. */
+/* Closes a loop step. Closing the outermost one does the pending work: it submits and completes
+ * writes, reloads a damaged state, and reacts to a change of role. */
 void rguard__loop_step_end(rguard_replica *rep);
 /* Closes a loop step without doing the pending work, which is left to a later step. */
 void rguard__loop_step_leave(rguard_replica *rep);
-/* Runs an empty loop step, which only does the pending work. */
+/* Runs an empty loop step, which only does the pending work of all modules, such as queued writes.
+ * Inside another step, that work is left to the outer one. */
 void rguard__loop_step(rguard_replica *rep);
 /* Runs the periodic work of every module, and then libraft's tick. Call it inside a loop step. */
 void rguard__loop_tick(rguard_replica *rep);
 /* Cancels the workers and closes libraft, once a closing replica has nothing left to wait for. */
 void rguard__replica_finish_close(rguard_replica *rep);
 
-/* Adds the proposed entry @index to the pending batch. @index is 0 if the proposal has failed. */
+/* Adds the proposed entry @index to the pending proposal batch (group commit), and schedules its
+ * sending. @index is 0 if the proposal has failed. */
 void rguard__batch_add(rguard_replica *rep, uint64_t index);
-/* Releases the pending batch to the disk and the peers, unless it is to wait for the previous
- * one. */
+/* Releases the pending proposal batch to the disk and the peers, unless the previous batch is less
+ * than 2 ms old and not about to commit. */
 void rguard__batch_send_if_due(rguard_replica *rep);
-/* Sends the pending batch now, or at the end of the open loop step. Call it before a voluntary
- * handover, so that the successor has every entry. */
+/* Sends the pending proposal batch now, or at the end of the open loop step. Call it before a
+ * voluntary handover, so that the successor has every entry. */
 void rguard__batch_flush(rguard_replica *rep);
-/* Sends the pending batch if @m is about to commit the previous one. Call it before libraft sees
- * @m. */
+/* Sends the pending proposal batch if the incoming acknowledgement @m is about to commit the
+ * previous one. Call it before libraft sees @m. */
 void rguard__batch_on_message(rguard_replica *rep, const struct raft_message *m);
-/* Sends the pending batch if the leader's own write is about to commit the previous one. Call it
- * before libraft hears that the write is durable. */
+/* Sends the pending proposal batch if the leader's own write is about to commit the previous one.
+ * Call it before libraft hears that the write is durable. */
 void rguard__batch_on_stored(rguard_replica *rep);
-/* Returns true if @m would send the pending batch early. libraft tries that whenever a late
- * acknowledgement arrives. */
+/* Returns true if the outgoing AppendEntries @m begins with the proposal batch that is still held
+ * back, and so must not be sent. libraft tries that whenever a late acknowledgement arrives. */
 bool rguard__batch_holds(const rguard_replica *rep, const struct raft_message *m);
 
 /* ---- events.c -------------------------------------------------------------------------------- */
@@ -346,17 +390,21 @@ struct rguard_channel_events rguard__events(rguard_replica *rep);
 void rguard__on_frame(void *user, uint64_t peer, uint16_t type, const uint8_t *body, size_t len);
 /* Handles a connection to @peer that has come up or gone down. @user is the replica. */
 void rguard__on_connection(void *user, uint64_t peer, bool up);
-/* Handles a datagram that may be the leader's handover message. @user is the replica. */
+/* Handles a datagram that may be the leader's handover message, which asks the followers to elect
+ * another leader at once. @user is the replica. */
 void rguard__on_handover(void *user, const uint8_t *bytes, size_t len);
 
 /* ---- client.c -------------------------------------------------------------------------------- */
 
-/* Starts one check of leadership for all waiting reads, unless another is under way. */
+/* Starts one check that this node still leads, for all waiting linearizable reads: a barrier entry
+ * or a ReadIndex round. It does nothing while another check, or a transfer of leadership, is under
+ * way. */
 void rguard__reads_issue(rguard_replica *rep);
 /* Answers the reads that wait for a ReadIndex round, if it has succeeded or leadership is lost. */
 void rguard__reads_process(rguard_replica *rep);
-/* Repeats the ReadIndex round, or starts one for reads whose barrier is stuck behind a full
- * disk. */
+/* Keeps linearizable reads going; call it at every tick. It repeats an unanswered ReadIndex round,
+ * or starts one if a full disk holds up the reads' barrier entry. Once there is space again, reads
+ * whose round is still unanswered fail, to be tried again. */
 void rguard__reads_tick(rguard_replica *rep);
 /* Answers all reads with RGUARD_ECANCELED, when the replica closes. */
 void rguard__reads_cancel(rguard_replica *rep);
@@ -367,32 +415,37 @@ void rguard__requests_free(rguard_replica *rep);
 
 /* Fills in the struct raft_io through which libraft reaches the disk, the network and the clock. */
 void rguard__io_init(rguard_replica *rep);
-/* Fills in the struct raft_fsm through which libraft reaches the engine, and loads the failure
- * count of an earlier process. */
+/* Fills in the struct raft_fsm through which libraft reaches the engine, and loads an earlier
+ * process's record of an entry that failed in the engine. */
 void rguard__fsm_init(rguard_replica *rep);
 /* Implements raft_io.send. @cb may be NULL; otherwise it runs later, from the loop, if 0 is
  * returned. */
 int rguard__io_send(struct raft_io *io, struct raft_io_send *req,
                     const struct raft_message *message, raft_io_send_cb cb);
-/* Runs libraft's callbacks for the sends that queued no frame. */
+/* Runs libraft's callbacks for the sends that put nothing on the wire. They were put off so as not
+ * to run inside raft_io.send. */
 void rguard__sends_failed(rguard_replica *rep);
 /* Frees the send structs that were kept for reuse. */
 void rguard__sends_free(rguard_replica *rep);
 /* Gives the message @m to libraft, or drops it if this replica must not act on it. Either way the
  * message is consumed. Call it inside a loop step. */
 void rguard__deliver(rguard_replica *rep, struct raft_message *m);
-/* Shows @m to the handover logic and to the workarounds for libraft, which may change it. The
- * process ends if libraft could not handle the message without a restart. */
+/* Shows the incoming message @m, just before libraft gets it, to the handover logic and to the
+ * workarounds for libraft's defects, which may change it. The process ends if libraft could not
+ * handle the message without a restart. */
 void rguard__before_receiving(rguard_replica *rep, struct raft_message *m);
 
 /* ---- state.c --------------------------------------------------------------------------------- */
 
-/* Returns true if the recovery state @to may follow the state @from. */
+/* Returns true if a replica may move from the health state @from to @to (enum
+ * rguard_ladder_state). */
 bool rguard__recovery_state_allows(uint32_t from, uint32_t to);
-/* Moves the replica to the recovery state @to, mutes or unmutes it accordingly, and reports the
- * change. It asserts that the move is allowed. */
+/* Moves the replica to the health state @to (enum rguard_ladder_state), and reports the change.
+ * That state decides whether the replica is muted, that is, exchanges no Raft messages. It asserts
+ * that the move is allowed. */
 void rguard__set_recovery_state(rguard_replica *rep, uint32_t to);
-/* Returns true if nothing keeps this node from standing for election. */
+/* Returns true if this node may stand for election: it is SERVING, and is not closing, removed,
+ * recovering lost entries, installing a snapshot, or holding back for a full disk. */
 bool rguard__may_campaign(const rguard_replica *rep);
 /* Returns the enum rguard_role that the program is shown. */
 int rguard__public_role(const rguard_replica *rep);
@@ -404,36 +457,39 @@ uint64_t rguard__standing(const rguard_replica *rep);
 void rguard__expect_faults(const struct rguard_node *node, const char *dir);
 /* Runs just before the process ends for the reason @why. It logs that, and a leader hands over. */
 void rguard__before_exit(struct rguard_node *node, const char *why);
-/* Mutes the replica after the storage operation @what has failed with @status. A leader hands over,
- * and the process ends with the present loop step. */
+/* Stops all Raft messages after the storage operation @what has failed with @status. A leader hands
+ * over, and the process ends with the present loop step. */
 void rguard__storage_failed(rguard_replica *rep, int status, const char *what);
 /* Makes term and vote durable. An error is returned after rguard__storage_failed() was called. */
 int rguard__store_vote(rguard_replica *rep);
-/* Ends the process so that libraft starts afresh, once the queued truncation of the log is
- * durable. */
+/* Waits until the queued truncation of the log is durable, and then ends the process for the reason
+ * @why. It is for cases that libraft handles correctly only at a restart. */
 __attribute__((noreturn)) void rguard__start_over(rguard_replica *rep, const char *why);
 
 /* ---- rollback.c: the state is damaged -------------------------------------------------------- */
 
-/* Prepares the handover message, and has the signal handler send it when a violation occurs. */
+/* Prepares the leader's handover message, and has the guard's signal handler send it at once on a
+ * memory fault in an apply, or on a fatal one. */
 int rguard__hook_violations(rguard_replica *rep);
 /* Undoes rguard__hook_violations(). */
 void rguard__unhook_violations(rguard_replica *rep);
-/* Recovers after applying @c has failed with @rv. Returns true if the state is rolled back and @c
- * may be applied again, and false if the replica is now POISONED. It may also end the process. If
- * @c had to be read from the disk, the caller frees *@copy. */
+/* Recovers after rguard__apply() has failed with @rv for the command @c; @v describes the violation
+ * if @rv is RGUARD_EVIOLATION. Returns true if the state is rolled back and @c may be applied
+ * again, and false if the replica is now POISONED. It may also end the process. If @c had to be
+ * read from the disk, the caller frees *@copy. */
 bool rguard__recover_entry(rguard_replica *rep, struct rguard_command *c, int rv,
                            struct rguard_violation *v, void **copy);
-/* Handles damage that was found between two applies. The replica is muted at once, and
- * rguard__reload_if_suspect() rebuilds the state later. If the leader's snapshot is about to
- * replace the state, that cures it instead. Under RGUARD_POLICY_ABORT the process ends. */
+/* Handles the damage @v to the engine's state, found between two applies. The replica stops all
+ * Raft messages at once, and rguard__reload_if_suspect() rebuilds the state later. If the leader's
+ * snapshot is about to replace the state, that cures it instead. Under RGUARD_POLICY_ABORT the
+ * process ends. */
 void rguard__contain_damage(rguard_replica *rep, struct rguard_violation *v);
-/* Steps down, reloads the state and begins probation, if rguard__contain_damage() has asked for
- * it. */
+/* If rguard__contain_damage() has found the state damaged, steps down, rebuilds the state, and
+ * begins probation: no campaigning until a quorum confirms the digest. */
 void rguard__reload_if_suspect(rguard_replica *rep);
-/* Rebuilds the state after entry @to, and moves from CONTAINED to ROLLED_BACK. The process ends if
- * that fails. The replica stays CONTAINED if the replay catches the engine at an undeclared
- * write. */
+/* Rebuilds the state as of entry @to, from an image or a snapshot, and the log, and moves the
+ * health state from CONTAINED to ROLLED_BACK. The process ends if that fails. The replica stays
+ * CONTAINED if the replay catches the engine at an undeclared write. */
 void rguard__reload(rguard_replica *rep, uint64_t to);
 /* Puts a rolled-back replica on probation: it does not campaign until a quorum confirms its
  * digest. */
@@ -447,7 +503,8 @@ void rguard__stop_with_peers(rguard_replica *rep);
 
 /* ---- digest.c: the state has diverged -------------------------------------------------------- */
 
-/* This is what becomes of a new snapshot after the peers were asked to confirm its digest. */
+/* This decision says what becomes of a new snapshot after the peers were asked to confirm its
+ * digest. */
 enum rguard_fate {
     /* The snapshot is discarded, and the log stays. */
     RGUARD_FATE_GIVEN_UP,
@@ -457,23 +514,27 @@ enum rguard_fate {
     RGUARD_FATE_TRUSTED
 };
 
-/* Reads what earlier processes have recorded about divergence and about bad snapshots. */
+/* Reads the marker files in which earlier processes have recorded a digest that differed from a
+ * majority's, an unconfirmed snapshot, or a bad snapshot from a leader. */
 int rguard__divergence_load(rguard_replica *rep);
-/* Resumes probation if an earlier process had diverged. Call it once libraft has started. */
+/* If an earlier process had another digest than a majority, keeps this one from campaigning until a
+ * quorum confirms its digest (probation). Call it once libraft has started. */
 void rguard__divergence_resume(rguard_replica *rep);
 /* Records on disk, and reports, that a majority has another digest than this replica. */
 void rguard__divergence_found(rguard_replica *rep);
-/* Asks for a re-sync, because a reload has not cured the divergence. It stops the replica instead
- * if a re-sync has not cured it either. */
+/* Asks to discard log and snapshots and get the leader's (a re-sync), because the digest still
+ * differs from a majority's after a reload. It stops the replica instead if a re-sync has not cured
+ * it either. */
 void rguard__divergence_persists(rguard_replica *rep);
 /* Forgets the divergence, because a quorum has confirmed this replica's digest. */
 void rguard__divergence_cleared(rguard_replica *rep);
-/* Repeats a reload, or replaces a withheld or bad snapshot, when that is due. Call it at every
- * tick. */
+/* When it is due, reloads a diverged state once more, or takes a snapshot to replace an unconfirmed
+ * or bad one. Call it at every tick. */
 void rguard__divergence_tick(rguard_replica *rep);
 /* Decides what becomes of the snapshot whose digest the peers were asked to confirm. */
 enum rguard_fate rguard__snapshot_fate(rguard_replica *rep);
-/* Records that no withheld snapshot is left in the data directory. */
+/* Records that the data directory no longer has a snapshot that is withheld from followers because
+ * no peer has confirmed its digest. */
 void rguard__withheld_clear(rguard_replica *rep);
 
 /* ---- snapshot.c, snapshot_load.c ------------------------------------------------------------- */
@@ -483,24 +544,28 @@ int rguard__snapshot_put(struct raft_io *io, unsigned trailing, struct raft_io_s
                          const struct raft_snapshot *snapshot, raft_io_snapshot_put_cb cb);
 /* Tells libraft that its request to store a snapshot has failed, if such an answer is pending. */
 void rguard__snapshot_refused(rguard_replica *rep);
-/* Writes or discards the snapshot that waits for a peer's confirmation, once that is decided. */
+/* Writes or discards the snapshot that waits for a peer to confirm its digest, once the peers have
+ * answered or the wait is over. Until then it does nothing. */
 void rguard__snapshot_resume(rguard_replica *rep);
 /* Implements raft_io.snapshot_get. libraft gets a snapshot without data; the sender reads the
  * file. */
 int rguard__snapshot_get(struct raft_io *io, struct raft_io_snapshot_get *req,
                          raft_io_snapshot_get_cb cb);
 
-/* Gives the engine the newest snapshot that it can load, at the start. The results are those of
- * rguard__load_base(). */
+/* Gives the engine the newest snapshot that it can load, at the start. *@out gets its description
+ * for libraft, or NULL if there is none, and *@first the index from which the log is to be
+ * loaded. */
 int rguard__load_first(rguard_replica *rep, struct raft_snapshot **out, raft_index *first);
 /* Replaces the state with the snapshot at @index, or with the empty state for 0, and blocks until
- * that is done. If the snapshot is to blame for an error, storage.unloadable becomes @index. */
+ * that is done. @reason is an enum rguard_load_reason. If an error shows that the snapshot is
+ * damaged, storage.unloadable becomes @index. */
 int rguard__load_now(rguard_replica *rep, int reason, uint64_t index, uint64_t term);
 /* Reads the leader's snapshot @s, which has just been stored, into the engine. It runs on a
  * worker. */
 int rguard__load_stored(rguard_replica *rep, const struct raft_snapshot *s);
-/* Checks the content of a newly written snapshot file. It runs on a worker as rguard_put.check,
- * with the replica as @user. */
+/* Has the engine compute the digest of a newly written snapshot file, and returns an error if that
+ * is not the digest of the state. It runs on a worker as rguard_put.check, with the replica as
+ * @user. */
 int rguard__check_stored(void *user, struct rguard_snapshot_reader *r);
 
 /* ---- snapshot_send.c, snapshot_receive.c: from a leader to a follower ------------------------ */
@@ -510,32 +575,38 @@ int rguard__check_stored(void *user, struct rguard_snapshot_reader *r);
 int rguard__sender_begin(rguard_replica *rep, uint64_t peer);
 /* Handles the request of the follower @peer for more bytes of its snapshot. */
 void rguard__sender_on_want(rguard_replica *rep, uint64_t peer, const struct rguard_transfer *want);
-/* Ends all transfers of the snapshot at @index. Returns false if @peer was not being sent that
- * one. */
+/* Has the next tick end all transfers of the snapshot at @index, which @peer could not load.
+ * Returns false, and does nothing, if @peer was not being sent that one, or this is known
+ * already. */
 bool rguard__senders_reject(rguard_replica *rep, uint64_t peer, uint64_t index);
-/* Repeats each sender's offer and renews its byte budget, or ends it if it is done. */
+/* For each snapshot that is being sent, repeats the offer to the follower and renews the bytes
+ * allowed until the next tick, or ends the transfer if it is over. Call it at every tick. */
 void rguard__senders_tick(rguard_replica *rep);
 /* Returns the index of the oldest snapshot that is being sent, or UINT64_MAX. */
 uint64_t rguard__senders_oldest(const rguard_replica *rep);
-/* Frees all senders, when the replica is freed. */
+/* Frees the state of all outgoing snapshot transfers, when the replica is freed. */
 void rguard__senders_free(rguard_replica *rep);
-/* Makes @put, a withheld snapshot, spare the last confirmed one and the log behind it, as long as a
- * member could decide the tie and the disk has space. */
+/* Makes the storing of @put, a snapshot whose digest no peer has confirmed, keep the last confirmed
+ * snapshot and all log entries after it on disk. If replicas disagree about the digest and neither
+ * side has a majority, a member that was away can then replay those entries and decide. Nothing
+ * extra is kept if all voters have taken sides already, or the disk is short of space. */
 void rguard__backfill_retain(rguard_replica *rep, struct rguard_put *put);
 
 /* Handles a leader's offer of a snapshot: it begins or continues to receive it, or declines. */
 void rguard__receiver_on_offer(rguard_replica *rep, uint64_t peer,
                                const struct rguard_transfer *offer);
-/* Queues a chunk for the worker to write. It ignores any chunk but the one that is expected
- * next. */
+/* Queues a chunk of the leader's snapshot for the worker to write to the disk. It ignores any chunk
+ * but the one that is expected next. */
 void rguard__receiver_on_part(rguard_replica *rep, uint64_t peer,
                               const struct rguard_transfer *part);
-/* Abandons the transfer if the snapshot is no longer needed, or has not been offered for long. */
+/* Abandons the incoming snapshot if this node has applied its entries meanwhile, or no leader has
+ * offered it for 600 election timeouts. */
 void rguard__receiver_tick(rguard_replica *rep);
-/* Frees the receiver and returns its file, which has all data and lacks only its final name. Call
- * it when libraft stores the received snapshot. */
+/* Ends the incoming snapshot transfer and returns its file, which has all data and lacks only its
+ * final name. Call it when libraft stores the received snapshot. */
 struct rguard_snapshot_writer rguard__receiver_take(rguard_replica *rep);
-/* Frees the receiver, if there is one, and removes its unfinished file. */
+/* Frees the state of the incoming snapshot transfer, if there is one, and removes its unfinished
+ * file. */
 void rguard__receiver_free(rguard_replica *rep);
 /* Prepares the engine for the leader's snapshot @s. Returns false if libraft must not see @s now,
  * because the engine refuses it, the disk is full, or another transfer has to end first. */
@@ -543,9 +614,11 @@ bool rguard__snapshot_admit(rguard_replica *rep, const struct raft_install_snaps
 
 /* ---- snapshot_blame.c, snapshot_complaints.c: bad although the checksums match --------------- */
 
-/* Reads what earlier processes have recorded about the snapshots that they received. */
+/* Reads the marker files that say whose snapshot the state stems from, and which snapshot from a
+ * leader an earlier process could not load. */
 int rguard__blame_load(rguard_replica *rep);
-/* Reloads the state or takes another snapshot, if a bad snapshot has made that necessary. */
+/* Reloads the state if a follower got a wrong state from this replica's snapshot, or takes another
+ * snapshot if the last one was bad. Call it at every tick. */
 void rguard__blame_tick(rguard_replica *rep);
 /* Notes the outcome of a snapshot that this replica has taken. A second one in a row with bad
  * content is treated as damage to the state. */
@@ -558,11 +631,12 @@ __attribute__((noreturn)) void rguard__blame_unloadable(rguard_replica *rep, uin
                                                         int error);
 /* Returns true if this follower declines the snapshot in @offer; @peer has then been told why. */
 bool rguard__blame_offer(rguard_replica *rep, uint64_t peer, const struct rguard_transfer *offer);
-/* Ends the doubt about received snapshots, because a quorum has confirmed the state. If another
- * member's snapshot was the cure, the first sender is told that its own was wrong. */
+/* Stops suspecting the sender of the last snapshot, because a quorum has confirmed this replica's
+ * digest. If it had diverged with one member's snapshot and was cured by another's, the first
+ * member is told that its snapshot was wrong. */
 void rguard__blame_cleared(rguard_replica *rep);
-/* Returns true if the frame @want is a follower's complaint about a snapshot, and then acts on
- * it. */
+/* Returns true if @want, a frame that normally asks for bytes of a snapshot, instead reports that
+ * the follower @peer cannot use this replica's snapshot. It has then acted on the report. */
 bool rguard__complaint_hear(rguard_replica *rep, uint64_t peer, const struct rguard_transfer *want);
 
 /* ---- membership.c ---------------------------------------------------------------------------- */
@@ -574,13 +648,14 @@ void rguard__on_join_request(rguard_replica *rep, uint64_t id, const char *addre
 /* Returns true while leadership is being transferred to a named node. The log must not grow
  * then. */
 bool rguard__awaits_successor(const rguard_replica *rep);
-/* Appends the configuration entry of the requested change, once it is safe. Do not call it from
- * inside libraft. */
+/* Appends the configuration entry of the requested membership change, once the previous change is
+ * committed and a majority of the resulting voters has answered. Do not call it from inside
+ * libraft. */
 void rguard__changes_append(rguard_replica *rep);
 /* Advances a transfer of leadership, and runs the callback of a change that is over. */
 void rguard__changes_process(rguard_replica *rep);
-/* Advances the timers of the change in progress, and resumes what an earlier leader left
- * unfinished. */
+/* Advances the timers of the membership change in progress, and resumes a replacement or a change
+ * of addresses that was left unfinished. Call it at every tick. */
 void rguard__changes_tick(rguard_replica *rep);
 /* Answers the change in progress with RGUARD_ELOST, when the replica closes. */
 void rguard__changes_cancel(rguard_replica *rep);
@@ -589,41 +664,48 @@ void rguard__changes_cancel(rguard_replica *rep);
 
 /* Returns the label of @what in metrics and events. */
 const char *rguard__stall_name(enum rguard_stall what);
-/* Returns the stall timeout of the loop's watchdog, or the replica's own if there is no
- * watchdog. */
+/* Returns the adaptive limit on how long a leader may stall before it hands over: that of the
+ * loop's watchdog, or the replica's own if there is no watchdog. */
 struct rguard_stall_timeout *rguard__replica_stall_timeout(rguard_replica *rep);
 /* Reports a stall of the loop, during which the watchdog has sent the handover message, and
  * prepares a new message. The watchdog has it called once the loop runs again. */
 void rguard__loop_stalled(void *replica);
-/* Returns true if this leader's disk has been behind a majority's for too long. The caller then
- * hands over and calls rguard__disk_stalled(). Call it at every tick. */
+/* Returns true if this leader's disk has lagged behind a majority's, without progress, for two
+ * stall timeouts or three election timeouts. The caller then hands over and calls
+ * rguard__disk_stalled(). Call it at every tick. */
 bool rguard__disk_hangs(rguard_replica *rep);
 /* Reports a stall of the disk, and lets the stall timeout adapt to its length. */
 void rguard__disk_stalled(rguard_replica *rep);
-/* Notes that a frame has arrived from @peer. */
+/* Notes that a frame has arrived from @peer, so that a leader can tell whether it still hears from
+ * a majority. */
 void rguard__network_stall_hear(rguard_replica *rep, uint64_t peer);
-/* Sends the handover message if this leader has heard from no majority for too long. */
+/* With options.watch, sends the handover message if this leader has heard from no majority for ten
+ * stall timeouts or an election timeout, whichever is less. Call it at every tick. */
 void rguard__network_stall_tick(rguard_replica *rep);
 
 /* ---- disk_full.c ----------------------------------------------------------------------------- */
 
-/* Notices that the disk has become full. Returns true if this node leads and is to hand over. */
+/* Checks whether the disk has become full. Returns true if it is full, this node leads, and the
+ * other voters with free space make a majority; the caller then hands over. */
 bool rguard__disk_full_check(rguard_replica *rep);
-/* Notices that the disk has free space again. Call it at every tick. */
+/* Checks whether a full disk has free space again. Call it at every tick. */
 void rguard__disk_full_tick(rguard_replica *rep);
-/* Returns true while a full disk keeps this node from campaigning. */
+/* Returns true while a full disk keeps this node from campaigning. That ends after three election
+ * timeouts without a leader, since nobody else may be able to win. */
 bool rguard__disk_full_bars_campaign(const rguard_replica *rep);
 /* Returns 0 if this disk and a majority have space for proposals of so many @bytes, RGUARD_EBUSY if
  * this one may have it soon, and otherwise -ENOSPC. */
 int rguard__disk_full_admit(rguard_replica *rep, size_t bytes);
-/* Returns true if reads must use ReadIndex, because a barrier entry might not fit on the disks. */
+/* Returns true if linearizable reads must confirm leadership by ReadIndex, which writes nothing,
+ * because this disk is full, or too many others are to commit a barrier entry. */
 bool rguard__disk_full_avoids_barriers(rguard_replica *rep);
 /* Cuts the outgoing AppendEntries @m down to the entries for which its receiver has space. */
 void rguard__disk_full_outgoing(rguard_replica *rep, struct raft_message *m);
 /* Cuts the incoming AppendEntries @m down to the entries that fit, and tells the leader how much
  * space is left. It does nothing unless this disk is full. */
 void rguard__disk_full_incoming(rguard_replica *rep, struct raft_message *m);
-/* Notes that a leader's snapshot of so many @bytes did not fit. The disk is full until it would. */
+/* Notes that a leader's snapshot of so many @bytes did not fit. The disk counts as full until it
+ * has space for that snapshot. */
 void rguard__disk_full_needs_snapshot(rguard_replica *rep, uint64_t bytes);
 /* Returns false if an earlier snapshot did not fit, and one of so many @bytes would not either. */
 bool rguard__disk_full_may_receive(rguard_replica *rep, uint64_t bytes);

@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* This file decides what follows when the engine's state is damaged. The order is always the same:
- * a leader sends its handover message, the replica is muted and steps down, the state is rolled
- * back, and the replica is on probation until the peers confirm its digest.
+ * a leader sends its handover message, the replica is muted (it exchanges no Raft messages) and
+ * steps down, the state is rolled back, and the replica is on probation until the peers confirm its
+ * digest.
  *
  * A rollback is either a rewind, in which the window's undo log takes one entry back, or a reload,
  * which rebuilds the state from an image or a snapshot, and the log.
@@ -25,7 +26,8 @@
 static void blame_entries(rguard_replica *rep, const struct rguard_violation *v);
 static bool stop_if_undeclared(rguard_replica *rep);
 
-/* A reload from a snapshot is tried this many times if new faults strike its replay. */
+/* A reload from a snapshot is tried at most this many times if new memory faults occur while it
+ * replays the log. */
 #define RELOAD_ATTEMPTS 3u
 
 /* ---- the handover message -------------------------------------------------------------------- */
@@ -264,7 +266,7 @@ void rguard__reload_if_suspect(rguard_replica *rep)
 
 /* ---- reload ---------------------------------------------------------------------------------- */
 
-/* Rebuilds the state after entry @to from a snapshot, whose index goes to *@base, and the log. A
+/* Rebuilds the state as of entry @to from a snapshot, whose index goes to *@base, and the log. A
  * diverged replica starts at the oldest snapshot, and afterwards removes the newer ones. */
 static int from_snapshot(rguard_replica *rep, uint64_t to, uint64_t *base)
 {
@@ -338,7 +340,7 @@ void rguard__reload(rguard_replica *rep, uint64_t to)
     rguard__set_recovery_state(rep, RGUARD_LADDER_LOG_VERIFIED);
     rguard__set_recovery_state(rep, RGUARD_LADDER_ROLLED_BACK);
     rep->recovery.reloads++;
-    rep->recovery.misreads = false; /* That finding was about the state before the reload. */
+    rep->recovery.misreads = false; /* The failed read was one of the state before this reload. */
     rguard_trace(RGUARD_TRACE_ROLLED_BACK, rguard__term(r), to, rep->apply.digests.present, 2);
     rguard__say(&rep->node, RGUARD_LOG_WARN,
                 "state rebuilt in %llu ms from the %s at %llu and the log up to %llu%s",
@@ -402,7 +404,8 @@ void rguard__follow_verdict(rguard_replica *rep, enum rguard_verdict verdict)
  *     the scrubber keeps finding more than a flipped bit, and no entry is to blame
  *     two peers have stopped: this one would be the next, or campaign for ever */
 
-/* The replica stops after so many findings of the scrubber, each within this time of the last. */
+/* The replica stops when the memory scrubber has found undeclared changes so many times, each
+ * within so many ms of the last. */
 #define MOST_FINDINGS 4u
 #define IN_A_ROW_MS   60000u
 
@@ -422,15 +425,17 @@ static void stop(rguard_replica *rep, const char *why)
                 why);
 }
 
-/* If @v may stem from an undeclared write, arranges that the entries up to its index are examined
- * when they are applied again. */
+/* If @v may stem from an undeclared write, arranges that the last entries up to its index run with
+ * every store trapped when they are applied again. */
 static void blame_entries(rguard_replica *rep, const struct rguard_violation *v)
 {
     struct rguard_recovery *r = &rep->recovery;
     if (v->kind != RGUARD_V_PAGE_DIGEST && v->kind != RGUARD_V_UNDECLARED_WRITE) {
         return;
     }
-    /* An audit knows the entry, and a single bit is seldom an engine's doing. */
+    /* Many entries are suspected only if the scrubber has found what looks like an earlier store.
+     * An audit or a trapped store names its entry, and one flipped bit is seldom an engine's
+     * doing. */
     const bool old_store = v->kind == RGUARD_V_PAGE_DIGEST && v->access == RGUARD_ACCESS_WRITE;
     rep->apply.undeclared.few = !old_store;
     rep->apply.undeclared.last_suspect = v->index;

@@ -29,7 +29,7 @@ struct put
     struct raft_io_snapshot_put *req;
     raft_io_snapshot_put_cb cb;
     struct rguard_put file;
-    bool views;      /* True while the worker has a view to write. */
+    bool views;      /* True while the worker has to write the engine's pinned view. */
     int refusal;     /* This is the engine's own error from writing the view, or 0. */
     uint64_t sender; /* This is the leader that sent the snapshot, or 0. */
 };
@@ -215,7 +215,7 @@ static void put_over(struct put *p)
     }
     if (p->file.status != 0 && p->file.installs && !rep->node.ended) {
         /* libraft 0.15 has emptied its log in memory already, and takes the leader's next attempt
-         * for done: it would go on behind a snapshot that is nowhere. */
+         * for done: it would continue after a snapshot that was never stored. */
         rguard__node_die(&rep->node, "a snapshot that replaces the log could not be stored");
     }
     p->cb(p->req, p->file.status == 0 ? 0 : RAFT_IOERR);
@@ -290,8 +290,8 @@ static int refuse_put(rguard_replica *rep, unsigned trailing, struct raft_io_sna
 
 /* ---- a snapshot for a follower --------------------------------------------------------------- */
 
-/* When libraft sends the empty snapshot, raft_rpc.c learns for which follower it is, and starts a
- * sender. */
+/* libraft does not say here which follower needs the snapshot, so it gets one without data. When it
+ * sends that, raft_rpc.c sees the follower's id and starts the real transfer. */
 int rguard__snapshot_get(struct raft_io *io, struct raft_io_snapshot_get *req,
                          raft_io_snapshot_get_cb cb)
 {

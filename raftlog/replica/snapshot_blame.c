@@ -23,7 +23,8 @@
 
 #include <inttypes.h>
 
-/* A follower waits this many election timeouts for another leader's snapshot. */
+/* A follower that diverged after loading a member's snapshot declines that member's offers for this
+ * many election timeouts, in the hope of another leader. */
 #define OTHER_LEADER_WAIT 10u
 
 int rguard__blame_load(rguard_replica *rep)

@@ -9,8 +9,8 @@
 #include <inttypes.h>
 #include <sys/param.h>
 
-/* Handovers for complaints are this many election timeouts apart at first. The pause doubles each
- * time, up to DOUBLINGS times. */
+/* A leader whose snapshots a follower cannot use hands over. Two such handovers are at least this
+ * many election timeouts apart at first. The pause doubles each time, up to DOUBLINGS times. */
 #define PAUSE     4u
 #define DOUBLINGS 10u
 

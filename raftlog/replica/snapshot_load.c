@@ -8,8 +8,8 @@
 #include <inttypes.h>
 #include <stdlib.h>
 
-/* Reads the library's section and gives the rest to the engine, on any thread. What the engine
- * leaves unread is read too, so that the checksum is verified. */
+/* Reads the snapshot's first section, the session table, and gives the rest to the engine, on any
+ * thread. What the engine leaves unread is read too, so that the checksum is verified. */
 static int read_into_state(struct rguard_apply *ap, struct rguard_snapshot_reader *r)
 {
     rguard_stream in = {.read = rguard__reader_read, .user = r};

@@ -16,10 +16,11 @@
 #include <stdlib.h>
 #include <string.h>
 
-/* A receiver gives up after this many election timeouts without an offer. */
+/* A follower abandons a partly received snapshot after this many election timeouts in which no
+ * leader has offered it. */
 #define SILENCE_LIMIT 600u
-/* The pause after a failure doubles up to this many times, because each attempt costs the
- * leader. */
+/* After failing to store a snapshot, a follower ignores offers for an election timeout. The pause
+ * doubles up to this many times, because each attempt is work for the leader. */
 #define DOUBLINGS 5u
 
 /* A receiver collects one snapshot in a temporary file. It survives a change of leader if the new
@@ -27,13 +28,15 @@
 struct rguard_snapshot_receiver
 {
     rguard_replica *rep;
-    /* libraft will get this message, which has the term of the last offer. */
+    /* libraft gets this InstallSnapshot once all data has arrived. It has the term of the last
+     * offer. */
     struct raft_install_snapshot snapshot;
-    /* This leader made the last offer, at this time. */
+    /* The leader with this id last offered the snapshot, at this time (ms). */
     uint64_t leader, heard_ms;
     /* The index, size and checksum in here identify the data. */
     struct rguard_transfer data;
-    /* So many bytes are in the file, and so many have arrived. */
+    /* So many bytes of the snapshot are in the file, and so many have arrived. The difference waits
+     * in the ring buffer. */
     uint64_t written, received;
     /* The receiver is busy while the worker has it, and dropped once the transfer is abandoned. */
     bool busy, dropped;
@@ -106,8 +109,8 @@ static uint64_t limit(const struct rguard_snapshot_receiver *in)
                                                        : in->written + in->capacity;
 }
 
-/* Asks the leader for more bytes. A @round other than 0 makes it continue from this node's
- * offset. */
+/* Asks the leader for more bytes. With @round 0 it goes on where it is. With the round number of
+ * its last offer it goes back, or skips, to the offset that this node has reached. */
 static void want(const struct rguard_snapshot_receiver *in, uint64_t round)
 {
     struct rguard_transfer t = in->data;

@@ -10,7 +10,7 @@
  *     tick()                     the offer is repeated until the follower has acknowledged
  *
  * A sender outlives a broken connection and newer snapshots: its file stays, and so does the log
- * behind it (storage/compaction.c). It ends when the follower has acknowledged the snapshot, or is
+ * after it (storage/compaction.c). It ends when the follower has acknowledged the snapshot, or is
  * gone, or the log has been dropped after all. If need be, libraft then asks for another.
  *
  * A peer of a release that knows no chunks is sent the whole snapshot in one frame. */
@@ -40,19 +40,22 @@ struct rguard_snapshot_sender
     bool busy;     /* True while the worker or the channel uses this sender. */
     bool rejected; /* True if some follower could not load this snapshot. */
 
-    /* This says which bytes are sent next, and up to where. Its round is 0 until the file is
+    /* This identifies the snapshot, and has the offset of the next byte to send (at) and the offset
+     * up to which the follower has asked (upto, exclusive). Its round is 0 until the file is
      * open. */
     struct rguard_transfer position;
-    /* The follower was last heard at this time. */
+    /* The follower was last heard at this time (ms). */
     uint64_t heard_ms;
-    uint64_t applied; /* This was last_applied at the last tick. */
-    int64_t budget;   /* This many bytes may be sent until the next tick. */
+    /* This was last_applied at the last tick. If it has not moved since, the rate has no limit. */
+    uint64_t applied;
+    int64_t budget; /* This many bytes may be sent until the next tick. */
 
     /* The remaining fields belong to the worker while the sender is busy. */
     struct rguard_wal_member own;
     /* True if the whole file is verified before it is offered. */
     bool verifies;
-    uint64_t withheld; /* Only a snapshot below this index may be sent; 0 allows any. */
+    /* Snapshots from this index on have no confirmed digest, and are not sent; 0 means none. */
+    uint64_t withheld;
     struct rguard_snapshot_note note;
     struct rguard_snapshot_reader reader;
     uint8_t *bytes;
@@ -278,7 +281,7 @@ static void send_piece(struct rguard_snapshot_sender *snd)
 
 /* ---- begin and end --------------------------------------------------------------------------- */
 
-/* Returns the index of the first snapshot that no peer has confirmed, or 0. */
+/* Returns the index of the first snapshot whose digest no peer has confirmed, or 0. */
 static uint64_t first_withheld(const rguard_replica *rep)
 {
     return RGUARD_TEST_OFF("withheld") ? 0 : rep->divergence.withheld;
@@ -524,8 +527,8 @@ void rguard__senders_free(rguard_replica *rep)
 
 /* One AppendEntries from the disk has at most this many entries. */
 #define BATCH_ENTRIES 512u
-/* The log is retained only while the disk has this many times the space that one snapshot and its
- * log need (storage/compaction.c). */
+/* The log since the last confirmed snapshot is retained only while the disk has this many times the
+ * space that one snapshot and its log need (storage/compaction.c). */
 #define DISK_MARGIN 5u
 
 void rguard__backfill_retain(rguard_replica *rep, struct rguard_put *put)
@@ -575,8 +578,8 @@ static bool backfill_send(rguard_replica *rep, uint64_t peer)
     return true;
 }
 
-/* Finds the term of entry @index. The entry in front of the log is known only as the last one of a
- * snapshot. */
+/* Finds the term of entry @index. The entry just before the log's first is known only as the last
+ * one of a snapshot. */
 static bool term_at(rguard_replica *rep, uint64_t index, raft_term *term)
 {
     struct rguard_wal_record rec = {.term = 0};
@@ -594,9 +597,10 @@ static bool term_at(rguard_replica *rep, uint64_t index, raft_term *term)
     return found;
 }
 
-/* Returns true if the batch from entry @next was sent to @peer lately; otherwise it notes that it
- * is sent now. libraft asks at every heartbeat. A batch is repeated only after an election timeout,
- * so that a slow link is not filled with copies; until then the follower gets a heartbeat. */
+/* Returns true if the AppendEntries that begins at entry @next was sent to @peer lately; otherwise
+ * it notes that it is sent now. libraft asks at every heartbeat. The entries are repeated only
+ * after an election timeout, so that a slow link is not filled with copies; until then the follower
+ * gets a heartbeat. */
 static bool is_in_flight(rguard_replica *rep, uint64_t peer, uint64_t next)
 {
     struct rguard_backfill *all = rep->transfers.backfills, *b = all;
@@ -611,8 +615,8 @@ static bool is_in_flight(rguard_replica *rep, uint64_t peer, uint64_t next)
     return false;
 }
 
-/* Reads about one frame of entries. A record that cannot be read ends the batch, and is tried again
- * with the next one: the scrubber repairs it meanwhile. */
+/* Reads about one frame of entries. It stops at a record that cannot be read, which the next call
+ * tries again: the scrubber repairs it meanwhile. */
 static unsigned read_batch(rguard_replica *rep, uint64_t first, struct raft_entry *entries)
 {
     struct rguard_wal_record rec;

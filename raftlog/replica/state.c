@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* This file has the replica's recovery state (the "ladder" in the API), the handling of fatal
- * errors, and the status for the program. These are the states, and what holds in each:
+/* This file has the replica's health state (node.recovery_state; the API calls it the "ladder"),
+ * the handling of fatal errors, and the status for the program. These are the states, and what
+ * holds in each:
  *
  *     SERVING -> VIOLATED -> CONTAINED -> LOG_VERIFIED -> ROLLED_BACK -> PROBATION -> SERVING
  *                   |           |  +-- PRECISE: ROLLED_BACK
@@ -17,10 +18,10 @@
  *     REPAIRING     libraft is not started; missing records are fetched (repair.c)
  *     RESYNCING     the same, and the leader is asked for a re-sync
  *     GASPED        muted; the handover message is out and the process is about to end
- *     POISONED      muted; one entry failed twice, the log is intact, nothing is applied any more
+ *     POISONED      muted; an engine bug has stopped all applying, and the log is intact
  *
- * Every move is stamped into the trace ring, and is an event
- * and a probe (monitor.c). */
+ * A muted replica exchanges no Raft messages. Every change of state is recorded in the trace ring,
+ * and reported as an event and a USDT probe (monitor.c). */
 #include "raftlog/replica/replica.h"
 
 #include "guard/violation/crash.h"
@@ -43,7 +44,7 @@
 static const struct
 {
     const char *name;
-    uint32_t to;      /* Each bit stands for a state that may follow. */
+    uint32_t to;      /* Bit s is set if state s may follow this one. */
     bool muted;       /* rep->node.muted has this value in the state. */
     bool keeps_muted; /* True for VIOLATED only, which leaves node.muted as it was. */
 } states[] = {
@@ -104,7 +105,7 @@ void rguard__set_recovery_state(rguard_replica *rep, uint32_t to)
     rguard_trace(RGUARD_TRACE_LADDER, rguard__term(rep->raft), rguard__applied(rep->raft), from,
                  to);
     if (to == RGUARD_LADDER_VIOLATED && rep->node.opt.host != NULL) {
-        /* A group on a host has no signal hook that would have sent it. */
+        /* A group on a multi-Raft host has no signal hook to send the handover message. */
         rguard__handover_send(&rep->peers);
     }
     rguard__monitor_recovery_state(rep, from, to);
@@ -129,9 +130,9 @@ bool rguard__may_campaign(const rguard_replica *rep)
 /* When the process cannot go on, a leader sends its handover message first. A supervisor starts the
  * next process, which verifies the log and replays it. */
 
-/* A fault outside a window ends the process in a signal handler, which cannot call the program's
- * log callback. The handler writes to standard error and to a file, and the next process logs that
- * here. */
+/* A fault outside a guard window ends the process in a signal handler, which cannot call the
+ * program's log callback. The handler writes to standard error and to a file, and the next process
+ * logs that here. */
 void rguard__expect_faults(const struct rguard_node *node, const char *dir)
 {
     char path[PATH_MAX + 1], text[512], names[RGUARD__SYMBOLS_BYTES];
@@ -159,7 +160,7 @@ void rguard__before_exit(struct rguard_node *node, const char *why)
     rguard__handover_send(&rep->peers);
     if (rep->node.recovery_state != RGUARD_LADDER_SERVING && !rep->node.dead) {
         (void)rguard__durable_invalidate(
-            &rep->apply); /* The state is in doubt, so the next process must rebuild it. */
+            &rep->apply); /* The state may be damaged, so the next process must rebuild it. */
     }
     if (rguard__recovery_state_allows(rep->node.recovery_state, RGUARD_LADDER_GASPED)) {
         rguard__set_recovery_state(rep, RGUARD_LADDER_GASPED);
