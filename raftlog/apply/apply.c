@@ -61,8 +61,8 @@ static int run_window(struct rguard_apply *ap, int (*body)(void *ap), struct rgu
     (void)rguard_window_examine(ap->window, suspect || d->retried);
     int rv = rguard_window_run(ap->window, c->term, c->index, body, ap, v);
     if (rv == RGUARD_EVIOLATION && v->kind == RGUARD_V_UNDECLARED_WRITE) {
-        d->forgets = d->forgets || d->retried;
-        d->convicted = d->convicted || suspect;
+        d->caught_in_retry = d->caught_in_retry || d->retried;
+        d->proven = d->proven || suspect;
     } else if (c->index >= d->last_suspect) {
         d->last_suspect = 0;
     }
@@ -236,7 +236,7 @@ const char *rguard__rewind_doubt(struct rguard_apply *ap)
     if (ap->engine.n_arenas == 0 || !ap->undeclared.engine_ran || RGUARD_TEST_OFF("rewind_proof")) {
         return NULL;
     }
-    if (ap->undeclared.forgets) {
+    if (ap->undeclared.caught_in_retry) {
         return "the engine does not declare all its writes";
     }
     if (ap->engine.restore == NULL && ap->engine.load == NULL) {

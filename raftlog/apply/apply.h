@@ -58,10 +58,10 @@ struct rguard_undeclared
     bool engine_ran;
     /* True once the retry of an entry has written without rguard_touch(). Undo log and images miss
      * such writes, so neither is trusted afterwards. */
-    bool forgets;
+    bool caught_in_retry;
     /* True once an entry that was suspected of writing without rguard_touch() has been caught doing
      * so. The replica then stops, and its state matches no log index. */
-    bool convicted;
+    bool proven;
 };
 
 /* The session table remembers each client's last write and its answer (sessions.c). */

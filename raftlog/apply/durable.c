@@ -55,9 +55,10 @@ static int read_file(struct rguard_apply *ap)
 static int recall_origin(struct rguard_apply *ap)
 {
     struct rguard_durable *d = &ap->durable;
-    uint64_t named;
-    (void)rguard__marker_find(ap->node, RGUARD_MARKER_ORIGIN, &named);
-    d->origin = named != 0 && !RGUARD_TEST_OFF("durable_name") ? named : ap->node->nonce;
+    uint64_t marker_origin;
+    (void)rguard__marker_find(ap->node, RGUARD_MARKER_ORIGIN, &marker_origin);
+    d->origin =
+        marker_origin != 0 && !RGUARD_TEST_OFF("durable_name") ? marker_origin : ap->node->nonce;
     int rv = read_file(ap);
     if (rv != 0 && d->found.index != 0 && d->found.origin == d->origin) {
         rguard__say(ap->node, RGUARD_LOG_WARN,
@@ -66,7 +67,7 @@ static int recall_origin(struct rguard_apply *ap)
                     rguard_strerror(rv));
         d->generation = d->found.generation + ap->node->nonce;
     }
-    if (named == 0 && (rv == 0 || d->found.index == 0)) {
+    if (marker_origin == 0 && (rv == 0 || d->found.index == 0)) {
         /* If this fails, the next start tries again. */
         (void)rguard__marker_make(ap->node, RGUARD_MARKER_ORIGIN, d->origin);
     }

@@ -196,7 +196,7 @@ int rguard__images_take(struct rguard_apply *ap, struct rguard_violation *v)
  * restoring the image would lose. */
 static bool complete(const struct rguard_apply *ap)
 {
-    bool all = !ap->undeclared.forgets;
+    bool all = !ap->undeclared.caught_in_retry;
     for (size_t i = 0; i < ap->engine.n_arenas && all; i++) {
         all = rguard_image_agrees(ap->images.each[i]);
     }

@@ -39,10 +39,10 @@
 #define ID_BIT ((uint64_t)1 << 62)
 
 /* These are the byte offsets of the fields in a session's record. */
-enum { FORM = 4, ID = 8, NUMBER = 16, INDEX = 24, ANSWER = 32 };
+enum { KIND = 4, ID = 8, NUMBER = 16, INDEX = 24, ANSWER = 32 };
 /* A session's stored answer is of one of these kinds: not known, the value of the engine's result
  * pointer, or a copy of the bytes at that pointer. */
-enum { FORM_LOST, FORM_POINTER, FORM_BYTES };
+enum { KIND_LOST, KIND_POINTER, KIND_BYTES };
 
 _Static_assert(ANSWER + RGUARD_MAX_ANSWER == RGUARD_SEAT_BYTES, "size of a session");
 
@@ -66,7 +66,7 @@ static uint32_t slot_of(uint64_t id)
 
 static uint32_t crc_of(const uint8_t *session)
 {
-    return rguard_crc32c(0, session + FORM, RGUARD_SEAT_BYTES - FORM);
+    return rguard_crc32c(0, session + KIND, RGUARD_SEAT_BYTES - KIND);
 }
 
 static bool is_intact(const uint8_t *session)
@@ -166,14 +166,14 @@ static void register_client(struct rguard_apply *ap, uint64_t random)
 /* Gives the proposer of a duplicate the stored answer, or RGUARD_ENOANSWER if that is gone. */
 static void answer_again(struct rguard_apply *ap, uint8_t *session, uint64_t number)
 {
-    const uint32_t form = rguard__get32(session + FORM);
-    if (number != rguard__get64(session + NUMBER) || form == FORM_LOST) {
+    const uint32_t kind = rguard__get32(session + KIND);
+    if (number != rguard__get64(session + NUMBER) || kind == KIND_LOST) {
         ap->sessions.status = RGUARD_ENOANSWER;
         return;
     }
     ap->sessions.index = rguard__get64(session + INDEX);
     ap->result =
-        form == FORM_BYTES ? session + ANSWER : (void *)(uintptr_t)rguard__get64(session + ANSWER);
+        kind == KIND_BYTES ? session + ANSWER : (void *)(uintptr_t)rguard__get64(session + ANSWER);
 }
 
 /* Updates the table for ap->command, and reads its request id into @t. Returns the session in which
@@ -222,10 +222,10 @@ void rguard__sessions_applied(struct rguard_apply *ap)
         return;
     }
     if (t.answer_bytes > 0 && ap->result != NULL) {
-        rguard__put32(session + FORM, FORM_BYTES);
+        rguard__put32(session + KIND, KIND_BYTES);
         memcpy(session + ANSWER, ap->result, t.answer_bytes);
     } else {
-        rguard__put32(session + FORM, FORM_POINTER);
+        rguard__put32(session + KIND, KIND_POINTER);
         rguard__put64(session + ANSWER, (uintptr_t)ap->result);
     }
     rguard__put32(session, crc_of(session));

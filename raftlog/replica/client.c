@@ -275,10 +275,10 @@ static uint64_t old_member(rguard_replica *rep, uint64_t version)
         const uint64_t id = members->servers[i].id;
         const bool supports_sessions = rep->apply.sessions.table.len > 0 ||
                                        rguard__peer_supported(&rep->peers, id, RGUARD_CAN_SESSIONS);
-        const bool behind = version > rguard__version_in_use(&rep->apply) &&
-                            version > rguard__peer_engine_version(&rep->peers, id);
+        const bool engine_too_old = version > rguard__version_in_use(&rep->apply) &&
+                                    version > rguard__peer_engine_version(&rep->peers, id);
         if (id != rep->node.opt.id &&
-            (!supports_sessions || behind ||
+            (!supports_sessions || engine_too_old ||
              rguard__peer_lacks_capability(&rep->peers, id, RGUARD_CAN_SESSIONS))) {
             return id;
         }
@@ -522,7 +522,7 @@ int rguard_replica_read(rguard_replica *rep, int (*body)(void *user), void *user
         return body(user);
     }
     int rv = read_once(rep, body, user, &v);
-    if (rv != RGUARD_EVIOLATION || rep->recovery.misreads) {
+    if (rv != RGUARD_EVIOLATION || rep->recovery.read_bug) {
         return rv;
     }
     rguard__loop_step_begin(rep); /* The end of this step steps down and begins probation. */
@@ -549,8 +549,8 @@ static int read_once(rguard_replica *rep, int (*body)(void *user), void *user,
 static bool may_read(const rguard_replica *rep)
 {
     return !rep->node.muted || rep->node.recovery_state == RGUARD_LADDER_ROLLED_BACK ||
-           (rep->node.recovery_state == RGUARD_LADDER_POISONED &&
-            !rep->apply.undeclared.convicted && !rep->divergence.stopped);
+           (rep->node.recovery_state == RGUARD_LADDER_POISONED && !rep->apply.undeclared.proven &&
+            !rep->divergence.stopped);
 }
 
 /* Returns true while a durable engine has a state that the replica has not accepted yet, or that
@@ -574,7 +574,7 @@ static int reload_and_read(rguard_replica *rep, int (*body)(void *user), void *u
                             : last);
     int rv = may_read(rep) ? read_once(rep, body, user, &v) : RGUARD_ESTATE;
     if (rv == RGUARD_EVIOLATION) {
-        rep->recovery.misreads = true;
+        rep->recovery.read_bug = true;
         rguard__say(&rep->node, RGUARD_LOG_ERROR,
                     "the same read fails on intact memory: this is a bug in the engine");
     }

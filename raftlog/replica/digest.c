@@ -33,7 +33,7 @@ int rguard__divergence_load(rguard_replica *rep)
     struct rguard_divergence *c = &rep->divergence;
     int rv = rguard__blame_load(rep);
     if (rv == 0) {
-        rv = rguard__marker_find(&rep->node, RGUARD_MARKER_OUTVOTED, &c->noted);
+        rv = rguard__marker_find(&rep->node, RGUARD_MARKER_OUTVOTED, &c->recorded_index);
     }
     return rv != 0 ? rv : rguard__marker_find(&rep->node, RGUARD_MARKER_WITHHELD, &c->withheld);
 }
@@ -42,13 +42,13 @@ int rguard__divergence_load(rguard_replica *rep)
 
 void rguard__divergence_resume(rguard_replica *rep)
 {
-    if (rep->divergence.noted == 0 || RGUARD_TEST_OFF("outvoted")) {
+    if (rep->divergence.recorded_index == 0 || RGUARD_TEST_OFF("outvoted")) {
         return;
     }
     rguard__say(&rep->node, RGUARD_LOG_WARN,
                 "diverged at index %" PRIu64 " in an earlier run: on probation",
-                rep->divergence.noted);
-    rep->peers.probation.diverged_at = rep->divergence.noted;
+                rep->divergence.recorded_index);
+    rep->peers.probation.diverged_at = rep->divergence.recorded_index;
     /* The restart has served as the rollback. */
     if (rep->node.recovery_state == RGUARD_LADDER_SERVING) {
         rguard__set_recovery_state(rep, RGUARD_LADDER_VIOLATED);
@@ -64,11 +64,11 @@ void rguard__divergence_resume(rguard_replica *rep)
 static int note(rguard_replica *rep)
 {
     const uint64_t index = rep->peers.probation.diverged_at;
-    if (index <= rep->divergence.noted) {
+    if (index <= rep->divergence.recorded_index) {
         return 0;
     }
     int rv = rguard__marker_make(&rep->node, RGUARD_MARKER_OUTVOTED, index);
-    rep->divergence.noted = rv == 0 ? index : 0;
+    rep->divergence.recorded_index = rv == 0 ? index : 0;
     return rv;
 }
 
@@ -117,9 +117,9 @@ void rguard__divergence_cleared(rguard_replica *rep)
     rep->divergence.retries = 0;
     rguard__resync_cancel(rep);
     rguard__blame_cleared(rep);
-    if (rep->divergence.noted != 0) {
+    if (rep->divergence.recorded_index != 0) {
         rguard__marker_drop(&rep->node, RGUARD_MARKER_OUTVOTED);
-        rep->divergence.noted = 0;
+        rep->divergence.recorded_index = 0;
     }
 }
 
@@ -150,31 +150,31 @@ static bool log_must_go(const rguard_replica *rep)
            (rep->full.now && v->forgotten && !v->disputed && !RGUARD_TEST_OFF("full_unvouched"));
 }
 
-enum rguard_fate rguard__snapshot_fate(rguard_replica *rep)
+enum rguard_snapshot_decision rguard__snapshot_decide(rguard_replica *rep)
 {
     struct rguard_divergence *c = &rep->divergence;
     const struct rguard_confirmation *v = &rep->peers.confirmation;
     if (v->confirmed) {
-        return RGUARD_FATE_TRUSTED;
+        return RGUARD_SNAPSHOT_TRUST;
     }
     rguard__say(&rep->node, RGUARD_LOG_WARN, "no peer confirms the snapshot at %" PRIu64 ": %s",
                 v->own.index, v->disputed ? "a peer has another digest" : "no peer has the entry");
     if (rep->transfers.awaited && rguard__leads(rep->raft) && !v->disputed && c->withheld == 0 &&
         rep->peers.agreement.tie == 0) {
-        return RGUARD_FATE_TRUSTED;
+        return RGUARD_SNAPSHOT_TRUST;
     }
     /* Snapshots before the first withheld index count as confirmed, so an unconfirmed one must not
      * be stored there. */
     if (!log_must_go(rep) || v->own.index < c->withheld ||
         (c->withheld == 0 &&
          rguard__marker_make(&rep->node, RGUARD_MARKER_WITHHELD, v->own.index) != 0)) {
-        return RGUARD_FATE_GIVEN_UP;
+        return RGUARD_SNAPSHOT_DISCARD;
     }
     c->withheld = c->withheld != 0 ? c->withheld : v->own.index;
     c->agreed = rep->peers.agreement.agreed;
     rguard__say(&rep->node, RGUARD_LOG_ERROR,
                 "it is stored for the log's sake, and sent to nobody");
-    return RGUARD_FATE_WITHHELD;
+    return RGUARD_SNAPSHOT_WITHHOLD;
 }
 
 void rguard__withheld_clear(rguard_replica *rep)

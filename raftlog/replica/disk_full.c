@@ -27,7 +27,7 @@
 /* Up to this many bytes at the end of a received snapshot may still be buffered. */
 #define FILE_END (256u << 10)
 /* A node with a full disk campaigns only after this many election timeouts without a leader. */
-#define RELUCTANCE 3u
+#define CAMPAIGN_DELAY 3u
 
 static uint64_t reserve(const rguard_replica *rep)
 {
@@ -135,7 +135,7 @@ bool rguard__disk_full_bars_campaign(const rguard_replica *rep)
 {
     return rep->full.now && half(rep) > 0 &&
            rguard__now(&rep->node) - MAX(rep->full.since_ms, rep->libraft.leader_heard_ms) <
-               (uint64_t)RELUCTANCE * rep->node.opt.election_ms;
+               (uint64_t)CAMPAIGN_DELAY * rep->node.opt.election_ms;
 }
 
 /* ---- a leader -------------------------------------------------------------------------------- */

@@ -24,7 +24,7 @@ static int open_channel(rguard_replica *rep, char *errmsg, size_t cap);
 static int real_channel(void *user, const struct rguard_channel_config *config,
                         struct rguard_channel **out);
 static int real_nonce(void *user, uint64_t *out);
-static int take_part(rguard_replica *rep, bool found, char *errmsg, size_t errmsg_cap);
+static int take_part(rguard_replica *rep, bool new_cluster, char *errmsg, size_t errmsg_cap);
 static int bootstrap(rguard_replica *rep);
 static int compare_addresses(rguard_replica *rep, char *errmsg, size_t cap);
 static void log_recovery(rguard_replica *rep, uint64_t began_ms);
@@ -275,16 +275,16 @@ void rguard__replica_begin(rguard_replica *rep, enum rguard_bootstrap_decision b
     }
 }
 
-/* Starts libraft, after bootstrapping a new cluster if @found is true. If the directory is damaged
- * it begins the repair instead. */
-static int take_part(rguard_replica *rep, bool found, char *errmsg, size_t errmsg_cap)
+/* Starts libraft, after bootstrapping a new cluster if @new_cluster is true. If the directory is
+ * damaged it begins the repair instead. */
+static int take_part(rguard_replica *rep, bool new_cluster, char *errmsg, size_t errmsg_cap)
 {
     RGUARD_TEST_ASSERT(!rep->node.started);
     if (rep->node.damage != RGUARD_DAMAGE_NONE) {
         return rguard__disk_repair_begin(rep, errmsg, errmsg_cap);
     }
     uint64_t began_ms = rguard__now(&rep->node);
-    int rv = found ? bootstrap(rep) : 0;
+    int rv = new_cluster ? bootstrap(rep) : 0;
     if (rv != 0) {
         return rguard__fail(errmsg, errmsg_cap, -EIO, "bootstrap: %s", raft_strerror(rv));
     }

@@ -87,7 +87,7 @@ int rguard__disk_repair_begin(rguard_replica *rep, char *errmsg, size_t cap)
     RGUARD_ASSERT(rep->node.damage != RGUARD_DAMAGE_NONE && !rep->node.started);
     static const char *const names[] = {"", "log", "snapshot", "state"};
     struct rguard_disk_repair *h = &rep->repair;
-    h->since_ms = h->said_ms = rguard__now(&rep->node);
+    h->since_ms = h->reminded_ms = rguard__now(&rep->node);
     h->uncovered = rguard__wal_damage(rep->node.wal).records;
     rguard__say(
         &rep->node, RGUARD_LOG_WARN,
@@ -143,11 +143,11 @@ static void keep_in_touch(rguard_replica *rep, struct rguard_damage_summary lack
     rguard__arm(&rep->node, RGUARD_TIMER_TICK, rep->node.opt.heartbeat_ms);
     rguard__handshake_send(&rep->peers, 0, true);
     rguard__membership_query_tick(&rep->peers);
-    if (rguard__now(&rep->node) - rep->repair.said_ms >= REMINDER_MS) {
+    if (rguard__now(&rep->node) - rep->repair.reminded_ms >= REMINDER_MS) {
         const bool has_space =
             has_space_to_repair(rep) &&
             (rep->node.damage != RGUARD_DAMAGE_SNAPSHOT || fits_beside_quarantine(rep));
-        rep->repair.said_ms = rguard__now(&rep->node);
+        rep->repair.reminded_ms = rguard__now(&rep->node);
         rguard__say(
             &rep->node, RGUARD_LOG_ERROR,
             "not repaired yet: waiting for %s%s%s; nothing has been given up",
@@ -167,11 +167,11 @@ bool rguard__disk_repair_step(rguard_replica *rep, bool tick)
         return false;
     }
     const struct rguard_damage_summary lack = rguard__wal_damage(rep->node.wal);
-    const bool vain = rguard__fetch_has_failed(&rep->peers, &h->fetch);
+    const bool fetch_failed = rguard__fetch_has_failed(&rep->peers, &h->fetch);
     if (tick) {
         keep_in_touch(rep, lack);
     }
-    if (vain && lack.extents > 0 && lack.records != h->uncovered) {
+    if (fetch_failed && lack.extents > 0 && lack.records != h->uncovered) {
         h->uncovered = lack.records;
         (void)rguard__cover_by_snapshot(&rep->node, rep->node.wal);
     }
@@ -185,7 +185,7 @@ bool rguard__disk_repair_step(rguard_replica *rep, bool tick)
         return end_repair(rep);
     }
     rguard__fetch_ask(&rep->peers, &h->fetch);
-    if (tick && (vain || lack.unrepairable || rep->node.damage != RGUARD_DAMAGE_LOG)) {
+    if (tick && (fetch_failed || lack.unrepairable || rep->node.damage != RGUARD_DAMAGE_LOG)) {
         resync_ask(rep);
     }
     return false;
@@ -308,7 +308,7 @@ bool rguard__disk_repair_frame(rguard_replica *rep, uint64_t peer, const uint8_t
  * each. */
 #define MOST_RECENT 7u
 /* The count of recent re-syncs drops by one after this many election timeouts without one. */
-#define FORGIVEN 100u
+#define COUNT_DECAY 100u
 /* A node that lacks only its snapshots waits this many election timeouts for the leader's
  * permission to re-sync, and may then do without it. */
 #define GRANT_WAIT 2u
@@ -340,7 +340,7 @@ void rguard__disk_repair_open(rguard_replica *rep)
         return;
     }
     rguard__notes_load(&rep->node, &h->notes);
-    h->since_ms = h->forgiven_ms = rguard__now(&rep->node);
+    h->since_ms = h->count_changed_ms = rguard__now(&rep->node);
     if ((h->notes.flags & RGUARD_NOTE_DIVERGED) != 0 && rguard__repairs_itself(&rep->node) &&
         rep->node.damage == RGUARD_DAMAGE_NONE) {
         rep->node.damage = RGUARD_DAMAGE_STATE;
@@ -450,8 +450,8 @@ static void resync_tick(rguard_replica *rep)
     if (h->diverged) {
         resync_ask(rep);
     } else if (h->notes.resyncs > 0 &&
-               now - h->forgiven_ms > (uint64_t)FORGIVEN * rep->node.opt.election_ms) {
-        h->forgiven_ms = now;
+               now - h->count_changed_ms > (uint64_t)COUNT_DECAY * rep->node.opt.election_ms) {
+        h->count_changed_ms = now;
         h->notes.resyncs--;
         (void)rguard__notes_store(&rep->node, &h->notes);
     } else if (rguard__was_resynced(rep) && now - h->since_ms > HOUR_MS) {
@@ -501,7 +501,7 @@ static void discard_and_reopen(rguard_replica *rep, uint64_t term)
         (void)rguard__notes_store(&rep->node, &h->notes);
     }
     h->resyncs++;
-    h->forgiven_ms = rguard__now(&rep->node);
+    h->count_changed_ms = rguard__now(&rep->node);
     const unsigned long long kept = rguard_wal_last_index(rep->node.wal);
     rguard__say(&rep->node, RGUARD_LOG_WARN,
                 "re-sync: %s given up, the leader sends all behind entry %llu",

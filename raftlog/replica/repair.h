@@ -25,9 +25,9 @@ struct rguard_disk_repair
     uint64_t since_ms;
     /* At this time (ms) notes.resyncs, the count of recent re-syncs, last changed. It drops by one
      * after every 100 election timeouts without a re-sync. */
-    uint64_t forgiven_ms;
+    uint64_t count_changed_ms;
     /* At this time (ms) the replica last logged that it is still waiting to be repaired. */
-    uint64_t said_ms;
+    uint64_t reminded_ms;
     /* Fetched records were last written into the damaged log at this time (ms). If it failed, the
      * next one waits for backoff_ms. */
     uint64_t tried_ms, backoff_ms;

@@ -152,7 +152,7 @@ struct rguard_recovery
     bool diverged;
     /* True if a read has failed on a freshly reloaded state, which shows a bug in the engine.
      * Failing reads then cause no reload, until something else has caused one. */
-    bool misreads;
+    bool read_bug;
     /* These count the memory faults found, those cured by undoing one entry's writes (rewinds), and
      * the times that the state was rebuilt (reloads). */
     uint64_t violations, rewinds, reloads;
@@ -168,7 +168,7 @@ struct rguard_divergence
 {
     /* A marker file records that the replica's digest differed from a majority's at this index; 0
      * if there is no such file. */
-    uint64_t noted;
+    uint64_t recorded_index;
     /* This is the index of the first stored snapshot whose digest no peer has confirmed, or 0.
      * Neither it nor a later one is sent to a follower. */
     uint64_t withheld;
@@ -188,7 +188,7 @@ struct rguard_divergence
     struct put *waiting;
     /* True if the state was rolled back, or its digest disputed, after the snapshot in @waiting was
      * taken. That snapshot is then discarded. */
-    bool doubted;
+    bool discard_waiting;
 };
 
 /* This struct tracks snapshots that are bad although their checksums match (snapshot_blame.c). */
@@ -211,7 +211,7 @@ struct rguard_blame
     uint64_t handover_ms;
     /* True if a follower has reported that this replica's snapshot gave it a wrong state, and
      * another member's the right one. This replica then reloads its own state. */
-    bool accused;
+    bool reload_due;
 
     /* The leader's snapshot at this index did not load here, and the leader has not been told
      * yet. */
@@ -224,7 +224,7 @@ struct rguard_blame
     uint64_t agreed;
     /* This follower diverged after it had loaded a snapshot of the member with this id, and
      * declines that member's snapshots until the time until_ms; 0 if there is none. */
-    uint64_t doubted, until_ms;
+    uint64_t declined_sender, until_ms;
 };
 
 /* This struct tracks a full disk (disk_full.c). */
@@ -272,7 +272,7 @@ struct rguard_transfers
     struct rguard_snapshot_sender *senders;
     /* True if a snapshot file was damaged or unfit to send. The next one is then read and verified
      * in full before it is offered to a follower. */
-    bool doubt;
+    bool verify_next;
     /* True if no snapshot was fit to send, so that a follower waits for the next one. */
     bool awaited;
     /* This receiver takes in the leader's snapshot; NULL if none is arriving. */
@@ -505,13 +505,13 @@ void rguard__stop_with_peers(rguard_replica *rep);
 
 /* This decision says what becomes of a new snapshot after the peers were asked to confirm its
  * digest. */
-enum rguard_fate {
+enum rguard_snapshot_decision {
     /* The snapshot is discarded, and the log stays. */
-    RGUARD_FATE_GIVEN_UP,
+    RGUARD_SNAPSHOT_DISCARD,
     /* The snapshot is stored so that the log can shrink, but it is sent to nobody. */
-    RGUARD_FATE_WITHHELD,
+    RGUARD_SNAPSHOT_WITHHOLD,
     /* The snapshot is stored, and may be sent to followers. */
-    RGUARD_FATE_TRUSTED
+    RGUARD_SNAPSHOT_TRUST
 };
 
 /* Reads the marker files in which earlier processes have recorded a digest that differed from a
@@ -532,7 +532,7 @@ void rguard__divergence_cleared(rguard_replica *rep);
  * or bad one. Call it at every tick. */
 void rguard__divergence_tick(rguard_replica *rep);
 /* Decides what becomes of the snapshot whose digest the peers were asked to confirm. */
-enum rguard_fate rguard__snapshot_fate(rguard_replica *rep);
+enum rguard_snapshot_decision rguard__snapshot_decide(rguard_replica *rep);
 /* Records that the data directory no longer has a snapshot that is withheld from followers because
  * no peer has confirmed its digest. */
 void rguard__withheld_clear(rguard_replica *rep);

@@ -160,7 +160,8 @@ static void roll_back(rguard_replica *rep, struct rguard_command *c, struct rgua
         }
         rguard__reload(rep, rguard__applied(rep->raft));
     }
-    rep->apply.undeclared.retries = !stop_if_undeclared(rep) && !rep->apply.undeclared.forgets;
+    rep->apply.undeclared.retries =
+        !stop_if_undeclared(rep) && !rep->apply.undeclared.caught_in_retry;
 }
 
 bool rguard__recover_entry(rguard_replica *rep, struct rguard_command *c, int rv,
@@ -302,7 +303,7 @@ static int from_snapshot_with_retries(rguard_replica *rep, uint64_t to, uint64_t
         rep->apply.replay_may_repeat = false;
         const int rv = from_snapshot(rep, to, base);
         if (rv != RGUARD_EVIOLATION || !rep->apply.replay_may_repeat ||
-            rep->apply.undeclared.convicted || attempt == RELOAD_ATTEMPTS ||
+            rep->apply.undeclared.proven || attempt == RELOAD_ATTEMPTS ||
             RGUARD_TEST_OFF("reload_retry")) {
             return rv;
         }
@@ -324,7 +325,7 @@ void rguard__reload(rguard_replica *rep, uint64_t to)
         /* That snapshot did not load, so try the older one. */
         rv = from_snapshot_with_retries(rep, to, &base);
     }
-    if (rep->apply.undeclared.convicted) {
+    if (rep->apply.undeclared.proven) {
         return;
     }
     if (rv != 0) {
@@ -340,7 +341,7 @@ void rguard__reload(rguard_replica *rep, uint64_t to)
     rguard__set_recovery_state(rep, RGUARD_LADDER_LOG_VERIFIED);
     rguard__set_recovery_state(rep, RGUARD_LADDER_ROLLED_BACK);
     rep->recovery.reloads++;
-    rep->recovery.misreads = false; /* The failed read was one of the state before this reload. */
+    rep->recovery.read_bug = false; /* The failed read was one of the state before this reload. */
     rguard_trace(RGUARD_TRACE_ROLLED_BACK, rguard__term(r), to, rep->apply.digests.present, 2);
     rguard__say(&rep->node, RGUARD_LOG_WARN,
                 "state rebuilt in %llu ms from the %s at %llu and the log up to %llu%s",
@@ -354,7 +355,7 @@ void rguard__reload(rguard_replica *rep, uint64_t to)
 void rguard__begin_probation(rguard_replica *rep)
 {
     rguard__set_recovery_state(rep, RGUARD_LADDER_PROBATION);
-    rep->divergence.doubted = true;
+    rep->divergence.discard_waiting = true;
     rguard__probation_begin(&rep->peers);
 }
 
@@ -376,7 +377,7 @@ void rguard__follow_verdict(rguard_replica *rep, enum rguard_verdict verdict)
             rguard__campaign_if_alone(rep->raft);
             break;
         case RGUARD_VERDICT_DEFERRED:
-            rep->divergence.doubted = true;
+            rep->divergence.discard_waiting = true;
             /* The snapshot that is being taken may hold the error. */
             rguard__frozen_thaw(&rep->apply);
             break;
@@ -455,7 +456,7 @@ static void blame_entries(rguard_replica *rep, const struct rguard_violation *v)
  * is POISONED now. */
 static bool stop_if_undeclared(rguard_replica *rep)
 {
-    if (rep->apply.undeclared.convicted) {
+    if (rep->apply.undeclared.proven) {
         stop(rep, "the engine writes what it has not declared");
     } else if (rep->recovery.findings >= MOST_FINDINGS && !RGUARD_TEST_OFF("findings")) {
         stop(rep, "memory keeps changing undeclared, by the program unless the hardware fails");

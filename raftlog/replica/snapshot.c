@@ -104,7 +104,7 @@ static int put_first(struct put *p)
         return put_next(p);
     }
     rep->divergence.waiting = p;
-    rep->divergence.doubted = false;
+    rep->divergence.discard_waiting = false;
     rguard__confirmation_begin(
         &rep->peers,
         (struct rguard_digest_at){p->file.snapshot->index, rguard__engine_digest(&rep->apply)});
@@ -114,18 +114,19 @@ static int put_first(struct put *p)
 void rguard__snapshot_resume(rguard_replica *rep)
 {
     struct put *p = rep->divergence.waiting;
-    const bool moot = rep->divergence.doubted || rep->node.muted || rep->node.ended;
+    const bool moot = rep->divergence.discard_waiting || rep->node.muted || rep->node.ended;
     if (p == NULL || (rep->peers.confirmation.open && !moot)) {
         return;
     }
-    const enum rguard_fate fate = moot ? RGUARD_FATE_GIVEN_UP : rguard__snapshot_fate(rep);
+    const enum rguard_snapshot_decision decision =
+        moot ? RGUARD_SNAPSHOT_DISCARD : rguard__snapshot_decide(rep);
     rep->divergence.waiting = NULL;
     rep->peers.confirmation.open = false;
-    p->file.alone = p->file.alone && fate == RGUARD_FATE_TRUSTED;
-    if (fate == RGUARD_FATE_WITHHELD) {
+    p->file.alone = p->file.alone && decision == RGUARD_SNAPSHOT_TRUST;
+    if (decision == RGUARD_SNAPSHOT_WITHHOLD) {
         rguard__backfill_retain(rep, &p->file);
     }
-    if (fate == RGUARD_FATE_GIVEN_UP || put_next(p) != 0) {
+    if (decision == RGUARD_SNAPSHOT_DISCARD || put_next(p) != 0) {
         p->file.status = RGUARD_ECANCELED;
         put_over(p);
         rguard__compaction_retry_soon(&rep->storage);

@@ -94,8 +94,8 @@ static bool doubts(rguard_replica *rep, uint64_t peer)
         !another_is_connected(rep, peer) || RGUARD_TEST_OFF("snapshot_source")) {
         return false;
     }
-    if (b->doubted != peer) {
-        b->doubted = peer;
+    if (b->declined_sender != peer) {
+        b->declined_sender = peer;
         b->until_ms =
             rguard__now(&rep->node) + (uint64_t)OTHER_LEADER_WAIT * rep->node.opt.election_ms;
         rguard__say(&rep->node, RGUARD_LOG_WARN,
@@ -130,10 +130,10 @@ bool rguard__blame_offer(rguard_replica *rep, uint64_t peer, const struct rguard
 void rguard__blame_cleared(rguard_replica *rep)
 {
     struct rguard_blame *b = &rep->blame;
-    if (b->doubted != 0 && b->source != 0 && b->doubted != b->source) {
-        complain(rep, b->doubted, (struct rguard_transfer){.index = 0}, RGUARD_ROUND_WRONG);
+    if (b->declined_sender != 0 && b->source != 0 && b->declined_sender != b->source) {
+        complain(rep, b->declined_sender, (struct rguard_transfer){.index = 0}, RGUARD_ROUND_WRONG);
     }
-    b->doubted = 0;
+    b->declined_sender = 0;
     forget_source(rep);
 }
 
@@ -170,7 +170,7 @@ void rguard__blame_made(rguard_replica *rep, const struct rguard_put *put)
 static void reload(rguard_replica *rep)
 {
     struct rguard_violation v = {.kind = RGUARD_V_DIGEST, .class_ = RGUARD_CLASS_IMPRECISE};
-    rep->blame.accused = false;
+    rep->blame.reload_due = false;
     rep->recovery.diverged = true;
     rguard__contain_damage(rep, &v);
 }
@@ -191,7 +191,7 @@ void rguard__blame_tick(rguard_replica *rep)
     if (rep->blame.agreed != rep->peers.agreement.agreed) {
         forget_source(rep);
     }
-    if (rep->blame.accused) {
+    if (rep->blame.reload_due) {
         reload(rep);
     } else if (needs_another_snapshot(rep) && !rguard__compaction_pauses(&rep->storage)) {
         rguard__snapshot_now(&rep->libraft);

@@ -65,7 +65,7 @@ bool rguard__complaint_hear(rguard_replica *rep, uint64_t peer, const struct rgu
                     " got a wrong state from this replica's snapshot, and the "
                     "right one from another member's",
                     peer);
-        b->accused = !RGUARD_TEST_OFF("snapshot_accused");
+        b->reload_due = !RGUARD_TEST_OFF("snapshot_accused");
     } else if (want->round == RGUARD_ROUND_DOUBTED) {
         let_another_send(rep, peer);
     } else if (rguard__senders_reject(rep, peer, want->index)) {

@@ -130,7 +130,7 @@ static void cannot_send(struct rguard_snapshot_sender *snd)
                 (unsigned long long)snd->peer,
                 snd->status == RGUARD_ENOTSUP ? "its release cannot take this one; upgrade it"
                                               : rguard_strerror(snd->status));
-    snd->rep->transfers.doubt |= snd->status != RGUARD_ENOTSUP;
+    snd->rep->transfers.verify_next |= snd->status != RGUARD_ENOTSUP;
     sender_end(snd,
                /* A damaged file is replaced at once. Other errors are retried after libraft's
                 * timeout. */
@@ -365,7 +365,7 @@ static void opened(struct rguard_snapshot_sender *snd)
     const bool usable = log_follows(snd) && loads(rep, h->index) &&
                         (first_withheld(rep) == 0 || h->index < first_withheld(rep));
     const bool bad = snd->note.why != 0 || !usable;
-    rep->transfers.doubt = bad || (rep->transfers.doubt && !snd->verifies);
+    rep->transfers.verify_next = bad || (rep->transfers.verify_next && !snd->verifies);
     rep->transfers.awaited = !usable;
     if (!usable && rep->divergence.withheld == 0) {
         try_the_log(snd);
@@ -412,7 +412,7 @@ static void open_done(void *user)
 
 int rguard__sender_begin(rguard_replica *rep, uint64_t peer)
 {
-    bool renews = rep->transfers.doubt &&
+    bool renews = rep->transfers.verify_next &&
                   (rguard__stores_snapshot(rep->raft) || rguard__compaction_pauses(&rep->storage));
     if (!is_known(rep, peer) || (first_withheld(rep) != 0 && backfill_send(rep, peer)) || renews ||
         !rguard__may_send_snapshot(&rep->node, peer)) {
@@ -431,7 +431,7 @@ int rguard__sender_begin(rguard_replica *rep, uint64_t peer)
                                            .busy = true,
                                            .own = rep->node.member,
                                            .withheld = first_withheld(rep),
-                                           .verifies = rep->transfers.doubt};
+                                           .verifies = rep->transfers.verify_next};
     if (snd->install == NULL) {
         free(snd);
         return 0;

@@ -434,7 +434,7 @@ static bool trusts_a_later_one(void)
     assert_true(cluster_until(&c, leader_stores_nothing, PATIENCE_MS));
 
     rep->peers.confirmation.confirmed = false;
-    const bool trusts = rguard__snapshot_fate(rep) == RGUARD_FATE_TRUSTED;
+    const bool trusts = rguard__snapshot_decide(rep) == RGUARD_SNAPSHOT_TRUST;
     cluster_destroy(&c);
     return trusts;
 }

@@ -532,7 +532,7 @@ static void check_diverged(struct node *n)
                    (unsigned)n->id);
     }
     /* The power may have failed in the event that cleared the mark; then the note is gone. */
-    const bool noted = g->rep->divergence.noted != 0 || (n->always_errs && !n->emptied);
+    const bool noted = g->rep->divergence.recorded_index != 0 || (n->always_errs && !n->emptied);
     if (!g->checked && n->diverged_at != 0 && diverged_at == 0 && noted &&
         !(n->note_failed && excused(n->w, EXCUSE_NOTE_FAILED))) {
         world_fail(n->w, RUN_SAFETY, "node %u has forgotten that it has diverged", (unsigned)n->id);
@@ -541,7 +541,7 @@ static void check_diverged(struct node *n)
         world_fail(n->w, RUN_LIVENESS, "node %u re-syncs again and again", (unsigned)n->id);
     }
     const bool refused = n->failed.io || n->failed.full || n->failed.lack;
-    n->note_failed = n->lied || (refused && g->rep->divergence.noted == 0);
+    n->note_failed = n->lied || (refused && g->rep->divergence.recorded_index == 0);
     g->checked = true;
     n->diverged_at = diverged_at;
 }

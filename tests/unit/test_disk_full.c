@@ -97,11 +97,11 @@ static void test_a_snapshot_whose_digest_no_peer_remembers(void **state)
     (void)state;
     s.rep.peers.confirmation =
         (struct rguard_confirmation){.own.index = 9, .forgotten = true, .disputed = true};
-    assert_int_equal(rguard__snapshot_fate(&s.rep), RGUARD_FATE_GIVEN_UP);
+    assert_int_equal(rguard__snapshot_decide(&s.rep), RGUARD_SNAPSHOT_DISCARD);
     s.rep.peers.confirmation.disputed = false;
-    assert_int_equal(rguard__snapshot_fate(&s.rep), RGUARD_FATE_WITHHELD);
+    assert_int_equal(rguard__snapshot_decide(&s.rep), RGUARD_SNAPSHOT_WITHHOLD);
     switch_off("full_unvouched");
-    assert_int_equal(rguard__snapshot_fate(&s.rep), RGUARD_FATE_GIVEN_UP);
+    assert_int_equal(rguard__snapshot_decide(&s.rep), RGUARD_SNAPSHOT_DISCARD);
 }
 
 static void test_old_answers_confirm_no_read(void **state)
