@@ -866,7 +866,8 @@ RGUARD_API int rguard_replica_reload_keys(rguard_replica *rep, char *errmsg, siz
 /* rguard_replica_open() installs the fault trap of guard.h, unless options.keep_signals is set. The
  * trap handles SIGSEGV, SIGBUS, SIGILL, SIGFPE, SIGABRT and on arm64 SIGTRAP, and chains to earlier
  * handlers. The replica also ignores SIGPIPE, of which libraft's peers would die, unless
- * options.keep_sigpipe is set. No other signal is touched.
+ * options.keep_sigpipe is set. With RGUARD_STRICT=1 on x86-64 the trap also takes SIGTRAP, to
+ * single-step stores. No other signal is touched.
  *
  * A JVM and Go repair some faults in handlers of their own. Outside apply() such a fault does not
  * count, if that handler was there first: the leader stays the leader, and nothing has to be set.
