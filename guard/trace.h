@@ -45,7 +45,7 @@
     X(RGUARD_TRACE_LEADER, 10, "leader")                                                        \
     /* The node has become a follower; a = leader id, 0 when not known. */                      \
     X(RGUARD_TRACE_FOLLOWER, 11, "follower")                                                    \
-    /* The health state has changed; a = state left, b = state entered. */                      \
+    /* The recovery state has changed; a = state left, b = state entered. */                    \
     X(RGUARD_TRACE_LADDER, 12, "ladder")                                                        \
     /* Peers have confirmed the state's digest; a = digest, b = index agreed on. */             \
     X(RGUARD_TRACE_PROBATION_END, 13, "probation_end")                                          \

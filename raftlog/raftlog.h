@@ -469,7 +469,7 @@ enum rguard_role {
     RGUARD_ROLE_CONTAINED = 4
 };
 
-/* These are a replica's health states, which the API calls its "ladder"
+/* These are a replica's recovery states, which the API calls its "ladder"
  * (docs/concepts/failover.md). A healthy replica is SERVING. After a memory fault it goes through
  * the next five (a rewind skips LOG_VERIFIED) and back to SERVING. REPAIRING and RESYNCING are for
  * a damaged directory. GASPED means that the process is about to end, and POISONED that the replica
@@ -514,7 +514,7 @@ struct rguard_replica_info
     size_t size;
     /* The role is an enum rguard_role. */
     int role;
-    /* The health state is an enum rguard_ladder_state. */
+    /* The recovery state is an enum rguard_ladder_state. */
     uint32_t ladder;
     uint64_t term, last_index, commit_index, applied_index;
     /* This is the digest of the state at applied_index; 0 without engine.digest. */
@@ -567,7 +567,7 @@ RGUARD_API int rguard_replica_metrics(rguard_replica *rep, char *buf, size_t cap
  * Thread:  any. */
 RGUARD_API const char *rguard_role_name(int role);
 
-/* Returns the name of a health state as a static string, or "?" for any other value.
+/* Returns the name of a recovery state as a static string, or "?" for any other value.
  *
  * Thread:  any. */
 RGUARD_API const char *rguard_ladder_state_name(uint32_t state);

@@ -76,7 +76,7 @@ static int about_page(const struct rguard_violation *v, char *buf, size_t cap)
         return 0;
     }
     if (n > 1) {
-        snprintf(others, sizeof others, ", or one of the %u behind it,", n - 1);
+        snprintf(others, sizeof others, ", or one of the %u after it,", n - 1);
     }
     return snprintf(buf, cap,
                     "the slot %p (%zu bytes) in arena %s%s has changed undeclared: %scall "

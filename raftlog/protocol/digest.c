@@ -146,7 +146,7 @@ void rguard__comparisons_abandon(struct rguard_peers *ps)
 
 static void report_tie(struct rguard_peers *ps);
 
-/* Tells whether this replica's health state lets it judge itself by a majority's digest. */
+/* Tells whether this replica's recovery state lets it judge itself by a majority's digest. */
 static bool compares(const struct rguard_peers *ps)
 {
     return ps->node->recovery_state == RGUARD_LADDER_SERVING ||

@@ -66,7 +66,7 @@ const char *rguard__cause_name(enum rguard_cause cause);
 const char *rguard__outcome_name(enum rguard_outcome outcome);
 /* Counts and reports the changes of term, leader, role and members since the last call. */
 void rguard__monitor(rguard_replica *rep);
-/* Reports a change of the health state, as an event and a USDT probe. */
+/* Reports a change of the recovery state, as an event and a USDT probe. */
 void rguard__monitor_recovery_state(rguard_replica *rep, uint32_t from, uint32_t to);
 /* Counts and reports a snapshot that has been stored, or has failed. */
 void rguard__monitor_snapshot(rguard_replica *rep, const struct rguard_put *put);

@@ -504,7 +504,7 @@ static void discard_and_reopen(rguard_replica *rep, uint64_t term)
     h->count_changed_ms = rguard__now(&rep->node);
     const unsigned long long kept = rguard_wal_last_index(rep->node.wal);
     rguard__say(&rep->node, RGUARD_LOG_WARN,
-                "re-sync: %s given up, the leader sends all behind entry %llu",
+                "re-sync: %s given up, the leader sends all after entry %llu",
                 all ? "log and snapshots are" : "the end of the log is", kept);
     rguard__event(&rep->node, "resync", "\"kept\":%llu", kept);
 }

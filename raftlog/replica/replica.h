@@ -437,10 +437,10 @@ void rguard__before_receiving(rguard_replica *rep, struct raft_message *m);
 
 /* ---- state.c --------------------------------------------------------------------------------- */
 
-/* Returns true if a replica may move from the health state @from to @to (enum
+/* Returns true if a replica may move from the recovery state @from to @to (enum
  * rguard_ladder_state). */
 bool rguard__recovery_state_allows(uint32_t from, uint32_t to);
-/* Moves the replica to the health state @to (enum rguard_ladder_state), and reports the change.
+/* Moves the replica to the recovery state @to (enum rguard_ladder_state), and reports the change.
  * That state decides whether the replica is muted, that is, exchanges no Raft messages. It asserts
  * that the move is allowed. */
 void rguard__set_recovery_state(rguard_replica *rep, uint32_t to);
@@ -488,7 +488,7 @@ void rguard__contain_damage(rguard_replica *rep, struct rguard_violation *v);
  * begins probation: no campaigning until a quorum confirms the digest. */
 void rguard__reload_if_suspect(rguard_replica *rep);
 /* Rebuilds the state as of entry @to, from an image or a snapshot, and the log, and moves the
- * health state from CONTAINED to ROLLED_BACK. The process ends if that fails. The replica stays
+ * recovery state from CONTAINED to ROLLED_BACK. The process ends if that fails. The replica stays
  * CONTAINED if the replay catches the engine at an undeclared write. */
 void rguard__reload(rguard_replica *rep, uint64_t to);
 /* Puts a rolled-back replica on probation: it does not campaign until a quorum confirms its

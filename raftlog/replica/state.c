@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* This file has the replica's health state (node.recovery_state; the API calls it the "ladder"),
+/* This file has the replica's recovery state (node.recovery_state; the API calls it the "ladder"),
  * the handling of fatal errors, and the status for the program. These are the states, and what
  * holds in each:
  *

@@ -443,7 +443,7 @@ int rguard__backup_read_file(struct rguard_backup *b, const char *path,
         case RGUARD_EFOREIGN:
             return rguard__fail(errmsg, cap, rv, "%s: not a backup file", path);
         case RGUARD_ECHECKSUM:
-            return rguard__fail(errmsg, cap, rv, "%s: damaged or cut short behind byte %llu", path,
+            return rguard__fail(errmsg, cap, rv, "%s: damaged or cut short after byte %llu", path,
                                 (unsigned long long)st.st_size - b->left);
         default:
             return rguard__fail(errmsg, cap, rv, "%s: %s", path, rguard_strerror(rv));

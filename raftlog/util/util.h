@@ -97,7 +97,7 @@ struct rguard_node
     struct rguard_vote_floor floor;
     uint64_t nonce; /* This random number identifies the present run of the process. */
 
-    /* This is the node's health state (serving, rolled back, repairing ...), an enum
+    /* This is the node's recovery state (serving, rolled back, repairing ...), an enum
      * rguard_ladder_state. */
     uint32_t recovery_state;
     /* True while the node is cut off from Raft after a fault, or during a repair of its directory:

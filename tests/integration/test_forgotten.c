@@ -333,7 +333,7 @@ static void writes_outside_apply_end_the_reloads(void **state)
 {
     (void)state;
     expect("", "outside", "alone,scrub", "stopped 1");
-    sh_printed("in arena ledger, or one of the 1 behind it, has changed undeclared");
+    sh_printed("in arena ledger, or one of the 1 after it, has changed undeclared");
     expect("RGUARD_TEST_OFF=findings", "outside", "alone,scrub", "stopped 0, sum 6, reloads 7");
 }
 

@@ -465,11 +465,11 @@ static void report_fault(struct wal_scan *s, const struct wal_fault *f)
     if (own != NULL) {
         rguard__wal_note(s, WAL_C_VALID_AFTER, f->segment.sequence, offset,
                          "a misdirected batch lies here, that of segment %" PRIu64
-                         ", offset %" PRIu64 ", and valid ones lie behind it",
+                         ", offset %" PRIu64 ", and valid ones follow it",
                          own->sequence, other->h.lsn - own->first_lsn);
     } else {
         rguard__wal_note(s, WAL_C_VALID_AFTER, f->segment.sequence, offset,
-                         "a batch is damaged or missing, and a valid one lies behind it");
+                         "a batch is damaged or missing, and a valid one follows it");
     }
 }
 

@@ -74,7 +74,7 @@ static void accept(struct wal_scan *s, size_t k, uint64_t offset, const struct w
         rguard__wal_contradiction(s, h, "a batch does not start where its predecessor ends");
     } else if (is_candidate(s, k, offset) && s->gap == 0 && h->lsn == s->end) {
         rguard__wal_contradiction(
-            s, h, "a batch does not belong behind the one before it: a write was lost");
+            s, h, "a batch does not belong after the one before it: a write was lost");
     } else if (RGUARD_TEST_OFF("acked_lsn")) {
         gap_widen(s, WAL_C_TORN, k, offset, h->length);
         return;
@@ -409,7 +409,7 @@ static void replay_trunc(struct wal_scan *s, const struct wal_batch_header *h)
 {
     struct wal_index *ix = &s->index;
     if (h->arg_index == 0 || (s->index_started && h->arg_index > ix->first + ix->n)) {
-        rguard__wal_contradiction(s, h, "a truncation starts behind the end");
+        rguard__wal_contradiction(s, h, "a truncation starts past the end");
         return;
     }
     if (!s->index_started) {

@@ -170,7 +170,7 @@ const struct cv_fault *cv_fault_find(const char *name, size_t len)
  * except where expiring election timeouts are the fault or are what has to be observed. */
 
 #define SOME_WRITES 20u
-/* A rollback that rewinds memory changes the node's health state this many times. */
+/* A rollback that rewinds memory changes the node's recovery state this many times. */
 #define ROLLBACK_STEPS 5u
 /* This many ms is longer than the memory scrubber needs for a pass over 1 GiB, at its default
  * rate. */
