@@ -264,7 +264,8 @@ static bool looks_like_config(const char *text)
     bool has_name = text > name;
     bool order = text - name == 5 && memcmp(name, "order", 5) == 0;
     if (has_name && (*text == '*' || *text == '@')) {
-        /* This is a pattern, unless it is a count as in "5*return". */
+        /* A name with a wildcard starts an assignment if a '=' follows. A leading digit makes it a
+         * count instead, as in "5*return". */
         return strpbrk(name, "=") != NULL && !isdigit((unsigned char)*name);
     }
     bool apart = fp_blank(*text);

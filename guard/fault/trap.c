@@ -118,7 +118,8 @@ __attribute__((noreturn)) static void land(const struct rguard__signal *s,
     w->violation = *v;
     w->mode = RGUARD__OPEN;
     rguard__thread.in_handler = 0;
-    if (RGUARD__TSAN) { /* TSan's handler blocks all signals before it calls ours */
+    /* TSan's handler has blocked all signals, and _longjmp() would leave them blocked. */
+    if (RGUARD__TSAN) {
         pthread_sigmask(SIG_SETMASK, &((const ucontext_t *)s->context)->uc_sigmask, NULL);
     }
     _longjmp(w->env, 1);

@@ -327,7 +327,8 @@ int rguard__frozen_next(struct rguard_apply *ap, bool *last, struct rguard_viola
 /* Lets the engine release the state that it has frozen or pinned for a snapshot, if any. A snapshot
  * that is not complete is thereby abandoned. */
 void rguard__frozen_thaw(struct rguard_apply *ap);
-/* Releases all that rguard__serialise() holds for slices or a view. It may wait for the worker. */
+/* Ends the taking of a snapshot: thaws the engine, closes its view and frees the slice's buffer. It
+ * blocks while a worker is writing the view. */
 void rguard__frozen_end(struct rguard_apply *ap);
 /* Has the engine write its open view to @out. It runs on a worker. */
 int rguard__view_write(struct rguard_apply *ap, rguard_stream *out);

@@ -222,9 +222,9 @@ bool rguard__lend_vote(struct raft *r, const struct raft_message *m)
 
 /* ---- D28: one member deposes every leader ---------------------------------------------------- */
 
-/* A candidate whose election has failed goes on without a pre-vote and, after a handover, with
- * the right to disrupt a leader. If it is cut off, or removed without knowing, it deposes every
- * leader. So each new attempt begins with a pre-vote. */
+/* libraft repeats a failed election without a pre-vote and, after a handover, with the right to
+ * disrupt a leader. A candidate that is cut off, or removed without knowing, would then depose every
+ * leader. This workaround makes each new attempt begin with a pre-vote. */
 
 void rguard__begin_with_pre_vote(struct rguard_libraft *lr)
 {

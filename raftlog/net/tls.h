@@ -120,7 +120,8 @@ int rguard__tls_use_certs(struct rguard_tls *tls, const struct rguard_tls_files 
                           char *errmsg, size_t cap);
 /* Tells whether @cert names node @id of this cluster, or any node of it if @id is 0. */
 bool rguard__cert_names(const struct rguard_tls *tls, const X509 *cert, uint64_t id);
-/* Tells whether both certificates of the session are still valid for the authorities of s->tls. */
+/* Tells whether both certificates of the session are still valid for the authorities of s->tls,
+ * and the peer's still names the expected node. */
 bool rguard__certs_are_trusted(const struct rguard_session *s);
 
 #endif

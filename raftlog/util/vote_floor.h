@@ -7,7 +7,7 @@
  *  2. It votes only for a log that reaches the floor.
  *  3. It stands for election only when its own log reaches the floor, and then has no floor.
  *  4. The floor sinks to the end of a log that holds whatever the node has helped to commit: that
- *     of a leader of its term or a later one, or the longest among all other voters.
+ *     of a leader of its term or a later one, or, if it gave up nothing, the longest of all others.
  *  5. A node that has also lost its term and vote has a floor that no log reaches, and counts for
  *     no commit. That ends when the others have committed an entry that announces its return.
  *

@@ -445,8 +445,8 @@ static void check_header(struct wal_scan *s, size_t i, struct rguard_file *f, co
     }
 }
 
-/* Returns true if segment @k has the sequence number and the first LSN that are expected at its
- * position. */
+/* Returns true if segment @k continues the sequence numbers and the LSNs of the one before it. The
+ * first segment only has to be the one that the metadata names, if it names one. */
 static bool joined(const struct wal_scan *s, size_t k)
 {
     const struct wal_segment *g = &s->segments.v[k];
