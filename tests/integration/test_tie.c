@@ -130,7 +130,7 @@ static int finish(void **state)
 
 static bool wrong_one_knows(struct cluster *all)
 {
-    return all->nodes[wrong].rep->peers.agreement.lost > 0;
+    return all->nodes[wrong].rep->peers.agreement.diverged > 0;
 }
 
 /* Once the tie is decided, a confirmed snapshot may bring the member the rest of the way. */
