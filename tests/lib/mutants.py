@@ -114,9 +114,11 @@ class Campaign:
         if switch not in survey.reached:
             return []
         tests = self.run(program, switch, survey.limit_s()).misses(survey.passed)
-        if tests and tests[0] != EXIT and (alone := self.killers_alone(switch, program, tests[0].split(".")[-1])):
-            return alone
-        return self.confirm(switch, program, tests, survey.limit_s())
+        # It is much quicker to repeat the first failed test alone. If that settles nothing, the program runs again.
+        first = [test for test in tests[:1] if test != EXIT]
+        only = re.split(r"[ (]", first[0])[0].split(".")[-1] if first else ""
+        return (self.confirm(switch, program, first, survey.limit_s(), only)
+                or self.confirm(switch, program, tests, survey.limit_s()))
 
     def killers_alone(self, switch: str, program: str, test: str) -> list[str]:
         """Runs one test function without the rest of its program, and returns its cases that kill the mutant."""
