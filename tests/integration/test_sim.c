@@ -100,7 +100,7 @@ static void excuses_are_counted(void **state)
 /* Exit code @code, or any verdict where it is 0. */
 static void planted(const char *off, const char *arguments, int code)
 {
-    char command[128];
+    char command[192];
     (void)snprintf(command, sizeof command, "$SIM --shrink 0 %s", arguments);
     int rc = simulate(off, command);
     if (rc < CRASH || rc > SAFETY || (code != 0 && rc != code)) {
@@ -109,6 +109,10 @@ static void planted(const char *off, const char *arguments, int code)
     if (strstr(sh_output, "again: ") == NULL) {
         fail_msg("%s: it does not say how to see it again\n%s", off, sh_output);
     }
+    /* The very seed that failed passes without the planted bug. */
+    (void)snprintf(command, sizeof command, "$SIM --shrink 0 %s --seed %lu --seeds 1", arguments,
+                   sh_failed_seed());
+    sh_exited(simulate("", command), 0);
 }
 
 /* What is switched off, within how many seeds that must show, and as what: some times as many as it

@@ -37,6 +37,11 @@ static void expect(int code, const char *off, const char *arguments)
     if (code == ANY ? got < CRASH : got != code) {
         fail_msg("exit code %d, off '%s': %s\n%s", got, off, arguments, sh_output);
     }
+    if (code != GREEN && off[0] != '\0') { /* The very seed that failed passes with the rule on. */
+        char again[320];
+        (void)snprintf(again, sizeof again, "%s --seed %lu --seeds 1", arguments, sh_failed_seed());
+        expect(GREEN, "", again);
+    }
 }
 
 /* ---- named schedules --------------------------------------------------------------------------- */
@@ -45,6 +50,9 @@ static void expect(int code, const char *off, const char *arguments)
 static void schedule(const char *name, unsigned seed, int bare, const char *off, int cut)
 {
     char red[256], green[256];
+    if (sh_is_out_of_focus(off)) {
+        return;
+    }
     (void)snprintf(red, sizeof red, "--schedule tests/sim/schedules/%s.sched --seed %u --seeds 40",
                    name, seed);
     (void)snprintf(green, sizeof green,
@@ -121,6 +129,9 @@ static void d20(void **state)
 static void found(const char *name, const char *off, int cut)
 {
     char arguments[128];
+    if (sh_is_out_of_focus(off)) {
+        return;
+    }
     (void)snprintf(arguments, sizeof arguments, "--schedule tests/sim/schedules/%s.sched", name);
     expect(GREEN, "", arguments);
     (void)strcat(arguments, " --seeds 1000");
@@ -276,6 +287,9 @@ static void time_passes(void **state)
 static void profile(const char *name, bool bare, const char *off)
 {
     char arguments[128];
+    if (sh_is_out_of_focus(off)) {
+        return;
+    }
     (void)snprintf(arguments, sizeof arguments, "--profile %s --seeds 60 --bare", name);
     if (bare) {
         expect(ANY, "", arguments);

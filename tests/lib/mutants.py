@@ -52,6 +52,12 @@ class Run(NamedTuple):
         return 30 + 4 * self.seconds
 
 
+class Only(NamedTuple):
+    """Narrows a run to one test function, and within that to the cases of one switch."""
+    test: str = ""
+    switch: str = ""
+
+
 class Campaign:
     def __init__(self, build: Path, switches: list[str], programs: list[str]) -> None:
         self.build, self.switches, self.programs = build, switches, programs
@@ -59,7 +65,6 @@ class Campaign:
         self.folder.mkdir(exist_ok=True)
         self.sources = {program: sources_of(program) for program in programs}
         self.surveys: dict[str, Run] = {}
-        self.passes_alone: dict[tuple[str, str], Run] = {}
         self.kills: dict[str, str] = {}
         self.spared: dict[str, list[str]] = {}
         self.lock = threading.Lock()
@@ -82,7 +87,7 @@ class Campaign:
         rank = {program: (not name.search(self.sources[program]), -len(words & set(program.split("_")[1:])))
                 for program in left}
         for program in sorted(left, key=lambda program: (rank[program], self.cost(program), program)):
-            for test in tests_naming(name, self.sources[program]):
+            for test in tests_naming(switch, name, self.sources[program]):
                 if switch not in self.kills and (killers := self.killers_alone(switch, program, test)):
                     with self.lock:
                         self.kills[switch] = f"{program}: {killers[0]}"
@@ -116,22 +121,21 @@ class Campaign:
         tests = self.run(program, switch, survey.limit_s()).misses(survey.passed)
         # It is much quicker to repeat the first failed test alone. If that settles nothing, the program runs again.
         first = [test for test in tests[:1] if test != EXIT]
-        only = re.split(r"[ (]", first[0])[0].split(".")[-1] if first else ""
+        only = Only(re.split(r"[ (]", first[0])[0].split(".")[-1] if first else "")
         return (self.confirm(switch, program, first, survey.limit_s(), only)
                 or self.confirm(switch, program, tests, survey.limit_s()))
 
     def killers_alone(self, switch: str, program: str, test: str) -> list[str]:
         """Runs one test function without the rest of its program, and returns its cases that kill the mutant."""
-        if (program, test) not in self.passes_alone:
-            self.passes_alone[program, test] = self.run(program, "", LIMIT_S, test)
-        first = self.passes_alone[program, test]
+        only = Only(test, switch)
+        first = self.run(program, "", LIMIT_S, only)
         passed = [case for case in first.passed if case != EXIT]
         if not passed or switch not in first.reached:
             return []
-        return self.confirm(switch, program, self.run(program, switch, first.limit_s(), test).misses(passed),
-                            first.limit_s(), test)
+        return self.confirm(switch, program, self.run(program, switch, first.limit_s(), only).misses(passed),
+                            first.limit_s(), only)
 
-    def confirm(self, switch: str, program: str, tests: list[str], limit_s: float, only: str = "") -> list[str]:
+    def confirm(self, switch: str, program: str, tests: list[str], limit_s: float, only: Only = Only()) -> list[str]:
         """Returns those of the failed tests that pass again without the mutation, and fail again with it."""
         if tests:
             control = self.run(program, "", limit_s, only)
@@ -151,7 +155,7 @@ class Campaign:
                     self.save()
         return self.surveys[program]
 
-    def run(self, program: str, mutant: str, limit_s: float, only: str = "") -> Run:
+    def run(self, program: str, mutant: str, limit_s: float, only: Only = Only()) -> Run:
         """Runs one program as `make test` does, except that every tool comes from the testing build."""
         logs = self.folder / (mutant or "unmutated")
         with tempfile.TemporaryDirectory(prefix="rguard-", ignore_cleanup_errors=True) as name:
@@ -160,7 +164,7 @@ class Campaign:
             (scratch / "reached").write_bytes(bytes(len(self.switches)))
             env = {**os.environ, "RGUARD_TEST_PROGRAMS": program, "RGUARD_TEST_MUTANT": mutant, "TMPDIR": name,
                    "RGUARD_TEST_REACHED": f"{name}/reached", "RGUARD_TEST_LOGS": f"{name}/logs",
-                   "RGUARD_TEST_ONLY": only,
+                   "RGUARD_TEST_ONLY": only.test, "RGUARD_TEST_FOCUS": only.switch,
                    "RGUARD_TEST_SECONDS": str(int(limit_s)), "RGUARD_BIN": str(self.build.resolve() / "testing/bin")}
             began = time.monotonic()
             code = self.execute(["bash", "tests/lib/run-tests.sh", str(self.build), "testing"], env)
@@ -209,11 +213,11 @@ def sources_of(program: str) -> str:
     return text + "".join(script.read_text() for script in scripts)
 
 
-def tests_naming(name: re.Pattern[str], source: str) -> list[str]:
-    """Returns the test functions, in C or Python, whose text has the name."""
+def tests_naming(switch: str, name: re.Pattern[str], source: str) -> list[str]:
+    """Returns the test functions, in C or Python, whose text has the name. A row of a table bears the switch's."""
     functions = re.findall(r"^static void (\w+)\(void \*\*state\)\n(.*?)^}", source, re.M | re.S)
     functions += re.findall(r"^    def (test\w+)\(self\):(.*?)(?=^ {0,4}\S|\Z)", source, re.M | re.S)
-    return [function for function, text in functions if name.search(text)]
+    return [switch] * (f'{{"{switch}",' in source) + [function for function, text in functions if name.search(text)]
 
 
 def words_near(switch: str) -> set[str]:

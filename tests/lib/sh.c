@@ -92,6 +92,25 @@ void sh_exited(int got, int expected)
     }
 }
 
+bool sh_is_out_of_focus(const char *off)
+{
+    const char *focus = getenv("RGUARD_TEST_FOCUS");
+    return focus != NULL && strstr(off != NULL ? off : "", focus) == NULL;
+}
+
+unsigned long sh_failed_seed(void)
+{
+    unsigned long seed = 0;
+    for (const char *at = sh_output; (at = strstr(at, "seed ")) != NULL; at++) {
+        char colon = 0;
+        if (sscanf(at, "seed %lu%c", &seed, &colon) == 2 && colon == ':') {
+            return seed;
+        }
+    }
+    fail_msg("no seed has failed:\n%s", sh_output);
+    return 0;
+}
+
 const char *sh_testing_bin(void)
 {
     const char *bin = getenv("RGUARD_TESTING_BIN");

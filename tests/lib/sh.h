@@ -2,6 +2,7 @@
 #ifndef RGUARD_TEST_SH_H
 #define RGUARD_TEST_SH_H
 
+#include <stdbool.h>
 #include <stddef.h>
 
 /* These helpers let a test act like a user at a shell: it runs a command, inspects its output or
@@ -20,6 +21,13 @@ const char *sh_read(const char *dir, const char *name);
  * codes are equal. Both then show sh_output. */
 void sh_printed(const char *words);
 void sh_exited(int got, int expected);
+
+/* Returns true if a case that turns off the switches in the list @off should be skipped. `make
+ * mutants` sets RGUARD_TEST_FOCUS to one switch, and needs only the cases that name it. */
+bool sh_is_out_of_focus(const char *off);
+
+/* Returns the seed that rguard-sim has reported as failed in sh_output. */
+unsigned long sh_failed_seed(void);
 
 /* Returns the folder of the tools that have RGUARD_TEST_OFF switches. */
 const char *sh_testing_bin(void);
