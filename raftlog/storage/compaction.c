@@ -100,9 +100,9 @@ uint64_t rguard__log_space(const struct rguard_storage *st, uint64_t most)
 uint64_t rguard__space_beside_log(const struct rguard_storage *st)
 {
     const uint64_t free = rguard__disk_space(st);
-    const bool may_preallocate = st->node->damage != RGUARD_DAMAGE_LOG &&
-                                 free >= segment_bytes(st) &&
-                                 rguard_wal_room(st->node->wal) < segment_bytes(st);
+    /* A damaged log preallocates too, as soon as a re-sync has cut its damage off. */
+    const bool may_preallocate =
+        free >= segment_bytes(st) && rguard_wal_room(st->node->wal) < segment_bytes(st);
     return may_preallocate && !RGUARD_TEST_OFF("resync_spare") ? free - segment_bytes(st) : free;
 }
 
