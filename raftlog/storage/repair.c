@@ -240,8 +240,13 @@ static int give_up(const struct rguard_node *node, const struct rguard_wal_optio
         return rv;
     }
     if (!*all && seams->open_disk(seams->user, node->opt.dir, &disk) == 0 &&
-        rguard__wal_give_up_tail(disk, o) == 0) {
+        (rv = rguard__wal_give_up_tail(disk, o)) == 0) {
         return 0;
+    }
+    /* The cut's copy of the tail has filled the disk. Its space returns once its deletion is synced. */
+    if (rv == -ENOSPC && !RGUARD_TEST_OFF("resync_copy")) {
+        (void)rguard__wal_clear_quarantine(damaged);
+        (void)node->disk->ops->sync_dir(node->disk);
     }
     *all = true;
     rv = seams->open_disk(seams->user, node->opt.dir, &disk);

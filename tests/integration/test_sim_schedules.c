@@ -247,6 +247,7 @@ static void full_disks(void **state)
     found("full_resync", "healing_room", LIVENESS);
     found("full_after_asking", "resync_room", LIVENESS);
     found("full_spare", "resync_spare", LIVENESS);
+    found("full_copy", "resync_copy", LIVENESS);
 }
 
 static void wrong_content(void **state)
