@@ -198,6 +198,41 @@ static void test_an_old_segment_is_deleted_on_all_nodes(void **state)
     finish(&c);
 }
 
+/* Restarts a node alone, after it has lost a segment whose records its snapshot covers. Returns its
+ * recovery state. */
+static int starts_without_a_covered_segment(const char *off)
+{
+    struct cluster c;
+    cluster_init(&c, 3);
+    c.heartbeat_ms = 3;
+    c.prepare = small_segments;
+    c.snapshot_threshold = 20;
+    c.snapshot_trailing = 100000;
+    for (unsigned i = 0; i < 3; i++) {
+        cluster_up(&c, i);
+    }
+    while (c.nodes[0].rep->node.wal->segments.n < 4) {
+        write_singly(&c, 10);
+    }
+    for (unsigned i = 0; i < 3; i++) {
+        cluster_down(&c, i);
+    }
+    sh_exited(sh_run("rm %s/*02.wal", c.nodes[0].dir), 0);
+    setenv("RGUARD_TEST_OFF", off, 1);
+    cluster_up(&c, 0);
+    const int state = (int)cluster_info(&c, 0).ladder;
+    unsetenv("RGUARD_TEST_OFF");
+    cluster_destroy(&c);
+    return state;
+}
+
+static void test_a_snapshot_makes_up_for_a_lost_segment(void **state)
+{
+    (void)state;
+    assert_int_equal(starts_without_a_covered_segment(""), RGUARD_LADDER_SERVING);
+    assert_int_equal(starts_without_a_covered_segment("cover"), RGUARD_LADDER_REPAIRING);
+}
+
 /* ---- re-sync --------------------------------------------------------------------------------- */
 
 static void test_an_unrepairable_log_waits_for_a_leader(void **state)
@@ -589,6 +624,7 @@ int main(void)
         cmocka_unit_test(test_all_repair_each_other_without_a_leader),
         cmocka_unit_test(test_the_scrub_repairs_log_meta_and_snapshot),
         cmocka_unit_test(test_an_old_segment_is_deleted_on_all_nodes),
+        cmocka_unit_test(test_a_snapshot_makes_up_for_a_lost_segment),
         cmocka_unit_test(test_an_unrepairable_log_waits_for_a_leader),
         cmocka_unit_test(test_nodes_without_snapshots_elect_the_intact_one),
         cmocka_unit_test(test_only_a_clean_close_spares_a_careful_node_the_wait),

@@ -131,6 +131,25 @@ static void a_short_segment_is_damage(void **state)
     is_found(*state, cut_short, "short_segment", 5, "segment 1 is cut short");
 }
 
+/* A peer asks for record 5 and names its record 8, which has another term than the one here. */
+static int serves_another_history(struct fixture *f)
+{
+    ten_records_and_a_mark(f);
+    rguard_wal *w = open_untimed(f);
+    assert_true(rguard__wal_matches(w, (struct rguard_want){5, 8, 1}));
+    const bool matches = rguard__wal_matches(w, (struct rguard_want){5, 8, 2});
+    assert_int_equal(rguard_wal_close(w), 0);
+    return matches;
+}
+
+static void a_peer_with_another_history_gives_no_record(void **state)
+{
+    struct fixture *f = *state;
+    assert_int_equal(in_child_without("anchor", serves_another_history, f), 1);
+    empty_dir(f->dir);
+    assert_int_equal(serves_another_history(f), 0);
+}
+
 static void a_peer_refills_a_short_segment(void **state)
 {
     struct fixture *f = *state;
@@ -293,6 +312,7 @@ int main(void)
         EACH(a_new_term_does_not_hide_a_lost_end),
         EACH(a_missing_segment_is_damage_from_its_first_record_on),
         T(a_short_segment_is_damage),
+        T(a_peer_with_another_history_gives_no_record),
         T(a_peer_refills_a_short_segment),
         T(an_idle_log_writes_nothing),
         T(an_append_does_not_wait_for_a_mark),
