@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Three nodes and their load, by the contract of docs/testing/measuring-recovery.md. It waits for events and takes any number of
-elections, since a tool or a busy machine can make a node as slow as it likes."""
+"""Three nodes and their load, by the contract of docs/testing/measuring-recovery.md. It waits for events and takes any
+number of elections, since a tool or a busy machine can make a node as slow as it likes."""
 import contextlib
 import itertools
 import os
