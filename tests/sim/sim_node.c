@@ -265,5 +265,8 @@ void node_closed(struct node *n)
     n->crash_ops = 0;
     if (n->restart_after > 0) {
         world_at(n->w, n->w->now + n->restart_after, EV_BOOT, n);
+    } else if (
+        n->w->liveness_phase) { /* It was still closing when all stopped nodes were started. */
+        world_at(n->w, n->w->now + MS, EV_BOOT, n);
     }
 }
