@@ -100,7 +100,8 @@ int rguard__table_add(rguard_arena *a)
 void rguard__table_remove(const rguard_arena *a)
 {
     struct entry *p = &table->entries[a->id - 1];
-    RGUARD_ASSERT(p->arena == a && p->seq % 2 != 0);
+    RGUARD_ASSERT(__atomic_load_n(&p->arena, __ATOMIC_RELAXED) == a &&
+                  __atomic_load_n(&p->seq, __ATOMIC_RELAXED) % 2 != 0);
     __atomic_add_fetch(&p->seq, 1, __ATOMIC_RELEASE);
     set_range(p, RGUARD__HIDDEN, NULL, 0);
     __atomic_store_n(&p->arena, NULL, __ATOMIC_RELEASE);
