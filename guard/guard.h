@@ -95,6 +95,12 @@ typedef struct rguard_window rguard_window;
     X(RGUARD_V_ASAN, 22, "asan")                                              \
     /* A stored value failed its checksum: see rguard_expect(). */            \
     X(RGUARD_V_VALUE, 23, "value")                                            \
+    /* A block copy would have left its block of the guarded heap. */         \
+    X(RGUARD_V_BOUNDS, 24, "bounds")                                          \
+    /* An apply did not return in time. */                                    \
+    X(RGUARD_V_TIMEOUT, 25, "timeout")                                        \
+    /* A C++ exception left an apply. */                                      \
+    X(RGUARD_V_EXCEPTION, 26, "exception")                                    \
     /* Code in a window called malloc, a lock or I/O; it is only reported. */ \
     X(RGUARD_V_FOREIGN_CALL, 20, "foreign_call")
 
@@ -130,6 +136,11 @@ enum rguard_access { RGUARD_ACCESS_UNKNOWN = 0, RGUARD_ACCESS_READ = 1, RGUARD_A
 /* These are the greatest depths of a violation's backtrace and of a slot's backtraces. */
 #define RGUARD_VIOLATION_FRAMES 16
 #define RGUARD_SLOT_FRAMES      8
+
+/* A violation in the guarded heap has this arena_id, and the arena name "heap". Its `offset` counts
+ * from the start of the block and its `slot_offset` from the end, so their difference is the block's
+ * length. Both are 0 if there is no block. `what` names the function that was refused, if any. */
+#define RGUARD_HEAP_ARENA_ID UINT32_MAX
 
 /* This record describes one violation. Its size is fixed, so that the signal handler can fill it
  * without allocating. */

@@ -261,6 +261,15 @@ struct rguard_engine
      * the state (an IMPRECISE violation). An error that names a shortage, such as -ENOMEM, only
      * means "not now". */
     int (*digest_snapshot)(void *user, const struct rguard_load *what, uint64_t *digest);
+
+    /* This is 0, or enum rguard_engine_flag values joined by |. */
+    uint64_t flags;
+};
+
+enum rguard_engine_flag {
+    /* The engine writes to its arenas without rguard_touch(). Every rollback is then a reload, for
+     * which it needs restore() or load(), and the scrub checks only canaries. */
+    RGUARD_ENGINE_UNDECLARED = 1
 };
 
 /* ---- options --------------------------------------------------------------------------------- */
@@ -405,6 +414,10 @@ struct rguard_replica_options
      * try to reconnect every half election_ms, and at least every 500 ms. It is not for the groups
      * of a multi-Raft host. */
     unsigned listen_ms;
+
+    /* Where the process is restarted after a fault (@policy), an apply() that has not returned
+     * after this many ms counts as one. 0 means a minute, and UINT64_MAX never. */
+    uint64_t apply_timeout_ms;
 };
 
 /* ---- values of options ----------------------------------------------------------------------- */
@@ -412,14 +425,22 @@ struct rguard_replica_options
 /* The policy says what follows a violation, which is a memory fault that the guard has caught. */
 enum rguard_policy {
     /* The replica records the violation, hands leadership over if it leads, and aborts the process.
-     * A supervisor restarts the process. */
+     * A supervisor restarts the process. This is the value of a policy that was left zero, so with
+     * the guarded heap it stands for RGUARD_POLICY_RESTART. */
     RGUARD_POLICY_ABORT = 0,
     /* The process goes on, and the state is rolled back. If the damage is known exactly (a PRECISE
      * violation), the writes of the failed apply() are undone: a rewind, for which the engine must
      * declare every write with rguard_touch(). Otherwise (IMPRECISE), or with restore() but no
      * digest() to check a rewind by, the state is rebuilt from an image or a snapshot, and the log:
-     * a reload, for which all of it must lie in the arenas, or be set by restore(). */
-    RGUARD_POLICY_REWIND = 1
+     * a reload, for which all of it must lie in the arenas, or be set by restore(). What
+     * neither can cure is treated as with RGUARD_POLICY_ABORT. */
+    RGUARD_POLICY_REWIND = 1,
+    /* The replica records the violation, hands leadership over, and replaces the process in place,
+     * with the same id, arguments and environment. The new image loads the snapshot and replays
+     * the log. The engine declares nothing, and needs no supervisor. */
+    RGUARD_POLICY_RESTART = 2,
+    /* This is RGUARD_POLICY_ABORT, also with the guarded heap. */
+    RGUARD_POLICY_ALWAYS_ABORT = 3
 };
 
 /* The repair mode says what a replica does if its data directory is damaged. */

@@ -340,6 +340,12 @@ int rguard__replica_open(const struct rguard_replica_options *given,
                          size_t errmsg_cap);
 /* Gives each module its pointers to the node, to libraft and to what else it may use. */
 void rguard__replica_wire(rguard_replica *rep);
+
+/* ---- options.c, start.c ---------------------------------------------------------------------- */
+
+/* Checks the options @given, and copies them into @rep with their defaults. */
+int rguard__options_take(rguard_replica *rep, const struct rguard_replica_options *given,
+                         char *errmsg, size_t cap);
 /* Starts libraft after a delayed start: an empty node has heard from its peers, or a damaged one is
  * repaired. @begin says whether to bootstrap a new cluster, to join one, or to do nothing yet. The
  * process ends if the start fails. */

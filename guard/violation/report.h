@@ -1,0 +1,16 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#ifndef RGUARD_GUARD_REPORT_H
+#define RGUARD_GUARD_REPORT_H
+
+/* The report of a fatal violation, for a person to read. */
+#include <raftguard/guard.h>
+
+/* Writes a report of @v to standard error: what happened, in which entry, the stack, and where the
+ * block was allocated. Call it on the thread that found @v. It takes no lock, does not allocate,
+ * and returns also if the stack is smashed, so a signal handler may call it.
+ *
+ * @wait: if false, the slow part, which finds files and lines, is finished by another process
+ *        after the call has returned. */
+void rguard__print_report(const struct rguard_violation *v, bool wait);
+
+#endif

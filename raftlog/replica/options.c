@@ -1,0 +1,152 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* A replica's options are accepted from a program that was compiled for any release. They are checked, and
+ * given their defaults. */
+#include "raftlog/multiraft/admit.h"
+#include "raftlog/replica/replica.h"
+
+#include <errno.h>
+#include <limits.h>
+#include <string.h>
+
+/* The options and struct rguard_engine had these sizes in release 0.1, and no valid caller passes
+ * less. */
+#define FIRST_OPTIONS (offsetof(struct rguard_replica_options, log_user) + sizeof(void *))
+#define FIRST_ENGINE  (offsetof(struct rguard_engine, n_arenas) + sizeof(size_t))
+
+static int take_options(struct rguard_replica_options *o, struct rguard_engine *engine,
+                        const struct rguard_replica_options *given, char *errmsg, size_t cap)
+{
+    int rv = rguard__take_struct(o, sizeof *o, given, FIRST_OPTIONS);
+    const char *what = "options";
+    if (rv == 0 && o->engine != NULL) {
+        rv = rguard__take_struct(engine, sizeof *engine, o->engine, FIRST_ENGINE);
+        o->engine = engine;
+        what = "options.engine";
+    }
+    if (rv != 0) {
+        return rguard__fail(errmsg, cap, rv,
+                            rv == -EINVAL
+                                ? "option missing or wrong: %s: size is not that of the struct"
+                                : "%s: a field is set that this release does not have",
+                            what);
+    }
+    o->size = sizeof *o;
+    engine->size = sizeof *engine;
+    return 0;
+}
+
+static int check_options(const struct rguard_replica_options *o, char *errmsg, size_t cap)
+{
+    bool self = o->n_peers == 0;
+#define NEEDED(name, test)                                                           \
+    if (!(test)) {                                                                   \
+        return rguard__fail(errmsg, cap, -EINVAL, "option missing or wrong: " name); \
+    }
+    NEEDED("raft", o->raft != NULL)
+    NEEDED("dir", o->dir != NULL)
+    NEEDED("id", o->id != 0)
+    NEEDED("address", o->address != NULL)
+    NEEDED("engine", o->engine != NULL)
+    NEEDED("engine->apply", o->engine->apply != NULL)
+    NEEDED("engine->freeze goes with read_frozen, thaw and snapshot",
+           o->engine->freeze == NULL || (o->engine->read_frozen != NULL &&
+                                         o->engine->thaw != NULL && o->engine->snapshot != NULL))
+    NEEDED("engine->durable goes with commit, and restore or load",
+           o->engine->durable == NULL || (o->engine->commit != NULL &&
+                                          (o->engine->restore != NULL || o->engine->load != NULL)))
+    NEEDED("engine->view_open goes with view_close, and either view_write or view_files",
+           (o->engine->view_open != NULL) == (o->engine->view_close != NULL) &&
+               (o->engine->view_open != NULL) ==
+                   (o->engine->view_write != NULL) + (o->engine->view_files != NULL))
+    NEEDED(
+        "engine->view_files, load_begin and load_end need load",
+        o->engine->load != NULL || (o->engine->view_files == NULL &&
+                                    o->engine->load_begin == NULL && o->engine->load_end == NULL))
+    NEEDED("repair", o->repair == RGUARD_REPAIR_AUTO || o->repair == RGUARD_REPAIR_OFF)
+    NEEDED("torn_tail", o->torn_tail == RGUARD_TORN_VOTE || o->torn_tail == RGUARD_TORN_WAIT)
+    NEEDED("torn_tail: not on a host", o->torn_tail == RGUARD_TORN_VOTE || o->host == NULL)
+    NEEDED("founding", o->founding == RGUARD_FOUNDING_AUTO || o->founding == RGUARD_FOUNDING_NEVER)
+    NEEDED("listen_ms: not on a host", o->listen_ms == 0 || o->host == NULL)
+    NEEDED("policy", o->policy >= RGUARD_POLICY_ABORT && o->policy <= RGUARD_POLICY_ALWAYS_ABORT)
+    NEEDED("engine.flags", (o->engine->flags & ~(uint64_t)RGUARD_ENGINE_UNDECLARED) == 0)
+    NEEDED("RGUARD_ENGINE_UNDECLARED needs restore or load",
+           (o->engine->flags & RGUARD_ENGINE_UNDECLARED) == 0 || o->engine->restore != NULL ||
+               o->engine->load != NULL)
+    NEEDED("cert_file, cert_key_file and ca_file go together",
+           (o->cert_file == NULL) == (o->cert_key_file == NULL) &&
+               (o->cert_file == NULL) == (o->ca_file == NULL))
+    NEEDED("either key_file or cert_file", o->key_file == NULL || o->cert_file == NULL)
+    NEEDED("engine.version", o->engine->version <= UINT16_MAX)
+#undef NEEDED
+    if (o->n_peers > RGUARD_CHANNEL_MAX_PEERS || strlen(o->address) >= RGUARD_MAX_ADDRESS ||
+        (o->announce != NULL && strlen(o->announce) >= RGUARD_MAX_ADDRESS)) {
+        return rguard__fail(errmsg, cap, RGUARD_ETOOBIG,
+                            "too many peers, or an address that is too long");
+    }
+    for (size_t i = 0; i < o->n_peers; i++) {
+        if (o->peers[i].id == o->id) {
+            self = true;
+            if (strcmp(o->peers[i].address, o->address) != 0) {
+                return rguard__fail(errmsg, cap, -EINVAL,
+                                    "own address %s is not the one among the peers, %s", o->address,
+                                    o->peers[i].address);
+            }
+        }
+        for (size_t k = 0; k < i; k++) {
+            if (o->peers[i].id == o->peers[k].id ||
+                strcmp(o->peers[i].address, o->peers[k].address) == 0) {
+                return rguard__fail(errmsg, cap, -EINVAL, "peer %llu is listed twice",
+                                    (unsigned long long)o->peers[i].id);
+            }
+        }
+    }
+    if (!self) {
+        return rguard__fail(errmsg, cap, -EINVAL, "own id %llu is not among the peers",
+                            (unsigned long long)o->id);
+    }
+    if ((o->heartbeat_ms != 0 ? o->heartbeat_ms : RGUARD_HEARTBEAT_MS) >=
+        (o->election_ms != 0 ? o->election_ms : RGUARD_ELECTION_MS)) {
+        return rguard__fail(errmsg, cap, -EINVAL,
+                            "heartbeat must be shorter than the election timeout");
+    }
+    return 0;
+}
+
+static void copy_options(rguard_replica *rep, const struct rguard_replica_options *o)
+{
+    rep->node.opt = *o;
+    rep->apply.engine = *o->engine;
+    for (size_t i = 0; i < o->n_peers; i++) {
+        rep->given_peers[i] = o->peers[i];
+    }
+    rep->node.opt.peers = rep->given_peers;
+#define DEFAULT(field, value) rep->node.opt.field = o->field != 0 ? o->field : (value)
+    DEFAULT(election_ms, RGUARD_ELECTION_MS);
+    DEFAULT(heartbeat_ms, RGUARD_HEARTBEAT_MS);
+    DEFAULT(snapshot_threshold, UINT_MAX);
+    DEFAULT(digest_every, 1024);
+    DEFAULT(scrub_bytes_per_second, 1u << 20);
+    DEFAULT(max_inflight_bytes, (size_t)64 << 20);
+    DEFAULT(max_entry_bytes, RGUARD_ENTRY_BYTES);
+    DEFAULT(transfer_bytes_per_second, (uint64_t)128 << 20);
+#undef DEFAULT
+}
+
+int rguard__options_take(rguard_replica *rep, const struct rguard_replica_options *given,
+                         char *errmsg, size_t cap)
+{
+    struct rguard_replica_options o = {0};
+    struct rguard_engine engine = {0};
+    int rv = take_options(&o, &engine, given, errmsg, cap);
+    if (rv == 0 && (o.host != NULL || o.group != 0)) {
+        rv = rguard__host_admit(&o, &rep->node.seams, errmsg, cap);
+    }
+    if (rv != 0) {
+        return rv;
+    }
+    rv = check_options(&o, errmsg, cap);
+    if (rv == 0) {
+        copy_options(rep, &o);
+    }
+    return rv;
+}

@@ -1,0 +1,203 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* This file starts a replica. One with a log replays it at once. An empty one first asks its peers whether there is a
+ * cluster already, and starts when it knows. A damaged one is repaired first (repair.c). */
+#include "raftlog/replica/replica.h"
+
+#include <raftguard/testing.h>
+#include <raftguard/trace.h>
+
+#include <errno.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/param.h>
+
+static int take_part(rguard_replica *rep, bool new_cluster, char *errmsg, size_t errmsg_cap);
+static int bootstrap(rguard_replica *rep);
+static int compare_addresses(rguard_replica *rep, char *errmsg, size_t cap);
+static void log_recovery(rguard_replica *rep, uint64_t began_ms);
+
+int rguard_replica_start(rguard_replica *rep, char *errmsg, size_t errmsg_cap)
+{
+    if (rep->node.started || rep->peers.founding.asking || rguard__is_repairing(&rep->node) ||
+        rep->node.closing) {
+        return rguard__fail(errmsg, errmsg_cap, RGUARD_ESTATE, "already started");
+    }
+    if (rep->apply.engine.view_files != NULL) {
+        rguard__bundle_remove(rep->node.opt.dir);
+    }
+    const char *join = rep->node.opt.join;
+    if (join != NULL &&
+        (rep->node.opt.n_peers != 0 || rep->node.net->check(rep->node.channel, join) != 0)) {
+        return rguard__fail(errmsg, errmsg_cap, -EINVAL,
+                            "join %s: wants host:port, TLS off loopback, and no list of peers",
+                            join);
+    }
+    int rv = rguard__durable_open(&rep->apply, errmsg, errmsg_cap);
+    if (rv != 0) {
+        return rv;
+    }
+    rep->peers.query.joining = join != NULL && rep->node.damage == RGUARD_DAMAGE_NONE &&
+                               rep->repair.notes.members.n == 0 &&
+                               rguard_wal_last_index(rep->node.wal) == 0;
+    if (!rguard__bootstrap_must_ask(&rep->peers)) {
+        bool empty = rguard_wal_last_index(rep->node.wal) == 0 && rguard__is_fresh(&rep->peers);
+        return take_part(rep, empty, errmsg, errmsg_cap);
+    }
+    if (rep->node.opt.n_peers == 0) { /* There is nobody to ask. */
+        rguard__identity_mark_lost(&rep->peers);
+        return take_part(rep, false, errmsg, errmsg_cap);
+    }
+    rv = rguard__connect(&rep->peers);
+    if (rv != 0) {
+        return rguard__fail(errmsg, errmsg_cap, rv, "connections: %s", rguard_strerror(rv));
+    }
+    rguard__bootstrap_begin(&rep->peers);
+    rguard__monitor(rep);
+    return 0;
+}
+
+void rguard__replica_begin(rguard_replica *rep, enum rguard_bootstrap_decision begin)
+{
+    char why[256];
+    if (begin != RGUARD_BOOTSTRAP_UNDECIDED &&
+        take_part(rep, begin == RGUARD_BOOTSTRAP_NEW, why, sizeof why) != 0) {
+        rguard__say(&rep->node, RGUARD_LOG_ERROR, "%s", why);
+        rguard__node_die(&rep->node, "it cannot take part");
+    }
+}
+
+/* Starts libraft, after bootstrapping a new cluster if @new_cluster is true. If the directory is
+ * damaged it begins the repair instead. */
+static int take_part(rguard_replica *rep, bool new_cluster, char *errmsg, size_t errmsg_cap)
+{
+    RGUARD_TEST_ASSERT(!rep->node.started);
+    if (rep->node.damage != RGUARD_DAMAGE_NONE) {
+        return rguard__disk_repair_begin(rep, errmsg, errmsg_cap);
+    }
+    uint64_t began_ms = rguard__now(&rep->node);
+    int rv = new_cluster ? bootstrap(rep) : 0;
+    if (rv != 0) {
+        return rguard__fail(errmsg, errmsg_cap, -EIO, "bootstrap: %s", raft_strerror(rv));
+    }
+    rep->apply.digests.present = rguard__engine_digest(&rep->apply);
+    rv = rguard__libraft_start(&rep->libraft);
+    if (rv != 0 && rep->storage.lacks_base_snapshot && rguard__repairs_itself(&rep->node) &&
+        rguard__knows_a_peer(&rep->node, rep->node.wal)) {
+        rep->node.damage = RGUARD_DAMAGE_SNAPSHOT;
+        return rguard__disk_repair_begin(rep, errmsg, errmsg_cap);
+    }
+    if (rv != 0 && rep->node.recovery_state == RGUARD_LADDER_POISONED) {
+        return rguard__fail(
+            errmsg, errmsg_cap, -EIO,
+            "entry %llu fails in the engine each time; the log is intact; fix the engine, "
+            "then start again",
+            (unsigned long long)rep->apply.poison.index);
+    }
+    if (rv != 0) {
+        return rguard__fail(errmsg, errmsg_cap,
+                            rv == RAFT_CORRUPT ? RGUARD_ECORRUPT
+                            : rep->full.now    ? -ENOSPC
+                                               : -EIO,
+                            "raft_start: %s: %s", raft_strerror(rv), raft_errmsg(rep->raft));
+    }
+    rv = compare_addresses(rep, errmsg, errmsg_cap);
+    if (rv != 0) {
+        return rv;
+    }
+    log_recovery(rep, began_ms);
+    rguard_trace(RGUARD_TRACE_ROLLED_BACK, rguard__term(rep->raft),
+                 MAX(rguard__applied(rep->raft), rep->apply.durable.kept),
+                 rep->apply.digests.present, 3);
+    rep->node.started = true;
+    rep->loop.role = RAFT_UNAVAILABLE;
+    rguard__loop_step_begin(rep);
+    const bool lone = rguard__libraft_started(&rep->libraft);
+    rguard__divergence_resume(rep);
+    if (lone) {
+        rguard__loop_tick(rep); /* A lone voter is the leader when this function returns. */
+    }
+    rguard__loop_step_end(rep);
+    return 0;
+}
+
+static int by_id(const void *a, const void *b)
+{
+    const struct rguard_peer *x = a, *y = b;
+    return (x->id > y->id) - (x->id < y->id);
+}
+
+/* Writes the first configuration. Every initial member writes that entry by itself, so the members
+ * are sorted by id, whatever their order in the options. */
+static int bootstrap(rguard_replica *rep)
+{
+    struct raft_configuration conf;
+    struct rguard_peer peers[RGUARD_CHANNEL_MAX_PEERS];
+    size_t n = rep->node.opt.n_peers;
+    RGUARD_ASSERT(n <= RGUARD_CHANNEL_MAX_PEERS);
+    memcpy(peers, rep->node.opt.peers, n * sizeof *peers);
+    qsort(peers, n, sizeof *peers, by_id);
+    raft_configuration_init(&conf);
+    int rv = 0;
+    for (size_t i = 0; i < n && rv == 0; i++) {
+        rv = raft_configuration_add(&conf, peers[i].id, peers[i].address, RAFT_VOTER);
+    }
+    if (rv == 0) {
+        rv = raft_bootstrap(rep->raft, &conf);
+    }
+    raft_configuration_close(&conf);
+    return rv;
+}
+
+static const char *known_address(const rguard_replica *rep, uint64_t id)
+{
+    return rguard__moved(&rep->peers, id, rguard__conf_address(rguard__members(rep->raft), id));
+}
+
+/* Compares the addresses in the options with the configuration in the log, which decides. A wrong
+ * own address is an error, because the node would wait for ever to be called; other differences are
+ * logged. A recovering member is exempt, since its log may end before its own change of address. */
+static int compare_addresses(rguard_replica *rep, char *errmsg, size_t cap)
+{
+    const struct raft_configuration *conf = rguard__members(rep->raft);
+    const char *own = known_address(rep, rep->node.opt.id);
+    if (rep->node.opt.join != NULL) {
+        return 0; /* The cluster is asked instead, whose log may be ahead of this one. */
+    }
+    if (conf->n == 0) {
+        rguard__say(&rep->node, RGUARD_LOG_WARN,
+                    "%s %s: this node waits for a leader that knows it, and has no vote until it "
+                    "has everything",
+                    rep->node.opt.dir,
+                    rep->repair.notes.resyncs > 0 ? "has a new log" : "is empty");
+        return 0;
+    }
+    if (own != NULL && !rguard__is_recovering(&rep->node) &&
+        strcmp(own, rep->node.opt.address) != 0) {
+        return rguard__fail(errmsg, cap, RGUARD_EREFUSED,
+                            "own address is %s, but the cluster in %s knows this node as %s; a "
+                            "member that has been moved starts with an address to join, and if all "
+                            "have, see rguard-recover --addresses",
+                            rep->node.opt.address, rep->node.opt.dir, own);
+    }
+    for (size_t i = 0; i < rep->node.opt.n_peers; i++) {
+        const char *known = known_address(rep, rep->node.opt.peers[i].id);
+        if (known == NULL || strcmp(known, rep->node.opt.peers[i].address) != 0) {
+            rguard__say(&rep->node, RGUARD_LOG_WARN,
+                        "peer %llu is given as %s, but the cluster knows %s; that decides",
+                        (unsigned long long)rep->node.opt.peers[i].id,
+                        rep->node.opt.peers[i].address, known != NULL ? known : "no such node");
+        }
+    }
+    return 0;
+}
+
+static void log_recovery(rguard_replica *rep, uint64_t began_ms)
+{
+    const struct raft *r = rep->raft;
+    rguard__say(&rep->node, RGUARD_LOG_INFO,
+                "recovered in %llu ms: term %llu, snapshot at %llu, log %llu..%llu verified",
+                (unsigned long long)(rguard__now(&rep->node) - began_ms), rguard__term(r),
+                rguard__snapshot_index(r),
+                (unsigned long long)rguard_wal_first_index(rep->node.wal),
+                (unsigned long long)rguard_wal_last_index(rep->node.wal));
+}
