@@ -10,7 +10,9 @@
  * and returns also if the stack is smashed, so a signal handler may call it.
  *
  * @wait: if false, the slow part, which finds files and lines, is finished by another process
- *        after the call has returned. */
+ *        after the call has returned. That process holds no descriptor but standard error, and
+ *        outlives an execve(2), until which it shares the caller's memory. A caller that is about
+ *        to exit should wait, because a container ends with its first process. */
 void rguard__print_report(const struct rguard_violation *v, bool wait);
 
 #endif

@@ -1,21 +1,31 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Finds the names of functions in the symbol tables of their ELF files. dladdr(3) will not do: it
- * knows only exported functions, and takes the loader's lock.
+ * knows only exported functions, and takes the loader's lock. Also unwinds the stack, in a child
+ * process, because the unwinder faults on a stack that is smashed.
  *
  * Invariant: nothing here allocates, and every offset read from a file is checked against its size.
  *
  * @source elf(5). */
 #include "guard/violation/crash.h"
 
+#include "guard/violation/child.h"
+#include "guard/violation/stack.h"
+#include "guard/violation/text.h"
+
+#include <raftguard/testing.h>
+
 #include <dlfcn.h>
 #include <fcntl.h>
 #include <link.h>
 #include <string.h>
 #include <sys/mman.h>
+#include <sys/syscall.h>
 #include <unistd.h>
 #include <unwind.h>
 
 #define MAX_NAMES 6u
+/* The unwinder may wait for a lock that the thread which faulted holds. */
+#define UNWIND_SECONDS 1
 
 /* ---- in a file ------------------------------------------------------------------------------- */
 
@@ -79,71 +89,121 @@ static const struct link_map *object_at(uint64_t pc)
     return _dl_find_object((void *)(uintptr_t)pc, &found) == 0 ? found.dlfo_link_map : NULL;
 }
 
-static void append(char out[RGUARD__SYMBOLS_BYTES], const char *text)
+bool rguard__object_open(uint64_t address, struct rguard__object *out)
 {
-    size_t at = strlen(out);
-    for (; *text != '\0' && at < RGUARD__SYMBOLS_BYTES - 1; text++) {
-        out[at++] = *text;
-    }
-    out[at] = '\0';
-}
-
-static bool append_name(char out[RGUARD__SYMBOLS_BYTES], uint64_t pc)
-{
-    const struct link_map *object = object_at(pc);
+    const struct link_map *object = object_at(address);
     if (object == NULL) {
         return false;
     }
-    int fd =
-        open(object->l_name[0] != '\0' ? object->l_name : "/proc/self/exe", O_RDONLY | O_CLOEXEC);
-    if (fd < 0) {
-        return false;
+    *out = (struct rguard__object){object->l_name, object->l_addr, NULL, 0};
+    const char *path = out->path[0] != '\0' ? out->path : "/proc/self/exe";
+    const long fd = RGUARD__SYSCALL(SYS_openat, AT_FDCWD, path, O_RDONLY | O_CLOEXEC);
+    if (fd >= 0) {
+        const long len = RGUARD__SYSCALL(SYS_lseek, fd, 0, SEEK_END);
+        const long file = RGUARD__SYSCALL(SYS_mmap, NULL, len, PROT_READ, MAP_PRIVATE, fd);
+        RGUARD__SYSCALL(SYS_close, fd);
+        out->file = file > 0 ? (const void *)file : NULL;
+        out->len = file > 0 ? (size_t)len : 0;
     }
-    const size_t len = (size_t)lseek(fd, 0, SEEK_END);
-    void *file = mmap(NULL, len, PROT_READ, MAP_PRIVATE, fd, 0);
-    close(fd);
-    if (file == MAP_FAILED) {
-        return false;
+    return true;
+}
+
+void rguard__object_close(const struct rguard__object *object)
+{
+    if (object->file != NULL) {
+        RGUARD__SYSCALL(SYS_munmap, object->file, object->len);
     }
-    const char *name = rguard__elf_function(file, len, pc - object->l_addr);
-    if (name != NULL) {
-        append(out, out[0] != '\0' ? " < " : "");
-        append(out, name);
+}
+
+/* ---- stacks ---------------------------------------------------------------------------------- */
+
+/* A return address may lie just past its function or its line, so the byte before it is kept. */
+void rguard__stack_from(struct rguard__stack *out, const uint64_t *frames, uint32_t n, bool exact)
+{
+    for (out->n = 0; out->n < n && out->n < RGUARD__STACK_FRAMES; out->n++) {
+        out->at[out->n] = frames[out->n] - (out->n > 0 || !exact);
     }
-    munmap(file, len);
-    return name != NULL;
+}
+
+/* The switch is read at the start, because the environment may be smashed along with the stack. */
+static bool unwinds_in_place;
+#ifdef RGUARD_TESTING
+__attribute__((constructor)) static void read_switch(void)
+{
+    unwinds_in_place = RGUARD_TEST_OFF("unwind_in_child");
+}
+#endif
+
+struct unwinding
+{
+    uint64_t from;
+    struct rguard__stack stack;
+};
+
+static _Unwind_Reason_Code add_frame(struct _Unwind_Context *context, void *unwinding)
+{
+    struct unwinding *u = unwinding;
+    int exact = 0;
+    const uint64_t pc = _Unwind_GetIPInfo(context, &exact);
+    if (pc != 0 && (u->stack.n > 0 || pc == u->from)) {
+        u->stack.at[u->stack.n++] = pc - (exact == 0);
+    }
+    return u->stack.n < RGUARD__STACK_FRAMES ? _URC_NO_REASON : _URC_END_OF_STACK;
+}
+
+static void unwind(void *unwinding)
+{
+    (void)_Unwind_Backtrace(add_frame, unwinding);
+}
+
+/* The child runs on this thread's stack, and so finds this thread's frames above its own. */
+void rguard__stack_unwind(struct rguard__stack *out, uint64_t pc)
+{
+    struct unwinding u = {.from = pc};
+    if (unwinds_in_place) {
+        unwind(&u);
+    } else {
+        (void)rguard__child_run(&(struct rguard__child){unwind, &u, UNWIND_SECONDS});
+    }
+    if (u.stack.n > 1) {
+        out->n = u.stack.n;
+        memcpy(out->at, u.stack.at, sizeof out->at);
+    }
+}
+
+/* ---- a line of names ------------------------------------------------------------------------- */
+
+static void put_names(const struct rguard__stack *stack, char out[RGUARD__SYMBOLS_BYTES])
+{
+    struct rguard__text t = {out, RGUARD__SYMBOLS_BYTES, 0};
+    struct rguard__object o;
+    for (uint32_t i = 0, named = 0; i < stack->n && named < MAX_NAMES; i++) {
+        if (rguard__object_open(stack->at[i], &o)) {
+            const char *name = rguard__elf_function(o.file, o.len, stack->at[i] - o.bias);
+            if (name != NULL) {
+                rguard__put(&t, "%s%s", named++ > 0 ? " < " : "", name);
+            }
+            rguard__object_close(&o);
+        }
+    }
+    if (t.len == 0) {
+        rguard__put(&t, "code without symbols");
+    }
 }
 
 void rguard__symbolize(const uint64_t *frames, uint32_t n, char out[RGUARD__SYMBOLS_BYTES])
 {
-    out[0] = '\0';
-    for (uint32_t i = 0, named = 0; i < n && named < MAX_NAMES; i++) {
-        /* A return address may lie just past its function, so look up the byte before it. */
-        named += append_name(out, frames[i] - (i > 0));
-    }
-    append(out, out[0] != '\0' ? "" : "code without symbols");
-}
-
-static _Unwind_Reason_Code add_frame(struct _Unwind_Context *context, void *user)
-{
-    struct rguard_violation *v = user;
-    const uint64_t pc = _Unwind_GetIP(context);
-    if (v->n_frames > 0 || pc == v->pc) {
-        v->frames[v->n_frames++] = pc;
-    }
-    return v->n_frames < RGUARD_VIOLATION_FRAMES ? _URC_NO_REASON : _URC_END_OF_STACK;
+    struct rguard__stack stack;
+    rguard__stack_from(&stack, frames, n, true);
+    put_names(&stack, out);
 }
 
 /* Debian's libraries have no frame pointers, so only the unwinder can find the caller of memcpy()
- * or abort(). It may itself fault on a smashed stack. It therefore runs after the crash record is
- * written, and only for a fault inside a shared library. */
+ * or abort(). */
 void rguard__symbolize_fault(const struct rguard_violation *v, char out[RGUARD__SYMBOLS_BYTES])
 {
-    const struct link_map *object = object_at(v->pc);
-    struct rguard_violation unwound = {.pc = v->pc};
-    if (object != NULL && object->l_name[0] != '\0') {
-        (void)_Unwind_Backtrace(add_frame, &unwound);
-    }
-    const struct rguard_violation *best = unwound.n_frames > 1 ? &unwound : v;
-    rguard__symbolize(best->frames, best->n_frames, out);
+    struct rguard__stack stack;
+    rguard__stack_from(&stack, v->frames, v->n_frames, true);
+    rguard__stack_unwind(&stack, v->pc);
+    put_names(&stack, out);
 }

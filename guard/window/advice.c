@@ -1,17 +1,16 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Tells an engine's author about an undeclared write: which slot, which store, and how to fix it.
- * In strict mode it also prints file and line, using addr2line(1), and ends the process. Nothing
+ * In strict mode it also prints file and line, and ends the process. Nothing
  * here runs in a signal handler. */
 #include "guard/window/window.h"
+
+#include "guard/violation/stack.h"
 
 #include <dlfcn.h>
 #include <errno.h>
 #include <inttypes.h>
 #include <link.h>
-#include <spawn.h>
 #include <stdio.h>
-#include <sys/wait.h>
-#include <unistd.h>
 
 #define SHOWN_FRAMES 4u
 
@@ -111,37 +110,13 @@ void rguard__blame_caller(struct rguard_violation *v, uintptr_t caller)
     }
 }
 
-static void print_source(uint64_t pc)
-{
-    const struct location p = location_of(pc);
-    char tool[] = "addr2line", flags[] = "-Cfipe", file[4096], offset[24];
-    char *const argv[] = {tool, flags, file, offset, NULL}, *const no_environment[] = {NULL};
-    posix_spawn_file_actions_t actions;
-    pid_t pid;
-    if (p.file[0] != '\0') {
-        snprintf(file, sizeof file, "%s", p.file);
-    } else {
-        snprintf(file, sizeof file, "/proc/%d/exe", (int)getpid());
-    }
-    snprintf(offset, sizeof offset, "0x%" PRIx64, p.offset);
-    posix_spawn_file_actions_init(&actions);
-    posix_spawn_file_actions_adddup2(&actions, STDERR_FILENO, STDOUT_FILENO);
-    dprintf(STDERR_FILENO, "    ");
-    if (posix_spawnp(&pid, tool, &actions, NULL, argv, no_environment) == 0) {
-        (void)waitpid(pid, NULL, 0);
-    } else {
-        dprintf(STDERR_FILENO, "%s+%s (file and line need addr2line)\n", p.file, offset);
-    }
-    posix_spawn_file_actions_destroy(&actions);
-}
-
 void rguard__strict_stop(struct rguard_violation *v)
 {
-    char advice[512];
+    char advice[512], head[600];
+    struct rguard__stack stack = {.title = ""};
     (void)rguard_violation_advice(v, advice, sizeof advice);
-    dprintf(STDERR_FILENO, "raftguard: entry %" PRIu64 ": %s\n", v->index, advice);
-    for (uint32_t i = 0; i < v->n_frames && i < SHOWN_FRAMES; i++) {
-        print_source(v->frames[i] - (i > 0)); /* a return address may belong to the next line */
-    }
+    snprintf(head, sizeof head, "raftguard: entry %" PRIu64 ": %s\n", v->index, advice);
+    rguard__stack_from(&stack, v->frames, (uint32_t)rguard__min(v->n_frames, SHOWN_FRAMES), true);
+    rguard__print_stacks(head, &stack, 1, true);
     rguard__die(v);
 }
