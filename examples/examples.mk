@@ -9,3 +9,5 @@ $(call program,dropin,examples/dropin.c)
 $(call program,shards,examples/shards.c)
 
 tools: $(addprefix $(B)/bin/,rguard-kv example-node dropin shards)
+
+-include examples/sqlite/sqlite.mk

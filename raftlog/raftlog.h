@@ -52,8 +52,8 @@ extern "C" {
 
 /* ---- open, write, read, close ---------------------------------------------------------------- */
 
-/* A replica is one member of one Raft group. It calls raft_init(), raft_start() and raft_close() on
- * the caller's struct raft, because recovery must be able to repeat them. */
+/* A replica is one member of one Raft group. It calls raft_init(), raft_start() and raft_close()
+ * itself, because recovery must be able to repeat them. */
 typedef struct rguard_replica rguard_replica;
 
 /* These types are defined further down, by libuv, or in host.h. */
@@ -68,7 +68,7 @@ typedef struct rguard_stream rguard_stream;
  * installs signal handlers: see the section on signals. After an error nothing is left open.
  *
  * @options: is copied, and so is its struct rguard_engine. The strings, whatever the engine
- *          points to, and the struct raft must outlive the replica.
+ *          points to, and any struct raft must outlive the replica.
  * Returns: 0, with the replica in *@out.
  * Errors:  -EINVAL or RGUARD_ETOOBIG for a wrong option; -ENOMEM; otherwise the error of what
  *          has failed, which @errmsg names: a busy port, an unwritable or foreign directory, a
@@ -272,6 +272,17 @@ enum rguard_engine_flag {
     RGUARD_ENGINE_UNDECLARED = 1
 };
 
+/* Fills @engine so that it runs libraft's state machine @fsm, of version 1, 2 or 3, which must
+ * outlive the replica. @fsm gets its calls on the threads, and owns the buffers, as under libraft.
+ * Afterwards the program may set more callbacks, such as digest(); they get @fsm as their first
+ * argument. A struct raft_fsm cannot return to the empty state, so a reload that finds no snapshot
+ * ends the process instead.
+ *
+ * @engine: must have its size set; all its other fields are overwritten.
+ * Errors:  -EINVAL for a wrong size, another version, no apply(), or snapshot() without restore().
+ * Thread:  any. */
+RGUARD_API int rguard_engine_from_fsm(struct raft_fsm *fsm, struct rguard_engine *engine);
+
 /* ---- options --------------------------------------------------------------------------------- */
 
 /* A peer is one of the voters with which a cluster is bootstrapped. */
@@ -288,7 +299,8 @@ struct rguard_replica_options
 {
     /* Set this to sizeof(struct rguard_replica_options). */
     size_t size;
-    /* The caller provides the memory for this struct, and the replica initialises it. */
+    /* Leave this NULL, unless the program looks into libraft's struct. It then provides the memory,
+     * and the replica initialises it. */
     struct raft *raft;
     /* The replica runs on this loop, which the caller drives. */
     struct uv_loop_s *loop;
@@ -355,7 +367,7 @@ struct rguard_replica_options
     /* This callback gets each diagnostic log message, with an enum rguard_log_level. With NULL
      * nothing is logged. */
     void (*log)(void *user, int level, const char *line);
-    /* The callbacks @log, @removed and @event get this pointer. */
+    /* The callbacks @log, @removed, @event and @elected get this pointer. */
     void *log_user;
 
     /* The node listens here instead of at @address, for example at "0.0.0.0:7101"; it may be
@@ -418,6 +430,11 @@ struct rguard_replica_options
     /* Where the process is restarted after a fault (@policy), an apply() that has not returned
      * after this many ms counts as one. 0 means a minute, and UINT64_MAX never. */
     uint64_t apply_timeout_ms;
+
+    /* This callback, which may be NULL, runs each time that this node has become the leader and has
+     * applied all that earlier leaders committed. It may propose, read or close the replica. The
+     * end of the leadership shows as RGUARD_ENOTLEADER or RGUARD_ELOST. */
+    void (*elected)(void *user);
 };
 
 /* ---- values of options ----------------------------------------------------------------------- */
@@ -566,6 +583,9 @@ struct rguard_replica_info
     uint64_t standing;
     /* This node has refused a peer this many times because that belongs to another cluster. */
     uint64_t strangers;
+    /* The process has been replaced in place this many times (RGUARD_POLICY_RESTART). Such a
+     * restart resets neither this count nor @violations. */
+    uint64_t restarts;
 };
 
 /* Describes the replica in as many bytes of @info as @info->size says.

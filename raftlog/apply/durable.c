@@ -167,6 +167,11 @@ void rguard__durable_catch_up(struct rguard_apply *ap)
     }
 }
 
+int rguard__durable_distrust(struct rguard_apply *ap)
+{
+    return ap->engine.durable != NULL && read_file(ap) == 0 ? rguard__durable_invalidate(ap) : 0;
+}
+
 int rguard__durable_invalidate(struct rguard_apply *ap)
 {
     struct rguard_durable *d = &ap->durable;

@@ -65,13 +65,34 @@ static void on_barrier(struct raft_barrier *req, int status)
     b->busy = false;
 }
 
-int rguard__barrier(struct raft *r, struct rguard_barrier *b)
+static int append_barrier(struct raft *r, struct rguard_barrier *b, raft_barrier_cb cb)
 {
     RGUARD_ASSERT(!b->busy);
     b->request.data = b;
-    int rv = raft_barrier(r, &b->request, on_barrier);
+    int rv = raft_barrier(r, &b->request, cb);
     b->busy = rv == 0;
     return rv;
+}
+
+int rguard__barrier(struct raft *r, struct rguard_barrier *b)
+{
+    return append_barrier(r, b, on_barrier);
+}
+
+static void tell_elected(const struct rguard_libraft *lr)
+{
+    const struct rguard_node *node = lr->node;
+    if (node->opt.elected != NULL && rguard__leads(lr->raft) && !node->muted && !node->closing) {
+        node->opt.elected(node->opt.log_user);
+    }
+}
+
+static void on_term_barrier(struct raft_barrier *req, int status)
+{
+    on_barrier(req, status);
+    if (status == 0) {
+        tell_elected(RGUARD_OWNER(req, struct rguard_libraft, term_barrier.request));
+    }
 }
 
 /* A new leader counts no acknowledgements until this no-op entry is durable (D11), and changes no
@@ -82,9 +103,10 @@ int rguard__libraft_lead(struct rguard_libraft *lr, bool has_space)
     lr->n_held = 0;
     lr->barrier_index = 0;
     if (!has_space) {
+        tell_elected(lr);
         return 0;
     }
-    int rv = rguard__barrier(lr->raft, &lr->term_barrier);
+    int rv = append_barrier(lr->raft, &lr->term_barrier, on_term_barrier);
     if (rv != 0) {
         return rv;
     }

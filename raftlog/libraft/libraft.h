@@ -40,6 +40,8 @@ struct rguard_libraft
 {
     struct rguard_node *node;
     struct raft *raft;
+    /* @raft points to this struct if the program has provided none. */
+    struct raft own_raft;
     struct raft_io io; /* replica/ implements these methods. */
     /* These are the callbacks through which libraft takes a tick and a message. */
     raft_io_tick_cb tick_cb;

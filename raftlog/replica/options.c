@@ -42,7 +42,6 @@ static int check_options(const struct rguard_replica_options *o, char *errmsg, s
     if (!(test)) {                                                                   \
         return rguard__fail(errmsg, cap, -EINVAL, "option missing or wrong: " name); \
     }
-    NEEDED("raft", o->raft != NULL)
     NEEDED("dir", o->dir != NULL)
     NEEDED("id", o->id != 0)
     NEEDED("address", o->address != NULL)
@@ -121,6 +120,7 @@ static void copy_options(rguard_replica *rep, const struct rguard_replica_option
     }
     rep->node.opt.peers = rep->given_peers;
 #define DEFAULT(field, value) rep->node.opt.field = o->field != 0 ? o->field : (value)
+    DEFAULT(raft, &rep->libraft.own_raft);
     DEFAULT(election_ms, RGUARD_ELECTION_MS);
     DEFAULT(heartbeat_ms, RGUARD_HEARTBEAT_MS);
     DEFAULT(snapshot_threshold, UINT_MAX);
