@@ -145,8 +145,8 @@ FOREIGN  := $(wildcard $(LAYERS:%=%/*/foreign.c))
 PRELOAD  := raftlog/uv_storage/preload.c
 PRELOADS := librguard-foreign.so librguard-storage.so
 
-# The library is every other file of every module but tool/, and the files for the installed version of libraft.
-LIB_SRC  := $(filter-out $(LAYERS:%=%/tool/%) $(FOREIGN) $(PRELOAD),$(wildcard $(LAYERS:%=%/*.c) $(LAYERS:%=%/*/*.c)))
+# The library is every other file of every module but tool/ and heap/, and the files for the installed version of libraft.
+LIB_SRC  := $(filter-out $(LAYERS:%=%/tool/%) guard/heap/% $(FOREIGN) $(PRELOAD),$(wildcard $(LAYERS:%=%/*.c) $(LAYERS:%=%/*/*.c)))
 LIB_SRC  += $(wildcard raftlog/libraft/$(LIBRAFT_VERSION)/*.c)
 LIB_OBJ  := $(LIB_SRC:%.c=$(B)/obj/%.o)
 
@@ -211,7 +211,7 @@ TO_LIB   := $(DESTDIR)$(LIBDIR)
 
 install: install-lib
 install-lib: installable
-	install -D -m 644 -t '$(TO_LIB)' $(addprefix $(R)/,libraftguard.a $(PRELOADS))
+	install -D -m 644 -t '$(TO_LIB)' $(addprefix $(R)/,libraftguard.a $(PRELOADS) $(HEAP))
 	install -m 644 $(BUILD)/libraftguard.a '$(TO_LIB)/libraftguard-failpoints.a'
 	install -m 644 $(R)/libraftguard.so.0 '$(TO_LIB)/libraftguard.so.$(VERSION)'
 	ln -sf libraftguard.so.$(VERSION) '$(TO_LIB)/libraftguard.so.0'
@@ -223,7 +223,7 @@ install-lib: installable
 uninstall: uninstall-lib
 uninstall-lib:
 	rm -rf '$(TO)/include/raftguard' '$(TO_LIB)/cmake/raftguard'
-	rm -f $(addprefix '$(TO_LIB)'/,libraftguard.a libraftguard-failpoints.a libraftguard.so* $(PRELOADS) $(LINK_PC:%=pkgconfig/%))
+	rm -f $(addprefix '$(TO_LIB)'/,libraftguard.a libraftguard-failpoints.a libraftguard.so* $(PRELOADS) $(HEAP) $(LINK_PC:%=pkgconfig/%))
 
 # ---- everything else
 
@@ -231,7 +231,7 @@ uninstall-lib:
 built:
 	+@$(PARALLEL) all
 
-PARTS    := failpoints/tool/tool.mk raftlog/tool/tools.mk examples/examples.mk \
+PARTS    := guard/heap/heap.mk failpoints/tool/tool.mk raftlog/tool/tools.mk examples/examples.mk \
     tests/tests.mk tests/system/system.mk tests/sim/sim.mk tests/fuzz/fuzz.mk tests/bench/bench.mk deploy/install.mk
 include $(PARTS)
 

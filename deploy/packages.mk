@@ -6,6 +6,8 @@
 NEEDED_build := gcc libc6-dev make libraft-dev libuv1-dev liburing-dev libssl-dev libmicrohttpd-dev liblmdb-dev
 # Only rguard-wal and rguard-fp link these.
 NEEDED_build += libjson-c-dev liblz4-dev
+# Only the example on SQLite links this.
+NEEDED_build += libsqlite3-dev
 WANTED_build := libisal-dev systemtap-sdt-dev valgrind
 NEEDED_tests := libcmocka-dev openssl
 WANTED_tests := git btrfs-progs clang-14 libclang-rt-14-dev lld-14 redis-tools curl iproute2 python3 pkg-config

@@ -12,7 +12,7 @@ from pathlib import Path
 
 # From the bottom up. Modules joined by | lie side by side, and do not know each other.
 LAYERS = {
-    "guard": "support violation memory window fault",
+    "guard": "support violation memory window fault heap",
     "failpoints": "language sites control tool",
     "wal": "disk log recovery repair shared",
     "raftlog": "util libraft watchdog|net apply|storage|protocol multiraft replica|uv_storage tool",
@@ -42,8 +42,10 @@ def calls(files, objects):
     sources = {str(objects / f.with_suffix(".o")): f for f in files if f.suffix == ".c"}
     listing = subprocess.run(["nm", "-AgP", *sources], stdout=subprocess.PIPE, text=True, check=True).stdout
     symbols = [(sources[o], name, kind) for o, name, kind in re.findall(r"^(.*): (\S+) (\S)", listing, re.M)]
+    # What a preloaded library exports is found at run time, and makes no arrow.
     defined = {(f.parts[0], name): f for f, name, kind in symbols
-               if kind not in "Uwv" and f.name not in ("foreign.c", "preload.c")}
+               if kind not in "Uwv" and f.name not in ("foreign.c", "preload.c")
+               and (f.parent.name != "heap" or name.startswith("rguard__"))}
     anywhere = {name: f for (_, name), f in defined.items() if name.startswith("rguard_")}
     for file, name, kind in symbols:
         if kind in "Uwv" and (target := defined.get((file.parts[0], name), anywhere.get(name))):

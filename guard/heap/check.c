@@ -1,0 +1,184 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The check at the end of an apply, before its client is answered. It verifies each block that the
+ * apply has allocated, resized or freed.
+ *
+ * A thorough heap also verifies all blocks on the pages that were written since the last check. The
+ * kernel knows which those are, by the means that guard/memory/audit.c describes. Where it does not
+ * (before Linux 6.7), the whole heap is verified. */
+#include "guard/heap/heap.h"
+#include "guard/support/linux.h"
+
+#include <errno.h>
+#include <sys/mman.h>
+#include <unistd.h>
+
+/* An apply that allocates more blocks than this is followed by a check of the whole heap. */
+#define MOST_NOTED ((size_t)4 << 20)
+/* The list of an apply's blocks keeps its memory for up to this many. */
+#define KEPT_NOTED ((size_t)64 << 10)
+#define RANGES     64u
+
+/* These descriptors track the written pages. They are opened at the first check. */
+static struct
+{
+    pthread_mutex_t lock;
+    bool tried;
+    int uffd, pagemap;
+} tracking = {.uffd = -1, .pagemap = -1};
+
+static void verify_noted(struct rguard__cache *c);
+static bool verify_written(void);
+
+void rguard__heap_begin(void)
+{
+    struct rguard__cache *c = rguard__cache_open();
+    if (c == NULL || RGUARD__HEAP_OFF(apply)) {
+        return;
+    }
+    if (c->noted == NULL) {
+        c->noted = rguard__control_map(MOST_NOTED * sizeof *c->noted);
+        c->most_noted = c->noted != NULL ? MOST_NOTED : 0;
+    }
+    c->applying = true;
+}
+
+void rguard__heap_end(void)
+{
+    struct rguard__cache *c = rguard__cache;
+    if (c == NULL || !c->applying) {
+        return;
+    }
+    c->applying = false;
+    const bool listed = c->n_noted <= c->most_noted;
+    verify_noted(c);
+    rguard__cache_release(c);
+    if (!listed ||
+        (rguard__heap_settings.thorough && !RGUARD__HEAP_OFF(written) && !verify_written())) {
+        rguard__heap_check_all();
+    }
+}
+
+/* Verifies the block at @p, if it is still live. Another thread may be freeing it. */
+static void verify_block(const uint8_t *p)
+{
+    struct rguard__heap_slot slot;
+    if (!rguard__region_has(&rguard__slab_region, p)) {
+        (void)rguard__guarded_verify(p, p + 1);
+        return;
+    }
+    const uint32_t class_ = rguard__slot_at(p, &slot), size = rguard__size_classes[class_].size;
+    const uint32_t tag = RGUARD__LOAD(*slot.tag);
+    if (class_ != 0 && (tag & RGUARD__TAG_LIVE) != 0 && (tag & RGUARD__TAG_SLACK) <= size &&
+        !rguard__edges_intact(slot.start, rguard__tag_len(tag, class_), size)) {
+        rguard__slab_verify(p, p + 1, 0);
+    }
+}
+
+static void verify_noted(struct rguard__cache *c)
+{
+    const size_t n = rguard__min(c->n_noted, c->most_noted);
+    for (size_t i = 0; i < n; i++) {
+        verify_block(c->noted[i]);
+    }
+    if (n > KEPT_NOTED) {
+        (void)madvise(c->noted + KEPT_NOTED, (n - KEPT_NOTED) * sizeof *c->noted, MADV_DONTNEED);
+    }
+    c->n_noted = 0;
+}
+
+/* ---- written pages --------------------------------------------------------------------------- */
+
+static bool track(const struct rguard__region *r)
+{
+    struct rguard__uffd_register range = {
+        .start = (uintptr_t)r->base, .len = r->reserved, .mode = RGUARD__UFFD_MODE_WP};
+    return ioctl(tracking.uffd, RGUARD__UFFD_REGISTER, &range) == 0;
+}
+
+static void stop_tracking(void)
+{
+    if (tracking.uffd >= 0) {
+        close(tracking.uffd);
+    }
+    if (tracking.pagemap >= 0) {
+        close(tracking.pagemap);
+    }
+    tracking.uffd = tracking.pagemap = -1;
+}
+
+static void start_tracking(void)
+{
+    tracking.tried = true;
+    tracking.uffd = rguard__uffd_open();
+    tracking.pagemap = rguard__pagemap_open();
+    if (!track(&rguard__slab_region) || !track(&rguard__guarded_region)) {
+        stop_tracking();
+    }
+}
+
+static void verify_pages(const struct rguard__region *r, const uint8_t *from, const uint8_t *to)
+{
+    if (r == &rguard__guarded_region) {
+        (void)rguard__guarded_verify(from, to);
+        return;
+    }
+    while (from < to) {
+        const uint8_t *next = r->base + (rguard__unit_of(r, from) + 1) * RGUARD__UNIT;
+        rguard__slab_verify(from, next < to ? next : to, 0);
+        from = next;
+    }
+}
+
+/* Verifies the written pages of @r and protects them again. Returns false if the kernel refuses. */
+static bool scan(const struct rguard__region *r)
+{
+    struct rguard__pm_range ranges[RANGES];
+    const uint64_t end = (uintptr_t)r->base + RGUARD__LOAD(r->used);
+    for (uint64_t at = (uintptr_t)r->base; at < end;) {
+        struct rguard__pm_scan request = {
+            .size = sizeof request,
+            .flags = RGUARD__PM_WP_MATCHING | RGUARD__PM_CHECK_ASYNC,
+            .start = at,
+            .end = end,
+            .vec = (uintptr_t)ranges,
+            .vec_len = RANGES,
+            .category_mask = RGUARD__PAGE_WRITTEN | RGUARD__PAGE_PRESENT,
+            .return_mask = RGUARD__PAGE_WRITTEN};
+        const int n = ioctl(tracking.pagemap, RGUARD__PAGEMAP_SCAN, &request);
+        if (n < 0) {
+            return false;
+        }
+        for (int i = 0; i < n; i++) {
+            verify_pages(r, (const uint8_t *)(uintptr_t)ranges[i].start,
+                         (const uint8_t *)(uintptr_t)ranges[i].end);
+        }
+        at = request.walk_end > at ? request.walk_end : end;
+    }
+    return true;
+}
+
+/* The lock makes an apply wait while another thread's check is looking at its pages. Returns false
+ * if the written pages are not known. */
+static bool verify_written(void)
+{
+    const int saved_errno = errno;
+    rguard__heap_lock(&tracking.lock);
+    if (!tracking.tried) {
+        start_tracking();
+    }
+    const bool known =
+        tracking.pagemap >= 0 && scan(&rguard__slab_region) && scan(&rguard__guarded_region);
+    rguard__heap_unlock(&tracking.lock);
+    errno = saved_errno;
+    return known;
+}
+
+/* The descriptors that a child inherits would act on its parent's pages. */
+void rguard__check_lock_all(bool lock, bool child)
+{
+    if (child) {
+        stop_tracking();
+        tracking.tried = false;
+    }
+    (lock ? pthread_mutex_lock : pthread_mutex_unlock)(&tracking.lock);
+}

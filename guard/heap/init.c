@@ -1,0 +1,263 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Sets the heap up, reads RGUARD_HEAP, keeps the heap usable across fork(), and steps aside for a
+ * sanitizer.
+ *
+ * Other libraries allocate before this one's constructor has run. So the first allocation reserves
+ * the address space, and the constructor only does what can wait. */
+#include "guard/heap/heap.h"
+
+#include <dlfcn.h>
+#include <fcntl.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <strings.h>
+#include <sys/auxv.h>
+#include <sys/sysinfo.h>
+#include <sysexits.h>
+#include <unistd.h>
+
+/* Each region reserves this much address space, or as much less as it can get. */
+#define REGION_BYTES ((size_t)2 << 40)
+/* A sanitizer dictates the layout of the address space, and leaves little of it. */
+#define BESIDE_SANITIZER_BYTES ((size_t)256 << 20)
+
+/* Every sanitizer that has a malloc() of its own defines this function. */
+extern size_t __sanitizer_get_allocated_size(const volatile void *p)
+    __attribute__((weak, visibility("default")));
+
+/* True if the regions are reserved, and if this heap serves the process's malloc(). */
+static bool has_regions, serves;
+
+static int attach(rguard__heap_fatal fatal);
+static void read_stats(struct rguard__heap_stats *out);
+
+static struct rguard__heap interface = {.version = RGUARD_VERSION_STRING,
+                                        .attach = attach,
+                                        .begin = rguard__heap_begin,
+                                        .end = rguard__heap_end,
+                                        .check_all = rguard__heap_check_all,
+                                        .attribute = rguard__heap_attribute,
+                                        .stats = read_stats};
+
+const struct rguard__heap *rguard_heap_interface(void)
+{
+    return serves ? &interface : NULL;
+}
+
+static int attach(rguard__heap_fatal fatal)
+{
+    RGUARD__STORE(rguard__heap_on_fatal, fatal);
+    return fatal != NULL ? rguard__sweep_start() : 0;
+}
+
+static void read_stats(struct rguard__heap_stats *out)
+{
+    *out = (struct rguard__heap_stats){.bytes = rguard__slabs_bytes()};
+    rguard__guarded_stats(out);
+    rguard__sweep_stats(out);
+}
+
+/* ---- fork ------------------------------------------------------------------------------------ */
+
+/* The child has only the thread that forked, so no other may be in the middle of a change. */
+static void before_fork(void)
+{
+    if (!RGUARD__HEAP_OFF(fork)) {
+        rguard__check_lock_all(true, false);
+        rguard__guarded_lock_all(true);
+        rguard__slabs_lock_all(true);
+        rguard__heap_forking = true;
+    }
+}
+
+static void after_fork(bool child)
+{
+    if (rguard__heap_forking) {
+        rguard__heap_forking = false;
+        rguard__slabs_lock_all(false);
+        rguard__guarded_lock_all(false);
+        rguard__check_lock_all(false, child);
+    }
+}
+
+static void in_parent(void)
+{
+    after_fork(false);
+}
+
+/* A child is no replica, so it reports its own findings. */
+static void in_child(void)
+{
+    after_fork(true);
+    rguard__heap_on_fatal = NULL;
+    rguard__thread.tid = 0;
+}
+
+/* ---- the first allocation -------------------------------------------------------------------- */
+
+static void init(void)
+{
+    const bool sanitized = __sanitizer_get_allocated_size != NULL;
+    has_regions = rguard__kernel_init() == 0 &&
+                  rguard__regions_init(sanitized ? BESIDE_SANITIZER_BYTES : REGION_BYTES);
+    rguard__caches_init();
+    (void)pthread_atfork(before_fork, in_parent, in_child);
+}
+
+bool rguard__heap_init(void)
+{
+    static pthread_once_t once = PTHREAD_ONCE_INIT;
+    (void)pthread_once(&once, init);
+    return has_regions;
+}
+
+/* ---- RGUARD_HEAP ----------------------------------------------------------------------------- */
+
+/* Returns the number in the file at @path, or @otherwise if there is none. */
+static size_t read_number(const char *path, size_t otherwise)
+{
+    char text[32] = "";
+    const int fd = open(path, O_RDONLY | O_CLOEXEC);
+    if (fd >= 0) {
+        (void)!read(fd, text, sizeof text - 1);
+        close(fd);
+    }
+    const size_t n = strtoul(text, NULL, 10);
+    return n != 0 ? n : otherwise;
+}
+
+/* A small block with a guard takes a page. Those may have a quarter of the memory that the process
+ * can use, and hard guards two thirds of its mappings. */
+static void be_thorough(void)
+{
+    struct sysinfo machine = {.mem_unit = 0};
+    (void)sysinfo(&machine);
+    size_t memory = machine.totalram * machine.mem_unit;
+    memory = rguard__min(memory, read_number("/sys/fs/cgroup/memory.max", memory));
+    memory =
+        rguard__min(memory, read_number("/sys/fs/cgroup/memory/memory.limit_in_bytes", memory));
+    memory = rguard__min(memory, rguard__guarded_region.reserved);
+    rguard__heap_settings.small_guarded = memory / 4 / rguard__page;
+    rguard__heap_settings.hard_guards = read_number("/proc/sys/vm/max_map_count", 65530) / 3;
+    rguard__heap_settings.thorough = interface.thorough = true;
+    if (rguard__cache != NULL) {
+        rguard__cache_draw_sample(rguard__cache);
+    }
+}
+
+static bool is_word(const char *text, size_t len, const char *word)
+{
+    return len == strlen(word) && strncasecmp(text, word, len) == 0;
+}
+
+/* A mistyped word ends the process, which would otherwise run with fewer checks than its user
+ * believes. */
+static void read_settings(void)
+{
+    const char *list = getauxval(AT_SECURE) == 0 ? getenv("RGUARD_HEAP") : NULL;
+    bool verbose = false;
+    for (size_t len; list != NULL && *list != '\0'; list += len + (list[len] != '\0')) {
+        len = strcspn(list, ", ");
+        if (is_word(list, len, "thorough")) {
+            be_thorough();
+        } else if (is_word(list, len, "verbose")) {
+            verbose = true;
+        } else if (len > 0 && !is_word(list, len, "default")) {
+            dprintf(
+                STDERR_FILENO,
+                "raftguard: RGUARD_HEAP: '%.*s' is unknown; there are: default thorough verbose\n",
+                (int)len, list);
+            _exit(EX_USAGE);
+        }
+    }
+    if (verbose) {
+        dprintf(STDERR_FILENO, "raftguard: the guarded heap serves malloc in process %d (%s)\n",
+                (int)getpid(), rguard__heap_settings.thorough ? "thorough" : "default");
+    }
+}
+
+static void read_test_switches(void)
+{
+    rguard__heap_settings.off.edges = RGUARD_TEST_OFF("heap_edges");
+    rguard__heap_settings.off.reuse = RGUARD_TEST_OFF("heap_reuse");
+    rguard__heap_settings.off.delay = RGUARD_TEST_OFF("heap_delay");
+    rguard__heap_settings.off.frees = RGUARD_TEST_OFF("heap_frees");
+    rguard__heap_settings.off.bounds = RGUARD_TEST_OFF("heap_bounds");
+    rguard__heap_settings.off.guards = RGUARD_TEST_OFF("heap_guards");
+    rguard__heap_settings.off.apply = RGUARD_TEST_OFF("heap_noted");
+    rguard__heap_settings.off.written = RGUARD_TEST_OFF("heap_written");
+    rguard__heap_settings.off.sweep = RGUARD_TEST_OFF("heap_sweep");
+    rguard__heap_settings.off.release = RGUARD_TEST_OFF("heap_release");
+    rguard__heap_settings.off.fork = RGUARD_TEST_OFF("heap_fork");
+}
+
+/* ---- sanitizers and other allocators --------------------------------------------------------- */
+
+/* ASan refuses to start if another library is preloaded before it. This lets it get as far as
+ * start() below. */
+RGUARD_API const char *__asan_default_options(void);
+__attribute__((weak)) const char *__asan_default_options(void)
+{
+    return "verify_asan_link_order=0";
+}
+
+/* Returns true if the process's malloc() is this heap's. The pointers keep the compiler and the
+ * linker from assuming so. */
+static bool is_first(void)
+{
+    void *(*volatile allocate)(size_t) = malloc;
+    void (*volatile release)(void *) = free;
+    void *p = allocate(1);
+    const bool ours = rguard__region_has(&rguard__slab_region, p) ||
+                      rguard__region_has(&rguard__guarded_region, p);
+    release(p);
+    return ours;
+}
+
+/* Runs the program anew without this library in LD_PRELOAD. Returns if it is not in there. */
+static void leave_preload(char **argv)
+{
+    char *list = getenv("LD_PRELOAD");
+    bool found = false;
+    for (size_t len; list != NULL && *list != '\0'; list += len + (list[len] != '\0')) {
+        len = strcspn(list, ": ");
+        if (memmem(list, len, "librguard-heap", sizeof "librguard-heap" - 1) != NULL) {
+            rguard__libc_set(list, ' ', len, SIZE_MAX);
+            found = true;
+        }
+    }
+    if (found) {
+        dprintf(STDERR_FILENO, "raftguard: the guarded heap steps aside for the sanitizer\n");
+        execv((const char *)getauxval(AT_EXECFN), argv);
+    }
+}
+
+/* The priority runs this before the program's own constructors, if the heap is linked statically. */
+__attribute__((constructor(102))) static void start(int argc, char **argv)
+{
+    const bool sanitized = __sanitizer_get_allocated_size != NULL;
+    (void)argc;
+    if (!is_first()) {
+        dprintf(
+            STDERR_FILENO, "raftguard: the guarded heap steps aside for %s\n",
+            sanitized ? "the sanitizer" : "another malloc, which comes first: nothing is guarded");
+        return;
+    }
+    if (sanitized) {
+        leave_preload(argv);
+        dprintf(STDERR_FILENO,
+                "raftguard: the guarded heap hides the sanitizer's; link without it\n");
+    }
+    serves = true;
+    read_test_switches();
+    read_settings();
+    rguard__heap_catch_faults();
+}
+
+/* Without a replica nothing sweeps the heap, so a thorough one is verified at the end. */
+__attribute__((destructor)) static void finish(void)
+{
+    if (rguard__heap_settings.thorough) {
+        rguard__heap_check_all();
+    }
+}

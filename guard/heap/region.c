@@ -1,0 +1,160 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The heap's address space, its size classes and its table of allocation sites.
+ *
+ * Each of the two regions is reserved once, without access, and opened from its start as it is
+ * needed. So one subtraction and one comparison tell whether an address belongs to the heap, and a
+ * core dump or a strict overcommit policy sees only what is in use.
+ *
+ * Invariant: whatever lies below region.used has accessible bookkeeping, so that any thread may
+ * look an address up without a lock. */
+#include "guard/heap/heap.h"
+
+#include <sys/mman.h>
+#include <sys/resource.h>
+
+/* A region is opened in steps of this many bytes. */
+#define STEP ((size_t)4 << 20)
+/* A new caller tries this many places in the table of sites. */
+#define SITE_PROBES 16u
+
+struct rguard__heap_settings rguard__heap_settings = {.small_guarded = 512, .hard_guards = 4096};
+struct rguard__region rguard__slab_region = {.stride = sizeof(struct rguard__slab)};
+struct rguard__region rguard__guarded_region = {.stride = RGUARD__MOST_SPANS *
+                                                          sizeof(struct rguard__span)};
+struct rguard__size_class rguard__size_classes[RGUARD__CLASSES];
+uintptr_t rguard__sites[1u << RGUARD__SITE_BITS];
+RGUARD__PER_THREAD bool rguard__heap_forking;
+
+static bool reserve(struct rguard__region *r, size_t bytes);
+static void compute_size_classes(void);
+
+/* Under a limit on address space, the regions and their bookkeeping take three quarters of it. */
+bool rguard__regions_init(size_t most)
+{
+    struct rlimit limit;
+    if (getrlimit(RLIMIT_AS, &limit) == 0) {
+        most = rguard__min(most, limit.rlim_cur / 3);
+    }
+    compute_size_classes();
+    for (size_t bytes = most; rguard__slab_region.base == NULL && bytes >= STEP; bytes /= 2) {
+        (void)reserve(&rguard__slab_region, bytes & ~(STEP - 1));
+    }
+    for (size_t bytes = most; rguard__guarded_region.base == NULL && bytes >= STEP; bytes /= 2) {
+        (void)reserve(&rguard__guarded_region, bytes & ~(STEP - 1));
+    }
+    return rguard__slab_region.base != NULL && rguard__guarded_region.base != NULL;
+}
+
+/* Returns the size of the pages that hold @each bytes for every unit in @bytes. */
+static size_t for_units(size_t bytes, size_t each)
+{
+    return rguard__page_align(bytes / RGUARD__UNIT * each);
+}
+
+/* One mapping holds [layout][bookkeeping][blocks], with at least a unit without access between
+ * them. Huge pages would fill the holes in the bookkeeping and around guarded blocks. */
+static bool reserve(struct rguard__region *r, size_t bytes)
+{
+    const size_t layout = for_units(bytes, sizeof *r->layout) + RGUARD__UNIT;
+    const size_t ahead = layout + for_units(bytes, r->stride) + 2 * RGUARD__UNIT;
+    uint8_t *p = mmap(NULL, ahead + bytes + RGUARD__UNIT, PROT_NONE,
+                      MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE, -1, 0);
+    if (p == MAP_FAILED) {
+        return false;
+    }
+    r->layout = (void *)p;
+    r->books = p + layout;
+    r->base = (uint8_t *)((uintptr_t)(p + ahead) & ~(RGUARD__UNIT - 1));
+    r->reserved = bytes;
+    (void)madvise(p, (size_t)(r->base - p) + (r == &rguard__slab_region ? 0 : bytes),
+                  MADV_NOHUGEPAGE);
+    return true;
+}
+
+/* Opens the part of an array at @p that belongs to the bytes of a region from @from up to @to. */
+static bool open_part(void *p, size_t each, size_t from, size_t to)
+{
+    const size_t begin = for_units(from, each);
+    return rguard__show((uint8_t *)p + begin, for_units(to, each) - begin) == 0;
+}
+
+size_t rguard__region_grow(struct rguard__region *r, size_t bytes)
+{
+    const size_t used = r->used;
+    RGUARD_ASSERT(bytes % RGUARD__UNIT == 0);
+    if (bytes > r->reserved - used) {
+        return SIZE_MAX;
+    }
+    const size_t to = (used + bytes + STEP - 1) & ~(STEP - 1);
+    if (to > r->mapped && !(open_part(r->layout, sizeof *r->layout, r->mapped, to) &&
+                            open_part(r->books, r->stride, r->mapped, to) &&
+                            open_part(r->base, RGUARD__UNIT, r->mapped, to))) {
+        return SIZE_MAX;
+    }
+    r->mapped = to;
+    RGUARD__STORE(r->used, used + bytes);
+    return used / RGUARD__UNIT;
+}
+
+/* Each slot is aligned to the largest power of two that divides its size, up to 4096. The bytes
+ * before the first slot are the gap before its block. */
+static void compute_size_classes(void)
+{
+    for (uint32_t i = 1, size = 0; i < RGUARD__CLASSES; i++) {
+        size += size < 256 ? RGUARD__ALIGN : 1u << (28 - __builtin_clz(size));
+        const uint16_t first = (uint16_t)rguard__min(size & -size, 4096);
+        rguard__size_classes[i] =
+            (struct rguard__size_class){.reciprocal = ((uint64_t)1 << 40) / size + 1,
+                                        .size = size,
+                                        .n_slots = (uint16_t)((RGUARD__UNIT - first) / size),
+                                        .first = first};
+        RGUARD_ASSERT(rguard__class_for(size - RGUARD__GAP) == i);
+    }
+    RGUARD_ASSERT(rguard__class_for(RGUARD__SMALL_MAX) == RGUARD__CLASSES - 1);
+}
+
+uint32_t rguard__site_add(uintptr_t caller, uint32_t from)
+{
+    for (uint32_t i = 0; i < SITE_PROBES; i++) {
+        const uint32_t site = (from + i) % (1u << RGUARD__SITE_BITS);
+        uintptr_t there = RGUARD__LOAD(rguard__sites[site]);
+        if (there == caller ||
+            (there == 0 && site != 0 &&
+             __atomic_compare_exchange_n(&rguard__sites[site], &there, caller, false,
+                                         __ATOMIC_RELAXED, __ATOMIC_RELAXED))) {
+            return site;
+        }
+    }
+    return 0;
+}
+
+/* A range is intact if its first word is, and it equals itself shifted by a word. The C library's
+ * memcmp() decides that with the widest instructions that the processor has. */
+const uint8_t *rguard__pattern_damage(const uint8_t *from, const uint8_t *to)
+{
+    const size_t len = (size_t)(to - from), word = sizeof(uint64_t);
+    if (len >= word && rguard__word_damage(from) == 0 &&
+        memcmp(from, from + word, len - word) == 0) {
+        return NULL;
+    }
+    for (; from < to; from++) {
+        if (*from != RGUARD__PATTERN) {
+            return from;
+        }
+    }
+    return NULL;
+}
+
+void rguard__heap_lock(pthread_mutex_t *lock)
+{
+    if (!rguard__heap_forking) {
+        pthread_mutex_lock(lock);
+    }
+}
+
+void rguard__heap_unlock(pthread_mutex_t *lock)
+{
+    if (!rguard__heap_forking) {
+        pthread_mutex_unlock(lock);
+    }
+}
