@@ -82,7 +82,7 @@ RGUARD_API int rguard_replica_open(const struct rguard_replica_options *options,
  * whether there is a cluster already. After an error the replica must still be closed.
  *
  * Errors:  RGUARD_EREFUSED if the cluster in the directory knows this node by another address;
- *          RGUARD_EFOREIGN if engine.durable() reports the state of another directory;
+ *          RGUARD_EFOREIGN if a durable engine has data that is not of this directory;
  *          RGUARD_ESTATE if the replica is started or closing; -EINVAL for a wrong options.join;
  *          RGUARD_ECORRUPT, -ENOSPC or -EIO if snapshot and log cannot be loaded; an error of
  *          engine.durable().
@@ -237,7 +237,9 @@ struct rguard_engine
      * durable() once for the position of the state that is there; it leaves @mark zero if there is
      * none. Entries up to that position are not applied again. A state that does not fit snapshot
      * and log is replaced. With the state of another directory the start fails with
-     * RGUARD_EFOREIGN. */
+     * RGUARD_EFOREIGN. So does the directory's first start if the state has content but no
+     * position, for which durable() returns -ENOTEMPTY; see RGUARD_FOUNDING_FROM_STATE. A snapshot
+     * may contain the position of the last commit() before it, and a load may leave that there. */
     int (*durable)(void *user, struct rguard_mark *mark);
 
     /* An engine with durable() needs put_seat() and get_seat() for rguard_propose_once(), because
@@ -490,7 +492,12 @@ enum rguard_founding_mode {
     RGUARD_FOUNDING_AUTO = 0,
     /* A replica with an empty directory never bootstraps a cluster, but waits for a leader, however
      * long. Use this for every start after the cluster's first. */
-    RGUARD_FOUNDING_NEVER = 1
+    RGUARD_FOUNDING_NEVER = 1,
+    /* A replica with an empty directory makes the state that its engine has the first state of a
+     * new cluster. It waits until all its peers have answered that they are empty, and they receive
+     * that state before any write is acknowledged. They may have either of the other modes. Set
+     * this on one node only. Once the directory has a log, it has no effect. */
+    RGUARD_FOUNDING_FROM_STATE = 2
 };
 
 /* options.log gets one of these levels with each message. */

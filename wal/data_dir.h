@@ -41,6 +41,9 @@
 /* For an engine that keeps its state on disk, this file says which state it may start with
  * (raftlog/apply/durable.c). */
 #define RGUARD_FILE_DURABLE "durable"
+/* For such an engine, this file lists the snapshots that were loaded last, because their content
+ * may bear another directory's applied position. */
+#define RGUARD_FILE_LOADED "loaded"
 /* This file holds the vote floor: how far a log must reach to get this node's vote. */
 #define RGUARD_FILE_VOTE_FLOOR "owed"
 /* This file holds members' new addresses, encoded as a configuration, until a leader has put

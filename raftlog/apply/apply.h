@@ -381,9 +381,6 @@ void rguard__sessions_free(struct rguard_apply *ap);
 
 /* ---- durable.c: a state that outlives the process -------------------------------------------- */
 
-/* Asks a durable engine for its applied position. Returns RGUARD_EFOREIGN if the engine's state
- * belongs to another data directory. */
-int rguard__durable_open(struct rguard_apply *ap, char *errmsg, size_t cap);
 /* Returns the applied index of the state that a durable engine had at the start, if that state can
  * be kept, and otherwise 0. The data of snapshots up to that index need not be read. */
 uint64_t rguard__durable_covers(const struct rguard_apply *ap);

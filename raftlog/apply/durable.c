@@ -3,6 +3,7 @@
  * position (struct rguard_mark), which decides at the start what becomes of the state:
  *
  *     the position is                               the state is
+ *     of another origin, from a loaded snapshot     replaced: the load was not followed by a commit
  *     of another origin than the directory          refused, and left alone
  *     missing, or of another generation             replaced: half loaded, or distrusted
  *     before the snapshot's last entry              replaced
@@ -19,18 +20,92 @@
  * replaced or distrusted. The origin is also in the name of an empty marker file. If "durable" is
  * lost, that still says whose the state is, but not its generation: it is replaced.
  *
+ *     file "loaded" = {index u64, term u64} of the last snapshots that were loaded, newest first
+ *
+ * A snapshot that is a copy of the engine's database contains its maker's applied position, which
+ * stays there until a commit after the load has reached the disk. The maker commits the snapshot's
+ * index and term just before, so these identify that position.
+ *
  * Invariant: a new generation is on the disk before a load changes the state, and in an applied
  * position only after the load has succeeded. So a half-loaded state is never kept, whatever the
  * engine has synced. */
-#include "raftlog/apply/apply.h"
+#include "raftlog/apply/durable.h"
 
 #include <raftguard/data_dir.h>
 #include <raftguard/testing.h>
 
 #include <errno.h>
 #include <stdlib.h>
+#include <string.h>
 
 #define DURABLE_BYTES 16u
+/* The file "loaded" has at most MOST_LOADED records of LOADED_BYTES. The older ones count too,
+ * because a load may end before it has changed the state. */
+#define LOADED_BYTES 16u
+#define MOST_LOADED  8u
+
+/* ---- positions that come with a snapshot ----------------------------------------------------- */
+
+struct loaded
+{
+    uint8_t each[MOST_LOADED][LOADED_BYTES];
+    size_t n;
+};
+
+/* A damaged file counts as empty, so that a state is rather refused than replaced. */
+static struct loaded read_loaded(const struct rguard_apply *ap)
+{
+    struct loaded l = {.n = 0};
+    void *data;
+    size_t len;
+    if (rguard__disk_read_file(ap->node->disk, RGUARD_FILE_LOADED, sizeof l.each, &data, &len) ==
+        0) {
+        memcpy(l.each, data, len);
+        l.n = len / LOADED_BYTES;
+        free(data);
+    }
+    return l;
+}
+
+static bool was_loaded(const struct loaded *l, uint64_t index, uint64_t term)
+{
+    for (size_t i = 0; i < l->n; i++) {
+        if (rguard__get64(l->each[i]) == index && rguard__get64(l->each[i] + 8) == term) {
+            return !RGUARD_TEST_OFF("durable_loaded");
+        }
+    }
+    return false;
+}
+
+void rguard__durable_expect(struct rguard_apply *ap, uint64_t index, uint64_t term)
+{
+    if (ap->engine.durable == NULL || index == 0) {
+        return;
+    }
+    struct loaded l = read_loaded(ap);
+    if (was_loaded(&l, index, term)) {
+        return;
+    }
+    memmove(l.each[1], l.each[0], sizeof l.each - LOADED_BYTES);
+    rguard__put64(rguard__put64(l.each[0], index), term);
+    l.n += l.n < MOST_LOADED;
+    int rv = rguard__disk_write_file(ap->node->disk, RGUARD_FILE_LOADED,
+                                     &(struct iovec){l.each, l.n * LOADED_BYTES}, 1);
+    if (rv != 0) {
+        rguard__say(ap->node, RGUARD_LOG_WARN,
+                    "cannot note which snapshot is loaded, a restart may refuse the state: %s",
+                    rguard_strerror(rv));
+    }
+}
+
+void rguard__durable_before_snapshot(struct rguard_apply *ap)
+{
+    const uint64_t applied = rguard__applied(ap->raft);
+    if (ap->engine.durable != NULL && ap->durable.committed != applied &&
+        ap->loading.what.reason == 0 && !RGUARD_TEST_OFF("durable_exact")) {
+        rguard__commit(ap, applied, rguard__log_term(ap->raft, applied));
+    }
+}
 
 /* ---- at the start ---------------------------------------------------------------------------- */
 
@@ -51,12 +126,11 @@ static int read_file(struct rguard_apply *ap)
     return len == DURABLE_BYTES ? 0 : RGUARD_ECHECKSUM;
 }
 
-/* Loads the directory's origin and generation, and returns the error from reading their file. */
-static int recall_origin(struct rguard_apply *ap)
+/* Loads the directory's origin and generation, and returns the error from reading their file.
+ * @marker_origin is the origin that the marker file has, or 0. */
+static int recall_origin(struct rguard_apply *ap, uint64_t marker_origin)
 {
     struct rguard_durable *d = &ap->durable;
-    uint64_t marker_origin;
-    (void)rguard__marker_find(ap->node, RGUARD_MARKER_ORIGIN, &marker_origin);
     d->origin =
         marker_origin != 0 && !RGUARD_TEST_OFF("durable_name") ? marker_origin : ap->node->nonce;
     int rv = read_file(ap);
@@ -67,34 +141,85 @@ static int recall_origin(struct rguard_apply *ap)
                     rguard_strerror(rv));
         d->generation = d->found.generation + ap->node->nonce;
     }
-    if (marker_origin == 0 && (rv == 0 || d->found.index == 0)) {
-        /* If this fails, the next start tries again. */
-        (void)rguard__marker_make(ap->node, RGUARD_MARKER_ORIGIN, d->origin);
-    }
     return rv;
 }
 
-int rguard__durable_open(struct rguard_apply *ap, char *errmsg, size_t cap)
+int rguard__refuse_content(const struct rguard_apply *ap, char *errmsg, size_t cap)
+{
+    return rguard__fail(
+        errmsg, cap, RGUARD_EFOREIGN,
+        "the engine has data that does not come from %s, and keeps it: to found a new cluster from "
+        "it, start this node, and no other, with RGUARD_FOUNDING_FROM_STATE; otherwise give the "
+        "engine an "
+        "empty state",
+        ap->node->opt.dir);
+}
+
+static int refuse_foreign(const struct rguard_apply *ap, int file_status, char *errmsg, size_t cap)
+{
+    const bool damaged = file_status != 0 && file_status != -ENOENT;
+    return rguard__fail(errmsg, cap, RGUARD_EFOREIGN,
+                        "the engine's state, at entry %llu, does not belong to %s%s; it is left as "
+                        "it is: give the engine its own state or an empty one, or found a new "
+                        "cluster from it with RGUARD_FOUNDING_FROM_STATE and an empty directory",
+                        (unsigned long long)ap->durable.found.index, ap->node->opt.dir,
+                        damaged ? ", or its file " RGUARD_FILE_DURABLE " is damaged" : "");
+}
+
+int rguard__durable_start(struct rguard_apply *ap, enum rguard_start start, char *errmsg,
+                          size_t cap)
+{
+    struct rguard_durable *d = &ap->durable;
+    uint64_t marker_origin;
+    if (ap->engine.durable == NULL) {
+        return 0;
+    }
+    int rv = ap->engine.durable(ap->engine.user, &d->found);
+    const bool unmarked = rv == -ENOTEMPTY;
+    if (unmarked) {
+        d->found = (struct rguard_mark){.index = 0};
+    } else if (rv != 0) {
+        return rguard__fail(errmsg, cap, rv, "the engine does not say what its state has: %s",
+                            rguard_strerror(rv));
+    }
+    (void)rguard__marker_find(ap->node, RGUARD_MARKER_ORIGIN, &marker_origin);
+    rv = recall_origin(ap, marker_origin);
+    const bool foreign = d->found.index != 0 && d->found.origin != d->origin;
+    if (start != RGUARD_START_FROM_STATE) {
+        const struct loaded l = start == RGUARD_START_AGAIN ? read_loaded(ap) : (struct loaded){0};
+        if (foreign && !was_loaded(&l, d->found.index, d->found.term) &&
+            !RGUARD_TEST_OFF("durable_origin")) {
+            return refuse_foreign(ap, rv, errmsg, cap);
+        }
+        /* Before the first start only an interrupted founding can have stored a position. */
+        const bool refused = start == RGUARD_START_FIRST
+                                 ? unmarked || (d->found.index != 0 && !foreign)
+                                 : unmarked && rv == -ENOENT && marker_origin == 0;
+        if (refused && !RGUARD_TEST_OFF("durable_content")) {
+            return rguard__refuse_content(ap, errmsg, cap);
+        }
+    }
+    if (marker_origin == 0) {
+        /* If this fails, the next start tries again. */
+        (void)rguard__marker_make(ap->node, RGUARD_MARKER_ORIGIN, d->origin);
+    }
+    return 0;
+}
+
+int rguard__durable_adopt(struct rguard_apply *ap, uint64_t index, uint64_t term)
 {
     struct rguard_durable *d = &ap->durable;
     if (ap->engine.durable == NULL) {
         return 0;
     }
-    int rv = ap->engine.durable(ap->engine.user, &d->found);
-    if (rv != 0) {
-        return rguard__fail(errmsg, cap, rv, "the engine does not say what its state has: %s",
-                            rguard_strerror(rv));
+    /* The commit need not reach the disk, so the present position may be found again. */
+    rguard__durable_expect(ap, d->found.index, d->found.term);
+    int rv = rguard__durable_invalidate(ap);
+    if (rv == 0) {
+        rguard__commit(ap, index, term);
+        d->found = (struct rguard_mark){index, term, d->origin, d->generation};
     }
-    rv = recall_origin(ap);
-    if (d->found.index == 0 || d->found.origin == d->origin || RGUARD_TEST_OFF("durable_origin")) {
-        return 0;
-    }
-    return rguard__fail(
-        errmsg, cap, RGUARD_EFOREIGN,
-        "the engine's state, at entry %llu, does not belong to %s%s; it is left as "
-        "it is: give the engine its own state, or an empty one",
-        (unsigned long long)d->found.index, ap->node->opt.dir,
-        rv != 0 && rv != -ENOENT ? ", or its file " RGUARD_FILE_DURABLE " is damaged" : "");
+    return rv;
 }
 
 /* Returns why the engine's state cannot be kept instead of the snapshot at @index, or NULL if it
@@ -103,6 +228,9 @@ static const char *objection(const struct rguard_apply *ap, uint64_t index, uint
 {
     const struct rguard_mark *m = &ap->durable.found;
     struct rguard_wal_record rec = {.term = term};
+    if (m->origin != ap->durable.origin) {
+        return "it is as a snapshot has left it";
+    }
     if (m->generation != ap->durable.generation && !RGUARD_TEST_OFF("durable_generation")) {
         return "it had been given up";
     }

@@ -224,6 +224,18 @@ void rguard__identity_mark_lost(struct rguard_peers *ps)
         "vote until a leader has given it all");
 }
 
+void rguard__identity_mark_lacking(struct rguard_peers *ps, uint64_t cluster,
+                                   struct rguard_log_end end)
+{
+    RGUARD_ASSERT(!rguard__has_floor(ps->node) && ps->node->member.returning == 0);
+    struct rguard_wal_member next = ps->node->member;
+    die_on_error(ps, rguard__floor_set(ps->node, end));
+    next.returning = ps->node->nonce;
+    next.company = 1;
+    next.proposed = cluster;
+    save(ps, next);
+}
+
 void rguard__identity_mark_intact(struct rguard_peers *ps)
 {
     const bool returning = ps->node->member.returning != 0;

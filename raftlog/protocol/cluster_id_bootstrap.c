@@ -22,6 +22,8 @@
  * all their boot nonces, and the cluster id begins with it. So a founder that restarts with only
  * its first entry recognises the others.
  *
+ * If one node brings the cluster's first state, cluster_id_founding.c decides instead.
+ *
  * Members that run release 0.1 write their first entry by themselves and cannot be asked. Such a
  * peer counts as silent once it has requested votes with only that entry.
  *
@@ -155,12 +157,10 @@ static bool answers(struct rguard_peers *ps, uint64_t peer)
            (node->net->accepts != NULL && node->net->accepts(node->channel, peer));
 }
 
-enum rguard_bootstrap_decision rguard__bootstrap_poll(struct rguard_peers *ps)
+/* Decides whether this node bootstraps a cluster with the empty state now. */
+static enum rguard_bootstrap_decision poll_empty(struct rguard_peers *ps)
 {
     size_t fresh = 1, silent = 0;
-    if (!ps->founding.asking || ps->node->closing) {
-        return RGUARD_BOOTSTRAP_UNDECIDED;
-    }
     for (size_t i = 0; i < ps->node->opt.n_peers; i++) {
         const struct rguard_peer_state *c = rguard__peer_state(ps, ps->node->opt.peers[i].id);
         if (ps->node->opt.peers[i].id == ps->node->opt.id) {
@@ -168,13 +168,16 @@ enum rguard_bootstrap_decision rguard__bootstrap_poll(struct rguard_peers *ps)
         }
         if (c != NULL && !c->handshake.fresh) {
             if (!ps->founding.cluster_seen) {
-                rguard__say(ps->node, RGUARD_LOG_INFO,
-                            "peer %llu has a cluster already: this node joins it as soon as "
-                            "somebody leads it",
-                            (unsigned long long)c->peer);
+                rguard__say(
+                    ps->node, RGUARD_LOG_INFO,
+                    c->handshake.offers_state
+                        ? "peer %llu has the first state of a cluster: this node waits for it"
+                        : "peer %llu has a cluster already: this node joins it as soon as "
+                          "somebody leads it",
+                    (unsigned long long)c->peer);
             }
             ps->founding.cluster_seen = true;
-            if (c->handshake.last > 1 || c->handshake.cluster != 0) {
+            if (c->handshake.last > 1 || c->handshake.cluster != 0 || c->handshake.offers_state) {
                 /* The peers that have data may be unreachable after this node's next start. */
                 rguard__identity_remember_others(ps);
             }
@@ -204,6 +207,19 @@ enum rguard_bootstrap_decision rguard__bootstrap_poll(struct rguard_peers *ps)
         return decide(ps, true);
     }
     return RGUARD_BOOTSTRAP_UNDECIDED;
+}
+
+enum rguard_bootstrap_decision rguard__bootstrap_poll(struct rguard_peers *ps)
+{
+    if (!ps->founding.asking || ps->node->closing) {
+        return RGUARD_BOOTSTRAP_UNDECIDED;
+    }
+    if (ps->founding.from_state) {
+        const bool may = !ps->founding.called_by_cluster && left_to_listen_ms(ps) == 0;
+        return may && rguard__all_await_first_state(ps) ? decide(ps, true)
+                                                        : RGUARD_BOOTSTRAP_UNDECIDED;
+    }
+    return rguard__accept_first_state(ps) ? RGUARD_BOOTSTRAP_NEW : poll_empty(ps);
 }
 
 enum rguard_bootstrap_decision rguard__bootstrap_tick(struct rguard_peers *ps)
@@ -270,7 +286,7 @@ enum rguard_bootstrap_decision rguard__bootstrap_frame(struct rguard_peers *ps, 
         rguard__peer_status(ps, peer) == RGUARD_PEER_FIRST_RELEASE) {
         note_old_candidate(ps, peer, body, len);
     }
-    if (ps->founding.asking &&
+    if (ps->founding.asking && !ps->founding.from_state &&
         (type == RAFT_IO_APPEND_ENTRIES || type == RAFT_IO_INSTALL_SNAPSHOT) &&
         (rguard__peer_status(ps, peer) == RGUARD_PEER_FIRST_RELEASE ||
          rguard__peer_status(ps, peer) == RGUARD_PEER_SAME_CLUSTER)) {

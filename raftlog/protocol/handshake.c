@@ -52,7 +52,10 @@ enum {
     HANDSHAKE_FOUNDER = 4, /* The sender has bootstrapped a cluster since its process started. */
     /* The sender has stopped because its engine writes to guarded memory without declaring it, and
      * will send nothing more. */
-    HANDSHAKE_STOPPED = 8
+    HANDSHAKE_STOPPED = 8,
+    /* The sender has the first state of a cluster that nobody has led yet. It does not claim to be
+     * fresh then, so that release 0.2 bootstraps no empty cluster with it. */
+    HANDSHAKE_OFFERS_STATE = 16
 };
 
 /* Returns the highest index that this node knows to be committed. Right after a start, that is the
@@ -329,9 +332,11 @@ static void send_handshake(struct rguard_peers *ps, uint64_t peer, bool asks)
                (ps->node->recovery_state == RGUARD_LADDER_POISONED ? (uint32_t)HANDSHAKE_STOPPED
                                                                    : 0u) |
                (ps->founding.founder ? (uint32_t)HANDSHAKE_FOUNDER : 0u) |
-               (rguard__is_fresh(ps) ? (uint32_t)HANDSHAKE_FRESH : 0u));
+               (rguard__offers_first_state(ps) ? (uint32_t)HANDSHAKE_OFFERS_STATE
+                : rguard__is_fresh(ps)         ? (uint32_t)HANDSHAKE_FRESH
+                                               : 0u));
     p = rguard__put64(p, RGUARD_CAN_CLUSTER | RGUARD_CAN_REPAIR | RGUARD_CAN_DISK_FULL |
-                             RGUARD_CAN_CHUNKS |
+                             RGUARD_CAN_CHUNKS | RGUARD_CAN_FIRST_STATE |
                              ps->node->opt.engine->version << RGUARD_CAN_VERSION_SHIFT |
                              (RGUARD_TEST_OFF("can_tickets") ? 0 : RGUARD_CAN_SESSIONS));
     p = rguard__put64(p, ps->node->member.cluster);
@@ -413,6 +418,7 @@ static void on_handshake(struct rguard_peers *ps, uint64_t peer, const uint8_t *
                                          .committed = rguard__get64(p + 40),
                                          .last = rguard__get64(p + 48),
                                          .heard = rguard__get64(p + 56)};
+    handshake.offers_state = (rguard__get32(p + 4) & HANDSHAKE_OFFERS_STATE) != 0;
     if (c->nonce != nonce) { /* A new boot may have another directory. */
         c->status = RGUARD_PEER_UNKNOWN;
         c->announced_at = 0;

@@ -3,6 +3,7 @@
  *
  *     cluster_id.c             the stored cluster id, and control entries in the log
  *     cluster_id_bootstrap.c   how empty nodes bootstrap a cluster, and how it gets its id
+ *     cluster_id_founding.c    how they do so when one of them brings the first state
  *     handshake.c              who a peer is, and whether it belongs to this cluster
  *     membership.c             the members' addresses; joining; learning of a removal
  *     handover.c               a failing leader has a follower campaign at once
@@ -34,6 +35,8 @@
 /* The node supports free space reports and ReadIndex (disk_full.c). */
 #define RGUARD_CAN_DISK_FULL 512u
 #define RGUARD_CAN_REPAIR    1024u /* The node supports repair messages (net/repair.h). */
+/* The node can help to found a cluster from another node's state (cluster_id_founding.c). */
+#define RGUARD_CAN_FIRST_STATE 2048u
 /* The capability bits from this one upwards hold the node's engine.version. */
 #define RGUARD_CAN_VERSION_SHIFT 48
 
@@ -110,6 +113,9 @@ struct rguard_handshake
     uint64_t heard;     /* This is the serial of the last handshake that the sender got from us. */
     /* The sender has stopped because its engine writes to guarded memory without declaring it. */
     bool stopped;
+    /* The sender has the first state of a cluster that nobody has led yet. While @cluster is 0, it
+     * has yet to found that cluster. */
+    bool offers_state;
 };
 
 /* What this node knows about one peer. */
@@ -166,6 +172,7 @@ struct rguard_founding
 {
     bool asking;       /* The node has not decided yet, and libraft has not been started. */
     bool founder;      /* This node has bootstrapped a cluster since its process started. */
+    bool from_state;   /* This node is about to found a cluster from its engine's state. */
     bool cluster_seen; /* The node has seen a sign that a cluster exists already. */
     bool
         /* A node with data that is not among options.peers has connected to this one, which
@@ -178,6 +185,10 @@ struct rguard_founding
         /* Bit i is set once a log message has said that options.peers[i] is alive but sends no
          * handshake. */
         reported_peers;
+    /* The last log message about why a cluster is not founded from this node's state named this
+     * peer and this reason. */
+    uint64_t awaited;
+    const char *awaited_why;
     /* The node began to ask its peers whether a cluster exists at this time. */
     uint64_t since_ms;
     /* A peer last showed a sign of life without sending a handshake at this time; 0 if never. */
@@ -394,6 +405,10 @@ bool rguard__same_founders(uint64_t a, uint64_t b);
 /* Stores that this node may have lost everything, term and vote included. It is a recovering member
  * without a vote from then on (rule 5 of util/vote_floor.h). */
 void rguard__identity_mark_lost(struct rguard_peers *ps);
+/* Stores that this empty node belongs to the cluster with the id @cluster, and lacks its log up to
+ * @end. It is a recovering member with that vote floor from then on. */
+void rguard__identity_mark_lacking(struct rguard_peers *ps, uint64_t cluster,
+                                   struct rguard_log_end end);
 /* Stores that this node has got back all that it may have lost. It is then no longer a recovering
  * member, and no vote floor restricts its votes. */
 void rguard__identity_mark_intact(struct rguard_peers *ps);
@@ -419,6 +434,10 @@ int rguard__control_entries_read(struct rguard_peers *ps, uint64_t end);
 void rguard__control_entries_truncate(struct rguard_peers *ps, uint64_t from);
 
 /* ---- cluster_id_bootstrap.c ------------------------------------------------------------------ */
+
+/* A cluster that is founded from existing data begins with a snapshot at this index and term. */
+#define RGUARD_FIRST_STATE_INDEX 2u
+#define RGUARD_FIRST_STATE_TERM  1u
 
 /* What a node with an empty directory is to do: keep asking its peers, bootstrap a new cluster, or
  * join an existing one. */
@@ -467,6 +486,21 @@ void rguard__cluster_id_applied(struct rguard_peers *ps);
 void rguard__identity_process(struct rguard_peers *ps);
 /* Lets a leader propose a cluster id if there is none, and runs rguard__floor_tick(). */
 void rguard__identity_tick(struct rguard_peers *ps);
+
+/* ---- cluster_id_founding.c ------------------------------------------------------------------- */
+
+/* Tells whether this node has the first state of a cluster that nobody has led yet, or is about to
+ * found such a cluster (RGUARD_FOUNDING_FROM_STATE). */
+bool rguard__offers_first_state(const struct rguard_peers *ps);
+/* Tells whether this node had decided to wait for a peer's first state, and was interrupted before
+ * it wrote the first entry. */
+bool rguard__bootstrap_is_owed(const struct rguard_peers *ps);
+/* Tells whether every peer is empty and waits for this node's first state. If one does not, that is
+ * logged once. */
+bool rguard__all_await_first_state(struct rguard_peers *ps);
+/* If a peer has founded a cluster from its state, stores that this empty node is to vote only for a
+ * log with that state, and returns true. The caller then writes the first entry. */
+bool rguard__accept_first_state(struct rguard_peers *ps);
 
 /* ---- handshake.c ----------------------------------------------------------------------------- */
 

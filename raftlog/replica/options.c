@@ -64,7 +64,14 @@ static int check_options(const struct rguard_replica_options *o, char *errmsg, s
     NEEDED("repair", o->repair == RGUARD_REPAIR_AUTO || o->repair == RGUARD_REPAIR_OFF)
     NEEDED("torn_tail", o->torn_tail == RGUARD_TORN_VOTE || o->torn_tail == RGUARD_TORN_WAIT)
     NEEDED("torn_tail: not on a host", o->torn_tail == RGUARD_TORN_VOTE || o->host == NULL)
-    NEEDED("founding", o->founding == RGUARD_FOUNDING_AUTO || o->founding == RGUARD_FOUNDING_NEVER)
+    NEEDED("founding",
+           o->founding >= RGUARD_FOUNDING_AUTO && o->founding <= RGUARD_FOUNDING_FROM_STATE)
+    NEEDED("RGUARD_FOUNDING_FROM_STATE needs peers, and an engine that saves and loads snapshots",
+           o->founding != RGUARD_FOUNDING_FROM_STATE ||
+               (o->n_peers > 0 && (o->engine->snapshot != NULL || o->engine->view_open != NULL) &&
+                (o->engine->restore != NULL || o->engine->load != NULL)))
+    NEEDED("RGUARD_FOUNDING_FROM_STATE: not on a host",
+           o->founding != RGUARD_FOUNDING_FROM_STATE || o->host == NULL)
     NEEDED("listen_ms: not on a host", o->listen_ms == 0 || o->host == NULL)
     NEEDED("policy", o->policy >= RGUARD_POLICY_ABORT && o->policy <= RGUARD_POLICY_ALWAYS_ABORT)
     NEEDED("engine.flags", (o->engine->flags & ~(uint64_t)RGUARD_ENGINE_UNDECLARED) == 0)

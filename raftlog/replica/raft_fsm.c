@@ -5,6 +5,7 @@
  * An entry that fails is rolled back and applied again inside the same call (rollback.c), so
  * libraft never notices. The proposer is answered only when that call has returned. A leader would
  * swallow an error from it, so it returns none unless the replica is POISONED and muted already. */
+#include "raftlog/apply/durable.h"
 #include "raftlog/replica/replica.h"
 
 #include <raftguard/failpoint.h>
@@ -101,6 +102,7 @@ static int take_state(rguard_replica *rep, struct raft_buffer *out)
         rguard__contain_damage(rep, &v);
         return RAFT_BUSY;
     }
+    rguard__durable_before_snapshot(&rep->apply);
     int rv = rguard__serialise(&rep->apply, out);
     if (rv != 0) {
         /* The next attempt may fail too, so it waits. */

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* This file loads a snapshot's file into the engine. A snapshot that the engine cannot load counts
  * as damaged: its file stays, and the next older one is tried. */
+#include "raftlog/apply/durable.h"
 #include "raftlog/replica/replica.h"
 
 #include <raftguard/testing.h>
@@ -26,6 +27,9 @@ int rguard__load_now(rguard_replica *rep, int reason, uint64_t index, uint64_t t
 {
     struct rguard_snapshot_reader r = {.file = NULL};
     int rv = index != 0 ? rguard__reader_open(&r, rep->node.disk, index, term) : 0;
+    if (rv == 0 && !rep->apply.loading.keeps) {
+        rguard__durable_expect(&rep->apply, index, term);
+    }
     if (rv == 0) {
         rv = rguard__loading_begin(&rep->apply, reason, index, r.head.bytes - r.head.form.section);
     }
@@ -62,6 +66,7 @@ static int first_state(rguard_replica *rep, const struct raft_snapshot *s)
 int rguard__load_first(rguard_replica *rep, struct raft_snapshot **out, raft_index *first)
 {
     struct rguard_storage *st = &rep->storage;
+    bool may_hold_a_part = false;
     st->unloadable = 0;
     for (;;) {
         struct raft_snapshot *s;
@@ -71,15 +76,21 @@ int rguard__load_first(rguard_replica *rep, struct raft_snapshot **out, raft_ind
         if (rv != 0) {
             return rv;
         }
-        rv = first_state(rep, s);
+        rv = s == NULL && may_hold_a_part ? RGUARD_ENOTSUP : first_state(rep, s);
         if (rv == 0) {
             *out = s;
             return 0;
         }
         const bool damaged = s != NULL && st->unloadable == s->index;
         rguard__snapshot_free(s);
-        /* The engine may hold a part of that snapshot, and there may be no other to replace it. */
-        if (!damaged || (rv = rguard__load_now(rep, RGUARD_LOAD_START, 0, 0)) != 0) {
+        if (!damaged) {
+            return rv;
+        }
+        /* The engine may hold a part of that snapshot, and there may be no other to replace it. One
+         * that cannot return to the empty state, like a struct raft_fsm, needs another. */
+        rv = rguard__load_now(rep, RGUARD_LOAD_START, 0, 0);
+        may_hold_a_part = rv == RGUARD_ENOTSUP;
+        if (rv != 0 && !may_hold_a_part) {
             return rv;
         }
         st->compaction = (struct rguard_compaction){.counted = 0};

@@ -8,6 +8,7 @@
  * Invariant: libraft hears of a snapshot that it lacks only when all of the data is in the file and
  * has the checksum that it had on the leader's disk. Until then log and state are as they were. The
  * file gets its name when libraft has taken it (snapshot.c). */
+#include "raftlog/apply/durable.h"
 #include "raftlog/replica/replica.h"
 
 #include <raftguard/testing.h>
@@ -316,6 +317,7 @@ bool rguard__snapshot_admit(rguard_replica *rep, const struct raft_install_snaps
     if (!rguard__disk_full_may_install(rep, s)) {
         return false;
     }
+    rguard__durable_expect(&rep->apply, s->last_index, s->last_term);
     int rv = rguard__loading_begin(&rep->apply, RGUARD_LOAD_LEADER, s->last_index, s->data.len);
     if (rv != 0) {
         rguard__say(&rep->node, RGUARD_LOG_WARN, "engine refuses the snapshot at %llu: %s",

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* This file starts a replica. One with a log replays it at once. An empty one first asks its peers whether there is a
  * cluster already, and starts when it knows. A damaged one is repaired first (repair.c). */
-#include "raftlog/replica/replica.h"
+#include "raftlog/replica/founding.h"
 
 #include <raftguard/testing.h>
 #include <raftguard/trace.h>
@@ -12,7 +12,7 @@
 #include <sys/param.h>
 
 static int take_part(rguard_replica *rep, bool new_cluster, char *errmsg, size_t errmsg_cap);
-static int bootstrap(rguard_replica *rep);
+static int bootstrap(rguard_replica *rep, char *errmsg, size_t cap);
 static int compare_addresses(rguard_replica *rep, char *errmsg, size_t cap);
 static void log_recovery(rguard_replica *rep, uint64_t began_ms);
 
@@ -32,13 +32,16 @@ int rguard_replica_start(rguard_replica *rep, char *errmsg, size_t errmsg_cap)
                             "join %s: wants host:port, TLS off loopback, and no list of peers",
                             join);
     }
-    int rv = rguard__durable_open(&rep->apply, errmsg, errmsg_cap);
+    int rv = rguard__founding_check(rep, errmsg, errmsg_cap);
     if (rv != 0) {
         return rv;
     }
     rep->peers.query.joining = join != NULL && rep->node.damage == RGUARD_DAMAGE_NONE &&
                                rep->repair.notes.members.n == 0 &&
                                rguard_wal_last_index(rep->node.wal) == 0;
+    if (rguard__bootstrap_is_owed(&rep->peers)) {
+        return take_part(rep, true, errmsg, errmsg_cap);
+    }
     if (!rguard__bootstrap_must_ask(&rep->peers)) {
         bool empty = rguard_wal_last_index(rep->node.wal) == 0 && rguard__is_fresh(&rep->peers);
         return take_part(rep, empty, errmsg, errmsg_cap);
@@ -75,9 +78,9 @@ static int take_part(rguard_replica *rep, bool new_cluster, char *errmsg, size_t
         return rguard__disk_repair_begin(rep, errmsg, errmsg_cap);
     }
     uint64_t began_ms = rguard__now(&rep->node);
-    int rv = new_cluster ? bootstrap(rep) : 0;
+    int rv = new_cluster ? bootstrap(rep, errmsg, errmsg_cap) : 0;
     if (rv != 0) {
-        return rguard__fail(errmsg, errmsg_cap, -EIO, "bootstrap: %s", raft_strerror(rv));
+        return rv;
     }
     rep->apply.digests.present = rguard__engine_digest(&rep->apply);
     rv = rguard__libraft_start(&rep->libraft);
@@ -128,7 +131,7 @@ static int by_id(const void *a, const void *b)
 
 /* Writes the first configuration. Every initial member writes that entry by itself, so the members
  * are sorted by id, whatever their order in the options. */
-static int bootstrap(rguard_replica *rep)
+static int bootstrap(rguard_replica *rep, char *errmsg, size_t cap)
 {
     struct raft_configuration conf;
     struct rguard_peer peers[RGUARD_CHANNEL_MAX_PEERS];
@@ -141,8 +144,10 @@ static int bootstrap(rguard_replica *rep)
     for (size_t i = 0; i < n && rv == 0; i++) {
         rv = raft_configuration_add(&conf, peers[i].id, peers[i].address, RAFT_VOTER);
     }
-    if (rv == 0) {
-        rv = raft_bootstrap(rep->raft, &conf);
+    if (rv == 0 && rep->peers.founding.from_state) {
+        rv = rguard__found_from_state(rep, &conf, errmsg, cap);
+    } else if (rv != 0 || (rv = raft_bootstrap(rep->raft, &conf)) != 0) {
+        rv = rguard__fail(errmsg, cap, -EIO, "bootstrap: %s", raft_strerror(rv));
     }
     raft_configuration_close(&conf);
     return rv;

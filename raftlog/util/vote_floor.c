@@ -194,6 +194,11 @@ int rguard__floor_bound_by_term(struct rguard_node *node)
     return store(node, end_of_term(node->wal));
 }
 
+int rguard__floor_set(struct rguard_node *node, struct rguard_log_end end)
+{
+    return store(node, end);
+}
+
 int rguard__floor_forget(struct rguard_node *node)
 {
     struct rguard_disk *d = node->disk;

@@ -60,6 +60,9 @@ int rguard__floor_tie(struct rguard_node *node);
 /* Stores the present end of the log durably as the vote floor, so that the node will not vote for a
  * less up-to-date log (rule 1). Call it before any entry is given up. */
 int rguard__floor_raise(struct rguard_node *node);
+/* Stores @end durably as the vote floor, unless that is higher already. This is for a node that has
+ * never had the entries up to @end. */
+int rguard__floor_set(struct rguard_node *node, struct rguard_log_end end);
 /* Deletes the vote floor's file. While node->member.returning says that data was lost, the node
  * then votes for nobody (rule 5). */
 int rguard__floor_forget(struct rguard_node *node);

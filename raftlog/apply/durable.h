@@ -1,0 +1,29 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* These functions of durable.c deal with a state that this directory has not made: one that the
+ * engine brings to its first start, or one that comes with a snapshot. apply.h has the others. All
+ * but rguard__refuse_content() do nothing for an engine without durable(). */
+#ifndef RGUARD_RAFTLOG_DURABLE_H
+#define RGUARD_RAFTLOG_DURABLE_H
+
+#include "raftlog/apply/apply.h"
+
+/* A replica starts on a directory that has taken part in a cluster, or on an empty one. With an
+ * empty one it may be about to found a cluster from the engine's state. */
+enum rguard_start { RGUARD_START_AGAIN, RGUARD_START_FIRST, RGUARD_START_FROM_STATE };
+
+/* Asks the engine for its applied position. Returns RGUARD_EFOREIGN if its state belongs to another
+ * data directory, or has content that the first start would destroy. */
+int rguard__durable_start(struct rguard_apply *ap, enum rguard_start start, char *errmsg,
+                          size_t cap);
+/* Writes into @errmsg why a state with content is not emptied, and returns RGUARD_EFOREIGN. */
+int rguard__refuse_content(const struct rguard_apply *ap, char *errmsg, size_t cap);
+/* Makes the engine's present state this directory's, as of the entry @index of @term. */
+int rguard__durable_adopt(struct rguard_apply *ap, uint64_t index, uint64_t term);
+/* Has the engine commit last_applied as its applied position, unless it has. Call it before a
+ * snapshot is taken, so that a position in the snapshot is that of the snapshot itself. */
+void rguard__durable_before_snapshot(struct rguard_apply *ap);
+/* Notes on disk that the state may bear another directory's position at @index and @term. Call it
+ * before the snapshot with these is loaded. An error is only logged. */
+void rguard__durable_expect(struct rguard_apply *ap, uint64_t index, uint64_t term);
+
+#endif

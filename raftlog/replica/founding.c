@@ -1,0 +1,249 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* This file deals with an engine that has data at the directory's first start. That data becomes
+ * the first state of a new cluster if the program asks for it, and is otherwise refused.
+ *
+ * Once the peers have agreed (protocol/cluster_id_founding.c), founding takes these durable steps:
+ *
+ *     1. the cluster id is stored as proposed
+ *     2. a durable engine commits index 2 and term 1 as its applied position
+ *     3. the state is stored as the snapshot with that index and term, and with all members
+ *     4. term 1 is stored
+ *     5. the cluster id is stored as final
+ *
+ * The directory is then like one that was restored from a backup, and the start goes on as usual.
+ *
+ * Invariant: before step 5 the directory counts as empty and the engine's data is unchanged, so the
+ * next start removes the snapshot and begins again. */
+#include "raftlog/replica/founding.h"
+
+#include "raftlog/apply/durable.h"
+#include "raftlog/storage/snapshot.h"
+
+#include <raftguard/data_dir.h>
+#include <raftguard/failpoint.h>
+#include <raftguard/testing.h>
+
+#include <errno.h>
+#include <stdio.h>
+#include <stdlib.h>
+
+/* While the engine's state is compared with the empty one, it is kept in a snapshot with this index
+ * and term. No entry has the term 0. */
+static const struct raft_snapshot kept = {.index = 1, .term = 0};
+static const struct raft_snapshot first = {.index = RGUARD_FIRST_STATE_INDEX,
+                                           .term = RGUARD_FIRST_STATE_TERM};
+
+static int find_if_empty(rguard_replica *rep, bool *empty);
+static int refuse_unless_empty(rguard_replica *rep, char *errmsg, size_t cap);
+static bool is_kept(const rguard_replica *rep);
+static int put_back(rguard_replica *rep, char *errmsg, size_t cap);
+static int save(rguard_replica *rep, struct raft_snapshot s, uint64_t cluster);
+
+int rguard__founding_check(rguard_replica *rep, char *errmsg, size_t cap)
+{
+    bool empty;
+    int rv = find_if_empty(rep, &empty);
+    if (rv != 0) {
+        return rguard__fail(errmsg, cap, rv, "%s: %s", rep->node.opt.dir, rguard_strerror(rv));
+    }
+    const bool asked = rep->node.opt.founding == RGUARD_FOUNDING_FROM_STATE;
+    if (asked && !empty) {
+        rguard__say(&rep->node, RGUARD_LOG_INFO,
+                    "%s has a cluster already, so none is founded from the engine's state",
+                    rep->node.opt.dir);
+    }
+    rep->peers.founding.from_state = asked && empty;
+    /* A recovering member may have lost its whole log, and still have its own state. */
+    const enum rguard_start start = asked && empty ? RGUARD_START_FROM_STATE
+                                    : empty && !rguard__is_recovering(&rep->node)
+                                        ? RGUARD_START_FIRST
+                                        : RGUARD_START_AGAIN;
+    /* After an interrupted comparison with the empty state, the data is in the directory. */
+    const bool interrupted = rep->apply.engine.durable != NULL && empty && is_kept(rep);
+    rv = rguard__durable_start(&rep->apply, interrupted ? RGUARD_START_FROM_STATE : start, errmsg,
+                               cap);
+    if (rv == 0 && interrupted) {
+        rv = rep->apply.durable.found.index == 0 ? put_back(rep, errmsg, cap)
+                                                 : rguard__refuse_content(&rep->apply, errmsg, cap);
+    }
+    return rv == 0 && start == RGUARD_START_FIRST ? refuse_unless_empty(rep, errmsg, cap) : rv;
+}
+
+int rguard__found_from_state(rguard_replica *rep, const struct raft_configuration *conf,
+                             char *errmsg, size_t cap)
+{
+    const struct rguard_node *node = &rep->node;
+    RGUARD_ASSERT(rguard_wal_last_index(node->wal) == 0 && node->member.cluster == 0);
+    const uint64_t high = node->net->random(node->channel);
+    const uint64_t cluster = high << 32 | node->net->random(node->channel) | 1;
+    struct raft_snapshot s = first;
+    s.configuration = *conf;
+    s.configuration_index = 1;
+    rguard__cluster_id_propose(&rep->peers, cluster);
+    int rv = rguard__durable_adopt(&rep->apply, s.index, s.term);
+    if (rv == 0) {
+        RGUARD_FP_POINT("raftlog/found.save", "before the first state of a cluster is saved");
+        rv = save(rep, s, cluster);
+    }
+    if (rv == 0) {
+        rv = rguard_wal_meta_set(node->wal, s.term, 0);
+    }
+    if (rv != 0) {
+        return rguard__fail(errmsg, cap, rv, "no cluster is founded from the engine's state: %s",
+                            rguard_strerror(rv));
+    }
+    RGUARD_FP_POINT("raftlog/found.saved", "the first state is saved, and the cluster has no id");
+    if (conf->n > 1) {
+        rguard__identity_remember_others(&rep->peers);
+    }
+    rguard__cluster_id_adopt(&rep->peers, cluster);
+    RGUARD_FP_POINT("raftlog/found.done", "a cluster is founded from a state, and no peer knows");
+    rep->peers.founding.from_state = false;
+    rguard__say(node, RGUARD_LOG_INFO, "founded a cluster from the engine's state");
+    return 0;
+}
+
+/* Sets *@empty to whether the directory has never had a cluster's data. It first removes the
+ * snapshot of an unfinished founding, which an odd proposed id shows. */
+static int find_if_empty(rguard_replica *rep, bool *empty)
+{
+    struct listing l;
+    *empty = rguard_wal_last_index(rep->node.wal) == 0 && rguard__is_fresh(&rep->peers) &&
+             rep->repair.notes.resyncs == 0;
+    if (!*empty) {
+        return 0;
+    }
+    int rv = (rep->node.member.proposed & 1) != 0 && !RGUARD_TEST_OFF("founding_leftover")
+                 ? rguard__snapshot_remove(&rep->storage, &first)
+                 : 0;
+    if (rv != 0 && rv != -ENOENT) {
+        return rv;
+    }
+    /* A lone node that has lost its log goes on from its newest snapshot. */
+    rv = rguard__snapshots_list(rep->node.disk, &l);
+    *empty = l.n == 0 || l.files[0].term == kept.term;
+    return rv;
+}
+
+/* ---- a state that may have content ----------------------------------------------------------- */
+
+/* An engine need not say that its state has content, and the digest of its empty state need not be
+ * 0. So a state with another digest is saved, and the empty state is loaded, as the first start
+ * would do anyway. If that changes the digest, the state is put back and refused.
+ *
+ * Invariant: a saved state that differs from the empty one is never removed. */
+static int refuse_unless_empty(rguard_replica *rep, char *errmsg, size_t cap)
+{
+    const struct rguard_engine *e = &rep->apply.engine;
+    if (e->durable == NULL || (e->snapshot == NULL && e->view_open == NULL) ||
+        rep->apply.durable.found.index != 0 || RGUARD_TEST_OFF("founding_compare")) {
+        return 0;
+    }
+    const uint64_t digest = rguard__engine_digest(&rep->apply);
+    if (digest == 0) {
+        return 0;
+    }
+    struct raft_snapshot s = kept;
+    s.configuration = (struct raft_configuration){
+        &(struct raft_server){rep->node.opt.id, (char *)(uintptr_t)rep->node.opt.address,
+                              RAFT_VOTER},
+        1};
+    int rv = save(rep, s, 0);
+    if (rv != 0) {
+        return rguard__fail(errmsg, cap, rv,
+                            "the engine may have data, which is left as it is, because no copy can "
+                            "be made to compare it with the empty state: %s",
+                            rguard_strerror(rv));
+    }
+    rv = rguard__load_now(rep, RGUARD_LOAD_START, 0, 0);
+    RGUARD_FP_POINT("raftlog/found.compare", "a state was saved, and the empty one is loaded");
+    if (rv == 0 && rguard__engine_digest(&rep->apply) == digest) {
+        rv = rguard__snapshot_remove(&rep->storage, &kept);
+    } else if (put_back(rep, errmsg, cap) != 0) {
+        return -EIO;
+    } else if (rv == 0) {
+        return rguard__refuse_content(&rep->apply, errmsg, cap);
+    }
+    return rv == 0 ? 0 : rguard__fail(errmsg, cap, rv, "the empty state: %s", rguard_strerror(rv));
+}
+
+/* A file that cannot be read counts too, so that the start fails and the file stays. */
+static bool is_kept(const rguard_replica *rep)
+{
+    struct rguard_snapshot_reader r;
+    int rv = rguard__reader_open(&r, rep->node.disk, kept.index, kept.term);
+    rguard__reader_close(&r);
+    return rv != -ENOENT;
+}
+
+/* The engine need not sync what it loads, so the file goes into quarantine and is not removed. */
+static int put_back(rguard_replica *rep, char *errmsg, size_t cap)
+{
+    struct rguard_disk *d = rep->node.disk;
+    char name[64], aside[sizeof name + sizeof RGUARD_PREFIX_QUARANTINE];
+    rguard__snapshot_name(name, kept.index, kept.term);
+    snprintf(aside, sizeof aside, RGUARD_PREFIX_QUARANTINE "%s", name);
+    int rv = rguard__load_now(rep, RGUARD_LOAD_START, kept.index, kept.term);
+    if (rv == 0 && (rv = d->ops->rename(d, name, aside)) == 0) {
+        rguard__say(&rep->node, RGUARD_LOG_WARN,
+                    "the engine's data was compared with the empty state and is loaded again; a "
+                    "copy stays in %s/%s",
+                    rep->node.opt.dir, aside);
+        rv = d->ops->sync_dir(d);
+    }
+    return rv == 0 ? 0
+                   : rguard__fail(errmsg, cap, rv,
+                                  "the engine's data is in a snapshot in %s, which does not load: "
+                                  "%s; the next start tries again",
+                                  rep->node.opt.dir, rguard_strerror(rv));
+}
+
+/* ---- saving the state before libraft runs ---------------------------------------------------- */
+
+static int write_buffer(struct rguard_apply *ap, struct rguard_snapshot_writer *w)
+{
+    void *data = NULL;
+    size_t len = 0;
+    int rv = ap->engine.snapshot(ap->engine.user, &data, &len);
+    if (rv == 0) {
+        rv = len > 0 ? rguard__writer_add(w, data, len) : 0;
+        free(data);
+    }
+    return rv;
+}
+
+static int write_view(struct rguard_apply *ap, struct rguard_snapshot_writer *w)
+{
+    rguard_stream out = {.write = rguard__writer_add, .user = w};
+    int rv = ap->engine.view_open(ap->engine.user, w->head.index, &ap->view.handle);
+    if (rv == 0) {
+        atomic_store(&ap->view.canceled, false);
+        rv = rguard__view_write(ap, &out);
+        ap->engine.view_close(ap->engine.user, ap->view.handle);
+    }
+    return rv;
+}
+
+/* Stores the engine's state as the snapshot @s, with the checks that any snapshot gets. */
+static int save(rguard_replica *rep, struct raft_snapshot s, uint64_t cluster)
+{
+    struct rguard_apply *ap = &rep->apply;
+    const struct rguard_form form = {.files = ap->engine.view_files != NULL};
+    struct rguard_snapshot_writer w;
+    struct rguard_violation v;
+    rguard__check_begin(ap, s.index);
+    int rv = rguard__writer_begin(&w, rep->node.disk, &s, cluster, form);
+    if (rv == 0) {
+        rv = ap->engine.view_open != NULL ? write_view(ap, &w) : write_buffer(ap, &w);
+    }
+    if (rv == 0 && !rguard__arenas_intact(ap, &v)) {
+        rv = RGUARD_EVIOLATION;
+    }
+    if (rv == 0 && form.files == 0) {
+        struct rguard_snapshot_reader r;
+        rv = rguard__writer_reread(&w, rep->node.disk, &r);
+        rv = rv != 0 ? rv : rguard__check_stored(rep, &r);
+        rguard__reader_close(&r);
+    }
+    return rguard__writer_end(&w, rv);
+}

@@ -1,0 +1,17 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* start.c calls these functions of founding.c, for an engine that may bring data of its own. */
+#ifndef RGUARD_RAFTLOG_FOUNDING_H
+#define RGUARD_RAFTLOG_FOUNDING_H
+
+#include "raftlog/replica/replica.h"
+
+/* Decides at the start whether a cluster is to be founded from the engine's state, and asks a
+ * durable engine what it has. Returns RGUARD_EFOREIGN if going on would destroy data that is not of
+ * this directory. */
+int rguard__founding_check(rguard_replica *rep, char *errmsg, size_t cap);
+/* Makes the empty directory that of a new cluster with the members @conf, whose first state is the
+ * engine's. It blocks until that state is on the disk. */
+int rguard__found_from_state(rguard_replica *rep, const struct raft_configuration *conf,
+                             char *errmsg, size_t cap);
+
+#endif
