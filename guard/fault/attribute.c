@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Classifies the address of a fault: an outer guard, a sealed page, the guard of a slot, a slot in
- * quarantine, the end of a stack, or an unknown address.
+ * quarantine, a block of the guarded heap, the end of a stack, or an unknown address.
  *
  * Invariant: only the table of arenas and control mappings are read, never an arena's body. */
 #include "guard/fault/fault.h"
@@ -59,6 +59,9 @@ void rguard__attribute(struct rguard_violation *v, int signo)
         a = rguard__arena_at(v->address, RGUARD__HIDDEN);
     }
     if (a == NULL) {
+        if (rguard__trap_options.heap != NULL) {
+            (void)rguard__trap_options.heap->attribute(v);
+        }
         return;
     }
     rguard__name_arena(v, a);

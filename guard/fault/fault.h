@@ -6,6 +6,7 @@
  * Start reading at trap.c, the signal handler; the other files are its helpers.
  *
  * Everything here is signal-safe, except the last section. */
+#include "guard/memory/heap.h"
 #include "guard/window/window.h"
 
 #pragma GCC visibility push(hidden)
@@ -45,8 +46,15 @@ struct rguard__trap_options
 {
     /* True if any rguard_guard_init() asked for share_signals. */
     bool share_signals;
+    /* This is the guarded heap, or NULL. */
+    const struct rguard__heap *heap;
+    /* The library that implements malloc() is mapped from the first of these addresses to the
+     * second. */
+    uintptr_t malloc_from, malloc_to;
     /* These enum rguard__off bits name the detectors that a test has turned off. */
     uint32_t off;
+    /* True if a test has turned off rguard__fatal_skip_step(). */
+    bool skips_no_step;
 };
 extern struct rguard__trap_options rguard__trap_options;
 
@@ -125,6 +133,11 @@ struct rguard__attempt *rguard__timeout_begin(const struct rguard_violation *v, 
  * Returns false if it has expired, in which case the timeout thread has dealt with the fault. */
 bool rguard__timeout_end(struct rguard__attempt *p, uint32_t tid);
 
+/* ---- apply_timeout.c: an apply that does not return ------------------------------------------ */
+
+/* Returns true if this thread has been sent SIGABRT because its apply is overdue. */
+bool rguard__apply_timed_out(void);
+
 /* ---- never in a signal handler --------------------------------------------------------------- */
 
 typedef void rguard__handler(int signo, siginfo_t *info, void *context);
@@ -150,8 +163,14 @@ void rguard__timeout_thread_stop(void);
  * it tries to repair one. */
 void rguard__repair_hook_exit(void);
 
-/* In ASan builds, registers the callback that turns ASan's reports into violations. */
-void rguard__asan_listen(void);
+/* Registers the callback that turns ASan's reports into violations: in ASan builds, and with
+ * @always also if only the program is one. */
+void rguard__asan_listen(bool always);
+
+/* These two begin and end the timing of the applies of @g. The first returns 0 or -errno. */
+struct rguard__apply_guard;
+int rguard__apply_timeout_add(struct rguard__apply_guard *g);
+void rguard__apply_timeout_remove(struct rguard__apply_guard *g);
 
 /* Returns true if the library was initialized only with keep_signals, so that its signal handler is
  * not installed. */

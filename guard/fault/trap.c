@@ -2,17 +2,18 @@
 /* The trap is the library's signal handler. It asks these questions, in this order:
  *
  *     a thread's first read under a protection key?     let it read
+ *     a fault on the way to the end of the process?     on to the next step (violation/fatal.c)
  *     a store in a window that is being examined?       repeat it, if it is declared
  *     handed back by a handler that we called?          to the original handler
- *     a fault inside a handler or a hook?               to the kernel
+ *     a fault inside a handler or a hook?               to the kernel, or a restart
  *     sent, and the program ignores it or wants it?     as the program says
- *     in a running window, outside our own code?        hooks, then _longjmp: it is rewound
+ *     in a window that may be left by a jump?           hooks, then _longjmp: it is rewound
  *     may the program's own handler repair it?          let it try (handlers_repair.c)
- *     otherwise it is FATAL                             hooks, crash file, previous handler or core
+ *     otherwise it is FATAL                             hooks, crash file; restart, or as before
  *
  * Invariant: the handler jumps only into a window that is running on the thread that faulted, while
  * none of this library's code is on that thread's stack above it. In every other case the process
- * dies the death it would have died without us, with the same signal and a true core: the previous
+ * restarts, if that is enabled (violation/restart.h), or dies the death it would have died without us, with the same signal and a true core: the previous
  * handler is called, or the default action restored and the instruction repeated (handlers.c).
  *
  * Nothing that the handler reaches takes a lock or allocates. Beside hooks, the program's handlers
@@ -21,13 +22,19 @@
  *
  *     calls: _longjmp clock_gettime close getpid gettid memcmp memcpy memset open process_vm_readv
  *     calls: pthread_getcpuclockid pthread_self pthread_sigmask sigaction sigaddset sigismember
- *     calls: mprotect syscall timerfd_settime write
+ *     calls: _setjmp abort mprotect sigemptyset strcmp syscall timerfd_settime unlink write
+ *
+ * For a restart:
+ *
+ *     calls: chdir execve fcntl fstatat memfd_create pause
  *
  * And for the names of functions, when a process with a replica is ending and its record is written
  * (the unwinder does take a lock, in a program that has registered generated code with it):
  *
- *     calls: _dl_find_object _Unwind_Backtrace lseek mmap munmap strlen writev */
+ *     calls: _dl_find_object _Unwind_Backtrace _Unwind_GetIPInfo clone getenv strcspn strlen strrchr
+ *     calls: strspn writev */
 #include "guard/fault/fault.h"
+#include "guard/violation/restart.h"
 
 #include <errno.h>
 #include <ucontext.h>
@@ -73,6 +80,12 @@ static bool is_abort(const struct rguard__signal *s)
     return s->signo == SIGABRT && s->info->si_code == SI_TKILL && s->info->si_pid == getpid();
 }
 
+/* Returns true if another process has sent the signal, such as an operator who wants a core. */
+static bool is_from_outside(const struct rguard__signal *s)
+{
+    return s->info->si_code <= 0 && s->info->si_pid != getpid();
+}
+
 /* Returns true if share_signals is set and the program has a handler for the signal. */
 static bool is_shared(const struct rguard__signal *s)
 {
@@ -98,12 +111,27 @@ static void describe(const struct rguard__signal *s, struct rguard_violation *v)
     }
 }
 
-/* Returns true if the trap may end the running window by a _longjmp. ASan builds never do. */
-static bool may_land(const struct rguard__signal *s)
+/* Returns true if a jump out of @w is wanted for the fault @v. A fault outside the arenas is cured
+ * by no rollback, so a jump would only let the caller log it. That is not worth the risk of waiting
+ * for ever for a lock of malloc(). */
+static bool wants_jump(const rguard_window *w, const struct rguard_violation *v)
 {
-    return !RGUARD__ASAN && s->located && rguard__running_window() != NULL &&
-           rguard__thread.in_library == 0 &&
-           !RGUARD__IS_OFF(rguard__trap_options.off, RGUARD__OFF_TRAP);
+    const struct rguard__trap_options *o = &rguard__trap_options;
+    if (w->jumps == RGUARD__JUMP_NEVER || v->arena_id == RGUARD_HEAP_ARENA_ID) {
+        return false;
+    }
+    if (w->jumps == RGUARD__JUMP_ALWAYS || v->arena_id != 0) {
+        return true;
+    }
+    return !rguard__restarts() && (v->pc < o->malloc_from || v->pc >= o->malloc_to);
+}
+
+/* Returns true if the trap may end the running window by a _longjmp. ASan builds never do. */
+static bool may_land(const struct rguard__signal *s, const struct rguard_violation *v)
+{
+    const rguard_window *w = rguard__running_window();
+    return !RGUARD__ASAN && s->located && w != NULL && rguard__thread.in_library == 0 &&
+           !RGUARD__IS_OFF(rguard__trap_options.off, RGUARD__OFF_TRAP) && wants_jump(w, v);
 }
 
 /* Runs the hooks for @v, takes its backtrace, and jumps out of the running window's body, to the
@@ -140,7 +168,7 @@ static void on_violation(const struct rguard__signal *s, int saved_errno)
     struct rguard_violation v;
     rguard__thread.in_handler = 1;
     describe(s, &v);
-    if (may_land(s)) {
+    if (may_land(s, &v)) {
         land(s, &v, saved_errno);
     }
     if (may_try_repair(s, &v)) {
@@ -151,12 +179,25 @@ static void on_violation(const struct rguard__signal *s, int saved_errno)
         errno = saved_errno;
         return;
     }
+    rguard__thread.no_fault = rguard__thread.no_fault || is_from_outside(s);
     rguard__fatal(&v, s->signo, s->fp);
+    rguard__thread.no_fault = false;
     rguard__thread.in_handler = 0;
     errno = saved_errno;
     if (!is_ignored(s)) {
         rguard__chain(s);
     }
+}
+
+/* Goes down the fatal path with a violation of @kind, without a look at the signal's address. */
+__attribute__((noreturn)) static void die_of(const struct rguard__signal *s, uint32_t kind)
+{
+    struct rguard_violation v;
+    memset(&v, 0, sizeof v);
+    v.kind = kind;
+    v.pc = s->pc;
+    rguard__violation_now(&v);
+    rguard__die_at(&v, s->fp);
 }
 
 /* ---- stores in a window that is being examined (window/examine.c) ---------------------------- */
@@ -232,8 +273,14 @@ void rguard__trap(int signo, siginfo_t *info, void *context)
         return;
     }
     rguard__pkru_restore(context);
+    if (!is_from_outside(&s) && !rguard__trap_options.skips_no_step) {
+        rguard__fatal_skip_step();
+    }
     if (granted_store(&s, saved_errno)) {
         return;
+    }
+    if (is_abort(&s) && rguard__apply_timed_out()) {
+        die_of(&s, RGUARD_V_TIMEOUT);
     }
     if (rguard__called_back(&s)) {
         chain_to_original(&s);
@@ -241,6 +288,9 @@ void rguard__trap(int signo, siginfo_t *info, void *context)
     }
     if (rguard__inside_handler(s.sp)) {
         rguard__repair_failed(signo);
+        if (rguard__restarts() && !rguard__thread.no_fault && !s.sent && rguard__restarting == 0) {
+            die_of(&s, RGUARD_V_SIGNAL);
+        }
         rguard__default_action(signo, s.sent);
         return;
     }

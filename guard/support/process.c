@@ -38,6 +38,7 @@ static void after_fork(void)
 {
     rguard__generation++;
     rguard__thread.window = NULL;
+    rguard__thread.applying = NULL;
     rguard__thread.in_library = 0;
     rguard__thread.tid = 0;
 }

@@ -13,8 +13,20 @@
  * avoids __tls_get_addr, which may allocate. */
 #define RGUARD__PER_THREAD __thread __attribute__((tls_model("initial-exec")))
 
+/* This struct describes the log entry that an apply guard (fault/apply_guard.h) is applying. */
+struct rguard__entry
+{
+    uint64_t term, index;
+    /* A fatal fault in the apply is recorded in this file, unless it is NULL. */
+    char *crash_file;
+    /* True if a fatal fault in the apply restarts the process. */
+    bool restarts;
+};
+
 struct rguard__thread
 {
+    /* This is the entry that this thread is applying under an apply guard, or NULL. */
+    const struct rguard__entry *volatile applying;
     /* This is the window that is open on this thread, or NULL. */
     rguard_window *volatile window;
     /* These identify the log entry that the window was opened for. */
@@ -26,6 +38,10 @@ struct rguard__thread
     volatile uint32_t in_handler;
     /* This is 1 during the self-test, whose violation is kept from hooks and records. */
     volatile uint32_t in_selftest;
+    /* True while the process is ending on purpose, or by a signal from outside. */
+    volatile bool no_fault;
+    /* This line, unless it is NULL, is printed with the report of the thread's fatal violation. */
+    const char *note;
     /* This caches gettid(2). It is 0 until the first use. */
     uint32_t tid;
     /* True once rguard__thread_init() has given this thread an alternate signal stack and unblocked

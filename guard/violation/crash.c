@@ -1,53 +1,136 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The crash file: a dying process writes its fatal violation there, and the next one reads it.
+/* Crash files: a dying process writes its fatal violation there, and the next one reads it. The
+ * program may name one, and each replica has one in its directory.
  *
  *     crash file = struct rguard__crash; in that of a replica, then the names of the functions
  *
- * Invariant: a record is accepted only if it is complete and its checksum matches. */
+ * Invariant: a record is accepted only if it is complete and its checksum matches. On a full disk a
+ * fault still leaves an empty file, and any other end leaves none. */
 #include "guard/violation/crash.h"
 #include "guard/violation/violation.h"
 
 #include <raftguard/crc32c.h>
-#include <raftguard/trace.h>
 
 #include <errno.h>
 #include <fcntl.h>
+#include <stdio.h>
 #include <stdlib.h>
-#include <sys/uio.h>
+#include <sys/mman.h>
 #include <unistd.h>
 
-static char crash_path[RGUARD__CRASH_PATH_MAX];
-/* True if crash_path came from a replica (rguard__crash_default_path()), and not from the program. */
-static bool path_is_default;
-/* True if a fatal fault is also reported on standard error. */
-static bool to_stderr;
+/* The list of crash files lies outside the heap, which may be damaged when it is needed. An item is
+ * reused but never unmapped, so a signal handler can follow the list at any time. */
+struct rguard__crash_file
+{
+    struct rguard__crash_file *next;
+    /* The process with this id writes the file. It is FREE or TAKEN while none does. */
+    pid_t pid;
+    char path[RGUARD__CRASH_PATH_MAX - 2 * sizeof(void *)];
+};
+enum { FREE = 0, TAKEN = -1 };
+
+static char own_path[RGUARD__CRASH_PATH_MAX];
+static struct rguard__crash_file *files;
+
+/* ---- which files there are ------------------------------------------------------------------- */
 
 void rguard__crash_path(const char *path)
 {
-    memcpy(crash_path, path, strlen(path) + 1);
-    path_is_default = false;
+    memcpy(own_path, path, strlen(path) + 1);
 }
 
-bool rguard__crash_default_path(const char *path)
+char *rguard__crash_file_in(const char *dir)
 {
-    if ((crash_path[0] != '\0' && !path_is_default) || strlen(path) >= sizeof crash_path) {
+    char *absolute = realpath(dir, NULL), *path = NULL;
+    if (absolute != NULL && asprintf(&path, "%s/crash", absolute) < 0) {
+        path = NULL;
+    }
+    free(absolute);
+    return path;
+}
+
+static struct rguard__crash_file *first_file(void)
+{
+    return __atomic_load_n(&files, __ATOMIC_ACQUIRE);
+}
+
+static struct rguard__crash_file *take_item(void)
+{
+    struct rguard__crash_file *f;
+    for (f = first_file(); f != NULL; f = f->next) {
+        pid_t unused = FREE;
+        if (__atomic_compare_exchange_n(&f->pid, &unused, TAKEN, false, __ATOMIC_ACQ_REL,
+                                        __ATOMIC_RELAXED)) {
+            return f;
+        }
+    }
+    f = mmap(NULL, sizeof *f, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
+    if (f == MAP_FAILED) {
+        return NULL;
+    }
+    f->pid = TAKEN;
+    while (!__atomic_compare_exchange_n(&files, &f->next, f, false, __ATOMIC_ACQ_REL,
+                                        __ATOMIC_ACQUIRE)) {
+    }
+    return f;
+}
+
+int rguard__crash_file_add(const char *path, struct rguard__crash_file **out)
+{
+    if (strlen(path) >= sizeof files->path) {
+        return -ENAMETOOLONG;
+    }
+    struct rguard__crash_file *f = take_item();
+    if (f == NULL) {
+        return -ENOMEM;
+    }
+    memcpy(f->path, path, strlen(path) + 1);
+    __atomic_store_n(&f->pid, getpid(), __ATOMIC_RELEASE);
+    *out = f;
+    return 0;
+}
+
+void rguard__crash_file_remove(struct rguard__crash_file *file)
+{
+    if (file != NULL) {
+        __atomic_store_n(&file->pid, FREE, __ATOMIC_RELEASE);
+    }
+}
+
+/* ---- writing --------------------------------------------------------------------------------- */
+
+/* Returns the crash file of the apply that this thread is in, or NULL. */
+static const char *entry_file(void)
+{
+    const struct rguard__entry *e = rguard__thread.applying;
+    return e != NULL ? e->crash_file : NULL;
+}
+
+/* Returns @f, or the next item after it, that this process writes and that is not entry_file(). */
+static const struct rguard__crash_file *other_file(const struct rguard__crash_file *f)
+{
+    const char *taken = entry_file();
+    while (f != NULL && (__atomic_load_n(&f->pid, __ATOMIC_ACQUIRE) != getpid() ||
+                         (taken != NULL && strcmp(f->path, taken) == 0))) {
+        f = f->next;
+    }
+    return f;
+}
+
+/* Writes @len bytes to the file at @path, which is opened with @flags. Returns false on failure. */
+static bool put(const char *path, int flags, const void *bytes, size_t len)
+{
+    const int fd = open(path, O_WRONLY | O_CLOEXEC | flags, 0600);
+    if (fd < 0) {
         return false;
     }
-    rguard__crash_path(path);
-    path_is_default = true;
-    return true;
+    const bool complete = write(fd, bytes, len) == (ssize_t)len;
+    close(fd);
+    return complete;
 }
 
-void rguard__crash_to_stderr(bool on)
+static void put_record(const char *path, const struct rguard_violation *v, uint32_t flags)
 {
-    to_stderr = on;
-}
-
-static void write_crash_file(const struct rguard_violation *v)
-{
-    if (crash_path[0] == '\0') {
-        return;
-    }
     struct rguard__crash crash;
     memset(&crash, 0, sizeof crash);
     crash.magic = RGUARD__CRASH_MAGIC;
@@ -55,67 +138,56 @@ static void write_crash_file(const struct rguard_violation *v)
     crash.size = sizeof crash;
     crash.v = *v;
     crash.crc = rguard_crc32c(0, &crash, offsetof(struct rguard__crash, crc));
-    int fd = open(crash_path, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
-    if (fd >= 0) {
-        ssize_t n = write(fd, &crash, sizeof crash);
-        (void)n;
-        close(fd);
+    crash.flags = flags;
+    if (!put(path, O_CREAT | O_TRUNC, &crash, sizeof crash) && flags == 0 && path != own_path) {
+        unlink(path);
     }
 }
 
-static struct iovec text(const char *s)
+static void put_records(const struct rguard_violation *v, bool is_fault)
 {
-    return (struct iovec){(void *)(uintptr_t)s, strlen(s)};
-}
-
-/* Appends the backtrace's function names to a replica's crash file, and prints them if asked to. */
-static void report_symbols(const struct rguard_violation *v)
-{
-    char names[RGUARD__SYMBOLS_BYTES];
-    if (!path_is_default && !to_stderr) {
-        return;
+    if (entry_file() != NULL) {
+        put_record(entry_file(), v, is_fault ? RGUARD__CRASH_FAULT | RGUARD__CRASH_IN_ENTRY : 0);
     }
-    rguard__symbolize_fault(v, names);
-    int fd = path_is_default ? open(crash_path, O_WRONLY | O_APPEND | O_CLOEXEC) : -1;
-    if (fd >= 0) {
-        (void)!write(fd, names, strlen(names));
-        close(fd);
-    }
-    const struct iovec line[] = {text("raftguard: fatal fault ("),
-                                 text(rguard_violation_kind_name(v->kind)), text(") in "),
-                                 text(names), text("\n")};
-    if (to_stderr) {
-        (void)!writev(STDERR_FILENO, line, sizeof line / sizeof line[0]);
+    for (const struct rguard__crash_file *f = other_file(first_file()); f != NULL;
+         f = other_file(f->next)) {
+        put_record(f->path, v, is_fault ? RGUARD__CRASH_FAULT : 0);
     }
 }
 
-/* The hooks run before the backtrace is taken, so that a leader's handover message is not
- * delayed. */
-void rguard__fatal(struct rguard_violation *v, int signo, uintptr_t fp)
+void rguard__crash_write(const struct rguard_violation *v, bool is_fault)
 {
-    v->class_ = RGUARD_CLASS_FATAL;
-    rguard__detected(v);
-    v->n_frames = rguard__backtrace(v->frames, RGUARD_VIOLATION_FRAMES, v->pc, fp, 0);
-    if (!rguard__thread.in_selftest) {
-        rguard_trace(RGUARD_TRACE_DIED, v->term, v->index, (uint64_t)signo, 0);
-        rguard__record(v);
-        write_crash_file(v);
-        report_symbols(v);
+    if (own_path[0] != '\0') {
+        put_record(own_path, v, 0);
+    }
+    put_records(v, is_fault);
+}
+
+void rguard__crash_note(const struct rguard_violation *v)
+{
+    put_records(v, true);
+}
+
+bool rguard__crash_takes_names(void)
+{
+    return entry_file() != NULL || other_file(first_file()) != NULL;
+}
+
+void rguard__crash_append(const char *names)
+{
+    if (entry_file() != NULL) {
+        (void)put(entry_file(), O_APPEND, names, strlen(names));
+    }
+    for (const struct rguard__crash_file *f = other_file(first_file()); f != NULL;
+         f = other_file(f->next)) {
+        (void)put(f->path, O_APPEND, names, strlen(names));
     }
 }
 
-void rguard__die(struct rguard_violation *v)
-{
-    rguard__fatal(v, SIGABRT, (uintptr_t)__builtin_frame_address(0));
-    rguard__default_action(SIGABRT, false);
-    abort();
-}
+/* ---- reading --------------------------------------------------------------------------------- */
 
-int rguard_crash_read(const char *path, struct rguard_violation *out)
+int rguard__crash_load(const char *path, struct rguard__crash *out)
 {
-    if (path == NULL || out == NULL) {
-        return -EINVAL;
-    }
     int fd = open(path, O_RDONLY | O_CLOEXEC);
     if (fd < 0) {
         return -errno;
@@ -132,8 +204,18 @@ int rguard_crash_read(const char *path, struct rguard_violation *out)
         crash.crc != rguard_crc32c(0, &crash, offsetof(struct rguard__crash, crc))) {
         return RGUARD_ECHECKSUM;
     }
-    *out = crash.v;
+    *out = crash;
     return 0;
+}
+
+int rguard_crash_read(const char *path, struct rguard_violation *out)
+{
+    struct rguard__crash crash;
+    const int rv = path != NULL && out != NULL ? rguard__crash_load(path, &crash) : -EINVAL;
+    if (rv == 0) {
+        *out = crash.v;
+    }
+    return rv;
 }
 
 void rguard__crash_symbols(const char *path, char out[RGUARD__SYMBOLS_BYTES])

@@ -2,8 +2,7 @@
 #ifndef RGUARD_GUARD_CRASH_H
 #define RGUARD_GUARD_CRASH_H
 
-/* Function names for backtraces, and the parts of the crash file's interface that a replica
- * uses. */
+/* Function names for backtraces, and crash files. */
 #include <raftguard/guard.h>
 
 /* A line of function names has at most this many bytes, with its NUL. */
@@ -19,13 +18,67 @@ void rguard__symbolize_fault(const struct rguard_violation *v, char out[RGUARD__
  * or NULL. The string points into @file. */
 const char *rguard__elf_function(const void *file, size_t len, uint64_t offset);
 
-/* Makes @path the crash file, to which a dying process writes its fatal violation. Returns false,
- * and changes nothing, if the program has chosen a crash file of its own or if @path is too
- * long. */
-bool rguard__crash_default_path(const char *path);
-/* Sets whether a fatal fault is also reported on standard error. */
-void rguard__crash_to_stderr(bool on);
+/* ---- crash files ----------------------------------------------------------------------------- */
+
+/* The path of a crash file has at most this many bytes, with its NUL. */
+#define RGUARD__CRASH_PATH_MAX 4096u
+/* A crash file starts with this number, which reads "RGCRASH1". */
+#define RGUARD__CRASH_MAGIC   0x3148534152434752u
+#define RGUARD__CRASH_VERSION 3u
+
+enum rguard__crash_flag {
+    /* The process ended by a fault, and neither on purpose nor by a signal from outside. So any of
+     * its memory may have been damaged. */
+    RGUARD__CRASH_FAULT = 1,
+    /* The fault was in the apply of the violation's entry, by the owner of this crash file. */
+    RGUARD__CRASH_IN_ENTRY = 2
+};
+
+/* A crash file starts with this record. */
+struct rguard__crash
+{
+    uint64_t magic;
+    uint32_t version;
+    uint32_t size;
+    struct rguard_violation v;
+    /* This is the CRC32C of all the bytes before it. */
+    uint32_t crc;
+    /* These are enum rguard__crash_flag values. Releases 0.1 and 0.2 write 0. */
+    uint32_t flags;
+};
+
+/* Sets the path of the program's own crash file; "" means none. The path is copied. */
+void rguard__crash_path(const char *path);
+
+/* Returns the absolute path of the crash file in the directory @dir, from malloc(), or NULL with
+ * errno set. */
+char *rguard__crash_file_in(const char *dir);
+/* Has every fatal violation of this process, but none of its children, written to @path too, with
+ * the names of the functions. Returns 0 or -errno. */
+struct rguard__crash_file;
+int rguard__crash_file_add(const char *path, struct rguard__crash_file **out);
+/* Undoes rguard__crash_file_add(). NULL is allowed. */
+void rguard__crash_file_remove(struct rguard__crash_file *file);
+
+/* Reads the record in the crash file at @path. Errors: those of rguard_crash_read(). */
+int rguard__crash_load(const char *path, struct rguard__crash *out);
 /* Reads the function names from the crash file at @path into @out, which is "" if it has none. */
 void rguard__crash_symbols(const char *path, char out[RGUARD__SYMBOLS_BYTES]);
+
+/* The rest of this header is signal-safe. */
+
+/* Writes the fatal violation @v to all crash files. @is_fault stands for RGUARD__CRASH_FAULT. */
+void rguard__crash_write(const struct rguard_violation *v, bool is_fault);
+/* Writes the fault @v, which the process may survive, to all crash files but the program's. */
+void rguard__crash_note(const struct rguard_violation *v);
+/* Returns true if there is a crash file to which rguard__crash_append() would add @names. */
+bool rguard__crash_takes_names(void);
+void rguard__crash_append(const char *names);
+
+/* Sets whether a fatal fault is also reported on standard error. */
+void rguard__crash_to_stderr(bool on);
+/* Aborts the process for a reason that the caller has logged, and that is no fault: nothing is
+ * reported, and the process does not restart. */
+__attribute__((noreturn)) void rguard__abort_on_purpose(void);
 
 #endif

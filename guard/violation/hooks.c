@@ -34,8 +34,9 @@ static unsigned used;
 void rguard__violation_now(struct rguard_violation *v)
 {
     const struct rguard__thread *t = rguard__self();
-    v->term = t->window != NULL ? t->term : 0;
-    v->index = t->window != NULL ? t->index : 0;
+    const struct rguard__entry *e = t->applying;
+    v->term = t->window != NULL ? t->term : e != NULL ? e->term : 0;
+    v->index = t->window != NULL ? t->index : e != NULL ? e->index : 0;
     v->monotonic_ns = rguard__clock_ns(CLOCK_MONOTONIC);
     v->tid = rguard__tid();
 }

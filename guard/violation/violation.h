@@ -6,8 +6,9 @@
  *
  *     detected   at once, while the class may still change    probe, trace, hooks
  *     recorded   when the class is final                      the ring
- *     fatal      the process is about to end                  both, and the crash file */
+ *     fatal      the process is about to end                  both, crash files, a restart */
 #include "guard/support/support.h"
+#include "guard/violation/crash.h"
 
 #pragma GCC visibility push(hidden)
 
@@ -27,35 +28,30 @@ void rguard__record(const struct rguard_violation *v);
  * start. Copies it to @out, unless that is NULL. */
 void rguard__report(const struct rguard_violation *v, struct rguard_violation *out);
 
-/* Classifies @v as FATAL, runs the hooks, adds it to the violation ring, and writes the crash file.
- * @fp is the frame pointer of the function that contains @v->pc. This is signal-safe. */
+/* ---- fatal.c; all of it is signal-safe ------------------------------------------------------- */
+
+/* Classifies @v as FATAL, runs the hooks, records and reports it, and restarts the process if that
+ * is enabled. If it returns, the caller ends the process. @fp is the frame pointer of the function
+ * that contains @v->pc. */
 void rguard__fatal(struct rguard_violation *v, int signo, uintptr_t fp);
 
-/* Reports @v as rguard__fatal() does, then aborts the process. */
+/* The trap calls this for each fault. If the fault is one in a step of rguard__fatal(), that goes
+ * on with its next step, and this call does not return. */
+void rguard__fatal_skip_step(void);
+
+/* These two work as rguard__fatal() does, and abort the process if it is not restarted. The second
+ * is for a violation that the caller has found itself. */
+__attribute__((noreturn)) void rguard__die_at(struct rguard_violation *v, uintptr_t fp);
 __attribute__((noreturn)) void rguard__die(struct rguard_violation *v);
 
-/* ---- the crash file -------------------------------------------------------------------------- */
+/* A line on standard error is made of at most this many strings. */
+#define RGUARD__MAX_WORDS 6u
 
-/* The path of the crash file has at most this many bytes, with its NUL. */
-#define RGUARD__CRASH_PATH_MAX 4096u
-/* A crash file starts with this number, which reads "RGCRASH1". */
-#define RGUARD__CRASH_MAGIC   0x3148534152434752u
-#define RGUARD__CRASH_VERSION 3u
+/* Writes "raftguard: ", the @n strings in @words and a newline to standard error, at once. */
+void rguard__say_on_stderr(const char *const words[], unsigned n);
 
-/* A crash file starts with this record. */
-struct rguard__crash
-{
-    uint64_t magic;
-    uint32_t version;
-    uint32_t size;
-    struct rguard_violation v;
-    /* This is the CRC32C of all the bytes before it. */
-    uint32_t crc;
-    uint32_t reserved;
-};
-
-/* Sets the path of the file that rguard__fatal() writes; "" means none. The path is copied. */
-void rguard__crash_path(const char *path);
+/* Returns what rguard__crash_to_stderr() has set. */
+bool rguard__may_use_stderr(void);
 
 #pragma GCC visibility pop
 

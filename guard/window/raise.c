@@ -24,6 +24,9 @@ void rguard__window_leave(rguard_window *w)
 {
     RGUARD_TEST_ASSERT(w == rguard__thread.window && w->mode == RGUARD__RUNNING);
     w->mode = RGUARD__OPEN; /* a fault in a hook must not jump into this window */
+    if (w->jumps == RGUARD__JUMP_NEVER && w->examination == NULL) {
+        rguard__die(&w->violation);
+    }
     rguard__detected(&w->violation);
     _longjmp(w->env, 1);
 }

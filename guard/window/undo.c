@@ -159,6 +159,7 @@ int rguard_touch(void *p, size_t len)
         return 0;
     }
     rguard__review(w);
+    w->touched = true;
     rguard__enter();
     size_t into;
     rguard_arena *a = rguard__window_arena(w, (uintptr_t)p);

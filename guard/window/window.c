@@ -234,7 +234,7 @@ static int finish(rguard_window *w, int body_rv)
             return found_undeclared(w, a, &audit);
         }
     }
-    if (w->broken && body_rv != 0) {
+    if (w->broken && body_rv != 0 && !w->undeclared) {
         return found_broken(w);
     }
     uintptr_t at = rguard__undo_damage(w);
@@ -242,7 +242,7 @@ static int finish(rguard_window *w, int body_rv)
         uint32_t kind = at == (uintptr_t)w->log ? RGUARD_V_UNDO : RGUARD_V_CANARY;
         return found(w, kind, rguard__window_arena(w, at), at);
     }
-    if (body_rv != 0) {
+    if (body_rv != 0 && !w->undeclared) {
         rguard__undo_rewind(w);
         if (w->broken) {
             return found_broken(w);
@@ -309,7 +309,7 @@ static int landed(uint64_t low, uint64_t high)
 
 static int run_examined(rguard_window *w, int (*body)(void *user), void *user)
 {
-    if (w->reading || !rguard__can_examine()) {
+    if (w->reading || w->undeclared || !rguard__can_examine()) {
         return body(user);
     }
     int rv = rguard__examine_begin(w);

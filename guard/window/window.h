@@ -24,6 +24,17 @@ enum rguard__mode {
     RGUARD__RUNNING = 2
 };
 
+/* These values say for which violations a running window is left by _longjmp. The others are
+ * fatal. */
+enum rguard__jumps {
+    RGUARD__JUMP_ALWAYS = 0,
+    /* A fault outside the arenas is fatal if it restarts the process, or if it may have happened
+     * inside malloc(). */
+    RGUARD__JUMP_IF_SAFE = 1,
+    /* The body may hold any lock. Only an examination of its stores (examine.c) still jumps. */
+    RGUARD__JUMP_NEVER = 2
+};
+
 /* These are a thread's floating-point modes: rounding, flush-to-zero and traps. setjmp() does not
  * save them. */
 struct rguard__float_modes
@@ -43,6 +54,13 @@ struct rguard_window
     struct rguard__float_modes modes;
     /* This is the window's enum rguard__mode. */
     volatile uint32_t mode;
+    /* This is the window's enum rguard__jumps. */
+    uint32_t jumps;
+    /* True if the body does not declare its writes. The window is then never rewound, which would
+     * leave a mixture of old and new, and each violation is IMPRECISE. */
+    bool undeclared;
+    /* True once rguard_touch() has been called in this window, at any time since its creation. */
+    bool touched;
     /* These enum rguard__off bits name the detectors that a test has turned off. */
     uint32_t off;
     /* This is the process's fork generation (rguard__generation) at creation. The child of a fork

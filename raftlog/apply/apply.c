@@ -1,20 +1,23 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The guarded call: this file gives a committed entry to the engine's apply(), in a guard window.
+/* The guarded call: this file gives a committed entry to the engine's apply().
  *
  *     rguard__apply()
- *       run_window()           rguard_window_run() arms the fault trap and the undo log
- *         apply_in_window()    verifies the command's checksum
- *           call_engine()      engine.apply()
- *                              the window checks what was touched, and undoes it after a fault
- *       end_transaction()      engine.commit() or engine.rollback()
+ *       guarded()                the apply guard notes the entry, and the heap its blocks
+ *         rguard__run_window()   rguard_window_run() arms the fault trap and the undo log
+ *           apply_in_window()    verifies the command's checksum
+ *             call_engine()      engine.apply()
+ *                                the window checks what was touched, and undoes it after a fault
+ *         engine.commit()        the heap checks its blocks before this, and again after it
  *
- * A fault in the engine makes rguard__apply() return RGUARD_EVIOLATION; replica/rollback.c decides
- * what follows. The later sections find undeclared writes, count the failures of an entry, and set
- * up the guards.
+ * A fault that a rollback may cure makes rguard__apply() return RGUARD_EVIOLATION, and
+ * replica/rollback.c decides what follows. Any other ends the process image on the spot
+ * (replica/restart.c). The later sections count the failures of an entry, and set up the guards.
  *
  * Invariant: the engine gets no command with a wrong checksum, and neither its transaction nor the
- * session table is committed before the window has closed without a violation. */
+ * session table is committed before the window and the heap have found nothing. */
 #include "raftlog/apply/apply.h"
+
+#include "guard/window/window.h"
 
 #include <raftguard/crc32c.h>
 #include <raftguard/data_dir.h>
@@ -25,14 +28,11 @@
 #include <errno.h>
 #include <stdlib.h>
 
-static int run_window(struct rguard_apply *ap, int (*body)(void *ap), struct rguard_violation *v);
+static int guarded(struct rguard_apply *ap, int (*body)(void *ap), struct rguard_violation *v);
 static int apply_in_window(void *user);
 static int call_engine(void *user);
-static int apply_bare(struct rguard_apply *ap, uint64_t term, uint64_t index,
-                      struct rguard_violation *v);
-static void end_transaction(struct rguard_apply *ap, int rv, const struct rguard_violation *v);
+static int apply_bare(struct rguard_apply *ap, struct rguard_violation *v);
 static bool is_intact(const struct rguard_command *c);
-static bool is_suspect(const struct rguard_apply *ap, uint64_t index);
 
 /* Applies one committed entry under guard. Every write of the program comes through here. */
 int rguard__apply(struct rguard_apply *ap, const struct rguard_command *c,
@@ -42,29 +42,31 @@ int rguard__apply(struct rguard_apply *ap, const struct rguard_command *c,
     ap->command = *c;
     ap->applied_bytes += c->buf.len;
     ap->applying = true;
-    int rv = ap->window != NULL ? run_window(ap, apply_in_window, v)
-                                : apply_bare(ap, c->term, c->index, v);
-    ap->applying = false;
-    end_transaction(ap, rv, v);
-    return rv;
+    return guarded(ap, apply_in_window, v);
 }
 
-/* Runs @body for ap->command inside the window. A retry after a rollback, and an entry that is
- * suspected of undeclared writes, run with every store trapped and checked. */
-static int run_window(struct rguard_apply *ap, int (*body)(void *ap), struct rguard_violation *v)
+/* Applies ap->command under the apply guard, by @body if there is a window, and commits it. */
+__attribute__((noinline)) static int guarded(struct rguard_apply *ap, int (*body)(void *ap),
+                                             struct rguard_violation *v)
 {
-    struct rguard_undeclared *d = &ap->undeclared;
-    const struct rguard_command *c = &ap->command;
-    const bool suspect = is_suspect(ap, c->index);
-    d->retried = d->retries;
-    d->retries = d->engine_ran = false;
-    (void)rguard_window_examine(ap->window, suspect || d->retried);
-    int rv = rguard_window_run(ap->window, c->term, c->index, body, ap, v);
-    if (rv == RGUARD_EVIOLATION && v->kind == RGUARD_V_UNDECLARED_WRITE) {
-        d->caught_in_retry = d->caught_in_retry || d->retried;
-        d->proven = d->proven || suspect;
-    } else if (c->index >= d->last_suspect) {
-        d->last_suspect = 0;
+    const uint64_t term = ap->command.term, index = ap->command.index;
+    RGUARD__STOP_EXCEPTIONS();
+    rguard__entry_begin(&ap->guard, term, index);
+    const uint64_t serial = ap->guard.serial;
+    const int rv = ap->window != NULL ? rguard__run_window(ap, body, v) : apply_bare(ap, v);
+    ap->applying = false;
+    if (rv == 0) {
+        if (ap->engine.commit != NULL) {
+            rguard__entry_check(&ap->guard);
+        }
+        rguard__sessions_applied(ap);
+        rguard__commit(ap, index, term);
+    }
+    rguard__entry_end(&ap->guard);
+    if (serial != 0 && __atomic_load_n(&ap->guard.overdue, __ATOMIC_RELAXED) == serial) {
+        rguard__say(ap->node, RGUARD_LOG_WARN,
+                    "the apply of entry %llu has taken more than %llu ms",
+                    (unsigned long long)index, (unsigned long long)ap->guard.timeout_ms);
     }
     return rv;
 }
@@ -105,32 +107,27 @@ static int call_engine(void *user)
                             c->buf.len - head, &ap->result);
 }
 
-/* Commits after a clean apply, and otherwise has the engine roll back. After a violation that may
- * have damaged any memory, such as a wild store, the engine is not entered again. */
-static void end_transaction(struct rguard_apply *ap, int rv, const struct rguard_violation *v)
+void rguard__abandon(struct rguard_apply *ap, const struct rguard_violation *v)
 {
-    if (rv == 0) {
-        rguard__sessions_applied(ap);
-        rguard__commit(ap, ap->command.index, ap->command.term);
-    } else if (ap->engine.rollback != NULL &&
-               (rv != RGUARD_EVIOLATION || rguard__reload_helps(v)) &&
-               !RGUARD_TEST_OFF("rollback_hook")) {
+    if (ap->engine.rollback != NULL && (v == NULL || rguard__reload_helps(v)) &&
+        !RGUARD_TEST_OFF("rollback_hook")) {
+        rguard__entry_begin(&ap->guard, ap->command.term, ap->command.index);
         ap->engine.rollback(ap->engine.user);
+        rguard__entry_end(&ap->guard);
     }
 }
 
 /* Applies ap->command for an engine that has no window. There is nothing to roll back, so a damaged
- * command is reported but a fault is not undone. */
-static int apply_bare(struct rguard_apply *ap, uint64_t term, uint64_t index,
-                      struct rguard_violation *v)
+ * command is reported, and a fault is fatal. */
+static int apply_bare(struct rguard_apply *ap, struct rguard_violation *v)
 {
     RGUARD_ASSERT(ap->window == NULL);
     if (!is_intact(&ap->command)) {
         ap->bad_envelopes++;
         *v = (struct rguard_violation){.kind = RGUARD_V_ENVELOPE,
                                        .class_ = RGUARD_CLASS_PRECISE,
-                                       .term = term,
-                                       .index = index};
+                                       .term = ap->command.term,
+                                       .index = ap->command.index};
         return RGUARD_EVIOLATION;
     }
     return call_engine(ap);
@@ -148,14 +145,16 @@ int rguard__apply_again(struct rguard_apply *ap, const struct rguard_command *c)
         return RGUARD_ECHECKSUM;
     }
     ap->command = *c;
-    int rv = ap->window != NULL ? run_window(ap, call_engine, &v) : call_engine(ap);
-    end_transaction(ap, rv, &v);
+    const int rv = guarded(ap, call_engine, &v);
+    if (rv == 0) {
+        rguard__digest_remember(ap, c->index);
+        return 0;
+    }
     if (rv == RGUARD_EVIOLATION) {
         rguard__say_violation(ap->node, &v);
         ap->replay_may_repeat = rguard__reload_helps(&v);
-    } else if (rv == 0) {
-        rguard__digest_remember(ap, c->index);
     }
+    rguard__abandon(ap, rv == RGUARD_EVIOLATION ? &v : NULL);
     return rv;
 }
 
@@ -164,7 +163,8 @@ void rguard__skip_entry(struct rguard_apply *ap, struct rguard_command c)
     void *copy = NULL;
     RGUARD_TEST_ASSERT(c.index <= ap->durable.kept);
     if (rguard__verify_command(ap, &c, &copy) != 0) {
-        rguard__node_die(ap->node, "an entry is damaged in memory and cannot be read from the log");
+        rguard__node_restart(ap->node,
+                             "an entry is damaged in memory and cannot be read from the log");
     }
     ap->command = c;
     ap->applied_bytes += c.buf.len;
@@ -189,63 +189,6 @@ int rguard__verify_command(const struct rguard_apply *ap, struct rguard_command 
     c->buf = (struct raft_buffer){*copy, rec.len};
     rv = rguard_wal_read(ap->node->wal, c->index, &rec, *copy, rec.len);
     return rv == 0 && !is_intact(c) ? RGUARD_ECHECKSUM : rv;
-}
-
-/* ---- undeclared writes ----------------------------------------------------------------------- */
-
-/* A rewind and an image are complete only if the engine declares every write with rguard_touch().
- * Trapping the stores of every entry (guard.h) would cost too much, so only these are examined:
- *
- *     an entry that is applied again after a rollback    a finding voids the rollback
- *     the entries that an audit or the scrubber blames   a finding shows a bug, not a bit flip */
-
-/* After an undeclared write is found, at most so many of the latest entries are applied again with
- * every store trapped: MOST_SUSPECTS if the scrubber has found what looks like an earlier store,
- * and FEW_SUSPECTS if the entry is known or only one bit has flipped. */
-#define MOST_SUSPECTS 256u
-#define FEW_SUSPECTS  8u
-/* Trapping an entry's stores means write-protecting all arenas, which costs time by their size. So
- * the number of suspected entries times the arenas' used bytes is limited to this. */
-#define SUSPECT_BYTES ((uint64_t)512 << 20)
-
-static bool is_suspect(const struct rguard_apply *ap, uint64_t index)
-{
-    const uint64_t last = ap->undeclared.last_suspect;
-    uint64_t used = 0;
-    if (index > last || last - index >= (ap->undeclared.few ? FEW_SUSPECTS : MOST_SUSPECTS)) {
-        return false;
-    }
-    for (size_t i = 0; i < ap->engine.n_arenas; i++) {
-        struct rguard_arena_stats stats = {.size = sizeof stats};
-        (void)rguard_arena_stats(ap->engine.arenas[i], &stats);
-        used += stats.used_bytes;
-    }
-    return (last - index) * used <= SUSPECT_BYTES;
-}
-
-/* Trapping the stores of the retry is not enough by itself: an undeclared write that the rewind has
- * not undone may steer the retry past that very store. */
-const char *rguard__rewind_doubt(struct rguard_apply *ap)
-{
-    if (RGUARD_TEST_OFF("rewind_check")) {
-        return NULL;
-    }
-    if (ap->engine.digest != NULL && rguard__engine_digest(ap) != ap->digests.present) {
-        return "the digest after the rollback is not the one of last_applied";
-    }
-    if (ap->engine.n_arenas == 0 || !ap->undeclared.engine_ran || RGUARD_TEST_OFF("rewind_proof")) {
-        return NULL;
-    }
-    if (ap->undeclared.caught_in_retry) {
-        return "the engine does not declare all its writes";
-    }
-    if (ap->engine.restore == NULL && ap->engine.load == NULL) {
-        return NULL; /* This engine cannot reload, so the rewind is its only way to go on. */
-    }
-    if (ap->engine.digest == NULL) {
-        return "the engine has no digest() to check it by";
-    }
-    return rguard_window_examine(ap->window, true) != 0 ? "stores cannot be trapped here" : NULL;
 }
 
 /* ---- poisoned entries ------------------------------------------------------------------------ */
@@ -344,6 +287,12 @@ int rguard__apply_open(struct rguard_apply *ap, char *errmsg, size_t cap)
         return rguard__fail(errmsg, cap, rv, "window over the engine's arenas: %s",
                             rguard_strerror(rv));
     }
+    if (ap->window != NULL && ap->window->audits && !rguard__declares(ap)) {
+        rguard__apply_close(ap);
+        return rguard__fail(errmsg, cap, -EINVAL,
+                            "option missing or wrong: RGUARD_ENGINE_UNDECLARED does not go with "
+                            "RGUARD_SEAL_AUDIT");
+    }
     rv = rguard__images_open(ap);
     if (rv != 0) {
         rguard__apply_close(ap);
@@ -353,8 +302,18 @@ int rguard__apply_open(struct rguard_apply *ap, char *errmsg, size_t cap)
     return 0;
 }
 
+void rguard__apply_limit_jumps(struct rguard_apply *ap)
+{
+    if (ap->window != NULL) {
+        const bool never = ap->node->opt.policy == RGUARD_POLICY_RESTART && ap->node->restarts &&
+                           !RGUARD_TEST_OFF("restart_no_jump");
+        ap->window->jumps = never ? RGUARD__JUMP_NEVER : RGUARD__JUMP_IF_SAFE;
+    }
+}
+
 void rguard__apply_close(struct rguard_apply *ap)
 {
+    rguard__apply_guard_close(&ap->guard);
     rguard__images_close(ap);
     rguard__sessions_free(ap);
     rguard_window_destroy(ap->window);

@@ -3,6 +3,7 @@
  * snapshots of the engine's state, and rebuilds that state after damage.
  *
  *     apply.c      the guarded call of engine.apply(): begin here
+ *     undeclared.c engines that write to their arenas without rguard_touch()
  *     rollback.c   rebuilding the state from an image or a snapshot, and the log
  *     snapshot.c   saving and loading snapshots through the engine's callbacks
  *     sessions.c   client sessions, which make a retried write apply only once
@@ -14,6 +15,7 @@
 #ifndef RGUARD_RAFTLOG_APPLY_H
 #define RGUARD_RAFTLOG_APPLY_H
 
+#include "guard/fault/apply_guard.h"
 #include "raftlog/libraft/access.h"
 
 #include <pthread.h>
@@ -62,6 +64,13 @@ struct rguard_undeclared
     /* True once an entry that was suspected of writing without rguard_touch() has been caught doing
      * so. The replica then stops, and its state matches no log index. */
     bool proven;
+    /* True once engine.apply() has run to its end in a window. */
+    bool has_applied;
+    /* True once the scrubber has found stores of an engine that has never called rguard_touch(). */
+    bool stores_seen;
+    /* This counts the scrubber's calls that have checked only canaries, and so says which part of
+     * each arena is next. */
+    uint64_t scrubs;
 };
 
 /* The session table remembers each client's last write and its answer (sessions.c). */
@@ -196,8 +205,11 @@ struct rguard_apply
     const struct raft *raft;
     /* This is the library's copy of options.engine. */
     struct rguard_engine engine;
-    /* Entries are applied in this guard window (guard.h). It is NULL if the engine has neither
-     * arenas nor rollback(). */
+    /* Every apply runs under this guard, which gives a fatal fault its entry, and has the guarded
+     * heap check the apply's blocks. It is not open in a simulator. */
+    struct rguard__apply_guard guard;
+    /* Inside the guard, entries are applied in this window (guard.h), which can undo them. It is
+     * NULL if the engine has neither arenas nor rollback(), and so nothing to undo. */
     rguard_window *window;
     /* A guard window needs an arena, so an engine with rollback() but no arenas gets this empty
      * one. */
@@ -235,9 +247,13 @@ struct rguard_apply
 
 /* Applies the command @c inside the guard window. Returns 0, with the engine's answer in
  * ap->result; or RGUARD_EVIOLATION, after the window has undone what it could; or the engine's own
- * error. */
+ * error. After an error the caller logs it, and calls rguard__abandon(). */
 int rguard__apply(struct rguard_apply *ap, const struct rguard_command *c,
                   struct rguard_violation *v);
+/* Has the engine roll back the transaction of the apply that has failed, with the violation @v or,
+ * if that is NULL, with an error of its own. After a violation that may have damaged any memory,
+ * such as a wild store, the engine is not entered again. */
+void rguard__abandon(struct rguard_apply *ap, const struct rguard_violation *v);
 /* Applies @c once more, while the rebuilding of the state (a reload) replays the log up to
  * last_applied. It returns what rguard__apply() does, or RGUARD_ECHECKSUM for a damaged command,
  * and logs a violation itself. */
@@ -248,9 +264,6 @@ void rguard__skip_entry(struct rguard_apply *ap, struct rguard_command c);
 /* Verifies the checksum of @c. If it is wrong, reads the entry from the log on disk into *@copy,
  * which the caller frees, and points @c at that. Returns 0 if @c is intact afterwards. */
 int rguard__verify_command(const struct rguard_apply *ap, struct rguard_command *c, void **copy);
-/* After a failed apply was undone from the undo log (a rewind), returns a text that says why the
- * state may still differ from that before the entry, or NULL if it can be trusted. */
-const char *rguard__rewind_doubt(struct rguard_apply *ap);
 
 /* Reads which entry has failed in the engine in an earlier process, and how often, if the data
  * directory has a valid record of that. */
@@ -266,7 +279,10 @@ void rguard__poison_clear(struct rguard_apply *ap, uint64_t index);
 /* Installs the fault trap, and creates the window and the images for the engine's arenas. After an
  * error nothing is left open, and @errmsg has the reason. */
 int rguard__apply_open(struct rguard_apply *ap, char *errmsg, size_t cap);
-/* Undoes rguard__apply_open(), and frees the session table. */
+/* Keeps a fault from jumping out of the engine where the policy has no use for that. Call it once
+ * the policy is settled. */
+void rguard__apply_limit_jumps(struct rguard_apply *ap);
+/* Undoes rguard__apply_open(), closes the guard, and frees the session table. */
 void rguard__apply_close(struct rguard_apply *ap);
 /* Returns true if the engine can load a snapshot, with load() or with restore(). */
 bool rguard__can_load(const struct rguard_apply *ap);
@@ -286,6 +302,21 @@ bool rguard__arenas_intact(const struct rguard_apply *ap, struct rguard_violatio
 /* Logs that the engine made no snapshot because of the error @why. Returns true if that error means
  * that the state is damaged; @v then describes the violation. */
 bool rguard__snapshot_failed(const struct rguard_apply *ap, int why, struct rguard_violation *v);
+
+/* ---- undeclared.c: writes without rguard_touch() ---------------------------------------------- */
+
+/* Returns false if the engine is taken to declare none of its writes, so that neither a rewind nor
+ * an image is of use. */
+bool rguard__declares(const struct rguard_apply *ap);
+/* Runs @body for ap->command inside the window. A retry after a rollback, and an entry that is
+ * suspected of undeclared writes, run with every store trapped and checked. */
+int rguard__run_window(struct rguard_apply *ap, int (*body)(void *ap), struct rguard_violation *v);
+/* After a failed apply was undone from the undo log (a rewind), returns a text that says why the
+ * state may still differ from that before the entry, or NULL if it can be trusted. */
+const char *rguard__rewind_doubt(struct rguard_apply *ap);
+/* Scrubs the next part of the engine's arena number @i, as rguard_replica_scrub() describes.
+ * Returns 0, RGUARD_EVIOLATION, or another error of rguard_scrub_step(). */
+int rguard__scrub(struct rguard_apply *ap, size_t i, size_t max_bytes, struct rguard_violation *v);
 
 /* ---- rollback.c: rebuilding the state -------------------------------------------------------- */
 
@@ -400,5 +431,8 @@ void rguard__durable_catch_up(struct rguard_apply *ap);
 /* Makes sure that no later start keeps the engine's present state. Call it before the state is
  * replaced, or when it is distrusted. Returns the error of the disk, which it has logged. */
 int rguard__durable_invalidate(struct rguard_apply *ap);
+/* Does the same for the state that an earlier process has left. Call it before
+ * rguard__durable_open(). */
+int rguard__durable_distrust(struct rguard_apply *ap);
 
 #endif

@@ -118,6 +118,11 @@ int rguard__images_open(struct rguard_apply *ap)
         ap->engine.rollback != NULL) {
         return 0;
     }
+    if (!rguard__declares(ap)) {
+        rguard__say(ap->node, RGUARD_LOG_WARN,
+                    "image_every is ignored: images need an engine that declares its writes");
+        return 0;
+    }
     ap->images.each = calloc(n, sizeof(rguard_image *));
     int rv = ap->images.each == NULL ? -ENOMEM : 0;
     for (size_t i = 0; i < n && rv == 0; i++) {
@@ -172,7 +177,7 @@ int rguard__images_take(struct rguard_apply *ap, struct rguard_violation *v)
     uint64_t applied = rguard__applied(ap->raft), pages = 0;
     if (ap->images.each == NULL || ap->node->muted || ap->node->closing || applied == 0 ||
         rguard__state_is_loading(ap) || applied < ap->images.next ||
-        rguard__now(ap->node) < ap->images.pause_ms) {
+        rguard__now(ap->node) < ap->images.pause_ms || !rguard__declares(ap)) {
         return 0;
     }
     int rv = step(ap, &pages);
@@ -196,7 +201,7 @@ int rguard__images_take(struct rguard_apply *ap, struct rguard_violation *v)
  * restoring the image would lose. */
 static bool complete(const struct rguard_apply *ap)
 {
-    bool all = !ap->undeclared.caught_in_retry;
+    bool all = !ap->undeclared.caught_in_retry && rguard__declares(ap);
     for (size_t i = 0; i < ap->engine.n_arenas && all; i++) {
         all = rguard_image_agrees(ap->images.each[i]);
     }

@@ -13,8 +13,9 @@ int rguard__host_admit(struct rguard_replica_options *o, struct rguard_seams *se
 
 /* The functions below work for any replica, on a host or not. */
 
-/* Returns the directory that the program has named: the host's, or else the replica's own. */
-const char *rguard__top_dir(const struct rguard_node *node);
+/* Tells whether no other group is open on this replica's host. What concerns the whole process is
+ * logged only then. */
+bool rguard__is_first_group(const struct rguard_node *node);
 /* Tells whether this replica may start to send a snapshot to @peer. A transfer takes memory and
  * descriptors at both ends, so only a few groups of a host send one to the same peer at a time. */
 bool rguard__may_send_snapshot(const struct rguard_node *node, uint64_t peer);

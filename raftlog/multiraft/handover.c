@@ -14,12 +14,14 @@
 #include <errno.h>
 #include <string.h>
 #include <sys/mman.h>
+#include <unistd.h>
 
 #define MAGIC UINT64_C(0x3154534f48475252) /* "RRGHOST1" */
 
 /* The page holds one datagram for each neighbour slot. */
 struct handover_page
 {
+    pid_t pid; /* This process is the host. A child of it must not hand over. */
     struct
     {
         int fd;
@@ -45,9 +47,10 @@ void rguard__host_handover_send(const rguard_host *h)
     send_datagrams(h->handover_page);
 }
 
-static void on_violation(void *page, const struct rguard_violation *v)
+static void on_violation(void *user, const struct rguard_violation *v)
 {
-    if (v->class_ == RGUARD_CLASS_FATAL) {
+    const struct handover_page *page = user;
+    if (v->class_ == RGUARD_CLASS_FATAL && page->pid == getpid()) {
         send_datagrams(page);
     }
 }
@@ -72,7 +75,7 @@ void rguard__host_handover_renew(void *host)
 {
     const rguard_host *h = host;
     const struct rguard_node *node = &h->node;
-    struct handover_page datagrams = {0};
+    struct handover_page datagrams = {.pid = getpid()};
     for (unsigned i = 0; i < NEIGHBOURS; i++) {
         const uint64_t id = h->neighbours[i].id;
         uint8_t *head = datagrams.to[i].bytes;

@@ -367,9 +367,9 @@ int rguard__host_admit(struct rguard_replica_options *o, struct rguard_seams *se
 
 /* ---- what replicas share --------------------------------------------------------------------- */
 
-const char *rguard__top_dir(const struct rguard_node *node)
+bool rguard__is_first_group(const struct rguard_node *node)
 {
-    return node->opt.host != NULL ? node->opt.host->opt.dir : node->opt.dir;
+    return node->opt.host == NULL || node->opt.host->n_groups == 1;
 }
 
 static struct neighbour *neighbour_of(const struct rguard_node *node, uint64_t peer)
@@ -396,6 +396,7 @@ void rguard__count_snapshot_send(const struct rguard_node *node, uint64_t peer, 
 /* A host's directory has:
  *
  *     log/                  the shared log, with the entries and votes of all groups
+ *     crash                 the record of a fatal fault, until the next start has logged it
  *     groups/ID/            the snapshots of one group
  *     groups/ID.deleted/    the same, while the group is being deleted
  *
@@ -530,6 +531,19 @@ static void on_stored(void *owner)
     rguard__group_schedule(g);
 }
 
+/* Logs the fault that ended the last process, and has a fault of this one leave a record. */
+static int expect_faults(rguard_host *h, char *errmsg, size_t cap)
+{
+    char *path = rguard__crash_file_in(h->opt.dir);
+    const int rv = path != NULL ? rguard__crash_file_add(path, &h->crash_file) : -errno;
+    if (path != NULL && rv == 0) {
+        (void)rguard__last_crash(&h->node, path);
+        (void)unlink(path);
+    }
+    free(path);
+    return rv != 0 ? rguard__fail(errmsg, cap, rv, "%s: %s", h->opt.dir, rguard_strerror(rv)) : 0;
+}
+
 static int directory_open(rguard_host *h, char *errmsg, size_t cap)
 {
     const char *dir = h->opt.dir;
@@ -556,11 +570,13 @@ static int directory_open(rguard_host *h, char *errmsg, size_t cap)
                             rguard_strerror(rv));
     }
     rv = open_groups(h);
-    return rv != 0 ? rguard__fail(errmsg, cap, rv, "%s/groups: %s", dir, rguard_strerror(rv)) : 0;
+    return rv != 0 ? rguard__fail(errmsg, cap, rv, "%s/groups: %s", dir, rguard_strerror(rv))
+                   : expect_faults(h, errmsg, cap);
 }
 
 static void directory_close(rguard_host *h)
 {
+    rguard__crash_file_remove(h->crash_file);
     rguard__shared_close(h->shared);
     int rv = rguard_wal_close(h->node.wal);
     if (rv != 0) {

@@ -123,6 +123,7 @@ struct rguard_host
     /* This read-only page holds the prepared handover messages: one datagram for each other host,
      * which says that this one is failing. */
     struct handover_page *handover_page;
+    struct rguard__crash_file *crash_file; /* A fatal fault is recorded in this file. */
     uint64_t notices_ignored, stalls;
     void (*closed)(void *user);
     void *closed_user;

@@ -508,8 +508,8 @@ static void choose_index(struct rguard_peers *ps)
         p->digest = d != NULL ? d->digest : 0;
         p->n_agreed = 0;
     } else if (forgotten && nobody_leads(ps) && !ps->probation.diverged_at) {
-        rguard__node_die(ps->node,
-                         "nobody leads, and a peer remembers nothing that can be compared");
+        rguard__node_restart(ps->node,
+                             "nobody leads, and a peer remembers nothing that can be compared");
     }
 }
 
@@ -614,8 +614,8 @@ enum rguard_verdict rguard__probation_on_reply(struct rguard_peers *ps,
      * diverged replica must not restart: the next process is not on probation, and could lead with
      * the same state. */
     if (heard.index < p->index && !p->diverged_at) {
-        rguard__node_die(ps->node,
-                         "nobody leads, and a peer has applied less than can be compared");
+        rguard__node_restart(ps->node,
+                             "nobody leads, and a peer has applied less than can be compared");
     }
     return RGUARD_VERDICT_NONE;
 }

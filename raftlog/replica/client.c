@@ -498,8 +498,8 @@ int rguard_replica_scrub(rguard_replica *rep, size_t max_bytes)
         max_bytes = max_bytes != 0 && max_bytes < page ? max_bytes : page;
     }
     for (size_t i = 0; i < rep->apply.engine.n_arenas; i++) {
-        int rv = rguard_scrub_step(rep->apply.engine.arenas[i], max_bytes, &v);
-        if (rv == RGUARD_ECHECKSUM) {
+        int rv = rguard__scrub(&rep->apply, i, max_bytes, &v);
+        if (rv == RGUARD_EVIOLATION) {
             rguard__contain_damage(rep, &v);
             rguard__loop_step(rep);
             return RGUARD_EVIOLATION;
@@ -519,7 +519,7 @@ int rguard_replica_read(rguard_replica *rep, int (*body)(void *user), void *user
         return RGUARD_ESTATE;
     }
     if (rep->apply.window == NULL) {
-        return body(user);
+        return rguard__checked_call(&rep->apply.guard, body, user);
     }
     int rv = read_once(rep, body, user, &v);
     if (rv != RGUARD_EVIOLATION || rep->recovery.read_bug) {
@@ -536,12 +536,28 @@ int rguard_replica_read(rguard_replica *rep, int (*body)(void *user), void *user
     return rv;
 }
 
+/* These are the arguments of read_once(). */
+struct guarded_read
+{
+    rguard_replica *rep;
+    int (*body)(void *user);
+    void *user;
+    struct rguard_violation *v;
+};
+
+static int read_in_window(void *user)
+{
+    const struct guarded_read *read = user;
+    const struct raft *r = read->rep->raft;
+    return rguard_window_read(read->rep->apply.window, rguard__term(r), rguard__applied(r),
+                              read->body, read->user, read->v);
+}
+
 static int read_once(rguard_replica *rep, int (*body)(void *user), void *user,
                      struct rguard_violation *v)
 {
-    const struct raft *r = rep->raft;
-    return rguard_window_read(rep->apply.window, rguard__term(r), rguard__applied(r), body, user,
-                              v);
+    struct guarded_read read = {rep, body, user, v};
+    return rguard__checked_call(&rep->apply.guard, read_in_window, &read);
 }
 
 /* Returns false while the state is damaged. A read can arrive then, because stepping down runs the

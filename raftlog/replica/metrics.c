@@ -6,6 +6,8 @@
  * known has no sample. Labels hold only numbers and fixed words, so nothing needs escaping. */
 #include "raftlog/replica/replica.h"
 
+#include "guard/violation/restart.h"
+
 #include <raftguard/data_dir.h>
 #include <raftguard/testing.h>
 
@@ -205,6 +207,7 @@ static void recovery(struct page *p, const rguard_replica *rep,
     for (uint32_t kind = RGUARD_V_NONE + 1; kind < RGUARD_KINDS; kind++) {
         labelled(p, "kind", rguard_violation_kind_name(kind), rep->node.violations[kind]);
     }
+    counter(p, "restarts_total", rguard__history()->restarts, "Restarts of the process in place.");
     family(p, "counter", "repairs_total", "Rollbacks, and repairs of the directory.");
     labelled(p, "kind", "rewind", info->rewinds);
     labelled(p, "kind", "reload", info->reloads);
@@ -251,6 +254,22 @@ static void scrub(struct page *p, const struct rguard_engine *engine)
     if (engine->n_arenas > 0 && age_ns != UINT64_MAX) {
         family(p, "gauge", "scrub_age_seconds", "Every page in use was checked within this time.");
         duration(p, "", age_ns / 1000);
+    }
+}
+
+static void heap(struct page *p, const struct rguard__heap *h)
+{
+    struct rguard__heap_stats s = {.bytes = 0};
+    if (h == NULL) {
+        return;
+    }
+    h->stats(&s);
+    gauge(p, "heap_bytes", s.bytes, "Held by the guarded heap.");
+    gauge(p, "heap_guarded_blocks", s.guarded_blocks, "Its live blocks that end at a guard page.");
+    counter(p, "heap_sweeps_total", s.sweeps, "Times that all of it was checked.");
+    if (s.sweeps > 0) {
+        family(p, "gauge", "heap_sweep_age_seconds", "Every block was checked within this time.");
+        duration(p, "", s.sweep_age_ns / 1000);
     }
 }
 
@@ -314,6 +333,7 @@ int rguard_replica_metrics(rguard_replica *rep, char *buf, size_t cap)
     if (rep->apply.loading.what.reason == 0) {
         scrub(&p, &rep->apply.engine);
     }
+    heap(&p, rep->apply.guard.heap);
     members(&p, rep);
     wire(&p, &info);
     return (int)p.text.len;

@@ -3,7 +3,6 @@
  *
  * Opening sets up the guards, the data directory, the sockets and libraft, in this order. After a
  * failure nothing is left open. */
-#include "raftlog/multiraft/admit.h"
 #include "raftlog/replica/replica.h"
 
 #include <raftguard/data_dir.h>
@@ -68,9 +67,9 @@ int rguard__replica_open(const struct rguard_replica_options *given,
         goto err_after_guard;
     }
     if (seams->open_disk == rguard__real_disk) {
-        rguard__expect_faults(&rep->node, rguard__top_dir(&rep->node));
+        rv = rguard__expect_faults(rep, seams->die == NULL, errmsg, errmsg_cap);
     }
-    rv = rguard__moves_load(&rep->peers, errmsg, errmsg_cap);
+    rv = rv != 0 ? rv : rguard__moves_load(&rep->peers, errmsg, errmsg_cap);
     if (rv != 0) {
         goto err_after_guard;
     }
@@ -232,6 +231,8 @@ void rguard_replica_close(rguard_replica *rep, void (*cb)(void *user), void *use
         return;
     }
     rep->node.closing = true;
+    rep->node.restarts = false;
+    rguard__apply_guard_stop_restarts(&rep->apply.guard);
     rep->close.raft_closed = on_raft_closed;
     rep->close.closed = cb;
     rep->close.user = user;

@@ -75,7 +75,10 @@ static bool apply_or_recover(rguard_replica *rep, struct rguard_command c)
 {
     struct rguard_violation v;
     void *copy = NULL;
-    bool goes_on = true;
+    bool goes_on = c.index != rep->recovery.given_up;
+    if (!goes_on) {
+        rguard__give_up_entry(rep, &c);
+    }
     for (int rv; goes_on && (rv = rguard__apply(&rep->apply, &c, &v)) != 0;) {
         goes_on = rguard__recover_entry(rep, &c, rv, &v, &copy);
         if (RGUARD_TEST_OFF("apply_again")) {

@@ -518,7 +518,7 @@ static bool resync_now(rguard_replica *rep, uint64_t term)
     if (rep->node.started) {
         h->notes.flags |= RGUARD_NOTE_DIVERGED;
         if (rguard__notes_store(&rep->node, &h->notes) == 0) {
-            rguard__node_die(&rep->node, "its state is wrong, and the next process re-syncs");
+            rguard__node_restart(&rep->node, "its state is wrong, and the next process re-syncs");
         }
         /* The record was not stored. The pause grows each time, or no other member would get a
          * grant. */

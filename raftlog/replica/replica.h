@@ -160,6 +160,11 @@ struct rguard_recovery
      * minute of the one before, and the last at the time finding_ms. */
     unsigned findings;
     uint64_t finding_ms;
+    /* The entry with this index has failed twice, and ended the last process image. It is not
+     * applied by this one. 0 means none. */
+    uint64_t given_up;
+    /* The process with this id has opened the replica. A child of it must not hand over. */
+    pid_t pid;
 };
 
 /* This struct tracks a replica whose digest differs from its peers', and the snapshots that no peer
@@ -458,11 +463,9 @@ int rguard__public_role(const rguard_replica *rep);
 /* Returns this node's enum rguard_standing. */
 uint64_t rguard__standing(const rguard_replica *rep);
 
-/* Logs the fault that ended the last process, and arranges that a fault of this one leaves a record
- * in @dir. */
-void rguard__expect_faults(const struct rguard_node *node, const char *dir);
-/* Runs just before the process ends for the reason @why. It logs that, and a leader hands over. */
-void rguard__before_exit(struct rguard_node *node, const char *why);
+/* Runs just before the process ends, or @restarts, for the reason @why. It logs that, and a leader
+ * hands over. */
+void rguard__before_exit(struct rguard_node *node, const char *why, bool restarts);
 /* Stops all Raft messages after the storage operation @what has failed with @status. A leader hands
  * over, and the process ends with the present loop step. */
 void rguard__storage_failed(rguard_replica *rep, int status, const char *what);
@@ -471,6 +474,13 @@ int rguard__store_vote(rguard_replica *rep);
 /* Waits until the queued truncation of the log is durable, and then ends the process for the reason
  * @why. It is for cases that libraft handles correctly only at a restart. */
 __attribute__((noreturn)) void rguard__start_over(rguard_replica *rep, const char *why);
+
+/* ---- restart.c ------------------------------------------------------------------------------- */
+
+/* Arranges that a fatal fault leaves a record in the directory, which must be open, and restarts
+ * the process if @may_restart and the policy say so. It then acts on the record that the last image
+ * has left, and sleeps if restarts have followed each other closely. */
+int rguard__expect_faults(rguard_replica *rep, bool may_restart, char *errmsg, size_t cap);
 
 /* ---- rollback.c: the state is damaged -------------------------------------------------------- */
 
@@ -485,10 +495,12 @@ void rguard__unhook_violations(rguard_replica *rep);
  * read from the disk, the caller frees *@copy. */
 bool rguard__recover_entry(rguard_replica *rep, struct rguard_command *c, int rv,
                            struct rguard_violation *v, void **copy);
+/* Poisons the replica instead of applying @c, which has ended two process images. */
+void rguard__give_up_entry(rguard_replica *rep, const struct rguard_command *c);
 /* Handles the damage @v to the engine's state, found between two applies. The replica stops all
  * Raft messages at once, and rguard__reload_if_suspect() rebuilds the state later. If the leader's
- * snapshot is about to replace the state, that cures it instead. Under RGUARD_POLICY_ABORT the
- * process ends. */
+ * snapshot is about to replace the state, that cures it instead. Under any policy but
+ * RGUARD_POLICY_REWIND the process ends or restarts. */
 void rguard__contain_damage(rguard_replica *rep, struct rguard_violation *v);
 /* If rguard__contain_damage() has found the state damaged, steps down, rebuilds the state, and
  * begins probation: no campaigning until a quorum confirms the digest. */

@@ -16,12 +16,14 @@
  *     in an apply, IMPRECISE; or between two     reload, from an image or the newest snapshot
  *     a majority has another digest              reload, from the oldest snapshot (digest.c)
  *     again on that entry, or after a reload     POISONED: a bug that every replica would meet
- *     anything else, or the policy is to abort   the process ends */
+ *     anything else, or the policy is another    the process ends, or restarts in place */
 #include "raftlog/replica/replica.h"
 
 #include <raftguard/failpoint.h>
 #include <raftguard/testing.h>
 #include <raftguard/trace.h>
+
+#include <unistd.h>
 
 static void blame_entries(rguard_replica *rep, const struct rguard_violation *v);
 static bool stop_if_undeclared(rguard_replica *rep);
@@ -40,12 +42,15 @@ static void on_violation(void *user, const struct rguard_violation *v)
     if (v->kind == RGUARD_V_SELFTEST || (v->class_ != RGUARD_CLASS_FATAL && !rep->apply.applying)) {
         return;
     }
-    rguard__handover_send(&rep->peers);
+    if (rep->recovery.pid == getpid()) {
+        rguard__handover_send(&rep->peers);
+    }
 }
 
 int rguard__hook_violations(rguard_replica *rep)
 {
     int rv = rguard__handover_open(&rep->peers);
+    rep->recovery.pid = getpid();
     /* For a group on a host, rguard__set_recovery_state() sends the message. */
     if (rv != 0 || rep->node.opt.host != NULL) {
         return rv;
@@ -81,12 +86,27 @@ static void poison(rguard_replica *rep, uint64_t term, uint64_t index)
         (unsigned long long)index, (unsigned long long)term, rep->apply.poison.count);
 }
 
+void rguard__give_up_entry(rguard_replica *rep, const struct rguard_command *c)
+{
+    rguard__handover_send(&rep->peers);
+    rguard__frozen_thaw(&rep->apply);
+    rguard__set_recovery_state(rep, RGUARD_LADDER_VIOLATED);
+    poison(rep, c->term, c->index);
+}
+
+/* Returns why a policy other than RGUARD_POLICY_REWIND ends the process image. */
+static const char *policy_says(const rguard_replica *rep)
+{
+    return rep->node.opt.policy == RGUARD_POLICY_RESTART ? "policy is restart" : "policy is abort";
+}
+
 /* Handles an error that engine.apply() has returned. The first time the process ends, because a new
  * one may do better. The second time the replica is poisoned. */
 static void refused_entry(rguard_replica *rep, int rv, uint64_t term, uint64_t index)
 {
     rguard__say(&rep->node, RGUARD_LOG_ERROR, "engine cannot apply entry %llu: %s (%d)",
                 (unsigned long long)index, rguard_strerror(rv), rv);
+    rguard__abandon(&rep->apply, NULL);
     rguard__poison_count(&rep->apply, index);
     rguard__set_recovery_state(rep, RGUARD_LADDER_VIOLATED);
     if (rep->apply.poison.count > 1) {
@@ -94,7 +114,7 @@ static void refused_entry(rguard_replica *rep, int rv, uint64_t term, uint64_t i
         return;
     }
     rguard__poison_store(&rep->apply, term);
-    rguard__node_die(&rep->node, "a replica that skips an entry has diverged");
+    rguard__node_restart(&rep->node, "a replica that skips an entry has diverged");
 }
 
 /* Accepts the state that the window's undo log has restored. Returns false if that may differ from
@@ -120,13 +140,15 @@ static void roll_back(rguard_replica *rep, struct rguard_command *c, struct rgua
 {
     const uint64_t term = c->term, index = c->index;
     rep->recovery.violations++;
-    rguard__frozen_thaw(&rep->apply);
     /* If the retry has made an undeclared write, the rollback has failed, and not the entry
      * again. */
     const bool incomplete = rep->apply.undeclared.retried && v->kind == RGUARD_V_UNDECLARED_WRITE;
     v->repeat = incomplete ? 1 : rguard__poison_count(&rep->apply, index) - 1;
+    /* The violation is logged before the engine is entered again, which may crash. */
     rguard__say_violation(&rep->node, v);
     rguard__set_recovery_state(rep, RGUARD_LADDER_VIOLATED);
+    rguard__abandon(&rep->apply, v);
+    rguard__frozen_thaw(&rep->apply);
     if (stop_if_undeclared(rep)) {
         return;
     }
@@ -140,17 +162,17 @@ static void roll_back(rguard_replica *rep, struct rguard_command *c, struct rgua
     bool undone = v->class_ == RGUARD_CLASS_PRECISE || RGUARD_TEST_OFF("rewind_check");
     if (rep->node.opt.policy != RGUARD_POLICY_REWIND || !(undone || rguard__reload_helps(v))) {
         rguard__poison_store(&rep->apply, term);
-        rguard__node_die(&rep->node, rep->node.opt.policy != RGUARD_POLICY_REWIND
-                                         ? "policy is abort"
-                                         : "what else was hit is not known");
+        rguard__node_restart(&rep->node, rep->node.opt.policy != RGUARD_POLICY_REWIND
+                                             ? policy_says(rep)
+                                             : "what else was hit is not known");
     }
     rguard__set_recovery_state(rep, RGUARD_LADDER_CONTAINED);
     rguard__step_down(&rep->libraft);
     int rv = rguard__verify_command(&rep->apply, c, copy);
     rguard_trace(RGUARD_TRACE_WAL_VERIFIED, term, index, 0, index);
     if (rv != 0) {
-        rguard__node_die(&rep->node,
-                         "the entry is damaged in memory and cannot be read from the log");
+        rguard__node_restart(&rep->node,
+                             "the entry is damaged in memory and cannot be read from the log");
     }
     if (!undone || !rewound(rep, term, index)) {
         rguard__poison_store(&rep->apply, term); /* The replay may end the process. */
@@ -177,7 +199,11 @@ bool rguard__recover_entry(rguard_replica *rep, struct rguard_command *c, int rv
     } else {
         refused_entry(rep, rv, c->term, c->index);
     }
-    return rep->node.recovery_state != RGUARD_LADDER_POISONED;
+    const bool poisoned = rep->node.recovery_state == RGUARD_LADDER_POISONED;
+    if (poisoned && !rguard__declares(&rep->apply)) {
+        rep->apply.is_unusable = true; /* The state has a part of the entry. */
+    }
+    return !poisoned;
 }
 
 /* ---- between two applies --------------------------------------------------------------------- */
@@ -221,7 +247,7 @@ void rguard__contain_damage(rguard_replica *rep, struct rguard_violation *v)
         if (rep->recovery.diverged) {
             rguard__snapshot_distrust(&rep->storage);
         }
-        rguard__node_die(&rep->node, "policy is abort");
+        rguard__node_restart(&rep->node, policy_says(rep));
     }
     rguard__set_recovery_state(rep, RGUARD_LADDER_CONTAINED);
     if (may_be_in_images(v)) {
@@ -335,7 +361,7 @@ void rguard__reload(rguard_replica *rep, uint64_t to)
         if (rep->recovery.diverged) {
             rguard__snapshot_distrust(&rep->storage);
         }
-        rguard__node_die(&rep->node, "the state can no longer be trusted");
+        rguard__node_restart(&rep->node, "the state can no longer be trusted");
     }
     rguard_trace(RGUARD_TRACE_WAL_VERIFIED, rguard__term(r), to, 0, to);
     rguard__set_recovery_state(rep, RGUARD_LADDER_LOG_VERIFIED);
@@ -391,7 +417,8 @@ void rguard__follow_verdict(rguard_replica *rep, enum rguard_verdict verdict)
             break;
         case RGUARD_VERDICT_DIFFERS:
             rguard__snapshot_distrust(&rep->storage);
-            rguard__node_die(&rep->node, "content digest differs from a peer's after a rollback");
+            rguard__node_restart(&rep->node,
+                                 "content digest differs from a peer's after a rollback");
     }
 }
 

@@ -155,6 +155,11 @@ static void put_work(void *user)
 {
     struct put *p = user;
     struct rguard_apply *ap = &p->rep->apply;
+    /* The last part gives the file its name, and a state from a damaged heap must not get one. */
+    if (p->file.status == 0 && p->file.last && !p->file.installs && ap->guard.heap != NULL &&
+        !RGUARD_TEST_OFF("heap_snapshot")) {
+        ap->guard.heap->check_all();
+    }
     rguard__put_write(&p->file);
     if (p->file.status == 0 && p->views) {
         rguard_stream out = {.write = rguard__writer_add, .user = &p->file.writer};

@@ -24,20 +24,15 @@
  * and reported as an event and a USDT probe (monitor.c). */
 #include "raftlog/replica/replica.h"
 
-#include "guard/violation/crash.h"
+#include "guard/violation/restart.h"
 
-#include <raftguard/data_dir.h>
 #include <raftguard/failpoint.h>
 #include <raftguard/testing.h>
 #include <raftguard/trace.h>
 
 #include <errno.h>
-#include <limits.h>
-#include <signal.h>
-#include <stdio.h>
 #include <string.h>
 #include <sys/param.h>
-#include <unistd.h>
 
 #define BIT(s) (1u << (s))
 
@@ -127,36 +122,14 @@ bool rguard__may_campaign(const rguard_replica *rep)
 
 /* ---- fatal errors ---------------------------------------------------------------------------- */
 
-/* When the process cannot go on, a leader sends its handover message first. A supervisor starts the
- * next process, which verifies the log and replays it. */
+/* When the process cannot go on, a leader sends its handover message first. The next process, which
+ * a supervisor starts or which takes this one's place, verifies the log and replays it. */
 
-/* A fault outside a guard window ends the process in a signal handler, which cannot call the
- * program's log callback. The handler writes to standard error and to a file, and the next process
- * logs that here. */
-void rguard__expect_faults(const struct rguard_node *node, const char *dir)
-{
-    char path[PATH_MAX + 1], text[512], names[RGUARD__SYMBOLS_BYTES];
-    struct rguard_violation v;
-    if (node->opt.log != NULL) {
-        rguard__crash_to_stderr(true);
-    }
-    snprintf(path, sizeof path, "%s/" RGUARD_FILE_CRASH, dir);
-    if (!rguard__crash_default_path(path) || node->opt.log == NULL ||
-        rguard_crash_read(path, &v) != 0) {
-        return;
-    }
-    (void)rguard_violation_text(&v, text, sizeof text);
-    rguard__crash_symbols(path, names);
-    rguard__say(node, RGUARD_LOG_ERROR, "the last run ended by: %s%s%s%s", text,
-                names[0] != '\0' ? " in " : "", names,
-                v.signo == SIGABRT ? " (an abort; what was logged before it says why)" : "");
-    (void)unlink(path);
-}
-
-void rguard__before_exit(struct rguard_node *node, const char *why)
+void rguard__before_exit(struct rguard_node *node, const char *why, bool restarts)
 {
     rguard_replica *rep = (rguard_replica *)node;
-    rguard__say(&rep->node, RGUARD_LOG_ERROR, "the process ends: %s", why);
+    rguard__say(&rep->node, RGUARD_LOG_ERROR, "the process %s: %s", restarts ? "restarts" : "ends",
+                why);
     rguard__handover_send(&rep->peers);
     if (rep->node.recovery_state != RGUARD_LADDER_SERVING && !rep->node.dead) {
         (void)rguard__durable_invalidate(
@@ -201,8 +174,10 @@ int rguard__store_vote(rguard_replica *rep)
 void rguard__start_over(rguard_replica *rep, const char *why)
 {
     rep->node.dead = true; /* From now on completed appends are not reported to libraft. */
-    (void)rguard_wal_flush(rep->node.wal);
-    rguard__node_die(&rep->node, why);
+    if (rguard_wal_flush(rep->node.wal) != 0) {
+        rguard__node_die(&rep->node, why);
+    }
+    rguard__node_restart(&rep->node, why);
 }
 
 /* ---- status for the program ------------------------------------------------------------------ */
@@ -276,7 +251,8 @@ int rguard_replica_info(rguard_replica *rep, struct rguard_replica_info *out)
         .inflight_bytes = rep->requests.inflight_bytes,
         .cluster = rep->node.member.cluster,
         .standing = rguard__standing(rep),
-        .strangers = rep->peers.refusals};
+        .strangers = rep->peers.refusals,
+        .restarts = rguard__history()->restarts};
     if (rep->node.channel != NULL) {
         info.bad_frames = rep->node.net->bad_frames(rep->node.channel);
         info.peers_connected = rep->node.net->connected(rep->node.channel);

@@ -2,7 +2,7 @@
 /* The services that every module gets from its node: log messages, events, the clock and timers,
  * the end of the process, and marker files. Nothing here calls into another module of raftlog,
  * except through a pointer in the node. */
-#include "guard/violation/crash.h"
+#include "guard/violation/restart.h"
 #include "raftlog/util/util.h"
 
 #include <raftguard/testing.h>
@@ -10,6 +10,7 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <inttypes.h>
+#include <signal.h>
 #include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -46,16 +47,44 @@ static void say_where(const struct rguard_node *node, const struct rguard_violat
 
 void rguard__say_violation(struct rguard_node *node, const struct rguard_violation *v)
 {
-    char text[512], json[RGUARD_EVENT_BYTES];
+    char text[512];
     rguard_violation_text(v, text, sizeof text);
     rguard__say(node, RGUARD_LOG_ERROR, "%s", text);
     if (rguard_violation_advice(v, text, sizeof text) > 0) {
         rguard__say(node, RGUARD_LOG_ERROR, "%s", text);
     }
     say_where(node, v);
+    rguard__violation_event(node, v);
+    node->violations[v->kind < RGUARD_KINDS ? v->kind : RGUARD_V_NONE]++;
+    rguard__history_add(v);
+}
+
+void rguard__violation_event(const struct rguard_node *node, const struct rguard_violation *v)
+{
+    char json[RGUARD_EVENT_BYTES];
     rguard_violation_json(v, json, sizeof json);
     rguard__event(node, "violation", "\"violation\":%s", json);
-    node->violations[v->kind < RGUARD_KINDS ? v->kind : RGUARD_V_NONE]++;
+}
+
+struct rguard__crash rguard__last_crash(const struct rguard_node *node, const char *path)
+{
+    char text[512], names[RGUARD__SYMBOLS_BYTES];
+    struct rguard__crash crash = {.flags = 0};
+    const int rv = rguard__crash_load(path, &crash);
+    if (rv == 0) {
+        const bool aborted = crash.v.signo == SIGABRT;
+        (void)rguard_violation_text(&crash.v, text, sizeof text);
+        rguard__crash_symbols(path, names);
+        rguard__say(node, RGUARD_LOG_ERROR, "the last run ended by: %s%s%s%s", text,
+                    names[0] != '\0' ? " in " : "", names,
+                    aborted ? " (an abort; what was logged before it says why)" : "");
+    } else if (rv != -ENOENT) {
+        rguard__say(node, RGUARD_LOG_ERROR,
+                    "the last run ended by a fault, but %s is unreadable: %s", path,
+                    rguard_strerror(rv));
+        crash.flags = RGUARD__CRASH_FAULT;
+    }
+    return crash;
 }
 
 int rguard__fail(char *errmsg, size_t cap, int rv, const char *fmt, ...)
@@ -88,9 +117,18 @@ int rguard__take_struct(void *out, size_t size, const void *in, size_t least)
 
 void rguard__node_die(struct rguard_node *node, const char *why)
 {
-    node->on_fatal(node, why);
-    rguard__crash_to_stderr(false); /* The cause is logged, so the abort needs no crash report. */
-    abort();
+    node->on_fatal(node, why, false);
+    rguard__abort_on_purpose();
+}
+
+void rguard__node_restart(struct rguard_node *node, const char *why)
+{
+    const bool restarts = node->restarts && rguard__restarts();
+    node->on_fatal(node, why, restarts);
+    if (restarts) {
+        rguard__restart();
+    }
+    rguard__abort_on_purpose();
 }
 
 uint64_t rguard__now(const struct rguard_node *node)

@@ -5,6 +5,7 @@
 #ifndef RGUARD_RAFTLOG_UTIL_H
 #define RGUARD_RAFTLOG_UTIL_H
 
+#include "guard/violation/crash.h"
 #include "raftlog/util/vote_floor.h"
 
 #include <raftguard/channel.h>
@@ -105,6 +106,8 @@ struct rguard_node
      * states. */
     bool muted;
     bool started, closing;
+    /* True if a memory fault that no rollback cures restarts the process in place. */
+    bool restarts;
     bool ended; /* True once libraft has been closed, or is about to be. */
     bool dead;  /* True once the storage has failed. The process ends after this loop step. */
 
@@ -119,9 +122,9 @@ struct rguard_node
         RGUARD_DAMAGE_STATE
     } damage;
 
-    /* rguard__node_die() calls this, and it does not return. It is the only call from a lower
-     * module up into replica/. */
-    void (*on_fatal)(struct rguard_node *node, const char *why);
+    /* rguard__node_die() and rguard__node_restart() call this before the process ends, or
+     * @restarts. It is the only call from a lower module up into replica/. */
+    void (*on_fatal)(struct rguard_node *node, const char *why, bool restarts);
 };
 
 /* Passes one formatted log message to the program's log callback, if it has one. */
@@ -129,6 +132,11 @@ void rguard__say(const struct rguard_node *node, int level, const char *fmt, ...
     __attribute__((format(printf, 3, 4)));
 /* Logs violation @v, emits it as an event, and counts it under its kind. */
 void rguard__say_violation(struct rguard_node *node, const struct rguard_violation *v);
+/* Emits violation @v as an event. */
+void rguard__violation_event(const struct rguard_node *node, const struct rguard_violation *v);
+/* Logs and returns the record in the crash file at @path. It is all zero if there is no such file.
+ * For one that cannot be read, only the flag RGUARD__CRASH_FAULT is set. */
+struct rguard__crash rguard__last_crash(const struct rguard_node *node, const char *path);
 /* Formats an error text into @errmsg, which may be NULL, and returns @rv. */
 int rguard__fail(char *errmsg, size_t cap, int rv, const char *fmt, ...)
     __attribute__((format(printf, 4, 5)));
@@ -139,6 +147,9 @@ int rguard__fail(char *errmsg, size_t cap, int rv, const char *fmt, ...)
 int rguard__take_struct(void *out, size_t size, const void *in, size_t least);
 /* Logs @why, sends the handover message if this node leads, and ends the process. */
 __attribute__((noreturn)) void rguard__node_die(struct rguard_node *node, const char *why);
+/* Works as rguard__node_die() for a state that a new process image cures. Where the policy says so,
+ * the process is restarted in place instead of ending. */
+__attribute__((noreturn)) void rguard__node_restart(struct rguard_node *node, const char *why);
 /* Returns the channel's clock, in milliseconds. */
 uint64_t rguard__now(const struct rguard_node *node);
 /* Sets timer @which to fire once, in @ms milliseconds. */

@@ -7,6 +7,7 @@
 #include "raftlog/watchdog/watchdog.h"
 
 #include "guard/support/sanitizers.h"
+#include "guard/violation/restart.h"
 #include "raftlog/watchdog/shared_page.h"
 
 #include <raftguard/testing.h>
@@ -382,10 +383,12 @@ static int run_one_process(struct starter *k)
         return pid;
     }
     k->child = pid;
+    rguard__restart_reaps(pid, !RGUARD_TEST_OFF("restart_reaps"));
     pthread_mutex_unlock(&k->lock);
     (void)TEMP_FAILURE_RETRY(waitid(P_PID, (id_t)pid, &how, WEXITED | WNOWAIT | __WALL));
     pthread_mutex_lock(&k->lock);
     (void)waitpid(pid, NULL, __WALL);
+    rguard__restart_reaps(pid, false);
     k->child = 0;
     return atomic_exchange(&k->shared_page->ready, false) ? 0 : -ECHILD;
 }

@@ -349,8 +349,10 @@ static void test_a_transaction_is_rolled_back(void **state)
 
 static void test_a_fault_in_any_call_is_named(void **state)
 {
+    /* An entry that has failed in apply() must succeed before it fails in commit(), or it would be
+     * given up. */
     static const char *const calls[] = {"restore", "durable", "digest",  "apply",
-                                        "commit",  "read",    "snapshot"};
+                                        "read",    "commit",  "snapshot"};
     char crash[128];
     struct rguard_violation v;
     (void)state;

@@ -190,7 +190,7 @@ static void test_crash_file_is_read_or_refused(void **state)
     assert_int_equal(rguard_crash_read(path, &v), 0);
     assert_int_equal(v.index, 4711);
 
-    for (size_t at = 0; at < offsetof(struct rguard__crash, reserved); at += 5) {
+    for (size_t at = 0; at < offsetof(struct rguard__crash, flags); at += 5) {
         uint8_t byte = ((uint8_t *)&crash)[at] ^ 0x10;
         assert_int_equal(pwrite(fd, &byte, 1, (off_t)at), 1);
         assert_int_equal(rguard_crash_read(path, &v), RGUARD_ECHECKSUM);

@@ -1,0 +1,162 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Opens and closes apply guards, and marks the beginning and the end of each apply.
+ *
+ * Invariant: the guarded heap sends its findings down the fatal path while any guard is open, and
+ * no apply ends once a thread has begun to restart the process. */
+#include "guard/fault/apply_guard.h"
+
+#include "guard/fault/fault.h"
+#include "guard/violation/crash.h"
+#include "guard/violation/restart.h"
+
+#include <errno.h>
+#include <stdlib.h>
+
+/* This many open guards use the guarded heap. */
+static unsigned heap_users;
+/* True between the heap's begin() and end() on this thread. */
+static RGUARD__PER_THREAD bool heap_notes;
+
+/* ---- around an apply ------------------------------------------------------------------------- */
+
+static void count(struct rguard__apply_guard *g)
+{
+    __atomic_store_n(&g->serial, g->serial + 1, __ATOMIC_RELEASE);
+}
+
+void rguard__entry_begin(struct rguard__apply_guard *g, uint64_t term, uint64_t index)
+{
+    struct rguard__thread *t = rguard__self();
+    if (!g->is_open) {
+        return;
+    }
+    if (__builtin_expect(!t->ready && rguard__trap_installed, 0)) {
+        (void)rguard__thread_init(); /* Without it only a stack overflow goes unreported. */
+    }
+    RGUARD_TEST_ASSERT(g->serial % 2 == 0);
+    g->entry.term = term;
+    __atomic_store_n(&g->entry.index, index, __ATOMIC_RELAXED);
+    __atomic_store_n(&g->tid, t->tid != 0 ? t->tid : rguard__tid(), __ATOMIC_RELAXED);
+    count(g);
+    t->applying = &g->entry;
+    if (g->heap != NULL && !RGUARD_TEST_OFF("heap_entry")) {
+        g->heap->end(); /* A read that is still open may have led to this apply. */
+        g->heap->begin();
+        heap_notes = true;
+    }
+}
+
+void rguard__entry_check(const struct rguard__apply_guard *g)
+{
+    if (g->heap != NULL && heap_notes && !RGUARD_TEST_OFF("heap_before_commit")) {
+        g->heap->end();
+        g->heap->begin();
+    }
+}
+
+void rguard__entry_end(struct rguard__apply_guard *g)
+{
+    if (!g->is_open) {
+        return;
+    }
+    if (g->heap != NULL) {
+        g->heap->end();
+        heap_notes = false;
+    }
+    if (__builtin_expect(__atomic_load_n(&rguard__restarting, __ATOMIC_RELAXED) != 0, 0) &&
+        rguard__restarts()) {
+        rguard__restart_claim(); /* Another thread has found damage, so nobody is answered. */
+    }
+    rguard__thread.applying = NULL;
+    count(g);
+}
+
+int rguard__checked_call(const struct rguard__apply_guard *g, int (*body)(void *user), void *user)
+{
+    if (g->heap == NULL || heap_notes || RGUARD_TEST_OFF("heap_read")) {
+        return body(user);
+    }
+    g->heap->begin();
+    heap_notes = true;
+    const int rv = body(user);
+    g->heap->end();
+    heap_notes = false;
+    return rv;
+}
+
+/* ---- opening and closing --------------------------------------------------------------------- */
+
+__attribute__((noreturn)) static void on_heap_finding(struct rguard_violation *v, uintptr_t fp)
+{
+    rguard__violation_now(v);
+    rguard__die_at(v, fp);
+}
+
+static int attach_heap(struct rguard__apply_guard *g)
+{
+    const struct rguard__heap *heap = rguard__heap(NULL);
+    if (heap == NULL) {
+        return 0;
+    }
+    g->heap = heap;
+    return __atomic_fetch_add(&heap_users, 1, __ATOMIC_ACQ_REL) == 0 ? heap->attach(on_heap_finding)
+                                                                     : 0;
+}
+
+static int open_crash_file(struct rguard__apply_guard *g)
+{
+    if (g->dir == NULL) {
+        return 0;
+    }
+    char *path = rguard__crash_file_in(g->dir);
+    if (path == NULL) {
+        return -errno;
+    }
+    g->entry.crash_file = path;
+    return g->every_fault ? rguard__crash_file_add(path, &g->crash_file) : 0;
+}
+
+int rguard__apply_guard_open(struct rguard__apply_guard *g)
+{
+    RGUARD_ASSERT(!g->is_open);
+    int rv = g->restarts ? rguard__restart_enable() : 0;
+    if (rv != 0) {
+        return rv;
+    }
+    g->is_open = true;
+    g->entry.restarts = g->restarts;
+    g->timeout_ms = g->timeout_ms != 0 ? g->timeout_ms : RGUARD__APPLY_TIMEOUT_MS;
+    rguard__asan_listen(true);
+    rv = open_crash_file(g);
+    rv = rv != 0 ? rv : attach_heap(g);
+    rv = rv != 0 ? rv : rguard__apply_timeout_add(g);
+    if (rv != 0) {
+        rguard__apply_guard_close(g);
+    }
+    return rv;
+}
+
+void rguard__apply_guard_stop_restarts(struct rguard__apply_guard *g)
+{
+    if (__atomic_exchange_n(&g->entry.restarts, false, __ATOMIC_RELAXED)) {
+        rguard__restart_disable();
+    }
+}
+
+void rguard__apply_guard_close(struct rguard__apply_guard *g)
+{
+    if (!g->is_open) {
+        return;
+    }
+    rguard__apply_timeout_remove(g);
+    if (g->heap != NULL && __atomic_sub_fetch(&heap_users, 1, __ATOMIC_ACQ_REL) == 0) {
+        (void)g->heap->attach(NULL);
+    }
+    rguard__apply_guard_stop_restarts(g);
+    rguard__crash_file_remove(g->crash_file);
+    free(g->entry.crash_file);
+    g->heap = NULL;
+    g->crash_file = NULL;
+    g->entry.crash_file = NULL;
+    g->is_open = false;
+}

@@ -1,0 +1,87 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#ifndef RGUARD_GUARD_APPLY_GUARD_H
+#define RGUARD_GUARD_APPLY_GUARD_H
+
+/* An apply guard surrounds the applies of one state machine, which need have neither arenas nor a
+ * window. It undoes nothing. It sees to it that
+ *
+ *     a fatal fault in an apply is recorded with its entry, and restarts the process if wanted
+ *     the guarded heap has checked the blocks of an apply before the caller goes on
+ *     an apply that does not return is noticed
+ *     no C++ exception unwinds the caller
+ *
+ * Faults are caught only after rguard_guard_init(). */
+#include "guard/memory/heap.h"
+#include "guard/support/thread.h"
+
+/* An apply may take this many ms unless the program says otherwise. */
+#define RGUARD__APPLY_TIMEOUT_MS 60000u
+
+struct rguard__apply_guard
+{
+    /* The caller sets the first four fields, and zeroes the others. */
+
+    /* The crash file is written into this directory, which must exist; NULL means nowhere. */
+    const char *dir;
+    /* True if the crash file gets every fatal violation of the process, and not only those in this
+     * guard's applies. */
+    bool every_fault;
+    /* True if faults restart the process. */
+    bool restarts;
+    /* An apply that has run this many ms is reported, and with @restarts it is a fault. 0 means
+     * RGUARD__APPLY_TIMEOUT_MS, and UINT64_MAX never. */
+    uint64_t timeout_ms;
+
+    /* This is the guarded heap, or NULL. */
+    const struct rguard__heap *heap;
+    /* This is the entry that is being applied, or was applied last. */
+    struct rguard__entry entry;
+    /* This number rises when an apply begins and when it ends, so it is odd during one. */
+    uint64_t serial;
+    /* The thread with this id applies the entry. */
+    uint32_t tid;
+    /* The timeout thread sets this to the serial of an apply that it has reported. */
+    uint64_t overdue;
+
+    /* The remaining fields belong to apply_guard.c and apply_timeout.c. */
+    bool is_open;
+    struct rguard__crash_file *crash_file;
+    struct rguard__apply_guard *next;
+    /* The timeout thread has seen this serial for so many ms. */
+    uint64_t seen, seen_ms;
+};
+
+/* Opens @g, which must not move afterwards, and sends the findings of the guarded heap down the
+ * fatal path. Returns 0 or -errno; after an error @g is closed. */
+int rguard__apply_guard_open(struct rguard__apply_guard *g);
+
+/* Keeps @g from restarting the process any more. Call it when the program has begun to shut down,
+ * which a restart would undo. */
+void rguard__apply_guard_stop_restarts(struct rguard__apply_guard *g);
+
+/* Closes @g, if it is open. */
+void rguard__apply_guard_close(struct rguard__apply_guard *g);
+
+/* These two surround the apply of one entry, and do not nest. rguard__entry_end() does not return
+ * if the heap finds damage. Both do nothing for a guard that is not open. */
+void rguard__entry_begin(struct rguard__apply_guard *g, uint64_t term, uint64_t index);
+void rguard__entry_end(struct rguard__apply_guard *g);
+
+/* Has the heap check what the present apply has done so far, for example before it commits. */
+void rguard__entry_check(const struct rguard__apply_guard *g);
+
+/* Returns what @body(@user) does, after the heap has checked its blocks. It is for calls of the
+ * engine that apply no entry. */
+int rguard__checked_call(const struct rguard__apply_guard *g, int (*body)(void *user), void *user);
+
+/* This statement makes a C++ exception that would unwind the present function a fatal violation,
+ * while the stack is still that of the throw. Put it into a function that is not inlined, and that
+ * does something after its last call. */
+#ifdef __GCC_HAVE_DWARF2_CFI_ASM
+#define RGUARD__STOP_EXCEPTIONS() \
+    __asm__ volatile(".cfi_personality 0x1b, rguard__personality") /* 0x1b: relative, 32 bits */
+#else
+#define RGUARD__STOP_EXCEPTIONS() ((void)0)
+#endif
+
+#endif

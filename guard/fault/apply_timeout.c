@@ -1,0 +1,181 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Notices an apply that does not return. One thread looks at every open apply guard a few times in
+ * each timeout, so an apply pays for no clock reading.
+ *
+ * An overdue apply is reported on standard error. If its guard restarts, its thread gets SIGABRT,
+ * so that the violation has the stack at which it is stuck. The new image allows that entry twice
+ * the time (restart.h), and so an apply that is only slow succeeds in the end.
+ *
+ * Invariant: only the time that this thread has meant to sleep counts. A process that was stopped,
+ * or a machine that was suspended, is not taken for a stuck apply. */
+#include "guard/fault/apply_guard.h"
+#include "guard/fault/fault.h"
+#include "guard/violation/restart.h"
+
+#include <pthread.h>
+#include <stdio.h>
+#include <sys/syscall.h>
+#include <unistd.h>
+
+/* The thread looks this many times in the shortest timeout, and at least once in LONGEST_NAP_MS. */
+#define LOOKS          4u
+#define LONGEST_NAP_MS 5000u
+/* A stuck thread has this many seconds to take its signal, which it may have blocked. */
+#define SIGNAL_SECONDS 1
+
+/* The lock guards the list and `stopping`. `users` is held while the thread starts or stops. */
+static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER, users = PTHREAD_MUTEX_INITIALIZER;
+static pthread_cond_t changed = PTHREAD_COND_INITIALIZER;
+static struct rguard__apply_guard *guards;
+static bool stopping;
+static pthread_t thread;
+
+/* The thread with this id has been sent SIGABRT for an overdue apply; 0 if none has. */
+static uint32_t signalled;
+
+bool rguard__apply_timed_out(void)
+{
+    return __atomic_load_n(&signalled, __ATOMIC_ACQUIRE) == rguard__tid();
+}
+
+/* ---- the timeout thread ---------------------------------------------------------------------- */
+
+static uint64_t timeout_of(const struct rguard__apply_guard *g, uint64_t index)
+{
+    const struct rguard__history *h = rguard__history();
+    const unsigned doublings = index <= h->slow_index ? (unsigned)rguard__min(h->doublings, 32) : 0;
+    return g->timeout_ms > UINT64_MAX >> doublings ? UINT64_MAX : g->timeout_ms << doublings;
+}
+
+/* Ends the process image for the overdue apply of @g, from its own thread if that responds. */
+__attribute__((noreturn)) static void end_apply(struct rguard__apply_guard *g)
+{
+    const uint32_t tid = __atomic_load_n(&g->tid, __ATOMIC_RELAXED);
+    if (rguard__trap_installed) {
+        __atomic_store_n(&signalled, tid, __ATOMIC_RELEASE);
+        syscall(SYS_tgkill, getpid(), tid, SIGABRT);
+        sleep(SIGNAL_SECONDS);
+    }
+    struct rguard_violation v = {.kind = RGUARD_V_TIMEOUT};
+    rguard__thread.applying = &g->entry;
+    rguard__violation_now(&v);
+    v.tid = tid;
+    rguard__die_at(&v, 0);
+}
+
+/* Looks at @g, for which @ms have passed since the last look. */
+static void look_at(struct rguard__apply_guard *g, uint64_t ms)
+{
+    const uint64_t serial = __atomic_load_n(&g->serial, __ATOMIC_ACQUIRE);
+    const uint64_t index = __atomic_load_n(&g->entry.index, __ATOMIC_RELAXED);
+    g->seen_ms = serial == g->seen ? g->seen_ms + ms : 0;
+    g->seen = serial;
+    if (serial % 2 == 0 || g->seen_ms < timeout_of(g, index) || g->overdue == serial ||
+        RGUARD_TEST_OFF("apply_timeout")) {
+        return;
+    }
+    __atomic_store_n(&g->overdue, serial, __ATOMIC_RELAXED);
+    if (__atomic_load_n(&g->entry.restarts, __ATOMIC_RELAXED)) {
+        end_apply(g);
+    }
+    char line[96];
+    const char *const words = line;
+    snprintf(line, sizeof line, "the apply of entry %llu has not returned for %llu ms",
+             (unsigned long long)index, (unsigned long long)g->seen_ms);
+    if (rguard__may_use_stderr()) {
+        rguard__say_on_stderr(&words, 1);
+    }
+}
+
+/* Sleeps until the next look is due or the list changes. Returns the ms that count as slept. */
+static uint64_t nap(void)
+{
+    uint64_t ms = LONGEST_NAP_MS;
+    for (const struct rguard__apply_guard *g = guards; g != NULL; g = g->next) {
+        ms = g->timeout_ms / LOOKS < ms ? g->timeout_ms / LOOKS + 1 : ms;
+    }
+    const uint64_t until = rguard__clock_ns(CLOCK_MONOTONIC) + ms * 1000000u;
+    const struct timespec t = {(time_t)(until / 1000000000u), (long)(until % 1000000000u)};
+    return pthread_cond_clockwait(&changed, &lock, CLOCK_MONOTONIC, &t) != 0 ? ms : 0;
+}
+
+static void *watch(void *unused)
+{
+    pthread_setname_np(pthread_self(), "rguard-timeout");
+    pthread_mutex_lock(&lock);
+    while (!stopping) {
+        const uint64_t ms = nap();
+        for (struct rguard__apply_guard *g = guards; g != NULL && ms > 0; g = g->next) {
+            look_at(g, ms);
+        }
+    }
+    pthread_mutex_unlock(&lock);
+    return unused;
+}
+
+/* ---- the list -------------------------------------------------------------------------------- */
+
+/* The child of a fork has neither the thread nor the use of its parent's guards. */
+static void forget_all(void)
+{
+    lock = users = (pthread_mutex_t)PTHREAD_MUTEX_INITIALIZER;
+    changed = (pthread_cond_t)PTHREAD_COND_INITIALIZER;
+    guards = NULL;
+}
+
+static int start_thread(void)
+{
+    static bool forks_watched;
+    sigset_t all, before;
+    forks_watched = forks_watched || pthread_atfork(NULL, NULL, forget_all) == 0;
+    stopping = false;
+    sigfillset(&all);
+    pthread_sigmask(SIG_SETMASK, &all, &before);
+    const int rv = pthread_create(&thread, NULL, watch, NULL);
+    pthread_sigmask(SIG_SETMASK, &before, NULL);
+    return -rv;
+}
+
+int rguard__apply_timeout_add(struct rguard__apply_guard *g)
+{
+    if (g->timeout_ms == UINT64_MAX) {
+        return 0;
+    }
+    pthread_mutex_lock(&users);
+    pthread_mutex_lock(&lock);
+    const int rv = guards == NULL ? start_thread() : 0;
+    if (rv == 0) {
+        /* Only a shorter timeout changes the nap, and a nap that is cut short does not count. */
+        if (g->timeout_ms / LOOKS < LONGEST_NAP_MS) {
+            pthread_cond_signal(&changed);
+        }
+        g->next = guards;
+        guards = g;
+    }
+    pthread_mutex_unlock(&lock);
+    pthread_mutex_unlock(&users);
+    return rv;
+}
+
+void rguard__apply_timeout_remove(struct rguard__apply_guard *g)
+{
+    pthread_mutex_lock(&users);
+    pthread_mutex_lock(&lock);
+    struct rguard__apply_guard **at = &guards;
+    while (*at != NULL && *at != g) {
+        at = &(*at)->next;
+    }
+    const bool was_last = *at == g && guards->next == NULL;
+    if (*at == g) {
+        *at = g->next;
+    }
+    if (was_last) {
+        stopping = true;
+        pthread_cond_signal(&changed);
+    }
+    pthread_mutex_unlock(&lock);
+    if (was_last) {
+        pthread_join(thread, NULL);
+    }
+    pthread_mutex_unlock(&users);
+}

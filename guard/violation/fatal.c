@@ -1,0 +1,186 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The way from a fatal violation to the end of the process image. It has these steps:
+ *
+ *     hooks       a leader's handover message leaves, before anything else
+ *     record      the backtrace, the violation ring and the crash files
+ *     names       the functions of the backtrace, in the crash files and on standard error
+ *     report      for a person to read (report.c)
+ *     restart     if it is enabled (restart.c); otherwise the caller ends the process
+ *
+ * Invariant: no step allocates or locks, since the fault may have come from inside malloc(). A step
+ * may still fault on damaged memory, and then only that step is lost. */
+#include "guard/violation/crash.h"
+#include "guard/violation/report.h"
+#include "guard/violation/restart.h"
+#include "guard/violation/violation.h"
+
+#include <raftguard/trace.h>
+
+#include <setjmp.h>
+#include <stdlib.h>
+#include <sys/uio.h>
+#include <unistd.h>
+
+enum step { HOOKS, RECORD, NAMES, REPORT, STEPS };
+
+/* This struct describes the fatal violation that a thread is handling. */
+struct ending
+{
+    struct rguard_violation *v;
+    int signo;
+    uintptr_t fp;
+    /* False if the process ends on purpose, or by a signal from outside. */
+    bool is_fault;
+    bool restarts;
+    /* A fault in a step jumps here. */
+    jmp_buf next_step;
+};
+
+/* This is the ending whose step may be skipped on this thread, or NULL. */
+static RGUARD__PER_THREAD struct ending *volatile skippable;
+/* True if a fatal fault is also reported on standard error. */
+static bool to_stderr;
+
+static void run_step(struct ending *e, enum step step);
+
+void rguard__fatal(struct rguard_violation *v, int signo, uintptr_t fp)
+{
+    struct ending e = {.v = v, .signo = signo, .fp = fp};
+    v->class_ = RGUARD_CLASS_FATAL;
+    if (rguard__thread.in_selftest) {
+        return;
+    }
+    /* RGUARD_STRICT ends the process at an undeclared write, for the engine's author to see. */
+    e.is_fault = !rguard__thread.no_fault && v->kind != RGUARD_V_UNDECLARED_WRITE;
+    e.restarts = e.is_fault && rguard__restarts();
+    if (e.restarts) {
+        rguard__restart_claim();
+    }
+    for (enum step step = HOOKS; step < STEPS; step++) {
+        run_step(&e, step);
+    }
+    if (e.restarts) {
+        rguard__history_add(v);
+        rguard__restart();
+    }
+}
+
+void rguard__fatal_skip_step(void)
+{
+    struct ending *e = skippable;
+    if (e != NULL) {
+        _longjmp(e->next_step, 1);
+    }
+}
+
+void rguard__die_at(struct rguard_violation *v, uintptr_t fp)
+{
+    rguard__thread.in_handler = 1;
+    rguard__unblock_faults();
+    rguard__fatal(v, SIGABRT, fp);
+    rguard__default_action(SIGABRT, false);
+    abort();
+}
+
+void rguard__die(struct rguard_violation *v)
+{
+    rguard__die_at(v, (uintptr_t)__builtin_frame_address(0));
+}
+
+void rguard__abort_on_purpose(void)
+{
+    rguard__thread.no_fault = true;
+    to_stderr = false;
+    abort();
+}
+
+void rguard__crash_to_stderr(bool on)
+{
+    to_stderr = on;
+}
+
+static struct iovec text(const char *s)
+{
+    return (struct iovec){(void *)(uintptr_t)s, strlen(s)};
+}
+
+void rguard__say_on_stderr(const char *const words[], unsigned n)
+{
+    struct iovec line[RGUARD__MAX_WORDS + 2] = {text("raftguard: ")};
+    RGUARD_ASSERT(n <= RGUARD__MAX_WORDS);
+    for (unsigned i = 0; i < n; i++) {
+        line[1 + i] = text(words[i]);
+    }
+    line[1 + n] = text("\n");
+    (void)!writev(STDERR_FILENO, line, (int)n + 2);
+}
+
+bool rguard__may_use_stderr(void)
+{
+    return to_stderr;
+}
+
+/* ---- the steps ------------------------------------------------------------------------------- */
+
+/* A restart and a finding of the heap are always reported, because nothing else would show them. */
+static bool is_reported(const struct ending *e)
+{
+    return to_stderr || e->restarts || e->v->arena_id == RGUARD_HEAP_ARENA_ID;
+}
+
+static void record(const struct ending *e)
+{
+    struct rguard_violation *v = e->v;
+    if (e->restarts) {
+        rguard__restart_free_descriptor();
+    }
+    v->n_frames = rguard__backtrace(v->frames, RGUARD_VIOLATION_FRAMES, v->pc, e->fp, 0);
+    rguard_trace(RGUARD_TRACE_DIED, v->term, v->index, (uint64_t)e->signo, 0);
+    rguard__record(v);
+    rguard__crash_write(v, e->is_fault);
+}
+
+static void name_functions(const struct ending *e)
+{
+    char names[RGUARD__SYMBOLS_BYTES];
+    if (!is_reported(e) && !rguard__crash_takes_names()) {
+        return;
+    }
+    rguard__symbolize_fault(e->v, names);
+    rguard__crash_append(names);
+    const char *const words[] = {"fatal fault (", rguard_violation_kind_name(e->v->kind), ") in ",
+                                 names, e->restarts ? "; the process restarts" : ""};
+    if (is_reported(e)) {
+        rguard__say_on_stderr(words, sizeof words / sizeof words[0]);
+    }
+}
+
+static void report(const struct ending *e)
+{
+    const char *const note = rguard__thread.note;
+    if (note != NULL) {
+        rguard__say_on_stderr(&note, 1);
+    }
+    /* AddressSanitizer has written a report of its own. */
+    if (is_reported(e) && e->is_fault && e->v->kind != RGUARD_V_ASAN) {
+        rguard__print_report(e->v, !e->restarts);
+    }
+}
+
+/* Without a restart, a fault in a hook ends the process at once, as guard.h says. */
+__attribute__((noinline)) static void run_step(struct ending *e, enum step step)
+{
+    if (_setjmp(e->next_step) == 0) {
+        skippable = step != HOOKS || e->restarts ? e : NULL;
+        if (step == HOOKS) {
+            rguard__detected(e->v);
+        } else if (step == RECORD) {
+            record(e);
+        } else if (step == NAMES) {
+            name_functions(e);
+        } else {
+            report(e);
+        }
+    }
+    skippable = NULL;
+}

@@ -1,0 +1,69 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#ifndef RGUARD_GUARD_RESTART_H
+#define RGUARD_GUARD_RESTART_H
+
+/* A restart replaces the process in place, by execve(2): the new image has the same process id,
+ * program, arguments and environment. Nothing less is clean for every engine, because libraries
+ * keep pointers to the heap in their globals, and hold locks when a fault comes. */
+#include <raftguard/guard.h>
+
+#include <sys/types.h>
+
+/* Violation kinds are below this number. */
+#define RGUARD__MAX_KINDS 64u
+
+/* The history is what each image of a process hands on to the next. */
+struct rguard__history
+{
+    /* The process has been restarted this many times. */
+    uint64_t restarts;
+    /* Its earlier images have met this many violations of each kind. */
+    uint64_t violations[RGUARD__MAX_KINDS];
+    /* This many restarts have followed each other without a healthy minute in between. */
+    uint32_t in_a_row;
+    /* The apply timeout is doubled this many times for the entries up to slow_index, which is the
+     * highest that has timed out. */
+    uint32_t doublings;
+    uint64_t slow_index;
+};
+
+/* Returns the history of the earlier images, which is all zero in the first. */
+const struct rguard__history *rguard__history(void);
+
+/* Adds @v to the history that the next image will get. This is signal-safe. */
+void rguard__history_add(const struct rguard_violation *v);
+
+/* Makes faults restart the calling process, until a matching rguard__restart_disable(). Returns 0,
+ * or -errno if the process could not find out how it was started, as without /proc. */
+int rguard__restart_enable(void);
+void rguard__restart_disable(void);
+
+/* Returns how many ms this image is to wait before it goes to work: 0 after a single restart, and
+ * more after each further one in a row. Only the first call returns more than 0. */
+unsigned rguard__restart_pause_ms(void);
+
+/* Says whether the next image has to end and reap the library's child process @pid. This is
+ * signal-safe. */
+void rguard__restart_reaps(pid_t pid, bool reaps);
+
+/* The rest of this header is signal-safe too. */
+
+/* Returns true if a fault on this thread would restart the process now. That is never so in the
+ * child of a fork, or in an apply whose guard does not restart. */
+bool rguard__restarts(void);
+
+/* Makes the calling thread the one that restarts the process. If another thread has begun to, the
+ * call sleeps until the image is replaced. */
+void rguard__restart_claim(void);
+
+/* This is the id of the thread that is restarting the process, or 0. */
+extern uint32_t rguard__restarting __attribute__((visibility("hidden")));
+
+/* Frees a descriptor that was set aside, so that the way to the new image can open files. */
+void rguard__restart_free_descriptor(void);
+
+/* Replaces the process. It returns only if that has failed, which it has said on standard error,
+ * and the caller must then end the process. */
+void rguard__restart(void);
+
+#endif

@@ -1,0 +1,179 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* This file prepares a replica for fatal faults, and acts on the one that ended the last process
+ * image. Such a fault is handled in a signal handler, which can only write a crash file
+ * (guard/violation/fatal.c). So its consequences are drawn here, whoever has started this image:
+ *
+ *     the crash file says           what follows
+ *     a fault, anywhere             a durable engine's state is replaced
+ *     a fault in the apply of N     N has failed once more; after twice it is not applied again
+ *     that apply has timed out      N has not failed, and gets twice the time
+ *
+ * Invariant: the crash file is removed only when its consequences are on the disk. A start that
+ * finds none therefore tries a failed entry again. */
+#include "raftlog/multiraft/admit.h"
+#include "raftlog/replica/replica.h"
+
+#include "guard/violation/restart.h"
+
+#include <raftguard/testing.h>
+
+#include <errno.h>
+#include <inttypes.h>
+#include <stdio.h>
+#include <sys/stat.h>
+#include <time.h>
+#include <unistd.h>
+
+static int open_guard(rguard_replica *rep, char *errmsg, size_t cap);
+static void say_policy(const rguard_replica *rep);
+static int follow_crash(rguard_replica *rep, const struct rguard__crash *crash);
+static void continue_counting(rguard_replica *rep, const struct rguard__crash *crash);
+
+int rguard__expect_faults(rguard_replica *rep, bool may_restart, char *errmsg, size_t cap)
+{
+    struct rguard_node *node = &rep->node;
+    const int policy = node->opt.policy;
+    node->restarts = may_restart && policy != RGUARD_POLICY_ALWAYS_ABORT &&
+                     (policy == RGUARD_POLICY_RESTART || rguard__heap(NULL) != NULL);
+    int rv = open_guard(rep, errmsg, cap);
+    if (rv != 0) {
+        return rv;
+    }
+    say_policy(rep);
+
+    const char *path = rep->apply.guard.entry.crash_file;
+    const struct rguard__crash crash = rguard__last_crash(node, path);
+    rv = follow_crash(rep, &crash);
+    if (rv != 0) {
+        return rguard__fail(errmsg, cap, rv,
+                            "the engine's state is in doubt after a fault, and %s takes no note of "
+                            "that: %s",
+                            node->opt.dir, rguard_strerror(rv));
+    }
+    (void)unlink(path);
+    continue_counting(rep, &crash);
+    return 0;
+}
+
+/* ---- the policy ------------------------------------------------------------------------------ */
+
+static int open_guard(rguard_replica *rep, char *errmsg, size_t cap)
+{
+    struct rguard_node *node = &rep->node;
+    struct rguard__apply_guard *g = &rep->apply.guard;
+    /* A host has one crash file for all its groups, of which only the durable need their own. */
+    *g = (struct rguard__apply_guard){
+        .dir = node->opt.dir,
+        .every_fault = node->opt.host == NULL || rep->apply.engine.durable != NULL,
+        .restarts = node->restarts,
+        .timeout_ms = node->opt.apply_timeout_ms};
+    int rv = rguard__apply_guard_open(g);
+    if (rv != 0) {
+        return rguard__fail(errmsg, cap, rv, "preparing for faults in %s%s: %s", node->opt.dir,
+                            node->restarts ? ", and for a restart in place, which needs /proc" : "",
+                            rguard_strerror(rv));
+    }
+    if (node->restarts && node->opt.policy == RGUARD_POLICY_ABORT) {
+        node->opt.policy = RGUARD_POLICY_RESTART;
+    }
+    rguard__apply_limit_jumps(&rep->apply);
+    if (node->opt.log != NULL) {
+        rguard__crash_to_stderr(true);
+    }
+    return 0;
+}
+
+static void say_policy(const rguard_replica *rep)
+{
+    const struct rguard_node *node = &rep->node;
+    const char *other;
+    const struct rguard__heap *heap = rguard__heap(&other);
+    const char *policy = node->opt.policy == RGUARD_POLICY_RESTART  ? "restart"
+                         : node->opt.policy != RGUARD_POLICY_REWIND ? "abort"
+                         : node->restarts                           ? "rewind, or else restart"
+                                                                    : "rewind";
+    if (!rguard__is_first_group(node)) {
+        return;
+    }
+    rguard__say(node, RGUARD_LOG_INFO, "policy for memory faults: %s; guarded heap: %s", policy,
+                heap == NULL     ? "none"
+                : heap->thorough ? "thorough"
+                                 : "on");
+    if (other != NULL) {
+        char line[256];
+        snprintf(line, sizeof line,
+                 "the guarded heap is of version %.32s and this library of %s: applies are not "
+                 "checked before their answer; use the heap of the same release",
+                 other, RGUARD_VERSION_STRING);
+        rguard__say(node, RGUARD_LOG_ERROR, "%s", line);
+        if (node->opt.log == NULL) {
+            fprintf(stderr, "raftguard: %s\n", line);
+        }
+    }
+    if (node->restarts && node->opt.keep_signals) {
+        rguard__say(node, RGUARD_LOG_WARN,
+                    "with keep_signals, a fault that raises a signal causes no restart");
+    }
+}
+
+/* ---- the last image -------------------------------------------------------------------------- */
+
+/* Returns true if the program's file has changed since the crash file was written, which suggests
+ * that somebody has fixed the engine. */
+static bool is_new_program(const char *crash_file)
+{
+    struct stat program, crash;
+    return rguard__history()->restarts == 0 && stat("/proc/self/exe", &program) == 0 &&
+           stat(crash_file, &crash) == 0 && program.st_ctime > crash.st_mtime;
+}
+
+static int follow_crash(rguard_replica *rep, const struct rguard__crash *crash)
+{
+    struct rguard_apply *ap = &rep->apply;
+    const struct rguard_violation *v = &crash->v;
+    if ((crash->flags & RGUARD__CRASH_IN_ENTRY) != 0 && v->kind != RGUARD_V_TIMEOUT &&
+        !RGUARD_TEST_OFF("crash_counts")) {
+        rguard__poison_load(ap);
+        if (rguard__poison_count(ap, v->index) > 1 && !is_new_program(ap->guard.entry.crash_file)) {
+            rep->recovery.given_up = v->index;
+        }
+        rguard__poison_store(ap, v->term);
+    }
+    return (crash->flags & RGUARD__CRASH_FAULT) != 0 && !RGUARD_TEST_OFF("crash_doubt")
+               ? rguard__durable_distrust(ap)
+               : 0;
+}
+
+/* Takes over the counts of the earlier images, reports the restart, and backs off. The groups of a
+ * host each take over only the fault in their own apply. */
+static void continue_counting(rguard_replica *rep, const struct rguard__crash *crash)
+{
+    _Static_assert(RGUARD_KINDS <= RGUARD__MAX_KINDS, "the history has room for every kind");
+    struct rguard_node *node = &rep->node;
+    const struct rguard__history *h = rguard__history();
+    const bool own = (crash->flags & RGUARD__CRASH_IN_ENTRY) != 0;
+    if (h->restarts == 0) {
+        return;
+    }
+    for (uint32_t kind = 0; kind < RGUARD_KINDS; kind++) {
+        node->violations[kind] =
+            node->opt.host == NULL ? h->violations[kind] : own && kind == crash->v.kind;
+        rep->recovery.violations += node->violations[kind];
+    }
+    if (crash->v.kind != RGUARD_V_NONE && (node->opt.host == NULL || own)) {
+        rguard__violation_event(node, &crash->v);
+    }
+    const unsigned ms = rguard__restart_pause_ms();
+    if (rguard__is_first_group(node)) {
+        rguard__say(node, RGUARD_LOG_WARN,
+                    "the process has been restarted in place: restart %" PRIu64
+                    ", %u in a row; it goes on in %u ms",
+                    h->restarts, h->in_a_row, ms);
+        rguard__event(node, "restart", "\"restarts\":%" PRIu64 ",\"in_a_row\":%u,\"pause_ms\":%u",
+                      h->restarts, h->in_a_row, ms);
+    }
+    /* A signal ends the pause, so that the program can act on SIGTERM. */
+    if (ms > 0) {
+        (void)nanosleep(&(struct timespec){ms / 1000, ms % 1000 * 1000000L}, NULL);
+    }
+}
