@@ -101,7 +101,7 @@ static rguard_arena *map_control(const struct rguard_arena_options *o)
     size_t pages = o->bytes >> rguard__page_shift;
     size_t groups = pages / RGUARD__GROUP + 1;
     size_t bytes = sizeof(rguard_arena) + (pages + groups) * sizeof(uint64_t) +
-                   pages * sizeof(struct rguard__page);
+                   pages * sizeof(struct rguard__page) + groups * sizeof(uint32_t);
     rguard_arena *a = rguard__control_map(bytes);
     if (a == NULL) {
         return NULL;
@@ -111,6 +111,7 @@ static rguard_arena *map_control(const struct rguard_arena_options *o)
     a->stamps = (uint64_t *)(void *)(a + 1);
     a->group_stamps = a->stamps + a->n_pages;
     a->pages = (struct rguard__page *)(void *)(a->group_stamps + groups);
+    a->released_bits = (uint32_t *)(void *)(a->pages + pages);
     a->slots = o->slots;
     a->mixed = o->slots == RGUARD_SLOTS_SAMPLED;
     a->epoch = 1;
@@ -267,6 +268,7 @@ static void forget_slots(rguard_arena *a)
     a->audit.unreported = (struct rguard__undeclared){0};
     a->guarded_pages = 0;
     a->held = (struct rguard__held){0};
+    a->reclaim = (struct rguard__reclaim){0};
     a->reset_slots = a->allocs - a->frees;
     a->live_bytes = 0;
 }

@@ -5,6 +5,7 @@
 /* The metadata of an arena. All of it lives in a control mapping, where no overrun reaches:
  *
  *     [struct rguard_arena][a stamp for each page][one for each 32 pages][a record for each page]
+ *     [a bit for each page, set if it is released]
  *
  * The body is the part of an arena that holds slots. A span is a run of its pages with slots of one
  * size class. The epoch is the arena's logical clock, and a page's stamp is the epoch of its last
@@ -45,13 +46,14 @@ enum rguard__slot_guard {
      * own. */
     RGUARD__LIGHT_GUARD = 1,
     /* The last page is a "hard" guard, a PROT_NONE page. Its record's `next` links to the arena's
-     * next newer one. */
+     * next newer one, and `prev` to the next older one. */
     RGUARD__HARD_GUARD = 2
 };
 
 /* A page record describes one page of an arena's body. Pages are handed out in spans, runs of pages
  * with slots of one size class. Every page in use has `first`. The other fields describe the span,
- * and are kept in the record of its first page. */
+ * and are kept in the record of its first page. A page that was given back to the system is
+ * "released", and is a span of its own without slots. */
 struct rguard__page
 {
     /* This is 1 + the number of the first page of the span that this page belongs to, or 0 if this
@@ -60,19 +62,33 @@ struct rguard__page
     /* This is the length of the span in pages, including a guard page. */
     uint32_t pages;
     /* For a free or quarantined guarded slot, this is 1 + the number of the first page of the next
-     * slot in its list, or 0 at the end. */
+     * slot in its list, or 0 at the end. Partial spans (reclaim.c) are linked in the same way. */
     uint32_t next;
-    /* For a guarded slot, this is the length of its object; while it is free, of its last
-     * object. */
-    uint32_t len;
+    union
+    {
+        /* For a guarded slot, this is the length of its object; while it is free, of its last
+         * object. */
+        uint32_t len;
+        /* For a partial span or a hard guard, this links to the one before it in its list. */
+        uint32_t prev;
+    };
     /* For a packed span, this counts the slots that were cut from it so far. */
     uint16_t carved;
+    union
+    {
+        /* For a packed span, this counts the free slots that are in no free list. */
+        uint16_t unlisted;
+        /* For a hard guard, this is the fork generation that put it into the queue. */
+        uint16_t generation;
+    };
     uint8_t class_;
     /* For a guarded slot, this is an enum rguard__state in the record of the first page, and an
      * enum rguard__slot_guard in that of the last. */
     uint8_t state;
     /* True if the span is one guarded slot, false if it holds packed slots. */
     bool guarded;
+    /* True if the page was given back to the system, and may become part of any new span. */
+    bool released;
 };
 
 /* This is the thread and the backtrace that allocated or freed a guarded slot. Only sampled and
@@ -96,7 +112,26 @@ struct rguard__packed_class
     uint32_t page;
     /* This is the size of a slot in bytes, or 0 before the class has a span. */
     uint32_t size;
+    /* This is 1 + the number of the first page of the first partial span, or 0 if there is none. */
+    uint32_t partial;
 };
+
+/* This is an arena's state for giving memory back (reclaim.c). Images save and restore it. */
+struct rguard__reclaim
+{
+    uint32_t released_pages;
+    /* This is the weight (rguard__slot_weight()) of the slots that an open window has freed. */
+    uint64_t dying;
+    /* This is the lowest value of rguard__idle_bytes() since the free lists were last drained. */
+    int64_t least_idle;
+};
+
+/* A search hint says that no run of `pages` released pages begins before the page `from`. */
+struct rguard__search_hint
+{
+    uint32_t pages, from;
+};
+#define RGUARD__SEARCH_HINTS 61u
 
 /* This is the result of an audit: the number of pages that were written without rguard_touch(). */
 struct rguard__undeclared
@@ -223,8 +258,8 @@ struct rguard_arena
 
     struct rguard__audit audit;
     struct rguard__scrubber scrub;
-    /* This version number changes whenever pages in use are taken away, by a reset or by the
-     * restore of an image. */
+    /* This version number changes whenever used_pages falls, by a reset or by the restore of an
+     * image. */
     uint32_t layout;
 
     /* These count the slots that have a guard page, and those whose guard is PROT_NONE. */
@@ -249,6 +284,16 @@ struct rguard_arena
     /* For each size class, this is 1 + the number of the first page of the first free guarded slot,
      * or 0 if none is free. */
     uint32_t guarded_free[RGUARD__GUARDED_CLASSES];
+
+    struct rguard__reclaim reclaim;
+    /* Each entry has the `released` flags of RGUARD__GROUP page records. These bits and the hints
+     * only speed up the search for a span, and never change its result. */
+    uint32_t *released_bits;
+    struct rguard__search_hint hints[RGUARD__SEARCH_HINTS];
+    /* True if a page was released since the hints were made. */
+    bool hints_stale;
+    /* True once any page has been released, so that an old slot's address may now be in no slot. */
+    bool has_released;
 };
 
 #endif

@@ -15,7 +15,9 @@
  * Invariant: no allocation fails for lack of a guard. The record of a slot's last page always says
  * whether that page is a guard; restoring an image never overwrites that record's state. */
 #include "guard/memory/slots.h"
+#include "guard/support/linux.h"
 
+#include <errno.h>
 #include <fcntl.h>
 #include <stdlib.h>
 #include <sys/mman.h>
@@ -77,6 +79,8 @@ static void enqueue(rguard_arena *a, uint32_t guard)
 {
     RGUARD_TEST_ASSERT((a->guard_first == 0) == (a->guard_last == 0));
     a->pages[guard].next = 0;
+    a->pages[guard].prev = a->guard_last;
+    a->pages[guard].generation = (uint16_t)rguard__generation;
     if (a->guard_last != 0) {
         a->pages[a->guard_last - 1].next = guard + 1;
     } else {
@@ -85,12 +89,18 @@ static void enqueue(rguard_arena *a, uint32_t guard)
     a->guard_last = guard + 1;
 }
 
+static void unqueue(rguard_arena *a, uint32_t guard)
+{
+    const struct rguard__page *record = &a->pages[guard];
+    *(record->prev != 0 ? &a->pages[record->prev - 1].next : &a->guard_first) = record->next;
+    *(record->next != 0 ? &a->pages[record->next - 1].prev : &a->guard_last) = record->prev;
+}
+
 static uint32_t dequeue(rguard_arena *a)
 {
     RGUARD_ASSERT(a->guard_first != 0 && a->guard_last != 0);
     uint32_t guard = a->guard_first - 1;
-    a->guard_first = a->pages[guard].next;
-    a->guard_last = a->guard_first == 0 ? 0 : a->guard_last;
+    unqueue(a, guard);
     return guard;
 }
 
@@ -159,6 +169,29 @@ bool rguard__slot_guard_give(rguard_arena *a, uint32_t first)
     return record->state != RGUARD__NO_GUARD;
 }
 
+/* Once the process has hard guards, a seal passes over guard pages of either kind, so that even a
+ * lightweight one may have been left read-only. */
+int rguard__slot_guard_remove(rguard_arena *a, uint32_t first)
+{
+    const uint32_t guard = first + a->pages[first].pages - 1;
+    struct rguard__page *record = &a->pages[guard];
+    uint8_t *p = rguard__page_at(a, guard);
+    const bool is_light =
+        record->state == RGUARD__LIGHT_GUARD && !RGUARD__IS_OFF(a->off, RGUARD__OFF_GUARDS);
+    if ((is_light && madvise(p, rguard__page, RGUARD__MADV_GUARD_REMOVE) != 0) ||
+        (rguard__hard_guards() && rguard__show(p, rguard__page) != 0)) {
+        return -errno;
+    }
+    if (record->state == RGUARD__HARD_GUARD && record->generation == (uint16_t)rguard__generation) {
+        unqueue(a, guard);
+        count(a, -1);
+    } else {
+        a->guards -= record->state != RGUARD__NO_GUARD;
+    }
+    record->state = RGUARD__NO_GUARD;
+    return 0;
+}
+
 void rguard__slot_guards_drop(rguard_arena *a, uint32_t keep)
 {
     uint32_t n = 0;
@@ -174,11 +207,12 @@ void rguard__slot_guards_drop(rguard_arena *a, uint32_t keep)
             a->pages[guard].state = RGUARD__NO_GUARD;
         }
     }
-    for (uint32_t page = keep; page < a->used_pages; page += a->pages[page].pages) {
-        const struct rguard__page *span = &a->pages[page];
-        struct rguard__page *guard = &a->pages[page + span->pages - 1];
-        a->guards -= span->guarded && guard->state != RGUARD__NO_GUARD;
-        guard->state = span->guarded ? RGUARD__NO_GUARD : guard->state;
+    for (uint32_t page = keep; page < a->used_pages; page++) {
+        if (a->pages[page].guarded) {
+            struct rguard__page *guard = &a->pages[rguard__guard_page(&a->pages[page])];
+            a->guards -= guard->state != RGUARD__NO_GUARD;
+            guard->state = RGUARD__NO_GUARD;
+        }
     }
 }
 

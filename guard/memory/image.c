@@ -129,6 +129,18 @@ static bool differs(const rguard_image *i, uint32_t page)
     return rguard__page_crc(rguard__page_at(a, page)) != i->checksums[page];
 }
 
+/* Returns how many entries of the list, from entry @k on, are consecutive pages that @records call
+ * released. */
+static uint32_t released_run(const rguard_image *i, const struct rguard__page *records, uint32_t k)
+{
+    uint32_t n = 0;
+    while (k + n < i->n_list && i->list[k + n] == i->list[k] + n &&
+           records[i->list[k + n]].released) {
+        n++;
+    }
+    return n;
+}
+
 /* Copies the allocator's state: its counters, free lists and quarantine. */
 static void copy_state(rguard_arena *to, const rguard_arena *from)
 {
@@ -139,6 +151,7 @@ static void copy_state(rguard_arena *to, const rguard_arena *from)
     to->frees = from->frees;
     to->guarded_pages = from->guarded_pages;
     to->held = from->held;
+    to->reclaim = from->reclaim;
     memcpy(to->packed, from->packed, sizeof to->packed);
     memcpy(to->packed_free, from->packed_free, sizeof to->packed_free);
     memcpy(to->guarded_free, from->guarded_free, sizeof to->guarded_free);
@@ -234,6 +247,18 @@ static int copy_listed(rguard_image *i)
     return rv;
 }
 
+/* Gives back the shadow's copy of the listed pages that the arena has released. */
+static void drop_released(const rguard_image *i)
+{
+    for (uint32_t k = 0, n; k<i->n_list; k += n> 0 ? n : 1) {
+        n = released_run(i, i->records, k);
+        if (n > 0) {
+            (void)madvise(i->shadow + ((size_t)i->list[k] << rguard__page_shift),
+                          (size_t)n << rguard__page_shift, MADV_DONTNEED);
+        }
+    }
+}
+
 /* Invalidates the image, so that the next take copies every page. */
 static void forget(rguard_image *i)
 {
@@ -256,6 +281,7 @@ static int copy_changed(rguard_image *i, int scope, size_t max_pages)
         forget(i);
         return rv;
     }
+    drop_released(i);
     if (!all) {
         return -EAGAIN;
     }
@@ -340,6 +366,46 @@ static int verify(const rguard_image *i)
     return 0;
 }
 
+/* Returns true if the arena and the image have a guarded span of the same length at @page. */
+static bool same_span(const rguard_image *i, uint32_t page)
+{
+    const struct rguard__page *was = &i->records[page], *is = &i->arena->pages[page];
+    return i->arena->layout == i->state.layout && was->guarded && is->guarded &&
+           was->pages == is->pages;
+}
+
+/* Releases the guarded span at @page, whatever the state of its slot, so that none of its pages is
+ * inaccessible any more. */
+static int drop_span(rguard_arena *a, uint32_t page)
+{
+    const struct rguard__page *span = &a->pages[page];
+    uint8_t *base = rguard__page_at(a, page);
+    const size_t bytes = (size_t)(span->pages - 1) << rguard__page_shift;
+    int rv = rguard__span_hidden(a, span) ? rguard__show(base, bytes) : 0;
+    if (rv == 0 && span->state == RGUARD__HELD) {
+        rv = rguard__seal_discard(a, base, bytes);
+        rguard__audit_cleared(a, base, bytes);
+    }
+    rv = rv != 0 ? rv : rguard__slot_guard_remove(a, page);
+    if (rv == 0) {
+        rguard__span_release(a, page);
+    }
+    return rv;
+}
+
+/* Drops the guarded spans that were made after the image, on pages that it had used otherwise. */
+static int drop_reused(const rguard_image *i)
+{
+    rguard_arena *a = i->arena;
+    int rv = 0;
+    for (uint32_t k = 0; k < i->n_list && rv == 0 && a->layout == i->state.layout; k++) {
+        if (a->pages[i->list[k]].guarded && !same_span(i, i->list[k])) {
+            rv = drop_span(a, i->list[k]);
+        }
+    }
+    return rv;
+}
+
 /* Discards the spans that were made after the image, or all spans if a reset or another restore has
  * taken pages away since. */
 static int drop_newer(const rguard_image *i)
@@ -356,13 +422,13 @@ static int drop_newer(const rguard_image *i)
     return rv;
 }
 
-/* Restores the protection of the guarded span at @page. Guards that were lost with a change of
- * layout come back, as far as the budget allows, and the slot enters or leaves the quarantine. */
+/* Restores the protection of the guarded span at @page. Guards that were lost with their
+ * span come back, as far as the budget allows, and the slot enters or leaves the quarantine. */
 static int put_guards(const rguard_image *i, uint32_t page)
 {
     rguard_arena *a = i->arena;
     const struct rguard__page *was = &i->records[page];
-    bool anew = a->layout != i->state.layout;
+    bool anew = !same_span(i, page);
     bool held = !anew && a->pages[page].state == RGUARD__HELD;
     uint8_t *base = rguard__page_at(a, page);
     size_t bytes = (size_t)(was->pages - 1) << rguard__page_shift;
@@ -388,7 +454,8 @@ static int put_guards(const rguard_image *i, uint32_t page)
 static int put_pages(rguard_image *i)
 {
     rguard_arena *a = i->arena;
-    int rv = drop_newer(i);
+    int rv = drop_reused(i);
+    rv = rv != 0 ? rv : drop_newer(i);
     for (uint32_t k = 0; k < i->n_list && rv == 0; k++) {
         uint32_t page = i->list[k];
         if (i->records[page].first == page + 1 && i->records[page].guarded) {
@@ -404,6 +471,10 @@ static int put_pages(rguard_image *i)
             i->restored++;
         } else if (ends_slot(i->records, page)) {
             rguard__slot_end_renew(a, page);
+        } else if (i->records[page].released) {
+            const uint32_t n = released_run(i, i->records, k);
+            rguard__seal_give_back(a, page, n);
+            k += n - 1;
         }
     }
     return rv;
@@ -416,10 +487,7 @@ static void put_records(rguard_image *i)
     bool dropped = a->layout != i->state.layout || a->used_pages > i->state.used_pages;
     for (uint32_t k = 0; k < i->n_list; k++) {
         uint32_t page = i->list[k];
-        if (!ends_slot(i->records, page)) {
-            a->pages[page] = i->records[page];
-        }
-        rguard__stamp_page(a, page);
+        rguard__page_set(a, page, ends_slot(i->records, page) ? a->pages[page] : i->records[page]);
     }
     if (a->used_pages > i->state.used_pages) {
         uint32_t newer = a->used_pages - i->state.used_pages;
@@ -429,6 +497,7 @@ static void put_records(rguard_image *i)
     /* The layout's version never goes back, because other images of @a compare with it too. */
     i->state.layout = a->layout + dropped;
     copy_state(a, &i->state);
+    a->hints_stale = true;
     a->audit.armed_pages =
         a->audit.armed_pages < a->used_pages ? a->audit.armed_pages : a->used_pages;
 }

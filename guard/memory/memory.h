@@ -127,6 +127,10 @@ void rguard__seal_read(const rguard_arena *a);
  * none is a guard page. */
 int rguard__seal_discard(rguard_arena *a, uint8_t *from, size_t bytes);
 
+/* Gives the memory of @n pages from page number @first on back to the system. They must be writable
+ * and none a guard page; afterwards they are zero. */
+void rguard__seal_give_back(rguard_arena *a, uint32_t first, uint32_t n);
+
 /* Discards all pages in use from page number @keep on, including the inaccessible ones of freed
  * slots. */
 int rguard__seal_discard_spans(rguard_arena *a, uint32_t keep);

@@ -44,9 +44,16 @@ uint32_t rguard__page_crc(const uint8_t *page);
 
 /* ---- spans; @records are the page records of an arena or of an image ------------------------- */
 
-/* Reserves the next @n unused pages as a span, a run of pages for slots of the size @class_.
- * Returns the number of its first page, or -1 if the arena is full. */
+/* Reserves the lowest @n consecutive pages that are released or unused as a span, a run of pages
+ * for slots of the size @class_. Returns the number of its first page, or -1 if there are none. */
 int64_t rguard__span_take(rguard_arena *a, size_t n, unsigned class_);
+
+/* Records that the pages of the span at @first are released. The caller has removed its slots from
+ * all lists, and any guard from its pages. */
+void rguard__span_release(rguard_arena *a, uint32_t first);
+
+/* Replaces the record of @page, and marks the page as changed. */
+void rguard__page_set(rguard_arena *a, uint32_t page, struct rguard__page record);
 
 /* Returns the record of the guarded slot that @page belongs to, or NULL. */
 static inline const struct rguard__page *rguard__guarded_span(const struct rguard__page *records,
@@ -81,12 +88,13 @@ static inline bool rguard__page_empty(const rguard_arena *a, size_t page)
 
 /* Returns true if @page has contents that can be read, according to @records. Those of a slot that
  * an open window has freed may be inaccessible, and stay so after a window that could not be rolled
- * back. */
+ * back. A released page has no contents. */
 static inline bool rguard__page_readable(const rguard_arena *a, const struct rguard__page *records,
                                          uint32_t page)
 {
     const struct rguard__page *span = rguard__guarded_span(records, page);
-    return span == NULL || (page != rguard__guard_page(span) && !rguard__span_hidden(a, span));
+    return span == NULL ? !records[page].released
+                        : page != rguard__guard_page(span) && !rguard__span_hidden(a, span);
 }
 
 /* ---- stamps ---------------------------------------------------------------------------------- */

@@ -262,6 +262,19 @@ int rguard__seal_discard(rguard_arena *a, uint8_t *from, size_t bytes)
     return rv;
 }
 
+/* Locked pages cannot be given back. They are zeroed all the same, because an old header would pass
+ * its check. */
+void rguard__seal_give_back(rguard_arena *a, uint32_t first, uint32_t n)
+{
+    uint8_t *from = rguard__page_at(a, first);
+    const size_t bytes = (size_t)n << rguard__page_shift;
+    if ((a->memfd >= 0 ? rguard__seal_discard(a, from, bytes)
+                       : madvise(from, bytes, MADV_DONTNEED)) != 0) {
+        rguard__raw_fill(from + a->alias, 0, bytes);
+    }
+    rguard__audit_cleared(a, from, bytes);
+}
+
 int rguard__seal_discard_spans(rguard_arena *a, uint32_t keep)
 {
     RGUARD_ASSERT(keep <= a->used_pages);

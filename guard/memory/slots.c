@@ -2,7 +2,7 @@
 /* Divides an arena's body into slots, and finds the slot of an address. This file dispatches to the
  * packed and the guarded layout.
  *
- *     body   [span: packed slots of one class][span: one guarded slot + guard][span ...][unused]
+ *     body   [span: packed slots of one class][span: one guarded slot + guard][released][unused]
  *
  *     arena kind     spans
  *     packed         packed
@@ -25,13 +25,22 @@ bool rguard__slot_find(const rguard_arena *a, uintptr_t addr, struct rguard__slo
     if (first == 0) {
         return false;
     }
+    if (__builtin_expect(a->pages[first - 1].released, 0)) {
+        *s = (struct rguard__slot){.base = rguard__page_at(a, first - 1),
+                                   .end = rguard__page_at(a, first),
+                                   .obj = a->body + offset,
+                                   .page = first - 1,
+                                   .state = RGUARD__FREE,
+                                   .header_ok = true};
+        return true;
+    }
     return a->pages[first - 1].guarded ? rguard__guarded_find(a, first - 1, s)
                                        : rguard__packed_find(a, first - 1, offset, s);
 }
 
 bool rguard__slot_intact(const rguard_arena *a, const struct rguard__slot *s, bool full)
 {
-    if (RGUARD__IS_OFF(a->off, RGUARD__OFF_CANARY)) {
+    if (RGUARD__IS_OFF(a->off, RGUARD__OFF_CANARY) || a->pages[s->page].released) {
         return true;
     }
     if (a->pages[s->page].guarded) {
@@ -43,7 +52,12 @@ bool rguard__slot_intact(const rguard_arena *a, const struct rguard__slot *s, bo
 uintptr_t rguard__slot_damage(const rguard_arena *a, const uint8_t *obj)
 {
     struct rguard__slot s, next;
-    if (!rguard__slot_find(a, (uintptr_t)obj, &s) || !rguard__slot_intact(a, &s, false)) {
+    if (!rguard__slot_find(a, (uintptr_t)obj, &s)) {
+        /* A window whose undo log is full frees at once, and may have reused the slot's pages. */
+        const bool reused = a->has_released && rguard__page_of(a, (uintptr_t)obj) < a->used_pages;
+        return reused ? 0 : (uintptr_t)obj;
+    }
+    if (!rguard__slot_intact(a, &s, false)) {
         return (uintptr_t)obj;
     }
     bool beside = !a->pages[s.page].guarded && rguard__slot_find(a, (uintptr_t)s.end, &next);
@@ -65,9 +79,8 @@ static int take_guarded(rguard_arena *a, size_t len, void **obj)
     return rv == RGUARD_EARENAFULL && !apart ? rguard__guarded_take(a, len, false, obj) : rv;
 }
 
-int rguard__slot_take(rguard_arena *a, size_t len, void **obj)
+static inline int take(rguard_arena *a, size_t len, void **obj)
 {
-    RGUARD_TEST_ASSERT(len > 0 && len <= RGUARD__SLOT_MAX);
     int rv;
     if (a->slots == RGUARD_SLOTS_PACKED) {
         rv = rguard__packed_take(a, len, obj);
@@ -81,6 +94,20 @@ int rguard__slot_take(rguard_arena *a, size_t len, void **obj)
         if (rv != 0 && rv != RGUARD_ECANARY) {
             rv = rguard__packed_take(a, len, obj);
         }
+    }
+    return rv;
+}
+
+int rguard__slot_take(rguard_arena *a, size_t len, void **obj)
+{
+    RGUARD_TEST_ASSERT(len > 0 && len <= RGUARD__SLOT_MAX);
+    const uint32_t in_spans = a->used_pages - a->reclaim.released_pages;
+    int rv = take(a, len, obj);
+    if (__builtin_expect(rv == RGUARD_EARENAFULL, 0)) {
+        *obj = rguard__make_room(a, len);
+        rv = *obj != NULL ? RGUARD_ECANARY : take(a, len, obj);
+    } else if (rv == 0 && a->used_pages - a->reclaim.released_pages != in_spans) {
+        rguard__reclaim_if_idle(a, len);
     }
     if (rv == 0) {
         rguard__slot_unpoison(a, *obj, len);
@@ -107,8 +134,10 @@ bool rguard__slot_mark(rguard_arena *a, struct rguard__slot *s, uint8_t state)
         rguard__packed_state(a, s, state);
     }
     if (state == RGUARD__DYING) {
+        a->reclaim.dying += rguard__slot_weight(a, 1, s->len);
         poison_object(a, s);
     } else {
+        a->reclaim.dying -= rguard__slot_weight(a, 1, s->len);
         rguard__slot_unpoison(a, s->obj, s->len);
     }
     s->state = state;
@@ -117,6 +146,12 @@ bool rguard__slot_mark(rguard_arena *a, struct rguard__slot *s, uint8_t state)
 
 void rguard__slot_release(rguard_arena *a, struct rguard__slot *s, bool hold)
 {
+    if (s->state == RGUARD__DYING) {
+        a->reclaim.dying -= rguard__slot_weight(a, 1, s->len);
+    }
+    if (hold) {
+        rguard__reclaim_if_idle(a, s->len);
+    }
     poison_object(a, s);
     if (a->pages[s->page].guarded) {
         rguard__guarded_release(a, s, hold);

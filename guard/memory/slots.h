@@ -34,7 +34,8 @@ struct rguard__slot
 /* ---- slots.c: slots of either layout --------------------------------------------------------- */
 
 /* Fills @s with the slot that contains @addr, counting its guard page. Returns false if there is no
- * slot at that address. */
+ * slot at that address. On a released page it gives a free slot whose empty object is at @addr, so
+ * that a second free is still known for what it is. */
 bool rguard__slot_find(const rguard_arena *a, uintptr_t addr, struct rguard__slot *s);
 
 /* Returns true if the canaries and free-list links of @s are intact. With @full it verifies all the
@@ -109,6 +110,52 @@ static inline bool rguard__one_in(const rguard_arena *a, uint32_t every)
     return ((h >> 32) * every) >> 32 == 0;
 }
 
+/* ---- reclaim.c ------------------------------------------------------------------------------- */
+
+/* The free lists are drained when this many more bytes lie idle than did since the last time. */
+#define RGUARD__IDLE_MAX ((size_t)4 << 20)
+
+/* The fast paths leave one free in this many to the slow path, which considers a drain. */
+#define RGUARD__SLOW_FREE_EVERY 1024u
+
+/* Returns roughly how many bytes @slots slots take whose objects have @len bytes in all. */
+static inline uint64_t rguard__slot_weight(const rguard_arena *a, uint64_t slots, uint64_t len)
+{
+    const bool guarded = a->slots == RGUARD_SLOTS_GUARDED || a->slots == RGUARD_SLOTS_QUARANTINED;
+    return len + slots * (guarded ? rguard__page : 64);
+}
+
+/* Returns roughly how many bytes of the spans are not in use. Only its changes are meaningful. */
+static inline int64_t rguard__idle_bytes(const rguard_arena *a)
+{
+    const uint64_t spans = (uint64_t)(a->used_pages - a->reclaim.released_pages)
+                           << rguard__page_shift;
+    const uint64_t live =
+        rguard__slot_weight(a, a->allocs - a->frees - a->reset_slots, a->live_bytes);
+    return (int64_t)(spans - live - a->reclaim.dying);
+}
+
+/* Empties the free lists, and releases every span that has only free slots. Returns the object of a
+ * free slot that is damaged and was left alone, or NULL. */
+void *rguard__reclaim(rguard_arena *a);
+
+/* Calls rguard__reclaim() if enough memory has fallen idle. The limit grows with the length @len of
+ * the object at hand, so that replacing a large object again and again costs no page faults. */
+static inline void rguard__reclaim_if_idle(rguard_arena *a, size_t len)
+{
+    const int64_t idle = rguard__idle_bytes(a);
+    if (idle < a->reclaim.least_idle) {
+        a->reclaim.least_idle = idle;
+    } else if (__builtin_expect(
+                   (uint64_t)(idle - a->reclaim.least_idle) > RGUARD__IDLE_MAX + 2 * len, 0)) {
+        (void)rguard__reclaim(a);
+    }
+}
+
+/* Makes room in a full arena for an object of @len bytes, if need be by shortening the quarantine.
+ * Returns as rguard__reclaim() does. */
+void *rguard__make_room(rguard_arena *a, size_t len);
+
 /* ---- slots_packed.c -------------------------------------------------------------------------- */
 
 /* Fills @s with the slot at the body's @offset, in the packed span that starts at page @first.
@@ -124,6 +171,12 @@ void rguard__packed_state(rguard_arena *a, const struct rguard__slot *s, uint8_t
 
 /* Puts the packed slot @s on its free list. */
 void rguard__packed_release(rguard_arena *a, const struct rguard__slot *s);
+
+/* Returns the fewest pages that a new packed slot for @len bytes needs. */
+size_t rguard__packed_pages(size_t len);
+
+/* Does the work of rguard__reclaim() for the packed slots of @class_. */
+void *rguard__packed_drain(rguard_arena *a, unsigned class_);
 
 /* ---- slots_guarded.c ------------------------------------------------------------------------- */
 
@@ -155,6 +208,16 @@ bool rguard__guarded_state(rguard_arena *a, const struct rguard__slot *s, uint8_
 /* Frees the guarded slot @s. With @hold it goes through the quarantine, if the arena has one. */
 void rguard__guarded_release(rguard_arena *a, const struct rguard__slot *s, bool hold);
 
+/* Returns how many pages a new guarded slot for @len bytes needs. */
+size_t rguard__guarded_pages(size_t len);
+
+/* Moves the oldest slot of the quarantine to its free list. Returns false if the quarantine is
+ * empty. */
+bool rguard__guarded_evict(rguard_arena *a);
+
+/* Does the work of rguard__reclaim() for the guarded slots of @class_. */
+void *rguard__guarded_drain(rguard_arena *a, unsigned class_);
+
 /* Reuses the one-page slot that was freed last, if it is intact and its last object also had @len
  * bytes. Otherwise it returns NULL, and the caller takes the slow path. */
 uint8_t *rguard__guarded_fast_take(rguard_arena *a, size_t len);
@@ -178,6 +241,10 @@ bool rguard__slot_guard_due(const rguard_arena *a, size_t len);
 /* Gives the slot whose span starts at page @first a guard page or, failing that, a fill pattern in
  * its place. Returns true if the slot now has a guard page. */
 bool rguard__slot_guard_give(rguard_arena *a, uint32_t first);
+
+/* Makes the last page of the slot at page @first accessible, because its span is about to be
+ * released. Returns 0 or -errno. */
+int rguard__slot_guard_remove(rguard_arena *a, uint32_t first);
 
 /* Returns true if @a may make no more PROT_NONE guard pages, and the slots in its quarantine number
  * more than half of those that it has. */

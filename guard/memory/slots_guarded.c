@@ -111,7 +111,8 @@ size_t rguard__guarded_fast_release(rguard_arena *a, uint8_t *obj)
 {
     size_t offset = (size_t)(obj - a->body);
     uint32_t page = (uint32_t)(offset >> rguard__page_shift);
-    if (offset >= (size_t)a->n_pages << rguard__page_shift) {
+    if (offset >= (size_t)a->n_pages << rguard__page_shift ||
+        a->frees % RGUARD__SLOW_FREE_EVERY == 0) {
         return 0;
     }
     struct rguard__page *span = &a->pages[page];
@@ -131,9 +132,7 @@ size_t rguard__guarded_fast_release(rguard_arena *a, uint8_t *obj)
 
 /* ---- quarantine ------------------------------------------------------------------------------ */
 
-/* Moves the oldest slot of the quarantine to its free list. Returns false if the quarantine is
- * empty. */
-static bool evict(rguard_arena *a)
+bool rguard__guarded_evict(rguard_arena *a)
 {
     struct rguard__slot s;
     if (a->held.first == 0 || !rguard__guarded_find(a, a->held.first - 1, &s)) {
@@ -182,7 +181,7 @@ static bool hold(rguard_arena *a, const struct rguard__slot *s)
      * free. */
     while ((a->held.bytes > a->quarantine_cap || rguard__slot_guards_scarce(a)) &&
            a->held.first != a->held.last) {
-        (void)evict(a);
+        (void)rguard__guarded_evict(a);
     }
     return true;
 }
@@ -216,6 +215,28 @@ bool rguard__guarded_state(rguard_arena *a, const struct rguard__slot *s, uint8_
         (void)rguard__hide(s->base, bytes);
     }
     return true;
+}
+
+/* ---- giving pages back ----------------------------------------------------------------------- */
+
+void *rguard__guarded_drain(rguard_arena *a, unsigned class_)
+{
+    struct rguard__slot s;
+    while (a->guarded_free[class_] != 0) {
+        const uint32_t first = a->guarded_free[class_] - 1, pages = a->pages[first].pages;
+        rguard__guarded_find(a, first, &s);
+        if (!rguard__guarded_intact(a, &s, false)) {
+            return s.obj;
+        }
+        if (rguard__slot_guard_remove(a, first) != 0) {
+            break; /* The slot stays, and serves its own size class. */
+        }
+        a->guarded_free[class_] = a->pages[first].next;
+        a->guarded_pages -= pages;
+        rguard__span_release(a, first);
+        rguard__seal_give_back(a, first, pages);
+    }
+    return NULL;
 }
 
 /* ---- take ------------------------------------------------------------------------------------ */
@@ -260,7 +281,7 @@ static int make_or_evict(rguard_arena *a, unsigned class_, bool guard, uint32_t 
 {
     int rv = make(a, class_, guard, first);
     bool held = rv == RGUARD_EARENAFULL && holds(a, class_);
-    while (held && a->guarded_free[class_] == 0 && evict(a)) {
+    while (held && a->guarded_free[class_] == 0 && rguard__guarded_evict(a)) {
     }
     if (rv != 0 && a->guarded_free[class_] != 0) {
         *first = a->guarded_free[class_] - 1;
@@ -268,6 +289,11 @@ static int make_or_evict(rguard_arena *a, unsigned class_, bool guard, uint32_t 
         rv = 0;
     }
     return rv;
+}
+
+size_t rguard__guarded_pages(size_t len)
+{
+    return ((size_t)1 << class_of(len)) + 1;
 }
 
 bool rguard__guarded_ready(const rguard_arena *a, size_t len)

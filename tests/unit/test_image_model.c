@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* One arena, two images of it, and everything that may happen to them in random turns, against a model:
  * what an image gives back is what was when it was taken, down to the addresses that the same calls get
- * from there. One run for each slot kind and seal. */
+ * from there. Two runs for each slot kind and seal: one with room, and one in an arena so small that its
+ * pages keep passing from one size class to another. */
 #include "test_guard_util.h"
 
 #include <errno.h>
@@ -22,6 +23,7 @@ struct script /* of a window */
     uint64_t seed;
     enum end end;
     uint64_t trail; /* out: hash of the addresses that it was given */
+    bool refused;   /* out: an allocation found no room */
 };
 
 struct kept
@@ -33,6 +35,7 @@ struct kept
 };
 
 static int slots, seal;
+static bool small;
 static rguard_arena *arena;
 static rguard_window *window;
 static struct object now[SLOTS], draft[SLOTS];
@@ -82,6 +85,7 @@ static void one_call(struct script *s)
         int rv = rguard_alloc(arena, o->len, &p);
         CHECK(rv == 0 || rv == RGUARD_EARENAFULL);
         o->p = p;
+        s->refused |= rv != 0;
         s->trail = s->trail * 31 + (uintptr_t)p;
         if (p != NULL) {
             write_some(o, 0, o->len, (int)draw(&s->seed, 256));
@@ -102,7 +106,7 @@ static void overrun(void)
 {
     for (int i = 0; i < SLOTS; i++) {
         if (draft[i].p != NULL && !RGUARD__ASAN &&
-            (slots == RGUARD_SLOTS_GUARDED || slots == RGUARD_SLOTS_QUARANTINED)) {
+            rguard__guarded_span(arena->pages, rguard__page_of(arena, (uintptr_t)draft[i].p))) {
             CHECK(rguard_touch(draft[i].p + draft[i].len - 1, 1) == 0);
             raw_store(draft[i].p + draft[i].len, 1);
         } else if (draft[i].p != NULL) {
@@ -148,6 +152,16 @@ static void run(struct script *s)
     }
 }
 
+/* Returns true if a retry of @s must get the same addresses. What a rewound window has allocated
+ * stays in the free lists, so an allocation that found no room, or none in the layout of its choice,
+ * may fare otherwise the second time. */
+static bool repeats(const struct script *s)
+{
+    const bool one_layout =
+        slots == RGUARD_SLOTS_PACKED || (slots != RGUARD_SLOTS_SAMPLED && rguard__madv_guard);
+    return !small || (!s->refused && one_layout);
+}
+
 /* However it ends, it could be run again. */
 static void turn_window(void)
 {
@@ -158,7 +172,7 @@ static void turn_window(void)
     if (s.end != COMMIT) {
         run(&again);
         expect_now();
-        CHECK(again.trail == s.trail);
+        CHECK(again.trail == s.trail || !repeats(&s));
     }
 }
 
@@ -226,8 +240,11 @@ static void turn(void)
 {
     uint64_t what = draw(&seed, 100);
     struct kept *k = &kept[draw(&seed, 2)];
-    if (what < 60) {
+    if (what < 56) {
         turn_window();
+    } else if (what < 60) {
+        CHECK(rguard__seal_open(arena) == 0 && rguard__reclaim(arena) == NULL);
+        CHECK(rguard__seal_close(arena) == 0);
     } else if (what < 70) {
         CHECK(rguard_scrub_step(arena, 0, NULL) == 0);
     } else if (what < 82) {
@@ -242,8 +259,8 @@ static void turn(void)
 
 static void run_model(void)
 {
-    arena = ARENA(.name = "model", .bytes = (size_t)3 << 20, .slots = slots, .sample_every = 3,
-                  .quarantine_bytes = (size_t)6 * 4096, .seal = seal,
+    arena = ARENA(.name = "model", .bytes = (size_t)(small ? 320 : 3072) << 10, .slots = slots,
+                  .sample_every = 3, .quarantine_bytes = (size_t)6 * 4096, .seal = seal,
                   .scrub_bytes_per_second = UINT64_MAX);
     window = make_window(&arena, 1, 0);
     memset(now, 0, sizeof now);
@@ -254,6 +271,7 @@ static void run_model(void)
     for (int i = 0; i < TURNS; i++) {
         turn();
     }
+    CHECK(arena->has_released);
     rguard_window_destroy(window);
     rguard_image_destroy(kept[0].image);
     rguard_image_destroy(kept[1].image);
@@ -266,6 +284,9 @@ static void child_all_seals(void)
     seed = 88172645463325252u;
     for (seal = RGUARD_SEAL_CANARY; seal <= RGUARD_SEAL_AUDIT; seal++) {
         if (seal != RGUARD_SEAL_ALIAS || slots == RGUARD_SLOTS_PACKED) {
+            small = false;
+            run_model();
+            small = true;
             run_model();
         }
     }
