@@ -11,6 +11,8 @@ NEEDED_build += libsqlite3-dev
 WANTED_build := libisal-dev systemtap-sdt-dev valgrind
 NEEDED_tests := libcmocka-dev openssl
 WANTED_tests := git btrfs-progs clang-14 libclang-rt-14-dev lld-14 redis-tools curl iproute2 python3 pkg-config
+# The guarded heap is tested under a program in C++.
+WANTED_tests += g++
 # The first release is built with this.
 WANTED_tests += libsodium-dev
 # The test of the ABI check uses this.
@@ -28,6 +30,7 @@ WANTED_tests += go-dqlite
 NEEDED_chaos := redis-tools
 WANTED_bench := libfiu-dev fiu-utils libsodium23
 NEEDED_cluster := python3 redis-tools
+NEEDED_heapbench := python3 g++ libclang-rt-14-dev
 NEEDED_mutants := python3
 NEEDED_model := spin
 NEEDED_fuzz  := clang-14 libclang-rt-14-dev

@@ -46,6 +46,11 @@ $(call program,uv-counter,tests/integration/uv_counter.c)
 $(call program,test-probe,tests/integration/probe.c tests/lib/sh.c,-lcmocka)
 $(B)/obj/tests/integration/probe.o: | $(BUILD)/has-tests
 
+# test_heap.py runs this program on the guarded heap. Its calls of memcpy() and the like must stay calls.
+$(call program,heap-probe,tests/integration/heap_probe.c)
+$(B)/obj/tests/integration/heap_probe.o: override CFLAGS += -fno-builtin -U_FORTIFY_SOURCE
+$(B)/tests/integration/test_heap: | $(B)/bin/heap-probe $(B)/librguard-heap.so $(B)/librguard-heap.a
+
 # A test in Python gets a launcher of the same name, so that it is picked, started and counted like one in C.
 $(PY_TESTS): $(B)/%: %.py tests/tests.mk | $(BUILD)/has-tests
 	@mkdir -p $(@D)

@@ -156,10 +156,10 @@ void *rguard__guarded_alloc(size_t len, size_t align, bool optional, uintptr_t c
     rguard__heap_lock(&lock);
     const bool affordable =
         n_small < rguard__heap_settings.small_guarded && (rguard__madv_guard || may_guard_hard());
+    /* A large block gets room to grow in place. */
+    const size_t room = bytes + rguard__page + (len > RGUARD__SMALL_MAX ? bytes / 4 : 0);
     struct rguard__span *s =
-        !optional || affordable
-            ? take_span((uint8_t)(64 - __builtin_clzl(bytes + rguard__page - 1)))
-            : NULL;
+        !optional || affordable ? take_span((uint8_t)(64 - __builtin_clzl(room - 1))) : NULL;
     uint8_t *start = NULL;
     if (s != NULL) {
         start = s->start = (uint8_t *)((uintptr_t)(s->base + bytes - len) & ~(align - 1));
@@ -201,12 +201,12 @@ static void lock_block(const struct rguard__span *s, uintptr_t caller)
     rguard__heap_damaged(damage, caller);
 }
 
-/* A block that keeps growing moves only when it has doubled, so the copying takes linear time. */
+/* A block that keeps growing moves only when it has outgrown its span, so the copying takes linear time. */
 bool rguard__guarded_resize(struct rguard__span *s, size_t len, uintptr_t caller)
 {
     const size_t size = (size_t)1 << s->order;
     if (rguard__heap_settings.thorough || len <= RGUARD__SMALL_MAX || s->len <= RGUARD__SMALL_MAX ||
-        len < size / 4 || len > size - rguard__page - (size_t)(s->start - s->base)) {
+        len < size / 8 || len > size - rguard__page - (size_t)(s->start - s->base)) {
         return false;
     }
     lock_block(s, caller);

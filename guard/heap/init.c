@@ -6,28 +6,31 @@
  * the address space, and the constructor only does what can wait. */
 #include "guard/heap/heap.h"
 
-#include <dlfcn.h>
 #include <fcntl.h>
+#include <limits.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <strings.h>
 #include <sys/auxv.h>
+#include <sys/syscall.h>
 #include <sys/sysinfo.h>
 #include <sysexits.h>
 #include <unistd.h>
 
 /* Each region reserves this much address space, or as much less as it can get. */
 #define REGION_BYTES ((size_t)2 << 40)
-/* A sanitizer dictates the layout of the address space, and leaves little of it. */
-#define BESIDE_SANITIZER_BYTES ((size_t)256 << 20)
 
 /* Every sanitizer that has a malloc() of its own defines this function. */
 extern size_t __sanitizer_get_allocated_size(const volatile void *p)
     __attribute__((weak, visibility("default")));
 
+/* The process's first stack begins here, with the number of its arguments. */
+extern void *__libc_stack_end __attribute__((visibility("default")));
+
 /* True if the regions are reserved, and if this heap serves the process's malloc(). */
 static bool has_regions, serves;
 
+static void leave_preload(void);
 static int attach(rguard__heap_fatal fatal);
 static void read_stats(struct rguard__heap_stats *out);
 
@@ -97,9 +100,7 @@ static void in_child(void)
 
 static void init(void)
 {
-    const bool sanitized = __sanitizer_get_allocated_size != NULL;
-    has_regions = rguard__kernel_init() == 0 &&
-                  rguard__regions_init(sanitized ? BESIDE_SANITIZER_BYTES : REGION_BYTES);
+    has_regions = rguard__kernel_init() == 0 && rguard__regions_init(REGION_BYTES);
     rguard__caches_init();
     (void)pthread_atfork(before_fork, in_parent, in_child);
 }
@@ -107,6 +108,9 @@ static void init(void)
 bool rguard__heap_init(void)
 {
     static pthread_once_t once = PTHREAD_ONCE_INIT;
+    if (__sanitizer_get_allocated_size != NULL) {
+        leave_preload();
+    }
     (void)pthread_once(&once, init);
     return has_regions;
 }
@@ -194,7 +198,7 @@ static void read_test_switches(void)
 /* ---- sanitizers and other allocators --------------------------------------------------------- */
 
 /* ASan refuses to start if another library is preloaded before it. This lets it get as far as
- * start() below. */
+ * leave_preload(). */
 RGUARD_API const char *__asan_default_options(void);
 __attribute__((weak)) const char *__asan_default_options(void)
 {
@@ -214,29 +218,54 @@ static bool is_first(void)
     return ours;
 }
 
-/* Runs the program anew without this library in LD_PRELOAD. Returns if it is not in there. */
-static void leave_preload(char **argv)
+/* Returns true if @text begins with @prefix. */
+static bool begins(const char *text, const char *prefix)
 {
-    char *list = getenv("LD_PRELOAD");
+    for (; *prefix != '\0' && *text == *prefix; text++) {
+        prefix++;
+    }
+    return *prefix == '\0';
+}
+
+/* Overwrites this library's entries in the value @list of LD_PRELOAD with spaces. Returns true if
+ * there were any. */
+static bool blank_out(char *list)
+{
     bool found = false;
-    for (size_t len; list != NULL && *list != '\0'; list += len + (list[len] != '\0')) {
-        len = strcspn(list, ": ");
-        if (memmem(list, len, "librguard-heap", sizeof "librguard-heap" - 1) != NULL) {
-            rguard__libc_set(list, ' ', len, SIZE_MAX);
+    for (char *entry = list, *at = list; *at != '\0'; at++) {
+        entry = *at == ':' || *at == ' ' ? at + 1 : entry;
+        if (begins(at, "librguard-heap")) {
+            for (; *entry != '\0' && *entry != ':' && *entry != ' '; entry++) {
+                *entry = ' ';
+            }
             found = true;
         }
     }
-    if (found) {
-        dprintf(STDERR_FILENO, "raftguard: the guarded heap steps aside for the sanitizer\n");
-        execv((const char *)getauxval(AT_EXECFN), argv);
+    return found;
+}
+
+/* Runs the program anew without this library in LD_PRELOAD, and returns if it is not in there. The
+ * sanitizer may be in the middle of its own start, when none of the functions that it intercepts
+ * work yet. So this makes only system calls, and takes the arguments from the stack. */
+static void leave_preload(void)
+{
+    static const char line[] = "raftguard: the guarded heap steps aside for the sanitizer\n";
+    static char program[PATH_MAX];
+    char **argv = (char **)__libc_stack_end + 1,
+         **environment = argv + *(long *)__libc_stack_end + 1;
+    for (char **variable = environment; *variable != NULL; variable++) {
+        if (begins(*variable, "LD_PRELOAD=") && blank_out(*variable + sizeof "LD_PRELOAD")) {
+            syscall(SYS_write, STDERR_FILENO, line, sizeof line - 1);
+            syscall(SYS_readlinkat, AT_FDCWD, "/proc/self/exe", program, sizeof program - 1);
+            syscall(SYS_execve, program, argv, environment);
+        }
     }
 }
 
 /* The priority runs this before the program's own constructors, if the heap is linked statically. */
-__attribute__((constructor(102))) static void start(int argc, char **argv)
+__attribute__((constructor(102))) static void start(void)
 {
     const bool sanitized = __sanitizer_get_allocated_size != NULL;
-    (void)argc;
     if (!is_first()) {
         dprintf(
             STDERR_FILENO, "raftguard: the guarded heap steps aside for %s\n",
@@ -244,7 +273,6 @@ __attribute__((constructor(102))) static void start(int argc, char **argv)
         return;
     }
     if (sanitized) {
-        leave_preload(argv);
         dprintf(STDERR_FILENO,
                 "raftguard: the guarded heap hides the sanitizer's; link without it\n");
     }

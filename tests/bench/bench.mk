@@ -5,9 +5,10 @@
 ## Benchmarks
 ## make bench-cluster writes a second on three nodes, beside libraft and etcd (17 minutes, 11 GiB)
 ##                    with SIZE=1G: stalls, catching up, restart and memory at that size of state
+## make bench-heap    time and memory of std::map and SQLite on the guarded heap, beside glibc, Scudo and ASan (2 minutes)
 ## make compare       libraft's own log and ours through seven disk faults: what is lost, and what is reported
 ## make benchmarks    build rguard-bench and rguard-wal-compare without running them
-.PHONY: benchmarks bench bench-cluster compare
+.PHONY: benchmarks bench bench-cluster bench-heap compare
 
 benchmarks: $(B)/bin/rguard-bench $(B)/bin/rguard-wal-compare
 
@@ -27,6 +28,14 @@ bench: $(BUILD)/has-bench
 # BENCH='--only guarded bare --rounds 1' for less; BENCH=--help.
 bench-cluster: built $(BUILD)/has-cluster
 	python3 -B tests/bench/cluster --kv $(B)/bin/rguard-kv --out $(BUILD)/bench-cluster $(if $(SIZE),--size $(SIZE)) $(BENCH)
+
+$(B)/bin/heap-workloads $(B)/bin/heap-workloads-asan: tests/bench/heap/workloads.cpp $(BUILD)/has-heapbench | $(STAGED)
+	@mkdir -p $(@D)
+	$(call say,cc,$@) $(CXX) -std=c++17 -O2 $(CPPFLAGS) $(if $(filter %-asan,$@),-fsanitize=address) $< -lsqlite3 -pthread -o $@
+
+bench-heap:
+	+@$(PARALLEL) $(addprefix $(B)/,librguard-heap.so bin/heap-workloads bin/heap-workloads-asan)
+	python3 -B tests/bench/heap/run.py $(B) $(BENCH)
 
 compare:
 	+@$(PARALLEL) $(B)/bin/rguard-wal-compare

@@ -78,13 +78,14 @@ has() {
 if has g++ clang-tidy-14; then # its standard error only counts what it does not show
     clang-tidy-14 --quiet --warnings-as-errors='*' --header-filter=examples \
         --checks='-*,bugprone-*,-bugprone-easily-swappable-parameters,clang-analyzer-*' \
-        $(echo "$cpp" | grep '\.cpp$') -- -std=c++17 -isystem build/include -Iexamples/cpp 2>/dev/null || bad=1
+        $(echo "$cpp" | grep '\.cpp$') -- -std=c++17 -isystem build/include -iquote . -Iexamples/cpp 2>/dev/null || bad=1
 fi
 if has flake8; then
     flake8 --max-line-length 120 $(echo "$others" | grep '\.py$') || bad=1
 fi
 if has mypy; then
-    mypy --strict --no-error-summary --cache-dir "$build/mypy" tests/lib/mutants.py tests/lib/suite.py || bad=1
+    mypy --strict --no-error-summary --cache-dir "$build/mypy" tests/lib/mutants.py tests/lib/suite.py \
+        tests/bench/heap/run.py || bad=1
 fi
 if has rustfmt; then
     rustfmt --check examples/rust/map.rs || bad=1

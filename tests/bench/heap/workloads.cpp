@@ -1,0 +1,104 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The workloads of `make bench-heap`. They run on whatever malloc() the process has.
+ *
+ *     heap-workloads map|sqlite THREADS SCALE
+ *
+ * Each thread has a state of its own, and its share of the operations. On the guarded heap each
+ * operation is checked as a replica checks an apply, and the sweep runs. The program prints its
+ * seconds and a checksum of the states. */
+#include "guard/memory/heap.h"
+
+#include <sqlite3.h>
+#include <atomic>
+#include <chrono>
+#include <cstdio>
+#include <cstdlib>
+#include <map>
+#include <random>
+#include <string>
+#include <thread>
+#include <vector>
+
+extern "C" const struct rguard__heap *find_heap() __asm__("rguard_heap_interface")
+    __attribute__((weak));
+
+namespace {
+const struct rguard__heap *heap;
+std::atomic<uint64_t> checksum;
+
+/* Runs @operation(key, value) @n times, on 100,000 keys in all and values of 16 to 200 bytes. */
+template <typename Operation>
+void repeat(long n, long threads, Operation operation)
+{
+    std::minstd_rand random(1);  // NOLINT: every allocator gets the same operations.
+    const std::string letters(200, 'v');
+    for (long i = 0; i < n / threads; i++) {
+        if (heap != nullptr) {
+            heap->begin();
+        }
+        operation("user:0000000000" + std::to_string(random() % (100000 / threads)),
+                  letters.substr(0, 16 + random() % 185));
+        if (heap != nullptr) {
+            heap->end();
+        }
+    }
+}
+
+void map(long threads, double scale)
+{
+    std::map<std::string, std::string> state;
+    repeat(long(1000000 * scale), threads,
+           [&](std::string key, std::string value) { state[std::move(key)] = std::move(value); });
+    for (const auto &pair : state) {
+        checksum += pair.second.size();
+    }
+}
+
+void execute(sqlite3 *db, const std::string &sql)
+{
+    const auto add = [](void *, int, char **row, char **) {
+        checksum += strtoul(row[0], nullptr, 10);
+        return 0;
+    };
+    if (sqlite3_exec(db, sql.c_str(), add, nullptr, nullptr) != SQLITE_OK) {
+        abort();
+    }
+}
+
+void sqlite(long threads, double scale)
+{
+    sqlite3 *db = nullptr;
+    sqlite3_open(":memory:", &db);
+    execute(db, "CREATE TABLE t (k TEXT PRIMARY KEY, v TEXT)");
+    repeat(long(150000 * scale), threads, [&](const std::string &key, const std::string &value) {
+        execute(db, "REPLACE INTO t VALUES ('" + key + "', '" + value + "')");
+    });
+    execute(db, "SELECT sum(length(v)) FROM t");
+    sqlite3_close(db);
+}
+}  // namespace
+
+int main(int argc, char **argv)
+{
+    if (argc != 4) {
+        return 64;
+    }
+    /* SQLite's statistics would put one lock around every allocation of all threads. */
+    sqlite3_config(SQLITE_CONFIG_MEMSTATUS, 0);
+    heap = find_heap != nullptr ? find_heap() : nullptr;
+    if (heap != nullptr && heap->attach([](rguard_violation *, uintptr_t) { abort(); }) != 0) {
+        return 1;
+    }
+    const long n_threads = strtol(argv[2], nullptr, 10);
+    const auto began = std::chrono::steady_clock::now();
+    std::vector<std::thread> threads;
+    for (long i = 0; i < n_threads; i++) {
+        threads.emplace_back(argv[1] == std::string("map") ? map : sqlite, n_threads,
+                             strtod(argv[3], nullptr));
+    }
+    for (std::thread &thread : threads) {
+        thread.join();
+    }
+    const std::chrono::duration<double> took = std::chrono::steady_clock::now() - began;
+    printf("%f %lu\n", took.count(), checksum.load());
+}

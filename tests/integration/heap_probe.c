@@ -1,0 +1,351 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* A program for test_heap.py, which runs it on the guarded heap.
+ *
+ *     heap-probe STEP...
+ *
+ * The steps work on one block, so that a test can spell out a bug: "malloc=40 store=40 free". Each
+ * is printed before it runs, and "done" after the last. Other steps are whole workloads. */
+#include "guard/memory/heap.h"
+
+#include <err.h>
+#include <errno.h>
+#include <malloc.h>
+#include <pthread.h>
+#include <stdatomic.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/wait.h>
+#include <unistd.h>
+
+#define REQUIRE(test) ((test) ? (void)0 : errx(1, "line %d: %s", __LINE__, #test))
+
+static const struct rguard__heap *heap;
+/* These are volatile, so that the compiler neither removes a bug nor warns of it. */
+static char *volatile block;
+static void *volatile sink;
+static volatile size_t length;
+static char outside[1 << 20];
+static atomic_bool stop;
+
+/* ---- steps on one block ---------------------------------------------------------------------- */
+
+/* Now and then a small block gets a guard page by chance. Such a block is set aside unless the step
+ * wants one, so that a test knows which check it meets. */
+static bool has_guard_page(void)
+{
+    struct rguard__heap_stats stats;
+    heap->stats(&stats);
+    return stats.guarded_blocks > 0;
+}
+
+__attribute__((noinline)) static void allocate_the_block(long n)
+{
+    length = (size_t)n;
+    block = malloc(length);
+    while (!heap->thorough && length < 100000 && has_guard_page()) {
+        free(block);
+        block = malloc(length);
+    }
+    REQUIRE(block != NULL);
+    memset(block, 'x', length);
+}
+
+static void sampled(long n)
+{
+    for (length = (size_t)n; block = malloc(length), !has_guard_page();) {
+        free(block);
+    }
+}
+
+/* Allocates and frees @n blocks of the block's length. */
+static void churn(long n)
+{
+    for (long i = 0; i < n; i++) {
+        sink = malloc(length);
+        free(sink);
+    }
+}
+
+static void never_reused(long n)
+{
+    for (long i = 0; i < n; i++) {
+        sink = malloc(length);
+        REQUIRE(sink != block);
+        free(sink);
+    }
+}
+
+static const char *text_of(long n)
+{
+    memset(outside, 'y', (size_t)n);
+    outside[n] = '\0';
+    return outside;
+}
+
+static void on_finding(struct rguard_violation *v, uintptr_t fp)
+{
+    dprintf(STDOUT_FILENO, "found %s %ld %d\n", rguard_violation_kind_name(v->kind),
+            (long)v->slot_offset, fp != 0);
+    _exit(3);
+}
+
+static void await_sweeps(long n)
+{
+    struct rguard__heap_stats stats = {0};
+    for (int i = 0; i < 3000 && stats.sweeps < (uint64_t)n; i++) {
+        usleep(10000);
+        heap->stats(&stats);
+    }
+}
+
+/* ---- workloads ------------------------------------------------------------------------------- */
+
+static void require_refused(const void *p)
+{
+    REQUIRE(p == NULL && errno == ENOMEM);
+    errno = 0;
+}
+
+/* This is what C, POSIX and glibc promise of the malloc family. */
+static void contract(long unused)
+{
+    volatile size_t huge = SIZE_MAX - (size_t)unused;
+    void *p = NULL;
+    require_refused(malloc(huge));
+    require_refused(malloc(huge >> 24));
+    require_refused(calloc(huge / 2, 4));
+    require_refused(pvalloc(huge));
+    require_refused(memalign(64, huge));
+    REQUIRE(posix_memalign(&p, 24, 1) == EINVAL && posix_memalign(&p, 64, huge) == ENOMEM);
+    block = strdup("kept");
+    require_refused(realloc(block, huge));
+    require_refused(reallocarray(block, huge / 2, 4));
+    REQUIRE(strcmp(block, "kept") == 0 && realloc(block, (size_t)unused) == NULL);
+    REQUIRE((sink = malloc(0)) != NULL && malloc_usable_size(sink) == 0 && malloc(0) != sink);
+    for (size_t align = 1; align <= (size_t)4 << 20; align *= 2) {
+        for (size_t len = 0; len < 300000; len = len * 7 + 1) {
+            block = aligned_alloc(align, len);
+            REQUIRE(block != NULL && (uintptr_t)block % align == 0 && (uintptr_t)block % 16 == 0);
+            REQUIRE(malloc_usable_size(block) == len);
+            memset(block, 1, len);
+            errno = EDOM;
+            free(block);
+            REQUIRE(errno == EDOM);
+        }
+    }
+    REQUIRE((uintptr_t)valloc(5) % (uintptr_t)getpagesize() == 0);
+    REQUIRE(malloc_usable_size(pvalloc(5)) == (size_t)getpagesize());
+    block = malloc(8);
+    REQUIRE(stpncpy(block, "ab", 8) == block + 2 && memcmp(block, "ab\0\0\0\0\0", 8) == 0);
+    REQUIRE(strncat(strcat(block, "cd"), text_of(9), 3) == block && strcmp(block, "abcdyyy") == 0);
+    REQUIRE(stpcpy(block, text_of(7)) == block + 7 && mempcpy(block, "12", 2) == block + 2);
+    REQUIRE(strncpy(outside, memset(block, 'z', 8), 8) == outside);
+}
+
+/* Threads pass blocks to each other through this array. */
+#define SHARED 512u
+static _Atomic(unsigned char *) shared[SHARED];
+
+static size_t random_length(unsigned *seed)
+{
+    const unsigned kind = (unsigned)rand_r(seed) % 256;
+    return (size_t)rand_r(seed) % (kind == 0 ? 600000 : kind < 16 ? 9000 : 200);
+}
+
+/* Each block is filled with a byte that its length decides. */
+static void require_content(const unsigned char *p, size_t len, unsigned char byte)
+{
+    REQUIRE(len == 0 || (p[0] == byte && memcmp(p, p + 1, len - 1) == 0));
+}
+
+static void *mix(void *rounds)
+{
+    static atomic_uint next_seed;
+    unsigned seed = ++next_seed;
+    for (long i = 0; i < (long)rounds && !stop; i++) {
+        if (i % 64 == 0) {
+            heap->end();
+            heap->begin();
+        }
+        const size_t len = random_length(&seed) + 1;
+        unsigned char *p = atomic_exchange(&shared[(unsigned)rand_r(&seed) % SHARED], NULL);
+        const size_t old = malloc_usable_size(p);
+        require_content(p, old, (unsigned char)old);
+        if (rand_r(&seed) % 3 == 0) {
+            p = realloc(p, len);
+            require_content(p, old < len ? old : len, (unsigned char)old);
+        } else {
+            free(p);
+            require_content(p = calloc(1, len), len, 0);
+        }
+        free(atomic_exchange(&shared[(unsigned)rand_r(&seed) % SHARED], memset(p, (int)len, len)));
+    }
+    return NULL;
+}
+
+static void *check_until_stopped(void *unused)
+{
+    while (!stop) {
+        heap->check_all();
+    }
+    return unused;
+}
+
+/* Threads come and go, and free each other's blocks, while another checks the heap. */
+static void threads(long rounds)
+{
+    pthread_t checker, workers[3];
+    REQUIRE(pthread_create(&checker, NULL, check_until_stopped, NULL) == 0);
+    for (int generation = 0; generation < 4; generation++) {
+        for (int i = 0; i < 3; i++) {
+            REQUIRE(pthread_create(&workers[i], NULL, mix, (void *)rounds) == 0);
+        }
+        for (int i = 0; i < 3; i++) {
+            pthread_join(workers[i], NULL);
+        }
+    }
+    stop = true;
+    pthread_join(checker, NULL);
+}
+
+static void *allocate_large_blocks(void *unused)
+{
+    while (!stop) {
+        void *volatile p = malloc(200000);
+        free(p);
+    }
+    return unused;
+}
+
+static void allocate_in_handler(void)
+{
+    sink = malloc(200000);
+    free(sink);
+}
+
+/* The other thread is inside the heap nearly all the time. A child that inherits its lock hangs. */
+static void forks(long n)
+{
+    pthread_t other;
+    REQUIRE(pthread_atfork(allocate_in_handler, NULL, NULL) == 0);
+    REQUIRE(pthread_create(&other, NULL, allocate_large_blocks, NULL) == 0);
+    for (int status; n-- > 0;) {
+        usleep(200);
+        const pid_t child = fork();
+        if (child == 0) {
+            alarm(10);
+            allocate_in_handler();
+            heap->check_all();
+            _exit(0);
+        }
+        REQUIRE(waitpid(child, &status, 0) == child && status == 0);
+    }
+    stop = true;
+    pthread_join(other, NULL);
+}
+
+static long resident_mib(void)
+{
+    long pages = 0;
+    FILE *f = fopen("/proc/self/statm", "r");
+    REQUIRE(f != NULL && fscanf(f, "%*d %ld", &pages) == 1 && fclose(f) == 0);
+    return pages * getpagesize() >> 20;
+}
+
+/* Fills @mib with blocks of one size after another. Each size must fit where the last one was. */
+static void sizes(long mib)
+{
+    for (size_t len = 100; len < 1000000; len *= 9) {
+        void **list = NULL;
+        for (size_t bytes = 0; bytes < (size_t)mib << 20; bytes += len) {
+            void **p = memset(malloc(len), 1, len);
+            *p = list;
+            list = p;
+        }
+        REQUIRE(resident_mib() < mib * 3 / 2);
+        for (void **next; list != NULL; list = next) {
+            next = *list;
+            free(list);
+        }
+        REQUIRE(resident_mib() < mib / 2);
+    }
+}
+
+/* A block that grows in small steps must seldom move, or the copying would take quadratic time. */
+static void grow(long mib)
+{
+    size_t copied = 0;
+    block = NULL;
+    for (size_t len = 1000; len < (size_t)mib << 20; len += 1000) {
+        const uintptr_t before = (uintptr_t)block;
+        block = realloc(block, len);
+        copied += (uintptr_t)block != before ? len : 0;
+        REQUIRE(len == 1000 || block[len - 1001] == (char)(len - 1000));
+        block[len - 1] = (char)len;
+        length = len;
+    }
+    REQUIRE(copied < 8 * length);
+}
+
+/* ---- the command line ------------------------------------------------------------------------ */
+
+static void run(const char *name, long n)
+{
+#define STEP(word, ...)            \
+    if (strcmp(name, word) == 0) { \
+        __VA_ARGS__;               \
+        return;                    \
+    }
+    STEP("malloc", allocate_the_block(n))
+    STEP("sampled", sampled(n))
+    STEP("realloc", sink = realloc(block, (size_t)n))
+    STEP("resize", block = realloc(block, (size_t)n))
+    STEP("free", free(block + n))
+    STEP("free-global", block = outside, free(block))
+    STEP("store", block[n] = 'A')
+    STEP("smear", for (long i = 0; i < n; i++)((volatile char *)block)[i] = 'A')
+    STEP("load", outside[0] = ((volatile char *)block)[n])
+    STEP("memcpy", memcpy(block, outside, (size_t)n))
+    STEP("memcpy-from", memcpy(outside, block, (size_t)n))
+    STEP("memcpy-at", memcpy(block + n, outside, length))
+    STEP("memmove", memmove(block, outside, (size_t)n))
+    STEP("mempcpy", sink = mempcpy(block, outside, (size_t)n))
+    STEP("memset", memset(block, 0, (size_t)n))
+    STEP("strcpy", strcpy(block, text_of(n - 1)))
+    STEP("stpcpy", sink = stpcpy(block, text_of(n - 1)))
+    STEP("strncpy", strncpy(block, "", (size_t)n))
+    STEP("stpncpy", sink = stpncpy(block, "", (size_t)n))
+    STEP("strcat", strcat(strcpy(block, "a"), text_of(n - 2)))
+    STEP("strncat", strncat(strcpy(block, "a"), text_of(n), (size_t)n - 2))
+    STEP("churn", churn(n))
+    STEP("never-reused", never_reused(n))
+    STEP("attach", REQUIRE(heap->attach(on_finding) == 0))
+    STEP("begin", heap->begin())
+    STEP("end", heap->end())
+    STEP("check-all", heap->check_all())
+    STEP("await-sweeps", await_sweeps(n))
+    STEP("contract", contract(n))
+    STEP("threads", threads(n))
+    STEP("forks", forks(n))
+    STEP("sizes", sizes(n))
+    STEP("grow", grow(n))
+    STEP("exit", _exit(0))
+    errx(64, "there is no step '%s'", name);
+}
+
+int main(int argc, char **argv)
+{
+    heap = rguard__heap(NULL);
+    REQUIRE(heap != NULL);
+    for (int i = 1; i < argc; i++) {
+        char *value = strchr(argv[i], '=');
+        dprintf(STDOUT_FILENO, "%s\n", argv[i]);
+        if (value != NULL) {
+            *value++ = '\0';
+        }
+        run(argv[i], value != NULL ? atol(value) : 0);
+    }
+    dprintf(STDOUT_FILENO, "done\n");
+    return 0;
+}

@@ -1,0 +1,199 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The guarded heap by itself, without a replica. heap_probe.c explains the steps."""
+import os
+import re
+import resource
+import shutil
+import signal
+import subprocess
+import tempfile
+import unittest
+from pathlib import Path
+
+from cluster import BIN
+
+LIBRARY = BIN.parent / "librguard-heap.so"
+SMALL, MIDDLE, LARGE = 40, 30_000, 200_000
+resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+
+
+def run(command, preload=True, **env):
+    return subprocess.run([*map(str, command)], text=True, capture_output=True, timeout=300,
+                          env=os.environ | ({"LD_PRELOAD": str(LIBRARY)} if preload else {}) | env)
+
+
+class Probe(unittest.TestCase):
+    def passes(self, steps, **env):
+        done = run([BIN / "heap-probe", *steps.split()], **env)
+        self.assertEqual((done.returncode, done.stderr), (0, ""), steps)
+
+    def finds(self, kind, steps, **env):
+        """Requires that the last step is the one that finds a violation of this kind, and returns the report."""
+        done = run([BIN / "heap-probe", *steps.split()], **env)
+        self.assertEqual(done.stdout.split(), steps.split(), done.stderr)
+        self.assertIn(done.returncode, (-signal.SIGABRT, -signal.SIGSEGV), steps)
+        self.assertRegex(done.stderr, f"^raftguard: {kind}: ", steps)
+        return done.stderr
+
+    def hands_over(self, finding, steps, **env):
+        """The same for a heap that a replica has attached to. `finding` is the kind and the offset from the end."""
+        done = run([BIN / "heap-probe", "attach", *steps.split()], **env)
+        self.assertEqual(done.returncode, 3, (steps, done.stderr))
+        self.assertRegex(done.stdout, f"\nfound {finding} 1\n", steps)
+
+
+class Bugs(Probe):
+    def test_free_finds_a_write_on_either_side(self):
+        for length in 0, 1, 8, 13, 24, SMALL, 250, 4096, MIDDLE, LARGE + 1:
+            self.hands_over("canary 0", f"malloc={length} store={length} free")
+            self.hands_over(f"canary {-length - 1}", f"malloc={length} store=-1 free")
+        self.hands_over("canary 100", f"malloc={MIDDLE} store={MIDDLE + 100} free")
+        self.hands_over("canary 0", "malloc=41 store=41 realloc=42")
+        self.hands_over("canary 0", "malloc=50 resize=41 store=41 free")
+        self.passes("malloc=40 store=40 free exit", RGUARD_TEST_OFF="heap_edges")
+
+    def test_an_overflow_into_a_free_slot_is_blamed_on_its_block(self):
+        self.hands_over("canary 0", "malloc=600 smear=2000 churn=1000")
+
+    def test_reuse_finds_a_write_after_free(self):
+        for length in SMALL, 1000, MIDDLE:
+            self.finds("use_after_free", f"malloc={length} free store={length - 1} churn=1000")
+        self.finds("use_after_free", "malloc=40 realloc=400 store=0 churn=1000")
+        self.passes("malloc=40 free store=0 churn=1000 exit", RGUARD_TEST_OFF="heap_reuse")
+
+    def test_a_freed_block_waits_before_it_is_reused(self):
+        self.passes(f"malloc={SMALL} free never-reused=60 malloc={LARGE} free never-reused=200")
+        self.passes(f"malloc={MIDDLE} free never-reused=1")
+        done = run([BIN / "heap-probe", f"malloc={MIDDLE}", "free", "never-reused=1"], RGUARD_TEST_OFF="heap_delay")
+        self.assertIn("sink != block", done.stderr)
+
+    def test_double_and_wrong_frees_are_refused(self):
+        for length in SMALL, LARGE:
+            self.finds("double_free", f"malloc={length} free free")
+            self.finds("double_free", f"malloc={length} free realloc=10")
+            self.finds("wrong_arena", f"malloc={length} free=16")
+        self.finds("wrong_arena", "free-global")
+        self.passes("malloc=40 free free exit", RGUARD_TEST_OFF="heap_frees")
+
+    def test_a_copy_is_refused_before_it_writes(self):
+        for function in "memcpy memcpy-from memmove mempcpy memset strcpy stpcpy strncpy stpncpy strcat strncat".split():
+            self.hands_over("bounds 0", f"malloc=13 {function}=13 check-all {function}=14")
+        self.hands_over("bounds 0", f"malloc={LARGE} memcpy={LARGE} memcpy={LARGE + 1}")
+        self.hands_over("bounds -41", "malloc=40 memcpy-at=-1")
+        self.hands_over("use_after_free -40", "malloc=40 free memcpy-from=0 memcpy-from=1")
+        self.passes("malloc=13 memcpy=14 exit", RGUARD_TEST_OFF="heap_bounds")
+
+    def test_large_blocks_have_guard_pages(self):
+        for force in "", "no-madv-guard":
+            self.finds("slot_guard", f"malloc={LARGE} load={LARGE}", RGUARD_FORCE=force)
+            self.finds("use_after_free", f"malloc={LARGE} free load=0", RGUARD_FORCE=force)
+            self.finds("slot_guard", f"malloc={LARGE} resize=230000 store=229999 smear=250000", RGUARD_FORCE=force)
+            self.finds("slot_guard", f"malloc={LARGE} resize=130000 smear={LARGE}", RGUARD_FORCE=force)
+        self.passes(f"malloc={LARGE} load={LARGE}", RGUARD_TEST_OFF="heap_guards")
+        self.finds("canary", f"malloc={LARGE} store={LARGE} free", RGUARD_TEST_OFF="heap_guards")
+
+    def test_some_small_blocks_have_guard_pages(self):
+        self.finds("slot_guard", "sampled=48 load=48")
+
+    def test_a_thorough_heap_traps_bad_reads(self):
+        for force in "", "no-madv-guard":
+            self.finds("slot_guard", "malloc=48 load=48", RGUARD_HEAP="thorough", RGUARD_FORCE=force)
+            self.finds("use_after_free", "malloc=48 free churn=1000 load=0", RGUARD_HEAP="Thorough", RGUARD_FORCE=force)
+        self.finds("use_after_free", "malloc=41 realloc=42 load=0", RGUARD_HEAP="thorough")
+
+    def test_another_fault_ends_the_process_as_without_the_heap(self):
+        done = run([BIN / "heap-probe", "load"])
+        self.assertEqual((done.returncode, done.stderr), (-signal.SIGSEGV, ""))
+
+
+class Checks(Probe):
+    def test_the_end_of_an_apply_verifies_what_it_has_handled(self):
+        for length in SMALL, MIDDLE, LARGE + 1:
+            self.finds("canary", f"begin malloc={length} store={length} end")
+            self.finds("canary", f"malloc={length} begin resize={length + 1} store=-1 end")
+        self.finds("use_after_free", "malloc=40 begin free churn=500 store=0 end")
+        self.passes("begin malloc=40 store=40 end exit", RGUARD_TEST_OFF="heap_noted")
+
+    def test_an_apply_with_too_many_blocks_to_list_is_still_checked(self):
+        self.finds("canary", "malloc=8 begin churn=4300000 malloc=40 store=40 end")
+
+    def test_a_thorough_heap_verifies_the_pages_that_an_apply_has_written(self):
+        for force in "", "no-uffd":
+            self.finds("canary", "malloc=41 begin end begin store=41 end", RGUARD_HEAP="thorough", RGUARD_FORCE=force)
+        self.passes("malloc=41 begin store=41 end exit", RGUARD_HEAP="thorough", RGUARD_TEST_OFF="heap_written")
+
+    def test_the_sweep_finds_damage_that_nothing_touches_again(self):
+        for length in SMALL, LARGE + 1:
+            self.finds("canary", f"malloc={length} store={length} check-all")
+        self.finds("use_after_free", "malloc=40 free store=20 check-all")
+        self.hands_over("canary 0", "malloc=40 await-sweeps=1 store=40 await-sweeps=3")
+        self.passes("malloc=40 store=40 check-all exit", RGUARD_TEST_OFF="heap_sweep")
+
+
+class Correct(Probe):
+    def test_the_contract_of_malloc_holds(self):
+        self.passes("contract check-all")
+        self.passes("contract", RGUARD_HEAP="thorough")
+
+    def test_threads_and_checks_beside_each_other_raise_no_alarm(self):
+        self.passes("threads=10000")
+        self.passes("threads=1000", RGUARD_HEAP="thorough")
+        self.passes("threads=300", RGUARD_HEAP="thorough", RGUARD_FORCE="no-madv-guard,no-uffd")
+
+    def test_a_child_can_allocate_whatever_other_threads_were_doing(self):
+        """Without the switch "heap_fork", a child hangs."""
+        self.passes("forks=40")
+
+    def test_freed_memory_serves_other_sizes_and_returns_to_the_system(self):
+        self.passes("sizes=32")
+        self.assertIn("resident_mib", run([BIN / "heap-probe", "sizes=32"], RGUARD_TEST_OFF="heap_release").stderr)
+
+    def test_a_growing_block_is_copied_in_linear_time(self):
+        self.passes("grow=16 check-all")
+
+    def test_it_runs_under_a_limit_on_address_space(self):
+        done = run(["sh", "-c", 'ulimit -v 500000 && exec "$0" contract sizes=32', BIN / "heap-probe"])
+        self.assertEqual((done.returncode, done.stderr), (0, ""))
+
+    def test_an_unknown_setting_is_refused(self):
+        done = run([BIN / "heap-probe"], RGUARD_HEAP="thorough,strict")
+        self.assertEqual((done.returncode, done.stdout), (64, ""))
+        self.assertIn("'strict' is unknown", done.stderr)
+
+
+@unittest.skipUnless(shutil.which("g++"), "needs g++")
+class Programs(unittest.TestCase):
+    SOURCE = Path("tests/integration/heap_probe.cpp")
+    FINE = (0, "handler\nbad_alloc\nnull\n", "")
+
+    def build(self, *flags):
+        program = Path(self.enterContext(tempfile.TemporaryDirectory())) / "program"
+        subprocess.run(["g++", "-g", "-w", "-fno-builtin", self.SOURCE, *flags, "-o", program], check=True)
+        return program
+
+    def outcome(self, *command, **env):
+        done = run(command, **env)
+        return done.returncode, done.stdout, done.stderr
+
+    def test_new_and_delete(self):
+        program = self.build()
+        for mode in "default", "thorough":
+            self.assertEqual(self.outcome(program, RGUARD_HEAP=mode), self.FINE)
+        self.assertEqual(self.outcome(program, "family"), self.FINE)
+        self.assertIn("wrong_arena", self.outcome(program, "family", RGUARD_HEAP="thorough")[2])
+
+    def test_a_program_may_have_its_own_new_and_delete(self):
+        self.assertEqual(self.outcome(self.build("-DREPLACES"), RGUARD_HEAP="thorough"), (0, "bad_alloc\nnull\n", ""))
+
+    def test_the_archive_links_and_the_report_names_line_and_function(self):
+        program = self.build(LIBRARY.with_suffix(".a"))
+        self.assertEqual(self.outcome(program, preload=False), self.FINE)
+        line = next(n for n, text in enumerate(self.SOURCE.read_text().splitlines(), 1) if "line of the" in text)
+        self.assertRegex(self.outcome(program, "overflow", preload=False)[2],
+                         re.compile(rf"memset.*40 bytes.*heap_probe.cpp:{line}\b.*engine::make_row\(", re.S))
+
+    def test_it_steps_aside_for_a_sanitizer(self):
+        linked = self.build("-fsanitize=address", "-Wl,--no-as-needed", LIBRARY, f"-Wl,-rpath,{LIBRARY.parent}")
+        for command, preload in ([self.build("-fsanitize=address")], True), ([linked], False):
+            said = self.outcome(*command, "overflow", preload=preload)[2]
+            self.assertRegex(said, re.compile("steps aside for the sanitizer.*heap-buffer-overflow", re.S))
