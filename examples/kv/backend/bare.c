@@ -15,7 +15,6 @@
  * A marker file keeps the directories of two nodes apart; libraft would not notice. */
 
 #include "backend.h"
-#include "examples/kv/arena/engine.h"
 #include "examples/kv/support/log.h"
 #include "raftlog/libraft/version.h"
 
@@ -392,28 +391,29 @@ static void on_watch(uv_timer_t *timer)
 static int fsm_apply(struct raft_fsm *fsm, const struct raft_buffer *buf, void **result)
 {
     struct kv_backend *b = fsm->data;
+    const struct rguard_engine *engine = &b->options.store->engine;
     const struct raft_buffer cmd = *buf;
     /* libraft 0.22 would run the callbacks later, but a result lasts only until the next apply. */
     rguard__answer_requests(&b->raft);
     uint64_t index = b->raft.last_applied + 1;
-    int rc = kv_engine_apply(b->options.store->engine.user, index, cmd.base, cmd.len, result);
+    int rc = engine->apply(engine->user, index, cmd.base, cmd.len, result);
     if (rc != 0) {
         kv_log(RGUARD_LOG_ERROR, "entry %llu cannot be applied: %s", (unsigned long long)index,
                rguard_strerror(rc));
         abort(); /* libraft would swallow the error and go on */
     }
     watch_role(b);
-    rguard_trace(RGUARD_TRACE_APPLIED, b->raft.current_term, index,
-                 kv_engine_digest(b->options.store->engine.user), 0);
+    rguard_trace(RGUARD_TRACE_APPLIED, b->raft.current_term, index, engine->digest(engine->user),
+                 0);
     return 0;
 }
 
 static int fsm_snapshot(struct raft_fsm *fsm, struct raft_buffer *bufs[], unsigned *n)
 {
     struct kv_backend *b = fsm->data;
+    const struct rguard_engine *engine = &b->options.store->engine;
     struct raft_buffer *one = raft_malloc(sizeof *one);
-    int rc = one != NULL ? kv_engine_snapshot(b->options.store->engine.user, &one->base, &one->len)
-                         : -ENOMEM;
+    int rc = one != NULL ? engine->snapshot(engine->user, &one->base, &one->len) : -ENOMEM;
     if (rc != 0) {
         kv_log(RGUARD_LOG_ERROR, "no snapshot: %s", rguard_strerror(rc));
         raft_free(one);
@@ -427,7 +427,8 @@ static int fsm_snapshot(struct raft_fsm *fsm, struct raft_buffer *bufs[], unsign
 static int fsm_restore(struct raft_fsm *fsm, struct raft_buffer *buf)
 {
     struct kv_backend *b = fsm->data;
-    int rc = kv_engine_restore(b->options.store->engine.user, buf->base, buf->len);
+    const struct rguard_engine *engine = &b->options.store->engine;
+    int rc = engine->restore(engine->user, buf->base, buf->len);
     if (rc != 0) {
         kv_log(RGUARD_LOG_ERROR, "snapshot cannot be restored: %s", rguard_strerror(rc));
         return RAFT_CORRUPT; /* libraft frees the buffer */
