@@ -12,7 +12,14 @@
  *
  * The bugs are in this header so that they are compiled with the engine's flags: from inside the
  * library they would be reported even if the engine were not instrumented. None of them touches the
- * engine's state. While it is off, the macro costs as much as any failpoint site. */
+ * engine's state. While it is off, the macro costs as much as any failpoint site.
+ *
+ * A second macro errs on a block from the engine's own allocator, to show what the guarded heap
+ * makes of it. Its failpoints are those that rguard-converge arms.
+ *
+ *     RGUARD_FP_PLANT_HEAP(sqlite3_malloc, sqlite3_free);          in apply()
+ *     rguard-fp set kv/apply '1*overrun(16)'                       or double_free
+ *     rguard-fp set kv/stray '1*return(use_after_free)'            or canary_smash, wild_pointer */
 
 #ifndef RGUARD_NO_FAILPOINTS
 
@@ -31,7 +38,31 @@
         }                                                                               \
     } while (0)
 
-/* ---- internals of the macro ------------------------------------------------------------------ */
+/* This statement is the failpoint sites kv/apply and kv/stray. When one of them fires, it takes a
+ * block from @allocate(bytes), errs, and gives the block to @release(). Otherwise it calls
+ * neither. */
+#define RGUARD_FP_PLANT_HEAP(allocate, release)                                                 \
+    do {                                                                                        \
+        void *rguard_block_ = NULL;                                                             \
+        if (RGUARD_FP_MUTATE("kv/apply", "a block of the engine's allocator is filled",         \
+                             RGUARD_FP_CAN_DOUBLE_FREE,                                         \
+                             rguard_block_ = allocate(RGUARD_PLANT_BYTES_),                     \
+                             RGUARD_PLANT_BYTES_) == RGUARD_FP_DOUBLE_FREE) {                   \
+            release((void *)(uintptr_t)rguard_plant_hide_(rguard_block_));                      \
+        }                                                                                       \
+        if (rguard_block_ != NULL) {                                                            \
+            release(rguard_block_);                                                             \
+        }                                                                                       \
+        const char *rguard_fault_ = RGUARD_FP_TEXT("kv/stray", "the engine errs on a block");   \
+        if (rguard_fault_ != NULL && (rguard_block_ = allocate(RGUARD_PLANT_BYTES_)) != NULL) { \
+            rguard_plant_stray_(rguard_fault_, rguard_block_, release);                         \
+        }                                                                                       \
+    } while (0)
+
+/* ---- internals of the macros ----------------------------------------------------------------- */
+
+/* A planted block has this many bytes, which no allocator needs to round up. */
+#define RGUARD_PLANT_BYTES_ 64
 
 /* Returns @p in a way that keeps compilers and analysers from knowing where it points. */
 static __attribute__((unused)) volatile int *rguard_plant_hide_(void *p)
@@ -89,8 +120,25 @@ static __attribute__((unused, noinline)) void rguard_plant_(const char *fault)
     }
 }
 
+/* Commits the error that @fault names on @block, and frees the block. */
+static __attribute__((unused, noinline)) void rguard_plant_stray_(const char *fault, void *block,
+                                                                  void (*release)(void *))
+{
+    volatile int *words = rguard_plant_hide_(block);
+    if (strcmp(fault, "canary_smash") == 0) {
+        ((volatile char *)words)[RGUARD_PLANT_BYTES_] = 0; /* A string's end was forgotten. */
+    } else if (strcmp(fault, "wild_pointer") == 0) {
+        *rguard_plant_hide_((void *)16) = 1;
+    }
+    release(block);
+    if (strcmp(fault, "use_after_free") == 0) {
+        words[0] = 1;
+    }
+}
+
 #else
-#define RGUARD_FP_PLANT() ((void)0)
+#define RGUARD_FP_PLANT()                       ((void)0)
+#define RGUARD_FP_PLANT_HEAP(allocate, release) ((void)0)
 #endif
 
 #endif
