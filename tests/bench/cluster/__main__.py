@@ -20,6 +20,7 @@ sys.path.insert(1, str(Path(__file__).resolve().parents[2] / "lib"))
 import large  # noqa: E402
 import loads  # noqa: E402
 import report  # noqa: E402
+import sqlite  # noqa: E402
 import systems  # noqa: E402
 
 SMALL = 10_000
@@ -60,10 +61,13 @@ def arguments():
     parser.add_argument("--size", type=large.size, metavar="100M|1G",
                         help="measure snapshots of such a state instead, into large-BYTES.{json,txt}")
     parser.add_argument("--engines", nargs="+", choices=large.ENGINES, default=large.ENGINES, help="for --size")
+    parser.add_argument("--sqlite", type=Path, metavar="build/bin/example-sqlite",
+                        help="measure this program beside its two baselines instead, into sqlite.{json,txt}")
     args = parser.parse_args()
     if args.rounds < 1 or not 0 < args.seconds <= 30:
         parser.error("--rounds is at least 1, --seconds above 0 and at most 30")
-    if not args.size and "etcd" in args.only and not (shutil.which("etcd") and shutil.which("etcdctl")):
+    has_etcd = shutil.which("etcd") and shutil.which("etcdctl")
+    if not args.size and not args.sqlite and "etcd" in args.only and not has_etcd:
         say("etcd is left out: apt-get install etcd-server etcd-client")
         args.only = [name for name in args.only if name != "etcd"] or sys.exit(1)
     return args
@@ -115,6 +119,8 @@ def main():
     args.out.mkdir(parents=True, exist_ok=True)
     if args.size:
         return large.main(args, machine, say)
+    if args.sqlite:
+        return sqlite.main(args.sqlite, args.out, args.rounds, args.seconds, machine)
     for turn in range(args.rounds):
         for name in args.only:
             say(f"round {turn + 1} of {args.rounds}: {SYSTEMS[name].label}")

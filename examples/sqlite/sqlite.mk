@@ -1,0 +1,26 @@
+# SPDX-License-Identifier: Apache-2.0
+# Three programs are linked from the same objects. Only the first is an example; the others are measured against it.
+#
+#     example-sqlite           raftguard and the guarded heap
+#     example-sqlite-glibc     raftguard and glibc's heap
+#     example-sqlite-libraft   stock libraft and glibc's heap
+
+SQLITE_SRC  := $(addprefix examples/,sqlite/engine.c sqlite/server.c sqlite/main.c kv/support/resp.c kv/support/address.c)
+SQLITE_WRAP := $(patsubst %,-Xlinker --wrap=rguard_%,replica_open replica_start replica_close replica_info replica_read \
+    read_barrier propose)
+
+# A build with a sanitizer has no guarded heap.
+SQLITE_HEAP := $(addprefix $(B)/,$(filter %.a,$(HEAP)))
+
+$(call program,example-sqlite,$(SQLITE_SRC),$(SQLITE_HEAP) -lsqlite3)
+$(B)/bin/example-sqlite: $(SQLITE_HEAP)
+$(call program,example-sqlite-glibc,$(SQLITE_SRC),-lsqlite3)
+$(call program,example-sqlite-libraft,$(SQLITE_SRC) examples/sqlite/baseline.c examples/kv/backend/bare.c,$(SQLITE_WRAP) -lsqlite3)
+
+tools: $(B)/bin/example-sqlite $(B)/bin/example-sqlite-libraft
+
+# BENCH='--rounds 15' gives a steadier ratio.
+.PHONY: bench-sqlite
+bench-sqlite: $(BUILD)/has-cluster
+	+@$(PARALLEL) $(addprefix $(B)/bin/example-,sqlite sqlite-glibc sqlite-libraft)
+	python3 -B tests/bench/cluster --sqlite $(B)/bin/example-sqlite --out $(BUILD)/bench-cluster --rounds 6 --seconds 1 $(BENCH)

@@ -1,0 +1,84 @@
+# SPDX-License-Identifier: Apache-2.0
+"""What the guard costs a whole cluster of examples/sqlite, beside the same program on glibc's heap.
+
+The three clusters stay up, and take turns in an order that rotates. A ratio is the median of the ratios within a
+round, so that a slow moment of the machine hurts both of its sides."""
+import contextlib
+import json
+import statistics
+import tempfile
+from pathlib import Path
+from typing import Any
+
+import loads
+import systems
+from resp import Client
+
+KEYS = 10_000
+GOAL = 0.9
+# Each suffix of the program's name has this label.
+PROGRAMS = {"": "raftguard, guarded heap", "-glibc": "raftguard, glibc", "-libraft": "stock libraft, glibc"}
+LOADS = loads.LOADS[:2]
+
+
+class Sqlite(systems.Kv):  # type: ignore[misc]
+    def infos(self) -> list[dict[str, str]]:
+        infos = []
+        for port in self.ports:
+            with contextlib.closing(Client(loads.connect(port))) as client:
+                infos.append(dict(line.split(":", 1) for line in client("INFO").splitlines() if ":" in line))
+        return infos
+
+    def applied(self) -> int:
+        return int(self.infos()[self.ports.index(self.port)]["applied_index"])
+
+    def level(self) -> None:
+        self.wait_for("equal replicas", lambda: len({(i["applied_index"], i["digest"]) for i in self.infos()}) == 1)
+
+    def measure(self, load: Any, n: int) -> dict[str, float]:
+        """A figure counts only if every replica has applied all that was written."""
+        index, cpu = self.applied(), self.cpu_seconds()
+        rate, _ = loads.redis_benchmark(self.port, load, KEYS, n)
+        self.level()
+        if self.applied() - index < n:
+            raise loads.Failure("fewer writes were applied than counted")
+        return {"writes_per_s": rate, "cpu_us_per_write": 1e6 * (self.cpu_seconds() - cpu) / n}
+
+
+def table(load: str, runs: dict[str, list[dict[str, float]]]) -> str:
+    """The ratios are those of the guarded cluster to the one of each line."""
+    lines = [f"{load:36} writes/s  CPU us  guarded to this (lowest to highest)"]
+    for label, rounds in runs.items():
+        ratios = [ours["writes_per_s"] / theirs["writes_per_s"] for ours, theirs in zip(runs[PROGRAMS[""]], rounds)]
+        rate, cpu = (statistics.median(run[figure] for run in rounds) for figure in rounds[0])
+        lines.append(f"  {label:34}{rate:9,.0f}{cpu:8.1f}")
+        if label != PROGRAMS[""]:
+            ratio = statistics.median(ratios)
+            lines[-1] += (f"{ratio:7.2f} ({min(ratios):.2f} to {max(ratios):.2f})"
+                          f"  goal {GOAL}: {'met' if ratio >= GOAL else 'MISSED'}")
+    return "\n".join(lines) + "\n\n"
+
+
+def main(program: Path, out: Path, rounds: int, seconds: float, machine: dict[str, Any]) -> None:
+    runs: dict[str, dict[str, list[dict[str, float]]]] = {}
+    with contextlib.ExitStack() as held:
+        clusters = []
+        for suffix, label in PROGRAMS.items():
+            folder = held.enter_context(tempfile.TemporaryDirectory(dir=out))
+            cluster = held.enter_context(Sqlite(folder, f"{program}{suffix}", []))
+            cluster.start()
+            cluster.fill(KEYS)
+            clusters.append((label, cluster))
+        for load in LOADS:
+            runs[load.name] = {label: [] for label in PROGRAMS.values()}
+            # This warms each cluster up, and tells how many writes fill the time.
+            n = {label: max(1000, int(cluster.measure(load, 3000)["writes_per_s"] * seconds))
+                 for label, cluster in clusters}
+            for _ in range(rounds):
+                for label, cluster in clusters:
+                    runs[load.name][label].append(cluster.measure(load, n[label]))
+                clusters.append(clusters.pop(0))
+    text = "".join(table(*pair) for pair in runs.items()) + "CPU: of three nodes, a write.\n"
+    (out / "sqlite.json").write_text(json.dumps({"machine": machine, "loads": runs}, indent=1))
+    (out / "sqlite.txt").write_text(text)
+    print(text, end="")
