@@ -14,14 +14,14 @@ tools: $(addprefix $(B)/bin/,$(SMALL_TOOLS) rguard-wal rguard-converge)
 
 ##
 ## Measuring recovery
-## make converge-all  every fault, both roles and engines, beside libraft and etcd (RUNS=10 FAULTS=all)
+## make converge-all  every fault, both roles, all engines, beside libraft and etcd (RUNS=10 FAULTS=all)
 ## make campaign      1000 runs of the main faults, for p99; resumes where it stopped (RUNS= FAULTS=)
 .PHONY: converge converge-all campaign
 
 # Progress goes to standard error. 2>&1 lets a pipe see it as well.
 converge: built
-	$(B)/bin/rguard-converge --fault oob_write,double_free,kill --role leader --engine both --runs 12 --strikes 3 \
-	    --election 150 --heartbeat 15 --baseline libraft --out $(BUILD)/converge 2>&1
+	$(B)/bin/rguard-converge --fault oob_write,double_free,use_after_free,kill --role leader --engine sqlite,arena \
+	    --runs 6 --strikes 3 --election 150 --heartbeat 15 --baseline libraft --out $(BUILD)/converge 2>&1
 
 # MANUAL=PAGE: the target's table replaces the text between its two markers there. The markers of campaign are in
 # docs/reference/performance.md, and those of converge-all in docs/internals/benchmarks.md.
@@ -31,7 +31,7 @@ into_manual = $(if $(MANUAL),sed -i -e '/^<!-- $@ -->/r $(BUILD)/$@/table.md' \
 comma := ,
 
 converge-all: built
-	$(B)/bin/rguard-converge --fault $(or $(FAULTS),all) --role both --engine both --baseline all \
+	$(B)/bin/rguard-converge --fault $(or $(FAULTS),all) --role both --engine sqlite,both --baseline all \
 	    --runs $(or $(RUNS),10) --strikes 5 --out $(BUILD)/$@ $(CONVERGE) 2>&1
 	$(into_manual)
 

@@ -152,6 +152,7 @@ static void bad_usage_exits_with_64(void **state)
     sh_exited(run("", "--fault kill,kill"), 64);
     sh_exited(run("", "--baseline etcd --heartbeat 40"), 64);
     sh_printed("etcd needs ");
+    sh_exited(run("", "--engine sqlite,"), 64);
     sh_exited(run("", "--soak 30"), 64);
     sh_exited(run("", "--soak 1m --resume"), 64);
     static const char *const bad[] = {
@@ -264,6 +265,23 @@ static void libraft_does_not_notice_a_double_free(void **state)
     sh_printed("\"detected\": null");
     sh_read(out, "summary.svg");
     sh_printed(">not noticed in 1/1 runs<");
+}
+
+/* Whatever glibc makes of the double free, that row does not decide the exit code. */
+static void sqlite_restarts_in_place_beside_its_baseline(void **state)
+{
+    (void)state;
+    sh_exited(
+        run("", "--fault double_free,bit_flip --engine sqlite --runs 1 --baseline libraft --out %s",
+            out),
+        0);
+    sh_printed("no bit_flip in SQLite");
+    sh_printed("With guarded SQLite, ");
+    sh_printed("; with plain SQLite, ");
+    sh_printed("1/1 raftguard runs correct");
+    sh_read(out, "table.md");
+    sh_printed("| fault | at | sqlite | plain sqlite |\n");
+    assert_int_equal(processes(), 0);
 }
 
 /* A fault that needs the scrubber cannot be injected into stock libraft, so that gets no row. */
@@ -463,6 +481,7 @@ int main(void)
         RUN(without_the_refused_free_replicas_differ),
         RUN(a_killed_follower_and_the_baseline),
         RUN(libraft_does_not_notice_a_double_free),
+        RUN(sqlite_restarts_in_place_beside_its_baseline),
         RUN(a_fault_without_a_baseline),
         RUN(each_kind_of_script_ends_as_required),
         RUN(etcd_is_a_baseline),

@@ -270,6 +270,19 @@ static void a_killed_leader_converges_from_its_new_start(void **state)
     assert_true(isnan(cv_ms(m.fault, m.detected)));
 }
 
+static void a_restart_in_place_is_timed_from_the_containment(void **state)
+{
+    (void)state;
+    struct cv_run run = {0};
+    event(1, 4, RGUARD_TRACE_START, 2, 0, 1);
+    expect(CV_CORRECT, NULL);
+    run.times = m;
+    cv_run_derive(&run, &t, &(struct cv_options){0});
+    near(cv_ms(m.fault, m.restarted), 4);
+    near(run.phases.verify, 0.87);
+    assert_true(isnan(run.crash_ms));
+}
+
 /* ---- planted lies ---------------------------------------------------------------------------- */
 
 static void lost_in_a_log(void **state)
@@ -475,6 +488,16 @@ static void a_baseline_that_serves_on_is_not_unavailable(void **state)
     expect(CV_UNAVAILABLE, "no write was acknowledged");
 }
 
+static void an_error_on_the_heap_is_found_before_the_answer(void **state)
+{
+    (void)state;
+    t.before_answer = true;
+    event(1, 0.005, RGUARD_TRACE_ACK, 2, 1000, 0);
+    expect(CV_CORRECT, NULL);
+    event(1, 0.01, RGUARD_TRACE_ACK, 2, 1001, 0);
+    expect(CV_UNSAFE, "acknowledged entry 1001 before it found the fault");
+}
+
 static void record_without_the_address(void **state)
 {
     (void)state;
@@ -613,6 +636,8 @@ int main(void)
         RUN(an_undetected_fault_is_unsafe),
         RUN(a_baseline_that_serves_on_is_not_unavailable),
         RUN(record_without_the_address),
+        RUN(an_error_on_the_heap_is_found_before_the_answer),
+        RUN(a_restart_in_place_is_timed_from_the_containment),
         RUN(the_fault_did_not_happen),
         RUN(an_unexpected_exit_is_unavailable),
         RUN(overrun_ring_is_not_silent),

@@ -98,6 +98,25 @@ static void unfinished_record_is_given_up(void **state)
     cv_ring_close(&r);
 }
 
+static void a_restart_in_place_ends_the_wait_for_a_record(void **state)
+{
+    (void)state;
+    struct cv_ring r;
+    struct cv_events e = {0};
+    assert_int_equal(cv_ring_create(&r, CAPACITY), 0);
+    write_records(&r, 0, 4);
+    char *map = mmap(NULL, r.bytes, PROT_READ | PROT_WRITE, MAP_SHARED, r.fd, 0);
+    assert_true(map != MAP_FAILED);
+    struct rguard_trace_record *records = (struct rguard_trace_record *)(void *)(map + 4096);
+    records[1].seq = 0;
+    records[3].event = RGUARD_TRACE_START;
+    cv_ring_read(&r, &e);
+    assert_true(e.n == 3 && r.torn == 1);
+    munmap(map, r.bytes);
+    cv_events_free(&e);
+    cv_ring_close(&r);
+}
+
 static void slow_writer_is_waited_for(void **state)
 {
     (void)state;
@@ -199,6 +218,7 @@ int main(void)
         cmocka_unit_test(overrun_is_counted),
         cmocka_unit_test(unfinished_record_is_given_up),
         cmocka_unit_test(slow_writer_is_waited_for),
+        cmocka_unit_test(a_restart_in_place_ends_the_wait_for_a_record),
         cmocka_unit_test(an_incomplete_reply_is_not_parsed),
         cmocka_unit_test(garbage_is_no_reply),
         cmocka_unit_test(info_fields),

@@ -20,18 +20,22 @@ const char cv_svg_style[] =
     "text{font-family:system-ui,'DejaVu Sans',sans-serif;font-size:13px;fill:#1c2026}\n"
     ".paper{fill:#ffffff}.tick{stroke:#59626d}.strong{font-weight:700}\n"
     ".dim{fill:#59626d;font-size:12px}.alarm{fill:#b5303a}\n"
-    ".raftguard,.lmdb,.own,.libraft,.rival{fill:currentColor}.raftguard{color:#1f6fd0}"
+    ".raftguard,.lmdb,.own,.sqlite,.libraft,.plain,.rival{fill:currentColor}"
+    ".raftguard{color:#1f6fd0}.sqlite{color:#1a7f37}.plain{color:#8a6a00}"
     ".lmdb{color:#0b7d78}.own{color:#7347c9}.libraft{color:#b8570a}.rival{color:#a83a86}\n"
     "@media(prefers-color-scheme:dark){text{fill:#e4e8ed}.paper{fill:#14171b}"
     ".tick{stroke:#a5afba}.dim{fill:#a5afba}.alarm{fill:#ff7b80}"
     ".raftguard{color:#6cb0ff}.lmdb{color:#45cfc6}.own{color:#b69cff}.libraft{color:#ff9d4d}"
-    ".rival{color:#f08fd2}}\n";
+    ".sqlite{color:#62d283}.plain{color:#dcbb4a}.rival{color:#f08fd2}}\n";
 
 /* Returns the CSS class that gives the colour of the row's system and engine. */
 static const char *row_color(const struct cv_row *row)
 {
     if (row->system == CV_ETCD) {
         return "rival";
+    }
+    if (row->system == CV_LIBRAFT && row->engine == CV_SQLITE) {
+        return "plain";
     }
     bool by_engine = row->system == CV_RAFTGUARD && row->engine != CV_ARENA;
     return by_engine ? cv_engine_name(row->engine) : cv_system_name(row->system);
@@ -169,6 +173,9 @@ static int median_bar(struct cv_scale s, const struct cv_row *row, int y, struct
     } else if (cv_row_found_late(row)) {
         cv_text_add(out, "<tspan class='dim'>, found after %s ms</tspan>",
                     cv_figure(cv_summarise(&row->detect).p50).text);
+    } else if (row->crash.n != 0) {
+        cv_text_add(out, "<tspan class='dim'>, crashed after %s ms</tspan>",
+                    cv_figure(cv_summarise(&row->crash).p50).text);
     }
     cv_text_add(out, "</text>\n");
     y += LINE + 4;
@@ -230,6 +237,16 @@ static int draw_footer(const struct cv_report *r, int y, struct cv_text *out)
         cv_text_add(out, ".");
     }
     cv_text_add(out, " Line: the slowest run.</text>\n");
+    if (o->engines[CV_SQLITE] && o->baseline_libraft) {
+        cv_text_add(out,
+                    "<text class='dim' y='%d'>Plain SQLite: on glibc and stock libraft.</text>\n",
+                    y += LINE);
+    }
+    if (o->engines[CV_SQLITE] && o->engines[CV_ARENA]) {
+        cv_text_add(
+            out, "<text class='dim' y='%d'>The other rows: the key-value store rguard-kv.</text>\n",
+            y += LINE);
+    }
     if (o->engines[CV_LMDB]) {
         cv_text_add(out,
                     "<text class='dim' y='%d'>+lmdb: the state is on disk, not in memory.</text>\n",

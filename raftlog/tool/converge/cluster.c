@@ -512,6 +512,8 @@ static void node_command(const struct cv_cluster *c, const struct cv_node *node,
         words[n_words++] = "/bin/sh";
         flag("-c", "exec %s \"$@\"", o->node);
         words[n_words++] = "sh";
+    } else if (c->engine == CV_SQLITE) {
+        words[n_words++] = strdup(o->sqlite[c->system]);
     } else {
         words[n_words++] = strdup(o->kv);
         flag("--engine", "%s", cv_engine_name(c->engine));
@@ -535,9 +537,10 @@ static void node_command(const struct cv_cluster *c, const struct cv_node *node,
         /* A restart audits every entry after the snapshot, so that stretch must stay short. */
         flag("--snapshot-threshold", "5000");
     }
-    if (c->system == CV_LIBRAFT) {
+    if (c->system == CV_LIBRAFT && c->engine != CV_SQLITE) {
         flag("--raft", "bare");
-    } else if (o->key_file != NULL) {
+    }
+    if (c->system == CV_RAFTGUARD && o->key_file != NULL) {
         flag("--key-file", "%s", o->key_file);
     }
 }

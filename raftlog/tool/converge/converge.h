@@ -11,7 +11,8 @@
  *     run      one fault, injected once and judged; --strikes N allows N runs on one cluster
  *     victim   the node that the fault hits
  *     row      all runs of one system, engine, fault and role
- *     case     the rows of one fault and role: one for each engine, then the baselines
+ *     case     the rows of one fault and role: SQLite and its baseline, the other engines, and then
+ *              their baselines
  *     report   all rows
  *
  * A baseline is a system to compare with: stock libraft, or etcd. "Notice" is the trace's and
@@ -79,6 +80,9 @@ struct cv_fault
     /* These are true if the fault is also measured, for comparison, on stock libraft and on
      * etcd. */
     bool libraft, etcd;
+    /* True if the fault is an error that SQLite can commit on its heap (plant.h). The guarded heap
+     * must find it before the client is answered, and the process must restart in place. */
+    bool heap;
 };
 
 /* This table lists all faults. It ends with a NULL name. */
@@ -88,8 +92,9 @@ const struct cv_fault *cv_fault_find(const char *name, size_t len);
 
 enum cv_system { CV_RAFTGUARD = 0, CV_LIBRAFT, CV_ETCD };
 enum cv_role { CV_LEADER = 0, CV_FOLLOWER };
-/* CV_OWN stands for the user's program, given with --node. CV_ENGINES also means "no engine". */
-enum cv_engine { CV_ARENA = 0, CV_LMDB, CV_OWN, CV_ENGINES };
+/* The first two are engines of rguard-kv. CV_OWN stands for the user's program, given with --node,
+ * and CV_SQLITE for examples/sqlite. CV_ENGINES also means "no engine". */
+enum cv_engine { CV_ARENA = 0, CV_LMDB, CV_OWN, CV_SQLITE, CV_ENGINES };
 /* Returns the name of an engine in run.json, or "-" for CV_ENGINES. */
 const char *cv_engine_name(int engine);
 /* Returns the name of a system in run.json. */
@@ -122,6 +127,9 @@ struct cv_options
     const char *engine, *out;
     /* This is the absolute path of rguard-kv. */
     const char *kv;
+    /* For CV_RAFTGUARD and CV_LIBRAFT, this is the absolute path of the SQLite program, or NULL if
+     * no row needs it. */
+    const char *sqlite[2];
     /* This is the absolute path of the TLS key, or NULL for plain text between the nodes. */
     const char *key_file;
     /* This shell command starts the user's own node. It is NULL without --node. */
@@ -161,6 +169,8 @@ struct cv_run
     /* Load was offered for this many seconds. */
     double load_s;
     struct cv_phases phases;
+    /* A baseline's process crashed this long after a memory fault. It is NaN if it did not. */
+    double crash_ms;
     /* True if a handover message brought writes back before any election timeout could expire. */
     bool fast;
     /* True if the run counts: the fault hit its target, or raftguard failed even without it. */
@@ -211,7 +221,7 @@ struct cv_row
     /* Load was offered for this many seconds, over all runs. */
     double load_s;
     /* These have a sample from each run that has the figure; see struct cv_run. */
-    struct cv_samples write_recovery, convergence, longest_gap, after_notice, catch_up, fall;
+    struct cv_samples write_recovery, convergence, longest_gap, after_notice, catch_up, fall, crash;
     /* These are the phases of struct cv_phases, in ms, and two more. @rejoin runs from the rollback
      * to convergence, and @first_ack from the end of the election to the first acknowledged
      * write. */
@@ -260,6 +270,8 @@ void cv_commit(char *buf, size_t cap);
 
 /* Parses the command line. Exits on bad usage, and after --help, --list and --version. */
 void cv_options_parse(struct cv_options *o, int argc, char **argv);
+/* Returns true if rguard-kv on stock libraft is to be measured. SQLite has a baseline of its own. */
+bool cv_wants_kv_baseline(const struct cv_options *o);
 
 /* ---- plan.c, run.c, journal.c, preflight.c ------------------------------------------------------
  * Unless noted, these return 0 whatever the verdicts, CV_INTERRUPTED, or -1 after a message on
@@ -323,6 +335,9 @@ const char *cv_row_grade(const struct cv_row *row);
 bool cv_row_lists(const struct cv_row *row, size_t run);
 /* Returns true if most of the row's recovery time passed before detection, while writes went on. */
 bool cv_row_found_late(const struct cv_row *row);
+/* Returns true if most of the row's recovery time passed before the process crashed, while writes
+ * went on. */
+bool cv_row_crashed_late(const struct cv_row *row);
 /* Returns the number of rows in the case (one fault at one role) that begins at row @first. */
 size_t cv_case_rows(const struct cv_report *r, size_t first);
 /* Returns true if @row is the first of its fault and role. */

@@ -32,7 +32,7 @@ static uint32_t checksum_of(const char *path)
 {
     char bytes[1 << 16];
     uint32_t crc = 0;
-    FILE *f = fopen(path, "re");
+    FILE *f = path != NULL ? fopen(path, "re") : NULL;
     if (f == NULL) {
         return 0;
     }
@@ -139,9 +139,10 @@ int cv_journal_open(struct cv_report *r, rguard_wal **w)
     struct rguard_wal_report found = {.size = sizeof found};
     char dir[600], settings[1200];
     snprintf(dir, sizeof dir, "%s/journal", o->out);
-    snprintf(settings, sizeof settings, "%x %x %u %u %u %d %d %s", checksum_of("/proc/self/exe"),
-             checksum_of(o->kv), o->nodes, o->election_ms, o->heartbeat_ms, o->timeout_handover,
-             o->key_file != NULL, o->node != NULL ? o->node : "");
+    snprintf(settings, sizeof settings, "%x %x %x %u %u %u %d %d %s", checksum_of("/proc/self/exe"),
+             checksum_of(o->kv), checksum_of(o->sqlite[CV_RAFTGUARD]), o->nodes, o->election_ms,
+             o->heartbeat_ms, o->timeout_handover, o->key_file != NULL,
+             o->node != NULL ? o->node : "");
     (void)mkdir(dir, 0755);
     int rv = rguard_wal_open(dir, &how, w, &found);
     const char *wrong = rv != 0 ? rguard_strerror(rv) : restore_runs(r, *w, settings);

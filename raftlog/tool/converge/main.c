@@ -2,6 +2,7 @@
 /* The entry point of rguard-converge. It sets up signals and directories, has plan.c perform the
  * runs, writes the report's files and chooses the exit code. */
 #include <errno.h>
+#include <limits.h>
 #include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -56,6 +57,24 @@ static int find_kv(struct cv_options *o, char *buf, size_t cap)
     if (o->kv == NULL || access(o->kv, X_OK) != 0) {
         fprintf(stderr, "rguard-converge: %s: %s\n", buf, strerror(errno));
         return -1;
+    }
+    return 0;
+}
+
+/* Finds the SQLite programs that the rows need, in the directory of rguard-kv. */
+static int find_sqlite(struct cv_options *o)
+{
+    static const char *const names[] = {"example-sqlite", "example-sqlite-libraft"};
+    static char paths[2][PATH_MAX];
+    const int last = o->baseline_libraft ? CV_LIBRAFT : CV_RAFTGUARD;
+    for (int system = CV_RAFTGUARD; o->engines[CV_SQLITE] && system <= last; system++) {
+        snprintf(paths[system], PATH_MAX, "%.*s/%s", (int)(strrchr(o->kv, '/') - o->kv), o->kv,
+                 names[system]);
+        o->sqlite[system] = paths[system];
+        if (access(paths[system], X_OK) != 0) {
+            fprintf(stderr, "rguard-converge: %s: %s\n", paths[system], strerror(errno));
+            return -1;
+        }
     }
     return 0;
 }
@@ -175,7 +194,7 @@ int main(int argc, char **argv)
         return 1;
     }
     set_up_signals();
-    int code = converge(&o);
+    int code = find_sqlite(&o) == 0 ? converge(&o) : 1;
     free((void *)(uintptr_t)o.kv);
     return code;
 }

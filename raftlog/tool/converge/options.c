@@ -28,7 +28,7 @@ __attribute__((format(printf, 1, 2), noreturn)) static void usage_error(const ch
 
 static const char help[] =
     "usage: rguard-converge [options]\n"
-    "Runs real clusters of rguard-kv, injects faults, times convergence and judges it.\n\n"
+    "Runs real clusters, injects faults, times convergence and judges it.\n\n"
     "  --fault NAME[,NAME...]|all  what to inject (--list); default all\n"
     "  --role leader|follower|both where; default leader\n"
     "  --runs N                    runs of each row, default 12\n"
@@ -37,13 +37,14 @@ static const char help[] =
     "  --soak 90s|30m|2h           random faults for so long instead of --runs; writes "
     "history.edn\n"
     "  --nodes N                   3 to 7, default 3\n"
-    "  --engine arena|lmdb|both    state machine of rguard-kv; default arena, with --node none\n"
+    "  --engine NAME[,NAME...]     sqlite (examples/sqlite), or arena, lmdb or both (rguard-kv);\n"
+    "                              default arena, with --node none\n"
     "  --node CMD                  your own program, see docs/testing/measuring-recovery.md\n"
     "  --election MS               election timeout, default 150\n"
     "  --heartbeat MS              default 15\n"
     "  --seed S                    decides keys, jitter, victims and order; default random\n"
-    "  --baseline none|libraft|etcd|all  interleaved: the arena engine on libraft without\n"
-    "                              raftguard; Debian's etcd-server\n"
+    "  --baseline none|libraft|etcd|all  interleaved: SQLite or the arena engine on libraft\n"
+    "                              without raftguard; Debian's etcd-server\n"
     "  --handover gasp|timeout     timeout: a failing leader tells nobody\n"
     "  --key-file F                TLS among raftguard's nodes (rguard-kv keygen F)\n"
     "  --out DIR                   report.html, report.txt, run.json, summary.svg, table.md;\n"
@@ -52,7 +53,8 @@ static const char help[] =
     "  --json                      print run.json instead of the table\n"
     "  --list                      print the faults (with --json as JSON) and stop\n"
     "  -h, --help, --version\n\n"
-    "rguard-kv is taken from RGUARD_KV or from the directory of this program.\n"
+    "rguard-kv is taken from RGUARD_KV or from the directory of this program, and\n"
+    "example-sqlite from the directory of rguard-kv.\n"
     "exit: 0 every raftguard run as required, 3 a process died that should not, 4 no convergence\n"
     "in time, 5 unsafe, 64 usage, 1 could not run, 130 interrupted: nodes stopped, the report has\n"
     "the runs that were complete\n";
@@ -182,13 +184,25 @@ static void parse_key_file(struct cv_options *o, const char *text)
     }
 }
 
+static bool is_word(const char *text, size_t len, const char *word)
+{
+    return strlen(word) == len && memcmp(text, word, len) == 0;
+}
+
 static void parse_engine(struct cv_options *o, const char *text)
 {
-    bool both = strcmp(text, "both") == 0;
-    o->engines[CV_ARENA] = both || strcmp(text, "arena") == 0;
-    o->engines[CV_LMDB] = both || strcmp(text, "lmdb") == 0;
-    if (!o->engines[CV_ARENA] && !o->engines[CV_LMDB]) {
-        usage_error("--engine: '%s' is none of arena, lmdb, both", text);
+    o->engines[CV_ARENA] = o->engines[CV_LMDB] = o->engines[CV_SQLITE] = false;
+    for (const char *p = text; p != NULL; p = p[0] == ',' ? p + 1 : NULL) {
+        const size_t len = strcspn(p, ",");
+        const bool both = is_word(p, len, "both"), arena = both || is_word(p, len, "arena"),
+                   lmdb = both || is_word(p, len, "lmdb"), sqlite = is_word(p, len, "sqlite");
+        if (!arena && !lmdb && !sqlite) {
+            usage_error("--engine: '%.*s' is none of sqlite, arena, lmdb, both", (int)len, p);
+        }
+        o->engines[CV_ARENA] |= arena;
+        o->engines[CV_LMDB] |= lmdb;
+        o->engines[CV_SQLITE] |= sqlite;
+        p += len;
     }
     o->engine = text;
 }
@@ -383,7 +397,7 @@ static void replay_line(struct cv_options *o)
                 o->soak_s != 0 ? o->soak_s : o->runs);
     cv_text_add(&t, "%s --strikes %u --nodes %u", o->resume ? " --resume" : "", o->strikes,
                 o->nodes);
-    replay_option(&t, "engine", o->engines[CV_ARENA] || o->engines[CV_LMDB] ? o->engine : NULL);
+    replay_option(&t, "engine", strcmp(o->engine, "own") != 0 ? o->engine : NULL);
     replay_option(&t, "node", o->node);
     cv_text_add(&t, " --election %u --heartbeat %u", o->election_ms, o->heartbeat_ms);
     replay_option(&t, "baseline", baselines[o->baseline_libraft + 2 * o->baseline_etcd]);
@@ -412,4 +426,10 @@ void cv_options_parse(struct cv_options *o, int argc, char **argv)
     parse(o, argc, argv);
     resolve(o);
     replay_line(o);
+}
+
+bool cv_wants_kv_baseline(const struct cv_options *o)
+{
+    return o->baseline_libraft &&
+           (o->engines[CV_ARENA] || o->engines[CV_LMDB] || o->engines[CV_OWN]);
 }

@@ -9,7 +9,8 @@
  *   containment           the victim applies and acknowledges nothing while contained
  *   reads                 return what was written, and nothing older than a write that was
  *                         acknowledged before they began
- *   detection             a memory fault leaves a violation record that says what and where
+ *   detection             a memory fault leaves a violation record that says what and where; an error on
+ *                         the guarded heap is found before the client is answered
  *   liveness              writes came back, the replicas converged, nobody died unasked
  *   quiet                 replaces liveness after a poisoned entry: no exit, no election storm */
 #include "trial.h"
@@ -360,6 +361,21 @@ static void reads(const struct cv_trial *t, struct cv_judgement *j)
 
 /* ---- detection, liveness --------------------------------------------------------------------- */
 
+/* Returns the index of an entry that the victim applied with the fault or after it, and
+ * acknowledged before it detected the fault. Returns 0 if there is none. */
+static uint64_t answered_undetected(const struct cv_trial *t, const struct cv_times *m)
+{
+    const struct cv_events *e = &t->ev[t->victim - 1];
+    uint64_t sound = 0;
+    for (const struct rguard_trace_record *r = e->v; r < e->v + e->n && r->ns < m->detected; r++) {
+        sound = r->event == RGUARD_TRACE_APPLIED && r->ns < m->fault ? r->index : sound;
+        if (r->event == RGUARD_TRACE_ACK && r->ns > m->fault && r->index > sound) {
+            return r->index;
+        }
+    }
+    return 0;
+}
+
 static void detection(const struct cv_trial *t, const struct cv_times *m, struct cv_judgement *j)
 {
     if (t->fault_class != CV_FAULT_MEMORY || !t->guarded || m->fault == 0) {
@@ -369,6 +385,10 @@ static void detection(const struct cv_trial *t, const struct cv_times *m, struct
         complain(j, CV_UNSAFE, "the fault was carried out on node %u and nothing noticed it",
                  t->victim);
         return;
+    }
+    if (t->before_answer && answered_undetected(t, m) != 0) {
+        complain(j, CV_UNSAFE, "node %u acknowledged entry %" PRIu64 " before it found the fault",
+                 t->victim, answered_undetected(t, m));
     }
     static const char *const fields[] = {
         "violation=", "class=", "arena=", "offset=", "pc=", "index="};

@@ -7,6 +7,7 @@
 #include <raftguard/wal.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 #include <unistd.h>
 
 #include "converge.h"
@@ -32,20 +33,38 @@ struct plan
 
 /* ---- rows ------------------------------------------------------------------------------------ */
 
+/* Returns true if SQLite can have the fault. Of the failpoints in an engine, whose names begin with
+ * "kv/", it has only those for errors on the heap. */
+static bool sqlite_can_have(const struct cv_fault *f)
+{
+    return f->heap || f->failpoint == NULL || strncmp(f->failpoint, "kv/", 3) != 0;
+}
+
+static void add_row(struct cv_report *r, int system, int engine, const struct cv_fault *f, int role)
+{
+    r->rows[r->n_rows++] =
+        (struct cv_row){.system = system, .engine = engine, .role = role, .fault = f};
+}
+
 static void make_case(struct cv_report *r, const struct cv_fault *f, int role, bool own_lacks)
 {
     const struct cv_options *o = r->options;
-    for (int engine = 0; engine < CV_ENGINES; engine++) {
-        if (o->engines[engine] && !(engine == CV_OWN && own_lacks)) {
-            r->rows[r->n_rows++] = (struct cv_row){.engine = engine, .role = role, .fault = f};
+    if (o->engines[CV_SQLITE] && sqlite_can_have(f)) {
+        add_row(r, CV_RAFTGUARD, CV_SQLITE, f, role);
+        if (o->baseline_libraft && f->libraft) {
+            add_row(r, CV_LIBRAFT, CV_SQLITE, f, role);
         }
     }
-    if (o->baseline_libraft && f->libraft) {
-        r->rows[r->n_rows++] = (struct cv_row){.system = CV_LIBRAFT, .role = role, .fault = f};
+    for (int engine = CV_ARENA; engine <= CV_OWN; engine++) {
+        if (o->engines[engine] && !(engine == CV_OWN && own_lacks)) {
+            add_row(r, CV_RAFTGUARD, engine, f, role);
+        }
+    }
+    if (cv_wants_kv_baseline(o) && f->libraft) {
+        add_row(r, CV_LIBRAFT, CV_ARENA, f, role);
     }
     if (o->baseline_etcd && f->etcd) {
-        r->rows[r->n_rows++] =
-            (struct cv_row){.system = CV_ETCD, .engine = CV_ENGINES, .role = role, .fault = f};
+        add_row(r, CV_ETCD, CV_ENGINES, f, role);
     }
 }
 
@@ -63,8 +82,11 @@ static int make_rows(struct cv_report *r)
     const struct cv_options *o = r->options;
     bool lacks[CV_MAX_FAULTS] = {false};
     int rv = o->node != NULL ? cv_preflight(o, lacks) : 0;
-    r->rows = cv_grow(NULL, o->n_faults * 2 * (CV_ENGINES + 2) * sizeof *r->rows);
+    r->rows = cv_grow(NULL, o->n_faults * 2 * (CV_ENGINES + 3) * sizeof *r->rows);
     for (size_t f = 0; f < o->n_faults; f++) {
+        if (o->engines[CV_SQLITE] && !sqlite_can_have(o->faults[f])) {
+            warnx("no %s in SQLite: only rguard-kv has that failpoint", o->faults[f]->name);
+        }
         for (int role = CV_LEADER; role <= CV_FOLLOWER; role++) {
             if (is_wanted(o, o->faults[f], role)) {
                 make_case(r, o->faults[f], role, lacks[f]);
@@ -84,8 +106,9 @@ static int make_rows(struct cv_report *r)
 static void say_which(const struct cv_row *row, size_t done, size_t total)
 {
     fprintf(stderr, total != 0 ? "[%zu/%zu] " : "[%zu] ", done, total);
-    fprintf(stderr, "%s, %s at %s", row->system == CV_LIBRAFT ? "bare libraft" : cv_row_words(row),
-            row->fault->name, row->role == CV_LEADER ? "the leader" : "a follower");
+    bool bare_kv = row->system == CV_LIBRAFT && row->engine == CV_ARENA;
+    fprintf(stderr, "%s, %s at %s", bare_kv ? "bare libraft" : cv_row_words(row), row->fault->name,
+            row->role == CV_LEADER ? "the leader" : "a follower");
 }
 
 /* Shows on a terminal which run is under way. The line with its result overwrites this one. */
@@ -114,6 +137,9 @@ static void say_result(const struct cv_row *row, const struct cv_run *run, size_
                 run->fast ? " by handover" : "");
     } else {
         fprintf(stderr, ": no recovery");
+    }
+    if (isfinite(run->crash_ms)) {
+        fprintf(stderr, " (a crash after %.1f ms)", run->crash_ms);
     }
     if (run->judgement.verdict == CV_CORRECT) {
         fprintf(stderr, ", correct\n");

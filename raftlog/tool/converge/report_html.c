@@ -228,7 +228,8 @@ static void result(const struct cv_report *r, struct cv_text *out)
     if (r->n_rows > FEW_ROWS) {
         cv_text_add(
             out,
-            "<p class='note'>Lower is better. Arena, lmdb and own are engines on raftguard. The "
+            "<p class='note'>Lower is better. Sqlite, arena, lmdb and own are engines on "
+            "raftguard. The "
             "colour tells whether the runs were correct, "
             "not how fast they were. Green: all were. Yellow: the fault went unnoticed, or a node "
             "or the writes "
@@ -244,6 +245,17 @@ static void result(const struct cv_report *r, struct cv_text *out)
             "the slowest run. The pictures below have the same scale.</p>\n");
         cv_svg_summary(r, out);
     }
+    if (r->options->engines[CV_SQLITE]) {
+        cv_text_add(
+            out,
+            "<p class='note'>Guarded SQLite is the system's library, unchanged, on raftguard "
+            "and its guarded heap. After a memory error the process restarts in place.%s</p>\n",
+            r->options->baseline_libraft
+                ? " Plain SQLite is the same program on glibc's heap and stock libraft. "
+                  "There an error may crash the process later, or go unnoticed for as long "
+                  "as the run lasts."
+                : "");
+    }
     if (r->options->engines[CV_LMDB]) {
         cv_text_add(
             out,
@@ -256,11 +268,12 @@ static void result(const struct cv_report *r, struct cv_text *out)
                     "each node through its JSON gateway.</p>\n",
                     CV_ETCD_RATE);
     }
-    if (r->options->baseline_libraft) {
-        cv_text_add(out,
-                    "<p class='note'>Libraft alone is the same key-value store on stock libraft, "
-                    "measured in turns with raftguard. Its memory has the same guard pages, so a "
-                    "store into one ends the process, which is started again at once.</p>\n");
+    if (cv_wants_kv_baseline(r->options)) {
+        cv_text_add(
+            out,
+            "<p class='note'>Libraft alone is the key-value store rguard-kv on stock libraft, "
+            "measured in turns with raftguard. Its memory has the same guard pages, so a "
+            "store into one ends the process, which is started again at once.</p>\n");
     }
 }
 

@@ -88,6 +88,7 @@ static void json_row(struct cv_json *j, const struct cv_row *row)
     json_samples(j, "after_notice_ms", &row->after_notice);
     json_samples(j, "level_ms", &row->catch_up);
     json_samples(j, "throughput_fall_percent", &row->fall);
+    json_samples(j, "crash_ms", &row->crash);
     cv_json_uint(j, "as_required", row->correct + row->quiet);
     cv_json_uint(j, "unnoticed", row->unnoticed);
     cv_json_number(j, "load_s", row->load_s, 3);

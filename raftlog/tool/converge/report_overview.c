@@ -5,13 +5,21 @@
 
 #include "converge.h"
 
-#define COLUMNS (CV_ENGINES + CV_ETCD)
+static const struct column
+{
+    const char *head;
+    int system, engine;
+} columns[] = {{"sqlite", CV_RAFTGUARD, CV_SQLITE}, {"plain sqlite", CV_LIBRAFT, CV_SQLITE},
+               {"arena", CV_RAFTGUARD, CV_ARENA},   {"lmdb", CV_RAFTGUARD, CV_LMDB},
+               {"own", CV_RAFTGUARD, CV_OWN},       {"libraft", CV_LIBRAFT, CV_ARENA},
+               {"etcd", CV_ETCD, CV_ENGINES}};
+#define COLUMNS (int)(sizeof columns / sizeof *columns)
 
 /* Returns the first of the @n @rows that belongs in @column, or NULL. */
 static const struct cv_row *in_column(const struct cv_row *rows, size_t n, int column)
 {
     for (const struct cv_row *row = rows; row < rows + n; row++) {
-        if (column == (row->system == CV_RAFTGUARD ? row->engine : CV_OWN + row->system)) {
+        if (row->system == columns[column].system && row->engine == columns[column].engine) {
             return row;
         }
     }
@@ -27,10 +35,8 @@ struct markup
 static void heads(const struct cv_report *r, const char *format, struct cv_text *out)
 {
     for (int column = 0; column < COLUMNS; column++) {
-        const struct cv_row *row = in_column(r->rows, r->n_rows, column);
-        if (row != NULL) {
-            cv_text_add(out, format,
-                        column < CV_ENGINES ? cv_engine_name(column) : cv_system_name(row->system));
+        if (in_column(r->rows, r->n_rows, column) != NULL) {
+            cv_text_add(out, format, columns[column].head);
         }
     }
 }

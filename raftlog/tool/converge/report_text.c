@@ -34,10 +34,12 @@ struct cv_figure cv_lost_figure(const struct cv_row *row)
 
 const char *cv_row_words(const struct cv_row *row)
 {
-    static const char *const guarded[] = {"raftguard", "raftguard+lmdb", "your node"};
+    static const char *const guarded[] = {"raftguard", "raftguard+lmdb", "your node",
+                                          "guarded SQLite"};
     return row->system == CV_RAFTGUARD ? guarded[row->engine]
-           : row->system == CV_LIBRAFT ? "libraft alone"
-                                       : "etcd";
+           : row->system == CV_ETCD    ? "etcd"
+           : row->engine == CV_SQLITE  ? "plain SQLite"
+                                       : "libraft alone";
 }
 
 void cv_say_case(const struct cv_row *row, struct cv_text *out)
@@ -67,15 +69,19 @@ static bool say_cost(const struct cv_row *row, bool again, struct cv_text *out)
     if (cv_row_found_late(row)) {
         cv_text_add(out, "it was found after %s ms and ",
                     cv_figure(cv_summarise(&row->detect).p50).text);
+    } else if (cv_row_crashed_late(row)) {
+        cv_text_add(out, "the process crashed %s ms later and ",
+                    cv_figure(cv_summarise(&row->crash).p50).text);
     }
     /* Writes went on at first. The pause comes when the fault is detected, or when the follower
      * comes back. */
-    if (w.n == row->n_runs && (cv_row_found_late(row) || row->role == CV_FOLLOWER)) {
+    bool late = cv_row_found_late(row) || cv_row_crashed_late(row);
+    if (w.n == row->n_runs && (late || row->role == CV_FOLLOWER)) {
         cv_text_add(out, "writes paused for at most %s ms",
                     cv_figure(cv_summarise(&row->longest_gap).max).text);
         return false;
     }
-    cv_text_add(out, "%safter %s ms", again ? "" : "clients could write again ",
+    cv_text_add(out, "%safter %s ms", again && !late ? "" : "clients could write again ",
                 cv_figure(w.p50).text);
     if (w.n < row->n_runs) {
         cv_text_add(out, " (median of the %zu of %zu runs that recovered)", w.n, row->n_runs);
@@ -225,6 +231,10 @@ static void text_row(const struct cv_row *row, int width, struct cv_text *out)
     }
     if (row->unnoticed != 0) {
         cv_text_add(out, "  (%u not noticed)", row->unnoticed);
+    }
+    if (row->crash.n != 0) {
+        cv_text_add(out, "  (%zu crashed, after %s ms)", row->crash.n,
+                    cv_figure(cv_summarise(&row->crash).p50).text);
     }
     if (row->quiet != 0) {
         cv_text_add(out, "  (%u as required)", row->quiet);

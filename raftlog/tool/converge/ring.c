@@ -47,6 +47,21 @@ fail:
     return rv;
 }
 
+/* Returns true if a replica has opened after the record that is read next. The writer of that one
+ * is then gone, although no process has exited if it has restarted in place. */
+static bool started_since(const struct cv_ring *r, const struct rguard_trace_record *records,
+                          uint64_t head)
+{
+    for (uint64_t n = r->next + 1; n < head; n++) {
+        const struct rguard_trace_record *slot = &records[n % r->header->capacity];
+        if (__atomic_load_n(&slot->seq, __ATOMIC_ACQUIRE) == n + 1 &&
+            slot->event == RGUARD_TRACE_START) {
+            return true;
+        }
+    }
+    return false;
+}
+
 void cv_ring_read(struct cv_ring *r, struct cv_events *out)
 {
     const struct rguard_trace_header *h = r->header;
@@ -67,7 +82,7 @@ void cv_ring_read(struct cv_ring *r, struct cv_events *out)
             cv_events_add(out, &copy);
         } else if (seq > r->next + 1 || again > r->next + 1) {
             r->lost++;
-        } else if (r->next < r->orphans) {
+        } else if (r->next < r->orphans || started_since(r, records, head)) {
             r->torn++;
         } else {
             return;

@@ -42,7 +42,7 @@ int cv_ring_create(struct cv_ring *r, uint64_t capacity);
 void cv_ring_path(const struct cv_ring *r, char *buf, size_t cap);
 
 /* Appends all new records to @out. Reading stops at an unfinished record for as long as its writer
- * lives, since that may only be waiting for a processor. */
+ * has neither exited nor restarted in place, since it may only be waiting for a processor. */
 void cv_ring_read(struct cv_ring *r, struct cv_events *out);
 
 /* Tells the ring that its writer has exited, so that unfinished records are skipped as torn. Call

@@ -15,7 +15,8 @@ static uint64_t notice_at(const struct cv_times *m)
 
 /* Divides a recovery into phases. A phase without a start event of its own begins where the
  * previous one ended. A crash or a stall counts as detected when the handover message is sent. A
- * restarted process's verification is timed from the moment it is started. */
+ * restarted process's verification is timed from the moment it is started, or from its containment
+ * if it has restarted in place. */
 static struct cv_phases phases_of(const struct cv_trial *t, const struct cv_times *m)
 {
     const double none = (double)NAN;
@@ -27,6 +28,7 @@ static struct cv_phases phases_of(const struct cv_trial *t, const struct cv_time
     uint64_t begin = m->restarted == 0                                  ? m->contained
                      : t->lifted_ns != 0 && t->lifted_ns < m->restarted ? t->lifted_ns
                      : t->victim_down_ns != 0                           ? t->victim_down_ns
+                     : m->contained != 0                                ? m->contained
                                                                         : m->restarted;
     uint64_t found = m->detected != 0 ? m->detected : notice_at(m);
     bool contained = m->detected != 0 && m->contained != 0;
@@ -107,6 +109,8 @@ void cv_run_derive(struct cv_run *run, const struct cv_trial *t, const struct cv
     run->after_notice_ms = cv_ms(notice_at(m), m->first_ack);
     run->load_s = t->ops.n != 0 ? cv_ms(t->ops.v[0].invoke, end_of_load(t)) / 1e3 : 0;
     run->phases = phases_of(t, m);
+    bool may_crash = !t->guarded && t->fault_class == CV_FAULT_MEMORY;
+    run->crash_ms = may_crash ? cv_ms(m->fault, t->victim_down_ns) : (double)NAN;
     double limit = (double)o->election_ms - 2.0 * (double)o->heartbeat_ms;
     run->fast = t->leader_fault && m->by_notice && run->write_recovery_ms < limit;
 }
@@ -201,6 +205,7 @@ bool cv_row_add(struct cv_row *row, const struct cv_run *run, const struct cv_tr
     add(&row->after_notice, run->after_notice_ms);
     add(&row->catch_up, run->catch_up_ms);
     add(&row->fall, run->fall_percent);
+    add(&row->crash, run->crash_ms);
     add(&row->detect, run->phases.detect);
     add(&row->contain, run->phases.contain);
     add(&row->verify, run->phases.verify);
@@ -243,11 +248,22 @@ bool cv_row_lists(const struct cv_row *row, size_t run)
     return true;
 }
 
+/* Returns true if most of the row's recovery time passed before @event, while writes went on. */
+static bool came_late(const struct cv_row *row, const struct cv_samples *event)
+{
+    double ms = cv_summarise(event).p50;
+    return ms > cv_summarise(&row->write_recovery).p50 / 2 &&
+           ms > cv_summarise(&row->longest_gap).p50;
+}
+
 bool cv_row_found_late(const struct cv_row *row)
 {
-    double detect = cv_summarise(&row->detect).p50;
-    return detect > cv_summarise(&row->write_recovery).p50 / 2 &&
-           detect > cv_summarise(&row->longest_gap).p50;
+    return came_late(row, &row->detect);
+}
+
+bool cv_row_crashed_late(const struct cv_row *row)
+{
+    return came_late(row, &row->crash);
 }
 
 bool cv_begins_case(const struct cv_report *r, size_t row)
@@ -280,7 +296,7 @@ void cv_row_free(struct cv_row *row)
     struct cv_samples *all[] = {
         &row->write_recovery, &row->convergence,  &row->longest_gap, &row->detect,   &row->contain,
         &row->verify,         &row->rollback,     &row->handover,    &row->election, &row->rejoin,
-        &row->first_ack,      &row->after_notice, &row->catch_up,    &row->fall};
+        &row->first_ack,      &row->after_notice, &row->catch_up,    &row->fall,     &row->crash};
     for (size_t i = 0; i < sizeof all / sizeof *all; i++) {
         cv_samples_free(all[i]);
     }
@@ -327,6 +343,6 @@ const char *cv_role_name(int role)
 
 const char *cv_engine_name(int engine)
 {
-    static const char *const names[] = {"arena", "lmdb", "own", "-"};
+    static const char *const names[] = {"arena", "lmdb", "own", "sqlite", "-"};
     return names[engine];
 }

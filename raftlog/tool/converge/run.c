@@ -84,7 +84,9 @@ static void watch(struct cv_supervisor *s, bool last)
         CV_AWAIT(s, !last, AFTER_MS);
     }
     cv_load_stop(s->load);
-    CV_AWAIT(s, cv_load_pending(s->load) == 0 || is_hopeless(s) || s->t->untraced, DRAIN_MS);
+    /* After an unnoticed fault, the answer to the last write shows whether the leader serves on. */
+    const bool drains = !s->t->untraced && (s->times.unnoticed || !is_hopeless(s));
+    CV_AWAIT(s, cv_load_pending(s->load) == 0 || !drains, DRAIN_MS);
 }
 
 static void collect(struct cv_supervisor *s)
@@ -161,6 +163,7 @@ static int run_once(struct cv_cluster *c, struct cv_strike *k, const struct cv_t
                     bool last)
 {
     const struct cv_fault *fault = k->row->fault;
+    const bool on_guarded_heap = c->system == CV_RAFTGUARD && c->engine == CV_SQLITE && fault->heap;
     struct cv_trial *t = &k->trial;
     struct cv_supervisor s = {.cluster = c,
                               .fault = fault,
@@ -171,6 +174,7 @@ static int run_once(struct cv_cluster *c, struct cv_strike *k, const struct cv_t
                            .leader_fault = k->row->role == CV_LEADER && !fault->leader_may_stay,
                            .guarded = c->system == CV_RAFTGUARD,
                            .untraced = c->system == CV_ETCD,
+                           .before_answer = on_guarded_heap,
                            .fault_class = fault->fault_class};
     if (before != NULL) {
         t->index0 = before->final[0].applied;
@@ -185,7 +189,7 @@ static int run_once(struct cv_cluster *c, struct cv_strike *k, const struct cv_t
     warm_up(&s, before == NULL, &k->seed);
     s.missed |= leader_changed(t, UINT64_MAX);
     if (!s.missed && s.error == 0) {
-        s.may_die[t->victim - 1] = fault->dies;
+        s.may_die[t->victim - 1] = fault->dies && !on_guarded_heap;
         fault->script(&s);
     }
     watch(&s, last);

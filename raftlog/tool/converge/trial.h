@@ -97,6 +97,8 @@ struct cv_trial
     /* True if a failpoint injects the fault, so that the time of the fault is read from the
      * victim's trace and not from @inject_ns. For a memory fault that is done in any case. */
     bool by_failpoint;
+    /* True if the fault must be detected before any client gets an answer from the faulty apply. */
+    bool before_answer;
     /* If the fault is a poisoned entry, one that makes the engine fail at every attempt, this many
      * replicas must stop applying. It is 0 for other faults. */
     unsigned must_stop;
