@@ -140,16 +140,17 @@ class Three(ClusterTest):
         for n in range(30):
             self.write(nodes, n)
         until(lambda: all(node.files("snapshot*") for node in nodes))
-        for n, (site, bug, report) in enumerate([("kv/apply", "overrun(16)", "violation="),
-                                                 ("kv/apply", "double_free", "violation="),
-                                                 ("kv/stray", "return(use_after_free)", "violation=")], 30):
+        for n, (site, bug, report) in enumerate([("kv/apply", "overrun(16)", "violation=(canary|slot_guard)"),
+                                                 ("kv/apply", "double_free", "violation=(double_free|use_after_free)"),
+                                                 ("kv/stray", "return(use_after_free)", "violation=use_after_free")], 30):
             self.level(nodes)
             victim = self.leader(nodes)
             seen = len(victim.log.read_text())
             self.arm(victim, site, f"1*{bug}")
             with self.assertRaises(ConnectionError):
                 victim.ask("EXECUTE", "INSERT INTO t VALUES(?, 'x' || ?)", n, n)
-            until(lambda: report in victim.log.read_text()[seen:])
+            until(lambda: "restarted in place" in victim.log.read_text()[seen:])
+            self.assertRegex(victim.log.read_text()[seen:], report)
             self.write(nodes, n)
         self.level(nodes)
         self.assertTrue(all(node.runs() for node in nodes))

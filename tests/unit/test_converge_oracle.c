@@ -270,16 +270,17 @@ static void a_killed_leader_converges_from_its_new_start(void **state)
     assert_true(isnan(cv_ms(m.fault, m.detected)));
 }
 
-static void a_restart_in_place_is_timed_from_the_containment(void **state)
+static void a_restart_in_place_is_timed_from_the_last_record(void **state)
 {
     (void)state;
     struct cv_run run = {0};
+    event(1, 0.1, RGUARD_TRACE_DIED, 2, 0, 0);
     event(1, 4, RGUARD_TRACE_START, 2, 0, 1);
     expect(CV_CORRECT, NULL);
     run.times = m;
     cv_run_derive(&run, &t, &(struct cv_options){0});
     near(cv_ms(m.fault, m.restarted), 4);
-    near(run.phases.verify, 0.87);
+    near(run.phases.verify, 0.8);
     assert_true(isnan(run.crash_ms));
 }
 
@@ -637,7 +638,7 @@ int main(void)
         RUN(a_baseline_that_serves_on_is_not_unavailable),
         RUN(record_without_the_address),
         RUN(an_error_on_the_heap_is_found_before_the_answer),
-        RUN(a_restart_in_place_is_timed_from_the_containment),
+        RUN(a_restart_in_place_is_timed_from_the_last_record),
         RUN(the_fault_did_not_happen),
         RUN(an_unexpected_exit_is_unavailable),
         RUN(overrun_ring_is_not_silent),

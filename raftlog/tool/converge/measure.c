@@ -90,10 +90,10 @@ static void measure_victim(const struct cv_trial *t, struct cv_times *m)
     m->unnoticed = t->fault_class == CV_FAULT_MEMORY && m->detected == 0 && m->restarted == 0 &&
                    t->victim_down_ns == 0;
     /* A restarted process verifies its log before it records START, so the search begins at the
-     * exit. One that restarts in place has no exit, but has recorded its containment. */
-    uint64_t from = m->restarted != 0 && t->victim_down_ns != 0 ? t->victim_down_ns
-                    : m->contained != 0                         ? m->contained
-                                                                : m->restarted;
+     * end of the old one. If it restarts in place there is no exit, but only its last record. */
+    const uint64_t died = cv_event_after(e, RGUARD_TRACE_DIED, m->fault);
+    m->down = t->victim_down_ns != 0 ? t->victim_down_ns : died != 0 ? died : m->restarted;
+    uint64_t from = m->restarted != 0 ? m->down : m->contained;
     m->wal_verified = cv_event_after(e, RGUARD_TRACE_WAL_VERIFIED, from);
     m->rolled_back = cv_event_after(e, RGUARD_TRACE_ROLLED_BACK, from);
     m->serving = cv_event_after(e, RGUARD_TRACE_SERVING, from);

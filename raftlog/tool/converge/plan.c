@@ -203,11 +203,20 @@ static int run_series(struct plan *p, size_t planned)
     return rv;
 }
 
+/* Returns true if a second run on the same cluster would measure something else than the first: a
+ * raised stall timeout, or the pause with which a process backs off when it restarts again. */
+static bool needs_new_cluster(const struct cv_row *row)
+{
+    const struct cv_fault *f = row->fault;
+    const bool restarts = row->system == CV_RAFTGUARD && row->engine == CV_SQLITE;
+    return f->raises_stall_timeout || (restarts && (f->heap || f->dies));
+}
+
 static int fill_row(struct plan *p, struct cv_row *row, size_t goal)
 {
     int rv = 0;
     while (rv == 0 && row->n_runs < goal) {
-        size_t n = row->fault->raises_stall_timeout ? 1 : goal - row->n_runs;
+        size_t n = needs_new_cluster(row) ? 1 : goal - row->n_runs;
         for (size_t i = 0; i < n; i++) {
             p->strikes[i].row = row;
         }

@@ -15,8 +15,7 @@ static uint64_t notice_at(const struct cv_times *m)
 
 /* Divides a recovery into phases. A phase without a start event of its own begins where the
  * previous one ended. A crash or a stall counts as detected when the handover message is sent. A
- * restarted process's verification is timed from the moment it is started, or from its containment
- * if it has restarted in place. */
+ * restarted process's verification is timed from the end of the old one. */
 static struct cv_phases phases_of(const struct cv_trial *t, const struct cv_times *m)
 {
     const double none = (double)NAN;
@@ -27,9 +26,7 @@ static struct cv_phases phases_of(const struct cv_trial *t, const struct cv_time
     }
     uint64_t begin = m->restarted == 0                                  ? m->contained
                      : t->lifted_ns != 0 && t->lifted_ns < m->restarted ? t->lifted_ns
-                     : t->victim_down_ns != 0                           ? t->victim_down_ns
-                     : m->contained != 0                                ? m->contained
-                                                                        : m->restarted;
+                                                                        : m->down;
     uint64_t found = m->detected != 0 ? m->detected : notice_at(m);
     bool contained = m->detected != 0 && m->contained != 0;
     uint64_t stopped = contained ? m->contained : found != 0 ? found : m->fault;

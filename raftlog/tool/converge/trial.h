@@ -166,8 +166,8 @@ struct cv_times
     /* At these times the node that was hit had verified its log, had restored its state, and served
      * again. After a restart they are those of its new process. */
     uint64_t wal_verified, rolled_back, serving;
-    /* The victim's new process opened its replica at this time. */
-    uint64_t restarted;
+    /* At these times the victim's old process image ended, and its new one opened its replica. */
+    uint64_t down, restarted;
     /* At these times the new leader received the handover message, became a candidate, and won the
      * election. */
     uint64_t notice_recv, candidate, leader;
