@@ -27,7 +27,7 @@ MANUAL   := README.md CHANGELOG.md docs/README.md docs/*/*.md docs/*/*.svg $(LAY
 
 # ---- the files by which pkg-config and CMake find the library
 
-LINK_PC  := raftguard.pc raftguard-static.pc raftguard-failpoints.pc
+LINK_PC  := raftguard.pc raftguard-static.pc raftguard-failpoints.pc raftguard-heap.pc
 LINK_CMAKE := raftguard-config.cmake raftguard-config-version.cmake
 FILL     := sed -e 's|@PREFIX@|$(PREFIX)|; s|@LIBDIR@|$(LIBDIR)|; s|@VERSION@|$(VERSION)|' \
     -e 's|@PRIVATE@|liburing libssl libcrypto$(if $(HAVE_ISAL), libisal)|' \
