@@ -24,7 +24,8 @@
  *     slabs.c            the slabs that all threads share
  *     guarded.c          blocks with a guard page, and their quarantine
  *     violation.c        what a damaged byte means, and how the process ends
- *     region.c           address space, size classes and allocation sites */
+ *     region.c           address space, size classes and allocation sites
+ *     pattern.c          the comparison with the pattern */
 #include "guard/memory/heap.h"
 #include "guard/support/support.h"
 
@@ -268,11 +269,15 @@ RGUARD__HOT uint64_t rguard__word_damage(const uint8_t *p)
 RGUARD__HOT bool rguard__edges_intact(const uint8_t *start, size_t len, size_t size)
 {
     const size_t last = size - RGUARD__GAP;
-    return (rguard__word_damage(start - RGUARD__GAP) | rguard__word_damage(start + len) |
-            rguard__word_damage(start + (len + last) / 2) | rguard__word_damage(start + last)) ==
-               0 &&
-           (RGUARD__LIKELY(last - len <= 16) ||
-            rguard__pattern_damage(start + len, start + size) == NULL);
+    const uint64_t before = rguard__word_damage(start - RGUARD__GAP);
+    if (RGUARD__UNLIKELY(size - len > 32)) {
+        return before == 0 && rguard__pattern_damage(start + len, start + size) == NULL;
+    }
+    /* Four words cover the bytes after the block, and overlap if those are fewer than 32. */
+    return (before | rguard__word_damage(start + len) |
+            rguard__word_damage(start + rguard__min(len + 8, last)) |
+            rguard__word_damage(start + rguard__min(len + 16, last)) |
+            rguard__word_damage(start + last)) == 0;
 }
 
 /* Slots of up to this many bytes are filled and compared by a loop, and not by the C library. */

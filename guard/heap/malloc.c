@@ -225,6 +225,9 @@ RGUARD__HOT void release(void *p, const char *what, uintptr_t caller)
         }
         return;
     }
+    /* The block and its tag may both be out of the cache, and this fetches them side by side. */
+    __builtin_prefetch((char *)p - RGUARD__GAP, 1);
+    __builtin_prefetch((char *)p + 64, 1);
     const uint32_t class_ = live_slot(p, &slot, what, caller), tag = *slot.tag;
     verify_edges(p, rguard__tag_len(tag, class_), class_, caller);
     erase(p, rguard__tag_len(tag, class_));

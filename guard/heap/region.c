@@ -128,23 +128,6 @@ uint32_t rguard__site_add(uintptr_t caller, uint32_t from)
     return 0;
 }
 
-/* A range is intact if its first word is, and it equals itself shifted by a word. The C library's
- * memcmp() decides that with the widest instructions that the processor has. */
-const uint8_t *rguard__pattern_damage(const uint8_t *from, const uint8_t *to)
-{
-    const size_t len = (size_t)(to - from), word = sizeof(uint64_t);
-    if (len >= word && rguard__word_damage(from) == 0 &&
-        memcmp(from, from + word, len - word) == 0) {
-        return NULL;
-    }
-    for (; from < to; from++) {
-        if (*from != RGUARD__PATTERN) {
-            return from;
-        }
-    }
-    return NULL;
-}
-
 void rguard__heap_lock(pthread_mutex_t *lock)
 {
     if (!rguard__heap_forking) {
