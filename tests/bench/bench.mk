@@ -6,6 +6,7 @@
 ## make bench-cluster writes a second on three nodes, beside libraft and etcd (17 minutes, 11 GiB)
 ##                    with SIZE=1G: stalls, catching up, restart and memory at that size of state
 ## make bench-heap    time and memory of std::map and SQLite on the guarded heap, beside glibc, Scudo and ASan (2 minutes)
+## make bench-sqlite  writes a second of a guarded SQLite cluster, beside the same program on glibc (1 minute)
 ## make compare       libraft's own log and ours through seven disk faults: what is lost, and what is reported
 ## make benchmarks    build rguard-bench and rguard-wal-compare without running them
 .PHONY: benchmarks bench bench-cluster bench-heap compare
