@@ -140,9 +140,11 @@ class Three(ClusterTest):
         for n in range(30):
             self.write(nodes, n)
         until(lambda: all(node.files("snapshot*") for node in nodes))
-        for n, (site, bug, report) in enumerate([("kv/apply", "overrun(16)", "violation=(canary|slot_guard)"),
-                                                 ("kv/apply", "double_free", "violation=(double_free|use_after_free)"),
-                                                 ("kv/stray", "return(use_after_free)", "violation=use_after_free")], 30):
+        bugs = [("kv/apply", "overrun(16)", "violation=(canary|slot_guard)"),
+                ("kv/apply", "double_free", "violation=(double_free|use_after_free)"),
+                ("kv/stray", "return(use_after_free)", "violation=use_after_free")]
+        for n, (site, bug, report) in enumerate(bugs, 30):
+            self.leader(nodes)
             self.level(nodes)
             victim = self.leader(nodes)
             seen = len(victim.log.read_text())
@@ -151,8 +153,9 @@ class Three(ClusterTest):
                 victim.ask("EXECUTE", "INSERT INTO t VALUES(?, 'x' || ?)", n, n)
             until(lambda: "restarted in place" in victim.log.read_text()[seen:])
             self.assertRegex(victim.log.read_text()[seen:], report)
-            self.write(nodes, n)
+        self.leader(nodes)
         self.level(nodes)
+        # An entry is committed before it is applied, so the three that met the bugs are there too.
         self.assertTrue(all(node.runs() for node in nodes))
         self.assertEqual(self.leader(nodes).ask("QUERY", "SELECT * FROM t"), [[n, b"x%d" % n] for n in range(33)])
 

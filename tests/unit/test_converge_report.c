@@ -374,6 +374,25 @@ static void the_summary_stands_alone(void **state)
 }
 
 /* The allocator under the baseline's engine records the second free, and nobody listens. */
+/* On glibc an error may end the process long after it. Until then writes go on. */
+static void a_late_crash_of_plain_sqlite_is_no_outage(void **state)
+{
+    (void)state;
+    struct cv_text t = {0};
+    rows[0].engine = rows[1].engine = CV_SQLITE;
+    for (size_t i = 0; i < rows[1].n_runs; i++) {
+        cv_samples_add(&rows[1].crash, 300);
+        rows[1].longest_gap.v[i] = 150;
+    }
+    cv_say_story(&report, &t);
+    has(&t,
+        "With guarded SQLite, clients could write again after 2.6 ms (median); with plain "
+        "SQLite, the process crashed 300 ms later and writes paused for at most 150 ms.");
+    cv_report_svg(&report, &t);
+    has(&t, ", crashed after 300 ms<");
+    cv_text_free(&t);
+}
+
 static void what_libraft_never_noticed_is_not_detected(void **state)
 {
     (void)state;
@@ -385,7 +404,7 @@ static void what_libraft_never_noticed_is_not_detected(void **state)
                          .leader_fault = true,
                          .inject_ns = T0,
                          .ops = {&write, 1, 1},
-                         .final = {{true, 9, 1}, {true, 9, 2}, {true, 9, 2}}};
+                         .final = {{true, 9, 1, false}, {true, 9, 2, false}, {true, 9, 2, false}}};
     struct cv_run run = {.fired = true};
     event(&t, 1, 0, RGUARD_TRACE_FAULT, 0);
     event(&t, 1, 0.02, RGUARD_TRACE_DETECTED, 0);
@@ -613,6 +632,7 @@ int main(void)
         RUN(the_summary_has_only_bars_that_mean_something),
         RUN(the_summary_stands_alone),
         RUN(what_libraft_never_noticed_is_not_detected),
+        RUN(a_late_crash_of_plain_sqlite_is_no_outage),
         RUN(a_timeout_is_an_election),
         RUN(json_has_the_contract),
         RUN(an_event_is_named_once),

@@ -173,9 +173,12 @@ static int median_bar(struct cv_scale s, const struct cv_row *row, int y, struct
     } else if (cv_row_found_late(row)) {
         cv_text_add(out, "<tspan class='dim'>, found after %s ms</tspan>",
                     cv_figure(cv_summarise(&row->detect).p50).text);
-    } else if (row->crash.n != 0) {
+    } else if (cv_row_crashed_late(row)) {
         cv_text_add(out, "<tspan class='dim'>, crashed after %s ms</tspan>",
                     cv_figure(cv_summarise(&row->crash).p50).text);
+    } else if (row->crash.n != 0) {
+        cv_text_add(out, "<tspan class='dim'>, crashed in %zu/%zu runs</tspan>", row->crash.n,
+                    row->n_runs);
     }
     cv_text_add(out, "</text>\n");
     y += LINE + 4;

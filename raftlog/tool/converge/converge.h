@@ -169,7 +169,7 @@ struct cv_run
     /* Load was offered for this many seconds. */
     double load_s;
     struct cv_phases phases;
-    /* A baseline's process crashed this long after a memory fault. It is NaN if it did not. */
+    /* A baseline's process had exited this long after a memory fault. It is NaN if it lived on. */
     double crash_ms;
     /* True if a handover message brought writes back before any election timeout could expire. */
     bool fast;

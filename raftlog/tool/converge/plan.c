@@ -139,7 +139,7 @@ static void say_result(const struct cv_row *row, const struct cv_run *run, size_
         fprintf(stderr, ": no recovery");
     }
     if (isfinite(run->crash_ms)) {
-        fprintf(stderr, " (a crash after %.1f ms)", run->crash_ms);
+        fprintf(stderr, " (crashed, gone after %.1f ms)", run->crash_ms);
     }
     if (run->judgement.verdict == CV_CORRECT) {
         fprintf(stderr, ", correct\n");

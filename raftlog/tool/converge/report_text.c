@@ -233,7 +233,7 @@ static void text_row(const struct cv_row *row, int width, struct cv_text *out)
         cv_text_add(out, "  (%u not noticed)", row->unnoticed);
     }
     if (row->crash.n != 0) {
-        cv_text_add(out, "  (%zu crashed, after %s ms)", row->crash.n,
+        cv_text_add(out, "  (%zu crashed, gone after %s ms)", row->crash.n,
                     cv_figure(cv_summarise(&row->crash).p50).text);
     }
     if (row->quiet != 0) {
