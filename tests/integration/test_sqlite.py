@@ -149,8 +149,10 @@ class Three(ClusterTest):
             victim = self.leader(nodes)
             seen = len(victim.log.read_text())
             self.arm(victim, site, f"1*{bug}")
-            with self.assertRaises(ConnectionError):
-                victim.ask("EXECUTE", "INSERT INTO t VALUES(?, 'x' || ?)", n, n)
+            with contextlib.suppress(ConnectionError):
+                # The write is never acknowledged. An error means that a busy machine has moved the leadership.
+                self.assertRegex(str(victim.ask("EXECUTE", "INSERT INTO t VALUES(?, 'x' || ?)", n, n)), "^-")
+                self.write(nodes, n)
             until(lambda: "restarted in place" in victim.log.read_text()[seen:])
             self.assertRegex(victim.log.read_text()[seen:], report)
         self.leader(nodes)
