@@ -2,12 +2,15 @@
 # The examples in C. Those in C++, Go and Rust say in their opening comments how they are built.
 
 KV_SRC   := $(wildcard examples/kv/*.c examples/kv/*/*.c)
+# This is empty under a sanitizer, which has a heap of its own.
+LEADERS_HEAP := $(addprefix $(B)/,$(filter %.a,$(HEAP)))
 
 $(call program,rguard-kv,$(KV_SRC),-lmicrohttpd -llmdb)
 $(call program,example-node,examples/node.c examples/kv/support/resp.c)
-$(call program,dropin,examples/dropin.c)
 $(call program,shards,examples/shards.c)
+$(call program,leaders,examples/leaders.c,$(LEADERS_HEAP))
+$(B)/bin/leaders: $(LEADERS_HEAP)
 
-tools: $(addprefix $(B)/bin/,rguard-kv example-node dropin shards)
+tools: $(addprefix $(B)/bin/,rguard-kv example-node leaders shards)
 
 -include examples/sqlite/sqlite.mk

@@ -20,12 +20,14 @@
  * which rguard_strerror() explains. Where it takes @errmsg, that may be NULL; otherwise it gets the
  * reason for an error, in at most @errmsg_cap bytes.
  *
- * DECLARE EVERY WRITE to an arena with rguard_touch(), before it. Forgetting that is the commonest
- * mistake, and nothing shows it until a rollback or the scrubber does. So run your tests with
- * RGUARD_STRICT=1: the process ends at the store, and prints file, line, slot and the declaration
- * that is missing. In production a log message names the slot; a rollback that fails its checks is
- * not used; and if the violation would only repeat, the replicas stop with their Raft logs
- * intact. */
+ * On the guarded heap (-lrguard-heap) an engine declares nothing: see examples/leaders.c.
+ *
+ * With arenas, DECLARE EVERY WRITE to them with rguard_touch(), before it. Forgetting that is the
+ * commonest mistake, and nothing shows it until a rollback or the scrubber does. So run your tests
+ * with RGUARD_STRICT=1: the process ends at the store, and prints file, line, slot and the
+ * declaration that is missing. In production a log message names the slot; a rollback that fails
+ * its checks is not used; and if the violation would only repeat, the replicas stop with their Raft
+ * logs intact. */
 
 #include <raftguard/guard.h>
 

@@ -59,6 +59,10 @@ static int first_state(rguard_replica *rep, const struct raft_snapshot *s)
     if (!rguard__can_load(ap) || (s == NULL && (kept || ap->engine.durable == NULL))) {
         return 0;
     }
+    if (s == NULL && ap->durable.found.index == 0) {
+        rguard__say(&rep->node, RGUARD_LOG_INFO,
+                    "the engine's state has no applied position: the empty state replaces it");
+    }
     ap->loading.keeps = kept;
     return rguard__load_now(rep, RGUARD_LOAD_START, index, term);
 }

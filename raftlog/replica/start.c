@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* This file starts a replica. One with a log replays it at once. An empty one first asks its peers whether there is a
- * cluster already, and starts when it knows. A damaged one is repaired first (repair.c). */
+/* This file starts a replica. One with a log replays it at once. An empty one first asks its peers
+ * whether there is a cluster already, and starts when it knows; founding.c deals with the data that
+ * its engine may have. A damaged one is repaired first (repair.c). */
 #include "raftlog/replica/founding.h"
 
 #include <raftguard/testing.h>

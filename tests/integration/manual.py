@@ -1,8 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Holds the manual to what it says. usage: manual.py names | functions | commands [SHELL] | machines
+"""Holds the manual to what it says. usage: manual.py names | functions | commands [SHELL] | page FILE | machines
 
 names: the links, source paths, make targets and rguard_ names of every page exist. The index of functions is
 current, and the page of guarantees names every excuse of the simulator, in a comment beside the limit that it states.
+The tutorial shows its example as it is, and that is as short as it says.
 
 functions: writes the index of functions anew, from the comments in the public headers.
 
@@ -12,6 +13,8 @@ commands: the blocks of a page run as one script under `sh -e`, in a temporary s
     ```output       is what the block before it prints. "..." is any text in a line, or alone any number of lines
     ```sh not-run   is only parsed
     ```c FILE       is appended to FILE, for a command to compile
+
+page: the same for one page.
 
 machines: the same for the pages that use ssh, which `commands` leaves out. Only tests/system/hosts runs these.
 
@@ -26,6 +29,7 @@ import socket
 import subprocess
 import sys
 import tempfile
+from collections.abc import Iterator
 from pathlib import Path
 
 sys.dont_write_bytecode = True
@@ -40,6 +44,7 @@ LAYERS = "raftlog guard wal failpoints".split()  # in the order of the index of 
 FUNCTIONS = Path("docs/reference/functions.md")
 REGENERATE = "python3 tests/integration/manual.py functions"
 GUARANTEES = Path("docs/concepts/guarantees.md")
+TUTORIAL, EXAMPLE, EXAMPLE_LINES = Path("docs/start/first-program.md"), Path("examples/leaders.c"), 80
 PATIENCE = 60  # seconds for a page
 END = "-- end of block --"
 PRELUDE = 'make() { :; }\nalias apt-get=:\ncc() { command cc -Wall -Werror "$@"; }\n'
@@ -104,10 +109,20 @@ def unstated_excuses():
             yield f"{GUARANTEES}: states no limit for the excuse {name}"
 
 
+def tutorial_faults() -> Iterator[str]:
+    source = EXAMPLE.read_text()
+    shown = "\n".join(body for kind, body in BLOCK.findall(TUTORIAL.read_text()) if kind == f"c {EXAMPLE.name}")
+    if shown != source[source.index("#include"):]:
+        yield f"{TUTORIAL}: its C blocks are not {EXAMPLE}"
+    if len(source.splitlines()) > EXAMPLE_LINES:
+        yield f"{EXAMPLE}: has more than {EXAMPLE_LINES} lines"
+
+
 def names():
     if FUNCTIONS.read_text() != "\n".join(function_index()) + "\n":
         yield f"{FUNCTIONS}: out of date; run {REGENERATE}"
     yield from unstated_excuses()
+    yield from tutorial_faults()
     source = " ".join(file.read_text() for file in FILES if file.suffix in (".c", ".h", ".sh"))
     known = set(re.findall(r"rguard_\w+", source, re.I))
     known.update(*(re.findall(r"RGUARD_TEST_\w+", file.read_text()) for file in FILES if file.suffix == ".py"))
@@ -184,8 +199,8 @@ def uses_ssh(page):
     return any(kind == "sh" and re.search(r"\b(ssh|scp) ", body) for kind, body in BLOCK.findall(page.read_text()))
 
 
-def try_pages(shell="sh", machines=False):
-    for page in (page for page in PAGES if uses_ssh(page) == machines):
+def try_pages(shell="sh", machines=False, pages=PAGES):
+    for page in (page for page in pages if uses_ssh(page) == machines):
         if os.environ.get("LIBRAFT") and "dqlite-demo" in page.read_text():
             continue  # it runs on Debian's libraft only
         with tempfile.TemporaryDirectory(prefix="rguard-manual-") as folder:
@@ -200,6 +215,8 @@ match sys.argv[1:]:
         FUNCTIONS.write_text("\n".join(function_index()) + "\n")
     case ["commands"] | ["commands", _]:
         sys.exit("\n".join(try_pages(*sys.argv[2:])) or 0)
+    case ["page", file]:
+        sys.exit("\n".join(try_pages(pages=[Path(file)])) or 0)
     case ["machines"] if "RGUARD_TEST_MACHINES" in os.environ:
         sys.exit("\n".join(try_pages(machines=True)) or 0)
     case _:

@@ -207,7 +207,7 @@ static void tick(uv_timer_t *timer)
 static int live(void)
 {
     char why[512], dir[96], addresses[LAB_NODES][32];
-    struct rguard_peer peers[LAB_NODES];
+    struct rguard_peer peers[LAB_NODES] = {{.id = 0}};
     for (int i = 0; i < LAB_NODES; i++) {
         snprintf(addresses[i], sizeof addresses[i], "127.0.0.1:%d", lab.nodes[i].port);
         peers[i] = (struct rguard_peer){(uint64_t)i + 1, addresses[i]};

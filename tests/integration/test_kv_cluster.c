@@ -428,26 +428,10 @@ static void test_a_fatal_fault_is_named_afterwards(void **state)
             1);
 }
 
-/* examples/dropin.c: its sum goes on from run to run. */
-static void test_dropin_counts(void **state)
-{
-    (void)state;
-    lab_make(&lab, "guarded");
-    for (int run = 1; run <= 2; run++) {
-        int code = lab_run(&lab, "timeout %d dropin %s", LAB_TIMEOUT_S, lab.dir);
-        if (strstr(sh_output, "address already in use") != NULL) {
-            skip(); /* its port is fixed */
-        }
-        sh_exited(code, 0);
-        sh_printed(run == 1 ? "success, sum 1\n" : "success, sum 2\n");
-    }
-}
-
 static void test_usage_is_printed(void **state)
 {
     (void)state;
-    REQUIRE(sh_run("$RGUARD_BIN/dropin 2>&1 | grep -q '^usage: dropin DIR'") == 0);
-    REQUIRE(sh_run("u=$($RGUARD_BIN/dropin --help) && echo $u | grep -q '^usage: dropin'") == 0);
+    REQUIRE(sh_run("$RGUARD_BIN/leaders 2>&1 | grep -q 'usage: leaders'") == 0);
     REQUIRE(sh_run("$RGUARD_BIN/rguard-kv -h | grep -q '^usage: rguard-kv'") == 0);
 }
 
@@ -585,7 +569,6 @@ int main(void)
         cmocka_unit_test_teardown(test_without_the_scrubber_a_flip_stays, lab_tear_down),
         cmocka_unit_test_teardown(test_without_the_trap_a_bad_read_is_the_end, lab_tear_down),
         cmocka_unit_test_teardown(test_a_fatal_fault_is_named_afterwards, lab_tear_down),
-        cmocka_unit_test_teardown(test_dropin_counts, lab_tear_down),
         cmocka_unit_test(test_usage_is_printed),
         cmocka_unit_test_teardown(test_a_log_of_no_node, lab_tear_down),
         cmocka_unit_test_teardown(test_bad_starts_guarded, lab_tear_down),

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A struct raft_fsm of each version is the engine of a real cluster, which has no struct raft of the
- * program's. Its state is a sum and a count, and a snapshot has one buffer for each. */
+/* A struct raft_fsm of each version is the engine of a real cluster, which has no struct raft of
+ * the program's. Its state is a sum and a count, and a snapshot has one buffer for each. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>

@@ -1,0 +1,80 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Three nodes keep a replicated list of who has led them. Linking with -lrguard-heap guards it. */
+#include <err.h>
+#include <raftguard/raftlog.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <uv.h>
+
+static rguard_replica *replica;
+static char *list;
+static size_t used;
+
+static int apply(void *user, uint64_t index, const void *cmd, size_t len, void **result)
+{
+    (void)user, (void)index;
+    if ((*result = realloc(list, used + len + 1)) == NULL) {
+        return -ENOMEM;
+    }
+    list = *result;
+    memcpy(list + used, len > 0 ? cmd : "", len);
+    used += len;
+    list[used] = '\0';
+    return 0;
+}
+
+static int snapshot(void *user, void **data, size_t *len)
+{
+    (void)user;
+    *len = used;
+    return (*data = strdup(used > 0 ? list : "")) != NULL ? 0 : -ENOMEM;
+}
+
+static int restore(void *user, const void *data, size_t len)
+{
+    used = 0;
+    return apply(user, 0, data, len, &(void *){NULL});
+}
+
+static void applied(void *user, int status, void *result, uint64_t index)
+{
+    (void)user, (void)index;
+    warnx("%s", status == 0 ? (char *)result : rguard_strerror(status));
+}
+
+static void elected(void *id)
+{
+    int rv = rguard_propose(replica, id, 1, applied, NULL);
+    if (rv != 0) {
+        applied(NULL, rv, NULL, 0);
+    }
+}
+
+int main(int argc, char **argv)
+{
+    const struct rguard_peer peers[] = {
+        {1, "127.0.0.1:7101"}, {2, "127.0.0.1:7102"}, {3, "127.0.0.1:7103"}};
+    if (argc != 3 || argv[1][0] < '1' || argv[1][0] > '3' || argv[1][1] != '\0') {
+        errx(64, "usage: leaders 1|2|3 DIRECTORY");
+    }
+    const struct rguard_peer *self = &peers[argv[1][0] - '1'];
+    const struct rguard_engine engine = {
+        .size = sizeof engine, .apply = apply, .snapshot = snapshot, .restore = restore};
+    const struct rguard_replica_options options = {.size = sizeof options,
+                                                   .loop = uv_default_loop(),
+                                                   .dir = argv[2],
+                                                   .id = self->id,
+                                                   .address = self->address,
+                                                   .peers = peers,
+                                                   .n_peers = 3,
+                                                   .engine = &engine,
+                                                   .elected = elected,
+                                                   .log_user = argv[1]};
+    char why[512];
+    if (rguard_replica_open(&options, &replica, why, sizeof why) != 0 ||
+        rguard_replica_start(replica, why, sizeof why) != 0) {
+        errx(1, "%s", why);
+    }
+    return uv_run(options.loop, UV_RUN_DEFAULT);
+}
