@@ -67,7 +67,8 @@ struct uv_loop_s;
 typedef struct rguard_stream rguard_stream;
 
 /* Opens and verifies the data directory, binds the sockets and initialises libraft. It also
- * installs signal handlers: see the section on signals. After an error nothing is left open.
+ * installs signal handlers: see the section on signals. After an error nothing is left open. After
+ * several restarts in a row (RGUARD_POLICY_RESTART) it first sleeps, for 10 s at most.
  *
  * @options: is copied, and so is its struct rguard_engine. The strings, whatever the engine
  *          points to, and any struct raft must outlive the replica.
@@ -155,12 +156,14 @@ struct rguard_engine
     /* Every callback gets this pointer as its first argument. */
     void *user;
 
-    /* Applies the command of entry @index, and must be deterministic. It runs inside a guard window
-     * over @arenas, which catches memory faults and can undo the writes; guard.h says what is
-     * allowed there. @cmd is valid during the call only, and may have any alignment. *@result is
-     * passed to the proposer's callback, and must stay valid until that returns. A non-zero return
-     * means that the engine cannot apply the entry. The window is then undone and the process ends
-     * as after a FATAL violation, because a replica that skips an entry has diverged. */
+    /* Applies the command of entry @index, and must be deterministic. Under RGUARD_POLICY_RESTART
+     * it may allocate, lock and do I/O. Otherwise it runs inside a guard window over @arenas, which
+     * catches memory faults and can undo the writes; guard.h says what is allowed there. @cmd is
+     * valid during the call only, and may have any alignment. *@result is passed to the proposer's
+     * callback, and must stay valid until that returns. A non-zero return means that the engine
+     * cannot apply the entry. The window is then undone and the process ends as after a FATAL
+     * violation, because a replica that skips an entry has diverged. A C++ exception that leaves
+     * apply() is a FATAL violation. */
     int (*apply)(void *user, uint64_t index, const void *cmd, size_t len, void **result);
 
     /* Serialises the whole state into one buffer from malloc(), which the replica frees. An error
@@ -179,7 +182,7 @@ struct rguard_engine
     uint64_t (*digest)(void *user);
 
     /* The engine's state lives in these guarded memory regions (guard.h). If there are none and no
-     * rollback() either, apply() runs without a guard window. */
+     * rollback() either, nothing is undone after a fault, but it is recorded with its entry. */
     rguard_arena **arenas;
     size_t n_arenas;
 
@@ -431,8 +434,9 @@ struct rguard_replica_options
      * of a multi-Raft host. */
     unsigned listen_ms;
 
-    /* Where the process is restarted after a fault (@policy), an apply() that has not returned
-     * after this many ms counts as one. 0 means a minute, and UINT64_MAX never. */
+    /* An apply() that has not returned after this many ms is reported on standard error. Where the
+     * process is restarted after a fault (@policy), it is restarted then too, and each retry of the
+     * entry gets twice the time. 0 means a minute, and UINT64_MAX never. */
     uint64_t apply_timeout_ms;
 
     /* This callback, which may be NULL, runs each time that this node has become the leader and has
@@ -454,7 +458,7 @@ enum rguard_policy {
      * declare every write with rguard_touch(). Otherwise (IMPRECISE), or with restore() but no
      * digest() to check a rewind by, the state is rebuilt from an image or a snapshot, and the log:
      * a reload, for which all of it must lie in the arenas, or be set by restore(). What
-     * neither can cure is treated as with RGUARD_POLICY_ABORT. */
+     * neither can cure is treated as with a policy of 0. */
     RGUARD_POLICY_REWIND = 1,
     /* The replica records the violation, hands leadership over, and replaces the process in place,
      * with the same id, arguments and environment. The new image loads the snapshot and replays
@@ -917,14 +921,15 @@ RGUARD_API int rguard_replica_reload_keys(rguard_replica *rep, char *errmsg, siz
  * trap handles SIGSEGV, SIGBUS, SIGILL, SIGFPE, SIGABRT and on arm64 SIGTRAP, and chains to earlier
  * handlers. The replica also ignores SIGPIPE, of which libraft's peers would die, unless
  * options.keep_sigpipe is set. With RGUARD_STRICT=1 on x86-64 the trap also takes SIGTRAP, to
- * single-step stores. No other signal is touched.
+ * single-step stores. An apply() that is overdue (options.apply_timeout_ms) is ended by a SIGABRT
+ * to the loop's thread. No other signal is touched.
  *
  * A JVM and Go repair some faults in handlers of their own. Outside apply() such a fault does not
  * count, if that handler was there first: the leader stays the leader, and nothing has to be set.
- * Any other fault outside apply() makes a leader hand over, and ends the process;
+ * Any other fault outside apply() makes a leader hand over, and ends or restarts the process;
  * rguard_guard_init() says how the two are told apart. It leaves a record in options.dir, which the
- * next open logs, unless the program has a crash_file of its own. Unless options.log is NULL, it
- * also writes a line with the backtrace's function names to standard error. */
+ * next open logs. It is also reported on standard error, if options.log is set or the process is
+ * restarted. */
 
 #ifdef __cplusplus
 }
