@@ -30,6 +30,12 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} had a memory error: {{ $labels.kind }}"
 
+      - alert: RaftguardKeepsRestarting
+        expr: increase(raftguard_restarts_total[15m]) > 2
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} restarts in place again and again"
+
       - alert: RaftguardFrequentElections
         expr: increase(raftguard_leader_changes_total[15m]) > 5
         labels: {severity: warning}

@@ -91,7 +91,7 @@ typedef struct rguard_window rguard_window;
     X(RGUARD_V_IO, 19, "io")                                                  \
     /* rguard_scrub_step() found a page changed without rguard_touch(). */    \
     X(RGUARD_V_PAGE_DIGEST, 21, "page_digest")                                \
-    /* AddressSanitizer reported an error and continued. */                   \
+    /* AddressSanitizer reported an error. */                                 \
     X(RGUARD_V_ASAN, 22, "asan")                                              \
     /* A stored value failed its checksum: see rguard_expect(). */            \
     X(RGUARD_V_VALUE, 23, "value")                                            \
@@ -126,7 +126,7 @@ enum rguard_violation_class {
     /* The states of the replicas differ. Only the replica (raftlog.h) assigns this class. */
     RGUARD_CLASS_DIVERGED = 4,
     /* The fault was outside any window, or in code that cannot be jumped out of. The process must
-     * end. */
+     * end, or restart in place. */
     RGUARD_CLASS_FATAL = 5
 };
 
@@ -138,8 +138,9 @@ enum rguard_access { RGUARD_ACCESS_UNKNOWN = 0, RGUARD_ACCESS_READ = 1, RGUARD_A
 #define RGUARD_SLOT_FRAMES      8
 
 /* A violation in the guarded heap has this arena_id, and the arena name "heap". Its `offset` counts
- * from the start of the block and its `slot_offset` from the end, so their difference is the block's
- * length. Both are 0 if there is no block. `what` names the function that was refused, if any. */
+ * from the start of the block and its `slot_offset` from the end, so their difference is the
+ * block's length. Both are 0 if there is no block. `what` names the function that was refused, if
+ * any. */
 #define RGUARD_HEAP_ARENA_ID UINT32_MAX
 
 /* This record describes one violation. Its size is fixed, so that the signal handler can fill it
@@ -172,7 +173,8 @@ struct rguard_violation
     /* These are the signal and its si_code. Both are 0 when a check found the violation. */
     int32_t signo;
     int32_t si_code;
-    /* These identify the Raft log entry being applied. Both are 0 outside a window. */
+    /* These identify the Raft log entry being applied. Both are 0 outside a window, unless a
+     * replica is applying an entry without one. */
     uint64_t term, index;
     /* This is the time of detection, on CLOCK_MONOTONIC. */
     uint64_t monotonic_ns;
@@ -194,7 +196,7 @@ struct rguard_violation
      * PAGE_DIGEST, `address` is then the start of the first; for an UNDECLARED_WRITE with 0 pages,
      * it is the exact byte. */
     uint32_t pages;
-    /* For FOREIGN_CALL, this is the name of the function that was called. */
+    /* For FOREIGN_CALL, and in the guarded heap, this names the function that was called. */
     char what[20];
 };
 
@@ -271,7 +273,7 @@ RGUARD_API void rguard_guard_fini(void);
 
 /* A hook is a callback for violations. The signal handler calls it, so it must be
  * async-signal-safe: no malloc, stdio or locks. For refused frees and failed checks the thread that
- * found them calls it. A fault in a hook ends the process.
+ * found them calls it. A fault in a hook ends or restarts the process.
  *
  * @v: valid during the call. Its class is FATAL when the process is about to die, and otherwise
  *     provisional. In the handler its backtrace is not there yet. */
@@ -738,7 +740,8 @@ RGUARD_API int rguard_window_abort(rguard_window *w);
  * rguard_free() and the functions below. It may not call malloc, take locks, do I/O, or have C++
  * frames that need unwinding: a violation leaves it by _longjmp, and what it holds would be held
  * for ever. An engine that must do such things uses rguard_window_begin() and
- * rguard_window_commit(), and under a replica keeps RGUARD_POLICY_ABORT (raftlog.h). */
+ * rguard_window_commit(). Under a replica it chooses RGUARD_POLICY_RESTART (raftlog.h), with which
+ * nothing jumps, and apply() may do anything. */
 
 /* Declares that @len bytes at @p are about to be written. The old bytes go to the undo log of the
  * window that is open on this thread; without one, the call only tells the scrub and images that

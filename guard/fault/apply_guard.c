@@ -40,7 +40,9 @@ void rguard__entry_begin(struct rguard__apply_guard *g, uint64_t term, uint64_t 
     count(g);
     t->applying = &g->entry;
     if (g->heap != NULL && !RGUARD_TEST_OFF("heap_entry")) {
-        g->heap->end(); /* A read that is still open may have led to this apply. */
+        if (heap_notes) {
+            g->heap->end(); /* A read that is still open has led to this apply. */
+        }
         g->heap->begin();
         heap_notes = true;
     }
@@ -99,8 +101,8 @@ static int attach_heap(struct rguard__apply_guard *g)
         return 0;
     }
     g->heap = heap;
-    return __atomic_fetch_add(&heap_users, 1, __ATOMIC_ACQ_REL) == 0 ? heap->attach(on_heap_finding)
-                                                                     : 0;
+    __atomic_add_fetch(&heap_users, 1, __ATOMIC_ACQ_REL);
+    return heap->attach(on_heap_finding); /* The child of a fork has to attach anew. */
 }
 
 static int open_crash_file(struct rguard__apply_guard *g)

@@ -11,9 +11,9 @@
 #include "guard/fault/apply_guard.h"
 #include "guard/fault/fault.h"
 #include "guard/violation/restart.h"
+#include "guard/violation/text.h"
 
 #include <pthread.h>
-#include <stdio.h>
 #include <sys/syscall.h>
 #include <unistd.h>
 
@@ -33,9 +33,29 @@ static pthread_t thread;
 /* The thread with this id has been sent SIGABRT for an overdue apply; 0 if none has. */
 static uint32_t signalled;
 
+/* The apply of this entry was the last to be found overdue, after so many ms. */
+static struct
+{
+    uint64_t index, ms;
+} stuck;
+
+/* Says which apply is stuck. This is signal-safe. */
+static void say_stuck(void)
+{
+    char line[96];
+    struct rguard__text text = {line, sizeof line, 0};
+    const char *const words = line;
+    rguard__put(&text, "the apply of entry %lu has not returned for %lu ms", stuck.index, stuck.ms);
+    rguard__say_on_stderr(&words, 1);
+}
+
 bool rguard__apply_timed_out(void)
 {
-    return __atomic_load_n(&signalled, __ATOMIC_ACQUIRE) == rguard__tid();
+    if (__atomic_load_n(&signalled, __ATOMIC_ACQUIRE) != rguard__tid()) {
+        return false;
+    }
+    rguard__thread.explain = say_stuck;
+    return true;
 }
 
 /* ---- the timeout thread ---------------------------------------------------------------------- */
@@ -58,6 +78,7 @@ __attribute__((noreturn)) static void end_apply(struct rguard__apply_guard *g)
     }
     struct rguard_violation v = {.kind = RGUARD_V_TIMEOUT};
     rguard__thread.applying = &g->entry;
+    rguard__thread.explain = say_stuck;
     rguard__violation_now(&v);
     v.tid = tid;
     rguard__die_at(&v, 0);
@@ -75,15 +96,13 @@ static void look_at(struct rguard__apply_guard *g, uint64_t ms)
         return;
     }
     __atomic_store_n(&g->overdue, serial, __ATOMIC_RELAXED);
+    stuck.index = index;
+    stuck.ms = g->seen_ms;
     if (__atomic_load_n(&g->entry.restarts, __ATOMIC_RELAXED)) {
         end_apply(g);
     }
-    char line[96];
-    const char *const words = line;
-    snprintf(line, sizeof line, "the apply of entry %llu has not returned for %llu ms",
-             (unsigned long long)index, (unsigned long long)g->seen_ms);
     if (rguard__may_use_stderr()) {
-        rguard__say_on_stderr(&words, 1);
+        say_stuck();
     }
 }
 

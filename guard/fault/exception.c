@@ -9,7 +9,6 @@
  * @source Itanium C++ ABI: Exception Handling, 1.6 and 2.5. */
 #include "guard/fault/fault.h"
 
-#include <stdio.h>
 #include <unwind.h>
 
 /* These come from the C++ runtime, if the program has one. The last is typeid(std::exception). */
@@ -41,21 +40,30 @@ struct exception
     } * methods;
 };
 
-/* Writes the mangled type and the message of @thrown to @out, as far as they can be found. */
-static void describe(struct _Unwind_Exception *thrown, char *out, size_t cap)
+/* This is the exception that has left an apply on this thread. */
+static RGUARD__PER_THREAD struct _Unwind_Exception *escaped;
+
+/* Prints the mangled type and the message of that exception, as far as they can be found. */
+static void explain(void)
 {
-    const bool is_cpp = (uint32_t)thrown->exception_class >> 8 == ('C' << 16 | '+' << 8 | '+') &&
-                        __cxa_begin_catch != NULL && __cxa_current_exception_type != NULL;
-    void *object = is_cpp ? __cxa_begin_catch(thrown) : NULL;
-    const struct type_info *type = is_cpp ? __cxa_current_exception_type() : NULL;
-    const struct type_info *base = &_ZTISt9exception;
+    /* The class ends with "C++" and a 0, or with a 1 if the object lies elsewhere. */
+    const uint32_t language = (uint32_t)escaped->exception_class;
+    const struct type_info *type = NULL, *base = &_ZTISt9exception;
+    void *object = escaped + 1;
     const char *what = "";
-    if (type != NULL && base != NULL && base->methods->catches(base, type, &object, 1)) {
+    if (language >> 8 == ('C' << 16 | '+' << 8 | '+') && __cxa_begin_catch != NULL &&
+        __cxa_current_exception_type != NULL) {
+        (void)__cxa_begin_catch(escaped);
+        type = __cxa_current_exception_type();
+    }
+    if (type != NULL && (uint8_t)language == 0 && base != NULL &&
+        base->methods->catches(base, type, &object, 1)) {
         const struct exception *e = object;
         what = e->methods->what(e);
     }
-    snprintf(out, cap, "an exception of type %s has left apply%s%s",
-             type != NULL ? type->name : "unknown", what[0] != '\0' ? ": " : "", what);
+    const char *const words[] = {"the exception is of type ", type != NULL ? type->name : "unknown",
+                                 what[0] != '\0' ? ": " : "", what};
+    rguard__say_on_stderr(words, sizeof words / sizeof words[0]);
 }
 
 _Unwind_Reason_Code rguard__personality(int version, _Unwind_Action actions,
@@ -73,11 +81,10 @@ __attribute__((used)) _Unwind_Reason_Code rguard__personality(int version, _Unwi
     if ((actions & _UA_SEARCH_PHASE) == 0 || RGUARD_TEST_OFF("apply_exception")) {
         return _URC_CONTINUE_UNWIND;
     }
-    char note[320];
     struct rguard_violation v = {.kind = RGUARD_V_EXCEPTION,
                                  .pc = (uintptr_t)__builtin_return_address(0)};
     rguard__violation_now(&v);
-    describe(thrown, note, sizeof note);
-    rguard__thread.note = note;
+    escaped = thrown;
+    rguard__thread.explain = explain;
     rguard__die_at(&v, *(const uintptr_t *)__builtin_frame_address(0));
 }

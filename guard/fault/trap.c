@@ -4,6 +4,7 @@
  *     a thread's first read under a protection key?     let it read
  *     a fault on the way to the end of the process?     on to the next step (violation/fatal.c)
  *     a store in a window that is being examined?       repeat it, if it is declared
+ *     sent because an apply is overdue?                 FATAL (apply_timeout.c)
  *     handed back by a handler that we called?          to the original handler
  *     a fault inside a handler or a hook?               to the kernel, or a restart
  *     sent, and the program ignores it or wants it?     as the program says
@@ -13,8 +14,9 @@
  *
  * Invariant: the handler jumps only into a window that is running on the thread that faulted, while
  * none of this library's code is on that thread's stack above it. In every other case the process
- * restarts, if that is enabled (violation/restart.h), or dies the death it would have died without us, with the same signal and a true core: the previous
- * handler is called, or the default action restored and the instruction repeated (handlers.c).
+ * restarts, if that is enabled (violation/restart.h). Otherwise it dies the death it would have
+ * died without us, with the same signal and a true core: the previous handler is called, or the
+ * default action restored and the instruction repeated (handlers.c).
  *
  * Nothing that the handler reaches takes a lock or allocates. Beside hooks, the program's handlers
  * and a CRC back end that was chosen beforehand, this is all that it calls outside the library
@@ -31,8 +33,8 @@
  * And for the names of functions, when a process with a replica is ending and its record is written
  * (the unwinder does take a lock, in a program that has registered generated code with it):
  *
- *     calls: _dl_find_object _Unwind_Backtrace _Unwind_GetIPInfo clone getenv strcspn strlen strrchr
- *     calls: strspn writev */
+ *     calls: _dl_find_object _Unwind_Backtrace _Unwind_GetIPInfo clone getenv strcspn strlen
+ *     calls: strrchr strspn writev */
 #include "guard/fault/fault.h"
 #include "guard/violation/restart.h"
 

@@ -40,8 +40,8 @@ struct rguard__thread
     volatile uint32_t in_selftest;
     /* True while the process is ending on purpose, or by a signal from outside. */
     volatile bool no_fault;
-    /* This line, unless it is NULL, is printed with the report of the thread's fatal violation. */
-    const char *note;
+    /* This function, unless it is NULL, prints more about the thread's fatal violation. */
+    void (*explain)(void);
     /* This caches gettid(2). It is 0 until the first use. */
     uint32_t tid;
     /* True once rguard__thread_init() has given this thread an alternate signal stack and unblocked

@@ -4,6 +4,7 @@
  *     hooks       a leader's handover message leaves, before anything else
  *     record      the backtrace, the violation ring and the crash files
  *     names       the functions of the backtrace, in the crash files and on standard error
+ *     explanation what the finder has to add, such as the message of an exception
  *     report      for a person to read (report.c)
  *     restart     if it is enabled (restart.c); otherwise the caller ends the process
  *
@@ -21,7 +22,7 @@
 #include <sys/uio.h>
 #include <unistd.h>
 
-enum step { HOOKS, RECORD, NAMES, REPORT, STEPS };
+enum step { HOOKS, RECORD, NAMES, EXPLANATION, REPORT, STEPS };
 
 /* This struct describes the fatal violation that a thread is handling. */
 struct ending
@@ -39,7 +40,7 @@ struct ending
 /* This is the ending whose step may be skipped on this thread, or NULL. */
 static RGUARD__PER_THREAD struct ending *volatile skippable;
 /* True if a fatal fault is also reported on standard error. */
-static bool to_stderr;
+static _Atomic bool to_stderr;
 
 static void run_step(struct ending *e, enum step step);
 
@@ -122,10 +123,12 @@ bool rguard__may_use_stderr(void)
 
 /* ---- the steps ------------------------------------------------------------------------------- */
 
-/* A restart and a finding of the heap are always reported, because nothing else would show them. */
+/* A restart, an exception and a finding of the heap are always reported, because nothing else would
+ * show them. */
 static bool is_reported(const struct ending *e)
 {
-    return to_stderr || e->restarts || e->v->arena_id == RGUARD_HEAP_ARENA_ID;
+    return to_stderr || e->restarts || e->v->arena_id == RGUARD_HEAP_ARENA_ID ||
+           e->v->kind == RGUARD_V_EXCEPTION;
 }
 
 static void record(const struct ending *e)
@@ -157,10 +160,6 @@ static void name_functions(const struct ending *e)
 
 static void report(const struct ending *e)
 {
-    const char *const note = rguard__thread.note;
-    if (note != NULL) {
-        rguard__say_on_stderr(&note, 1);
-    }
     /* AddressSanitizer has written a report of its own. */
     if (is_reported(e) && e->is_fault && e->v->kind != RGUARD_V_ASAN) {
         rguard__print_report(e->v, !e->restarts);
@@ -178,7 +177,9 @@ __attribute__((noinline)) static void run_step(struct ending *e, enum step step)
             record(e);
         } else if (step == NAMES) {
             name_functions(e);
-        } else {
+        } else if (step == EXPLANATION && rguard__thread.explain != NULL) {
+            rguard__thread.explain();
+        } else if (step == REPORT) {
             report(e);
         }
     }

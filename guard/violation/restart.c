@@ -6,9 +6,9 @@
  *     in the new image             the constructor reads the history, and puts back the rest
  *
  * The program may since have changed its directory, overwritten its arguments, opened descriptors
- * without FD_CLOEXEC, or had its file replaced by a new release. None of that reaches the new image.
- * The history travels in a memory file, so the environment stays as it was, a full disk does not
- * matter, and a start by an operator has none.
+ * without FD_CLOEXEC, or had its file replaced by a new release. None of that reaches the new
+ * image. The history travels in a memory file, so the environment stays as it was, a full disk does
+ * not matter, and a start by an operator has none.
  *
  * Invariant: rguard__restart() allocates nothing and takes no lock. What it executes lies in a
  * read-only mapping, out of reach of a wild store. */

@@ -303,7 +303,7 @@ bool rguard__arenas_intact(const struct rguard_apply *ap, struct rguard_violatio
  * that the state is damaged; @v then describes the violation. */
 bool rguard__snapshot_failed(const struct rguard_apply *ap, int why, struct rguard_violation *v);
 
-/* ---- undeclared.c: writes without rguard_touch() ---------------------------------------------- */
+/* ---- undeclared.c: writes without rguard_touch() --------------------------------------------- */
 
 /* Returns false if the engine is taken to declare none of its writes, so that neither a rewind nor
  * an image is of use. */

@@ -42,7 +42,7 @@ static void on_violation(void *user, const struct rguard_violation *v)
     if (v->kind == RGUARD_V_SELFTEST || (v->class_ != RGUARD_CLASS_FATAL && !rep->apply.applying)) {
         return;
     }
-    if (rep->recovery.pid == getpid()) {
+    if (rep->recovery.pid == getpid() || rep->recovery.pid == 0) {
         rguard__handover_send(&rep->peers);
     }
 }
@@ -50,7 +50,7 @@ static void on_violation(void *user, const struct rguard_violation *v)
 int rguard__hook_violations(rguard_replica *rep)
 {
     int rv = rguard__handover_open(&rep->peers);
-    rep->recovery.pid = getpid();
+    rep->recovery.pid = RGUARD_TEST_OFF("child_fault") ? 0 : getpid();
     /* For a group on a host, rguard__set_recovery_state() sends the message. */
     if (rv != 0 || rep->node.opt.host != NULL) {
         return rv;

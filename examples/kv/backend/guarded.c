@@ -273,11 +273,12 @@ static void guarded_counters(struct kv_backend *b, char *buf, size_t cap)
     uint64_t passes, age_ns, findings;
     (void)rguard_replica_info(b->replica, &i);
     scrub_stats(b, &passes, &age_ns, &findings);
-    int n = snprintf(buf, cap,
-                     "scrub_age_ms:%" PRId64 "\r\nscrub_passes:%" PRIu64
-                     "\r\nscrub_findings:%" PRIu64 "\r\nreloads:%" PRIu64 "\r\n",
-                     age_ns != UINT64_MAX ? (int64_t)(age_ns / 1000000) : -1, passes, findings,
-                     i.reloads);
+    int n =
+        snprintf(buf, cap,
+                 "scrub_age_ms:%" PRId64 "\r\nscrub_passes:%" PRIu64 "\r\nscrub_findings:%" PRIu64
+                 "\r\nreloads:%" PRIu64 "\r\nrestarts:%" PRIu64 "\r\n",
+                 age_ns != UINT64_MAX ? (int64_t)(age_ns / 1000000) : -1, passes, findings,
+                 i.reloads, i.restarts);
     buf += n;
     cap -= (size_t)n;
     snprintf(buf, cap,

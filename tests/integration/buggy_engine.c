@@ -1,0 +1,456 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* A replicated counter with planted bugs, for test_restart.py.
+ *
+ *     buggy_engine ID PEERS [WORD...]     PEERS is host:port,host:port,...; has() shows the words
+ *
+ * It reads lines from its standard input, and answers each with one line:
+ *
+ *     info, metrics, read BUG   are answered by this node
+ *     put BUG                   is proposed, and adds 1 to the counter
+ *     now BUG                   runs the bug on the loop, outside any apply
+ *
+ * BUG strikes in every apply of that entry. "once BUG" strikes only while a file "armed" exists in
+ * the node's working directory, and removes it. */
+#include <raftguard/host.h>
+#include <raftguard/raftlog.h>
+
+#include <errno.h>
+#include <fcntl.h>
+#include <pthread.h>
+#include <signal.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/mman.h>
+#include <sys/socket.h>
+#include <sys/time.h>
+#include <sys/wait.h>
+#include <unistd.h>
+#include <uv.h>
+
+/* buggy_engine_cpp.cpp has these two. The second runs the loop inside a try block. */
+void throw_exception(void);
+int run_catching(uv_loop_t *loop);
+
+static char **words;
+static int home; /* This is the directory in which the program was started. */
+static rguard_replica *replica, *other_group;
+static rguard_arena *arena;
+static volatile size_t forty = 40;
+static char *volatile old_block;
+
+/* With the word "durable" the state lies in a file, and with "arena" the count lies in a slot. */
+static struct state
+{
+    uint64_t count;
+    struct rguard_mark mark;
+} memory, *state = &memory;
+static uint64_t *count = &memory.count;
+
+static bool has(const char *word)
+{
+    for (char **w = words; *w != NULL; w++) {
+        if (strcmp(*w, word) == 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static void say(void *user, int level, const char *line)
+{
+    (void)user, (void)level;
+    fprintf(stderr, "%s\n", line);
+}
+
+static void on_event(void *user, const char *json)
+{
+    say(user, 0, json);
+}
+
+/* ---- the bugs -------------------------------------------------------------------------------- */
+
+__attribute__((noinline)) static void *store_wildly(void *unused)
+{
+    *(volatile char *)forty = 1;
+    return unused;
+}
+
+__attribute__((noinline)) static void smash_stack(void)
+{
+    char *volatile frame = __builtin_frame_address(0);
+    memset(frame, 0x41, forty * 8);
+    free(strdup(frame + forty * 8 - 1) + 1); /* glibc aborts, above frames that are garbage. */
+}
+
+__attribute__((noinline)) static unsigned recurse(const volatile char *above)
+{
+    volatile char here[512] = {*above};
+    return forty > 0 ? recurse(here) + (unsigned)here[1] : 0;
+}
+
+/* Makes glibc's malloc() fault while it holds its lock, by breaking its list of free blocks. */
+__attribute__((noinline)) static void break_malloc(void)
+{
+    char *volatile block = malloc(30000);
+    old_block = malloc(30000);
+    free(block);
+    /* cppcheck-suppress deallocuse */
+    *(volatile size_t *)(void *)(block + sizeof(size_t)) = forty;
+    old_block = malloc(40000);
+}
+
+__attribute__((noinline)) static void overrun(void)
+{
+    volatile char *block = malloc(forty);
+    block[forty] = 1;
+    old_block = (char *)block;
+}
+
+__attribute__((noinline)) static void spin(void)
+{
+    while (forty > 0) {
+    }
+}
+
+static void wait_for_go(void)
+{
+    while (faccessat(home, "go", F_OK, 0) != 0) {
+        usleep(1000);
+    }
+}
+
+static void fault_in_threads(void)
+{
+    pthread_t threads[4];
+    for (unsigned i = 0; i < 4; i++) {
+        pthread_create(&threads[i], NULL, store_wildly, NULL);
+    }
+    pthread_join(threads[0], NULL);
+}
+
+static void fault_in_child(void)
+{
+    const pid_t child = fork();
+    if (child == 0) {
+        store_wildly(NULL);
+    }
+    waitpid(child, NULL, 0);
+}
+
+static void fault_in_hook(void *user, const struct rguard_violation *v)
+{
+    (void)v;
+    store_wildly(user);
+}
+
+/* Changes all that a restart has to put back. */
+static void make_a_mess(void)
+{
+    sigset_t term;
+    sigemptyset(&term);
+    sigaddset(&term, SIGTERM);
+    pthread_sigmask(SIG_BLOCK, &term, NULL);
+    signal(SIGUSR1, SIG_IGN);
+    setenv("MESS", "1", 1);
+    memset(words[-3], 'x', strlen(words[-3]));
+    pthread_setname_np(pthread_self(), "mess");
+    setitimer(ITIMER_VIRTUAL, &(struct itimerval){.it_value = {1000, 0}}, NULL);
+    if (chdir("/") != 0 || socket(AF_INET, SOCK_STREAM, 0) < 0) {
+        exit(1);
+    }
+}
+
+static void free_twice(void)
+{
+    void *slot;
+    if (rguard_alloc(arena, 64, &slot) == 0) {
+        rguard_free(arena, slot);
+        rguard_free(arena, slot);
+    }
+}
+
+static int strike(const char *bug)
+{
+#define IF(name, deed)            \
+    if (strcmp(bug, name) == 0) { \
+        deed;                     \
+    }
+    if (strncmp(bug, "once ", 5) == 0) {
+        return unlinkat(home, "armed", 0) == 0 ? strike(bug + 5) : 0;
+    }
+    IF("wild", store_wildly(NULL))
+    IF("smash", smash_stack())
+    IF("recurse", recurse("a"))
+    IF("abort", abort())
+    IF("malloc", break_malloc())
+    IF("overrun", overrun())
+    IF("allocate", old_block = malloc(forty))
+    IF("overrun_old", old_block[forty] = 1)
+    IF("throw", throw_exception())
+    IF("spin", spin())
+    IF("slow", usleep(300000))
+    IF("wait", wait_for_go())
+    IF("threads", fault_in_threads())
+    IF("child", fault_in_child())
+    IF("hook", rguard_guard_hook_add(fault_in_hook, NULL))
+    IF("mess", make_a_mess())
+    IF("free_twice", free_twice())
+    IF("refuse", return -EIO)
+#undef IF
+    return 0;
+}
+
+/* ---- the engine ------------------------------------------------------------------------------ */
+
+static uint64_t pending;
+/* The open transaction has allocated this slot, which rollback() frees. */
+static void *journal;
+
+static int apply(void *user, uint64_t index, const void *cmd, size_t len, void **result)
+{
+    (void)index, (void)len, (void)result;
+    if (user != NULL) {
+        return 0; /* This is the other group. */
+    }
+    if (has("declares")) {
+        rguard_touch(count, sizeof *count);
+    }
+    if (has("journal") && rguard_alloc(arena, 100, &journal) != 0) {
+        return -ENOMEM;
+    }
+    *(has("durable") ? &pending : count) = *count + 1;
+    return strike(cmd);
+}
+
+static int commit(void *user, const struct rguard_mark *mark)
+{
+    (void)user;
+    fprintf(stderr, "commit of %llu\n", (unsigned long long)mark->index);
+    if (has("durable") && pending != 0) {
+        *count = pending;
+    }
+    state->mark = *mark;
+    pending = 0;
+    journal = NULL;
+    return faccessat(home, "disk_fails", F_OK, 0) == 0 ? -EIO : 0;
+}
+
+static void rollback(void *user)
+{
+    say(user, 0, journal == NULL || rguard_slot_len(arena, journal) > 0 ? "rollback" : "too late");
+    pending = 0;
+    journal = NULL;
+}
+
+static int durable(void *user, struct rguard_mark *mark)
+{
+    (void)user;
+    *mark = state->mark;
+    return 0;
+}
+
+static int snapshot(void *user, void **data, size_t *len)
+{
+    (void)user;
+    *len = sizeof *count;
+    *data = malloc(*len);
+    return *data != NULL ? (memcpy(*data, count, *len), 0) : -ENOMEM;
+}
+
+static int restore(void *user, const void *data, size_t len)
+{
+    void *slot = count;
+    (void)user;
+    if (arena != NULL &&
+        (rguard_arena_reset(arena) != 0 || rguard_alloc(arena, sizeof *count, &slot) != 0)) {
+        return -ENOMEM;
+    }
+    count = slot;
+    *count = 0;
+    if (len > 0) {
+        memcpy(count, data, sizeof *count);
+    }
+    return 0;
+}
+
+static uint64_t digest(void *user)
+{
+    (void)user;
+    return *count;
+}
+
+static struct rguard_engine make_engine(void)
+{
+    const struct rguard_arena_options slots = {.size = sizeof slots, .name = "a", .bytes = 1 << 20};
+    if (has("arena") && (rguard_arena_create(&slots, &arena) != 0 || restore(NULL, NULL, 0) != 0)) {
+        exit(1);
+    }
+    if (has("durable")) {
+        const int fd = open("state", O_RDWR | O_CREAT | O_CLOEXEC, 0600);
+        if (ftruncate(fd, sizeof *state) != 0) {
+            exit(1);
+        }
+        state = mmap(NULL, sizeof *state, PROT_READ | PROT_WRITE, MAP_SHARED, fd, 0);
+        count = &state->count;
+    }
+    return (struct rguard_engine){.size = sizeof(struct rguard_engine),
+                                  .apply = apply,
+                                  .snapshot = snapshot,
+                                  .restore = restore,
+                                  .digest = digest,
+                                  .arenas = &arena,
+                                  .n_arenas = arena != NULL,
+                                  .commit = has("durable") || has("journal") ? commit : NULL,
+                                  .rollback = has("rollback") ? rollback : NULL,
+                                  .durable = has("durable") ? durable : NULL,
+                                  .flags = has("flag") ? RGUARD_ENGINE_UNDECLARED : 0};
+}
+
+/* ---- the front end --------------------------------------------------------------------------- */
+
+static void answer(void *user, int status, void *result, uint64_t index)
+{
+    (void)user, (void)result;
+    printf("%s %llu\n", rguard_err_name(status), (unsigned long long)index);
+}
+
+static int read_with(void *bug)
+{
+    return strike(bug);
+}
+
+static void print_info(rguard_replica *rep)
+{
+    struct rguard_replica_info i = {.size = sizeof i};
+    struct itimerval timer;
+    rguard_replica_info(rep, &i);
+    getitimer(ITIMER_VIRTUAL, &timer);
+    printf(
+        "role=%s state=%s count=%llu restarts=%llu violations=%llu rewinds=%llu reloads=%llu "
+        "notices=%llu peers=%u timer=%ld\n",
+        rguard_role_name(i.role), rguard_ladder_state_name(i.ladder), (unsigned long long)*count,
+        (unsigned long long)i.restarts, (unsigned long long)i.violations,
+        (unsigned long long)i.rewinds, (unsigned long long)i.reloads,
+        (unsigned long long)i.notices_received, i.peers_connected, (long)timer.it_value.tv_sec);
+}
+
+static void serve(char *line)
+{
+    static char text[32768];
+    int rv = 0;
+    if (strcmp(line, "info") == 0 || strcmp(line, "other") == 0) {
+        print_info(line[0] == 'i' ? replica : other_group);
+    } else if (strcmp(line, "metrics") == 0) {
+        rguard_replica_metrics(replica, text, sizeof text);
+        for (char *end = text; (end = strchr(end, '\n')) != NULL;) {
+            *end = ';';
+        }
+        puts(text);
+    } else if (strcmp(line, "scrub") == 0) {
+        answer(NULL, rguard_replica_scrub(replica, 0), NULL, 0);
+    } else if (strncmp(line, "read ", 5) == 0) {
+        answer(NULL, rguard_replica_read(replica, read_with, line + 5), NULL, 0);
+    } else if (strncmp(line, "now ", 4) == 0) {
+        answer(NULL, strike(line + 4), NULL, 0);
+    } else if ((rv = rguard_propose(replica, line + 4, strlen(line + 4) + 1, answer, NULL)) != 0) {
+        answer(NULL, rv, NULL, 0);
+    }
+}
+
+/* Reads a byte at a time, so that a restart loses no line but the one that caused it. */
+static void on_input(uv_poll_t *poll, int status, int events)
+{
+    static char line[64];
+    static size_t len;
+    (void)poll, (void)status, (void)events;
+    if (read(STDIN_FILENO, &line[len], 1) != 1) {
+        _exit(0);
+    }
+    if (line[len] == '\n' || ++len == sizeof line - 1) {
+        line[len] = '\0';
+        len = 0;
+        serve(line);
+    }
+}
+
+static void open_replica(const struct rguard_replica_options *o, rguard_replica **out)
+{
+    char why[512];
+    if (rguard_replica_open(o, out, why, sizeof why) != 0 ||
+        rguard_replica_start(*out, why, sizeof why) != 0) {
+        say(NULL, 0, why);
+        _exit(3);
+    }
+}
+
+/* Makes @o the options of group 1 on a new host, and opens group 2 there first. */
+static void move_to_host(struct rguard_replica_options *o)
+{
+    const struct rguard_host_options host = {.size = sizeof host,
+                                             .loop = o->loop,
+                                             .dir = o->dir,
+                                             .id = o->id,
+                                             .address = o->address,
+                                             .wal_segment_bytes = o->wal_segment_bytes,
+                                             .max_entry_bytes = o->max_entry_bytes,
+                                             .log = say};
+    const struct rguard_engine idle = {.size = sizeof idle, .user = &memory, .apply = apply};
+    if (rguard_host_open(&host, &o->host, NULL, 0) != 0) {
+        exit(1);
+    }
+    o->dir = NULL;
+    o->group = 1;
+    struct rguard_replica_options second = *o;
+    second.group = 2;
+    second.engine = &idle;
+    open_replica(&second, &other_group);
+}
+
+int main(int argc, char **argv)
+{
+    static struct rguard_peer peers[3];
+    uv_poll_t input;
+    size_t n = 0;
+    if (argc < 3) {
+        return 2;
+    }
+    words = argv + 3;
+    home = open(".", O_PATH | O_CLOEXEC);
+    setvbuf(stdout, NULL, _IOLBF, 0);
+    for (char *p = strtok(strdup(argv[2]), ","); p != NULL && n < 3; p = strtok(NULL, ","), n++) {
+        peers[n] = (struct rguard_peer){n + 1, p};
+    }
+    const struct rguard_engine engine = make_engine();
+    const uint64_t id = strtoull(argv[1], NULL, 10);
+    struct rguard_replica_options o = {.size = sizeof o,
+                                       .loop = uv_default_loop(),
+                                       .dir = "data",
+                                       .id = id,
+                                       .address = peers[id - 1].address,
+                                       .peers = peers,
+                                       .n_peers = n,
+                                       .engine = &engine,
+                                       .election_ms = 500,
+                                       .heartbeat_ms = 20,
+                                       .snapshot_threshold = has("snapshots") ? 1 : 0,
+                                       .image_every = has("images"),
+                                       .wal_segment_bytes = 1 << 20,
+                                       .max_entry_bytes = 1 << 16,
+                                       .policy = has("restart")  ? RGUARD_POLICY_RESTART
+                                                 : has("rewind") ? RGUARD_POLICY_REWIND
+                                                 : has("abort")  ? RGUARD_POLICY_ALWAYS_ABORT
+                                                                 : 0,
+                                       .watch = has("watch"),
+                                       .apply_timeout_ms = has("impatient") ? 199 : 0,
+                                       .log = say,
+                                       .event = on_event};
+    if (has("host")) {
+        move_to_host(&o);
+    }
+    open_replica(&o, &replica);
+    uv_poll_init(o.loop, &input, STDIN_FILENO);
+    uv_poll_start(&input, UV_READABLE, on_input);
+    puts("ready");
+    return run_catching(o.loop);
+}

@@ -1,0 +1,393 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Rollback without declarations: real processes of buggy_engine.c meet its bugs, and restart in place."""
+import atexit
+import contextlib
+import functools
+import os
+import re
+import select
+import shutil
+import signal
+import subprocess
+import tempfile
+import unittest
+from pathlib import Path
+
+from cluster import BIN, PATIENCE, TREE, ClusterTest, KvNode, Node, free_port, needs, until
+
+needs("cc", "c++")
+BUILD = BIN.parent
+HEAP = {"LD_PRELOAD": str(BUILD / "librguard-heap.so")}
+SCRATCH = Path(tempfile.mkdtemp(prefix="rguard-restart-"))
+atexit.register(shutil.rmtree, SCRATCH)
+
+
+@functools.cache
+def compiled(compiler, source, flags=""):
+    out = SCRATCH / f"{source}{flags}.o"
+    subprocess.run([compiler, "-c", "-O0", "-g1", "-w", "-D_GNU_SOURCE", "-fno-stack-protector", *flags.split(),
+                    f"-I{BUILD.parent}/include", TREE / "tests/integration" / source, "-o", out], check=True)
+    return out
+
+
+@functools.cache
+def program(flags=""):
+    """Builds the engine with `flags`. The library is never built with them."""
+    libraries = re.findall(r"(?<!\S)-(?:l|L|Wl,)\S+", (BUILD / "link.flags").read_text())
+    out = SCRATCH / f"engine{len(flags)}"
+    subprocess.run(["c++", *flags.split(), compiled("cc", "buggy_engine.c", flags),
+                    compiled("c++", "buggy_engine_cpp.cpp"), BUILD / "libraftguard.a", *libraries, "-o", out],
+                   check=True)
+    return out
+
+
+class Engine(Node):
+    """A process of buggy_engine.c, in a folder of its own."""
+
+    def __init__(self, test, id=1, peers=None):
+        self.home = Path(tempfile.mkdtemp(dir=".")).resolve()
+        super().__init__(id, f"{self.home.name}.log")
+        self.test, self.peers = test, peers or f"127.0.0.1:{free_port()}"
+        (self.home / "data").mkdir()
+
+    def start(self, words, off="", path=None, env=(), ready=True, **how):
+        self.log.write_text("")
+        self.spawn([path or program(), self.id, self.peers, *words.split()], {"RGUARD_TEST_OFF": off, **dict(env)},
+                   cwd=self.home, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0, **how)
+        self.test.enterContext(self.process)
+        self.test.addCleanup(self.process.kill)
+        if ready:
+            self.test.assertEqual(self.line(), "ready", self.said())
+        return self
+
+    def line(self):
+        """Returns the next line of output, or "" once the process has ended."""
+        if not select.select([self.process.stdout], [], [], PATIENCE)[0]:
+            raise TimeoutError(f"no answer\n{self.said()}")
+        return self.process.stdout.readline().decode().strip()
+
+    def send(self, line):
+        self.process.stdin.write(f"{line}\n".encode())
+
+    def ask(self, line):
+        """Returns the answer. That is "ready" if the process has restarted instead."""
+        self.send(line)
+        return self.line()
+
+    def arm(self):
+        (self.home / "armed").touch()
+
+    def once(self, bug, verb="put"):
+        self.arm()
+        return self.ask(f"{verb} once {bug}")
+
+    def info(self, line="info"):
+        """Returns the fields of the answer, and skips the lines by which restarts announce themselves."""
+        self.send(line)
+        while not (answer := self.line()).startswith("role="):
+            self.test.assertNotEqual(answer, "", self.said())
+        return {key: int(value) if value.isdigit() else value for key, value in re.findall(r"(\w+)=(\w+)", answer)}
+
+    def shows(self, **fields):
+        until(lambda: fields.items() <= self.info().items(), fields)
+
+    def exit_code(self):
+        return self.process.wait(PATIENCE)
+
+    def said(self):
+        return self.log.read_text(errors="replace")
+
+
+class Test(unittest.TestCase):
+    def setUp(self):
+        self.enterContext(contextlib.chdir(self.enterContext(tempfile.TemporaryDirectory(dir=SCRATCH))))
+
+    def alone(self, words, off="", **how):
+        """Starts a cluster of one, and gives it a first entry."""
+        node = Engine(self).start(words, off, **how)
+        until(lambda: node.ask("put nothing").startswith("OK"))
+        return node
+
+    def three(self, words, off=""):
+        """Returns the three nodes of a cluster with a first entry, the leader first."""
+        peers = ",".join(f"127.0.0.1:{free_port()}" for _ in range(3))
+        nodes = [Engine(self, id, peers).start(words, off) for id in (1, 2, 3)]
+        for node in nodes:
+            node.shows(peers=2)
+        leader = until(lambda: next((n for n in nodes if n.ask("put nothing").startswith("OK")), None))
+        until(lambda: len({node.info()["count"] for node in nodes}) == 1)
+        return sorted(nodes, key=lambda node: node is not leader)
+
+    def says(self, node, *patterns):
+        for pattern in patterns:
+            until(lambda: re.search(pattern, node.said(), re.S), pattern)
+
+
+class Restart(Test):
+    def test_each_fault_restarts_the_process_and_loses_nothing(self):
+        for bug, kind, where in (("wild", "wild", "store_wildly"), ("smash", "signal", ""),
+                                 ("recurse", "stack_overflow", "recurse"), ("abort", "signal", "strike"),
+                                 ("malloc", "wild", "break_malloc"), ("throw", "exception", "throw_exception"),
+                                 ("spin", "timeout", "spin")):
+            with self.subTest(bug):
+                node = self.alone("restart rollback" + " impatient" * (bug == "spin"))
+                self.assertEqual(node.once(bug), "ready", node.said())
+                node.shows(count=2, restarts=1, violations=1, state="serving")
+                self.says(node, rf"last run ended by: violation={kind} [^\n]* index=[1-9][^\n]*{where}",
+                          '"event":"violation"', '"event":"restart","restarts":1')
+                self.assertRegex(node.ask("metrics"), rf'kind="{kind}"}} 1;.*;raftguard_restarts_total 1;')
+
+    def test_a_leader_hands_over_and_comes_back(self):
+        leader, *others = nodes = self.three("restart")
+        before = leader.info()["count"]
+        self.assertEqual(leader.once("wild"), "ready")
+        until(lambda: any(node.info()["notices"] for node in others))
+        for node in nodes:
+            node.shows(count=before + 1, restarts=int(node is leader))
+
+    def test_the_engine_is_not_left_by_a_jump(self):
+        for off in ("", "restart_no_jump"):
+            node = self.alone("restart arena declares rollback", off)
+            self.assertEqual(node.once("free_twice"), "ready")
+            node.shows(count=2, violations=1)
+            self.assertEqual("rollback\n" in node.said(), bool(off))
+
+    def test_an_exception_passes_no_catch_around_the_loop(self):
+        node = self.alone("restart")
+        self.assertEqual(node.once("throw"), "ready")
+        self.says(node, "out_of_range: no such key")
+        node = self.alone("restart", "apply_exception")
+        node.once("throw")
+        self.assertEqual(node.exit_code(), 4)
+
+    def test_threads_that_fault_at_once_cause_one_restart(self):
+        node = self.alone("restart")
+        self.assertEqual(node.once("threads"), "ready")
+        node.shows(count=2, restarts=1, violations=1)
+
+    def test_a_fault_on_the_way_does_not_prevent_the_restart(self):
+        for off in ("", "fatal_step"):
+            node = self.alone("restart", off)
+            node.ask("now hook")
+            self.assertEqual(node.once("wild"), "" if off else "ready")
+
+    def test_a_child_that_faults_is_not_the_replica(self):
+        def hands_over(nodes):
+            notices = sum(node.info()["notices"] for node in nodes)
+            for node in nodes:
+                self.assertEqual(node.ask("now child"), "OK 0")
+                self.assertFalse((node.home / "data/crash").exists())
+            until(lambda: any(node.ask("put nothing").startswith("OK") for node in nodes))
+            return sum(node.info()["notices"] for node in nodes) > notices
+
+        nodes = self.three("restart")
+        until(lambda: not hands_over(nodes))  # A leader on a busy machine may hand over by itself.
+        nodes = self.three("restart", "child_fault")
+        until(lambda: hands_over(nodes))
+
+    def test_the_new_image_starts_as_the_first_did(self):
+        def looks(node):
+            status = re.findall(r"(?:Name|SigBlk|SigIgn):.*", node.proc("status").read_text())
+            descriptors = sorted(re.sub(r"\d", "", os.readlink(fd)) for fd in node.proc("fd").iterdir())
+            return (status, [d for d in descriptors if d.startswith(("socket", "pipe", "/memfd", "/dev"))],
+                    node.proc("cmdline").read_bytes(), node.proc("environ").read_bytes(),
+                    os.readlink(node.proc("cwd")), node.info()["timer"],
+                    sum(len(t.read_text().split()) for t in node.proc("task").glob("*/children")))
+
+        inherited = self.enterContext(open("/dev/zero"))
+        for off in ("", "restart_descriptors", "restart_reaps"):
+            path = Path(shutil.copy(program(), "engine")).resolve()
+            node = self.alone("restart watch", off, path=path, pass_fds=[inherited.fileno()])
+            before = looks(node)
+            path.unlink()
+            path.write_text("#!/bin/sh\nexit 5\n")
+            path.chmod(0o700)
+            node.ask("now mess")
+            self.assertEqual(node.ask("now threads"), "ready", node.said())
+            node.shows(count=1)
+            (self.assertNotEqual if off else self.assertEqual)(looks(node), before)
+            self.assertEqual(node.end(), -signal.SIGTERM)
+
+    def test_restarts_in_a_row_back_off(self):
+        for off, pauses in (("", ["0", "100", "200"]), ("restart_pause", ["0", "0", "0"])):
+            node = self.alone("restart", off)
+            for _ in pauses:
+                self.assertEqual(node.ask("now wild"), "ready")
+            self.assertEqual(re.findall(r"it goes on in (\d+) ms", node.said()), pauses)
+            node.shows(restarts=3, violations=3)
+
+    def test_an_error_of_apply_restarts(self):
+        node = self.alone("restart")
+        self.assertEqual(node.once("refuse"), "ready")
+        node.shows(count=2, restarts=1)
+        self.says(node, "the process restarts: a replica that skips an entry has diverged")
+
+    def test_a_failed_disk_and_an_operator_end_the_process(self):
+        node = self.alone("restart durable")
+        (node.home / "disk_fails").touch()
+        self.assertEqual((node.ask("put nothing"), node.exit_code()), ("", -signal.SIGABRT))
+        (node.home / "disk_fails").unlink()
+        node.start("restart durable")
+        self.assertEqual(node.end(signal.SIGABRT), -signal.SIGABRT)
+        self.says(node.start("restart durable"), "state at entry . is kept")
+
+    def test_a_host_restarts_with_all_groups_and_blames_one(self):
+        node = self.alone("restart host durable")
+        self.assertEqual(node.once("wild"), "ready")
+        node.shows(count=2, restarts=1, violations=1)
+        self.assertEqual([node.info("other")[key] for key in ("restarts", "violations")], [1, 0])
+        self.assertEqual(node.ask("now wild"), "ready")
+        node.shows(count=2)
+        self.assertEqual(node.said().count("is replaced"), 2)
+
+    def test_a_report_of_asan_restarts(self):
+        if subprocess.run("cc -fsanitize=address -xc - -o probe && ./probe", shell=True, input=b"int main(){}",
+                          capture_output=True).returncode != 0:
+            self.skipTest("needs AddressSanitizer")
+        for off in ("", "asan_restart"):
+            node = self.alone("restart", off, path=program("-fsanitize=address"), env={"ASAN_OPTIONS": "symbolize=0"})
+            self.assertEqual(node.once("overrun"), "" if off else "ready")
+            if off:
+                node.exit_code()
+                node.start("restart")
+            self.says(node, r"last run ended by: violation=asan [^\n]* index=[1-9]")
+            node.shows(count=2)
+
+
+class FailingEntries(Test):
+    def test_an_entry_that_has_failed_twice_poisons_the_cluster_in_peace(self):
+        nodes = self.three("restart")
+        nodes[0].send("put wild")
+        until(lambda: sum("failed 2 times" in node.said() for node in nodes) >= 2)
+        for node in nodes:
+            if "failed 2 times" in node.said():
+                node.shows(state="poisoned", restarts=2)
+
+    def test_an_operator_tries_it_again(self):
+        node = self.alone("restart")
+        self.assertEqual((node.ask("put wild"), node.exit_code(), node.said().count("fatal fault")), ("", 3, 2))
+        node.start("restart", ready=False)
+        self.assertEqual((node.exit_code(), node.said().count("fatal fault")), (3, 1))
+        node.start("restart", "crash_counts", ready=False)
+        until(lambda: node.said().count("fatal fault") > 2)
+
+    def test_a_supervisor_does_not_restart_it_for_ever(self):
+        node = self.alone("")
+        node.send("put wild")
+        codes = [node.exit_code()] + [node.start("", ready=False).exit_code() for _ in range(2)]
+        self.assertEqual(codes, [-signal.SIGSEGV, -signal.SIGSEGV, 3])
+
+    def test_a_slow_apply_gets_more_time(self):
+        node = self.alone("restart impatient")
+        node.ask("put slow")
+        node.shows(count=2, state="serving")
+        for off, times in (("", ["200", "400"]), ("timeout_doubles", ["200", "200"])):
+            node = self.alone("restart impatient", off)
+            node.send("put wait")
+            self.says(node, "restart 2,")
+            (node.home / "go").touch()
+            node.shows(count=2, state="serving")
+            self.assertEqual(re.findall(r"has not returned for (\d+) ms", node.said())[:2], times)
+
+    def test_a_stuck_apply_is_logged_under_every_policy(self):
+        node = self.alone("impatient")
+        node.send("put wait")
+        self.says(node, "the apply of entry . has not returned")
+        (node.home / "go").touch()
+        self.assertRegex(node.line(), "^OK")
+        self.says(node, "has taken more than 199 ms")
+        node = self.alone("impatient", "apply_timeout")
+        self.assertRegex(node.ask("put slow"), "^OK")
+        self.assertNotIn("has not returned", node.said())
+
+    def test_a_fault_inside_malloc_does_not_hang(self):
+        node = self.alone("rewind rollback")
+        self.assertEqual((node.once("malloc"), node.exit_code()), ("", -signal.SIGSEGV))
+        node = self.alone("rewind rollback", "fault_in_malloc")
+        node.arm()
+        node.send("put once malloc")
+        self.says(node, "violation=wild class=imprecise")  # It has jumped out, with the lock held.
+
+    def test_a_fault_anywhere_costs_a_durable_state(self):
+        for off in ("", "crash_doubt"):
+            node = self.alone("durable", off)
+            self.assertEqual((node.ask("now smash"), node.exit_code()), ("", -signal.SIGABRT))
+            node.start("durable", off).shows(count=1)
+            self.says(node, "is kept" if off else "is replaced")
+        node.kill()
+        (node.home / "data/crash").touch()  # A full disk leaves this much of the record.
+        self.says(node.start("durable"), "is replaced")
+
+
+class GuardedHeap(Test):
+    def test_an_overrun_is_neither_committed_nor_answered(self):
+        for off in ("", "heap_before_commit"):
+            node = self.alone("durable", off, env=HEAP)
+            self.says(node, "policy for memory faults: restart; guarded heap: on")
+            index = int(node.ask("put nothing").split()[1]) + 1
+            self.assertEqual(node.once("overrun"), "ready")
+            node.shows(count=3, restarts=1)
+            self.assertEqual(f"commit of {index}\n" in node.said().partition("fatal fault")[0], bool(off))
+            self.says(node, f"last run ended by: violation=canary [^\n]*arena=heap[^\n]* index={index} ", "is replaced")
+        self.assertRegex(node.ask("metrics"), "raftguard_heap_bytes [1-9]")
+
+    def test_applies_and_reads_are_checked(self):
+        for verb, switch in (("put", "heap_entry"), ("read", "heap_read")):
+            self.assertEqual(self.alone("", env=HEAP).once("overrun", verb), "ready")
+            self.assertRegex(self.alone("", f"{switch},heap_sweep", env=HEAP).once("overrun", verb), "^OK")
+
+    def test_no_snapshot_is_kept_of_a_damaged_heap(self):
+        for off in ("", "heap_snapshot,heap_sweep"):
+            node = self.alone("snapshots", off, env=HEAP)
+            node.ask("now allocate")
+            node.arm()
+            index = int(node.ask("put once overrun_old").split()[1])
+
+            def kept():
+                taken = re.findall(r'"taken","index":(\d+)', node.said().partition("fatal fault")[0])
+                return any(int(at) >= index for at in taken)
+
+            until(lambda: kept() or node.ask("put nothing") == "ready")
+            self.assertEqual(kept(), bool(off))
+
+    def test_what_no_rewind_cures_restarts(self):
+        node = self.alone("rewind arena declares", env=HEAP)
+        node.once("free_twice")
+        node.shows(count=2, rewinds=1, restarts=0, state="serving")
+        until(lambda: node.ask("put nothing").startswith("OK"))
+        self.assertEqual(node.once("wild"), "ready")
+        node.shows(count=4, restarts=1, violations=2)
+
+    def test_aborting_can_be_chosen(self):
+        node = self.alone("abort", env=HEAP)
+        self.assertEqual((node.once("overrun"), node.exit_code()), ("", -signal.SIGABRT))
+
+
+class Example(ClusterTest):
+    def test_rguard_kv_restarts_with_the_heap_preloaded(self):
+        node = KvNode(self).start(**HEAP)
+        until(lambda: node.ask("SET a 1") == "+OK")
+        for restarts in (1, 2):
+            self.arm(node, "raftlog/applied", "1*abort")
+            with contextlib.suppress(ConnectionError):
+                node.ask("INCR a")
+            until(lambda: f"restarts:{restarts}" in node.ask("INFO") and node.ask("GET a") == str(1 + restarts))
+
+
+class UndeclaredArenas(Test):
+    def test_a_violation_is_logged_then_rolled_back_then_reloaded(self):
+        for words, off in (("flag", "undeclared_seen"), ("", ""), ("flag", "undeclared_seen,undeclared_flag")):
+            node = self.alone(f"rewind arena journal rollback {words}", off)
+            node.once("free_twice")
+            self.says(node, "violation=double_free.*" + ("too late" if "," in off else "rollback\n.*state rebuilt"))
+            if "," not in off:
+                node.shows(count=2, rewinds=0, reloads=1, state="serving")
+
+    def test_the_scrubber_poisons_nobody(self):
+        for words, off, reloads in (("rewind flag images", "", 0), ("rewind", "", 1), ("restart", "", 0),
+                                    ("rewind", "undeclared_seen", None)):
+            node = self.alone(f"arena {words}", off)
+            for _ in range(8):
+                until(lambda: node.ask("put nothing").startswith("OK") or node.info()["state"] == "poisoned")
+                node.ask("scrub")
+            node.shows(**{"state": "poisoned"} if off else {"state": "serving", "count": 9, "reloads": reloads})
