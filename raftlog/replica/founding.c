@@ -119,6 +119,9 @@ static int find_if_empty(rguard_replica *rep, bool *empty)
     if (rv != 0 && rv != -ENOENT) {
         return rv;
     }
+    if (rep->node.opt.founding != RGUARD_FOUNDING_FROM_STATE && rep->apply.engine.durable == NULL) {
+        return 0; /* Nothing depends on the answer. */
+    }
     /* A lone node that has lost its log goes on from its newest snapshot. */
     rv = rguard__snapshots_list(rep->node.disk, &l);
     *empty = l.n == 0 || l.files[0].term == kept.term;
