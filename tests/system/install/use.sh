@@ -30,6 +30,9 @@ runs() {
     done
 }
 
+# has_heap PROGRAM: the linker has kept the guarded heap, although the program names none of its functions.
+has_heap() { readelf -d "$1" | grep -c 'NEEDED.*librguard-heap.so' >/dev/null; }
+
 by_pkg_config() {
     for header in "$prefix"/include/raftguard/*.h; do
         cc -std=c11 -Wall -Werror -fsyntax-only $(pkg-config --cflags raftguard) "$header"
@@ -40,7 +43,9 @@ by_pkg_config() {
     c++ user.cpp $(pkg-config --cflags --libs raftguard) -o cpp-shared
     c++ user.cpp $(pkg-config --cflags --libs raftguard-static) -o cpp-static
     cc user.c $(pkg-config --cflags --libs raftguard-failpoints) -o failpoints-static
-    runs {c,cpp}-{shared,static} failpoints-static
+    cc user.c $(pkg-config --cflags --libs raftguard raftguard-heap) -o heap-shared
+    runs {c,cpp}-{shared,static} failpoints-static heap-shared
+    has_heap ./heap-shared
     prints failpoints-static grep -l rguard_fp_sites {c,failpoints}-static
     for preload in "$(pkg-config --variable=libdir raftguard)"/librguard-*.so; do
         prints '' env LD_PRELOAD="${preload##*/}" ./c-shared c-shared.data "$host:7101"
@@ -50,7 +55,8 @@ by_pkg_config() {
 by_cmake() {
     cmake -B cmake >/dev/null
     cmake --build cmake >/dev/null
-    runs cmake/{c,cpp}-{shared,static} cmake/failpoints-static
+    runs cmake/{c,cpp}-{shared,static} cmake/failpoints-static cmake/heap-shared
+    has_heap cmake/heap-shared
 }
 
 first_release() {
