@@ -1,0 +1,53 @@
+# SPDX-License-Identifier: Apache-2.0
+# Engines on other people's libraries, with planted bugs. README.md says what is run.
+
+##
+## Testing the guarded heap
+## make detect        which allocator finds which bug in std::map, SQLite and RocksDB (RUN=--help, MANUAL=PAGE)
+## make rocksdb       three nodes of RocksDB on the guarded heap: bugs, kills, checkpoints (RUN=--help)
+.PHONY: detect rocksdb
+
+ENGINES_SRC := tests/system/engines
+ENGINES_OBJ := $(B)/obj/$(ENGINES_SRC)
+ENGINE_LIBS_sqlite  := -lsqlite3
+ENGINE_LIBS_rocksdb := -lrocksdb
+
+# $(call engines_object,FOLDER,SUFFIX,VARIABLE,FLAGS) defines how the sources with that suffix are compiled into FOLDER.
+define engines_object
+$(patsubst $(ENGINES_SRC)/%.$(2),$(1)/%.o,$(wildcard $(ENGINES_SRC)/*.$(2))): $(1)/%.o: $(ENGINES_SRC)/%.$(2) \
+    $(HEADERS_SEEN) $(B)/engines.flags | $(STAGED) $(BUILD)/has-tests
+	@mkdir -p $$(@D)
+	$$(call say,cc,$$<) $$($(3)) $(4) -MMD -MP -c $$< -o $$@
+endef
+COMPILE_CPP = $(filter-out -std=c11 -Wshadow -Wstrict-prototypes,$(COMPILE)) -std=c++17
+$(B)/engines.flags: $$(call if_changed,$$@,$$(COMPILE))
+	@mkdir -p $(@D); $(call record,$@,$(COMPILE))
+
+# As in a user's build with ASan, the program is instrumented and the libraries that it links are not.
+$(eval $(call engines_object,$(ENGINES_OBJ),c,COMPILE))
+$(eval $(call engines_object,$(ENGINES_OBJ),cpp,COMPILE_CPP))
+$(eval $(call engines_object,$(ENGINES_OBJ)/asan,c,COMPILE,-fsanitize=address))
+$(eval $(call engines_object,$(ENGINES_OBJ)/asan,cpp,COMPILE_CPP,-fsanitize=address))
+$(ENGINES_OBJ)/rocksdb.o $(ENGINES_OBJ)/asan/rocksdb.o: | $(BUILD)/has-engines
+
+DETECT   := $(addprefix $(B)/bin/detect-,map sqlite rocksdb)
+$(DETECT): $(B)/bin/detect-%: $(addprefix $(ENGINES_OBJ)/,detect.o bug.o %.o) $(B)/libraftguard.a
+	$(call link,$(ENGINE_LIBS_$*) -lstdc++)
+$(DETECT:%=%-asan): $(B)/bin/detect-%-asan: $(addprefix $(ENGINES_OBJ)/asan/,detect.o bug.o %.o) $(B)/libraftguard.a
+	$(call link,$(ENGINE_LIBS_$*) -lstdc++ -fsanitize=address)
+
+# This program links the heap, and those above get it by a preload.
+$(B)/bin/rocksdb-node: $(addprefix $(ENGINES_OBJ)/,rocksdb_node.o bug.o rocksdb.o) $(B)/libraftguard.a $(B)/librguard-heap.a
+	$(call link,$(B)/librguard-heap.a -lrocksdb -lstdc++)
+
+$(B)/tests/integration/test_detect: | $(B)/bin/detect-map $(B)/bin/detect-sqlite $(HEAP:%=$(B)/%)
+
+# MANUAL=docs/guide/heap.md puts the table between that page's markers.
+detect: $(BUILD)/has-engines
+	+@$(PARALLEL) $(DETECT) $(DETECT:%=%-asan) $(B)/librguard-heap.so
+	python3 -B $(ENGINES_SRC)/detect.py --build $(B) --out $(BUILD)/$@ $(RUN)
+	$(into_manual)
+
+rocksdb: $(BUILD)/has-engines
+	+@$(PARALLEL) $(B)/bin/rocksdb-node
+	python3 -Bu $(ENGINES_SRC)/rocksdb.py --build $(B) $(RUN)
