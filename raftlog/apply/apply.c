@@ -321,11 +321,6 @@ void rguard__apply_close(struct rguard_apply *ap)
     rguard_guard_fini();
 }
 
-bool rguard__can_load(const struct rguard_apply *ap)
-{
-    return ap->engine.load != NULL || ap->engine.restore != NULL;
-}
-
 bool rguard__state_is_loading(const struct rguard_apply *ap)
 {
     return ap->loading.what.reason != 0 &&

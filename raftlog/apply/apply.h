@@ -285,7 +285,10 @@ void rguard__apply_limit_jumps(struct rguard_apply *ap);
 /* Undoes rguard__apply_open(), closes the guard, and frees the session table. */
 void rguard__apply_close(struct rguard_apply *ap);
 /* Returns true if the engine can load a snapshot, with load() or with restore(). */
-bool rguard__can_load(const struct rguard_apply *ap);
+static inline bool rguard__can_load(const struct rguard_apply *ap)
+{
+    return ap->engine.load != NULL || ap->engine.restore != NULL;
+}
 /* Returns true while a worker may be replacing the engine's state, or a load is about to replace a
  * damaged one. Nothing may read the state then. */
 bool rguard__state_is_loading(const struct rguard_apply *ap);
@@ -312,8 +315,9 @@ bool rguard__declares(const struct rguard_apply *ap);
  * suspected of undeclared writes, run with every store trapped and checked. */
 int rguard__run_window(struct rguard_apply *ap, int (*body)(void *ap), struct rguard_violation *v);
 /* After a failed apply was undone from the undo log (a rewind), returns a text that says why the
- * state may still differ from that before the entry, or NULL if it can be trusted. */
-const char *rguard__rewind_doubt(struct rguard_apply *ap);
+ * state may still differ from that before the entry, or NULL if it can be trusted. @digest is the
+ * engine's digest after the rewind. */
+const char *rguard__rewind_doubt(struct rguard_apply *ap, uint64_t digest);
 /* Scrubs the next part of the engine's arena number @i, as rguard_replica_scrub() describes.
  * Returns 0, RGUARD_EVIOLATION, or another error of rguard_scrub_step(). */
 int rguard__scrub(struct rguard_apply *ap, size_t i, size_t max_bytes, struct rguard_violation *v);

@@ -90,12 +90,12 @@ int rguard__run_window(struct rguard_apply *ap, int (*body)(void *ap), struct rg
 
 /* Trapping the stores of the retry is not enough by itself: an undeclared write that the rewind has
  * not undone may steer the retry past that very store. */
-const char *rguard__rewind_doubt(struct rguard_apply *ap)
+const char *rguard__rewind_doubt(struct rguard_apply *ap, uint64_t digest)
 {
     if (RGUARD_TEST_OFF("rewind_check")) {
         return NULL;
     }
-    if (ap->engine.digest != NULL && rguard__engine_digest(ap) != ap->digests.present) {
+    if (ap->engine.digest != NULL && digest != ap->digests.present) {
         return "the digest after the rollback is not the one of last_applied";
     }
     if (ap->engine.n_arenas == 0 || !ap->undeclared.engine_ran || RGUARD_TEST_OFF("rewind_proof")) {
@@ -104,7 +104,7 @@ const char *rguard__rewind_doubt(struct rguard_apply *ap)
     if (ap->undeclared.caught_in_retry) {
         return "the engine does not declare all its writes";
     }
-    if (ap->engine.restore == NULL && ap->engine.load == NULL) {
+    if (!rguard__can_load(ap)) {
         return NULL; /* This engine cannot reload, so the rewind is its only way to go on. */
     }
     if (ap->engine.digest == NULL) {

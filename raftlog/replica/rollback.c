@@ -122,7 +122,7 @@ static void refused_entry(rguard_replica *rep, int rv, uint64_t term, uint64_t i
 static bool rewound(rguard_replica *rep, uint64_t term, uint64_t index)
 {
     uint64_t digest = rguard__engine_digest(&rep->apply);
-    const char *doubt = rguard__rewind_doubt(&rep->apply);
+    const char *doubt = rguard__rewind_doubt(&rep->apply, digest);
     if (doubt != NULL) {
         rguard__say(&rep->node, RGUARD_LOG_ERROR, "the rewind is not trusted: %s", doubt);
         return false;
