@@ -479,7 +479,8 @@ RGUARD_API int rguard_seal(rguard_arena *a);
 RGUARD_API int rguard_alloc(rguard_arena *a, size_t len, void **out);
 
 /* Frees a slot; NULL does nothing. A slot that is freed inside a window is reused only after
- * commit, and a rewind brings it back with its contents.
+ * commit, and a rewind brings it back with its contents. Pages that hold only free slots go back to
+ * the system, a few MiB at a time, and then serve slots of any size.
  *
  * Errors: RGUARD_ESTATE as for rguard_alloc(). RGUARD_EDOUBLEFREE, RGUARD_EWRONGARENA (no slot of
  *         @a) and RGUARD_ECANARY change nothing and are recorded as violations; in a running window
@@ -504,7 +505,8 @@ enum rguard_owner_state {
     RGUARD_OWNER_UNUSED = 2,
     /* The slot is allocated. */
     RGUARD_OWNER_LIVE = 3,
-    /* The slot is free, and can be reused. */
+    /* The slot is free, and can be reused. If its page was given back to the system, `object` is
+     * the address itself and `len` is 0. */
     RGUARD_OWNER_FREE = 4,
     /* The slot was freed in a window that is still open. */
     RGUARD_OWNER_DYING = 5,
@@ -796,7 +798,8 @@ RGUARD_API void rguard_foreign_call(const char *what, const void *pc);
  * - An underrun of a guarded slot: the same for the 128 bytes before the object; by a FULL check
  *   for a page.
  * - A store through a stale pointer: it traps in quarantined arenas. Elsewhere it is found in the
- *   slot's first 16 bytes, when the slot is handed out again.
+ *   slot's first 16 bytes, when the slot is handed out again or its pages go back to the system.
+ *   After that only an audit finds it, until the pages are used again.
  * - A write that was not declared survives a rewind. Only AUDIT arenas, examined windows and
  *   RGUARD_STRICT=1 find it at once.
  * - A flipped bit in an object: by a scrub. */

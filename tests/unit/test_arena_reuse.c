@@ -144,6 +144,7 @@ static void test_freed_memory_goes_back_to_the_system(void **state)
 {
     (void)state;
     expect_given_back(RGUARD_SLOTS_PACKED, RGUARD_SEAL_CANARY, true);
+    expect_given_back(RGUARD_SLOTS_PACKED, RGUARD_SEAL_CANARY, false);
     expect_given_back(RGUARD_SLOTS_PACKED, RGUARD_SEAL_ALIAS, true);
     expect_given_back(RGUARD_SLOTS_GUARDED, RGUARD_SEAL_CANARY, false);
 }
