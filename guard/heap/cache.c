@@ -137,9 +137,11 @@ void rguard__cache_release(struct rguard__cache *c)
         const uint32_t class_ =
             rguard__slab_region.layout[rguard__unit_of(&rguard__slab_region, slot->start)];
         const uint32_t size = rguard__size_classes[class_].size;
-        if (!rguard__slot_is_blank(slot->start, size)) {
+        if (!rguard__slot_is_blank(slot->start, size) ||
+            rguard__word_damage(slot->start - RGUARD__GAP) != 0) {
             rguard__slab_verify(slot->start, slot->start + size, 0);
         }
+        rguard__cache_note(c, slot->start + 1);
         rguard__cache_put(c, class_, *slot);
     }
 }

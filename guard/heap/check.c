@@ -58,12 +58,16 @@ void rguard__heap_end(void)
     }
 }
 
-/* Verifies the block at @p, if it is still live. Another thread may be freeing it. */
+/* Verifies a noted block, if it is still live, or a noted slot. Another thread may be freeing it. */
 static void verify_block(const uint8_t *p)
 {
     struct rguard__heap_slot slot;
     if (!rguard__region_has(&rguard__slab_region, p)) {
         (void)rguard__guarded_verify(p, p + 1);
+        return;
+    }
+    if ((uintptr_t)p % 2 != 0) {
+        rguard__slab_verify(p, p + 1, 0);
         return;
     }
     const uint32_t class_ = rguard__slot_at(p, &slot), size = rguard__size_classes[class_].size;

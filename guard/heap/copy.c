@@ -44,6 +44,17 @@ RGUARD_API void *memcpy(void *to, const void *from, size_t len)
     return copy(to, from, len, "memcpy", RGUARD__CALLER);
 }
 
+/* With _FORTIFY_SOURCE this is called where the size of the destination is known. The source, which
+ * the C library does not check, may still be a block. */
+RGUARD_API void *fortified_memcpy(void *to, const void *from, size_t len,
+                                  size_t room) __asm__("__memcpy_chk");
+void *fortified_memcpy(void *to, const void *from, size_t len, size_t room)
+{
+    require_room(to, len, RGUARD_ACCESS_WRITE, "memcpy", RGUARD__CALLER);
+    require_room(from, len, RGUARD_ACCESS_READ, "memcpy", RGUARD__CALLER);
+    return rguard__libc_move(to, from, len, room);
+}
+
 RGUARD_API void *memmove(void *to, const void *from, size_t len)
 {
     return copy(to, from, len, "memmove", RGUARD__CALLER);

@@ -37,6 +37,9 @@ static struct
  * the hard guards of all spans. */
 static size_t live_bytes, n_guarded, n_small, n_hard;
 
+/* True if the last attempt at a light guard has failed, as all do in locked memory. */
+static bool light_refused;
+
 static struct rguard__span *take_span(uint8_t order);
 static void end_quarantine(void);
 
@@ -84,7 +87,9 @@ static void close_end(struct rguard__span *s)
     uint8_t *page = guard_page(s);
     s->guard = RGUARD__SPAN_OPEN;
     const bool wanted = !RGUARD__HEAP_OFF(guards);
-    if (wanted && s->order < HARD_ORDER && rguard__guard_light(page, rguard__page)) {
+    const bool may_be_light = wanted && s->order < HARD_ORDER;
+    light_refused = may_be_light ? !rguard__guard_light(page, rguard__page) : light_refused;
+    if (may_be_light && !light_refused) {
         s->guard = RGUARD__SPAN_LIGHT;
     } else if (wanted && may_guard_hard() && rguard__hide(page, rguard__page) == 0) {
         s->guard = RGUARD__SPAN_HARD;
@@ -116,9 +121,14 @@ static void hide_block(struct rguard__span *s)
 {
     uint8_t *from = first_page(s);
     const size_t len = (size_t)(guard_page(s) - from);
-    if (s->guard != RGUARD__SPAN_LIGHT || !rguard__guard_light(from, len)) {
-        empty_pages(from, pattern_end(s));
+    if (s->guard == RGUARD__SPAN_LIGHT) {
+        if (rguard__guard_light(from, len)) {
+            return;
+        }
+        /* The program has locked some pages, and those before them have become guards. */
+        (void)madvise(from, len, RGUARD__MADV_GUARD_REMOVE);
     }
+    empty_pages(from, pattern_end(s));
     if (s->guard == RGUARD__SPAN_HARD) {
         (void)rguard__hide(from, len);
     }
@@ -155,7 +165,7 @@ void *rguard__guarded_alloc(size_t len, size_t align, bool optional, uintptr_t c
         rguard__page_align(len + RGUARD__ALIGN + (align > RGUARD__ALIGN ? align : 0));
     rguard__heap_lock(&lock);
     const bool affordable =
-        n_small < rguard__heap_settings.small_guarded && (rguard__madv_guard || may_guard_hard());
+        n_small < rguard__heap_settings.small_guarded && (!light_refused || may_guard_hard());
     /* A large block gets room to grow in place. */
     const size_t room = bytes + rguard__page + (len > RGUARD__SMALL_MAX ? bytes / 4 : 0);
     struct rguard__span *s =
@@ -237,7 +247,7 @@ static bool quarantine_is_full(void)
     const size_t spans = settings->thorough ? THOROUGH_QUARANTINE_SPANS : QUARANTINE_SPANS;
     const size_t bytes = settings->thorough ? SIZE_MAX : QUARANTINE_BYTES;
     return quarantine.n >
-               (rguard__madv_guard ? spans : rguard__min(spans, settings->hard_guards / 4)) ||
+               (!light_refused ? spans : rguard__min(spans, settings->hard_guards / 4)) ||
            quarantine.bytes > rguard__min(bytes, rguard__guarded_region.reserved / 16);
 }
 

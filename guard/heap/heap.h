@@ -413,7 +413,8 @@ struct rguard__cache
     bool applying;
     uint64_t random;
     /* The running apply has allocated or resized n_noted blocks. `noted` lists the first of them,
-     * and has room for most_noted. */
+     * and has room for most_noted. An odd address is that of a slot which the apply has freed,
+     * and which could not be held until its end. */
     const uint8_t **noted;
     size_t n_noted, most_noted;
     /* The running apply has freed the slots in `held`, which wait there for their check. */

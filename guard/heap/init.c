@@ -6,6 +6,7 @@
  * the address space, and the constructor only does what can wait. */
 #include "guard/heap/heap.h"
 
+#include <dlfcn.h>
 #include <fcntl.h>
 #include <limits.h>
 #include <stdio.h>
@@ -62,10 +63,18 @@ static void read_stats(struct rguard__heap_stats *out)
 
 /* ---- fork ------------------------------------------------------------------------------------ */
 
-/* The child has only the thread that forked, so no other may be in the middle of a change. */
+/* These take, release and reset the lock on the C library's list of streams. */
+extern void _IO_list_lock(void) __attribute__((visibility("default")));
+extern void _IO_list_unlock(void) __attribute__((visibility("default")));
+extern void _IO_list_resetlock(void) __attribute__((visibility("default")));
+
+/* The child has only the thread that forked, so no other may be in the middle of a change. A thread
+ * may allocate while it holds any other lock, so the heap's must be taken last. fork() takes the one
+ * on the streams after all handlers have run, which is why it is taken here first. */
 static void before_fork(void)
 {
     if (!RGUARD__HEAP_OFF(fork)) {
+        _IO_list_lock();
         rguard__check_lock_all(true, false);
         rguard__guarded_lock_all(true);
         rguard__slabs_lock_all(true);
@@ -80,6 +89,7 @@ static void after_fork(bool child)
         rguard__slabs_lock_all(false);
         rguard__guarded_lock_all(false);
         rguard__check_lock_all(false, child);
+        (child ? _IO_list_resetlock : _IO_list_unlock)();
     }
 }
 
@@ -94,6 +104,21 @@ static void in_child(void)
     after_fork(true);
     rguard__heap_on_fatal = NULL;
     rguard__thread.tid = 0;
+}
+
+/* pthread_atfork() calls this function of the C library. The handlers that were registered first
+ * run last before a fork, so an allocation here makes sure that the heap's are. */
+typedef void fork_handler(void);
+typedef int fork_registry(fork_handler *before, fork_handler *parent, fork_handler *child,
+                          void *dso);
+RGUARD_API fork_registry register_atfork __asm__("__register_atfork");
+int register_atfork(fork_handler *before, fork_handler *parent, fork_handler *child, void *dso)
+{
+    if (before != before_fork) {
+        free(malloc(1));
+    }
+    fork_registry *next = (fork_registry *)(uintptr_t)dlsym(RTLD_NEXT, "__register_atfork");
+    return next(before, parent, child, dso);
 }
 
 /* ---- the first allocation -------------------------------------------------------------------- */

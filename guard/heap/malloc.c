@@ -60,8 +60,11 @@ __attribute__((noinline)) static void *allocate_slowly(size_t len, size_t align,
         return NULL;
     }
     struct rguard__cache *c = rguard__cache_open();
-    uint32_t class_ =
-        len <= RGUARD__SMALL_MAX && align <= SLOT_ALIGN_MAX ? rguard__class_for(len) : 0;
+    /* A program may take away the access to a block of whole pages, which a check of its slab would
+     * fault on. */
+    const bool has_own_pages = align >= rguard__page && len >= rguard__page;
+    const bool fits_a_slot = len <= RGUARD__SMALL_MAX && align <= SLOT_ALIGN_MAX && !has_own_pages;
+    uint32_t class_ = fits_a_slot ? rguard__class_for(len) : 0;
     while (rguard__size_classes[class_].size % align != 0) {
         class_++; /* The largest class is a multiple of every such alignment. */
     }
@@ -279,9 +282,10 @@ static bool resize_in_place(uint8_t *p, size_t len, size_t *old_len, uintptr_t c
     return true;
 }
 
-/* As in glibc, a length of 0 frees the block. */
-static void *reallocate(void *p, size_t len, uintptr_t caller)
+/* As in glibc, a length of 0 frees the block. The C library builds reallocarray() on this. */
+RGUARD_API void *realloc(void *p, size_t len)
 {
+    const uintptr_t caller = RGUARD__CALLER;
     size_t old_len = 0;
     if (p != NULL && len > 0 && resize_in_place(p, len, &old_len, caller)) {
         rguard__cache_note(rguard__cache, p);
@@ -295,17 +299,6 @@ static void *reallocate(void *p, size_t len, uintptr_t caller)
         release(p, "realloc", caller);
     }
     return moved;
-}
-
-RGUARD_API void *realloc(void *p, size_t len)
-{
-    return reallocate(p, len, RGUARD__CALLER);
-}
-
-RGUARD_API void *reallocarray(void *p, size_t n, size_t each)
-{
-    size_t len;
-    return reallocate(p, __builtin_mul_overflow(n, each, &len) ? SIZE_MAX : len, RGUARD__CALLER);
 }
 
 /* The result is the length that was asked for, because the pattern begins right after it. */
@@ -323,12 +316,13 @@ RGUARD_API size_t malloc_usable_size(void *p)
 
 /* These are the operators under their mangled names. The C++ library builds the aligned and nothrow
  * forms on them and on aligned_alloc(). */
-RGUARD_API void *operator_new(size_t len) __asm__("_Znwm");
-RGUARD_API void *operator_new_array(size_t len) __asm__("_Znam");
-RGUARD_API void operator_delete(void *p) __asm__("_ZdlPv");
-RGUARD_API void operator_delete_array(void *p) __asm__("_ZdaPv");
-RGUARD_API void operator_delete_sized(void *p, size_t len) __asm__("_ZdlPvm");
-RGUARD_API void operator_delete_array_sized(void *p, size_t len) __asm__("_ZdaPvm");
+#define OPERATOR RGUARD_API __attribute__((weak))
+OPERATOR void *operator_new(size_t len) __asm__("_Znwm");
+OPERATOR void *operator_new_array(size_t len) __asm__("_Znam");
+OPERATOR void operator_delete(void *p) __asm__("_ZdlPv");
+OPERATOR void operator_delete_array(void *p) __asm__("_ZdaPv");
+OPERATOR void operator_delete_sized(void *p, size_t len) __asm__("_ZdlPvm");
+OPERATOR void operator_delete_array_sized(void *p, size_t len) __asm__("_ZdaPvm");
 
 /* A program may replace some of the operators, and the standard lets the others call those. So the
  * operators here do without each other only if the process uses all of them. */

@@ -15,10 +15,13 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/mman.h>
 #include <sys/wait.h>
 #include <unistd.h>
 
 #define REQUIRE(test) ((test) ? (void)0 : errx(1, "line %d: %s", __LINE__, #test))
+
+void *fortified_memcpy(void *to, const void *from, size_t len, size_t room) __asm__("__memcpy_chk");
 
 static const struct rguard__heap *heap;
 /* These are volatile, so that the compiler neither removes a bug nor warns of it. */
@@ -309,6 +312,7 @@ static void run(const char *name, long n)
     STEP("memcpy", memcpy(block, outside, (size_t)n))
     STEP("memcpy-from", memcpy(outside, block, (size_t)n))
     STEP("memcpy-at", memcpy(block + n, outside, length))
+    STEP("fortified", fortified_memcpy(outside, block, (size_t)n, sizeof outside))
     STEP("memmove", memmove(block, outside, (size_t)n))
     STEP("mempcpy", sink = mempcpy(block, outside, (size_t)n))
     STEP("memset", memset(block, 0, (size_t)n))
@@ -318,6 +322,8 @@ static void run(const char *name, long n)
     STEP("stpncpy", sink = stpncpy(block, "", (size_t)n))
     STEP("strcat", strcat(strcpy(block, "a"), text_of(n - 2)))
     STEP("strncat", strncat(strcpy(block, "a"), text_of(n), (size_t)n - 2))
+    STEP("mlock", REQUIRE(mlock(block, length) == 0))
+    STEP("churn-other", length += 100, churn(n), length -= 100)
     STEP("churn", churn(n))
     STEP("never-reused", never_reused(n))
     STEP("attach", REQUIRE(heap->attach(on_finding) == 0))

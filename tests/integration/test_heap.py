@@ -76,7 +76,8 @@ class Bugs(Probe):
         self.passes("malloc=40 free free exit", RGUARD_TEST_OFF="heap_frees")
 
     def test_a_copy_is_refused_before_it_writes(self):
-        for function in "memcpy memcpy-from memmove mempcpy memset strcpy stpcpy strncpy stpncpy strcat strncat".split():
+        for function in ("memcpy memcpy-from fortified memmove mempcpy memset "
+                         "strcpy stpcpy strncpy stpncpy strcat strncat").split():
             self.hands_over("bounds 0", f"malloc=13 {function}=13 check-all {function}=14")
         self.hands_over("bounds 0", f"malloc={LARGE} memcpy={LARGE} memcpy={LARGE + 1}")
         self.hands_over("bounds -41", "malloc=40 memcpy-at=-1")
@@ -112,6 +113,7 @@ class Checks(Probe):
             self.finds("canary", f"begin malloc={length} store={length} end")
             self.finds("canary", f"malloc={length} begin resize={length + 1} store=-1 end")
         self.finds("use_after_free", "malloc=40 begin free churn=500 store=0 end")
+        self.finds("use_after_free", "malloc=40 begin free churn-other=3000 store=0 end")
         self.passes("begin malloc=40 store=40 end exit", RGUARD_TEST_OFF="heap_noted")
 
     def test_an_apply_with_too_many_blocks_to_list_is_still_checked(self):
@@ -148,6 +150,9 @@ class Correct(Probe):
         self.passes("sizes=32")
         self.assertIn("resident_mib", run([BIN / "heap-probe", "sizes=32"], RGUARD_TEST_OFF="heap_release").stderr)
 
+    def test_a_locked_block_can_be_freed(self):
+        self.passes("malloc=131072 mlock free churn=300")
+
     def test_a_growing_block_is_copied_in_linear_time(self):
         self.passes("grow=16 check-all")
 
@@ -183,7 +188,9 @@ class Programs(unittest.TestCase):
         self.assertIn("wrong_arena", self.outcome(program, "family", RGUARD_HEAP="thorough")[2])
 
     def test_a_program_may_have_its_own_new_and_delete(self):
-        self.assertEqual(self.outcome(self.build("-DREPLACES"), RGUARD_HEAP="thorough"), (0, "bad_alloc\nnull\n", ""))
+        for linked in [], [LIBRARY.with_suffix(".a")]:
+            self.assertEqual(self.outcome(self.build("-DREPLACES", *linked), preload=not linked,
+                                          RGUARD_HEAP="thorough"), (0, "bad_alloc\nnull\n", ""))
 
     def test_the_archive_links_and_the_report_names_line_and_function(self):
         program = self.build(LIBRARY.with_suffix(".a"))
