@@ -23,7 +23,12 @@ struct uv_loop_s;
  * raft_recover(), and from raft_start() to the end of raft_close(). These calls fail if it has
  * raft_uv's data, or damage that no peer can make up for. Findings also go to standard error.
  *
- * A failed write to the log ends the process by abort(). No signal handler is installed. */
+ * A failed write to the log ends the process by abort().
+ *
+ * If the program has the guarded heap, raft_start() installs the signal handlers of
+ * rguard_guard_init(), and points raft.fsm at a struct that calls the program's. The heap then
+ * checks each apply before libraft answers, and a fault on any thread replaces the process in place.
+ * Without that heap no signal handler is installed. */
 RGUARD_API int rguard_storage_init(struct raft_io *io, struct uv_loop_s *loop, const char *dir,
                                    struct raft_uv_transport *transport);
 

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Read access to a struct raft. The other modules use these functions, and never look into the
+/* Access to a struct raft. The other modules use these functions, and never look into the
  * struct themselves. */
 #ifndef RGUARD_RAFTLOG_ACCESS_H
 #define RGUARD_RAFTLOG_ACCESS_H
@@ -103,6 +103,27 @@ static inline bool rguard__stores_snapshot(const struct raft *r)
 static inline bool rguard__installing(const struct raft *r)
 {
     return rguard__stores_snapshot(r) && r->last_stored == 0;
+}
+
+/* ---- the struct raft of a program that was written for raft_uv ------------------------------- */
+
+/* Returns the struct raft that uses @io, or NULL if the program uses @io by itself. */
+static inline struct raft *rguard__raft_of(const struct raft_io *io)
+{
+    struct raft *r = io->data;
+    return r != NULL && r->io == io ? r : NULL;
+}
+
+/* Returns the state machine that libraft calls. */
+static inline struct raft_fsm *rguard__fsm(const struct raft *r)
+{
+    return r->fsm;
+}
+
+/* Makes libraft call @fsm from now on. */
+static inline void rguard__set_fsm(struct raft *r, struct raft_fsm *fsm)
+{
+    r->fsm = fsm;
 }
 
 /* ---- access.c: the log in memory ------------------------------------------------------------- */

@@ -226,6 +226,7 @@ static int io_load(struct raft_io *io, raft_term *term, raft_id *voted_for,
 {
     struct rguard_uv_storage *o = rguard__uv_storage_of(io);
     struct raft_snapshot *base = NULL;
+    rguard__uv_storage_back_off(o);
     int rv = rguard__uv_storage_open(o);
     if (rv == 0) {
         rv = discard_damage(o, &base);
@@ -237,9 +238,13 @@ static int io_load(struct raft_io *io, raft_term *term, raft_id *voted_for,
         rv = rguard__uv_storage_fill(o->node.disk, base);
     }
     if (rv == 0) {
+        rv = rguard__uv_storage_guard(o);
+    }
+    if (rv == 0) {
         rv = read_log(&o->node, entries, n);
     }
     if (rv != 0) {
+        rguard__uv_storage_unguard(o, true);
         if (base != NULL && base->bufs[0].base != NULL) {
             raft_free(base->bufs[0].base);
         }
@@ -249,6 +254,7 @@ static int io_load(struct raft_io *io, raft_term *term, raft_id *voted_for,
     }
     uint64_t stored_term, vote;
     rguard_wal_meta_get(o->node.wal, &stored_term, &vote);
+    o->first_term = stored_term;
     *term = stored_term;
     *voted_for = vote;
     *snapshot = base;

@@ -5,6 +5,7 @@
  * raft_uv needs a directory: it probes and tidies it when it is initialised, and newer versions
  * create segments there at the start. It gets a scratch folder that exists only during these two
  * calls. */
+#include "guard/violation/crash.h"
 #include "raftlog/uv_storage/uv_storage.h"
 
 #include <raftguard/storage.h>
@@ -42,6 +43,7 @@ static bool may_vote(const struct rguard_uv_storage *o, const struct raft_reques
 static void on_tick(struct raft_io *io)
 {
     struct rguard_uv_storage *o = rguard__uv_storage_of(io);
+    rguard__uv_storage_hand_over(o);
     if (o->tick != NULL && rguard__floor_allows_campaign(&o->node)) {
         o->tick(io);
     }
@@ -106,6 +108,11 @@ static int io_start(struct raft_io *io, unsigned ms, raft_io_tick_cb tick, raft_
     rv = rv != 0 ? rv : make_scratch(o);
     rv = rv != 0 ? rv : o->stock.start(io, ms, on_tick, on_message);
     rguard__bundle_remove(o->dir);
+    if (rv == 0) {
+        rguard__uv_storage_hand_over(o);
+    } else {
+        rguard__uv_storage_unguard(o, true);
+    }
     return rv;
 }
 
@@ -118,15 +125,26 @@ static void io_close(struct raft_io *io, raft_io_close_cb cb)
 {
     struct rguard_uv_storage *o = rguard__uv_storage_of(io);
     o->closed = cb;
+    rguard__apply_guard_stop_restarts(&o->guard);
     detach(o);
     o->stock.close(io, on_closed);
+}
+
+static int check_heap(struct raft_io *io)
+{
+    const char *other;
+    (void)rguard__heap(&other);
+    return other == NULL ? 0
+                         : rguard__fail(io->errmsg, sizeof io->errmsg, -EINVAL,
+                                        "the guarded heap is of version %s, and the storage of %s",
+                                        other, RGUARD_VERSION_STRING);
 }
 
 int rguard__uv_storage_init(rguard_uv_init *stock_init, struct raft_io *io, uv_loop_t *loop,
                             const char *dir, struct raft_uv_transport *transport)
 {
     char scratch[PATH_MAX];
-    if (rguard__libraft_check(io->errmsg, sizeof io->errmsg) != 0) {
+    if (rguard__libraft_check(io->errmsg, sizeof io->errmsg) != 0 || check_heap(io) != 0) {
         fprintf(stderr, "raftguard: %s\n", io->errmsg);
         return RAFT_INVALID;
     }
@@ -269,6 +287,7 @@ void rguard__uv_storage_release(struct rguard_uv_storage *o)
     if (--o->users > 0) {
         return;
     }
+    rguard__uv_storage_unguard(o, true);
     rguard__uv_storage_close(o);
     storage_free(o);
     if (closed != NULL) {
@@ -436,6 +455,7 @@ static struct rguard_uv_storage *storage_new(struct raft_io *io, uv_loop_t *loop
      * left. */
     struct rguard_uv_storage *o = rguard__uv_storage_of(io);
     if (o != NULL && !o->on_loop) {
+        rguard__uv_storage_unguard(o, false);
         storage_free(o);
     }
     o = malloc(sizeof *o);
@@ -522,7 +542,7 @@ int rguard__uv_storage_result(struct rguard_uv_storage *o, int rv, const char *d
 void rguard__uv_storage_abort_on(struct rguard_uv_storage *o, int rv, const char *doing)
 {
     if (rguard__uv_storage_result(o, rv, doing) != 0) {
-        abort();
+        rguard__abort_on_purpose();
     }
 }
 

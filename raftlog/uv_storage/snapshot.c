@@ -7,6 +7,8 @@
 #include "raftlog/storage/snapshot.h"
 #include "raftlog/uv_storage/uv_storage.h"
 
+#include <raftguard/testing.h>
+
 #include <errno.h>
 #include <stdlib.h>
 #include <sys/param.h>
@@ -17,6 +19,7 @@ struct job
     uv_work_t work; /* This comes first, so that it can be cast to the job. */
     struct rguard_uv_storage *adapter;
     struct rguard_wal_member own;
+    const struct rguard__heap *heap; /* This is the guarded heap, or NULL. */
     int status;
 
     struct raft_io_snapshot_put *put;
@@ -41,6 +44,7 @@ static int begin(struct rguard_uv_storage *o, const struct job *what, uv_work_cb
     *j = *what;
     j->adapter = o;
     j->own = o->node.member;
+    j->heap = o->guard.heap;
     o->users++;
     if (j->installs) {
         rguard__uv_storage_hold(o);
@@ -97,6 +101,10 @@ static void write_file(uv_work_t *work)
     }
     for (unsigned i = 0; i < s->n_bufs && rv == 0; i++) {
         rv = rguard__writer_add(&w, s->bufs[i].base, s->bufs[i].len);
+    }
+    /* The file gets its name only if the memory that it was written from shows no damage. */
+    if (j->heap != NULL && !RGUARD_TEST_OFF("uv_snapshot_check")) {
+        j->heap->check_all();
     }
     j->status = rguard__writer_end(&w, rv);
     j->older = j->status == 0 ? drop_older(d, s->index) : 0;

@@ -1,18 +1,21 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The raft_uv storage adapter puts raftguard's storage under a program written for raft_uv. The
  * struct raft_io stays raft_uv's, with its connections and its clock; only the methods that
- * touch the disk are replaced. There is no replica, and nothing looks into the program's struct
- * raft.
+ * touch the disk are replaced. There is no replica. Only with the guarded heap does anything look
+ * into the program's struct raft.
  *
  *     raft_io.c    replaces the methods, filters votes, and runs the log on the event loop
  *     load.c       opens the directory; load, bootstrap and recover; discards what is damaged
  *     snapshot.c   stores and reads snapshots, on libuv's workers
+ *     raft_fsm.c   guards the program's applies, if it has the guarded heap
+ *     handover.c   hands leadership over after the restart that follows a fault
  *     preload.c    is librguard-storage.so
  *
  * The raft_io methods return libraft's errors. All other functions return raftguard's. */
 #ifndef RGUARD_RAFTLOG_UV_STORAGE_H
 #define RGUARD_RAFTLOG_UV_STORAGE_H
 
+#include "guard/fault/apply_guard.h"
 #include "raftlog/storage/repair.h"
 
 #include <limits.h>
@@ -46,6 +49,15 @@ struct rguard_uv_storage
     struct rguard_log_change *held, **held_end;
     unsigned users; /* This counts references: raft_uv, each closing handle, and each worker. */
     struct rguard_uv_storage *next; /* This links all adapters of the process. */
+
+    /* This is the program's struct raft while its applies are guarded, and otherwise NULL. libraft
+     * then calls @fsm, which calls @program. */
+    struct raft *raft;
+    struct raft_fsm fsm, *program;
+    struct rguard__apply_guard guard;
+    raft_term first_term; /* This is the term that was loaded. */
+    /* The handover has seen this many ticks, and gone through this many members. */
+    unsigned ticks, asked;
 };
 
 /* ---- raft_io.c: setting up ------------------------------------------------------------------- */
@@ -67,6 +79,19 @@ void rguard__uv_storage_snapshot_methods(struct raft_io *io);
 
 /* Reads and verifies the data of @s, into memory from raft_malloc(). It may run on any thread. */
 int rguard__uv_storage_fill(struct rguard_disk *d, struct raft_snapshot *s);
+
+/* ---- raft_fsm.c, handover.c: these do nothing without the guarded heap ----------------------- */
+
+/* Sleeps, if the process has been restarted several times in a row. */
+void rguard__uv_storage_back_off(struct rguard_uv_storage *o);
+/* Guards the applies from now on, and makes faults restart the process. */
+int rguard__uv_storage_guard(struct rguard_uv_storage *o);
+/* Undoes rguard__uv_storage_guard(). The program may have freed a struct raft that did not start,
+ * so that gets its raft_fsm back only if @raft_exists. */
+void rguard__uv_storage_unguard(struct rguard_uv_storage *o, bool raft_exists);
+/* After a restart in place, asks the next voter to campaign in case it still follows this node.
+ * Call it at the start, and at each tick. */
+void rguard__uv_storage_hand_over(struct rguard_uv_storage *o);
 
 /* ---- raft_io.c: the log on the event loop ---------------------------------------------------- */
 
@@ -96,7 +121,7 @@ struct rguard_uv_storage *rguard__uv_storage_of(const struct raft_io *io);
 /* Returns libraft's error for @rv, or 0 for 0. An error is explained on standard error and in
  * io->errmsg, as "cannot <@doing>" unless o->why has a text. */
 int rguard__uv_storage_result(struct rguard_uv_storage *o, int rv, const char *doing);
-/* Reports @rv and aborts the process, unless @rv is 0. */
+/* Reports @rv and aborts the process, with no restart, unless @rv is 0. */
 void rguard__uv_storage_abort_on(struct rguard_uv_storage *o, int rv, const char *doing);
 /* Notes that the log is durable up to @index. A node that has lost entries does not stand for
  * election, and votes only for a log that reaches as far as its own did (the vote floor). That ends

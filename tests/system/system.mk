@@ -8,10 +8,11 @@
 ## make clients       rguard-kv with redis-py and the newest node-redis and ioredis, which it installs
 ## make groups        1,000 groups in each of three processes: costs, handover, kills (RUN='--seconds 1800')
 ## make dqlite        Debian's dqlite on our storage and on raft_uv: a flipped bit, conversion, KILLS=100
+## make heap-programs git, Python, SQLite, Redis, Go and the build of this tree, with and without the guarded heap
 ## make kernels       Debian's own kernel in an emulated machine: eight kinds of disk, protection keys (2 minutes)
 ## make arm64         the same cross-compiled for arm64, with all unit tests of guard, failpoints and wal
 ## make bare          the first two commands of the README on a bare Debian 12 in build/bare (root; 15 minutes)
-.PHONY: chaos hosts clients groups dqlite guest kernels arm64 bare
+.PHONY: chaos hosts clients groups dqlite heap-programs guest kernels arm64 bare
 
 # ---- clusters
 
@@ -34,8 +35,8 @@ groups: built $(BUILD)/has-cluster
 # ---- dqlite
 
 # dqlite-node is Debian's dqlite as it is. In dqlite-changed its one call of raft_uv_init() goes to our storage.
-DQLITE   := bin/dqlite-node bin/dqlite-changed bin/rguard-wal librguard-storage.so
-$(B)/obj/tests/system/dqlite/node.o: | $(BUILD)/has-tests
+DQLITE   := bin/dqlite-node bin/dqlite-changed bin/rguard-wal librguard-storage.so $(HEAP) dqlite-bug.so
+$(call objects,tests/system/dqlite/*.c): | $(BUILD)/has-tests
 $(B)/bin/dqlite-node: $(B)/obj/tests/system/dqlite/node.o
 	@mkdir -p $(@D)
 	$(call say,ld,$@) $(CC) $(CFLAGS) $(LDFLAGS) $< -ldqlite -o $@
@@ -43,13 +44,25 @@ $(B)/bin/dqlite-changed: $(B)/obj/tests/system/dqlite/node.o $(B)/libraftguard.a
 	@mkdir -p $(@D)
 	objcopy --redefine-sym raft_uv_init=rguard_storage_init $$($(CC) -print-file-name=libdqlite.a) $(B)/dqlite.a
 	$(call say,ld,$@) $(CC) $(CFLAGS) $(LDFLAGS) $< $(B)/dqlite.a $(B)/libraftguard.a $(LDLIBS) -lsqlite3 -o $@
+$(B)/dqlite-bug.so: $(B)/obj/tests/system/dqlite/bug.o
+	$(call say,ld,$@) $(CC) $(CFLAGS) $(LDFLAGS) -shared $< -lsqlite3 -o $@
 
-# Both need Debian's libraft. With another one they are not built, and the test is skipped.
+# They need Debian's libraft. With another one they are not built, and the test is skipped.
 $(B)/tests/integration/test_dqlite: | $(if $(LIBRAFT)$(filter-out 0.15,$(LIBRAFT_VERSION)),,$(addprefix $(B)/,$(DQLITE)))
 
 dqlite:
 	+@$(PARALLEL) VARIANT=testing $(addprefix $(BUILD)/testing/,$(DQLITE))
 	RGUARD_TESTING_BIN=$(BUILD)/testing/bin python3 -Bu tests/system/dqlite long $(or $(KILLS),100)
+
+# ---- other programs on the guarded heap
+
+# uv-guarded is a program for any version of libraft, with our storage and the heap linked.
+$(call program,uv-guarded,tests/integration/uv_guarded.c,$(B)/librguard-heap.a)
+$(B)/bin/uv-guarded: $(B)/librguard-heap.a
+$(B)/tests/integration/test_uv_guarded: | $(if $(HEAP),$(B)/bin/uv-guarded)
+
+heap-programs: built $(BUILD)/has-tests $(BUILD)/has-languages
+	RGUARD_BIN=$(B)/bin RGUARD_HEAP_PROGRAMS_LONG=1 python3 -Bu tests/lib/suite.py tests/integration/test_heap_programs.py
 
 # ---- emulated machines, which need neither KVM nor root
 

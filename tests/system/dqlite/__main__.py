@@ -15,7 +15,7 @@ from pathlib import Path
 
 sys.path.insert(1, str(Path(__file__).resolve().parents[2] / "lib"))
 from cluster import BIN  # noqa: E402
-from nodes import LINE, PATIENCE, PRELOAD, STOCK, patiently, running  # noqa: E402
+from nodes import GUARDED, LINE, PATIENCE, PRELOAD, STOCK, patiently, running  # noqa: E402
 
 
 def kills(n, *storages):
@@ -37,6 +37,7 @@ def kills(n, *storages):
             done.set()
         load.result()
         lost = max(map(c.missing, c.nodes))
+        assert not any("restart" in node.log.read_text() for node in c.nodes), "the heap has raised an alarm"
         print(f"{n} kills ({', '.join(storages)}): {len(c.acknowledged)} rows acknowledged, {lost} lost")
         assert lost == 0
 
@@ -110,7 +111,7 @@ match sys.argv[1:]:
             flip(kind)
         flip(LINE, "floor_votes,floor_stands")
         move(3)
-        for kind in PRELOAD, LINE:
+        for kind in PRELOAD, LINE, GUARDED:
             kills(int(count), kind, kind, kind)
     case _:
         sys.exit(__doc__)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Nodes of Debian's dqlite on loopback, each on one of three storages, and the rows that they have acknowledged."""
+"""Nodes of Debian's dqlite on loopback, each on one of several storages, and the rows that they have acknowledged."""
 import contextlib
 import functools
 import itertools
@@ -12,8 +12,16 @@ from client import ADD, ASSIGN, TRANSFER, VOTER, Client, Refused
 from cluster import BIN, Cluster, Node, free_port, until
 
 STOCK, PRELOAD, LINE = "raft_uv", "preload", "changed line"
+GUARDED = "preload with the heap"
+LATENCY = 15  # ms; dqlite's election timeout is 15 times as long
 PATIENCE = 90  # libraft waits 30 s for the answer to a snapshot that was lost
 patiently = functools.partial(until, seconds=PATIENCE, ignoring=OSError)
+
+
+def guarded(bug):
+    """The environment for storage and heap, and for a bug that strikes when the link `bug` appears (bug.c)."""
+    libraries = "librguard-storage.so", "librguard-heap.so", "dqlite-bug.so"
+    return {"LD_PRELOAD": " ".join(str(BIN.parent / name) for name in libraries), "DQLITE_BUG": str(bug)}
 
 
 def mark(row):
@@ -21,19 +29,23 @@ def mark(row):
 
 
 class DqliteNode(Node):
-    def __init__(self, folder, id, storage, snapshots):
+    def __init__(self, folder, id, storage, snapshots, latency):
         super().__init__(id, folder / f"{id}.log")
         self.storage, self.snapshots, self.port = storage, snapshots, free_port()
         self.address, self.dir = f"127.0.0.1:{self.port}", folder / str(id)
+        self.latency, self.bug = latency, folder / f"{id}.bug"
         self.dir.mkdir()
         self.start()
 
     def start(self, off=""):
-        env = {"RGUARD_TEST_OFF": off, "ASAN_OPTIONS": os.environ.get("ASAN_OPTIONS", "") + ":verify_asan_link_order=0"}
+        env = {"RGUARD_TEST_OFF": off or os.environ.get("RGUARD_TEST_OFF", ""),
+               "ASAN_OPTIONS": os.environ.get("ASAN_OPTIONS", "") + ":verify_asan_link_order=0"}
         if self.storage == PRELOAD:
             env["LD_PRELOAD"] = str(BIN.parent / "librguard-storage.so")
+        if self.storage == GUARDED:
+            env |= guarded(self.bug)
         program = BIN / ("dqlite-changed" if self.storage == LINE else "dqlite-node")
-        self.spawn([program, self.id, self.address, self.dir, self.snapshots], env)
+        self.spawn([program, self.id, self.address, self.dir, self.snapshots, self.latency], env)
 
     def stop(self, how=signal.SIGKILL):
         code = self.end(how, PATIENCE)
@@ -95,10 +107,11 @@ class DqliteCluster(Cluster):
 
 
 @contextlib.contextmanager
-def running(*storages, snapshots=1024):
+def running(*storages, snapshots=1024, latencies=(LATENCY,) * 3):
     with tempfile.TemporaryDirectory(prefix="rguard-dqlite-") as folder, DqliteCluster() as c:
         try:
-            c.nodes.extend(DqliteNode(Path(folder), i, storage, snapshots) for i, storage in enumerate(storages, 1))
+            for i, (storage, latency) in enumerate(zip(storages, latencies), 1):
+                c.nodes.append(DqliteNode(Path(folder), i, storage, snapshots, latency))
             for node in c.nodes[1:]:
                 c.admit(node)
             c.on_leader(lambda client: client.sql("CREATE TABLE IF NOT EXISTS t (n INTEGER PRIMARY KEY, mark TEXT)"))
