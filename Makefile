@@ -232,7 +232,8 @@ built:
 	+@$(PARALLEL) all
 
 PARTS    := guard/heap/heap.mk failpoints/tool/tool.mk raftlog/tool/tools.mk examples/examples.mk \
-    tests/tests.mk tests/system/system.mk tests/sim/sim.mk tests/fuzz/fuzz.mk tests/bench/bench.mk deploy/install.mk
+    tests/tests.mk tests/system/system.mk tests/system/engines/engines.mk \
+    tests/sim/sim.mk tests/fuzz/fuzz.mk tests/bench/bench.mk deploy/install.mk
 include $(PARTS)
 
 help:

@@ -27,6 +27,9 @@ WANTED_tests += lz4
 # dqlite is the test case of a program that was written for raft_uv.
 NEEDED_tests += libdqlite-dev
 WANTED_tests += go-dqlite
+# Bugs are planted in engines on std::map and on RocksDB, which only `make detect` and `make rocksdb` install.
+NEEDED_tests += g++
+NEEDED_engines := python3 librocksdb-dev libclang-rt-14-dev
 NEEDED_chaos := redis-tools
 WANTED_bench := libfiu-dev fiu-utils libsodium23
 NEEDED_cluster := python3 redis-tools

@@ -85,7 +85,7 @@ if has flake8; then
 fi
 if has mypy; then
     mypy --strict --no-error-summary --cache-dir "$build/mypy" tests/lib/mutants.py tests/lib/suite.py \
-        tests/bench/heap/run.py || bad=1
+        tests/bench/heap/run.py tests/system/engines/*.py || bad=1
 fi
 if has rustfmt; then
     rustfmt --check examples/rust/map.rs || bad=1
