@@ -13,4 +13,4 @@ $(B)/bin/leaders: $(LEADERS_HEAP)
 
 tools: $(addprefix $(B)/bin/,rguard-kv example-node leaders shards)
 
--include examples/sqlite/sqlite.mk
+include examples/sqlite/sqlite.mk
