@@ -157,13 +157,13 @@ struct rguard_engine
     void *user;
 
     /* Applies the command of entry @index, and must be deterministic. Under RGUARD_POLICY_RESTART
-     * it may allocate, lock and do I/O. Otherwise it runs inside a guard window over @arenas, which
-     * catches memory faults and can undo the writes; guard.h says what is allowed there. @cmd is
-     * valid during the call only, and may have any alignment. *@result is passed to the proposer's
-     * callback, and must stay valid until that returns. A non-zero return means that the engine
-     * cannot apply the entry. The window is then undone and the process ends as after a FATAL
-     * violation, because a replica that skips an entry has diverged. A C++ exception that leaves
-     * apply() is a FATAL violation. */
+     * nothing jumps out of it, so it may allocate, lock and do I/O. Otherwise it runs inside a
+     * guard window over @arenas, which catches memory faults and can undo the writes; guard.h says
+     * what is allowed there. @cmd is valid during the call only, and may have any alignment.
+     * *@result is passed to the proposer's callback, and must stay valid until that returns. A
+     * non-zero return means that the engine cannot apply the entry. The window is then undone and
+     * the process ends as after a FATAL violation, because a replica that skips an entry has
+     * diverged. A C++ exception that leaves apply() is a FATAL violation. */
     int (*apply)(void *user, uint64_t index, const void *cmd, size_t len, void **result);
 
     /* Serialises the whole state into one buffer from malloc(), which the replica frees. An error
@@ -436,7 +436,8 @@ struct rguard_replica_options
 
     /* An apply() that has not returned after this many ms is reported on standard error. Where the
      * process is restarted after a fault (@policy), it is restarted then too, and each retry of the
-     * entry gets twice the time. 0 means a minute, and UINT64_MAX never. */
+     * entry gets twice the time; a timeout never poisons the entry. 0 means a minute, and
+     * UINT64_MAX never. */
     uint64_t apply_timeout_ms;
 
     /* This callback, which may be NULL, runs each time that this node has become the leader and has
@@ -502,7 +503,8 @@ enum rguard_founding_mode {
     /* A replica with an empty directory makes the state that its engine has the first state of a
      * new cluster. It waits until all its peers have answered that they are empty, and they receive
      * that state before any write is acknowledged. They may have either of the other modes. Set
-     * this on one node only. Once the directory has a log, it has no effect. */
+     * this on one node only. It may stay set at later starts. If the directory has a cluster that
+     * the engine's state does not belong to, the start fails with RGUARD_EFOREIGN. */
     RGUARD_FOUNDING_FROM_STATE = 2
 };
 
@@ -928,8 +930,8 @@ RGUARD_API int rguard_replica_reload_keys(rguard_replica *rep, char *errmsg, siz
  * count, if that handler was there first: the leader stays the leader, and nothing has to be set.
  * Any other fault outside apply() makes a leader hand over, and ends or restarts the process;
  * rguard_guard_init() says how the two are told apart. It leaves a record in options.dir, which the
- * next open logs. It is also reported on standard error, if options.log is set or the process is
- * restarted. */
+ * next open logs, even if the program has a crash_file of its own. It is also reported on standard
+ * error, if options.log is set or the process is restarted. */
 
 #ifdef __cplusplus
 }

@@ -68,6 +68,11 @@
 #define RGUARD_MARKER_WITHHELD "withheld"
 /* "origin-<number>" ties the state of an engine on disk to this directory. */
 #define RGUARD_MARKER_ORIGIN "origin"
+/* "founder-<id>" names the member from whose state this directory's cluster was founded. */
+#define RGUARD_MARKER_FOUNDER "founder"
+/* "copied-<digest>" identifies the data that a first start has refused, and has copied into
+ * quarantine. */
+#define RGUARD_MARKER_COPIED "copied"
 
 /* ---- temporary files ---- */
 

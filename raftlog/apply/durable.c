@@ -24,7 +24,8 @@
  *
  * A snapshot that is a copy of the engine's database contains its maker's applied position, which
  * stays there until a commit after the load has reached the disk. The maker commits the snapshot's
- * index and term just before, so these identify that position.
+ * index and term just before, so these identify that position. Release 0.2 does not, and a lower
+ * position cannot be told from that of a foreign state, so it is refused.
  *
  * Invariant: a new generation is on the disk before a load changes the state, and in an applied
  * position only after the load has succeeded. So a half-loaded state is never kept, whatever the
@@ -297,7 +298,18 @@ void rguard__durable_catch_up(struct rguard_apply *ap)
 
 int rguard__durable_distrust(struct rguard_apply *ap)
 {
-    return ap->engine.durable != NULL && read_file(ap) == 0 ? rguard__durable_invalidate(ap) : 0;
+    if (ap->engine.durable == NULL) {
+        return 0;
+    }
+    int rv = read_file(ap);
+    if (rv == 0) {
+        return rguard__durable_invalidate(ap);
+    }
+    /* A file that is gone or damaged keeps no state. After another error it may be read again. */
+    return rv == -ENOENT || rv == RGUARD_ECHECKSUM || rv == -EFBIG ||
+                   RGUARD_TEST_OFF("durable_unread")
+               ? 0
+               : rv;
 }
 
 int rguard__durable_invalidate(struct rguard_apply *ap)

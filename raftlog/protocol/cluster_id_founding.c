@@ -20,6 +20,7 @@
  * that takes the offer cannot have lost a vote or an entry of this cluster. */
 #include "raftlog/protocol/protocol.h"
 
+#include <raftguard/data_dir.h>
 #include <raftguard/failpoint.h>
 #include <raftguard/testing.h>
 
@@ -116,6 +117,8 @@ bool rguard__accept_first_state(struct rguard_peers *ps)
         } else {
             rguard__identity_mark_lacking(ps, c->handshake.cluster, first_state);
         }
+        /* Without the marker, this node can only refuse RGUARD_FOUNDING_FROM_STATE later. */
+        (void)rguard__marker_make(ps->node, RGUARD_MARKER_FOUNDER, c->peer);
         RGUARD_FP_POINT("raftlog/found.accept", "a node has stored that it lacks the first state");
         return true;
     }

@@ -7,13 +7,13 @@
  *     1. the cluster id is stored as proposed
  *     2. a durable engine commits index 2 and term 1 as its applied position
  *     3. the state is stored as the snapshot with that index and term, and with all members
- *     4. term 1 is stored
+ *     4. term 1 is stored, and a marker that names this node as the founder
  *     5. the cluster id is stored as final
  *
  * The directory is then like one that was restored from a backup, and the start goes on as usual.
  *
  * Invariant: before step 5 the directory counts as empty and the engine's data is unchanged, so the
- * next start removes the snapshot and begins again. */
+ * next start removes snapshot and marker, and begins again. */
 #include "raftlog/replica/founding.h"
 
 #include "raftlog/apply/durable.h"
@@ -24,6 +24,7 @@
 #include <raftguard/testing.h>
 
 #include <errno.h>
+#include <fcntl.h>
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -34,6 +35,8 @@ static const struct raft_snapshot first = {.index = RGUARD_FIRST_STATE_INDEX,
                                            .term = RGUARD_FIRST_STATE_TERM};
 
 static int find_if_empty(rguard_replica *rep, bool *empty);
+static int check_used_directory(const rguard_replica *rep, char *errmsg, size_t cap);
+static int check_against_copy(const rguard_replica *rep, bool asked, char *errmsg, size_t cap);
 static int refuse_unless_empty(rguard_replica *rep, char *errmsg, size_t cap);
 static bool is_kept(const rguard_replica *rep);
 static int put_back(rguard_replica *rep, char *errmsg, size_t cap);
@@ -47,11 +50,6 @@ int rguard__founding_check(rguard_replica *rep, char *errmsg, size_t cap)
         return rguard__fail(errmsg, cap, rv, "%s: %s", rep->node.opt.dir, rguard_strerror(rv));
     }
     const bool asked = rep->node.opt.founding == RGUARD_FOUNDING_FROM_STATE;
-    if (asked && !empty) {
-        rguard__say(&rep->node, RGUARD_LOG_INFO,
-                    "%s has a cluster already, so none is founded from the engine's state",
-                    rep->node.opt.dir);
-    }
     rep->peers.founding.from_state = asked && empty;
     /* A recovering member may have lost its whole log, and still have its own state. */
     const enum rguard_start start = asked && empty ? RGUARD_START_FROM_STATE
@@ -65,6 +63,12 @@ int rguard__founding_check(rguard_replica *rep, char *errmsg, size_t cap)
     if (rv == 0 && interrupted) {
         rv = rep->apply.durable.found.index == 0 ? put_back(rep, errmsg, cap)
                                                  : rguard__refuse_content(&rep->apply, errmsg, cap);
+    }
+    if (rv == 0 && asked && !empty) {
+        rv = check_used_directory(rep, errmsg, cap);
+    }
+    if (rv == 0 && start != RGUARD_START_AGAIN) {
+        rv = check_against_copy(rep, asked, errmsg, cap);
     }
     return rv == 0 && start == RGUARD_START_FIRST ? refuse_unless_empty(rep, errmsg, cap) : rv;
 }
@@ -88,6 +92,9 @@ int rguard__found_from_state(rguard_replica *rep, const struct raft_configuratio
     if (rv == 0) {
         rv = rguard_wal_meta_set(node->wal, s.term, 0);
     }
+    if (rv == 0) {
+        rv = rguard__marker_make(node, RGUARD_MARKER_FOUNDER, node->opt.id);
+    }
     if (rv != 0) {
         return rguard__fail(errmsg, cap, rv, "no cluster is founded from the engine's state: %s",
                             rguard_strerror(rv));
@@ -103,8 +110,8 @@ int rguard__found_from_state(rguard_replica *rep, const struct raft_configuratio
     return 0;
 }
 
-/* Sets *@empty to whether the directory has never had a cluster's data. It first removes the
- * snapshot of an unfinished founding, which an odd proposed id shows. */
+/* Sets *@empty to whether the directory has never had a cluster's data. It first removes what
+ * is left of an unfinished founding, which an odd proposed id shows. */
 static int find_if_empty(rguard_replica *rep, bool *empty)
 {
     struct listing l;
@@ -119,6 +126,9 @@ static int find_if_empty(rguard_replica *rep, bool *empty)
     if (rv != 0 && rv != -ENOENT) {
         return rv;
     }
+    if ((rep->node.member.proposed & 1) != 0 && !rguard__is_recovering(&rep->node)) {
+        rguard__marker_drop(&rep->node, RGUARD_MARKER_FOUNDER);
+    }
     if (rep->node.opt.founding != RGUARD_FOUNDING_FROM_STATE && rep->apply.engine.durable == NULL) {
         return 0; /* Nothing depends on the answer. */
     }
@@ -128,13 +138,84 @@ static int find_if_empty(rguard_replica *rep, bool *empty)
     return rv;
 }
 
+/* RGUARD_FOUNDING_FROM_STATE says that the engine has data, and the directory has a cluster. That
+ * is harmless for a database that is this directory's own, or from which its cluster was founded.
+ * Data in memory is harmless in any cluster that was founded from a state, because a snapshot
+ * replaces it before an entry is applied. */
+static int check_used_directory(const rguard_replica *rep, char *errmsg, size_t cap)
+{
+    const struct rguard_node *node = &rep->node;
+    uint64_t founder;
+    (void)rguard__marker_find(node, RGUARD_MARKER_FOUNDER, &founder);
+    const bool harmless = rep->apply.engine.durable != NULL
+                              ? founder == node->opt.id || rep->apply.durable.found.index != 0
+                              : founder != 0;
+    if (!harmless && !RGUARD_TEST_OFF("founding_used")) {
+        return rguard__fail(
+            errmsg, cap, RGUARD_EFOREIGN,
+            "%s has a cluster that was not founded from the engine's state, which "
+            "is left as it is: to found one, empty all directories; otherwise start "
+            "with an empty state, and without RGUARD_FOUNDING_FROM_STATE",
+            node->opt.dir);
+    }
+    rguard__say(node, RGUARD_LOG_INFO,
+                "%s has a cluster already, so none is founded from the engine's state",
+                node->opt.dir);
+    return 0;
+}
+
 /* ---- a state that may have content ----------------------------------------------------------- */
+
+/* These are the names of the snapshot "kept", before and after it has gone into quarantine. */
+struct copy_names
+{
+    char kept[64], aside[64 + sizeof RGUARD_PREFIX_QUARANTINE];
+};
+
+static struct copy_names copy_names(void)
+{
+    struct copy_names n;
+    rguard__snapshot_name(n.kept, kept.index, kept.term);
+    snprintf(n.aside, sizeof n.aside, "%s", RGUARD_PREFIX_QUARANTINE);
+    rguard__snapshot_name(n.aside + sizeof RGUARD_PREFIX_QUARANTINE - 1, kept.index, kept.term);
+    return n;
+}
+
+/* An earlier start may have refused the engine's data, and left a copy. If the state differs from
+ * that now, either the engine has lost what was loaded back, or the program has changed it. Only a
+ * person knows which, so neither the state nor the copy is touched. */
+static int check_against_copy(const rguard_replica *rep, bool asked, char *errmsg, size_t cap)
+{
+    if (rep->apply.engine.durable == NULL || RGUARD_TEST_OFF("founding_copy")) {
+        return 0;
+    }
+    struct rguard_disk *d = rep->node.disk;
+    const struct copy_names n = copy_names();
+    struct rguard_file *f;
+    int rv = d->ops->open(d, n.aside, O_RDONLY, &f);
+    if (rv != 0) {
+        return rv == -ENOENT
+                   ? 0
+                   : rguard__fail(errmsg, cap, rv, "%s: %s", n.aside, rguard_strerror(rv));
+    }
+    d->ops->close(d, f);
+    uint64_t copied;
+    (void)rguard__marker_find(&rep->node, RGUARD_MARKER_COPIED, &copied);
+    if (copied != 0 && copied == rguard__engine_digest(&rep->apply)) {
+        return asked ? 0 : rguard__refuse_content(&rep->apply, errmsg, cap);
+    }
+    return rguard__fail(errmsg, cap, RGUARD_EFOREIGN,
+                        "the engine's state differs from its copy: to load that, rename it without "
+                        "\"" RGUARD_PREFIX_QUARANTINE
+                        "\"; to go on without it, move it away: %s/%s",
+                        rep->node.opt.dir, n.aside);
+}
 
 /* An engine need not say that its state has content, and the digest of its empty state need not be
  * 0. So a state with another digest is saved, and the empty state is loaded, as the first start
  * would do anyway. If that changes the digest, the state is put back and refused.
  *
- * Invariant: a saved state that differs from the empty one is never removed. */
+ * Invariant: a saved state that differs from the empty one is never removed or overwritten. */
 static int refuse_unless_empty(rguard_replica *rep, char *errmsg, size_t cap)
 {
     const struct rguard_engine *e = &rep->apply.engine;
@@ -183,15 +264,18 @@ static bool is_kept(const rguard_replica *rep)
 static int put_back(rguard_replica *rep, char *errmsg, size_t cap)
 {
     struct rguard_disk *d = rep->node.disk;
-    char name[64], aside[sizeof name + sizeof RGUARD_PREFIX_QUARANTINE];
-    rguard__snapshot_name(name, kept.index, kept.term);
-    snprintf(aside, sizeof aside, RGUARD_PREFIX_QUARANTINE "%s", name);
+    const struct copy_names n = copy_names();
     int rv = rguard__load_now(rep, RGUARD_LOAD_START, kept.index, kept.term);
-    if (rv == 0 && (rv = d->ops->rename(d, name, aside)) == 0) {
+    const uint64_t digest = rv == 0 ? rguard__engine_digest(&rep->apply) : 0;
+    if (digest != 0) {
+        rguard__marker_drop(&rep->node, RGUARD_MARKER_COPIED);
+        rv = rguard__marker_make(&rep->node, RGUARD_MARKER_COPIED, digest);
+    }
+    if (rv == 0 && (rv = d->ops->rename(d, n.kept, n.aside)) == 0) {
         rguard__say(&rep->node, RGUARD_LOG_WARN,
                     "the engine's data was compared with the empty state and is loaded again; a "
                     "copy stays in %s/%s",
-                    rep->node.opt.dir, aside);
+                    rep->node.opt.dir, n.aside);
         rv = d->ops->sync_dir(d);
     }
     return rv == 0 ? 0
@@ -238,6 +322,9 @@ static int save(rguard_replica *rep, struct raft_snapshot s, uint64_t cluster)
     int rv = rguard__writer_begin(&w, rep->node.disk, &s, cluster, form);
     if (rv == 0) {
         rv = ap->engine.view_open != NULL ? write_view(ap, &w) : write_buffer(ap, &w);
+    }
+    if (rv == 0 && ap->guard.heap != NULL && !RGUARD_TEST_OFF("heap_founding")) {
+        ap->guard.heap->check_all();
     }
     if (rv == 0 && !rguard__arenas_intact(ap, &v)) {
         rv = RGUARD_EVIOLATION;

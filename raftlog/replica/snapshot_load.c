@@ -70,8 +70,8 @@ static int first_state(rguard_replica *rep, const struct raft_snapshot *s)
 int rguard__load_first(rguard_replica *rep, struct raft_snapshot **out, raft_index *first)
 {
     struct rguard_storage *st = &rep->storage;
-    bool may_hold_a_part = false;
     st->unloadable = 0;
+    st->may_hold_a_part = st->may_hold_a_part && !RGUARD_TEST_OFF("snapshot_part");
     for (;;) {
         struct raft_snapshot *s;
         st->unread = rguard__durable_covers(&rep->apply);
@@ -80,8 +80,15 @@ int rguard__load_first(rguard_replica *rep, struct raft_snapshot **out, raft_ind
         if (rv != 0) {
             return rv;
         }
-        rv = s == NULL && may_hold_a_part ? RGUARD_ENOTSUP : first_state(rep, s);
+        /* If a re-sync has removed the snapshots that were refused, a new process starts clean. */
+        if (s == NULL && st->may_hold_a_part && st->unloadable == 0) {
+            rguard__node_restart(&rep->node,
+                                 "the engine holds a part of a snapshot, and cannot "
+                                 "return to the empty state");
+        }
+        rv = s == NULL && st->may_hold_a_part ? RGUARD_ENOTSUP : first_state(rep, s);
         if (rv == 0) {
+            st->may_hold_a_part = false;
             *out = s;
             return 0;
         }
@@ -93,8 +100,8 @@ int rguard__load_first(rguard_replica *rep, struct raft_snapshot **out, raft_ind
         /* The engine may hold a part of that snapshot, and there may be no other to replace it. One
          * that cannot return to the empty state, like a struct raft_fsm, needs another. */
         rv = rguard__load_now(rep, RGUARD_LOAD_START, 0, 0);
-        may_hold_a_part = rv == RGUARD_ENOTSUP;
-        if (rv != 0 && !may_hold_a_part) {
+        st->may_hold_a_part = rv == RGUARD_ENOTSUP;
+        if (rv != 0 && !st->may_hold_a_part) {
             return rv;
         }
         st->compaction = (struct rguard_compaction){.counted = 0};

@@ -85,6 +85,8 @@ struct rguard_storage
     /* This is the index of the oldest snapshot that the engine could not load, or 0. It and
      * newer ones count as damaged until another has replaced them. */
     uint64_t unloadable;
+    /* True while the engine may hold a part of such a snapshot, and cannot be emptied. */
+    bool may_hold_a_part;
 };
 
 /* ---- log.c: opening the directory ------------------------------------------------------------ */

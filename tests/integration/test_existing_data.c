@@ -51,6 +51,10 @@ static struct run
     /* A silent engine does not report content that has no applied position. A forgetful one loses
      * its commits with the process. */
     bool alone, silent, forgetful, in_memory, killed_after_load, never_campaigns;
+    /* With @spoils_loads, a load at the start fails halfway, and the empty state cannot be loaded.
+     * With @faults, the process gets a fatal fault once the count is not 0. With @overruns, the
+     * end of a view damages the heap. */
+    bool spoils_loads, faults, overruns;
 } run;
 
 /* The test and its nodes share this. The leader takes one request at a time from the counters. */
@@ -141,6 +145,12 @@ static void view_close(void *user, void *view)
 {
     (void)user;
     free(view);
+    if (run.overruns) {
+        static volatile char *volatile block;
+        static volatile size_t bytes = 53;
+        block = malloc(bytes);
+        block[bytes] = 1;
+    }
 }
 
 /* The files take the database's place as they are, with the applied position that they have. */
@@ -148,6 +158,10 @@ static int load(void *user, const struct rguard_load *what)
 {
     char path[PATH_MAX];
     (void)user;
+    if (run.spoils_loads && what->reason == RGUARD_LOAD_START) {
+        db.count = 5 * DATA;
+        return what->dir != NULL ? RGUARD_EPROTO : RGUARD_ENOTSUP;
+    }
     snprintf(path, sizeof path, "%s/db", what->dir != NULL ? what->dir : "");
     db = what->dir != NULL ? read_database(path) : (struct database){.count = 0};
     int rv = run.in_memory ? 0 : write_database(path_of(self), db);
@@ -197,6 +211,9 @@ static void tick(uv_timer_t *timer)
     s->standing = info.standing;
     s->applied = info.applied_index;
     s->ticks++;
+    if (run.faults && db.count != 0) {
+        *(volatile char *)mmap(NULL, 1, PROT_NONE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0) = 1;
+    }
     if (!busy && shared->writes > 0) {
         busy = rguard_propose(replica, "+", 1, applied, &shared->writes) == 0;
     } else if (!busy && shared->reads > 0) {
@@ -237,6 +254,7 @@ static int live(void)
                                                    .wal_segment_bytes = 1 << 20,
                                                    .max_entry_bytes = 1 << 16,
                                                    .founding = run.founding,
+                                                   .policy = RGUARD_POLICY_ALWAYS_ABORT,
                                                    .log = to_log};
     db = read_database(path_of(self));
     if (run.kill_at != NULL && rguard_fp_set(run.kill_at, "kill", NULL) != 0) {
@@ -507,6 +525,112 @@ static void test_a_cluster_exists_already(void **state)
     lab_await_log(&lab, 0, "founded a cluster", "");
 }
 
+/* Leaves the directory with a cluster that began empty and has one write, and brings other data. */
+static void use_the_directory(bool in_memory)
+{
+    START(0, PLAIN, .alone = true, .in_memory = in_memory);
+    write_on(0, 1);
+    lab_kill(&lab, 0);
+    give_data(0);
+}
+
+static void test_a_used_directory_does_not_empty_the_database(void **state)
+{
+    (void)state;
+    /* A founding that was given up does not count. */
+    START(0, SOURCE, .alone = true, .forgetful = true, .kill_at = "raftlog/found.saved");
+    lab_await_exit(&lab, 0, KILLED);
+    use_the_directory(false);
+    for (int try = 0; try < 2; try++) {
+        START(0, SOURCE, .alone = true, .silent = try == 1);
+        require_refusal(0, "was not founded from");
+        REQUIRE(stored_count(0) == DATA);
+    }
+    START(0, SOURCE, .alone = true, .off = "founding_used");
+    write_on(1, 1);
+    REQUIRE(stored_count(0) < DATA);
+
+    /* The directory's own database starts with the option. */
+    lab_kill(&lab, 0);
+    START(0, SOURCE, .alone = true);
+    write_on(2, 1);
+}
+
+static void test_no_log_is_replayed_on_data_in_memory(void **state)
+{
+    (void)state;
+    use_the_directory(true);
+    START(0, SOURCE, .alone = true, .in_memory = true);
+    require_refusal(0, "was not founded from");
+    START(0, SOURCE, .alone = true, .in_memory = true, .off = "founding_used");
+    write_on(DATA + 1, 1);
+}
+
+static void test_the_founder_may_lose_its_commits(void **state)
+{
+    (void)state;
+    give_data(0);
+    START(0, SOURCE, .alone = true, .forgetful = true);
+    write_on(DATA, 1);
+    lab_kill(&lab, 0);
+    START(0, SOURCE, .alone = true);
+    write_on(DATA + 1, 1);
+}
+
+/* The founder refuses its snapshot and re-syncs. All nodes have the option at their next start. */
+static void test_a_resync_keeps_no_part_of_a_snapshot(void **state)
+{
+    (void)state;
+    give_data(0);
+    START(0, SOURCE, .in_memory = true);
+    START(1, WAITS, .in_memory = true);
+    START(2, WAITS, .in_memory = true);
+    write_on(DATA, 1);
+    for (int i = 0; i < LAB_NODES; i++) {
+        lab_kill(&lab, i);
+        START(i, SOURCE, .in_memory = true, .spoils_loads = i == 0);
+    }
+    lab_await_exit(&lab, 0, 128 + SIGABRT);
+    REQUIRE(lab_count_in_log(&lab, 0, "holds a part of a snapshot", "") > 0);
+    START(0, SOURCE, .in_memory = true);
+    write_on(DATA + 1, 1);
+
+    lab_kill(&lab, 0);
+    START(0, SOURCE, .in_memory = true, .spoils_loads = true, .off = "snapshot_part");
+    write_on(DATA + 2, 1);
+    REQUIRE(lab_count_in_log(&lab, 0, "re-sync:", "given up") == 2);
+}
+
+/* Runs in a new image of this program, on the guarded heap, and founds a cluster of one. */
+static int overrun_and_found(const char *dir, const char *port)
+{
+    snprintf(lab.dir, sizeof lab.dir, "%s", dir);
+    lab.nodes[0].port = (int)strtol(port, NULL, 10);
+    run = (struct run){SOURCE, .alone = true, .overruns = true, .kill_at = "raftlog/found.saved"};
+    return live();
+}
+
+static void test_no_cluster_is_founded_on_a_damaged_heap(void **state)
+{
+    static const char *const offs[] = {"", "heap_founding,heap_sweep"};
+    char program[PATH_MAX], heap[PATH_MAX + 32], command[3 * PATH_MAX];
+    (void)state;
+    assert_non_null(realpath("/proc/self/exe", program));
+    snprintf(heap, sizeof heap, "%.*s/../../librguard-heap.so",
+             (int)(strrchr(program, '/') - program), program);
+    if (access(heap, R_OK) != 0) {
+        skip(); /* A build with a sanitizer has no guarded heap. */
+    }
+    give_data(0);
+    for (int i = 0; i < 2; i++) {
+        snprintf(command, sizeof command, "RGUARD_TEST_OFF=%s LD_PRELOAD=%s %s %s %d; test $? = %d",
+                 offs[i], heap, program, lab.dir, lab.nodes[0].port,
+                 i == 0 ? 128 + SIGABRT : KILLED);
+        lab_expect(&lab, 0, "", command);
+        lab_expect(&lab, i == 0, "", "ls 1 | grep -q ^snapshot");
+    }
+}
+
 /* ---- a first start without the option -------------------------------------------------------- */
 
 static void test_content_is_refused_at_every_try(void **state)
@@ -536,6 +660,60 @@ static void test_content_that_only_the_digest_shows(void **state)
     }
     START(0, SOURCE, .silent = true, .seed = 7, .alone = true);
     write_on(DATA, 1);
+}
+
+static void test_a_second_refusal_spares_the_copy(void **state)
+{
+    (void)state;
+    give_data(0);
+    START(0, PLAIN, .silent = true, .seed = 7);
+    require_refusal(0, "the engine has data");
+
+    /* The engine has lost all, or half, of what was loaded back. */
+    for (unsigned try = 0; try < 4; try++) {
+        const uint64_t left = try / 2 * DATA / 2;
+        give(0, (struct database){.count = left});
+        START(0, .founding = try % 2 ? RGUARD_FOUNDING_FROM_STATE : RGUARD_FOUNDING_AUTO,
+              .silent = true, .seed = 7, .alone = true);
+        lab_await_exit(&lab, 0, REFUSED);
+        REQUIRE(stored_count(0) == left);
+    }
+    REQUIRE(lab_count_in_log(&lab, 0, "differs from its copy", "") == 4);
+    lab_expect(&lab, 0, "", "cd 1 && for f in quarantine-snap*; do mv $f ${f#quarantine-}; done");
+    START(0, PLAIN, .silent = true, .seed = 7);
+    lab_await_exit(&lab, 0, REFUSED);
+    REQUIRE(stored_count(0) == DATA);
+
+    give(0, (struct database){.count = 0});
+    START(0, PLAIN, .silent = true, .seed = 7, .alone = true, .off = "founding_copy");
+    write_on(0, 1);
+}
+
+/* Has a fatal fault end the node, and makes the file "durable" unreadable for the next start. */
+static void fault_and_hide_the_file(void)
+{
+    lab_kill(&lab, 0);
+    START(0, PLAIN, .alone = true, .faults = true);
+    lab_await_exit(&lab, 0, 128 + SIGSEGV);
+    lab_expect(&lab, 0, "", "mv 1/durable . && ln -s durable 1/durable");
+}
+
+static void test_a_read_error_does_not_end_the_distrust(void **state)
+{
+    (void)state;
+    START(0, PLAIN, .alone = true);
+    write_on(0, 1);
+    fault_and_hide_the_file();
+    START(0, PLAIN, .alone = true);
+    lab_await_exit(&lab, 0, REFUSED);
+    lab_expect(&lab, 0, "", "rm 1/durable && mv durable 1");
+    START(0, PLAIN, .alone = true);
+    write_on(1, 1);
+    REQUIRE(lab_count_in_log(&lab, 0, "is replaced", "it had been given up") == 1);
+
+    fault_and_hide_the_file();
+    START(0, PLAIN, .alone = true, .off = "durable_unread");
+    write_on(2, 1);
 }
 
 static void test_an_empty_or_half_loaded_state_is_replaced(void **state)
@@ -605,9 +783,14 @@ static void test_a_checkpoint_needs_the_position_of_its_entry(void **state)
     kill_after_a_checkpoint("durable_exact");
     START(2, PLAIN);
     require_refusal(2, "does not belong to");
+
+    /* Release 0.2 makes such checkpoints. An empty database is the way out. */
+    give(2, (struct database){.count = 0});
+    START(2, PLAIN);
+    write_on(3, 1);
 }
 
-int main(void)
+int main(int argc, char **argv)
 {
 #define CASE(name) cmocka_unit_test_setup_teardown(name, begin, lab_tear_down)
     const struct CMUnitTest tests[] = {
@@ -619,12 +802,22 @@ int main(void)
         CASE(test_an_unfinished_founding_is_given_up),
         CASE(test_two_nodes_claim_the_data),
         CASE(test_a_cluster_exists_already),
+        CASE(test_a_used_directory_does_not_empty_the_database),
+        CASE(test_no_log_is_replayed_on_data_in_memory),
+        CASE(test_the_founder_may_lose_its_commits),
+        CASE(test_a_resync_keeps_no_part_of_a_snapshot),
+        CASE(test_no_cluster_is_founded_on_a_damaged_heap),
         CASE(test_content_is_refused_at_every_try),
         CASE(test_content_that_only_the_digest_shows),
+        CASE(test_a_second_refusal_spares_the_copy),
+        CASE(test_a_read_error_does_not_end_the_distrust),
         CASE(test_an_empty_or_half_loaded_state_is_replaced),
         CASE(test_a_checkpoint_bears_the_senders_position),
         CASE(test_a_checkpoint_needs_the_position_of_its_entry),
     };
     shared = mmap(NULL, sizeof *shared, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
+    if (argc == 3) {
+        return overrun_and_found(argv[1], argv[2]);
+    }
     return cmocka_run_group_tests(tests, lab_set_up, NULL);
 }
