@@ -65,25 +65,33 @@ void rguard__entry_end(struct rguard__apply_guard *g)
         g->heap->end();
         heap_notes = false;
     }
-    if (__builtin_expect(__atomic_load_n(&rguard__restarting, __ATOMIC_RELAXED) != 0, 0) &&
-        rguard__restarts()) {
-        rguard__restart_claim(); /* Another thread has found damage, so nobody is answered. */
-    }
+    rguard__stop_if_restarting();
     rguard__thread.applying = NULL;
     count(g);
 }
 
 int rguard__checked_call(const struct rguard__apply_guard *g, int (*body)(void *user), void *user)
 {
-    if (g->heap == NULL || heap_notes || RGUARD_TEST_OFF("heap_read")) {
-        return body(user);
+    const bool notes = g->heap != NULL && !heap_notes && !RGUARD_TEST_OFF("heap_read");
+    if (notes) {
+        g->heap->begin();
+        heap_notes = true;
     }
-    g->heap->begin();
-    heap_notes = true;
     const int rv = body(user);
-    g->heap->end();
-    heap_notes = false;
+    if (notes) {
+        g->heap->end();
+        heap_notes = false;
+    }
+    rguard__stop_if_restarting();
     return rv;
+}
+
+void rguard__stop_if_restarting(void)
+{
+    if (__builtin_expect(__atomic_load_n(&rguard__restarting, __ATOMIC_RELAXED) != 0, 0) &&
+        rguard__restarts()) {
+        rguard__restart_claim();
+    }
 }
 
 /* ---- opening and closing --------------------------------------------------------------------- */

@@ -74,6 +74,10 @@ void rguard__entry_check(const struct rguard__apply_guard *g);
  * engine that apply no entry. */
 int rguard__checked_call(const struct rguard__apply_guard *g, int (*body)(void *user), void *user);
 
+/* Does not return if another thread has found a fault and is about to restart the process. Call it
+ * before anything leaves a state that may be damaged. */
+void rguard__stop_if_restarting(void);
+
 /* This statement makes a C++ exception that would unwind the present function a fatal violation,
  * while the stack is still that of the throw. Put it into a function that is not inlined, and that
  * does something after its last call. */

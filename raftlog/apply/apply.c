@@ -163,7 +163,7 @@ void rguard__skip_entry(struct rguard_apply *ap, struct rguard_command c)
     void *copy = NULL;
     RGUARD_TEST_ASSERT(c.index <= ap->durable.kept);
     if (rguard__verify_command(ap, &c, &copy) != 0) {
-        rguard__node_restart(ap->node,
+        rguard__node_damaged(ap->node,
                              "an entry is damaged in memory and cannot be read from the log");
     }
     ap->command = c;

@@ -80,7 +80,7 @@ static uint8_t *checked_session(const struct rguard_apply *ap, size_t i)
 {
     uint8_t *session = session_at(&ap->sessions.table, i);
     if (!is_intact(session)) {
-        rguard__node_restart(ap->node, "the table of clients is damaged");
+        rguard__node_damaged(ap->node, "the table of clients is damaged");
     }
     return session;
 }

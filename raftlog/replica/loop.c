@@ -54,6 +54,7 @@ static void hand_over(rguard_replica *rep);
 
 void rguard__loop_step_begin(rguard_replica *rep)
 {
+    rguard__stop_if_restarting();
     rep->loop.depth++;
     rguard__watchdog_pulse(&rep->node);
     RGUARD_FP_CONTEXT(RGUARD_FP_KEY_NODE, rep->node.opt.id);

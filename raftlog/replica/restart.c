@@ -8,8 +8,9 @@
  *     a fault in the apply of N     N has failed once more; after twice it is not applied again
  *     that apply has timed out      N has not failed, and gets twice the time
  *
- * Invariant: the crash file is removed only when its consequences are on the disk. A start that
- * finds none therefore tries a failed entry again. */
+ * Invariant: the crash file is removed after the doubt about the state is on the disk, and before
+ * the failure is counted, so that none counts twice. A start that finds no crash file tries a failed
+ * entry again. */
 #include "raftlog/multiraft/admit.h"
 #include "raftlog/replica/replica.h"
 
@@ -50,7 +51,6 @@ int rguard__expect_faults(rguard_replica *rep, bool may_restart, char *errmsg, s
                             "that: %s",
                             node->opt.dir, rguard_strerror(rv));
     }
-    (void)unlink(path);
     continue_counting(rep, &crash);
     return 0;
 }
@@ -131,17 +131,23 @@ static int follow_crash(rguard_replica *rep, const struct rguard__crash *crash)
 {
     struct rguard_apply *ap = &rep->apply;
     const struct rguard_violation *v = &crash->v;
+    const bool doubts =
+        (crash->flags & RGUARD__CRASH_FAULT) != 0 && !RGUARD_TEST_OFF("crash_doubt");
+    const int rv = doubts ? rguard__durable_distrust(ap) : 0;
+    if (rv != 0) {
+        return rv;
+    }
+    const bool fixed = is_new_program(ap->guard.entry.crash_file);
+    (void)unlink(ap->guard.entry.crash_file);
     if ((crash->flags & RGUARD__CRASH_IN_ENTRY) != 0 && v->kind != RGUARD_V_TIMEOUT &&
         !RGUARD_TEST_OFF("crash_counts")) {
         rguard__poison_load(ap);
-        if (rguard__poison_count(ap, v->index) > 1 && !is_new_program(ap->guard.entry.crash_file)) {
+        if (rguard__poison_count(ap, v->index) > 1 && !fixed) {
             rep->recovery.given_up = v->index;
         }
         rguard__poison_store(ap, v->term);
     }
-    return (crash->flags & RGUARD__CRASH_FAULT) != 0 && !RGUARD_TEST_OFF("crash_doubt")
-               ? rguard__durable_distrust(ap)
-               : 0;
+    return 0;
 }
 
 /* Takes over the counts of the earlier images, reports the restart, and backs off. The groups of a

@@ -160,6 +160,7 @@ static void put_work(void *user)
         !RGUARD_TEST_OFF("heap_snapshot")) {
         ap->guard.heap->check_all();
     }
+    rguard__stop_if_restarting();
     rguard__put_write(&p->file);
     if (p->file.status == 0 && p->views) {
         rguard_stream out = {.write = rguard__writer_add, .user = &p->file.writer};

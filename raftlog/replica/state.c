@@ -131,7 +131,7 @@ void rguard__before_exit(struct rguard_node *node, const char *why, bool restart
     rguard__say(&rep->node, RGUARD_LOG_ERROR, "the process %s: %s", restarts ? "restarts" : "ends",
                 why);
     rguard__handover_send(&rep->peers);
-    if (rep->node.recovery_state != RGUARD_LADDER_SERVING && !rep->node.dead) {
+    if ((node->recovery_state != RGUARD_LADDER_SERVING || node->memory_damaged) && !node->dead) {
         (void)rguard__durable_invalidate(
             &rep->apply); /* The state may be damaged, so the next process must rebuild it. */
     }

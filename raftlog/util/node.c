@@ -131,6 +131,12 @@ void rguard__node_restart(struct rguard_node *node, const char *why)
     rguard__abort_on_purpose();
 }
 
+void rguard__node_damaged(struct rguard_node *node, const char *why)
+{
+    node->memory_damaged = true;
+    rguard__node_restart(node, why);
+}
+
 uint64_t rguard__now(const struct rguard_node *node)
 {
     return node->net->now_ms(node->channel);
