@@ -59,6 +59,9 @@ struct db
     /* batch is the write transaction that collects many entries, and is open except during a load
      * or after an error. entry is nested in it while one entry is applied. */
     MDB_txn *batch, *entry;
+    /* The open entry's last change of the index is not made yet, unless this name's length is 0. */
+    struct name deferred;
+    uint32_t deferred_sum;
     atomic_bool committing;            /* A signal handler reads this. */
     size_t batch_bytes, batch_changes; /* These estimate how much the batch will write. */
     uint64_t batch_began_ns;
@@ -96,6 +99,9 @@ int db_walk(const struct db *db, MDB_txn *txn, struct name *at,
 
 /* Writes @p into the batch, outside any entry. It does not update the counters. */
 int db_put_pair(struct db *db, struct kv_pair p);
+
+/* Makes the deferred change of the checksum index, if there is one, in @txn. */
+int db_flush_index(struct db *db, MDB_txn *txn);
 
 /* Writes db->root into the batch. */
 int db_put_root(struct db *db);

@@ -17,7 +17,7 @@
  * The trees share no page, and the capital letter keeps a page of one from passing for the other's.
  *
  * Invariants:
- *  - Both trees change in the same transaction.
+ *  - Both trees change in the same batch, and agree again once an entry is committed.
  *  - A lookup or a walk reports a record, or its absence, only if both trees agree. */
 
 #include "db.h"
@@ -69,6 +69,24 @@ static int index_put(struct db *db, MDB_txn *txn, const struct name *name, uint3
     return db_checked(mdb_put(txn, db->sums, &key, &value, 0));
 }
 
+int db_flush_index(struct db *db, MDB_txn *txn)
+{
+    const int rc = db->deferred.len > 0 ? index_put(db, txn, &db->deferred, db->deferred_sum) : 0;
+    db->deferred.len = 0;
+    return rc;
+}
+
+/* Changes the index for an entry. A nested transaction copies every page that it changes, so the
+ * last change waits until the entry is committed, and then goes straight into the batch. */
+static int index_put_later(struct db *db, const struct name *name, uint32_t sum)
+{
+    const int rc = db_flush_index(db, db->entry);
+    memcpy(db->deferred.bytes, name->bytes, name->len);
+    db->deferred.len = name->len;
+    db->deferred_sum = sum;
+    return rc;
+}
+
 static bool is_sum_of(MDB_val sum, const MDB_val *record)
 {
     return sum.mv_size == sizeof(uint32_t) &&
@@ -80,8 +98,11 @@ static bool index_agrees(const struct db *db, MDB_txn *txn, const struct name *n
                          const MDB_val *record)
 {
     unsigned char buffer[NAME_BYTES];
-    MDB_val key = index_key(name, buffer), sum;
-    const int rc = mdb_get(txn, db->sums, &key, &sum);
+    uint32_t deferred = db->deferred_sum;
+    MDB_val key = index_key(name, buffer), sum = {sizeof deferred, &deferred};
+    const bool is_deferred = txn == db->entry && name->len == db->deferred.len &&
+                             memcmp(name->bytes, db->deferred.bytes, name->len) == 0;
+    const int rc = is_deferred ? 0 : mdb_get(txn, db->sums, &key, &sum);
     return record == NULL ? rc == MDB_NOTFOUND : rc == 0 && is_sum_of(sum, record);
 }
 
@@ -149,7 +170,7 @@ static int put(struct db *db, MDB_txn *txn, struct name name, struct kv_pair p, 
     memcpy(at, &p.deadline, tail);
     db->batch_bytes += PAGE + record.mv_size;
     db->batch_changes++;
-    return index_put(db, txn, &name, sum);
+    return txn == db->entry ? index_put_later(db, &name, sum) : index_put(db, txn, &name, sum);
 }
 
 /* Checks @record against its checksum, and points @p into it. */
@@ -405,7 +426,11 @@ static int remove_pair(void *user, const struct kv_lookup *at)
     account(db, &name, at->pair, -1);
     db->batch_bytes += PAGE;
     db->batch_changes++;
-    int rc = mdb_del(db->entry, db->dbi, &key, NULL);
+    int rc = db_flush_index(db, db->entry);
+    if (rc != 0) {
+        return rc;
+    }
+    rc = mdb_del(db->entry, db->dbi, &key, NULL);
     return db_checked(rc != 0 ? rc : mdb_del(db->entry, db->sums, &in_index, NULL));
 }
 
@@ -413,6 +438,7 @@ static int clear(void *user)
 {
     struct db *db = user;
     *db->counters = db->scrubbed_in_entry = (struct counters){.digest = 0};
+    db->deferred.len = 0;
     int rc = mdb_drop(db->entry, db->dbi, 0);
     return db_checked(rc != 0 ? rc : mdb_drop(db->entry, db->sums, 0));
 }

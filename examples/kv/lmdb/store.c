@@ -51,6 +51,7 @@ static int apply(void *user, uint64_t index, const void *cmd, size_t len, void *
         return rc;
     }
     db->scrubbed_in_entry = db->scrubbed;
+    db->deferred.len = 0;
     return kv_apply(&db->store, cmd, len, result);
 }
 
@@ -136,7 +137,8 @@ static int commit(void *user, const struct rguard_mark *mark)
     if (db->entry != NULL) {
         db->scrubbed = db->scrubbed_in_entry;
         db->committing = true;
-        rc = end_commit(db, db_checked(mdb_txn_commit(db->entry)));
+        rc = db_checked(mdb_txn_commit(db->entry));
+        rc = end_commit(db, rc != 0 ? rc : db_flush_index(db, db->batch));
     }
     db->entry = NULL;
     if (rc != 0 || db->batch == NULL) {
