@@ -12,8 +12,10 @@
 #include "guard/heap/heap.h"
 #include "guard/support/linux.h"
 
+#include <dlfcn.h>
 #include <sys/mman.h>
 #include <sys/sysinfo.h>
+#include <unwind.h>
 
 #define ORDERS 48u
 /* A span of this order or more gets a hard guard. A light one would cost page tables for the whole
@@ -136,14 +138,44 @@ static void hide_block(struct rguard__span *s)
 
 /* ---- allocating, resizing and freeing -------------------------------------------------------- */
 
-/* Only a thorough heap walks the stack, because that takes a system call. */
-static void record_stack(uint64_t frames[RGUARD_SLOT_FRAMES], uintptr_t caller)
+/* This holds the return addresses from a caller of the heap outwards. */
+struct stack
 {
-    memset(frames, 0, RGUARD_SLOT_FRAMES * sizeof *frames);
-    if (rguard__heap_settings.thorough) {
-        (void)rguard__backtrace_own(frames, RGUARD_SLOT_FRAMES, caller & ~RGUARD__FAMILY);
+    uint64_t frames[RGUARD_SLOT_FRAMES];
+    uint32_t n;
+};
+
+/* The unwinder begins with the heap's own frames, which are left out. */
+static _Unwind_Reason_Code add_frame(struct _Unwind_Context *context, void *stack)
+{
+    struct stack *s = stack;
+    const uintptr_t pc = _Unwind_GetIP(context);
+    if (s->n > 0) {
+        s->frames[s->n++] = pc;
+    } else if (pc == (s->frames[0] & ~RGUARD__FAMILY)) {
+        s->n = 1;
     }
-    frames[0] = caller;
+    return s->n < RGUARD_SLOT_FRAMES ? _URC_NO_REASON : _URC_END_OF_STACK;
+}
+
+/* Returns true if @caller may be the unwinder, which allocates while it holds its own lock. */
+static bool may_be_unwinder(uintptr_t caller)
+{
+    struct dl_find_object unwinder;
+    return _dl_find_object((void *)(uintptr_t)_Unwind_Backtrace, &unwinder) != 0 ||
+           (caller >= (uintptr_t)unwinder.dlfo_map_start &&
+            caller < (uintptr_t)unwinder.dlfo_map_end);
+}
+
+/* Only a thorough heap unwinds the stack, which takes microseconds. Frame pointers would be quicker,
+ * but Debian's libraries have none. Call this without the lock. */
+static struct stack stack_of(uintptr_t caller)
+{
+    struct stack s = {.frames = {caller}};
+    if (rguard__heap_settings.thorough && !may_be_unwinder(caller & ~RGUARD__FAMILY)) {
+        (void)_Unwind_Backtrace(add_frame, &s);
+    }
+    return s;
 }
 
 /* The kernel refuses a mapping that exceeds memory and swap together, but it is not asked about
@@ -163,6 +195,7 @@ void *rguard__guarded_alloc(size_t len, size_t align, bool optional, uintptr_t c
     }
     const size_t bytes =
         rguard__page_align(len + RGUARD__ALIGN + (align > RGUARD__ALIGN ? align : 0));
+    const struct stack stack = stack_of(caller);
     rguard__heap_lock(&lock);
     const bool affordable =
         n_small < rguard__heap_settings.small_guarded && (!light_refused || may_guard_hard());
@@ -175,7 +208,7 @@ void *rguard__guarded_alloc(size_t len, size_t align, bool optional, uintptr_t c
         start = s->start = (uint8_t *)((uintptr_t)(s->base + bytes - len) & ~(align - 1));
         s->len = len;
         s->live = true;
-        record_stack(s->allocated, caller);
+        memcpy(s->allocated, stack.frames, sizeof s->allocated);
         rguard__pattern_fill(first_page(s), start);
         close_end(s);
         live_bytes += len;
@@ -253,9 +286,10 @@ static bool quarantine_is_full(void)
 
 void rguard__guarded_free(struct rguard__span *s, uintptr_t caller)
 {
+    const struct stack stack = stack_of(caller);
     lock_block(s, caller);
     s->live = false;
-    record_stack(s->freed, caller);
+    memcpy(s->freed, stack.frames, sizeof s->freed);
     live_bytes -= s->len;
     n_small -= s->len <= RGUARD__SMALL_MAX;
     n_guarded -= s->guard != RGUARD__SPAN_OPEN;

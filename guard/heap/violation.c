@@ -83,7 +83,10 @@ static struct block block_at(const void *p)
     struct rguard__heap_slot slot;
     if (rguard__region_has(&rguard__guarded_region, p)) {
         const struct rguard__span *s = rguard__span_at(p);
-        return s == NULL ? (struct block){0} : (struct block){s->start, s->len, s->live, .span = s};
+        if (s == NULL) {
+            return (struct block){0};
+        }
+        return (struct block){.start = s->start, .len = s->len, .live = s->live, .span = s};
     }
     if (!rguard__region_has(&rguard__slab_region, p)) {
         return (struct block){0};

@@ -25,7 +25,7 @@ static void take_history(struct rguard__stack *s, const struct rguard_violation 
 void rguard__print_report(const struct rguard_violation *v, bool wait)
 {
     const int saved_errno = errno;
-    char head[400];
+    char head[512];
     struct rguard__stack stacks[RGUARD__STACKS];
     put_head(&(struct rguard__text){head, sizeof head, 0}, v);
     take_stack(&stacks[0], v, (uintptr_t)__builtin_return_address(0));
@@ -191,6 +191,12 @@ static void put_head(struct rguard__text *t, const struct rguard_violation *v)
         rguard__put(t, "arena %.*s, ", (int)sizeof v->arena, v->arena);
     }
     rguard__put(t, "thread %lu\n", (unsigned long)v->tid);
+    /* The processor names no address if that is not canonical, as the guarded heap's pattern is. */
+    if (v->kind == RGUARD_V_WILD && v->si_code == SI_KERNEL) {
+        rguard__put(t,
+                    "  the pointer is garbage, not NULL; if it was read from freed memory, "
+                    "RGUARD_HEAP=thorough shows where\n");
+    }
 }
 
 /* ---- where ----------------------------------------------------------------------------------- */
