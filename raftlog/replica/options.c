@@ -35,9 +35,40 @@ static int take_options(struct rguard_replica_options *o, struct rguard_engine *
     return 0;
 }
 
-static int check_options(const struct rguard_replica_options *o, char *errmsg, size_t cap)
+static int check_peers(const struct rguard_replica_options *o, char *errmsg, size_t cap)
 {
     bool self = o->n_peers == 0;
+    if (o->n_peers > RGUARD_CHANNEL_MAX_PEERS || strlen(o->address) >= RGUARD_MAX_ADDRESS ||
+        (o->announce != NULL && strlen(o->announce) >= RGUARD_MAX_ADDRESS)) {
+        return rguard__fail(errmsg, cap, RGUARD_ETOOBIG,
+                            "too many peers, or an address that is too long");
+    }
+    for (size_t i = 0; i < o->n_peers; i++) {
+        if (o->peers[i].id == o->id) {
+            self = true;
+            if (strcmp(o->peers[i].address, o->address) != 0) {
+                return rguard__fail(errmsg, cap, -EINVAL,
+                                    "own address %s is not the one among the peers, %s", o->address,
+                                    o->peers[i].address);
+            }
+        }
+        for (size_t k = 0; k < i; k++) {
+            if (o->peers[i].id == o->peers[k].id ||
+                strcmp(o->peers[i].address, o->peers[k].address) == 0) {
+                return rguard__fail(errmsg, cap, -EINVAL, "peer %llu is listed twice",
+                                    (unsigned long long)o->peers[i].id);
+            }
+        }
+    }
+    if (!self) {
+        return rguard__fail(errmsg, cap, -EINVAL, "own id %llu is not among the peers",
+                            (unsigned long long)o->id);
+    }
+    return 0;
+}
+
+static int check_options(const struct rguard_replica_options *o, char *errmsg, size_t cap)
+{
 #define NEEDED(name, test)                                                           \
     if (!(test)) {                                                                   \
         return rguard__fail(errmsg, cap, -EINVAL, "option missing or wrong: " name); \
@@ -84,38 +115,12 @@ static int check_options(const struct rguard_replica_options *o, char *errmsg, s
     NEEDED("either key_file or cert_file", o->key_file == NULL || o->cert_file == NULL)
     NEEDED("engine.version", o->engine->version <= UINT16_MAX)
 #undef NEEDED
-    if (o->n_peers > RGUARD_CHANNEL_MAX_PEERS || strlen(o->address) >= RGUARD_MAX_ADDRESS ||
-        (o->announce != NULL && strlen(o->announce) >= RGUARD_MAX_ADDRESS)) {
-        return rguard__fail(errmsg, cap, RGUARD_ETOOBIG,
-                            "too many peers, or an address that is too long");
-    }
-    for (size_t i = 0; i < o->n_peers; i++) {
-        if (o->peers[i].id == o->id) {
-            self = true;
-            if (strcmp(o->peers[i].address, o->address) != 0) {
-                return rguard__fail(errmsg, cap, -EINVAL,
-                                    "own address %s is not the one among the peers, %s", o->address,
-                                    o->peers[i].address);
-            }
-        }
-        for (size_t k = 0; k < i; k++) {
-            if (o->peers[i].id == o->peers[k].id ||
-                strcmp(o->peers[i].address, o->peers[k].address) == 0) {
-                return rguard__fail(errmsg, cap, -EINVAL, "peer %llu is listed twice",
-                                    (unsigned long long)o->peers[i].id);
-            }
-        }
-    }
-    if (!self) {
-        return rguard__fail(errmsg, cap, -EINVAL, "own id %llu is not among the peers",
-                            (unsigned long long)o->id);
-    }
     if ((o->heartbeat_ms != 0 ? o->heartbeat_ms : RGUARD_HEARTBEAT_MS) >=
         (o->election_ms != 0 ? o->election_ms : RGUARD_ELECTION_MS)) {
         return rguard__fail(errmsg, cap, -EINVAL,
                             "heartbeat must be shorter than the election timeout");
     }
-    return 0;
+    return check_peers(o, errmsg, cap);
 }
 
 static void copy_options(rguard_replica *rep, const struct rguard_replica_options *o)

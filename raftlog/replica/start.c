@@ -23,6 +23,12 @@ int rguard_replica_start(rguard_replica *rep, char *errmsg, size_t errmsg_cap)
         rep->node.closing) {
         return rguard__fail(errmsg, errmsg_cap, RGUARD_ESTATE, "already started");
     }
+    if ((rep->apply.engine.snapshot != NULL || rep->apply.engine.view_open != NULL) &&
+        !rguard__can_load(&rep->apply)) {
+        rguard__say(&rep->node, RGUARD_LOG_ERROR,
+                    "the engine saves snapshots, but has neither restore() nor load(): after its "
+                    "first snapshot it cannot start again");
+    }
     if (rep->apply.engine.view_files != NULL) {
         rguard__bundle_remove(rep->node.opt.dir);
     }
@@ -89,6 +95,11 @@ static int take_part(rguard_replica *rep, bool new_cluster, char *errmsg, size_t
         rguard__knows_a_peer(&rep->node, rep->node.wal)) {
         rep->node.damage = RGUARD_DAMAGE_SNAPSHOT;
         return rguard__disk_repair_begin(rep, errmsg, errmsg_cap);
+    }
+    if (rv == RAFT_INVALID && !rguard__can_load(&rep->apply)) {
+        return rguard__fail(errmsg, errmsg_cap, -EIO,
+                            "%s has a snapshot, but the engine has neither restore() nor load()",
+                            rep->node.opt.dir);
     }
     if (rv != 0 && rep->node.recovery_state == RGUARD_LADDER_POISONED) {
         return rguard__fail(
