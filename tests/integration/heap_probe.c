@@ -79,6 +79,13 @@ static void never_reused(long n)
     }
 }
 
+static void *resized(void *p, size_t len)
+{
+    void *moved = realloc(p, len);
+    REQUIRE(moved != NULL);
+    return moved;
+}
+
 static const char *text_of(long n)
 {
     memset(outside, 'y', (size_t)n);
@@ -124,8 +131,8 @@ static void contract(long unused)
     block = strdup("kept");
     require_refused(realloc(block, huge));
     require_refused(reallocarray(block, huge / 2, 4));
-    REQUIRE(strcmp(block, "kept") == 0 && realloc(block, (size_t)unused) == NULL);
-    REQUIRE((sink = malloc(0)) != NULL && malloc_usable_size(sink) == 0 && malloc(0) != sink);
+    REQUIRE(strcmp(block, "kept") == 0 && (sink = realloc(block, (size_t)unused)) == NULL);
+    REQUIRE((sink = malloc(0)) != NULL && malloc_usable_size(sink) == 0 && (p = malloc(0)) != sink);
     for (size_t align = 1; align <= (size_t)4 << 20; align *= 2) {
         for (size_t len = 0; len < 300000; len = len * 7 + 1) {
             block = aligned_alloc(align, len);
@@ -176,7 +183,7 @@ static void *mix(void *rounds)
         const size_t old = malloc_usable_size(p);
         require_content(p, old, (unsigned char)old);
         if (rand_r(&seed) % 3 == 0) {
-            p = realloc(p, len);
+            p = resized(p, len);
             require_content(p, old < len ? old : len, (unsigned char)old);
         } else {
             free(p);
@@ -282,7 +289,7 @@ static void grow(long mib)
     block = NULL;
     for (size_t len = 1000; len < (size_t)mib << 20; len += 1000) {
         const uintptr_t before = (uintptr_t)block;
-        block = realloc(block, len);
+        block = resized(block, len);
         copied += (uintptr_t)block != before ? len : 0;
         REQUIRE(len == 1000 || block[len - 1001] == (char)(len - 1000));
         block[len - 1] = (char)len;
@@ -303,7 +310,7 @@ static void run(const char *name, long n)
     STEP("malloc", allocate_the_block(n))
     STEP("sampled", sampled(n))
     STEP("realloc", sink = realloc(block, (size_t)n))
-    STEP("resize", block = realloc(block, (size_t)n))
+    STEP("resize", block = resized(block, (size_t)n))
     STEP("free", free(block + n))
     STEP("free-global", block = outside, free(block))
     STEP("store", block[n] = 'A')

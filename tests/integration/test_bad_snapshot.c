@@ -253,7 +253,7 @@ static bool keeps_the_bad_snapshot(void)
 static void test_a_snapshot_that_does_not_load_goes_once_it_is_replaced(void **state)
 {
     (void)state;
-    assert_false(keeps_the_bad_snapshot());
+    assert_false(keeps_the_bad_snapshot()); /* It stays without "snapshot_replaced". */
 }
 
 static void test_a_node_whose_snapshots_do_not_load_takes_a_peers(void **state)

@@ -20,10 +20,10 @@ class BenchCluster(ScriptTest):
         return self.script(TREE / "tests/bench/cluster", "--kv", KV, "--out", "out", "--rounds", 1, *options,
                            code=code, cwd=self.out.parent)
 
-    def test_a_million_keys(self):
-        said = self.bench(0, "--only", "1m", "off", "--seconds", 0.1, "--kv-options", "--election 2500")
+    def test_it_measures_every_load(self):
+        said = self.bench(0, "--only", "guarded", "--seconds", 0.1, "--kv-options", "--election 2500")
         self.assertIn("writes_per_s>=100000: ", said)
-        self.assertEqual(sum("load" in row for row in json.loads((self.out / "cluster.json").read_text())["rows"]), 6)
+        self.assertEqual(sum("load" in row for row in json.loads((self.out / "cluster.json").read_text())["rows"]), 5)
         self.assertEqual(sorted(os.listdir(self.out)), ["cluster.json", "cluster.svg", "cluster.txt"])
 
     def test_what_cannot_run_says_why(self):

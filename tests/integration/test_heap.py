@@ -185,7 +185,8 @@ class Programs(unittest.TestCase):
         for mode in "default", "thorough":
             self.assertEqual(self.outcome(program, RGUARD_HEAP=mode), self.FINE)
         self.assertEqual(self.outcome(program, "family"), self.FINE)
-        self.assertIn("wrong_arena", self.outcome(program, "family", RGUARD_HEAP="thorough")[2])
+        self.assertRegex(self.outcome(program, "family", RGUARD_HEAP="thorough")[2],
+                         re.compile("wrong_arena.*allocated at:.*#0 engine::make_row.*#1 main", re.S))
 
     def test_a_program_may_have_its_own_new_and_delete(self):
         for linked in [], [LIBRARY.with_suffix(".a")]:

@@ -293,7 +293,8 @@ class Trees(TypedClusterTest):
         def discarded(flag, off=""):
             file = self.restore()
             file.flip(file.child(file.branches(b"pairs")[-1]) + 10, flag)  # Each commit writes to this leaf.
-            line, env = self.node.line(NO_WATCHDOG + LMDB).split(), os.environ | {"PATH": str(BIN), "RGUARD_TEST_OFF": off}
+            line = self.node.line(NO_WATCHDOG + LMDB).split()
+            env = os.environ | {"PATH": str(BIN), "RGUARD_TEST_OFF": off}
             self.node.process = subprocess.Popen(line, env=env, stderr=subprocess.DEVNULL)
             until(lambda: self.node.process.poll() is not None or self.node.ask("SET a 1") is None)
             return Path(f"{self.node.port}/lmdb/state").read_bytes().startswith(b"doubted")

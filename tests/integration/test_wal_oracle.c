@@ -4,6 +4,7 @@
  * form. RGUARD_ORACLE_FACTOR=N multiplies the numbers of cases. */
 #include <setjmp.h>
 #include <stdarg.h>
+#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 
@@ -94,18 +95,25 @@ struct planted
 
 static void red(void **state)
 {
+    static const struct planted *last;
     const struct planted *p = *state;
+    /* The cases need not run without a bug again if the test before this one has passed on them. */
+    const bool is_known_green =
+        last != NULL && strcmp(last->class, p->class) == 0 && last->within == p->within;
     char arguments[256];
     for (unsigned long seed = 1; seed <= 3; seed++) {
         (void)snprintf(arguments, sizeof arguments,
                        "--seed %lu --crash 0 --single 0 --double 0 --stale 0 --scrub 0 --%s %u",
                        seed, p->class, p->within);
-        assert_int_equal(oracle("", arguments), 0);
+        if (!is_known_green) {
+            assert_int_equal(oracle("", arguments), 0);
+        }
         if (oracle(p->bug, arguments) != 1 || strstr(output, "again: ") == NULL) {
             fail_msg("%s is not found in %u cases of seed %lu: %s", p->bug, p->within, seed,
                      output);
         }
     }
+    last = p;
 }
 
 /* The same seed, the same case, the same story. */
