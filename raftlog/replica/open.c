@@ -100,6 +100,7 @@ int rguard__replica_open(const struct rguard_replica_options *given,
     }
     rep->raft->data = rep;
     rguard__watchdog_open(&rep->node, rguard__loop_stalled, rep);
+    rguard__say_policy(rep);
     rguard__disk_repair_open(rep);
     /* A damaged log may be opened anew, so its backend is logged later. */
     if (rep->node.damage == RGUARD_DAMAGE_NONE) {

@@ -481,6 +481,8 @@ __attribute__((noreturn)) void rguard__start_over(rguard_replica *rep, const cha
  * the process if @may_restart and the policy say so. It then acts on the record that the last image
  * has left, and sleeps if restarts have followed each other closely. */
 int rguard__expect_faults(rguard_replica *rep, bool may_restart, char *errmsg, size_t cap);
+/* Logs the policy for memory faults that is in effect, and whether there is a guarded heap. */
+void rguard__say_policy(const rguard_replica *rep);
 
 /* ---- rollback.c: the state is damaged -------------------------------------------------------- */
 

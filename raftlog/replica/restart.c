@@ -26,7 +26,6 @@
 #include <unistd.h>
 
 static int open_guard(rguard_replica *rep, char *errmsg, size_t cap);
-static void say_policy(const rguard_replica *rep);
 static int follow_crash(rguard_replica *rep, const struct rguard__crash *crash);
 static void continue_counting(rguard_replica *rep, const struct rguard__crash *crash);
 
@@ -40,8 +39,6 @@ int rguard__expect_faults(rguard_replica *rep, bool may_restart, char *errmsg, s
     if (rv != 0) {
         return rv;
     }
-    say_policy(rep);
-
     const char *path = rep->apply.guard.entry.crash_file;
     const struct rguard__crash crash = rguard__last_crash(node, path);
     rv = follow_crash(rep, &crash);
@@ -83,7 +80,7 @@ static int open_guard(rguard_replica *rep, char *errmsg, size_t cap)
     return 0;
 }
 
-static void say_policy(const rguard_replica *rep)
+void rguard__say_policy(const rguard_replica *rep)
 {
     const struct rguard_node *node = &rep->node;
     const char *other;

@@ -43,7 +43,7 @@ static void an_include_upwards_in_each_module(void **state)
 {
     (void)state;
     sh_exited(lint(), 0);
-    sh_exited(sh_run("cd %s && for top in guard/fault failpoints/tool wal/shared raftlog/tool; do "
+    sh_exited(sh_run("cd %s && for top in guard/heap failpoints/tool wal/shared raftlog/tool; do "
                      "touch $top/top.h; for module in ${top%%/*}/*/; do "
                      "case $module in $top/|*/chaos/) continue; esac; "
                      "echo \"#include <$top/top.h>\" >${module}planted.h; done; done; "

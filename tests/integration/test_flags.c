@@ -30,8 +30,8 @@ static int set_up(void **state)
     (void)state;
     sh_make_dir(dir, sizeof dir);
     return sh_run(
-               "cp -r --parents Makefile deploy guard/version.h tests/lib/deps.sh "
-               "raftlog/libraft/find.sh */tool/*.mk examples/*.mk tests/*.mk tests/*/*.mk %s && "
+               "cp -r --parents Makefile guard/version.h tests/lib/deps.sh "
+               "raftlog/libraft/find.sh [d-t]*/*.mk [d-t]*/*/*.mk tests/*/*/*.mk %s && "
                "echo 'int one;' >%s/guard/one.c",
                dir, dir) ||
            make("", "");
