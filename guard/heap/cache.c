@@ -16,8 +16,6 @@
 #define BATCH_SLOTS (RGUARD__QUEUE_SLOTS / 4)
 /* On average, one small block in so many gets a guard page. */
 #define SAMPLE_EVERY 8192u
-/* The slots that an apply has freed are checked early if they have so many bytes together. */
-#define HELD_BYTES ((size_t)4 << 20)
 
 RGUARD__PER_THREAD struct rguard__cache *rguard__cache;
 /* True once this thread's cache was closed. The C library still frees memory after that. */
@@ -119,29 +117,18 @@ void rguard__cache_drain(struct rguard__cache *c, uint32_t class_)
     give_back(c, class_, batch_of(q));
 }
 
-/* The slots that were held so far go first, so that the newest one always stays. */
-void rguard__cache_hold(struct rguard__cache *c, uint32_t class_, struct rguard__heap_slot slot)
-{
-    if (c->n_held == RGUARD__HELD_SLOTS || c->held_bytes >= HELD_BYTES) {
-        rguard__cache_release(c);
-    }
-    c->held[c->n_held++] = slot;
-    c->held_bytes += rguard__size_classes[class_].size;
-}
-
 void rguard__cache_release(struct rguard__cache *c)
 {
     const size_t n = c->n_held;
     c->n_held = c->held_bytes = 0;
     for (const struct rguard__heap_slot *slot = c->held; slot < c->held + n; slot++) {
-        const uint32_t class_ =
-            rguard__slab_region.layout[rguard__unit_of(&rguard__slab_region, slot->start)];
+        const uint32_t class_ = c->held_classes[slot - c->held];
         const uint32_t size = rguard__size_classes[class_].size;
         if (!rguard__slot_is_blank(slot->start, size) ||
             rguard__word_damage(slot->start - RGUARD__GAP) != 0) {
             rguard__slab_verify(slot->start, slot->start + size, 0);
         }
-        rguard__cache_note(c, slot->start + 1);
+        rguard__cache_note(c, (struct rguard__heap_slot){.start = slot->start});
         rguard__cache_put(c, class_, *slot);
     }
 }

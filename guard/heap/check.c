@@ -58,22 +58,18 @@ void rguard__heap_end(void)
     }
 }
 
-/* Verifies a noted block, if it is still live, or a noted slot. Another thread may be freeing it. */
-static void verify_block(const uint8_t *p)
+/* Verifies what an apply has noted. Another thread may be freeing it. */
+static void verify_block(const uint8_t *p, bool has_tag)
 {
     struct rguard__heap_slot slot;
     if (!rguard__region_has(&rguard__slab_region, p)) {
         (void)rguard__guarded_verify(p, p + 1);
         return;
     }
-    if ((uintptr_t)p % 2 != 0) {
-        rguard__slab_verify(p, p + 1, 0);
-        return;
-    }
     const uint32_t class_ = rguard__slot_at(p, &slot), size = rguard__size_classes[class_].size;
-    const uint32_t tag = RGUARD__LOAD(*slot.tag);
-    if (class_ != 0 && (tag & RGUARD__TAG_LIVE) != 0 && (tag & RGUARD__TAG_SLACK) <= size &&
-        !rguard__edges_intact(slot.start, rguard__tag_len(tag, class_), size)) {
+    const uint32_t tag = RGUARD__LOAD(*slot.tag), slack = tag & RGUARD__TAG_SLACK;
+    const bool is_live = has_tag && class_ != 0 && (tag & RGUARD__TAG_LIVE) != 0 && slack <= size;
+    if (!is_live || !rguard__edges_intact(slot.start, size - slack, size)) {
         rguard__slab_verify(p, p + 1, 0);
     }
 }
@@ -82,7 +78,11 @@ static void verify_noted(struct rguard__cache *c)
 {
     const size_t n = rguard__min(c->n_noted, c->most_noted);
     for (size_t i = 0; i < n; i++) {
-        verify_block(c->noted[i]);
+        /* Most blocks have been freed again, and are verified with the slots that are held. */
+        const uint32_t *tag = c->noted[i].tag;
+        if (tag == NULL || (RGUARD__LOAD(*tag) & RGUARD__TAG_LIVE) != 0) {
+            verify_block(c->noted[i].start, tag != NULL);
+        }
     }
     if (n > KEPT_NOTED) {
         (void)madvise(c->noted + KEPT_NOTED, (n - KEPT_NOTED) * sizeof *c->noted, MADV_DONTNEED);

@@ -391,7 +391,9 @@ void rguard__guarded_lock_all(bool lock);
 /* ---- cache.c --------------------------------------------------------------------------------- */
 
 #define RGUARD__QUEUE_SLOTS 128u
-#define RGUARD__HELD_SLOTS  1024u
+/* An apply holds at most so many of the slots that it has freed, with so many bytes together. */
+#define RGUARD__HELD_SLOTS 1024u
+#define RGUARD__HELD_BYTES ((size_t)4 << 20)
 
 /* A thread keeps its free slots of one class in a first-in, first-out queue:
  *
@@ -413,15 +415,16 @@ struct rguard__cache
     bool applying;
     uint64_t random;
     /* The running apply has allocated or resized n_noted blocks. `noted` lists the first of them,
-     * and has room for most_noted. An odd address is that of a slot which the apply has freed,
-     * and which could not be held until its end. */
-    const uint8_t **noted;
+     * and has room for most_noted. Those without a tag there are guarded or resized blocks, and slots
+     * that the apply has freed but could not hold until its end. */
+    struct rguard__heap_slot *noted;
     size_t n_noted, most_noted;
     /* The running apply has freed the slots in `held`, which wait there for their check. */
     size_t n_held, held_bytes;
     struct rguard__queue queues[RGUARD__CLASSES];
     struct rguard__heap_slot slots[RGUARD__CLASSES][RGUARD__QUEUE_SLOTS];
     struct rguard__heap_slot held[RGUARD__HELD_SLOTS];
+    uint8_t held_classes[RGUARD__HELD_SLOTS];
 };
 
 /* This is the calling thread's cache. It is NULL before its first use, and while the thread ends. */
@@ -437,8 +440,6 @@ void rguard__cache_draw_sample(struct rguard__cache *c);
 bool rguard__cache_refill(struct rguard__cache *c, uint32_t class_);
 /* Gives the oldest slots of a full queue back to their slabs. */
 void rguard__cache_drain(struct rguard__cache *c, uint32_t class_);
-/* Holds a slot that the running apply has freed, until rguard__cache_release(). */
-void rguard__cache_hold(struct rguard__cache *c, uint32_t class_, struct rguard__heap_slot slot);
 /* Verifies the slots that the running apply has freed, and puts them into their queues. */
 void rguard__cache_release(struct rguard__cache *c);
 
@@ -454,11 +455,24 @@ RGUARD__HOT void rguard__cache_put(struct rguard__cache *c, uint32_t class_,
     }
 }
 
-/* Notes that the block at @p was allocated or resized, if an apply is running. @c may be NULL. */
-RGUARD__HOT void rguard__cache_note(struct rguard__cache *c, const void *p)
+/* Holds a slot that the running apply has freed, until rguard__cache_release(). If too many are
+ * held, the earlier ones go first, so that the newest always stays. */
+RGUARD__HOT void rguard__cache_hold(struct rguard__cache *c, uint32_t class_,
+                                    struct rguard__heap_slot slot)
+{
+    if (RGUARD__UNLIKELY(c->n_held == RGUARD__HELD_SLOTS || c->held_bytes >= RGUARD__HELD_BYTES)) {
+        rguard__cache_release(c);
+    }
+    c->held_classes[c->n_held] = (uint8_t)class_;
+    c->held[c->n_held++] = slot;
+    c->held_bytes += rguard__size_classes[class_].size;
+}
+
+/* Notes that the block in @slot was allocated or resized, if an apply is running. @c may be NULL. */
+RGUARD__HOT void rguard__cache_note(struct rguard__cache *c, struct rguard__heap_slot slot)
 {
     if (c != NULL && c->applying && c->n_noted++ < c->most_noted) {
-        c->noted[c->n_noted - 1] = p;
+        c->noted[c->n_noted - 1] = slot;
     }
 }
 

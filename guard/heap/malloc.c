@@ -26,10 +26,10 @@ RGUARD__HOT void *occupy(struct rguard__heap_slot slot, uint32_t class_, size_t 
                          uintptr_t caller)
 {
     const uint32_t size = rguard__size_classes[class_].size;
-    if (RGUARD__UNLIKELY((*slot.tag & RGUARD__TAG_LIVE) != 0) && !RGUARD__HEAP_OFF(frees)) {
-        rguard__heap_bad_free(slot.start, "free", caller); /* Two threads freed it at once. */
-    }
     if (RGUARD__UNLIKELY(!rguard__slot_is_blank(slot.start, size)) && !RGUARD__HEAP_OFF(reuse)) {
+        if ((*slot.tag & RGUARD__TAG_LIVE) != 0) {
+            rguard__heap_bad_free(slot.start, "free", caller); /* Two threads freed it at once. */
+        }
         rguard__slab_verify(slot.start, slot.start + size, caller);
     }
     RGUARD__STORE(*slot.tag, rguard__site_of(caller) << RGUARD__TAG_SITE_SHIFT | RGUARD__TAG_LIVE |
@@ -45,9 +45,9 @@ RGUARD__HOT void *from_cache(struct rguard__cache *c, uint32_t class_, size_t le
         errno = ENOMEM;
         return NULL;
     }
-    void *p = occupy(c->slots[class_][q->head++ % RGUARD__QUEUE_SLOTS], class_, len, caller);
-    rguard__cache_note(c, p);
-    return p;
+    const struct rguard__heap_slot slot = c->slots[class_][q->head++ % RGUARD__QUEUE_SLOTS];
+    rguard__cache_note(c, slot);
+    return occupy(slot, class_, len, caller);
 }
 
 /* Serves what is not a small block from an existing cache: a thread's first and last allocations,
@@ -76,7 +76,7 @@ __attribute__((noinline)) static void *allocate_slowly(size_t len, size_t align,
     void *p =
         class_ == 0 || sampled ? rguard__guarded_alloc(len, align, class_ != 0, caller) : NULL;
     if (p != NULL) {
-        rguard__cache_note(c, p);
+        rguard__cache_note(c, (struct rguard__heap_slot){.start = p});
     } else if (class_ != 0 && c != NULL) {
         p = from_cache(c, class_, len, caller);
     } else if (class_ != 0 && rguard__slabs_take(class_, &slot, 1) == 1) {
@@ -202,13 +202,9 @@ __attribute__((noinline)) static void release_guarded(void *p, const char *what,
     errno = saved_errno;
 }
 
-/* Takes a slot that a thread without a cache, or an apply, has freed. */
+/* Takes a slot that a thread without a cache has freed. */
 __attribute__((noinline)) static void release_slowly(uint32_t class_, struct rguard__heap_slot slot)
 {
-    if (rguard__cache != NULL) {
-        rguard__cache_hold(rguard__cache, class_, slot);
-        return;
-    }
     const int saved_errno = errno;
     struct rguard__cache *c = rguard__cache_open();
     if (c != NULL) {
@@ -236,8 +232,10 @@ RGUARD__HOT void release(void *p, const char *what, uintptr_t caller)
     erase(p, rguard__tag_len(tag, class_));
     RGUARD__STORE(*slot.tag, tag ^ (RGUARD__TAG_LIVE | RGUARD__TAG_FREED));
     struct rguard__cache *c = rguard__cache;
-    if (RGUARD__UNLIKELY(c == NULL || c->applying)) {
+    if (RGUARD__UNLIKELY(c == NULL)) {
         release_slowly(class_, slot);
+    } else if (c->applying) {
+        rguard__cache_hold(c, class_, slot);
     } else {
         rguard__cache_put(c, class_, slot);
     }
@@ -288,7 +286,7 @@ RGUARD_API void *realloc(void *p, size_t len)
     const uintptr_t caller = RGUARD__CALLER;
     size_t old_len = 0;
     if (p != NULL && len > 0 && resize_in_place(p, len, &old_len, caller)) {
-        rguard__cache_note(rguard__cache, p);
+        rguard__cache_note(rguard__cache, (struct rguard__heap_slot){.start = p});
         return p;
     }
     void *moved = p == NULL || len > 0 ? allocate(len, caller) : NULL;
