@@ -93,8 +93,8 @@ $(BUILD)/config.mk: Makefile deploy/packages.mk $(HEADERS_SEEN)
 $(foreach f,CPPFLAGS CFLAGS LDFLAGS LDLIBS,$(eval export GIVEN_$f := $$(or $$($f),$$(value GIVEN_$f))) $(eval override undefine $f))
 
 WARN     := -Wall -Wextra -Wpedantic -Wshadow -Wconversion -Wstrict-prototypes -Werror
-# Sanitizers need only line numbers, and compile three times as long at -O2 -g.
-OPT      ?= $(if $(filter asan tsan,$(VARIANT)),-O1 -g1,-O2 -g)
+# Tests and sanitizers need only line numbers. The latter compile three times as long at -O2 -g.
+OPT      ?= $(if $(filter asan tsan,$(VARIANT)),-O1 -g1,-O2 -g$(if $(filter testing,$(VARIANT)),1))
 CFLAGS   += -std=c11 -D_GNU_SOURCE $(OPT) $(WARN) -fPIC -fvisibility=hidden -fno-omit-frame-pointer -pthread
 CPPFLAGS += -iquote . -I$(BUILD)/include $(if $(HAVE_ISAL),-DRGUARD_HAVE_ISAL)
 LDLIBS   := -lraft -luv -luring -lssl -lcrypto $(if $(HAVE_ISAL),-lisal) -pthread

@@ -80,6 +80,7 @@ def main() -> None:
                                 for _ in range(args.rounds)])
             print(line, flush=True)
             missed += misses
+    print(f"verifying a GiB of 100-byte blocks takes {run(chosen[1], 'sweep', '1', str(args.scale)).seconds:.2f} s")
     print(*(f"goal missed: {goal}" for goal in missed) if missed else ["all goals met"], sep="\n")
 
 

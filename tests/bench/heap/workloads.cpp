@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The workloads of `make bench-heap`. They run on whatever malloc() the process has.
  *
- *     heap-workloads map|sqlite THREADS SCALE
+ *     heap-workloads map|sqlite|sweep THREADS SCALE
  *
  * Each thread has a state of its own, and its share of the operations. On the guarded heap each
  * operation is checked as a replica checks an apply, and the sweep runs. The program prints its
@@ -76,6 +76,16 @@ void sqlite(long threads, double scale)
     execute(db, "SELECT sum(length(v)) FROM t");
     sqlite3_close(db);
 }
+
+/* Prints the seconds in which the guarded heap verifies a GiB of blocks of 100 bytes. */
+void sweep(double scale)
+{
+    const std::vector<std::string> blocks(size_t(scale * (1 << 30) / 100), std::string(99, 'v'));
+    const auto began = std::chrono::steady_clock::now();
+    heap->check_all();
+    const std::chrono::duration<double> took = std::chrono::steady_clock::now() - began;
+    printf("%f %zu\n", took.count() / scale, blocks.size());
+}
 }  // namespace
 
 int main(int argc, char **argv)
@@ -88,6 +98,10 @@ int main(int argc, char **argv)
     heap = find_heap != nullptr ? find_heap() : nullptr;
     if (heap != nullptr && heap->attach([](rguard_violation *, uintptr_t) { abort(); }) != 0) {
         return 1;
+    }
+    if (heap != nullptr && argv[1] == std::string("sweep")) {
+        sweep(strtod(argv[3], nullptr));
+        return 0;
     }
     const long n_threads = strtol(argv[2], nullptr, 10);
     const auto began = std::chrono::steady_clock::now();

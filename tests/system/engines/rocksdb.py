@@ -183,6 +183,7 @@ def kill_after_load(inside: bool, c: Cluster) -> None:
     leader = c.leader()
     follower = next(node for node in c.nodes if node is not leader)
     follower.kill()
+    time.sleep(2)  # The leader keeps the entries of a follower that it has heard from lately.
     c.await_writes(BEYOND_THE_LOG)
     if inside:
         (follower.dir / "die-after-load").touch()
