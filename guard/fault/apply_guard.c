@@ -89,7 +89,7 @@ int rguard__checked_call(const struct rguard__apply_guard *g, int (*body)(void *
 void rguard__stop_if_restarting(void)
 {
     if (__builtin_expect(__atomic_load_n(&rguard__restarting, __ATOMIC_RELAXED) != 0, 0) &&
-        rguard__restarts()) {
+        rguard__restarts() && !RGUARD_TEST_OFF("restart_stops_others")) {
         rguard__restart_claim();
     }
 }

@@ -133,7 +133,7 @@ void rguard__node_restart(struct rguard_node *node, const char *why)
 
 void rguard__node_damaged(struct rguard_node *node, const char *why)
 {
-    node->memory_damaged = true;
+    node->memory_damaged = !RGUARD_TEST_OFF("damage_doubt");
     rguard__node_restart(node, why);
 }
 

@@ -18,6 +18,7 @@
 #include <fcntl.h>
 #include <pthread.h>
 #include <signal.h>
+#include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -144,6 +145,26 @@ static void fault_in_hook(void *user, const struct rguard_violation *v)
     store_wildly(user);
 }
 
+static atomic_bool lingers;
+
+static void linger(void *user, const struct rguard_violation *v)
+{
+    (void)user, (void)v;
+    lingers = true;
+    wait_for_go();
+}
+
+/* Returns when another thread has faulted, and is held up on its way to the restart. */
+static void fault_and_linger(void)
+{
+    pthread_t thread;
+    rguard_guard_hook_add(linger, NULL);
+    pthread_create(&thread, NULL, store_wildly, NULL);
+    while (!lingers) {
+        usleep(1000);
+    }
+}
+
 /* Changes all that a restart has to put back. */
 static void make_a_mess(void)
 {
@@ -192,6 +213,7 @@ static int strike(const char *bug)
     IF("slow", usleep(300000))
     IF("wait", wait_for_go())
     IF("threads", fault_in_threads())
+    IF("linger", fault_and_linger())
     IF("child", fault_in_child())
     IF("hook", rguard_guard_hook_add(fault_in_hook, NULL))
     IF("mess", make_a_mess())

@@ -217,6 +217,18 @@ class Cluster(Retries):
 class AloneOnLmdb(Alone):
     engine = "lmdb"
 
+    def test_damage_to_the_librarys_memory_costs_the_database(self):
+        def holds(off):
+            node, once = self.begin(off=off)
+            self.arm(node, "raftlog/seat", "1*return(1)")
+            node.ask(f"{once} 1 INCR n")
+            node.ask(f"{once} 1 INCR n")
+            node.kill()
+            node.start(QUICK)
+            self.assertEqual(self.insist("GET n"), "1")
+            return "is replaced" in node.log.read_text()
+        self.only_with("damage_doubt", holds)
+
 
 class ClusterOnLmdb(Cluster):
     engine = "lmdb"

@@ -165,6 +165,14 @@ class Restart(Test):
         self.assertEqual(node.once("threads"), "ready")
         node.shows(count=2, restarts=1, violations=1)
 
+    def test_nobody_is_answered_while_another_thread_restarts_the_process(self):
+        self.assertRegex(self.alone("restart", "restart_stops_others").ask("read linger"), "^OK")
+        node = self.alone("restart")
+        node.send("read linger")
+        select.select([node.process.stdout], [], [], 0.2)  # A wrong answer gets time to come first.
+        (node.home / "go").touch()
+        self.assertEqual(node.line(), "ready")
+
     def test_a_fault_on_the_way_does_not_prevent_the_restart(self):
         for off in ("", "fatal_step"):
             node = self.alone("restart", off)
