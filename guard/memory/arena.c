@@ -268,7 +268,7 @@ static void forget_slots(rguard_arena *a)
     a->audit.unreported = (struct rguard__undeclared){0};
     a->guarded_pages = 0;
     a->held = (struct rguard__held){0};
-    a->reclaim = (struct rguard__reclaim){0};
+    a->reclaim = (struct rguard__reclaim){.earlier_frees = a->frees};
     a->reset_slots = a->allocs - a->frees;
     a->live_bytes = 0;
 }

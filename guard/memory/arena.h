@@ -124,6 +124,8 @@ struct rguard__reclaim
     uint64_t dying;
     /* This is the lowest value of rguard__idle_bytes() since the free lists were last drained. */
     int64_t least_idle;
+    /* The arena had counted this many frees when it was last reset. */
+    uint64_t earlier_frees;
 };
 
 /* A search hint says that no run of `pages` released pages begins before the page `from`. */

@@ -31,9 +31,12 @@
 static int protect_around(const rguard_arena *a, int prot)
 {
     uint8_t *from = a->body - rguard__page;
-    for (uint32_t page = 0; page < a->used_pages; page += a->pages[page].pages) {
+    for (uint32_t page = 0, step; page < a->used_pages; page += step) {
         const struct rguard__page *span = &a->pages[page];
-        if (!span->guarded || a->pages[page + span->pages - 1].state == RGUARD__NO_GUARD) {
+        /* After a restore that failed half way, the walk may arrive in the middle of a span. */
+        step = span->pages > 0 ? span->pages : 1;
+        if (span->pages == 0 || !span->guarded ||
+            a->pages[page + span->pages - 1].state == RGUARD__NO_GUARD) {
             continue;
         }
         uint8_t *end = rguard__page_at(a, page + span->pages);

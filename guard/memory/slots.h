@@ -118,6 +118,13 @@ static inline bool rguard__one_in(const rguard_arena *a, uint32_t every)
 /* The fast paths leave one free in this many to the slow path, which considers a drain. */
 #define RGUARD__SLOW_FREE_EVERY 1024u
 
+/* Returns true if the next free is such a one. They count from the last reset, so that replicas which
+ * load the same snapshot drain at the same calls, whatever their past. */
+static inline bool rguard__is_slow_free(const rguard_arena *a)
+{
+    return (a->frees - a->reclaim.earlier_frees) % RGUARD__SLOW_FREE_EVERY == 0;
+}
+
 /* Returns roughly how many bytes @slots slots take whose objects have @len bytes in all. */
 static inline uint64_t rguard__slot_weight(const rguard_arena *a, uint64_t slots, uint64_t len)
 {

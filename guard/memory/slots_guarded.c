@@ -111,8 +111,7 @@ size_t rguard__guarded_fast_release(rguard_arena *a, uint8_t *obj)
 {
     size_t offset = (size_t)(obj - a->body);
     uint32_t page = (uint32_t)(offset >> rguard__page_shift);
-    if (offset >= (size_t)a->n_pages << rguard__page_shift ||
-        a->frees % RGUARD__SLOW_FREE_EVERY == 0) {
+    if (offset >= (size_t)a->n_pages << rguard__page_shift || rguard__is_slow_free(a)) {
         return 0;
     }
     struct rguard__page *span = &a->pages[page];

@@ -64,7 +64,7 @@ RGUARD__RAW static inline bool fast_release(rguard_arena *a, uint8_t *obj)
 {
     uint8_t *slot = (uint8_t *)((uintptr_t)obj - RGUARD__HEADER); /* obj may be anything */
     if ((uintptr_t)slot - (uintptr_t)a->body >= a->fast_bytes || rguard__thread.window != NULL ||
-        a->frees % RGUARD__SLOW_FREE_EVERY == 0) {
+        rguard__is_slow_free(a)) {
         return false;
     }
     uint64_t meta = rguard__word(slot + 8);

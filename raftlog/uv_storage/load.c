@@ -254,7 +254,6 @@ static int io_load(struct raft_io *io, raft_term *term, raft_id *voted_for,
     }
     uint64_t stored_term, vote;
     rguard_wal_meta_get(o->node.wal, &stored_term, &vote);
-    o->first_term = stored_term;
     *term = stored_term;
     *voted_for = vote;
     *snapshot = base;

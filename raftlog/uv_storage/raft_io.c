@@ -43,7 +43,6 @@ static bool may_vote(const struct rguard_uv_storage *o, const struct raft_reques
 static void on_tick(struct raft_io *io)
 {
     struct rguard_uv_storage *o = rguard__uv_storage_of(io);
-    rguard__uv_storage_hand_over(o);
     if (o->tick != NULL && rguard__floor_allows_campaign(&o->node)) {
         o->tick(io);
     }
@@ -108,9 +107,7 @@ static int io_start(struct raft_io *io, unsigned ms, raft_io_tick_cb tick, raft_
     rv = rv != 0 ? rv : make_scratch(o);
     rv = rv != 0 ? rv : o->stock.start(io, ms, on_tick, on_message);
     rguard__bundle_remove(o->dir);
-    if (rv == 0) {
-        rguard__uv_storage_hand_over(o);
-    } else {
+    if (rv != 0) {
         rguard__uv_storage_unguard(o, true);
     }
     return rv;

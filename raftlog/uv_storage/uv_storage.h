@@ -8,7 +8,6 @@
  *     load.c       opens the directory; load, bootstrap and recover; discards what is damaged
  *     snapshot.c   stores and reads snapshots, on libuv's workers
  *     raft_fsm.c   guards the program's applies, if it has the guarded heap
- *     handover.c   hands leadership over after the restart that follows a fault
  *     preload.c    is librguard-storage.so
  *
  * The raft_io methods return libraft's errors. All other functions return raftguard's. */
@@ -55,9 +54,6 @@ struct rguard_uv_storage
     struct raft *raft;
     struct raft_fsm fsm, *program;
     struct rguard__apply_guard guard;
-    raft_term first_term; /* This is the term that was loaded. */
-    /* The handover has seen this many ticks, and gone through this many members. */
-    unsigned ticks, asked;
 };
 
 /* ---- raft_io.c: setting up ------------------------------------------------------------------- */
@@ -80,7 +76,7 @@ void rguard__uv_storage_snapshot_methods(struct raft_io *io);
 /* Reads and verifies the data of @s, into memory from raft_malloc(). It may run on any thread. */
 int rguard__uv_storage_fill(struct rguard_disk *d, struct raft_snapshot *s);
 
-/* ---- raft_fsm.c, handover.c: these do nothing without the guarded heap ----------------------- */
+/* ---- raft_fsm.c: these do nothing without the guarded heap ----------------------------------- */
 
 /* Sleeps, if the process has been restarted several times in a row. */
 void rguard__uv_storage_back_off(struct rguard_uv_storage *o);
@@ -89,9 +85,6 @@ int rguard__uv_storage_guard(struct rguard_uv_storage *o);
 /* Undoes rguard__uv_storage_guard(). The program may have freed a struct raft that did not start,
  * so that gets its raft_fsm back only if @raft_exists. */
 void rguard__uv_storage_unguard(struct rguard_uv_storage *o, bool raft_exists);
-/* After a restart in place, asks the next voter to campaign in case it still follows this node.
- * Call it at the start, and at each tick. */
-void rguard__uv_storage_hand_over(struct rguard_uv_storage *o);
 
 /* ---- raft_io.c: the log on the event loop ---------------------------------------------------- */
 

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A node of dqlite, until SIGTERM. It knows nothing of raftguard. */
+/* A node of dqlite with short timeouts, until SIGTERM. It knows nothing of raftguard. */
 #include <dqlite.h>
 #include <err.h>
 #include <signal.h>
@@ -9,8 +9,8 @@ int main(int argc, char **argv)
 {
     dqlite_node *node;
     sigset_t stop;
-    if (argc != 6) {
-        errx(64, "usage: ID ADDRESS DIR ENTRIES-PER-SNAPSHOT LATENCY-MS");
+    if (argc != 5) {
+        errx(64, "usage: ID ADDRESS DIR ENTRIES-PER-SNAPSHOT");
     }
     const unsigned entries = (unsigned)atoi(argv[4]);
     signal(SIGPIPE, SIG_IGN);
@@ -21,7 +21,7 @@ int main(int argc, char **argv)
         errx(1, "cannot be created");
     }
     if (dqlite_node_set_bind_address(node, argv[2]) != 0 ||
-        dqlite_node_set_network_latency_ms(node, (unsigned)atoi(argv[5])) != 0 ||
+        dqlite_node_set_network_latency_ms(node, 15) != 0 ||
         dqlite_node_set_snapshot_params(node, entries, entries) != 0 ||
         dqlite_node_start(node) != 0) {
         errx(1, "cannot start: %s", dqlite_node_errmsg(node));

@@ -13,7 +13,6 @@ from cluster import BIN, Cluster, Node, free_port, until
 
 STOCK, PRELOAD, LINE = "raft_uv", "preload", "changed line"
 GUARDED = "preload with the heap"
-LATENCY = 15  # ms; dqlite's election timeout is 15 times as long
 PATIENCE = 90  # libraft waits 30 s for the answer to a snapshot that was lost
 patiently = functools.partial(until, seconds=PATIENCE, ignoring=OSError)
 
@@ -29,11 +28,11 @@ def mark(row):
 
 
 class DqliteNode(Node):
-    def __init__(self, folder, id, storage, snapshots, latency):
+    def __init__(self, folder, id, storage, snapshots):
         super().__init__(id, folder / f"{id}.log")
         self.storage, self.snapshots, self.port = storage, snapshots, free_port()
         self.address, self.dir = f"127.0.0.1:{self.port}", folder / str(id)
-        self.latency, self.bug = latency, folder / f"{id}.bug"
+        self.bug = folder / f"{id}.bug"
         self.dir.mkdir()
         self.start()
 
@@ -45,7 +44,7 @@ class DqliteNode(Node):
         if self.storage == GUARDED:
             env |= guarded(self.bug)
         program = BIN / ("dqlite-changed" if self.storage == LINE else "dqlite-node")
-        self.spawn([program, self.id, self.address, self.dir, self.snapshots, self.latency], env)
+        self.spawn([program, self.id, self.address, self.dir, self.snapshots], env)
 
     def stop(self, how=signal.SIGKILL):
         code = self.end(how, PATIENCE)
@@ -107,11 +106,10 @@ class DqliteCluster(Cluster):
 
 
 @contextlib.contextmanager
-def running(*storages, snapshots=1024, latencies=(LATENCY,) * 3):
+def running(*storages, snapshots=1024):
     with tempfile.TemporaryDirectory(prefix="rguard-dqlite-") as folder, DqliteCluster() as c:
         try:
-            for i, (storage, latency) in enumerate(zip(storages, latencies), 1):
-                c.nodes.append(DqliteNode(Path(folder), i, storage, snapshots, latency))
+            c.nodes.extend(DqliteNode(Path(folder), i, storage, snapshots) for i, storage in enumerate(storages, 1))
             for node in c.nodes[1:]:
                 c.admit(node)
             c.on_leader(lambda client: client.sql("CREATE TABLE IF NOT EXISTS t (n INTEGER PRIMARY KEY, mark TEXT)"))
