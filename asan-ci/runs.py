@@ -89,6 +89,8 @@ def sort_findings(row, cluster, fault):
         for finding in findings.read(node.log, node.process.pid, cluster.options.source):
             if fault and fault.explains(finding):
                 row.planted = row.planted or finding
+            elif row.planted and finding.message.startswith("violation=asan"):
+                continue  # This is the guard's record of that same report, which the next process logs.
             elif not (fault is tools.OOB_WRITE and finding.kind == "violation"):  # the guard sees that one too
                 bugs.setdefault((finding.kind, finding.place()), finding)
     # The guard repeats what ASan or Valgrind have said, without the place.

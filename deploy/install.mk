@@ -21,7 +21,7 @@ INSTALLED := rguard-kv rguard-wal rguard-fp rguard-doctor rguard-recover rguard-
 LIBEXEC := rguard-converge rguard-kv example-sqlite example-sqlite-libraft
 COMMANDS := $(INSTALLED) rguard-converge rguard-sanitize
 # The manual is installed with all that it links to or tells the reader to copy, each at its place in the tree.
-MANUAL   := README.md CHANGELOG.md docs/README.md docs/*/*.md docs/*/*.svg $(LAYERS:%=%/README.md) $(HEADERS) wal/*/*.h \
+MANUAL   := README.md CHANGELOG.md docs/README.md docs/*/*.md docs/*/*.svg $(LAYERS:%=%/README.md) $(HEADERS) wal/*/*.h guard/heap/heap.h \
     tests/fuzz/README.md tests/system/hosts/README.md asan-ci/recipes/* examples/*.c examples/cgo/*.go examples/cgo/go.mod \
     examples/cpp/*.?pp examples/rust/*.rs examples/kv/lmdb/store.c examples/kv/support/resp.[ch] raftlog/tool/wal/tool.h \
     examples/sqlite/README.md examples/sqlite/*.[ch]

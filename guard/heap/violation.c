@@ -204,7 +204,7 @@ static uintptr_t frame_of(uintptr_t caller)
 static void die(struct rguard_violation *v, const char *what, uintptr_t caller)
 {
     const rguard__heap_fatal fatal = RGUARD__LOAD(rguard__heap_on_fatal);
-    for (size_t i = 0; what[i] != '\0' && i < sizeof v->what - 1; i++) {
+    for (size_t i = 0; i < sizeof v->what - 1 && what[i] != '\0'; i++) {
         v->what[i] = what[i];
     }
     v->pc = caller != 0 ? caller & ~RGUARD__FAMILY : RGUARD__CALLER;

@@ -187,6 +187,7 @@ struct death
 static void die_in_child(void *user)
 {
     struct death *d = user;
+    d->p->leader.rep.recovery.pid = getpid(); /* This child plays the replica's own process. */
     if (d->off != NULL) {
         switch_off(d->off);
     }
