@@ -204,9 +204,7 @@ static uintptr_t frame_of(uintptr_t caller)
 static void die(struct rguard_violation *v, const char *what, uintptr_t caller)
 {
     const rguard__heap_fatal fatal = RGUARD__LOAD(rguard__heap_on_fatal);
-    for (size_t i = 0; i < sizeof v->what - 1 && what[i] != '\0'; i++) {
-        v->what[i] = what[i];
-    }
+    rguard__libc_move(v->what, what, strnlen(what, sizeof v->what - 1), SIZE_MAX);
     v->pc = caller != 0 ? caller & ~RGUARD__FAMILY : RGUARD__CALLER;
     if (fatal != NULL) {
         fatal(v, frame_of(v->pc));
