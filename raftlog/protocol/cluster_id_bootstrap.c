@@ -113,7 +113,7 @@ void rguard__bootstrap_begin(struct rguard_peers *ps)
 {
     RGUARD_TEST_ASSERT(!ps->node->started);
     ps->founding.asking = true;
-    ps->founding.since_ms = rguard__now(ps->node);
+    ps->founding.since_ms = ps->founding.polled_ms = rguard__now(ps->node);
     ps->founding.called_by_cluster = ps->node->opt.n_peers == 1 && ps->node->member.company != 0;
     if (never_bootstraps(ps)) {
         rguard__say(ps->node, RGUARD_LOG_WARN,
@@ -157,10 +157,23 @@ static bool answers(struct rguard_peers *ps, uint64_t peer)
            (node->net->accepts != NULL && node->net->accepts(node->channel, peer));
 }
 
+/* This node hears nobody while its own loop stands still, so that time is not the peers' silence. */
+static void discount_pause(struct rguard_peers *ps)
+{
+    struct rguard_founding *f = &ps->founding;
+    const uint64_t now = rguard__now(ps->node), beat = ps->node->opt.heartbeat_ms;
+    const uint64_t gap = now - MIN(f->polled_ms, now);
+    f->polled_ms = now;
+    if (gap > 2 * beat && !RGUARD_TEST_OFF("founding_pause")) {
+        f->answered_ms = MIN(MAX(f->answered_ms, f->since_ms) + gap - beat, now);
+    }
+}
+
 /* Decides whether this node bootstraps a cluster with the empty state now. */
 static enum rguard_bootstrap_decision poll_empty(struct rguard_peers *ps)
 {
     size_t fresh = 1, silent = 0;
+    discount_pause(ps);
     for (size_t i = 0; i < ps->node->opt.n_peers; i++) {
         const struct rguard_peer_state *c = rguard__peer_state(ps, ps->node->opt.peers[i].id);
         if (ps->node->opt.peers[i].id == ps->node->opt.id) {

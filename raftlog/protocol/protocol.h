@@ -193,6 +193,8 @@ struct rguard_founding
     uint64_t since_ms;
     /* A peer last showed a sign of life without sending a handshake at this time; 0 if never. */
     uint64_t answered_ms;
+    /* This node last asked itself at this time whether to bootstrap. */
+    uint64_t polled_ms;
 };
 
 /* A membership query or its reply. Both tell how long the sender's log is, and list its members. */

@@ -234,6 +234,8 @@ static void test_who_is_called_has_a_cluster(void **state)
     c.n = 3;
     cluster_up(&c, 1);
     cluster_up(&c, 2);
+    /* The loop stands still for longer than the two wait. Without "founding_pause" they count that. */
+    usleep(400000);
     cluster_run(&c, 1500);
     assert_int_equal(cluster_info(&c, 1).last_index, 0);
     assert_int_equal(cluster_info(&c, 2).last_index, 0);
