@@ -120,7 +120,8 @@ static __attribute__((unused, noinline)) void rguard_plant_(const char *fault)
     }
 }
 
-/* Commits the error that @fault names on @block, and frees the block. */
+/* Misuses the heap block @block on purpose, in the way that @fault names, and frees it with
+ * @release. */
 static __attribute__((unused, noinline)) void rguard_plant_stray_(const char *fault, void *block,
                                                                   void (*release)(void *))
 {

@@ -346,7 +346,8 @@ __attribute__((noreturn, cold)) void rguard__heap_bad_free(const void *p, const 
 __attribute__((noreturn, cold)) void rguard__heap_bad_copy(const void *p, uint32_t access,
                                                            const char *what, uintptr_t caller);
 
-/* This function gets the heap's findings. If it is NULL, they are printed and the process aborts. */
+/* This function gets the heap's findings. If it is NULL, they are printed and the process
+ * aborts. */
 extern rguard__heap_fatal rguard__heap_on_fatal;
 /* Implements rguard__heap.attribute(). */
 bool rguard__heap_attribute(struct rguard_violation *v);
@@ -427,12 +428,14 @@ struct rguard__cache
     uint8_t held_classes[RGUARD__HELD_SLOTS];
 };
 
-/* This is the calling thread's cache. It is NULL before its first use, and while the thread ends. */
+/* This is the calling thread's cache. It is NULL before its first use, and while the thread
+ * ends. */
 extern RGUARD__PER_THREAD struct rguard__cache *rguard__cache;
 
 /* Prepares what all caches share. */
 void rguard__caches_init(void);
-/* Returns the calling thread's cache, which it creates if need be, or NULL if it cannot have one. */
+/* Returns the calling thread's cache, which it creates if need be, or NULL if it cannot have
+ * one. */
 struct rguard__cache *rguard__cache_open(void);
 /* Draws the number of allocations until the next one that gets a guard page. */
 void rguard__cache_draw_sample(struct rguard__cache *c);
@@ -440,7 +443,8 @@ void rguard__cache_draw_sample(struct rguard__cache *c);
 bool rguard__cache_refill(struct rguard__cache *c, uint32_t class_);
 /* Gives the oldest slots of a full queue back to their slabs. */
 void rguard__cache_drain(struct rguard__cache *c, uint32_t class_);
-/* Verifies the slots that the running apply has freed, and puts them into their queues. */
+/* Checks that nothing was written to the blocks that this thread has freed while it applied the
+ * present entry, and lets them be reused after the usual delay. */
 void rguard__cache_release(struct rguard__cache *c);
 
 /* Appends a freed slot to its queue. */
@@ -468,7 +472,8 @@ RGUARD__HOT void rguard__cache_hold(struct rguard__cache *c, uint32_t class_,
     c->held_bytes += rguard__size_classes[class_].size;
 }
 
-/* Notes that the block in @slot was allocated or resized, if an apply is running. @c may be NULL. */
+/* Notes that the block in @slot was allocated or resized, if an apply is running. @c may be
+ * NULL. */
 RGUARD__HOT void rguard__cache_note(struct rguard__cache *c, struct rguard__heap_slot slot)
 {
     if (c != NULL && c->applying && c->n_noted++ < c->most_noted) {

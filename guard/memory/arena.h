@@ -292,7 +292,8 @@ struct rguard_arena
      * only speed up the search for a span, and never change its result. */
     uint32_t *released_bits;
     struct rguard__search_hint hints[RGUARD__SEARCH_HINTS];
-    /* True if a page was released since the hints were made. */
+    /* True if a page has gone back to the system since the last search for free pages, so that the
+     * remembered starting points of that search (`hints`) may skip it. */
     bool hints_stale;
     /* True once any page has been released, so that an old slot's address may now be in no slot. */
     bool has_released;

@@ -58,7 +58,8 @@ void rguard__print_stacks(const char *head, const struct rguard__stack *stacks, 
 struct rguard__source
 {
     const char *function, *line;
-    /* The length of `line`, which reads "file:number", is 0 if the line is unknown. */
+    /* These are the lengths of a stack frame's function name and of its "file:number". The second
+     * is 0 if the source line is unknown. */
     int function_len, line_len;
 };
 

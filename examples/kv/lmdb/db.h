@@ -100,7 +100,8 @@ int db_walk(const struct db *db, MDB_txn *txn, struct name *at,
 /* Writes @p into the batch, outside any entry. It does not update the counters. */
 int db_put_pair(struct db *db, struct kv_pair p);
 
-/* Makes the deferred change of the checksum index, if there is one, in @txn. */
+/* Writes the checksum of the entry's last record into the tree of checksums, in @txn. That write is
+ * put off to spare the nested transaction, and this does nothing if none is waiting. */
 int db_flush_index(struct db *db, MDB_txn *txn);
 
 /* Writes db->root into the batch. */
