@@ -38,7 +38,10 @@
     X(RGUARD_EEVICTED, -20025,                                                                     \
       "client is not known any more; an earlier try may have been applied")                        \
     X(RGUARD_ENOANSWER, -20026, "client has used this number or a higher one; the answer is gone") \
-    X(RGUARD_EOLDMEMBER, -20027, "a member is too old for this, or has not been heard from yet")
+    X(RGUARD_EOLDMEMBER, -20027, "a member is too old for this, or has not been heard from yet")   \
+    X(RGUARD_EBLOCKED, -20028, "an earlier entry keeps failing in the engine; nothing was done")   \
+    X(RGUARD_EREJECTED, -20029,                                                                    \
+      "the command kept failing in the engine, and was applied as nothing")
 
 enum rguard_error {
 #define RGUARD_ERROR_ENUM(name, value, text) name = value,

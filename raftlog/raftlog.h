@@ -95,7 +95,8 @@ RGUARD_API int rguard_replica_start(rguard_replica *rep, char *errmsg, size_t er
 /* This callback reports the outcome of a proposal, once, on the loop's thread. With @status 0 the
  * command is committed at @index and applied here, and @result is what the engine's apply() gave.
  * With RGUARD_ELOST, or RGUARD_ECANCELED when the replica closes, the outcome is not known: the
- * command may still be applied. */
+ * command may still be applied. With RGUARD_EREJECTED the entry at @index kept failing in the
+ * engine, and no replica will apply it (enum rguard_on_repeat). */
 typedef void (*rguard_propose_cb)(void *user, int status, void *result, uint64_t index);
 
 /* Proposes a command on the leader. The @len bytes at @cmd are copied, with a checksum.
@@ -109,7 +110,8 @@ typedef void (*rguard_propose_cb)(void *user, int status, void *result, uint64_t
  * Errors:  RGUARD_ENOTLEADER; RGUARD_EBUSY, to be tried again later; RGUARD_ETOOBIG; -ENOMEM;
  *          RGUARD_ESTATE if the replica is not started, closing, contained or poisoned; -ENOSPC
  *          if this disk or a majority of the disks is full (small commands are taken a little
- *          longer).
+ *          longer); RGUARD_EBLOCKED while this leader cannot apply the entry that
+ *          rguard_replica_info.blocked_index names.
  * Thread:  the loop's. */
 RGUARD_API int rguard_propose(rguard_replica *rep, const void *cmd, size_t len,
                               rguard_propose_cb cb, void *user);
@@ -125,7 +127,7 @@ typedef void (*rguard_read_cb)(void *user, int status);
  * There are no leader leases.
  *
  * Returns: 0 if @cb will run, with @user. After an error it will not.
- * Errors:  RGUARD_ENOTLEADER and RGUARD_ESTATE, as for rguard_propose(); -ENOMEM.
+ * Errors:  RGUARD_ENOTLEADER, RGUARD_ESTATE and RGUARD_EBLOCKED, as for rguard_propose(); -ENOMEM.
  * Thread:  the loop's. */
 RGUARD_API int rguard_read_barrier(rguard_replica *rep, rguard_read_cb cb, void *user);
 
@@ -436,14 +438,18 @@ struct rguard_replica_options
 
     /* An apply() that has not returned after this many ms is reported on standard error. Where the
      * process is restarted after a fault (@policy), it is restarted then too, and each retry of the
-     * entry gets twice the time; a timeout never poisons the entry. 0 means a minute, and
-     * UINT64_MAX never. */
+     * entry gets twice the time. The second timeout of an entry blocks the replica; with
+     * RGUARD_REPEAT_STOP it is retried for ever. 0 means a minute, and UINT64_MAX never. */
     uint64_t apply_timeout_ms;
 
     /* This callback, which may be NULL, runs each time that this node has become the leader and has
      * applied all that earlier leaders committed. It may propose, read or close the replica. The
      * end of the leadership shows as RGUARD_ENOTLEADER or RGUARD_ELOST. */
     void (*elected)(void *user);
+
+    /* This enum rguard_on_repeat says what follows when an entry fails again after a rollback. The
+     * environment variable RGUARD_ON_REPEAT (stop, tolerate or reject) takes precedence. */
+    uint64_t on_repeat;
 };
 
 /* ---- values of options ----------------------------------------------------------------------- */
@@ -467,6 +473,25 @@ enum rguard_policy {
     RGUARD_POLICY_RESTART = 2,
     /* This is RGUARD_POLICY_ABORT, also with the guarded heap. */
     RGUARD_POLICY_ALWAYS_ABORT = 3
+};
+
+/* A bug in apply() makes the same entry fail at every try, on every replica. This mode says what a
+ * replica does then (docs/concepts/repeating-bugs.md). */
+enum rguard_on_repeat {
+    /* This stands for RGUARD_REPEAT_TOLERATE with the guarded heap, and else for
+     * RGUARD_REPEAT_STOP. */
+    RGUARD_REPEAT_DEFAULT = 0,
+    /* The replica is poisoned: it applies nothing more, and falls silent with its log intact. */
+    RGUARD_REPEAT_STOP = 1,
+    /* An overrun, an underrun, a use after free or a double free is made harmless by a mitigation,
+     * such as padding, and the entry is applied again. The result counts once a majority has the
+     * same digest. After any other failure the replica is blocked: it votes and replicates, but
+     * applies nothing until it gets the state of a member that has applied the entry, or until
+     * rguard_reject() is called. */
+    RGUARD_REPEAT_TOLERATE = 2,
+    /* This is RGUARD_REPEAT_TOLERATE, and a leader also rejects an entry by itself if every member
+     * has failed on it and none can ever have applied it. */
+    RGUARD_REPEAT_REJECT = 3
 };
 
 /* The repair mode says what a replica does if its data directory is damaged. */
@@ -526,7 +551,8 @@ enum rguard_role {
  * (docs/concepts/failover.md). A healthy replica is SERVING. After a memory fault it goes through
  * the next five (a rewind skips LOG_VERIFIED) and back to SERVING. REPAIRING and RESYNCING are for
  * a damaged directory. GASPED means that the process is about to end, and POISONED that the replica
- * applies nothing any more. */
+ * applies nothing any more. A BLOCKED replica takes part in Raft, but its engine waits for a
+ * decision about an entry that has failed repeatedly. */
 #define RGUARD_LADDER_STATES(X)                      \
     X(RGUARD_LADDER_SERVING, 0, "serving")           \
     X(RGUARD_LADDER_VIOLATED, 1, "violated")         \
@@ -537,7 +563,8 @@ enum rguard_role {
     X(RGUARD_LADDER_REPAIRING, 6, "repairing")       \
     X(RGUARD_LADDER_RESYNCING, 7, "resyncing")       \
     X(RGUARD_LADDER_GASPED, 8, "gasped")             \
-    X(RGUARD_LADDER_POISONED, 9, "poisoned")
+    X(RGUARD_LADDER_POISONED, 9, "poisoned")         \
+    X(RGUARD_LADDER_BLOCKED, 10, "blocked")
 
 enum rguard_ladder_state {
 #define RGUARD_LADDER_ENUM(name, value, text) name = value,
@@ -601,6 +628,12 @@ struct rguard_replica_info
     /* The process has been replaced in place this many times (RGUARD_POLICY_RESTART). Such a
      * restart resets neither this count nor @violations. */
     uint64_t restarts;
+    /* The replica is BLOCKED because of the entry with this index; otherwise it is 0. */
+    uint64_t blocked_index;
+    /* This many entries have been applied as nothing, because the cluster has rejected them. */
+    uint64_t rejected;
+    /* This many mitigations are in force, and they have made this many memory errors harmless. */
+    uint64_t mitigations, tolerated;
 };
 
 /* Describes the replica in as many bytes of @info as @info->size says.
@@ -899,6 +932,25 @@ RGUARD_API int rguard_members_change(rguard_replica *rep, const struct rguard_ch
  *          was reached.
  * Thread:  the loop's. */
 RGUARD_API int rguard_handover(rguard_replica *rep);
+
+/* ---- rejecting an entry (docs/concepts/repeating-bugs.md) ------------------------------------ */
+
+/* Has the cluster apply the entry @index as nothing. Call it on the leader, while that is blocked
+ * by this entry. The decision goes through the log, and has taken effect when
+ * rguard_replica_info.blocked_index changes. If the leader changes first, call it again there.
+ *
+ * @force:  rejects the entry although some member does not answer, or may have applied it in an
+ *          earlier run. That can undo a write which a client has seen.
+ * @errmsg: says, also after a success, who has failed, who has not answered, and what may be
+ *          lost.
+ * Errors:  RGUARD_EREFUSED if @force is needed; -EEXIST if a member has applied the entry, so that
+ *          the others get its state instead; RGUARD_EBUSY, to be tried again, while a member is
+ *          still trying; RGUARD_EOLDMEMBER if a member's release cannot reject; -ENOENT if this
+ *          entry does not block the replica; RGUARD_ENOTLEADER and RGUARD_ESTATE, as for a
+ *          proposal.
+ * Thread:  the loop's. */
+RGUARD_API int rguard_reject(rguard_replica *rep, uint64_t index, bool force, char *errmsg,
+                             size_t errmsg_cap);
 
 /* ---- keys (docs/operate/security.md) --------------------------------------------------------- */
 

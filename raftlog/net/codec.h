@@ -34,7 +34,10 @@ enum {
     /* The reply to a query is the only frame that ever travels back on a connection. */
     RGUARD_FRAME_ANSWER = 33,
     /* This frame follows a HELLO if the address for clients is too long to fit into that. */
-    RGUARD_FRAME_ANNOUNCE = 34
+    RGUARD_FRAME_ANNOUNCE = 34,
+    /* This frame says what has become of an entry that fails repeatedly (protocol/blocked.c). It
+     * needs a peer with RGUARD_CAN_REJECT. */
+    RGUARD_FRAME_OUTCOME = 35
 };
 
 /* An AppendEntries is split into frames of about this many bytes. */
