@@ -35,6 +35,7 @@ struct kv_backend_options
     unsigned image_every;                      /* 0 means no images. */
     unsigned listen_ms; /* An empty node waits this long for a cluster before it bootstraps one. */
     int founding;       /* This says whether the node may bootstrap a cluster: RGUARD_FOUNDING_*. */
+    int on_repeat;      /* This is an enum rguard_on_repeat. */
     /* These stand for --handover timeout, --repair off, --torn-tail wait and --watch off. */
     bool no_notice, no_repair, torn_waits, unwatched;
     bool unguarded; /* If true, there are no windows, scrubs, images or digest comparisons. */
@@ -46,6 +47,8 @@ struct kv_backend_info
     uint64_t term, last_index, commit_index, applied_index, leader_id;
     /* This is the leader's address for clients, or NULL if it is not known. */
     const char *leader_announce;
+    /* These three are as in struct rguard_replica_info. */
+    uint64_t blocked_index, rejected, reloads;
     bool upgraded; /* True once no member runs release 0.1, or ever will again. */
 };
 

@@ -152,6 +152,7 @@ static struct rguard_replica_options options_of(const struct kv_backend_options 
         .digest_every = o->digest_every,
         .image_every = o->image_every,
         .policy = RGUARD_POLICY_REWIND,
+        .on_repeat = (uint64_t)o->on_repeat,
         .no_notice = o->no_notice,
         .repair = o->no_repair ? RGUARD_REPAIR_OFF : RGUARD_REPAIR_AUTO,
         .torn_tail = o->torn_waits ? RGUARD_TORN_WAIT : RGUARD_TORN_VOTE,
@@ -264,6 +265,9 @@ static void guarded_info(struct kv_backend *b, struct kv_backend_info *info)
                                      .applied_index = i.applied_index,
                                      .leader_id = i.leader_id,
                                      .leader_announce = i.leader_announce,
+                                     .blocked_index = i.blocked_index,
+                                     .rejected = i.rejected,
+                                     .reloads = i.reloads,
                                      .upgraded = i.cluster != 0};
 }
 
@@ -276,9 +280,10 @@ static void guarded_counters(struct kv_backend *b, char *buf, size_t cap)
     int n =
         snprintf(buf, cap,
                  "scrub_age_ms:%" PRId64 "\r\nscrub_passes:%" PRIu64 "\r\nscrub_findings:%" PRIu64
-                 "\r\nreloads:%" PRIu64 "\r\nrestarts:%" PRIu64 "\r\n",
+                 "\r\nreloads:%" PRIu64 "\r\nrestarts:%" PRIu64 "\r\nblocked_index:%" PRIu64
+                 "\r\nrejected:%" PRIu64 "\r\nmitigations:%" PRIu64 "\r\ntolerated:%" PRIu64 "\r\n",
                  age_ns != UINT64_MAX ? (int64_t)(age_ns / 1000000) : -1, passes, findings,
-                 i.reloads, i.restarts);
+                 i.reloads, i.restarts, i.blocked_index, i.rejected, i.mitigations, i.tolerated);
     buf += n;
     cap -= (size_t)n;
     snprintf(buf, cap,

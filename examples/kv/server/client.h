@@ -72,6 +72,16 @@ struct active_expiry
     unsigned entries; /* This many REAP entries are proposed and not yet applied. */
 };
 
+/* Why and how long a connection waits (throttle.c). Times are those of uv_now(). */
+struct throttle
+{
+    uint64_t wake_ms;   /* The client is served again at this time, unless it is 0. */
+    uint64_t writes_ms; /* No write of the client is proposed before this time. */
+    /* Commands of the client could not run at these times, first and last in a row. */
+    uint64_t retrying_ms, retried_ms;
+    unsigned rejections; /* This many of its writes in a row were rejected. */
+};
+
 /* One client connection. */
 struct client
 {
@@ -110,6 +120,7 @@ struct client
     bool in_hello; /* True if the login under way came from HELLO, not from AUTH. */
     /* True if the client gets Redis's replies where release 0.1 gave others (see hello.c). */
     bool modern;
+    struct throttle throttle;
     struct multi multi;
     struct watch *watch;
     struct pending_login pending;
@@ -127,9 +138,10 @@ struct kv_server
     /* This timer limits the wait for the last replies. Before the server stops, it times the retry
      * of a failed listener. */
     uv_timer_t linger;
+    uv_timer_t tick; /* This timer runs while any client is throttled. */
     unsigned max_clients;
     bool stopped;
-    /* This many of listener, turn, linger, preauth.tick and expiry.timer are not closed yet. */
+    /* This many of the server's own libuv handles are not closed yet. */
     unsigned handles;
     struct client *clients;
     struct client *scheduled;      /* These clients have work to do in the next turn. */
@@ -270,6 +282,16 @@ bool kv_queue_is_full(const struct client *c);
 
 /* Starts one read barrier for all waiting reads, unless one is under way. */
 void kv_queue_barrier(struct kv_server *s);
+
+/* Notes the @status of a write of @c, and delays its next writes after rejections. */
+void kv_throttle_note(struct client *c, int status);
+
+/* Returns whether the next write of @c has to wait. The client is then served again later. */
+bool kv_throttle_delays_write(struct client *c);
+
+/* Has @c served again shortly, for a command that cannot run now. Returns false instead if it has
+ * been retrying for too long. Set throttle.retrying_ms to 0 when such a command has run. */
+bool kv_throttle_retry(struct client *c);
 
 /* These two put @c under the limits for connections that have not logged in, and lift them. */
 void kv_preauth_enter(struct client *c);

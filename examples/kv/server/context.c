@@ -4,7 +4,8 @@
  *
  * Errors tell a client what it may conclude:
  *     -MOVED SLOT HOST:PORT not carried out; that node leads
- *     -CLUSTERDOWN ...      not carried out; no leader is known, or this replica is contained
+ *     -CLUSTERDOWN ...      not carried out; no leader is known, or this replica cannot serve
+ *     -REJECTED entry N ... not carried out; it made the engine fail, and the cluster skipped it
  *     -BUSY ...             not carried out; try again
  *     -ERR, -OOM ...        not carried out, and will not be
  *     -EVICTED, -NOANSWER   ONCE: not carried out now; an earlier try may have been
@@ -12,7 +13,10 @@
 
 #include "context.h"
 
+#include "examples/kv/support/address.h"
+
 #include <errno.h>
+#include <inttypes.h>
 #include <raftguard/failpoint.h>
 #include <raftguard/testing.h>
 #include <string.h>
@@ -138,36 +142,60 @@ int kv_propose_reap(struct kv_context *ctx, int64_t now, rguard_propose_cb cb, v
 
 /* ---- failures -------------------------------------------------------------------------------- */
 
-static void reply_moved(const struct kv_context *ctx, unsigned slot, struct resp_out *out)
+#define KEEPS_FAILING "entry %" PRIu64 " keeps failing in the engine; see rguard-status"
+
+static void reply_moved(const char *leader, struct kv_failure f, struct resp_out *out)
 {
-    const struct kv_backend_info info = kv_info(ctx);
-    /* Only a follower redirects. A node that has just refused must not name itself as the
-     * leader. */
-    if (info.role == RGUARD_ROLE_FOLLOWER && info.leader_announce != NULL) {
-        resp_error(out, "MOVED %u %s", slot, info.leader_announce);
+    char host[KV_HOST_CAP];
+    uint16_t port;
+    if (!f.brackets && kv_address_split(leader, host, &port) && !RGUARD_TEST_OFF("kv_moved")) {
+        resp_error(out, "MOVED %u %s:%u", f.slot, host, port);
     } else {
-        resp_error(out, "CLUSTERDOWN no leader is known");
+        resp_error(out, "MOVED %u %s", f.slot, leader);
     }
 }
 
-void kv_reply_failed(const struct kv_context *ctx, unsigned traits, int status, unsigned slot,
-                     struct resp_out *out)
+void kv_reply_failure(const struct kv_context *ctx, struct kv_failure f, struct resp_out *out)
 {
-    bool lost = status == RGUARD_ELOST || status == RGUARD_ECANCELED;
-    if (lost && (traits & KV_WRITES)) {
+    const struct kv_backend_info info = kv_info(ctx);
+    const int status = f.status;
+    const uint64_t entry = f.entry != 0 ? f.entry : info.blocked_index;
+    const bool lost = status == RGUARD_ELOST || status == RGUARD_ECANCELED;
+    const bool elsewhere = lost || status == RGUARD_ENOTLEADER || status == RGUARD_EVIOLATION;
+    const bool contained = status == RGUARD_ESTATE || status == RGUARD_EPOISONED;
+    if (status == RGUARD_EREJECTED) {
+        resp_error(out, "REJECTED entry %" PRIu64 " kept failing in the engine; nothing was done",
+                   entry);
+    } else if (lost && f.writes && entry != 0) {
+        resp_error(out, "UNKNOWN outcome: " KEEPS_FAILING, entry);
+    } else if (lost && f.writes) {
         resp_error(out, "UNKNOWN outcome: leadership was lost before the write was confirmed");
-    } else if (lost || status == RGUARD_ENOTLEADER || status == RGUARD_EVIOLATION) {
-        reply_moved(ctx, slot, out);
+    } else if (elsewhere && info.role == RGUARD_ROLE_FOLLOWER && info.leader_announce != NULL) {
+        /* Only a follower redirects. A node that has just refused must not name itself. */
+        reply_moved(info.leader_announce, f, out);
+    } else if (status == RGUARD_EBLOCKED || ((elsewhere || contained) && entry != 0)) {
+        resp_error(out, "CLUSTERDOWN " KEEPS_FAILING, entry);
+    } else if (elsewhere) {
+        resp_error(out, "CLUSTERDOWN no leader is known");
     } else if (status == RGUARD_EEVICTED || status == RGUARD_ENOANSWER) {
         resp_error(out, "%s %s", status == RGUARD_EEVICTED ? "EVICTED" : "NOANSWER",
                    rguard_strerror(status));
     } else if (status == RGUARD_EOLDMEMBER) {
         resp_error(out, "CLUSTERDOWN %s", rguard_strerror(status));
     } else if (status == RGUARD_EBUSY) {
-        resp_error(out, "BUSY too much is in flight, try again");
-    } else if (status == RGUARD_ESTATE || status == RGUARD_EPOISONED) {
+        resp_error(out, "BUSY too much is in flight, try again%s",
+                   info.rejected > 0 ? "; a rejected command and its session wait longer" : "");
+    } else if (contained) {
         resp_error(out, "CLUSTERDOWN this replica is contained: %s", rguard_strerror(status));
     } else {
         resp_error(out, "ERR %s", rguard_strerror(status));
     }
+}
+
+void kv_reply_failed(const struct kv_context *ctx, unsigned traits, int status, unsigned slot,
+                     struct resp_out *out)
+{
+    const struct kv_failure f = {
+        .status = status, .writes = (traits & KV_WRITES) != 0, .slot = slot, .brackets = true};
+    kv_reply_failure(ctx, f, out);
 }

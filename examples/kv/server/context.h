@@ -60,8 +60,25 @@ int kv_propose(struct kv_context *ctx, struct rguard_once once, const struct res
  * entry is applied, no longer has a deadline before @now. */
 int kv_propose_reap(struct kv_context *ctx, int64_t now, rguard_propose_cb cb, void *user);
 
-/* Writes the error reply for a request that failed with @status. For a write, RGUARD_ELOST and
- * RGUARD_ECANCELED mean that the outcome is unknown. @slot is for -MOVED. */
+/* A request that has failed. */
+struct kv_failure
+{
+    /* For a write, RGUARD_ELOST and RGUARD_ECANCELED mean that the outcome is unknown. */
+    int status;
+    bool writes;
+    /* This is the index of the entry that was rejected, or that blocked the replica when the
+     * request failed. It may be 0. */
+    uint64_t entry;
+    unsigned slot; /* -MOVED names this slot. */
+    bool brackets; /* True if -MOVED puts an IPv6 host in brackets, which Redis does not. */
+};
+
+/* Writes the error reply for @failure. */
+void kv_reply_failure(const struct kv_context *ctx, struct kv_failure failure,
+                      struct resp_out *out);
+
+/* Writes the error reply for a MEMBER command that failed with @status. Its -MOVED has the spelling
+ * that "rguard-kv member" of every release can follow. */
 void kv_reply_failed(const struct kv_context *ctx, unsigned traits, int status, unsigned slot,
                      struct resp_out *out);
 

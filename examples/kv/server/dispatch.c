@@ -113,7 +113,7 @@ static enum kv_op incr_op(const struct call *call)
     if (call->client->server->transacted || !nothing_expires(call->ctx)) {
         return KV_OP_TRANSACTION;
     }
-    return kv_in_read_window(call->ctx, read_counter, &n) == 0 && n.outgrown ? KV_OP_TRANSACTION
+    return kv_in_read_window(call->ctx, read_counter, &n) != 0 || n.outgrown ? KV_OP_TRANSACTION
                                                                              : KV_OP_INCR;
 }
 

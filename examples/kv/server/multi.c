@@ -76,7 +76,8 @@ static bool add_command(struct call *call)
     if (kv_info(call->ctx).role != RGUARD_ROLE_LEADER) {
         const unsigned slot =
             call->client->modern && call->command->last_key != 0 ? kv_slot(call->argv[1]) : 0;
-        kv_reply_failed(call->ctx, traits, RGUARD_ENOTLEADER, slot, call->out);
+        kv_reply_failure(call->ctx, (struct kv_failure){.status = RGUARD_ENOTLEADER, .slot = slot},
+                         call->out);
         return false;
     }
     m->traits |= traits;

@@ -48,6 +48,7 @@ struct op
     /* For a write, this is the index of its entry. For a WATCH, it is the last index that was
      * proposed before it. */
     uint64_t index;
+    uint64_t failing; /* This is kv_failure.entry, if the command has failed. */
     union
     {
         struct
@@ -55,6 +56,7 @@ struct op
             struct op *after;    /* This is the next read that waits for the same barrier. */
             struct watch *watch; /* A read-only EXEC keeps its watch here. */
             int64_t now;         /* This is the clock at the read's first run. */
+            bool stale;          /* True if the read needs a new barrier before it runs again. */
         } read;
         struct
         {
@@ -99,7 +101,7 @@ static struct op *new_op(struct client *c, enum kind kind, const struct resp_out
         kv_client_close(c); /* Skipping a reply would mismatch all later ones. */
         return NULL;
     }
-    *op = (struct op){.client = c, .kind = kind, .len = (uint32_t)bytes->len, .write = {0}};
+    *op = (struct op){.client = c, .kind = kind, .len = (uint32_t)bytes->len, .read = {0}};
     if (bytes->len > 0) {
         memcpy(op->bytes, bytes->data, bytes->len);
     }
@@ -134,6 +136,10 @@ static void complete(struct op *op, int status)
     struct client *c = op->client;
     op->status = status;
     op->waiting = false;
+    if (status != 0) {
+        op->failing =
+            status == RGUARD_EREJECTED ? op->index : kv_info(&c->server->ctx).blocked_index;
+    }
     if (c->closing) {
         free_op(op);
     }
@@ -197,6 +203,7 @@ static void on_applied(void *user, int status, void *result, uint64_t index)
     struct op *op = user;
     op->write.result = result;
     op->index = index;
+    kv_throttle_note(op->client, status);
     if (status == 0 && kv_result_answer(result) != NULL && !op->client->closing) {
         struct resp_out reply = {0};
         reply_answer(op->client, result, &reply);
@@ -263,7 +270,7 @@ int kv_queue_write(struct call *call, const struct resp_out *entry, unsigned tra
 {
     struct client *c = call->client;
     struct kv_context *ctx = call->ctx;
-    call->deferred = c->reads > 0;
+    call->deferred = c->reads > 0 || kv_throttle_delays_write(c);
     struct op *op = call->deferred ? NULL : new_op(c, WRITE, &(struct resp_out){0});
     if (op == NULL) {
         return 0;
@@ -275,6 +282,7 @@ int kv_queue_write(struct call *call, const struct resp_out *entry, unsigned tra
     if (rc != 0) {
         c->waiting--;
         free(op);
+        kv_throttle_note(c, rc);
         call->deferred =
             rc == RGUARD_EBUSY && c->server->changes > 0 && !RGUARD_TEST_OFF("kv_hold");
         return call->deferred ? 0 : rc;
@@ -292,7 +300,9 @@ void kv_queue_refusal(struct call *call, const struct resp_out *entry, int statu
     if (status != 0) {
         const unsigned slot =
             entry != NULL && !entry->failed ? kv_slot_of_entry(call->client, entry->data) : 0;
-        kv_reply_failed(call->ctx, KV_WRITES, status, slot, call->out);
+        kv_reply_failure(call->ctx,
+                         (struct kv_failure){.status = status, .writes = true, .slot = slot},
+                         call->out);
     }
 }
 
@@ -307,7 +317,8 @@ static void answer_write(struct client *c, const struct op *op)
     struct kv_context *ctx = &c->server->ctx;
     const size_t at = c->out.len;
     if (op->status != 0) {
-        kv_reply_failed(ctx, KV_WRITES, op->status, 0, &c->out);
+        const struct kv_failure f = {.status = op->status, .writes = true, .entry = op->failing};
+        kv_reply_failure(ctx, f, &c->out);
     } else if (op->write.reply != NULL) {
         resp_raw(&c->out, op->write.reply, op->write.reply_len);
     } else {
@@ -389,7 +400,8 @@ static void on_reaped(void *user, int status, void *result, uint64_t index)
 {
     (void)result;
     (void)index;
-    complete(user, status);
+    /* A rejected REAP is no command of the client's, and the read may be sent again. */
+    complete(user, status == RGUARD_EREJECTED ? RGUARD_EBUSY : status);
 }
 
 /* Returns whether the read has to wait for a REAP entry. That is so if it has met expired keys. A
@@ -401,11 +413,23 @@ static bool needs_entry(const struct kv_context *ctx, const struct op *op)
            (op->confirms && kv_info(ctx).applied_index < op->index);
 }
 
-/* Runs a read and writes its reply. Returns false if it has to wait for an entry first. */
+/* Runs a read and writes its reply. Returns false if it has to wait. */
 static bool answer_read(struct client *c, struct op *op)
 {
     struct kv_context *ctx = &c->server->ctx;
+    if (op->read.stale) {
+        if (c->throttle.wake_ms == 0) {
+            op->read.stale = false;
+            await_barrier(op);
+        }
+        return false;
+    }
     int rc = op->status != 0 ? op->status : kv_in_read_window(ctx, read_body, op);
+    /* The state cannot be read while the result of an entry awaits the majority's verdict. */
+    if (op->status == 0 && rc == RGUARD_ESTATE && kv_throttle_retry(c)) {
+        op->read.stale = true;
+        return false;
+    }
     if (rc == 0 && needs_entry(ctx, op)) {
         await(op);
         rc = kv_propose_reap(ctx, MAX(op->read.now, 1), on_reaped, op);
@@ -419,7 +443,9 @@ static bool answer_read(struct client *c, struct op *op)
                          ctx->workspace->soonest);
     }
     if (rc != 0) {
-        kv_reply_failed(ctx, KV_READS, rc, kv_slot_of_entry(c, op->bytes), &c->out);
+        const struct kv_failure f = {
+            .status = rc, .entry = op->failing, .slot = kv_slot_of_entry(c, op->bytes)};
+        kv_reply_failure(ctx, f, &c->out);
     } else if (kv_watch_holds(op->read.watch)) {
         resp_raw(&c->out, ctx->workspace->reply, ctx->workspace->answer.len);
     } else {

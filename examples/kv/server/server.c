@@ -145,11 +145,12 @@ int kv_server_open(const struct kv_server_options *options, struct kv_server **o
     uv_tcp_init(s->loop, &s->listener);
     uv_prepare_init(s->loop, &s->turn);
     uv_timer_init(s->loop, &s->linger);
+    uv_timer_init(s->loop, &s->tick);
     uv_timer_init(s->loop, &s->preauth.tick);
     TAILQ_INIT(&s->preauth.clients);
-    s->listener.data = s->preauth.tick.data = s->turn.data = s->linger.data = s;
+    s->listener.data = s->preauth.tick.data = s->turn.data = s->linger.data = s->tick.data = s;
     kv_active_expiry_start(s);
-    s->handles = 5;
+    s->handles = 6;
     int rc = s->ctx.workspace != NULL ? start_listening(s) : UV_ENOMEM;
     if (rc == 0) {
         rc = uv_prepare_start(&s->turn, on_turn);
@@ -198,6 +199,7 @@ void kv_server_end_if_empty(struct kv_server *s)
         !uv_is_closing((uv_handle_t *)&s->turn)) {
         uv_close((uv_handle_t *)&s->turn, on_handle_closed);
         uv_close((uv_handle_t *)&s->linger, on_handle_closed);
+        uv_close((uv_handle_t *)&s->tick, on_handle_closed);
         uv_close((uv_handle_t *)&s->preauth.tick, on_handle_closed);
         uv_close((uv_handle_t *)&s->expiry.timer, on_handle_closed);
     }

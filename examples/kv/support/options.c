@@ -53,6 +53,9 @@ static const char usage[] =
     "  --snapshot-threshold N  entries after which there is a snapshot in any case\n"
     "  --digest-every N      entries between two comparisons of the replicas' contents\n"
     "  --image-every N       entries between two images of memory, to reload from (256; 0: none)\n"
+    "  --on-repeat stop|tolerate|reject  when an entry fails again after a rollback: stop falls\n"
+    "                        silent; tolerate (default) makes a memory error harmless, or else\n"
+    "                        waits for rguard-reject; reject skips an entry that fails everywhere\n"
     "  --repair auto|off     off: refuses to start on a damaged directory\n"
     "  --torn-tail vote|wait  wait: after a torn write, asks the others before it votes\n"
     "  --handover gasp|timeout  timeout: a failing leader tells nobody (for measurements)\n"
@@ -86,6 +89,7 @@ static const struct option options[] = {
     {"digest-every", required_argument, NULL, LONG('g')},
     {"image-every", required_argument, NULL, LONG('I')},
     {"handover", required_argument, NULL, LONG('o')},
+    {"on-repeat", required_argument, NULL, LONG('R')},
     {"repair", required_argument, NULL, LONG('Y')},
     {"torn-tail", required_argument, NULL, LONG('y')},
     {"guards", required_argument, NULL, LONG('G')},
@@ -199,6 +203,13 @@ static int check_protection(const struct kv_settings *set)
     return -1;
 }
 
+/* Returns whether the engine's author has asked for every bug to stop the node. */
+static bool is_strict(void)
+{
+    const char *strict = getenv("RGUARD_STRICT");
+    return strict != NULL && strcmp(strict, "1") == 0;
+}
+
 /* Checks that the options fit together, and fills in what follows from them. Returns -1 or an exit
  * code. */
 static int check_settings(struct kv_settings *set)
@@ -234,6 +245,12 @@ static int check_settings(struct kv_settings *set)
     if (set->bare && set->never_bootstrap) {
         return kv_complain(EXIT_USAGE, "--raft bare", "needs --founding auto");
     }
+    if (set->bare && set->on_repeat != RGUARD_REPEAT_DEFAULT) {
+        return kv_complain(EXIT_USAGE, "--raft bare", "has no --on-repeat");
+    }
+    if (set->on_repeat == RGUARD_REPEAT_DEFAULT) {
+        set->on_repeat = is_strict() ? RGUARD_REPEAT_STOP : RGUARD_REPEAT_TOLERATE;
+    }
     if (set->lmdb && (set->bare || set->unguarded)) {
         return kv_complain(EXIT_USAGE, "--engine lmdb", "has no --raft bare or --guards off");
     }
@@ -252,6 +269,15 @@ static const char *take_path(const char *arg, const char **out)
 {
     *out = arg;
     return arg[0] != '\0' ? NULL : "empty";
+}
+
+static const char *take_on_repeat(const char *arg, int *out)
+{
+    *out = strcmp(arg, "stop") == 0       ? RGUARD_REPEAT_STOP
+           : strcmp(arg, "tolerate") == 0 ? RGUARD_REPEAT_TOLERATE
+           : strcmp(arg, "reject") == 0   ? RGUARD_REPEAT_REJECT
+                                          : RGUARD_REPEAT_DEFAULT;
+    return *out != RGUARD_REPEAT_DEFAULT ? NULL : "stop, tolerate or reject";
 }
 
 static const char *take_network_option(struct kv_settings *set, int c, const char *arg)
@@ -326,6 +352,8 @@ static const char *take_option(struct kv_settings *set, int c, const char *arg)
         case 'o':
             set->no_notice = strcmp(arg, "timeout") == 0;
             return set->no_notice || strcmp(arg, "gasp") == 0 ? NULL : "gasp or timeout";
+        case 'R':
+            return take_on_repeat(arg, &set->on_repeat);
         case 'Y':
             set->no_repair = strcmp(arg, "off") == 0;
             return set->no_repair || strcmp(arg, "auto") == 0 ? NULL : "auto or off";
