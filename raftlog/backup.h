@@ -27,6 +27,9 @@ struct rguard_backup_info
     /* The backup holds the entries after the snapshot, up to and including the one of this index
      * and term. */
     uint64_t last_index, last_term;
+    /* rguard_backup_save() has found the node's newest snapshot, at this index, damaged, and has
+     * taken an older one and more entries instead. Otherwise this is 0. */
+    uint64_t damaged_snapshot;
 };
 
 /* Writes what the node of @dir, running or not, has on its disk into the new @file, mode 0600.

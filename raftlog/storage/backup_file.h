@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A backup file is written and read from front to back. backup.c shows the format. */
+/* A backup or a bundle is written and read from front to back. backup_file.c shows the format. */
 #ifndef RGUARD_RAFTLOG_BACKUP_FILE_H
 #define RGUARD_RAFTLOG_BACKUP_FILE_H
 
@@ -10,40 +10,92 @@
 #include <stdio.h>
 
 #define RGUARD_BACKUP_MAX_ENTRY (256u << 20) /* No log takes a larger entry. */
+/* An entry takes this many bytes of the file beside its data. */
+#define RGUARD_BACKUP_ENTRY_OVERHEAD 24u
 
-/* This is a backup file that is being written or read. */
+/* In a bundle, a command that the cluster has rejected has this type instead of RAFT_COMMAND. */
+#define RGUARD_BUNDLE_REJECTED 0x101u
+
+/* A bundle begins with the record of the violation that it was made for. */
+struct rguard_bundle_record
+{
+    uint64_t group; /* This is the replica's group on a multi-Raft host, or 0. */
+    /* The bundle ends with this entry. The term is 0 if the violation does not tell it. */
+    uint64_t index, term;
+    /* True if the violation arose in the apply of that entry, and false if it was found later. */
+    bool in_apply;
+    struct rguard_violation v;
+};
+
+/* An observer follows a long save, check or restore. */
+struct rguard_backup_observer
+{
+    void *user;
+    /* Reports that @done of about @total bytes are "saved", "checked" or "restored" (@verb). */
+    void (*progress)(void *user, const char *verb, uint64_t done, uint64_t total);
+};
+
+/* This is a backup or a bundle that is being written or read. Each use begins with a struct that is
+ * zero except for what the caller chooses: the first three fields, and for writing the content. */
 struct rguard_backup
 {
+    bool is_bundle;
+    /* The observer may be NULL. It is given the verb. */
+    const struct rguard_backup_observer *observer;
+    const char *verb;
+
     FILE *file;
     uint64_t left; /* This many bytes have not been read yet. */
+    /* So many bytes of the file's total, and of the snapshot's data, are written or read. */
+    uint64_t done, total, state_done;
     /* This is the running CRC32C of the file's content so far, without the checksums stored in
      * it. */
     uint32_t crc;
     struct rguard_backup_info info;
     struct rguard_form form; /* This is the layout of the snapshot's data. */
+    struct rguard_bundle_record record;
 };
 
-/* Writes b->info, and then the snapshot's data, which it reads from @state. */
+/* Writes b->record, with which a bundle begins. */
+int rguard__backup_put_record(struct rguard_backup *b);
+/* Writes b->info, and then the snapshot's data, which it reads from @state. If @state is NULL, the
+ * caller writes that data with rguard__backup_put_state(). */
 int rguard__backup_put_head(struct rguard_backup *b, rguard_stream *state);
+/* Writes the next MiB of the snapshot's data, or its rest, which must not be empty. */
+int rguard__backup_put_state(struct rguard_backup *b, rguard_stream *state);
 /* Writes one log entry to the backup. Call it after rguard__backup_put_head(), for each entry in
  * order. */
 int rguard__backup_put_entry(struct rguard_backup *b, const struct rguard_wal_record *entry);
 
-/* A sink receives the content of a backup as it is read and verified: the snapshot's data piece by
- * piece, then each log entry. The data is valid only during the call. An error from the sink ends
- * the reading. */
+/* A sink receives the content of a backup as it is read and verified: a stream of the snapshot's
+ * data, which is empty if there is none, then each log entry. The data is valid only during the
+ * call. An error from the sink ends the reading. */
 struct rguard_backup_sink
 {
     void *user;
-    int (*state)(void *user, const struct raft_buffer *piece);
+    int (*state)(void *user, const struct rguard_backup *b, rguard_stream *in);
     int (*entry)(void *user, const struct rguard_wal_record *entry);
 };
 
+/* Opens the regular file @path as b->file, which the caller closes, for reading. */
+int rguard__backup_open(struct rguard_backup *b, const char *path);
+/* Reads and verifies only the record with which the bundle b->file begins. */
+int rguard__backup_get_record(struct rguard_backup *b);
 /* Reads and verifies all of b->file, which has b->left bytes. @sink may be NULL. */
 int rguard__backup_read(struct rguard_backup *b, const struct rguard_backup_sink *sink);
 /* Opens @path, reads it like rguard__backup_read(), and fills @b. */
 int rguard__backup_read_file(struct rguard_backup *b, const char *path,
                              const struct rguard_backup_sink *sink, char *errmsg, size_t cap);
+
+/* These two are rguard_backup_save() and rguard_backup_restore() with an @observer, or NULL. */
+int rguard__backup_save(const char *dir, const char *file,
+                        const struct rguard_backup_observer *observer,
+                        struct rguard_backup_info *info, char *errmsg, size_t errmsg_cap);
+int rguard__backup_restore(const char *file, const struct rguard_restore *to,
+                           const struct rguard_backup_observer *observer,
+                           struct rguard_backup_info *info, char *errmsg, size_t errmsg_cap);
+/* Returns the index of the entry that the log entry @e rejects, or 0 if it is no rejection. */
+uint64_t rguard__rejected_by(const struct rguard_wal_record *e);
 /* Copies as much of @info into @out as out->size allows. @out may be NULL. */
 void rguard__backup_copy_info(struct rguard_backup_info info, struct rguard_backup_info *out);
 /* Makes the name of @path durable, by syncing the directory that holds it. */

@@ -1,8 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Makes a member of a new cluster from a backup.
  *
- * Commands keep their indexes. Every entry about the old cluster, its members or its id, becomes
- * an empty barrier. The new members are written into the snapshot, or into the first entry.
+ * Commands keep their indexes. Every entry about the old cluster, its members or its id, becomes an
+ * empty barrier. A rejection stays, so the command that it names is still applied as nothing. The
+ * new members are written into the snapshot, or into the first entry.
  *
  *     cluster id = {39 random bits, 24 bits of a CRC over these, the backup and the members, 1}
  *
@@ -25,6 +26,7 @@
 #include <limits.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/param.h>
 #include <sys/random.h>
 #include <sys/stat.h>
 #include <unistd.h>
@@ -93,11 +95,26 @@ static int choose_id(struct restore *r, char *errmsg, size_t cap)
 
 /* ---- snapshot and log ------------------------------------------------------------------------ */
 
-static int take_state(void *user, const struct raft_buffer *piece)
+static int take_state(void *user, const struct rguard_backup *b, rguard_stream *in)
 {
     struct restore *r = user;
-    return r->writer.draft != NULL ? rguard__writer_add(&r->writer, piece->base, piece->len)
-                                   : -ESTALE;
+    uint8_t piece[16384];
+    int rv = b->info.snapshot_bytes == r->backup.info.snapshot_bytes ? 0 : -ESTALE;
+    while (rv == 0 && b->state_done < b->info.snapshot_bytes) {
+        const size_t len = MIN(sizeof piece, b->info.snapshot_bytes - b->state_done);
+        rv = rguard_stream_read(in, piece, len);
+        rv = rv != 0 ? rv : rguard__writer_add(&r->writer, piece, len);
+    }
+    return rv;
+}
+
+/* A rejection is a control entry (protocol/cluster_id.c) of kind 6. */
+uint64_t rguard__rejected_by(const struct rguard_wal_record *e)
+{
+    const uint8_t *p = e->data;
+    const bool rejects = e->type == RAFT_BARRIER && e->len == 32 && memcmp(p, "RRGRSAYS", 8) == 0 &&
+                         rguard__get32(p + 8) == 6;
+    return rejects && !RGUARD_TEST_OFF("rejection_kept") ? rguard__get64(p + 16) : 0;
 }
 
 static void written(void *data, int status)
@@ -137,10 +154,10 @@ static int take_entry(void *user, const struct rguard_wal_record *entry)
     if (entry->index == 1) {
         return append(r, *entry, RAFT_CHANGE, r->conf_entry.base, r->conf_entry.len);
     }
-    if (entry->type != RAFT_COMMAND) {
+    if (entry->type != RAFT_COMMAND && rguard__rejected_by(entry) == 0) {
         return append(r, *entry, RAFT_BARRIER, &nothing, sizeof nothing);
     }
-    return append(r, *entry, RAFT_COMMAND, entry->data, entry->len);
+    return append(r, *entry, entry->type, entry->data, entry->len);
 }
 
 /* Reads @file a second time, into the new directory. Returns -ESTALE if it has changed
@@ -148,7 +165,7 @@ static int take_entry(void *user, const struct rguard_wal_record *entry)
 static int copy(struct restore *r, const char *file)
 {
     const struct rguard_backup_sink sink = {r, take_state, take_entry};
-    struct rguard_backup again;
+    struct rguard_backup again = {.observer = r->backup.observer, .verb = "restored"};
     int rv = rguard__backup_read_file(&again, file, &sink, NULL, 0);
     if (rv != 0) {
         return rv;
@@ -271,7 +288,14 @@ static int restore(struct restore *r, const char *file, char *errmsg, size_t cap
 int rguard_backup_restore(const char *file, const struct rguard_restore *to,
                           struct rguard_backup_info *info, char *errmsg, size_t errmsg_cap)
 {
-    struct restore r = {.to = to};
+    return rguard__backup_restore(file, to, NULL, info, errmsg, errmsg_cap);
+}
+
+int rguard__backup_restore(const char *file, const struct rguard_restore *to,
+                           const struct rguard_backup_observer *observer,
+                           struct rguard_backup_info *info, char *errmsg, size_t errmsg_cap)
+{
+    struct restore r = {.to = to, .backup = {.observer = observer, .verb = "checked"}};
     if (to->size != sizeof *to || to->dir == NULL) {
         return rguard__fail(errmsg, errmsg_cap, -EINVAL, "option missing or wrong: size or dir");
     }

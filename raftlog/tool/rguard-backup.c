@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* rguard-backup saves, checks and restores backups with the functions of backup.h. It overwrites
  * nothing. */
-#include "raftlog/storage/storage.h"
+#include "raftlog/storage/backup_file.h"
 
 #include <raftguard/backup.h>
 #include <raftguard/failpoint.h>
@@ -16,6 +16,7 @@
 #include <string.h>
 #include <sys/resource.h>
 #include <time.h>
+#include <unistd.h>
 
 /* These are the exit codes, except GO_ON, which says that the program is to continue. */
 enum { GO_ON = -1, CODE_DONE = 0, CODE_FAILED = 1, CODE_USAGE = 64 };
@@ -26,7 +27,7 @@ static const char usage[] =
     "       rguard-backup restore FILE DIR --id N --peers 1=HOST:PORT,... [--cluster ID]\n"
     "\n"
     "  save        what the node of DIR, running or not, has on its disk, into a new FILE\n"
-    "  check       reads all of FILE\n"
+    "  check       reads all of FILE, a backup or a bundle\n"
     "  restore     makes DIR, empty or missing, that of member N of a new cluster\n"
     "  --peers     all members of that cluster\n"
     "  --cluster   the member with the lowest id is restored first, and prints the cluster's\n"
@@ -55,8 +56,64 @@ static int failed(const char *why)
     return CODE_FAILED;
 }
 
-static void show(const struct rguard_backup_info *i, bool json)
+/* Progress goes to standard error. A terminal gets one line that is rewritten five times a second,
+ * and anything else a new line every two seconds. A short command shows none. */
+struct progress
 {
+    bool terminal, shown;
+    uint64_t next_ms;
+};
+
+static uint64_t now_ms(void)
+{
+    struct timespec t;
+    (void)clock_gettime(CLOCK_MONOTONIC, &t);
+    return (uint64_t)t.tv_sec * 1000 + (uint64_t)t.tv_nsec / 1000000;
+}
+
+static void show_progress(void *user, const char *verb, uint64_t done, uint64_t total)
+{
+    struct progress *p = user;
+    if (now_ms() < p->next_ms) {
+        return;
+    }
+    p->next_ms = now_ms() + (p->terminal ? 200 : 2000);
+    p->shown = true;
+    (void)fprintf(stderr, "%srguard-backup: %s %" PRIu64 " of %" PRIu64 " MiB%s",
+                  p->terminal ? "\r" : "", verb, done >> 20, (total > done ? total : done) >> 20,
+                  p->terminal ? "\033[K" : "\n");
+}
+
+/* Prints what a bundle has beyond a backup: more members of the JSON object, or more lines. */
+static void show_record(const struct rguard_bundle_record *r, bool json)
+{
+    char text[RGUARD_EVENT_BYTES];
+    (void)(json ? rguard_violation_json : rguard_violation_text)(&r->v, text, sizeof text);
+    if (json) {
+        (void)printf(", \"group\": %" PRIu64 ", \"violation\": %s", r->group, text);
+        return;
+    }
+    (void)printf("\na bundle for RGUARD_REPLAY");
+    if (r->group != 0) {
+        (void)printf(", of group %" PRIu64, r->group);
+    }
+    (void)printf(": %s", text);
+}
+
+/* Checks @file, which may be a backup or a bundle, and describes it in @b. */
+static int check(const char *file, struct rguard_backup *b, char *why, size_t cap)
+{
+    struct rguard_backup look = {.is_bundle = true};
+    if (rguard__backup_open(&look, file) == 0) {
+        b->is_bundle = rguard__backup_get_record(&look) != RGUARD_EFOREIGN;
+        (void)fclose(look.file);
+    }
+    return rguard__backup_read_file(b, file, NULL, why, cap);
+}
+
+static void show(const struct rguard_backup *b, bool json)
+{
+    const struct rguard_backup_info *i = &b->info;
     char when[64] = "?";
     const struct tm *tm = gmtime(&(time_t){(time_t)i->taken_at});
     if (tm != NULL) {
@@ -64,16 +121,25 @@ static void show(const struct rguard_backup_info *i, bool json)
     }
     (void)printf(json ? "{\"cluster\": \"%016" PRIx64 "\", \"node_id\": %" PRIu64
                         ", \"taken_at\": \"%s\", \"last_term\": %" PRIu64
-                        ", \"last_index\": %" PRIu64 ", \"snapshot_index\": %" PRIu64 "}\n"
+                        ", \"last_index\": %" PRIu64 ", \"snapshot_index\": %" PRIu64
                       : "cluster %016" PRIx64 "\nnode %" PRIu64 ", as of %s\nlast term %" PRIu64
-                        ", last index %" PRIu64 "; snapshot at %" PRIu64 "\n",
+                        ", last index %" PRIu64 "; snapshot at %" PRIu64,
                  i->cluster, i->node, when, i->last_term, i->last_index, i->snapshot_index);
+    if (b->is_bundle) {
+        show_record(&b->record, json);
+    }
+    if (json && i->damaged_snapshot != 0) {
+        (void)printf(", \"damaged_snapshot\": %" PRIu64, i->damaged_snapshot);
+    }
+    (void)puts(json ? "}" : "");
 }
 
 /* Runs the command that the @n arguments in @words name. Returns the exit code. */
 static int run(struct args *a, int n, char **words)
 {
-    struct rguard_backup_info info = {.size = sizeof info};
+    struct progress progress = {.terminal = isatty(STDERR_FILENO), .next_ms = now_ms() + 1000};
+    const struct rguard_backup_observer observer = {&progress, show_progress};
+    struct rguard_backup b = {.observer = &observer, .verb = "checked", .info.size = sizeof b.info};
     char why[1024];
     int rv;
     if (n == 3 && strcmp(words[0], "restore") == 0) {
@@ -81,20 +147,30 @@ static int run(struct args *a, int n, char **words)
             return misused("restore", "needs --id and --peers");
         }
         a->to.dir = words[2];
-        rv = rguard_backup_restore(words[1], &a->to, &info, why, sizeof why);
+        rv = rguard__backup_restore(words[1], &a->to, &observer, &b.info, why, sizeof why);
     } else if (a->to.id != 0 || a->to.n_peers != 0 || a->to.cluster != 0) {
         return misused("--id, --peers, --cluster", "only with restore FILE DIR");
     } else if (n == 3 && strcmp(words[0], "save") == 0) {
-        rv = rguard_backup_save(words[1], words[2], &info, why, sizeof why);
+        rv = rguard__backup_save(words[1], words[2], &observer, &b.info, why, sizeof why);
     } else if (n == 2 && strcmp(words[0], "check") == 0) {
-        rv = rguard_backup_check(words[1], &info, why, sizeof why);
+        rv = check(words[1], &b, why, sizeof why);
     } else {
         return misused("usage", "save DIR FILE, check FILE or restore FILE DIR");
+    }
+    if (progress.shown && progress.terminal) {
+        (void)fputs("\r\033[K", stderr);
     }
     if (rv != 0) {
         return failed(why);
     }
-    show(&info, a->json);
+    if (b.info.damaged_snapshot != 0) {
+        (void)fprintf(stderr,
+                      "rguard-backup: %s: its newest snapshot, at %" PRIu64
+                      ", is damaged and was skipped; the backup has the log from entry %" PRIu64
+                      " on instead\n",
+                      words[1], b.info.damaged_snapshot, b.info.snapshot_index + 1);
+    }
+    show(&b, a->json);
     return CODE_DONE;
 }
 

@@ -67,6 +67,48 @@ static void test_what_is_restored_can_be_saved(void **state)
     assert_int_equal(rguard_backup_save("node", "again", NULL, NULL, 0), RGUARD_ECORRUPT);
 }
 
+/* Restores a backup whose command 8 is rejected by entry 10, saves the new node, restores that, and
+ * returns the index that its entry 10 rejects. Entry 9 is a control entry of the old cluster. */
+static uint64_t rejected_after_two_restores(void)
+{
+    uint8_t command[RGUARD_ENVELOPE_BYTES], control[32] = "RRGRSAYS\1", read[32];
+    struct rguard_wal_record e = {
+        .term = 3, .type = RAFT_COMMAND, .len = sizeof command, .data = command};
+    struct rguard_backup b = {
+        .file = fopen("backup", "w"),
+        .info = {.snapshot_index = 7, .snapshot_term = 2, .last_index = 10, .last_term = 3}};
+    rguard_wal *wal;
+    rguard__envelope_write(command, "", 0);
+    rguard__put64(rguard__put64(control + 16, 8), 3);
+    assert_int_equal(rguard__backup_put_head(&b, NULL) | rguard__backup_put_entry(&b, &e), 0);
+    e = (struct rguard_wal_record){.term = 3, .type = RAFT_BARRIER, .len = 32, .data = control};
+    assert_int_equal(rguard__backup_put_entry(&b, &e), 0);
+    control[8] = 6;
+    assert_int_equal(rguard__backup_put_entry(&b, &e) | fclose(b.file), 0);
+
+    sh_exited(sh_run("rm -rf node again"), 0);
+    assert_int_equal(rguard_backup_restore("backup", &to, NULL, NULL, 0), 0);
+    assert_int_equal(rguard_backup_save("node", "again", NULL, NULL, 0), 0);
+    sh_exited(sh_run("rm -rf node"), 0);
+    assert_int_equal(rguard_backup_restore("again", &to, NULL, NULL, 0), 0);
+
+    assert_int_equal(rguard_wal_open("node", NULL, &wal, NULL), 0);
+    assert_int_equal(rguard_wal_read(wal, 8, &e, read, sizeof read), 0);
+    assert_true(e.type == RAFT_COMMAND && e.term == 3);
+    assert_int_equal(rguard_wal_read(wal, 9, &e, read, sizeof read), 0);
+    assert_int_equal(e.len, 8);
+    assert_int_equal(rguard_wal_read(wal, 10, &e, read, sizeof read) | rguard_wal_close(wal), 0);
+    return e.len == 32 && memcmp(read, control, 32) == 0 ? rguard__get64(read + 16) : 0;
+}
+
+static void test_a_rejection_outlives_a_restore(void **state)
+{
+    (void)state;
+    assert_int_equal(rejected_after_two_restores(), 8);
+    setenv("RGUARD_TEST_OFF", "rejection_kept", 1);
+    assert_int_equal(rejected_after_two_restores(), 0);
+}
+
 static unsigned unnoticed_flips(int fd)
 {
     unsigned n = 0;
@@ -153,6 +195,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test_setup_teardown(test_what_is_restored_can_be_saved, setup, teardown),
+        cmocka_unit_test_setup_teardown(test_a_rejection_outlives_a_restore, setup, teardown),
         cmocka_unit_test_setup_teardown(test_every_flip_and_cut_is_found, setup, teardown),
         cmocka_unit_test_setup_teardown(test_half_a_restore_does_not_open, setup, teardown),
         cmocka_unit_test_setup_teardown(test_segments_that_are_read_are_not_recycled, setup,

@@ -1,0 +1,368 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Reads and writes the format of backups and bundles. A backup is made of pieces, each followed by
+ * the CRC32C of all pieces so far:
+ *
+ *     [magic "RGBACKUP", version u64]
+ *     [cluster, node, time, index, term and bytes of the snapshot, last index and term: u64 each]
+ *     [form of the state]                          in version 2, written only if it is not plain
+ *     [1 MiB of the state] ... [its rest]
+ *     [term u64, type u32, length u32] [data]      for each entry after the snapshot
+ *
+ * A bundle is a backup that ends at a violation, with these two pieces before it:
+ *
+ *     [magic "RGBUNDLE", version u64]
+ *     [group, last index, its term, 1 if in an apply: u64 each; struct rguard_violation]
+ *
+ * A file is valid if and only if every CRC matches, terms never fall, every command's envelope is
+ * intact, and the file ends after the last entry. No length is used before its CRC is checked. */
+#include "raftlog/storage/backup_file.h"
+
+#include <raftguard/crc32c.h>
+#include <raftguard/testing.h>
+
+#include <errno.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/param.h>
+#include <sys/stat.h>
+
+#define MAGIC 0x50554b4341424752ULL
+#define PLAIN 1u /* In this format version the snapshot's data is only the engine's bytes. */
+/* This format version also stores the layout of the data, a struct rguard_form. */
+#define WITH_FORM   2u
+#define STATE_PIECE (1u << 20)
+
+#define BUNDLE_MAGIC   0x454c444e55424752ULL
+#define BUNDLE_VERSION 1u
+#define RECORD_BYTES   (32 + sizeof(struct rguard_violation))
+_Static_assert(sizeof(struct rguard_violation) == 416, "bundles of this version have that size");
+
+/* Counts a piece of @len bytes, and tells the observer after each MiB. */
+static void advance(struct rguard_backup *b, size_t len)
+{
+    const uint64_t before = b->done;
+    b->done += len + 4;
+    if (b->observer != NULL && before >> 20 != b->done >> 20) {
+        b->observer->progress(b->observer->user, b->verb, b->done, b->total);
+    }
+}
+
+static size_t state_piece(const struct rguard_backup *b, uint64_t at)
+{
+    RGUARD_ASSERT(at <= b->info.snapshot_bytes);
+    uint64_t rest = b->info.snapshot_bytes - at;
+    return rest < STATE_PIECE ? rest : STATE_PIECE;
+}
+
+/* ---- writing --------------------------------------------------------------------------------- */
+
+static int put(struct rguard_backup *b, const void *piece, size_t len)
+{
+    uint8_t crc[4];
+    b->crc = rguard_crc32c(b->crc, piece, len);
+    rguard__put32(crc, b->crc);
+    advance(b, len);
+    return fwrite(piece, 1, len, b->file) == len && fwrite(crc, 4, 1, b->file) == 1 ? 0 : -errno;
+}
+
+int rguard__backup_put_record(struct rguard_backup *b)
+{
+    uint8_t kind[16], record[RECORD_BYTES];
+    const struct rguard_bundle_record *r = &b->record;
+    rguard__put64(rguard__put64(kind, BUNDLE_MAGIC), BUNDLE_VERSION);
+    uint8_t *p = rguard__put64(rguard__put64(record, r->group), r->index);
+    memcpy(rguard__put64(rguard__put64(p, r->term), r->in_apply), &r->v, sizeof r->v);
+    int rv = put(b, kind, sizeof kind);
+    return rv != 0 ? rv : put(b, record, sizeof record);
+}
+
+int rguard__backup_put_state(struct rguard_backup *b, rguard_stream *state)
+{
+    const size_t len = state_piece(b, b->state_done);
+    void *piece = malloc(len + 1);
+    int rv = piece != NULL ? rguard_stream_read(state, piece, len) : -ENOMEM;
+    if (rv == 0) {
+        b->state_done += len;
+        rv = put(b, piece, len);
+    }
+    free(piece);
+    return rv;
+}
+
+int rguard__backup_put_head(struct rguard_backup *b, rguard_stream *state)
+{
+    uint8_t kind[16], head[64], form[8];
+    const bool plain = rguard__form_is_plain(b->form);
+    rguard__put64(rguard__put64(kind, MAGIC), plain ? PLAIN : WITH_FORM);
+    uint8_t *p = rguard__put64(head, b->info.cluster);
+    p = rguard__put64(p, b->info.node);
+    p = rguard__put64(p, b->info.taken_at);
+    p = rguard__put64(p, b->info.snapshot_index);
+    p = rguard__put64(p, b->info.snapshot_term);
+    p = rguard__put64(p, b->info.snapshot_bytes);
+    p = rguard__put64(p, b->info.last_index);
+    rguard__put64(p, b->info.last_term);
+    int rv = put(b, kind, sizeof kind);
+    if (rv == 0) {
+        rv = put(b, head, sizeof head);
+    }
+    if (rv == 0 && !plain) {
+        rguard__form_put(form, b->form);
+        rv = put(b, form, sizeof form);
+    }
+    while (rv == 0 && state != NULL && b->state_done < b->info.snapshot_bytes) {
+        rv = rguard__backup_put_state(b, state);
+    }
+    return rv;
+}
+
+int rguard__backup_put_entry(struct rguard_backup *b, const struct rguard_wal_record *entry)
+{
+    uint8_t head[16];
+    rguard__put32(rguard__put32(rguard__put64(head, entry->term), entry->type), entry->len);
+    int rv = put(b, head, sizeof head);
+    return rv != 0 ? rv : put(b, entry->data, entry->len);
+}
+
+/* ---- reading --------------------------------------------------------------------------------- */
+
+static int get(struct rguard_backup *b, void *piece, size_t len)
+{
+    uint8_t crc[4];
+    if (fread(piece, 1, len, b->file) != len || fread(crc, 4, 1, b->file) != 1) {
+        return ferror(b->file) ? -errno : RGUARD_ECHECKSUM;
+    }
+    b->crc = rguard_crc32c(b->crc, piece, len);
+    if (rguard__get32(crc) != b->crc && !RGUARD_TEST_OFF("backup_crc")) {
+        return RGUARD_ECHECKSUM;
+    }
+    b->left -= len + sizeof crc;
+    advance(b, len);
+    return 0;
+}
+
+static void make_printable(char *text, size_t cap)
+{
+    text[cap - 1] = '\0';
+    for (; *text != '\0'; text++) {
+        *text = *text < ' ' || *text > '~' ? '?' : *text;
+    }
+}
+
+static int get_record(struct rguard_backup *b)
+{
+    uint8_t record[RECORD_BYTES];
+    struct rguard_bundle_record *r = &b->record;
+    int rv = get(b, record, sizeof record);
+    if (rv != 0) {
+        return rv;
+    }
+    *r = (struct rguard_bundle_record){.group = rguard__get64(record),
+                                       .index = rguard__get64(record + 8),
+                                       .term = rguard__get64(record + 16),
+                                       .in_apply = rguard__get64(record + 24) != 0};
+    memcpy(&r->v, record + 32, sizeof r->v);
+    make_printable(r->v.arena, sizeof r->v.arena);
+    make_printable(r->v.what, sizeof r->v.what);
+    r->v.n_frames = MIN(r->v.n_frames, RGUARD_VIOLATION_FRAMES);
+    r->v.n_alloc_frames = MIN(r->v.n_alloc_frames, RGUARD_SLOT_FRAMES);
+    r->v.n_free_frames = MIN(r->v.n_free_frames, RGUARD_SLOT_FRAMES);
+    return r->index != 0 ? 0 : RGUARD_ECHECKSUM;
+}
+
+/* Reads the piece that must begin with @magic, and has a version from 1 to @newest. */
+static int get_kind(struct rguard_backup *b, uint64_t magic, uint64_t newest, uint64_t *version)
+{
+    uint8_t kind[16] = {0};
+    const bool first = b->done == 0;
+    int rv = get(b, kind, sizeof kind);
+    if (rguard__get64(kind) != magic && !ferror(b->file)) {
+        return first ? RGUARD_EFOREIGN : RGUARD_ECHECKSUM;
+    }
+    *version = rguard__get64(kind + 8);
+    return rv == 0 && (*version == 0 || *version > newest) ? RGUARD_EUNSUPPORTED : rv;
+}
+
+int rguard__backup_get_record(struct rguard_backup *b)
+{
+    uint64_t version;
+    int rv = get_kind(b, BUNDLE_MAGIC, BUNDLE_VERSION, &version);
+    return rv != 0 ? rv : get_record(b);
+}
+
+static int get_head(struct rguard_backup *b)
+{
+    uint8_t head[64];
+    struct rguard_backup_info *i = &b->info;
+    int rv = get(b, head, sizeof head);
+    if (rv != 0) {
+        return rv;
+    }
+    *i = (struct rguard_backup_info){.cluster = rguard__get64(head),
+                                     .node = rguard__get64(head + 8),
+                                     .taken_at = rguard__get64(head + 16),
+                                     .snapshot_index = rguard__get64(head + 24),
+                                     .snapshot_term = rguard__get64(head + 32),
+                                     .snapshot_bytes = rguard__get64(head + 40),
+                                     .last_index = rguard__get64(head + 48),
+                                     .last_term = rguard__get64(head + 56)};
+    bool sane = i->last_index > 0 && i->last_index < INT64_MAX && i->last_term < INT64_MAX &&
+                i->snapshot_index <= i->last_index &&
+                (i->snapshot_index == 0) == (i->snapshot_term == 0) &&
+                i->snapshot_bytes <= (i->snapshot_index != 0 ? INT64_MAX : 0);
+    return sane ? 0 : RGUARD_ECHECKSUM;
+}
+
+static int get_form(struct rguard_backup *b)
+{
+    uint8_t form[8];
+    int rv = get(b, form, sizeof form);
+    return rv == 0 && !rguard__form_get(form, b->info.snapshot_bytes, &b->form) ? RGUARD_ECHECKSUM
+                                                                                : rv;
+}
+
+/* A state reader turns the pieces of the snapshot's data into a stream. */
+struct state_reader
+{
+    struct rguard_backup *b;
+    uint8_t *piece;
+    size_t len, at; /* The present piece has @len bytes, of which @at are taken. */
+};
+
+/* Copies the next @len bytes of the state into @buf, or only verifies them if @buf is NULL. */
+static int read_state(void *user, void *buf, size_t len)
+{
+    struct state_reader *r = user;
+    struct rguard_backup *b = r->b;
+    if (len > b->info.snapshot_bytes - b->state_done) {
+        return RGUARD_EPROTO;
+    }
+    for (size_t take; len > 0; len -= take) {
+        if (r->at == r->len) {
+            r->at = 0;
+            r->len = state_piece(b, b->state_done);
+            const int rv = get(b, r->piece, r->len);
+            if (rv != 0) {
+                return rv;
+            }
+        }
+        take = MIN(len, r->len - r->at);
+        buf = buf != NULL ? mempcpy(buf, r->piece + r->at, take) : NULL;
+        r->at += take;
+        b->state_done += take;
+    }
+    return 0;
+}
+
+static int get_state(struct rguard_backup *b, const struct rguard_backup_sink *sink)
+{
+    struct state_reader r = {.b = b, .piece = malloc(state_piece(b, 0) + 1)};
+    rguard_stream in = {.read = read_state, .user = &r};
+    int rv = r.piece == NULL ? -ENOMEM : sink != NULL ? sink->state(sink->user, b, &in) : 0;
+    if (rv == 0) {
+        rv = read_state(&r, NULL, b->info.snapshot_bytes - b->state_done);
+    }
+    free(r.piece);
+    return rv;
+}
+
+/* Reads the header of the entry that follows @e into @e. Its data is not read yet. */
+static int get_next(struct rguard_backup *b, struct rguard_wal_record *e)
+{
+    uint8_t head[16];
+    const uint64_t before = e->term;
+    int rv = get(b, head, sizeof head);
+    if (rv != 0) {
+        return rv;
+    }
+    *e = (struct rguard_wal_record){.index = e->index + 1,
+                                    .term = rguard__get64(head),
+                                    .type = rguard__get32(head + 8),
+                                    .len = rguard__get32(head + 12)};
+    const bool known = (e->type >= RAFT_COMMAND && e->type <= RAFT_CHANGE) ||
+                       (b->is_bundle && e->type == RGUARD_BUNDLE_REJECTED);
+    bool sane = e->term > 0 && e->term >= before && known &&
+                (e->index > 1 || e->type == RAFT_CHANGE) && e->len <= b->left &&
+                e->len <= RGUARD_BACKUP_MAX_ENTRY;
+    return sane ? 0 : RGUARD_ECHECKSUM;
+}
+
+static int get_data(struct rguard_backup *b, struct rguard_wal_record e,
+                    const struct rguard_backup_sink *sink)
+{
+    /* The size is exact, so that a sanitizer sees an engine that reads beyond its command. */
+    void *data = malloc(MAX(e.len, 1));
+    int rv = data != NULL ? get(b, data, e.len) : -ENOMEM;
+    if (rv == 0 && (e.type == RAFT_COMMAND || e.type == RGUARD_BUNDLE_REJECTED)) {
+        rv = rguard__envelope_check(data, e.len);
+    }
+    if (rv == 0 && sink != NULL) {
+        e.data = data;
+        rv = sink->entry(sink->user, &e);
+    }
+    free(data);
+    return rv;
+}
+
+int rguard__backup_read(struct rguard_backup *b, const struct rguard_backup_sink *sink)
+{
+    uint64_t version = 0;
+    int rv = b->is_bundle ? rguard__backup_get_record(b) : 0;
+    if (rv == 0) {
+        rv = get_kind(b, MAGIC, WITH_FORM, &version);
+    }
+    if (rv == 0) {
+        rv = get_head(b);
+    }
+    if (rv == 0 && b->is_bundle && b->record.index != b->info.last_index) {
+        rv = RGUARD_ECHECKSUM;
+    }
+    if (rv == 0 && version == WITH_FORM) {
+        rv = get_form(b);
+    }
+    if (rv == 0) {
+        rv = get_state(b, sink);
+    }
+    struct rguard_wal_record e = {.index = b->info.snapshot_index, .term = b->info.snapshot_term};
+    while (rv == 0 && e.index < b->info.last_index) {
+        rv = get_next(b, &e);
+        if (rv == 0) {
+            rv = get_data(b, e, sink);
+        }
+    }
+    return rv == 0 && (b->left != 0 || e.term != b->info.last_term) ? RGUARD_ECHECKSUM : rv;
+}
+
+int rguard__backup_open(struct rguard_backup *b, const char *path)
+{
+    struct stat st;
+    int rv = stat(path, &st) != 0 ? -errno : S_ISREG(st.st_mode) ? 0 : RGUARD_EFOREIGN;
+    if (rv != 0) {
+        return rv;
+    }
+    b->left = b->total = (uint64_t)st.st_size;
+    b->file = fopen(path, "re");
+    return b->file != NULL ? 0 : -errno;
+}
+
+int rguard__backup_read_file(struct rguard_backup *b, const char *path,
+                             const struct rguard_backup_sink *sink, char *errmsg, size_t cap)
+{
+    int rv = rguard__backup_open(b, path);
+    if (rv == 0) {
+        rv = rguard__backup_read(b, sink);
+        fclose(b->file);
+    }
+    switch (rv) {
+        case 0:
+            return 0;
+        case RGUARD_EFOREIGN:
+            return rguard__fail(errmsg, cap, rv, "%s: not a %s", path,
+                                b->is_bundle ? "bundle" : "backup file");
+        case RGUARD_ECHECKSUM:
+            return rguard__fail(errmsg, cap, rv, "%s: damaged or cut short after byte %llu", path,
+                                (unsigned long long)b->done);
+        default:
+            return rguard__fail(errmsg, cap, rv, "%s: %s", path, rguard_strerror(rv));
+    }
+}
