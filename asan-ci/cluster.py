@@ -72,6 +72,7 @@ class Cluster:
                  "--election": 1000 if slow else 300, "--heartbeat": 100 if slow else 30,
                  "--trace": f"{data}.trace", "--snapshot-threshold": 300}
         env = tools.environment()
+        env.setdefault("RGUARD_ON_REPEAT", "stop")  # A mitigation would hide a bug from the sanitizer.
         if slow or number == 2:  # no tool sees what io_uring does with a buffer
             env.setdefault("RGUARD_WAL_BACKEND", "thread")
         if self.has_failpoints:  # the path of a socket has to be short

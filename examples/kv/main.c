@@ -339,6 +339,7 @@ static int open_all(struct program *p, const struct kv_settings *set, char *errm
         .image_every = (unsigned)set->image_every,
         .listen_ms = listen_ms(set),
         .founding = set->never_bootstrap ? RGUARD_FOUNDING_NEVER : RGUARD_FOUNDING_AUTO,
+        .on_repeat = set->on_repeat,
         .no_notice = set->no_notice,
         .no_repair = set->no_repair,
         .torn_waits = set->torn_waits,

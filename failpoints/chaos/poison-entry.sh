@@ -4,6 +4,7 @@
 # Expected: unavailable and quiet: the processes live, logs stay whole, no cascade of elections. When the engine is
 # mended and the nodes are started again, everything is there.
 . "${BASH_SOURCE[0]%/*}/lib.sh"
+export RGUARD_ON_REPEAT=stop # By default, the nodes would tolerate the overrun.
 begin "$@"
 start_cluster
 load_start

@@ -96,7 +96,7 @@ class Monitor(ClusterTest):
         self.assertEqual(node.metrics()['repairs_total{kind="rewind"}'], 1)
 
     def test_poisoned(self):
-        node = self.alone(RGUARD_FAILPOINTS="kv/apply=double_free")
+        node = self.alone("--on-repeat stop", RGUARD_FAILPOINTS="kv/apply=double_free")
         node.write()
         until(lambda: node.get("/health") == node.get("/ready") == (503, "poisoned\n"))
 

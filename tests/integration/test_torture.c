@@ -266,6 +266,7 @@ static void start_torture(void)
     const char *seed = getenv("RGUARD_TEST_SEED");
     t.random = seed != NULL ? strtoull(seed, NULL, 0) : SEED;
     printf("# RGUARD_TEST_SEED=%" PRIu64 "\n", t.random);
+    setenv("RGUARD_ON_REPEAT", "stop", 1); /* supervise() restarts a poisoned node. */
     lab_begin(&lab, "guarded", NULL);
     t.began = lab_now();
     for (; t.n_writers < WRITERS; t.n_writers++) {

@@ -556,6 +556,9 @@ static void node_environment(const struct cv_cluster *c, const struct cv_node *n
     snprintf(text, sizeof text, "%s%s%s", c->needs & CV_NEEDS_QUARANTINE ? "quarantine," : "",
              c->needs & CV_NEEDS_SEAL ? "seal," : "", c->needs & CV_NEEDS_AUDIT ? "audit" : "");
     setenv("RGUARD_KV_DETECT", text, 1);
+    if (c->needs & CV_NEEDS_STOP) {
+        setenv("RGUARD_ON_REPEAT", "stop", 1);
+    }
     if (c->needs & CV_NEEDS_THREAD) {
         setenv("RGUARD_WAL_BACKEND", "thread", 1);
     }

@@ -39,7 +39,9 @@ enum cv_needs {
     /* Each node fills 1 GiB of extra memory when it starts. */
     CV_NEEDS_BALLAST = 64,
     /* The nodes use the default timeouts, whatever the command line says. */
-    CV_NEEDS_DEFAULTS = 128
+    CV_NEEDS_DEFAULTS = 128,
+    /* A node stops at an entry that keeps failing, instead of tolerating the bug. */
+    CV_NEEDS_STOP = 256
 };
 /* A cluster with CV_NEEDS_DEFAULTS uses these timeouts. */
 #define CV_DEFAULT_ELECTION_MS  1000u
