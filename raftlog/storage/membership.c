@@ -13,7 +13,8 @@
  * of the new one without a vote. After a crash the next attempt finishes the change.
  *
  * The new cluster has another id, so a member of the old one that comes back is refused, and its
- * data is left alone. */
+ * data is left alone. That also makes it safe to begin from the directory of a removed member,
+ * which may be the last copy. */
 #include "raftlog/storage/storage.h"
 
 #include <raftguard/backup.h>
@@ -35,28 +36,56 @@ static int explain(char *why, size_t cap, int rv, const char *what)
     return rv;
 }
 
-/* Sets s->conf to the last configuration in the log or, failing that, in @snapshot. */
-static int find_configuration(struct rguard_survivor *s, struct raft_snapshot *snapshot)
+static int read_configuration(rguard_wal *wal, struct rguard_wal_record rec,
+                              struct raft_configuration *out)
 {
-    struct rguard_wal_record rec = {.type = 0};
-    uint64_t first = rguard_wal_first_index(s->wal), i = rguard_wal_last_index(s->wal);
-    while (first != 0 && i >= first && rguard_wal_stat(s->wal, i, &rec) == 0 &&
-           rec.type != RAFT_CHANGE) {
-        i--;
-    }
-    if (first == 0 || i < first) {
-        if (snapshot != NULL) {
-            s->conf = snapshot->configuration;
-            raft_configuration_init(&snapshot->configuration);
-        }
-        return 0;
-    }
     struct raft_buffer buf = {.base = malloc(rec.len > 0 ? rec.len : 1), .len = rec.len};
-    int rv = buf.base == NULL ? -ENOMEM : rguard_wal_read(s->wal, i, &rec, buf.base, buf.len);
+    int rv = buf.base == NULL ? -ENOMEM : rguard_wal_read(wal, rec.index, &rec, buf.base, buf.len);
     if (rv == 0) {
-        rv = rguard__conf_of_entry(&buf, &s->conf);
+        rv = rguard__conf_of_entry(&buf, out);
     }
     free(buf.base);
+    return rv;
+}
+
+/* Sets the empty @out to the last configuration in the log or, failing that, in @snapshot. Unless
+ * @member is 0, only one that has that member counts. @out stays empty if there is none. */
+static int find_configuration(rguard_wal *wal, const struct raft_snapshot *snapshot,
+                              uint64_t member, struct raft_configuration *out)
+{
+    struct rguard_wal_record rec = {.type = 0};
+    const uint64_t first = rguard_wal_first_index(wal);
+    for (uint64_t i = rguard_wal_last_index(wal); first != 0 && i >= first; i--) {
+        int rv = rguard_wal_stat(wal, i, &rec);
+        if (rv == 0 && rec.type != RAFT_CHANGE) {
+            continue;
+        }
+        rec.index = i;
+        rv = rv != 0 ? rv : read_configuration(wal, rec, out);
+        if (rv != 0 || member == 0 || rguard__conf_find(out, member) != NULL) {
+            return rv;
+        }
+        raft_configuration_close(out);
+        raft_configuration_init(out);
+    }
+    if (snapshot == NULL ||
+        (member != 0 && rguard__conf_find(&snapshot->configuration, member) == NULL)) {
+        return 0;
+    }
+    return rguard__conf_copy(&snapshot->configuration, out);
+}
+
+/* Finds the last configuration, and the member's own address. */
+static int find_member(struct rguard_survivor *s, const struct raft_snapshot *snapshot)
+{
+    const uint64_t id = s->report.node_id;
+    int rv = find_configuration(s->wal, snapshot, 0, &s->conf);
+    s->removed = id != 0 && s->conf.n > 0 && rguard__conf_find(&s->conf, id) == NULL &&
+                 !RGUARD_TEST_OFF("removed_survivor");
+    if (rv == 0 && s->removed) {
+        rv = find_configuration(s->wal, snapshot, id, &s->former);
+    }
+    s->address = rv == 0 ? rguard__conf_address(s->removed ? &s->former : &s->conf, id) : NULL;
     return rv;
 }
 
@@ -80,7 +109,7 @@ static int look_around(struct rguard_survivor *s, const char *dir, char *why, si
     }
     s->snapshot_index = snapshot != NULL ? snapshot->index : 0;
     s->snapshot_cluster = note.cluster;
-    rv = find_configuration(s, snapshot);
+    rv = find_member(s, snapshot);
     rguard__snapshot_free(snapshot);
     if (rv == 0 && s->snapshot_index > rguard_wal_last_index(s->wal)) {
         return explain(
@@ -129,12 +158,7 @@ int rguard__survivor_open(struct rguard_survivor *s, const char *dir, bool look,
     rguard_wal_member_get(s->wal, &s->member);
     s->half_done = s->member.returning == HALF_DONE;
     rv = look_around(s, dir, why, cap);
-    for (unsigned i = 0; i < s->conf.n; i++) {
-        if (s->conf.servers[i].id == s->report.node_id) {
-            s->address = s->conf.servers[i].address;
-        }
-    }
-    if (rv == 0 && (s->report.node_id == 0 || s->address == NULL)) {
+    if (rv == 0 && s->address == NULL && !s->removed) {
         rv = explain(why, cap, RGUARD_EREFUSED, "this is not the directory of a cluster's member");
     }
     if (rv != 0) {
@@ -201,6 +225,7 @@ int rguard__survivor_close(struct rguard_survivor *s)
 {
     int rv = rguard_wal_close(s->wal);
     raft_configuration_close(&s->conf);
+    raft_configuration_close(&s->former);
     s->wal = NULL;
     return rv;
 }
@@ -227,6 +252,10 @@ static int store_addresses(const char *dir, const struct raft_configuration *lis
 static int check_addresses(const struct rguard_survivor *s, const struct raft_configuration *list,
                            char *errmsg, size_t cap)
 {
+    if (s->removed) {
+        return rguard__fail(errmsg, cap, RGUARD_EREFUSED,
+                            "this node is no longer a member: leave it out, or let it join again");
+    }
     if (s->member.cluster == 0 || s->vote_lost) {
         return rguard__fail(errmsg, cap, RGUARD_EREFUSED,
                             s->vote_lost ? "term and vote are lost" : "its cluster has no id yet");

@@ -419,7 +419,13 @@ struct rguard_survivor
     struct rguard_wal_report report;
     struct rguard_wal_member member;
     struct raft_configuration conf; /* This is the last configuration that the member knows. */
-    const char *address; /* This is its own address in conf, or NULL if it is not in it. */
+    /* This is its own address: the one in conf, or else the last that it had as a member. It is
+     * NULL if the directory no longer has that, and must be set before a new cluster is made. */
+    const char *address;
+    /* True if conf leaves the member out. Then `former` is the last configuration that does not, or
+     * empty if none is left. */
+    bool removed;
+    struct raft_configuration former;
     /* These are the index and the cluster id of the member's newest snapshot, or 0 if it has
      * none. */
     uint64_t snapshot_index, snapshot_cluster;

@@ -23,7 +23,7 @@ enum { CODE_DONE = 0, CODE_FAILED = 1, CODE_UNCONFIRMED = 2, CODE_USAGE = 64 };
 
 static const char usage[] =
     "usage: rguard-recover DIR [--json]\n"
-    "       rguard-recover DIR --new-cluster --accept-data-loss\n"
+    "       rguard-recover DIR --new-cluster --accept-data-loss [--addresses ID=HOST:PORT]\n"
     "       rguard-recover DIR --addresses 1=HOST:PORT,2=HOST:PORT,...\n"
     "\n"
     "For the day on which a majority of a cluster is gone and will not come back. Ask every member "
@@ -40,7 +40,8 @@ static const char usage[] =
     "                      acknowledged may appear; without it --new-cluster says so and does "
     "nothing\n"
     "  --addresses         for another day, on which all addresses change: give every directory\n"
-    "                      the same list of all members. The cluster stays, and nothing is lost\n"
+    "                      the same list of all members. The cluster stays, and nothing is lost.\n"
+    "                      With --new-cluster it gives this member alone a new address\n"
     "      --json          prints JSON\n"
     "  -h, --help, --version\n"
     "\n"
@@ -50,6 +51,7 @@ struct args
 {
     const char *dir;
     char *addresses;
+    struct rguard_peer own; /* With --new-cluster, this is the one member in --addresses. */
     /* These stand for --json, --new-cluster and --accept-data-loss. */
     bool json, new_cluster, accept;
 };
@@ -71,13 +73,19 @@ static const char *role_name(int role)
 static void show(const struct rguard_survivor *s)
 {
     const struct rguard_wal_report *r = &s->report;
-    (void)printf("node %" PRIu64 " at %s, cluster %016" PRIx64 "%s\n", r->node_id, s->address,
-                 s->member.cluster, s->member.cluster == 0 ? " (has no id yet)" : "");
+    (void)printf("node %" PRIu64 " at %s, cluster %016" PRIx64 "%s\n", r->node_id,
+                 s->address != NULL ? s->address : "an unknown address", s->member.cluster,
+                 s->member.cluster == 0 ? " (has no id yet)" : "");
     (void)printf("last term %" PRIu64 ", last index %" PRIu64 "; snapshot at %" PRIu64 "\n",
                  r->last_term != 0 ? r->last_term : r->base_term, r->last_index, s->snapshot_index);
     for (unsigned i = 0; i < s->conf.n; i++) {
         const struct raft_server *m = &s->conf.servers[i];
         (void)printf("  member %llu at %s, %s\n", m->id, m->address, role_name(m->role));
+    }
+    if (s->removed) {
+        (void)printf(
+            "this node was removed, and lacks all that was written since: make a new "
+            "cluster of it only if no member's directory and no newer backup is left\n");
     }
     if (s->half_done) {
         (void)printf("a new cluster was begun here and not finished: say --new-cluster again\n");
@@ -92,12 +100,13 @@ static void show_json(const struct rguard_survivor *s)
 {
     const struct rguard_wal_report *r = &s->report;
     (void)printf("{\"node_id\": %" PRIu64 ", \"address\": ", r->node_id);
-    rguard__json_print(stdout, s->address);
+    rguard__json_print(stdout, s->address != NULL ? s->address : "");
     (void)printf(", \"cluster\": \"%016" PRIx64 "\", \"last_term\": %" PRIu64
                  ", \"last_index\": %" PRIu64 ",\n \"snapshot_index\": %" PRIu64
-                 ", \"returning\": %s, \"members\": [",
+                 ", \"returning\": %s, \"removed\": %s, \"members\": [",
                  s->member.cluster, r->last_term != 0 ? r->last_term : r->base_term, r->last_index,
-                 s->snapshot_index, s->member.returning != 0 ? "true" : "false");
+                 s->snapshot_index, s->member.returning != 0 ? "true" : "false",
+                 s->removed ? "true" : "false");
     for (unsigned i = 0; i < s->conf.n; i++) {
         const struct raft_server *m = &s->conf.servers[i];
         (void)printf("%s{\"id\": %llu, \"address\": ", i > 0 ? ", " : "", m->id);
@@ -109,12 +118,40 @@ static void show_json(const struct rguard_survivor *s)
 
 /* ---- the new cluster ------------------------------------------------------------------------- */
 
+/* Gives the member the address in --addresses, if there is one. Returns the exit code if the member
+ * has no usable address, and otherwise -1. */
+static int take_address(const struct args *a, struct rguard_survivor *s)
+{
+    struct raft_configuration checked;
+    char why[512];
+    if (a->addresses != NULL) {
+        int rv = rguard__conf_of_peers(&a->own, 1, s->report.node_id, &checked, why, sizeof why);
+        raft_configuration_close(&checked);
+        if (rv != 0) {
+            return complain("--addresses", why, CODE_FAILED);
+        }
+        s->address = a->own.address;
+    }
+    if (s->address == NULL) {
+        snprintf(why, sizeof why,
+                 "nothing was done. It no longer has this node's address: add --addresses %" PRIu64
+                 "=HOST:PORT",
+                 s->report.node_id);
+        return complain(a->dir, why, CODE_FAILED);
+    }
+    return -1;
+}
+
 /* Makes a new cluster of this member alone, if the user has accepted the loss. Returns the exit
  * code. */
 static int bootstrap(const struct args *a, struct rguard_survivor *s)
 {
     uint64_t id = 0;
     RGUARD_ASSERT(a->new_cluster);
+    const int code = take_address(a, s);
+    if (code >= 0) {
+        return code;
+    }
     if (!a->accept) {
         return complain(
             a->dir,
@@ -142,7 +179,7 @@ static int readdress(const struct args *a)
     struct rguard_peer peers[RGUARD_MAX_MEMBERS];
     char why[512];
     size_t n = rguard__peers_parse(a->addresses, peers);
-    if (n == 0 || a->json || a->new_cluster) {
+    if (n == 0 || a->json) {
         return complain("--addresses", "1 to 16 ID=HOST:PORT, and no other option", CODE_USAGE);
     }
     if (rguard_readdress(a->dir, peers, n, why, sizeof why) != 0) {
@@ -164,6 +201,10 @@ static int run(const struct args *a)
     (a->json ? show_json : show)(&s);
     int code = a->new_cluster ? bootstrap(a, &s) : CODE_DONE;
     rv = rguard__survivor_close(&s);
+    /* A list that an earlier --addresses has left would override the address in the log. */
+    if (rv == 0 && code == CODE_DONE && a->addresses != NULL) {
+        rv = rguard_readdress(a->dir, &a->own, 1, NULL, 0);
+    }
     return rv != 0 && code == CODE_DONE ? complain(a->dir, rguard_strerror(rv), CODE_FAILED) : code;
 }
 
@@ -210,6 +251,13 @@ static int parse(int argc, char **argv, struct args *a)
     if (a->accept && !a->new_cluster) {
         return complain("--accept-data-loss", "only together with --new-cluster", CODE_USAGE);
     }
+    if (a->new_cluster && a->addresses != NULL) {
+        struct rguard_peer peers[RGUARD_MAX_MEMBERS];
+        if (rguard__peers_parse(a->addresses, peers) != 1) {
+            return complain("--addresses", "with --new-cluster, one ID=HOST:PORT", CODE_USAGE);
+        }
+        a->own = peers[0];
+    }
     a->dir = argv[optind];
     return -1;
 }
@@ -218,7 +266,7 @@ int main(int argc, char **argv)
 {
     struct args a = {.dir = NULL};
     int code = parse(argc, argv, &a);
-    code = code >= 0 ? code : a.addresses != NULL ? readdress(&a) : run(&a);
+    code = code >= 0 ? code : a.addresses != NULL && !a.new_cluster ? readdress(&a) : run(&a);
     if (fflush(stdout) != 0 || ferror(stdout)) {
         return complain("standard output", "could not be written", CODE_FAILED);
     }
