@@ -41,6 +41,19 @@ enum rguard_timer {
     RGUARD_TIMER_COUNT
 };
 
+/* What a channel's probes have found out about one node. */
+struct rguard_peer_health
+{
+    /* Once udp_known is set, udp_blocked tells whether datagrams fail to reach the peer. */
+    bool udp_known, udp_blocked;
+    /* Once clock_known is set, clock_off tells whether the offset below is too large. */
+    bool clock_known, clock_off;
+    bool duplicate; /* Two processes use the node's id. */
+    /* A peer's wall clock is ahead of this node's by this many ms. For this node itself, it is the
+     * offset from the majority's clock, or 0 unless clock_off is set. */
+    int64_t clock_offset_ms;
+};
+
 /* The callbacks by which a channel reports to its owner. Each gets `user` as its first argument. */
 struct rguard_channel_events
 {
@@ -61,6 +74,8 @@ struct rguard_channel_events
     bool (*stranger_frame)(void *user, uint64_t id, uint16_t type, const uint8_t *body, size_t len);
     /* Reports that the outgoing connection to @peer has come up or gone down. */
     void (*link)(void *user, uint64_t peer, bool up);
+    /* Reports that a trouble of node @id, a peer or this one, has begun or ended. May be NULL. */
+    void (*health)(void *user, uint64_t id, const struct rguard_peer_health *health);
     /* Reports that the timer @which has fired. */
     void (*timer)(void *user, enum rguard_timer which);
     /* Reports that the descriptor given to watch() is readable. */
@@ -122,6 +137,13 @@ struct rguard_channel_ops
     unsigned (*connected)(struct rguard_channel *c);
     /* Returns the round-trip time to the farthest connected peer, in ms. May be NULL. */
     unsigned (*round_trip_ms)(struct rguard_channel *c);
+    /* Notes that the present process of @peer answers probes, which the channel then sends by
+     * itself. This operation and the next two are NULL in a channel that does not probe. */
+    void (*probe)(struct rguard_channel *c, uint64_t peer);
+    /* Returns what probes have found out about node @id, which may be this node's own. */
+    struct rguard_peer_health (*health)(struct rguard_channel *c, uint64_t id);
+    /* Returns the time for rguard_replica_time_ms(). */
+    int64_t (*time_ms)(struct rguard_channel *c);
     /* Returns how many frames, datagrams and connections the channel has rejected. */
     uint64_t (*bad_frames)(struct rguard_channel *c);
     /* Returns a datagram socket that is connected to @peer, so that a signal handler can send(2) a

@@ -651,6 +651,14 @@ RGUARD_API int rguard_replica_info(rguard_replica *rep, struct rguard_replica_in
  * Cost:    it lists the directory, and reads no file. */
 RGUARD_API int rguard_replica_metrics(rguard_replica *rep, char *buf, size_t cap);
 
+/* Returns the time in ms since 1970, for a leader to write into commands, such as a deadline. It is
+ * this machine's wall clock, unless that is more than a second away from the clocks of a majority
+ * of the members. Then it is the majority's time. It can step back, as any wall clock can.
+ *
+ * Thread:  the loop's.
+ * Cost:    it reads two clocks, and sends nothing. */
+RGUARD_API int64_t rguard_replica_time_ms(rguard_replica *rep);
+
 /* Returns the name of a role as a static string, or "unknown" for any other value.
  *
  * Thread:  any. */
@@ -923,6 +931,12 @@ typedef void (*rguard_change_cb)(void *user, int status);
 RGUARD_API int rguard_members_change(rguard_replica *rep, const struct rguard_change *change,
                                      rguard_change_cb cb, void *user, char *errmsg,
                                      size_t errmsg_cap);
+
+/* Returns a sentence that says why the last change has failed in its callback, or "" if it has not.
+ * It is valid until the next change begins.
+ *
+ * Thread:  the loop's. */
+RGUARD_API const char *rguard_members_change_cause(const rguard_replica *rep);
 
 /* Asks the followers to elect another leader at once, with the handover message that a fault would
  * send. To choose the successor, use RGUARD_CHANGE_LEAD.

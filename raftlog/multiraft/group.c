@@ -218,6 +218,21 @@ static const char *group_announced(struct rguard_channel *c, uint64_t peer)
     return real(c)->ops->announced(real(c), peer);
 }
 
+static void group_probe(struct rguard_channel *c, uint64_t peer)
+{
+    real(c)->ops->probe(real(c), peer);
+}
+
+static struct rguard_peer_health group_health(struct rguard_channel *c, uint64_t id)
+{
+    return real(c)->ops->health(real(c), id);
+}
+
+static int64_t group_time_ms(struct rguard_channel *c)
+{
+    return real(c)->ops->time_ms(real(c));
+}
+
 static uint64_t group_bad_frames(struct rguard_channel *c)
 {
     return real(c)->ops->bad_frames(real(c));
@@ -272,6 +287,9 @@ const struct rguard_channel_ops rguard__group_ops = {
     .announced = group_announced,
     .connected = group_connected,
     .round_trip_ms = group_round_trip_ms,
+    .probe = group_probe,
+    .health = group_health,
+    .time_ms = group_time_ms,
     .bad_frames = group_bad_frames,
     .handover = group_handover,
     .reload_keys = group_reload_keys,

@@ -31,10 +31,14 @@ enum {
     RGUARD_FRAME_BATCH = 31,
     /* A membership query opens a connection in place of a HELLO, and is addressed to node 0. */
     RGUARD_FRAME_QUERY = 32,
-    /* The reply to a query is the only frame that ever travels back on a connection. */
+    /* The reply to a query travels back on the same connection, as that to a probe does. */
     RGUARD_FRAME_ANSWER = 33,
     /* This frame follows a HELLO if the address for clients is too long to fit into that. */
     RGUARD_FRAME_ANNOUNCE = 34,
+    /* These two frames need a peer with RGUARD_CAN_PROBE. The first is a probe or its reply
+     * (probe.c), and the second a handover message without its MAC (protocol/handover.c). */
+    RGUARD_FRAME_PROBE = 37,
+    RGUARD_FRAME_HANDOVER = 38,
     /* This frame says what has become of an entry that fails repeatedly (protocol/blocked.c). It
      * needs a peer with RGUARD_CAN_REJECT. */
     RGUARD_FRAME_OUTCOME = 35

@@ -151,7 +151,9 @@ static void on_datagram(uv_udp_t *u, ssize_t n, const uv_buf_t *buf, const struc
         c->bad_frames++;
         return;
     }
-    c->cfg.events.handover(c->cfg.events.user, (const uint8_t *)buf->base, (size_t)n);
+    if (!rguard__probe_on_datagram(c, (const uint8_t *)buf->base, (size_t)n)) {
+        c->cfg.events.handover(c->cfg.events.user, (const uint8_t *)buf->base, (size_t)n);
+    }
 }
 
 int rguard__transport_handover_listen(struct transport *c)

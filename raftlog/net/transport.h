@@ -1,11 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The transport, which implements channel.h with libuv. Each node dials every peer and only sends
- * on those connections; it only receives on the ones that it accepts. Handover messages go over
- * UDP. From the top down:
+ * on those connections; it only receives on the ones that it accepts. Only the replies to queries
+ * and probes travel the other way. Handover messages go over UDP. From the top down:
  *
  *     transport.c         opening and closing, timers, background work, reloading keys
  *     transport_peers.c   connections to and from peers, and those for a membership query
  *     handover.c          the sockets and MACs of handover messages
+ *     probe.c             finds blocked UDP, wrong clocks, and two processes with one id
  *     connection_io.c     the TLS handshake and frames, encrypted (tls.h) or in plain text
  *     connection.c        a connection's life: host name lookup, dialling, deadline and end
  *     transport_util.c    logging, the reference count, the check of addresses
@@ -17,6 +18,7 @@
 #define RGUARD_RAFTLOG_NET_TRANSPORT_H
 
 #include "raftlog/net/codec.h"
+#include "raftlog/net/probe.h"
 #include "raftlog/net/tls.h"
 #include "raftlog/util/address.h"
 
@@ -129,12 +131,13 @@ struct peer
     /* The peer has announced this address for its clients; it is empty if there is none. */
     char announced[RGUARD_MAX_ADDRESS];
     /* This timer redials the peer. The next pause is retry_ms, and `attempt` selects the cluster
-     * key that is offered. */
+     * key that is offered. While the connection is up, the timer sends the probes. */
     uv_timer_t retry;
     unsigned retry_ms, attempt;
     /* Handover messages to the peer go out on this UDP socket; -1 until there is one. */
     int handover_fd;
     struct handover_key to, from;
+    struct probe probe;
 };
 
 /* A warning that has been logged, and is not to be repeated for a while. */
@@ -162,6 +165,7 @@ struct transport
     uv_timer_t listen_again, deadlines, rest;
     uv_timer_t timers[RGUARD_TIMER_COUNT];
     struct peer peers[RGUARD_CHANNEL_MAX_PEERS];
+    struct own_probe probe;
     struct connection *connections; /* This lists all connections, oldest first. */
     struct write_buffer *free_buffers;
     /* Row 0 has the recent warnings about peers, and row 1 those about unidentified incoming

@@ -70,6 +70,7 @@ static void on_ready(struct connection *conn)
     p->up = true;
     p->heard = false;
     rguard__transport_handover_to(p);
+    rguard__probe_begin(p);
     p->c->cfg.events.link(p->c->cfg.events.user, p->id, true);
 }
 
@@ -81,6 +82,7 @@ static void on_outgoing_ended(struct connection *conn)
     p->out = NULL;
     p->up = p->same_cluster = false;
     p->accepted = conn->accepted;
+    rguard__probe_end(p);
     if (p->c->closing) {
         return;
     }
@@ -98,7 +100,8 @@ static void on_outgoing_ended(struct connection *conn)
 
 void rguard__transport_dial(struct peer *p)
 {
-    static const struct connection_role sending = {.ready = on_ready, .ended = on_outgoing_ended};
+    static const struct connection_role sending = {
+        .ready = on_ready, .frame = rguard__probe_on_reply, .ended = on_outgoing_ended};
     if (p->id == 0 || p->out != NULL || !p->c->started || p->c->closing) {
         return;
     }
@@ -152,6 +155,7 @@ static void leave_address(struct peer *p)
     rguard__transport_handover_stop(p);
     p->retry_ms = p->attempt = 0;
     p->accepted = false;
+    p->probe = (struct probe){.understood_by = p->probe.understood_by};
 }
 
 static struct peer *free_slot(struct transport *c)
@@ -294,7 +298,8 @@ static void answer_query(struct connection *conn, const struct rguard_frame *ask
 /* A frame is delivered if and only if it is valid, its receiver is this node, and its sender and
  * nonce are those of the HELLO that opened the connection. Anything else ends the connection and is
  * counted. A newer connection from the same peer replaces the older one, so that a restarted peer
- * is heard at once.
+ * is heard at once. That does not hold while another process answers at the peer's address
+ * (probe.c).
  *
  * Until its HELLO, whoever connects is a stranger. Strangers have a deadline and a limited number
  * of slots, and a new connection always gets a slot. */
@@ -327,6 +332,8 @@ static void on_frame(struct connection *conn, const struct rguard_frame *f)
         rguard__connection_reject(conn, "frame against its HELLO");
     } else if (f->type == RGUARD_FRAME_ANNOUNCE) {
         (void)take_announce(p, f);
+    } else if (f->type == RGUARD_FRAME_PROBE) {
+        rguard__probe_on_request(conn, f);
     } else {
         p->heard = true;
         cfg->events.frame(cfg->events.user, f->from, f->type, f->body, f->len);
@@ -343,7 +350,7 @@ static void on_incoming_ended(struct connection *conn)
 static void welcome(struct connection *conn, struct peer *p, uint64_t nonce)
 {
     static const struct connection_role receiving = {.frame = on_frame, .ended = on_incoming_ended};
-    bool restarted = p->nonce != nonce;
+    bool restarted = p->nonce != nonce && p->probe.replied_by != nonce;
     rguard__connection_end(p->in);
     RGUARD_ASSERT(p->in == NULL && conn->peer == NULL);
     conn->role = &receiving;
@@ -391,6 +398,8 @@ static void on_first_frame(struct connection *conn, const struct rguard_frame *f
         rguard__connection_reject(conn, "frame without a HELLO");
     } else if (f->to != conn->c->cfg.id) {
         rguard__connection_reject(conn, "frame is meant for another node");
+    } else if (p != NULL && !rguard__probe_admits(conn, p, f->nonce)) {
+        return;
     } else if (p == NULL || !take_announce(p, f)) {
         refuse_stranger(conn, f);
     } else {

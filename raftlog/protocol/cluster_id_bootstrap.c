@@ -85,7 +85,7 @@ static uint64_t bootstrap_token(const struct rguard_peers *ps)
 static enum rguard_bootstrap_decision decide(struct rguard_peers *ps, bool bootstrap)
 {
     RGUARD_ASSERT(ps->founding.asking);
-    ps->founding.asking = false;
+    ps->founding.asking = ps->query.unlisted = false;
     if (bootstrap) {
         RGUARD_ASSERT(!never_bootstraps(ps) && !ps->founding.called_by_cluster);
         rguard__identity_mark_intact(ps);
@@ -185,8 +185,8 @@ static enum rguard_bootstrap_decision poll_empty(struct rguard_peers *ps)
                     ps->node, RGUARD_LOG_INFO,
                     c->handshake.offers_state
                         ? "peer %llu has the first state of a cluster: this node waits for it"
-                        : "peer %llu has a cluster already: this node joins it as soon as "
-                          "somebody leads it",
+                        : "peer %llu has a cluster already: this node waits for its leader "
+                          "to call",
                     (unsigned long long)c->peer);
             }
             ps->founding.cluster_seen = true;

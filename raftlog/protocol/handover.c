@@ -16,6 +16,9 @@
  *
  * Invariant: a handover message can start an election but never win one; Raft's vote rules decide.
  *
+ * A leader that hands over of its own accord also sends the message over its connections, so that
+ * it does not depend on UDP. The follower acts on whichever copy comes first.
+ *
  * On a multi-Raft host, the host does steps 1 and 2 for all groups at once (multiraft/handover.c).
  * A group whose process lives on sends its message through the channel.
  *
@@ -118,7 +121,9 @@ static void page_write(struct rguard_handover_message *g, const struct message_p
 
 /* ---- the leader's side ----------------------------------------------------------------------- */
 
-unsigned rguard__handover_send(struct rguard_peers *ps)
+/* Writes the prepared message with its hints to @bytes, and marks it as sent. Returns its length,
+ * or 0 if none is to be sent. */
+static size_t take_message(struct rguard_peers *ps, uint8_t bytes[MESSAGE_MAX])
 {
     struct rguard_handover_message *g = ps->handover.message;
     if (g == NULL || ps->node->opt.no_notice || RGUARD_TEST_OFF("gasp")) {
@@ -129,7 +134,6 @@ unsigned rguard__handover_send(struct rguard_peers *ps)
         return 0;
     }
     g->spent_term = p->term;
-    uint8_t bytes[MESSAGE_MAX];
     memcpy(bytes, p->message, MESSAGE_HEAD);
     uint32_t n = g->n_hints <= RGUARD_CHANNEL_MAX_PEERS ? g->n_hints : 0;
     rguard__put32(bytes + 12, n);
@@ -137,7 +141,15 @@ unsigned rguard__handover_send(struct rguard_peers *ps)
         uint8_t *at = rguard__put64(bytes + MESSAGE_HEAD + i * HINT_BYTES, g->hint_id[i]);
         rguard__put64(at, g->hint_acked[i]);
     }
-    size_t len = MESSAGE_HEAD + n * HINT_BYTES;
+    return MESSAGE_HEAD + n * HINT_BYTES;
+}
+
+/* Sends the message in @bytes to every voter, and returns to how many it went. */
+static unsigned send_message(struct rguard_peers *ps, uint8_t bytes[MESSAGE_MAX], size_t len)
+{
+    const struct rguard_handover_message *g = ps->handover.message;
+    const struct message_page *p = g->page;
+    const uint32_t n = rguard__get32(bytes + 12);
     unsigned reached = 0;
     for (uint32_t i = 0; i < n && g->bytes == 0 && ps->node->channel != NULL; i++) {
         reached += ps->node->net->handover(ps->node->channel, g->hint_id[i], bytes, len) == 0;
@@ -153,6 +165,40 @@ unsigned rguard__handover_send(struct rguard_peers *ps)
     ps->handover.notices_sent++;
     rguard_trace(RGUARD_TRACE_NOTICE_SENT, p->term, 0, reached, 0);
     return reached;
+}
+
+unsigned rguard__handover_send(struct rguard_peers *ps)
+{
+    uint8_t bytes[MESSAGE_MAX];
+    const size_t len = take_message(ps, bytes);
+    return len != 0 ? send_message(ps, bytes, len) : 0;
+}
+
+unsigned rguard__handover_planned(struct rguard_peers *ps)
+{
+    const struct rguard_handover_message *g = ps->handover.message;
+    const struct rguard_node *node = ps->node;
+    uint8_t bytes[MESSAGE_MAX];
+    const struct iovec iov = {bytes, take_message(ps, bytes)};
+    if (iov.iov_len == 0) {
+        return 0;
+    }
+    const unsigned reached = send_message(ps, bytes, iov.iov_len);
+    /* A group on a multi-Raft host has used the connections already. */
+    if (g->bytes == 0 || node->muted || node->dead || RGUARD_TEST_OFF("handover_frame")) {
+        return reached;
+    }
+    unsigned queued = 0;
+    for (uint32_t i = 0; i < g->n_hints; i++) {
+        const uint64_t id = g->hint_id[i];
+        const struct rguard_peer_state *c = rguard__peer_state(ps, id);
+        if (c != NULL && (c->handshake.can & RGUARD_CAN_PROBE) != 0 &&
+            rguard__may_send_to(ps, id)) {
+            queued +=
+                node->net->send(node->channel, id, RGUARD_FRAME_HANDOVER, &iov, 1, NULL, NULL) == 0;
+        }
+    }
+    return reached > queued ? reached : queued;
 }
 
 /* Gives the watchdog process a copy of the message, to send if this process is killed or hangs. */
@@ -276,7 +322,7 @@ void rguard__handover_acked(struct rguard_peers *ps, uint64_t peer, uint64_t ind
 void rguard__handover_to_successor(struct rguard_peers *ps, uint64_t successor)
 {
     rguard__handover_acked(ps, successor, SUCCESSOR);
-    rguard__handover_send(ps);
+    rguard__handover_planned(ps);
     rguard__handover_rearm(ps);
     rguard__handover_lead(ps); /* The next message is for all voters again. */
 }
@@ -414,7 +460,9 @@ static bool schedule_campaign(struct rguard_peers *ps, uint64_t term, uint64_t l
     return true;
 }
 
-bool rguard__handover_receive(struct rguard_peers *ps, const uint8_t *bytes, size_t len)
+/* Handles a handover message. It has come on the connection of @peer, or as a datagram if @peer is
+ * 0. A connection is authenticated, so a message on it needs no MAC. */
+static bool receive(struct rguard_peers *ps, uint64_t peer, const uint8_t *bytes, size_t len)
 {
     int n = parse_message(bytes, len, ps);
     if (n < 0 || !ps->node->started ||
@@ -429,10 +477,24 @@ bool rguard__handover_receive(struct rguard_peers *ps, const uint8_t *bytes, siz
         leader = rguard__followed(ps->raft);
         nonce = leader != 0 ? ps->node->net->nonce(ps->node->channel, leader) : 0;
     }
-    return is_from(ps->node, leader, nonce, bytes, len) &&
-           !names_another(ps->node->opt.id, bytes + MESSAGE_HEAD, (uint32_t)n) &&
+    const bool genuine =
+        peer != 0 ? leader == peer && nonce == ps->node->net->nonce(ps->node->channel, peer)
+                  : is_from(ps->node, leader, nonce, bytes, len);
+    return genuine && !names_another(ps->node->opt.id, bytes + MESSAGE_HEAD, (uint32_t)n) &&
            schedule_campaign(ps, term, leader,
                              own_rank(ps->node->opt.id, bytes + MESSAGE_HEAD, (uint32_t)n));
+}
+
+bool rguard__handover_receive(struct rguard_peers *ps, const uint8_t *bytes, size_t len)
+{
+    return receive(ps, 0, bytes, len);
+}
+
+bool rguard__handover_frame(struct rguard_peers *ps, uint64_t peer, const uint8_t *bytes,
+                            size_t len)
+{
+    RGUARD_ASSERT(peer != 0);
+    return receive(ps, peer, bytes, len);
 }
 
 /* A multi-Raft host's handover message has no acknowledged indexes to rank the followers by. Their

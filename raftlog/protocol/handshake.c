@@ -337,6 +337,7 @@ static void send_handshake(struct rguard_peers *ps, uint64_t peer, bool asks)
                                                : 0u));
     p = rguard__put64(p, RGUARD_CAN_CLUSTER | RGUARD_CAN_REPAIR | RGUARD_CAN_DISK_FULL |
                              RGUARD_CAN_CHUNKS | RGUARD_CAN_FIRST_STATE |
+                             (RGUARD_TEST_OFF("can_probe") ? 0 : RGUARD_CAN_PROBE) |
                              ps->node->opt.engine->version << RGUARD_CAN_VERSION_SHIFT |
                              (RGUARD_TEST_OFF("can_tickets") ? 0 : RGUARD_CAN_SESSIONS));
     p = rguard__put64(p, ps->node->member.cluster);
@@ -436,6 +437,10 @@ static void on_handshake(struct rguard_peers *ps, uint64_t peer, const uint8_t *
         return;
     }
     evaluate(ps, c);
+    if ((handshake.can & RGUARD_CAN_PROBE) != 0 && c->status != RGUARD_PEER_REFUSED &&
+        ps->node->net->probe != NULL) {
+        ps->node->net->probe(ps->node->channel, peer);
+    }
 }
 
 /* ---- comparing logs -------------------------------------------------------------------------- */

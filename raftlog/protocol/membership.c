@@ -285,6 +285,10 @@ void rguard__addresses_tick(struct rguard_peers *ps)
  * refuses the connections of node 4, which it does not know. After two election timeouts it queries
  * node 1, learns of node 4, and follows it.
  *
+ * If all the members that node 3 knows have been replaced meanwhile, nobody answers it. So a leader
+ * queries each member that is not connected to it. Node 3 learns of the leader from that query,
+ * because it has proved the key, and has the cluster's id.
+ *
  * A new node sets "joins" in its query. A leader then adds it, and the node keeps asking until that
  * is committed. A node that a leader's "final" reply leaves out has been removed. It keeps asking
  * too, because it may be added again. */
@@ -368,6 +372,21 @@ static void ask_around(struct rguard_peers *ps)
     }
 }
 
+/* Shows this leader's members to those of them that are not connected to it. */
+static void ask_absent_members(struct rguard_peers *ps)
+{
+    const struct rguard_node *node = ps->node;
+    const struct rguard_membership_msg msg = own_view(ps, ps->libraft->leader_heard_ms);
+    uint8_t bytes[RGUARD_QUERY_BYTES];
+    for (unsigned i = 0; i < msg.members.n; i++) {
+        const struct raft_server *s = &msg.members.servers[i];
+        if (s->id != node->opt.id && node->net->nonce(node->channel, s->id) == 0) {
+            node->net->query(node->channel, s->address, bytes,
+                             rguard__membership_encode(&msg, bytes));
+        }
+    }
+}
+
 /* Tells whether the peers understand membership queries. Release 0.1 does not, but no node of that
  * release is left in a cluster that has an id. A node that has lost the id with its directory or
  * its metadata goes by the ids in its peers' handshakes. */
@@ -399,8 +418,15 @@ void rguard__membership_query_tick(struct rguard_peers *ps)
     e->pause_ms -= e->pause_ms < o->heartbeat_ms ? e->pause_ms : o->heartbeat_ms;
     e->removed = e->removed && !heard;
     bool lost = e->quiet_ms >= (uint64_t)WAIT_TIMEOUTS * o->election_ms && is_understood(ps);
-    if (!(lost || rguard__is_moving(ps) || e->joining) || e->pause_ms > 0 ||
-        rguard__is_silent(ps->node)) {
+    if (e->pause_ms > 0 || rguard__is_silent(ps->node)) {
+        return;
+    }
+    if (!(lost || rguard__is_moving(ps) || e->joining)) {
+        if (rguard__leads(ps->raft) && ps->node->member.cluster != 0 &&
+            !RGUARD_TEST_OFF("ask_absent")) {
+            e->pause_ms = (uint64_t)WAIT_TIMEOUTS * o->election_ms;
+            ask_absent_members(ps);
+        }
         return;
     }
     if (lost && e->joining && !e->said_waits) {
@@ -459,6 +485,25 @@ static void is_listed(struct rguard_peers *ps, const char *address, bool final)
     }
 }
 
+/* Notes whether the reply of @leader leaves out this node while it is empty. Such a node would wait
+ * for ever, because no leader calls it, so the way out is logged. */
+static void note_if_unlisted(struct rguard_peers *ps, uint64_t leader, bool listed)
+{
+    const struct rguard_replica_options *o = &ps->node->opt;
+    const bool unlisted =
+        !listed && ps->founding.asking && !ps->query.joining && !RGUARD_TEST_OFF("unlisted");
+    if (unlisted && !ps->query.unlisted) {
+        rguard__say(ps->node, RGUARD_LOG_WARN,
+                    "node %" PRIu64
+                    " leads a cluster of which this node is no member: add it "
+                    "there as member %" PRIu64
+                    " at %s, or start it with the address of that "
+                    "node to join",
+                    leader, o->id, o->address);
+    }
+    ps->query.unlisted = unlisted;
+}
+
 bool rguard__membership_on_reply(struct rguard_peers *ps, uint64_t from,
                                  const struct rguard_membership_msg *msg)
 {
@@ -480,6 +525,9 @@ bool rguard__membership_on_reply(struct rguard_peers *ps, uint64_t from,
     const char *address = rguard__conf_address(&msg->members, ps->node->opt.id);
     if (address != NULL && !msg->moving) {
         is_listed(ps, address, msg->final);
+    }
+    if (msg->final || address != NULL) {
+        note_if_unlisted(ps, from, address != NULL);
     }
     if (address != NULL || e->joining || e->removed || ps->node->member.cluster == 0 ||
         !proves_removal(ps, msg)) {

@@ -37,6 +37,8 @@
 #define RGUARD_CAN_REPAIR    1024u /* The node supports repair messages (net/repair.h). */
 /* The node can help to found a cluster from another node's state (cluster_id_founding.c). */
 #define RGUARD_CAN_FIRST_STATE 2048u
+/* The node answers probes (net/probe.c), and takes a handover message from its connection. */
+#define RGUARD_CAN_PROBE 16384u
 /* The capability bits from this one upwards hold the node's engine.version. */
 #define RGUARD_CAN_VERSION_SHIFT 48
 
@@ -215,6 +217,8 @@ struct rguard_membership_query
     /* This node asks to be added to the cluster, and has not seen that change committed. */
     bool joining;
     bool removed; /* A leader has told this node that it is no longer a member. */
+    /* A leader's reply has left out this node, which is empty and does not ask to join. */
+    bool unlisted;
     /* Of all membership queries and replies received, this one showed the most up-to-date log. */
     struct rguard_membership_msg newest;
     uint64_t heard_ms;  /* As of the last tick, a leader was last heard at this time. */
@@ -611,7 +615,8 @@ int rguard__connect(struct rguard_peers *ps);
 /* Disconnects from nodes that have left the cluster, and connects to all present members. */
 void rguard__addresses_tick(struct rguard_peers *ps);
 
-/* Sends membership queries if this node is joining, has new addresses, or hears no leader. */
+/* Sends membership queries if this node is joining, has new addresses, or hears no leader. A leader
+ * sends them to the members that are not connected to it. */
 void rguard__membership_query_tick(struct rguard_peers *ps);
 /* Learns from a membership query, and writes the reply into @answer, a buffer of
  * RGUARD_QUERY_BYTES. Returns its length; 0 means no reply, as from a node without a cluster id. */
@@ -643,6 +648,9 @@ bool rguard__handover_helps(const struct rguard_peers *ps);
 /* Sends the prepared handover message, and returns to how many peers it went. It sends only once in
  * a term, unless it is rearmed. It is async-signal-safe, except on a multi-Raft host. */
 unsigned rguard__handover_send(struct rguard_peers *ps);
+/* Does the same as rguard__handover_send(), and sends the message over the connections too, in case
+ * UDP is blocked. It is for a process that is intact, and is not async-signal-safe. */
+unsigned rguard__handover_planned(struct rguard_peers *ps);
 /* Allows another handover message in this term. The last one may have been lost, or no follower may
  * have been able to lead, and a later fault must still be reported. */
 void rguard__handover_rearm(struct rguard_peers *ps);
@@ -655,6 +663,9 @@ void rguard__handover_renew(struct rguard_peers *ps);
 /* Handles a datagram. Returns true if it is a new handover message from this node's leader; this
  * node then schedules its campaign, after those of the followers with longer logs. */
 bool rguard__handover_receive(struct rguard_peers *ps, const uint8_t *bytes, size_t len);
+/* Does the same as rguard__handover_receive() for a message on the connection of @peer. */
+bool rguard__handover_frame(struct rguard_peers *ps, uint64_t peer, const uint8_t *bytes,
+                            size_t len);
 /* Handles the news that the multi-Raft host of @peer is ending. If @peer led this group, that
  * counts as its handover message, and the result is true. */
 bool rguard__leader_is_gone(struct rguard_peers *ps, uint64_t peer);

@@ -469,7 +469,7 @@ int rguard_handover(rguard_replica *rep)
 {
     rguard__batch_flush(rep);
     int rv = may_serve(rep);
-    if (rv == 0 && rguard__handover_send(&rep->peers) == 0) {
+    if (rv == 0 && rguard__handover_planned(&rep->peers) == 0) {
         rv = RGUARD_ESTATE;
     }
     rguard__handover_rearm(&rep->peers);

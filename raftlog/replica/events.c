@@ -2,6 +2,7 @@
 /* The channel calls this file for every event of the loop: frames, handover messages, connections
  * and timers. Each event goes to the module that handles it. One that may enter libraft runs as a
  * loop step (loop.c). */
+#include "raftlog/replica/health.h"
 #include "raftlog/replica/replica.h"
 
 static uint64_t quiescent_leader(void *user);
@@ -58,6 +59,13 @@ static void on_repair_frame(rguard_replica *rep, uint64_t peer, const uint8_t *b
     begin_if(rep, repaired);
 }
 
+/* Acts on a handover message that has been accepted. */
+static void follow_handover(rguard_replica *rep)
+{
+    rguard__stall_timeout_grace(rguard__replica_stall_timeout(rep), rguard__now(&rep->node));
+    rguard__loop_step(rep);
+}
+
 void rguard__on_frame(void *user, uint64_t peer, uint16_t type, const uint8_t *body, size_t len)
 {
     rguard_replica *rep = user;
@@ -86,6 +94,10 @@ void rguard__on_frame(void *user, uint64_t peer, uint16_t type, const uint8_t *b
         }
     } else if (type >= RGUARD_FRAME_OFFER && type <= RGUARD_FRAME_PART) {
         on_transfer(rep, peer, type, body, len);
+    } else if (type == RGUARD_FRAME_HANDOVER) {
+        if (rguard__handover_frame(&rep->peers, peer, body, len)) {
+            follow_handover(rep);
+        }
     } else if (type == RGUARD_FRAME_DISK_FULL) {
         rguard__loop_step_begin(rep);
         rguard__disk_full_frame(&rep->peers, peer, body, len);
@@ -106,8 +118,7 @@ void rguard__on_handover(void *user, const uint8_t *bytes, size_t len)
         rep->peers.handover.notices_ignored++;
         return;
     }
-    rguard__stall_timeout_grace(rguard__replica_stall_timeout(rep), rguard__now(&rep->node));
-    rguard__loop_step(rep);
+    follow_handover(rep);
 }
 
 /* Handles the message that the multi-Raft host of @peer is ending, which counts as its handover. */
@@ -266,6 +277,7 @@ struct rguard_channel_events rguard__events(rguard_replica *rep)
                                           .query = on_membership_query,
                                           .answer = on_membership_reply,
                                           .link = rguard__on_connection,
+                                          .health = rguard__on_health,
                                           .timer = on_timer,
                                           .readable = on_wal_readable,
                                           .gone = on_gone,

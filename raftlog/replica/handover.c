@@ -132,7 +132,7 @@ void rguard__network_stall_tick(rguard_replica *rep)
     const uint64_t limit_ms = MIN(NETWORK_STALL_TIMEOUTS * stall_timeout_ms(rep), o->election_ms);
     if (!f->network_reported && f->silent_ticks >= MAX(limit_ms / o->heartbeat_ms, NETWORK_TICKS)) {
         f->network_reported = true;
-        rguard__handover_send(&rep->peers);
+        rguard__handover_planned(&rep->peers);
         rguard__handover_rearm(&rep->peers);
         report(rep, RGUARD_STALL_NETWORK, "no majority answers: handing over");
     }

@@ -12,7 +12,7 @@
  * are submitted, and the vote on disk is the vote in memory. Only proposals may wait for a later
  * step (see "group commit" below).
  *
- * A leader sends its handover message, by rguard__handover_send(), when
+ * A leader sends its handover message, by rguard__handover_send() or _planned(), when
  *     its state is damaged                    rollback.c
  *     its disk fails, or its process ends     state.c
  *     its disk is full                        disk_full.c
@@ -254,7 +254,7 @@ static void follow_role(rguard_replica *rep)
     if (rep->loop.role == RAFT_LEADER && changed) {
         if (rguard__term(r) == rep->loop.term && !RGUARD_TEST_OFF("removed")) {
             /* It has stepped down by itself: it was removed, or hears from nobody. */
-            rguard__handover_send(&rep->peers);
+            rguard__handover_planned(&rep->peers);
         }
         rguard__handover_follow(&rep->peers);
     }
@@ -292,7 +292,7 @@ static void end_if_failed(rguard_replica *rep)
 
 static void hand_over(rguard_replica *rep)
 {
-    rguard__handover_send(&rep->peers);
+    rguard__handover_planned(&rep->peers);
     rguard__step_down(&rep->libraft);
 }
 

@@ -68,6 +68,7 @@ static void want(rguard_replica *rep, const struct rguard_change *change, rguard
     c->step = RGUARD_CHANGE_WANTED;
     c->term = rguard__term(rep->raft);
     c->waited_ms = c->read_index_round = 0;
+    c->cause[0] = '\0';
     rguard__arm(&rep->node, RGUARD_TIMER_SOON, 0);
 }
 
@@ -156,6 +157,11 @@ int rguard_members_change(rguard_replica *rep, const struct rguard_change *chang
     }
     want(rep, change, cb, user);
     return 0;
+}
+
+const char *rguard_members_change_cause(const rguard_replica *rep)
+{
+    return rep->changes.cause;
 }
 
 void rguard__on_join_request(rguard_replica *rep, uint64_t id, const char *address)
@@ -274,6 +280,29 @@ bool rguard__awaits_successor(const rguard_replica *rep)
            rep->changes.change.kind == RGUARD_CHANGE_LEAD;
 }
 
+/* Returns why the successor has not become the leader in time, as a predicate about it. */
+static const char *why_no_successor(rguard_replica *rep)
+{
+    const struct rguard_changes *c = &rep->changes;
+    const struct raft *r = rep->raft;
+    const struct raft_server *s = rguard__conf_find(rguard__members(r), c->change.id);
+    if (!rguard__leads(r) || s == NULL) {
+        return "has not been heard as the leader, and this node has stepped down";
+    }
+    if (!rguard__member(rep, s).alive) {
+        return "has stopped answering";
+    }
+    if (c->step == RGUARD_CHANGE_WANTED) {
+        return rguard__progress(r, s->id).has < rguard__log_last(r)
+                   ? "has not stored the last entries: its disk or its network is slow"
+                   : "was not told to campaign, because this leader has entries yet to apply";
+    }
+    if (rguard__peer_lacks_capability(&rep->peers, s->id, RGUARD_CAN_PROBE)) {
+        return "has not campaigned: its release needs UDP for that, so open its port for UDP";
+    }
+    return "was told to campaign and has not: it may be on probation, or have a full disk";
+}
+
 /* Advances a transfer of leadership. The successor is told to campaign only when it has every
  * entry, so that nobody can refuse it a vote. */
 static void await_successor(rguard_replica *rep)
@@ -282,7 +311,13 @@ static void await_successor(rguard_replica *rep)
     const struct raft *r = rep->raft;
     if (rep->libraft.matched_term > c->term && rguard__followed(r) != 0) {
         end(c, rguard__followed(r) == c->change.id ? 0 : RGUARD_ELOST);
+        if (c->status != 0) {
+            snprintf(c->cause, sizeof c->cause, "member %" PRIu64 " has been elected instead",
+                     (uint64_t)rguard__followed(r));
+        }
     } else if (c->waited_ms > rep->node.opt.election_ms) {
+        snprintf(c->cause, sizeof c->cause, "member %" PRIu64 " %s", c->change.id,
+                 why_no_successor(rep));
         end(c, rguard__leads(r) ? -ETIMEDOUT : RGUARD_ELOST);
     } else if (c->step == RGUARD_CHANGE_WANTED && may_change(rep) &&
                rguard__applied(r) == rguard__log_last(r) &&
@@ -297,9 +332,12 @@ static void answer(rguard_replica *rep, int status)
     struct rguard_changes *c = &rep->changes;
     RGUARD_ASSERT(c->step != RGUARD_CHANGE_NONE);
     c->step = RGUARD_CHANGE_NONE;
+    if (status != 0 && (c->cause[0] == '\0' || RGUARD_TEST_OFF("change_cause"))) {
+        snprintf(c->cause, sizeof c->cause, "%s", rguard_strerror(status));
+    }
     rguard__say(&rep->node, status == 0 ? RGUARD_LOG_INFO : RGUARD_LOG_WARN,
                 "member %s %" PRIu64 ": %s", name_of(c->change.kind), c->change.id,
-                status == 0 ? "done" : rguard_strerror(status));
+                status == 0 ? "done" : c->cause);
     if (c->cb != NULL) {
         c->cb(c->user, status);
     }

@@ -4,6 +4,7 @@
  *
  * Every counter is there from the start, so that its first step shows as an increase. What is not
  * known has no sample. Labels hold only numbers and fixed words, so nothing needs escaping. */
+#include "raftlog/protocol/health.h"
 #include "raftlog/replica/replica.h"
 
 #include "guard/violation/restart.h"
@@ -281,6 +282,39 @@ static void add_to_list(void *user, const struct rguard_member *member)
     }
 }
 
+static void offset(struct page *p, const char *labels, int64_t ms)
+{
+    char s[32];
+    rguard__text_add(&p->text, "raftguard_%s%s %s%s\n", p->name, labels, ms < 0 ? "-" : "",
+                     seconds(s, (uint64_t)(ms < 0 ? -ms : ms) * 1000));
+}
+
+static void probes(struct page *p, const struct rguard_node *node, const struct member_list *all)
+{
+    struct rguard_peer_health h[RGUARD_MAX_MEMBERS];
+    char labels[40];
+    family(p, "gauge", "member_duplicate", "1 while two processes use the member's id.");
+    for (unsigned i = 0; i < all->n; i++) {
+        h[i] = rguard__peer_health(node, all->each[i].id);
+        of_member(p, &all->each[i], h[i].duplicate);
+    }
+    family(p, "gauge", "member_udp_ok", "1 if this node's datagrams reach the member.");
+    for (unsigned i = 0; i < all->n; i++) {
+        if (h[i].udp_known) {
+            of_member(p, &all->each[i], !h[i].udp_blocked);
+        }
+    }
+    family(p, "gauge", "member_clock_offset_seconds", "The member's clock minus this node's.");
+    for (unsigned i = 0; i < all->n; i++) {
+        if (h[i].clock_known && all->each[i].id != node->opt.id) {
+            snprintf(labels, sizeof labels, "{member=\"%" PRIu64 "\"}", all->each[i].id);
+            offset(p, labels, h[i].clock_offset_ms);
+        }
+    }
+    family(p, "gauge", "clock_offset_seconds", "This node's clock minus the majority's, if far.");
+    offset(p, "", rguard__peer_health(node, node->opt.id).clock_offset_ms);
+}
+
 static void members(struct page *p, rguard_replica *rep)
 {
     struct member_list all = {.n = 0};
@@ -294,6 +328,7 @@ static void members(struct page *p, rguard_replica *rep)
     for (unsigned i = 0; i < all.n; i++) {
         of_member(p, &all.each[i], all.each[i].votes);
     }
+    probes(p, &rep->node, &all);
     if (!rguard__leads(rep->raft)) {
         return;
     }

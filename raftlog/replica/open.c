@@ -237,7 +237,8 @@ void rguard_replica_close(rguard_replica *rep, void (*cb)(void *user), void *use
     rep->close.raft_closed = on_raft_closed;
     rep->close.closed = cb;
     rep->close.user = user;
-    if (rep->node.started && rguard__leads(rep->raft) && rguard__handover_send(&rep->peers) > 0) {
+    if (rep->node.started && rguard__leads(rep->raft) &&
+        rguard__handover_planned(&rep->peers) > 0) {
         rguard__arm(&rep->node, RGUARD_TIMER_HANDOVER,
                     MIN(rep->node.opt.election_ms / 2, SUCCESSOR_WAIT_MS));
         return;

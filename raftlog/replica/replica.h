@@ -128,6 +128,8 @@ struct rguard_changes
     uint64_t read_index_round;
     /* The callback of a change that is OVER gets this status. */
     int status;
+    /* This sentence says why the last change has failed; it is empty if that has not. */
+    char cause[192];
 
     /* A replacement (RGUARD_CHANGE_REPLACE) has promoted the new voter and has yet to remove this
      * old one; 0 if none. A leader searches its log for such a voter once a term, last in

@@ -46,7 +46,7 @@ static void let_another_send(rguard_replica *rep, uint64_t follower)
                 follower);
     rguard__batch_flush(rep);
     rguard__batch_send_if_due(rep);
-    rguard__handover_send(&rep->peers);
+    rguard__handover_planned(&rep->peers);
     rguard__step_down(&rep->libraft);
 }
 
