@@ -311,6 +311,16 @@ static int guarded_change(struct kv_backend *b, const struct rguard_change *chan
     return rguard_members_change(b->replica, change, cb, user, errmsg, cap);
 }
 
+static const char *guarded_change_cause(struct kv_backend *b)
+{
+    return rguard_members_change_cause(b->replica);
+}
+
+static int64_t guarded_time_ms(struct kv_backend *b)
+{
+    return rguard_replica_time_ms(b->replica);
+}
+
 static int guarded_reload_keys(struct kv_backend *b, char *errmsg, size_t cap)
 {
     return rguard_replica_reload_keys(b->replica, errmsg, cap);
@@ -329,5 +339,7 @@ const struct kv_backend_ops kv_backend_guarded = {
     .counters = guarded_counters,
     .members = guarded_members,
     .change = guarded_change,
+    .change_cause = guarded_change_cause,
+    .time_ms = guarded_time_ms,
     .reload_keys = guarded_reload_keys,
 };

@@ -72,7 +72,7 @@ static unsigned take_step(struct kv_context *ctx, struct active_expiry *expiry)
         expiry->cursor = 0;
         store->soonest = 0;
     }
-    struct step step = {.ctx = ctx, .from = expiry->cursor, .now = kv_clock()};
+    struct step step = {.ctx = ctx, .from = expiry->cursor, .now = kv_clock(ctx)};
     if (step.from == 0 && (store->soonest >= step.now || expiry->entries > 0)) {
         return IDLE_MS;
     }

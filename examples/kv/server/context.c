@@ -38,14 +38,21 @@ int kv_in_read_window(const struct kv_context *ctx, int (*body)(void *user), voi
     return ctx->backend != NULL ? ctx->ops->read_window(ctx->backend, body, user) : body(user);
 }
 
-int64_t kv_clock(void)
+static int64_t own_clock(void)
 {
     struct timespec t = {0};
     (void)clock_gettime(CLOCK_REALTIME, &t);
+    return t.tv_sec * 1000 + t.tv_nsec / 1000000;
+}
+
+int64_t kv_clock(const struct kv_context *ctx)
+{
+    const bool replicated = ctx->backend != NULL && ctx->ops->time_ms != NULL;
+    int64_t ms = replicated ? ctx->ops->time_ms(ctx->backend) : own_clock();
     if (RGUARD_FP_IF("kv/clock", "the clock for deadlines is an hour ahead")) {
-        t.tv_sec += 3600;
+        ms += 3600 * 1000;
     }
-    return MAX(t.tv_sec * 1000 + t.tv_nsec / 1000000, 1);
+    return MAX(ms, 1);
 }
 
 /* ---- entries --------------------------------------------------------------------------------- */

@@ -33,8 +33,9 @@ struct kv_backend_info kv_info(const struct kv_context *ctx);
 /* Runs @body in a read window, where nothing may be allocated. */
 int kv_in_read_window(const struct kv_context *ctx, int (*body)(void *user), void *user);
 
-/* Returns this machine's wall clock, in ms since 1970. */
-int64_t kv_clock(void);
+/* Returns the time for deadlines, in ms since 1970: this machine's wall clock, or the majority's if
+ * that is far from it. */
+int64_t kv_clock(const struct kv_context *ctx);
 
 /* Replaces the contents of @to by an encoded short command. */
 void kv_encode(struct resp_out *to, enum kv_op op, const struct kv_slice *argv, unsigned argc);

@@ -156,7 +156,7 @@ static void begin_write(struct call *call)
     const enum kv_op op = op_of(call);
     const struct resp_out *entry = encode(call, op);
     if (op == KV_OP_TRANSACTION) {
-        kv_stamp(call->ctx, entry->data, kv_clock());
+        kv_stamp(call->ctx, entry->data, kv_clock(call->ctx));
     }
     int rc = kv_queue_write(call, entry, kv_traits(call->command, call->argv, call->argc));
     if (rc == RGUARD_EOLDMEMBER && kv_is_word(call->argv[0], "INCR")) {

@@ -56,14 +56,16 @@ static void on_changed(void *user, int status)
 {
     struct client *c = user;
     struct kv_server *s = c->server;
+    const char *cause =
+        s->ctx.backend != NULL ? s->ctx.ops->change_cause(s->ctx.backend) : rguard_strerror(status);
     if (status == 0) {
         resp_simple(&c->out, "OK");
     } else if (status == -ETIMEDOUT) {
-        resp_error(&c->out, "ERR that member has not taken the lead in time");
+        resp_error(&c->out, "ERR that member has not taken the lead in time: %s", cause);
     } else if (status == RGUARD_EREFUSED) {
         resp_error(&c->out, "ERR no majority of the voters that would remain has answered");
     } else {
-        resp_error(&c->out, "UNKNOWN outcome: %s; see MEMBER LIST", rguard_strerror(status));
+        resp_error(&c->out, "UNKNOWN outcome: %s; see MEMBER LIST", cause);
     }
     kv_client_resume(c);
     s->changes--;

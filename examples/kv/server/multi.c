@@ -175,7 +175,7 @@ void kv_serve_exec(struct call *call)
     if (kv_watch_defers(call)) {
         return;
     }
-    kv_stamp(call->ctx, m->transaction.data, kv_clock());
+    kv_stamp(call->ctx, m->transaction.data, kv_clock(call->ctx));
     if (m->aborted) {
         resp_error(call->out, "EXECABORT Transaction discarded because of previous errors.");
     } else if (!kv_watch_holds(watch)) {

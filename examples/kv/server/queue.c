@@ -390,7 +390,7 @@ static int read_body(void *user)
     struct op *op = user;
     struct kv_context *ctx = &op->client->server->ctx;
     if (op->read.now == 0 && ctx->store->stats(ctx->store->engine.user).expiring > 0) {
-        op->read.now = kv_clock();
+        op->read.now = kv_clock(ctx);
         kv_stamp(ctx, op->bytes, op->read.now);
     }
     return kv_read(ctx->store, ctx->workspace, op->bytes);
