@@ -441,6 +441,23 @@ void rguard__membership_query_tick(struct rguard_peers *ps)
 
 /* ---- being asked ----------------------------------------------------------------------------- */
 
+/* Learns the members from a query, if its sender has this cluster's id. */
+static void learn_from_query(struct rguard_peers *ps, const struct rguard_membership_msg *msg)
+{
+    if (msg->cluster != 0 && msg->cluster == ps->node->member.cluster && !msg->joins) {
+        learn(ps, msg);
+    }
+}
+
+void rguard__membership_learn(struct rguard_peers *ps, const uint8_t *bytes, size_t len)
+{
+    struct rguard_membership_msg msg;
+    if (!RGUARD_TEST_OFF("learn_in_repair") && rguard__membership_decode(bytes, len, &msg) == 0) {
+        learn_from_query(ps, &msg);
+        raft_configuration_close(&msg.members);
+    }
+}
+
 size_t rguard__membership_query_answer(struct rguard_peers *ps,
                                        const struct rguard_membership_msg *msg, uint8_t *answer)
 {
@@ -448,9 +465,7 @@ size_t rguard__membership_query_answer(struct rguard_peers *ps,
     if (own.cluster == 0) {
         return 0;
     }
-    if (msg->cluster == own.cluster && !msg->joins) {
-        learn(ps, msg);
-    }
+    learn_from_query(ps, msg);
     return rguard__membership_encode(&own, answer);
 }
 

@@ -622,6 +622,8 @@ void rguard__membership_query_tick(struct rguard_peers *ps);
  * RGUARD_QUERY_BYTES. Returns its length; 0 means no reply, as from a node without a cluster id. */
 size_t rguard__membership_query_answer(struct rguard_peers *ps,
                                        const struct rguard_membership_msg *msg, uint8_t *answer);
+/* Learns from the membership query in @bytes, on a node that is being repaired and cannot reply. */
+void rguard__membership_learn(struct rguard_peers *ps, const uint8_t *bytes, size_t len);
 /* Learns from the reply to a membership query. Returns true if it brings the news that this node
  * has been removed from the cluster. */
 bool rguard__membership_on_reply(struct rguard_peers *ps, uint64_t from,

@@ -167,6 +167,9 @@ static size_t on_membership_query(void *user, uint64_t from, const uint8_t *body
 {
     rguard_replica *rep = user;
     struct rguard_membership_msg card;
+    if (rguard__is_repairing(&rep->node) && !rep->node.closing) {
+        rguard__membership_learn(&rep->peers, body, len);
+    }
     if (!answers_membership_queries(rep) || rguard__membership_decode(body, len, &card) != 0) {
         return 0;
     }

@@ -2,6 +2,7 @@
 /* Frames from peers: byte 0 is the frame's type, the rest its body. What decodes must encode
  * again, to no more bytes. */
 #include "fuzz.h"
+#include "raftlog/net/probe.h"
 #include "raftlog/protocol/repair.h"
 
 #include <raftguard/crc32c.h>
@@ -16,6 +17,17 @@ static void as_a_card(const uint8_t *data, size_t size)
     if (rguard__membership_decode(data, size, &card) == 0) {
         RGUARD_ASSERT(rguard__membership_encode(&card, again) <= size);
         raft_configuration_close(&card.members);
+    }
+}
+
+static void as_a_probe(const uint8_t *data, size_t size)
+{
+    struct rguard_probe_msg m;
+    uint8_t again[RGUARD_PROBE_BYTES];
+    if (rguard__probe_decode(data, size, &m)) {
+        rguard__probe_encode(&m, again);
+        RGUARD_ASSERT(m.time_ms >= 0 && memcmp(again, data, 4) == 0 &&
+                      memcmp(again + 8, data + 8, 8) == 0);
     }
 }
 
@@ -45,6 +57,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         return 0;
     }
     as_a_card(data + 1, size - 1);
+    as_a_probe(data + 1, size - 1);
     as_aid(data[0], data + 1, size - 1);
     memset(&m, 0, sizeof m);
     (void)rguard__envelope_check(data + 1, size - 1);

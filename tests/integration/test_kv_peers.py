@@ -185,10 +185,10 @@ class OneId(Peers):
 
 class Members(Peers):
     def test_one_was_away_while_the_others_were_replaced(self):
-        """Red without "ask_absent"."""
+        """Red without "ask_absent" or "learn_in_repair"."""
         first, away = nodes = self.grow(self.three()[:2])
         third, fourth = KvNode(self, 3), KvNode(self, 4)
-        until(lambda: first.ask("MEMBER LIST").count("lag=0") == 2)
+        until(lambda: first.ask("SET a what_is_to_be_damaged") == "+OK" == first.ask("SET a 1"))
         self.member(first, "demote 2")
         away.kill()
         for node in third, fourth:
@@ -197,8 +197,18 @@ class Members(Peers):
         self.member(first, "replace 1 4")
         first.kill()
         until(lambda: any(node.ask("SET b 1") == "+OK" for node in (third, fourth)))
+        shutil.copytree(str(away.port), "damaged")
         self.start(away, peers(nodes))
-        until(lambda: away.client().info("keys") == "2")
+        until(lambda: "\nkeys:2\r" in away.ask("INFO"))
+
+        away.kill()
+        shutil.rmtree(str(away.port))
+        Path("damaged").rename(str(away.port))
+        with min(away.files("*.wal")).open("r+b") as segment:
+            segment.seek(segment.read().index(b"what_is_to_be_damaged"))
+            segment.write(b"W")
+        self.start(away, peers(nodes))
+        until(lambda: "\nkeys:2\r" in away.ask("INFO"))
 
     def test_a_removed_member_as_the_last_copy(self):
         """Red without "removed_survivor" or "unlisted"."""
@@ -219,7 +229,7 @@ class Members(Peers):
         logs(other, f"node 1 leads a cluster of which this node is no member: add it there as member 2 at "
                     f"{other.address}")
         self.member(gone, f"add 2 {other.address}")
-        until(lambda: other.client().info("keys") == "1")
+        until(lambda: "\nkeys:1\r" in other.ask("INFO"))
 
     def test_a_new_cluster_at_another_address(self):
         node, = self.grow([KvNode(self)])

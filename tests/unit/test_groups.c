@@ -3,6 +3,7 @@
  * can stall. */
 #include "guard/support/sanitizers.h"
 #include "raftlog/multiraft/multiraft.h"
+#include "raftlog/net/transport.h"
 
 #include <setjmp.h>
 #include <stdarg.h>
@@ -322,6 +323,28 @@ static void test_one_datagram_hands_over_all_groups(void **state)
                 info(beside(m, 2), 1).elections_by_notice);
 }
 
+static bool stays_quiesced_over_a_probe(const rguard_host *h)
+{
+    const struct probe *probe = &transport_of(h->node.channel)->peers[0].probe;
+    UNTIL(all_quiesced());
+    const uint64_t since_ms = TAILQ_FIRST(&h->groups)->quiesced_since_ms;
+    const int64_t replied_ms = probe->replied_ms;
+    UNTIL(probe->replied_ms != replied_ms);
+    return probe->udp_known && TAILQ_FIRST(&h->groups)->quiesced_since_ms == since_ms;
+}
+
+static void test_the_host_probes_for_groups_that_stay_quiesced(void **state)
+{
+    static char page[1 << 15];
+    (void)state;
+    found(2);
+    UNTIL(stays_quiesced_over_a_probe(machines[0].host));
+    for (uint64_t g = 1; g <= 2; g++) {
+        rguard_replica_metrics(machines[0].shards[g].rep, page, sizeof page);
+        assert_non_null(strstr(page, "member_udp_ok{member=\"2\"} 1"));
+    }
+}
+
 static void test_silence_wakes_followers_and_leaders(void **state)
 {
     (void)state;
@@ -589,6 +612,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         TEST(test_a_memory_fault_steps_down_one_group),
         TEST(test_one_datagram_hands_over_all_groups),
+        TEST(test_the_host_probes_for_groups_that_stay_quiesced),
         TEST(test_silence_wakes_followers_and_leaders),
         TEST(test_followers_wake_if_the_leaders_close_is_lost),
         TEST(test_no_message_leaves_before_the_vote_is_durable),
