@@ -21,6 +21,10 @@ struct rguard__entry
     char *crash_file;
     /* True if a fatal fault in the apply restarts the process. */
     bool restarts;
+    /* True if the entry has never been applied here, so that no client has seen a result of it. */
+    bool never_applied;
+    /* True if the entry is tried only a few times, so that restarts for it need no pause. */
+    bool is_bounded;
 };
 
 struct rguard__thread

@@ -147,7 +147,10 @@ static void put_record(const char *path, const struct rguard_violation *v, uint3
 static void put_records(const struct rguard_violation *v, bool is_fault)
 {
     if (entry_file() != NULL) {
-        put_record(entry_file(), v, is_fault ? RGUARD__CRASH_FAULT | RGUARD__CRASH_IN_ENTRY : 0);
+        const uint32_t fault =
+            RGUARD__CRASH_FAULT | RGUARD__CRASH_IN_ENTRY |
+            (rguard__self()->applying->never_applied ? RGUARD__CRASH_NEVER_APPLIED : 0u);
+        put_record(entry_file(), v, is_fault ? fault : 0);
     }
     for (const struct rguard__crash_file *f = other_file(first_file()); f != NULL;
          f = other_file(f->next)) {

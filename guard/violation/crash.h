@@ -31,7 +31,9 @@ enum rguard__crash_flag {
      * its memory may have been damaged. */
     RGUARD__CRASH_FAULT = 1,
     /* The fault was in the apply of the violation's entry, by the owner of this crash file. */
-    RGUARD__CRASH_IN_ENTRY = 2
+    RGUARD__CRASH_IN_ENTRY = 2,
+    /* That entry had never been applied by the owner of this crash file. */
+    RGUARD__CRASH_NEVER_APPLIED = 4
 };
 
 /* A crash file starts with this record. */

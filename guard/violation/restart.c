@@ -234,7 +234,9 @@ static bool leave_history(void)
     const bool healthy = rguard__clock_ns(CLOCK_MONOTONIC) - loaded_ns >= HEALTHY_NS;
     next.pid = getpid();
     next.history.restarts = history.restarts + 1;
-    next.history.in_a_row = healthy ? 1 : history.in_a_row + 1;
+    const struct rguard__entry *entry = rguard__self()->applying;
+    const bool bounded = entry != NULL && entry->is_bounded && entry->never_applied;
+    next.history.in_a_row = healthy || bounded ? 1 : history.in_a_row + 1;
     const int fd = memfd_create(HISTORY_FILE, 0);
     return fd >= 0 && write(fd, &next, sizeof next) == (ssize_t)sizeof next;
 }

@@ -11,7 +11,7 @@
  *
  * A fault that a rollback may cure makes rguard__apply() return RGUARD_EVIOLATION, and
  * replica/rollback.c decides what follows. Any other ends the process image on the spot
- * (replica/restart.c). The later sections count the failures of an entry, and set up the guards.
+ * (replica/restart.c). The last section sets up the guards.
  *
  * Invariant: the engine gets no command with a wrong checksum, and neither its transaction nor the
  * session table is committed before the window and the heap have found nothing. */
@@ -19,8 +19,6 @@
 
 #include "guard/window/window.h"
 
-#include <raftguard/crc32c.h>
-#include <raftguard/data_dir.h>
 #include <raftguard/failpoint.h>
 #include <raftguard/testing.h>
 #include <raftguard/trace.h>
@@ -51,6 +49,7 @@ __attribute__((noinline)) static int guarded(struct rguard_apply *ap, int (*body
 {
     const uint64_t term = ap->command.term, index = ap->command.index;
     RGUARD__STOP_EXCEPTIONS();
+    ap->guard.entry.never_applied = rguard__never_applied(ap, term, index);
     rguard__entry_begin(&ap->guard, term, index);
     const uint64_t serial = ap->guard.serial;
     const int rv = ap->window != NULL ? rguard__run_window(ap, body, v) : apply_bare(ap, v);
@@ -144,6 +143,11 @@ int rguard__apply_again(struct rguard_apply *ap, const struct rguard_command *c)
     if (!is_intact(c)) {
         return RGUARD_ECHECKSUM;
     }
+    if (rguard__is_rejected(ap, c->index)) {
+        rguard__skip_entry(ap, *c);
+        rguard__digest_remember(ap, c->index);
+        return 0;
+    }
     ap->command = *c;
     const int rv = guarded(ap, call_engine, &v);
     if (rv == 0) {
@@ -161,15 +165,34 @@ int rguard__apply_again(struct rguard_apply *ap, const struct rguard_command *c)
 void rguard__skip_entry(struct rguard_apply *ap, struct rguard_command c)
 {
     void *copy = NULL;
-    RGUARD_TEST_ASSERT(c.index <= ap->durable.kept);
+    const bool rejected = rguard__is_rejected(ap, c.index);
+    RGUARD_TEST_ASSERT(rejected || c.index <= ap->durable.kept);
     if (rguard__verify_command(ap, &c, &copy) != 0) {
         rguard__node_damaged(ap->node,
                              "an entry is damaged in memory and cannot be read from the log");
     }
     ap->command = c;
     ap->applied_bytes += c.buf.len;
-    rguard__sessions_skipped(ap);
+    if (rejected) {
+        rguard__rejection_of(&ap->node->rejections, c.index)->skipped = true;
+        rguard__sessions_rejected(ap);
+    } else {
+        rguard__sessions_skipped(ap);
+    }
     free(copy);
+}
+
+bool rguard__is_rejected(const struct rguard_apply *ap, uint64_t index)
+{
+    const struct rguard_rejection *r = rguard__rejection_of(&ap->node->rejections, index);
+    return r != NULL && r->committed;
+}
+
+int rguard__rejection_note(struct rguard_apply *ap, uint64_t index, uint64_t at)
+{
+    int rv = rguard__rejections_add(&ap->node->rejections, index, at, 0);
+    rguard__rejections_commit(&ap->node->rejections, at);
+    return rv;
 }
 
 int rguard__verify_command(const struct rguard_apply *ap, struct rguard_command *c, void **copy)
@@ -189,67 +212,6 @@ int rguard__verify_command(const struct rguard_apply *ap, struct rguard_command 
     c->buf = (struct raft_buffer){*copy, rec.len};
     rv = rguard_wal_read(ap->node->wal, c->index, &rec, *copy, rec.len);
     return rv == 0 && !is_intact(c) ? RGUARD_ECHECKSUM : rv;
-}
-
-/* ---- poisoned entries ------------------------------------------------------------------------ */
-
-/* An entry that fails twice in the engine poisons the replica. The failures are counted in a file,
- * so that an entry which ends the process is recognised after the restart.
- *
- * The count is stored before the process ends and before a reload, but not before the retry that
- * follows a rewind. */
-
-#define POISON_MAGIC 0x3153494f50475252ULL /* "RRGPOIS1" */
-#define POISON_BYTES 32u
-
-void rguard__poison_load(struct rguard_apply *ap)
-{
-    void *data;
-    size_t len;
-    if (rguard__disk_read_file(ap->node->disk, RGUARD_FILE_POISON, POISON_BYTES, &data, &len) !=
-        0) {
-        return;
-    }
-    const uint8_t *p = data;
-    if (len == POISON_BYTES && rguard__get64(p) == POISON_MAGIC &&
-        rguard__get32(p + 28) == rguard_crc32c(0, p, POISON_BYTES - 4)) {
-        ap->poison.index = rguard__get64(p + 8);
-        ap->poison.count = rguard__get32(p + 24);
-        ap->undeclared.last_suspect = ap->poison.count == 0 ? ap->poison.index : 0;
-    }
-    free(data);
-}
-
-/* The file holds {magic u64, index u64, term u64, count u32, crc32c of those 28 bytes u32}. */
-void rguard__poison_store(struct rguard_apply *ap, uint64_t term)
-{
-    uint8_t bytes[POISON_BYTES];
-    uint8_t *p = rguard__put64(bytes, POISON_MAGIC);
-    p = rguard__put64(p, ap->poison.index);
-    p = rguard__put64(p, term);
-    p = rguard__put32(p, ap->poison.count);
-    rguard__put32(p, rguard_crc32c(0, bytes, POISON_BYTES - 4));
-    struct iovec iov = {bytes, sizeof bytes};
-    int rv = rguard__disk_write_file(ap->node->disk, RGUARD_FILE_POISON, &iov, 1);
-    if (rv != 0) {
-        rguard__say(ap->node, RGUARD_LOG_ERROR, "cannot note the failing entry: %s",
-                    rguard_strerror(rv));
-    }
-}
-
-unsigned rguard__poison_count(struct rguard_apply *ap, uint64_t index)
-{
-    ap->poison.count = ap->poison.index == index ? ap->poison.count + 1 : 1;
-    ap->poison.index = index;
-    return ap->poison.count;
-}
-
-void rguard__poison_clear(struct rguard_apply *ap, uint64_t index)
-{
-    if (ap->poison.index == index) {
-        ap->poison = (struct rguard_poison){0};
-        ap->node->disk->ops->unlink(ap->node->disk, RGUARD_FILE_POISON);
-    }
 }
 
 /* ---- the guards and the digest of the whole state -------------------------------------------- */
@@ -316,6 +278,7 @@ void rguard__apply_close(struct rguard_apply *ap)
     rguard__apply_guard_close(&ap->guard);
     rguard__images_close(ap);
     rguard__sessions_free(ap);
+    rguard__rejections_free(&ap->node->rejections);
     rguard_window_destroy(ap->window);
     rguard_arena_destroy(ap->stand_in);
     rguard_guard_fini();
@@ -326,6 +289,12 @@ bool rguard__state_is_loading(const struct rguard_apply *ap)
     return ap->loading.what.reason != 0 &&
            (ap->engine.load != NULL || ap->loading.replaces_damage) &&
            !RGUARD_TEST_OFF("state_away");
+}
+
+uint64_t rguard__state_index(const struct rguard_apply *ap)
+{
+    const uint64_t given = rguard__engine_index(ap->node, ap->raft);
+    return given > ap->durable.kept ? given : ap->durable.kept;
 }
 
 uint64_t rguard__engine_digest(const struct rguard_apply *ap)
@@ -346,8 +315,8 @@ void rguard__digest_remember(struct rguard_apply *ap, uint64_t index)
 void rguard__digest_catch_up(struct rguard_apply *ap)
 {
     uint64_t applied = rguard__applied(ap->raft);
-    if (!ap->node->muted && applied != 0 && !rguard__durable_ahead(ap) &&
-        rguard__digest_at(&ap->digests, applied) == NULL) {
+    if (!ap->node->muted && applied != 0 && ap->node->engine_waits_at == 0 &&
+        !rguard__durable_ahead(ap) && rguard__digest_at(&ap->digests, applied) == NULL) {
         rguard__digest_remember(ap, applied);
     }
 }

@@ -3,6 +3,7 @@
  * snapshots of the engine's state, and rebuilds that state after damage.
  *
  *     apply.c      the guarded call of engine.apply(): begin here
+ *     poison.c     how often an entry has failed, and whether it was ever applied
  *     undeclared.c engines that write to their arenas without rguard_touch()
  *     rollback.c   rebuilding the state from an image or a snapshot, and the log
  *     snapshot.c   saving and loading snapshots through the engine's callbacks
@@ -34,12 +35,34 @@ struct rguard_command
 /* This record counts how often one entry has failed in the engine. It survives a restart. */
 struct rguard_poison
 {
-    /* This is the index of the entry that failed last. */
-    uint64_t index;
+    /* These identify the entry that failed last. */
+    uint64_t index, term;
     /* The entry has failed this many times. With a count of 0 no entry has failed, and @index
      * instead tells the next process up to which entry to look for undeclared writes
      * (undeclared.last_suspect). */
     unsigned count;
+    /* True if no run of this member's process has applied the entry with a result that counted. */
+    bool never_applied;
+    /* True if the process ends in order to get a clean state, and the next one is not to try the
+     * entry again. */
+    bool given_up;
+};
+
+/* The history tells which entries this member cannot have applied, in this run or an earlier one
+ * (poison.c). */
+struct rguard_history
+{
+    /* False while the member has not got back all that it may have lost. */
+    bool is_known;
+    /* No earlier run has had an entry of a later term than @term, or one of that term after the
+     * index @last. */
+    uint64_t term, last;
+    /* No earlier run has applied the entry with this index, or a later one. */
+    uint64_t from;
+    /* This run has applied the entries up to this index, with results that count. */
+    uint64_t shown;
+    /* True if the data directory may have a record which says that an entry was never applied. */
+    bool is_recorded;
 };
 
 /* This is the evidence on whether the engine writes to its arenas without rguard_touch(). To
@@ -232,6 +255,7 @@ struct rguard_apply
     struct rguard_durable durable;
     struct rguard_sessions sessions;
     struct rguard_poison poison;
+    struct rguard_history history;
     struct rguard_undeclared undeclared;
     struct rguard_images images;
     struct rguard_frozen frozen;
@@ -258,23 +282,18 @@ void rguard__abandon(struct rguard_apply *ap, const struct rguard_violation *v);
  * last_applied. It returns what rguard__apply() does, or RGUARD_ECHECKSUM for a damaged command,
  * and logs a violation itself. */
 int rguard__apply_again(struct rguard_apply *ap, const struct rguard_command *c);
-/* Skips a command that the engine's durable state contains already. Only the session table is
- * updated. The process ends if the command is damaged both in memory and on disk. */
+/* Skips a command that is rejected, or that the engine's durable state contains already. Only the
+ * session table is updated. The process ends if the command is damaged both in memory and on disk. */
 void rguard__skip_entry(struct rguard_apply *ap, struct rguard_command c);
 /* Verifies the checksum of @c. If it is wrong, reads the entry from the log on disk into *@copy,
  * which the caller frees, and points @c at that. Returns 0 if @c is intact afterwards. */
 int rguard__verify_command(const struct rguard_apply *ap, struct rguard_command *c, void **copy);
 
-/* Reads which entry has failed in the engine in an earlier process, and how often, if the data
- * directory has a valid record of that. */
-void rguard__poison_load(struct rguard_apply *ap);
-/* Counts a failure of entry @index, and returns how often it has failed, this time included. */
-unsigned rguard__poison_count(struct rguard_apply *ap, uint64_t index);
-/* Writes to the data directory which entry has failed in the engine, with its @term, and how often.
- * An error is only logged. */
-void rguard__poison_store(struct rguard_apply *ap, uint64_t term);
-/* Forgets the failures of entry @index, which has been applied after all. */
-void rguard__poison_clear(struct rguard_apply *ap, uint64_t index);
+/* Returns true if a committed entry says that the entry @index is applied as nothing. */
+bool rguard__is_rejected(const struct rguard_apply *ap, uint64_t index);
+/* Notes that the committed entry @at rejects the entry @index, for a replay without a log. Returns
+ * 0 or -ENOMEM. */
+int rguard__rejection_note(struct rguard_apply *ap, uint64_t index, uint64_t at);
 
 /* Installs the fault trap, and creates the window and the images for the engine's arenas. After an
  * error nothing is left open, and @errmsg has the reason. */
@@ -292,6 +311,8 @@ static inline bool rguard__can_load(const struct rguard_apply *ap)
 /* Returns true while a worker may be replacing the engine's state, or a load is about to replace a
  * damaged one. Nothing may read the state then. */
 bool rguard__state_is_loading(const struct rguard_apply *ap);
+/* Returns the index of the last entry that the engine's state contains. */
+uint64_t rguard__state_index(const struct rguard_apply *ap);
 /* Returns the engine's digest, or 0 if it has no digest(). During a load it returns the last
  * known. */
 uint64_t rguard__engine_digest(const struct rguard_apply *ap);
@@ -305,6 +326,27 @@ bool rguard__arenas_intact(const struct rguard_apply *ap, struct rguard_violatio
 /* Logs that the engine made no snapshot because of the error @why. Returns true if that error means
  * that the state is damaged; @v then describes the violation. */
 bool rguard__snapshot_failed(const struct rguard_apply *ap, int why, struct rguard_violation *v);
+
+/* ---- poison.c: entries that fail ------------------------------------------------------------- */
+
+/* Reads which entry has failed in the engine in an earlier process, and how often, if the data
+ * directory has a valid record of that. */
+void rguard__poison_load(struct rguard_apply *ap);
+/* Counts a failure of entry @index, and returns how often it has failed, this time included.
+ * @never_applied is what rguard__never_applied() has said in the run that failed. */
+unsigned rguard__poison_count(struct rguard_apply *ap, uint64_t index, bool never_applied);
+/* Writes to the data directory which entry has failed in the engine, with its @term, and how often.
+ * An error is only logged. */
+void rguard__poison_store(struct rguard_apply *ap, uint64_t term);
+/* Notes that the state has got past the entry @index, and forgets the failures up to there. Call it
+ * before anybody sees that state. */
+void rguard__poison_passed(struct rguard_apply *ap, uint64_t index);
+/* Notes which entries no earlier run of the process can have had. Call it before libraft starts,
+ * and again until history.is_known is true. */
+void rguard__history_begin(struct rguard_apply *ap);
+/* Returns true if it is certain that this member has never applied the entry with this @term and
+ * @index, with a result that counted. */
+bool rguard__never_applied(const struct rguard_apply *ap, uint64_t term, uint64_t index);
 
 /* ---- undeclared.c: writes without rguard_touch() --------------------------------------------- */
 
@@ -401,6 +443,11 @@ void rguard__sessions_applied(struct rguard_apply *ap);
 /* Records ap->command, which a durable engine applied in an earlier run, with the answer that the
  * engine has stored for it. */
 void rguard__sessions_skipped(struct rguard_apply *ap);
+/* Records that ap->command is rejected, so that its proposer and a retry get RGUARD_EREJECTED. */
+void rguard__sessions_rejected(struct rguard_apply *ap);
+/* Returns how many requests in a row were rejected before @t, or 0 if @t is a retry. */
+uint32_t rguard__rejections_before(const struct rguard_apply *ap,
+                                   const struct rguard_request_id *t);
 /* Returns the highest engine.version that an applied entry has needed. */
 uint64_t rguard__version_in_use(const struct rguard_apply *ap);
 /* Copies the session table for a snapshot, into memory from malloc(). The copy is empty until an

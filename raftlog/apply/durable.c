@@ -242,7 +242,8 @@ static const char *objection(const struct rguard_apply *ap, uint64_t index, uint
     if ((!logged || rec.term != m->term) && !RGUARD_TEST_OFF("durable_log")) {
         return "the log does not have that entry";
     }
-    return ap->poison.count > 0 && ap->poison.index > m->index ? "an entry has failed on it" : NULL;
+    return ap->poison.count > 0 && ap->poison.index >= m->index ? "an entry has failed on it"
+                                                                : NULL;
 }
 
 uint64_t rguard__durable_covers(const struct rguard_apply *ap)
@@ -265,12 +266,14 @@ bool rguard__durable_keep(struct rguard_apply *ap, uint64_t index, uint64_t term
     rguard__say(ap->node, RGUARD_LOG_INFO, "the engine's state at entry %llu is kept", has);
     rguard__digest_remember(ap, has);
     ap->durable.kept = ap->durable.committed = has;
+    rguard__rejections_loaded(&ap->node->rejections, has);
     return true;
 }
 
 bool rguard__durable_ahead(const struct rguard_apply *ap)
 {
-    return rguard__applied(ap->raft) < ap->durable.kept && !RGUARD_TEST_OFF("durable_ahead");
+    return rguard__engine_index(ap->node, ap->raft) < ap->durable.kept &&
+           !RGUARD_TEST_OFF("durable_ahead");
 }
 
 /* ---- while the replica runs ------------------------------------------------------------------ */
@@ -291,7 +294,7 @@ void rguard__durable_catch_up(struct rguard_apply *ap)
 {
     const uint64_t applied = rguard__applied(ap->raft), snapshot = rguard__snapshot_index(ap->raft);
     if (ap->durable.committed < snapshot && snapshot <= applied && !ap->node->muted &&
-        ap->loading.what.reason == 0) {
+        ap->node->engine_waits_at == 0 && ap->loading.what.reason == 0) {
         rguard__commit(ap, applied, rguard__log_term(ap->raft, applied));
     }
 }

@@ -176,8 +176,9 @@ int rguard__images_take(struct rguard_apply *ap, struct rguard_violation *v)
 {
     uint64_t applied = rguard__applied(ap->raft), pages = 0;
     if (ap->images.each == NULL || ap->node->muted || ap->node->closing || applied == 0 ||
-        rguard__state_is_loading(ap) || applied < ap->images.next ||
-        rguard__now(ap->node) < ap->images.pause_ms || !rguard__declares(ap)) {
+        ap->node->engine_waits_at != 0 || rguard__state_is_loading(ap) ||
+        applied < ap->images.next || rguard__now(ap->node) < ap->images.pause_ms ||
+        !rguard__declares(ap)) {
         return 0;
     }
     int rv = step(ap, &pages);
@@ -213,7 +214,9 @@ static bool complete(const struct rguard_apply *ap)
 static int images_restore(struct rguard_apply *ap, uint64_t *index)
 {
     uint64_t at = ap->images.index;
-    int rv = at == 0 || at > rguard__applied(ap->raft) || !complete(ap) ? RGUARD_ESTATE : 0;
+    int rv = at == 0 || at > rguard__engine_index(ap->node, ap->raft) || !complete(ap)
+                 ? RGUARD_ESTATE
+                 : 0;
     for (size_t i = 0; i < ap->engine.n_arenas && rv == 0; i++) {
         rv = rguard_image_restore(ap->images.each[i], RGUARD_IMAGE_ALL);
     }

@@ -8,6 +8,7 @@
  *     has a higher number        applies it    the engine's answer
  *     has no client              applies it    the engine's answer
  *     has the same number        is skipped    the answer that was kept
+ *       and was rejected         is skipped    RGUARD_EREJECTED
  *     has a lower number         is skipped    RGUARD_ENOANSWER
  *
  * A client's id has the number of its slot in the low bits, and random bits from the entry above
@@ -41,7 +42,8 @@
 /* These are the byte offsets of the fields in a session's record. */
 enum { KIND = 4, ID = 8, NUMBER = 16, INDEX = 24, ANSWER = 32 };
 /* A session's stored answer is of one of these kinds: not known, the value of the engine's result
- * pointer, or a copy of the bytes at that pointer. */
+ * pointer, or a copy of the bytes at that pointer. The answer of a rejected write is of the first
+ * kind, and begins with the number of the client's rejections in a row, a u32. */
 enum { KIND_LOST, KIND_POINTER, KIND_BYTES };
 
 _Static_assert(ANSWER + RGUARD_MAX_ANSWER == RGUARD_SEAT_BYTES, "size of a session");
@@ -128,6 +130,23 @@ static size_t least_recently_used(const struct rguard_apply *ap)
     return found;
 }
 
+static uint32_t rejections_in_a_row(const uint8_t *session)
+{
+    return rguard__get32(session + KIND) == KIND_LOST ? rguard__get32(session + ANSWER) : 0;
+}
+
+/* Returns the session of the client of @t if @t is a new request of it, and otherwise NULL. */
+static uint8_t *session_before(const struct rguard_apply *ap, const struct rguard_request_id *t)
+{
+    if (t->registers || t->client == 0 || slot_of(t->client) >= n_sessions(&ap->sessions.table)) {
+        return NULL;
+    }
+    uint8_t *session = checked_session(ap, slot_of(t->client));
+    return rguard__get64(session + ID) == t->client && t->number > rguard__get64(session + NUMBER)
+               ? session
+               : NULL;
+}
+
 /* ---- one entry ------------------------------------------------------------------------------- */
 
 uint64_t rguard__version_in_use(const struct rguard_apply *ap)
@@ -167,11 +186,16 @@ static void register_client(struct rguard_apply *ap, uint64_t random)
 static void answer_again(struct rguard_apply *ap, uint8_t *session, uint64_t number)
 {
     const uint32_t kind = rguard__get32(session + KIND);
-    if (number != rguard__get64(session + NUMBER) || kind == KIND_LOST) {
+    const bool rejected = rejections_in_a_row(session) > 0 && !RGUARD_TEST_OFF("reject_session");
+    if (number != rguard__get64(session + NUMBER) || (kind == KIND_LOST && !rejected)) {
         ap->sessions.status = RGUARD_ENOANSWER;
         return;
     }
     ap->sessions.index = rguard__get64(session + INDEX);
+    if (rejected) {
+        ap->sessions.status = RGUARD_EREJECTED;
+        return;
+    }
     ap->result =
         kind == KIND_BYTES ? session + ANSWER : (void *)(uintptr_t)rguard__get64(session + ANSWER);
 }
@@ -249,6 +273,30 @@ void rguard__sessions_skipped(struct rguard_apply *ap)
         memcmp(kept + ID, session + ID, ANSWER - ID) == 0) {
         memcpy(session, kept, sizeof kept);
     }
+}
+
+/* The engine's version in use stays as it is, because no engine has been given the command. */
+void rguard__sessions_rejected(struct rguard_apply *ap)
+{
+    struct rguard_request_id t;
+    uint8_t *session =
+        rguard__request_id_read(&ap->command.buf, &t) ? session_before(ap, &t) : NULL;
+    ap->sessions.status = RGUARD_EREJECTED;
+    ap->sessions.index = ap->command.index;
+    ap->result = NULL;
+    if (session != NULL) {
+        const uint32_t before = rejections_in_a_row(session);
+        occupy(session, t.client, t.number, ap->command.index);
+        rguard__put32(session + ANSWER, before + (before < UINT32_MAX));
+        rguard__put32(session, crc_of(session));
+        ap->sessions.imaged = false;
+    }
+}
+
+uint32_t rguard__rejections_before(const struct rguard_apply *ap, const struct rguard_request_id *t)
+{
+    const uint8_t *session = session_before(ap, t);
+    return session != NULL ? rejections_in_a_row(session) : 0;
 }
 
 /* ---- the whole table ------------------------------------------------------------------------- */

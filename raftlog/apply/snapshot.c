@@ -352,6 +352,7 @@ int rguard__loading_end(struct rguard_apply *ap)
 {
     struct rguard_loading *l = &ap->loading;
     const bool kept = l->keeps;
+    const uint64_t index = l->what.index;
     int rv = kept ? l->status : tell_engine(ap, l->status);
     if (rv == 0 && ap->section.give != NULL) {
         rv = ap->section.give(ap, l->section.base, l->section.len);
@@ -362,6 +363,7 @@ int rguard__loading_end(struct rguard_apply *ap)
     *l = (struct rguard_loading){.status = 0};
     if (rv == 0 && !kept) {
         ap->digests.present = rguard__engine_digest(ap);
+        rguard__rejections_loaded(&ap->node->rejections, index);
         /* The new state must not confirm the digests of the old one. */
         rguard__digests_forget(&ap->digests);
     }

@@ -68,6 +68,13 @@ static inline raft_index rguard__applied(const struct raft *r)
     return r->last_applied;
 }
 
+/* Returns the index of the last entry that the engine has been given. That is the last applied one,
+ * unless the replica is blocked. */
+static inline raft_index rguard__engine_index(const struct rguard_node *node, const struct raft *r)
+{
+    return node->engine_waits_at != 0 ? node->engine_waits_at - 1 : r->last_applied;
+}
+
 /* Returns the configuration in force, which need not be committed. */
 static inline const struct raft_configuration *rguard__members(const struct raft *r)
 {

@@ -79,12 +79,22 @@ int rguard__barrier(struct raft *r, struct rguard_barrier *b)
     return append_barrier(r, b, on_barrier);
 }
 
-static void tell_elected(const struct rguard_libraft *lr)
+void rguard__libraft_tell_elected(struct rguard_libraft *lr)
 {
     const struct rguard_node *node = lr->node;
+    if (!lr->owes_elected || node->engine_waits_at != 0) {
+        return;
+    }
+    lr->owes_elected = false;
     if (node->opt.elected != NULL && rguard__leads(lr->raft) && !node->muted && !node->closing) {
         node->opt.elected(node->opt.log_user);
     }
+}
+
+static void tell_elected(struct rguard_libraft *lr)
+{
+    lr->owes_elected = true;
+    rguard__libraft_tell_elected(lr);
 }
 
 static void on_term_barrier(struct raft_barrier *req, int status)
@@ -102,6 +112,7 @@ int rguard__libraft_lead(struct rguard_libraft *lr, bool has_space)
 {
     lr->n_held = 0;
     lr->barrier_index = 0;
+    lr->owes_elected = false;
     if (!has_space) {
         tell_elected(lr);
         return 0;
@@ -185,6 +196,15 @@ void rguard__campaign_if_alone(struct raft *r)
 {
     if (r->state == RAFT_FOLLOWER && rguard__conf_lone(&r->configuration, r->id)) {
         r->follower_state.randomized_election_timeout = 0;
+    }
+}
+
+void rguard__campaign_after(struct rguard_libraft *lr, unsigned ms)
+{
+    struct raft *r = lr->raft;
+    if (r->state == RAFT_FOLLOWER && r->follower_state.randomized_election_timeout > ms) {
+        r->election_timer_start =
+            rguard__now(lr->node) + ms - r->follower_state.randomized_election_timeout;
     }
 }
 

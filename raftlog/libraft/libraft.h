@@ -63,6 +63,9 @@ struct rguard_libraft
     struct raft_message held[RGUARD_CHANNEL_MAX_PEERS];
     char held_address[RGUARD_CHANNEL_MAX_PEERS][RGUARD_MAX_ADDRESS];
     unsigned n_held;
+    /* True if this leader's first entry is committed, and options.elected has not run yet because
+     * the engine is behind. */
+    bool owes_elected;
 
     /* libraft is told that this index is an uncommitted configuration, so that it refuses
      * membership changes (libraft defect D20). 0 if it is told nothing. */
@@ -132,6 +135,8 @@ bool rguard__libraft_started(struct rguard_libraft *lr);
 /* Appends a newly elected leader's no-op entry, unless @has_space is false because the disk is
  * full. Returns 0 or a libraft error. */
 int rguard__libraft_lead(struct rguard_libraft *lr, bool has_space);
+/* Runs options.elected, if that has had to wait until the engine has caught up. */
+void rguard__libraft_tell_elected(struct rguard_libraft *lr);
 /* Appends a command like raft_apply(), but leaves the sending to rguard__libraft_send_all(). */
 int rguard__libraft_propose(struct rguard_libraft *lr, struct raft_apply *req,
                             const struct raft_buffer *buf, raft_apply_cb cb);
@@ -145,6 +150,8 @@ void rguard__step_down(struct rguard_libraft *lr);
 void rguard__campaign(struct rguard_libraft *lr);
 /* Makes a candidate start a new election now, beginning with a pre-vote. */
 void rguard__campaign_again(struct rguard_libraft *lr);
+/* Makes this follower's election timeout end in @ms, this once, unless it hears from a leader. */
+void rguard__campaign_after(struct rguard_libraft *lr, unsigned ms);
 /* If this follower is the only voter, makes the next tick elect it. */
 void rguard__campaign_if_alone(struct raft *r);
 

@@ -26,7 +26,7 @@ static uint32_t control_crc(const uint8_t *p)
 void rguard__control_entry_prepare(struct rguard_peers *ps, uint32_t kind, uint64_t a, uint64_t b)
 {
     uint8_t *p = ps->identity.control;
-    RGUARD_ASSERT(kind >= RGUARD_CONTROL_CLUSTER_ID && kind <= RGUARD_CONTROL_REPLACE);
+    RGUARD_ASSERT(kind >= RGUARD_CONTROL_CLUSTER_ID && kind <= RGUARD_CONTROL_REJECT);
     ps->identity.control_pending = true;
     rguard__put64(p, CONTROL_MAGIC);
     rguard__put32(p + 8, kind);
@@ -88,6 +88,10 @@ static void note(struct rguard_peers *ps, uint64_t index, const struct raft_buff
                a == ps->node->opt.id && b == ps->node->member.returning) {
         i->return_at = index;
         i->return_counts_stored = kind == RGUARD_CONTROL_RETURNED_OF_TWO;
+    } else if (kind == RGUARD_CONTROL_REJECT && a < index &&
+               rguard__rejections_add(&ps->node->rejections, a, index,
+                                      rguard__log_begins(ps->node)) != 0) {
+        rguard__node_die(ps->node, "no memory for the list of rejected entries");
     }
 }
 
@@ -127,6 +131,7 @@ void rguard__control_entries_truncate(struct rguard_peers *ps, uint64_t from)
         i->proposed_at = i->proposed = 0;
     }
     i->return_at = i->return_at >= from ? 0 : i->return_at;
+    rguard__rejections_truncate(&ps->node->rejections, from);
 }
 
 /* ---- the stored identity --------------------------------------------------------------------- */

@@ -69,7 +69,7 @@ static void asked(struct rguard_peers *ps, uint64_t peer, uint64_t index)
     struct rguard_digest_queries *w = &ps->digest_queries;
     /* An engine's durable state may be ahead of the replay of the log, and that replay makes no
      * progress while there is no leader. */
-    const uint64_t reached = MAX(rguard__applied(ps->raft), ps->digests->index);
+    const uint64_t reached = MAX(rguard__engine_index(ps->node, ps->raft), ps->digests->index);
     const struct rguard_digest_at *d = rguard__digest_newest(ps->digests, reached);
     unsigned i = 0;
     if (index <= reached) {
@@ -94,7 +94,7 @@ void rguard__digest_queries_process(struct rguard_peers *ps)
     struct rguard_digest_queries *w = &ps->digest_queries;
     for (unsigned i = 0; i < w->n_asked;) {
         struct rguard_digest_query q = w->asked[i];
-        if (q.index > rguard__applied(ps->raft)) {
+        if (q.index > rguard__engine_index(ps->node, ps->raft)) {
             i++;
             continue;
         }

@@ -8,6 +8,7 @@
  *     membership.c             the members' addresses; joining; learning of a removal
  *     handover.c               a failing leader has a follower campaign at once
  *     digest.c                 replicas compare the digests of their states
+ *     blocked.c                what has become of an entry that keeps failing (see blocked.h)
  *     vote_floor.c             when a node that has lost data may vote again
  *     disk_full.c              free space reports, and ReadIndex
  *     repair.c                 help for a member whose directory is damaged (see repair.h)
@@ -24,6 +25,7 @@
 #define RGUARD_RAFTLOG_PROTOCOL_H
 
 #include "raftlog/net/codec.h"
+#include "raftlog/protocol/blocked.h"
 
 /* A node announces its capabilities in the handshake, as these bits. */
 /* The node supports cluster ids and recovering members (those that lost data). */
@@ -39,6 +41,8 @@
 #define RGUARD_CAN_FIRST_STATE 2048u
 /* The node answers probes (net/probe.c), and takes a handover message from its connection. */
 #define RGUARD_CAN_PROBE 16384u
+/* The node reports on entries that keep failing, and obeys rejections (blocked.c). */
+#define RGUARD_CAN_REJECT 4096u
 /* The capability bits from this one upwards hold the node's engine.version. */
 #define RGUARD_CAN_VERSION_SHIFT 48
 
@@ -56,7 +60,9 @@ enum {
      * has stored the entry. */
     RGUARD_CONTROL_RETURNED_OF_TWO = 3,
     RGUARD_CONTROL_PROPOSED_ID = 4, /* The leader proposes a as the cluster's id. */
-    RGUARD_CONTROL_REPLACE = 5 /* Non-voter b, which the next entry promotes, replaces voter a. */
+    RGUARD_CONTROL_REPLACE = 5, /* Non-voter b, which the next entry promotes, replaces voter a. */
+    /* The entry at index a, of term b, is applied as nothing (util/rejections.h). */
+    RGUARD_CONTROL_REJECT = 6
 };
 
 /* What the control entries (barriers with a payload for this library) in this node's log say about
@@ -376,6 +382,7 @@ struct rguard_peers
     struct rguard_probation probation;
     struct rguard_agreement agreement;
     struct rguard_confirmation confirmation;
+    struct rguard_entry_exchanges exchanges;
 
     uint64_t read_index_round; /* This is the number of the latest ReadIndex round. */
     /* True once the channel polls the log's descriptor. That waits until a repair has ended,
@@ -566,6 +573,9 @@ unsigned rguard__count_stopped_voters(struct rguard_peers *ps);
 /* Tells whether this node may consider the RequestVote @v. After a loss of data, the candidate's
  * log must reach the node's vote floor, which bounds what the node may have acknowledged. */
 bool rguard__floor_admits(const struct rguard_peers *ps, const struct raft_request_vote *v);
+/* Tells whether a voter has no vote because it is recovering, or may be about to find that out: it
+ * has not shown this cluster's id yet. */
+bool rguard__any_voter_may_lack_vote(struct rguard_peers *ps);
 /* Ends the restriction on this node's votes after a loss of data (its vote floor), if its stored
  * log has caught up. Call it before each acknowledgement of entries. */
 void rguard__floor_check(struct rguard_peers *ps);

@@ -11,11 +11,29 @@
 
 /* ---- sending --------------------------------------------------------------------------------- */
 
+/* Returns the commit index for a frame that ends after @n entries of @a. The follower must not
+ * apply a rejected entry before it has the rejection (rule 2 of util/rejections.h). */
+static uint64_t commit_to_tell(const struct rguard_peers *ps, const struct raft_append_entries *a,
+                               unsigned n)
+{
+    const struct rguard_rejection *r =
+        rguard__rejection_across(&ps->node->rejections, a->prev_log_index + n);
+    return r != NULL && a->leader_commit >= r->index && !RGUARD_TEST_OFF("reject_commit")
+               ? r->index - 1
+               : a->leader_commit;
+}
+
 /* Sends @m in one frame. Of an AppendEntries, the frame has only @n entries from @first on. */
 static int send_frame(struct rguard_peers *ps, const struct raft_message *m, unsigned first,
                       unsigned n, rguard_channel_sent sent, void *user)
 {
     struct iovec iov[2];
+    struct raft_message lowered;
+    if (m->type == RAFT_IO_APPEND_ENTRIES && ps->node->rejections.n > 0) {
+        lowered = *m;
+        lowered.append_entries.leader_commit = commit_to_tell(ps, &m->append_entries, first + n);
+        m = &lowered;
+    }
     int rv = rguard__rpc_encode(&ps->out, m, first, n);
     if (rv != 0) {
         return rv;

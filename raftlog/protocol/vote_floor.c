@@ -163,6 +163,41 @@ static void announce_returns(struct rguard_peers *ps, bool tick)
     }
 }
 
+/* A voter that was down when the cluster began may not recognise it, and then has no vote. A node
+ * that has bootstrapped the cluster expects such a voter for this many election timeouts. */
+#define LATE_VOTER_TIMEOUTS 30u
+
+static bool has_shown_cluster_id(const struct rguard_peers *ps, uint64_t peer)
+{
+    for (unsigned i = 0; i < ps->n_states; i++) {
+        if (ps->states[i].peer == peer) {
+            return ps->states[i].handshake.cluster != 0;
+        }
+    }
+    return false;
+}
+
+bool rguard__any_voter_may_lack_vote(struct rguard_peers *ps)
+{
+    const struct raft_configuration *members = rguard__members(ps->raft);
+    const struct rguard_node *node = ps->node;
+    if (!rguard__leads(ps->raft)) {
+        return false;
+    }
+    const bool is_young =
+        ps->founding.founder && rguard__now(node) - ps->founding.since_ms <
+                                    (uint64_t)LATE_VOTER_TIMEOUTS * node->opt.election_ms;
+    for (unsigned i = 0; i < members->n && node->member.cluster != 0; i++) {
+        const struct raft_server *s = &members->servers[i];
+        if (s->role == RAFT_VOTER && s->id != node->opt.id && !has_shown_cluster_id(ps, s->id) &&
+            (is_young || rguard__peer_status(ps, s->id) == RGUARD_PEER_UNPROVEN) &&
+            !RGUARD_TEST_OFF("late_voter")) {
+            return true;
+        }
+    }
+    return rguard__any_voter_is_recovering(ps);
+}
+
 /* Tells whether the entry that announces this node's return has taken effect. */
 static bool return_is_committed(const struct rguard_peers *ps)
 {

@@ -39,18 +39,20 @@ struct rguard_read_req
 };
 
 static int admit(rguard_replica *rep, const struct rguard_proposal *proposals, size_t n,
-                 size_t head);
+                 const struct rguard_request_id *t);
 static int may_serve(const rguard_replica *rep);
 static int propose_one(rguard_replica *rep, const struct rguard_proposal *p,
                        const struct rguard_request_id *t);
 static struct rguard_propose_req *propose_get(rguard_replica *rep);
 static void on_applied(struct raft_apply *apply, int status, void *result);
+static void answer(struct rguard_propose_req *req, int status, void *result);
 static int from_raft(int status);
 static int propose_with(rguard_replica *rep, const struct rguard_proposal *p,
                         const struct rguard_request_id *t);
 static uint64_t old_member(rguard_replica *rep, uint64_t version);
 static void reads_complete(rguard_replica *rep, struct rguard_read_req *list, int status);
 static struct rguard_read_req *reads_take(rguard_replica *rep);
+static void reads_confirmed(rguard_replica *rep, int status);
 static void on_read_barrier(struct raft_barrier *req, int status);
 static void begin_read_index(rguard_replica *rep);
 static int read_once(rguard_replica *rep, int (*body)(void *user), void *user,
@@ -71,18 +73,19 @@ int rguard_propose(rguard_replica *rep, const void *cmd, size_t len, rguard_prop
 int rguard_proposev(rguard_replica *rep, const struct rguard_proposal *proposals, size_t n,
                     size_t *taken)
 {
-    int rv = admit(rep, proposals, n, RGUARD_ENVELOPE_BYTES);
+    int rv = admit(rep, proposals, n, NULL);
     for (*taken = 0; rv == 0 && *taken < n; *taken += rv == 0) {
         rv = propose_one(rep, &proposals[*taken], NULL);
     }
     return rv;
 }
 
-/* Returns 0 if all @n proposals can be taken now, each with a header of @head bytes before its
- * command. Otherwise it returns the error for the program. */
+/* Returns 0 if all @n proposals can be taken now, and otherwise the error for the program. @t is
+ * the request id of a single one, or NULL. */
 static int admit(rguard_replica *rep, const struct rguard_proposal *proposals, size_t n,
-                 size_t head)
+                 const struct rguard_request_id *t)
 {
+    const size_t head = RGUARD_ENVELOPE_BYTES + (t != NULL ? RGUARD_REQUEST_ID_BYTES : 0);
     size_t bytes = 0;
     int rv = may_serve(rep);
     if (rv != 0) {
@@ -92,6 +95,9 @@ static int admit(rguard_replica *rep, const struct rguard_proposal *proposals, s
         if (head > rep->node.opt.max_entry_bytes ||
             proposals[i].len > rep->node.opt.max_entry_bytes - head) {
             return RGUARD_ETOOBIG;
+        }
+        if (rep->blocked.rejected > 0 && rguard__slows_proposer(rep, &proposals[i], t)) {
+            return RGUARD_EBUSY;
         }
         bytes += head + proposals[i].len;
     }
@@ -110,6 +116,12 @@ static int admit(rguard_replica *rep, const struct rguard_proposal *proposals, s
 
 /* Returns 0 if this replica takes requests, and otherwise the error for the program. */
 static int may_serve(const rguard_replica *rep)
+{
+    const int rv = rguard__may_lead_requests(rep);
+    return rv == 0 && rguard__is_stuck(rep) ? RGUARD_EBLOCKED : rv;
+}
+
+int rguard__may_lead_requests(const rguard_replica *rep)
 {
     if (rep->peers.founding.asking || rguard__is_repairing(&rep->node)) {
         return RGUARD_ENOTLEADER;
@@ -173,15 +185,34 @@ static struct rguard_propose_req *propose_get(rguard_replica *rep)
     return malloc(sizeof *req);
 }
 
-/* Answers the proposer. libraft calls it when the entry has been applied, or can no longer be
- * tracked. */
+/* libraft calls this when the entry has been applied, or can no longer be tracked. The proposer
+ * waits if the entry is committed, and the engine has not got past it yet. */
 static void on_applied(struct raft_apply *apply, int status, void *result)
 {
     struct rguard_propose_req *req = apply->data;
     rguard_replica *rep = req->rep;
+    struct rguard_requests *q = &rep->requests;
+    const bool waits =
+        status == 0 ? rep->node.engine_waits_at != 0 : apply->index == rep->recovery.failing;
+    if (!waits || rep->node.ended) {
+        answer(req,
+               waits ? RGUARD_ECANCELED : from_raft(RGUARD_TEST_OFF("apply_status") ? 0 : status),
+               result);
+        return;
+    }
+    RGUARD_TEST_ASSERT(q->waiting == NULL || q->waiting_last->apply.index < apply->index);
+    req->next = NULL;
+    *(q->waiting != NULL ? &q->waiting_last->next : &q->waiting) = req;
+    q->waiting_last = req;
+}
+
+/* Runs the proposer's callback. With @status 0 its entry must be the one that was applied last. */
+static void answer(struct rguard_propose_req *req, int status, void *result)
+{
+    rguard_replica *rep = req->rep;
     rguard_propose_cb cb = req->cb;
     void *user = req->user;
-    uint64_t index = apply->index;
+    uint64_t index = req->apply.index;
     if (status == 0) {
         rguard__latency_acknowledged(&rep->latency, req->proposed_ns);
     }
@@ -189,14 +220,29 @@ static void on_applied(struct raft_apply *apply, int status, void *result)
     rep->requests.inflight_bytes -= req->bytes;
     req->next = rep->requests.propose_free;
     rep->requests.propose_free = req;
-    status = RGUARD_TEST_OFF("apply_status") ? 0 : status;
-    status = from_raft(status);
-    /* The session table still describes this entry, which was applied last. */
-    if (status == 0 && req->has_request_id) {
+    if (status == 0 && (req->has_request_id || rep->apply.sessions.status == RGUARD_EREJECTED)) {
         status = rep->apply.sessions.status;
         index = rep->apply.sessions.index;
     }
     cb(user, status, status == 0 ? result : NULL, index);
+}
+
+void rguard__proposers_answer(rguard_replica *rep, uint64_t index, bool counts)
+{
+    struct rguard_propose_req *req;
+    while ((req = rep->requests.waiting) != NULL && req->apply.index <= index) {
+        rep->requests.waiting = req->next;
+        answer(req, counts && req->apply.index == index ? 0 : RGUARD_ELOST, rep->apply.result);
+    }
+}
+
+void rguard__proposers_fail(rguard_replica *rep, int status)
+{
+    struct rguard_propose_req *req;
+    while ((req = rep->requests.waiting) != NULL) {
+        rep->requests.waiting = req->next;
+        answer(req, status, NULL);
+    }
 }
 
 /* Translates a status of libraft into one of this library. */
@@ -249,7 +295,7 @@ static int propose_with(rguard_replica *rep, const struct rguard_proposal *p,
     if (e->durable != NULL && (e->put_seat == NULL || e->get_seat == NULL)) {
         return RGUARD_ENOTSUP;
     }
-    int rv = admit(rep, p, 1, RGUARD_ENVELOPE_BYTES + RGUARD_REQUEST_ID_BYTES);
+    int rv = admit(rep, p, 1, t);
     if (rv != 0) {
         return rv;
     }
@@ -355,7 +401,12 @@ void rguard__reads_issue(rguard_replica *rep)
         reads_complete(rep, list, from_raft(rv));
         return;
     }
-    reads_complete(rep, reads_take(rep), rv);
+    if (rv == 0) {
+        rep->requests.reads_running = reads_take(rep);
+        reads_confirmed(rep, 0);
+    } else {
+        reads_complete(rep, reads_take(rep), rv);
+    }
 }
 
 static void reads_complete(rguard_replica *rep, struct rguard_read_req *list, int status)
@@ -383,15 +434,32 @@ static struct rguard_read_req *reads_take(rguard_replica *rep)
 static void reads_confirmed(rguard_replica *rep, int status)
 {
     struct rguard_read_req *list = rep->requests.reads_running;
-    rep->requests.reads_running = NULL;
+    rguard__rejections_check(rep);
+    const bool behind = status == 0 && !rep->node.muted && rep->node.engine_waits_at != 0 &&
+                        !RGUARD_TEST_OFF("blocked_read");
     rep->requests.read_index_term = 0;
+    rep->requests.reads_held = behind && list != NULL && !rguard__is_stuck(rep);
+    if (rep->requests.reads_held) {
+        return;
+    }
+    rep->requests.reads_running = NULL;
     if (rep->requests.reads_waiting != NULL) {
         rguard__arm(&rep->node, RGUARD_TIMER_SOON, 0);
     }
     /* Damage may have been found since the last apply. A command would have the state reloaded
      * before it is applied, but a barrier entry does not, so the reads must fail. */
     bool contained = rep->node.muted && !RGUARD_TEST_OFF("muted_read");
-    reads_complete(rep, list, status == 0 && !contained ? 0 : RGUARD_ENOTLEADER);
+    reads_complete(rep, list,
+                   behind                      ? RGUARD_EBLOCKED
+                   : status == 0 && !contained ? 0
+                                               : RGUARD_ENOTLEADER);
+}
+
+void rguard__reads_resume(rguard_replica *rep)
+{
+    if (rep->requests.reads_held) {
+        reads_confirmed(rep, 0);
+    }
 }
 
 static void on_read_barrier(struct raft_barrier *req, int status)
@@ -400,7 +468,7 @@ static void on_read_barrier(struct raft_barrier *req, int status)
     rep->requests.read_barrier_busy = false;
     /* Reads that wait for a ReadIndex round may have arrived after this barrier was appended, so it
      * does not answer them. */
-    if (rep->requests.read_index_term == 0) {
+    if (rep->requests.read_index_term == 0 && !rep->requests.reads_held) {
         reads_confirmed(rep, status);
     }
 }
@@ -438,7 +506,8 @@ void rguard__reads_tick(rguard_replica *rep)
 {
     struct rguard_requests *q = &rep->requests;
     rguard__reads_process(rep);
-    if (q->reads_running == NULL || !rguard__leads(rep->raft)) {
+    rguard__reads_resume(rep);
+    if (q->reads_running == NULL || q->reads_held || !rguard__leads(rep->raft)) {
         return;
     }
     const bool avoids_barriers = rguard__disk_full_avoids_barriers(rep);
@@ -468,7 +537,7 @@ void rguard__requests_free(rguard_replica *rep)
 int rguard_handover(rguard_replica *rep)
 {
     rguard__batch_flush(rep);
-    int rv = may_serve(rep);
+    int rv = rguard__may_lead_requests(rep);
     if (rv == 0 && rguard__handover_planned(&rep->peers) == 0) {
         rv = RGUARD_ESTATE;
     }
@@ -515,7 +584,7 @@ int rguard_replica_read(rguard_replica *rep, int (*body)(void *user), void *user
 {
     struct rguard_violation v;
     if (!may_read(rep) || is_early(rep) || rguard__state_is_loading(&rep->apply) ||
-        rep->apply.is_unusable) {
+        rep->apply.is_unusable || rguard__state_is_provisional(rep)) {
         return RGUARD_ESTATE;
     }
     if (rep->apply.window == NULL) {
@@ -549,8 +618,9 @@ static int read_in_window(void *user)
 {
     const struct guarded_read *read = user;
     const struct raft *r = read->rep->raft;
-    return rguard_window_read(read->rep->apply.window, rguard__term(r), rguard__applied(r),
-                              read->body, read->user, read->v);
+    return rguard_window_read(read->rep->apply.window, rguard__term(r),
+                              rguard__engine_index(&read->rep->node, r), read->body, read->user,
+                              read->v);
 }
 
 static int read_once(rguard_replica *rep, int (*body)(void *user), void *user,
@@ -584,8 +654,9 @@ static int reload_and_read(rguard_replica *rep, int (*body)(void *user), void *u
 {
     struct rguard_violation v;
     /* libraft 0.15 counts an entry as applied only after its proposer's callback has returned. */
-    uint64_t last = rguard__applied(rep->raft);
-    rguard__reload(rep, rep->apply.command.index > last && !RGUARD_TEST_OFF("read_applied")
+    uint64_t last = rguard__engine_index(&rep->node, rep->raft);
+    rguard__reload(rep, rep->apply.command.index > last && rep->node.engine_waits_at == 0 &&
+                                !RGUARD_TEST_OFF("read_applied")
                             ? rep->apply.command.index
                             : last);
     int rv = may_read(rep) ? read_once(rep, body, user, &v) : RGUARD_ESTATE;

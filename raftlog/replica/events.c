@@ -14,6 +14,7 @@ static void on_digest(rguard_replica *rep, struct rguard_digest_reply heard)
     if (rguard__state_is_loading(&rep->apply)) {
         return;
     }
+    rguard__blocked_digest(rep, heard);
     const bool confirms = rguard__confirmation_on_reply(&rep->peers, heard);
     rguard__follow_verdict(rep, rguard__probation_on_reply(&rep->peers, heard));
     rguard__follow_verdict(rep, rguard__agreement_on_reply(&rep->peers, heard));
@@ -98,6 +99,10 @@ void rguard__on_frame(void *user, uint64_t peer, uint16_t type, const uint8_t *b
         if (rguard__handover_frame(&rep->peers, peer, body, len)) {
             follow_handover(rep);
         }
+    } else if (type == RGUARD_FRAME_OUTCOME) {
+        rguard__loop_step_begin(rep);
+        rguard__blocked_frame(rep, peer, body, len);
+        rguard__loop_step_end(rep);
     } else if (type == RGUARD_FRAME_DISK_FULL) {
         rguard__loop_step_begin(rep);
         rguard__disk_full_frame(&rep->peers, peer, body, len);

@@ -132,6 +132,7 @@ static void process_once(rguard_replica *rep)
     /* Damage is handled first, because a reload steps down, and the rest of this pass depends on
      * the role. */
     rguard__reload_if_suspect(rep);
+    rguard__blocked_process(rep);
     if (rguard__disk_full_check(rep)) {
         rguard__batch_flush(rep);
         rguard__batch_send_if_due(rep);
@@ -139,7 +140,7 @@ static void process_once(rguard_replica *rep)
     }
     rguard__monitor(rep);
     follow_role(rep);
-    rguard__libraft_after_step(&rep->libraft, rguard__any_voter_is_recovering(&rep->peers));
+    rguard__libraft_after_step(&rep->libraft, rguard__any_voter_may_lack_vote(&rep->peers));
     rguard__identity_process(&rep->peers);
     rguard__changes_process(rep);
     if (rguard__handover_is_due(&rep->peers, rguard__may_campaign(rep),
@@ -147,6 +148,10 @@ static void process_once(rguard_replica *rep)
         rguard__campaign(&rep->libraft);
     } else if (rguard__split_vote_retry_is_due(&rep->peers, rguard__may_campaign(rep))) {
         rguard__campaign_again(&rep->libraft);
+    }
+    if (rep->recovery.follows_fault) {
+        rep->recovery.follows_fault = false;
+        rguard__campaign_after(&rep->libraft, rep->node.opt.heartbeat_ms);
     }
     rguard__store_vote(rep);
 }
@@ -161,6 +166,7 @@ void rguard__replica_finish_close(rguard_replica *rep)
         atomic_store(&rep->apply.check.canceled, true);
         rguard__handover_follow(&rep->peers);
         rguard__watchdog_close(&rep->node);
+        rguard__proposers_fail(rep, RGUARD_ECANCELED);
         rguard__libraft_close(&rep->libraft, rep->close.raft_closed);
     }
 }
@@ -311,6 +317,7 @@ void rguard__loop_tick(rguard_replica *rep)
     rguard__disk_full_tick(rep);
     rguard__divergence_tick(rep);
     rguard__agreement_tick(&rep->peers);
+    rguard__blocked_tick(rep);
     RGUARD_FP_POINT("raftlog/tick",
                     "the loop's tick: what waits here stops heartbeats and elections");
     if (rguard__leads(rep->raft) &&

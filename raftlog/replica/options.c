@@ -6,6 +6,7 @@
 
 #include <errno.h>
 #include <limits.h>
+#include <stdlib.h>
 #include <string.h>
 
 /* The options and struct rguard_engine had these sizes in release 0.1, and no valid caller passes
@@ -105,6 +106,7 @@ static int check_options(const struct rguard_replica_options *o, char *errmsg, s
            o->founding != RGUARD_FOUNDING_FROM_STATE || o->host == NULL)
     NEEDED("listen_ms: not on a host", o->listen_ms == 0 || o->host == NULL)
     NEEDED("policy", o->policy >= RGUARD_POLICY_ABORT && o->policy <= RGUARD_POLICY_ALWAYS_ABORT)
+    NEEDED("on_repeat", o->on_repeat <= RGUARD_REPEAT_REJECT)
     NEEDED("engine.flags", (o->engine->flags & ~(uint64_t)RGUARD_ENGINE_UNDECLARED) == 0)
     NEEDED("RGUARD_ENGINE_UNDECLARED needs restore or load",
            (o->engine->flags & RGUARD_ENGINE_UNDECLARED) == 0 || o->engine->restore != NULL ||
@@ -121,6 +123,30 @@ static int check_options(const struct rguard_replica_options *o, char *errmsg, s
                             "heartbeat must be shorter than the election timeout");
     }
     return check_peers(o, errmsg, cap);
+}
+
+/* Replaces o->on_repeat by the mode that is in effect. */
+static int settle_on_repeat(struct rguard_replica_options *o, char *errmsg, size_t cap)
+{
+    static const char *const names[] = {[RGUARD_REPEAT_STOP] = "stop",
+                                        [RGUARD_REPEAT_TOLERATE] = "tolerate",
+                                        [RGUARD_REPEAT_REJECT] = "reject"};
+    const char *given = secure_getenv("RGUARD_ON_REPEAT");
+    if (given == NULL || given[0] == '\0') {
+        const uint64_t usual =
+            rguard__heap(NULL) != NULL ? RGUARD_REPEAT_TOLERATE : RGUARD_REPEAT_STOP;
+        o->on_repeat = o->on_repeat != RGUARD_REPEAT_DEFAULT ? o->on_repeat : usual;
+        return 0;
+    }
+    for (uint64_t mode = RGUARD_REPEAT_STOP; mode <= RGUARD_REPEAT_REJECT; mode++) {
+        if (strcasecmp(given, names[mode]) == 0) {
+            o->on_repeat = mode;
+            return 0;
+        }
+    }
+    return rguard__fail(errmsg, cap, -EINVAL,
+                        "RGUARD_ON_REPEAT is \"%.40s\", and must be stop, tolerate or reject",
+                        given);
 }
 
 static void copy_options(rguard_replica *rep, const struct rguard_replica_options *o)
@@ -157,6 +183,7 @@ int rguard__options_take(rguard_replica *rep, const struct rguard_replica_option
         return rv;
     }
     rv = check_options(&o, errmsg, cap);
+    rv = rv != 0 ? rv : settle_on_repeat(&o, errmsg, cap);
     if (rv == 0) {
         copy_options(rep, &o);
     }

@@ -4,7 +4,8 @@
  *
  * An entry that fails is rolled back and applied again inside the same call (rollback.c), so
  * libraft never notices. The proposer is answered only when that call has returned. A leader would
- * swallow an error from it, so it returns none unless the replica is POISONED and muted already. */
+ * swallow an error from it, so it returns none unless the replica is POISONED and muted already.
+ * If the replica is blocked (blocked.h), libraft is told that its entries are applied. */
 #include "raftlog/apply/durable.h"
 #include "raftlog/replica/replica.h"
 
@@ -31,46 +32,90 @@ void rguard__fsm_init(rguard_replica *rep)
                                  .restore = fsm_restore,
                                  .snapshot_finalize = fsm_snapshot_finalize};
     rep->apply.digests.present = rguard__engine_digest(&rep->apply);
-    rguard__poison_load(&rep->apply);
+    rguard__poison_resume(rep);
 }
 
-/* Applies the next committed command, and records the digest of the resulting state. */
+/* Applies the next committed command, or leaves it for later if the engine is blocked. */
 static int fsm_apply(struct raft_fsm *fsm, const struct raft_buffer *buf, void **result)
 {
     rguard_replica *rep = fsm->data;
     uint64_t index = rguard__applied(rep->raft) + 1; /* libraft 0.15 passes no index. */
     uint64_t term = rguard__log_term(rep->raft, index);
-    rguard__watchdog_pulse(&rep->node);
     rguard__cluster_id_applied(&rep->peers);
     rguard__reload_if_suspect(rep);
-    if (rep->node.recovery_state == RGUARD_LADDER_POISONED) {
-        return RAFT_SHUTDOWN;
+    rguard__rejections_check(rep);
+    *result = NULL;
+    if (rep->node.recovery_state != RGUARD_LADDER_POISONED && rep->node.engine_waits_at == 0 &&
+        rguard__apply_next(rep, (struct rguard_command){term, index, *buf})) {
+        *result = rep->apply.result;
     }
-    if (rguard__durable_ahead(&rep->apply)) {
-        rguard__skip_entry(&rep->apply, (struct rguard_command){term, index, *buf});
-        *result = NULL; /* The proposer was in an earlier process. */
-        return 0;
-    }
+    return rep->node.recovery_state == RGUARD_LADDER_POISONED ? RAFT_SHUTDOWN : 0;
+}
+
+/* Applies @c under guard. Returns false if the replica is now blocked or POISONED. */
+static bool apply_and_judge(rguard_replica *rep, struct rguard_command c)
+{
+    struct rguard_apply *ap = &rep->apply;
     rguard__latency_applying(&rep->latency);
-    RGUARD_FP_CONTEXT(RGUARD_FP_KEY_INDEX, index);
+    RGUARD_FP_CONTEXT(RGUARD_FP_KEY_INDEX, c.index);
     RGUARD_FP_POINT("raftlog/apply", "before a committed command is applied");
-    if (!apply_or_recover(rep, (struct rguard_command){term, index, *buf})) {
-        return RAFT_SHUTDOWN;
+    if (!apply_or_recover(rep, c)) {
+        return false;
     }
     RGUARD_TEST_ASSERT(!rep->recovery.suspect);
     RGUARD_FP_POINT("raftlog/applied", "a command was applied, nobody has been answered yet");
-    rguard__digest_remember(&rep->apply, index);
-    rguard_trace(RGUARD_TRACE_APPLIED, term, index, rep->apply.digests.present, 0);
+    rguard__digest_remember(ap, c.index);
+    if (rguard__tolerate_is_new_at(rep, c.index)) {
+        rguard__block(rep, RGUARD_BLOCK_UNCONFIRMED, c.index, c.index + 1);
+        return false;
+    }
+    rguard_trace(RGUARD_TRACE_APPLIED, c.term, c.index, ap->digests.present, 0);
     if (rep->node.recovery_state == RGUARD_LADDER_ROLLED_BACK) {
         rguard__begin_probation(rep);
+        /* No majority has confirmed the result of the retry, so the proposer does not get it. */
+        rguard__proposers_fail(rep, RGUARD_ELOST);
     }
-    rguard__poison_clear(&rep->apply, index);
-    *result = rep->apply.result;
-    return 0;
+    return true;
 }
 
-/* Applies @c, with a rollback and a retry after a failure. Returns false if the replica is
- * POISONED. */
+bool rguard__apply_next(rguard_replica *rep, struct rguard_command c)
+{
+    struct rguard_apply *ap = &rep->apply;
+    const struct rguard_rejection *r = rguard__rejection_of(&rep->node.rejections, c.index);
+    rguard__watchdog_pulse(&rep->node);
+    if (rguard__durable_ahead(ap)) {
+        rguard__skip_entry(ap, c);
+        ap->result = NULL; /* The proposer was in an earlier process. */
+        return true;
+    }
+    if (r != NULL && r->committed) {
+        rguard__skip_rejected(rep, c);
+        rguard__digest_remember(ap, c.index);
+        rguard_trace(RGUARD_TRACE_APPLIED, c.term, c.index, ap->digests.present, 0);
+    } else if (r != NULL && !RGUARD_TEST_OFF("reject_wait")) {
+        rguard__block(rep, RGUARD_BLOCK_REJECTING, c.index, c.index);
+        return false;
+    } else if (!apply_and_judge(rep, c)) {
+        return false;
+    }
+    rguard__poison_passed(ap, c.index);
+    return true;
+}
+
+/* Makes sure that no later start keeps a durable state which has an unconfirmed result of @c. */
+static void distrust_until_confirmed(rguard_replica *rep, const struct rguard_command *c)
+{
+    struct rguard_apply *ap = &rep->apply;
+    if (ap->engine.durable != NULL && rguard__tolerate_is_new_at(rep, c->index)) {
+        if (ap->poison.index != c->index) {
+            rguard__poison_count(ap, c->index, rguard__never_applied(ap, c->term, c->index));
+        }
+        rguard__poison_store(ap, c->term);
+    }
+}
+
+/* Applies @c, with a rollback and a retry after each failure. Returns false if the replica is now
+ * blocked or POISONED. */
 static bool apply_or_recover(rguard_replica *rep, struct rguard_command c)
 {
     struct rguard_violation v;
@@ -79,9 +124,11 @@ static bool apply_or_recover(rguard_replica *rep, struct rguard_command c)
     if (!goes_on) {
         rguard__give_up_entry(rep, &c);
     }
-    for (int rv; goes_on && (rv = rguard__apply(&rep->apply, &c, &v)) != 0;) {
-        goes_on = rguard__recover_entry(rep, &c, rv, &v, &copy);
-        if (RGUARD_TEST_OFF("apply_again")) {
+    while (goes_on) {
+        distrust_until_confirmed(rep, &c);
+        const int rv = rguard__apply(&rep->apply, &c, &v);
+        goes_on = rv == 0 || rguard__recover_entry(rep, &c, rv, &v, &copy);
+        if (rv == 0 || RGUARD_TEST_OFF("apply_again")) {
             break;
         }
     }
@@ -89,13 +136,26 @@ static bool apply_or_recover(rguard_replica *rep, struct rguard_command c)
     return goes_on;
 }
 
+void rguard__state_replaced(rguard_replica *rep, uint64_t next)
+{
+    rguard__comparisons_abandon(&rep->peers);
+    rguard__poison_passed(&rep->apply, rep->node.rejections.base);
+    rep->node.engine_waits_at = next;
+    if (rep->blocked.why != RGUARD_BLOCK_NONE) {
+        rguard__unblock(rep);
+    }
+    rguard__proposers_fail(rep, RGUARD_ELOST);
+}
+
 /* Has the engine begin a snapshot. Returns RAFT_BUSY if it cannot now, or if its state is
  * damaged. */
 static int take_state(rguard_replica *rep, struct raft_buffer *out)
 {
     const bool sliced = !rguard__in_one_piece(&rep->apply);
+    rguard__rejections_check(rep);
     if ((!sliced && rep->apply.engine.snapshot == NULL) || rep->node.muted ||
-        rguard__durable_ahead(&rep->apply)) {
+        rep->node.engine_waits_at != 0 || rguard__durable_ahead(&rep->apply) ||
+        rguard__rejection_across(&rep->node.rejections, rguard__applied(rep->raft)) != NULL) {
         return RAFT_BUSY;
     }
     RGUARD_FP_POINT("raftlog/snapshot.make", "before the engine is asked for a snapshot");
@@ -180,7 +240,7 @@ static int fsm_restore(struct raft_fsm *fsm, struct raft_buffer *buf)
         rep->full.now = rv == -ENOSPC;
         return RAFT_MALFORMED;
     }
-    rguard__comparisons_abandon(&rep->peers);
+    rguard__state_replaced(rep, 0);
     raft_free(buf->base);
     return 0;
 }

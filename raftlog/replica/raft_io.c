@@ -164,6 +164,8 @@ static int io_load(struct raft_io *io, raft_term *term, raft_id *voted_for,
 {
     rguard_replica *rep = io->impl;
     struct raft_snapshot *s;
+    rguard__history_begin(&rep->apply);
+    rguard__rejections_truncate(&rep->node.rejections, 0);
     int rv = rguard__load_first(rep, &s, start_index);
     if (rv != 0) {
         return load_failed(io, rv);

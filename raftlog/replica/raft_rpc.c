@@ -128,12 +128,29 @@ void rguard__sends_failed(rguard_replica *rep)
     }
 }
 
+/* Returns true if the AppendEntries @m has a rejection, and its receiver may not obey those. */
+static bool has_unknown_rejection(rguard_replica *rep, const struct raft_message *m)
+{
+    const struct raft_append_entries *a = &m->append_entries;
+    for (size_t i = 0; i < rep->node.rejections.n; i++) {
+        const uint64_t at = rep->node.rejections.each[i].at;
+        if (at > a->prev_log_index && at <= a->prev_log_index + a->n_entries) {
+            return rguard__peer_state(&rep->peers, m->server_id) == NULL ||
+                   rguard__peer_lacks_capability(&rep->peers, m->server_id, RGUARD_CAN_REJECT);
+        }
+    }
+    return false;
+}
+
 /* Returns true if @m has an entry that its receiver is too old to apply. A member that has come
  * with an older release or engine is sent nothing from that entry on until it is upgraded. */
 static bool is_too_new(rguard_replica *rep, const struct raft_message *m)
 {
     if (m->type != RAFT_IO_APPEND_ENTRIES || RGUARD_TEST_OFF("too_new")) {
         return false;
+    }
+    if (has_unknown_rejection(rep, m)) {
+        return true;
     }
     const bool lacks =
         rguard__peer_lacks_capability(&rep->peers, m->server_id, RGUARD_CAN_SESSIONS);

@@ -18,6 +18,7 @@
 #include "raftlog/apply/apply.h"
 #include "raftlog/net/snapshot.h"
 #include "raftlog/protocol/protocol.h"
+#include "raftlog/replica/blocked.h"
 #include "raftlog/replica/monitor.h"
 #include "raftlog/replica/repair.h"
 #include "raftlog/storage/storage.h"
@@ -87,6 +88,11 @@ struct rguard_requests
     uint64_t old_member;
     /* The structs of finished proposals are kept in this list for reuse. */
     struct rguard_propose_req *propose_free;
+    /* The entries of these proposals are committed, and the engine is blocked before their results
+     * count. The list is in the order of the log. */
+    struct rguard_propose_req *waiting, *waiting_last;
+    /* True if the running reads have had their check of leadership, and wait for the engine. */
+    bool reads_held;
     /* These reads wait for the next check of leadership, in the order of their arrival. */
     struct rguard_read_req *reads_waiting, **reads_waiting_tail;
     /* These reads share the check of leadership that is under way. */
@@ -162,9 +168,15 @@ struct rguard_recovery
      * minute of the one before, and the last at the time finding_ms. */
     unsigned findings;
     uint64_t finding_ms;
-    /* The entry with this index has failed twice, and ended the last process image. It is not
-     * applied by this one. 0 means none. */
+    /* The entry with this index keeps failing, and this process image does not try it any more. 0
+     * means none. */
     uint64_t given_up;
+    /* While a leader steps down because the entry with this index has failed, its proposer is kept
+     * waiting for the outcome; otherwise it is 0. */
+    uint64_t failing;
+    /* True if a fault in an apply has ended the last process image. The other members may have met
+     * it too, so that nobody leads. */
+    bool follows_fault;
     /* The process with this id has opened the replica. A child of it must not hand over. */
     pid_t pid;
 };
@@ -282,6 +294,8 @@ struct rguard_transfers
     bool verify_next;
     /* True if no snapshot was fit to send, so that a follower waits for the next one. */
     bool awaited;
+    /* True if that is so for a blocked member, whose engine cannot confirm any snapshot. */
+    bool fill_awaited;
     /* This receiver takes in the leader's snapshot; NULL if none is arriving. */
     struct rguard_snapshot_receiver *receiver;
     /* After a failed transfer, this follower ignores the leader's offers of a snapshot until this
@@ -327,6 +341,7 @@ struct rguard_replica
     struct rguard_requests requests;
     struct rguard_changes changes;
     struct rguard_recovery recovery;
+    struct rguard_blocked blocked;
     struct rguard_disk_full full;
     struct rguard_disk_repair repair;
     struct rguard_divergence divergence;
@@ -409,6 +424,16 @@ void rguard__on_handover(void *user, const uint8_t *bytes, size_t len);
 
 /* ---- client.c -------------------------------------------------------------------------------- */
 
+/* Returns 0 if this replica leads and is fit to take a request, whether it is blocked or not, and
+ * otherwise the error for the program. */
+int rguard__may_lead_requests(const rguard_replica *rep);
+/* Answers the proposers that have waited for a blocked engine, up to the entry @index, which has
+ * just been applied. That one gets its result if @counts; the others get RGUARD_ELOST. */
+void rguard__proposers_answer(rguard_replica *rep, uint64_t index, bool counts);
+/* Answers all proposers that wait for a blocked engine with the error @status. */
+void rguard__proposers_fail(rguard_replica *rep, int status);
+/* Lets the reads go on that have waited for a blocked engine, once it has caught up or is stuck. */
+void rguard__reads_resume(rguard_replica *rep);
 /* Starts one check that this node still leads, for all waiting linearizable reads: a barrier entry
  * or a ReadIndex round. It does nothing while another check, or a transfer of leadership, is under
  * way. */
@@ -431,6 +456,12 @@ void rguard__io_init(rguard_replica *rep);
 /* Fills in the struct raft_fsm through which libraft reaches the engine, and loads an earlier
  * process's record of an entry that failed in the engine. */
 void rguard__fsm_init(rguard_replica *rep);
+/* Gives the engine the command @c, which is the next one that it needs, with all retries. Returns
+ * true if its result counts, and false if the replica is now blocked or POISONED. */
+bool rguard__apply_next(rguard_replica *rep, struct rguard_command c);
+/* Ends whatever has concerned the state that another member's snapshot has just replaced. The
+ * engine goes on with the entry @next, or with libraft's next if that is 0. */
+void rguard__state_replaced(rguard_replica *rep, uint64_t next);
 /* Implements raft_io.send. @cb may be NULL; otherwise it runs later, from the loop, if 0 is
  * returned. */
 int rguard__io_send(struct raft_io *io, struct raft_io_send *req,
@@ -457,7 +488,7 @@ bool rguard__recovery_state_allows(uint32_t from, uint32_t to);
  * That state decides whether the replica is muted, that is, exchanges no Raft messages. It asserts
  * that the move is allowed. */
 void rguard__set_recovery_state(rguard_replica *rep, uint32_t to);
-/* Returns true if this node may stand for election: it is SERVING, and is not closing, removed,
+/* Returns true if this node may stand for election: it is SERVING or BLOCKED, and is not closing, removed,
  * recovering lost entries, installing a snapshot, or holding back for a full disk. */
 bool rguard__may_campaign(const rguard_replica *rep);
 /* Returns the enum rguard_role that the program is shown. */
@@ -483,6 +514,9 @@ __attribute__((noreturn)) void rguard__start_over(rguard_replica *rep, const cha
  * the process if @may_restart and the policy say so. It then acts on the record that the last image
  * has left, and sleeps if restarts have followed each other closely. */
 int rguard__expect_faults(rguard_replica *rep, bool may_restart, char *errmsg, size_t cap);
+/* Reads the record of an entry that has failed in an earlier run. If that run has ended to get a
+ * clean state for an entry that keeps failing, this one does not try the entry. */
+void rguard__poison_resume(rguard_replica *rep);
 /* Logs the policy for memory faults that is in effect, and whether there is a guarded heap. */
 void rguard__say_policy(const rguard_replica *rep);
 
@@ -495,11 +529,11 @@ int rguard__hook_violations(rguard_replica *rep);
 void rguard__unhook_violations(rguard_replica *rep);
 /* Recovers after rguard__apply() has failed with @rv for the command @c; @v describes the violation
  * if @rv is RGUARD_EVIOLATION. Returns true if the state is rolled back and @c may be applied
- * again, and false if the replica is now POISONED. It may also end the process. If @c had to be
- * read from the disk, the caller frees *@copy. */
+ * again, and false if the replica is now blocked or POISONED. It may also end the process. If @c
+ * had to be read from the disk, the caller frees *@copy. */
 bool rguard__recover_entry(rguard_replica *rep, struct rguard_command *c, int rv,
                            struct rguard_violation *v, void **copy);
-/* Poisons the replica instead of applying @c, which has ended two process images. */
+/* Blocks or poisons the replica instead of applying @c, which keeps failing. */
 void rguard__give_up_entry(rguard_replica *rep, const struct rguard_command *c);
 /* Handles the damage @v to the engine's state, found between two applies. The replica stops all
  * Raft messages at once, and rguard__reload_if_suspect() rebuilds the state later. If the leader's
@@ -595,6 +629,9 @@ int rguard__check_stored(void *user, struct rguard_snapshot_reader *r);
 /* Begins to send a snapshot to @peer, unless one is on its way. Returns RGUARD_EBUSY if that has to
  * wait, or if the peer was sent entries from the disk instead. */
 int rguard__sender_begin(rguard_replica *rep, uint64_t peer);
+/* Begins or continues to send the blocked @peer a snapshot at @index or later. This node need not
+ * lead. The transfer ends soon after these calls do. */
+void rguard__sender_fill(rguard_replica *rep, uint64_t peer, uint64_t index);
 /* Handles the request of the follower @peer for more bytes of its snapshot. */
 void rguard__sender_on_want(rguard_replica *rep, uint64_t peer, const struct rguard_transfer *want);
 /* Has the next tick end all transfers of the snapshot at @index, which @peer could not load.
@@ -624,6 +661,8 @@ void rguard__receiver_on_part(rguard_replica *rep, uint64_t peer,
 /* Abandons the incoming snapshot if this node has applied its entries meanwhile, or no leader has
  * offered it for 600 election timeouts. */
 void rguard__receiver_tick(rguard_replica *rep);
+/* Returns the member that has lately offered the snapshot which is arriving, or 0. */
+uint64_t rguard__receiver_source(const rguard_replica *rep);
 /* Ends the incoming snapshot transfer and returns its file, which has all data and lacks only its
  * final name. Call it when libraft stores the received snapshot. */
 struct rguard_snapshot_writer rguard__receiver_take(rguard_replica *rep);

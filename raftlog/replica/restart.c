@@ -5,8 +5,11 @@
  *
  *     the crash file says           what follows
  *     a fault, anywhere             a durable engine's state is replaced
- *     a fault in the apply of N     N has failed once more; after twice it is not applied again
- *     that apply has timed out      N has not failed, and gets twice the time
+ *     a fault in the apply of N     N has failed once more; from the second time on it is tried
+ *                                   again only under a new mitigation (tolerate.c)
+ *     that apply has timed out      the same, and N gets twice the time; but it has not failed if
+ *                                   that would poison the replica
+ *     faults in a row elsewhere     the last one gets a mitigation
  *
  * Invariant: the crash file is removed after the doubt about the state is on the disk, and before
  * the failure is counted, so that none counts twice. A start that finds no crash file tries a failed
@@ -73,6 +76,7 @@ static int open_guard(rguard_replica *rep, char *errmsg, size_t cap)
     if (node->restarts && node->opt.policy == RGUARD_POLICY_ABORT) {
         node->opt.policy = RGUARD_POLICY_RESTART;
     }
+    g->entry.is_bounded = node->opt.on_repeat != RGUARD_REPEAT_STOP;
     rguard__apply_limit_jumps(&rep->apply);
     if (node->opt.log != NULL) {
         rguard__crash_to_stderr(true);
@@ -128,6 +132,7 @@ static int follow_crash(rguard_replica *rep, const struct rguard__crash *crash)
 {
     struct rguard_apply *ap = &rep->apply;
     const struct rguard_violation *v = &crash->v;
+    const bool stops = rep->node.opt.on_repeat == RGUARD_REPEAT_STOP;
     const bool doubts =
         (crash->flags & RGUARD__CRASH_FAULT) != 0 && !RGUARD_TEST_OFF("crash_doubt");
     const int rv = doubts ? rguard__durable_distrust(ap) : 0;
@@ -136,15 +141,36 @@ static int follow_crash(rguard_replica *rep, const struct rguard__crash *crash)
     }
     const bool fixed = is_new_program(ap->guard.entry.crash_file);
     (void)unlink(ap->guard.entry.crash_file);
-    if ((crash->flags & RGUARD__CRASH_IN_ENTRY) != 0 && v->kind != RGUARD_V_TIMEOUT &&
-        !RGUARD_TEST_OFF("crash_counts")) {
-        rguard__poison_load(ap);
-        if (rguard__poison_count(ap, v->index) > 1 && !fixed) {
-            rep->recovery.given_up = v->index;
+    if ((crash->flags & RGUARD__CRASH_IN_ENTRY) == 0) {
+        if (!stops && (crash->flags & RGUARD__CRASH_FAULT) != 0 &&
+            rguard__history()->in_a_row > 1) {
+            (void)rguard__tolerate(rep, v, crash);
         }
-        rguard__poison_store(ap, v->term);
+        return 0;
     }
+    if ((v->kind == RGUARD_V_TIMEOUT && stops) || RGUARD_TEST_OFF("crash_counts")) {
+        return 0;
+    }
+    rguard__poison_load(ap);
+    if (rguard__poison_count(ap, v->index, (crash->flags & RGUARD__CRASH_NEVER_APPLIED) != 0) > 1 &&
+        !fixed && (stops || !rguard__tolerate(rep, v, crash))) {
+        rep->recovery.given_up = v->index;
+    }
+    rguard__poison_store(ap, v->term);
+    rep->recovery.follows_fault = !stops;
     return 0;
+}
+
+void rguard__poison_resume(rguard_replica *rep)
+{
+    struct rguard_apply *ap = &rep->apply;
+    rguard__poison_load(ap);
+    if (ap->poison.given_up) {
+        rep->recovery.given_up = ap->poison.index;
+        rep->recovery.follows_fault = true;
+        ap->poison.given_up = false;
+        rguard__poison_store(ap, ap->poison.term);
+    }
 }
 
 /* Takes over the counts of the earlier images, reports the restart, and backs off. The groups of a

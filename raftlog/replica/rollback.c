@@ -15,7 +15,9 @@
  *     in an apply, PRECISE                       rewind, if that can be trusted; else reload
  *     in an apply, IMPRECISE; or between two     reload, from an image or the newest snapshot
  *     a majority has another digest              reload, from the oldest snapshot (digest.c)
- *     again on that entry, or after a reload     POISONED: a bug that every replica would meet
+ *     again on that entry, or after a reload     a bug that every replica would meet: the same,
+ *                                                under a mitigation (tolerate.c), while one helps;
+ *                                                then BLOCKED (blocked.h), or POISONED
  *     anything else, or the policy is another    the process ends, or restarts in place */
 #include "raftlog/replica/replica.h"
 
@@ -70,6 +72,18 @@ void rguard__unhook_violations(rguard_replica *rep)
 
 /* ---- in an apply ----------------------------------------------------------------------------- */
 
+/* Returns true if an entry that keeps failing poisons this replica, instead of blocking it. */
+static bool stops(const rguard_replica *rep)
+{
+    return rep->node.opt.on_repeat == RGUARD_REPEAT_STOP;
+}
+
+static unsigned count_failure(rguard_replica *rep, uint64_t term, uint64_t index)
+{
+    return rguard__poison_count(&rep->apply, index,
+                                rguard__never_applied(&rep->apply, term, index));
+}
+
 /* Stops the replica, because an entry has failed for the second time. An engine bug that every
  * replica shares must end as quiet unavailability with the log intact, and not as a cascade of
  * elections. */
@@ -88,6 +102,11 @@ static void poison(rguard_replica *rep, uint64_t term, uint64_t index)
 
 void rguard__give_up_entry(rguard_replica *rep, const struct rguard_command *c)
 {
+    if (!stops(rep)) {
+        rep->recovery.given_up = c->index;
+        rguard__block(rep, RGUARD_BLOCK_FAILED, c->index, c->index);
+        return;
+    }
     rguard__handover_send(&rep->peers);
     rguard__frozen_thaw(&rep->apply);
     rguard__set_recovery_state(rep, RGUARD_LADDER_VIOLATED);
@@ -98,23 +117,6 @@ void rguard__give_up_entry(rguard_replica *rep, const struct rguard_command *c)
 static const char *policy_says(const rguard_replica *rep)
 {
     return rep->node.opt.policy == RGUARD_POLICY_RESTART ? "policy is restart" : "policy is abort";
-}
-
-/* Handles an error that engine.apply() has returned. The first time the process ends, because a new
- * one may do better. The second time the replica is poisoned. */
-static void refused_entry(rguard_replica *rep, int rv, uint64_t term, uint64_t index)
-{
-    rguard__say(&rep->node, RGUARD_LOG_ERROR, "engine cannot apply entry %llu: %s (%d)",
-                (unsigned long long)index, rguard_strerror(rv), rv);
-    rguard__abandon(&rep->apply, NULL);
-    rguard__poison_count(&rep->apply, index);
-    rguard__set_recovery_state(rep, RGUARD_LADDER_VIOLATED);
-    if (rep->apply.poison.count > 1) {
-        poison(rep, term, index);
-        return;
-    }
-    rguard__poison_store(&rep->apply, term);
-    rguard__node_restart(&rep->node, "a replica that skips an entry has diverged");
 }
 
 /* Accepts the state that the window's undo log has restored. Returns false if that may differ from
@@ -133,77 +135,126 @@ static bool rewound(rguard_replica *rep, uint64_t term, uint64_t index)
     return true;
 }
 
-/* Recovers from a violation in the apply of @c, by a rewind or a reload. It poisons the replica or
- * ends the process where neither can help. */
-static void roll_back(rguard_replica *rep, struct rguard_command *c, struct rguard_violation *v,
-                      void **copy)
+/* Handles an error that engine.apply() has returned. The first time the process ends, because a new
+ * one may do better. The second time the replica is poisoned, or gives the entry up. */
+static void refused_entry(rguard_replica *rep, int rv, const struct rguard_command *c)
 {
-    const uint64_t term = c->term, index = c->index;
-    rep->recovery.violations++;
-    /* If the retry has made an undeclared write, the rollback has failed, and not the entry
-     * again. */
-    const bool incomplete = rep->apply.undeclared.retried && v->kind == RGUARD_V_UNDECLARED_WRITE;
-    v->repeat = incomplete ? 1 : rguard__poison_count(&rep->apply, index) - 1;
-    /* The violation is logged before the engine is entered again, which may crash. */
-    rguard__say_violation(&rep->node, v);
+    struct rguard_apply *ap = &rep->apply;
+    rguard__say(&rep->node, RGUARD_LOG_ERROR, "engine cannot apply entry %llu: %s (%d)",
+                (unsigned long long)c->index, rguard_strerror(rv), rv);
+    rguard__abandon(ap, NULL);
+    const bool repeats = count_failure(rep, c->term, c->index) > 1;
     rguard__set_recovery_state(rep, RGUARD_LADDER_VIOLATED);
-    rguard__abandon(&rep->apply, v);
-    rguard__frozen_thaw(&rep->apply);
-    if (stop_if_undeclared(rep)) {
+    if (repeats && stops(rep)) {
+        poison(rep, c->term, c->index);
         return;
     }
-    if (rep->apply.poison.count > 1) {
-        poison(rep, term, index);
-        return;
-    }
-    if (!incomplete) {
-        blame_entries(rep, v);
-    }
-    bool undone = v->class_ == RGUARD_CLASS_PRECISE || RGUARD_TEST_OFF("rewind_check");
+    ap->poison.given_up = repeats;
+    rguard__poison_store(ap, c->term);
+    rguard__node_restart(&rep->node, "a replica that skips an entry has diverged");
+}
+
+/* Brings the state back to the entry before @c, by a rewind or a reload, or ends the process where
+ * neither can. With @anew the state is loaded from a snapshot in any case. */
+static void restore_state(rguard_replica *rep, struct rguard_command *c,
+                          const struct rguard_violation *v, bool anew, void **copy)
+{
+    struct rguard_apply *ap = &rep->apply;
+    const uint64_t term = c->term, index = c->index;
+    const bool undone =
+        (v->class_ == RGUARD_CLASS_PRECISE || RGUARD_TEST_OFF("rewind_check")) && !anew;
     if (rep->node.opt.policy != RGUARD_POLICY_REWIND || !(undone || rguard__reload_helps(v))) {
-        rguard__poison_store(&rep->apply, term);
+        ap->poison.given_up = rep->recovery.given_up == index;
+        rguard__poison_store(ap, term);
         rguard__node_restart(&rep->node, rep->node.opt.policy != RGUARD_POLICY_REWIND
                                              ? policy_says(rep)
                                              : "what else was hit is not known");
     }
     rguard__set_recovery_state(rep, RGUARD_LADDER_CONTAINED);
+    /* A reload may take long, and the proposer is better off with the next leader meanwhile. */
+    rep->recovery.failing = undone && !stops(rep) ? index : 0;
     rguard__step_down(&rep->libraft);
-    int rv = rguard__verify_command(&rep->apply, c, copy);
+    rep->recovery.failing = 0;
+    int rv = rguard__verify_command(ap, c, copy);
     rguard_trace(RGUARD_TRACE_WAL_VERIFIED, term, index, 0, index);
     if (rv != 0) {
         rguard__node_restart(&rep->node,
                              "the entry is damaged in memory and cannot be read from the log");
     }
     if (!undone || !rewound(rep, term, index)) {
-        rguard__poison_store(&rep->apply, term); /* The replay may end the process. */
-        if (v->kind == RGUARD_V_VALUE) {
-            /* The images are copies of the memory in which the bad value was found. */
-            rguard__images_invalidate(&rep->apply);
+        /* The replay may end the process. */
+        ap->poison.given_up = rep->recovery.given_up == index;
+        rguard__poison_store(ap, term);
+        /* The images are copies of the memory in which a bad value was found. */
+        if (anew || v->kind == RGUARD_V_VALUE) {
+            rguard__images_invalidate(ap);
         }
-        rguard__reload(rep, rguard__applied(rep->raft));
+        rguard__reload(rep, rguard__engine_index(&rep->node, rep->raft));
     }
-    rep->apply.undeclared.retries =
-        !stop_if_undeclared(rep) && !rep->apply.undeclared.caught_in_retry;
+}
+
+/* Recovers from a violation in the apply of @c. If the entry has failed before, that takes a new
+ * mitigation; without one the replica is poisoned, or gives the entry up. */
+static void roll_back(rguard_replica *rep, struct rguard_command *c, struct rguard_violation *v,
+                      void **copy)
+{
+    struct rguard_apply *ap = &rep->apply;
+    rep->recovery.violations++;
+    /* If the retry has made an undeclared write, the rollback has failed, and not the entry
+     * again. */
+    const bool incomplete = ap->undeclared.retried && v->kind == RGUARD_V_UNDECLARED_WRITE;
+    v->repeat = incomplete ? 1 : count_failure(rep, c->term, c->index) - 1;
+    /* The violation is logged before the engine is entered again, which may crash. */
+    rguard__say_violation(&rep->node, v);
+    rguard__set_recovery_state(rep, RGUARD_LADDER_VIOLATED);
+    rguard__abandon(ap, v);
+    rguard__frozen_thaw(ap);
+    if (stop_if_undeclared(rep)) {
+        return;
+    }
+    if (ap->poison.count > 1 && stops(rep)) {
+        poison(rep, c->term, c->index);
+        return;
+    }
+    const bool repeats = !incomplete && ap->poison.count > 1;
+    const bool tolerated = repeats && rguard__tolerate(rep, v, NULL);
+    if (repeats && !tolerated) {
+        rep->recovery.given_up = c->index;
+    }
+    if (!incomplete) {
+        blame_entries(rep, v);
+    }
+    restore_state(rep, c, v, tolerated && rguard__tolerate_needs_reload(rep), copy);
+    const bool stopped = stop_if_undeclared(rep);
+    ap->undeclared.retries =
+        !stopped && !ap->undeclared.caught_in_retry && !(repeats && !tolerated);
+    if (!stopped && repeats && !tolerated) {
+        ap->poison.given_up = false; /* The next run of the process tries the entry again. */
+        rguard__poison_store(ap, c->term);
+        rguard__give_up_entry(rep, c);
+    }
 }
 
 bool rguard__recover_entry(rguard_replica *rep, struct rguard_command *c, int rv,
                            struct rguard_violation *v, void **copy)
 {
     RGUARD_ASSERT(rv != 0 && !rep->apply.applying);
-    if (rep->node
-            .dead) { /* libraft 0.22 still applies entries in the call in which storage failed. */
+    /* libraft 0.22 still applies entries in the call in which storage has failed. */
+    if (rep->node.dead) {
         rguard__node_die(&rep->node, "its storage failed");
     }
     if (rv == RGUARD_EVIOLATION) {
         roll_back(rep, c, v, copy);
     } else {
-        refused_entry(rep, rv, c->term, c->index);
+        refused_entry(rep, rv, c);
     }
     const bool poisoned = rep->node.recovery_state == RGUARD_LADDER_POISONED;
-    if (poisoned && !rguard__declares(&rep->apply)) {
-        rep->apply.is_unusable = true; /* The state has a part of the entry. */
+    if (poisoned) {
+        /* The state of an engine that declares nothing has a part of the entry. */
+        rep->apply.is_unusable = rep->apply.is_unusable || !rguard__declares(&rep->apply);
+        rguard__proposers_fail(rep, RGUARD_ELOST);
     }
-    return !poisoned;
+    return !poisoned && rep->blocked.why == RGUARD_BLOCK_NONE;
 }
 
 /* ---- between two applies --------------------------------------------------------------------- */
@@ -229,7 +280,7 @@ static bool is_about_to_be_replaced(const rguard_replica *rep, const struct rgua
 void rguard__contain_damage(rguard_replica *rep, struct rguard_violation *v)
 {
     v->term = rguard__term(rep->raft);
-    v->index = rguard__applied(rep->raft);
+    v->index = rguard__engine_index(&rep->node, rep->raft);
     rguard__say_violation(&rep->node, v);
     rep->recovery.violations++;
     rguard__frozen_thaw(&rep->apply);
@@ -259,9 +310,8 @@ void rguard__contain_damage(rguard_replica *rep, struct rguard_violation *v)
 /* Poisons the replica, because a state that was just rebuilt is damaged again. That is a bug in the
  * engine, which every replica shares. To reload after each entry, or to hand over to another that
  * does, would never end. */
-static void errs_by_itself(rguard_replica *rep, const struct rguard_violation *v)
+static void errs_by_itself(rguard_replica *rep)
 {
-    rguard__say_violation(&rep->node, v);
     rguard__set_recovery_state(rep, RGUARD_LADDER_POISONED);
     rguard__say(&rep->node, RGUARD_LOG_ERROR,
                 "poisoned: a state that was just rebuilt is damaged: this is a bug in the "
@@ -279,14 +329,26 @@ void rguard__reload_if_suspect(rguard_replica *rep)
     rguard__step_down(&rep->libraft);
     /* Otherwise a read has reloaded the state already. */
     if (rep->node.recovery_state == RGUARD_LADDER_CONTAINED) {
-        rguard__reload(rep, rguard__applied(rep->raft));
+        rguard__reload(rep, rguard__engine_index(&rep->node, rep->raft));
     }
     if (stop_if_undeclared(rep)) {
         return;
     }
-    if (!rguard__arenas_intact(&rep->apply, &v)) {
-        errs_by_itself(rep, &v);
-        return;
+    while (!rguard__arenas_intact(&rep->apply, &v)) {
+        v.term = rguard__term(rep->raft);
+        v.index = rguard__engine_index(&rep->node, rep->raft);
+        rguard__say_violation(&rep->node, &v);
+        if (stops(rep) || !rguard__tolerate(rep, &v, NULL)) {
+            errs_by_itself(rep);
+            return;
+        }
+        rguard__set_recovery_state(rep, RGUARD_LADDER_VIOLATED);
+        rguard__set_recovery_state(rep, RGUARD_LADDER_CONTAINED);
+        rguard__images_invalidate(&rep->apply);
+        rguard__reload(rep, v.index);
+        if (stop_if_undeclared(rep)) {
+            return;
+        }
     }
     rguard__begin_probation(rep);
 }
@@ -380,8 +442,12 @@ void rguard__reload(rguard_replica *rep, uint64_t to)
 
 void rguard__begin_probation(rguard_replica *rep)
 {
-    rguard__set_recovery_state(rep, RGUARD_LADDER_PROBATION);
     rep->divergence.discard_waiting = true;
+    if (rep->blocked.why != RGUARD_BLOCK_NONE) {
+        rguard__set_recovery_state(rep, RGUARD_LADDER_BLOCKED);
+        return;
+    }
+    rguard__set_recovery_state(rep, RGUARD_LADDER_PROBATION);
     rguard__probation_begin(&rep->peers);
 }
 

@@ -212,7 +212,8 @@ static void put_over(struct put *p)
         rguard__blame_installed(rep, p->sender);
     }
     if (!RGUARD_TEST_OFF("awaited_once")) {
-        rep->transfers.awaited = false; /* A follower that still waits will ask again. */
+        /* A member that still waits will ask again. */
+        rep->transfers.awaited = rep->transfers.fill_awaited = false;
     }
     if (p->file.status == 0 && p->file.alone && p->file.tight != 0) {
         rguard__withheld_clear(rep);

@@ -7,7 +7,8 @@
  *
  * Invariant: libraft hears of a snapshot that it lacks only when all of the data is in the file and
  * has the checksum that it had on the leader's disk. Until then log and state are as they were. The
- * file gets its name when libraft has taken it (snapshot.c). */
+ * file gets its name when libraft has taken it (snapshot.c). An offer with the term 0 is for a
+ * blocked replica, and goes to fill.c instead of libraft. */
 #include "raftlog/apply/durable.h"
 #include "raftlog/replica/replica.h"
 
@@ -132,10 +133,21 @@ static void hand_in(const struct rguard_snapshot_receiver *in)
                              .server_address = rguard__address_of(&in->rep->peers, in->leader),
                              .install_snapshot = in->snapshot};
     m.install_snapshot.data.len = in->data.bytes - in->data.form.section;
-    if (m.server_address != NULL &&
-        rguard__conf_copy(&in->snapshot.conf, &m.install_snapshot.conf) == 0) {
+    if (in->snapshot.term == 0) {
+        rguard__fill_begin(in->rep, in->snapshot.last_index, in->snapshot.last_term,
+                           m.install_snapshot.data.len);
+    } else if (m.server_address != NULL &&
+               rguard__conf_copy(&in->snapshot.conf, &m.install_snapshot.conf) == 0) {
         rguard__deliver(in->rep, &m);
     }
+}
+
+uint64_t rguard__receiver_source(const rguard_replica *rep)
+{
+    const struct rguard_snapshot_receiver *in = rep->transfers.receiver;
+    return in != NULL && rguard__now(&rep->node) - in->heard_ms <= rep->node.opt.election_ms
+               ? in->leader
+               : 0;
 }
 
 struct rguard_snapshot_writer rguard__receiver_take(rguard_replica *rep)
@@ -235,7 +247,7 @@ static void take_offer(rguard_replica *rep, uint64_t peer, const struct rguard_t
                        struct raft_install_snapshot *s)
 {
     if (rep->transfers.receiver == NULL && !rguard__installing(rep->raft) &&
-        rguard__disk_full_may_receive(rep, offer->bytes)) {
+        !rep->blocked.is_filling && rguard__disk_full_may_receive(rep, offer->bytes)) {
         rep->transfers.receiver = receiver_new(rep, offer, s);
     }
     struct rguard_snapshot_receiver *in = rep->transfers.receiver;
@@ -264,6 +276,14 @@ void rguard__receiver_on_offer(rguard_replica *rep, uint64_t peer,
     }
     raft_free(m.install_snapshot.data.base);
     m.install_snapshot.data = (struct raft_buffer){NULL, 0};
+    if (m.install_snapshot.term == 0) {
+        if (rguard__fill_helps(rep, offer->index) && peer == rguard__fill_source(rep) &&
+            !rguard__stores_snapshot(rep->raft)) {
+            take_offer(rep, peer, offer, &m.install_snapshot);
+        }
+        rguard__rpc_discard(&m);
+        return;
+    }
     if (!rguard__lacks_snapshot(rep->raft, &m.install_snapshot)) {
         /* This node has those entries already, and libraft tells the leader so. */
         rguard__deliver(rep, &m);
@@ -294,9 +314,13 @@ void rguard__receiver_on_part(rguard_replica *rep, uint64_t peer,
 void rguard__receiver_tick(rguard_replica *rep)
 {
     const struct rguard_snapshot_receiver *in = rep->transfers.receiver;
-    if (in != NULL && (rguard__applied(rep->raft) >= in->data.index ||
-                       rguard__now(&rep->node) - in->heard_ms >
-                           (uint64_t)SILENCE_LIMIT * rep->node.opt.election_ms)) {
+    if (in == NULL) {
+        return;
+    }
+    const bool needless = in->snapshot.term == 0 ? !rguard__fill_helps(rep, in->data.index)
+                                                 : rguard__applied(rep->raft) >= in->data.index;
+    if (needless || rguard__now(&rep->node) - in->heard_ms >
+                        (uint64_t)SILENCE_LIMIT * rep->node.opt.election_ms) {
         receiver_drop(rep);
     }
 }

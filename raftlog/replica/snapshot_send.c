@@ -13,7 +13,8 @@
  * after it (storage/compaction.c). It ends when the follower has acknowledged the snapshot, or is
  * gone, or the log has been dropped after all. If need be, libraft then asks for another.
  *
- * A peer of a release that knows no chunks is sent the whole snapshot in one frame. */
+ * A peer of a release that knows no chunks is sent the whole snapshot in one frame. A blocked peer
+ * (fill.c) is sent one by any member that it asks; such an offer has the term 0. */
 #include "raftlog/multiraft/admit.h"
 #include "raftlog/replica/replica.h"
 
@@ -35,6 +36,9 @@ struct rguard_snapshot_sender
     struct rguard_snapshot_sender *next;
     struct rguard_install *install;
     uint64_t peer, term;
+    /* A blocked peer has asked for a snapshot at this index or later, last at the time asked_ms.
+     * The index is 0 if libraft has asked for the transfer; otherwise @install is NULL. */
+    uint64_t fills, asked_ms;
     /* True if the follower knows no chunks, and gets the snapshot in one frame. */
     bool one_piece;
     bool busy;     /* True while the worker or the channel uses this sender. */
@@ -86,18 +90,20 @@ static void sender_free(struct rguard_snapshot_sender *snd)
  * timeout; with an error it may ask for another snapshot at once. */
 static void sender_end(struct rguard_snapshot_sender *snd, int status)
 {
-    rguard__install_sent(&snd->rep->libraft, snd->install, status);
-    if (status != 0) {
+    if (snd->fills == 0) {
+        rguard__install_sent(&snd->rep->libraft, snd->install, status);
+    }
+    if (snd->fills == 0 && status != 0) {
         rguard__await_snapshot(&snd->rep->libraft, snd->peer, 0);
     }
     sender_free(snd);
 }
 
-static bool still_leads(const struct rguard_snapshot_sender *snd)
+static bool may_send(const struct rguard_snapshot_sender *snd)
 {
     const rguard_replica *rep = snd->rep;
-    return rguard__leads(rep->raft) && rguard__term(rep->raft) == snd->term && !rep->node.muted &&
-           !rep->node.ended && !rep->node.dead;
+    const bool leads = rguard__leads(rep->raft) && rguard__term(rep->raft) == snd->term;
+    return (leads || snd->fills != 0) && !rep->node.muted && !rep->node.ended && !rep->node.dead;
 }
 
 static bool takes_chunks(rguard_replica *rep, uint64_t peer)
@@ -145,7 +151,9 @@ static void offer(struct rguard_snapshot_sender *snd)
     const struct raft_message m = message(snd);
     struct rguard_transfer t = snd->position;
     if (takes_chunks(rep, snd->peer) && rguard__rpc_encode(&rep->peers.out, &m, 0, 0) == 0) {
-        rguard__peer_state(&rep->peers, snd->peer)->sent_snapshot = t.index;
+        if (snd->fills == 0) {
+            rguard__peer_state(&rep->peers, snd->peer)->sent_snapshot = t.index;
+        }
         t.rest = rep->peers.out.bytes;
         t.len = rep->peers.out.len;
         t.rest_crc = rguard_crc32c(0, t.rest, t.len);
@@ -171,7 +179,7 @@ static void read_done(void *user)
         cannot_send(snd);
         return;
     }
-    if (snd->part.at == snd->position.at && still_leads(snd)) {
+    if (snd->part.at == snd->position.at && may_send(snd)) {
         (void)RGUARD_FP_DAMAGE("raftlog/snapshot.chunk", "a chunk of a snapshot, before it is sent",
                                0, snd->bytes, snd->part.len);
         if (!takes_chunks(snd->rep, snd->peer) ||
@@ -189,8 +197,7 @@ static void read_done(void *user)
 static void read_next(struct rguard_snapshot_sender *snd)
 {
     const struct rguard_node *node = &snd->rep->node;
-    if (snd->busy || !still_leads(snd) || snd->position.at >= snd->position.upto ||
-        snd->budget <= 0) {
+    if (snd->busy || !may_send(snd) || snd->position.at >= snd->position.upto || snd->budget <= 0) {
         return;
     }
     const uint64_t wanted = snd->position.upto - snd->position.at;
@@ -362,22 +369,25 @@ static void opened(struct rguard_snapshot_sender *snd)
 {
     rguard_replica *rep = snd->rep;
     const struct rguard_snapshot_head *h = &snd->reader.head;
-    const bool usable = log_follows(snd) && loads(rep, h->index) &&
+    const bool usable = (snd->fills != 0 ? h->index >= snd->fills : log_follows(snd)) &&
+                        loads(rep, h->index) &&
                         (first_withheld(rep) == 0 || h->index < first_withheld(rep));
     const bool bad = snd->note.why != 0 || !usable;
     rep->transfers.verify_next = bad || (rep->transfers.verify_next && !snd->verifies);
-    rep->transfers.awaited = !usable;
-    if (!usable && rep->divergence.withheld == 0) {
+    *(snd->fills != 0 ? &rep->transfers.fill_awaited : &rep->transfers.awaited) = !usable;
+    if (!usable && rep->divergence.withheld == 0 && snd->fills == 0) {
         try_the_log(snd);
     }
     if (bad) {
         make_another(snd);
     }
-    if (!still_leads(snd) || !usable) {
+    if (!may_send(snd) || !usable) {
         sender_end(snd, RGUARD_ECANCELED);
         return;
     }
-    rguard__await_snapshot(&rep->libraft, snd->peer, h->index);
+    if (snd->fills == 0) {
+        rguard__await_snapshot(&rep->libraft, snd->peer, h->index);
+    }
     if (snd->one_piece) {
         send_piece(snd);
         return;
@@ -400,7 +410,7 @@ static void open_done(void *user)
         !RGUARD_TEST_OFF("too_new")) {
         snd->status = RGUARD_ENOTSUP;
     }
-    if (!still_leads(snd)) {
+    if (!may_send(snd)) {
         sender_end(snd, RGUARD_ECANCELED);
     } else if (snd->status != 0) {
         cannot_send(snd);
@@ -410,29 +420,35 @@ static void open_done(void *user)
     rguard__loop_step_end(rep);
 }
 
-int rguard__sender_begin(rguard_replica *rep, uint64_t peer)
+/* Returns true if no snapshot can be sent to @peer just now. */
+static bool must_wait(rguard_replica *rep, uint64_t peer)
 {
-    bool renews = rep->transfers.verify_next &&
-                  (rguard__stores_snapshot(rep->raft) || rguard__compaction_pauses(&rep->storage));
-    if (!is_known(rep, peer) || (first_withheld(rep) != 0 && backfill_send(rep, peer)) || renews ||
-        !rguard__may_send_snapshot(&rep->node, peer)) {
-        return RGUARD_EBUSY;
-    }
+    const bool renews = rep->transfers.verify_next && (rguard__stores_snapshot(rep->raft) ||
+                                                       rguard__compaction_pauses(&rep->storage));
+    return renews || !rguard__may_send_snapshot(&rep->node, peer);
+}
+
+/* Creates a sender, and has the worker open its file. @fills is 0 if libraft has asked. */
+static int sender_start(rguard_replica *rep, uint64_t peer, uint64_t fills)
+{
     struct rguard_snapshot_sender *snd = malloc(sizeof *snd);
     if (snd == NULL) {
         return -ENOMEM;
     }
-    *snd = (struct rguard_snapshot_sender){.rep = rep,
-                                           .next = rep->transfers.senders,
-                                           .install = rguard__install_begin(&rep->libraft, peer),
-                                           .peer = peer,
-                                           .term = rguard__term(rep->raft),
-                                           .one_piece = !takes_chunks(rep, peer),
-                                           .busy = true,
-                                           .own = rep->node.member,
-                                           .withheld = first_withheld(rep),
-                                           .verifies = rep->transfers.verify_next};
-    if (snd->install == NULL) {
+    *snd = (struct rguard_snapshot_sender){
+        .rep = rep,
+        .next = rep->transfers.senders,
+        .install = fills == 0 ? rguard__install_begin(&rep->libraft, peer) : NULL,
+        .peer = peer,
+        .term = fills == 0 ? rguard__term(rep->raft) : 0,
+        .fills = fills,
+        .asked_ms = rguard__now(&rep->node),
+        .one_piece = !takes_chunks(rep, peer),
+        .busy = true,
+        .own = rep->node.member,
+        .withheld = first_withheld(rep),
+        .verifies = rep->transfers.verify_next};
+    if (snd->install == NULL && fills == 0) {
         free(snd);
         return 0;
     }
@@ -445,6 +461,32 @@ int rguard__sender_begin(rguard_replica *rep, uint64_t peer)
     return rv;
 }
 
+int rguard__sender_begin(rguard_replica *rep, uint64_t peer)
+{
+    struct rguard_snapshot_sender *other = sender_of(rep, peer);
+    if (other != NULL && other->fills != 0) {
+        other->rejected = true; /* The peer lacks entries, so it needs a leader's snapshot. */
+        return RGUARD_EBUSY;
+    }
+    if (!is_known(rep, peer) || (first_withheld(rep) != 0 && backfill_send(rep, peer)) ||
+        must_wait(rep, peer)) {
+        return RGUARD_EBUSY;
+    }
+    return sender_start(rep, peer, 0);
+}
+
+void rguard__sender_fill(rguard_replica *rep, uint64_t peer, uint64_t index)
+{
+    struct rguard_snapshot_sender *snd = sender_of(rep, peer);
+    const bool lacks_entries = rguard__leads(rep->raft) && rguard__progress(rep->raft, peer).next <=
+                                                               rguard__log_offset(rep->raft);
+    if (snd != NULL && snd->fills == index) {
+        snd->asked_ms = rguard__now(&rep->node);
+    } else if (snd == NULL && !lacks_entries && takes_chunks(rep, peer) && !must_wait(rep, peer)) {
+        (void)sender_start(rep, peer, index);
+    }
+}
+
 static bool is_acknowledged(const struct rguard_snapshot_sender *snd)
 {
     const struct rguard_progress p = rguard__progress(snd->rep->raft, snd->peer);
@@ -455,10 +497,14 @@ static bool is_over(const struct rguard_snapshot_sender *snd)
 {
     rguard_replica *rep = snd->rep;
     const struct rguard_progress p = rguard__progress(rep->raft, snd->peer);
+    if (snd->fills != 0) {
+        return !may_send(snd) || snd->rejected ||
+               rguard__now(&rep->node) - snd->asked_ms > rep->node.opt.election_ms;
+    }
     bool gone = p.next == 0 || (is_known(rep, snd->peer) && !takes_chunks(rep, snd->peer)) ||
                 rguard__now(&rep->node) - snd->heard_ms >
                     (uint64_t)SILENCE_LIMIT * rep->node.opt.election_ms;
-    return !still_leads(snd) || is_acknowledged(snd) || snd->rejected || gone || !log_follows(snd);
+    return !may_send(snd) || is_acknowledged(snd) || snd->rejected || gone || !log_follows(snd);
 }
 
 static void tick(struct rguard_snapshot_sender *snd)
@@ -467,14 +513,16 @@ static void tick(struct rguard_snapshot_sender *snd)
     RGUARD_ASSERT(!snd->one_piece);
     snd->heard_ms = c != NULL && c->heard_ms > snd->heard_ms ? c->heard_ms : snd->heard_ms;
     if (!is_over(snd)) {
-        rguard__await_snapshot(&snd->rep->libraft, snd->peer, snd->position.index);
+        if (snd->fills == 0) {
+            rguard__await_snapshot(&snd->rep->libraft, snd->peer, snd->position.index);
+        }
         renew_budget(snd);
         offer(snd);
         read_next(snd);
     } else if (snd->busy) {
         snd->budget = 0;
     } else {
-        if (still_leads(snd) && is_acknowledged(snd)) {
+        if (snd->fills == 0 && may_send(snd) && is_acknowledged(snd)) {
             snd->rep->blame.complaints = 0;
         }
         sender_end(snd, RGUARD_ECANCELED);

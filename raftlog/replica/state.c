@@ -7,6 +7,7 @@
  *                   |           |  +-- PRECISE: ROLLED_BACK
  *                   +-----------+--> GASPED -> (process ends)          POISONED (applies nothing)
  *
+ *     for an entry that keeps failing: SERVING, ROLLED_BACK or PROBATION -> BLOCKED -> SERVING
  *     at the start: SERVING -> REPAIRING [-> RESYNCING] -> SERVING
  *
  *     SERVING       takes part in everything
@@ -15,6 +16,7 @@
  *     LOG_VERIFIED  muted; the log on disk has been checked
  *     ROLLED_BACK   muted; the state is the one of last_applied
  *     PROBATION     votes and acknowledges, but does not campaign until a quorum has its digest
+ *     BLOCKED       takes part in Raft, but the engine waits (blocked.h)
  *     REPAIRING     libraft is not started; missing records are fetched (repair.c)
  *     RESYNCING     the same, and the leader is asked for a re-sync
  *     GASPED        muted; the handover message is out and the process is about to end
@@ -45,7 +47,7 @@ static const struct
 } states[] = {
     [RGUARD_LADDER_SERVING] = {"serving",
                                BIT(RGUARD_LADDER_REPAIRING) | BIT(RGUARD_LADDER_VIOLATED) |
-                                   BIT(RGUARD_LADDER_GASPED),
+                                   BIT(RGUARD_LADDER_BLOCKED) | BIT(RGUARD_LADDER_GASPED),
                                false, false},
     [RGUARD_LADDER_VIOLATED] = {"violated",
                                 BIT(RGUARD_LADDER_CONTAINED) | BIT(RGUARD_LADDER_GASPED), false,
@@ -59,11 +61,12 @@ static const struct
                                     true, false},
     [RGUARD_LADDER_ROLLED_BACK] = {"rolled_back",
                                    BIT(RGUARD_LADDER_PROBATION) | BIT(RGUARD_LADDER_VIOLATED) |
-                                       BIT(RGUARD_LADDER_GASPED) | BIT(RGUARD_LADDER_POISONED),
+                                       BIT(RGUARD_LADDER_BLOCKED) | BIT(RGUARD_LADDER_GASPED) |
+                                       BIT(RGUARD_LADDER_POISONED),
                                    true, false},
     [RGUARD_LADDER_PROBATION] = {"probation",
                                  BIT(RGUARD_LADDER_SERVING) | BIT(RGUARD_LADDER_VIOLATED) |
-                                     BIT(RGUARD_LADDER_GASPED),
+                                     BIT(RGUARD_LADDER_BLOCKED) | BIT(RGUARD_LADDER_GASPED),
                                  false, false},
     [RGUARD_LADDER_REPAIRING] = {"repairing",
                                  BIT(RGUARD_LADDER_SERVING) | BIT(RGUARD_LADDER_RESYNCING) |
@@ -74,6 +77,10 @@ static const struct
                                  false},
     [RGUARD_LADDER_GASPED] = {"gasped", 0, true, false},
     [RGUARD_LADDER_POISONED] = {"poisoned", BIT(RGUARD_LADDER_GASPED), true, false},
+    [RGUARD_LADDER_BLOCKED] = {"blocked",
+                               BIT(RGUARD_LADDER_SERVING) | BIT(RGUARD_LADDER_PROBATION) |
+                                   BIT(RGUARD_LADDER_VIOLATED) | BIT(RGUARD_LADDER_GASPED),
+                               false, false},
 };
 
 #define N_STATES (sizeof states / sizeof states[0])
@@ -97,27 +104,31 @@ void rguard__set_recovery_state(rguard_replica *rep, uint32_t to)
         rep->node.muted = states[to].muted;
     }
     rep->node.recovery_state = to;
-    rguard_trace(RGUARD_TRACE_LADDER, rguard__term(rep->raft), rguard__applied(rep->raft), from,
-                 to);
+    rguard_trace(RGUARD_TRACE_LADDER, rguard__term(rep->raft),
+                 rguard__engine_index(&rep->node, rep->raft), from, to);
     if (to == RGUARD_LADDER_VIOLATED && rep->node.opt.host != NULL) {
         /* A group on a multi-Raft host has no signal hook to send the handover message. */
         rguard__handover_send(&rep->peers);
     }
     rguard__monitor_recovery_state(rep, from, to);
     if (to == RGUARD_LADDER_CONTAINED) {
-        rguard_trace(RGUARD_TRACE_CONTAINED, rguard__term(rep->raft), rguard__applied(rep->raft), 0,
-                     0);
+        rguard_trace(RGUARD_TRACE_CONTAINED, rguard__term(rep->raft),
+                     rguard__engine_index(&rep->node, rep->raft), 0, 0);
     } else if (to == RGUARD_LADDER_SERVING) {
-        rguard_trace(RGUARD_TRACE_SERVING, rguard__term(rep->raft), rguard__applied(rep->raft), 0,
-                     0);
+        rguard_trace(RGUARD_TRACE_SERVING, rguard__term(rep->raft),
+                     rguard__engine_index(&rep->node, rep->raft), 0, 0);
     }
 }
 
 bool rguard__may_campaign(const rguard_replica *rep)
 {
-    return rep->node.recovery_state == RGUARD_LADDER_SERVING && !rep->node.closing &&
-           rguard__floor_allows_campaign(&rep->node) && !rep->peers.query.removed &&
-           !rguard__installing(rep->raft) && !rguard__disk_full_bars_campaign(rep);
+    /* Somebody has to lead so that an entry can be rejected, although all replicas are blocked. */
+    const bool fit = rep->node.recovery_state == RGUARD_LADDER_SERVING ||
+                     (rep->node.recovery_state == RGUARD_LADDER_BLOCKED &&
+                      rep->peers.probation.diverged_at == 0);
+    return fit && !rep->node.closing && rguard__floor_allows_campaign(&rep->node) &&
+           !rep->peers.query.removed && !rguard__installing(rep->raft) &&
+           !rguard__disk_full_bars_campaign(rep);
 }
 
 /* ---- fatal errors ---------------------------------------------------------------------------- */
@@ -237,7 +248,7 @@ int rguard_replica_info(rguard_replica *rep, struct rguard_replica_info *out)
         .term = rguard__term(r),
         .last_index = rguard__log_last(r),
         .commit_index = MAX(rguard__committed(r), rep->apply.durable.kept),
-        .applied_index = MAX(rguard__applied(r), rep->apply.durable.kept),
+        .applied_index = rguard__state_index(&rep->apply),
         .digest = rep->apply.digests.present,
         .leader_id = leader,
         .violations = rep->recovery.violations,
@@ -252,6 +263,8 @@ int rguard_replica_info(rguard_replica *rep, struct rguard_replica_info *out)
         .cluster = rep->node.member.cluster,
         .standing = rguard__standing(rep),
         .strangers = rep->peers.refusals,
+        .blocked_index = rep->blocked.why != RGUARD_BLOCK_NONE ? rep->blocked.index : 0,
+        .rejected = rep->blocked.rejected,
         .restarts = rguard__history()->restarts};
     if (rep->node.channel != NULL) {
         info.bad_frames = rep->node.net->bad_frames(rep->node.channel);

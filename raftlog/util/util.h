@@ -6,6 +6,7 @@
 #define RGUARD_RAFTLOG_UTIL_H
 
 #include "guard/violation/crash.h"
+#include "raftlog/util/rejections.h"
 #include "raftlog/util/vote_floor.h"
 
 #include <raftguard/channel.h>
@@ -106,6 +107,10 @@ struct rguard_node
      * states. */
     bool muted;
     bool started, closing;
+    /* While the engine is behind libraft (replica/blocked.h), this is the next entry that it needs;
+     * otherwise it is 0. */
+    uint64_t engine_waits_at;
+    struct rguard_rejections rejections;
     /* True if a memory fault that no rollback cures restarts the process in place. */
     bool restarts;
     bool ended; /* True once libraft has been closed, or is about to be. */

@@ -1,0 +1,361 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* This file decides that an entry which keeps failing is applied as nothing, and carries that out.
+ * util/rejections.h has the rules by which all replicas agree.
+ *
+ * A leader needs no operator's force if all of this holds:
+ *
+ *  1. Every member has reported, in the leader's term, that it has given up on the entry.
+ *  2. Each is sure that it has never applied the entry (apply/poison.c).
+ *  3. The members have not changed since the entry, so nobody else can have applied it.
+ *
+ * A member may restart after its report, and then succeed. No client is shown that result: to show
+ * it, the member has to lead in a later term. If its log has the rejection, it gives the result up
+ * first, and otherwise the rejection can never be committed. tests/model/reject.pml checks that. */
+#include "raftlog/replica/replica.h"
+
+#include <raftguard/crc32c.h>
+#include <raftguard/data_dir.h>
+#include <raftguard/testing.h>
+
+#include <errno.h>
+#include <inttypes.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/param.h>
+
+/* A member that is connected has this many election timeouts to try an entry, before it counts as
+ * one that has not answered. */
+#define TRYING_TIMEOUTS 5u
+/* After a rejection its proposer waits for an election timeout. The pause doubles with each
+ * further one in a row, this many times at most. */
+#define DOUBLINGS 6u
+/* The data directory keeps this many rejected commands. */
+#define KEPT_COMMANDS 8u
+
+/* The members fall into these classes, by what they have said about an entry. */
+enum answer { NEVER_APPLIED, MAY_HAVE_APPLIED, APPLIED, TRYING, SILENT, TOO_OLD, ANSWERS };
+
+/* A survey has the ids of the members of each class. */
+struct survey
+{
+    uint64_t ids[ANSWERS][RGUARD_MAX_MEMBERS];
+    unsigned n[ANSWERS];
+    bool members_changed;
+};
+
+static struct survey survey(rguard_replica *rep);
+static bool is_safe(const struct survey *s);
+static void describe(const rguard_replica *rep, const struct survey *s, struct rguard_text *t);
+static int append(rguard_replica *rep, const char *who);
+static void rebuild(rguard_replica *rep);
+
+int rguard_reject(rguard_replica *rep, uint64_t index, bool force, char *errmsg, size_t errmsg_cap)
+{
+    char why[1024];
+    struct rguard_text text = {why, sizeof why, 0};
+    int rv = rguard__may_lead_requests(rep);
+    if (rv != 0) {
+        return rguard__fail(errmsg, errmsg_cap, rv, "%s", rguard_strerror(rv));
+    }
+    if (rguard__rejection_of(&rep->node.rejections, index) != NULL) {
+        return rguard__fail(errmsg, errmsg_cap, 0,
+                            "the log has the rejection of entry %" PRIu64 " already", index);
+    }
+    if (rep->blocked.why == RGUARD_BLOCK_NONE || rep->blocked.index != index) {
+        return rguard__fail(
+            errmsg, errmsg_cap, -ENOENT, "entry %" PRIu64 " does not block the leader, %s %" PRIu64,
+            index,
+            rep->blocked.why == RGUARD_BLOCK_NONE ? "which has applied up to entry" : "but entry",
+            rep->blocked.why == RGUARD_BLOCK_NONE ? rguard__state_index(&rep->apply)
+                                                  : rep->blocked.index);
+    }
+    const struct survey s = survey(rep);
+    describe(rep, &s, &text);
+    rv = s.n[APPLIED] > 0 && !RGUARD_TEST_OFF("reject_applied") ? -EEXIST
+         : s.n[TOO_OLD] > 0                                     ? RGUARD_EOLDMEMBER
+         : s.n[TRYING] > 0                                      ? RGUARD_EBUSY
+         : !force && !is_safe(&s)                               ? RGUARD_EREFUSED
+                                  : append(rep, is_safe(&s) ? "on request" : "by force");
+    return rguard__fail(errmsg, errmsg_cap, rv, "%s", why);
+}
+
+void rguard__rejections_check(rguard_replica *rep)
+{
+    struct rguard_rejections *all = &rep->node.rejections;
+    if (all->n == 0 || rep->apply.loading.what.reason != 0) {
+        return;
+    }
+    rguard__rejections_commit(all, rguard__committed(rep->raft));
+    const struct rguard_rejection *r =
+        rguard__rejection_in_state(all, rguard__state_index(&rep->apply));
+    if (r != NULL && rep->blocked.why != RGUARD_BLOCK_CONTAINS_REJECTED &&
+        !RGUARD_TEST_OFF("reject_undo")) {
+        const uint64_t at = r->at;
+        rguard__block(rep, RGUARD_BLOCK_CONTAINS_REJECTED, r->index,
+                      rguard__engine_index(&rep->node, rep->raft) + 1);
+        rep->blocked.needs = at;
+        rep->divergence.discard_waiting = true;
+        rguard__frozen_thaw(&rep->apply);
+    }
+}
+
+void rguard__rejections_process(rguard_replica *rep)
+{
+    const struct rguard_blocked *b = &rep->blocked;
+    if (b->why == RGUARD_BLOCK_NONE || b->why == RGUARD_BLOCK_UNCONFIRMED) {
+        return;
+    }
+    const struct rguard_rejection *r = rguard__rejection_of(&rep->node.rejections, b->index);
+    if (b->why == RGUARD_BLOCK_CONTAINS_REJECTED) {
+        rebuild(rep);
+    } else if (r != NULL ? r->committed : b->why == RGUARD_BLOCK_REJECTING) {
+        rguard__unblock(rep);
+    } else if (r == NULL && rep->node.opt.on_repeat == RGUARD_REPEAT_REJECT &&
+               rguard__may_lead_requests(rep) == 0) {
+        const struct survey s = survey(rep);
+        if (is_safe(&s)) {
+            (void)append(rep, "by itself");
+        }
+    }
+}
+
+/* ---- the decision ---------------------------------------------------------------------------- */
+
+static enum answer answer_of(rguard_replica *rep, uint64_t id)
+{
+    const struct rguard_blocked *b = &rep->blocked;
+    const bool may_be_trying = rguard__now(&rep->node) - b->since_ms <
+                               (uint64_t)TRYING_TIMEOUTS * rep->node.opt.election_ms;
+    if (id == rep->node.opt.id && b->why != RGUARD_BLOCK_FAILED) {
+        return may_be_trying ? TRYING : MAY_HAVE_APPLIED;
+    }
+    if (id == rep->node.opt.id) {
+        return rguard__never_applied(&rep->apply, rguard__log_term(rep->raft, b->index), b->index)
+                   ? NEVER_APPLIED
+                   : MAY_HAVE_APPLIED;
+    }
+    const struct rguard_entry_report *r = rguard__entry_report_of(&rep->peers, id, b->index);
+    const bool connected = rep->node.net->nonce(rep->node.channel, id) != 0;
+    if (r != NULL && r->state == RGUARD_ENTRY_APPLIED) {
+        return APPLIED;
+    }
+    if (rguard__peer_lacks_capability(&rep->peers, id, RGUARD_CAN_REJECT)) {
+        return TOO_OLD;
+    }
+    if (r != NULL && r->state == RGUARD_ENTRY_FAILED &&
+        (r->term == rguard__term(rep->raft) || RGUARD_TEST_OFF("reject_term"))) {
+        return r->never_applied ? NEVER_APPLIED : MAY_HAVE_APPLIED;
+    }
+    return connected && may_be_trying ? TRYING : SILENT;
+}
+
+static struct survey survey(rguard_replica *rep)
+{
+    const struct raft_configuration *members = rguard__members(rep->raft);
+    struct survey s = {.members_changed =
+                           rguard__log_configuration(rep->raft, rep->blocked.index,
+                                                     rguard__log_last(rep->raft)) != 0};
+    for (unsigned i = 0; i < members->n; i++) {
+        const enum answer a = answer_of(rep, members->servers[i].id);
+        if (s.n[a] < RGUARD_MAX_MEMBERS) {
+            s.ids[a][s.n[a]++] = members->servers[i].id;
+        }
+    }
+    return s;
+}
+
+/* Returns true if nobody can have seen a result of the entry that was surveyed. */
+static bool is_safe(const struct survey *s)
+{
+    const unsigned unheard = RGUARD_TEST_OFF("reject_all") ? 0 : s->n[TRYING] + s->n[SILENT];
+    return unheard + s->n[MAY_HAVE_APPLIED] + s->n[APPLIED] + s->n[TOO_OLD] == 0 &&
+           (!s->members_changed || RGUARD_TEST_OFF("reject_members"));
+}
+
+static void describe(const rguard_replica *rep, const struct survey *s, struct rguard_text *t)
+{
+    static const char *const classes[ANSWERS] = {
+        [NEVER_APPLIED] = "failed, and has never applied it",
+        [MAY_HAVE_APPLIED] = "failed, but may have applied it in an earlier run",
+        [APPLIED] = "has applied it",
+        [TRYING] = "is still trying",
+        [SILENT] = "has not answered",
+        [TOO_OLD] = "runs a release that cannot reject entries"};
+    rguard__text_add(t, "entry %" PRIu64 ":", rep->blocked.index);
+    for (unsigned a = 0; a < ANSWERS; a++) {
+        for (unsigned i = 0; i < s->n[a]; i++) {
+            rguard__text_add(t, "%s %" PRIu64, i == 0 ? " member" : ",", s->ids[a][i]);
+        }
+        rguard__text_add(t, s->n[a] > 0 ? " %s;" : "", classes[a]);
+    }
+    rguard__text_add(t, "%s %s", s->members_changed ? " the members have changed since;" : "",
+                     s->n[APPLIED] > 0 ? "the others get that member's state instead"
+                     : is_safe(s)      ? "no client can have seen its result, so nothing is lost"
+                                       : "if one has applied it, a rejection undoes a write that "
+                                         "clients may have seen, and the writes after it may get "
+                                         "other results");
+}
+
+/* Appends the rejection of the entry that blocks this leader. */
+static int append(rguard_replica *rep, const char *who)
+{
+    const uint64_t index = rep->blocked.index;
+    if (rep->peers.identity.barrier.busy || rguard__awaits_successor(rep)) {
+        return RGUARD_EBUSY;
+    }
+    rguard__loop_step_begin(rep);
+    const uint64_t at = rguard__control_entry_append(&rep->peers, RGUARD_CONTROL_REJECT, index,
+                                                     rguard__log_term(rep->raft, index));
+    rguard__loop_step_leave(rep);
+    if (at == 0) {
+        return RGUARD_EBUSY;
+    }
+    rguard__say(&rep->node, RGUARD_LOG_WARN,
+                "the leader rejects entry %" PRIu64 " %s, in entry %" PRIu64, index, who, at);
+    rguard__arm(&rep->node, RGUARD_TIMER_SOON, 0);
+    return 0;
+}
+
+/* ---- a state that contains a rejected entry -------------------------------------------------- */
+
+/* Rebuilds the state from a snapshot before the rejected entry, if the directory has one. Otherwise
+ * the replica waits for a peer's state (fill.c). */
+static void rebuild(rguard_replica *rep)
+{
+    struct rguard_blocked *b = &rep->blocked;
+    if (b->cannot_rebuild || rguard__stores_snapshot(rep->raft) || rep->node.closing) {
+        return;
+    }
+    struct raft_snapshot *s =
+        rguard__snapshot_before(rep->node.disk, &rep->node.member, b->index, true);
+    const uint64_t base = s != NULL ? s->index : 0;
+    rguard__snapshot_free(s);
+    b->cannot_rebuild = rguard__log_begins(&rep->node) > base + 1;
+    if (b->cannot_rebuild) {
+        return;
+    }
+    rguard__handover_send(&rep->peers);
+    rguard__set_recovery_state(rep, RGUARD_LADDER_VIOLATED);
+    rguard__snapshot_drop_after(&rep->storage, base);
+    if (rep->node.opt.policy != RGUARD_POLICY_REWIND || !rguard__can_load(&rep->apply)) {
+        rguard__node_restart(&rep->node, "its state contains an entry that has been rejected");
+    }
+    rguard__set_recovery_state(rep, RGUARD_LADDER_CONTAINED);
+    rguard__images_invalidate(&rep->apply);
+    rguard__step_down(&rep->libraft);
+    /* The rejected entry is left to the catching up, which reports it and answers its proposer. */
+    rep->node.engine_waits_at = MIN(rep->node.engine_waits_at, b->index);
+    rep->recovery.suspect = true;
+    rguard__unblock(rep);
+    rguard__reload_if_suspect(rep);
+}
+
+/* ---- a rejected entry ------------------------------------------------------------------------ */
+
+/* The search finds how many rejected commands the directory keeps, and the oldest and newest. */
+struct kept
+{
+    unsigned n;
+    uint64_t oldest, newest;
+};
+
+static int count_kept(void *user, const char *name)
+{
+    struct kept *k = user;
+    const size_t len = strlen(RGUARD_PREFIX_REJECTED);
+    char *end;
+    const uint64_t index =
+        strncmp(name, RGUARD_PREFIX_REJECTED, len) == 0 ? strtoull(name + len, &end, 10) : 0;
+    if (index != 0 && *end == '\0') {
+        k->oldest = k->n++ == 0 ? index : MIN(k->oldest, index);
+        k->newest = MAX(k->newest, index);
+    }
+    return 0;
+}
+
+/* Writes the program's bytes of a rejected command to the file @name, unless an earlier run has, or
+ * the log needs the space. Returns true if it has written the file. */
+static bool keep(rguard_replica *rep, uint64_t index, struct iovec bytes, const char *name)
+{
+    struct rguard_disk *d = rep->node.disk;
+    struct kept k = {.n = 0};
+    if (d->ops->list(d, count_kept, &k) != 0 || index <= k.newest) {
+        return false;
+    }
+    if (k.n >= KEPT_COMMANDS) {
+        char oldest[64];
+        snprintf(oldest, sizeof oldest, RGUARD_PREFIX_REJECTED "%" PRIu64, k.oldest);
+        (void)d->ops->unlink(d, oldest);
+    }
+    return rguard__space_beside_log(&rep->storage) / 4 > bytes.iov_len &&
+           rguard__disk_write_file(d, name, &bytes, 1) == 0;
+}
+
+static struct rguard_rejected_command *find_command(const struct rguard_blocked *b, const void *cmd,
+                                                    size_t len)
+{
+    uint32_t crc = 0;
+    for (unsigned i = 0; i < RGUARD_REJECTED_COMMANDS; i++) {
+        const struct rguard_rejected_command *c = &b->commands[i];
+        if (c->times > 0 && c->len == len &&
+            c->crc == (crc = crc != 0 ? crc : rguard_crc32c(0, cmd, len))) {
+            return (struct rguard_rejected_command *)(uintptr_t)c;
+        }
+    }
+    return NULL;
+}
+
+void rguard__skip_rejected(rguard_replica *rep, struct rguard_command c)
+{
+    struct rguard_blocked *b = &rep->blocked;
+    char name[64];
+    void *copy = NULL;
+    if (rguard__verify_command(&rep->apply, &c, &copy) != 0) {
+        rguard__node_damaged(&rep->node,
+                             "an entry is damaged in memory and cannot be read from the log");
+    }
+    rguard__skip_entry(&rep->apply, c);
+    const size_t head =
+        RGUARD_ENVELOPE_BYTES + (rguard__has_request_id(&c.buf) ? RGUARD_REQUEST_ID_BYTES : 0);
+    const struct iovec bytes = {(uint8_t *)c.buf.base + head, c.buf.len - head};
+    struct rguard_rejected_command *known = find_command(b, bytes.iov_base, bytes.iov_len);
+    if (known == NULL) {
+        known = &b->commands[b->rejected % RGUARD_REJECTED_COMMANDS];
+        *known = (struct rguard_rejected_command){
+            .len = bytes.iov_len, .crc = rguard_crc32c(0, bytes.iov_base, bytes.iov_len)};
+    }
+    known->times++;
+    b->rejected++;
+    b->rejected_ms = rguard__now(&rep->node);
+    snprintf(name, sizeof name, RGUARD_PREFIX_REJECTED "%" PRIu64, c.index);
+    const bool kept = keep(rep, c.index, bytes, name);
+    rguard__say(&rep->node, RGUARD_LOG_WARN,
+                "entry %" PRIu64 " is rejected, and applied as nothing%s%s", c.index,
+                kept ? "; its command is kept in the file " : "", kept ? name : "");
+    rguard__event(&rep->node, "rejected", "\"index\":%" PRIu64 ",\"bytes\":%zu", c.index,
+                  bytes.iov_len);
+    free(copy);
+}
+
+/* A proposer without a session is known only by its command. A retry of a rejected request is not
+ * held up, because it only fetches the error. */
+bool rguard__slows_proposer(const rguard_replica *rep, const struct rguard_proposal *p,
+                            const struct rguard_request_id *t)
+{
+    const struct rguard_blocked *b = &rep->blocked;
+    const uint64_t pause_ms = rep->node.opt.election_ms;
+    if (b->rejected == 0 || rguard__now(&rep->node) - b->rejected_ms >= pause_ms << DOUBLINGS ||
+        (t != NULL && t->registers) || RGUARD_TEST_OFF("reject_slows")) {
+        return false;
+    }
+    uint32_t times;
+    if (t != NULL && t->client != 0) {
+        times = rguard__rejections_before(&rep->apply, t);
+    } else {
+        const struct rguard_rejected_command *c = find_command(b, p->cmd, p->len);
+        times = c != NULL ? c->times : 0;
+    }
+    return times > 0 && rguard__now(&rep->node) - b->rejected_ms < pause_ms
+                                                                       << MIN(times - 1, DOUBLINGS);
+}
