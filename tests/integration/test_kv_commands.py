@@ -71,6 +71,13 @@ class Alone(TypedClusterTest):
             client = self.connect(self.node.start(NO_WATCHDOG + engine))
             until(lambda: client("MGET first last") == [b"1", "$-1"])
 
+    def test_a_sum_of_the_last_release_replays_as_it_was_stored(self):
+        self.assertEqual(self.alone(off="kv_revised")("INCRBYFLOAT old -1e-30"), b"-0.00000000000000000")
+        self.node.stop()
+        client = self.connect(self.node.start(NO_WATCHDOG))
+        until(lambda: client("GET old") == b"-0.00000000000000000")
+        self.assertEqual(client("INCRBYFLOAT new -1e-30"), b"0")
+
     def test_a_fault_in_a_transaction_rewinds_all_of_it(self):
         steps = "INCR n", f"PEXPIREAT a {2**51}", "RENAME b c", "PERSIST c", "APPEND n 0", "GETDEL k0", mset("k", 300)
         outcomes = set()
@@ -246,11 +253,21 @@ class Cluster(TypedClusterTest):
             until(lambda: follower.all(greeting, "GET a{tag}", "SET tag 1")[1:] == [moved] * 2)
         self.assertEqual([node[1] for node in follower("CLUSTER SLOTS")[0][2:]], [node.port for node in self.nodes])
 
+    def test_moved_names_an_ipv6_host_as_redis_does(self):
+        def followed(off):
+            leader = self.cluster(["--announce [::1]:7"] * 3, [off] * 3)
+            follower = self.nodes[leader.id % 3]
+            until(lambda: follower.ask("MEMBER LIST") == "-MOVED 0 [::1]:7")  # The tool needs the brackets.
+            return [follower.ask("GET a"), follower.ask("SET a 1")] == ["-MOVED 0 ::1:7"] * 2
+        self.only_with("kv_moved", followed)
+
     def test_transactions_beside_a_member_of_the_last_release(self):
         def whole(off):
             shy = "--election 60000"
             client = self.connect(self.cluster([*ENGINES, shy], [off, off, "kv_atomic"]))
             until(lambda: client.exec("INCR n") == [1])
+            self.assertEqual(client.exec("INCRBYFLOAT f -1e-30"), [b"-0.00000000000000000"])
+            self.assertEqual(client("INCRBYFLOAT f 1.5"), b"1.5")
             steps = "INCR n", *["STRLEN k"] * 40, "INCR n"
             reply = client.all("SETRANGE k 2000000 x", "MULTI", *steps, "EXEC")[-1]
             self.level()

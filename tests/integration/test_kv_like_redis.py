@@ -90,6 +90,18 @@ class Replies(TypedClusterTest):
                             self.fail(f"seed {seed}: {requests!r:.2000}: {ours!r:.500}, not {theirs!r:.500}")
         self.assertEqual([client.info("violations") for client in engines], ["0", "0"])
 
+    def test_corners(self):
+        ours = self.alone()
+        ours_and_theirs = ours, self.redis
+        for lines in ["WATCH none|FLUSHALL|MULTI|PING|EXEC", "SET a 1|WATCH none a|FLUSHDB|MULTI|PING|EXEC",
+                      "WATCH none|FLUSHALL|SET a 1|WATCH a|MULTI|PING|EXEC",
+                      "INCRBYFLOAT f 0.012345679012345678|INCRBYFLOAT f -0.012345679012345678|GET f",
+                      "INCRBYFLOAT g -1e-30|INCRBYFLOAT g 100|INCRBYFLOAT h 0.001000000000000001",
+                      "SET a 1|COPY a b DB 0|COPY a b db 0|COPY a b DB 0 REPLACE|COPY a c DB|COPY a c DB x",
+                      "COPY a c DB -1|COPY a c DB 99|MULTI|COPY a c DB 0|EXEC", "GETEX|MSET a|INCRBY a",
+                      "COMMAND LIST FILTERBY PATTERN GETD?l|COMMAND LIST FILTERBY MODULE x|COMMAND LIST FILTERBY x y"]:
+            self.assertEqual(*([client(line) for line in lines.split("|")] for client in ours_and_theirs), lines)
+
     def test_where_the_keys_are(self):
         for name, arity, _, *keys in self.alone()("COMMAND"):
             if name not in (b"member", b"register"):

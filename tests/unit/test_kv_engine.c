@@ -605,7 +605,7 @@ static int flip_every_bit(void)
     kv_engine_close(e);
     /* two segments of two buckets; of each node link, sums, lengths and key; two addresses of values, and two
      * values; the root */
-    return noticed == 8 * (6 * 8 + (int)FLIP_KEYS * (20 + 2) + 2 * 8 + 3 + 4 + 48) ? ROLLED_BACK
+    return noticed == 8 * (6 * 8 + (int)FLIP_KEYS * (20 + 2) + 2 * 8 + 3 + 4 + 64) ? ROLLED_BACK
                                                                                    : WRONG;
 }
 

@@ -52,9 +52,92 @@ static void test_memory_follows_the_bytes(void **state)
     assert_int_equal(set_as(e, KV_OP_SET_WIDE, KEYS, 16384), KV_OK); /* large */
     assert_int_equal(arena_stats(e, 1).live_slots, 512 + KEYS / 1024 + 1);
     apply(e, KV_OP_FLUSH, NULL, 0);
+    while (kv_store_arena(e)->has_garbage(e)) {
+        apply(e, KV_OP_DEL, NULL, 0);
+    }
     assert_int_equal(arena_stats(e, 0).live_slots, 3); /* root, directory, one segment */
     assert_int_equal(arena_stats(e, 1).live_slots, 0);
     kv_engine_close(e);
+}
+
+/* Fills and clears a table. Returns the most nodes that one entry has freed. */
+static uint64_t most_freed_at_once(void)
+{
+    struct kv_engine *e = open_with((struct kv_engine_limits){0});
+    uint64_t most = 0;
+    for (uint64_t key = 0; key < 20000; key++) {
+        assert_int_equal(set_as(e, KV_OP_SET_WIDE, key, 0), KV_OK);
+    }
+    for (enum kv_op op = KV_OP_FLUSH; arena_stats(e, 0).live_slots > 3; op = KV_OP_DEL) {
+        const uint64_t before = arena_stats(e, 0).live_slots;
+        apply(e, op, NULL, 0);
+        const uint64_t after = arena_stats(e, 0).live_slots;
+        assert_true(after < before || op == KV_OP_FLUSH);
+        most = after + most < before ? before - after : most;
+        assert_int_equal(kv_engine_digest(e), 0);
+    }
+    kv_engine_close(e);
+    return most;
+}
+
+static void test_a_large_table_is_freed_in_slices(void **state)
+{
+    (void)state;
+    assert_in_range(most_freed_at_once(), 1, 2100);
+    setenv("RGUARD_TEST_OFF", "kv_detach", 1);
+    const uint64_t most = most_freed_at_once();
+    unsetenv("RGUARD_TEST_OFF");
+    assert_true(most >= 20000);
+}
+
+/* A replica whose leader has no garbage is sent no entries that free it. */
+static void test_writes_alone_keep_garbage_down(void **state)
+{
+    enum { KEYS = 200 };
+    struct kv_engine *e = open_with((struct kv_engine_limits){.buckets = 32});
+    (void)state;
+    for (uint64_t i = 1; i <= 20 * KEYS; i++) {
+        assert_int_equal(set_as(e, KV_OP_SET_WIDE, i, 1), KV_OK);
+        if (i % KEYS == 0) {
+            apply(e, KV_OP_FLUSH, NULL, 0);
+            assert_true(kv_store_arena(e)->has_garbage(e));
+        }
+    }
+    assert_in_range(arena_stats(e, 0).live_slots, KEYS, 2 * KEYS);
+    kv_engine_close(e);
+}
+
+/* The snapshot goes on in the detached table, while entries free that, or clear the next one. */
+static void test_a_snapshot_outlasts_a_flush(void **state)
+{
+    const struct kv_engine_limits limits = {.buckets = 128};
+    (void)state;
+    for (unsigned slices = 0; slices < 4; slices++) {
+        struct kv_engine *e = open_with(limits), *copy = open_with(limits);
+        size_t size;
+        for (uint64_t key = 0; key < 4000; key++) {
+            assert_int_equal(set_as(e, KV_OP_SET_WIDE, key, 1), KV_OK);
+        }
+        const uint64_t digest = kv_engine_digest(e);
+        assert_int_equal(kv_engine_freeze(e, &size), 0);
+        char *data = malloc(size);
+        assert_int_equal(kv_engine_read_frozen(e, data, 999), 0);
+        apply(e, KV_OP_FLUSH, NULL, 0);
+        for (unsigned i = 0; i < slices; i++) {
+            apply(e, KV_OP_DEL, NULL, 0);
+        }
+        for (uint64_t key = 0; key < 200; key++) {
+            assert_int_equal(set_as(e, KV_OP_SET_WIDE, key, 2), KV_OK);
+        }
+        apply(e, KV_OP_FLUSH, NULL, 0);
+        assert_int_equal(kv_engine_read_frozen(e, data + 999, size - 999), 0);
+        kv_engine_thaw(e);
+        assert_int_equal(kv_engine_restore(copy, data, size), 0);
+        assert_int_equal(kv_engine_digest_memory(copy), digest);
+        free(data);
+        kv_engine_close(copy);
+        kv_engine_close(e);
+    }
 }
 
 static struct kv_backend_info said;
@@ -292,6 +375,9 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_memory_follows_the_bytes),
+        cmocka_unit_test(test_a_large_table_is_freed_in_slices),
+        cmocka_unit_test(test_writes_alone_keep_garbage_down),
+        cmocka_unit_test(test_a_snapshot_outlasts_a_flush),
         cmocka_unit_test(test_wide_only_where_needed_and_understood),
         cmocka_unit_test(test_a_frozen_table_is_read_as_it_was),
         cmocka_unit_test(test_a_full_store_takes_all_or_nothing),

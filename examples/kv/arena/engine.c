@@ -258,6 +258,16 @@ static int clear(void *user)
     return kv_table_clear(TABLE(user));
 }
 
+static bool has_garbage(void *user)
+{
+    return kv_table_has_garbage(TABLE(user));
+}
+
+static int free_garbage(void *user)
+{
+    return kv_table_free_garbage(TABLE(user));
+}
+
 int kv_engine_apply(void *user, uint64_t index, const void *cmd, size_t len, void **result)
 {
     (void)index;
@@ -460,6 +470,8 @@ static int make_store(struct kv_engine *e)
                                  .put = put,
                                  .remove = remove_pair,
                                  .clear = clear,
+                                 .has_garbage = has_garbage,
+                                 .free_garbage = free_garbage,
                                  .digest_memory = digest_memory,
                                  .after_scrub = kv_engine_after_scrub};
     return e->store.workspace != NULL ? 0 : -ENOMEM;

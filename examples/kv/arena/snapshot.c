@@ -4,7 +4,7 @@
  *
  * Pairs may come in any order. So a frozen table needs no copy: a cursor saves bucket after bucket
  * as the bytes are asked for, and a bucket that is about to change before its turn is saved
- * then. */
+ * then. If FLUSHALL detaches the table meanwhile, the cursor goes on in the detached one. */
 
 #include "snapshot.h"
 
@@ -99,15 +99,16 @@ int kv_snapshot_take(struct kv_table *t, void **data, size_t *len)
 
 /* Saves @bucket unless it is already saved. A bucket that was added since the freeze is skipped:
  * its keys come from one that was saved before the split. */
-static int save_bucket(void *user, uint32_t bucket)
+static int save_bucket(void *user, const struct kv_table *t, uint32_t bucket)
 {
     struct kv_snapshot *s = user;
     const unsigned char bit = (unsigned char)(1u << bucket % 8);
-    if (bucket >= s->root.buckets || (s->saved[bucket / 8] & bit) != 0) {
+    if (t->root == NULL || t->root->generation != s->root.generation || bucket >= s->root.buckets ||
+        (s->saved[bucket / 8] & bit) != 0) {
         return 0;
     }
     s->saved[bucket / 8] |= bit;
-    return kv_table_walk_bucket(s->table, bucket, save_pair, s);
+    return kv_table_walk_bucket(t, bucket, save_pair, s);
 }
 
 int kv_snapshot_freeze(struct kv_snapshot *s, struct kv_table *t)
@@ -130,13 +131,14 @@ int kv_snapshot_freeze(struct kv_snapshot *s, struct kv_table *t)
  * been seen and the digest is right. */
 static int save_more(struct kv_snapshot *s, size_t len)
 {
-    int rc = kv_table_check(s->table);
+    struct kv_table t;
+    int rc = kv_table_of_generation(s->table, s->root.generation, &t);
     while (rc == 0 && s->cursor < s->root.buckets &&
            (s->tail - s->head < len || s->made == s->size)) {
-        if (s->cursor < s->table->root->buckets) { /* FLUSHALL may have freed this segment. */
-            kv_table_prefetch(s->table, s->cursor);
+        if (t.root != NULL && s->cursor < t.root->buckets) { /* This segment may be freed. */
+            kv_table_prefetch(&t, s->cursor);
         }
-        rc = save_bucket(s, s->cursor++);
+        rc = save_bucket(s, &t, s->cursor++);
     }
     return rc == 0 && s->cursor == s->root.buckets ? finish(s) : rc;
 }

@@ -12,7 +12,8 @@
  * canaries.
  *
  * The table grows by one bucket for each key, never all at once: the new bucket takes its keys from
- * one other.
+ * one other. Nor is a large table freed at once. FLUSHALL moves its root and directory to a list of
+ * garbage, and later entries free it from its last bucket down.
  *
  * Invariants:
  *  - root->digest is the sum over all keys of hash(key, value, deadline). A pair's hash is computed
@@ -39,10 +40,25 @@
 #define SCAN_BUCKETS 16384u /* One scan visits at most this many buckets, even if they are empty. */
 #define LOW_BITS     20     /* This many bits of a value's length lie in kv_node.value_len. */
 
+/* The effort of freeing garbage is counted as 1 for a bucket or a KiB of a value, and NODE_COST for
+ * a node. One slice has SLICE_COST, which is about 2,000 small pairs or SLICE_BYTES. */
+#define NODE_COST   8
+#define SLICE_BYTES (16 << 20)
+#define SLICE_COST  (SLICE_BYTES >> 10)
+
 #define LINK_ADDRESS 0xffffffffffffULL
 /* This ends a chain. It is not 0, so that zeroed memory is no valid link. */
 #define LINK_END  (0x6b76ULL << 48)
 #define NODE_HEAD offsetof(struct kv_node, bytes)
+
+/* A detached table. root.garbage links to the one before it, and root.buckets are left to free. */
+struct garbage
+{
+    struct kv_root root;
+    kv_link directory[];
+};
+
+static int free_garbage(struct kv_table *t, int64_t budget);
 
 /* ---- nodes and their checksums --------------------------------------------------------------- */
 
@@ -193,7 +209,7 @@ static int head_of(const struct kv_table *t, uint32_t bucket, kv_link **out)
 
 static int will_change(const struct kv_table *t, uint32_t bucket)
 {
-    return t->changing != NULL ? t->changing(t->user, bucket) : 0;
+    return t->changing != NULL ? t->changing(t->user, t, bucket) : 0;
 }
 
 static int new_links(const struct kv_table *t, uint32_t n, kv_link **out)
@@ -254,7 +270,7 @@ int kv_table_init(struct kv_table *t, uint64_t keys)
         return rc;
     }
     t->root = root;
-    *t->root = (struct kv_root){0};
+    *t->root = (struct kv_root){.garbage = LINK_END};
     rc = new_links(t, max_segments(t), &t->directory);
     while (rc == 0 && lacks_buckets(t, keys + 1)) {
         rc = add_segment(t);
@@ -384,6 +400,11 @@ static void account(struct kv_root *r, const struct kv_node *n, int sign)
     r->samples += (uint32_t)s * is_sample(n);
 }
 
+static int64_t cost_of(size_t value_bytes)
+{
+    return NODE_COST + (int64_t)(value_bytes >> 10);
+}
+
 bool kv_table_keeps_guarded(const struct kv_table *t, const struct kv_lookup *at, size_t len)
 {
     uint64_t budget = t->unguarded ? 0 : t->samples + t->root->keys / SAMPLE_EVERY;
@@ -476,7 +497,8 @@ int kv_table_put(struct kv_table *t, struct kv_lookup *at, const struct kv_pair 
     account(t->root, at->node, 1);
     rc = lacks_buckets(t, t->root->keys) ? split(t) : 0;
     sum_root(t->root);
-    return rc;
+    /* Each put frees more than it takes, so that garbage cannot pile up. */
+    return rc != 0 ? rc : free_garbage(t, 2 * cost_of(p->value.len));
 }
 
 int kv_table_remove(struct kv_table *t, const struct kv_lookup *at)
@@ -490,7 +512,10 @@ int kv_table_remove(struct kv_table *t, const struct kv_lookup *at)
     return rguard_free(t->nodes, at->node);
 }
 
-static int drop_chain(struct kv_table *t, uint32_t bucket)
+/* ---- clearing -------------------------------------------------------------------------------- */
+
+/* Frees the nodes of @bucket, and subtracts the effort from *@budget. */
+static int drop_chain(struct kv_table *t, uint32_t bucket, int64_t *budget)
 {
     struct kv_node *n;
     kv_link *head;
@@ -502,6 +527,7 @@ static int drop_chain(struct kv_table *t, uint32_t bucket)
     set_link(head, LINK_END);
     while (rc == 0 && (rc = follow(link, &n)) == 0 && n != NULL) {
         link = n->next;
+        *budget -= cost_of(value_len(n));
         if (n->guarded && (rc = rguard_free(t->values, slot_of(n))) != 0) {
             return rc;
         }
@@ -510,20 +536,112 @@ static int drop_chain(struct kv_table *t, uint32_t bucket)
     return rc;
 }
 
-int kv_table_clear(struct kv_table *t)
+/* Frees all nodes, and all segments but the first. */
+static int drop_all(struct kv_table *t)
 {
+    int64_t unlimited = 0;
     int rc = 0;
     for (uint32_t b = 0; b < t->root->buckets && rc == 0; b++) {
         kv_table_prefetch(t, b);
-        rc = drop_chain(t, b);
+        rc = drop_chain(t, b, &unlimited);
     }
     for (uint32_t s = 1; s * t->segment < t->root->buckets && rc == 0; s++) {
         rc = rguard_free(t->nodes, target(t->directory[s]));
     }
+    return rc;
+}
+
+/* Moves the root and the directory to the list of garbage, and gives the table a new first segment.
+ * The caller has declared the root. */
+static int detach(struct kv_table *t)
+{
+    const size_t links = max_segments(t) * sizeof(kv_link);
+    void *slot = NULL;
+    int rc = rguard_alloc(t->nodes, sizeof(struct garbage) + links, &slot);
+    if (rc != 0) {
+        return rc;
+    }
+    struct garbage *g = slot;
+    g->root = *t->root;
+    memcpy(g->directory, t->directory, links);
+    t->root->garbage = link_to(g);
+    t->root->generation++;
+    t->root->buckets = 0;
+    return add_segment(t);
+}
+
+int kv_table_clear(struct kv_table *t)
+{
+    struct kv_root *r = t->root;
+    const bool large = r->buckets > t->segment || r->bytes > SLICE_BYTES;
+    (void)rguard_touch(r, sizeof *r);
+    int rc = large && !RGUARD_TEST_OFF("kv_detach") ? detach(t) : drop_all(t);
     if (rc == 0) {
-        (void)rguard_touch(t->root, sizeof *t->root);
-        *t->root = (struct kv_root){.buckets = t->segment};
-        sum_root(t->root);
+        *r = (struct kv_root){
+            .garbage = r->garbage, .generation = r->generation, .buckets = t->segment};
+        sum_root(r);
     }
     return rc;
+}
+
+bool kv_table_has_garbage(const struct kv_table *t)
+{
+    return t->root->garbage != LINK_END;
+}
+
+/* Changes *@t into the table that was detached before it, and checks that. */
+static int follow_garbage(struct kv_table *t)
+{
+    struct garbage *g = target(t->root->garbage);
+    t->root = &g->root;
+    t->directory = g->directory;
+    return kv_table_check(t);
+}
+
+int kv_table_of_generation(const struct kv_table *t, uint64_t generation, struct kv_table *out)
+{
+    int rc = kv_table_check(t);
+    *out = *t;
+    while (rc == 0 && out->root->generation > generation && kv_table_has_garbage(out)) {
+        rc = follow_garbage(out);
+    }
+    if (rc != 0 || out->root->generation != generation) {
+        out->root = NULL;
+    }
+    return rc;
+}
+
+/* Frees buckets of the newest garbage until @budget is spent, and then its root if that is all that
+ * is left. */
+static int free_garbage(struct kv_table *t, int64_t budget)
+{
+    struct kv_table old = *t;
+    if (!kv_table_has_garbage(t)) {
+        return 0;
+    }
+    int rc = follow_garbage(&old);
+    if (rc != 0) {
+        return rc;
+    }
+    (void)rguard_touch(old.root, sizeof *old.root);
+    while (rc == 0 && old.root->buckets > 0 && budget-- > 0) {
+        const uint32_t bucket = --old.root->buckets;
+        rc = drop_chain(&old, bucket, &budget);
+        if (rc == 0 && bucket % t->segment == 0) {
+            rc = rguard_free(t->nodes, target(old.directory[bucket / t->segment]));
+        }
+    }
+    sum_root(old.root);
+    if (rc != 0 || old.root->buckets > 0) {
+        return rc;
+    }
+    (void)rguard_touch(t->root, sizeof *t->root);
+    t->root->garbage = old.root->garbage;
+    sum_root(t->root);
+    return rguard_free(t->nodes, old.root);
+}
+
+int kv_table_free_garbage(struct kv_table *t)
+{
+    return free_garbage(t, SLICE_COST);
 }

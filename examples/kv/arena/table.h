@@ -34,6 +34,8 @@ struct kv_node
 struct kv_root
 {
     uint64_t keys, bytes, pages, digest;
+    kv_link garbage;     /* This links to the last table that was detached and is not freed yet. */
+    uint64_t generation; /* This many tables were detached before this one began. */
     uint32_t buckets;
     uint32_t samples; /* This many small values have a guarded slot. */
     uint32_t expiring;
@@ -49,8 +51,9 @@ struct kv_table
     bool unguarded;       /* If true, no small value keeps one. */
     struct kv_root *root; /* The root lies in the arena of nodes. */
     kv_link *directory;   /* This array links to the segments, and lies in that arena too. */
-    /* If set, this is called before a bucket's chain changes, so that a snapshot can save it. */
-    int (*changing)(void *user, uint32_t bucket);
+    /* If set, this is called before a bucket's chain changes, so that a snapshot can save it. @t
+     * may be a detached table. */
+    int (*changing)(void *user, const struct kv_table *t, uint32_t bucket);
     void *user;
 };
 
@@ -92,8 +95,17 @@ int kv_table_put(struct kv_table *t, struct kv_lookup *at, const struct kv_pair 
 /* Removes the pair at @at, which must exist. @at is invalid afterwards. */
 int kv_table_remove(struct kv_table *t, const struct kv_lookup *at);
 
-/* Removes all pairs, and shrinks the table to one segment. */
+/* Removes all pairs, and shrinks the table to one segment. A large table is only detached, and
+ * becomes garbage. */
 int kv_table_clear(struct kv_table *t);
+
+/* These act like their namesakes in struct kv_store. */
+bool kv_table_has_garbage(const struct kv_table *t);
+int kv_table_free_garbage(struct kv_table *t);
+
+/* Sets *@out to the table of @generation, which is @t or a detached one. out->root is NULL if that
+ * has been freed. */
+int kv_table_of_generation(const struct kv_table *t, uint64_t generation, struct kv_table *out);
 
 /* Returns the pair in @n, which points into the arenas. The value is not checked. */
 struct kv_pair kv_node_pair(const struct kv_node *n);

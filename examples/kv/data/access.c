@@ -50,15 +50,21 @@ static int copy(struct kv_run *r, const struct kv_lookup *at, void *to)
                            : r->store->copy(r->store->engine.user, at, to);
 }
 
-bool kv_find(struct kv_run *r, struct kv_slice key, struct kv_lookup *at)
+void kv_inject_in_read(const struct kv_run *r)
 {
     if (!r->logged) {
         RGUARD_FP_POINT("kv/read", "a read, before it looks into the table");
     }
+}
+
+bool kv_find(struct kv_run *r, struct kv_slice key, struct kv_lookup *at)
+{
+    kv_inject_in_read(r);
     while (r->rc == 0 && (r->rc = find(r, key, at)) == 0) {
         r->effort += at->pair.value.len;
         if (!kv_is_expired(r, &at->pair)) {
             kv_lower_to(&r->workspace->soonest, at->pair.deadline);
+            r->workspace->found |= at->exists;
             return at->exists;
         }
         if (!r->logged) {

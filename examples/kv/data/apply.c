@@ -11,6 +11,7 @@
 
 #include <errno.h>
 #include <inttypes.h>
+#include <raftguard/testing.h>
 #include <stdio.h>
 #include <string.h>
 #include <sys/mman.h>
@@ -165,6 +166,31 @@ static void end_write_buffer(struct kv_run *r, bool dry)
     kv_wbuf_end(r->wbuf);
 }
 
+/* Notes that the KEYS in step number @step has paused. */
+static void pause_at(const struct kv_run *r, unsigned step)
+{
+    struct kv_progress *p = &r->workspace->progress;
+    p->step = step;
+    p->reply_start = r->reply_start;
+    p->reply_len = r->out.len;
+    p->effort = r->effort;
+    p->work = r->wbuf != NULL ? r->wbuf->work : 0;
+}
+
+/* Goes on with the KEYS that has paused. */
+static void resume(struct kv_run *r)
+{
+    const struct kv_progress *p = &r->workspace->progress;
+    r->reply_start = p->reply_start;
+    r->out.len = p->reply_len;
+    r->effort = p->effort;
+    if (r->wbuf != NULL) {
+        r->wbuf->work = p->work;
+    }
+    kv_keys(r);
+    r->resumes = false;
+}
+
 /* Runs the steps of a transaction. With @dry, the store is left as it is. */
 static void run_transaction(struct kv_run *r, const char *bytes, bool dry)
 {
@@ -177,6 +203,7 @@ static void run_transaction(struct kv_run *r, const char *bytes, bool dry)
         .data = r->workspace->reply, .cap = sizeof r->workspace->reply, .fixed = true};
     r->argv = r->workspace->argv;
     r->atomic = (head.flags & KV_ATOMIC) != 0;
+    r->revised = (head.flags & KV_REVISED) != 0;
     if (r->rc == 0 && (r->atomic || dry)) {
         begin_write_buffer(r);
     }
@@ -185,7 +212,15 @@ static void run_transaction(struct kv_run *r, const char *bytes, bool dry)
     }
     for (unsigned i = 0; i < head.steps && r->rc == 0 && !(r->limited && r->wbuf != NULL); i++) {
         r->argc = kv_step_read(&step, r->workspace->argv);
-        run_step(r);
+        if (!r->resumes) {
+            run_step(r);
+        } else if (i == r->workspace->progress.step) {
+            resume(r);
+        }
+        if (r->pauses) {
+            pause_at(r, i);
+            break;
+        }
     }
     if (r->wbuf != NULL) {
         end_write_buffer(r, dry);
@@ -193,14 +228,33 @@ static void run_transaction(struct kv_run *r, const char *bytes, bool dry)
     r->workspace->answer = (struct kv_answer){.len = (uint32_t)r->out.len};
 }
 
+static int run_read(struct kv_store *store, struct kv_workspace *workspace, const void *transaction,
+                    bool sliced)
+{
+    struct kv_run r = {.store = store,
+                       .workspace = workspace,
+                       .sliced = sliced,
+                       .resumes = sliced && workspace->progress.paused,
+                       .rc = store->check(store->engine.user)};
+    workspace->progress.paused = false; /* After a fault in this slice, the read starts over. */
+    if (!r.resumes) {
+        workspace->expired.n = 0;
+        workspace->soonest = INT64_MAX;
+        workspace->found = false;
+    }
+    run_transaction(&r, transaction, false);
+    workspace->progress.paused = r.pauses;
+    return r.rc;
+}
+
 int kv_read(struct kv_store *store, struct kv_workspace *workspace, const void *transaction)
 {
-    struct kv_run r = {
-        .store = store, .workspace = workspace, .rc = store->check(store->engine.user)};
-    workspace->expired.n = 0;
-    workspace->soonest = INT64_MAX;
-    run_transaction(&r, transaction, false);
-    return r.rc;
+    return run_read(store, workspace, transaction, false);
+}
+
+int kv_read_slice(struct kv_store *store, struct kv_workspace *workspace, const void *transaction)
+{
+    return run_read(store, workspace, transaction, !RGUARD_TEST_OFF("kv_slices"));
 }
 
 int kv_dry_run(struct kv_store *store, struct kv_workspace *workspace, const void *transaction,
@@ -227,6 +281,7 @@ int kv_apply(struct kv_store *store, const void *cmd, size_t len, void **result)
     if (r.rc != 0) {
         return r.rc;
     }
+    store->entries++;
     if (kv_command_check(cmd, len, &op, &n) == 0) {
         *result = (void *)run_short(&r, op, cmd, n);
     } else if (kv_transaction_is_valid(cmd, len)) {
@@ -235,6 +290,9 @@ int kv_apply(struct kv_store *store, const void *cmd, size_t len, void **result)
         *result = answer;
     } else {
         *result = (void *)(uintptr_t)KV_MALFORMED; /* Every replica agrees, so none diverges. */
+        if (store->free_garbage != NULL && len == KV_COMMAND_HEADER) {
+            r.rc = store->free_garbage(store->engine.user); /* This is for the DEL without keys. */
+        }
     }
     return r.rc;
 }

@@ -82,6 +82,12 @@ unsigned kv_traits(const struct kv_command *c, const struct kv_slice *argv, unsi
     return c->traits;
 }
 
+bool kv_is_revised(const struct kv_slice *argv, unsigned argc)
+{
+    /* The option DB takes two words, so a shorter COPY does not have it. */
+    return kv_is_word(argv[0], "INCRBYFLOAT") || (argc > 4 && kv_is_word(argv[0], "COPY"));
+}
+
 unsigned kv_next_key(const struct kv_command *c, unsigned argc, unsigned i)
 {
     if (c->last_key >= 0) {

@@ -61,6 +61,19 @@ static struct kv_slice print_float(char text[FLOAT_BYTES], double x)
     return (struct kv_slice){text, (size_t)len};
 }
 
+/* A number that was rounded to DECIMALS may end in zeros, or be a negative zero. */
+static struct kv_slice without_final_zeros(struct kv_slice number)
+{
+    const char *text = number.data;
+    if (memchr(text, '.', number.len) != NULL) {
+        while (text[number.len - 1] == '0') {
+            number.len--;
+        }
+        number.len -= text[number.len - 1] == '.';
+    }
+    return number.len == 2 && memcmp(text, "-0", 2) == 0 ? KV_WORD("0") : number;
+}
+
 /* Redis adds long doubles, which differ between x86-64 and arm64. This adds doubles, so that
  * replicas on different processors agree. */
 void kv_incrbyfloat(struct kv_run *r)
@@ -76,7 +89,10 @@ void kv_incrbyfloat(struct kv_run *r)
         resp_error(&r->out, "ERR increment would produce NaN or Infinity");
         return;
     }
-    const struct kv_slice sum = print_float(text, x + by);
+    struct kv_slice sum = print_float(text, x + by);
+    if (r->revised) {
+        sum = without_final_zeros(sum);
+    }
     if (kv_put(r, &at, sum, at.pair.deadline)) {
         resp_bulk(&r->out, sum.data, sum.len);
     }

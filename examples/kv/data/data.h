@@ -50,6 +50,9 @@ bool kv_command_takes(const struct kv_command *c, const struct kv_slice *argv, u
 /* Returns the traits of @c with these arguments: the option GET adds KV_GIVES_VALUES to SET. */
 unsigned kv_traits(const struct kv_command *c, const struct kv_slice *argv, unsigned argc);
 
+/* Returns whether KV_REVISED may change what this command does. */
+bool kv_is_revised(const struct kv_slice *argv, unsigned argc);
+
 /* Returns the index of the first key after word @i, or 0 if there is none. Start with 0. */
 unsigned kv_next_key(const struct kv_command *c, unsigned argc, unsigned i);
 
@@ -104,12 +107,24 @@ struct kv_answer
  * command. */
 const struct kv_answer *kv_result_answer(const void *result);
 
+/* Where a read in slices has paused, which it does only inside KEYS. */
+struct kv_progress
+{
+    bool paused;   /* If this is false, the next slice begins the read, and the rest is unused. */
+    unsigned step; /* This many steps of the transaction are finished. */
+    size_t reply_start, reply_len; /* The keys so far lie between these offsets of the reply. */
+    size_t listed;
+    uint64_t cursor, effort, work;
+};
+
 /* All the memory that a transaction may need, because code in a window must not call malloc. It is
  * only address space until it is used, and is no part of the replicated state. */
 struct kv_workspace
 {
     struct kv_answer answer; /* This is the result of the last transaction. */
     int64_t soonest; /* This is the earliest deadline among the keys that a read has found. */
+    bool found;      /* True if a read has found any key. */
+    struct kv_progress progress;
     struct kv_expired_keys expired;
     struct kv_slice argv[KV_MAX_WORDS]; /* These are the words of the running command. */
     char value[KV_MAX_VALUE];           /* This holds a checked copy of one value. */
@@ -129,6 +144,11 @@ int kv_apply(struct kv_store *store, const void *cmd, size_t len, void **result)
  * it lists them in workspace->expired and the reply must not be sent: an entry has to remove them
  * first. */
 int kv_read(struct kv_store *store, struct kv_workspace *workspace, const void *transaction);
+
+/* Works like kv_read(), but a KEYS pauses after a few thousand keys. While
+ * workspace->progress.paused is set, another call goes on from there. The store must not have
+ * changed meanwhile; if it has, clear that field to start over. */
+int kv_read_slice(struct kv_store *store, struct kv_workspace *workspace, const void *transaction);
 
 /* Runs an EXEC that lacks KV_ATOMIC without changing the store, in a read window. Sets *@stops if a
  * limit would stop it halfway. The error for the client is then the reply in @workspace. */

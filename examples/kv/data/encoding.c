@@ -114,7 +114,7 @@ int64_t kv_result_count(const void *result)
 
 unsigned kv_transaction_version(const struct kv_transaction *head)
 {
-    return head->flags & KV_ATOMIC ? 2 : 1;
+    return head->flags & KV_REVISED ? 3 : head->flags & KV_ATOMIC ? 2 : 1;
 }
 
 bool kv_transaction_is_valid(const void *bytes, size_t len)
@@ -133,8 +133,8 @@ bool kv_transaction_is_valid(const void *bytes, size_t len)
         at += padded(length);
     }
     return at == len && head.op == KV_OP_TRANSACTION &&
-           head.flags <= (KV_RESP3 | KV_EXEC | KV_ATOMIC) && head.zero == 0 && head.now > 0 &&
-           head.now <= KV_MAX_CLOCK;
+           head.flags <= (KV_RESP3 | KV_EXEC | KV_ATOMIC | KV_REVISED) && head.zero == 0 &&
+           head.now > 0 && head.now <= KV_MAX_CLOCK;
 }
 
 unsigned kv_step_read(const char **step, struct kv_slice *argv)

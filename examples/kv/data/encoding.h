@@ -30,6 +30,9 @@
  *
  * SET has key and value, DEL one key or more, INCR one key, FLUSH nothing. They ignore expiry.
  *
+ * A DEL without keys is malformed, so in every release it changes no pair. A store that has
+ * garbage from a FLUSH frees a slice of it then.
+ *
  * A SET that release 0.1 has refused is in its log, and has to be refused again in every replay.
  * So SET keeps the narrow limits for good. SET_WIDE, which 0.1 does not know, is SET without them.
  */
@@ -96,7 +99,7 @@ int64_t kv_result_count(const void *result);
  *     4   u32  0
  *     8   i64  the leader's clock, in ms since 1970
  *     16  steps x { a command as above, with op 0 and the client's words, the name included } */
-#define KV_VERSION 2
+#define KV_VERSION 3
 /* A transaction has at most this many bytes: raftguard's largest entry, less the request id. */
 #define KV_MAX_TRANSACTION ((8u << 20) - 40)
 /* A step has at most this many words, and a transaction this many steps. */
@@ -108,6 +111,9 @@ int64_t kv_result_count(const void *result);
 /* From KV_VERSION 2 on, a limit discards the whole transaction. Without this flag, as in the logs
  * of release 0.2, only the steps that meet the limit fail. */
 #define KV_ATOMIC 4
+/* From KV_VERSION 3 on, COPY takes the option DB, and INCRBYFLOAT stores a sum that rounds to zero
+ * as "0". Only a transaction with such a command has this flag. */
+#define KV_REVISED 8
 
 /* The header of a transaction. */
 struct kv_transaction

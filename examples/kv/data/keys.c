@@ -11,7 +11,8 @@
 
 #define MAX_PATTERN (2 * KV_MAX_KEY)
 #define MAX_COUNT   16384 /* One SCAN looks at no more than about this many keys. */
-/* One SCAN compares, or has LMDB check, about this many bytes at most. */
+#define SLICE_KEYS  4096  /* One slice of KEYS looks at about this many. */
+/* One SCAN, or one slice of KEYS, compares, or has LMDB check, about this many bytes at most. */
 #define MAX_WORK (16u << 20)
 
 void kv_del(struct kv_run *r)
@@ -77,15 +78,31 @@ void kv_rename(struct kv_run *r)
     }
 }
 
+/* Checks the options of COPY, and sets *@replaces. */
+static bool take_copy_options(struct kv_run *r, bool *replaces)
+{
+    for (unsigned i = 3; i < r->argc; i++) {
+        int64_t db = 0;
+        if (kv_is_word(r->argv[i], "REPLACE")) {
+            *replaces = true;
+        } else if (!r->revised || !kv_is_word(r->argv[i], "DB") || ++i == r->argc) {
+            return kv_refuse(r, KV_SYNTAX);
+        } else if (!kv_take_integer(r, r->argv[i], &db)) {
+            return false;
+        } else if (db != 0) {
+            return kv_refuse(r, "ERR DB index is out of range");
+        }
+    }
+    return true;
+}
+
 void kv_copy(struct kv_run *r)
 {
     const struct kv_slice from = r->argv[1], to = r->argv[2];
     struct kv_lookup at;
-    for (unsigned i = 3; i < r->argc; i++) {
-        if (!kv_is_word(r->argv[i], "REPLACE")) {
-            resp_error(&r->out, KV_SYNTAX);
-            return;
-        }
+    bool replaces = false;
+    if (!take_copy_options(r, &replaces)) {
+        return;
     }
     if (from.len == to.len && memcmp(from.data, to.data, to.len) == 0) {
         resp_error(&r->out, "ERR source and destination objects are the same");
@@ -93,7 +110,7 @@ void kv_copy(struct kv_run *r)
     }
     const bool exists = kv_find(r, from, &at);
     const struct kv_pair p = {to, kv_value(r, &at), at.pair.deadline};
-    if (!exists || (kv_find(r, to, &at) && r->argc == 3)) {
+    if (!exists || (kv_find(r, to, &at) && !replaces)) {
         resp_integer(&r->out, 0);
     } else if (kv_put(r, &at, p.value, p.deadline)) {
         resp_integer(&r->out, 1);
@@ -155,6 +172,7 @@ static bool list_more(struct kv_run *r, struct listing *l)
     if (l->pattern.len > MAX_PATTERN) {
         return kv_refuse(r, "ERR pattern is longer than 1024 bytes");
     }
+    kv_inject_in_read(r);
     l->work = 0;
     r->rc = r->store->scan(r->store->engine.user, &l->cursor, list_key, l);
     return r->rc == 0 && kv_reply_fits(r);
@@ -179,13 +197,25 @@ static void put_head(struct kv_run *r, const struct listing *l, bool with_cursor
 
 void kv_keys(struct kv_run *r)
 {
-    struct listing l = {.run = r, .pattern = r->argv[1], .left = INT64_MAX};
-    while (list_more(r, &l)) {
-        if (l.cursor == 0 || l.left <= 0) {
+    struct kv_progress *p = &r->workspace->progress;
+    struct listing l = {.run = r, .pattern = r->argv[1]};
+    if (r->resumes) {
+        l.cursor = p->cursor;
+        l.listed = p->listed;
+    }
+    do {
+        l.left = SLICE_KEYS;
+        if (!list_more(r, &l)) {
+            return;
+        }
+        if (l.cursor == 0 || r->workspace->expired.n == KV_MAX_EXPIRED) {
             put_head(r, &l, false);
             return;
         }
-    }
+    } while (!r->sliced);
+    r->pauses = true;
+    p->cursor = l.cursor;
+    p->listed = l.listed;
 }
 
 static bool take_scan_option(struct kv_run *r, const struct kv_slice *words, struct listing *l)

@@ -29,6 +29,10 @@ struct kv_run
     bool narrow; /* True if the limits of release 0.1 apply. */
     bool resp3;
     bool atomic;  /* The transaction has KV_ATOMIC. */
+    bool revised; /* The transaction has KV_REVISED. */
+    /* These say that a KEYS may pause, that it goes on from workspace->progress, and that it has
+     * paused. */
+    bool sliced, resumes, pauses;
     bool limited; /* A command has met a limit. */
     int rc;       /* This is the store's first error. After it, nothing is found or changed. */
     /* This is the measure of work without KV_ATOMIC: a value's length counts each time that it is
@@ -46,6 +50,9 @@ struct kv_run
 
 /* Returns whether the deadline of @p lies before the clock of this run. */
 bool kv_is_expired(const struct kv_run *r, const struct kv_pair *p);
+
+/* Runs the failpoint kv/read, unless this run is an entry. */
+void kv_inject_in_read(const struct kv_run *r);
 
 /* Looks up @key, fills @at and returns at->exists. An expired key counts as missing: an entry
  * removes it, and a read adds it to workspace->expired. */

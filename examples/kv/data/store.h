@@ -61,6 +61,9 @@ struct kv_store
     /* Each deadline that is set lowers this, so that active expiry knows when to look. It is no
      * part of the replicated state. */
     int64_t soonest;
+    /* kv_apply() has been called this often, so that a reader can tell whether the pairs may have
+     * changed. It is no part of the replicated state either. */
+    uint64_t entries;
 
     /* Opens the store's files, after the replica has locked @dir and before it starts. It may be
      * NULL. */
@@ -89,6 +92,10 @@ struct kv_store
     int (*remove)(void *user, const struct kv_lookup *at);
     /* Removes all pairs. */
     int (*clear)(void *user);
+    /* These two return whether clear() has left memory to be freed later, and free a slice of it,
+     * inside apply. Garbage is no part of the replicated state. Both may be NULL. */
+    bool (*has_garbage)(void *user);
+    int (*free_garbage)(void *user);
 
     /* Recomputes the digest from all pairs, where engine.digest returns a running sum. */
     uint64_t (*digest_memory)(void *user);

@@ -5,7 +5,10 @@
  *
  * It scans all keys in small steps and notes the earliest deadline. No further pass begins before
  * that time. Where many keys have expired it skips the pauses, to keep up with the clients that
- * write them. */
+ * write them.
+ *
+ * Before that, the same timer proposes the entries that free what FLUSHALL has left, one at a
+ * time. */
 
 #include "client.h"
 
@@ -82,7 +85,7 @@ static unsigned take_step(struct kv_context *ctx, struct active_expiry *expiry)
     store->soonest = step.from == 0 ? INT64_MAX : store->soonest;
     int rc = kv_in_read_window(ctx, read_body, &step);
     if (rc == 0 && ctx->workspace->expired.n > 0) {
-        rc = kv_propose_reap(ctx, step.now, on_reaped, expiry);
+        rc = kv_propose_reap(ctx, ctx->workspace, step.now, on_reaped, expiry);
         expiry->entries += rc == 0;
     }
     if (rc != 0) {
@@ -93,12 +96,34 @@ static unsigned take_step(struct kv_context *ctx, struct active_expiry *expiry)
     return step.to == 0 ? IDLE_MS : step.expired > step.seen / 8 ? 0 : STEP_MS;
 }
 
+/* Proposes a DEL without keys if the store has garbage. Returns whether there is more to do. */
+static bool free_garbage(struct kv_server *s)
+{
+    const struct kv_store *store = s->ctx.store;
+    if (store->has_garbage == NULL || kv_info(&s->ctx).role != RGUARD_ROLE_LEADER ||
+        !store->has_garbage(store->engine.user)) {
+        return false;
+    }
+    if (s->expiry.entries > 0) {
+        return true;
+    }
+    kv_encode(&s->scratch, KV_OP_DEL, NULL, 0);
+    const int rc = kv_propose(&s->ctx, (struct rguard_once){0}, &s->scratch, on_reaped, &s->expiry);
+    s->expiry.entries += rc == 0;
+    return rc == 0;
+}
+
 static void on_timer(uv_timer_t *timer)
 {
     struct kv_server *s = timer->data;
     unsigned wait_ms = 0;
     if (s->stopped || RGUARD_TEST_OFF("kv_sweep")) {
         return;
+    }
+    if (s->listings.holds_writes) {
+        wait_ms = STEP_MS;
+    } else if (free_garbage(s)) {
+        wait_ms = BACKOFF_MS;
     }
     while (wait_ms == 0) {
         wait_ms = take_step(&s->ctx, &s->expiry);

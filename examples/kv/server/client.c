@@ -10,8 +10,11 @@
 
 #include <stdlib.h>
 #include <string.h>
+#include <sys/param.h>
 
 #define SHORT_REPLY (16u << 10) /* Output below this size is first tried as a direct write. */
+
+#define KEPT_BUFFER (64u << 10) /* A larger buffer is freed when its replies have left. */
 
 static void on_client_closed(uv_handle_t *handle);
 static void free_if_unused(struct client *c);
@@ -77,14 +80,20 @@ void kv_client_release(struct client *c)
 
 /* ---- in -------------------------------------------------------------------------------------- */
 
+/* Returns whether input goes to the backlog, instead of TLS or the parser. */
+static bool is_behind(const struct client *c)
+{
+    return c->backlog.reads_ahead || c->backlog.first != NULL;
+}
+
 static void on_alloc(uv_handle_t *handle, size_t suggested, uv_buf_t *buf)
 {
     struct client *c = handle->data;
-    static char encrypted[KV_TLS_RECORD];
-    char *where = encrypted;
-    size_t room = sizeof encrypted;
+    static char shared[KV_TLS_RECORD];
+    char *where = shared;
+    size_t room = sizeof shared;
     (void)suggested;
-    if (c->server->tls == NULL && resp_reserve(&c->in, &where, &room) != 0) {
+    if (c->server->tls == NULL && !is_behind(c) && resp_reserve(&c->in, &where, &room) != 0) {
         room = 0; /* libuv reports UV_ENOBUFS to on_read */
     }
     *buf = uv_buf_init(where, (unsigned)room);
@@ -97,14 +106,31 @@ static void receive(struct client *c, const char *bytes, size_t len)
         c->reading = false; /* Reading resumes when the client has been served. */
         (void)uv_read_stop((uv_stream_t *)&c->tcp);
     }
-    if (c->server->tls == NULL) {
+    if (is_behind(c)) {
+        kv_backlog_add(c, bytes, len);
+    } else if (c->server->tls == NULL) {
         resp_received(&c->in, len);
-        return;
+    } else {
+        kv_client_take(c, bytes, len);
     }
-    if (c->tls == NULL) {
-        c->tls = kv_tls_accept(c->server->tls);
+}
+
+void kv_client_take(struct client *c, const char *bytes, size_t len)
+{
+    char *where;
+    size_t room;
+    if (c->server->tls != NULL) {
+        c->tls = c->tls != NULL ? c->tls : kv_tls_accept(c->server->tls);
+        len = c->tls != NULL && kv_tls_received(c->tls, bytes, len) ? 0 : len;
     }
-    if (c->tls == NULL || !kv_tls_received(c->tls, bytes, len)) {
+    while (c->server->tls == NULL && len > 0 && resp_reserve(&c->in, &where, &room) == 0) {
+        room = MIN(room, len);
+        memcpy(where, bytes, room);
+        resp_received(&c->in, room);
+        bytes += room;
+        len -= room;
+    }
+    if (len > 0) {
         kv_client_close(c);
     }
 }
@@ -132,19 +158,29 @@ bool kv_client_decrypt(struct client *c)
     } else if (c->user.right != KV_MAY_NOTHING && SSL_is_init_finished(c->tls)) {
         kv_preauth_leave(c);
     }
-    c->eof |= status == KV_TLS_END || status == KV_TLS_FAILED;
+    if (status == KV_TLS_END || status == KV_TLS_FAILED) {
+        c->eof = true;
+        kv_backlog_free(c);
+    }
     return status == KV_TLS_DATA;
 }
 
 /* ---- out ------------------------------------------------------------------------------------- */
 
+/* Frees the buffer of a large reply that has left. */
+static void trim(struct resp_out *buffer)
+{
+    if (buffer->len == 0 && buffer->cap > KEPT_BUFFER) {
+        resp_out_free(buffer);
+    }
+}
+
 static void on_written(uv_write_t *write, int status)
 {
     struct client *c = write->data;
     c->sending.len = 0;
-    if (c->sending.cap > MAX_QUEUED / 4) {
-        resp_out_free(&c->sending); /* Do not keep the buffer of one large reply for ever. */
-    }
+    trim(&c->sending);
+    kv_replies_count(c);
     if (status != 0) {
         kv_client_close(c);
     } else {
@@ -161,6 +197,31 @@ static void write_at_once(struct client *c)
     if (n > 0) {
         c->out.len -= (size_t)n;
         memmove(c->out.data, c->out.data + n, c->out.len);
+    }
+}
+
+static void stop_or_resume_reading(struct client *c)
+{
+    const bool parses = !c->eof && !c->ignores_input && !c->paused && c->held.argc == 0 &&
+                        c->backlog.first == NULL && !kv_queue_is_full(c);
+    c->backlog.reads_ahead = !parses && kv_backlog_wanted(c);
+    const bool read = parses || c->backlog.reads_ahead;
+    if (read && !c->reading) {
+        (void)uv_read_start((uv_stream_t *)&c->tcp, on_alloc, on_read);
+    } else if (!read && c->reading) {
+        (void)uv_read_stop((uv_stream_t *)&c->tcp);
+    }
+    c->reading = read;
+}
+
+/* Ends a connection after its last reply. Input that meets a closed socket resets the connection,
+ * which loses replies. So a client that may still be sending has to close first. */
+static void hang_up(struct client *c)
+{
+    uv_os_fd_t fd;
+    if (!c->backlog.drops || !c->reading || uv_fileno((uv_handle_t *)&c->tcp, &fd) != 0 ||
+        shutdown(fd, SHUT_WR) != 0) {
+        kv_client_close(c);
     }
 }
 
@@ -191,19 +252,13 @@ static void transmit(struct client *c)
             kv_client_close(c);
             return;
         }
+        kv_throttle_sending(c);
     }
-    bool read =
-        !c->eof && !c->ignores_input && !c->paused && c->held.argc == 0 && !kv_queue_is_full(c);
-    if (read != c->reading) {
-        c->reading = read;
-        if (read) {
-            (void)uv_read_start((uv_stream_t *)&c->tcp, on_alloc, on_read);
-        } else {
-            (void)uv_read_stop((uv_stream_t *)&c->tcp);
-        }
-    }
+    trim(&c->out);
+    kv_replies_count(c);
+    stop_or_resume_reading(c);
     if (all_answered && c->sending.len == 0) {
-        kv_client_close(c);
+        hang_up(c);
     } else if (c->more && !kv_queue_is_full(c)) {
         kv_client_schedule(c);
     }
@@ -226,6 +281,7 @@ void kv_client_close(struct client *c)
     }
     c->closing = true;
     kv_queue_drop(c);
+    kv_listing_leave(c);
     kv_preauth_leave(c);
     kv_auth_cancel(c);
     uv_close((uv_handle_t *)&c->tcp, on_client_closed);
@@ -251,7 +307,9 @@ static void on_client_closed(uv_handle_t *handle)
         c->next->prev = c->prev;
     }
     s->ctx.clients--;
+    s->reply_bytes -= c->counted;
     resp_free(&c->in);
+    kv_backlog_free(c);
     kv_multi_end(c);
     resp_out_free(&c->out);
     resp_out_free(&c->sending);

@@ -12,7 +12,7 @@
 
 /* The internals that the files of the server share. */
 
-/* A connection is not read while this many bytes of its requests and replies wait. */
+/* No request of a connection is parsed while this many bytes of its requests and replies wait. */
 #define MAX_QUEUED    ((size_t)1 << 20)
 #define AUTH_HOSTS    1024u
 #define WATCH_BUCKETS 4096u
@@ -69,7 +69,7 @@ struct active_expiry
 {
     uv_timer_t timer;
     uint64_t term, cursor;
-    unsigned entries; /* This many REAP entries are proposed and not yet applied. */
+    unsigned entries; /* This many of its entries are proposed and not yet applied. */
 };
 
 /* Why and how long a connection waits (throttle.c). Times are those of uv_now(). */
@@ -79,7 +79,30 @@ struct throttle
     uint64_t writes_ms; /* No write of the client is proposed before this time. */
     /* Commands of the client could not run at these times, first and last in a row. */
     uint64_t retrying_ms, retried_ms;
+    /* The socket last took bytes at this time, and then unsent were left of the running write. */
+    uint64_t progress_ms;
+    size_t unsent;
     unsigned rejections; /* This many of its writes in a row were rejected. */
+};
+
+/* Input that was read ahead, and that the parser has not seen yet (backlog.c). */
+struct backlog
+{
+    struct chunk *first, *last;
+    bool reads_ahead; /* True while the socket is read although no request may be parsed. */
+    bool drops; /* True if all further input is read and dropped. */
+};
+
+/* The KEYS and SCAN commands of all connections, which run one at a time (listing.c). */
+struct listings
+{
+    TAILQ_HEAD(listers, client) clients; /* The first client has its turn. */
+    uv_idle_t idle;
+    struct kv_workspace *workspace; /* The first listing maps this. */
+    bool holds_writes;              /* True while the first client's KEYS is between two slices. */
+    bool yields; /* True if no slice may run before the next iteration of the loop. */
+    /* These describe the state at the last slice. The pairs are the same while they are. */
+    uint64_t term, reloads, entries;
 };
 
 /* One client connection. */
@@ -121,6 +144,10 @@ struct client
     /* True if the client gets Redis's replies where release 0.1 gave others (see hello.c). */
     bool modern;
     struct throttle throttle;
+    struct backlog backlog;
+    size_t counted; /* out and sending count for this many bytes in server->reply_bytes. */
+    bool lists;     /* True while the client is in the list server->listings. */
+    TAILQ_ENTRY(client) listing;
     struct multi multi;
     struct watch *watch;
     struct pending_login pending;
@@ -157,7 +184,11 @@ struct kv_server
      * need not be short. */
     bool transacted;
     struct active_expiry expiry;
-    unsigned changes; /* This many membership changes are under way. */
+    struct listings listings;
+    /* All clients together have this many bytes of unsent or reserved replies, and of backlog. */
+    size_t reply_bytes, backlog_bytes;
+    bool lacks_memory; /* True if a reply has not fitted since the last tick. */
+    unsigned changes;  /* This many membership changes are under way. */
     struct kv_server_files files;
     SSL_CTX *tls; /* This is NULL if clients use plain text. */
     /* True if the server listens beyond loopback without TLS and users. It then serves only its own
@@ -219,6 +250,9 @@ void kv_client_serve(struct client *c);
 /* Decrypts received bytes, and returns whether there is more to parse. */
 bool kv_client_decrypt(struct client *c);
 
+/* Passes bytes from the socket to TLS or to the parser. This closes @c if there is no memory. */
+void kv_client_take(struct client *c, const char *bytes, size_t len);
+
 /* Stops parsing requests until kv_client_resume(), and keeps @c alive until then. */
 void kv_client_pause(struct client *c);
 
@@ -243,6 +277,9 @@ const struct server_command *kv_server_command_find(struct kv_slice name);
 /* Returns the command on keys called @name, or NULL if there is none that clients may send. */
 const struct kv_command *kv_public_command(struct kv_slice name);
 
+/* Runs call->server_command, and replaces a reply that does not fit by an error. */
+void kv_run_server_command(struct call *call);
+
 /* Returns whether the request has @argc words, and @subcommand as its second. */
 bool kv_is_subcommand(const struct call *call, const char *subcommand, unsigned argc);
 
@@ -256,10 +293,11 @@ void kv_queue_reply(struct client *c, struct resp_out *reply);
 /* Queues a server command, to run when the earlier commands are answered. */
 void kv_queue_server_command(struct call *call);
 
-/* Queues a read-only @transaction, to run after the next read barrier. @watch may be NULL. If it is
+/* Queues a read-only @transaction with @traits, to run after the next read barrier. @watch may be NULL. If it is
  * c->watch, this is the read that confirms a WATCH. Otherwise it belongs to an EXEC, and the queue
  * takes it over. */
-void kv_queue_read(struct client *c, const struct resp_out *transaction, struct watch *watch);
+void kv_queue_read(struct client *c, const struct resp_out *transaction, unsigned traits,
+                   struct watch *watch);
 
 /* Proposes @entry and queues its reply, or defers @call. After an error nothing is queued: pass the
  * error to kv_queue_refusal(). */
@@ -292,6 +330,48 @@ bool kv_throttle_delays_write(struct client *c);
 /* Has @c served again shortly, for a command that cannot run now. Returns false instead if it has
  * been retrying for too long. Set throttle.retrying_ms to 0 when such a command has run. */
 bool kv_throttle_retry(struct client *c);
+
+/* Has @c served again at the next tick. */
+void kv_throttle_yield(struct client *c);
+
+/* Notes that a write to the socket of @c has begun. */
+void kv_throttle_sending(struct client *c);
+
+/* Returns for how many ms the socket of @c has taken none of the bytes that wait for it. */
+uint64_t kv_stalled_ms(const struct client *c);
+
+/* Brings server->reply_bytes up to date with the buffers of @c. */
+void kv_replies_count(struct client *c);
+
+/* Returns whether @c may have a reply of @len bytes more. */
+bool kv_replies_fit(struct client *c, size_t len);
+
+/* Returns how many bytes of requests and replies may wait for one connection now. */
+size_t kv_replies_share(const struct kv_server *s);
+
+/* Returns whether @c should be read although none of its requests may be parsed now. */
+bool kv_backlog_wanted(const struct client *c);
+
+/* Keeps bytes that were read ahead, or ends the connection with an error if they are too many. */
+void kv_backlog_add(struct client *c, const char *bytes, size_t len);
+
+/* Passes the oldest chunk of the backlog to kv_client_take(). There must be one. */
+void kv_backlog_feed(struct client *c);
+
+/* Discards the backlog. */
+void kv_backlog_free(struct client *c);
+
+/* Prepares server->listings. */
+void kv_listings_init(struct kv_server *s);
+
+/* Runs a slice of the read at the head of the queue of @c, if it is that client's turn. @body is
+ * called in a read window, and calls kv_read_slice() on server->listings.workspace. Returns
+ * -EINPROGRESS if @c will be served again for more. Otherwise the read has finished with this
+ * status. */
+int kv_listing_run(struct client *c, int (*body)(void *user), void *user);
+
+/* Ends the listing of @c, if it has one. */
+void kv_listing_leave(struct client *c);
 
 /* These two put @c under the limits for connections that have not logged in, and lift them. */
 void kv_preauth_enter(struct client *c);
@@ -368,9 +448,9 @@ void kv_serve_unwatch(struct call *call);
 /* Defers @call and returns true while the client has a WATCH and unanswered reads. */
 bool kv_watch_defers(struct call *call);
 
-/* Records the outcome of a WATCH's read: whether it succeeded, and the earliest deadline of its
- * keys. */
-void kv_watch_confirm(struct watch *w, bool read, int64_t soonest);
+/* Records the outcome of a WATCH's read, which lies in @read. That is NULL if the read has
+ * failed. */
+void kv_watch_confirm(struct watch *w, const struct kv_workspace *read);
 
 /* Breaks every watch on a key that @entry writes. Call it for each entry that is proposed. */
 void kv_watch_proposed(struct kv_server *s, const void *entry);
@@ -381,7 +461,7 @@ bool kv_watch_holds(const struct watch *w);
 /* Frees @w, which may be NULL. */
 void kv_watch_free(struct watch *w);
 
-/* Starts the timer with which a leader looks for expired keys. */
+/* Starts the timer with which a leader has expired keys removed, and garbage freed. */
 void kv_active_expiry_start(struct kv_server *s);
 
 #endif

@@ -5,6 +5,10 @@
 
 #include "client.h"
 
+#include <ctype.h>
+#include <errno.h>
+#include <string.h>
+
 static void serve_command(struct call *call);
 
 /* As in Redis, SHUTDOWN has no reply: the connection just closes. */
@@ -61,9 +65,35 @@ bool kv_is_subcommand(const struct call *call, const char *subcommand, unsigned 
     return call->argc == argc && kv_is_word(call->argv[1], subcommand);
 }
 
+void kv_run_server_command(struct call *call)
+{
+    struct resp_out *out = call->out;
+    const size_t at = out->len;
+    call->server_command->run(call);
+    const size_t len = out->len - at;
+    if (call->server_command->timing != NO_EFFECT) {
+        return; /* Only a command without an effect can have a large reply. */
+    }
+    out->len = at;
+    if (kv_replies_fit(call->client, len)) {
+        out->len += len;
+    } else {
+        kv_reply_failure(call->ctx, (struct kv_failure){.status = -ENOBUFS}, out);
+    }
+}
+
+/* Redis names the command in lower case. Scripts match the upper case of the commands that release
+ * 0.1 had, and of those that operators use (see hello.c). */
 void kv_reply_call_arity(const struct call *call, const char *name)
 {
-    kv_reply_arity(call->client->modern ? kv_lower(name) : name, call->out);
+    static const char *const upper[] = {"GET",    "SET",  "DEL",   "EXISTS", "DBSIZE",
+                                        "PING",   "ECHO", "ROLE",  "CONFIG", "CLIENT",
+                                        "SELECT", "AUTH", "MEMBER"};
+    bool kept = false;
+    for (size_t i = 0; i < sizeof upper / sizeof *upper && !call->client->modern; i++) {
+        kept |= strcmp(name, upper[i]) == 0;
+    }
+    kv_reply_arity(kept ? name : kv_lower(name), call->out);
 }
 
 void kv_reply_no_subcommand(const struct call *call)
@@ -143,6 +173,52 @@ static void list_keys(const struct kv_slice *argv, unsigned argc, struct resp_ou
     }
 }
 
+static bool is_listed(struct kv_slice pattern, size_t i)
+{
+    const char *name = kv_lower(command_at(i).name);
+    return kv_glob(pattern, (struct kv_slice){name, strlen(name)});
+}
+
+/* Replies with the names that match @pattern, in upper or lower case. */
+static void list_names(struct kv_slice pattern, struct resp_out *out)
+{
+    char lower[2 * KV_MAX_KEY];
+    size_t listed = 0;
+    if (pattern.len > sizeof lower) {
+        resp_error(out, "ERR pattern is longer than %zu bytes", sizeof lower);
+        return;
+    }
+    for (size_t i = 0; i < pattern.len; i++) {
+        lower[i] = (char)tolower(((const unsigned char *)pattern.data)[i]);
+    }
+    pattern.data = lower;
+    for (size_t i = 0, n = n_commands(); i < n; i++) {
+        listed += is_listed(pattern, i);
+    }
+    resp_array(out, listed);
+    for (size_t i = 0, n = n_commands(); i < n; i++) {
+        if (is_listed(pattern, i)) {
+            resp_string(out, kv_lower(command_at(i).name));
+        }
+    }
+}
+
+static void serve_command_list(const struct call *call)
+{
+    const bool filtered = call->argc == 5 && kv_is_word(call->argv[2], "FILTERBY");
+    if (call->argc == 2) {
+        list_names(KV_WORD("*"), call->out);
+    } else if (filtered && kv_is_word(call->argv[3], "PATTERN")) {
+        list_names(call->argv[4], call->out);
+    } else if (filtered && kv_is_word(call->argv[3], "MODULE")) {
+        resp_array(call->out, 0);
+    } else if (filtered && kv_is_word(call->argv[3], "ACLCAT")) {
+        resp_error(call->out, "ERR there are no ACL categories");
+    } else {
+        resp_error(call->out, "ERR syntax error");
+    }
+}
+
 static void serve_command(struct call *call)
 {
     const size_t n = n_commands();
@@ -157,11 +233,8 @@ static void serve_command(struct call *call)
         for (unsigned i = 2; i < call->argc; i++) {
             describe_named(call, call->argv[i]);
         }
-    } else if (kv_is_subcommand(call, "LIST", 2)) {
-        resp_array(out, n);
-        for (size_t i = 0; i < n; i++) {
-            resp_string(out, kv_lower(command_at(i).name));
-        }
+    } else if (kv_is_word(call->argv[1], "LIST")) {
+        serve_command_list(call);
     } else if (kv_is_subcommand(call, "COUNT", 2)) {
         resp_integer(out, (int64_t)n);
     } else if (kv_is_word(call->argv[1], "GETKEYS") && call->argc > 2) {

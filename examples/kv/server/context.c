@@ -84,7 +84,11 @@ void kv_begin(struct resp_out *to, unsigned flags)
 void kv_add_step(struct resp_out *to, const struct kv_slice *argv, unsigned argc)
 {
     if (append(to, 0, argv, argc)) {
-        ((struct kv_transaction *)to->data)->steps++;
+        struct kv_transaction *head = (void *)to->data;
+        head->steps++;
+        if (kv_is_revised(argv, argc) && !RGUARD_TEST_OFF("kv_revised")) {
+            head->flags |= KV_REVISED;
+        }
     }
 }
 
@@ -109,8 +113,8 @@ enum kv_op kv_set_op(const struct kv_context *ctx)
 /* An older member would take an unknown entry for malformed, and diverge. So newer kinds go through
  * propose_once(), which checks the members' versions. The short INCR came in the same release as
  * client sessions. */
-int kv_propose(struct kv_context *ctx, struct rguard_once once, const struct resp_out *entry,
-               rguard_propose_cb cb, void *user)
+static int propose(struct kv_context *ctx, struct rguard_once once, const struct resp_out *entry,
+                   rguard_propose_cb cb, void *user)
 {
     const bool bare = ctx->ops->propose_once == NULL;
     if (entry->failed || ctx->backend == NULL) {
@@ -132,9 +136,21 @@ int kv_propose(struct kv_context *ctx, struct rguard_once once, const struct res
                 : ctx->ops->propose_once(ctx->backend, &once, entry->data, entry->len, cb, user);
 }
 
-int kv_propose_reap(struct kv_context *ctx, int64_t now, rguard_propose_cb cb, void *user)
+int kv_propose(struct kv_context *ctx, struct rguard_once once, const struct resp_out *entry,
+               rguard_propose_cb cb, void *user)
 {
-    struct kv_workspace *workspace = ctx->workspace;
+    struct kv_transaction *head = (void *)entry->data;
+    int rc = propose(ctx, once, entry, cb, user);
+    if (rc == RGUARD_EOLDMEMBER && head->op == KV_OP_TRANSACTION && (head->flags & KV_REVISED)) {
+        head->flags ^= KV_REVISED;
+        rc = propose(ctx, once, entry, cb, user);
+    }
+    return rc;
+}
+
+int kv_propose_reap(struct kv_context *ctx, struct kv_workspace *workspace, int64_t now,
+                    rguard_propose_cb cb, void *user)
+{
     struct resp_out entry = {0};
     workspace->argv[0] = KV_WORD("REAP");
     memcpy(workspace->argv + 1, workspace->expired.keys,
@@ -192,6 +208,9 @@ void kv_reply_failure(const struct kv_context *ctx, struct kv_failure f, struct 
     } else if (status == RGUARD_EBUSY) {
         resp_error(out, "BUSY too much is in flight, try again%s",
                    info.rejected > 0 ? "; a rejected command and its session wait longer" : "");
+    } else if (status == -ENOBUFS) {
+        resp_error(out, "OOM %u MiB of replies are waiting for clients to read them",
+                   KV_MAX_REPLIES >> 20);
     } else if (contained) {
         resp_error(out, "CLUSTERDOWN this replica is contained: %s", rguard_strerror(status));
     } else {

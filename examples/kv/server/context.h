@@ -8,6 +8,10 @@
 /* The server's access to its store and its backend. Nothing here knows of sockets or of the order
  * of replies. */
 
+/* The unsent replies of all connections may have this many bytes. A request whose reply does not
+ * fit fails with -ENOBUFS. */
+#define KV_MAX_REPLIES (256u << 20)
+
 struct kv_context
 {
     struct kv_store *store;
@@ -53,13 +57,15 @@ void kv_stamp(struct kv_context *ctx, void *transaction, int64_t now);
 enum kv_op kv_set_op(const struct kv_context *ctx);
 
 /* Proposes @entry, or fails with RGUARD_EOLDMEMBER if a member is too old to apply it. once.client
- * is 0 for a write outside a client session. */
+ * is 0 for a write outside a client session. The flag KV_REVISED is cleared in @entry if a member
+ * does not know it. */
 int kv_propose(struct kv_context *ctx, struct rguard_once once, const struct resp_out *entry,
                rguard_propose_cb cb, void *user);
 
 /* Proposes an entry that removes the keys in workspace->expired. It spares a key that, when the
  * entry is applied, no longer has a deadline before @now. */
-int kv_propose_reap(struct kv_context *ctx, int64_t now, rguard_propose_cb cb, void *user);
+int kv_propose_reap(struct kv_context *ctx, struct kv_workspace *workspace, int64_t now,
+                    rguard_propose_cb cb, void *user);
 
 /* A request that has failed. */
 struct kv_failure

@@ -9,6 +9,8 @@
 
 #include <raftguard/testing.h>
 
+#define MAX_CHUNKS 32u /* After so many chunks of a backlog, the loop goes on first. */
+
 /* Moves a leading "ONCE client number" from the request into call->once. Returns false, with an
  * error reply, if it is malformed. */
 static bool take_once(struct call *call)
@@ -149,7 +151,7 @@ static const struct resp_out *encode(const struct call *call, enum kv_op op)
 
 static void begin_write(struct call *call)
 {
-    if (call->client->reads > 0) {
+    if (call->client->reads > 0 || call->client->server->listings.holds_writes) {
         call->deferred = true; /* The queue would defer it too, but only after it was encoded. */
         return;
     }
@@ -177,7 +179,7 @@ static void begin_server_command(struct call *call)
         call->server_command->run(call);
     } else if (c->head == NULL) {
         call->out = &c->out;
-        call->server_command->run(call);
+        kv_run_server_command(call);
     } else if (timing == ALONE) {
         call->deferred = true;
     } else {
@@ -203,7 +205,7 @@ static bool begin(struct client *c, struct resp_request request, struct resp_out
     } else if (call.command->traits & KV_WRITES) {
         begin_write(&call);
     } else {
-        kv_queue_read(c, encode(&call, KV_OP_TRANSACTION), NULL);
+        kv_queue_read(c, encode(&call, KV_OP_TRANSACTION), call.command->traits, NULL);
     }
     return !call.deferred;
 }
@@ -227,6 +229,7 @@ static void refuse(struct client *c, int status, struct resp_out *reply)
 void kv_dispatch(struct client *c)
 {
     struct resp_out reply = {0};
+    unsigned chunks = 0;
     c->more = false;
     while (!c->closing && !c->ignores_input && !c->paused) {
         if (kv_queue_is_full(c)) {
@@ -237,6 +240,14 @@ void kv_dispatch(struct client *c)
         int status = request.argc > 0 ? RESP_REQUEST : resp_next(&c->in, &request);
         c->held.argc = 0;
         if (status == RESP_MORE && c->tls != NULL && kv_client_decrypt(c)) {
+            continue;
+        }
+        if (status == RESP_MORE && c->backlog.first != NULL) {
+            if (chunks++ == MAX_CHUNKS) {
+                kv_throttle_yield(c);
+                return;
+            }
+            kv_backlog_feed(c);
             continue;
         }
         if (status == RESP_MORE) {

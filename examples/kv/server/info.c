@@ -19,6 +19,7 @@ struct state_summary
     const struct kv_store *store;
     struct kv_engine_stats stats;
     uint64_t digest;
+    bool garbage;
     bool cheap; /* True if the state is small, so that digest was recomputed from memory. */
 };
 
@@ -27,6 +28,7 @@ static int read_state(void *user)
     struct state_summary *l = user;
     int rv = l->store->check(l->store->engine.user);
     l->stats = l->store->stats(l->store->engine.user);
+    l->garbage = l->store->has_garbage != NULL && l->store->has_garbage(l->store->engine.user);
     l->cheap = l->stats.keys <= DIGEST_KEYS && l->stats.bytes <= DIGEST_BYTES;
     l->digest = l->cheap ? l->store->digest_memory(l->store->engine.user) : 0;
     if (l->cheap && l->digest != l->store->engine.digest(l->store->engine.user) &&
@@ -82,6 +84,9 @@ void kv_serve_info(struct call *call)
     count(&text, "connections_refused", ctx->refused);
     count(&text, "protocol_errors", ctx->protocol_errors);
     count(&text, "writes_acknowledged", ctx->acked);
+    count(&text, "reply_bytes", call->client->server->reply_bytes);
+    count(&text, "backlog_bytes", call->client->server->backlog_bytes);
+    count(&text, "listing", call->client->server->listings.holds_writes);
     count(&text, "auth_failures", ctx->auth_failures);
     count(&text, "tls_failures", ctx->tls_failures);
     resp_print(&text, "redis_version:" KV_REDIS_VERSION "\r\ncluster_enabled:1\r\nloading:0\r\n");
@@ -90,6 +95,7 @@ void kv_serve_info(struct call *call)
     count(&text, "bytes", l.stats.bytes);
     count(&text, "value_pages", l.stats.pages);
     count(&text, "expiring", l.stats.expiring);
+    count(&text, "garbage", l.garbage);
     resp_text(call->out, call->client->settings.resp3, &text);
 }
 

@@ -9,7 +9,7 @@
 
 #include <raftguard/testing.h>
 
-/* A transaction may go over all keys only this often, because each pass blocks the loop. */
+/* A transaction may go over all keys only this often, because other writes wait for each pass. */
 #define MAX_PASSES 16u
 
 void kv_serve_multi(struct call *call)
@@ -184,7 +184,7 @@ void kv_serve_exec(struct call *call)
         propose(call);
     } else {
         c->watch = NULL;
-        kv_queue_read(c, &m->transaction, watch);
+        kv_queue_read(c, &m->transaction, m->traits, watch);
     }
     if (!call->deferred) {
         kv_multi_end(c);

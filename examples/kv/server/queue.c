@@ -14,14 +14,15 @@
  *    an earlier read of the same connection is unanswered.
  *  - A read is answered after a read barrier that began after the read arrived. All waiting reads
  *    share one barrier, and at most one is under way.
- *  - A client that sends faster than it reads, or than the cluster applies, is not read. No more
- *    than MAX_OPS of its commands and about MAX_QUEUED bytes wait here.
+ *  - A client that sends faster than it reads, or than the cluster applies, is not parsed. No more
+ *    than MAX_OPS of its commands and about MAX_QUEUED bytes wait here. backlog.c keeps the rest.
  *  - A read that meets expired keys waits for an entry that removes them, and then runs again.
  *  - When a connection's reads have had the loop for SHARE_NS, the next waits for another
  *    barrier. */
 
 #include "client.h"
 
+#include <errno.h>
 #include <raftguard/testing.h>
 #include <raftguard/trace.h>
 #include <stdlib.h>
@@ -44,7 +45,8 @@ struct op
     bool waiting;  /* True while the backend has yet to call back. */
     bool confirms; /* True for the read of a WATCH. */
     int status;
-    uint32_t len; /* The command counts for this many bytes in client->queued. */
+    uint32_t len;    /* The command counts for this many bytes in client->queued. */
+    size_t reserved; /* The reply of a write counts for this many bytes in server->reply_bytes. */
     /* For a write, this is the index of its entry. For a WATCH, it is the last index that was
      * proposed before it. */
     uint64_t index;
@@ -56,6 +58,9 @@ struct op
             struct op *after;    /* This is the next read that waits for the same barrier. */
             struct watch *watch; /* A read-only EXEC keeps its watch here. */
             int64_t now;         /* This is the clock at the read's first run. */
+            uint32_t needs;      /* The reply of the last run had this many bytes. */
+            bool lists;          /* True if the read has KEYS or SCAN. */
+            bool retried;        /* True if the state could not be read at some run. */
             bool stale;          /* True if the read needs a new barrier before it runs again. */
         } read;
         struct
@@ -70,11 +75,19 @@ struct op
 
 bool kv_queue_is_full(const struct client *c)
 {
-    return c->ops >= MAX_OPS || c->queued + c->out.len + c->sending.len >= MAX_QUEUED;
+    return c->ops >= MAX_OPS ||
+           c->queued + c->out.len + c->sending.len >= kv_replies_share(c->server);
+}
+
+static void reserve(struct op *op, size_t bytes)
+{
+    op->client->server->reply_bytes += bytes - op->reserved;
+    op->reserved = bytes;
 }
 
 static void free_op(struct op *op)
 {
+    reserve(op, 0);
     if (op->kind == READ) {
         kv_watch_free(op->read.watch);
     } else if (op->kind == WRITE) {
@@ -169,18 +182,22 @@ static void answer_server_command(struct client *c, const char *words)
     struct kv_server *s = c->server;
     struct call call = {.client = c, .ctx = &s->ctx, .argv = s->argv, .out = &c->out};
     call.argc = kv_step_read(&words, call.argv);
-    kv_server_command_find(call.argv[0])->run(&call);
+    call.server_command = kv_server_command_find(call.argv[0]);
+    kv_run_server_command(&call);
 }
 
 /* ---- writes ---------------------------------------------------------------------------------- */
 
 /* Writes the reply to a transaction. After a first attempt, the whole reply is in the workspace. A
  * retried ONCE gets what the client session has kept, which may be in the other version of RESP. */
-static void reply_answer(const struct client *c, const struct kv_answer *answer,
+static void reply_answer(const struct op *op, const struct kv_answer *answer,
                          struct resp_out *reply)
 {
+    struct client *c = op->client;
     const struct kv_workspace *workspace = c->server->ctx.store->workspace;
-    if (answer == &workspace->answer) {
+    if (answer->len > op->reserved && !kv_replies_fit(c, answer->len - op->reserved)) {
+        resp_error(reply, "NOANSWER it was carried out, but there was no memory for the reply");
+    } else if (answer == &workspace->answer) {
         resp_raw(reply, workspace->reply, answer->len);
     } else if (answer->len > sizeof answer->bytes) {
         resp_error(reply, "NOANSWER it was carried out, but the reply was too long to keep");
@@ -196,6 +213,7 @@ static void keep_reply(struct op *op, struct resp_out reply)
     op->client->out.failed |= reply.failed;
     op->write.reply = reply.data;
     op->write.reply_len = reply.len;
+    reserve(op, reply.len);
 }
 
 static void on_applied(void *user, int status, void *result, uint64_t index)
@@ -206,7 +224,7 @@ static void on_applied(void *user, int status, void *result, uint64_t index)
     kv_throttle_note(op->client, status);
     if (status == 0 && kv_result_answer(result) != NULL && !op->client->closing) {
         struct resp_out reply = {0};
-        reply_answer(op->client, result, &reply);
+        reply_answer(op, result, &reply);
         keep_reply(op, reply);
     }
     complete(op, status);
@@ -228,7 +246,7 @@ struct weighing
 {
     const struct kv_context *ctx;
     const void *entry;
-    size_t bytes;
+    size_t bytes, enough;
     int rc;
 };
 
@@ -238,7 +256,7 @@ static void weigh_key(void *user, const struct kv_command *command, const struct
     const struct kv_store *store = w->ctx->store;
     struct kv_lookup at;
     (void)command;
-    if (key != NULL && w->rc == 0 && w->bytes < MAX_QUEUED &&
+    if (key != NULL && w->rc == 0 && w->bytes < w->enough &&
         (w->rc = store->find(store->engine.user, *key, &at)) == 0) {
         w->bytes += at.pair.value.len;
     }
@@ -252,16 +270,31 @@ static int weigh(void *user)
     return w->rc;
 }
 
-/* Returns how many bytes a write counts for in the queue. In a pipeline that includes the values
- * that it touches: a small APPEND copies a large value, and all entries that commit together are
- * applied without a pause. */
-static size_t weight_of(const struct client *c, const struct resp_out *entry, unsigned traits)
+/* Returns the size of the stored values that @entry names, up to about @enough bytes. */
+static size_t values_of(const struct client *c, const struct resp_out *entry, size_t enough)
 {
-    struct weighing w = {.ctx = &c->server->ctx, .entry = entry->data, .bytes = entry->len};
-    if (c->head != NULL && !entry->failed && entry->data[0] == KV_OP_TRANSACTION) {
+    struct weighing w = {.ctx = &c->server->ctx, .entry = entry->data, .enough = enough};
+    if (!entry->failed && entry->data[0] == KV_OP_TRANSACTION) {
         (void)kv_in_read_window(w.ctx, weigh, &w);
     }
-    return w.bytes + (traits & KV_GIVES_VALUES ? LARGE_REPLY : 0);
+    return w.bytes;
+}
+
+/* Sets how many bytes a write counts for in the queue, and reserves memory for its reply. Returns
+ * false if there is none. In a pipeline, a write counts with the values that it touches: a small
+ * APPEND copies a large value, and all entries that commit together are applied without a pause. */
+static bool weigh_write(struct op *op, const struct resp_out *entry, unsigned traits)
+{
+    struct client *c = op->client;
+    const bool gives = (traits & KV_GIVES_VALUES) != 0, pipelined = c->head != NULL;
+    const size_t values =
+        gives || pipelined ? values_of(c, entry, gives ? KV_MAX_REPLY : MAX_QUEUED) : 0;
+    op->len = (uint32_t)(entry->len + (pipelined ? values : 0) + (gives ? LARGE_REPLY : 0));
+    if (gives && !kv_replies_fit(c, values)) {
+        return false;
+    }
+    reserve(op, gives ? values : 0);
+    return true;
 }
 
 /* A NULL @entry registers a client session. The backend is busy while MEMBER hands leadership over,
@@ -270,18 +303,23 @@ int kv_queue_write(struct call *call, const struct resp_out *entry, unsigned tra
 {
     struct client *c = call->client;
     struct kv_context *ctx = call->ctx;
-    call->deferred = c->reads > 0 || kv_throttle_delays_write(c);
+    call->deferred =
+        c->reads > 0 || c->server->listings.holds_writes || kv_throttle_delays_write(c);
     struct op *op = call->deferred ? NULL : new_op(c, WRITE, &(struct resp_out){0});
     if (op == NULL) {
         return 0;
     }
-    op->len = entry != NULL ? (uint32_t)weight_of(c, entry, traits) : 0;
+    if (entry != NULL && !weigh_write(op, entry, traits)) {
+        free_op(op);
+        call->deferred = kv_throttle_retry(c);
+        return call->deferred ? 0 : -ENOBUFS;
+    }
     await(op);
     int rc = entry != NULL ? kv_propose(ctx, call->once, entry, on_applied, op)
                            : ctx->ops->register_client(ctx->backend, on_registered, op);
     if (rc != 0) {
         c->waiting--;
-        free(op);
+        free_op(op);
         kv_throttle_note(c, rc);
         call->deferred =
             rc == RGUARD_EBUSY && c->server->changes > 0 && !RGUARD_TEST_OFF("kv_hold");
@@ -340,7 +378,8 @@ static void await_barrier(struct op *op)
     s->reads_end = &op->read.after;
 }
 
-void kv_queue_read(struct client *c, const struct resp_out *transaction, struct watch *watch)
+void kv_queue_read(struct client *c, const struct resp_out *transaction, unsigned traits,
+                   struct watch *watch)
 {
     struct kv_server *s = c->server;
     const bool confirms = watch != NULL && watch == c->watch;
@@ -350,6 +389,7 @@ void kv_queue_read(struct client *c, const struct resp_out *transaction, struct 
         return;
     }
     op->confirms = confirms;
+    op->read.lists = (traits & KV_ALL_KEYS) != 0;
     op->index = confirms ? kv_info(&s->ctx).last_index : 0;
     op->read.watch = confirms ? NULL : watch;
     enqueue(c, op);
@@ -383,8 +423,15 @@ void kv_queue_barrier(struct kv_server *s)
     }
 }
 
-/* Runs a read, inside a read window. A repeated run keeps the clock of the first, or ever more keys
- * could expire and the read would never finish. */
+/* Returns where the read leaves its results. */
+static struct kv_workspace *workspace_of(const struct op *op)
+{
+    const struct kv_server *s = op->client->server;
+    return op->read.lists ? s->listings.workspace : s->ctx.workspace;
+}
+
+/* Runs a read or a slice of it, inside a read window. A repeated run keeps the clock of the first,
+ * or ever more keys could expire and the read would never finish. */
 static int read_body(void *user)
 {
     struct op *op = user;
@@ -393,7 +440,7 @@ static int read_body(void *user)
         op->read.now = kv_clock(ctx);
         kv_stamp(ctx, op->bytes, op->read.now);
     }
-    return kv_read(ctx->store, ctx->workspace, op->bytes);
+    return (op->read.lists ? kv_read_slice : kv_read)(ctx->store, workspace_of(op), op->bytes);
 }
 
 static void on_reaped(void *user, int status, void *result, uint64_t index)
@@ -409,12 +456,31 @@ static void on_reaped(void *user, int status, void *result, uint64_t index)
  * or of a leader with a full disk, does not wait for them. */
 static bool needs_entry(const struct kv_context *ctx, const struct op *op)
 {
-    return (ctx->workspace->expired.n > 0 && !RGUARD_TEST_OFF("kv_reap")) ||
+    return (workspace_of(op)->expired.n > 0 && !RGUARD_TEST_OFF("kv_reap")) ||
            (op->confirms && kv_info(ctx).applied_index < op->index);
 }
 
-/* Runs a read and writes its reply. Returns false if it has to wait. */
-static bool answer_read(struct client *c, struct op *op)
+static void await_entry(struct op *op)
+{
+    struct kv_server *s = op->client->server;
+    if (s->listings.holds_writes) {
+        return; /* The end of the listing schedules every client. */
+    }
+    await(op);
+    int rc = kv_propose_reap(&s->ctx, workspace_of(op), MAX(op->read.now, 1), on_reaped, op);
+    if (rc != 0) {
+        complete(op, rc);
+    }
+}
+
+static int lacks_memory(struct client *c)
+{
+    return kv_throttle_retry(c) ? -EINPROGRESS : -ENOBUFS;
+}
+
+/* Runs a read whose barrier has succeeded. Returns 0 if its reply is ready and may be sent,
+ * -EINPROGRESS if the client will be served again for it, or an error. */
+static int run_read(struct client *c, struct op *op)
 {
     struct kv_context *ctx = &c->server->ctx;
     if (op->read.stale) {
@@ -422,32 +488,49 @@ static bool answer_read(struct client *c, struct op *op)
             op->read.stale = false;
             await_barrier(op);
         }
-        return false;
+        return -EINPROGRESS;
     }
-    int rc = op->status != 0 ? op->status : kv_in_read_window(ctx, read_body, op);
+    if (!c->lists && !kv_replies_fit(c, op->read.needs)) {
+        return lacks_memory(c);
+    }
+    const int rc =
+        op->read.lists ? kv_listing_run(c, read_body, op) : kv_in_read_window(ctx, read_body, op);
     /* The state cannot be read while the result of an entry awaits the majority's verdict. */
-    if (op->status == 0 && rc == RGUARD_ESTATE && kv_throttle_retry(c)) {
-        op->read.stale = true;
-        return false;
+    if (rc == RGUARD_ESTATE && kv_throttle_retry(c)) {
+        op->read.stale = op->read.retried = true;
+        return -EINPROGRESS;
     }
-    if (rc == 0 && needs_entry(ctx, op)) {
-        await(op);
-        rc = kv_propose_reap(ctx, MAX(op->read.now, 1), on_reaped, op);
-        if (rc != 0) {
-            complete(op, rc);
-        }
+    if (rc != 0) {
+        return rc;
+    }
+    if (op->read.retried) {
+        c->throttle.retrying_ms = 0;
+    }
+    if (needs_entry(ctx, op)) {
+        await_entry(op);
+        return -EINPROGRESS;
+    }
+    op->read.needs = workspace_of(op)->answer.len;
+    return kv_replies_fit(c, op->read.needs) ? 0 : lacks_memory(c);
+}
+
+/* Runs a read and writes its reply. Returns false if it has to wait. */
+static bool answer_read(struct client *c, struct op *op)
+{
+    const int rc = op->status != 0 ? op->status : run_read(c, op);
+    const struct kv_workspace *workspace = workspace_of(op);
+    if (rc == -EINPROGRESS) {
         return false;
     }
     if (op->confirms) {
-        kv_watch_confirm(c->watch, rc == 0 && ctx->workspace->reply[0] == '+',
-                         ctx->workspace->soonest);
+        kv_watch_confirm(c->watch, rc == 0 ? workspace : NULL);
     }
     if (rc != 0) {
         const struct kv_failure f = {
             .status = rc, .entry = op->failing, .slot = kv_slot_of_entry(c, op->bytes)};
-        kv_reply_failure(ctx, f, &c->out);
+        kv_reply_failure(&c->server->ctx, f, &c->out);
     } else if (kv_watch_holds(op->read.watch)) {
-        resp_raw(&c->out, ctx->workspace->reply, ctx->workspace->answer.len);
+        resp_raw(&c->out, workspace->reply, workspace->answer.len);
     } else {
         resp_nothing(&c->out, c->settings.resp3, '*');
     }
@@ -469,7 +552,7 @@ void kv_queue_answer(struct client *c)
 {
     uint64_t since_ns = 0;
     while (!c->closing && c->head != NULL && !c->head->waiting &&
-           c->out.len + c->sending.len < MAX_QUEUED) {
+           (c->lists || c->out.len + c->sending.len < kv_replies_share(c->server))) {
         struct op *op = c->head;
         if (op->kind == READ && op->status == 0 && c->reads > 1 && has_had_share(&since_ns)) {
             await_barrier(op);

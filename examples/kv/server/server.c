@@ -118,6 +118,7 @@ static void free_server(struct kv_server *s)
     free(s->auth.users);
     resp_out_free(&s->scratch);
     kv_workspace_free(s->ctx.workspace);
+    kv_workspace_free(s->listings.workspace);
     free(s);
 }
 
@@ -150,7 +151,8 @@ int kv_server_open(const struct kv_server_options *options, struct kv_server **o
     TAILQ_INIT(&s->preauth.clients);
     s->listener.data = s->preauth.tick.data = s->turn.data = s->linger.data = s->tick.data = s;
     kv_active_expiry_start(s);
-    s->handles = 6;
+    kv_listings_init(s);
+    s->handles = 7;
     int rc = s->ctx.workspace != NULL ? start_listening(s) : UV_ENOMEM;
     if (rc == 0) {
         rc = uv_prepare_start(&s->turn, on_turn);
@@ -200,6 +202,7 @@ void kv_server_end_if_empty(struct kv_server *s)
         uv_close((uv_handle_t *)&s->turn, on_handle_closed);
         uv_close((uv_handle_t *)&s->linger, on_handle_closed);
         uv_close((uv_handle_t *)&s->tick, on_handle_closed);
+        uv_close((uv_handle_t *)&s->listings.idle, on_handle_closed);
         uv_close((uv_handle_t *)&s->preauth.tick, on_handle_closed);
         uv_close((uv_handle_t *)&s->expiry.timer, on_handle_closed);
     }

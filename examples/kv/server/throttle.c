@@ -1,6 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Makes one connection wait while the others go on. One timer wakes all that wait.
+/* Makes one connection wait while the others go on, and bounds the memory of all replies. One timer
+ * wakes the connections that wait, and watches those whose sockets take nothing.
+ *
+ * A large reply that does not fit into KV_MAX_REPLIES waits for RETRY_MS, and then gives way to an
+ * error. Small replies always fit, but a connection may then have only few of them. While memory is
+ * lacking, a connection that has read nothing for DEAF_MS is closed.
  *
  * A write that the cluster rejects has cost it elections and rollbacks. The replica slows down the
  * client session and the identical command, but it knows nothing of connections. So each further
@@ -15,6 +20,30 @@
 #define FIRST_PAUSE_MS 250u /* This pause follows the second rejection in a row. */
 #define MAX_DOUBLINGS  5u
 #define RETRY_MS       2000u /* A command that cannot run is retried for this long. */
+#define DEAF_MS        10000u
+#define SMALL_REPLY    (16u << 10)
+
+/* Returns whether the socket of @c has not taken all that was written to it. */
+static bool is_sending(const struct client *c)
+{
+    return !c->closing && uv_stream_get_write_queue_size((const uv_stream_t *)&c->tcp) > 0;
+}
+
+static void watch_socket(struct client *c)
+{
+    const size_t unsent = uv_stream_get_write_queue_size((const uv_stream_t *)&c->tcp);
+    if (unsent != c->throttle.unsent) {
+        c->throttle.unsent = unsent;
+        c->throttle.progress_ms = uv_now(c->server->loop);
+    }
+    if (c->server->lacks_memory && kv_stalled_ms(c) >= DEAF_MS) {
+        kv_client_warn(c,
+                       "is closed: ", "it does not read its replies, and their memory is needed");
+        kv_client_close(c);
+    } else if (!c->reading && kv_backlog_wanted(c)) {
+        kv_client_schedule(c);
+    }
+}
 
 static void on_tick(uv_timer_t *timer)
 {
@@ -25,10 +54,21 @@ static void on_tick(uv_timer_t *timer)
             c->throttle.wake_ms = 0;
             kv_client_schedule(c);
         }
-        needed |= c->throttle.wake_ms != 0;
+        if (is_sending(c)) {
+            watch_socket(c);
+        }
+        needed |= c->throttle.wake_ms != 0 || is_sending(c);
     }
+    s->lacks_memory = false;
     if (!needed) {
         uv_timer_stop(timer);
+    }
+}
+
+static void start_ticking(struct kv_server *s)
+{
+    if (!uv_is_active((uv_handle_t *)&s->tick)) {
+        uv_timer_start(&s->tick, on_tick, TICK_MS, TICK_MS);
     }
 }
 
@@ -36,9 +76,7 @@ static void wake_at(struct client *c, uint64_t ms)
 {
     struct throttle *t = &c->throttle;
     t->wake_ms = t->wake_ms != 0 ? MIN(t->wake_ms, ms) : ms;
-    if (!uv_is_active((uv_handle_t *)&c->server->tick)) {
-        uv_timer_start(&c->server->tick, on_tick, TICK_MS, TICK_MS);
-    }
+    start_ticking(c->server);
 }
 
 /* The replica answers RGUARD_EBUSY while it slows down a rejected proposer. A short pause keeps a
@@ -76,6 +114,52 @@ bool kv_throttle_retry(struct client *c)
     if (now - t->retrying_ms >= RETRY_MS) {
         return false;
     }
-    wake_at(c, now + TICK_MS);
+    kv_throttle_yield(c);
     return true;
+}
+
+void kv_throttle_yield(struct client *c)
+{
+    wake_at(c, uv_now(c->server->loop) + 1);
+}
+
+void kv_throttle_sending(struct client *c)
+{
+    c->throttle.progress_ms = uv_now(c->server->loop);
+    if (is_sending(c)) {
+        start_ticking(c->server);
+    }
+}
+
+uint64_t kv_stalled_ms(const struct client *c)
+{
+    return is_sending(c) ? uv_now(c->server->loop) - c->throttle.progress_ms : 0;
+}
+
+/* ---- the memory of replies ------------------------------------------------------------------- */
+
+void kv_replies_count(struct client *c)
+{
+    const size_t bytes = c->out.len + c->sending.len;
+    c->server->reply_bytes += bytes - c->counted;
+    c->counted = bytes;
+}
+
+bool kv_replies_fit(struct client *c, size_t len)
+{
+    if (len <= SMALL_REPLY || RGUARD_TEST_OFF("kv_replies")) {
+        return true;
+    }
+    kv_replies_count(c);
+    if (c->server->reply_bytes + len > KV_MAX_REPLIES) {
+        c->server->lacks_memory = true;
+        return false;
+    }
+    c->throttle.retrying_ms = 0;
+    return true;
+}
+
+size_t kv_replies_share(const struct kv_server *s)
+{
+    return s->reply_bytes < KV_MAX_REPLIES ? MAX_QUEUED : SMALL_REPLY;
 }

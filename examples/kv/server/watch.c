@@ -7,6 +7,8 @@
  *     proposed after it        breaks the watch, even if it turns out to change nothing
  *     in another term          may be anything, so a new term breaks the watch too
  *
+ * A FLUSHALL changes only keys that exist, so it breaks a watch only if one of them did.
+ *
  * A watch also breaks when the earliest deadline among its keys passes. Nothing can come between
  * the check and EXEC's entry. */
 
@@ -36,6 +38,7 @@ struct watch
     unsigned n;
     uint64_t term, flushes; /* These are the term and server->flushes when the watch began. */
     int64_t soonest;        /* This is the earliest deadline among the keys. */
+    bool found;             /* True if any of the keys existed when it was watched. */
     bool broken;
 };
 
@@ -86,6 +89,9 @@ void kv_serve_watch(struct call *call)
         kv_client_close(c);
         return;
     }
+    if (!c->watch->found && c->reads == 0) {
+        c->watch->flushes = s->flushes; /* A FLUSHALL since an earlier WATCH has changed no key. */
+    }
     for (unsigned i = 1; i < call->argc; i++) {
         if (!add_key(c->watch, call->argv[i])) {
             c->watch->broken = true;
@@ -97,13 +103,17 @@ void kv_serve_watch(struct call *call)
     call->argv[0] = KV_WORD("REAP");
     kv_begin(&s->scratch, 0);
     kv_add_step(&s->scratch, call->argv, call->argc);
-    kv_queue_read(c, &s->scratch, c->watch);
+    kv_queue_read(c, &s->scratch, KV_READS, c->watch);
 }
 
-void kv_watch_confirm(struct watch *w, bool read, int64_t soonest)
+void kv_watch_confirm(struct watch *w, const struct kv_workspace *read)
 {
-    w->broken |= !read;
-    kv_lower_to(&w->soonest, soonest);
+    if (read == NULL || read->reply[0] != '+') {
+        w->broken = true;
+        return;
+    }
+    w->found |= read->found;
+    kv_lower_to(&w->soonest, read->soonest);
 }
 
 static void break_watches(void *user, const struct kv_command *command, const struct kv_slice *key)
@@ -134,7 +144,7 @@ bool kv_watch_holds(const struct watch *w)
         return true;
     }
     const struct kv_server *s = w->server;
-    return !w->broken && w->flushes == s->flushes && w->soonest >= s->ctx.latest &&
+    return !w->broken && (w->flushes == s->flushes || !w->found) && w->soonest >= s->ctx.latest &&
            (w->term == kv_info(&s->ctx).term || RGUARD_TEST_OFF("kv_watch_term"));
 }
 

@@ -29,7 +29,7 @@
 #define FIRST_ARGS 8
 /* A request beyond these two limits is a protocol error, and is not even skipped. */
 #define ABSURD_ARGS (1 << 24)
-#define ABSURD_BULK UINT32_MAX
+#define ABSURD_BULK (512 << 20)
 
 _Static_assert(RESP_MAX_INLINE / 2 < RESP_MAX_ARGS, "a line has no room for too many words");
 
@@ -222,7 +222,10 @@ static int next_bulk(struct resp_parser *p)
             return RESP_MORE;
         }
         if (p->buf[p->start + p->pos] != '$') {
-            return fail(p, "expected '$'");
+            const char got = p->buf[p->start + p->pos];
+            snprintf(p->error_text, sizeof p->error_text, "expected '$', got '%c'",
+                     got >= ' ' && got <= '~' ? got : ' ');
+            return fail(p, p->error_text);
         }
         int64_t length = 0;
         int status = read_header(p, ABSURD_BULK, "invalid bulk length", &length);

@@ -33,8 +33,9 @@ struct resp_parser
     int64_t bulk; /* This is the length of the argument at pos, or -1 before its header is read. */
     struct resp_arg *args;
     unsigned argc, args_cap;
-    bool skips;        /* True while a request that is too big is dropped as it arrives. */
-    const char *error; /* This describes the first protocol error, and is never cleared. */
+    bool skips;          /* True while a request that is too big is dropped as it arrives. */
+    const char *error;   /* This describes the first protocol error, and is never cleared. */
+    char error_text[24]; /* An error that quotes the input is kept here. */
 };
 
 struct resp_request
