@@ -101,6 +101,7 @@ struct rguard_channel_events
 typedef void (*rguard_channel_sent)(void *user, int status);
 
 struct rguard_channel;
+struct rguard_credentials_info;
 
 /* The operations that every implementation of a channel provides. */
 struct rguard_channel_ops
@@ -164,6 +165,9 @@ struct rguard_channel_ops
                              const uint8_t *head, const uint8_t *mac);
     /* Reads the key or the certificates again; see rguard_replica_reload_keys(). */
     int (*reload_keys)(struct rguard_channel *c, char *errmsg, size_t cap);
+    /* Fills in @info as rguard_credentials_info() does, and returns whether the channel uses TLS.
+     * May be NULL. */
+    bool (*credentials)(struct rguard_channel *c, struct rguard_credentials_info *info);
     /* Starts or restarts the timer @which, so that it fires in @ms. */
     void (*arm)(struct rguard_channel *c, enum rguard_timer which, uint64_t ms);
     /* Stops the timer @which, if it is running. */

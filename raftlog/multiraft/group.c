@@ -243,6 +243,11 @@ static int group_reload_keys(struct rguard_channel *c, char *errmsg, size_t cap)
     return real(c)->ops->reload_keys(real(c), errmsg, cap);
 }
 
+static bool group_credentials(struct rguard_channel *c, struct rguard_credentials_info *info)
+{
+    return real(c)->ops->credentials(real(c), info);
+}
+
 static uint32_t group_random(struct rguard_channel *c)
 {
     return real(c)->ops->random(real(c));
@@ -293,6 +298,7 @@ const struct rguard_channel_ops rguard__group_ops = {
     .bad_frames = group_bad_frames,
     .handover = group_handover,
     .reload_keys = group_reload_keys,
+    .credentials = group_credentials,
     .arm = group_arm,
     .disarm = group_disarm,
     .now_ms = group_now_ms,

@@ -15,7 +15,6 @@
 #include <string.h>
 
 #define SUITES         "TLS_AES_128_GCM_SHA256:TLS_CHACHA20_POLY1305_SHA256"
-#define GROUPS         "X25519:P-256"
 #define PROTOCOL_BYTES 16u
 
 static bool by_key(const struct rguard_tls *tls)
@@ -64,23 +63,39 @@ static int select_protocol(SSL *ssl, const uint8_t **out, uint8_t *out_len, cons
     return SSL_TLSEXT_ERR_OK;
 }
 
-/* Creates the OpenSSL context with fixed settings, whatever the machine's openssl.cnf says. */
-static bool make_context(struct rguard_tls *tls)
+/* Chooses the key exchanges. OpenSSL refuses a list with one that it lacks, and its FIPS provider
+ * lacks X25519. Every release accepts P-256. */
+static bool set_groups(SSL_CTX *ctx)
+{
+    if (SSL_CTX_set1_groups_list(ctx, "X25519:P-256")) {
+        return true;
+    }
+    ERR_clear_error();
+    return !RGUARD_TEST_OFF("fips_groups") && SSL_CTX_set1_groups_list(ctx, "P-256");
+}
+
+/* Creates the OpenSSL context with fixed settings, as far as the machine's providers have the
+ * algorithms. Returns NULL, or what could not be done. */
+static const char *make_context(struct rguard_tls *tls)
 {
     SSL_CTX *ctx = tls->ctx = SSL_CTX_new(TLS_method());
     if (ctx == NULL) {
-        return false;
+        return "cannot set up TLS; check the providers in its configuration";
+    }
+    if (!set_groups(ctx)) {
+        return "offers no key exchange by P-256";
     }
     SSL_CTX_clear_options(ctx, SSL_OP_ALLOW_NO_DHE_KEX | SSL_OP_ENABLE_MIDDLEBOX_COMPAT);
     SSL_CTX_set_options(ctx, SSL_OP_NO_TICKET);
     SSL_CTX_set_session_cache_mode(ctx, SSL_SESS_CACHE_OFF);
     SSL_CTX_set_client_hello_cb(ctx, on_client_hello, NULL);
     SSL_CTX_set_alpn_select_cb(ctx, select_protocol, tls);
-    return SSL_CTX_set_min_proto_version(ctx, TLS1_3_VERSION) &&
-           SSL_CTX_set_max_proto_version(ctx, TLS1_3_VERSION) &&
-           SSL_CTX_set_ciphersuites(ctx, SUITES) && SSL_CTX_set1_groups_list(ctx, GROUPS) &&
-           SSL_CTX_set_num_tickets(ctx, 0) && SSL_CTX_set_block_padding(ctx, 0) &&
-           SSL_CTX_set_alpn_protos(ctx, protocol(by_key(tls)), PROTOCOL_BYTES) == 0;
+    const bool set = SSL_CTX_set_min_proto_version(ctx, TLS1_3_VERSION) &&
+                     SSL_CTX_set_max_proto_version(ctx, TLS1_3_VERSION) &&
+                     SSL_CTX_set_ciphersuites(ctx, SUITES) && SSL_CTX_set_num_tickets(ctx, 0) &&
+                     SSL_CTX_set_block_padding(ctx, 0) &&
+                     SSL_CTX_set_alpn_protos(ctx, protocol(by_key(tls)), PROTOCOL_BYTES) == 0;
+    return set ? NULL : "cannot set up TLS 1.3 with " SUITES;
 }
 
 static int load(struct rguard_tls *tls, const struct rguard_tls_files *files, uint64_t id,
@@ -91,8 +106,11 @@ static int load(struct rguard_tls *tls, const struct rguard_tls_files *files, ui
         return rv;
     }
     ERR_clear_error();
-    if (!make_context(tls)) {
-        return rguard__fail(errmsg, cap, RGUARD_EUNSUPPORTED, "OpenSSL: %s", rguard__tls_error());
+    const char *lack = make_context(tls);
+    if (lack != NULL) {
+        const bool explained = ERR_peek_error() != 0;
+        return rguard__fail(errmsg, cap, RGUARD_EUNSUPPORTED, "OpenSSL %s%s%s", lack,
+                            explained ? ": " : "", explained ? rguard__tls_error() : "");
     }
     if (!by_key(tls)) {
         return rguard__tls_use_certs(tls, files, id, errmsg, cap);
@@ -206,11 +224,23 @@ static void make_wire(void)
 
 const char *rguard__tls_error(void)
 {
-    unsigned long error = ERR_peek_error();
-    const char *text =
+    static _Thread_local char text[200];
+    const char *detail = "";
+    const unsigned long error = ERR_peek_error_data(&detail, NULL);
+    const char *reason =
         ERR_SYSTEM_ERROR(error) ? strerror(ERR_GET_REASON(error)) : ERR_reason_error_string(error);
+    if (error == 0) {
+        return "ended";
+    }
+    if (reason == NULL) {
+        ERR_error_string_n(error, text, sizeof text);
+    } else if (detail[0] == '\0' || ERR_SYSTEM_ERROR(error)) {
+        snprintf(text, sizeof text, "%s", reason);
+    } else {
+        snprintf(text, sizeof text, "%s (%s)", reason, detail);
+    }
     ERR_clear_error();
-    return text != NULL ? text : "ended";
+    return text;
 }
 
 /* Explains an OpenSSL error to an operator, or returns NULL if there is no better text for it. */
@@ -218,8 +248,16 @@ static const char *in_plain_words(const struct rguard_session *s, int reason)
 {
     switch (reason) {
         case SSL_R_SSLV3_ALERT_HANDSHAKE_FAILURE:
-            return s->tls->keys.n > 0 ? "wrong key: it does not have this node's cluster key"
+            return s->tls->keys.n > 0 ? "wrong key: it does not have this node's cluster key, or "
+                                        "allows none of its algorithms"
                                       : NULL;
+        case SSL_R_NO_SUITABLE_KEY_SHARE:
+        case SSL_R_NO_SHARED_GROUPS:
+            return "it offers no key exchange that this node's OpenSSL allows";
+        case SSL_R_NO_SHARED_SIGNATURE_ALGORITHMS:
+        case SSL_R_NO_SUITABLE_SIGNATURE_ALGORITHM:
+            return "one side's OpenSSL does not allow the kind of key in this node's certificate, "
+                   "as may happen with Ed25519 in FIPS mode";
         case SSL_R_TLSV1_ALERT_NO_APPLICATION_PROTOCOL:
             return "one side has a cluster key, the other certificates";
         case SSL_R_SSLV3_ALERT_CERTIFICATE_EXPIRED:
@@ -251,7 +289,8 @@ static int wait_or_fail(struct rguard_session *s, int rv)
     if (SSL_get_error(s->ssl, rv) == SSL_ERROR_WANT_READ) {
         return 0;
     }
-    const char *words = in_plain_words(s, ERR_GET_REASON(ERR_peek_last_error()));
+    const char *words =
+        s->why != NULL ? s->why : in_plain_words(s, ERR_GET_REASON(ERR_peek_last_error()));
     long verdict = SSL_get_verify_result(s->ssl);
     if (words != NULL) {
         return fail(s, words);
@@ -355,7 +394,8 @@ bool rguard__session_write(struct rguard_session *s, const void *bytes, size_t l
     }
     s->records += records_for(len);
     if (SSL_write_ex(s->ssl, bytes, len, &written) != 1) {
-        fail(s, rguard__tls_error());
+        snprintf(s->why_text, sizeof s->why_text, "%s", rguard__tls_error());
+        fail(s, s->why_text);
         return false;
     }
     return true;

@@ -2,12 +2,17 @@
 /* TLS 1.3 between nodes, with OpenSSL. This part knows no sockets: its owner feeds in the bytes
  * from the network, and gets the bytes for the network through a callback.
  *
- *     tls.c        the settings of TLS, and the handshake and records of one session
- *     tls_auth.c   authentication, by a cluster key or by certificates */
+ *     tls.c          the settings of TLS, and the handshake and records of one session
+ *     tls_auth.c     authentication, by a cluster key or by certificates
+ *     tls_names.c    which node of which cluster a certificate names
+ *     tls_expiry.c   when certificates expire
+ *     tls_reload.c   credentials.h: files are read again when they have changed */
 #ifndef RGUARD_RAFTLOG_TLS_H
 #define RGUARD_RAFTLOG_TLS_H
 
 #include "raftlog/util/util.h"
+
+#include <raftguard/credentials.h>
 
 #include <openssl/ssl.h>
 
@@ -15,6 +20,8 @@
 #define RGUARD_KEY_BYTES 32u
 /* A key file may hold an old and a new key, so that a running cluster can change its key. */
 #define RGUARD_MAX_KEYS 2u
+/* The list of the domains in which a certificate names one node has at most this many bytes. */
+#define RGUARD_DOMAINS_BYTES 2048u
 
 /* The cluster keys from a key file, in the file's order. */
 struct rguard_keys
@@ -28,8 +35,8 @@ struct rguard_tls
 {
     SSL_CTX *ctx;
     struct rguard_keys keys; /* There are no keys if certificates are used. */
-    /* This cluster's certificates have the DNS name "raftguard-<id>" followed by this domain. */
-    char domain[RGUARD_MAX_ADDRESS];
+    /* This cluster's certificates name their nodes in these domains; see tls_names.c. */
+    char domains[RGUARD_DOMAINS_BYTES];
     /* This says why peers will refuse our certificate, or is NULL. */
     const char *flaw;
 };
@@ -58,7 +65,7 @@ struct rguard_session
      * update. */
     size_t handshake_bytes, records;
     const char *why; /* This says why the session has failed, or is NULL. */
-    char why_text[160];
+    char why_text[384];
 };
 
 /* ---- tls.c ----------------------------------------------------------------------------------- */
@@ -94,7 +101,8 @@ bool rguard__session_export(const struct rguard_session *s, const char *label, u
 void rguard__session_free(struct rguard_session *s);
 /* Tells whether the first bytes of a connection look like TLS. */
 bool rguard__looks_like_tls(const uint8_t *bytes, size_t len);
-/* Returns the text of the oldest error in OpenSSL's queue, and clears the queue. */
+/* Returns the text of the oldest error in OpenSSL's queue, and clears the queue. The text lasts
+ * until this thread calls the function again. */
 const char *rguard__tls_error(void);
 
 /* ---- tls_auth.c ------------------------------------------------------------------------------ */
@@ -103,7 +111,7 @@ const char *rguard__tls_error(void);
  * line *@line. */
 const char *rguard__keys_parse(const char *text, size_t len, struct rguard_keys *out,
                                unsigned *line);
-/* Reads a key file, which only its owner may access. Returns 0 or a negative error. */
+/* Reads a key file, which only its owner and its group may access. Returns 0 or a negative error. */
 int rguard__keys_read(const char *path, struct rguard_keys *out, char *errmsg, size_t cap);
 
 /* Computes HMAC-SHA-256. @key and @out have RGUARD_KEY_BYTES. Returns false if OpenSSL fails. */
@@ -118,10 +126,36 @@ bool rguard__key_is_trusted(const struct rguard_session *s);
  * name @id. */
 int rguard__tls_use_certs(struct rguard_tls *tls, const struct rguard_tls_files *files, uint64_t id,
                           char *errmsg, size_t cap);
-/* Tells whether @cert names node @id of this cluster, or any node of it if @id is 0. */
-bool rguard__cert_names(const struct rguard_tls *tls, const X509 *cert, uint64_t id);
 /* Tells whether both certificates of the session are still valid for the authorities of s->tls,
  * and the peer's still names the expected node. */
 bool rguard__certs_are_trusted(const struct rguard_session *s);
+
+/* ---- tls_names.c ----------------------------------------------------------------------------- */
+
+/* Sets tls->domains from this node's @cert, which was read from @path. Returns 0, or -EINVAL
+ * if it does not name node @id. An @id of 0 stands for any node. */
+int rguard__tls_name_cluster(struct rguard_tls *tls, const X509 *cert, const char *path,
+                             uint64_t id, char *errmsg, size_t cap);
+/* Tells whether @cert names node @id of this cluster, or any node of it if @id is 0. */
+bool rguard__cert_names(const struct rguard_tls *tls, const X509 *cert, uint64_t id);
+/* Returns why rguard__cert_names() has refused @cert. The text may lie in @s. */
+const char *rguard__cert_misnames(struct rguard_session *s, const X509 *cert);
+
+/* ---- tls_expiry.c ---------------------------------------------------------------------------- */
+
+/* A certificate expires at the Unix time `at`, and is due for renewal from `soon` on. Both are 0 if
+ * there is no certificate. */
+struct rguard_expiry
+{
+    int64_t at, soon;
+};
+
+/* Fills in the zeroed array @out, for each enum rguard_cert_kind, from the certificates of @ctx. */
+void rguard__expiry_of(SSL_CTX *ctx, struct rguard_expiry *out);
+/* Tells whether a certificate is due for renewal, or has expired, at the Unix time @now. */
+bool rguard__expires_soon(const struct rguard_expiry *e, int64_t now);
+/* Writes the warning about a certificate that expires @at. It is to follow the name of a file. */
+void rguard__expiry_text(enum rguard_cert_kind kind, int64_t at, int64_t now, char *buf,
+                         size_t cap);
 
 #endif

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The two ways in which nodes authenticate each other: by a shared cluster key, or by certificates.
  *
- * A key file has one or two lines of 64 hexadecimal digits, and only its owner may access it. Blank
+ * A key file has one or two lines of 64 hexadecimal digits, and only its owner and its group may access it. Blank
  * lines and lines that begin with # are ignored. */
 #include "raftlog/net/tls.h"
 
@@ -94,10 +94,12 @@ static int read_keys(int fd, const char *path, struct rguard_keys *out, char *er
         return rguard__fail(errmsg, cap, -EINVAL,
                             "key file %s: not a regular file of at most %d bytes", path, MAX_FILE);
     }
-    if ((st.st_mode & (S_IRWXG | S_IRWXO)) != 0 && !RGUARD_TEST_OFF("key_mode")) {
+    /* The group's bits are also the mask of an ACL, so they are set if an ACL names a reader. */
+    const mode_t others = RGUARD_TEST_OFF("key_group") ? S_IRWXG | S_IRWXO : S_IRWXO;
+    if ((st.st_mode & others) != 0 && !RGUARD_TEST_OFF("key_mode")) {
         return rguard__fail(errmsg, cap, -EACCES,
-                            "key file %s: mode %04o lets others at it; it must be 0600", path,
-                            st.st_mode & ALLPERMS);
+                            "key file %s: mode %04o lets everybody at it; it must be 0600 or 0640",
+                            path, st.st_mode & ALLPERMS);
     }
     ssize_t len = read(fd, text, sizeof text);
     if (len < 0) {
@@ -250,59 +252,8 @@ bool rguard__key_is_trusted(const struct rguard_session *s)
 
 /* ==== authentication by certificates ========================================================== */
 
-/* A certificate is that of node 3 if and only if one of the trusted authorities has signed it and
- * it has the DNS name "raftguard-3" + domain. The domain is what follows the id in this node's own
- * certificate, such as ".orders.example.com". It tells the clusters of one authority apart. */
-
-#define PREFIX "raftguard-"
-
-/* ---- names ----------------------------------------------------------------------------------- */
-
-/* Returns the node id in @name and copies out its @domain. Returns 0 if it is not a node's name. */
-static uint64_t node_in(const GENERAL_NAME *name, char *domain)
-{
-    char text[RGUARD_MAX_ADDRESS] = "";
-    const char *digits = text + strlen(PREFIX);
-    char *rest;
-    if (name->type != GEN_DNS) {
-        return 0;
-    }
-    size_t len = (size_t)ASN1_STRING_length(name->d.dNSName);
-    if (len == 0 || len >= sizeof text) {
-        return 0;
-    }
-    memcpy(text, ASN1_STRING_get0_data(name->d.dNSName), len);
-    if (strlen(text) != len || strncasecmp(text, PREFIX, strlen(PREFIX)) != 0 || *digits < '1' ||
-        *digits > '9') {
-        return 0;
-    }
-    errno = 0;
-    uint64_t id = strtoull(digits, &rest, 10);
-    strcpy(domain, rest);
-    return errno == 0 && (*rest == '\0' || *rest == '.') ? id : 0;
-}
-
-/* Tells whether @cert has a name for node @id in the domain @wanted, and copies out the @domain of
- * the first such name. An @id of 0 matches any node, and a @wanted of NULL any domain. */
-static bool find_name(const X509 *cert, uint64_t id, const char *wanted, char *domain)
-{
-    GENERAL_NAMES *names = X509_get_ext_d2i(cert, NID_subject_alt_name, NULL, NULL);
-    bool found = false;
-    for (int i = 0; !found && i < sk_GENERAL_NAME_num(names); i++) {
-        uint64_t node = node_in(sk_GENERAL_NAME_value(names, i), domain);
-        found = node != 0 && (id == 0 || node == id) &&
-                (wanted == NULL || strcasecmp(domain, wanted) == 0);
-    }
-    GENERAL_NAMES_free(names);
-    return found;
-}
-
-bool rguard__cert_names(const struct rguard_tls *tls, const X509 *cert, uint64_t id)
-{
-    char domain[RGUARD_MAX_ADDRESS];
-    return (cert != NULL && find_name(cert, id, tls->domain, domain)) ||
-           RGUARD_TEST_OFF("cert_names");
-}
+/* A certificate is that of node 3 if and only if one of the trusted authorities has signed it, and
+ * it names node 3 of this cluster (tls_names.c). */
 
 /* ---- trust ----------------------------------------------------------------------------------- */
 
@@ -316,8 +267,7 @@ static int on_verified(int sound, X509_STORE_CTX *check)
         rguard__cert_names(s->tls, cert, s->server_id)) {
         return sound;
     }
-    s->why = rguard__cert_names(s->tls, cert, 0) ? "its certificate names another node"
-                                                 : "its certificate names another cluster, or none";
+    s->why = rguard__cert_misnames(s, cert);
     X509_STORE_CTX_set_error(check, X509_V_ERR_HOSTNAME_MISMATCH);
     return 0;
 }
@@ -395,7 +345,8 @@ static int use_file(SSL_CTX *ctx, const struct pem_file *f, char *errmsg, size_t
         return rguard__fail(
             errmsg, cap, -EINVAL, "%s %s: %s; expected is %s", f->what, f->path,
             rguard__tls_error(),
-            f->secret ? "the certificate's key in PEM, without a passphrase" : "PEM");
+            f->secret ? "the certificate's key in PEM, without a passphrase"
+                      : "PEM, with a kind of key that OpenSSL allows (in FIPS mode, P-256 or RSA)");
     }
     return 0;
 }
@@ -408,18 +359,14 @@ int rguard__tls_use_certs(struct rguard_tls *tls, const struct rguard_tls_files 
         {"private key", files->cert_key, use_private_key, true},
         {"authority", files->ca, SSL_CTX_load_verify_file, false},
     };
-    for (size_t i = 0; i < sizeof pems / sizeof pems[0]; i++) {
-        int rv = use_file(tls->ctx, &pems[i], errmsg, cap);
-        if (rv != 0) {
-            return rv;
-        }
+    int rv = 0;
+    for (size_t i = 0; rv == 0 && i < sizeof pems / sizeof pems[0]; i++) {
+        rv = use_file(tls->ctx, &pems[i], errmsg, cap);
     }
-    if (!find_name(SSL_CTX_get0_certificate(tls->ctx), id, NULL, tls->domain)) {
-        return rguard__fail(
-            errmsg, cap, -EINVAL,
-            "certificate %s does not name this node: it needs the subjectAltName DNS:" PREFIX
-            "%llu.DOMAIN",
-            files->cert, (unsigned long long)id);
+    const X509 *own = SSL_CTX_get0_certificate(tls->ctx);
+    rv = rv != 0 ? rv : rguard__tls_name_cluster(tls, own, files->cert, id, errmsg, cap);
+    if (rv != 0) {
+        return rv;
     }
     /* An intermediate authority can be trusted without trusting all else that its root
      * has signed. */

@@ -209,21 +209,55 @@ static void apply_new_keys(struct transport *c)
     c->query_attempt = 0;
 }
 
-static int transport_reload_keys(struct rguard_channel *base, char *errmsg, size_t cap)
+static int read_keys(const char *const *paths, uint64_t id, void **loaded, char *errmsg, size_t cap)
 {
-    struct transport *c = transport_of(base);
-    struct rguard_tls *old = c->tls, *fresh;
+    const struct rguard_tls_files key = {.key = paths[0]};
+    const struct rguard_tls_files certs = {NULL, paths[0], paths[1], paths[2]};
+    struct rguard_tls *tls = NULL;
+    int rv = rguard__tls_load(paths[1] == NULL ? &key : &certs, id, &tls, errmsg, cap);
+    *loaded = tls;
+    return rv;
+}
+
+static void free_keys(void *loaded)
+{
+    rguard__tls_free(loaded);
+}
+
+static SSL_CTX *context_of(void *loaded)
+{
+    return ((struct rguard_tls *)loaded)->ctx;
+}
+
+static void log_of_keys(void *user, int level, const char *line)
+{
+    rguard__transport_say(user, level, "%s", line);
+}
+
+/* A node whose own certificate does not verify starts anyway, because the clock may be wrong. Later
+ * such a certificate is refused. So is one for another cluster, unless the operator has asked for
+ * the reload: it would cut the node off from its peers. */
+static int use_keys(void *user, void *loaded, bool asked, char *errmsg, size_t cap)
+{
+    struct transport *c = user;
+    struct rguard_tls *old = c->tls, *fresh = loaded;
+    const char *cert = c->cfg.tls.cert;
     if (old == NULL) {
+        c->tls = fresh;
+        if (fresh->flaw != NULL) {
+            rguard__transport_say(c, RGUARD_LOG_ERROR, "peers will refuse certificate %s: %s", cert,
+                                  fresh->flaw);
+        }
         return 0;
     }
-    int rv = rguard__tls_load(&c->cfg.tls, c->cfg.id, &fresh, errmsg, cap);
-    if (rv != 0) {
-        return rv;
-    }
     if (fresh->flaw != NULL) {
-        rv = rguard__fail(errmsg, cap, -EINVAL, "certificate %s: %s", c->cfg.tls.cert, fresh->flaw);
-        rguard__tls_free(fresh);
-        return rv;
+        return rguard__fail(errmsg, cap, -EINVAL, "certificate %s: %s", cert, fresh->flaw);
+    }
+    if (!asked && strcmp(old->domains, fresh->domains) != 0 && !RGUARD_TEST_OFF("cert_renamed")) {
+        return rguard__fail(errmsg, cap, -EINVAL,
+                            "certificate %s has %.140s instead of %.140s, which takes a reload by "
+                            "hand on all nodes",
+                            cert, fresh->domains, old->domains);
     }
     c->tls = fresh;
     /* Whatever is still wrong after the reload is worth logging again. */
@@ -233,19 +267,34 @@ static int transport_reload_keys(struct rguard_channel *base, char *errmsg, size
     return 0;
 }
 
-/* Loads the key or the certificates. A node whose own certificate does not verify starts anyway,
- * because the clock may be wrong, and a reload can put it right. */
 static int load_keys(struct transport *c, char *errmsg, size_t cap)
 {
-    if (c->cfg.tls.key == NULL && c->cfg.tls.cert == NULL) {
-        return 0;
+    const struct rguard_tls_files *f = &c->cfg.tls;
+    struct rguard_credentials_options o = {.size = sizeof o,
+                                           .paths = {f->key},
+                                           .load = read_keys,
+                                           .arg = c->cfg.id,
+                                           .release = free_keys,
+                                           .use = use_keys,
+                                           .context = context_of,
+                                           .log = log_of_keys,
+                                           .user = c};
+    if (f->key == NULL) {
+        memcpy(o.paths, (const char *[]){f->cert, f->cert_key, f->ca}, sizeof o.paths);
     }
-    int rv = rguard__tls_load(&c->cfg.tls, c->cfg.id, &c->tls, errmsg, cap);
-    if (rv == 0 && c->tls->flaw != NULL) {
-        rguard__transport_say(c, RGUARD_LOG_ERROR, "peers will refuse certificate %s: %s",
-                              c->cfg.tls.cert, c->tls->flaw);
-    }
-    return rv;
+    return o.paths[0] != NULL ? rguard_credentials_open(&o, &c->credentials, errmsg, cap) : 0;
+}
+
+static int transport_reload_keys(struct rguard_channel *base, char *errmsg, size_t cap)
+{
+    rguard_credentials *k = transport_of(base)->credentials;
+    return k != NULL ? rguard_credentials_reload(k, errmsg, cap) : 0;
+}
+
+static bool transport_credentials(struct rguard_channel *base, struct rguard_credentials_info *info)
+{
+    const rguard_credentials *k = transport_of(base)->credentials;
+    return rguard_credentials_info(k, info) == 0 && k != NULL;
 }
 
 /* ---- opening and closing --------------------------------------------------------------------- */
@@ -253,6 +302,9 @@ static int load_keys(struct transport *c, char *errmsg, size_t cap)
 static int transport_start(struct rguard_channel *base)
 {
     struct transport *c = transport_of(base);
+    if (c->credentials != NULL && !c->started) {
+        rguard_credentials_start(c->credentials, c->loop);
+    }
     c->started = true;
     FOR_EACH_PEER_SLOT (p, c) {
         rguard__transport_dial(p);
@@ -298,6 +350,8 @@ static void transport_close(struct rguard_channel *base, void (*closed)(void *),
     c->closing = true;
     c->closed = closed;
     c->closed_user = user;
+    rguard_credentials_close(c->credentials);
+    c->credentials = NULL;
     rguard__transport_unlisten(c);
     uv_close((uv_handle_t *)&c->udp, embedded_closed);
     if (c->polling) {
@@ -330,6 +384,7 @@ static const struct rguard_channel_ops ops = {
     .handover_mac = rguard__transport_handover_mac,
     .handover_is_from = rguard__transport_handover_is_from,
     .reload_keys = transport_reload_keys,
+    .credentials = transport_credentials,
     .arm = transport_arm,
     .disarm = transport_disarm,
     .now_ms = transport_now_ms,
@@ -423,6 +478,7 @@ int rguard__channel_uv(uv_loop_t *loop, const struct rguard_channel_config *conf
     c->loop = loop;
     int rv = prepare(c, config->errmsg, config->errmsg_cap);
     if (rv != 0) {
+        rguard_credentials_close(c->credentials);
         rguard__tls_free(c->tls);
         free(c);
         return rv;

@@ -153,7 +153,8 @@ struct transport
 {
     struct rguard_channel base;
     struct rguard_channel_config cfg;
-    struct rguard_tls *tls; /* This is NULL if the channel uses plain text. */
+    struct rguard_tls *tls;          /* This is NULL if the channel uses plain text. */
+    rguard_credentials *credentials; /* This keeps `tls` up to date with its files. */
     uv_loop_t *loop;
     union rguard_endpoint self;
     uv_tcp_t listener;

@@ -9,6 +9,7 @@
 
 #include "guard/violation/restart.h"
 
+#include <raftguard/credentials.h>
 #include <raftguard/data_dir.h>
 #include <raftguard/testing.h>
 
@@ -347,6 +348,16 @@ static void wire(struct page *p, const struct rguard_replica_info *info)
     counter(p, "strangers_total", info->strangers, "Refusals of nodes of other clusters.");
 }
 
+static void credentials(struct page *p, const struct rguard_node *node)
+{
+    char text[1024];
+    struct rguard_credentials_info info = {.size = sizeof info};
+    if (node->net->credentials != NULL && node->net->credentials(node->channel, &info)) {
+        (void)rguard_credentials_metrics(&info, "raftguard_", text, sizeof text);
+        rguard__text_add(&p->text, "%s", text);
+    }
+}
+
 int rguard_replica_metrics(rguard_replica *rep, char *buf, size_t cap)
 {
     struct page p = {.text = {buf, cap, 0}};
@@ -370,6 +381,7 @@ int rguard_replica_metrics(rguard_replica *rep, char *buf, size_t cap)
     }
     heap(&p, rep->apply.guard.heap);
     members(&p, rep);
+    credentials(&p, &rep->node);
     wire(&p, &info);
     return (int)p.text.len;
 }

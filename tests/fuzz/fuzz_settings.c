@@ -1,11 +1,46 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* What an operator writes for the channel: the same bytes as a key file, and as an address. */
+/* What an operator writes for the channel: the same bytes as a key file, as an address, and as
+ * the names in a certificate. */
 #include "fuzz.h"
 
 #include "raftlog/net/tls.h"
 #include "raftlog/util/address.h"
 
+#include <openssl/x509v3.h>
 #include <string.h>
+
+/* Returns a certificate whose DNS names are the lines of @data, each after "raftguard-". */
+static X509 *with_names(const uint8_t *data, size_t size, bool reversed)
+{
+    X509 *cert = X509_new();
+    GENERAL_NAMES *names = GENERAL_NAMES_new();
+    for (size_t at = 0, len; at < size && sk_GENERAL_NAME_num(names) < 32; at += len + 1) {
+        char text[400] = "raftguard-";
+        const size_t prefix = strlen(text);
+        for (len = 0; at + len < size && data[at + len] != '\n' && prefix + len < sizeof text;
+             len++) {
+            text[prefix + len] = (char)data[at + len];
+        }
+        GENERAL_NAME *name = GENERAL_NAME_new();
+        GENERAL_NAME_set0_value(name, GEN_DNS, ASN1_IA5STRING_new());
+        ASN1_STRING_set(name->d.dNSName, text, (int)(prefix + len));
+        sk_GENERAL_NAME_insert(names, name, reversed ? 0 : -1);
+    }
+    X509_add1_ext_i2d(cert, NID_subject_alt_name, names, 0, 0);
+    GENERAL_NAMES_free(names);
+    return cert;
+}
+
+static void check_names(const uint8_t *data, size_t size)
+{
+    X509 *cert = with_names(data, size, false), *reversed = with_names(data, size, true);
+    struct rguard_tls tls = {.ctx = NULL};
+    if (rguard__tls_name_cluster(&tls, cert, "", 1, NULL, 0) == 0) {
+        RGUARD_ASSERT(rguard__cert_names(&tls, reversed, 1) && rguard__cert_names(&tls, cert, 0));
+    }
+    X509_free(cert);
+    X509_free(reversed);
+}
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
@@ -20,5 +55,6 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         RGUARD_ASSERT(strlen(text) < RGUARD_MAX_ADDRESS && endpoints.n <= 1);
     }
     free(text);
+    check_names(data, size);
     return 0;
 }

@@ -3,6 +3,8 @@
  * changes. */
 #include "channel_pair.h"
 
+#include <openssl/x509v3.h>
+
 static void enquire(struct world *w)
 {
     static const uint8_t question[RGUARD_QUERY_BYTES];
@@ -214,7 +216,7 @@ static void test_bad_key_files_change_nothing(void **state)
         {"cat blue blue blue >b", "two keys at most"},
         {"rm b; mkfifo b", "not a regular file"},
         {"rm b", "No such file"},
-        {"cp blue b; chmod 640 b", "must be 0600"},
+        {"cp blue b; chmod 644 b", "lets everybody at it"},
     };
     struct world *w = *state;
     assert_int_equal(rguard_keygen("red", NULL, 0), -EEXIST);
@@ -230,13 +232,160 @@ static void test_bad_key_files_change_nothing(void **state)
     assert_int_equal(reload(&w->b, "true"), 0);
 }
 
+/* With an ACL that names a reader, the mode shows the ACL's mask, which is 0440 too. */
+static void test_a_group_may_read_the_key(void **state)
+{
+    struct world *w = *state;
+    sh_run("rm -f b; cp red b; chmod 440 b");
+    connect_both(w, KEY("red"), KEY("b"));
+    switch_off("key_group");
+    assert_int_equal(reload(&w->b, "true"), -EACCES);
+    sh_run("rm -f b");
+}
+
+static void test_another_domain_takes_a_reload_by_hand(void **state)
+{
+    struct world *w = *state;
+    sh_run("cp cert1 a");
+    connect_both(w, CERT("a", "ca"), CERT("cert2", "ca"));
+    sh_run("cp foreign1 a");
+    AWAIT(w, said(&w->a, "raftguard-N.billing.test instead of raftguard-N.orders.test"))
+    assert_still_works(w);
+    switch_off("cert_renamed");
+    sh_run("(echo >>a)");
+    AWAIT(w, said(&w->b, "another cluster"))
+}
+
+/* ---- names and expiry ------------------------------------------------------------------------ */
+
+static X509 *read_certificate(const char *path)
+{
+    FILE *file = fopen(path, "r");
+    X509 *cert = PEM_read_X509(file, NULL, NULL, NULL);
+    fclose(file);
+    return cert;
+}
+
+/* Writes a copy of the certificate @model to @path, in fopen()'s @mode, and signs it with the
+ * authority "ca". It is valid between the days @from and @to, and has the @names unless NULL. */
+static void reissue(const char *model, const char *path, const char *mode, const char *names,
+                    int from, int to)
+{
+    X509 *cert = read_certificate(model);
+    FILE *file = fopen("ca.key", "r");
+    EVP_PKEY *key = PEM_read_PrivateKey(file, NULL, NULL, NULL);
+    fclose(file);
+    if (names != NULL) {
+        X509_EXTENSION *e = X509V3_EXT_conf_nid(NULL, NULL, NID_subject_alt_name, names);
+        X509_EXTENSION_free(
+            X509_delete_ext(cert, X509_get_ext_by_NID(cert, NID_subject_alt_name, -1)));
+        assert_true(X509_add_ext(cert, e, -1));
+        X509_EXTENSION_free(e);
+    }
+    X509_time_adj_ex(X509_getm_notBefore(cert), from, 0, NULL);
+    X509_time_adj_ex(X509_getm_notAfter(cert), to, 0, NULL);
+    file = fopen(path, mode);
+    assert_true(X509_sign(cert, key, NULL) > 0 && PEM_write_X509(file, cert));
+    fclose(file);
+    EVP_PKEY_free(key);
+    X509_free(cert);
+}
+
+/* Tells whether two nodes connect whose names have these domains, which commas separate. */
+static bool joins(struct world *w, const char *of_a, const char *of_b)
+{
+    for (int id = 1; id <= 2; id++) {
+        char names[512] = "DNS:localhost", domains[256], *rest = domains;
+        strcpy(domains, id == 1 ? of_a : of_b);
+        while (rest != NULL) {
+            sprintf(names + strlen(names), ",DNS:raftguard-%d%s", id, strsep(&rest, ","));
+        }
+        reissue("cert1", id == 1 ? "a" : "b", "w", names, 0, 1);
+    }
+    start_both(w, CERT("a", "ca"), CERT("b", "ca"));
+    introduce(w);
+    AWAIT(w, both_connected(w) || (said(&w->a, "ambiguous") && said(&w->b, "ambiguous")))
+    return both_connected(w);
+}
+
+static void test_the_order_of_names_does_not_matter(void **state)
+{
+    struct world *w = *state;
+    assert_false(joins(w, ",.prod.test", ",.staging.test"));
+    assert_true(
+        said(&w->a, "it has raftguard-N.staging.test, and this node raftguard-N.prod.test"));
+    assert_false(joins(w, "", ",.staging.test"));
+    assert_false(joins(w, ".db,.db.prod.svc", ".db,.db.staging.svc"));
+    assert_false(joins(w, ".internal,.prod", ".internal,.staging"));
+    assert_false(joins(w, ".prod", ".prod,.staging"));
+    assert_false(joins(w, ".prod,.production", ".production"));
+    assert_true(joins(w, "", ""));
+    assert_true(joins(w, ",.prod.test", ".PROD.test"));
+    assert_true(joins(w, ",.db,.db.prod.svc", ".db.prod.svc,.db.prod,"));
+    assert_true(joins(w, ".internal,.prod", ".prod,.internal,.prod"));
+    switch_off("cert_short_names");
+    assert_false(joins(w, ",.prod.test", ".prod.test"));
+    switch_off("cert_all_domains");
+    assert_true(joins(w, ".internal,.prod", ".internal,.staging"));
+}
+
+/* Starts a node with the files "a" and "trusted", and checks in how many days each kind of
+ * certificate expires, and the one @warning, unless that is NULL. */
+static void assert_expiry(struct world *w, const int *days, const char *warning)
+{
+    struct rguard_credentials_info info = {.size = sizeof info};
+    start_at(&w->a, "127.0.0.1", CERT("a", "trusted"));
+    step(w);
+    assert_true(w->a.c->ops->credentials(w->a.c, &info));
+    for (int i = 0; i < RGUARD_CERT_KINDS; i++) {
+        const int64_t hence = info.expires[i] - time(NULL) - days[i] * 86400;
+        assert_true(days[i] == 0 ? info.expires[i] == 0 : hence <= 0 && hence > -3600);
+    }
+    assert_int_equal(info.expires_soon, warning != NULL);
+    assert_int_equal(said(&w->a, "renew it"), warning != NULL);
+    assert_true(warning == NULL || said(&w->a, warning));
+}
+
+static void test_expiry_is_told_weeks_before(void **state)
+{
+    struct world *w = *state;
+    reissue("ca", "trusted", "w", NULL, -300, 400);
+    reissue("other-ca", "trusted", "a", NULL, -300, -1); /* This node does not depend on it. */
+    reissue("cert1", "a", "w", NULL, -300, 31);
+    assert_expiry(w, (int[]){31, 0, 400}, NULL);
+    reissue("cert1", "a", "w", NULL, -60, 29); /* A tool may still renew this one. */
+    assert_expiry(w, (int[]){29, 0, 400}, NULL);
+    reissue("cert1", "a", "w", NULL, -300, -2);
+    assert_expiry(w, (int[]){-2, 0, 400}, "a: the certificate expired at");
+    reissue("cert1", "a", "w", NULL, -300, 90);
+    reissue("other-ca", "a", "a", NULL, -300, 20);
+    assert_expiry(w, (int[]){90, 20, 400}, "an intermediate certificate expires within 20 days");
+    reissue("cert1", "a", "w", NULL, -300, 90);
+    reissue("ca", "trusted", "w", NULL, -300, 10);
+    assert_expiry(w, (int[]){90, 0, 10}, "the authority's certificate expires within 10 days");
+    reissue("ca", "trusted", "a", NULL, -1, 500);
+    assert_expiry(w, (int[]){90, 0, 500}, NULL);
+    reissue("cert1", "a", "w", NULL, -300, 29);
+    assert_expiry(w, (int[]){29, 0, 500}, "the certificate expires within 29 days");
+    switch_off("cert_expiry");
+    assert_expiry(w, (int[]){29, 0, 500}, NULL);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        PAIR_TEST(test_frames_and_queries),     PAIR_TEST(test_close_in_the_middle_of_a_frame),
-        PAIR_TEST(test_one_line_on_both_sides), PAIR_TEST(test_id_is_bound_to_the_certificate),
-        PAIR_TEST(test_other_programs),         PAIR_TEST(test_key_is_changed),
-        PAIR_TEST(test_authority_is_changed),   PAIR_TEST(test_bad_key_files_change_nothing),
+        PAIR_TEST(test_frames_and_queries),
+        PAIR_TEST(test_close_in_the_middle_of_a_frame),
+        PAIR_TEST(test_one_line_on_both_sides),
+        PAIR_TEST(test_id_is_bound_to_the_certificate),
+        PAIR_TEST(test_other_programs),
+        PAIR_TEST(test_key_is_changed),
+        PAIR_TEST(test_authority_is_changed),
+        PAIR_TEST(test_bad_key_files_change_nothing),
+        PAIR_TEST(test_a_group_may_read_the_key),
+        PAIR_TEST(test_another_domain_takes_a_reload_by_hand),
+        PAIR_TEST(test_the_order_of_names_does_not_matter),
+        PAIR_TEST(test_expiry_is_told_weeks_before),
     };
     return cmocka_run_group_tests_name("channel_tls", tests, make_credentials, remove_credentials);
 }

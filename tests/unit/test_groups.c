@@ -518,6 +518,23 @@ static void test_groups_move_to_a_new_host(void **state)
     assert_int_equal(info(machines, 3).digest, 3);
 }
 
+static bool has_metric(const char *line)
+{
+    static char page[32 << 10];
+    return rguard_replica_metrics(machines[0].shards[1].rep, page, sizeof page) > 0 &&
+           strstr(page, line) != NULL;
+}
+
+static void test_a_host_follows_its_key_file(void **state)
+{
+    (void)state;
+    found(1);
+    assert_true(has_metric("\nraftguard_credentials_stale 0"));
+    assert_int_equal(truncate(key, 10), 0);
+    UNTIL(has_metric("\nraftguard_credentials_stale 1"));
+    UNTIL(try_to_set(1, 7));
+}
+
 static void test_what_is_refused(void **state)
 {
     struct rguard_host_options h = host_options(machines);
@@ -621,6 +638,7 @@ int main(void)
         TEST(test_a_log_that_has_lost_its_end_is_refused_until_it_is_cut),
         TEST(test_a_deletion_that_was_cut_short_is_finished),
         TEST(test_groups_move_to_a_new_host),
+        TEST(test_a_host_follows_its_key_file),
         TEST(test_what_is_refused),
         TEST(test_a_hundred_replicas_without_a_host),
     };

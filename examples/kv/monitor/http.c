@@ -7,6 +7,7 @@
  * are connected, with CLIENT_BYTES and one response each. A new client evicts the one that came
  * SLOTS connections earlier, so slow clients cannot keep a supervisor out. */
 
+#include "examples/kv/server/server.h"
 #include "examples/kv/support/address.h"
 #include "monitor.h"
 
@@ -30,6 +31,7 @@ static struct
 {
     struct MHD_Daemon *daemon;
     rguard_replica *replica;
+    const struct kv_server *server;
     uv_tcp_t listener;
     uv_timer_t accept, due;
     uv_poll_t poll;
@@ -63,6 +65,7 @@ static enum MHD_Result metrics(struct MHD_Connection *c)
                          "# TYPE raftguard_dropped_events_total counter\n"
                          "raftguard_dropped_events_total %" PRIu64 "\n",
                          kv_events_dropped());
+    at += kv_server_metrics(http.server, page + at, sizeof page - at);
     int n = rguard_replica_metrics(http.replica, page + at, sizeof page - at);
     if (n < 0 || at + (size_t)n >= sizeof page) {
         return reply(c, MHD_HTTP_INTERNAL_SERVER_ERROR, "no metrics\n");
@@ -239,6 +242,11 @@ const char *kv_http_open(uv_loop_t *loop, const char *address)
 void kv_http_show(rguard_replica *replica)
 {
     http.replica = replica;
+}
+
+void kv_http_show_server(const struct kv_server *server)
+{
+    http.server = server;
 }
 
 void kv_http_close(void)

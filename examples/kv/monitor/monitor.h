@@ -15,6 +15,9 @@ const char *kv_http_open(uv_loop_t *loop, const char *address);
 
 /* Sets the replica that the pages report on. It is NULL while the node starts or closes. */
 void kv_http_show(rguard_replica *replica);
+/* Sets the client port whose metrics are added. It must last until kv_http_close(). */
+struct kv_server;
+void kv_http_show_server(const struct kv_server *server);
 void kv_http_close(void);
 
 /* ---- monitor/events.c: JSON lines in a file -------------------------------------------------- */

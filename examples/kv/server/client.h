@@ -190,7 +190,8 @@ struct kv_server
     bool lacks_memory; /* True if a reply has not fitted since the last tick. */
     unsigned changes;  /* This many membership changes are under way. */
     struct kv_server_files files;
-    SSL_CTX *tls; /* This is NULL if clients use plain text. */
+    rguard_credentials *tls_files, *users_file; /* Each is NULL without its files. */
+    SSL_CTX *tls;                               /* This is NULL if clients use plain text. */
     /* True if the server listens beyond loopback without TLS and users. It then serves only its own
      * machine. */
     bool local_only;
@@ -400,6 +401,10 @@ void kv_auth_cancel(struct client *c);
 
 /* Takes over a new list of @users, and dismisses the clients whose user has changed or gone. */
 void kv_auth_use(struct kv_server *s, struct kv_users *users);
+
+/* These two begin and cease to follow changes of the certificate and the users (credentials.c). */
+void kv_credentials_start(struct kv_server *s);
+void kv_credentials_close(struct kv_server *s);
 
 /* member.c */
 void kv_serve_member(struct call *call);

@@ -97,23 +97,9 @@ static int choose_address(struct kv_server *s, const struct kv_server_options *o
     return 0;
 }
 
-int kv_server_reload(struct kv_server *s, char *errmsg, size_t cap)
-{
-    const struct kv_server_files *f = &s->files;
-    SSL_CTX *tls = f->cert != NULL ? kv_tls_server(f->cert, f->key, errmsg, cap) : NULL;
-    struct kv_users *users = f->users != NULL ? kv_users_load(f->users, errmsg, cap) : NULL;
-    if (tls != NULL) {
-        SSL_CTX_free(s->tls); /* Open connections hold references of their own. */
-        s->tls = tls;
-    }
-    if (users != NULL) {
-        kv_auth_use(s, users);
-    }
-    return (f->cert != NULL && tls == NULL) || (f->users != NULL && users == NULL) ? -EINVAL : 0;
-}
-
 static void free_server(struct kv_server *s)
 {
+    kv_credentials_close(s);
     SSL_CTX_free(s->tls);
     free(s->auth.users);
     resp_out_free(&s->scratch);
@@ -173,6 +159,7 @@ void kv_server_attach(struct kv_server *s, const struct kv_backend_ops *ops,
 {
     s->ctx.ops = ops;
     s->ctx.backend = backend;
+    kv_credentials_start(s);
 }
 
 void kv_server_hold(struct kv_server *s, bool held)
@@ -188,6 +175,7 @@ void kv_server_stop(struct kv_server *s)
 {
     if (!s->stopped) {
         s->stopped = true;
+        kv_credentials_close(s);
         stop_listening(s);
         for (struct client *c = s->clients; c != NULL; c = c->next) {
             kv_client_dismiss(c);

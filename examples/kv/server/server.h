@@ -46,6 +46,10 @@ void kv_server_hold(struct kv_server *s, bool held);
  * whose line has changed or gone is disconnected. */
 int kv_server_reload(struct kv_server *s, char *errmsg, size_t cap);
 
+/* Writes the metrics of the certificate and the users file, and returns their length. @s may be
+ * NULL. */
+size_t kv_server_metrics(const struct kv_server *s, char *buf, size_t cap);
+
 /* Stops accepting and reading. Requests that have begun are still answered. */
 void kv_server_stop(struct kv_server *s);
 

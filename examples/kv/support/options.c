@@ -70,7 +70,7 @@ static const char usage[] =
     "  -h, --help, --version\n"
     "\n"
     "A host is a name, an IPv4 or an [IPv6] address. RGUARD_FAILPOINTS arms fault sites.\n"
-    "SIGHUP reads keys, certificates and users again.\n"
+    "Keys, certificates and users are read again when they change, and at SIGHUP.\n"
     "SIGTERM closes cleanly, a second one ends at once.\n"
     "Exit codes: 0 closed cleanly, 1 could not run, 3 removed from the cluster, 64 bad usage,\n"
     "78 bad RGUARD_FAILPOINTS.\n";

@@ -11,8 +11,11 @@
 #include "tls.h"
 
 #include <openssl/err.h>
+#include <raftguard/testing.h>
 #include <string.h>
 #include <sys/stat.h>
+
+#define NO_TLS "OpenSSL cannot set up TLS; check the providers in its configuration: %s"
 
 const char *kv_tls_error(void)
 {
@@ -20,7 +23,9 @@ const char *kv_tls_error(void)
     const char *text =
         ERR_SYSTEM_ERROR(error) ? strerror(ERR_GET_REASON(error)) : ERR_reason_error_string(error);
     ERR_clear_error();
-    return text != NULL ? text : "the connection has ended";
+    return text != NULL ? text
+           : error != 0 ? "OpenSSL gives no reason"
+                        : "the connection has ended";
 }
 
 static SSL_CTX *new_context(const SSL_METHOD *method)
@@ -35,7 +40,11 @@ static SSL_CTX *new_context(const SSL_METHOD *method)
         SSL_CTX_set_num_tickets(ctx, 0);
         SSL_CTX_set_default_passwd_cb_userdata(ctx, no_passphrase);
         /* With a finite field of 8192 bits, one handshake would hold up the loop. */
-        SSL_CTX_set1_groups_list(ctx, "X25519:P-256:P-384");
+        if (!SSL_CTX_set1_groups_list(ctx, "X25519:P-256:P-384") &&
+            !RGUARD_TEST_OFF("kv_fips_groups")) {
+            SSL_CTX_set1_groups_list(ctx, "P-256:P-384"); /* The FIPS provider lacks X25519. */
+        }
+        ERR_clear_error();
     }
     return ctx;
 }
@@ -44,8 +53,13 @@ SSL_CTX *kv_tls_server(const char *cert, const char *key, char *errmsg, size_t c
 {
     struct stat st;
     SSL_CTX *ctx = new_context(TLS_server_method());
-    if (ctx == NULL || SSL_CTX_use_certificate_chain_file(ctx, cert) != 1) {
-        snprintf(errmsg, cap, "%s: no certificate in PEM: %s", cert, kv_tls_error());
+    if (ctx == NULL) {
+        snprintf(errmsg, cap, NO_TLS, kv_tls_error());
+    } else if (SSL_CTX_use_certificate_chain_file(ctx, cert) != 1) {
+        snprintf(errmsg, cap,
+                 "%s: no certificate in PEM with a kind of key that OpenSSL allows (in FIPS mode, "
+                 "P-256 or RSA): %s",
+                 cert, kv_tls_error());
     } else if (SSL_CTX_use_PrivateKey_file(ctx, key, SSL_FILETYPE_PEM) != 1 ||
                SSL_CTX_check_private_key(ctx) != 1) {
         snprintf(errmsg, cap, "%s: not the unencrypted key of %s: %s", key, cert, kv_tls_error());
@@ -64,7 +78,7 @@ SSL_CTX *kv_tls_client(const char *ca, char *errmsg, size_t cap)
 {
     SSL_CTX *ctx = new_context(TLS_client_method());
     if (ctx == NULL || SSL_CTX_load_verify_file(ctx, ca) != 1) {
-        snprintf(errmsg, cap, "no certificate in PEM: %s", kv_tls_error());
+        snprintf(errmsg, cap, ctx == NULL ? NO_TLS : "no certificate in PEM: %s", kv_tls_error());
         SSL_CTX_free(ctx);
         return NULL;
     }

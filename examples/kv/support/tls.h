@@ -5,6 +5,7 @@
 #include "resp.h"
 
 #include <openssl/ssl.h>
+#include <raftguard/credentials.h>
 #include <stdbool.h>
 
 /* TLS 1.3 for the client port. It works on memory buffers and uses no sockets. */
