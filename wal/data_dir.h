@@ -34,7 +34,7 @@
 #define RGUARD_PATTERN_SNAPSHOT RGUARD_PREFIX_SNAPSHOT "+([0-9-])"
 /* This file records an entry whose apply has failed. */
 #define RGUARD_FILE_POISON "poison"
-/* "rejected-<index>" holds the program's bytes of a command that the cluster has rejected. */
+/* "rejected-<index>" begins with the program's bytes of a command that the cluster has rejected. */
 #define RGUARD_PREFIX_REJECTED "rejected-"
 /* This file holds the report of the last fatal fault. */
 #define RGUARD_FILE_CRASH "crash"

@@ -331,8 +331,8 @@ void rguard__skip_rejected(rguard_replica *rep, struct rguard_command c)
     snprintf(name, sizeof name, RGUARD_PREFIX_REJECTED "%" PRIu64, c.index);
     const bool kept = keep(rep, c.index, bytes, name);
     rguard__say(&rep->node, RGUARD_LOG_WARN,
-                "entry %" PRIu64 " is rejected, and applied as nothing%s%s", c.index,
-                kept ? "; its command is kept in the file " : "", kept ? name : "");
+                "entry %" PRIu64 " is rejected: its %zu bytes are applied as nothing%s%s", c.index,
+                bytes.iov_len, kept ? ", and kept at the start of the file " : "", kept ? name : "");
     rguard__event(&rep->node, "rejected", "\"index\":%" PRIu64 ",\"bytes\":%zu", c.index,
                   bytes.iov_len);
     free(copy);

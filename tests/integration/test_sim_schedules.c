@@ -146,6 +146,7 @@ static void found_on_replicas(void **state)
     found("d17-removed", "d17", LIVENESS);
     /* No seed of this schedule shows D18 any more. tests/unit/test_workarounds.c does. */
     expect(GREEN, "", "--schedule tests/sim/schedules/d18.sched --seed 1 --seeds 12");
+    found("late_voter", "late_voter", LIVENESS);
     found("d22", "d22", LIVENESS);
     found("d23", "d23", SAFETY);
     found("d24", "d24", SAFETY);
