@@ -235,7 +235,7 @@ static void rebuild(rguard_replica *rep)
     if (b->cannot_rebuild) {
         return;
     }
-    rguard__handover_send(&rep->peers);
+    rguard__handover_planned(&rep->peers);
     rguard__set_recovery_state(rep, RGUARD_LADDER_VIOLATED);
     rguard__snapshot_drop_after(&rep->storage, base);
     if (rep->node.opt.policy != RGUARD_POLICY_REWIND || !rguard__can_load(&rep->apply)) {
