@@ -28,7 +28,7 @@ RGUARD__HOT void require_room(const void *p, size_t len, uint32_t access, const 
                               uintptr_t caller)
 {
     if (RGUARD__UNLIKELY(len > room_at(p)) && !RGUARD__HEAP_OFF(bounds)) {
-        rguard__heap_bad_copy(p, access, what, caller);
+        rguard__heap_bad_copy(p, len, access, what, caller);
     }
 }
 

@@ -152,7 +152,7 @@ static _Unwind_Reason_Code add_frame(struct _Unwind_Context *context, void *stac
     const uintptr_t pc = _Unwind_GetIP(context);
     if (s->n > 0) {
         s->frames[s->n++] = pc;
-    } else if (pc == (s->frames[0] & ~RGUARD__FAMILY)) {
+    } else if (pc == (s->frames[0] & RGUARD__ADDRESS)) {
         s->n = 1;
     }
     return s->n < RGUARD_SLOT_FRAMES ? _URC_NO_REASON : _URC_END_OF_STACK;
@@ -172,7 +172,7 @@ static bool may_be_unwinder(uintptr_t caller)
 static struct stack stack_of(uintptr_t caller)
 {
     struct stack s = {.frames = {caller}};
-    if (rguard__heap_settings.thorough && !may_be_unwinder(caller & ~RGUARD__FAMILY)) {
+    if (rguard__heap_settings.thorough && !may_be_unwinder(caller & RGUARD__ADDRESS)) {
         (void)_Unwind_Backtrace(add_frame, &s);
     }
     return s;
@@ -208,6 +208,7 @@ void *rguard__guarded_alloc(size_t len, size_t align, bool optional, uintptr_t c
         start = s->start = (uint8_t *)((uintptr_t)(s->base + bytes - len) & ~(align - 1));
         s->len = len;
         s->live = true;
+        s->marks = 0;
         memcpy(s->allocated, stack.frames, sizeof s->allocated);
         rguard__pattern_fill(first_page(s), start);
         close_end(s);

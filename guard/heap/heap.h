@@ -20,6 +20,7 @@
  *     malloc.c, copy.c   what the program calls: begin here
  *     init.c             RGUARD_HEAP, fork, sanitizers, and the interface for a replica
  *     check.c, sweep.c   the checks after an apply, and those of the whole heap
+ *     mitigate.c         blocks that are padded or held back, so that a known bug does no harm
  *     cache.c            each thread's free slots, which delay their reuse
  *     slabs.c            the slabs that all threads share
  *     guarded.c          blocks with a guard page, and their quarantine
@@ -27,6 +28,7 @@
  *     region.c           address space, size classes and allocation sites
  *     pattern.c          the comparison with the pattern */
 #include "guard/memory/heap.h"
+#include "guard/memory/padding.h"
 #include "guard/support/support.h"
 
 #include <pthread.h>
@@ -62,7 +64,8 @@ struct rguard__heap_settings
     /* Each of these is true if a test has switched that detector off. */
     struct
     {
-        bool edges, reuse, delay, frees, bounds, guards, apply, written, sweep, release, fork;
+        bool edges, reuse, delay, frees, bounds, guards, apply, written, sweep, release, fork,
+            zeroes, holds;
     } off;
 };
 extern struct rguard__heap_settings rguard__heap_settings;
@@ -178,6 +181,20 @@ RGUARD__HOT uint32_t rguard__class_for(size_t len)
 #define RGUARD__BY_NEW_ARRAY ((uintptr_t)2 << 62)
 #define RGUARD__FAMILY       ((uintptr_t)3 << 62)
 #define RGUARD__CALLER       ((uintptr_t)__builtin_return_address(0))
+/* The six bits below the family are the flags of the block's mitigation, and the rest is the
+ * address. */
+#define RGUARD__FLAGS_SHIFT 56u
+#define RGUARD__ADDRESS     (((uintptr_t)1 << RGUARD__FLAGS_SHIFT) - 1)
+
+/* These two read and replace the flags in a caller. */
+static inline uint8_t rguard__flags_of(uintptr_t caller)
+{
+    return (uint8_t)(caller >> RGUARD__FLAGS_SHIFT & RGUARD__MITIGATION_FLAGS);
+}
+static inline uintptr_t rguard__with_flags(uintptr_t caller, unsigned flags)
+{
+    return (caller & (RGUARD__FAMILY | RGUARD__ADDRESS)) | (uintptr_t)flags << RGUARD__FLAGS_SHIFT;
+}
 
 /* This hash table holds the callers that have allocated. A block remembers its caller's position
  * there, the site; site 0 stands for one that has found no place. */
@@ -198,9 +215,11 @@ RGUARD__HOT uint32_t rguard__site_of(uintptr_t caller)
 
 /* ---- the bookkeeping of a slab --------------------------------------------------------------- */
 
-/* Each slot has a tag of 32 bits: {site: 14, freed: 1, live: 1, slot size minus block length: 16}.
- * The tag of a slot that has never held a block is 0. */
-#define RGUARD__TAG_SLACK      0xffffu
+/* Each slot has a tag of 32 bits: {site: 14, freed: 1, live: 1, counted: 1, slot size minus block length: 15}.
+ * The tag of a slot that has never held a block is 0. A block that a mitigation holds is both freed
+ * and live, and "counted" stands for RGUARD__IS_COUNTED. */
+#define RGUARD__TAG_SLACK      0x7fffu
+#define RGUARD__TAG_COUNTED    (1u << 15)
 #define RGUARD__TAG_LIVE       (1u << 16)
 #define RGUARD__TAG_FREED      (1u << 17)
 #define RGUARD__TAG_SITE_SHIFT 18u
@@ -311,6 +330,8 @@ struct rguard__span
     uint8_t *start;
     size_t len;
     bool live;
+    /* These are the flags RGUARD__IS_HELD and RGUARD__IS_COUNTED of a block with a mitigation. */
+    uint8_t marks;
     /* This says what follows the block's last page (enum rguard__span_guard). */
     uint8_t guard;
     uint8_t order;
@@ -335,24 +356,52 @@ static inline struct rguard__span *rguard__span_at(const void *p)
     return layout != 0 ? spans + (((uintptr_t)p % RGUARD__UNIT) >> (layout & 63)) : NULL;
 }
 
-/* ---- violation.c: each function but the last two ends the process ---------------------------- */
+/* ---- violation.c: the first three functions end the process ---------------------------- */
 
 /* Reports that the byte at @p should hold the pattern and does not. @caller may be 0. */
 __attribute__((noreturn, cold)) void rguard__heap_damaged(const uint8_t *p, uintptr_t caller);
 /* Reports that @what() was given @p, which is not the start of a live block of its family. */
 __attribute__((noreturn, cold)) void rguard__heap_bad_free(const void *p, const char *what,
                                                            uintptr_t caller);
-/* Reports that @what() was about to access memory from @p on beyond the end of a live block. */
-__attribute__((noreturn, cold)) void rguard__heap_bad_copy(const void *p, uint32_t access,
-                                                           const char *what, uintptr_t caller);
+/* Reports that @what() was about to access @len bytes from @p on, which leave a live block. */
+__attribute__((noreturn, cold)) void rguard__heap_bad_copy(const void *p, size_t len,
+                                                           uint32_t access, const char *what,
+                                                           uintptr_t caller);
 
 /* This function gets the heap's findings. If it is NULL, they are printed and the process
  * aborts. */
 extern rguard__heap_fatal rguard__heap_on_fatal;
 /* Implements rguard__heap.attribute(). */
 bool rguard__heap_attribute(struct rguard_violation *v);
+/* Implements rguard__heap.diagnose(). */
+void rguard__heap_diagnose(const struct rguard_violation *v, struct rguard__diagnosis *out);
 /* Installs a handler that reports a hit on a guard page, unless the program has a handler. */
 void rguard__heap_catch_faults(void);
+
+/* ---- malloc.c, mitigate.c -------------------------------------------------------------------- */
+
+/* These two allocate and free a block without regard to mitigations. @align is a power of two. */
+void *rguard__block_alloc(size_t len, size_t align, uintptr_t caller);
+void rguard__block_free(void *p, const char *what, uintptr_t caller);
+
+/* True once the heap has been given a mitigation. Until then no function below is called but the
+ * first two. */
+extern bool rguard__heap_mitigates;
+/* These implement rguard__heap.mitigate() and hits(). Flags of 0 end all mitigations. */
+void rguard__heap_mitigate(uintptr_t site, uint8_t flags);
+void rguard__heap_hits(uint64_t out[RGUARD__ERRORS]);
+/* Returns the flags that a block from @caller is to get, those in @caller included. */
+uint8_t rguard__flags_for(uintptr_t caller);
+/* Allocates a block with those flags, if there are any. */
+void *rguard__mitigated_alloc(size_t len, size_t align, uintptr_t caller);
+/* Frees or holds the block at @p. Returns false, and does nothing, if it has no mitigation. */
+bool rguard__mitigated_free(void *p, const char *what, uintptr_t caller);
+/* Returns the flags of the block at @p. Unless they are 0, *@len gets its length without padding. */
+uint8_t rguard__mitigated_len(const void *p, size_t *len);
+/* Counts the hits on the @n blocks that an apply has @noted, and on some of the held ones. */
+void rguard__mitigated_review(const struct rguard__heap_slot *noted, size_t n);
+/* Takes or releases the lock of mitigate.c, around a fork. */
+void rguard__mitigated_lock_all(bool lock);
 
 /* ---- slabs.c --------------------------------------------------------------------------------- */
 

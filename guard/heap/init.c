@@ -41,7 +41,10 @@ static struct rguard__heap interface = {.version = RGUARD_VERSION_STRING,
                                         .end = rguard__heap_end,
                                         .check_all = rguard__heap_check_all,
                                         .attribute = rguard__heap_attribute,
-                                        .stats = read_stats};
+                                        .stats = read_stats,
+                                        .diagnose = rguard__heap_diagnose,
+                                        .mitigate = rguard__heap_mitigate,
+                                        .hits = rguard__heap_hits};
 
 const struct rguard__heap *rguard_heap_interface(void)
 {
@@ -51,6 +54,9 @@ const struct rguard__heap *rguard_heap_interface(void)
 static int attach(rguard__heap_fatal fatal)
 {
     RGUARD__STORE(rguard__heap_on_fatal, fatal);
+    if (fatal == NULL) {
+        rguard__heap_mitigate(0, 0);
+    }
     return fatal != NULL ? rguard__sweep_start() : 0;
 }
 
@@ -76,6 +82,7 @@ static void before_fork(void)
     if (!RGUARD__HEAP_OFF(fork)) {
         _IO_list_lock();
         rguard__check_lock_all(true, false);
+        rguard__mitigated_lock_all(true);
         rguard__guarded_lock_all(true);
         rguard__slabs_lock_all(true);
         rguard__heap_forking = true;
@@ -88,6 +95,7 @@ static void after_fork(bool child)
         rguard__heap_forking = false;
         rguard__slabs_lock_all(false);
         rguard__guarded_lock_all(false);
+        rguard__mitigated_lock_all(false);
         rguard__check_lock_all(false, child);
         (child ? _IO_list_resetlock : _IO_list_unlock)();
     }
@@ -218,6 +226,8 @@ static void read_test_switches(void)
     rguard__heap_settings.off.sweep = RGUARD_TEST_OFF("heap_sweep");
     rguard__heap_settings.off.release = RGUARD_TEST_OFF("heap_release");
     rguard__heap_settings.off.fork = RGUARD_TEST_OFF("heap_fork");
+    rguard__heap_settings.off.zeroes = RGUARD_TEST_OFF("heap_zeroes");
+    rguard__heap_settings.off.holds = RGUARD_TEST_OFF("heap_holds");
 }
 
 /* ---- sanitizers and other allocators --------------------------------------------------------- */

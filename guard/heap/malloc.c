@@ -86,13 +86,30 @@ __attribute__((noinline)) static void *allocate_slowly(size_t len, size_t align,
     return p;
 }
 
-RGUARD__HOT void *allocate(size_t len, uintptr_t caller)
+RGUARD__HOT void *allocate_plainly(size_t len, uintptr_t caller)
 {
     struct rguard__cache *c = rguard__cache;
     if (RGUARD__UNLIKELY(c == NULL || len > RGUARD__SMALL_MAX || --c->countdown == 0)) {
         return allocate_slowly(len, RGUARD__ALIGN, caller);
     }
     return from_cache(c, rguard__class_for(len), len, caller);
+}
+
+void *rguard__block_alloc(size_t len, size_t align, uintptr_t caller)
+{
+    return align <= RGUARD__ALIGN ? allocate_plainly(len, caller)
+                                  : allocate_slowly(len, align, caller);
+}
+
+RGUARD__HOT bool mitigates(void)
+{
+    return RGUARD__UNLIKELY(__atomic_load_n(&rguard__heap_mitigates, __ATOMIC_RELAXED));
+}
+
+RGUARD__HOT void *allocate(size_t len, uintptr_t caller)
+{
+    return mitigates() ? rguard__mitigated_alloc(len, RGUARD__ALIGN, caller)
+                       : allocate_plainly(len, caller);
 }
 
 RGUARD_API void *malloc(size_t len)
@@ -114,9 +131,8 @@ static void *allocate_aligned(size_t len, size_t align, uintptr_t caller)
         errno = EINVAL;
         return NULL;
     }
-    return align <= RGUARD__ALIGN
-               ? allocate(len, caller)
-               : allocate_slowly(len, (size_t)1 << (64 - __builtin_clzl(align - 1)), caller);
+    align = align <= RGUARD__ALIGN ? RGUARD__ALIGN : (size_t)1 << (64 - __builtin_clzl(align - 1));
+    return (mitigates() ? rguard__mitigated_alloc : rguard__block_alloc)(len, align, caller);
 }
 
 RGUARD_API void *memalign(size_t align, size_t len)
@@ -215,7 +231,7 @@ __attribute__((noinline)) static void release_slowly(uint32_t class_, struct rgu
     errno = saved_errno;
 }
 
-RGUARD__HOT void release(void *p, const char *what, uintptr_t caller)
+RGUARD__HOT void release_plainly(void *p, const char *what, uintptr_t caller)
 {
     struct rguard__heap_slot slot;
     if (RGUARD__UNLIKELY(!rguard__region_has(&rguard__slab_region, p))) {
@@ -238,6 +254,27 @@ RGUARD__HOT void release(void *p, const char *what, uintptr_t caller)
         rguard__cache_hold(c, class_, slot);
     } else {
         rguard__cache_put(c, class_, slot);
+    }
+}
+
+void rguard__block_free(void *p, const char *what, uintptr_t caller)
+{
+    release_plainly(p, what, caller);
+}
+
+__attribute__((noinline)) static void release_mitigated(void *p, const char *what, uintptr_t caller)
+{
+    if (!rguard__mitigated_free(p, what, caller)) {
+        rguard__block_free(p, what, caller);
+    }
+}
+
+RGUARD__HOT void release(void *p, const char *what, uintptr_t caller)
+{
+    if (mitigates()) {
+        release_mitigated(p, what, caller);
+    } else {
+        release_plainly(p, what, caller);
     }
 }
 
@@ -280,16 +317,20 @@ static bool resize_in_place(uint8_t *p, size_t len, size_t *old_len, uintptr_t c
     return true;
 }
 
-/* As in glibc, a length of 0 frees the block. The C library builds reallocarray() on this. */
+/* As in glibc, a length of 0 frees the block. The C library builds reallocarray() on this. A block
+ * that has a mitigation, or is to get one, always moves, and keeps the mitigation. */
 RGUARD_API void *realloc(void *p, size_t len)
 {
     const uintptr_t caller = RGUARD__CALLER;
     size_t old_len = 0;
-    if (p != NULL && len > 0 && resize_in_place(p, len, &old_len, caller)) {
+    const uint8_t flags = mitigates() ? rguard__mitigated_len(p, &old_len) : 0;
+    const bool moves = mitigates() && rguard__flags_for(caller) != 0;
+    if (p != NULL && len > 0 && flags == 0 &&
+        resize_in_place(p, moves ? SIZE_MAX : len, &old_len, caller)) {
         rguard__cache_note(rguard__cache, (struct rguard__heap_slot){.start = p});
         return p;
     }
-    void *moved = p == NULL || len > 0 ? allocate(len, caller) : NULL;
+    void *moved = p == NULL || len > 0 ? allocate(len, rguard__with_flags(caller, flags)) : NULL;
     if (p != NULL && moved != NULL) {
         rguard__libc_move(moved, p, rguard__min(len, old_len), SIZE_MAX);
     }
@@ -303,6 +344,10 @@ RGUARD_API void *realloc(void *p, size_t len)
 RGUARD_API size_t malloc_usable_size(void *p)
 {
     struct rguard__heap_slot slot;
+    size_t len;
+    if (mitigates() && rguard__mitigated_len(p, &len) != 0) {
+        return len;
+    }
     if (RGUARD__UNLIKELY(!rguard__region_has(&rguard__slab_region, p))) {
         return p != NULL ? rguard__guarded_block(p, "malloc_usable_size", RGUARD__CALLER)->len : 0;
     }
@@ -354,7 +399,7 @@ __attribute__((noinline)) static void *new_failed(size_t len, uintptr_t caller)
 {
     Dl_info object;
     void *next = dlsym(RTLD_NEXT, "_Znwm");
-    if (next == NULL && dladdr((void *)(caller & ~RGUARD__FAMILY), &object) != 0) {
+    if (next == NULL && dladdr((void *)(caller & RGUARD__ADDRESS), &object) != 0) {
         next = dlsym(dlopen(object.dli_fname, RTLD_LAZY | RTLD_NOLOAD), "_Znwm");
     }
     if (next == NULL || (uintptr_t)next == (uintptr_t)own_new) {
@@ -362,7 +407,8 @@ __attribute__((noinline)) static void *new_failed(size_t len, uintptr_t caller)
     }
     void *p = ((void *(*)(size_t))(uintptr_t)next)(len);
     if (rguard__region_has(&rguard__guarded_region, p)) {
-        rguard__span_at(p)->allocated[0] = caller;
+        uint64_t *site = &rguard__span_at(p)->allocated[0];
+        *site = rguard__with_flags(caller, rguard__flags_of(*site));
     }
     return p;
 }

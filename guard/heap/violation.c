@@ -19,7 +19,8 @@ struct block
     /* The start is NULL if no block is known. */
     const uint8_t *start;
     size_t len;
-    bool live;
+    /* A block that a mitigation holds is live too. */
+    bool live, held;
     /* A block of a slab has a site and the end of its slot; a guarded block has a span. */
     uint32_t site;
     const uint8_t *slot_end;
@@ -27,8 +28,11 @@ struct block
 };
 
 rguard__heap_fatal rguard__heap_on_fatal;
+/* The block copy that this thread was refused would have gone this many bytes beyond its block. */
+static RGUARD__PER_THREAD size_t refused_bytes;
 
 static struct block block_at(const void *p);
+static uintptr_t caller_of(struct block b);
 static struct block culprit(const uint8_t **p);
 static void describe(struct rguard_violation *v, uint32_t kind, const void *p, struct block b);
 __attribute__((noreturn)) static void die(struct rguard_violation *v, const char *what,
@@ -46,19 +50,26 @@ void rguard__heap_bad_free(const void *p, const char *what, uintptr_t caller)
 {
     struct rguard_violation v = {.access = RGUARD_ACCESS_UNKNOWN};
     const struct block b = block_at(p);
-    describe(&v, b.start == p && !b.live ? RGUARD_V_DOUBLE_FREE : RGUARD_V_WRONG_ARENA, p, b);
+    const bool was_given =
+        b.start != NULL && p == b.start + rguard__padding_before(rguard__flags_of(caller_of(b)));
+    describe(&v, was_given && (!b.live || b.held) ? RGUARD_V_DOUBLE_FREE : RGUARD_V_WRONG_ARENA, p,
+             b);
     die(&v, what, caller);
 }
 
 /* The address that is reported is the first one outside the block. */
-void rguard__heap_bad_copy(const void *p, uint32_t access, const char *what, uintptr_t caller)
+void rguard__heap_bad_copy(const void *p, size_t len, uint32_t access, const char *what,
+                           uintptr_t caller)
 {
     struct rguard_violation v = {.access = access};
     struct block b = block_at(p);
     const uint8_t *at = p;
     if (b.live && at >= b.start && at <= b.start + b.len) {
         at = b.start + b.len;
-    } else if (b.slot_end != NULL && b.slot_end - at <= RGUARD__GAP && block_at(b.slot_end).live) {
+        refused_bytes = len - (size_t)(at - (const uint8_t *)p);
+    } else if (b.slot_end != NULL && block_at(b.slot_end).live &&
+               (b.slot_end - at <= RGUARD__GAP ||
+                (at > b.start && (size_t)(b.slot_end - at) < len))) {
         b = block_at(b.slot_end);
     }
     describe(&v, b.start != NULL && !b.live ? RGUARD_V_USE_AFTER_FREE : RGUARD_V_BOUNDS, at, b);
@@ -76,6 +87,57 @@ bool rguard__heap_attribute(struct rguard_violation *v)
     return true;
 }
 
+/* Returns how far the damage runs from @p in the @direction 1 or -1, until a gap of the slab is
+ * intact. */
+static size_t damaged_run(const uint8_t *p, ptrdiff_t direction)
+{
+    const size_t unit = rguard__unit_of(&rguard__slab_region, p);
+    const uint8_t *from = rguard__slab_region.base + unit * RGUARD__UNIT;
+    const uint8_t *to = from + RGUARD__LOAD(rguard__slab(unit)->filled);
+    size_t run = 0;
+    for (size_t n = 1; p >= from && p < to && n - run <= RGUARD__GAP; n++, p += direction) {
+        run = *p != RGUARD__PATTERN ? n : run;
+    }
+    return run;
+}
+
+/* Returns true if the program has followed a pointer that it read from the pattern. x86-64 does not
+ * name such an address, so there any address that is not canonical counts. */
+static bool followed_pattern(const struct rguard_violation *v)
+{
+    return v->kind == RGUARD_V_WILD &&
+           (v->si_code == SI_KERNEL || (v->address ^ RGUARD__PATTERN_WORD) << 8 >> 40 == 0);
+}
+
+/* A pointer out of the pattern was read from a block that was freed or never written, and damage
+ * without a block lies in a slab that has been emptied. Neither has a site. */
+void rguard__heap_diagnose(const struct rguard_violation *v, struct rguard__diagnosis *out)
+{
+    const bool is_ours = v->arena_id == RGUARD_HEAP_ARENA_ID && v->kind != RGUARD_V_WRONG_ARENA;
+    const uint8_t *p = (const uint8_t *)(uintptr_t)v->address;
+    if (!is_ours && !followed_pattern(v)) {
+        return;
+    }
+    const struct block b = is_ours ? block_at(p - v->offset) : (struct block){0};
+    const uint8_t flags = rguard__flags_of(caller_of(b));
+    *out = (struct rguard__diagnosis){.site = caller_of(b) & RGUARD__ADDRESS,
+                                      .len = b.start != NULL ? b.len - rguard__padding(flags) : 0,
+                                      .error = RGUARD__USE_AFTER_FREE,
+                                      .flags = flags,
+                                      .in_heap = 1};
+    if (v->kind == RGUARD_V_DOUBLE_FREE) {
+        out->error = RGUARD__DOUBLE_FREE;
+    } else if (b.start != NULL && v->kind != RGUARD_V_USE_AFTER_FREE) {
+        const bool before = v->offset < 0;
+        out->error = before ? RGUARD__UNDERRUN : RGUARD__OVERRUN;
+        out->distance =
+            (uint64_t)(before ? -v->offset - 1 : v->slot_offset) +
+            (v->kind == RGUARD_V_CANARY && b.span == NULL      ? damaged_run(p, before ? -1 : 1)
+             : v->kind == RGUARD_V_BOUNDS && refused_bytes > 0 ? refused_bytes
+                                                               : 1);
+    }
+}
+
 /* ---- which block ----------------------------------------------------------------------------- */
 
 static struct block block_at(const void *p)
@@ -86,7 +148,11 @@ static struct block block_at(const void *p)
         if (s == NULL) {
             return (struct block){0};
         }
-        return (struct block){.start = s->start, .len = s->len, .live = s->live, .span = s};
+        return (struct block){.start = s->start,
+                              .len = s->len,
+                              .live = s->live,
+                              .held = (s->marks & RGUARD__IS_HELD) != 0,
+                              .span = s};
     }
     if (!rguard__region_has(&rguard__slab_region, p)) {
         return (struct block){0};
@@ -103,8 +169,15 @@ static struct block block_at(const void *p)
     return (struct block){.start = tag != 0 ? slot.start : NULL,
                           .len = rguard__tag_len(tag, class_),
                           .live = (tag & RGUARD__TAG_LIVE) != 0,
+                          .held = (tag & RGUARD__TAG_FREED) != 0,
                           .site = tag >> RGUARD__TAG_SITE_SHIFT,
                           .slot_end = slot.start + rguard__size_classes[class_].size};
+}
+
+/* Returns the caller that allocated @b, or 0. */
+static uintptr_t caller_of(struct block b)
+{
+    return b.span != NULL ? b.span->allocated[0] : rguard__sites[b.site];
 }
 
 /* Returns the block whose user has most likely written the damaged byte *@p, and moves *@p to the
@@ -143,7 +216,7 @@ static uint32_t copy_stack(uint64_t *to, const uint64_t *from)
 {
     uint32_t n = 0;
     for (; n < RGUARD_SLOT_FRAMES && from[n] != 0; n++) {
-        to[n] = from[n] & ~RGUARD__FAMILY;
+        to[n] = from[n] & RGUARD__ADDRESS;
     }
     return n;
 }
@@ -164,7 +237,7 @@ static void describe(struct rguard_violation *v, uint32_t kind, const void *p, s
         v->n_alloc_frames = copy_stack(v->alloc_frames, b.span->allocated);
         v->n_free_frames = b.live ? 0 : copy_stack(v->free_frames, b.span->freed);
     } else if (b.site != 0) {
-        v->alloc_frames[0] = rguard__sites[b.site] & ~RGUARD__FAMILY;
+        v->alloc_frames[0] = rguard__sites[b.site] & RGUARD__ADDRESS;
         v->n_alloc_frames = 1;
     }
 }
@@ -205,7 +278,7 @@ static void die(struct rguard_violation *v, const char *what, uintptr_t caller)
 {
     const rguard__heap_fatal fatal = RGUARD__LOAD(rguard__heap_on_fatal);
     rguard__libc_move(v->what, what, strnlen(what, sizeof v->what - 1), SIZE_MAX);
-    v->pc = caller != 0 ? caller & ~RGUARD__FAMILY : RGUARD__CALLER;
+    v->pc = caller != 0 ? caller & RGUARD__ADDRESS : RGUARD__CALLER;
     if (fatal != NULL) {
         fatal(v, frame_of(v->pc));
     }

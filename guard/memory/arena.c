@@ -102,6 +102,8 @@ static rguard_arena *map_control(const struct rguard_arena_options *o)
     size_t groups = pages / RGUARD__GROUP + 1;
     size_t bytes = sizeof(rguard_arena) + (pages + groups) * sizeof(uint64_t) +
                    pages * sizeof(struct rguard__page) + groups * sizeof(uint32_t);
+    const size_t queue_at = rguard__page_align(bytes);
+    bytes = queue_at + RGUARD__HOLD_QUEUE * sizeof(struct rguard__held_slot);
     rguard_arena *a = rguard__control_map(bytes);
     if (a == NULL) {
         return NULL;
@@ -112,6 +114,7 @@ static rguard_arena *map_control(const struct rguard_arena_options *o)
     a->group_stamps = a->stamps + a->n_pages;
     a->pages = (struct rguard__page *)(void *)(a->group_stamps + groups);
     a->released_bits = (uint32_t *)(void *)(a->pages + pages);
+    a->hold_queue = (struct rguard__held_slot *)(void *)((uint8_t *)a + queue_at);
     a->slots = o->slots;
     a->mixed = o->slots == RGUARD_SLOTS_SAMPLED;
     a->epoch = 1;
@@ -254,6 +257,7 @@ void rguard_arena_destroy(rguard_arena *a)
 
 static void forget_slots(rguard_arena *a)
 {
+    a->frees += a->mitigated.tail - a->mitigated.head;
     rguard__slot_guards_drop(a, 0);
     memset(a->pages, 0, a->used_pages * sizeof a->pages[0]);
     memset(a->stamps, 0, a->used_pages * sizeof a->stamps[0]);
@@ -268,6 +272,7 @@ static void forget_slots(rguard_arena *a)
     a->audit.unreported = (struct rguard__undeclared){0};
     a->guarded_pages = 0;
     a->held = (struct rguard__held){0};
+    a->mitigated = (struct rguard__mitigated){0};
     a->reclaim = (struct rguard__reclaim){.earlier_frees = a->frees};
     a->reset_slots = a->allocs - a->frees;
     a->live_bytes = 0;
@@ -305,13 +310,16 @@ int rguard_arena_stats(const rguard_arena *a, struct rguard_arena_stats *stats)
     if (a == NULL || stats == NULL || stats->size < sizeof stats->size) {
         return -EINVAL;
     }
+    /* The engine sees neither padding nor the slots that a mitigation holds. */
+    const struct rguard__mitigated *m = &a->mitigated;
+    const uint64_t frees = a->frees + (m->tail - m->head);
     struct rguard_arena_stats s = {.size = stats->size,
-                                   .live_slots = a->allocs - a->frees - a->reset_slots,
-                                   .live_bytes = a->live_bytes,
+                                   .live_slots = a->allocs - frees - a->reset_slots,
+                                   .live_bytes = a->live_bytes - m->padding - m->held_len,
                                    .body_bytes = rguard__body_bytes(a),
                                    .used_bytes = (uint64_t)a->used_pages << rguard__page_shift,
                                    .allocs = a->allocs,
-                                   .frees = a->frees,
+                                   .frees = frees,
                                    .refused_frees = a->refused_frees,
                                    .peak_bytes = a->peak_bytes,
                                    .samples = a->samples,

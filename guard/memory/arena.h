@@ -5,13 +5,15 @@
 /* The metadata of an arena. All of it lives in a control mapping, where no overrun reaches:
  *
  *     [struct rguard_arena][a stamp for each page][one for each 32 pages][a record for each page]
- *     [a bit for each page, set if it is released]
+ *     [a bit for each page, set if it is released][the queue of slots that a mitigation holds]
  *
  * The body is the part of an arena that holds slots. A span is a run of its pages with slots of one
  * size class. The epoch is the arena's logical clock, and a page's stamp is the epoch of its last
  * declared write, or of the last change to its record. The audit, the scrub and images use stamps
  * to find changed pages. Links between pages are page numbers + 1, so that 0 means none. */
+#include "guard/memory/padding.h"
 #include "guard/support/support.h"
+#include "guard/violation/diagnosis.h"
 
 /* A process has at most this many arenas, and a window covers at most RGUARD__WINDOW_ARENAS. */
 #define RGUARD__ARENAS        65536u
@@ -72,8 +74,13 @@ struct rguard__page
         /* For a partial span or a hard guard, this links to the one before it in its list. */
         uint32_t prev;
     };
-    /* For a packed span, this counts the slots that were cut from it so far. */
-    uint16_t carved;
+    union
+    {
+        /* For a packed span, this counts the slots that were cut from it so far. */
+        uint16_t carved;
+        /* For a guarded slot, these are the flags of its mitigation (padding.h). */
+        uint8_t flags;
+    };
     union
     {
         /* For a packed span, this counts the free slots that are in no free list. */
@@ -189,6 +196,31 @@ struct rguard__held
     uint32_t first, last;
 };
 
+/* The queue of slots that a mitigation holds has this many places. Only a window that is still open
+ * takes it beyond RGUARD__HOLD_BLOCKS. */
+#define RGUARD__HOLD_QUEUE (2 * RGUARD__HOLD_BLOCKS)
+
+/* This is the object of a slot that a mitigation holds, and the checksum that it last had. */
+struct rguard__held_slot
+{
+    uint8_t *obj;
+    uint32_t crc;
+};
+
+/* This is an arena's state for slots with a mitigation (slots_mitigated.c). Images save and restore
+ * it. */
+struct rguard__mitigated
+{
+    /* The slots that the engine has not freed have this many bytes of padding. */
+    uint64_t padding;
+    /* The objects of the held slots have held_len bytes, and the slots take held_bytes. */
+    uint64_t held_len, held_bytes;
+    /* The held slots are those from `head` up to `tail` in the queue, modulo its size. Those before
+     * `checked` have been searched for writes once, and `turn` picks the next to be searched
+     * again. */
+    uint64_t head, tail, checked, turn;
+};
+
 struct rguard_arena
 {
     /* The fields from here to `window` share the one cache line that an allocation needs. */
@@ -206,6 +238,8 @@ struct rguard_arena
     size_t fast_len;
     /* True if guarded slots may be allocated and freed on the fast path. */
     bool fast_guarded;
+    /* True once the arena has been given a mitigation. The fast paths stay disabled then. */
+    bool mitigates;
     /* This is the open window that holds the arena, or NULL. */
     rguard_window *window;
 
@@ -297,6 +331,13 @@ struct rguard_arena
     bool hints_stale;
     /* True once any page has been released, so that an old slot's address may now be in no slot. */
     bool has_released;
+
+    struct rguard__rules rules;
+    struct rguard__mitigated mitigated;
+    /* The mitigations were seen to make this many errors harmless, by enum rguard__error. */
+    uint64_t hits[RGUARD__ERRORS];
+    /* This array ends the control mapping, and takes no memory until a slot is held. */
+    struct rguard__held_slot *hold_queue;
 };
 
 #endif

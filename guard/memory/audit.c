@@ -153,7 +153,8 @@ void rguard__audit_cleared(rguard_arena *a, const uint8_t *p, size_t len)
 static void judge_page(rguard_arena *a, uintptr_t address, struct rguard__undeclared *found)
 {
     size_t page = rguard__page_of(a, address);
-    if (a->stamps[page] < a->audit.from && !rguard__page_empty(a, page)) {
+    if (a->stamps[page] < a->audit.from && !rguard__page_empty(a, page) &&
+        !rguard__blank_tolerated(a, rguard__page_at(a, page), rguard__page, NULL)) {
         if (found->pages++ == 0) {
             found->first = address;
         }

@@ -7,6 +7,8 @@
  *
  * Damage to the heap is never undone, because libraries keep pointers into it and hold locks while
  * they use it. So no check here returns a finding: each one ends the process image. */
+#include "guard/violation/diagnosis.h"
+
 #include <raftguard/guard.h>
 
 /* This function gets each finding of the heap, on the thread that made it, and must not return. @v
@@ -47,6 +49,15 @@ struct rguard__heap
     bool (*attribute)(struct rguard_violation *v);
     /* Fills @out. Any thread may call it. */
     void (*stats)(struct rguard__heap_stats *out);
+    /* Fills @out if @v is an error that a mitigation of the heap may make harmless. Call it on the
+     * thread that found @v. This is signal-safe. */
+    void (*diagnose)(const struct rguard_violation *v, struct rguard__diagnosis *out);
+    /* Gives the blocks that are allocated at @site from now on the mitigation @flags (padding.h),
+     * beside those that they get already. A @site of 0 stands for all. The mitigations of all callers
+     * are merged, and end with attach(NULL). */
+    void (*mitigate)(uintptr_t site, uint8_t flags);
+    /* Stores how many errors the mitigations were seen to make harmless, by enum rguard__error. */
+    void (*hits)(uint64_t out[RGUARD__ERRORS]);
 };
 
 /* The guarded heap exports this function. It returns NULL if the heap has stepped aside. */

@@ -68,7 +68,7 @@ int rguard_image_create(rguard_arena *a, rguard_image **out)
         return -EINVAL;
     }
     size_t meta_bytes =
-        sizeof(rguard_image) +
+        sizeof(rguard_image) + RGUARD__HOLD_QUEUE * sizeof(struct rguard__held_slot) +
         a->n_pages * (sizeof(uint64_t) + sizeof(struct rguard__page) + 2 * sizeof(uint32_t));
     rguard_image *i = rguard__control_map(meta_bytes);
     if (i == NULL) {
@@ -86,6 +86,7 @@ int rguard_image_create(rguard_arena *a, rguard_image **out)
     i->records = (struct rguard__page *)(void *)(i->epochs + a->n_pages);
     i->checksums = (uint32_t *)(void *)(i->records + a->n_pages);
     i->list = i->checksums + a->n_pages;
+    i->state.hold_queue = (struct rguard__held_slot *)(void *)(i->list + a->n_pages);
     rguard__tracking(a, 1);
     if (a->slots == RGUARD_SLOTS_PACKED && !rguard__forced("no-huge-pages")) {
         (void)madvise(i->shadow, i->shadow_bytes, MADV_HUGEPAGE); /* fewer entries to protect */
@@ -151,6 +152,10 @@ static void copy_state(rguard_arena *to, const rguard_arena *from)
     to->frees = from->frees;
     to->guarded_pages = from->guarded_pages;
     to->held = from->held;
+    to->mitigated = from->mitigated;
+    for (uint64_t k = from->mitigated.head; k < from->mitigated.tail; k++) {
+        to->hold_queue[k % RGUARD__HOLD_QUEUE] = from->hold_queue[k % RGUARD__HOLD_QUEUE];
+    }
     to->reclaim = from->reclaim;
     memcpy(to->packed, from->packed, sizeof to->packed);
     memcpy(to->packed_free, from->packed_free, sizeof to->packed_free);

@@ -95,7 +95,7 @@ static uint32_t state_of(const struct rguard__slot *s)
 {
     switch (s->header_ok ? s->state : 0) {
         case RGUARD__LIVE:
-            return RGUARD_OWNER_LIVE;
+            return (s->flags & RGUARD__IS_HELD) != 0 ? RGUARD_OWNER_HELD : RGUARD_OWNER_LIVE;
         case RGUARD__FREE:
             return RGUARD_OWNER_FREE;
         case RGUARD__DYING:
@@ -121,9 +121,9 @@ static void describe(rguard_arena *a, uintptr_t p, struct rguard_owner *o)
         return;
     }
     o->state = state_of(&s);
-    o->object = s.obj;
-    o->len = s.header_ok ? s.len : 0;
-    o->offset = (int64_t)(p - (uintptr_t)s.obj);
+    o->object = s.header_ok ? rguard__slot_start(&s) : s.obj;
+    o->len = s.header_ok ? rguard__slot_length(&s) : 0;
+    o->offset = (int64_t)(p - (uintptr_t)o->object);
     const struct rguard__slot_trace *t = traces_of(a, s.page);
     if (t != NULL) {
         o->alloc_tid = t[RGUARD__TRACE_ALLOC].tid;

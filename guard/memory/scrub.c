@@ -81,7 +81,7 @@ static bool check_page(rguard_arena *a, uint32_t page)
         d->stamp = 0;
         return true;
     }
-    uint32_t crc = rguard__page_crc(rguard__page_at(a, page));
+    uint32_t crc = rguard__page_crc_of_state(a, page);
     bool good =
         d->stamp != a->stamps[page] || d->crc == crc || RGUARD__IS_OFF(a->off, RGUARD__OFF_SCRUB);
     d->stamp = a->stamps[page];

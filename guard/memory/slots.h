@@ -27,9 +27,22 @@ struct rguard__slot
     uint8_t class_;
     /* This is the slot's enum rguard__state. */
     uint8_t state;
-    /* False if a packed slot's header failed its check. len and state are meaningless then. */
+    /* These are the flags of the slot's mitigation (padding.h). The object includes the padding. */
+    uint8_t flags;
+    /* False if a packed slot's header failed its check. len, state and flags are meaningless
+     * then. */
     bool header_ok;
 };
+
+/* These two return the start and the length of the object of @s as the engine sees them. */
+static inline uint8_t *rguard__slot_start(const struct rguard__slot *s)
+{
+    return s->obj + rguard__padding_before(s->flags);
+}
+static inline size_t rguard__slot_length(const struct rguard__slot *s)
+{
+    return s->len - rguard__padding(s->flags);
+}
 
 /* ---- slots.c: slots of either layout --------------------------------------------------------- */
 
@@ -232,6 +245,39 @@ uint8_t *rguard__guarded_fast_take(rguard_arena *a, size_t len);
 /* Frees the live, intact one-page slot at @obj, and returns its length. Otherwise it returns 0, and
  * the caller takes the slow path. */
 size_t rguard__guarded_fast_release(rguard_arena *a, uint8_t *obj);
+
+/* ---- slots_mitigated.c ----------------------------------------------------------------------- */
+
+/* Gives the slots that are allocated at @site from now on the mitigation @flags, beside those that
+ * they get already. A @site of 0 stands for all. Call it while no other thread uses @a. */
+void rguard__arena_mitigate(rguard_arena *a, uintptr_t site, uint8_t flags);
+
+/* Works as rguard__slot_take() for a slot with the mitigation *@flags, and zeroes it. Padding that
+ * does not fit is taken out of *@flags. *@obj includes the padding. */
+int rguard__mitigated_take(rguard_arena *a, size_t len, uint8_t *flags, void **obj);
+
+/* Counts a write to the padding of the live and intact slot @s, once for each slot. */
+void rguard__padding_count(rguard_arena *a, struct rguard__slot *s);
+
+/* Returns true if a free of @s is to be held back. */
+bool rguard__may_hold(const rguard_arena *a, const struct rguard__slot *s);
+
+/* Holds back the free of the live and intact slot @s. */
+void rguard__slot_hold(rguard_arena *a, struct rguard__slot *s);
+
+/* Undoes the last rguard__slot_hold(). Returns false if that was not for @s. */
+bool rguard__slot_unhold(rguard_arena *a, struct rguard__slot *s);
+
+/* Counts writes to some of the held slots, and really frees the oldest if too many are held. Call it
+ * when a window commits, and after a free outside windows. */
+void rguard__held_review(rguard_arena *a);
+
+/* Returns true if any of the @len bytes at @at are padding, or belong to a held slot. A bug may write
+ * those without rguard_touch(). They are zeroed in @copy, a copy of the bytes, unless it is NULL. */
+bool rguard__blank_tolerated(const rguard_arena *a, const uint8_t *at, size_t len, uint8_t *copy);
+
+/* Returns the CRC32C of @page, with the bytes that rguard__blank_tolerated() names as zeros. */
+uint32_t rguard__page_crc_of_state(const rguard_arena *a, uint32_t page);
 
 /* ---- guard_budget.c -------------------------------------------------------------------------- */
 

@@ -44,6 +44,7 @@ bool rguard__guarded_find(const rguard_arena *a, uint32_t first, struct rguard__
     s->page = first;
     s->class_ = span->class_;
     s->state = span->state;
+    s->flags = span->flags;
     s->header_ok = true;
     return span->state != 0;
 }
@@ -326,6 +327,7 @@ int rguard__guarded_take(rguard_arena *a, size_t len, bool guard, void **obj)
     }
     rguard__stamp_page(a, first);
     a->pages[first].len = (uint32_t)len;
+    a->pages[first].flags = 0;
     a->pages[first].state = RGUARD__LIVE;
     rguard__guarded_find(a, first, &s);
     rguard__stamp(a, s.obj, s.end);

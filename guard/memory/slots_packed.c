@@ -36,6 +36,7 @@ bool rguard__packed_find(const rguard_arena *a, uint32_t first, size_t offset,
     uint64_t meta = rguard__word(s->base + 8);
     s->state = rguard__meta_state(meta);
     s->len = rguard__meta_len(meta);
+    s->flags = rguard__meta_flags(meta);
     s->header_ok = (rguard__word(s->base) == rguard__packed_check(a->key, s->base, meta) &&
                     rguard__meta_class(meta) == span->class_) ||
                    RGUARD__IS_OFF(a->off, RGUARD__OFF_CANARY);
@@ -228,7 +229,8 @@ RGUARD__RAW void rguard__packed_state(rguard_arena *a, const struct rguard__slot
 
 void rguard__packed_release(rguard_arena *a, const struct rguard__slot *s)
 {
-    uint64_t gen = rguard__word(s->base + 8) & (uint64_t)0xffff << 40;
-    rguard__packed_push(a, s->base, s->base + a->alias, rguard__meta_new(s->class_) | gen | s->len);
+    uint64_t kept = rguard__word(s->base + 8) & (uint64_t)0xffff << 40; /* gen and the flags */
+    rguard__packed_push(a, s->base, s->base + a->alias,
+                        rguard__meta_new(s->class_) | kept | s->len);
     rguard__stamp(a, s->base, s->base + RGUARD__FREE_BYTES);
 }

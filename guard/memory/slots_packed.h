@@ -6,11 +6,12 @@
  *
  *     [check][meta ][object, len bytes][trailer, 8][unused]      the next slot touches
  *
- *     meta    = len | class << 32 | gen << 40 | state << 56
+ *     meta    = len | class << 32 | gen << 40 | flags << 48 | state << 56
  *     check   = secret ^ address ^ meta * odd constant
  *     trailer = ~check of the header of a LIVE slot, lowest bit set
  *     while free, the object's first 16 bytes are [next free slot][check ^ mix(next)]
  *
+ * The flags are those of a mitigation (padding.h), and are 0 when a slot is allocated.
  * gen counts the allocations of a slot, so that an old trailer does not match a new header. A
  * header with a matching trailer implies LIVE, and one with a matching link implies FREE, so the
  * fast paths need not test the state. The state byte lies next to the object and is never 0, so an
@@ -82,6 +83,16 @@ static inline uint64_t rguard__meta_with(uint64_t meta, uint8_t state)
     return (meta & ~((uint64_t)0xff << 56)) | (uint64_t)state << 56;
 }
 
+/* These two read and replace the flags in a meta word. */
+static inline uint8_t rguard__meta_flags(uint64_t meta)
+{
+    return (uint8_t)(meta >> 48);
+}
+static inline uint64_t rguard__meta_with_flags(uint64_t meta, uint8_t flags)
+{
+    return (meta & ~((uint64_t)0xff << 48)) | (uint64_t)flags << 48;
+}
+
 /* Xoring the meta word of a packed slot's header with this mask changes its state from LIVE to
  * FREE. */
 #define RGUARD__META_FLIP ((uint64_t)(RGUARD__LIVE ^ RGUARD__FREE) << 56)
@@ -96,7 +107,7 @@ static inline uint64_t rguard__meta_new(unsigned class_)
 static inline uint64_t rguard__meta_next(uint64_t last, size_t len)
 {
     uint32_t high = (uint32_t)(last >> 32) + (1u << 8);
-    return (uint64_t)((high & 0xffffffu) | (uint32_t)RGUARD__LIVE << 24) << 32 | len;
+    return (uint64_t)((high & 0xffffu) | (uint32_t)RGUARD__LIVE << 24) << 32 | len;
 }
 
 /* Returns the check word, the canary in the header at @slot, for its meta word @meta and the

@@ -2,11 +2,16 @@
 /* Crash files: a dying process writes its fatal violation there, and the next one reads it. The
  * program may name one, and each replica has one in its directory.
  *
- *     crash file = struct rguard__crash; in that of a replica, then the names of the functions
+ *     crash file = [record]                                                the program's own
+ *                  [record][names of the functions]                        a replica's
+ *                  [record][names, padded with spaces][diagnosis]          the same, for a heap or slot error
+ *
+ * Releases 0.1 and 0.2 read no further than the names.
  *
  * Invariant: a record is accepted only if it is complete and its checksum matches. On a full disk a
  * fault still leaves an empty file, and any other end leaves none. */
 #include "guard/violation/crash.h"
+#include "guard/violation/modules.h"
 #include "guard/violation/violation.h"
 
 #include <raftguard/crc32c.h>
@@ -29,6 +34,18 @@ struct rguard__crash_file
 };
 enum { FREE = 0, TAKEN = -1 };
 
+/* This follows the record in a crash file that has a diagnosis. */
+struct appendix
+{
+    char names[RGUARD__SYMBOLS_BYTES];
+    struct rguard__diagnosis diagnosis;
+    /* This is the diagnosis's site, with the module named by its path. */
+    struct rguard__code_location site;
+    /* This is the CRC32C of the two fields before it. */
+    uint64_t crc;
+};
+
+static rguard__diagnoser *diagnoser;
 static char own_path[RGUARD__CRASH_PATH_MAX];
 static struct rguard__crash_file *files;
 
@@ -135,11 +152,12 @@ static void put_record(const char *path, const struct rguard_violation *v, uint3
     memset(&crash, 0, sizeof crash);
     crash.magic = RGUARD__CRASH_MAGIC;
     crash.version = RGUARD__CRASH_VERSION;
-    crash.size = sizeof crash;
+    crash.size = RGUARD__CRASH_BYTES;
     crash.v = *v;
     crash.crc = rguard_crc32c(0, &crash, offsetof(struct rguard__crash, crc));
     crash.flags = flags;
-    if (!put(path, O_CREAT | O_TRUNC, &crash, sizeof crash) && flags == 0 && path != own_path) {
+    if (!put(path, O_CREAT | O_TRUNC, &crash, RGUARD__CRASH_BYTES) && flags == 0 &&
+        path != own_path) {
         unlink(path);
     }
 }
@@ -176,18 +194,61 @@ bool rguard__crash_takes_names(void)
     return entry_file() != NULL || other_file(first_file()) != NULL;
 }
 
-void rguard__crash_append(const char *names)
+void rguard__crash_diagnose_with(rguard__diagnoser *diagnose)
 {
+    __atomic_store_n(&diagnoser, diagnose, __ATOMIC_RELEASE);
+}
+
+void rguard__crash_diagnose(const struct rguard_violation *v, struct rguard__diagnosis *out)
+{
+    rguard__diagnoser *diagnose = __atomic_load_n(&diagnoser, __ATOMIC_ACQUIRE);
+    if (diagnose != NULL && rguard__crash_takes_names()) {
+        diagnose(v, out);
+    }
+}
+
+static uint32_t crc_of(const struct appendix *a)
+{
+    const size_t from = offsetof(struct appendix, diagnosis);
+    return rguard_crc32c(0, (const char *)a + from, offsetof(struct appendix, crc) - from);
+}
+
+void rguard__crash_append(const char *names, const struct rguard__diagnosis *d)
+{
+    struct appendix a = {.diagnosis = *d, .site = rguard__locate_by_path(d->site)};
+    const size_t len = d->error != RGUARD__NO_DIAGNOSIS ? sizeof a : strlen(names);
+    RGUARD_ASSERT(strlen(names) < sizeof a.names);
+    memset(a.names, ' ', sizeof a.names);
+    memcpy(a.names, names, strlen(names));
+    a.crc = crc_of(&a);
     if (entry_file() != NULL) {
-        (void)put(entry_file(), O_APPEND, names, strlen(names));
+        (void)put(entry_file(), O_APPEND, &a, len);
     }
     for (const struct rguard__crash_file *f = other_file(first_file()); f != NULL;
          f = other_file(f->next)) {
-        (void)put(f->path, O_APPEND, names, strlen(names));
+        (void)put(f->path, O_APPEND, &a, len);
     }
 }
 
 /* ---- reading --------------------------------------------------------------------------------- */
+
+/* Reads what follows the record in the crash file @fd into @crash. */
+static void read_appendix(int fd, struct rguard__crash *crash)
+{
+    struct appendix a;
+    const ssize_t n = pread(fd, &a, sizeof a, RGUARD__CRASH_BYTES);
+    size_t len = n > 0 ? rguard__min((size_t)n, sizeof a.names - 1) : 0;
+    while (len > 0 && a.names[len - 1] == ' ') {
+        len--;
+    }
+    for (size_t i = 0; i < len; i++) {
+        crash->names[i] = a.names[i] < ' ' || a.names[i] > '~' ? '?' : a.names[i];
+    }
+    if (n == (ssize_t)sizeof a && a.crc == crc_of(&a) && a.diagnosis.error < RGUARD__ERRORS) {
+        crash->diagnosis = a.diagnosis;
+        crash->diagnosis.site = rguard__code_address(a.site, RGUARD__BY_PATH);
+    }
+}
 
 int rguard__crash_load(const char *path, struct rguard__crash *out)
 {
@@ -195,15 +256,16 @@ int rguard__crash_load(const char *path, struct rguard__crash *out)
     if (fd < 0) {
         return -errno;
     }
-    struct rguard__crash crash;
-    ssize_t n = read(fd, &crash, sizeof crash);
+    struct rguard__crash crash = {.magic = 0};
+    ssize_t n = read(fd, &crash, RGUARD__CRASH_BYTES);
     int rv = n < 0 ? -errno : 0;
+    read_appendix(fd, &crash);
     close(fd);
     if (rv != 0) {
         return rv;
     }
-    if (n != (ssize_t)sizeof crash || crash.magic != RGUARD__CRASH_MAGIC ||
-        crash.version != RGUARD__CRASH_VERSION || crash.size != sizeof crash ||
+    if (n != (ssize_t)RGUARD__CRASH_BYTES || crash.magic != RGUARD__CRASH_MAGIC ||
+        crash.version != RGUARD__CRASH_VERSION || crash.size != RGUARD__CRASH_BYTES ||
         crash.crc != rguard_crc32c(0, &crash, offsetof(struct rguard__crash, crc))) {
         return RGUARD_ECHECKSUM;
     }
@@ -223,14 +285,7 @@ int rguard_crash_read(const char *path, struct rguard_violation *out)
 
 void rguard__crash_symbols(const char *path, char out[RGUARD__SYMBOLS_BYTES])
 {
-    memset(out, 0, RGUARD__SYMBOLS_BYTES);
-    int fd = open(path, O_RDONLY | O_CLOEXEC);
-    if (fd < 0) {
-        return;
-    }
-    ssize_t n = pread(fd, out, RGUARD__SYMBOLS_BYTES - 1, sizeof(struct rguard__crash));
-    close(fd);
-    for (ssize_t i = 0; i < n; i++) {
-        out[i] = out[i] < ' ' || out[i] > '~' ? '?' : out[i];
-    }
+    struct rguard__crash crash = {.magic = 0};
+    (void)rguard__crash_load(path, &crash);
+    memcpy(out, crash.names, sizeof crash.names);
 }

@@ -3,6 +3,8 @@
 #define RGUARD_GUARD_CRASH_H
 
 /* Function names for backtraces, and crash files. */
+#include "guard/violation/diagnosis.h"
+
 #include <raftguard/guard.h>
 
 /* A line of function names has at most this many bytes, with its NUL. */
@@ -36,7 +38,7 @@ enum rguard__crash_flag {
     RGUARD__CRASH_NEVER_APPLIED = 4
 };
 
-/* A crash file starts with this record. */
+/* A crash file starts with the first RGUARD__CRASH_BYTES of this record. */
 struct rguard__crash
 {
     uint64_t magic;
@@ -47,7 +49,18 @@ struct rguard__crash
     uint32_t crc;
     /* These are enum rguard__crash_flag values. Releases 0.1 and 0.2 write 0. */
     uint32_t flags;
+
+    /* rguard__crash_load() takes these two from the rest of the file, and zeroes what is not there.
+     * The diagnosis's site is an address in the reader's process. */
+    struct rguard__diagnosis diagnosis;
+    char names[RGUARD__SYMBOLS_BYTES];
 };
+#define RGUARD__CRASH_BYTES offsetof(struct rguard__crash, diagnosis)
+
+/* Has @diagnose, which must be signal-safe, explain each later fatal violation for the crash
+ * files. */
+typedef void rguard__diagnoser(const struct rguard_violation *v, struct rguard__diagnosis *out);
+void rguard__crash_diagnose_with(rguard__diagnoser *diagnose);
 
 /* Sets the path of the program's own crash file; "" means none. The path is copied. */
 void rguard__crash_path(const char *path);
@@ -73,9 +86,12 @@ void rguard__crash_symbols(const char *path, char out[RGUARD__SYMBOLS_BYTES]);
 void rguard__crash_write(const struct rguard_violation *v, bool is_fault);
 /* Writes the fault @v, which the process may survive, to all crash files but the program's. */
 void rguard__crash_note(const struct rguard_violation *v);
-/* Returns true if there is a crash file to which rguard__crash_append() would add @names. */
+/* Returns true if there is a crash file to which rguard__crash_append() would add anything. */
 bool rguard__crash_takes_names(void);
-void rguard__crash_append(const char *names);
+/* Adds the function @names and the diagnosis @d to all crash files but the program's. */
+void rguard__crash_append(const char *names, const struct rguard__diagnosis *d);
+/* Fills @out with the diagnosis of @v, if the crash files take one. */
+void rguard__crash_diagnose(const struct rguard_violation *v, struct rguard__diagnosis *out);
 
 /* Sets whether a fatal fault is also reported on standard error. */
 void rguard__crash_to_stderr(bool on);

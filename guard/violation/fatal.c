@@ -3,6 +3,7 @@
  *
  *     hooks       a leader's handover message leaves, before anything else
  *     record      the backtrace, the violation ring and the crash files
+ *     diagnosis   which block was misused, and how, so that the next image can tolerate that
  *     names       the functions of the backtrace, in the crash files and on standard error
  *     explanation what the finder has to add, such as the message of an exception
  *     report      for a person to read (report.c)
@@ -22,7 +23,7 @@
 #include <sys/uio.h>
 #include <unistd.h>
 
-enum step { HOOKS, RECORD, NAMES, EXPLANATION, REPORT, STEPS };
+enum step { HOOKS, RECORD, DIAGNOSIS, NAMES, EXPLANATION, REPORT, STEPS };
 
 /* This struct describes the fatal violation that a thread is handling. */
 struct ending
@@ -33,6 +34,7 @@ struct ending
     /* False if the process ends on purpose, or by a signal from outside. */
     bool is_fault;
     bool restarts;
+    struct rguard__diagnosis diagnosis;
     /* A fault in a step jumps here. */
     jmp_buf next_step;
 };
@@ -150,7 +152,7 @@ static void name_functions(const struct ending *e)
         return;
     }
     rguard__symbolize_fault(e->v, names);
-    rguard__crash_append(names);
+    rguard__crash_append(names, &e->diagnosis);
     const char *const words[] = {"fatal fault (", rguard_violation_kind_name(e->v->kind), ") in ",
                                  names, e->restarts ? "; the process restarts" : ""};
     if (is_reported(e)) {
@@ -175,6 +177,8 @@ __attribute__((noinline)) static void run_step(struct ending *e, enum step step)
             rguard__detected(e->v);
         } else if (step == RECORD) {
             record(e);
+        } else if (step == DIAGNOSIS) {
+            rguard__crash_diagnose(e->v, &e->diagnosis);
         } else if (step == NAMES) {
             name_functions(e);
         } else if (step == EXPLANATION && rguard__thread.explain != NULL) {

@@ -4,7 +4,8 @@
  * The fast path serves calls outside windows, in arenas that need no special handling. It verifies
  * all that the slow path does, but handles only slots that are intact. Everything else takes the
  * slow path, which finds out what is wrong and reports it. Calls inside a window always do, because
- * they must write the undo log and tell the trap that library code is running.
+ * they must write the undo log and tell the trap that library code is running. So do all calls in an
+ * arena that has a mitigation.
  *
  * For a packed slot, the time goes into a store and a load through the free list, and the checks
  * run in parallel with those. For a guarded slot, it goes into reading 128 bytes of slack twice,
@@ -121,10 +122,11 @@ size_t rguard_slot_len(const rguard_arena *a, const void *p)
 {
     struct rguard__slot s;
     if (a == NULL || !rguard__slot_find(a, (uintptr_t)p, &s) || !s.header_ok ||
-        s.state != RGUARD__LIVE || s.obj != p) {
+        s.state != RGUARD__LIVE || (s.flags & RGUARD__IS_HELD) != 0 ||
+        rguard__slot_start(&s) != p) {
         return 0;
     }
-    return s.len;
+    return rguard__slot_length(&s);
 }
 
 /* ---- the slow path --------------------------------------------------------------------------- */
@@ -151,22 +153,27 @@ static int slow_alloc(rguard_arena *a, size_t len, void **out, uintptr_t pc)
     rguard__review(a->window);
     rguard__enter();
     void *obj;
-    int rv = rguard__slot_take(a, len, &obj);
+    uint8_t flags = __builtin_expect(a->mitigates, 0) ? rguard__rules_find(&a->rules, pc) : 0;
+    int rv =
+        flags == 0 ? rguard__slot_take(a, len, &obj) : rguard__mitigated_take(a, len, &flags, &obj);
     if (__builtin_expect(rv != 0, 0)) {
         rguard__leave();
         return rv == RGUARD_ECANARY ? rguard__refuse(a, rv, (uintptr_t)obj, pc) : rv;
     }
     a->allocs++;
-    rguard__count_live(a, len);
-    if (a->window != NULL) {
-        (void)rguard__undo_note(a->window, RGUARD__UNDO_ALLOC, obj);
+    rguard__count_live(a, len + rguard__padding(flags));
+    rguard_window *w = a->window;
+    if (w != NULL) {
+        (void)rguard__undo_note(w, RGUARD__UNDO_ALLOC, obj);
+        w->allocations[w->n_allocations++ % RGUARD__ALLOCATIONS] =
+            (struct rguard__allocation){obj, pc, flags};
     }
     if (a->traces != NULL) {
         rguard__slot_trace(a, obj, RGUARD__TRACE_ALLOC, pc);
     }
     rguard__review(a->window); /* protects the pages that the allocator has written */
     rguard__leave();
-    *out = obj;
+    *out = (uint8_t *)obj + rguard__padding_before(flags);
     return 0;
 }
 
@@ -177,15 +184,38 @@ static int free_check(const rguard_arena *a, const void *p, struct rguard__slot 
         return RGUARD_EWRONGARENA;
     }
     if (!s->header_ok) { /* the header is damaged: is p at least where an object starts? */
-        return p == s->obj ? RGUARD_ECANARY : RGUARD_EWRONGARENA;
+        return p == s->obj || a->mitigates ? RGUARD_ECANARY : RGUARD_EWRONGARENA;
     }
-    if (p != s->obj) {
+    if (p != rguard__slot_start(s)) {
         return RGUARD_EWRONGARENA;
     }
-    if (s->state != RGUARD__LIVE && !RGUARD__IS_OFF(a->off, RGUARD__OFF_DOUBLE_FREE)) {
+    const bool refused = (s->flags & (RGUARD__IS_HELD | RGUARD__IGNORE_FREE)) == RGUARD__IS_HELD;
+    if (refused || (s->state != RGUARD__LIVE && !RGUARD__IS_OFF(a->off, RGUARD__OFF_DOUBLE_FREE))) {
         return RGUARD_EDOUBLEFREE;
     }
     return rguard__slot_intact(a, s, false) ? 0 : RGUARD_ECANARY;
+}
+
+/* Does what the mitigation of @s asks for at its free. Returns false if the slot is to be freed as
+ * usual. */
+static bool is_held_back(rguard_arena *a, struct rguard__slot *s)
+{
+    if ((s->flags & RGUARD__IS_HELD) != 0) {
+        a->hits[RGUARD__DOUBLE_FREE]++;
+        return true;
+    }
+    rguard__padding_count(a, s);
+    if (!rguard__may_hold(a, s)) {
+        a->mitigated.padding -= rguard__padding(s->flags);
+        return false;
+    }
+    rguard__slot_hold(a, s);
+    if (a->window != NULL) {
+        rguard__undo_note_hold(a->window, s);
+    } else {
+        rguard__held_review(a);
+    }
+    return true;
 }
 
 static int slow_free(rguard_arena *a, void *p, uintptr_t pc)
@@ -208,12 +238,14 @@ static int slow_free(rguard_arena *a, void *p, uintptr_t pc)
         rguard__leave();
         return rguard__refuse(a, rv, (uintptr_t)p, pc);
     }
-    a->frees++;
-    a->live_bytes -= s.len;
-    if (a->window != NULL && rguard__undo_note(a->window, RGUARD__UNDO_FREE, p)) {
-        (void)rguard__slot_mark(a, &s, RGUARD__DYING);
-    } else {
-        rguard__slot_release(a, &s, true);
+    if (__builtin_expect(s.flags == 0, 1) || !is_held_back(a, &s)) {
+        a->frees++;
+        a->live_bytes -= s.len;
+        if (a->window != NULL && rguard__undo_note(a->window, RGUARD__UNDO_FREE, s.obj)) {
+            (void)rguard__slot_mark(a, &s, RGUARD__DYING);
+        } else {
+            rguard__slot_release(a, &s, true);
+        }
     }
     if (a->traces != NULL) {
         rguard__slot_trace(a, p, RGUARD__TRACE_FREE, pc);

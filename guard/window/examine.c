@@ -12,7 +12,8 @@
  * trap adds one after each single store, where the processor lets it.
  *
  * Invariant: between two reviews the declarations stay the same. Only bytes of objects are judged:
- * canaries, slack and free slots have their own detectors. */
+ * canaries, slack and free slots have their own detectors, and a mitigation allows writes to padding
+ * and to held slots. */
 #include "guard/memory/slots_packed.h"
 #include "guard/window/window.h"
 
@@ -110,7 +111,7 @@ static size_t allowed(const rguard_window *w, const rguard_arena *a, const uint8
     }
     bool of_object = rguard__slot_find(a, (uintptr_t)p, &s) && s.header_ok && p >= s.obj &&
                      p < s.obj + s.len && (s.state == RGUARD__LIVE || s.state == RGUARD__DYING);
-    return of_object ? rguard__undo_covers(w, &s, p) : 1;
+    return of_object && !rguard__blank_tolerated(a, p, 1, NULL) ? rguard__undo_covers(w, &s, p) : 1;
 }
 
 /* Fills w->violation for the undeclared byte @p, and attributes it to the page's first store. */

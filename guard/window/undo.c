@@ -117,6 +117,14 @@ bool rguard__undo_note(rguard_window *w, uint32_t kind, const void *obj)
     return logged;
 }
 
+void rguard__undo_note_hold(rguard_window *w, const struct rguard__slot *s)
+{
+    const size_t len = rguard__min(rguard__slot_length(s), RGUARD__HOLD_WATCHED);
+    w->broken |= !append(w, RGUARD__UNDO_BYTES, rguard__slot_start(s), len,
+                         rguard__padding_before(s->flags)) ||
+                 !append(w, RGUARD__UNDO_HOLD, s->obj, 0, 0);
+}
+
 /* Handles rguard_touch() outside a window: nothing is logged, but the pages are stamped for the
  * scrub and for images. */
 static void stamp_outside(const void *p, size_t len)
@@ -148,6 +156,22 @@ static inline bool find_object(const rguard_arena *a, const uint8_t *p, size_t l
     return true;
 }
 
+/* Extends a declared range that reaches either end of a padded object over the padding there, so
+ * that a rewind takes a tolerated overrun back too. The range begins *@into bytes into the slot's
+ * object. */
+static void include_padding(const rguard_arena *a, void **p, size_t *len, size_t *into)
+{
+    struct rguard__slot s;
+    if (!rguard__slot_find(a, (uintptr_t)*p, &s) || RGUARD_TEST_OFF("mitigation_undone")) {
+        return;
+    }
+    const size_t end =
+        *into + *len >= s.len - rguard__padding_behind(s.flags) ? s.len : *into + *len;
+    *into = *into <= rguard__padding_before(s.flags) ? 0 : *into;
+    *p = s.obj + *into;
+    *len = end - *into;
+}
+
 int rguard_touch(void *p, size_t len)
 {
     rguard_window *w = rguard__thread.window;
@@ -165,6 +189,9 @@ int rguard_touch(void *p, size_t len)
     rguard_arena *a = rguard__window_arena(w, (uintptr_t)p);
     bool good = a != NULL && !w->reading && find_object(a, p, len, &into);
     if (good) {
+        if (__builtin_expect(a->mitigates, 0)) {
+            include_padding(a, &p, &len, &into);
+        }
         rguard__stamp(a, p, (uint8_t *)p + len);
     }
     bool logged = good && append(w, RGUARD__UNDO_BYTES, p, len, into);
@@ -233,12 +260,17 @@ static bool undo_change(const rguard_window *w, const struct change *ch)
         return true;
     }
     bool intact = rguard__slot_intact(a, &s, true);
+    if (kind_of(ch) == RGUARD__UNDO_HOLD) {
+        return intact && rguard__slot_unhold(a, &s);
+    }
     if (kind_of(ch) == RGUARD__UNDO_FREE) {
         a->frees--;
+        a->mitigated.padding += rguard__padding(s.flags);
         rguard__count_live(a, s.len);
         intact = rguard__slot_mark(a, &s, RGUARD__LIVE) && intact;
     } else {
         a->allocs--;
+        a->mitigated.padding -= rguard__padding(s.flags);
         a->live_bytes -= s.len;
         rguard__slot_release(a, &s, false);
     }
@@ -321,6 +353,24 @@ void rguard__undo_commit(rguard_window *w)
             rguard__slot_release(a, &s, true);
             w->n_frees--;
         }
+    }
+    rguard__leave();
+}
+
+void rguard__undo_review_mitigated(const rguard_window *w)
+{
+    rguard__enter();
+    for (uint32_t i = 0; i < w->n_changes; i++) {
+        const struct change *ch = change_unverified(w, i);
+        rguard_arena *a = rguard__window_arena(w, ch->address);
+        struct rguard__slot s;
+        if (a != NULL && a->mitigates && rguard__slot_find(a, ch->address, &s) && s.header_ok &&
+            s.state == RGUARD__LIVE && s.flags != 0 && rguard__slot_intact(a, &s, false)) {
+            rguard__padding_count(a, &s);
+        }
+    }
+    for (uint32_t i = 0; i < w->n_arenas; i++) {
+        rguard__held_review(w->arenas[i]);
     }
     rguard__leave();
 }

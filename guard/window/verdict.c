@@ -66,6 +66,7 @@ static uint32_t count_repeat(rguard_window *w)
 void rguard__window_verdict(rguard_window *w)
 {
     struct rguard_violation *v = &w->violation;
+    rguard__diagnose(v, &w->diagnosis);
     w->broken = w->broken || w->undeclared;
     if (!w->broken) {
         rguard__undo_rewind(w);

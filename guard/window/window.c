@@ -82,6 +82,7 @@ static inline int hold_arena(rguard_window *w, rguard_arena *a)
         return RGUARD_ESTATE; /* a window of another thread holds it */
     }
     a->window = w;
+    w->mitigates |= a->mitigates;
     if (!w->seals) {
         return 0;
     }
@@ -197,6 +198,7 @@ static int open_window(rguard_window *w, uint64_t term, uint64_t index, bool rea
     w->log_used = 0;
     w->n_changes = 0;
     w->n_frees = 0;
+    w->n_allocations = 0;
     w->broken = w->overflowed = false;
     w->broken_at = w->broken_pc = 0;
     w->reported = false;
@@ -247,8 +249,13 @@ static int finish(rguard_window *w, int body_rv)
         if (w->broken) {
             return found_broken(w);
         }
-    } else if (w->n_frees > 0) {
-        rguard__undo_commit(w);
+    } else {
+        if (w->n_frees > 0) {
+            rguard__undo_commit(w);
+        }
+        if (__builtin_expect(w->mitigates, 0)) {
+            rguard__undo_review_mitigated(w);
+        }
     }
     close_window(w);
     return body_rv;

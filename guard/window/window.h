@@ -44,6 +44,18 @@ struct rguard__float_modes
     uint16_t x87;
 };
 
+/* A window remembers where its last so many slots were allocated, for a diagnosis. */
+#define RGUARD__ALLOCATIONS 1024u
+
+/* This record says that the call which returns to `site` allocated `obj`, with these flags of a
+ * mitigation. */
+struct rguard__allocation
+{
+    const uint8_t *obj;
+    uintptr_t site;
+    uint8_t flags;
+};
+
 /* A window lives in a mapping of its own between guard pages, out of reach of an engine's
  * overruns. */
 struct rguard_window
@@ -90,6 +102,10 @@ struct rguard_window
     uint8_t *log;
     size_t log_cap, log_used;
     uint32_t n_changes, n_frees;
+    /* The open window has allocated this many slots, and `allocations` has the last of them. */
+    uint32_t n_allocations;
+    /* True if an arena of the window has ever had a mitigation. */
+    bool mitigates;
     /* True if the undo log is incomplete or damaged, so that the window cannot be rewound. */
     bool broken;
     /* True if the undo log has run out of room. */
@@ -102,6 +118,8 @@ struct rguard_window
     struct rguard_violation *out;
     /* This is the violation that is ending the window, or that last ended it. */
     struct rguard_violation violation;
+    /* This is the mistake behind the violation that last ended the window. */
+    struct rguard__diagnosis diagnosis;
     /* This is the return address of the function that made an undeclared store. It is right only if
      * that function has no stack frame, as memcpy() has none. */
     uintptr_t violation_caller;
@@ -112,6 +130,7 @@ struct rguard_window
 
     rguard_arena *arenas[RGUARD__WINDOW_ARENAS];
     uint64_t canary_high;
+    struct rguard__allocation allocations[RGUARD__ALLOCATIONS];
 };
 
 /* True while the library's signal handler is installed. Each thread's first window then prepares
@@ -161,12 +180,26 @@ static inline const rguard_arena *rguard__window_bad_magic(const rguard_window *
 
 /* ---- undo.c ---------------------------------------------------------------------------------- */
 
-/* A record of the undo log holds the old bytes of a declared range, an allocation or a free. */
-enum rguard__undo_kind { RGUARD__UNDO_BYTES = 1, RGUARD__UNDO_ALLOC = 2, RGUARD__UNDO_FREE = 3 };
+/* A record of the undo log holds the old bytes of a declared range, an allocation, a free, or a
+ * free that a mitigation holds back. */
+enum rguard__undo_kind {
+    RGUARD__UNDO_BYTES = 1,
+    RGUARD__UNDO_ALLOC = 2,
+    RGUARD__UNDO_FREE = 3,
+    RGUARD__UNDO_HOLD = 4
+};
 
 /* Notes in the undo log that the slot of @obj was allocated or freed (@kind). Returns false if the
  * undo log is full, and the window then cannot be rewound. */
 bool rguard__undo_note(rguard_window *w, uint32_t kind, const void *obj);
+
+/* Notes in the undo log that the free of @s is held back, and saves the first bytes of its object,
+ * which a use after free may overwrite. */
+void rguard__undo_note_hold(rguard_window *w, const struct rguard__slot *s);
+
+/* Counts the hits on the slots with a mitigation that the undo log names, and really frees the slots
+ * that have been held longest. Call it last when the window commits. */
+void rguard__undo_review_mitigated(const rguard_window *w);
 
 /* Undoes the logged changes, newest first, and stops at a damaged record. A damaged record or slot
  * marks the window as broken. */
@@ -251,6 +284,12 @@ rguard_arena *rguard__window_audit(rguard_window *w, struct rguard__undeclared *
 
 /* Rewinds @w after a violation, and gives @w->violation its final class. */
 void rguard__window_verdict(rguard_window *w);
+
+/* ---- diagnose.c ------------------------------------------------------------------------------ */
+
+/* Finds the mistake behind @v, in an arena or in the guarded heap. Call it on the thread that found
+ * @v, before anything is rolled back. This is signal-safe. */
+void rguard__diagnose(const struct rguard_violation *v, struct rguard__diagnosis *d);
 
 /* ---- raise.c; in a running window these do not return ---------------------------------------- */
 

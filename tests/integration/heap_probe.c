@@ -100,6 +100,49 @@ static void on_finding(struct rguard_violation *v, uintptr_t fp)
     _exit(3);
 }
 
+/* Prints the error, the distance, the block's length and its flags, and whether its site is known. */
+static void on_finding_diagnose(struct rguard_violation *v, uintptr_t fp)
+{
+    struct rguard__diagnosis d = {.error = 0};
+    (void)fp;
+    heap->diagnose(v, &d);
+    dprintf(STDOUT_FILENO, "error %d by %lu of %lu with %d at %d\n", d.error, d.distance, d.len,
+            d.flags, d.site != 0);
+    _exit(3);
+}
+
+/* Allocates the block at a site that no other step uses. */
+__attribute__((noinline)) static void allocate_at_the_site(long n)
+{
+    length = (size_t)n;
+    block = malloc(length);
+    REQUIRE(block != NULL && malloc_usable_size(block) == length);
+}
+
+/* Gives the site of allocate_at_the_site() the mitigation @flags. */
+static void mitigate_the_site(long flags)
+{
+    struct rguard__diagnosis d;
+    allocate_at_the_site(1);
+    heap->diagnose(
+        &(struct rguard_violation){
+            .kind = RGUARD_V_BOUNDS, .arena_id = RGUARD_HEAP_ARENA_ID, .address = (uintptr_t)block},
+        &d);
+    REQUIRE(d.site != 0);
+    heap->mitigate(d.site, (uint8_t)flags);
+    free(block);
+}
+
+/* Requires that the hits are the digits of @n: overruns, underruns, uses after free, double frees. */
+static void require_hits(long n)
+{
+    uint64_t hits[RGUARD__ERRORS];
+    heap->hits(hits);
+    for (int error = RGUARD__DOUBLE_FREE; error >= RGUARD__OVERRUN; error--, n /= 10) {
+        REQUIRE(hits[error] == (uint64_t)(n % 10));
+    }
+}
+
 static void await_sweeps(long n)
 {
     struct rguard__heap_stats stats = {0};
@@ -334,6 +377,13 @@ static void run(const char *name, long n)
     STEP("churn", churn(n))
     STEP("never-reused", never_reused(n))
     STEP("attach", REQUIRE(heap->attach(on_finding) == 0))
+    STEP("diagnose", REQUIRE(heap->attach(on_finding_diagnose) == 0))
+    STEP("mitigate-all", heap->mitigate(0, (uint8_t)n))
+    STEP("mitigate-site", mitigate_the_site(n))
+    STEP("at-site", allocate_at_the_site(n))
+    STEP("hits", require_hits(n))
+    STEP("zero", REQUIRE(block[n] == 0))
+    STEP("stored", REQUIRE(block[n] == 'A'))
     STEP("begin", heap->begin())
     STEP("end", heap->end())
     STEP("check-all", heap->check_all())

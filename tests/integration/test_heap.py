@@ -132,6 +132,56 @@ class Checks(Probe):
         self.passes("malloc=40 store=40 check-all exit", RGUARD_TEST_OFF="heap_sweep")
 
 
+class Mitigations(Probe):
+    """The flags are those of guard/memory/padding.h."""
+    BEHIND, BEFORE, HOLD, IGNORE, ALL = 1, 4, 16, 48, 53
+
+    def diagnoses(self, expected, steps):
+        done = run([BIN / "heap-probe", "diagnose", *steps.split()])
+        self.assertRegex(done.stdout, f"\nerror {expected} at 1\n$", steps)
+
+    def test_a_finding_is_diagnosed(self):
+        self.diagnoses("1 by 3 of 40 with 0", "malloc=40 smear=43 free")
+        self.diagnoses("1 by 960 of 40 with 0", "malloc=40 memcpy=1000")
+        self.diagnoses("2 by 1 of 40 with 0", "malloc=40 store=-1 free")
+        self.diagnoses("3 by 0 of 40 with 0", "malloc=40 begin free store=0 end")
+        self.diagnoses("4 by 0 of 40 with 0", "malloc=40 free free")
+        self.diagnoses("1 by 1 of 40 with 5", "mitigate-site=5 at-site=40 memcpy=105")
+        self.diagnoses("4 by 0 of 40 with 20", "mitigate-site=20 at-site=40 free free")
+
+    def test_each_bug_is_harmless_and_counted_at_the_end_of_its_apply(self):
+        for mode in "default", "thorough":
+            steps = [f"mitigate-site={self.ALL}"]
+            for i, n in enumerate((1, SMALL, MIDDLE, LARGE), 1):
+                steps += [f"begin at-site={n} zero={n + 63} zero=-64 zero=0 smear={n + 64} memcpy-from={n + 64} store=-64",
+                          f"free stored=0 memset=1 free end hits={1111 * i}"]
+            self.passes(" ".join([*steps, "check-all"]), RGUARD_HEAP=mode)
+        for switch, steps in ("heap_zeroes", "zero=40"), ("heap_holds", "store=0 free stored=0"):
+            again = f" at-site=40 {steps}" * 3  # A block that is sampled for a guard page is zeroed anyway.
+            done = run([BIN / "heap-probe", *f"mitigate-site={self.ALL}{again}".split()], RGUARD_TEST_OFF=switch)
+            self.assertNotEqual(done.returncode, 0, switch)
+
+    def test_other_sites_and_longer_errors_are_still_found(self):
+        self.finds("canary", f"mitigate-site={self.ALL} malloc=40 store=40 free")
+        self.finds("double_free", f"mitigate-site={self.ALL} malloc=40 free free")
+        self.finds("canary", f"mitigate-site={self.BEHIND} at-site=41 store=105 free")
+        self.finds("canary", f"mitigate-site={self.BEFORE} at-site=40 store=-65 free")
+        self.finds("slot_guard", f"mitigate-site={self.BEHIND} at-site={LARGE} load={LARGE + 64}")
+        self.finds("wrong_arena", f"mitigate-site={self.BEFORE} at-site=40 free=-64")
+        self.finds("double_free", f"mitigate-site={self.HOLD} at-site=40 free free")
+
+    def test_a_resized_block_keeps_its_contents_and_its_padding(self):
+        self.passes(f"mitigate-site={self.ALL} at-site=40 store=39 resize=41 stored=39 store=104 store=-64 free hits=1100")
+        self.passes(f"malloc=40 store=39 mitigate-all={self.BEHIND} resize=41 stored=39 store=104 free check-all")
+
+    def test_a_held_block_is_freed_in_the_end(self):
+        self.passes(f"mitigate-all={self.IGNORE} at-site=40 free churn=8000 free hits=1")
+        self.finds("double_free", f"mitigate-all={self.IGNORE} at-site={LARGE} free churn=400 free")
+
+    def test_a_correct_program_runs_with_every_mitigation(self):
+        self.passes(f"mitigate-all={self.ALL} threads=3000 forks=5 check-all")
+
+
 class Correct(Probe):
     def test_the_contract_of_malloc_holds(self):
         self.passes("contract check-all")

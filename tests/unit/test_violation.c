@@ -181,12 +181,12 @@ static void test_crash_file_is_read_or_refused(void **state)
     memset(&crash, 0, sizeof crash);
     crash.magic = RGUARD__CRASH_MAGIC;
     crash.version = RGUARD__CRASH_VERSION;
-    crash.size = sizeof crash;
+    crash.size = RGUARD__CRASH_BYTES;
     crash.v = sample();
     crash.crc = rguard_crc32c(0, &crash, offsetof(struct rguard__crash, crc));
     int fd = open(path, O_RDWR | O_CREAT, 0600);
     assert_true(fd >= 0);
-    assert_int_equal(write(fd, &crash, sizeof crash), sizeof crash);
+    assert_int_equal(write(fd, &crash, RGUARD__CRASH_BYTES), RGUARD__CRASH_BYTES);
     assert_int_equal(rguard_crash_read(path, &v), 0);
     assert_int_equal(v.index, 4711);
 

@@ -1,0 +1,287 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Blocks with a mitigation (guard/memory/padding.h). To the rest of the heap such a block is an
+ * ordinary one that includes its padding, and that stays live while it is held. So the block copies,
+ * the guard pages and the sweep treat it like any other.
+ *
+ * A block's padding is recorded in spare bits of its caller, which its site or its span keeps
+ * anyway. Whether it is held, and whether it has been counted, is in its tag or span.
+ *
+ * Invariant: those two marks, the queue and the counters change only under the lock, and a block is
+ * marked as counted before it is freed. So whoever holds the lock may read an uncounted block. */
+#include "guard/heap/heap.h"
+
+#include "guard/support/hash.h"
+
+/* The padding of all blocks takes at most this many bytes. Further blocks get none. */
+#define MOST_PADDING ((size_t)1 << 30)
+/* After each apply, this many of the blocks that were held before it are searched for writes. */
+#define NEWEST 2u
+#define QUEUE  (RGUARD__HOLD_BLOCKS + 1)
+
+/* This describes a live block, with its padding. It has either a tag or a span. */
+struct block
+{
+    uint8_t *start;
+    size_t len;
+    uintptr_t caller;
+    uint8_t flags;
+    uint32_t *tag;
+    struct rguard__span *span;
+};
+
+bool rguard__heap_mitigates;
+static struct rguard__rules rules;
+static pthread_mutex_t lock;
+static uint64_t hits[RGUARD__ERRORS];
+static size_t padding;
+
+/* The held blocks are those from `head` up to `tail`, modulo QUEUE. Those before `checked` have been
+ * searched for writes once, and `turn` picks the next one to be searched again. */
+static struct
+{
+    uint64_t head, tail, checked, turn;
+    size_t bytes;
+    struct
+    {
+        uint8_t *start;
+        uint64_t sum;
+    } each[QUEUE];
+} held;
+
+void rguard__heap_mitigate(uintptr_t site, uint8_t flags)
+{
+    rguard__heap_lock(&lock);
+    if (flags == 0) {
+        rguard__rules_clear(&rules);
+    } else {
+        rguard__rules_add(&rules, site, flags);
+        RGUARD__STORE(rguard__heap_mitigates, true);
+    }
+    rguard__heap_unlock(&lock);
+}
+
+void rguard__heap_hits(uint64_t out[RGUARD__ERRORS])
+{
+    rguard__heap_lock(&lock);
+    rguard__libc_move(out, hits, sizeof hits, SIZE_MAX);
+    rguard__heap_unlock(&lock);
+}
+
+void rguard__mitigated_lock_all(bool take)
+{
+    (take ? pthread_mutex_lock : pthread_mutex_unlock)(&lock);
+}
+
+/* Finds the live block that contains @p. Returns false if there is none, or it has no mitigation. */
+static bool find(const void *p, struct block *b)
+{
+    struct rguard__heap_slot slot;
+    *b = (struct block){.flags = 0};
+    if (rguard__region_has(&rguard__slab_region, p)) {
+        const uint32_t class_ = rguard__slot_at(p, &slot), tag = RGUARD__LOAD(*slot.tag);
+        if (class_ != 0 && (tag & RGUARD__TAG_LIVE) != 0) {
+            *b = (struct block){
+                .start = slot.start,
+                .len = rguard__tag_len(tag, class_),
+                .caller = rguard__sites[tag >> RGUARD__TAG_SITE_SHIFT],
+                .flags = (uint8_t)(((tag & RGUARD__TAG_FREED) != 0 ? RGUARD__IS_HELD : 0) |
+                                   ((tag & RGUARD__TAG_COUNTED) != 0 ? RGUARD__IS_COUNTED : 0)),
+                .tag = slot.tag};
+        }
+    } else if (rguard__region_has(&rguard__guarded_region, p)) {
+        struct rguard__span *s = rguard__span_at(p);
+        if (s != NULL && s->live) {
+            *b = (struct block){s->start, s->len, s->allocated[0], s->marks, NULL, s};
+        }
+    }
+    b->flags |= rguard__flags_of(b->caller);
+    return rguard__flags_of(b->caller) != 0;
+}
+
+/* Works as find(), for the pointer @p that the program was given. */
+static bool find_given(const void *p, struct block *b)
+{
+    return find(p, b) && p == b->start + rguard__padding_before(b->flags);
+}
+
+/* Sets the marks RGUARD__IS_HELD and RGUARD__IS_COUNTED of @b as in @marks. */
+static void mark(struct block *b, unsigned marks)
+{
+    b->flags = (uint8_t)((b->flags & RGUARD__MITIGATION_FLAGS) | marks);
+    if (b->span != NULL) {
+        b->span->marks = (uint8_t)marks;
+        return;
+    }
+    RGUARD__STORE(*b->tag, (*b->tag & ~(RGUARD__TAG_FREED | RGUARD__TAG_COUNTED)) |
+                               ((marks & RGUARD__IS_HELD) != 0 ? RGUARD__TAG_FREED : 0) |
+                               ((marks & RGUARD__IS_COUNTED) != 0 ? RGUARD__TAG_COUNTED : 0));
+}
+
+/* ---- allocating ------------------------------------------------------------------------------ */
+
+uint8_t rguard__flags_for(uintptr_t caller)
+{
+    return rguard__flags_join(rguard__rules_find(&rules, caller & RGUARD__ADDRESS),
+                              rguard__flags_of(caller));
+}
+
+void *rguard__mitigated_alloc(size_t len, size_t align, uintptr_t caller)
+{
+    unsigned flags = rguard__flags_for(caller);
+    if (rguard__padding_before(flags) % align != 0) {
+        flags &= ~(unsigned)RGUARD__PAD_BEFORE;
+    }
+    if (len > SIZE_MAX / 2 || RGUARD__LOAD(padding) + rguard__padding(flags) > MOST_PADDING) {
+        flags &= ~(unsigned)(RGUARD__PAD_BEFORE | RGUARD__PAD_BEHIND);
+    }
+    caller = rguard__with_flags(caller, 0);
+    /* Without a place in the table of sites, a block could not remember its padding. */
+    if (flags == 0 || rguard__site_of(rguard__with_flags(caller, flags)) == 0) {
+        return rguard__block_alloc(len, align, caller);
+    }
+    /* The pointer to an empty block must still lie inside the padded one. */
+    const size_t total = (len > 0 ? len : 1) + rguard__padding(flags);
+    uint8_t *start = rguard__block_alloc(total, align, rguard__with_flags(caller, flags));
+    if (start == NULL) {
+        return NULL;
+    }
+    if (rguard__region_has(&rguard__slab_region, start) && !RGUARD__HEAP_OFF(zeroes)) {
+        rguard__libc_set(start, 0, total, SIZE_MAX);
+    }
+    __atomic_add_fetch(&padding, rguard__padding(flags), __ATOMIC_RELAXED);
+    return start + rguard__padding_before(flags);
+}
+
+uint8_t rguard__mitigated_len(const void *p, size_t *len)
+{
+    struct block b;
+    if (!find_given(p, &b)) {
+        return 0;
+    }
+    *len = b.len - rguard__padding(b.flags);
+    return b.flags & RGUARD__MITIGATION_FLAGS;
+}
+
+/* ---- counting hits; the caller holds the lock ------------------------------------------------ */
+
+static bool is_zero(const uint8_t *p, size_t len)
+{
+    return len == 0 || rguard__raw_is(p, 0, len);
+}
+
+static void count_padding(struct block *b)
+{
+    const size_t behind = rguard__padding_behind(b->flags);
+    if ((b->flags & RGUARD__IS_COUNTED) != 0) {
+        return;
+    }
+    const bool under = !is_zero(b->start, rguard__padding_before(b->flags));
+    const bool over = !is_zero(b->start + b->len - behind, behind);
+    hits[RGUARD__UNDERRUN] += under;
+    hits[RGUARD__OVERRUN] += over;
+    if (under || over) {
+        mark(b, RGUARD__IS_COUNTED);
+    }
+}
+
+/* The library's CRC32C is not used, because it may need another library. */
+static uint64_t checksum(const struct block *b)
+{
+    const uint8_t *p = b->start + rguard__padding_before(b->flags);
+    const size_t len = rguard__min(b->len - rguard__padding(b->flags), RGUARD__HOLD_WATCHED);
+    uint64_t sum = 0;
+    for (size_t i = 0; i + 8 <= len; i += 8) {
+        sum = rguard__hash_word(sum, rguard__word_damage(p + i));
+    }
+    return rguard__fnv1a(sum, p + len - len % 8, len % 8);
+}
+
+/* Returns the held block at @position of the queue, and counts a write to it since the last look. */
+static struct block inspect(uint64_t position)
+{
+    struct block b;
+    const bool found = find(held.each[position % QUEUE].start, &b);
+    RGUARD_ASSERT(found && (b.flags & RGUARD__IS_HELD) != 0);
+    const uint64_t sum = checksum(&b);
+    hits[RGUARD__USE_AFTER_FREE] += sum != held.each[position % QUEUE].sum;
+    held.each[position % QUEUE].sum = sum;
+    return b;
+}
+
+void rguard__mitigated_review(const struct rguard__heap_slot *noted, size_t n)
+{
+    struct block b;
+    rguard__heap_lock(&lock);
+    for (size_t i = 0; i < n; i++) {
+        if (find(noted[i].start, &b)) {
+            count_padding(&b);
+        }
+    }
+    uint64_t from = held.checked > held.head + NEWEST ? held.checked - NEWEST : held.head;
+    for (; from < held.tail; from++) {
+        (void)inspect(from);
+    }
+    held.checked = held.tail;
+    if (held.tail != held.head) {
+        (void)inspect(held.head + held.turn++ % (held.tail - held.head));
+    }
+    rguard__heap_unlock(&lock);
+}
+
+/* ---- freeing --------------------------------------------------------------------------------- */
+
+/* Really frees @b, and releases the lock. */
+static void finish(struct block *b, const char *what, uintptr_t caller)
+{
+    mark(b, RGUARD__IS_COUNTED);
+    rguard__heap_unlock(&lock);
+    __atomic_sub_fetch(&padding, rguard__padding(b->flags), __ATOMIC_RELAXED);
+    rguard__block_free(b->start, what, caller);
+}
+
+/* Takes the lock when the queue has room for @bytes more, or is empty. */
+static void lock_with_room(size_t bytes, uintptr_t caller)
+{
+    rguard__heap_lock(&lock);
+    while (held.tail - held.head == RGUARD__HOLD_BLOCKS ||
+           (held.tail != held.head && held.bytes + bytes > RGUARD__HOLD_BYTES)) {
+        struct block b = inspect(held.head++);
+        held.bytes -= b.len;
+        finish(&b, "free", (caller & RGUARD__ADDRESS) | (b.caller & RGUARD__FAMILY));
+        rguard__heap_lock(&lock);
+    }
+}
+
+bool rguard__mitigated_free(void *p, const char *what, uintptr_t caller)
+{
+    struct block b;
+    if (!find(p, &b)) {
+        return false;
+    }
+    const bool holds = (b.flags & RGUARD__HOLD) != 0 && !RGUARD__HEAP_OFF(holds);
+    if (holds && (b.flags & RGUARD__IS_HELD) == 0) {
+        lock_with_room(b.len, caller);
+    } else {
+        rguard__heap_lock(&lock);
+    }
+    const bool live = find_given(p, &b), again = live && (b.flags & RGUARD__IS_HELD) != 0;
+    if (!live || (again && (b.flags & RGUARD__IGNORE_FREE) == 0)) {
+        rguard__heap_unlock(&lock);
+        rguard__heap_bad_free(p, what, caller);
+    }
+    hits[RGUARD__DOUBLE_FREE] += again;
+    count_padding(&b);
+    if (!holds) {
+        finish(&b, what, caller);
+        return true;
+    }
+    if (!again) {
+        mark(&b, RGUARD__IS_COUNTED | RGUARD__IS_HELD);
+        held.each[held.tail % QUEUE].start = b.start;
+        held.each[held.tail++ % QUEUE].sum = checksum(&b);
+        held.bytes += b.len;
+        rguard__cache_note(rguard__cache, (struct rguard__heap_slot){.start = b.start});
+    }
+    rguard__heap_unlock(&lock);
+    return true;
+}

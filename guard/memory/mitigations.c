@@ -1,0 +1,260 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Chooses and merges mitigations. Each step may cost a restart, so the steps are few and large.
+ *
+ *     overrun, underrun   64 bytes of padding, then 2 KiB, then 64 KiB; the distance may skip one
+ *     use after free      the frees are held back
+ *     double free         the same, and the second free is ignored
+ *
+ * A step is for the block's allocation site. It is for every site of the arena or heap if that site
+ * is unknown, or if the errors keep coming from new sites. Such padding ends at 2 KiB. */
+#include "guard/memory/mitigations.h"
+
+#include "guard/violation/text.h"
+
+#include <raftguard/crc32c.h>
+#include <raftguard/testing.h>
+
+#include <string.h>
+
+#define MAGIC UINT64_C(0x313047544d524752) /* "RGRMTG01" */
+#define HEAD  offsetof(struct rguard__mitigations, each)
+_Static_assert(HEAD == 168 && sizeof(struct rguard__mitigation) == 256 &&
+                   __BYTE_ORDER__ == __ORDER_LITTLE_ENDIAN__,
+               "the layout of the file and the frame");
+
+/* An entry is tried again without a change at most this many times. */
+#define MOST_RETRIES 2u
+/* One entry may add this many sites, and the table may have this many, before every site is
+ * mitigated. The rest of the table is left for that, and for the sites that peers add. */
+#define SITES_PER_ENTRY 2u
+#define MOST_SITES      8u
+/* Padding for every site ends with this step. */
+#define LAST_STEP_FOR_ALL 2u
+/* An entry whose errors move from site to site may have been diagnosed wrongly, so every site gets
+ * the first step against each error. */
+#define AGAINST_ALL (1u | 1u << RGUARD__PAD_BEFORE_SHIFT | RGUARD__HOLD)
+
+static bool is_for_all(const struct rguard__mitigation *m)
+{
+    return m->site.module == 0;
+}
+
+static bool same_memory(const struct rguard__mitigation *a, const struct rguard__mitigation *b)
+{
+    return a->in_heap == b->in_heap && strcmp(a->arena, b->arena) == 0;
+}
+
+/* Returns the position of the mitigation for the site of @m, or t->n. */
+static unsigned find(const struct rguard__mitigations *t, const struct rguard__mitigation *m)
+{
+    unsigned i = 0;
+    while (i < t->n && !(same_memory(&t->each[i], m) && t->each[i].site.module == m->site.module &&
+                         t->each[i].site.offset == m->site.offset)) {
+        i++;
+    }
+    return i;
+}
+
+/* Returns the flags that @t gives to a block from the site of @m. */
+static uint8_t in_force(const struct rguard__mitigations *t, const struct rguard__mitigation *m)
+{
+    struct rguard__mitigation all = *m;
+    all.site = (struct rguard__code_location){0, 0};
+    const unsigned own = find(t, m), shared = find(t, &all);
+    return rguard__flags_join(own < t->n ? t->each[own].flags : 0,
+                              shared < t->n ? t->each[shared].flags : 0);
+}
+
+static bool covers(unsigned flags, unsigned needed)
+{
+    return rguard__flags_join(flags, needed) == flags;
+}
+
+/* Returns the step that follows @step for an access that has passed its padding by @distance. */
+static unsigned step_after(unsigned step, uint64_t distance)
+{
+    unsigned next = step + 1;
+    while (next < RGUARD__LAST_STEP &&
+           rguard__padding_bytes(next) - rguard__padding_bytes(step) < distance) {
+        next++;
+    }
+    return next;
+}
+
+/* Returns the flags that would have spared a block with @flags the error @d, or 0 if there are none.
+ * Padding ends with the step @last. */
+static uint8_t cure(const struct rguard__diagnosis *d, unsigned flags, unsigned last)
+{
+    const unsigned shift = d->error == RGUARD__UNDERRUN ? RGUARD__PAD_BEFORE_SHIFT : 0;
+    const unsigned step = flags >> shift & RGUARD__PAD_BEHIND, next = step_after(step, d->distance);
+    const uint8_t held =
+        d->error == RGUARD__DOUBLE_FREE ? RGUARD__HOLD | RGUARD__IGNORE_FREE : RGUARD__HOLD;
+    switch (d->error) {
+        case RGUARD__OVERRUN:
+        case RGUARD__UNDERRUN:
+            return step < last ? (uint8_t)((next < last ? next : last) << shift) : 0;
+        case RGUARD__USE_AFTER_FREE:
+        case RGUARD__DOUBLE_FREE:
+            return covers(flags, held) ? 0 : held;
+        default:
+            return 0;
+    }
+}
+
+enum rguard__step rguard__mitigations_step(struct rguard__mitigations *t, uint64_t index,
+                                           const struct rguard__diagnosis *d,
+                                           const struct rguard__mitigation *bug, unsigned *changed)
+{
+    struct rguard__mitigation m = *bug;
+    if (t->last_entry != index) {
+        t->last_entry = index;
+        t->steps = t->retries = t->new_sites = 0;
+    }
+    if (t->steps >= RGUARD__MITIGATION_STEPS && !RGUARD_TEST_OFF("mitigation_steps")) {
+        return RGUARD__STEP_NONE;
+    }
+    const uint8_t present = in_force(t, &m), needed = cure(d, d->flags, RGUARD__LAST_STEP);
+    if (needed != 0 && covers(present, needed) && t->retries < MOST_RETRIES) {
+        t->retries++;
+        t->steps++;
+        (void)rguard__mitigations_note(t, index);
+        return RGUARD__STEP_RETRY;
+    }
+    const bool is_new = !is_for_all(&m) && find(t, &m) == t->n;
+    const bool moves = is_new && t->new_sites >= SITES_PER_ENTRY;
+    if (moves || (is_new && t->n >= MOST_SITES)) {
+        m.site = (struct rguard__code_location){0, 0};
+    }
+    const unsigned last = is_for_all(&m) ? LAST_STEP_FOR_ALL : RGUARD__LAST_STEP;
+    m.flags = cure(d, rguard__flags_join(present, d->flags), last);
+    m.error = d->error;
+    if (m.flags == 0) {
+        return RGUARD__STEP_NONE;
+    }
+    m.flags = moves ? rguard__flags_join(m.flags, AGAINST_ALL) : m.flags;
+    const int at = rguard__mitigations_add(t, &m);
+    if (at < 0) {
+        return RGUARD__STEP_NONE;
+    }
+    t->new_sites = (uint16_t)(t->new_sites + is_new);
+    t->steps++;
+    (void)rguard__mitigations_note(t, index);
+    *changed = (unsigned)at;
+    return RGUARD__STEP_WIDENED;
+}
+
+int rguard__mitigations_add(struct rguard__mitigations *t, const struct rguard__mitigation *m)
+{
+    const unsigned at = find(t, m);
+    const uint8_t before = at < t->n ? t->each[at].flags : 0;
+    if (at == RGUARD__MITIGATIONS || covers(before, m->flags)) {
+        return -1;
+    }
+    t->n += at == t->n;
+    t->each[at] = *m;
+    t->each[at].flags = rguard__flags_join(before, m->flags);
+    return (int)at;
+}
+
+bool rguard__mitigations_note(struct rguard__mitigations *t, uint64_t index)
+{
+    unsigned at = 0;
+    while (at < RGUARD__MITIGATED_ENTRIES && t->entries[at] > index) {
+        at++;
+    }
+    if (at == RGUARD__MITIGATED_ENTRIES || t->entries[at] == index) {
+        return false;
+    }
+    memmove(&t->entries[at + 1], &t->entries[at],
+            (RGUARD__MITIGATED_ENTRIES - 1 - at) * sizeof index);
+    t->entries[at] = index;
+    return true;
+}
+
+bool rguard__mitigations_noted(const struct rguard__mitigations *t, uint64_t index)
+{
+    unsigned at = 0;
+    while (at < RGUARD__MITIGATED_ENTRIES - 1 && t->entries[at] > index) {
+        at++;
+    }
+    return index != 0 && t->entries[at] == index;
+}
+
+/* ---- as bytes -------------------------------------------------------------------------------- */
+
+static size_t bytes_of(const struct rguard__mitigations *t)
+{
+    return HEAD + t->n * sizeof t->each[0];
+}
+
+static uint32_t crc_of(const struct rguard__mitigations *t)
+{
+    const size_t from = offsetof(struct rguard__mitigations, n);
+    return rguard_crc32c(0, (const char *)t + from, bytes_of(t) - from);
+}
+
+size_t rguard__mitigations_seal(struct rguard__mitigations *t)
+{
+    t->magic = MAGIC;
+    t->crc = crc_of(t);
+    return bytes_of(t);
+}
+
+static bool is_valid(const struct rguard__mitigation *m)
+{
+    const unsigned behind = m->flags & RGUARD__PAD_BEHIND;
+    const unsigned before = (m->flags & RGUARD__PAD_BEFORE) >> RGUARD__PAD_BEFORE_SHIFT;
+    return m->flags != 0 && m->flags <= RGUARD__MITIGATION_FLAGS && m->in_heap <= 1 &&
+           m->error < RGUARD__ERRORS && m->arena[sizeof m->arena - 1] == '\0' &&
+           m->place[sizeof m->place - 1] == '\0' &&
+           (!is_for_all(m) ||
+            (m->site.offset == 0 && behind <= LAST_STEP_FOR_ALL && before <= LAST_STEP_FOR_ALL));
+}
+
+bool rguard__mitigations_read(const void *bytes, size_t len, struct rguard__mitigations *out)
+{
+    struct rguard__mitigations t = {.n = 0};
+    if (len < HEAD || len > sizeof t) {
+        return false;
+    }
+    memcpy(&t, bytes, len);
+    bool good = t.magic == MAGIC && t.n <= RGUARD__MITIGATIONS && len == bytes_of(&t) &&
+                (t.crc == crc_of(&t) || RGUARD_TEST_OFF("mitigation_crc"));
+    for (unsigned i = 0; good && i < t.n; i++) {
+        good = is_valid(&t.each[i]) && find(&t, &t.each[i]) == i;
+    }
+    for (unsigned i = 1; good && i < RGUARD__MITIGATED_ENTRIES; i++) {
+        good = t.entries[i] < t.entries[i - 1] || t.entries[i] == 0;
+    }
+    if (good) {
+        *out = t;
+    }
+    return good;
+}
+
+/* ---- as text --------------------------------------------------------------------------------- */
+
+const char *rguard__error_name(unsigned error)
+{
+    static const char *const names[RGUARD__ERRORS] = {"none", "overrun", "underrun",
+                                                      "use_after_free", "double_free"};
+    return names[error < RGUARD__ERRORS ? error : 0];
+}
+
+void rguard__mitigation_text(const struct rguard__mitigation *m, char *line, size_t cap)
+{
+    struct rguard__text t = {line, cap, 0};
+    rguard__put(&t, "%s %s; %s blocks of %s%s are zeroed", rguard__error_name(m->error), m->place,
+                is_for_all(m) ? "all" : "such", m->in_heap ? "the heap" : "arena ", m->arena);
+    if (rguard__padding_before(m->flags) != 0) {
+        rguard__put(&t, ", padded with %lu bytes before", rguard__padding_before(m->flags));
+    }
+    if (rguard__padding_behind(m->flags) != 0) {
+        rguard__put(&t, ", padded with %lu bytes behind", rguard__padding_behind(m->flags));
+    }
+    rguard__put(&t, "%s%s", (m->flags & RGUARD__HOLD) != 0 ? ", held back when freed" : "",
+                (m->flags & RGUARD__IGNORE_FREE) != 0 ? ", and may be freed twice" : "");
+    for (; *line != '\0'; line++) {
+        *line = *line < ' ' || *line > '~' ? '?' : *line;
+    }
+}

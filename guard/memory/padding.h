@@ -1,0 +1,124 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#ifndef RGUARD_GUARD_PADDING_H
+#define RGUARD_GUARD_PADDING_H
+
+/* What a mitigation does to a block, in an arena and in the guarded heap alike. The allocator
+ * enlarges the block, and hands out a pointer into it:
+ *
+ *     [canary][padding before][the engine's bytes][padding behind][canary or guard page]
+ *             <------------ all zeros when it is allocated ------>
+ *
+ * The detectors see one larger block, so an access that passes the padding is still caught. A block
+ * that is held stays live for them after its free, with its contents, and is really freed later.
+ *
+ * Invariant: a block's padding is fixed when it is allocated, and is described by its flags. */
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+
+/* These are the flags of a block. Those of a block without a mitigation are 0. */
+enum {
+    /* Each of these two fields holds a step from 0 to 3, for rguard__padding_bytes(). */
+    RGUARD__PAD_BEHIND = 0x03,
+    RGUARD__PAD_BEFORE = 0x0c,
+    /* The block is held back when it is freed. */
+    RGUARD__HOLD = 0x10,
+    /* A second free of the block is ignored while it is held. */
+    RGUARD__IGNORE_FREE = 0x20,
+    /* A mitigation consists of the flags above. */
+    RGUARD__MITIGATION_FLAGS = 0x3f,
+    /* The block has been freed, and is being held. */
+    RGUARD__IS_HELD = 0x40,
+    /* A write to the block's padding has been counted. */
+    RGUARD__IS_COUNTED = 0x80
+};
+#define RGUARD__PAD_BEFORE_SHIFT 2u
+#define RGUARD__LAST_STEP        3u
+
+/* An arena, and the heap, hold the last so many freed blocks, with at most so many bytes. */
+#define RGUARD__HOLD_BLOCKS 8192u
+#define RGUARD__HOLD_BYTES  ((size_t)64 << 20)
+/* A write to a held block is looked for in its first so many bytes. */
+#define RGUARD__HOLD_WATCHED ((size_t)4096)
+
+/* Returns the padding of a @step: none, 64 bytes, 2 KiB or 64 KiB. */
+static inline size_t rguard__padding_bytes(unsigned step)
+{
+    return step == 0 ? 0 : (size_t)2 << 5 * step;
+}
+
+/* These three return the bytes of padding of a block with @flags: behind, before, and in all. */
+static inline size_t rguard__padding_behind(unsigned flags)
+{
+    return rguard__padding_bytes(flags & RGUARD__PAD_BEHIND);
+}
+static inline size_t rguard__padding_before(unsigned flags)
+{
+    return rguard__padding_bytes((flags & RGUARD__PAD_BEFORE) >> RGUARD__PAD_BEFORE_SHIFT);
+}
+static inline size_t rguard__padding(unsigned flags)
+{
+    return rguard__padding_before(flags) + rguard__padding_behind(flags);
+}
+
+/* Returns the least mitigation that does all that @a and @b do. */
+static inline uint8_t rguard__flags_join(unsigned a, unsigned b)
+{
+    const unsigned behind = (a & RGUARD__PAD_BEHIND) > (b & RGUARD__PAD_BEHIND) ? a : b;
+    const unsigned before = (a & RGUARD__PAD_BEFORE) > (b & RGUARD__PAD_BEFORE) ? a : b;
+    return (uint8_t)((behind & RGUARD__PAD_BEHIND) | (before & RGUARD__PAD_BEFORE) |
+                     ((a | b) & (RGUARD__HOLD | RGUARD__IGNORE_FREE)));
+}
+
+/* An allocator knows the mitigations of at most this many allocation sites. */
+#define RGUARD__RULES 32u
+
+/* The rules are an allocator's copy of the mitigations, by address. One thread at a time may add to
+ * them, while others read. */
+struct rguard__rules
+{
+    uint32_t n;
+    /* These flags are for the blocks of every site. */
+    uint8_t all;
+    uint8_t flags[RGUARD__RULES];
+    /* Each site is the return address of a call that allocates. */
+    uintptr_t sites[RGUARD__RULES];
+};
+
+/* Returns the flags for a block that is allocated at @site. */
+static inline uint8_t rguard__rules_find(const struct rguard__rules *r, uintptr_t site)
+{
+    const uint8_t all = __atomic_load_n(&r->all, __ATOMIC_RELAXED);
+    for (uint32_t i = __atomic_load_n(&r->n, __ATOMIC_ACQUIRE); i-- > 0;) {
+        if (r->sites[i] == site) {
+            return rguard__flags_join(all, __atomic_load_n(&r->flags[i], __ATOMIC_RELAXED));
+        }
+    }
+    return all;
+}
+
+/* Adds @flags to those of @site. They go to every site if @site is 0, or if @r is full. */
+static inline void rguard__rules_add(struct rguard__rules *r, uintptr_t site, uint8_t flags)
+{
+    uint32_t i = 0;
+    while (i < r->n && r->sites[i] != site) {
+        i++;
+    }
+    if (site != 0 && i == r->n && i < RGUARD__RULES) {
+        r->sites[i] = site;
+        r->flags[i] = flags;
+        __atomic_store_n(&r->n, i + 1, __ATOMIC_RELEASE);
+        return;
+    }
+    uint8_t *to = site != 0 && i < r->n ? &r->flags[i] : &r->all;
+    __atomic_store_n(to, rguard__flags_join(*to, flags), __ATOMIC_RELAXED);
+}
+
+/* Removes all rules. */
+static inline void rguard__rules_clear(struct rguard__rules *r)
+{
+    __atomic_store_n(&r->n, 0, __ATOMIC_RELEASE);
+    __atomic_store_n(&r->all, 0, __ATOMIC_RELAXED);
+}
+
+#endif

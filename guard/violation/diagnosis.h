@@ -1,0 +1,40 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#ifndef RGUARD_GUARD_DIAGNOSIS_H
+#define RGUARD_GUARD_DIAGNOSIS_H
+
+/* A violation says which detector has found something. Its diagnosis says which mistake the program
+ * has most likely made, and with which block. A mitigation is chosen from that. */
+#include <stdint.h>
+
+/* These are the memory errors that a mitigation can make harmless. */
+enum rguard__error {
+    RGUARD__NO_DIAGNOSIS = 0,
+    RGUARD__OVERRUN = 1,
+    RGUARD__UNDERRUN = 2,
+    RGUARD__USE_AFTER_FREE = 3,
+    RGUARD__DOUBLE_FREE = 4,
+    RGUARD__ERRORS = 5
+};
+
+/* A crash file holds this struct as it is. */
+struct rguard__diagnosis
+{
+    /* This is the return address of the call that allocated the block, or 0 if that is unknown. */
+    uint64_t site;
+    /* The access went at least this many bytes beyond the block and its padding. */
+    uint64_t distance;
+    /* The block has this many bytes, without its padding, or 0 if that is unknown. */
+    uint64_t len;
+    /* This is an enum rguard__error. */
+    uint8_t error;
+    /* These are the mitigations that the block had (guard/memory/padding.h). */
+    uint8_t flags;
+    /* This is 1 if the block lies in an arena, and was not allocated by the window that failed. */
+    uint8_t is_old;
+    /* This is 1 if the block lies in the guarded heap. */
+    uint8_t in_heap;
+    uint32_t reserved;
+};
+_Static_assert(sizeof(struct rguard__diagnosis) == 32, "the layout of a crash file");
+
+#endif

@@ -1,0 +1,416 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Mitigations in arenas: real bugs are diagnosed and cured in every kind of slot, and the undo log,
+ * images, the audit and the scrub go on working. Then the table by itself. */
+#include "test_guard_util.h"
+
+#include "guard/memory/mitigations.h"
+
+static rguard_arena *arena;
+static rguard_window *window;
+static struct rguard__mitigations table;
+static struct rguard_violation violation;
+
+/* The next window commits this error, with a slot of `len` bytes and by `by` bytes. */
+static struct
+{
+    enum rguard__error error;
+    size_t len, by;
+    /* This slot is misused instead of a new one, unless it is NULL. */
+    uint8_t *old;
+    uint8_t *made;
+    int result;
+} bug;
+
+static void open_arena(int slots, int seal)
+{
+    CHECK(rguard_guard_init(NULL) == 0);
+    arena = ARENA(.name = "test", .bytes = (size_t)16 << 20, .slots = slots, .seal = seal,
+                  .scrub_bytes_per_second = UINT64_MAX);
+    window = make_window(&arena, 1, 0);
+    table = (struct rguard__mitigations){.n = 0};
+    memset(&bug, 0, sizeof bug);
+}
+
+static int err_on(uint8_t *p)
+{
+    for (size_t i = 0; bug.error == RGUARD__OVERRUN && i < bug.by; i++) {
+        raw_store(p + bug.len + i, 0xaa);
+    }
+    for (size_t i = 1; bug.error == RGUARD__UNDERRUN && i <= bug.by; i++) {
+        raw_store(p - i, 0xaa);
+    }
+    if (bug.error == RGUARD__USE_AFTER_FREE || bug.error == RGUARD__DOUBLE_FREE) {
+        const uint8_t first = p[0];
+        CHECK(rguard_free(arena, p) == 0);
+        if (bug.error == RGUARD__DOUBLE_FREE) {
+            CHECK(rguard_free(arena, p) == 0);
+        } else {
+            CHECK(raw_load(p) == first);
+            raw_store(p + 1, 0xaa);
+        }
+    }
+    return bug.result;
+}
+
+__attribute__((noinline)) static int buggy(void *unused)
+{
+    void *p = bug.old;
+    (void)unused;
+    if (p == NULL) {
+        CHECK(rguard_alloc(arena, bug.len, &p) == 0);
+        CHECK(rguard_slot_len(arena, p) == bug.len && owner_of(p).object == p);
+        bug.made = memset(p, 7, bug.len);
+    } else {
+        CHECK(rguard_touch(p, bug.len) == 0);
+    }
+    return err_on(p);
+}
+
+__attribute__((noinline)) static int another_site(void *unused)
+{
+    void *p;
+    (void)unused;
+    CHECK(rguard_alloc(arena, bug.len, &p) == 0);
+    return err_on(p);
+}
+
+static int run(int (*body)(void *))
+{
+    return rguard_window_run(window, 1, 9, body, NULL, &violation);
+}
+
+/* Takes a step against the window's last violation, and empties the arena. */
+static enum rguard__step step(void)
+{
+    struct rguard__mitigation m = {.site = rguard__locate_by_build(window->diagnosis.site)};
+    unsigned at;
+    const enum rguard__step taken =
+        rguard__mitigations_step(&table, 9, &window->diagnosis, &m, &at);
+    if (taken == RGUARD__STEP_WIDENED) {
+        rguard__arena_mitigate(arena, rguard__code_address(table.each[at].site, RGUARD__BY_BUILD),
+                               table.each[at].flags);
+    }
+    CHECK(rguard_arena_reset(arena) == 0);
+    return taken;
+}
+
+/* ---- bugs are cured -------------------------------------------------------------------------- */
+
+static void cure(int slots, enum rguard__error error)
+{
+    open_arena(slots, RGUARD_SEAL_CANARY);
+    bug.error = error, bug.len = 40, bug.by = 12;
+    (void)make_slot(arena, 40);
+    CHECK(run(buggy) == RGUARD_EVIOLATION);
+    CHECK(window->diagnosis.error == error && !window->diagnosis.is_old);
+    CHECK(step() == RGUARD__STEP_WIDENED && table.n == 1 && table.each[0].site.module != 0);
+    uint64_t bytes = 0, n = 0;
+    for (bug.len = 2; bug.len < 20000; bug.len = bug.len * 3 + 1, n++) {
+        CHECK(run(buggy) == 0);
+        bytes += error <= RGUARD__UNDERRUN ? bug.len : 0;
+    }
+    CHECK(arena->hits[error] == n && stats_of(arena).live_bytes == bytes);
+    CHECK(stats_of(arena).live_slots == (bytes != 0 ? n : 0));
+    CHECK(rguard_check(arena, RGUARD_CHECK_FULL, NULL) == 0);
+    CHECK(rguard_free(arena, bytes != 0 ? bug.made : NULL) == 0 && arena->hits[error] == n);
+    bug.len = 40;
+    CHECK(run(another_site) == RGUARD_EVIOLATION);
+}
+
+static void cure_all(void)
+{
+    for (int slots = RGUARD_SLOTS_PACKED; slots <= RGUARD_SLOTS_QUARANTINED; slots++) {
+        cure(slots, RGUARD__OVERRUN);
+        cure(slots, RGUARD__UNDERRUN);
+        cure(slots, RGUARD__DOUBLE_FREE);
+    }
+    cure(RGUARD_SLOTS_QUARANTINED, RGUARD__USE_AFTER_FREE);
+}
+
+static void test_each_bug_is_cured_for_every_length_but_only_at_its_site(void **state)
+{
+    (void)state;
+    SKIP_UNDER_ASAN("the bugs fault");
+    assert_exits(in_child(cure_all), 0);
+#ifdef RGUARD_TESTING
+    assert_exits(in_child_off("mitigation_holds", cure_all), 99);
+#endif
+}
+
+static void widen(void)
+{
+    static const size_t passes[] = {64, 2048, 65536};
+    for (int slots = RGUARD_SLOTS_PACKED; slots <= RGUARD_SLOTS_GUARDED; slots++) {
+        open_arena(slots, RGUARD_SEAL_CANARY);
+        bug.error = RGUARD__OVERRUN, bug.len = 48, bug.by = 1;
+        for (unsigned i = 0; i < 3; i++) {
+            CHECK(run(buggy) == RGUARD_EVIOLATION && step() == RGUARD__STEP_WIDENED);
+            bug.by = passes[i];
+            CHECK(run(buggy) == 0);
+            bug.by++;
+        }
+        CHECK(run(buggy) == RGUARD_EVIOLATION && step() == RGUARD__STEP_NONE);
+    }
+    /* The headers that an overrun has passed show how long it was. */
+    open_arena(RGUARD_SLOTS_PACKED, RGUARD_SEAL_CANARY);
+    uint8_t *first = make_slot(arena, 48);
+    for (int i = 0; i < 20; i++) {
+        (void)make_slot(arena, 48);
+    }
+    CHECK(rguard_free(arena, first) == 0);
+    bug.error = RGUARD__OVERRUN, bug.len = 48, bug.by = 600;
+    CHECK(run(buggy) == RGUARD_EVIOLATION && step() == RGUARD__STEP_WIDENED && run(buggy) == 0);
+}
+
+static void test_an_access_beyond_the_padding_is_caught_and_widens_it(void **state)
+{
+    (void)state;
+    SKIP_UNDER_ASAN("the bugs fault");
+    assert_exits(in_child(widen), 0);
+}
+
+static void hit_an_old_slot(void)
+{
+    open_arena(RGUARD_SLOTS_PACKED, RGUARD_SEAL_CANARY);
+    bug.error = RGUARD__OVERRUN, bug.len = 40, bug.by = 3, bug.old = make_slot(arena, 40);
+    CHECK(run(buggy) == RGUARD_EVIOLATION && window->diagnosis.is_old);
+    CHECK(step() == RGUARD__STEP_WIDENED && table.each[0].site.module == 0);
+    bug.old = make_slot(arena, 40);
+    CHECK(run(buggy) == 0 && arena->hits[RGUARD__OVERRUN] == 1);
+}
+
+static void test_an_old_slot_has_the_whole_arena_mitigated(void **state)
+{
+    (void)state;
+    assert_exits(in_child(hit_an_old_slot), 0);
+}
+
+/* ---- the rest of the arena goes on working --------------------------------------------------- */
+
+#define EVERYTHING (1 | 1 << RGUARD__PAD_BEFORE_SHIFT | RGUARD__HOLD | RGUARD__IGNORE_FREE)
+
+static void read_zeros(void)
+{
+    open_arena(RGUARD_SLOTS_PACKED, RGUARD_SEAL_ALIAS);
+    uint8_t *dirty = make_slot(arena, 168);
+    memset(rguard_writable(arena, dirty), 0xaa, 168);
+    CHECK(rguard_free(arena, dirty) == 0);
+    rguard__arena_mitigate(arena, 0, EVERYTHING);
+    CHECK(make_slot(arena, 40) == dirty + 64 && rguard__raw_is(dirty, 0, 168));
+}
+
+static void test_a_slot_and_its_padding_read_as_zeros(void **state)
+{
+    (void)state;
+    assert_exits(in_child(read_zeros), 0);
+#ifdef RGUARD_TESTING
+    assert_exits(in_child_off("mitigation_zeroes", read_zeros), 99);
+#endif
+}
+
+static void rewind_each_error(void)
+{
+    for (int slots = RGUARD_SLOTS_PACKED; slots <= RGUARD_SLOTS_QUARANTINED; slots++) {
+        open_arena(slots, RGUARD_SEAL_MPROTECT);
+        rguard__arena_mitigate(arena, 0, EVERYTHING);
+        CHECK(rguard_unseal(arena) == 0);
+        uint8_t *p = make_slot(arena, 40);
+        CHECK(rguard_seal(arena) == 0);
+        bug.len = 40, bug.by = 64, bug.result = -EIO;
+        for (unsigned i = 0; i < 8; i++) {
+            bug.error = RGUARD__OVERRUN + i / 2;
+            bug.old = i % 2 == 0 ? p : NULL;
+            CHECK(run(buggy) == -EIO && rguard__raw_is(p - 64, 0, 168));
+            CHECK(rguard_slot_len(arena, p) == 40 && stats_of(arena).live_bytes == 40);
+            CHECK(stats_of(arena).live_slots == 1 && arena->mitigated.held_bytes == 0);
+        }
+    }
+}
+
+static void test_a_rewind_takes_a_tolerated_error_back(void **state)
+{
+    (void)state;
+    assert_exits(in_child(rewind_each_error), 0);
+#ifdef RGUARD_TESTING
+    assert_exits(in_child_off("mitigation_undone", rewind_each_error), 99);
+#endif
+}
+
+static int write_undeclared(void *p)
+{
+    raw_invert(p);
+    return 0;
+}
+
+static void write_where_it_is_tolerated(void)
+{
+    for (int slots = RGUARD_SLOTS_PACKED; slots <= RGUARD_SLOTS_GUARDED; slots++) {
+        open_arena(slots, RGUARD_SEAL_AUDIT);
+        rguard__arena_mitigate(arena, 0, EVERYTHING);
+        CHECK(rguard_unseal(arena) == 0);
+        uint8_t *live = make_slot(arena, 40), *held = make_slot(arena, 40);
+        CHECK(rguard_free(arena, held) == 0 && rguard_seal(arena) == 0);
+        CHECK(rguard_slot_len(arena, held) == 0 && owner_of(held).state == RGUARD_OWNER_HELD);
+        (void)rguard_window_examine(window, true);
+        uint8_t *const tolerated[] = {live - 1, live + 40, held};
+        for (unsigned i = 0; i < 3; i++) {
+            CHECK(rguard_window_run(window, 1, 1, write_undeclared, tolerated[i], NULL) == 0);
+            CHECK(rguard_scrub_step(arena, 0, NULL) == 0);
+            raw_invert(tolerated[i]);
+            CHECK(rguard_scrub_step(arena, 0, NULL) == 0);
+        }
+        CHECK(arena->hits[RGUARD__USE_AFTER_FREE] == 1);
+        raw_invert(live + 39);
+        CHECK(rguard_scrub_step(arena, 0, NULL) == RGUARD_ECHECKSUM);
+    }
+}
+
+static void test_audit_and_scrub_excuse_padding_and_held_slots(void **state)
+{
+    (void)state;
+    SKIP_UNDER_ASAN("an examined window faults");
+    assert_exits(in_child(write_where_it_is_tolerated), 0);
+#ifdef RGUARD_TESTING
+    assert_exits(in_child_off("mitigation_excuses", write_where_it_is_tolerated), 99);
+#endif
+}
+
+static void churn(unsigned n, size_t len)
+{
+    bug.error = RGUARD__DOUBLE_FREE, bug.len = len, bug.old = NULL;
+    while (n-- > 0) {
+        CHECK(run(buggy) == 0);
+    }
+}
+
+static void hold_for_a_while(void)
+{
+    for (int slots = RGUARD_SLOTS_PACKED; slots <= RGUARD_SLOTS_GUARDED; slots++) {
+        rguard_image *image;
+        open_arena(slots, RGUARD_SEAL_CANARY);
+        rguard__arena_mitigate(arena, 0, EVERYTHING);
+        churn(3, 40);
+        uint8_t *held = bug.made, *live = make_slot(arena, 50);
+        CHECK(rguard_image_create(arena, &image) == 0);
+        CHECK(rguard_image_take(image, RGUARD_IMAGE_DECLARED, 1, 1) == 0);
+        CHECK(rguard_free(arena, live) == 0);
+        churn(600, 30000);
+        CHECK(stats_of(arena).used_bytes < (size_t)8 << 20 && stats_of(arena).live_bytes == 0);
+        CHECK(rguard_image_restore(image, RGUARD_IMAGE_DECLARED) == 0);
+        CHECK(rguard_slot_len(arena, live) == 50 && stats_of(arena).live_bytes == 50);
+        CHECK(held[39] == 7 && rguard_free(arena, held) == 0);
+        churn(600, 30000);
+        CHECK(stats_of(arena).live_slots == 1 && rguard_check(arena, RGUARD_CHECK_FULL, NULL) == 0);
+    }
+}
+
+static void test_held_slots_are_bounded_and_come_back_with_an_image(void **state)
+{
+    (void)state;
+    assert_exits(in_child(hold_for_a_while), 0);
+#ifdef RGUARD_TESTING
+    assert_exits(in_child_off("mitigation_bound", hold_for_a_while), 99);
+#endif
+}
+
+static void test_padding_takes_a_quarter_of_an_arena_at_most(void **state)
+{
+    (void)state;
+    rguard_arena *a = make_arena(RGUARD_SLOTS_PACKED, 1 << 20);
+    rguard__arena_mitigate(a, 0, 2);
+    for (int i = 0; i < 5000; i++) {
+        assert_int_equal(rguard_slot_len(a, make_slot(a, 40)), 40);
+    }
+    assert_int_equal(a->mitigated.padding, 1 << 18);
+    rguard_arena_destroy(a);
+}
+
+/* ---- the table ------------------------------------------------------------------------------- */
+
+static enum rguard__step step_at(uint64_t index, uint64_t offset, uint8_t error, uint8_t had)
+{
+    const struct rguard__mitigation m = {.site = {1, offset}, .in_heap = 1};
+    const struct rguard__diagnosis d = {.error = error, .flags = had};
+    unsigned at;
+    return rguard__mitigations_step(&table, index, &d, &m, &at);
+}
+
+static void test_a_block_from_before_its_mitigation_is_retried_twice(void **state)
+{
+    (void)state;
+    table = (struct rguard__mitigations){.n = 0};
+    assert_int_equal(step_at(5, 100, RGUARD__DOUBLE_FREE, 0), RGUARD__STEP_WIDENED);
+    assert_int_equal(step_at(7, 100, RGUARD__DOUBLE_FREE, 0), RGUARD__STEP_RETRY);
+    assert_int_equal(step_at(7, 100, RGUARD__USE_AFTER_FREE, 0), RGUARD__STEP_RETRY);
+    assert_int_equal(step_at(7, 100, RGUARD__DOUBLE_FREE, 0), RGUARD__STEP_NONE);
+    assert_int_equal(step_at(8, 100, RGUARD__NO_DIAGNOSIS, 0), RGUARD__STEP_NONE);
+    for (uint64_t index = 0; index < 10; index++) {
+        assert_int_equal(rguard__mitigations_noted(&table, index), index == 5 || index == 7);
+    }
+}
+
+static void move_from_site_to_site(void)
+{
+    unsigned steps = 0;
+    table = (struct rguard__mitigations){.n = 0};
+    for (; steps < 3; steps++) {
+        CHECK(step_at(5, steps, RGUARD__OVERRUN, 0) == RGUARD__STEP_WIDENED);
+    }
+    CHECK(table.n == 3 && table.each[1].site.module != 0 && table.each[2].site.module == 0);
+    for (unsigned i = 0; i < 100; i++) {
+        steps += step_at(5, i % 3, (uint8_t)(RGUARD__OVERRUN + i % 4), 0) != RGUARD__STEP_NONE;
+    }
+    CHECK(steps == RGUARD__MITIGATION_STEPS);
+}
+
+static void test_sites_that_keep_changing_widen_to_all_in_few_steps(void **state)
+{
+    (void)state;
+    assert_exits(in_child(move_from_site_to_site), 0);
+#ifdef RGUARD_TESTING
+    assert_exits(in_child_off("mitigation_steps", move_from_site_to_site), 99);
+#endif
+}
+
+static void damage_each_byte(void)
+{
+    struct rguard__mitigations copy;
+    table = (struct rguard__mitigations){.build = 3};
+    CHECK(step_at(5, 1, RGUARD__OVERRUN, 0) != 0 && step_at(6, 2, RGUARD__UNDERRUN, 0) != 0);
+    const size_t len = rguard__mitigations_seal(&table);
+    CHECK(rguard__mitigations_read(&table, len, &copy) && memcmp(&copy, &table, len) == 0);
+    for (size_t i = 0; i < len; i++) {
+        CHECK(!rguard__mitigations_read(&table, i, &copy));
+        ((uint8_t *)&table)[i] ^= 2;
+        CHECK(!rguard__mitigations_read(&table, len, &copy));
+        ((uint8_t *)&table)[i] ^= 2;
+    }
+}
+
+static void test_a_damaged_table_is_refused(void **state)
+{
+    (void)state;
+    assert_exits(in_child(damage_each_byte), 0);
+#ifdef RGUARD_TESTING
+    assert_exits(in_child_off("mitigation_crc", damage_each_byte), 99);
+#endif
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(test_each_bug_is_cured_for_every_length_but_only_at_its_site),
+        cmocka_unit_test(test_an_access_beyond_the_padding_is_caught_and_widens_it),
+        cmocka_unit_test(test_an_old_slot_has_the_whole_arena_mitigated),
+        cmocka_unit_test(test_a_slot_and_its_padding_read_as_zeros),
+        cmocka_unit_test(test_a_rewind_takes_a_tolerated_error_back),
+        cmocka_unit_test(test_audit_and_scrub_excuse_padding_and_held_slots),
+        cmocka_unit_test(test_held_slots_are_bounded_and_come_back_with_an_image),
+        cmocka_unit_test(test_padding_takes_a_quarter_of_an_arena_at_most),
+        cmocka_unit_test(test_a_block_from_before_its_mitigation_is_retried_twice),
+        cmocka_unit_test(test_sites_that_keep_changing_widen_to_all_in_few_steps),
+        cmocka_unit_test(test_a_damaged_table_is_refused),
+        cmocka_unit_test(test_again_with_mprotect_guards),
+    };
+    return cmocka_run_group_tests_name("mitigations", tests, NULL, NULL);
+}
