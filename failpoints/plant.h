@@ -19,7 +19,8 @@
  *
  *     RGUARD_FP_PLANT_HEAP(sqlite3_malloc, sqlite3_free);          in apply()
  *     rguard-fp set kv/apply '1*overrun(16)'                       or double_free
- *     rguard-fp set kv/stray '1*return(use_after_free)'            or canary_smash, wild_pointer */
+ *     rguard-fp set kv/stray '1*return(use_after_free)'            or canary_smash, underrun,
+ *                                                                  wild_pointer */
 
 #ifndef RGUARD_NO_FAILPOINTS
 
@@ -128,6 +129,8 @@ static __attribute__((unused, noinline)) void rguard_plant_stray_(const char *fa
     volatile int *words = rguard_plant_hide_(block);
     if (strcmp(fault, "canary_smash") == 0) {
         ((volatile char *)words)[RGUARD_PLANT_BYTES_] = 0; /* A string's end was forgotten. */
+    } else if (strcmp(fault, "underrun") == 0) {
+        ((volatile char *)words)[-1] = '\r';
     } else if (strcmp(fault, "wild_pointer") == 0) {
         *rguard_plant_hide_((void *)16) = 1;
     }

@@ -149,7 +149,9 @@ int rguard__apply_again(struct rguard_apply *ap, const struct rguard_command *c)
         return 0;
     }
     ap->command = *c;
+    RGUARD_FP_CONTEXT(RGUARD_FP_KEY_INDEX, c->index);
     const int rv = guarded(ap, call_engine, &v);
+    RGUARD_FP_CONTEXT(RGUARD_FP_KEY_INDEX, c->index + 1); /* A retry may follow the replay. */
     if (rv == 0) {
         rguard__digest_remember(ap, c->index);
         return 0;

@@ -2,7 +2,10 @@
 /* Deliberate memory errors, which either engine commits when a failpoint asks for one.
  * rguard-converge uses them to measure recovery.
  *
- *     fp set kv/stray '1*return(use_after_free)'
+ *     fp set kv/stray '1*return(use_after_free)'          once
+ *     fp set kv/stray 'return(underrun)[index>=500]'      in each entry from 500 on, as a real bug
+ *
+ * Without the filter, a fault also strikes the older entries that a reload replays.
  *
  * Invariant: each fault is one that a real bug could cause, and ordinary code commits it inside the
  * window. Only raftguard's detectors can find it, so it goes unnoticed if the one that it needs is
@@ -28,6 +31,32 @@ static void use_after_free(const struct kv_fault_targets *s)
     void *slot = NULL;
     if (rguard_alloc(s->values, 64, &slot) == 0 && rguard_free(s->values, slot) == 0) {
         *(volatile char *)slot = 1;
+    }
+}
+
+/* Writes the bytes before a slot, like a header that is added in front without room for it. */
+static void underrun(const struct kv_fault_targets *s)
+{
+    void *slot = NULL;
+    if (rguard_alloc(s->values, s->value_len + 1, &slot) == 0) {
+        ((volatile char *)slot)[-1] = '\r';
+        ((volatile char *)slot)[-2] = '\n';
+        (void)rguard_free(s->values, slot);
+    }
+}
+
+/* Frees a working copy of the @len bytes in @slot twice, like an error path that cleans up and falls
+ * through. Outside a window the arena only refuses the second free. A common allocator would hand
+ * one block out twice instead, so there @slot is freed although the caller links it. */
+static void double_free(rguard_arena *values, void *slot, size_t len)
+{
+    void *copy = NULL;
+    if (rguard_alloc(values, len, &copy) == 0) {
+        memcpy(copy, slot, len);
+        (void)rguard_free(values, copy);
+        if (rguard_free(values, copy) != 0) {
+            (void)rguard_free(values, slot);
+        }
     }
 }
 
@@ -58,6 +87,8 @@ void kv_inject_fault(const struct kv_fault_targets *s)
         (void)s->value[s->value_len];
     } else if (is(fault, "use_after_free")) {
         use_after_free(s);
+    } else if (is(fault, "underrun")) {
+        underrun(s);
     } else if (is(fault, "canary_smash")) {
         canary_smash(s);
     } else if (is(fault, "sealed_write")) {
@@ -77,8 +108,7 @@ void kv_inject_in_value(rguard_arena *values, void *slot, size_t len)
     if (slot != NULL &&
         RGUARD_FP_MUTATE("kv/apply", "a value was stored, the table does not know it yet",
                          RGUARD_FP_CAN_DOUBLE_FREE, slot, len) == RGUARD_FP_DOUBLE_FREE) {
-        (void)rguard_free(values, slot);
-        (void)rguard_free(values, slot); /* The caller still links the slot into its table. */
+        double_free(values, slot, len);
     }
 }
 

@@ -15,7 +15,7 @@ struct kv_fault_targets
     volatile char *elsewhere; /* The running command has not declared this byte. */
 };
 
-/* Commits the memory error that the failpoint kv/stray names: oob_read, use_after_free,
+/* Commits the memory error that the failpoint kv/stray names: oob_read, use_after_free, underrun,
  * canary_smash, sealed_write, undeclared_write, stack_overflow or wild_pointer. Other names do
  * nothing. */
 void kv_inject_fault(const struct kv_fault_targets *s);
