@@ -29,6 +29,9 @@ enum {
     RGUARD_FRAME_DISK_FULL = 29,
     /* This frame carries the messages of many Raft groups from one multi-Raft host to another. */
     RGUARD_FRAME_BATCH = 31,
+    /* This frame is a table of mitigations (replica/tolerate.c). It needs a peer with
+     * RGUARD_CAN_TOLERATE. */
+    RGUARD_FRAME_MITIGATIONS = 36,
     /* A membership query opens a connection in place of a HELLO, and is addressed to node 0. */
     RGUARD_FRAME_QUERY = 32,
     /* The reply to a query travels back on the same connection, as that to a probe does. */

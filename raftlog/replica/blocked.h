@@ -20,12 +20,6 @@
 #include "raftlog/protocol/protocol.h"
 #include "raftlog/storage/storage.h"
 
-#if !__has_include("raftlog/replica/tolerate.h")
-#define rguard__tolerate(rep, v, crash)        ((void)(rep), (void)(v), (void)(crash), false)
-#define rguard__tolerate_needs_reload(rep)     false
-#define rguard__tolerate_is_new_at(rep, index) false
-#endif
-
 /* These are the reasons for which a replica is blocked, in the order of the table above. */
 enum rguard_block {
     RGUARD_BLOCK_NONE,

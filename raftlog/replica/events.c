@@ -76,7 +76,11 @@ void rguard__on_frame(void *user, uint64_t peer, uint16_t type, const uint8_t *b
         on_repair_frame(rep, peer, body, len);
         return;
     }
-    if (rguard__handshake_frame(&rep->peers, peer, type, body, len)) {
+    const bool of_handshake = rguard__handshake_frame(&rep->peers, peer, type, body, len);
+    if (rguard__tolerance_frame(rep, peer, type, body, len)) {
+        return;
+    }
+    if (of_handshake) {
         begin_if(rep, rguard__disk_repair_step(rep, false));
         rguard__replica_begin(rep, rguard__bootstrap_poll(&rep->peers));
         rguard__loop_step_begin(rep);
@@ -154,6 +158,7 @@ void rguard__on_connection(void *user, uint64_t peer, bool up)
         return;
     }
     rguard__handshake_on_connect(&rep->peers, peer);
+    rguard__tolerance_on_connect(rep, peer);
     if (rguard__seeks_votes(&rep->peers) && rguard__may_campaign(rep) &&
         rguard__store_vote(rep) == 0) {
         rguard__ask_vote_again(&rep->peers, peer);

@@ -316,6 +316,7 @@ void rguard__loop_tick(rguard_replica *rep)
     rguard__compaction_tick(&rep->storage);
     rguard__disk_full_tick(rep);
     rguard__divergence_tick(rep);
+    rguard__tolerance_tick(rep);
     rguard__agreement_tick(&rep->peers);
     rguard__blocked_tick(rep);
     RGUARD_FP_POINT("raftlog/tick",

@@ -209,6 +209,11 @@ static void recovery(struct page *p, const rguard_replica *rep,
     for (uint32_t kind = RGUARD_V_NONE + 1; kind < RGUARD_KINDS; kind++) {
         labelled(p, "kind", rguard_violation_kind_name(kind), rep->node.violations[kind]);
     }
+    gauge(p, "mitigations", info->mitigations, "Mitigations in force against bugs of the engine.");
+    family(p, "counter", "tolerated_total", "Memory errors that a mitigation has made harmless.");
+    for (unsigned error = RGUARD__OVERRUN; error < RGUARD__ERRORS; error++) {
+        labelled(p, "error", rguard__error_name(error), rguard__tolerated(rep, error));
+    }
     counter(p, "restarts_total", rguard__history()->restarts, "Restarts of the process in place.");
     family(p, "counter", "repairs_total", "Rollbacks, and repairs of the directory.");
     labelled(p, "kind", "rewind", info->rewinds);

@@ -66,6 +66,7 @@ int rguard__replica_open(const struct rguard_replica_options *given,
     if (rv != 0) {
         goto err_after_guard;
     }
+    rguard__tolerance_open(rep);
     if (seams->open_disk == rguard__real_disk) {
         rv = rguard__expect_faults(rep, seams->die == NULL, errmsg, errmsg_cap);
     }
@@ -273,6 +274,7 @@ static void on_raft_closed(struct raft *r)
 
 static void replica_free(rguard_replica *rep)
 {
+    rguard__tolerance_close(rep);
     rguard__requests_free(rep);
     rguard__sends_free(rep);
     rguard__senders_free(rep);

@@ -21,6 +21,7 @@
 #include "raftlog/replica/blocked.h"
 #include "raftlog/replica/monitor.h"
 #include "raftlog/replica/repair.h"
+#include "raftlog/replica/tolerate.h"
 #include "raftlog/storage/storage.h"
 #include "raftlog/watchdog/watchdog.h"
 
@@ -342,6 +343,7 @@ struct rguard_replica
     struct rguard_changes changes;
     struct rguard_recovery recovery;
     struct rguard_blocked blocked;
+    struct rguard_tolerance tolerance;
     struct rguard_disk_full full;
     struct rguard_disk_repair repair;
     struct rguard_divergence divergence;

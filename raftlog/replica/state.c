@@ -254,6 +254,8 @@ int rguard_replica_info(rguard_replica *rep, struct rguard_replica_info *out)
         .violations = rep->recovery.violations,
         .rewinds = rep->recovery.rewinds,
         .reloads = rep->recovery.reloads,
+        .mitigations = rguard__mitigation_count(rep),
+        .tolerated = rguard__tolerated(rep, RGUARD__ERRORS),
         .notices_sent = rep->peers.handover.notices_sent,
         .notices_received = rep->peers.handover.notices_received,
         .elections_by_notice = rep->peers.handover.elections,

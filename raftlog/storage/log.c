@@ -231,6 +231,7 @@ static bool may_precede_a_log(const char *name)
                                         "lost+found",
                                         RGUARD_FILE_LOCK,
                                         RGUARD_FILE_POISON,
+                                        RGUARD_FILE_MITIGATIONS,
                                         RGUARD_FILE_CRASH,
                                         RGUARD_FILE_REPAIR_STATE,
                                         RGUARD_FILE_JOURNAL,

@@ -1,0 +1,467 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* This file keeps a replica's table of mitigations, and hands it on:
+ *
+ *     a violation that repeats --+                +--> the engine's arenas, and the guarded heap
+ *     a peer's table ------------+--> the table --+--> the file "mitigations"
+ *     the file, at a start ------+                +--> every peer, after its handshake or a change
+ *
+ * The table is only advice. A replica that lacks it meets the fault itself, and one that has too
+ * much of it wastes memory. So it does not go through the log, and is merged in any order.
+ *
+ * Invariant: the table holds only sites of this build of the program. A muted replica does not send
+ * it, because nothing leaves a replica whose memory may be damaged. */
+#include "raftlog/replica/replica.h"
+
+#include "guard/window/window.h"
+
+#include <raftguard/data_dir.h>
+#include <raftguard/testing.h>
+
+#include <errno.h>
+#include <inttypes.h>
+#include <stdio.h>
+#include <stdlib.h>
+
+/* The log is told of new hits at most once in this many ms. */
+#define HITS_LOG_MS 60000u
+/* The place of a bug names at most this many of the functions that were running. */
+#define PLACE_NAMES 3u
+
+static bool merge(rguard_replica *rep, const struct rguard__mitigations *from, uint64_t peer);
+static void changed(rguard_replica *rep);
+static void put_into_force(rguard_replica *rep);
+static void store(rguard_replica *rep);
+static void spread(rguard_replica *rep);
+static void announce(const rguard_replica *rep, unsigned i, uint64_t index, uint64_t peer);
+static struct rguard__mitigation locate_bug(const rguard_replica *rep,
+                                            const struct rguard_violation *v,
+                                            const struct rguard__diagnosis *d, const char *names);
+
+static bool is_allowed(const rguard_replica *rep)
+{
+    return rep->node.opt.on_repeat >= RGUARD_REPEAT_TOLERATE;
+}
+
+/* Returns the guarded heap, or NULL. A simulated replica has none of its own. */
+static const struct rguard__heap *heap_of(const rguard_replica *rep)
+{
+    return rep->node.seams.die == NULL ? rguard__heap(NULL) : NULL;
+}
+
+static uint64_t own_build(rguard_replica *rep)
+{
+    struct rguard_tolerance *t = &rep->tolerance;
+    t->build = t->build != 0 ? t->build : rguard__build_with((uintptr_t)rep->apply.engine.apply);
+    return t->build;
+}
+
+/* Returns the table, which it creates if need be, or NULL without memory. */
+static struct rguard__mitigations *table_of(rguard_replica *rep)
+{
+    struct rguard_tolerance *t = &rep->tolerance;
+    if (t->table == NULL && (t->table = calloc(1, sizeof *t->table)) != NULL) {
+        t->table->build = own_build(rep);
+    }
+    return t->table;
+}
+
+/* ---- a violation ----------------------------------------------------------------------------- */
+
+/* A window diagnoses its violation before the rewind wipes out the traces. */
+static struct rguard__diagnosis diagnosis_of(const rguard_replica *rep,
+                                             const struct rguard_violation *v)
+{
+    const rguard_window *w = rep->apply.window;
+    struct rguard__diagnosis d;
+    if (w != NULL && w->violation.monotonic_ns == v->monotonic_ns &&
+        w->violation.address == v->address && w->violation.kind == v->kind) {
+        return w->diagnosis;
+    }
+    rguard__diagnose(v, &d);
+    return d;
+}
+
+bool rguard__tolerate(rguard_replica *rep, const struct rguard_violation *v,
+                      const struct rguard__crash *crash)
+{
+    const struct rguard__diagnosis d = crash != NULL ? crash->diagnosis : diagnosis_of(rep, v);
+    unsigned at = 0;
+    rep->tolerance.needs_reload = false;
+    if (!is_allowed(rep) || d.error == RGUARD__NO_DIAGNOSIS || RGUARD_TEST_OFF("tolerate") ||
+        (d.in_heap && heap_of(rep) == NULL) || table_of(rep) == NULL) {
+        return false;
+    }
+    const struct rguard__mitigation bug =
+        locate_bug(rep, v, &d, crash != NULL ? crash->names : NULL);
+    const enum rguard__step step =
+        rguard__mitigations_step(rep->tolerance.table, v->index, &d, &bug, &at);
+    if (step == RGUARD__STEP_NONE) {
+        rguard__say(&rep->node, RGUARD_LOG_ERROR,
+                    "entry %" PRIu64 " is beyond the bounds of the mitigations: %s %s", v->index,
+                    rguard__error_name(d.error), bug.place);
+        return false;
+    }
+    if (step == RGUARD__STEP_WIDENED) {
+        announce(rep, at, v->index, 0);
+    } else {
+        rguard__say(&rep->node, RGUARD_LOG_WARN,
+                    "entry %" PRIu64 " has hit a block that lacks its mitigation: %s %s", v->index,
+                    rguard__error_name(d.error), bug.place);
+    }
+    rep->tolerance.needs_reload = d.is_old != 0;
+    changed(rep);
+    return true;
+}
+
+bool rguard__tolerate_needs_reload(const rguard_replica *rep)
+{
+    return rep->tolerance.needs_reload;
+}
+
+bool rguard__tolerate_is_new_at(const rguard_replica *rep, uint64_t index)
+{
+    return rep->tolerance.table != NULL && rguard__mitigations_noted(rep->tolerance.table, index);
+}
+
+/* Cuts the line of function @names after the innermost ones. */
+static void shorten(char *names)
+{
+    char *at = names;
+    for (unsigned i = 0; i < PLACE_NAMES && at != NULL; i++) {
+        at = strstr(at + 1, " < ");
+    }
+    if (at != NULL) {
+        *at = '\0';
+    }
+}
+
+/* Returns the site and the place of the bug. @names are the functions that ran in an earlier process
+ * image, or NULL. A simulated replica reads no symbols. */
+static struct rguard__mitigation locate_bug(const rguard_replica *rep,
+                                            const struct rguard_violation *v,
+                                            const struct rguard__diagnosis *d, const char *names)
+{
+    struct rguard__mitigation m = {.site = rguard__locate_by_build(d->site), .in_heap = d->in_heap};
+    struct rguard_text place = {m.place, sizeof m.place, 0};
+    char ran[RGUARD__SYMBOLS_BYTES] = "", allocated[RGUARD__SYMBOLS_BYTES] = "";
+    const uint64_t call = d->site - 1;
+    const bool reads_symbols = rep->node.seams.die == NULL;
+    const bool found_later = v->signo == 0 && v->what[0] == '\0' && v->kind != RGUARD_V_IO &&
+                             v->kind != RGUARD_V_DOUBLE_FREE;
+    if (!d->in_heap) {
+        memcpy(m.arena, v->arena, strnlen(v->arena, sizeof m.arena - 1));
+    }
+    if (names != NULL) {
+        snprintf(ran, sizeof ran, "%s", names);
+    } else if (reads_symbols && v->pc != 0) {
+        rguard__symbolize(v->frames, v->n_frames, ran);
+    }
+    if (m.site.module != 0 && reads_symbols) {
+        rguard__symbolize(&call, 1, allocated);
+    }
+    rguard__text_add(&place, "of a block");
+    if (d->len != 0) {
+        rguard__text_add(&place, " of %" PRIu64 " bytes", d->len);
+    }
+    if (allocated[0] != '\0') {
+        rguard__text_add(&place, " allocated in %.64s (+0x%" PRIx64 ")", allocated, m.site.offset);
+    }
+    if (ran[0] != '\0') {
+        shorten(ran);
+        rguard__text_add(&place, ", %s %s", found_later ? "found in" : "in", ran);
+    }
+    return m;
+}
+
+/* ---- the table's users ----------------------------------------------------------------------- */
+
+static void changed(rguard_replica *rep)
+{
+    rep->tolerance.n_told = 0;
+    rep->tolerance.unsent = true;
+    put_into_force(rep);
+    store(rep);
+}
+
+/* A worker may be allocating in the arenas while a snapshot is loaded, so they wait for its end. */
+static void put_into_force(rguard_replica *rep)
+{
+    struct rguard_tolerance *t = &rep->tolerance;
+    const struct rguard_engine *engine = &rep->apply.engine;
+    t->unapplied = rep->apply.loading.what.reason != 0;
+    for (const struct rguard__mitigation *m = t->table->each; m < t->table->each + t->table->n;
+         m++) {
+        const uintptr_t site =
+            m->site.module != 0 ? rguard__code_address(m->site, RGUARD__BY_BUILD) : 0;
+        if (m->site.module != 0 && site == 0) {
+            continue; /* The module has been unloaded. */
+        }
+        if (m->in_heap && heap_of(rep) != NULL) {
+            heap_of(rep)->mitigate(site, m->flags);
+        }
+        for (size_t i = 0; i < engine->n_arenas && !m->in_heap && !t->unapplied; i++) {
+            if (strcmp(engine->arenas[i]->name, m->arena) == 0) {
+                rguard__arena_mitigate(engine->arenas[i], site, m->flags);
+            }
+        }
+    }
+}
+
+/* A table that cannot be stored, as on a full disk, is in force all the same. */
+static void store(rguard_replica *rep)
+{
+    struct rguard_tolerance *t = &rep->tolerance;
+    struct iovec bytes = {t->table, rguard__mitigations_seal(t->table)};
+    const int rv =
+        RGUARD_TEST_OFF("mitigation_stored")
+            ? 0
+            : rguard__disk_write_file(rep->node.disk, RGUARD_FILE_MITIGATIONS, &bytes, 1);
+    if (rv != 0 && !t->unstored) {
+        rguard__say(&rep->node, RGUARD_LOG_ERROR, "cannot store the mitigations: %s",
+                    rguard_strerror(rv));
+    }
+    t->unstored = rv != 0;
+}
+
+/* Logs the mitigation number @i, which the entry @index has needed here, or which comes from @peer.
+ * If both are 0, it comes from the file. */
+static void announce(const rguard_replica *rep, unsigned i, uint64_t index, uint64_t peer)
+{
+    const struct rguard__mitigation *m = &rep->tolerance.table->each[i];
+    char line[RGUARD_BUG_LINE], quoted[2 * RGUARD_BUG_LINE + 3],
+        source[48] = "as before this start";
+    rguard__mitigation_text(m, line, sizeof line);
+    if (index != 0 || peer != 0) {
+        snprintf(source, sizeof source,
+                 peer != 0 ? "as peer %" PRIu64 " does" : "from entry %" PRIu64 " on",
+                 peer != 0 ? peer : index);
+    }
+    rguard__say(&rep->node, RGUARD_LOG_ERROR, "a bug is tolerated, %s: %s; fix the engine", source,
+                line);
+    rguard__text_quote(&(struct rguard_text){quoted, sizeof quoted, 0}, line);
+    rguard__event(&rep->node, "mitigation",
+                  "\"error\":\"%s\",\"index\":%" PRIu64 ",\"peer\":%" PRIu64 ",\"bug\":%s",
+                  rguard__error_name(m->error), index, peer, quoted);
+}
+
+/* Adds the table @from, which is of this build, and comes from @peer or, with 0, from the file.
+ * Returns true if the replica's table has changed. */
+static bool merge(rguard_replica *rep, const struct rguard__mitigations *from, uint64_t peer)
+{
+    struct rguard__mitigations *table = table_of(rep);
+    bool news = false;
+    char line[RGUARD_BUG_LINE];
+    for (unsigned i = 0; table != NULL && i < from->n; i++) {
+        const struct rguard__mitigation *m = &from->each[i];
+        const bool applies =
+            (!m->in_heap || heap_of(rep) != NULL) &&
+            (m->site.module == 0 || rguard__code_address(m->site, RGUARD__BY_BUILD) != 0);
+        const int at = applies ? rguard__mitigations_add(table, m) : -1;
+        if (at >= 0) {
+            announce(rep, (unsigned)at, 0, peer);
+            news = true;
+        } else if (!applies && peer == 0) {
+            rguard__mitigation_text(m, line, sizeof line);
+            rguard__say(&rep->node, RGUARD_LOG_WARN,
+                        "a mitigation lapses, because its library has changed or is missing: %s",
+                        line);
+        }
+    }
+    for (unsigned i = 0; table != NULL && i < RGUARD__MITIGATED_ENTRIES; i++) {
+        news |= rguard__mitigations_note(table, from->entries[i]);
+    }
+    return news;
+}
+
+/* ---- the file -------------------------------------------------------------------------------- */
+
+void rguard__tolerance_open(rguard_replica *rep)
+{
+    struct rguard_tolerance *t = &rep->tolerance;
+    struct rguard_disk *disk = rep->node.disk;
+    struct rguard__mitigations stored;
+    void *bytes = NULL;
+    size_t len = 0;
+    if (!is_allowed(rep)) {
+        return;
+    }
+    rguard__crash_diagnose_with(rguard__diagnose);
+    const int rv =
+        rguard__disk_read_file(disk, RGUARD_FILE_MITIGATIONS, sizeof stored, &bytes, &len);
+    const bool intact = rv == 0 && rguard__mitigations_read(bytes, len, &stored);
+    free(rv == 0 ? bytes : NULL);
+    if (!intact && rv != -ENOENT) {
+        rguard__say(&rep->node, RGUARD_LOG_WARN,
+                    "the file " RGUARD_FILE_MITIGATIONS
+                    " is ignored, and they are learned anew: %s",
+                    rguard_strerror(rv != 0 ? rv : RGUARD_ECHECKSUM));
+    } else if (intact && stored.build != own_build(rep) && !RGUARD_TEST_OFF("mitigation_lapses")) {
+        rguard__say(&rep->node, RGUARD_LOG_WARN,
+                    "the mitigations lapse, because the program's build has changed; there were %u",
+                    stored.n);
+        (void)disk->ops->unlink(disk, RGUARD_FILE_MITIGATIONS);
+    } else if (intact && merge(rep, &stored, 0)) {
+        t->table->last_entry = stored.last_entry;
+        t->table->steps = stored.steps;
+        t->table->retries = stored.retries;
+        t->table->new_sites = stored.new_sites;
+        t->unsent = true;
+        put_into_force(rep);
+    }
+}
+
+void rguard__tolerance_close(rguard_replica *rep)
+{
+    for (size_t i = 0; rep->tolerance.table != NULL && i < rep->apply.engine.n_arenas; i++) {
+        rguard__rules_clear(&rep->apply.engine.arenas[i]->rules);
+    }
+    free(rep->tolerance.table);
+    rep->tolerance.table = NULL;
+}
+
+/* ---- the peers ------------------------------------------------------------------------------- */
+
+static unsigned place_among_told(const struct rguard_tolerance *t, uint64_t peer)
+{
+    unsigned i = 0;
+    while (i < t->n_told && t->told[i] != peer) {
+        i++;
+    }
+    return i;
+}
+
+/* A peer that cannot be reached now is sent the table when its connection comes up. */
+static void spread(rguard_replica *rep)
+{
+    struct rguard_tolerance *t = &rep->tolerance;
+    const struct rguard_node *node = &rep->node;
+    if (!t->unsent || node->muted || node->closing || node->dead ||
+        RGUARD_TEST_OFF("mitigation_spreads")) {
+        return;
+    }
+    struct iovec bytes = {t->table, rguard__mitigations_seal(t->table)};
+    t->unsent = false;
+    for (unsigned i = 0; i < rep->peers.n_states && t->n_told < RGUARD_CHANNEL_MAX_PEERS; i++) {
+        const struct rguard_peer_state *c =
+            rguard__peer_state(&rep->peers, rep->peers.states[i].peer);
+        if (c != NULL && (c->handshake.can & RGUARD_CAN_TOLERATE) != 0 &&
+            c->status != RGUARD_PEER_REFUSED && place_among_told(t, c->peer) == t->n_told &&
+            node->net->send(node->channel, c->peer, RGUARD_FRAME_MITIGATIONS, &bytes, 1, NULL,
+                            NULL) == 0) {
+            t->told[t->n_told++] = c->peer;
+        }
+    }
+}
+
+void rguard__tolerance_on_connect(rguard_replica *rep, uint64_t peer)
+{
+    struct rguard_tolerance *t = &rep->tolerance;
+    const unsigned at = place_among_told(t, peer);
+    if (at < t->n_told) {
+        t->told[at] = t->told[--t->n_told];
+    }
+    t->unsent = t->table != NULL;
+    spread(rep);
+}
+
+static void on_table(rguard_replica *rep, uint64_t peer, const uint8_t *body, size_t len)
+{
+    struct rguard__mitigations theirs;
+    if (!is_allowed(rep) || rep->node.closing || rep->node.dead ||
+        rguard__peer_status(&rep->peers, peer) != RGUARD_PEER_SAME_CLUSTER) {
+        return;
+    }
+    const bool intact = rguard__mitigations_read(body, len, &theirs);
+    const uint64_t build = intact ? theirs.build : UINT64_MAX;
+    if (build == own_build(rep) || (intact && RGUARD_TEST_OFF("mitigation_lapses"))) {
+        if (merge(rep, &theirs, peer)) {
+            changed(rep);
+        }
+    } else if (build != rep->tolerance.ignored_build) {
+        rep->tolerance.ignored_build = build;
+        rguard__say(&rep->node, RGUARD_LOG_WARN,
+                    "the mitigations of peer %" PRIu64 " are ignored: %s", peer,
+                    intact ? "it runs another build" : "they are malformed");
+    }
+}
+
+bool rguard__tolerance_frame(rguard_replica *rep, uint64_t peer, uint16_t type, const uint8_t *body,
+                             size_t len)
+{
+    if (type == RGUARD_FRAME_MITIGATIONS) {
+        on_table(rep, peer, body, len);
+    } else if (type == RGUARD_FRAME_HANDSHAKE && len > sizeof(uint64_t)) {
+        rguard__tolerance_on_connect(rep, peer); /* A digest query has that type, and one word. */
+    }
+    if (rep->tolerance.unapplied && rep->apply.loading.what.reason == 0) {
+        put_into_force(rep);
+    }
+    spread(rep);
+    return type == RGUARD_FRAME_MITIGATIONS;
+}
+
+/* ---- hits ------------------------------------------------------------------------------------ */
+
+void rguard__tolerance_tick(rguard_replica *rep)
+{
+    struct rguard_tolerance *t = &rep->tolerance;
+    char line[RGUARD_BUG_LINE];
+    if (t->table == NULL) {
+        return;
+    }
+    if (t->unapplied) {
+        put_into_force(rep);
+    }
+    spread(rep);
+    const uint64_t now = rguard__now(&rep->node), hits = rguard__tolerated(rep, RGUARD__ERRORS);
+    if (now < t->quiet_until_ms || (hits <= t->logged_hits && !t->unstored)) {
+        return;
+    }
+    t->quiet_until_ms = now + HITS_LOG_MS;
+    if (t->unstored) {
+        store(rep);
+    }
+    if (hits > t->logged_hits && rguard__tolerated_bug(rep, t->table->n - 1, line, sizeof line)) {
+        rguard__say(&rep->node, RGUARD_LOG_WARN,
+                    "memory errors made harmless: %" PRIu64 " more, %" PRIu64 " in all; %s: %s",
+                    hits - t->logged_hits, hits, t->table->n > 1 ? "the newest bug" : "the bug",
+                    line);
+    }
+    t->logged_hits = hits;
+}
+
+unsigned rguard__mitigation_count(const rguard_replica *rep)
+{
+    return rep->tolerance.table != NULL ? rep->tolerance.table->n : 0;
+}
+
+/* The heap serves the whole process, so its hits count for each group that has a mitigation in it. */
+uint64_t rguard__tolerated(const rguard_replica *rep, unsigned error)
+{
+    const struct rguard_engine *engine = &rep->apply.engine;
+    uint64_t in_heap[RGUARD__ERRORS] = {0}, hits = 0;
+    const unsigned n = rguard__mitigation_count(rep);
+    for (unsigned i = 0; i < n && heap_of(rep) != NULL; i++) {
+        if (rep->tolerance.table->each[i].in_heap) {
+            heap_of(rep)->hits(in_heap);
+        }
+    }
+    for (unsigned e = 0; e < RGUARD__ERRORS && n > 0; e++) {
+        if (error == e || error == RGUARD__ERRORS) {
+            hits += in_heap[e];
+            for (size_t i = 0; i < engine->n_arenas; i++) {
+                hits += __atomic_load_n(&engine->arenas[i]->hits[e], __ATOMIC_RELAXED);
+            }
+        }
+    }
+    return hits;
+}
+
+bool rguard__tolerated_bug(const rguard_replica *rep, unsigned i, char *line, size_t cap)
+{
+    if (i >= rguard__mitigation_count(rep)) {
+        return false;
+    }
+    rguard__mitigation_text(&rep->tolerance.table->each[i], line, cap);
+    return true;
+}
