@@ -342,12 +342,6 @@ static const char *behind(const char *text, char mark)
     return at + 1;
 }
 
-static void to_log(void *user, int level, const char *line)
-{
-    (void)user, (void)level;
-    warnx("%s", line);
-}
-
 int main(int argc, char **argv)
 {
     if (argc == 2 && (strcmp(argv[1], "--help") == 0 || strcmp(argv[1], "-h") == 0)) {
@@ -380,7 +374,7 @@ int main(int argc, char **argv)
         .no_notice = flag(argv, "--handover", false) != NULL,
         .policy = RGUARD_POLICY_REWIND,
         .watch = true,
-        .log = to_log};
+        .log = rguard_log_stderr};
     for (char *list = flag(argv, "--peers", true);
          list != NULL && o.n_peers < RGUARD_MAX_MEMBERS;) {
         const char *peer = strsep(&list, ",");

@@ -104,7 +104,9 @@ static uint64_t group_of(const struct shard *s)
 static void say(void *shard, int level, const char *line)
 {
     if (level >= RGUARD_LOG_WARN) {
-        fprintf(stderr, "group %lu: %s\n", group_of(shard), line);
+        char text[1024];
+        snprintf(text, sizeof text, "group %lu: %s", group_of(shard), line);
+        rguard_log_stderr(NULL, level, text);
     }
 }
 

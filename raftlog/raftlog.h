@@ -373,8 +373,8 @@ struct rguard_replica_options
     /* These choose the log's I/O backend and the size of its segment files: see wal.h. */
     const char *wal_backend;
     size_t wal_segment_bytes;
-    /* This callback gets each diagnostic log message, with an enum rguard_log_level. With NULL
-     * nothing is logged. */
+    /* This callback gets each diagnostic log message, with an enum rguard_log_level. It must not
+     * block: see rguard_log_stderr(). With NULL nothing is logged. */
     void (*log)(void *user, int level, const char *line);
     /* The callbacks @log, @removed, @event and @elected get this pointer. */
     void *log_user;
@@ -536,6 +536,15 @@ enum rguard_founding_mode {
 /* options.log gets one of these levels with each message. */
 enum rguard_log_level { RGUARD_LOG_DEBUG, RGUARD_LOG_INFO, RGUARD_LOG_WARN, RGUARD_LOG_ERROR };
 
+/* Writes @line and a newline to standard error without waiting for its reader. It can serve as
+ * options.log, which runs on the loop and must not block. It ignores @user and @level.
+ *
+ * A line for which a pipe, socket or terminal has no room is dropped and counted. Once a replica is
+ * ending the process, lines wait until the reader has taken nothing for a second.
+ *
+ * Thread:  any; it is async-signal-safe. */
+RGUARD_API void rguard_log_stderr(void *user, int level, const char *line);
+
 /* ---- status and metrics ---------------------------------------------------------------------- */
 
 /* A replica has one of Raft's three roles, or is contained: it takes no part while it recovers from
@@ -658,6 +667,22 @@ RGUARD_API int rguard_replica_metrics(rguard_replica *rep, char *buf, size_t cap
  * Thread:  the loop's.
  * Cost:    it reads two clocks, and sends nothing. */
 RGUARD_API int64_t rguard_replica_time_ms(rguard_replica *rep);
+
+/* Returns NULL if the replica is ready: it is serving, is a member, knows a leader, and has applied
+ * what that had committed two election timeouts ago. Otherwise it returns a static string that says
+ * why not, such as "catching up".
+ *
+ * Thread:  the loop's. */
+RGUARD_API const char *rguard_replica_not_ready(rguard_replica *rep);
+
+/* Returns NULL if the replica may be stopped now, because a majority of the voters is ready without
+ * it, or because it counts for no majority. Otherwise it returns a static string that says why not.
+ *
+ * With *@round set to 0, the call asks the other voters, and changes *@round. Call it again with
+ * that value after the loop has run, until it returns NULL or the answers are overdue.
+ *
+ * Thread:  the loop's. */
+RGUARD_API const char *rguard_replica_needed(rguard_replica *rep, uint64_t *round);
 
 /* Returns the name of a role as a static string, or "unknown" for any other value.
  *

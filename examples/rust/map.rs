@@ -4,7 +4,7 @@
 //!
 //!     make && cd examples/rust
 //!     bindgen raftguard.h -o bindings.rs --size_t-is-usize --no-prepend-enum-name \
-//!         --allowlist-type 'rguard_.*' --allowlist-function '(rguard|uv)_.*|malloc|free|dprintf' -- -I../../build/include
+//!         --allowlist-type 'rguard_.*' --allowlist-function '(rguard|uv)_.*|malloc|free' -- -I../../build/include
 //!     rustc --edition 2021 -O map.rs -L../../build -lraftguard -luv -C link-arg=-Wl,-rpath,$PWD/../../build
 //!     ./map DIR 9001 9002 9003                ports of 127.0.0.1; DIR keeps the map for the next time
 //!

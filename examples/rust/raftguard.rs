@@ -346,9 +346,9 @@ unsafe extern "C" fn restore<T: Plain>(
 }
 
 /// Warnings and errors go to standard error. C prints them: it has to work after any fault.
-unsafe extern "C" fn log(_user: *mut c_void, level: c_int, line: *const c_char) {
+unsafe extern "C" fn log(user: *mut c_void, level: c_int, line: *const c_char) {
     if level >= c::RGUARD_LOG_WARN as c_int {
-        c::dprintf(2, b"raftguard: %s\n\0".as_ptr() as *const c_char, line);
+        c::rguard_log_stderr(user, level, line);
     }
 }
 

@@ -111,12 +111,6 @@ static void take_flags(struct rguard_replica_options *o, char **words)
 
 /* ---- running --------------------------------------------------------------------------------- */
 
-static void to_log(void *user, int level, const char *line)
-{
-    (void)user, (void)level;
-    warnx("%s", line);
-}
-
 static void on_closed(void *user)
 {
     (void)user;
@@ -137,7 +131,7 @@ int main(int argc, char **argv)
                                        .loop = uv_default_loop(),
                                        .engine = &sql_engine,
                                        .watch = true,
-                                       .log = to_log};
+                                       .log = rguard_log_stderr};
     struct rguard_fp_error spec = {0};
     char why[512] = "";
     take_flags(&o, argv + (argc > 0));

@@ -373,7 +373,9 @@ static void advance(struct client *c)
 static void on_client(uv_stream_t *server, int status)
 {
     if (status != 0) {
-        warnx("a client cannot be accepted: %s", uv_strerror(status));
+        char line[128];
+        snprintf(line, sizeof line, "a client cannot be accepted: %s", uv_strerror(status));
+        rguard_log_stderr(NULL, RGUARD_LOG_WARN, line);
         return;
     }
     struct client *c = zeroed(sizeof *c);

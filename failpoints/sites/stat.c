@@ -2,6 +2,7 @@
 /* Lists the sites and reports their counters. No timer runs for a ttl: an expired program is
  * disarmed when it is next inspected. */
 #include "failpoints/sites/registry.h"
+#include "guard/support/output.h"
 
 #ifndef RGUARD_NO_FAILPOINTS
 
@@ -142,11 +143,12 @@ void rguard__fp_banner(const char *source)
     char line[256];
     struct fp_seed seed = rguard__fp_seed();
     uint32_t n = rguard_fp_armed();
-    int len = snprintf(
+    (void)snprintf(
         line, sizeof line, "raftguard: failpoints: %u armed (%s), seed %llu%s%s; for tests only\n",
         n, source, (unsigned long long)seed.value, *seed.node != '\0' ? ", node " : "", seed.node);
-    ssize_t ignored = n == 0 ? 0 : write(STDERR_FILENO, line, (size_t)len);
-    (void)ignored;
+    if (n > 0) {
+        rguard__output((const char *[]){line}, 1, false);
+    }
 }
 
 #endif

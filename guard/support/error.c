@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Error texts, the library's version, the report of a failed assertion, and lists in the
  * environment. Every layer uses these. */
+#include "guard/support/output.h"
+
 #include <raftguard/error.h>
 #include <raftguard/testing.h>
 
@@ -47,13 +49,7 @@ const char *rguard_err_name(int err)
     return name != NULL ? name : "UNKNOWN";
 }
 
-static void put(const char *text)
-{
-    ssize_t ignored = write(STDERR_FILENO, text, strlen(text));
-    (void)ignored;
-}
-
-/* This function must stay async-signal-safe: it calls only strlen(), write(2) and abort(). */
+/* This function must stay async-signal-safe. */
 void rguard__assert_failed(const char *file, int line, const char *expr)
 {
     char digits[12];
@@ -63,13 +59,8 @@ void rguard__assert_failed(const char *file, int line, const char *expr)
         *--p = (char)('0' + line % 10);
         line /= 10;
     } while (line > 0);
-    put("raftguard: assertion failed: ");
-    put(file);
-    put(":");
-    put(p);
-    put(": ");
-    put(expr);
-    put("\n");
+    const char *const words[] = {"raftguard: assertion failed: ", file, ":", p, ": ", expr, "\n"};
+    rguard__output(words, sizeof words / sizeof words[0], true);
     abort();
 }
 

@@ -11,6 +11,7 @@
  *
  * Invariant: no step allocates or locks, since the fault may have come from inside malloc(). A step
  * may still fault on damaged memory, and then only that step is lost. */
+#include "guard/support/output.h"
 #include "guard/violation/crash.h"
 #include "guard/violation/report.h"
 #include "guard/violation/restart.h"
@@ -20,7 +21,6 @@
 
 #include <setjmp.h>
 #include <stdlib.h>
-#include <sys/uio.h>
 #include <unistd.h>
 
 enum step { HOOKS, RECORD, DIAGNOSIS, NAMES, EXPLANATION, REPORT, STEPS };
@@ -102,20 +102,14 @@ void rguard__crash_to_stderr(bool on)
     to_stderr = on;
 }
 
-static struct iovec text(const char *s)
-{
-    return (struct iovec){(void *)(uintptr_t)s, strlen(s)};
-}
-
 void rguard__say_on_stderr(const char *const words[], unsigned n)
 {
-    struct iovec line[RGUARD__MAX_WORDS + 2] = {text("raftguard: ")};
+    _Static_assert(RGUARD__MAX_WORDS + 2 <= RGUARD__OUTPUT_WORDS, "a line is one output");
+    const char *line[RGUARD__MAX_WORDS + 2] = {"raftguard: "};
     RGUARD_ASSERT(n <= RGUARD__MAX_WORDS);
-    for (unsigned i = 0; i < n; i++) {
-        line[1 + i] = text(words[i]);
-    }
-    line[1 + n] = text("\n");
-    (void)!writev(STDERR_FILENO, line, (int)n + 2);
+    memcpy(line + 1, words, n * sizeof *words);
+    line[1 + n] = "\n";
+    rguard__output(line, n + 2, true);
 }
 
 bool rguard__may_use_stderr(void)

@@ -14,6 +14,7 @@
  * read-only mapping, out of reach of a wild store. */
 #include "guard/violation/restart.h"
 
+#include "guard/support/output.h"
 #include "guard/support/support.h"
 
 #include <dirent.h>
@@ -76,6 +77,8 @@ struct history_file
     sigset_t ignored;
     int parent_death_signal;
     pid_t children[MAX_CHILDREN];
+    /* The first image was loaded at this Unix time, in seconds. */
+    uint64_t started_s;
 };
 
 uint32_t rguard__restarting;
@@ -97,6 +100,11 @@ static bool keeps_descriptors, keeps_timeout;
 const struct rguard__history *rguard__history(void)
 {
     return &history;
+}
+
+uint64_t rguard__started_s(void)
+{
+    return next.started_s;
 }
 
 void rguard__history_add(const struct rguard_violation *v)
@@ -255,7 +263,7 @@ static void restore_thread(void)
 
 void rguard__restart(void)
 {
-    static const char failed[] = "raftguard: the process cannot be restarted in place\n";
+    const char *const failed = "raftguard: the process cannot be restarted in place\n";
     RGUARD_ASSERT(start != NULL);
     rguard__restart_claim();
     rguard__restart_free_descriptor();
@@ -267,7 +275,7 @@ void rguard__restart(void)
         }
         execve("/proc/thread-self/exe", start->argv, start->envp);
     }
-    (void)!write(STDERR_FILENO, failed, sizeof failed - 1);
+    rguard__output(&failed, 1, true);
 }
 
 /* ---- when the library is loaded -------------------------------------------------------------- */
@@ -431,5 +439,8 @@ __attribute__((constructor(101))) static void note_start(void)
     }
     free(arguments);
     loaded_ns = rguard__clock_ns(CLOCK_MONOTONIC);
+    if (next.started_s == 0) {
+        next.started_s = rguard__clock_ns(CLOCK_REALTIME) / 1000000000u;
+    }
     errno = saved_errno;
 }

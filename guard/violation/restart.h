@@ -30,6 +30,9 @@ struct rguard__history
 /* Returns the history of the earlier images, which is all zero in the first. */
 const struct rguard__history *rguard__history(void);
 
+/* Returns the Unix time, in seconds, at which the first image of the process was loaded. */
+uint64_t rguard__started_s(void);
+
 /* Adds @v to the history that the next image will get. This is signal-safe. */
 void rguard__history_add(const struct rguard_violation *v);
 

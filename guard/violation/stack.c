@@ -9,6 +9,7 @@
  * that holds no descriptor of the program but standard error. */
 #include "guard/violation/stack.h"
 
+#include "guard/support/output.h"
 #include "guard/support/support.h"
 #include "guard/violation/child.h"
 #include "guard/violation/crash.h"
@@ -92,14 +93,7 @@ void rguard__print_stacks(const char *head, const struct rguard__stack *stacks, 
 
 static void write_text(const char *text)
 {
-    for (size_t left = strlen(text); left > 0;) {
-        const long n = RGUARD__SYSCALL(SYS_write, STDERR_FILENO, text, left);
-        if (n <= 0 && n != -EINTR) {
-            return;
-        }
-        text += n > 0 ? n : 0;
-        left -= n > 0 ? (size_t)n : 0;
-    }
+    rguard__output(&text, 1, true);
 }
 
 /* ---- addr2line ------------------------------------------------------------------------------- */

@@ -16,6 +16,8 @@
  * Invariant: an open window holds all of its arenas, and a closed one none. */
 #include "guard/window/window.h"
 
+#include "guard/support/output.h"
+
 #include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -421,11 +423,10 @@ void rguard_foreign_call(const char *what, const void *pc)
     rguard__violation_init(&v, RGUARD_V_FOREIGN_CALL, RGUARD_CLASS_NONE, NULL, 0, (uintptr_t)pc);
     (void)snprintf(v.what, sizeof v.what, "%s", what);
     rguard__record(&v);
-    int n = snprintf(
+    (void)snprintf(
         line, sizeof line, "raftguard: %s() in a window, called at 0x%llx, term %llu index %llu\n",
         v.what, (unsigned long long)v.pc, (unsigned long long)v.term, (unsigned long long)v.index);
-    ssize_t written = write(STDERR_FILENO, line, (size_t)n);
-    (void)written;
+    rguard__output((const char *[]){line}, 1, false);
     const char *policy = getenv("RGUARD_FOREIGN");
     if (policy != NULL && strcmp(policy, "abort") == 0) {
         abort();

@@ -17,6 +17,7 @@
 #include "raftlog/multiraft/admit.h"
 #include "raftlog/replica/replica.h"
 
+#include "guard/support/output.h"
 #include "guard/violation/restart.h"
 
 #include <raftguard/testing.h>
@@ -108,7 +109,7 @@ void rguard__say_policy(const rguard_replica *rep)
                  other, RGUARD_VERSION_STRING);
         rguard__say(node, RGUARD_LOG_ERROR, "%s", line);
         if (node->opt.log == NULL) {
-            fprintf(stderr, "raftguard: %s\n", line);
+            rguard__output((const char *[]){"raftguard: ", line, "\n"}, 3, false);
         }
     }
     if (node->restarts && node->opt.keep_signals) {

@@ -139,9 +139,9 @@ bool rguard__may_campaign(const rguard_replica *rep)
 void rguard__before_exit(struct rguard_node *node, const char *why, bool restarts)
 {
     rguard_replica *rep = (rguard_replica *)node;
+    rguard__handover_send(&rep->peers);
     rguard__say(&rep->node, RGUARD_LOG_ERROR, "the process %s: %s", restarts ? "restarts" : "ends",
                 why);
-    rguard__handover_send(&rep->peers);
     if ((node->recovery_state != RGUARD_LADDER_SERVING || node->memory_damaged) && !node->dead) {
         (void)rguard__durable_invalidate(
             &rep->apply); /* The state may be damaged, so the next process must rebuild it. */

@@ -2,6 +2,7 @@
 /* The services that every module gets from its node: log messages, events, the clock and timers,
  * the end of the process, and marker files. Nothing here calls into another module of raftlog,
  * except through a pointer in the node. */
+#include "guard/support/output.h"
 #include "guard/violation/restart.h"
 #include "raftlog/util/util.h"
 
@@ -30,6 +31,12 @@ void rguard__say(const struct rguard_node *node, int level, const char *fmt, ...
     vsnprintf(line, sizeof line, fmt, args);
     va_end(args);
     node->opt.log(node->opt.log_user, level, line);
+}
+
+void rguard_log_stderr(void *user, int level, const char *line)
+{
+    (void)user, (void)level;
+    rguard__output((const char *[]){line != NULL ? line : "", "\n"}, 2, false);
 }
 
 /* Logs the function names of a violation's backtrace. That reads the executable, so it is skipped
@@ -115,16 +122,25 @@ int rguard__take_struct(void *out, size_t size, const void *in, size_t least)
     return 0;
 }
 
+/* Tells the replica that the process ends. In a simulator only the node does. */
+static void before_the_end(struct rguard_node *node, const char *why, bool restarts)
+{
+    if (node->seams.die == NULL) {
+        rguard__output_ending();
+    }
+    node->on_fatal(node, why, restarts);
+}
+
 void rguard__node_die(struct rguard_node *node, const char *why)
 {
-    node->on_fatal(node, why, false);
+    before_the_end(node, why, false);
     rguard__abort_on_purpose();
 }
 
 void rguard__node_restart(struct rguard_node *node, const char *why)
 {
     const bool restarts = node->restarts && rguard__restarts();
-    node->on_fatal(node, why, restarts);
+    before_the_end(node, why, restarts);
     if (restarts) {
         rguard__restart();
     }

@@ -5,6 +5,7 @@
  * raft_uv needs a directory: it probes and tidies it when it is initialised, and newer versions
  * create segments there at the start. It gets a scratch folder that exists only during these two
  * calls. */
+#include "guard/support/output.h"
 #include "guard/violation/crash.h"
 #include "raftlog/uv_storage/uv_storage.h"
 
@@ -434,7 +435,7 @@ static struct rguard_uv_storage *all;
 static void print(void *user, int level, const char *line)
 {
     (void)user, (void)level;
-    fprintf(stderr, "raftguard: %s\n", line);
+    rguard__output((const char *[]){"raftguard: ", line, "\n"}, 3, false);
 }
 
 static struct rguard_uv_storage **link_to(const struct raft_io *io)
@@ -538,7 +539,9 @@ int rguard__uv_storage_result(struct rguard_uv_storage *o, int rv, const char *d
 
 void rguard__uv_storage_abort_on(struct rguard_uv_storage *o, int rv, const char *doing)
 {
-    if (rguard__uv_storage_result(o, rv, doing) != 0) {
+    if (rv != 0) {
+        rguard__output_ending();
+        (void)rguard__uv_storage_result(o, rv, doing);
         rguard__abort_on_purpose();
     }
 }

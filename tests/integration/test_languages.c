@@ -92,7 +92,7 @@ static void test_rust(void **state)
     must(
         "cp $TREE/examples/rust/* . && bindgen raftguard.h -o bindings.rs --size_t-is-usize "
         "--no-prepend-enum-name --allowlist-type 'rguard_.*' "
-        "--allowlist-function '(rguard|uv)_.*|malloc|free|dprintf' -- -I$LIB/include");
+        "--allowlist-function '(rguard|uv)_.*|malloc|free' -- -I$LIB/include");
     must("rustc --edition 2021 -O -D warnings map.rs " LIBS);
     must_map();
     must("rustc --edition 2021 --test -D warnings map.rs -o units " LIBS);

@@ -1,15 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The node's log. Each line is one write(2), so the lines of nodes that share a terminal do not
- * mix. */
+/* The node's log. Each line is one write, so the lines of nodes that share a terminal do not mix.
+ * A line is dropped and counted if the reader has stalled. */
 
 #include "log.h"
 
+#include <raftguard/raftlog.h>
 #include <stdarg.h>
 #include <stdio.h>
 #include <string.h>
 #include <time.h>
-#include <unistd.h>
 
 static unsigned long long node;
 
@@ -32,11 +32,7 @@ void kv_log(int level, const char *fmt, ...)
                            names[level & 3]);
     va_list ap;
     va_start(ap, fmt);
-    int n = vsnprintf(line + at, sizeof line - at, fmt, ap);
+    (void)vsnprintf(line + at, sizeof line - at, fmt, ap); /* A longer line is cut. */
     va_end(ap);
-    at += n < 0 ? 0 : (size_t)n;
-    at = at < sizeof line - 1 ? at : sizeof line - 2; /* A longer line is cut. */
-    line[at++] = '\n';
-    ssize_t written = write(STDERR_FILENO, line, at);
-    (void)written; /* There is nowhere to report an error. */
+    rguard_log_stderr(NULL, level, line);
 }
