@@ -19,6 +19,7 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <raftguard/failpoint.h>
+#include <raftguard/testing.h>
 #include <raftguard/trace.h>
 #include <signal.h>
 #include <stdio.h>
@@ -72,6 +73,28 @@ static void open_streams(void)
     if (fd >= 0) {
         close(fd);
     }
+}
+
+static void exit_for(int signum)
+{
+    _exit(128 + signum);
+}
+
+/* Does what the kernel leaves to process 1, as in a container without an init. Signals that would
+ * end any other process are dropped unless they have a handler, and orphans become its children. */
+static void act_as_process_1(void)
+{
+    static const int ending[] = {SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGABRT};
+    struct sigaction now;
+    if (getpid() != 1 || RGUARD_TEST_OFF("process_1")) {
+        return;
+    }
+    for (size_t i = 0; i < sizeof ending / sizeof ending[0]; i++) {
+        if (sigaction(ending[i], NULL, &now) == 0 && now.sa_handler == SIG_DFL) {
+            sigaction(ending[i], &(struct sigaction){.sa_handler = exit_for}, NULL);
+        }
+    }
+    sigaction(SIGCHLD, &(struct sigaction){.sa_handler = SIG_DFL, .sa_flags = SA_NOCLDWAIT}, NULL);
 }
 
 /* Returns whether SIGHUP reloads files. If not, it ends the process, as it does by default. */
@@ -139,6 +162,7 @@ int main(int argc, char **argv)
         int (*run)(int argc, char **argv);
     } tools[] = {{"keygen", kv_tool_keygen}, {"user", kv_tool_user}, {"member", kv_tool_member}};
     open_streams();
+    act_as_process_1();
     signal(SIGPIPE, SIG_IGN);
     for (size_t i = 0; argc > 1 && i < sizeof tools / sizeof tools[0]; i++) {
         if (strcmp(argv[1], tools[i].name) == 0) {
@@ -244,6 +268,7 @@ static void on_server_closed(void *user)
     uv_close((uv_handle_t *)&p->hangup, NULL);
     uv_close((uv_handle_t *)&p->turn, NULL);
     uv_close((uv_handle_t *)&p->ready, NULL);
+    act_as_process_1(); /* libuv has restored the default actions. */
 }
 
 static void on_backend_closed(void *user)
@@ -432,7 +457,10 @@ static int run(struct program *p, const struct kv_settings *set)
         kv_http_close();
         p->disk_full = rc == -ENOSPC || rc == -EDQUOT;
         if (!p->disk_full || !p->waited) {
-            fprintf(stderr, "rguard-kv: %s%s\n", errmsg, p->disk_full ? "; waiting for room" : "");
+            char line[sizeof errmsg + 32];
+            snprintf(line, sizeof line, "rguard-kv: %s%s", errmsg,
+                     p->disk_full ? "; waiting for room" : "");
+            rguard_log_stderr(NULL, RGUARD_LOG_ERROR, line);
         }
         p->code = EXIT_FAILURE;
     } else {

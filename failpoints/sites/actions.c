@@ -3,28 +3,23 @@
  * process. They run on the thread that hit the site, without a lock. */
 #include "failpoints/sites/actions.h"
 #include "failpoints/sites/sleep.h"
+#include "guard/support/output.h"
+
+#include <raftguard/testing.h>
 
 #ifndef RGUARD_NO_FAILPOINTS
 
 #include <sched.h>
 #include <signal.h>
 #include <stdlib.h>
-#include <string.h>
-#include <sys/uio.h>
 #include <unistd.h>
 
-/* Prints @text, or @fallback if it is empty, to stderr. One write keeps the line in one piece. */
-static void print_line(const struct fp_point *point, const char *text, const char *fallback)
+/* Prints @text, or a word for the action if it is empty, to stderr. */
+static void print_line(const struct fp_point *point, const char *text, bool panics)
 {
-    static const char prefix[] = "raftguard: failpoint ";
-    text = text != NULL && *text != '\0' ? text : fallback;
-    struct iovec v[] = {{(void *)(uintptr_t)prefix, sizeof prefix - 1},
-                        {point->name, strlen(point->name)},
-                        {(void *)(uintptr_t) ": ", 2},
-                        {(void *)(uintptr_t)text, strlen(text)},
-                        {(void *)(uintptr_t) "\n", 1}};
-    ssize_t ignored = writev(STDERR_FILENO, v, sizeof v / sizeof *v);
-    (void)ignored;
+    text = text != NULL && *text != '\0' ? text : panics ? "panic" : "hit";
+    const char *const words[] = {"raftguard: failpoint ", point->name, ": ", text, "\n"};
+    rguard__output(words, sizeof words / sizeof words[0], panics);
 }
 
 static void call_back(struct fp_point *point)
@@ -63,7 +58,7 @@ void rguard__fp_act(struct fp_point *point, struct fp_program *program, uint32_t
             break;
         case RGUARD_FP_PRINT:
         case RGUARD_FP_PANIC:
-            print_line(point, program->texts[i], step->action == RGUARD_FP_PRINT ? "hit" : "panic");
+            print_line(point, program->texts[i], step->action == RGUARD_FP_PANIC);
             break;
         case RGUARD_FP_BREAK:
             raise(SIGTRAP);
@@ -79,6 +74,9 @@ void rguard__fp_act(struct fp_point *point, struct fp_program *program, uint32_t
 void rguard__fp_end(uint32_t action, int status)
 {
     RGUARD_TEST_ASSERT(fp_action_is(action, FP_ENDS));
+    if (action == RGUARD_FP_KILL && getpid() == 1 && !RGUARD_TEST_OFF("process_1")) {
+        _exit(128 + SIGKILL); /* The kernel drops a SIGKILL that process 1 sends itself. */
+    }
     if (action == RGUARD_FP_KILL) {
         kill(getpid(), SIGKILL);
         for (;;) {

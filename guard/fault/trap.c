@@ -26,6 +26,10 @@
  *     calls: pthread_getcpuclockid pthread_self pthread_sigmask sigaction sigaddset sigismember
  *     calls: _setjmp abort mprotect sigemptyset strcmp syscall timerfd_settime unlink write
  *
+ * As process 1:
+ *
+ *     calls: _exit
+ *
  * For a restart:
  *
  *     calls: chdir execve fcntl fstatat memfd_create pause
@@ -34,7 +38,7 @@
  * (the unwinder does take a lock, in a program that has registered generated code with it):
  *
  *     calls: _dl_find_object _Unwind_Backtrace _Unwind_GetIPInfo clone getenv strcspn strlen
- *     calls: strrchr strspn writev */
+ *     calls: strrchr strspn */
 #include "guard/fault/fault.h"
 #include "guard/violation/restart.h"
 

@@ -26,13 +26,30 @@ void rguard__unblock_faults(void)
     pthread_sigmask(SIG_UNBLOCK, &faults, NULL);
 }
 
+/* The kernel drops a signal that would end process 1 by its default action, unless an instruction
+ * has caused it. abort() would then go on to crash by SIGSEGV. This handler stands in for that
+ * action, with the exit code that a shell or a container runtime reports for the signal. */
+static void exit_for(int sig)
+{
+    _exit(128 + sig);
+}
+
+/* This test switch is read in advance, because reading one is not signal-safe. */
+static bool ignores_process_1;
+__attribute__((constructor)) static void read_switch(void)
+{
+    ignores_process_1 = RGUARD_TEST_OFF("process_1");
+}
+
 /* When the handler returns, a faulting instruction runs again, and the process dies right there. A
  * signal that was sent does not repeat, and must be sent again. */
 void rguard__default_action(int sig, bool sent)
 {
+    const bool is_dropped = (sent || sig == SIGABRT) && getpid() == 1 && !ignores_process_1;
     struct sigaction act;
     memset(&act, 0, sizeof act);
-    act.sa_handler = SIG_DFL;
+    act.sa_handler = is_dropped ? exit_for : SIG_DFL;
+    act.sa_flags = SA_ONSTACK;
     sigaction(sig, &act, NULL);
     if (sent) {
         syscall(SYS_tgkill, getpid(), gettid(), sig);

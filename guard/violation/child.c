@@ -118,17 +118,17 @@ RGUARD__RAW __attribute__((noinline)) static int child_main(void *child)
 
 /* ---- in the next image of process 1 ---------------------------------------------------------- */
 
+/* After restarts in quick succession there are several such children. They are in the process group
+ * of the program, which the watchdog has left. */
 static void *reap_detached(void *unused)
 {
-    siginfo_t how;
-    while (waitid(P_ALL, 0, &how, (int)(WEXITED | __WCLONE)) == 0 && how.si_status != RETURNED &&
-           how.si_status != CUT_SHORT) {
+    while (waitpid(0, NULL, (int)__WCLONE) > 0) {
     }
     return unused;
 }
 
-/* Nobody else reaps for process 1. If its previous image has left a child without an exit signal, a
- * thread waits for it. */
+/* Nobody else reaps for process 1. If its previous image has left children without an exit signal,
+ * a thread waits for them. */
 __attribute__((constructor)) static void reap_after_exec(void)
 {
     siginfo_t how;

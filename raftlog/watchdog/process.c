@@ -142,6 +142,27 @@ static void leave_parent(const struct process_args *l)
     unmap(from, LAST_ADDRESS, l->page);
 }
 
+/* Asks for the shortest time slice. From Linux 6.12 on, a process with a shorter slice than the
+ * running one gets the processor as soon as it wakes. That needs no privilege, and gives it no
+ * larger share. It matters most if the parent is process 1, whose exit kills the watchdog. */
+static void wake_promptly(void)
+{
+    struct
+    {
+        uint32_t size, policy;
+        uint64_t flags;
+        int32_t nice;
+        uint32_t priority;
+        uint64_t runtime_ns, deadline_ns, period_ns;
+    } attr; /* This is the kernel's struct sched_attr. */
+    fill(&attr, NULL, sizeof attr);
+    if (call(SYS_sched_getattr, 0, (long)&attr, sizeof attr, 0) == 0 &&
+        attr.policy == SCHED_OTHER) {
+        attr.runtime_ns = MS / 10;
+        call(SYS_sched_setattr, 0, (long)&attr, 0, 0);
+    }
+}
+
 /* ---- sending --------------------------------------------------------------------------------- */
 
 /* The checksum is FNV-1a, because the CRC code needs a global variable. */
@@ -302,6 +323,9 @@ int rguard__watchdog_main(void *process_args)
         return 1; /* This file does not know the system calls of this processor. */
     }
     leave_parent(l);
+    if (!l->shared_page->keeps_slice) {
+        wake_promptly();
+    }
     fill(&v, NULL, sizeof v);
     v.shared_page = l->shared_page;
     v.v4 = call(SYS_socket, AF_INET, SOCK_DGRAM, 0, 0);

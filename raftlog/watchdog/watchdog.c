@@ -451,6 +451,7 @@ static int start_watchdog(struct starter *k)
     if (k->shared_page == MAP_FAILED) {
         return -ENOMEM;
     }
+    k->shared_page->keeps_slice = RGUARD_TEST_OFF("short_slice");
     int rv = start_thread(k);
     if (rv != 0) {
         munmap(k->shared_page, sizeof *k->shared_page);

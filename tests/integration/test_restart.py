@@ -224,6 +224,24 @@ class Restart(Test):
             self.assertEqual(re.findall(r"it goes on in (\d+) ms", node.said()), pauses)
             node.shows(restarts=3, violations=3)
 
+    def test_process_1_restarts_and_ends_like_any_other(self):
+        unshare = "unshare --pid --fork --mount-proc --kill-child"
+        if subprocess.run(f"{unshare} true", shell=True, capture_output=True).returncode != 0:
+            self.skipTest("this machine allows no PID namespace")
+        first = Path("first").resolve()
+        first.write_text(f'#!/bin/sh\nexec {unshare} {program()} "$@"\n')
+        first.chmod(0o700)
+        node = self.alone("restart watch", path=first)
+        pid = int(node.proc(f"task/{node.process.pid}/children").read_text())
+        for restarts, bug in enumerate(("wild", "abort"), 1):
+            self.assertEqual(node.once(bug), "ready")
+            node.shows(count=1 + restarts, restarts=restarts)
+        self.says(node, r"fatal fault \(wild\).*fatal fault \(signal\)")
+        until(lambda: len("".join(f.read_text() for f in Path(f"/proc/{pid}").glob("task/*/children")).split()) == 1,
+              "the watchdog to be the only child", ignoring=OSError)
+        os.kill(pid, signal.SIGABRT)
+        self.assertEqual(node.exit_code(), 128 + signal.SIGABRT)
+
     def test_an_error_of_apply_restarts(self):
         node = self.alone("restart")
         self.assertEqual(node.once("refuse"), "ready")
