@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-# Rules for Prometheus. The thresholds suit a local network.
+# Rules for Prometheus. The thresholds suit a local network. When one fires, run rguard-status.
 groups:
   - name: raftguard
     rules:
@@ -18,11 +18,30 @@ groups:
           summary: "{{ $labels.instance }} knows no leader"
 
       - alert: RaftguardNotServing
-        expr: raftguard_ladder{state!="serving"} == 1
+        expr: raftguard_ladder{state!~"serving|blocked"} == 1
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} stays in the state {{ $labels.state }}"
+
+      - alert: RaftguardBlocked
+        expr: raftguard_blocked_index > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot apply entry {{ $value | printf \"%.0f\" }}, nor any after it"
+
+      - alert: RaftguardEntryRejected
+        expr: increase(raftguard_rejected_entries_total[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has applied a command as nothing, because it kept failing"
+
+      - alert: RaftguardBugTolerated
+        expr: raftguard_mitigations > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} tolerates a memory bug, which has yet to be fixed"
 
       - alert: RaftguardViolation
         expr: increase(raftguard_violations_total[15m]) > 0
@@ -35,6 +54,44 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} restarts in place again and again"
+
+      - alert: RaftguardKeepsEnding
+        expr: changes(raftguard_start_time_seconds[30m]) > 2
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} ends and is started again and again"
+
+      - alert: RaftguardDiskFull
+        expr: raftguard_disk_full == 1 or increase(raftguard_disk_filled_total[15m]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has run out of disk space"
+
+      - alert: RaftguardContentInDoubt
+        expr: raftguard_content_doubt == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} may have other content than its peers: {{ $labels.reason }}"
+
+      - alert: RaftguardDiverged
+        expr: increase(raftguard_comparisons_total{outcome="outvoted"}[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} had other content than the majority"
+
+      - alert: RaftguardLogDamaged
+        expr: raftguard_log_damaged_places > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has damage in its log that no peer has repaired"
+
+      - alert: RaftguardDiskRepaired
+        expr: increase(raftguard_repairs_total{kind=~"log|meta|snapshot|resync"}[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has found damage on its disk: {{ $labels.kind }}"
 
       - alert: RaftguardFrequentElections
         expr: increase(raftguard_leader_changes_total[15m]) > 5
@@ -75,3 +132,51 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has memory that goes unchecked"
+
+      - alert: RaftguardCertificateExpires
+        expr: raftguard_certificate_expires_soon == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has a certificate for its peers that ends soon, or has ended"
+
+      - alert: RaftguardClientCertificateExpires
+        expr: raftguard_client_certificate_expires_soon == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has a certificate for its clients that ends soon, or has ended"
+
+      - alert: RaftguardCredentialsStale
+        expr: raftguard_credentials_stale == 1 or raftguard_client_credentials_stale == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot use its changed key, certificate or users file, and may not start again"
+
+      - alert: RaftguardUdpBlocked
+        expr: raftguard_member_udp_ok == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot reach member {{ $labels.member }} by UDP, so a failover takes an election timeout"
+
+      - alert: RaftguardClockOffset
+        expr: abs(raftguard_clock_offset_seconds) > 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has a clock that is {{ $value }} s from that of the majority"
+
+      - alert: RaftguardDuplicateId
+        expr: raftguard_member_duplicate == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} sees two processes with the id {{ $labels.member }}"
+
+      - alert: RaftguardOutputDropped
+        expr: increase(raftguard_dropped_log_lines_total[15m]) > 0 or increase(raftguard_dropped_events_total[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} drops log lines or events"

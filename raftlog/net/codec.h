@@ -27,6 +27,9 @@ enum {
     /* This frame is a free space report or a ReadIndex message (protocol/disk_full.c). It needs a
      * peer with RGUARD_CAN_DISK_FULL. */
     RGUARD_FRAME_DISK_FULL = 29,
+    /* This frame asks whether a voter is ready, or says so (replica/readiness.c). It needs a peer with
+     * RGUARD_CAN_READY. */
+    RGUARD_FRAME_READY = 43,
     /* This frame carries the messages of many Raft groups from one multi-Raft host to another. */
     RGUARD_FRAME_BATCH = 31,
     /* This frame is a table of mitigations (replica/tolerate.c). It needs a peer with

@@ -36,6 +36,8 @@
 #define RGUARD_CAN_SESSIONS 64u
 /* The node takes tables of mitigations (replica/tolerate.c). */
 #define RGUARD_CAN_TOLERATE 8192u
+/* The node can be asked whether it is ready (replica/readiness.c). */
+#define RGUARD_CAN_READY 131072u
 /* The node supports free space reports and ReadIndex (disk_full.c). */
 #define RGUARD_CAN_DISK_FULL 512u
 #define RGUARD_CAN_REPAIR    1024u /* The node supports repair messages (net/repair.h). */

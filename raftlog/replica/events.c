@@ -107,6 +107,8 @@ void rguard__on_frame(void *user, uint64_t peer, uint16_t type, const uint8_t *b
         rguard__loop_step_begin(rep);
         rguard__blocked_frame(rep, peer, body, len);
         rguard__loop_step_end(rep);
+    } else if (type == RGUARD_FRAME_READY) {
+        rguard__readiness_frame(rep, peer, body, len);
     } else if (type == RGUARD_FRAME_DISK_FULL) {
         rguard__loop_step_begin(rep);
         rguard__disk_full_frame(&rep->peers, peer, body, len);

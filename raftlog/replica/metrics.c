@@ -7,6 +7,7 @@
 #include "raftlog/protocol/health.h"
 #include "raftlog/replica/replica.h"
 
+#include "guard/support/output.h"
 #include "guard/violation/restart.h"
 
 #include <raftguard/credentials.h>
@@ -108,8 +109,7 @@ static void histogram(struct page *p, const char *name, const struct rguard_hist
 
 /* ---- the metrics ----------------------------------------------------------------------------- */
 
-static void identity(struct page *p, const rguard_replica *rep,
-                     const struct rguard_replica_info *info)
+static void identity(struct page *p, rguard_replica *rep, const struct rguard_replica_info *info)
 {
     family(p, "gauge", "info", "Which node this is; always 1.");
     rguard__text_add(&p->text,
@@ -124,6 +124,10 @@ static void identity(struct page *p, const rguard_replica *rep,
     for (uint64_t s = 0; s <= RGUARD_STANDING_REMOVED; s++) {
         labelled(p, "standing", rguard_standing_name(s), s == info->standing);
     }
+    gauge(p, "ready", rguard_replica_not_ready(rep) == NULL, "1 if it serves and has caught up.");
+    gauge(p, "start_time_seconds", rguard__started_s(), "When the process began, as Unix time.");
+    counter(p, "dropped_log_lines_total", rguard__output_dropped(),
+            "Lines that standard error did not take.");
 }
 
 static void leadership(struct page *p, const rguard_replica *rep,
@@ -202,9 +206,13 @@ static void recovery(struct page *p, const rguard_replica *rep,
                      const struct rguard_replica_info *info)
 {
     family(p, "gauge", "ladder", "1 for the state of recovery that this node is in.");
-    for (uint32_t state = 0; state <= RGUARD_LADDER_POISONED; state++) {
+    for (uint32_t state = 0; state <= RGUARD_LADDER_BLOCKED; state++) {
         labelled(p, "state", rguard_ladder_state_name(state), state == info->ladder);
     }
+    gauge(p, "blocked_index", info->blocked_index, "The entry that keeps failing here, or 0.");
+    counter(p, "rejected_entries_total", info->rejected, "Entries that were applied as nothing.");
+    gauge(p, "mitigations", info->mitigations, "Mitigations of memory bugs that are in force.");
+    counter(p, "tolerated_total", info->tolerated, "Memory errors that those have made harmless.");
     family(p, "counter", "violations_total", "Memory errors that the replica has dealt with.");
     for (uint32_t kind = RGUARD_V_NONE + 1; kind < RGUARD_KINDS; kind++) {
         labelled(p, "kind", rguard_violation_kind_name(kind), rep->node.violations[kind]);

@@ -137,6 +137,7 @@ void rguard__monitor(rguard_replica *rep)
     }
     watch_election(rep);
     watch_leader(rep);
+    rguard__readiness_process(rep);
     if (rep->node.opt.event != NULL) {
         watch_word(rep, "role", &m->role, rguard_role_name(rguard__public_role(rep)));
         watch_word(rep, "standing", &m->standing, rguard_standing_name(rguard__standing(rep)));

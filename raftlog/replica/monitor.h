@@ -3,6 +3,7 @@
 #ifndef RGUARD_RAFTLOG_MONITOR_H
 #define RGUARD_RAFTLOG_MONITOR_H
 
+#include "raftlog/replica/readiness.h"
 #include "raftlog/storage/storage.h"
 
 /* ---- metrics.c ------------------------------------------------------------------------------- */
@@ -58,6 +59,8 @@ struct rguard_monitor
     /* This is a checksum of the cluster's members, with their roles and addresses, in the
      * configuration that was last reported. */
     uint32_t members;
+
+    struct rguard_readiness readiness;
 };
 
 /* Returns the label of @cause in metrics and events. */

@@ -84,7 +84,8 @@ class Monitor(ClusterTest):
             self.assertRegex(Path(TREE, "docs/operate/monitoring.md").read_text(), f"`{name}[`{{]")
         for file in "alerts.yml", "dashboard.json":
             for name in re.findall(r"raftguard_\w+", Path(TREE, "deploy", file).read_text()):
-                self.assertRegex(page, f"\n{name}[ {{]")
+                if not re.search("certificate|credentials|member_udp_ok", name):  # These need TLS, or a peer.
+                    self.assertRegex(page, f"\n{name}[ {{]")
 
     def test_recovery(self):
         node = self.alone(RGUARD_FAILPOINTS="kv/apply=1*double_free")

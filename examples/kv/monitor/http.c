@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The HTTP port, with /metrics, /health and /ready. libmicrohttpd runs on the node's own loop, so
- * an answer proves that the loop runs.
+/* The HTTP port, with /metrics, /health, /ready and /stoppable. libmicrohttpd runs on the node's own
+ * loop, so an answer proves that the loop runs.
  *
  * The cost of clients is bounded. One is accepted every ACCEPT_MS, for one request. At most SLOTS
  * are connected, with CLIENT_BYTES and one response each. A new client evicts the one that came
@@ -26,6 +26,16 @@
 #define IDLE_SECONDS 5u
 #define CLIENT_BYTES ((size_t)16 << 10)
 #define PAGE_BYTES   (32u << 10)
+/* The other voters have this long to say that they are ready, which is checked every POLL_MS. */
+#define ANSWER_MS 500u
+#define POLL_MS   10u
+
+/* A client of /stoppable is suspended while the node waits for the other voters. */
+struct waiter
+{
+    struct MHD_Connection *connection; /* The connection is NULL while the place is free. */
+    uint64_t round, until_ms;
+};
 
 static struct
 {
@@ -33,11 +43,15 @@ static struct
     rguard_replica *replica;
     const struct kv_server *server;
     uv_tcp_t listener;
-    uv_timer_t accept, due;
+    uv_timer_t accept, due, answers;
     uv_poll_t poll;
     struct MHD_Connection *slots[SLOTS];
     unsigned next_slot;
+    struct waiter waiters[SLOTS];
 } http;
+
+static void serve(uv_timer_t *due);
+static void on_poll(uv_timer_t *timer);
 
 /* ---- pages ----------------------------------------------------------------------------------- */
 
@@ -81,15 +95,47 @@ static enum MHD_Result verdict(struct MHD_Connection *c, const char *objection)
     return reply(c, objection != NULL ? MHD_HTTP_SERVICE_UNAVAILABLE : MHD_HTTP_OK, line);
 }
 
-static const char *why_not_ready(const struct rguard_replica_info *info)
+/* Replies to the waiters whose answer is known or overdue. Without a replica, that is all. */
+static void answer_waiters(void)
 {
-    if (info->ladder != RGUARD_LADDER_SERVING) {
-        return rguard_ladder_state_name(info->ladder);
+    uv_timer_stop(&http.answers);
+    for (struct waiter *w = http.waiters; w < http.waiters + SLOTS; w++) {
+        if (w->connection == NULL) {
+            continue;
+        }
+        const char *objection =
+            http.replica != NULL ? rguard_replica_needed(http.replica, &w->round) : "not running";
+        if (objection != NULL && http.replica != NULL && uv_now(http.answers.loop) < w->until_ms) {
+            uv_timer_start(&http.answers, on_poll, POLL_MS, 0);
+            continue;
+        }
+        (void)verdict(w->connection, objection);
+        MHD_resume_connection(w->connection);
+        w->connection = NULL;
     }
-    if (info->standing != RGUARD_STANDING_MEMBER) {
-        return rguard_standing_name(info->standing);
+}
+
+static void on_poll(uv_timer_t *timer)
+{
+    (void)timer;
+    answer_waiters();
+    serve(&http.due);
+}
+
+static enum MHD_Result stoppable(struct MHD_Connection *c)
+{
+    struct waiter *w = http.waiters;
+    while (w->connection != NULL) {
+        if (++w == http.waiters + SLOTS) {
+            return verdict(c, "too many clients");
+        }
     }
-    return info->leader_id == 0 ? "no leader" : NULL;
+    *w = (struct waiter){.connection = c, .until_ms = uv_now(http.answers.loop) + ANSWER_MS};
+    MHD_suspend_connection(c);
+    if (!uv_is_active((uv_handle_t *)&http.answers)) {
+        uv_timer_start(&http.answers, on_poll, 1, 0);
+    }
+    return MHD_YES;
 }
 
 static enum MHD_Result on_request(void *user, struct MHD_Connection *c, const char *path,
@@ -112,9 +158,12 @@ static enum MHD_Result on_request(void *user, struct MHD_Connection *c, const ch
         return verdict(c, info.ladder == RGUARD_LADDER_POISONED ? "poisoned" : NULL);
     }
     if (strcmp(path, "/ready") == 0) {
-        return verdict(c, why_not_ready(&info));
+        return verdict(c, rguard_replica_not_ready(http.replica));
     }
-    return reply(c, MHD_HTTP_NOT_FOUND, "/metrics, /health or /ready\n");
+    if (strcmp(path, "/stoppable") == 0) {
+        return stoppable(c);
+    }
+    return reply(c, MHD_HTTP_NOT_FOUND, "/metrics, /health, /ready or /stoppable\n");
 }
 
 /* ---- clients --------------------------------------------------------------------------------- */
@@ -199,8 +248,9 @@ static void on_connection(uv_stream_t *listener, int status)
 static int listen_at(uv_loop_t *loop, const struct sockaddr *address)
 {
     struct MHD_Daemon *daemon = MHD_start_daemon(
-        MHD_USE_EPOLL | MHD_USE_NO_LISTEN_SOCKET, 0, NULL, NULL, on_request, NULL,
-        MHD_OPTION_CONNECTION_LIMIT, 2 * SLOTS, /* Evicted clients count until they have gone. */
+        MHD_USE_EPOLL | MHD_USE_NO_LISTEN_SOCKET | MHD_ALLOW_SUSPEND_RESUME, 0, NULL, NULL,
+        on_request, NULL, MHD_OPTION_CONNECTION_LIMIT,
+        2 * SLOTS, /* Evicted clients count until they have gone. */
         MHD_OPTION_CONNECTION_MEMORY_LIMIT, CLIENT_BYTES, MHD_OPTION_CONNECTION_TIMEOUT,
         IDLE_SECONDS, MHD_OPTION_NOTIFY_CONNECTION, on_client, NULL, MHD_OPTION_END);
     if (daemon == NULL) {
@@ -216,6 +266,7 @@ static int listen_at(uv_loop_t *loop, const struct sockaddr *address)
     uv_poll_start(&http.poll, UV_READABLE, on_readable);
     uv_timer_init(loop, &http.accept);
     uv_timer_init(loop, &http.due);
+    uv_timer_init(loop, &http.answers);
     uv_tcp_init(loop, &http.listener);
     rc = uv_tcp_bind(&http.listener, address, 0);
     if (rc == 0) {
@@ -254,6 +305,9 @@ void kv_http_close(void)
     if (http.daemon == NULL) {
         return;
     }
+    http.replica = NULL;
+    answer_waiters(); /* The daemon cannot be stopped while a client is suspended. */
+    uv_close((uv_handle_t *)&http.answers, NULL);
     uv_close((uv_handle_t *)&http.listener, NULL);
     uv_close((uv_handle_t *)&http.accept, NULL);
     uv_close((uv_handle_t *)&http.due, NULL);

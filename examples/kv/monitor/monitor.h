@@ -8,7 +8,7 @@
 /* The interfaces for monitoring (docs/operate/monitoring.md). A process has one of each, so they
  * need no handles. Closing one that was never opened does nothing. */
 
-/* ---- monitor/http.c: /metrics, /health, /ready ----------------------------------------------- */
+/* ---- monitor/http.c: /metrics and the probes ------------------------------------------------- */
 
 /* Starts to serve HTTP at @address. Returns NULL, or a text that says what is wrong. */
 const char *kv_http_open(uv_loop_t *loop, const char *address);

@@ -64,7 +64,7 @@ static const char usage[] =
     "without\n"
     "                        trap, windows and checks. A baseline to measure against, not for "
     "data\n"
-    "  --metrics HOST:PORT   HTTP without a password: /metrics, /health, /ready\n"
+    "  --metrics HOST:PORT   HTTP without a password: /metrics, /health, /ready, /stoppable\n"
     "  --events FILE         appends a JSON line for each election, violation, snapshot, ...\n"
     "  --trace FILE          records events into a ring of 16 MiB, see rguard-converge\n"
     "  -h, --help, --version\n"

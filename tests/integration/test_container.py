@@ -1,0 +1,284 @@
+# SPDX-License-Identifier: Apache-2.0
+"""What a container changes for a node: it is process 1, its output may go unread, and probes decide its fate."""
+import contextlib
+import fcntl
+import http.client
+import json
+import os
+import pty
+import re
+import shutil
+import signal
+import socket
+import subprocess
+from pathlib import Path
+
+from cluster import BIN, NO_WATCHDOG, PATIENCE, TREE, ClusterTest, KvNode, free_port, needs, peers, run, until
+
+ALONE = "--election 40 --heartbeat 10 "  # An empty node that is alone waits for most of an election timeout.
+
+
+def children(pid):
+    return [int(c) for task in Path(f"/proc/{pid}/task").iterdir() for c in (task / "children").read_text().split()]
+
+
+def get(node, path, seconds=PATIENCE):
+    with contextlib.closing(http.client.HTTPConnection("127.0.0.1", node.http, timeout=seconds)) as connection:
+        connection.request("GET", path)
+        with connection.getresponse() as reply:
+            return reply.read().decode().strip()
+
+
+def metric(node, name):
+    return int(re.search(rf"^raftguard_{name} (\d+)", get(node, "/metrics"), re.M)[1])
+
+
+class Probed(KvNode):
+    def __init__(self, test, id=1):
+        super().__init__(test, id)
+        self.http = free_port()
+
+    def line(self, flags, members=None):
+        return super().line(f"--metrics 127.0.0.1:{self.http} {flags}", members)
+
+    def launch(self, prefix=(), flags="", off="", stderr=None, **env):
+        """Starts the node behind the command `prefix`, and waits for nothing."""
+        env |= {"PATH": f"{BIN}:{os.environ['PATH']}", "RGUARD_TEST_OFF": off,
+                "RGUARD_FAILPOINTS_SOCK": f"{self.port}.sock"}
+        self.flags = flags
+        with self.log.open("w") as log:
+            self.process = subprocess.Popen([*prefix, *self.line(ALONE + flags).split()], env=env,
+                                            stderr=log if stderr is None else stderr)
+        self.test.addCleanup(self.kill)
+        return self
+
+    def serving(self):
+        until(lambda: self.ask("SET a 1") == "+OK")
+        return self
+
+
+class Process1(ClusterTest):
+    UNSHARE = "unshare --pid --fork --mount-proc --kill-child".split()
+
+    def setUp(self):
+        super().setUp()
+        needs("unshare", "nsenter")
+        if run(" ".join(self.UNSHARE) + " true")[0] != 0:
+            self.skipTest("this machine allows no PID namespace")
+
+    def first(self, off=""):
+        node = Probed(self).launch(self.UNSHARE, off=off).serving()
+        node.pid, = children(node.process.pid)
+        return node
+
+    def strike(self, node, failpoint, program):
+        self.arm(node, failpoint, program)
+        node.socket().sendall(b"SET a 2\r\n")
+
+    def test_a_disk_error_is_not_recorded_as_a_wild_pointer(self):
+        for off, code, kind in ("", 128 + signal.SIGABRT, "signal"), ("process_1", -signal.SIGSEGV, "wild"):
+            node = self.first(off)
+            self.strike(node, "wal/write", "1*errno(EIO)")
+            self.assertEqual(node.process.wait(PATIENCE), code)
+            node.launch()
+            until(lambda: f"ended by: violation={kind}" in node.log.read_text())
+
+    def test_failpoints_end_it(self):
+        for action, how in ("panic", signal.SIGABRT), ("kill", signal.SIGKILL):
+            node = self.first()
+            self.strike(node, "kv/apply", action)
+            self.assertEqual(node.process.wait(PATIENCE), 128 + how)
+
+    def test_signals_end_it(self):
+        for how in signal.SIGABRT, signal.SIGSEGV, signal.SIGHUP:
+            node = self.first()
+            os.kill(node.pid, how)
+            self.assertEqual(node.process.wait(PATIENCE), 128 + how)
+
+    def test_sigterm_ends_the_wait_for_room(self):
+        node = Probed(self)
+        Path(str(node.port)).mkdir()
+        node.launch([*self.UNSHARE, "sh", "-c", f'mount -t tmpfs -o size=4k none {node.port} && exec "$@"', "sh"])
+        until(lambda: "waiting for room" in node.log.read_text())
+        os.kill(*children(node.process.pid), signal.SIGTERM)
+        self.assertEqual(node.process.wait(PATIENCE), 128 + signal.SIGTERM)
+
+    def test_it_reaps_the_watchdog_of_another_node(self):
+        for off, remains in ("", "^$"), ("process_1", r"\(rguard-watch\) Z"):
+            first = self.first(off)
+            other = Probed(self).launch(["nsenter", "--pid", "--target", str(first.pid)]).serving()
+            pid, = children(other.process.pid)
+            watchdog, = children(pid)
+            os.kill(pid, signal.SIGKILL)
+            until(lambda: re.search(remains, run(f"grep -s . /proc/{watchdog}/stat")[1]))
+
+    def test_the_watchdog_asks_for_a_short_time_slice(self):
+        def is_short(off):
+            watchdog, = children(self.first(off).pid)
+            if not (found := re.search(r"se.slice *: *(\d+)", run(f"cat /proc/{watchdog}/sched")[1])):
+                self.skipTest("the kernel shows no time slices")
+            return found[1] == "100000"
+
+        if tuple(map(int, re.findall(r"\d+", os.uname().release)[:2])) < (6, 12):
+            self.skipTest("needs Linux 6.12")
+        self.only_with("short_slice", is_short)
+
+
+class StalledReader(ClusterTest):
+    def pipe(self):
+        reader, writer = os.pipe()
+        fcntl.fcntl(writer, fcntl.F_SETPIPE_SZ, 4096)
+        return self.held(reader, writer)
+
+    def sockets(self):
+        reader, writer = socket.socketpair()
+        writer.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 4096)
+        return self.held(reader.detach(), writer.detach())
+
+    def held(self, reader, writer):
+        self.addCleanup(os.close, reader)
+        self.addCleanup(os.close, writer)
+        os.set_blocking(reader, False)
+        return reader, writer
+
+    def drain(self, reader):
+        text = b""
+        with contextlib.suppress(BlockingIOError):
+            while True:
+                text += os.read(reader, 1 << 16)
+        return text.decode()
+
+    def chatty(self, writer, prefix=(), off=""):
+        """rguard-kv logs each pass of its loop, and the library prints a line at each tick."""
+        return Probed(self).launch(prefix, off=off, stderr=writer, RGUARD_KV_STRETCH="1",
+                                   RGUARD_FAILPOINTS=f"raftlog/tick=print({'x' * 100})")
+
+    def test_lines_are_dropped_and_counted(self):
+        kinds = [(self.pipe(), ()), (self.sockets(), ()), (self.held(*pty.openpty()), ())]
+        no_proc = ["unshare", "--mount", "sh", "-c", 'mount -t tmpfs none /proc && exec "$@"', "sh"]
+        if shutil.which("unshare") and run("unshare --mount true")[0] == 0:
+            kinds.append((self.pipe(), no_proc))
+        for (reader, writer), prefix in kinds:
+            node = self.chatty(writer, prefix)
+            until(lambda: metric(node.serving(), "dropped_log_lines_total") > 10)
+            self.assertTrue(os.get_blocking(writer), "the flag that other processes share")
+            told = until(lambda: re.search(r"(?:^|\n)raftguard: lines that .* did not take: (\d+)", self.drain(reader)))
+            self.assertIn(int(told[1]), range(1, metric(node, "dropped_log_lines_total") + 1))
+            until(lambda: self.drain(reader))
+            self.assertEqual(node.end(), 0)
+
+    def test_a_plain_write_would_hang_the_loop(self):
+        node = self.chatty(self.pipe()[1], off="output_drops")
+        until(lambda: "pipe_write" in node.proc("wchan").read_text())
+
+    def test_events_are_dropped_and_counted(self):
+        os.mkfifo("events")
+        reader = os.open("events", os.O_RDWR | os.O_NONBLOCK)
+        self.addCleanup(os.close, reader)
+        os.write(reader, bytes(1 << 20))
+        node = Probed(self).launch(flags="--events events").serving()
+        self.assertGreater(metric(node, "dropped_events_total"), 0)
+
+    def last_lines(self, off, reads):
+        """Ends a node while its pipe is full. With `reads`, the reader comes back when the node waits for it."""
+        reader, writer = self.pipe()
+        node = Probed(self).launch(off=off, stderr=writer).serving()
+        self.arm(node, "wal/write", "1*errno(EIO)")
+        self.drain(reader)
+        os.write(writer, b"\n" * 4096)
+        node.socket().sendall(b"SET a 2\r\n")
+        until(lambda: not node.runs() or reads and re.search("sys_poll|poll_sched", node.proc("wchan").read_text()))
+        text = self.drain(reader)
+        self.assertEqual(node.process.wait(PATIENCE), -signal.SIGABRT)
+        return text + self.drain(reader)
+
+    def test_the_last_lines_wait_for_a_reader_that_is_only_late(self):
+        until(lambda: "the process ends" in self.last_lines("", True))  # A busy machine may make it too late.
+        self.assertNotIn("the process ends", self.last_lines("last_lines", True))
+
+    def test_a_stalled_reader_does_not_keep_the_process_from_ending(self):
+        self.assertEqual(self.last_lines("", False).strip(), "")
+
+
+class Probes(ClusterTest):
+    def cluster(self, offs):
+        """Returns three ready nodes, the leader first. `offs` has the switches of each."""
+        nodes = [Probed(self, id) for id in (1, 2, 3)]
+        for node, off in zip(nodes, offs):
+            node.start(NO_WATCHDOG + "--election 300", peers(nodes), off, RGUARD_WAL_BACKEND="thread")
+            self.addCleanup(node.kill)
+        until(lambda: [get(node, "/ready") for node in nodes] == ["ok"] * 3)
+        until(lambda: any(node.ask("MEMBER LEAD 1") and "role:leader" in nodes[0].ask("INFO") for node in nodes))
+        until(lambda: [get(node, "/stoppable") for node in nodes[1:]] == ["ok"] * 2)
+        return nodes
+
+    def fall_behind(self, nodes):
+        """The last node still hears the leader, but its disk takes no more entries."""
+        self.arm(nodes[2], "wal/device", "pause")
+        until(lambda: any(node.ask("SET a 1") == "+OK" for node in nodes[:2]))
+
+    def test_a_node_that_is_behind_is_not_ready_and_the_others_are_needed(self):
+        _, careless, behind = nodes = self.cluster(["", "stoppable_asks", ""])
+        self.fall_behind(nodes)
+        until(lambda: get(behind, "/ready") == "catching up")
+        self.assertEqual(metric(behind, "ready"), 0)
+        self.assertEqual(get(nodes[0], "/stoppable"), "no majority is ready without this node")
+        until(lambda: get(behind, "/stoppable") == get(careless, "/stoppable") == "ok")
+        self.arm(behind, "wal/device", "off")
+        until(lambda: get(behind, "/ready") == get(nodes[0], "/stoppable") == "ok")
+
+        behind.kill()
+        waiting = self.enterContext(socket.create_connection(("127.0.0.1", nodes[0].http)))
+        waiting.sendall(b"GET /stoppable HTTP/1.0\r\n\r\n")
+        get(nodes[0], "/health")
+        self.assertEqual(nodes[0].end(), 0, "a client that waits for its answer does not disturb the shutdown")
+
+    def test_a_node_that_comes_back_is_ready_only_with_the_data(self):
+        def is_held_back(off):
+            *others, late = nodes
+            late.kill()
+            until(lambda: any(node.ask("SET a 1") == "+OK" for node in others))
+            late.start(late.flags, peers(nodes), off, RGUARD_WAL_BACKEND="thread", RGUARD_FAILPOINTS="wal/device=pause")
+            self.addCleanup(late.kill)
+            return until(lambda: {get(late, "/ready")} & {"ok", "catching up"}) == {"catching up"}
+
+        nodes = self.cluster(["can_ready", "", ""])  # The first node stands for an older release.
+        self.only_with("ready_caught_up", is_held_back)
+
+
+class Alerts(ClusterTest):
+    # For each rule: a metric, its value in good times, and its values in trouble, a minute apart.
+    TROUBLES = [("Blocked", "blocked_index", 0, "7x20"),
+                ("EntryRejected", "rejected_entries_total", 1, "2x20"),
+                ("BugTolerated", "mitigations", 0, "1x20"),
+                ("KeepsRestarting", "restarts_total", 0, "1+1x20"),
+                ("KeepsEnding", "start_time_seconds", 1000, "2200+60x20"),
+                ("DiskFull", "disk_full", 0, "1x20"),
+                ("DiskFull", "disk_filled_total", 1, "2x20"),
+                ("ContentInDoubt", 'content_doubt{reason="tie"}', 0, "1x20"),
+                ("Diverged", 'comparisons_total{outcome="outvoted"}', 0, "1x20"),
+                ("LogDamaged", "log_damaged_places", 0, "1x20"),
+                ("DiskRepaired", 'repairs_total{kind="log"}', 0, "1x20"),
+                ("CertificateExpires", "certificate_expires_soon", 0, "1x20"),
+                ("ClientCertificateExpires", "client_certificate_expires_soon", 0, "1x20"),
+                ("CredentialsStale", "client_credentials_stale", 0, "1x20"),
+                ("UdpBlocked", 'member_udp_ok{member="2"}', 1, "0x20"),
+                ("ClockOffset", "clock_offset_seconds", 0, "-3600x20"),
+                ("DuplicateId", 'member_duplicate{member="2"}', 0, "1x20"),
+                ("OutputDropped", "dropped_log_lines_total", 5, "9x20")]
+
+    def test_each_trouble_has_a_rule(self):
+        rules = Path(TREE, "deploy/alerts.yml").read_text()
+        for alert, name, _, _ in self.TROUBLES:
+            self.assertRegex(rules, rf"alert: Raftguard{alert}\n *expr: .*raftguard_{name.split('{')[0]}\b")
+
+    def test_each_rule_fires_for_its_trouble_and_not_before(self):
+        needs("promtool")
+        firing = 'count by (alertname) (ALERTS{alertstate="firing"})'
+        tests = [{"interval": "1m", "input_series": [{"series": f"raftguard_{name}", "values": f"{good}x20 {bad}"}],
+                  "promql_expr_test": [{"expr": firing, "eval_time": "20m", "exp_samples": []},
+                                       {"expr": firing, "eval_time": "33m",
+                                        "exp_samples": [{"labels": f'{{alertname="Raftguard{alert}"}}', "value": 1}]}]}
+                 for alert, name, good, bad in self.TROUBLES]
+        Path("tests.yml").write_text(json.dumps({"rule_files": [f"{TREE}/deploy/alerts.yml"], "tests": tests}))
+        self.expect(0, "SUCCESS", "promtool test rules tests.yml")
