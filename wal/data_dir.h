@@ -55,6 +55,9 @@
 #define RGUARD_FILE_ADDRESSES "addresses"
 /* This file exists while a backup is being restored into the directory. */
 #define RGUARD_FILE_RESTORING "restoring"
+/* A violation leaves "bundle-<index>", or in a host's directory "bundle-<group>-<index>". */
+#define RGUARD_PREFIX_BUNDLE  "bundle-"
+#define RGUARD_PATTERN_BUNDLE RGUARD_PREFIX_BUNDLE "+([0-9])?(-+([0-9]))"
 
 /* ---- markers: empty files "<kind>-<number>" that keep one number across restarts ---- */
 

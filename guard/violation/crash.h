@@ -80,6 +80,9 @@ int rguard__crash_load(const char *path, struct rguard__crash *out);
 /* Reads the function names from the crash file at @path into @out, which is "" if it has none. */
 void rguard__crash_symbols(const char *path, char out[RGUARD__SYMBOLS_BYTES]);
 
+/* Has @hook run after a fatal fault is reported. It may end the process in a way of its own. */
+void rguard__fatal_ends_with(rguard_violation_hook hook, void *user);
+
 /* The rest of this header is signal-safe. */
 
 /* Writes the fatal violation @v to all crash files. @is_fault stands for RGUARD__CRASH_FAULT. */

@@ -43,6 +43,9 @@ struct ending
 static RGUARD__PER_THREAD struct ending *volatile skippable;
 /* True if a fatal fault is also reported on standard error. */
 static _Atomic bool to_stderr;
+/* rguard__fatal_ends_with() has set this function, and its argument. */
+static rguard_violation_hook last_step;
+static void *last_step_user;
 
 static void run_step(struct ending *e, enum step step);
 
@@ -66,6 +69,15 @@ void rguard__fatal(struct rguard_violation *v, int signo, uintptr_t fp)
         rguard__history_add(v);
         rguard__restart();
     }
+    if (last_step != NULL && e.is_fault) {
+        last_step(last_step_user, v);
+    }
+}
+
+void rguard__fatal_ends_with(rguard_violation_hook hook, void *user)
+{
+    last_step_user = user;
+    last_step = hook;
 }
 
 void rguard__fatal_skip_step(void)

@@ -3,6 +3,7 @@
  * failed open nothing is left open. */
 #include "raftlog/multiraft/admit.h"
 #include "raftlog/multiraft/multiraft.h"
+#include "raftlog/multiraft/replay.h"
 #include "raftlog/storage/storage.h"
 
 #include <raftguard/data_dir.h>
@@ -118,7 +119,8 @@ static int open_channel(rguard_host *h, char *errmsg, size_t cap)
     config.events.timer = rguard__host_timer;
     config.events.readable = on_readable;
     config.events.log = on_log;
-    int rv = rguard__channel_uv(o->loop, &config, &node->channel);
+    node->channel = rguard__replay_file() != NULL ? rguard__channel_null() : NULL;
+    int rv = node->channel != NULL ? 0 : rguard__channel_uv(o->loop, &config, &node->channel);
     if (rv != 0) {
         return rv;
     }
@@ -134,6 +136,7 @@ static int open_channel(rguard_host *h, char *errmsg, size_t cap)
 
 static int open_parts(rguard_host *h, char *errmsg, size_t cap)
 {
+    rguard__host_replay_prepare(h);
     int rv = rguard__host_handover_open(h);
     if (rv != 0) {
         return rguard__fail(errmsg, cap, rv, "handover page: %s", rguard_strerror(rv));
@@ -432,6 +435,9 @@ static char *group_dir(const rguard_host *h, uint64_t group)
 
 uint64_t rguard_host_next_group(const rguard_host *h, uint64_t after)
 {
+    if (rguard__replay_file() != NULL) { /* The directory seems to hold the bundle's group. */
+        return rguard__replay_group() > after ? rguard__replay_group() : 0;
+    }
     return rguard__shared_next(h->shared, after);
 }
 

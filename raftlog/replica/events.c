@@ -2,6 +2,7 @@
 /* The channel calls this file for every event of the loop: frames, handover messages, connections
  * and timers. Each event goes to the module that handles it. One that may enter libraft runs as a
  * loop step (loop.c). */
+#include "raftlog/replica/bundle.h"
 #include "raftlog/replica/health.h"
 #include "raftlog/replica/replica.h"
 
@@ -319,7 +320,7 @@ static bool has_work(const rguard_replica *rep)
            rep->changes.step != RGUARD_CHANGE_NONE || ps->handover.wanted || ps->query.joining ||
            rep->full.now || rguard__is_moving(ps) || rguard__agreement_is_due(ps) ||
            rep->requests.reads_running != NULL || rep->transfers.senders != NULL ||
-           rep->transfers.receiver != NULL;
+           rep->transfers.receiver != NULL || rguard__bundle_is_owed(rep);
 }
 
 static bool all_caught_up(const rguard_replica *rep)

@@ -21,6 +21,7 @@
  *     a follower cannot use its snapshots     snapshot_complaints.c
  *     it has been removed                     here
  *     the program asks, or closes it          client.c, membership.c, open.c */
+#include "raftlog/replica/bundle.h"
 #include "raftlog/replica/replica.h"
 
 #include <raftguard/failpoint.h>
@@ -314,6 +315,7 @@ void rguard__loop_tick(rguard_replica *rep)
     rguard__disk_repair_tick(rep);
     rguard__say_shortage(&rep->storage);
     rguard__compaction_tick(&rep->storage);
+    rguard__bundles_tick(rep);
     rguard__disk_full_tick(rep);
     rguard__divergence_tick(rep);
     rguard__tolerance_tick(rep);

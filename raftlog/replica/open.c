@@ -3,7 +3,9 @@
  *
  * Opening sets up the guards, the data directory, the sockets and libraft, in this order. After a
  * failure nothing is left open. */
-#include "raftlog/replica/replica.h"
+#include "raftlog/replica/bundle.h"
+
+#include "raftlog/storage/bundle.h"
 
 #include <raftguard/data_dir.h>
 #include <raftguard/testing.h>
@@ -19,6 +21,8 @@
 
 static int prepare(rguard_replica *rep, const struct rguard_replica_options *given, char *errmsg,
                    size_t cap);
+static int open_directory(rguard_replica *rep, const struct rguard_seams *seams, char *errmsg,
+                          size_t cap);
 static int open_channel(rguard_replica *rep, char *errmsg, size_t cap);
 static int real_channel(void *user, const struct rguard_channel_config *config,
                         struct rguard_channel **out);
@@ -62,14 +66,7 @@ int rguard__replica_open(const struct rguard_replica_options *given,
     if (rv != 0) {
         goto err;
     }
-    rv = rguard__storage_open(&rep->node, errmsg, errmsg_cap);
-    if (rv != 0) {
-        goto err_after_guard;
-    }
-    rguard__tolerance_open(rep);
-    if (seams->open_disk == rguard__real_disk) {
-        rv = rguard__expect_faults(rep, seams->die == NULL, errmsg, errmsg_cap);
-    }
+    rv = open_directory(rep, seams, errmsg, errmsg_cap);
     rv = rv != 0 ? rv : rguard__moves_load(&rep->peers, errmsg, errmsg_cap);
     if (rv != 0) {
         goto err_after_guard;
@@ -101,10 +98,12 @@ int rguard__replica_open(const struct rguard_replica_options *given,
     }
     rep->raft->data = rep;
     rguard__watchdog_open(&rep->node, rguard__loop_stalled, rep);
-    rguard__say_policy(rep);
+    if (!rep->replays) {
+        rguard__say_policy(rep);
+    }
     rguard__disk_repair_open(rep);
     /* A damaged log may be opened anew, so its backend is logged later. */
-    if (rep->node.damage == RGUARD_DAMAGE_NONE) {
+    if (rep->node.damage == RGUARD_DAMAGE_NONE && !rep->replays) {
         rguard__say_backend(&rep->node);
     }
     rguard_trace(RGUARD_TRACE_START, 0, 0, rep->node.opt.id, 0);
@@ -138,13 +137,23 @@ void rguard__replica_wire(rguard_replica *rep)
     rep->requests.reads_waiting_tail = &rep->requests.reads_waiting;
 }
 
+/* Returns true if @seams, as the caller has given them, are those of a process of its own. */
+static bool is_real(const struct rguard_seams *seams)
+{
+    return seams->open_disk == rguard__real_disk && seams->die == NULL;
+}
+
 /* Does the part of opening that replica_free() alone can undo. */
 static int prepare(rguard_replica *rep, const struct rguard_replica_options *given, char *errmsg,
                    size_t cap)
 {
+    rep->replays = is_real(&rep->node.seams) && rguard__replay_file() != NULL;
     int rv = rguard__options_take(rep, given, errmsg, cap);
     if (rv != 0) {
         return rv;
+    }
+    if (rep->replays) {
+        rguard__replay_prepare(rep);
     }
     rv = rguard__libraft_check(errmsg, cap);
     if (rv != 0) {
@@ -163,6 +172,25 @@ static int prepare(rguard_replica *rep, const struct rguard_replica_options *giv
         signal(SIGPIPE, SIG_IGN);
     }
     return 0;
+}
+
+/* Opens the log, and acts on the fault that has ended the last process image. */
+static int open_directory(rguard_replica *rep, const struct rguard_seams *seams, char *errmsg,
+                          size_t cap)
+{
+    int rv = rguard__storage_open(&rep->node, errmsg, cap);
+    if (rv == -ENOSPC && is_real(seams)) {
+        (void)rguard__bundles_trim(rep->node.opt.dir, 0, 0); /* The next attempt may succeed. */
+    }
+    if (rv != 0) {
+        return rv;
+    }
+    rguard__tolerance_open(rep);
+    if (rep->replays || seams->open_disk != rguard__real_disk) {
+        return 0;
+    }
+    rv = is_real(seams) ? rguard__bundles_open(rep, errmsg, cap) : 0;
+    return rv != 0 ? rv : rguard__expect_faults(rep, is_real(seams), errmsg, cap);
 }
 
 static int open_channel(rguard_replica *rep, char *errmsg, size_t cap)
@@ -228,6 +256,10 @@ static int real_nonce(void *user, uint64_t *out)
  * follower has taken over. A planned restart then costs the clients milliseconds. */
 void rguard_replica_close(rguard_replica *rep, void (*cb)(void *user), void *user)
 {
+    if (rep->replays && rep->node.opt.host == NULL) {
+        rguard__replay_end(rep->node.opt.dir, RGUARD_REPLAY_IMPOSSIBLE,
+                           "the program has closed its replica without starting it");
+    }
     rguard__batch_flush(rep);
     if (rep->node.closing) {
         return;
@@ -275,6 +307,7 @@ static void on_raft_closed(struct raft *r)
 static void replica_free(rguard_replica *rep)
 {
     rguard__tolerance_close(rep);
+    rguard__bundles_free(rep);
     rguard__requests_free(rep);
     rguard__sends_free(rep);
     rguard__senders_free(rep);

@@ -353,6 +353,10 @@ struct rguard_replica
     struct rguard_closing close;
     struct rguard_monitor monitor;
     struct rguard_latency latency;
+    /* This is NULL if the replica makes no bundles (bundle.h). */
+    struct rguard_bundles *bundles;
+    /* True if the replica was opened to replay a bundle. */
+    bool replays;
 };
 
 /* ---- open.c ---------------------------------------------------------------------------------- */

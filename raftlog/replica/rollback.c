@@ -19,6 +19,7 @@
  *                                                under a mitigation (tolerate.c), while one helps;
  *                                                then BLOCKED (blocked.h), or POISONED
  *     anything else, or the policy is another    the process ends, or restarts in place */
+#include "raftlog/replica/bundle.h"
 #include "raftlog/replica/replica.h"
 
 #include <raftguard/failpoint.h>
@@ -207,6 +208,7 @@ static void roll_back(rguard_replica *rep, struct rguard_command *c, struct rgua
     /* The violation is logged before the engine is entered again, which may crash. */
     rguard__say_violation(&rep->node, v);
     rguard__set_recovery_state(rep, RGUARD_LADDER_VIOLATED);
+    rguard__bundle_note(rep, v);
     rguard__abandon(ap, v);
     rguard__frozen_thaw(ap);
     if (stop_if_undeclared(rep)) {
@@ -293,6 +295,7 @@ void rguard__contain_damage(rguard_replica *rep, struct rguard_violation *v)
     }
     rguard__handover_send(&rep->peers);
     rguard__set_recovery_state(rep, RGUARD_LADDER_VIOLATED);
+    rguard__bundle_note_between(rep, v);
     blame_entries(rep, v);
     if (rep->node.opt.policy != RGUARD_POLICY_REWIND) {
         if (rep->recovery.diverged) {

@@ -12,6 +12,7 @@
  *
  * snapshot_send.c and snapshot_receive.c carry a snapshot to a follower, and snapshot_load.c gives
  * it to the engine. */
+#include "raftlog/replica/bundle.h"
 #include "raftlog/replica/replica.h"
 
 #include <raftguard/failpoint.h>
@@ -58,6 +59,7 @@ int rguard__snapshot_put(struct raft_io *io, unsigned trailing, struct raft_io_s
                       .req = req,
                       .cb = cb,
                       .file = rguard__put_begin(&rep->storage, snapshot, trailing == 0)};
+    rguard__bundles_retain(rep, &p->file);
     if (find_data(p) != 0 || put_first(p) != 0) {
         put_free(p);
         return refuse_put(rep, trailing, req, cb);

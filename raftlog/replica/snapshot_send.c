@@ -598,7 +598,7 @@ void rguard__backfill_retain(rguard_replica *rep, struct rguard_put *put)
                     base + 1);
         return;
     }
-    put->retained = base + 1;
+    put->retained = put->retained != 0 && put->retained <= base ? put->retained : base + 1;
 }
 
 /* Sends @peer the next entries that it lacks. Returns false if the disk no longer has them. */

@@ -2,7 +2,10 @@
 /* This file starts a replica. One with a log replays it at once. An empty one first asks its peers
  * whether there is a cluster already, and starts when it knows; founding.c deals with the data that
  * its engine may have. A damaged one is repaired first (repair.c). */
+#include "raftlog/replica/bundle.h"
 #include "raftlog/replica/founding.h"
+
+#include "guard/violation/restart.h"
 
 #include <raftguard/testing.h>
 #include <raftguard/trace.h>
@@ -22,6 +25,10 @@ int rguard_replica_start(rguard_replica *rep, char *errmsg, size_t errmsg_cap)
     if (rep->node.started || rep->peers.founding.asking || rguard__is_repairing(&rep->node) ||
         rep->node.closing) {
         return rguard__fail(errmsg, errmsg_cap, RGUARD_ESTATE, "already started");
+    }
+    if (rep->replays) {
+        rguard__replay_run(rep);
+        return 0;
     }
     if ((rep->apply.engine.snapshot != NULL || rep->apply.engine.view_open != NULL) &&
         !rguard__can_load(&rep->apply)) {
@@ -90,6 +97,10 @@ static int take_part(rguard_replica *rep, bool new_cluster, char *errmsg, size_t
         return rv;
     }
     rep->apply.digests.present = rguard__engine_digest(&rep->apply);
+    /* An entry that times out in every start may keep the loop from ever running. */
+    if (rguard__history()->doublings > 2) {
+        rguard__bundles_finish(rep);
+    }
     rv = rguard__libraft_start(&rep->libraft);
     if (rv != 0 && rep->storage.lacks_base_snapshot && rguard__repairs_itself(&rep->node) &&
         rguard__knows_a_peer(&rep->node, rep->node.wal)) {
@@ -102,6 +113,7 @@ static int take_part(rguard_replica *rep, bool new_cluster, char *errmsg, size_t
                             rep->node.opt.dir);
     }
     if (rv != 0 && rep->node.recovery_state == RGUARD_LADDER_POISONED) {
+        rguard__bundles_finish(rep);
         return rguard__fail(
             errmsg, errmsg_cap, -EIO,
             "entry %llu fails in the engine each time; the log is intact; fix the engine, "

@@ -236,10 +236,10 @@ static bool may_precede_a_log(const char *name)
                                         RGUARD_FILE_REPAIR_STATE,
                                         RGUARD_FILE_JOURNAL,
                                         RGUARD_FILE_VOTE_FLOOR};
-    static const char *const begin[] = {RGUARD_PREFIX_TMP,        RGUARD_PREFIX_SNAPSHOT,
-                                        RGUARD_PREFIX_QUARANTINE, RGUARD_MARKER_TORN "-",
-                                        RGUARD_MARKER_SOURCE "-", RGUARD_MARKER_REFUSED "-",
-                                        RGUARD_MARKER_FOUNDER "-"};
+    static const char *const begin[] = {RGUARD_PREFIX_TMP,         RGUARD_PREFIX_SNAPSHOT,
+                                        RGUARD_PREFIX_QUARANTINE,  RGUARD_MARKER_TORN "-",
+                                        RGUARD_MARKER_SOURCE "-",  RGUARD_MARKER_REFUSED "-",
+                                        RGUARD_MARKER_FOUNDER "-", RGUARD_PREFIX_BUNDLE};
     for (size_t i = 0; i < sizeof exact / sizeof exact[0]; i++) {
         if (strcmp(name, exact[i]) == 0) {
             return true;

@@ -7,6 +7,7 @@
  * calls. */
 #include "guard/support/output.h"
 #include "guard/violation/crash.h"
+#include "raftlog/storage/bundle.h"
 #include "raftlog/uv_storage/uv_storage.h"
 
 #include <raftguard/storage.h>
@@ -145,6 +146,10 @@ int rguard__uv_storage_init(rguard_uv_init *stock_init, struct raft_io *io, uv_l
     if (rguard__libraft_check(io->errmsg, sizeof io->errmsg) != 0 || check_heap(io) != 0) {
         fprintf(stderr, "raftguard: %s\n", io->errmsg);
         return RAFT_INVALID;
+    }
+    if (rguard__replay_file() != NULL) {
+        rguard__replay_end(NULL, RGUARD_REPLAY_IMPOSSIBLE,
+                           "RGUARD_REPLAY is set, but a program for raft_uv has no bundles");
     }
     if (dir[0] == '\0') {
         return rguard__fail(io->errmsg, sizeof io->errmsg, RAFT_NOTFOUND, "no directory is named");

@@ -245,7 +245,7 @@ bool is_raftguards(const char *name)
 {
     return matches("@(lock|meta|metadata1|repair|healing|poison|crash|durable|tmp-*|quarantine-*)",
                    name) ||
-           matches("@(withheld|source|refused|origin|snapshot-" NUMBER ")-" NUMBER, name) ||
+           matches("@(withheld|source|refused|origin|bundle|snapshot-" NUMBER ")-" NUMBER, name) ||
            matches(NUMBER ".wal", name) || is_pending_work(name);
 }
 

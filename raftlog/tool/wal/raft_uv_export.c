@@ -4,6 +4,8 @@
  * Invariant: what raft_uv cannot express is refused, never approximated. */
 #include "raftlog/tool/wal/raft_uv.h"
 
+#include "raftlog/storage/backup_file.h"
+
 #include <raftguard/testing.h>
 
 #include <inttypes.h>
@@ -158,6 +160,10 @@ static const char *unwrap(const struct exporter *ex, struct rguard_wal_record *e
 {
     static const uint64_t nothing;
     const struct raft_buffer whole = {(void *)(uintptr_t)e->data, e->len};
+    if (ex->replica && rguard__rejected_by(e) > ex->m->snapshot.index) {
+        return "rejects an earlier entry, which libraft would apply: let the node take a snapshot "
+               "first";
+    }
     if (ex->replica && e->type == RAFT_BARRIER) {
         /* A control entry means nothing to plain libraft, so it becomes an empty barrier. */
         e->data = &nothing;

@@ -1,0 +1,43 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Each violation leaves a bundle: one file with its record, a snapshot, and the entries up to the
+ * guilty one (docs/testing/replay.md). bundle.c makes bundles, and replay.c applies one. The
+ * functions of bundle.c do nothing for a replica that makes none, such as a simulated one. */
+#ifndef RGUARD_RAFTLOG_BUNDLE_H
+#define RGUARD_RAFTLOG_BUNDLE_H
+
+#include "raftlog/replica/replica.h"
+
+/* ---- bundle.c -------------------------------------------------------------------------------- */
+
+/* Makes the replica leave bundles, and takes up those that the last process image owes. Call it
+ * once the directory is open, and before its crash file is removed. Returns -EINVAL for a wrong
+ * RGUARD_BUNDLE_MIB, or -errno. */
+int rguard__bundles_open(rguard_replica *rep, char *errmsg, size_t cap);
+/* Frees the state of bundle.c. The next start makes the bundles that are unfinished. */
+void rguard__bundles_free(rguard_replica *rep);
+/* These two order a bundle for the violation @v: one in the apply of the entry @v->index, and one
+ * that was found after the last applied entry. They write a record of less than 1 KiB, and sync
+ * nothing. */
+void rguard__bundle_note(rguard_replica *rep, const struct rguard_violation *v);
+void rguard__bundle_note_between(rguard_replica *rep, const struct rguard_violation *v);
+/* Begins a bundle that is due, and removes all if the disk is getting full. Call it at every
+ * tick. */
+void rguard__bundles_tick(rguard_replica *rep);
+/* Returns true while a bundle is ordered and not finished. */
+bool rguard__bundle_is_owed(const rguard_replica *rep);
+/* Makes the storing of the snapshot @put keep what unfinished bundles need. */
+void rguard__bundles_retain(rguard_replica *rep, struct rguard_put *put);
+/* Makes all ordered bundles now, and blocks meanwhile. It is for a replica that will not get to a
+ * tick. */
+void rguard__bundles_finish(rguard_replica *rep);
+
+/* ---- replay.c -------------------------------------------------------------------------------- */
+
+/* Changes the options and seams of a replica that is being opened for a replay, so that it has no
+ * network and a scratch directory. It ends the process if the replay would be unsafe. */
+void rguard__replay_prepare(rguard_replica *rep);
+/* Takes the place of the start. It applies the bundle and ends the process, or returns if the
+ * bundle is of another group of the host. */
+void rguard__replay_run(rguard_replica *rep);
+
+#endif

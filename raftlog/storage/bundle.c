@@ -1,0 +1,174 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Bounds the bundles in a directory, and gives a replay its file, its scratch directory and its
+ * end.
+ *
+ * Invariant: only regular files that are named like bundles are removed from a data directory. */
+#include "raftlog/storage/bundle.h"
+
+#include <raftguard/data_dir.h>
+#include <raftguard/testing.h>
+
+#include <dirent.h>
+#include <errno.h>
+#include <fcntl.h>
+#include <fnmatch.h>
+#include <ftw.h>
+#include <limits.h>
+#include <stdarg.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+/* A survey counts the bundles of a directory, and names the oldest. */
+struct survey
+{
+    unsigned n;
+    uint64_t bytes;
+    char oldest[NAME_MAX + 1];
+    struct timespec made;
+};
+
+static bool is_before(struct timespec a, struct timespec b)
+{
+    return a.tv_sec != b.tv_sec ? a.tv_sec < b.tv_sec : a.tv_nsec < b.tv_nsec;
+}
+
+static struct survey survey(DIR *d)
+{
+    struct survey s = {.n = 0};
+    struct stat st;
+    rewinddir(d);
+    for (const struct dirent *e; (e = readdir(d)) != NULL;) {
+        if (fnmatch(RGUARD_PATTERN_BUNDLE, e->d_name, FNM_EXTMATCH) != 0 ||
+            fstatat(dirfd(d), e->d_name, &st, AT_SYMLINK_NOFOLLOW) != 0 || !S_ISREG(st.st_mode)) {
+            continue;
+        }
+        s.bytes += (uint64_t)st.st_size;
+        if (s.n++ == 0 || is_before(st.st_mtim, s.made)) {
+            s.made = st.st_mtim;
+            snprintf(s.oldest, sizeof s.oldest, "%s", e->d_name);
+        }
+    }
+    return s;
+}
+
+unsigned rguard__bundles_trim(const char *dir, unsigned n, uint64_t bytes)
+{
+    unsigned removed = 0;
+    DIR *d = opendir(dir);
+    if (d == NULL) {
+        return 0;
+    }
+    for (struct survey s = survey(d);
+         (s.n > n || s.bytes > bytes) && unlinkat(dirfd(d), s.oldest, 0) == 0; s = survey(d)) {
+        removed++;
+    }
+    closedir(d);
+    return removed;
+}
+
+bool rguard__bundles_exist(const char *dir)
+{
+    DIR *d = opendir(dir);
+    if (d == NULL) {
+        return false;
+    }
+    const bool any = survey(d).n > 0;
+    closedir(d);
+    return any;
+}
+
+int rguard__bundle_record(const char *path, struct rguard_bundle_record *out)
+{
+    struct rguard_backup b = {.is_bundle = true};
+    int rv = rguard__backup_open(&b, path);
+    if (rv == 0) {
+        rv = rguard__backup_get_record(&b);
+        fclose(b.file);
+    }
+    if (rv == 0) {
+        *out = b.record;
+    }
+    return rv;
+}
+
+/* ---- a replay -------------------------------------------------------------------------------- */
+
+const char *rguard__replay_file(void)
+{
+    const char *file = secure_getenv("RGUARD_REPLAY");
+    return file != NULL && file[0] != '\0' ? file : NULL;
+}
+
+static void remove_at_exit(int code, void *scratch)
+{
+    (void)code;
+    rguard__replay_remove(scratch);
+}
+
+const char *rguard__replay_begin(void)
+{
+    struct rguard_backup b = {.is_bundle = true};
+    const char *tmp = secure_getenv("TMPDIR");
+    char why[PATH_MAX + 128], *scratch;
+    if (rguard__backup_read_file(&b, rguard__replay_file(), NULL, why, sizeof why) != 0) {
+        rguard__replay_end(NULL, RGUARD_REPLAY_IMPOSSIBLE, "%s", why);
+    }
+    tmp = tmp != NULL && tmp[0] == '/' ? tmp : "/tmp";
+    if (asprintf(&scratch, "%s/rguard-replay-XXXXXX", tmp) < 0 || mkdtemp(scratch) == NULL) {
+        rguard__replay_end(NULL, RGUARD_REPLAY_IMPOSSIBLE, "no scratch directory in %s: %s", tmp,
+                           rguard_strerror(-errno));
+    }
+    (void)on_exit(remove_at_exit, scratch);
+    return scratch;
+}
+
+uint64_t rguard__replay_group(void)
+{
+    struct rguard_bundle_record record = {.group = 0};
+    (void)rguard__bundle_record(rguard__replay_file(), &record);
+    return record.group;
+}
+
+static int remove_one(const char *path, const struct stat *st, int kind, struct FTW *at)
+{
+    (void)st, (void)kind, (void)at;
+    return remove(path);
+}
+
+void rguard__replay_remove(const char *scratch)
+{
+    RGUARD_ASSERT(strstr(scratch, "/rguard-replay-") != NULL);
+    (void)nftw(scratch, remove_one, 8, FTW_DEPTH | FTW_PHYS | FTW_MOUNT);
+}
+
+__attribute__((format(printf, 1, 0))) static void say(const char *fmt, va_list args)
+{
+    (void)fflush(NULL);
+    (void)fputs("raftguard: replay: ", stderr);
+    (void)vfprintf(stderr, fmt, args);
+    (void)fputs("\n", stderr);
+    (void)fflush(stderr);
+}
+
+void rguard__replay_say(const char *fmt, ...)
+{
+    va_list args;
+    va_start(args, fmt);
+    say(fmt, args);
+    va_end(args);
+}
+
+/* The program's exit handlers do not run, because they expect a replica that was closed. */
+void rguard__replay_end(const char *scratch, int code, const char *fmt, ...)
+{
+    va_list args;
+    va_start(args, fmt);
+    say(fmt, args);
+    va_end(args);
+    if (scratch != NULL) {
+        rguard__replay_remove(scratch);
+    }
+    _exit(code);
+}

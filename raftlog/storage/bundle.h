@@ -1,0 +1,43 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Bundles as files in a directory, and what a replica and a host share in a replay. */
+#ifndef RGUARD_RAFTLOG_STORAGE_BUNDLE_H
+#define RGUARD_RAFTLOG_STORAGE_BUNDLE_H
+
+#include "raftlog/storage/backup_file.h"
+
+/* A directory has at most this many bundles, and a replica owes at most as many. */
+#define RGUARD_MOST_BUNDLES 4u
+
+/* Removes the oldest bundles in @dir until at most @n are left, of @bytes together. Returns how
+ * many it has removed. It may run on any thread. */
+unsigned rguard__bundles_trim(const char *dir, unsigned n, uint64_t bytes);
+/* Returns true if @dir has a bundle. */
+bool rguard__bundles_exist(const char *dir);
+/* Reads the record with which the bundle at @path begins. The rest may be missing. */
+int rguard__bundle_record(const char *path, struct rguard_bundle_record *out);
+
+/* ---- a replay -------------------------------------------------------------------------------- */
+
+/* A replay ends the process with one of these exit codes. */
+enum { RGUARD_REPLAY_NO_FAULT = 0, RGUARD_REPLAY_FAULT = 1, RGUARD_REPLAY_IMPOSSIBLE = 2 };
+
+/* Returns the file that the environment variable RGUARD_REPLAY names, or NULL if it is unset or
+ * empty. */
+const char *rguard__replay_file(void);
+/* Verifies all of that file, or ends the process. Returns a new, empty directory that takes the
+ * place of the data directory, and is removed when the program exits. */
+const char *rguard__replay_begin(void);
+/* Returns the group of the bundle, which is 0 for a replica without a host. */
+uint64_t rguard__replay_group(void);
+/* Removes the directory @scratch of rguard__replay_begin(). Files in it that are open stay
+ * usable. */
+void rguard__replay_remove(const char *scratch);
+/* Writes one line to standard error. */
+void rguard__replay_say(const char *fmt, ...) __attribute__((format(printf, 1, 2)));
+/* Writes one line to standard error, removes @scratch unless it is NULL, and ends the process with
+ * @code. */
+__attribute__((noreturn, format(printf, 3, 4))) void rguard__replay_end(const char *scratch,
+                                                                        int code, const char *fmt,
+                                                                        ...);
+
+#endif
