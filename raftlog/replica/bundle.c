@@ -190,7 +190,7 @@ static void note(rguard_replica *rep, const struct rguard_violation *v, uint64_t
     char path[PATH_MAX];
     struct rguard_backup b = {.record = {rep->node.opt.group, index, term, in_apply, *v}};
     if (rep->bundles == NULL || index == rep->bundles->noted ||
-        access(final_path(rep, index, path), F_OK) == 0 || RGUARD_TEST_OFF("bundle")) {
+        access(final_path(rep, index, path), F_OK) == 0) {
         return;
     }
     rep->bundles->noted = index;
@@ -284,7 +284,6 @@ static int give_name(struct order *o)
 {
     const struct rguard_bundles *all = o->rep->bundles;
     char draft[PATH_MAX], path[PATH_MAX];
-    RGUARD_FP_POINT("raftlog/bundle", "on the worker: a bundle is written, and has no name yet");
     if (fdatasync(fileno(o->out.file)) != 0) {
         return -errno;
     }
@@ -548,7 +547,7 @@ void rguard__bundles_tick(rguard_replica *rep)
         return;
     }
     struct order *o = all->orders;
-    if (o == NULL) {
+    if (o == NULL || RGUARD_FP_IF("raftlog/bundle", "a bundle that is due waits another tick")) {
         return;
     }
     /* The first tick may fall into the failover, whose syncs must have the disk to themselves. */

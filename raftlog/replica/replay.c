@@ -42,6 +42,7 @@ struct replay
     /* The engine is at this entry, and is in its apply if @applying is true. */
     uint64_t index;
     bool applying;
+    _Atomic pid_t reporter; /* This thread reports the fault; 0 before there is one. */
 };
 
 static int null_channel(void *user, const struct rguard_channel_config *config,
@@ -102,9 +103,19 @@ static void on_fatal(void *replay, const struct rguard_violation *v)
     fault_came(replay, rguard_violation_kind_name(v->kind));
 }
 
-/* AddressSanitizer has written its report by now, and does not go down the fatal path. */
+/* Runs before a violation is reported. Only one thread reports, although the heap's sweep may find
+ * the same damage. AddressSanitizer has written its own report by now, and does not go down the
+ * fatal path. */
 static void on_violation(void *replay, const struct rguard_violation *v)
 {
+    struct replay *r = replay;
+    pid_t first = 0;
+    if (v->class_ == RGUARD_CLASS_FATAL &&
+        !atomic_compare_exchange_strong(&r->reporter, &first, gettid()) && first != gettid()) {
+        for (;;) {
+            pause();
+        }
+    }
     if (v->kind == RGUARD_V_ASAN) {
         on_fatal(replay, v);
     }

@@ -1,17 +1,21 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A backup file, with its checksums turned off to reach the code behind them; and the same bytes as
- * a list of peers. */
+/* A backup file or a bundle, with its checksums turned off to reach the code behind them; and the
+ * same bytes as a list of peers. */
 #include "fuzz.h"
 #include "raftlog/storage/backup_file.h"
 
 #include <stdlib.h>
 #include <string.h>
 
-static void as_backup(const uint8_t *data, size_t size)
+static void as_backup(const uint8_t *data, size_t size, bool is_bundle)
 {
-    struct rguard_backup b = {.file = fmemopen((void *)(uintptr_t)data, size, "r"), .left = size};
+    char text[RGUARD_EVENT_BYTES];
+    struct rguard_backup b = {
+        .is_bundle = is_bundle, .file = fmemopen((void *)(uintptr_t)data, size, "r"), .left = size};
     RGUARD_ASSERT(b.file != NULL);
     RGUARD_ASSERT(rguard__backup_read(&b, NULL) != 0 || b.info.snapshot_bytes < size);
+    RGUARD_ASSERT(rguard_violation_text(&b.record.v, text, sizeof text) > 0);
+    RGUARD_ASSERT(rguard_violation_json(&b.record.v, text, sizeof text) > 0);
     fclose(b.file);
 }
 
@@ -31,7 +35,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     setenv("RGUARD_TEST_OFF", "backup_crc", 0);
     if (size > 0) {
-        as_backup(data, size);
+        as_backup(data, size, false);
+        as_backup(data, size, true);
         as_peers(data, size);
     }
     return 0;

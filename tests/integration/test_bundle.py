@@ -1,0 +1,246 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Violations leave bundles, and RGUARD_REPLAY applies them. docs/testing/replay.md has the case with ASan."""
+import json
+import os
+import re
+import shutil
+import stat
+import subprocess
+import tempfile
+from pathlib import Path
+
+from cluster import NO_WATCHDOG, PATIENCE, ClusterTest, KvNode, run, until
+from test_restart import HEAP, Engine, Test, program
+
+
+def bundles(node):
+    return sorted(path.name for path in (node.home / "data").glob("*bundle-*"))
+
+
+def bundle_of(node, n=1):
+    """Waits until the node has announced `n` bundles, and returns the path of the last."""
+    events = until(lambda: re.findall(r'^{.*"event":"bundle".*}$', node.said(), re.M)[n - 1:], "a bundle")
+    return Path(json.loads(events[0])["file"])
+
+
+def replay(bundle, words, cwd=None, armed=False, peers="127.0.0.1:1", **env):
+    """Returns the exit code and the output. Without `cwd` it runs where there is no data directory."""
+    cwd, scratch = Path(cwd or tempfile.mkdtemp(dir=".")), Path(tempfile.mkdtemp(dir=".")).resolve()
+    if armed:
+        (cwd / "armed").touch()
+    done = subprocess.run([program(), "1", peers, *words.split()], cwd=cwd, text=True, timeout=PATIENCE, input="",
+                          env=os.environ | {"RGUARD_REPLAY": str(bundle), "TMPDIR": str(scratch), **env},
+                          stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
+    assert not list(scratch.iterdir()), "the scratch directory is left"
+    return done.returncode, done.stdout
+
+
+class Bundles(Test):
+    REWINDS = "arena declares rewind"
+
+    def ends(self, result, code, pattern):
+        self.assertEqual(result[0], code, result[1])
+        self.assertRegex(result[1], pattern)
+
+    def put(self, node, bug="nothing"):
+        return int(until(lambda: re.match(r"OK (\d+)", node.ask(f"put {bug}")))[1])
+
+    def rolled_back(self, node):
+        """Has one entry free a slot twice in its first try, and returns its index."""
+        node.arm()
+        node.ask("put once free_twice")
+        return int(re.findall(r'"event":"violation".*?"index":(\d+)', node.said())[-1])
+
+    def test_a_rolled_back_violation_is_replayed_beside_its_running_node(self):
+        node = self.alone(self.REWINDS + " snapshots")
+        until(lambda: self.put(node) and list(node.home.glob("data/snapshot-*")))
+        index = self.rolled_back(node)
+        count = node.info()["count"]
+        bundle = bundle_of(node)
+        self.assertEqual((bundles(node), stat.S_IMODE(bundle.stat().st_mode)), ([f"bundle-{index}"], 0o600))
+        self.assertIn(f"RGUARD_REPLAY={bundle} {program()}", node.said())
+        self.ends(replay(bundle, self.REWINDS, node.home, True, node.peers), 1,
+                  rf"(?s)to the snapshot.*free_twice.*the fault came in entry {index}: double_free\n$")
+        self.ends(replay(bundle, self.REWINDS), 0, f"no fault .* entry {index}; the digest is {count:016x}")
+        self.put(node)
+        self.assertEqual(node.info()["violations"], 1)
+
+    def test_a_fatal_fault_leaves_one_with_the_next_image(self):
+        for bug, kind, words, env in ("wild", "wild", "restart", {}), ("overrun", "canary", "", HEAP):
+            node = self.alone(words, env=env)
+            self.assertEqual(node.once(bug), "ready")
+            self.ends(replay(bundle_of(node), words, armed=True, **env), 1, f"the fault came in entry .*: {kind}\n$")
+
+    def test_a_fatal_fault_between_applies_leaves_one(self):
+        node = self.alone("restart")
+        index = self.put(node)
+        node.ask("now wild")
+        self.ends(replay(bundle_of(node), "restart"), 0, f"had, after entry {index}: violation=wild")
+
+    def test_an_entry_that_ends_every_start_leaves_one(self):
+        node = self.alone("restart", env={"RGUARD_ON_REPEAT": "stop"})
+        node.send("put wild")
+        self.assertEqual(node.exit_code(), 3)
+        self.assertEqual(len(bundles(node)), 1)
+        self.ends(replay(bundle_of(node), "restart"), 1, "(?s)store_wildly.*the fault came")
+
+    def test_the_next_start_finishes_what_a_kill_has_interrupted(self):
+        for off, expected in ("", 1), ("bundle_resumes", 0):
+            node = self.alone(self.REWINDS)
+            index = self.rolled_back(node)
+            node.kill()
+            draft = node.home / f"data/tmp-bundle-{index}"
+            if not draft.exists():
+                (node.home / f"data/bundle-{index}").rename(draft)
+            with draft.open("ab") as file:
+                file.write(b"half a piece" * 1000)
+            (node.home / "data/tmp-bundle-99").write_text("torn")
+            node.start(self.REWINDS, off)
+            until(lambda: bundles(node) == [f"bundle-{index}"] * expected)
+            if expected:
+                self.ends(replay(bundle_of(node), self.REWINDS, armed=True), 1, "double_free")
+
+    def test_only_the_newest_are_kept(self):
+        for off, kept in ("", 4), ("bundle_bounds", 5):
+            node, made = self.alone(self.REWINDS, off), []
+            for n in range(1, 6):
+                self.put(node)
+                self.rolled_back(node)
+                made.append(bundle_of(node, n).name)
+            self.assertEqual(bundles(node), sorted(made[-kept:]))
+
+    def test_the_bound_of_bytes(self):
+        node = self.alone(self.REWINDS, env={"RGUARD_BUNDLE_MIB": "1"})
+        (node.home / "data/bundle-1").write_bytes(bytes(1 << 20))
+        (node.home / "data/bundle-of-mine").touch()
+        index = self.rolled_back(node)
+        bundle_of(node)
+        self.assertEqual(bundles(node), [f"bundle-{index}", "bundle-of-mine"])
+
+        node = self.alone(self.REWINDS, env={"RGUARD_BUNDLE_MIB": "0"})
+        self.rolled_back(node)
+        self.assertRegex(node.said(), "no bundle is made .* exceed 0 MiB")
+        self.assertEqual(bundles(node), [])
+
+        node = Engine(self).start("", env={"RGUARD_BUNDLE_MIB": "-1"}, ready=False)
+        self.assertEqual((node.exit_code(), node.said()), (3, "RGUARD_BUNDLE_MIB=-1: not a number of MiB\n"))
+
+    def test_bundles_give_way_on_a_small_disk(self):
+        Path("small").write_text(f'#!/usr/bin/env -S unshare --mount sh\n'
+                                 f'mount -t tmpfs -o size=48m none data && exec {program()} "$@"\n')
+        Path("small").chmod(0o700)
+        if run("unshare --mount mount -t tmpfs none .")[0] != 0:
+            self.skipTest("needs to mount a file system")
+
+        def leave(mib):
+            (data / "ballast").write_bytes(b"")
+            (data / "ballast").write_bytes(bytes(shutil.disk_usage(data).free - (mib << 20)))
+
+        for off in "", "bundle_space", "bundle_yields":
+            node = self.alone(self.REWINDS, off, path=Path("small").resolve())
+            data = node.proc("cwd") / "data"
+            first = data / f"bundle-{self.rolled_back(node)}"
+            bundle_of(node)
+            leave(30)  # The log and the next snapshot need 18 MiB.
+            self.put(node)
+            self.rolled_back(node)
+            until(lambda: node.said().count("left a bundle") == 2 or "too little space to spare" in node.said())
+            self.assertEqual(len(list(data.glob("*bundle*"))), 2 if off == "bundle_space" else 1)
+            leave(10)
+            self.put(node)
+            self.rolled_back(node)  # A tick looks at the disk before it begins a bundle.
+            until(lambda: len(re.findall("left a bundle|no bundle", node.said())) == 3)
+            self.assertEqual(first.exists(), off == "bundle_yields")
+
+    def test_a_damaged_bundle_is_refused_by_name(self):
+        node = self.alone(self.REWINDS)
+        self.rolled_back(node)
+        good, bad = bundle_of(node).read_bytes(), Path("bad").resolve()
+        for content in good[:-1], good[:700], good + b"x", good[:-9] + b"?" + good[-8:], good[:40] + b"?" + good[41:]:
+            bad.write_bytes(content)
+            self.ends(replay(bad, self.REWINDS), 2, f"^raftguard: replay: {bad}: damaged or cut short .*\n$")
+            self.ends(run(f"rguard-backup check {bad}"), 1, "damaged or cut short")
+        self.ends(replay(program(), ""), 2, "not a bundle")
+        self.ends(replay("/none", ""), 2, "/none: ")
+        self.ends(run(f"rguard-backup restore {bundle_of(node)} new --id 1 --peers 1=127.0.0.1:1"), 1, "not a backup")
+        described = json.loads(run(f"rguard-backup check --json {bundle_of(node)}")[1])
+        self.assertIn("double_free", described["violation"].values())
+
+    def test_a_durable_state_of_a_node_is_not_replaced(self):
+        node = self.alone("durable restart")
+        self.assertEqual(node.once("wild"), "ready")
+        bundle = shutil.copy(bundle_of(node), Path("copy").resolve())
+        self.put(node)
+        node.kill()
+        state = (node.home / "state").read_bytes()
+        self.ends(replay(bundle, "durable", node.home), 2, "data belongs to a node")
+        self.ends(replay(bundle, "durable", node.home, RGUARD_TEST_OFF="replay_directory"), 2, "no replay has made")
+        self.assertEqual((node.home / "state").read_bytes(), state)
+        shutil.rmtree(node.home / "data")
+        self.ends(replay(bundle, "durable", node.home, RGUARD_TEST_OFF="replay_state"), 0, "no fault")
+        self.assertNotEqual((node.home / "state").read_bytes(), state)
+        self.ends(replay(bundle, "durable", node.home, True), 1, "the fault came")
+
+    def test_a_host_replays_in_the_group_of_the_bundle(self):
+        node = self.alone("host " + self.REWINDS)
+        index = self.rolled_back(node)
+        self.assertEqual(bundle_of(node), node.home / f"data/bundle-1-{index}")
+        self.ends(replay(bundle_of(node), "host " + self.REWINDS, node.home, True, node.peers), 1, "double_free\n$")
+
+        lone = self.alone(self.REWINDS)
+        self.rolled_back(lone)
+        self.ends(replay(bundle_of(lone), "host"), 2, "not of a group")
+
+
+class Kv(ClusterTest):
+    def test_both_engines_replay_a_snapshot_with_sessions(self):
+        for self.engine in "arena", "lmdb":
+            node = KvNode(self).start(NO_WATCHDOG + "--snapshot-threshold 8")
+            client = until(lambda: re.fullmatch(r":(\d+)", node.ask("REGISTER")))[1]
+            until(lambda: node.ask("SET a 1") == "+OK" and node.files("snapshot-*"), pause=0.05)
+            # Without the snapshot's sessions, a replay would skip this write.
+            self.assertEqual(node.ask(f"ONCE {client} 1 INCR n"), ":1")
+            self.arm(node, "raftlog/rollback", "1*return")
+            node.ask("SET b 2")
+            bundle, = until(lambda: node.files("bundle-*"))
+            digest = re.search(r"digest:(\w+)", node.ask("INFO"))[1]
+            line = f"env RGUARD_REPLAY={bundle} {KvNode(self).line('')}"
+            for _ in range(2):
+                self.expect(0, f"(?s)to the snapshot.*the digest is {digest}", line)
+
+    def test_damage_that_a_read_meets_leaves_one(self):
+        self.engine = "arena"
+        node = KvNode(self).start(NO_WATCHDOG)
+        until(lambda: node.ask("SET a 1") == "+OK")
+        self.arm(node, "kv/misread", "1*return")
+        node.ask("GET a")
+        bundle, = until(lambda: node.files("bundle-*"))
+        self.expect(0, "had, after entry", f"env RGUARD_REPLAY={bundle} {KvNode(self).line('')}")
+
+    def test_compaction_spares_the_snapshot_of_a_bundle(self):
+        def has_its_snapshot(off):
+            def three_more_snapshots():
+                seen = set(node.files("snapshot-*"))
+                enough = len(seen) + 3
+                until(lambda: node.ask("SET a 1") and seen.update(node.files("snapshot-*")) or len(seen) >= enough)
+
+            node = KvNode(self).start(NO_WATCHDOG + "--snapshot-threshold 2", off=off)
+            three_more_snapshots()
+            self.arm(node, "raftlog/bundle", "return")
+            self.arm(node, "raftlog/rollback", "1*return")
+            three_more_snapshots()
+            three_more_snapshots()
+            self.arm(node, "raftlog/bundle", "off")
+            until(lambda: re.search("left a bundle|no bundle", node.log.read_text()))
+            return any("at 0\n" not in run(f"rguard-backup check {file}")[1] for file in node.files("bundle-*"))
+
+        self.only_with("bundle_retains", has_its_snapshot)
+
+    def test_a_backup_names_the_damaged_snapshot_that_it_skips(self):
+        node = KvNode(self).start(NO_WATCHDOG + "--snapshot-threshold 4")
+        until(lambda: node.ask("SET a 1") and node.files("snapshot-*"))
+        node.stop()
+        newest = max(node.files("snapshot-*"))
+        newest.write_bytes(b"?" + newest.read_bytes()[1:])
+        self.expect(0, f"newest snapshot, at {int(newest.name.split('-')[1])}, is damaged and was skipped",
+                    f"rguard-backup save {node.port} backup")
