@@ -66,6 +66,11 @@ class Guarded(unittest.TestCase):
             self.assertRegex(image, r"entry 12\b")
             self.assertNotRegex(image, r"bad: acknowledged 1[2-9]")
 
+    def test_a_replay_is_refused(self):
+        self.start("apply", "once", RGUARD_REPLAY="bundle-1")
+        self.assertEqual(self.node.process.wait(PATIENCE), 2)
+        self.said("RGUARD_REPLAY is set, but")
+
     def test_a_failed_write_still_ends_the_process(self):
         self.start("none", "once", RGUARD_FAILPOINTS="wal/write=@after(16)errno(EIO)")
         self.assertEqual(self.node.process.wait(PATIENCE), -signal.SIGABRT, self.said())
