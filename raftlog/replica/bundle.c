@@ -38,8 +38,9 @@
 
 /* The bundles of a directory take at most this many MiB together, unless RGUARD_BUNDLE_MIB is
  * set. */
-#define DEFAULT_MIB 4096u
-#define SLICE_BYTES (256u << 10) /* The loop collects about this many bytes of entries at a time. */
+#define DEFAULT_MIB  4096u
+#define SLICE_BYTES  (256u << 10) /* The loop collects about this many bytes of entries at a time. */
+#define RESCUE_BYTES (16u << 20)  /* It collects this many at once if the log is about to go. */
 /* The head of a bundle, or one piece of its snapshot, has fewer bytes than this. */
 #define PIECE_BYTES ((1u << 20) + 4096u)
 #define DRAFT       RGUARD_PREFIX_TMP RGUARD_PREFIX_BUNDLE
@@ -215,7 +216,7 @@ void rguard__bundle_note(rguard_replica *rep, const struct rguard_violation *v)
 
 void rguard__bundle_note_between(rguard_replica *rep, const struct rguard_violation *v)
 {
-    note(rep, v, MAX(rguard__applied(rep->raft), rep->apply.durable.kept), 0, false);
+    note(rep, v, rguard__state_index(&rep->apply), 0, false);
 }
 
 bool rguard__bundle_is_owed(const rguard_replica *rep)
@@ -237,13 +238,20 @@ static int check_bounds(const struct order *o, uint64_t bytes)
                : 0;
 }
 
+static int open_snapshot(struct order *o)
+{
+    const struct rguard_backup_info *i = &o->out.info;
+    return i->snapshot_index != 0 && o->snapshot.file == NULL
+               ? rguard__reader_open(&o->snapshot, o->rep->node.disk, i->snapshot_index,
+                                     i->snapshot_term)
+               : 0;
+}
+
 static int write_head(struct order *o)
 {
     const struct rguard_bundles *all = o->rep->bundles;
     struct rguard_backup_info *i = &o->out.info;
-    int rv = i->snapshot_index != 0 ? rguard__reader_open(&o->snapshot, o->rep->node.disk,
-                                                          i->snapshot_index, i->snapshot_term)
-                                    : 0;
+    int rv = open_snapshot(o);
     if (rv != 0) {
         return rv;
     }
@@ -369,18 +377,6 @@ static bool choose_base(const rguard_replica *rep, const struct rguard_bundle_re
     return first == 1 || at_end;
 }
 
-void rguard__bundles_retain(rguard_replica *rep, struct rguard_put *put)
-{
-    struct found base;
-    for (const struct order *o = rep->bundles != NULL ? rep->bundles->orders : NULL; o != NULL;
-         o = o->next) {
-        if (choose_base(rep, &o->out.record, &base) && !RGUARD_TEST_OFF("bundle_retains")) {
-            put->retained =
-                put->retained != 0 ? MIN(put->retained, base.index + 1) : base.index + 1;
-        }
-    }
-}
-
 /* Describes entry @index in *@e, with its data if libraft has that intact in memory. A leader may
  * have applied an entry that is not on its own disk yet. */
 static int find_entry(const rguard_replica *rep, uint64_t index, struct rguard_wal_record *e)
@@ -399,18 +395,18 @@ static int find_entry(const rguard_replica *rep, uint64_t index, struct rguard_w
     return rv == -ENOENT ? -ESTALE : rv;
 }
 
-/* Fills the empty slice with the next entries. */
-static int collect(struct order *o)
+/* Fills the empty slice with about so many @bytes of the next entries. */
+static int collect(struct order *o, size_t bytes)
 {
     rguard_replica *rep = o->rep;
     struct rguard_wal_record e;
-    for (size_t cap = 0; o->used < SLICE_BYTES && o->collected < o->out.info.last_index;) {
+    for (size_t cap = 0; o->used < bytes && o->collected < o->out.info.last_index;) {
         int rv = find_entry(rep, ++o->collected, &e);
         if (rv != 0 || (e.index == o->out.info.last_index && e.term != o->out.info.last_term)) {
             return rv != 0 ? rv : -ESTALE;
         }
         if (o->used + sizeof e + e.len > cap) {
-            cap = SLICE_BYTES + sizeof e + e.len;
+            cap = o->used + SLICE_BYTES + sizeof e + e.len;
             uint8_t *grown = realloc(o->slice, cap);
             if (grown == NULL) {
                 return -ENOMEM;
@@ -423,11 +419,20 @@ static int collect(struct order *o)
         } else if ((rv = rguard_wal_read(rep->node.wal, e.index, &e, data, e.len)) != 0) {
             return rv;
         }
-        /*REJECTED*/
+        const bool guilty = o->out.record.in_apply && e.index == o->out.record.index;
+        if (e.type == RAFT_COMMAND && !guilty && rguard__is_rejected(&rep->apply, e.index) &&
+            !RGUARD_TEST_OFF("bundle_rejected")) {
+            e.type = RGUARD_BUNDLE_REJECTED;
+        }
         memcpy(o->slice + o->used, &e, sizeof e);
         o->used += sizeof e + e.len;
     }
     return 0;
+}
+
+static bool is_planned(const struct order *o)
+{
+    return o->out.info.last_index != 0;
 }
 
 /* Decides what the bundle holds. Returns -EAGAIN while the log may yet get its last entry, or this
@@ -460,6 +465,33 @@ static int plan(struct order *o, bool now)
     return 0;
 }
 
+/* Takes hold of what the order @o, which has not begun, needs, because a snapshot from a peer is
+ * about to replace the log and the older snapshots. Entries beyond RESCUE_BYTES are lost. */
+static void rescue(struct order *o)
+{
+    if (plan(o, true) == 0) {
+        o->status = open_snapshot(o);
+        o->status = o->status != 0 ? o->status : collect(o, RESCUE_BYTES);
+    }
+}
+
+void rguard__bundles_retain(rguard_replica *rep, struct rguard_put *put)
+{
+    struct rguard_bundles *all = rep->bundles;
+    struct found base;
+    for (struct order *o = all != NULL ? all->orders : NULL; o != NULL; o = o->next) {
+        if (put->installs && !(all->busy && o == all->orders) && !is_planned(o) &&
+            !RGUARD_TEST_OFF("bundle_rescue")) {
+            rescue(o);
+        }
+        if (!put->installs && choose_base(rep, &o->out.record, &base) &&
+            !RGUARD_TEST_OFF("bundle_retains")) {
+            put->retained =
+                put->retained != 0 ? MIN(put->retained, base.index + 1) : base.index + 1;
+        }
+    }
+}
+
 /* Reports the outcome of the first order, and removes it from the list. */
 static void conclude(rguard_replica *rep)
 {
@@ -484,7 +516,7 @@ static void next_part(void *order)
     if (o->finished) {
         conclude(rep);
     } else if (!rep->node.closing) {
-        o->status = o->status != 0 || o->used > 0 ? o->status : collect(o);
+        o->status = o->status != 0 || o->used > 0 ? o->status : collect(o, SLICE_BYTES);
         rep->bundles->busy = rep->node.net->work(rep->node.channel, work, next_part, o) == 0;
     }
 }
@@ -499,7 +531,7 @@ void rguard__bundles_finish(rguard_replica *rep)
             return;
         }
         while (!o->finished) {
-            o->status = o->status != 0 || o->used > 0 ? o->status : collect(o);
+            o->status = o->status != 0 || o->used > 0 ? o->status : collect(o, SLICE_BYTES);
             work(o);
         }
         conclude(rep);
@@ -556,7 +588,7 @@ void rguard__bundles_tick(rguard_replica *rep)
         o->since_ms = now;
         return;
     }
-    if (o->out.info.last_index == 0) {
+    if (!is_planned(o)) {
         const int rv = plan(o, now - o->since_ms > UINT64_C(2) * rep->node.opt.election_ms);
         if (rv == -EAGAIN) {
             return;

@@ -226,7 +226,10 @@ static int take_entry(void *replay, const struct rguard_wal_record *e)
     r->index = e->index;
     if (e->type == RGUARD_BUNDLE_REJECTED) {
         rguard__replay_say("entry %" PRIu64 " was rejected, and is applied as nothing", e->index);
-        /*REJECTED*/
+        if (rguard__rejection_note(ap, e->index, e->index + 1) != 0) {
+            return -ENOMEM;
+        }
+        rguard__skip_entry(ap, c); /* The session of its client has to remember that. */
     }
     if (e->type != RAFT_COMMAND) {
         return 0;

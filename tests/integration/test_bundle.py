@@ -9,7 +9,7 @@ import subprocess
 import tempfile
 from pathlib import Path
 
-from cluster import NO_WATCHDOG, PATIENCE, ClusterTest, KvNode, run, until
+from cluster import NO_WATCHDOG, PATIENCE, ClusterTest, KvNode, peers, run, until
 from test_restart import HEAP, Engine, Test, program
 
 
@@ -23,12 +23,12 @@ def bundle_of(node, n=1):
     return Path(json.loads(events[0])["file"])
 
 
-def replay(bundle, words, cwd=None, armed=False, peers="127.0.0.1:1", **env):
+def replay(bundle, words, cwd=None, armed=False, address="127.0.0.1:1", **env):
     """Returns the exit code and the output. Without `cwd` it runs where there is no data directory."""
     cwd, scratch = Path(cwd or tempfile.mkdtemp(dir=".")), Path(tempfile.mkdtemp(dir=".")).resolve()
     if armed:
         (cwd / "armed").touch()
-    done = subprocess.run([program(), "1", peers, *words.split()], cwd=cwd, text=True, timeout=PATIENCE, input="",
+    done = subprocess.run([program(), "1", address, *words.split()], cwd=cwd, text=True, timeout=PATIENCE, input="",
                           env=os.environ | {"RGUARD_REPLAY": str(bundle), "TMPDIR": str(scratch), **env},
                           stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
     assert not list(scratch.iterdir()), "the scratch directory is left"
@@ -83,6 +83,18 @@ class Bundles(Test):
         self.assertEqual(node.exit_code(), 3)
         self.assertEqual(len(bundles(node)), 1)
         self.ends(replay(bundle_of(node), "restart"), 1, "(?s)store_wildly.*the fault came")
+
+    def test_a_rejected_entry_is_replayed_only_as_the_guilty_one(self):
+        def later_bundle(off):
+            node = self.alone(self.REWINDS, off, env={"RGUARD_ON_REPEAT": "reject"})
+            self.assertRegex(node.ask("put free_twice"), "EREJECTED")
+            self.ends(replay(bundle_of(node), self.REWINDS), 1, "the fault came")
+            self.put(node)
+            self.rolled_back(node)
+            return replay(bundle_of(node, 2), self.REWINDS)
+
+        self.ends(later_bundle(""), 0, f"(?s)was rejected.*the digest is {3:016x}")
+        self.ends(later_bundle("bundle_rejected"), 1, "the fault came")
 
     def test_the_next_start_finishes_what_a_kill_has_interrupted(self):
         for off, expected in ("", 1), ("bundle_resumes", 0):
@@ -244,3 +256,43 @@ class Kv(ClusterTest):
         newest.write_bytes(b"?" + newest.read_bytes()[1:])
         self.expect(0, f"newest snapshot, at {int(newest.name.split('-')[1])}, is damaged and was skipped",
                     f"rguard-backup save {node.port} backup")
+
+    def test_a_bundle_outlives_a_snapshot_from_the_leader(self):
+        self.engine, flags = "arena", NO_WATCHDOG + "--snapshot-threshold 4"
+        leader, follower, _ = nodes = self.settled_cluster(flags)
+        self.arm(follower, "raftlog/bundle", "return")
+        self.arm(follower, "raftlog/rollback", "1*return")
+        until(lambda: leader.ask("SET a 1") and follower.files("tmp-bundle-*"))
+        follower.stop()
+        shutil.copytree(str(follower.port), "behind")
+        for _ in range(32):  # The leader's log keeps 8 MiB before its older snapshot.
+            until(lambda: any(node.ask("SET a " + "x" * 500000) == "+OK" for node in nodes if node.runs()))
+
+        def is_made(off):
+            shutil.rmtree(str(follower.port))
+            shutil.copytree("behind", str(follower.port))
+            follower.start(flags, peers(nodes), off, RGUARD_FAILPOINTS="raftlog/bundle=return")
+            until(lambda: any(re.search(r"digest:\w+", node.ask("INFO"))[0] in follower.ask("INFO")
+                              for node in nodes if node is not follower))
+            self.arm(follower, "raftlog/bundle", "off")
+            said = until(lambda: re.search("left a bundle|no bundle", follower.log.read_text()))[0]
+            follower.stop()
+            return said != "no bundle"
+
+        self.only_with("bundle_rescue", is_made)
+
+    def test_a_rejection_is_kept_by_a_backup_and_stops_an_export(self):
+        node = KvNode(self).start(NO_WATCHDOG, RGUARD_ON_REPEAT="reject")
+        until(lambda: node.ask("SET a 1") == "+OK")
+        self.arm(node, "raftlog/rollback", "2*return")
+        self.assertRegex(node.ask("SET a 2"), "^-")
+        until(lambda: node.ask("GET a") == "1")
+        node.stop()
+        self.expect(5, "rejects an earlier entry", f"rguard-wal export {node.port} --raft-uv exported")
+        self.expect(0, "^", f"rguard-backup save {node.port} backup")
+        for off, value in ("", "1"), ("rejection_kept", "2"):
+            new = KvNode(self)
+            self.expect(0, "^", f"env RGUARD_TEST_OFF={off} rguard-backup restore backup {new.port} --id 1 "
+                                f"--peers 1={new.address}")
+            new.start(NO_WATCHDOG)
+            self.assertEqual(until(lambda: re.fullmatch(r"\d", new.ask("GET a") or ""))[0], value)
