@@ -13,6 +13,7 @@
 #include "raftlog/replica/bundle.h"
 
 #include "guard/violation/report.h"
+#include "guard/violation/violation.h"
 #include "guard/window/window.h"
 #include "raftlog/net/transport_null.h"
 #include "raftlog/storage/bundle.h"
@@ -90,11 +91,9 @@ void rguard__replay_prepare(rguard_replica *rep)
  * malloc(), so this uses no stream. */
 __attribute__((noreturn)) static void fault_came(const struct replay *r, const char *what)
 {
-    char line[256];
-    const int len =
-        snprintf(line, sizeof line, "raftguard: replay: the fault came %s entry %" PRIu64 ": %s\n",
-                 r->applying ? "in" : "after", r->index, what);
-    (void)!write(STDERR_FILENO, line, (size_t)len < sizeof line ? (size_t)len : sizeof line - 1);
+    char where[64];
+    snprintf(where, sizeof where, "%s entry %" PRIu64 ": ", r->applying ? "in" : "after", r->index);
+    rguard__say_on_stderr((const char *const[]){"replay: the fault came ", where, what}, 3);
     _exit(RGUARD_REPLAY_FAULT);
 }
 
