@@ -60,7 +60,8 @@ install: installable
 	install -D -m 644 -t '$(DESTDIR)$(UNITDIR)' deploy/rguard-kv@.service
 	sed -i 's|/usr/local|$(PREFIX)|' '$(DESTDIR)$(UNITDIR)/rguard-kv@.service'
 	install -D -m 644 deploy/sysusers.conf '$(TO)/lib/sysusers.d/raftguard.conf'
-	install -D -m 644 -t '$(TO)/share/raftguard' $(addprefix deploy/,alerts.yml dashboard.json node.conf recovery.bt)
+	install -D -m 644 -t '$(TO)/share/raftguard' $(addprefix deploy/,alerts.yml dashboard.json node.conf recovery.bt \
+	    Containerfile statefulset.yml)
 	chmod 755 '$(TO)/share/raftguard/recovery.bt'
 	for f in $(MANUAL); do install -D -m 644 $$f '$(TO)/share/doc/raftguard/'$$f || exit; done
 ifeq ($(MAN),1)
@@ -115,6 +116,8 @@ $(B)/bin/rguard-kv-static: deploy/static.sh $(KV_SRC:%.c=$(B)/obj/%.o) $(B)/libr
 install-check: $(BUILD)/has-installed static
 	+@bash tests/system/install/from-source.sh
 	@bash tests/system/install/static.sh $(BUILD)/static/rguard-kv
+	@RGUARD_STATIC=$(BUILD)/static/rguard-kv RGUARD_TESTING_BIN=$(BUILD)/static \
+	    python3 -B tests/lib/suite.py tests/integration/test_statefulset.py
 
 bare-install: $(BUILD)/has-bare $(BUILD)/has-lintian deb dist release-4f00214
 	lintian --fail-on error,warning $(BUILD)/deb/*.changes

@@ -22,6 +22,8 @@ WANTED_tests += $(NEEDED_hosts)
 # The replies of rguard-kv are compared with those of this server.
 WANTED_tests += redis-server
 NEEDED_clients := python3 python3-redis redis-tools openssl $(if $(shell command -v npm),,nodejs npm)
+# The test of deploy/statefulset.yml reads it with this.
+WANTED_tests += python3-yaml
 # raft_uv compresses its snapshots.
 WANTED_tests += lz4
 # dqlite is the test case of a program that was written for raft_uv.

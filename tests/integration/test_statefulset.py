@@ -1,0 +1,162 @@
+# SPDX-License-Identifier: Apache-2.0
+"""deploy/statefulset.yml and deploy/Containerfile, without Kubernetes. Each pod has namespaces of its own and a root
+that holds only what the recipe copies. Its user, command, environment, mounts and probes are read from those files.
+
+RGUARD_STATIC names the static rguard-kv. Without it the ordinary one is used, and its libraries are copied too."""
+import ctypes
+import http.client
+import json
+import os
+import re
+import shutil
+import signal
+import ssl
+import subprocess
+import unittest
+from pathlib import Path
+from socket import create_connection
+
+from cluster import BIN, PATIENCE, TREE, ClusterTest, Node, certify, needs, run, until
+from resp import Client
+
+try:
+    import yaml
+except ImportError:
+    raise unittest.SkipTest("needs python3-yaml")
+needs("unshare", "nsenter", "setpriv", "ip", "ldd")
+
+OBJECTS = list(yaml.safe_load_all(Path(TREE, "deploy/statefulset.yml").read_text()))
+SET, = [o["spec"] for o in OBJECTS if o["kind"] == "StatefulSet"]
+POD = SET["template"]["spec"]
+CONTAINER, = POD["containers"]
+MOUNTS = {m["name"]: m["mountPath"] for m in CONTAINER["volumeMounts"]}
+RECIPE = dict(re.findall(r"^([A-Z]+) (.*)", Path(TREE, "deploy/Containerfile").read_text(), re.M))
+PROGRAM = Path(os.environ.get("RGUARD_STATIC", BIN / "rguard-kv")).resolve()
+IDS = range(SET["ordinals"]["start"], SET["ordinals"]["start"] + SET["replicas"])
+NAMESPACE = "shop"
+
+
+def must(line):
+    code, said = run(line)
+    assert code == 0, said
+
+
+def build_image():
+    assert RECIPE["FROM"] == "scratch"
+    files = {name: name for name in re.findall(r"/\S+(?= \(0x)", run(f"ldd {PROGRAM}")[1])}
+    files[RECIPE["COPY"].split()[1]] = PROGRAM
+    for inside, outside in files.items():
+        Path(f"image{inside}").parent.mkdir(parents=True, exist_ok=True)
+        shutil.copy(outside, f"image{inside}")
+    for folder in "/proc", "/etc", *MOUNTS.values():
+        Path(f"image{folder}").mkdir()
+    Path("image/etc/hosts").write_text("".join(f"192.0.2.{i} rguard-kv-{i}.{SET['serviceName']}\n" for i in IDS))
+
+
+class Pod(Node):
+    def __init__(self, test, id):
+        super().__init__(id, f"{id}.log")
+        self.test, self.host = test, f"192.0.2.{id}"
+        self.network = test.enterContext(subprocess.Popen(["unshare", "--net", "sh", "-c", "echo; exec cat"],
+                                                          stdin=subprocess.PIPE, stdout=subprocess.PIPE))
+        self.network.stdout.readline()
+        self.enter = f"nsenter --target {self.network.pid} --net"
+        must(f"ip link add name pod{id} up master pods type veth peer name eth0 netns {self.network.pid}")
+        for line in "link set lo up", f"addr add {self.host}/24 dev eth0", "link set eth0 up":
+            must(f"{self.enter} ip {line}")
+        self.new_volume()
+        test.addCleanup(lambda: self.runs() and self.delete(signal.SIGKILL))
+
+    def new_volume(self):
+        shutil.rmtree(f"data{self.id}", ignore_errors=True)
+        Path(f"data{self.id}/lost+found").mkdir(parents=True)
+        os.chown(f"data{self.id}", 0, POD["securityContext"]["fsGroup"])
+        os.chmod(f"data{self.id}", 0o2775)
+
+    def start(self, **config_maps):
+        maps = {o["metadata"]["name"]: o["data"] for o in OBJECTS if o["kind"] == "ConfigMap"} | config_maps
+        fields = {"metadata.labels['apps.kubernetes.io/pod-index']": str(self.id), "metadata.namespace": NAMESPACE}
+        env = {}
+        for ref in (source["configMapRef"] for source in CONTAINER["envFrom"]):
+            env |= maps.get(ref["name"], {}) if ref.get("optional") else maps[ref["name"]]
+        env |= {e["name"]: fields[e["valueFrom"]["fieldRef"]["fieldPath"]] for e in CONTAINER["env"]}
+        args = [re.sub(r"\$\((\w+)\)", lambda name: env[name[1]], arg) for arg in CONTAINER["args"]]
+        user, group = RECIPE["USER"].split(":")
+        self.test.assertEqual(int(group), POD["securityContext"]["fsGroup"])
+        script = (f"mount --bind -o ro image image; mount -t proc proc image/proc; "
+                  f"mount --bind data{self.id} image{MOUNTS['data']}; "
+                  f"mount --bind -o ro secret image{MOUNTS['secret']}; "
+                  f'exec setpriv --no-new-privs unshare --root image --setuid {user} --setgid {group} "$@"')
+        self.spawn([*self.enter.split(), "unshare", "--mount", "--pid", "--fork", "sh", "-ec", script, "sh",
+                    *json.loads(RECIPE["ENTRYPOINT"]), *args, "--election=400", "--heartbeat=40"])
+        until(lambda: self.probe("startupProbe") == "ok")
+
+    def delete(self, how=signal.SIGTERM):
+        os.kill(int(self.proc(f"task/{self.process.pid}/children").read_text()), how)
+        return self.process.wait(PATIENCE)
+
+    def probe(self, kind, path=None):
+        """Returns "ok", or the text of the refusal."""
+        get = CONTAINER[kind]["httpGet"]
+        port, = [p["containerPort"] for p in CONTAINER["ports"] if p["name"] == get["port"]]
+        connection = http.client.HTTPConnection(self.host, port, timeout=PATIENCE)
+        self.test.addCleanup(connection.close)
+        connection.request("GET", path or get["path"])
+        with connection.getresponse() as reply:
+            return "ok" if reply.status == 200 else reply.read().decode().strip()
+
+    def ask(self, line):
+        name = f"rguard-kv-{self.id}.rguard-kv.{NAMESPACE}.svc"
+        client = Client(ssl.create_default_context(cafile="secret/tls.pem").wrap_socket(
+            create_connection((self.host, 7201), PATIENCE), server_hostname=name))
+        self.test.addCleanup(client.close)
+        client("AUTH operate secret")
+        return client(line)
+
+
+class StatefulSet(ClusterTest):
+    def setUp(self):
+        """The test moves into a network namespace of its own, in which a bridge joins the pods."""
+        super().setUp()
+        new_network = 0x40000000
+        if ctypes.CDLL(None).unshare(new_network) != 0 or run("ip link add name pods up type bridge")[0] != 0:
+            self.skipTest("needs root, network namespaces and bridges")
+        must("ip addr add 192.0.2.254/24 dev pods")
+        os.umask(0o022)
+        build_image()
+        Path("secret").mkdir()
+        certify("tls", f"DNS:*.rguard-kv.{NAMESPACE}.svc")
+        must("rguard-kv keygen cluster.key")
+        volume, = POD["volumes"]
+        for name in "cluster.key", "tls.pem", "tls.key", "users":
+            shutil.move(name, "secret")
+            os.chown(f"secret/{name}", 0, POD["securityContext"]["fsGroup"])
+            os.chmod(f"secret/{name}", volume["secret"]["defaultMode"])
+
+    def test_founding_a_rolling_restart_and_a_lost_volume(self):
+        def ready():
+            until(lambda: all(pod.probe("readinessProbe") == "ok" for pod in pods), "all pods to be ready")
+
+        def leader_says(line, answer):
+            until(lambda: any(pod.ask(line) == answer for pod in pods), line)
+
+        pods = [Pod(self, id) for id in IDS]
+        for pod in pods:
+            pod.start(**{"rguard-kv-first-start": {"FOUNDING": "auto"}})
+            if pod is pods[0]:
+                self.assertEqual((pod.probe("livenessProbe"), pod.probe("readinessProbe")), ("ok", "asking"))
+                self.assertEqual(SET["podManagementPolicy"], "Parallel", "or else the second pod would never start")
+        ready()
+        leader_says("SET a 1", "+OK")
+        until(lambda: any(re.match(rf"-MOVED \d+ rguard-kv-\d.rguard-kv.{NAMESPACE}.svc:7201", pod.ask("GET a"))
+                          for pod in pods))
+        for pod in reversed(pods):
+            until(lambda: pod.probe("readinessProbe", "/stoppable") == "ok")
+            self.assertEqual(pod.delete(), 0, pod.log.read_text())
+            if pod is pods[0]:
+                pod.new_volume()
+            pod.start()
+            self.assertIn("--founding=never", pod.proc("cmdline").read_text())
+            ready()
+        self.assertIn("\nkeys:1\r", pods[0].ask("INFO"))
+        leader_says("GET a", "1")
