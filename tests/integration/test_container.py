@@ -233,6 +233,20 @@ class Probes(ClusterTest):
         get(nodes[0], "/health")
         self.assertEqual(nodes[0].end(), 0, "a client that waits for its answer does not disturb the shutdown")
 
+    def test_a_blocked_node_is_alive_but_not_ready(self):
+        def is_blocked():
+            if not node.runs():
+                node.launch(RGUARD_FAILPOINTS="kv/stray=return(wild_pointer)")
+            return get(node, "/ready") == "blocked"
+
+        node = Probed(self).launch()
+        until(lambda: get(node, "/ready") == "ok")
+        self.arm(node, "kv/stray", "return(wild_pointer)")
+        node.socket().sendall(b"SET a 2\r\n")
+        until(is_blocked)
+        self.assertEqual((get(node, "/health"), metric(node, 'ladder{state="blocked"}')), ("ok", 1))
+        self.assertEqual(metric(node, "blocked_index"), metric(node, "applied_index") + 1)
+
     def test_a_node_that_comes_back_is_ready_only_with_the_data(self):
         def is_held_back(off):
             *others, late = nodes

@@ -95,15 +95,19 @@ class Pod(Node):
         os.kill(int(self.proc(f"task/{self.process.pid}/children").read_text()), how)
         return self.process.wait(PATIENCE)
 
-    def probe(self, kind, path=None):
-        """Returns "ok", or the text of the refusal."""
+    def get(self, kind, path=None):
         get = CONTAINER[kind]["httpGet"]
         port, = [p["containerPort"] for p in CONTAINER["ports"] if p["name"] == get["port"]]
         connection = http.client.HTTPConnection(self.host, port, timeout=PATIENCE)
         self.test.addCleanup(connection.close)
         connection.request("GET", path or get["path"])
         with connection.getresponse() as reply:
-            return "ok" if reply.status == 200 else reply.read().decode().strip()
+            return reply.status, reply.read().decode().strip()
+
+    def probe(self, kind, path=None):
+        """Returns "ok", or the text of the refusal."""
+        status, text = self.get(kind, path)
+        return "ok" if status == 200 else text
 
     def ask(self, line):
         name = f"rguard-kv-{self.id}.rguard-kv.{NAMESPACE}.svc"
@@ -148,6 +152,9 @@ class StatefulSet(ClusterTest):
                 self.assertEqual(SET["podManagementPolicy"], "Parallel", "or else the second pod would never start")
         ready()
         leader_says("SET a 1", "+OK")
+        # With TLS and peers, a node has every metric that an alert names, but for the peers' certificates.
+        names = set(re.findall(r"raftguard_(?!certificate_)\w+", Path(TREE, "deploy/alerts.yml").read_text()))
+        until(lambda: any(names <= set(re.findall(r"^\w+", pod.get("startupProbe")[1], re.M)) for pod in pods))
         until(lambda: any(re.match(rf"-MOVED \d+ rguard-kv-\d.rguard-kv.{NAMESPACE}.svc:7201", pod.ask("GET a"))
                           for pod in pods))
         for pod in reversed(pods):
