@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* A small sharded store: many Raft groups on one multi-Raft host, each with a counter in an
  * arena. */
+#include <raftguard/failpoint.h>
 #include <raftguard/host.h>
 
 #include <errno.h>
@@ -17,7 +18,8 @@ static const char usage[] =
     "                no GROUP N LEADER        nothing was done; LEADER 0: none is known\n"
     "                lost GROUP N             it may have been done\n"
     "  info          info GROUPS RESTING LED SYNCS\n\n"
-    "SHARDS_SNAPSHOT_EVERY sets the entries between two snapshots of a group.\n";
+    "SHARDS_SNAPSHOT_EVERY sets the entries between two snapshots of a group,\n"
+    "and SHARDS_ELECTION_MS the election timeout.\n";
 
 struct counter
 {
@@ -137,7 +139,13 @@ static void open_shard(struct shard *s, const struct rguard_peer *peers, size_t 
     options.snapshot_trailing = options.snapshot_threshold / 2;
     must(rguard_arena_create(&memory, &s->arena));
     must(restore(s, NULL, 0));
-    must(rguard_replica_open(&options, &s->replica, why, sizeof why));
+    int rc = rguard_replica_open(&options, &s->replica, why, sizeof why);
+    if (rc == RGUARD_ECORRUPT) { /* It has no peer to repair it. The other groups go on. */
+        say(s, RGUARD_LOG_ERROR, why);
+        rguard_arena_destroy(s->arena);
+        return;
+    }
+    must(rc);
     must(rguard_replica_start(s->replica, why, sizeof why));
     n_open++;
 }
@@ -153,7 +161,9 @@ static void shard_closed(void *user)
 static void close_if_done(void)
 {
     for (size_t i = 0; input_ended && n_unanswered == 0 && i < n_shards; i++) {
-        rguard_replica_close(shards[i].replica, shard_closed, &shards[i]);
+        if (shards[i].replica != NULL) {
+            rguard_replica_close(shards[i].replica, shard_closed, &shards[i]);
+        }
     }
 }
 
@@ -167,7 +177,7 @@ struct addition
 static struct rguard_replica_info info_of(const struct shard *s)
 {
     struct rguard_replica_info info = {.size = sizeof info};
-    must(rguard_replica_info(s->replica, &info));
+    must(s->replica != NULL ? rguard_replica_info(s->replica, &info) : 0);
     return info;
 }
 
@@ -190,7 +200,8 @@ static void add(struct addition wanted)
 {
     const struct shard *s = &shards[wanted.group - 1];
     struct addition *a = malloc(sizeof *a);
-    if (a == NULL || rguard_propose(s->replica, &wanted.n, sizeof wanted.n, added, a) != 0) {
+    if (a == NULL || s->replica == NULL ||
+        rguard_propose(s->replica, &wanted.n, sizeof wanted.n, added, a) != 0) {
         printf("no %lu %lu %lu\n", wanted.group, wanted.n, info_of(s).leader_id);
         free(a);
         return;
@@ -270,19 +281,26 @@ int main(int argc, char **argv)
     for (size_t i = 0; i < n_peers; i++) {
         peers[i] = (struct rguard_peer){i + 1, argv[4 + i]};
     }
+    const char *election = getenv("SHARDS_ELECTION_MS");
+    const unsigned election_ms = election != NULL ? (unsigned)atoi(election) : 0;
     const struct rguard_host_options options = {.size = sizeof options,
                                                 .loop = loop,
                                                 .dir = argv[1],
                                                 .id = id,
                                                 .address = argv[3 + id],
+                                                .election_ms = election_ms,
+                                                .heartbeat_ms = election_ms / 10,
                                                 .group_log_bytes = 64 << 10,
                                                 .watch = true,
                                                 .log = say};
+    struct rguard_fp_error error;
+    must(rguard_fp_init_from_env(&error));
     shards = calloc(n_shards, sizeof *shards);
     must(shards != NULL ? rguard_host_open(&options, &host, why, sizeof why) : -ENOMEM);
     for (size_t i = 0; i < n_shards; i++) {
         open_shard(&shards[i], peers, n_peers);
     }
+    must(n_open > 0 ? 0 : RGUARD_ECORRUPT);
     uv_poll_start(&input, UV_READABLE, on_input);
     uv_prepare_init(loop, &output);
     uv_prepare_start(&output, before_waiting);

@@ -47,9 +47,17 @@ struct rguard_host_options
      * once. */
     bool watch;
     unsigned stall_ms;
+
+    /* The host reads its shared log and the groups' snapshots at this rate, in search of damage.
+     * Of a group's own option only UINT64_MAX counts, which leaves its snapshots out. */
+    uint64_t scrub_bytes_per_second;
+    /* With RGUARD_REPAIR_OFF the host does not scrub, and refuses a damaged shared log. That is
+     * then also the setting of all its groups. */
+    int repair;
 };
 
-/* Opens the directory, verifies the log and binds the sockets. The struct is copied; its strings
+/* Opens the directory, verifies the log and binds the sockets. A damaged log is salvaged, and the
+ * groups that it has hurt repair themselves when they are started. The struct is copied; its strings
  * must outlive the host. On failure nothing is left open and @errmsg (may be NULL) explains. */
 RGUARD_API int rguard_host_open(const struct rguard_host_options *options, rguard_host **out,
                                 char *errmsg, size_t errmsg_cap);
@@ -84,6 +92,10 @@ struct rguard_host_info
     /* This counts the stalls of the host's loop during which the watchdog has told the other hosts
      * to take over the leadership of its groups. */
     uint64_t stalls;
+    /* The scrub has read the whole shared log this many times. */
+    uint64_t scrub_rounds;
+    /* The scrub has found this many damaged extents in the shared log that are not repaired yet. */
+    uint64_t log_damage;
 };
 
 /* Fills the first @info->size bytes of @info. Returns -EINVAL if @info->size is less than

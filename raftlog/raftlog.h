@@ -411,8 +411,8 @@ struct rguard_replica_options
     uint64_t group;
 
     /* @repair (enum rguard_repair) says what to do about a damaged directory, and @torn_tail (enum
-     * rguard_torn_tail) when to vote again after a crash (docs/concepts/disk-repair.md). They are
-     * not for the groups of a multi-Raft host. */
+     * rguard_torn_tail) when to vote again after a crash (docs/concepts/disk-repair.md). The groups
+     * of a multi-Raft host refuse RGUARD_TORN_WAIT. */
     int repair, torn_tail;
     /* The data directory is read in the background at this rate, in search of damage; 0 means 1 MiB
      * a second, and UINT64_MAX never. */

@@ -59,6 +59,13 @@
 #define RGUARD_PREFIX_BUNDLE  "bundle-"
 #define RGUARD_PATTERN_BUNDLE RGUARD_PREFIX_BUNDLE "+([0-9])?(-+([0-9]))"
 
+/* ---- a multi-Raft host ---- */
+
+/* This folder holds the log that all groups share. */
+#define RGUARD_FOLDER_LOG "log"
+/* This folder holds a folder for each group, which is named by the group's id. */
+#define RGUARD_FOLDER_GROUPS "groups"
+
 /* ---- markers: empty files "<kind>-<number>" that keep one number across restarts ---- */
 
 /* "torn-<index>" says that the last writes before a crash may be missing. */
@@ -91,6 +98,8 @@
 #define RGUARD_FILE_TMP_QUARANTINE RGUARD_PREFIX_TMP "quarantine"
 /* This scratch folder holds the files of an engine's snapshot during a call of the engine. */
 #define RGUARD_FOLDER_TMP_FILES RGUARD_PREFIX_TMP "files"
+/* What is left of a damaged shared log is copied into this folder, which then takes its place. */
+#define RGUARD_FOLDER_TMP_LOG RGUARD_PREFIX_TMP RGUARD_FOLDER_LOG
 
 struct rguard_disk;
 

@@ -7,8 +7,9 @@
 /* The logs of many Raft groups (group logs) inside one real log (the shared log), so that one
  * durable write serves all groups. The header is not installed.
  *
- * A group log is an rguard_wal, and takes the calls of wal.h except those for damaged logs. These
- * calls behave differently:
+ * A group log is an rguard_wal. It takes the calls of wal.h, and exchanges records with peers like
+ * any other (repair/member.h). These calls behave differently:
+ *  - rguard_wal_faults() lists nothing, and rguard_wal_repair_put() and the scrub are not for it.
  *  - rguard_wal_meta_set() only queues the write. The group must send nothing until
  *    rguard__shared_durable() has reached rguard__group_log_vote_index().
  *  - rguard_wal_truncate_prefix() only queues, too, and rguard_wal_hold() does nothing.
@@ -24,7 +25,8 @@ struct rguard_shared;
 
 /* Reads @shared_log and finds the group logs in it; it must outlive them. @wake is called when a
  * group log has callbacks to run, or is poisoned, and must not call into any log. Returns
- * RGUARD_ECORRUPT if the records are not those of group logs. */
+ * RGUARD_ECORRUPT if the records are not those of group logs. A group log that lacks records is
+ * damaged, and takes no append until they are put back or given up. */
 int rguard__shared_open(rguard_wal *shared_log, void (*wake)(void *owner),
                         struct rguard_shared **out);
 /* Flushes the shared log and frees @s, which may be NULL. No group log may be open. */
@@ -54,5 +56,37 @@ uint64_t rguard__group_log_vote_index(const rguard_wal *log);
 /* Durably deletes the log of group @id. Returns RGUARD_ELOCKED if it is open, and 0 if it does not
  * exist. */
 int rguard__group_log_delete(struct rguard_shared *s, uint64_t id);
+
+/* ---- damage ---- */
+
+/* Works out what is left of each group log in @damaged, which rguard__wal_open_unrepairable() has
+ * opened. Nothing is written. A group whose term, vote or last index is in doubt is taken back to
+ * where they were last known, and becomes a recovering member. */
+int rguard__shared_salvage(rguard_wal *damaged, struct rguard_shared **out);
+/* Tells the salvaged @s that group @id has existed. If no record of it is left, it becomes an empty
+ * recovering member. Returns 1 if the group is in doubt, 0 if not, or an error. */
+int rguard__shared_expect(struct rguard_shared *s, uint64_t id);
+/* Durably writes the log of group @id, or all group logs if @id is 0, into the empty log @to.
+ * Records that cannot be read are left out. */
+int rguard__shared_copy(struct rguard_shared *s, uint64_t id, rguard_wal *to);
+/* Makes compaction pass all records up to @index of the shared log, because some are damaged.
+ * Their groups then find out which records they lack, and the front is freed when none does. */
+void rguard__shared_purge(struct rguard_shared *s, uint64_t index);
+/* Makes an open group log refuse all changes, or take them again. An open allows them. */
+void rguard__group_log_set_read_only(rguard_wal *log, bool read_only);
+/* Durably drops the records of a group log from the first missing one after index @covered on, or
+ * @all of them, and marks the group as a recovering member. Term and vote stay. */
+int rguard__group_log_give_up(rguard_wal *log, bool all, uint64_t covered);
+
+/* ---- one group alone, for tools ---- */
+
+struct rguard_disk;
+
+/* Opens or creates the log of group @id in @shared_log. It takes ownership of @shared_log and of
+ * @also, which may be NULL: both are closed with the group log, or at once after an error. If
+ * @shared_log is read-only, the group log changes only in memory. *@found tells whether it
+ * existed. */
+int rguard__group_log_open_alone(rguard_wal *shared_log, struct rguard_disk *also, uint64_t id,
+                                 rguard_wal **out, bool *found);
 
 #endif

@@ -11,6 +11,15 @@
 int rguard__host_admit(struct rguard_replica_options *o, struct rguard_seams *seams, char *errmsg,
                        size_t cap);
 
+/* Has the host call @step when its scrub reaches this group, until that returns true. @step gets
+ * the user of the channel's events, and takes what it reads off *@budget. */
+void rguard__group_scrubs_with(const struct rguard_node *node,
+                               bool (*step)(void *user, size_t *budget));
+/* Copies the group's log into a new quarantine folder, for rguard__group_discard(). */
+int rguard__group_quarantine(const struct rguard_node *node);
+/* Does for a group what rguard__discard_log() does for a lone replica. */
+int rguard__group_discard(struct rguard_node *node, bool all);
+
 /* The functions below work for any replica, on a host or not. */
 
 /* Tells whether no other group is open on this replica's host. What concerns the whole process is

@@ -5,16 +5,18 @@
 #include "raftlog/multiraft/multiraft.h"
 #include "raftlog/multiraft/replay.h"
 #include "raftlog/storage/storage.h"
+#include "raftlog/storage/group.h"
 
 #include <raftguard/data_dir.h>
 #include <raftguard/testing.h>
 
 #include <dirent.h>
 #include <errno.h>
-#include <ftw.h>
+#include <fcntl.h>
 #include <inttypes.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/file.h>
 #include <sys/param.h>
 #include <sys/random.h>
 #include <sys/stat.h>
@@ -23,6 +25,7 @@
 /* struct rguard_host_options had this size in its first release, so no caller may pass less. */
 #define FIRST_OPTIONS   (offsetof(struct rguard_host_options, log_user) + sizeof(void *))
 #define GROUP_LOG_BYTES (256u << 10)
+#define SCRUB_RATE      (1u << 20)
 #define LARGEST_RECORD  (256u << 20) /* No log takes a larger record. */
 
 static void directory_close(rguard_host *h);
@@ -49,6 +52,7 @@ static int check_options(const struct rguard_host_options *o, char *errmsg, size
            (o->cert_file == NULL) == (o->cert_key_file == NULL) &&
                (o->cert_file == NULL) == (o->ca_file == NULL))
     NEEDED("either key_file or cert_file", o->key_file == NULL || o->cert_file == NULL)
+    NEEDED("repair", o->repair == RGUARD_REPAIR_AUTO || o->repair == RGUARD_REPAIR_OFF)
 #undef NEEDED
     return 0;
 }
@@ -66,19 +70,23 @@ static int take_options(rguard_host *h, const struct rguard_host_options *given,
     o->heartbeat_ms = o->heartbeat_ms != 0 ? o->heartbeat_ms : RGUARD_HEARTBEAT_MS;
     o->max_entry_bytes = o->max_entry_bytes != 0 ? o->max_entry_bytes : RGUARD_ENTRY_BYTES;
     o->group_log_bytes = o->group_log_bytes != 0 ? o->group_log_bytes : GROUP_LOG_BYTES;
+    o->scrub_bytes_per_second =
+        o->scrub_bytes_per_second != 0 ? o->scrub_bytes_per_second : SCRUB_RATE;
     /* The shared log takes records of any length, because it copies those that were written
      * under other options. */
-    h->node.opt = (struct rguard_replica_options){.dir = h->log_dir,
-                                                  .loop = o->loop,
-                                                  .election_ms = o->election_ms,
-                                                  .watch = o->watch,
-                                                  .stall_ms = o->stall_ms,
-                                                  .id = o->id,
-                                                  .max_entry_bytes = LARGEST_RECORD,
-                                                  .wal_backend = o->wal_backend,
-                                                  .wal_segment_bytes = o->wal_segment_bytes,
-                                                  .log = o->log,
-                                                  .log_user = o->log_user};
+    h->node.opt =
+        (struct rguard_replica_options){.dir = h->log_dir,
+                                        .loop = o->loop,
+                                        .election_ms = o->election_ms,
+                                        .watch = o->watch,
+                                        .stall_ms = o->stall_ms,
+                                        .id = o->id,
+                                        .max_entry_bytes = LARGEST_RECORD,
+                                        .wal_backend = o->wal_backend,
+                                        .scrub_bytes_per_second = o->scrub_bytes_per_second,
+                                        .wal_segment_bytes = o->wal_segment_bytes,
+                                        .log = o->log,
+                                        .log_user = o->log_user};
     return check_options(o, errmsg, cap);
 }
 
@@ -226,7 +234,9 @@ int rguard_host_info(const rguard_host *h, struct rguard_host_info *out)
         .log_syncs = log.batches,
         .log_bytes = log.bytes,
         .notices_ignored = h->notices_ignored,
-        .stalls = h->stalls};
+        .stalls = h->stalls,
+        .scrub_rounds = h->scrub.rounds,
+        .log_damage = rguard__wal_damage(h->node.wal).extents};
     memcpy(out, &info, info.size);
     return 0;
 }
@@ -236,12 +246,32 @@ int rguard_host_info(const rguard_host *h, struct rguard_host_info *out)
 #define DIGEST_RING        512u /* Each group remembers this many recent digests of its state. */
 #define MAX_SNAPSHOT_SENDS 8u   /* This many groups may send a snapshot to one peer at a time. */
 
+/* Refuses the folder @dir if a restore has not finished there, or has made it a lone replica's. */
+static int check_folder(const char *dir, struct rguard_wal_report *report)
+{
+    char meta[PATH_MAX];
+    snprintf(meta, sizeof meta, "%s/" RGUARD_FILE_META, dir);
+    if (rguard__half_restored(dir)) {
+        return rguard__fail(report->message, sizeof report->message, RGUARD_EREFUSED,
+                            RGUARD_HALF_RESTORED);
+    }
+    if (access(meta, F_OK) == 0) {
+        return rguard__fail(
+            report->message, sizeof report->message, RGUARD_EFOREIGN,
+            "this is a lone replica's directory: to restore a group, make the host's "
+            "folder " RGUARD_FOLDER_LOG " first");
+    }
+    return 0;
+}
+
+/* Opens the group's log like rguard_wal_open(): one that lacks entries counts as corrupt. */
 static int open_log(void *user, const char *dir, const struct rguard_wal_options *options,
                     rguard_wal **out, struct rguard_wal_report *report)
 {
     struct group *g = user;
-    (void)options;
+    struct rguard_want first;
     int rv = finish_deletion(g->host, g->id);
+    rv = rv != 0 ? rv : check_folder(dir, report);
     if (rv != 0) {
         return rv;
     }
@@ -249,11 +279,33 @@ static int open_log(void *user, const char *dir, const struct rguard_wal_options
         return -errno;
     }
     rv = rguard__group_log_open(g->host->shared, g->id, g, &g->log);
-    if (rv == 0) {
-        report->last_index = rguard_wal_last_index(g->log);
-        *out = g->log;
+    if (rv != 0) {
+        return rv;
     }
-    return rv;
+    report->last_index = rguard_wal_last_index(g->log);
+    if (rguard__wal_wants(g->log, 0, &first, 1) > 0) {
+        report->verdict = RGUARD_WAL_CORRUPT;
+        snprintf(report->message, sizeof report->message,
+                 "the shared log has lost %zu of this group's entries, from %" PRIu64
+                 " on; nothing was changed. " RGUARD_GROUP_WAY_OUT,
+                 rguard__wal_damage(g->log).records, first.index);
+        if (!options->open_damaged) {
+            (void)rguard_wal_close(g->log);
+            return RGUARD_ECORRUPT;
+        }
+    }
+    rguard__group_log_set_read_only(g->log, options->read_only);
+    *out = g->log;
+    return 0;
+}
+
+static int open_unrepairable(void *user, const char *dir, const struct rguard_wal_options *options,
+                             rguard_wal **out)
+{
+    struct rguard_wal_report report = {.size = sizeof report};
+    struct rguard_wal_options look = *options;
+    look.open_damaged = look.read_only = true;
+    return open_log(user, dir, &look, out, &report);
 }
 
 static int open_disk(void *user, const char *dir, struct rguard_disk **out)
@@ -308,6 +360,7 @@ static void impose(const struct group *g, struct rguard_replica_options *o)
     o->election_ms = host->election_ms;
     o->heartbeat_ms = host->heartbeat_ms;
     o->watch = false;
+    o->repair = host->repair != RGUARD_REPAIR_AUTO ? host->repair : o->repair;
     o->max_entry_bytes = host->max_entry_bytes;
     o->wal_segment_bytes = host->wal_segment_bytes;
 }
@@ -357,7 +410,7 @@ int rguard__host_admit(struct rguard_replica_options *o, struct rguard_seams *se
     impose(g, o);
     seams->user = g;
     seams->open_log = open_log;
-    seams->open_unrepairable = NULL;
+    seams->open_unrepairable = open_unrepairable;
     seams->open_disk = open_disk;
     seams->open_channel = group_channel;
     seams->die = die;
@@ -400,6 +453,7 @@ void rguard__count_snapshot_send(const struct rguard_node *node, uint64_t peer, 
  *
  *     log/                  the shared log, with the entries and votes of all groups
  *     crash                 the record of a fatal fault, until the next start has logged it
+ *     quarantine-N/         a damaged shared log that a salvage has replaced (repair.c)
  *     groups/ID/            the snapshots of one group
  *     groups/ID.deleted/    the same, while the group is being deleted
  *
@@ -443,12 +497,6 @@ uint64_t rguard_host_next_group(const rguard_host *h, uint64_t after)
 
 /* ---- deleting a group ------------------------------------------------------------------------ */
 
-static int remove_one(const char *path, const struct stat *st, int kind, struct FTW *where)
-{
-    (void)st, (void)kind, (void)where;
-    return remove(path);
-}
-
 /* Finishes the deletion of @group, if one was begun. */
 static int finish_deletion(rguard_host *h, uint64_t group)
 {
@@ -461,9 +509,8 @@ static int finish_deletion(rguard_host *h, uint64_t group)
     if (rv != 0) {
         return rv;
     }
-    return nftw(path, remove_one, 8, FTW_DEPTH | FTW_PHYS | FTW_MOUNT) == 0
-               ? rguard__sync_dir_at(AT_FDCWD, groups)
-               : -errno;
+    rv = rguard__remove_tree(path);
+    return rv != 0 ? rv : rguard__sync_dir_at(AT_FDCWD, groups);
 }
 
 int rguard_host_delete_group(rguard_host *h, uint64_t group)
@@ -502,19 +549,20 @@ static int open_groups(rguard_host *h)
 /* ---- opening the directory ------------------------------------------------------------------- */
 
 /* Creates the log's folder if it is missing. Returns -ENOTEMPTY if the directory has other files
- * then. */
+ * then, unless it is a host's that has lost its log. */
 static int make_log_dir(const rguard_host *h)
 {
     int rv = 0;
     if (access(h->log_dir, F_OK) == 0) {
         return 0;
     }
+    const bool lost = rguard__host_has_lost_log(h->log_dir);
     DIR *d = opendir(h->opt.dir);
     if (d == NULL) {
         return -errno;
     }
     for (const struct dirent *e; (e = readdir(d)) != NULL;) {
-        if (strcmp(e->d_name, ".") != 0 && strcmp(e->d_name, "..") != 0 &&
+        if (!lost && strcmp(e->d_name, ".") != 0 && strcmp(e->d_name, "..") != 0 &&
             strcmp(e->d_name, "lost+found") != 0) {
             rv = -ENOTEMPTY;
         }
@@ -550,22 +598,60 @@ static int expect_faults(rguard_host *h, char *errmsg, size_t cap)
     return rv != 0 ? rguard__fail(errmsg, cap, rv, "%s: %s", h->opt.dir, rguard_strerror(rv)) : 0;
 }
 
+/* Opens the shared log, after a salvage if it is damaged. */
+static int open_or_salvage(rguard_host *h, char *errmsg, size_t cap)
+{
+    char why[PATH_MAX];
+    h->node.seams = (struct rguard_seams){.open_log = rguard__real_log, .open_disk = open_folder};
+    int rv = rguard__host_has_lost_log(h->log_dir)
+                 ? rguard__fail(why, sizeof why, RGUARD_ECORRUPT,
+                                "%s: the metadata is lost; nothing was changed", h->log_dir)
+                 : rguard__storage_open(&h->node, why, sizeof why);
+    const bool damaged = rv == RGUARD_ECORRUPT || rv == RGUARD_ESUSPECT || rv == -EIO;
+    if (!damaged || h->opt.repair != RGUARD_REPAIR_AUTO || RGUARD_TEST_OFF("salvage")) {
+        return rv != 0 ? rguard__fail(errmsg, cap, rv, "%s", why) : 0;
+    }
+    const char *advice = strstr(why, "; nothing was changed"); /* The salvage makes it needless. */
+    rguard__say(&h->node, RGUARD_LOG_WARN, "the shared log is damaged: %.*s",
+                (int)(advice != NULL ? (size_t)(advice - why) : strlen(why)), why);
+    rv = rguard__host_salvage(h, errmsg, cap);
+    return rv != 0 ? rv : rguard__storage_open(&h->node, errmsg, cap);
+}
+
+/* The log's own lock cannot keep another process out while its folder is replaced. So the host's
+ * directory is locked until the log is open. */
+static int open_shared_log(rguard_host *h, char *errmsg, size_t cap)
+{
+    const char *dir = h->opt.dir;
+    const int fd = open(dir, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+    int rv = fd < 0 ? -errno : 0;
+    if (rv == 0 && flock(fd, LOCK_EX | LOCK_NB) != 0 && errno == EWOULDBLOCK) {
+        rv = RGUARD_ELOCKED;
+    }
+    rv = rv != 0 ? rv : rguard__host_salvage_resume(h);
+    rv = rv != 0 ? rv : make_log_dir(h);
+    if (rv == -ENOTEMPTY) {
+        rv = rguard__fail(errmsg, cap, RGUARD_EFOREIGN,
+                          "%s: has no log of a host, but other files: a new host needs an empty "
+                          "directory",
+                          dir);
+    } else if (rv != 0) {
+        rguard__fail(errmsg, cap, rv, "%s: %s", dir, rguard_strerror(rv));
+    } else {
+        rv = open_or_salvage(h, errmsg, cap);
+    }
+    if (fd >= 0) {
+        (void)flock(fd, LOCK_UN); /* A child of fork() may share the descriptor. */
+        close(fd);
+    }
+    return rv;
+}
+
 static int directory_open(rguard_host *h, char *errmsg, size_t cap)
 {
     const char *dir = h->opt.dir;
-    snprintf(h->log_dir, sizeof h->log_dir, "%s/log", dir);
-    int rv = make_log_dir(h);
-    if (rv == -ENOTEMPTY) {
-        return rguard__fail(errmsg, cap, RGUARD_EFOREIGN,
-                            "%s: has no log of a host, but other files: a new host needs an empty "
-                            "directory",
-                            dir);
-    }
-    if (rv != 0) {
-        return rguard__fail(errmsg, cap, rv, "%s: %s", dir, rguard_strerror(rv));
-    }
-    h->node.seams = (struct rguard_seams){.open_log = rguard__real_log, .open_disk = open_folder};
-    rv = rguard__storage_open(&h->node, errmsg, cap);
+    snprintf(h->log_dir, sizeof h->log_dir, "%s/" RGUARD_FOLDER_LOG, dir);
+    int rv = open_shared_log(h, errmsg, cap);
     if (rv != 0) {
         return rv;
     }

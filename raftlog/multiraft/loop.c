@@ -140,6 +140,7 @@ static void beat(rguard_host *h)
         rguard__quiesce_count_silence(n);
         rguard__outbox_beat(n);
     }
+    rguard__host_scrub(h);
     tick_groups(h);
     say_if_stuck(h);
     rguard__arm(&h->node, RGUARD_TIMER_TICK, h->opt.heartbeat_ms);

@@ -9,12 +9,14 @@
  *     transport.c   tracks the other hosts, and sends and receives batches of messages
  *     quiesce.c     stops the ticks of idle groups
  *     handover.c    hands over all groups with one datagram
+ *     repair.c      scrubs the directory, and salvages a damaged shared log
  *
  * Invariant: the host never calls into a replica from within a call that a replica has made. */
 #ifndef RGUARD_RAFTLOG_MULTIRAFT_H
 #define RGUARD_RAFTLOG_MULTIRAFT_H
 
 #include "raftlog/net/codec.h"
+#include "raftlog/storage/repair.h"
 #include "raftlog/watchdog/watchdog.h"
 
 #include <raftguard/host.h>
@@ -99,6 +101,11 @@ struct group
     /* The group's clock stands still while the group is quiesced. Earlier such periods have put it
      * behind the host's clock by this much. */
     uint64_t quiesced_ms;
+
+    /* The host's scrub calls this function to verify the group's snapshot. It may be NULL. */
+    bool (*scrub)(void *user, size_t *budget);
+    /* The group's last re-sync uses the folder "quarantine-N" with this number; 0 if it had none. */
+    unsigned quarantine;
 };
 
 /* This is the state of one multi-Raft host. */
@@ -125,6 +132,10 @@ struct rguard_host
     struct handover_page *handover_page;
     struct rguard__crash_file *crash_file; /* A fatal fault is recorded in this file. */
     uint64_t notices_ignored, stalls;
+    /* The scrub is at the snapshot of group @scrub_group, or in the shared log if that is 0. */
+    struct rguard_scrub scrub;
+    uint64_t scrub_group;
+    uint64_t queued_at_beat; /* This was the shared log's last index at the last heartbeat. */
     void (*closed)(void *user);
     void *closed_user;
 };
@@ -261,6 +272,17 @@ void rguard__host_handover_send(const rguard_host *h);
 /* Verifies another host's handover datagram, and tells each group with a peer there that the
  * peer is gone. */
 void rguard__host_handover_receive(void *host, const uint8_t *bytes, size_t len);
+
+/* ---- repair.c -------------------------------------------------------------------------------- */
+
+/* Replaces the damaged shared log, which is not open, by a new one with all that is left of it. */
+int rguard__host_salvage(rguard_host *h, char *errmsg, size_t cap);
+/* Finishes or undoes a salvage that a crash has interrupted. */
+int rguard__host_salvage_resume(const rguard_host *h);
+/* Verifies the next piece of the directory, if one is due. Call it at each heartbeat. */
+void rguard__host_scrub(rguard_host *h);
+/* Removes the folder @path with all that is in it. */
+int rguard__remove_tree(const char *path);
 
 /* ---- group.c, transport.c, loop.c ------------------------------------------------------------ */
 

@@ -9,7 +9,11 @@
  * its record from the other. Both logs are what they were, so both start as voters.
  *
  * A running replica still has in memory all that it has acknowledged. What the scrub finds on its
- * disk is repaired while it works. */
+ * disk is repaired while it works.
+ *
+ * A group on a multi-Raft host does the same with its share of the shared log. The host runs its
+ * scrub, and keeps what it gives up (multiraft/repair.c). */
+#include "raftlog/multiraft/admit.h"
 #include "raftlog/replica/replica.h"
 
 #include <raftguard/testing.h>
@@ -201,9 +205,27 @@ static void repair_while_running(rguard_replica *rep)
     }
     bool helped = rguard__fetch_from_memory(&rep->peers);
     repair_offered(rep, lack);
-    if (!helped) {
+    /* A group may stay idle for ever, so it does not wait for compaction to drop the records. */
+    if (!helped &&
+        (rep->node.opt.host == NULL || rguard__cover_by_snapshot(&rep->node, rep->node.wal) != 0)) {
         rguard__fetch_ask(&rep->peers, &rep->repair.fetch);
     }
+}
+
+/* Scrubs a group's snapshot when its host asks for that. Returns true when the group is done. */
+static bool scrub_for_host(void *user, size_t *budget)
+{
+    rguard_replica *rep = user;
+    const struct rguard_node *node = &rep->node;
+    if (!node->started || node->ended || node->muted || node->closing ||
+        !rguard__repairs_itself(node) || node->opt.scrub_bytes_per_second == UINT64_MAX) {
+        rguard__reader_close(&rep->repair.scrub.snapshot);
+        return true;
+    }
+    rguard__loop_step_begin(rep);
+    const bool done = rguard__scrub_snapshot(&rep->storage, &rep->repair.scrub, budget);
+    rguard__loop_step_end(rep);
+    return done;
 }
 
 void rguard__disk_repair_tick(rguard_replica *rep)
@@ -212,7 +234,7 @@ void rguard__disk_repair_tick(rguard_replica *rep)
         return;
     }
     if (rguard__repairs_itself(&rep->node) && !backs_off(rep)) {
-        if (!rguard__scrub_tick(&rep->storage, &rep->repair.scrub)) {
+        if (rep->node.opt.host == NULL && !rguard__scrub_tick(&rep->storage, &rep->repair.scrub)) {
             rguard__storage_failed(rep, -ENOENT, "the log's file has been deleted");
             return;
         }
@@ -339,6 +361,9 @@ void rguard__disk_repair_open(rguard_replica *rep)
     if (rep->node.seams.open_unrepairable == NULL) {
         return;
     }
+    if (rep->node.opt.host != NULL) {
+        rguard__group_scrubs_with(&rep->node, scrub_for_host);
+    }
     rguard__notes_load(&rep->node, &h->notes);
     h->since_ms = h->count_changed_ms = rguard__now(&rep->node);
     if ((h->notes.flags & RGUARD_NOTE_DIVERGED) != 0 && rguard__repairs_itself(&rep->node) &&
@@ -354,7 +379,8 @@ void rguard__disk_repair_open(rguard_replica *rep)
 
 bool rguard__resync(rguard_replica *rep)
 {
-    rep->repair.diverged = rguard__repairs_itself(&rep->node);
+    /* The re-sync of a running replica ends its process, which would cost a host all its groups. */
+    rep->repair.diverged = rguard__repairs_itself(&rep->node) && rep->node.opt.host == NULL;
     return rep->repair.diverged;
 }
 
@@ -462,7 +488,8 @@ static void resync_tick(rguard_replica *rep)
 
 /* ---- carrying out a re-sync ------------------------------------------------------------------ */
 
-/* Stores the members, the count of re-syncs and the vote floor, before anything is discarded. */
+/* Stores the members, the count of re-syncs and the vote floor, before anything is discarded. A
+ * group on a host also makes the copy of its log for the quarantine. */
 static int note_attempt(rguard_replica *rep)
 {
     struct rguard_notes *notes = &rep->repair.notes;
@@ -473,6 +500,9 @@ static int note_attempt(rguard_replica *rep)
     }
     notes->resyncs = MIN(notes->resyncs + 1, MOST_RECENT);
     int rv = rguard__notes_store(&rep->node, notes);
+    if (rv == 0 && rep->node.opt.host != NULL) {
+        rv = rguard__group_quarantine(&rep->node);
+    }
     return rv != 0 ? rv : rguard__floor_raise(&rep->node);
 }
 
@@ -485,7 +515,8 @@ static void discard_and_reopen(rguard_replica *rep, uint64_t term)
     bool all = diverged || rep->node.damage != RGUARD_DAMAGE_LOG || h->resyncs > 0;
     char why[512] = "";
     RGUARD_ASSERT(!rep->node.started);
-    int rv = rguard__discard_log(&rep->node, term, &all);
+    int rv = rep->node.opt.host != NULL ? rguard__group_discard(&rep->node, all)
+                                        : rguard__discard_log(&rep->node, term, &all);
     if (rv == 0) {
         rv = rguard__storage_open(&rep->node, why, sizeof why);
     }

@@ -57,7 +57,8 @@ void rguard__disk_repair_tick(rguard_replica *rep);
 /* Asks for a re-sync, because the state has diverged and a reload has not helped. The replica goes
  * on as it is, and asks the leader at every tick. When the leader grants it, the process ends; the
  * next one discards log and snapshots (no other file) and is a recovering member. The function may
- * be called again. It returns false if this replica is not set up to repair itself. */
+ * be called again. It returns false if this replica is not set up to repair itself, or is a
+ * group on a host. */
 bool rguard__resync(rguard_replica *rep);
 /* Withdraws the request for a re-sync, because the state has turned out to be right after all. */
 void rguard__resync_cancel(rguard_replica *rep);

@@ -5,6 +5,7 @@
  *
  * Invariant: a file that has its final name is complete, and has been read back. */
 #include "raftlog/storage/backup_file.h"
+#include "raftlog/storage/group.h"
 
 #include <raftguard/data_dir.h>
 #include <raftguard/failpoint.h>
@@ -64,7 +65,7 @@ static int source_open(struct source *s, const char *dir, char *errmsg, size_t c
     struct rguard_snapshot_note note;
     struct rguard_disk *disk;
     *s = (struct source){.info.taken_at = (uint64_t)time(NULL)};
-    int rv = rguard__wal_open_live(dir, RGUARD_PREFIX_SNAPSHOT, &s->wal, &disk, &report);
+    int rv = rguard__member_log_live(dir, &s->wal, &disk, &report);
     if (rv != 0) {
         return rguard__fail(errmsg, cap, rv, "%s: %s", dir,
                             report.message[0] != '\0' ? report.message : rguard_strerror(rv));

@@ -13,7 +13,7 @@
  * Invariant: the file `restoring` exists before any other, and until all others are durable. No
  * node starts while it exists. */
 #include "raftlog/storage/backup_file.h"
-#include "raftlog/storage/storage.h"
+#include "raftlog/storage/group.h"
 #include "raftlog/util/address.h"
 
 #include <raftguard/crc32c.h>
@@ -200,15 +200,20 @@ static int fill(struct restore *r, const char *file)
                                                .backend = "sync"};
     const struct rguard_wal_member member = {
         .size = sizeof member, .cluster = r->cluster, .company = r->conf.n > 1};
-    int rv = rguard_wal_open(r->to->dir, &options, &r->wal, NULL);
+    const struct rguard_wal_member unfinished = {
+        .size = sizeof unfinished, .returning = RGUARD_RETURNING_RESTORE, .company = 1};
+    int rv = rguard__member_log_create(r->to->dir, &options, &r->wal);
     if (rv == 0) {
-        rv = rguard_wal_member_set(r->wal, &member);
+        rv = rguard_wal_member_set(r->wal, &unfinished);
     }
     if (rv == 0) {
         rv = rguard_wal_meta_set(r->wal, r->backup.info.last_term + 1, 0);
     }
     if (rv == 0) {
         rv = r->backup.info.snapshot_index != 0 ? copy_with_snapshot(r, file) : copy(r, file);
+    }
+    if (rv == 0) {
+        rv = rguard_wal_member_set(r->wal, &member);
     }
     int closed = rguard_wal_close(r->wal);
     return rv != 0 ? rv : closed;
@@ -282,6 +287,7 @@ static int restore(struct restore *r, const char *file, char *errmsg, size_t cap
         return rv;
     }
     rv = choose_id(r, errmsg, cap);
+    rv = rv != 0 ? rv : rguard__group_make_way(r->to->dir, r->to->id, errmsg, cap);
     return rv != 0 ? rv : make_directory(r, file, errmsg, cap);
 }
 

@@ -4,6 +4,7 @@
  * A damaged log is repaired at the open if no record is missing, or if the newest snapshot
  * covers all that are. Any other damage is left to the peers (replica/repair.c). If there is no
  * peer to ask, the log stays as it is and the node refuses to start. */
+#include "raftlog/storage/group.h"
 #include "raftlog/storage/repair.h"
 #include "raftlog/storage/storage.h"
 
@@ -172,6 +173,31 @@ static int note_tear(struct rguard_node *node)
     return rv != 0 ? rv : rguard__marker_make(node, RGUARD_MARKER_TORN, at);
 }
 
+/* Refuses a group on a host that has lost data, if only it could say what that was. */
+static int check_group(struct rguard_node *node, char *errmsg, size_t cap)
+{
+    struct rguard_wal_member m = {.size = sizeof m};
+    struct raft_configuration members;
+    int rv = rguard__group_follow_snapshot(node->disk, node->wal);
+    if (rv != 0) {
+        return rguard__fail(errmsg, cap, rv, "%s: %s", node->opt.dir, rguard_strerror(rv));
+    }
+    rguard_wal_member_get(node->wal, &m);
+    if (m.returning == 0 || m.company == 0 || rguard__knows_a_peer(node, NULL)) {
+        return 0;
+    }
+    (void)rguard__last_members(node, node->wal, &members);
+    const bool alone = members.n == 0 ? node->opt.n_peers == 1
+                                      : members.n == 1 && members.servers[0].id == node->opt.id;
+    raft_configuration_close(&members);
+    if (!alone || RGUARD_TEST_OFF("group_alone")) {
+        return 0;
+    }
+    return rguard__fail(errmsg, cap, RGUARD_ECORRUPT,
+                        "%s: this group may have lost its last entries. " RGUARD_GROUP_WAY_OUT,
+                        node->opt.dir);
+}
+
 int rguard__storage_open(struct rguard_node *node, char *errmsg, size_t cap)
 {
     struct rguard_wal_report report = {.size = sizeof report};
@@ -204,7 +230,7 @@ int rguard__storage_open(struct rguard_node *node, char *errmsg, size_t cap)
     if (rv != 0) {
         return rguard__fail(errmsg, cap, rv, "%s: %s", node->opt.dir, rguard_strerror(rv));
     }
-    return 0;
+    return node->opt.host != NULL ? check_group(node, errmsg, cap) : 0;
 }
 
 void rguard__say_backend(struct rguard_node *node)
@@ -327,6 +353,8 @@ int rguard__real_unrepairable(void *user, const char *dir, const struct rguard_w
                               rguard_wal **out)
 {
     struct rguard_disk *disk;
+    char log_dir[PATH_MAX];
+    dir = rguard__group_of_folder(dir, log_dir) != 0 ? log_dir : dir;
     int rv = rguard__real_disk(user, dir, &disk);
     return rv != 0 ? rv : rguard__wal_open_unrepairable(disk, dir, options, out);
 }

@@ -15,7 +15,7 @@
  * The new cluster has another id, so a member of the old one that comes back is refused, and its
  * data is left alone. That also makes it safe to begin from the directory of a removed member,
  * which may be the last copy. */
-#include "raftlog/storage/storage.h"
+#include "raftlog/storage/group.h"
 
 #include <raftguard/backup.h>
 #include <raftguard/data_dir.h>
@@ -125,7 +125,11 @@ static int open_log(struct rguard_survivor *s, const char *dir, bool look)
 {
     struct rguard_wal_options options = {
         .size = sizeof options, .backend = "sync", .read_only = look};
-    int rv = rguard_wal_open(dir, &options, &s->wal, &s->report);
+    int rv = rguard__group_log_survivor(dir, look, &s->wal, &s->report);
+    if (rv != RGUARD_NO_GROUP) {
+        return rv;
+    }
+    rv = rguard_wal_open(dir, &options, &s->wal, &s->report);
     if (rv == RGUARD_ECORRUPT && rguard_wal_renew_meta(dir, look, NULL) == 0) {
         s->vote_lost = true;
         options.open_damaged = look;

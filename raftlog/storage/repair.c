@@ -15,14 +15,16 @@
 #include <stdlib.h>
 #include <sys/param.h>
 
-#define STEP_BYTES (256u << 10) /* One step of the scrub reads this much. */
+#define STEP_BYTES RGUARD_SCRUB_STEP_BYTES
+/* Opening a snapshot counts as much as reading this many bytes of it. */
+#define OPEN_BYTES (16u << 10)
 /* The watchdog lets one read of the scrub block the loop for this long, as the disk may be busy. */
 #define STEP_MS 500u
 
-static void report_damage(const struct rguard_storage *st, const char *file, const char *remedy)
+static void report_damage(const struct rguard_node *node, const char *file, const char *remedy)
 {
-    rguard__say(st->node, RGUARD_LOG_WARN, "scrub: the %s is damaged: %s", file, remedy);
-    rguard__event(st->node, "damage", "\"in\":\"%s\"", file);
+    rguard__say(node, RGUARD_LOG_WARN, "scrub: the %s is damaged: %s", file, remedy);
+    rguard__event(node, "damage", "\"in\":\"%s\"", file);
 }
 
 /* Ends a pass of the scrub. If @rv says that the snapshot is damaged or deleted, a new one is
@@ -40,7 +42,7 @@ static void end_pass(struct rguard_storage *st, struct rguard_scrub *s, int rv)
     if (s->bad_snapshot != index) {
         s->bad_snapshot = index;
         s->snapshots++;
-        report_damage(st, "snapshot", "a new one is taken");
+        report_damage(st->node, "snapshot", "a new one is taken");
     }
     rguard__snapshot_now(st->libraft);
 }
@@ -66,74 +68,105 @@ static void snapshot_begin(struct rguard_storage *st, struct rguard_scrub *s)
     }
 }
 
-/* Handles a deleted segment, and returns false if it is the one being written. An older one is
- * no reason to end the process: an operator may have freed space on all nodes at once, and then
- * memory holds the only copy. */
-static bool goes_on_without_segment(struct rguard_storage *st, struct rguard_scrub *s)
+static bool replaces_snapshot(const struct rguard_storage *st)
 {
-    if (rguard__wal_is_unlinked(st->node->wal)) {
-        return false;
-    }
-    const uint64_t segment = rguard__wal_scrub_skip(st->node->wal);
-    if (segment > s->deleted_segment) {
-        s->deleted_segment = segment;
-        report_damage(
-            st, "log",
-            "a segment has been deleted; a snapshot is taken, and the next start may need a "
-            "re-sync");
-        rguard__snapshot_now(st->libraft);
-    }
-    return true;
+    return rguard__stores_snapshot(st->raft) || rguard__installing(st->raft);
 }
 
-/* Scrubs the next piece of the log. At its end, it checks the metadata and turns to the
- * snapshot. */
-static bool log_step(struct rguard_storage *st, struct rguard_scrub *s)
+/* Ends the pass if the snapshot file that it is reading is about to be replaced. */
+static void leave_old_snapshot(struct rguard_storage *st, struct rguard_scrub *s)
+{
+    if (s->snapshot.file != NULL &&
+        (replaces_snapshot(st) || s->snapshot.head.index != rguard__snapshot_index(st->raft))) {
+        end_pass(st, s, 0);
+    }
+}
+
+bool rguard__scrub_snapshot(struct rguard_storage *st, struct rguard_scrub *s, size_t *budget)
+{
+    leave_old_snapshot(st, s);
+    if (s->snapshot.file == NULL && !replaces_snapshot(st)) {
+        *budget -= rguard__snapshot_index(st->raft) != 0 ? MIN(*budget, OPEN_BYTES) : 0;
+        snapshot_begin(st, s);
+    }
+    if (s->snapshot.file != NULL) {
+        *budget -= MIN(*budget, s->snapshot.head.bytes - s->snapshot.at);
+        snapshot_step(st, s);
+    }
+    return s->snapshot.file == NULL;
+}
+
+/* An older segment that has been deleted is no reason to end the process: an operator may have
+ * freed space on all nodes at once, and then memory holds the only copy. */
+static enum rguard_scrubbed miss_segment(const struct rguard_node *node, struct rguard_scrub *s)
+{
+    if (rguard__wal_is_unlinked(node->wal)) {
+        return RGUARD_SCRUBBED_UNLINKED;
+    }
+    const uint64_t segment = rguard__wal_scrub_skip(node->wal);
+    if (segment <= s->deleted_segment) {
+        return RGUARD_SCRUBBED_PART;
+    }
+    s->deleted_segment = segment;
+    report_damage(node, "log",
+                  node->opt.engine == NULL
+                      ? "a segment has been deleted; the groups write what they need of it again"
+                      : "a segment has been deleted; a snapshot is taken, and the next start may "
+                        "need a re-sync");
+    return RGUARD_SCRUBBED_DELETED;
+}
+
+enum rguard_scrubbed rguard__scrub_log(const struct rguard_node *node, struct rguard_scrub *s)
 {
     int done;
-    const int rv = rguard_wal_scrub_step(st->node->wal, STEP_BYTES, &done);
+    const int rv = rguard_wal_scrub_step(node->wal, STEP_BYTES, &done);
     if (rv == -ENOENT && !RGUARD_TEST_OFF("deleted")) {
-        return goes_on_without_segment(st, s);
+        return miss_segment(node, s);
     }
     if (rv == RGUARD_ECORRUPT) {
-        report_damage(st, "log", "it is repaired from memory or from peers");
+        report_damage(node, "log", "it is repaired from memory or from peers");
     }
-    if (!done) {
-        return true;
-    }
-    if (rguard__wal_scrub_meta(st->node->wal) == 1) {
+    if (done && rguard__wal_scrub_meta(node->wal) == 1) {
         s->metas++;
-        report_damage(st, RGUARD_FILE_META, "it has been written anew");
+        report_damage(node, RGUARD_FILE_META, "it has been written anew");
     }
-    snapshot_begin(st, s);
-    return true;
+    return done ? RGUARD_SCRUBBED_ALL : RGUARD_SCRUBBED_PART;
+}
+
+/* The first step is left out, because the start has just read everything. */
+bool rguard__scrub_step_begin(const struct rguard_node *node, struct rguard_scrub *s)
+{
+    const uint64_t now = rguard__now(node), rate = node->opt.scrub_bytes_per_second;
+    const bool just_started = s->next_ms == 0;
+    if (now < s->next_ms || rate == UINT64_MAX) {
+        return false;
+    }
+    s->next_ms = now + UINT64_C(1000) * STEP_BYTES / rate + 1;
+    if (!just_started) {
+        rguard__watchdog_extend(node, STEP_MS);
+    }
+    return !just_started;
 }
 
 bool rguard__scrub_tick(struct rguard_storage *st, struct rguard_scrub *s)
 {
-    const uint64_t now = rguard__now(st->node), rate = st->node->opt.scrub_bytes_per_second;
-    const bool busy = rguard__stores_snapshot(st->raft) || rguard__installing(st->raft);
-    if (s->snapshot.file != NULL &&
-        (busy || s->snapshot.head.index != rguard__snapshot_index(st->raft))) {
-        end_pass(st, s, 0); /* The snapshot file is about to be replaced. */
-    }
+    leave_old_snapshot(st, s);
     /* The reads block the loop, so they are put off while the disk is slow. */
-    const bool slow =
-        st->appends_in_flight > 0 && now - st->append_moved_ms > st->node->opt.heartbeat_ms / 4;
-    if (now < s->next_ms || rate == UINT64_MAX || busy || slow) {
+    const bool slow = st->appends_in_flight > 0 &&
+                      rguard__now(st->node) - st->append_moved_ms > st->node->opt.heartbeat_ms / 4;
+    if (replaces_snapshot(st) || slow || !rguard__scrub_step_begin(st->node, s)) {
         return true;
     }
-    const bool just_started = s->next_ms == 0;
-    s->next_ms = now + UINT64_C(1000) * STEP_BYTES / rate + 1;
-    rguard__watchdog_extend(st->node, STEP_MS);
-    bool writable = true;
+    enum rguard_scrubbed found = RGUARD_SCRUBBED_PART;
     if (s->snapshot.file != NULL) {
         snapshot_step(st, s);
-    } else if (!just_started) {
-        writable = log_step(st, s);
+    } else if ((found = rguard__scrub_log(st->node, s)) == RGUARD_SCRUBBED_DELETED) {
+        rguard__snapshot_now(st->libraft);
+    } else if (found == RGUARD_SCRUBBED_ALL) {
+        snapshot_begin(st, s);
     }
     rguard__watchdog_pulse(st->node);
-    return writable;
+    return found != RGUARD_SCRUBBED_UNLINKED;
 }
 
 /* ---- salvage --------------------------------------------------------------------------------- */

@@ -74,9 +74,30 @@ struct rguard_scrub
     uint64_t snapshots, metas;
 };
 
-/* Rereads and verifies the next piece of the node's filesectory, if one is due. Damage in the log
+/* Rereads and verifies the next piece of the node's directory, if one is due. Damage in the log
  * is added to the log's list of faults. Returns false if the segment being written has been
  * deleted. */
 bool rguard__scrub_tick(struct rguard_storage *st, struct rguard_scrub *s);
+
+/* A multi-Raft host puts its scrub together from the parts below. */
+
+#define RGUARD_SCRUB_STEP_BYTES (256u << 10) /* One step of the scrub reads this much. */
+
+/* This is how a step in the log has ended. */
+enum rguard_scrubbed {
+    RGUARD_SCRUBBED_PART,    /* The pass goes on. */
+    RGUARD_SCRUBBED_ALL,     /* The pass has reached the end, and has checked the metadata too. */
+    RGUARD_SCRUBBED_DELETED, /* An older segment has been found deleted, for the first time. */
+    RGUARD_SCRUBBED_UNLINKED /* The segment that is being written has been deleted. */
+};
+
+/* Tells whether a step is due at the node's rate. If so, the watchdog allows for its reads until
+ * the next rguard__watchdog_pulse(). */
+bool rguard__scrub_step_begin(const struct rguard_node *node, struct rguard_scrub *s);
+/* Verifies the next piece of the node's log, and logs any damage. */
+enum rguard_scrubbed rguard__scrub_log(const struct rguard_node *node, struct rguard_scrub *s);
+/* Verifies the next piece of the newest snapshot, and takes its size off *@budget, down to 0. A
+ * damaged snapshot is replaced. Returns true if nothing of it is left to read. */
+bool rguard__scrub_snapshot(struct rguard_storage *st, struct rguard_scrub *s, size_t *budget);
 
 #endif

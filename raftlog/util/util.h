@@ -48,8 +48,8 @@ struct rguard_seams
                     rguard_wal **out, struct rguard_wal_report *report);
     /* Opens @dir for snapshots and other small files. */
     int (*open_disk)(void *user, const char *dir, struct rguard_disk **out);
-    /* Opens a log read-only whatever its damage, like rguard__wal_open_unrepairable(). It is NULL
-     * if the WAL is shared with other replicas; such a replica does not repair its directory. */
+    /* Opens a log read-only whatever its damage, like rguard__wal_open_unrepairable(). A replica
+     * for which it is NULL does not repair its directory. */
     int (*open_unrepairable)(void *user, const char *dir, const struct rguard_wal_options *options,
                              rguard_wal **out);
     /* Opens the transport to the peers. */

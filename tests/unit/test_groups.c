@@ -430,11 +430,13 @@ static void test_a_group_is_closed_deleted_and_sent_a_snapshot(void **state)
     UNTIL(info(m, 2).digest == 20 && info(m, 2).standing == RGUARD_STANDING_MEMBER);
 }
 
-/* A lone replica would give up its log, and make a new one in its directory. */
-static void test_a_group_without_its_snapshots_does_not_start(void **state)
+static void test_without_repair_a_group_that_lacks_its_snapshots_does_not_start(void **state)
 {
-    const struct rguard_replica_options o = {
-        .host = machines->host, .group = 1, .peers = founders, .n_peers = FOUNDERS};
+    const struct rguard_replica_options o = {.host = machines->host,
+                                             .group = 1,
+                                             .peers = founders,
+                                             .n_peers = FOUNDERS,
+                                             .repair = RGUARD_REPAIR_OFF};
     (void)state;
     found(1);
     const struct group *g = rguard__group_log_owner(o.host->shared, 1);
@@ -448,16 +450,17 @@ static void test_a_group_without_its_snapshots_does_not_start(void **state)
     UNTIL(info(machines, 1).digest == 7);
 }
 
-static void test_a_log_that_has_lost_its_end_is_refused_until_it_is_cut(void **state)
+static void test_without_repair_a_log_that_has_lost_its_end_must_be_cut(void **state)
 {
     static const char *const harms[] = {
         "rm $f", "truncate -s 8192 $f",
         "dd if=/dev/zero of=$f bs=4096 seek=2 count=60 conv=notrunc"};
     struct machine *m = machines;
-    const struct rguard_host_options o = host_options(m);
+    struct rguard_host_options o = host_options(m);
     const rguard_wal *trunk = m->host->node.wal;
     char log[sizeof m->dir + 8];
     (void)state;
+    o.repair = RGUARD_REPAIR_OFF;
     found(1);
     UNTIL(try_to_set(1, 7) && trunk->last.segment == 2 &&
           trunk->last.prev_lsn > trunk->segments.v[trunk->segments.n - 1].first_lsn + 8192);
@@ -477,6 +480,38 @@ static void test_a_log_that_has_lost_its_end_is_refused_until_it_is_cut(void **s
     assert_int_not_equal(info(m, 1).standing, RGUARD_STANDING_MEMBER);
     UNTIL(try_to_set(1, 8));
     UNTIL(info(m, 1).digest == 8 && info(m, 1).standing == RGUARD_STANDING_MEMBER);
+}
+
+static bool has_file(const struct machine *m, const char *name)
+{
+    char path[400];
+    snprintf(path, sizeof path, "%s/%s", m->dir, name);
+    return access(path, F_OK) == 0;
+}
+
+/* Group 2 is idle, so all its entries lie in the segment that is deleted. */
+static void test_a_deleted_segment_is_made_good_by_the_scrub_and_at_the_start(void **state)
+{
+    (void)state;
+    found(2);
+    UNTIL(try_to_set(2, 9));
+    for (struct machine *m = machines; m < machines + 2; m++) {
+        UNTIL(try_to_set(1, 7) && m->host->node.wal->last.segment >= 2);
+    }
+    UNTIL(all_quiesced());
+    sh_exited(sh_run("rm %s/log/*01.wal", machines[0].dir), 0);
+    UNTIL(machines[0].host->node.wal->segments.v[0].sequence > 1);
+    close_host(&machines[0]);
+    close_host(&machines[1]);
+    sh_exited(sh_run("rm %s/log/*01.wal", machines[1].dir), 0);
+    for (struct machine *m = machines; m < machines + 2; m++) {
+        open_host(m);
+        assert_int_equal(has_file(m, "quarantine-1"), m != machines);
+        open_group(m, 1);
+        open_group(m, 2);
+    }
+    UNTIL(all_quiesced());
+    assert_true(info(&machines[0], 2).digest == 9 && info(&machines[1], 2).digest == 9);
 }
 
 static void test_a_deletion_that_was_cut_short_is_finished(void **state)
@@ -634,8 +669,9 @@ int main(void)
         TEST(test_followers_wake_if_the_leaders_close_is_lost),
         TEST(test_no_message_leaves_before_the_vote_is_durable),
         TEST(test_a_group_is_closed_deleted_and_sent_a_snapshot),
-        TEST(test_a_group_without_its_snapshots_does_not_start),
-        TEST(test_a_log_that_has_lost_its_end_is_refused_until_it_is_cut),
+        TEST(test_without_repair_a_group_that_lacks_its_snapshots_does_not_start),
+        TEST(test_without_repair_a_log_that_has_lost_its_end_must_be_cut),
+        TEST(test_a_deleted_segment_is_made_good_by_the_scrub_and_at_the_start),
         TEST(test_a_deletion_that_was_cut_short_is_finished),
         TEST(test_groups_move_to_a_new_host),
         TEST(test_a_host_follows_its_key_file),

@@ -310,6 +310,181 @@ static void test_a_cut_of_the_shared_log_is_a_loss_in_every_group(void **state)
     assert_int_equal(returning_after_restart(), 7);
 }
 
+/* ---- a salvage ---- */
+
+/* Each value follows from the one before it, so records of two histories do not fit together. */
+static void append_chained(size_t i)
+{
+    struct model *m = &w.models[i];
+    const uint64_t value = mix(m->values[m->last], m->term);
+    const struct rguard_wal_record r = {
+        .index = ++m->last, .term = m->term, .len = sizeof value, .data = &value};
+    m->values[m->last] = value;
+    assert_int_equal(rguard_wal_append(w.groups[i], &r, 1, NULL, NULL), 0);
+}
+
+/* As in Raft, only the leader of a new term replaces records. The first group stays idle. */
+static void follow_leaders(void)
+{
+    const struct rguard_wal_member member = {.size = sizeof member, .cluster = 7};
+    for (int n = 0; n < 150; n++) {
+        const size_t i = n < GROUPS ? (size_t)n : IDLE + dice(GROUPS - IDLE);
+        struct model *m = &w.models[i];
+        if (n < GROUPS || dice(4) == 0) {
+            m->term++;
+            assert_int_equal(rguard_wal_member_set(w.groups[i], &member), 0);
+            assert_int_equal(rguard_wal_meta_set(w.groups[i], m->term, 2 * m->term), 0);
+            m->last -= dice(m->last < 3 ? m->last + 1 : 3);
+            assert_int_equal(rguard_wal_truncate_suffix(w.groups[i], m->last + 1), 0);
+        }
+        if (dice(8) == 0) {
+            assert_int_equal(rguard__shared_flush(w.log.shared), 0);
+        }
+        append_chained(i);
+    }
+    assert_int_equal(rguard__shared_flush(w.log.shared), 0);
+}
+
+struct outcome
+{
+    /* These count the groups that are wrong, that lack records, and that are in doubt. */
+    size_t wrong, hurt, in_doubt;
+};
+
+/* A group that is not a recovering member must be as it was, less some records. */
+static void judge(rguard_wal *group, const struct model *m, struct outcome *o)
+{
+    struct rguard_wal_member member = {.size = sizeof member};
+    struct rguard_wal_record r;
+    uint64_t term, vote, value, before = 0;
+    rguard_wal_member_get(group, &member);
+    rguard_wal_meta_get(group, &term, &vote);
+    const bool certain = member.returning == 0;
+    bool wrong =
+        certain && (term != m->term || vote != 2 * term || rguard_wal_last_index(group) != m->last);
+    for (uint64_t i = 1; i <= rguard_wal_last_index(group); i++) {
+        const bool read = rguard_wal_read(group, i, &r, &value, sizeof value) == 0;
+        wrong |= read && certain && value != m->values[i];
+        wrong |= read && before != 0 && value != mix(before, r.term);
+        wrong |= certain && rguard__wal_term(group, i) != 0 &&
+                 m->values[i] != mix(m->values[i - 1], rguard__wal_term(group, i));
+        wrong |= read == rguard__wal_misses(group, i);
+        before = read ? value : 0;
+    }
+    o->wrong += wrong;
+    o->hurt += rguard__wal_damage(group).records > 0;
+    o->in_doubt += !certain;
+}
+
+/* Salvages @disk into a new log, judges the groups in that, and frees @disk. */
+static void salvage(struct sim_disk *disk, struct outcome *o)
+{
+    const struct rguard_wal_options options = {.size = sizeof options, .seed = 2};
+    struct sim_disk *fresh = sim_disk_new(2);
+    struct rguard_disk *mount;
+    struct log left, log;
+    sim_disk_mount(disk, &mount);
+    assert_int_equal(rguard__wal_open_unrepairable(mount, NULL, &options, &left.wal), 0);
+    assert_int_equal(rguard__shared_salvage(left.wal, &left.shared), 0);
+    for (size_t i = 0; i < GROUPS; i++) {
+        assert_in_range(rguard__shared_expect(left.shared, i + 1), 0, 1);
+    }
+    assert_int_equal(open_log(fresh, &log), 0);
+    assert_int_equal(rguard__shared_copy(left.shared, 0, log.wal), 0);
+    close_log(&left);
+    close_log(&log);
+    assert_int_equal(open_log(fresh, &log), 0);
+    for (size_t i = 0; i < GROUPS; i++) {
+        rguard_wal *group = open_group(&log, i);
+        judge(group, &w.models[i], o);
+        rguard_wal_close(group);
+    }
+    close_log(&log);
+    sim_disk_free(fresh);
+    sim_disk_free(disk);
+}
+
+/* Zeroes each batch in turn and each segment, and flips a bit among each batch's records. The last
+ * @spared files are left alone. */
+static struct outcome damage_everywhere(size_t spared)
+{
+    struct outcome o = {0};
+    const struct wal_segments *all = &w.log.wal->segments;
+    for (size_t k = 0; k + spared < all->n; k++) {
+        for (size_t harm = 0, size; harm < 5; harm++) {
+            char name[WAL_NAME_MAX];
+            struct sim_disk *disk = sim_disk_clone(w.disk, 1);
+            rguard__wal_segment_name(all->v[k].sequence, name);
+            uint8_t *file = sim_file(disk, name, &size), *batch = file + WAL_BLOCK * (1 + harm % 2);
+            size_t used = WAL_BLOCK;
+            while (used > 0 && batch[used - 1] == 0) {
+                used--;
+            }
+            if (harm < 2) {
+                memset(batch, 0, WAL_BLOCK);
+            } else if (harm < 4 && used > 100) {
+                batch[used - 1 - dice(100)] ^= 1;
+            } else {
+                memset(file, 0, size);
+            }
+            salvage(disk, &o);
+        }
+    }
+    return o;
+}
+
+static void test_a_salvage_keeps_only_what_a_group_had(void **state)
+{
+    static const char *const rules[] = {"salvage_doubt", "salvage_truncation", "salvage_stale"};
+    (void)state;
+    follow_leaders();
+    /* The log's last write is a close, so that no zeroed batch passes for a torn one. */
+    setenv("RGUARD_TEST_OFF", "checkpoint", 1);
+    stop();
+    start();
+    const struct outcome o = damage_everywhere(0);
+    assert_int_equal(o.wrong, 0);
+    assert_true(o.hurt > 0 && o.in_doubt > 0);
+    for (size_t i = 0; i < sizeof rules / sizeof rules[0]; i++) {
+        setenv("RGUARD_TEST_OFF", rules[i], 1);
+        assert_int_not_equal(damage_everywhere(0).wrong, 0);
+    }
+}
+
+static void test_damage_before_a_checkpoint_puts_no_group_in_doubt(void **state)
+{
+    (void)state;
+    follow_leaders();
+    assert_int_not_equal(damage_everywhere(2).in_doubt, 0);
+    assert_int_equal(rguard__shared_checkpoint(w.log.shared), 0);
+    stop();
+    start();
+    const struct outcome o = damage_everywhere(2);
+    assert_int_equal(o.wrong + o.in_doubt, 0);
+}
+
+static uint64_t returning_after_giving_up(void)
+{
+    uint64_t term, vote;
+    assert_int_equal(append(2), 0);
+    assert_int_equal(rguard_wal_meta_set(w.groups[2], 1, 2), 0);
+    assert_int_equal(rguard__group_log_give_up(w.groups[2], true, 0), 0);
+    const uint64_t returning = returning_after_restart();
+    rguard_wal_meta_get(w.groups[2], &term, &vote);
+    assert_true(term == 1 && vote == 2 && rguard_wal_last_index(w.groups[2]) == 0);
+    w.models[2].last = 0;
+    return returning;
+}
+
+static void test_a_group_that_gives_up_its_log_keeps_its_vote_and_is_recovering(void **state)
+{
+    (void)state;
+    setenv("RGUARD_TEST_OFF", "group_floor", 1);
+    assert_int_equal(returning_after_giving_up(), 0);
+    unsetenv("RGUARD_TEST_OFF");
+    assert_int_not_equal(returning_after_giving_up(), 0);
+}
+
 static int set_up(void **state)
 {
     (void)state;
@@ -339,6 +514,9 @@ int main(void)
         TEST(test_without_copies_the_oracle_sees_a_loss),
         TEST(test_a_failed_write_poisons_all),
         TEST(test_compaction_stops_at_a_damaged_live_record),
+        TEST(test_a_salvage_keeps_only_what_a_group_had),
+        TEST(test_damage_before_a_checkpoint_puts_no_group_in_doubt),
+        TEST(test_a_group_that_gives_up_its_log_keeps_its_vote_and_is_recovering),
         TEST(test_a_cut_of_the_shared_log_is_a_loss_in_every_group),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

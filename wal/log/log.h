@@ -31,6 +31,17 @@ struct wal_group_ops
     int (*read)(rguard_wal *w, uint64_t index, void *buf);
     int (*meta_write)(rguard_wal *w, const struct wal_meta *next);
     int (*close)(rguard_wal *w);
+    /* Returns the first index from @from on whose record is damaged or missing, or 0. */
+    uint64_t (*next_lost)(const rguard_wal *w, uint64_t from);
+    /* Fills in the term, type, length and CRC of record @index, even if its data is damaged.
+     * Returns -ENOENT if they are not known. */
+    int (*identify)(const rguard_wal *w, uint64_t index, struct rguard_wal_record *out);
+    /* These do the work of rguard__wal_term(), rguard__wal_offer(), rguard__wal_repair_offered()
+     * and rguard_wal_cover(). */
+    uint64_t (*term)(const rguard_wal *w, uint64_t index);
+    int (*offer)(rguard_wal *w, const struct rguard_wal_record *record, uint64_t prev_term);
+    int (*repair_offered)(rguard_wal *w);
+    int (*cover)(rguard_wal *w, uint64_t index, uint64_t term);
 };
 
 /* The state of an open log. */

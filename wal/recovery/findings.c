@@ -144,6 +144,10 @@ int rguard_wal_faults(const rguard_wal *w, struct rguard_wal_fault *out, size_t 
 
 int rguard_wal_fault_record(const rguard_wal *w, uint64_t index, struct rguard_wal_record *out)
 {
+    if (w->group_ops != NULL) {
+        return w->group_ops->next_lost(w, index) == index ? w->group_ops->identify(w, index, out)
+                                                          : -ENOENT;
+    }
     struct wal_fault *f;
     const struct wal_lost_record *r = rguard__wal_fault_find(&w->damage->faults, index, &f);
     if (r == NULL || !r->known) {

@@ -25,6 +25,8 @@ struct wal_damage
     bool unrepairable;
     /* True if this unrepairable log has also lost its latest term and vote. */
     bool vote_lost;
+    /* True if this unrepairable log may have had records after the last one that is known. */
+    bool end_lost;
     /* The byte offset in the log (LSN) at which the scrubber continues, or 0 for the start of the
      * log. */
     uint64_t scrub_lsn;

@@ -303,6 +303,9 @@ static bool covers(const rguard_wal *w, uint64_t index)
 
 int rguard_wal_cover(rguard_wal *w, uint64_t index, uint64_t term)
 {
+    if (w->group_ops != NULL) {
+        return w->group_ops->cover(w, index, term);
+    }
     if (!w->damaged || w->poisoned != 0) {
         return RGUARD_ESTATE;
     }

@@ -207,10 +207,8 @@ static int take_view(struct live_view *s, const char *dir)
     return rc;
 }
 
-int rguard__wal_open_live(const char *dir, const char *also, rguard_wal **out,
-                          struct rguard_disk **disk, struct rguard_wal_report *report)
+int rguard__disk_live(const char *dir, const char *also, struct rguard_disk **out)
 {
-    const struct rguard_wal_options options = {.size = sizeof options, .read_only = true};
     struct live_view *s = malloc(sizeof *s);
     if (s == NULL) {
         return -ENOMEM;
@@ -221,9 +219,19 @@ int rguard__wal_open_live(const char *dir, const char *also, rguard_wal **out,
         view_destroy(&s->disk);
         return rc;
     }
-    rc = rguard__wal_open_disk(&s->disk, &options, out, report);
+    *out = &s->disk;
+    return 0;
+}
+
+int rguard__wal_open_live(const char *dir, const char *also, rguard_wal **out,
+                          struct rguard_disk **disk, struct rguard_wal_report *report)
+{
+    const struct rguard_wal_options options = {.size = sizeof options, .read_only = true};
+    struct rguard_disk *view;
+    int rc = rguard__disk_live(dir, also, &view);
+    rc = rc != 0 ? rc : rguard__wal_open_disk(view, &options, out, report);
     if (rc == 0) {
-        *disk = &s->disk;
+        *disk = view;
     }
     return rc;
 }

@@ -65,6 +65,11 @@ bool rguard__wal_is_unlinked(const rguard_wal *w);
  * rewritten, and otherwise 0 or an error. */
 int rguard__wal_scrub_meta(rguard_wal *w);
 
+/* ---- live_read.c ---- */
+
+/* Takes the view of @dir on which rguard__wal_open_live() opens the log. @dir need not have one. */
+int rguard__disk_live(const char *dir, const char *also, struct rguard_disk **out);
+
 /* ---- resync.c, drop.c: a function that is given a disk owns it, also if it fails ---- */
 
 /* Opens whatever is left of an unrepairable log, read-only. The handle holds the lock of @dir,

@@ -20,8 +20,22 @@ static bool is_missing(const struct wal_lost_record *r)
     return r->needed && r->id.data == NULL;
 }
 
+/* All that a group's log in a shared log has lost counts as one extent. */
+static struct rguard_damage_summary group_damage(const rguard_wal *w)
+{
+    struct rguard_damage_summary summary = {.at_open = 1, .unrepairable = w->poisoned != 0};
+    for (uint64_t i = 0; (i = w->group_ops->next_lost(w, i + 1)) != 0; summary.records++) {
+        summary.last = i;
+    }
+    summary.extents = summary.records > 0 || w->damaged;
+    return summary;
+}
+
 struct rguard_damage_summary rguard__wal_damage(const rguard_wal *w)
 {
+    if (w->group_ops != NULL) {
+        return group_damage(w);
+    }
     struct rguard_damage_summary summary = {
         .at_open = w->damage->at_open, .unrepairable = w->damage->unrepairable || w->poisoned != 0};
     for (size_t i = 0; i < w->damage->faults.n; i++) {
@@ -44,6 +58,9 @@ struct rguard_damage_summary rguard__wal_damage(const rguard_wal *w)
 
 bool rguard__wal_misses(const rguard_wal *w, uint64_t index)
 {
+    if (w->group_ops != NULL) {
+        return w->group_ops->next_lost(w, index) == index;
+    }
     struct wal_fault *f;
     const struct wal_lost_record *r = rguard__wal_fault_find(&w->damage->faults, index, &f);
     return r != NULL && is_missing(r);
@@ -51,6 +68,9 @@ bool rguard__wal_misses(const rguard_wal *w, uint64_t index)
 
 uint64_t rguard__wal_term(const rguard_wal *w, uint64_t index)
 {
+    if (w->group_ops != NULL) {
+        return w->group_ops->term(w, index);
+    }
     const struct wal_locator *loc = rguard__wal_index_get(&w->index, index);
     if (loc == NULL) {
         return index == w->base_index ? w->base_term : 0;
@@ -62,8 +82,30 @@ uint64_t rguard__wal_term(const rguard_wal *w, uint64_t index)
     return f->pub.last_index == index ? f->pub.term : 0;
 }
 
+/* Returns the request for record @index. *@anchor is that of the request before it, or 0. */
+static struct rguard_want want_for(const rguard_wal *w, uint64_t index, uint64_t *anchor)
+{
+    *anchor = *anchor > index ? *anchor : index;
+    while (*anchor < w->tail_index && rguard__wal_term(w, *anchor) == 0) {
+        ++*anchor;
+    }
+    return (struct rguard_want){index, *anchor, rguard__wal_term(w, *anchor)};
+}
+
+static size_t group_wants(const rguard_wal *w, uint64_t from, struct rguard_want *out, size_t cap)
+{
+    size_t n = 0;
+    for (uint64_t anchor = 0; n < cap && (from = w->group_ops->next_lost(w, from)) != 0; from++) {
+        out[n++] = want_for(w, from, &anchor);
+    }
+    return n;
+}
+
 size_t rguard__wal_wants(const rguard_wal *w, uint64_t from, struct rguard_want *out, size_t cap)
 {
+    if (w->group_ops != NULL) {
+        return group_wants(w, from, out, cap);
+    }
     size_t n = 0;
     for (size_t i = 0; i < w->damage->faults.n && n < cap; i++) {
         const struct wal_fault *f = &w->damage->faults.v[i];
@@ -73,11 +115,7 @@ size_t rguard__wal_wants(const rguard_wal *w, uint64_t from, struct rguard_want 
             if (index < from || !is_missing(&f->records[k])) {
                 continue;
             }
-            anchor = anchor > index ? anchor : index;
-            while (anchor < w->tail_index && rguard__wal_term(w, anchor) == 0) {
-                anchor++;
-            }
-            out[n++] = (struct rguard_want){index, anchor, rguard__wal_term(w, anchor)};
+            out[n++] = want_for(w, index, &anchor);
         }
     }
     return n;

@@ -210,6 +210,9 @@ int rguard__wal_repair_offered(rguard_wal *w)
     if (w->poisoned != 0 || w->options.read_only) {
         return w->poisoned != 0 ? RGUARD_EPOISONED : -EROFS;
     }
+    if (w->group_ops != NULL) {
+        return w->group_ops->repair_offered(w);
+    }
     if (!w->damaged) {
         return rguard__wal_repair_online(w);
     }
@@ -453,6 +456,9 @@ static int collect_record(rguard_wal *w, const struct rguard_wal_record *record,
 
 int rguard__wal_offer(rguard_wal *w, const struct rguard_wal_record *record, uint64_t prev_term)
 {
+    if (w->group_ops != NULL) {
+        return w->group_ops->offer(w, record, prev_term);
+    }
     struct wal_fault *f;
     struct wal_lost_record *r = rguard__wal_fault_find(&w->damage->faults, record->index, &f);
     if (r == NULL || w->options.read_only || record->type > UINT16_MAX || record->data == NULL) {

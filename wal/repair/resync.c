@@ -26,6 +26,26 @@
 #define NAME_BYTES  80
 #define SPARE_BYTES (64u << 20)
 
+/* Tells whether the scan proves where the log ended, whatever is lost before that. */
+static bool end_is_proven(const struct wal_scan *s)
+{
+    if (!rguard__wal_readable(s) || s->acked_lsn > s->end || s->meta.generation == 0 ||
+        (s->conditions & (WAL_C_META | WAL_C_STALE_META)) != 0) {
+        return false;
+    }
+    for (size_t i = 0; i < s->faults.n; i++) {
+        if (s->faults.v[i].tail) {
+            return false;
+        }
+    }
+    if ((s->conditions & (WAL_C_SEGMENT | WAL_C_LOGIC)) == 0 || rguard__wal_openable(s)) {
+        return true;
+    }
+    /* The loss of the first segment contradicts the metadata, but it must be all that does. */
+    return s->segments.v[0].sequence > s->meta.first_segment &&
+           s->found[__builtin_ctz(WAL_C_LOGIC)].segment == 0;
+}
+
 static int adopt_remains(rguard_wal *w, struct wal_scan *s)
 {
     if (s->error != 0 || (s->conditions & (WAL_C_VERSION | WAL_C_FOREIGN)) != 0) {
@@ -34,6 +54,7 @@ static int adopt_remains(rguard_wal *w, struct wal_scan *s)
     w->damaged = w->damage->unrepairable = true;
     w->damage->vote_lost =
         (s->conditions & (WAL_C_META | WAL_C_STALE_META)) != 0 || s->meta.generation == 0;
+    w->damage->end_lost = !end_is_proven(s);
     w->meta = s->meta;
     return rguard__wal_readable(s) ? rguard__wal_adopt_damaged(w, s) : 0;
 }

@@ -5,6 +5,7 @@
  * Invariant: a group log has an entry_ref for each index from its base to its tail, and the shared
  * log's `live` counts every one of them. */
 #include "wal/log/array.h"
+#include "wal/repair/member.h"
 #include "wal/shared/shared.h"
 
 #include <raftguard/crc32c.h>
@@ -13,6 +14,7 @@
 #include <errno.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/param.h>
 
 static struct group_log *group_of(rguard_wal *w)
 {
@@ -37,13 +39,7 @@ static void add_entry(struct shared_write *w, const struct rguard_wal_record *r)
 {
     struct group_log *l = w->group;
     RGUARD_ASSERT(count_of(l) < l->capacity && r->index == l->wal.tail_index + 1);
-    const struct group_entry e = {l->id, r->index, r->term, r->type,
-                                  rguard_crc32c(0, r->data, r->len)};
-    void *data = mempcpy(rguard__shared_write_add(w, GROUP_ENTRY, sizeof e + r->len), &e, sizeof e);
-    if (r->len > 0) {
-        memcpy(data, r->data, r->len);
-    }
-    l->entries[count_of(l)] = (struct entry_ref){w->last, r->term, r->type, r->len, e.crc, NULL};
+    l->entries[count_of(l)] = rguard__shared_write_entry(w, r);
     l->wal.tail_index = r->index;
     l->wal.tail_term = r->term;
     l->shared->live += cost_of(r->len);
@@ -93,22 +89,31 @@ static int group_flush(rguard_wal *wal)
     return group_process(wal);
 }
 
-static void keep_range(struct group_log *l, uint64_t base, uint64_t last);
-
 static int group_keep(rguard_wal *wal, uint64_t base, uint64_t last)
 {
     const struct entry_ref *p = entry_in(group_of(wal), base);
     wal->base_term = p != NULL ? p->term : wal->base_term;
-    keep_range(group_of(wal), base, last);
+    rguard__group_log_keep(group_of(wal), base, last);
     return rguard__shared_write_state(group_of(wal));
 }
 
 static int group_reset(rguard_wal *wal, uint64_t index, uint64_t term)
 {
     wal->base_term = term;
-    keep_range(group_of(wal), index, index);
+    rguard__group_log_keep(group_of(wal), index, index);
     int rc = rguard__shared_write_state(group_of(wal));
     return rc != 0 ? rc : group_flush(wal);
+}
+
+static int group_identify(const rguard_wal *wal, uint64_t index, struct rguard_wal_record *out)
+{
+    const struct entry_ref *p = entry_in((const struct group_log *)wal, index);
+    if (p == NULL || p->at == 0) {
+        return -ENOENT;
+    }
+    *out = (struct rguard_wal_record){
+        .index = index, .term = p->term, .type = p->type, .len = p->len, .crc = p->crc};
+    return 0;
 }
 
 static int group_stat(const rguard_wal *wal, uint64_t index, struct rguard_wal_record *out)
@@ -118,9 +123,7 @@ static int group_stat(const rguard_wal *wal, uint64_t index, struct rguard_wal_r
     if (p == NULL || p->at > l->shared->durable) {
         return -ENOENT;
     }
-    *out = (struct rguard_wal_record){
-        .index = index, .term = p->term, .type = p->type, .len = p->len, .crc = p->crc};
-    return 0;
+    return group_identify(wal, index, out) == 0 ? 0 : RGUARD_ECORRUPT;
 }
 
 static int group_read(rguard_wal *wal, uint64_t index, void *buf)
@@ -153,23 +156,166 @@ static int group_meta_write(rguard_wal *wal, const struct wal_meta *next)
 
 static int group_close(rguard_wal *wal)
 {
+    struct group_log *l = group_of(wal);
     int rc = group_flush(wal);
-    group_of(wal)->owner = NULL;
+    l->owner = NULL;
+    int released = l->shared->release != NULL ? l->shared->release(l) : 0;
+    return rc != 0 ? rc : released;
+}
+
+/* ==== lost records =========================================================================== */
+
+/* A record is put back as a new ENTRY, which counts because it is the newest. */
+
+static uint64_t group_next_lost(const rguard_wal *wal, uint64_t from)
+{
+    const struct group_log *l = (const struct group_log *)wal;
+    for (uint64_t i = MAX(from, wal->base_index + 1); l->n_lost > 0 && i <= wal->tail_index; i++) {
+        if (entry_in(l, i)->lost) {
+            return i;
+        }
+    }
+    return 0;
+}
+
+static uint64_t group_term(const rguard_wal *wal, uint64_t index)
+{
+    const struct entry_ref *p = entry_in((const struct group_log *)wal, index);
+    return p != NULL ? p->term : index == wal->base_index ? wal->base_term : 0;
+}
+
+/* Tells whether @r can be the lost record @p. If its checksum is lost too, the peer's log has
+ * matched at a later record, and only the terms can be compared. A peer that does not know the term
+ * of the record before passes 0. */
+static bool fits(const rguard_wal *wal, const struct entry_ref *p,
+                 const struct rguard_wal_record *r, uint64_t prev_term)
+{
+    if (p->at != 0) {
+        return r->term == p->term && r->type == p->type && r->len == p->len &&
+               rguard_crc32c(0, r->data, r->len) == p->crc;
+    }
+    const uint64_t before = group_term(wal, r->index - 1);
+    uint64_t after = 0;
+    for (uint64_t i = r->index; after == 0 && i <= wal->tail_index; i++) {
+        after = group_term(wal, i);
+    }
+    return (before == 0 || prev_term == 0 || before == prev_term) && r->term >= p->term &&
+           r->term >= before && r->term <= after;
+}
+
+/* A STATE comes first, so that no salvage takes the ENTRY for the group's last append. */
+static int group_offer(rguard_wal *wal, const struct rguard_wal_record *r, uint64_t prev_term)
+{
+    struct group_log *l = group_of(wal);
+    struct entry_ref *p = entry_in(l, r->index);
+    if (p == NULL || !p->lost || r->data == NULL || r->type > UINT16_MAX) {
+        return -EINVAL;
+    }
+    if (!fits(wal, p, r, prev_term)) {
+        return RGUARD_ECHECKSUM;
+    }
+    int rc = rguard_wal_is_full(wal) ? -ENOSPC : rguard__shared_write_state(l);
+    if (rc != 0) {
+        return rc;
+    }
+    struct shared_write *w = rguard__shared_write_new(l, 1, sizeof(struct group_entry) + r->len);
+    if (w == NULL) {
+        return -ENOMEM;
+    }
+    l->shared->live += r->len - (uint64_t)p->len;
+    free(p->loaded);
+    *p = rguard__shared_write_entry(w, r);
+    l->n_lost--;
+    l->appended = w->last;
+    return rguard__shared_write_begin(w);
+}
+
+/* Waits until the repair is durable. The log takes appends again if no record is lost. */
+static int group_repair_offered(rguard_wal *wal)
+{
+    struct group_log *l = group_of(wal);
+    const bool waits = MAX(l->appended, l->state_at) > l->shared->durable;
+    if (rguard_wal_is_full(wal)) {
+        return -ENOSPC;
+    }
+    int rc = waits ? rguard__shared_flush(l->shared) : 0;
+    if (rc == 0 && l->n_lost == 0) {
+        wal->damaged = false;
+        l->shared->again_ms = 0; /* Compaction may have been waiting for these records. */
+    }
     return rc;
 }
+
+/* Only the records up to the last lost one are dropped, because followers may need the others. */
+static int group_cover(rguard_wal *wal, uint64_t index, uint64_t term)
+{
+    struct group_log *l = group_of(wal);
+    const struct entry_ref *p = entry_in(l, index);
+    const uint64_t last_lost = rguard__wal_damage(wal).last;
+    if (last_lost == 0 || last_lost > index) {
+        return last_lost == 0 ? RGUARD_ESTATE : RGUARD_ECORRUPT;
+    }
+    if (wal->options.read_only) {
+        return -EROFS;
+    }
+    const bool continues = p != NULL && (p->term == 0 || p->term == term);
+    uint64_t base = continues ? last_lost : index;
+    while (base < index && group_term(wal, base) == 0) {
+        base++;
+    }
+    wal->base_term = base < index ? entry_in(l, base)->term : term;
+    rguard__group_log_keep(l, base, continues ? wal->tail_index : index);
+    int rc = rguard__shared_write_state(l);
+    return rc != 0 ? rc : group_repair_offered(wal);
+}
+
+void rguard__group_log_mark_recovering(struct group_log *l)
+{
+    struct wal_meta *m = &l->wal.meta;
+    rguard__wal_random(l->shared->shared_log, &m->returning, sizeof m->returning);
+    m->returning |= 1;
+    m->company = 1; /* The records that are lost may have named other members. */
+}
+
+int rguard__group_log_give_up(rguard_wal *log, bool all, uint64_t covered)
+{
+    struct group_log *l = group_of(log);
+    const uint64_t lost = group_next_lost(log, covered + 1);
+    if (all) {
+        log->base_term = 0;
+        rguard__group_log_keep(l, 0, 0);
+    } else if (lost != 0) {
+        rguard__group_log_keep(l, log->base_index, lost - 1);
+    }
+    if (!RGUARD_TEST_OFF("group_floor")) {
+        rguard__group_log_mark_recovering(l);
+    }
+    log->damaged = l->n_lost > 0;
+    int rc = rguard__shared_write_state(l);
+    return rc != 0 ? rc : rguard__shared_flush(l->shared);
+}
+
+/* ==== opening and deleting =================================================================== */
+
+static const struct wal_group_ops ops = {.append = group_append,
+                                         .process = group_process,
+                                         .flush = group_flush,
+                                         .keep = group_keep,
+                                         .reset = group_reset,
+                                         .stat = group_stat,
+                                         .read = group_read,
+                                         .meta_write = group_meta_write,
+                                         .close = group_close,
+                                         .next_lost = group_next_lost,
+                                         .identify = group_identify,
+                                         .term = group_term,
+                                         .offer = group_offer,
+                                         .repair_offered = group_repair_offered,
+                                         .cover = group_cover};
 
 int rguard__group_log_open(struct rguard_shared *s, uint64_t id, void *owner, rguard_wal **out)
 {
     RGUARD_ASSERT(owner != NULL);
-    static const struct wal_group_ops ops = {.append = group_append,
-                                             .process = group_process,
-                                             .flush = group_flush,
-                                             .keep = group_keep,
-                                             .reset = group_reset,
-                                             .stat = group_stat,
-                                             .read = group_read,
-                                             .meta_write = group_meta_write,
-                                             .close = group_close};
     struct group_log *l = rguard__group_log_get(s, id);
     if (l == NULL || l->owner != NULL) {
         return l == NULL ? -ENOMEM : RGUARD_ELOCKED;
@@ -179,12 +325,17 @@ int rguard__group_log_open(struct rguard_shared *s, uint64_t id, void *owner, rg
         return rc;
     }
     l->owner = owner;
-    l->wal.group_ops = &ops;
-    l->wal.closing = false;
+    l->wal.damaged = l->n_lost > 0;
+    l->wal.closing = l->wal.options.read_only = false;
     l->wal.options.max_record_bytes =
         s->shared_log->options.max_record_bytes - RGUARD_GROUP_LOG_OVERHEAD;
     *out = &l->wal;
     return 0;
+}
+
+void rguard__group_log_set_read_only(rguard_wal *log, bool read_only)
+{
+    log->options.read_only = read_only;
 }
 
 uint64_t rguard__group_log_vote_index(const rguard_wal *group)
@@ -261,8 +412,12 @@ struct group_log *rguard__group_log_get(struct rguard_shared *s, uint64_t id)
     if (l == NULL) {
         return NULL;
     }
-    *l = (struct group_log){
-        .wal = {.disk = s->shared_log->disk, .shared_log = s->shared_log}, .shared = s, .id = id};
+    *l = (struct group_log){.wal = {.group_ops = &ops,
+                                    .disk = s->shared_log->disk,
+                                    .shared_log = s->shared_log,
+                                    .damage = &s->no_faults},
+                            .shared = s,
+                            .id = id};
     STAILQ_INIT(&l->done);
     size_t i = position(s, id);
     memmove(&groups[i + 1], &groups[i], (s->n++ - i) * sizeof *groups);
@@ -279,14 +434,12 @@ void rguard__group_log_remove(struct group_log *l)
     RGUARD_ASSERT(i < s->n && s->groups[i].group == l);
     memmove(&s->groups[i], &s->groups[i + 1], (--s->n - i) * sizeof *s->groups);
     s->live -= cost_of(sizeof(struct group_state));
-    keep_range(l, 0, 0);
+    rguard__group_log_keep(l, 0, 0);
     free(l->entries);
     free(l);
 }
 
-/* Makes @l hold the records from @base + 1 to @last, in memory. They must be among those that it
- * has, or none. */
-static void keep_range(struct group_log *l, uint64_t base, uint64_t last)
+void rguard__group_log_keep(struct group_log *l, uint64_t base, uint64_t last)
 {
     RGUARD_ASSERT(base <= last);
     size_t kept = 0;
@@ -296,6 +449,7 @@ static void keep_range(struct group_log *l, uint64_t base, uint64_t last)
             l->entries[kept++] = l->entries[i];
         } else {
             l->shared->live -= cost_of(l->entries[i].len);
+            l->n_lost -= l->entries[i].lost;
             free(l->entries[i].loaded);
         }
     }

@@ -1,175 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The shared log: opening it, writing and reading its records, and compacting it.
- *
- * The open reads the shared log twice: first for where each group log begins and ends, and then for
- * its records. The records of one group lie far apart, and each would cost a device read. So their
- * data is cached until the group log is first processed, or for a minute. */
+/* The shared log in use: writing and reading its records, checkpoints, and compaction. */
 #include "wal/shared/shared.h"
 
+#include <raftguard/crc32c.h>
 #include <raftguard/testing.h>
 
 #include <errno.h>
 #include <stdlib.h>
 #include <string.h>
-
-#define LOADED_MS 60000u
-
-static int read_all(struct rguard_shared *s, int (*take)(struct rguard_shared *s, uint64_t at,
-                                                         const struct shared_record *r))
-{
-    int rc = 0;
-    for (uint64_t at = s->compacted + 1; at <= s->durable && rc == 0; at++) {
-        struct shared_record r;
-        rc = rguard__shared_read(s, at, &r);
-        rc = rc != 0 ? rc : take(s, at, &r);
-    }
-    return rc;
-}
-
-static void take_state(rguard_wal *w, const struct group_state *state)
-{
-    w->base_index = state->base_index;
-    w->base_term = w->tail_term = state->base_term;
-    w->tail_index = state->last_index;
-    w->meta = (struct wal_meta){.term = state->term,
-                                .vote = state->vote,
-                                .cluster = state->cluster,
-                                .former = state->former,
-                                .returning = state->returning,
-                                .company = state->company,
-                                .proposed = state->proposed};
-}
-
-static int take_bounds(struct rguard_shared *s, uint64_t at, const struct shared_record *r)
-{
-    struct group_log *l = rguard__group_log_get(s, r->group);
-    if (l == NULL) {
-        return -ENOMEM;
-    }
-    if (r->type == GROUP_DELETE) {
-        rguard__group_log_remove(l);
-    } else if (r->type == GROUP_STATE) {
-        take_state(&l->wal, &r->state);
-        l->state_at = at;
-    } else if (r->entry.index > l->wal.tail_index) {
-        l->wal.tail_index = r->entry.index;
-    }
-    return 0;
-}
-
-static int allocate_entries(struct rguard_shared *s)
-{
-    uint64_t left = s->durable - s->compacted;
-    for (size_t i = 0; i < s->n; i++) {
-        struct group_log *l = s->groups[i].group;
-        if (l->state_at == 0 || count_of(l) > left) {
-            return RGUARD_ECORRUPT;
-        }
-        left -= count_of(l);
-        l->capacity = count_of(l) + 1;
-        l->entries = calloc(l->capacity, sizeof *l->entries);
-        if (l->entries == NULL) {
-            return -ENOMEM;
-        }
-    }
-    return 0;
-}
-
-static int take_entry(struct rguard_shared *s, uint64_t at, const struct shared_record *r)
-{
-    const struct group_entry *e = &r->entry;
-    struct group_log *l = rguard__group_log_find(s, r->group);
-    struct entry_ref *p = r->type == GROUP_ENTRY ? entry_in(l, e->index) : NULL;
-    if (p == NULL) {
-        return 0;
-    }
-    uint32_t len = r->len - (uint32_t)sizeof *e;
-    free(p->loaded);
-    *p = (struct entry_ref){at, e->term, e->type, len, e->crc, len > 0 ? malloc(len) : NULL};
-    if (p->loaded != NULL) {
-        memcpy(p->loaded, r->bytes + sizeof *e, len);
-        l->loaded = true;
-    }
-    return 0;
-}
-
-static int count(struct group_log *l)
-{
-    for (size_t i = 0; i < count_of(l); i++) {
-        if (l->entries[i].at == 0 || l->entries[i].term < l->wal.tail_term) {
-            return RGUARD_ECORRUPT;
-        }
-        l->wal.tail_term = l->entries[i].term;
-        l->shared->live += cost_of(l->entries[i].len);
-    }
-    return 0;
-}
-
-/* Marks every group as a recovering member if the shared log has been cut by
- * rguard_wal_drop_tail(), because any of them may have lost acknowledged records or a vote. */
-static int mark_all_recovering(struct rguard_shared *s)
-{
-    const struct rguard_wal_member whole = {.size = sizeof whole};
-    if (s->shared_log->meta.returning == 0 || RGUARD_TEST_OFF("lane_loss")) {
-        return 0;
-    }
-    for (size_t i = 0; i < s->n; i++) {
-        struct group_log *l = s->groups[i].group;
-        l->wal.meta.returning = s->shared_log->meta.returning;
-        l->wal.meta.company |= l->wal.meta.cluster == 0;
-        (void)rguard__shared_write_state(l); /* The flush reports a failure. */
-    }
-    int rc = rguard__shared_flush(s);
-    return rc != 0 ? rc : rguard_wal_member_set(s->shared_log, &whole);
-}
-
-static int load(struct rguard_shared *s)
-{
-    int rc = read_all(s, take_bounds);
-    rc = rc != 0 ? rc : allocate_entries(s);
-    rc = rc != 0 ? rc : read_all(s, take_entry);
-    for (size_t i = 0; i < s->n && rc == 0; i++) {
-        rc = count(s->groups[i].group);
-    }
-    return rc != 0 ? rc : mark_all_recovering(s);
-}
-
-int rguard__shared_open(rguard_wal *shared_log, void (*wake)(void *owner),
-                        struct rguard_shared **out)
-{
-    struct rguard_shared *s = malloc(sizeof *s);
-    if (s == NULL) {
-        return -ENOMEM;
-    }
-    *s = (struct rguard_shared){.shared_log = shared_log,
-                                .wake = wake,
-                                .compacted = shared_log->base_index,
-                                .durable = shared_log->tail_index,
-                                .stepped_lsn = shared_log->end};
-    int rc = load(s);
-    if (rc != 0) {
-        rguard__shared_close(s);
-        return rc;
-    }
-    s->unload_ms = rguard__wal_now_ms(shared_log) + LOADED_MS;
-    *out = s;
-    return 0;
-}
-
-void rguard__shared_close(struct rguard_shared *s)
-{
-    if (s == NULL) {
-        return;
-    }
-    (void)rguard__shared_flush(s);
-    while (s->n > 0) {
-        RGUARD_TEST_ASSERT(s->groups[s->n - 1].group->owner == NULL);
-        rguard__group_log_remove(s->groups[s->n - 1].group);
-    }
-    free(s->groups);
-    free(s->buf);
-    free(s);
-}
+#include <sys/param.h>
 
 /* ==== writing and reading the shared log ===================================================== */
 
@@ -215,6 +54,19 @@ void *rguard__shared_write_add(struct shared_write *w, uint32_t type, size_t len
         .index = ++w->last, .term = 1, .type = type, .len = (uint32_t)len, .data = w->end};
     w->end += len;
     return w->end - len;
+}
+
+struct entry_ref rguard__shared_write_entry(struct shared_write *w,
+                                            const struct rguard_wal_record *r)
+{
+    const struct group_entry e = {w->group->id, r->index, r->term, r->type,
+                                  rguard_crc32c(0, r->data, r->len)};
+    void *data = mempcpy(rguard__shared_write_add(w, GROUP_ENTRY, sizeof e + r->len), &e, sizeof e);
+    if (r->len > 0) {
+        memcpy(data, r->data, r->len);
+    }
+    return (struct entry_ref){
+        .at = w->last, .term = r->term, .type = r->type, .len = r->len, .crc = e.crc};
 }
 
 /* Points the group log at the durable copy of its record, unless it has dropped the record
@@ -265,6 +117,9 @@ int rguard__shared_write_begin(struct shared_write *w)
 
 int rguard__shared_write_state(struct group_log *l)
 {
+    if (l->shared->shared_log->options.read_only) {
+        return 0;
+    }
     const struct wal_meta *m = &l->wal.meta;
     const struct group_state state = {.group = l->id,
                                       .base_index = l->wal.base_index,
@@ -288,7 +143,7 @@ int rguard__shared_write_state(struct group_log *l)
 
 int rguard__shared_flush(struct rguard_shared *s)
 {
-    int rc = rguard_wal_flush(s->shared_log);
+    int rc = s->shared_log->options.read_only ? 0 : rguard_wal_flush(s->shared_log);
     return rc != 0 ? fail(s, rc) : s->failed;
 }
 
@@ -332,6 +187,56 @@ int rguard__shared_read(struct rguard_shared *s, uint64_t at, struct shared_reco
     return is_sound(out) && out->group != 0 ? 0 : RGUARD_ECORRUPT;
 }
 
+/* ==== checkpoints ============================================================================ */
+
+/* A damaged record does not say whose it was, so it casts doubt on every group that has not written
+ * since. A checkpoint ends that. One follows any write after this many milliseconds for each group,
+ * but after no less than a second, and one is written at the close. */
+#define CHECKPOINT_MS_PER_GROUP 50u
+
+int rguard__shared_checkpoint(struct rguard_shared *s)
+{
+    int rc = 0;
+    for (size_t i = 0; i < s->n && rc == 0; i++) {
+        rc = rguard__shared_write_state(s->groups[i].group);
+    }
+    return rc;
+}
+
+/* Writes a checkpoint, unless the log ends with one or the disk is nearly full. */
+static void checkpoint_if_needed(struct rguard_shared *s)
+{
+    const rguard_wal *w = s->shared_log;
+    bool needed = false;
+    for (size_t i = 0; i < s->n; i++) {
+        needed = needed || s->groups[i].group->state_at + s->n <= w->tail_index;
+    }
+    s->checkpoint_ms = rguard__wal_now_ms(w) + MAX(s->n * CHECKPOINT_MS_PER_GROUP, 1000);
+    if (needed && s->failed == 0 && !w->options.read_only && !RGUARD_TEST_OFF("checkpoint") &&
+        rguard_wal_room(w) >
+            w->options.segment_bytes / 2 + s->n * cost_of(sizeof(struct group_state))) {
+        (void)rguard__shared_checkpoint(s); /* A failure poisons the group logs. */
+    }
+}
+
+void rguard__shared_close(struct rguard_shared *s)
+{
+    if (s == NULL) {
+        return;
+    }
+    if (s->checkpoint_ms != 0) {
+        checkpoint_if_needed(s);
+    }
+    (void)rguard__shared_flush(s);
+    while (s->n > 0) {
+        RGUARD_TEST_ASSERT(s->groups[s->n - 1].group->owner == NULL);
+        rguard__group_log_remove(s->groups[s->n - 1].group);
+    }
+    free(s->groups);
+    free(s->buf);
+    free(s);
+}
+
 /* ==== compaction ============================================================================= */
 
 /* An idle group would keep the oldest segment alive for ever. So while the shared log is longer
@@ -340,8 +245,11 @@ int rguard__shared_read(struct rguard_shared *s, uint64_t at, struct shared_reco
  *
  *     | compacted: to be freed | a . . b . . . a . . c . . . | copies: a b
  *
+ * Compaction is also how the log gets rid of damage while it is in use. A record that cannot be
+ * read is marked as lost, and its group writes it again or drops it.
+ *
  * Invariant: the front is freed only when the copies, and the records that have made the rest
- * obsolete, are durable. */
+ * obsolete, are durable, and when it holds no lost record. */
 
 /* One compaction step covers this many bytes, plus twice what was written since the last step, but
  * at most MOST_BYTES. */
@@ -370,14 +278,18 @@ static bool frees_a_segment(const struct rguard_shared *s)
 
 static bool is_due(const struct rguard_shared *s)
 {
-    return s->failed == 0 && s->durable >= s->copied && (is_long(s) || frees_a_segment(s)) &&
+    return s->failed == 0 && s->durable >= s->copied &&
+           (is_long(s) || frees_a_segment(s) || s->purge > s->shared_log->base_index) &&
            (s->stuck == 0 || rguard__wal_now_ms(s->shared_log) >= s->again_ms);
 }
 
 /* Lets compaction pass the unreadable record @at. A live STATE is written again from memory. A live
- * ENTRY stops compaction with @error until its group drops it. */
+ * ENTRY is marked as lost. */
 static int pass_unreadable(struct rguard_shared *s, uint64_t at, int error)
 {
+    if (!is_loss(error)) {
+        return error;
+    }
     for (size_t i = 0; i < s->n; i++) {
         struct group_log *l = s->groups[i].group;
         if (l->state_at == at) {
@@ -385,11 +297,28 @@ static int pass_unreadable(struct rguard_shared *s, uint64_t at, int error)
         }
         for (size_t k = 0; k < count_of(l); k++) {
             if (l->entries[k].at == at) {
-                return error;
+                l->n_lost += !l->entries[k].lost;
+                l->entries[k].lost = true;
+                return 0;
             }
         }
     }
     return 0;
+}
+
+/* Frees the records that compaction has passed. It returns RGUARD_ECHECKSUM instead while a group
+ * still needs one that is damaged. */
+static int free_front(struct rguard_shared *s)
+{
+    for (size_t i = 0; i < s->n; i++) {
+        const struct group_log *l = s->groups[i].group;
+        for (size_t k = 0; l->n_lost > 0 && k < count_of(l); k++) {
+            if (l->entries[k].lost && l->entries[k].at != 0) {
+                return RGUARD_ECHECKSUM;
+            }
+        }
+    }
+    return rguard_wal_truncate_prefix(s->shared_log, s->compacted);
 }
 
 static int copy_if_live(struct rguard_shared *s, uint64_t at)
@@ -421,8 +350,10 @@ static int compact_step(struct rguard_shared *s)
     RGUARD_ASSERT(s->compacted <= s->durable && s->copied <= s->durable);
     const uint64_t bytes = STEP_BYTES + 2 * (s->shared_log->end - s->stepped_lsn);
     const uint64_t until = front(s) + (bytes < MOST_BYTES ? bytes : MOST_BYTES);
-    int rc = frees_a_segment(s) ? rguard_wal_truncate_prefix(s->shared_log, s->compacted) : 0;
-    bool go_on = is_long(s);
+    const bool purges = s->purge > s->compacted;
+    const bool frees = !purges && (frees_a_segment(s) || s->purge > s->shared_log->base_index);
+    int rc = frees ? free_front(s) : 0;
+    bool go_on = is_long(s) || purges;
     while (rc == 0 && go_on && s->compacted < s->durable && front(s) < until) {
         rc = copy_if_live(s, s->compacted + 1);
         s->compacted += rc == 0;
@@ -432,8 +363,19 @@ static int compact_step(struct rguard_shared *s)
     return rc;
 }
 
+void rguard__shared_purge(struct rguard_shared *s, uint64_t index)
+{
+    if (index > s->purge) {
+        s->purge = MIN(index, s->durable);
+        s->again_ms = 0;
+    }
+}
+
 void rguard__shared_process(struct rguard_shared *s)
 {
+    if (rguard__wal_now_ms(s->shared_log) >= s->checkpoint_ms) {
+        checkpoint_if_needed(s);
+    }
     if (is_due(s)) {
         s->stuck = compact_step(s);
         s->again_ms = rguard__wal_now_ms(s->shared_log) + STUCK_MS;
@@ -459,5 +401,5 @@ int rguard__shared_timeout_ms(const struct rguard_shared *s)
 
 int rguard__shared_stuck(const struct rguard_shared *s)
 {
-    return s->stuck;
+    return is_long(s) ? s->stuck : 0;
 }

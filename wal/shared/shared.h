@@ -13,12 +13,16 @@
  * one index, the newest counts. So a truncation is a STATE, and a live record can be written again
  * at any time without changing anything. That is how compaction frees the front of the shared log.
  *
- * Invariant: the shared log has the newest STATE of each group, and an ENTRY for each of its
- * indexes. */
-#include "wal/log/log.h"
+ * Now and then a STATE is written for every group (a checkpoint). Damage before a checkpoint
+ * leaves no doubt about any group's term, vote and last index.
+ *
+ * Invariant: the shared log has the newest STATE of each group. It has an ENTRY for each of the
+ * group's indexes, except for those that a salvage has found missing (load.c). */
+#include "wal/recovery/recovery.h"
 
 #include <raftguard/shared.h>
 
+#include <errno.h>
 #include <sys/queue.h>
 
 /* The types of the records in the shared log. */
@@ -46,10 +50,13 @@ _Static_assert(sizeof(struct group_entry) == 32 && sizeof(struct group_state) ==
 /* The in-memory description of one record of a group log. */
 struct entry_ref
 {
-    /* The index of the shared log's record that holds this record of the group. */
+    /* The index of the shared log's record that holds this record of the group. It is 0 if the
+     * record is missing. At most its term is known then, and the other fields are 0. */
     uint64_t at;
     uint64_t term;
     uint32_t type, len, crc;
+    /* True if the record is missing, or if its data has turned out to be damaged. */
+    bool lost;
     /* The record's data, cached when the shared log was opened, or NULL if it is not cached. */
     void *loaded;
 };
@@ -85,6 +92,8 @@ struct group_log
     /* The records from base_index + 1 to tail_index. */
     struct entry_ref *entries;
     size_t capacity;
+    /* The number of those records that are lost. */
+    size_t n_lost;
     /* True while some records may have their data cached from the open. */
     bool loaded;
     /* Indexes in the shared log of this group's newest STATE record (`state_at`), of the one that
@@ -93,6 +102,23 @@ struct group_log
     uint64_t state_at, vote_at, appended;
     /* The finished appends whose callbacks have not run yet. */
     STAILQ_HEAD(writes, shared_write) done;
+
+    /* What a salvage notes about this group while it reads a damaged shared log. */
+    struct group_salvage
+    {
+        /* True if the group's term, vote or last index may have changed in a lost record. */
+        bool in_doubt;
+        /* The group's records in the shared log count up to and including this index. */
+        uint64_t until;
+        /* The group's last index before the first lost record that follows its newest STATE. */
+        uint64_t last_before_gap;
+        /* The highest index of the group for which an ENTRY has been taken. */
+        uint64_t highest;
+        /* The index in the shared log, and the cluster id, of the STATE that was read last. */
+        uint64_t state_at, cluster;
+        /* The group's term in its first STATE after all truncations that may be lost. */
+        uint64_t term;
+    } salvage;
 };
 
 /* An element of the table of group logs. */
@@ -137,7 +163,25 @@ struct rguard_shared
      * `again_ms`. */
     int stuck;
     uint64_t again_ms;
+    /* Compaction goes on until the records up to and including this index are freed, because some
+     * of them are damaged. */
+    uint64_t purge;
+    /* No checkpoint is written before this time (ms). */
+    uint64_t checkpoint_ms;
+
+    /* All group logs point to this empty list of damaged extents. */
+    struct wal_damage no_faults;
+    /* If set, this function runs when the one open group log is closed, and frees everything. */
+    int (*release)(struct group_log *l);
 };
+
+/* Tells whether reading a record has failed with @error because of damage, and not for a lack of
+ * memory or descriptors. */
+static inline bool is_loss(int error)
+{
+    return error == RGUARD_ECORRUPT || error == RGUARD_ECHECKSUM || error == -EIO ||
+           error == -ENOENT;
+}
 
 /* Returns roughly how many bytes a group's record of @len bytes takes in the shared log. */
 static inline uint64_t cost_of(size_t len)
@@ -169,6 +213,11 @@ struct group_log *rguard__group_log_get(struct rguard_shared *s, uint64_t id);
 void rguard__group_log_remove(struct group_log *l);
 /* Frees the record data that the open has cached for @l. */
 void rguard__group_log_unload(struct group_log *l);
+/* Makes @l hold the records from @base + 1 to @last, in memory. They must be among those that it
+ * has, or none. */
+void rguard__group_log_keep(struct group_log *l, uint64_t base, uint64_t last);
+/* Marks @l, in memory, as the log of a member that may have lost records. */
+void rguard__group_log_mark_recovering(struct group_log *l);
 
 /* ---- shared.c ---- */
 
@@ -179,8 +228,13 @@ struct shared_write *rguard__shared_write_new(struct group_log *l, size_t n, siz
 void *rguard__shared_write_add(struct shared_write *w, uint32_t type, size_t len);
 /* Queues @w on the shared log, and takes ownership of it. A failure poisons all group logs. */
 int rguard__shared_write_begin(struct shared_write *w);
-/* Queues a STATE record with the current state of @l. */
+/* Queues a STATE record with the current state of @l. In a read-only log it does nothing. */
 int rguard__shared_write_state(struct group_log *l);
+/* Adds to @w an ENTRY with @r, a record of its group, and returns how to find it again. */
+struct entry_ref rguard__shared_write_entry(struct shared_write *w,
+                                            const struct rguard_wal_record *r);
+/* Queues a STATE record for every group. */
+int rguard__shared_checkpoint(struct rguard_shared *s);
 
 /* A record of the shared log that has been read, with its header decoded. */
 struct shared_record

@@ -34,7 +34,7 @@ class Failure(Exception):
 class Group:
     def __init__(self, number):
         self.number = number
-        self.count = self.sum = 0
+        self.count = self.sum = self.last = 0
         self.unknown = []
         self.leader = 1
 
@@ -45,7 +45,7 @@ class Group:
                             for some in itertools.combinations(self.unknown, extra)):
             raise Failure(f"group {self.number}: write {count} with sum {total} does not follow from write "
                           f"{self.count} with sum {self.sum}, {n} and any of {self.unknown}")
-        self.count, self.sum, self.unknown = count, total, []
+        self.count, self.sum, self.last, self.unknown = count, total, n, []
 
 
 class ShardsNode(Node):
@@ -89,11 +89,11 @@ def free_addresses():
 
 
 class ShardsCluster(Cluster):
-    def __init__(self, program, folder, groups):
-        addresses = free_addresses()
+    def __init__(self, program, folder, groups, hosts=3):
+        addresses = free_addresses()[:hosts]
         self.groups = [Group(g + 1) for g in range(groups)]
         super().__init__(ShardsNode(i, folder / str(i), [program, folder / str(i), groups, i, *addresses])
-                         for i in (1, 2, 3))
+                         for i in range(1, hosts + 1))
         self.wanted = set()  # groups whose write has not been acknowledged yet
         self.later = deque()  # (when, group)
         self.loaded = set()  # groups that write again at once
@@ -108,7 +108,7 @@ class ShardsCluster(Cluster):
         node.unsent += b"add %d %d\n" % (group.number, node.open[group])
 
     def retry(self, group, leader=0):
-        group.leader = leader or group.leader % 3 + 1
+        group.leader = leader or group.leader % len(self.nodes) + 1
         self.later.append((time.monotonic() + 0.05, group))
 
     def hear(self, node, word, *numbers):
