@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The messages of a convoy. Each is also put into a trunk as a record of its type: if lanes are
- * found there, all that they claim to have is read, and they are found again. */
+ * found there, all that they claim to have is read, and they are found again. The same holds for
+ * the copy that a salvage makes, to which every malformed record is a damaged one. */
 #include "disk_sim.h"
 #include "fuzz.h"
 #include "raftlog/multiraft/multiraft.h"
@@ -20,11 +21,17 @@ static void read_lane(struct rguard_shared *s, uint64_t id)
     rguard_wal *log;
     RGUARD_ASSERT(rguard__group_log_open(s, id, s, &log) == 0);
     const uint64_t last = rguard_wal_last_index(log);
-    for (uint64_t i = rguard_wal_first_index(log); i != 0 && i <= last; i++) {
+    if (rguard__wal_damage(log).records > 0) {
+        RGUARD_ASSERT(rguard_wal_truncate_prefix(log, last) == RGUARD_ECORRUPT);
+        RGUARD_ASSERT(rguard__group_log_give_up(log, false, 0) == 0);
+    }
+    const uint64_t kept = rguard_wal_last_index(log);
+    for (uint64_t i = rguard_wal_first_index(log); i != 0 && i <= kept; i++) {
+        RGUARD_ASSERT(rguard_wal_stat(log, i, &r) == 0);
         RGUARD_ASSERT(rguard_wal_read(log, i, &r, buf, sizeof buf) != -ENOENT);
         RGUARD_ASSERT(rguard_wal_process(log) == 0); /* the rest from the disk */
     }
-    RGUARD_ASSERT(last == 0 || rguard_wal_truncate_prefix(log, last - 1) == 0);
+    RGUARD_ASSERT(kept == 0 || rguard_wal_truncate_prefix(log, kept - 1) == 0);
     RGUARD_ASSERT(rguard_wal_close(log) == 0);
 }
 
@@ -40,6 +47,26 @@ static bool has_lanes(rguard_wal *trunk)
     }
     rguard__shared_close(s);
     return true;
+}
+
+static void salvage(struct sim_disk *disk, const struct rguard_wal_options *o)
+{
+    struct sim_disk *fresh = sim_disk_new(2);
+    struct rguard_disk *mount;
+    struct rguard_shared *left;
+    rguard_wal *damaged, *copy;
+    sim_disk_mount(disk, &mount);
+    RGUARD_ASSERT(rguard__wal_open_unrepairable(mount, NULL, o, &damaged) == 0);
+    sim_disk_mount(fresh, &mount);
+    RGUARD_ASSERT(rguard__wal_open_disk(mount, o, &copy, NULL) == 0);
+    if (rguard__shared_salvage(damaged, &left) == 0) {
+        RGUARD_ASSERT(rguard__shared_copy(left, 0, copy) == 0);
+        rguard__shared_close(left);
+        RGUARD_ASSERT(has_lanes(copy));
+    }
+    rguard_wal_close(copy);
+    rguard_wal_close(damaged);
+    sim_disk_free(fresh);
 }
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
@@ -67,6 +94,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         RGUARD_ASSERT(has_lanes(trunk));
     }
     rguard_wal_close(trunk);
+    salvage(disk, &o);
     sim_disk_free(disk);
     return 0;
 }
