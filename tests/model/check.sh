@@ -1,13 +1,13 @@
 #!/bin/sh
 # SPDX-License-Identifier: Apache-2.0
-# make model: searches every state of vote_floor.pml in each case below. The model explains the settings.
+# make model: searches every state of a model in each case below. The models explain the settings.
 # usage: check.sh [PATTERN]     With a pattern, only the cases that contain it. Ends with "N passed, N failed".
-model=$(cd "$(dirname "$0")" && pwd)/vote_floor.pml
+models=$(cd "$(dirname "$0")" && pwd)
 work=$(mktemp -d) || exit 1
 trap 'rm -rf "$work"' EXIT
 
 cases() {
-    cat <<'END'
+    sed 's/safe /&vote_floor /' <<'END'
 safe CUTS=2
 safe CUTS=1 TEARS=1
 safe WIPES=1 CUTS=1
@@ -36,14 +36,31 @@ unsafe OFF=ASKS WIPES=1 FOUNDING=1
 unsafe TEARS=2
 unsafe TEARS=1 BEFORE=3 AFTER=7
 END
+    sed 's/safe /&reject /' <<'END'
+safe RESTARTS=1 WIPES=1
+safe RESTARTS=1 TOLERATE=1 TERMS=2
+safe RESTARTS=1 FORCE=1 TERMS=2
+
+unsafe OFF=ALL
+unsafe OFF=TERM_ RESTARTS=1
+unsafe OFF=NEVER RESTARTS=1
+unsafe OFF=SYNC RESTARTS=2
+unsafe OFF=LOST RESTARTS=1 WIPES=1
+unsafe OFF=WAIT RESTARTS=1 FORCE=1 TERMS=2
+unsafe OFF=COMMIT FORCE=1 TERMS=2
+unsafe OFF=UNDO FORCE=1 TERMS=2
+unsafe OFF=JUDGE TOLERATE=1 TERMS=2
+unsafe OFF=DIGEST TOLERATE=1 TERMS=2
+unsafe OFF=PROPOSERS RESTARTS=1 TERMS=2
+END
 }
 
-# verdict OPTIMISATION SETTING...: a search that was cut short is neither safe nor unsafe.
+# verdict OPTIMISATION MODEL SETTING...: a search that was cut short is neither safe nor unsafe.
 verdict() {
-    optimise=$1; shift
+    optimise=$1 model=$models/$2.pml; shift 2
     # shellcheck disable=SC2046 # Each setting becomes one word.
     { spin $(printf -- '-D%s ' "$@") -a "$model" && cc "$optimise" -w -DSAFETY -DNOREDUCE -DMEMLIM=2048 -o pan pan.c &&
-        ./pan -E -n -m10000 -w22; } >log 2>&1
+        ./pan -E -n -m100000 -w22; } >log 2>&1
     if grep -q 'assertion violated' log; then echo unsafe
     elif grep -q 'errors: 0' log && ! grep -q 'not completed\|too small' log; then echo safe
     else echo undecided; fi
