@@ -82,7 +82,10 @@ struct throttle
     /* The socket last took bytes at this time, and then unsent were left of the running write. */
     uint64_t progress_ms;
     size_t unsent;
-    unsigned rejections; /* This many of its writes in a row were rejected. */
+    /* The write with this index got RGUARD_ELOST at lost_ms, unless the index is 0. */
+    uint64_t lost_index, lost_ms;
+    unsigned
+        rejections; /* This many of its writes in a row were rejected, or have blocked the replica. */
 };
 
 /* Input that was read ahead, and that the parser has not seen yet (backlog.c). */
@@ -90,7 +93,7 @@ struct backlog
 {
     struct chunk *first, *last;
     bool reads_ahead; /* True while the socket is read although no request may be parsed. */
-    bool drops; /* True if all further input is read and dropped. */
+    bool drops;       /* True if all further input is read and dropped. */
 };
 
 /* The KEYS and SCAN commands of all connections, which run one at a time (listing.c). */
@@ -322,8 +325,9 @@ bool kv_queue_is_full(const struct client *c);
 /* Starts one read barrier for all waiting reads, unless one is under way. */
 void kv_queue_barrier(struct kv_server *s);
 
-/* Notes the @status of a write of @c, and delays its next writes after rejections. */
-void kv_throttle_note(struct client *c, int status);
+/* Notes the @status of a write of @c, and delays its next writes after rejections. @index is that
+ * of its entry, or 0. */
+void kv_throttle_note(struct client *c, int status, uint64_t index);
 
 /* Returns whether the next write of @c has to wait. The client is then served again later. */
 bool kv_throttle_delays_write(struct client *c);

@@ -221,7 +221,7 @@ static void on_applied(void *user, int status, void *result, uint64_t index)
     struct op *op = user;
     op->write.result = result;
     op->index = index;
-    kv_throttle_note(op->client, status);
+    kv_throttle_note(op->client, status, index);
     if (status == 0 && kv_result_answer(result) != NULL && !op->client->closing) {
         struct resp_out reply = {0};
         reply_answer(op, result, &reply);
@@ -320,7 +320,7 @@ int kv_queue_write(struct call *call, const struct resp_out *entry, unsigned tra
     if (rc != 0) {
         c->waiting--;
         free_op(op);
-        kv_throttle_note(c, rc);
+        kv_throttle_note(c, rc, 0);
         call->deferred =
             rc == RGUARD_EBUSY && c->server->changes > 0 && !RGUARD_TEST_OFF("kv_hold");
         return call->deferred ? 0 : rc;

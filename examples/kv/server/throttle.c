@@ -19,7 +19,8 @@
 #define TICK_MS        10u
 #define FIRST_PAUSE_MS 250u /* This pause follows the second rejection in a row. */
 #define MAX_DOUBLINGS  5u
-#define RETRY_MS       2000u /* A command that cannot run is retried for this long. */
+#define RETRY_MS       2000u  /* A command that cannot run is retried for this long. */
+#define LOST_MS        10000u /* A write whose outcome is unknown is followed for this long. */
 #define DEAF_MS        10000u
 #define SMALL_REPLY    (16u << 10)
 
@@ -45,6 +46,28 @@ static void watch_socket(struct client *c)
     }
 }
 
+static void count_rejection(struct client *c)
+{
+    struct throttle *t = &c->throttle;
+    if (++t->rejections > 1) {
+        t->writes_ms =
+            uv_now(c->server->loop) + (FIRST_PAUSE_MS << MIN(t->rejections - 2, MAX_DOUBLINGS));
+    }
+}
+
+/* A proposer that was told RGUARD_ELOST does not hear of a rejection that follows. So its write
+ * counts as rejected if that entry comes to block the replica. */
+static void follow_lost_write(struct client *c)
+{
+    struct throttle *t = &c->throttle;
+    if (t->lost_index != 0 && t->lost_index == kv_info(&c->server->ctx).blocked_index) {
+        count_rejection(c);
+        t->lost_index = 0;
+    } else if (uv_now(c->server->loop) - t->lost_ms > LOST_MS) {
+        t->lost_index = 0;
+    }
+}
+
 static void on_tick(uv_timer_t *timer)
 {
     struct kv_server *s = timer->data;
@@ -54,10 +77,11 @@ static void on_tick(uv_timer_t *timer)
             c->throttle.wake_ms = 0;
             kv_client_schedule(c);
         }
+        follow_lost_write(c);
         if (is_sending(c)) {
             watch_socket(c);
         }
-        needed |= c->throttle.wake_ms != 0 || is_sending(c);
+        needed |= c->throttle.wake_ms != 0 || c->throttle.lost_index != 0 || is_sending(c);
     }
     s->lacks_memory = false;
     if (!needed) {
@@ -81,14 +105,19 @@ static void wake_at(struct client *c, uint64_t ms)
 
 /* The replica answers RGUARD_EBUSY while it slows down a rejected proposer. A short pause keeps a
  * client that retries at once from occupying the loop. */
-void kv_throttle_note(struct client *c, int status)
+void kv_throttle_note(struct client *c, int status, uint64_t index)
 {
     struct throttle *t = &c->throttle;
     const uint64_t now = uv_now(c->server->loop);
     if (status == 0) {
         t->rejections = 0;
-    } else if (status == RGUARD_EREJECTED && ++t->rejections > 1) {
-        t->writes_ms = now + (FIRST_PAUSE_MS << MIN(t->rejections - 2, MAX_DOUBLINGS));
+    } else if (status == RGUARD_EREJECTED) {
+        count_rejection(c);
+    } else if (status == RGUARD_ELOST && t->lost_index == 0) {
+        t->lost_index = index;
+        t->lost_ms = now;
+        follow_lost_write(c);
+        start_ticking(c->server);
     } else if (status == RGUARD_EBUSY && kv_info(&c->server->ctx).rejected > 0) {
         t->writes_ms = MAX(t->writes_ms, now + TICK_MS);
     }
