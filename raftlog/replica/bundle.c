@@ -38,9 +38,10 @@
 
 /* The bundles of a directory take at most this many MiB together, unless RGUARD_BUNDLE_MIB is
  * set. */
-#define DEFAULT_MIB  4096u
-#define SLICE_BYTES  (256u << 10) /* The loop collects about this many bytes of entries at a time. */
-#define RESCUE_BYTES (16u << 20)  /* It collects this many at once if the log is about to go. */
+#define DEFAULT_MIB 4096u
+#define SLICE_BYTES (256u << 10) /* The loop collects about this many bytes of entries at a time. */
+/* The loop collects this many at once if the log is about to be replaced. */
+#define RESCUE_BYTES (16u << 20)
 /* The head of a bundle, or one piece of its snapshot, has fewer bytes than this. */
 #define PIECE_BYTES ((1u << 20) + 4096u)
 #define DRAFT       RGUARD_PREFIX_TMP RGUARD_PREFIX_BUNDLE

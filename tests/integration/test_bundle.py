@@ -86,8 +86,9 @@ class Bundles(Test):
 
     def test_a_rejected_entry_is_replayed_only_as_the_guilty_one(self):
         def later_bundle(off):
-            node = self.alone(self.REWINDS, off, env={"RGUARD_ON_REPEAT": "reject"})
-            self.assertRegex(node.ask("put free_twice"), "EREJECTED")
+            node = self.alone(self.REWINDS, off, env={"RGUARD_ON_REPEAT": "reject", **HEAP})
+            node.send("put abort")
+            node.shows(restarts=2, state="serving")
             self.ends(replay(bundle_of(node), self.REWINDS), 1, "the fault came")
             self.put(node)
             self.rolled_back(node)

@@ -205,7 +205,8 @@ class Restart(Test):
         inherited = self.enterContext(open("/dev/zero"))
         for off in ("", "restart_descriptors", "restart_reaps"):
             path = Path(shutil.copy(program(), "engine")).resolve()
-            node = self.alone("restart watch", off, path=path, pass_fds=[inherited.fileno()])
+            node = self.alone("restart watch", off, path=path, pass_fds=[inherited.fileno()],
+                              env={"RGUARD_BUNDLE_MIB": "0"})  # The descriptors of a bundle come and go.
             before = looks(node)
             path.unlink()
             path.write_text("#!/bin/sh\nexit 5\n")
