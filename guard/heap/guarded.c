@@ -207,9 +207,9 @@ void *rguard__guarded_alloc(size_t len, size_t align, bool optional, uintptr_t c
     if (s != NULL) {
         start = s->start = (uint8_t *)((uintptr_t)(s->base + bytes - len) & ~(align - 1));
         s->len = len;
-        s->live = true;
         s->marks = 0;
         memcpy(s->allocated, stack.frames, sizeof s->allocated);
+        RGUARD__STORE(s->live, true); /* mitigate.c reads the span without this lock. */
         rguard__pattern_fill(first_page(s), start);
         close_end(s);
         live_bytes += len;

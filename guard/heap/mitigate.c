@@ -90,7 +90,7 @@ static bool find(const void *p, struct block *b)
         }
     } else if (rguard__region_has(&rguard__guarded_region, p)) {
         struct rguard__span *s = rguard__span_at(p);
-        if (s != NULL && s->live) {
+        if (s != NULL && RGUARD__LOAD(s->live)) {
             *b = (struct block){s->start, s->len, s->allocated[0], s->marks, NULL, s};
         }
     }

@@ -101,12 +101,13 @@ static size_t damaged_run(const uint8_t *p, ptrdiff_t direction)
     return run;
 }
 
-/* Returns true if the program has followed a pointer that it read from the pattern. x86-64 does not
- * name such an address, so there any address that is not canonical counts. */
-static bool followed_pattern(const struct rguard_violation *v)
+/* Returns true if the program has followed or freed a pointer that it read from the pattern. x86-64
+ * does not name the address of such a fault, so there any address that is not canonical counts. */
+static bool used_pattern(const struct rguard_violation *v)
 {
-    return v->kind == RGUARD_V_WILD &&
-           (v->si_code == SI_KERNEL || (v->address ^ RGUARD__PATTERN_WORD) << 8 >> 40 == 0);
+    const bool is_pattern = (v->address ^ RGUARD__PATTERN_WORD) << 8 >> 40 == 0;
+    return v->kind == RGUARD_V_WILD ? is_pattern || v->si_code == SI_KERNEL
+                                    : is_pattern && v->kind == RGUARD_V_WRONG_ARENA;
 }
 
 /* A pointer out of the pattern was read from a block that was freed or never written, and damage
@@ -115,7 +116,7 @@ void rguard__heap_diagnose(const struct rguard_violation *v, struct rguard__diag
 {
     const bool is_ours = v->arena_id == RGUARD_HEAP_ARENA_ID && v->kind != RGUARD_V_WRONG_ARENA;
     const uint8_t *p = (const uint8_t *)(uintptr_t)v->address;
-    if (!is_ours && !followed_pattern(v)) {
+    if (!is_ours && !used_pattern(v)) {
         return;
     }
     const struct block b = is_ours ? block_at(p - v->offset) : (struct block){0};

@@ -42,10 +42,15 @@ static bool is_allowed(const rguard_replica *rep)
     return rep->node.opt.on_repeat >= RGUARD_REPEAT_TOLERATE;
 }
 
+static bool is_simulated(const rguard_replica *rep)
+{
+    return rep->node.seams.die != NULL && rep->node.opt.host == NULL;
+}
+
 /* Returns the guarded heap, or NULL. A simulated replica has none of its own. */
 static const struct rguard__heap *heap_of(const rguard_replica *rep)
 {
-    return rep->node.seams.die == NULL ? rguard__heap(NULL) : NULL;
+    return is_simulated(rep) ? NULL : rguard__heap(NULL);
 }
 
 static uint64_t own_build(rguard_replica *rep)
@@ -145,7 +150,7 @@ static struct rguard__mitigation locate_bug(const rguard_replica *rep,
     struct rguard_text place = {m.place, sizeof m.place, 0};
     char ran[RGUARD__SYMBOLS_BYTES] = "", allocated[RGUARD__SYMBOLS_BYTES] = "";
     const uint64_t call = d->site - 1;
-    const bool reads_symbols = rep->node.seams.die == NULL;
+    const bool reads_symbols = !is_simulated(rep);
     const bool found_later = v->signo == 0 && v->what[0] == '\0' && v->kind != RGUARD_V_IO &&
                              v->kind != RGUARD_V_DOUBLE_FREE;
     if (!d->in_heap) {
