@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A replicated counter with planted bugs, for test_restart.py.
+/* A replicated counter with planted bugs, for test_restart.py and test_tolerate.py.
  *
  *     buggy_engine ID PEERS [WORD...]     PEERS is host:port,host:port,...; has() shows the words
  *
@@ -191,6 +191,86 @@ static void free_twice(void)
     }
 }
 
+/* These two use the arena if there is one, and else the heap. Each caller is a site of its own. */
+__attribute__((always_inline)) static inline char *take(size_t len)
+{
+    void *block = NULL;
+    return arena == NULL ? malloc(len) : rguard_alloc(arena, len, &block) == 0 ? block : NULL;
+}
+
+static void give_back(volatile char *block)
+{
+    arena == NULL ? free((char *)block) : (void)rguard_free(arena, (char *)block);
+}
+
+/* The next four are bugs that a mitigation can cure. Each uses a block of @len bytes, and returns
+ * whether it has read back what it wrote. */
+
+__attribute__((noinline)) static bool write_behind(size_t len, size_t by)
+{
+    volatile char *block = take(len);
+    memset((char *)block, 'x', len + by);
+    const bool right = block[len + by - 1] == 'x';
+    give_back(block);
+    return right;
+}
+
+__attribute__((noinline)) static bool write_before(size_t len)
+{
+    volatile char *block = take(len);
+    block[-1] = 'x';
+    const bool right = block[-1] == 'x';
+    give_back(block);
+    return right;
+}
+
+__attribute__((noinline)) static bool use_after_free(size_t len)
+{
+    volatile char *block = take(len);
+    block[0] = 'x';
+    give_back(block);
+    block[1] = block[0] ^ 1;
+    return block[1] == ('x' ^ 1);
+}
+
+__attribute__((noinline)) static bool free_again(size_t len)
+{
+    volatile char *block = take(len);
+    give_back(block);
+    give_back(block);
+    return true;
+}
+
+/* Frees a list while it walks it, so that it follows a pointer out of a freed block. */
+__attribute__((noinline)) static bool walk_freed(size_t n)
+{
+    void *volatile *list = NULL;
+    for (size_t i = 0; i < n; i++) {
+        void **node = malloc(sizeof *node);
+        *node = (void *)list;
+        list = node;
+    }
+    for (; list != NULL; list = *list, n--) {
+        free((void *)list);
+    }
+    return n == 0;
+}
+
+/* Runs a bug that is followed by a length, and adds 1000 to the counter if its result is wrong. */
+static void strike_with_length(const char *bug)
+{
+    size_t len, by = 1;
+    const bool right = sscanf(bug, "behind %zu %zu", &len, &by) >= 1 ? write_behind(len, by)
+                       : sscanf(bug, "before %zu", &len) == 1        ? write_before(len)
+                       : sscanf(bug, "stale %zu", &len) == 1         ? use_after_free(len)
+                       : sscanf(bug, "again %zu", &len) == 1         ? free_again(len)
+                       : sscanf(bug, "walk %zu", &len) == 1          ? walk_freed(len)
+                                                                     : true;
+    if (!right) {
+        *count += 1000;
+    }
+}
+
 static int strike(const char *bug)
 {
 #define IF(name, deed)            \
@@ -218,8 +298,10 @@ static int strike(const char *bug)
     IF("hook", rguard_guard_hook_add(fault_in_hook, NULL))
     IF("mess", make_a_mess())
     IF("free_twice", free_twice())
+    IF("overrun_count", ((volatile char *)count)[sizeof *count] = 'x')
     IF("refuse", return -EIO)
 #undef IF
+    strike_with_length(bug);
     return 0;
 }
 
@@ -350,11 +432,13 @@ static void print_info(rguard_replica *rep)
     getitimer(ITIMER_VIRTUAL, &timer);
     printf(
         "role=%s state=%s count=%llu restarts=%llu violations=%llu rewinds=%llu reloads=%llu "
-        "notices=%llu peers=%u timer=%ld\n",
+        "notices=%llu peers=%u timer=%ld term=%llu mitigations=%llu tolerated=%llu\n",
         rguard_role_name(i.role), rguard_ladder_state_name(i.ladder), (unsigned long long)*count,
         (unsigned long long)i.restarts, (unsigned long long)i.violations,
         (unsigned long long)i.rewinds, (unsigned long long)i.reloads,
-        (unsigned long long)i.notices_received, i.peers_connected, (long)timer.it_value.tv_sec);
+        (unsigned long long)i.notices_received, i.peers_connected, (long)timer.it_value.tv_sec,
+        (unsigned long long)i.term, (unsigned long long)i.mitigations,
+        (unsigned long long)i.tolerated);
 }
 
 static void serve(char *line)
@@ -380,20 +464,19 @@ static void serve(char *line)
     }
 }
 
-/* Reads a byte at a time, so that a restart loses no line but the one that caused it. */
+/* Reads one whole line and no more, so that a restart loses no line but the one that caused it. */
 static void on_input(uv_poll_t *poll, int status, int events)
 {
     static char line[64];
-    static size_t len;
+    size_t len = 0;
     (void)poll, (void)status, (void)events;
-    if (read(STDIN_FILENO, &line[len], 1) != 1) {
-        _exit(0);
-    }
-    if (line[len] == '\n' || ++len == sizeof line - 1) {
-        line[len] = '\0';
-        len = 0;
-        serve(line);
-    }
+    do {
+        if (read(STDIN_FILENO, &line[len], 1) != 1) {
+            _exit(0);
+        }
+    } while (line[len] != '\n' && ++len < sizeof line - 1);
+    line[len] = '\0';
+    serve(line);
 }
 
 static void open_replica(const struct rguard_replica_options *o, rguard_replica **out)

@@ -153,8 +153,8 @@ class Mitigations(Probe):
         for mode in "default", "thorough":
             steps = [f"mitigate-site={self.ALL}"]
             for i, n in enumerate((1, SMALL, MIDDLE, LARGE), 1):
-                steps += [f"begin at-site={n} zero={n + 63} zero=-64 zero=0 smear={n + 64} memcpy-from={n + 64} store=-64",
-                          f"free stored=0 memset=1 free end hits={1111 * i}"]
+                steps += [f"begin at-site={n} zero={n + 63} zero=-64 zero=0 smear={n + 64} memcpy-from={n + 64}",
+                          f"store=-64 free stored=0 memset=1 free end hits={1111 * i}"]
             self.passes(" ".join([*steps, "check-all"]), RGUARD_HEAP=mode)
         for switch, steps in ("heap_zeroes", "zero=40"), ("heap_holds", "store=0 free stored=0"):
             again = f" at-site=40 {steps}" * 3  # A block that is sampled for a guard page is zeroed anyway.
@@ -171,7 +171,8 @@ class Mitigations(Probe):
         self.finds("double_free", f"mitigate-site={self.HOLD} at-site=40 free free")
 
     def test_a_resized_block_keeps_its_contents_and_its_padding(self):
-        self.passes(f"mitigate-site={self.ALL} at-site=40 store=39 resize=41 stored=39 store=104 store=-64 free hits=1100")
+        self.passes(f"mitigate-site={self.ALL} at-site=40 store=39 resize=41 stored=39 "
+                    "store=104 store=-64 free hits=1100")
         self.passes(f"malloc=40 store=39 mitigate-all={self.BEHIND} resize=41 stored=39 store=104 free check-all")
 
     def test_a_held_block_is_freed_in_the_end(self):

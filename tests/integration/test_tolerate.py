@@ -1,0 +1,197 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Memory bugs that strike every replica at every try are made harmless, in real processes."""
+import re
+
+from cluster import NO_WATCHDOG, ClusterTest, KvNode, free_port, peers, until
+from test_restart import HEAP, Engine, Test, program
+
+TOLERATE = {"RGUARD_ON_REPEAT": "tolerate"}
+ERRORS = "overrun", "underrun", "use_after_free", "double_free"
+# These are the commands of buggy_engine.c that commit those errors, and its functions that do.
+COMMANDS = "behind", "before", "stale", "again"
+FUNCTIONS = "write_behind", "write_before", "use_after_free", "free_again"
+# The linker gives this program no build id, so it is another build.
+ANOTHER_BUILD = "-Wl,--build-id=none"
+
+
+class Buggy(Test):
+    def stop(self, node):
+        node.process.stdin.close()
+        self.assertEqual(node.exit_code(), 0)
+
+    def put(self, nodes, command):
+        """Proposes the command until a leader takes it, and waits until all have applied it and serve."""
+        count = nodes[0].info()["count"] + 1
+        refused = re.compile("RGUARD_E(NOTLEADER|BUSY|STATE|BLOCKED)").match
+        until(lambda: any(n.info()["role"] == "leader" and not refused(n.ask(f"put {command}")) for n in nodes),
+              command)
+        for node in nodes:
+            node.shows(count=count, state="serving")
+
+    def cluster(self, words, **how):
+        members = ",".join(f"127.0.0.1:{free_port()}" for _ in range(3))
+        nodes = [Engine(self, id, members).start(words, **how) for id in (1, 2, 3)]
+        self.put(nodes, "nothing")
+        return nodes
+
+
+class Heap(Buggy):
+    def test_each_bug_is_cured_on_three_processes_and_then_costs_nothing(self):
+        nodes = self.cluster("", off="restart_pause", env=HEAP)
+        for n, (error, command, function) in enumerate(zip(ERRORS, COMMANDS, FUNCTIONS), 1):
+            self.put(nodes, f"{command} 40")
+            for node in nodes:
+                node.shows(mitigations=n)
+                self.says(node, rf"a bug is tolerated, [^\n]*: {error} of a block of 40 bytes allocated in {function} ",
+                          f'"event":"mitigation","error":"{error}"')
+        before = [node.info() for node in nodes]
+        for length in 2, 700, 200_000:
+            for command in COMMANDS:
+                self.put(nodes, f"{command} {length}")
+        for node, was in zip(nodes, before):
+            node.shows(restarts=was["restarts"], term=was["term"], mitigations=4, tolerated=was["tolerated"] + 12)
+            for error in ERRORS:
+                self.assertIn(f';raftguard_tolerated_total{{error="{error}"}} 4;', node.ask("metrics"))
+            self.assertIn(";raftguard_mitigations 4;", node.ask("metrics"))
+            self.says(node, "memory errors made harmless")
+
+    def test_a_pointer_out_of_a_freed_block_is_cured(self):
+        node = self.alone("", env=HEAP)
+        self.put([node], "walk 5")
+        self.says(node, "all blocks of the heap are zeroed, held back when freed")
+
+    def test_padding_is_widened_to_its_bound(self):
+        node = self.alone("", env=HEAP)
+        self.put([node], "behind 40 3000")
+        self.says(node, "padded with 65536 bytes behind")
+        node.send("put behind 40 70000")
+        node.shows(state="blocked", count=2, mitigations=1)
+        self.says(node, "is beyond the bounds of the mitigations: overrun")
+
+    def test_a_group_on_a_host_has_its_own_table(self):
+        node = self.alone("host", env=HEAP)
+        self.put([node], "behind 40")
+        node.shows(mitigations=1, tolerated=1)
+        self.assertLessEqual({"mitigations": 0, "state": "serving"}.items(), node.info("other").items())
+
+
+class Arenas(Buggy):
+    def test_a_slot_error_is_cured_across_a_restart_in_place(self):
+        node = self.alone("arena declares restart", env=TOLERATE)
+        self.put([node], "again 40")
+        node.shows(restarts=2, mitigations=1, tolerated=1)
+        self.says(node, r"double_free of a block of 40 bytes allocated in free_again \S+ in [^\n]*free_again")
+
+    def test_an_old_slot_is_loaded_again_with_its_padding(self):
+        node = self.alone("arena declares rewind images", env=TOLERATE)
+        self.put([node], "overrun_count")
+        node.shows(restarts=0, mitigations=1, tolerated=1)
+        self.says(node, "all blocks of arena a are zeroed, padded with 64 bytes behind")
+
+    def cured(self, off=""):
+        node = self.alone("arena declares rewind", off, env=TOLERATE)
+        self.put([node], "behind 40")
+        return node
+
+    def violations_after_a_start(self, node, off="", **how):
+        self.stop(node)
+        node.start("arena declares rewind", off, env=TOLERATE, **how).shows(count=2, state="serving", mitigations=1)
+        return node.info()["violations"]
+
+    def test_without_tolerance_the_replica_is_blocked(self):
+        node = self.alone("arena declares rewind", "tolerate", env=TOLERATE)
+        node.send("put behind 40")
+        node.shows(state="blocked", count=1, mitigations=0)
+
+    def test_a_restart_does_not_meet_the_fault_anew(self):
+        self.assertEqual(self.violations_after_a_start(self.cured()), 0)
+        self.assertGreater(self.violations_after_a_start(self.cured("mitigation_stored")), 0)
+
+    def test_a_damaged_file_is_ignored_and_a_stop_is_still_a_stop(self):
+        node = self.cured()
+        file = node.home / "data/mitigations"
+        file.write_bytes(file.read_bytes()[:-1] + b"x")
+        self.assertGreater(self.violations_after_a_start(node), 0)
+        self.says(node, "the file mitigations is ignored")
+        self.stop(node)
+        node.start("arena declares rewind", env={"RGUARD_ON_REPEAT": "stop"}, ready=False)
+        self.says(node, "poisoned: entry")
+
+    def test_mitigations_lapse_with_another_build(self):
+        node, other = self.cured(), program(ANOTHER_BUILD)
+        self.assertGreater(self.violations_after_a_start(node, path=other), 0)
+        self.says(node, "the mitigations lapse, because the program's build has changed")
+        self.assertEqual(self.violations_after_a_start(node, path=other), 0)
+        self.violations_after_a_start(node, "mitigation_lapses")
+        self.assertNotIn("the mitigations lapse", node.said())
+
+    def test_a_peer_of_another_build_learns_by_itself(self):
+        *nodes, last = self.cluster("arena declares rewind", env=TOLERATE)
+        self.stop(last)
+        self.put(nodes, "behind 40")
+        last.start("arena declares rewind", env=TOLERATE, path=program(ANOTHER_BUILD))
+        last.shows(count=2, state="serving", mitigations=1, violations=2)
+        self.says(last, r"the mitigations of peer \d are ignored: it runs another build")
+
+
+class Kv(ClusterTest):
+    BUGS = (("kv/apply", "overrun(16)"), ("kv/stray", "return(underrun)"), ("kv/stray", "return(use_after_free)"),
+            ("kv/apply", "double_free"))
+
+    def info(self, node):
+        return dict(re.findall(r"(\w+):(\S+)", node.ask("INFO")))
+
+    def start(self, node, members, off="", **env):
+        node.start(NO_WATCHDOG, members, off, RGUARD_KV_DETECT="quarantine", **env)
+
+    def level(self, nodes):
+        """Returns the leader once all serve, and have the same digest at the same index."""
+        def agreed():
+            infos = [self.info(node) for node in nodes]
+            if len({(i["applied_index"], i["digest"], i["term"]) for i in infos}) == 1 \
+                    and all(i["ladder"] == "serving" for i in infos):
+                return next((node for node, i in zip(nodes, infos) if i["role"] == "leader"), None)
+        return until(agreed)
+
+    def cluster(self, off=""):
+        nodes = self.three()
+        for node in nodes:
+            self.start(node, peers(nodes), off)
+        until(lambda: self.level(nodes).ask("SET first 1") == "+OK")
+        return nodes
+
+    def plant(self, nodes, failpoint, action):
+        """Gives every node the bug from the next entry on, and writes a value. Returns the failpoint's setting."""
+        leader = self.level(nodes)
+        setting = f"{action}[index>{self.info(leader)['applied_index']}]"
+        for node in nodes:
+            self.arm(node, failpoint, setting)
+        leader.ask(f"SET {action} kept")
+        until(lambda: self.level(nodes).ask(f"GET {action}") == "kept")
+        return f"{failpoint}={setting}"
+
+    def test_each_bug_is_cured_and_further_commands_cost_no_election(self):
+        nodes = self.cluster()
+        for n, (error, bug) in enumerate(zip(ERRORS, self.BUGS), 1):
+            self.plant(nodes, *bug)
+            leader = self.level(nodes)
+            client, before = leader.client(), [self.info(node) for node in nodes]
+            for length in range(1, 6000, 300):
+                self.assertEqual(client(f"SET k{length % 7} {'x' * length}"), "+OK")
+            self.level(nodes)
+            for node, was in zip(nodes, before):
+                now = self.info(node)
+                self.assertEqual([now[key] for key in ("term", "violations", "mitigations")],
+                                 [was["term"], was["violations"], str(n)])
+                self.assertEqual(int(now["tolerated"]), int(was["tolerated"]) + 20, error)
+                self.assertRegex(node.log.read_text(), f"a bug is tolerated, .*: {error} of a block")
+                self.arm(node, bug[0], "off")
+
+    def test_a_new_member_does_not_meet_the_fault(self):
+        def learns(off):
+            nodes, new = self.cluster(off), KvNode(self, 4)
+            setting = self.plant(nodes, *self.BUGS[0])
+            self.start(new, f"--address {new.address} --join {nodes[0].address}", RGUARD_FAILPOINTS=setting)
+            self.level([*nodes, new])
+            return self.info(new)["violations"] == "0" and "a bug is tolerated, as peer" in new.log.read_text()
+        self.only_with("mitigation_spreads", learns)
