@@ -50,9 +50,6 @@ void rguard__heap_end(void)
     }
     c->applying = false;
     const bool listed = c->n_noted <= c->most_noted;
-    if (RGUARD__UNLIKELY(RGUARD__LOAD(rguard__heap_mitigates))) {
-        rguard__mitigated_review(c->noted, rguard__min(c->n_noted, c->most_noted));
-    }
     verify_noted(c);
     rguard__cache_release(c);
     if (!listed ||

@@ -384,8 +384,7 @@ void rguard__heap_catch_faults(void);
 void *rguard__block_alloc(size_t len, size_t align, uintptr_t caller);
 void rguard__block_free(void *p, const char *what, uintptr_t caller);
 
-/* True once the heap has been given a mitigation. Until then no function below is called but the
- * first two. */
+/* True once the heap has been given a mitigation. Until then malloc() and free() call nothing in mitigate.c. */
 extern bool rguard__heap_mitigates;
 /* These implement rguard__heap.mitigate() and hits(). Flags of 0 end all mitigations. */
 void rguard__heap_mitigate(uintptr_t site, uint8_t flags);
@@ -398,8 +397,8 @@ void *rguard__mitigated_alloc(size_t len, size_t align, uintptr_t caller);
 bool rguard__mitigated_free(void *p, const char *what, uintptr_t caller);
 /* Returns the flags of the block at @p. Unless they are 0, *@len gets its length without padding. */
 uint8_t rguard__mitigated_len(const void *p, size_t *len);
-/* Counts the hits on the @n blocks that an apply has @noted, and on some of the held ones. */
-void rguard__mitigated_review(const struct rguard__heap_slot *noted, size_t n);
+/* Implements rguard__heap.end(): counts the apply's hits, and calls rguard__heap_end(). */
+void rguard__heap_review_and_end(void);
 /* Takes or releases the lock of mitigate.c, around a fork. */
 void rguard__mitigated_lock_all(bool lock);
 
@@ -532,7 +531,7 @@ RGUARD__HOT void rguard__cache_note(struct rguard__cache *c, struct rguard__heap
 
 /* ---- check.c, sweep.c, init.c ---------------------------------------------------------------- */
 
-/* These implement rguard__heap.begin() and end(). */
+/* These two begin and end the check of an apply. */
 void rguard__heap_begin(void);
 void rguard__heap_end(void);
 /* Takes or releases the lock of check.c, around a fork. The @child forgets which pages are

@@ -38,7 +38,7 @@ static void read_stats(struct rguard__heap_stats *out);
 static struct rguard__heap interface = {.version = RGUARD_VERSION_STRING,
                                         .attach = attach,
                                         .begin = rguard__heap_begin,
-                                        .end = rguard__heap_end,
+                                        .end = rguard__heap_review_and_end,
                                         .check_all = rguard__heap_check_all,
                                         .attribute = rguard__heap_attribute,
                                         .stats = read_stats,

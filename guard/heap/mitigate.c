@@ -208,7 +208,8 @@ static struct block inspect(uint64_t position)
     return b;
 }
 
-void rguard__mitigated_review(const struct rguard__heap_slot *noted, size_t n)
+/* Counts the hits on the @n blocks that an apply has @noted, and on some of the held ones. */
+static void review(const struct rguard__heap_slot *noted, size_t n)
 {
     struct block b;
     rguard__heap_lock(&lock);
@@ -226,6 +227,15 @@ void rguard__mitigated_review(const struct rguard__heap_slot *noted, size_t n)
         (void)inspect(held.head + held.turn++ % (held.tail - held.head));
     }
     rguard__heap_unlock(&lock);
+}
+
+void rguard__heap_review_and_end(void)
+{
+    const struct rguard__cache *c = rguard__cache;
+    if (RGUARD__UNLIKELY(RGUARD__LOAD(rguard__heap_mitigates)) && c != NULL && c->applying) {
+        review(c->noted, rguard__min(c->n_noted, c->most_noted));
+    }
+    rguard__heap_end();
 }
 
 /* ---- freeing --------------------------------------------------------------------------------- */

@@ -154,7 +154,7 @@ static void judge_page(rguard_arena *a, uintptr_t address, struct rguard__undecl
 {
     size_t page = rguard__page_of(a, address);
     if (a->stamps[page] < a->audit.from && !rguard__page_empty(a, page) &&
-        !rguard__blank_tolerated(a, rguard__page_at(a, page), rguard__page, NULL)) {
+        (a->excuses == NULL || !a->excuses(a, rguard__page_at(a, page), rguard__page, NULL))) {
         if (found->pages++ == 0) {
             found->first = address;
         }

@@ -146,8 +146,11 @@ enum rguard__step rguard__mitigations_step(struct rguard__mitigations *t, uint64
 int rguard__mitigations_add(struct rguard__mitigations *t, const struct rguard__mitigation *m)
 {
     const unsigned at = find(t, m);
+    if (at >= RGUARD__MITIGATIONS) {
+        return -1;
+    }
     const uint8_t before = at < t->n ? t->each[at].flags : 0;
-    if (at == RGUARD__MITIGATIONS || covers(before, m->flags)) {
+    if (covers(before, m->flags)) {
         return -1;
     }
     t->n += at == t->n;

@@ -27,6 +27,7 @@ void rguard__arena_mitigate(rguard_arena *a, uintptr_t site, uint8_t flags)
     a->fast_len = a->fast_bytes = 0;
     a->fast_guarded = false;
     a->mitigates = true;
+    a->excuses = RGUARD_TEST_OFF("mitigation_excuses") ? NULL : rguard__blank_tolerated;
     rguard__rules_add(&a->rules, site, flags);
 }
 
@@ -201,7 +202,7 @@ bool rguard__blank_tolerated(const rguard_arena *a, const uint8_t *at, size_t le
 {
     struct rguard__slot s;
     bool any = false;
-    if (!a->mitigates || RGUARD_TEST_OFF("mitigation_excuses")) {
+    if (a->excuses == NULL) {
         return false;
     }
     for (const uint8_t *p = at; p < at + len && rguard__slot_find(a, (uintptr_t)p, &s) && s.end > p;
