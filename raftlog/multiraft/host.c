@@ -4,7 +4,6 @@
 #include "raftlog/multiraft/admit.h"
 #include "raftlog/multiraft/multiraft.h"
 #include "raftlog/multiraft/replay.h"
-#include "raftlog/storage/storage.h"
 #include "raftlog/storage/group.h"
 
 #include <raftguard/data_dir.h>

@@ -222,9 +222,10 @@ static bool scrub_for_host(void *user, size_t *budget)
         rguard__reader_close(&rep->repair.scrub.snapshot);
         return true;
     }
-    rguard__loop_step_begin(rep);
     const bool done = rguard__scrub_snapshot(&rep->storage, &rep->repair.scrub, budget);
-    rguard__loop_step_end(rep);
+    if (rep->repair.scrub.needs_snapshot) {
+        rguard__arm(node, RGUARD_TIMER_SOON, 0); /* This wakes the group, so that it gets a tick. */
+    }
     return done;
 }
 
@@ -238,6 +239,7 @@ void rguard__disk_repair_tick(rguard_replica *rep)
             rguard__storage_failed(rep, -ENOENT, "the log's file has been deleted");
             return;
         }
+        rguard__scrub_replace_snapshot(&rep->storage, &rep->repair.scrub);
         repair_while_running(rep);
     }
     resync_tick(rep);

@@ -28,7 +28,7 @@ static void report_damage(const struct rguard_node *node, const char *file, cons
 }
 
 /* Ends a pass of the scrub. If @rv says that the snapshot is damaged or deleted, a new one is
- * taken. */
+ * needed. */
 static void end_pass(struct rguard_storage *st, struct rguard_scrub *s, int rv)
 {
     const uint64_t index = rguard__snapshot_index(st->raft);
@@ -44,7 +44,15 @@ static void end_pass(struct rguard_storage *st, struct rguard_scrub *s, int rv)
         s->snapshots++;
         report_damage(st->node, "snapshot", "a new one is taken");
     }
-    rguard__snapshot_now(st->libraft);
+    s->needs_snapshot = true;
+}
+
+void rguard__scrub_replace_snapshot(struct rguard_storage *st, struct rguard_scrub *s)
+{
+    if (s->needs_snapshot) {
+        s->needs_snapshot = false;
+        rguard__snapshot_now(st->libraft);
+    }
 }
 
 static void snapshot_step(struct rguard_storage *st, struct rguard_scrub *s)
@@ -161,7 +169,7 @@ bool rguard__scrub_tick(struct rguard_storage *st, struct rguard_scrub *s)
     if (s->snapshot.file != NULL) {
         snapshot_step(st, s);
     } else if ((found = rguard__scrub_log(st->node, s)) == RGUARD_SCRUBBED_DELETED) {
-        rguard__snapshot_now(st->libraft);
+        s->needs_snapshot = true;
     } else if (found == RGUARD_SCRUBBED_ALL) {
         snapshot_begin(st, s);
     }

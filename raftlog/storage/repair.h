@@ -68,6 +68,7 @@ struct rguard_scrub
     /* This reader is open while the snapshot is being scrubbed. */
     struct rguard_snapshot_reader snapshot;
     uint64_t bad_snapshot; /* The snapshot last found damaged has this index. */
+    bool needs_snapshot;   /* True if damage was found that a new snapshot makes good. */
     /* This is the sequence number of the last log segment whose file was found deleted, or 0. */
     uint64_t deleted_segment;
     /* These count the snapshots and metadata files that were found damaged. */
@@ -78,6 +79,8 @@ struct rguard_scrub
  * is added to the log's list of faults. Returns false if the segment being written has been
  * deleted. */
 bool rguard__scrub_tick(struct rguard_storage *st, struct rguard_scrub *s);
+/* Takes a snapshot if the scrub has found a need for one. Call it inside a loop step. */
+void rguard__scrub_replace_snapshot(struct rguard_storage *st, struct rguard_scrub *s);
 
 /* A multi-Raft host puts its scrub together from the parts below. */
 
@@ -96,8 +99,8 @@ enum rguard_scrubbed {
 bool rguard__scrub_step_begin(const struct rguard_node *node, struct rguard_scrub *s);
 /* Verifies the next piece of the node's log, and logs any damage. */
 enum rguard_scrubbed rguard__scrub_log(const struct rguard_node *node, struct rguard_scrub *s);
-/* Verifies the next piece of the newest snapshot, and takes its size off *@budget, down to 0. A
- * damaged snapshot is replaced. Returns true if nothing of it is left to read. */
+/* Verifies the next piece of the newest snapshot, and takes its size off *@budget, down to 0.
+ * Returns true if nothing of it is left to read. */
 bool rguard__scrub_snapshot(struct rguard_storage *st, struct rguard_scrub *s, size_t *budget);
 
 #endif

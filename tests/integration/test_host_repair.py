@@ -104,11 +104,12 @@ class Repair(HostTest):
         for step in "copied", "moved":
             self.assertEqual(self.ends_at_start(one, RGUARD_FAILPOINTS=f"raftlog/salvage.{step}=kill"), -signal.SIGKILL)
         self.start(one, two)
+        self.await_line(two, "log: salvaged")
+        self.assertIn("are recovering members now: 0", two.log.read_text())
         for node in one, two:
             self.await_line(node, "group 2: log: intact again")
             self.c.check_all()
             self.assertEqual(self.groups_in_log(node), {2})
-        self.assertIn("are recovering members now: 0", two.log.read_text())
         self.assertEqual((one.folder / "quarantine-1" / segment(one).name).read_bytes(), damaged)
 
     def lose_a_write_and_the_votes(self, off):
@@ -136,7 +137,6 @@ class Repair(HostTest):
             self.lose_a_write_and_the_votes(off="salvage_doubt")
 
     def test_snapshots_and_then_the_whole_log_are_lost(self):
-        """Without "group_follows_snapshot", group 3 would have a snapshot and no cluster id, and refuse its peers."""
         one, two, _ = self.c.nodes
         self.write(3, 45)
         self.c.come_to_rest()
@@ -144,6 +144,8 @@ class Repair(HostTest):
         names = [path.name for path in snapshots(one, 3)]
         for path in snapshots(one, 3):
             flip(path, 20)
+        self.start(one, RGUARD_FAILPOINTS="raftlog/group_discard=kill")
+        self.assertEqual(one.process.wait(60), -signal.SIGKILL)
         self.start(one)
         self.await_line(one, "group 3: re-sync: log and snapshots are given up")
         self.c.come_to_rest()
@@ -231,13 +233,23 @@ class Alone(HostTest):
         self.c.check_all()
 
     def test_groups_without_peers_do_not_start_empty_after_losing_their_log(self):
+        """Only by "group_follows_snapshot" does group 1 still know its cluster, and a term to go on from."""
         node, = self.c.nodes
+        self.write(1, 25)
         self.stop(node)
+        look = f"rguard-recover {node.folder}/groups/1 --json"
+        before = json.loads(self.tool(look))
         segment(node).unlink()
         self.assertEqual(self.ends_at_start(node), 1)
         for number in range(1, GROUPS + 1):
             self.assertIn(f"groups/{number}: this group may have lost its last entries", node.log.read_text())
+        after = json.loads(self.tool(look))
+        self.assertEqual((after["cluster"], after["last_index"]), (before["cluster"], before["snapshot_index"]))
+        self.tool(f"rguard-recover {node.folder}/groups/1 --new-cluster --accept-data-loss")
+        self.assertEqual(self.ends_at_start(node), 0)
+        self.assertNotIn("groups/1: this group", node.log.read_text())
         self.assertEqual(self.ends_at_start(node, RGUARD_TEST_OFF="group_alone"), 0)
+        self.assertNotIn("may have lost", node.log.read_text())
 
 
 class Backup(HostTest):
