@@ -211,8 +211,6 @@ static void recovery(struct page *p, const rguard_replica *rep,
     }
     gauge(p, "blocked_index", info->blocked_index, "The entry that keeps failing here, or 0.");
     counter(p, "rejected_entries_total", info->rejected, "Entries that were applied as nothing.");
-    gauge(p, "mitigations", info->mitigations, "Mitigations of memory bugs that are in force.");
-    counter(p, "tolerated_total", info->tolerated, "Memory errors that those have made harmless.");
     family(p, "counter", "violations_total", "Memory errors that the replica has dealt with.");
     for (uint32_t kind = RGUARD_V_NONE + 1; kind < RGUARD_KINDS; kind++) {
         labelled(p, "kind", rguard_violation_kind_name(kind), rep->node.violations[kind]);
