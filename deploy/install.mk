@@ -16,7 +16,7 @@ UNITDIR  ?= $(PREFIX)/lib/systemd/system
 ZSHDIR   ?= $(PREFIX)/share/zsh/site-functions
 MAN      ?= 1
 
-INSTALLED := rguard-kv rguard-wal rguard-fp rguard-doctor rguard-recover rguard-backup
+INSTALLED := rguard-kv rguard-status rguard-reject rguard-wal rguard-fp rguard-doctor rguard-recover rguard-backup
 # rguard-converge needs its nodes with failpoints, and finds them beside itself. All are installed in libexec.
 LIBEXEC := rguard-converge rguard-kv example-sqlite example-sqlite-libraft
 COMMANDS := $(INSTALLED) rguard-converge rguard-sanitize

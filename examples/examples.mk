@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 # The examples in C. Those in C++, Go and Rust say in their opening comments how they are built.
 
-KV_SRC   := $(wildcard examples/kv/*.c examples/kv/*/*.c)
+KV_SRC   := $(wildcard examples/kv/*.c examples/kv/*/*.c raftlog/tool/status/*.c)
 # This is empty under a sanitizer, which has a heap of its own.
 LEADERS_HEAP := $(addprefix $(B)/,$(filter %.a,$(HEAP)))
 

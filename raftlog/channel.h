@@ -202,9 +202,11 @@ struct rguard_tls_files
 /* The settings with which a channel is opened. */
 struct rguard_channel_config
 {
-    uint64_t id;         /* This is the node's own id. */
-    uint64_t nonce;      /* This random number identifies the present run of the process. */
-    const char *address; /* This is the node's own address, as "host:port". */
+    uint64_t id;    /* This is the node's own id. */
+    uint64_t nonce; /* This random number identifies the present run of the process. */
+    /* This is the node's own address, as "host:port". With NULL the channel does not listen, as for
+     * a tool. */
+    const char *address;
     /* Peers are told that clients reach this node at this address. May be NULL. */
     const char *announce;
     /* A frame's body has at most this many bytes, except in an InstallSnapshot. */

@@ -643,6 +643,9 @@ struct rguard_replica_info
     uint64_t rejected;
     /* This many mitigations are in force, and they have made this many memory errors harmless. */
     uint64_t mitigations, tolerated;
+    /* This static word sums the replica up, as rguard-status does: "up", or else its recovery state,
+     * its standing, "starting", "closing", "full", "stalled" or "receiving". */
+    const char *state;
 };
 
 /* Describes the replica in as many bytes of @info as @info->size says.

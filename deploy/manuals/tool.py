@@ -19,7 +19,9 @@ SUMMARIES = {
     "rguard-fp": "arm and watch the failpoints of a running process",
     "rguard-kv": "replicated key-value server for Redis clients",
     "rguard-recover": "make a new cluster of a member that is left",
+    "rguard-reject": "have a cluster apply an entry that keeps failing as nothing",
     "rguard-sanitize": "run a node program under the sanitizers, with planted faults",
+    "rguard-status": "say how a cluster is, and what mends each trouble",
     "rguard-wal": "verify, repair, export and import a write-ahead log",
 }
 TERM = re.compile(r"( {2,6}(?=-)|  (?=\S))")

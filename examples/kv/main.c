@@ -160,7 +160,11 @@ int main(int argc, char **argv)
     {
         const char *name;
         int (*run)(int argc, char **argv);
-    } tools[] = {{"keygen", kv_tool_keygen}, {"user", kv_tool_user}, {"member", kv_tool_member}};
+    } tools[] = {{"keygen", kv_tool_keygen},
+                 {"user", kv_tool_user},
+                 {"member", kv_tool_member},
+                 {"status", kv_tool_status},
+                 {"reject", kv_tool_reject}};
     open_streams();
     act_as_process_1();
     signal(SIGPIPE, SIG_IGN);

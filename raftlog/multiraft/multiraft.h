@@ -10,12 +10,14 @@
  *     quiesce.c     stops the ticks of idle groups
  *     handover.c    hands over all groups with one datagram
  *     repair.c      scrubs the directory, and salvages a damaged shared log
+ *     status.c      answers rguard-status
  *
  * Invariant: the host never calls into a replica from within a call that a replica has made. */
 #ifndef RGUARD_RAFTLOG_MULTIRAFT_H
 #define RGUARD_RAFTLOG_MULTIRAFT_H
 
 #include "raftlog/net/codec.h"
+#include "raftlog/net/status.h"
 #include "raftlog/storage/repair.h"
 #include "raftlog/watchdog/watchdog.h"
 
@@ -283,6 +285,12 @@ int rguard__host_salvage_resume(const rguard_host *h);
 void rguard__host_scrub(rguard_host *h);
 /* Removes the folder @path with all that is in it. */
 int rguard__remove_tree(const char *path);
+
+/* ---- status.c -------------------------------------------------------------------------------- */
+
+/* Writes the reply to the status @request of node @from into @answer, and returns its length. */
+size_t rguard__host_status(rguard_host *h, uint64_t from,
+                           const struct rguard_status_request *request, uint8_t *answer);
 
 /* ---- group.c, transport.c, loop.c ------------------------------------------------------------ */
 

@@ -539,6 +539,10 @@ static size_t on_query(void *user, uint64_t from, const uint8_t *body, size_t le
 {
     uint8_t reply[RGUARD_QUERY_BYTES];
     struct message m;
+    struct rguard_status_request request;
+    if (rguard__status_request_decode(body, len, &request)) {
+        return rguard__host_status(user, from, &request, out);
+    }
     const struct group *g = addressee(user, body, len, &m);
     if (g == NULL || m.type != MESSAGE_QUERY || !rguard__vote_is_durable(g)) {
         return 0;

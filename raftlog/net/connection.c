@@ -129,6 +129,7 @@ void rguard__connection_fail(struct connection *conn, const char *why)
         rguard__transport_say(conn->c, RGUARD_LOG_WARN, "connection %s %s%s dropped: %s",
                               conn->session.is_client ? "to" : "from", peer, conn->address, why);
     }
+    conn->failure = why;
     rguard__connection_end(conn);
 }
 

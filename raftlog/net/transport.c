@@ -453,7 +453,7 @@ static int prepare(struct transport *c, char *errmsg, size_t cap)
         return rguard__fail(errmsg, cap, -EIO, "out of randomness");
     }
     int rv = load_keys(c, errmsg, cap);
-    return rv != 0 ? rv : find_self(c, errmsg, cap);
+    return rv != 0 || c->cfg.address == NULL ? rv : find_self(c, errmsg, cap);
 }
 
 static int open_handles(struct transport *c)
@@ -463,6 +463,9 @@ static int open_handles(struct transport *c)
     c->listener.data = c->udp.data = c;
     c->refs = 2;
     for_each_timer(c, open_timer);
+    if (c->cfg.address == NULL) {
+        return 0;
+    }
     int rv = rguard__transport_listen(c);
     return rv != 0 ? rv : rguard__transport_handover_listen(c);
 }

@@ -61,7 +61,9 @@ struct connection
     /* The connection was created at began_ms. It times out at deadline_ms, unless that is 0. */
     uint64_t began_ms, deadline_ms;
     struct rguard_session session; /* Without TLS, only session.is_client has a meaning. */
-    bool replied;                  /* This side has sent a message of the TLS handshake. */
+    /* While role.ended runs, this is the reason given to rguard__connection_fail(), or NULL. */
+    const char *failure;
+    bool replied; /* This side has sent a message of the TLS handshake. */
 
     /* The fields from here to `redial` are used only while this node dials the other end. */
     bool accepted; /* The other end has accepted the TCP connection. */

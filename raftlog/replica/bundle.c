@@ -23,6 +23,7 @@
 #include <raftguard/testing.h>
 
 #include <ctype.h>
+#include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
 #include <fnmatch.h>
@@ -95,6 +96,26 @@ static const char *final_path(const rguard_replica *rep, uint64_t index, char pa
 }
 
 /* ---- reports --------------------------------------------------------------------------------- */
+
+bool rguard__last_bundle(const rguard_replica *rep, char *path)
+{
+    uint64_t last = 0;
+    DIR *dir = rep->bundles != NULL ? opendir(rep->bundles->dir) : NULL;
+    if (dir == NULL) {
+        return false;
+    }
+    for (const struct dirent *e; (e = readdir(dir)) != NULL;) {
+        const char *dash = strrchr(e->d_name, '-');
+        const uint64_t index = dash != NULL ? strtoull(dash + 1, NULL, 10) : 0;
+        if (index > last &&
+            strcmp(strrchr(final_path(rep, index, path), '/') + 1, e->d_name) == 0) {
+            last = index;
+        }
+    }
+    closedir(dir);
+    final_path(rep, last, path);
+    return last != 0;
+}
 
 static void say_none(const rguard_replica *rep, uint64_t index, int error)
 {

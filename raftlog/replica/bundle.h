@@ -25,6 +25,9 @@ void rguard__bundle_note_between(rguard_replica *rep, const struct rguard_violat
 void rguard__bundles_tick(rguard_replica *rep);
 /* Returns true while a bundle is ordered and not finished. */
 bool rguard__bundle_is_owed(const rguard_replica *rep);
+/* Writes the path of this replica's bundle with the highest index into @path, which has PATH_MAX
+ * bytes. Returns false if there is none. It lists the directory. */
+bool rguard__last_bundle(const rguard_replica *rep, char *path);
 /* Makes the storing of the snapshot @put keep what unfinished bundles need. */
 void rguard__bundles_retain(rguard_replica *rep, struct rguard_put *put);
 /* Makes all ordered bundles now, and blocks meanwhile. It is for a replica that will not get to a

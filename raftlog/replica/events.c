@@ -180,6 +180,10 @@ static size_t on_membership_query(void *user, uint64_t from, const uint8_t *body
 {
     rguard_replica *rep = user;
     struct rguard_membership_msg card;
+    size_t status_bytes;
+    if (rguard__status_answer(rep, from, body, len, answer, &status_bytes)) {
+        return status_bytes;
+    }
     if (rguard__is_repairing(&rep->node) && !rep->node.closing) {
         rguard__membership_learn(&rep->peers, body, len);
     }

@@ -131,6 +131,7 @@ static void watch_members(rguard_replica *rep)
 void rguard__monitor(rguard_replica *rep)
 {
     struct rguard_monitor *m = &rep->monitor;
+    rguard__symptoms_watch(rep);
     watch_handovers(rep);
     if (changed(&m->term, rguard__term(rep->raft))) {
         rguard__event(&rep->node, "term", "\"term\":%" PRIu64, m->term);

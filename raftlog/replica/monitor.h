@@ -4,6 +4,7 @@
 #define RGUARD_RAFTLOG_MONITOR_H
 
 #include "raftlog/replica/readiness.h"
+#include "raftlog/replica/status.h"
 #include "raftlog/storage/storage.h"
 
 /* ---- metrics.c ------------------------------------------------------------------------------- */
@@ -61,6 +62,7 @@ struct rguard_monitor
     uint32_t members;
 
     struct rguard_readiness readiness;
+    struct rguard_symptoms symptoms;
 };
 
 /* Returns the label of @cause in metrics and events. */

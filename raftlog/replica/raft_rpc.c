@@ -69,6 +69,8 @@ int rguard__io_send(struct raft_io *io, struct raft_io_send *req,
     s->status = rguard__message_send(&rep->peers, &m, sending_part_done, s, &s->parts);
     if (s->parts == 0) {
         sending_over(rep, s, -ENOTCONN);
+    } else {
+        rguard__symptoms_count(rep, &m, true);
     }
     return 0;
 }
@@ -194,6 +196,7 @@ void rguard__deliver(rguard_replica *rep, struct raft_message *m)
         rguard__rpc_discard(m);
         return;
     }
+    rguard__symptoms_count(rep, m, false);
     rguard__disk_full_incoming(rep, m);
     rguard__batch_on_message(rep, m);
     rguard__before_receiving(rep, m);

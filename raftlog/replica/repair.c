@@ -161,6 +161,10 @@ static void keep_in_touch(rguard_replica *rep, struct rguard_damage_summary lack
                 ? "a person: a directory of release 0.1 is not re-synced, so move it away "
                   "and start again"
                 : "a leader with a majority of the others");
+        if (lack.records > 0) {
+            rguard__say(&rep->node, RGUARD_LOG_INFO, "repair: %llu records fetched, %zu missing",
+                        (unsigned long long)rep->repair.fetch.fetched, lack.records);
+        }
     }
 }
 

@@ -24,6 +24,8 @@
 /* After failing to store a snapshot, a follower ignores offers for an election timeout. The pause
  * doubles up to this many times, because each attempt is work for the leader. */
 #define DOUBLINGS 5u
+/* The progress of a transfer is logged every so many election timeouts. */
+#define PROGRESS_EVERY 10u
 
 /* A receiver collects one snapshot in a temporary file. It survives a change of leader if the new
  * one offers the same data. */
@@ -40,6 +42,7 @@ struct rguard_snapshot_receiver
     /* So many bytes of the snapshot are in the file, and so many have arrived. The difference waits
      * in the ring buffer. */
     uint64_t written, received;
+    uint64_t unlogged_ms; /* The progress has not been logged for this long. */
     /* The receiver is busy while the worker has it, and dropped once the transfer is abandoned. */
     bool busy, dropped;
 
@@ -311,12 +314,31 @@ void rguard__receiver_on_part(rguard_replica *rep, uint64_t peer,
     go_on(in);
 }
 
+uint64_t rguard__receiver_progress(const rguard_replica *rep, uint64_t *total)
+{
+    *total = rep->transfers.receiver->data.bytes;
+    return rep->transfers.receiver->received;
+}
+
+static void log_progress(struct rguard_snapshot_receiver *in)
+{
+    const struct rguard_node *node = &in->rep->node;
+    in->unlogged_ms += node->opt.heartbeat_ms;
+    if (in->unlogged_ms >= (uint64_t)PROGRESS_EVERY * node->opt.election_ms) {
+        in->unlogged_ms = 0;
+        rguard__say(node, RGUARD_LOG_INFO, "snapshot at %llu: %llu of %llu bytes received",
+                    in->snapshot.last_index, (unsigned long long)in->received,
+                    (unsigned long long)in->data.bytes);
+    }
+}
+
 void rguard__receiver_tick(rguard_replica *rep)
 {
-    const struct rguard_snapshot_receiver *in = rep->transfers.receiver;
+    struct rguard_snapshot_receiver *in = rep->transfers.receiver;
     if (in == NULL) {
         return;
     }
+    log_progress(in);
     const bool needless = in->snapshot.term == 0 ? !rguard__fill_helps(rep, in->data.index)
                                                  : rguard__applied(rep->raft) >= in->data.index;
     if (needless || rguard__now(&rep->node) - in->heard_ms >

@@ -264,6 +264,7 @@ int rguard_replica_info(rguard_replica *rep, struct rguard_replica_info *out)
         .inflight_bytes = rep->requests.inflight_bytes,
         .cluster = rep->node.member.cluster,
         .standing = rguard__standing(rep),
+        .state = rguard__state_word(rep),
         .strangers = rep->peers.refusals,
         .blocked_index = rep->blocked.why != RGUARD_BLOCK_NONE ? rep->blocked.index : 0,
         .rejected = rep->blocked.rejected,

@@ -16,6 +16,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/stat.h>
 #include <time.h>
 
 #include "guard/support/json.h"
@@ -52,6 +53,13 @@ static void say_where(const struct rguard_node *node, const struct rguard_violat
     }
 }
 
+static void remember(struct rguard_node *node, const struct rguard_violation *v, int64_t time)
+{
+    node->last_violation.kind = v->kind;
+    node->last_violation.time = time;
+    (void)rguard_violation_text(v, node->last_violation.text, sizeof node->last_violation.text);
+}
+
 void rguard__say_violation(struct rguard_node *node, const struct rguard_violation *v)
 {
     char text[512];
@@ -61,6 +69,7 @@ void rguard__say_violation(struct rguard_node *node, const struct rguard_violati
         rguard__say(node, RGUARD_LOG_ERROR, "%s", text);
     }
     say_where(node, v);
+    remember(node, v, time(NULL));
     rguard__violation_event(node, v);
     node->violations[v->kind < RGUARD_KINDS ? v->kind : RGUARD_V_NONE]++;
     rguard__history_add(v);
@@ -73,13 +82,15 @@ void rguard__violation_event(const struct rguard_node *node, const struct rguard
     rguard__event(node, "violation", "\"violation\":%s", json);
 }
 
-struct rguard__crash rguard__last_crash(const struct rguard_node *node, const char *path)
+struct rguard__crash rguard__last_crash(struct rguard_node *node, const char *path)
 {
     char text[512], names[RGUARD__SYMBOLS_BYTES];
     struct rguard__crash crash = {.flags = 0};
     const int rv = rguard__crash_load(path, &crash);
     if (rv == 0) {
         const bool aborted = crash.v.signo == SIGABRT;
+        struct stat file;
+        remember(node, &crash.v, stat(path, &file) == 0 ? file.st_mtime : time(NULL));
         (void)rguard_violation_text(&crash.v, text, sizeof text);
         rguard__crash_symbols(path, names);
         rguard__say(node, RGUARD_LOG_ERROR, "the last run ended by: %s%s%s%s", text,

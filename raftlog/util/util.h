@@ -117,6 +117,14 @@ struct rguard_node
     bool dead;  /* True once the storage has failed. The process ends after this loop step. */
 
     uint64_t violations[RGUARD_KINDS]; /* This counts the reported violations, by kind. */
+    /* This is the latest violation, which may have ended the last process, with its Unix time. The
+     * text is empty if there was none. */
+    struct
+    {
+        uint32_t kind;
+        int64_t time;
+        char text[256];
+    } last_violation;
     uint64_t repaired; /* This counts the damaged extents of the log that were repaired. */
     /* This says which damage keeps libraft from being started: none, a damaged log, a damaged
      * snapshot, or a state that has diverged from the majority's (replica/repair.c). */
@@ -143,7 +151,7 @@ void rguard__say_violation(struct rguard_node *node, const struct rguard_violati
 void rguard__violation_event(const struct rguard_node *node, const struct rguard_violation *v);
 /* Logs and returns the record in the crash file at @path. It is all zero if there is no such file.
  * For one that cannot be read, only the flag RGUARD__CRASH_FAULT is set. */
-struct rguard__crash rguard__last_crash(const struct rguard_node *node, const char *path);
+struct rguard__crash rguard__last_crash(struct rguard_node *node, const char *path);
 /* Formats an error text into @errmsg, which may be NULL, and returns @rv. */
 int rguard__fail(char *errmsg, size_t cap, int rv, const char *fmt, ...)
     __attribute__((format(printf, 4, 5)));

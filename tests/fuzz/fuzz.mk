@@ -17,7 +17,8 @@ $(B)/obj/tests/fuzz/%.o: CPPFLAGS += $(addprefix -I,$(LAYERS)) -Itests/sim
 # Besides the library, the targets use the simulated disk and the parsers of rguard-kv and rguard-wal.
 FUZZ_OBJ := $(call objects,$(SIM_DISK) tests/sim/dump.c \
     $(addprefix examples/kv/,arena/*.c data/*.c support/*.c tool/connection.c) \
-    $(addprefix raftlog/tool/wal/,input.c raft_uv_format.c))
+    $(addprefix raftlog/tool/wal/,input.c raft_uv_format.c) \
+    $(addprefix raftlog/tool/status/,reply.c diagnose.c remedies.c print.c))
 
 $(B)/fuzz/%: $(B)/obj/tests/fuzz/%.o $(FUZZ_OBJ) $(B)/libraftguard.a
 	$(call link,-fsanitize=fuzzer -ljson-c)

@@ -265,6 +265,7 @@ static void guarded_info(struct kv_backend *b, struct kv_backend_info *info)
                                      .applied_index = i.applied_index,
                                      .leader_id = i.leader_id,
                                      .leader_announce = i.leader_announce,
+                                     .state = i.state,
                                      .blocked_index = i.blocked_index,
                                      .rejected = i.rejected,
                                      .reloads = i.reloads,

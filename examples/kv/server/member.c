@@ -4,7 +4,8 @@
  * (context.c).
  *
  * LIST is a read. After its barrier the leader has committed all that it inherited, so a change by
- * an earlier leader that the list does not show will never happen. */
+ * an earlier leader that the list does not show will never happen. STATE is this node's own state
+ * in one word; only the node itself knows that it is poisoned, say. */
 
 #include "client.h"
 #include "examples/kv/support/log.h"
@@ -113,6 +114,8 @@ void kv_serve_member(struct call *call)
         kv_reply_call_arity(call, "MEMBER");
     } else if (c->server->ctx.ops->members == NULL) {
         resp_error(&c->out, "ERR the members of a bare cluster are fixed");
+    } else if (argc == 2 && kv_is_word(argv[1], "STATE")) {
+        resp_simple(&c->out, kv_info(&c->server->ctx).state);
     } else if (!kv_is_word(argv[1], "LIST")) {
         change(c, words, argc - 1);
     } else if (argc == 2) {

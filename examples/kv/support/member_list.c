@@ -96,6 +96,7 @@ static bool parse_line(char *line, struct kv_member *m)
     if (!kv_number(take(&line, "id="), 1, UINT64_MAX, &m->id)) {
         return false;
     }
+    m->state[0] = '\0';
     snprintf(m->address, sizeof m->address, "%s", printable(take(&line, "address=")));
     snprintf(m->announce, sizeof m->announce, "%s", printable(take(&line, "announce=")));
     return take_flag(&line, "votes=", &m->votes) && take_flag(&line, "leads=", &m->leads) &&

@@ -26,6 +26,7 @@ struct kv_member
     /* An address that is not known is "-". */
     char address[KV_ADDRESS_CAP], announce[KV_ADDRESS_CAP];
     bool votes, leads, alive, learns; /* learns is true for a recovering member. */
+    char state[16];                   /* This is the member's reply to MEMBER STATE, or is empty. */
 };
 
 struct kv_member_list

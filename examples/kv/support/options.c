@@ -20,11 +20,16 @@ static const char usage[] =
     "       rguard-kv keygen FILE                     makes a cluster key\n"
     "       rguard-kv user NAME read|write|operate    makes a line for --users\n"
     "       rguard-kv member --help                   lists and changes members\n"
+    "       rguard-kv status --help                   says how a cluster is, and what mends it\n"
+    "       rguard-kv reject --help                   gets past an entry that keeps failing\n"
     "\n"
     "One node of a replicated key-value store on raftguard. Redis clients, plain or for a\n"
     "cluster, can use its strings, counters, expiry and transactions; COMMAND LIST names the\n"
     "commands. Reads are linearizable.\n"
-    "\n"
+    "\n";
+
+/* C allows no longer string, so the help has two parts. */
+static const char usage_options[] =
     "  --id N                this node, one of --peers\n"
     "  --listen HOST:PORT    RESP; the other nodes send clients here with -MOVED\n"
     "  --peers ID=HOST:PORT,...  raft addresses of all nodes, this one included; an empty "
@@ -384,7 +389,7 @@ int kv_options_parse(int argc, char **argv, struct kv_settings *set)
     opterr = 0;
     while ((c = getopt_long(argc, argv, ":h", options, &which)) != -1) {
         if (c == 'h') {
-            return fputs(usage, stdout) < 0 ? EXIT_FAILURE : 0;
+            return printf("%s%s", usage, usage_options) < 0 ? EXIT_FAILURE : 0;
         }
         if (c == LONG('v')) {
             printf("rguard-kv %s\n", rguard_version());

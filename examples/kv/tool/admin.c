@@ -13,11 +13,14 @@
 
 #include "examples/kv/support/options.h"
 
+#include <pthread.h>
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
 
 #define PAUSE_MS 50
+#define DELAY_MS 2000 /* After this time the user is told why a list has not come. */
+#define BRIEF_MS 1000 /* A node gets this long for an answer that the command can do without. */
 #define MOVED    "MOVED 0 "
 
 int kv_admin_add_node(struct kv_admin *e, const char *address)
@@ -91,6 +94,7 @@ static int take_member_list(struct kv_admin *e)
 int kv_admin_list(struct kv_admin *e, bool local)
 {
     struct kv_conn *conn = &e->conn;
+    const uint64_t began_ms = kv_now_ms();
     for (;; try_next_node(e)) {
         enum kv_reply reply = conn->bio != NULL ? KV_REPLY_OK : kv_conn_open(conn, e->nodes[e->at]);
         if (reply == KV_REPLY_OK) {
@@ -104,6 +108,67 @@ int kv_admin_list(struct kv_admin *e, bool local)
         }
         if (!pause_before_retry(e, conn->text)) {
             return EXIT_TIMEOUT;
+        }
+        if (e->on_delay != NULL && kv_now_ms() - began_ms >= DELAY_MS) {
+            e->on_delay(e);
+            e->on_delay = NULL;
+        }
+    }
+}
+
+bool kv_admin_glance(struct kv_admin *e)
+{
+    struct kv_conn conn = e->conn;
+    bool listed = false;
+    conn.bio = NULL;
+    for (unsigned i = 0; i < e->n_nodes && !listed && kv_now_ms() < e->conn.deadline_ms; i++) {
+        conn.deadline_ms = kv_now_ms() + BRIEF_MS;
+        listed = kv_conn_open(&conn, e->nodes[i]) == KV_REPLY_OK &&
+                 kv_conn_ask(&conn, "list local") == KV_REPLY_OK &&
+                 kv_member_list_parse(conn.text, &e->members) && e->members.n > 0;
+        kv_conn_close(&conn);
+    }
+    return listed;
+}
+
+/* ---- the members' own states ----------------------------------------------------------------- */
+
+struct question
+{
+    struct kv_conn conn;
+    struct kv_member *member;
+    pthread_t thread;
+    bool started;
+};
+
+/* A member of an earlier release replies with an error, and its state stays empty. */
+static void *ask_state(void *question)
+{
+    struct question *q = question;
+    const char *word = q->conn.text;
+    if (kv_conn_open(&q->conn, q->member->announce) == KV_REPLY_OK &&
+        kv_conn_ask(&q->conn, "state") == KV_REPLY_OK && strlen(word) < sizeof q->member->state &&
+        word[strspn(word, "abcdefghijklmnopqrstuvwxyz_")] == '\0') {
+        strcpy(q->member->state, word);
+    }
+    kv_conn_close(&q->conn);
+    return NULL;
+}
+
+void kv_admin_ask_states(struct kv_admin *e)
+{
+    static struct question questions[RGUARD_MAX_MEMBERS];
+    for (unsigned i = 0; i < e->members.n; i++) {
+        struct question *q = &questions[i];
+        *q = (struct question){.conn = e->conn, .member = &e->members.all[i]};
+        q->conn.bio = NULL;
+        q->conn.deadline_ms = kv_now_ms() + BRIEF_MS;
+        q->started = strcmp(q->member->announce, "-") != 0 &&
+                     pthread_create(&q->thread, NULL, ask_state, q) == 0;
+    }
+    for (unsigned i = 0; i < e->members.n; i++) {
+        if (questions[i].started) {
+            pthread_join(questions[i].thread, NULL);
         }
     }
 }

@@ -23,6 +23,8 @@ struct kv_admin
     /* This is the last reason to retry, which is shown after a timeout. */
     char last_error[KV_ADDRESS_CAP + 512];
     struct kv_member_list members;
+    /* If this is not NULL, it is called once when a list has been awaited for two seconds. */
+    void (*on_delay)(struct kv_admin *e);
 };
 
 /* Adds @address to the known nodes unless it is there, and returns its index. Returns -1 if it is
@@ -32,6 +34,13 @@ int kv_admin_add_node(struct kv_admin *e, const char *address);
 /* Fetches the member list into e->members: from the leader, or with @local from the first node that
  * answers. */
 int kv_admin_list(struct kv_admin *e, bool local);
+
+/* Fetches into e->members the list of the first node that answers within a second, leader or not.
+ * Returns false, and says nothing, if none does. */
+bool kv_admin_glance(struct kv_admin *e);
+
+/* Asks all members in e->members at once for their own states, for a second at most. */
+void kv_admin_ask_states(struct kv_admin *e);
 
 /* Has the leader make @change. If the leader is lost meanwhile, it finds out from the next one
  * whether the change was made. */

@@ -12,6 +12,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <strings.h>
+#include <sys/param.h>
 
 static const char usage[] =
     "usage: rguard-kv member --at HOST:PORT[,HOST:PORT...] [options] COMMAND\n"
@@ -157,24 +158,39 @@ static const char *role_of(const struct kv_member *m)
     return m->leads ? "leader" : m->votes ? "voter" : "standby";
 }
 
+/* A member that finds nothing wrong with itself is still down if the leader does not hear it. */
 static const char *state_of(const struct kv_member *m)
 {
+    if (m->state[0] != '\0' && strcmp(m->state, "up") != 0) {
+        return m->state;
+    }
     return !m->alive ? "down" : m->learns ? "learner" : "up";
 }
 
-static void print_table(const struct kv_member_list *members)
+static void print_table(FILE *to, const struct kv_member_list *members)
 {
-    int width = (int)strlen("ADDRESS");
+    int address = (int)strlen("ADDRESS"), state = 8;
     for (const struct kv_member *m = members->all; m < members->all + members->n; m++) {
-        width = (int)strlen(m->address) > width ? (int)strlen(m->address) : width;
+        address = MAX(address, (int)strlen(m->address));
+        state = MAX(state, (int)strlen(state_of(m)));
     }
-    printf("ID  ROLE     STATE    LAG     %-*s  CLIENTS\n", width, "ADDRESS");
+    fprintf(to, "ID  ROLE     %-*s LAG     %-*s  CLIENTS\n", state, "STATE", address, "ADDRESS");
     for (const struct kv_member *m = members->all; m < members->all + members->n; m++) {
-        printf("%-3" PRIu64 " %-8s %-8s %-7" PRIu64 " %-*s  %s\n", m->id, role_of(m), state_of(m),
-               m->lag, width, m->address, m->announce);
+        fprintf(to, "%-3" PRIu64 " %-8s %-*s %-7" PRIu64 " %-*s  %s\n", m->id, role_of(m), state,
+                state_of(m), m->lag, address, m->address, m->announce);
     }
     if (members->changing) {
-        puts("A change is under way, and may still be undone.");
+        fputs("A change is under way, and may still be undone.\n", to);
+    }
+}
+
+/* Says on standard error why the command waits, and what the first node that answers knows. */
+static void explain_delay(struct kv_admin *e)
+{
+    (void)kv_complain(0, "waiting for a leader (rguard-kv status says more)", e->last_error);
+    if (kv_admin_glance(e)) {
+        kv_admin_ask_states(e);
+        print_table(stderr, &e->members);
     }
 }
 
@@ -192,8 +208,9 @@ static void print_json(const struct kv_member_list *members)
                m->address);
         printf(announced ? "\"announce\":\"%s\"," : "\"announce\":%s,",
                announced ? m->announce : "null");
-        printf("\"votes\":%s,\"leads\":%s,\"alive\":%s,\"learns\":%s,\"lag\":%" PRIu64 "}",
+        printf("\"votes\":%s,\"leads\":%s,\"alive\":%s,\"learns\":%s,\"lag\":%" PRIu64 ",",
                truth(m->votes), truth(m->leads), truth(m->alive), truth(m->learns), m->lag);
+        printf("\"state\":\"%s\"}", state_of(m));
     }
     puts("]}");
 }
@@ -207,10 +224,16 @@ int kv_tool_member(int argc, char **argv)
     if (code >= 0) {
         return code;
     }
+    admin.on_delay = arguments.list && !arguments.local ? explain_delay : NULL;
     code = arguments.list ? kv_admin_list(&admin, arguments.local)
                           : kv_admin_change(&admin, &arguments.change);
     if (code == 0 && arguments.list) {
-        (arguments.json ? print_json : print_table)(&admin.members);
+        kv_admin_ask_states(&admin);
+        if (arguments.json) {
+            print_json(&admin.members);
+        } else {
+            print_table(stdout, &admin.members);
+        }
     }
     kv_conn_close(&admin.conn);
     SSL_CTX_free(admin.conn.tls);

@@ -1,0 +1,185 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The command lines of rguard-status and rguard-reject. */
+#include "raftlog/tool/status/status.h"
+#include "raftlog/util/address.h"
+
+#include <getopt.h>
+#include <signal.h>
+#include <stdlib.h>
+#include <string.h>
+
+enum { GO_ON = -1, EXIT_TROUBLE = 2, EXIT_NO_WRITES = 3 };
+
+#define SHARED_OPTIONS                                                                         \
+    "  --key-file F          the cluster key\n"                                                \
+    "  --cert F --cert-key F --ca F  or a member's certificate. With neither: loopback only\n" \
+    "  --group N             this group of a multi-Raft host\n"
+
+static const char status_help[] =
+    "[options] ADDRESS...\n"
+    "\n"
+    "Says how a cluster is, how many more failures it survives, and what mends each trouble.\n"
+    "ADDRESS is the HOST:PORT at which any member listens for its peers. The other members are\n"
+    "found from there, and all are asked at once. No leader is needed.\n"
+    "\n" SHARED_OPTIONS
+    "  --json                prints one line of JSON\n"
+    "  --timeout SECONDS     how long the members have to answer; default 1.5\n"
+    "  -h, --help, --version\n"
+    "\n"
+    "exit: 0 healthy, 1 no member has reported, 2 trouble, 3 takes no writes, 64 bad usage\n";
+
+static const char reject_help[] =
+    "--index N [--force] [options] ADDRESS...\n"
+    "\n"
+    "Has a cluster apply an entry as nothing, because that entry keeps failing in the engine and\n"
+    "blocks all later ones. ADDRESS is the HOST:PORT at which any member listens for its peers.\n"
+    "Says who has failed, who has not answered and what may be lost, and waits for the effect.\n"
+    "\n"
+    "  --index N             the entry, as the status names it\n"
+    "  --force               also if a member does not answer, or may have applied the entry. "
+    "That\n"
+    "                        can undo a write which a client has seen\n" SHARED_OPTIONS
+    "  --timeout SECONDS     how long to keep trying; default 30\n"
+    "  -h, --help, --version\n"
+    "\n"
+    "exit: 0 done, 1 no member has reported, 2 refused, 4 timed out with nothing changed,\n"
+    "5 outcome not known, 64 bad usage\n";
+
+static const struct option options[] = {
+    {"key-file", required_argument, NULL, 'k'}, {"cert", required_argument, NULL, 'c'},
+    {"cert-key", required_argument, NULL, 'p'}, {"ca", required_argument, NULL, 'a'},
+    {"group", required_argument, NULL, 'g'},    {"timeout", required_argument, NULL, 't'},
+    {"index", required_argument, NULL, 'i'},    {"force", no_argument, NULL, 'f'},
+    {"json", no_argument, NULL, 'j'},           {"help", no_argument, NULL, 'h'},
+    {"version", no_argument, NULL, 'v'},        {NULL, 0, NULL, 0},
+};
+
+/* ---- the command line: these return GO_ON or an exit code ------------------------------------ */
+
+static int take_positive(const struct st_options *o, const char *flag, uint64_t *out)
+{
+    return st_number(optarg, out) && *out != 0
+               ? GO_ON
+               : st_complain(o, ST_EXIT_USAGE, flag, "not a number above 0");
+}
+
+static int take_timeout(struct st_options *o)
+{
+    char *end;
+    const double seconds = strtod(optarg, &end);
+    if (*end != '\0' || !(seconds >= 0.01 && seconds <= 86400)) {
+        return st_complain(o, ST_EXIT_USAGE, "--timeout", "not 0.01 to 86400 seconds");
+    }
+    o->timeout_ms = (uint64_t)(seconds * 1000);
+    return GO_ON;
+}
+
+static int take_option(struct st_options *o, int letter, const char *word, const char *help)
+{
+    const char **file = letter == 'k'   ? &o->tls.key
+                        : letter == 'c' ? &o->tls.cert
+                        : letter == 'p' ? &o->tls.cert_key
+                        : letter == 'a' ? &o->tls.ca
+                                        : NULL;
+    const bool rejects = help == reject_help;
+    if (file != NULL) {
+        *file = optarg;
+    } else if (letter == 'g') {
+        return take_positive(o, "--group", &o->group);
+    } else if (letter == 'i' && rejects) {
+        return take_positive(o, "--index", &o->index);
+    } else if (letter == 't') {
+        return take_timeout(o);
+    } else if (letter == (rejects ? 'f' : 'j')) {
+        *(rejects ? &o->force : &o->json) = true;
+    } else if (letter == 'h') {
+        printf("usage: %s %s", o->name, help);
+        return 0;
+    } else if (letter == 'v') {
+        printf("%s %s\n", o->name, rguard_version());
+        return 0;
+    } else {
+        return st_complain(o, ST_EXIT_USAGE, letter == 'i' ? "--index" : word,
+                           letter == ':' ? "needs a value" : "no such option (--help)");
+    }
+    return GO_ON;
+}
+
+static int check(const struct st_options *o, bool rejects)
+{
+    const struct rguard_tls_files *t = &o->tls;
+    const int certificate_files = (t->cert != NULL) + (t->cert_key != NULL) + (t->ca != NULL);
+    struct rguard_endpoints unused;
+    if (o->n_addresses == 0 || o->n_addresses > RGUARD_MAX_MEMBERS) {
+        return st_complain(o, ST_EXIT_USAGE, "usage", "1 to 16 addresses are needed (--help)");
+    }
+    if (rejects && o->index == 0) {
+        return st_complain(o, ST_EXIT_USAGE, "usage", "--index is needed (--help)");
+    }
+    if (certificate_files != 0 && (certificate_files != 3 || t->key != NULL)) {
+        return st_complain(o, ST_EXIT_USAGE, "usage",
+                           "either --key-file, or all of --cert, --cert-key and --ca");
+    }
+    for (unsigned i = 0; i < o->n_addresses; i++) {
+        if (rguard__address_parse(o->addresses[i], &unused) != 0) {
+            return st_complain(o, ST_EXIT_USAGE, o->addresses[i], "not a HOST:PORT");
+        }
+    }
+    return GO_ON;
+}
+
+static int parse(struct st_options *o, int argc, char **argv, const char *help)
+{
+    opterr = 0;
+    for (int letter; (letter = getopt_long(argc, argv, ":h", options, NULL)) != -1;) {
+        const int code = take_option(o, letter, argv[optind - 1], help);
+        if (code != GO_ON) {
+            return code;
+        }
+    }
+    o->addresses = argv + optind;
+    o->n_addresses = (unsigned)(argc - optind);
+    return check(o, help == reject_help);
+}
+
+/* ---- the commands ---------------------------------------------------------------------------- */
+
+static int show_status(const struct st_options *o)
+{
+    static struct st_survey survey; /* These two are too large for the stack. */
+    static struct st_diagnosis d;
+    if (!st_ask_all(o, o->timeout_ms, &survey)) {
+        return ST_EXIT_FAILED;
+    }
+    if (!st_diagnose(&survey, &d)) {
+        return st_complain_of_silence(o, &survey);
+    }
+    (o->json ? st_print_json : st_print_table)(stdout, o, &d);
+    return !d.takes_writes && !d.of_hosts ? EXIT_NO_WRITES : d.troubles > 0 ? EXIT_TROUBLE : 0;
+}
+
+static int run(const char *prefix, bool rejects, int argc, char **argv)
+{
+    char name[64];
+    struct st_options o = {.name = name, .prefix = prefix, .timeout_ms = rejects ? 30000 : 1500};
+    snprintf(name, sizeof name, "%s%s", prefix, rejects ? "reject" : "status");
+    signal(SIGPIPE, SIG_IGN);
+    int code = parse(&o, argc, argv, rejects ? reject_help : status_help);
+    if (code == GO_ON) {
+        code = rejects ? st_reject(&o) : show_status(&o);
+    }
+    if (fflush(stdout) != 0 || ferror(stdout)) {
+        return st_complain(&o, ST_EXIT_FAILED, "standard output", "could not be written");
+    }
+    return code;
+}
+
+int rguard_status_main(const char *prefix, int argc, char **argv)
+{
+    return run(prefix, false, argc, argv);
+}
+
+int rguard_reject_main(const char *prefix, int argc, char **argv)
+{
+    return run(prefix, true, argc, argv);
+}

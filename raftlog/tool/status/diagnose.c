@@ -1,0 +1,351 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Puts the replies together. Each node has listed its own troubles; this file adds those that only
+ * the whole shows: a member that does not answer, two that cannot reach each other, a lost majority.
+ *
+ * One reply, the reference, says who the members are. It is the leader's, or else the one with the
+ * longest log.
+ *
+ * Invariant: a voter counts towards the failures that the cluster survives only if there is evidence
+ * that it works. */
+#include "raftlog/tool/status/status.h"
+
+#include <raftguard/testing.h>
+
+#include <inttypes.h>
+#include <stdarg.h>
+#include <string.h>
+
+/* An answer that takes this many ms is mentioned as slow. */
+#define SLOW_ANSWER_MS 30u
+
+#define FOR_EACH_NODE(node, s) \
+    for (const struct st_node *node = (s)->nodes; node < (s)->nodes + (s)->n; node++)
+#define FOR_EACH_MEMBER(m, d) \
+    for (struct st_member *m = (d)->members; m < (d)->members + (d)->n_members; m++)
+
+static bool is(const char *a, const char *b)
+{
+    return strcmp(a, b) == 0;
+}
+
+enum severity { TROUBLE, NOTE };
+
+__attribute__((format(printf, 5, 6))) static void find(struct st_diagnosis *d,
+                                                       const struct st_member *m,
+                                                       enum severity severity, const char *code,
+                                                       const char *fmt, ...)
+{
+    va_list args;
+    d->troubles += severity == TROUBLE;
+    if (d->n_findings < sizeof d->findings / sizeof d->findings[0]) {
+        struct st_finding *f = &d->findings[d->n_findings++];
+        *f = (struct st_finding){.member = m, .code = code, .is_note = severity == NOTE};
+        va_start(args, fmt);
+        vsnprintf(f->text, sizeof f->text, fmt, args);
+        va_end(args);
+    }
+}
+
+/* ---- who the members are --------------------------------------------------------------------- */
+
+static unsigned count_in_cluster(const struct st_survey *s, uint64_t cluster)
+{
+    unsigned n = 0;
+    FOR_EACH_NODE (node, s) {
+        n += node->outcome == ST_ANSWERED && node->reply.cluster == cluster && cluster != 0;
+    }
+    return n;
+}
+
+/* Tells whether @a knows the members better than @b. */
+static bool knows_better(const struct st_survey *s, const struct st_reply *a,
+                         const struct st_reply *b)
+{
+    const unsigned with_a = count_in_cluster(s, a->cluster),
+                   with_b = count_in_cluster(s, b->cluster);
+    const bool a_leads = is(a->role, "leader"), b_leads = is(b->role, "leader");
+    if ((a->n_members == 0) != (b->n_members == 0)) {
+        return b->n_members == 0;
+    }
+    if (with_a != with_b || a->cluster != b->cluster) {
+        return with_a > with_b;
+    }
+    return a_leads != b_leads ? a_leads : a_leads ? a->term > b->term : a->last > b->last;
+}
+
+static const struct st_node *reference_of(const struct st_survey *s)
+{
+    const struct st_node *best = NULL;
+    FOR_EACH_NODE (node, s) {
+        if (node->outcome == ST_ANSWERED &&
+            (best == NULL || knows_better(s, &node->reply, &best->reply))) {
+            best = node;
+        }
+    }
+    return best;
+}
+
+static bool is_ours(const struct st_diagnosis *d, const struct st_node *node)
+{
+    return node->outcome == ST_ANSWERED &&
+           (node->reply.cluster == d->cluster || node->reply.cluster == 0);
+}
+
+static struct st_member *member(struct st_diagnosis *d, uint64_t id)
+{
+    FOR_EACH_MEMBER (m, d) {
+        if (m->id == id) {
+            return m;
+        }
+    }
+    return NULL;
+}
+
+/* Adds a member unless it is there, and keeps the members in the order of their ids. */
+static void add_member(struct st_diagnosis *d, uint64_t id, const char *address, const char *role)
+{
+    if (member(d, id) != NULL || d->n_members == ST_MAX_NODES) {
+        return;
+    }
+    unsigned i = d->n_members++;
+    for (; i > 0 && d->members[i - 1].id > id; i--) {
+        d->members[i] = d->members[i - 1];
+    }
+    d->members[i] = (struct st_member){.id = id,
+                                       .address = address,
+                                       .role = role,
+                                       .release = "",
+                                       .lag = UINT64_MAX,
+                                       .votes = is(role, "voter")};
+}
+
+/* The hosts are all that any host names. A node that is no member is listed if the operator has
+ * asked for it. */
+static void list_members(struct st_diagnosis *d, const struct st_survey *s,
+                         const struct st_node *reference)
+{
+    FOR_EACH_NODE (node, s) {
+        const bool counts = node == reference || (d->of_hosts && is_ours(d, node));
+        for (unsigned i = 0; counts && i < node->reply.n_members; i++) {
+            const struct st_listed *l = &node->reply.members[i];
+            add_member(d, l->id, l->address, d->of_hosts ? "host" : l->votes ? "voter" : "standby");
+        }
+    }
+    FOR_EACH_NODE (node, s) {
+        if (node->is_given && is_ours(d, node)) {
+            add_member(d, node->id, node->address, "none");
+        }
+    }
+}
+
+/* ---- each member ----------------------------------------------------------------------------- */
+
+/* Returns the node that has answered as @m, at its own address if possible. If none has, it returns
+ * the node at that address, or NULL if that was not asked. */
+static const struct st_node *node_of(const struct st_diagnosis *d, const struct st_survey *s,
+                                     const struct st_member *m)
+{
+    const struct st_node *at_address = NULL, *with_id = NULL;
+    FOR_EACH_NODE (node, s) {
+        at_address = is(node->address, m->address) ? node : at_address;
+        if (is_ours(d, node) && node->id == m->id && (with_id == NULL || node == at_address)) {
+            with_id = node;
+        }
+    }
+    return with_id != NULL ? with_id : at_address;
+}
+
+/* Returns what some other node that is in touch with @m lists about it, or NULL. */
+static const struct st_listed *reached_by_any(const struct st_diagnosis *d,
+                                              const struct st_survey *s, const struct st_member *m)
+{
+    FOR_EACH_NODE (node, s) {
+        const struct st_listed *l = is_ours(d, node) ? st_listed(&node->reply, m->id) : NULL;
+        if (l != NULL && l->reached && node->id != m->id) {
+            return l;
+        }
+    }
+    return NULL;
+}
+
+static void take_old(struct st_diagnosis *d, struct st_member *m, const char *release, bool works)
+{
+    m->state = "old";
+    m->release = release;
+    m->works = works;
+    find(d, m, NOTE, "old_release", "it runs release %s, which reports no status",
+         release[0] != '\0' ? release : "0.1 or 0.2");
+}
+
+static void take_reply(struct st_diagnosis *d, struct st_member *m, const struct st_node *node)
+{
+    const struct st_reply *r = &node->reply;
+    m->reply = r;
+    m->state = r->state;
+    m->release = r->release;
+    m->works = is(r->state, "up") || is(r->state, "probation");
+    if (node->answer_ms >= SLOW_ANSWER_MS) {
+        find(d, m, NOTE, "slow_network", "its answer took %" PRIu64 " ms", node->answer_ms);
+    }
+}
+
+static void examine(struct st_diagnosis *d, const struct st_survey *s, struct st_member *m)
+{
+    const struct st_node *node = node_of(d, s, m);
+    const struct st_listed *seen = reached_by_any(d, s, m);
+    if (node == NULL || node->outcome == ST_DOWN) {
+        m->state = "down";
+        find(d, m, TROUBLE, "down", "it cannot be reached at %s: %s", m->address,
+             node != NULL ? node->why : "there are too many addresses to ask");
+    } else if (node->outcome == ST_HUNG_UP) {
+        take_old(d, m, seen == NULL ? "" : seen->first_release ? "0.1" : "0.2", seen != NULL);
+    } else if (node->outcome != ST_ANSWERED) {
+        m->state = node->outcome == ST_SILENT ? "hung" : "refused";
+        find(d, m, TROUBLE, m->state, "%s", node->why);
+    } else if (node->id != m->id || !is_ours(d, node)) {
+        m->state = "foreign";
+        find(d, m, TROUBLE, "foreign", "at %s answers node %" PRIu64 " of cluster %016" PRIx64,
+             m->address, node->id, node->reply.cluster);
+    } else if (node->reply.is_old) {
+        take_old(d, m, "0.2", true);
+    } else {
+        take_reply(d, m, node);
+    }
+    FOR_EACH_NODE (twin, s) {
+        if (m->reply != NULL && is_ours(d, twin) && twin->id == m->id &&
+            twin->nonce != node->nonce) {
+            find(d, m, TROUBLE, "duplicate_id", "another process answers with its id at %s",
+                 twin->address);
+        }
+    }
+}
+
+/* Returns the leader. One of an earlier release may be known only from its followers. */
+static struct st_member *leader_of(struct st_diagnosis *d, const struct st_node *reference)
+{
+    if (is(reference->reply.role, "leader")) {
+        return member(d, reference->id);
+    }
+    FOR_EACH_MEMBER (m, d) {
+        struct st_member *followed = m->reply != NULL ? member(d, m->reply->leader) : NULL;
+        if (followed != NULL && is(followed->state, "old")) {
+            return followed;
+        }
+    }
+    return NULL;
+}
+
+/* Takes the leader's word on a member. A member that does not answer this tool may well work, and
+ * one that does may be cut off from the leader. */
+static void hear_leader(const struct st_member *leader, struct st_member *m)
+{
+    const struct st_listed *l = leader->reply != NULL ? st_listed(leader->reply, m->id) : NULL;
+    if (l != NULL) {
+        m->lag = l->lag;
+        m->works = l->reached && (m->works || is(m->state, "refused"));
+    }
+    if (m->reply != NULL && m->reply->leader != leader->id) {
+        m->works = false;
+    }
+}
+
+/* Adds the troubles that @m has reported, and names the running members that it cannot reach. */
+static void list_troubles(struct st_diagnosis *d, const struct st_member *m)
+{
+    const struct st_reply *r = m->reply;
+    for (const struct st_line *l = r->lines; l < r->lines + r->n_lines; l++) {
+        const unsigned n = d->n_findings;
+        if (!is(l->code, "no_leader") || d->leader != NULL || d->of_hosts) {
+            find(d, m, l->is_note ? NOTE : TROUBLE, l->code, "%s", l->text);
+        }
+        if (d->n_findings > n) {
+            d->findings[n].group = l->group;
+        }
+    }
+    for (const struct st_listed *l = r->members; l < r->members + r->n_members; l++) {
+        const struct st_member *other = member(d, l->id);
+        if (!l->reached && other != NULL && is(m->state, "up") &&
+            (is(other->state, "up") || is(other->state, "old"))) {
+            find(d, m, TROUBLE, "unreachable", "it cannot reach member %" PRIu64, l->id);
+        }
+    }
+    if (is(m->role, "none") && r->n_lines == 0) {
+        find(d, m, TROUBLE, "removed", "it is not a member of the cluster");
+    }
+    if (r->violation[0] != '\0') {
+        find(d, m, NOTE, "violation", "%s", r->violation);
+    }
+    if (r->bundle[0] != '\0') {
+        find(d, m, NOTE, "bundle", "its last bundle is %s", r->bundle);
+    }
+}
+
+/* ---- the cluster ----------------------------------------------------------------------------- */
+
+static void count_voters(struct st_diagnosis *d, const struct st_node *reference)
+{
+    struct st_member *leader = leader_of(d, reference);
+    unsigned running = 0;
+    d->leader = leader;
+    FOR_EACH_MEMBER (m, d) {
+        running += m->votes && (m->reply != NULL || is(m->state, "old"));
+        if (leader != NULL) {
+            hear_leader(leader, m);
+        } else if (m->reply != NULL && m->reply->last <= reference->reply.last) {
+            m->lag = reference->reply.last - m->reply->last;
+        }
+        d->voters += m->votes;
+        d->working += m->votes && (m->works || RGUARD_TEST_OFF("status_evidence"));
+    }
+    d->majority = d->voters / 2 + 1;
+    d->takes_writes = leader != NULL && leader->works && d->working >= d->majority;
+    if (leader != NULL) {
+        leader->role = "leader";
+    }
+    if (running < d->majority && d->voters > 0) {
+        find(d, NULL, TROUBLE, "no_majority", "only %u of its %u voters answer, and it needs %u",
+             running, d->voters, d->majority);
+    } else if (leader == NULL) {
+        find(d, NULL, TROUBLE, "no_election", "it has no leader");
+    }
+}
+
+/* Mentions each address from the command line that has not been shown as a member's. */
+static void list_strays(struct st_diagnosis *d, const struct st_survey *s)
+{
+    FOR_EACH_NODE (node, s) {
+        bool shown = !node->is_given || is_ours(d, node);
+        FOR_EACH_MEMBER (m, d) {
+            shown = shown || is(m->address, node->address);
+        }
+        if (!shown) {
+            find(d, NULL, NOTE, "not_a_member", "no member answers at %s: %s", node->address,
+                 node->outcome == ST_ANSWERED ? "that node is of another cluster" : node->why);
+        }
+    }
+}
+
+bool st_diagnose(const struct st_survey *s, struct st_diagnosis *d)
+{
+    const struct st_node *reference = reference_of(s);
+    memset(d, 0, sizeof *d);
+    if (reference == NULL) {
+        return false;
+    }
+    d->cluster = reference->reply.cluster;
+    d->of_hosts = is(reference->reply.role, "host");
+    list_members(d, s, reference);
+    FOR_EACH_MEMBER (m, d) {
+        examine(d, s, m);
+    }
+    if (!d->of_hosts) {
+        count_voters(d, reference);
+    }
+    FOR_EACH_MEMBER (m, d) {
+        if (m->reply != NULL) {
+            list_troubles(d, m);
+        }
+    }
+    list_strays(d, s);
+    return true;
+}

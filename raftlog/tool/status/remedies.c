@@ -1,0 +1,188 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Says what mends each trouble. A word in braces stands for a part of a command:
+ *
+ *     {id} {address} {dir}   those of the member in trouble
+ *     {index}                the entry that blocks it
+ *     {status} {reject}      these commands, with the operator's credentials and the group
+ *     {member}               rguard-kv member, with the address at which the leader serves clients
+ *
+ * Invariant: text from a reply is quoted for the shell, because the operator will paste it. */
+#include "raftlog/tool/status/status.h"
+
+#include <raftguard/testing.h>
+
+#include <inttypes.h>
+#include <string.h>
+
+#define PLAIN "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_.:/=+-"
+
+/* Each line of a remedy is a paragraph, or is a command if it begins with two blanks. */
+static const struct
+{
+    const char *code, *remedy;
+} remedies[] = {
+    {"down",
+     "Start it, or open its port. If its machine is lost for good, start a new node with a new id "
+     "and --join, and let that replace it:\n  {member} replace {id} NEW-ID"},
+    {"hung",
+     "Its process is stopped or stuck, or the network drops its answers. Continue it with "
+     "kill -CONT, or kill it and start it again."},
+    {"refused",
+     "Give it the cluster's key or a valid certificate, and check that this command has the same "
+     "(--key-file, or --cert, --cert-key and --ca)."},
+    {"foreign",
+     "Stop that node, and start member {id} there on its own directory. If that is lost, start it "
+     "on an empty one, with --founding never."},
+    {"duplicate_id",
+     "Stop the process that is not at the member's address. A new node needs a new id and an empty "
+     "directory."},
+    {"unreachable", "Check the network and the firewall between them, and read their logs."},
+    {"udp_blocked",
+     "Open the peer ports for UDP as well. Until then, a crash of the leader costs an "
+     "election timeout."},
+    {"clock", "Set the clock that is wrong, and check its time service:\n  timedatectl"},
+    {"no_leader", "Check the network and the firewall between it and the leader."},
+    {"no_election",
+     "Mend the troubles of its members. If they have none, an election is under way: ask again."},
+    {"no_majority",
+     "Start the missing members. Only if a majority is lost for good, stop the others, and make a "
+     "new cluster of the one that has the most:\n  rguard-recover DIR\n"
+     "  rguard-recover DIR --new-cluster --accept-data-loss"},
+    {"disk_full",
+     "Free some space on the disk of {dir}, or enlarge it. Delete nothing in that directory. The "
+     "member then goes on by itself."},
+    {"disk_stalled", "Check the device that holds {dir}, and the kernel's log."},
+    {"slow_disk", "Check the device that holds {dir}, and what else writes to it."},
+    {"poisoned",
+     "Fix the engine, and restart the member; its log is intact. To get past a failing entry "
+     "without a fix, restart the members with RGUARD_ON_REPEAT=tolerate, and ask again."},
+    {"blocked",
+     "Fix the engine and restart the members, or have the cluster apply the entry as nothing:\n"
+     "  {reject} --index {index} {address}"},
+    {"undecided", "Wait. If it lasts, start the members that are down."},
+    {"certificate", "Replace the files. The member reads them again by itself."},
+    {"stale_credentials",
+     "Mend the files before its next start, which would fail. Its log says what is wrong."},
+    {"tolerated", "Fix the engine. Until then the members make the bug harmless."},
+    {"bundle",
+     "Give it to the author of the engine. It holds user data. This replays the bug:\n  "
+     "RGUARD_REPLAY=FILE PROGRAM ARGUMENTS"},
+    {"dropped_log_lines", "Check the program that reads its standard error."},
+    {"violation", "Report it to the author of the engine."},
+    {"probation", "Wait. If it lasts, start the members that are down."},
+    {"diverged", "Wait: it rebuilds its state. If that recurs, the engine is not deterministic."},
+    {"tie", "Start the members that are down, so that one state gets a majority."},
+    {"repairing",
+     "Wait, and start the members that are down. If none comes back, stop it, and see what is "
+     "left:\n  rguard-wal verify {dir}"},
+    {"resyncing",
+     "It needs a leader with a majority of the others, so start those that are down. If none comes "
+     "back, stop it, and see what is left:\n  rguard-wal verify {dir}"},
+    {"log_damaged", "Wait: it repairs that from its peers. Check the device that holds {dir}."},
+    {"recovering", "Wait. It needs a leader with a majority of the others."},
+    {"receiving", "Wait."},
+    {"closing", "Start it again when it has ended."},
+    {"asking", "Start the other members. It joins them once they have a leader."},
+    {"joining", "Check the address after --join, and read the leader's log."},
+    {"removed", "Stop it, or make it a member:\n  {member} add {id} {address}"},
+    {"old_release", "Upgrade it."},
+    {"not_a_member", "Check the address. It must be a peer port, not a port for clients."},
+    {"slow_network", "Check the network, and the load on its machine."},
+    {"lost_messages", "Check the network between them, and the load on both machines."},
+    {"repeated_messages", "Check the network between them."},
+    {"bad_frames", "Its log says why. The cause may be a wrong key, or a network that flips bits."},
+};
+
+static void add_quoted(struct rguard_text *out, const char *text)
+{
+    if (text[strspn(text, PLAIN)] == '\0' || RGUARD_TEST_OFF("status_escape")) {
+        rguard__text_add(out, "%s", text);
+        return;
+    }
+    rguard__text_add(out, "'");
+    for (; *text != '\0'; text++) {
+        rguard__text_add(out, *text == '\'' ? "%c\\''" : "%c", *text);
+    }
+    rguard__text_add(out, "'");
+}
+
+static void add_command(struct rguard_text *out, const struct st_options *o, const char *name,
+                        uint64_t group)
+{
+    const char *const flags[][2] = {{"key-file", o->tls.key},
+                                    {"cert", o->tls.cert},
+                                    {"cert-key", o->tls.cert_key},
+                                    {"ca", o->tls.ca}};
+    rguard__text_add(out, "%s%s", o->prefix, name);
+    for (size_t i = 0; i < sizeof flags / sizeof flags[0]; i++) {
+        if (flags[i][1] != NULL) {
+            rguard__text_add(out, " --%s ", flags[i][0]);
+            add_quoted(out, flags[i][1]);
+        }
+    }
+    if (group != 0) {
+        rguard__text_add(out, " --group %" PRIu64, group);
+    }
+}
+
+static bool begins(const char *text, const char *prefix)
+{
+    return strncmp(text, prefix, strlen(prefix)) == 0;
+}
+
+/* Appends what the word in braces at @word stands for. */
+static void expand(const char *word, const struct st_options *o, const struct st_diagnosis *d,
+                   const struct st_finding *f, struct rguard_text *out)
+{
+    const struct st_member *m = f->member;
+    const struct st_reply *own = m != NULL ? m->reply : NULL;
+    const struct st_reply *leader = d->leader != NULL ? d->leader->reply : NULL;
+    if (begins(word, "{id}")) {
+        rguard__text_add(out, "%" PRIu64, m != NULL ? m->id : 0);
+    } else if (begins(word, "{index}")) {
+        rguard__text_add(out, "%" PRIu64, own != NULL ? own->blocked : 0);
+    } else if (begins(word, "{address}")) {
+        add_quoted(out, m != NULL ? m->address : "ADDRESS");
+    } else if (begins(word, "{dir}")) {
+        add_quoted(out, own != NULL && own->dir[0] != '\0' ? own->dir : "DIR");
+    } else if (begins(word, "{member}")) {
+        rguard__text_add(out, "rguard-kv member --at ");
+        add_quoted(out, leader != NULL && leader->announce[0] ? leader->announce : "HOST:PORT");
+    } else {
+        add_command(out, o, begins(word, "{reject}") ? "reject" : "status",
+                    f->group != 0 ? f->group : o->group);
+    }
+}
+
+static const char *remedy_for(const struct st_diagnosis *d, const struct st_finding *f)
+{
+    if (f->group != 0) {
+        return "Ask that group:\n  {status} {address}";
+    }
+    if (strcmp(f->code, "blocked") == 0 && d->leader != NULL && d->leader->works) {
+        return "Wait: it gets the state of a member that has applied the entry.";
+    }
+    if (d->of_hosts && strcmp(f->code, "down") == 0) {
+        return "Start it, or open its port.";
+    }
+    for (size_t i = 0; i < sizeof remedies / sizeof remedies[0]; i++) {
+        if (strcmp(remedies[i].code, f->code) == 0) {
+            return remedies[i].remedy;
+        }
+    }
+    return "Read the member's log, and the manual's page on troubleshooting.";
+}
+
+void st_remedy(const struct st_options *o, const struct st_diagnosis *d, const struct st_finding *f,
+               struct rguard_text *out)
+{
+    for (const char *at = remedy_for(d, f); *at != '\0';) {
+        const size_t len = strcspn(at, "{");
+        rguard__text_add(out, "%.*s", (int)len, at);
+        at += len;
+        if (*at == '{') {
+            expand(at, o, d, f, out);
+            at = strchr(at, '}') + 1;
+        }
+    }
+}

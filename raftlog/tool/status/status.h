@@ -1,0 +1,197 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* rguard-status and rguard-reject, which rguard-kv also has as subcommands.
+ *
+ *     command.c    the command line of both, and the steps of rguard-status: begin here
+ *     ask.c        asks all members at once, at their peer ports
+ *     reply.c      parses one member's reply
+ *     diagnose.c   puts the replies together: members, troubles, and the failures left to survive
+ *     remedies.c   says what mends each trouble
+ *     print.c      prints the result as a table or as JSON
+ *     reject.c     finds the leader, has it reject an entry, and waits for the effect
+ *
+ * Invariant: a reply is bad input. Its text is escaped wherever it is printed. */
+#ifndef RGUARD_RAFTLOG_TOOL_STATUS_H
+#define RGUARD_RAFTLOG_TOOL_STATUS_H
+
+#include "raftlog/net/status.h"
+
+#include <stdio.h>
+
+/* At most this many addresses are asked. */
+#define ST_MAX_NODES (4u * RGUARD_MAX_MEMBERS)
+/* Of the troubles and notes in one reply, this many are kept. */
+#define ST_MAX_LINES 32u
+
+enum { ST_EXIT_FAILED = 1, ST_EXIT_USAGE = 64 };
+
+struct st_options
+{
+    const char *name;            /* This is the command's name in messages. */
+    const char *prefix;          /* Advice calls a command this, followed by status or reject. */
+    struct rguard_tls_files tls; /* These are the same files as a member has. */
+    char **addresses;
+    unsigned n_addresses;
+    uint64_t group, index, timeout_ms;
+    bool json, force;
+};
+
+/* ---- reply.c --------------------------------------------------------------------------------- */
+
+/* A node lists each member of its cluster like this. */
+struct st_listed
+{
+    uint64_t id, lag;
+    const char *address;
+    bool votes;
+    bool reached;       /* The node is in touch with the member. */
+    bool first_release; /* The node knows that the member runs release 0.1. */
+};
+
+/* A node reports a trouble or a note like this. @group is 0 unless a host names one of its own. */
+struct st_line
+{
+    const char *code, *text;
+    uint64_t group;
+    bool is_note;
+};
+
+/* This is a parsed reply. Its strings point into @text, and are empty if the reply lacks them. */
+struct st_reply
+{
+    char text[RGUARD_QUERY_BYTES + 1];
+    /* True for the reply of release 0.2, which has only the cluster, the last index, the members,
+     * and perhaps the role of leader. */
+    bool is_old;
+    const char *release, *role, *state, *dir, *announce;
+    const char *bundle; /* This is the path of the node's last bundle. */
+    const char *error;  /* The node has refused the request for this reason. */
+    uint64_t cluster, term, leader, last, commit, applied;
+    uint64_t blocked, rejected, mitigations, tolerated, restarts;
+    uint64_t disk_free;        /* This is UINT64_MAX if it is not known. */
+    uint64_t groups, troubled; /* A host has this many groups, and this many in trouble. */
+    /* The last violation was this many seconds ago, and has this kind and text. */
+    uint64_t violation_age;
+    const char *violation_kind, *violation;
+    /* A transfer or a repair has @done of @total, which @unit names. */
+    uint64_t done, total;
+    const char *unit;
+    /* rguard_reject() has returned the negative of @result, with the text @said. The result is
+     * UINT64_MAX if the function was not called. */
+    uint64_t result;
+    const char *said;
+    struct st_listed members[RGUARD_MAX_MEMBERS + 1];
+    struct st_line lines[ST_MAX_LINES];
+    unsigned n_members, n_lines;
+};
+
+/* Parses the body of a reply. Returns false if it is neither a status nor a list of members. */
+bool st_reply_parse(const uint8_t *bytes, size_t len, struct st_reply *out);
+/* Returns what @reply lists about the member @id, or NULL. */
+const struct st_listed *st_listed(const struct st_reply *reply, uint64_t id);
+/* Parses a decimal number that makes up all of @text. */
+bool st_number(const char *text, uint64_t *out);
+
+/* ---- ask.c ----------------------------------------------------------------------------------- */
+
+enum st_outcome {
+    ST_ANSWERED,
+    ST_DOWN,    /* Nothing has accepted the connection. */
+    ST_SILENT,  /* The connection was accepted, but no reply has come in time. */
+    ST_HUNG_UP, /* The connection was closed without a reply, as release 0.1 does. */
+    ST_REFUSED  /* The authentication has failed, or the reply is of no use. */
+};
+
+/* This is what has come of asking one address. */
+struct st_node
+{
+    char address[RGUARD_MAX_ADDRESS];
+    bool is_given; /* The address is from the command line. */
+    enum st_outcome outcome;
+    char why[256]; /* This text explains an outcome other than ST_ANSWERED. */
+    /* The reply came from the node with this id, and from the run of it that has this nonce. It
+     * came this many ms after the request had left. */
+    uint64_t id, nonce, answer_ms;
+    struct st_reply reply;
+};
+
+struct st_survey
+{
+    struct st_node nodes[ST_MAX_NODES];
+    unsigned n;
+};
+
+/* Asks the addresses in @o for their status, and every member that a reply names, all at once. It
+ * returns when all have answered, or after @ms. Returns false, after a message on standard error,
+ * if the key or the certificates cannot be used. */
+bool st_ask_all(const struct st_options *o, uint64_t ms, struct st_survey *out);
+/* Works as st_ask_all(), but sends @request to @address alone. */
+bool st_ask_one(const struct st_options *o, uint64_t ms, const char *address,
+                const struct rguard_status_request *request, struct st_survey *out);
+
+/* ---- diagnose.c ------------------------------------------------------------------------------ */
+
+struct st_member
+{
+    uint64_t id;
+    const char *address, *role, *state, *release;
+    const struct st_reply *reply; /* This is NULL unless the member has reported its status. */
+    uint64_t lag;                 /* This is UINT64_MAX if it is not known. */
+    bool votes;
+    bool works; /* The member is fit to help to commit an entry. */
+};
+
+/* A finding is a trouble or a note about one member, or about the cluster if @member is NULL. */
+struct st_finding
+{
+    const struct st_member *member;
+    const char *code;
+    uint64_t group;
+    bool is_note;
+    char text[RGUARD_STATUS_LINE_BYTES + 128];
+};
+
+/* The diagnosis points into the survey that it was made from. */
+struct st_diagnosis
+{
+    uint64_t cluster;
+    bool of_hosts;                  /* The members are multi-Raft hosts, and not replicas. */
+    const struct st_member *leader; /* This is NULL if nobody leads. */
+    struct st_member members[ST_MAX_NODES];
+    struct st_finding findings[8 * ST_MAX_NODES];
+    unsigned n_members, n_findings;
+    unsigned troubles; /* This many findings are not notes. */
+    /* The cluster has this many voters, of which this many work and this many are needed. */
+    unsigned voters, working, majority;
+    bool takes_writes;
+};
+
+/* Fills @out from @survey. Returns false if no node has answered. */
+bool st_diagnose(const struct st_survey *survey, struct st_diagnosis *out);
+
+/* ---- remedies.c, print.c --------------------------------------------------------------------- */
+
+/* Appends to @out what mends @finding, with a command if there is one. */
+void st_remedy(const struct st_options *o, const struct st_diagnosis *d,
+               const struct st_finding *finding, struct rguard_text *out);
+
+/* These print the diagnosis @d, for a person or as one line of JSON. */
+void st_print_table(FILE *to, const struct st_options *o, const struct st_diagnosis *d);
+void st_print_json(FILE *to, const struct st_options *o, const struct st_diagnosis *d);
+/* Prints @text so that it cannot control a terminal. Such bytes appear as \xNN. */
+void st_print_escaped(FILE *to, const char *text);
+/* Prints "NAME: @what: @why" on standard error, escaped, and returns @code. */
+int st_complain(const struct st_options *o, int code, const char *what, const char *why);
+/* Says on standard error why no node of @survey has answered, and returns ST_EXIT_FAILED. */
+int st_complain_of_silence(const struct st_options *o, const struct st_survey *survey);
+
+/* ---- reject.c, command.c --------------------------------------------------------------------- */
+
+/* Carries out rguard-reject, and returns its exit code. */
+int st_reject(const struct st_options *o);
+
+/* These are the two commands. Each returns its exit code. @prefix is "rguard-", or "rguard-kv " for
+ * the subcommands of that program. */
+int rguard_status_main(const char *prefix, int argc, char **argv);
+int rguard_reject_main(const char *prefix, int argc, char **argv);
+
+#endif

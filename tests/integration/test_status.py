@@ -1,0 +1,409 @@
+# SPDX-License-Identifier: Apache-2.0
+"""rguard-status names every fault of rguard-converge that lasts, and rguard-kv member list names the states.
+
+rguard-reject gets a cluster past an entry that keeps failing.
+"""
+import contextlib
+import json
+import os
+import re
+import shutil
+import socket
+import struct
+import subprocess
+import threading
+import time
+from pathlib import Path
+
+from cluster import BIN, NO_WATCHDOG, ClusterTest, KvNode, Node, free_port, peers, run, until
+
+FAST = NO_WATCHDOG + "--election 200 --heartbeat 5 "
+
+
+def status(*words, tool="rguard-status"):
+    """Returns the JSON of the tool with its exit code under "exit", and its members by id."""
+    code, said = run(f"{tool} --json {' '.join(words)}")
+    seen = json.loads(said) if code != 1 else {"troubles": [], "notes": [], "members": [], "said": said}
+    return seen | {"exit": code, "members": {member["id"]: member for member in seen["members"]}}
+
+
+class StatusTest(ClusterTest):
+    def named(self, code, member, *words, text=""):
+        """Waits until the status has this trouble or note for the node `member`, or for any if that is None."""
+        def found():
+            self.seen = status(*words)
+            return [f for f in self.seen["troubles"] + self.seen["notes"]
+                    if f["code"] == code and (member is None or f["member"] == member.id) and text in f["text"]]
+        try:
+            return until(found, code)[0]
+        except TimeoutError as error:
+            raise AssertionError(self.seen) from error
+
+    def healthy(self, nodes, *words):
+        """Waits until there is no trouble, and returns the nodes with the leader first."""
+        seen = until(lambda: (s := status(nodes[0].address, *words))["exit"] == 0 and s, "health")
+        return sorted(nodes, key=lambda node: node.id != seen["leader"])
+
+    def start(self, flags="", **env):
+        nodes = self.three()
+        for node in nodes:
+            node.start(FAST + flags, peers(nodes), **env)
+        return nodes
+
+
+class Processes(StatusTest):
+    def test_stop_hang_and_kill(self):
+        leader, victim, other = nodes = self.healthy(self.start())
+        self.expect(0, r"takes writes, and survives 1 more failure", f"rguard-status --timeout 20 {victim.address}")
+        with victim.frozen():
+            self.named("hung", victim, other.address, "--timeout 0.3")
+            self.expect(2, f"{victim.address} +voter +hung", f"rguard-kv status {other.address}")
+        self.healthy(nodes)
+        self.arm(victim, "raftlog/apply", "1*hang")
+        until(lambda: any(node.ask("SET a 1") == "+OK" for node in (leader, other)))
+        self.named("hung", victim, other.address, "--timeout 0.3")
+        victim.kill()
+        self.assertIn(f"replace {victim.id}", self.named("down", victim, other.address)["remedy"])
+        seen = until(lambda: (s := status(other.address))["exit"] == 2 and s)
+        self.assertEqual((seen["survives"], seen["members"][other.id]["cannot_reach"]), (0, [victim.id]))
+        leader.kill()
+        self.assertIn("rguard-recover", self.named("no_majority", None, other.address)["remedy"])
+        self.assertEqual((self.seen["exit"], self.seen["takes_writes"]), (3, False))
+        with subprocess.Popen([BIN / "rguard-kv", "member", "--at", other.at, "list"], stderr=subprocess.PIPE) as tool:
+            self.assertIn(b"waiting for a leader", tool.stderr.readline())
+            self.assertIn(b"STATE", tool.stderr.readline())
+            tool.kill()
+        self.expect(1, "connection refused", f"rguard-status {leader.address}")
+
+    def test_a_voter_that_is_down_counts_for_nothing(self):
+        nodes = self.three()
+        for node in nodes[:2]:
+            node.start(FAST, peers(nodes))
+
+        def survives_nothing(off):
+            tool = f"env RGUARD_TEST_OFF={off} rguard-status"
+            return until(lambda: (s := status(nodes[0].address, tool=tool))["exit"] == 2 and s)["survives"] == 0
+        self.only_with("status_evidence", survives_nothing)
+
+    def test_poison_entry_and_a_cured_violation(self):
+        leader, victim, _ = nodes = self.healthy(self.start("--on-repeat stop"))
+        self.arm(victim, "kv/apply", "1*overrun(16)")
+        until(lambda: any(node.ask("SET a 1") == "+OK" for node in nodes))
+        self.named("violation", victim, leader.address)
+        self.healthy(nodes)
+        self.assertIsNotNone(self.seen["members"][victim.id]["last_violation"])
+        leader, _, victim = self.healthy(nodes)
+        self.arm(victim, "kv/apply", "overrun(16)")
+        until(lambda: any(node.ask("SET a 2") == "+OK" for node in nodes if node != victim))
+        self.named("poisoned", victim, victim.address, text="keeps failing")
+        self.expect(0, f"{victim.id} +voter +poisoned", f"rguard-kv member --at {leader.at} list")
+
+    def test_a_tolerated_bug_and_its_bundle(self):
+        node = KvNode(self).start(FAST)
+        until(lambda: node.ask("DBSIZE") == ":0")
+        self.arm(node, "kv/apply", "overrun(16)")
+        node.ask("SET a 1")
+        self.named("tolerated", node, node.address, text="overrun")
+        self.named("bundle", node, node.address)
+        self.assertEqual(self.seen["members"][1]["mitigations"], 1)
+        self.assertTrue(Path(self.seen["members"][1]["last_bundle"]).is_file())
+
+    def test_asking_and_removed(self):
+        nodes = self.three()
+        nodes[0].start(FAST + "--founding never", peers(nodes))
+        self.named("asking", nodes[0], nodes[0].address)
+        self.assertEqual([m["state"] for m in self.seen["members"].values()], ["asking", "down", "down"])
+        for node in nodes[1:]:
+            node.start(FAST, peers(nodes))
+        leader, gone, _ = self.healthy(nodes)
+        until(lambda: run(f"rguard-kv member --at {leader.at} remove {gone.id}")[0] == 0)
+        self.named("removed", gone, gone.address, text="has been removed")
+        self.assertEqual(list(until(lambda: (s := status(leader.address))["exit"] == 0 and s)["members"]),
+                         sorted(node.id for node in nodes if node != gone))
+
+
+class Disks(StatusTest):
+    def write(self, nodes):
+        return any(node.ask("SET a 1") == "+OK" for node in nodes)
+
+    def test_no_space_slow_disk_and_disk_stall(self):
+        nodes = self.start(RGUARD_WAL_BACKEND="thread")
+        for failpoint, program, code, state in (("wal/append", "errno(ENOSPC)", "disk_full", "full"),
+                                                ("wal/device", "hang", "disk_stalled", "stalled"),
+                                                ("wal/device", "sleep(20ms)", "slow_disk", "up")):
+            leader, victim, other = self.healthy(nodes)
+            self.arm(victim, failpoint, program)
+            until(lambda: self.write([leader, other]) and code in json.dumps(status(other.address)), code)
+            self.named(code, victim, other.address)
+            until(lambda: re.search(f"{victim.id} +voter +{state} ", run(f"rguard-kv member --at {other.at} list")[1]))
+            self.arm(victim, failpoint, "off")
+
+    def test_a_stall_shows_only_because_it_is_measured(self):
+        def shows(off):
+            node = KvNode(self).start(FAST, off=off, RGUARD_WAL_BACKEND="thread")
+            until(lambda: self.write([node]))
+            self.arm(node, "wal/device", "hang")
+            node.client().send("SET a 2")
+            self.expect(0, "^", f"rguard-fp -s {node.port}.sock wait wal/device")
+            time.sleep(0.25)  # A write is stalled after an election timeout.
+            state = status(node.address, "--timeout 20")["members"][1]["state"]
+            node.kill()
+            return state == "stalled"
+        self.only_with("symptoms", shows)
+
+    def test_damage_that_nobody_is_there_to_repair(self):
+        nodes = self.healthy(self.start())
+        until(lambda: any(node.ask("SET needle haystack") == "+OK" for node in nodes))
+        for _ in range(3):
+            until(lambda: self.write(nodes))
+        damaged, emptied, intact = nodes
+        until(lambda: all(node.client().info("keys") == "2" for node in nodes))
+        for node in nodes:
+            node.end()
+        segment, = [file for file in damaged.files("*") if file.is_file() and b"haystack" in file.read_bytes()]
+        segment.write_bytes(segment.read_bytes().replace(b"haystack", b"hayStack"))
+        shutil.rmtree(str(emptied.port))
+        damaged.start(FAST, peers(nodes))
+        self.named("repairing", damaged, damaged.address, text="log is damaged")
+        self.assertEqual(self.seen["members"][damaged.id]["progress_total"], 1)
+        self.expect(3, rf"0 of 1 records fetched(?s:.*)rguard-wal verify {damaged.port}",
+                    f"rguard-status --timeout 20 {damaged.address}")
+        damaged.end()
+        for node in intact, emptied:
+            node.start(FAST, peers(nodes))
+        self.named("asking", emptied, intact.address)
+        self.assertEqual(self.seen["exit"], 3)
+        damaged.start(FAST, peers(nodes))
+        self.healthy(nodes)
+
+    def test_a_transfer_shows_and_logs_its_progress(self):
+        flags = "--snapshot-threshold 5 --election 100 "
+        leader, victim, other = nodes = self.healthy(self.start(flags))
+        victim.end()
+        shutil.rmtree(str(victim.port))
+        until(lambda: self.write([leader, other]) and all(
+            len(node.files("snapshot-*")) > 1 and int(node.client().info("applied_index")) > 60
+            for node in (leader, other)), pause=0)
+        for node in leader, other:
+            self.arm(node, "raftlog/snapshot.chunk", "bitflip")
+        victim.start(FAST + flags, peers(nodes))
+        self.named("recovering", victim, victim.address)
+        self.named("receiving", victim, victim.address)
+        self.assertGreater(self.seen["members"][victim.id]["progress_total"], 0)
+        until(lambda: re.search(r"\d+ of \d+ bytes received", victim.log.read_text()))
+
+
+class Relay:
+    """Stands at a node's address, and passes each piece of a connection through `network`."""
+
+    def __init__(self, test, node):
+        self.test, self.id, self.port = test, node.id, free_port()
+        self.listener = test.enterContext(socket.create_server(("127.0.0.1", int(node.address.split(":")[1]))))
+        threading.Thread(target=self.accept, daemon=True).start()
+
+    def accept(self):
+        with contextlib.suppress(OSError):
+            while True:
+                threading.Thread(target=self.serve, args=self.listener.accept()[:1], daemon=True).start()
+
+    def serve(self, caller):
+        behind = "127.0.0.1", self.port
+        with contextlib.suppress(OSError, struct.error), caller, socket.create_connection(behind) as node:
+            sender, = struct.unpack_from("<Q", caller.recv(24, socket.MSG_PEEK | socket.MSG_WAITALL), 16)
+            threading.Thread(target=self.copy, args=(node, caller, self.id, sender), daemon=True).start()
+            self.copy(caller, node, sender, self.id)
+
+    def copy(self, source, sink, sender, receiver):
+        with contextlib.suppress(OSError):
+            sink.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            while data := source.recv(65536):
+                sink.sendall(self.test.network(sender, receiver, data))
+        with contextlib.suppress(OSError):
+            sink.shutdown(socket.SHUT_RDWR)
+
+
+class Networks(StatusTest):
+    @staticmethod
+    def network(sender, receiver, data):
+        return data
+
+    def connected(self, nodes):
+        seen = until(lambda: (s := status(nodes[0].address)).get("survives") and s)
+        return sorted(nodes, key=lambda node: node.id != seen["leader"])
+
+    def test_partitions_delay_and_flipped_bits(self):
+        """The tool has the id 0, so the partitions spare it."""
+        nodes = self.three()
+        for node in nodes:
+            node.start(f"{FAST} --heartbeat 20 --bind 127.0.0.1:{Relay(self, node).port}", peers(nodes))
+        self.named("udp_blocked", nodes[0], nodes[0].address)  # The relays pass no datagrams.
+        for cut in (lambda ends: 0 not in ends and victim.id in ends), (lambda ends: ends[0] and ends[1] == victim.id):
+            leader, victim, other = self.connected(nodes)
+            self.network = lambda *ends: b"" if cut(ends[:2]) else ends[2]
+            self.named("no_leader", victim, other.address)
+            self.named("unreachable", None, other.address, text=f"member {victim.id}")
+            del self.network
+        leader, victim, other = self.connected(nodes)
+        self.network = lambda a, b, data: data[:-1] + bytes([data[-1] ^ 1]) if a and b == victim.id else data
+        self.named("bad_frames", victim, other.address)
+        self.network = lambda a, b, data: victim.id in (a, b) and time.sleep(0.02) or data
+        self.named("slow_network", victim, other.address)
+
+    def test_drop_and_duplicate(self):
+        nodes = self.start()
+        for failpoint, program, code in (("raftlog/receive", "30%return", "lost_messages"),
+                                         ("raftlog/duplicate", "return", "repeated_messages")):
+            leader, victim, _ = self.healthy(nodes)
+            self.arm(victim, failpoint, program)
+            self.named(code, None, leader.address)
+            self.arm(victim, failpoint, "off")
+
+
+def crc32c(data):
+    crc = 0xffffffff
+    for byte in data:
+        crc ^= byte
+        for _ in range(8):
+            crc = crc >> 1 ^ 0x82f63b78 * (crc & 1)
+    return crc ^ 0xffffffff
+
+
+class Rejection(StatusTest):
+    def block(self, nodes, *words):
+        """Makes the next write fail on these nodes at every try, and returns the remedy once all are blocked."""
+        for node in nodes:
+            self.arm(node, "kv/stray", "return(sealed_write)")
+        until(lambda: any("keeps failing" in node.ask("SET guilty 1") for node in nodes))
+        until(lambda: (s := status(nodes[0].address, *words)).get("leader") and s["exit"] == 3
+              and [t["code"] for t in s["troubles"]].count("blocked") == len(nodes), "the block")
+        for node in nodes:
+            self.arm(node, "kv/stray", "off")
+        return self.named("blocked", nodes[0], nodes[0].address, *words)["remedy"].splitlines()[-1]
+
+    def test_the_printed_command_mends_the_cluster(self):
+        self.expect(0, "^$", "rguard-kv keygen key")
+        nodes = self.healthy(self.start("--key-file key", RGUARD_KV_DETECT="seal"), "--key-file key")
+        self.expect(2, "does not block", f"rguard-reject --key-file key --index 2 {nodes[1].address}")
+        command = self.block(nodes, "--key-file key")
+        self.expect(0, "nothing is lost\n(?s:.*)no longer blocks", command)
+        self.healthy(nodes, "--key-file key")
+        until(lambda: any(node.ask("SET a 1") == "+OK" for node in nodes))
+        until(lambda: [node.client().info("rejected") for node in nodes] == ["1"] * 3)
+
+    def test_a_member_that_is_down_needs_force(self):
+        *nodes, absent = self.healthy(self.start(RGUARD_KV_DETECT="seal"))
+        absent.end()
+        command = self.block(nodes).replace("rguard-reject", "rguard-kv reject")
+        self.expect(2, f"member {absent.id} has not answered(?s:.*)--force", command)
+        self.expect(0, "undoes a write(?s:.*)no longer blocks", command + " --force")
+        nodes[1].end()
+        until(lambda: status(nodes[0].address).get("leader", 1) is None)
+        self.expect(4, "nothing has changed", f"rguard-reject --index 99 --timeout 0.1 {nodes[0].address}")
+
+    def test_a_request_for_another_cluster_is_refused(self):
+        def refuses(off):
+            node = KvNode(self).start(FAST, off=off)
+            until(lambda: node.ask("DBSIZE") == ":0")
+            body = struct.pack("<II24x8s4xIIQQQ", 0, 4, b"RGSTATUS", 2, 1, 0, 12345, 2)
+            head, rest = struct.pack("<4sHHI", b"RGF1", 1, 32, len(body)), bytes(24) + body
+            with socket.create_connection(("127.0.0.1", int(node.address.split(":")[1]))) as sock:
+                sock.sendall(head + struct.pack("<I", crc32c(head + rest)) + rest)
+                length, = struct.unpack_from("<I", sock.recv(40, socket.MSG_WAITALL), 8)
+                return b"another cluster" in sock.recv(length, socket.MSG_WAITALL)
+        self.only_with("reject_cluster", refuses)
+
+
+class Credentials(StatusTest):
+    def test_keys(self):
+        for name in "key", "wrong":
+            self.expect(0, "^$", f"rguard-kv keygen {name}")
+        Path("both").write_text(Path("wrong").read_text() + Path("key").read_text())
+        leader, victim, other = nodes = self.healthy(self.start("--key-file key"), "--key-file key")
+        self.healthy(nodes, "--key-file both")
+        for tool in "rguard-status --timeout 20", "rguard-reject --index 1":
+            self.expect(1, "wrong key", f"{tool} --key-file wrong {leader.address}")
+            self.expect(1, "neither key nor certificate", f"{tool} {leader.address}")
+            self.expect(1, "absent", f"{tool} --key-file absent {leader.address}")
+        victim.end()
+        victim.start(FAST + "--key-file wrong", peers(nodes))
+        self.named("refused", victim, leader.address, "--key-file key", text="wrong key")
+
+    def test_certificates(self):
+        def issue(name, dns):
+            self.expect(0, "^", "openssl req -x509 -newkey ed25519 -noenc -days 365 -CA node.pem -CAkey node.key "
+                        f"-subj /CN=n -addext subjectAltName=DNS:{dns} -keyout {name}.key -out {name}.pem")
+            return f"--cert {name}.pem --cert-key {name}.key --ca node.pem"
+        own = issue("own", "raftguard-1.prod")
+        node = KvNode(self).start(FAST + own)
+        for flags in own, issue("operator", "raftguard-9.prod"):
+            until(lambda: status(flags, node.address).get("takes_writes"))
+        self.expect(1, "cluster", f"rguard-status --timeout 20 {issue('alien', 'raftguard-1.test')} {node.address}")
+        Path("own.pem").write_text("rubbish")
+        node.hang_up()
+        self.named("stale_credentials", node, flags, node.address)
+
+
+class OtherPrograms(StatusTest):
+    def test_earlier_releases(self):
+        for commit, release in ("206130a", "0.2"), ("4f00214", "0.1"):
+            folder = Path(os.environ.get("RGUARD_RELEASES", BIN.parents[1]), commit, "bin")
+            if not folder.exists():
+                self.skipTest("needs make releases")
+            *new, old = nodes = self.three()
+            with contextlib.ExitStack() as stack:
+                old.flags = ""
+                old.spawn(f"{folder}/rguard-kv --id 3 --dir {old.port} --listen {old.at} --election 200 --heartbeat 5 "
+                          f"{peers(nodes)}".split())
+                stack.callback(old.kill)
+                for node in new:
+                    node.start(FAST, peers(nodes))
+                until(lambda: (s := status(new[0].address))["exit"] == 0 and s["members"][3]["release"] == release)
+                refused = old.client().info("bad_frames")
+                seen = until(lambda: (s := status(new[0].address))["exit"] == 0 and s)
+                self.assertEqual((seen["survives"], seen["members"][3]["state"]), (1, "old"))
+                self.assertEqual(old.client().info("bad_frames"), refused)
+
+    def test_a_node_that_does_not_know_the_request(self):
+        def reports(off):
+            node = KvNode(self).start(FAST, off=off)
+            return until(lambda: (s := status(node.address))["exit"] == 0 and s)["members"][1]["state"] == "up"
+        self.only_with("status", reports)
+
+    def test_hosts(self):
+        addresses = [f"127.0.0.1:{free_port()}" for _ in range(3)]
+        hosts = [Node(id, f"{id}.log") for id in (1, 2, 3)]
+        for host, groups in zip(hosts, (8, 8, 7)):
+            os.mkdir(str(host.id))
+            host.spawn([BIN / "shards", host.id, groups, host.id, *addresses], stdin=subprocess.PIPE)
+            self.addCleanup(host.process.stdin.close)
+            self.addCleanup(host.kill)
+        seen = until(lambda: (s := status(addresses[2])) and {t["group"] for t in s["troubles"]} == {8} and s)
+        self.assertEqual(seen["exit"], 2)
+        self.assertEqual([m["groups"] for m in seen["members"].values()], [8, 8, 7])
+        self.assertIn("rguard-status --group 8 ", seen["troubles"][0]["remedy"])
+        self.named("refused", hosts[2], "--group 8", addresses[0], text="group 8 is not open")
+        until(lambda: status("--group 1", addresses[0]).get("survives") == 1)
+        self.expect(64, "--group", f"rguard-reject --index 1 {addresses[0]}")
+        self.expect(2, "does not block", f"rguard-reject --index 1 --group 1 {addresses[0]}")
+
+
+class Input(StatusTest):
+    def test_text_from_a_node_is_escaped_and_quoted(self):
+        node = KvNode(self).start(FAST + "--dir it's\x1b[2J$(é)")
+        until(lambda: node.ask("SET a 1") == "+OK")
+        self.arm(node, "wal/append", "errno(ENOSPC)")
+        node.client().send("SET a 2")
+        self.named("disk_full", node, node.address)
+        self.only_with("status_escape", lambda off: r"'it'\''s\x1b[2J$(é)'" in run(
+            f"env RGUARD_TEST_OFF={off} rguard-status --timeout 20 {node.address}")[1])
+        self.expect(1, "no groups", f"rguard-status --timeout 20 --group 1 {node.address}")
+        self.expect(1, "no member has reported", f"rguard-status --timeout 0.2 {node.at}")
+        node.kill()
+
+    def test_usage(self):
+        here = f"127.0.0.1:{free_port()}"
+        for line in ("status", "status nowhere", f"status --force {here}", f"status --group 0 {here}",
+                     f"status --timeout nan {here}", f"status --cert a {here}", f"status {here} --key-file",
+                     f"reject {here}", f"reject --index -1 {here}", f"reject --index 1 --json {here}"):
+            self.expect(64, "^rguard-(status|reject): ", f"rguard-{line}")
+        self.expect(0, "^usage: rguard-kv reject --index", "rguard-kv reject --help")
