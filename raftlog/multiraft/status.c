@@ -86,7 +86,6 @@ size_t rguard__host_status(rguard_host *h, uint64_t from,
     const struct group *g =
         request->group != 0 ? rguard__group_log_owner(h->shared, request->group) : NULL;
     if (takes_events(g)) {
-        rguard__host_schedule(h);
         return ask(g, from, *request, answer);
     }
     rguard__status_begin(&out, &h->node);

@@ -541,6 +541,7 @@ static size_t on_query(void *user, uint64_t from, const uint8_t *body, size_t le
     struct message m;
     struct rguard_status_request request;
     if (rguard__status_request_decode(body, len, &request)) {
+        rguard__host_schedule(user); /* A rejection has entries to write and to send. */
         return rguard__host_status(user, from, &request, out);
     }
     const struct group *g = addressee(user, body, len, &m);

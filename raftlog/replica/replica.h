@@ -501,6 +501,8 @@ bool rguard__may_campaign(const rguard_replica *rep);
 int rguard__public_role(const rguard_replica *rep);
 /* Returns this node's enum rguard_standing. */
 uint64_t rguard__standing(const rguard_replica *rep);
+/* Returns the static word for rguard_replica_info.state. */
+const char *rguard__state_word(const rguard_replica *rep);
 
 /* Runs just before the process ends, or @restarts, for the reason @why. It logs that, and a leader
  * hands over. */

@@ -233,6 +233,24 @@ uint64_t rguard__standing(const rguard_replica *rep)
                                                : RGUARD_STANDING_MEMBER;
 }
 
+const char *rguard__state_word(const rguard_replica *rep)
+{
+    const struct rguard_node *node = &rep->node;
+    if (node->recovery_state != RGUARD_LADDER_SERVING) {
+        return rguard_ladder_state_name(node->recovery_state);
+    }
+    if (node->closing || rep->full.now) {
+        return node->closing ? "closing" : "full";
+    }
+    if (rguard__standing(rep) != RGUARD_STANDING_MEMBER) {
+        return rguard_standing_name(rguard__standing(rep));
+    }
+    return !node->started                      ? "starting"
+           : rguard__disk_stalled_ms(rep) != 0 ? "stalled"
+           : rep->transfers.receiver != NULL   ? "receiving"
+                                               : "up";
+}
+
 int rguard_replica_info(rguard_replica *rep, struct rguard_replica_info *out)
 {
     const struct raft *r = rep->raft;

@@ -17,24 +17,6 @@
 /* A reply has room to describe this many of the tolerated bugs. It counts them all. */
 #define NAMED_BUGS 4u
 
-const char *rguard__state_word(const rguard_replica *rep)
-{
-    const struct rguard_node *node = &rep->node;
-    if (node->recovery_state != RGUARD_LADDER_SERVING) {
-        return rguard_ladder_state_name(node->recovery_state);
-    }
-    if (node->closing || rep->full.now) {
-        return node->closing ? "closing" : "full";
-    }
-    if (rguard__standing(rep) != RGUARD_STANDING_MEMBER) {
-        return rguard_standing_name(rguard__standing(rep));
-    }
-    return !node->started                      ? "starting"
-           : rguard__disk_stalled_ms(rep) != 0 ? "stalled"
-           : rep->transfers.receiver != NULL   ? "receiving"
-                                               : "up";
-}
-
 /* ---- troubles -------------------------------------------------------------------------------- */
 
 static void poisoned(const rguard_replica *rep, struct rguard_status_reply *out)

@@ -41,8 +41,6 @@ void rguard__symptoms_report(const rguard_replica *rep, struct rguard_status_rep
 
 /* ---- status.c -------------------------------------------------------------------------------- */
 
-/* Returns the static word for rguard_replica_info.state. */
-const char *rguard__state_word(const rguard_replica *rep);
 /* If the query @body from node @from is a status request, writes the reply into @answer, sets *@n
  * to its length, and returns true. It answers in every state of the replica. */
 bool rguard__status_answer(rguard_replica *rep, uint64_t from, const uint8_t *body, size_t len,

@@ -139,6 +139,7 @@ struct question
     struct kv_member *member;
     pthread_t thread;
     bool started;
+    bool is_silent; /* The member has accepted the connection, and not answered in time. */
 };
 
 /* A member of an earlier release replies with an error, and its state stays empty. */
@@ -151,6 +152,7 @@ static void *ask_state(void *question)
         word[strspn(word, "abcdefghijklmnopqrstuvwxyz_")] == '\0') {
         strcpy(q->member->state, word);
     }
+    q->is_silent = kv_conn_reply_starts(&q->conn, "no answer");
     kv_conn_close(&q->conn);
     return NULL;
 }
@@ -158,9 +160,11 @@ static void *ask_state(void *question)
 void kv_admin_ask_states(struct kv_admin *e)
 {
     static struct question questions[RGUARD_MAX_MEMBERS];
+    bool led = false; /* A leader knows better than this tool whether a member answers. */
     for (unsigned i = 0; i < e->members.n; i++) {
         struct question *q = &questions[i];
         *q = (struct question){.conn = e->conn, .member = &e->members.all[i]};
+        led = led || q->member->leads;
         q->conn.bio = NULL;
         q->conn.deadline_ms = kv_now_ms() + BRIEF_MS;
         q->started = strcmp(q->member->announce, "-") != 0 &&
@@ -169,6 +173,9 @@ void kv_admin_ask_states(struct kv_admin *e)
     for (unsigned i = 0; i < e->members.n; i++) {
         if (questions[i].started) {
             pthread_join(questions[i].thread, NULL);
+        }
+        if (questions[i].is_silent && !led) {
+            strcpy(e->members.all[i].state, "hung");
         }
     }
 }

@@ -38,11 +38,13 @@ static int wait_for(struct rejection *r, const char *what)
     return GO_ON;
 }
 
+/* Tells whether the entry blocks a member that follows the leader, and so will hear of a decision. */
 static bool blocks_any(const struct rejection *r)
 {
     for (unsigned i = 0; i < r->diagnosis.n_members; i++) {
         const struct st_reply *reply = r->diagnosis.members[i].reply;
-        if (reply != NULL && reply->blocked == r->o->index) {
+        if (reply != NULL && reply->blocked == r->o->index &&
+            reply->leader == r->diagnosis.leader->id) {
             return true;
         }
     }
@@ -124,6 +126,9 @@ static int step(struct rejection *r)
         return st_complain(o, EXIT_REFUSED, "refused", "the leader's release cannot reject");
     }
     if (r->sent && leader->applied >= o->index && leader->blocked != o->index) {
+        if (blocks_any(r)) {
+            return wait_for(r, "the leader is past the entry, but another member is not");
+        }
         printf("entry %" PRIu64 " no longer blocks the cluster\n", o->index);
         if (leader->blocked != 0) {
             printf("entry %" PRIu64 " blocks it now\n", leader->blocked);
