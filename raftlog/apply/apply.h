@@ -43,9 +43,11 @@ struct rguard_poison
     unsigned count;
     /* True if no run of this member's process has applied the entry with a result that counted. */
     bool never_applied;
-    /* True if the process ends in order to get a clean state, and the next one is not to try the
-     * entry again. */
+    /* True if the entry is not tried any more until an operator restarts the process. */
     bool given_up;
+    /* True if the process may be about to end for a clean state, so that the next start is not an
+     * operator's. */
+    bool ends;
 };
 
 /* The history tells which entries this member cannot have applied, in this run or an earlier one
@@ -341,6 +343,8 @@ void rguard__poison_store(struct rguard_apply *ap, uint64_t term);
 /* Notes that the state has got past the entry @index, and forgets the failures up to there. Call it
  * before anybody sees that state. */
 void rguard__poison_passed(struct rguard_apply *ap, uint64_t index);
+/* Lets the next start try an entry again that has been given up. Call it when the replica closes. */
+void rguard__poison_release(struct rguard_apply *ap);
 /* Notes which entries no earlier run of the process can have had. Call it before libraft starts,
  * and again until history.is_known is true. */
 void rguard__history_begin(struct rguard_apply *ap);

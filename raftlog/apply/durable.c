@@ -101,7 +101,7 @@ void rguard__durable_expect(struct rguard_apply *ap, uint64_t index, uint64_t te
 
 void rguard__durable_before_snapshot(struct rguard_apply *ap)
 {
-    const uint64_t applied = rguard__applied(ap->raft);
+    const uint64_t applied = rguard__engine_index(ap->node, ap->raft);
     if (ap->engine.durable != NULL && ap->durable.committed != applied &&
         ap->loading.what.reason == 0 && !RGUARD_TEST_OFF("durable_exact")) {
         rguard__commit(ap, applied, rguard__log_term(ap->raft, applied));

@@ -27,7 +27,7 @@
 #define POISON_BYTES 32u
 
 /* These flags share a word with the count. */
-enum { MOST_COUNTED = 0xffff, NEVER_APPLIED = 1 << 16, GIVEN_UP = 1 << 17 };
+enum { MOST_COUNTED = 0xffff, NEVER_APPLIED = 1 << 16, GIVEN_UP = 1 << 17, ENDS = 1 << 18 };
 
 void rguard__poison_load(struct rguard_apply *ap)
 {
@@ -45,7 +45,8 @@ void rguard__poison_load(struct rguard_apply *ap)
                                             .term = rguard__get64(p + 16),
                                             .count = word & MOST_COUNTED,
                                             .never_applied = (word & NEVER_APPLIED) != 0,
-                                            .given_up = (word & GIVEN_UP) != 0};
+                                            .given_up = (word & GIVEN_UP) != 0,
+                                            .ends = (word & ENDS) != 0};
         ap->undeclared.last_suspect = ap->poison.count == 0 ? ap->poison.index : 0;
         ap->history.is_recorded = ap->poison.never_applied;
     }
@@ -61,7 +62,7 @@ void rguard__poison_store(struct rguard_apply *ap, uint64_t term)
     p = rguard__put64(p, term);
     p = rguard__put32(p, MIN(ap->poison.count, MOST_COUNTED) |
                              (ap->poison.never_applied ? NEVER_APPLIED : 0u) |
-                             (ap->poison.given_up ? GIVEN_UP : 0u));
+                             (ap->poison.given_up ? GIVEN_UP : 0u) | (ap->poison.ends ? ENDS : 0u));
     rguard__put32(p, rguard_crc32c(0, bytes, POISON_BYTES - 4));
     struct iovec iov = {bytes, sizeof bytes};
     int rv = rguard__disk_write_file(ap->node->disk, RGUARD_FILE_POISON, &iov, 1);
@@ -78,6 +79,14 @@ unsigned rguard__poison_count(struct rguard_apply *ap, uint64_t index, bool neve
     ap->poison =
         (struct rguard_poison){.index = index, .count = before + 1, .never_applied = never_applied};
     return ap->poison.count;
+}
+
+void rguard__poison_release(struct rguard_apply *ap)
+{
+    if (ap->poison.given_up) {
+        ap->poison.given_up = ap->poison.ends = false;
+        rguard__poison_store(ap, ap->poison.term);
+    }
 }
 
 static void remove_record(struct rguard_apply *ap)

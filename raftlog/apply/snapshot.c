@@ -163,7 +163,8 @@ void rguard__frozen_end(struct rguard_apply *ap)
 static int open_view(struct rguard_apply *ap)
 {
     RGUARD_TEST_ASSERT(!ap->view.open);
-    int rv = ap->engine.view_open(ap->engine.user, rguard__applied(ap->raft), &ap->view.handle);
+    int rv = ap->engine.view_open(ap->engine.user, rguard__engine_index(ap->node, ap->raft),
+                                  &ap->view.handle);
     ap->view.open = rv == 0;
     atomic_store(&ap->view.canceled, false);
     return rv;
@@ -184,7 +185,7 @@ int rguard__view_write(struct rguard_apply *ap, rguard_stream *out)
     int rv = rguard_stream_write(out, NULL, 0);
     if (rv == 0) {
         rv = ap->engine.view_files != NULL
-                 ? rguard__bundle_pack(ap->node->opt.dir, make_files, ap, out)
+                 ? rguard__files_pack(ap->node->opt.dir, make_files, ap, out)
                  : ap->engine.view_write(ap->engine.user, ap->view.handle, out);
     }
     pthread_mutex_unlock(&ap->view.in_use);
@@ -322,7 +323,7 @@ int rguard__loading_read(struct rguard_apply *ap, rguard_stream *in, bool files)
     in->canceled = &ap->loading.canceled;
     if (files) {
         return ap->engine.view_files != NULL
-                   ? rguard__bundle_unpack(ap->node->opt.dir, in, what.bytes, load_files, ap)
+                   ? rguard__files_unpack(ap->node->opt.dir, in, what.bytes, load_files, ap)
                    : RGUARD_EUNSUPPORTED;
     }
     if (ap->engine.load == NULL) {

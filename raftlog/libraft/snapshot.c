@@ -140,7 +140,7 @@ void rguard__snapshot_base(struct rguard_libraft *lr, const struct raft_snapshot
 static int describe(const struct rguard_libraft *lr, struct raft_snapshot *s)
 {
     const struct raft *r = lr->raft;
-    raft_index index = rguard__log_configuration(r, 1, r->last_applied);
+    raft_index index = rguard__log_configuration(r, 1, rguard__engine_index(lr->node, r));
     s->configuration_index = index != 0 ? index : lr->base_conf_index;
     int rv = index != 0
                  ? rguard__conf_of_entry(&rguard__log_entry(r, index)->buf, &s->configuration)
@@ -173,8 +173,8 @@ void rguard__snapshot_take(struct rguard_libraft *lr, struct raft_snapshot s)
 {
     RGUARD_ASSERT(!rguard__has_snapshot_to_store(lr->raft));
     struct raft *r = lr->raft;
-    s.index = r->last_applied;
-    s.term = rguard__log_term(r, r->last_applied);
+    s.index = rguard__engine_index(lr->node, r);
+    s.term = rguard__log_term(r, s.index);
     if (r->fsm->snapshot(r->fsm, &s.bufs, &s.n_bufs) != 0) {
         raft_configuration_close(&s.configuration);
         return;
@@ -192,8 +192,8 @@ void rguard__snapshot_now(struct rguard_libraft *lr)
 {
     const struct raft *r = lr->raft;
     struct raft_snapshot s = {.index = 0};
-    if (rguard__has_snapshot_to_store(r) || rguard__log_term(r, r->last_applied) == 0 ||
-        describe(lr, &s) != 0) {
+    if (rguard__has_snapshot_to_store(r) ||
+        rguard__log_term(r, rguard__engine_index(lr->node, r)) == 0 || describe(lr, &s) != 0) {
         return;
     }
     lr->snapshot_conf_chosen = true;

@@ -1,37 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* This file blocks and unblocks a replica (blocked.h), answers the peers' questions about an entry,
- * and has a majority judge a tolerated result.
- *
- * For example, entry 17 overruns a buffer on every replica. Node 1 fails twice, pads the buffer,
- * applies 17 and reports its digest. Node 2 has learned of the padding, applies 17 too, and reports
- * the same digest. That is two of three, so both go on, and node 1 answers the proposer.
- *
- *     the reports say                                      the result
- *     a majority of the voters has the same digest         counts
- *     a member has applied the entry, with another digest  is given up
- *     a member is so far ahead that it has forgotten       stays; the periodic comparison checks it
- *     no majority can have the same digest any more        is given up
- *
- * Invariant: a replica that has reported a failure does not apply that entry in the same run. */
+/* This file blocks and unblocks a replica (blocked.h). It may be called inside libraft, and only
+ * changes the state; blocked_wait.c does what follows, from the loop. */
 #include "raftlog/replica/replica.h"
 
 #include <raftguard/testing.h>
-#include <raftguard/trace.h>
 
 #include <inttypes.h>
-#include <sys/param.h>
-
-/* Proposers whose entries are committed wait for this many election timeouts while the replica is
- * blocked, and are then told that the outcome is unknown. */
-#define PROPOSER_TIMEOUTS 2u
-/* A blocked leader tries at most once in this many election timeouts to hand over. */
-#define HANDOVER_TIMEOUTS 10u
+#include <string.h>
 
 static void announce(const rguard_replica *rep);
-static void judge(rguard_replica *rep);
-static void catch_up(rguard_replica *rep);
-static void report_to_all(rguard_replica *rep);
-static void answer_waiting_peers(rguard_replica *rep);
 
 void rguard__block(rguard_replica *rep, enum rguard_block why, uint64_t index, uint64_t next)
 {
@@ -54,6 +31,7 @@ void rguard__block(rguard_replica *rep, enum rguard_block why, uint64_t index, u
         rguard__set_recovery_state(rep, RGUARD_LADDER_BLOCKED);
     }
     announce(rep);
+    rguard__campaign_if_alone(rep->raft);
     rguard__arm(&rep->node, RGUARD_TIMER_SOON, 0);
 }
 
@@ -61,11 +39,13 @@ void rguard__unblock(rguard_replica *rep)
 {
     RGUARD_ASSERT(rep->blocked.why != RGUARD_BLOCK_NONE);
     rep->blocked.why = RGUARD_BLOCK_NONE;
+    rguard__arm(&rep->node, RGUARD_TIMER_SOON, 0);
     if (rep->node.recovery_state != RGUARD_LADDER_BLOCKED) {
         return;
     }
     if (rep->peers.probation.diverged_at != 0) {
-        rguard__begin_probation(rep);
+        rguard__set_recovery_state(rep, RGUARD_LADDER_PROBATION);
+        rguard__probation_begin(&rep->peers);
     } else {
         rguard__set_recovery_state(rep, RGUARD_LADDER_SERVING);
     }
@@ -86,26 +66,44 @@ bool rguard__state_is_provisional(const rguard_replica *rep)
            (b->why != RGUARD_BLOCK_NONE && rep->node.engine_waits_at > b->index);
 }
 
-void rguard__blocked_process(rguard_replica *rep)
+void rguard__rejections_check(rguard_replica *rep)
 {
-    struct rguard_blocked *b = &rep->blocked;
-    if (rep->node.muted || rep->node.ended || rep->apply.loading.what.reason != 0) {
+    struct rguard_rejections *all = &rep->node.rejections;
+    if (all->n == 0 || rep->apply.loading.what.reason != 0) {
         return;
     }
+    rguard__rejections_commit(all, rguard__committed(rep->raft));
+    const struct rguard_rejection *r =
+        rguard__rejection_in_state(all, rguard__state_index(&rep->apply));
+    if (r != NULL && rep->blocked.why != RGUARD_BLOCK_CONTAINS_REJECTED &&
+        !RGUARD_TEST_OFF("reject_undo")) {
+        const uint64_t at = r->at;
+        rguard__block(rep, RGUARD_BLOCK_CONTAINS_REJECTED, r->index,
+                      rguard__engine_index(&rep->node, rep->raft) + 1);
+        rep->blocked.needs = at;
+        rep->divergence.discard_waiting = true;
+        rguard__frozen_thaw(&rep->apply);
+    }
+}
+
+void rguard__blocked_step(rguard_replica *rep)
+{
+    struct rguard_blocked *b = &rep->blocked;
+    const struct raft *r = rep->raft;
     if (!rep->apply.history.is_known || rguard__has_floor(&rep->node)) {
         rguard__history_begin(&rep->apply);
     }
-    rguard__rejections_check(rep);
-    if (b->why != RGUARD_BLOCK_NONE && b->reported_term != rguard__term(rep->raft)) {
-        report_to_all(rep);
+    if (!rep->node.muted) {
+        rguard__rejections_check(rep);
     }
-    if (b->why == RGUARD_BLOCK_UNCONFIRMED) {
-        judge(rep);
+    const struct rguard_blocked_view now = {rguard__term(r), rguard__log_last(r),
+                                            rguard__applied(r), (uint64_t)rguard__role(r),
+                                            rep->node.recovery_state};
+    if ((rep->node.engine_waits_at != 0 || b->owes_report) &&
+        memcmp(&now, &b->seen, sizeof now) != 0) {
+        b->seen = now;
+        rguard__arm(&rep->node, RGUARD_TIMER_SOON, 0);
     }
-    rguard__rejections_process(rep);
-    catch_up(rep);
-    answer_waiting_peers(rep);
-    rguard__reads_resume(rep);
 }
 
 /* ---- what an operator is told ---------------------------------------------------------------- */
@@ -123,232 +121,16 @@ static void announce(const rguard_replica *rep)
         rguard__say(
             &rep->node, RGUARD_LOG_ERROR,
             "blocked: entry %" PRIu64
-            " keeps failing; this replica votes and replicates, but applies nothing. Unless "
-            "a member has applied the entry, fix the engine and restart, or run "
-            "rguard-reject --index %" PRIu64,
-            index, index);
+            " keeps failing; this replica votes and replicates, "
+            "but applies nothing. Unless a member has applied the entry%s, fix the engine "
+            "and restart, or run rguard-reject --index %" PRIu64,
+            index,
+            rep->node.opt.on_repeat == RGUARD_REPEAT_REJECT ? " or the leader rejects it" : "",
+            index);
     } else if (rep->blocked.why == RGUARD_BLOCK_CONTAINS_REJECTED) {
         rguard__say(&rep->node, RGUARD_LOG_ERROR,
                     "blocked: the cluster has rejected entry %" PRIu64
                     ", which this replica's state contains; that state is given up",
                     index);
-    }
-}
-
-/* ---- the majority's verdict ------------------------------------------------------------------ */
-
-static void give_up_result(rguard_replica *rep, const char *why)
-{
-    const uint64_t index = rep->blocked.index;
-    rguard__say(&rep->node, RGUARD_LOG_ERROR,
-                "the tolerated result of entry %" PRIu64 " does not count: %s", index, why);
-    rguard__block(rep, RGUARD_BLOCK_FAILED, index, index + 1);
-}
-
-static void judge(rguard_replica *rep)
-{
-    const struct rguard_digest_at own = {rep->blocked.index, rep->blocked.digest};
-    const struct rguard_entry_count count = rguard__entry_reports_count(&rep->peers, own);
-    const bool majority = count.agree > count.voters / 2 || RGUARD_TEST_OFF("judge");
-    if (rguard__rejection_of(&rep->node.rejections, own.index) != NULL) {
-        return; /* The result must not be shown while the log may yet reject the entry. */
-    }
-    if (!majority && count.overruled) {
-        give_up_result(rep, "a member has applied it with another digest");
-    } else if (majority || count.forgotten) {
-        rguard__say(&rep->node, RGUARD_LOG_INFO, "the tolerated result of entry %" PRIu64 " %s",
-                    own.index,
-                    !majority ? "is kept: a member has gone beyond it"
-                    : rep->apply.engine.digest != NULL
-                        ? "counts: a majority has the same digest"
-                        : "counts: a majority has applied it; the engine has no digest");
-        rguard__poison_passed(&rep->apply, own.index);
-        rguard_trace(RGUARD_TRACE_APPLIED, rguard__log_term(rep->raft, own.index), own.index,
-                     own.digest, 0);
-        rguard__unblock(rep);
-        rguard__proposers_answer(rep, own.index, majority);
-    } else if (count.voters - count.dissent <= count.voters / 2) {
-        give_up_result(rep, "no majority has the same digest");
-    }
-}
-
-/* ---- catching up ----------------------------------------------------------------------------- */
-
-/* Gives the engine the commands that libraft has passed meanwhile, until it is blocked again. */
-static void catch_up(rguard_replica *rep)
-{
-    struct rguard_node *node = &rep->node;
-    while (node->engine_waits_at != 0 && rep->blocked.why == RGUARD_BLOCK_NONE && !node->ended) {
-        const uint64_t index = node->engine_waits_at;
-        rguard__reload_if_suspect(rep);
-        if (node->muted) {
-            return;
-        }
-        if (index > rguard__applied(rep->raft)) {
-            node->engine_waits_at = 0;
-            rguard__libraft_tell_elected(&rep->libraft);
-            return;
-        }
-        const struct raft_entry *e = rguard__log_entry(rep->raft, index);
-        RGUARD_ASSERT(e != NULL);
-        if (e->type != RAFT_COMMAND) {
-            node->engine_waits_at++;
-        } else if (rguard__apply_next(rep, (struct rguard_command){e->term, index, e->buf})) {
-            node->engine_waits_at++;
-            rguard__proposers_answer(rep, index, true);
-        }
-    }
-}
-
-/* ---- reports --------------------------------------------------------------------------------- */
-
-static enum rguard_entry_state state_of(const rguard_replica *rep, uint64_t index)
-{
-    const struct rguard_blocked *b = &rep->blocked;
-    const struct rguard_rejection *r = rguard__rejection_of(&rep->node.rejections, index);
-    if (r != NULL && r->committed) {
-        return RGUARD_ENTRY_REJECTED;
-    }
-    if (b->why == RGUARD_BLOCK_NONE || index < b->index) {
-        return index <= rguard__state_index(&rep->apply) ? RGUARD_ENTRY_APPLIED
-                                                         : RGUARD_ENTRY_PENDING;
-    }
-    if (b->why == RGUARD_BLOCK_FAILED) {
-        return index == b->index ? RGUARD_ENTRY_FAILED : RGUARD_ENTRY_BEHIND;
-    }
-    return b->why == RGUARD_BLOCK_UNCONFIRMED && index == b->index ? RGUARD_ENTRY_UNCONFIRMED
-                                                                   : RGUARD_ENTRY_PENDING;
-}
-
-static struct rguard_entry_report own_report(const rguard_replica *rep, uint64_t index)
-{
-    const struct rguard_digest_at *d = rguard__digest_at(&rep->apply.digests, index);
-    const enum rguard_entry_state state = state_of(rep, index);
-    const bool blind = rep->apply.engine.digest == NULL;
-    return (struct rguard_entry_report){
-        .index = index,
-        .term = rguard__term(rep->raft),
-        .digest = state == RGUARD_ENTRY_UNCONFIRMED ? rep->blocked.digest
-                  : d != NULL                       ? d->digest
-                                                    : 0,
-        .state = state,
-        .knows_digest = state == RGUARD_ENTRY_UNCONFIRMED || d != NULL || blind,
-        .never_applied =
-            state == RGUARD_ENTRY_FAILED &&
-            rguard__never_applied(&rep->apply, rguard__log_term(rep->raft, index), index)};
-}
-
-static void report_to_all(rguard_replica *rep)
-{
-    struct rguard_blocked *b = &rep->blocked;
-    const struct raft_configuration *members = rguard__members(rep->raft);
-    struct rguard_entry_report report = own_report(rep, b->needs);
-    const uint64_t source = rguard__fill_source(rep);
-    const bool is_news = b->reported_term != report.term;
-    b->reported_term = report.term;
-    if (rep->node.muted) {
-        return;
-    }
-    report.asks = true;
-    for (unsigned i = 0; i < members->n; i++) {
-        report.wants_state = members->servers[i].id == source;
-        if (members->servers[i].id != rep->node.opt.id) {
-            rguard__entry_report_send(&rep->peers, members->servers[i].id, &report);
-        }
-    }
-    if (is_news && members->n > 1 && rguard__takes_proposals(rep->raft) && !b->barrier.busy &&
-        !rguard__awaits_successor(rep) && rguard__disk_full_admit(rep, 0) == 0) {
-        (void)rguard__barrier(rep->raft, &b->barrier);
-    }
-}
-
-static void answer(rguard_replica *rep, uint64_t peer, uint64_t index)
-{
-    const struct rguard_entry_report report = own_report(rep, index);
-    struct rguard_entry_exchange *x = rguard__entry_exchange(&rep->peers, peer);
-    if (x != NULL) {
-        x->asked = report.state == RGUARD_ENTRY_PENDING ? index : 0;
-    }
-    rguard__entry_report_send(&rep->peers, peer, &report);
-}
-
-static void answer_waiting_peers(rguard_replica *rep)
-{
-    for (unsigned i = 0; i < rep->peers.exchanges.n && !rep->node.muted; i++) {
-        const struct rguard_entry_exchange *x = &rep->peers.exchanges.each[i];
-        if (x->asked != 0 && state_of(rep, x->asked) != RGUARD_ENTRY_PENDING) {
-            answer(rep, x->peer, x->asked);
-        }
-    }
-}
-
-void rguard__blocked_frame(rguard_replica *rep, uint64_t peer, const uint8_t *body, size_t len)
-{
-    struct rguard_entry_report report;
-    if (!rguard__entry_report_decode(body, len, &report)) {
-        return;
-    }
-    /* A peer's question is kept too, because this replica may be about to ask the same. */
-    if (rep->blocked.why == RGUARD_BLOCK_NONE || report.index == rep->blocked.needs) {
-        rguard__entry_report_keep(&rep->peers, peer, &report);
-    }
-    if (rep->node.muted || rep->node.closing || rep->apply.loading.what.reason != 0) {
-        return;
-    }
-    if (report.asks) {
-        answer(rep, peer, report.index);
-    }
-    if (report.wants_state && state_of(rep, report.index) == RGUARD_ENTRY_APPLIED &&
-        rep->peers.probation.diverged_at == 0) {
-        rguard__sender_fill(rep, peer, report.index);
-    }
-}
-
-void rguard__blocked_digest(rguard_replica *rep, struct rguard_digest_reply heard)
-{
-    const struct rguard_entry_report report = {.index = heard.index,
-                                               .digest = heard.digest,
-                                               .state = RGUARD_ENTRY_APPLIED,
-                                               .knows_digest = heard.known};
-    if (rep->blocked.why != RGUARD_BLOCK_NONE && heard.index == rep->blocked.needs &&
-        rguard__peer_lacks_capability(&rep->peers, heard.peer, RGUARD_CAN_REJECT)) {
-        rguard__entry_report_keep(&rep->peers, heard.peer, &report);
-        rguard__arm(&rep->node, RGUARD_TIMER_SOON, 0);
-    }
-}
-
-/* ---- the tick -------------------------------------------------------------------------------- */
-
-/* Hands over to a voter that has applied the entry, and so can serve the clients. */
-static void hand_over(rguard_replica *rep)
-{
-    struct rguard_blocked *b = &rep->blocked;
-    const struct raft_configuration *members = rguard__members(rep->raft);
-    const uint64_t now = rguard__now(&rep->node);
-    for (unsigned i = 0; i < members->n && now >= b->handover_ms; i++) {
-        const struct rguard_change lead = {
-            .size = sizeof lead, .kind = RGUARD_CHANGE_LEAD, .id = members->servers[i].id};
-        const struct rguard_entry_report *r =
-            rguard__entry_report_of(&rep->peers, lead.id, b->needs);
-        if (r != NULL && r->state == RGUARD_ENTRY_APPLIED &&
-            rguard_members_change(rep, &lead, NULL, NULL, NULL, 0) == 0) {
-            b->handover_ms = now + (uint64_t)HANDOVER_TIMEOUTS * rep->node.opt.election_ms;
-        }
-    }
-}
-
-void rguard__blocked_tick(rguard_replica *rep)
-{
-    const struct rguard_blocked *b = &rep->blocked;
-    if (b->why == RGUARD_BLOCK_NONE || rep->node.muted) {
-        return;
-    }
-    report_to_all(rep);
-    if (rguard__now(&rep->node) - b->since_ms >
-        (uint64_t)PROPOSER_TIMEOUTS * rep->node.opt.election_ms) {
-        rguard__proposers_fail(rep, RGUARD_ELOST);
-    }
-    if (rguard__leads(rep->raft) && rguard__is_stuck(rep)) {
-        hand_over(rep);
     }
 }

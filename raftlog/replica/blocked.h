@@ -4,7 +4,7 @@
  * The engine catches up afterwards.
  *
  *     the entry                               the replica waits until
- *     was applied under a new mitigation      a majority has the same digest         blocked.c
+ *     was applied under a new mitigation      a majority has the same digest         blocked_wait.c
  *     keeps failing                           a member that has applied it has sent
  *                                             its state                              fill.c
  *                                             or the cluster has rejected it         reject.c
@@ -12,7 +12,7 @@
  *     is in the state, and has been rejected  the state is rebuilt, or replaced      reject.c
  *
  * Invariant: while the engine is behind libraft, no proposer gets a result, no linearizable read is
- * answered, and no snapshot or image is begun. */
+ * answered, and no snapshot is begun, unless a peer waits for one. */
 #ifndef RGUARD_RAFTLOG_REPLICA_BLOCKED_H
 #define RGUARD_RAFTLOG_REPLICA_BLOCKED_H
 
@@ -41,6 +41,12 @@ struct rguard_rejected_command
     uint32_t times;
 };
 
+/* A change in any of these values may end a replica's wait, or change what it reports. */
+struct rguard_blocked_view
+{
+    uint64_t term, last, applied, role, recovery_state;
+};
+
 struct rguard_blocked
 {
     enum rguard_block why;
@@ -53,6 +59,10 @@ struct rguard_blocked
     uint64_t digest;
     /* The peers were last sent this replica's report in this term; 0 if it has changed since. */
     uint64_t reported_term;
+    /* True if a peer may have asked about an entry that was still pending here. */
+    bool owes_report;
+    /* The last loop step that scheduled rguard__blocked_process() ended with these values. */
+    struct rguard_blocked_view seen;
     /* A blocked leader appends this entry, which tells the followers at once how far the log is
      * committed. */
     struct rguard_barrier barrier;
@@ -76,15 +86,24 @@ struct rguard_blocked
 /* Blocks the replica because of the entry @index. Once that has ended, the engine goes on with the
  * entry @next. It may be called inside libraft. */
 void rguard__block(rguard_replica *rep, enum rguard_block why, uint64_t index, uint64_t next);
-/* Ends the wait. The engine catches up before the present loop step ends. */
+/* Ends the wait. The engine catches up afterwards, from the loop. */
 void rguard__unblock(rguard_replica *rep);
 /* Returns true if the replica is blocked, and that is not about to end, so that clients get an
  * error instead of waiting. */
 bool rguard__is_stuck(const rguard_replica *rep);
 /* Returns true if the state has a result that does not count, so that nobody may read it. */
 bool rguard__state_is_provisional(const rguard_replica *rep);
+/* Blocks the replica if its state contains an entry whose rejection is committed. Call it before
+ * the state is used. It may be called inside libraft. */
+void rguard__rejections_check(rguard_replica *rep);
+/* Starts RGUARD_TIMER_SOON if rguard__blocked_process() may have work. Call it at the end of each
+ * loop step. */
+void rguard__blocked_step(rguard_replica *rep);
+
+/* ---- blocked_wait.c -------------------------------------------------------------------------- */
+
 /* Acts on the peers' reports and on rejections, and lets the engine catch up when it may. Call it
- * in every loop step, outside libraft. */
+ * inside a loop step, outside libraft. */
 void rguard__blocked_process(rguard_replica *rep);
 /* Asks the peers again what has become of the entry that blocks this replica. */
 void rguard__blocked_tick(rguard_replica *rep);
@@ -96,12 +115,12 @@ void rguard__blocked_digest(rguard_replica *rep, struct rguard_digest_reply hear
 
 /* ---- reject.c -------------------------------------------------------------------------------- */
 
-/* Blocks the replica if its state contains an entry whose rejection is committed. Call it before
- * the state is used. It may be called inside libraft. */
-void rguard__rejections_check(rguard_replica *rep);
 /* Lets a leader reject the entry that blocks it, if its options and the rule allow that. It also
  * unblocks a replica whose wait for a rejection is over. */
 void rguard__rejections_process(rguard_replica *rep);
+
+/* ---- rejected.c ------------------------------------------------------------------------------ */
+
 /* Applies the rejected command @c as nothing, reports that, and keeps the command in a file. */
 void rguard__skip_rejected(rguard_replica *rep, struct rguard_command c);
 /* Returns true if a proposal has to wait because its proposer's last commands were rejected. @t is
@@ -113,10 +132,13 @@ bool rguard__slows_proposer(const rguard_replica *rep, const struct rguard_propo
 
 /* Returns true if a snapshot at @index from a peer would unblock this replica. */
 bool rguard__fill_helps(const rguard_replica *rep, uint64_t index);
-/* Returns the peer that this replica asks for its state, or 0. */
-uint64_t rguard__fill_source(const rguard_replica *rep);
-/* Loads the snapshot at @index and @term, which the receiver has in full, if the replica is ready
- * for that. */
-void rguard__fill_begin(rguard_replica *rep, uint64_t index, uint64_t term, uint64_t bytes);
+/* Returns the peer that this replica asks for its state, or 0. It stays with @sender, whose snapshot
+ * is arriving, if it can. */
+uint64_t rguard__fill_source(const rguard_replica *rep, uint64_t sender);
+/* Prepares the engine for a peer's snapshot at @index and @term, which has arrived in full. Returns
+ * false if the replica is not ready for that. Otherwise call rguard__fill_load() next. */
+bool rguard__fill_admit(rguard_replica *rep, uint64_t index, uint64_t term, uint64_t bytes);
+/* Gives the snapshot @file its name, loads it on the worker, and then unblocks the replica. */
+void rguard__fill_load(rguard_replica *rep, struct rguard_snapshot_writer file);
 
 #endif

@@ -246,6 +246,7 @@ static void on_timer(void *user, enum rguard_timer which)
             rguard__senders_tick(rep);
             rguard__receiver_tick(rep);
             rguard__loop_tick(rep);
+            rguard__blocked_tick(rep);
             rguard__reads_tick(rep);
             rguard__snapshot_resume(rep);
             break;
@@ -255,6 +256,7 @@ static void on_timer(void *user, enum rguard_timer which)
         case RGUARD_TIMER_SOON:
             rguard__sends_failed(rep);
             rguard__snapshot_refused(rep);
+            rguard__blocked_process(rep);
             rguard__reads_issue(rep);
             rguard__changes_append(rep);
             break;

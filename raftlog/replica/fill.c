@@ -31,10 +31,9 @@ bool rguard__fill_helps(const rguard_replica *rep, uint64_t index)
            index > rguard__snapshot_index(rep->raft);
 }
 
-uint64_t rguard__fill_source(const rguard_replica *rep)
+uint64_t rguard__fill_source(const rguard_replica *rep, uint64_t sender)
 {
     const struct raft_configuration *members = rguard__members(rep->raft);
-    const uint64_t sender = rguard__receiver_source(rep);
     uint64_t sources[RGUARD_CHANNEL_MAX_PEERS];
     unsigned n = 0;
     for (unsigned i = 0; i < members->n && n < RGUARD_CHANNEL_MAX_PEERS && needs_state(rep); i++) {
@@ -53,14 +52,14 @@ uint64_t rguard__fill_source(const rguard_replica *rep)
     return n > 0 ? sources[waited_ms / SOURCE_TIMEOUTS / rep->node.opt.election_ms % n] : 0;
 }
 
-void rguard__fill_begin(rguard_replica *rep, uint64_t index, uint64_t term, uint64_t bytes)
+bool rguard__fill_admit(rguard_replica *rep, uint64_t index, uint64_t term, uint64_t bytes)
 {
     struct rguard_blocked *b = &rep->blocked;
     const struct raft *r = rep->raft;
     if (!rguard__fill_helps(rep, index) || rep->node.muted || rep->node.closing ||
         rguard__stores_snapshot(r) || index > rguard__applied(r) || index > rguard__stored(r) ||
         rguard__log_term(r, index) != term) {
-        return;
+        return false;
     }
     rguard__durable_expect(&rep->apply, index, term);
     int rv = rguard__loading_begin(&rep->apply, RGUARD_LOAD_LEADER, index, bytes);
@@ -68,12 +67,18 @@ void rguard__fill_begin(rguard_replica *rep, uint64_t index, uint64_t term, uint
         rguard__say(&rep->node, RGUARD_LOG_WARN, "engine refuses the snapshot at %" PRIu64 ": %s",
                     index, rguard_strerror(rv));
         rep->transfers.pause_ms = rguard__now(&rep->node) + rep->node.opt.election_ms;
-        return;
+        return false;
     }
     b->is_filling = true;
-    b->file = rguard__receiver_take(rep);
     b->file_index = index;
     b->file_term = term;
+    return true;
+}
+
+void rguard__fill_load(rguard_replica *rep, struct rguard_snapshot_writer file)
+{
+    RGUARD_ASSERT(rep->blocked.is_filling);
+    rep->blocked.file = file;
     if (rep->node.net->work(rep->node.channel, fill_work, fill_done, rep) != 0) {
         fill_work(rep);
         fill_done(rep);

@@ -104,6 +104,8 @@ static void process_pending_work(rguard_replica *rep)
     } while ((rep->recovery.suspect || !same(&before, &after)) && ++passes < MOST_PASSES);
     end_if_failed(rep);
 
+    rguard__blocked_step(rep);
+
     /* The entries that were applied may make a snapshot or a comparison of digests due. */
     rguard__compaction_step(&rep->storage);
     rguard__durable_catch_up(&rep->apply);
@@ -133,7 +135,6 @@ static void process_once(rguard_replica *rep)
     /* Damage is handled first, because a reload steps down, and the rest of this pass depends on
      * the role. */
     rguard__reload_if_suspect(rep);
-    rguard__blocked_process(rep);
     if (rguard__disk_full_check(rep)) {
         rguard__batch_flush(rep);
         rguard__batch_send_if_due(rep);
@@ -167,7 +168,7 @@ void rguard__replica_finish_close(rguard_replica *rep)
         atomic_store(&rep->apply.check.canceled, true);
         rguard__handover_follow(&rep->peers);
         rguard__watchdog_close(&rep->node);
-        rguard__proposers_fail(rep, RGUARD_ECANCELED);
+        rguard__poison_release(&rep->apply);
         rguard__libraft_close(&rep->libraft, rep->close.raft_closed);
     }
 }
@@ -320,7 +321,6 @@ void rguard__loop_tick(rguard_replica *rep)
     rguard__divergence_tick(rep);
     rguard__tolerance_tick(rep);
     rguard__agreement_tick(&rep->peers);
-    rguard__blocked_tick(rep);
     RGUARD_FP_POINT("raftlog/tick",
                     "the loop's tick: what waits here stops heartbeats and elections");
     if (rguard__leads(rep->raft) &&

@@ -289,6 +289,7 @@ static void on_raft_closed(struct raft *r)
     rguard_replica *rep = r->data;
     void (*closed)(void *user) = rep->close.closed;
     void *user = rep->close.user;
+    rguard__proposers_fail(rep, RGUARD_ECANCELED);
     rguard__reads_cancel(rep);
     rguard__changes_cancel(rep);
     if (rep->close.wal_status != 0) {

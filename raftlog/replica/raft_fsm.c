@@ -48,6 +48,8 @@ static int fsm_apply(struct raft_fsm *fsm, const struct raft_buffer *buf, void *
     if (rep->node.recovery_state != RGUARD_LADDER_POISONED && rep->node.engine_waits_at == 0 &&
         rguard__apply_next(rep, (struct rguard_command){term, index, *buf})) {
         *result = rep->apply.result;
+        /* A proposer waits here only if its entry was retried, which no majority has confirmed. */
+        rguard__proposers_fail(rep, RGUARD_ELOST);
     }
     return rep->node.recovery_state == RGUARD_LADDER_POISONED ? RAFT_SHUTDOWN : 0;
 }
@@ -72,8 +74,6 @@ static bool apply_and_judge(rguard_replica *rep, struct rguard_command c)
     rguard_trace(RGUARD_TRACE_APPLIED, c.term, c.index, ap->digests.present, 0);
     if (rep->node.recovery_state == RGUARD_LADDER_ROLLED_BACK) {
         rguard__begin_probation(rep);
-        /* No majority has confirmed the result of the retry, so the proposer does not get it. */
-        rguard__proposers_fail(rep, RGUARD_ELOST);
     }
     return true;
 }
@@ -106,7 +106,10 @@ bool rguard__apply_next(rguard_replica *rep, struct rguard_command c)
 static void distrust_until_confirmed(rguard_replica *rep, const struct rguard_command *c)
 {
     struct rguard_apply *ap = &rep->apply;
-    if (ap->engine.durable != NULL && rguard__tolerate_is_new_at(rep, c->index)) {
+    /* The record of a later entry has the same effect, and must go on counting its failures. */
+    const bool has_later =
+        ap->poison.count > 0 && ap->poison.index > c->index && !RGUARD_TEST_OFF("later_failure");
+    if (ap->engine.durable != NULL && rguard__tolerate_is_new_at(rep, c->index) && !has_later) {
         if (ap->poison.index != c->index) {
             rguard__poison_count(ap, c->index, rguard__never_applied(ap, c->term, c->index));
         }
@@ -147,15 +150,28 @@ void rguard__state_replaced(rguard_replica *rep, uint64_t next)
     rguard__proposers_fail(rep, RGUARD_ELOST);
 }
 
+/* Returns true if no snapshot may be taken because the engine is behind libraft. A replica that has
+ * given up on an entry saves the state before it for a peer that waits, since that peer may be
+ * blocked by an earlier one. */
+static bool is_behind(const rguard_replica *rep)
+{
+    const bool for_peer = rep->libraft.snapshot_conf_chosen &&
+                          (rep->transfers.awaited || rep->transfers.fill_awaited) &&
+                          rep->blocked.why == RGUARD_BLOCK_FAILED &&
+                          !rguard__state_is_provisional(rep) && !RGUARD_TEST_OFF("blocked_fills");
+    return rep->node.engine_waits_at != 0 && !for_peer;
+}
+
 /* Has the engine begin a snapshot. Returns RAFT_BUSY if it cannot now, or if its state is
  * damaged. */
 static int take_state(rguard_replica *rep, struct raft_buffer *out)
 {
     const bool sliced = !rguard__in_one_piece(&rep->apply);
     rguard__rejections_check(rep);
-    if ((!sliced && rep->apply.engine.snapshot == NULL) || rep->node.muted ||
-        rep->node.engine_waits_at != 0 || rguard__durable_ahead(&rep->apply) ||
-        rguard__rejection_across(&rep->node.rejections, rguard__applied(rep->raft)) != NULL) {
+    if ((!sliced && rep->apply.engine.snapshot == NULL) || rep->node.muted || is_behind(rep) ||
+        rguard__durable_ahead(&rep->apply) ||
+        rguard__rejection_across(&rep->node.rejections,
+                                 rguard__engine_index(&rep->node, rep->raft)) != NULL) {
         return RAFT_BUSY;
     }
     RGUARD_FP_POINT("raftlog/snapshot.make", "before the engine is asked for a snapshot");

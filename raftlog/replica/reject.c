@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* This file decides that an entry which keeps failing is applied as nothing, and carries that out.
+/* This file decides that an entry which keeps failing is applied as nothing.
  * util/rejections.h has the rules by which all replicas agree.
  *
  * A leader needs no operator's force if all of this holds:
@@ -13,28 +13,18 @@
  * first, and otherwise the rejection can never be committed. tests/model/reject.pml checks that. */
 #include "raftlog/replica/replica.h"
 
-#include <raftguard/crc32c.h>
-#include <raftguard/data_dir.h>
 #include <raftguard/testing.h>
 
 #include <errno.h>
 #include <inttypes.h>
-#include <stdio.h>
-#include <stdlib.h>
-#include <string.h>
 #include <sys/param.h>
 
 /* A member that is connected has this many election timeouts to try an entry, before it counts as
  * one that has not answered. */
 #define TRYING_TIMEOUTS 5u
-/* After a rejection its proposer waits for an election timeout. The pause doubles with each
- * further one in a row, this many times at most. */
-#define DOUBLINGS 6u
-/* The data directory keeps this many rejected commands. */
-#define KEPT_COMMANDS 8u
 
 /* The members fall into these classes, by what they have said about an entry. */
-enum answer { NEVER_APPLIED, MAY_HAVE_APPLIED, APPLIED, TRYING, SILENT, TOO_OLD, ANSWERS };
+enum answer { NEVER_APPLIED, MAY_HAVE_APPLIED, APPLIED, TRYING, BEHIND, SILENT, TOO_OLD, ANSWERS };
 
 /* A survey has the ids of the members of each class. */
 struct survey
@@ -78,26 +68,6 @@ int rguard_reject(rguard_replica *rep, uint64_t index, bool force, char *errmsg,
          : !force && !is_safe(&s)                               ? RGUARD_EREFUSED
                                   : append(rep, is_safe(&s) ? "on request" : "by force");
     return rguard__fail(errmsg, errmsg_cap, rv, "%s", why);
-}
-
-void rguard__rejections_check(rguard_replica *rep)
-{
-    struct rguard_rejections *all = &rep->node.rejections;
-    if (all->n == 0 || rep->apply.loading.what.reason != 0) {
-        return;
-    }
-    rguard__rejections_commit(all, rguard__committed(rep->raft));
-    const struct rguard_rejection *r =
-        rguard__rejection_in_state(all, rguard__state_index(&rep->apply));
-    if (r != NULL && rep->blocked.why != RGUARD_BLOCK_CONTAINS_REJECTED &&
-        !RGUARD_TEST_OFF("reject_undo")) {
-        const uint64_t at = r->at;
-        rguard__block(rep, RGUARD_BLOCK_CONTAINS_REJECTED, r->index,
-                      rguard__engine_index(&rep->node, rep->raft) + 1);
-        rep->blocked.needs = at;
-        rep->divergence.discard_waiting = true;
-        rguard__frozen_thaw(&rep->apply);
-    }
 }
 
 void rguard__rejections_process(rguard_replica *rep)
@@ -147,6 +117,9 @@ static enum answer answer_of(rguard_replica *rep, uint64_t id)
         (r->term == rguard__term(rep->raft) || RGUARD_TEST_OFF("reject_term"))) {
         return r->never_applied ? NEVER_APPLIED : MAY_HAVE_APPLIED;
     }
+    if (r != NULL && r->state == RGUARD_ENTRY_BEHIND) {
+        return BEHIND;
+    }
     return connected && may_be_trying ? TRYING : SILENT;
 }
 
@@ -168,7 +141,8 @@ static struct survey survey(rguard_replica *rep)
 /* Returns true if nobody can have seen a result of the entry that was surveyed. */
 static bool is_safe(const struct survey *s)
 {
-    const unsigned unheard = RGUARD_TEST_OFF("reject_all") ? 0 : s->n[TRYING] + s->n[SILENT];
+    const unsigned unheard =
+        RGUARD_TEST_OFF("reject_all") ? 0 : s->n[TRYING] + s->n[BEHIND] + s->n[SILENT];
     return unheard + s->n[MAY_HAVE_APPLIED] + s->n[APPLIED] + s->n[TOO_OLD] == 0 &&
            (!s->members_changed || RGUARD_TEST_OFF("reject_members"));
 }
@@ -180,6 +154,7 @@ static void describe(const rguard_replica *rep, const struct survey *s, struct r
         [MAY_HAVE_APPLIED] = "failed, but may have applied it in an earlier run",
         [APPLIED] = "has applied it",
         [TRYING] = "is still trying",
+        [BEHIND] = "is blocked by an earlier entry",
         [SILENT] = "has not answered",
         [TOO_OLD] = "runs a release that cannot reject entries"};
     rguard__text_add(t, "entry %" PRIu64 ":", rep->blocked.index);
@@ -204,10 +179,8 @@ static int append(rguard_replica *rep, const char *who)
     if (rep->peers.identity.barrier.busy || rguard__awaits_successor(rep)) {
         return RGUARD_EBUSY;
     }
-    rguard__loop_step_begin(rep);
     const uint64_t at = rguard__control_entry_append(&rep->peers, RGUARD_CONTROL_REJECT, index,
                                                      rguard__log_term(rep->raft, index));
-    rguard__loop_step_leave(rep);
     if (at == 0) {
         return RGUARD_EBUSY;
     }
@@ -238,7 +211,9 @@ static void rebuild(rguard_replica *rep)
     rguard__handover_planned(&rep->peers);
     rguard__set_recovery_state(rep, RGUARD_LADDER_VIOLATED);
     rguard__snapshot_drop_after(&rep->storage, base);
-    if (rep->node.opt.policy != RGUARD_POLICY_REWIND || !rguard__can_load(&rep->apply)) {
+    /* The engine catches up from libraft's log in memory, which may begin after the entry. */
+    if (rep->node.opt.policy != RGUARD_POLICY_REWIND || !rguard__can_load(&rep->apply) ||
+        b->index <= rguard__log_offset(rep->raft)) {
         rguard__node_restart(&rep->node, "its state contains an entry that has been rejected");
     }
     rguard__set_recovery_state(rep, RGUARD_LADDER_CONTAINED);
@@ -249,113 +224,4 @@ static void rebuild(rguard_replica *rep)
     rep->recovery.suspect = true;
     rguard__unblock(rep);
     rguard__reload_if_suspect(rep);
-}
-
-/* ---- a rejected entry ------------------------------------------------------------------------ */
-
-/* The search finds how many rejected commands the directory keeps, and the oldest and newest. */
-struct kept
-{
-    unsigned n;
-    uint64_t oldest, newest;
-};
-
-static int count_kept(void *user, const char *name)
-{
-    struct kept *k = user;
-    const size_t len = strlen(RGUARD_PREFIX_REJECTED);
-    char *end;
-    const uint64_t index =
-        strncmp(name, RGUARD_PREFIX_REJECTED, len) == 0 ? strtoull(name + len, &end, 10) : 0;
-    if (index != 0 && *end == '\0') {
-        k->oldest = k->n++ == 0 ? index : MIN(k->oldest, index);
-        k->newest = MAX(k->newest, index);
-    }
-    return 0;
-}
-
-/* Writes the program's bytes of a rejected command to the file @name, unless an earlier run has, or
- * the log needs the space. Returns true if it has written the file. */
-static bool keep(rguard_replica *rep, uint64_t index, struct iovec bytes, const char *name)
-{
-    struct rguard_disk *d = rep->node.disk;
-    struct kept k = {.n = 0};
-    if (d->ops->list(d, count_kept, &k) != 0 || index <= k.newest) {
-        return false;
-    }
-    if (k.n >= KEPT_COMMANDS) {
-        char oldest[64];
-        snprintf(oldest, sizeof oldest, RGUARD_PREFIX_REJECTED "%" PRIu64, k.oldest);
-        (void)d->ops->unlink(d, oldest);
-    }
-    return rguard__space_beside_log(&rep->storage) / 4 > bytes.iov_len &&
-           rguard__disk_write_file(d, name, &bytes, 1) == 0;
-}
-
-static struct rguard_rejected_command *find_command(const struct rguard_blocked *b, const void *cmd,
-                                                    size_t len)
-{
-    uint32_t crc = 0;
-    for (unsigned i = 0; i < RGUARD_REJECTED_COMMANDS; i++) {
-        const struct rguard_rejected_command *c = &b->commands[i];
-        if (c->times > 0 && c->len == len &&
-            c->crc == (crc = crc != 0 ? crc : rguard_crc32c(0, cmd, len))) {
-            return (struct rguard_rejected_command *)(uintptr_t)c;
-        }
-    }
-    return NULL;
-}
-
-void rguard__skip_rejected(rguard_replica *rep, struct rguard_command c)
-{
-    struct rguard_blocked *b = &rep->blocked;
-    char name[64];
-    void *copy = NULL;
-    if (rguard__verify_command(&rep->apply, &c, &copy) != 0) {
-        rguard__node_damaged(&rep->node,
-                             "an entry is damaged in memory and cannot be read from the log");
-    }
-    rguard__skip_entry(&rep->apply, c);
-    const size_t head =
-        RGUARD_ENVELOPE_BYTES + (rguard__has_request_id(&c.buf) ? RGUARD_REQUEST_ID_BYTES : 0);
-    const struct iovec bytes = {(uint8_t *)c.buf.base + head, c.buf.len - head};
-    struct rguard_rejected_command *known = find_command(b, bytes.iov_base, bytes.iov_len);
-    if (known == NULL) {
-        known = &b->commands[b->rejected % RGUARD_REJECTED_COMMANDS];
-        *known = (struct rguard_rejected_command){
-            .len = bytes.iov_len, .crc = rguard_crc32c(0, bytes.iov_base, bytes.iov_len)};
-    }
-    known->times++;
-    b->rejected++;
-    b->rejected_ms = rguard__now(&rep->node);
-    snprintf(name, sizeof name, RGUARD_PREFIX_REJECTED "%" PRIu64, c.index);
-    const bool kept = keep(rep, c.index, bytes, name);
-    rguard__say(&rep->node, RGUARD_LOG_WARN,
-                "entry %" PRIu64 " is rejected: its %zu bytes are applied as nothing%s%s", c.index,
-                bytes.iov_len, kept ? ", and kept at the start of the file " : "", kept ? name : "");
-    rguard__event(&rep->node, "rejected", "\"index\":%" PRIu64 ",\"bytes\":%zu", c.index,
-                  bytes.iov_len);
-    free(copy);
-}
-
-/* A proposer without a session is known only by its command. A retry of a rejected request is not
- * held up, because it only fetches the error. */
-bool rguard__slows_proposer(const rguard_replica *rep, const struct rguard_proposal *p,
-                            const struct rguard_request_id *t)
-{
-    const struct rguard_blocked *b = &rep->blocked;
-    const uint64_t pause_ms = rep->node.opt.election_ms;
-    if (b->rejected == 0 || rguard__now(&rep->node) - b->rejected_ms >= pause_ms << DOUBLINGS ||
-        (t != NULL && t->registers) || RGUARD_TEST_OFF("reject_slows")) {
-        return false;
-    }
-    uint32_t times;
-    if (t != NULL && t->client != 0) {
-        times = rguard__rejections_before(&rep->apply, t);
-    } else {
-        const struct rguard_rejected_command *c = find_command(b, p->cmd, p->len);
-        times = c != NULL ? c->times : 0;
-    }
-    return times > 0 && rguard__now(&rep->node) - b->rejected_ms < pause_ms
-                                                                       << MIN(times - 1, DOUBLINGS);
 }

@@ -20,10 +20,12 @@
 #include "guard/support/output.h"
 #include "guard/violation/restart.h"
 
+#include <raftguard/data_dir.h>
 #include <raftguard/testing.h>
 
 #include <errno.h>
 #include <inttypes.h>
+#include <limits.h>
 #include <stdio.h>
 #include <sys/stat.h>
 #include <time.h>
@@ -120,13 +122,13 @@ void rguard__say_policy(const rguard_replica *rep)
 
 /* ---- the last image -------------------------------------------------------------------------- */
 
-/* Returns true if the program's file has changed since the crash file was written, which suggests
+/* Returns true if the program's file has changed since the file @record was written, which suggests
  * that somebody has fixed the engine. */
-static bool is_new_program(const char *crash_file)
+static bool is_new_program(const char *record)
 {
     struct stat program, crash;
     return rguard__history()->restarts == 0 && stat("/proc/self/exe", &program) == 0 &&
-           stat(crash_file, &crash) == 0 && program.st_ctime > crash.st_mtime;
+           stat(record, &crash) == 0 && program.st_ctime > crash.st_mtime;
 }
 
 static int follow_crash(rguard_replica *rep, const struct rguard__crash *crash)
@@ -156,20 +158,35 @@ static int follow_crash(rguard_replica *rep, const struct rguard__crash *crash)
     if (rguard__poison_count(ap, v->index, (crash->flags & RGUARD__CRASH_NEVER_APPLIED) != 0) > 1 &&
         !fixed && (stops || !rguard__tolerate(rep, v, crash))) {
         rep->recovery.given_up = v->index;
+        ap->poison.given_up = !stops;
     }
     rguard__poison_store(ap, v->term);
     rep->recovery.follows_fault = !stops;
     return 0;
 }
 
+/* A fault elsewhere may have ended the last image, in another group of a host for example. If that
+ * made this replica try its entry again, the two would restart the process in turn for ever. */
 void rguard__poison_resume(rguard_replica *rep)
 {
     struct rguard_apply *ap = &rep->apply;
+    char path[PATH_MAX];
     rguard__poison_load(ap);
-    if (ap->poison.given_up) {
-        rep->recovery.given_up = ap->poison.index;
-        rep->recovery.follows_fault = true;
-        ap->poison.given_up = false;
+    if (!ap->poison.given_up || rep->recovery.given_up == ap->poison.index) {
+        return;
+    }
+    snprintf(path, sizeof path, "%s/" RGUARD_FILE_POISON, rep->node.opt.dir);
+    const bool after_fault = (rguard__history()->restarts > 0 || rep->node.opt.host != NULL) &&
+                             !RGUARD_TEST_OFF("stays_given_up");
+    if (!(ap->poison.ends || after_fault) ||
+        (rep->node.seams.die == NULL && is_new_program(path))) {
+        rguard__poison_release(ap);
+        return;
+    }
+    rep->recovery.given_up = ap->poison.index;
+    rep->recovery.follows_fault = true;
+    if (ap->poison.ends) {
+        ap->poison.ends = false;
         rguard__poison_store(ap, ap->poison.term);
     }
 }

@@ -150,7 +150,7 @@ static void refused_entry(rguard_replica *rep, int rv, const struct rguard_comma
         poison(rep, c->term, c->index);
         return;
     }
-    ap->poison.given_up = repeats;
+    ap->poison.given_up = ap->poison.ends = repeats;
     rguard__poison_store(ap, c->term);
     rguard__node_restart(&rep->node, "a replica that skips an entry has diverged");
 }
@@ -165,7 +165,7 @@ static void restore_state(rguard_replica *rep, struct rguard_command *c,
     const bool undone =
         (v->class_ == RGUARD_CLASS_PRECISE || RGUARD_TEST_OFF("rewind_check")) && !anew;
     if (rep->node.opt.policy != RGUARD_POLICY_REWIND || !(undone || rguard__reload_helps(v))) {
-        ap->poison.given_up = rep->recovery.given_up == index;
+        ap->poison.given_up = ap->poison.ends = rep->recovery.given_up == index;
         rguard__poison_store(ap, term);
         rguard__node_restart(&rep->node, rep->node.opt.policy != RGUARD_POLICY_REWIND
                                              ? policy_says(rep)
@@ -184,7 +184,7 @@ static void restore_state(rguard_replica *rep, struct rguard_command *c,
     }
     if (!undone || !rewound(rep, term, index)) {
         /* The replay may end the process. */
-        ap->poison.given_up = rep->recovery.given_up == index;
+        ap->poison.given_up = ap->poison.ends = rep->recovery.given_up == index;
         rguard__poison_store(ap, term);
         /* The images are copies of the memory in which a bad value was found. */
         if (anew || v->kind == RGUARD_V_VALUE) {
@@ -231,7 +231,8 @@ static void roll_back(rguard_replica *rep, struct rguard_command *c, struct rgua
     ap->undeclared.retries =
         !stopped && !ap->undeclared.caught_in_retry && !(repeats && !tolerated);
     if (!stopped && repeats && !tolerated) {
-        ap->poison.given_up = false; /* The next run of the process tries the entry again. */
+        ap->poison.given_up = true;
+        ap->poison.ends = false;
         rguard__poison_store(ap, c->term);
         rguard__give_up_entry(rep, c);
     }
@@ -251,10 +252,8 @@ bool rguard__recover_entry(rguard_replica *rep, struct rguard_command *c, int rv
         refused_entry(rep, rv, c);
     }
     const bool poisoned = rep->node.recovery_state == RGUARD_LADDER_POISONED;
-    if (poisoned) {
-        /* The state of an engine that declares nothing has a part of the entry. */
-        rep->apply.is_unusable = rep->apply.is_unusable || !rguard__declares(&rep->apply);
-        rguard__proposers_fail(rep, RGUARD_ELOST);
+    if (poisoned && !rguard__declares(&rep->apply)) {
+        rep->apply.is_unusable = true; /* The state has a part of the entry. */
     }
     return !poisoned && rep->blocked.why == RGUARD_BLOCK_NONE;
 }

@@ -137,8 +137,11 @@ static void hand_in(const struct rguard_snapshot_receiver *in)
                              .install_snapshot = in->snapshot};
     m.install_snapshot.data.len = in->data.bytes - in->data.form.section;
     if (in->snapshot.term == 0) {
-        rguard__fill_begin(in->rep, in->snapshot.last_index, in->snapshot.last_term,
-                           m.install_snapshot.data.len);
+        rguard_replica *rep = in->rep;
+        if (rguard__fill_admit(rep, in->snapshot.last_index, in->snapshot.last_term,
+                               m.install_snapshot.data.len)) {
+            rguard__fill_load(rep, rguard__receiver_take(rep));
+        }
     } else if (m.server_address != NULL &&
                rguard__conf_copy(&in->snapshot.conf, &m.install_snapshot.conf) == 0) {
         rguard__deliver(in->rep, &m);
@@ -280,7 +283,8 @@ void rguard__receiver_on_offer(rguard_replica *rep, uint64_t peer,
     raft_free(m.install_snapshot.data.base);
     m.install_snapshot.data = (struct raft_buffer){NULL, 0};
     if (m.install_snapshot.term == 0) {
-        if (rguard__fill_helps(rep, offer->index) && peer == rguard__fill_source(rep) &&
+        if (rguard__fill_helps(rep, offer->index) &&
+            peer == rguard__fill_source(rep, rguard__receiver_source(rep)) &&
             !rguard__stores_snapshot(rep->raft)) {
             take_offer(rep, peer, offer, &m.install_snapshot);
         }

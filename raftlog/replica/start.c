@@ -37,7 +37,7 @@ int rguard_replica_start(rguard_replica *rep, char *errmsg, size_t errmsg_cap)
                     "first snapshot it cannot start again");
     }
     if (rep->apply.engine.view_files != NULL) {
-        rguard__bundle_remove(rep->node.opt.dir);
+        rguard__files_remove(rep->node.opt.dir);
     }
     const char *join = rep->node.opt.join;
     if (join != NULL &&

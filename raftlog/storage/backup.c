@@ -57,6 +57,25 @@ static void begin_at_snapshot(struct source *s)
     }
 }
 
+/* Returns the index of an entry that the source's snapshot contains although a later one rejects it,
+ * or 0. No member of a restored cluster would have a state without that entry. */
+static uint64_t rejected_in_snapshot(const struct source *s)
+{
+    uint8_t bytes[64];
+    struct rguard_wal_record e;
+    for (uint64_t i = s->info.snapshot_index + 1; i <= s->info.last_index; i++) {
+        if (rguard_wal_stat(s->wal, i, &e) == 0 && e.type == RAFT_BARRIER &&
+            e.len <= sizeof bytes && rguard_wal_read(s->wal, i, &e, bytes, sizeof bytes) == 0) {
+            e.data = bytes;
+            const uint64_t index = rguard__rejected_by(&e);
+            if (index != 0 && index <= s->info.snapshot_index) {
+                return index;
+            }
+        }
+    }
+    return 0;
+}
+
 /* Opens the log and the newest snapshot in @dir. Close the source even after an error. */
 static int source_open(struct source *s, const char *dir, char *errmsg, size_t cap)
 {
@@ -89,6 +108,13 @@ static int source_open(struct source *s, const char *dir, char *errmsg, size_t c
     }
     if (s->snapshot != NULL && rv == 0) {
         begin_at_snapshot(s);
+    }
+    const unsigned long long rejected = rejected_in_snapshot(s);
+    if (rejected != 0) {
+        return rguard__fail(errmsg, cap, RGUARD_EREFUSED,
+                            "%s: its snapshot contains entry %llu, which has been rejected since; "
+                            "back up another member",
+                            dir, rejected);
     }
     if (s->info.snapshot_index >= report.base_index) {
         return 0;

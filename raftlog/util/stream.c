@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Streams carry a snapshot's bytes to and from an engine. Bundles turn a folder of files into
+/* Streams carry a snapshot's bytes to and from an engine. A folder of files is packed into
  * such a stream.
  *
  * Invariant: a stream keeps its first error, so an engine that overlooks one cannot pass off
@@ -65,9 +65,9 @@ bool rguard__form_get(const uint8_t *p, uint64_t bytes, struct rguard_form *form
            (form->section == 0 || (form->section > 4 && form->section - 4 <= RGUARD_MAX_SECTION));
 }
 
-/* ---- bundles --------------------------------------------------------------------------------- */
+/* ---- packed files ---------------------------------------------------------------------------- */
 
-/* A bundle holds the files of an engine's snapshot as one stream:
+/* The files of an engine's snapshot are packed into one stream:
  *
  *     {length of the name u32, bytes u64, name, contents} for each file
  *
@@ -77,7 +77,7 @@ bool rguard__form_get(const uint8_t *p, uint64_t bytes, struct rguard_form *form
 #define HEAD_BYTES 12u
 #define PIECE      (32u << 10) /* Files are copied this many bytes at a time. */
 
-int rguard__bundle_path(const char *parent, char *path)
+int rguard__files_path(const char *parent, char *path)
 {
     return snprintf(path, PATH_MAX, "%s/" RGUARD_FOLDER_TMP_FILES, parent) < PATH_MAX
                ? 0
@@ -92,18 +92,18 @@ static int remove_one(const char *path, const struct stat *st, int kind, struct 
     return remove(path);
 }
 
-void rguard__bundle_remove(const char *parent)
+void rguard__files_remove(const char *parent)
 {
     char path[PATH_MAX];
-    if (rguard__bundle_path(parent, path) == 0) {
+    if (rguard__files_path(parent, path) == 0) {
         (void)nftw(path, remove_one, 4, FTW_DEPTH | FTW_PHYS);
     }
 }
 
-int rguard__bundle_folder(const char *parent, char *path)
+int rguard__files_folder(const char *parent, char *path)
 {
-    rguard__bundle_remove(parent);
-    int rv = rguard__bundle_path(parent, path);
+    rguard__files_remove(parent);
+    int rv = rguard__files_path(parent, path);
     return rv == 0 && mkdir(path, 0700) != 0 ? -errno : rv;
 }
 
@@ -168,18 +168,18 @@ static int pack(const char *path, rguard_stream *out)
     return rv;
 }
 
-int rguard__bundle_pack(const char *parent, int (*fill)(void *user, const char *dir), void *user,
-                        rguard_stream *out)
+int rguard__files_pack(const char *parent, int (*fill)(void *user, const char *dir), void *user,
+                       rguard_stream *out)
 {
     char path[PATH_MAX];
-    int rv = rguard__bundle_folder(parent, path);
+    int rv = rguard__files_folder(parent, path);
     if (rv == 0) {
         rv = fill(user, path);
     }
     if (rv == 0) {
         rv = pack(path, out);
     }
-    rguard__bundle_remove(parent);
+    rguard__files_remove(parent);
     return rv;
 }
 
@@ -201,7 +201,7 @@ static int fill_file(int fd, rguard_stream *in, uint64_t left)
     return fsync(fd) == 0 ? 0 : -errno;
 }
 
-/* Unpacks the next file of @in into @dir, and subtracts its share of the bundle from *@left. */
+/* Unpacks the next file of @in into @dir, and subtracts its share of the stream from *@left. */
 static int unpack_file(int dir, rguard_stream *in, uint64_t *left)
 {
     uint8_t head[HEAD_BYTES];
@@ -245,17 +245,17 @@ static int unpack(const char *path, rguard_stream *in, uint64_t left)
     return rv;
 }
 
-int rguard__bundle_unpack(const char *parent, rguard_stream *in, uint64_t bytes,
-                          int (*use)(void *user, const char *dir), void *user)
+int rguard__files_unpack(const char *parent, rguard_stream *in, uint64_t bytes,
+                         int (*use)(void *user, const char *dir), void *user)
 {
     char path[PATH_MAX];
-    int rv = rguard__bundle_folder(parent, path);
+    int rv = rguard__files_folder(parent, path);
     if (rv == 0) {
         rv = unpack(path, in, bytes);
     }
     if (rv == 0) {
         rv = use(user, path);
     }
-    rguard__bundle_remove(parent);
+    rguard__files_remove(parent);
     return rv;
 }

@@ -262,25 +262,25 @@ struct rguard_stream
     int status;                  /* This is the first error, which every later call returns too. */
 };
 
-/* ---- stream.c: a bundle is a folder of files as one stream ----------------------------------- */
+/* ---- stream.c: a folder of files is packed into one stream ----------------------------------- */
 
 /* Makes a scratch folder under @parent, lets @fill put files into it, writes them to @out, and
  * removes the folder. */
-int rguard__bundle_pack(const char *parent, int (*fill)(void *user, const char *dir), void *user,
-                        rguard_stream *out);
+int rguard__files_pack(const char *parent, int (*fill)(void *user, const char *dir), void *user,
+                       rguard_stream *out);
 /* Unpacks @bytes bytes of @in into a scratch folder under @parent, calls @use on it, and removes
  * the folder. */
-int rguard__bundle_unpack(const char *parent, rguard_stream *in, uint64_t bytes,
-                          int (*use)(void *user, const char *dir), void *user);
+int rguard__files_unpack(const char *parent, rguard_stream *in, uint64_t bytes,
+                         int (*use)(void *user, const char *dir), void *user);
 /* Writes the path of the scratch folder for snapshot files under @parent into @path, which has
  * PATH_MAX bytes. */
-int rguard__bundle_path(const char *parent, char *path);
+int rguard__files_path(const char *parent, char *path);
 /* Creates an empty scratch folder for snapshot files under @parent, and writes its path into @path,
  * which has PATH_MAX bytes. */
-int rguard__bundle_folder(const char *parent, char *path);
+int rguard__files_folder(const char *parent, char *path);
 /* Removes the scratch folder for snapshot files under @parent with its contents, such as a killed
  * process leaves behind. */
-void rguard__bundle_remove(const char *parent);
+void rguard__files_remove(const char *parent);
 
 /* ---- codec.c: an envelope is the checksummed header of a command ----------------------------- */
 

@@ -87,7 +87,7 @@ static int io_send(struct raft_io *io, struct raft_io_send *req, const struct ra
 static int make_scratch(struct rguard_uv_storage *o)
 {
     char path[PATH_MAX];
-    return rguard__uv_storage_result(o, rguard__bundle_folder(o->dir, path), "use the directory");
+    return rguard__uv_storage_result(o, rguard__files_folder(o->dir, path), "use the directory");
 }
 
 static int io_init(struct raft_io *io, raft_id id, const char *address)
@@ -96,7 +96,7 @@ static int io_init(struct raft_io *io, raft_id id, const char *address)
     o->id = id;
     int rv = make_scratch(o);
     rv = rv != 0 ? rv : o->stock.init(io, id, address);
-    rguard__bundle_remove(o->dir);
+    rguard__files_remove(o->dir);
     return rv;
 }
 
@@ -108,7 +108,7 @@ static int io_start(struct raft_io *io, unsigned ms, raft_io_tick_cb tick, raft_
     int rv = rguard__uv_storage_result(o, rguard__uv_storage_attach(o), "start");
     rv = rv != 0 ? rv : make_scratch(o);
     rv = rv != 0 ? rv : o->stock.start(io, ms, on_tick, on_message);
-    rguard__bundle_remove(o->dir);
+    rguard__files_remove(o->dir);
     if (rv != 0) {
         rguard__uv_storage_unguard(o, true);
     }
@@ -155,7 +155,7 @@ int rguard__uv_storage_init(rguard_uv_init *stock_init, struct raft_io *io, uv_l
         return rguard__fail(io->errmsg, sizeof io->errmsg, RAFT_NOTFOUND, "no directory is named");
     }
     /* A path that is cut here is too long for raft_uv too. */
-    (void)rguard__bundle_path(dir, scratch);
+    (void)rguard__files_path(dir, scratch);
     int rv = stock_init(io, loop, scratch, transport);
     if (rv != 0) {
         return rv;

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* What a follower makes of a leader's bytes: a frame of a transfer, and a bundle of files. */
+/* What a follower makes of a leader's bytes: a frame of a transfer, and packed files. */
 #include "fuzz.h"
 #include "raftlog/net/snapshot.h"
 
@@ -28,13 +28,13 @@ static int all_is_read(void *file, const char *dir)
     return 0;
 }
 
-static void as_bundle(const uint8_t *data, size_t size)
+static void as_files(const uint8_t *data, size_t size)
 {
-    char parent[] = "/tmp/rguard-bundle-XXXXXX";
+    char parent[] = "/tmp/rguard-files-XXXXXX";
     FILE *file = fmemopen((void *)(uintptr_t)data, size, "r");
     rguard_stream in = {.read = read_input, .user = file};
     RGUARD_ASSERT(file != NULL && mkdtemp(parent) != NULL);
-    (void)rguard__bundle_unpack(parent, &in, size, all_is_read, file);
+    (void)rguard__files_unpack(parent, &in, size, all_is_read, file);
     RGUARD_ASSERT(rmdir(parent) == 0);
     fclose(file);
 }
@@ -43,7 +43,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     if (size > 0) {
         as_frame(data, size);
-        as_bundle(data, size);
+        as_files(data, size);
     }
     return 0;
 }

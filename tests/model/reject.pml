@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* This model has three Raft nodes and one committed entry that keeps failing. It checks the two
- * decisions about that entry: the verdict on a tolerated result (raftlog/replica/blocked.c), and the
- * rejection (raftlog/replica/reject.c). check.sh runs it.
+ * decisions about that entry: the verdict on a tolerated result (raftlog/replica/blocked_wait.c),
+ * and the rejection (raftlog/replica/reject.c). check.sh runs it.
  *
  * Every log has the entry, and the model's logs are what follows it. Node 0 has proposed it, and
  * its proposer waits. Each try of the entry may succeed or fail, any node may campaign at any time,
