@@ -108,6 +108,14 @@ class Processes(StatusTest):
         self.assertEqual(self.seen["members"][1]["mitigations"], 1)
         self.assertTrue(Path(self.seen["members"][1]["last_bundle"]).is_file())
 
+    def test_a_wrong_clock_and_a_second_process_with_one_id(self):
+        leader, victim, _ = nodes = self.healthy(self.start())
+        self.arm(victim, "raftlog/clock", "return")
+        self.named("clock", victim, leader.address, text="ahead of the majority")
+        clone = KvNode(self, victim.id)
+        clone.start(f"{FAST} --bind {clone.address}", peers(nodes))
+        self.named("duplicate_id", leader, leader.address, text=f"the id {victim.id}")
+
     def test_asking_and_removed(self):
         nodes = self.three()
         nodes[0].start(FAST + "--founding never", peers(nodes))
@@ -338,6 +346,15 @@ class Credentials(StatusTest):
         for flags in own, issue("operator", "raftguard-9.prod"):
             until(lambda: status(flags, node.address).get("takes_writes"))
         self.expect(1, "cluster", f"rguard-status --timeout 20 {issue('alien', 'raftguard-1.test')} {node.address}")
+        Path("index").touch()
+        Path("ca.cnf").write_text("[a]\ndatabase=index\nserial=serial\npolicy=p\n"
+                                  "copy_extensions=copy\n[p]\ncommonName=supplied\n")
+        self.expect(0, "^", "openssl req -new -key own.key -subj /CN=n -addext subjectAltName=DNS:raftguard-1.prod "
+                    "-out own.csr")
+        self.expect(0, "^", "openssl ca -batch -config ca.cnf -name a -rand_serial -md sha256 -outdir . -cert node.pem "
+                    "-keyfile node.key -startdate 20000101000000Z -days 2 -in own.csr -out own.pem")
+        node.hang_up()
+        self.named("certificate", node, flags, node.address, text="its certificate expires in 4")
         Path("own.pem").write_text("rubbish")
         node.hang_up()
         self.named("stale_credentials", node, flags, node.address)
