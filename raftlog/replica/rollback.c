@@ -76,7 +76,7 @@ void rguard__unhook_violations(rguard_replica *rep)
 /* Returns true if an entry that keeps failing poisons this replica, instead of blocking it. */
 static bool stops(const rguard_replica *rep)
 {
-    return rep->node.opt.on_repeat == RGUARD_REPEAT_STOP;
+    return rep->node.opt.on_repeat < RGUARD_REPEAT_TOLERATE;
 }
 
 static unsigned count_failure(rguard_replica *rep, uint64_t term, uint64_t index)

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A replicated counter with planted bugs, for test_restart.py and test_tolerate.py.
+/* A replicated counter with planted bugs, for test_restart.py, test_tolerate.py and test_reject.py.
  *
  *     buggy_engine ID PEERS [WORD...]     PEERS is host:port,host:port,...; has() shows the words
  *
@@ -7,6 +7,7 @@
  *
  *     info, metrics, read BUG   are answered by this node
  *     put BUG                   is proposed, and adds 1 to the counter
+ *     aside BUG                 is proposed in the other group of a host
  *     now BUG                   runs the bug on the loop, outside any apply
  *
  * BUG strikes in every apply of that entry. "once BUG" strikes only while a file "armed" exists in
@@ -315,7 +316,7 @@ static int apply(void *user, uint64_t index, const void *cmd, size_t len, void *
 {
     (void)index, (void)len, (void)result;
     if (user != NULL) {
-        return 0; /* This is the other group. */
+        return strike(cmd); /* This is the other group, which has no state. */
     }
     if (has("declares")) {
         rguard_touch(count, sizeof *count);
@@ -432,13 +433,13 @@ static void print_info(rguard_replica *rep)
     getitimer(ITIMER_VIRTUAL, &timer);
     printf(
         "role=%s state=%s count=%llu restarts=%llu violations=%llu rewinds=%llu reloads=%llu "
-        "notices=%llu peers=%u timer=%ld term=%llu mitigations=%llu tolerated=%llu\n",
+        "notices=%llu peers=%u timer=%ld term=%llu mitigations=%llu tolerated=%llu rejected=%llu\n",
         rguard_role_name(i.role), rguard_ladder_state_name(i.ladder), (unsigned long long)*count,
         (unsigned long long)i.restarts, (unsigned long long)i.violations,
         (unsigned long long)i.rewinds, (unsigned long long)i.reloads,
         (unsigned long long)i.notices_received, i.peers_connected, (long)timer.it_value.tv_sec,
         (unsigned long long)i.term, (unsigned long long)i.mitigations,
-        (unsigned long long)i.tolerated);
+        (unsigned long long)i.tolerated, (unsigned long long)i.rejected);
 }
 
 static void serve(char *line)
@@ -459,6 +460,10 @@ static void serve(char *line)
         answer(NULL, rguard_replica_read(replica, read_with, line + 5), NULL, 0);
     } else if (strncmp(line, "now ", 4) == 0) {
         answer(NULL, strike(line + 4), NULL, 0);
+    } else if (strncmp(line, "aside ", 6) == 0) {
+        if ((rv = rguard_propose(other_group, line + 6, strlen(line + 6) + 1, answer, NULL)) != 0) {
+            answer(NULL, rv, NULL, 0);
+        }
     } else if ((rv = rguard_propose(replica, line + 4, strlen(line + 4) + 1, answer, NULL)) != 0) {
         answer(NULL, rv, NULL, 0);
     }

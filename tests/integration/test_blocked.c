@@ -18,6 +18,8 @@
 #define WAIT_MS 20000u
 /* The command with this value meets the bug of the node that applies it. */
 #define BAD 0xbadu
+/* The command with this value fails on every node. */
+#define WORSE 0xdeadu
 
 /* A node's engine has one of these bugs. After OVERRUN_AND_DRIFT each node has its own digest. */
 enum bug { NO_BUG, FAILS, OVERRUN, OVERRUN_AND_DRIFT };
@@ -50,6 +52,9 @@ static int buggy_apply(void *user, uint64_t index, const void *cmd, size_t len, 
     uint64_t value;
     void *slot;
     memcpy(&value, cmd, sizeof value);
+    if (value == WORSE) {
+        rguard_window_raise(RGUARD_V_INJECTED);
+    }
     if (value != BAD) {
         return t.apply(user, index, cmd, len, result);
     }
@@ -403,6 +408,32 @@ static void test_the_others_are_filled_from_a_member_that_has_applied_it(void **
     cluster_destroy(&t.c);
 }
 
+static bool all_are_blocked_alike(struct cluster *c)
+{
+    (void)c;
+    return blocked_index(0) != 0 && blocked_index(0) == blocked_index(1) &&
+           blocked_index(0) == blocked_index(2);
+}
+
+static void test_a_blocked_member_fills_those_that_are_blocked_earlier(void **state)
+{
+    static const uint64_t bad = BAD, worse = WORSE;
+    const struct rguard_proposal both[] = {{&bad, sizeof bad, on_answer, NULL},
+                                           {&worse, sizeof worse, on_answer, NULL}};
+    size_t taken;
+    (void)state; /* The switch is "blocked_fills". */
+    begin(RGUARD_REPEAT_TOLERATE, FAILS);
+    t.bug[2] = NO_BUG;
+    start();
+    while (t.tries[2] == 0) {
+        (void)outcome(rguard_proposev(leader(), both, 2, &taken));
+        cluster_run(&t.c, 50);
+    }
+    assert_true(cluster_until(&t.c, all_are_blocked_alike, WAIT_MS));
+    assert_int_equal(cluster_info(&t.c, 0).digest, cluster_info(&t.c, 2).digest);
+    cluster_destroy(&t.c);
+}
+
 static bool third_leads(struct cluster *c)
 {
     return cluster_leader(c) == 2;
@@ -499,6 +530,7 @@ int main(void)
         cmocka_unit_test(test_a_write_that_a_new_build_fails_on_is_not_rejected),
         cmocka_unit_test(test_a_change_of_members_takes_force),
         cmocka_unit_test(test_the_others_are_filled_from_a_member_that_has_applied_it),
+        cmocka_unit_test(test_a_blocked_member_fills_those_that_are_blocked_earlier),
         cmocka_unit_test(test_a_member_that_has_applied_a_rejected_entry_gives_it_up),
         cmocka_unit_test(test_an_entry_that_a_member_has_applied_cannot_be_rejected),
         cmocka_unit_test(test_a_tolerated_result_counts_when_a_majority_has_it),

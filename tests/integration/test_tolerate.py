@@ -19,12 +19,16 @@ class Buggy(Test):
         node.process.stdin.close()
         self.assertEqual(node.exit_code(), 0)
 
-    def put(self, nodes, command):
-        """Proposes the command until a leader takes it, and waits until all have applied it and serve."""
-        count = nodes[0].info()["count"] + 1
+    def propose(self, nodes, command):
+        """Proposes the command until a leader takes it."""
         refused = re.compile("RGUARD_E(NOTLEADER|BUSY|STATE|BLOCKED)").match
         until(lambda: any(n.info()["role"] == "leader" and not refused(n.ask(f"put {command}")) for n in nodes),
               command)
+
+    def put(self, nodes, command):
+        """Proposes the command, and waits until all have applied it and serve."""
+        count = nodes[0].info()["count"] + 1
+        self.propose(nodes, command)
         for node in nodes:
             node.shows(count=count, state="serving")
 
