@@ -20,6 +20,7 @@
 #define CHUNK_BYTES (4 * KV_TLS_RECORD) /* No read is longer than a quarter of this. */
 #define AHEAD_MS    50u /* Reading ahead begins when the socket has taken nothing for this long. */
 #define GIVE_UP_MS  2000u /* At the limit, the client has this long to read. */
+#define DROP_MS     5000u /* A client that is still sending so long after its error is closed. */
 
 struct chunk
 {
@@ -37,7 +38,19 @@ bool kv_backlog_wanted(const struct client *c)
 {
     const uint64_t patience_ms = is_full(c->server) && !c->ignores_input ? GIVE_UP_MS : AHEAD_MS;
     return !c->eof && !c->paused && !c->unauthenticated &&
-           (c->backlog.drops || kv_stalled_ms(c) >= patience_ms) && !RGUARD_TEST_OFF("kv_backlog");
+           (c->backlog.drops_until_ms != 0 || kv_stalled_ms(c) >= patience_ms) &&
+           !RGUARD_TEST_OFF("kv_backlog");
+}
+
+/* A client that never stops sending must not occupy the loop for ever. */
+static void drop_input(struct client *c)
+{
+    const uint64_t now = uv_now(c->server->loop);
+    if (c->backlog.drops_until_ms == 0) {
+        c->backlog.drops_until_ms = now + DROP_MS;
+    } else if (now > c->backlog.drops_until_ms) {
+        kv_client_close(c);
+    }
 }
 
 static void give_up(struct client *c)
@@ -48,7 +61,7 @@ static void give_up(struct client *c)
                "those after it were not carried out",
                MAX_BACKLOG >> 20);
     kv_client_warn(c, "is closed: ", "its pipeline is too long, and it does not read its replies");
-    c->backlog.drops = true;
+    drop_input(c);
     kv_backlog_free(c);
     kv_client_dismiss(c);
     kv_queue_reply(c, &reply);
@@ -74,7 +87,7 @@ void kv_backlog_add(struct client *c, const char *bytes, size_t len)
     struct backlog *b = &c->backlog;
     RGUARD_ASSERT(len <= CHUNK_BYTES);
     if (c->ignores_input) {
-        b->drops = true;
+        drop_input(c);
         return;
     }
     const bool fits = b->first != NULL && b->last->len + len <= CHUNK_BYTES;

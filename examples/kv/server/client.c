@@ -219,8 +219,8 @@ static void stop_or_resume_reading(struct client *c)
 static void hang_up(struct client *c)
 {
     uv_os_fd_t fd;
-    if (!c->backlog.drops || !c->reading || uv_fileno((uv_handle_t *)&c->tcp, &fd) != 0 ||
-        shutdown(fd, SHUT_WR) != 0) {
+    if (c->backlog.drops_until_ms == 0 || !c->reading ||
+        uv_fileno((uv_handle_t *)&c->tcp, &fd) != 0 || shutdown(fd, SHUT_WR) != 0) {
         kv_client_close(c);
     }
 }

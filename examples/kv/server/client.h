@@ -93,7 +93,8 @@ struct backlog
 {
     struct chunk *first, *last;
     bool reads_ahead; /* True while the socket is read although no request may be parsed. */
-    bool drops;       /* True if all further input is read and dropped. */
+    /* Unless this is 0, further input is read and dropped until this time. */
+    uint64_t drops_until_ms;
 };
 
 /* The KEYS and SCAN commands of all connections, which run one at a time (listing.c). */
