@@ -151,7 +151,8 @@ static bool is_too_new(rguard_replica *rep, const struct raft_message *m)
     if (m->type != RAFT_IO_APPEND_ENTRIES || RGUARD_TEST_OFF("too_new")) {
         return false;
     }
-    if (has_unknown_rejection(rep, m)) {
+    if (has_unknown_rejection(rep, m) ||
+        (m->append_entries.n_entries > 0 && rguard__tolerance_awaits(rep, m->server_id))) {
         return true;
     }
     const bool lacks =

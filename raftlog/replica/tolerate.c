@@ -369,6 +369,12 @@ void rguard__tolerance_on_connect(rguard_replica *rep, uint64_t peer)
     spread(rep);
 }
 
+bool rguard__tolerance_awaits(const rguard_replica *rep, uint64_t peer)
+{
+    return rguard__mitigation_count(rep) > 0 &&
+           rguard__peer_status(&rep->peers, peer) == RGUARD_PEER_UNKNOWN;
+}
+
 static void on_table(rguard_replica *rep, uint64_t peer, const uint8_t *body, size_t len)
 {
     struct rguard__mitigations theirs;

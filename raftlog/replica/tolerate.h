@@ -40,6 +40,9 @@ bool rguard__tolerance_frame(rguard_replica *rep, uint64_t peer, uint16_t type, 
                              size_t len);
 /* Sends the table to @peer again, because a new connection to it has come up. */
 void rguard__tolerance_on_connect(rguard_replica *rep, uint64_t peer);
+/* Returns true if entries must wait for the handshake of @peer, so that they do not overtake the
+ * table. */
+bool rguard__tolerance_awaits(const rguard_replica *rep, uint64_t peer);
 /* Does what had to wait, and logs new hits. Call it at every tick. */
 void rguard__tolerance_tick(rguard_replica *rep);
 
