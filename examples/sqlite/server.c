@@ -126,9 +126,11 @@ static void reply_ok(struct resp_out *out, const struct sql_answer *a)
 static void reply_status(struct resp_out *out, int status)
 {
     struct rguard_replica_info i = {.size = sizeof i};
+    char host[KV_HOST_CAP];
+    uint16_t port;
     if (status == RGUARD_ENOTLEADER && rguard_replica_info(replica, &i) == 0 &&
-        i.leader_announce != NULL) {
-        resp_error(out, "MOVED 0 %s", i.leader_announce);
+        i.leader_announce != NULL && kv_address_split(i.leader_announce, host, &port)) {
+        resp_error(out, "MOVED 0 %s:%u", host, port); /* An IPv6 host has no brackets here. */
     } else {
         resp_error(out, "ERR %s", rguard_strerror(status));
     }

@@ -20,6 +20,7 @@ static void run_line(struct kv_store *store, char *line, int64_t now)
     const size_t len = sizeof(struct kv_transaction) + kv_command_size(argv, argc);
     struct kv_transaction *entry = malloc(len);
     *entry = (struct kv_transaction){.op = KV_OP_TRANSACTION, .steps = 1, .now = now};
+    entry->flags = len % 16 == 0 ? KV_REVISED : 0;
     kv_command_encode(entry + 1, 0, argv, argc);
     const uint64_t before = kv_engine_digest(store->engine.user);
     RGUARD_ASSERT(kv_read(store, store->workspace, entry) == 0);

@@ -168,7 +168,7 @@ static void test_a_client_that_does_not_read(void **state)
     int fd = lab_dial(lab.nodes[leader].port);
     REQUIRE(fd >= 0);
     size_t sent = 0;
-    for (int quiet = 0; quiet < 40;) {
+    for (int quiet = 0; quiet < 40 && sent < (16 << 20);) { /* the node reads ahead */
         ssize_t n = send(fd, get, sizeof get - 1, MSG_NOSIGNAL | MSG_DONTWAIT);
         if (n > 0) {
             sent += (size_t)n;
