@@ -24,7 +24,7 @@ COMMANDS := $(INSTALLED) rguard-converge rguard-sanitize
 MANUAL   := README.md CHANGELOG.md docs/README.md docs/*/*.md docs/*/*.svg $(LAYERS:%=%/README.md) $(HEADERS) wal/*/*.h guard/heap/heap.h \
     tests/fuzz/README.md tests/system/hosts/README.md asan-ci/recipes/* examples/*.c examples/cgo/*.go examples/cgo/go.mod \
     examples/cpp/*.?pp examples/rust/*.rs examples/kv/lmdb/store.c examples/kv/support/resp.[ch] raftlog/tool/wal/tool.h \
-    examples/sqlite/README.md examples/sqlite/*.[ch]
+    raftlog/tool/status/status.h examples/sqlite/README.md examples/sqlite/*.[ch]
 
 # ---- the files by which pkg-config and CMake find the library
 
