@@ -11,6 +11,9 @@
 #include "cluster.h"
 #include "shell.h"
 
+/* raftlog.h promises that the metrics fit into this many bytes. */
+#define PAGE_BYTES (32 << 10)
+
 static void keep(void *user, const char *json)
 {
     (void)user;
@@ -39,10 +42,36 @@ static void test_metrics_are_cut_as_by_snprintf(void **state)
     (void)state;
     cluster_init(&c, 1);
     cluster_up(&c, 0);
-    assert_in_range(rguard_replica_metrics(c.nodes[0].rep, NULL, 0), 1000, 12000);
-    assert_in_range(rguard_replica_metrics(c.nodes[0].rep, small, sizeof small), 1000, 12000);
+    assert_in_range(rguard_replica_metrics(c.nodes[0].rep, NULL, 0), 1000, PAGE_BYTES);
+    assert_in_range(rguard_replica_metrics(c.nodes[0].rep, small, sizeof small), 1000, PAGE_BYTES);
     assert_string_equal(small, "# HELP");
     assert_int_equal(rguard_replica_metrics(c.nodes[0].rep, NULL, 1), -EINVAL);
+    cluster_destroy(&c);
+}
+
+/* Takes the page of a sole leader, and adds what the largest cluster and numbers would add. */
+static void test_metrics_of_the_largest_cluster_fit(void **state)
+{
+    enum { DIGITS = 21, HEAP_AND_CERTIFICATES = 2048 };
+    static const char of_members[] = "# TYPE raftguard_member_";
+    static struct cluster c;
+    static char page[PAGE_BYTES];
+    size_t families = 0;
+    (void)state;
+    cluster_init(&c, 1);
+    cluster_up(&c, 0);
+    assert_true(cluster_until(&c, cluster_has_leader, 30000));
+    size_t most = (size_t)rguard_replica_metrics(c.nodes[0].rep, page, sizeof page);
+    for (char *line = strtok(page, "\n"); line != NULL; line = strtok(NULL, "\n")) {
+        if (strncmp(line, of_members, strlen(of_members)) == 0) {
+            families++;
+            most += RGUARD_MAX_MEMBERS * (strlen(line) + 2 * DIGITS);
+        } else if (line[0] != '#') {
+            most += DIGITS;
+        }
+    }
+    assert_true(families > 0);
+    assert_in_range(most + HEAP_AND_CERTIFICATES, 1000, PAGE_BYTES - 1);
     cluster_destroy(&c);
 }
 
@@ -62,6 +91,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_an_event_is_json_whatever_its_text),
         cmocka_unit_test(test_metrics_are_cut_as_by_snprintf),
+        cmocka_unit_test(test_metrics_of_the_largest_cluster_fit),
         cmocka_unit_test(test_the_probe_is_in_the_program),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
