@@ -106,17 +106,18 @@ struct rguard_entry_count rguard__entry_reports_count(const struct rguard_peers 
                                        .agree = rguard__conf_votes(members, ps->node->opt.id)};
     for (unsigned i = 0; i < members->n; i++) {
         const struct raft_server *s = &members->servers[i];
-        const struct rguard_entry_report *r = rguard__entry_report_of(ps, s->id, own.index);
-        if (r == NULL || r->state == RGUARD_ENTRY_PENDING) {
+        const struct rguard_entry_report *report = rguard__entry_report_of(ps, s->id, own.index);
+        if (report == NULL || report->state == RGUARD_ENTRY_PENDING) {
             continue;
         }
-        const bool applied = r->state == RGUARD_ENTRY_APPLIED;
-        const bool agrees = (applied || r->state == RGUARD_ENTRY_UNCONFIRMED) && r->knows_digest &&
-                            (r->digest == own.digest || RGUARD_TEST_OFF("judge_digest"));
+        const bool applied = report->state == RGUARD_ENTRY_APPLIED;
+        const bool agrees = (applied || report->state == RGUARD_ENTRY_UNCONFIRMED) &&
+                            report->knows_digest &&
+                            (report->digest == own.digest || RGUARD_TEST_OFF("judge_digest"));
         count.agree += s->role == RAFT_VOTER && agrees;
         count.dissent += s->role == RAFT_VOTER && !agrees;
-        count.overruled = count.overruled || (applied && r->knows_digest && !agrees);
-        count.forgotten = count.forgotten || (applied && !r->knows_digest);
+        count.overruled = count.overruled || (applied && report->knows_digest && !agrees);
+        count.forgotten = count.forgotten || (applied && !report->knows_digest);
     }
     return count;
 }

@@ -179,11 +179,11 @@ static void take_old(struct st_diagnosis *d, struct st_member *m, const char *re
 
 static void take_reply(struct st_diagnosis *d, struct st_member *m, const struct st_node *node)
 {
-    const struct st_reply *r = &node->reply;
-    m->reply = r;
-    m->state = r->state;
-    m->release = r->release;
-    m->works = is(r->state, "up") || is(r->state, "probation");
+    const struct st_reply *reply = &node->reply;
+    m->reply = reply;
+    m->state = reply->state;
+    m->release = reply->release;
+    m->works = is(reply->state, "up") || is(reply->state, "probation");
     if (node->answer_ms >= SLOW_ANSWER_MS) {
         find(d, m, NOTE, "slow_network", "its answer took %" PRIu64 " ms", node->answer_ms);
     }

@@ -49,20 +49,20 @@ static bool is_name(const char *text)
     return len > 0 && len < 32 && text[len] == '\0';
 }
 
-static void add_member(struct st_reply *r, struct st_listed m)
+static void add_member(struct st_reply *reply, struct st_listed m)
 {
     struct rguard_endpoints unused;
     bool is_plain = true;
     for (const char *c = m.address; *c != '\0'; c++) {
         is_plain = is_plain && *c > ' ' && *c < 0x7f;
     }
-    if (is_plain && m.id != 0 && r->n_members < COUNT(r->members) && st_listed(r, m.id) == NULL &&
-        rguard__address_parse(m.address, &unused) == 0) {
-        r->members[r->n_members++] = m;
+    if (is_plain && m.id != 0 && reply->n_members < COUNT(reply->members) &&
+        st_listed(reply, m.id) == NULL && rguard__address_parse(m.address, &unused) == 0) {
+        reply->members[reply->n_members++] = m;
     }
 }
 
-static void parse_member(struct st_reply *r, char *rest)
+static void parse_member(struct st_reply *reply, char *rest)
 {
     const char *id = word(&rest), *vote = word(&rest), *link = word(&rest), *lag = word(&rest);
     struct st_listed m = {.address = word(&rest),
@@ -70,22 +70,22 @@ static void parse_member(struct st_reply *r, char *rest)
                           .first_release = strcmp(link, "0.1") == 0};
     m.reached = m.first_release || strcmp(link, "ok") == 0;
     if (st_number(id, &m.id) && st_number(lag, &m.lag)) {
-        add_member(r, m);
+        add_member(reply, m);
     }
 }
 
-static void parse_finding(struct st_reply *r, const char *key, char *rest)
+static void parse_finding(struct st_reply *reply, const char *key, char *rest)
 {
     struct st_line line = {.code = word(&rest), .is_note = strcmp(key, "note") == 0};
-    if (is_name(line.code) && r->n_lines < COUNT(r->lines) &&
+    if (is_name(line.code) && reply->n_lines < COUNT(reply->lines) &&
         (strcmp(key, "group") != 0 || st_number(word(&rest), &line.group))) {
         line.text = rest;
-        r->lines[r->n_lines++] = line;
+        reply->lines[reply->n_lines++] = line;
     }
 }
 
 /* Stores @value if @key is that of a single number or text. */
-static void parse_field(struct st_reply *r, const char *key, const char *value)
+static void parse_field(struct st_reply *reply, const char *key, const char *value)
 {
     const struct
     {
@@ -94,29 +94,29 @@ static void parse_field(struct st_reply *r, const char *key, const char *value)
         const char **text;
         bool is_name;
     } fields[] = {
-        {"cluster", .number = &r->cluster},
-        {"term", .number = &r->term},
-        {"leader", .number = &r->leader},
-        {"last", .number = &r->last},
-        {"commit", .number = &r->commit},
-        {"applied", .number = &r->applied},
-        {"blocked", .number = &r->blocked},
-        {"rejected", .number = &r->rejected},
-        {"tolerated", .number = &r->tolerated},
-        {"mitigations", .number = &r->mitigations},
-        {"restarts", .number = &r->restarts},
-        {"disk_free", .number = &r->disk_free},
-        {"groups", .number = &r->groups},
-        {"troubled", .number = &r->troubled},
-        {"result", .number = &r->result},
-        {"said", .text = &r->said},
-        {"bundle", .text = &r->bundle},
-        {"error", .text = &r->error},
-        {"dir", .text = &r->dir},
-        {"announce", .text = &r->announce},
-        {"release", .text = &r->release, true},
-        {"role", .text = &r->role, true},
-        {"state", .text = &r->state, true},
+        {"cluster", .number = &reply->cluster},
+        {"term", .number = &reply->term},
+        {"leader", .number = &reply->leader},
+        {"last", .number = &reply->last},
+        {"commit", .number = &reply->commit},
+        {"applied", .number = &reply->applied},
+        {"blocked", .number = &reply->blocked},
+        {"rejected", .number = &reply->rejected},
+        {"tolerated", .number = &reply->tolerated},
+        {"mitigations", .number = &reply->mitigations},
+        {"restarts", .number = &reply->restarts},
+        {"disk_free", .number = &reply->disk_free},
+        {"groups", .number = &reply->groups},
+        {"troubled", .number = &reply->troubled},
+        {"result", .number = &reply->result},
+        {"said", .text = &reply->said},
+        {"bundle", .text = &reply->bundle},
+        {"error", .text = &reply->error},
+        {"dir", .text = &reply->dir},
+        {"announce", .text = &reply->announce},
+        {"release", .text = &reply->release, true},
+        {"role", .text = &reply->role, true},
+        {"state", .text = &reply->state, true},
     };
     for (size_t i = 0; i < COUNT(fields); i++) {
         if (strcmp(key, fields[i].key) != 0) {
@@ -130,68 +130,68 @@ static void parse_field(struct st_reply *r, const char *key, const char *value)
     }
 }
 
-static void parse_line(struct st_reply *r, char *rest)
+static void parse_line(struct st_reply *reply, char *rest)
 {
     const char *key = word(&rest);
     if (strcmp(key, "member") == 0) {
-        parse_member(r, rest);
+        parse_member(reply, rest);
     } else if (strcmp(key, "trouble") == 0 || strcmp(key, "note") == 0 ||
                strcmp(key, "group") == 0) {
-        parse_finding(r, key, rest);
+        parse_finding(reply, key, rest);
     } else if (strcmp(key, "violation") == 0) {
         const char *age = word(&rest), *kind = word(&rest);
-        if (st_number(age, &r->violation_age) && is_name(kind)) {
-            r->violation_kind = kind;
-            r->violation = rest;
+        if (st_number(age, &reply->violation_age) && is_name(kind)) {
+            reply->violation_kind = kind;
+            reply->violation = rest;
         }
     } else if (strcmp(key, "progress") == 0) {
-        if (st_number(word(&rest), &r->done) && st_number(word(&rest), &r->total)) {
-            r->unit = rest;
+        if (st_number(word(&rest), &reply->done) && st_number(word(&rest), &reply->total)) {
+            reply->unit = rest;
         }
     } else {
-        parse_field(r, key, rest);
+        parse_field(reply, key, rest);
     }
 }
 
 /* Parses the list of members with which release 0.2 replies. */
-static bool parse_old(const uint8_t *bytes, size_t len, struct st_reply *r)
+static bool parse_old(const uint8_t *bytes, size_t len, struct st_reply *reply)
 {
     struct rguard_membership_msg msg;
     if (rguard__membership_decode(bytes, len, &msg) != 0) {
         return false;
     }
-    r->is_old = true;
-    r->release = "0.2";
-    r->role = msg.final ? "leader" : "";
-    r->cluster = msg.cluster;
-    r->term = msg.last_term;
-    r->last = msg.last_index;
-    char *at = r->text; /* The addresses fit, because they took more bytes in the reply. */
+    reply->is_old = true;
+    reply->release = "0.2";
+    reply->role = msg.final ? "leader" : "";
+    reply->cluster = msg.cluster;
+    reply->term = msg.last_term;
+    reply->last = msg.last_index;
+    char *at = reply->text; /* The addresses fit, because they took more bytes in the reply. */
     for (unsigned i = 0; i < msg.members.n; i++) {
         const struct raft_server *s = &msg.members.servers[i];
         const struct st_listed m = {.id = s->id, .address = at, .votes = s->role == RAFT_VOTER};
         at = stpcpy(at, s->address) + 1;
-        add_member(r, m);
+        add_member(reply, m);
     }
     raft_configuration_close(&msg.members);
     return true;
 }
 
-bool st_reply_parse(const uint8_t *bytes, size_t len, struct st_reply *r)
+bool st_reply_parse(const uint8_t *bytes, size_t len, struct st_reply *reply)
 {
     const size_t first = strlen(RGUARD_STATUS_FIRST_LINE);
-    *r = (struct st_reply){.disk_free = UINT64_MAX, .result = UINT64_MAX};
-    r->release = r->role = r->state = r->dir = r->announce = r->error = "";
-    r->violation_kind = r->violation = r->unit = r->said = r->bundle = "";
-    if (len >= sizeof r->text) {
+    *reply = (struct st_reply){.disk_free = UINT64_MAX, .result = UINT64_MAX};
+    reply->release = reply->role = reply->state = reply->dir = reply->announce = reply->error = "";
+    reply->violation_kind = reply->violation = reply->unit = reply->said = reply->bundle = "";
+    if (len >= sizeof reply->text) {
         return false;
     }
     if (len < first || memcmp(bytes, RGUARD_STATUS_FIRST_LINE, first) != 0) {
-        return parse_old(bytes, len, r);
+        return parse_old(bytes, len, reply);
     }
-    memcpy(r->text, bytes, len);
-    for (char *rest = r->text + first; rest != NULL;) {
-        parse_line(r, strsep(&rest, "\n"));
+    memcpy(reply->text, bytes, len);
+    for (char *rest = reply->text + first; rest != NULL;) {
+        parse_line(reply, strsep(&rest, "\n"));
     }
-    return r->state[0] != '\0' || r->error[0] != '\0';
+    return reply->state[0] != '\0' || reply->error[0] != '\0';
 }
