@@ -14,6 +14,7 @@
  *    rguard__shared_durable() has reached rguard__group_log_vote_index().
  *  - rguard_wal_truncate_prefix() only queues, too, and rguard_wal_hold() does nothing.
  *  - rguard_wal_process() only runs the group's callbacks; rguard__shared_process() writes.
+ *  - rguard__wal_repair_offered() and rguard_wal_cover() only queue, unless it was opened damaged.
  *  - Any write that fails or is refused poisons all group logs.
  *  - Statistics and free space are those of the shared log. */
 
@@ -61,16 +62,21 @@ int rguard__group_log_delete(struct rguard_shared *s, uint64_t id);
 
 /* Works out what is left of each group log in @damaged, which rguard__wal_open_unrepairable() has
  * opened. Nothing is written. A group whose term, vote or last index is in doubt is taken back to
- * where they were last known, and becomes a recovering member. */
+ * where they were last known, and becomes a recovering member. Returns -EIO if the device has
+ * failed to open a segment, because nothing has been read then. */
 int rguard__shared_salvage(rguard_wal *damaged, struct rguard_shared **out);
 /* Tells the salvaged @s that group @id has existed. If no record of it is left, it becomes an empty
  * recovering member. Returns 1 if the group is in doubt, 0 if not, or an error. */
 int rguard__shared_expect(struct rguard_shared *s, uint64_t id);
+/* Drops from the salvaged @s the first group above @after that is in doubt and was not expected,
+ * because the record of its deletion is lost. Returns its id, or 0 if there is none. */
+uint64_t rguard__shared_drop_deleted(struct rguard_shared *s, uint64_t after);
 /* Durably writes the log of group @id, or all group logs if @id is 0, into the empty log @to.
  * Records that cannot be read are left out. */
 int rguard__shared_copy(struct rguard_shared *s, uint64_t id, rguard_wal *to);
 /* Makes compaction pass all records up to @index of the shared log, because some are damaged.
- * Their groups then find out which records they lack, and the front is freed when none does. */
+ * Their groups then find out which records they lack, and the front is freed when none does.
+ * This pauses while the disk is nearly full. */
 void rguard__shared_purge(struct rguard_shared *s, uint64_t index);
 /* Makes an open group log refuse all changes, or take them again. An open allows them. */
 void rguard__group_log_set_read_only(rguard_wal *log, bool read_only);

@@ -108,7 +108,7 @@ static void say_if_stuck(rguard_host *h)
 {
     const int stuck = rguard__shared_stuck(h->shared);
     if (stuck != 0 && stuck != h->stuck) {
-        rguard__say(&h->node, RGUARD_LOG_ERROR, "the log grows: old segments cannot be freed: %s",
+        rguard__say(&h->node, RGUARD_LOG_ERROR, "old segments of the log cannot be freed: %s",
                     rguard_strerror(stuck));
     }
     h->stuck = stuck;

@@ -30,6 +30,9 @@
 #define SERVING_MS 500u
 /* A diverged replica waits this many election timeouts for a re-sync, and then starts as it is. */
 #define RESYNC_WAIT 10u
+/* A group on a host only queues the records that it puts back from memory. So it takes this many
+ * portions of them in one tick, where a lone replica takes one. */
+#define GROUP_ROUNDS 16u
 
 static void recall_members(rguard_replica *rep);
 static bool has_no_cluster_id(const rguard_replica *rep);
@@ -207,7 +210,12 @@ static void repair_while_running(rguard_replica *rep)
     if (lack.extents == 0) {
         return;
     }
-    bool helped = rguard__fetch_from_memory(&rep->peers);
+    const bool helped = rguard__fetch_from_memory(&rep->peers);
+    for (unsigned i = 1; helped && rep->node.opt.host != NULL && i < GROUP_ROUNDS; i++) {
+        if (!rguard__fetch_from_memory(&rep->peers)) {
+            break;
+        }
+    }
     repair_offered(rep, lack);
     /* A group may stay idle for ever, so it does not wait for compaction to drop the records. */
     if (!helped &&

@@ -35,6 +35,10 @@ static struct world
     struct model models[GROUPS];
     uint64_t sums[CALLS + 16]; /* of all models, after each call */
     size_t calls, flushed, crashes, losses;
+    /* A test may give a mount these operations, to change some of the simulated disk's own. */
+    struct rguard_disk_ops ops;
+    const struct rguard_disk_ops *sim_ops;
+    uint64_t capacity, segment;
 } w;
 
 static uint64_t dice(uint64_t sides)
@@ -49,7 +53,7 @@ static void wake(void *owner)
 
 static int open_log(struct sim_disk *disk, struct log *log)
 {
-    const struct rguard_wal_options o = {.size = sizeof o, .segment_bytes = SEGMENT, .seed = 1};
+    const struct rguard_wal_options o = {.size = sizeof o, .segment_bytes = w.segment, .seed = 1};
     struct rguard_wal_report report = {.size = sizeof report};
     struct rguard_disk *mount;
     *log = (struct log){0};
@@ -266,18 +270,24 @@ static void churn(void)
     }
 }
 
+/* Flips a bit wherever the disk has @value. */
+static void rot(struct sim_disk *disk, uint64_t value)
+{
+    for (size_t i = 0, size; sim_file_name(disk, i) != NULL; i++) {
+        uint8_t *bytes = sim_file(disk, sim_file_name(disk, i), &size);
+        uint8_t *found = size > 0 ? memmem(bytes, size, &value, sizeof value) : NULL;
+        if (found != NULL) {
+            *found ^= 1;
+        }
+    }
+}
+
 static void test_compaction_stops_at_a_damaged_live_record(void **state)
 {
     (void)state;
     assert_int_equal(append(0), 0);
     flush();
-    for (size_t i = 0, size; sim_file_name(w.disk, i) != NULL; i++) {
-        uint8_t *bytes = sim_file(w.disk, sim_file_name(w.disk, i), &size);
-        uint8_t *value = size > 0 ? memmem(bytes, size, &w.models[0].values[1], 8) : NULL;
-        if (value != NULL) {
-            *value ^= 1;
-        }
-    }
+    rot(w.disk, w.models[0].values[1]);
     churn();
     assert_int_equal(rguard__shared_stuck(w.log.shared), RGUARD_ECHECKSUM);
     assert_int_equal(w.log.wal->segments.v[0].sequence, 1);
@@ -308,6 +318,154 @@ static void test_a_cut_of_the_shared_log_is_a_loss_in_every_group(void **state)
     assert_int_equal(returning_after_restart(), 7);
     assert_int_equal(w.log.wal->meta.returning, 0);
     assert_int_equal(returning_after_restart(), 7);
+}
+
+/* ---- a purge ---- */
+
+static int set_up(void **state);
+static int tear_down(void **state);
+
+/* Begins the test anew, with the safety rule @off switched off. */
+static void again_without(const char *off)
+{
+    tear_down(NULL);
+    set_up(NULL);
+    setenv("RGUARD_TEST_OFF", off, 1);
+}
+
+static void take_over_ops(struct rguard_disk *mount)
+{
+    w.sim_ops = mount->ops;
+    w.ops = *mount->ops;
+    mount->ops = &w.ops;
+}
+
+static uint64_t free_bytes(struct rguard_disk *mount)
+{
+    uint64_t left = w.capacity;
+    (void)mount;
+    for (size_t i = 0, size; sim_file_name(w.disk, i) != NULL; i++) {
+        left -= sim_file(w.disk, sim_file_name(w.disk, i), &size) != NULL ? size : 0;
+    }
+    return left;
+}
+
+/* Leaves so many @segments of free space on the disk. */
+static void leave_space(uint64_t segments)
+{
+    w.capacity += segments * w.segment - free_bytes(NULL);
+    sim_disk_capacity(w.disk, w.capacity);
+    w.ops.free_bytes = free_bytes;
+}
+
+/* Fills about twenty segments with live records of all groups. The segments are larger than usual,
+ * so that their headers do not make the log long enough for compaction. */
+static void fill(void)
+{
+    stop();
+    sim_disk_free(w.disk);
+    w.disk = sim_disk_new(1);
+    w.segment = 2 * SEGMENT;
+    start();
+    for (uint64_t i = 1; i <= CALLS; i++) {
+        for (size_t g = 0; g < GROUPS; g++) {
+            struct model *m = &w.models[g];
+            const struct rguard_wal_record r = {
+                .index = ++m->last, .len = sizeof m->values[i], .data = &m->values[i]};
+            m->values[i] = dice(UINT64_MAX);
+            assert_int_equal(rguard_wal_append(w.groups[g], &r, 1, NULL, NULL), 0);
+        }
+    }
+    note();
+    flush();
+}
+
+/* Purges the whole log for as long as that makes progress. Returns whether it has got through. */
+static bool purge(void)
+{
+    struct rguard_shared *s = w.log.shared;
+    rguard__shared_purge(s, s->purge != 0 ? s->purge : UINT64_MAX);
+    s->again_ms = 0;
+    for (int i = 0; i < 2000 && s->failed == 0 && s->purge > w.log.wal->base_index; i++) {
+        rguard__shared_process(s);
+    }
+    return s->purge <= w.log.wal->base_index;
+}
+
+static bool purges_with_space_of(uint64_t segments)
+{
+    fill();
+    take_over_ops(w.log.wal->disk);
+    leave_space(segments);
+    return purge();
+}
+
+static void test_a_purge_frees_the_front_as_it_goes(void **state)
+{
+    (void)state;
+    assert_true(purges_with_space_of(8));
+    flush();
+    assert_int_equal(w.losses, 0);
+    again_without("purge_frees");
+    assert_false(purges_with_space_of(8));
+}
+
+static void test_a_purge_waits_for_space_and_leaves_the_rest_to_the_groups(void **state)
+{
+    (void)state;
+    assert_false(purges_with_space_of(0));
+    assert_int_equal(rguard__shared_stuck(w.log.shared), -ENOSPC);
+    assert_int_equal(append(1), 0);
+    flush();
+    leave_space(8);
+    assert_true(purge());
+    again_without("purge_space");
+    assert_false(purges_with_space_of(0));
+    assert_int_equal(w.log.shared->failed, -ENOSPC);
+}
+
+/* Deletes the first segment, and has all groups put back what they have lost. Returns whether that
+ * has blocked for a write. */
+static bool repair_blocks(void)
+{
+    char name[WAL_NAME_MAX];
+    struct rguard_wal_record r;
+    size_t lost = 0;
+    fill();
+    struct rguard_shared *s = w.log.shared;
+    rguard__wal_segment_name(1, name);
+    sim_file_remove(w.disk, name);
+    assert_false(purge());
+    assert_int_equal(rguard__shared_flush(s), 0);
+    assert_int_equal(s->searches, 1);
+    const uint64_t durable = s->durable;
+    for (size_t g = 0; g < GROUPS; g++) {
+        for (uint64_t i = 1; rguard__wal_misses(w.groups[g], i); i++, lost++) {
+            assert_int_equal(rguard_wal_fault_record(w.groups[g], i, &r), 0);
+            r.data = &w.models[g].values[i];
+            assert_int_equal(rguard__wal_offer(w.groups[g], &r, 0), 0);
+        }
+        assert_int_equal(rguard__wal_repair_offered(w.groups[g]), 0);
+        assert_int_equal(rguard__wal_damage(w.groups[g]).extents, 0);
+    }
+    assert_true(lost >= 50);
+    return s->durable != durable;
+}
+
+static void test_a_deleted_segment_costs_one_search_and_no_blocking_write(void **state)
+{
+    struct rguard_wal_record r;
+    uint64_t value;
+    (void)state;
+    assert_false(repair_blocks());
+    assert_int_equal(rguard_wal_read(w.groups[0], 1, &r, &value, sizeof value), 0);
+    assert_true(purge());
+    stop();
+    start();
+    flush();
+    assert_int_equal(w.losses, 0);
+    again_without("repair_queued");
+    assert_true(repair_blocks());
 }
 
 /* ---- a salvage ---- */
@@ -376,16 +534,22 @@ static void judge(rguard_wal *group, const struct model *m, struct outcome *o)
     o->in_doubt += !certain;
 }
 
-/* Salvages @disk into a new log, judges the groups in that, and frees @disk. */
-static void salvage(struct sim_disk *disk, struct outcome *o)
+static int open_remains(struct rguard_disk *mount, struct log *left)
 {
     const struct rguard_wal_options options = {.size = sizeof options, .seed = 2};
+    *left = (struct log){0};
+    assert_int_equal(rguard__wal_open_unrepairable(mount, NULL, &options, &left->wal), 0);
+    return rguard__shared_salvage(left->wal, &left->shared);
+}
+
+/* Salvages @disk into a new one, which it returns, and frees @disk. */
+static struct sim_disk *salvaged(struct sim_disk *disk)
+{
     struct sim_disk *fresh = sim_disk_new(2);
     struct rguard_disk *mount;
     struct log left, log;
     sim_disk_mount(disk, &mount);
-    assert_int_equal(rguard__wal_open_unrepairable(mount, NULL, &options, &left.wal), 0);
-    assert_int_equal(rguard__shared_salvage(left.wal, &left.shared), 0);
+    assert_int_equal(open_remains(mount, &left), 0);
     for (size_t i = 0; i < GROUPS; i++) {
         assert_in_range(rguard__shared_expect(left.shared, i + 1), 0, 1);
     }
@@ -393,6 +557,15 @@ static void salvage(struct sim_disk *disk, struct outcome *o)
     assert_int_equal(rguard__shared_copy(left.shared, 0, log.wal), 0);
     close_log(&left);
     close_log(&log);
+    sim_disk_free(disk);
+    return fresh;
+}
+
+/* Salvages @disk, judges the groups, and frees @disk. */
+static void salvage(struct sim_disk *disk, struct outcome *o)
+{
+    struct sim_disk *fresh = salvaged(disk);
+    struct log log;
     assert_int_equal(open_log(fresh, &log), 0);
     for (size_t i = 0; i < GROUPS; i++) {
         rguard_wal *group = open_group(&log, i);
@@ -401,7 +574,6 @@ static void salvage(struct sim_disk *disk, struct outcome *o)
     }
     close_log(&log);
     sim_disk_free(fresh);
-    sim_disk_free(disk);
 }
 
 /* Zeroes each batch in turn and each segment, and flips a bit among each batch's records. The last
@@ -463,6 +635,71 @@ static void test_damage_before_a_checkpoint_puts_no_group_in_doubt(void **state)
     assert_int_equal(o.wrong + o.in_doubt, 0);
 }
 
+static int open_all_but_segment_2(struct rguard_disk *mount, const char *name, int flags,
+                                  struct rguard_file **out)
+{
+    return rguard__wal_segment_parse(name) == 2 ? -EIO : w.sim_ops->open(mount, name, flags, out);
+}
+
+static int salvage_without_segment_2(void)
+{
+    struct rguard_disk *mount;
+    struct log left;
+    sim_disk_mount(w.disk, &mount);
+    take_over_ops(mount);
+    w.ops.open = open_all_but_segment_2;
+    const int rc = open_remains(mount, &left);
+    assert_true(rc != 0 || rguard__shared_next(left.shared, 0) == 0);
+    close_log(&left);
+    return rc;
+}
+
+static void test_a_segment_that_cannot_be_opened_does_not_empty_the_groups(void **state)
+{
+    (void)state;
+    follow_leaders();
+    assert_int_equal(salvage_without_segment_2(), -EIO);
+    setenv("RGUARD_TEST_OFF", "salvage_aborted", 1);
+    assert_int_equal(salvage_without_segment_2(), 0);
+}
+
+/* A follower has entry 9 of term 1, and stale entries of term 2 from 10 on. It has stored a
+ * snapshot at entry 10 of term 3 when that entry is lost. Returns the result of the second open. */
+static int open_after_a_cover(void)
+{
+    struct log log;
+    assert_int_equal(rguard_wal_meta_set(w.groups[0], 3, 6), 0);
+    for (int i = 1; i <= 12; i++) {
+        w.models[0].term = i < 10 ? 1 : 2;
+        assert_int_equal(append(0), 0);
+    }
+    stop();
+    start();
+    struct sim_disk *disk = sim_disk_clone(w.disk, 1);
+    rot(disk, w.models[0].values[10]);
+    disk = salvaged(disk);
+    assert_int_equal(open_log(disk, &log), 0);
+    rguard_wal *group = open_group(&log, 0);
+    assert_true(rguard__wal_misses(group, 10) && rguard__wal_term(group, 10) == 0);
+    assert_int_equal(rguard_wal_cover(group, 10, 3), 0);
+    const uint64_t last = rguard_wal_last_index(group);
+    rguard_wal_close(group);
+    close_log(&log);
+    const int rc = open_log(disk, &log);
+    assert_true(rc != 0 || last == 10);
+    close_log(&log);
+    sim_disk_free(disk);
+    return rc;
+}
+
+static void test_a_snapshot_is_not_joined_to_entries_of_an_earlier_term(void **state)
+{
+    (void)state;
+    assert_int_equal(open_after_a_cover(), 0);
+    again_without("cover_neighbours");
+    assert_int_equal(open_after_a_cover(), RGUARD_ECORRUPT);
+}
+
 static uint64_t returning_after_giving_up(void)
 {
     uint64_t term, vote;
@@ -491,6 +728,7 @@ static int set_up(void **state)
     const char *seed = getenv("RGUARD_LANES_SEED");
     srandom(seed != NULL ? (unsigned)atoi(seed) : 1);
     memset(&w, 0, sizeof w);
+    w.segment = SEGMENT;
     w.disk = sim_disk_new(1);
     sim_disk_latency(w.disk, 4);
     note();
@@ -514,6 +752,11 @@ int main(void)
         TEST(test_without_copies_the_oracle_sees_a_loss),
         TEST(test_a_failed_write_poisons_all),
         TEST(test_compaction_stops_at_a_damaged_live_record),
+        TEST(test_a_purge_frees_the_front_as_it_goes),
+        TEST(test_a_purge_waits_for_space_and_leaves_the_rest_to_the_groups),
+        TEST(test_a_deleted_segment_costs_one_search_and_no_blocking_write),
+        TEST(test_a_segment_that_cannot_be_opened_does_not_empty_the_groups),
+        TEST(test_a_snapshot_is_not_joined_to_entries_of_an_earlier_term),
         TEST(test_a_salvage_keeps_only_what_a_group_had),
         TEST(test_damage_before_a_checkpoint_puts_no_group_in_doubt),
         TEST(test_a_group_that_gives_up_its_log_keeps_its_vote_and_is_recovering),

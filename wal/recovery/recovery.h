@@ -27,6 +27,9 @@ struct wal_damage
     bool vote_lost;
     /* True if this unrepairable log may have had records after the last one that is known. */
     bool end_lost;
+    /* True if the device has failed to open a segment of this unrepairable log. No record is known
+     * then, although the other segments may be intact. */
+    bool scan_aborted;
     /* The byte offset in the log (LSN) at which the scrubber continues, or 0 for the start of the
      * log. */
     uint64_t scrub_lsn;

@@ -55,6 +55,7 @@ static int adopt_remains(rguard_wal *w, struct wal_scan *s)
     w->damage->vote_lost =
         (s->conditions & (WAL_C_META | WAL_C_STALE_META)) != 0 || s->meta.generation == 0;
     w->damage->end_lost = !end_is_proven(s);
+    w->damage->scan_aborted = s->aborted;
     w->meta = s->meta;
     return rguard__wal_readable(s) ? rguard__wal_adopt_damaged(w, s) : 0;
 }

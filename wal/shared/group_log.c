@@ -120,7 +120,7 @@ static int group_stat(const rguard_wal *wal, uint64_t index, struct rguard_wal_r
 {
     const struct group_log *l = (const struct group_log *)wal;
     const struct entry_ref *p = entry_in(l, index);
-    if (p == NULL || p->at > l->shared->durable) {
+    if (p == NULL || (p->at > l->shared->durable && !p->put_back)) {
         return -ENOENT;
     }
     return group_identify(wal, index, out) == 0 ? 0 : RGUARD_ECORRUPT;
@@ -135,7 +135,9 @@ static int group_read(rguard_wal *wal, uint64_t index, void *buf)
         memcpy(buf, p->loaded, p->len);
         return 0;
     }
-    int rc = rguard__shared_read(group_of(wal)->shared, p->at, &r);
+    struct rguard_shared *s = group_of(wal)->shared;
+    int rc = p->at > s->durable ? rguard__shared_flush(s) : 0; /* It has just been put back. */
+    rc = rc != 0 ? rc : rguard__shared_read(s, p->at, &r);
     if (rc == 0) {
         memcpy(buf, r.bytes + sizeof r.entry, p->len);
     }
@@ -225,25 +227,48 @@ static int group_offer(rguard_wal *wal, const struct rguard_wal_record *r, uint6
     l->shared->live += r->len - (uint64_t)p->len;
     free(p->loaded);
     *p = rguard__shared_write_entry(w, r);
+    p->put_back = true;
     l->n_lost--;
     l->appended = w->last;
     return rguard__shared_write_begin(w);
 }
 
-/* Waits until the repair is durable. The log takes appends again if no record is lost. */
+/* A log that was opened damaged waits until the repair is durable, and takes appends again if no
+ * record is lost. One that is in use does not block the loop, so that the repairs of many groups
+ * share a write. Only compaction waits for that. */
 static int group_repair_offered(rguard_wal *wal)
 {
     struct group_log *l = group_of(wal);
-    const bool waits = MAX(l->appended, l->state_at) > l->shared->durable;
+    const uint64_t written = MAX(l->appended, l->state_at);
+    const bool waits =
+        written > l->shared->durable && (wal->damaged || RGUARD_TEST_OFF("repair_queued"));
     if (rguard_wal_is_full(wal)) {
         return -ENOSPC;
     }
-    int rc = waits ? rguard__shared_flush(l->shared) : 0;
+    l->shared->copied = MAX(l->shared->copied, written);
+    int rc = waits ? rguard__shared_flush(l->shared) : l->shared->failed;
     if (rc == 0 && l->n_lost == 0) {
         wal->damaged = false;
         l->shared->again_ms = 0; /* Compaction may have been waiting for these records. */
     }
     return rc;
+}
+
+/* Tells whether record @index may have the term @term. If its own term is lost, those of its
+ * neighbours can still rule that out, because terms never fall. */
+static bool may_have_term(const rguard_wal *wal, uint64_t index, uint64_t term)
+{
+    uint64_t before = group_term(wal, index), after = before;
+    if (before == 0 && RGUARD_TEST_OFF("cover_neighbours")) {
+        return true;
+    }
+    for (uint64_t i = index; before == 0 && i > wal->base_index;) {
+        before = group_term(wal, --i);
+    }
+    for (uint64_t i = index; after == 0 && i < wal->tail_index;) {
+        after = group_term(wal, ++i);
+    }
+    return before <= term && (after == 0 || term <= after);
 }
 
 /* Only the records up to the last lost one are dropped, because followers may need the others. */
@@ -258,7 +283,7 @@ static int group_cover(rguard_wal *wal, uint64_t index, uint64_t term)
     if (wal->options.read_only) {
         return -EROFS;
     }
-    const bool continues = p != NULL && (p->term == 0 || p->term == term);
+    const bool continues = p != NULL && may_have_term(wal, index, term);
     uint64_t base = continues ? last_lost : index;
     while (base < index && group_term(wal, base) == 0) {
         base++;

@@ -26,7 +26,8 @@
 #include <string.h>
 #include <sys/param.h>
 
-#define LOADED_MS 60000u
+#define LOADED_MS      60000u
+#define FIRST_ELECTION 2u /* A cluster is bootstrapped in term 1, and elects in this one. */
 /* All groups together may lack this many records. The limit bounds the memory that a STATE can
  * claim. */
 #define MOST_MISSING (1u << 22)
@@ -130,9 +131,16 @@ static bool is_in_doubt(const struct load *d, const struct group_log *l)
            l->state_at < d->last_state_gap || MAX(l->state_at, l->appended) < d->last_gap;
 }
 
+/* A group without a cluster id keeps no record. It is given the term of a cluster's first election,
+ * so that neither it nor its peers take it for a new node, which may found an empty cluster. */
 static void put_in_doubt(struct group_log *l)
 {
     l->salvage.in_doubt = true;
+    if (l->wal.meta.cluster == 0 && l->wal.meta.term < FIRST_ELECTION &&
+        !RGUARD_TEST_OFF("doubt_never_founds")) {
+        l->wal.meta.term = FIRST_ELECTION;
+        l->wal.meta.vote = 0;
+    }
     if (!RGUARD_TEST_OFF("salvage_doubt")) {
         rguard__group_log_mark_recovering(l);
     }
@@ -200,7 +208,8 @@ static void take_entry(const struct load *d, struct group_log *l, uint64_t at,
     const uint32_t len = r->len - (uint32_t)sizeof *e;
     const bool cached = len > 0 && (d->only == 0 || d->only == l->id);
     forget(p);
-    *p = (struct entry_ref){at, e->term, e->type, len, e->crc, false, cached ? malloc(len) : NULL};
+    *p = (struct entry_ref){.at = at, .term = e->term, .type = e->type, .len = len, .crc = e->crc};
+    p->loaded = cached ? malloc(len) : NULL;
     if (p->loaded != NULL) {
         memcpy(p->loaded, r->bytes + sizeof *e, len);
         l->loaded = true;
@@ -383,6 +392,9 @@ static void wake_nobody(void *owner)
 int rguard__shared_salvage(rguard_wal *damaged, struct rguard_shared **out)
 {
     RGUARD_ASSERT(damaged->options.read_only && damaged->base_index <= damaged->tail_index);
+    if (damaged->damage->scan_aborted && !RGUARD_TEST_OFF("salvage_aborted")) {
+        return -EIO;
+    }
     uint8_t *gaps = calloc(damaged->tail_index - damaged->base_index + 1, 1);
     int rc = gaps != NULL ? load(damaged, wake_nobody, (struct load){.gaps = gaps}, out) : -ENOMEM;
     free(gaps);
@@ -398,7 +410,20 @@ int rguard__shared_expect(struct rguard_shared *s, uint64_t id)
     if (l->state_at == 0 && !l->salvage.in_doubt) {
         put_in_doubt(l);
     }
+    l->salvage.expected = true;
     return l->salvage.in_doubt;
+}
+
+uint64_t rguard__shared_drop_deleted(struct rguard_shared *s, uint64_t after)
+{
+    for (uint64_t id = after; (id = rguard__shared_next(s, id)) != 0;) {
+        struct group_log *l = rguard__group_log_find(s, id);
+        if (l->salvage.in_doubt && !l->salvage.expected && !RGUARD_TEST_OFF("salvage_deleted")) {
+            rguard__group_log_remove(l);
+            return id;
+        }
+    }
+    return 0;
 }
 
 /* Appends record @index of @l to the log @to, and adds its size to *@queued. */

@@ -245,8 +245,8 @@ void rguard__shared_close(struct rguard_shared *s)
  *
  *     | compacted: to be freed | a . . b . . . a . . c . . . | copies: a b
  *
- * Compaction is also how the log gets rid of damage while it is in use. A record that cannot be
- * read is marked as lost, and its group writes it again or drops it.
+ * Compaction is also how the log gets rid of damage while it is in use (a purge). A record that
+ * cannot be read is marked as lost, and its group writes it again or drops it.
  *
  * Invariant: the front is freed only when the copies, and the records that have made the rest
  * obsolete, are durable, and when it holds no lost record. */
@@ -256,12 +256,21 @@ void rguard__shared_close(struct rguard_shared *s)
 #define STEP_BYTES (128u << 10)
 #define MOST_BYTES (8u << 20)
 #define STUCK_MS   10000u
+/* A purge needs this many segments of space. It copies two before it frees the first, and leaves
+ * the rest to the groups. */
+#define PURGE_SEGMENTS 4u
+
+/* Returns the LSN of record @at of the shared log, or the end of the log if it is not durable. */
+static uint64_t lsn_of(const struct rguard_shared *s, uint64_t at)
+{
+    const struct wal_locator *loc = rguard__wal_index_get(&s->shared_log->index, at);
+    return loc != NULL ? loc->lsn : s->shared_log->end;
+}
 
 /* Returns the LSN of the first record that compaction has not passed yet. */
 static uint64_t front(const struct rguard_shared *s)
 {
-    const struct wal_locator *next = rguard__wal_index_get(&s->shared_log->index, s->compacted + 1);
-    return next != NULL ? next->lsn : s->shared_log->end;
+    return lsn_of(s, s->compacted + 1);
 }
 
 static bool is_long(const struct rguard_shared *s)
@@ -283,27 +292,50 @@ static bool is_due(const struct rguard_shared *s)
            (s->stuck == 0 || rguard__wal_now_ms(s->shared_log) >= s->again_ms);
 }
 
-/* Lets compaction pass the unreadable record @at. A live STATE is written again from memory. A live
- * ENTRY is marked as lost. */
-static int pass_unreadable(struct rguard_shared *s, uint64_t at, int error)
+/* One compaction step passes the records from `first` to `last` of the shared log. */
+struct step
 {
-    if (!is_loss(error)) {
-        return error;
+    uint64_t first, last;
+    /* This has a flag for each of those records that cannot be read. It is NULL while all can. */
+    bool *unreadable;
+};
+
+/* Lets compaction pass the unreadable record @at. It may be a live STATE, which has to be written
+ * before the ENTRYs that follow it. So at the first such record of a step, all live STATEs in the
+ * rest of the step are written again from memory. */
+static int pass_unreadable(struct rguard_shared *s, struct step *step, uint64_t at)
+{
+    int rc = 0;
+    if (step->unreadable == NULL) {
+        step->unreadable = calloc(step->last - step->first + 1, sizeof *step->unreadable);
+        if (step->unreadable == NULL) {
+            return -ENOMEM;
+        }
+        for (size_t i = 0; i < s->n && rc == 0; i++) {
+            struct group_log *l = s->groups[i].group;
+            rc = l->state_at >= at && l->state_at <= step->last ? rguard__shared_write_state(l) : 0;
+        }
     }
+    step->unreadable[at - step->first] = true;
+    return rc;
+}
+
+/* Marks the live ENTRYs that @step could not read as lost. An unreadable record does not say whose
+ * it is, so this searches the records of all groups, but only once in a step. */
+static void mark_lost(struct rguard_shared *s, const struct step *step)
+{
+    s->searches++;
     for (size_t i = 0; i < s->n; i++) {
         struct group_log *l = s->groups[i].group;
-        if (l->state_at == at) {
-            return rguard__shared_write_state(l);
-        }
         for (size_t k = 0; k < count_of(l); k++) {
-            if (l->entries[k].at == at) {
-                l->n_lost += !l->entries[k].lost;
-                l->entries[k].lost = true;
-                return 0;
+            struct entry_ref *p = &l->entries[k];
+            if (p->at >= step->first && p->at <= step->last &&
+                step->unreadable[p->at - step->first]) {
+                l->n_lost += !p->lost;
+                p->lost = true;
             }
         }
     }
-    return 0;
 }
 
 /* Frees the records that compaction has passed. It returns RGUARD_ECHECKSUM instead while a group
@@ -321,12 +353,12 @@ static int free_front(struct rguard_shared *s)
     return rguard_wal_truncate_prefix(s->shared_log, s->compacted);
 }
 
-static int copy_if_live(struct rguard_shared *s, uint64_t at)
+static int copy_if_live(struct rguard_shared *s, struct step *step, uint64_t at)
 {
     struct shared_record r;
     int rc = rguard__shared_read(s, at, &r);
     if (rc != 0) {
-        return pass_unreadable(s, at, rc);
+        return is_loss(rc) ? pass_unreadable(s, step, at) : rc;
     }
     struct group_log *l = rguard__group_log_find(s, r.group);
     if (l != NULL && l->state_at == at) {
@@ -345,21 +377,57 @@ static int copy_if_live(struct rguard_shared *s, uint64_t at)
     return rguard__shared_write_begin(w);
 }
 
+/* Passes the durable records among the next @bytes of the front. */
+static int pass(struct rguard_shared *s, uint64_t bytes)
+{
+    struct step step = {.first = s->compacted + 1, .last = s->compacted};
+    const uint64_t until = front(s) + bytes;
+    while (step.last < s->durable && lsn_of(s, step.last + 1) < until) {
+        step.last++;
+    }
+    int rc = 0;
+    while (rc == 0 && s->compacted < step.last) {
+        rc = copy_if_live(s, &step, s->compacted + 1);
+        s->compacted += rc == 0;
+    }
+    if (step.unreadable != NULL) {
+        mark_lost(s, &step);
+        free(step.unreadable);
+    }
+    return rc;
+}
+
+/* Tells whether the disk has space for a step of a purge, which copies at most one segment. If the
+ * front cannot be freed (@blocked), the copies pile up. Then there must be space for all that is
+ * live, and once more for a salvage. */
+static bool has_space_to_purge(const struct rguard_shared *s, bool blocked)
+{
+    const rguard_wal *w = s->shared_log;
+    const uint64_t needed = PURGE_SEGMENTS * w->options.segment_bytes + (blocked ? 2 * s->live : 0);
+    return w->disk->ops->free_bytes == NULL || RGUARD_TEST_OFF("purge_space") ||
+           w->disk->ops->free_bytes(w->disk) >= needed - MIN(needed, rguard_wal_room(w));
+}
+
+/* A purge goes on past a front that cannot be freed yet, because other groups have to learn what
+ * they have lost. */
 static int compact_step(struct rguard_shared *s)
 {
     RGUARD_ASSERT(s->compacted <= s->durable && s->copied <= s->durable);
-    const uint64_t bytes = STEP_BYTES + 2 * (s->shared_log->end - s->stepped_lsn);
-    const uint64_t until = front(s) + (bytes < MOST_BYTES ? bytes : MOST_BYTES);
+    const rguard_wal *w = s->shared_log;
+    const uint64_t bytes = MIN(STEP_BYTES + 2 * (w->end - s->stepped_lsn), MOST_BYTES);
     const bool purges = s->purge > s->compacted;
-    const bool frees = !purges && (frees_a_segment(s) || s->purge > s->shared_log->base_index);
+    const bool frees = purges ? frees_a_segment(s) && !RGUARD_TEST_OFF("purge_frees")
+                              : frees_a_segment(s) || s->purge > w->base_index;
     int rc = frees ? free_front(s) : 0;
-    bool go_on = is_long(s) || purges;
-    while (rc == 0 && go_on && s->compacted < s->durable && front(s) < until) {
-        rc = copy_if_live(s, s->compacted + 1);
-        s->compacted += rc == 0;
+    const bool blocked = rc == RGUARD_ECHECKSUM;
+    if (rc == 0 && is_long(s)) {
+        rc = pass(s, bytes);
+    } else if (purges && (rc == 0 || blocked)) {
+        rc = has_space_to_purge(s, blocked) ? pass(s, MIN(bytes, w->options.segment_bytes))
+                                            : -ENOSPC;
     }
-    s->copied = s->shared_log->tail_index;
-    s->stepped_lsn = s->shared_log->end;
+    s->copied = w->tail_index;
+    s->stepped_lsn = w->end;
     return rc;
 }
 
@@ -401,5 +469,5 @@ int rguard__shared_timeout_ms(const struct rguard_shared *s)
 
 int rguard__shared_stuck(const struct rguard_shared *s)
 {
-    return is_long(s) ? s->stuck : 0;
+    return is_long(s) || (s->stuck == -ENOSPC && s->purge > s->compacted) ? s->stuck : 0;
 }

@@ -57,6 +57,9 @@ struct entry_ref
     uint32_t type, len, crc;
     /* True if the record is missing, or if its data has turned out to be damaged. */
     bool lost;
+    /* True if the record was lost and has been put back. It counts as stored even while its new
+     * ENTRY is queued. */
+    bool put_back;
     /* The record's data, cached when the shared log was opened, or NULL if it is not cached. */
     void *loaded;
 };
@@ -108,6 +111,8 @@ struct group_log
     {
         /* True if the group's term, vote or last index may have changed in a lost record. */
         bool in_doubt;
+        /* True if the group is known not to have been deleted; see rguard__shared_expect(). */
+        bool expected;
         /* The group's records in the shared log count up to and including this index. */
         uint64_t until;
         /* The group's last index before the first lost record that follows its newest STATE. */
@@ -153,8 +158,8 @@ struct rguard_shared
      * appended copies of those that are still needed. They can be freed once the copies are
      * durable. */
     uint64_t compacted;
-    /* The last index of the shared log after the latest compaction step. The next step waits until
-     * this index is durable. */
+    /* The last index of the shared log after the latest compaction step, or a group's repair. The
+     * next step waits until this index is durable. */
     uint64_t copied;
     /* The byte offset (LSN) at which the shared log ended after the latest compaction step, or when
      * last no compaction was needed. The growth since then sets the size of the next step. */
@@ -166,6 +171,8 @@ struct rguard_shared
     /* Compaction goes on until the records up to and including this index are freed, because some
      * of them are damaged. */
     uint64_t purge;
+    /* Compaction has searched the records of all groups for unreadable ones so many times. */
+    uint64_t searches;
     /* No checkpoint is written before this time (ms). */
     uint64_t checkpoint_ms;
 
