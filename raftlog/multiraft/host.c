@@ -31,6 +31,7 @@ static void directory_close(rguard_host *h);
 static int directory_open(rguard_host *h, char *errmsg, size_t cap);
 static int finish_deletion(rguard_host *h, uint64_t group);
 static char *group_dir(const rguard_host *h, uint64_t group);
+static int make_group_dir(const rguard_host *h, uint64_t group);
 
 /* ---- options --------------------------------------------------------------------------------- */
 
@@ -271,13 +272,8 @@ static int open_log(void *user, const char *dir, const struct rguard_wal_options
     struct rguard_want first;
     int rv = finish_deletion(g->host, g->id);
     rv = rv != 0 ? rv : check_folder(dir, report);
-    if (rv != 0) {
-        return rv;
-    }
-    if (mkdir(dir, 0700) != 0 && errno != EEXIST) {
-        return -errno;
-    }
-    rv = rguard__group_log_open(g->host->shared, g->id, g, &g->log);
+    rv = rv != 0 ? rv : make_group_dir(g->host, g->id);
+    rv = rv != 0 ? rv : rguard__group_log_open(g->host->shared, g->id, g, &g->log);
     if (rv != 0) {
         return rv;
     }
@@ -477,6 +473,16 @@ static const char *groups_of(const rguard_host *h, char path[PATH_MAX])
 static int make_dir(const char *path)
 {
     return mkdir(path, 0700) == 0 || errno == EEXIST ? 0 : -errno;
+}
+
+/* Makes the folder of @group durable before its log begins. A salvage takes a group without a
+ * folder for a deleted one. */
+static int make_group_dir(const rguard_host *h, uint64_t group)
+{
+    char path[PATH_MAX];
+    const bool has_log = rguard__shared_next(h->shared, group - 1) == group;
+    const int rv = make_dir(path_of(h, group, "", path));
+    return rv != 0 || has_log ? rv : rguard__sync_dir_at(AT_FDCWD, groups_of(h, path));
 }
 
 /* Returns the path of the folder of @group, from malloc(), or NULL. */

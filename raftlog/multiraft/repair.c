@@ -91,8 +91,27 @@ struct salvage
     size_t in_doubt;
 };
 
-/* A group that is in doubt loses its vote floor, which would promise too little. */
 static int expect_group(void *user, uint64_t id)
+{
+    const struct salvage *v = user;
+    const int in_doubt = rguard__shared_expect(v->left, id);
+    return in_doubt < 0 ? in_doubt : 0;
+}
+
+/* A group's folder is durable before its first record, and goes before its DELETE is written. So
+ * the folders tell which of the groups in doubt exist. */
+static int settle_groups(struct salvage *v)
+{
+    const int rv = rguard__host_each_folder(v->host->log_dir, expect_group, v);
+    for (uint64_t id = 0; rv == 0 && (id = rguard__shared_drop_deleted(v->left, id)) != 0;) {
+        rguard__say(&v->host->node, RGUARD_LOG_WARN,
+                    "log: group %" PRIu64 " has no folder, so it counts as deleted", id);
+    }
+    return rv;
+}
+
+/* A group that is in doubt loses its vote floor, which would promise too little. */
+static int forget_floor(void *user, uint64_t id)
 {
     struct salvage *v = user;
     char dir[PATH_MAX], path[PATH_MAX];
@@ -119,8 +138,9 @@ static int replace_log(struct salvage *v, char aside[PATH_MAX])
     char fresh[PATH_MAX];
     join(fresh, h->opt.dir, RGUARD_FOLDER_TMP_LOG);
     (void)next_quarantine(h->opt.dir, aside);
-    int rv = rguard__host_each_folder(h->log_dir, expect_group, v);
+    int rv = settle_groups(v);
     rv = rv != 0 ? rv : copy_to(fresh, rguard__log_options(&h->node), v->left, 0);
+    rv = rv != 0 ? rv : rguard__host_each_folder(h->log_dir, forget_floor, v);
     rv = rv != 0 ? rv : rguard__sync_dir_at(AT_FDCWD, h->opt.dir);
     if (rv != 0) {
         return rv;
@@ -143,13 +163,14 @@ int rguard__host_salvage(rguard_host *h, char *errmsg, size_t cap)
     rguard_wal *damaged = NULL;
     int rv = rguard__real_unrepairable(NULL, h->log_dir, &options, &damaged);
     rv = rv != 0 ? rv : rguard__shared_salvage(damaged, &v.left);
+    const bool unreadable = rv == -EIO && damaged != NULL;
     rv = rv != 0 ? rv : replace_log(&v, aside);
     rguard__shared_close(v.left);
     (void)rguard_wal_close(damaged);
     if (rv != 0) {
-        return rguard__fail(errmsg, cap, rv,
-                            "%s is damaged, and cannot be salvaged: %s; it is kept", h->log_dir,
-                            rguard_strerror(rv));
+        return rguard__fail(
+            errmsg, cap, rv, "%s is damaged, and cannot be salvaged: %s; it is kept%s", h->log_dir,
+            rguard_strerror(rv), unreadable ? ". If a segment stays unreadable, move it away" : "");
     }
     rguard__say(&h->node, RGUARD_LOG_WARN,
                 "log: salvaged; the damaged one is kept as %s. Groups that may have lost their "

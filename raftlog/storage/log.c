@@ -173,24 +173,33 @@ static int note_tear(struct rguard_node *node)
     return rv != 0 ? rv : rguard__marker_make(node, RGUARD_MARKER_TORN, at);
 }
 
+/* Tells whether this node is its group's only member. A re-sync may have cut the log back to a time
+ * when it was, so the members that the re-sync has noted count too. */
+static bool is_alone(const struct rguard_node *node)
+{
+    struct raft_configuration members;
+    struct rguard_notes notes;
+    rguard__notes_load(node, &notes);
+    (void)rguard__last_members(node, node->wal, &members);
+    const bool had_peers = notes.members.n > 1 && !RGUARD_TEST_OFF("group_noted_peers");
+    const bool alone = members.n == 0 ? node->opt.n_peers == 1
+                                      : members.n == 1 && members.servers[0].id == node->opt.id;
+    raft_configuration_close(&members);
+    raft_configuration_close(&notes.members);
+    return alone && !had_peers;
+}
+
 /* Refuses a group on a host that has lost data, if only it could say what that was. */
 static int check_group(struct rguard_node *node, char *errmsg, size_t cap)
 {
     struct rguard_wal_member m = {.size = sizeof m};
-    struct raft_configuration members;
     int rv = rguard__group_follow_snapshot(node->disk, node->wal);
     if (rv != 0) {
         return rguard__fail(errmsg, cap, rv, "%s: %s", node->opt.dir, rguard_strerror(rv));
     }
     rguard_wal_member_get(node->wal, &m);
-    if (m.returning == 0 || m.company == 0 || rguard__knows_a_peer(node, NULL)) {
-        return 0;
-    }
-    (void)rguard__last_members(node, node->wal, &members);
-    const bool alone = members.n == 0 ? node->opt.n_peers == 1
-                                      : members.n == 1 && members.servers[0].id == node->opt.id;
-    raft_configuration_close(&members);
-    if (!alone || RGUARD_TEST_OFF("group_alone")) {
+    if (m.returning == 0 || m.company == 0 || rguard__knows_a_peer(node, NULL) || !is_alone(node) ||
+        RGUARD_TEST_OFF("group_alone")) {
         return 0;
     }
     return rguard__fail(errmsg, cap, RGUARD_ECORRUPT,

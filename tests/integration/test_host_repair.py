@@ -176,9 +176,43 @@ class Repair(HostTest):
         self.stop(two)
         self.c.check_all()
 
+    def test_a_host_whose_current_segment_is_deleted_ends_and_is_repaired(self):
+        one, two, _ = self.c.nodes
+        segment(one).unlink()
+        self.assertEqual(one.process.wait(30), -signal.SIGABRT)
+        self.c.end(one, signal.SIGKILL)
+        self.assertIn("the log's file has been deleted", one.log.read_text())
+        self.start(one)
+        self.await_line(one, f"are recovering members now: {GROUPS}")
+        self.c.come_to_rest()
+        self.stop(two)
+        self.c.check_all()
+
 
 class Alone(HostTest):
     hosts = 1
+
+    def test_a_salvage_on_a_full_disk_changes_nothing(self):
+        def files():
+            return {path: path.is_file() and path.read_bytes() for path in node.folder.rglob("*")
+                    if path.name != "lock"}
+
+        node, = self.c.nodes
+        n = self.write(1, 15)
+        self.write(1, 8)
+        self.stop(node)
+        flip(segment(node), place_of(node, n))
+        floor = node.folder / "groups/9/owed"  # No record of this group is left, so a salvage removes its vote floor.
+        floor.parent.mkdir()
+        floor.touch()
+        before = files()
+        for point in "segment.create", "append":
+            self.assertEqual(self.ends_at_start(node, RGUARD_FAILPOINTS=f"wal/{point}=errno(ENOSPC)"), 1)
+            self.assertIn("cannot be salvaged: No space left", node.log.read_text())
+            self.assertTrue(files() == before, point)
+        self.start(node)
+        self.c.check_all()
+        self.assertFalse(floor.exists())
 
     def test_the_scrub_reaches_quiesced_groups(self):
         node, = self.c.nodes

@@ -5,6 +5,7 @@
 #include "raftlog/multiraft/multiraft.h"
 #include "raftlog/net/transport.h"
 
+#include <fcntl.h>
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stdlib.h>
@@ -526,6 +527,122 @@ static void test_a_deletion_that_was_cut_short_is_finished(void **state)
     assert_int_equal(rguard_host_next_group(machines->host, 2), 0);
 }
 
+/* The log that has the DELETE record is cut back to before it. */
+static void test_a_salvage_does_not_bring_a_deleted_group_back(void **state)
+{
+    static const char *const offs[] = {"salvage_deleted", ""};
+    struct machine *m = machines;
+    (void)state;
+    open_group(m, 1);
+    for (size_t i = 0; i < 2; i++) {
+        open_group(m, 2);
+        close_replica(&m->shards[2]);
+        sh_exited(sh_run("cp %s/log/*01.wal %s", m->dir, top), 0);
+        assert_int_equal(rguard_host_delete_group(m->host, 2), 0);
+        close_host(m);
+        sh_exited(sh_run("cp %s/*01.wal %s/log", top, m->dir), 0);
+        setenv("RGUARD_TEST_OFF", offs[i], 1);
+        open_host(m);
+        assert_int_equal(rguard_host_next_group(m->host, 0), 1);
+        assert_int_equal(rguard_host_next_group(m->host, 1), i == 0 ? 2 : 0);
+    }
+}
+
+static void lose_the_logs_of_all_founders(void)
+{
+    for (struct machine *m = machines; m < machines + FOUNDERS; m++) {
+        close_host(m);
+        sh_exited(sh_run("rm -r %s/log", m->dir), 0);
+    }
+    for (struct machine *m = machines; m < machines + FOUNDERS; m++) {
+        open_host(m);
+        open_group(m, 1);
+    }
+}
+
+/* Group 2 is new, and shows that there has been time to found a cluster. */
+static void test_groups_in_doubt_found_no_empty_cluster(void **state)
+{
+    (void)state;
+    found(1);
+    lose_the_logs_of_all_founders();
+    for (struct machine *m = machines; m < machines + FOUNDERS; m++) {
+        open_group(m, 2);
+    }
+    UNTIL(try_to_set(2, 1));
+    for (struct machine *m = machines; m < machines + FOUNDERS; m++) {
+        const struct group *g = rguard__group_log_owner(m->host->shared, 1);
+        assert_int_equal(rguard_wal_last_index(g->log), 0);
+    }
+    setenv("RGUARD_TEST_OFF", "doubt_never_founds", 1);
+    lose_the_logs_of_all_founders();
+    UNTIL(leader(1) != NULL);
+}
+
+static bool try_to_add(const struct machine *m)
+{
+    const uint64_t id = (uint64_t)(m - machines) + 1;
+    const struct rguard_change add = {sizeof add, RGUARD_CHANGE_ADD, id, .address = m->address};
+    const struct rguard_change promote = {sizeof promote, RGUARD_CHANGE_PROMOTE, .id = id};
+    rguard_replica *rep = machines->shards[1].rep;
+    (void)rguard_members_change(rep, &add, NULL, NULL, NULL, 0);
+    return rguard_members_change(rep, &promote, NULL, NULL, NULL, 0) == -EEXIST;
+}
+
+/* Flips a bit of @value in the first segment of the closed host @m. */
+static void rot(const struct machine *m, uint64_t value)
+{
+    static char bytes[256 << 10];
+    char path[400];
+    snprintf(path, sizeof path, "%s/log/%020d.wal", m->dir, 1);
+    const int fd = open(path, O_RDWR);
+    assert_int_equal(read(fd, bytes, sizeof bytes), sizeof bytes);
+    char *found = memmem(bytes, sizeof bytes, &value, sizeof value);
+    assert_non_null(found);
+    *found ^= 1;
+    assert_int_equal(pwrite(fd, found, 1, found - bytes), 1);
+    close(fd);
+}
+
+/* The re-sync leaves the founder with a log in which it is the only member. The others stand still
+ * from then on, so that it is opened again in that state. */
+static void test_a_resync_may_cut_the_log_back_to_a_lone_founder(void **state)
+{
+    const uint64_t value = 0x1122334455667788;
+    struct machine *m = machines;
+    struct rguard_replica_options o = {
+        .host = m->host, .group = 1, .peers = founders, .n_peers = 1};
+    (void)state;
+    open_replica(&m->shards[1], o);
+    UNTIL(try_to_set(1, value));
+    for (struct machine *other = m + 1; other < machines + FOUNDERS; other++) {
+        open_replica(&other->shards[1], (struct rguard_replica_options){
+                                            .host = other->host, .group = 1, .join = m->address});
+        UNTIL(try_to_add(other));
+    }
+    UNTIL(all_quiesced());
+    close_host(m);
+    rot(m, value);
+    for (uint64_t i = 1; i <= 40; i++) {
+        UNTIL(try_to_set(1, i));
+    }
+    open_host(m);
+    o.host = m->host;
+    open_replica(&m->shards[1], o);
+    UNTIL(has_file(m, "groups/1/quarantine-1"));
+    m[1].stands_still = m[2].stands_still = true;
+    close_replica(&m->shards[1]);
+    setenv("RGUARD_TEST_OFF", "group_noted_peers", 1);
+    assert_int_equal(try_to_open(&m->shards[1], o), RGUARD_ECORRUPT);
+    rguard_arena_destroy(m->shards[1].arena);
+    unsetenv("RGUARD_TEST_OFF");
+    open_replica(&m->shards[1], o);
+    run_beats(m, 2);
+    assert_null(leader(1));
+    m[1].stands_still = m[2].stands_still = false;
+    UNTIL(info(m, 1).digest == 40 && info(m, 1).standing == RGUARD_STANDING_MEMBER);
+}
+
 static bool try_to_replace(uint64_t g)
 {
     const struct rguard_change c = {sizeof c, RGUARD_CHANGE_REPLACE, .id = 1, .by = HOSTS};
@@ -673,6 +790,9 @@ int main(void)
         TEST(test_without_repair_a_log_that_has_lost_its_end_must_be_cut),
         TEST(test_a_deleted_segment_is_made_good_by_the_scrub_and_at_the_start),
         TEST(test_a_deletion_that_was_cut_short_is_finished),
+        TEST(test_a_salvage_does_not_bring_a_deleted_group_back),
+        TEST(test_groups_in_doubt_found_no_empty_cluster),
+        TEST(test_a_resync_may_cut_the_log_back_to_a_lone_founder),
         TEST(test_groups_move_to_a_new_host),
         TEST(test_a_host_follows_its_key_file),
         TEST(test_what_is_refused),
