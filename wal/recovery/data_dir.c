@@ -10,7 +10,8 @@
 
 #define NUMBER "####################"
 
-/* These are the temporary files that are removed. A '#' stands for any digit. */
+/* These are the temporary files that are removed. A '#' stands for any digit, and a final '*' for
+ * any further ones. */
 static const char *const patterns[] = {
     RGUARD_FILE_TMP_META,
     RGUARD_FILE_TMP_QUARANTINE,
@@ -22,6 +23,7 @@ static const char *const patterns[] = {
     RGUARD_PREFIX_TMP RGUARD_FILE_LOADED,
     RGUARD_PREFIX_TMP RGUARD_FILE_ADDRESSES,
     RGUARD_PREFIX_TMP RGUARD_PREFIX_SNAPSHOT NUMBER "-" NUMBER,
+    RGUARD_PREFIX_TMP RGUARD_PREFIX_REJECTED "#*",
 };
 
 static bool matches(const char *name, const char *pattern)
@@ -30,6 +32,9 @@ static bool matches(const char *name, const char *pattern)
            (*pattern == '#' ? *name >= '0' && *name <= '9' : *name == *pattern)) {
         name++;
         pattern++;
+    }
+    if (*pattern == '*') {
+        return name[strspn(name, "0123456789")] == '\0';
     }
     return *pattern == '\0' && *name == '\0';
 }
