@@ -90,7 +90,8 @@ void rguard__blocked_step(rguard_replica *rep)
 {
     struct rguard_blocked *b = &rep->blocked;
     const struct raft *r = rep->raft;
-    if (!rep->apply.history.is_known || rguard__has_floor(&rep->node)) {
+    if (!rep->apply.history.is_known ||
+        (rguard__has_floor(&rep->node) && !RGUARD_TEST_OFF("never_applied_lost"))) {
         rguard__history_begin(&rep->apply);
     }
     if (!rep->node.muted) {

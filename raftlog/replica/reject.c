@@ -222,6 +222,14 @@ static void rebuild(rguard_replica *rep)
     /* The rejected entry is left to the catching up, which reports it and answers its proposer. */
     rep->node.engine_waits_at = MIN(rep->node.engine_waits_at, b->index);
     rep->recovery.suspect = true;
-    rguard__unblock(rep);
+    /* The replica stays blocked during the reload, and so is not put on probation. A leader has
+     * stepped down before its followers have learned of the commit. They could not confirm its
+     * digest, and may need it to lead again. */
+    if (RGUARD_TEST_OFF("rebuild_serves")) {
+        rguard__unblock(rep);
+    }
     rguard__reload_if_suspect(rep);
+    if (b->why != RGUARD_BLOCK_NONE) {
+        rguard__unblock(rep);
+    }
 }
