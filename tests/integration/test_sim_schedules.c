@@ -176,7 +176,7 @@ static void rules_of_healing(void **state)
     (void)state;
     found("anchor", "anchor,repair_prev", SAFETY);
     expect(GREEN, "", "--schedule tests/sim/schedules/cut_revives.sched");
-    found("empty_voter", "empty_voter", LIVENESS);
+    found("empty_voter", "empty_voter,late_voter", LIVENESS);
     found("first_leader", "first_leader", LIVENESS);
     found("cut_whole", "cut_whole", CRASH);
     found("read_poisoned", "read_poisoned", CRASH);
@@ -284,6 +284,66 @@ static void time_passes(void **state)
     expect(GREEN, "gasp", "--schedule tests/sim/schedules/lone_clock.sched --seeds 200");
 }
 
+/* A few seeds are green, and the first few show that the rule @off is missing. */
+static void rule(const char *name, const char *off, int cut)
+{
+    char arguments[128];
+    if (sh_is_out_of_focus(off)) {
+        return;
+    }
+    (void)snprintf(arguments, sizeof arguments, "--schedule tests/sim/schedules/%s.sched --seeds 4",
+                   name);
+    expect(GREEN, "", arguments);
+    (void)strcat(arguments, "00");
+    expect(cut, off, arguments);
+}
+
+static void no_write_that_was_seen_is_rejected(void **state)
+{
+    (void)state;
+    rule("reject_absent", "reject_all", SAFETY);
+    rule("reject_term", "reject_term", SAFETY);
+    rule("reject_members", "reject_members", SAFETY);
+    rule("reject_applied", "reject_applied", SAFETY);
+    rule("reject_old", "never_applied", SAFETY);
+    rule("reject_sync", "never_applied_sync", SAFETY);
+    rule("reject_lost", "never_applied_lost", SAFETY);
+}
+
+static void all_replicas_reject_the_same_entries(void **state)
+{
+    (void)state;
+    rule("reject_waits", "reject_wait", SAFETY);
+    rule("reject_old", "reject_commit", SAFETY);
+    rule("reject_forced", "reject_undo", SAFETY);
+    rule("reject_two", "rebuild_serves", LIVENESS);
+    expect(SAFETY, "",
+           "--schedule tests/sim/schedules/reject_forced.sched --refuse forced_rejection");
+}
+
+static void a_blocked_replica_waits_for_its_peers(void **state)
+{
+    (void)state;
+    rule("tolerate_differs", "judge", SAFETY);
+    rule("tolerate_differs", "judge_digest", SAFETY);
+    rule("tolerate_replay", "blocked_read", SAFETY);
+    rule("blocked_one", "fill", LIVENESS);
+}
+
+/* Both decisions are really taken, under faults. */
+static void bugs_that_repeat(void **state)
+{
+    unsigned tolerated = 0, rejected = 0, filled = 0;
+    (void)state;
+    expect(GREEN, "", "--profile bugs --seeds 150");
+    const char *line = strstr(sh_output, " on average\n");
+    assert_non_null(line);
+    assert_int_equal(sscanf(line, " on average %u entries tolerated, %u rejected, %u", &tolerated,
+                            &rejected, &filled),
+                     3);
+    assert_true(tolerated > 0 && rejected > 0 && filled > 0);
+}
+
 /* ---- by chance --------------------------------------------------------------------------------- */
 
 /* @bare: stock libraft shows it, too. */
@@ -350,6 +410,10 @@ int main(void)
         cmocka_unit_test(wrong_content),
         cmocka_unit_test(probation_ends),
         cmocka_unit_test(time_passes),
+        cmocka_unit_test(no_write_that_was_seen_is_rejected),
+        cmocka_unit_test(all_replicas_reject_the_same_entries),
+        cmocka_unit_test(a_blocked_replica_waits_for_its_peers),
+        cmocka_unit_test(bugs_that_repeat),
         cmocka_unit_test(found_by_chance),
         cmocka_unit_test(bare_is_red),
     };

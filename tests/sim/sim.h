@@ -69,6 +69,8 @@
 #define ELECTION_MS  150u
 #define HEARTBEAT_MS 15u
 
+#include "sim_bug.h"
+
 typedef uint64_t vtime; /* A vtime is a virtual time in nanoseconds. */
 
 struct world;
@@ -121,7 +123,9 @@ struct node;
     /* This event only marks the end of a membership change in a trace. */                   \
     X(CHANGED, changed)                                                                      \
     /* The new leader is asked to remove node a; b counts the earlier attempts. */           \
-    X(EARLY, early)
+    X(EARLY, early)                                                                          \
+    /* The operator looks whether an entry blocks the leader. */                             \
+    X(OPERATOR, operator)
 
 enum event_kind {
 #define EVENT_ENUM(name, text) EV_##name,
@@ -203,6 +207,14 @@ struct system
     uint64_t (*handovers)(const struct node *n);
     /* Returns the recovery state as one word, such as "serving" or "contained". */
     const char *(*state)(const struct node *n);
+    /* The remaining functions are NULL for a system whose engine is never blocked. */
+    /* Returns the last entry that the engine has been given. */
+    uint64_t (*applied)(const struct node *n);
+    /* Returns true while the engine has a state that does not count, and that nobody can read. */
+    bool (*provisional)(const struct node *n);
+    /* Calls rguard_reject() for the entry that blocks the node, which goes to *@index. Returns
+     * -ENOENT if there is none. */
+    int (*reject)(struct node *n, bool force, uint64_t *index, char *answer, size_t cap);
 };
 
 extern const struct system system_guarded, system_bare;
@@ -308,6 +320,9 @@ struct node
     bool on_probation; /* It has been rolled back, and no peer has agreed with it since. */
     bool resync_asked; /* A step has told the present process to re-sync. */
     unsigned struck;   /* This counts the memory faults injected so far. */
+    bool met_bug;      /* A bug that repeats has struck the present process. */
+    /* The state may have a tolerated result that no peer could judge. */
+    bool unjudged_result;
 
     /* The following fields describe the data directory and the release that runs on it. */
     bool old;         /* The node runs release 0.1. */
@@ -326,11 +341,12 @@ struct node
 
     /* The oracles keep what they have seen of the node in the following fields. */
     uint64_t seen_commit, seen_applied, seen_term, seen_last;
-    bool has_led;         /* The node has led since its last start. */
-    uint64_t skipped_to;  /* This is the index of the last snapshot that the node has loaded. */
-    uint64_t wrong_since; /* The state has been wrong since this entry; 0 means it is right. */
-    vtime wrong_from;     /* A majority has been able to see the error since this time, or 0. */
-    vtime wrong_at;       /* The state became wrong at this time. */
+    unsigned seen_rejections; /* The model had so many when the state was last compared. */
+    bool has_led;             /* The node has led since its last start. */
+    uint64_t skipped_to;      /* This is the index of the last snapshot that the node has loaded. */
+    uint64_t wrong_since;     /* The state has been wrong since this entry; 0 means it is right. */
+    vtime wrong_from;         /* A majority has been able to see the error since this time, or 0. */
+    vtime wrong_at;           /* The state became wrong at this time. */
     /* This lists the node's digests since a wrong result was first injected anywhere. */
     struct digest_seen *digests;
     size_t n_digests, digests_capacity;
@@ -368,6 +384,9 @@ static inline bool node_up(const struct node *n)
 {
     return n->state == NODE_UP;
 }
+
+/* Returns the last entry that the node's engine has been given. */
+uint64_t node_applied(const struct node *n);
 
 /* ---- disk ------------------------------------------------------------------------------------ */
 
@@ -533,7 +552,20 @@ void channel_describe(const struct node *n, char *text, size_t cap);
     X(RESYNC, "resync", 1)                                                                        \
     /* [node*, on] A shortage of descriptors and memory for the disk begins (1) or ends */        \
     /* (0). */                                                                                    \
-    X(LACK, "lack", 2)
+    X(LACK, "lack", 2)                                                                            \
+    /* [rejects, aborts, sessions] At time 0, the nodes get RGUARD_REPEAT_TOLERATE (0) or */      \
+    /* RGUARD_REPEAT_REJECT (1), perhaps a policy that never rewinds, and the clients retry in */ \
+    /* sessions. The next three steps need this one. */                                           \
+    X(REPEAT, "repeat", 3)                                                                        \
+    /* [bit set of nodes, enum bug_kind, percent, back] The next write meets a bug on these */    \
+    /* nodes, which spares so many tries. Bit 0 inverts the leader's bit. Unless back is 0, it */ \
+    /* is a write so many entries before the last acknowledged one, from each next start on. */   \
+    X(BUG, "bug", 4)                                                                              \
+    /* [bit set of nodes, on] From their next start on, these nodes have all bugs or none. */     \
+    X(BUILD, "build", 2)                                                                          \
+    /* [enum operator_mode, ms] An operator looks at the leader this often, and rejects the */    \
+    /* entry that blocks it: never (0), if that needs no force (1), or in any case (2). */        \
+    X(OPERATOR, "operator", 2)
 
 enum step_kind {
 #define STEP_ENUM(name, text, n) STEP_##name,
@@ -609,7 +641,7 @@ void world_end_faults(struct world *w); /* Ends all faults, and starts every nod
 
 /* ---- clients --------------------------------------------------------------------------------- */
 
-enum op_kind { OP_SET, OP_GET };
+enum op_kind { OP_SET, OP_GET, OP_REGISTER };
 enum op_state {
     OP_PENDING, /* The outcome is unknown, and may stay so. */
     OP_OK,
@@ -618,7 +650,10 @@ enum op_state {
 
 struct op
 {
-    uint64_t id; /* Ids are unique. The value of a SET begins with its id. */
+    uint64_t id; /* Ids are unique. */
+    /* The value of a SET begins with this id, which is that of its first try. In a session it is the
+     * number of the request too. */
+    uint64_t write;
     unsigned client, key;
     enum op_kind kind;
     enum op_state state;
@@ -631,6 +666,10 @@ struct op
     uint64_t value; /* A GET found the value of the SET with this id, or none if it is 0. */
     uint64_t hint;  /* The node named this id as the leader. */
     bool tried;     /* The operation has reached a running node. */
+    bool retried;   /* Another operation has tried this write again. */
+    bool settled;   /* The answer holds for all tries of the write, so none follows. */
+    /* The node has accepted the operation in this boot and owes an answer; otherwise this is 0. */
+    uint32_t owed_in;
 };
 
 struct client
@@ -638,6 +677,8 @@ struct client
     uint64_t target; /* The client sends its next operation to this node. */
     struct op *waits;
     uint64_t random;
+    uint64_t session; /* This is the client's id from rguard_register_client(), or 0. */
+    struct op *doubt; /* The client retries this write, whose outcome it does not know. */
 };
 
 /* Seeds the clients, and starts those of the fault phase. */
@@ -646,8 +687,13 @@ void clients_start_liveness(struct world *w); /* Starts the extra client of the 
 /* Fills @value with what the SET with the id @op writes. Returns its length, at most
  * VALUE_BYTES. */
 size_t client_value(uint64_t op, unsigned key, char *value);
+/* Returns the command of the SET @op, which has *@size bytes. The caller frees it. */
+void *client_command(const struct op *op, size_t *size);
 /* The system under test calls this, inside node_enter(), to complete an operation. */
 void op_done(struct op *op, int status, uint64_t index);
+/* Returns an operation that the running process of @n, or of any node if that is NULL, has accepted
+ * and not answered, or NULL. */
+const struct op *op_unanswered(const struct world *w, const struct node *n);
 
 /* ---- oracle ---------------------------------------------------------------------------------- */
 
@@ -658,7 +704,8 @@ struct model_entry
     uint32_t members;      /* For RAFT_CHANGE, this is the checksum without the padding. */
     uint64_t committed_in; /* The entry was first seen committed in this term. */
     uint64_t digest;       /* This is the digest of the state after the entry. */
-    uint64_t op;           /* For a SET, this is the id of the operation. */
+    uint64_t op;           /* For a SET that takes effect, this is the id of the operation. */
+    uint64_t rejected_op;  /* The id is here instead once the entry has been rejected. */
 };
 
 struct model_version
@@ -680,7 +727,8 @@ struct model
     uint64_t *leaders;  /* leaders[t] is the leader of term t, or 0. */
     uint64_t *resigned; /* resigned[t] is that leader once it has sent a handover message. */
     size_t n_leaders;
-    uint64_t acked; /* This is the highest index acknowledged to a client. */
+    uint64_t numbers[CLIENTS + 1]; /* These are the last requests in the clients' sessions. */
+    uint64_t acked;                /* This is the highest index acknowledged to a client. */
     /* logs[i] lists every entry seen at index i, committed or not (sim_matching.c). */
     struct named_entry **logs;
     size_t n_logs;
@@ -699,6 +747,8 @@ void oracle_memory(struct node *n); /* Compares the bytes in the node's engine w
 /* Returns true if @leader has sent a handover message for @term. */
 bool oracle_has_resigned(const struct world *w, uint64_t leader, uint64_t term);
 void oracle_op(struct op *op); /* Checks an operation that has been answered with success. */
+/* Checks a write that has been answered with RGUARD_EREJECTED for the entry @index. */
+void oracle_op_rejected(struct op *op, uint64_t index);
 /* Checks that a node that has just started still has its durable state. */
 void oracle_boot(struct node *n);
 /* Records the node's current durable state in n->promise. */
@@ -751,6 +801,7 @@ struct counters
 {
     uint64_t frames, dropped, flipped, handovers, crashes, deaths, boots, refused, broken, acked,
         reads, unknown, elections, rewinds, reloads, installs, changes, forged, unavailable;
+    uint64_t tolerated, rejected, fills;
     uint64_t virtual_ms, liveness_ms;
     uint64_t excused, excuses[EXCUSE_KINDS]; /* Each is 0 or 1 in one run. */
 };
@@ -777,6 +828,7 @@ struct world
     size_t n_history, history_capacity;
     struct op *last_ok; /* This is the write of that client that has succeeded, or NULL. */
 
+    struct bugs bugs;
     struct model model;
     struct trace trace;
     struct counters count;

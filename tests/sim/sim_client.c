@@ -2,7 +2,10 @@
 /* This file simulates the clients. Each has one operation at a time, and sends it to the node that
  * it takes for the leader. It gives up after a timeout and never repeats the id, so the outcome is
  * then unknown. An answer that comes after that still counts. The last client runs only in the
- * liveness phase, until one write has succeeded. */
+ * liveness phase, until one write has succeeded.
+ *
+ * If the schedule asks for sessions, the other clients register first. They repeat a write whose
+ * outcome is unknown, and now and then one that was rejected, with the same request id. */
 #include "sim.h"
 
 #include <raftguard/testing.h>
@@ -49,13 +52,22 @@ static struct op *new_op(struct world *w, unsigned client)
         }
     }
     w->history[w->n_history++] = op;
-    op->id = w->n_history;
+    op->id = op->write = w->n_history;
     op->client = client;
     op->key = (unsigned)sim_below(&c->random, KEYS);
     op->kind = client == CLIENTS || sim_below(&c->random, 4) != 0 ? OP_SET : OP_GET;
     op->node = world_node(w, c->target);
     op->invoked = w->now;
     op->floor = w->model.acked;
+    if (c->doubt != NULL) {
+        c->doubt->retried = true;
+        op->kind = OP_SET;
+        op->write = c->doubt->write;
+        op->key = c->doubt->key;
+        op->floor = c->doubt->floor;
+    } else if (w->bugs.sessions && c->session == 0 && client < CLIENTS) {
+        op->kind = OP_REGISTER;
+    }
     return op;
 }
 
@@ -67,6 +79,20 @@ static void ask(struct world *w, unsigned client)
     c->waits = op;
     world_at(w, w->now + way, EV_CALL, op->node)->p = op;
     schedule_client(w, client, w->now + CLIENT_TIMEOUT, op->id);
+}
+
+/* Decides whether the client, which waits for @op no longer, tries that write again. */
+static void stop_waiting(struct client *c, struct op *op)
+{
+    c->waits = NULL;
+    if (c->session == 0 || op->kind != OP_SET) {
+        return;
+    }
+    if (op->settled) {
+        c->doubt = op->state == OP_FAILED && sim_below(&c->random, 2) == 0 ? op : NULL;
+    } else if (op->state == OP_PENDING) {
+        c->doubt = op;
+    }
 }
 
 void on_client(struct world *w, struct event *e)
@@ -82,7 +108,7 @@ void on_client(struct world *w, struct event *e)
     }
     if (c->waits != NULL) { /* The client gives up. */
         w->count.unknown++;
-        c->waits = NULL;
+        stop_waiting(c, c->waits);
         c->target = c->target % w->n + 1;
     }
     if ((e->a < CLIENTS) != w->liveness_phase && w->last_ok == NULL) {
@@ -111,16 +137,23 @@ size_t client_value(uint64_t op, unsigned key, char *value)
     return len;
 }
 
-static int propose(struct node *n, struct op *op)
+void *client_command(const struct op *op, size_t *size)
 {
     static char value[VALUE_BYTES];
     char key[8];
-    size_t len = client_value(op->id, op->key, value);
+    size_t len = client_value(op->write, op->key, value);
     int key_len = snprintf(key, sizeof key, "k%u", op->key);
     const struct kv_slice args[2] = {{key, (size_t)key_len}, {value, len}};
-    size_t size = kv_command_size(args, 2);
-    void *cmd = world_calloc(1, size);
+    *size = kv_command_size(args, 2);
+    void *cmd = world_calloc(1, *size);
     kv_command_encode(cmd, KV_OP_SET, args, 2);
+    return cmd;
+}
+
+static int propose(struct node *n, struct op *op)
+{
+    size_t size;
+    void *cmd = client_command(op, &size);
     int rv = n->w->system->propose(n, op, cmd, size);
     free(cmd);
     return rv;
@@ -141,8 +174,10 @@ static void call_in_node(struct node *n, void *arg)
     struct op *op = arg;
     op->hint = n->w->system->leader(n);
     op->tried = true;
-    int rv = op->kind == OP_SET ? propose(n, op) : n->w->system->read(n, op);
+    op->owed_in = n->boot;
+    int rv = op->kind != OP_GET ? propose(n, op) : n->w->system->read(n, op);
     if (rv != 0) {
+        op->owed_in = 0;
         op->state = OP_FAILED;
         if (rv == RGUARD_ELOST || rv == RGUARD_ECANCELED) {
             op->state = OP_PENDING;
@@ -153,6 +188,7 @@ static void call_in_node(struct node *n, void *arg)
 
 void on_call(struct world *w, struct event *e)
 {
+    static const char *const names[] = {"SET", "GET", "REGISTER"};
     struct op *op = e->p;
     struct node *n = e->node;
     e->a = op->id;
@@ -162,8 +198,7 @@ void on_call(struct world *w, struct event *e)
         reply(op, n);
         return;
     }
-    trace_note(w, "%s k%u op %llu", op->kind == OP_SET ? "SET" : "GET", op->key,
-               (unsigned long long)op->id);
+    trace_note(w, "%s k%u op %llu", names[op->kind], op->key, (unsigned long long)op->write);
     node_enter(n, call_in_node, op);
 }
 
@@ -172,7 +207,15 @@ void on_call(struct world *w, struct event *e)
 void op_done(struct op *op, int status, uint64_t index)
 {
     struct world *w = op->node->w;
+    if (op->owed_in == 0) {
+        world_fail(w, RUN_SAFETY, "op %llu is answered twice", (unsigned long long)op->id);
+    }
+    op->owed_in = 0;
     op->ended = w->now;
+    op->settled = status == 0 || status == RGUARD_EREJECTED;
+    if (status == RGUARD_EREJECTED) {
+        oracle_op_rejected(op, index);
+    }
     if (status == 0) {
         op->state = OP_OK;
         op->index = index;
@@ -185,6 +228,18 @@ void op_done(struct op *op, int status, uint64_t index)
     reply(op, op->node);
 }
 
+const struct op *op_unanswered(const struct world *w, const struct node *n)
+{
+    for (size_t i = 0; i < w->n_history; i++) {
+        const struct op *op = w->history[i];
+        if (op->owed_in != 0 && op->owed_in == op->node->boot && node_up(op->node) &&
+            (n == NULL || n == op->node)) {
+            return op;
+        }
+    }
+    return NULL;
+}
+
 void on_reply(struct world *w, struct event *e)
 {
     struct op *op = e->p;
@@ -192,7 +247,7 @@ void on_reply(struct world *w, struct event *e)
     if (c->waits != op) {
         return; /* The client has given up already. */
     }
-    c->waits = NULL;
+    stop_waiting(c, op);
     vtime think = sim_below(&c->random, 2 * (w->schedule->think_us * US) + 1);
     if (op->state == OP_OK) {
         if (e->a == CLIENTS) {

@@ -56,6 +56,23 @@ static bool needs_resync(const struct node *n)
     return n->diverged_at || n->resync_asked;
 }
 
+static bool met_bug(const struct node *n)
+{
+    return n->met_bug;
+}
+
+static bool must_roll_back(const struct node *n)
+{
+    return n->met_bug || n->struck > 0 || n->w->errs;
+}
+
+static bool knows_rejection(const struct node *n)
+{
+    const struct bugs *all = &n->w->bugs;
+    /* The model learns of a commit only after the event, and the leader may end in that event. */
+    return all->n_rejections > 0 || (all->n > 0 && n->has_led);
+}
+
 /* Only the leader of a later term can contradict an entry. */
 static bool has_uncommitted(const struct node *n)
 {
@@ -77,6 +94,11 @@ static const struct
     {"a snapshot from the leader cannot be restored", cannot_read, EXCUSE_ENDS_RELOAD},
     {"nobody leads, and a peer", on_probation, EXCUSE_ENDS_PROBATION},
     {"content digest differs from a peer's", somebody_differs, EXCUSE_ENDS_PROBATION},
+    {"a replica that skips an entry has diverged", met_bug, EXCUSE_ENDS_BUG},
+    {"what else was hit is not known", met_bug, EXCUSE_ENDS_BUG},
+    {"the state can no longer be trusted", met_bug, EXCUSE_ENDS_BUG},
+    {"policy is abort", must_roll_back, EXCUSE_ENDS_BUG},
+    {"contains an entry that has been rejected", knows_rejection, EXCUSE_ENDS_BUG},
     {"the next process re-syncs", needs_resync, EXCUSE_ENDS_RESYNC},
     {"not committed", has_uncommitted, EXCUSE_ENDS_TRUNCATION},
 };

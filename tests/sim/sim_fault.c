@@ -557,7 +557,7 @@ void step_do(struct world *w, const struct step *s)
     if (n == NULL && s->kind == STEP_SLOW && s->arg[1] == 0) {
         n = &w->nodes[0]; /* `slow 0 0` applies to all nodes, even when none leads. */
     }
-    if (watchdog_step(w, n, s)) {
+    if (watchdog_step(w, n, s) || bug_step(w, s)) {
         return;
     }
     if (n == NULL && names_a_node(s->kind)) {
@@ -616,5 +616,6 @@ void world_end_faults(struct world *w)
         end_node_faults(&w->nodes[i]);
     }
     world_restart_poisoned(w);
+    bug_end_faults(w);
     clients_start_liveness(w);
 }

@@ -26,6 +26,7 @@ struct guarded
     bool checked;                  /* check_diverged() has run since this start. */
     uint64_t led_term, led_commit; /* These are the term and commit index when it last led. */
     uint64_t assigned_at; /* After the previous event, this entry carried the cluster id. */
+    uint64_t held_at; /* This was the commit index when it last had a reason to block changes. */
     struct raft_transfer transfer; /* This is used only with the workaround for D14 switched off. */
 };
 
@@ -97,6 +98,8 @@ static void on_log(void *user, int level, const char *line)
     if (level >= RGUARD_LOG_ERROR) {
         snprintf(n->why, sizeof n->why, "%s", line);
     }
+    n->unjudged_result = n->unjudged_result || strstr(line, "a member has gone beyond it") != NULL;
+    w->count.fills += strstr(line, "has a member's state") != NULL;
     if (w->verbose) {
         printf("%*s[%u] %s\n", 12, "", (unsigned)n->id, line);
     }
@@ -110,9 +113,11 @@ static struct world *world;
 
 static int apply(void *engine, uint64_t index, const void *cmd, size_t len, void **result)
 {
-    const int rv = kv_engine_apply(engine, index, cmd, len, result);
-    if (rv == 0 && engine == world->current->engine) {
-        oracle_applied(world->current, index);
+    struct node *n = world->current;
+    RGUARD_ASSERT(engine == n->engine);
+    const int rv = bug_apply(n, index, cmd, len, !replica_of(n)->apply.applying, result);
+    if (rv == 0) {
+        oracle_applied(n, index);
     }
     return rv;
 }
@@ -182,7 +187,8 @@ static int guarded_boot(struct node *n)
         .torn_tail = n->repair.waits ? RGUARD_TORN_WAIT : RGUARD_TORN_VOTE,
         /* Half of the seeds run without the scrubber, because it hides faults. */
         .scrub_bytes_per_second = w->schedule->seed % 2 == 0 ? UINT64_MAX : 0,
-        .policy = RGUARD_POLICY_REWIND,
+        .policy = w->bugs.aborts ? RGUARD_POLICY_ALWAYS_ABORT : RGUARD_POLICY_REWIND,
+        .on_repeat = w->bugs.on_repeat,
         .watch = w->watched && !n->old,
         .log = on_log,
         .log_user = n};
@@ -242,19 +248,29 @@ static void guarded_close(struct node *n)
 
 static void on_applied(void *user, int status, void *result, uint64_t index)
 {
-    (void)result;
-    op_done(user, status, index);
+    struct op *op = user;
+    struct client *c = &op->node->w->clients[op->client];
+    if (status == 0 && op->kind == OP_REGISTER && c->session == 0) {
+        c->session = *(const uint64_t *)result;
+    }
+    op_done(op, status, index);
 }
 
 static int guarded_propose(struct node *n, struct op *op, const void *cmd, size_t len)
 {
-    return rguard_propose(replica_of(n), cmd, len, on_applied, op);
+    const struct rguard_once once = {
+        .size = sizeof once, .client = n->w->clients[op->client].session, .number = op->write};
+    if (op->kind == OP_REGISTER) {
+        return rguard_register_client(replica_of(n), on_applied, op);
+    }
+    return once.client != 0 ? rguard_propose_once(replica_of(n), &once, cmd, len, on_applied, op)
+                            : rguard_propose(replica_of(n), cmd, len, on_applied, op);
 }
 
 static void on_read(void *user, int status)
 {
     struct op *op = user;
-    op_done(op, status, status == 0 ? op->node->raft->last_applied : 0);
+    op_done(op, status, status == 0 ? node_applied(op->node) : 0);
 }
 
 static int guarded_read(struct node *n, struct op *op)
@@ -299,6 +315,13 @@ static void guarded_resync(struct node *n, void *unused)
     }
 }
 
+static int guarded_reject(struct node *n, bool force, uint64_t *index, char *answer, size_t cap)
+{
+    struct rguard_replica_info info = {.size = sizeof info};
+    *index = rguard_replica_info(replica_of(n), &info) == 0 ? info.blocked_index : 0;
+    return *index != 0 ? rguard_reject(replica_of(n), *index, force, answer, cap) : -ENOENT;
+}
+
 static uint64_t guarded_leader(const struct node *n)
 {
     struct rguard_replica_info info = {.size = sizeof info};
@@ -308,11 +331,28 @@ static uint64_t guarded_leader(const struct node *n)
 /* ---- what the oracles ask, and the replica's own invariants
  * ------------------------------------ */
 
+static bool takes_part(const rguard_replica *rep)
+{
+    return rep->node.recovery_state == RGUARD_LADDER_SERVING ||
+           rep->node.recovery_state == RGUARD_LADDER_PROBATION ||
+           rep->node.recovery_state == RGUARD_LADDER_BLOCKED;
+}
+
 static bool guarded_may_ack(const struct node *n)
 {
+    return !replica_of(n)->node.muted && takes_part(replica_of(n));
+}
+
+static uint64_t guarded_applied(const struct node *n)
+{
+    return rguard__engine_index(&replica_of(n)->node, n->raft);
+}
+
+static bool guarded_provisional(const struct node *n)
+{
     const rguard_replica *rep = replica_of(n);
-    return !rep->node.muted && (rep->node.recovery_state == RGUARD_LADDER_SERVING ||
-                                rep->node.recovery_state == RGUARD_LADDER_PROBATION);
+    return rguard__state_is_provisional(rep) ||
+           (rep->blocked.why != RGUARD_BLOCK_NONE && rguard__state_is_loading(&rep->apply));
 }
 
 static bool guarded_votes(const struct node *n)
@@ -419,24 +459,22 @@ static void check_commit_rule(struct node *n)
     }
 }
 
-/* Returns true if @n leads and a member is recovering, or about to. It then blocks membership
- * changes. */
-static bool any_member_recovers(const struct node *n)
+/* Returns true if @n leads and a voter may lack its vote, so that it blocks membership changes. It
+ * need not notice that such a peer has gone before it commits the next entry. */
+static bool holds_changes(const struct node *n)
 {
-    const rguard_replica *rep = replica_of(n);
-    bool recovering = false;
-    for (unsigned i = 0; i < rep->peers.n_states; i++) {
-        const struct rguard_handshake *a = &rep->peers.states[i].handshake;
-        recovering = recovering || a->returning != 0 || a->fresh;
+    struct guarded *g = n->sut;
+    if (rguard__any_voter_may_lack_vote(&g->rep->peers)) {
+        g->held_at = n->raft->commit_index;
     }
-    return recovering && n->raft->state == RAFT_LEADER;
+    return n->raft->state == RAFT_LEADER && g->held_at == n->raft->commit_index;
 }
 
 /* libraft must not take an applied configuration for uncommitted, which would block all changes. */
 static void check_changes(struct node *n)
 {
     const struct raft *r = n->raft;
-    const bool held = any_member_recovers(n) &&
+    const bool held = holds_changes(n) &&
                       r->configuration_uncommitted_index == replica_of(n)->libraft.change_gate;
     if (r->state == RAFT_UNAVAILABLE) { /* The replica is closing. */
         return;
@@ -556,9 +594,7 @@ static void guarded_check(struct node *n)
     check_stored(n);
     note_unconfirmed(n);
     check_diverged(n);
-    bool mute = rep->node.recovery_state != RGUARD_LADDER_SERVING &&
-                rep->node.recovery_state != RGUARD_LADDER_PROBATION;
-    if (rep->node.muted != mute) {
+    if (rep->node.muted == takes_part(rep)) {
         world_fail(n->w, RUN_SAFETY, "node %u is %s and %smute", (unsigned)n->id,
                    rguard_ladder_state_name(rep->node.recovery_state),
                    rep->node.muted ? "" : "not ");
@@ -570,7 +606,8 @@ static void guarded_check(struct node *n)
         world_fail(n->w, RUN_SAFETY, "node %u is violated, and nothing was decided",
                    (unsigned)n->id);
     }
-    if (rep->node.recovery_state != RGUARD_LADDER_SERVING && n->raft->state == RAFT_LEADER) {
+    if (rep->node.recovery_state != RGUARD_LADDER_SERVING &&
+        rep->node.recovery_state != RGUARD_LADDER_BLOCKED && n->raft->state == RAFT_LEADER) {
         world_fail(n->w, RUN_SAFETY, "node %u is %s and leads", (unsigned)n->id,
                    rguard_ladder_state_name(rep->node.recovery_state));
     }
@@ -602,4 +639,7 @@ const struct system system_guarded = {
     .parse_handover = guarded_parse_handover,
     .handovers = guarded_handovers,
     .state = guarded_state,
+    .applied = guarded_applied,
+    .provisional = guarded_provisional,
+    .reject = guarded_reject,
 };

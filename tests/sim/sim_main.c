@@ -258,6 +258,8 @@ static void summary(const struct options *o, const struct totals *t)
         "on average\n",
         N(rewinds), N(reloads), N(installs), (unsigned long long)t->slowest,
         t->seeds > 0 ? (double)c->liveness_ms / (double)t->seeds : 0);
+    printf("%llu entries tolerated, %llu rejected, %llu replicas filled by a peer\n", N(tolerated),
+           N(rejected), N(fills));
     printf("%llu seeds used an excuse\n", N(excused));
     excuse_report(c->excuses, false, stdout);
     printf("traces %016llx\n", (unsigned long long)t->traces);

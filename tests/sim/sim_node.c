@@ -44,6 +44,11 @@ vtime node_free(const struct node *n)
 /* ---- running as a node
  * ------------------------------------------------------------------------- */
 
+uint64_t node_applied(const struct node *n)
+{
+    return n->w->system->applied != NULL ? n->w->system->applied(n) : n->raft->last_applied;
+}
+
 static uint64_t fired(const char *site)
 {
     struct rguard_fp_stat stat = {.size = sizeof stat};
@@ -222,6 +227,7 @@ void node_boot(struct node *n)
     n->seen_state = 0;
     n->handovers_seen = n->handover_elections_seen = n->rewinds_seen = n->reloads_seen = 0;
     n->why[0] = '\0';
+    bug_boot(n);
     release_prepare(n);
     sim_disk_watch(n->disk, on_disk_operation, n);
     n->booting = true;
@@ -253,6 +259,11 @@ void on_boot(struct world *w, struct event *e)
 
 void node_closed(struct node *n)
 {
+    const struct op *op = n->w->system->reject != NULL ? op_unanswered(n->w, n) : NULL;
+    if (op != NULL) {
+        world_fail(n->w, RUN_SAFETY, "node %u has closed without an answer to op %llu",
+                   (unsigned)n->id, (unsigned long long)op->id);
+    }
     n->state = NODE_DOWN;
     n->raft = NULL;
     net_node_gone(n);

@@ -18,10 +18,13 @@
  * and the state after them, which a separate, fault-free engine computes. */
 #include "sim.h"
 
+#include <limits.h>
 #include <raftguard/crc32c.h>
 #include <raftguard/testing.h>
 #include <stdlib.h>
 #include <string.h>
+
+#include "raftlog/util/util.h"
 
 #define UINT(x) ((unsigned long long)(x))
 
@@ -72,29 +75,73 @@ static void model_version(struct model *m, unsigned key, uint64_t index, uint64_
     }
 }
 
-/* Applies a command to the model. Returns the id of its operation, or 0 if it is no SET. */
-static uint64_t model_apply(struct world *w, uint64_t index, const void *cmd, size_t len)
+/* Returns the id of the SET in the log entry @e, or 0 if it has none, or repeats a request. */
+static uint64_t op_of(struct world *w, const struct raft_entry *e)
 {
+    struct rguard_request_id t;
+    const bool in_session = w->bugs.sessions && rguard__request_id_read(&e->buf, &t);
+    const size_t head = w->system->envelope + (in_session ? RGUARD_REQUEST_ID_BYTES : 0);
     enum kv_op op;
     unsigned n = 0;
-    void *result = NULL;
     size_t cursor = KV_COMMAND_HEADER;
-    uint64_t id = 0;
-    if (w->current != NULL) {
-        node_failpoint(w->current, false);
+    if (e->type != RAFT_COMMAND || e->buf.len < head) {
+        return 0;
     }
-    if (kv_engine_apply(w->model.engine, index, cmd, len, &result) != 0) {
-        abort();
+    const char *cmd = (const char *)e->buf.base + head;
+    if (kv_command_check(cmd, e->buf.len - head, &op, &n) != 0 || op != KV_OP_SET) {
+        return 0;
     }
-    if (w->current != NULL) {
-        node_failpoint(w->current, true);
+    (void)kv_command_next(cmd, &cursor);
+    const uint64_t id = id_of_value(kv_command_next(cmd, &cursor));
+    if (id == 0 || id > w->n_history) {
+        world_fail(w, RUN_SAFETY, "a write is committed that no client has sent");
+        return 0;
     }
-    if (kv_command_check(cmd, len, &op, &n) == 0 && op == KV_OP_SET) {
-        struct kv_slice key = kv_command_next(cmd, &cursor);
-        id = id_of_value(kv_command_next(cmd, &cursor));
-        model_version(&w->model, (unsigned)(((const char *)key.data)[1] - '0'), index, id);
+    uint64_t *last = &w->model.numbers[w->history[id - 1]->client];
+    if (in_session && t.number <= *last) {
+        return 0;
     }
+    *last = in_session ? t.number : *last;
     return id;
+}
+
+/* Brings the model's engine past the entry @index, with the command that the client has sent. */
+static void model_apply(struct world *w, uint64_t index)
+{
+    struct model_entry *x = &w->model.v[index - 1];
+    void *result = NULL;
+    size_t len;
+    if (x->op != 0) {
+        void *cmd = client_command(w->history[x->op - 1], &len);
+        if (w->current != NULL) {
+            node_failpoint(w->current, false);
+        }
+        if (bug_engine_apply(w, w->model.engine, index, cmd, len, &result) != 0) {
+            abort();
+        }
+        if (w->current != NULL) {
+            node_failpoint(w->current, true);
+        }
+        free(cmd);
+        model_version(&w->model, w->history[x->op - 1]->key, index, x->op);
+    }
+    x->digest = kv_engine_digest(w->model.engine);
+}
+
+/* Computes the model's states anew, without the entry @index. */
+static void model_reject(struct world *w, uint64_t index)
+{
+    struct model *m = &w->model;
+    m->v[index - 1].rejected_op = m->v[index - 1].op;
+    m->v[index - 1].op = 0;
+    kv_engine_close(m->engine);
+    oracle_init(w);
+    for (unsigned key = 0; key < KEYS; key++) {
+        m->keys[key].n = 0;
+    }
+    for (uint64_t i = 1; i <= m->n; i++) {
+        model_apply(w, i);
+    }
 }
 
 /* Returns the checksum of an encoded configuration: version, count, and the id, address and role of
@@ -120,12 +167,12 @@ static void model_append(struct world *w, const struct raft_entry *e, uint64_t t
                               .type = e->type,
                               .crc = rguard_crc32c(0, e->buf.base, e->buf.len),
                               .members = e->type == RAFT_CHANGE ? members_crc(&e->buf) : 0,
-                              .committed_in = term};
-    if (e->type == RAFT_COMMAND && e->buf.len >= w->system->envelope) {
-        x->op = model_apply(w, m->n, (const char *)e->buf.base + w->system->envelope,
-                            e->buf.len - w->system->envelope);
+                              .committed_in = term,
+                              .op = op_of(w, e)};
+    model_apply(w, m->n);
+    if (rejected_by(e) != 0 && oracle_rejection(w, rejected_by(e))) {
+        model_reject(w, rejected_by(e));
     }
-    x->digest = kv_engine_digest(m->engine);
 }
 
 static const struct model_entry *model_at(const struct world *w, uint64_t index)
@@ -192,6 +239,7 @@ void oracle_committed(struct node *n)
         uint64_t index = ++n->seen_commit;
         const struct raft_entry *e = log_entry(r, index);
         const struct model_entry *x = model_at(w, index);
+        oracle_rejection_told(n, index);
         if (e == NULL) {
             if (x == NULL) {
                 world_fail(w, RUN_SAFETY, "node %u calls entry %llu committed, and has not got it",
@@ -330,7 +378,7 @@ static void check_values(struct node *n, unsigned keys)
 {
     static char expected[VALUE_BYTES];
     const struct model *m = &n->w->model;
-    uint64_t applied = n->raft->last_applied;
+    uint64_t applied = node_applied(n);
     for (unsigned key = 0; key < KEYS; key++) {
         char name[8];
         struct kv_slice value = {NULL, 0};
@@ -364,7 +412,7 @@ static unsigned keys_written(const struct world *w, uint64_t from, uint64_t to)
 
 static bool is_right(const struct node *n)
 {
-    const struct model_entry *x = model_at(n->w, n->raft->last_applied);
+    const struct model_entry *x = model_at(n->w, node_applied(n));
     return x == NULL || kv_engine_digest(n->engine) == x->digest;
 }
 
@@ -404,7 +452,7 @@ static bool can_show_error(const struct node *x, const struct node *n)
 {
     const uint64_t first = x->skipped_to > n->wrong_since ? x->skipped_to : n->wrong_since;
     const uint64_t index = compared_at(n->w, first);
-    return x->raft->last_applied >= index && x->paused_until <= n->w->now && reaches(n, x) &&
+    return node_applied(x) >= index && x->paused_until <= n->w->now && reaches(n, x) &&
            reaches(x, n);
 }
 
@@ -425,7 +473,7 @@ static bool majority_can_show_error(const struct node *n)
 
 void oracle_applied(struct node *n, uint64_t index)
 {
-    if (n->w->errs) {
+    if (n->w->errs || n->w->bugs.n > 0) {
         n->digests = grow(n->digests, n->n_digests, &n->digests_capacity, sizeof *n->digests);
         n->digests[n->n_digests++] = (struct digest_seen){index, kv_engine_digest(n->engine)};
     }
@@ -470,8 +518,13 @@ static bool error_is_from_snapshot(const struct node *n)
 static bool errs(struct node *n, uint64_t from)
 {
     struct world *w = n->w;
-    const uint64_t applied = n->raft->last_applied;
+    const uint64_t applied = node_applied(n);
     const uint64_t soon = 2 * w->schedule->digests + 6;
+    if (n->unjudged_result && !is_right(n) && excused(w, EXCUSE_UNJUDGED_RESULT)) {
+        w->errs = n->erred = true;
+        n->struck += 2;
+    }
+    n->unjudged_result = false;
     if (!w->errs || is_right(n)) {
         n->wrong_since = 0;
         n->erred = false;
@@ -504,10 +557,22 @@ static bool errs(struct node *n, uint64_t from)
     return true;
 }
 
+/* Returns true if the node's state should be the model's, because clients may see it and the node
+ * knows what the model knows about rejections. */
+static bool is_comparable(struct node *n)
+{
+    const struct system *s = n->w->system;
+    if (!s->may_ack(n) || (s->provisional != NULL && s->provisional(n))) {
+        return false;
+    }
+    oracle_tolerated(n, node_applied(n));
+    return rejection_unknown_to(n, node_applied(n)) == NULL;
+}
+
 static void check_content(struct node *n)
 {
     struct world *w = n->w;
-    uint64_t applied = n->raft->last_applied;
+    uint64_t applied = node_applied(n);
     const struct model_entry *x = model_at(w, applied);
     if (applied > n->raft->commit_index) {
         world_fail(w, RUN_SAFETY, "node %u has applied entry %llu, committed are %llu",
@@ -516,9 +581,15 @@ static void check_content(struct node *n)
     if (n->seen_applied < rguard__snapshot_index(n->raft)) {
         n->skipped_to = rguard__snapshot_index(n->raft);
     }
-    if (applied == n->seen_applied || x == NULL || !w->system->may_ack(n)) {
+    if (x == NULL || !is_comparable(n)) {
+        n->seen_rejections = UINT_MAX;
         return;
     }
+    if (applied == n->seen_applied &&
+        (w->bugs.n_rejections == 0 || n->seen_rejections == w->bugs.n_rejections)) {
+        return;
+    }
+    n->seen_rejections = w->bugs.n_rejections;
     uint64_t from = n->seen_applied;
     n->seen_applied = applied;
     if (errs(n, from)) {
@@ -700,7 +771,7 @@ static void check_read(struct world *w, struct op *op)
 static void check_write(struct world *w, struct op *op)
 {
     const struct model_entry *x = model_at(w, op->index);
-    if (x == NULL || x->op != op->id) {
+    if (x == NULL || x->op != op->write) {
         world_fail(w, RUN_SAFETY, "op %llu is acknowledged at entry %llu, which is op %llu",
                    UINT(op->id), UINT(op->index), UINT(x != NULL ? x->op : 0));
     } else if (op->index <= op->floor) {
@@ -718,9 +789,13 @@ void oracle_op(struct op *op)
                    UINT(op->id), w->system->state(n));
     }
     oracle_committed(n);
-    if (op->kind == OP_SET) {
+    const struct rejection *undone = rejection_unknown_to(n, op->index);
+    oracle_tolerated(n, op->index);
+    if (undone != NULL) {
+        oracle_undone(w, undone->index);
+    } else if (op->kind == OP_SET) {
         check_write(w, op);
-    } else {
+    } else if (op->kind == OP_GET) {
         check_read(w, op);
     }
     if (op->index > w->model.acked) {
@@ -728,19 +803,30 @@ void oracle_op(struct op *op)
     }
 }
 
+void oracle_op_rejected(struct op *op, uint64_t index)
+{
+    struct world *w = op->node->w;
+    oracle_committed(op->node);
+    const struct model_entry *x = model_at(w, index);
+    if (x == NULL || x->rejected_op != op->write) {
+        world_fail(w, RUN_SAFETY, "op %llu is told of a rejection of entry %llu that never was",
+                   UINT(op->id), UINT(index));
+    }
+}
+
 /* ---- the end --------------------------------------------------------------------------------- */
 
 void oracle_memory(struct node *n)
 {
-    const struct model_entry *x = model_at(n->w, n->raft->last_applied);
-    if (x == NULL || !n->w->system->may_ack(n) || errs(n, n->seen_applied)) {
+    const struct model_entry *x = model_at(n->w, node_applied(n));
+    if (x == NULL || !is_comparable(n) || errs(n, n->seen_applied)) {
         return;
     }
     check_values(n, ALL_KEYS);
     if (kv_engine_digest_memory(n->engine) != x->digest) {
         world_fail(n->w, RUN_SAFETY,
                    "the bytes in memory of node %u are not those after entry %llu", (unsigned)n->id,
-                   UINT(n->raft->last_applied));
+                   UINT(node_applied(n)));
     }
 }
 
@@ -776,12 +862,14 @@ static void check_history(struct world *w)
     }
     for (size_t i = 0; i < w->n_history; i++) {
         const struct op *op = w->history[i];
-        if (op->kind == OP_SET && op->state == OP_FAILED &&
+        if (op->kind == OP_SET && op->state == OP_FAILED && !op->retried &&
             bsearch(&op->id, ids, n, sizeof *ids, by_number) != NULL) {
             world_fail(w, RUN_SAFETY, "op %llu was refused, and is in the log", UINT(op->id));
         }
+        /* oracle_undone() has judged the loss of a rejected write. */
         if (op->kind == OP_SET && op->state == OP_OK &&
-            bsearch(&op->id, ids, n, sizeof *ids, by_number) == NULL) {
+            model_at(w, op->index)->rejected_op != op->write &&
+            bsearch(&op->write, ids, n, sizeof *ids, by_number) == NULL) {
             world_fail(w, RUN_SAFETY, "op %llu was acknowledged, and is lost", UINT(op->id));
         }
     }

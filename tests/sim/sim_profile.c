@@ -483,6 +483,48 @@ static void make_all_rot(struct maker *m)
     pass(m, 400, 700);
 }
 
+/* Entries fail again and again. @kinds is the bit set of their bugs. */
+static void make_bugs(struct maker *m, unsigned kinds)
+{
+    m->s->threshold = (unsigned)between(m, 4, 150);
+    m->s->trailing = (unsigned)between(m, 1, 2 * m->s->threshold);
+    m->s->think_us = (unsigned)between(m, 3000, 30000);
+    m->s->images = once_in(m, 4) ? 16 : 0;
+    m->s->digests = once_in(m, 2) ? 24 : 0;
+    m->s->end = m->at + between(m, 0, 600) * MS;
+    schedule_bugs(m->s, kinds);
+    m->at = m->s->end;
+}
+
+static void make_reject(struct maker *m)
+{
+    make_bugs(m, (1u << BUG_OVERRUN) - 1);
+}
+
+static void make_tolerate(struct maker *m)
+{
+    make_bugs(m, 1u << BUG_OVERRUN | 1u << BUG_DIFFERS);
+}
+
+static void make_any_bugs(struct maker *m)
+{
+    make_bugs(m, ~0u);
+}
+
+/* The ordinary schedule of the seed gets bugs, unless it has some or mixes releases. */
+static void make_bugs_and_all(struct maker *m)
+{
+    bool fits = true;
+    schedule_generate(m->s, m->s->seed, m->s->nodes, true);
+    for (size_t i = 0; i < m->s->n; i++) {
+        fits = fits && m->s->steps[i].kind != STEP_RELEASE && m->s->steps[i].kind != STEP_REPEAT;
+    }
+    if (fits) {
+        schedule_bugs(m->s, ~0u);
+    }
+    m->at = m->s->end;
+}
+
 static const struct profile
 {
     const char *name, *what;
@@ -510,6 +552,10 @@ static const struct profile
     {"strangers", "a member has another cluster's directory", make_strangers, 5},
     {"lost", "a majority has lost its directories", make_lost, 5},
     {"upgrade", "the first release and this one in a cluster", make_upgrade, 5},
+    {"reject", "entries keep failing, and no mitigation helps", make_reject, 5},
+    {"tolerate", "entries need a mitigation, and their results may differ", make_tolerate, 5},
+    {"bugs", "bugs of both kinds", make_any_bugs, 5},
+    {"bugs_all", "bugs of both kinds among all other faults", make_bugs_and_all, 5},
 };
 #define PROFILES (sizeof profiles / sizeof profiles[0])
 

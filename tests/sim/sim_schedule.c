@@ -102,7 +102,14 @@ bool schedule_sane(const struct schedule *s, const struct step *x)
         case STEP_TERM:
         case STEP_CLOCK:
         case STEP_LOSE:
+        case STEP_BUILD:
             return true;
+        case STEP_REPEAT:
+            return x->at == 0;
+        case STEP_BUG:
+            return x->arg[1] < BUG_KINDS && x->arg[2] <= 100;
+        case STEP_OPERATOR:
+            return x->arg[0] <= OPERATOR_FORCES;
         case STEP_KILL:
         case STEP_STOP:
         case STEP_PAUSE:
@@ -742,6 +749,19 @@ static void make_hangs(struct maker *m)
     }
 }
 
+/* One seed in eight has bugs that repeat. The imitation of release 0.1 would know too much about
+ * those, so they do not meet. */
+static void make_bugs(struct maker *m)
+{
+    bool mixed = false;
+    for (size_t i = 0; i < m->s->n; i++) {
+        mixed = mixed || m->s->steps[i].kind == STEP_RELEASE;
+    }
+    if (!mixed && sim_fork(m->s->seed, 59) % 8 == 0) {
+        schedule_bugs(m->s, ~0u);
+    }
+}
+
 void schedule_generate(struct schedule *s, uint64_t seed, unsigned nodes, bool faults)
 {
     struct maker m = {.s = s, .random = sim_fork(seed, 1)};
@@ -783,6 +803,7 @@ void schedule_generate(struct schedule *s, uint64_t seed, unsigned nodes, bool f
         make_members(&m);
         make_damage(&m);
         make_hangs(&m);
+        make_bugs(&m);
     }
     schedule_sort(s);
 }

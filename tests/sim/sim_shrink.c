@@ -230,7 +230,9 @@ static void fewer_nodes(struct shrinker *k)
 /* Returns the index of a step's first argument that may be shrunk. Those before it name nodes. */
 static unsigned first_amount(enum step_kind kind)
 {
-    return kind == STEP_CUT || kind == STEP_HEAL ? STEP_ARGS : kind == STEP_NET ? 2 : 1;
+    return kind == STEP_CUT || kind == STEP_HEAL ? STEP_ARGS
+           : kind == STEP_NET                    ? 2
+                                                 : kind != STEP_REPEAT;
 }
 
 static bool with_argument(struct shrinker *k, size_t step, unsigned i, uint64_t value)

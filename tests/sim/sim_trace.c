@@ -148,8 +148,8 @@ static void pending_node(const struct node *n, FILE *to)
             : r->state == RAFT_FOLLOWER  ? "follower"
                                          : "unavailable",
             n->w->system->state(n), r->current_term, (unsigned long long)log_last(r),
-            r->last_stored, r->commit_index, r->last_applied, r->configuration.n, timers,
-            n->paused_until > n->w->now ? ", paused" : "");
+            r->last_stored, r->commit_index, (unsigned long long)node_applied(n),
+            r->configuration.n, timers, n->paused_until > n->w->now ? ", paused" : "");
 }
 
 void trace_pending(struct world *w, FILE *to)

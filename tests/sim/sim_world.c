@@ -230,6 +230,19 @@ static bool all_are_missing(const struct world *w)
     return missing == w->n && w->schedule->beyond;
 }
 
+/* Waits until raftguard has answered every operation that it has accepted. */
+static void await_answers(struct world *w, vtime limit)
+{
+    const struct op *op;
+    while (!w->over && w->system->reject != NULL && (op = op_unanswered(w, NULL)) != NULL) {
+        run_until(w, w->now + LOOK);
+        if (w->now >= limit) {
+            world_fail(w, RUN_LIVENESS, "node %u never answers op %llu", (unsigned)op->node->id,
+                       (unsigned long long)op->id);
+        }
+    }
+}
+
 /* Ends all faults, and waits until a write is acknowledged and every voter has applied it. */
 static void run_liveness_phase(struct world *w)
 {
@@ -242,6 +255,7 @@ static void run_liveness_phase(struct world *w)
         world_restart_poisoned(w); /* An earlier fault may have been detected only now. */
         if (w->last_ok != NULL && not_converged(w) == NULL) {
             w->count.liveness_ms = (w->now - began) / MS;
+            await_answers(w, w->now + LIVENESS);
             return;
         }
     }
@@ -277,8 +291,8 @@ static const struct node *not_converged(const struct world *w)
             continue;
         }
         if (!node_up(n) || n->raft == NULL || w->last_ok == NULL ||
-            n->raft->last_applied < w->last_ok->index || !w->system->may_ack(n) || n->diverged_at ||
-            is_missing(n)) {
+            node_applied(n) < w->last_ok->index || !w->system->may_ack(n) || n->diverged_at ||
+            strcmp(w->system->state(n), "blocked") == 0 || is_missing(n)) {
             return n;
         }
     }

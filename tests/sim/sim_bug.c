@@ -1,0 +1,280 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* This file has the bugs that repeat (sim_bug.h), and the operator who deals with them.
+ *
+ * Invariant: without a `repeat` step nothing in this file has any effect. */
+#include "sim.h"
+
+#include <errno.h>
+#include <raftguard/guard.h>
+#include <raftguard/raftlog.h>
+#include <string.h>
+
+/* The operator of the liveness phase looks at the leader every so many ms, and takes the risk or
+ * installs a fix after so many refusals in a row. */
+#define LAST_OPERATOR_MS 100u
+#define PATIENCE         10u
+
+#define ALL_NODES (~UINT64_C(0))
+
+/* ---- steps ----------------------------------------------------------------------------------- */
+
+/* Returns the newest write at least @back entries before the last acknowledged one, or 0. */
+static uint64_t old_write(const struct model *m, uint64_t back)
+{
+    uint64_t index = m->acked > back ? m->acked - back : 0;
+    while (index > 0 && m->v[index - 1].op == 0) {
+        index--;
+    }
+    return index;
+}
+
+static struct bug *bug_at(struct bugs *all, uint64_t index)
+{
+    for (struct bug *b = all->each; b < all->each + all->n; b++) {
+        if (b->index == index) {
+            return b;
+        }
+    }
+    return NULL;
+}
+
+/* Returns the set of nodes @set, in which bit 0 inverts the leader's bit. */
+static uint64_t nodes_of(struct world *w, uint64_t set)
+{
+    const struct node *leader = world_leader(w);
+    return (set & 1) != 0 && leader != NULL ? set ^ UINT64_C(1) << leader->id : set;
+}
+
+static void step_bug(struct world *w, const struct step *s)
+{
+    struct bugs *all = &w->bugs;
+    const enum bug_kind kind = (enum bug_kind)s->arg[1];
+    const uint64_t chosen = nodes_of(w, s->arg[0]), back = s->arg[3];
+    const uint64_t index = back != 0 ? old_write(&w->model, back) : 0;
+    const uint64_t nodes = kind == BUG_DIFFERS ? ALL_NODES : chosen;
+    if (all->n == MAX_BUGS || (back != 0 && (index == 0 || bug_at(all, index) != NULL))) {
+        return;
+    }
+    all->each[all->n++] = (struct bug){.kind = kind,
+                                       .index = index,
+                                       .percent = kind == BUG_DIFFERS ? 100 : 100 - s->arg[2],
+                                       .chosen = chosen,
+                                       .running = back == 0 ? nodes : 0,
+                                       .installed = nodes,
+                                       .counts = back != 0};
+}
+
+static void install_build(struct world *w, uint64_t nodes, bool has_bugs)
+{
+    for (struct bug *b = w->bugs.each; b < w->bugs.each + w->bugs.n; b++) {
+        b->installed = has_bugs ? b->installed | nodes : b->installed & ~nodes;
+    }
+}
+
+static void send_for_operator(struct world *w, enum operator_mode mode, uint64_t ms)
+{
+    if (w->bugs.operator_ms == 0) {
+        world_at(w, w->now, EV_OPERATOR, NULL);
+    }
+    w->bugs.operator_mode = mode;
+    w->bugs.operator_ms = ms > 0 ? ms : 1;
+}
+
+bool bug_step(struct world *w, const struct step *s)
+{
+    struct bugs *all = &w->bugs;
+    const bool repeats = all->on_repeat != RGUARD_REPEAT_DEFAULT;
+    if (s->kind == STEP_REPEAT && w->system->reject != NULL && w->count.boots == 0) {
+        all->on_repeat = s->arg[0] != 0 ? RGUARD_REPEAT_REJECT : RGUARD_REPEAT_TOLERATE;
+        all->aborts = s->arg[1] != 0;
+        all->sessions = s->arg[2] != 0;
+        all->random = sim_fork(w->schedule->seed, 61);
+    } else if (s->kind == STEP_BUG && repeats) {
+        step_bug(w, s);
+    } else if (s->kind == STEP_BUILD) {
+        install_build(w, nodes_of(w, s->arg[0]), s->arg[1] != 0);
+    } else if (s->kind == STEP_OPERATOR && repeats) {
+        send_for_operator(w, (enum operator_mode)s->arg[0], s->arg[1]);
+    }
+    return s->kind == STEP_REPEAT || s->kind == STEP_BUG || s->kind == STEP_BUILD ||
+           s->kind == STEP_OPERATOR;
+}
+
+void bug_boot(struct node *n)
+{
+    const uint64_t bit = UINT64_C(1) << n->id;
+    n->met_bug = n->unjudged_result = false;
+    for (struct bug *b = n->w->bugs.each; b < n->w->bugs.each + n->w->bugs.n; b++) {
+        b->running = (b->running & ~bit) | (b->installed & bit);
+        b->tolerated &= ~bit;
+    }
+}
+
+/* ---- in the engine --------------------------------------------------------------------------- */
+
+int bug_engine_apply(const struct world *w, struct kv_engine *engine, uint64_t index,
+                     const void *cmd, size_t len, void **result)
+{
+    char other[64];
+    uint64_t sum = 0;
+    struct kv_slice args[2] = {{"sum", 3}};
+    const int rv = kv_engine_apply(engine, index, cmd, len, result);
+    if (rv != 0 || w->bugs.on_repeat == RGUARD_REPEAT_DEFAULT) {
+        return rv;
+    }
+    if (kv_engine_get(engine, args[0].data, args[0].len, &args[1])) {
+        memcpy(&sum, args[1].data, args[1].len < sizeof sum ? args[1].len : sizeof sum);
+    }
+    sum = sim_fork(sum, index);
+    args[1] = (struct kv_slice){&sum, sizeof sum};
+    kv_command_encode(other, KV_OP_SET, args, 2);
+    return kv_engine_apply(engine, index, other, kv_command_size(args, 2), result);
+}
+
+static void misuse(rguard_arena *arena, void *slot, size_t len)
+{
+#ifdef SIM_ASAN
+    (void)len; /* ASan would end the process at an overrun, so the slot is freed twice instead. */
+    (void)rguard_free(arena, slot);
+#else
+    ((volatile char *)slot)[len] = 1;
+#endif
+    (void)rguard_free(arena, slot);
+}
+
+/* A mitigation is for one allocation site, so each bug has a site of its own. */
+#define OVERRUN(len)                                                         \
+    __attribute__((noinline)) static void overrun_##len(rguard_arena *arena) \
+    {                                                                        \
+        void *slot = NULL;                                                   \
+        if (rguard_alloc(arena, len, &slot) == 0) {                          \
+            misuse(arena, slot, len);                                        \
+        }                                                                    \
+    }
+OVERRUN(16)
+OVERRUN(32)
+OVERRUN(48)
+OVERRUN(64)
+static void (*const overruns[MAX_BUGS])(rguard_arena *arena) = {overrun_16, overrun_32, overrun_48,
+                                                                overrun_64};
+
+/* Applies a SET with a value that is as many bytes too long as the node's id says. */
+static int apply_differently(struct node *n, uint64_t index, const void *cmd, void **result)
+{
+    static char value[VALUE_BYTES + MAX_NODES], other[2 * VALUE_BYTES];
+    size_t cursor = KV_COMMAND_HEADER;
+    struct kv_slice args[2];
+    args[0] = kv_command_next(cmd, &cursor);
+    args[1] = kv_command_next(cmd, &cursor);
+    memset(value, '!', sizeof value);
+    args[1] = (struct kv_slice){memcpy(value, args[1].data, args[1].len), args[1].len + n->id};
+    kv_command_encode(other, KV_OP_SET, args, 2);
+    return bug_engine_apply(n->w, n->engine, index, other, kv_command_size(args, 2), result);
+}
+
+/* Lets the bug @b strike. After a violation this function does not return. */
+static int strike(struct node *n, const struct bug *b)
+{
+    size_t n_arenas;
+    n->met_bug = true;
+    switch (b->kind) {
+        case BUG_REWIND:
+            return rguard_window_raise(RGUARD_V_INJECTED);
+        case BUG_RELOAD:
+            return rguard_window_raise(b->index % 2 == 0 ? RGUARD_V_VALUE : RGUARD_V_MAGIC);
+        case BUG_ERROR:
+            return -EINVAL;
+        case BUG_FATAL:
+            return rguard_window_raise(RGUARD_V_WILD);
+        default:
+            overruns[b - n->w->bugs.each](kv_engine_arenas(n->engine, &n_arenas)[1]);
+            return 0;
+    }
+}
+
+int bug_apply(struct node *n, uint64_t index, const void *cmd, size_t len, bool replays,
+              void **result)
+{
+    struct bugs *all = &n->w->bugs;
+    const uint64_t bit = UINT64_C(1) << n->id;
+    struct bug *b = bug_at(all, index > all->newest ? 0 : index);
+    all->newest = index > all->newest ? index : all->newest;
+    if (b == NULL) {
+        return bug_engine_apply(n->w, n->engine, index, cmd, len, result);
+    }
+    b->index = index;
+    if (!replays) {
+        oracle_rejection_awaited(n, index);
+    }
+    const bool strikes = (b->running & bit) != 0 && sim_below(&all->random, 100) < b->percent;
+    const bool differs = strikes && b->kind == BUG_DIFFERS && (b->chosen & bit) != 0;
+    int rv = differs ? apply_differently(n, index, cmd, result)
+                     : bug_engine_apply(n->w, n->engine, index, cmd, len, result);
+    if (rv == 0 && strikes) {
+        rv = strike(n, b);
+    }
+    if (rv == 0) {
+        b->tolerated = strikes ? b->tolerated | bit : b->tolerated & ~bit;
+        b->right |= differs ? 0 : bit;
+        n->unjudged_result = n->unjudged_result || (differs && replays);
+    }
+    return rv;
+}
+
+/* ---- the operator ---------------------------------------------------------------------------- */
+
+/* Gives every node a build without bugs, and restarts them all. */
+static void install_fix(struct world *w)
+{
+    install_build(w, ALL_NODES, false);
+    for (unsigned i = 0; i < w->n; i++) {
+        node_crash(&w->nodes[i], DEATH_END, SIM_CRASH_ALL, 10 * MS);
+    }
+}
+
+/* Asks the leader to reject the entry that blocks it, and then forces it to, if the mode says so. */
+static void reject_in_node(struct node *n, void *arg)
+{
+    struct bugs *all = &n->w->bugs;
+    char answer[1024] = "";
+    uint64_t index = 0;
+    int *rv = arg;
+    *rv = n->w->system->reject(n, false, &index, answer, sizeof answer);
+    if (*rv == RGUARD_EREFUSED && all->operator_mode == OPERATOR_FORCES) {
+        *rv = n->w->system->reject(n, true, &index, answer, sizeof answer);
+        if (*rv == 0 && strstr(answer, "undoes a write") != NULL &&
+            all->n_forced < MAX_REJECTIONS) {
+            all->forced[all->n_forced++] = index;
+        }
+    }
+    if (n->w->verbose && index != 0) {
+        printf("%*soperator: %s: %s\n", 12, "", rguard_strerror(*rv), answer);
+    }
+}
+
+void on_operator(struct world *w, struct event *e)
+{
+    struct bugs *all = &w->bugs;
+    struct node *leader = world_leader(w);
+    int rv = 0;
+    (void)e;
+    world_at(w, w->now + all->operator_ms * MS, EV_OPERATOR, NULL);
+    if (leader == NULL || node_free(leader) > w->now || all->operator_mode == OPERATOR_AWAY) {
+        return;
+    }
+    node_enter(leader, reject_in_node, &rv);
+    all->refusals = w->liveness_phase && rv == RGUARD_EREFUSED ? all->refusals + 1 : 0;
+    if (all->refusals == PATIENCE && sim_below(&all->random, 2) == 0) {
+        all->operator_mode = OPERATOR_FORCES;
+    } else if (all->refusals == PATIENCE) {
+        all->refusals = 0;
+        install_fix(w);
+    }
+}
+
+void bug_end_faults(struct world *w)
+{
+    if (w->bugs.on_repeat != RGUARD_REPEAT_DEFAULT) {
+        send_for_operator(w, OPERATOR_REJECTS, LAST_OPERATOR_MS);
+    }
+}

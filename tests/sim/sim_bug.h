@@ -1,0 +1,127 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#ifndef RGUARD_SIM_BUG_H
+#define RGUARD_SIM_BUG_H
+
+/* A bug belongs to one committed entry, and strikes whenever an engine that has it applies that
+ * entry. sim_bug.c has the bugs and the operator, sim_bug_oracle.c the properties of tolerated and
+ * rejected entries, and sim_bug_schedule.c the generator. sim.h includes this file. */
+
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+
+#define MAX_BUGS       4u
+#define MAX_REJECTIONS 32u
+
+struct world;
+struct node;
+struct op;
+struct step;
+struct schedule;
+struct raft_entry;
+struct kv_engine;
+
+enum bug_kind {
+    BUG_REWIND,  /* The violation can be rewound, and no mitigation helps. */
+    BUG_RELOAD,  /* The violation needs a reload, and no mitigation helps. */
+    BUG_ERROR,   /* The engine returns an error, which ends the process. */
+    BUG_FATAL,   /* The violation may have hit anything, which ends the process. */
+    BUG_OVERRUN, /* The engine overruns a slot, and padding makes that harmless. */
+    /* Every node overruns a slot. With padding, each of the chosen nodes has a result of its own. */
+    BUG_DIFFERS,
+    BUG_KINDS
+};
+
+enum operator_mode { OPERATOR_AWAY, OPERATOR_REJECTS, OPERATOR_FORCES };
+
+/* Each set of nodes has bit i for node i. */
+struct bug
+{
+    enum bug_kind kind;
+    uint64_t index;   /* The bug belongs to this entry, or to the next new write while this is 0. */
+    uint64_t percent; /* It strikes in so many of 100 tries. */
+    uint64_t chosen;  /* The step has named this set of nodes. */
+    /* The processes of the first set have the bug, and those of the second will from their next
+     * start on. */
+    uint64_t running, installed;
+    uint64_t tolerated; /* The last result of these nodes has needed a mitigation. */
+    uint64_t right;     /* These nodes have had the right result at some time. */
+    bool counts;        /* Some node has had the result in a state that clients may see. */
+};
+
+/* The committed entry @at rejects the entry @index. */
+struct rejection
+{
+    uint64_t index, at;
+    uint32_t boots[MAX_NODES]; /* The nodes were in these boots when that was committed. */
+};
+
+struct bugs
+{
+    /* The `repeat` step sets these options for the nodes and the clients. */
+    unsigned on_repeat;
+    bool aborts, sessions;
+
+    struct bug each[MAX_BUGS];
+    unsigned n;
+    uint64_t newest; /* This is the highest entry that any engine has been given. */
+    uint64_t random;
+
+    /* The operator looks at the leader every so many ms. */
+    enum operator_mode operator_mode;
+    uint64_t operator_ms;
+    /* In the liveness phase, so many looks in a row have found a leader that needs force. */
+    unsigned refusals;
+    /* The operator has rejected these entries after a warning that a write may be undone. */
+    uint64_t forced[MAX_REJECTIONS];
+    unsigned n_forced;
+
+    struct rejection rejections[MAX_REJECTIONS];
+    unsigned n_rejections;
+};
+
+/* ---- sim_bug.c ------------------------------------------------------------------------------- */
+
+/* Runs a `repeat`, `bug`, `build` or `operator` step. Returns false for any other step. */
+bool bug_step(struct world *w, const struct step *s);
+/* Gives the node's new process the bugs of the build that is installed. */
+void bug_boot(struct node *n);
+/* Applies a command to @engine. After a `repeat` step it also adds @index to a checksum in the
+ * state, so that no later write hides whether an entry has been applied. */
+int bug_engine_apply(const struct world *w, struct kv_engine *engine, uint64_t index,
+                     const void *cmd, size_t len, void **result);
+/* Applies a command to the node's engine, with the bugs that it has. @replays is true in a
+ * reload. */
+int bug_apply(struct node *n, uint64_t index, const void *cmd, size_t len, bool replays,
+              void **result);
+/* Sends for the operator of the liveness phase, who does what the manual says. */
+void bug_end_faults(struct world *w);
+
+/* ---- sim_bug_oracle.c ------------------------------------------------------------------------ */
+
+/* Returns the index of the entry that @e rejects, or 0 if it is no rejection. */
+uint64_t rejected_by(const struct raft_entry *e);
+/* Checks the rejection of the entry @index, which is the model's last entry. Returns false if that
+ * entry has been rejected before. */
+bool oracle_rejection(struct world *w, uint64_t index);
+/* Checks that the node may learn now that the entry @index is committed. */
+void oracle_rejection_told(struct node *n, uint64_t index);
+/* Checks that the node's engine may be given the entry @index for the first time. */
+void oracle_rejection_awaited(struct node *n, uint64_t index);
+/* Returns a rejection of an entry up to @index that the node does not know to be committed, or
+ * NULL. The node's state may have that entry, and the model does not. */
+const struct rejection *rejection_unknown_to(const struct node *n, uint64_t index);
+/* Fails the run because a client has seen a state with the rejected entry @index, unless an
+ * operator has forced that. */
+void oracle_undone(struct world *w, uint64_t index);
+/* Checks the tolerated results in the node's state after the entry @index, which clients may see
+ * now. */
+void oracle_tolerated(struct node *n, uint64_t index);
+
+/* ---- sim_bug_schedule.c ---------------------------------------------------------------------- */
+
+/* Adds bugs of the kinds in the bit set @kinds to @s, with an operator, and faults that strike
+ * while the cluster deals with them. It lengthens the schedule if need be. */
+void schedule_bugs(struct schedule *s, unsigned kinds);
+
+#endif

@@ -1,0 +1,150 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* These oracles check what becomes of an entry that keeps failing.
+ *
+ *     no undoing    no client has seen a state with a rejected entry, before or after the
+ *                   rejection, unless an operator has forced that after a warning
+ *     agreement     a node that knows of a rejection has the model's state, which lacks the entry
+ *                   (sim_oracle.c)
+ *     order         no engine is given an entry whose rejection its node has, or could have been
+ *                   sent (rules 1 and 2 of raftlog/util/rejections.h)
+ *     the verdict   a result that has needed a mitigation is shown first when a majority has
+ *                   computed it */
+#include "sim.h"
+
+#include <string.h>
+
+#include "raftlog/protocol/protocol.h"
+
+#define UINT(x) ((unsigned long long)(x))
+
+/* ---- rejections ------------------------------------------------------------------------------ */
+
+uint64_t rejected_by(const struct raft_entry *e)
+{
+    const uint8_t *p = e->buf.base;
+    const bool rejects = e->type == RAFT_BARRIER && e->buf.len == RGUARD_CONTROL_ENTRY_BYTES &&
+                         memcmp(p, "RRGRSAYS", 8) == 0 &&
+                         rguard__get32(p + 8) == RGUARD_CONTROL_REJECT;
+    return rejects ? rguard__get64(p + 16) : 0;
+}
+
+static const struct rejection *rejection_of(const struct bugs *all, uint64_t index)
+{
+    for (unsigned i = 0; i < all->n_rejections; i++) {
+        if (all->rejections[i].index == index) {
+            return &all->rejections[i];
+        }
+    }
+    return NULL;
+}
+
+void oracle_undone(struct world *w, uint64_t index)
+{
+    for (unsigned i = 0; i < w->bugs.n_forced; i++) {
+        if (w->bugs.forced[i] == index && excused(w, EXCUSE_FORCED_REJECTION)) {
+            return;
+        }
+    }
+    world_fail(w, RUN_SAFETY, "entry %llu is rejected, and a client has seen a state that has it",
+               UINT(index));
+}
+
+bool oracle_rejection(struct world *w, uint64_t index)
+{
+    struct bugs *all = &w->bugs;
+    if (rejection_of(all, index) != NULL) {
+        return false;
+    }
+    if (index >= w->model.n || w->model.v[index - 1].type != RAFT_COMMAND ||
+        all->n_rejections == MAX_REJECTIONS) {
+        world_fail(w, RUN_SAFETY, "entry %llu is rejected, and cannot have failed", UINT(index));
+        return false;
+    }
+    struct rejection *r = &all->rejections[all->n_rejections++];
+    *r = (struct rejection){.index = index, .at = w->model.n};
+    for (unsigned i = 0; i < w->n; i++) {
+        r->boots[i] = w->nodes[i].boot;
+    }
+    w->count.rejected++;
+    if (w->model.acked >= index) {
+        oracle_undone(w, index);
+    }
+    return true;
+}
+
+/* Whatever a process hears that has started after the commit of the rejection, from a leader of
+ * that term or a later one, was sent with the rejection in the sender's log. */
+void oracle_rejection_told(struct node *n, uint64_t index)
+{
+    const struct rejection *r = rejection_of(&n->w->bugs, index);
+    if (r == NULL || n->boot == r->boots[n->id - 1] || index <= rguard__snapshot_index(n->raft)) {
+        return;
+    }
+    const struct model_entry *x = &n->w->model.v[r->at - 1];
+    if (n->raft->current_term >= x->committed_in && rguard__log_term(n->raft, r->at) != x->term) {
+        world_fail(n->w, RUN_SAFETY,
+                   "node %u is told of the commit of entry %llu, and not of its "
+                   "rejection",
+                   (unsigned)n->id, UINT(index));
+    }
+}
+
+void oracle_rejection_awaited(struct node *n, uint64_t index)
+{
+    /* A lone voter applies entries during its start, before n->raft is set. */
+    for (uint64_t i = index + 1; n->raft != NULL && i <= log_last(n->raft); i++) {
+        const struct raft_entry *e = log_entry(n->raft, i);
+        if (e != NULL && rejected_by(e) == index) {
+            world_fail(n->w, RUN_SAFETY, "node %u applies entry %llu, which its entry %llu rejects",
+                       (unsigned)n->id, UINT(index), UINT(i));
+        }
+    }
+}
+
+const struct rejection *rejection_unknown_to(const struct node *n, uint64_t index)
+{
+    const struct bugs *all = &n->w->bugs;
+    for (const struct rejection *r = all->rejections; r < all->rejections + all->n_rejections;
+         r++) {
+        if (r->index <= index && n->raft->commit_index < r->at) {
+            return r;
+        }
+    }
+    return NULL;
+}
+
+/* ---- tolerated results ----------------------------------------------------------------------- */
+
+static void check_verdict(struct node *n, const struct bug *b)
+{
+    const struct raft_configuration *c = &n->raft->configuration;
+    const unsigned voters = rguard__conf_voters(c);
+    unsigned agree = 0;
+    for (uint64_t id = 1; id <= n->w->n; id++) {
+        /* The wrong results all differ from each other. */
+        const bool same = id == n->id || ((b->right >> n->id & b->right >> id & 1) != 0);
+        agree += same && rguard__conf_votes(c, id);
+    }
+    if (agree <= voters / 2) {
+        world_fail(n->w, RUN_SAFETY,
+                   "node %u shows the tolerated result of entry %llu, which %u of %u voters have",
+                   (unsigned)n->id, UINT(b->index), agree, voters);
+    }
+    /* A lone voter is its own majority. */
+    n->unjudged_result = n->unjudged_result || (b->right >> n->id & 1) == 0;
+    n->w->count.tolerated++;
+}
+
+void oracle_tolerated(struct node *n, uint64_t index)
+{
+    struct bugs *all = &n->w->bugs;
+    for (struct bug *b = all->each; b < all->each + all->n; b++) {
+        if (b->index == 0 || b->index > index || b->counts || rejection_of(all, b->index) != NULL) {
+            continue;
+        }
+        b->counts = true;
+        if ((b->tolerated >> n->id & 1) != 0) {
+            check_verdict(n, b);
+        }
+    }
+}
