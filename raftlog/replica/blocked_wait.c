@@ -251,9 +251,9 @@ static void hand_over(rguard_replica *rep)
     for (unsigned i = 0; i < members->n && now >= b->handover_ms; i++) {
         const struct rguard_change lead = {
             .size = sizeof lead, .kind = RGUARD_CHANGE_LEAD, .id = members->servers[i].id};
-        const struct rguard_entry_report *r =
+        const struct rguard_entry_report *report =
             rguard__entry_report_of(&rep->peers, lead.id, b->needs);
-        if (r != NULL && r->state == RGUARD_ENTRY_APPLIED &&
+        if (report != NULL && report->state == RGUARD_ENTRY_APPLIED &&
             rguard_members_change(rep, &lead, NULL, NULL, NULL, 0) == 0) {
             b->handover_ms = now + (uint64_t)HANDOVER_TIMEOUTS * rep->node.opt.election_ms;
         }

@@ -38,9 +38,9 @@ uint64_t rguard__fill_source(const rguard_replica *rep, uint64_t sender)
     unsigned n = 0;
     for (unsigned i = 0; i < members->n && n < RGUARD_CHANNEL_MAX_PEERS && needs_state(rep); i++) {
         const uint64_t id = members->servers[i].id;
-        const struct rguard_entry_report *r =
+        const struct rguard_entry_report *report =
             rguard__entry_report_of(&rep->peers, id, rep->blocked.needs);
-        if (r != NULL && r->state == RGUARD_ENTRY_APPLIED &&
+        if (report != NULL && report->state == RGUARD_ENTRY_APPLIED &&
             rguard__peer_supported(&rep->peers, id, RGUARD_CAN_REJECT)) {
             if (id == sender) {
                 return id;

@@ -105,19 +105,19 @@ static enum answer answer_of(rguard_replica *rep, uint64_t id)
                    ? NEVER_APPLIED
                    : MAY_HAVE_APPLIED;
     }
-    const struct rguard_entry_report *r = rguard__entry_report_of(&rep->peers, id, b->index);
+    const struct rguard_entry_report *report = rguard__entry_report_of(&rep->peers, id, b->index);
     const bool connected = rep->node.net->nonce(rep->node.channel, id) != 0;
-    if (r != NULL && r->state == RGUARD_ENTRY_APPLIED) {
+    if (report != NULL && report->state == RGUARD_ENTRY_APPLIED) {
         return APPLIED;
     }
     if (rguard__peer_lacks_capability(&rep->peers, id, RGUARD_CAN_REJECT)) {
         return TOO_OLD;
     }
-    if (r != NULL && r->state == RGUARD_ENTRY_FAILED &&
-        (r->term == rguard__term(rep->raft) || RGUARD_TEST_OFF("reject_term"))) {
-        return r->never_applied ? NEVER_APPLIED : MAY_HAVE_APPLIED;
+    if (report != NULL && report->state == RGUARD_ENTRY_FAILED &&
+        (report->term == rguard__term(rep->raft) || RGUARD_TEST_OFF("reject_term"))) {
+        return report->never_applied ? NEVER_APPLIED : MAY_HAVE_APPLIED;
     }
-    if (r != NULL && r->state == RGUARD_ENTRY_BEHIND) {
+    if (report != NULL && report->state == RGUARD_ENTRY_BEHIND) {
         return BEHIND;
     }
     return connected && may_be_trying ? TRYING : SILENT;
