@@ -162,7 +162,9 @@ static void describe(const rguard_replica *rep, const struct survey *s, struct r
         for (unsigned i = 0; i < s->n[a]; i++) {
             rguard__text_add(t, "%s %" PRIu64, i == 0 ? " member" : ",", s->ids[a][i]);
         }
-        rguard__text_add(t, s->n[a] > 0 ? " %s;" : "", classes[a]);
+        if (s->n[a] > 0) {
+            rguard__text_add(t, " %s;", classes[a]);
+        }
     }
     rguard__text_add(t, "%s %s", s->members_changed ? " the members have changed since;" : "",
                      s->n[APPLIED] > 0 ? "the others get that member's state instead"
