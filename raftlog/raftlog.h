@@ -655,7 +655,8 @@ struct rguard_replica_info
 RGUARD_API int rguard_replica_info(rguard_replica *rep, struct rguard_replica_info *info);
 
 /* Writes the metrics of docs/operate/monitoring.md into the @cap bytes at @buf, as Prometheus text
- * with a NUL. 32 KiB are enough in this release, with any number of members.
+ * with a NUL. 32 KiB are enough in this release, with any number of members. From 16 KiB on, the
+ * HELP lines are left out if the text does not fit with them.
  *
  * Returns: the length that was needed, as snprintf() does.
  * Errors:  -EINVAL if @buf is NULL and @cap is not 0; RGUARD_ESTATE if the replica is closing.

@@ -26,6 +26,7 @@ struct page
 {
     struct rguard_text text;
     const char *name; /* This is the name of the metric family that is being written. */
+    bool omits_help;
 };
 
 struct member_list
@@ -41,8 +42,10 @@ static uint64_t bucket_ns(unsigned i);
 static void family(struct page *p, const char *type, const char *name, const char *help)
 {
     p->name = name;
-    rguard__text_add(&p->text, "# HELP raftguard_%s %s\n# TYPE raftguard_%s %s\n", name, help, name,
-                     type);
+    if (!p->omits_help) {
+        rguard__text_add(&p->text, "# HELP raftguard_%s %s\n", name, help);
+    }
+    rguard__text_add(&p->text, "# TYPE raftguard_%s %s\n", name, type);
 }
 
 static void sample(struct page *p, const char *suffix, uint64_t value)
@@ -369,16 +372,10 @@ static void credentials(struct page *p, const struct rguard_node *node)
     }
 }
 
-int rguard_replica_metrics(rguard_replica *rep, char *buf, size_t cap)
+/* Writes all metrics, and returns the length that they need. */
+static size_t write_page(rguard_replica *rep, struct page p)
 {
-    struct page p = {.text = {buf, cap, 0}};
     struct rguard_replica_info info = {.size = sizeof info};
-    if (buf == NULL && cap > 0) {
-        return -EINVAL;
-    }
-    if (rep->node.closing) {
-        return RGUARD_ESTATE;
-    }
     (void)rguard_replica_info(rep, &info);
     identity(&p, rep, &info);
     leadership(&p, rep, &info);
@@ -394,7 +391,26 @@ int rguard_replica_metrics(rguard_replica *rep, char *buf, size_t cap)
     members(&p, rep);
     credentials(&p, &rep->node);
     wire(&p, &info);
-    return (int)p.text.len;
+    return p.text.len;
+}
+
+/* A program for release 0.2 may have a buffer of this many bytes, which was promised to be enough. */
+#define EARLIER_PAGE_BYTES (16u << 10)
+
+int rguard_replica_metrics(rguard_replica *rep, char *buf, size_t cap)
+{
+    if (buf == NULL && cap > 0) {
+        return -EINVAL;
+    }
+    if (rep->node.closing) {
+        return RGUARD_ESTATE;
+    }
+    const size_t len = write_page(rep, (struct page){.text = {buf, cap, 0}});
+    if (len < cap || cap < EARLIER_PAGE_BYTES) {
+        return (int)len;
+    }
+    const size_t brief = write_page(rep, (struct page){.text = {buf, cap, 0}, .omits_help = true});
+    return (int)(brief < cap ? brief : len);
 }
 
 /* ---- latency histograms ---------------------------------------------------------------------- */
