@@ -152,6 +152,15 @@ void rguard__libraft_send_all(struct rguard_libraft *lr)
     lr->tick_cb(&lr->io);
 }
 
+void rguard__libraft_send_to(struct rguard_libraft *lr, uint64_t peer)
+{
+    struct raft_progress *p = rguard__peer(lr->raft, peer);
+    if (p != NULL) {
+        p->last_send = 0; /* This makes its heartbeat overdue. */
+        rguard__libraft_send_all(lr);
+    }
+}
+
 /* libraft lets a leader whose disk or memory has failed go on leading (D1), and has no call to
  * stop it. So it is shown a result with a higher term. */
 void rguard__step_down(struct rguard_libraft *lr)

@@ -65,6 +65,10 @@ void rguard__libraft_receive(struct rguard_libraft *lr, struct raft_message *m)
         rguard__candidate_step(lr, m);
         return;
     }
+    if (m->type == RAFT_IO_APPEND_ENTRIES_RESULT && m->append_entries_result.rejected != 0) {
+        rguard__receive_rejection(lr, m);
+        return;
+    }
     const struct raft_configuration own = lr->raft->configuration;
     bool poses = rguard__lend_vote(lr->raft, m);
     lr->recv_cb(&lr->io, m);

@@ -142,6 +142,8 @@ int rguard__libraft_propose(struct rguard_libraft *lr, struct raft_apply *req,
                             const struct raft_buffer *buf, raft_apply_cb cb);
 /* Makes the leader send each follower the entries that it lacks. */
 void rguard__libraft_send_all(struct rguard_libraft *lr);
+/* Has a leader send @peer its next AppendEntries now, instead of at the next heartbeat. */
+void rguard__libraft_send_to(struct rguard_libraft *lr, uint64_t peer);
 /* Appends a no-op entry. @b must not be busy. Returns 0 or a libraft error. */
 int rguard__barrier(struct raft *r, struct rguard_barrier *b);
 /* Makes a leader a follower in the next term. This is safe even inside fsm.apply. */

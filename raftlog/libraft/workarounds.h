@@ -47,6 +47,9 @@ void rguard__clamp_commit(struct rguard_libraft *lr, struct raft_append_entries 
 /* Advances the commit index if the AppendEntries result @m completes a majority for an entry before
  * the last stored one (libraft defect D30). */
 void rguard__commit_acknowledged(struct raft *r, const struct raft_message *m);
+/* Passes the rejected AppendEntries result @m to libraft, and has a leader try earlier entries at
+ * once (libraft defect D43). */
+void rguard__receive_rejection(struct rguard_libraft *lr, struct raft_message *m);
 
 /* ---- elections.c ----------------------------------------------------------------------------- */
 

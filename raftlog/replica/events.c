@@ -6,6 +6,8 @@
 #include "raftlog/replica/health.h"
 #include "raftlog/replica/replica.h"
 
+#include <raftguard/testing.h>
+
 static uint64_t quiescent_leader(void *user);
 
 /* ---- from peers ------------------------------------------------------------------------------ */
@@ -68,6 +70,25 @@ static void follow_handover(rguard_replica *rep)
     rguard__loop_step(rep);
 }
 
+/* Repeats what waits for an answer of @peer, because a connection to it or from it has come up: the
+ * last request, or its answer, may have found none. A candidate repeats its RequestVote, which is
+ * idempotent. A leader sends a heartbeat, since the next commit may need a peer that has just
+ * restarted; on a host it does not, because its group may be quiescent. */
+static void send_again(rguard_replica *rep, uint64_t peer)
+{
+    const struct rguard_node *node = &rep->node;
+    if (rguard__seeks_votes(&rep->peers) && rguard__may_campaign(rep) &&
+        rguard__store_vote(rep) == 0) {
+        rguard__ask_vote_again(&rep->peers, peer);
+    }
+    if (node->started && !node->ended && !node->muted && node->opt.host == NULL &&
+        rguard__leads(rep->raft) && !RGUARD_TEST_OFF("connect_heartbeat")) {
+        rguard__loop_step_begin(rep);
+        rguard__libraft_send_to(&rep->libraft, peer);
+        rguard__loop_step_end(rep);
+    }
+}
+
 void rguard__on_frame(void *user, uint64_t peer, uint16_t type, const uint8_t *body, size_t len)
 {
     rguard_replica *rep = user;
@@ -87,6 +108,11 @@ void rguard__on_frame(void *user, uint64_t peer, uint16_t type, const uint8_t *b
         rguard__loop_step_begin(rep);
         rguard__stop_with_peers(rep);
         rguard__loop_step_end(rep);
+        /* A handshake opens each connection. A digest query has the same type, and one word. */
+        if (type == RGUARD_FRAME_HANDSHAKE && len > sizeof(uint64_t) &&
+            !RGUARD_TEST_OFF("answer_lost")) {
+            send_again(rep, peer);
+        }
         return;
     }
     rguard__replica_begin(rep, rguard__bootstrap_frame(&rep->peers, peer, type, body, len));
@@ -150,9 +176,7 @@ static void on_handover_stale(void *user)
     rguard__handover_renew(&rep->peers);
 }
 
-/* On a new connection a node sends its handshake before anything else. A candidate then repeats its
- * RequestVote, which is idempotent: the first may have gone into a connection whose other end had
- * just died. */
+/* On a new connection a node sends its handshake before anything else. */
 void rguard__on_connection(void *user, uint64_t peer, bool up)
 {
     rguard_replica *rep = user;
@@ -162,10 +186,7 @@ void rguard__on_connection(void *user, uint64_t peer, bool up)
     }
     rguard__handshake_on_connect(&rep->peers, peer);
     rguard__tolerance_on_connect(rep, peer);
-    if (rguard__seeks_votes(&rep->peers) && rguard__may_campaign(rep) &&
-        rguard__store_vote(rep) == 0) {
-        rguard__ask_vote_again(&rep->peers, peer);
-    }
+    send_again(rep, peer);
 }
 
 static bool answers_membership_queries(const rguard_replica *rep)

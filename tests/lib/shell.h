@@ -56,6 +56,11 @@ static inline void shell_recv(struct raft_io *io, struct raft_message *m)
     s->got[s->n_got++] = *m;
 }
 
+static inline void shell_tick(struct raft_io *io)
+{
+    (void)io;
+}
+
 static inline void shell_log(void *user, int level, const char *line)
 {
     struct shell *s = user;
@@ -104,6 +109,7 @@ static inline void shell_init(struct shell *s, uint64_t id, unsigned n)
     s->rep.libraft.io.data = s;
     s->rep.libraft.io.impl = &s->rep;
     s->rep.libraft.recv_cb = shell_recv;
+    s->rep.libraft.tick_cb = shell_tick;
     s->rep.node.started = true;
     /* As if everything happened inside an outer loop step: the test runs the pending work. */
     s->rep.loop.depth = 1;

@@ -1,0 +1,172 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Tests that a member which comes back takes part without waiting for a timer. Heartbeats are so
+ * rare here that none is due before the test gives up, so the test starts each election itself. */
+#include <setjmp.h>
+#include <stdarg.h>
+#include <stddef.h>
+
+#include "cluster.h"
+#include "shell.h"
+
+#include <cmocka.h>
+
+#define STALE   100u
+#define WAIT_MS 30000u
+
+static unsigned former_leader;
+
+static void campaign(rguard_replica *rep)
+{
+    rguard__loop_step_begin(rep);
+    if (rguard__role(rep->raft) == RAFT_CANDIDATE) {
+        rguard__campaign_again(&rep->libraft);
+    } else {
+        rguard__campaign_after(&rep->libraft, 0);
+        rguard__loop_tick(rep);
+    }
+    rguard__loop_step_end(rep);
+}
+
+static void without_handover(struct test_node *node, struct rguard_replica_options *o)
+{
+    (void)node;
+    o->no_notice = true;
+}
+
+/* Restarts all nodes but @left_out, and has the one with the longest log elected. */
+static void restart_and_elect(struct cluster *c, unsigned left_out)
+{
+    for (unsigned i = 0; i < c->n; i++) {
+        cluster_down(c, i);
+    }
+    for (unsigned i = 0; i < c->n; i++) {
+        if (i != left_out) {
+            cluster_up(c, i);
+        }
+    }
+    rguard_replica *best = NULL;
+    for (unsigned i = 0; i < c->n; i++) {
+        rguard_replica *rep = c->nodes[i].rep;
+        if (i != left_out &&
+            (best == NULL || rguard__log_last(rep->raft) > rguard__log_last(best->raft))) {
+            best = rep;
+        }
+    }
+    /* The first try fails if the others have voted in its term. */
+    campaign(best);
+    if (!cluster_until(c, cluster_has_leader, WAIT_MS / 3)) {
+        campaign(best);
+    }
+    assert_true(cluster_until(c, cluster_has_leader, WAIT_MS));
+    cluster_commit(c, 1, 1);
+}
+
+static void ignore(void *user, int status, void *result, uint64_t index)
+{
+    (void)user, (void)status, (void)result, (void)index;
+}
+
+static bool has_stored_all(struct cluster *c)
+{
+    const struct raft *r = &c->nodes[former_leader].raft;
+    return rguard__stored(r) == rguard__log_last(r);
+}
+
+static bool has_caught_up(struct cluster *c)
+{
+    return cluster_info(c, former_leader).last_index > 2 * STALE;
+}
+
+static int setup(void **state)
+{
+    struct cluster *c = *state = malloc(sizeof *c);
+    cluster_init(c, 3);
+    c->prepare = without_handover;
+    for (unsigned i = 0; i < c->n; i++) {
+        cluster_up(c, i);
+    }
+    cluster_commit(c, 1, 1);
+    assert_true(cluster_until(c, cluster_has_converged, WAIT_MS));
+    c->heartbeat_ms = 10 * WAIT_MS;
+    c->election_ms = 10 * c->heartbeat_ms;
+    restart_and_elect(c, c->n);
+    return 0;
+}
+
+static int teardown(void **state)
+{
+    switch_on();
+    cluster_destroy(*state);
+    free(*state);
+    return 0;
+}
+
+static bool all_follow(struct cluster *c)
+{
+    return cluster_info(c, 0).leader_id != 0 && cluster_info(c, 1).leader_id != 0 &&
+           cluster_info(c, 2).leader_id != 0;
+}
+
+static void test_a_restarted_follower_hears_of_its_leader(void **state)
+{
+    struct cluster *c = *state;
+    const unsigned follower = ((unsigned)cluster_leader(c) + 1) % c->n;
+    assert_true(cluster_until(c, all_follow, WAIT_MS));
+    switch_off("connect_heartbeat");
+    cluster_down(c, follower);
+    cluster_up(c, follower);
+    assert_false(cluster_until(c, all_follow, 100));
+    switch_on();
+    cluster_down(c, follower);
+    cluster_up(c, follower);
+    assert_true(cluster_until(c, all_follow, WAIT_MS));
+}
+
+/* The voter has no connection to the candidate yet when the request comes, so its first answer is
+ * lost. */
+static void test_a_candidate_that_has_just_started_gets_its_answer(void **state)
+{
+    /* The switch "answer_lost" makes this test fail. */
+    struct cluster *c = *state;
+    const unsigned leader = (unsigned)cluster_leader(c), voter = (leader + 1) % c->n;
+    for (unsigned i = 0; i < c->n; i++) {
+        cluster_down(c, i);
+    }
+    cluster_up(c, voter);
+    cluster_run(c, 100);
+    cluster_up(c, leader);
+    campaign(c->nodes[leader].rep);
+    assert_true(cluster_until(c, cluster_has_leader, WAIT_MS));
+}
+
+static void test_a_former_leader_with_stale_entries(void **state)
+{
+    struct cluster *c = *state;
+    former_leader = (unsigned)cluster_leader(c);
+    cluster_down(c, (former_leader + 1) % c->n);
+    cluster_down(c, (former_leader + 2) % c->n);
+    assert_int_equal(cluster_propose(c, former_leader, STALE, 1, ignore, NULL), STALE);
+    assert_true(cluster_until(c, has_stored_all, WAIT_MS));
+    restart_and_elect(c, former_leader);
+    cluster_commit(c, 2 * STALE, 1);
+
+    /* These terms begin after the stale entries. */
+    switch_off("d43");
+    restart_and_elect(c, c->n);
+    assert_false(cluster_until(c, has_caught_up, 100));
+    switch_on();
+    restart_and_elect(c, c->n);
+    assert_true(cluster_until(c, has_caught_up, WAIT_MS));
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test_setup_teardown(test_a_restarted_follower_hears_of_its_leader, setup,
+                                        teardown),
+        cmocka_unit_test_setup_teardown(test_a_candidate_that_has_just_started_gets_its_answer,
+                                        setup, teardown),
+        cmocka_unit_test_setup_teardown(test_a_former_leader_with_stale_entries, setup, teardown),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
