@@ -22,6 +22,7 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <raft/uv.h>
+#include <raftguard/failpoint.h>
 #include <raftguard/trace.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -396,6 +397,7 @@ static int fsm_apply(struct raft_fsm *fsm, const struct raft_buffer *buf, void *
     /* libraft 0.22 would run the callbacks later, but a result lasts only until the next apply. */
     rguard__answer_requests(&b->raft);
     uint64_t index = b->raft.last_applied + 1;
+    RGUARD_FP_CONTEXT(RGUARD_FP_KEY_INDEX, index);
     int rc = engine->apply(engine->user, index, cmd.base, cmd.len, result);
     if (rc != 0) {
         kv_log(RGUARD_LOG_ERROR, "entry %llu cannot be applied: %s", (unsigned long long)index,
