@@ -200,10 +200,12 @@ static int info(struct request *r)
     (void)rguard_replica_info(replica, &i);
     resp_print(&text,
                "# Replica\r\nrole:%s\r\nterm:%" PRIu64 "\r\napplied_index:%" PRIu64
-               "\r\ndigest:%016" PRIx64 "\r\nstanding:%s\r\nladder:%s\r\npeers_connected:%u\r\n",
+               "\r\ndigest:%016" PRIx64
+               "\r\nstanding:%s\r\nladder:%s\r\npeers_connected:%u\r\n"
+               "blocked_index:%" PRIu64 "\r\ntolerated:%" PRIu64 "\r\nrejected:%" PRIu64 "\r\n",
                rguard_role_name(i.role), i.term, i.applied_index, i.digest,
                rguard_standing_name(i.standing), rguard_ladder_state_name(i.ladder),
-               i.peers_connected);
+               i.peers_connected, i.blocked_index, i.tolerated, i.rejected);
     resp_text(&r->reply, false, &text);
     return 0;
 }

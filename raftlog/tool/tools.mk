@@ -21,8 +21,9 @@ tools: $(addprefix $(B)/bin/,$(SMALL_TOOLS) rguard-wal rguard-converge)
 
 # Progress goes to standard error. 2>&1 lets a pipe see it as well.
 converge: built
-	$(B)/bin/rguard-converge --fault oob_write,double_free,use_after_free,kill --role leader --engine sqlite,arena \
-	    --runs 6 --strikes 3 --election 150 --heartbeat 15 --baseline libraft --out $(BUILD)/converge 2>&1
+	$(B)/bin/rguard-converge --fault oob_write,repeated_overrun,double_free,use_after_free,kill --role leader \
+	    --engine sqlite,arena --runs 6 --strikes 3 --election 150 --heartbeat 15 --baseline libraft \
+	    --out $(BUILD)/converge 2>&1
 
 # MANUAL=PAGE: the target's table replaces the text between its two markers there. The markers of campaign are in
 # docs/reference/performance.md, and those of converge-all in docs/internals/benchmarks.md.

@@ -154,6 +154,8 @@ static void bad_usage_exits_with_64(void **state)
     sh_printed("etcd needs ");
     sh_exited(run("", "--engine sqlite,"), 64);
     sh_exited(run("", "--soak 30"), 64);
+    sh_exited(run("", "--soak 1m --fault kill,repeated_overrun"), 64);
+    sh_printed("'repeated_overrun' needs a new cluster");
     sh_exited(run("", "--soak 1m --resume"), 64);
     static const char *const bad[] = {
         "--wrong",      "--runs",         "--runs 0",      "--runs -1",         "--runs 3x",
@@ -303,6 +305,29 @@ static void each_kind_of_script_ends_as_required(void **state)
     sh_read(out, "table.md");
     sh_printed("| fault | at | lmdb |\n|---|---|---|\n| `old_leader` | leader | ");
     sh_printed("| `poison_entry` | leader | stops quietly |");
+    assert_int_equal(processes(), 0);
+}
+
+static void a_bug_on_every_node_is_tolerated_or_rejected(void **state)
+{
+    (void)state;
+    sh_exited(run("",
+                  "--fault repeated_overrun,rejected_entry --runs 1 --election 1000 --heartbeat "
+                  "200 --out %s",
+                  out),
+              0);
+    sh_printed("Each of 3 nodes was hit by the same overrun.");
+    sh_printed("2/2 raftguard runs correct, 0 acked writes lost");
+    sh_printed(" errors tolerated)");
+    sh_read(out, "run.json");
+    sh_printed("\"every_node\": true");
+    sh_printed("\"further_writes\": 1");
+    sh_read(out, "table.md");
+    sh_printed("| `rejected_entry` | all | ");
+    sh_read(out, "report.html");
+    sh_printed("<h2>All nodes hit by the same wild pointer</h2>");
+    sh_printed("<th>further writes</th><th>errors tolerated</th>");
+    sh_printed("</span>blocked</span>");
     assert_int_equal(processes(), 0);
 }
 
@@ -484,6 +509,7 @@ int main(void)
         RUN(sqlite_restarts_in_place_beside_its_baseline),
         RUN(a_fault_without_a_baseline),
         RUN(each_kind_of_script_ends_as_required),
+        RUN(a_bug_on_every_node_is_tolerated_or_rejected),
         RUN(etcd_is_a_baseline),
         RUN(a_campaign_resumes_where_it_stopped),
         RUN(a_soak_leaves_a_history),

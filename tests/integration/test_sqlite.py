@@ -13,8 +13,9 @@ class SqlNode(KvNode):
         return (f"example-sqlite --id {self.id} --dir {self.port} --listen {self.at} --election 500 --heartbeat 20 "
                 f"{flags} {members or peers([self])}")
 
-    def start(self, flags="", members=None):
-        self.spawn(self.line(flags, members).split(), {"PATH": str(BIN), "RGUARD_FAILPOINTS_SOCK": f"{self.port}.sock"})
+    def start(self, flags="", members=None, **env):
+        self.spawn(self.line(flags, members).split(),
+                   {"PATH": str(BIN), "RGUARD_FAILPOINTS_SOCK": f"{self.port}.sock", **env})
         self.test.addCleanup(self.stop)
         until(self.state)
         return self
@@ -23,8 +24,11 @@ class SqlNode(KvNode):
         with contextlib.closing(TypedClient(self.socket())) as client:
             return client(words)
 
+    def counts(self):
+        return dict(line.split(":") for line in self.ask("INFO").decode().splitlines()[1:])
+
     def state(self):
-        info = dict(line.split(":") for line in self.ask("INFO").decode().splitlines()[1:])
+        info = self.counts()
         return info["applied_index"], info["digest"], info["ladder"]
 
 
@@ -160,6 +164,19 @@ class Three(ClusterTest):
         # An entry is committed before it is applied, so the three that met the bugs are there too.
         self.assertTrue(all(node.runs() for node in nodes))
         self.assertEqual(self.leader(nodes).ask("QUERY", "SELECT * FROM t"), [[n, b"x%d" % n] for n in range(33)])
+
+    def test_an_underrun_in_every_apply_on_every_node_is_tolerated(self):
+        nodes = [SqlNode(self, id) for id in (1, 2, 3)]
+        for node in nodes:
+            node.start("", peers(nodes), RGUARD_FAILPOINTS="kv/stray=return(underrun)[index>=10]")
+        until(lambda: self.leader(nodes).ask("EXECUTE", "CREATE TABLE IF NOT EXISTS t(n INTEGER PRIMARY KEY, x)") == 0)
+        for n in range(30):
+            self.write(nodes, n)
+        self.level(nodes)
+        self.assertEqual(self.leader(nodes).ask("QUERY", "SELECT count(*) FROM t"), [[30]])
+        for node in nodes:
+            self.assertGreater(int(node.counts()["tolerated"]), 10)
+            self.assertIn("a bug is tolerated", node.log.read_text())
 
 
 class Usage(ClusterTest):

@@ -92,7 +92,8 @@ static int good_run(void **state)
     event(1, -900, RGUARD_TRACE_LEADER, 2, 0, 0);
     for (unsigned n = 1; n <= 3; n++) {
         t.log_read[n - 1] = true;
-        t.final[n - 1] = (struct cv_final){true, 1020, digest_at(1020), false};
+        t.final[n - 1] =
+            (struct cv_final){.answered = true, .applied = 1020, .digest = digest_at(1020)};
         for (int k = -10; k <= 20; k++) {
             uint64_t index = (uint64_t)(1000 + k);
             /* Nothing is applied anywhere while nobody leads; the victim comes back at 5 ms. */
@@ -596,6 +597,128 @@ static void the_history_has_unknown_writes_that_were_read(void **state)
     cv_text_free(&text);
 }
 
+/* ---- a bug that every node has --------------------------------------------------------------- */
+
+static uint32_t guilty;
+
+/* Turns the good run into one in which every node has met the bug at index 1001. */
+static void make_it_repeat(int repeat)
+{
+    t.repeat = repeat;
+    t.guilty_index = 1001;
+    t.guilty_found = true;
+    t.guilty = guilty = op(1, -0.2, 0.2, CV_SET, CV_LOST, -1);
+    if (repeat == CV_TOLERATED) {
+        cv_bits_set(&t.in_state, guilty);
+    }
+    for (unsigned n = 1; n <= 3; n++) {
+        t.final[n - 1].counts = true;
+        t.final[n - 1].tolerated = repeat == CV_TOLERATED ? CV_FURTHER : 0;
+        t.final[n - 1].rejected = repeat == CV_REJECTED;
+        for (unsigned i = 0; i < (repeat == CV_TOLERATED ? CV_FURTHER : 1); i++) {
+            event(n, 30 + i * 0.001, RGUARD_TRACE_FAULT, 0, 0, 0);
+        }
+    }
+    /* The good run has one write after its recovery already. */
+    for (unsigned i = 1; i < CV_FURTHER; i++) {
+        op(2, 30 + i * 0.001, 31 + i * 0.001, CV_SET, CV_OK, -1);
+    }
+    expect(CV_CORRECT, NULL);
+}
+
+static void a_tolerated_bug_strikes_on_every_node_every_time(void **state)
+{
+    (void)state;
+    make_it_repeat(CV_TOLERATED);
+    t.ev[2].n--;
+    expect(CV_UNAVAILABLE, "struck only 9999 times on node 3");
+}
+
+static void a_rejected_entry_has_failed_on_every_node(void **state)
+{
+    (void)state;
+    make_it_repeat(CV_REJECTED);
+    t.ev[2].n--;
+    expect(CV_UNAVAILABLE, "struck only 0 times on node 3");
+}
+
+static void every_node_counts_what_it_tolerates(void **state)
+{
+    (void)state;
+    make_it_repeat(CV_TOLERATED);
+    t.final[1].tolerated = 1;
+    expect(CV_UNAVAILABLE, "node 2 counts only 1 tolerated");
+    t.final[1].counts = false;
+    expect(CV_CORRECT, NULL);
+    t.final[2].rejected = 1;
+    expect(CV_UNAVAILABLE, "node 3 counts 1 rejected");
+}
+
+static void every_node_counts_one_rejection(void **state)
+{
+    (void)state;
+    make_it_repeat(CV_REJECTED);
+    t.final[0].rejected = 0;
+    expect(CV_UNAVAILABLE, "node 1 counts 0 rejected");
+    t.final[0].rejected = 2;
+    expect(CV_UNAVAILABLE, "node 1 counts 2 rejected");
+}
+
+static void a_tolerated_write_is_there(void **state)
+{
+    (void)state;
+    make_it_repeat(CV_TOLERATED);
+    forget_bit(&t.in_state, guilty);
+    expect(CV_UNSAFE, "the tolerated write");
+    t.guilty_found = false;
+    expect(CV_UNAVAILABLE, "no log has a write at index 1001");
+}
+
+static void a_rejected_write_is_neither_there_nor_acknowledged(void **state)
+{
+    (void)state;
+    make_it_repeat(CV_REJECTED);
+    t.ops.v[guilty].outcome = CV_OK;
+    expect(CV_UNSAFE, "was acknowledged");
+    t.ops.v[guilty].outcome = CV_ERROR;
+    cv_bits_set(&t.in_state, guilty);
+    expect(CV_UNSAFE, "can be read");
+}
+
+static void the_further_writes_are_all_acknowledged(void **state)
+{
+    (void)state;
+    make_it_repeat(CV_TOLERATED);
+    t.ops.v[t.ops.n - 1].outcome = CV_ERROR;
+    expect(CV_UNAVAILABLE, "only 9999 writes followed");
+    t.guarded = false;
+    t.victim_down_ns = T0 + MS;
+    expect(CV_UNAVAILABLE, "not for long");
+    struct cv_run run = {.times = m, .judgement = j};
+    cv_run_derive(&run, &t, &(struct cv_options){.election_ms = 150});
+    assert_true(isnan(run.write_recovery_ms) && run.further == 9999 && run.elections == 1);
+}
+
+static void the_further_writes_need_no_election(void **state)
+{
+    (void)state;
+    make_it_repeat(CV_TOLERATED);
+    event(3, 35, RGUARD_TRACE_CANDIDATE, 3, 0, 0); /* A pre-vote changes no term. */
+    event(3, 90, RGUARD_TRACE_CANDIDATE, 4, 0, 1); /* The leader is closed after the load. */
+    expect(CV_CORRECT, NULL);
+    event(3, 36, RGUARD_TRACE_CANDIDATE, 4, 0, 0);
+    expect(CV_UNAVAILABLE, "node 3 began term 4");
+}
+
+static void agreement_before_the_guilty_entry_is_no_convergence(void **state)
+{
+    (void)state;
+    make_it_repeat(CV_TOLERATED);
+    t.guilty_index = 1010;
+    judge();
+    near(cv_ms(m.fault, m.converged), 9.99);
+}
+
 #define RUN(f) cmocka_unit_test_setup_teardown(f, good_run, end_run)
 
 int main(void)
@@ -642,6 +765,15 @@ int main(void)
         RUN(the_fault_did_not_happen),
         RUN(an_unexpected_exit_is_unavailable),
         RUN(overrun_ring_is_not_silent),
+        RUN(a_tolerated_bug_strikes_on_every_node_every_time),
+        RUN(a_rejected_entry_has_failed_on_every_node),
+        RUN(every_node_counts_what_it_tolerates),
+        RUN(every_node_counts_one_rejection),
+        RUN(a_tolerated_write_is_there),
+        RUN(a_rejected_write_is_neither_there_nor_acknowledged),
+        RUN(the_further_writes_are_all_acknowledged),
+        RUN(the_further_writes_need_no_election),
+        RUN(agreement_before_the_guilty_entry_is_no_convergence),
     };
     return cmocka_run_group_tests_name("converge_oracle", tests, NULL, NULL);
 }

@@ -372,17 +372,19 @@ void cv_svg_cdf(const struct cv_report *r, size_t first, struct cv_text *out)
 /* A recovery is drawn again, magnified, if that enlarges it at least this many times. */
 #define MAGNIFY 5
 
-enum state { LEADER, FOLLOWER, CANDIDATE, CONTAINED, PROBATION, DOWN, STARTING, STATES };
+enum state { LEADER, FOLLOWER, CANDIDATE, CONTAINED, PROBATION, DOWN, STARTING, BLOCKED, STATES };
 
 /* Each name is also the CSS class that colours the state. */
 static const char *const states[STATES] = {"leader",    "follower", "candidate", "contained",
-                                           "probation", "down",     "starting"};
+                                           "probation", "down",     "starting",  "blocked"};
 
 static enum state state_after(const struct rguard_trace_record *r, enum state before)
 {
     switch (r->event) {
         case RGUARD_TRACE_LADDER:
-            return r->b == RGUARD_LADDER_PROBATION ? PROBATION : before;
+            return r->b == RGUARD_LADDER_PROBATION                     ? PROBATION
+                   : r->b == RGUARD_LADDER_BLOCKED && before != LEADER ? FOLLOWER
+                                                                       : before;
         case RGUARD_TRACE_CONTAINED:
             return CONTAINED;
         case RGUARD_TRACE_DIED:
@@ -410,12 +412,18 @@ static unsigned draw_states(const struct cv_timeline *k, unsigned node, struct c
 {
     const struct cv_events *e = &k->ev[node - 1];
     enum state state = node == k->leader0 ? LEADER : FOLLOWER;
+    enum state role = state;
     unsigned seen = 1u << state;
+    bool blocked = false;
     double from = 0;
-    for (size_t i = 0; i < e->n; i++) {
-        enum state next = state_after(&e->v[i], state);
+    for (const struct rguard_trace_record *r = e->v; r < e->v + e->n; r++) {
+        /* A blocked node keeps its role in Raft, which shows again when the wait is over. */
+        role = state_after(r, role);
+        blocked = r->event == RGUARD_TRACE_LADDER ? r->b == RGUARD_LADDER_BLOCKED
+                                                  : blocked && role != DOWN;
+        const enum state next = blocked ? BLOCKED : role;
         if (next != state) {
-            double at = cv_ms(k->times.fault, e->v[i].ns);
+            double at = cv_ms(k->times.fault, r->ns);
             svg_bar(s, from, at, states[state], y, out);
             from = at;
             state = next;
@@ -447,7 +455,8 @@ static void draw_lanes(const struct cv_timeline *k, struct cv_scale s, struct cv
     svg_open(((int)k->nodes + 1) * LANE + 4 + AXIS_HEIGHT, "Timeline of the worst run", out);
     for (unsigned n = 1; n <= k->nodes; n++, y += LANE) {
         cv_text_add(out, "<text y='%d'>node %u%s%s</text>\n", y + BAR_AT - 4, n,
-                    n == k->victim ? ", hit" : "", n == k->times.winner ? ", new leader" : "");
+                    k->all_hit || n == k->victim ? ", hit" : "",
+                    n == k->times.winner ? ", new leader" : "");
         seen |= draw_states(k, n, s, y + BAR_AT, out);
     }
     cv_text_add(out, "<text y='%d'>acknowledged writes</text>\n", y + BAR_AT - 4);
@@ -568,5 +577,8 @@ void cv_svg_phases(const struct cv_report *r, const struct cv_row *row, struct c
     if (row->role == CV_LEADER) {
         draw_phases(cv_scale_of(r), row_color(row), "Until the first write", writes, out);
     }
-    draw_phases(cv_scale_of(r), row_color(row), "At the node that was hit", victim, out);
+    draw_phases(cv_scale_of(r), row_color(row),
+                row->fault->repeat != CV_ONCE ? "At the node that was hit first"
+                                              : "At the node that was hit",
+                victim, out);
 }

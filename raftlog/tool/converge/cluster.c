@@ -145,12 +145,16 @@ bool cv_cluster_reap(struct cv_cluster *c, unsigned *node, int *status)
 /* ---- the cluster ----------------------------------------------------------------------------- */
 
 int cv_cluster_open(struct cv_cluster *c, const struct cv_options *o, int system, int engine,
-                    unsigned needs)
+                    unsigned needs, const struct cv_fault *first)
 {
     *c = (struct cv_cluster){
         .options = o, .system = system, .engine = engine, .needs = needs, .dir_fd = -1};
     c->election_ms = needs & CV_NEEDS_DEFAULTS ? CV_DEFAULT_ELECTION_MS : o->election_ms;
     c->heartbeat_ms = needs & CV_NEEDS_DEFAULTS ? CV_DEFAULT_HEARTBEAT_MS : o->heartbeat_ms;
+    if (first != NULL && first->repeat != CV_ONCE) {
+        snprintf(c->bug, sizeof c->bug, "%s=%s[index%s%u]", first->failpoint, first->program,
+                 first->repeat == CV_TOLERATED ? ">=" : "=", CV_GUILTY_INDEX);
+    }
     for (unsigned i = 0; i < o->nodes; i++) {
         c->nodes[i] = (struct cv_node){.id = i + 1, .ring.fd = -1};
     }
@@ -235,6 +239,8 @@ int cv_cluster_status(const struct cv_cluster *c, unsigned id, struct cv_status 
                : !cv_info_uint(info, "digest", 16, &s->digest) ? "a line digest:HEX"
                                                                : NULL;
     (void)cv_info_uint(info, "peers_connected", 10, &peers);
+    s->counts = cv_info_uint(info, "tolerated", 10, &s->tolerated) &&
+                cv_info_uint(info, "rejected", 10, &s->rejected);
     s->misses_a_peer = peers + 1 < c->n;
     s->leads = strcmp(role, "leader") == 0;
     s->serving = (s->leads || strcmp(role, "follower") == 0) &&
@@ -556,13 +562,19 @@ static void node_environment(const struct cv_cluster *c, const struct cv_node *n
     snprintf(text, sizeof text, "%s%s%s", c->needs & CV_NEEDS_QUARANTINE ? "quarantine," : "",
              c->needs & CV_NEEDS_SEAL ? "seal," : "", c->needs & CV_NEEDS_AUDIT ? "audit" : "");
     setenv("RGUARD_KV_DETECT", text, 1);
-    if (c->needs & CV_NEEDS_STOP) {
-        setenv("RGUARD_ON_REPEAT", "stop", 1);
+    if (c->needs & (CV_NEEDS_STOP | CV_NEEDS_TOLERATE | CV_NEEDS_REJECT)) {
+        setenv("RGUARD_ON_REPEAT",
+               c->needs & CV_NEEDS_STOP     ? "stop"
+               : c->needs & CV_NEEDS_REJECT ? "reject"
+                                            : "tolerate",
+               1);
     }
     if (c->needs & CV_NEEDS_THREAD) {
         setenv("RGUARD_WAL_BACKEND", "thread", 1);
     }
-    const char *armed = c->needs & CV_NEEDS_BALLAST ? "kv/ballast=return" : node->failpoints;
+    const char *armed = c->needs & CV_NEEDS_BALLAST ? "kv/ballast=return"
+                        : c->bug[0] != '\0'         ? c->bug
+                                                    : node->failpoints;
     if (armed[0] != '\0') {
         setenv("RGUARD_FAILPOINTS", armed, 1);
     }

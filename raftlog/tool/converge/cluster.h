@@ -37,6 +37,9 @@ struct cv_status
     /* True if the node is not connected to all its peers. */
     bool misses_a_peer;
     uint64_t term, applied, digest;
+    /* These are as in struct cv_final. */
+    bool counts;
+    uint64_t tolerated, rejected;
     /* After -EPROTO, this text names what the node's answer lacked. */
     const char *wrong;
 };
@@ -47,6 +50,8 @@ struct cv_cluster
     int system, engine;
     /* The cluster was started with these flags of enum cv_needs. */
     unsigned needs;
+    /* Every process of every node starts with these failpoints, if the text is not empty. */
+    char bug[80];
     unsigned election_ms, heartbeat_ms;
     /* The relay has this process id, or 0 if there is none. @relay_fd carries its commands. */
     pid_t relay;
@@ -59,9 +64,11 @@ struct cv_cluster
 };
 
 /* Creates the directory and the trace rings, picks ports and starts the nodes. Returns 0, or -1
- * after a message on stderr. The caller calls cv_cluster_close() in both cases. */
+ * after a message on stderr. The caller calls cv_cluster_close() in both cases.
+ *
+ * @first: the fault of the cluster's first run, or NULL. If it repeats, all nodes start with it. */
 int cv_cluster_open(struct cv_cluster *c, const struct cv_options *o, int system, int engine,
-                    unsigned needs);
+                    unsigned needs, const struct cv_fault *first);
 
 /* Waits until one node leads, all others follow it, and all are connected. Returns 0,
  * CV_INTERRUPTED, or -1 after a message. */

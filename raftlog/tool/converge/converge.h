@@ -9,7 +9,7 @@
 /* The types that all parts of rguard-converge share.
  *
  *     run      one fault, injected once and judged; --strikes N allows N runs on one cluster
- *     victim   the node that the fault hits
+ *     victim   the node that the fault hits; if it hits all, the leader, which meets it first
  *     row      all runs of one system, engine, fault and role
  *     case     the rows of one fault and role: SQLite and its baseline, the other engines, and then
  *              their baselines
@@ -41,7 +41,11 @@ enum cv_needs {
     /* The nodes use the default timeouts, whatever the command line says. */
     CV_NEEDS_DEFAULTS = 128,
     /* A node stops at an entry that keeps failing, instead of tolerating the bug. */
-    CV_NEEDS_STOP = 256
+    CV_NEEDS_STOP = 256,
+    /* A node tolerates a memory bug that repeats. */
+    CV_NEEDS_TOLERATE = 512,
+    /* The cluster rejects an entry on which every node has failed. */
+    CV_NEEDS_REJECT = 1024
 };
 /* A cluster with CV_NEEDS_DEFAULTS uses these timeouts. */
 #define CV_DEFAULT_ELECTION_MS  1000u
@@ -85,6 +89,8 @@ struct cv_fault
     /* True if the fault is an error that SQLite can commit on its heap (plant.h). The guarded heap
      * must find it before the client is answered, and the process must restart in place. */
     bool heap;
+    /* This enum cv_repeat says how the cluster must get past a bug that every node has. */
+    int repeat;
 };
 
 /* This table lists all faults. It ends with a NULL name. */
@@ -180,6 +186,11 @@ struct cv_run
     /* True if a process exited that should not have. */
     bool died;
     unsigned victim;
+    /* This many elections were won between the fault and the end of the load. */
+    unsigned elections;
+    /* After a bug that every node has, this many further writes were acknowledged, and each node
+     * has counted at least this many errors as tolerated. */
+    uint64_t further, tolerated;
     /* This many trace records were overwritten before they were read. */
     uint64_t trace_lost;
     /* The logs of this many replicas were searched for the acknowledged writes. */
@@ -195,6 +206,8 @@ struct cv_timeline
 {
     /* Node @leader0 led before the fault, and @number is the run's number. */
     unsigned nodes, victim, leader0, number;
+    /* True if the fault hit every node, and not only the victim. */
+    bool all_hit;
     /* The load ended at this time. */
     uint64_t end_ns;
     struct cv_times times;
@@ -220,6 +233,8 @@ struct cv_row
     unsigned unnoticed, diverged, unread, quiet;
     /* These count the acknowledged writes, and those of them that were lost. */
     uint64_t acked, lost;
+    /* These are the least values of cv_run.further and cv_run.tolerated in any run. */
+    uint64_t further, tolerated;
     /* Load was offered for this many seconds, over all runs. */
     double load_s;
     /* These have a sample from each run that has the figure; see struct cv_run. */
@@ -366,6 +381,10 @@ struct cv_figure cv_figure(double ms);
 struct cv_figure cv_lost_figure(const struct cv_row *row);
 /* Returns the label of the row's system and engine, such as "raftguard+lmdb". */
 const char *cv_row_words(const struct cv_row *row);
+/* Returns whom the row's fault hits: "the leader", "a follower" or "every node". */
+const char *cv_row_target(const struct cv_row *row);
+/* Returns the same in one word, for a table: "leader", "follower" or "all". */
+const char *cv_row_role(const struct cv_row *row);
 /* Appends the title for the row's fault and role, such as "Leader hit by a double free". */
 void cv_say_case(const struct cv_row *row, struct cv_text *out);
 /* Appends two sentences on the report's first fault and role: what happened, and how long clients

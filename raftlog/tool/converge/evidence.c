@@ -28,7 +28,8 @@ static bool ask_all(const struct cv_cluster *c, struct cv_trial *t, unsigned *le
     for (unsigned i = 0; i < c->n; i++) {
         struct cv_status s;
         bool answered = cv_cluster_status(c, i + 1, &s) == 0;
-        t->final[i] = (struct cv_final){answered, s.applied, s.digest, !s.serving};
+        t->final[i] = (struct cv_final){answered, s.applied,   s.digest,  !s.serving,
+                                        s.counts, s.tolerated, s.rejected};
         *leader = s.leads ? i + 1 : *leader;
         done = done && answered && s.serving && s.applied == t->final[0].applied;
     }
@@ -77,7 +78,7 @@ static int read_batch(struct cv_conn *conn, unsigned run, struct cv_trial *t, si
     for (; *next < t->ops.n && n < BATCH; (*next)++) {
         const struct cv_op *op = &t->ops.v[*next];
         char key[40];
-        if (op->kind == CV_SET && op->outcome == CV_OK) {
+        if (op->kind == CV_SET && op->outcome != CV_MOVED && op->outcome != CV_DOWN) {
             int len = cv_load_key(key, sizeof key, run, op->seq);
             int rv = ask_key(conn, key, len);
             if (rv != 0) {
@@ -161,6 +162,10 @@ static int scan(rguard_wal *w, unsigned id, struct cv_strike *k, struct cv_strik
         size_t at = 0;
         for (int64_t seq; (seq = cv_load_find(r.data, r.len, k->run.number, &at)) >= 0;) {
             cv_bits_set(&k->trial.in_log[id - 1], (size_t)seq);
+            if (i >= k->trial.guilty_index && !k->trial.guilty_found) {
+                k->trial.guilty_found = true;
+                k->trial.guilty = (uint32_t)seq;
+            }
         }
     }
     free(buf);

@@ -11,8 +11,8 @@
  * t->final, and returns the leader's id, or 0 if there is no leader. */
 unsigned cv_evidence_final(const struct cv_cluster *c, unsigned timeout_ms, struct cv_trial *t);
 
-/* Reads back every acknowledged write of @run, and its register key, from node @leader into @t.
- * Failure leaves @t as it is. */
+/* Reads back every write of @run that was not refused, and its register key, from node @leader into
+ * @t. Failure leaves @t as it is. */
 void cv_evidence_state(const struct cv_cluster *c, unsigned leader, unsigned run,
                        struct cv_trial *t);
 

@@ -14,8 +14,8 @@
 
 typedef void fault_script(struct cv_supervisor *s);
 static fault_script fire_once, flip_bit_at_rest, fire_for_a_while, kill_victim, stop_victim,
-    disturb_network, damage_at_rest, lose_write, fire_at_start, poison_entry, damage_all_but_leader,
-    restart_old_leader, kill_during_rollback;
+    disturb_network, damage_at_rest, lose_write, fire_at_start, poison_entry, meet_bug,
+    damage_all_but_leader, restart_old_leader, kill_during_rollback;
 
 const struct cv_fault cv_faults[] = {
     {"oob_write", "an out-of-bounds write", CV_FAULT_MEMORY,
@@ -57,6 +57,27 @@ const struct cv_fault cv_faults[] = {
      "an entry fails at every try, on all replicas or on one follower; they must stop quietly",
      poison_entry, .failpoint = "kv/apply", .program = "overrun(16)", .needs = CV_NEEDS_STOP,
      .permanent = true},
+    {"repeated_overrun", "the same overrun", CV_FAULT_MEMORY,
+     "from one entry on, every apply on every node stores 16 bytes past the end of a block",
+     meet_bug, .failpoint = "kv/apply", .program = "overrun(16)", .needs = CV_NEEDS_TOLERATE,
+     .leader_only = true, .libraft = true, .heap = true, .repeat = CV_TOLERATED},
+    {"repeated_underrun", "the same underrun", CV_FAULT_MEMORY,
+     "from one entry on, every apply on every node stores just before the start of a block",
+     meet_bug, .failpoint = "kv/stray", .program = "return(underrun)", .needs = CV_NEEDS_TOLERATE,
+     .leader_only = true, .libraft = true, .heap = true, .repeat = CV_TOLERATED},
+    {"repeated_use_after_free", "the same use after free", CV_FAULT_MEMORY,
+     "from one entry on, every apply on every node stores into a block that it has freed", meet_bug,
+     .failpoint = "kv/stray", .program = "return(use_after_free)",
+     .needs = CV_NEEDS_TOLERATE | CV_NEEDS_QUARANTINE, .leader_only = true, .libraft = true,
+     .heap = true, .repeat = CV_TOLERATED},
+    {"repeated_double_free", "the same double free", CV_FAULT_MEMORY,
+     "from one entry on, every apply on every node frees a block twice", meet_bug,
+     .failpoint = "kv/apply", .program = "double_free", .needs = CV_NEEDS_TOLERATE,
+     .leader_only = true, .libraft = true, .heap = true, .repeat = CV_TOLERATED},
+    {"rejected_entry", "the same wild pointer", CV_FAULT_MEMORY,
+     "one entry stores through a wild pointer, on every node and at every try; it must be rejected",
+     meet_bug, .failpoint = "kv/stray", .program = "return(wild_pointer)", .needs = CV_NEEDS_REJECT,
+     .leader_only = true, .dies = true, .libraft = true, .heap = true, .repeat = CV_REJECTED},
     {"abort", "an abort", CV_FAULT_PROCESS, "abort() on the thread of the loop", fire_once,
      .failpoint = "raftlog/apply", .program = "1*abort", .dies = true, .libraft = true},
     {"hang", "a hang of its loop", CV_FAULT_PROCESS,
@@ -415,6 +436,37 @@ static void poison_entry(struct cv_supervisor *s)
     s->missed |= cv_applied_by(t, UINT64_MAX) >= index;
     CV_AWAIT(s, poisoned(t) >= t->must_stop, cv_recovery_timeout_ms(s));
     let_timeouts_pass(s, 4);
+}
+
+/* Waits for CV_FURTHER writes that are sent from now on, for as long as any are acknowledged. */
+static void send_further_writes(struct cv_supervisor *s)
+{
+    const uint64_t goal = cv_load_acked(s->load) + cv_load_pending(s->load) + CV_FURTHER;
+    cv_load_hurry(s->load, true);
+    while (cv_load_acked(s->load) < goal && s->error == 0 && !s->timed_out) {
+        s->timed_out = !cv_await_acks(s, SOME_WRITES);
+    }
+    cv_load_hurry(s->load, false);
+}
+
+/* Waits for the bug with which every node was started, and for the recovery. Further writes then
+ * show whether the cluster stays up. A baseline that has noticed nothing gets them too. */
+static void meet_bug(struct cv_supervisor *s)
+{
+    await_firing(s, s->t->inject_ns);
+    if (s->missed) {
+        return;
+    }
+    /* Reads and writes of the register begin only now, so that the guilty entry is neither. */
+    cv_load_probe(s->load, s->t->victim);
+    cv_load_use_register(s->load, true);
+    const uint64_t serves_on = cv_load_acked(s->load) + CV_GUILTY_INDEX;
+    CV_AWAIT(s,
+             (s->times.first_ack != 0 && s->times.converged != 0) || s->given_up ||
+                 (s->times.unnoticed && cv_load_acked(s->load) > serves_on),
+             cv_recovery_timeout_ms(s));
+    s->timed_out = s->times.first_ack == 0 && !s->times.unnoticed;
+    send_further_writes(s);
 }
 
 /* ---- combined faults ------------------------------------------------------------------------- */

@@ -28,6 +28,8 @@
  * CV_DOWN. */
 #define MAX_OUT     (1u << 20)
 #define VALUE_BYTES 64
+/* A load that hurries keeps this many writes in flight. */
+#define HURRY_WRITES 32u
 
 enum state { CLOSED, CONNECTING, OPEN };
 
@@ -42,6 +44,8 @@ struct conn
     /* Operations are @period_ns apart on average, and @rng decides the jitter. */
     uint64_t period_ns, rng;
     bool probe;
+    /* True if the last answer was no error. */
+    bool accepts;
     uint64_t count;
     /* The last write to the register key has been answered once @head has reached this position in
      * the queue. */
@@ -56,7 +60,7 @@ struct conn
 struct cv_load
 {
     unsigned nodes, clients, run;
-    bool etcd, stopped;
+    bool etcd, stopped, spares_register, hurries;
     uint64_t acked;
     struct cv_history *history;
     /* There is a writer for each node, and then a probe for each. etcd has only writers. */
@@ -130,6 +134,7 @@ static void conn_down(struct cv_load *l, struct conn *c, uint64_t now)
     }
     c->fd = -1;
     c->state = CLOSED;
+    c->accepts = false;
     c->retry_ns = l->etcd ? UINT64_MAX : now + RECONNECT_NS;
     c->out_len = c->in_len = 0;
 }
@@ -225,6 +230,7 @@ static void conn_read(struct cv_load *l, struct conn *c)
         while (!l->etcd && c->head != c->tail &&
                (took = cv_resp_parse(c->in + used, c->in_len - used, &r)) > 0) {
             answered(l, &l->history->v[c->queue[c->head++ % c->queue_cap]], &r, now);
+            c->accepts = r.type != '-';
             used += (size_t)took;
         }
         memmove(c->in, c->in + used, c->in_len - used);
@@ -277,7 +283,8 @@ static int next_kind(const struct cv_load *l, struct conn *c)
         size_t unanswered = c->tail - c->head;
         return unanswered < 32 && c->count % (1u << unanswered) == 0 ? CV_GET_REGISTER : -1;
     }
-    return !l->etcd && c->count % 4 == 0 && c->head >= c->after_register ? CV_SET_REGISTER : CV_SET;
+    const bool may = !l->etcd && !l->spares_register && c->head >= c->after_register;
+    return may && c->count % 4 == 0 ? CV_SET_REGISTER : CV_SET;
 }
 
 static void arrive(struct cv_load *l, struct conn *c, uint64_t now)
@@ -356,6 +363,16 @@ void cv_load_probe(struct cv_load *l, unsigned node)
     }
 }
 
+void cv_load_use_register(struct cv_load *l, bool on)
+{
+    l->spares_register = !on;
+}
+
+void cv_load_hurry(struct cv_load *l, bool on)
+{
+    l->hurries = on;
+}
+
 void cv_load_stop(struct cv_load *l)
 {
     l->stopped = true;
@@ -381,6 +398,10 @@ size_t cv_load_step(struct cv_load *l, struct pollfd *p)
         while (!l->stopped && now >= c->next_ns) {
             arrive(l, c, now);
             c->next_ns += gap(c);
+        }
+        for (size_t n = c->tail - c->head;
+             l->hurries && c->accepts && !c->probe && n < HURRY_WRITES; n++) {
+            arrive(l, c, now);
         }
         conn_flush(l, c, now);
         if (c->fd >= 0) {

@@ -35,6 +35,14 @@ struct cv_load *cv_load_open(unsigned nodes, const unsigned *ports, bool etcd, u
  * at @node to find stale reads. */
 void cv_load_probe(struct cv_load *l, unsigned node);
 
+/* Says whether writes may go to the register. They may unless this is called. Every other write
+ * has a key of its own, by which it can be looked for afterwards. */
+void cv_load_use_register(struct cv_load *l, bool on);
+
+/* Says whether a node that acknowledges writes gets them as fast as it answers, on top of the fixed
+ * rate. */
+void cv_load_hurry(struct cv_load *l, bool on);
+
 /* Stops sending new operations. Answers to earlier ones are still recorded. */
 void cv_load_stop(struct cv_load *l);
 

@@ -47,6 +47,25 @@ uint64_t cv_poisoned_at(const struct cv_events *e)
     return 0;
 }
 
+uint64_t cv_events_since(const struct cv_events *e, uint32_t event, uint64_t ns)
+{
+    uint64_t n = 0;
+    for (size_t i = 0; i < e->n; i++) {
+        n += e->v[i].event == event && e->v[i].ns >= ns;
+    }
+    return n;
+}
+
+uint64_t cv_acked_since(const struct cv_trial *t, uint64_t ns)
+{
+    uint64_t n = 0;
+    for (size_t i = 0; i < t->ops.n; i++) {
+        const struct cv_op *op = &t->ops.v[i];
+        n += op->kind != CV_GET_REGISTER && op->outcome == CV_OK && op->invoke > ns;
+    }
+    return n;
+}
+
 uint64_t cv_applied_by(const struct cv_trial *t, uint64_t ns)
 {
     uint64_t top = 0;
@@ -217,6 +236,10 @@ static void measure_convergence(const struct cv_trial *t, struct cv_times *m)
         /* Nothing was rolled back, so entries applied before the fault say nothing about the state
          * now. */
         first_index++;
+    }
+    if (t->repeat != CV_ONCE) {
+        /* Replicas that agree on the entry before the guilty one have not got past the bug. */
+        first_index = t->guilty_index;
     }
     if (top < first_index) {
         return;

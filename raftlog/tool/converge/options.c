@@ -62,7 +62,10 @@ static const char help[] =
 static void list_faults(FILE *to)
 {
     for (const struct cv_fault *f = cv_faults; f->name != NULL; f++) {
-        fprintf(to, "%-17s %-16s %s\n", f->name, f->leader_only ? "leader" : "leader, follower",
+        fprintf(to, "%-23s %-16s %s\n", f->name,
+                f->repeat != CV_ONCE ? "every node"
+                : f->leader_only     ? "leader"
+                                     : "leader, follower",
                 f->description);
     }
 }
@@ -352,7 +355,12 @@ static void resolve(struct cv_options *o)
     }
     for (size_t i = 0; i < o->n_faults && !o->all_faults; i++) {
         if (o->faults[i]->leader_only && !o->roles[CV_LEADER]) {
-            usage_error("--fault: '%s' strikes only a leader", o->faults[i]->name);
+            usage_error("--fault: '%s' strikes %s", o->faults[i]->name,
+                        o->faults[i]->repeat != CV_ONCE ? "a leader first" : "only a leader");
+        }
+        if (o->faults[i]->repeat != CV_ONCE && o->soak_s != 0) {
+            usage_error("--fault: '%s' needs a new cluster, and is no part of a soak",
+                        o->faults[i]->name);
         }
     }
     check_etcd(o);

@@ -12,6 +12,8 @@
  *   detection             a memory fault leaves a violation record that says what and where; an error on
  *                         the guarded heap is found before the client is answered
  *   liveness              writes came back, the replicas converged, nobody died unasked
+ *   repeat                a bug that every node has strikes on each; the guilty write is there, or
+ *                         is rejected; many further writes pass in one term
  *   quiet                 replaces liveness after a poisoned entry: no exit, no election storm */
 #include "trial.h"
 
@@ -36,6 +38,11 @@ static void reads(const struct cv_trial *t, struct cv_judgement *j);
 static void detection(const struct cv_trial *t, const struct cv_times *m, struct cv_judgement *j);
 static void liveness(const struct cv_trial *t, const struct cv_times *m, struct cv_judgement *j);
 static void quiet(const struct cv_trial *t, const struct cv_times *m, struct cv_judgement *j);
+static void struck_everywhere(const struct cv_trial *t, const struct cv_times *m,
+                              struct cv_judgement *j);
+static void guilty_write(const struct cv_trial *t, struct cv_judgement *j);
+static void further_writes(const struct cv_trial *t, const struct cv_times *m,
+                           struct cv_judgement *j);
 
 void cv_judge(const struct cv_trial *t, const struct cv_times *times, struct cv_judgement *out)
 {
@@ -48,6 +55,14 @@ void cv_judge(const struct cv_trial *t, const struct cv_times *times, struct cv_
     reads(t, out);
     detection(t, times, out);
     (t->must_stop != 0 ? quiet : liveness)(t, times, out);
+    if (t->repeat != CV_ONCE && t->guarded && times->first_ack != 0) {
+        struck_everywhere(t, times, out);
+        guilty_write(t, out);
+        further_writes(t, times, out);
+    } else if (t->repeat != CV_ONCE && times->first_ack != 0 &&
+               cv_acked_since(t, times->first_ack) < CV_FURTHER) {
+        complain(out, CV_UNAVAILABLE, "writes came back, but not for long");
+    }
 }
 
 const char *cv_verdict_name(int verdict)
@@ -465,5 +480,70 @@ static void quiet(const struct cv_trial *t, const struct cv_times *m, struct cv_
     j->quiet = j->verdict == CV_CORRECT;
     if (j->quiet) {
         complain(j, CV_UNAVAILABLE, "as required: stopped quietly, with the logs intact");
+    }
+}
+
+/* ---- a bug that every node has --------------------------------------------------------------- */
+
+/* Checks that the bug has struck on each node, and that the node's own count says so. A tolerated
+ * bug must have gone on striking after the recovery. */
+static void struck_everywhere(const struct cv_trial *t, const struct cv_times *m,
+                              struct cv_judgement *j)
+{
+    const bool tolerated = t->repeat == CV_TOLERATED;
+    for (unsigned n = 0; n < t->nodes; n++) {
+        const struct cv_final *f = &t->final[n];
+        const uint64_t strikes =
+            cv_events_since(&t->ev[n], RGUARD_TRACE_FAULT, tolerated ? m->first_ack : m->fault);
+        if (strikes < (tolerated ? CV_FURTHER : 1)) {
+            complain(j, CV_UNAVAILABLE, "the bug struck only %" PRIu64 " times on node %u", strikes,
+                     n + 1);
+        } else if (f->counts && tolerated && f->tolerated < CV_FURTHER) {
+            complain(j, CV_UNAVAILABLE, "node %u counts only %" PRIu64 " tolerated errors", n + 1,
+                     f->tolerated);
+        } else if (f->counts && f->rejected != (tolerated ? 0 : 1)) {
+            complain(j, CV_UNAVAILABLE, "node %u counts %" PRIu64 " rejected entries", n + 1,
+                     f->rejected);
+        }
+    }
+}
+
+/* Checks that the guilty write has taken effect if its bug is tolerated, and otherwise that it has
+ * none and was not acknowledged. The digests show that all replicas have the leader's state. */
+static void guilty_write(const struct cv_trial *t, struct cv_judgement *j)
+{
+    if (!t->guilty_found || t->guilty >= t->ops.n) {
+        complain(j, CV_UNAVAILABLE, "no log has a write at index %" PRIu64, t->guilty_index);
+        return;
+    }
+    const bool is_there = cv_bits_get(&t->in_state, t->guilty);
+    if (t->repeat == CV_TOLERATED && t->state_read && !is_there) {
+        complain(j, CV_UNSAFE, "the tolerated write, op %u, cannot be read", t->guilty);
+    } else if (t->repeat == CV_REJECTED && (is_there || t->ops.v[t->guilty].outcome == CV_OK)) {
+        complain(j, CV_UNSAFE, "the rejected write, op %u, %s", t->guilty,
+                 is_there ? "can be read" : "was acknowledged");
+    }
+}
+
+/* Checks that CV_FURTHER writes have followed the recovery, and that no node has seen a newer term
+ * from the recovery until the last of them. */
+static void further_writes(const struct cv_trial *t, const struct cv_times *m,
+                           struct cv_judgement *j)
+{
+    const uint64_t acked = cv_acked_since(t, m->first_ack), end = t->ops.v[t->ops.n - 1].invoke;
+    if (acked < CV_FURTHER) {
+        complain(j, CV_UNAVAILABLE, "only %" PRIu64 " writes followed the recovery", acked);
+    }
+    for (unsigned n = 0; n < t->nodes; n++) {
+        for (size_t i = 0; i < t->ev[n].n; i++) {
+            const struct rguard_trace_record *r = &t->ev[n].v[i];
+            if (r->term > m->term && r->ns <= end) {
+                complain(j, CV_UNAVAILABLE,
+                         "node %u began term %" PRIu64
+                         ", %.0f ms after the recovery in term %" PRIu64,
+                         n + 1, r->term, cv_ms(m->first_ack, r->ns), m->term);
+                return;
+            }
+        }
     }
 }

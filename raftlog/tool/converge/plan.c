@@ -70,11 +70,12 @@ static void make_case(struct cv_report *r, const struct cv_fault *f, int role, b
 
 /* Returns true if @f at @role gets rows. A soak leaves out the kills that need 1 GiB of extra
  * memory or the default timeouts: they add nothing new, and would slow every fault on their
- * cluster. */
+ * cluster. It also leaves out the bugs that every node has, since a cluster is started with one. */
 static bool is_wanted(const struct cv_options *o, const struct cv_fault *f, int role)
 {
     return o->roles[role] && (role == CV_LEADER || !f->leader_only) &&
-           (o->soak_s == 0 || !(f->needs & (CV_NEEDS_BALLAST | CV_NEEDS_DEFAULTS)));
+           (o->soak_s == 0 ||
+            (!(f->needs & (CV_NEEDS_BALLAST | CV_NEEDS_DEFAULTS)) && f->repeat == CV_ONCE));
 }
 
 static int make_rows(struct cv_report *r)
@@ -108,7 +109,7 @@ static void say_which(const struct cv_row *row, size_t done, size_t total)
     fprintf(stderr, total != 0 ? "[%zu/%zu] " : "[%zu] ", done, total);
     bool bare_kv = row->system == CV_LIBRAFT && row->engine == CV_ARENA;
     fprintf(stderr, "%s, %s at %s", bare_kv ? "bare libraft" : cv_row_words(row), row->fault->name,
-            row->role == CV_LEADER ? "the leader" : "a follower");
+            cv_row_target(row));
 }
 
 /* Shows on a terminal which run is under way. The line with its result overwrites this one. */
@@ -204,12 +205,13 @@ static int run_series(struct plan *p, size_t planned)
 }
 
 /* Returns true if a second run on the same cluster would measure something else than the first: a
- * raised stall timeout, or the pause with which a process backs off when it restarts again. */
+ * raised stall timeout, the pause with which a process backs off when it restarts again, or a bug
+ * that is tolerated already. */
 static bool needs_new_cluster(const struct cv_row *row)
 {
     const struct cv_fault *f = row->fault;
     const bool restarts = row->system == CV_RAFTGUARD && row->engine == CV_SQLITE;
-    return f->raises_stall_timeout || (restarts && (f->heap || f->dies));
+    return f->raises_stall_timeout || f->repeat != CV_ONCE || (restarts && (f->heap || f->dies));
 }
 
 static int fill_row(struct plan *p, struct cv_row *row, size_t goal)

@@ -134,7 +134,7 @@ static int check_sites(struct cv_cluster *c, bool *lacks)
 int cv_preflight(const struct cv_options *o, bool *lacks)
 {
     struct cv_cluster c;
-    int rv = cv_cluster_open(&c, o, CV_RAFTGUARD, CV_OWN, 0);
+    int rv = cv_cluster_open(&c, o, CV_RAFTGUARD, CV_OWN, 0, NULL);
     for (size_t i = 0; rv == 0 && i < sizeof questions / sizeof *questions; i++) {
         rv = ask(&c, &questions[i]);
     }

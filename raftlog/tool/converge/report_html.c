@@ -13,7 +13,7 @@
 
 /* A report with more rows gets an overview table instead of one chart, and a scale for each
  * case. */
-#define FEW_ROWS 16
+#define FEW_ROWS 20
 
 static const char style[] =
     ":root{color-scheme:light dark;--bg:#ffffff;--fg:#1c2026;--dim:#59626d;--line:#dde1e6;"
@@ -38,8 +38,9 @@ static const char style[] =
     "path.curve{stroke-width:2;stroke:currentColor;fill:none}\n"
     ".timeout{stroke:var(--dim);stroke-dasharray:3 3}.ack{stroke:#2fa36a;stroke-width:1.5}\n"
     ".leader{--c:var(--fg)}.follower{--c:var(--grey)}.candidate{--c:#e3c218}"
-    ".contained{--c:#dc4a52}.probation{--c:#f3a9ad}.down{--c:#8c1c24}.starting{--c:#f0e2a0}\n"
-    ".leader,.follower,.candidate,.contained,.probation,.down,.starting{fill:var(--c)}\n"
+    ".contained{--c:#dc4a52}.probation{--c:#f3a9ad}.down{--c:#8c1c24}.starting{--c:#f0e2a0}"
+    ".blocked{--c:#e07b27}\n"
+    ".leader,.follower,.candidate,.contained,.probation,.down,.starting,.blocked{fill:var(--c)}\n"
     ".scroll{overflow-x:auto}.grid{stroke:var(--line)}\n"
     ".swatch{display:inline-block;width:10px;height:10px;margin-right:4px;"
     "background:currentColor}\n"
@@ -93,6 +94,26 @@ static struct cv_figure catch_up_median(const struct cv_row *row)
     return cv_figure(ms < cv_summarise(&row->convergence).p50 ? ms : (double)NAN);
 }
 
+/* Formats a count of the rows whose bug is on every node. The other rows get a dash. */
+static struct cv_figure count_after_bug(const struct cv_row *row, bool applies, uint64_t n)
+{
+    struct cv_figure f = {"-"};
+    if (row->fault->repeat != CV_ONCE && applies) {
+        snprintf(f.text, sizeof f.text, "%" PRIu64, n);
+    }
+    return f;
+}
+
+static struct cv_figure further_writes(const struct cv_row *row)
+{
+    return count_after_bug(row, true, row->further);
+}
+
+static struct cv_figure tolerated_errors(const struct cv_row *row)
+{
+    return count_after_bug(row, row->tolerated != 0, row->tolerated);
+}
+
 /* Defines a column's function that returns one @quantile of a row's @samples. */
 #define QUANTILE(name, samples, quantile)                       \
     static struct cv_figure name(const struct cv_row *row)      \
@@ -115,7 +136,12 @@ static const struct table verdicts = {
      {"writes lost", cv_lost_figure, NULL},
      {"fast handovers", fast_runs,
       "A fast handover is a run in which the failing leader sent a handover message, and writes "
-      "resumed before any election timeout could expire."}}};
+      "resumed before any election timeout could expire."},
+     {"further writes", further_writes,
+      "After a bug that every node has, at least so many further writes were acknowledged in each "
+      "run. With raftguard they must pass without an election."},
+     {"errors tolerated", tolerated_errors,
+      "Each node has counted at least so many errors as tolerated."}}};
 
 static const struct table recovery = {
     "Until writes resume, in ms",
@@ -294,8 +320,8 @@ static void problems(const struct cv_report *r, bool baselines, struct cv_text *
                 cv_text_add(out, "<h2>%s</h2><ul>\n", cv_problems_title(baselines));
             }
             any = true;
-            cv_text_add(out, "<li><b>%s</b>, %s at the %s, run %u: <b>%s</b>", cv_row_words(row),
-                        row->fault->name, cv_role_name(row->role), run->number,
+            cv_text_add(out, "<li><b>%s</b>, %s at %s, run %u: <b>%s</b>", cv_row_words(row),
+                        row->fault->name, cv_row_target(row), run->number,
                         cv_verdict_name(run->judgement.verdict));
             for (unsigned n = 0; n < run->judgement.n_reasons; n++) {
                 cv_text_add(out, "<br>&ndash; ");

@@ -57,6 +57,9 @@ static void json_run(struct cv_json *j, const struct cv_run *k)
     cv_json_close(j, '}');
     cv_json_uint(j, "acked", k->judgement.acked);
     cv_json_uint(j, "lost", k->judgement.lost);
+    cv_json_uint(j, "elections", k->elections);
+    cv_json_uint(j, "further_writes", k->further);
+    cv_json_uint(j, "tolerated", k->tolerated);
     cv_json_uint(j, "logs_checked", k->logs_checked);
     cv_json_uint(j, "trace_records_lost", k->trace_lost);
     cv_json_string(j, "violation", k->violation[0] != '\0' ? k->violation : NULL);
@@ -76,6 +79,7 @@ static void json_row(struct cv_json *j, const struct cv_row *row)
     cv_json_string(j, "engine", cv_engine_name(row->engine));
     cv_json_string(j, "fault", row->fault->name);
     cv_json_string(j, "role", cv_role_name(row->role));
+    cv_json_bool(j, "every_node", row->fault->repeat != CV_ONCE);
     cv_json_uint(j, "runs", row->n_runs);
     cv_json_uint(j, "correct", row->correct);
     cv_json_uint(j, "unavailable", row->unavailable);

@@ -44,7 +44,7 @@ static void heads(const struct cv_report *r, const char *format, struct cv_text 
 static void lines(const struct cv_report *r, const struct markup *m, struct cv_text *out)
 {
     for (size_t i = 0; i < r->n_rows; i += cv_case_rows(r, i)) {
-        cv_text_add(out, m->line, r->rows[i].fault->name, cv_role_name(r->rows[i].role));
+        cv_text_add(out, m->line, r->rows[i].fault->name, cv_row_role(&r->rows[i]));
         for (int column = 0; column < COLUMNS; column++) {
             const struct cv_row *row = in_column(&r->rows[i], cv_case_rows(r, i), column);
             if (row != NULL) {

@@ -42,9 +42,24 @@ const char *cv_row_words(const struct cv_row *row)
                                        : "libraft alone";
 }
 
+const char *cv_row_target(const struct cv_row *row)
+{
+    return row->fault->repeat != CV_ONCE ? "every node"
+           : row->role == CV_LEADER      ? "the leader"
+                                         : "a follower";
+}
+
+const char *cv_row_role(const struct cv_row *row)
+{
+    return row->fault->repeat != CV_ONCE ? "all" : cv_role_name(row->role);
+}
+
 void cv_say_case(const struct cv_row *row, struct cv_text *out)
 {
-    cv_text_add(out, "%s hit by %s", row->role == CV_LEADER ? "Leader" : "Follower",
+    cv_text_add(out, "%s hit by %s",
+                row->fault->repeat != CV_ONCE ? "All nodes"
+                : row->role == CV_LEADER      ? "Leader"
+                                              : "Follower",
                 row->fault->words);
 }
 
@@ -63,7 +78,9 @@ static bool say_cost(const struct cv_row *row, bool again, struct cv_text *out)
         return false;
     }
     if (w.n == 0) {
-        cv_text_add(out, "writes never came back");
+        const bool fell = row->fault->repeat != CV_ONCE && row->crash.n == row->n_runs;
+        cv_text_add(out, fell ? "the nodes crashed and the cluster did not recover"
+                              : "writes never came back");
         return false;
     }
     if (cv_row_found_late(row)) {
@@ -99,7 +116,9 @@ void cv_say_story(const struct cv_report *r, struct cv_text *out)
     }
     cv_text_add(out, "%s%s of %u nodes was hit by %s. With %s, ",
                 cv_exit_code(r) != 0 ? "FAILED: " : "",
-                row->role == CV_LEADER ? "The leader" : "A follower in a cluster",
+                row->fault->repeat != CV_ONCE ? "Each"
+                : row->role == CV_LEADER      ? "The leader"
+                                              : "A follower in a cluster",
                 r->options->nodes, row->fault->words, cv_row_words(row));
     bool again = say_cost(row, false, out);
     if (baseline != NULL) {
@@ -205,8 +224,8 @@ static void text_row(const struct cv_row *row, int width, struct cv_text *out)
     struct cv_summary w = cv_summarise(&row->write_recovery);
     struct cv_summary c = cv_summarise(&row->convergence);
     cv_text_add(out, "%-10s %-6s %-*s %-9s %4zu %7u %7u %6u", cv_system_name(row->system),
-                cv_engine_name(row->engine), width, row->fault->name, cv_role_name(row->role),
-                row->n_runs, row->correct, row->unavailable, row->unsafe);
+                cv_engine_name(row->engine), width, row->fault->name, cv_row_role(row), row->n_runs,
+                row->correct, row->unavailable, row->unsafe);
     cell(out, w.min, 7);
     cell(out, w.p50, 7);
     cell(out, w.p95, 7);
@@ -235,6 +254,11 @@ static void text_row(const struct cv_row *row, int width, struct cv_text *out)
     if (row->crash.n != 0) {
         cv_text_add(out, "  (%zu crashed, gone after %s ms)", row->crash.n,
                     cv_figure(cv_summarise(&row->crash).p50).text);
+    }
+    if (row->further != 0) {
+        cv_text_add(out, "  (%" PRIu64 " further writes", row->further);
+        cv_text_add(out, row->tolerated != 0 ? ", %" PRIu64 " errors tolerated)" : ")",
+                    row->tolerated);
     }
     if (row->quiet != 0) {
         cv_text_add(out, "  (%u as required)", row->quiet);
@@ -274,7 +298,7 @@ static void text_phases(const struct cv_report *r, struct cv_text *out)
                                         &row->rollback,  &row->handover, &row->election,
                                         &row->first_ack, &row->catch_up, &row->fall};
         cv_text_add(out, "%-10s %-6s %-*s %-9s", cv_system_name(row->system),
-                    cv_engine_name(row->engine), width, row->fault->name, cv_role_name(row->role));
+                    cv_engine_name(row->engine), width, row->fault->name, cv_row_role(row));
         for (size_t k = 0; k < sizeof p / sizeof *p; k++) {
             double ms = cv_summarise(p[k]).p50;
             if (isfinite(ms)) {
@@ -303,7 +327,7 @@ static void text_problems(const struct cv_report *r, bool baselines, struct cv_t
             }
             any = true;
             cv_text_add(out, "run %u, %s %s/%s: %s\n", run->number, cv_row_words(row),
-                        cv_role_name(row->role), row->fault->name,
+                        cv_row_role(row), row->fault->name,
                         cv_verdict_name(run->judgement.verdict));
             for (unsigned n = 0; n < run->judgement.n_reasons; n++) {
                 cv_text_add(out, "    %s\n", run->judgement.reasons[n]);

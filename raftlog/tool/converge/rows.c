@@ -2,6 +2,7 @@
 /* Derives the figures of one run, and sums runs up in rows. */
 #include <math.h>
 #include <stdlib.h>
+#include <sys/param.h>
 
 #include "converge.h"
 
@@ -92,6 +93,22 @@ static double fall_percent(const struct cv_trial *t, uint64_t from, uint64_t to)
     return offered >= 20 && !t->untraced ? fmax(0, 100 - 100.0 * acked / offered) : (double)NAN;
 }
 
+/* Counts the elections, and what has followed a bug that every node has. */
+static void count_aftermath(struct cv_run *run, const struct cv_trial *t)
+{
+    const struct cv_times *m = &run->times;
+    const uint64_t back = m->unnoticed ? m->fault : m->first_ack;
+    run->further = t->repeat != CV_ONCE && back != 0 ? cv_acked_since(t, back) : 0;
+    run->tolerated = UINT64_MAX;
+    run->elections = 0;
+    for (unsigned n = 0; n < t->nodes; n++) {
+        run->tolerated = MIN(run->tolerated, t->final[n].tolerated);
+        run->elections += (unsigned)(cv_events_since(&t->ev[n], RGUARD_TRACE_LEADER, m->fault) -
+                                     cv_events_since(&t->ev[n], RGUARD_TRACE_LEADER,
+                                                     MAX(m->fault, end_of_load(t))));
+    }
+}
+
 void cv_run_derive(struct cv_run *run, const struct cv_trial *t, const struct cv_options *o)
 {
     const struct cv_times *m = &run->times;
@@ -106,6 +123,11 @@ void cv_run_derive(struct cv_run *run, const struct cv_trial *t, const struct cv
     run->after_notice_ms = cv_ms(notice_at(m), m->first_ack);
     run->load_s = t->ops.n != 0 ? cv_ms(t->ops.v[0].invoke, end_of_load(t)) / 1e3 : 0;
     run->phases = phases_of(t, m);
+    count_aftermath(run, t);
+    if (t->repeat != CV_ONCE && !t->guarded && run->further < CV_FURTHER) {
+        /* A baseline that takes a few writes between two crashes has not recovered. */
+        run->write_recovery_ms = run->convergence_ms = run->catch_up_ms = (double)NAN;
+    }
     bool may_crash = !t->guarded && t->fault_class == CV_FAULT_MEMORY;
     run->crash_ms = may_crash ? cv_ms(m->fault, t->victim_down_ns) : (double)NAN;
     double limit = (double)o->election_ms - 2.0 * (double)o->heartbeat_ms;
@@ -135,6 +157,11 @@ static void keep_events(struct cv_timeline *k, const struct cv_trial *t, unsigne
             /* A lasting fault fires again and again, and only the first time is shown. */
             continue;
         }
+        if (r->event == RGUARD_TRACE_FAULT && r->ns > k->times.fault && t->repeat != CV_ONCE &&
+            i + 1 < t->ev[n].n && r[1].event == RGUARD_TRACE_APPLIED) {
+            /* A bug that repeats is shown only where it keeps an entry from being applied. */
+            continue;
+        }
         if (untold && r->ns > death.ns) {
             cv_events_add(&k->ev[n], &death);
         }
@@ -161,6 +188,7 @@ static void keep_timeline(struct cv_timeline *k, const struct cv_run *run, const
                               .victim = t->victim,
                               .leader0 = t->leader0,
                               .number = run->number,
+                              .all_hit = t->repeat != CV_ONCE,
                               .end_ns = end_of_load(t),
                               .times = run->times};
     for (unsigned n = 0; n < t->nodes; n++) {
@@ -196,6 +224,8 @@ bool cv_row_add(struct cv_row *row, const struct cv_run *run, const struct cv_tr
     row->load_s += run->load_s;
     row->acked += run->judgement.acked;
     row->lost += run->judgement.lost;
+    row->further = row->n_runs == 1 ? run->further : MIN(row->further, run->further);
+    row->tolerated = row->n_runs == 1 ? run->tolerated : MIN(row->tolerated, run->tolerated);
     add(&row->write_recovery, run->write_recovery_ms);
     add(&row->convergence, run->convergence_ms);
     add(&row->longest_gap, run->longest_gap_ms);

@@ -25,6 +25,8 @@
 #define SILENT_NS 1500000000u
 /* The load goes on for this long after a cluster's last recovery, to expose late effects. */
 #define AFTER_MS 200u
+/* A node tries an entry this many times before it gives up on it. */
+#define TRIES    2u
 #define DRAIN_MS 1000u
 #define END_MS   5000u
 
@@ -50,6 +52,7 @@ static void warm_up(struct cv_supervisor *s, bool first, uint64_t *rng)
     }
     s->load =
         cv_load_open(c->n, ports, c->system == CV_ETCD, s->number, cv_random(rng), &s->t->ops);
+    cv_load_use_register(s->load, s->t->repeat == CV_ONCE);
     for (unsigned id = 1; id <= c->n && c->options->soak_s != 0; id++) {
         cv_load_probe(s->load, id);
     }
@@ -71,7 +74,7 @@ static bool has_recovered(const struct cv_supervisor *s)
 static bool is_hopeless(const struct cv_supervisor *s)
 {
     const struct cv_times *m = &s->times;
-    return s->t->must_stop != 0 || (s->given_up && m->first_ack != 0) ||
+    return s->t->must_stop != 0 || s->timed_out || (s->given_up && m->first_ack != 0) ||
            (m->unnoticed && cv_now() - m->fault > SILENT_NS);
 }
 
@@ -175,7 +178,9 @@ static int run_once(struct cv_cluster *c, struct cv_strike *k, const struct cv_t
                            .guarded = c->system == CV_RAFTGUARD,
                            .untraced = c->system == CV_ETCD,
                            .before_answer = on_guarded_heap,
-                           .fault_class = fault->fault_class};
+                           .fault_class = fault->fault_class,
+                           .repeat = fault->repeat,
+                           .guilty_index = fault->repeat != CV_ONCE ? CV_GUILTY_INDEX : 0};
     if (before != NULL) {
         t->index0 = before->final[0].applied;
         memcpy(t->damaged, before->damaged, sizeof t->damaged);
@@ -185,11 +190,18 @@ static int run_once(struct cv_cluster *c, struct cv_strike *k, const struct cv_t
         return rv;
     }
     cv_cluster_next_run(c);
+    /* A bug that every node has is armed from the start, and strikes when its entry comes. */
+    t->inject_ns = t->repeat != CV_ONCE ? cv_now() : 0;
+    for (unsigned i = 0; i < c->n && t->repeat != CV_ONCE; i++) {
+        s.may_die[i] = fault->dies && !on_guarded_heap ? TRIES : 0;
+    }
     t->victim = choose_victim(t, k->row->role, &k->seed);
     warm_up(&s, before == NULL, &k->seed);
-    s.missed |= leader_changed(t, UINT64_MAX);
+    /* A bug that every node has may have struck already, and has then changed the leader. */
+    const uint64_t struck = cv_event_after(&t->ev[t->victim - 1], RGUARD_TRACE_FAULT, t->inject_ns);
+    s.missed |= leader_changed(t, struck != 0 ? struck : UINT64_MAX);
     if (!s.missed && s.error == 0) {
-        s.may_die[t->victim - 1] = fault->dies && !on_guarded_heap;
+        s.may_die[t->victim - 1] += t->repeat == CV_ONCE && fault->dies && !on_guarded_heap;
         fault->script(&s);
     }
     watch(&s, last);
@@ -252,7 +264,8 @@ int cv_run_series(const struct cv_options *o, struct cv_strike *strikes, size_t 
     for (size_t i = 0; i < *n; i++) {
         needs |= strikes[i].row->fault->needs;
     }
-    int rv = cv_cluster_open(&c, o, strikes->row->system, strikes->row->engine, needs);
+    int rv = cv_cluster_open(&c, o, strikes->row->system, strikes->row->engine, needs,
+                             strikes->row->fault);
     for (bool last = false; rv == 0 && !last; done++) {
         last = done + 1 == *n || cv_now() >= until;
         rv = run_once(&c, &strikes[done], done != 0 ? &strikes[done - 1].trial : NULL, last);

@@ -28,6 +28,8 @@ struct cv_supervisor
     bool kept_down[CV_MAX_NODES];
     /* True if a node could not be restarted, usually because it exits at every start. */
     bool given_up;
+    /* True if the script has waited in vain for the recovery. */
+    bool timed_out;
     /* True if the fault was not injected as intended. */
     bool missed;
     /* The error is 0, CV_INTERRUPTED or -1. */

@@ -73,7 +73,19 @@ struct cv_final
     uint64_t applied, digest;
     /* True if the node does not serve or does not vote. */
     bool out_of_service;
+    /* True if the node reports how many errors it has tolerated and how many entries it has
+     * rejected. A program of --node need not. */
+    bool counts;
+    uint64_t tolerated, rejected;
 };
+
+/* A bug may repeat on every node and at every try. The cluster must then tolerate it, or else reject
+ * the guilty entry, which is the first that has the bug. */
+enum cv_repeat { CV_ONCE = 0, CV_TOLERATED, CV_REJECTED };
+/* The guilty entry has this index, which a new cluster reaches soon after its warm-up. */
+#define CV_GUILTY_INDEX 300u
+/* After the recovery from such a bug, this many further writes must pass without an election. */
+#define CV_FURTHER 10000u
 
 enum cv_fault_class {
     CV_FAULT_MEMORY,
@@ -103,6 +115,9 @@ struct cv_trial
      * replicas must stop applying. It is 0 for other faults. */
     unsigned must_stop;
     int fault_class;
+    /* This is an enum cv_repeat. Unless it is CV_ONCE, the entry at @guilty_index has the bug. */
+    int repeat;
+    uint64_t guilty_index;
 
     /* The supervisor took this time right before it armed the failpoint or sent the signal. */
     uint64_t inject_ns;
@@ -133,6 +148,9 @@ struct cv_trial
     bool log_read[CV_MAX_NODES];
     /* These are the writes that were found in each node's log. */
     struct cv_bits in_log[CV_MAX_NODES];
+    /* True if a log had a write at or after @guilty_index. The first one has the seq @guilty. */
+    bool guilty_found;
+    uint32_t guilty;
     /* This text says why a node's log could not be read. It is "" if it could. */
     char log_error[CV_MAX_NODES][160];
     /* True if the final leader answered the reads of all acknowledged writes. */
@@ -140,7 +158,7 @@ struct cv_trial
     /* This node was the final leader, at which the writes were read back. */
     unsigned read_at;
     /* These are the writes, other than those to the register key, that could be read back from the
-     * final leader. */
+     * final leader. Those of unknown outcome are looked for too. */
     struct cv_bits in_state;
     /* At the end the register, the one key that is overwritten again and again, held this value:
      * the seq of a write, -1 for nil, or CV_GARBAGE. */
@@ -198,6 +216,11 @@ uint64_t cv_event_after(const struct cv_events *e, uint32_t event, uint64_t ns);
 /* Returns the time at which the replica gave up on an entry that makes its engine fail at every
  * attempt (a poisoned entry), or 0. */
 uint64_t cv_poisoned_at(const struct cv_events *e);
+
+/* Returns how many records of @event there are at or after @ns. */
+uint64_t cv_events_since(const struct cv_events *e, uint32_t event, uint64_t ns);
+/* Returns how many writes that were sent after @ns have been acknowledged. */
+uint64_t cv_acked_since(const struct cv_trial *t, uint64_t ns);
 
 /* Returns the highest index that any replica had applied at @ns. */
 uint64_t cv_applied_by(const struct cv_trial *t, uint64_t ns);
