@@ -21,6 +21,8 @@
 enum { GREEN = 0, CRASH = 127, LIVENESS = 128, SAFETY = 129, ANY = -1 };
 
 #define GREEN_SEEDS 12u
+/* Some schedules were found with a member that catches up slowly. These switches make it do so. */
+#define LAGS ",d43,connect_heartbeat,answer_lost"
 
 static int simulate(const char *off, const char *arguments)
 {
@@ -141,7 +143,7 @@ static void found(const char *name, const char *off, int cut)
 static void found_on_replicas(void **state)
 {
     (void)state;
-    found("d15-applied", "d15", SAFETY);
+    found("d15-applied", "d15" LAGS, SAFETY);
     found("d17", "d17", LIVENESS);
     found("d17-removed", "d17", LIVENESS);
     /* No seed of this schedule shows D18 any more. tests/unit/test_workarounds.c does. */
@@ -154,7 +156,7 @@ static void found_on_replicas(void **state)
     found("d27", "d27", SAFETY);
     found("lone_notice", "d16", SAFETY);
     found("old_leader", "old_leader", LIVENESS);
-    found("muted_read", "muted_read", SAFETY);
+    found("muted_read", "muted_read" LAGS, SAFETY);
     found("outvoted_leads", "late_vote", SAFETY);
     found("new_voters", "new_voters", LIVENESS);
     found("removed", "removed", LIVENESS);
@@ -249,7 +251,7 @@ static void full_disks(void **state)
     found("full_resync", "healing_room", LIVENESS);
     found("full_after_asking", "resync_room", LIVENESS);
     found("full_spare", "resync_spare", LIVENESS);
-    found("full_copy", "resync_copy", LIVENESS);
+    found("full_copy", "resync_copy" LAGS, LIVENESS);
 }
 
 static void wrong_content(void **state)
@@ -257,11 +259,11 @@ static void wrong_content(void **state)
     (void)state;
     found("wrong_snapshot", "vouch", SAFETY);
     found("wrong_snapshot", "tie", SAFETY);
-    found("third_decides", "try_the_log", LIVENESS);
-    found("lagging_voter", "lagging_voter", SAFETY);
+    found("third_decides", "try_the_log" LAGS, LIVENESS);
+    found("lagging_voter", "lagging_voter" LAGS, SAFETY);
     found("reload_again", "reload_again", LIVENESS);
     found("reload_retry", "reload_retry", LIVENESS);
-    found("damage_replaced", "damage_replaced", LIVENESS);
+    found("damage_replaced", "damage_replaced" LAGS, LIVENESS);
     found("not_deterministic", "outvoted", SAFETY);
     found("not_deterministic", "deterministic", LIVENESS);
 }
