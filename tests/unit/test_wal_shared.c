@@ -38,7 +38,9 @@ static struct world
     /* A test may give a mount these operations, to change some of the simulated disk's own. */
     struct rguard_disk_ops ops;
     const struct rguard_disk_ops *sim_ops;
-    uint64_t capacity, segment;
+    uint64_t segment;
+    /* This is the logs' clock, or 0 if they use the real one. */
+    uint64_t now_ms;
 } w;
 
 static uint64_t dice(uint64_t sides)
@@ -51,6 +53,19 @@ static void wake(void *owner)
     (void)owner;
 }
 
+static void take_over_ops(struct rguard_disk *mount)
+{
+    w.sim_ops = mount->ops;
+    w.ops = *mount->ops;
+    mount->ops = &w.ops;
+}
+
+static uint64_t now_ms(struct rguard_disk *mount)
+{
+    (void)mount;
+    return w.now_ms;
+}
+
 static int open_log(struct sim_disk *disk, struct log *log)
 {
     const struct rguard_wal_options o = {.size = sizeof o, .segment_bytes = w.segment, .seed = 1};
@@ -58,6 +73,10 @@ static int open_log(struct sim_disk *disk, struct log *log)
     struct rguard_disk *mount;
     *log = (struct log){0};
     sim_disk_mount(disk, &mount);
+    if (w.now_ms != 0) {
+        take_over_ops(mount);
+        w.ops.now_ms = now_ms;
+    }
     assert_int_equal(rguard__wal_open_disk(mount, &o, &log->wal, &report), 0);
     return rguard__shared_open(log->wal, wake, &log->shared);
 }
@@ -333,29 +352,12 @@ static void again_without(const char *off)
     setenv("RGUARD_TEST_OFF", off, 1);
 }
 
-static void take_over_ops(struct rguard_disk *mount)
-{
-    w.sim_ops = mount->ops;
-    w.ops = *mount->ops;
-    mount->ops = &w.ops;
-}
-
-static uint64_t free_bytes(struct rguard_disk *mount)
-{
-    uint64_t left = w.capacity;
-    (void)mount;
-    for (size_t i = 0, size; sim_file_name(w.disk, i) != NULL; i++) {
-        left -= sim_file(w.disk, sim_file_name(w.disk, i), &size) != NULL ? size : 0;
-    }
-    return left;
-}
-
 /* Leaves so many @segments of free space on the disk. */
 static void leave_space(uint64_t segments)
 {
-    w.capacity += segments * w.segment - free_bytes(NULL);
-    sim_disk_capacity(w.disk, w.capacity);
-    w.ops.free_bytes = free_bytes;
+    struct rguard_disk *mount = w.log.wal->disk;
+    sim_disk_capacity(w.disk, INT64_MAX);
+    sim_disk_capacity(w.disk, INT64_MAX - mount->ops->free_bytes(mount) + segments * w.segment);
 }
 
 /* Fills about twenty segments with live records of all groups. The segments are larger than usual,
@@ -366,6 +368,7 @@ static void fill(void)
     sim_disk_free(w.disk);
     w.disk = sim_disk_new(1);
     w.segment = 2 * SEGMENT;
+    w.now_ms = 1;
     start();
     for (uint64_t i = 1; i <= CALLS; i++) {
         for (size_t g = 0; g < GROUPS; g++) {
@@ -387,6 +390,7 @@ static bool purge(void)
     rguard__shared_purge(s, s->purge != 0 ? s->purge : UINT64_MAX);
     s->again_ms = 0;
     for (int i = 0; i < 2000 && s->failed == 0 && s->purge > w.log.wal->base_index; i++) {
+        w.now_ms++;
         rguard__shared_process(s);
     }
     return s->purge <= w.log.wal->base_index;
@@ -395,7 +399,6 @@ static bool purge(void)
 static bool purges_with_space_of(uint64_t segments)
 {
     fill();
-    take_over_ops(w.log.wal->disk);
     leave_space(segments);
     return purge();
 }
@@ -413,14 +416,14 @@ static void test_a_purge_frees_the_front_as_it_goes(void **state)
 static void test_a_purge_waits_for_space_and_leaves_the_rest_to_the_groups(void **state)
 {
     (void)state;
-    assert_false(purges_with_space_of(0));
+    assert_false(purges_with_space_of(1));
     assert_int_equal(rguard__shared_stuck(w.log.shared), -ENOSPC);
     assert_int_equal(append(1), 0);
     flush();
     leave_space(8);
     assert_true(purge());
     again_without("purge_space");
-    assert_false(purges_with_space_of(0));
+    assert_false(purges_with_space_of(1));
     assert_int_equal(w.log.shared->failed, -ENOSPC);
 }
 
