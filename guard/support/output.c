@@ -27,6 +27,10 @@
 
 /* A reader that has made no room for this long counts as stalled, and nothing waits for it. */
 #define PATIENCE_MS 1000u
+/* Callers that are not to wait do so for a terminal all the same, but for at most this many
+ * microseconds in each second. A terminal refuses a write, and does not poll as writable, while
+ * another process is writing to it. */
+#define TERMINAL_US 20000u
 /* This is the device number of /dev/ptmx. Opening that again would create another terminal. */
 #define PTMX 0x502u
 /* The notice of dropped lines has this many strings. */
@@ -37,10 +41,12 @@
 static _Atomic uint64_t dropped, untold;
 /* Standard error has refused every write since this time, or it is 0. */
 static _Atomic uint64_t full_since_ms;
+/* Such callers have waited for this many microseconds in this second of the clock. */
+static _Atomic uint64_t waited_us, waited_in;
 /* `cut` is true if the last write has ended in the middle of a line. */
 static _Atomic bool cut, ending;
 /* These test switches are read in advance, because reading one is not signal-safe. */
-static bool blocks, never_waits;
+static bool blocks, never_waits, skips_terminal;
 
 static void write_parts(struct iovec *parts, unsigned n, bool waits);
 
@@ -48,6 +54,7 @@ __attribute__((constructor)) static void read_switches(void)
 {
     blocks = RGUARD_TEST_OFF("output_drops");
     never_waits = RGUARD_TEST_OFF("last_lines");
+    skips_terminal = RGUARD_TEST_OFF("output_terminal");
 }
 
 static struct iovec part_of(const char *text)
@@ -151,12 +158,36 @@ static long write_once(struct iovec *parts, unsigned n)
     return written;
 }
 
-/* Notes that standard error is full. Returns for how many more ms its reader counts as healthy. */
-static uint64_t patience_left(void)
+static uint64_t now_us(void)
 {
     struct timespec t = {0, 0};
     RGUARD__SYSCALL(SYS_clock_gettime, CLOCK_MONOTONIC, &t);
-    const uint64_t now = (uint64_t)t.tv_sec * 1000 + (uint64_t)t.tv_nsec / 1000000;
+    return (uint64_t)t.tv_sec * 1000000 + (uint64_t)t.tv_nsec / 1000;
+}
+
+/* Waits for another writer to leave the terminal. Returns false if standard error is no terminal,
+ * or if the time for that is used up. */
+static bool await_terminal(void)
+{
+    struct stat st = {.st_mode = 0};
+    const uint64_t began = now_us(), second = began / 1000000;
+    if (atomic_exchange(&waited_in, second) != second) {
+        waited_us = 0;
+    }
+    const uint64_t ms = (TERMINAL_US - rguard__min(waited_us, TERMINAL_US)) / 1000;
+    RGUARD__SYSCALL(SYS_fstat, STDERR_FILENO, &st);
+    if (ms == 0 || !S_ISCHR(st.st_mode) || skips_terminal) {
+        return false;
+    }
+    (void)has_room(ms);
+    waited_us += now_us() - began + 1;
+    return true;
+}
+
+/* Notes that standard error is full. Returns for how many more ms its reader counts as healthy. */
+static uint64_t patience_left(void)
+{
+    const uint64_t now = now_us() / 1000;
     const uint64_t before = full_since_ms, since = before != 0 && before < now ? before : now;
     full_since_ms = since;
     return PATIENCE_MS - rguard__min(now - since, PATIENCE_MS);
@@ -174,7 +205,7 @@ static void write_parts(struct iovec *parts, unsigned n, bool waits)
         const uint64_t ms = written == -EAGAIN ? patience_left() : 0;
         if (waits && ms > 0) {
             (void)has_room(ms);
-        } else if (written <= 0 && written != -EINTR) {
+        } else if (written <= 0 && written != -EINTR && !(ms > 0 && await_terminal())) {
             return;
         }
         for (size_t left = written > 0 ? (size_t)written : 0, i = first; left > 0; i++) {
