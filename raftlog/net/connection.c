@@ -8,6 +8,8 @@
  * later, when libuv has closed the socket. */
 #include "raftlog/net/transport.h"
 
+#include "guard/support/support.h"
+
 #include <raftguard/failpoint.h>
 #include <raftguard/testing.h>
 
@@ -202,6 +204,7 @@ static void *resolve(void *descriptor)
     int fd = (int)(intptr_t)descriptor;
     char address[RGUARD_MAX_ADDRESS];
     struct rguard_endpoints found;
+    rguard__unblock_faults();
     if (recv(fd, address, sizeof address, 0) == (ssize_t)sizeof address) {
         rguard__address_resolve(address, &found);
         (void)send(fd, &found, sizeof found, MSG_NOSIGNAL);

@@ -12,6 +12,8 @@
  * check before, and before and after the load. */
 #include "raftlog/net/tls.h"
 
+#include "guard/support/support.h"
+
 #include <raftguard/crc32c.h>
 #include <raftguard/testing.h>
 
@@ -243,6 +245,9 @@ static void check_files(rguard_credentials *k)
 static void *run_thread(void *arg)
 {
     rguard_credentials *k = arg;
+    if (!RGUARD_TEST_OFF("credentials_faults")) {
+        rguard__unblock_faults();
+    }
     uv_mutex_lock(&k->lock);
     while (!k->closed) {
         if (!k->busy) {

@@ -4,10 +4,11 @@
 #include "channel_pair.h"
 
 #include <semaphore.h>
+#include <signal.h>
 #include <stdatomic.h>
 
 static pthread_t loop_thread;
-static atomic_bool holds, held, held_the_loop, clock_is_behind;
+static atomic_bool holds, held, held_the_loop, clock_is_behind, blocks_faults;
 static atomic_uint loads, releases;
 static sem_t go_on;
 static uv_timer_t alive; /* This timer keeps the loop running, which credentials do not. */
@@ -31,6 +32,9 @@ static int load(const char *const *paths, uint64_t arg, void **loaded, char *err
     const bool sound = c != 0 && c == letter(paths[1]) && !clock_is_behind;
     (void)arg;
     if (atomic_exchange(&holds, false)) {
+        sigset_t blocked;
+        pthread_sigmask(SIG_SETMASK, NULL, &blocked);
+        blocks_faults = sigismember(&blocked, SIGSEGV);
         held_the_loop = pthread_equal(pthread_self(), loop_thread);
         held = true;
         while (!held_the_loop && sem_wait(&go_on) != 0) {
@@ -190,6 +194,17 @@ static void test_a_slow_load_does_not_undo_a_later_reload(void **state)
     }
 }
 
+/* A fault whose signal is blocked ends the process without a handover or a record. */
+static void test_a_fault_on_the_thread_reaches_the_handler(void **state)
+{
+    for (int off = 0; off <= 1; off++) {
+        hold(*state);
+        assert_int_equal(blocks_faults, off);
+        assert_ends_with(*state, "ab");
+        switch_off("credentials_faults");
+    }
+}
+
 static void test_the_loop_does_not_wait_for_a_file_system(void **state)
 {
     struct world *w = *state;
@@ -224,6 +239,7 @@ int main(void)
         TEST(test_refused_files_are_tried_again),
         TEST(test_files_that_change_during_a_load_are_not_used),
         TEST(test_a_slow_load_does_not_undo_a_later_reload),
+        TEST(test_a_fault_on_the_thread_reaches_the_handler),
         TEST(test_the_loop_does_not_wait_for_a_file_system),
     };
     return cmocka_run_group_tests_name("credentials", tests, make_folder, remove_credentials);
