@@ -318,7 +318,8 @@ static bool resize_in_place(uint8_t *p, size_t len, size_t *old_len, uintptr_t c
 }
 
 /* As in glibc, a length of 0 frees the block. The C library builds reallocarray() on this. A block
- * that has a mitigation, or is to get one, always moves, and keeps the mitigation. */
+ * that has a mitigation, or is to get one, always moves, and keeps the mitigation. If it grows, it
+ * also keeps what an overrun has written into its padding, as a block that grows in place would. */
 RGUARD_API void *realloc(void *p, size_t len)
 {
     const uintptr_t caller = RGUARD__CALLER;
@@ -332,7 +333,8 @@ RGUARD_API void *realloc(void *p, size_t len)
     }
     void *moved = p == NULL || len > 0 ? allocate(len, rguard__with_flags(caller, flags)) : NULL;
     if (p != NULL && moved != NULL) {
-        rguard__libc_move(moved, p, rguard__min(len, old_len), SIZE_MAX);
+        rguard__libc_move(moved, p, rguard__min(len, old_len + rguard__padding_behind(flags)),
+                          SIZE_MAX);
     }
     if (moved != NULL || len == 0) {
         release(p, "realloc", caller);

@@ -175,6 +175,10 @@ class Mitigations(Probe):
                     "store=104 store=-64 free hits=1100")
         self.passes(f"malloc=40 store=39 mitigate-all={self.BEHIND} resize=41 stored=39 store=104 free check-all")
 
+    def test_a_block_that_grows_keeps_what_its_padding_has_absorbed(self):
+        self.passes(f"mitigate-site={self.BEHIND} at-site=40 store=40 store=103 resize=200 stored=40 stored=103 "
+                    "zero=104 free hits=1000")
+
     def test_a_held_block_is_freed_in_the_end(self):
         self.passes(f"mitigate-all={self.IGNORE} at-site=40 free churn=8000 free hits=1")
         self.finds("double_free", f"mitigate-all={self.IGNORE} at-site={LARGE} free churn=400 free")
