@@ -681,6 +681,7 @@ RGUARD_API const char *rguard_replica_not_ready(rguard_replica *rep);
 
 /* Returns NULL if the replica may be stopped now, because a majority of the voters is ready without
  * it, or because it counts for no majority. Otherwise it returns a static string that says why not.
+ * A member of a cluster that is blocked as a whole may be stopped too.
  *
  * With *@round set to 0, the call asks the other voters, and changes *@round. Call it again with
  * that value after the loop has run, until it returns NULL or the answers are overdue.

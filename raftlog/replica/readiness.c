@@ -30,12 +30,15 @@ void rguard__readiness_process(rguard_replica *rep)
     }
 }
 
-/* A new leader's commit index may be far too low until an entry of its term is committed. */
+/* A new leader's commit index may be far too low until an entry of its term is committed. A lone
+ * voter with a full disk appends no such entry, and needs none. */
 static bool has_caught_up(const rguard_replica *rep)
 {
     const struct raft *r = rep->raft;
+    const bool has_all = rguard__leads_alone(&rep->libraft) &&
+                         rguard__applied(r) >= rguard__stored(r) && !RGUARD_TEST_OFF("ready_alone");
     return rguard__applied(r) >= rep->monitor.readiness.due &&
-           rguard__log_term(r, rguard__applied(r)) == rguard__term(r) &&
+           (rguard__log_term(r, rguard__applied(r)) == rguard__term(r) || has_all) &&
            rep->transfers.receiver == NULL && !rguard__installing(r) &&
            !rguard__state_is_loading(&rep->apply);
 }
@@ -83,6 +86,28 @@ static bool is_ready(rguard_replica *rep, unsigned i, uint64_t round)
     return p->ready[i].id == m.id && p->ready[i].round >= round;
 }
 
+/* Returns true if an entry that keeps failing has blocked this replica, and the leader too if there
+ * is one. A blocked replica still votes, so a member that has applied the entry may need it. */
+static bool is_cluster_blocked(rguard_replica *rep)
+{
+    const struct raft_configuration *members = rguard__members(rep->raft);
+    if (rep->blocked.why != RGUARD_BLOCK_FAILED || RGUARD_TEST_OFF("stoppable_blocked")) {
+        return false;
+    }
+    for (unsigned i = 0; i < members->n && !RGUARD_TEST_OFF("stoppable_vote"); i++) {
+        const struct rguard_member m = rguard__member(rep, &members->servers[i]);
+        const struct rguard_entry_report *report =
+            rguard__entry_report_of(&rep->peers, m.id, rep->blocked.needs);
+        const enum rguard_entry_state state = report != NULL ? report->state : RGUARD_ENTRY_PENDING;
+        const bool is_stuck = state == RGUARD_ENTRY_FAILED || state == RGUARD_ENTRY_BEHIND;
+        const bool has_passed = state == RGUARD_ENTRY_APPLIED || state == RGUARD_ENTRY_REJECTED;
+        if (m.id != rep->node.opt.id && (m.leads ? !is_stuck : has_passed)) {
+            return false;
+        }
+    }
+    return true;
+}
+
 const char *rguard_replica_needed(rguard_replica *rep, uint64_t *round)
 {
     const struct rguard_node *node = &rep->node;
@@ -92,6 +117,9 @@ const char *rguard_replica_needed(rguard_replica *rep, uint64_t *round)
     }
     if (node->muted || !node->started) {
         return node->muted ? rguard_ladder_state_name(node->recovery_state) : "not started";
+    }
+    if (is_cluster_blocked(rep)) {
+        return NULL; /* Nobody is served, and the remedy is to restart the members. */
     }
     const struct raft_configuration *members = rguard__members(rep->raft);
     const bool asks = *round == 0;

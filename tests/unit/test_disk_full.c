@@ -188,6 +188,19 @@ static void test_a_lone_voter_reads_only_once_the_change_is_applied(void **state
     assert_true(serves_a_read());
 }
 
+/* The disk has had no room for an entry of the new term. */
+static void test_a_lone_voter_is_ready_without_a_barrier(void **state)
+{
+    (void)state;
+    lead_behind_the_last_leader();
+    s.raft.configuration.n = 1;
+    assert_string_equal(rguard_replica_not_ready(&s.rep), "catching up");
+    s.raft.commit_index = s.raft.last_applied = 4;
+    assert_null(rguard_replica_not_ready(&s.rep));
+    switch_off("ready_alone");
+    assert_string_equal(rguard_replica_not_ready(&s.rep), "catching up");
+}
+
 static void test_who_answers_a_read_index_round(void **state)
 {
     (void)state;
@@ -213,6 +226,7 @@ int main(void)
         TEST(test_a_read_waits_for_a_commit_of_the_own_term),
         TEST(test_a_non_voter_confirms_no_read),
         TEST(test_a_lone_voter_reads_only_once_the_change_is_applied),
+        TEST(test_a_lone_voter_is_ready_without_a_barrier),
         TEST(test_who_answers_a_read_index_round),
     };
     return cmocka_run_group_tests_name("full", tests, NULL, NULL);
