@@ -20,6 +20,20 @@ int rguard__group_quarantine(const struct rguard_node *node);
 /* Does for a group what rguard__discard_log() does for a lone replica. */
 int rguard__group_discard(struct rguard_node *node, bool all);
 
+/* The replicas of one directory share this state for their bundles (replica/bundle.c). */
+struct rguard_bundle_share
+{
+    /* This replica is writing a bundle, and the others wait for it. It is NULL if none is. */
+    const rguard_replica *writer;
+    /* The logs and the next snapshots of all groups need this many bytes together. */
+    uint64_t needs;
+};
+
+/* Returns what the groups of @h share for their bundles. */
+struct rguard_bundle_share *rguard__host_bundles(struct rguard_host *h);
+/* Returns the directory that the program has named for @h, which a replay does not open. */
+const char *rguard__host_given_dir(const struct rguard_host *h);
+
 /* The functions below work for any replica, on a host or not. */
 
 /* Tells whether no other group is open on this replica's host. What concerns the whole process is

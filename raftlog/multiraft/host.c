@@ -144,12 +144,16 @@ static int open_channel(rguard_host *h, char *errmsg, size_t cap)
 
 static int open_parts(rguard_host *h, char *errmsg, size_t cap)
 {
+    h->given_dir = h->opt.dir;
     rguard__host_replay_prepare(h);
     int rv = rguard__host_handover_open(h);
     if (rv != 0) {
         return rguard__fail(errmsg, cap, rv, "handover page: %s", rguard_strerror(rv));
     }
     rv = directory_open(h, errmsg, cap);
+    if (rv == -ENOSPC) {
+        rguard__bundles_clear(h->opt.dir); /* The next attempt may succeed. */
+    }
     return rv != 0 ? rv : open_channel(h, errmsg, cap);
 }
 
@@ -417,6 +421,16 @@ int rguard__host_admit(struct rguard_replica_options *o, struct rguard_seams *se
 }
 
 /* ---- what replicas share --------------------------------------------------------------------- */
+
+struct rguard_bundle_share *rguard__host_bundles(rguard_host *h)
+{
+    return &h->bundles;
+}
+
+const char *rguard__host_given_dir(const rguard_host *h)
+{
+    return h->given_dir;
+}
 
 bool rguard__is_first_group(const struct rguard_node *node)
 {

@@ -16,6 +16,7 @@
 #ifndef RGUARD_RAFTLOG_MULTIRAFT_H
 #define RGUARD_RAFTLOG_MULTIRAFT_H
 
+#include "raftlog/multiraft/admit.h"
 #include "raftlog/net/codec.h"
 #include "raftlog/net/status.h"
 #include "raftlog/storage/repair.h"
@@ -118,6 +119,8 @@ struct rguard_host
     struct rguard_node node;
     struct rguard_host_options opt;
     char log_dir[PATH_MAX];
+    const char *given_dir; /* The program has named this directory; opt.dir differs in a replay. */
+    struct rguard_bundle_share bundles;
     struct rguard_shared *shared;
     int stuck;      /* This error last kept old segments from being freed, and was logged. */
     bool said_full; /* True once it was logged that there are too many neighbours. */

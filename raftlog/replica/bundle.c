@@ -10,12 +10,13 @@
  * A fatal violation is ordered by the next process image, from the crash file. That image also
  * starts every unfinished bundle over from its record. Meanwhile compaction keeps the snapshot and
  * the entries. The groups of a host share its directory, and its bounds, for their finished
- * bundles.
+ * bundles. They write one at a time, so that only one unfinished bundle is more than its record.
  *
  * Invariant: a file with a bundle's final name is complete. Bundles grow only while the disk has
  * twice the space that log and snapshots need, and are removed once it has less than that need. */
 #include "raftlog/replica/bundle.h"
 
+#include "raftlog/multiraft/admit.h"
 #include "raftlog/storage/bundle.h"
 
 #include <raftguard/data_dir.h>
@@ -45,7 +46,6 @@
 #define RESCUE_BYTES (16u << 20)
 /* The head of a bundle, or one piece of its snapshot, has fewer bytes than this. */
 #define PIECE_BYTES ((1u << 20) + 4096u)
-#define DRAFT       RGUARD_PREFIX_TMP RGUARD_PREFIX_BUNDLE
 
 /* An order is a bundle that is not finished. Between rguard_channel_ops.work() and its callback it
  * belongs to the worker. */
@@ -61,6 +61,7 @@ struct order
     uint8_t *slice;
     size_t used;
     uint64_t expected; /* The entries are expected to take this many bytes. */
+    uint64_t others;   /* The other groups of a host need this many bytes of the disk. */
     uint64_t reserve;  /* The disk must keep this many bytes free. */
     int status;
     bool finished;
@@ -71,6 +72,9 @@ struct rguard_bundles
     /* These absolute paths name the directories of unfinished and of finished bundles. */
     char *drafts, *dir;
     uint64_t most_bytes;
+    /* This points to the host's shared state, or to `own`. */
+    struct rguard_bundle_share *share, own;
+    uint64_t needs;       /* This is the replica's part of share->needs. */
     struct order *orders; /* The first order of this list is the one that is worked on. */
     uint64_t noted;       /* The last violation was at this index. */
     bool busy;            /* True while a worker writes or removes bundles. */
@@ -80,7 +84,7 @@ struct rguard_bundles
 
 static const char *draft_path(const rguard_replica *rep, uint64_t index, char path[PATH_MAX])
 {
-    snprintf(path, PATH_MAX, "%s/" DRAFT "%" PRIu64, rep->bundles->drafts, index);
+    snprintf(path, PATH_MAX, "%s/" RGUARD_PREFIX_DRAFT "%" PRIu64, rep->bundles->drafts, index);
     return path;
 }
 
@@ -93,6 +97,13 @@ static const char *final_path(const rguard_replica *rep, uint64_t index, char pa
     }
     rguard__text_add(&t, "%" PRIu64, index);
     return path;
+}
+
+const char *rguard__bundles_dir(const rguard_replica *rep, char *path)
+{
+    snprintf(path, PATH_MAX, "%s", rep->node.opt.dir);
+    /* A group's directory is groups/ID in the host's. */
+    return rep->node.opt.host != NULL ? dirname(dirname(path)) : path;
 }
 
 /* ---- reports --------------------------------------------------------------------------------- */
@@ -207,38 +218,56 @@ static int open_draft(const rguard_replica *rep, struct rguard_backup *b)
     return rv == 0 && (fflush(b->file) != 0 || ftruncate(fd, (off_t)b->done) != 0) ? -errno : rv;
 }
 
-static void note(rguard_replica *rep, const struct rguard_violation *v, uint64_t index,
-                 uint64_t term, bool in_apply)
+/* Cuts the unfinished file for @record down to that record, or creates it so. After an error the
+ * order holds for this process image only. */
+static void keep_order(const rguard_replica *rep, const struct rguard_bundle_record *record)
 {
-    char path[PATH_MAX];
-    struct rguard_backup b = {.record = {rep->node.opt.group, index, term, in_apply, *v}};
-    if (rep->bundles == NULL || index == rep->bundles->noted ||
-        access(final_path(rep, index, path), F_OK) == 0) {
-        return;
-    }
-    rep->bundles->noted = index;
-    const int rv = index == 0                      ? -ESTALE
-                   : rep->bundles->most_bytes == 0 ? -EFBIG
-                                                   : enqueue(rep, &b.record);
-    if (rv != 0 && rv != -EEXIST) {
-        say_none(rep, index, rv);
-    }
-    if (rv == 0) {
-        (void)open_draft(rep, &b); /* After an error the order holds for this process image only. */
-    }
+    struct rguard_backup b = {.record = *record};
+    (void)open_draft(rep, &b);
     if (b.file != NULL) {
         fclose(b.file);
     }
 }
 
+static void note(rguard_replica *rep, struct rguard_bundle_record record)
+{
+    char path[PATH_MAX];
+    const uint64_t index = record.index;
+    if (rep->bundles == NULL || index == rep->bundles->noted ||
+        access(final_path(rep, index, path), F_OK) == 0) {
+        return;
+    }
+    rep->bundles->noted = index;
+    record.group = rep->node.opt.group;
+    const int rv = index == 0                      ? -ESTALE
+                   : rep->bundles->most_bytes == 0 ? -EFBIG
+                                                   : enqueue(rep, &record);
+    if (rv != 0 && rv != -EEXIST) {
+        say_none(rep, index, rv);
+    }
+    if (rv == 0) {
+        keep_order(rep, &record);
+    }
+}
+
 void rguard__bundle_note(rguard_replica *rep, const struct rguard_violation *v)
 {
-    note(rep, v, v->index, v->term, true);
+    note(rep, (struct rguard_bundle_record){
+                  .index = v->index, .term = v->term, .in_apply = true, .v = *v});
 }
 
 void rguard__bundle_note_between(rguard_replica *rep, const struct rguard_violation *v)
 {
-    note(rep, v, rguard__state_index(&rep->apply), 0, false);
+    note(rep, (struct rguard_bundle_record){.index = rguard__state_index(&rep->apply), .v = *v});
+}
+
+void rguard__bundle_note_error(rguard_replica *rep, const struct rguard_command *c, int error)
+{
+    note(rep, (struct rguard_bundle_record){.index = c->index,
+                                            .term = c->term,
+                                            .in_apply = true,
+                                            .error = error,
+                                            .v = {.term = c->term, .index = c->index}});
 }
 
 bool rguard__bundle_is_owed(const rguard_replica *rep)
@@ -279,7 +308,7 @@ static int write_head(struct order *o)
     }
     i->snapshot_bytes = o->snapshot.head.bytes;
     o->out.form = o->snapshot.head.form;
-    o->reserve = 2 * rguard__compaction_needs(&o->rep->storage, i->snapshot_bytes);
+    o->reserve = 2 * (rguard__compaction_needs(&o->rep->storage, i->snapshot_bytes) + o->others);
     const uint64_t bytes = i->snapshot_bytes + MIN(o->expected, all->most_bytes / 2);
     rv = check_bounds(o, bytes);
     if (rv == 0) {
@@ -363,6 +392,7 @@ static void work(void *order)
 {
     struct order *o = order;
     char path[PATH_MAX];
+    RGUARD_FP_POINT("raftlog/bundle.write", "before a worker writes a part of a bundle");
     o->status = o->status != 0 ? o->status : write_part(o);
     if (o->status != 0) {
         (void)unlink(draft_path(o->rep, o->out.record.index, path));
@@ -452,6 +482,27 @@ static int collect(struct order *o, size_t bytes)
     return 0;
 }
 
+/* Returns how many bytes of the disk the other groups of a host need. */
+static uint64_t others_need(const struct rguard_bundles *all)
+{
+    return RGUARD_TEST_OFF("bundle_others") ? 0 : all->share->needs - all->needs;
+}
+
+/* Tells the other groups of a host that this one needs @bytes of the disk. */
+static void announce_needs(struct rguard_bundles *all, uint64_t bytes)
+{
+    all->share->needs += bytes - all->needs;
+    all->needs = bytes;
+}
+
+/* Lets the next group of a host write, if it was this one's turn. */
+static void end_turn(const rguard_replica *rep)
+{
+    if (rep->bundles->share->writer == rep) {
+        rep->bundles->share->writer = NULL;
+    }
+}
+
 static bool is_planned(const struct order *o)
 {
     return o->out.info.last_index != 0;
@@ -484,6 +535,7 @@ static int plan(struct order *o, bool now)
                                               .last_term = last.term};
     o->collected = base.index;
     o->expected = rep->storage.compaction.bytes;
+    o->others = others_need(rep->bundles);
     return 0;
 }
 
@@ -525,6 +577,7 @@ static void conclude(rguard_replica *rep)
     } else {
         say_none(rep, o->out.record.index, o->status);
     }
+    end_turn(rep);
     rep->bundles->orders = o->next;
     free(o->slice);
     free(o);
@@ -583,9 +636,11 @@ static bool must_make_room(rguard_replica *rep)
 {
     struct rguard_bundles *all = rep->bundles;
     const struct rguard_storage *st = &rep->storage;
+    const uint64_t needs = rguard__compaction_needs(st, st->compaction.state_bytes);
+    /* The segments of the log are in the needs of every group, and must count only once. */
+    announce_needs(all, needs - rguard__compaction_needs(st, 0) + rep->node.seams.log_budget);
     const bool tight =
-        rep->full.now || (all->any && rguard__disk_space(st) <
-                                          rguard__compaction_needs(st, st->compaction.state_bytes));
+        rep->full.now || (all->any && rguard__disk_space(st) < needs + others_need(all));
     all->any = all->any && !tight;
     return tight && rguard__bundles_exist(all->dir) && !RGUARD_TEST_OFF("bundle_yields");
 }
@@ -610,6 +665,10 @@ void rguard__bundles_tick(rguard_replica *rep)
         o->since_ms = now;
         return;
     }
+    if (all->share->writer != NULL && all->share->writer != rep &&
+        !RGUARD_TEST_OFF("bundle_turns")) {
+        return;
+    }
     if (!is_planned(o)) {
         const int rv = plan(o, now - o->since_ms > UINT64_C(2) * rep->node.opt.election_ms);
         if (rv == -EAGAIN) {
@@ -617,6 +676,7 @@ void rguard__bundles_tick(rguard_replica *rep)
         }
         o->status = rv;
     }
+    all->share->writer = rep;
     next_part(o);
 }
 
@@ -644,7 +704,7 @@ static int resume(void *replica, const char *name)
     rguard_replica *rep = replica;
     struct rguard_bundle_record record;
     char path[PATH_MAX], own[PATH_MAX];
-    if (fnmatch(DRAFT "+([0-9])", name, FNM_EXTMATCH) != 0) {
+    if (fnmatch(RGUARD_PATTERN_DRAFT, name, FNM_EXTMATCH) != 0) {
         return 0;
     }
     snprintf(path, sizeof path, "%s/%s", rep->bundles->drafts, name);
@@ -652,6 +712,8 @@ static int resume(void *replica, const char *name)
         strcmp(path, draft_path(rep, record.index, own)) != 0 ||
         RGUARD_TEST_OFF("bundle_resumes") || enqueue(rep, &record) != 0) {
         (void)unlink(path);
+    } else {
+        keep_order(rep, &record);
     }
     return 0;
 }
@@ -669,26 +731,24 @@ static void note_crash(rguard_replica *rep)
     if ((crash.flags & RGUARD__CRASH_IN_ENTRY) != 0) {
         rguard__bundle_note(rep, &crash.v);
     } else if ((crash.flags & RGUARD__CRASH_FAULT) != 0 && rep->node.opt.host == NULL) {
-        note(rep, &crash.v, rguard_wal_last_index(rep->node.wal), 0, false);
+        note(rep, (struct rguard_bundle_record){.index = rguard_wal_last_index(rep->node.wal),
+                                                .v = crash.v});
     }
 }
 
 int rguard__bundles_open(rguard_replica *rep, char *errmsg, size_t cap)
 {
+    char path[PATH_MAX];
     struct rguard_bundles *all = rep->bundles = calloc(1, sizeof *all);
-    if (all == NULL || (all->drafts = realpath(rep->node.opt.dir, NULL)) == NULL ||
-        (all->dir = strdup(all->drafts)) == NULL) {
+    if (all == NULL) {
+        return rguard__fail(errmsg, cap, -ENOMEM, "out of memory");
+    }
+    all->share = rep->node.opt.host != NULL ? rguard__host_bundles(rep->node.opt.host) : &all->own;
+    /* The folders of a host may be links, so neither path follows from the other. */
+    if ((all->drafts = realpath(rep->node.opt.dir, NULL)) == NULL ||
+        (all->dir = realpath(rguard__bundles_dir(rep, path), NULL)) == NULL) {
         return rguard__fail(errmsg, cap, -errno, "%s: %s", rep->node.opt.dir,
                             rguard_strerror(-errno));
-    }
-    if (rep->node.opt.host != NULL) {
-        /* A group's directory is groups/ID in the host's. Its folders may be links. */
-        char path[PATH_MAX];
-        snprintf(path, sizeof path, "%s", rep->node.opt.dir);
-        free(all->dir);
-        if ((all->dir = realpath(dirname(dirname(path)), NULL)) == NULL) {
-            return rguard__fail(errmsg, cap, -errno, "%s: %s", path, rguard_strerror(-errno));
-        }
     }
     const int rv = take_bound(all, errmsg, cap);
     if (rv == 0) {
@@ -708,10 +768,16 @@ void rguard__bundles_free(rguard_replica *rep)
     }
     RGUARD_ASSERT(!all->busy);
     for (struct order *o; (o = all->orders) != NULL; free(o)) {
+        const bool has_grown = o->out.file != NULL;
         all->orders = o->next;
         close_files(o);
+        if (has_grown) {
+            keep_order(rep, &o->out.record);
+        }
         free(o->slice);
     }
+    end_turn(rep);
+    announce_needs(all, 0);
     free(all->drafts);
     free(all->dir);
     free(all);

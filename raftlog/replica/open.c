@@ -180,7 +180,8 @@ static int open_directory(rguard_replica *rep, const struct rguard_seams *seams,
 {
     int rv = rguard__storage_open(&rep->node, errmsg, cap);
     if (rv == -ENOSPC && is_real(seams)) {
-        (void)rguard__bundles_trim(rep->node.opt.dir, 0, 0); /* The next attempt may succeed. */
+        char dir[PATH_MAX];
+        rguard__bundles_clear(rguard__bundles_dir(rep, dir)); /* The next attempt may succeed. */
     }
     if (rv != 0) {
         return rv;

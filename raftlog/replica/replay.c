@@ -15,6 +15,7 @@
 #include "guard/violation/report.h"
 #include "guard/violation/violation.h"
 #include "guard/window/window.h"
+#include "raftlog/multiraft/admit.h"
 #include "raftlog/net/transport_null.h"
 #include "raftlog/storage/bundle.h"
 
@@ -24,7 +25,6 @@
 
 #include <errno.h>
 #include <inttypes.h>
-#include <libgen.h>
 #include <limits.h>
 #include <stdlib.h>
 #include <string.h>
@@ -54,27 +54,43 @@ static int null_channel(void *user, const struct rguard_channel_config *config,
     return 0;
 }
 
+/* Returns true if @dir is the data directory of a lone replica or of a host. */
+static bool belongs_to_node(const char *dir)
+{
+    static const char *const signs[] = {RGUARD_FILE_META, RGUARD_FOLDER_LOG "/" RGUARD_FILE_META,
+                                        RGUARD_FOLDER_GROUPS};
+    char path[PATH_MAX];
+    bool found = false;
+    for (size_t i = 0; i < sizeof signs / sizeof signs[0] && !found; i++) {
+        snprintf(path, sizeof path, "%s/%s", dir, signs[i]);
+        found = access(path, F_OK) == 0;
+    }
+    return found;
+}
+
 /* A program may open its engine's files in the data directory as soon as the replica is open,
  * because that has locked it. */
 static void refuse_node_directory(const rguard_replica *rep)
 {
     const struct rguard_engine *e = &rep->apply.engine;
-    char meta[PATH_MAX];
-    snprintf(meta, sizeof meta, "%s/" RGUARD_FILE_META, rep->node.opt.dir);
-    if ((e->commit != NULL || e->view_files != NULL) && access(meta, F_OK) == 0 &&
+    const struct rguard_replica_options *o = &rep->node.opt;
+    const char *dir = o->host != NULL ? rguard__host_given_dir(o->host) : o->dir;
+    char scratch[PATH_MAX];
+    if ((e->commit != NULL || e->view_files != NULL) && belongs_to_node(dir) &&
         !RGUARD_TEST_OFF("replay_directory")) {
-        rguard__replay_end(NULL, RGUARD_REPLAY_IMPOSSIBLE,
+        rguard__replay_end(o->host != NULL ? rguard__bundles_dir(rep, scratch) : NULL,
+                           RGUARD_REPLAY_IMPOSSIBLE,
                            "%s belongs to a node, and this engine keeps files of its own, which a "
                            "replay would replace: give the program another directory",
-                           rep->node.opt.dir);
+                           dir);
     }
 }
 
 void rguard__replay_prepare(rguard_replica *rep)
 {
     struct rguard_replica_options *o = &rep->node.opt;
+    refuse_node_directory(rep);
     if (o->host == NULL) { /* A host has seen to directory and network itself. */
-        refuse_node_directory(rep);
         o->dir = rguard__replay_begin();
         rep->node.seams.open_channel = null_channel;
     }
@@ -193,7 +209,7 @@ static int take_state(void *replay, const struct rguard_backup *b, rguard_stream
     struct replay *r = replay;
     struct rguard_apply *ap = &r->rep->apply;
     char text[512];
-    (void)rguard_violation_text(&b->record.v, text, sizeof text);
+    rguard__bundle_cause(&b->record, text, sizeof text);
     rguard__replay_say("node %" PRIu64 " had, %s entry %" PRIu64 ": %s", b->info.node,
                        b->record.in_apply ? "in" : "after", b->record.index, text);
     rguard__replay_say("applying entries %" PRIu64 " to %" PRIu64 " to %s",
@@ -241,7 +257,7 @@ static int take_entry(void *replay, const struct rguard_wal_record *e)
     }
     if (rv != 0) {
         char what[128];
-        snprintf(what, sizeof what, "the engine cannot apply it: %s", rguard_strerror(rv));
+        rguard__bundle_cause(&(struct rguard_bundle_record){.error = rv}, what, sizeof what);
         fault_came(r, what);
     }
     r->applying = false;
@@ -255,13 +271,10 @@ void rguard__replay_run(rguard_replica *rep)
     struct rguard_violation v;
     char why[PATH_MAX + 128];
     const uint64_t group = rguard__replay_group();
-    snprintf(r.scratch, sizeof r.scratch, "%s", rep->node.opt.dir);
-    if (rep->node.opt.host != NULL) {
-        if (group != rep->node.opt.group) {
-            return;
-        }
-        (void)dirname(dirname(r.scratch)); /* The group's directory is groups/ID in the host's. */
+    if (rep->node.opt.host != NULL && group != rep->node.opt.group) {
+        return;
     }
+    (void)rguard__bundles_dir(rep, r.scratch);
     refuse_node_state(&r);
     if (rguard__backup_read_file(&r.bundle, rguard__replay_file(), &sink, why, sizeof why) != 0) {
         rguard__replay_end(r.scratch, RGUARD_REPLAY_IMPOSSIBLE, "%s", why);

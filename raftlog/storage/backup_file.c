@@ -71,7 +71,8 @@ int rguard__backup_put_record(struct rguard_backup *b)
     const struct rguard_bundle_record *r = &b->record;
     rguard__put64(rguard__put64(kind, BUNDLE_MAGIC), BUNDLE_VERSION);
     uint8_t *p = rguard__put64(rguard__put64(record, r->group), r->index);
-    memcpy(rguard__put64(rguard__put64(p, r->term), r->in_apply), &r->v, sizeof r->v);
+    const uint64_t how = r->in_apply | (uint64_t)(uint32_t)r->error << 32;
+    memcpy(rguard__put64(rguard__put64(p, r->term), how), &r->v, sizeof r->v);
     int rv = put(b, kind, sizeof kind);
     return rv != 0 ? rv : put(b, record, sizeof record);
 }
@@ -160,7 +161,8 @@ static int get_record(struct rguard_backup *b)
     *r = (struct rguard_bundle_record){.group = rguard__get64(record),
                                        .index = rguard__get64(record + 8),
                                        .term = rguard__get64(record + 16),
-                                       .in_apply = rguard__get64(record + 24) != 0};
+                                       .in_apply = rguard__get64(record + 24) != 0,
+                                       .error = (int32_t)(rguard__get64(record + 24) >> 32)};
     memcpy(&r->v, record + 32, sizeof r->v);
     make_printable(r->v.arena, sizeof r->v.arena);
     make_printable(r->v.what, sizeof r->v.what);

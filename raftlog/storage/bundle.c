@@ -2,7 +2,7 @@
 /* Bounds the bundles in a directory, and gives a replay its file, its scratch directory and its
  * end.
  *
- * Invariant: only regular files that are named like bundles are removed from a data directory. */
+ * Invariant: only files that are named like bundles are removed from a data directory. */
 #include "raftlog/storage/bundle.h"
 
 #include <raftguard/data_dir.h>
@@ -66,6 +66,51 @@ unsigned rguard__bundles_trim(const char *dir, unsigned n, uint64_t bytes)
     }
     closedir(d);
     return removed;
+}
+
+static void remove_drafts(const char *dir)
+{
+    DIR *d = opendir(dir);
+    if (d == NULL) {
+        return;
+    }
+    for (const struct dirent *e; (e = readdir(d)) != NULL;) {
+        if (fnmatch(RGUARD_PATTERN_DRAFT, e->d_name, FNM_EXTMATCH) == 0) {
+            (void)unlinkat(dirfd(d), e->d_name, 0);
+        }
+    }
+    closedir(d);
+}
+
+void rguard__bundles_clear(const char *dir)
+{
+    char path[PATH_MAX];
+    if (RGUARD_TEST_OFF("bundle_clear")) {
+        return;
+    }
+    (void)rguard__bundles_trim(dir, 0, 0);
+    remove_drafts(dir);
+    snprintf(path, sizeof path, "%s/" RGUARD_FOLDER_GROUPS, dir);
+    DIR *groups = opendir(path);
+    if (groups == NULL) {
+        return;
+    }
+    for (const struct dirent *e; (e = readdir(groups)) != NULL;) {
+        if (e->d_name[0] != '.') {
+            snprintf(path, sizeof path, "%s/" RGUARD_FOLDER_GROUPS "/%s", dir, e->d_name);
+            remove_drafts(path);
+        }
+    }
+    closedir(groups);
+}
+
+void rguard__bundle_cause(const struct rguard_bundle_record *r, char *text, size_t cap)
+{
+    if (r->error != 0) {
+        snprintf(text, cap, "apply() returned %d (%s)", r->error, rguard_strerror(r->error));
+    } else {
+        (void)rguard_violation_text(&r->v, text, cap);
+    }
 }
 
 bool rguard__bundles_exist(const char *dir)

@@ -7,10 +7,17 @@
 
 /* A directory has at most this many bundles, and a replica owes at most as many. */
 #define RGUARD_MOST_BUNDLES 4u
+/* The name of an unfinished bundle is this prefix and an index. */
+#define RGUARD_PREFIX_DRAFT  RGUARD_PREFIX_TMP RGUARD_PREFIX_BUNDLE
+#define RGUARD_PATTERN_DRAFT RGUARD_PREFIX_DRAFT "+([0-9])"
 
 /* Removes the oldest bundles in @dir until at most @n are left, of @bytes together. Returns how
  * many it has removed. It may run on any thread. */
 unsigned rguard__bundles_trim(const char *dir, unsigned n, uint64_t bytes);
+/* Removes all bundles in @dir, the unfinished ones too, and on a host those of its groups. */
+void rguard__bundles_clear(const char *dir);
+/* Writes into @text what the bundle with the record @r was made for. */
+void rguard__bundle_cause(const struct rguard_bundle_record *r, char *text, size_t cap);
 /* Returns true if @dir has a bundle. */
 bool rguard__bundles_exist(const char *dir);
 /* Reads the record with which the bundle at @path begins. The rest may be missing. */

@@ -2,6 +2,7 @@
 /* rguard-backup saves, checks and restores backups with the functions of backup.h. It overwrites
  * nothing. */
 #include "raftlog/storage/backup_file.h"
+#include "raftlog/storage/bundle.h"
 
 #include <raftguard/backup.h>
 #include <raftguard/failpoint.h>
@@ -88,11 +89,13 @@ static void show_progress(void *user, const char *verb, uint64_t done, uint64_t 
 static void show_record(const struct rguard_bundle_record *r, bool json)
 {
     char text[RGUARD_EVENT_BYTES];
-    (void)(json ? rguard_violation_json : rguard_violation_text)(&r->v, text, sizeof text);
     if (json) {
-        (void)printf(", \"group\": %" PRIu64 ", \"violation\": %s", r->group, text);
+        (void)rguard_violation_json(&r->v, text, sizeof text);
+        (void)printf(", \"group\": %" PRIu64 ", \"apply_error\": %d, \"violation\": %s", r->group,
+                     r->error, text);
         return;
     }
+    rguard__bundle_cause(r, text, sizeof text);
     (void)printf("\na bundle for RGUARD_REPLAY");
     if (r->group != 0) {
         (void)printf(", of group %" PRIu64, r->group);
