@@ -211,8 +211,9 @@ struct rguard__held_slot
  * it. */
 struct rguard__mitigated
 {
-    /* The slots that the engine has not freed have this many bytes of padding. */
-    uint64_t padding;
+    /* The slots that the engine has not freed have this many bytes of padding, which has made them
+     * larger by `growth` bytes. */
+    uint64_t padding, growth;
     /* The objects of the held slots have held_len bytes, and the slots take held_bytes. */
     uint64_t held_len, held_bytes;
     /* The held slots are those from `head` up to `tail` in the queue, modulo its size. Those before
@@ -333,6 +334,9 @@ struct rguard_arena
     bool has_released;
 
     struct rguard__rules rules;
+    /* `crowded` is set when an allocation is refused that might have fitted without the padding of
+     * other slots. The arena's user clears it. With `unpadded` set, new slots get no padding. */
+    bool crowded, unpadded;
     /* This is rguard__blank_tolerated() once the arena has a mitigation, and else NULL. The audit lies below the slot allocator, and calls it through here. */
     bool (*excuses)(const rguard_arena *a, const uint8_t *at, size_t len, uint8_t *copy);
     struct rguard__mitigated mitigated;

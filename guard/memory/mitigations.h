@@ -48,7 +48,10 @@ struct rguard__mitigations
     /* The log entry `last_entry` was the last to fail here, and has had so many steps. Of those,
      * `retries` have changed nothing, and `new_sites` have added a site. These are never merged. */
     uint64_t last_entry;
-    uint16_t steps, retries, new_sites, reserved;
+    uint16_t steps, retries, new_sites;
+    /* The engine's arena number i has no room for padding if bit i % 16 is set. This is never
+     * merged either. */
+    uint16_t unpadded;
     /* These are the indexes of the log entries that have needed a step, highest first, then 0. */
     uint64_t entries[RGUARD__MITIGATED_ENTRIES];
     struct rguard__mitigation each[RGUARD__MITIGATIONS];

@@ -152,6 +152,10 @@ void rguard__slot_release(rguard_arena *a, struct rguard__slot *s, bool hold)
     if (hold) {
         rguard__reclaim_if_idle(a, s->len);
     }
+    /* The scrubber has left out the padding, which it no longer does in a free slot. */
+    if (s->flags != 0 && !RGUARD_TEST_OFF("padding_stamped")) {
+        rguard__stamp(a, s->obj, s->obj + s->len);
+    }
     poison_object(a, s);
     if (a->pages[s->page].guarded) {
         rguard__guarded_release(a, s, hold);

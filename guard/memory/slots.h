@@ -192,6 +192,9 @@ void rguard__packed_state(rguard_arena *a, const struct rguard__slot *s, uint8_t
 /* Puts the packed slot @s on its free list. */
 void rguard__packed_release(rguard_arena *a, const struct rguard__slot *s);
 
+/* Returns the size of a packed slot for @len bytes. */
+size_t rguard__packed_size(size_t len);
+
 /* Returns the fewest pages that a new packed slot for @len bytes needs. */
 size_t rguard__packed_pages(size_t len);
 
@@ -256,6 +259,13 @@ void rguard__arena_mitigate(rguard_arena *a, uintptr_t site, uint8_t flags);
  * does not fit is taken out of *@flags. *@obj includes the padding. */
 int rguard__mitigated_take(rguard_arena *a, size_t len, uint8_t *flags, void **obj);
 
+/* Adds the padding of the slot @s to the arena's counts, or with a @sign of -1 takes it out. */
+void rguard__padding_charge(rguard_arena *a, const struct rguard__slot *s, int sign);
+
+/* Notes that @a has no room for an object of @len bytes, and sets a->crowded if padding may be to
+ * blame. */
+void rguard__padding_blame(rguard_arena *a, size_t len);
+
 /* Counts a write to the padding of the live and intact slot @s, once for each slot. */
 void rguard__padding_count(rguard_arena *a, struct rguard__slot *s);
 
@@ -267,6 +277,12 @@ void rguard__slot_hold(rguard_arena *a, struct rguard__slot *s);
 
 /* Undoes the last rguard__slot_hold(). Returns false if that was not for @s. */
 bool rguard__slot_unhold(rguard_arena *a, struct rguard__slot *s);
+
+/* Returns the object of the oldest held slot, or NULL if none is older than the open window. */
+const uint8_t *rguard__held_oldest(rguard_arena *a);
+
+/* Really frees the oldest held slot, which no undo log may name. */
+void rguard__held_free_oldest(rguard_arena *a);
 
 /* Counts writes to some of the held slots, and really frees the oldest if too many are held. Call it
  * when a window commits, and after a free outside windows. */

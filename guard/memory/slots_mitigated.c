@@ -4,7 +4,7 @@
  * and the checks treat it like any other. Its flags lie in a packed slot's header, or in a guarded
  * slot's page record.
  *
- *            rguard_free()                    the queue is over its limit
+ *            rguard_free()                 the queue or the arena is full
  *     LIVE ----------------> LIVE, IS_HELD -------------------------------> freed as usual
  *            <------------
  *               a rewind
@@ -48,12 +48,42 @@ static void set_flags(rguard_arena *a, struct rguard__slot *s, unsigned flags)
 
 /* ---- padding --------------------------------------------------------------------------------- */
 
+/* Returns by how many bytes @padding enlarges the slot of an object of @len bytes. Size classes can
+ * make that far more than the padding. */
+static size_t growth(const rguard_arena *a, size_t len, size_t padding)
+{
+    const size_t packed = rguard__packed_size(len + padding) - rguard__packed_size(len);
+    const size_t guarded = (rguard__guarded_pages(len + padding) - rguard__guarded_pages(len))
+                           << rguard__page_shift;
+    const bool guards = a->slots == RGUARD_SLOTS_GUARDED || a->slots == RGUARD_SLOTS_QUARANTINED;
+    return guards && guarded > packed ? guarded : packed;
+}
+
+void rguard__padding_charge(rguard_arena *a, const struct rguard__slot *s, int sign)
+{
+    const size_t padding = rguard__padding(s->flags);
+    if (padding != 0) {
+        a->mitigated.padding += (uint64_t)sign * padding;
+        a->mitigated.growth +=
+            (uint64_t)sign *
+            (RGUARD_TEST_OFF("mitigation_growth") ? padding : growth(a, s->len - padding, padding));
+    }
+}
+
+void rguard__padding_blame(rguard_arena *a, size_t len)
+{
+    const size_t unused = (size_t)(a->n_pages - a->used_pages + a->reclaim.released_pages)
+                          << rguard__page_shift;
+    a->crowded |= a->mitigated.growth > 0 && len <= unused + a->mitigated.growth;
+}
+
 int rguard__mitigated_take(rguard_arena *a, size_t len, uint8_t *flags, void **obj)
 {
     const size_t padding = rguard__padding(*flags);
     struct rguard__slot s;
-    const bool fits = len + padding <= RGUARD__SLOT_MAX &&
-                      a->mitigated.padding + padding <= rguard__body_bytes(a) / PADDING_SHARE;
+    const bool fits = padding == 0 || (!a->unpadded && len + padding <= RGUARD__SLOT_MAX &&
+                                       a->mitigated.growth + growth(a, len, padding) <=
+                                           rguard__body_bytes(a) / PADDING_SHARE);
     int rv = fits ? rguard__slot_take(a, len + padding, obj) : RGUARD_EARENAFULL;
     if (rv == RGUARD_EARENAFULL && padding != 0) {
         *flags &= (uint8_t) ~(RGUARD__PAD_BEHIND | RGUARD__PAD_BEFORE);
@@ -64,7 +94,7 @@ int rguard__mitigated_take(rguard_arena *a, size_t len, uint8_t *flags, void **o
             rguard__raw_fill(s.obj + a->alias, 0, s.len);
         }
         set_flags(a, &s, *flags);
-        a->mitigated.padding += rguard__padding(*flags);
+        rguard__padding_charge(a, &s, 1);
     }
     return rv;
 }
@@ -117,7 +147,7 @@ void rguard__slot_hold(rguard_arena *a, struct rguard__slot *s)
     RGUARD_ASSERT(rguard__may_hold(a, s) && (s->flags & RGUARD__IS_HELD) == 0);
     set_flags(a, s, s->flags | RGUARD__IS_HELD);
     *queued(a, a->mitigated.tail++) = (struct rguard__held_slot){s->obj, checksum(s)};
-    a->mitigated.padding -= rguard__padding(s->flags);
+    rguard__padding_charge(a, s, -1);
     count_held(a, s, 1);
 }
 
@@ -129,7 +159,7 @@ bool rguard__slot_unhold(rguard_arena *a, struct rguard__slot *s)
     }
     m->tail--;
     m->checked = m->checked < m->tail ? m->checked : m->tail;
-    m->padding += rguard__padding(s->flags);
+    rguard__padding_charge(a, s, 1);
     count_held(a, s, -1);
     set_flags(a, s, s->flags & ~(unsigned)RGUARD__IS_HELD);
     return true;
@@ -158,7 +188,25 @@ static bool holds_too_much(const rguard_arena *a)
            (m->tail - m->head > 1 && m->held_bytes > most);
 }
 
+const uint8_t *rguard__held_oldest(rguard_arena *a)
+{
+    return a->mitigated.head < a->mitigated.checked ? queued(a, a->mitigated.head)->obj : NULL;
+}
+
 /* A damaged slot leaves the queue without being freed, and stays for a check to find. */
+void rguard__held_free_oldest(rguard_arena *a)
+{
+    struct rguard__slot s;
+    RGUARD_ASSERT(a->mitigated.head < a->mitigated.checked);
+    if (inspect(a, a->mitigated.head++, &s)) {
+        count_held(a, &s, -1);
+        set_flags(a, &s, s.flags & ~(unsigned)RGUARD__IS_HELD);
+        a->frees++;
+        a->live_bytes -= s.len;
+        rguard__slot_release(a, &s, true);
+    }
+}
+
 void rguard__held_review(rguard_arena *a)
 {
     struct rguard__mitigated *m = &a->mitigated;
@@ -173,13 +221,7 @@ void rguard__held_review(rguard_arena *a)
     m->checked = m->tail;
     (void)inspect(a, m->head + m->turn++ % (m->tail - m->head), &s);
     while (holds_too_much(a) && !RGUARD_TEST_OFF("mitigation_bound")) {
-        if (inspect(a, m->head++, &s)) {
-            count_held(a, &s, -1);
-            set_flags(a, &s, s.flags & ~(unsigned)RGUARD__IS_HELD);
-            a->frees++;
-            a->live_bytes -= s.len;
-            rguard__slot_release(a, &s, true);
-        }
+        rguard__held_free_oldest(a);
     }
 }
 

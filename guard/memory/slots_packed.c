@@ -157,9 +157,14 @@ void *rguard__packed_drain(rguard_arena *a, unsigned class_)
 
 /* ---- take, release --------------------------------------------------------------------------- */
 
+size_t rguard__packed_size(size_t len)
+{
+    return size_of(rguard__packed_class_of(len));
+}
+
 size_t rguard__packed_pages(size_t len)
 {
-    return rguard__page_align(size_of(rguard__packed_class_of(len))) >> rguard__page_shift;
+    return rguard__page_align(rguard__packed_size(len)) >> rguard__page_shift;
 }
 
 /* Starts a new span for @class_. It holds eight slots, or one if slots are large or room is short.

@@ -139,6 +139,28 @@ static bool closed(const rguard_arena *a)
            (a->window != NULL && a->window->reading);
 }
 
+/* Allocates in an arena that has mitigations, and stores those of the new slot in *@flags. In a
+ * full arena the held slots give way, oldest first, up to one that a rewind would need. */
+static int take_mitigated(rguard_arena *a, size_t len, uintptr_t pc, uint8_t *flags, void **obj)
+{
+    for (;;) {
+        *flags = rguard__rules_find(&a->rules, pc);
+        const int rv = *flags == 0 ? rguard__slot_take(a, len, obj)
+                                   : rguard__mitigated_take(a, len, flags, obj);
+        if (rv != RGUARD_EARENAFULL) {
+            return rv;
+        }
+        const uint8_t *oldest = rguard__held_oldest(a);
+        if (oldest == NULL || RGUARD_TEST_OFF("held_give_way") ||
+            (a->window != NULL && rguard__undo_names(a->window, oldest) &&
+             !RGUARD_TEST_OFF("held_for_rewind"))) {
+            rguard__padding_blame(a, len);
+            return rv;
+        }
+        rguard__held_free_oldest(a);
+    }
+}
+
 static int slow_alloc(rguard_arena *a, size_t len, void **out, uintptr_t pc)
 {
     if (a == NULL || out == NULL || len == 0) {
@@ -153,9 +175,9 @@ static int slow_alloc(rguard_arena *a, size_t len, void **out, uintptr_t pc)
     rguard__review(a->window);
     rguard__enter();
     void *obj;
-    uint8_t flags = __builtin_expect(a->mitigates, 0) ? rguard__rules_find(&a->rules, pc) : 0;
-    int rv =
-        flags == 0 ? rguard__slot_take(a, len, &obj) : rguard__mitigated_take(a, len, &flags, &obj);
+    uint8_t flags = 0;
+    int rv = __builtin_expect(a->mitigates, 0) ? take_mitigated(a, len, pc, &flags, &obj)
+                                               : rguard__slot_take(a, len, &obj);
     if (__builtin_expect(rv != 0, 0)) {
         rguard__leave();
         return rv == RGUARD_ECANARY ? rguard__refuse(a, rv, (uintptr_t)obj, pc) : rv;
@@ -206,7 +228,7 @@ static bool is_held_back(rguard_arena *a, struct rguard__slot *s)
     }
     rguard__padding_count(a, s);
     if (!rguard__may_hold(a, s)) {
-        a->mitigated.padding -= rguard__padding(s->flags);
+        rguard__padding_charge(a, s, -1);
         return false;
     }
     rguard__slot_hold(a, s);

@@ -242,6 +242,17 @@ size_t rguard__undo_covers(const rguard_window *w, const struct rguard__slot *s,
     return 0;
 }
 
+bool rguard__undo_names(const rguard_window *w, const uint8_t *obj)
+{
+    for (uint32_t i = 0; i < w->n_changes; i++) {
+        const struct change *ch = change_unverified(w, i);
+        if (ch != NULL && object_of(ch) == (uintptr_t)obj) {
+            return true;
+        }
+    }
+    return false;
+}
+
 /* Undoes one change. Returns false if the change, or the slot that it refers to, is damaged. */
 static bool undo_change(const rguard_window *w, const struct change *ch)
 {
@@ -265,12 +276,12 @@ static bool undo_change(const rguard_window *w, const struct change *ch)
     }
     if (kind_of(ch) == RGUARD__UNDO_FREE) {
         a->frees--;
-        a->mitigated.padding += rguard__padding(s.flags);
+        rguard__padding_charge(a, &s, 1);
         rguard__count_live(a, s.len);
         intact = rguard__slot_mark(a, &s, RGUARD__LIVE) && intact;
     } else {
         a->allocs--;
-        a->mitigated.padding -= rguard__padding(s.flags);
+        rguard__padding_charge(a, &s, -1);
         a->live_bytes -= s.len;
         rguard__slot_release(a, &s, false);
     }

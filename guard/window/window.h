@@ -223,6 +223,9 @@ bool rguard__undo_reaches_end(const rguard_window *w, const struct rguard__slot 
  * not declared. This is signal-safe. */
 size_t rguard__undo_covers(const rguard_window *w, const struct rguard__slot *s, const uint8_t *p);
 
+/* Returns true if the undo log has a record about the slot whose object is at @obj. */
+bool rguard__undo_names(const rguard_window *w, const uint8_t *obj);
+
 /* ---- examine.c, advice.c --------------------------------------------------------------------- */
 
 /* This struct describes a store that faulted because rguard_window_examine() or RGUARD_STRICT has

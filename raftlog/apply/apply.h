@@ -257,6 +257,8 @@ struct rguard_apply
     struct rguard_durable durable;
     struct rguard_sessions sessions;
     struct rguard_poison poison;
+    /* This record of a later entry returns once the entry that has displaced it is passed. */
+    struct rguard_poison displaced;
     struct rguard_history history;
     struct rguard_undeclared undeclared;
     struct rguard_images images;

@@ -76,6 +76,9 @@ void rguard__poison_store(struct rguard_apply *ap, uint64_t term)
 unsigned rguard__poison_count(struct rguard_apply *ap, uint64_t index, bool never_applied)
 {
     const unsigned before = ap->poison.index == index ? ap->poison.count : 0;
+    if (ap->poison.index > index && ap->poison.count > 0 && !RGUARD_TEST_OFF("failure_displaced")) {
+        ap->displaced = ap->poison;
+    }
     ap->poison =
         (struct rguard_poison){.index = index, .count = before + 1, .never_applied = never_applied};
     return ap->poison.count;
@@ -108,6 +111,13 @@ void rguard__poison_passed(struct rguard_apply *ap, uint64_t index)
     ap->history.shown = MAX(ap->history.shown, index);
     if (ap->poison.index != 0 && ap->poison.index <= index) {
         remove_record(ap);
+        /* Otherwise an entry that fails once at each start would keep a later one from ever
+         * failing twice, and the process would restart for ever. */
+        if (ap->displaced.index > index) {
+            ap->poison = ap->displaced;
+            rguard__poison_store(ap, ap->poison.term);
+        }
+        ap->displaced.index = 0;
     }
 }
 

@@ -146,6 +146,12 @@ static void refused_entry(rguard_replica *rep, int rv, const struct rguard_comma
     rguard__abandon(ap, NULL);
     const bool repeats = count_failure(rep, c->term, c->index) > 1;
     rguard__set_recovery_state(rep, RGUARD_LADDER_VIOLATED);
+    if (!RGUARD_TEST_OFF("bundle_of_error")) {
+        rguard__bundle_note_error(rep, c, rv);
+    }
+    if (ap->poison.never_applied) {
+        rguard__padding_protects_log(rep);
+    }
     if (repeats && stops(rep)) {
         poison(rep, c->term, c->index);
         return;
@@ -391,7 +397,10 @@ static int from_snapshot_with_retries(rguard_replica *rep, uint64_t to, uint64_t
 {
     for (unsigned attempt = 1;; attempt++) {
         rep->apply.replay_may_repeat = false;
-        const int rv = from_snapshot(rep, to, base);
+        int rv = from_snapshot(rep, to, base);
+        while (rv != 0 && rv != RGUARD_EVIOLATION && rguard__padding_gives_way(rep)) {
+            rv = from_snapshot(rep, to, base);
+        }
         if (rv != RGUARD_EVIOLATION || !rep->apply.replay_may_repeat ||
             rep->apply.undeclared.proven || attempt == RELOAD_ATTEMPTS ||
             RGUARD_TEST_OFF("reload_retry")) {

@@ -36,6 +36,10 @@ int rguard__load_now(rguard_replica *rep, int reason, uint64_t index, uint64_t t
     if (rv == 0) {
         rep->apply.loading.status = read_into_state(&rep->apply, &r);
         rv = rguard__loading_end(&rep->apply);
+        if (rv != 0 && rguard__padding_gives_way(rep)) {
+            rguard__reader_close(&r);
+            return rguard__load_now(rep, reason, index, term);
+        }
         if (index != 0 && rguard__blames_snapshot(rv) && !RGUARD_TEST_OFF("snapshot_unloadable")) {
             rep->storage.unloadable = index;
             rguard__event(&rep->node, "damage", "\"in\":\"snapshot\"");

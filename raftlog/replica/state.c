@@ -142,6 +142,7 @@ void rguard__before_exit(struct rguard_node *node, const char *why, bool restart
     rguard__handover_send(&rep->peers);
     rguard__say(&rep->node, RGUARD_LOG_ERROR, "the process %s: %s", restarts ? "restarts" : "ends",
                 why);
+    (void)rguard__padding_gives_way(rep); /* A full arena may be the cause. */
     if ((node->recovery_state != RGUARD_LADDER_SERVING || node->memory_damaged) && !node->dead) {
         (void)rguard__durable_invalidate(
             &rep->apply); /* The state may be damaged, so the next process must rebuild it. */

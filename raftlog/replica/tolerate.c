@@ -188,6 +188,11 @@ static void changed(rguard_replica *rep)
     store(rep);
 }
 
+static uint16_t bit_of_arena(size_t i)
+{
+    return (uint16_t)(1u << i % 16);
+}
+
 /* A worker may be allocating in the arenas while a snapshot is loaded, so they wait for its end. */
 static void put_into_force(rguard_replica *rep)
 {
@@ -207,6 +212,7 @@ static void put_into_force(rguard_replica *rep)
         for (size_t i = 0; i < engine->n_arenas && !m->in_heap && !t->unapplied; i++) {
             if (strcmp(engine->arenas[i]->name, m->arena) == 0) {
                 rguard__arena_mitigate(engine->arenas[i], site, m->flags);
+                engine->arenas[i]->unpadded = (t->table->unpadded & bit_of_arena(i)) != 0;
             }
         }
     }
@@ -226,6 +232,65 @@ static void store(rguard_replica *rep)
                     rguard_strerror(rv));
     }
     t->unstored = rv != 0;
+}
+
+static void say_unpadded(const rguard_replica *rep, const rguard_arena *a)
+{
+    rguard__say(&rep->node, RGUARD_LOG_ERROR,
+                "arena %s has no room for padding, so its overruns and underruns are not "
+                "tolerated; fix the engine",
+                a->name);
+}
+
+/* Forgets that the arenas have refused allocations. */
+static void forget_crowding(rguard_replica *rep)
+{
+    for (size_t i = 0; i < rep->apply.engine.n_arenas; i++) {
+        rep->apply.engine.arenas[i]->crowded = false;
+    }
+}
+
+/* Notes the present entry if padding has absorbed a write since the last call. */
+static void date_padding_hits(rguard_replica *rep)
+{
+    struct rguard_tolerance *t = &rep->tolerance;
+    const uint64_t hits =
+        rguard__tolerated(rep, RGUARD__OVERRUN) + rguard__tolerated(rep, RGUARD__UNDERRUN);
+    if (hits != t->padding_hits) {
+        t->padding_hits = hits;
+        t->padding_hit_index = rguard__state_index(&rep->apply);
+    }
+}
+
+void rguard__padding_protects_log(rguard_replica *rep)
+{
+    date_padding_hits(rep);
+    if (rep->tolerance.padding_hit_index > rguard__snapshot_index(rep->raft) &&
+        !RGUARD_TEST_OFF("padding_protects_log")) {
+        forget_crowding(rep);
+    }
+}
+
+bool rguard__padding_gives_way(rguard_replica *rep)
+{
+    struct rguard__mitigations *table = rep->tolerance.table;
+    const struct rguard_engine *engine = &rep->apply.engine;
+    bool any = false;
+    if (table == NULL || rep->apply.loading.what.reason != 0 ||
+        RGUARD_TEST_OFF("padding_gives_way")) {
+        return false;
+    }
+    for (size_t i = 0; i < engine->n_arenas; i++) {
+        if (engine->arenas[i]->crowded && !engine->arenas[i]->unpadded) {
+            say_unpadded(rep, engine->arenas[i]);
+            engine->arenas[i]->unpadded = any = true;
+            table->unpadded |= bit_of_arena(i);
+        }
+    }
+    if (any) {
+        store(rep);
+    }
+    return any;
 }
 
 /* Logs the mitigation number @i, which the entry @index has needed here, or which comes from @peer.
@@ -310,15 +375,23 @@ void rguard__tolerance_open(rguard_replica *rep)
         t->table->steps = stored.steps;
         t->table->retries = stored.retries;
         t->table->new_sites = stored.new_sites;
+        t->table->unpadded = stored.unpadded;
         t->unsent = true;
         put_into_force(rep);
+        for (size_t i = 0; i < rep->apply.engine.n_arenas; i++) {
+            if (rep->apply.engine.arenas[i]->unpadded) {
+                say_unpadded(rep, rep->apply.engine.arenas[i]);
+            }
+        }
     }
 }
 
 void rguard__tolerance_close(rguard_replica *rep)
 {
     for (size_t i = 0; rep->tolerance.table != NULL && i < rep->apply.engine.n_arenas; i++) {
-        rguard__rules_clear(&rep->apply.engine.arenas[i]->rules);
+        rguard_arena *a = rep->apply.engine.arenas[i];
+        rguard__rules_clear(&a->rules);
+        a->crowded = a->unpadded = false;
     }
     free(rep->tolerance.table);
     rep->tolerance.table = NULL;
@@ -423,6 +496,10 @@ void rguard__tolerance_tick(rguard_replica *rep)
     if (t->unapplied) {
         put_into_force(rep);
     }
+    if (rep->apply.loading.what.reason == 0) {
+        forget_crowding(rep); /* An engine that has got as far as this tick has coped with it. */
+    }
+    date_padding_hits(rep);
     spread(rep);
     const uint64_t now = rguard__now(&rep->node), hits = rguard__tolerated(rep, RGUARD__ERRORS);
     if (now < t->quiet_until_ms || (hits <= t->logged_hits && !t->unstored)) {

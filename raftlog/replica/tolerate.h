@@ -25,6 +25,8 @@ struct rguard_tolerance
     bool needs_reload;
     /* The last warning about a table that is ignored was about this build. */
     uint64_t ignored_build;
+    /* Padding has absorbed this many writes, and none of them after this entry. */
+    uint64_t padding_hits, padding_hit_index;
     /* The log has been told of this many hits, and is told of no more before this time (ms). */
     uint64_t logged_hits, quiet_until_ms;
 };
@@ -59,6 +61,13 @@ bool rguard__tolerate(rguard_replica *rep, const struct rguard_violation *v,
 /* Returns true if the last rguard__tolerate() was about a slot that is older than the failed entry.
  * Neither a rewind nor an image will do then: the state must be loaded from a snapshot. */
 bool rguard__tolerate_needs_reload(const rguard_replica *rep);
+/* Ends the padding in each arena that has just refused an allocation for its sake, and stores that.
+ * Call it when a load or an apply has failed. Returns true if another load may succeed now. */
+bool rguard__padding_gives_way(rguard_replica *rep);
+/* Keeps the padding from giving way if an entry since the newest snapshot has needed it. Call it
+ * when the apply of an entry that was never applied has failed: that entry can be rejected without
+ * loss, and the earlier one cannot. */
+void rguard__padding_protects_log(rguard_replica *rep);
 /* Returns true if the entry @index has needed a mitigation, here or on a peer. */
 bool rguard__tolerate_is_new_at(const rguard_replica *rep, uint64_t index);
 

@@ -6,12 +6,14 @@
  * It reads lines from its standard input, and answers each with one line:
  *
  *     info, metrics, read BUG   are answered by this node
+ *     needed                    says whether this node may be stopped, without waiting for peers
  *     put BUG                   is proposed, and adds 1 to the counter
  *     aside BUG                 is proposed in the other group of a host
  *     now BUG                   runs the bug on the loop, outside any apply
  *
  * BUG strikes in every apply of that entry. "once BUG" strikes only while a file "armed" exists in
  * the node's working directory, and removes it. */
+#include <raftguard/failpoint.h>
 #include <raftguard/host.h>
 #include <raftguard/raftlog.h>
 
@@ -192,6 +194,17 @@ static void free_twice(void)
     }
 }
 
+/* Takes four fifths of the arena, which is no bug. */
+static int fill_arena(void)
+{
+    int rv = 0;
+    void *slot;
+    for (unsigned i = 0; i < 13200 && rv == 0; i++) {
+        rv = rguard_alloc(arena, 40, &slot);
+    }
+    return rv;
+}
+
 /* These two use the arena if there is one, and else the heap. Each caller is a site of its own. */
 __attribute__((always_inline)) static inline char *take(size_t len)
 {
@@ -300,6 +313,7 @@ static int strike(const char *bug)
     IF("mess", make_a_mess())
     IF("free_twice", free_twice())
     IF("overrun_count", ((volatile char *)count)[sizeof *count] = 'x')
+    IF("fill", return fill_arena())
     IF("refuse", return -EIO)
 #undef IF
     strike_with_length(bug);
@@ -325,7 +339,7 @@ static int apply(void *user, uint64_t index, const void *cmd, size_t len, void *
         return -ENOMEM;
     }
     *(has("durable") ? &pending : count) = *count + 1;
-    return strike(cmd);
+    return has("immune") ? 0 : strike(cmd);
 }
 
 static int commit(void *user, const struct rguard_mark *mark)
@@ -376,7 +390,7 @@ static int restore(void *user, const void *data, size_t len)
     if (len > 0) {
         memcpy(count, data, sizeof *count);
     }
-    return 0;
+    return has("full") ? fill_arena() : 0;
 }
 
 static uint64_t digest(void *user)
@@ -454,6 +468,9 @@ static void serve(char *line)
             *end = ';';
         }
         puts(text);
+    } else if (strcmp(line, "needed") == 0) {
+        const char *why = rguard_replica_needed(replica, &(uint64_t){0});
+        puts(why != NULL ? why : "stoppable");
     } else if (strcmp(line, "scrub") == 0) {
         answer(NULL, rguard_replica_scrub(replica, 0), NULL, 0);
     } else if (strncmp(line, "read ", 5) == 0) {
@@ -507,7 +524,7 @@ static void move_to_host(struct rguard_replica_options *o)
                                              .log = say};
     const struct rguard_engine idle = {.size = sizeof idle, .user = &memory, .apply = apply};
     if (rguard_host_open(&host, &o->host, NULL, 0) != 0) {
-        exit(1);
+        _exit(1);
     }
     o->dir = NULL;
     o->group = 1;
@@ -526,6 +543,9 @@ int main(int argc, char **argv)
         return 2;
     }
     words = argv + 3;
+    if (has("failpoints") && rguard_fp_init_from_env(NULL) != 0) {
+        return 2;
+    }
     home = open(".", O_PATH | O_CLOEXEC);
     setvbuf(stdout, NULL, _IOLBF, 0);
     for (char *p = strtok(strdup(argv[2]), ","); p != NULL && n < 3; p = strtok(NULL, ","), n++) {

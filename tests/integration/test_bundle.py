@@ -7,6 +7,7 @@ import shutil
 import stat
 import subprocess
 import tempfile
+import time
 from pathlib import Path
 
 from cluster import NO_WATCHDOG, PATIENCE, ClusterTest, KvNode, peers, run, until
@@ -84,6 +85,16 @@ class Bundles(Test):
         self.assertEqual(len(bundles(node)), 1)
         self.ends(replay(bundle_of(node), "restart"), 1, "(?s)store_wildly.*the fault came")
 
+    def test_an_error_from_apply_leaves_one(self):
+        for off in "", "bundle_of_error":
+            node = self.alone("restart", off)
+            self.assertEqual(node.once("refuse"), "ready")
+            self.assertEqual(len(bundles(node)) > 0, not off)
+            if not off:
+                self.ends(replay(bundle_of(node), "restart", armed=True), 1,
+                          r"(?s)had, in entry (\d+): apply\(\) returned -5 .*came in entry \1: apply\(\) returned -5 ")
+                self.ends(run(f"rguard-backup check {bundle_of(node)}"), 0, r"RGUARD_REPLAY: apply\(\) returned -5 ")
+
     def test_a_rejected_entry_is_replayed_only_as_the_guilty_one(self):
         def later_bundle(off):
             node = self.alone(self.REWINDS, off, env={"RGUARD_ON_REPEAT": "reject", **HEAP})
@@ -138,19 +149,36 @@ class Bundles(Test):
         node = Engine(self).start("", env={"RGUARD_BUNDLE_MIB": "-1"}, ready=False)
         self.assertEqual((node.exit_code(), node.said()), (3, "RGUARD_BUNDLE_MIB=-1: not a number of MiB\n"))
 
-    def test_bundles_give_way_on_a_small_disk(self):
+    def needs_small_disks(self):
+        """Returns a program that runs the engine with a file system of its own for its data."""
         Path("small").write_text(f'#!/usr/bin/env -S unshare --mount sh\n'
                                  f'mount -t tmpfs -o size=48m none data && exec {program()} "$@"\n')
         Path("small").chmod(0o700)
         if run("unshare --mount mount -t tmpfs none .")[0] != 0:
             self.skipTest("needs to mount a file system")
+        return Path("small").resolve()
+
+    def test_a_full_disk_is_cleared_of_bundles_at_the_start(self):
+        self.needs_small_disks()
+        for words, draft in ("", "tmp-bundle-7"), ("host", "groups/1/tmp-bundle-7"):
+            for off in "", "bundle_clear":
+                node = Engine(self)
+                script = ("mount -t tmpfs -o size=8m none data; " + "mkdir -p data/log data/groups/1; " * bool(words)
+                          + f"head -c 1m /dev/zero >data/bundle-3; cat /dev/zero >data/{draft}; "
+                          f"RGUARD_TEST_OFF={off} {program()} 1 {node.peers} {words}; find data -name '*bundle*'")
+                done = subprocess.run(["unshare", "--mount", "sh", "-c", script], cwd=node.home, input="", text=True,
+                                      capture_output=True, timeout=PATIENCE)
+                self.assertEqual(len(done.stdout.split()), 2 if off else 0, done)
+
+    def test_bundles_give_way_on_a_small_disk(self):
+        small = self.needs_small_disks()
 
         def leave(mib):
             (data / "ballast").write_bytes(b"")
             (data / "ballast").write_bytes(bytes(shutil.disk_usage(data).free - (mib << 20)))
 
         for off in "", "bundle_space", "bundle_yields":
-            node = self.alone(self.REWINDS, off, path=Path("small").resolve())
+            node = self.alone(self.REWINDS, off, path=small)
             data = node.proc("cwd") / "data"
             first = data / f"bundle-{self.rolled_back(node)}"
             bundle_of(node)
@@ -164,6 +192,34 @@ class Bundles(Test):
             self.rolled_back(node)  # A tick looks at the disk before it begins a bundle.
             until(lambda: len(re.findall("left a bundle|no bundle", node.said())) == 3)
             self.assertEqual(first.exists(), off == "bundle_yields")
+
+    def test_a_group_leaves_room_for_the_others(self):
+        small = self.needs_small_disks()
+        for off, said in ("", "too little space to spare"), ("bundle_others", "left a bundle"):
+            node = self.alone("host " + self.REWINDS, off, path=small)
+            until(lambda: node.ask("aside nothing").startswith("OK"))
+            self.rolled_back(node)
+            bundle_of(node)
+            # This group needs 18 MiB, and the other a quarter of one.
+            data = node.proc("cwd") / "data"
+            (data / "ballast").write_bytes(bytes(shutil.disk_usage(data).free - (145 << 18)))
+            self.put(node)
+            index = self.rolled_back(node)
+            self.assertIn(said, until(lambda: re.search(f"the violation at entry {index}.*", node.said()))[0])
+
+    def test_the_groups_of_a_host_write_in_turn(self):
+        for off in "", "bundle_turns":
+            node = self.alone("host restart failpoints", off, env={"RGUARD_FAILPOINTS": "raftlog/bundle.write=1*pause"})
+            until(lambda: node.ask("aside nothing").startswith("OK"))
+            self.assertEqual(node.once("refuse"), "ready")
+            until(lambda: node.ask("aside nothing").startswith("OK"))
+            self.assertEqual(node.once("refuse", "aside"), "ready")
+            if off:
+                bundle_of(node)
+            else:
+                self.put(node)
+                time.sleep(0.15)  # A group that does not wait begins within two heartbeats.
+                self.assertEqual((len(list(node.home.glob("data/groups/*/tmp-bundle-*"))), bundles(node)), (2, []))
 
     def test_a_damaged_bundle_is_refused_by_name(self):
         node = self.alone(self.REWINDS)
@@ -199,6 +255,10 @@ class Bundles(Test):
         index = self.rolled_back(node)
         self.assertEqual(bundle_of(node), node.home / f"data/bundle-1-{index}")
         self.ends(replay(bundle_of(node), "host " + self.REWINDS, node.home, True, node.peers), 1, "double_free\n$")
+
+        keeps_files = "host arena journal"
+        self.ends(replay(bundle_of(node), keeps_files, node.home), 2, "data belongs to a node")
+        self.ends(replay(bundle_of(node), keeps_files), 0, "no fault")
 
         lone = self.alone(self.REWINDS)
         self.rolled_back(lone)

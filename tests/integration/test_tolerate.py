@@ -41,7 +41,7 @@ class Buggy(Test):
 
 class Heap(Buggy):
     def test_each_bug_is_cured_on_three_processes_and_then_costs_nothing(self):
-        nodes = self.cluster("", off="restart_pause", env=HEAP)
+        nodes = self.cluster("", env=HEAP)
         for n, (error, command, function) in enumerate(zip(ERRORS, COMMANDS, FUNCTIONS), 1):
             self.put(nodes, f"{command} 40")
             for node in nodes:
@@ -58,6 +58,11 @@ class Heap(Buggy):
                 self.assertIn(f';raftguard_tolerated_total{{error="{error}"}} 4;', node.ask("metrics"))
             self.assertIn(";raftguard_mitigations 4;", node.ask("metrics"))
             self.says(node, "memory errors made harmless")
+
+    def test_what_is_found_at_the_end_of_a_new_entry_costs_no_pause(self):
+        node = self.alone("", env=HEAP)
+        self.put([node], "overrun")
+        self.assertEqual(re.findall(r'"in_a_row":(\d+),"pause_ms":(\d+)', node.said()), [("1", "0")] * 2)
 
     def test_a_pointer_out_of_a_freed_block_is_cured(self):
         node = self.alone("", env=HEAP)
@@ -91,6 +96,49 @@ class Arenas(Buggy):
         self.put([node], "overrun_count")
         node.shows(restarts=0, mitigations=1, tolerated=1)
         self.says(node, "all blocks of arena a are zeroed, padded with 64 bytes behind")
+
+    def test_padding_does_not_make_a_state_unloadable(self):
+        # The slots are those of a load, and then those of an entry in the log.
+        for words, first in ("arena declares rewind full", "nothing"), ("arena declares rewind", "fill"):
+            node = self.alone(words, env=TOLERATE)
+            self.put([node], first)
+            node.send("put overrun_count")
+            node.shows(state="blocked", count=2, restarts=0)
+            self.stop(node)
+            node.start(words, "padding_gives_way", env=TOLERATE).shows(state="blocked", count=2)
+            self.says(node, "arena a has no room for padding")
+        node = self.alone("arena declares rewind full", "padding_gives_way", env=TOLERATE)
+        node.send("put overrun_count")
+        self.assertNotEqual(node.exit_code(), 0)
+
+    def filled_under_padding(self, words="", off=""):
+        node = self.alone(f"arena declares rewind {words}", off, env={**TOLERATE, **HEAP})
+        self.put([node], "overrun_count")
+        seen = set(node.home.glob("data/snapshot-*"))
+        if words == "snapshots":
+            until(lambda: self.put([node], "nothing") or len(set(node.home.glob("data/snapshot-*")) - seen) > 1)
+        count = node.info()["count"]
+        node.send("put fill")
+        return node, count
+
+    def test_padding_gives_way_to_a_new_entry_unless_the_log_needs_it(self):
+        node, count = self.filled_under_padding("snapshots")
+        node.shows(state="serving", count=count + 1, restarts=1)
+        node, count = self.filled_under_padding()
+        node.shows(state="blocked", count=count, tolerated=1)
+        node, count = self.filled_under_padding(off="padding_protects_log")
+        node.shows(state="blocked", count=count - 1)
+
+    def test_an_earlier_failure_at_each_start_does_not_hide_a_later_one(self):
+        for off in "", "failure_displaced":
+            # The counter's slot is older than the replica, so each start overruns it once.
+            node = self.alone("arena declares rewind", off, env={**TOLERATE, **HEAP})
+            self.put([node], "overrun_count")
+            node.send("put abort")
+            if off:
+                self.says(node, "restart 3, ")
+            else:
+                node.shows(state="blocked", count=2, restarts=2)
 
     def cured(self, off=""):
         node = self.alone("arena declares rewind", off, env=TOLERATE)
@@ -136,6 +184,31 @@ class Arenas(Buggy):
         last.start("arena declares rewind", env=TOLERATE, path=program(ANOTHER_BUILD))
         last.shows(count=2, state="serving", mitigations=1, violations=2)
         self.says(last, r"the mitigations of peer \d are ignored: it runs another build")
+
+
+class Stopping(Buggy):
+    def test_the_members_of_a_blocked_cluster_may_be_stopped(self):
+        nodes = self.cluster("arena declares rewind", off="tolerate", env=TOLERATE)
+        self.propose(nodes, "again 40")
+        for node in nodes:
+            node.shows(state="blocked")
+        until(lambda: [node.ask("needed") for node in nodes] == ["stoppable"] * 3)
+        self.stop(nodes[0])
+        nodes[0].start("arena declares rewind", "tolerate,stoppable_blocked", env=TOLERATE).shows(state="blocked")
+        self.assertRegex(nodes[0].ask("needed"), "no majority")
+
+    def test_a_blocked_member_is_needed_by_a_leader_that_serves(self):
+        members = ",".join(f"127.0.0.1:{free_port()}" for _ in range(3))
+        offs = "", "tolerate,fill", "tolerate,fill,stoppable_vote"
+        words = "arena declares rewind immune", "arena declares rewind", "arena declares rewind"
+        nodes = [Engine(self, i + 1, members).start(words[i], offs[i], env=TOLERATE) for i in range(3)]
+        self.put(nodes, "nothing")
+        self.propose(nodes, "again 40")
+        nodes[0].shows(role="leader", count=2)
+        for node in nodes[1:]:
+            node.shows(state="blocked")
+        until(lambda: nodes[0].ask("put nothing").startswith("OK") and "no majority" in nodes[1].ask("needed"))
+        self.assertEqual(nodes[2].ask("needed"), "stoppable")
 
 
 class Kv(ClusterTest):

@@ -313,16 +313,84 @@ static void test_held_slots_are_bounded_and_come_back_with_an_image(void **state
 #endif
 }
 
+/* Objects of these lengths just fill their size class, so that the least padding enlarges them by
+ * far more. */
+static void pad_half_an_arena(void)
+{
+    for (int slots = RGUARD_SLOTS_PACKED; slots <= RGUARD_SLOTS_GUARDED; slots++) {
+        rguard_arena *a = make_arena(slots, 256 * rguard__page);
+        const size_t len = slots == RGUARD_SLOTS_GUARDED ? 4 * rguard__page : 2048 - 24;
+        rguard__arena_mitigate(a, 0, 1);
+        for (size_t bytes = len; bytes < rguard__body_bytes(a) / 2; bytes += len) {
+            CHECK(rguard_slot_len(a, make_slot(a, len)) == len);
+        }
+        CHECK(a->mitigated.growth > a->mitigated.padding);
+        CHECK(a->mitigated.growth <= rguard__body_bytes(a) / 4);
+        CHECK(stats_of(a).used_bytes <= rguard__body_bytes(a) / 8 * 7);
+    }
+}
+
 static void test_padding_takes_a_quarter_of_an_arena_at_most(void **state)
 {
     (void)state;
-    rguard_arena *a = make_arena(RGUARD_SLOTS_PACKED, 1 << 20);
-    rguard__arena_mitigate(a, 0, 2);
-    for (int i = 0; i < 5000; i++) {
-        assert_int_equal(rguard_slot_len(a, make_slot(a, 40)), 40);
+    assert_exits(in_child(pad_half_an_arena), 0);
+#ifdef RGUARD_TESTING
+    assert_exits(in_child_off("mitigation_growth", pad_half_an_arena), 99);
+#endif
+}
+
+/* Allocates until the arena is full, after a use of the held slot @named unless that is NULL. */
+static int fill_up(void *named)
+{
+    void *p;
+    CHECK(named == NULL || rguard_touch(named, 40) == 0);
+    while (rguard_alloc(arena, 30000, &p) == 0) {
     }
-    assert_int_equal(a->mitigated.padding, 1 << 18);
-    rguard_arena_destroy(a);
+    CHECK((arena->mitigated.held_bytes > 0) == (named != NULL));
+    return -EIO;
+}
+
+static void take_the_room_of_held_slots(void)
+{
+    open_arena(RGUARD_SLOTS_PACKED, RGUARD_SEAL_CANARY);
+    rguard__arena_mitigate(arena, 0, RGUARD__HOLD | RGUARD__IGNORE_FREE);
+    churn(20, 30000);
+    CHECK(rguard_window_run(window, 1, 1, fill_up, bug.made, NULL) == -EIO);
+    CHECK(arena->mitigated.tail - arena->mitigated.head == 1);
+    CHECK(run(fill_up) == -EIO && !arena->crowded);
+    CHECK(stats_of(arena).live_slots == 0 && rguard_check(arena, RGUARD_CHECK_FULL, NULL) == 0);
+}
+
+static void test_held_slots_give_way_unless_a_rewind_needs_them(void **state)
+{
+    (void)state;
+    assert_exits(in_child(take_the_room_of_held_slots), 0);
+#ifdef RGUARD_TESTING
+    assert_exits(in_child_off("held_give_way", take_the_room_of_held_slots), 99);
+    assert_exits(in_child_off("held_for_rewind", take_the_room_of_held_slots), 99);
+#endif
+}
+
+static void free_with_written_padding(void)
+{
+    for (int slots = RGUARD_SLOTS_PACKED; slots <= RGUARD_SLOTS_GUARDED; slots++) {
+        open_arena(slots, RGUARD_SEAL_CANARY);
+        rguard__arena_mitigate(arena, 0, 1);
+        bug.error = RGUARD__OVERRUN, bug.len = 2 * rguard__page, bug.by = 8;
+        CHECK(run(buggy) == 0);
+        CHECK(rguard_scrub_step(arena, 0, NULL) == 0 && rguard_scrub_step(arena, 0, NULL) == 0);
+        CHECK(rguard_free(arena, bug.made) == 0);
+        CHECK(rguard_scrub_step(arena, 0, NULL) == 0);
+    }
+}
+
+static void test_the_free_of_a_padded_slot_is_no_damage_to_the_scrub(void **state)
+{
+    (void)state;
+    assert_exits(in_child(free_with_written_padding), 0);
+#ifdef RGUARD_TESTING
+    assert_exits(in_child_off("padding_stamped", free_with_written_padding), 99);
+#endif
 }
 
 /* ---- the table ------------------------------------------------------------------------------- */
@@ -407,6 +475,8 @@ int main(void)
         cmocka_unit_test(test_audit_and_scrub_excuse_padding_and_held_slots),
         cmocka_unit_test(test_held_slots_are_bounded_and_come_back_with_an_image),
         cmocka_unit_test(test_padding_takes_a_quarter_of_an_arena_at_most),
+        cmocka_unit_test(test_held_slots_give_way_unless_a_rewind_needs_them),
+        cmocka_unit_test(test_the_free_of_a_padded_slot_is_no_damage_to_the_scrub),
         cmocka_unit_test(test_a_block_from_before_its_mitigation_is_retried_twice),
         cmocka_unit_test(test_sites_that_keep_changing_widen_to_all_in_few_steps),
         cmocka_unit_test(test_a_damaged_table_is_refused),
