@@ -248,6 +248,12 @@ static int use_keys(void *user, void *loaded, bool asked, char *errmsg, size_t c
             rguard__transport_say(c, RGUARD_LOG_ERROR, "peers will refuse certificate %s: %s", cert,
                                   fresh->flaw);
         }
+        if (strchr(fresh->domains, ' ') != NULL) {
+            rguard__transport_say(c, RGUARD_LOG_WARN,
+                                  "certificate %s admits the nodes of several domains; make sure "
+                                  "that no other cluster has one of them: %.140s",
+                                  cert, fresh->domains);
+        }
         return 0;
     }
     if (fresh->flaw != NULL) {
