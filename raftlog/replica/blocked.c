@@ -10,6 +10,16 @@
 
 static void announce(const rguard_replica *rep);
 
+/* Keeps a result that does not count out of the peers' comparisons. It could confirm a wrong state,
+ * or cause a tie that keeps the only right member from storing a snapshot for the others. */
+static void withhold_digests(rguard_replica *rep)
+{
+    if (rguard__state_is_provisional(rep) &&
+        (rep->blocked.why != RGUARD_BLOCK_UNCONFIRMED || !RGUARD_TEST_OFF("unconfirmed_digest"))) {
+        rguard__digests_truncate(&rep->apply.digests, rep->blocked.index);
+    }
+}
+
 void rguard__block(rguard_replica *rep, enum rguard_block why, uint64_t index, uint64_t next)
 {
     struct rguard_blocked *b = &rep->blocked;
@@ -23,9 +33,7 @@ void rguard__block(rguard_replica *rep, enum rguard_block why, uint64_t index, u
     b->reported_term = 0;
     b->cannot_rebuild = false;
     rep->node.engine_waits_at = next;
-    if (why != RGUARD_BLOCK_UNCONFIRMED && rguard__state_is_provisional(rep)) {
-        rguard__digests_forget(&rep->apply.digests); /* They must not confirm a peer's state. */
-    }
+    withhold_digests(rep);
     /* A replica that is still contained becomes BLOCKED when its state has been rebuilt. */
     if (rguard__recovery_state_allows(rep->node.recovery_state, RGUARD_LADDER_BLOCKED)) {
         rguard__set_recovery_state(rep, RGUARD_LADDER_BLOCKED);
@@ -97,6 +105,7 @@ void rguard__blocked_step(rguard_replica *rep)
     if (!rep->node.muted) {
         rguard__rejections_check(rep);
     }
+    withhold_digests(rep); /* A reload remembers them anew. */
     const struct rguard_blocked_view now = {rguard__term(r), rguard__log_last(r),
                                             rguard__applied(r), (uint64_t)rguard__role(r),
                                             rep->node.recovery_state};

@@ -79,6 +79,7 @@ static void judge(rguard_replica *rep)
                         ? "counts: a majority has the same digest"
                         : "counts: a majority has applied it; the engine has no digest");
         rguard__poison_passed(&rep->apply, own.index);
+        rguard__digest_remember(&rep->apply, own.index);
         rguard_trace(RGUARD_TRACE_APPLIED, rguard__log_term(rep->raft, own.index), own.index,
                      own.digest, 0);
         rguard__unblock(rep);

@@ -46,6 +46,18 @@ void rguard__digests_forget(struct rguard_digests *d)
     d->index = 0;
 }
 
+void rguard__digests_truncate(struct rguard_digests *d, uint64_t index)
+{
+    RGUARD_ASSERT(index != 0);
+    if (d->index < index) {
+        return;
+    }
+    for (size_t i = 0; i < RGUARD_DIGEST_SLOTS(d->n); i++) {
+        d->ring[i].index = d->ring[i].index < index ? d->ring[i].index : 0;
+    }
+    d->index = index - 1;
+}
+
 const struct rguard_digest_at *rguard__digest_at(const struct rguard_digests *d, uint64_t index)
 {
     const struct rguard_digest_at *at = &d->ring[index & (d->n - 1)];

@@ -357,6 +357,8 @@ struct rguard_digests
 void rguard__digests_add(struct rguard_digests *d, uint64_t index, uint64_t digest);
 /* Forgets all remembered digests. */
 void rguard__digests_forget(struct rguard_digests *d);
+/* Forgets the digests after the entry at @index and after all later ones. */
+void rguard__digests_truncate(struct rguard_digests *d, uint64_t index);
 /* Returns the digest after entry @index, or NULL if that is not, or no longer, known. */
 const struct rguard_digest_at *rguard__digest_at(const struct rguard_digests *d, uint64_t index);
 /* Returns the newest known digest at or before @upto, looking back one ring's length, or NULL. */
