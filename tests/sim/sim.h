@@ -736,6 +736,19 @@ struct model
 
 /* Opens the model's engine. */
 void oracle_init(struct world *w);
+/* Adds the entry @e, which a node in @term is the first to know as committed. */
+void model_append(struct world *w, const struct raft_entry *e, uint64_t term);
+/* Returns the model's entry @index, or NULL. */
+const struct model_entry *model_at(const struct world *w, uint64_t index);
+/* Returns the id of the SET whose value @key has after the entry @index, or 0. */
+uint64_t model_version_at(const struct model *m, unsigned key, uint64_t index);
+/* Returns the id of the SET that has written @value, or 0. */
+uint64_t model_id_of(struct kv_slice value);
+/* Returns the checksum of an encoded configuration: version, count, and the id, address and role of
+ * each server. It skips the padding, which libraft leaves uninitialized. */
+uint32_t model_members_crc(const struct raft_buffer *buf);
+/* Returns the array @v, with space for one more than its @n elements of @size bytes. */
+void *world_grow(void *v, size_t n, size_t *capacity, size_t size);
 void oracle_node(struct node *n); /* Runs the oracles on a node, after each event at it. */
 /* Checks the entries that the node has newly committed, and extends the model. */
 void oracle_committed(struct node *n);

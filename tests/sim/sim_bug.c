@@ -9,6 +9,8 @@
 #include <raftguard/raftlog.h>
 #include <string.h>
 
+#include "raftlog/libraft/libraft.h"
+
 /* The operator of the liveness phase looks at the leader every so many ms, and takes the risk or
  * installs a fix after so many refusals in a row. */
 #define LAST_OPERATOR_MS 100u
@@ -252,6 +254,21 @@ static void reject_in_node(struct node *n, void *arg)
     }
 }
 
+/* Returns true if a non-voter is ahead of @leader with a result that does not count. It can neither
+ * send its state nor lead. */
+static bool has_unusable_source(const struct node *leader)
+{
+    const struct world *w = leader->w;
+    for (const struct node *x = w->nodes; x < w->nodes + w->n; x++) {
+        if (node_up(x) && x->raft != NULL && w->system->provisional(x) &&
+            node_applied(x) > node_applied(leader) &&
+            !rguard__conf_votes(&leader->raft->configuration, x->id)) {
+            return true;
+        }
+    }
+    return false;
+}
+
 void on_operator(struct world *w, struct event *e)
 {
     struct bugs *all = &w->bugs;
@@ -262,12 +279,16 @@ void on_operator(struct world *w, struct event *e)
     if (leader == NULL || node_free(leader) > w->now || all->operator_mode == OPERATOR_AWAY) {
         return;
     }
-    node_enter(leader, reject_in_node, &rv);
-    all->refusals = w->liveness_phase && rv == RGUARD_EREFUSED ? all->refusals + 1 : 0;
-    if (all->refusals == PATIENCE && sim_below(&all->random, 2) == 0) {
+    const bool refused = node_enter(leader, reject_in_node, &rv) &&
+                         (rv == RGUARD_EREFUSED || (rv == -EEXIST && has_unusable_source(leader)));
+    all->refusals = w->liveness_phase && refused ? all->refusals + 1 : 0;
+    if (all->refusals < PATIENCE) {
+        return;
+    }
+    all->refusals = 0;
+    if (rv == RGUARD_EREFUSED && sim_below(&all->random, 2) == 0) {
         all->operator_mode = OPERATOR_FORCES;
-    } else if (all->refusals == PATIENCE) {
-        all->refusals = 0;
+    } else if (rv == RGUARD_EREFUSED || excused(w, EXCUSE_UNUSABLE_SOURCE)) {
         install_fix(w);
     }
 }

@@ -130,8 +130,6 @@ static void check_verdict(struct node *n, const struct bug *b)
                    "node %u shows the tolerated result of entry %llu, which %u of %u voters have",
                    (unsigned)n->id, UINT(b->index), agree, voters);
     }
-    /* A lone voter is its own majority. */
-    n->unjudged_result = n->unjudged_result || (b->right >> n->id & 1) == 0;
     n->w->count.tolerated++;
 }
 
@@ -139,6 +137,11 @@ void oracle_tolerated(struct node *n, uint64_t index)
 {
     struct bugs *all = &n->w->bugs;
     for (struct bug *b = all->each; b < all->each + all->n; b++) {
+        /* A lone voter is its own majority. */
+        if (b->kind == BUG_DIFFERS && ((b->tolerated & b->chosen) >> n->id & 1) != 0 &&
+            rguard__conf_lone(&n->raft->configuration, n->id)) {
+            n->unjudged_result = true;
+        }
         if (b->index == 0 || b->index > index || b->counts || rejection_of(all, b->index) != NULL) {
             continue;
         }

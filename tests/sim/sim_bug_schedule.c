@@ -48,14 +48,36 @@ static vtime soon(struct maker *m)
 /* The victim loses its data or its place among the members. */
 static void make_loss(struct maker *m, vtime at, uint64_t ms)
 {
-    const uint64_t which = below(m, 5), what = below(m, DAMAGE_OWN_SHARE), chance = below(m, 1000);
+    const uint64_t which = below(m, 6), what = below(m, DAMAGE_OWN_SHARE), chance = below(m, 1000);
     if (which < 2) {
         put(m, at, STEP_EMPTY, m->victim, ms, 0, 0);
     } else if (which == 2) {
         put(m, at, STEP_DAMAGE, m->victim, what, chance, ms);
+    } else if (which == 5) {
+        put(m, at, STEP_RESYNC, m->victim, 0, 0, 0);
     } else {
         put(m, at, which == 3 ? STEP_REMOVE : STEP_ROLE, m->victim, 0, 0, 0);
         put(m, at + ms * MS, STEP_ADD, m->victim, 0, 0, 0);
+    }
+}
+
+/* A disk refuses or delays a call, or the network loses and delays frames. */
+static void make_trouble(struct maker *m, vtime at, uint64_t id, uint64_t ms)
+{
+    static const uint64_t ops[] = {SIM_CREATE, SIM_READ,   SIM_WRITE,   SIM_SYNC,
+                                   SIM_RENAME, SIM_UNLINK, SIM_SYNC_DIR};
+    static const enum step_kind lasting[] = {STEP_FULL, STEP_SLOW, STEP_BLOCK, STEP_LACK};
+    const uint64_t which = below(m, 7), op = ops[below(m, sizeof ops / sizeof ops[0])];
+    const uint64_t amount = 1 + below(m, 20000), drop = below(m, 1000);
+    if (which < 4) {
+        put(m, at, lasting[which], id, amount, 0, 0);
+        put(m, at + ms * MS, lasting[which], id, 0, 0, 0);
+    } else if (which == 4) {
+        put(m, at, STEP_DISK, id, op, SIM_EIO, amount % 3);
+    } else {
+        const struct step x = {at, STEP_NET, {0, 0, drop, drop, drop, 0, amount}};
+        schedule_add(m->s, &x);
+        put(m, at + 4 * ms * MS, STEP_NET, 0, 0, 0, 0);
     }
 }
 
@@ -64,7 +86,7 @@ static void make_fault(struct maker *m, vtime at)
     const uint64_t id = 1 + below(m, m->s->nodes), node = below(m, 3) == 0 ? 0 : id;
     const uint64_t ms = 1 + soon(m) / MS, how = below(m, 4), operations = 1 + below(m, 24);
     const uint64_t set = some_nodes(m), amount = 1 + below(m, 30000);
-    switch (below(m, m->alone ? 13 : 11)) {
+    switch (below(m, m->alone ? 15 : 12)) {
         case 0:
             put(m, at, how == 0 ? STEP_STOP : STEP_KILL, node, ms, 0, 0);
             break;
@@ -92,8 +114,8 @@ static void make_fault(struct maker *m, vtime at)
             }
             break;
         case 8:
-            put(m, at, how < 2 ? STEP_FULL : STEP_SLOW, id, amount, 0, 0);
-            put(m, at + ms * MS, how < 2 ? STEP_FULL : STEP_SLOW, id, 0, 0, 0);
+        case 11:
+            make_trouble(m, at, id, ms);
             break;
         case 9:
             put(m, at, how == 0 ? STEP_FLIP : STEP_MEMORY, node, how == 0 ? amount : how, 0, 0);
@@ -121,7 +143,7 @@ static void make_bug(struct maker *m, vtime at, unsigned kinds)
     for (uint64_t id = 1; id <= m->s->nodes && back != 0; id++) {
         put(m, at + id * pause, STEP_KILL, id, 10, 0, 0);
     }
-    for (uint64_t n = below(m, 7); n > 0; n--) {
+    for (uint64_t n = below(m, 10); n > 0; n--) {
         const vtime later = soon(m), earlier = below(m, 4) == 0 ? soon(m) / 8 : 0;
         make_fault(m, at + later - earlier);
     }
@@ -134,6 +156,13 @@ void schedule_bugs(struct schedule *s, unsigned kinds)
     const uint64_t rejects = below(&m, 2), aborts = below(&m, 4) == 0, sessions = below(&m, 2);
     m.victim = 1 + below(&m, s->nodes);
     put(&m, 0, STEP_REPEAT, rejects, aborts, sessions, 0);
+    /* With one or two voters, each is needed for every step. */
+    if (m.alone && below(&m, 4) == 0) {
+        m.alone = false;
+        for (uint64_t id = 2 + (below(&m, 4) != 0); id <= s->nodes; id++) {
+            put(&m, (280 + 4 * id) * MS, STEP_ROLE, id, 0, 0, 0);
+        }
+    }
     for (uint64_t n = below(&m, 3); n > 0; n--) {
         const vtime at = below(&m, 2) == 0 ? 300 * MS : 300 * MS + below(&m, span);
         const uint64_t mode = below(&m, 3), ms = 1 + soon(&m) / 4 / MS;

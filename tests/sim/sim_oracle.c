@@ -14,8 +14,7 @@
  *     log matching           an index and a term identify one entry (sim_matching.c)
  *     membership             a node's configuration is the last one in its log, compacted or not
  *
- * The model is the list of committed entries, each added when the first node learns of its commit,
- * and the state after them, which a separate, fault-free engine computes. */
+ * sim_model.c has the model, and sim_bug_oracle.c the properties of entries that keep failing. */
 #include "sim.h"
 
 #include <limits.h>
@@ -24,171 +23,11 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "raftlog/util/util.h"
-
 #define UINT(x) ((unsigned long long)(x))
 
 #define MAX_TERM 100000u    /* A normal run reaches a few dozen terms. */
 #define MARK_LAG (170 * MS) /* The high-water mark waits for 100 ms, and then for the disk. */
 #define ALL_KEYS ((1u << KEYS) - 1)
-
-void oracle_init(struct world *w)
-{
-    static const struct kv_engine_limits limits = {
-        .keys = 64, .pages = 256, .buckets = 64, .node_bytes = 256 << 10, .value_bytes = 8 << 20};
-    if (kv_engine_open(&limits, &w->model.engine) != 0) {
-        abort();
-    }
-}
-
-static void *grow(void *v, size_t n, size_t *capacity, size_t size)
-{
-    if (n < *capacity) {
-        return v;
-    }
-    *capacity = *capacity == 0 ? 256 : 2 * *capacity;
-    v = realloc(v, *capacity * size);
-    if (v == NULL) {
-        abort();
-    }
-    return v;
-}
-
-/* ---- the model ------------------------------------------------------------------------------- */
-
-static uint64_t id_of_value(struct kv_slice value)
-{
-    char text[21] = {0};
-    if (value.len < 20) {
-        return 0;
-    }
-    memcpy(text, value.data, 20);
-    return strtoull(text, NULL, 10);
-}
-
-static void model_version(struct model *m, unsigned key, uint64_t index, uint64_t op)
-{
-    if (key < KEYS) {
-        m->keys[key].v =
-            grow(m->keys[key].v, m->keys[key].n, &m->keys[key].capacity, sizeof *m->keys[key].v);
-        m->keys[key].v[m->keys[key].n++] = (struct model_version){index, op};
-    }
-}
-
-/* Returns the id of the SET in the log entry @e, or 0 if it has none, or repeats a request. */
-static uint64_t op_of(struct world *w, const struct raft_entry *e)
-{
-    struct rguard_request_id t;
-    const bool in_session = w->bugs.sessions && rguard__request_id_read(&e->buf, &t);
-    const size_t head = w->system->envelope + (in_session ? RGUARD_REQUEST_ID_BYTES : 0);
-    enum kv_op op;
-    unsigned n = 0;
-    size_t cursor = KV_COMMAND_HEADER;
-    if (e->type != RAFT_COMMAND || e->buf.len < head) {
-        return 0;
-    }
-    const char *cmd = (const char *)e->buf.base + head;
-    if (kv_command_check(cmd, e->buf.len - head, &op, &n) != 0 || op != KV_OP_SET) {
-        return 0;
-    }
-    (void)kv_command_next(cmd, &cursor);
-    const uint64_t id = id_of_value(kv_command_next(cmd, &cursor));
-    if (id == 0 || id > w->n_history) {
-        world_fail(w, RUN_SAFETY, "a write is committed that no client has sent");
-        return 0;
-    }
-    uint64_t *last = &w->model.numbers[w->history[id - 1]->client];
-    if (in_session && t.number <= *last) {
-        return 0;
-    }
-    *last = in_session ? t.number : *last;
-    return id;
-}
-
-/* Brings the model's engine past the entry @index, with the command that the client has sent. */
-static void model_apply(struct world *w, uint64_t index)
-{
-    struct model_entry *x = &w->model.v[index - 1];
-    void *result = NULL;
-    size_t len;
-    if (x->op != 0) {
-        void *cmd = client_command(w->history[x->op - 1], &len);
-        if (w->current != NULL) {
-            node_failpoint(w->current, false);
-        }
-        if (bug_engine_apply(w, w->model.engine, index, cmd, len, &result) != 0) {
-            abort();
-        }
-        if (w->current != NULL) {
-            node_failpoint(w->current, true);
-        }
-        free(cmd);
-        model_version(&w->model, w->history[x->op - 1]->key, index, x->op);
-    }
-    x->digest = kv_engine_digest(w->model.engine);
-}
-
-/* Computes the model's states anew, without the entry @index. */
-static void model_reject(struct world *w, uint64_t index)
-{
-    struct model *m = &w->model;
-    m->v[index - 1].rejected_op = m->v[index - 1].op;
-    m->v[index - 1].op = 0;
-    kv_engine_close(m->engine);
-    oracle_init(w);
-    for (unsigned key = 0; key < KEYS; key++) {
-        m->keys[key].n = 0;
-    }
-    for (uint64_t i = 1; i <= m->n; i++) {
-        model_apply(w, i);
-    }
-}
-
-/* Returns the checksum of an encoded configuration: version, count, and the id, address and role of
- * each server. It skips the padding, which libraft leaves uninitialized. */
-static uint32_t members_crc(const struct raft_buffer *buf)
-{
-    const char *p = buf->base;
-    size_t used = 9;
-    uint64_t n;
-    memcpy(&n, p + 1, sizeof n);
-    for (uint64_t i = 0; i < n; i++) {
-        used += 8 + strlen(p + used + 8) + 2;
-    }
-    return rguard_crc32c(0, p, used);
-}
-
-static void model_append(struct world *w, const struct raft_entry *e, uint64_t term)
-{
-    struct model *m = &w->model;
-    m->v = grow(m->v, m->n, &m->capacity, sizeof *m->v);
-    struct model_entry *x = &m->v[m->n++];
-    *x = (struct model_entry){.term = e->term,
-                              .type = e->type,
-                              .crc = rguard_crc32c(0, e->buf.base, e->buf.len),
-                              .members = e->type == RAFT_CHANGE ? members_crc(&e->buf) : 0,
-                              .committed_in = term,
-                              .op = op_of(w, e)};
-    model_apply(w, m->n);
-    if (rejected_by(e) != 0 && oracle_rejection(w, rejected_by(e))) {
-        model_reject(w, rejected_by(e));
-    }
-}
-
-static const struct model_entry *model_at(const struct world *w, uint64_t index)
-{
-    return index >= 1 && index <= w->model.n ? &w->model.v[index - 1] : NULL;
-}
-
-static uint64_t version_at(const struct model *m, unsigned key, uint64_t index)
-{
-    for (size_t i = m->keys[key].n; i-- > 0;) {
-        if (m->keys[key].v[i].index <= index) {
-            return m->keys[key].v[i].op;
-        }
-    }
-    return 0;
-}
 
 /* ---- after an event -------------------------------------------------------------------------- */
 
@@ -342,7 +181,7 @@ static uint32_t last_members(const struct world *w, const struct raft *r)
     for (uint64_t i = log_last(r); i > rguard__log_offset(r); i--) {
         const struct raft_entry *e = log_entry(r, i);
         if (e->type == RAFT_CHANGE) {
-            return i <= r->last_stored ? members_crc(&e->buf) : 0;
+            return i <= r->last_stored ? model_members_crc(&e->buf) : 0;
         }
     }
     for (uint64_t i = rguard__log_offset(r); i > 0; i--) {
@@ -364,7 +203,7 @@ static void check_configuration(struct node *n)
         raft_configuration_encode(&r->configuration, &buf) != 0) {
         return;
     }
-    if (members_crc(&buf) != expected) {
+    if (model_members_crc(&buf) != expected) {
         world_fail(n->w, RUN_SAFETY,
                    "node %u is in a configuration that is not the last in its log",
                    (unsigned)n->id);
@@ -385,7 +224,7 @@ static void check_values(struct node *n, unsigned keys)
         if ((keys >> key & 1) == 0) {
             continue;
         }
-        uint64_t op = version_at(m, key, applied);
+        uint64_t op = model_version_at(m, key, applied);
         size_t len = op != 0 ? client_value(op, key, expected) : 0;
         int name_len = snprintf(name, sizeof name, "k%u", key);
         bool found = kv_engine_get(n->engine, name, (size_t)name_len, &value);
@@ -474,7 +313,7 @@ static bool majority_can_show_error(const struct node *n)
 void oracle_applied(struct node *n, uint64_t index)
 {
     if (n->w->errs || n->w->bugs.n > 0) {
-        n->digests = grow(n->digests, n->n_digests, &n->digests_capacity, sizeof *n->digests);
+        n->digests = world_grow(n->digests, n->n_digests, &n->digests_capacity, sizeof *n->digests);
         n->digests[n->n_digests++] = (struct digest_seen){index, kv_engine_digest(n->engine)};
     }
 }
@@ -606,7 +445,8 @@ static void check_content(struct node *n)
 static void stamp(struct node *n, uint64_t first)
 {
     while (n->n_stored_at <= n->promise.last) {
-        n->stored_at = grow(n->stored_at, n->n_stored_at, &n->n_stored_at, sizeof *n->stored_at);
+        n->stored_at =
+            world_grow(n->stored_at, n->n_stored_at, &n->n_stored_at, sizeof *n->stored_at);
     }
     for (uint64_t i = first; i <= n->promise.last; i++) {
         n->stored_at[i] = n->run_time;
@@ -754,8 +594,8 @@ static void check_read(struct world *w, struct op *op)
     char key[8];
     struct kv_slice value = {NULL, 0};
     int len = snprintf(key, sizeof key, "k%u", op->key);
-    op->value = kv_engine_get(op->node->engine, key, (size_t)len, &value) ? id_of_value(value) : 0;
-    uint64_t expected = version_at(&w->model, op->key, op->index);
+    op->value = kv_engine_get(op->node->engine, key, (size_t)len, &value) ? model_id_of(value) : 0;
+    uint64_t expected = model_version_at(&w->model, op->key, op->index);
     if (op->value != expected &&
         (!w->errs || is_right(op->node) || !excused(w, EXCUSE_WRONG_READ))) {
         world_fail(w, RUN_SAFETY, "op %llu read op %llu in key %u at entry %llu, it holds op %llu",

@@ -1,0 +1,166 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The model is the list of committed entries, each added when the first node learns of its commit,
+ * and the state after them, which a separate, fault-free engine computes.
+ *
+ * Invariant: an entry never changes. Only a rejection changes the states from its entry on. */
+#include "sim.h"
+
+#include <raftguard/crc32c.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "raftlog/util/util.h"
+
+void oracle_init(struct world *w)
+{
+    static const struct kv_engine_limits limits = {
+        .keys = 64, .pages = 256, .buckets = 64, .node_bytes = 256 << 10, .value_bytes = 8 << 20};
+    if (kv_engine_open(&limits, &w->model.engine) != 0) {
+        abort();
+    }
+}
+
+void *world_grow(void *v, size_t n, size_t *capacity, size_t size)
+{
+    if (n < *capacity) {
+        return v;
+    }
+    *capacity = *capacity == 0 ? 256 : 2 * *capacity;
+    v = realloc(v, *capacity * size);
+    if (v == NULL) {
+        abort();
+    }
+    return v;
+}
+
+uint64_t model_id_of(struct kv_slice value)
+{
+    char text[21] = {0};
+    if (value.len < 20) {
+        return 0;
+    }
+    memcpy(text, value.data, 20);
+    return strtoull(text, NULL, 10);
+}
+
+static void model_version(struct model *m, unsigned key, uint64_t index, uint64_t op)
+{
+    if (key < KEYS) {
+        m->keys[key].v = world_grow(m->keys[key].v, m->keys[key].n, &m->keys[key].capacity,
+                                    sizeof *m->keys[key].v);
+        m->keys[key].v[m->keys[key].n++] = (struct model_version){index, op};
+    }
+}
+
+/* Returns the id of the SET in the log entry @e, or 0 if it has none, or repeats a request. */
+static uint64_t op_of(struct world *w, const struct raft_entry *e)
+{
+    struct rguard_request_id t;
+    const bool in_session = w->bugs.sessions && rguard__request_id_read(&e->buf, &t);
+    const size_t head = w->system->envelope + (in_session ? RGUARD_REQUEST_ID_BYTES : 0);
+    enum kv_op op;
+    unsigned n = 0;
+    size_t cursor = KV_COMMAND_HEADER;
+    if (e->type != RAFT_COMMAND || e->buf.len < head) {
+        return 0;
+    }
+    const char *cmd = (const char *)e->buf.base + head;
+    if (kv_command_check(cmd, e->buf.len - head, &op, &n) != 0 || op != KV_OP_SET) {
+        return 0;
+    }
+    (void)kv_command_next(cmd, &cursor);
+    const uint64_t id = model_id_of(kv_command_next(cmd, &cursor));
+    if (id == 0 || id > w->n_history) {
+        world_fail(w, RUN_SAFETY, "a write is committed that no client has sent");
+        return 0;
+    }
+    uint64_t *last = &w->model.numbers[w->history[id - 1]->client];
+    if (in_session && t.number <= *last) {
+        return 0;
+    }
+    *last = in_session ? t.number : *last;
+    return id;
+}
+
+/* Brings the model's engine past the entry @index, with the command that the client has sent. */
+static void model_apply(struct world *w, uint64_t index)
+{
+    struct model_entry *x = &w->model.v[index - 1];
+    void *result = NULL;
+    size_t len;
+    if (x->op != 0) {
+        void *cmd = client_command(w->history[x->op - 1], &len);
+        if (w->current != NULL) {
+            node_failpoint(w->current, false);
+        }
+        if (bug_engine_apply(w, w->model.engine, index, cmd, len, &result) != 0) {
+            abort();
+        }
+        if (w->current != NULL) {
+            node_failpoint(w->current, true);
+        }
+        free(cmd);
+        model_version(&w->model, w->history[x->op - 1]->key, index, x->op);
+    }
+    x->digest = kv_engine_digest(w->model.engine);
+}
+
+/* Computes the model's states anew, without the entry @index. */
+static void model_reject(struct world *w, uint64_t index)
+{
+    struct model *m = &w->model;
+    m->v[index - 1].rejected_op = m->v[index - 1].op;
+    m->v[index - 1].op = 0;
+    kv_engine_close(m->engine);
+    oracle_init(w);
+    for (unsigned key = 0; key < KEYS; key++) {
+        m->keys[key].n = 0;
+    }
+    for (uint64_t i = 1; i <= m->n; i++) {
+        model_apply(w, i);
+    }
+}
+
+uint32_t model_members_crc(const struct raft_buffer *buf)
+{
+    const char *p = buf->base;
+    size_t used = 9;
+    uint64_t n;
+    memcpy(&n, p + 1, sizeof n);
+    for (uint64_t i = 0; i < n; i++) {
+        used += 8 + strlen(p + used + 8) + 2;
+    }
+    return rguard_crc32c(0, p, used);
+}
+
+void model_append(struct world *w, const struct raft_entry *e, uint64_t term)
+{
+    struct model *m = &w->model;
+    m->v = world_grow(m->v, m->n, &m->capacity, sizeof *m->v);
+    struct model_entry *x = &m->v[m->n++];
+    *x = (struct model_entry){.term = e->term,
+                              .type = e->type,
+                              .crc = rguard_crc32c(0, e->buf.base, e->buf.len),
+                              .members = e->type == RAFT_CHANGE ? model_members_crc(&e->buf) : 0,
+                              .committed_in = term,
+                              .op = op_of(w, e)};
+    model_apply(w, m->n);
+    if (rejected_by(e) != 0 && oracle_rejection(w, rejected_by(e))) {
+        model_reject(w, rejected_by(e));
+    }
+}
+
+const struct model_entry *model_at(const struct world *w, uint64_t index)
+{
+    return index >= 1 && index <= w->model.n ? &w->model.v[index - 1] : NULL;
+}
+
+uint64_t model_version_at(const struct model *m, unsigned key, uint64_t index)
+{
+    for (size_t i = m->keys[key].n; i-- > 0;) {
+        if (m->keys[key].v[i].index <= index) {
+            return m->keys[key].v[i].op;
+        }
+    }
+    return 0;
+}
