@@ -86,7 +86,7 @@ static void d2(void **state)
 static void d8(void **state)
 {
     (void)state;
-    schedule("d8", 88, LIVENESS, "d8", LIVENESS);
+    schedule("d8", 105, LIVENESS, "d8", LIVENESS);
 }
 
 static void d11(void **state)
@@ -213,10 +213,12 @@ static void a_stuck_learner(void **state)
     assert_true(third_resyncs("") && !third_resyncs("resync_stuck"));
 }
 
-static unsigned long acknowledged(const char *name, const char *off)
+/* Returns how many writes the first @seeds seeds of a schedule have acknowledged in all. */
+static unsigned long acknowledged_in(const char *name, const char *off, unsigned seeds)
 {
     char arguments[128];
-    (void)snprintf(arguments, sizeof arguments, "--schedule tests/sim/schedules/%s.sched", name);
+    (void)snprintf(arguments, sizeof arguments,
+                   "--schedule tests/sim/schedules/%s.sched --seeds %u", name, seeds);
     expect(GREEN, off, arguments);
     const char *writes = strstr(sh_output, " writes and ");
     while (writes != NULL && writes > sh_output && writes[-1] != '\n') {
@@ -225,13 +227,19 @@ static unsigned long acknowledged(const char *name, const char *off)
     return writes != NULL ? strtoul(writes, NULL, 10) : 0;
 }
 
+static unsigned long acknowledged(const char *name, const char *off)
+{
+    return acknowledged_in(name, off, 1);
+}
+
 /* Nothing goes wrong, but little gets done: there are elections all the time, or nothing is committed. */
 static void work_gets_done(void **state)
 {
     (void)state;
     assert_true(acknowledged("d28", "") > acknowledged("d28", "d28") * 5 / 4);
     assert_true(acknowledged("disk_hangs", "") > acknowledged("disk_hangs", "disk_hangs") * 4);
-    assert_true(acknowledged("slow_disks", "") > acknowledged("slow_disks", "slow_disks") + 20);
+    assert_true(acknowledged_in("slow_disks", "", 5) >
+                acknowledged_in("slow_disks", "slow_disks", 5) + 5 * 20);
 }
 
 static bool stays_up(const char *name, const char *off)
