@@ -76,7 +76,7 @@ void rguard__poison_store(struct rguard_apply *ap, uint64_t term)
 unsigned rguard__poison_count(struct rguard_apply *ap, uint64_t index, bool never_applied)
 {
     const unsigned before = ap->poison.index == index ? ap->poison.count : 0;
-    if (ap->poison.index > index && ap->poison.count > 0 && !RGUARD_TEST_OFF("failure_displaced")) {
+    if (ap->poison.index > index && ap->poison.count > 0 && !RGUARD_TEST_OFF("later_failure")) {
         ap->displaced = ap->poison;
     }
     ap->poison =

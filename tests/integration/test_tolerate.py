@@ -130,7 +130,7 @@ class Arenas(Buggy):
         node.shows(state="blocked", count=count - 1)
 
     def test_an_earlier_failure_at_each_start_does_not_hide_a_later_one(self):
-        for off in "", "failure_displaced":
+        for off in "", "later_failure":
             # The counter's slot is older than the replica, so each start overruns it once.
             node = self.alone("arena declares rewind", off, env={**TOLERATE, **HEAP})
             self.put([node], "overrun_count")
