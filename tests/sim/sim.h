@@ -365,6 +365,8 @@ _Noreturn void node_die(struct node *n);
 void node_crash(struct node *n, enum death how, enum sim_crash what_remains, vtime after);
 /* Arms or disarms the node's failpoint. The model disarms it while its own engine runs. */
 void node_failpoint(struct node *n, bool on);
+/* Returns a number that changes whenever the node's failpoint frees a slot twice. */
+uint64_t node_double_frees(const struct node *n);
 /* Starts the node's process, if the node is down. */
 void node_boot(struct node *n);
 /* The system under test calls this, inside node_enter(), when close() has finished. */

@@ -115,7 +115,12 @@ static int apply(void *engine, uint64_t index, const void *cmd, size_t len, void
 {
     struct node *n = world->current;
     RGUARD_ASSERT(engine == n->engine);
+    const uint64_t double_frees = node_double_frees(n);
     const int rv = bug_apply(n, index, cmd, len, !replica_of(n)->apply.applying, result);
+    /* A double free ends the window on the spot, unless it is tolerated. */
+    if (node_double_frees(n) != double_frees && rguard__mitigation_count(replica_of(n)) == 0) {
+        world_fail(n->w, RUN_SAFETY, "node %u overlooks a double free", (unsigned)n->id);
+    }
     if (rv == 0) {
         oracle_applied(n, index);
     }

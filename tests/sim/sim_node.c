@@ -55,6 +55,12 @@ static uint64_t fired(const char *site)
     return rguard_fp_stat(site, &stat) == 0 ? stat.fired : 0;
 }
 
+uint64_t node_double_frees(const struct node *n)
+{
+    const bool armed = n->failpoint != NULL && strstr(n->program, "double_free") != NULL;
+    return armed ? fired(n->failpoint) : 0;
+}
+
 /* Failpoints are global to the process, which all nodes share. A node's failpoint is therefore
  * armed only while that node runs. */
 void node_failpoint(struct node *n, bool on)
