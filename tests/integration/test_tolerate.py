@@ -118,7 +118,7 @@ class Arenas(Buggy):
         if words == "snapshots":
             until(lambda: self.put([node], "nothing") or len(set(node.home.glob("data/snapshot-*")) - seen) > 1)
         count = node.info()["count"]
-        node.send("put fill")
+        self.propose([node], "fill")
         return node, count
 
     def test_padding_gives_way_to_a_new_entry_unless_the_log_needs_it(self):
@@ -134,7 +134,7 @@ class Arenas(Buggy):
             # The counter's slot is older than the replica, so each start overruns it once.
             node = self.alone("arena declares rewind", off, env={**TOLERATE, **HEAP})
             self.put([node], "overrun_count")
-            node.send("put abort")
+            self.propose([node], "abort")
             if off:
                 self.says(node, "restart 3, ")
             else:
