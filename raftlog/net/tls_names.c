@@ -5,8 +5,8 @@
  * The domain tells the clusters of one authority apart. A name that only abbreviates another, as
  * "raftguard-3" and "raftguard-3.orders" do here, says nothing about the cluster and is left out.
  *
- * Invariant: two nodes accept each other only if they have one of the remaining domains in common.
- * The order of the names does not matter. */
+ * Invariant: two nodes accept each other only if the domains that remain are the same for both, in
+ * any order. If they have only some in common, nobody can tell whether those name the cluster. */
 #include "raftlog/net/tls.h"
 
 #include <raftguard/testing.h>
@@ -85,22 +85,8 @@ static bool domains_of(const GENERAL_NAMES *names, uint64_t id, char out[RGUARD_
     return false;
 }
 
-/* Tells whether two lists of domains_of() have a domain in common. */
-static bool overlap(const char *a, const char *b)
-{
-    for (; *a != '\0'; a += strcspn(a, " "), a += *a == ' ') {
-        const size_t len = strcspn(a, " ");
-        for (const char *p = b; *p != '\0'; p += strcspn(p, " "), p += *p == ' ') {
-            if (strcspn(p, " ") == len && memcmp(a, p, len) == 0) {
-                return true;
-            }
-        }
-    }
-    return false;
-}
-
-/* Tells whether @cert names node @id in one of the domains @wanted, and writes the domains that it
- * has to @out. An @id of 0 matches any node, and a @wanted of NULL any domains. */
+/* Tells whether @cert names node @id with the domains @wanted, and writes the domains that it has
+ * to @out. An @id of 0 matches any node, and a @wanted of NULL any domains. */
 static bool find(const X509 *cert, uint64_t id, const char *wanted, char *out)
 {
     GENERAL_NAMES *names = X509_get_ext_d2i(cert, NID_subject_alt_name, NULL, NULL);
@@ -111,7 +97,7 @@ static bool find(const X509 *cert, uint64_t id, const char *wanted, char *out)
         char domain[RGUARD_MAX_ADDRESS];
         const uint64_t node = node_in(sk_GENERAL_NAME_value(names, i), domain);
         if (node != 0 && node != tried && (id == 0 || node == id)) {
-            found = domains_of(names, node, out) && (wanted == NULL || overlap(out, wanted));
+            found = domains_of(names, node, out) && (wanted == NULL || strcmp(out, wanted) == 0);
             tried = node;
         }
     }

@@ -249,10 +249,11 @@ static int use_keys(void *user, void *loaded, bool asked, char *errmsg, size_t c
                                   fresh->flaw);
         }
         if (strchr(fresh->domains, ' ') != NULL) {
-            rguard__transport_say(c, RGUARD_LOG_WARN,
-                                  "certificate %s admits the nodes of several domains; make sure "
-                                  "that no other cluster has one of them: %.140s",
-                                  cert, fresh->domains);
+            rguard__transport_say(
+                c, RGUARD_LOG_WARN,
+                "certificate %s names its node in several domains, and admits only "
+                "peers with all of them and no other: %.140s",
+                cert, fresh->domains);
         }
         return 0;
     }

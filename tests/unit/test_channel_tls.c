@@ -316,18 +316,17 @@ static void test_the_order_of_names_does_not_matter(void **state)
         said(&w->a, "it has raftguard-N.staging.test, and this node raftguard-N.prod.test"));
     assert_false(joins(w, "", ",.staging.test"));
     assert_false(joins(w, ".db,.db.prod.svc", ".db,.db.staging.svc"));
-    assert_false(joins(w, ".prod,.zone-a", ".production,.zone-b"));
-    assert_true(joins(w, ".shared,.a-zone", ".b-zone,.shared"));
-    assert_true(said(&w->a, "admits the nodes of several domains"));
-    assert_true(joins(w, ".prod", ".prod,.zone-b"));
+    assert_false(joins(w, ".internal,.prod", ".internal,.staging"));
+    assert_false(joins(w, ".prod", ".prod,.staging"));
+    assert_false(joins(w, ".prod,.production", ".production"));
     assert_true(joins(w, "", ""));
     assert_true(joins(w, ",.prod.test", ".PROD.test"));
     assert_true(joins(w, ",.db,.db.prod.svc", ".db.prod.svc,.db.prod,"));
     assert_true(joins(w, ".internal,.prod", ".prod,.internal,.prod"));
     switch_off("cert_short_names");
-    assert_true(joins(w, ",.prod.test", ",.staging.test"));
+    assert_false(joins(w, ",.prod.test", ".prod.test"));
     switch_off("cert_all_domains");
-    assert_false(joins(w, ".shared,.a-zone", ".b-zone,.shared"));
+    assert_true(joins(w, ".internal,.prod", ".internal,.staging"));
 }
 
 /* Starts a node with the files "a" and "trusted", and checks in how many days each kind of
