@@ -160,16 +160,17 @@ OVERRUN(64)
 static void (*const overruns[MAX_BUGS])(rguard_arena *arena) = {overrun_16, overrun_32, overrun_48,
                                                                 overrun_64};
 
-/* Applies a SET with a value that is as many bytes too long as the node's id says. */
+/* Applies a SET with a value that is too long by twice the node's id. A `memory` step may take one
+ * byte off, and must not make it right. */
 static int apply_differently(struct node *n, uint64_t index, const void *cmd, void **result)
 {
-    static char value[VALUE_BYTES + MAX_NODES], other[2 * VALUE_BYTES];
+    static char value[VALUE_BYTES + 2 * MAX_NODES], other[2 * VALUE_BYTES];
     size_t cursor = KV_COMMAND_HEADER;
     struct kv_slice args[2];
     args[0] = kv_command_next(cmd, &cursor);
     args[1] = kv_command_next(cmd, &cursor);
     memset(value, '!', sizeof value);
-    args[1] = (struct kv_slice){memcpy(value, args[1].data, args[1].len), args[1].len + n->id};
+    args[1] = (struct kv_slice){memcpy(value, args[1].data, args[1].len), args[1].len + 2 * n->id};
     kv_command_encode(other, KV_OP_SET, args, 2);
     return bug_engine_apply(n->w, n->engine, index, other, kv_command_size(args, 2), result);
 }
