@@ -326,9 +326,26 @@ static void all_replicas_reject_the_same_entries(void **state)
     rule("reject_waits", "reject_wait", SAFETY);
     rule("reject_old", "reject_commit", SAFETY);
     rule("reject_forced", "reject_undo", SAFETY);
-    rule("reject_two", "rebuild_serves", LIVENESS);
     expect(SAFETY, "",
            "--schedule tests/sim/schedules/reject_forced.sched --refuse forced_rejection");
+}
+
+static bool rebuild_leads_to_probation(const char *off)
+{
+    assert_int_equal(simulate(off,
+                              "--schedule tests/sim/schedules/reject_two.sched --verbose | "
+                              "grep 'state rebuilt\\|probation ended'"),
+                     0);
+    return strstr(sh_output, "probation ended") != NULL;
+}
+
+/* On probation, one of two voters would leave the cluster without a leader for a long time. */
+static void a_replica_serves_once_it_has_undone_an_entry(void **state)
+{
+    (void)state;
+    expect(GREEN, "", "--schedule tests/sim/schedules/reject_two.sched --seeds 12");
+    assert_false(rebuild_leads_to_probation(""));
+    assert_true(rebuild_leads_to_probation("rebuild_serves"));
 }
 
 static void a_blocked_replica_waits_for_its_peers(void **state)
@@ -423,6 +440,7 @@ int main(void)
         cmocka_unit_test(time_passes),
         cmocka_unit_test(no_write_that_was_seen_is_rejected),
         cmocka_unit_test(all_replicas_reject_the_same_entries),
+        cmocka_unit_test(a_replica_serves_once_it_has_undone_an_entry),
         cmocka_unit_test(a_blocked_replica_waits_for_its_peers),
         cmocka_unit_test(bugs_that_repeat),
         cmocka_unit_test(found_by_chance),
