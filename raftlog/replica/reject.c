@@ -168,10 +168,11 @@ static void describe(const rguard_replica *rep, const struct survey *s, struct r
     }
     rguard__text_add(t, "%s %s", s->members_changed ? " the members have changed since;" : "",
                      s->n[APPLIED] > 0 ? "the others get that member's state instead"
-                     : is_safe(s)      ? "no client can have seen its result, so nothing is lost"
-                                       : "if one has applied it, a rejection undoes a write that "
-                                         "clients may have seen, and the writes after it may get "
-                                         "other results");
+                     : is_safe(s)
+                         ? "no client can have seen its result, so only its own command is dropped"
+                         : "if one has applied it, a rejection undoes a write that "
+                           "clients may have seen, and the writes after it may get "
+                           "other results");
 }
 
 /* Appends the rejection of the entry that blocks this leader. */

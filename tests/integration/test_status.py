@@ -116,6 +116,18 @@ class Processes(StatusTest):
         clone.start(f"{FAST} --bind {clone.address}", peers(nodes))
         self.named("duplicate_id", leader, leader.address, text=f"the id {victim.id}")
 
+    def test_a_standby_and_a_majority_that_has_lost_its_data(self):
+        leader, *others = nodes = self.healthy(self.start())
+        until(lambda: run(f"rguard-kv member --at {leader.at} demote {others[0].id}")[0] == 0)
+        promote = self.named("standby", others[0], leader.address)["remedy"].splitlines()[1]
+        until(lambda: run(promote.strip())[0] == 0)
+        for node in others:
+            node.kill()
+        for node in others:
+            shutil.rmtree(node.dir)
+            node.start(FAST + "--founding never", peers(nodes))
+        self.named("majority_lost", None, leader.address, text=f"member {leader.id} has the most")
+
     def test_asking_and_removed(self):
         nodes = self.three()
         nodes[0].start(FAST + "--founding never", peers(nodes))
@@ -293,7 +305,7 @@ class Rejection(StatusTest):
         nodes = self.healthy(self.start("--key-file key", RGUARD_KV_DETECT="seal"), "--key-file key")
         self.expect(2, "does not block", f"rguard-reject --key-file key --index 2 {nodes[1].address}")
         command = self.block(nodes, "--key-file key")
-        self.expect(0, "nothing is lost\n(?s:.*)no longer blocks", command)
+        self.expect(0, "only its own command is dropped\n(?s:.*)no longer blocks", command)
         self.healthy(nodes, "--key-file key")
         until(lambda: any(node.ask("SET a 1") == "+OK" for node in nodes))
         until(lambda: [node.client().info("rejected") for node in nodes] == ["1"] * 3)

@@ -272,6 +272,9 @@ static void list_troubles(struct st_diagnosis *d, const struct st_member *m)
     if (is(m->role, "none") && r->n_lines == 0) {
         find(d, m, TROUBLE, "removed", "it is not a member of the cluster");
     }
+    if (is(m->role, "standby") && m->works && d->takes_writes) {
+        find(d, m, NOTE, "standby", "it gets every entry, but has no vote");
+    }
     if (r->violation[0] != '\0') {
         find(d, m, NOTE, "violation", "%s", r->violation);
     }
@@ -285,10 +288,12 @@ static void list_troubles(struct st_diagnosis *d, const struct st_member *m)
 static void count_voters(struct st_diagnosis *d, const struct st_node *reference)
 {
     struct st_member *leader = leader_of(d, reference);
-    unsigned running = 0;
+    unsigned running = 0, empty = 0;
     d->leader = leader;
     FOR_EACH_MEMBER (m, d) {
         running += m->votes && (m->reply != NULL || is(m->state, "old"));
+        empty += m->votes && m->reply != NULL && m->reply->last <= 1 &&
+                 (is(m->state, "asking") || is(m->state, "learner"));
         if (leader != NULL) {
             hear_leader(leader, m);
         } else if (m->reply != NULL && m->reply->last <= reference->reply.last) {
@@ -302,7 +307,12 @@ static void count_voters(struct st_diagnosis *d, const struct st_node *reference
     if (leader != NULL) {
         leader->role = "leader";
     }
-    if (running < d->majority && d->voters > 0) {
+    if (leader == NULL && d->cluster != 0 && d->voters - empty < d->majority && empty > 0) {
+        find(d, NULL, TROUBLE, "majority_lost",
+             "%u of its %u voters have lost their data, so nobody can be elected; member %" PRIu64
+             " has the most",
+             empty, d->voters, reference->id);
+    } else if (running < d->majority && d->voters > 0) {
         find(d, NULL, TROUBLE, "no_majority", "only %u of its %u voters answer, and it needs %u",
              running, d->voters, d->majority);
     } else if (leader == NULL) {

@@ -22,14 +22,15 @@ static const struct
     const char *code, *remedy;
 } remedies[] = {
     {"down",
-     "Start it, or open its port. If its machine is lost for good, start a new node with a new id "
-     "and --join, and let that replace it:\n  {member} replace {id} NEW-ID"},
+     "Start it, or open its port. If its machine is lost for good, start a new node with a new id, "
+     "and with --address and --join in place of --peers, and let that replace it:\n  {member} "
+     "replace {id} NEW-ID"},
     {"hung",
      "Its process is stopped or stuck, or the network drops its answers. Continue it with "
      "kill -CONT, or kill it and start it again."},
     {"refused",
      "Give it the cluster's key or a valid certificate, and check that this command has the same "
-     "(--key-file, or --cert, --cert-key and --ca)."},
+     "(--key-file, or --cert, --cert-key and --ca). It reads changed files without a restart."},
     {"foreign",
      "Stop that node, and start member {id} there on its own directory. If that is lost, start it "
      "on an empty one, with --founding never."},
@@ -48,9 +49,17 @@ static const struct
      "Start the missing members. Only if a majority is lost for good, stop the others, and make a "
      "new cluster of the one that has the most:\n  rguard-recover DIR\n"
      "  rguard-recover DIR --new-cluster --accept-data-loss"},
+    {"majority_lost",
+     "Waiting will not help. If their directories cannot come back, stop all nodes, and make a new "
+     "cluster of that member:\n  rguard-recover DIR --new-cluster --accept-data-loss\n"
+     "Start it. Start the others on empty directories, with --address and --join in place of "
+     "--peers, and ask again."},
+    {"standby",
+     "If it is meant to vote, promote it, or let it replace a voter that is lost:\n"
+     "  {member} promote {id}\n  {member} replace LOST-ID {id}"},
     {"disk_full",
-     "Free some space on the disk of {dir}, or enlarge it. Delete nothing in that directory. The "
-     "member then goes on by itself."},
+     "Free some space on the disk of {dir}, or enlarge it. Delete no file that the member has made "
+     "there. It then goes on by itself."},
     {"disk_stalled", "Check the device that holds {dir}, and the kernel's log."},
     {"slow_disk", "Check the device that holds {dir}, and what else writes to it."},
     {"poisoned",
@@ -82,7 +91,7 @@ static const struct
     {"recovering", "Wait. It needs a leader with a majority of the others."},
     {"receiving", "Wait."},
     {"closing", "Start it again when it has ended."},
-    {"asking", "Start the other members. It joins them once they have a leader."},
+    {"asking", "It joins the others once they have a leader. Start those that are down."},
     {"joining", "Check the address after --join, and read the leader's log."},
     {"removed", "Stop it, or make it a member:\n  {member} add {id} {address}"},
     {"old_release", "Upgrade it."},
@@ -90,7 +99,9 @@ static const struct
     {"slow_network", "Check the network, and the load on its machine."},
     {"lost_messages", "Check the network between them, and the load on both machines."},
     {"repeated_messages", "Check the network between them."},
-    {"bad_frames", "Its log says why. The cause may be a wrong key, or a network that flips bits."},
+    {"bad_frames",
+     "Its log says why. A few are normal while a node joins. Otherwise the cause may be a wrong "
+     "key, or a network that flips bits."},
 };
 
 static void add_quoted(struct rguard_text *out, const char *text)
