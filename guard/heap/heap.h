@@ -65,7 +65,7 @@ struct rguard__heap_settings
     struct
     {
         bool edges, reuse, delay, frees, bounds, guards, apply, written, sweep, release, fork,
-            zeroes, holds;
+            zeroes, holds, holds_engine;
     } off;
 };
 extern struct rguard__heap_settings rguard__heap_settings;

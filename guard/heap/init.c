@@ -228,6 +228,7 @@ static void read_test_switches(void)
     rguard__heap_settings.off.fork = RGUARD_TEST_OFF("heap_fork");
     rguard__heap_settings.off.zeroes = RGUARD_TEST_OFF("heap_zeroes");
     rguard__heap_settings.off.holds = RGUARD_TEST_OFF("heap_holds");
+    rguard__heap_settings.off.holds_engine = RGUARD_TEST_OFF("heap_holds_engine");
 }
 
 /* ---- sanitizers and other allocators --------------------------------------------------------- */

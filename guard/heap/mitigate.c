@@ -262,13 +262,24 @@ static void lock_with_room(size_t bytes, uintptr_t caller)
     }
 }
 
+/* Returns true if a free of @b is to hold it back. A rule for every site holds only what the engine
+ * frees. The rest of the process frees all the time, and would push those blocks out of the queue. */
+static bool is_to_be_held(const struct block *b)
+{
+    const struct rguard__cache *c = rguard__cache;
+    return (b->flags & RGUARD__HOLD) != 0 && !RGUARD__HEAP_OFF(holds) &&
+           ((c != NULL && c->applying) ||
+            (rguard__rules_own(&rules, b->caller & RGUARD__ADDRESS) & RGUARD__HOLD) != 0 ||
+            RGUARD__HEAP_OFF(holds_engine));
+}
+
 bool rguard__mitigated_free(void *p, const char *what, uintptr_t caller)
 {
     struct block b;
     if (!find(p, &b)) {
         return false;
     }
-    const bool holds = (b.flags & RGUARD__HOLD) != 0 && !RGUARD__HEAP_OFF(holds);
+    const bool holds = is_to_be_held(&b);
     if (holds && (b.flags & RGUARD__IS_HELD) == 0) {
         lock_with_room(b.len, caller);
     } else {
@@ -281,7 +292,7 @@ bool rguard__mitigated_free(void *p, const char *what, uintptr_t caller)
     }
     hits[RGUARD__DOUBLE_FREE] += again;
     count_padding(&b);
-    if (!holds) {
+    if (!holds && !again) {
         finish(&b, what, caller);
         return true;
     }

@@ -85,16 +85,22 @@ struct rguard__rules
     uintptr_t sites[RGUARD__RULES];
 };
 
+/* Returns the flags of the rule for @site itself, without those for every site. */
+static inline uint8_t rguard__rules_own(const struct rguard__rules *r, uintptr_t site)
+{
+    for (uint32_t i = __atomic_load_n(&r->n, __ATOMIC_ACQUIRE); i-- > 0;) {
+        if (r->sites[i] == site) {
+            return __atomic_load_n(&r->flags[i], __ATOMIC_RELAXED);
+        }
+    }
+    return 0;
+}
+
 /* Returns the flags for a block that is allocated at @site. */
 static inline uint8_t rguard__rules_find(const struct rguard__rules *r, uintptr_t site)
 {
-    const uint8_t all = __atomic_load_n(&r->all, __ATOMIC_RELAXED);
-    for (uint32_t i = __atomic_load_n(&r->n, __ATOMIC_ACQUIRE); i-- > 0;) {
-        if (r->sites[i] == site) {
-            return rguard__flags_join(all, __atomic_load_n(&r->flags[i], __ATOMIC_RELAXED));
-        }
-    }
-    return all;
+    return rguard__flags_join(__atomic_load_n(&r->all, __ATOMIC_RELAXED),
+                              rguard__rules_own(r, site));
 }
 
 /* Adds @flags to those of @site. They go to every site if @site is 0, or if @r is full. */

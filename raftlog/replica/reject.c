@@ -150,8 +150,9 @@ static bool is_safe(const struct survey *s)
 static void describe(const rguard_replica *rep, const struct survey *s, struct rguard_text *t)
 {
     static const char *const classes[ANSWERS] = {
-        [NEVER_APPLIED] = "failed, and has never applied it",
-        [MAY_HAVE_APPLIED] = "failed, but may have applied it in an earlier run",
+        [NEVER_APPLIED] = "failed, and never applied it",
+        [MAY_HAVE_APPLIED] =
+            "failed, but may have applied it in an earlier run, or before a loss of data",
         [APPLIED] = "has applied it",
         [TRYING] = "is still trying",
         [BEHIND] = "is blocked by an earlier entry",

@@ -54,7 +54,8 @@ void rguard__symptoms_watch(rguard_replica *rep)
     const uint64_t bad_frames = node->net->bad_frames(node->channel);
     if (bad_frames != s->bad_frames) {
         s->bad_frames = bad_frames;
-        s->bad_frame_ms = system_ms();
+        /* A node that joins refuses the members which call it before it has learned of them. */
+        s->bad_frame_ms = rep->peers.query.joining ? s->bad_frame_ms : system_ms();
     }
 }
 
@@ -100,7 +101,7 @@ void rguard__symptoms_report(const rguard_replica *rep, struct rguard_status_rep
                             "its last %" PRIu64 " writes were slow; the latest took %" PRIu64 " ms",
                             s->slow_writes, s->write_ms);
     }
-    if (s->bad_frames != 0 && system_ms() - s->bad_frame_ms < RECENT_MS) {
+    if (s->bad_frame_ms != 0 && system_ms() - s->bad_frame_ms < RECENT_MS) {
         rguard__status_note(out, "bad_frames",
                             "it has refused %" PRIu64 " frames or connections, the last %" PRIu64
                             " s ago",

@@ -17,6 +17,7 @@
 #include <raftguard/data_dir.h>
 #include <raftguard/testing.h>
 
+#include <dlfcn.h>
 #include <errno.h>
 #include <inttypes.h>
 #include <stdio.h>
@@ -140,6 +141,14 @@ static void shorten(char *names)
     }
 }
 
+/* Returns the name of the program or library that has the code at @address, without its folder. */
+static const char *file_of(uint64_t address)
+{
+    Dl_info in;
+    const char *path = dladdr((void *)(uintptr_t)address, &in) != 0 ? in.dli_fname : NULL;
+    return path == NULL ? "" : strrchr(path, '/') != NULL ? strrchr(path, '/') + 1 : path;
+}
+
 /* Returns the site and the place of the bug. @names are the functions that ran in an earlier process
  * image, or NULL. A simulated replica reads no symbols. */
 static struct rguard__mitigation locate_bug(const rguard_replica *rep,
@@ -169,7 +178,8 @@ static struct rguard__mitigation locate_bug(const rguard_replica *rep,
         rguard__text_add(&place, " of %" PRIu64 " bytes", d->len);
     }
     if (allocated[0] != '\0') {
-        rguard__text_add(&place, " allocated in %.64s (+0x%" PRIx64 ")", allocated, m.site.offset);
+        rguard__text_add(&place, " allocated in %.64s (%.32s+0x%" PRIx64 ")", allocated,
+                         file_of(call), m.site.offset);
     }
     if (ran[0] != '\0') {
         shorten(ran);

@@ -285,6 +285,14 @@ static void strike_with_length(const char *bug)
     }
 }
 
+/* Frees more blocks than a mitigation holds back. */
+static void churn(void)
+{
+    for (int i = 0; i < 20000; i++) {
+        free(strdup("gone"));
+    }
+}
+
 static int strike(const char *bug)
 {
 #define IF(name, deed)            \
@@ -314,6 +322,9 @@ static int strike(const char *bug)
     IF("free_twice", free_twice())
     IF("overrun_count", ((volatile char *)count)[sizeof *count] = 'x')
     IF("fill", return fill_arena())
+    IF("forget", free(old_block = strdup("kept")))
+    IF("churn", churn())
+    IF("recall", return strcmp(old_block, "kept") == 0 ? 0 : -ENOENT)
     IF("refuse", return -EIO)
 #undef IF
     strike_with_length(bug);

@@ -325,7 +325,7 @@ static void test_an_absent_member_takes_force_and_never_applies_the_entry(void *
     t.c.command_bytes = 2 << 20;
     const uint64_t index = block();
     assert_int_equal(reject(index, false, why), RGUARD_EREFUSED);
-    assert_non_null(strstr(why, "member 1, 2 failed, and has never applied it; member 3 has not"));
+    assert_non_null(strstr(why, "member 1, 2 failed, and never applied it; member 3 has not"));
     assert_non_null(strstr(why, "undoes a write"));
     reject_for_good(index, true);
     cluster_commit(&t.c, 4, 1);

@@ -69,6 +69,14 @@ class Heap(Buggy):
         self.put([node], "walk 5")
         self.says(node, "all blocks of the heap are zeroed, held back when freed")
 
+    def test_what_the_engine_has_freed_outlasts_the_frees_of_the_rest(self):
+        for off, kept in ("", True), ("heap_holds_engine", False):
+            node = self.alone("", off, env=HEAP)
+            self.put([node], "walk 5")
+            self.put([node], "forget")
+            self.assertEqual(node.ask("now churn"), "OK 0")
+            self.assertEqual(node.ask("now recall") == "OK 0", kept)
+
     def test_padding_is_widened_to_its_bound(self):
         node = self.alone("", env=HEAP)
         self.put([node], "behind 40 3000")

@@ -71,7 +71,9 @@ static int follow(struct rejection *r, const struct st_reply *leader, const stru
     }
     st_complain(r->o, 0, "refused", said);
     if (rv == RGUARD_EREFUSED && !r->o->force) {
-        st_complain(r->o, 0, "advice", "start the missing members, or accept that with --force");
+        st_complain(r->o, 0, "advice",
+                    "start any member that has not answered, or fix the engine, or accept the risk "
+                    "with --force");
     }
     return r->sent ? EXIT_UNKNOWN : EXIT_REFUSED;
 }

@@ -66,7 +66,8 @@ static const struct
      "Fix the engine, and restart the member; its log is intact. To get past a failing entry "
      "without a fix, restart the members with RGUARD_ON_REPEAT=tolerate, and ask again."},
     {"blocked",
-     "Fix the engine and restart the members, or have the cluster apply the entry as nothing:\n"
+     "Fix the engine and restart the members, or have the cluster apply the entry as nothing. That "
+     "takes --force while a member is down, or has lost its data:\n"
      "  {reject} --index {index} {address}"},
     {"undecided", "Wait. If it lasts, start the members that are down."},
     {"certificate", "Replace the files. The member reads them again by itself."},
