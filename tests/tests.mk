@@ -21,6 +21,9 @@ TESTS    := $(C_TESTS) $(PY_TESTS)
 $(B)/obj/tests/unit/%.o: CPPFLAGS += $(addprefix -I,$(LAYERS)) -Itests/lib
 $(B)/obj/tests/integration/%.o: CPPFLAGS += -Itests/lib
 
+# The optimiser would take longer for the test programs themselves than they run.
+$(B)/obj/tests/unit/test_%.o $(B)/obj/tests/integration/test_%.o: CFLAGS += -O0 -U_FORTIFY_SOURCE
+
 TESTLIB_OBJ := $(call objects,tests/lib/*.c)
 $(TESTLIB_OBJ) $(C_TESTS:$(B)/%=$(B)/obj/%.o): | $(BUILD)/has-tests
 

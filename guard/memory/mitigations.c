@@ -92,7 +92,7 @@ static uint8_t cure(const struct rguard__diagnosis *d, unsigned flags, unsigned 
     switch (d->error) {
         case RGUARD__OVERRUN:
         case RGUARD__UNDERRUN:
-            return step < last ? (uint8_t)((next < last ? next : last) << shift) : 0;
+            return (uint8_t)(step < last ? (next < last ? next : last) << shift : 0u);
         case RGUARD__USE_AFTER_FREE:
         case RGUARD__DOUBLE_FREE:
             return covers(flags, held) ? 0 : held;

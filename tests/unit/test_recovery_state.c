@@ -9,7 +9,7 @@
 
 #include <cmocka.h>
 
-#define STATES 10u
+#define STATES 11u
 
 #define SERVING      RGUARD_LADDER_SERVING
 #define VIOLATED     RGUARD_LADDER_VIOLATED
@@ -21,6 +21,7 @@
 #define RESYNCING    RGUARD_LADDER_RESYNCING
 #define GASPED       RGUARD_LADDER_GASPED
 #define POISONED     RGUARD_LADDER_POISONED
+#define BLOCKED      RGUARD_LADDER_BLOCKED
 
 struct move
 {
@@ -41,6 +42,10 @@ static const struct move drawn[] = {
     {CONTAINED, ROLLED_BACK}, /* PRECISE: only the entry's checksum is looked at again */
     {VIOLATED, GASPED},
     {CONTAINED, GASPED},
+    {SERVING, BLOCKED},
+    {ROLLED_BACK, BLOCKED},
+    {PROBATION, BLOCKED},
+    {BLOCKED, SERVING},
     /* In words: the second fault on one entry poisons it; a fault can come again before the first
      * is over; nothing fits, so a re-sync follows a repair; any state may be the last one before
      * the process ends (FATAL, a closing supervisor), but the last one itself. */
@@ -56,6 +61,10 @@ static const struct move drawn[] = {
     {REPAIRING, GASPED},
     {RESYNCING, GASPED},
     {POISONED, GASPED},
+    {BLOCKED, GASPED},
+    /* A blocked replica can meet a fault too, and one that had diverged returns to probation. */
+    {BLOCKED, VIOLATED},
+    {BLOCKED, PROBATION},
 };
 
 static bool is_drawn(uint32_t from, uint32_t to)
@@ -105,7 +114,7 @@ static void test_names(void **state)
 /* Whether a state is muted, as replica/state.c describes it. VIOLATED leaves that as it was. */
 static bool is_muted(uint32_t s)
 {
-    return s != SERVING && s != VIOLATED && s != PROBATION;
+    return s != SERVING && s != VIOLATED && s != PROBATION && s != BLOCKED;
 }
 
 static void test_muting_follows_the_state(void **state)
@@ -133,7 +142,7 @@ static void test_who_may_campaign(void **state)
     for (uint32_t l = 0; l < STATES; l++) {
         s.rep.node.recovery_state = l;
         s.rep.node.closing = false;
-        assert_int_equal(rguard__may_campaign(&s.rep), l == SERVING);
+        assert_int_equal(rguard__may_campaign(&s.rep), l == SERVING || l == BLOCKED);
         s.rep.node.closing = true;
         assert_false(rguard__may_campaign(&s.rep));
     }
