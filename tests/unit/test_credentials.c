@@ -41,7 +41,7 @@ static int load(const char *const *paths, uint64_t arg, void **loaded, char *err
         }
     }
     loads++;
-    *loaded = sound ? strndup(&c, 1) : NULL;
+    *loaded = sound ? strdup((const char[]){c, 0}) : NULL;
     return sound ? 0 : rguard__fail(errmsg, cap, -EINVAL, "faulty");
 }
 
