@@ -276,6 +276,19 @@ static bool all_remember(const struct rguard_agreement *a)
     return all;
 }
 
+/* Drops the open comparison in favour of a dispute about the later entry @index, if a voter does
+ * not know the earlier one. Its majority may then depend on a voter that is away. The others have
+ * had two heartbeats to reply. */
+static void give_way_to(struct rguard_peers *ps, uint64_t index)
+{
+    struct rguard_agreement *a = &ps->agreement;
+    if (index > a->index && !all_remember(a) && ps->node->recovery_state == RGUARD_LADDER_SERVING &&
+        rguard__now(ps->node) - a->began_ms >= 2 * (uint64_t)ps->node->opt.heartbeat_ms &&
+        !RGUARD_TEST_OFF("later_dispute")) {
+        a->index = 0;
+    }
+}
+
 /* Returns a reply whose digest a majority of the @n voters has, or NULL. That takes at least two
  * replies: one against one is a tie, even if the other replica is the only voter. */
 static const struct rguard_digest_reply *majority(const struct rguard_agreement *a, unsigned n)
@@ -696,6 +709,7 @@ bool rguard__confirmation_on_reply(struct rguard_peers *ps, struct rguard_digest
         v->disputed = true;
         /* An older entry is not reopened once a later one has been compared. */
         if (own->index >= ps->agreement.last) {
+            give_way_to(ps, own->index);
             open_comparison(ps, *own);
         }
         return false;

@@ -124,7 +124,7 @@ class Processes(StatusTest):
         for node in others:
             node.kill()
         for node in others:
-            shutil.rmtree(node.dir)
+            shutil.rmtree(str(node.port))
             node.start(FAST + "--founding never", peers(nodes))
         self.named("majority_lost", None, leader.address, text=f"member {leader.id} has the most")
 
