@@ -285,6 +285,21 @@ static void list_troubles(struct st_diagnosis *d, const struct st_member *m)
 
 /* ---- the cluster ----------------------------------------------------------------------------- */
 
+/* Tells whether voter @m has lost its data, and only a majority of the others can give it its vote
+ * back. A leader may outlast that majority. It then sends its entries, but cannot commit the one
+ * that announces the return of @m. */
+static bool awaits_majority(const struct st_member *m, const struct st_member *leader)
+{
+    if (!m->votes || m->reply == NULL || !(is(m->state, "asking") || is(m->state, "learner"))) {
+        return false;
+    }
+    if (leader == NULL) {
+        return m->reply->last <= 1;
+    }
+    return leader->reply != NULL && leader->reply->commit < leader->reply->last &&
+           m->reply->commit == leader->reply->commit;
+}
+
 static void count_voters(struct st_diagnosis *d, const struct st_node *reference)
 {
     struct st_member *leader = leader_of(d, reference);
@@ -292,8 +307,7 @@ static void count_voters(struct st_diagnosis *d, const struct st_node *reference
     d->leader = leader;
     FOR_EACH_MEMBER (m, d) {
         running += m->votes && (m->reply != NULL || is(m->state, "old"));
-        empty += m->votes && m->reply != NULL && m->reply->last <= 1 &&
-                 (is(m->state, "asking") || is(m->state, "learner"));
+        empty += awaits_majority(m, leader);
         if (leader != NULL) {
             hear_leader(leader, m);
         } else if (m->reply != NULL && m->reply->last <= reference->reply.last) {
@@ -307,11 +321,14 @@ static void count_voters(struct st_diagnosis *d, const struct st_node *reference
     if (leader != NULL) {
         leader->role = "leader";
     }
-    if (leader == NULL && d->cluster != 0 && d->voters - empty < d->majority && empty > 0) {
-        find(d, NULL, TROUBLE, "majority_lost",
-             "%u of its %u voters have lost their data, so nobody can be elected; member %" PRIu64
-             " has the most",
-             empty, d->voters, reference->id);
+    /* The leader of two voters needs no majority to bring the other one back. */
+    if ((leader == NULL || d->voters > 2) && d->cluster != 0 && d->voters - empty < d->majority &&
+        empty > 0) {
+        find(
+            d, NULL, TROUBLE, "majority_lost",
+            "%u of its %u voters have lost their data, so nothing can be committed; member %" PRIu64
+            " has the most",
+            empty, d->voters, reference->id);
     } else if (running < d->majority && d->voters > 0) {
         find(d, NULL, TROUBLE, "no_majority", "only %u of its %u voters answer, and it needs %u",
              running, d->voters, d->majority);
