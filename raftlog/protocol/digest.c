@@ -170,6 +170,7 @@ static void open_comparison(struct rguard_peers *ps, struct rguard_digest_at own
     a->digest = own.digest;
     a->n_heard = 0;
     a->began_ms = rguard__now(ps->node);
+    a->voters = rguard__conf_voters(rguard__members(ps->raft));
     /* On probation the timer is running already. */
     if (ps->node->recovery_state == RGUARD_LADDER_SERVING) {
         rguard__arm(ps->node, RGUARD_TIMER_PROBE, ps->node->opt.heartbeat_ms);
@@ -221,13 +222,24 @@ bool rguard__agreement_is_due(const struct rguard_peers *ps)
            rguard__digest_at(ps->digests, applied) != NULL && !RGUARD_TEST_OFF("idle_digest");
 }
 
+/* Tells whether a tie stands, and a voter that may decide it has been added since. */
+static bool tie_has_new_voter(const struct rguard_peers *ps)
+{
+    const struct rguard_agreement *a = &ps->agreement;
+    return a->tie != 0 && a->index == 0 &&
+           rguard__conf_voters(rguard__members(ps->raft)) > a->voters &&
+           !RGUARD_TEST_OFF("new_voter");
+}
+
 /* Occasional writes cost at most one comparison per election timeout. Without writes there is no
  * comparison. */
 void rguard__agreement_tick(struct rguard_peers *ps)
 {
     struct rguard_agreement *a = &ps->agreement;
     const uint64_t now = rguard__now(ps->node), applied = rguard__applied(ps->raft);
-    if (applied != a->applied) {
+    if (tie_has_new_voter(ps) && rguard__agreement_is_due(ps)) {
+        compare_at(ps, applied);
+    } else if (applied != a->applied) {
         a->applied = applied;
         a->applied_ms = now;
     } else if (now - a->applied_ms >= (uint64_t)IDLE_BEATS * ps->node->opt.heartbeat_ms &&

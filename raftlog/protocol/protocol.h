@@ -327,6 +327,7 @@ struct rguard_agreement
     /* True if every voter has given its digest and still none has a majority, so waiting cannot
      * break the tie. */
     bool undecidable;
+    unsigned voters; /* There were this many voters when the latest comparison began. */
     /* These count the comparisons in which this replica agreed, diverged, or found a tie. */
     uint64_t agreed, diverged, ties;
     /* This was the applied index at the last tick, and the time since which it has not moved. */

@@ -270,6 +270,7 @@ static void wrong_content(void **state)
     found("third_decides", "try_the_log" LAGS, LIVENESS);
     found("lagging_voter", "lagging_voter" LAGS, SAFETY);
     found("later_dispute", "later_dispute", SAFETY);
+    found("new_voter", "new_voter", SAFETY);
     found("reload_again", "reload_again", LIVENESS);
     found("reload_retry", "reload_retry", LIVENESS);
     found("damage_replaced", "damage_replaced" LAGS, LIVENESS);

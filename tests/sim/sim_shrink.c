@@ -178,8 +178,8 @@ static void simpler_world(struct shrinker *k)
         schedule_free(&c);
     }
     c = copy_of(k->best);
-    c.images = c.digests = 0;
-    if (k->best->images != 0 || k->best->digests != 0) {
+    c.images = 0; /* The digests stay, because only they can show a wrong result in time. */
+    if (k->best->images != 0) {
         try(k, &c);
     } else {
         schedule_free(&c);
