@@ -71,8 +71,9 @@ struct rguard_blocked
     /* True if the state cannot be rebuilt without the rejected entry from this node's directory. */
     bool cannot_rebuild;
 
-    /* A peer's snapshot is being loaded, and the worker uses the next three fields. */
+    /* A peer's snapshot is being loaded, and the worker uses the next four fields. */
     bool is_filling;
+    bool is_stored; /* The file has got its name. */
     struct rguard_snapshot_writer file;
     uint64_t file_index, file_term;
 

@@ -93,7 +93,8 @@ static void fill_work(void *user)
     struct rguard_loading *l = &rep->apply.loading;
     const struct raft_snapshot s = {.index = b->file_index, .term = b->file_term};
     l->status = rguard__writer_end(&b->file, l->status);
-    if (l->status == 0) {
+    b->is_stored = l->status == 0;
+    if (b->is_stored) {
         l->status = rguard__load_stored(rep, &s);
     }
 }
@@ -116,7 +117,8 @@ static void fill_done(void *user)
                     "a member's snapshot at %" PRIu64 " is not loaded: %s", b->file_index,
                     rguard_strerror(rv));
         (void)rguard__snapshot_remove(&rep->storage, &s);
-        rguard__node_restart(&rep->node, "the state can no longer be trusted");
+        rguard__node_restart(&rep->node, b->is_stored ? "the state can no longer be trusted"
+                                                      : "a member's snapshot could not be stored");
     }
     rguard__say(&rep->node, RGUARD_LOG_WARN,
                 "entry %" PRIu64 " is passed: this replica has a member's state at entry %" PRIu64,

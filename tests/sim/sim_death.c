@@ -90,6 +90,8 @@ static const struct
     {"it cannot take part", cannot_start, EXCUSE_ENDS_DISK},
     {"a snapshot that replaces the log could not be stored", cannot_write, EXCUSE_ENDS_DISK},
     {"a snapshot that replaces the log could not be stored", disk_was_full, EXCUSE_ENDS_FULL},
+    {"a member's snapshot could not be stored", cannot_write, EXCUSE_ENDS_DISK},
+    {"a member's snapshot could not be stored", disk_was_full, EXCUSE_ENDS_FULL},
     {"the state can no longer be trusted", cannot_read, EXCUSE_ENDS_RELOAD},
     {"a snapshot from the leader cannot be restored", cannot_read, EXCUSE_ENDS_RELOAD},
     {"nobody leads, and a peer", on_probation, EXCUSE_ENDS_PROBATION},
