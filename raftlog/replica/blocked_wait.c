@@ -29,6 +29,7 @@
 
 static void judge(rguard_replica *rep);
 static void catch_up(rguard_replica *rep);
+static void remember_digest(rguard_replica *rep);
 static void report_to_all(rguard_replica *rep);
 static void answer_waiting_peers(rguard_replica *rep);
 
@@ -47,6 +48,7 @@ void rguard__blocked_process(rguard_replica *rep)
     }
     rguard__rejections_process(rep);
     catch_up(rep);
+    remember_digest(rep);
     answer_waiting_peers(rep);
     rguard__reads_resume(rep);
 }
@@ -116,6 +118,21 @@ static void catch_up(rguard_replica *rep)
             /* A retry after a rollback has no majority's confirmation yet. */
             rguard__proposers_answer(rep, index, node->recovery_state == RGUARD_LADDER_SERVING);
         }
+    }
+}
+
+/* Records the digest of the state before a failed entry. That is missing if the entry follows one
+ * that the engine never sees, and a blocked peer's snapshot at that index could not be disputed. */
+static void remember_digest(rguard_replica *rep)
+{
+    const struct rguard_blocked *b = &rep->blocked;
+    struct rguard_apply *ap = &rep->apply;
+    if (b->why == RGUARD_BLOCK_FAILED && rep->node.engine_waits_at == b->index &&
+        rep->node.recovery_state == RGUARD_LADDER_BLOCKED && !rep->node.muted && !b->is_filling &&
+        !rguard__state_is_loading(ap) && rguard__state_index(ap) == b->index - 1 &&
+        rguard__digest_at(&ap->digests, b->index - 1) == NULL &&
+        !RGUARD_TEST_OFF("blocked_digest")) {
+        rguard__digest_remember(ap, b->index - 1);
     }
 }
 

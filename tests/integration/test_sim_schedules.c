@@ -271,6 +271,8 @@ static void wrong_content(void **state)
     found("lagging_voter", "lagging_voter" LAGS, SAFETY);
     found("later_dispute", "later_dispute", SAFETY);
     found("new_voter", "new_voter", SAFETY);
+    found("blocked_digest", "blocked_digest", SAFETY);
+    expect(GREEN, "", "--schedule tests/sim/schedules/fill_full_disk.sched");
     found("reload_again", "reload_again", LIVENESS);
     found("reload_retry", "reload_retry", LIVENESS);
     found("damage_replaced", "damage_replaced" LAGS, LIVENESS);
