@@ -122,12 +122,24 @@ void rguard__moves_on_reply(struct rguard_peers *ps, const struct rguard_members
     }
 }
 
+/* Tells whether this leader has been moved again since its list was written. A majority reaches it
+ * at the address in its log, so they no longer use a list that names another one. */
+static bool has_moved_since(const struct rguard_peers *ps)
+{
+    const struct rguard_replica_options *o = &ps->node->opt;
+    const char *logged = rguard__conf_address(rguard__members(ps->raft), o->id);
+    return logged != NULL && strcmp(logged, o->address) == 0 &&
+           strcmp(rguard__moved(ps, o->id, logged), logged) != 0 &&
+           !rguard__conf_lone(rguard__members(ps->raft), o->id);
+}
+
 /* Tells whether this node's own log has the new addresses, committed. */
 static bool is_in_the_log(const struct rguard_peers *ps)
 {
     const uint64_t index = ps->moves.done_by;
     if (rguard__leads(ps->raft)) {
-        return rguard__members_committed(ps->libraft) && !rguard__moves_due(ps);
+        return rguard__members_committed(ps->libraft) &&
+               (!rguard__moves_due(ps) || has_moved_since(ps));
     }
     return index != 0 && rguard__applied(ps->raft) >= index && rguard__stored(ps->raft) >= index;
 }

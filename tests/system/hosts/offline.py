@@ -178,10 +178,12 @@ def addresses_of_a_latecomer(network):
         node.port += 1
     readdress(c)
     *early, late = c.nodes
+    listed = (late.dir / "addresses").read_bytes()
     for node in early:
         node.start()
     mover = c.roles()[-1]
     mover.kill()
+    (mover.dir / "addresses").write_bytes(listed)  # It may have been killed before it deleted its list.
     mover.port += 1
     c.member("move", mover.id, mover.address)
     mover.join(c.goes_on())
