@@ -119,6 +119,17 @@ __attribute__((noinline)) static void allocate_at_the_site(long n)
     REQUIRE(block != NULL && malloc_usable_size(block) == length);
 }
 
+/* Allocates and frees @n further blocks of the block's length at that site. */
+static void churn_at_the_site(long n)
+{
+    void *const kept = (void *)(uintptr_t)block;
+    for (long i = 0; i < n; i++) {
+        allocate_at_the_site((long)length);
+        free((void *)(uintptr_t)block);
+    }
+    block = kept;
+}
+
 /* Gives the site of allocate_at_the_site() the mitigation @flags. */
 static void mitigate_the_site(long flags)
 {
@@ -374,6 +385,7 @@ static void run(const char *name, long n)
     STEP("strncat", strncat(strcpy(block, "a"), text_of(n), (size_t)n - 2))
     STEP("mlock", REQUIRE(mlock(block, length) == 0))
     STEP("churn-other", length += 100, churn(n), length -= 100)
+    STEP("churn-site", churn_at_the_site(n))
     STEP("churn", churn(n))
     STEP("never-reused", never_reused(n))
     STEP("attach", REQUIRE(heap->attach(on_finding) == 0))

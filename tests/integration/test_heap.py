@@ -180,8 +180,8 @@ class Mitigations(Probe):
                     "zero=104 free hits=1000")
 
     def test_a_held_block_is_freed_in_the_end(self):
-        self.passes(f"mitigate-all={self.IGNORE} at-site=40 free churn=8000 free hits=1")
-        self.finds("double_free", f"mitigate-all={self.IGNORE} at-site={LARGE} free churn=400 free")
+        self.passes(f"mitigate-site={self.IGNORE} at-site=40 free churn-site=8000 free hits=1")
+        self.finds("double_free", f"mitigate-site={self.IGNORE} at-site={LARGE} free churn-site=400 free")
 
     def test_a_correct_program_runs_with_every_mitigation(self):
         self.passes(f"mitigate-all={self.ALL} threads=3000 forks=5 check-all")
