@@ -62,7 +62,7 @@ enum rguard__step {
     RGUARD__STEP_NONE,
     /* The table covers the error already, and only the block was allocated without it. */
     RGUARD__STEP_RETRY,
-    /* A mitigation was added or widened. */
+    /* The blocks behind a memory error now get padding or delayed frees, or more than before. */
     RGUARD__STEP_WIDENED
 };
 
@@ -75,10 +75,12 @@ enum rguard__step rguard__mitigations_step(struct rguard__mitigations *t, uint64
 /* Widens @t by @m. Returns the position of the mitigation that has changed, or -1 if none has. */
 int rguard__mitigations_add(struct rguard__mitigations *t, const struct rguard__mitigation *m);
 
-/* Records that the log entry @index has needed a step. Returns true if that is news. */
+/* Records that a memory error in the log entry @index has caused a mitigation, such as padding, to
+ * be added or widened. Returns true if that was not yet recorded. */
 bool rguard__mitigations_note(struct rguard__mitigations *t, uint64_t index);
 
-/* Returns true if the log entry @index has needed a step. */
+/* Returns true if a memory error in the log entry @index has caused a mitigation, such as padding,
+ * to be added or widened. */
 bool rguard__mitigations_noted(const struct rguard__mitigations *t, uint64_t index);
 
 /* Sets the magic number and the checksum of @t. Returns how many of its bytes are to be written. */

@@ -18,7 +18,8 @@
 
 /* These are the flags of a block. Those of a block without a mitigation are 0. */
 enum {
-    /* Each of these two fields holds a step from 0 to 3, for rguard__padding_bytes(). */
+    /* These two bit fields say how much padding lies behind a block and before it, as a level from
+     * 0 (none) to 3. rguard__padding_bytes() turns a level into bytes. */
     RGUARD__PAD_BEHIND = 0x03,
     RGUARD__PAD_BEFORE = 0x0c,
     /* The block is held back when it is freed. */

@@ -217,7 +217,7 @@ uint64_t cv_event_after(const struct cv_events *e, uint32_t event, uint64_t ns);
  * attempt (a poisoned entry), or 0. */
 uint64_t cv_poisoned_at(const struct cv_events *e);
 
-/* Returns how many records of @event there are at or after @ns. */
+/* Returns how many trace records of the kind @event in @e have a time of @ns or later. */
 uint64_t cv_events_since(const struct cv_events *e, uint32_t event, uint64_t ns);
 /* Returns how many writes that were sent after @ns have been acknowledged. */
 uint64_t cv_acked_since(const struct cv_trial *t, uint64_t ns);
