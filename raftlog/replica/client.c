@@ -1,11 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* This file serves the program's requests: proposals, linearizable reads, a handover, and guarded
- * access to the state.
+/* This file serves the program's requests: proposals, a handover, and guarded access to the state.
  *
  * A write is acknowledged in on_applied(), when a majority has stored its entry and this replica
- * has applied it (raft_fsm.c). For linearizable reads, see rguard_read_barrier().
+ * has applied it (raft_fsm.c). For linearizable reads, see read.c.
  *
- * Invariant: no proposal or read barrier is accepted while the replica is contained or closing, or
+ * Invariant: no proposal is accepted while the replica is contained or closing, or
  * is not a leader that takes proposals. Whatever was accepted is answered exactly once. */
 #include "raftlog/replica/replica.h"
 
@@ -31,16 +30,8 @@ struct rguard_propose_req
     struct rguard_propose_req *next;
 };
 
-struct rguard_read_req
-{
-    rguard_read_cb cb;
-    void *user;
-    struct rguard_read_req *next;
-};
-
 static int admit(rguard_replica *rep, const struct rguard_proposal *proposals, size_t n,
                  const struct rguard_request_id *t);
-static int may_serve(const rguard_replica *rep);
 static int propose_one(rguard_replica *rep, const struct rguard_proposal *p,
                        const struct rguard_request_id *t);
 static struct rguard_propose_req *propose_get(rguard_replica *rep);
@@ -50,11 +41,6 @@ static int from_raft(int status);
 static int propose_with(rguard_replica *rep, const struct rguard_proposal *p,
                         const struct rguard_request_id *t);
 static uint64_t old_member(rguard_replica *rep, uint64_t version);
-static void reads_complete(rguard_replica *rep, struct rguard_read_req *list, int status);
-static struct rguard_read_req *reads_take(rguard_replica *rep);
-static void reads_confirmed(rguard_replica *rep, int status);
-static void on_read_barrier(struct raft_barrier *req, int status);
-static void begin_read_index(rguard_replica *rep);
 static int read_once(rguard_replica *rep, int (*body)(void *user), void *user,
                      struct rguard_violation *v);
 static bool may_read(const rguard_replica *rep);
@@ -87,7 +73,7 @@ static int admit(rguard_replica *rep, const struct rguard_proposal *proposals, s
 {
     const size_t head = RGUARD_ENVELOPE_BYTES + (t != NULL ? RGUARD_REQUEST_ID_BYTES : 0);
     size_t bytes = 0;
-    int rv = may_serve(rep);
+    int rv = rguard__may_serve(rep);
     if (rv != 0) {
         return rv;
     }
@@ -114,8 +100,7 @@ static int admit(rguard_replica *rep, const struct rguard_proposal *proposals, s
                : rguard__disk_full_admit(rep, bytes);
 }
 
-/* Returns 0 if this replica takes requests, and otherwise the error for the program. */
-static int may_serve(const rguard_replica *rep)
+int rguard__may_serve(const rguard_replica *rep)
 {
     const int rv = rguard__may_lead_requests(rep);
     return rv == 0 && rguard__is_stuck(rep) ? RGUARD_EBLOCKED : rv;
@@ -332,204 +317,9 @@ static uint64_t old_member(rguard_replica *rep, uint64_t version)
     return 0;
 }
 
-/* ---- reads ----------------------------------------------------------------------------------- */
-
-/* A linearizable read waits until a majority has confirmed that this node still leads. As a rule
- * the commit of a barrier entry shows that. While disks are full a ReadIndex round does, which
- * writes nothing, and so the ReadIndex code is in the two files named disk_full.c:
- *
- *     replica/disk_full.c    rguard__disk_full_avoids_barriers() says when reads use ReadIndex
- *     protocol/disk_full.c   rguard__read_index_*() send a round and count its answers
- *
- * This function only queues the read. rguard__reads_issue() starts the barrier or the round. */
-int rguard_read_barrier(rguard_replica *rep, rguard_read_cb cb, void *user)
-{
-    int rv = may_serve(rep);
-    if (rv != 0) {
-        return rv;
-    }
-    if (RGUARD_TEST_OFF("read_index")) {
-        cb(user, 0);
-        return 0;
-    }
-    struct rguard_read_req *req = rep->requests.read_free;
-    if (req != NULL) {
-        rep->requests.read_free = req->next;
-    } else {
-        req = malloc(sizeof *req);
-        if (req == NULL) {
-            return -ENOMEM;
-        }
-    }
-    *req = (struct rguard_read_req){.cb = cb, .user = user};
-    if (rep->requests.reads_waiting == NULL && rep->requests.reads_running == NULL) {
-        rguard__arm(&rep->node, RGUARD_TIMER_SOON, 0);
-    }
-    RGUARD_ASSERT(*rep->requests.reads_waiting_tail == NULL);
-    *rep->requests.reads_waiting_tail = req;
-    rep->requests.reads_waiting_tail = &req->next;
-    return 0;
-}
-
-/* All reads that wait now share one barrier entry, which is appended after they have all arrived. A
- * node that leads alone needs none. If disks are full, or the last barrier is still pending, a
- * ReadIndex round takes its place. */
-void rguard__reads_issue(rguard_replica *rep)
-{
-    if (rguard__awaits_successor(rep) || rep->requests.reads_running != NULL ||
-        rep->requests.reads_waiting == NULL) {
-        return;
-    }
-    int rv = may_serve(rep);
-    if (rv == 0 && !rguard__leads_alone(&rep->libraft) &&
-        (rep->requests.read_barrier_busy || rguard__disk_full_avoids_barriers(rep))) {
-        rep->requests.reads_running = reads_take(rep);
-        begin_read_index(rep);
-        return;
-    }
-    if (rv == 0 && !rguard__leads_alone(&rep->libraft)) {
-        rep->requests.read_barrier.data = rep;
-        rep->requests.read_barrier_busy = true;
-        rep->requests.reads_running = reads_take(rep);
-        rv = raft_barrier(rep->raft, &rep->requests.read_barrier, on_read_barrier);
-        if (rv == 0) {
-            return;
-        }
-        rep->requests.read_barrier_busy = false;
-        struct rguard_read_req *list = rep->requests.reads_running;
-        rep->requests.reads_running = NULL;
-        reads_complete(rep, list, from_raft(rv));
-        return;
-    }
-    if (rv == 0) {
-        rep->requests.reads_running = reads_take(rep);
-        reads_confirmed(rep, 0);
-    } else {
-        reads_complete(rep, reads_take(rep), rv);
-    }
-}
-
-static void reads_complete(rguard_replica *rep, struct rguard_read_req *list, int status)
-{
-    while (list != NULL) {
-        struct rguard_read_req *req = list;
-        rguard_read_cb cb = req->cb;
-        void *user = req->user;
-        list = req->next;
-        req->next = rep->requests.read_free;
-        rep->requests.read_free = req;
-        cb(user, status);
-    }
-}
-
-static struct rguard_read_req *reads_take(rguard_replica *rep)
-{
-    struct rguard_read_req *list = rep->requests.reads_waiting;
-    rep->requests.reads_waiting = NULL;
-    rep->requests.reads_waiting_tail = &rep->requests.reads_waiting;
-    return list;
-}
-
-/* Answers the running reads. @status is libraft's, and 0 if leadership was confirmed. */
-static void reads_confirmed(rguard_replica *rep, int status)
-{
-    struct rguard_read_req *list = rep->requests.reads_running;
-    rguard__rejections_check(rep);
-    const bool behind = status == 0 && !rep->node.muted && rep->node.engine_waits_at != 0 &&
-                        !RGUARD_TEST_OFF("blocked_read");
-    rep->requests.read_index_term = 0;
-    rep->requests.reads_held = behind && list != NULL && !rguard__is_stuck(rep);
-    if (rep->requests.reads_held) {
-        return;
-    }
-    rep->requests.reads_running = NULL;
-    if (rep->requests.reads_waiting != NULL) {
-        rguard__arm(&rep->node, RGUARD_TIMER_SOON, 0);
-    }
-    /* Damage may have been found since the last apply. A command would have the state reloaded
-     * before it is applied, but a barrier entry does not, so the reads must fail. */
-    bool contained = rep->node.muted && !RGUARD_TEST_OFF("muted_read");
-    reads_complete(rep, list,
-                   behind                      ? RGUARD_EBLOCKED
-                   : status == 0 && !contained ? 0
-                                               : RGUARD_ENOTLEADER);
-}
-
-void rguard__reads_resume(rguard_replica *rep)
-{
-    if (rep->requests.reads_held) {
-        reads_confirmed(rep, 0);
-    }
-}
-
-static void on_read_barrier(struct raft_barrier *req, int status)
-{
-    rguard_replica *rep = req->data;
-    rep->requests.read_barrier_busy = false;
-    /* Reads that wait for a ReadIndex round may have arrived after this barrier was appended, so it
-     * does not answer them. */
-    if (rep->requests.read_index_term == 0 && !rep->requests.reads_held) {
-        reads_confirmed(rep, status);
-    }
-}
-
-static void begin_read_index(rguard_replica *rep)
-{
-    RGUARD_ASSERT(rep->requests.reads_running != NULL);
-    rep->requests.read_index_term = rguard__term(rep->raft);
-    rguard__read_index_begin(&rep->peers);
-}
-
-/* Beside a majority's answer, ReadIndex needs the state to have every acknowledged write. That
- * holds once the leader has applied all committed entries, and one of its own term. */
-void rguard__reads_process(rguard_replica *rep)
-{
-    const struct raft *r = rep->raft;
-    const uint64_t term = rep->requests.read_index_term;
-    if (term == 0) {
-        return;
-    }
-    if (!rguard__leads(r) || rguard__term(r) != term) {
-        reads_confirmed(rep, RAFT_LEADERSHIPLOST);
-    } else if ((rguard__log_term(r, rguard__applied(r)) == term ||
-                RGUARD_TEST_OFF("read_own_term")) &&
-               rguard__applied(r) == rguard__committed(r) &&
-               rguard__read_index_confirmed(&rep->peers)) {
-        reads_confirmed(rep, 0);
-    }
-}
-
-/* A barrier entry cannot commit while earlier entries do not fit on a disk. Peers of a release
- * without ReadIndex never answer a round, so the callers are told to try again once there is
- * space. */
-void rguard__reads_tick(rguard_replica *rep)
-{
-    struct rguard_requests *q = &rep->requests;
-    rguard__reads_process(rep);
-    rguard__reads_resume(rep);
-    if (q->reads_running == NULL || q->reads_held || !rguard__leads(rep->raft)) {
-        return;
-    }
-    const bool avoids_barriers = rguard__disk_full_avoids_barriers(rep);
-    if (q->read_index_term == 0 && avoids_barriers) {
-        begin_read_index(rep);
-    } else if (q->read_index_term != 0 && (avoids_barriers || q->read_barrier_busy)) {
-        rguard__read_index_ask(&rep->peers);
-    } else if (q->read_index_term != 0) {
-        reads_confirmed(rep, RAFT_CANCELED);
-    }
-}
-
-void rguard__reads_cancel(rguard_replica *rep)
-{
-    reads_complete(rep, rep->requests.reads_running, RGUARD_ECANCELED);
-    reads_complete(rep, reads_take(rep), RGUARD_ECANCELED);
-}
-
 void rguard__requests_free(rguard_replica *rep)
 {
     RGUARD_FREE_LIST(rep->requests.propose_free)
-    RGUARD_FREE_LIST(rep->requests.read_free)
 }
 
 /* ---- handover -------------------------------------------------------------------------------- */

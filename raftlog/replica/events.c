@@ -346,7 +346,7 @@ static bool has_work(const rguard_replica *rep)
     return rguard__applied(r) != rguard__log_last(r) || rguard__stores_snapshot(r) ||
            rep->changes.step != RGUARD_CHANGE_NONE || ps->handover.wanted || ps->query.joining ||
            rep->full.now || rguard__is_moving(ps) || rguard__agreement_is_due(ps) ||
-           rep->requests.reads_running != NULL || rep->transfers.senders != NULL ||
+           rep->reads.running != NULL || rep->transfers.senders != NULL ||
            rep->transfers.receiver != NULL || rguard__bundle_is_owed(rep);
 }
 

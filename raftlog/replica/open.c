@@ -134,7 +134,7 @@ void rguard__replica_wire(rguard_replica *rep)
         rep->node.seams.digest_ring != 0 ? rep->node.seams.digest_ring : RGUARD_DIGEST_RING;
     rep->apply.digests.every = rep->node.opt.digest_every;
     rep->stall.timeout = rguard__stall_timeout_of(&rep->node.opt);
-    rep->requests.reads_waiting_tail = &rep->requests.reads_waiting;
+    rep->reads.waiting_tail = &rep->reads.waiting;
 }
 
 /* Returns true if @seams, as the caller has given them, are those of a process of its own. */
@@ -311,6 +311,7 @@ static void replica_free(rguard_replica *rep)
     rguard__tolerance_close(rep);
     rguard__bundles_free(rep);
     rguard__requests_free(rep);
+    rguard__reads_free(rep);
     rguard__sends_free(rep);
     rguard__senders_free(rep);
     rguard__receiver_free(rep);

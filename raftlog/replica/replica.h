@@ -20,6 +20,7 @@
 #include "raftlog/protocol/protocol.h"
 #include "raftlog/replica/blocked.h"
 #include "raftlog/replica/monitor.h"
+#include "raftlog/replica/read.h"
 #include "raftlog/replica/repair.h"
 #include "raftlog/replica/tolerate.h"
 #include "raftlog/storage/storage.h"
@@ -79,7 +80,7 @@ struct rguard_proposal_batch
     bool waits;
 };
 
-/* This struct tracks the program's proposals and reads that are not answered yet (client.c). */
+/* This struct tracks the program's proposals that are not answered yet (client.c). */
 struct rguard_requests
 {
     /* The proposals that are not answered yet have this many bytes together. */
@@ -92,21 +93,6 @@ struct rguard_requests
     /* The entries of these proposals are committed, and the engine is blocked before their results
      * count. The list is in the order of the log. */
     struct rguard_propose_req *waiting, *waiting_last;
-    /* True if the running reads have had their check of leadership, and wait for the engine. */
-    bool reads_held;
-    /* These reads wait for the next check of leadership, in the order of their arrival. */
-    struct rguard_read_req *reads_waiting, **reads_waiting_tail;
-    /* These reads share the check of leadership that is under way. */
-    struct rguard_read_req *reads_running;
-    /* The structs of finished reads are kept in this list for reuse. */
-    struct rguard_read_req *read_free;
-    /* This request appends an empty entry, whose commit proves to the running reads that this node
-     * still leads. It is busy until libraft calls back. */
-    struct raft_barrier read_barrier;
-    bool read_barrier_busy;
-    /* If this is not 0, the running reads wait for a ReadIndex round (protocol/disk_full.c) that
-     * began in this term, instead of a barrier entry. */
-    uint64_t read_index_term;
 };
 
 /* This struct holds the one membership change that may be in progress (membership.c). */
@@ -340,6 +326,7 @@ struct rguard_replica
     struct rguard_stall_state stall;
     struct rguard_proposal_batch batch;
     struct rguard_requests requests;
+    struct rguard_reads reads;
     struct rguard_changes changes;
     struct rguard_recovery recovery;
     struct rguard_blocked blocked;
@@ -433,25 +420,13 @@ void rguard__on_handover(void *user, const uint8_t *bytes, size_t len);
 /* Returns 0 if this replica leads and is fit to take a request, whether it is blocked or not, and
  * otherwise the error for the program. */
 int rguard__may_lead_requests(const rguard_replica *rep);
+/* Returns 0 if this replica takes requests, and otherwise the error for the program. */
+int rguard__may_serve(const rguard_replica *rep);
 /* Answers the proposers that have waited for a blocked engine, up to the entry @index, which has
  * just been applied. That one gets its result if @counts; the others get RGUARD_ELOST. */
 void rguard__proposers_answer(rguard_replica *rep, uint64_t index, bool counts);
 /* Answers all proposers that wait for a blocked engine with the error @status. */
 void rguard__proposers_fail(rguard_replica *rep, int status);
-/* Lets the reads go on that have waited for a blocked engine, once it has caught up or is stuck. */
-void rguard__reads_resume(rguard_replica *rep);
-/* Starts one check that this node still leads, for all waiting linearizable reads: a barrier entry
- * or a ReadIndex round. It does nothing while another check, or a transfer of leadership, is under
- * way. */
-void rguard__reads_issue(rguard_replica *rep);
-/* Answers the reads that wait for a ReadIndex round, if it has succeeded or leadership is lost. */
-void rguard__reads_process(rguard_replica *rep);
-/* Keeps linearizable reads going; call it at every tick. It repeats an unanswered ReadIndex round,
- * or starts one if a full disk holds up the reads' barrier entry. Once there is space again, reads
- * whose round is still unanswered fail, to be tried again. */
-void rguard__reads_tick(rguard_replica *rep);
-/* Answers all reads with RGUARD_ECANCELED, when the replica closes. */
-void rguard__reads_cancel(rguard_replica *rep);
 /* Frees the request structs that were kept for reuse. */
 void rguard__requests_free(rguard_replica *rep);
 

@@ -43,6 +43,7 @@ static int tear_down(void **state)
     (void)state;
     switch_on();
     rguard__requests_free(&s.rep);
+    rguard__reads_free(&s.rep);
     shell_fini(&s);
     return sh_remove_dir(dir);
 }
@@ -126,7 +127,7 @@ static void count_read(void *user, int status)
 static void lead_behind_the_last_leader(void)
 {
     static struct raft_progress progress[3];
-    s.rep.requests.reads_waiting_tail = &s.rep.requests.reads_waiting;
+    s.rep.reads.waiting_tail = &s.rep.reads.waiting;
     for (int i = 0; i < 4; i++) {
         shell_append(&s, 2, true);
     }
@@ -145,7 +146,7 @@ static bool serves_a_read(void)
     hear(HERE, 3, s.rep.peers.read_index_round);
     rguard__reads_process(&s.rep);
     rguard__reads_cancel(&s.rep);
-    s.rep.requests.reads_running = NULL;
+    s.rep.reads.running = NULL;
     return served == 1;
 }
 
