@@ -21,6 +21,7 @@ BENCH_SRC := tests/bench/*.c $(patsubst %,raftlog/tool/converge/%.c,machine repl
 $(call program,rguard-bench,$(BENCH_SRC),$(if $(HAVE_FIU),-lfiu) -lm)
 
 $(call program,rguard-wal-compare,tests/bench/compare/*.c)
+$(call program,rguard-bench-counter,tests/bench/cluster/counter.c)
 
 bench: $(BUILD)/has-bench
 	+@$(PARALLEL) $(B)/bin/rguard-bench $(B)/bin/rguard-kv
