@@ -38,6 +38,7 @@ enum rguard_timer {
     RGUARD_TIMER_HANDOVER,
     RGUARD_TIMER_PROBE, /* This timer repeats the queries for the peers' state digests. */
     RGUARD_TIMER_SOON,  /* This timer fires once the present callback has returned. */
+    RGUARD_TIMER_READ,  /* This timer sends a ReadIndex round to the remaining voters. */
     RGUARD_TIMER_COUNT
 };
 

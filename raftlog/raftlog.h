@@ -13,6 +13,7 @@
  *     rguard_replica_open(), rguard_replica_start(), and then uv_run()
  *     rguard_propose()                a write
  *     rguard_read_barrier()           a linearizable read
+ *     rguard_follower_read_barrier()  the same on any member
  *     rguard_replica_close()
  *
  * Everything runs on the thread of one libuv loop, called the loop's thread below. No function here
@@ -122,14 +123,29 @@ RGUARD_API int rguard_propose(rguard_replica *rep, const void *cmd, size_t len,
 typedef void (*rguard_read_cb)(void *user, int status);
 
 /* Prepares a linearizable read. @cb runs with status 0 when this node was the leader at some moment
- * after the call, and has applied everything that was committed then. The reads of one pass of the
- * loop share one check of leadership: a barrier entry or, while disks are full, a ReadIndex round.
- * There are no leader leases.
+ * after the call, and has applied everything that was committed then. That need not include this
+ * node's own proposals whose callbacks have not run yet.
+ *
+ * The leader confirms with a majority that it still leads (ReadIndex), which takes one round trip.
+ * Reads that arrive meanwhile share the next one. There are no leases, and nothing is written to a
+ * disk, unless the majority needs a member that runs release 0.1.
  *
  * Returns: 0 if @cb will run, with @user. After an error it will not.
  * Errors:  RGUARD_ENOTLEADER, RGUARD_ESTATE and RGUARD_EBLOCKED, as for rguard_propose(); -ENOMEM.
  * Thread:  the loop's. */
 RGUARD_API int rguard_read_barrier(rguard_replica *rep, rguard_read_cb cb, void *user);
+
+/* Prepares a linearizable read on any member that follows the log, or on the leader. A follower
+ * asks the leader for its commit index, and @cb runs with status 0 once that is applied here. If
+ * that takes longer than an election timeout, or the leader changes, @cb gets RGUARD_ENOTLEADER:
+ * read on the leader then.
+ *
+ * Returns: 0 if @cb will run, with @user. After an error it will not.
+ * Errors:  RGUARD_ENOTLEADER if no leader is known, if the leader runs a release before 0.3, or if
+ *          this replica is on probation; RGUARD_ESTATE, RGUARD_EBLOCKED and -ENOMEM, as for
+ *          rguard_read_barrier().
+ * Thread:  the loop's. */
+RGUARD_API int rguard_follower_read_barrier(rguard_replica *rep, rguard_read_cb cb, void *user);
 
 /* Closes the replica, in any state after rguard_replica_open(). A leader hands over first. It
  * cannot fail.

@@ -24,9 +24,12 @@ enum {
     RGUARD_FRAME_OFFER = 24,
     RGUARD_FRAME_WANT = 25,
     RGUARD_FRAME_PART = 26,
-    /* This frame is a free space report or a ReadIndex message (protocol/disk_full.c). It needs a
-     * peer with RGUARD_CAN_DISK_FULL. */
+    /* This frame is a free space report (protocol/disk_full.c) or part of a ReadIndex round
+     * (protocol/read_index.c). It needs a peer with RGUARD_CAN_DISK_FULL. */
     RGUARD_FRAME_DISK_FULL = 29,
+    /* With these two frames a follower gets a read index. They need RGUARD_CAN_READ_INDEX. */
+    RGUARD_FRAME_READ_QUERY = 44,
+    RGUARD_FRAME_READ_ANSWER = 45,
     /* This frame asks whether a voter is ready, or says so (replica/readiness.c). It needs a peer with
      * RGUARD_CAN_READY. */
     RGUARD_FRAME_READY = 43,

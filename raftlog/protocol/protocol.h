@@ -10,7 +10,8 @@
  *     digest.c                 replicas compare the digests of their states
  *     blocked.c                what has become of an entry that keeps failing (see blocked.h)
  *     vote_floor.c             when a node that has lost data may vote again
- *     disk_full.c              free space reports, and ReadIndex
+ *     disk_full.c              free space reports
+ *     read_index.c             the index that a linearizable read waits for (see read_index.h)
  *     repair.c                 help for a member whose directory is damaged (see repair.h)
  *     raft_rpc.c               libraft's messages, out and in
  *
@@ -26,6 +27,7 @@
 
 #include "raftlog/net/codec.h"
 #include "raftlog/protocol/blocked.h"
+#include "raftlog/protocol/read_index.h"
 
 /* A node announces its capabilities in the handshake, as these bits. */
 /* The node supports cluster ids and recovering members (those that lost data). */
@@ -38,7 +40,9 @@
 #define RGUARD_CAN_TOLERATE 8192u
 /* The node can be asked whether it is ready (replica/readiness.c). */
 #define RGUARD_CAN_READY 131072u
-/* The node supports free space reports and ReadIndex (disk_full.c). */
+/* As a leader, the node gives its followers a read index (read_index.c). */
+#define RGUARD_CAN_READ_INDEX 262144u
+/* The node supports free space reports (disk_full.c) and ReadIndex rounds (read_index.c). */
 #define RGUARD_CAN_DISK_FULL 512u
 #define RGUARD_CAN_REPAIR    1024u /* The node supports repair messages (net/repair.h). */
 /* The node can help to found a cluster from another node's state (cluster_id_founding.c). */
@@ -160,8 +164,7 @@ struct rguard_peer_state
     /* The peer has reported that its log can take free_space more bytes. The report expires at
      * free_space_until_ms, which is 0 if there is none. */
     uint64_t free_space, free_space_until_ms;
-    /* This is the last ReadIndex round that the peer has acknowledged. */
-    uint64_t read_index_acked;
+    struct rguard_read_peer read;
     /* The last snapshot that was sent to the peer ends at this index; 0 if none was sent. */
     uint64_t sent_snapshot;
 };
@@ -389,7 +392,7 @@ struct rguard_peers
     struct rguard_confirmation confirmation;
     struct rguard_entry_exchanges exchanges;
 
-    uint64_t read_index_round; /* This is the number of the latest ReadIndex round. */
+    struct rguard_read_index read_index;
     /* True once the channel polls the log's descriptor. That waits until a repair has ended,
      * because the repair may replace the log. */
     bool watching;
@@ -764,15 +767,9 @@ void rguard__free_space_report(struct rguard_peers *ps, uint64_t peer, uint64_t 
 /* Returns how many more bytes the on-disk log of @peer can take, or UINT64_MAX without a recent
  * report. */
 uint64_t rguard__free_space_of(struct rguard_peers *ps, uint64_t peer);
-/* Handles a free space report, a ReadIndex request or a ReadIndex acknowledgement from @peer. */
-void rguard__disk_full_frame(struct rguard_peers *ps, uint64_t peer, const uint8_t *body,
-                             size_t len);
-/* Begins a ReadIndex round, in which a leader confirms that it leads without writing to its log. */
-void rguard__read_index_begin(struct rguard_peers *ps);
-/* Sends the request of the present ReadIndex round to every known peer, again if need be. */
-void rguard__read_index_ask(struct rguard_peers *ps);
-/* Tells whether a majority of the voters has acknowledged the present ReadIndex round. */
-bool rguard__read_index_confirmed(struct rguard_peers *ps);
+/* Handles a frame of the type RGUARD_FRAME_DISK_FULL. Returns false if it is no free space report. */
+bool rguard__free_space_frame(struct rguard_peers *ps, uint64_t peer, const uint8_t *body,
+                              size_t len);
 
 /* ---- raft_rpc.c ------------------------------------------------------------------------------ */
 

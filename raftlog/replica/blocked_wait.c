@@ -50,7 +50,6 @@ void rguard__blocked_process(rguard_replica *rep)
     catch_up(rep);
     remember_digest(rep);
     answer_waiting_peers(rep);
-    rguard__reads_resume(rep);
 }
 
 /* ---- the majority's verdict ------------------------------------------------------------------ */

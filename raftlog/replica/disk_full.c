@@ -4,7 +4,7 @@
  *     any node     votes, which needs no space; campaigns only if nobody else does
  *     a follower   drops entries that do not fit, as if they were lost, and tells its leader
  *     a leader     hands over if the others can do without it. Else, and while a majority is full,
- *                  it refuses proposals, and confirms reads by ReadIndex (protocol/disk_full.c)
+ *                  it refuses proposals. Reads go on, because they write nothing (read.c)
  *
  * The log's last free space is a reserve, given out in this order:
  *
@@ -156,11 +156,6 @@ int rguard__disk_full_admit(rguard_replica *rep, size_t bytes)
     rv = rv == 0 && majority_lacks(rep, needed) ? -ENOSPC : rv;
     rep->full.refused += rv == -ENOSPC;
     return rv;
-}
-
-bool rguard__disk_full_avoids_barriers(rguard_replica *rep)
-{
-    return rep->full.now || majority_lacks(rep, UINT64_MAX);
 }
 
 static uint64_t cost(const struct raft_entry *e)

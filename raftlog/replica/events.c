@@ -63,6 +63,19 @@ static void on_repair_frame(rguard_replica *rep, uint64_t peer, const uint8_t *b
     begin_if(rep, repaired);
 }
 
+/* Handles a free space report or a ReadIndex message. Acknowledging a round needs no loop step. */
+static void on_space_or_read(rguard_replica *rep, uint64_t peer, uint16_t type, const uint8_t *body,
+                             size_t len)
+{
+    if ((type == RGUARD_FRAME_DISK_FULL &&
+         rguard__free_space_frame(&rep->peers, peer, body, len)) ||
+        rguard__read_index_frame(&rep->peers, peer, type, body, len)) {
+        rguard__loop_step_begin(rep);
+        rguard__changes_append(rep);
+        rguard__loop_step_end(rep);
+    }
+}
+
 /* Acts on a handover message that has been accepted. */
 static void follow_handover(rguard_replica *rep)
 {
@@ -136,12 +149,9 @@ void rguard__on_frame(void *user, uint64_t peer, uint16_t type, const uint8_t *b
         rguard__loop_step_end(rep);
     } else if (type == RGUARD_FRAME_READY) {
         rguard__readiness_frame(rep, peer, body, len);
-    } else if (type == RGUARD_FRAME_DISK_FULL) {
-        rguard__loop_step_begin(rep);
-        rguard__disk_full_frame(&rep->peers, peer, body, len);
-        rguard__reads_process(rep);
-        rguard__changes_append(rep);
-        rguard__loop_step_end(rep);
+    } else if (type == RGUARD_FRAME_DISK_FULL || type == RGUARD_FRAME_READ_QUERY ||
+               type == RGUARD_FRAME_READ_ANSWER) {
+        on_space_or_read(rep, peer, type, body, len);
     } else if (rguard__message_decode(&rep->peers, peer, type, body, len, &m)) {
         rguard__loop_step_begin(rep);
         rguard__deliver(rep, &m);
@@ -274,11 +284,13 @@ static void on_timer(void *user, enum rguard_timer which)
         case RGUARD_TIMER_PROBE:
             rguard__probe_digests(rep);
             break;
+        case RGUARD_TIMER_READ:
+            rguard__read_index_overdue(&rep->peers);
+            break;
         case RGUARD_TIMER_SOON:
             rguard__sends_failed(rep);
             rguard__snapshot_refused(rep);
             rguard__blocked_process(rep);
-            rguard__reads_issue(rep);
             rguard__changes_append(rep);
             break;
         /* If a campaign is due after a handover message, the end of the loop step begins it. For a
@@ -346,8 +358,9 @@ static bool has_work(const rguard_replica *rep)
     return rguard__applied(r) != rguard__log_last(r) || rguard__stores_snapshot(r) ||
            rep->changes.step != RGUARD_CHANGE_NONE || ps->handover.wanted || ps->query.joining ||
            rep->full.now || rguard__is_moving(ps) || rguard__agreement_is_due(ps) ||
-           rep->reads.running != NULL || rep->transfers.senders != NULL ||
-           rep->transfers.receiver != NULL || rguard__bundle_is_owed(rep);
+           rep->reads.running != NULL || rguard__read_index_is_open(ps) ||
+           rep->transfers.senders != NULL || rep->transfers.receiver != NULL ||
+           rguard__bundle_is_owed(rep);
 }
 
 static bool all_caught_up(const rguard_replica *rep)

@@ -131,6 +131,7 @@ static void process_once(rguard_replica *rep)
     rguard__batch_send_if_due(rep);
     run_wal(rep);
     rguard__latency_record(&rep->latency);
+    rguard__reads_process(rep);
 
     /* Damage is handled first, because a reload steps down, and the rest of this pass depends on
      * the role. */

@@ -216,8 +216,7 @@ static int confirm(rguard_replica *rep, struct rguard_plan *plan)
         return 0;
     }
     if (c->read_index_round == 0) {
-        rguard__read_index_begin(&rep->peers);
-        c->read_index_round = rep->peers.read_index_round;
+        c->read_index_round = rguard__read_index_begin(&rep->peers);
         c->waited_ms = 0;
     }
     if (plan_is_confirmed(rep, &c->change, plan, c->read_index_round)) {
@@ -462,7 +461,7 @@ static bool has_answered(rguard_replica *rep, uint64_t id, uint64_t read_index_r
     const struct rguard_peer_state *c = rguard__peer_state(&rep->peers, id);
     return id == rep->node.opt.id ||
            rguard__peer_lacks_capability(&rep->peers, id, RGUARD_CAN_DISK_FULL) ||
-           (c != NULL && c->read_index_acked >= read_index_round);
+           (c != NULL && c->read.acked >= read_index_round);
 }
 
 /* Returns 0 if a majority of the voters in @plan is alive. Member @moved does not count as alive,

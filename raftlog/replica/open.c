@@ -134,7 +134,6 @@ void rguard__replica_wire(rguard_replica *rep)
         rep->node.seams.digest_ring != 0 ? rep->node.seams.digest_ring : RGUARD_DIGEST_RING;
     rep->apply.digests.every = rep->node.opt.digest_every;
     rep->stall.timeout = rguard__stall_timeout_of(&rep->node.opt);
-    rep->reads.waiting_tail = &rep->reads.waiting;
 }
 
 /* Returns true if @seams, as the caller has given them, are those of a process of its own. */

@@ -1,5 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* This file serves linearizable reads. */
+/* This file serves linearizable reads, on the leader and on followers. Neither writes to a disk.
+ *
+ *     waiting --> running: a read index is requested --> it is known --> it is applied --> callback
+ *                 (protocol/read_index.c)
+ *
+ * All reads that wait share one request, and one request is under way at a time. A read that finds
+ * none under way makes its own at once, so that the message leaves before the call returns.
+ *
+ * Invariant: a read succeeds only with a read index that was requested after the read arrived, and
+ * on a state that has reached that index and that clients may see. Whatever was accepted is
+ * answered exactly once, and never inside the call that made it. */
 #include "raftlog/replica/replica.h"
 
 #include <raftguard/testing.h>
@@ -14,23 +24,99 @@ struct rguard_read_req
     struct rguard_read_req *next;
 };
 
-static void reads_complete(rguard_replica *rep, struct rguard_read_req *list, int status);
-static struct rguard_read_req *reads_take(rguard_replica *rep);
-static void reads_confirmed(rguard_replica *rep, int status);
-static void on_read_barrier(struct raft_barrier *req, int status);
-static void begin_read_index(rguard_replica *rep);
+static int may_read(rguard_replica *rep, bool need_leader);
+static int add(rguard_replica *rep, bool need_leader, rguard_read_cb cb, void *user);
+static void run_waiting(rguard_replica *rep);
+static int outcome(rguard_replica *rep);
+static void answer(rguard_replica *rep, struct rguard_read_req **list, int status);
 
-/* A linearizable read waits until a majority has confirmed that this node still leads. As a rule
- * the commit of a barrier entry shows that. While disks are full a ReadIndex round does, which
- * writes nothing, and so the ReadIndex code is in the two files named disk_full.c:
- *
- *     replica/disk_full.c    rguard__disk_full_avoids_barriers() says when reads use ReadIndex
- *     protocol/disk_full.c   rguard__read_index_*() send a round and count its answers
- *
- * This function only queues the read. rguard__reads_issue() starts the barrier or the round. */
 int rguard_read_barrier(rguard_replica *rep, rguard_read_cb cb, void *user)
 {
-    int rv = rguard__may_serve(rep);
+    return add(rep, true, cb, user);
+}
+
+int rguard_follower_read_barrier(rguard_replica *rep, rguard_read_cb cb, void *user)
+{
+    return add(rep, false, cb, user);
+}
+
+void rguard__reads_process(rguard_replica *rep)
+{
+    struct rguard_reads *q = &rep->reads;
+    rguard__read_index_process(&rep->peers);
+    int status = q->running != NULL ? outcome(rep) : RGUARD_EBUSY;
+    if (status != RGUARD_EBUSY) {
+        answer(rep, &q->running, status);
+    }
+    if (q->running == NULL && q->waiting != NULL) {
+        status = may_read(rep, q->need_leader);
+        if (status == 0) {
+            run_waiting(rep);
+        } else {
+            answer(rep, &q->waiting, status);
+        }
+    }
+    /* An entry would hold up a transfer of leadership, whose successor must have the whole log. */
+    if (rguard__read_index_needs_entry(&rep->peers) && !q->barrier.busy &&
+        rguard__may_lead_requests(rep) == 0 && !rguard__awaits_successor(rep) && !rep->full.now) {
+        (void)rguard__barrier(rep->raft, &q->barrier); /* After a failure a later step retries. */
+    }
+}
+
+/* A leader's reads need no timeout, because a leader that no majority answers steps down. */
+void rguard__reads_tick(rguard_replica *rep)
+{
+    struct rguard_reads *q = &rep->reads;
+    if (q->running != NULL && q->on_follower &&
+        rguard__now(&rep->node) - q->since_ms > rep->node.opt.election_ms &&
+        !RGUARD_TEST_OFF("read_timeout")) {
+        answer(rep, &q->running, RGUARD_ENOTLEADER);
+    }
+    rguard__read_index_tick(&rep->peers, q->running != NULL);
+}
+
+void rguard__reads_cancel(rguard_replica *rep)
+{
+    answer(rep, &rep->reads.running, RGUARD_ECANCELED);
+    answer(rep, &rep->reads.waiting, RGUARD_ECANCELED);
+}
+
+void rguard__reads_free(rguard_replica *rep)
+{
+    RGUARD_FREE_LIST(rep->reads.free)
+}
+
+/* ---- taking a read --------------------------------------------------------------------------- */
+
+/* Tells whether a follower may show its state. After a rollback it may not until a quorum has
+ * confirmed its digest, just as it may not lead. */
+static bool is_trusted(const rguard_replica *rep)
+{
+    return rep->node.recovery_state == RGUARD_LADDER_SERVING || RGUARD_TEST_OFF("read_probation");
+}
+
+/* Returns 0 if a read index can be requested now, and otherwise the error for the program. */
+static int may_read(rguard_replica *rep, bool need_leader)
+{
+    const int rv = rguard__may_serve(rep);
+    const uint64_t leader = rv == RGUARD_ENOTLEADER && !need_leader && rep->node.started
+                                ? rguard__followed(rep->raft)
+                                : 0;
+    if (leader == 0) {
+        return rv;
+    }
+    if (rguard__is_stuck(rep)) {
+        return RGUARD_EBLOCKED;
+    }
+    return rguard__peer_supported(&rep->peers, leader, RGUARD_CAN_READ_INDEX) && is_trusted(rep)
+               ? 0
+               : RGUARD_ENOTLEADER;
+}
+
+static int add(rguard_replica *rep, bool need_leader, rguard_read_cb cb, void *user)
+{
+    struct rguard_reads *q = &rep->reads;
+    const int rv = may_read(rep, need_leader);
     if (rv != 0) {
         return rv;
     }
@@ -38,180 +124,116 @@ int rguard_read_barrier(rguard_replica *rep, rguard_read_cb cb, void *user)
         cb(user, 0);
         return 0;
     }
-    struct rguard_read_req *req = rep->reads.free;
+    struct rguard_read_req *req = q->free;
     if (req != NULL) {
-        rep->reads.free = req->next;
-    } else {
-        req = malloc(sizeof *req);
-        if (req == NULL) {
-            return -ENOMEM;
-        }
+        q->free = req->next;
+    } else if ((req = malloc(sizeof *req)) == NULL) {
+        return -ENOMEM;
     }
     *req = (struct rguard_read_req){.cb = cb, .user = user};
-    if (rep->reads.waiting == NULL && rep->reads.running == NULL) {
-        rguard__arm(&rep->node, RGUARD_TIMER_SOON, 0);
+    const bool is_first = q->waiting == NULL;
+    *(is_first ? &q->waiting : &q->waiting_last->next) = req;
+    q->waiting_last = req;
+    q->need_leader = need_leader || (q->need_leader && !is_first);
+    /* Earlier reads wait without a running one only during a loop step, which goes on with them. */
+    if (is_first && q->running == NULL) {
+        run_waiting(rep);
     }
-    RGUARD_ASSERT(*rep->reads.waiting_tail == NULL);
-    *rep->reads.waiting_tail = req;
-    rep->reads.waiting_tail = &req->next;
     return 0;
 }
 
-/* All reads that wait now share one barrier entry, which is appended after they have all arrived. A
- * node that leads alone needs none. If disks are full, or the last barrier is still pending, a
- * ReadIndex round takes its place. */
-void rguard__reads_issue(rguard_replica *rep)
+/* Requests a read index for the waiting reads. */
+static void run_waiting(rguard_replica *rep)
 {
-    if (rguard__awaits_successor(rep) || rep->reads.running != NULL || rep->reads.waiting == NULL) {
-        return;
-    }
-    int rv = rguard__may_serve(rep);
-    if (rv == 0 && !rguard__leads_alone(&rep->libraft) &&
-        (rep->reads.barrier_busy || rguard__disk_full_avoids_barriers(rep))) {
-        rep->reads.running = reads_take(rep);
-        begin_read_index(rep);
-        return;
-    }
-    if (rv == 0 && !rguard__leads_alone(&rep->libraft)) {
-        rep->reads.barrier.data = rep;
-        rep->reads.barrier_busy = true;
-        rep->reads.running = reads_take(rep);
-        rv = raft_barrier(rep->raft, &rep->reads.barrier, on_read_barrier);
-        if (rv == 0) {
-            return;
-        }
-        rep->reads.barrier_busy = false;
-        struct rguard_read_req *list = rep->reads.running;
-        rep->reads.running = NULL;
-        reads_complete(rep, list, rv == RAFT_NOMEM ? -ENOMEM : RGUARD_ENOTLEADER);
-        return;
-    }
-    if (rv == 0) {
-        rep->reads.running = reads_take(rep);
-        reads_confirmed(rep, 0);
-    } else {
-        reads_complete(rep, reads_take(rep), rv);
+    struct rguard_reads *q = &rep->reads;
+    RGUARD_ASSERT(q->running == NULL && q->waiting != NULL);
+    RGUARD_ASSERT(!q->need_leader || rguard__leads(rep->raft));
+    q->running = q->waiting;
+    q->waiting = NULL;
+    q->index = 0;
+    q->owes_commit = q->on_follower = !rguard__leads(rep->raft);
+    q->since_ms = q->on_follower ? rguard__now(&rep->node) : 0;
+    rguard__read_index_request(&rep->peers);
+    if (!q->on_follower && !rguard__read_index_is_open(&rep->peers)) {
+        rguard__arm(&rep->node, RGUARD_TIMER_SOON, 0); /* The only voter waits for no message. */
     }
 }
 
-static void reads_complete(rguard_replica *rep, struct rguard_read_req *list, int status)
+/* ---- answering it ---------------------------------------------------------------------------- */
+
+/* Lets a follower commit up to the read index as soon as it has stored that entry, and not only at
+ * the next heartbeat. libraft is given the heartbeat that the leader could have sent with its
+ * answer; to Raft that is a delayed message. */
+static void commit_read_index(rguard_replica *rep)
 {
-    while (list != NULL) {
-        struct rguard_read_req *req = list;
-        rguard_read_cb cb = req->cb;
+    struct rguard_reads *q = &rep->reads;
+    const struct raft *r = rep->raft;
+    const uint64_t term = rep->peers.read_index.own.term, leader = rep->peers.read_index.own.leader;
+    if (rguard__committed(r) >= q->index || rguard__stored(r) < q->index ||
+        rguard__term(r) != term || rguard__followed(r) != leader ||
+        rguard__log_term(r, q->index) != term || RGUARD_TEST_OFF("read_commit")) {
+        return;
+    }
+    struct raft_message m = {.type = RAFT_IO_APPEND_ENTRIES,
+                             .server_id = leader,
+                             .server_address = rguard__address_of(&rep->peers, leader),
+                             .append_entries = {.term = term,
+                                                .prev_log_index = q->index,
+                                                .prev_log_term = term,
+                                                .leader_commit = q->index}};
+    q->owes_commit = false;
+    if (m.server_address != NULL) {
+        rguard__deliver(rep, &m);
+    }
+}
+
+/* Tells whether the engine's state contains the read index, and is not being replaced. */
+static bool has_caught_up(const rguard_replica *rep)
+{
+    const struct rguard_apply *ap = &rep->apply;
+    return (rguard__applied(rep->raft) >= rep->reads.index || RGUARD_TEST_OFF("read_wait")) &&
+           (!rep->reads.on_follower ||
+            (!rguard__installing(rep->raft) && !rguard__state_is_loading(ap) &&
+             !rguard__durable_ahead(ap)));
+}
+
+/* Returns the status for the running reads, or RGUARD_EBUSY if they go on waiting. */
+static int outcome(rguard_replica *rep)
+{
+    struct rguard_reads *q = &rep->reads;
+    const int rv = q->index == 0 ? rguard__read_index_result(&rep->peers, &q->index) : 0;
+    if (rv != 0) {
+        return rv;
+    }
+    if (q->owes_commit) {
+        commit_read_index(rep);
+    }
+    /* Damage may have been found since the last apply, and the state has not been reloaded yet. */
+    if (rep->node.muted && !RGUARD_TEST_OFF("muted_read")) {
+        return RGUARD_ENOTLEADER;
+    }
+    rguard__rejections_check(rep);
+    if (rep->node.engine_waits_at != 0 && !RGUARD_TEST_OFF("blocked_read")) {
+        return rguard__is_stuck(rep) ? RGUARD_EBLOCKED : RGUARD_EBUSY;
+    }
+    if (q->on_follower ? !is_trusted(rep) : !rguard__leads(rep->raft) && !has_caught_up(rep)) {
+        return RGUARD_ENOTLEADER;
+    }
+    return has_caught_up(rep) ? 0 : RGUARD_EBUSY;
+}
+
+/* Empties *@list, and runs the callbacks of its reads, which may add new ones. */
+static void answer(rguard_replica *rep, struct rguard_read_req **list, int status)
+{
+    struct rguard_read_req *next = *list;
+    *list = NULL;
+    while (next != NULL) {
+        struct rguard_read_req *req = next;
+        const rguard_read_cb cb = req->cb;
         void *user = req->user;
-        list = req->next;
+        next = req->next;
         req->next = rep->reads.free;
         rep->reads.free = req;
         cb(user, status);
     }
-}
-
-static struct rguard_read_req *reads_take(rguard_replica *rep)
-{
-    struct rguard_read_req *list = rep->reads.waiting;
-    rep->reads.waiting = NULL;
-    rep->reads.waiting_tail = &rep->reads.waiting;
-    return list;
-}
-
-/* Answers the running reads. @status is libraft's, and 0 if leadership was confirmed. */
-static void reads_confirmed(rguard_replica *rep, int status)
-{
-    struct rguard_read_req *list = rep->reads.running;
-    rguard__rejections_check(rep);
-    const bool behind = status == 0 && !rep->node.muted && rep->node.engine_waits_at != 0 &&
-                        !RGUARD_TEST_OFF("blocked_read");
-    rep->reads.read_index_term = 0;
-    rep->reads.held = behind && list != NULL && !rguard__is_stuck(rep);
-    if (rep->reads.held) {
-        return;
-    }
-    rep->reads.running = NULL;
-    if (rep->reads.waiting != NULL) {
-        rguard__arm(&rep->node, RGUARD_TIMER_SOON, 0);
-    }
-    /* Damage may have been found since the last apply. A command would have the state reloaded
-     * before it is applied, but a barrier entry does not, so the reads must fail. */
-    bool contained = rep->node.muted && !RGUARD_TEST_OFF("muted_read");
-    reads_complete(rep, list,
-                   behind                      ? RGUARD_EBLOCKED
-                   : status == 0 && !contained ? 0
-                                               : RGUARD_ENOTLEADER);
-}
-
-void rguard__reads_resume(rguard_replica *rep)
-{
-    if (rep->reads.held) {
-        reads_confirmed(rep, 0);
-    }
-}
-
-static void on_read_barrier(struct raft_barrier *req, int status)
-{
-    rguard_replica *rep = req->data;
-    rep->reads.barrier_busy = false;
-    /* Reads that wait for a ReadIndex round may have arrived after this barrier was appended, so it
-     * does not answer them. */
-    if (rep->reads.read_index_term == 0 && !rep->reads.held) {
-        reads_confirmed(rep, status);
-    }
-}
-
-static void begin_read_index(rguard_replica *rep)
-{
-    RGUARD_ASSERT(rep->reads.running != NULL);
-    rep->reads.read_index_term = rguard__term(rep->raft);
-    rguard__read_index_begin(&rep->peers);
-}
-
-/* Beside a majority's answer, ReadIndex needs the state to have every acknowledged write. That
- * holds once the leader has applied all committed entries, and one of its own term. */
-void rguard__reads_process(rguard_replica *rep)
-{
-    const struct raft *r = rep->raft;
-    const uint64_t term = rep->reads.read_index_term;
-    if (term == 0) {
-        return;
-    }
-    if (!rguard__leads(r) || rguard__term(r) != term) {
-        reads_confirmed(rep, RAFT_LEADERSHIPLOST);
-    } else if ((rguard__log_term(r, rguard__applied(r)) == term ||
-                RGUARD_TEST_OFF("read_own_term")) &&
-               rguard__applied(r) == rguard__committed(r) &&
-               rguard__read_index_confirmed(&rep->peers)) {
-        reads_confirmed(rep, 0);
-    }
-}
-
-/* A barrier entry cannot commit while earlier entries do not fit on a disk. Peers of a release
- * without ReadIndex never answer a round, so the callers are told to try again once there is
- * space. */
-void rguard__reads_tick(rguard_replica *rep)
-{
-    struct rguard_reads *q = &rep->reads;
-    rguard__reads_process(rep);
-    rguard__reads_resume(rep);
-    if (q->running == NULL || q->held || !rguard__leads(rep->raft)) {
-        return;
-    }
-    const bool avoids_barriers = rguard__disk_full_avoids_barriers(rep);
-    if (q->read_index_term == 0 && avoids_barriers) {
-        begin_read_index(rep);
-    } else if (q->read_index_term != 0 && (avoids_barriers || q->barrier_busy)) {
-        rguard__read_index_ask(&rep->peers);
-    } else if (q->read_index_term != 0) {
-        reads_confirmed(rep, RAFT_CANCELED);
-    }
-}
-
-void rguard__reads_cancel(rguard_replica *rep)
-{
-    reads_complete(rep, rep->reads.running, RGUARD_ECANCELED);
-    reads_complete(rep, reads_take(rep), RGUARD_ECANCELED);
-}
-
-void rguard__reads_free(rguard_replica *rep)
-{
-    RGUARD_FREE_LIST(rep->reads.free)
 }

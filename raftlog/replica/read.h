@@ -8,34 +8,30 @@
 /* This struct tracks the program's reads that are not answered yet. */
 struct rguard_reads
 {
-    /* True if the running reads have had their check of leadership, and wait for the engine. */
-    bool held;
-    /* These reads wait for the next check of leadership, in the order of their arrival. */
-    struct rguard_read_req *waiting, **waiting_tail;
-    /* These reads share the check of leadership that is under way. */
+    /* These reads wait for the next read index, in the order of their arrival. */
+    struct rguard_read_req *waiting, *waiting_last;
+    /* True if one of the waiting reads may be served by a leader only. */
+    bool need_leader;
+    /* These reads share the read index that has been requested, at the time @since_ms. */
     struct rguard_read_req *running;
+    uint64_t since_ms;
+    /* This is the read index of the running reads, or 0 until it is known. */
+    uint64_t index;
+    /* True if the running reads were begun on a follower. */
+    bool on_follower;
+    /* True until this follower's libraft has been told that @index is committed. */
+    bool owes_commit;
     /* The structs of finished reads are kept in this list for reuse. */
     struct rguard_read_req *free;
-    /* This request appends an empty entry, whose commit proves to the running reads that this node
-     * still leads. It is busy until libraft calls back. */
-    struct raft_barrier barrier;
-    bool barrier_busy;
-    /* If this is not 0, the running reads wait for a ReadIndex round (protocol/disk_full.c) that
-     * began in this term, instead of a barrier entry. */
-    uint64_t read_index_term;
+    /* This request appends an empty entry, for voters whose release has no ReadIndex. */
+    struct rguard_barrier barrier;
 };
 
-/* Lets the reads go on that have waited for a blocked engine, once it has caught up or is stuck. */
-void rguard__reads_resume(rguard_replica *rep);
-/* Starts one check that this node still leads, for all waiting linearizable reads: a barrier entry
- * or a ReadIndex round. It does nothing while another check, or a transfer of leadership, is under
- * way. */
-void rguard__reads_issue(rguard_replica *rep);
-/* Answers the reads that wait for a ReadIndex round, if it has succeeded or leadership is lost. */
+/* Answers the reads that can be answered, and requests a read index for those that wait. Call it in
+ * each pass of a loop step, outside libraft. */
 void rguard__reads_process(rguard_replica *rep);
-/* Keeps linearizable reads going; call it at every tick. It repeats an unanswered ReadIndex round,
- * or starts one if a full disk holds up the reads' barrier entry. Once there is space again, reads
- * whose round is still unanswered fail, to be tried again. */
+/* Repeats unanswered messages, and fails a follower's reads after an election timeout. Call it at
+ * every tick. */
 void rguard__reads_tick(rguard_replica *rep);
 /* Answers all reads with RGUARD_ECANCELED, when the replica closes. */
 void rguard__reads_cancel(rguard_replica *rep);

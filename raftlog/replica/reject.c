@@ -8,9 +8,10 @@
  *  2. Each is sure that it has never applied the entry (apply/poison.c).
  *  3. The members have not changed since the entry, so nobody else can have applied it.
  *
- * A member may restart after its report, and then succeed. No client is shown that result: to show
- * it, the member has to lead in a later term. If its log has the rejection, it gives the result up
- * first, and otherwise the rejection can never be committed. tests/model/reject.pml checks that. */
+ * A member may restart after its report, and then succeed. No client is shown that result. As a
+ * follower the member gets no read index while the leader is blocked (protocol/read_index.c), so it
+ * has to lead in a later term. If its log has the rejection, it gives the result up first, and
+ * otherwise the rejection can never be committed. tests/model/reject.pml checks the second case. */
 #include "raftlog/replica/replica.h"
 
 #include <raftguard/testing.h>

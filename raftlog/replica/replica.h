@@ -740,9 +740,6 @@ bool rguard__disk_full_bars_campaign(const rguard_replica *rep);
 /* Returns 0 if this disk and a majority have space for proposals of so many @bytes, RGUARD_EBUSY if
  * this one may have it soon, and otherwise -ENOSPC. */
 int rguard__disk_full_admit(rguard_replica *rep, size_t bytes);
-/* Returns true if linearizable reads must confirm leadership by ReadIndex, which writes nothing,
- * because this disk is full, or too many others are to commit a barrier entry. */
-bool rguard__disk_full_avoids_barriers(rguard_replica *rep);
 /* Cuts the outgoing AppendEntries @m down to the entries for which its receiver has space. */
 void rguard__disk_full_outgoing(rguard_replica *rep, struct raft_message *m);
 /* Cuts the incoming AppendEntries @m down to the entries that fit, and tells the leader how much

@@ -70,7 +70,19 @@ static uint64_t no_time(struct rguard_channel *c)
     return 0;
 }
 
+static void no_arm(struct rguard_channel *c, enum rguard_timer which, uint64_t ms)
+{
+    (void)c, (void)which, (void)ms;
+}
+
+static void no_disarm(struct rguard_channel *c, enum rguard_timer which)
+{
+    (void)c, (void)which;
+}
+
 static const struct rguard_channel_ops ops = {.send = count_frame,
+                                              .arm = no_arm,
+                                              .disarm = no_disarm,
                                               .nonce = boot_of,
                                               .cluster = note_cluster,
                                               .now_ms = no_time};
@@ -169,8 +181,11 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         node.sent = 0;
         if (type < EVENTS) {
             happen(type);
-        } else if (type == RGUARD_FRAME_DISK_FULL) {
-            rguard__disk_full_frame(&node.rep.peers, 2, data + at, len);
+        } else if (type == RGUARD_FRAME_DISK_FULL || type == RGUARD_FRAME_READ_QUERY ||
+                   type == RGUARD_FRAME_READ_ANSWER) {
+            (void)rguard__free_space_frame(&node.rep.peers, 2, data + at, len);
+            (void)rguard__read_index_frame(&node.rep.peers, 2, type, data + at, len);
+            rguard__read_index_process(&node.rep.peers);
         } else {
             (void)rguard__handshake_frame(&node.rep.peers, 2, type, data + at, len);
         }

@@ -149,9 +149,7 @@ static void test_all_at_once(void **engine)
     for (unsigned n = 0; set_large(); n++) {
         REQUIRE(n < 100);
     }
-    for (int n = 0; n < 25; n++) { /* more reads than there is space for barriers */
-        lab_require_all(&lab, KEYS);
-    }
+    lab_require_all(&lab, KEYS);
     const int old = lab_leader(&lab);
     lab_stop(&lab, old);
     lab_require_all(&lab, KEYS); /* two full nodes have elected one of them */

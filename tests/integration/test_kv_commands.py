@@ -229,9 +229,15 @@ class Cluster(TypedClusterTest):
         leader = self.cluster(["--election 1000"] * 3)
         client = self.connect(leader)
         self.arm(leader, "kv/read", "sleep(11)")
-        before = int(client.info("last_index"))
         self.assertEqual(client.all("SET a 1", *["GET a"] * 9, "DEL a"), ["+OK", *[b"1"] * 9, 1])
-        self.assertGreater(int(client.info("last_index")), before + 8)  # barriers between them
+
+        def a_write_comes_between():
+            client("SET a 1")
+            client.send(*["GET a"] * 20)
+            first = client.reply()
+            leader.ask("SET a 2")
+            return {first, *(client.reply() for _ in range(19))} == {b"1", b"2"}
+        until(a_write_comes_between)
 
     def test_a_scan_misses_nothing(self):
         self.cluster(self.MIXED)
@@ -248,7 +254,7 @@ class Cluster(TypedClusterTest):
             self.assertEqual(len(seen), 7000)
         tag = binascii.crc_hqx(b"tag", 0) % 16384
         for greeting, slot in [("PING", 0), ("CLIENT SETNAME a", 0), ("CLIENT SETINFO lib-name a", 0),
-                               ("HELLO 2", tag), ("CLIENT ID", tag), ("CLUSTER INFO", tag), ("READONLY", tag)]:
+                               ("HELLO 2", tag), ("CLIENT ID", tag), ("CLUSTER INFO", tag)]:
             follower, moved = self.connect(self.nodes[1]), f"-MOVED {slot} {self.nodes[0].at}"
             until(lambda: follower.all(greeting, "GET a{tag}", "SET tag 1")[1:] == [moved] * 2)
         self.assertEqual([node[1] for node in follower("CLUSTER SLOTS")[0][2:]], [node.port for node in self.nodes])

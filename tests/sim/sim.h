@@ -57,6 +57,7 @@
 
 #define MAX_NODES 7
 #define CLIENTS   4
+#define READER    (CLIENTS + 1) /* This further client only reads, from any node. */
 #define KEYS      8
 
 #define VALUE_BYTES 20000u
@@ -179,6 +180,7 @@ struct system
      * which case op_done() follows unless the node dies. */
     int (*propose)(struct node *n, struct op *op, const void *cmd, size_t len);
     int (*read)(struct node *n, struct op *op);
+    bool follower_reads; /* True if read() serves the READER on any node. */
     /* Starts a planned handover of the leadership. */
     int (*handover)(struct node *n);
     /* Changes the membership like rguard_members_change(). It is NULL for a system that has only
@@ -838,7 +840,7 @@ struct world
     struct packet *captured[32]; /* These handover messages are kept for replay. */
     unsigned n_captured;
 
-    struct client clients[CLIENTS + 1]; /* The last client runs only in the liveness phase. */
+    struct client clients[READER + 1]; /* The client CLIENTS runs only in the liveness phase. */
     struct op **history;
     size_t n_history, history_capacity;
     struct op *last_ok; /* This is the write of that client that has succeeded, or NULL. */

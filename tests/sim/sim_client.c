@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* This file simulates the clients. Each has one operation at a time, and sends it to the node that
  * it takes for the leader. It gives up after a timeout and never repeats the id, so the outcome is
- * then unknown. An answer that comes after that still counts. The last client runs only in the
- * liveness phase, until one write has succeeded.
+ * then unknown. An answer that comes after that still counts. One more client runs only in the
+ * liveness phase, until one write has succeeded. The READER sends follower reads to random nodes.
  *
- * If the schedule asks for sessions, the other clients register first. They repeat a write whose
+ * If the schedule asks for sessions, the ordinary clients register first. They repeat a write whose
  * outcome is unknown, and now and then one that was rejected, with the same request id. */
 #include "sim.h"
 
@@ -23,11 +23,11 @@ static void schedule_client(struct world *w, unsigned client, vtime at, uint64_t
 
 void clients_start(struct world *w)
 {
-    for (unsigned i = 0; i <= CLIENTS; i++) {
+    for (unsigned i = 0; i <= READER; i++) {
         struct client *c = &w->clients[i];
         c->random = sim_fork(w->schedule->seed, 700 + i);
         c->target = 1 + sim_below(&c->random, w->n);
-        if (i < CLIENTS) {
+        if (i < CLIENTS || (i == READER && w->system->follower_reads)) {
             schedule_client(w, i, (200 + i) * MS, 0);
         }
     }
@@ -56,6 +56,10 @@ static struct op *new_op(struct world *w, unsigned client)
     op->client = client;
     op->key = (unsigned)sim_below(&c->random, KEYS);
     op->kind = client == CLIENTS || sim_below(&c->random, 4) != 0 ? OP_SET : OP_GET;
+    if (client == READER) {
+        op->kind = OP_GET;
+        c->target = 1 + sim_below(&c->random, w->n);
+    }
     op->node = world_node(w, c->target);
     op->invoked = w->now;
     op->floor = w->model.acked;
@@ -111,7 +115,7 @@ void on_client(struct world *w, struct event *e)
         stop_waiting(c, c->waits);
         c->target = c->target % w->n + 1;
     }
-    if ((e->a < CLIENTS) != w->liveness_phase && w->last_ok == NULL) {
+    if ((e->a == CLIENTS) == w->liveness_phase && w->last_ok == NULL) {
         ask(w, (unsigned)e->a);
     }
 }

@@ -280,7 +280,8 @@ static void on_read(void *user, int status)
 
 static int guarded_read(struct node *n, struct op *op)
 {
-    return rguard_read_barrier(replica_of(n), on_read, op);
+    return op->client == READER ? rguard_follower_read_barrier(replica_of(n), on_read, op)
+                                : rguard_read_barrier(replica_of(n), on_read, op);
 }
 
 /* Starts a planned handover. With the workaround for D14 switched off, libraft is told of it too,
@@ -632,6 +633,7 @@ const struct system system_guarded = {
     .close = guarded_close,
     .propose = guarded_propose,
     .read = guarded_read,
+    .follower_reads = true,
     .handover = guarded_handover,
     .change = guarded_change,
     .scrub = guarded_scrub,

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* What a node with a full disk takes, and whose answer to a ReadIndex round counts. */
+/* What a node with a full disk takes. */
 #include <errno.h>
 #include <setjmp.h>
 #include <stdarg.h>
@@ -9,7 +9,7 @@
 
 #include <cmocka.h>
 
-enum { LEFT, CALL, HERE };
+enum { LEFT };
 
 static struct shell s;
 static char dir[128];
@@ -43,7 +43,6 @@ static int tear_down(void **state)
     (void)state;
     switch_on();
     rguard__requests_free(&s.rep);
-    rguard__reads_free(&s.rep);
     shell_fini(&s);
     return sh_remove_dir(dir);
 }
@@ -52,7 +51,7 @@ static void hear(uint64_t kind, uint64_t a, uint64_t b)
 {
     uint8_t body[24];
     rguard__put64(rguard__put64(rguard__put64(body, kind), a), b);
-    rguard__disk_full_frame(&s.rep.peers, 2, body, sizeof body);
+    (void)rguard__free_space_frame(&s.rep.peers, 2, body, sizeof body);
 }
 
 static void test_only_what_fits_is_taken_and_sent(void **state)
@@ -105,29 +104,11 @@ static void test_a_snapshot_whose_digest_no_peer_remembers(void **state)
     assert_int_equal(rguard__snapshot_decide(&s.rep), RGUARD_SNAPSHOT_DISCARD);
 }
 
-static void test_old_answers_confirm_no_read(void **state)
-{
-    (void)state;
-    rguard__read_index_begin(&s.rep.peers);
-    hear(HERE, 2, 1);
-    assert_true(rguard__read_index_confirmed(&s.rep.peers));
-    rguard__read_index_begin(&s.rep.peers);
-    hear(HERE, 2, 1);
-    hear(HERE, 1, 2);
-    assert_false(rguard__read_index_confirmed(&s.rep.peers));
-}
-
-static void count_read(void *user, int status)
-{
-    *(unsigned *)user += status == 0;
-}
-
 /* The node leads term 3. Its predecessor may have acknowledged entry 4, which is not applied
  * here. */
 static void lead_behind_the_last_leader(void)
 {
     static struct raft_progress progress[3];
-    s.rep.reads.waiting_tail = &s.rep.reads.waiting;
     for (int i = 0; i < 4; i++) {
         shell_append(&s, 2, true);
     }
@@ -135,58 +116,6 @@ static void lead_behind_the_last_leader(void)
     s.raft.leader_state.progress = progress;
     shell_append(&s, 3, false);
     s.raft.commit_index = s.raft.last_applied = 3;
-}
-
-/* Starts a read, and lets node 2 confirm the leadership. Returns whether the read is served. */
-static bool serves_a_read(void)
-{
-    unsigned served = 0;
-    assert_int_equal(rguard_read_barrier(&s.rep, count_read, &served), 0);
-    rguard__reads_issue(&s.rep);
-    hear(HERE, 3, s.rep.peers.read_index_round);
-    rguard__reads_process(&s.rep);
-    rguard__reads_cancel(&s.rep);
-    s.rep.reads.running = NULL;
-    return served == 1;
-}
-
-static void test_a_read_waits_for_a_commit_of_the_own_term(void **state)
-{
-    (void)state;
-    lead_behind_the_last_leader();
-    assert_false(serves_a_read());
-    switch_off("read_own_term");
-    assert_true(serves_a_read());
-    switch_on();
-    s.raft.commit_index = s.raft.last_applied = 5;
-    assert_true(serves_a_read());
-}
-
-static void test_a_non_voter_confirms_no_read(void **state)
-{
-    (void)state;
-    lead_behind_the_last_leader();
-    s.raft.commit_index = s.raft.last_applied = 5;
-    assert_true(serves_a_read());
-    s.servers[1].role = RAFT_STANDBY;
-    assert_false(serves_a_read());
-    switch_off("read_voters");
-    assert_true(serves_a_read());
-}
-
-/* Entry 4 has made this node the only voter. */
-static void test_a_lone_voter_reads_only_once_the_change_is_applied(void **state)
-{
-    (void)state;
-    lead_behind_the_last_leader();
-    s.servers[1].role = s.servers[2].role = RAFT_STANDBY;
-    s.raft.configuration_uncommitted_index = 4;
-    assert_false(serves_a_read());
-    switch_off("lone_read");
-    assert_true(serves_a_read());
-    switch_on();
-    s.raft.commit_index = s.raft.last_applied = 4;
-    assert_true(serves_a_read());
 }
 
 /* The disk has had no room for an entry of the new term. */
@@ -202,18 +131,6 @@ static void test_a_lone_voter_is_ready_without_a_barrier(void **state)
     assert_string_equal(rguard_replica_not_ready(&s.rep), "catching up");
 }
 
-static void test_who_answers_a_read_index_round(void **state)
-{
-    (void)state;
-    hear(CALL, 1, 7); /* of a leader that is none any more */
-    assert_int_equal(s.net.n_frames, 0);
-    hear(CALL, 2, 7);
-    assert_int_equal(s.net.n_frames, 1);
-    s.rep.node.member.returning = 1;
-    hear(CALL, 2, 8);
-    assert_int_equal(s.net.n_frames, 1);
-}
-
 #define TEST(name) cmocka_unit_test_setup_teardown(name, set_up, tear_down)
 
 int main(void)
@@ -223,12 +140,7 @@ int main(void)
         TEST(test_no_snapshot_is_installed_without_space),
         TEST(test_a_proposal_that_does_not_fit),
         TEST(test_a_snapshot_whose_digest_no_peer_remembers),
-        TEST(test_old_answers_confirm_no_read),
-        TEST(test_a_read_waits_for_a_commit_of_the_own_term),
-        TEST(test_a_non_voter_confirms_no_read),
-        TEST(test_a_lone_voter_reads_only_once_the_change_is_applied),
         TEST(test_a_lone_voter_is_ready_without_a_barrier),
-        TEST(test_who_answers_a_read_index_round),
     };
     return cmocka_run_group_tests_name("full", tests, NULL, NULL);
 }

@@ -36,7 +36,7 @@ static void assert_refused(struct shell *s, int error)
     assert_int_equal(rguard_handover(&s->rep), error);
     assert_int_equal(calls, 0);
     assert_int_equal(s->rep.requests.inflight_bytes, 0);
-    assert_null(s->rep.reads.waiting);
+    assert_null(s->rep.reads.running);
 }
 
 static void start(struct shell *s)
@@ -47,7 +47,6 @@ static void start(struct shell *s)
     s->raft.leader_state.progress = (struct raft_progress *)(void *)&freed_with_the_role;
     s->rep.node.opt.max_entry_bytes = 4096;
     s->rep.node.opt.max_inflight_bytes = 8192;
-    s->rep.reads.waiting_tail = &s->rep.reads.waiting;
 }
 
 static void test_no_leader(void **state)
@@ -100,9 +99,9 @@ static void test_leader_serves(void **state)
     (void)state;
     start(&s);
     assert_int_equal(rguard_read_barrier(&s.rep, on_read, &calls), 0);
-    assert_non_null(s.rep.reads.waiting);
-    assert_true(s.net.armed[RGUARD_TIMER_SOON]);
-    free(s.rep.reads.waiting);
+    assert_non_null(s.rep.reads.running);
+    assert_int_equal(calls, 0);
+    free(s.rep.reads.running);
     shell_fini(&s);
 }
 

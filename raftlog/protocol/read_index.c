@@ -1,0 +1,401 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The messages of ReadIndex (@source Ongaro's thesis, 6.4). A read index is the leader's commit
+ * index, once it has committed an entry of its own term and a majority has confirmed, after the
+ * read began, that it still leads. The leader finds that out in a *round*, which all waiting reads
+ * share. Each message is a row of u64:
+ *
+ *     {ROUND, term, round}              A leader asks whether it still leads.
+ *     {ACK, term, round}                A peer replies that it is still in that term.
+ *     query {term, boot, number, vote}  A follower asks for a read index. If vote is 1, the query
+ *                                       counts as that follower's confirmation.
+ *     answer {term, boot, number, index}
+ *
+ * The first two have the frame type of a free space report, as in release 0.2. Release 0.1 answers
+ * no round, so the commit of an entry that was appended after a round began confirms it too.
+ *
+ * A round goes to no more voters than a majority needs: those that answered the last one first. The
+ * others get it after OVERDUE_MS. The first round after each tick goes to all voters.
+ *
+ * Invariant: when a round is confirmed, no other leader had been elected when it began. A term has
+ * one leader and one boot of it, so no round number is used twice in a term. Clocks decide only who
+ * is asked, and when. */
+#include "raftlog/protocol/protocol.h"
+
+#include <raftguard/testing.h>
+
+enum { ROUND = 1, ACK = 2, ROUND_BYTES = 24, QUERY_BYTES = 32 };
+
+/* A round that is not confirmed after this many ms goes to the remaining voters. */
+#define OVERDUE_MS 2u
+
+#define FOR_EACH_PEER(c, ps) \
+    for (struct rguard_peer_state *c = (ps)->states; c < (ps)->states + (ps)->n_states; c++)
+
+static void begin_if_wanted(struct rguard_peers *ps);
+static void send_query(struct rguard_peers *ps);
+static void answer_queries(struct rguard_peers *ps);
+
+/* Sends one message, unless this node is muted or @peer lacks the capability.
+ * Returns whether it has. */
+static bool tell(struct rguard_peers *ps, uint64_t peer, uint16_t type, const uint64_t words[4])
+{
+    const bool of_round = type == RGUARD_FRAME_DISK_FULL;
+    const struct rguard_peer_state *c = rguard__peer_state(ps, peer);
+    uint8_t body[QUERY_BYTES];
+    if (c == NULL || ps->node->muted ||
+        (c->handshake.can & (of_round ? RGUARD_CAN_DISK_FULL : RGUARD_CAN_READ_INDEX)) == 0) {
+        return false;
+    }
+    for (size_t i = 0; i < 4; i++) {
+        rguard__put64(body + 8 * i, words[i]);
+    }
+    rguard__tell(ps->node, peer, type, body, of_round ? ROUND_BYTES : QUERY_BYTES);
+    return true;
+}
+
+/* Returns 1 if the word of member @id counts towards a majority, and otherwise 0. */
+static unsigned votes(const struct rguard_peers *ps, uint64_t id)
+{
+    return rguard__conf_votes(rguard__members(ps->raft), id) || RGUARD_TEST_OFF("read_voters");
+}
+
+/* Tells whether this node and so many @others are a majority of the voters. */
+static bool is_majority(const struct rguard_peers *ps, unsigned others)
+{
+    return votes(ps, ps->node->opt.id) + others >
+           rguard__conf_voters(rguard__members(ps->raft)) / 2;
+}
+
+/* Tells whether this node may confirm a leader. It may not if it has lost its term and vote,
+ * because it may have forgotten a later term (rule 5 of util/vote_floor.h). */
+static bool may_confirm(const struct rguard_peers *ps)
+{
+    return rguard__counts_for_commit(ps->node) || RGUARD_TEST_OFF("read_floor");
+}
+
+/* Tells whether this leader's commit index covers all that earlier leaders have committed. The only
+ * voter has committed its whole log, even if a full disk has left its term without an entry. */
+static bool knows_commit(const struct rguard_peers *ps)
+{
+    const struct raft *r = ps->raft;
+    return rguard__log_term(r, rguard__committed(r)) == rguard__term(r) ||
+           rguard__leads_alone(ps->libraft) || RGUARD_TEST_OFF("read_own_term");
+}
+
+/* Returns the number of the first round that begins after this call, and has it begun in time. */
+static uint64_t want_round(struct rguard_peers *ps)
+{
+    struct rguard_read_index *ri = &ps->read_index;
+    const bool joins = rguard__read_index_is_open(ps) && RGUARD_TEST_OFF("read_new_round");
+    const uint64_t round = ri->wanted = ri->round + !joins;
+    begin_if_wanted(ps);
+    return round;
+}
+
+/* ---- this node's own reads ------------------------------------------------------------------- */
+
+static uint64_t leader_of(const struct rguard_peers *ps)
+{
+    return rguard__leads(ps->raft) ? ps->node->opt.id : rguard__followed(ps->raft);
+}
+
+void rguard__read_index_request(struct rguard_peers *ps)
+{
+    struct rguard_read_index *ri = &ps->read_index;
+    ri->own.term = rguard__term(ps->raft);
+    ri->own.leader = leader_of(ps);
+    ri->own.answer = 0;
+    RGUARD_ASSERT(ri->own.leader != 0);
+    if (rguard__leads(ps->raft)) {
+        ri->own.round = want_round(ps);
+    } else {
+        ri->queries++;
+        send_query(ps);
+    }
+}
+
+int rguard__read_index_result(const struct rguard_peers *ps, uint64_t *index)
+{
+    const struct rguard_read_index *ri = &ps->read_index;
+    if (ri->own.term != rguard__term(ps->raft) || ri->own.leader != leader_of(ps)) {
+        return RGUARD_ENOTLEADER;
+    }
+    const bool leads = rguard__leads(ps->raft);
+    if (leads ? ri->confirmed < ri->own.round || !knows_commit(ps) : ri->own.answer == 0) {
+        return RGUARD_EBUSY;
+    }
+    *index = leads ? rguard__committed(ps->raft) : ri->own.answer;
+    return 0;
+}
+
+/* ---- a leader's rounds ----------------------------------------------------------------------- */
+
+bool rguard__read_index_is_open(const struct rguard_peers *ps)
+{
+    const struct rguard_read_index *ri = &ps->read_index;
+    return ri->confirmed < ri->round && ri->term == rguard__term(ps->raft) &&
+           rguard__leads(ps->raft);
+}
+
+/* Sends the latest round to one peer. Returns whether it has. */
+static bool ask(struct rguard_peers *ps, struct rguard_peer_state *c)
+{
+    const struct rguard_read_index *ri = &ps->read_index;
+    const uint64_t words[4] = {ROUND, ri->term, ri->round};
+    const bool sent = tell(ps, c->peer, RGUARD_FRAME_DISK_FULL, words);
+    c->read.asked = sent ? ri->round : c->read.asked;
+    return sent;
+}
+
+/* Sends the latest round to the voters that have not been sent it, or with @only_fast to the fast
+ * ones among them. Returns their number. */
+static unsigned ask_voters(struct rguard_peers *ps, bool only_fast)
+{
+    unsigned n = 0;
+    FOR_EACH_PEER (c, ps) {
+        n += c->read.asked < ps->read_index.round && (c->read.is_fast || !only_fast) &&
+             votes(ps, c->peer) && ask(ps, c);
+    }
+    return n;
+}
+
+static void open_round(struct rguard_peers *ps)
+{
+    struct rguard_read_index *ri = &ps->read_index;
+    RGUARD_ASSERT(rguard__leads(ps->raft));
+    ri->round++;
+    ri->term = rguard__term(ps->raft);
+    ri->last = rguard__log_last(ps->raft);
+    ri->is_overdue = false;
+}
+
+static void begin_if_wanted(struct rguard_peers *ps)
+{
+    if (ps->read_index.wanted <= ps->read_index.round || rguard__read_index_is_open(ps)) {
+        return;
+    }
+    open_round(ps);
+    if (is_majority(ps, 0)) {
+        ps->read_index.confirmed = ps->read_index.round;
+        return;
+    }
+    unsigned asked = ask_voters(ps, true);
+    if (!is_majority(ps, asked)) {
+        asked += ask_voters(ps, false);
+    }
+    rguard__arm(ps->node, RGUARD_TIMER_READ, is_majority(ps, asked) ? OVERDUE_MS : 0);
+}
+
+/* Closes the open round if a majority has acknowledged it, or has stored a later entry. */
+static void close_if_confirmed(struct rguard_peers *ps)
+{
+    struct rguard_read_index *ri = &ps->read_index;
+    unsigned acks = 0;
+    FOR_EACH_PEER (c, ps) {
+        acks += c->read.acked == ri->round && votes(ps, c->peer);
+    }
+    if (!is_majority(ps, acks) && rguard__committed(ps->raft) <= ri->last &&
+        !RGUARD_TEST_OFF("roll_call")) {
+        return;
+    }
+    ri->confirmed = ri->round;
+    FOR_EACH_PEER (c, ps) {
+        c->read.is_fast = c->read.acked == ri->round;
+    }
+    rguard__disarm(ps->node, RGUARD_TIMER_READ);
+}
+
+void rguard__read_index_process(struct rguard_peers *ps)
+{
+    if (!rguard__leads(ps->raft)) {
+        ps->read_index.wanted = 0;
+        ps->read_index.has_queries = false;
+        return;
+    }
+    if (rguard__read_index_is_open(ps)) {
+        close_if_confirmed(ps);
+    }
+    begin_if_wanted(ps);
+    if (ps->read_index.has_queries) {
+        answer_queries(ps);
+    }
+}
+
+void rguard__read_index_overdue(struct rguard_peers *ps)
+{
+    if (rguard__read_index_is_open(ps) && !RGUARD_TEST_OFF("read_overdue")) {
+        ps->read_index.is_overdue = true;
+        (void)ask_voters(ps, false);
+    }
+}
+
+bool rguard__read_index_needs_entry(struct rguard_peers *ps)
+{
+    const struct rguard_read_index *ri = &ps->read_index;
+    const struct raft_configuration *members = rguard__members(ps->raft);
+    if (!ri->is_overdue || !rguard__read_index_is_open(ps) ||
+        rguard__log_last(ps->raft) > ri->last) {
+        return false;
+    }
+    for (unsigned i = 0; i < members->n; i++) {
+        const uint64_t id = members->servers[i].id;
+        if (id != ps->node->opt.id && votes(ps, id) &&
+            rguard__peer_lacks_capability(ps, id, RGUARD_CAN_DISK_FULL)) {
+            return !RGUARD_TEST_OFF("read_fallback");
+        }
+    }
+    return false;
+}
+
+uint64_t rguard__read_index_begin(struct rguard_peers *ps)
+{
+    open_round(ps);
+    rguard__read_index_ask(ps);
+    return ps->read_index.round;
+}
+
+void rguard__read_index_ask(struct rguard_peers *ps)
+{
+    FOR_EACH_PEER (c, ps) {
+        if (c->read.acked < ps->read_index.round) {
+            (void)ask(ps, c);
+        }
+    }
+}
+
+void rguard__read_index_tick(struct rguard_peers *ps, bool own_waits)
+{
+    uint64_t index;
+    FOR_EACH_PEER (c, ps) {
+        c->read.is_fast = false;
+    }
+    if (rguard__read_index_is_open(ps)) {
+        ps->read_index.is_overdue = true;
+        rguard__read_index_ask(ps); /* A round or its acknowledgement may have been lost. */
+    }
+    if (own_waits && !rguard__leads(ps->raft) &&
+        rguard__read_index_result(ps, &index) == RGUARD_EBUSY) {
+        send_query(ps);
+    }
+}
+
+/* ---- a follower's query ---------------------------------------------------------------------- */
+
+static void send_query(struct rguard_peers *ps)
+{
+    const struct rguard_read_index *ri = &ps->read_index;
+    const uint64_t words[4] = {ri->own.term, ps->node->nonce, ri->queries, may_confirm(ps)};
+    RGUARD_ASSERT(ri->own.term == rguard__term(ps->raft));
+    (void)tell(ps, ri->own.leader, RGUARD_FRAME_READ_QUERY, words);
+}
+
+/* A query shows that its sender was in this term after its reads began, and so is the leader. With
+ * three voters that is a majority, and no round is needed. */
+static void on_query(struct rguard_peers *ps, struct rguard_peer_state *c, const uint64_t words[4])
+{
+    struct rguard_read_peer *p = &c->read;
+    if (p->query.term == words[0] && p->query.boot == words[1] && p->query.number >= words[2]) {
+        return; /* This query, or a later one, is waiting already. */
+    }
+    const bool is_confirmed =
+        is_majority(ps, words[3] == 1 && votes(ps, c->peer)) || RGUARD_TEST_OFF("read_query_round");
+    p->query.term = words[0];
+    p->query.boot = words[1];
+    p->query.number = words[2];
+    p->query.round = is_confirmed ? 0 : want_round(ps);
+    ps->read_index.has_queries = true;
+}
+
+/* Tells whether followers may be given the commit index. They are not while this leader's engine
+ * waits at an entry: a follower that has applied the entry since it reported a failure would show a
+ * result that may yet be rejected (replica/reject.c). Nor are they if the index is between an entry
+ * and its rejection, because they commit up to it (rule 2 of util/rejections.h). */
+static bool may_answer(const struct rguard_peers *ps)
+{
+    const uint64_t committed = rguard__committed(ps->raft);
+    return knows_commit(ps) &&
+           ((rguard__engine_index(ps->node, ps->raft) == committed &&
+             ps->node->engine_waits_at == 0) ||
+            RGUARD_TEST_OFF("read_leader_blocked")) &&
+           (rguard__rejection_across(&ps->node->rejections, committed) == NULL ||
+            RGUARD_TEST_OFF("read_rejection"));
+}
+
+static void answer_queries(struct rguard_peers *ps)
+{
+    struct rguard_read_index *ri = &ps->read_index;
+    if (!may_answer(ps)) {
+        return;
+    }
+    ri->has_queries = false;
+    FOR_EACH_PEER (c, ps) {
+        struct rguard_read_peer *p = &c->read;
+        if (p->query.term != rguard__term(ps->raft)) {
+            continue;
+        }
+        if (p->query.round > ri->confirmed) {
+            ri->has_queries = true;
+            continue;
+        }
+        const uint64_t words[4] = {p->query.term, p->query.boot, p->query.number,
+                                   rguard__committed(ps->raft)};
+        (void)tell(ps, c->peer, RGUARD_FRAME_READ_ANSWER, words);
+        p->query.term = 0;
+    }
+}
+
+static bool on_answer(struct rguard_peers *ps, uint64_t peer, const uint64_t words[4])
+{
+    struct rguard_read_index *ri = &ps->read_index;
+    const bool is_awaited = words[1] == ps->node->nonce && words[2] == ri->queries;
+    if (words[0] != ri->own.term || peer != ri->own.leader || ri->own.answer != 0 ||
+        (!is_awaited && !RGUARD_TEST_OFF("read_old_answer"))) {
+        return false;
+    }
+    ri->own.answer = words[3];
+    return true;
+}
+
+/* ---- frames ---------------------------------------------------------------------------------- */
+
+/* A round is acknowledged at once. That needs no disk: the claim is only that this node has not
+ * voted in a later term. */
+static bool on_round(struct rguard_peers *ps, struct rguard_peer_state *c, const uint64_t words[4])
+{
+    const uint64_t kind = words[0], term = words[1], round = words[2];
+    if (term != rguard__term(ps->raft) && !RGUARD_TEST_OFF("read_term")) {
+        return false;
+    }
+    if (kind == ROUND && may_confirm(ps)) {
+        (void)tell(ps, c->peer, RGUARD_FRAME_DISK_FULL, (const uint64_t[4]){ACK, term, round});
+    } else if (kind == ACK && round <= ps->read_index.round && round > c->read.acked) {
+        c->read.acked = round;
+        return true;
+    }
+    return false;
+}
+
+bool rguard__read_index_frame(struct rguard_peers *ps, uint64_t peer, uint16_t type,
+                              const uint8_t *body, size_t len)
+{
+    struct rguard_peer_state *c = rguard__peer_state(ps, peer);
+    const size_t needed = type == RGUARD_FRAME_DISK_FULL ? ROUND_BYTES : QUERY_BYTES;
+    uint64_t words[4] = {0};
+    if (c == NULL || len < needed) {
+        return false;
+    }
+    for (size_t i = 0; i < needed / 8; i++) {
+        words[i] = rguard__get64(body + 8 * i);
+    }
+    if (type == RGUARD_FRAME_DISK_FULL) {
+        return on_round(ps, c, words);
+    }
+    if (type == RGUARD_FRAME_READ_ANSWER) {
+        return on_answer(ps, peer, words);
+    }
+    if (words[0] != rguard__term(ps->raft) || !rguard__leads(ps->raft)) {
+        return false;
+    }
+    on_query(ps, c, words);
+    return true;
+}

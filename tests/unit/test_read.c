@@ -1,0 +1,446 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Linearizable reads: who is asked, whose word counts, and what a leader or a follower waits for. */
+#include <setjmp.h>
+#include <stdarg.h>
+#include <stddef.h>
+
+#include "shell.h"
+
+#include <cmocka.h>
+
+enum { ROUND = 1, ACK = 2, TERM = 3, PENDING = 1 };
+
+static struct shell s;
+static int status; /* The last read has this status, or PENDING. */
+
+/* Makes node 1 one of @n voters. Entries 1 to 4 are of term 2, and entry 5 is of TERM. */
+static void begin(unsigned n)
+{
+    if (s.pid != 0) {
+        rguard__reads_cancel(&s.rep);
+        rguard__reads_free(&s.rep);
+        shell_fini(&s);
+    }
+    shell_init(&s, 1, n);
+    for (unsigned id = 2; id <= n; id++) {
+        s.net.peers[id - 2].nonce = 2 * id;
+        s.rep.peers.states[s.rep.peers.n_states++] = (struct rguard_peer_state){
+            .peer = id,
+            .nonce = 2 * id,
+            .handshake.can = RGUARD_CAN_DISK_FULL | RGUARD_CAN_READ_INDEX};
+    }
+    for (int i = 1; i <= 5; i++) {
+        shell_append(&s, i < 5 ? 2 : TERM, true);
+    }
+    s.raft.commit_index = s.raft.last_applied = 5;
+}
+
+static void lead(unsigned n)
+{
+    static struct raft_progress progress[SHELL_SERVERS];
+    begin(n);
+    shell_lead(&s, TERM);
+    s.raft.leader_state.progress = progress;
+}
+
+static void follow(void)
+{
+    begin(3);
+    shell_follow(&s, 2, TERM);
+}
+
+static void on_read(void *user, int result)
+{
+    (void)user;
+    status = result;
+}
+
+static void start_read(void)
+{
+    status = PENDING;
+    assert_int_equal(rguard_follower_read_barrier(&s.rep, on_read, NULL), 0);
+    assert_int_equal(status, PENDING);
+}
+
+static void hear(uint64_t peer, uint16_t type, const uint64_t words[4])
+{
+    uint8_t body[32];
+    for (size_t i = 0; i < 4; i++) {
+        rguard__put64(body + 8 * i, words[i]);
+    }
+    (void)rguard__read_index_frame(&s.rep.peers, peer, type, body, sizeof body);
+    rguard__reads_process(&s.rep);
+}
+
+static void hear_round(uint64_t peer, uint64_t kind, uint64_t term, uint64_t round)
+{
+    hear(peer, RGUARD_FRAME_DISK_FULL, (const uint64_t[4]){kind, term, round});
+}
+
+static void hear_ack(uint64_t peer)
+{
+    hear_round(peer, ACK, TERM, s.rep.peers.read_index.round);
+}
+
+static void hear_query(uint64_t peer, bool confirms)
+{
+    hear(peer, RGUARD_FRAME_READ_QUERY, (const uint64_t[4]){TERM, 7, 1, confirms});
+}
+
+static void hear_answer(uint64_t boot, uint64_t number, uint64_t index)
+{
+    hear(2, RGUARD_FRAME_READ_ANSWER, (const uint64_t[4]){TERM, boot, number, index});
+}
+
+/* Returns the ids that were sent frames of @type since the last call, as decimal digits. */
+static unsigned sent(uint16_t type)
+{
+    unsigned ids = 0;
+    for (unsigned i = 0; i < s.net.n_frames; i++) {
+        ids = s.net.frames[i].type == type ? 10 * ids + (unsigned)s.net.frames[i].to : ids;
+    }
+    fake_channel_drain(&s.net, 0);
+    return ids;
+}
+
+/* Checks that a rule @holds, and that it does not with the switch @name off. */
+static void only_with(const char *name, bool (*holds)(void))
+{
+    assert_true(holds());
+    switch_off(name);
+    const bool holds_without = holds();
+    switch_on();
+    assert_false(holds_without);
+}
+
+/* ---- a leader -------------------------------------------------------------------------------- */
+
+static bool awaits_a_majority(void)
+{
+    lead(5);
+    start_read();
+    hear_ack(2);
+    hear_ack(2);
+    const bool waits = status == PENDING;
+    hear_ack(3);
+    return waits && status == 0 && rguard__log_last(&s.raft) == 5;
+}
+
+static bool ignores_non_voters(void)
+{
+    lead(3);
+    s.servers[1].role = RAFT_STANDBY;
+    start_read();
+    hear_ack(2);
+    return status == PENDING;
+}
+
+static bool a_removed_leader_does_not_count_itself(void)
+{
+    lead(4);
+    s.servers[0].role = RAFT_SPARE;
+    start_read();
+    hear_ack(2);
+    return status == PENDING;
+}
+
+static bool ignores_another_term(void)
+{
+    lead(3);
+    start_read();
+    hear_round(2, ACK, TERM - 1, 1);
+    hear_round(2, ACK, TERM, 2);
+    return status == PENDING;
+}
+
+/* The predecessor may have acknowledged entry 4, which is not known to be committed here. */
+static bool awaits_a_commit_of_its_term(void)
+{
+    lead(3);
+    s.raft.commit_index = s.raft.last_applied = 3;
+    start_read();
+    hear_ack(2);
+    const bool waits = status == PENDING;
+    s.raft.commit_index = s.raft.last_applied = 5;
+    rguard__reads_process(&s.rep);
+    return waits && status == 0;
+}
+
+/* Entry 4 has made this node the only voter. */
+static bool a_lone_voter_awaits_its_change(void)
+{
+    lead(3);
+    s.servers[1].role = s.servers[2].role = RAFT_STANDBY;
+    s.raft.commit_index = s.raft.last_applied = 3;
+    s.raft.configuration_uncommitted_index = 4;
+    start_read();
+    rguard__reads_process(&s.rep);
+    const bool waits = status == PENDING;
+    s.raft.commit_index = s.raft.last_applied = 4;
+    rguard__reads_process(&s.rep);
+    return waits && status == 0 && s.net.armed[RGUARD_TIMER_SOON];
+}
+
+static bool joins_no_round_that_has_begun(void)
+{
+    lead(3);
+    (void)rguard__read_index_begin(&s.rep.peers);
+    start_read();
+    hear_ack(2);
+    const bool waits = status == PENDING;
+    hear_ack(2);
+    return waits && status == 0;
+}
+
+static bool shows_no_damaged_state(void)
+{
+    lead(3);
+    start_read();
+    s.rep.node.muted = true;
+    hear_ack(2);
+    return status == RGUARD_ENOTLEADER;
+}
+
+static void test_when_a_leader_reads(void **state)
+{
+    (void)state;
+    only_with("roll_call", awaits_a_majority);
+    only_with("read_voters", ignores_non_voters);
+    only_with("read_voters", a_removed_leader_does_not_count_itself);
+    only_with("read_term", ignores_another_term);
+    only_with("read_own_term", awaits_a_commit_of_its_term);
+    only_with("lone_read", a_lone_voter_awaits_its_change);
+    only_with("read_new_round", joins_no_round_that_has_begun);
+    only_with("muted_read", shows_no_damaged_state);
+}
+
+static void test_reads_that_wait_share_a_round_and_fail_with_the_term(void **state)
+{
+    (void)state;
+    lead(3);
+    for (int i = 0; i < 9; i++) {
+        assert_int_equal(rguard_read_barrier(&s.rep, on_read, NULL), 0);
+    }
+    hear_ack(2);
+    hear_ack(2);
+    assert_null(s.rep.reads.running);
+    assert_int_equal(s.rep.peers.read_index.round, 2);
+
+    assert_int_equal(rguard_read_barrier(&s.rep, on_read, NULL), 0);
+    assert_int_equal(rguard_read_barrier(&s.rep, on_read, NULL), 0);
+    shell_follow(&s, 2, TERM + 1);
+    rguard__reads_process(&s.rep);
+    assert_true(s.rep.reads.running == NULL && s.rep.reads.waiting == NULL);
+    assert_int_equal(status, RGUARD_ENOTLEADER);
+}
+
+static bool asks_the_fastest_and_then_the_rest(void)
+{
+    lead(3);
+    start_read();
+    assert_int_equal(sent(RGUARD_FRAME_DISK_FULL), 23);
+    hear_ack(3);
+    assert_false(s.net.armed[RGUARD_TIMER_READ]);
+    hear_ack(2);
+    start_read();
+    assert_int_equal(sent(RGUARD_FRAME_DISK_FULL), 3);
+    assert_true(s.net.armed[RGUARD_TIMER_READ]);
+    rguard__read_index_overdue(&s.rep.peers);
+    if (sent(RGUARD_FRAME_DISK_FULL) != 2) {
+        return false;
+    }
+    hear_ack(2);
+    start_read();
+    assert_int_equal(sent(RGUARD_FRAME_DISK_FULL), 2);
+    rguard__reads_tick(&s.rep);
+    assert_int_equal(sent(RGUARD_FRAME_DISK_FULL), 23);
+    hear_ack(2);
+    s.net.peers[0].nonce = 0; /* Node 2 is gone. */
+    start_read();
+    return sent(RGUARD_FRAME_DISK_FULL) == 3;
+}
+
+/* Node 3 runs release 0.1, and node 2 falls silent. */
+static bool falls_back_on_an_entry(void)
+{
+    lead(3);
+    s.net.peers[1].nonce = SHELL_NONCE(3);
+    s.rep.reads.barrier.busy = true; /* This libraft cannot append, so the test does. */
+    start_read();
+    assert_false(rguard__read_index_needs_entry(&s.rep.peers));
+    rguard__read_index_overdue(&s.rep.peers);
+    const bool needs = rguard__read_index_needs_entry(&s.rep.peers);
+    shell_append(&s, TERM, true);
+    rguard__reads_process(&s.rep);
+    assert_int_equal(status, PENDING);
+    s.raft.commit_index = s.raft.last_applied = 6;
+    rguard__reads_process(&s.rep);
+    return needs && status == 0;
+}
+
+static void test_who_is_asked(void **state)
+{
+    (void)state;
+    only_with("read_overdue", asks_the_fastest_and_then_the_rest);
+    only_with("read_fallback", falls_back_on_an_entry);
+}
+
+/* ---- a leader that a follower asks ----------------------------------------------------------- */
+
+static bool a_query_counts_as_one_voter(void)
+{
+    lead(3);
+    hear_query(2, true);
+    assert_int_equal(s.net.n_frames, 1);
+    assert_int_equal(rguard__get64(s.net.frames[0].body + 24), 5);
+    assert_int_equal(sent(RGUARD_FRAME_READ_ANSWER), 2);
+    hear_query(3, false);
+    unsigned early = sent(RGUARD_FRAME_READ_ANSWER);
+    lead(5);
+    hear_query(2, true);
+    hear_ack(3);
+    early += sent(RGUARD_FRAME_READ_ANSWER);
+    hear_ack(4);
+    return early == 0 && sent(RGUARD_FRAME_READ_ANSWER) == 2;
+}
+
+static bool a_blocked_leader_gives_no_index(void)
+{
+    lead(3);
+    s.rep.node.engine_waits_at = 5;
+    hear_query(2, true);
+    const unsigned early = sent(RGUARD_FRAME_READ_ANSWER);
+    s.rep.node.engine_waits_at = 0;
+    rguard__reads_process(&s.rep);
+    return early == 0 && sent(RGUARD_FRAME_READ_ANSWER) == 2;
+}
+
+static bool gives_no_index_before_a_rejection(void)
+{
+    static struct rguard_rejection rejection = {.index = 4, .at = 6};
+    lead(3);
+    s.rep.node.rejections = (struct rguard_rejections){.each = &rejection, .n = 1};
+    hear_query(2, true);
+    s.rep.node.rejections = (struct rguard_rejections){0};
+    return sent(RGUARD_FRAME_READ_ANSWER) == 0;
+}
+
+static void test_when_a_follower_gets_a_read_index(void **state)
+{
+    (void)state;
+    only_with("read_query_round", a_query_counts_as_one_voter);
+    only_with("read_leader_blocked", a_blocked_leader_gives_no_index);
+    only_with("read_rejection", gives_no_index_before_a_rejection);
+}
+
+/* ---- a follower ------------------------------------------------------------------------------ */
+
+static bool confirms_only_its_own_term(void)
+{
+    follow();
+    hear_round(3, ROUND, TERM - 1, 7);
+    hear_round(2, ROUND, TERM, 7);
+    return sent(RGUARD_FRAME_DISK_FULL) == 2;
+}
+
+static bool confirms_nothing_after_losing_its_term(void)
+{
+    follow();
+    s.rep.node.member.returning = 1;
+    hear_round(2, ROUND, TERM, 7);
+    start_read();
+    return s.net.n_frames == 1 && rguard__get64(s.net.frames[0].body + 24) == 0;
+}
+
+static bool takes_only_the_answer_to_its_query(void)
+{
+    follow();
+    assert_int_equal(rguard_read_barrier(&s.rep, on_read, NULL), RGUARD_ENOTLEADER);
+    start_read();
+    hear_answer(s.rep.node.nonce, 1, 5);
+    start_read();
+    hear_answer(s.rep.node.nonce, 1, 5);
+    hear_answer(s.rep.node.nonce + 2, 2, 5);
+    const bool waits = status == PENDING;
+    hear_answer(s.rep.node.nonce, 2, 5);
+    return waits && status == 0;
+}
+
+static bool awaits_the_read_index(void)
+{
+    follow();
+    start_read();
+    hear_answer(s.rep.node.nonce, 1, 6);
+    const bool waits = status == PENDING;
+    s.raft.commit_index = s.raft.last_applied = 6;
+    rguard__reads_process(&s.rep);
+    return waits && status == 0;
+}
+
+static bool commits_without_a_heartbeat(void)
+{
+    follow();
+    start_read();
+    shell_append(&s, TERM, false);
+    hear_answer(s.rep.node.nonce, 1, 6);
+    assert_int_equal(s.n_got, 0);
+    s.raft.last_stored = 6;
+    rguard__reads_process(&s.rep);
+    rguard__reads_process(&s.rep);
+    return s.n_got == 1 && s.got[0].append_entries.leader_commit == 6;
+}
+
+static bool asks_again_and_gives_up(void)
+{
+    follow();
+    start_read();
+    rguard__reads_tick(&s.rep);
+    assert_int_equal(sent(RGUARD_FRAME_READ_QUERY), 22);
+    s.net.now_ms += SHELL_ELECTION + 1;
+    rguard__reads_tick(&s.rep);
+    return status == RGUARD_ENOTLEADER;
+}
+
+static bool shows_nothing_on_probation(void)
+{
+    follow();
+    start_read();
+    s.rep.node.recovery_state = RGUARD_LADDER_PROBATION;
+    hear_answer(s.rep.node.nonce, 1, 5);
+    return status == RGUARD_ENOTLEADER &&
+           rguard_follower_read_barrier(&s.rep, on_read, NULL) == RGUARD_ENOTLEADER;
+}
+
+static void test_when_a_follower_reads(void **state)
+{
+    (void)state;
+    only_with("read_term", confirms_only_its_own_term);
+    only_with("read_floor", confirms_nothing_after_losing_its_term);
+    only_with("read_old_answer", takes_only_the_answer_to_its_query);
+    only_with("read_wait", awaits_the_read_index);
+    only_with("read_commit", commits_without_a_heartbeat);
+    only_with("read_timeout", asks_again_and_gives_up);
+    only_with("read_probation", shows_nothing_on_probation);
+}
+
+static void test_an_older_leader_is_not_asked(void **state)
+{
+    (void)state;
+    follow();
+    s.rep.peers.states[0].handshake.can = RGUARD_CAN_DISK_FULL;
+    assert_int_equal(rguard_follower_read_barrier(&s.rep, on_read, NULL), RGUARD_ENOTLEADER);
+    assert_int_equal(s.net.n_frames, 0);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(test_when_a_leader_reads),
+        cmocka_unit_test(test_reads_that_wait_share_a_round_and_fail_with_the_term),
+        cmocka_unit_test(test_who_is_asked),
+        cmocka_unit_test(test_when_a_follower_gets_a_read_index),
+        cmocka_unit_test(test_when_a_follower_reads),
+        cmocka_unit_test(test_an_older_leader_is_not_asked),
+    };
+    return cmocka_run_group_tests_name("read", tests, NULL, NULL);
+}
