@@ -65,6 +65,8 @@ struct kv_backend_ops
     int (*propose)(struct kv_backend *b, const void *cmd, size_t len, rguard_propose_cb cb,
                    void *user);
     int (*read)(struct kv_backend *b, rguard_read_cb cb, void *user);
+    /* This is rguard_follower_read_barrier(). The bare backend leaves it NULL. */
+    int (*follower_read)(struct kv_backend *b, rguard_read_cb cb, void *user);
     /* Runs @body, which reads the engine's state, as rguard_replica_read() does. */
     int (*read_window)(struct kv_backend *b, int (*body)(void *user), void *user);
     void (*info)(struct kv_backend *b, struct kv_backend_info *info);

@@ -249,6 +249,11 @@ static int guarded_read(struct kv_backend *b, rguard_read_cb cb, void *user)
     return rguard_read_barrier(b->replica, cb, user);
 }
 
+static int guarded_follower_read(struct kv_backend *b, rguard_read_cb cb, void *user)
+{
+    return rguard_follower_read_barrier(b->replica, cb, user);
+}
+
 static int guarded_read_window(struct kv_backend *b, int (*body)(void *user), void *user)
 {
     return rguard_replica_read(b->replica, body, user);
@@ -335,6 +340,7 @@ const struct kv_backend_ops kv_backend_guarded = {
     .register_client = guarded_register_client,
     .propose_once = guarded_propose_once,
     .read = guarded_read,
+    .follower_read = guarded_follower_read,
     .read_window = guarded_read_window,
     .info = guarded_info,
     .counters = guarded_counters,

@@ -147,6 +147,7 @@ struct client
     bool in_hello; /* True if the login under way came from HELLO, not from AUTH. */
     /* True if the client gets Redis's replies where release 0.1 gave others (see hello.c). */
     bool modern;
+    bool readonly; /* True between READONLY and READWRITE: a follower serves the client's reads. */
     struct throttle throttle;
     struct backlog backlog;
     size_t counted; /* out and sending count for this many bytes in server->reply_bytes. */
@@ -156,6 +157,13 @@ struct client
     struct watch *watch;
     struct pending_login pending;
     struct sockaddr_storage from;
+};
+
+/* The reads of all connections that need one kind of read barrier (queue.c). */
+struct barrier
+{
+    struct op *waiting, *last; /* These reads wait for the next barrier. */
+    struct op *running;        /* These reads wait for the barrier that is under way. */
 };
 
 struct kv_server
@@ -175,10 +183,10 @@ struct kv_server
     /* This many of the server's own libuv handles are not closed yet. */
     unsigned handles;
     struct client *clients;
-    struct client *scheduled;      /* These clients have work to do in the next turn. */
-    struct op *reads, **reads_end; /* These reads wait for the next read barrier. */
-    struct op *barrier;            /* These reads wait for the barrier that is under way. */
-    struct resp_out scratch;       /* One command at a time is encoded here. */
+    struct client *scheduled; /* These clients have work to do in the next turn. */
+    /* The reads that only a leader serves have their own barriers, and so have all others. */
+    struct barrier leader_reads, follower_reads;
+    struct resp_out scratch; /* One command at a time is encoded here. */
     struct kv_slice argv[RESP_MAX_ARGS];
     /* This hash table holds the keys of all WATCHes. */
     LIST_HEAD(watchers, watched) watched[WATCH_BUCKETS];
@@ -225,6 +233,7 @@ struct call
 enum timing {
     IN_ORDER,  /* It runs when all earlier commands are answered. */
     NO_EFFECT, /* It runs in order, but inside MULTI at once, as it changes nothing. */
+    MODE,      /* It runs like NO_EFFECT, but nothing more is parsed until then. */
     LAST,      /* It runs in order, and the connection closes after it. */
     ALONE,     /* It runs in order, and nothing more is parsed until then. */
     AT_ONCE    /* It runs as soon as it is parsed. */
@@ -323,7 +332,10 @@ void kv_queue_drop(struct client *c);
 /* Returns whether so much is queued that no further request may be parsed. */
 bool kv_queue_is_full(const struct client *c);
 
-/* Starts one read barrier for all waiting reads, unless one is under way. */
+/* Returns whether a follower may serve a command with @traits for this client. */
+bool kv_follower_serves(const struct client *c, unsigned traits);
+
+/* Starts a read barrier for the waiting reads, unless one of their kind is under way. */
 void kv_queue_barrier(struct kv_server *s);
 
 /* Notes the @status of a write of @c, and delays its next writes after rejections. @index is that
@@ -424,6 +436,7 @@ void kv_serve_ping(struct call *call);
 void kv_serve_echo(struct call *call);
 void kv_serve_select(struct call *call);
 void kv_serve_readonly(struct call *call);
+void kv_serve_readwrite(struct call *call);
 void kv_serve_ok(struct call *call);
 
 /* Clients are told this version, whose commands the server follows. */

@@ -180,7 +180,7 @@ static void begin_server_command(struct call *call)
     } else if (c->head == NULL) {
         call->out = &c->out;
         kv_run_server_command(call);
-    } else if (timing == ALONE) {
+    } else if (timing == ALONE || timing == MODE) {
         call->deferred = true;
     } else {
         kv_queue_server_command(call);

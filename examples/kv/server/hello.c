@@ -157,7 +157,13 @@ void kv_serve_select(struct call *call)
 
 void kv_serve_readonly(struct call *call)
 {
-    call->client->modern = true;
+    call->client->modern = call->client->readonly = true;
+    kv_serve_ok(call);
+}
+
+void kv_serve_readwrite(struct call *call)
+{
+    call->client->readonly = false;
     kv_serve_ok(call);
 }
 

@@ -55,7 +55,7 @@ static bool add_server_command(struct call *call)
     const bool unwatches = s->run == kv_serve_unwatch; /* EXEC unwatches anyway. */
     struct resp_out reply = {0};
     struct call now = *call;
-    if (s->timing != NO_EFFECT && !unwatches) {
+    if (s->timing != NO_EFFECT && s->timing != MODE && !unwatches) {
         resp_error(call->out, "ERR Command not allowed inside a transaction");
         return false;
     }
@@ -73,7 +73,8 @@ static bool add_command(struct call *call)
     struct multi *m = &call->client->multi;
     const unsigned traits = kv_traits(call->command, call->argv, call->argc);
     /* Cluster clients expect the redirection now, not at EXEC. */
-    if (kv_info(call->ctx).role != RGUARD_ROLE_LEADER) {
+    if (kv_info(call->ctx).role != RGUARD_ROLE_LEADER &&
+        !kv_follower_serves(call->client, traits)) {
         const unsigned slot =
             call->client->modern && call->command->last_key != 0 ? kv_slot(call->argv[1]) : 0;
         kv_reply_failure(call->ctx, (struct kv_failure){.status = RGUARD_ENOTLEADER, .slot = slot},

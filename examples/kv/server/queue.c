@@ -13,7 +13,8 @@
  *    read runs only when everything before it has been answered, and a write is not proposed while
  *    an earlier read of the same connection is unanswered.
  *  - A read is answered after a read barrier that began after the read arrived. All waiting reads
- *    share one barrier, and at most one is under way.
+ *    share one barrier, and at most one is under way. The reads that a follower may serve, after
+ *    READONLY, do the same with barriers of their own.
  *  - A client that sends faster than it reads, or than the cluster applies, is not parsed. No more
  *    than MAX_OPS of its commands and about MAX_QUEUED bytes wait here. backlog.c keeps the rest.
  *  - A read that meets expired keys waits for an entry that removes them, and then runs again.
@@ -60,6 +61,7 @@ struct op
             int64_t now;         /* This is the clock at the read's first run. */
             uint32_t needs;      /* The reply of the last run had this many bytes. */
             bool lists;          /* True if the read has KEYS or SCAN. */
+            bool anywhere;       /* True if a follower may serve the read. */
             bool retried;        /* True if the state could not be read at some run. */
             bool stale;          /* True if the read needs a new barrier before it runs again. */
         } read;
@@ -369,13 +371,21 @@ static void answer_write(struct client *c, const struct op *op)
 
 /* ---- reads ----------------------------------------------------------------------------------- */
 
+/* KEYS and SCAN stay with the leader, which alone can hold writes back and keeps the cursors. */
+bool kv_follower_serves(const struct client *c, unsigned traits)
+{
+    return c->readonly && (traits & KV_WRITES) == 0 && c->server->ctx.ops->follower_read != NULL &&
+           (traits & KV_ALL_KEYS) == 0;
+}
+
 static void await_barrier(struct op *op)
 {
     struct kv_server *s = op->client->server;
+    struct barrier *b = op->read.anywhere ? &s->follower_reads : &s->leader_reads;
     await(op);
     op->read.after = NULL;
-    *s->reads_end = op;
-    s->reads_end = &op->read.after;
+    *(b->waiting == NULL ? &b->waiting : &b->last->read.after) = op;
+    b->last = op;
 }
 
 void kv_queue_read(struct client *c, const struct resp_out *transaction, unsigned traits,
@@ -390,6 +400,7 @@ void kv_queue_read(struct client *c, const struct resp_out *transaction, unsigne
     }
     op->confirms = confirms;
     op->read.lists = (traits & KV_ALL_KEYS) != 0;
+    op->read.anywhere = watch == NULL && kv_follower_serves(c, traits);
     op->index = confirms ? kv_info(&s->ctx).last_index : 0;
     op->read.watch = confirms ? NULL : watch;
     enqueue(c, op);
@@ -398,9 +409,9 @@ void kv_queue_read(struct client *c, const struct resp_out *transaction, unsigne
 
 static void on_barrier(void *user, int status)
 {
-    struct kv_server *s = user;
-    struct op *op = s->barrier;
-    s->barrier = NULL;
+    struct barrier *b = user;
+    struct op *op = b->running;
+    b->running = NULL;
     while (op != NULL) {
         struct op *after = op->read.after;
         complete(op, status);
@@ -408,19 +419,25 @@ static void on_barrier(void *user, int status)
     }
 }
 
-void kv_queue_barrier(struct kv_server *s)
+static void start_barrier(const struct kv_context *ctx, struct barrier *b, bool anywhere)
 {
-    if (s->barrier != NULL || s->reads == NULL) {
+    if (b->running != NULL || b->waiting == NULL) {
         return;
     }
-    s->barrier = s->reads;
-    s->reads = NULL;
-    s->reads_end = &s->reads;
-    int rc =
-        s->ctx.backend != NULL ? s->ctx.ops->read(s->ctx.backend, on_barrier, s) : RGUARD_ECANCELED;
+    b->running = b->waiting;
+    b->waiting = NULL;
+    int rc = ctx->backend == NULL ? RGUARD_ECANCELED
+             : anywhere           ? ctx->ops->follower_read(ctx->backend, on_barrier, b)
+                                  : ctx->ops->read(ctx->backend, on_barrier, b);
     if (rc != 0) {
-        on_barrier(s, rc);
+        on_barrier(b, rc);
     }
+}
+
+void kv_queue_barrier(struct kv_server *s)
+{
+    start_barrier(&s->ctx, &s->leader_reads, false);
+    start_barrier(&s->ctx, &s->follower_reads, true);
 }
 
 /* Returns where the read leaves its results. */
@@ -452,8 +469,8 @@ static void on_reaped(void *user, int status, void *result, uint64_t index)
 }
 
 /* Returns whether the read has to wait for a REAP entry. That is so if it has met expired keys. A
- * WATCH also needs one if earlier entries are not applied yet, because the barrier of a sole voter,
- * or of a leader with a full disk, does not wait for them. */
+ * WATCH also needs one if earlier entries are not applied yet, because a barrier does not wait for
+ * those that are not committed. */
 static bool needs_entry(const struct kv_context *ctx, const struct op *op)
 {
     return (workspace_of(op)->expired.n > 0 && !RGUARD_TEST_OFF("kv_reap")) ||

@@ -128,7 +128,6 @@ int kv_server_open(const struct kv_server_options *options, struct kv_server **o
                                  .user = options->user};
     s->loop = options->loop;
     s->max_clients = options->max_clients != 0 ? options->max_clients : MAX_CLIENTS;
-    s->reads_end = &s->reads;
     uv_tcp_init(s->loop, &s->listener);
     uv_prepare_init(s->loop, &s->turn);
     uv_timer_init(s->loop, &s->linger);
