@@ -3,13 +3,13 @@
 
 KV_SRC   := $(wildcard examples/kv/*.c examples/kv/*/*.c raftlog/tool/status/*.c)
 # This is empty under a sanitizer, which has a heap of its own.
-LEADERS_HEAP := $(addprefix $(B)/,$(filter %.a,$(HEAP)))
+EXAMPLE_HEAP := $(addprefix $(B)/,$(filter %.a,$(HEAP)))
 
 $(call program,rguard-kv,$(KV_SRC),-lmicrohttpd -llmdb)
-$(call program,example-node,examples/node.c examples/kv/support/resp.c)
+$(call program,example-node,examples/node.c $(TEST_NODE_SRC),$(EXAMPLE_HEAP))
 $(call program,shards,examples/shards.c)
-$(call program,leaders,examples/leaders.c,$(LEADERS_HEAP))
-$(B)/bin/leaders: $(LEADERS_HEAP)
+$(call program,leaders,examples/leaders.c,$(EXAMPLE_HEAP))
+$(B)/bin/example-node $(B)/bin/leaders: $(EXAMPLE_HEAP)
 
 tools: $(addprefix $(B)/bin/,rguard-kv example-node leaders shards)
 

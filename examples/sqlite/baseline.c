@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The baseline for measurements: the same object files of engine and front end, on glibc's heap and
+/* The baseline for measurements: the same object files of engine and test library, on glibc's heap and
  * stock libraft with raft_uv. The linker's --wrap sends their calls of the replica here, and these
  * go on to the backend that is the baseline of rguard-kv too. It keeps nobody's data safe. */
 #include <errno.h>
@@ -45,8 +45,8 @@ static int apply_padded(void *user, uint64_t index, const void *entry, size_t le
 int __wrap_rguard_replica_open(const struct rguard_replica_options *options, rguard_replica **out,
                                char *errmsg, size_t errmsg_cap)
 {
-    if (options->bind != NULL || options->key_file != NULL) {
-        snprintf(errmsg, errmsg_cap, "stock libraft has no --bind or --key-file");
+    if (options->bind != NULL || options->key_file != NULL || options->repair != 0) {
+        snprintf(errmsg, errmsg_cap, "stock libraft has no --bind, --key-file or --repair");
         return -EINVAL;
     }
     signal(SIGPIPE, SIG_IGN);

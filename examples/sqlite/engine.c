@@ -15,7 +15,6 @@
 
 #include <errno.h>
 #include <raftguard/crc32c.h>
-#include <raftguard/plant.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -69,7 +68,6 @@ static int refuse(const char *why)
 static int apply(void *user, uint64_t index, const void *cmd, size_t len, void **result)
 {
     (void)user, (void)index;
-    RGUARD_FP_PLANT_HEAP(sqlite3_malloc, sqlite3_free); /* Tests ask for their bugs here. */
     *result = &answer;
     return run(cmd, len, true);
 }
@@ -132,9 +130,10 @@ const struct rguard_engine sql_engine = {.size = sizeof sql_engine,
                                          .digest = digest,
                                          .digest_snapshot = digest_snapshot};
 
-int sql_query(const void *cmd, size_t len, const struct sql_answer **out)
+int sql_query(void *user, const void *cmd, size_t len, void **result)
 {
-    *out = &answer;
+    (void)user;
+    *result = &answer;
     return run(cmd, len, false);
 }
 

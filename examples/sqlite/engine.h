@@ -25,8 +25,8 @@ extern const struct rguard_engine sql_engine;
  * thread starts. Returns 0 or a negative error. */
 int sql_open(const char *schema);
 
-/* Runs a command on this replica alone, and refuses it if it would write. Returns 0 with
- * *@out, or a negative error if SQLite itself has failed. */
-int sql_query(const void *command, size_t len, const struct sql_answer **out);
+/* Runs a command on this replica alone, and refuses it if it would write. Returns 0 with a
+ * struct sql_answer in *@result, or a negative error if SQLite itself has failed. */
+int sql_query(void *user, const void *command, size_t len, void **result);
 
 #endif

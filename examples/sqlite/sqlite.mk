@@ -5,15 +5,12 @@
 #     example-sqlite-glibc     raftguard and glibc's heap
 #     example-sqlite-libraft   stock libraft and glibc's heap
 
-SQLITE_SRC  := $(addprefix examples/,sqlite/engine.c sqlite/server.c sqlite/main.c kv/support/resp.c kv/support/address.c)
+SQLITE_SRC  := examples/sqlite/engine.c examples/sqlite/main.c $(TEST_NODE_SRC)
 SQLITE_WRAP := $(patsubst %,-Xlinker --wrap=rguard_%,replica_open replica_start replica_close replica_info replica_read \
     read_barrier propose)
 
-# A build with a sanitizer has no guarded heap.
-SQLITE_HEAP := $(addprefix $(B)/,$(filter %.a,$(HEAP)))
-
-$(call program,example-sqlite,$(SQLITE_SRC),$(SQLITE_HEAP) -lsqlite3)
-$(B)/bin/example-sqlite: $(SQLITE_HEAP)
+$(call program,example-sqlite,$(SQLITE_SRC),$(EXAMPLE_HEAP) -lsqlite3)
+$(B)/bin/example-sqlite: $(EXAMPLE_HEAP)
 $(call program,example-sqlite-glibc,$(SQLITE_SRC),-lsqlite3)
 $(call program,example-sqlite-libraft,$(SQLITE_SRC) examples/sqlite/baseline.c examples/kv/backend/bare.c,$(SQLITE_WRAP) -lsqlite3)
 

@@ -18,6 +18,13 @@ FROM_ASAN void *__asan_get_report_bp(void);
 FROM_ASAN int __asan_get_report_access_type(void);
 #endif
 
+/* rguard-sanitize looks for these texts in a program, to learn how its library was compiled. */
+#if RGUARD__ASAN
+static const char built_for[] __attribute__((used, retain)) = "libraftguard is built for asan";
+#elif RGUARD__TSAN
+static const char built_for[] __attribute__((used, retain)) = "libraftguard is built for tsan";
+#endif
+
 static void on_asan_report(const char *text)
 {
     (void)text;

@@ -11,6 +11,8 @@ $(call program,rguard-converge,raftlog/tool/converge/*.c,-lm)
 
 tools: $(addprefix $(B)/bin/,$(SMALL_TOOLS) rguard-wal rguard-converge)
 
+include raftlog/tool/test_node/test_node.mk
+
 # ---- measuring recovery
 
 ##

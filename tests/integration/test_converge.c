@@ -397,12 +397,12 @@ static void a_wrong_node_is_told_what_is_wrong(void **state)
     (void)state;
     static const char *const cases[][2] = {
         {"./nowhere", "ended with status 127 before the run began"},
-        {"$RGUARD_BIN/example-node", "no failpoint kv/apply that takes 1*double_free"},
+        {"$RGUARD_BIN/example-node", "no failpoint kv/rest that takes 1*bitflip"},
         {"python3 tests/integration/wrong_node.py info", "answers INFO without a line digest:HEX"},
         {"python3 tests/integration/wrong_node.py set", "SET k v with ':1\\r\\n' instead of '+OK"},
         {"python3 tests/integration/wrong_node.py trace", "its trace is empty"}};
     for (size_t i = 0; i < sizeof cases / sizeof *cases; i++) {
-        sh_exited(run_node(cases[i][0], "--fault double_free"), 1);
+        sh_exited(run_node(cases[i][0], "--fault bit_flip"), 1);
         sh_printed(cases[i][1]);
     }
     assert_int_equal(sh_count_names(out, "run"), 0);

@@ -241,6 +241,7 @@ int cv_cluster_status(const struct cv_cluster *c, unsigned id, struct cv_status 
     (void)cv_info_uint(info, "peers_connected", 10, &peers);
     s->counts = cv_info_uint(info, "tolerated", 10, &s->tolerated) &&
                 cv_info_uint(info, "rejected", 10, &s->rejected);
+    (void)cv_info_text(info, "guard", s->guard, sizeof s->guard);
     s->misses_a_peer = peers + 1 < c->n;
     s->leads = strcmp(role, "leader") == 0;
     s->serving = (s->leads || strcmp(role, "follower") == 0) &&

@@ -40,6 +40,9 @@ struct cv_status
     /* These are as in struct cv_final. */
     bool counts;
     uint64_t tolerated, rejected;
+    /* A node of the test library says what guards its memory: "heap", "arena" or "none". For any
+     * other node this is empty. */
+    char guard[8];
     /* After -EPROTO, this text names what the node's answer lacked. */
     const char *wrong;
 };

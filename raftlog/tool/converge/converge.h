@@ -222,6 +222,8 @@ struct cv_row
 {
     int system, engine, role;
     const struct cv_fault *fault;
+    /* True if the nodes run on the guarded heap, and so restart in place after a fault. */
+    bool on_heap;
     struct cv_run *runs;
     size_t n_runs, cap_runs;
     /* These count the row's runs: by verdict, those repeated because the fault missed (they are not
@@ -324,9 +326,21 @@ int cv_journal_open(struct cv_report *r, struct rguard_wal **w);
 int cv_journal_add(struct rguard_wal *w, const struct cv_row *row, const struct cv_run *run,
                    bool worst);
 
-/* Checks that the program of --node answers as the runs require. Sets @lacks[i] if the program does
- * not have the failpoint of o->faults[i]. */
-int cv_preflight(const struct cv_options *o, bool *lacks);
+/* Returns true if a node on the guarded heap can have the fault. Of the failpoints in an engine,
+ * whose names begin with "kv/", it has only those for errors on the heap. */
+bool cv_heap_can_have(const struct cv_fault *f);
+
+/* The preflight finds this out about the program of --node. */
+struct cv_own
+{
+    /* True at [i] if the program cannot have the fault cv_options.faults[i]. */
+    bool lacks[CV_MAX_FAULTS];
+    bool on_heap;
+};
+
+/* Checks that the program of --node answers as the runs require, and fills @own. Returns 0,
+ * CV_INTERRUPTED, or -1 after a message. */
+int cv_preflight(const struct cv_options *o, struct cv_own *own);
 
 /* ---- evidence.c ------------------------------------------------------------------------------ */
 

@@ -180,6 +180,11 @@ const struct cv_fault *cv_fault_find(const char *name, size_t len)
     return NULL;
 }
 
+bool cv_heap_can_have(const struct cv_fault *f)
+{
+    return f->heap || f->failpoint == NULL || strncmp(f->failpoint, "kv/", 3) != 0;
+}
+
 /* ---- scripts --------------------------------------------------------------------------------- */
 
 /* A script injects one kind of fault.

@@ -33,31 +33,27 @@ struct plan
 
 /* ---- rows ------------------------------------------------------------------------------------ */
 
-/* Returns true if SQLite can have the fault. Of the failpoints in an engine, whose names begin with
- * "kv/", it has only those for errors on the heap. */
-static bool sqlite_can_have(const struct cv_fault *f)
+static struct cv_row *add_row(struct cv_report *r, int system, int engine, const struct cv_fault *f,
+                              int role)
 {
-    return f->heap || f->failpoint == NULL || strncmp(f->failpoint, "kv/", 3) != 0;
-}
-
-static void add_row(struct cv_report *r, int system, int engine, const struct cv_fault *f, int role)
-{
-    r->rows[r->n_rows++] =
+    r->rows[r->n_rows] =
         (struct cv_row){.system = system, .engine = engine, .role = role, .fault = f};
+    return &r->rows[r->n_rows++];
 }
 
-static void make_case(struct cv_report *r, const struct cv_fault *f, int role, bool own_lacks)
+static void make_case(struct cv_report *r, const struct cv_fault *f, int role, bool own_lacks,
+                      bool own_on_heap)
 {
     const struct cv_options *o = r->options;
-    if (o->engines[CV_SQLITE] && sqlite_can_have(f)) {
-        add_row(r, CV_RAFTGUARD, CV_SQLITE, f, role);
+    if (o->engines[CV_SQLITE] && cv_heap_can_have(f)) {
+        add_row(r, CV_RAFTGUARD, CV_SQLITE, f, role)->on_heap = true;
         if (o->baseline_libraft && f->libraft) {
             add_row(r, CV_LIBRAFT, CV_SQLITE, f, role);
         }
     }
     for (int engine = CV_ARENA; engine <= CV_OWN; engine++) {
         if (o->engines[engine] && !(engine == CV_OWN && own_lacks)) {
-            add_row(r, CV_RAFTGUARD, engine, f, role);
+            add_row(r, CV_RAFTGUARD, engine, f, role)->on_heap = engine == CV_OWN && own_on_heap;
         }
     }
     if (cv_wants_kv_baseline(o) && f->libraft) {
@@ -81,16 +77,16 @@ static bool is_wanted(const struct cv_options *o, const struct cv_fault *f, int 
 static int make_rows(struct cv_report *r)
 {
     const struct cv_options *o = r->options;
-    bool lacks[CV_MAX_FAULTS] = {false};
-    int rv = o->node != NULL ? cv_preflight(o, lacks) : 0;
+    struct cv_own own = {0};
+    int rv = o->node != NULL ? cv_preflight(o, &own) : 0;
     r->rows = cv_grow(NULL, o->n_faults * 2 * (CV_ENGINES + 3) * sizeof *r->rows);
     for (size_t f = 0; f < o->n_faults; f++) {
-        if (o->engines[CV_SQLITE] && !sqlite_can_have(o->faults[f])) {
+        if (o->engines[CV_SQLITE] && !cv_heap_can_have(o->faults[f])) {
             warnx("no %s in SQLite: only rguard-kv has that failpoint", o->faults[f]->name);
         }
         for (int role = CV_LEADER; role <= CV_FOLLOWER; role++) {
             if (is_wanted(o, o->faults[f], role)) {
-                make_case(r, o->faults[f], role, lacks[f]);
+                make_case(r, o->faults[f], role, own.lacks[f], own.on_heap);
             }
         }
     }
@@ -210,8 +206,8 @@ static int run_series(struct plan *p, size_t planned)
 static bool needs_new_cluster(const struct cv_row *row)
 {
     const struct cv_fault *f = row->fault;
-    const bool restarts = row->system == CV_RAFTGUARD && row->engine == CV_SQLITE;
-    return f->raises_stall_timeout || f->repeat != CV_ONCE || (restarts && (f->heap || f->dies));
+    return f->raises_stall_timeout || f->repeat != CV_ONCE ||
+           (row->on_heap && (f->heap || f->dies));
 }
 
 static int fill_row(struct plan *p, struct cv_row *row, size_t goal)

@@ -112,9 +112,23 @@ static int has_site(const struct cv_cluster *c, const struct cv_fault *f)
     return rv == 0;
 }
 
-static int check_sites(struct cv_cluster *c, bool *lacks)
+/* Returns true if a node of the test library, with the guard @guard, cannot have the fault. Its
+ * failpoint kv/stray takes any text, but commits only the errors that the heap can have too. */
+static bool library_lacks(const char *guard, const struct cv_fault *f)
+{
+    return guard[0] != '\0' && !cv_heap_can_have(f) &&
+           (strcmp(guard, "heap") == 0 || strcmp(f->failpoint, "kv/stray") == 0);
+}
+
+static int check_sites(struct cv_cluster *c, struct cv_own *own)
 {
     const struct cv_options *o = c->options;
+    struct cv_status s;
+    if (cv_cluster_status(c, 1, &s) != 0) {
+        fputs("rguard-converge: --node: node 1 has stopped answering INFO\n", stderr);
+        return -1;
+    }
+    own->on_heap = strcmp(s.guard, "heap") == 0;
     for (size_t i = 0; i < o->n_faults; i++) {
         const struct cv_fault *f = o->faults[i];
         int takes = f->failpoint != NULL ? has_site(c, f) : 1;
@@ -122,16 +136,21 @@ static int check_sites(struct cv_cluster *c, bool *lacks)
             fprintf(stderr,
                     "rguard-converge: --node: no %s: it has no failpoint %s that takes %s\n",
                     f->name, f->failpoint, f->program);
+        } else if (takes == 1 && library_lacks(s.guard, f)) {
+            fprintf(stderr,
+                    "rguard-converge: --node: no %s: the test library cannot inject it here\n",
+                    f->name);
+            takes = 0;
         }
         if (takes < 0 || (takes == 0 && !o->all_faults)) {
             return -1;
         }
-        lacks[i] = takes == 0;
+        own->lacks[i] = takes == 0;
     }
     return 0;
 }
 
-int cv_preflight(const struct cv_options *o, bool *lacks)
+int cv_preflight(const struct cv_options *o, struct cv_own *own)
 {
     struct cv_cluster c;
     int rv = cv_cluster_open(&c, o, CV_RAFTGUARD, CV_OWN, 0, NULL);
@@ -139,7 +158,7 @@ int cv_preflight(const struct cv_options *o, bool *lacks)
         rv = ask(&c, &questions[i]);
     }
     rv = rv == 0 ? check_trace(&c) : rv;
-    rv = rv == 0 ? check_sites(&c, lacks) : rv;
+    rv = rv == 0 ? check_sites(&c, own) : rv;
     cv_cluster_close(&c, false);
     if (rv < 0) {
         fputs("rguard-converge: docs/testing/measuring-recovery.md says what a node must do\n",

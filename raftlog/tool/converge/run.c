@@ -166,7 +166,7 @@ static int run_once(struct cv_cluster *c, struct cv_strike *k, const struct cv_t
                     bool last)
 {
     const struct cv_fault *fault = k->row->fault;
-    const bool on_guarded_heap = c->system == CV_RAFTGUARD && c->engine == CV_SQLITE && fault->heap;
+    const bool on_guarded_heap = k->row->on_heap && fault->heap;
     struct cv_trial *t = &k->trial;
     struct cv_supervisor s = {.cluster = c,
                               .fault = fault,

@@ -1,35 +1,39 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The front end: it turns requests in RESP, the protocol of Redis, into commands for the engine.
  *
- *     EXECUTE, SET   rguard_propose() -> the log -> apply() on every replica -> on_applied()
- *     QUERY, GET     rguard_read_barrier() -> on_readable() -> sql_query() on the leader
+ *     a write   rguard_propose() -> the log -> apply() on every replica -> on_applied()
+ *     a read    rguard_read_barrier() -> on_readable() -> the verb's read()
  *
  * A client's requests take effect and are answered in order: consecutive writes run together, and so
  * do consecutive reads. There are no passwords, so only loopback addresses are served. The process
  * exits when memory runs out. */
-#include "server.h"
-
 #include <err.h>
 #include <inttypes.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sysexits.h>
 #include <uv.h>
 
-#include "engine.h"
 #include "examples/kv/support/address.h"
 #include "examples/kv/support/resp.h"
+#include "parts.h"
 
 /* A client's socket is not read while this many of its requests wait for their replies. */
 #define MAX_WAITING 1024u
 
+struct rguard_test_reply
+{
+    struct resp_out resp;
+};
+
 struct request
 {
     struct request *next;
-    struct client *client; /* This is NULL once the client has disconnected. */
-    const struct verb *verb;
+    struct client *client;               /* This is NULL once the client has disconnected. */
+    const struct rguard_test_verb *verb; /* This is NULL for INFO. */
     struct resp_out command;
     struct resp_out reply; /* This is empty until the request has finished. */
-    const struct sql_answer *answer;
+    void *result;
 };
 
 struct client
@@ -46,20 +50,9 @@ struct client
     struct resp_out sending; /* This is empty unless a write is under way. */
 };
 
-/* A verb is one of the commands that clients may send. */
-struct verb
-{
-    const char *name, *usage;
-    unsigned min_arguments, max_arguments;
-    /* The arguments are the parameters of this script. If it is NULL, the first one is the
-     * script. */
-    const char *sql;
-    /* This starts the request, and returns 0 if it has been or will be finished. */
-    int (*start)(struct request *r);
-    void (*reply)(struct resp_out *out, const struct sql_answer *a);
-};
-
 static rguard_replica *replica;
+static const struct rguard_test_node *served;
+static const char *guard_word;
 
 static void advance(struct client *c);
 
@@ -79,50 +72,36 @@ static void *zeroed(size_t bytes)
 
 /* ---- replies --------------------------------------------------------------------------------- */
 
-static void reply_value(struct resp_out *out, sqlite3_value *v)
+void rguard_test_reply_status(rguard_test_reply *out, const char *error)
 {
-    if (sqlite3_value_type(v) == SQLITE_NULL) {
-        resp_null(out);
-    } else if (sqlite3_value_type(v) == SQLITE_INTEGER) {
-        resp_integer(out, sqlite3_value_int64(v));
+    if (error != NULL) {
+        resp_error(&out->resp, "ERR %s", error);
     } else {
-        const void *bytes = sqlite3_value_blob(v);
-        resp_bulk(out, bytes != NULL ? bytes : "", (size_t)sqlite3_value_bytes(v));
+        resp_simple(&out->resp, "OK");
     }
 }
 
-/* Replies with an array of rows, or with the number of changes if the statement has no columns. */
-static void reply_rows(struct resp_out *out, const struct sql_answer *a)
+void rguard_test_reply_integer(rguard_test_reply *out, int64_t value)
 {
-    if (a->columns == 0) {
-        resp_integer(out, a->changes);
-        return;
-    }
-    resp_array(out, a->n_values / a->columns);
-    for (size_t i = 0; i < a->n_values; i++) {
-        if (i % a->columns == 0) {
-            resp_array(out, a->columns);
-        }
-        reply_value(out, a->values[i]);
-    }
+    resp_integer(&out->resp, value);
 }
 
-static void reply_first_value(struct resp_out *out, const struct sql_answer *a)
+void rguard_test_reply_bytes(rguard_test_reply *out, const void *data, size_t len)
 {
-    if (a->n_values == 0) {
-        resp_null(out);
+    if (data != NULL) {
+        resp_bulk(&out->resp, data, len);
     } else {
-        reply_value(out, a->values[0]);
+        resp_null(&out->resp);
     }
 }
 
-static void reply_ok(struct resp_out *out, const struct sql_answer *a)
+void rguard_test_reply_array(rguard_test_reply *out, size_t n)
 {
-    (void)a;
-    resp_simple(out, "OK");
+    resp_array(&out->resp, n);
 }
 
-/* Replies with an error of raftguard. `redis-cli -c` follows a redirection to the leader. */
+/* Replies with an error of raftguard. `redis-cli -c` follows a redirection to the leader. Only
+ * after UNKNOWN may a write still be applied. */
 static void reply_status(struct resp_out *out, int status)
 {
     struct rguard_replica_info i = {.size = sizeof i};
@@ -132,7 +111,9 @@ static void reply_status(struct resp_out *out, int status)
         i.leader_announce != NULL && kv_address_split(i.leader_announce, host, &port)) {
         resp_error(out, "MOVED 0 %s:%u", host, port); /* An IPv6 host has no brackets here. */
     } else {
-        resp_error(out, "ERR %s", rguard_strerror(status));
+        const bool lost = status == RGUARD_ELOST || status == RGUARD_ECANCELED;
+        const char *kind = status == RGUARD_ENOTLEADER ? "CLUSTERDOWN" : lost ? "UNKNOWN" : "ERR";
+        resp_error(out, "%s %s", kind, rguard_strerror(status));
     }
 }
 
@@ -146,14 +127,17 @@ static void forget(struct request *r)
 }
 
 /* Finishes @r with an error of raftguard, or else with the engine's answer. */
-static void finish(struct request *r, int status, const struct sql_answer *a)
+static void finish(struct request *r, int status, const void *result)
 {
     if (status != 0) {
         reply_status(&r->reply, status);
-    } else if (a->error[0] != '\0') {
-        resp_error(&r->reply, "ERR %s", a->error);
     } else {
-        r->verb->reply(&r->reply, a);
+        rguard_test_reply out = {{0}};
+        r->verb->answer(result, &out);
+        r->reply = out.resp;
+    }
+    if (r->reply.len == 0 && !r->reply.failed) {
+        errx(EX_SOFTWARE, "the answer() of %s has written nothing", r->verb->name);
     }
     need_memory(!r->reply.failed);
     if (r->client != NULL) {
@@ -164,10 +148,10 @@ static void finish(struct request *r, int status, const struct sql_answer *a)
     }
 }
 
-static void on_applied(void *request, int status, void *answer, uint64_t index)
+static void on_applied(void *request, int status, void *result, uint64_t index)
 {
     (void)index;
-    finish(request, status, answer);
+    finish(request, status, result);
 }
 
 static int start_write(struct request *r)
@@ -178,14 +162,14 @@ static int start_write(struct request *r)
 static int query(void *request)
 {
     struct request *r = request;
-    return sql_query(r->command.data, r->command.len, &r->answer);
+    return r->verb->read(served->engine->user, r->command.data, r->command.len, &r->result);
 }
 
 static void on_readable(void *request, int status)
 {
     struct request *r = request;
     status = status == 0 ? rguard_replica_read(replica, query, r) : status;
-    finish(r, status, r->answer);
+    finish(r, status, r->result);
 }
 
 static int start_read(struct request *r)
@@ -198,53 +182,70 @@ static int info(struct request *r)
     struct resp_out text = {0};
     struct rguard_replica_info i = {.size = sizeof i};
     (void)rguard_replica_info(replica, &i);
-    resp_print(&text,
-               "# Replica\r\nrole:%s\r\nterm:%" PRIu64 "\r\napplied_index:%" PRIu64
-               "\r\ndigest:%016" PRIx64
-               "\r\nstanding:%s\r\nladder:%s\r\npeers_connected:%u\r\n"
-               "blocked_index:%" PRIu64 "\r\ntolerated:%" PRIu64 "\r\nrejected:%" PRIu64 "\r\n",
-               rguard_role_name(i.role), i.term, i.applied_index, i.digest,
-               rguard_standing_name(i.standing), rguard_ladder_state_name(i.ladder),
-               i.peers_connected, i.blocked_index, i.tolerated, i.rejected);
+    resp_print(&text, "# Replica\r\nrole:%s\r\nstanding:%s\r\nladder:%s\r\nguard:%s\r\n",
+               rguard_role_name(i.role), rguard_standing_name(i.standing),
+               rguard_ladder_state_name(i.ladder), guard_word);
+    resp_print(&text, "digest:%016" PRIx64 "\r\n", i.digest);
+#define SHOW(field) resp_print(&text, #field ":%" PRIu64 "\r\n", (uint64_t)i.field)
+    SHOW(term);
+    SHOW(leader_id);
+    SHOW(last_index);
+    SHOW(commit_index);
+    SHOW(applied_index);
+    SHOW(peers_connected);
+    SHOW(blocked_index);
+    SHOW(violations);
+    SHOW(rewinds);
+    SHOW(reloads);
+    SHOW(restarts);
+    SHOW(tolerated);
+    SHOW(rejected);
+#undef SHOW
     resp_text(&r->reply, false, &text);
     return 0;
 }
 
-static const struct verb verbs[] = {
-    {"EXECUTE", "script [parameter ...]", 1, RESP_MAX_ARGS, NULL, start_write, reply_rows},
-    {"QUERY", "script [parameter ...]", 1, RESP_MAX_ARGS, NULL, start_read, reply_rows},
-    {"SET", "key value", 2, 2, "REPLACE INTO kv VALUES(?, ?)", start_write, reply_ok},
-    {"GET", "key", 1, 1, "SELECT value FROM kv WHERE key = ?", start_read, reply_first_value},
-    {"INFO", "", 0, 0, NULL, info, NULL}};
-
-static const struct verb *find_verb(struct resp_arg name)
+static bool is_word(struct resp_arg word, const char *text)
 {
-    for (const struct verb *v = verbs; v < verbs + sizeof verbs / sizeof *verbs; v++) {
-        if (name.len == strlen(v->name) && strncasecmp(name.data, v->name, name.len) == 0) {
-            return v;
-        }
+    return word.len == strlen(text) && strncasecmp(word.data, text, word.len) == 0;
+}
+
+static void refuse_verb(struct resp_out *out)
+{
+    struct resp_out names = {0};
+    for (size_t i = 0; i < served->n_verbs; i++) {
+        resp_print(&names, "%s, ", served->verbs[i].name);
     }
-    return NULL;
+    need_memory(!names.failed);
+    resp_error(out, "ERR unknown command: there are %.*sINFO", (int)names.len, names.data);
+    resp_out_free(&names);
 }
 
 /* Makes the engine's command for the words of @q, or else the reply that says what is wrong. */
 static void translate(struct request *r, struct resp_request q)
 {
-    const struct verb *v = r->verb = find_verb(q.argv[0]);
-    if (v == NULL) {
-        resp_error(&r->reply, "ERR unknown command: there are EXECUTE, QUERY, SET, GET and INFO");
+    if (is_word(q.argv[0], "INFO")) {
         return;
     }
+    const struct rguard_test_verb *v = served->verbs, *end = v + served->n_verbs;
+    while (v < end && !is_word(q.argv[0], v->name)) {
+        v++;
+    }
+    if (v == end) {
+        refuse_verb(&r->reply);
+        return;
+    }
+    r->verb = v;
     if (q.argc - 1 < v->min_arguments || q.argc - 1 > v->max_arguments) {
         resp_error(&r->reply, "ERR usage: %s %s", v->name, v->usage);
         return;
     }
-    if (v->sql != NULL) {
-        resp_raw(&r->command, v->sql, strlen(v->sql) + 1);
+    if (v->prefix != NULL) {
+        resp_raw(&r->command, v->prefix, strlen(v->prefix) + 1);
     }
     for (const struct resp_arg *word = q.argv + 1; word < q.argv + q.argc; word++) {
         if (memchr(word->data, '\0', word->len) != NULL) {
-            resp_error(&r->reply, "ERR an argument has a NUL: write a blob as x'00'");
+            resp_error(&r->reply, "ERR an argument has a NUL");
             return;
         }
         resp_raw(&r->command, word->data, word->len);
@@ -260,10 +261,13 @@ static void start_requests(struct client *c)
         if (r->reply.len != 0) {
             continue;
         }
-        if (c->running > 0 && r->verb->start != c->kind) {
+        int (*const kind)(struct request *) = r->verb == NULL         ? info
+                                              : r->verb->read != NULL ? start_read
+                                                                      : start_write;
+        if (c->running > 0 && kind != c->kind) {
             return;
         }
-        c->kind = r->verb->start;
+        c->kind = kind;
         int status = c->kind(r);
         if (status != 0) {
             reply_status(&r->reply, status);
@@ -392,7 +396,8 @@ static void on_client(uv_stream_t *server, int status)
     }
 }
 
-const char *server_listen(const char *address, rguard_replica *served)
+const char *rguard__test_listen(const char *address, rguard_replica *rep,
+                                const struct rguard_test_node *node, const char *guard)
 {
     static uv_tcp_t server;
     struct sockaddr_storage at = {0};
@@ -404,9 +409,11 @@ const char *server_listen(const char *address, rguard_replica *served)
     memcpy(&at, found->ai_addr, found->ai_addrlen);
     freeaddrinfo(found);
     if (!kv_address_is_loopback(&at)) {
-        return "not a loopback address, and this example has no passwords";
+        return "not a loopback address, and a test node has no passwords";
     }
-    replica = served;
+    replica = rep;
+    served = node;
+    guard_word = guard;
     uv_tcp_init(uv_default_loop(), &server);
     int rc = uv_tcp_bind(&server, (struct sockaddr *)&at, 0);
     rc = rc == 0 ? uv_listen((uv_stream_t *)&server, SOMAXCONN, on_client) : rc;

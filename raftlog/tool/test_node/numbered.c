@@ -1,0 +1,394 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* SET and GET for an engine that knows neither keys nor values.
+ *
+ *     SET key value   gives the engine its next command, number n, and records (key, value, n)
+ *     GET key         finds the key's newest record, and answers with its value only if the
+ *                     author's check() finds command n in the engine's state
+ *
+ * So the tools see a key-value store that loses a write whenever the engine loses its command.
+ *
+ *     table = end u64 | record | record | ...         @end is the bytes of all records
+ *     record = index u64 | bytes u32 | n u32 | key NUL value NUL | zeros up to a multiple of 8
+ *
+ * The table is part of the replicated state. It comes before the engine's bytes in a snapshot, or
+ * is one more of its files. For a durable engine it is a mapped file, which outlives the process.
+ *
+ * Invariant: the records follow from the committed log alone, and are only appended. After a
+ * rollback or a restart the table may be ahead of the engine. The entries that the engine lacks are
+ * then applied again before any read, and the first of them cuts the table back. */
+#include <errno.h>
+#include <fcntl.h>
+#include <inttypes.h>
+#include <limits.h>
+#include <raftguard/testing.h>
+#include <search.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/mman.h>
+#include <unistd.h>
+
+#include "parts.h"
+
+/* The table reserves this much address space, which is enough for ten million writes. */
+#define TABLE_BYTES   (1u << 30)
+#define COMMAND_BYTES (1u << 20)
+#define TABLE_FILE    "test-node.table"
+
+struct record
+{
+    uint64_t index;
+    uint32_t bytes, n;
+    char key[];
+};
+
+static struct table
+{
+    uint64_t end;
+    char records[];
+} * table;
+
+#define MAX_END (TABLE_BYTES - sizeof *table)
+
+static struct rguard_engine inner;
+static struct rguard_test_node author;
+/* The table has @count records, and the last is that of entry @last_index. */
+static uint64_t count, last_index;
+/* This tree of tsearch() has the newest record of each key among the first @searchable bytes. */
+static void *keys;
+static uint64_t searchable;
+/* The snapshot that is being made has the records up to @saved_end. Of its table, @saved_bytes have
+ * been given to read_frozen(). */
+static uint64_t saved_end, saved_bytes;
+
+/* ---- the table ------------------------------------------------------------------------------- */
+
+static struct record *record_at(uint64_t offset)
+{
+    return (struct record *)(void *)(table->records + offset);
+}
+
+static void keep_key(void *key)
+{
+    (void)key;
+}
+
+static void forget_keys(void)
+{
+    tdestroy(keys, keep_key);
+    keys = NULL;
+    searchable = 0;
+}
+
+/* Keeps those of the first @end bytes that are records of entries before @index. Returns false if
+ * it has met something that is no record. */
+static bool keep_records(uint64_t end, uint64_t index)
+{
+    uint64_t at = 0;
+    bool intact = end <= MAX_END;
+    for (count = last_index = 0; intact && at < end; at += record_at(at)->bytes, count++) {
+        const struct record *r = record_at(at);
+        intact = end - at > sizeof *r && r->bytes > sizeof *r && r->bytes <= end - at &&
+                 r->bytes % 8 == 0 && r->n == count && r->key[r->bytes - sizeof *r - 1] == '\0';
+        if (!intact || r->index >= index) {
+            break;
+        }
+        last_index = r->index;
+    }
+    table->end = at;
+    if (searchable > at) {
+        forget_keys();
+    }
+    return intact;
+}
+
+static int by_text(const void *a, const void *b)
+{
+    return strcmp(a, b);
+}
+
+/* Sets *@found to the newest record of @key, or to NULL. Returns 0 or -ENOMEM. */
+static int find_record(const char *key, const struct record **found)
+{
+    for (; searchable < table->end; searchable += record_at(searchable)->bytes) {
+        char **place = tsearch(record_at(searchable)->key, &keys, by_text);
+        if (place == NULL) {
+            return -ENOMEM;
+        }
+        *place = record_at(searchable)->key;
+    }
+    char **place = tfind(key, &keys, by_text);
+    *found = place != NULL ? (const void *)(*place - offsetof(struct record, key)) : NULL;
+    return 0;
+}
+
+/* ---- SET and GET ----------------------------------------------------------------------------- */
+
+/* Applies a SET, whose key and value are at @cmd. The result is NULL, or the text of an error. */
+static int apply(void *user, uint64_t index, const void *cmd, size_t len, void **result)
+{
+    static _Alignas(max_align_t) char command[COMMAND_BYTES];
+    static char full[] = "the test library's table of writes is full";
+    const size_t bytes = sizeof(struct record) + (len + 7) / 8 * 8;
+    if (index <= last_index && !RGUARD_TEST_OFF("test_node_cut_back")) {
+        (void)keep_records(table->end, index);
+    }
+    *result = bytes > MAX_END - table->end ? full : NULL;
+    if (*result != NULL) {
+        return 0;
+    }
+    void *unused = NULL;
+    const size_t length = author.command(user, count, command, sizeof command);
+    const int rc = length <= sizeof command ? inner.apply(user, index, command, length, &unused)
+                                            : RGUARD_ETOOBIG;
+    if (rc == 0) {
+        struct record *r = memset(record_at(table->end), 0, bytes);
+        *r = (struct record){index, (uint32_t)bytes, (uint32_t)count++};
+        memcpy(r->key, cmd, len);
+        last_index = index;
+        __atomic_store_n(&table->end, table->end + bytes, __ATOMIC_RELEASE);
+    }
+    return rc;
+}
+
+static void answer_set(const void *error, rguard_test_reply *out)
+{
+    rguard_test_reply_status(out, error);
+}
+
+/* Runs a GET. The result is the value or NULL, unless a check has failed. It is then a complaint,
+ * which the tools take for a wrong value. An error would only make them try again. */
+static int get(void *user, const void *key, size_t len, void **result)
+{
+    static char complaint[120];
+    static bool logged;
+    const struct record *r;
+    (void)len;
+    const int rc = find_record(key, &r);
+    if (rc != 0) {
+        return rc;
+    }
+    *result = r != NULL ? (char *)(uintptr_t)r->key + strlen(r->key) + 1 : NULL;
+    if (r != NULL && !RGUARD_TEST_OFF("test_node_check") && !author.check(user, r->n, count)) {
+        snprintf(complaint, sizeof complaint, "command %" PRIu32 " fails its check", r->n);
+    } else if (r == NULL && !RGUARD_TEST_OFF("test_node_unapplied") &&
+               author.check(user, count, count + 1)) {
+        snprintf(complaint, sizeof complaint,
+                 "command %" PRIu64 " passes its check, but was never applied", count);
+    } else {
+        return 0;
+    }
+    if (!logged) {
+        rguard_log_stderr(NULL, RGUARD_LOG_ERROR, complaint);
+    }
+    logged = true;
+    *result = complaint;
+    return 0;
+}
+
+static void answer_get(const void *value, rguard_test_reply *out)
+{
+    rguard_test_reply_bytes(out, value, value != NULL ? strlen(value) : 0);
+}
+
+/* ---- saving snapshots ------------------------------------------------------------------------ */
+
+static int snapshot(void *user, void **data, size_t *len)
+{
+    const size_t ours = sizeof *table + table->end;
+    void *theirs = NULL;
+    const int rc = inner.snapshot(user, &theirs, len);
+    if (rc != 0) {
+        return rc;
+    }
+    char *both = realloc(theirs, ours + *len);
+    if (both == NULL) {
+        free(theirs);
+        return -ENOMEM;
+    }
+    memmove(both + ours, both, *len);
+    *data = memcpy(both, table, ours);
+    *len += ours;
+    return 0;
+}
+
+static int freeze(void *user, size_t *len)
+{
+    const int rc = inner.freeze(user, len);
+    saved_end = table->end;
+    saved_bytes = 0;
+    *len += sizeof *table + saved_end;
+    return rc;
+}
+
+static int read_frozen(void *user, void *buf, size_t len)
+{
+    char *to = buf;
+    for (; len > 0 && saved_bytes < sizeof *table + saved_end; len--, saved_bytes++) {
+        *to++ = (saved_bytes < sizeof *table ? (char *)&saved_end : (char *)table)[saved_bytes];
+    }
+    return len > 0 ? inner.read_frozen(user, to, len) : 0;
+}
+
+static int view_open(void *user, uint64_t index, void **view)
+{
+    saved_end = table->end;
+    return inner.view_open(user, index, view);
+}
+
+static int view_write(void *user, void *view, rguard_stream *out)
+{
+    int rc = rguard_stream_write(out, &saved_end, sizeof saved_end);
+    rc = rc == 0 ? rguard_stream_write(out, table->records, saved_end) : rc;
+    return rc == 0 ? inner.view_write(user, view, out) : rc;
+}
+
+static const char *table_path(const char *dir, char path[PATH_MAX])
+{
+    return snprintf(path, PATH_MAX, "%s/" TABLE_FILE, dir) < PATH_MAX ? path : "";
+}
+
+static int view_files(void *user, void *view, const char *dir)
+{
+    char path[PATH_MAX];
+    const int rc = inner.view_files(user, view, dir);
+    FILE *file = rc == 0 ? fopen(table_path(dir, path), "wxe") : NULL;
+    if (file == NULL) {
+        return rc != 0 ? rc : -errno;
+    }
+    const bool written = fwrite(table->records, 1, saved_end, file) == saved_end;
+    return fclose(file) == 0 && written ? 0 : -errno;
+}
+
+/* ---- loading snapshots ----------------------------------------------------------------------- */
+
+/* Takes the first @end bytes, which have just been loaded, for the records. */
+static int adopt_records(uint64_t end)
+{
+    forget_keys();
+    return keep_records(end, UINT64_MAX) ? 0 : RGUARD_ECORRUPT;
+}
+
+static bool table_fits(uint64_t end, uint64_t snapshot_bytes)
+{
+    return snapshot_bytes >= sizeof end && end <= snapshot_bytes - sizeof end && end <= MAX_END;
+}
+
+static int restore(void *user, const void *data, size_t len)
+{
+    uint64_t end = 0;
+    if (len > 0) {
+        memcpy(&end, data, len >= sizeof end ? sizeof end : 0);
+        if (!table_fits(end, len)) {
+            return RGUARD_ECORRUPT;
+        }
+        memcpy(table->records, (const char *)data + sizeof end, end);
+        data = (const char *)data + sizeof end + end;
+        len -= sizeof end + end;
+    }
+    const int rc = adopt_records(end);
+    return rc == 0 ? inner.restore(user, data, len) : rc;
+}
+
+/* Reads the length of the records from a stream, and takes the table's bytes off @what->bytes. */
+static int read_end(struct rguard_load *what, uint64_t *end)
+{
+    const int rc = rguard_stream_read(what->stream, end, sizeof *end);
+    if (rc != 0 || !table_fits(*end, what->bytes)) {
+        return rc != 0 ? rc : RGUARD_ECORRUPT;
+    }
+    what->bytes -= sizeof *end + *end;
+    return 0;
+}
+
+/* Reads the records from their file in @dir, and removes that, so that the engine does not see it. */
+static int read_table_file(const char *dir, uint64_t *end)
+{
+    char path[PATH_MAX];
+    FILE *file = fopen(table_path(dir, path), "re");
+    if (file == NULL) {
+        return -errno;
+    }
+    *end = fread(table->records, 1, MAX_END, file);
+    const bool failed = ferror(file) != 0;
+    fclose(file);
+    return failed ? -EIO : unlink(path) == 0 ? 0 : -errno;
+}
+
+static int load(void *user, const struct rguard_load *given)
+{
+    struct rguard_load what = *given;
+    uint64_t end = 0;
+    int rc = 0;
+    if (what.dir != NULL) {
+        rc = read_table_file(what.dir, &end);
+    } else if (what.bytes > 0 && (rc = read_end(&what, &end)) == 0) {
+        rc = rguard_stream_read(what.stream, table->records, end);
+    }
+    rc = rc == 0 ? adopt_records(end) : rc;
+    return rc == 0 ? inner.load(user, &what) : rc;
+}
+
+static int digest_snapshot(void *user, const struct rguard_load *given, uint64_t *digest)
+{
+    struct rguard_load what = *given;
+    uint64_t left = 0;
+    int rc = what.dir == NULL ? read_end(&what, &left) : 0;
+    for (char skipped[4096]; rc == 0 && left > 0;) {
+        const size_t n = left < sizeof skipped ? left : sizeof skipped;
+        rc = rguard_stream_read(what.stream, skipped, n);
+        left -= n;
+    }
+    return rc == 0 ? inner.digest_snapshot(user, &what, digest) : rc;
+}
+
+/* ---- opening --------------------------------------------------------------------------------- */
+
+int rguard__test_open_numbers(const char *dir)
+{
+    char path[PATH_MAX];
+    if (inner.durable == NULL) {
+        return 0;
+    }
+    const int fd = open(table_path(dir, path), O_RDWR | O_CREAT | O_CLOEXEC, 0600);
+    if (fd < 0) {
+        return -errno;
+    }
+    const bool mapped =
+        ftruncate(fd, TABLE_BYTES) == 0 &&
+        mmap(table, TABLE_BYTES, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_FIXED, fd, 0) == table;
+    const int rc = mapped ? 0 : -errno;
+    close(fd);
+    /* A process that was killed while it loaded a snapshot leaves a table that is half replaced.
+     * That is no error, because the replica then loads a snapshot again. */
+    if (mapped) {
+        (void)adopt_records(table->end);
+    }
+    return rc;
+}
+
+int rguard__test_add_numbers(struct rguard_engine *engine, struct rguard_test_node *node)
+{
+    static const struct rguard_test_verb verbs[] = {
+        {"SET", "key value", 2, 2, NULL, NULL, answer_set},
+        {"GET", "key", 1, 1, NULL, get, answer_get}};
+    inner = *engine;
+    author = *node;
+    node->verbs = verbs;
+    node->n_verbs = sizeof verbs / sizeof *verbs;
+#define WRAP(callback) engine->callback = inner.callback != NULL ? (callback) : NULL
+    WRAP(apply);
+    WRAP(snapshot);
+    WRAP(restore);
+    WRAP(freeze);
+    WRAP(read_frozen);
+    WRAP(view_open);
+    WRAP(view_write);
+    WRAP(view_files);
+    WRAP(load);
+    WRAP(digest_snapshot);
+#undef WRAP
+    table = mmap(NULL, TABLE_BYTES, PROT_READ | PROT_WRITE,
+                 MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE, -1, 0);
+    return table != MAP_FAILED ? 0 : -errno;
+}

@@ -1,0 +1,33 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#ifndef RGUARD_TEST_NODE_PARTS_H
+#define RGUARD_TEST_NODE_PARTS_H
+
+/* The parts of the test library (test_node.h). Two of them wrap the engine's callbacks:
+ *
+ *     client -> server.c -> replica -> numbered.c -> faults.c -> the author's engine
+ *
+ * main.c reads the flags and puts them together. A node with verbs of its own has no numbered.c.
+ * A process has one node, so each part keeps its state in static variables. */
+
+#define RGUARD_TEST_NODE_ITSELF_
+#include <raftguard/test_node.h>
+
+/* Serves INFO and the verbs of @node at @address, on the default loop. @guard is the word that
+ * INFO shows for it. Returns NULL, or a text that says why it cannot. */
+const char *rguard__test_listen(const char *address, rguard_replica *replica,
+                                const struct rguard_test_node *node, const char *guard);
+
+/* Wraps @engine so that the failpoints kv/apply and kv/stray, and @plant, follow each apply().
+ * Returns 0 or a negative error. */
+int rguard__test_add_faults(struct rguard_engine *engine, const struct rguard_test_node *node,
+                            void (*plant)(void));
+
+/* Wraps @engine so that it gets the numbered commands of @node, and gives @node the verbs SET and
+ * GET. Returns 0 or a negative error. */
+int rguard__test_add_numbers(struct rguard_engine *engine, struct rguard_test_node *node);
+
+/* Keeps the numbers of a durable engine's commands in a file in @dir. Call it between the opening of
+ * the replica and its start. Returns 0 or a negative error. */
+int rguard__test_open_numbers(const char *dir);
+
+#endif

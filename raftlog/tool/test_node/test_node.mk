@@ -1,0 +1,45 @@
+# SPDX-License-Identifier: Apache-2.0
+# The libraries for an author's tests: the test library of test_node.h, and raftguard under ASan and UBSan.
+
+# The test library borrows the RESP parser and the address parser of rguard-kv.
+TEST_NODE_SRC := raftlog/tool/test_node/*.c examples/kv/support/resp.c examples/kv/support/address.c
+
+# The archive has one object, in which the borrowed names are private, since an author's engine may have the same.
+$(B)/libraftguard-test-node.a: $(call objects,$(TEST_NODE_SRC))
+	$(call say,ld,$@) $(CC) -r -nostdlib $^ -o $(B)/obj/test-node.o
+	$(OBJCOPY) --wildcard --localize-symbol='resp_*' --localize-symbol='kv_*' $(B)/obj/test-node.o
+	@rm -f $@
+	$(AR) qcs $@ $(B)/obj/test-node.o
+
+lib: $(if $(filter release,$(VARIANT)),,$(B)/libraftguard-test-node.a)
+
+# ---- installation
+
+# The instrumented library is the archive of the variant asan, so a tree that has run `make asan-ci` compiles nothing
+# for it. INSTALL_ASAN=0 leaves it out.
+INSTALL_ASAN ?= 1
+ifneq ($(filter-out 0 1,$(INSTALL_ASAN)),)
+$(error INSTALL_ASAN is 0 or 1, not '$(INSTALL_ASAN)')
+endif
+TEST_PC  := raftguard-test-node.pc $(if $(filter 1,$(INSTALL_ASAN)),raftguard-asan.pc)
+
+.PHONY: test-libraries install-test-libraries uninstall-test-libraries
+installable: test-libraries
+test-libraries: | $(filter all built lib tools,$(MAKECMDGOALS))
+	+@$(PARALLEL) VARIANT= $(BUILD)/libraftguard-test-node.a
+	+@$(if $(filter 1,$(INSTALL_ASAN)),$(PARALLEL) VARIANT=asan $(BUILD)/asan/libraftguard.a)
+
+install-lib: install-test-libraries
+install-test-libraries: installable
+	install -D -m 644 -t '$(TO_LIB)' $(BUILD)/libraftguard-test-node.a
+	$(if $(filter 1,$(INSTALL_ASAN)),install -m 644 $(BUILD)/asan/libraftguard.a '$(TO_LIB)/libraftguard-asan.a')
+	for f in $(TEST_PC); do $(FILL) deploy/link/$$f.in | install -D -m 644 /dev/stdin '$(TO_LIB)/pkgconfig/'$$f || exit; done
+
+uninstall-lib: uninstall-test-libraries
+uninstall-test-libraries:
+	rm -f $(foreach n,test-node asan,'$(TO_LIB)/libraftguard-$n.a' '$(TO_LIB)/pkgconfig/raftguard-$n.pc')
+
+# ---- tests
+
+$(call program,test-node-engine,tests/integration/node_engine.c $(TEST_NODE_SRC))
+$(B)/tests/integration/test_test_node: | $(B)/bin/test-node-engine

@@ -1,0 +1,106 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The test library, on the counter of node_engine.c: what it finds, and that it raises no false alarm."""
+import contextlib
+import os
+import signal
+import subprocess
+
+from cluster import BIN, TREE, ClusterTest, KvNode, needs, peers, until
+
+
+class Counter(KvNode):
+    def line(self, flags, members=None):
+        return (f"test-node-engine --id {self.id} --dir {self.port} --listen {self.at} --election 500 --heartbeat 20 "
+                f"{flags} {members or peers([self])}")
+
+    def start(self, engine, flags="", off=""):
+        self.flags = flags
+        self.spawn(self.line(flags).split(), {"PATH": str(BIN), "ENGINE": engine, "RGUARD_TEST_OFF": off,
+                                              "RGUARD_FAILPOINTS_SOCK": f"{self.port}.sock"})
+        self.test.addCleanup(self.stop)
+        return self
+
+    def get(self, key):
+        return until(lambda: [got for got in [self.ask(f"GET {key}")] if not got.startswith("-")])[0]
+
+    def write(self, numbers):
+        self.get("anything")
+        self.test.assertEqual(set(self.client().all(*(f"SET k{n % 40} v{n}" for n in numbers))), {"+OK"})
+
+    def count(self, name):
+        return int(self.ask("INFO").split(f"\n{name}:")[1].split()[0])
+
+
+class Alone(ClusterTest):
+    def test_a_lost_command_is_a_wrong_answer(self):
+        def found(off):
+            node = Counter(self).start("loses", off=off)
+            node.write(range(49))
+            self.assertEqual(node.get("k8"), "v48")
+            node.write([49])
+            return node.get("k9") == "command 49 fails its check"
+        self.only_with("test_node_check", found)
+
+    def test_a_check_that_cannot_fail_is_found(self):
+        self.only_with("test_node_unapplied",
+                       lambda off: "but was never applied" in Counter(self).start("blind", off=off).get("k"))
+
+    def test_the_writes_survive_each_kind_of_snapshot(self):
+        for engine in "buffer", "frozen", "stream", "files", "arena stream", "durable files":
+            with self.subTest(engine):
+                node = Counter(self).start(engine, "--snapshot-threshold 20")
+                node.write(range(60))
+                until(lambda: [file for file in node.files("snapshot*") if file.is_file() and "tmp" not in file.name])
+                node.write(range(60, 65))
+                node.kill()
+                node.start(engine)
+                self.assertEqual([node.get(key) for key in ("k24", "k25", "k40")], ["v64", "v25", "$-1"])
+                self.assertEqual("is kept" in node.log.read_text(), "durable" in engine)
+
+    def test_a_write_that_a_durable_engine_has_not_stored_counts_once(self):
+        def counts_once(off):
+            node = Counter(self).start("durable", off=off)
+            node.write(range(5))
+            self.arm(node, "engine/commit", "kill")
+            with contextlib.suppress(ConnectionError):
+                node.ask("SET last one")
+            self.assertEqual(node.process.wait(), -signal.SIGKILL)
+            return node.start("durable", off=off).get("last") == "one"
+        self.only_with("test_node_cut_back", counts_once)
+
+    def test_faults_in_an_arena_are_rolled_back(self):
+        for site, fault, cure in [("kv/apply", "overrun(16)", "rewinds"), ("kv/apply", "double_free", "rewinds"),
+                                  ("kv/stray", "return(use_after_free)", "rewinds"),
+                                  ("kv/stray", "return(underrun)", "reloads")]:
+            with self.subTest(fault):
+                node = Counter(self).start("arena")
+                node.write(range(5))
+                self.arm(node, site, f"1*{fault}")
+                node.ask("SET last one")
+                self.assertEqual([node.get("last"), node.get("k4"), node.count(cure)], ["one", "v4", 1])
+                self.assertRegex(node.log.read_text(), "violation=.* arena=planted")
+
+    def test_a_wrong_description_is_named(self):
+        for engine, why in ("no-check", r"either command\(\) and check"), ("no-digest", r"needs apply\(\) and digest"):
+            node = Counter(self).start(engine)
+            self.assertEqual(node.process.wait(), 70)
+            self.assertRegex(node.log.read_text(), why)
+        self.expect(64, "'maybe' is neither auto nor off", node.line("--repair maybe"))
+
+    def test_the_header_is_for_cpp_too(self):
+        needs("g++")
+        subprocess.run(["g++", "-std=c++17", "-Wall", "-Wextra", "-Werror", "-fsyntax-only", "-xc++",
+                        f"-I{BIN.parents[1]}/include", TREE / "raftlog/test_node.h"], check=True)
+
+
+class Measured(ClusterTest):
+    def converge(self, code, pattern, engine, faults):
+        os.environ["ENGINE"] = engine
+        self.addCleanup(os.environ.pop, "ENGINE", None)
+        self.expect(code, pattern, f"rguard-converge --node test-node-engine --fault {faults} --runs 1 --out out")
+
+    def test_a_lost_write_makes_the_run_unsafe(self):
+        self.converge(5, "acknowledged writes cannot be read at the final leader", "arena loses", "oob_write")
+
+    def test_a_fault_that_the_library_lacks_is_named(self):
+        self.converge(1, "no sealed_write: the test library cannot inject it", "arena", "sealed_write")
