@@ -13,7 +13,14 @@
 #define REPORT_BYTES 32u
 
 /* These are the flags of a report. */
-enum { KNOWS_DIGEST = 1, NEVER_APPLIED = 2, ASKS = 4, WANTS_STATE = 8 };
+enum {
+    KNOWS_DIGEST = 1,
+    NEVER_APPLIED = 2,
+    ASKS = 4,
+    WANTS_STATE = 8,
+    IS_TIED = 16,
+    CANNOT_REBUILD = 32,
+};
 
 void rguard__entry_report_send(struct rguard_peers *ps, uint64_t peer,
                                const struct rguard_entry_report *report)
@@ -22,7 +29,7 @@ void rguard__entry_report_send(struct rguard_peers *ps, uint64_t peer,
     uint8_t *p = rguard__put64(body, report->index);
     if (rguard__peer_lacks_capability(ps, peer, RGUARD_CAN_REJECT)) {
         if (report->asks) {
-            rguard__tell(ps->node, peer, RGUARD_FRAME_DIGEST_ASK, body, sizeof report->index);
+            rguard__digest_query(ps, peer, report->index);
         }
         return;
     }
@@ -34,7 +41,8 @@ void rguard__entry_report_send(struct rguard_peers *ps, uint64_t peer,
     rguard__put32(
         p, (uint32_t)((report->knows_digest ? KNOWS_DIGEST : 0) |
                       (report->never_applied ? NEVER_APPLIED : 0) | (report->asks ? ASKS : 0) |
-                      (report->wants_state ? WANTS_STATE : 0)));
+                      (report->wants_state ? WANTS_STATE : 0) | (report->is_tied ? IS_TIED : 0) |
+                      (report->cannot_rebuild ? CANNOT_REBUILD : 0)));
     rguard__tell(ps->node, peer, RGUARD_FRAME_OUTCOME, body, sizeof body);
 }
 
@@ -51,6 +59,8 @@ bool rguard__entry_report_decode(const uint8_t *body, size_t len, struct rguard_
                                         .state = (enum rguard_entry_state)rguard__get32(body + 24),
                                         .knows_digest = (flags & KNOWS_DIGEST) != 0,
                                         .never_applied = (flags & NEVER_APPLIED) != 0,
+                                        .is_tied = (flags & IS_TIED) != 0,
+                                        .cannot_rebuild = (flags & CANNOT_REBUILD) != 0,
                                         .asks = (flags & ASKS) != 0,
                                         .wants_state = (flags & WANTS_STATE) != 0};
     return true;
@@ -104,10 +114,13 @@ struct rguard_entry_count rguard__entry_reports_count(const struct rguard_peers 
     const struct raft_configuration *members = rguard__members(ps->raft);
     struct rguard_entry_count count = {.voters = rguard__conf_voters(members),
                                        .agree = rguard__conf_votes(members, ps->node->opt.id)};
+    unsigned witnesses = 0, others = 0, tied = 0;
     for (unsigned i = 0; i < members->n; i++) {
         const struct raft_server *s = &members->servers[i];
         const struct rguard_entry_report *report = rguard__entry_report_of(ps, s->id, own.index);
         if (report == NULL || report->state == RGUARD_ENTRY_PENDING) {
+            count.cannot_rebuild +=
+                report != NULL && report->cannot_rebuild && s->role == RAFT_VOTER;
             continue;
         }
         const bool applied = report->state == RGUARD_ENTRY_APPLIED;
@@ -118,6 +131,10 @@ struct rguard_entry_count rguard__entry_reports_count(const struct rguard_peers 
         count.dissent += s->role == RAFT_VOTER && !agrees;
         count.overruled = count.overruled || (applied && report->knows_digest && !agrees);
         count.forgotten = count.forgotten || (applied && !report->knows_digest);
+        witnesses += agrees;
+        others += applied && !agrees;
+        tied += applied && !agrees && report->is_tied;
     }
+    count.outweighs_tie = witnesses > 0 && tied > 0 && tied == others;
     return count;
 }

@@ -38,6 +38,11 @@ struct rguard_entry_report
     /* True if the sender has FAILED, and is sure that no run of its process has applied the entry
      * with a result that counted. */
     bool never_applied;
+    /* True if the sender's state is disputed, so that it sends no unconfirmed snapshot of it. */
+    bool is_tied;
+    /* True if the sender's state has a rejected entry and cannot be rebuilt without it, so that
+     * only a peer's state takes it any further. */
+    bool cannot_rebuild;
     /* True if the receiver is to answer with its own report. */
     bool asks;
     /* True if the receiver is to send a snapshot at @index or later. */
@@ -68,10 +73,15 @@ struct rguard_entry_count
 {
     /* Of so many voters, @agree have that digest, and @dissent have another or have given up. */
     unsigned voters, agree, dissent;
+    /* This many further voters cannot reach the entry without a peer's state. */
+    unsigned cannot_rebuild;
     /* True if a member has applied the entry, and has another digest after it. */
     bool overruled;
     /* True if a member has applied the entry, and no longer knows its digest after it. */
     bool forgotten;
+    /* True if another member, which need not vote, has that digest, and every member that has
+     * applied the entry without showing that digest is part of a tie. There is at least one. */
+    bool outweighs_tie;
 };
 
 /* Sends @report to @peer. A peer of an older release is sent a digest query instead, if @report

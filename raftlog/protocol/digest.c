@@ -24,16 +24,20 @@
 #include <limits.h>
 #include <sys/param.h>
 
+void rguard__digest_query(struct rguard_peers *ps, uint64_t peer, uint64_t index)
+{
+    uint8_t body[8];
+    rguard__put64(body, index);
+    rguard__tell(ps->node, peer, RGUARD_FRAME_DIGEST_ASK, body, sizeof body);
+}
+
 /* Asks every other member for its digest at @index. */
 static void query_once(struct rguard_peers *ps, uint64_t index)
 {
     const struct raft *r = ps->raft;
-    uint8_t body[8];
-    rguard__put64(body, index);
     for (unsigned i = 0; i < rguard__members(r)->n; i++) {
         if (rguard__members(r)->servers[i].id != ps->node->opt.id) {
-            rguard__tell(ps->node, rguard__members(r)->servers[i].id, RGUARD_FRAME_DIGEST_ASK, body,
-                         sizeof body);
+            rguard__digest_query(ps, rguard__members(r)->servers[i].id, index);
         }
     }
 }
@@ -103,6 +107,25 @@ void rguard__digest_queries_process(struct rguard_peers *ps)
     }
 }
 
+static void note_dispute(struct rguard_peers *ps, struct rguard_digest_reply heard)
+{
+    struct rguard_agreement *a = &ps->agreement;
+    const struct rguard_digest_at *own = rguard__digest_at(ps->digests, heard.index);
+    if (heard.known && own != NULL && own->digest != heard.digest) {
+        a->disputer = heard.peer;
+        a->disputer_nonce = ps->node->net->nonce(ps->node->channel, heard.peer);
+    }
+}
+
+bool rguard__state_is_disputed(const struct rguard_peers *ps)
+{
+    const struct rguard_agreement *a = &ps->agreement;
+    return a->tie != 0 ||
+           (a->disputer != 0 &&
+            ps->node->net->nonce(ps->node->channel, a->disputer) == a->disputer_nonce &&
+            !RGUARD_TEST_OFF("disputed_fill"));
+}
+
 bool rguard__digest_frame(struct rguard_peers *ps, uint64_t peer, uint16_t type,
                           const uint8_t *body, size_t len, struct rguard_digest_reply *heard)
 {
@@ -116,12 +139,13 @@ bool rguard__digest_frame(struct rguard_peers *ps, uint64_t peer, uint16_t type,
                                           .index = rguard__get64(body),
                                           .digest = rguard__get64(body + 8),
                                           .known = rguard__get64(body + 16) == 1};
+    note_dispute(ps, *heard);
     return true;
 }
 
 void rguard__comparisons_abandon(struct rguard_peers *ps)
 {
-    ps->probation.index = ps->agreement.index = 0;
+    ps->probation.index = ps->agreement.index = ps->agreement.disputer = 0;
 }
 
 /* ==== agreement =============================================================================== */
@@ -420,7 +444,7 @@ enum rguard_verdict rguard__agreement_on_reply(struct rguard_peers *ps,
     bool self = rguard__conf_votes(rguard__members(ps->raft), ps->node->opt.id);
     const struct rguard_digest_reply *others = majority(a, n);
     if (with_digest(a, a->digest) + self > n / 2) {
-        a->tie = 0;
+        a->tie = a->disputer = 0;
         a->undecidable = false;
         a->agreed++;
         conclude(ps);
@@ -572,7 +596,7 @@ static enum rguard_verdict clear_if_quorum(struct rguard_peers *ps)
     }
     rguard_trace(RGUARD_TRACE_PROBATION_END, rguard__term(ps->raft), p->index, p->digest, p->index);
     rguard__disarm(ps->node, RGUARD_TIMER_PROBE);
-    p->diverged_at = ps->agreement.index = ps->agreement.tie = 0;
+    p->diverged_at = ps->agreement.index = ps->agreement.tie = ps->agreement.disputer = 0;
     if (ps->node->opt.engine->digest != NULL && p->index != 0) {
         rguard__say(ps->node, RGUARD_LOG_INFO,
                     "probation ended: digest %016llx at index %llu agrees",

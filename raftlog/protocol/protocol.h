@@ -330,6 +330,9 @@ struct rguard_agreement
     /* True if every voter has given its digest and still none has a majority, so waiting cannot
      * break the tie. */
     bool undecidable;
+    /* This member, which need not vote, has last shown a digest that differs from this replica's,
+     * in the run of its process that has this nonce. It is 0 once a majority has agreed. */
+    uint64_t disputer, disputer_nonce;
     unsigned voters; /* There were this many voters when the latest comparison began. */
     /* These count the comparisons in which this replica agreed, diverged, or found a tie. */
     uint64_t agreed, diverged, ties;
@@ -720,6 +723,11 @@ bool rguard__digest_frame(struct rguard_peers *ps, uint64_t peer, uint16_t type,
                           const uint8_t *body, size_t len, struct rguard_digest_reply *heard);
 /* Answers the waiting digest queries whose entries this node has applied by now. */
 void rguard__digest_queries_process(struct rguard_peers *ps);
+/* Asks @peer for its digest at @index. */
+void rguard__digest_query(struct rguard_peers *ps, uint64_t peer, uint64_t index);
+/* Returns true if this replica's state is in a tie, or if a connected member has another digest
+ * and no majority has agreed with this replica since. */
+bool rguard__state_is_disputed(const struct rguard_peers *ps);
 /* Abandons the open comparisons of digests. Call it when the state has been replaced. */
 void rguard__comparisons_abandon(struct rguard_peers *ps);
 

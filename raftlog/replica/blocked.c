@@ -31,7 +31,7 @@ void rguard__block(rguard_replica *rep, enum rguard_block why, uint64_t index, u
     b->index = b->needs = index;
     b->digest = rep->apply.digests.present;
     b->reported_term = 0;
-    b->cannot_rebuild = false;
+    b->cannot_rebuild = b->is_overruled = false;
     rep->node.engine_waits_at = next;
     withhold_digests(rep);
     /* A replica that is still contained becomes BLOCKED when its state has been rebuilt. */
@@ -63,6 +63,7 @@ bool rguard__is_stuck(const rguard_replica *rep)
 {
     const struct rguard_blocked *b = &rep->blocked;
     return b->why == RGUARD_BLOCK_FAILED ||
+           (b->why == RGUARD_BLOCK_UNCONFIRMED && b->is_overruled) ||
            (b->why != RGUARD_BLOCK_NONE &&
             rguard__now(&rep->node) - b->since_ms > rep->node.opt.election_ms);
 }

@@ -57,6 +57,8 @@ struct rguard_blocked
     uint64_t needs;
     /* This is the digest after the entry, while that is unconfirmed. */
     uint64_t digest;
+    /* True if a member has applied the entry with another digest, so that its state is wanted. */
+    bool is_overruled;
     /* The peers were last sent this replica's report in this term; 0 if it has changed since. */
     uint64_t reported_term;
     /* True if a peer may have asked about an entry that was still pending here. */

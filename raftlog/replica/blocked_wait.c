@@ -8,9 +8,14 @@
  *
  *     the reports say                                      the result
  *     a majority of the voters has the same digest         counts
- *     a member has applied the entry, with another digest  is given up
+ *     a member has applied the entry, with another digest  is replaced by that member's state
+ *     that member is in a tie, and a third agrees with us  stays; the periodic comparison checks it
  *     a member is so far ahead that it has forgotten       stays; the periodic comparison checks it
+ *     every majority needs this replica's state first      stays; the periodic comparison checks it
  *     no majority can have the same digest any more        is given up
+ *
+ * The result is kept until that member's state has arrived, because a majority may yet confirm it.
+ * The member may be the one that is wrong, and it sends no state while its digest is disputed.
  *
  * Invariant: a replica that has reported a failure does not apply that entry in the same run. */
 #include "raftlog/replica/replica.h"
@@ -62,30 +67,71 @@ static void give_up_result(rguard_replica *rep, const char *why)
     rguard__block(rep, RGUARD_BLOCK_FAILED, index, index + 1);
 }
 
+static void overrule_result(rguard_replica *rep)
+{
+    rguard__say(&rep->node, RGUARD_LOG_ERROR,
+                "the tolerated result of entry %" PRIu64
+                " is in doubt: a member has applied it with another digest, and is asked for its "
+                "state",
+                rep->blocked.index);
+    rep->blocked.is_overruled = true;
+    report_to_all(rep);
+}
+
+/* Returns why a result stays although no majority has confirmed it, or NULL if it does not. */
+static const char *reason_to_keep(const rguard_replica *rep, const struct rguard_entry_count *c)
+{
+    if (c->outweighs_tie && !RGUARD_TEST_OFF("overruled_tie")) {
+        return "is kept: a member has the same digest, and those that differ are in a tie";
+    }
+    if (rep->blocked.is_overruled) {
+        return NULL;
+    }
+    if (c->cannot_rebuild > 0 && c->voters - c->cannot_rebuild <= c->voters / 2 &&
+        !RGUARD_TEST_OFF("judges_need_state")) {
+        return "is kept: the members that could judge it wait for this replica's state";
+    }
+    return c->forgotten ? "is kept: a member has gone beyond it" : NULL;
+}
+
+static void accept_result(rguard_replica *rep, const char *why, bool counts)
+{
+    const uint64_t index = rep->blocked.index;
+    rguard__say(&rep->node, RGUARD_LOG_INFO, "the tolerated result of entry %" PRIu64 " %s", index,
+                why);
+    rguard__poison_passed(&rep->apply, index);
+    rguard__digest_remember(&rep->apply, index);
+    rguard_trace(RGUARD_TRACE_APPLIED, rguard__log_term(rep->raft, index), index,
+                 rep->blocked.digest, 0);
+    rguard__unblock(rep);
+    rguard__proposers_answer(rep, index, counts);
+}
+
 static void judge(rguard_replica *rep)
 {
     const struct rguard_digest_at own = {rep->blocked.index, rep->blocked.digest};
     const struct rguard_entry_count count = rguard__entry_reports_count(&rep->peers, own);
-    const bool majority = count.agree > count.voters / 2 || RGUARD_TEST_OFF("judge");
     if (rguard__rejection_of(&rep->node.rejections, own.index) != NULL) {
         return; /* The result must not be shown while the log may yet reject the entry. */
     }
-    if (!majority && count.overruled) {
+    if (count.agree > count.voters / 2 || RGUARD_TEST_OFF("judge")) {
+        accept_result(rep,
+                      rep->apply.engine.digest != NULL
+                          ? "counts: a majority has the same digest"
+                          : "counts: a majority has applied it; the engine has no digest",
+                      true);
+        return;
+    }
+    if (count.overruled && !rep->blocked.is_overruled) {
+        overrule_result(rep);
+    }
+    const char *why = reason_to_keep(rep, &count);
+    if (rep->blocked.is_overruled && RGUARD_TEST_OFF("overruled_waits")) {
         give_up_result(rep, "a member has applied it with another digest");
-    } else if (majority || count.forgotten) {
-        rguard__say(&rep->node, RGUARD_LOG_INFO, "the tolerated result of entry %" PRIu64 " %s",
-                    own.index,
-                    !majority ? "is kept: a member has gone beyond it"
-                    : rep->apply.engine.digest != NULL
-                        ? "counts: a majority has the same digest"
-                        : "counts: a majority has applied it; the engine has no digest");
-        rguard__poison_passed(&rep->apply, own.index);
-        rguard__digest_remember(&rep->apply, own.index);
-        rguard_trace(RGUARD_TRACE_APPLIED, rguard__log_term(rep->raft, own.index), own.index,
-                     own.digest, 0);
-        rguard__unblock(rep);
-        rguard__proposers_answer(rep, own.index, majority);
-    } else if (count.voters - count.dissent <= count.voters / 2) {
+    } else if (why != NULL) {
+        accept_result(rep, why, false);
+    } else if (count.voters - count.dissent <= count.voters / 2 &&
+               rguard__fill_source(rep, 0) == 0) {
         give_up_result(rep, "no majority has the same digest");
     }
 }
@@ -168,6 +214,9 @@ static struct rguard_entry_report own_report(const rguard_replica *rep, uint64_t
                                                     : 0,
         .state = state,
         .knows_digest = state == RGUARD_ENTRY_UNCONFIRMED || d != NULL || blind,
+        .is_tied = rguard__state_is_disputed(&rep->peers),
+        .cannot_rebuild =
+            rep->blocked.why == RGUARD_BLOCK_CONTAINS_REJECTED && rep->blocked.cannot_rebuild,
         .never_applied =
             state == RGUARD_ENTRY_FAILED &&
             rguard__never_applied(&rep->apply, rguard__log_term(rep->raft, index), index)};
@@ -239,6 +288,8 @@ void rguard__blocked_frame(rguard_replica *rep, uint64_t peer, const uint8_t *bo
     }
     if (report.wants_state && state_of(rep, report.index) == RGUARD_ENTRY_APPLIED &&
         rep->peers.probation.diverged_at == 0) {
+        /* If the two states differed before the entry, this one may be the wrong one. */
+        rguard__digest_query(&rep->peers, peer, report.index - 1);
         rguard__sender_fill(rep, peer, report.index);
     }
     rguard__blocked_process(rep);
@@ -259,7 +310,9 @@ void rguard__blocked_digest(rguard_replica *rep, struct rguard_digest_reply hear
 
 /* ---- the tick -------------------------------------------------------------------------------- */
 
-/* Hands over to a voter that has applied the entry, and so can serve the clients. */
+/* Hands over to a voter that has applied the entry, and so can serve the clients. A leader that
+ * waits for a peer's state also hands over to a voter that another entry blocks, because only a
+ * leader can reject that one. */
 static void hand_over(rguard_replica *rep)
 {
     struct rguard_blocked *b = &rep->blocked;
@@ -270,7 +323,10 @@ static void hand_over(rguard_replica *rep)
             .size = sizeof lead, .kind = RGUARD_CHANGE_LEAD, .id = members->servers[i].id};
         const struct rguard_entry_report *report =
             rguard__entry_report_of(&rep->peers, lead.id, b->needs);
-        if (report != NULL && report->state == RGUARD_ENTRY_APPLIED &&
+        if (report != NULL &&
+            (report->state == RGUARD_ENTRY_APPLIED ||
+             (report->state == RGUARD_ENTRY_BEHIND && b->cannot_rebuild &&
+              !RGUARD_TEST_OFF("rebuild_hands_over"))) &&
             rguard_members_change(rep, &lead, NULL, NULL, NULL, 0) == 0) {
             b->handover_ms = now + (uint64_t)HANDOVER_TIMEOUTS * rep->node.opt.election_ms;
         }

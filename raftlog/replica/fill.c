@@ -21,6 +21,7 @@ static bool needs_state(const rguard_replica *rep)
 {
     const struct rguard_blocked *b = &rep->blocked;
     return (b->why == RGUARD_BLOCK_FAILED ||
+            (b->why == RGUARD_BLOCK_UNCONFIRMED && b->is_overruled) ||
             (b->why == RGUARD_BLOCK_CONTAINS_REJECTED && b->cannot_rebuild)) &&
            !b->is_filling && rguard__can_load(&rep->apply) && !RGUARD_TEST_OFF("fill");
 }

@@ -358,6 +358,9 @@ static void a_blocked_replica_waits_for_its_peers(void **state)
     rule("tolerate_differs", "judge", SAFETY);
     rule("tolerate_differs", "judge_digest", SAFETY);
     rule("tolerate_tie", "unconfirmed_digest", LIVENESS);
+    rule("tolerate_overruled", "overruled_waits", LIVENESS);
+    rule("tolerate_overruled", "overruled_tie", LIVENESS);
+    rule("fill_disputed", "disputed_fill", SAFETY);
     rule("tolerate_replay", "blocked_read", SAFETY);
     rule("blocked_one", "fill", LIVENESS);
 }

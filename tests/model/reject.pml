@@ -162,7 +162,8 @@ inline follow(i, j)
                 (OFF == JUDGE || offered[j] && (odd != i && odd != j || OFF == DIGEST)) ->  \
         count(i);                                                                           \
         if :: i == 0 && waiting && !FORCE -> answer(i); waiting = false :: else fi }          \
-    :: d_step { state[i] == FAILED && state[j] == APPLIED && !DECIDED(j) ->                 \
+    :: d_step { (state[i] == FAILED || state[i] == UNCONFIRMED) &&                          \
+                state[j] == APPLIED && !DECIDED(j) ->                                       \
         count(i);                                                                           \
         computed_by_odd[i] = computed_by_odd[j];                                            \
         if :: i == 0 && waiting && OFF == PROPOSERS -> answer(i) :: else fi;                  \

@@ -536,6 +536,20 @@ static void check_cluster_id(struct node *n)
     }
 }
 
+/* Returns true if the node owes a blocked peer a snapshot, and had no error before that peer's
+ * entry. The two have then no digest in common that could show an error. */
+static bool fills_unchecked(const struct node *n)
+{
+    const rguard_replica *rep = replica_of(n);
+    for (unsigned i = 0; i < rep->peers.exchanges.n && rep->transfers.fill_awaited; i++) {
+        const struct rguard_entry_report *report = &rep->peers.exchanges.each[i].report;
+        if (report->wants_state && !oracle_was_wrong(n, report->index - 1)) {
+            return true;
+        }
+    }
+    return false;
+}
+
 /* Notes when a wrong snapshot of this node may reach others although no peer has confirmed it. */
 static void note_unconfirmed(struct node *n)
 {
@@ -544,7 +558,8 @@ static void note_unconfirmed(struct node *n)
     struct world *w = n->w;
     const bool wrong = v->own.index != 0 && v->own.index <= w->model.n &&
                        v->own.digest != w->model.v[v->own.index - 1].digest;
-    const bool replaces = rep->transfers.awaited && n->raft->state == RAFT_LEADER;
+    const bool replaces =
+        (rep->transfers.awaited && n->raft->state == RAFT_LEADER) || fills_unchecked(n);
     const bool unasked = wrong && !v->disputed && (v->confirmed ? v->forgotten : replaces);
     const bool lone = n->wrong_since != 0 && rguard__conf_lone(&n->raft->configuration, n->id);
     const uint64_t index = lone ? n->raft->last_applied : unasked ? v->own.index : 0;

@@ -194,7 +194,8 @@ static bool is_missing(const struct node *n)
         !node_up(n) || n->raft == NULL || n->w->system->votes == NULL || n->w->system->votes(n);
     return n->state == NODE_BROKEN || n->foreign != 0 ||
            (node_is_repairing(n) && n->damaged && !n->repair.by_records &&
-            !repair_needs_no_leader(n)) ||
+            (!repair_needs_no_leader(n) ||
+             (n->repair.no_cluster_id && excused(n->w, EXCUSE_OLD_DIRECTORY)))) ||
            ((n->emptied || n->w->mixed || n->w->empty_majority) && !votes);
 }
 
