@@ -30,13 +30,14 @@ struct bench
 struct bench_row
 {
     const char *name, *unit, *anchor;
-    const char *goal;                /* "ratio<=1.05" or "ratio>=0.9", from the design */
+    const char *goal;                /* "ratio<=1.05" or "ratio>=0.9"; empty if there is none */
     int (*measure)(struct bench *b); /* 0, BENCH_SKIPPED, or negative: could not run */
 };
 
 extern const struct bench_row bench_rows[]; /* ended by a NULL name */
 
-enum bench_state { BENCH_MET, BENCH_MISSED, BENCH_SKIPPED_ROW, BENCH_FAILED };
+/* A row without a goal is BENCH_MEASURED once it has its figure. */
+enum bench_state { BENCH_MET, BENCH_MISSED, BENCH_SKIPPED_ROW, BENCH_FAILED, BENCH_MEASURED };
 
 struct bench_result
 {

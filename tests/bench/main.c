@@ -158,7 +158,7 @@ static void run_row(const struct options *o, const struct bench_row *row, struct
     if (rc == 0) {
         r->ratio = r->bench.value / r->bench.anchor_value;
         bool met = !r->bench.unmet && bench_goal_met(row->goal, r->ratio);
-        r->state = met ? BENCH_MET : BENCH_MISSED;
+        r->state = row->goal[0] == '\0' ? BENCH_MEASURED : met ? BENCH_MET : BENCH_MISSED;
     }
     if (getloadavg(&r->load1, 1) != 1) {
         r->load1 = (double)NAN;

@@ -11,7 +11,12 @@
 
 #include <raftguard/crc32c.h>
 
-static const char *const states[] = {"met", "MISSED", "skipped", "FAILED"};
+static const char *const states[] = {"met", "MISSED", "skipped", "FAILED", "measured"};
+
+static bool has_figures(const struct bench_result *r)
+{
+    return r->state != BENCH_SKIPPED_ROW && r->state != BENCH_FAILED;
+}
 
 void bench_print_head(const struct cv_machine *m)
 {
@@ -34,7 +39,7 @@ void bench_print_row(const struct bench_result *r)
 {
     const struct bench *b = &r->bench;
     char value[32] = "-", anchor[32] = "-", ratio[32] = "-", spread[32] = "";
-    if (r->state == BENCH_MET || r->state == BENCH_MISSED) {
+    if (has_figures(r)) {
         figure(value, sizeof value, b->value);
         figure(anchor, sizeof anchor, b->anchor_value);
         (void)snprintf(ratio, sizeof ratio, "%.3f", r->ratio);
@@ -56,7 +61,7 @@ void bench_json(const struct bench_result *results, size_t n, struct cv_text *ou
     for (size_t i = 0; i < n; i++) {
         const struct bench_result *r = &results[i];
         const struct bench *b = &r->bench;
-        bool measured = r->state == BENCH_MET || r->state == BENCH_MISSED;
+        bool measured = has_figures(r);
         double none = (double)NAN;
         cv_json_open(&j, NULL, '{');
         cv_json_string(&j, "name", r->row->name);
@@ -66,7 +71,7 @@ void bench_json(const struct bench_result *results, size_t n, struct cv_text *ou
         cv_json_number(&j, "anchor_value", measured ? b->anchor_value : none, 4);
         cv_json_number(&j, "ratio", r->ratio, 4);
         cv_json_string(&j, "goal", r->row->goal);
-        cv_json_bool(&j, "ok", r->state == BENCH_MET);
+        cv_json_bool(&j, "ok", r->state == BENCH_MET || r->state == BENCH_MEASURED);
         cv_json_string(&j, "state", states[r->state]);
         cv_json_number(&j, "ratio_low", measured ? b->low : none, 4);
         cv_json_number(&j, "ratio_high", measured ? b->high : none, 4);
