@@ -34,7 +34,9 @@ NEEDED_tests += g++
 NEEDED_engines := python3 librocksdb-dev libclang-rt-14-dev
 NEEDED_chaos := redis-tools
 WANTED_bench := libfiu-dev fiu-utils libsodium23
-NEEDED_cluster := python3 redis-tools
+NEEDED_cluster := python3 redis-tools redis-server
+# Disks and links are delayed with these.
+WANTED_cluster := e2fsprogs iproute2
 NEEDED_heapbench := python3 g++ libclang-rt-14-dev
 NEEDED_mutants := python3
 NEEDED_model := spin

@@ -3,15 +3,16 @@
 
 ##
 ## Benchmarks
-## make bench-cluster writes a second on three nodes, beside libraft and etcd (17 minutes, 11 GiB)
+## make bench-cluster three nodes beside one Redis; the library alone; delayed disks and links, beside etcd (8 minutes)
 ##                    with SIZE=1G: stalls, catching up, restart and memory at that size of state
 ## make bench-heap    time and memory of std::map and SQLite on the guarded heap, beside glibc, Scudo and ASan (2 minutes)
 ## make bench-sqlite  writes a second of a guarded SQLite cluster, beside the same program on glibc (1 minute)
 ## make compare       libraft's own log and ours through seven disk faults: what is lost, and what is reported
-## make benchmarks    build rguard-bench and rguard-wal-compare without running them
+## make benchmarks    build the programs of the benchmarks without running them
 .PHONY: benchmarks bench bench-cluster bench-heap compare
 
-benchmarks: $(B)/bin/rguard-bench $(B)/bin/rguard-wal-compare
+BENCH_TOOLS := $(B)/bin/rguard-bench-counter $(B)/bin/rguard-bench-delay
+benchmarks: $(B)/bin/rguard-bench $(B)/bin/rguard-wal-compare $(BENCH_TOOLS)
 
 # rguard-bench compares failpoints with libfiu, which the first `make bench` installs.
 HAVE_FIU := $(call have,fiu-control.h,1)
@@ -22,14 +23,17 @@ $(call program,rguard-bench,$(BENCH_SRC),$(if $(HAVE_FIU),-lfiu) -lm)
 
 $(call program,rguard-wal-compare,tests/bench/compare/*.c)
 $(call program,rguard-bench-counter,tests/bench/cluster/counter.c)
+$(call program,rguard-bench-delay,tests/bench/cluster/delay.c)
 
 bench: $(BUILD)/has-bench
 	+@$(PARALLEL) $(B)/bin/rguard-bench $(B)/bin/rguard-kv
 	$(B)/bin/rguard-bench --dir $(BUILD)/bench
 
-# BENCH='--only guarded bare --rounds 1' for less; BENCH=--help.
-bench-cluster: built $(BUILD)/has-cluster
-	python3 -B tests/bench/cluster --kv $(B)/bin/rguard-kv --out $(BUILD)/bench-cluster $(if $(SIZE),--size $(SIZE)) $(BENCH)
+# BENCH='--section ceiling --load pipelined --rounds 1' for less; BENCH=--help.
+bench-cluster: $(BUILD)/has-cluster
+	+@$(PARALLEL) $(B)/bin/rguard-kv $(BENCH_TOOLS)
+	python3 -B tests/bench/cluster --kv $(B)/bin/rguard-kv --tools $(B)/bin --out $(BUILD)/bench-cluster \
+	    $(if $(SIZE),--size $(SIZE)) $(BENCH)
 
 $(B)/bin/heap-workloads $(B)/bin/heap-workloads-asan: tests/bench/heap/workloads.cpp $(BUILD)/has-heapbench | $(STAGED)
 	@mkdir -p $(@D)

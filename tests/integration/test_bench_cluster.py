@@ -8,8 +8,21 @@ from pathlib import Path
 from cluster import TREE, needs
 from scripts import ScriptTest
 
-KV = Path(os.environ.get("RGUARD_BIN", "build/bin"), "rguard-kv").resolve()
+BIN = Path(os.environ.get("RGUARD_BIN", "build/bin")).resolve()
 needs("redis-benchmark")
+
+# This runs in a process of its own, because it enters new namespaces. No load can make a delay shorter.
+DELAYS = """import sys, pathlib
+sys.path[:0] = sys.argv[1:3]
+import devices
+devices.DISK_BYTES = 16 << 20
+try:
+    with devices.opened(pathlib.Path(sys.argv[3])) as delayed:
+        delayed.delay(5, 3)
+        print(devices.sync_ms(delayed.site), devices.round_trip_ms(delayed.site))
+except devices.Unavailable as why:
+    print("unavailable:", why)
+"""
 
 
 class BenchCluster(ScriptTest):
@@ -17,16 +30,37 @@ class BenchCluster(ScriptTest):
         self.out = Path(self.enterContext(tempfile.TemporaryDirectory(prefix="rguard-")), "out")
 
     def bench(self, code, *options):
-        return self.script(TREE / "tests/bench/cluster", "--kv", KV, "--out", "out", "--rounds", 1, *options,
-                           code=code, cwd=self.out.parent)
+        return self.script(TREE / "tests/bench/cluster", "--kv", BIN / "rguard-kv", "--tools", BIN, "--out", "out",
+                           "--rounds", 1, *options, code=code, cwd=self.out.parent)
+
+    def rows(self):
+        return json.loads((self.out / "cluster.json").read_text())["rows"]
 
     def test_it_measures_every_load(self):
         said = self.bench(0, "--only", "guarded", "--seconds", 0.1, "--kv-options", "--election 2500")
-        self.assertIn("writes_per_s>=100000: ", said)
-        self.assertEqual(sum("load" in row for row in json.loads((self.out / "cluster.json").read_text())["rows"]), 5)
+        self.assertIn("p99 below 10 ms: ", said)
+        self.assertEqual(sum(row["writes_per_s"] > 0 for row in self.rows()), 5)
         self.assertEqual(sorted(os.listdir(self.out)), ["cluster.json", "cluster.svg", "cluster.txt"])
+
+    def test_a_goal_is_a_share_of_the_ceiling_in_the_same_run(self):
+        needs("redis-server")
+        self.bench(0, "--section", "ceiling", "library", "--load", "get50", "--seconds", 0.1,
+                   "--kv-options", "--watch off")
+        redis, ours, library = self.rows()
+        self.assertEqual(ours["ratio"], ours["writes_per_s"] / redis["writes_per_s"])
+        self.assertEqual((ours["goal"], ours["ok"]), ("ratio>=0.85", ours["ratio"] >= 0.85))
+        self.assertGreater(library["count"], 0)
+
+    def test_disks_and_links_are_delayed(self):
+        said = self.script("-c", DELAYS, TREE / "tests/bench/cluster", TREE / "tests/lib", BIN / "rguard-bench-delay")
+        if "unavailable:" in said:
+            self.skipTest(said.strip())
+        sync_ms, round_trip_ms = map(float, said.split()[-2:])
+        self.assertGreaterEqual(sync_ms, 5)
+        self.assertGreaterEqual(round_trip_ms, 3)
 
     def test_what_cannot_run_says_why(self):
         self.bench(64, "--seconds", 0)
+        self.bench(64, "--section", "ceiling", "--delays", "1/1")
         self.assertIn("on or off", self.bench(1, "--only", "guarded", "--kv-options", "--guards maybe"))
         self.assertEqual(os.listdir(self.out), [])

@@ -1,63 +1,62 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Replicated, synced writes a second: three nodes and their client on this machine.
+"""Measures three nodes and their client on this machine, in turns with what they are compared with.
 
-Each round starts every system anew, fills it, and gives it every load; a row is the median of the rounds.
-A missed goal is printed. Exit codes: 0 measured, 1 could not, 64 bad usage."""
+A missed goal is printed, and is no error. Exit codes: 0 measured or skipped, 1 could not, 64 bad usage."""
 import argparse
-import collections
 import json
 import os
 import shlex
-import shutil
 import signal
-import statistics
 import subprocess
 import sys
-import tempfile
 from pathlib import Path
+from typing import Any, NoReturn
 
 sys.path.insert(1, str(Path(__file__).resolve().parents[2] / "lib"))
+import devices  # noqa: E402
 import large  # noqa: E402
 import loads  # noqa: E402
 import report  # noqa: E402
+import sections  # noqa: E402
 import sqlite  # noqa: E402
-import systems  # noqa: E402
+from report import say  # noqa: E402
 
-SMALL = 10_000
-PACED = "half the pipelined rate, offered"
-P99_GOAL = 10  # ms
-
-# options: of rguard-kv, None for etcd. longer: so many times, for several snapshots in each run.
-System = collections.namedtuple("System", "label keys options longer tls", defaults=[False])
-SYSTEMS = {"guarded": System("raftguard, 10,000 keys", SMALL, [], 1),
-           "off": System("the same, guards off", SMALL, ["--guards", "off"], 1),
-           "tls": System("raftguard with TLS, 10,000 keys", SMALL, [], 1, tls=True),
-           "1m": System("raftguard, 1,000,000 keys", 1_000_000, [], 2),
-           "10m": System("raftguard, 10,000,000 keys", 10_000_000, [], 5),
-           "bare": System("libraft and raft_uv, 10,000 keys", SMALL, ["--raft", "bare"], 1),
-           "etcd": System("etcd, 10,000 keys", SMALL, None, 1)}
-
-
-def say(text):
-    print(f"bench-cluster: {text}", file=sys.stderr)
+DEFAULT = [name for name in sections.SECTIONS if name != "only"]
+ERRORS = (loads.Failure, OSError, subprocess.TimeoutExpired)
 
 
 class Parser(argparse.ArgumentParser):
-    def error(self, message):
+    def error(self, message: str) -> NoReturn:
         say(message)
         sys.exit(64)
 
 
-def arguments():
+def delay(text: str) -> tuple[float, float]:
+    sync, round_trip = map(float, text.split("/"))
+    if not (0 <= sync <= 20 and 0 <= round_trip <= 100):
+        raise argparse.ArgumentTypeError("a sync takes 0 to 20 ms, and a round trip 0 to 100")
+    return sync, round_trip
+
+
+def arguments() -> argparse.Namespace:
     parser = Parser(prog="python3 tests/bench/cluster", description=__doc__)
-    parser.add_argument("--kv", default="build/bin/rguard-kv", help="the server (%(default)s)")
+    parser.add_argument("--section", nargs="+", choices=DEFAULT, default=[], help="(all)")
+    parser.add_argument("--load", nargs="+", choices=[*loads.LOADS, "failover"], default=[],
+                        help="instead of each section's own loads")
+    parser.add_argument("--only", nargs="+", choices=sections.SYSTEMS, default=[],
+                        help="compare these systems with the first of them")
+    parser.add_argument("--rounds", type=int, default=3, help="(%(default)s)")
+    parser.add_argument("--seconds", type=float, default=2, help="of one load (%(default)s); more from a million keys")
+    parser.add_argument("--delays", nargs="+", type=delay, metavar="SYNC/ROUND_TRIP", help="in ms (1/0.5 2/2)")
+    parser.add_argument("--kv", type=Path, default="build/bin/rguard-kv", help="the server (%(default)s)")
     parser.add_argument("--kv-options", type=shlex.split, default="", metavar="TEXT",
                         help="more options for it, such as '--image-every 0'")
+    parser.add_argument("--other", type=Path, metavar="KV",
+                        help="a second rguard-kv, which takes turns with the first and gets no --kv-options")
+    parser.add_argument("--tools", type=Path, default="build/bin",
+                        help="has rguard-bench-counter and rguard-bench-delay (%(default)s)")
     parser.add_argument("--out", type=Path, default="build/bench-cluster",
                         help="for cluster.{json,txt,svg}; its disk is the one measured (%(default)s)")
-    parser.add_argument("--only", nargs="+", choices=SYSTEMS, default=list(SYSTEMS))
-    parser.add_argument("--rounds", type=int, default=3, help="(%(default)s)")
-    parser.add_argument("--seconds", type=float, default=3, help="of a load at 10,000 keys (%(default)s)")
     parser.add_argument("--size", type=large.size, metavar="100M|1G",
                         help="measure snapshots of such a state instead, into large-BYTES.{json,txt}")
     parser.add_argument("--engines", nargs="+", choices=large.ENGINES, default=large.ENGINES, help="for --size")
@@ -66,79 +65,64 @@ def arguments():
     args = parser.parse_args()
     if args.rounds < 1 or not 0 < args.seconds <= 30:
         parser.error("--rounds is at least 1, --seconds above 0 and at most 30")
-    has_etcd = shutil.which("etcd") and shutil.which("etcdctl")
-    if not args.size and not args.sqlite and "etcd" in args.only and not has_etcd:
-        say("etcd is left out: apt-get install etcd-server etcd-client")
-        args.only = [name for name in args.only if name != "etcd"] or sys.exit(1)
+    if (args.size or args.sqlite) and (args.section or args.load or args.delays) or args.sqlite and args.other:
+        parser.error("--size and --sqlite take no --section, --load or --delays, and --sqlite no --other")
+    chosen = args.section + ["only"] if args.only else args.section or DEFAULT
+    args.section = [name for name in sections.SECTIONS if name in chosen]
+    if args.delays and "delays" not in chosen:
+        parser.error("--delays needs the section delays")
+    if "failover" in args.load and args.section != ["delays"]:
+        parser.error("--load failover is for --section delays alone")
+    if args.section == ["library"] and (args.load or args.other or args.kv_options):
+        parser.error("the section library takes no --load, --other or --kv-options")
+    if args.other and not os.access(args.other, os.X_OK):
+        parser.error(f"--other: {args.other} is no program")
+    args.only, args.load = ([*dict.fromkeys(names)] for names in (args.only, args.load))
+    args.delays = [*dict.fromkeys(args.delays or [(1.0, 0.5), (2.0, 2.0)])]
     return args
 
 
-def measure(cluster, n, client, *args):
-    before = cluster.cpu_seconds()
-    rate, p99 = client(*args)
-    return {"writes_per_s": rate, "p99_ms": p99, "peak_mib": cluster.peak_mib(),
-            "cpu_us_per_write": 1e6 * (cluster.cpu_seconds() - before) / n}
+def run_sections(args: argparse.Namespace, machine: dict[str, Any]) -> int:
+    """Prints and saves each section when it is done. One that fails does not cost the others their figures."""
+    rows: list[report.Row] = []
+    text, code = "", 0
+    for name in args.section:
+        try:
+            found = sections.SECTIONS[name](args, name)
+        except ERRORS as why:
+            skipped = isinstance(why, devices.Unavailable)
+            say(f"{name} {'is skipped, because this machine refuses' if skipped else 'has failed'}: {why}")
+            code |= not skipped
+            continue
+        if not rows:
+            (args.out / "cluster.svg").write_text(report.picture(name, found))
+        rows += [{"section": name, **row} for row in found]
+        text += report.section(name, found)
+        print(report.section(name, found), end="", flush=True)
+        (args.out / "cluster.json").write_text(json.dumps({"machine": machine, "rows": rows}, indent=1))
+        (args.out / "cluster.txt").write_text(text + report.LEGEND)
+    print(report.LEGEND if rows else "", end="")
+    return code
 
 
-def run(system, args, folder):
-    """The name of each load, and its figures."""
-    keys, seconds = system.keys, args.seconds * system.longer
-    with (systems.Etcd(folder) if system.options is None
-          else systems.Kv(folder, args.kv, system.options + args.kv_options)) as cluster:
-        if system.tls:
-            cluster.use_key()
-        cluster.start()
-        cluster.fill(keys)
-        for load in loads.LOADS if keys == SMALL else [loads.PIPELINED]:
-            trial = load.goal // 5  # warms up, and tells how many writes fill the time
-            n = max(trial, int(cluster.write(load, keys, trial)[0] * seconds))
-            figures = measure(cluster, n, cluster.write, load, keys, n)
-            yield load.name, figures
-            if load is loads.PIPELINED and system.options == []:
-                rate = figures["writes_per_s"] / 2
-                yield PACED, measure(cluster, rate * seconds, loads.paced, cluster.port, keys, rate, seconds)
-        cluster.verify(keys)
-
-
-def conclude(load, name, runs):
-    system = SYSTEMS[name]
-    row = {"load": load, "system": name, "label": system.label, "keys": system.keys, "goal": None, "ok": None,
-           **{figure: statistics.median(run[figure] for run in runs) for figure in runs[0]}, "runs": runs}
-    if load == PACED:
-        row.update(goal=f"p99_ms<{P99_GOAL}", ok=row["p99_ms"] < P99_GOAL)
-    elif system.options == []:
-        goal = next(known.goal for known in loads.LOADS if known.name == load)
-        row.update(goal=f"writes_per_s>={goal}", ok=row["writes_per_s"] >= goal)
-    return row
-
-
-def main():
+def main() -> int:
     args = arguments()
     machine = {"processors": os.cpu_count(), "kernel": os.uname().release, "load_before": os.getloadavg()[0]}
-    runs = {load: {} for load in [*(load.name for load in loads.LOADS), PACED]}
     args.out.mkdir(parents=True, exist_ok=True)
     if args.size:
-        return large.main(args, machine, say)
-    if args.sqlite:
-        return sqlite.main(args.sqlite, args.out, args.rounds, args.seconds, machine)
-    for turn in range(args.rounds):
-        for name in args.only:
-            say(f"round {turn + 1} of {args.rounds}: {SYSTEMS[name].label}")
-            with tempfile.TemporaryDirectory(dir=args.out) as folder:
-                for load, figures in run(SYSTEMS[name], args, folder):
-                    runs[load].setdefault(name, []).append(figures)
-    rows = [conclude(load, name, runs[load][name]) for load in runs for name in runs[load]]
-    (args.out / "cluster.json").write_text(json.dumps({"machine": machine, "rows": rows}, indent=1))
-    (args.out / "cluster.svg").write_text(report.picture([row for row in rows if row["load"] != PACED]))
-    (args.out / "cluster.txt").write_text(report.table(rows))
-    print(report.table(rows), end="")
+        large.main(args, machine)
+    elif args.sqlite:
+        sqlite.main(args.sqlite, args.out, args.rounds, args.seconds, machine)
+    else:
+        return run_sections(args, machine)
+    return 0
 
 
-signal.signal(signal.SIGTERM, signal.default_int_handler)  # no node outlives us
+signal.signal(signal.SIGTERM, signal.default_int_handler)  # No node outlives this process.
 try:
-    main()
+    sys.exit(main())
 except KeyboardInterrupt:
     sys.exit(130)
-except (loads.Failure, OSError, subprocess.TimeoutExpired) as why:
-    say(why)
+except ERRORS as failure:
+    say(failure)
     sys.exit(1)

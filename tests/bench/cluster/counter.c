@@ -57,6 +57,7 @@ static struct
 
 static char addresses[NODES][32];
 static unsigned long window = 4096;
+static uint64_t acknowledged_before; /* The parent sets this when the measurement begins. */
 
 /* The following is the state of one node's process. */
 static rguard_arena *arena;
@@ -254,9 +255,9 @@ static uint64_t all_acknowledged(void)
     return r[0].acknowledged + r[1].acknowledged + r[2].acknowledged;
 }
 
-static bool has_begun(void)
+static bool has_progressed(void)
 {
-    return all_acknowledged() > 0;
+    return all_acknowledged() > acknowledged_before;
 }
 
 static bool has_ended_equal(void)
@@ -314,9 +315,6 @@ static void print(struct reading from, struct reading to)
 {
     const size_t n = shared->n_samples < SAMPLES ? shared->n_samples : SAMPLES;
     const double commands = to.commands - from.commands;
-    if (commands == 0) {
-        errx(1, "no command was acknowledged in the time");
-    }
     qsort(shared->latency_ns, n, sizeof shared->latency_ns[0], ascending);
     printf(
         "{\"writes_per_s\": %.0f, \"p50_ms\": %.3f, \"p99_ms\": %.3f, \"cpu_us_per_write\": %.3f, "
@@ -350,11 +348,13 @@ int main(int argc, char **argv)
             run_node(i);
         }
     }
-    wait_for(has_begun, "the first command was acknowledged");
+    wait_for(has_progressed, "the first command was acknowledged");
     uv_sleep((unsigned)(seconds < 3 ? seconds * 100 : 300));
     shared->phase = MEASURING;
     const struct reading from = take_reading(pids);
+    acknowledged_before = (uint64_t)from.commands;
     uv_sleep((unsigned)(seconds * 1000));
+    wait_for(has_progressed, "a command was acknowledged in the measurement");
     const struct reading to = take_reading(pids);
     shared->phase = DRAINING;
     wait_for(has_ended_equal, "the counters were equal and held every acknowledged command");

@@ -6,7 +6,6 @@ round, so that a slow moment of the machine hurts both of its sides."""
 import contextlib
 import json
 import statistics
-import tempfile
 from pathlib import Path
 from typing import Any
 
@@ -18,10 +17,10 @@ KEYS = 10_000
 GOAL = 0.9
 # Each suffix of the program's name has this label.
 PROGRAMS = {"": "raftguard, guarded heap", "-glibc": "raftguard, glibc", "-libraft": "stock libraft, glibc"}
-LOADS = loads.LOADS[:2]
+LOADS = [loads.PIPELINED, loads.LOADS["set50"]]
 
 
-class Sqlite(systems.Kv):  # type: ignore[misc]
+class Sqlite(systems.Kv):
     def infos(self) -> list[dict[str, str]]:
         infos = []
         for port in self.ports:
@@ -32,17 +31,16 @@ class Sqlite(systems.Kv):  # type: ignore[misc]
     def applied(self) -> int:
         return int(self.infos()[self.ports.index(self.port)]["applied_index"])
 
-    def level(self) -> None:
-        self.wait_for("equal replicas", lambda: len({(i["applied_index"], i["digest"]) for i in self.infos()}) == 1)
-
-    def measure(self, load: Any, n: int) -> dict[str, float]:
+    def count(self, load: loads.Load, n: int) -> dict[str, float]:
         """A figure counts only if every replica has applied all that was written."""
-        index, cpu = self.applied(), self.cpu_seconds()
-        rate, _ = loads.redis_benchmark(self.port, load, KEYS, n)
-        self.level()
+        def write() -> loads.Figures:
+            figures = loads.redis_benchmark(self.port, load, KEYS, n)
+            self.level()
+            return figures
+        index, figures = self.applied(), self.with_costs(n, write)
         if self.applied() - index < n:
             raise loads.Failure("fewer writes were applied than counted")
-        return {"writes_per_s": rate, "cpu_us_per_write": 1e6 * (self.cpu_seconds() - cpu) / n}
+        return {figure: figures[figure] for figure in ("writes_per_s", "cpu_us_per_write")}
 
 
 def table(load: str, runs: dict[str, list[dict[str, float]]]) -> str:
@@ -64,19 +62,18 @@ def main(program: Path, out: Path, rounds: int, seconds: float, machine: dict[st
     with contextlib.ExitStack() as held:
         clusters = []
         for suffix, label in PROGRAMS.items():
-            folder = held.enter_context(tempfile.TemporaryDirectory(dir=out))
-            cluster = held.enter_context(Sqlite(folder, f"{program}{suffix}", []))
+            cluster = held.enter_context(Sqlite(systems.Site(3 * [out]), f"{program}{suffix}", []))
             cluster.start()
             cluster.fill(KEYS)
             clusters.append((label, cluster))
         for load in LOADS:
             runs[load.name] = {label: [] for label in PROGRAMS.values()}
             # This warms each cluster up, and tells how many writes fill the time.
-            n = {label: max(1000, int(cluster.measure(load, 3000)["writes_per_s"] * seconds))
+            n = {label: max(1000, int(cluster.count(load, 3000)["writes_per_s"] * seconds))
                  for label, cluster in clusters}
             for _ in range(rounds):
                 for label, cluster in clusters:
-                    runs[load.name][label].append(cluster.measure(load, n[label]))
+                    runs[load.name][label].append(cluster.count(load, n[label]))
                 clusters.append(clusters.pop(0))
     text = "".join(table(*pair) for pair in runs.items()) + "CPU: of three nodes, a write.\n"
     (out / "sqlite.json").write_text(json.dumps({"machine": machine, "loads": runs}, indent=1))

@@ -1,0 +1,233 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The sections of the report: which systems take turns under which loads, and the goals.
+
+Each round starts every system anew, fills it, and gives it every load. A figure is the median of the rounds. A ratio is
+the median of the ratios within each round, so that a slow moment of the machine hurts both of its sides."""
+import contextlib
+import itertools
+import json
+import shutil
+import statistics
+import subprocess
+import tempfile
+from argparse import Namespace
+from collections.abc import Callable, Iterator, Sequence
+from typing import NamedTuple, TypeVar
+
+import devices
+import loads
+import systems
+from loads import LOADS, PACED, PIPELINED, Failure, Figures, Load
+from report import Row, judge, say
+from systems import Site
+
+T = TypeVar("T")
+
+
+class System(NamedTuple):
+    name: str
+    label: str
+    keys: int = 10_000
+    options: Sequence[str] = ()  # These are for rguard-kv.
+    longer: int = 1  # A load runs this many times as long, so that it spans several snapshots.
+    other: bool = False  # The program is that of --other.
+
+    def is_ours(self) -> bool:
+        return self.name not in PEERS and not self.other
+
+
+SYSTEMS = {system.name: system for system in [
+    System("redis", "one Redis, 100,000 keys", 100_000),
+    System("100k", "raftguard, 100,000 keys", 100_000),
+    System("guarded", "raftguard, 10,000 keys"),
+    System("off", "raftguard, guards off", options=["--guards", "off"]),
+    System("tls", "raftguard with TLS, 10,000 keys"),
+    System("1m", "raftguard, 1,000,000 keys", 1_000_000, longer=2),
+    System("10m", "raftguard, 10,000,000 keys", 10_000_000, longer=5),
+    System("bare", "libraft and raft_uv, 10,000 keys", options=["--raft", "bare"]),
+    System("etcd", "etcd, 10,000 keys")]}
+# These systems are not rguard-kv. Each has its class, a program that it needs, and the Debian packages.
+PEERS = {"redis": (systems.Redis, "redis-server", "redis-server"),
+         "etcd": (systems.Etcd, "etcdctl", "etcd-server etcd-client")}
+
+# Each comparison has its systems, the anchor first, and for each of its loads the least ratio to the anchor.
+COMPARISONS: dict[str, tuple[list[str], dict[str, float | None]]] = {
+    "ceiling": (["redis", "100k"],
+                {"pipelined": 0.75, "set50": 0.80, "large": 0.70, "set1": 0.75, "get50": 0.85, "get1": 0.30}),
+    "guards": (["off", "guarded"], {"pipelined": 0.90, "set50": 0.90}),
+    "keys": (["guarded", "1m"], {"pipelined": 0.90, "paced": None}),
+    "only": ([], dict.fromkeys(["pipelined", "paced", "set50", "set1", "large"]))}
+PACED_GOAL = "p99_ms<10"
+LIBRARY_GOAL = "writes_per_s>=1000000"
+DELAY_GOALS = {"set1": "to_least<=1.15", "set500": "ratio>=0.80", "failover": None}
+# With this delay the syncs dwarf all else in a failover, so the whole number that fit is the number in a row.
+COUNTING = (10.0, 0.0)
+FAILOVER_GOAL = "syncs<4"
+
+
+def entrants(args: Namespace, names: list[str]) -> list[System]:
+    """Returns the systems that are installed, and with --other a twin of each rguard-kv."""
+    found = []
+    for name in names:
+        if name in PEERS and not shutil.which(PEERS[name][1]):
+            say(f"{name} is left out: apt-get install {PEERS[name][2]}")
+        else:
+            found.append(SYSTEMS[name])
+    return found + [system._replace(name=f"{system.name}-other", label=f"{system.label} (other)", other=True)
+                    for system in found if args.other and system.is_ours()]
+
+
+def in_turns(args: Namespace, entries: list[T], what: Callable[[T], str]) -> Iterator[T]:
+    """Every second round runs backwards, so that a drift of the machine favours nobody."""
+    for turn in range(args.rounds):
+        for entry in entries[::-1] if turn % 2 else entries:
+            say(f"round {turn + 1} of {args.rounds}: {what(entry)}")
+            yield entry
+
+
+@contextlib.contextmanager
+def running(args: Namespace, system: System, site: Site) -> Iterator[systems.Measured]:
+    cluster: systems.Measured
+    if system.name in PEERS:
+        cluster = PEERS[system.name][0](site)
+    elif system.other:
+        cluster = systems.Kv(site, args.other, [*system.options])
+    else:
+        cluster = systems.Kv(site, args.kv, [*system.options, *args.kv_options])
+    with cluster:
+        if system.name.startswith("tls"):
+            cluster.use_key()
+        cluster.start()
+        despite_elections(cluster, lambda: cluster.fill(system.keys))
+        yield cluster
+
+
+def despite_elections(cluster: systems.Measured, action: Callable[[], T]) -> T:
+    """A stall of the machine can cost a leader its place. That is said, and the action gets one more try."""
+    try:
+        return action()
+    except Failure as why:
+        before = cluster.port
+        cluster.find_leader()
+        if cluster.port == before:
+            raise
+        say(f"the leader has changed, so a load is repeated: {why}")
+        return action()
+
+
+def run_loads(args: Namespace, system: System, cluster: systems.Measured, wanted: list[Load]) -> dict[Load, Figures]:
+    """Large values come last, because they change the size of the state."""
+    keys, seconds = system.keys, args.seconds * system.longer
+    found: dict[Load, Figures] = {}
+
+    def measure(load: Load) -> Figures:
+        if load is not PACED:
+            return cluster.measure(load, keys, seconds)
+        rate = (found.get(PIPELINED) or measure(PIPELINED))["writes_per_s"] / 2
+        return cluster.with_costs(rate * seconds, lambda: loads.paced(cluster.port, keys, rate, seconds))
+
+    for load in sorted(wanted, key=lambda load: load.bytes):
+        if system.name == "etcd" and (load is PACED or load.command != "set"):
+            say(f"etcd's client does not have this load: {load.name}")
+        else:
+            found[load] = despite_elections(cluster, lambda: measure(load))
+    cluster.verify(keys)
+    return found
+
+
+def conclude(load: str, system: System, runs: list[Figures], anchor: list[Figures] | None = None) -> Row:
+    """`anchor` has the rounds of the system to compare with."""
+    for ours, theirs in zip(runs, anchor or []):
+        ours["ratio"] = ours["writes_per_s"] / theirs["writes_per_s"]
+    medians = {figure: statistics.median(run[figure] for run in runs) for figure in runs[0]}
+    return {"load": load, "system": system.name, "label": system.label, "keys": system.keys,
+            "ours": system.is_ours() and not system.options, "goal": None, "ok": None, **medians, "runs": runs}
+
+
+def compare(args: Namespace, section: str) -> list[Row]:
+    names, goals = COMPARISONS[section]
+    field = entrants(args, names or args.only)
+    if not field or names and field[0].name != names[0]:
+        raise Failure("there is nothing to compare with")
+    chosen = args.load or list(goals)
+    runs: dict[tuple[Load, str], list[Figures]] = {}
+    for system in in_turns(args, field, lambda system: f"{section}: {system.label}"):
+        # Unless loads are named, a large state gets only those of the section keys.
+        mine = args.load or list(COMPARISONS["keys"][1] if system.longer > 1 else goals)
+        with running(args, system, Site(3 * [args.out])) as cluster:
+            for load, figures in run_loads(args, system, cluster, [LOADS[name] for name in mine]).items():
+                runs.setdefault((load, system.name), []).append(figures)
+    rows = []
+    for name in chosen:
+        load = LOADS[name]
+        for system in (system for system in field if (load, system.name) in runs):
+            anchor = field[0].name + ("-other" if system.other and field[0].is_ours() else "")
+            compared = system.name != anchor and load is not PACED
+            row = conclude(load.name, system, runs[load, system.name], runs.get((load, anchor)) if compared else None)
+            if row["ours"] and load is PACED:
+                judge(row, PACED_GOAL)
+            elif row["ours"] and compared and goals.get(name):
+                judge(row, f"ratio>={goals[name]:.2f}")
+            rows.append(row)
+    return rows
+
+
+def library(args: Namespace, section: str) -> list[Row]:
+    system = System("library", "three replicas of a counter", keys=1)
+    runs = []
+    for _ in in_turns(args, [system], lambda system: f"{section}: {system.label}"):
+        with tempfile.TemporaryDirectory(dir=args.out) as folder:
+            done = subprocess.run([args.tools / "rguard-bench-counter", folder, str(args.seconds)],
+                                  capture_output=True, text=True)
+        if done.returncode != 0:
+            raise Failure(done.stderr[-500:].strip())
+        runs.append(json.loads(done.stdout))
+    return [judge(conclude("16 B, 4,096 in flight", system, runs), LIBRARY_GOAL)]
+
+
+Delay = tuple[float, float] | None  # These are the ms of a sync and of a round trip; None is the machine as it is.
+
+
+def delay_name(delay: Delay) -> str:
+    return f"{delay[0]:g}/{delay[1]:g}" if delay else "none"
+
+
+def run_delayed(args: Namespace, system: System, site: Site, chosen: list[str]) -> dict[str, Figures]:
+    path = {"sync_ms": devices.sync_ms(site), "round_trip_ms": devices.round_trip_ms(site)}
+    wanted = {LOADS[name]: name for name in chosen if name != "failover"}
+    with running(args, system, site) as cluster:
+        found = {wanted[load]: {**figures, **path, "to_least": figures["p50_ms"] / sum(path.values())}
+                 for load, figures in run_loads(args, system, cluster, [*wanted]).items()}
+        if "failover" in chosen:
+            ms = cluster.failover_ms(system.keys)
+            found["failover"] = {**path, "failover_ms": ms, "syncs": ms / path["sync_ms"]}
+    return found
+
+
+def delays(args: Namespace, section: str) -> list[Row]:
+    """The anchor of each system is that system on the machine's own disk and loopback device."""
+    field, chosen = entrants(args, ["guarded", "etcd"]), args.load or list(DELAY_GOALS)
+    entries: list[tuple[Delay, System, list[str]]] = [
+        (delay, system, chosen) for delay in [None, *args.delays] for system in field]
+    if "failover" in chosen and COUNTING not in args.delays:
+        entries += [(COUNTING, system, ["failover"]) for system in field if system.name != "etcd"]
+    runs: dict[tuple[str, Delay, str], list[Figures]] = {}
+    with devices.opened(args.tools / "rguard-bench-delay") as delayed:
+        for delay, system, names in in_turns(args, entries, lambda e: f"delay {delay_name(e[0])}: {e[1].label}"):
+            delayed.delay(*delay or (0, 0))
+            site = delayed.site if delay else Site(3 * [args.out])
+            for name, figures in run_delayed(args, system, site, names).items():
+                runs.setdefault((name, delay, system.name), []).append(figures)
+    rows = []
+    for name, (delay, system, _) in itertools.product(chosen, entries):
+        if rounds := runs.get((name, delay, system.name)):
+            anchor = runs[name, None, system.name] if delay and name in LOADS else None
+            row = conclude(LOADS[name].name if name in LOADS else name, system, rounds, anchor)
+            row["delay"] = delay_name(delay)
+            goal = FAILOVER_GOAL if (name, delay) == ("failover", COUNTING) else DELAY_GOALS.get(name)
+            rows.append(judge(row, goal) if goal and delay and system.is_ours() else row)
+    return rows
+
+
+SECTIONS = {"ceiling": compare, "library": library, "guards": compare, "keys": compare, "only": compare,
+            "delays": delays}  # This one is last, because it takes the process into other namespaces.
