@@ -176,6 +176,7 @@ void rguard__forget_progress(struct rguard_libraft *lr, uint64_t peer)
     if (p != NULL) {
         rguard__peer_reset(lr->raft, p);
         p->next_index = rguard__log_last(lr->raft) + 1;
+        rguard__replication_forget(lr, peer);
     }
     for (unsigned i = 0; i < lr->n_held; i++) {
         if (lr->held[i].server_id == peer) {

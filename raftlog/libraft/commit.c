@@ -12,7 +12,6 @@
 #include <raftguard/testing.h>
 
 #include <string.h>
-#include <sys/param.h>
 
 /* ---- D11: a write that a new leader has committed is overwritten ----------------------------- */
 
@@ -186,31 +185,4 @@ void rguard__commit_acknowledged(struct raft *r, const struct raft_message *m)
     if (news && holders > rguard__conf_voters(&r->configuration) / 2) {
         r->commit_index = index;
     }
-}
-
-/* ---- D43: a follower with stale entries takes a heartbeat for each to catch up ---------------- */
-
-/* After a rejection the leader goes back by one entry, and waits for the next heartbeat before it
- * tries again. A former leader with 100 stale entries would stay behind for 100 heartbeats, and if
- * the majority needs it, nothing is committed meanwhile. So the leader tries again at once, and
- * doubles its distance from the start of its term each time. To go back too far costs only bytes,
- * since a follower skips the entries that it has. */
-
-void rguard__receive_rejection(struct rguard_libraft *lr, struct raft_message *m)
-{
-    const struct raft *r = lr->raft;
-    const raft_id peer = m->server_id;
-    struct raft_progress *p = rguard__peer(r, peer);
-    const raft_index tried = p != NULL && p->state != RGUARD_SNAPSHOT ? p->next_index : 0;
-    lr->recv_cb(&lr->io, m);
-    p = rguard__peer(r, peer); /* The message may have ended this node's leadership. */
-    if (p == NULL || p->state != RGUARD_PROBE || p->next_index >= tried || RGUARD_TEST_OFF("d43")) {
-        return;
-    }
-    /* The entry before the next one has to be in the log, or the peer would get a snapshot. */
-    const raft_index lowest = MAX(p->match_index, rguard__log_offset(r) + 1) + 1;
-    if (p->next_index + 1 == tried && p->next_index > lowest && p->next_index < lr->barrier_index) {
-        p->next_index -= MIN(lr->barrier_index - p->next_index, p->next_index - lowest);
-    }
-    rguard__libraft_send_to(lr, peer);
 }

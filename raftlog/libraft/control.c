@@ -142,23 +142,10 @@ int rguard__libraft_propose(struct rguard_libraft *lr, struct raft_apply *req,
     int rv = raft_apply(r, req, buf, 1, cb);
     r->configuration.n = members;
     RGUARD_RAFT_CHANGE(r) = change;
-    return rv;
-}
-
-/* A leader's tick sends each peer what it lacks. An extra tick is harmless, because everything
- * else in it goes by the clock. */
-void rguard__libraft_send_all(struct rguard_libraft *lr)
-{
-    lr->tick_cb(&lr->io);
-}
-
-void rguard__libraft_send_to(struct rguard_libraft *lr, uint64_t peer)
-{
-    struct raft_progress *p = rguard__peer(lr->raft, peer);
-    if (p != NULL) {
-        p->last_send = 0; /* This makes its heartbeat overdue. */
-        rguard__libraft_send_all(lr);
+    if (rv == 0 && rguard__takes_proposals(r)) {
+        rguard__replication_proposed(r);
     }
+    return rv;
 }
 
 /* libraft lets a leader whose disk or memory has failed go on leading (D1), and has no call to

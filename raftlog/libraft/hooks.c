@@ -46,7 +46,8 @@ struct rguard_restart rguard__libraft_incoming(struct rguard_libraft *lr, struct
             rguard__allow_disruption(lr, &m->request_vote);
             break;
         case RAFT_IO_APPEND_ENTRIES_RESULT:
-            rguard__ignore_rejection(lr, m);
+            rguard__install_answered(lr, m);
+            rguard__replication_note(lr, m);
             if (from_recovering) {
                 rguard__not_caught_up(lr, &m->append_entries_result, m->server_id);
             }
@@ -65,8 +66,8 @@ void rguard__libraft_receive(struct rguard_libraft *lr, struct raft_message *m)
         rguard__candidate_step(lr, m);
         return;
     }
-    if (m->type == RAFT_IO_APPEND_ENTRIES_RESULT && m->append_entries_result.rejected != 0) {
-        rguard__receive_rejection(lr, m);
+    if (m->type == RAFT_IO_APPEND_ENTRIES_RESULT) {
+        rguard__replication_receive(lr, m);
         return;
     }
     const struct raft_configuration own = lr->raft->configuration;
@@ -83,6 +84,8 @@ void rguard__libraft_outgoing(struct rguard_libraft *lr, struct raft_message *m)
         rguard__tell_own_term(lr->raft, &m->request_vote_result);
     } else if (m->type == RAFT_IO_APPEND_ENTRIES_RESULT) {
         rguard__clamp_success(lr, &m->append_entries_result);
+    } else if (m->type == RAFT_IO_APPEND_ENTRIES) {
+        lr->replication.n_left = m->append_entries.n_entries;
     }
 }
 
@@ -101,6 +104,8 @@ void rguard__libraft_tick(struct rguard_libraft *lr, bool storing)
     rguard__begin_with_pre_vote(lr);
     if (lr->raft->state == RAFT_CANDIDATE) {
         rguard__candidate_step(lr, NULL);
+    } else if (lr->raft->state == RAFT_LEADER) {
+        rguard__replication_tick(lr);
     } else {
         lr->tick_cb(&lr->io);
     }

@@ -11,6 +11,7 @@
  *     elections.c   nobody leads, two lead, or no leader stays
  *     membership.c  the wrong members are in force, or they cannot be changed
  *     snapshot.c    a follower never catches up
+ *     replication.c a follower catches up slowly, and is sent its backlog many times
  *     access.c      an entry is freed while in use; the loop stalls
  *
  * docs/internals/libraft.md numbers the defects. Each workaround has a test switch, such as "d11"
@@ -18,7 +19,7 @@
 #ifndef RGUARD_RAFTLOG_LIBRAFT_H
 #define RGUARD_RAFTLOG_LIBRAFT_H
 
-#include "raftlog/libraft/access.h"
+#include "raftlog/libraft/replication.h"
 
 /* An install tracks one InstallSnapshot that this leader is sending to a peer. */
 struct rguard_install
@@ -42,7 +43,9 @@ struct rguard_libraft
     struct raft *raft;
     /* @raft points to this struct if the program has provided none. */
     struct raft own_raft;
-    struct raft_io io; /* replica/ implements these methods. */
+    /* replica/ implements these methods. Its send() may be called without a request. It then copies
+     * the message and returns the outcome at once, which is RAFT_BUSY for proposals that wait. */
+    struct raft_io io;
     /* These are the callbacks through which libraft takes a tick and a message. */
     raft_io_tick_cb tick_cb;
     raft_io_recv_cb recv_cb;
@@ -82,6 +85,7 @@ struct rguard_libraft
      * configuration itself, so an uncommitted one need not block the snapshot. */
     bool snapshot_conf_chosen;
     struct rguard_install installs[RGUARD_CHANNEL_MAX_PEERS];
+    struct rguard_replication replication;
 };
 
 /* A restart is what a hook asks for when libraft would go wrong: the caller truncates the log on
@@ -140,10 +144,6 @@ void rguard__libraft_tell_elected(struct rguard_libraft *lr);
 /* Appends a command like raft_apply(), but leaves the sending to rguard__libraft_send_all(). */
 int rguard__libraft_propose(struct rguard_libraft *lr, struct raft_apply *req,
                             const struct raft_buffer *buf, raft_apply_cb cb);
-/* Makes the leader send each follower the entries that it lacks. */
-void rguard__libraft_send_all(struct rguard_libraft *lr);
-/* Has a leader send @peer its next AppendEntries now, instead of at the next heartbeat. */
-void rguard__libraft_send_to(struct rguard_libraft *lr, uint64_t peer);
 /* Appends a no-op entry. @b must not be busy. Returns 0 or a libraft error. */
 int rguard__barrier(struct raft *r, struct rguard_barrier *b);
 /* Makes a leader a follower in the next term. This is safe even inside fsm.apply. */
@@ -156,6 +156,18 @@ void rguard__campaign_again(struct rguard_libraft *lr);
 void rguard__campaign_after(struct rguard_libraft *lr, unsigned ms);
 /* If this follower is the only voter, makes the next tick elect it. */
 void rguard__campaign_if_alone(struct raft *r);
+
+/* ---- replication.c --------------------------------------------------------------------------- */
+
+/* Makes the leader send each follower the next entries that it lacks, or a heartbeat that is due. */
+void rguard__libraft_send_all(struct rguard_libraft *lr);
+/* Sends the pieces that were left for a later loop step. Call it at RGUARD_TIMER_SOON. */
+void rguard__libraft_send_more(struct rguard_libraft *lr);
+/* Has a leader send @peer its next AppendEntries now, instead of at the next heartbeat. */
+void rguard__libraft_send_to(struct rguard_libraft *lr, uint64_t peer);
+/* Tells whether libraft's own message @m must be refused, because what flow control allows has been
+ * sent in its place. */
+bool rguard__libraft_replaces(struct rguard_libraft *lr, const struct raft_message *m);
 
 /* ---- access.c: changing libraft's log and progress ------------------------------------------- */
 

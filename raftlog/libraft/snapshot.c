@@ -64,8 +64,8 @@ struct rguard_restart rguard__drop_leftovers(const struct raft *r,
 /* While a snapshot is on its way, the leader's heartbeats name its last entry, and the follower
  * rejects them. If the snapshot ends at that entry too, the leader takes the rejection for the
  * answer to the snapshot, and reads and sends another copy at each heartbeat. So such a
- * rejection counts only as a sign of life; a follower that cannot store a snapshot ends its
- * process instead. Nor is a second copy sent while the first has not left. */
+ * rejection counts only as a sign of life (replication.c); a follower that cannot store a snapshot
+ * ends its process instead. Nor is a second copy sent while the first has not left. */
 
 static struct rguard_install *find_install(struct rguard_libraft *lr, uint64_t peer)
 {
@@ -113,16 +113,11 @@ void rguard__install_sent(struct rguard_libraft *lr, struct rguard_install *i, i
     i->sent_ms = lr->node->channel != NULL ? rguard__now(lr->node) : 0;
 }
 
-void rguard__ignore_rejection(struct rguard_libraft *lr, struct raft_message *m)
+void rguard__install_answered(struct rguard_libraft *lr, const struct raft_message *m)
 {
     struct rguard_install *i = find_install(lr, m->server_id);
-    if (i == NULL || RGUARD_TEST_OFF("d29")) {
-        return;
-    }
-    if (m->append_entries_result.rejected == 0 || is_over(lr, i)) {
-        i->peer = i->queued ? i->peer : 0;
-    } else {
-        m->append_entries_result.rejected = UINT64_MAX; /* libraft ignores this index as stale. */
+    if (i != NULL && !i->queued && (m->append_entries_result.rejected == 0 || is_over(lr, i))) {
+        i->peer = 0;
     }
 }
 

@@ -47,9 +47,20 @@ void rguard__clamp_commit(struct rguard_libraft *lr, struct raft_append_entries 
 /* Advances the commit index if the AppendEntries result @m completes a majority for an entry before
  * the last stored one (libraft defect D30). */
 void rguard__commit_acknowledged(struct raft *r, const struct raft_message *m);
-/* Passes the rejected AppendEntries result @m to libraft, and has a leader try earlier entries at
- * once (libraft defect D43). */
-void rguard__receive_rejection(struct rguard_libraft *lr, struct raft_message *m);
+
+/* ---- replication.c --------------------------------------------------------------------------- */
+
+/* Gives a leader a tick, and sends the heartbeats that are due. */
+void rguard__replication_tick(struct rguard_libraft *lr);
+/* Notes what the AppendEntries result @m acknowledges, before other workarounds lower that. */
+void rguard__replication_note(struct rguard_libraft *lr, const struct raft_message *m);
+/* Passes the AppendEntries result @m to libraft, and sends what it makes due (libraft defects D29,
+ * D43 and D44). */
+void rguard__replication_receive(struct rguard_libraft *lr, struct raft_message *m);
+/* Keeps libraft from sending the entry that a leader has just appended. */
+void rguard__replication_proposed(const struct raft *r);
+/* Makes the flow to @peer begin anew, at the nextIndex in libraft's progress. */
+void rguard__replication_forget(struct rguard_libraft *lr, uint64_t peer);
 
 /* ---- elections.c ----------------------------------------------------------------------------- */
 
@@ -110,9 +121,8 @@ void rguard__begin_at_snapshot(const struct raft *r, struct raft_append_entries 
  * D26). */
 struct rguard_restart rguard__drop_leftovers(const struct raft *r,
                                              const struct raft_install_snapshot *s);
-/* Makes libraft ignore the rejected AppendEntries result @m if a snapshot is on its way to the
- * sender. It would otherwise send the snapshot again (libraft defect D29). */
-void rguard__ignore_rejection(struct rguard_libraft *lr, struct raft_message *m);
+/* Stops tracking a snapshot to the sender of the AppendEntries result @m, if that answers it. */
+void rguard__install_answered(struct rguard_libraft *lr, const struct raft_message *m);
 /* Takes a snapshot at the applied index. @s supplies the configuration, which this call takes
  * over. */
 void rguard__snapshot_take(struct rguard_libraft *lr, struct raft_snapshot s);

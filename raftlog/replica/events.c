@@ -289,6 +289,7 @@ static void on_timer(void *user, enum rguard_timer which)
             break;
         case RGUARD_TIMER_SOON:
             rguard__sends_failed(rep);
+            rguard__libraft_send_more(&rep->libraft);
             rguard__snapshot_refused(rep);
             rguard__blocked_process(rep);
             rguard__changes_append(rep);

@@ -26,6 +26,10 @@ struct rguard_sending
     struct rguard_sending *next;
 };
 
+static bool may_leave(rguard_replica *rep, const struct raft_message *m);
+static int transmit(rguard_replica *rep, struct raft_message *m, rguard_channel_sent sent,
+                    void *user, unsigned *frames);
+static int send_untracked(rguard_replica *rep, struct raft_message *m);
 static struct rguard_sending *sending_get(rguard_replica *rep);
 static void sending_part_done(void *user, int status);
 static void sending_over(rguard_replica *rep, struct rguard_sending *s, int status);
@@ -37,8 +41,10 @@ int rguard__io_send(struct raft_io *io, struct raft_io_send *req,
 {
     rguard_replica *rep = io->impl;
     struct raft_message m = *message;
-    if (rguard__batch_holds(rep, &m)) {
-        /* An immediate error leaves the peer's progress in libraft as it was. */
+    if (req == NULL) {
+        return rguard__batch_holds(rep, &m) ? RAFT_BUSY : send_untracked(rep, &m);
+    }
+    if (rguard__libraft_replaces(&rep->libraft, &m)) {
         return RAFT_NOCONNECTION;
     }
     struct rguard_sending *s = sending_get(rep);
@@ -46,33 +52,57 @@ int rguard__io_send(struct raft_io *io, struct raft_io_send *req,
         return RAFT_NOMEM;
     }
     *s = (struct rguard_sending){.req = req, .cb = cb, .rep = rep};
-    if (rguard__peer_status(&rep->peers, m.server_id) == RGUARD_PEER_UNKNOWN &&
-        is_too_new(rep, &m)) {
-        /* A heartbeat makes the peer say which release it runs. */
-        m.append_entries.n_entries = 0;
-    }
-    if (m.type == RAFT_IO_TIMEOUT_NOW || !rguard__may_send_to(&rep->peers, m.server_id) ||
-        is_too_new(rep, &m) || rguard__store_vote(rep) != 0 ||
-        (rep->node.muted && !RGUARD_TEST_OFF("mute")) ||
-        RGUARD_FP_IF("raftlog/send", "a message to a peer is dropped instead of being sent")) {
+    if (!may_leave(rep, &m)) {
         sending_over(rep, s, -ENOTCONN);
-        return 0;
-    }
-    if (m.type == RAFT_IO_INSTALL_SNAPSHOT) {
+    } else if (m.type == RAFT_IO_INSTALL_SNAPSHOT) {
         sending_over(rep, s, rguard__sender_begin(rep, m.server_id));
-        return 0;
-    }
-    rguard__floor_check(&rep->peers);
-    rguard__disk_full_outgoing(rep, &m);
-    rguard__libraft_outgoing(&rep->libraft, &m);
-    RGUARD_TEST_ASSERT(!rep->storage.vote_dirty);
-    s->status = rguard__message_send(&rep->peers, &m, sending_part_done, s, &s->parts);
-    if (s->parts == 0) {
-        sending_over(rep, s, -ENOTCONN);
     } else {
-        rguard__symptoms_count(rep, &m, true);
+        s->status = transmit(rep, &m, sending_part_done, s, &s->parts);
+        if (s->parts == 0) {
+            sending_over(rep, s, -ENOTCONN);
+        }
     }
     return 0;
+}
+
+/* Tells whether @m may be sent, after making term and vote durable. */
+static bool may_leave(rguard_replica *rep, const struct raft_message *m)
+{
+    return m->type != RAFT_IO_TIMEOUT_NOW && rguard__may_send_to(&rep->peers, m->server_id) &&
+           !is_too_new(rep, m) && rguard__store_vote(rep) == 0 &&
+           (!rep->node.muted || RGUARD_TEST_OFF("mute")) &&
+           !RGUARD_FP_IF("raftlog/send", "a message to a peer is dropped instead of being sent");
+}
+
+/* Queues the frames of @m, and counts them in @frames. An AppendEntries is refused if its receiver
+ * has no space for any of its entries. */
+static int transmit(rguard_replica *rep, struct raft_message *m, rguard_channel_sent sent,
+                    void *user, unsigned *frames)
+{
+    const bool has_entries = m->type == RAFT_IO_APPEND_ENTRIES && m->append_entries.n_entries > 0;
+    rguard__floor_check(&rep->peers);
+    rguard__disk_full_outgoing(rep, m);
+    if (has_entries && m->append_entries.n_entries == 0) {
+        return -ENOSPC;
+    }
+    rguard__libraft_outgoing(&rep->libraft, m);
+    RGUARD_TEST_ASSERT(!rep->storage.vote_dirty);
+    const int rv = rguard__message_send(&rep->peers, m, sent, user, frames);
+    if (*frames > 0) {
+        rguard__symptoms_count(rep, m, true);
+    }
+    return rv;
+}
+
+/* Sends @m without a callback. Returns 0 if it is queued, or else a libraft error. */
+static int send_untracked(rguard_replica *rep, struct raft_message *m)
+{
+    unsigned frames = 0;
+    if (may_leave(rep, m) && transmit(rep, m, NULL, NULL, &frames) == 0) {
+        return 0;
+    }
+    rep->pending.send_dropped++;
+    return RAFT_NOCONNECTION;
 }
 
 static struct rguard_sending *sending_get(rguard_replica *rep)

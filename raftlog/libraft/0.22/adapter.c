@@ -22,7 +22,7 @@ int rguard__adapter_init(struct rguard_libraft *lr, struct raft_fsm *fsm)
     r->state = RAFT_UNAVAILABLE;
     r->legacy.step_cb = rguard__legacy_stepped;
     raft_set_capacity_threshold(r, 0);         /* replica/disk_full.c handles full disks. */
-    raft_set_max_inflight_entries(r, INT_MAX); /* options.max_inflight_bytes limits this. */
+    raft_set_max_inflight_entries(r, INT_MAX); /* replication.c has its own window. */
     if (getenv("LIBRAFT_TRACE") == NULL) {
         r->tracer = NULL; /* It would format every line, into a buffer shared by all threads. */
     }
@@ -64,7 +64,7 @@ void rguard__libraft_close(struct rguard_libraft *lr, raft_close_cb cb)
 /* ---- a tick ---------------------------------------------------------------------------------- */
 
 /* D33: at every tick a leader gives up on each peer that it has not heard since the last tick.
- * It resends what is in flight, even a snapshot, and then sends nothing for a heartbeat. So this
+ * It sends a snapshot that is on its way again, and steps down without a majority. So this
  * tick makes all peers count as heard; it is used until an election timeout has passed. */
 static void tick_without_giving_up(struct rguard_libraft *lr)
 {
@@ -118,18 +118,6 @@ static bool overrules_committed(const struct raft *r, const struct raft_append_e
     return does;
 }
 
-/* Lowers matchIndex if a peer says that it has less than it has acknowledged. Otherwise libraft
- * would count a negative number of entries in flight, and send no more. */
-static void believe_refusal(const struct raft *r, const struct raft_message *m)
-{
-    const struct raft_append_entries_result *a = &m->append_entries_result;
-    struct raft_progress *p = rguard__peer(r, m->server_id);
-    if (p != NULL && a->term == r->current_term && p->state == RGUARD_PROBE && a->rejected != 0 &&
-        a->rejected == p->next_index - 1) {
-        p->match_index = MIN(p->match_index, MIN(a->rejected - 1, a->last_log_index));
-    }
-}
-
 /* Works around the defects that message @m would hit. Returns false if @m is to be dropped. */
 static bool prepare(struct rguard_libraft *lr, struct raft_message *m)
 {
@@ -140,9 +128,6 @@ static bool prepare(struct rguard_libraft *lr, struct raft_message *m)
             if (!lr->adapter.stale && overrules_committed(r, &m->append_entries)) {
                 rguard__node_die(lr->node, "the leader's log contradicts a committed entry");
             }
-            return true;
-        case RAFT_APPEND_ENTRIES_RESULT:
-            believe_refusal(r, m);
             return true;
         case RAFT_INSTALL_SNAPSHOT:
             /* D34: libraft would crash when the other snapshot is stored. */

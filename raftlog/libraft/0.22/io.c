@@ -17,16 +17,6 @@ static void define_index(const struct rguard_libraft *lr, struct raft_append_ent
     }
 }
 
-/* Rewinds the peer's progress after @m could not be sent. */
-static void take_back_message(const struct raft *r, const struct raft_message *m)
-{
-    struct raft_progress *p = rguard__peer(r, m->server_id);
-    if (p != NULL && m->type == RAFT_APPEND_ENTRIES) {
-        p->next_index = m->append_entries.prev_log_index + 1;
-        p->last_send = RGUARD_RAFT_NEVER;
-    }
-}
-
 /* Messages are dropped during raft_start(), where the only voter would send in a term that it
  * has not won (D16). */
 static int io_send(struct raft_io *io, struct raft_io_send *req, const struct raft_message *message,
@@ -38,7 +28,6 @@ static int io_send(struct raft_io *io, struct raft_io_send *req, const struct ra
         define_index(lr, &m.append_entries_result);
     }
     if (lr->recv_cb == NULL || lr->io.send(&lr->io, req, &m, cb) != 0) {
-        take_back_message(lr->raft, &m);
         cb(req, RAFT_NOCONNECTION);
     }
     return 0;

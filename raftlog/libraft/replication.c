@@ -1,0 +1,435 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Sends a leader's entries to its followers, with flow control. libraft puts all that a follower
+ * lacks into every message, even into each probe (D44), so this file does the sending instead.
+ * libraft is left to count acknowledgements, and to ask for a snapshot when a follower needs an
+ * entry that has left memory.
+ *
+ *                 any success
+ *     probing  ---------------->  streaming      log   ... acked | in flight | next ...
+ *     (empty   <----------------  (pieces, up
+ *     messages)  a rejection, or  to the window)
+ *                a failed send
+ *
+ * A lost message needs no timer. Every later message, and so the next heartbeat, names the entry
+ * before `next`, and the follower rejects it.
+ *
+ * Invariant: between calls, libraft takes each follower that can be served from memory for one that
+ * has just been sent everything. So it never walks a backlog. When it appends an entry by itself,
+ * its AppendEntries is dropped, and only prompts this file to send.
+ *
+ * Invariant: nothing here raises matchIndex, so no decision of this file can commit an entry.
+ *
+ * @source etcd-io/raft tracker/progress.go, for probing and the window.
+ * Tests: tests/unit/test_flow_control.c, test_rejoin.c. */
+#include "raftlog/libraft/workarounds.h"
+
+#include <raftguard/testing.h>
+
+#include <sys/param.h>
+
+/* One message has entries that cost at most this many bytes, or a single entry. */
+#define PIECE (1u << 20)
+/* An entry costs this many bytes beyond its data, which stand for the time to store and apply it. */
+#define ENTRY_COST 128u
+/* The window is set so that a backlog delays other messages by a round trip and this many ms. */
+#define QUEUE_MS 25u
+
+static bool is_served(const struct raft *r, unsigned i);
+static struct rguard_flow *flow_of(struct rguard_libraft *lr, uint64_t peer);
+static bool is_in_memory(const struct raft *r, const struct rguard_flow *f);
+static void show(struct rguard_libraft *lr, const struct rguard_flow *f);
+static void send_due(struct rguard_libraft *lr, uint64_t peer, bool heartbeats);
+static void begin_probing(const struct rguard_libraft *lr, struct rguard_flow *f, raft_index next);
+static void on_success(struct rguard_libraft *lr, struct rguard_flow *f, raft_index has);
+static void on_rejection(struct rguard_libraft *lr, struct rguard_flow *f,
+                         const struct raft_append_entries_result *a);
+
+static void send_to_all(struct rguard_libraft *lr, bool heartbeats)
+{
+    const struct raft *r = lr->raft;
+    lr->replication.continues = false;
+    for (unsigned i = 0; rguard__takes_proposals(r) && i < r->configuration.n; i++) {
+        if (is_served(r, i)) {
+            send_due(lr, r->configuration.servers[i].id, heartbeats);
+        }
+    }
+}
+
+void rguard__libraft_send_all(struct rguard_libraft *lr)
+{
+    send_to_all(lr, true);
+}
+
+void rguard__libraft_send_more(struct rguard_libraft *lr)
+{
+    if (lr->replication.continues) {
+        send_to_all(lr, false);
+    }
+}
+
+void rguard__libraft_send_to(struct rguard_libraft *lr, uint64_t peer)
+{
+    struct rguard_flow *f = flow_of(lr, peer);
+    if (f == NULL) {
+        return;
+    }
+    f->heartbeat_ms = 0;
+    if (is_in_memory(lr->raft, f)) {
+        send_due(lr, peer, true);
+    } else {
+        rguard__peer(lr->raft, peer)->last_send = 0; /* This makes libraft's heartbeat overdue. */
+        rguard__replication_tick(lr);
+    }
+}
+
+bool rguard__libraft_replaces(struct rguard_libraft *lr, const struct raft_message *m)
+{
+    const struct rguard_flow *f =
+        m->type == RAFT_IO_APPEND_ENTRIES ? flow_of(lr, m->server_id) : NULL;
+    if (f == NULL || !is_in_memory(lr->raft, f)) {
+        return false;
+    }
+    send_due(lr, m->server_id, true);
+    return true;
+}
+
+/* An extra tick is harmless, because everything in it goes by the clock. */
+void rguard__replication_tick(struct rguard_libraft *lr)
+{
+    const struct raft *r = lr->raft;
+    for (unsigned i = 0; rguard__takes_proposals(r) && i < r->configuration.n; i++) {
+        show(lr, flow_of(lr, r->configuration.servers[i].id));
+    }
+    lr->tick_cb(&lr->io);
+    send_to_all(lr, true);
+}
+
+void rguard__replication_note(struct rguard_libraft *lr, const struct raft_message *m)
+{
+    const struct raft_append_entries_result *a = &m->append_entries_result;
+    struct rguard_flow *f = a->term == lr->raft->current_term ? flow_of(lr, m->server_id) : NULL;
+    if (f != NULL && a->rejected == 0) {
+        on_success(lr, f, MIN(a->last_log_index, rguard__log_last(lr->raft)));
+    }
+}
+
+void rguard__replication_receive(struct rguard_libraft *lr, struct raft_message *m)
+{
+    struct raft_append_entries_result *a = &m->append_entries_result;
+    const uint64_t peer = m->server_id;
+    struct rguard_flow *f = a->term == lr->raft->current_term ? flow_of(lr, peer) : NULL;
+    if (f != NULL && a->rejected != 0) {
+        on_rejection(lr, f, a);
+        a->rejected = a->last_log_index = 0; /* libraft learns only that the follower lives. */
+    }
+    const bool hurries = f != NULL && f->heartbeat_ms == 0;
+    show(lr, f);
+    lr->recv_cb(&lr->io, m);
+    if (hurries) {
+        rguard__libraft_send_to(lr, peer);
+    } else {
+        send_due(lr, peer, false);
+    }
+}
+
+void rguard__replication_proposed(const struct raft *r)
+{
+    const raft_index last = rguard__log_last(r);
+    for (unsigned i = 0; i < r->configuration.n; i++) {
+        struct raft_progress *p = &r->leader_state.progress[i];
+        p->next_index += p->state == RGUARD_PIPELINE && p->next_index == last;
+    }
+}
+
+void rguard__replication_forget(struct rguard_libraft *lr, uint64_t peer)
+{
+    struct rguard_flow *f = flow_of(lr, peer);
+    if (f != NULL) {
+        f->peer = 0;
+    }
+}
+
+/* ---- the followers --------------------------------------------------------------------------- */
+
+/* Tells whether member @i gets entries. A spare gets none until it is being promoted. */
+static bool is_served(const struct raft *r, unsigned i)
+{
+    const struct raft_server *s = &r->configuration.servers[i];
+    return s->id != r->id && (s->role != RAFT_SPARE || s->id == r->leader_state.promotee_id);
+}
+
+/* Returns the flow to @peer, or NULL unless this node leads and sends it entries. A new flow begins
+ * where libraft would begin, at the end of the log. */
+static struct rguard_flow *flow_of(struct rguard_libraft *lr, uint64_t peer)
+{
+    const struct raft *r = lr->raft;
+    const struct raft_progress *p = rguard__takes_proposals(r) ? rguard__peer(r, peer) : NULL;
+    if (p == NULL || !is_served(r, (unsigned)(p - r->leader_state.progress))) {
+        return NULL;
+    }
+    struct rguard_flow *all = lr->replication.flows;
+    for (struct rguard_flow *f = all; f < all + RGUARD_MAX_MEMBERS; f++) {
+        if (f->peer == peer && f->term == r->current_term) {
+            return f;
+        }
+    }
+    for (struct rguard_flow *f = all; f < all + RGUARD_MAX_MEMBERS; f++) {
+        if (f->term != r->current_term || rguard__peer(r, f->peer) == NULL) {
+            *f = (struct rguard_flow){.peer = peer, .term = r->current_term};
+            begin_probing(lr, f, MAX(p->next_index, p->match_index + 1));
+            return f;
+        }
+    }
+    return NULL;
+}
+
+/* Tells whether the follower is served from the log in memory, and not by a snapshot. Before 0.22,
+ * libraft prefers a snapshot for an empty follower. */
+static bool is_in_memory(const struct raft *r, const struct rguard_flow *f)
+{
+    if (rguard__peer(r, f->peer)->state == RGUARD_SNAPSHOT || f->next <= rguard__log_offset(r)) {
+        return false;
+    }
+    return f->next > 1 ? rguard__log_term(r, f->next - 1) != 0
+                       : rguard__snapshot_index(r) == 0 || RGUARD_LIBRAFT >= 22;
+}
+
+/* Sets libraft's progress for the follower, so that it sends nothing, or asks for a snapshot. */
+static void show(struct rguard_libraft *lr, const struct rguard_flow *f)
+{
+    struct raft_progress *p = f != NULL ? rguard__peer(lr->raft, f->peer) : NULL;
+    if (p == NULL || p->state == RGUARD_SNAPSHOT) {
+        return;
+    }
+    if (is_in_memory(lr->raft, f)) {
+        p->state = RGUARD_PIPELINE;
+        p->next_index = rguard__log_last(lr->raft) + 1;
+        p->last_send = rguard__now(lr->node);
+    } else {
+        p->state = RGUARD_PROBE;
+        p->next_index = MAX(f->next, p->match_index + 1);
+    }
+}
+
+/* ---- the window ------------------------------------------------------------------------------ */
+
+/* No fixed window suits every link. One that keeps a fast link busy holds seconds of a slow one,
+ * and heartbeats wait behind it. So the window is what the follower acknowledges in two idle round
+ * trips and QUEUE_MS. The first round trip keeps the link busy, and the second lets the window grow.
+ * The window stays between a 16th of a piece and 16 pieces. It starts at one piece, or at an eighth
+ * for a follower that is behind. */
+
+static size_t piece_bytes(const struct rguard_libraft *lr)
+{
+    return lr->node->seams.frame_chunk != 0 ? lr->node->seams.frame_chunk : PIECE;
+}
+
+static size_t cost(const struct raft_entry *e)
+{
+    return e->buf.len + ENTRY_COST;
+}
+
+/* Adapts the window to the time that the timed message has taken to be acknowledged. A delay with
+ * little in flight is not due to the window, but to distance or a slow disk. */
+static void adapt_window(const struct rguard_libraft *lr, struct rguard_flow *f)
+{
+    const uint64_t least = piece_bytes(lr) / 16, most = piece_bytes(lr) * 16;
+    const uint64_t delay_ms = rguard__now(lr->node) - f->timed.sent_ms;
+    if (f->timed.in_flight <= 2 * least || delay_ms < f->idle_delay_ms) {
+        f->idle_delay_ms = delay_ms;
+    }
+    const uint64_t allowed_ms = 2 * f->idle_delay_ms + QUEUE_MS;
+    const uint64_t fits = f->timed.in_flight * allowed_ms / MAX(delay_ms, 1);
+    const uint64_t window = MAX(fits, delay_ms <= allowed_ms ? f->window : f->window / 2);
+    f->window = MIN(MAX(window, least), most);
+    f->timed.index = 0;
+}
+
+/* Takes the entries up to @index out of the flight. */
+static void acknowledge(const struct rguard_libraft *lr, struct rguard_flow *f, raft_index index)
+{
+    if (index + 1 >= f->next || f->acked < rguard__log_offset(lr->raft)) {
+        f->in_flight = 0;
+    }
+    for (raft_index i = f->acked + 1; i <= index && f->in_flight > 0; i++) {
+        f->in_flight -= MIN(f->in_flight, cost(rguard__log_entry(lr->raft, i)));
+    }
+    f->acked = index;
+    f->next = MAX(f->next, index + 1);
+    f->moved_ms = rguard__now(lr->node);
+}
+
+/* ---- sending --------------------------------------------------------------------------------- */
+
+static bool may_send_entries(const struct rguard_libraft *lr, const struct rguard_flow *f)
+{
+    return !f->probing && f->next <= rguard__log_last(lr->raft) &&
+           (f->in_flight < f->window || RGUARD_TEST_OFF("flow_window"));
+}
+
+/* Returns how many entries the next message has. They are not copied, so a piece ends where the
+ * log's ring wraps around. Half a window at most lets one piece travel while another is stored. */
+static unsigned piece(const struct rguard_libraft *lr, const struct rguard_flow *f)
+{
+    const struct raft_log *l = RGUARD_RAFT_LOG(lr->raft);
+    const struct raft_entry *e = rguard__log_entry(lr->raft, f->next);
+    const size_t there =
+        MIN(rguard__log_last(lr->raft) + 1 - f->next, (size_t)(l->entries + l->size - e));
+    const size_t limit = MIN(piece_bytes(lr), f->window / 2);
+    unsigned n = 1;
+    for (size_t bytes = cost(e); n < there && (bytes += cost(&e[n])) <= limit;) {
+        n++;
+    }
+    return n;
+}
+
+/* Sends an AppendEntries with up to @n entries. Returns false if none has left. */
+static bool send_entries(struct rguard_libraft *lr, struct rguard_flow *f, unsigned n)
+{
+    const struct raft *r = lr->raft;
+    const struct raft_entry *entries = n > 0 ? rguard__log_entry(r, f->next) : NULL;
+    const struct raft_message m = {
+        .type = RAFT_IO_APPEND_ENTRIES,
+        .server_id = f->peer,
+        .server_address = rguard__conf_address(&r->configuration, f->peer),
+        .append_entries = {.term = r->current_term,
+                           .prev_log_index = f->next - 1,
+                           .prev_log_term = rguard__log_term(r, f->next - 1),
+                           .leader_commit = r->commit_index,
+                           .entries = (struct raft_entry *)(uintptr_t)entries,
+                           .n_entries = n}};
+    const int rv = lr->io.send(&lr->io, NULL, &m, NULL);
+    const uint64_t now = rguard__now(lr->node);
+    if (rv == 0 || (rv != RAFT_BUSY && n == 0)) {
+        f->heartbeat_ms = now + r->heartbeat_timeout;
+    }
+    if (rv != 0 && rv != RAFT_BUSY) {
+        begin_probing(lr, f, f->next);
+    }
+    if (rv != 0 || n == 0 || f->probing) {
+        return rv == 0;
+    }
+    RGUARD_ASSERT(lr->replication.n_left <= n);
+    f->moved_ms = f->in_flight == 0 ? now : f->moved_ms;
+    for (unsigned i = 0; i < lr->replication.n_left; i++) {
+        f->in_flight += cost(&entries[i]);
+    }
+    f->next += lr->replication.n_left;
+    if (f->timed.index == 0) {
+        f->timed.index = f->next - 1;
+        f->timed.sent_ms = now;
+        f->timed.in_flight = f->in_flight;
+    }
+    return true;
+}
+
+/* Sends @peer what its window allows, or else a heartbeat if @heartbeats are wanted and one is due.
+ * Of committed entries it sends one piece in each loop step, so that no step is long. The others do
+ * not wait, because a write or a handover may depend on them. */
+static void send_due(struct rguard_libraft *lr, uint64_t peer, bool heartbeats)
+{
+    const struct raft *r = lr->raft;
+    struct rguard_flow *f = flow_of(lr, peer);
+    show(lr, f);
+    if (f == NULL || !is_in_memory(r, f)) {
+        return;
+    }
+    while (may_send_entries(lr, f) && send_entries(lr, f, piece(lr, f))) {
+        if (f->next <= r->commit_index && may_send_entries(lr, f)) {
+            lr->replication.continues = true;
+            rguard__arm(lr->node, RGUARD_TIMER_SOON, 0);
+            break;
+        }
+    }
+    if (heartbeats && rguard__takes_proposals(r) && rguard__now(lr->node) >= f->heartbeat_ms) {
+        const bool loaded =
+            f->probing && f->next <= rguard__log_last(r) && RGUARD_TEST_OFF("flow_probe");
+        (void)send_entries(lr, f, loaded ? piece(lr, f) : 0);
+    }
+}
+
+/* ---- the follower's answers ------------------------------------------------------------------ */
+
+/* Forgets what is in flight, and what was known of the link. */
+static void begin_probing(const struct rguard_libraft *lr, struct rguard_flow *f, raft_index next)
+{
+    RGUARD_ASSERT(next > 0);
+    f->probing = true;
+    f->next = next;
+    f->acked = next - 1;
+    f->in_flight = 0;
+    f->window = piece_bytes(lr) / (next > lr->raft->commit_index ? 1 : 8);
+    f->timed.index = 0;
+}
+
+/* Notes that the follower has the entries up to @has. It may answer a probe with a lower index than
+ * was probed, since it acknowledges only what it has stored, so any success ends the probing. */
+static void on_success(struct rguard_libraft *lr, struct rguard_flow *f, raft_index has)
+{
+    const struct raft *r = lr->raft;
+    struct raft_progress *p = rguard__peer(r, f->peer);
+    const uint64_t now = rguard__now(lr->node);
+    if (f->probing && f->heartbeat_ms != 0) { /* The probe has measured the round trip. */
+        f->idle_delay_ms = now + r->heartbeat_timeout - f->heartbeat_ms;
+    }
+    f->probing = false;
+    if (p->state == RGUARD_SNAPSHOT && has >= p->snapshot_index) {
+        p->state = RGUARD_PROBE;
+        p->snapshot_index = 0;
+    }
+    if (f->timed.index != 0 && has >= f->timed.index) {
+        adapt_window(lr, f);
+    }
+    if (has > f->acked) {
+        acknowledge(lr, f, has);
+    } else if (f->in_flight > 0 && now - f->moved_ms >= r->election_timeout &&
+               !RGUARD_TEST_OFF("flow_reopen")) {
+        /* The follower accepts heartbeats, so the entries have arrived. One that has lost data
+         * acknowledges none that is uncommitted, and may need more before any can be committed. */
+        acknowledge(lr, f, f->next - 1);
+        f->window = MAX(f->window, piece_bytes(lr));
+    }
+}
+
+/* Returns the index to try after a probe at @f->next was rejected by a follower whose log ends at
+ * @last. libraft goes back by one entry for each heartbeat, so a former leader with 100 stale
+ * entries would stay behind for 100 heartbeats (D43). Here the distance from the start of this term
+ * doubles each time. To go back too far costs little: the follower skips the entries that it has. */
+static raft_index earlier(const struct rguard_libraft *lr, const struct rguard_flow *f,
+                          raft_index last)
+{
+    const struct raft *r = lr->raft;
+    const raft_index next = f->next - 1;
+    /* The entry before the next one has to be in the log, or the follower would get a snapshot. */
+    const raft_index lowest =
+        MAX(rguard__peer(r, f->peer)->match_index, rguard__log_offset(r) + 1) + 1;
+    if (last + 1 < next || next <= lowest || next >= lr->barrier_index || RGUARD_TEST_OFF("d43")) {
+        return MIN(next, last + 1);
+    }
+    return next - MIN(lr->barrier_index - next, next - lowest);
+}
+
+/* Goes back to where the follower's log may match, and makes a probe due at once. Rejections say
+ * nothing while a snapshot is on its way: libraft would take that of a heartbeat for a refusal of
+ * the snapshot, and send another copy (D29). */
+static void on_rejection(struct rguard_libraft *lr, struct rguard_flow *f,
+                         const struct raft_append_entries_result *a)
+{
+    struct raft_progress *p = rguard__peer(lr->raft, f->peer);
+    const raft_index last = MIN(a->last_log_index, a->rejected - 1);
+    bool hurries = !RGUARD_TEST_OFF("d43");
+    if (p->state == RGUARD_SNAPSHOT || (f->probing && a->rejected != f->next - 1)) {
+        return;
+    }
+    if (f->probing) {
+        begin_probing(lr, f, earlier(lr, f, last));
+        /* A follower of release 0.1 does not announce that it has lost its data. */
+        p->match_index = MIN(p->match_index, f->next - 1);
+    } else {
+        begin_probing(lr, f, MAX(MIN(f->next, last + 1), p->match_index + 1));
+        /* A follower that keeps dropping the same message gets it only once a heartbeat. */
+        hurries = hurries && f->next != f->rewound;
+        f->rewound = f->next;
+    }
+    f->heartbeat_ms = hurries ? 0 : f->heartbeat_ms;
+}
