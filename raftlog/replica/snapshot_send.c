@@ -352,18 +352,6 @@ static void make_another(const struct rguard_snapshot_sender *snd)
     }
 }
 
-/* Makes libraft ask the follower where its log ends. libraft starts from entry 1, and so from a
- * snapshot, with a peer that it could not reach. But no snapshot is stored while digests are
- * disputed, and that peer may be needed to decide the dispute. */
-static void try_the_log(const struct rguard_snapshot_sender *snd)
-{
-    rguard_replica *rep = snd->rep;
-    if (rep->peers.confirmation.disputed && rguard__progress(rep->raft, snd->peer).next == 1 &&
-        !RGUARD_TEST_OFF("try_the_log")) {
-        rguard__forget_progress(&rep->libraft, snd->peer);
-    }
-}
-
 /* Offers or sends the snapshot that the worker has opened, unless it is not fit to be sent. */
 static void opened(struct rguard_snapshot_sender *snd)
 {
@@ -375,9 +363,6 @@ static void opened(struct rguard_snapshot_sender *snd)
     const bool bad = snd->note.why != 0 || !usable;
     rep->transfers.verify_next = bad || (rep->transfers.verify_next && !snd->verifies);
     *(snd->fills != 0 ? &rep->transfers.fill_awaited : &rep->transfers.awaited) = !usable;
-    if (!usable && rep->divergence.withheld == 0 && snd->fills == 0) {
-        try_the_log(snd);
-    }
     if (bad) {
         make_another(snd);
     }

@@ -267,7 +267,7 @@ static void wrong_content(void **state)
     (void)state;
     found("wrong_snapshot", "vouch", SAFETY);
     found("wrong_snapshot", "tie", SAFETY);
-    found("third_decides", "try_the_log" LAGS, LIVENESS);
+    expect(GREEN, "", "--schedule tests/sim/schedules/third_decides.sched");
     found("lagging_voter", "lagging_voter" LAGS, SAFETY);
     found("later_dispute", "later_dispute", SAFETY);
     found("new_voter", "new_voter", SAFETY);
