@@ -73,6 +73,17 @@ void rguard__write_buffer_done(struct write_buffer *p, int status)
     }
 }
 
+void rguard__tell_senders(struct transport *c)
+{
+    struct write_buffer *next = c->written;
+    c->written = NULL;
+    c->written_end = &c->written;
+    for (struct write_buffer *p = next; p != NULL; p = next) {
+        next = p->next;
+        rguard__write_buffer_done(p, 0);
+    }
+}
+
 static void on_socket_closed(uv_handle_t *h)
 {
     struct connection *conn = h->data;
@@ -82,6 +93,7 @@ static void on_socket_closed(uv_handle_t *h)
         conn->redial(conn);
         return;
     }
+    rguard__tell_senders(c);
     while (conn->waiting != NULL) {
         struct write_buffer *p = conn->waiting;
         conn->waiting = p->next;

@@ -80,13 +80,45 @@ static void on_written(uv_write_t *req, int status)
     }
 }
 
-/* Passes the first @len bytes of the buffer to libuv. */
-static bool write_first(struct write_buffer *p, size_t len)
+/* Writes the first @len bytes of the buffer. A queued write costs libuv one or two further system
+ * calls, so the end of a frame is first offered to the socket directly. If that takes all of it,
+ * the buffer is not left writing. */
+static bool write_first(struct write_buffer *p, size_t len, bool is_end)
 {
     RGUARD_ASSERT(!p->writing && len <= p->cap);
+    uv_stream_t *stream = (uv_stream_t *)&p->connection->tcp;
     uv_buf_t buf = uv_buf_init((char *)p->bytes, (unsigned)len);
-    p->writing = uv_write(&p->req, (uv_stream_t *)&p->connection->tcp, &buf, 1, on_written) == 0;
+    const int taken = is_end ? uv_try_write(stream, &buf, 1) : 0;
+    if (taken > 0 && (size_t)taken == len) {
+        return true;
+    }
+    if (taken > 0) {
+        buf = uv_buf_init(buf.base + taken, (unsigned)(len - (size_t)taken));
+    }
+    p->writing = uv_write(&p->req, stream, &buf, 1, on_written) == 0;
     return p->writing;
+}
+
+static void on_tell_senders(uv_idle_t *idle)
+{
+    uv_idle_stop(idle);
+    rguard__tell_senders(idle->data);
+}
+
+/* Ends a frame that the socket has taken at once. Its sender expects no callback yet. */
+static void written_at_once(struct write_buffer *p)
+{
+    struct transport *c = p->connection->c;
+    if (p->sent == NULL) {
+        rguard__write_buffer_done(p, 0);
+        return;
+    }
+    if (!c->closing) {
+        uv_idle_start(&c->tell_senders, on_tell_senders);
+    }
+    p->next = NULL;
+    *c->written_end = p;
+    c->written_end = &p->next;
 }
 
 /* Writes bytes that TLS has produced by itself, such as a handshake message or an alert. */
@@ -98,7 +130,7 @@ static bool emit_alone(struct connection *conn, const void *bytes, size_t len)
     }
     conn->replied = true;
     memcpy(p->bytes, bytes, len);
-    if (!write_first(p, len)) {
+    if (!write_first(p, len, false)) {
         rguard__write_buffer_done(p, UV_EPIPE);
         return false;
     }
@@ -127,7 +159,7 @@ static bool write_slice(struct connection *conn, struct write_buffer *p)
 {
     if (conn->c->tls == NULL) {
         p->text = p->end;
-        return write_first(p, p->end);
+        return write_first(p, p->end, true);
     }
     RGUARD_ASSERT(conn->encrypting == NULL);
     const uint8_t *text = p->bytes + p->text;
@@ -137,7 +169,7 @@ static bool write_slice(struct connection *conn, struct write_buffer *p)
     conn->encrypting = p;
     bool encrypted = rguard__session_write(&conn->session, text, len);
     conn->encrypting = NULL;
-    return encrypted && write_first(p, p->wire);
+    return encrypted && write_first(p, p->wire, p->text == p->end);
 }
 
 /* Writes the waiting frames in order, until one has to wait for the write of its previous slice. */
@@ -150,6 +182,9 @@ static void flush(struct connection *conn)
             break_off(conn);
         } else if (p->text == p->end) {
             conn->waiting = p->next;
+            if (!p->writing) {
+                written_at_once(p);
+            }
         }
     }
     if (conn->waiting == NULL) {

@@ -361,6 +361,7 @@ static void transport_close(struct rguard_channel *base, void (*closed)(void *),
     c->credentials = NULL;
     rguard__transport_unlisten(c);
     uv_close((uv_handle_t *)&c->udp, embedded_closed);
+    uv_close((uv_handle_t *)&c->tell_senders, embedded_closed);
     if (c->polling) {
         uv_close((uv_handle_t *)&c->poll, embedded_closed);
     }
@@ -450,6 +451,7 @@ static int find_self(struct transport *c, char *errmsg, size_t cap)
 static int prepare(struct transport *c, char *errmsg, size_t cap)
 {
     c->base.ops = &ops;
+    c->written_end = &c->written;
     c->cfg.bind = c->cfg.bind != NULL ? c->cfg.bind : c->cfg.address;
     c->cfg.timeout_ms = c->cfg.timeout_ms != 0 ? c->cfg.timeout_ms : TIMEOUT_MS;
     FOR_EACH_PEER_SLOT (p, c) {
@@ -467,8 +469,9 @@ static int open_handles(struct transport *c)
 {
     uv_tcp_init(c->loop, &c->listener);
     uv_udp_init(c->loop, &c->udp);
-    c->listener.data = c->udp.data = c;
-    c->refs = 2;
+    uv_idle_init(c->loop, &c->tell_senders);
+    c->listener.data = c->udp.data = c->tell_senders.data = c;
+    c->refs = 3;
     for_each_timer(c, open_timer);
     if (c->cfg.address == NULL) {
         return 0;

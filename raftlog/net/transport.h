@@ -171,6 +171,10 @@ struct transport
     struct own_probe probe;
     struct connection *connections; /* This lists all connections, oldest first. */
     struct write_buffer *free_buffers;
+    /* The sockets have taken these frames at once. The handle tells their senders, oldest first.
+     * It runs once before each poll, so a sender that sends again cannot keep the loop from polling. */
+    struct write_buffer *written, **written_end;
+    uv_idle_t tell_senders;
     /* Row 0 has the recent warnings about peers, and row 1 those about unidentified incoming
      * connections. */
     struct warning warnings[2][MAX_WARNINGS];
@@ -233,6 +237,8 @@ void rguard__connection_fail(struct connection *conn, const char *why);
 void rguard__connection_reject(struct connection *conn, const char *why);
 /* Recycles the buffer of an outgoing frame, and reports @status to its sender. */
 void rguard__write_buffer_done(struct write_buffer *p, int status);
+/* Reports success to the senders of all frames in c->written. */
+void rguard__tell_senders(struct transport *c);
 
 /* ---- connection_io.c ------------------------------------------------------------------------- */
 /* Queues a frame with the type, receiver and cluster of @f, and the body in @iov. The frame waits
