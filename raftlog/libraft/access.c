@@ -126,7 +126,8 @@ bool rguard__revives_entry_in_use(const struct raft *r, const struct raft_append
     if (a->term < r->current_term || RGUARD_TEST_OFF("d27")) {
         return false;
     }
-    for (unsigned i = 0; i < a->n_entries; i++) {
+    /* Only a later leader can have truncated an entry, so none of the sender's own term comes back. */
+    for (unsigned i = 0; i < a->n_entries && a->entries[i].term < a->term; i++) {
         raft_index index = a->prev_log_index + 1 + i;
         if (index > rguard__log_offset(r) && rguard__log_term(r, index) != a->entries[i].term &&
             is_referenced(RGUARD_RAFT_LOG(r), index, a->entries[i].term)) {

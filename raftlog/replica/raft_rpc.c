@@ -4,8 +4,8 @@
  * Invariant: no message leaves before term and vote are durable, and none leaves or reaches libraft
  * while the replica is contained.
  *
- * libraft hears the outcome of a send from the loop, and not at once, because version 0.15 frees an
- * AppendEntries twice if the answer to it cannot be sent. */
+ * libraft is never told at once that a send has failed, because version 0.15 frees an AppendEntries
+ * twice if the answer to it cannot be sent. */
 #include "raftlog/replica/replica.h"
 
 #include <raftguard/failpoint.h>
@@ -43,6 +43,12 @@ int rguard__io_send(struct raft_io *io, struct raft_io_send *req,
     struct raft_message m = *message;
     if (req == NULL) {
         return rguard__batch_holds(rep, &m) ? RAFT_BUSY : send_untracked(rep, &m);
+    }
+    if (m.type == RAFT_IO_APPEND_ENTRIES_RESULT) {
+        /* The callback only frees the request, and to run it later would cost a loop step. */
+        (void)send_untracked(rep, &m);
+        cb(req, 0);
+        return 0;
     }
     if (rguard__libraft_replaces(&rep->libraft, &m)) {
         return RAFT_NOCONNECTION;
