@@ -305,6 +305,37 @@ static void a_mark_from_before_a_cut_is_ignored(void **state)
     assert_int_equal(verify(f).last_index, 5);
 }
 
+/* Stores a vote while the mark for a segment's first batch is being written, and appends. */
+static int vote_beside_a_mark(struct fixture *f)
+{
+    struct outcome o = {0, -1};
+    uint8_t *data[2];
+    empty_dir(f->dir);
+    f->backend = "sync";
+    rguard_wal *w = open_untimed(f);
+    append_range(w, 1, PER_SEGMENT, 1, LEN, 1);
+    idle(w);
+    assert_int_equal(queue_record(w, PER_SEGMENT + 1, 1, LEN, &data[0], &o), 0);
+    rguard__wal_submit(w, false);
+    assert_int_equal(w->disk->ops->process(w->disk, 0), 1);
+    rguard__wal_high_water_step(w);
+    assert_true(w->high_water.blocks_batches);
+    assert_int_equal(rguard_wal_meta_set(w, 2, 1), 0);
+    assert_int_equal(queue_record(w, PER_SEGMENT + 2, 2, LEN, &data[1], &o), 0);
+    rguard__wal_resume(w); /* A step of the event loop finds the mark still in flight. */
+    rguard__wal_submit(w, false);
+    const int rc = rguard_wal_close(w);
+    free(data[0]);
+    free(data[1]);
+    return rc == 0 && o.calls == 2 && o.status == 0;
+}
+
+static void a_vote_does_not_start_a_batch_beside_a_mark(void **state)
+{
+    assert_int_equal(vote_beside_a_mark(*state), 1);
+    assert_int_equal(in_child_without("mark_in_flight", vote_beside_a_mark, *state), 0);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -316,6 +347,7 @@ int main(void)
         T(a_peer_refills_a_short_segment),
         T(an_idle_log_writes_nothing),
         T(an_append_does_not_wait_for_a_mark),
+        T(a_vote_does_not_start_a_batch_beside_a_mark),
         T(a_damaged_mark_is_a_warning_and_is_replaced),
         T(the_scrub_replaces_a_lost_mark),
         T(what_the_scrub_has_found_is_found_again_after_a_crash),

@@ -8,7 +8,7 @@
  * A mark is written by the disk's worker thread, 100 ms after the first batch that it does not
  * cover. Appends do not wait for it, and an idle log writes none. The exception is the first batch
  * of a segment: it is acknowledged only when the mark has passed it, so a missing file is always
- * seen.
+ * seen. No batch is in flight meanwhile, so that mark is written as batches are, without the worker.
  *
  * A mark counts only while the metadata has the generation that the mark names. Every later
  * generation has an acked_lsn that is at least as high, unless the log was cut on purpose. So a cut
@@ -39,6 +39,9 @@ void rguard__wal_high_water_raise(rguard_wal *w, uint64_t lsn)
 
 bool rguard__wal_high_water_is_urgent(const rguard_wal *w)
 {
+    if (w->high_water.blocks_batches && !RGUARD_TEST_OFF("mark_in_flight")) {
+        return true; /* A vote may have proved as much meanwhile, but the write goes on. */
+    }
     if (!is_behind(w)) {
         return false;
     }
@@ -95,12 +98,17 @@ static void postpone(rguard_wal *w)
     w->high_water.due_ms = rguard__wal_now_ms(w) + (idle > INTERVAL_MS ? idle : INTERVAL_MS);
 }
 
+static uint64_t slot_offset(const struct wal_high_water *m)
+{
+    return WAL_META_BYTES + m->slot * WAL_BLOCK;
+}
+
 /* Writes the high-water mark to the file `meta`. This function runs on the worker thread. */
 static int write_mark(void *user)
 {
     const rguard_wal *w = user;
     return w->disk->ops->write(w->disk, w->meta_file, w->high_water.block, WAL_BLOCK,
-                               WAL_META_BYTES + w->high_water.slot * WAL_BLOCK);
+                               slot_offset(&w->high_water));
 }
 
 static void on_written(void *user, int status)
@@ -108,7 +116,7 @@ static void on_written(void *user, int status)
     rguard_wal *w = user;
     struct wal_high_water *m = &w->high_water;
     RGUARD_ASSERT(m->running);
-    m->running = false;
+    m->running = m->blocks_batches = false;
     if (status != 0) {
         /* The file of an older release has no blocks for marks, and the disk may be full. A new
          * generation of the metadata proves as much as a mark, and its blocks exist. */
@@ -129,6 +137,11 @@ static void start(rguard_wal *w)
     m->running = true;
     postpone(w);
     const struct rguard_disk_ops *ops = w->disk->ops;
+    if (w->batch_waits && ops->write_start(w->disk, w->meta_file, m->block, WAL_BLOCK,
+                                           slot_offset(m), on_written, w) == 0) {
+        m->blocks_batches = true;
+        return;
+    }
     if (ops->background == NULL || ops->background(w->disk, write_mark, on_written, w) != 0) {
         on_written(w, write_mark(w));
     }

@@ -23,6 +23,8 @@ struct wal_high_water
     /* True while a high-water mark is being written. `slot`, `block` and the open file then belong
      * to the worker thread. */
     bool running;
+    /* True while that write is the disk's one asynchronous write, so that no batch can start. */
+    bool blocks_batches;
     /* The log offset (LSN) in the high-water mark that is being written from `block`. */
     uint64_t writing;
     uint8_t *block;
