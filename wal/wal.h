@@ -176,7 +176,8 @@ RGUARD_API int rguard_wal_open(const char *dir, const struct rguard_wal_options 
 
 /* Waits for all queued appends, records a clean close on disk if all went well, and frees @w, which
  * may be NULL. Outstanding callbacks run, with RGUARD_ECANCELED only if the log is poisoned.
- * Appends that those callbacks make are refused with RGUARD_ESTATE.
+ * Appends that those callbacks make are refused with RGUARD_ESTATE. The unused part of each reused
+ * segment is zeroed, which costs four syncs.
  *
  *   RGUARD_ESTATE        called from a callback; nothing happens
  *   any other error      the reason why the close was not clean */
@@ -248,8 +249,9 @@ RGUARD_API void rguard_wal_hold(rguard_wal *w, uint64_t index);
 RGUARD_API int rguard_wal_truncate_suffix(rguard_wal *w, uint64_t from_index);
 
 /* Compacts the log: durably drops the records up to and including @upto_index. Segments that become
- * free are recycled or removed in the background, at the latest by the close; other dropped records
- * stay on disk but cannot be read. The call costs a flush, callbacks included, and about 0.4 ms.
+ * free are reused or removed in the background. Their bytes stay on disk until they are
+ * overwritten, or at the latest until the close; other dropped records stay on disk but cannot be
+ * read. The call costs a flush, callbacks included, and about 0.4 ms.
  *
  *   -EINVAL              above the last index
  *   RGUARD_EBUSY         the log waits for descriptors or memory, or a full disk holds up that

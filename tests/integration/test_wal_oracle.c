@@ -151,7 +151,8 @@ int main(void)
         {"drop_corrupt", "single", 100},    {"acked_lsn", "single", 100},
         {"wal_crc", "single", 100},         {"wal_crc", "scrub", 100},
         {"repair_identity", "single", 500}, {"high_water", "single", 5000},
-        {"newest_segment", "single", 5000}, {"short_segment", "single", 5000}};
+        {"newest_segment", "single", 5000}, {"short_segment", "single", 5000},
+        {"stale_is_blank", "crash", 20}};
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(power_failures),
         cmocka_unit_test(faults_at_rest),
@@ -169,6 +170,7 @@ int main(void)
         {"planted_high_water", red, NULL, NULL, &bugs[9]},
         {"planted_newest_segment", red, NULL, NULL, &bugs[10]},
         {"planted_short_segment", red, NULL, NULL, &bugs[11]},
+        {"planted_stale_is_blank", red, NULL, NULL, &bugs[12]},
         cmocka_unit_test(replays),
         cmocka_unit_test(usage),
     };

@@ -70,6 +70,7 @@ static void on_event(void *user, const struct sim_event *event)
 {
     struct trace *t = user;
     model_event(t->model, event);
+    model_reuse(t->model, t->life.disk, event);
     t->events++;
     if (t->why[0] == '\0' && sim_below(&t->random, 16) < t->density) {
         crash_here(t);
@@ -112,6 +113,12 @@ static int trace_life(struct trace *t, bool last, bool errors)
     l->segment_bytes = (4 + sim_below(&t->random, 8)) * WAL_BLOCK;
     l->steps = 4 + (unsigned)sim_below(&t->random, 24);
     l->close = sim_below(&t->random, 3) == 0;
+    l->compacting = 0;
+    if (sim_below(&t->random, t->density > 0 ? 8 : 3) == 0) {
+        l->segment_bytes = (8 + sim_below(&t->random, 4)) * WAL_BLOCK;
+        l->compacting = 16;
+        l->steps = l->compacting + l->steps / 2;
+    }
     l->quiet = last && t->density == 0;
     l->print = t->run->print;
     l->lived = 0;
@@ -120,7 +127,7 @@ static int trace_life(struct trace *t, bool last, bool errors)
         l->steps = t->run->steps - t->run->steps_made;
     }
     t->events = 0;
-    t->fork_at = last ? 0 : 1 + sim_below(&t->random, 60);
+    t->fork_at = last ? 0 : 1 + sim_below(&t->random, l->compacting > 0 ? 240 : 60);
     sim_disk_watch(l->disk, on_event, t);
     sim_disk_unplan(l->disk);
     if (errors) {

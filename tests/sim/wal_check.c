@@ -6,8 +6,8 @@
  *     If the log opens, it is in some state k of the model:
  *       - Every record of that state reads back as it was appended.
  *       - The state has everything acknowledged. The exception is that batch k + 1 was hit,
- *         nothing intact proves more than k, and either the damage is zeros, as a torn write
- *         leaves, and the verdict is TORN_TAIL, or nothing at all is left of the batch.
+ *         nothing intact proves more than k, and either the damaged sectors are blank, as a torn
+ *         write leaves them, and the verdict is TORN_TAIL, or nothing at all is left of it.
  *       - The high-water mark counts as proof, and a batch that was cut off is never excused.
  *     If the log is refused:
  *       - Not one byte has changed, and something that matters was hit.
@@ -171,22 +171,27 @@ int check_stale(struct sim_disk *disk, const struct model *m, uint64_t random, s
  * checksums that show which of its sectors are corrupt. */
 enum { SOMETHING_LEFT = 1, CRCS_LEFT = 2 };
 
-static uint8_t left_of(const struct sim_disk *disk, const struct model_batch *b)
+static uint8_t left_of(const struct sim_disk *before, const struct sim_disk *disk,
+                       const struct model *m, const struct model_batch *b)
 {
     size_t size;
+    const uint8_t *intact = sim_file(before, b->file, &size);
+    const uint8_t *stale = intact != NULL ? model_stale(m, intact, size) : NULL;
     const uint8_t *data = sim_file(disk, b->file, &size);
     if (data == NULL || b->offset >= size) {
         return 0;
     }
     size_t len = b->offset + b->length > size ? size - (size_t)b->offset : b->length;
     size_t array = WAL_BATCH_HEAD + b->length / WAL_SECTOR * sizeof(uint32_t);
-    bool crcs = array <= len;
-    data += b->offset;
-    for (size_t at = 0; at < array && crcs; at += WAL_SECTOR) {
-        crcs = !rguard__wal_is_zero(data + at, WAL_SECTOR);
+    bool crcs = array <= len, something = false;
+    for (size_t at = 0; at < len; at += WAL_SECTOR) {
+        const uint8_t *sector = data + b->offset + at;
+        const bool blank = len - at < WAL_SECTOR ? rguard__wal_is_zero(sector, len - at)
+                                                 : fault_is_blank(sector, stale, b->offset + at);
+        crcs = crcs && !(blank && at < array);
+        something = something || !blank;
     }
-    return (uint8_t)((rguard__wal_is_zero(data, len) ? 0 : SOMETHING_LEFT) |
-                     (crcs ? CRCS_LEFT : 0));
+    return (uint8_t)((something ? SOMETHING_LEFT : 0) | (crcs ? CRCS_LEFT : 0));
 }
 
 /* Returns true if the faults excuse an older vote: both copies of the newest generation are gone,
@@ -332,7 +337,7 @@ int check_damage(const struct sim_disk *before, struct sim_disk *after, const st
     bool old_votes = votes_rolled_back(after, m, &d, n);
     uint8_t left[MODEL_BATCHES];
     for (uint32_t i = 0; i < m->durable; i++) {
-        left[i] = d.hit[i] ? left_of(after, &m->batches[i]) : 0;
+        left[i] = d.hit[i] ? left_of(before, after, m, &m->batches[i]) : 0;
     }
     if (sim_below(&random, 8) == 0 && check_untouched(after, random, why, why_len) != 0) {
         return -1;

@@ -115,10 +115,21 @@ struct fault fault_random(const struct sim_disk *disk, const struct model *m, ui
     return f;
 }
 
-/* Restores what was there before a write: zeros, or an older generation of a metadata slot. */
-static void undo_write(uint8_t *data, const struct fault *f, const struct model *m)
+/* Restores @len bytes at @offset to what the file held before: @stale, or else zeros. */
+static void revert(uint8_t *data, const uint8_t *stale, uint64_t offset, uint64_t len)
 {
-    memset(data + f->offset, 0, f->len);
+    if (stale != NULL) {
+        memcpy(data + offset, stale + offset, len);
+    } else {
+        memset(data + offset, 0, len);
+    }
+}
+
+/* Restores what was there before a write: zeros, the former contents of a reused segment, or an
+ * older generation of a metadata slot. */
+static void undo_write(uint8_t *data, size_t size, const struct fault *f, const struct model *m)
+{
+    revert(data, model_stale(m, data, size), f->offset, f->len);
     if (strcmp(f->file, "meta") == 0 && f->len == WAL_BLOCK && f->offset < WAL_META_BYTES) {
         uint32_t slot = (uint32_t)(f->offset / WAL_BLOCK), n = m->metas.n;
         for (uint32_t i = n; i-- > 0;) {
@@ -143,14 +154,13 @@ static void copy_to(struct sim_disk *disk, const struct fault *f, const uint8_t 
 }
 
 static void apply_moves(struct sim_disk *disk, const struct model *m, const struct fault *f,
-                        uint8_t *data)
+                        uint8_t *data, size_t size)
 {
     uint8_t *saved = malloc(f->len + 1);
-    size_t size;
     RGUARD_ASSERT(saved != NULL);
     memcpy(saved, data + f->offset, f->len);
     if (f->kind == FAULT_MISDIRECTED) {
-        undo_write(data, f, m);
+        undo_write(data, size, f, m);
     }
     const uint8_t *other = sim_file(disk, f->file2, &size);
     if (f->kind == FAULT_SWAPPED && other != NULL && f->offset2 + f->len <= size) {
@@ -185,19 +195,19 @@ void fault_apply(struct sim_disk *disk, const struct model *m, const struct faul
             memset(data + f->offset, 0, f->len);
             break;
         case FAULT_LOST:
-            undo_write(data, f, m);
+            undo_write(data, size, f, m);
             break;
         case FAULT_TORN:
             for (uint64_t at = 0; at + SECTOR <= f->len; at += SECTOR) {
                 if (sim_below(&random, 2) == 0) {
-                    memset(data + f->offset + at, 0, SECTOR);
+                    revert(data, model_stale(m, data, size), f->offset + at, SECTOR);
                 }
             }
             break;
         case FAULT_MISDIRECTED:
         case FAULT_COPIED:
         case FAULT_SWAPPED:
-            apply_moves(disk, m, f, data);
+            apply_moves(disk, m, f, data, size);
             break;
         case FAULT_BAD_SECTOR:
             sim_disk_bad_sectors(disk, f->file, f->offset, f->len);
@@ -239,6 +249,12 @@ void fault_print(const struct fault *f)
 
 /* ---- damage ---- */
 
+bool fault_is_blank(const uint8_t *sector, const uint8_t *stale, size_t offset)
+{
+    return rguard__wal_is_zero(sector, SECTOR) ||
+           (stale != NULL && memcmp(sector, stale + offset, SECTOR) == 0);
+}
+
 static void hit_meta(struct damage *d, uint64_t offset)
 {
     uint64_t slot = offset / WAL_BLOCK;
@@ -250,7 +266,7 @@ static void hit_meta(struct damage *d, uint64_t offset)
 }
 
 static void hit_sector(struct damage *d, const struct model *m, const char *file, size_t size,
-                       uint64_t offset, bool zero)
+                       uint64_t offset, bool blank)
 {
     if (strcmp(file, "meta") == 0) {
         hit_meta(d, offset);
@@ -268,7 +284,7 @@ static void hit_sector(struct damage *d, const struct model *m, const char *file
         if (offset >= b->offset && offset < b->offset + b->length && strcmp(file, b->file) == 0) {
             d->hit[i] = true;
             d->headers[i] = d->headers[i] || offset == b->offset;
-            d->rotten[i] = d->rotten[i] || !zero;
+            d->rotten[i] = d->rotten[i] || !blank;
             return;
         }
     }
@@ -283,11 +299,12 @@ static void compare_file(struct damage *d, const struct model *m, const char *fi
                          const uint8_t *x, size_t nx, const uint8_t *y, size_t ny)
 {
     static const uint8_t zeros[SECTOR];
+    const uint8_t *stale = model_stale(m, x, nx);
     d->files = d->files || nx != ny || y == NULL;
     for (size_t at = 0; at < nx; at += SECTOR) {
         const uint8_t *now = at + SECTOR <= ny ? y + at : zeros;
         if (memcmp(x + at, now, SECTOR) != 0) {
-            hit_sector(d, m, file, nx, at, memcmp(now, zeros, SECTOR) == 0);
+            hit_sector(d, m, file, nx, at, fault_is_blank(now, stale, at));
         }
     }
     for (uint32_t i = 0; i < m->durable && ny >= SECTOR && ny < nx; i++) {

@@ -46,6 +46,9 @@ void fault_apply(struct sim_disk *disk, const struct model *m, const struct faul
 /* Prints one line about @f to stdout. */
 void fault_print(const struct fault *f);
 
+/* Returns true if @sector is zero, or what lies at @offset of @stale (see model_stale()). */
+bool fault_is_blank(const uint8_t *sector, const uint8_t *stale, size_t offset);
+
 /* This struct says what the faults have changed, found by comparing the disk before and after. */
 struct damage
 {
@@ -60,7 +63,7 @@ struct damage
     bool files;       /* A file has appeared, disappeared or changed its size. */
     bool hit[MODEL_BATCHES];
     bool headers[MODEL_BATCHES]; /* The batch's first sector has changed. */
-    bool rotten[MODEL_BATCHES];  /* Part of the batch has changed to something other than zeros. */
+    bool rotten[MODEL_BATCHES];  /* A sector of the batch has changed, and is not blank. */
     /* The batch's file still has a header, and ends before the batch does. */
     bool cut[MODEL_BATCHES];
     bool unreadable;

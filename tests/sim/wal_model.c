@@ -184,6 +184,33 @@ void model_event(struct model *m, const struct sim_event *e)
     }
 }
 
+void model_reuse(struct model *m, const struct sim_disk *disk, const struct sim_event *e)
+{
+    struct wal_segment_header h;
+    size_t size;
+    if (e->op != SIM_WRITE || e->done || e->offset != 0 ||
+        rguard__wal_segment_check(e->buf, &h) != WAL_HEADER_OK || h.version != WAL_REUSED ||
+        h.sequence == rguard__wal_segment_parse(e->file)) {
+        return;
+    }
+    const uint8_t *data = sim_file(disk, e->file, &size);
+    struct model_reused *r = &m->reused[m->n_reused++ % MODEL_REUSED];
+    RGUARD_ASSERT(data != NULL && size <= sizeof r->stale);
+    r->header = h;
+    memcpy(r->stale, data, size);
+}
+
+const uint8_t *model_stale(const struct model *m, const uint8_t *file, size_t size)
+{
+    for (uint32_t i = m->n_reused; i-- > 0 && i + MODEL_REUSED >= m->n_reused;) {
+        const struct model_reused *r = &m->reused[i % MODEL_REUSED];
+        if (size == r->header.bytes && memcmp(file, &r->header, sizeof r->header) == 0) {
+            return r->stale;
+        }
+    }
+    return NULL;
+}
+
 /* ---- what is promised ---- */
 
 void model_contents(const struct model *m, uint32_t serial, uint8_t *buf)
@@ -191,6 +218,10 @@ void model_contents(const struct model *m, uint32_t serial, uint8_t *buf)
     const struct model_record *r = &m->records[serial];
     if (serial % 7 == 3) {
         memset(buf, 0, r->len); /* Some records are all zeros, like unwritten space. */
+        return;
+    }
+    if (serial % 7 == 5) {
+        memset(buf, 'x', r->len); /* Some sectors are the same as the stale ones below them. */
         return;
     }
     uint64_t state = sim_fork(r->index, serial ^ r->term << 32);

@@ -17,6 +17,7 @@
 #define MODEL_INDEXES 512u
 #define MODEL_BATCHES 256u
 #define MODEL_METAS   256u
+#define MODEL_REUSED  3u
 
 struct model_record
 {
@@ -50,6 +51,13 @@ struct model_meta
     uint32_t acked;   /* This many batches were acknowledged when the metadata was written. */
 };
 
+/* This struct has what a file held when it became a reused segment. */
+struct model_reused
+{
+    struct wal_segment_header header;
+    uint8_t stale[12 * WAL_BLOCK];
+};
+
 struct model
 {
     struct model_record records[MODEL_RECORDS];
@@ -63,6 +71,8 @@ struct model
         struct model_meta v[MODEL_METAS];
         uint32_t n, acked;
     } metas;
+    struct model_reused reused[MODEL_REUSED]; /* This is a ring of the newest reused segments. */
+    uint32_t n_reused;
     /* These are the highest completed and the highest started prefix truncation. */
     uint64_t base_floor, base_ceiling;
     bool recovering;  /* The current writes are those of an open. */
@@ -79,6 +89,12 @@ void model_adopt(struct model *m, uint32_t k, const rguard_wal *w);
 
 /* Updates the model. It must get every event of the disk, in order. */
 void model_event(struct model *m, const struct sim_event *event);
+
+/* Remembers the contents of the file on @disk, if @event makes a reused segment of it. */
+void model_reuse(struct model *m, const struct sim_disk *disk, const struct sim_event *event);
+/* Returns what the @size bytes of a segment file held before its batches were written. Returns NULL
+ * if that was zeros, or if the model has forgotten it. */
+const uint8_t *model_stale(const struct model *m, const uint8_t *file, size_t size);
 
 /* Adds a record that is about to be appended, and returns its serial, which decides its
  * contents. */

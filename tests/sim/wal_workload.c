@@ -155,13 +155,13 @@ static int step_truncate(struct life *l)
     return rguard_wal_truncate_suffix(l->wal, last - depth);
 }
 
-static int step_prefix(struct life *l)
+static int step_prefix(struct life *l, bool all)
 {
     uint64_t last = rguard_wal_last_index(l->wal), base = l->wal->base_index;
     if (last <= base) {
         return 0;
     }
-    uint64_t upto = base + 1 + sim_below(&l->random, last - base);
+    uint64_t upto = all ? last : base + 1 + sim_below(&l->random, last - base);
     say(l, "truncate_prefix", upto, 0);
     l->model->base_ceiling = upto > l->model->base_ceiling ? upto : l->model->base_ceiling;
     int rc = rguard_wal_truncate_prefix(l->wal, upto);
@@ -240,6 +240,16 @@ static int step_reopen(struct life *l)
     return rc;
 }
 
+/* Appends, and compacts whenever that frees a file, until the log writes to a reused segment. */
+static int step_towards_reuse(struct life *l)
+{
+    int rc = step_append(l);
+    rc = rc == 0 ? flush(l) : rc;
+    rc = rc == 0 ? rguard_wal_process(l->wal) : rc;
+    l->compacting = current_segment(l->wal)->fingerprint_bytes != 0 ? 0 : l->compacting - 1;
+    return rc == 0 && l->compacting > 0 && l->wal->segments.n > 1 ? step_prefix(l, true) : rc;
+}
+
 static int step(struct life *l)
 {
     uint64_t dice = sim_below(&l->random, 100);
@@ -249,6 +259,9 @@ static int step(struct life *l)
                 m->metas.n + 8 > MODEL_METAS;
     if (full || l->data_used + 64 * 1024 > DATA_BYTES) {
         return flush(l);
+    }
+    if (l->compacting > 0) {
+        return step_towards_reuse(l);
     }
     if (dice < 50) {
         return step_append(l);
@@ -272,7 +285,7 @@ static int step(struct life *l)
         return step_mark(l);
     }
     if (dice < 95) {
-        return step_prefix(l);
+        return step_prefix(l, false);
     }
     return dice < 97 ? step_reset(l) : step_reopen(l);
 }

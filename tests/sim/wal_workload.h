@@ -14,13 +14,14 @@ struct life
     struct model *model;
     uint64_t random;
     size_t segment_bytes;
-    unsigned steps;  /* The life makes at most this many steps. */
-    bool close;      /* The life ends with a clean close. */
-    bool quiet;      /* Everything is durable at the end, even without a close. */
-    bool errors;     /* The disk may fail with reported errors. */
-    bool print;      /* Each step is printed. */
-    bool refused;    /* The log has refused appends for lack of free space. */
-    rguard_wal *wal; /* workload_open() sets this. */
+    unsigned steps;      /* The life makes at most this many steps. */
+    unsigned compacting; /* At most this many further steps aim at a reused segment. */
+    bool close;          /* The life ends with a clean close. */
+    bool quiet;          /* Everything is durable at the end, even without a close. */
+    bool errors;         /* The disk may fail with reported errors. */
+    bool print;          /* Each step is printed. */
+    bool refused;        /* The log has refused appends for lack of free space. */
+    rguard_wal *wal;     /* workload_open() sets this. */
     struct append_context *contexts;
     uint8_t *data; /* This buffer holds the data of the queued records. */
     size_t data_used;

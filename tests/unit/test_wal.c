@@ -232,13 +232,14 @@ static void prefix_truncation_removes_whole_segments(void **state)
     assert_true(before >= 7);
     assert_int_equal(rguard_wal_truncate_prefix(w, 130), 0);
     run_until_idle(w);
-    assert_true(count_segments(f->dir) <= before - 1); /* 4 are free; 3 in use, so 3 are kept */
+    assert_true(count_segments(f->dir) <= before); /* Four are free, and may be kept for reuse. */
     for (int pass = 0; pass < 2; pass++) {
         assert_int_equal(rguard_wal_first_index(w), 131);
         assert_int_equal(rguard_wal_last_index(w), 200);
         assert_int_equal(rguard_wal_stat(w, 130, &r), -ENOENT);
         check_range(w, 131, 200, 1, 5000);
         assert_int_equal(rguard_wal_close(w), 0);
+        assert_int_equal(count_segments(f->dir), before - 4);
         assert_int_equal(rguard_wal_open(f->dir, &o, &w, &rep), 0);
         assert_int_equal(rep.base_index, 130);
         assert_int_equal(rep.base_term, 1);

@@ -64,7 +64,7 @@ static void encoded_is_valid_only_where_it_belongs(void **state)
         assert_int_equal(h.first_index, 1);
         assert_int_equal(h.last_index, 5);
         assert_int_equal(h.last_term, 3);
-        assert_true(rguard__wal_batch_padding_ok(buf, &h));
+        assert_true(rguard__wal_batch_padding_ok(buf, &h, NULL));
         const struct wal_table_row *t = rguard__wal_batch_table(buf, &h);
         assert_int_equal(t[4].len, lens[i]);
         p.lsn += 4096;
@@ -107,7 +107,7 @@ static void every_bit_of_a_batch_is_covered(void **state)
                 fail_msg("byte %u bit %u: %d", i, bit, (int)found);
             }
             if (i >= payload_end) {
-                assert_false(rguard__wal_batch_padding_ok(buf, &h));
+                assert_false(rguard__wal_batch_padding_ok(buf, &h, NULL));
             }
             buf[i] ^= (uint8_t)(1u << bit);
         }
@@ -135,16 +135,16 @@ static void sectors_say_where_the_damage_is(void **state)
             } else {
                 buf[bad * 512 + 300] ^= 16;
             }
-            rguard__wal_batch_sectors(buf, &h, states);
+            rguard__wal_batch_sectors(buf, &h, NULL, states);
             uint32_t damaged = 0;
             for (uint32_t i = 0; i < n; i++) {
-                damaged += states[i] == WAL_SECTOR_ZEROED || states[i] == WAL_SECTOR_ROTTEN;
+                damaged += states[i] == WAL_SECTOR_BLANK || states[i] == WAL_SECTOR_ROTTEN;
             }
             bool in_array = bad * 512 + 300 < 512 + n * 4;
             if (padding && zeroed) {
                 assert_int_equal(damaged, 0);
             } else if (zeroed) {
-                assert_int_equal(states[bad], bad == 0 ? states[bad] : WAL_SECTOR_ZEROED);
+                assert_int_equal(states[bad], bad == 0 ? states[bad] : WAL_SECTOR_BLANK);
             } else {
                 /* A flipped entry accuses its own sector as well; nothing passes for a tear. */
                 assert_true(damaged >= 1);

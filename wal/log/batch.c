@@ -180,7 +180,11 @@ static int start(rguard_wal *w, struct wal_batch_header *h, uint64_t bytes)
         acknowledge_early(w);
     }
     w->batch = *h;
-    return start_write(w);
+    rc = start_write(w);
+    if (rc == 0) {
+        rguard__wal_fingerprints_update(w);
+    }
+    return rc;
 }
 
 static void begun(rguard_wal *w)
@@ -255,6 +259,7 @@ static void commit(rguard_wal *w)
     w->last_prev = w->last;
     w->last = w->batch;
     w->end += w->batch.length;
+    segment_reaches(&w->segments.v[w->segments.n - 1], w->end);
     w->completed_lsn = w->end;
     w->recorded_lsn = w->batch.acked_lsn;
     w->stats.batches++;

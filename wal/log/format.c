@@ -21,6 +21,29 @@ bool rguard__wal_is_zero(const void *data, size_t len)
     return len == 0 || (p[0] == 0 && memcmp(p, p + 1, len - 1) == 0);
 }
 
+uint32_t rguard__wal_fingerprint(const uint8_t *sector)
+{
+    return ~rguard_crc32c(UINT32_MAX, sector, WAL_SECTOR);
+}
+
+uint32_t rguard__wal_fingerprint_bytes(uint64_t segment_bytes)
+{
+    const uint64_t bytes = segment_bytes / WAL_SECTOR * sizeof(uint32_t);
+    return (uint32_t)((bytes + WAL_BLOCK - 1) / WAL_BLOCK * WAL_BLOCK);
+}
+
+bool rguard__wal_is_blank(const uint8_t *buf, const uint32_t *fingerprints, size_t i)
+{
+    const uint8_t *sector = buf + i * WAL_SECTOR;
+    if (rguard__wal_is_zero(sector, WAL_SECTOR)) {
+        return true;
+    }
+    if (fingerprints == NULL || RGUARD_TEST_OFF("stale_is_blank")) {
+        return false;
+    }
+    return fingerprints[i] == rguard__wal_fingerprint(sector) || RGUARD_TEST_OFF("fingerprint");
+}
+
 const char *rguard__wal_type_name(uint32_t type)
 {
     static const char *const names[] = {"?", "DATA", "MARK", "CLOSE", "TRUNC", "RESET"};
@@ -74,7 +97,7 @@ static enum wal_header_state header_check(const void *block, size_t len, uint64_
 void rguard__wal_segment_seal(struct wal_segment_header *h)
 {
     h->magic = WAL_SEGMENT_MAGIC;
-    h->version = WAL_VERSION;
+    h->version = h->fingerprint_bytes != 0 ? WAL_REUSED : WAL_VERSION;
     h->block_size = WAL_BLOCK;
     h->crc = header_crc(h, sizeof *h, 0);
 }
@@ -83,9 +106,15 @@ enum wal_header_state rguard__wal_segment_check(const void *block, struct wal_se
 {
     memcpy(out, block, sizeof *out);
     enum wal_header_state state = header_check(out, sizeof *out, WAL_SEGMENT_MAGIC, 0);
+    const bool reused = out->version == WAL_REUSED && out->fingerprint_bytes != 0;
+    if (state == WAL_HEADER_OTHER && reused) {
+        state = WAL_HEADER_OK;
+    }
+    const uint32_t table = reused ? rguard__wal_fingerprint_bytes(out->bytes) : 0;
     if (state == WAL_HEADER_OK &&
-        (out->block_size != WAL_BLOCK || out->bytes % WAL_BLOCK != 0 ||
-         out->bytes < WAL_SEGMENT_MIN || out->bytes > WAL_SEGMENT_MAX || out->sequence == 0)) {
+        (out->fingerprint_bytes != table || out->block_size != WAL_BLOCK ||
+         out->bytes % WAL_BLOCK != 0 || out->bytes < WAL_SEGMENT_MIN + (uint64_t)table ||
+         out->bytes > WAL_SEGMENT_MAX || out->sequence == 0)) {
         return WAL_HEADER_BAD;
     }
     return state;
@@ -392,27 +421,26 @@ enum wal_found rguard__wal_batch_check(const uint8_t *buf, const struct wal_batc
 }
 
 /* If the array of sector CRCs is itself damaged, the sectors that hold it are judged by whether
- * they are zero, and a CRC in a zeroed sector says nothing. If the array is damaged although none
- * of its sectors is zero, that is bit rot. */
+ * they are blank, and a CRC in a blank sector says nothing. If the array is damaged although none
+ * of its sectors is blank, that is bit rot. */
 void rguard__wal_batch_sectors(const uint8_t *buf, const struct wal_batch_header *h,
-                               uint8_t *states)
+                               const uint32_t *fingerprints, uint8_t *states)
 {
     struct wal_batch_pos own = {h->uuid, h->segment, h->salt, h->lsn, h->length};
     uint32_t seed = rguard__wal_seed(&own), n = h->length / WAL_SECTOR;
     bool array_ok = sectors_ok(buf, h, seed), array_torn = false;
     for (uint32_t i = 0; i < n; i++) {
-        bool zero = rguard__wal_is_zero(buf + (size_t)i * WAL_SECTOR, WAL_SECTOR);
-        size_t crc_at = WAL_BATCH_HEAD + (size_t)i * sizeof(uint32_t);
-        const uint8_t *crc_sector = buf + crc_at / WAL_SECTOR * WAL_SECTOR;
-        if (!array_ok && zero && (uint64_t)i * WAL_SECTOR < table_offset(h->length)) {
-            states[i] = WAL_SECTOR_ZEROED;
+        bool blank = rguard__wal_is_blank(buf, fingerprints, i);
+        size_t crc_sector = (WAL_BATCH_HEAD + (size_t)i * sizeof(uint32_t)) / WAL_SECTOR;
+        if (!array_ok && blank && (uint64_t)i * WAL_SECTOR < table_offset(h->length)) {
+            states[i] = WAL_SECTOR_BLANK;
             array_torn = true;
-        } else if (!array_ok && rguard__wal_is_zero(crc_sector, WAL_SECTOR)) {
+        } else if (!array_ok && rguard__wal_is_blank(buf, fingerprints, crc_sector)) {
             states[i] = WAL_SECTOR_UNKNOWN;
         } else if (same(sector_array(buf)[i], sector_crc(buf, h->length, i, seed))) {
             states[i] = WAL_SECTOR_GOOD;
         } else {
-            states[i] = zero ? WAL_SECTOR_ZEROED : WAL_SECTOR_ROTTEN;
+            states[i] = blank ? WAL_SECTOR_BLANK : WAL_SECTOR_ROTTEN;
         }
     }
     if ((!array_ok && !array_torn) || !prev_ok(buf, h)) {
@@ -420,8 +448,43 @@ void rguard__wal_batch_sectors(const uint8_t *buf, const struct wal_batch_header
     }
 }
 
-bool rguard__wal_batch_padding_ok(const uint8_t *buf, const struct wal_batch_header *h)
+/* A flipped bit changes a CRC by a value, the syndrome, that depends only on its distance from the
+ * end. So the syndrome of the damaged array or sector names the only bit that is worth trying. */
+bool rguard__wal_batch_one_bit_off(uint8_t *buf, const struct wal_batch_header *h, uint32_t sector)
 {
-    uint32_t end = payload_offset(h) + h->payload_length;
-    return rguard__wal_is_zero(buf + end, h->length - end);
+    const uint32_t polynomial = 0x82f63b78;
+    struct wal_batch_pos own = {h->uuid, h->segment, h->salt, h->lsn, h->length};
+    const uint32_t seed = rguard__wal_seed(&own);
+    uint64_t from = WAL_BATCH_HEAD, to = table_offset(h->length);
+    uint32_t syndrome = h->sectors_crc ^ rguard_crc32c(seed, buf + from, (size_t)(to - from));
+    if (syndrome == 0) {
+        from = (uint64_t)sector * WAL_SECTOR;
+        to = from + WAL_SECTOR;
+        syndrome = sector_array(buf)[sector] ^ sector_crc(buf, h->length, sector, seed);
+    }
+    uint32_t change = polynomial;
+    for (uint64_t bit = 8 * to; bit-- > 8 * from;) {
+        if (change == syndrome) {
+            buf[bit / 8] ^= (uint8_t)(1u << bit % 8);
+            const bool valid = body_ok(buf, h, seed);
+            buf[bit / 8] ^= (uint8_t)(1u << bit % 8);
+            return valid;
+        }
+        change = change >> 1 ^ ((change & 1) != 0 ? polynomial : 0);
+    }
+    return false;
+}
+
+bool rguard__wal_batch_padding_ok(const uint8_t *buf, const struct wal_batch_header *h,
+                                  const uint32_t *fingerprints)
+{
+    for (uint32_t at = payload_offset(h) + h->payload_length; at < h->length;) {
+        const uint32_t rest = WAL_SECTOR - at % WAL_SECTOR;
+        if (!rguard__wal_is_zero(buf + at, rest) &&
+            !rguard__wal_is_blank(buf, fingerprints, at / WAL_SECTOR)) {
+            return false;
+        }
+        at += rest;
+    }
+    return true;
 }

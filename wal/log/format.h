@@ -17,6 +17,11 @@
  *                 +--------+-----------+-------+-----------------+-- - - ------+--------+
  *                 block 0   block 1...           whole blocks                   last block
  *
+ *     reused      +--------+-----------+-------+-- - - ---------+--------------+--------+
+ *     segment     | header |  batch    | batch |  stale sectors | fingerprints | header |
+ *                 +--------+-----------+-------+-- - - ---------+--------------+--------+
+ *                                                                4 B x sectors
+ *
  *     batch       +--------+---------------+----------------+----------------+----------+-------+
  *                 | header | predecessor's | CRC per sector | record table   | payloads | zeros |
  *                 | 256 B  | header, 256 B | 4 B x sectors  | 32 B x records | 8-aligned|       |
@@ -25,8 +30,13 @@
  *
  * A log sequence number (LSN) is a byte address in the log: LSN = segment.first_lsn + offset in the
  * segment's file, and the next segment starts where this one ends. Both are known before a segment
- * is used, so the segment header never changes after the file has been made. Its second copy is
- * written first.
+ * is used, so no append changes the segment header. Its second copy is written first.
+ *
+ * A reused segment is an old file that has not been zeroed. Its fingerprint table says what each
+ * sector held when the file became this segment, and a sector that still matches is stale. A sector
+ * is blank if it is zero or stale, and recovery treats all blank sectors alike. The header of a
+ * reused segment has version 3, which releases 0.1 and 0.2 refuse. A clean close zeroes the stale
+ * sectors and the table, and gives the header version 2.
  *
  * A batch is valid if and only if
  *   - header_crc is the CRC32C of the header, seeded with (UUID, segment, salt, LSN) of the
@@ -41,7 +51,7 @@
  * A valid batch belongs to the log if and only if prev_lsn and prev_header_crc are those of the
  * valid batch before it (or those that it stands in for), and it starts where that one ends or at
  * the start of the next segment. Blocks are written once: while a segment is in use, what lies
- * after the last batch is zero.
+ * after the last batch is blank.
  *
  * acked_lsn is the LSN below which every completion callback had returned when the batch was built.
  * There is one write in flight, so a valid batch also proves that its predecessor was complete; and
@@ -64,6 +74,7 @@ _Static_assert(__BYTE_ORDER__ == __ORDER_LITTLE_ENDIAN__, "the format is the hos
 
 #define WAL_VERSION     2u
 #define WAL_META_MEMBER 3u /* Metadata that holds member state has this version. */
+#define WAL_REUSED      3u /* The header of a reused segment has this version. */
 #define WAL_BLOCK       4096u
 #define WAL_SECTOR      512u
 #define WAL_UUID        16u
@@ -93,7 +104,9 @@ struct wal_segment_header
     /* The CRC32C of these 512 bytes, computed with this field 0. */
     uint32_t crc;
     uint32_t block_size;
-    uint32_t reserved0;
+    /* The length of the fingerprint table, which ends where the last block begins. It is 0 unless
+     * the segment is a reused one. */
+    uint32_t fingerprint_bytes;
     uint8_t uuid[WAL_UUID];
     uint64_t node_id;
     /* The number of the segment, counted from 1. It is also the file's name. */
@@ -258,7 +271,7 @@ WAL_AT(wal_segment_header, magic, 0);
 WAL_AT(wal_segment_header, version, 8);
 WAL_AT(wal_segment_header, crc, 12);
 WAL_AT(wal_segment_header, block_size, 16);
-WAL_AT(wal_segment_header, reserved0, 20);
+WAL_AT(wal_segment_header, fingerprint_bytes, 20);
 WAL_AT(wal_segment_header, uuid, 24);
 WAL_AT(wal_segment_header, node_id, 40);
 WAL_AT(wal_segment_header, sequence, 48);
@@ -365,20 +378,28 @@ struct wal_batch_pos
     uint64_t segment;
     uint64_t salt;
     uint64_t lsn;
-    /* The number of bytes from this position to the segment's last block, which holds the copy of
-     * its header. */
+    /* The number of bytes from this position to the end of the segment's space for batches. */
     uint64_t space;
 };
 
 /* The state of one 512-byte sector of a batch whose header is good. It is GOOD if it matches its
- * CRC, UNKNOWN if that CRC is lost, ZEROED if it is damaged and all zeros (as after a torn write),
- * and ROTTEN if it is damaged otherwise. */
-enum wal_sector { WAL_SECTOR_GOOD, WAL_SECTOR_UNKNOWN, WAL_SECTOR_ZEROED, WAL_SECTOR_ROTTEN };
+ * CRC, UNKNOWN if that CRC is lost, BLANK if it is damaged and zero or stale (as after a torn
+ * write), and ROTTEN if it is damaged otherwise. */
+enum wal_sector { WAL_SECTOR_GOOD, WAL_SECTOR_UNKNOWN, WAL_SECTOR_BLANK, WAL_SECTOR_ROTTEN };
 
 /* Returns the seed for the CRCs of a batch at @pos. */
 uint32_t rguard__wal_seed(const struct wal_batch_pos *pos);
 /* Returns true if all @len bytes are zero. */
 bool rguard__wal_is_zero(const void *data, size_t len);
+
+/* Returns the fingerprint of the 512 bytes at @sector: their CRC32C without the initial and the
+ * final inversion, so that zeros have the fingerprint 0. */
+uint32_t rguard__wal_fingerprint(const uint8_t *sector);
+/* Returns the length of the fingerprint table in a reused segment of @segment_bytes. */
+uint32_t rguard__wal_fingerprint_bytes(uint64_t segment_bytes);
+/* Returns true if sector @i of @buf is zero, or stale by @fingerprints[@i]. @fingerprints is NULL
+ * in a segment that is not a reused one. */
+bool rguard__wal_is_blank(const uint8_t *buf, const uint32_t *fingerprints, size_t i);
 
 /* Fills in the magic, version, block size and CRC of a segment header. */
 void rguard__wal_segment_seal(struct wal_segment_header *h);
@@ -455,12 +476,18 @@ const struct wal_table_row *rguard__wal_batch_table(const uint8_t *buf,
                                                     const struct wal_batch_header *h);
 
 /* Fills @states with an enum wal_sector for each of the h->length / 512 sectors of the batch at
- * @buf. The header @h must be good. */
+ * @buf. The header @h must be good. @fingerprints are those of these sectors, or NULL. */
 void rguard__wal_batch_sectors(const uint8_t *buf, const struct wal_batch_header *h,
-                               uint8_t *states);
+                               const uint32_t *fingerprints, uint8_t *states);
 
-/* Returns true if the padding after the payload is all zeros. */
-bool rguard__wal_batch_padding_ok(const uint8_t *buf, const struct wal_batch_header *h);
+/* Returns true if one flipped bit would make the batch at @buf valid. @sector is its first damaged
+ * sector, and @h its good header. The buffer is changed during the call. */
+bool rguard__wal_batch_one_bit_off(uint8_t *buf, const struct wal_batch_header *h, uint32_t sector);
+
+/* Returns true if the padding after the payload is blank. @fingerprints are those of the batch's
+ * sectors, or NULL. */
+bool rguard__wal_batch_padding_ok(const uint8_t *buf, const struct wal_batch_header *h,
+                                  const uint32_t *fingerprints);
 
 /* Returns the name of an enum wal_batch_type, such as "DATA", or "?". */
 const char *rguard__wal_type_name(uint32_t type);

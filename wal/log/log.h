@@ -15,6 +15,7 @@
 #include "wal/log/index.h"
 #include "wal/log/segment.h"
 #include "wal/log/segment_prealloc.h"
+#include "wal/log/segment_reuse.h"
 
 /* The operations that replace the usual ones when a handle is one Raft group's log inside a log
  * that many groups share (shared.h). */
@@ -76,6 +77,7 @@ struct rguard_wal
      * known. */
     struct wal_batch_header last, last_prev;
     struct wal_prealloc prealloc;
+    struct wal_fingerprint_list fingerprints;
 
     /* True while damage that the open has found is not repaired. Nothing is appended until then. */
     bool damaged;

@@ -49,13 +49,14 @@ int rguard__wal_segment_unlink(struct rguard_disk *disk, uint64_t sequence)
 
 uint64_t rguard__wal_segment_limit(const struct wal_segment *g)
 {
-    return g->first_lsn + g->bytes - WAL_BLOCK;
+    return g->first_lsn + g->bytes - WAL_BLOCK - g->fingerprint_bytes;
 }
 
 void rguard__wal_segment_header(const struct wal_meta *meta, const struct wal_segment *g,
                                 uint8_t *block)
 {
-    struct wal_segment_header h = {.node_id = meta->node_id,
+    struct wal_segment_header h = {.fingerprint_bytes = g->fingerprint_bytes,
+                                   .node_id = meta->node_id,
                                    .sequence = g->sequence,
                                    .salt = g->salt,
                                    .first_lsn = g->first_lsn,
@@ -191,8 +192,9 @@ uint64_t rguard_wal_room(const rguard_wal *w)
         return 0;
     }
     uint64_t limit = rguard__wal_segment_limit(current_segment(w));
+    const struct wal_segment *next = &w->prealloc.segment;
     uint64_t spare =
-        rguard__wal_prealloc_ready(w, 0) ? w->prealloc.segment.bytes - WAL_OVERHEAD : 0;
+        rguard__wal_prealloc_ready(w, 0) ? next->bytes - next->fingerprint_bytes - WAL_OVERHEAD : 0;
     return spare + (limit > w->end ? limit - w->end : 0);
 }
 

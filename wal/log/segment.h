@@ -21,6 +21,10 @@ struct wal_segment
     uint32_t bad_headers;
     /* The number of bytes that were missing from the end of the file when the log was opened. */
     uint32_t missing;
+    /* The length of the fingerprint table, or 0 if the segment is not a reused one. */
+    uint32_t fingerprint_bytes;
+    /* The log offset (LSN) just past the segment's last batch, or 0 if it has none. */
+    uint64_t end;
 };
 
 /* Writes the file name of segment @sequence to @name. */
@@ -32,9 +36,14 @@ int rguard__wal_segment_open(struct rguard_disk *disk, uint64_t sequence, int fl
                              struct rguard_file **out);
 /* Removes the file of segment @sequence, without syncing the directory. */
 int rguard__wal_segment_unlink(struct rguard_disk *disk, uint64_t sequence);
-/* Returns the log offset (LSN, exclusive) at which the space for batches in segment @g ends. The
- * copy of its header follows. */
+/* Returns the log offset (LSN, exclusive) at which the space for batches in segment @g ends. Its
+ * fingerprint table, if it has one, and the copy of its header follow. */
 uint64_t rguard__wal_segment_limit(const struct wal_segment *g);
+/* Records that segment @g has a batch that ends at the log offset (LSN) @end. */
+static inline void segment_reaches(struct wal_segment *g, uint64_t end)
+{
+    g->end = end > g->end ? end : g->end;
+}
 /* Fills @block with the header of segment @g in the log that @meta belongs to. */
 void rguard__wal_segment_header(const struct wal_meta *meta, const struct wal_segment *g,
                                 uint8_t *block);

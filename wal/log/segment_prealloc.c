@@ -2,13 +2,19 @@
 /* Preallocates segment files, and recycles or removes old ones.
  *
  * Invariant: a segment gets its header, and a recycled file its new name, only after the whole file
- * has been zeroed and synced. So appends never allocate blocks, and recovery finds only zeros or
- * batches in a segment.
+ * has been zeroed and synced, or its fingerprint table is durable (segment_reuse.c). So appends
+ * never allocate blocks, and recovery finds only blank sectors or batches in a segment.
  *
+ *              +-- the file's contents are known ---+
+ *              |                                    v
  *     NONE -> FILE -> ZEROS (a piece at a time) -> SYNC -> NAME -> READY -> the current segment
  *              |                                    |        |
  *              a new file under its own name,       headers, rename, directory
  *              or a freed one that keeps its old    durably
+ *
+ * Compaction frees many files at once, and a busy log needs as many again before the next one. So
+ * the freed files are kept as a pool. A new file is made only when the pool is empty, so the pool
+ * never makes the directory larger than the log has been.
  *
  * A crash leaves either a new file without a header at the end of the log, or an old name below the
  * first segment that the metadata asks for. The next open removes both. A complete spare is normal,
@@ -26,6 +32,7 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <stdlib.h>
+#include <sys/param.h>
 
 /* One job zeroes this many bytes. Larger pieces would delay fewer appends, but each for longer. */
 #define ZERO_STEP (256u * 1024u)
@@ -36,6 +43,10 @@
 #define PLENTY (UINT64_C(2) << 30)
 /* This many old segment files may always be kept for reuse. */
 #define KEEP 2u
+/* The old segment files that are kept for reuse take at most this many bytes. */
+#define POOL_BYTES (UINT64_C(1) << 30)
+/* A log that has neither freed nor begun a segment for this long keeps only KEEP old files. */
+#define IDLE_MS 30000u
 /* After a failure to prepare a segment, the next attempt waits this long, unless a write needs
  * it. */
 #define RETRY_MS 1000u
@@ -135,16 +146,28 @@ static int write_header(struct wal_prealloc *f, uint64_t offset)
     return rguard__inject_write(f->disk, f->file, &io, f->block, fired);
 }
 
-/* Syncs the zeros and writes both headers. The one in the last block is written first, so that a
- * file whose first block is good is complete. */
+/* Makes the spare's zeros or its fingerprint table durable. */
+static int make_blank(struct wal_prealloc *f)
+{
+    const struct wal_segment *g = &f->segment;
+    if (g->fingerprint_bytes == 0) {
+        RGUARD_ASSERT(f->zeroed == g->bytes);
+        return f->disk->ops->sync(f->disk, f->file);
+    }
+    RGUARD_ASSERT(f->old_name == f->fingerprints->sequence);
+    return f->disk->ops->write(f->disk, f->file, f->fingerprints->table, g->fingerprint_bytes,
+                               rguard__wal_segment_limit(g) - g->first_lsn);
+}
+
+/* Completes the spare's contents and writes both headers. The one in the last block is written
+ * first, so that a file whose first block is good is complete. */
 static int sync_and_seal(struct wal_prealloc *f)
 {
-    RGUARD_ASSERT(f->zeroed == f->segment.bytes);
     int rc = RGUARD_FP_NEGERR("wal/segment.sync", "a spare segment's zeros become durable");
     if (rc != 0) {
         return rc;
     }
-    rc = f->disk->ops->sync(f->disk, f->file);
+    rc = make_blank(f);
     if (rc != 0) {
         return rc;
     }
@@ -157,7 +180,7 @@ static int sync_and_seal(struct wal_prealloc *f)
 
 static int name_it(struct wal_prealloc *f)
 {
-    RGUARD_ASSERT(f->file != NULL && f->zeroed == f->segment.bytes);
+    RGUARD_ASSERT(f->file != NULL);
     if (f->old_name != 0) {
         char from[WAL_NAME_MAX], to[WAL_NAME_MAX];
         rguard__wal_segment_name(f->old_name, from);
@@ -221,6 +244,15 @@ static int work(void *user)
 
 /* ---- on the log's thread ---- */
 
+/* Records that the log is busy, and whether the disk has space for a pool of old files. */
+static void note_activity(rguard_wal *w)
+{
+    struct wal_prealloc *f = &w->prealloc;
+    f->idle_ms = rguard__wal_now_ms(w) + IDLE_MS;
+    f->ample_space =
+        w->disk->ops->free_bytes == NULL || w->disk->ops->free_bytes(w->disk) >= PLENTY;
+}
+
 static void begin(rguard_wal *w)
 {
     struct wal_prealloc *f = &w->prealloc;
@@ -246,7 +278,30 @@ static void begin(rguard_wal *w)
     f->zeroed = 0;
     f->recycled = false;
     f->state = WAL_SPARE_FILE;
-    rguard__wal_segment_header(&w->meta, &s, f->block);
+    note_activity(w);
+}
+
+/* Decides whether the file that the spare has got must be zeroed. It need not be if its contents
+ * are known, and a batch that waits still fits beside the fingerprint table. */
+static void choose_zeros(rguard_wal *w)
+{
+    struct wal_prealloc *f = &w->prealloc;
+    const uint32_t table = rguard__wal_fingerprint_bytes(f->segment.bytes);
+    rguard__wal_fingerprints_free(f->fingerprints);
+    f->fingerprints = NULL;
+    f->recycled = f->old_name != 0;
+    if (f->recycled && !(f->waiting && f->need > f->segment.bytes - table) &&
+        !RGUARD_TEST_OFF("reuse")) {
+        f->fingerprints = rguard__wal_fingerprints_take(w, f->old_name);
+    }
+    if (f->fingerprints != NULL) {
+        f->segment.fingerprint_bytes = table;
+        f->state = WAL_SPARE_SYNC;
+    } else {
+        f->fingerprints = rguard__wal_fingerprints_new(f->segment.bytes);
+        f->state = WAL_SPARE_ZEROS;
+    }
+    rguard__wal_segment_header(&w->meta, &f->segment, f->block);
 }
 
 static void failed(rguard_wal *w, int status)
@@ -267,8 +322,7 @@ static void succeeded(rguard_wal *w)
     struct wal_prealloc *f = &w->prealloc;
     switch (f->state) {
         case WAL_SPARE_FILE:
-            f->recycled = f->old_name != 0;
-            f->state = WAL_SPARE_ZEROS;
+            choose_zeros(w);
             break;
         case WAL_SPARE_ZEROS:
             f->state = f->zeroed < f->segment.bytes ? WAL_SPARE_ZEROS : WAL_SPARE_SYNC;
@@ -300,6 +354,7 @@ static void done(void *user, int status)
     } else {
         failed(w, status);
     }
+    rguard__wal_fingerprints_forget(w, w->prealloc.freed);
 }
 
 /* Returns true if the next segment file should be begun: a quarter of the current one is used, or a
@@ -325,12 +380,24 @@ static bool pauses(const rguard_wal *w)
 
 static bool too_small(const struct wal_prealloc *f)
 {
-    return f->waiting && f->segment.bytes < f->need;
+    return f->waiting && f->segment.bytes - f->segment.fingerprint_bytes < f->need;
 }
 
 static uint64_t oldest_freed(const struct wal_prealloc *f)
 {
     return f->freed > f->free_from ? f->freed : f->free_from;
+}
+
+/* Returns how many freed files may be kept for reuse now. */
+static uint64_t pool_limit(const rguard_wal *w)
+{
+    const struct wal_prealloc *f = &w->prealloc;
+    const uint64_t now = rguard__wal_now_ms(w);
+    if (f->closing || now < f->retry_ms) {
+        return 0; /* A pending retry means that the disk is full. */
+    }
+    const bool busy = now < f->idle_ms || RGUARD_TEST_OFF("pool_idle");
+    return busy && f->ample_space ? MAX(KEEP, POOL_BYTES / w->options.segment_bytes) : KEEP;
 }
 
 enum step { STEP_NONE, STEP_BEGIN, STEP_DISCARD, STEP_GO_ON, STEP_REMOVE };
@@ -352,11 +419,7 @@ static enum step next_step(const rguard_wal *w)
         (f->waiting || rguard__wal_now_ms(w) >= f->retry_ms)) {
         return STEP_BEGIN;
     }
-    /* A log that is compacted regularly will need about as many files again as it has now. */
-    size_t most = f->ample_space && w->segments.n > KEEP ? w->segments.n : KEEP;
-    /* A pending retry means that the disk is full. */
-    bool keep = !f->closing && rguard__wal_now_ms(w) >= f->retry_ms;
-    return f->free_to - oldest_freed(f) > (keep ? most : 0) ? STEP_REMOVE : STEP_NONE;
+    return f->free_to - oldest_freed(f) > pool_limit(w) ? STEP_REMOVE : STEP_NONE;
 }
 
 void rguard__wal_prealloc_step(rguard_wal *w)
@@ -393,11 +456,14 @@ int rguard__wal_prealloc_timeout_ms(const rguard_wal *w)
     if (f->waiting || next_step(w) != STEP_NONE) {
         return 0;
     }
-    if (f->state != WAL_SPARE_NONE || !spare_is_due(w)) {
+    uint64_t due = f->idle_ms;
+    if (f->state == WAL_SPARE_NONE && spare_is_due(w)) {
+        due = f->retry_ms;
+    } else if (f->free_to - oldest_freed(f) <= KEEP || RGUARD_TEST_OFF("pool_idle")) {
         return -1;
     }
     uint64_t now = rguard__wal_now_ms(w);
-    return now >= f->retry_ms ? 0 : (int)(f->retry_ms - now);
+    return now >= due ? 0 : (int)(due - now);
 }
 
 int rguard__wal_prealloc_make(rguard_wal *w)
@@ -423,7 +489,8 @@ void rguard_wal_yield(rguard_wal *w)
 bool rguard__wal_prealloc_ready(const rguard_wal *w, uint64_t need)
 {
     const struct wal_prealloc *f = &w->prealloc;
-    return !f->running && f->state == WAL_SPARE_READY && f->segment.bytes >= need;
+    return !f->running && f->state == WAL_SPARE_READY &&
+           f->segment.bytes - f->segment.fingerprint_bytes >= need;
 }
 
 int rguard__wal_prealloc_want(rguard_wal *w, uint64_t need)
@@ -453,6 +520,8 @@ void rguard__wal_prealloc_take(rguard_wal *w, struct wal_segment *segment,
     RGUARD_ASSERT(!f->running && f->state == WAL_SPARE_READY);
     *segment = f->segment;
     *file = f->file;
+    rguard__wal_fingerprints_add(w, f->fingerprints, segment->sequence);
+    f->fingerprints = NULL;
     f->file = NULL;
     f->state = WAL_SPARE_NONE;
     f->retry_ms = 0;
@@ -461,7 +530,7 @@ void rguard__wal_prealloc_take(rguard_wal *w, struct wal_segment *segment,
 int rguard__wal_prealloc_adopt(rguard_wal *w, const struct wal_segment *spare)
 {
     struct wal_prealloc *f = &w->prealloc;
-    RGUARD_TEST_ASSERT(!f->running && f->file == NULL);
+    RGUARD_TEST_ASSERT(!f->running && f->file == NULL && f->fingerprints == NULL);
     int rc = rguard__wal_segment_open(w->disk, spare->sequence, O_RDWR, &f->file);
     if (rc == 0) {
         f->segment = *spare;
@@ -476,8 +545,7 @@ void rguard__wal_prealloc_free(rguard_wal *w, uint64_t first, uint64_t end)
     struct wal_prealloc *f = &w->prealloc;
     f->free_from = f->free_to == 0 ? first : f->free_from; /* Later ranges extend the first one. */
     f->free_to = end;
-    f->ample_space =
-        w->disk->ops->free_bytes == NULL || w->disk->ops->free_bytes(w->disk) >= PLENTY;
+    note_activity(w);
 }
 
 /* A spare that was begun is finished, so that the contents of the directory do not depend on how

@@ -4,7 +4,7 @@
 
 /* The preallocator prepares the next segment file, the spare, before it is needed, and recycles or
  * removes old ones. */
-#include "wal/log/segment.h"
+#include "wal/log/segment_reuse.h"
 
 /* The state of the spare, the next segment file that is prepared in advance. It names the step that
  * comes next, or that the worker thread is running. */
@@ -15,7 +15,8 @@ enum wal_prealloc_state {
     WAL_SPARE_FILE,
     /* The spare's file is being filled with zeros, 256 KiB in each background job. */
     WAL_SPARE_ZEROS,
-    /* The zeroed spare is to be synced, and both copies of its segment header written. */
+    /* The spare's zeros are to be synced, or its fingerprint table written, and then both copies
+     * of its segment header. */
     WAL_SPARE_SYNC,
     /* The spare's file is to get its final name, durably. */
     WAL_SPARE_NAME,
@@ -40,6 +41,8 @@ struct wal_prealloc
     uint64_t old_name;
     /* The number of bytes of the spare (the next segment file) that have been zeroed. */
     uint64_t zeroed;
+    /* The fingerprints of what the spare's file holds, or NULL. */
+    struct wal_fingerprints *fingerprints;
     /* The segment files from `freed` up to, but not including, `freed_end` are no longer needed. */
     uint64_t freed, freed_end;
     /* A block that holds the spare's header. */
@@ -67,8 +70,9 @@ struct wal_prealloc
     /* Zeroing of the next segment file pauses until this time (ms), unless the log is filling up
      * fast. */
     uint64_t pause_until_ms;
-    /* True if the disk had at least 2 GiB free at the last compaction. More old segment files are
-     * then kept for reuse. */
+    /* At this time (ms) the log counts as idle, unless it has freed or begun a segment since. */
+    uint64_t idle_ms;
+    /* True if the disk had at least 2 GiB free when a segment was last freed or begun. */
     bool ample_space;
     /* The segment files from `free_from` up to, but not including, `free_to` are no longer needed.
      * The log's thread owns this copy, and passes it to `freed` and `freed_end` with the next

@@ -549,7 +549,7 @@ static void classify(struct wal_fault *f, const uint8_t *states, size_t n_bad)
 {
     uint32_t n = f->h.length / WAL_SECTOR, first = 0, damaged = 0, unknown = 0, lost = 0;
     for (uint32_t i = 0; i < n; i++) {
-        if (states[i] == WAL_SECTOR_ZEROED || states[i] == WAL_SECTOR_ROTTEN) {
+        if (states[i] == WAL_SECTOR_BLANK || states[i] == WAL_SECTOR_ROTTEN) {
             first = damaged == 0 ? i : first;
             damaged++;
         }
@@ -627,7 +627,7 @@ static int examine_known(const struct wal_scan *s, struct wal_fault *f, struct n
     }
     bool header_good = memcmp(buf, &f->h, sizeof f->h) == 0;
     memcpy(buf, &f->h, sizeof f->h);
-    rguard__wal_batch_sectors(buf, &f->h, states);
+    rguard__wal_batch_sectors(buf, &f->h, NULL, states);
     for (uint32_t i = 0; i < sectors; i++) {
         if (bad[i] || (i == 0 && !header_good)) {
             states[i] = WAL_SECTOR_ROTTEN;

@@ -33,6 +33,7 @@ static int remove_leftovers(rguard_wal *w, const struct wal_scan *s)
 static void inherit(rguard_wal *w, struct wal_scan *s)
 {
     w->meta = s->meta;
+    rguard__wal_fingerprints_forget(w, UINT64_MAX);
     rguard__wal_index_free(&w->index);
     w->index = s->index;
     memset(&s->index, 0, sizeof s->index);
@@ -79,7 +80,7 @@ int rguard__wal_create(rguard_wal *w, const struct wal_scan *s)
 
 /* ---- an intact log ---- */
 
-/* Zeroes what follows the last valid batch, because batches must be written over zeros. Files after
+/* Zeroes what follows the last valid batch, because batches must be written over blank sectors. Files after
  * the last used segment are removed whole: at most they hold parts of the torn batch. */
 static int wipe_gap(rguard_wal *w, struct wal_scan *s)
 {
@@ -346,12 +347,30 @@ static int allocate_buffers(rguard_wal *w)
 
 /* ---- closing ---- */
 
+/* Leaves no reused segment, so that releases 0.1 and 0.2 can open the directory, and no stale bytes
+ * of compacted records. */
+static int zero_all_stale(rguard_wal *w)
+{
+    int rc = 0;
+    for (size_t k = 0; k < w->segments.n && rc == 0; k++) {
+        rc = rguard__wal_segment_zero_stale(w, &w->segments.v[k]);
+    }
+    if (rc == 0 && rguard__wal_prealloc_ready(w, 0)) {
+        rc = rguard__wal_segment_zero_stale(w, &w->prealloc.segment);
+    }
+    return rc;
+}
+
 static int close_cleanly(rguard_wal *w)
 {
     int rc = rguard_wal_flush(w);
     if (rc != 0) {
         return rc;
     }
+    /* The current segment gains the space of its table. That comes before CLOSE is placed, because
+     * recovery expects CLOSE in the next file only if this one is full. If it fails, it is tried
+     * again below. */
+    (void)rguard__wal_segment_zero_stale(w, &w->segments.v[w->segments.n - 1]);
     if (w->last.type != WAL_CLOSE) {
         rc = rguard__wal_control(w, WAL_CLOSE, 0, 0);
         if (rc != 0) {
@@ -365,7 +384,8 @@ static int close_cleanly(rguard_wal *w)
     rguard__wal_high_water_wait(w);
     rguard__wal_prealloc_finish(w);
     RGUARD_TEST_ASSERT(w->last.type == WAL_CLOSE && !w->in_flight);
-    return rguard__wal_meta_clean(w, true);
+    rc = rguard__wal_meta_clean(w, true);
+    return rc != 0 ? rc : zero_all_stale(w);
 }
 
 int rguard_wal_close(rguard_wal *w)
@@ -421,6 +441,8 @@ void rguard__wal_release(rguard_wal *w)
     free(w->meta_block);
     free(w->high_water.block);
     free(w->prealloc.block);
+    rguard__wal_fingerprints_free(w->prealloc.fingerprints);
+    rguard__wal_fingerprints_forget(w, UINT64_MAX);
     rguard__wal_drop_lock(w->lock);
     free(w);
 }

@@ -376,7 +376,12 @@ static void push(struct wal_scan *s, struct wal_segments *to, const struct wal_s
 static void take_header(struct wal_scan *s, uint64_t sequence, const struct wal_segment_header *h,
                         int64_t size, uint32_t bad_headers, const char *name)
 {
-    struct wal_segment segment = {sequence, h->salt, h->first_lsn, h->bytes, bad_headers, 0};
+    struct wal_segment segment = {.sequence = sequence,
+                                  .salt = h->salt,
+                                  .first_lsn = h->first_lsn,
+                                  .bytes = h->bytes,
+                                  .bad_headers = bad_headers,
+                                  .fingerprint_bytes = h->fingerprint_bytes};
     if (s->have_meta && s->meta.generation > 0 && memcmp(h->uuid, s->meta.uuid, WAL_UUID) != 0) {
         rguard__wal_note(s, WAL_C_FOREIGN, sequence, 0, "%s is part of another log", name);
     } else if (h->sequence != sequence) {

@@ -226,7 +226,7 @@ struct wal_scan
      * batches; otherwise 0. */
     uint64_t lost_until;
 
-    /* The gap is the nonzero bytes after the last valid batch so far. This field has its
+    /* The gap is all that is not blank after the last valid batch so far. This field has its
      * conditions: WAL_C_ROTTEN, _TORN, _STALE and _MISPLACED. */
     uint32_t gap;
     /* The segment number and the file offset of the first nonzero block after the last valid
@@ -257,7 +257,7 @@ static inline struct wal_batch_pos pos_at(const struct wal_scan *s, size_t k, ui
 {
     const struct wal_segment *g = &s->segments.v[k];
     struct wal_batch_pos pos = {s->meta.uuid, g->sequence, g->salt, g->first_lsn + offset,
-                                g->bytes - WAL_BLOCK - offset};
+                                rguard__wal_segment_limit(g) - g->first_lsn - offset};
     return pos;
 }
 

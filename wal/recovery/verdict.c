@@ -110,7 +110,7 @@ static const struct row verdicts[] = {
     /* Only whole batches from an earlier use of the file follow the end of the log. */
     {WAL_C_STALE, RGUARD_WAL_CLEAN_END, 0, ""},
 
-    /* Only zeros follow the end of the log. */
+    /* Only blank sectors follow the end of the log. */
     {0, RGUARD_WAL_CLEAN_END, 0, ""},
 };
 

@@ -38,7 +38,39 @@ static bool unreadable(const struct wal_scan *s, uint64_t offset, uint64_t len)
            memchr(s->bad + offset / WAL_SECTOR, 1, (size_t)(len / WAL_SECTOR)) != NULL;
 }
 
-/* Returns what lies at @offset. A batch with an unreadable sector is not valid, and if that is its
+/* Returns the fingerprints of the sectors from @offset on, or NULL if segment @k is not a reused
+ * one. They lie at its end, so all of it is loaded. */
+static const uint32_t *fingerprints_at(struct wal_scan *s, size_t k, uint64_t offset)
+{
+    const struct wal_segment *g = &s->segments.v[k];
+    if (g->fingerprint_bytes == 0 || !rguard__wal_load(s, g->bytes)) {
+        return NULL;
+    }
+    const void *table = s->buf + (rguard__wal_segment_limit(g) - g->first_lsn);
+    return (const uint32_t *)table + offset / WAL_SECTOR;
+}
+
+/* Returns true if the first @n sectors at @offset are blank. */
+static bool are_blank(struct wal_scan *s, size_t k, uint64_t offset, size_t n)
+{
+    const uint32_t *fingerprints = fingerprints_at(s, k, offset);
+    for (size_t i = 0; i < n; i++) {
+        if (!rguard__wal_is_blank(s->buf + offset, fingerprints, i)) {
+            return false;
+        }
+    }
+    return true;
+}
+
+/* Returns true if the bad header @h has the salt of segment @k, give or take one bit. The salt is
+ * younger than all stale bytes, so the header is not stale even if it matches a fingerprint. */
+static bool has_salt(const struct wal_scan *s, size_t k, const struct wal_batch_header *h)
+{
+    return __builtin_popcountll(h->salt ^ s->segments.v[k].salt) <= 1 &&
+           !RGUARD_TEST_OFF("stale_header_bit");
+}
+
+/* Returns what lies at @offset. A stale sector is nothing, whatever it looks like. A batch with an unreadable sector is not valid, and if that is its
  * first sector, nothing is known about it. */
 static enum wal_found look(struct wal_scan *s, size_t k, uint64_t offset,
                            struct wal_batch_header *h)
@@ -46,6 +78,10 @@ static enum wal_found look(struct wal_scan *s, size_t k, uint64_t offset,
     struct wal_batch_pos pos = pos_at(s, k, offset);
     enum wal_found found = rguard__wal_batch_check(s->buf + offset, &pos, h);
     bool known = found == WAL_VALID || found == WAL_BODY_BAD;
+    if ((found == WAL_GARBAGE || found == WAL_MISPLACED) && !has_salt(s, k, h) &&
+        are_blank(s, k, offset, 1)) {
+        found = WAL_NOTHING;
+    }
     if (!unreadable(s, offset, known ? h->length : WAL_BLOCK)) {
         return found;
     }
@@ -87,7 +123,8 @@ static void accept(struct wal_scan *s, size_t k, uint64_t offset, const struct w
     }
     rguard__wal_check_generation(s, h, offset);
     gap_forget(s);
-    if (!rguard__wal_batch_padding_ok(batch, h)) {
+    if (!rguard__wal_batch_padding_ok(batch, h, NULL) &&
+        !rguard__wal_batch_padding_ok(batch, h, fingerprints_at(s, k, offset))) {
         rguard__wal_warn(s, g->sequence, offset, "the padding of a batch is not zero");
     }
     rguard__wal_replay(s, h, batch, 0);
@@ -100,6 +137,7 @@ static void accept(struct wal_scan *s, size_t k, uint64_t offset, const struct w
     s->last = *h;
     s->last_segment = k;
     s->end = h->lsn + h->length;
+    segment_reaches(&s->segments.v[k], s->end);
     note_acked(s, h->acked_lsn);
     s->batches++;
     if (s->visit != NULL) {
@@ -114,7 +152,7 @@ void rguard__wal_walk(struct wal_scan *s, size_t k, uint64_t offset)
 {
     RGUARD_ASSERT(k < s->segments.n);
     const struct wal_segment *g = &s->segments.v[k];
-    while (offset < g->bytes - WAL_BLOCK && load_batch(s, k, offset)) {
+    while (g->first_lsn + offset < rguard__wal_segment_limit(g) && load_batch(s, k, offset)) {
         struct wal_batch_header h;
         enum wal_found found = look(s, k, offset, &h);
         if (found == WAL_VALID) {
@@ -129,10 +167,12 @@ void rguard__wal_walk(struct wal_scan *s, size_t k, uint64_t offset)
 
 /* ==== the gap ================================================================================ */
 
-/* The gap is the nonzero bytes after the last valid batch so far. Each part of it is one of these:
+/* The gap is all that is not blank after the last valid batch so far. Each part of it is one of
+ * these:
  *
  *     torn        what an interrupted write leaves: sectors that are zero, or as they were before
- *     stale       a whole batch from an earlier use (epoch) of the file
+ *     stale       a whole batch from an earlier use (epoch) of the file that no fingerprint
+ *                 explains, because the zeros or the fingerprints were lost
  *     misplaced   a misdirected batch: of another position, or of another log
  *     rotten      anything else, such as bit rot
  *
@@ -174,15 +214,28 @@ static void excuse_stale_sectors(struct wal_scan *s, size_t k, uint64_t offset, 
         if (old_states == NULL) {
             return; /* The sectors stay rotten, which is the safe answer. */
         }
-        rguard__wal_batch_sectors(buf, &old, old_states);
+        rguard__wal_batch_sectors(buf, &old, NULL, old_states);
         uint32_t first = at / WAL_SECTOR, n = old.length / WAL_SECTOR;
         for (uint32_t i = 0; i < n && first + i < length / WAL_SECTOR; i++) {
             if (old_states[i] == WAL_SECTOR_GOOD && states[first + i] == WAL_SECTOR_ROTTEN) {
-                states[first + i] = WAL_SECTOR_ZEROED;
+                states[first + i] = WAL_SECTOR_BLANK;
             }
         }
         free(old_states);
     }
+}
+
+/* Returns true if the batch at @offset seems to have a stale sector, but one flipped bit explains
+ * its damage as well. */
+static bool may_be_flipped(struct wal_scan *s, uint64_t offset, const struct wal_batch_header *h,
+                           const uint8_t *states)
+{
+    uint8_t *batch = s->buf + offset;
+    const uint8_t *first = memchr(states, WAL_SECTOR_BLANK, h->length / WAL_SECTOR);
+    RGUARD_ASSERT(first != NULL);
+    const uint32_t i = (uint32_t)(first - states);
+    return !rguard__wal_is_zero(batch + (size_t)i * WAL_SECTOR, WAL_SECTOR) &&
+           rguard__wal_batch_one_bit_off(batch, h, i) && !RGUARD_TEST_OFF("stale_bit");
 }
 
 /* Classifies a damaged batch whose header is good. It is torn if every damaged sector is zero or
@@ -195,17 +248,17 @@ static uint32_t judge_body(struct wal_scan *s, size_t k, uint64_t offset,
     if (states == NULL) {
         return condition;
     }
-    rguard__wal_batch_sectors(s->buf + offset, h, states);
+    rguard__wal_batch_sectors(s->buf + offset, h, fingerprints_at(s, k, offset), states);
     excuse_stale_sectors(s, k, offset, h->length, states);
     for (uint32_t i = 0; i < n && s->n_bad > 0; i++) {
         states[i] = s->bad[offset / WAL_SECTOR + i] ? (uint8_t)WAL_SECTOR_ROTTEN : states[i];
     }
     bool torn = false, rotten = false;
     for (uint32_t i = 0; i < n; i++) {
-        torn = torn || states[i] == WAL_SECTOR_ZEROED;
+        torn = torn || states[i] == WAL_SECTOR_BLANK;
         rotten = rotten || states[i] == WAL_SECTOR_ROTTEN;
     }
-    if (torn && !rotten) {
+    if (torn && !rotten && !may_be_flipped(s, offset, h, states)) {
         condition = WAL_C_TORN;
     }
     free(states);
@@ -242,9 +295,9 @@ static uint64_t gap_note(struct wal_scan *s, size_t k, uint64_t offset, enum wal
     uint32_t condition = 0;
     switch (found) {
         case WAL_NOTHING:
-            /* The first sector of a batch is never zero. So anything else in this block is the rest
+            /* The first sector of a batch is never blank. So anything else in this block is the rest
              * of a batch whose beginning did not reach the disk. */
-            if (!rguard__wal_is_zero(s->buf + offset, WAL_BLOCK)) {
+            if (!are_blank(s, k, offset, WAL_BLOCK / WAL_SECTOR)) {
                 condition = WAL_C_TORN;
             }
             break;

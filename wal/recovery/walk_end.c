@@ -3,7 +3,7 @@
  * anything about the last one, so the evidence is the metadata: its acked_lsn, its high-water mark
  * and its clean flag. A file that is cut short is evidence too.
  *
- * Invariant: zeros are a clean end only if nothing says that the log went further. */
+ * Invariant: blank sectors are a clean end only if nothing says that the log went further. */
 #include "wal/recovery/scan.h"
 
 #include <raftguard/testing.h>

@@ -362,6 +362,13 @@ static int write_piece(rguard_wal *w, const struct wal_fault *f, const struct wa
                                     .bytes = piece->bytes,
                                     .data_bytes = data != NULL ? (uint32_t)piece->bytes : 0};
     memcpy(item.uuid, w->meta.uuid, WAL_UUID);
+    for (size_t k = 0; k < w->segments.n && data != NULL; k++) {
+        if (w->segments.v[k].sequence == item.segment) {
+            /* A stand-in batch may go further than the batches that it replaces. */
+            segment_reaches(&w->segments.v[k], piece->lsn + piece->bytes);
+        }
+    }
+    rguard__wal_fingerprints_forget(w, item.segment + 1);
     return to == TO_JOURNAL ? rguard__wal_journal_append(w, &item, data)
                             : rguard__wal_journal_apply(w->disk, &item, data);
 }

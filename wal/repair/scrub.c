@@ -345,6 +345,7 @@ static int examine(struct scrub *s, uint64_t lsn, size_t *n)
                             .index_started = w->damage->scrub_prev.lsn != 0,
                             .end = lsn};
     rguard__wal_index_clear(&scan.index, scan.last_index + 1);
+    rguard__wal_fingerprints_forget(w, UINT64_MAX); /* The files are not as they were written. */
     int rc = find_faults(s, &scan, lsn);
     if (rc == 0) {
         rc = take_faults(w, &scan, n);
