@@ -287,6 +287,7 @@ static struct bug bugs[] = {
     {"records", "--profile strangers --seeds 60", SAFETY},
     {"ask_first,founders", "--profile lost --seeds 60", SAFETY},
     {"learner", "--profile old_term --seeds 60", SAFETY}, /* who has forgotten something */
+    {"read_floor", "--profile old_term --seeds 60", SAFETY},
     {"floor_acks", "--profile old_term --seeds 60", SAFETY},
     {"floor_votes", "--profile amnesia --seeds 600", SAFETY},
     {"whole", "--profile old_term --seeds 60", SAFETY},
@@ -295,6 +296,7 @@ static struct bug bugs[] = {
     {"d14,second_vote", "--profile handover --seeds 200", SAFETY},
     {"d8", "--profile failover --seeds 100", 0},
     {"d11", "--profile figure8 --seeds 60", SAFETY},
+    {"read_own_term", "--profile figure8 --seeds 100", SAFETY},
     {"d13", "--profile leftovers --seeds 100", SAFETY},
     {"d15", "--profile members --seeds 100", 0},
     {"d20", "--profile early --seeds 60", SAFETY},

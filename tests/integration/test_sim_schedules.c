@@ -156,7 +156,6 @@ static void found_on_replicas(void **state)
     found("d27", "d27", SAFETY);
     found("lone_notice", "d16", SAFETY);
     found("old_leader", "old_leader", LIVENESS);
-    found("muted_read", "muted_read" LAGS, SAFETY);
     found("outvoted_leads", "late_vote", SAFETY);
     found("new_voters", "new_voters", LIVENESS);
     found("removed", "removed", LIVENESS);
@@ -312,6 +311,16 @@ static void rule(const char *name, const char *off, int cut)
     expect(cut, off, arguments);
 }
 
+static void no_read_is_stale(void **state)
+{
+    (void)state;
+    found("read_deposed", "roll_call", SAFETY);
+    found("read_deposed", "read_query_round", SAFETY);
+    found("read_standby", "read_voters", SAFETY);
+    found("read_late", "read_old_answer", SAFETY);
+    found("read_late", "read_wait", SAFETY);
+}
+
 static void no_write_that_was_seen_is_rejected(void **state)
 {
     (void)state;
@@ -445,6 +454,7 @@ int main(void)
         cmocka_unit_test(wrong_content),
         cmocka_unit_test(probation_ends),
         cmocka_unit_test(time_passes),
+        cmocka_unit_test(no_read_is_stale),
         cmocka_unit_test(no_write_that_was_seen_is_rejected),
         cmocka_unit_test(all_replicas_reject_the_same_entries),
         cmocka_unit_test(a_replica_serves_once_it_has_undone_an_entry),
