@@ -12,6 +12,7 @@
 #include <cmocka.h>
 #include <errno.h>
 #include <limits.h>
+#include <raft.h>
 #include <raftguard/failpoint.h>
 #include <raftguard/raftlog.h>
 #include <signal.h>
@@ -60,7 +61,7 @@ static struct run
 /* The test and its nodes share this. The leader takes one request at a time from the counters. */
 static struct shared
 {
-    atomic_uint writes, reads;
+    atomic_uint writes, barriers;
     struct status
     {
         _Atomic uint64_t count, applied, standing, role, ticks;
@@ -173,6 +174,7 @@ static int load(void *user, const struct rguard_load *what)
 
 /* ---- a node ---------------------------------------------------------------------------------- */
 
+static struct raft raft;
 static bool busy;
 
 static void to_log(void *user, int level, const char *line)
@@ -191,6 +193,12 @@ static void applied(void *counter, int status, void *result, uint64_t index)
 {
     (void)result, (void)index;
     answered(counter, status);
+}
+
+static void barrier_applied(struct raft_barrier *request, int status)
+{
+    (void)request;
+    answered(&shared->barriers, status);
 }
 
 static int show_count(void *user)
@@ -216,8 +224,9 @@ static void tick(uv_timer_t *timer)
     }
     if (!busy && shared->writes > 0) {
         busy = rguard_propose(replica, "+", 1, applied, &shared->writes) == 0;
-    } else if (!busy && shared->reads > 0) {
-        busy = rguard_read_barrier(replica, answered, &shared->reads) == 0;
+    } else if (!busy && shared->barriers > 0) {
+        static struct raft_barrier request;
+        busy = raft_barrier(&raft, &request, barrier_applied) == 0;
     }
 }
 
@@ -240,6 +249,7 @@ static int live(void)
                                          .view_close = view_close,
                                          .load = load};
     const struct rguard_replica_options options = {.size = sizeof options,
+                                                   .raft = &raft,
                                                    .loop = uv_default_loop(),
                                                    .dir = dir,
                                                    .id = peers[self].id,
@@ -746,8 +756,8 @@ static void kill_after_a_checkpoint(const char *off)
         lab_kill(&lab, i);
         START(i, PLAIN, .snapshot_every = 8, .off = off);
     }
-    shared->reads = 20;
-    AWAIT(shared->reads == 0);
+    shared->barriers = 20;
+    AWAIT(shared->barriers == 0);
     START(2, PLAIN, .killed_after_load = true);
     lab_await_exit(&lab, 2, KILLED);
 }

@@ -346,6 +346,34 @@ static void test_the_host_probes_for_groups_that_stay_quiesced(void **state)
     }
 }
 
+static void on_read(void *user, int status)
+{
+    *(int *)user = status;
+}
+
+static bool try_to_read(const struct machine *m, uint64_t g)
+{
+    static int status;
+    status = 1;
+    if (rguard_follower_read_barrier(m->shards[g].rep, on_read, &status) == 0) {
+        UNTIL(status != 1);
+    }
+    return status == 0;
+}
+
+static void test_each_member_of_a_quiesced_group_serves_reads(void **state)
+{
+    (void)state;
+    found(1);
+    UNTIL(try_to_set(1, 5));
+    for (const struct machine *m = machines; m < machines + FOUNDERS; m++) {
+        UNTIL(all_quiesced());
+        UNTIL(try_to_read(m, 1));
+        assert_int_equal(info(m, 1).digest, 5);
+    }
+    UNTIL(all_quiesced());
+}
+
 static void test_silence_wakes_followers_and_leaders(void **state)
 {
     (void)state;
@@ -782,6 +810,7 @@ int main(void)
         TEST(test_a_memory_fault_steps_down_one_group),
         TEST(test_one_datagram_hands_over_all_groups),
         TEST(test_the_host_probes_for_groups_that_stay_quiesced),
+        TEST(test_each_member_of_a_quiesced_group_serves_reads),
         TEST(test_silence_wakes_followers_and_leaders),
         TEST(test_followers_wake_if_the_leaders_close_is_lost),
         TEST(test_no_message_leaves_before_the_vote_is_durable),
