@@ -32,6 +32,7 @@ struct rguard_propose_req
 
 static int admit(rguard_replica *rep, const struct rguard_proposal *proposals, size_t n,
                  const struct rguard_request_id *t);
+static int may_serve(const rguard_replica *rep);
 static int propose_one(rguard_replica *rep, const struct rguard_proposal *p,
                        const struct rguard_request_id *t);
 static struct rguard_propose_req *propose_get(rguard_replica *rep);
@@ -73,7 +74,7 @@ static int admit(rguard_replica *rep, const struct rguard_proposal *proposals, s
 {
     const size_t head = RGUARD_ENVELOPE_BYTES + (t != NULL ? RGUARD_REQUEST_ID_BYTES : 0);
     size_t bytes = 0;
-    int rv = rguard__may_serve(rep);
+    int rv = may_serve(rep);
     if (rv != 0) {
         return rv;
     }
@@ -100,21 +101,11 @@ static int admit(rguard_replica *rep, const struct rguard_proposal *proposals, s
                : rguard__disk_full_admit(rep, bytes);
 }
 
-int rguard__may_serve(const rguard_replica *rep)
+/* Returns 0 if this replica takes proposals, and otherwise the error for the program. */
+static int may_serve(const rguard_replica *rep)
 {
     const int rv = rguard__may_lead_requests(rep);
     return rv == 0 && rguard__is_stuck(rep) ? RGUARD_EBLOCKED : rv;
-}
-
-int rguard__may_lead_requests(const rguard_replica *rep)
-{
-    if (rep->peers.founding.asking || rguard__is_repairing(&rep->node)) {
-        return RGUARD_ENOTLEADER;
-    }
-    if (!rep->node.started || rep->node.closing || rep->node.muted) {
-        return RGUARD_ESTATE;
-    }
-    return rguard__takes_proposals(rep->raft) ? 0 : RGUARD_ENOTLEADER;
 }
 
 /* Appends one command to libraft's log and to the pending proposal batch. @t is its request id, or

@@ -98,17 +98,18 @@ static bool is_trusted(const rguard_replica *rep)
 /* Returns 0 if a read index can be requested now, and otherwise the error for the program. */
 static int may_read(rguard_replica *rep, bool need_leader)
 {
-    const int rv = rguard__may_serve(rep);
+    const int rv = rguard__may_lead_requests(rep);
     const uint64_t leader = rv == RGUARD_ENOTLEADER && !need_leader && rep->node.started
                                 ? rguard__followed(rep->raft)
                                 : 0;
-    if (leader == 0) {
+    if (rv != 0 && leader == 0) {
         return rv;
     }
     if (rguard__is_stuck(rep)) {
         return RGUARD_EBLOCKED;
     }
-    return rguard__peer_supported(&rep->peers, leader, RGUARD_CAN_READ_INDEX) && is_trusted(rep)
+    return rv == 0 || (rguard__peer_supported(&rep->peers, leader, RGUARD_CAN_READ_INDEX) &&
+                       is_trusted(rep))
                ? 0
                : RGUARD_ENOTLEADER;
 }
@@ -182,8 +183,10 @@ static void commit_read_index(rguard_replica *rep)
                                                 .prev_log_term = term,
                                                 .leader_commit = q->index}};
     q->owes_commit = false;
-    if (m.server_address != NULL) {
-        rguard__deliver(rep, &m);
+    if (m.server_address != NULL && !rep->node.muted && !rep->node.dead && !rep->node.ended) {
+        const struct rguard_restart restart = rguard__libraft_incoming(&rep->libraft, &m, false);
+        RGUARD_ASSERT(restart.index == 0); /* A heartbeat that matches truncates nothing. */
+        rguard__libraft_receive(&rep->libraft, &m);
     }
 }
 

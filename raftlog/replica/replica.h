@@ -417,11 +417,6 @@ void rguard__on_handover(void *user, const uint8_t *bytes, size_t len);
 
 /* ---- client.c -------------------------------------------------------------------------------- */
 
-/* Returns 0 if this replica leads and is fit to take a request, whether it is blocked or not, and
- * otherwise the error for the program. */
-int rguard__may_lead_requests(const rguard_replica *rep);
-/* Returns 0 if this replica takes requests, and otherwise the error for the program. */
-int rguard__may_serve(const rguard_replica *rep);
 /* Answers the proposers that have waited for a blocked engine, up to the entry @index, which has
  * just been applied. That one gets its result if @counts; the others get RGUARD_ELOST. */
 void rguard__proposers_answer(rguard_replica *rep, uint64_t index, bool counts);
@@ -462,6 +457,9 @@ void rguard__before_receiving(rguard_replica *rep, struct raft_message *m);
 
 /* ---- state.c --------------------------------------------------------------------------------- */
 
+/* Returns 0 if this replica leads and is fit to take a request, whether it is blocked or not, and
+ * otherwise the error for the program. */
+int rguard__may_lead_requests(const rguard_replica *rep);
 /* Returns true if a replica may move from the recovery state @from to @to (enum
  * rguard_ladder_state). */
 bool rguard__recovery_state_allows(uint32_t from, uint32_t to);

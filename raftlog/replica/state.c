@@ -95,6 +95,17 @@ bool rguard__recovery_state_allows(uint32_t from, uint32_t to)
     return from < N_STATES && to < N_STATES && (states[from].to & BIT(to)) != 0;
 }
 
+int rguard__may_lead_requests(const rguard_replica *rep)
+{
+    if (rep->peers.founding.asking || rguard__is_repairing(&rep->node)) {
+        return RGUARD_ENOTLEADER;
+    }
+    if (!rep->node.started || rep->node.closing || rep->node.muted) {
+        return RGUARD_ESTATE;
+    }
+    return rguard__takes_proposals(rep->raft) ? 0 : RGUARD_ENOTLEADER;
+}
+
 void rguard__set_recovery_state(rguard_replica *rep, uint32_t to)
 {
     uint32_t from = rep->node.recovery_state;
