@@ -295,7 +295,7 @@ RGUARD_API uint64_t rguard_fp_context(enum rguard_fp_key key, uint64_t value);
  * Errors: RGUARD_ESPEC, RGUARD_EUNKNOWN or RGUARD_EREFUSED, after which programs exit with 78, or
  *         what opening a file or the socket returned; @err->message says which. Then nothing is
  *         armed and nothing listens. A build without failpoints returns RGUARD_ENOTSUP, but only if
- *         a variable asks for any. */
+ *         a variable asks for any. @err->length is then 0 if that is only a socket or a journal. */
 RGUARD_API int rguard_fp_init_from_env(struct rguard_fp_error *err);
 
 /* Serves the line protocol of rguard-fp on a Unix socket at @path (mode 0600, peer uid checked). A

@@ -119,6 +119,10 @@ static int run_node(int argc, char **argv)
     struct kv_settings set = {.election_ms = 1000, .heartbeat_ms = 100, .image_every = 256};
     struct rguard_fp_error error;
     int rc = rguard_fp_init_from_env(&error);
+    if (rc == RGUARD_ENOTSUP && error.length > 0) {
+        return kv_complain(EXIT_SPEC, "failpoints", error.message);
+    }
+    /* A socket or a journal that this build lacks stops no start. The library has named it. */
     if (rc != 0 && rc != RGUARD_ENOTSUP) {
         if (rc != RGUARD_ESPEC && rc != RGUARD_EUNKNOWN && rc != RGUARD_EREFUSED) {
             return kv_complain(EXIT_FAILURE, "failpoints", error.message);

@@ -275,7 +275,7 @@ static void put_caps(struct fp_buf *reply, uint32_t caps)
             comma = ",";
         }
     }
-    rguard__fp_put(reply, "]");
+    rguard__fp_put(reply, "]%s", caps & RGUARD_FP_ASYNC ? ",\"async\":true" : "");
 }
 
 static void put_site(void *user, const struct rguard_fp_site *site, const char *spec)

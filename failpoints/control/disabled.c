@@ -1,11 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Stubs for a build without failpoints. The public functions stay, so that a program links against
  * either build, and do nothing or return RGUARD_ENOTSUP. rguard_fp_check() works in both builds. */
+#include "failpoints/control/env.h"
 #include "failpoints/language/text.h"
 
 #ifdef RGUARD_NO_FAILPOINTS
-
-#include <stdlib.h>
 
 static int absent(struct rguard_fp_error *err)
 {
@@ -111,16 +110,15 @@ void rguard_fp_off_all(void)
 /* Fails only if the environment asks for failpoints. */
 int rguard_fp_init_from_env(struct rguard_fp_error *err)
 {
-    static const char *const names[] = {"RGUARD_FAILPOINTS", "RGUARD_FAILPOINTS_FILE",
-                                        "RGUARD_FAILPOINTS_SOCK", "RGUARD_FAILPOINTS_JOURNAL"};
-    for (size_t i = 0; i < sizeof names / sizeof *names; i++) {
-        const char *value = secure_getenv(names[i]);
-        if (value != NULL && *value != '\0') {
-            return rguard__fp_error(err, RGUARD_ENOTSUP, 0, 0,
-                                    "%s is set, but this build has no failpoints", names[i]);
+    static const char *const names[] = {"RGUARD_FAILPOINTS_SOCK", "RGUARD_FAILPOINTS_JOURNAL"};
+    int rv = rguard__fp_env_check(err);
+    for (size_t i = 0; rv == 0 && i < sizeof names / sizeof *names; i++) {
+        if (rguard__fp_env(names[i]) != NULL) {
+            rv = rguard__fp_error(err, RGUARD_ENOTSUP, 0, 0,
+                                  "%s is set, but this build has no failpoints", names[i]);
         }
     }
-    return 0;
+    return rv;
 }
 
 void rguard_fp_fini(void)

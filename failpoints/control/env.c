@@ -3,6 +3,8 @@
  *
  * Invariant: everything that can be wrong is found before anything is armed; on an error nothing is
  * armed, nothing listens and no journal is open. */
+#include "failpoints/control/env.h"
+
 #include "failpoints/control/control.h"
 #include "failpoints/sites/journal.h"
 
@@ -15,17 +17,10 @@
 #include <stdlib.h>
 #include <string.h>
 
-/* Returns the variable @name, or NULL if it is unset or empty, or if the process is setuid. */
-static const char *env(const char *name)
-{
-    const char *value = secure_getenv(name);
-    return value != NULL && *value != '\0' ? value : NULL;
-}
-
 static int read_allow(struct rguard_fp_error *err)
 {
     static const char name[] = "RGUARD_FAILPOINTS_ALLOW";
-    const char *text = env(name);
+    const char *text = rguard__fp_env(name);
     if (text == NULL || strcmp(text, "destructive") == 0) {
         rguard__fp_set_allow(FP_ALLOW_ALL);
     } else if (strcmp(text, "safe") == 0 || strcmp(text, "none") == 0) {
@@ -41,7 +36,7 @@ static int read_allow(struct rguard_fp_error *err)
  * to [A-Za-z0-9_.-]. */
 static int read_seed(struct rguard_fp_error *err)
 {
-    const char *node = env("RGUARD_FAILPOINTS_NODE");
+    const char *node = rguard__fp_env("RGUARD_FAILPOINTS_NODE");
     node = node != NULL ? node : "";
     size_t len = strlen(node);
     for (size_t i = 0; i < len; i++) {
@@ -53,7 +48,7 @@ static int read_seed(struct rguard_fp_error *err)
                                     FP_MAX_NODE);
         }
     }
-    const char *text = env("RGUARD_FAILPOINTS_SEED");
+    const char *text = rguard__fp_env("RGUARD_FAILPOINTS_SEED");
     uint64_t seed = text != NULL ? 0 : rguard__fp_seed().value;
     if (text != NULL) {
         char *end;
@@ -73,52 +68,22 @@ static int fail_path(struct rguard_fp_error *err, int code, const char *name, co
     return rguard__fp_error(err, code, 0, 0, "%s: %.60s: %.60s", name, path, rguard_strerror(code));
 }
 
-static int plan_lines(const char *name, char *text, size_t len, struct fp_plan **plan,
-                      struct rguard_fp_error *err)
-{
-    struct rguard_fp_error why = {strlen(text), 1, "a NUL byte; save the file as UTF-8"};
-    for (char *cr = text; (cr = strchr(cr, '\r')) != NULL; cr++) {
-        *cr = cr[1] == '\n' ? ' ' : '\n'; /* a lone CR also ends a line, and with it a comment */
-    }
-    int rv = strlen(text) != len ? RGUARD_ESPEC : rguard__fp_plan(NULL, text, plan, &why);
-    if (rv == 0) {
-        return 0;
-    }
-    return rguard__fp_error(err, rv, why.offset, why.length, "%s: line %zu: %s", name,
-                            rguard__fp_position(text, why.offset).line, why.message);
-}
-
-/* Plans the config in RGUARD_FAILPOINTS_FILE, which like any config has at most FP_MAX_TEXT
- * bytes. */
 static int plan_file(struct fp_plan **plan, struct rguard_fp_error *err)
 {
-    static const char name[] = "RGUARD_FAILPOINTS_FILE";
-    const char *path = env(name);
-    if (path == NULL) {
-        return 0;
-    }
-    FILE *f = fopen(path, "re");
-    if (f == NULL) {
-        return fail_path(err, -errno, name, path);
-    }
-    char *text = calloc(1, FP_MAX_TEXT + 2);
-    size_t n = text == NULL ? 0 : fread(text, 1, FP_MAX_TEXT + 1, f);
-    int rv;
-    if (text == NULL) {
-        rv = fail_path(err, -ENOMEM, name, path);
-    } else if (ferror(f)) {
-        rv = rguard__fp_error(err, -EIO, 0, 0, "%s: %.60s: cannot be read", name, path);
-    } else {
-        rv = plan_lines(name, text, n, plan, err);
+    char *text;
+    struct rguard_fp_error why;
+    int rv = rguard__fp_env_file(&text, err);
+    if (text != NULL && (rv = rguard__fp_plan(NULL, text, plan, &why)) != 0) {
+        rguard__fp_error(err, rv, why.offset, why.length, "RGUARD_FAILPOINTS_FILE: line %zu: %s",
+                         rguard__fp_position(text, why.offset).line, why.message);
     }
     free(text);
-    fclose(f);
     return rv;
 }
 
 static int plan_variable(struct fp_plan **plan, struct rguard_fp_error *err)
 {
-    const char *config = env("RGUARD_FAILPOINTS");
+    const char *config = rguard__fp_env("RGUARD_FAILPOINTS");
     return config == NULL ? 0 : rguard__fp_plan(NULL, config, plan, err);
 }
 
@@ -132,12 +97,13 @@ static int open_journal(const char *path)
 static int open_path(const char *name, int (*open_it)(const char *path),
                      struct rguard_fp_error *err)
 {
-    if (env(name) == NULL) {
+    if (rguard__fp_env(name) == NULL) {
         return 0;
     }
     char path[PATH_MAX];
     struct rguard_fp_error why;
-    int rv = rguard__fp_expand(env(name), rguard__fp_seed().node, path, sizeof path, &why);
+    int rv =
+        rguard__fp_expand(rguard__fp_env(name), rguard__fp_seed().node, path, sizeof path, &why);
     if (rv != 0) {
         return rguard__fp_error(err, rv, why.offset, why.length, "%s: %.100s", name, why.message);
     }
@@ -178,6 +144,7 @@ int rguard_fp_init_from_env(struct rguard_fp_error *err)
         rguard__fp_plan_publish(variable); /* last, so that it wins */
         rguard__fp_banner("environment");
     }
+    rguard__fp_env_used();
     return 0;
 close:
     rguard__fp_journal_close();

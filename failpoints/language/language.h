@@ -269,6 +269,8 @@ int rguard__fp_parse_config(const char *text, struct fp_config *config,
 
 /* Frees the arrays of @config. */
 void rguard__fp_config_free(struct fp_config *config);
+/* Returns true if @text has only comments and blanks. */
+bool rguard__fp_config_is_empty(const char *text);
 
 /* Parses all of @text as a duration, such as 10s, 500ms or 250 (ms). Returns false if it is
  * none. */

@@ -200,6 +200,17 @@ static void skip_lines(struct cursor *c)
     }
 }
 
+bool rguard__fp_config_is_empty(const char *text)
+{
+    struct cursor c;
+    if (rguard__fp_cursor_init(&c, text, NULL) != 0) {
+        return false;
+    }
+    c.config = true;
+    skip_lines(&c);
+    return c.pos == c.len;
+}
+
 int rguard__fp_parse_config(const char *text, struct fp_config *config, struct rguard_fp_error *err)
 {
     struct cursor c;
@@ -278,11 +289,9 @@ static bool looks_like_config(const char *text)
 int rguard_fp_check(const char *text, struct rguard_fp_error *err)
 {
     if (text != NULL && looks_like_config(text)) {
-        struct fp_config config;
-        int rv = rguard__fp_parse_config(text, &config, err);
-        if (rv == 0) {
-            rguard__fp_config_free(&config);
-        }
+        struct fp_config config = {NULL, 0, NULL, 0};
+        int rv = rguard__fp_config_is_empty(text) ? 0 : rguard__fp_parse_config(text, &config, err);
+        rguard__fp_config_free(&config);
         return rv;
     }
     struct fp_spec *spec = malloc(sizeof *spec);

@@ -219,10 +219,6 @@ static int request_configure(const struct options *o, char **argv)
 
 int fp_tool_request(const struct options *o, int argc, char **argv)
 {
-    if (!rguard_fp_compiled()) {
-        fprintf(stderr, "rguard-fp: %s: this build has no failpoints\n", argv[0]);
-        return CODE_ABSENT;
-    }
     for (int i = 1; i < argc; i++) {
         if (argv[i][0] == '\0' ||
             (i == 1 && strcmp(argv[0], "configure") != 0 && strpbrk(argv[i], " \t\r\n") != NULL)) {

@@ -5,6 +5,7 @@
  * failure nothing is left open. */
 #include "raftlog/replica/bundle.h"
 
+#include "failpoints/control/env.h"
 #include "raftlog/storage/bundle.h"
 
 #include <raftguard/data_dir.h>
@@ -53,6 +54,10 @@ int rguard__replica_open(const struct rguard_replica_options *given,
                          const struct rguard_seams *seams, rguard_replica **out, char *errmsg,
                          size_t errmsg_cap)
 {
+    struct rguard_fp_error unarmed;
+    if (rguard__fp_env_check(&unarmed) != 0) {
+        return rguard__fail(errmsg, errmsg_cap, RGUARD_ENOTSUP, "%s", unarmed.message);
+    }
     rguard_replica *rep = calloc(1, sizeof *rep);
     if (rep == NULL) {
         return -ENOMEM;

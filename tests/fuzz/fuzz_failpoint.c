@@ -41,8 +41,10 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     } else {
         RGUARD_ASSERT(err.offset <= strlen(text));
     }
+    const bool empty = rguard__fp_config_is_empty(text);
     rv = rguard__fp_parse_config(text, &config, &err);
     if (rv == 0) {
+        RGUARD_ASSERT(!empty);
         for (size_t i = 0; i < config.n; i++) {
             const struct fp_binding *b = &config.bindings[i];
             RGUARD_ASSERT(b->name + b->name_len <= strlen(text));

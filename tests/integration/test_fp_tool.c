@@ -340,7 +340,8 @@ static void tool_without_failpoints_checks(void **state)
     compile("-O1 -DRGUARD_NO_FAILPOINTS", "failpoints/tool/*.c -ljson-c", "fp");
     assert_int_equal(shell("%s/fp check 5*return", dir), 0);
     assert_int_equal(shell("%s/fp check 5*retrun", dir), 2);
-    assert_int_equal(shell("%s/fp -s %s/none list", dir, dir), 7);
+    /* Only the process that it controls needs failpoints, so it goes as far as the socket. */
+    assert_int_equal(shell("%s/fp -s %s/none list", dir, dir), 5);
     assert_int_equal(shell("%s/fp frobnicate", dir), 64);
     shell("rm -f %s/fp %s/tiny.c", dir, dir);
 }

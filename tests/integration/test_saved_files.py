@@ -60,6 +60,9 @@ class SavedFiles(unittest.TestCase):
         config = "?a=return # one\n\n?b=1*off\n ->sleep(1ms)\n"
         self.assertIn("none: ", armed(untidy(config)))
         self.assertEqual(run("rguard-fp", "check", untidy(config)), "")
+        for nothing in "", "\n", untidy("# ?a=return\n\n  # ?b=off\n"):
+            self.assertIn("none: ", armed(nothing))
+        self.assertEqual(run("rguard-fp", "check", "# ?a=return\n"), "")
         for text in untidy(config + "?c=retrun"), config.replace("\n", "\r") + "?c=retrun":
             self.assertIn("line 5: unknown action", armed(text))
         self.assertIn("line 5, col 3", run("rguard-fp", "check", config + "c=retrun"))

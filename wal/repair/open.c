@@ -6,6 +6,8 @@
  * empty `lock` file in a directory that is empty or ours. */
 #include "wal/repair/repair.h"
 
+#include "failpoints/control/env.h"
+
 #include <raftguard/data_dir.h>
 
 #include <errno.h>
@@ -92,6 +94,10 @@ int rguard_wal_open(const char *dir, const struct rguard_wal_options *options, r
     bool empty;
     if (!rguard__wal_report_usable(report)) {
         return -EINVAL; /* The report cannot take a message. */
+    }
+    struct rguard_fp_error unarmed;
+    if (rguard__fp_env_check(&unarmed) != 0) {
+        return rguard__wal_explain(report, RGUARD_ENOTSUP, unarmed.message);
     }
     int rc = rguard__wal_resolve(options, &o, report);
     if (rc != 0) {
