@@ -8,9 +8,11 @@
  *   - A node is faulty from the step that takes it down or damages it until the line that heals it.
  *     With --budget quorum, at most a minority is faulty at once, and at most one log is damaged.
  *     Every acknowledged write is then intact on a running node, so any loss is a bug.
- *
  *   - Under a write load, every replica passes the site of every recipe, except those for the
  *     leader. Such a step says "node leader", which means whichever node leads by then.
+ *
+ * The catalogue is the list of a process's sites. If the program has sites of its own, half of the
+ * steps are for those. `rguard-chaos --plan` runs a plan.
  *
  *     step N node K when hit(SITE,H) arm SITE=PROGRAM expect fired(1)
  *     heal node K after N expect converged */
@@ -21,6 +23,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/un.h>
 
 /* A fault leaves its node healthy (NONE), takes it down, or damages its log. */
 enum impact { NONE, DOWN, DAMAGED };
@@ -55,7 +58,17 @@ static const struct recipe
     {"wal/write", "1*errno(EIO)", 0, DOWN, false},
     {"wal/write", "1*kill", 0, DOWN, false},
 };
-#define RECIPES   (sizeof recipes / sizeof *recipes)
+#define RECIPES (sizeof recipes / sizeof *recipes)
+
+/* These are the faults for a site of the program's own, as far as the site supports them. Nothing
+ * is known of how the program takes an error, so its node counts as down. */
+static const struct recipe own_recipes[] = {
+    {NULL, "1*double_free", 0, DOWN, false}, {NULL, "1*errno(EIO)", 0, DOWN, false},
+    {NULL, "1*kill", 0, DOWN, false},        {NULL, "1*overrun(%u)", 64, DOWN, false},
+    {NULL, "1*return", 0, DOWN, false},      {NULL, "1*sleep(%ums)", 400, NONE, false},
+};
+#define OWN_RECIPES (sizeof own_recipes / sizeof *own_recipes)
+
 #define MAX_NODES 64u
 #define MAX_STEPS 10000u
 
@@ -73,8 +86,10 @@ struct plan
     /* For each node, this is the step that made it faulty, or 0 while it is healthy. */
     uint64_t faulted_at[MAX_NODES + 1];
     enum impact impact[MAX_NODES + 1];
-    const struct recipe *usable[RECIPES];
-    size_t n_usable;
+    /* The usable recipes for raftguard's sites come first, then those for the program's own. */
+    struct recipe *usable;
+    size_t n_known;
+    size_t n_own;
     uint64_t digest;
 };
 
@@ -109,15 +124,91 @@ static bool option(struct plan *p, const char *name, char *value)
     return false;
 }
 
-/* Returns true if @list, the output of `rguard-fp --json list`, has a site called @site. */
-static bool listed(const json_object *list, const char *site)
+/* ---- the catalogue: the output of `rguard-fp --json list` ------------------------------------ */
+
+/* Stores the catalogue of --catalog, or of the process at -s, in *@list. Without one it is NULL. */
+static int load_catalog(const struct options *o, const char *file, json_object **list)
 {
-    for (size_t i = 0; fp_json_at(list, "sites", i) != NULL; i++) {
-        if (strcmp(fp_json_text(fp_json_at(list, "sites", i), "name"), site) == 0) {
+    struct fp_buf text = {0};
+    char path[sizeof((struct sockaddr_un *)0)->sun_path];
+    int rv = CODE_OK;
+    if (o->dir != NULL || (o->socket != NULL && file != NULL)) {
+        fprintf(stderr, "rguard-fp: plan: give either -s SOCK or --catalog FILE\n");
+        return CODE_USAGE;
+    }
+    if (file != NULL) {
+        text.data = fp_tool_read_file(file, 16u << 20, &text.len);
+        rv = text.data == NULL ? CODE_FAILED : CODE_OK;
+    } else if (o->socket != NULL && (rv = fp_tool_find_socket(o, path, sizeof path)) == CODE_OK) {
+        rv = fp_tool_exchange(path, 1, (char *[]){(char[]){"list"}}, 0, &text);
+    }
+    if (rv == CODE_OK && text.data != NULL) {
+        *list = fp_json_parse(file != NULL ? file : path, text.data);
+        rv = *list == NULL ? CODE_FAILED : CODE_OK;
+    }
+    free(text.data);
+    return rv;
+}
+
+/* Returns true if @site accepts the action of a recipe's @program. */
+static bool site_takes(const json_object *site, const char *program)
+{
+    const char *action = strchr(program, '*') + 1;
+    const size_t len = strcspn(action, "(");
+    if (strcmp(action, "kill") == 0 || !json_object_object_get_ex(site, "can", NULL)) {
+        return true;
+    }
+    if (strncmp(action, "sleep", len) == 0 || strncmp(action, "pause", len) == 0) {
+        return strcmp(fp_json_text(site, "async"), "true") != 0;
+    }
+    for (size_t i = 0; fp_json_at(site, "can", i) != NULL; i++) {
+        if (strncmp(json_object_get_string(fp_json_at(site, "can", i)), action, len) == 0) {
             return true;
         }
     }
     return false;
+}
+
+/* Returns true if @list has sites called @name, and all of them accept @program. */
+static bool takes(const json_object *list, const char *name, const char *program)
+{
+    bool found = false;
+    const json_object *site;
+    for (size_t i = 0; (site = fp_json_at(list, "sites", i)) != NULL; i++) {
+        if (strcmp(fp_json_text(site, "name"), name) == 0) {
+            found = true;
+            if (!site_takes(site, program)) {
+                return false;
+            }
+        }
+    }
+    return found;
+}
+
+static bool starts_with_any(const char *text, const char *const *prefixes)
+{
+    for (; *prefixes != NULL; prefixes++) {
+        if (strncmp(text, *prefixes, strlen(*prefixes)) == 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Returns true if @site is the program's own: it is not in the library, in rguard-kv or in plant.h.
+ * A program may well use a name such as wal/sync or kv/put, so the file counts too. */
+static bool is_own(const json_object *site)
+{
+    static const char *const areas[] = {"wal/", "raftlog/", "migrate/", "kv/", NULL};
+    static const char *const folders[] = {"wal/", "raftlog/", "examples/kv/", NULL};
+    const char *name = fp_json_text(site, "name"), *file = fp_json_text(site, "file");
+    for (size_t i = 0; i < RECIPES; i++) {
+        if (strcmp(name, recipes[i].site) == 0) {
+            return false;
+        }
+    }
+    return strcmp(name, "kv/plant") != 0 && strcmp(name, "kv/stray") != 0 &&
+           !(starts_with_any(name, areas) && starts_with_any(file, folders));
 }
 
 static void digest(struct plan *p, const char *text)
@@ -125,30 +216,65 @@ static void digest(struct plan *p, const char *text)
     p->digest = rguard__fnv1a(p->digest, text, strlen(text));
 }
 
-static int choose_recipes(struct plan *p)
+static void use(struct plan *p, const struct recipe *r, const char *site, size_t *count)
 {
-    size_t len;
-    char *text = p->catalog == NULL ? NULL : fp_tool_read_file(p->catalog, 16u << 20, &len);
-    json_object *list = text == NULL ? NULL : fp_json_parse(p->catalog, text);
-    free(text);
-    if (p->catalog != NULL && list == NULL) {
+    p->usable[p->n_known + p->n_own] = *r;
+    p->usable[p->n_known + p->n_own].site = site;
+    ++*count;
+    digest(p, site);
+    digest(p, r->program);
+}
+
+/* Adds the recipes for one of the program's own sites. A site that is armed and has had no hit is
+ * left out: the load does not reach it, so a step for it would never fire. */
+static void use_own(struct plan *p, const json_object *list, const json_object *site)
+{
+    const char *name = fp_json_text(site, "name");
+    if (*fp_json_text(site, "program") != '\0' && strcmp(fp_json_text(site, "hits"), "0") == 0) {
+        fprintf(stderr, "rguard-fp: plan: %s is left out: it has had no hit\n", name);
+        return;
+    }
+    for (size_t i = 0; i < OWN_RECIPES; i++) {
+        if (takes(list, name, own_recipes[i].program)) {
+            use(p, &own_recipes[i], name, &p->n_own);
+        }
+    }
+}
+
+/* Fills p->usable, whose names point into @list. Sites of one name follow each other there. */
+static int choose_recipes(struct plan *p, const json_object *list)
+{
+    size_t n = 0;
+    while (list != NULL && fp_json_at(list, "sites", n) != NULL) {
+        n++;
+    }
+    p->usable = calloc(RECIPES + n * OWN_RECIPES, sizeof *p->usable);
+    if (p->usable == NULL) {
+        fprintf(stderr, "rguard-fp: plan: out of memory\n");
         return CODE_FAILED;
     }
     p->digest = RGUARD__FNV_BASIS;
     for (size_t i = 0; i < RECIPES; i++) {
-        if (list == NULL || listed(list, recipes[i].site)) {
-            p->usable[p->n_usable++] = &recipes[i];
-            digest(p, recipes[i].site);
-            digest(p, recipes[i].program);
+        if (list == NULL || takes(list, recipes[i].site, recipes[i].program)) {
+            use(p, &recipes[i], recipes[i].site, &p->n_known);
         }
     }
-    json_object_put(list);
-    if (p->n_usable == 0) {
+    const char *last = "";
+    for (size_t i = 0; i < n; i++) {
+        const json_object *site = fp_json_at(list, "sites", i);
+        if (strcmp(fp_json_text(site, "name"), last) != 0 && is_own(site)) {
+            last = fp_json_text(site, "name");
+            use_own(p, list, site);
+        }
+    }
+    if (p->n_known + p->n_own == 0) {
         fprintf(stderr, "rguard-fp: plan: the catalogue has no site that a recipe is for\n");
         return CODE_UNKNOWN;
     }
     return CODE_OK;
 }
+
+/* ---- steps ----------------------------------------------------------------------------------- */
 
 static bool shown(const struct plan *p, uint64_t step)
 {
@@ -203,9 +329,12 @@ static void write_program(const struct recipe *r, unsigned value, char out[64])
 
 static void put_step(struct plan *p, uint64_t step)
 {
-    const struct recipe *r = p->usable[rguard__splitmix64(&p->state) % p->n_usable];
+    const bool own = p->n_own > 0 && (p->n_known == 0 || step % 2 == 1);
+    const uint64_t draw = rguard__splitmix64(&p->state);
+    const struct recipe *r = &p->usable[own ? p->n_known + draw % p->n_own : draw % p->n_known];
     uint64_t node = rguard__splitmix64(&p->state) % p->nodes + 1;
-    uint64_t hit = rguard__splitmix64(&p->state) % 200 + 1;
+    /* A program may pass its own site for only a few of the writes, so fewer hits are awaited. */
+    uint64_t hit = rguard__splitmix64(&p->state) % (own ? 20 : 200) + 1;
     unsigned value = (unsigned)(rguard__splitmix64(&p->state) % (r->most == 0 ? 1 : r->most)) + 1;
     char program[64], name[24];
     write_program(r, value, program);
@@ -232,11 +361,26 @@ static void put_step(struct plan *p, uint64_t step)
     }
 }
 
+static void put_plan(struct plan *p)
+{
+    p->state = p->seed;
+    printf("# rguard-fp plan 1: seed=%" PRIu64 " nodes=%" PRIu64 " steps=%" PRIu64
+           " budget=%s catalog=%016" PRIx64 "\n",
+           p->seed, p->nodes, p->steps, p->quorum ? "quorum" : "none", p->digest);
+    for (uint64_t i = 1; i <= p->steps; i++) {
+        put_step(p, i);
+    }
+    for (uint64_t i = 1; i <= p->nodes; i++) {
+        if (p->faulted_at[i] != 0) {
+            heal(p, i);
+        }
+    }
+}
+
 int fp_tool_plan(const struct options *o, int argc, char **argv)
 {
     struct plan p = {.nodes = 3, .steps = 20, .first = 1, .last = MAX_STEPS, .quorum = true};
     bool seeded = false;
-    (void)o;
     for (int i = 1; i < argc; i += 2) {
         if (i + 1 == argc || !option(&p, argv[i], argv[i + 1])) {
             fprintf(stderr, "rguard-fp: plan: %s: no such option, or not a value for it\n",
@@ -249,21 +393,13 @@ int fp_tool_plan(const struct options *o, int argc, char **argv)
         fprintf(stderr, "rguard-fp: plan: give --seed\n");
         return CODE_USAGE;
     }
-    int rv = choose_recipes(&p);
-    if (rv != CODE_OK) {
-        return rv;
+    json_object *list = NULL;
+    int rv = load_catalog(o, p.catalog, &list);
+    rv = rv != CODE_OK ? rv : choose_recipes(&p, list);
+    if (rv == CODE_OK) {
+        put_plan(&p);
     }
-    p.state = p.seed;
-    printf("# rguard-fp plan 1: seed=%" PRIu64 " nodes=%" PRIu64 " steps=%" PRIu64
-           " budget=%s catalog=%016" PRIx64 "\n",
-           p.seed, p.nodes, p.steps, p.quorum ? "quorum" : "none", p.digest);
-    for (uint64_t i = 1; i <= p.steps; i++) {
-        put_step(&p, i);
-    }
-    for (uint64_t i = 1; i <= p.nodes; i++) {
-        if (p.faulted_at[i] != 0) {
-            heal(&p, i);
-        }
-    }
-    return CODE_OK;
+    free(p.usable);
+    json_object_put(list);
+    return rv;
 }
