@@ -24,6 +24,8 @@ WANTED_tests += redis-server
 NEEDED_clients := python3 python3-redis redis-tools openssl $(if $(shell command -v npm),,nodejs npm)
 # The test of deploy/statefulset.yml reads it with this.
 WANTED_tests += python3-yaml
+# The report of rguard-chaos is tested in a German locale.
+WANTED_tests += locales
 # raft_uv compresses its snapshots.
 WANTED_tests += lz4
 # dqlite is the test case of a program that was written for raft_uv.
@@ -32,7 +34,6 @@ WANTED_tests += go-dqlite
 # Bugs are planted in engines on std::map and on RocksDB, which only `make detect` and `make rocksdb` install.
 NEEDED_tests += g++
 NEEDED_engines := python3 librocksdb-dev libclang-rt-14-dev
-NEEDED_chaos := redis-tools
 WANTED_bench := libfiu-dev fiu-utils libsodium23
 NEEDED_cluster := python3 redis-tools redis-server
 # Disks and links are delayed with these.
@@ -58,7 +59,7 @@ SYSROOT_arm64 := libc6-dev libraft-dev libuv1-dev liburing-dev libssl-dev libisa
 # The examples in C++, Go and Rust need these. They are large, so only CI installs them.
 NEEDED_languages := g++ clang-14 golang-go rustc bindgen
 WANTED_languages := clang-tidy-14 rustfmt
-PACKAGES     := $(sort $(foreach n,build tests chaos bench fuzz lint bare,$(NEEDED_$n) $(WANTED_$n)))
+PACKAGES     := $(sort $(foreach n,build tests bench fuzz lint bare,$(NEEDED_$n) $(WANTED_$n)))
 
 $(BUILD)/has-%: deploy/packages.mk
 	@mkdir -p $(BUILD)

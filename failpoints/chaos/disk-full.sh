@@ -2,7 +2,8 @@
 # SPDX-License-Identifier: Apache-2.0
 # disk-full: the disk under the leader is full, and then has room.
 # Expected: the leader hands over and stays; the others go on; with room it catches up.
-. "${BASH_SOURCE[0]%/*}/lib.sh"
+# shellcheck source=lib.sh
+. "${CHAOS_LIB:-$(dirname "$0")/lib.sh}"
 begin "$@"
 start_cluster
 load_start

@@ -3,7 +3,8 @@
 # isolated-leader: nothing that the leader sends gets out, and nothing reaches it, while clients still do.
 # Expected: the others elect a leader; the old one acknowledges no write and answers no read with what is old; it follows when
 # it is connected again.
-. "${BASH_SOURCE[0]%/*}/lib.sh"
+# shellcheck source=lib.sh
+. "${CHAOS_LIB:-$(dirname "$0")/lib.sh}"
 begin "$@"
 start_cluster
 load_start

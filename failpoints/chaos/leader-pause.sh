@@ -2,7 +2,8 @@
 # SPDX-License-Identifier: Apache-2.0
 # leader-pause: the leader stands still across an election and goes on as if nothing had happened.
 # Expected: the others elect a leader and acknowledge writes; the old one follows it when it is released.
-. "${BASH_SOURCE[0]%/*}/lib.sh"
+# shellcheck source=lib.sh
+. "${CHAOS_LIB:-$(dirname "$0")/lib.sh}"
 begin "$@"
 start_cluster
 load_start

@@ -1,33 +1,44 @@
-#!/bin/bash
+# shellcheck shell=bash
 # SPDX-License-Identifier: Apache-2.0
-# What every chaos script shares: a cluster of three rguard-kv processes, a load, waiting, the verdict.
+# What every chaos script shares: a cluster of three nodes, a load, waiting, the verdict. The nodes are processes of
+# rguard-kv, or of the program that --node names. docs/testing/chaos.md describes the functions that are for scripts.
 #
 #     . lib.sh; begin "$@"; start_cluster; load_start
 #     arm NODE SITE PROGRAM; await ...; start NODE; ...
 #     end
 #
-# Invariant: a script passes only when every fault it armed has fired, every acknowledged write is in the
-# content that all living replicas share at one index, nothing that was refused is in there, no term had
-# two leaders, no node died that was not meant to, and all that live close cleanly. Whatever happens, nothing
-# it started and no file of it is left (but the directory, with --keep).
+# Invariant: a script passes only when none of its commands has failed, it has injected a fault, every fault it armed
+# has fired, every acknowledged write is in the content that all living replicas share at one index, nothing that was
+# refused is in there, no term had two leaders, no node died that was not meant to, and all that live close cleanly.
+# Whatever happens, no node is left running. The script's directory is kept after a failure, and with --keep.
 #
-# Nothing here waits for time to pass: await() polls for an event and fails at a deadline. The shell's own
-# remarks about killed children go to shell.log; what is meant for a reader goes to descriptor 3.
+# Nothing here waits for time to pass: await() polls for an event and fails at a deadline. Standard error goes to
+# shell.log, because the shell remarks there on every killed child. Descriptor 3 leads to the reader.
 # shellcheck disable=SC2016,SC2034 # RESP has dollars; some variables are for scripts
-set -u
+! declare -F begin >/dev/null || return 0 # rguard-chaos has read this file already.
+
+export LC_ALL=C # The shell's messages and numbers must not depend on the user's language.
+CHAOS_LIB=$(realpath "${BASH_SOURCE[0]}")
+NAME=${0##*/} NAME=${NAME%.sh} ORIGIN=$PWD
+exec 3>&2 {REPORT}>&2
 
 NODES=(1 2 3)
 ELECTION_MS=300
 HEARTBEAT_MS=30
 PATIENCE=${RGUARD_CHAOS_PATIENCE:-40} # seconds, of one await
-LOAD_MAX=4000                         # writes; below what INFO digests from memory
+LOAD_MAX=4000                         # writes; below what rguard-kv's INFO digests from memory
 
-declare -A INFO=()              # of the node that was asked last
+declare -A INFO=()                # of the node that was asked last
 declare -a PID=() PORT=() RAFT=() # by node
-declare -a UP=()                # 1: has to be alive
-declare -a MUTE=()              # 1: is paused, do not ask it
-declare -a FAULTS=()            # "NODE SITE FIRED_BEFORE", one for each arm()
-LEADER='' TERM=0 LOADER='' DIR='' VERDICT=''
+declare -a UP=()                  # 1: has to be alive
+declare -a MUTE=()                # 1: is paused, do not ask it
+declare -a FAULTS=()              # "NODE SITE FIRED_BEFORE", one for each arm()
+LEADER='' TERM=0 LOADER='' DIR='' VERDICT='' SHELL_LOG='' NODE_COMMAND='' SIGNALLED=0 DEATHS=0 LEFT_OUT=0
+
+# shellcheck source=lib-errors.sh
+. "${CHAOS_LIB%.sh}-errors.sh"
+# shellcheck source=lib-plan.sh
+. "${CHAOS_LIB%.sh}-plan.sh"
 
 # ---- beginning and end ---------------------------------------------------------------------------
 
@@ -36,12 +47,14 @@ usage() {
     awk 'NR > 2 && /^#/ { sub(/^# ?/, ""); print; next } NR > 2 { exit }' "$0"
     cat <<TEXT
 
-usage: ${0##*/} [--seed N] [--keep] [--bin DIR]
+usage: ${0##*/} [--node CMD] [--seed N] [--keep] [--out DIR] [--bin DIR]
+  --node CMD the program of the nodes, as for rguard-converge --node; default: rguard-kv
   --seed N   of every choice the script and the failpoints make; default: random, and printed
-  --keep     leave the directory with logs, journals and data
-  --bin DIR  where rguard-kv and rguard-fp are; default \$RGUARD_BIN, else build/bin
-RGUARD_TEST_ENGINE=lmdb runs the nodes on that engine.
-exit: 0 passed, 1 failed, 64 bad usage, 130 interrupted
+  --keep     leave the directory with logs, journals and data, even if the script passes
+  --out DIR  where to make that directory; default \$TMPDIR, else /tmp
+  --bin DIR  where rguard-kv and rguard-fp are; default \$RGUARD_BIN, else those installed or built with this script
+RGUARD_TEST_ENGINE=lmdb runs rguard-kv on that engine.
+exit: 0 passed, 1 failed, 64 bad usage, 77 skipped, 130 interrupted
 TEXT
 }
 
@@ -50,18 +63,23 @@ bad_usage() {
     exit 64
 }
 
-begin() {
-    local root
-    NAME=${0##*/} NAME=${NAME%.sh} SEED='' KEEP='' STARTED=$SECONDS
-    root=$(cd "${BASH_SOURCE[0]%/*}/../.." && pwd)
-    BIN=${RGUARD_BIN:-$root/build/bin}
+# This file lies in PREFIX/share/raftguard/chaos, or in failpoints/chaos of a checkout.
+default_bin() {
+    case $CHAOS_LIB in
+    */share/raftguard/chaos/*) echo "${CHAOS_LIB%/share/raftguard/*}/libexec/raftguard" ;;
+    *) echo "${CHAOS_LIB%/*/*/*}/build/bin" ;;
+    esac
+}
+
+take_options() {
+    SEED='' KEEP='' OUT=${TMPDIR:-/tmp} BIN=${RGUARD_BIN:-$(default_bin)}
     while (($# > 0)); do
         case $1 in
         --help | -h) usage; exit 0 ;;
         --keep) KEEP=1 ;;
-        --seed | --bin)
-            (($# > 1)) || bad_usage "$1: needs a value"
-            if [[ $1 == --bin ]]; then BIN=$2; else SEED=$2; fi
+        --seed | --bin | --node | --out)
+            [[ -n ${2:-} ]] || bad_usage "$1: needs a value"
+            case $1 in --seed) SEED=$2 ;; --bin) BIN=$2 ;; --node) NODE_COMMAND=$2 ;; --out) OUT=$2 ;; esac
             shift ;;
         *) bad_usage "$1: no such option" ;;
         esac
@@ -69,35 +87,54 @@ begin() {
     done
     SEED=${SEED:-$((SRANDOM % 1000000000))}
     [[ $SEED =~ ^[0-9]{1,9}$ ]] || bad_usage "--seed: $SEED: not a number of at most nine digits"
+    [[ $PATIENCE =~ ^[1-9][0-9]{0,8}$ ]] || bad_usage "RGUARD_CHAOS_PATIENCE: $PATIENCE: not a number of seconds"
     SEED=$((10#$SEED)) RANDOM=$((10#$SEED % 32768))
-    BIN=$(cd "$BIN" 2>/dev/null && pwd)
-    [[ -x $BIN/rguard-kv && -x $BIN/rguard-fp ]] ||
-        bad_usage "no rguard-kv and rguard-fp there: run make, or give --bin"
-    command -v redis-cli >/dev/null || bad_usage "redis-cli is not installed (redis-tools)"
-    DIR=$(mktemp -d "${TMPDIR:-/tmp}/rguard-chaos-XXXXXX") || exit 1
-    trap '' PIPE
+    [[ $BIN == /* ]] || BIN=$PWD/$BIN
+    [[ $OUT == /* ]] || OUT=$PWD/$OUT
+    [[ -x $BIN/rguard-fp && (-x $BIN/rguard-kv || -n $NODE_COMMAND) ]] ||
+        bad_usage "no rguard-kv and rguard-fp in $BIN: run make, or give --bin"
+}
+
+begin() {
+    [[ -z $DIR ]] || return 0 # rguard-chaos has called it already.
+    take_options "$@"
+    STARTED=$SECONDS
+    mkdir -p "$OUT"
+    DIR=$(mktemp -d "$OUT/rguard-chaos-XXXXXX")
+    trap : PIPE
     trap finish EXIT
     trap 'exit 130' INT TERM HUP
     cd "$DIR" || exit 1
-    mkfifo tick && exec 3>&2 2>shell.log {TICK}<>tick
+    mkfifo tick
+    # shellcheck disable=SC2094 # check_shell() reads what the shell writes.
+    exec 2>>shell.log {SHELL_LOG}<shell.log {TICK}<>tick {DIR_FD}<.
     touch acked refused unknown
 }
 
-# The EXIT trap: heals, ends whatever is left, says what a reader needs to see it again. It may have come in the
-# middle of anything: of `IFS= read`, whose IFS would hold in here too, or between `&` and PID=$!.
+# The EXIT trap ends whatever is left, and prints the verdict. It may have come in the middle of anything: of
+# `IFS= read`, whose IFS would hold in here too, or between `&` and PID=$!.
 finish() {
     local rc=$? IFS=$' \t\n'
-    trap '' INT TERM HUP
+    trap '' INT TERM HUP USR1 USR2
+    trap - ERR
+    set +e
     # shellcheck disable=SC2046 # one word each
     kill -KILL $(jobs -rp) 2>/dev/null
     wait
-    if ((rc != 0 && rc != 130)) || [[ $rc == 0 && $VERDICT != passed ]]; then
-        report "$rc"
-        rc=1
+    cd "$DIR" || exit 1
+    if ((rc == 130)); then
+        :
+    elif check_shell && [[ $rc/$VERDICT == 0/passed ]]; then
+        echo "$NAME: passed: $SUMMARY"
+    elif has_failed || [[ $rc/$VERDICT != 77/skipped ]]; then
+        note_failure "the script ended early (status $rc)"
+        report >&"$REPORT"
+        rc=1 KEEP=1
     fi
+    rm -f tick n[0-9].sock
     cd / || exit 1
     if [[ -n $KEEP ]]; then
-        echo "$NAME: kept $DIR" >&3
+        echo "$NAME: kept $DIR" >&"$REPORT"
     else
         rm -rf "$DIR"
     fi
@@ -106,24 +143,34 @@ finish() {
 
 report() {
     local n j schedule
-    [[ -n $VERDICT ]] || echo "$NAME: FAILED: the script ended early (status $1)" >&3
-    {
-        echo "$NAME: replay: $0 --seed $SEED"
-        for j in n[0-9].journal; do
-            schedule=$([[ -e $j ]] && "$BIN/rguard-fp" replay "$j" 2>/dev/null | grep -v '^#' | paste -sd';')
-            [[ -z $schedule ]] || echo "$NAME: replay: ${j%.journal} had fired: $schedule"
-        done
-        grep -v 'Killed\|Aborted\|Terminated\|Connection re' shell.log | tail -n 10
-        for n in "${NODES[@]}"; do
-            [[ ! -e n$n.log ]] || tail -n 6 "n$n.log"
-        done
-    } >&3
+    echo "$NAME: replay: ${CHAOS_COMMAND:-$0} --seed $SEED${NODE_COMMAND:+ --node ${NODE_COMMAND@Q}}"
+    for j in n[0-9].journal; do
+        schedule=$([[ -e $j ]] && "$BIN/rguard-fp" replay "$j" 2>/dev/null | grep -v '^#' | paste -sd';')
+        [[ -z $schedule ]] || echo "$NAME: replay: ${j%.journal} had fired: $schedule"
+    done
+    grep -av 'Killed\|Aborted\|Terminated\|Connection re' shell.log | tail -n 10
+    for n in "${NODES[@]}"; do
+        [[ ! -e n$n.log ]] || tail -n 6 "n$n.log" | sed "s/^/n$n.log: /"
+    done
 }
 
-fail() {
-    VERDICT=failed
-    echo "$NAME: FAILED: $*" >&3
-    exit 1
+skip() {
+    VERDICT=skipped
+    echo "$NAME: skipped: $*"
+    exit 77
+}
+
+is_rguard_kv() { [[ -z $NODE_COMMAND ]]; }
+needs_rguard_kv() { is_rguard_kv || skip "it needs rguard-kv, for $*; run it without --node"; }
+
+# needs_failpoint SITE PROGRAM: skips the script unless the nodes accept that. No node has the id 99, so nothing fires.
+needs_failpoint() {
+    local status=0
+    ! is_rguard_kv || return 0
+    fp 1 set "$1" "$2[node=99]" 2>fp.err || status=$?
+    ((status != 3 && status != 6)) || skip "it needs a failpoint $1 that takes $2, and this program has none"
+    ((status == 0)) || fail "node 1 does not take $1=$2: $(head -n 1 fp.err)"
+    fp 1 off "$1"
 }
 
 say() { echo "$NAME: $(since_start) s: $*"; }
@@ -134,13 +181,16 @@ pick() { PICK=$((RANDOM % $1 + 1)); }
 
 # ---- waiting -------------------------------------------------------------------------------------
 
-tick() { read -r -t "$1" -u "$TICK" _; }
+tick() { read -r -t "$1" -u "$TICK" _ || :; }
 
 # await WHAT COMMAND...: until COMMAND succeeds.
 await() {
     local until=$((SECONDS + PATIENCE)) what=$1
     shift
+    (($# > 0)) || fail 'await needs a description and a command'
     until "$@"; do
+        check_shell || abort_script
+        [[ ! -e $DIR/load.spent ]] || what="${what%% (the load *} (the load has sent all its LOAD_MAX writes)"
         ((SECONDS < until)) || fail "$what: not within $PATIENCE s"
         everyone_lives
         tick 0.03
@@ -148,6 +198,11 @@ await() {
 }
 
 # ---- nodes ---------------------------------------------------------------------------------------
+
+check_node() {
+    ((${#PORT[@]} > 0)) || fail 'there is no cluster: call start_cluster first'
+    [[ ${1:-} =~ ^[1-9]$ && -n ${PORT[$1]:-} ]] || fail "'${1:-}' is not a node"
+}
 
 # A zombie is not alive, and neither is somebody else's process with that number.
 is_alive() {
@@ -181,78 +236,134 @@ free_ports() {
     done
 }
 
-# start NODE [VAR=VALUE...]; an old life of it has ended.
+# start NODE [VAR=VALUE...]. The command of --node is run by sh, in the directory where the user has typed it.
 start() {
-    local n=$1 peers='' p
+    check_node "${1:-}"
+    is_dead "$1" || fail "node $1 is running already"
+    [[ -z ${REPAIR:-} ]] || needs_rguard_kv 'its flag --repair'
+    local n=$1 peers='' p program=(env -C "$ORIGIN" sh -c "exec $NODE_COMMAND \"\$@\"" sh)
     shift
+    ! is_rguard_kv || program=("$BIN/rguard-kv" --engine "${RGUARD_TEST_ENGINE:-arena}" ${REPAIR:+--repair "$REPAIR"})
     for p in "${NODES[@]}"; do peers+=",$p=127.0.0.1:${RAFT[p]}"; done
     rm -f "n$n.sock"
-    env RGUARD_FAILPOINTS_SOCK="n$n.sock" RGUARD_FAILPOINTS_JOURNAL="n$n.journal" RGUARD_FAILPOINTS_NODE="n$n" \
-        RGUARD_FAILPOINTS_SEED="$SEED" "$@" setpriv --pdeathsig KILL \
-        "$BIN/rguard-kv" --id "$n" --listen "127.0.0.1:${PORT[n]}" --peers "${peers#,}" --dir "n$n" \
-        --engine "${RGUARD_TEST_ENGINE:-arena}" ${REPAIR:+--repair "$REPAIR"} \
-        --election $ELECTION_MS --heartbeat $HEARTBEAT_MS {TICK}<&- 3>&- >>"n$n.log" 2>&1 &
+    [[ -d n$n ]] || mkdir -m 700 "n$n"
+    # The path of a socket has to be short, and a % in either path would be expanded, so both go through /proc.
+    env RGUARD_FAILPOINTS_SOCK="/proc/$$/fd/$DIR_FD/n$n.sock" RGUARD_FAILPOINTS_JOURNAL="/proc/$$/fd/$DIR_FD/n$n.journal" \
+        RGUARD_FAILPOINTS_NODE="n$n" RGUARD_FAILPOINTS_SEED="$SEED" "$@" setpriv --pdeathsig KILL \
+        "${program[@]}" --id "$n" --listen "127.0.0.1:${PORT[n]}" --peers "${peers#,}" --dir "$DIR/n$n" \
+        --election "$ELECTION_MS" --heartbeat "$HEARTBEAT_MS" --trace "$DIR/n$n.trace" \
+        {TICK}<&- {REPORT}>&- {SHELL_LOG}<&- 3>&- >>"n$n.log" 2>&1 &
     PID[n]=$! UP[n]=1 MUTE[n]=0
 }
 
 # These are meant to die from now on.
 doom() {
     local n
-    for n in "$@"; do UP[n]=0; done
+    for n in "$@"; do
+        check_node "$n"
+        UP[n]=0
+    done
 }
 
-# What the failpoints or a kill have ended. STATUS is what it ended with.
+# Waits for a node that the failpoints or a kill have ended. STATUS is what it ended with.
 await_death() {
-    doom "$1"
+    doom "${1:-}"
+    [[ -n ${PID[$1]} ]] || fail "node $1 is not running"
     await "node $1 is to die" is_dead "$1"
-    wait "${PID[$1]}"
-    STATUS=$?
-    PID[$1]=''
+    STATUS=0
+    wait "${PID[$1]}" || STATUS=$?
+    PID[$1]='' DEATHS=$((DEATHS + 1))
+}
+
+# signal_node NODE SIGNAL. A node that has died by itself must not pass for one that was killed.
+signal_node() {
+    check_node "${1:-}"
+    everyone_lives
+    [[ -n ${PID[$1]} ]] || fail "node $1 is not running"
+    is_dead "$1" || kill "-$2" "${PID[$1]}"
 }
 
 kill_node() {
-    doom "$1"
-    kill -KILL "${PID[$1]}"
+    signal_node "${1:-}" KILL
     await_death "$1"
+    say "node $1: killed"
 }
 
+stop_node() {
+    signal_node "${1:-}" STOP
+    MUTE[$1]=1 SIGNALLED=$((SIGNALLED + 1))
+    say "node $1: stopped"
+}
+
+continue_node() {
+    signal_node "${1:-}" CONT
+    MUTE[$1]=0
+}
+
+all_alive() { is_alive 1 && is_alive 2 && is_alive 3; }
+settled_or_dead() { ! all_alive || converged; }
+
+# Another process may take a port before a node has bound it, so there are three attempts.
 start_cluster() {
     local n try
+    [[ -n $DIR ]] || fail 'call begin first'
     for try in 1 2 3; do
         free_ports
         for n in "${NODES[@]}"; do start "$n"; done
-        UP=() # a port may be taken in the meantime: that is not the cluster's fault
-        until converged || ! { is_alive 1 && is_alive 2 && is_alive 3; }; do
-            ((SECONDS - STARTED < 2 * PATIENCE)) || fail "the cluster does not settle"
-            tick 0.03
-        done
-        if is_alive 1 && is_alive 2 && is_alive 3; then
-            for n in "${NODES[@]}"; do UP[n]=1; done
-            await 'control sockets (a build without failpoints has none)' test -S n1.sock -a -S n2.sock -a -S n3.sock
+        UP=()
+        await 'a cluster whose nodes answer INFO and agree' settled_or_dead
+        if all_alive; then
+            UP=([1]=1 [2]=1 [3]=1) DEATHS=0
             return
         fi
-        for n in "${NODES[@]}"; do ! is_alive "$n" || kill_node "$n"; done
+        for n in "${NODES[@]}"; do
+            ((try < 3)) || is_alive "$n" || fail "node $n does not start: $(tail -n 1 "n$n.log")"
+        done
+        for n in "${NODES[@]}"; do
+            is_dead "$n" || kill -KILL "${PID[n]}" || :
+            await_death "$n"
+        done
         rm -rf n[0-9] n[0-9].*
     done
-    fail "the cluster does not start (attempt $try)"
 }
 
 # ---- asking nodes --------------------------------------------------------------------------------
 
-info() {
-    local fd line key
-    INFO=()
-    { exec {fd}<>"/dev/tcp/127.0.0.1/${PORT[$1]}"; } 2>/dev/null || return 1
-    printf '*1\r\n$4\r\nINFO\r\n' >&"$fd"
-    while IFS= read -r -t 1 -u "$fd" line && line=${line%$'\r'} && [[ -n $line ]]; do
-        key=${line%%:*}
-        INFO[$key]=${line#*:}
-    done
-    exec {fd}>&-
-    [[ -n ${INFO[value_pages]:-} ]] # the last one
+# connect NODE: opens a connection in the caller's variable fd.
+connect() {
+    check_node "${1:-}"
+    { exec {fd}<>"/dev/tcp/127.0.0.1/${PORT[$1]}"; } 2>/dev/null
 }
 
-asked() { [[ ${UP[$1]:-1} == 1 && ${MUTE[$1]:-0} == 0 && -n ${PID[$1]:-} ]]; }
+# read_reply SECONDS: reads one reply from fd. LINE is its first line, and BULK its string if it has one.
+read_reply() {
+    BULK=''
+    IFS= read -r -t "$1" -u "$fd" LINE || return 1
+    LINE=${LINE%$'\r'}
+    [[ $LINE =~ ^\$([0-9]{1,7})$ ]] || return 0
+    IFS= read -r -t "$1" -u "$fd" -N $((10#${BASH_REMATCH[1]} + 2)) BULK || return 1
+    BULK=${BULK%$'\r\n'}
+}
+
+info() {
+    local fd line LINE BULK=''
+    INFO=()
+    connect "${1:-}" || return 1
+    { printf '*1\r\n$4\r\nINFO\r\n' >&"$fd" && read_reply 1; } || BULK=''
+    exec {fd}>&-
+    [[ -n $BULK ]] || return 1
+    while IFS= read -r line; do
+        [[ $line != [a-z]*:* ]] || INFO[${line%%:*}]=${line#*:}
+    done <<<"${BULK//$'\r'/}"
+    [[ -n ${INFO[role]:-} && -n ${INFO[digest]:-} && ${INFO[term]:-}/${INFO[applied_index]:-} =~ ^[0-9]+/[0-9]+$ ]] ||
+        fail "the INFO of node $1 needs role, term, applied_index and digest, but is: ${BULK//[$'\r\n']/ }"
+}
+
+# A doomed node is asked for as long as it lives.
+asked() { [[ ${MUTE[$1]:-0} == 0 && -n ${PID[$1]:-} ]] && { [[ ${UP[$1]:-1} == 1 ]] || is_alive "$1"; }; }
+
+# logged NODE PATTERN: whether the node's log has a line that matches, in the sense of grep.
+logged() { grep -aq -e "$2" "n$1.log"; }
 
 # Sets LEADER and TERM to the leader with the highest term.
 find_leader() {
@@ -273,21 +384,24 @@ await_leader_beyond() { await "a leader after term $1" leader_beyond "$1"; }
 # A follower in FOLLOWER, the seed's choice, and the other one in OTHER.
 pick_follower() {
     local all=() n
+    [[ -n $LEADER ]] || await_leader
     for n in "${NODES[@]}"; do [[ $n == "$LEADER" ]] || all+=("$n"); done
     pick 2
     FOLLOWER=${all[PICK - 1]} OTHER=${all[2 - PICK]}
 }
 
-# One leads, the others follow it, and all hold one content at one index.
+# One leads, the others follow it, and all hold one content at one index. Lines of INFO that a node need not have
+# are checked if they are there.
 converged() {
     local n seen='' now leaders=0
     for n in "${NODES[@]}"; do
         asked "$n" || continue
         info "$n" || return 1
-        [[ ${INFO[ladder]} == serving && ${INFO[applied_index]} == "${INFO[last_index]}" ]] || return 1
-        now="${INFO[term]} ${INFO[leader_id]} ${INFO[applied_index]} ${INFO[digest]}"
+        [[ ${INFO[ladder]:-serving} == serving && ${INFO[standing]:-member} == member ]] || return 1
+        [[ ${INFO[applied_index]} == "${INFO[last_index]:-${INFO[applied_index]}}" ]] || return 1
+        now="${INFO[term]} ${INFO[leader_id]:-} ${INFO[applied_index]} ${INFO[digest]}"
         [[ -z $seen || $now == "$seen" ]] || return 1
-        [[ ${INFO[digest]} == "${INFO[digest_incremental]}" ]] || return 1
+        [[ ${INFO[digest]} == "${INFO[digest_incremental]:-${INFO[digest]}}" ]] || return 1
         seen=$now
         case ${INFO[role]} in
         leader) leaders=$((leaders + 1)) LEADER=$n TERM=${INFO[term]} ;;
@@ -300,11 +414,30 @@ converged() {
 
 applied_at_least() { info "$1" && ((INFO[applied_index] >= $2)); }
 
+leader_answers() { find_leader && info "$LEADER"; }
+
 # Until a node that came back has all that the leader had applied when this was called.
 await_caught_up() {
-    await_leader
-    info "$LEADER" || await 'the leader' info "$LEADER"
+    await 'a leader' leader_answers
     await "node $1 at index ${INFO[applied_index]}" applied_at_least "$1" "${INFO[applied_index]}"
+}
+
+# revive NODE COMMAND...: starts the node again if it was doomed and has died, and then runs the command.
+revive() {
+    if ((UP[$1] == 0)) && is_dead "$1"; then
+        [[ -z ${PID[$1]} ]] || await_death "$1"
+        say "node $1 is started again"
+        start "$1"
+    fi
+    "${@:2}"
+}
+
+# The same as await_caught_up, for a node that may or may not survive its fault. Afterwards it has to stay alive.
+await_recovered() {
+    check_node "${1:-}"
+    await 'a leader' revive "$1" leader_answers
+    await "node $1 at index ${INFO[applied_index]}" revive "$1" applied_at_least "$1" "${INFO[applied_index]}"
+    UP[$1]=1
 }
 
 info_at_least() { info "$1" && ((${INFO[$2]:-0} >= $3)); }
@@ -314,15 +447,28 @@ recovered() { RECOVERED=$(sed -n 's/.*recovered in .*log [0-9]*\.\.\([0-9]*\) ve
 
 # ---- faults --------------------------------------------------------------------------------------
 
-fp() { "$BIN/rguard-fp" -s "n$1.sock" "${@:2}"; }
+# A node opens its control socket before it answers clients, so one that answers without it will never have one.
+has_socket() {
+    [[ ! -S n$1.sock ]] || return 0
+    is_alive "$1" || return 0
+    info "$1" || return 1
+    [[ -S n$1.sock ]] || fail "node $1 has no failpoint socket: call rguard_fp_init_from_env(), in a build with failpoints"
+}
 
-# From the journal: it is there after the process has gone.
-fired() { FIRED=$("$BIN/rguard-fp" journal "n$1.journal" 2>/dev/null | awk -v s="$2" '$3 == s' | wc -l); }
+fp() {
+    check_node "${1:-}"
+    [[ -S n$1.sock ]] || await "the failpoint socket of node $1" has_socket "$1"
+    "$BIN/rguard-fp" -s "n$1.sock" "${@:2}"
+}
+
+# The count comes from the journal, which is there after the process has gone. A node that is starting has none yet.
+fired() { FIRED=$({ "$BIN/rguard-fp" journal "n$1.journal" 2>/dev/null || :; } | awk -v s="$2" '$3 == s' | wc -l); }
 fired_beyond() { fired "$1" "$2" && ((FIRED > $3)); }
 
 expect_fault() { fired "$1" "$2"; FAULTS+=("$1 $2 $FIRED"); }
 
 arm() {
+    (($# == 3)) || fail 'arm needs a node, a site and a program'
     expect_fault "$1" "$2"
     fp "$1" set "$2" "$3" 2>fp.err || fail "node $1 does not take $2=$3: $(head -n 1 fp.err)"
     say "node $1: $2=$3"
@@ -332,6 +478,7 @@ await_fired() {
     for f in "${FAULTS[@]}"; do
         [[ $f != "$1 $2 "* ]] || set -- "$1" "$2" "${f##* }"
     done
+    (($# == 3)) || fail "$2 on node $1 was not armed"
     await "$2 on node $1 did not fire" fired_beyond "$@"
 }
 
@@ -350,9 +497,10 @@ thaw() {
 # ---- load ----------------------------------------------------------------------------------------
 
 # One client: SET with a key of its own for every attempt, the next when the last is answered. An attempt ends
-# in acked, refused (the answer says that it was not carried out) or unknown.
+# in acked, refused (the answer says that it was not carried out) or unknown. Only rguard-kv promises that of -ERR.
 load_run() {
     local id=0 node=1 port='' fd='' line key value
+    trap '' PIPE
     while [[ ! -e load.stop ]] && ((id < LOAD_MAX)); do
         if [[ -z $fd ]]; then
             { exec {fd}<>"/dev/tcp/127.0.0.1/${port:-${PORT[node]}}"; } 2>/dev/null || fd=''
@@ -361,43 +509,50 @@ load_run() {
             [[ -n $fd ]] || { tick 0.02; continue; }
         fi
         id=$((id + 1)) key=k$id value=v$id-$SEED line=
-        printf '*3\r\n$3\r\nSET\r\n$%d\r\n%s\r\n$%d\r\n%s\r\n' ${#key} "$key" ${#value} "$value" >&"$fd"
-        IFS= read -r -t 1 -u "$fd" line
-        case $line in
-        +OK*) echo "$id" >>acked; tick 0.004; continue ;;
-        -MOVED*) echo "$id" >>refused; line=${line%$'\r'} port=${line##*:} ;;
-        -CLUSTERDOWN* | -BUSY* | -OOM* | -ERR*) echo "$id" >>refused ;;
-        *) echo "$id ${line%$'\r'}" >>unknown ;;
-        esac
+        printf '*3\r\n$3\r\nSET\r\n$%d\r\n%s\r\n$%d\r\n%s\r\n' ${#key} "$key" ${#value} "$value" >&"$fd" || :
+        IFS= read -r -t 1 -u "$fd" line || :
+        line=${line%$'\r'}
+        if [[ $line == +OK* ]]; then
+            echo "$id" >>acked
+            tick 0.004
+            continue
+        elif [[ $line =~ ^-(MOVED|CLUSTERDOWN|BUSY|OOM) ]] || { is_rguard_kv && [[ $line == -ERR* ]]; }; then
+            echo "$id" >>refused
+        else
+            echo "$id $line" >>unknown
+        fi
+        [[ $line != -MOVED* || " ${PORT[*]} " != *" ${line##*:} "* ]] || port=${line##*:}
         exec {fd}>&-
         fd=''
         tick 0.01
     done
+    ((id < LOAD_MAX)) || : >load.spent
 }
 
 # burst NODE FIRST N: N writes from kFIRST on, all at once; nobody waits for the answers.
 burst() {
     local fd i key value
-    printf -v value '%0200d' 0
-    { exec {fd}<>"/dev/tcp/127.0.0.1/${PORT[$1]}"; } 2>/dev/null || fail "node $1 does not answer"
+    printf -v value '%064d' 0
+    connect "$1" || fail "node $1 does not answer"
     for ((i = $2; i < $2 + $3; i++)); do
         key=k$i
-        printf '*3\r\n$3\r\nSET\r\n$%d\r\n%s\r\n$200\r\n%s\r\n' ${#key} "$key" "$value"
+        printf '*3\r\n$3\r\nSET\r\n$%d\r\n%s\r\n$64\r\n%s\r\n' ${#key} "$key" "$value" || break
     done >&"$fd"
     # Kept open: a client that is gone might be taken for one that gave up.
 }
 
 # The first line of the answer to a GET, empty when there is none.
 first_line_of_get() {
-    local fd line=
-    { exec {fd}<>"/dev/tcp/127.0.0.1/${PORT[$1]}"; } 2>/dev/null || fail "node $1 does not take clients"
-    printf '*2\r\n$3\r\nGET\r\n$%d\r\n%s\r\n' ${#2} "$2" >&"$fd"
-    IFS= read -r -t 2 -u "$fd" line
+    local fd
+    connect "$1" || fail "node $1 does not take clients"
+    LINE=''
+    { printf '*2\r\n$3\r\nGET\r\n$%d\r\n%s\r\n' ${#2} "$2" >&"$fd" && read_reply 2; } || :
     exec {fd}>&-
-    LINE=${line%$'\r'}
 }
 
 load_start() {
+    check_node 1
+    [[ -z $LOADER && ! -e load.stop ]] || fail 'a script can start the load only once'
     load_run &
     LOADER=$!
     await_acks 20
@@ -412,6 +567,7 @@ counts_beyond() {
 
 # That many more than there are now.
 await_acks() {
+    [[ -n $LOADER ]] || fail 'there is no load: call load_start first'
     count acked
     await "$1 more writes acknowledged" counts_beyond $((COUNT + $1)) acked
 }
@@ -422,6 +578,7 @@ await_failures() {
 }
 
 load_stop() {
+    [[ -n $LOADER ]] || return 0
     : >load.stop
     wait "$LOADER"
     LOADER=''
@@ -431,7 +588,7 @@ load_stop() {
 
 check_faults() {
     local f
-    ((${#FAULTS[@]} > 0)) || fail 'no fault was armed'
+    ((${#FAULTS[@]} + DEATHS + SIGNALLED > 0)) || fail 'no fault was armed, and no node was killed or stopped'
     for f in "${FAULTS[@]}"; do
         # shellcheck disable=SC2086
         set -- $f
@@ -440,26 +597,44 @@ check_faults() {
 }
 
 check_terms() {
-    local twice
-    twice=$(grep -ho 'rguard-kv\[[0-9]*\] info: leader of term [0-9]*' n[0-9].log | sort -u |
-        awk '{ print $NF }' | sort | uniq -d | paste -sd' ')
+    local twice terms
+    terms=$(grep -aHo 'leader of term [0-9]*' n[0-9].log) ||
+        fail "no node has logged that it leads: print the replica's log to standard error"
+    twice=$(sort -u <<<"$terms" | awk '{ print $NF }' | sort | uniq -d | paste -sd' ')
     [[ -z $twice ]] || fail "two leaders in term $twice"
 }
 
-# Every acknowledged write has its value at the leader, no refused one is there.
-content_agrees() {
-    sed 's/^/GET k/' acked refused | redis-cli -p "${PORT[LEADER]}" >got 2>/dev/null
-    ! grep -q '^MOVED\|^CLUSTERDOWN\|^BUSY' got && (($(wc -l <got) == $(cat acked refused | wc -l)))
+# read_back FILE: asks the leader for the writes in that file, 100 at a time. It sorts their keys into the caller's
+# variables there and missing, and those with another value into different as well.
+read_back() {
+    local fd ids id requests request LINE BULK
+    there='' missing='' different=''
+    find_leader && connect "$LEADER" || return 1
+    while mapfile -t -n 100 ids && ((${#ids[@]} > 0)); do
+        requests=''
+        for id in "${ids[@]}"; do
+            printf -v request '*2\r\n$3\r\nGET\r\n$%d\r\nk%s\r\n' $((${#id} + 1)) "$id"
+            requests+=$request
+        done
+        printf %s "$requests" >&"$fd"
+        for id in "${ids[@]}"; do
+            { read_reply 5 && [[ $LINE == \$* ]]; } || break 2
+            if [[ $LINE == '$-1' ]]; then missing+=" k$id"; else there+=" k$id"; fi
+            [[ $LINE == '$-1' || $BULK == "v$id-$SEED" ]] || different+=" k$id is '$BULK'"
+        done
+    done <"$1"
+    exec {fd}>&-
+    ((${#ids[@]} == 0))
 }
+
+# Every acknowledged write has its value at the leader, and no refused one is there.
 check_content() {
-    local wrong
-    await 'the content' content_agrees
-    count acked
-    wrong=$(sed "s/.*/v&-$SEED/" acked | cat - <(sed 's/.*//' refused) | paste -d' ' - got <(cat acked refused) |
-        awk -v acked="$COUNT" 'NR <= acked && $1 != $2 { lost = lost " k" $NF }
-            NR > acked && NF > 1 { extra = extra " k" $NF }
-            END { if (lost) print "acknowledged but lost:" lost; if (extra) print "refused but there:" extra }')
-    [[ -z $wrong ]] || fail "${wrong:0:300}"
+    local there missing different
+    await 'an answer to GET for each acknowledged write' read_back acked
+    [[ -z $missing ]] || fail "acknowledged but lost:${missing:0:300}"
+    [[ -z $different ]] || fail "acknowledged with another value:${different:0:300}"
+    await 'an answer to GET for each refused write' read_back refused
+    [[ -z $there ]] || fail "refused but there:${there:0:300}"
 }
 
 check_close() {
@@ -475,15 +650,21 @@ check_close() {
     done
 }
 
+# Judges the run. finish() prints the verdict, because a later command of the script may still fail.
 end() {
-    [[ -z $LOADER ]] || load_stop
+    [[ $VERDICT != passed ]] || return 0 # rguard-chaos calls this after a script that may have called it.
+    check_shell || abort_script
+    check_node 1
+    load_stop
+    everyone_lives
     check_faults
+    SUMMARY="seed $SEED, faults fired: ${#FAULTS[@]}, nodes ended or stopped: $((DEATHS + SIGNALLED))"
+    ((LEFT_OUT == 0)) || SUMMARY+=", steps left out: $LEFT_OUT"
     await 'one content at one index on all replicas' converged
     check_content
     await 'one content at one index on all replicas' converged
     check_terms
     check_close
     count acked
-    VERDICT=passed
-    echo "$NAME: passed: seed $SEED, faults fired: ${#FAULTS[@]}, acknowledged writes that are there: $COUNT, $(since_start) s"
+    VERDICT=passed SUMMARY+=", acknowledged writes that are there: $COUNT, $(since_start) s"
 }

@@ -2,7 +2,8 @@
 # SPDX-License-Identifier: Apache-2.0
 # old-leader: a leader keeps entries that it could not replicate, is killed, and rejoins under another leader.
 # Expected: its entries go, what the others acknowledged is there everywhere; nobody was told that its entries had been written.
-. "${BASH_SOURCE[0]%/*}/lib.sh"
+# shellcheck source=lib.sh
+. "${CHAOS_LIB:-$(dirname "$0")/lib.sh}"
 begin "$@"
 start_cluster
 load_start

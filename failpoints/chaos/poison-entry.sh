@@ -1,22 +1,37 @@
 #!/bin/bash
 # SPDX-License-Identifier: Apache-2.0
-# poison-entry: every replica's engine fails on every command, as with a bug that all of them share.
+# poison-entry: every replica's engine fails on every command from entry 100 on, as with a bug that all of them share.
 # Expected: unavailable and quiet: the processes live, logs stay whole, no cascade of elections. When the engine is
 # mended and the nodes are started again, everything is there.
-. "${BASH_SOURCE[0]%/*}/lib.sh"
+# shellcheck source=lib.sh
+. "${CHAOS_LIB:-$(dirname "$0")/lib.sh}"
 export RGUARD_ON_REPEAT=stop # By default, the nodes would tolerate the overrun.
 begin "$@"
 start_cluster
-load_start
+needs_failpoint kv/apply 'overrun(16)'
+# The bug comes from the environment, so that it is still there when a node restarts. Another program may also exit.
+start_with_bug() {
+    start "$1" 'RGUARD_FAILPOINTS=kv/apply=overrun(16)[index>=100]'
+    is_rguard_kv || doom "$1"
+}
+for n in "${NODES[@]}"; do
+    kill_node "$n"
+    start_with_bug "$n"
+done
 await_leader
 before=$TERM
-for n in "${NODES[@]}"; do fp "$n" set kv/apply 'overrun(16)' || fail "node $n does not take kv/apply"; done
+# A program that restarts loses its leader up to six times, once for each try of each node. That costs two terms if the
+# chosen successor is restarting too.
+limit=$((before + 10))
+is_rguard_kv || limit=$((limit + 6))
+load_start
 # The third may never hear that the entry is committed: whoever could tell it has fallen silent.
 two_gave_up() {
     local n
     POISONED=()
     for n in "${NODES[@]}"; do
-        ! info "$n" || [[ ${INFO[ladder]} != poisoned ]] || POISONED+=("$n")
+        is_rguard_kv || is_alive "$n" || { await_death "$n"; start_with_bug "$n"; }
+        ! info "$n" || [[ ${INFO[ladder]:-poisoned} != poisoned ]] || ! logged "$n" 'poisoned: ' || POISONED+=("$n")
     done
     ((${#POISONED[@]} >= 2))
 }
@@ -29,8 +44,11 @@ await_failures 100
 count acked
 ((COUNT == acked)) || fail 'a write was acknowledged by an engine that fails'
 for n in "${NODES[@]}"; do
-    info "$n"
-    ((INFO[term] <= before + 10)) || fail "node $n is in term ${INFO[term]}, it was $before: a cascade of elections"
+    if ! info "$n"; then
+        ! is_rguard_kv || fail "node $n does not answer"
+        continue # This one may have exited.
+    fi
+    ((INFO[term] <= limit)) || fail "node $n is in term ${INFO[term]}, it was $before: a cascade of elections"
 done
 for n in "${NODES[@]}"; do
     kill_node "$n"

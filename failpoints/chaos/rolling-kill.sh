@@ -2,7 +2,8 @@
 # SPDX-License-Identifier: Apache-2.0
 # rolling-kill: each node is killed in turn, in the middle of an append, while writes go on; the next when the last is back.
 # Expected: writes go on with the other two, nothing is lost.
-. "${BASH_SOURCE[0]%/*}/lib.sh"
+# shellcheck source=lib.sh
+. "${CHAOS_LIB:-$(dirname "$0")/lib.sh}"
 begin "$@"
 start_cluster
 load_start

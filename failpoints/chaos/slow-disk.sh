@@ -2,7 +2,8 @@
 # SPDX-License-Identifier: Apache-2.0
 # slow-disk: forty writes of the leader's log take 50 ms longer each.
 # Expected: writes become slow, none is lost, and there is never more than one leader in a term.
-. "${BASH_SOURCE[0]%/*}/lib.sh"
+# shellcheck source=lib.sh
+. "${CHAOS_LIB:-$(dirname "$0")/lib.sh}"
 begin "$@"
 start_cluster
 load_start

@@ -3,7 +3,8 @@
 # sync-eio: a write of the leader's log does not become durable (EIO).
 # Expected: that leader hands over and ends, since nobody knows what its disk holds now; the others go on; it
 # comes back with a verified log. (Repair in the same process is not built.)
-. "${BASH_SOURCE[0]%/*}/lib.sh"
+# shellcheck source=lib.sh
+. "${CHAOS_LIB:-$(dirname "$0")/lib.sh}"
 begin "$@"
 start_cluster
 load_start

@@ -2,7 +2,8 @@
 # SPDX-License-Identifier: Apache-2.0
 # torn-write: a batch of the log reaches the disk in part, and the process is killed; on a follower, then on the leader.
 # Expected: the next start drops the torn tail, which nobody was told about, and the replica gets the rest from the leader.
-. "${BASH_SOURCE[0]%/*}/lib.sh"
+# shellcheck source=lib.sh
+. "${CHAOS_LIB:-$(dirname "$0")/lib.sh}"
 begin "$@"
 start_cluster
 load_start

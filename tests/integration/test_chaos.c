@@ -2,7 +2,7 @@
 /* The quick ones of failpoints/chaos against a real cluster, and the proof that such a script fails when its
  * fault cannot fire, when a write is lost, when a refused one took effect, when a term had two leaders.
  *
- * Every script works under a directory of the test's own, which has to be empty afterwards. */
+ * Every script works under a directory of the test's own. Only a failed one may leave files there. */
 #include "fp_util.h"
 
 #include <sys/stat.h>
@@ -66,6 +66,7 @@ static void fails(const char *negative, const char *why)
         fail_msg("%s: exit code %d, expected 1, \"%s\" and a line to replay it\n%s", negative, rc,
                  why, out);
     }
+    assert_int_equal(shell("grep -q leader %s/*/n?.log && rm -r %s/rguard-chaos-*", dir, dir), 0);
     nothing_is_left();
 }
 

@@ -17,7 +17,7 @@
 # ---- clusters
 
 # The results go to build/chaos/junit.xml. Only a SEED that the user has given is passed on.
-chaos: built $(BUILD)/has-chaos
+chaos: built
 	@bash failpoints/chaos/run.sh --bin $(B)/bin --out $(BUILD)/chaos $(if $(filter command% environment%,$(origin SEED)),--seed $(SEED)) $(CHAOS)
 
 hosts: built $(BUILD)/has-hosts

@@ -1,0 +1,159 @@
+# SPDX-License-Identifier: Apache-2.0
+"""rguard-chaos as the author of a script uses it: mistakes, the report, another program as the node, and plans."""
+import json
+import os
+import re
+import shlex
+import subprocess
+import tempfile
+import unittest
+import xml.etree.ElementTree as xml
+from pathlib import Path
+
+from cluster import BIN, TREE
+
+CHAOS = TREE / "failpoints/chaos"
+NODE = shlex.quote(str(BIN / "example-node"))
+
+
+class ChaosTest(unittest.TestCase):
+    def setUp(self):
+        self.home = Path(self.enterContext(tempfile.TemporaryDirectory(prefix="rguard-chaos & %n ")))
+
+    def run_tool(self, code, *command, **env):
+        done = subprocess.run(command, cwd=self.home, env={**os.environ, **env}, stdout=subprocess.PIPE,
+                              stderr=subprocess.STDOUT, text=True, errors="replace")
+        self.assertEqual(done.returncode, code, done.stdout)
+        return done.stdout
+
+    def chaos(self, code, scripts, *options, **env):
+        """Writes these scripts and runs them. Returns the test cases of junit.xml by their names."""
+        for name, text in scripts.items():
+            (self.home / name).write_text(text)
+        self.said = self.run_tool(code, BIN / "rguard-chaos", *scripts, *options, **env)
+        return {case.get("name"): case for case in xml.parse(self.home / "chaos-reports/junit.xml").iter("testcase")}
+
+    def failures(self, scripts, *options, **env):
+        cases = self.chaos(1, scripts, *options, **env)
+        return {name: case.find("failure").get("message") for name, case in cases.items()}
+
+
+class Mistakes(ChaosTest):
+    def test_each_fails_the_script_with_its_line(self):
+        """Each script would end as skipped if its mistake went unnoticed."""
+        mistakes = {
+            "awiat_acks 5": "awiat_acks: command not found",
+            "if awiat; then :; fi": "awiat: command not found",
+            "await 'a thing' is_alife 1": "is_alife: command not found",
+            "if ./missing; then :; fi": "./missing: No such file",
+            "ls missing": "`ls missing` ended with status 2",
+            "f() { false; true; }; f": "`false` ended with status 1",
+            "false | cat": "`... | cat` ended with status 1",
+            "{ false; true; } | cat": "`false` ended with status 1",
+            "(false; true)": "`false` ended with status 1",
+            'echo "$(false; true)"': "`false` ended with status 1",
+            "cat <(false; true)": "`false` ended with status 1",
+            'echo "$(fail no)"': "no",
+            'echo "$typo"': "typo: unbound variable",
+            'echo "$(echo "$typo")"': "typo: unbound variable",
+            "echo $((1 / 0))": "division by 0",
+            "if [ a -gt 1 ]; then :; fi": "integer expression expected",
+            "fi": "syntax error",
+            "kill_node 1": "call start_cluster first",
+        }
+        failures = self.failures({f"s{i}.sh": f"true\n{line}\nskip no\n" for i, line in enumerate(mistakes)})
+        for i, (line, says) in enumerate(mistakes.items()):
+            self.assertIn(says, failures[f"s{i}"], line)
+            self.assertIn(f"(s{i}.sh:2", failures[f"s{i}"], line)
+
+    def test_the_line_of_a_function_and_of_its_call_and_the_kept_log(self):
+        self.assertIn("(s:2, called from s:4)", self.failures({"s": "f() {\n  ls missing\n}\nf\n"})["s"])
+        kept = Path(re.search("s: kept (.*)", self.said)[1])
+        self.assertIn("ls: cannot access", (kept / "shell.log").read_text())
+
+    def test_a_status_that_is_tested_is_no_mistake(self):
+        script = """false || true; ! false; if false; then :; fi; x=$(false) || :
+                    if [[ $(grep -c a /dev/null) == 0 ]]; then :; fi
+                    seq 999999 | head -n 1; x=$(seq 999999 | head -n 1); exec 3</dev/null; skip 'all is well'"""
+        self.assertEqual(self.chaos(2, {"s": script})["s"].find("skipped").get("message"), "all is well")
+
+    def test_a_script_that_ends_early_or_never_does_not_pass(self):
+        failures = self.failures({"early": "exit 0", "trap": "trap - EXIT; exit 0"})
+        self.assertIn("ended early", failures["early"])
+        self.assertIn("without a verdict", failures["trap"])
+        self.assertIn("not done within", self.failures({"s": "sleep 600"}, "--timeout", "1")["s"])
+
+    def test_a_script_that_is_run_by_itself(self):
+        (self.home / "s.sh").write_text(f'. {shlex.quote(str(CHAOS))}/lib.sh\nbegin "$@"\nstrat_cluster\nend\n')
+        said = self.run_tool(1, "bash", "s.sh", "--bin", BIN, TMPDIR=str(self.home))
+        self.assertIn("s: FAILED: strat_cluster: command not found (s.sh:3)", said)
+
+
+class Report(ChaosTest):
+    def test_any_name_and_output_in_german(self):
+        made = subprocess.run("localedef -i de_DE -f ISO-8859-1 ./de_DE", shell=True, cwd=self.home,
+                              capture_output=True)
+        if made.returncode != 0:
+            self.skipTest("needs the package locales")
+        german = {"LOCPATH": str(self.home), "LC_ALL": "de_DE"}
+        self.assertIn(",", self.run_tool(0, "bash", "-c", "echo $EPOCHREALTIME", **german))
+        name = 'a&b <"ü">'
+        script = r"printf ']]>\0\033\377\355\240\200\357\277\276 ä€\n'; sleep 0.1; echo $((1 / 0)); skip no"
+        case = self.chaos(1, {name: script}, **german)[name]
+        self.assertRegex(case.get("time"), r"^\d+\.\d{3}$")
+        self.assertGreaterEqual(float(case.get("time")), 0.1)
+        self.assertIn("]]>?? ä€\n", case.find("failure").text)
+        self.assertIn("division by 0", case.find("failure").get("message"))
+
+    def test_the_manual_has_every_function_that_the_examples_call(self):
+        library = "".join(file.read_text() for file in CHAOS.glob("lib*.sh"))
+        defined = set(re.findall(r"^(\w+)\(\) ", library, re.M))
+        page = (TREE / "docs/testing/chaos.md").read_text().split("## Functions")[1].split("\n## ")[0]
+        listed = {name for cell in re.findall(r"^\| (`.*?) \|", page, re.M) for name in re.findall(r"`(\w+)", cell)}
+        self.assertEqual(listed - defined, set())
+        for file in set(CHAOS.glob("*.sh")) - set(CHAOS.glob("lib*.sh")) - {CHAOS / "run.sh"}:
+            called = set(re.findall(r"\w+", re.sub("#.*", "", file.read_text())))
+            self.assertEqual(called & defined - listed, set(), file)
+
+
+class Nodes(ChaosTest):
+    def test_a_script_that_only_kills_passes_on_another_program(self):
+        script = "start_cluster; load_start; kill_node 1; await_acks 5; start 1; [[ -z $LEADER ]] && say never"
+        self.chaos(0, {"s": script}, "--node", NODE)
+        self.assertEqual(sorted(os.listdir(self.home / "chaos-reports")), ["junit.xml", "s.log"])
+
+    def test_a_script_without_a_fault_fails(self):
+        self.assertIn("no fault was armed", self.failures({"s": "start_cluster"}, "--node", NODE)["s"])
+
+    def test_a_program_that_does_not_start_is_quoted(self):
+        self.assertRegex(self.failures({"s": "start_cluster"}, "--node", "./nothing")["s"], "not start: .*not found")
+
+    def test_an_example_that_needs_rguard_kv_is_refused(self):
+        self.assertIn("needs rguard-kv", self.chaos(2, {}, "ctrl", "--node", NODE)["ctrl"][0].get("message"))
+
+
+class Plans(ChaosTest):
+    def test_steps_for_the_programs_own_failpoints(self):
+        sites = [{"name": "db/idle", "file": "db.c", "can": [], "program": "count", "hits": 0},
+                 {"name": "db/signal", "file": "db.c", "can": [], "async": True},
+                 {"name": "kv/apply", "file": "db.c", "can": ["overrun"]},
+                 {"name": "kv/errs", "file": "examples/kv/data/faults.c", "can": ["return"]},
+                 {"name": "wal/own", "file": "db.c", "can": ["errno", "return"]},
+                 {"name": "wal/own", "file": "db.c", "can": ["errno"]},
+                 {"name": "wal/read", "file": "wal/log/read.c", "can": ["errno"]}]
+        (self.home / "sites").write_text(json.dumps({"sites": sites}))
+        plan = self.run_tool(0, BIN / "rguard-fp", "plan", "--seed", "1", "--steps", "200", "--catalog", "sites")
+        self.assertEqual(set(re.findall(r"arm (\S+=)1\*(\w+)", plan)),
+                         {("db/signal=", "kill"), ("kv/apply=", "overrun"), ("wal/own=", "errno"),
+                          ("wal/own=", "kill"), ("wal/own=", "sleep")})
+        self.assertIn("db/idle is left out", plan)
+
+    def test_a_plan_is_run(self):
+        step = b"step 1 node leader when hit(kv/apply,2) arm kv/apply=1*kill expect fired(1)"
+        (self.home / "p").write_bytes(b"# a comment\r\n" + step + b"\r\n")
+        self.chaos(0, {}, "--plan", "p", "--node", NODE)
+        self.assertIn("faults fired: 1, nodes ended or stopped: 1", self.said)
+
+    def test_a_bad_line_of_a_plan_is_named(self):
+        (self.home / "p").write_text("\nheal node 4 after 1 expect converged")
+        self.assertIn("p: line 2: not a step", self.failures({"s": 'run_plan "$ORIGIN/p"'})["s"])
