@@ -8,7 +8,7 @@
 ## make deb           Debian packages into build/deb/
 ## make dist          the sources of the last commit as build/raftguard-VERSION.tar.gz
 ## make static        build/static/rguard-kv, which needs no other file
-## make install-check install into a temporary folder, use that and remove it; try the static rguard-kv
+## make install-check install into a temporary folder, use that as the manual says, remove it; try the static rguard-kv
 ## make bare-install  the same on a bare Debian 12, from the packages, a git URL and the tarball (root)
 .PHONY: installable deb dist static install-check bare-install
 
@@ -17,13 +17,13 @@ ZSHDIR   ?= $(PREFIX)/share/zsh/site-functions
 MAN      ?= 1
 
 INSTALLED := rguard-kv rguard-status rguard-reject rguard-wal rguard-fp rguard-doctor rguard-recover rguard-backup
-# rguard-converge needs its nodes with failpoints, and finds them beside itself. All are installed in libexec.
-LIBEXEC := rguard-converge rguard-kv example-sqlite example-sqlite-libraft
-COMMANDS := $(INSTALLED) rguard-converge rguard-sanitize
+# rguard-converge and rguard-chaos need nodes with failpoints, and find them in libexec.
+LIBEXEC := rguard-converge rguard-kv example-node example-sqlite example-sqlite-libraft
+COMMANDS := $(INSTALLED) rguard-chaos rguard-converge rguard-sanitize
 # The manual is installed with all that it links to or tells the reader to copy, each at its place in the tree.
 MANUAL   := README.md CHANGELOG.md docs/README.md docs/*/*.md docs/*/*.svg $(LAYERS:%=%/README.md) $(HEADERS) wal/*/*.h guard/heap/heap.h \
     tests/fuzz/README.md tests/system/hosts/README.md asan-ci/recipes/* examples/*.c examples/cgo/*.go examples/cgo/go.mod \
-    examples/cpp/*.?pp examples/rust/*.rs examples/kv/lmdb/store.c examples/kv/support/resp.[ch] raftlog/tool/wal/tool.h \
+    examples/cpp/*.?pp examples/rust/*.rs examples/kv/lmdb/store.c raftlog/tool/wal/tool.h \
     raftlog/tool/status/status.h examples/sqlite/README.md examples/sqlite/*.[ch]
 
 # ---- the files by which pkg-config and CMake find the library
@@ -52,6 +52,10 @@ install: installable
 	install -D -t '$(TO)/bin' $(INSTALLED:%=$(R)/bin/%)
 	install -D -t '$(TO)/libexec/raftguard' $(LIBEXEC:%=$(BUILD)/bin/%)
 	ln -sf ../libexec/raftguard/rguard-converge '$(TO)/bin/'
+	ln -sf ../../bin/rguard-fp '$(TO)/libexec/raftguard/'
+	install -D -t '$(TO)/share/raftguard/chaos' failpoints/chaos/*.sh
+	chmod 644 '$(TO)/share/raftguard/chaos'/lib*.sh
+	ln -sf ../share/raftguard/chaos/run.sh '$(TO)/bin/rguard-chaos'
 	for f in asan-ci/*.py asan-ci/options/* asan-ci/recipes/* asan-ci/supp/*; do \
 	    install -D -m 644 $$f '$(TO)/share/raftguard/'$$f || exit; \
 	done

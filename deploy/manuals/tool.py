@@ -14,6 +14,7 @@ import roff
 
 SUMMARIES = {
     "rguard-backup": "save a node's data, or restore it into a new cluster",
+    "rguard-chaos": "run scripts that inject faults into a cluster under load",
     "rguard-converge": "inject faults into real clusters and time their recovery",
     "rguard-doctor": "tell what this machine can do for raftguard",
     "rguard-fp": "arm and watch the failpoints of a running process",

@@ -14,7 +14,8 @@ commands: the blocks of a page run as one script under `sh -e`, in a temporary s
     ```sh not-run   is only parsed
     ```c FILE       is appended to FILE, for a command to compile
 
-page: the same for one page.
+page: the same for one page. `commands` leaves out the pages that are written for an installation. `make install-check`
+gives their installed copies to `page`, which runs them in an empty folder.
 
 machines: the same for the pages that use ssh, which `commands` leaves out. Only tests/system/hosts runs these.
 
@@ -39,6 +40,7 @@ import header  # noqa: E402
 FOLDERS = "asan-ci docs examples failpoints guard raftlog tests wal".split()
 FILES = [file for folder in FOLDERS for file in sorted(Path(folder).rglob("*"))]
 PAGES = [Path("README.md"), Path("CHANGELOG.md"), *(file for file in FILES if file.suffix == ".md")]
+INSTALLED = [Path(f"docs/testing/{name}.md") for name in ("failpoints", "chaos", "measuring-recovery", "sanitizers")]
 BLOCK = re.compile(r"^```(.*?)\n(.*?)^```\n", re.M | re.S)
 LAYERS = "raftlog guard wal failpoints".split()  # in the order of the index of functions
 FUNCTIONS = Path("docs/reference/functions.md")
@@ -156,8 +158,9 @@ def matches(expected, printed):
 
 def run(shell, commands, folder):
     """What each block has printed, and last what followed: the output of the block that did not end well, if any."""
-    (folder / "build").symlink_to(Path(os.environ.get("RGUARD_BIN", "build/bin")).resolve().parent)
-    (folder / "asan-ci").symlink_to(Path("asan-ci").resolve())
+    if Path("Makefile").exists():
+        (folder / "build").symlink_to(Path(os.environ.get("RGUARD_BIN", "build/bin")).resolve().parent)
+        (folder / "asan-ci").symlink_to(Path("asan-ci").resolve())
     (folder / "page.sh").write_text(PRELUDE + "".join(f"{c}[ $? = 0 ]\necho '{END}'\n" for c in commands))
     with open(folder / "printed", "a") as out:
         script = subprocess.Popen([shell, "-e", "page.sh"], cwd=folder, env={**os.environ, "TMPDIR": str(folder)},
@@ -199,7 +202,7 @@ def uses_ssh(page):
     return any(kind == "sh" and re.search(r"\b(ssh|scp) ", body) for kind, body in BLOCK.findall(page.read_text()))
 
 
-def try_pages(shell="sh", machines=False, pages=PAGES):
+def try_pages(shell="sh", machines=False, pages=tuple(page for page in PAGES if page not in INSTALLED)):
     for page in (page for page in pages if uses_ssh(page) == machines):
         if os.environ.get("LIBRAFT") and "dqlite-demo" in page.read_text():
             continue  # it runs on Debian's libraft only

@@ -11,7 +11,7 @@ purge() { apt purge '?installed?name(raftguard)'; }
 
 # First alone, so that nothing else brings what it has forgotten to depend on.
 apt install "$debs"/raftguard-tools_*.deb
-bash "$here/use.sh" /usr main_job
+bash "$here/use.sh" /usr main_job chaos
 for tool in /usr/bin/rguard-*; do "$tool" --help >/dev/null; done
 
 apt install "$debs"/*.deb make "$@"

@@ -12,6 +12,13 @@ trap 'echo "FAILED: ${BASH_SOURCE[0]}:$LINENO: $BASH_COMMAND" >&2' ERR
 # shellcheck disable=SC2034
 host=127.$((RANDOM % 100 + 100)).$((RANDOM % 256)).$((RANDOM % 254 + 1))
 
+# look_in PREFIX: has the shell, the compiler and the loader find what is installed there.
+look_in() {
+    if [[ $1 != /usr && $1 != /usr/local ]]; then
+        export PATH=$1/bin:$PATH PKG_CONFIG_PATH=$1/lib/pkgconfig LD_LIBRARY_PATH=$1/lib CMAKE_PREFIX_PATH=$1
+    fi
+}
+
 # prints PATTERN COMMAND...: whether all that it prints matches; if not, that is shown.
 prints() {
     local printed

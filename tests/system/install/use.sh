@@ -6,9 +6,7 @@
 # shellcheck source=lib.sh
 . "$(dirname "$0")/lib.sh"
 prefix=$1; shift
-if [[ $prefix != /usr && $prefix != /usr/local ]]; then
-    export PATH=$prefix/bin:$PATH PKG_CONFIG_PATH=$prefix/lib/pkgconfig LD_LIBRARY_PATH=$prefix/lib CMAKE_PREFIX_PATH=$prefix
-fi
+look_in "$prefix"
 unset MAKEFLAGS
 cd "$work"
 cp "$here"/{CMakeLists.txt,user.c} .; cp user.c user.cpp
@@ -19,6 +17,14 @@ main_job() {
     test -s report/report.html
     prints '*UNFIT*not instrumented*' rguard-sanitize --asan rguard-kv
 }
+
+# The example runs on the rguard-kv that has failpoints, also after it has been copied elsewhere.
+chaos() {
+    cp "$prefix/share/raftguard/chaos/follower-rewind.sh" copied.sh
+    prints '*chaos: 1 passed, 0 failed*' rguard-chaos copied.sh
+}
+
+pages() { bash "$here/pages.sh" "$prefix"; }
 
 # runs PROGRAM...: each on the library that its name says.
 runs() {
@@ -32,6 +38,20 @@ runs() {
 
 # has_heap PROGRAM: the linker has kept the guarded heap, although the program names none of its functions.
 has_heap() { readelf -d "$1" | grep -c 'NEEDED.*librguard-heap.so' >/dev/null; }
+
+# try PROGRAM VARIABLE=VALUE
+try() { env "$2" "./$1" c-shared.data "$host:7101"; echo "exit $?"; }
+
+# The program never asks for the variables. A fault that cannot be injected stops it, and the rest is named.
+never_in_silence() {
+    echo 'wal/append=kill' >armed
+    printf '# wal/append=kill\r\n\n' >commented
+    prints '*RGUARD_FAILPOINTS is set, but*no failpoints*exit 1' try c-shared RGUARD_FAILPOINTS=wal/append=kill
+    prints '*RGUARD_FAILPOINTS_FILE is set, but*no failpoints*exit 1' try c-static RGUARD_FAILPOINTS_FILE=armed
+    prints '*RGUARD_FAILPOINTS_FILE has no effect*exit 0' try c-shared RGUARD_FAILPOINTS_FILE=commented
+    prints '*RGUARD_FAILPOINTS_SOCK has no effect*exit 0' try c-shared RGUARD_FAILPOINTS_SOCK=socket
+    prints '*has no effect*init_from_env*exit 0' try failpoints-static RGUARD_FAILPOINTS=wal/append=kill
+}
 
 by_pkg_config() {
     for header in "$prefix"/include/raftguard/*.h; do
@@ -47,6 +67,7 @@ by_pkg_config() {
     runs {c,cpp}-{shared,static} failpoints-static heap-shared
     has_heap ./heap-shared
     prints failpoints-static grep -l rguard_fp_sites {c,failpoints}-static
+    never_in_silence
     for preload in "$(pkg-config --variable=libdir raftguard)"/librguard-*.so; do
         prints '' env LD_PRELOAD="${preload##*/}" ./c-shared c-shared.data "$host:7101"
     done
@@ -95,7 +116,8 @@ completions() {
     done
 }
 
-[ $# -gt 0 ] || set -- main_job by_pkg_config by_cmake man_pages completions ${RGUARD_FIRST_RELEASE:+first_release}
+[ $# -gt 0 ] || set -- main_job chaos by_pkg_config by_cmake man_pages completions pages \
+    ${RGUARD_FIRST_RELEASE:+first_release}
 for part; do
     "$part"
     echo "ok   $part"

@@ -1,0 +1,27 @@
+#!/bin/bash
+# SPDX-License-Identifier: Apache-2.0
+# Runs the installed pages on testing as their reader does, who has no checkout: an empty folder is mounted over it.
+# usage: pages.sh PREFIX [PAGE...]      such as: pages.sh /usr/local chaos
+# shellcheck source=lib.sh
+. "$(dirname "$0")/lib.sh"
+prefix=$(realpath "$1"); shift
+[ $# -gt 0 ] || set -- failpoints chaos measuring-recovery sanitizers
+tree=${here%/tests/system/install}
+look_in "$prefix"
+unset "${!RGUARD_@}"
+cp "$tree"/tests/integration/manual.py "$tree"/deploy/manuals/{header,roff}.py "$work"
+cd "$work"
+
+apart=(unshare --mount)
+"${apart[@]}" true 2>/dev/null || apart+=(--map-root-user)
+# shellcheck disable=SC2016 # for the inner shell
+apart+=(sh -c 'mount -t tmpfs -o ro none "$0" && test ! -e "$0/Makefile" && exec "$@"' "$tree")
+if ! why=$("${apart[@]}" true 2>&1); then
+    echo "SKIP hiding the checkout, which takes a mount namespace: $why"
+    apart=()
+fi
+
+for page; do
+    "${apart[@]}" python3 -B manual.py page "$prefix/share/doc/raftguard/docs/testing/$page.md"
+    echo "ok   page $page"
+done
