@@ -41,6 +41,8 @@ def check_build(cluster):
     present = tools.sanitizers_in(node.process.pid)
     if tool is not tools.VALGRIND and tool not in present:
         raise Unfit(f"not instrumented: build it with {tool.build}; a wrapper script must exec it")
+    if tools.lacks_library(node.process.pid, tool):
+        raise Unfit(f"the program is instrumented, but its raftguard is not: {tool.library}")
     if tool is tools.VALGRIND and (tools.ASAN in present or tools.TSAN in present):
         raise Unfit("built with a sanitizer: Valgrind needs an ordinary build")
     cluster.stop(node, any_status=True)

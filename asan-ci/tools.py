@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 HERE = Path(__file__).resolve().parent
+BUILT_FOR = b"libraftguard is built for "  # guard/fault/asan.c
 
 
 class Site(NamedTuple):
@@ -35,6 +36,7 @@ class Tool(NamedTuple):
     build: str
     symbol: bytes  # of its runtime
     faults: list
+    library: str = ""  # how to get raftguard instrumented, if the tool needs that
 
 
 APPLY = Site("kv/apply", 'RGUARD_FP_MUTATE("kv/apply", ...)', "rguard_fp_mutate", "libraftguard")
@@ -47,10 +49,12 @@ def plant(name, kinds):
 
 OOB_WRITE = Fault("oob_write", APPLY, "1*overrun(1)", r"\w+-buffer-overflow|use-after-poison|segv|invalid-write")
 ASAN = Tool("asan", "AddressSanitizer", "-fsanitize=address", b"__asan_init",
-            [OOB_WRITE, plant("use_after_free", "heap-use-after-free"), plant("leak", "leak")])
+            [OOB_WRITE, plant("use_after_free", "heap-use-after-free"), plant("leak", "leak")],
+            "link it with `pkg-config --libs raftguard-asan`")
 UBSAN = Tool("ubsan", "UndefinedBehaviorSanitizer", "-fsanitize=undefined", b"__ubsan_handle_",
              [plant("bad_shift", "undefined-behavior")])
-TSAN = Tool("tsan", "ThreadSanitizer", "-fsanitize=thread", b"__tsan_init", [plant("data_race", "data-race")])
+TSAN = Tool("tsan", "ThreadSanitizer", "-fsanitize=thread", b"__tsan_init", [plant("data_race", "data-race")],
+            "link it with the library of `make VARIANT=tsan lib`")
 VALGRIND = Tool("valgrind", "Valgrind", "-g", b"", [OOB_WRITE, plant("uninitialised", "uninitialised-value")])
 TOOLS = {tool.name: tool for tool in (ASAN, UBSAN, TSAN, VALGRIND)}
 
@@ -83,14 +87,25 @@ def launcher(tool):
     return ["valgrind", *options_of("valgrind")] if tool is VALGRIND else fixed_addresses()
 
 
-def sanitizers_in(pid):
-    """Those whose runtime the process has, linked in or as a library."""
-    files, found = {f"/proc/{pid}/exe"}, []
+def has_text(pid, text):
+    """Whether the program of the process has these bytes, or a library of raftguard or of a sanitizer has."""
+    files = {f"/proc/{pid}/exe"}
     for line in os.fsdecode(Path(f"/proc/{pid}/maps").read_bytes()).splitlines():
-        if "san" in line.rpartition("/")[2] and "x" in line.split()[1]:
+        if re.search("san|libraftguard", line.rpartition("/")[2]) and "x" in line.split()[1]:
             files.add(line.split(maxsplit=5)[5])
     for path in files:
         with contextlib.suppress(OSError), open(path, "rb") as file:
             with mmap.mmap(file.fileno(), 0, prot=mmap.PROT_READ) as code:
-                found += [tool for tool in (ASAN, UBSAN, TSAN) if code.find(tool.symbol) >= 0]
-    return found
+                if code.find(text) >= 0:
+                    return True
+    return False
+
+
+def sanitizers_in(pid):
+    """Those whose runtime the process has, linked in or as a library."""
+    return [tool for tool in (ASAN, UBSAN, TSAN) if has_text(pid, tool.symbol)]
+
+
+def lacks_library(pid, tool):
+    """Whether the tool needs an instrumented raftguard, and the process has another. Release 0.2 does not tell."""
+    return tool.library and has_text(pid, BUILT_FOR) and not has_text(pid, BUILT_FOR + tool.name.encode())

@@ -35,7 +35,7 @@ jobs:
           make -C raftguard -j"$(nproc)" VARIANT="$KIND" lib
           lib=$PWD/raftguard/build/$KIND
           cc -g -O1 -fno-omit-frame-pointer "$FLAGS" -Iraftguard/build/include src/*.c \
-            -L"$lib" -Wl,-rpath,"$lib" -lraftguard -luv -o node
+            -L"$lib" -Wl,-rpath,"$lib" -lraftguard-test-node -lraftguard -luv -o node
       - run: raftguard/asan-ci/run --node ./node --tools "$TOOLS"
       - uses: actions/upload-artifact@v6
         if: ${{ !cancelled() }}

@@ -17,7 +17,7 @@ sanitizers:
     - make -C raftguard -j"$(nproc)" VARIANT="$KIND" lib
     - lib=$PWD/raftguard/build/$KIND
     - cc -g -O1 -fno-omit-frame-pointer "$FLAGS" -Iraftguard/build/include src/*.c
-      -L"$lib" -Wl,-rpath,"$lib" -lraftguard -luv -o node
+      -L"$lib" -Wl,-rpath,"$lib" -lraftguard-test-node -lraftguard -luv -o node
     - raftguard/asan-ci/run --node ./node --tools "$TOOLS"
   artifacts:
     when: always

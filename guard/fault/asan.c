@@ -18,11 +18,15 @@ FROM_ASAN void *__asan_get_report_bp(void);
 FROM_ASAN int __asan_get_report_access_type(void);
 #endif
 
-/* rguard-sanitize looks for these texts in a program, to learn how its library was compiled. */
+/* rguard-sanitize looks for this text in a program, to learn how its library was compiled. */
+static const char built_for[] __attribute__((used, retain)) =
+    "libraftguard is built for "
 #if RGUARD__ASAN
-static const char built_for[] __attribute__((used, retain)) = "libraftguard is built for asan";
+    "asan";
 #elif RGUARD__TSAN
-static const char built_for[] __attribute__((used, retain)) = "libraftguard is built for tsan";
+    "tsan";
+#else
+    "no sanitizer";
 #endif
 
 static void on_asan_report(const char *text)

@@ -14,6 +14,7 @@ import unittest
 import urllib.parse
 import xml.etree.ElementTree as xml
 from pathlib import Path
+from unittest import mock
 
 TREE = Path(__file__).resolve().parents[3]
 PLAIN = Path(os.environ.get("RGUARD_BIN", TREE / "build/bin")).resolve().parent
@@ -21,6 +22,8 @@ BUILD = PLAIN if (PLAIN / "include").is_dir() else PLAIN.parent
 BUILDS = {"asan": ("-fsanitize=address,undefined", BUILD / "asan"), "ubsan": ("-fsanitize=undefined", PLAIN),
           "tsan": ("-fsanitize=thread", BUILD / "tsan"), "valgrind": ("-gdwarf-4", PLAIN)}
 SOURCE = "src/my <nötes> & (more).c"
+HEADER = "#include <raftguard/test_node.h>"
+NO_PLANT = "#include <raftguard/plant.h>\n#undef RGUARD_FP_PLANT\n#define RGUARD_FP_PLANT()\n" + HEADER
 
 
 class Case(unittest.TestCase):
@@ -39,8 +42,9 @@ class Case(unittest.TestCase):
         self.assertIn(right, text)
         (self.home / SOURCE).write_text(text.replace(right, wrong))
         flag, library = BUILDS[tool][0], library or BUILDS[tool][1]
-        subprocess.run(["cc", "-g", "-w", flag, "-I../include", SOURCE, f"-L{library}", f"-Wl,-rpath,{library}",
-                        "-lraftguard", "-luv", "-o", f"notes-{tool}"], cwd=self.home, check=True)
+        subprocess.run(["cc", "-g", "-w", flag, "-I../include", SOURCE, PLAIN / "libraftguard-test-node.a",
+                        f"-L{library}", f"-Wl,-rpath,{library}", "-lraftguard", "-luv", "-o", f"notes-{tool}"],
+                       cwd=self.home, check=True)
 
     def run_it(self, code, *words):
         done = subprocess.run([self.dir / "link", "--writes", "30", "--out", "out", *words], cwd=self.home, text=True,
@@ -64,7 +68,8 @@ class Case(unittest.TestCase):
         clean, *planted = self.junit.iter("testcase")
         self.assertTrue(planted)
         for case in planted:
-            self.assertIn("RGUARD_FP_", self.line_at(case.get("file"), case.get("line")))
+            line = (self.home / case.get("file")).read_text().splitlines()[int(case.get("line")) - 1]
+            self.assertRegex(line, "RGUARD_FP_PLANT|rguard_test_node_main")
 
     def finds(self, tool, right, wrong, kind, line):
         self.build(tool, right, wrong)
@@ -92,8 +97,8 @@ class Quick(Case):
         self.finds("ubsan", "unsigned sum = 7", "int sum = 5381", "undefined-behavior", "sum * 31")
 
     def test_a_wrong_answer(self):
-        self.build("ubsan", "find(c->command.key)->text", "NULL")
-        self.refuses(1, "GET key0 is answered '$-1' instead of", "--ubsan", "./notes-ubsan")
+        self.build("ubsan", "strcpy(n->text, c->text);", "strcpy(n->text, c->text + (applied >= 7));")
+        self.refuses(1, "fails its check' instead of", "--ubsan", "./notes-ubsan")
 
     def test_not_instrumented(self):
         self.build("valgrind")
@@ -101,13 +106,17 @@ class Quick(Case):
         self.assertEqual(self.printed.count("not instrumented"), 3)
 
     def test_a_runtime_that_does_not_see_the_engine(self):
-        self.build("ubsan", "#include <raftguard/plant.h>", '#include <stdlib.h>\n#include <raftguard/failpoint.h>\n'
-                   '#define noinline no_sanitize("undefined")\n#include <raftguard/plant.h>')
+        self.build("ubsan", HEADER, '#include <stdlib.h>\n#include <raftguard/failpoint.h>\n'
+                   '#define noinline no_sanitize("undefined")\n#include <raftguard/plant.h>\n' + HEADER)
         self.refuses(1, "not reported", "--ubsan", "./notes-ubsan")
 
     def test_no_failpoint(self):
-        self.build("ubsan", "RGUARD_FP_PLANT();")
+        self.build("ubsan", HEADER, NO_PLANT)
         self.refuses(2, "no failpoint kv/plant", "--ubsan", "./notes-ubsan")
+
+    def test_a_library_without_asan(self):
+        self.build("asan", library=PLAIN)
+        self.refuses(2, "UNFIT    the program is instrumented, but its raftguard is not", "--asan", "./notes-asan")
 
     def test_no_start(self):
         self.refuses(2, "does not start: node 1 ended with status 127", "--node", "./absent")
@@ -119,6 +128,19 @@ class Quick(Case):
         self.assertIn("]]></error><b>&", self.junit.find(".//error").text)
         said = self.sarif[0]["invocations"][0]["toolExecutionNotifications"][0]["message"]["text"]
         self.assertIn(r"\[a\](b) {{0}}", said)
+
+    def test_junit_does_not_depend_on_the_locale(self):
+        # This locale has only German numbers, and needs no package. localedef warns of what it lacks, and writes it.
+        german, characters = self.dir / "de_DE", "".join(f"<U{c:04X}> \\x{c:02x}\n" for c in range(128))
+        (self.dir / "ascii").write_text(f"<code_set_name> ANSI_X3.4-1968\nCHARMAP\n{characters}END CHARMAP\n")
+        (self.dir / "de").write_text('LC_NUMERIC\ndecimal_point ","\nthousands_sep "."\ngrouping 3\nEND LC_NUMERIC\n')
+        subprocess.run(["localedef", "-c", "-f", "./ascii", "-i", "./de", german], cwd=self.dir, capture_output=True)
+        self.enterContext(mock.patch.dict(os.environ, LOCPATH=str(self.dir), LC_NUMERIC="de_DE", LC_ALL="", LANG="C"))
+        self.assertEqual(subprocess.check_output(["bash", "-c", "printf %.1f 1"]), b"1,0")
+        self.refuses(2, "R&D", "--asan", "echo 'R&D'")
+        self.assertIn("R&D", self.junit.find(".//error").get("message"))
+        for element in self.junit, *self.junit.iter("testsuite"), *self.junit.iter("testcase"):
+            self.assertRegex(element.get("time"), r"^\d+\.\d{3}$")
 
     def test_scraps_of_reports(self):
         scraps = ["\n", "\n", "ERROR: AddressSanitizer: ", ": runtime error: ", "\nreport-begin\n", "\n    #0 f\t",
@@ -138,8 +160,8 @@ class Bugs(Case):
     def test_no_room_for_the_terminator(self):
         self.finds("asan", "malloc(strlen(c->text) + 1)", "malloc(strlen(c->text))", "heap-buffer-overflow", "strcpy(")
 
-    def test_clients_are_never_freed(self):
-        self.finds("asan", "free(c);", "", "leak", "calloc(")
+    def test_old_texts_are_never_freed(self):
+        self.finds("asan", "free(n->text);", "", "leak", "malloc(")
 
     def test_a_counter_that_is_not_atomic(self):
         self.finds("tsan", "_Atomic ", "", "data-race", "applied")
@@ -155,19 +177,21 @@ class Planted(Case):
         for tool in "asan", "tsan", "valgrind":
             self.passes(tool)
 
-    def test_a_library_without_asan(self):
-        self.build("asan", library=PLAIN)
-        self.run_it(1, "--asan", "./notes-asan")
-        self.assertIn("is libraftguard compiled with", self.printed)
+    def test_a_library_without_tsan(self):
+        self.build("tsan", library=PLAIN)
+        self.refuses(2, "but its raftguard is not", "--tsan", "./notes-tsan")
+
+    def test_a_sanitizer_under_valgrind(self):
+        self.build("asan")
         self.refuses(2, "Valgrind needs an ordinary build", "--valgrind", "./notes-asan")
 
     def test_a_failpoint_out_of_reach(self):
-        self.build("ubsan", "RGUARD_FP_PLANT();", "if (len == 0) RGUARD_FP_PLANT();")
+        self.build("ubsan", HEADER, NO_PLANT + '\nvoid never(void) { (void)RGUARD_FP_TEXT("kv/plant", ""); }')
         self.refuses(2, "no SET reaches", "--ubsan", "./notes-ubsan")
 
     def test_no_failpoint_socket(self):
-        self.build("ubsan", "rguard_fp_init_from_env(&error)", "0")
-        self.refuses(2, "no failpoint socket", "--ubsan", "./notes-ubsan")
+        self.build("ubsan")
+        self.refuses(2, "no failpoint socket", "--ubsan", "env -u RGUARD_FAILPOINTS_SOCK ./notes-ubsan")
 
 
 outcome = unittest.main(exit=False).result
