@@ -94,13 +94,17 @@ class Alone(ClusterTest):
 
 
 class Measured(ClusterTest):
-    def converge(self, code, pattern, engine, faults):
+    def converge(self, code, pattern, engine, faults, node="test-node-engine"):
         os.environ["ENGINE"] = engine
         self.addCleanup(os.environ.pop, "ENGINE", None)
-        self.expect(code, pattern, f"rguard-converge --node test-node-engine --fault {faults} --runs 1 --out out")
+        self.expect(code, pattern, f"rguard-converge --node {node} --fault {faults} --runs 1 --out out")
 
     def test_a_lost_write_makes_the_run_unsafe(self):
         self.converge(5, "acknowledged writes cannot be read at the final leader", "arena loses", "oob_write")
 
     def test_a_fault_that_the_library_lacks_is_named(self):
         self.converge(1, "no sealed_write: the test library cannot inject it", "arena", "sealed_write")
+        self.converge(1, "no second_fault: the test library cannot inject it", "", "second_fault", "example-node")
+
+    def test_a_node_without_the_library_keeps_its_faults(self):
+        self.converge(0, "1/1 raftguard runs correct", "", "sealed_write", "rguard-kv")
