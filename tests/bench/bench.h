@@ -137,8 +137,14 @@ int bench_log_idle(struct bench_log *log, unsigned ms);
 /* Lets the log finish what it does in the background. Not to be timed. */
 int bench_log_rest(struct bench_log *log);
 
-/* Removes segments that are no longer needed once they are many. Not to be timed. */
+/* Compacts the whole log, if 64 MiB have been written since the last time. */
 int bench_log_trim(struct bench_log *log);
+
+/* Fills and compacts a new log once, so that it reuses its files from then on. Not to be timed. */
+int bench_log_warm_up(struct bench_log *log);
+
+/* Adds to the row's note how many segments were made from old files. */
+void bench_log_note_reuse(const struct bench_log *log);
 
 uint64_t bench_log_segments(const struct bench_log *log);
 
@@ -171,6 +177,7 @@ int bench_crc32c_4k_builtin(struct bench *b);
 int bench_append_4k_uring(struct bench *b);
 int bench_append_4k_thread(struct bench *b);
 int bench_append_64x512(struct bench *b);
+int bench_append_64x512_growing(struct bench *b);
 int bench_append_vs_raft_uv(struct bench *b);
 int bench_append_25ms(struct bench *b);
 int bench_cpu_per_record(struct bench *b);

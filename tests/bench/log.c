@@ -13,7 +13,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-#define TRIM_BYTES (256u * 1024u * 1024u)
+#define TRIM_BYTES (64u * 1024u * 1024u)
 #define REST_MS    50u /* a segment is made in less */
 
 int bench_log_open(struct bench *b, struct bench_log *log, const char *backend, size_t segment,
@@ -151,6 +151,24 @@ int bench_log_trim(struct bench_log *log)
     log->trimmed = s.bytes;
     int rc = rguard_wal_truncate_prefix(log->wal, rguard_wal_last_index(log->wal));
     return rc == 0 ? 0 : bench_failed(log->bench, "truncate_prefix", rc);
+}
+
+int bench_log_warm_up(struct bench_log *log)
+{
+    /* The log grows a little beyond what it needs between two compactions. */
+    const unsigned depth = 512u * 1024u / log->len;
+    int rc = bench_log_stream(log, depth, (TRIM_BYTES + TRIM_BYTES / 4) / log->len);
+    rc = rc == 0 ? bench_log_trim(log) : rc;
+    rc = rc == 0 ? bench_log_stream(log, depth, TRIM_BYTES / 4 / log->len) : rc;
+    return rc == 0 ? bench_log_rest(log) : rc;
+}
+
+void bench_log_note_reuse(const struct bench_log *log)
+{
+    struct rguard_wal_stats s = {.size = sizeof s};
+    (void)rguard_wal_stats(log->wal, &s);
+    bench_note(log->bench, "%llu of %llu segments were old files, warm-up included; ",
+               (unsigned long long)s.recycled, (unsigned long long)s.segments);
 }
 
 uint64_t bench_log_segments(const struct bench_log *log)

@@ -10,6 +10,7 @@ const struct bench_row bench_rows[] = {
     {"wal.append_4k_qd1", "us", RAW_4K, "ratio<=1.05", bench_append_4k_uring},
     {"wal.append_4k_qd1_thread", "us", RAW_4K, "ratio<=1.15", bench_append_4k_thread},
     {"wal.append_64x512", "records/s", RAW_36K " x 64", "ratio>=0.80", bench_append_64x512},
+    {"wal.append_64x512_growing", "records/s", RAW_36K " x 64", "", bench_append_64x512_growing},
     {"wal.append_64x512_vs_raft_uv", "records/s", "libraft's raft_uv, 64 in flight", "ratio>=5",
      bench_append_vs_raft_uv},
     {"wal.append_25ms_arrivals", "us", RAW_4K, "ratio<=1.10", bench_append_25ms},

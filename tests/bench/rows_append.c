@@ -3,9 +3,12 @@
  * record of 3.5 KiB with its header fills one block, 64 records of 512 bytes exactly 36 KiB. (A
  * record of 4096 bytes takes two blocks, which costs the bare device 3 to 4 % as well.)
  *
- * The 64x512 row alternates in long slices, because segments are made beside the appends: a slice
+ * The 64x512 rows alternate in long slices, because segments are made beside the appends: a slice
  * of ours is several segments long, so that their making is paid for in it, and the log comes to
- * rest before the device is measured alone. */
+ * rest before the device is measured alone. One row is the steady state of a log that is compacted
+ * every 64 MiB and reuses its files; the compaction is timed too. In the other the log grows, and
+ * zeroes every segment. The rows of single appends begin with a growing log and go on into the
+ * steady state. */
 #include "bench.h"
 
 #include <raftguard/wal.h>
@@ -60,17 +63,13 @@ static double raw_ns(struct append_bench *a)
     return ns;
 }
 
-static double log_ns(struct append_bench *a, unsigned records)
-{
-    uint64_t from = bench_now();
-    int rc = bench_log_unit(&a->log, records);
-    double ns = (double)(bench_now() - from);
-    return rc == 0 && bench_log_trim(&a->log) == 0 ? ns : (double)NAN;
-}
-
 static double log_4k(void *context)
 {
-    return log_ns(context, 1) / 1e3;
+    struct append_bench *a = context;
+    uint64_t from = bench_now();
+    int rc = bench_log_unit(&a->log, 1);
+    double ns = (double)(bench_now() - from);
+    return rc == 0 && bench_log_trim(&a->log) == 0 ? ns / 1e3 : (double)NAN;
 }
 
 static double raw_4k(void *context)
@@ -116,14 +115,35 @@ int bench_append_4k_thread(struct bench *b)
 
 /* ---- 64 records in a batch ---- */
 
-static double log_64x512(void *context)
+static double steady_64x512(void *context)
 {
     struct append_bench *a = context;
-    double ns = 0;
-    for (unsigned i = 0; i < UNITS_36K && isfinite(ns); i++) {
-        ns += log_ns(a, GROUP);
+    const uint64_t from = bench_now();
+    int rc = 0;
+    for (unsigned i = 0; i < UNITS_36K && rc == 0; i++) {
+        rc = bench_log_unit(&a->log, GROUP);
+        rc = rc == 0 ? bench_log_trim(&a->log) : rc;
     }
-    return bench_log_rest(&a->log) == 0 ? ns : (double)NAN;
+    const double ns = (double)(bench_now() - from);
+    return rc == 0 && bench_log_rest(&a->log) == 0 ? ns : (double)NAN;
+}
+
+/* After each slice the log is compacted and closed, which removes the files that it could reuse. */
+static double growing_64x512(void *context)
+{
+    struct append_bench *a = context;
+    const uint64_t from = bench_now();
+    int rc = 0;
+    for (unsigned i = 0; i < UNITS_36K && rc == 0; i++) {
+        rc = bench_log_unit(&a->log, GROUP);
+    }
+    const double ns = (double)(bench_now() - from);
+    if (rc != 0 || rguard_wal_truncate_prefix(a->log.wal, a->log.next - 1) != 0) {
+        return (double)NAN;
+    }
+    bench_log_close(&a->log);
+    rc = bench_log_open(a->b, &a->log, NULL, 0, NULL, 512);
+    return rc == 0 && bench_log_rest(&a->log) == 0 ? ns : (double)NAN;
 }
 
 static double raw_64x512(void *context)
@@ -142,9 +162,29 @@ int bench_append_64x512(struct bench *b)
     if (rc != 0) {
         return rc;
     }
-    rc = bench_interleave_rate(b, log_64x512, raw_64x512, &a, UNITS_36K * GROUP);
+    rc = bench_log_warm_up(&a.log);
     if (rc == 0) {
+        rc = bench_interleave_rate(b, steady_64x512, raw_64x512, &a, UNITS_36K * GROUP);
+    }
+    if (rc == 0) {
+        bench_note(b, "steady state with compaction: ");
+        bench_log_note_reuse(&a.log);
         bench_log_note_phases(&a.log);
+    }
+    stop(&a);
+    return rc;
+}
+
+int bench_append_64x512_growing(struct bench *b)
+{
+    struct append_bench a = {.b = b};
+    int rc = start(&a, NULL, 512, 36 * 1024);
+    if (rc != 0) {
+        return rc;
+    }
+    rc = bench_interleave_rate(b, growing_64x512, raw_64x512, &a, UNITS_36K * GROUP);
+    if (rc == 0) {
+        bench_note(b, "no compaction: every segment is a new file, and is zeroed; ");
     }
     stop(&a);
     return rc;

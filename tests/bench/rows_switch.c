@@ -4,6 +4,9 @@
  *     round:  a log of 64 MiB segments, at rest; appends that never switch  --> steady p99
  *             a log of 1 MiB segments; appends, every 28th of which switches --> p99.9 of those
  *
+ * The small log is compacted after each round, and reuses its files. In its first round it grows;
+ * that round is only noted.
+ *
  * Steady appends are measured on a log of their own, because in the small one a segment is always
  * in the making: if that slowed every append, it would excuse itself. */
 #include "bench.h"
@@ -22,14 +25,14 @@
 #define SMALL          (1024u * 1024u)
 #define LARGE          (64u * 1024u * 1024u)
 #define ROUND_SWITCHES 200u
-#define ROUND_STEADY   800u /* 28 MiB: less than half, where the next segment would begin */
+#define ROUND_STEADY   400u /* 14 MiB: less than a quarter, where the next segment would begin */
 #define WANTED         2000u
 #define REST_MS        200u
 
 struct switch_bench
 {
     struct bench *b;
-    struct cv_samples steady, at_switch, others; /* us */
+    struct cv_samples steady, at_switch, others, growing; /* us */
 };
 
 /* A log in a directory of its own below the row's, and back. */
@@ -75,14 +78,18 @@ static int steady_round(struct switch_bench *s, unsigned round)
     return rc;
 }
 
-static int switch_round(struct switch_bench *s, struct bench_log *log)
+static int switch_round(struct switch_bench *s, struct bench_log *log, bool grows)
 {
     int rc = bench_log_idle(log, REST_MS);
     uint64_t last = bench_log_segments(log), until = last + ROUND_SWITCHES;
     while (rc == 0 && last < until) {
         double us = unit_us(log, &rc);
         uint64_t now = bench_log_segments(log);
-        cv_samples_add(now != last ? &s->at_switch : &s->others, us);
+        if (now != last) {
+            cv_samples_add(grows ? &s->growing : &s->at_switch, us);
+        } else if (!grows) {
+            cv_samples_add(&s->others, us);
+        }
         last = now;
     }
     return rc == 0 ? bench_log_trim(log) : rc;
@@ -97,13 +104,16 @@ static void conclude(struct switch_bench *s)
     b->trials = s->at_switch.n;
     b->unmet = s->at_switch.n < WANTED;
     bench_note(b,
-               "%zu switches%s: p50 %.0f p99 %.0f; other appends of that log: p50 %.0f p99 %.0f "
+               "%zu switches to reused files%s: p50 %.0f p99 %.0f; other appends of that log: p50 "
+               "%.0f p99 %.0f "
                "p99.9 %.0f; steady: p50 %.0f p99.9 %.0f us",
                s->at_switch.n, b->unmet ? " (2000 are wanted: more --seconds)" : "",
                bench_quantile(&s->at_switch, 0.5), bench_quantile(&s->at_switch, 0.99),
                bench_quantile(&s->others, 0.5), bench_quantile(&s->others, 0.99),
                bench_quantile(&s->others, 0.999), bench_quantile(&s->steady, 0.5),
                bench_quantile(&s->steady, 0.999));
+    bench_note(b, "; switches while the log grew: p50 %.0f p99 %.0f us",
+               bench_quantile(&s->growing, 0.5), bench_quantile(&s->growing, 0.99));
 }
 
 /* Takes as long as 2000 switches take, but no more than five times b->seconds. */
@@ -117,13 +127,14 @@ int bench_segment_switch(struct bench *b)
     if (rc != 0) {
         return rc;
     }
+    rc = switch_round(&s, &log, true);
     uint64_t until = bench_now() + (uint64_t)(b->seconds * 5e9);
     for (unsigned round = 0; rc == 0 && s.at_switch.n < WANTED && bench_now() < until; round++) {
         rc = steady_round(&s, round);
         if (rc != 0) {
             break;
         }
-        rc = switch_round(&s, &log);
+        rc = switch_round(&s, &log, false);
     }
     struct rguard_wal_stats stats = {.size = sizeof stats};
     (void)rguard_wal_stats(log.wal, &stats);
@@ -138,5 +149,6 @@ int bench_segment_switch(struct bench *b)
     cv_samples_free(&s.steady);
     cv_samples_free(&s.at_switch);
     cv_samples_free(&s.others);
+    cv_samples_free(&s.growing);
     return rc;
 }

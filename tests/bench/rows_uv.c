@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* libraft's own disk path: raft_uv's append() with 64 entries in flight, one request each, a new one
- * from each callback; the log gets the same.
+ * from each callback; the log gets the same. The log is in its steady state: it is compacted every
+ * 64 MiB, which is timed, and reuses its files. raft_uv makes new files whether it is compacted or
+ * not.
  *
  * The backend is never closed: its close callback may fire twice and free twice (raft_uv of 0.15.0).
  * Every row has a process of its own, which ends instead. */
@@ -83,9 +85,9 @@ static double log_trial(void *context)
     struct uv_bench *u = context;
     uint64_t from = bench_now();
     int rc = bench_log_stream(&u->log, DEPTH, RECORDS);
+    rc = rc == 0 ? bench_log_trim(&u->log) : rc;
     double ns = (double)(bench_now() - from);
-    return rc == 0 && bench_log_trim(&u->log) == 0 && bench_log_rest(&u->log) == 0 ? ns
-                                                                                   : (double)NAN;
+    return rc == 0 && bench_log_rest(&u->log) == 0 ? ns : (double)NAN;
 }
 
 static int uv_start(struct uv_bench *u)
@@ -136,10 +138,17 @@ int bench_append_vs_raft_uv(struct bench *b)
     u.b = b;
     int rc = bench_log_open(b, &u.log, NULL, 0, NULL, BYTES);
     if (rc == 0) {
+        rc = bench_log_warm_up(&u.log);
+    }
+    if (rc == 0) {
         rc = uv_start(&u);
     }
     if (rc == 0) {
         rc = bench_interleave_rate(b, log_trial, uv_trial, &u, RECORDS);
+    }
+    if (rc == 0) {
+        bench_note(b, "steady state with compaction: ");
+        bench_log_note_reuse(&u.log);
     }
     if (u.log.wal != NULL) {
         bench_log_close(&u.log);

@@ -63,6 +63,20 @@ static void test_a_log_built_against_it(void **version)
         "success, whole\n");
 }
 
+/* The release refuses reused segments, and opens the log once today's has closed it. */
+static void test_going_back_from_reused_segments(void **version)
+{
+    choose_release(*version);
+    lab_make(&lab, "guarded");
+    build_against_the_release("$TREE/tests/integration/release_log.c");
+    sh_exited(lab_run(&lab, "tar -xzf $TREE/tests/fixtures/reused-segments.tar.gz; cp -a 1 2"), 0);
+    lab_expect(&lab, 1, "format version", "LD_LIBRARY_PATH=" OLD " ./program 1");
+    lab_expect(&lab, 0, "414937873 48481", "diff -r -x lock 1 2 && rguard-wal export 1 | cksum");
+    lab_expect(&lab, 0, "record 41; closed", "rguard-wal fill 1 --records 1");
+    lab_expect(&lab, 0, "", "LD_LIBRARY_PATH=" OLD " ./program 1 | grep clean_end");
+    lab_expect(&lab, 0, "clean_end: records 35 to 44", "rguard-wal verify 1");
+}
+
 /* ---- data ------------------------------------------------------------------------------------ */
 
 /* The raft address is part of the data. Somebody else who runs this test may have it for a moment. */
@@ -205,6 +219,8 @@ int main(void)
         PROGRAM(test_a_replica_built_against_it, "0.2"),
         PROGRAM(test_a_log_built_against_it, "0.1"),
         PROGRAM(test_a_log_built_against_it, "0.2"),
+        PROGRAM(test_going_back_from_reused_segments, "0.1"),
+        PROGRAM(test_going_back_from_reused_segments, "0.2"),
         DIRECTORY("4f00214-closed", "arena", "127.20.1.1:7101", 300),
         DIRECTORY("4f00214-killed", "arena", "127.20.1.2:7101", 368),
         DIRECTORY("206130a-closed", "arena", "127.20.1.3:7101", 300),
