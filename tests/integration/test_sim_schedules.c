@@ -143,7 +143,7 @@ static void found(const char *name, const char *off, int cut)
 static void found_on_replicas(void **state)
 {
     (void)state;
-    found("d15-applied", "d15" LAGS, SAFETY);
+    found("d15-applied", "d15", SAFETY);
     found("d17", "d17", LIVENESS);
     found("d17-removed", "d17", LIVENESS);
     /* No seed of this schedule shows D18 any more. tests/unit/test_workarounds.c does. */
