@@ -207,7 +207,8 @@ static int snapshot(void *user, void **data, size_t *len)
         return -ENOMEM;
     }
     memmove(both + ours, both, *len);
-    *data = memcpy(both, table, ours);
+    memcpy(both, table, ours);
+    *data = both;
     *len += ours;
     return 0;
 }

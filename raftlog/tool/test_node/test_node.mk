@@ -4,14 +4,17 @@
 # The test library borrows the RESP parser and the address parser of rguard-kv.
 TEST_NODE_SRC := raftlog/tool/test_node/*.c examples/kv/support/resp.c examples/kv/support/address.c
 
-# The archive has one object, in which the borrowed names are private, since an author's engine may have the same.
+# The archive has one object, in which all other names are private, since an author's engine may have the same.
 $(B)/libraftguard-test-node.a: $(call objects,$(TEST_NODE_SRC))
 	$(call say,ld,$@) $(CC) -r -nostdlib $^ -o $(B)/obj/test-node.o
-	$(OBJCOPY) --wildcard --localize-symbol='resp_*' --localize-symbol='kv_*' $(B)/obj/test-node.o
+	$(OBJCOPY) --wildcard --keep-global-symbol='rguard_test_*' $(B)/obj/test-node.o
 	@rm -f $@
 	$(AR) qcs $@ $(B)/obj/test-node.o
 
-lib: $(if $(filter release,$(VARIANT)),,$(B)/libraftguard-test-node.a)
+# Under a sanitizer the archive has no test switches, since the shared library does not export their function.
+$(B)/obj/raftlog/tool/test_node/%.o: CPPFLAGS += $(if $(SANITIZE),-URGUARD_TESTING)
+
+lib: $(if $(filter release testing,$(VARIANT)),,$(B)/libraftguard-test-node.a)
 
 # ---- installation
 

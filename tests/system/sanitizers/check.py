@@ -42,8 +42,8 @@ class Case(unittest.TestCase):
         self.assertIn(right, text)
         (self.home / SOURCE).write_text(text.replace(right, wrong))
         flag, library = BUILDS[tool][0], library or BUILDS[tool][1]
-        subprocess.run(["cc", "-g", "-w", flag, "-I../include", SOURCE, PLAIN / "libraftguard-test-node.a",
-                        f"-L{library}", f"-Wl,-rpath,{library}", "-lraftguard", "-luv", "-o", f"notes-{tool}"],
+        subprocess.run(["cc", "-g", "-w", flag, "-I../include", SOURCE, f"-L{library}", f"-L{BUILD}",
+                        f"-Wl,-rpath,{library}", "-lraftguard-test-node", "-lraftguard", "-luv", "-o", f"notes-{tool}"],
                        cwd=self.home, check=True)
 
     def run_it(self, code, *words):
