@@ -371,6 +371,49 @@ static void test_the_stage_answers_as_the_store_does(void **state)
     kv_engine_close(staged);
 }
 
+/* This is the hash as release 0.1 has it. Peers and snapshots rely on its results. */
+static uint64_t plain_hash(uint64_t h, const void *data, size_t len)
+{
+    uint64_t word = len * 0x9e3779b97f4a7c15ULL;
+    for (size_t at = 0;; at += sizeof word) {
+        h ^= word;
+        h = (h ^ h >> 32) * 0xd6e8feb86659fd93ULL;
+        h = (h ^ h >> 32) * 0xd6e8feb86659fd93ULL;
+        h ^= h >> 32;
+        if (at >= len) {
+            return h;
+        }
+        word = 0;
+        memcpy(&word, (const char *)data + at, len - at < sizeof word ? len - at : sizeof word);
+    }
+}
+
+static void test_the_digest_of_pairs_is_that_of_earlier_releases(void **state)
+{
+    struct kv_pair p[KV_BATCH];
+    uint64_t seed = 1;
+    (void)state;
+    for (size_t i = 0; i < 200; i++) {
+        bytes[i] = (unsigned char)next_random(&seed);
+    }
+    for (size_t round = 0; round < 500; round++) {
+        const size_t n = round % KV_BATCH + 1;
+        uint64_t sum = 0;
+        for (size_t i = 0; i < n; i++) {
+            p[i] = (struct kv_pair){{bytes + i, next_random(&seed) % 30},
+                                    {bytes + 50 + i, next_random(&seed) % 100},
+                                    (int64_t)(next_random(&seed) % 3)};
+            uint64_t h = plain_hash(1, p[i].key.data, p[i].key.len);
+            assert_int_equal(kv_hash(p[i].key), h);
+            h = plain_hash(h, p[i].value.data, p[i].value.len);
+            h = p[i].deadline != 0 ? plain_hash(h, &p[i].deadline, sizeof p[i].deadline) : h;
+            assert_int_equal(kv_pair_digest(&p[i]), h);
+            sum += h;
+        }
+        assert_int_equal(kv_pairs_digest(p, n), sum);
+    }
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -384,6 +427,7 @@ int main(void)
         cmocka_unit_test(test_a_full_store_discards_a_transaction),
         cmocka_unit_test(test_the_stage_answers_as_the_store_does),
         cmocka_unit_test(test_no_slices_of_damage),
+        cmocka_unit_test(test_the_digest_of_pairs_is_that_of_earlier_releases),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

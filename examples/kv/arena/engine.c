@@ -392,9 +392,8 @@ static int restore_none(void *user, uint64_t keys)
                                                                : kv_table_init(&e->table, keys);
 }
 
-static int restore_pair(void *user, const struct kv_pair *p)
+static int restore_pair(struct kv_engine *e, const struct kv_pair *p, struct kv_node **out)
 {
-    struct kv_engine *e = user;
     struct kv_lookup at;
     unsigned char *slot = NULL;
     int rc = kv_table_find(&e->table, p->key, &at);
@@ -404,7 +403,22 @@ static int restore_pair(void *user, const struct kv_pair *p)
     if (kv_table_keeps_guarded(&e->table, &at, p->value.len)) {
         rc = store_value(e, p->value, &slot);
     }
-    return rc != 0 ? rc : kv_table_put(&e->table, &at, p, slot);
+    rc = rc != 0 ? rc : kv_table_store(&e->table, &at, p, slot);
+    *out = at.node;
+    return rc;
+}
+
+static int restore_pairs(void *user, const struct kv_pair *p, size_t n)
+{
+    struct kv_node *nodes[KV_BATCH];
+    size_t stored = 0;
+    int rc = 0;
+    kv_table_prefetch(TABLE(user), p, n);
+    while (stored < n && (rc = restore_pair(user, &p[stored], &nodes[stored])) == 0) {
+        stored++;
+    }
+    kv_table_add_to_digest(TABLE(user), nodes, stored);
+    return rc;
 }
 
 static int restore(struct kv_engine *e, struct kv_source from)
@@ -414,7 +428,7 @@ static int restore(struct kv_engine *e, struct kv_source from)
     if (rc != 0) {
         return rc;
     }
-    rc = kv_snapshot_parse(from, &(struct kv_sink){e, restore_none, restore_pair});
+    rc = kv_snapshot_parse(from, &(struct kv_sink){e, restore_none, restore_pairs});
     (void)set_writable(e, false);
     return rc;
 }

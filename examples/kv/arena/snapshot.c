@@ -13,10 +13,14 @@
 #include <raftguard/testing.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/param.h>
+
+/* A slice is made in pieces of this many bytes, so that the buffer stays in the processor's cache. */
+#define PIECE_BYTES (64u << 10)
 
 /* ---- writing --------------------------------------------------------------------------------- */
 
-static struct kv_slice append(struct kv_snapshot *s, struct kv_slice piece)
+static inline struct kv_slice append(struct kv_snapshot *s, struct kv_slice piece)
 {
     struct kv_slice copy = {memcpy(s->bytes + s->tail, piece.data, piece.len), piece.len};
     s->tail += piece.len;
@@ -43,6 +47,12 @@ static int begin(struct kv_snapshot *s, struct kv_table *t)
     return 0;
 }
 
+static void digest_recent(struct kv_snapshot *s)
+{
+    s->digest += kv_pairs_digest(s->recent, s->n_recent);
+    s->n_recent = 0;
+}
+
 static int save_pair(const struct kv_node *n, void *user)
 {
     struct kv_snapshot *s = user;
@@ -53,10 +63,15 @@ static int save_pair(const struct kv_node *n, void *user)
         (void)rguard_window_raise(RGUARD_V_VALUE);
         return RGUARD_ECHECKSUM;
     }
-    append(s, (struct kv_slice){&head, head_len});
-    append(s, p.key);
-    struct kv_slice value = append(s, p.value);
-    s->digest += kv_pair_digest(&p);
+    append(s, (struct kv_slice){&head, KV_PAIR_BYTES});
+    if (head_len > KV_PAIR_BYTES) {
+        append(s, (struct kv_slice){&head.deadline, sizeof head.deadline});
+    }
+    const struct kv_slice key = append(s, p.key), value = append(s, p.value);
+    s->recent[s->n_recent++] = (struct kv_pair){key, value, p.deadline};
+    if (s->n_recent == KV_BATCH) {
+        digest_recent(s);
+    }
     return rguard_expect(value.data, value.len, n->value_sum);
 }
 
@@ -64,6 +79,7 @@ static int save_pair(const struct kv_node *n, void *user)
 static int finish(struct kv_snapshot *s)
 {
     static const char zeros[7];
+    digest_recent(s);
     if (s->digest != s->root.digest || s->size - s->made > sizeof zeros) {
         return RGUARD_ECHECKSUM;
     }
@@ -97,18 +113,22 @@ int kv_snapshot_take(struct kv_table *t, void **data, size_t *len)
 
 /* ---- in slices ------------------------------------------------------------------------------- */
 
-/* Saves @bucket unless it is already saved. A bucket that was added since the freeze is skipped:
- * its keys come from one that was saved before the split. */
+/* Marks @bucket of @t as saved, and returns whether it still had to be. A bucket that was added
+ * since the freeze does not: its keys come from one that was saved before the split. */
+static bool claim(struct kv_snapshot *s, const struct kv_table *t, uint32_t bucket)
+{
+    const unsigned char bit = (unsigned char)(1u << bucket % 8);
+    if (t->root == NULL || t->root->generation != s->root.generation || bucket >= s->root.buckets) {
+        return false;
+    }
+    const bool was_saved = (s->saved[bucket / 8] & bit) != 0;
+    s->saved[bucket / 8] |= bit;
+    return !was_saved;
+}
+
 static int save_bucket(void *user, const struct kv_table *t, uint32_t bucket)
 {
-    struct kv_snapshot *s = user;
-    const unsigned char bit = (unsigned char)(1u << bucket % 8);
-    if (t->root == NULL || t->root->generation != s->root.generation || bucket >= s->root.buckets ||
-        (s->saved[bucket / 8] & bit) != 0) {
-        return 0;
-    }
-    s->saved[bucket / 8] |= bit;
-    return kv_table_walk_bucket(t, bucket, save_pair, s);
+    return claim(user, t, bucket) ? kv_table_walk_bucket(t, bucket, save_pair, user) : 0;
 }
 
 int kv_snapshot_freeze(struct kv_snapshot *s, struct kv_table *t)
@@ -127,6 +147,19 @@ int kv_snapshot_freeze(struct kv_snapshot *s, struct kv_table *t)
     return 0;
 }
 
+/* Moves the cursor over as many buckets as hold @len bytes on average, and saves them. */
+static int save_next(struct kv_snapshot *s, const struct kv_table *t, size_t len)
+{
+    uint32_t buckets[KV_WALK_BUCKETS];
+    const size_t most = MIN(len * s->root.buckets / s->size + 1, KV_WALK_BUCKETS);
+    size_t n = 0;
+    for (; n < most && s->cursor < s->root.buckets; s->cursor++) {
+        buckets[n] = s->cursor;
+        n += claim(s, t, s->cursor);
+    }
+    return kv_table_walk_buckets(t, buckets, n, save_pair, s);
+}
+
 /* Saves buckets until @len bytes are ready. The last bytes are held back until every bucket has
  * been seen and the digest is right. */
 static int save_more(struct kv_snapshot *s, size_t len)
@@ -135,28 +168,38 @@ static int save_more(struct kv_snapshot *s, size_t len)
     int rc = kv_table_of_generation(s->table, s->root.generation, &t);
     while (rc == 0 && s->cursor < s->root.buckets &&
            (s->tail - s->head < len || s->made == s->size)) {
-        if (t.root != NULL && s->cursor < t.root->buckets) { /* This segment may be freed. */
-            kv_table_prefetch(&t, s->cursor);
-        }
-        rc = save_bucket(s, &t, s->cursor++);
+        rc = save_next(s, &t, len);
     }
     return rc == 0 && s->cursor == s->root.buckets ? finish(s) : rc;
 }
 
-int kv_snapshot_read(struct kv_snapshot *s, void *buf, size_t len)
+static int read_piece(struct kv_snapshot *s, void *buf, size_t len)
 {
     int rc = save_more(s, len);
     if (rc != 0 || s->tail - s->head < len) {
         return rc != 0 ? rc : -EINVAL;
     }
-    size_t whole = inject_damage(memcpy(buf, s->bytes + s->head, len), len);
-    memset((char *)buf + whole, 0, len - whole);
+    memcpy(buf, s->bytes + s->head, len);
     s->head += len;
-    if (s->tail - s->head <= len) {
+    if (s->tail - s->head <= s->head) {
+        digest_recent(s);
         memmove(s->bytes, s->bytes + s->head, s->tail - s->head);
         s->tail -= s->head;
         s->head = 0;
     }
+    return 0;
+}
+
+int kv_snapshot_read(struct kv_snapshot *s, void *buf, size_t len)
+{
+    for (size_t at = 0; at < len; at += PIECE_BYTES) {
+        int rc = read_piece(s, (char *)buf + at, MIN(len - at, PIECE_BYTES));
+        if (rc != 0) {
+            return rc;
+        }
+    }
+    const size_t whole = inject_damage(buf, len);
+    memset((char *)buf + whole, 0, len - whole);
     return 0;
 }
 

@@ -15,9 +15,13 @@ struct kv_snapshot
     unsigned char *bytes; /* This buffer is as large as the whole snapshot. */
     size_t head, tail;    /* The bytes from head to tail are saved, but have not been read. */
     size_t size, made;    /* The snapshot will have size bytes, and has made bytes so far. */
-    uint64_t digest;      /* This is the digest of the pairs that are saved so far. */
     uint32_t cursor;      /* This bucket is saved next. */
     unsigned char *saved; /* This has a bit for each bucket that is already saved. */
+    /* This is the digest of the pairs that are saved so far, except the last n_recent. Those point
+     * into bytes. */
+    uint64_t digest;
+    struct kv_pair recent[KV_BATCH];
+    size_t n_recent;
 };
 
 /* Writes a whole snapshot into one buffer from malloc(), which the caller frees. */

@@ -33,10 +33,13 @@
 #include <raftguard/failpoint.h>
 #include <raftguard/testing.h>
 #include <string.h>
+#include <sys/param.h>
 
 #define SAMPLE_EVERY 1024u /* For so many keys, one more small value keeps its guarded slot. */
 #define MAX_SEGMENTS 2048u
-#define AHEAD        8u     /* About this many buckets are walked while a prefetch completes. */
+#define AHEAD        8u    /* About this many nodes are visited while a prefetch completes. */
+#define LINE         64u   /* A cache line has this many bytes. */
+#define LONG_NODE    2048u /* Beyond this many bytes of a node, the processor prefetches by itself. */
 #define SCAN_BUCKETS 16384u /* One scan visits at most this many buckets, even if they are empty. */
 #define LOW_BITS     20     /* This many bits of a value's length lie in kv_node.value_len. */
 
@@ -147,6 +150,24 @@ static void set_link(kv_link *link, kv_link to)
     }
 }
 
+/* Prefetches a small node with its canaries. A prefetch never faults, so @link may be anything. */
+static inline __attribute__((always_inline)) void prefetch_node(kv_link link)
+{
+    __builtin_prefetch(target(link - 16));
+    __builtin_prefetch(target(link + 48));
+    __builtin_prefetch(target(link + 112));
+}
+
+/* Prefetches the rest of a longer node, whose head should have arrived. */
+static inline __attribute__((always_inline)) void prefetch_rest(kv_link link)
+{
+    const struct kv_node *n = target(link);
+    const size_t len = n != NULL && link == link_to(n) ? MIN(before_key(n), LONG_NODE) : 0;
+    for (size_t at = LINE; at < len; at += LINE) {
+        __builtin_prefetch(target(link + 112 + at));
+    }
+}
+
 /* Sets *@out to the node that @link leads to and checks it, or to NULL at the end of a chain. */
 static int follow(kv_link link, struct kv_node **out)
 {
@@ -154,10 +175,7 @@ static int follow(kv_link link, struct kv_node **out)
     if (link == LINK_END) {
         return 0;
     }
-    __builtin_prefetch(
-        target(link - 16)); /* Fetch the canaries and the key together with the head. */
-    __builtin_prefetch(target(link + 64));
-    __builtin_prefetch(target(link + 112));
+    prefetch_node(link);
     if (link != link_to(n) || before_key(n) >= KV_LARGE) {
         return damaged();
     }
@@ -250,7 +268,9 @@ static int split(struct kv_table *t)
         (rc = head_of(t, added, &ends[1])) != 0) {
         return rc;
     }
-    kv_table_prefetch(t, parent);
+    if ((parent & (t->segment - 1)) + AHEAD < t->segment) {
+        prefetch_node(ends[0][AHEAD]); /* That bucket is split soon. */
+    }
     t->root->buckets++;
     for (rc = follow(*ends[0], &n); rc == 0 && n != NULL; rc = follow(n->next, &n)) {
         kv_link **end = &ends[bucket_of(t, kv_hash(key_of(n))) == added];
@@ -294,28 +314,26 @@ int kv_table_find(const struct kv_table *t, struct kv_slice key, struct kv_looku
         at->link = &at->node->next;
     }
     at->exists = rc == 0 && at->node != NULL;
+    if (at->exists) {
+        prefetch_rest(*at->link);
+    }
     at->pair = at->exists ? kv_node_pair(at->node) : (struct kv_pair){.deadline = 0};
     at->pair.key = key;
     return rc;
 }
 
-/* Nodes are scattered in memory, and a walk would stall on each. So the first node of a chain is
- * prefetched well ahead, and its second and third nodes as the walk comes closer. */
-void kv_table_prefetch(const struct kv_table *t, uint32_t bucket)
+void kv_table_prefetch(const struct kv_table *t, const struct kv_pair *p, size_t n)
 {
-    kv_link *head;
-    if ((bucket & (t->segment - 1)) + 3 * AHEAD >= t->segment || head_of(t, bucket, &head) != 0) {
-        return;
+    kv_link *heads[KV_BATCH];
+    RGUARD_TEST_ASSERT(n <= KV_BATCH);
+    for (size_t i = 0; i < n; i++) {
+        if (head_of(t, bucket_of(t, kv_hash(p[i].key)), &heads[i]) != 0) {
+            return;
+        }
+        __builtin_prefetch(heads[i]);
     }
-    for (unsigned depth = 0; depth < 3; depth++) {
-        kv_link link = head[(3 - depth) * AHEAD];
-        for (unsigned i = 0; i < depth && link != LINK_END && link == link_to(target(link)); i++) {
-            link = ((const struct kv_node *)target(link))->next;
-        }
-        if (link != LINK_END) {
-            __builtin_prefetch(target(link));
-            __builtin_prefetch(target(link + 64));
-        }
+    for (size_t i = 0; i < n; i++) {
+        prefetch_node(*heads[i]);
     }
 }
 
@@ -331,12 +349,58 @@ int kv_table_walk_bucket(const struct kv_table *t, uint32_t bucket, kv_visit vis
     return rc;
 }
 
+/* Visits the *@n nodes that @links lead to, and replaces the links by those to their successors. */
+static int visit_round(kv_link *links, size_t *n, kv_visit visit, void *user)
+{
+    const size_t count = *n;
+    size_t next = 0;
+    for (size_t i = 0; i < MIN(AHEAD, count); i++) {
+        prefetch_node(links[i]);
+    }
+    for (size_t i = 0; i < count; i++) {
+        struct kv_node *node;
+        prefetch_node(links[MIN(i + AHEAD, count - 1)]);
+        prefetch_rest(links[MIN(i + 1, count - 1)]);
+        int rc = follow(links[i], &node);
+        if (rc != 0 || (rc = visit(node, user)) != 0) {
+            return rc;
+        }
+        links[next] = node->next;
+        next += node->next != LINK_END;
+    }
+    *n = next;
+    return 0;
+}
+
+/* Nodes are scattered in memory, and a walk along one chain would stall on each. So the first nodes
+ * of all chains are visited, then the second ones, and so on. */
+int kv_table_walk_buckets(const struct kv_table *t, const uint32_t *buckets, size_t n,
+                          kv_visit visit, void *user)
+{
+    kv_link links[KV_WALK_BUCKETS], *head;
+    size_t chains = 0;
+    int rc = 0;
+    RGUARD_TEST_ASSERT(n <= KV_WALK_BUCKETS);
+    for (size_t i = 0; i < n && (rc = head_of(t, buckets[i], &head)) == 0; i++) {
+        links[chains] = *head;
+        chains += *head != LINK_END;
+    }
+    while (rc == 0 && chains > 0) {
+        rc = visit_round(links, &chains, visit, user);
+    }
+    return rc;
+}
+
 int kv_table_walk(const struct kv_table *t, kv_visit visit, void *user)
 {
+    uint32_t buckets[KV_WALK_BUCKETS];
     int rc = kv_table_check(t);
-    for (uint32_t b = 0; rc == 0 && b < t->root->buckets; b++) {
-        kv_table_prefetch(t, b);
-        rc = kv_table_walk_bucket(t, b, visit, user);
+    for (uint32_t b = 0; rc == 0 && b < t->root->buckets;) {
+        size_t n = 0;
+        while (n < KV_WALK_BUCKETS && b < t->root->buckets) {
+            buckets[n++] = b++;
+        }
+        rc = kv_table_walk_buckets(t, buckets, n, visit, user);
     }
     return rc;
 }
@@ -386,8 +450,8 @@ int kv_table_scan(const struct kv_table *t, uint64_t *cursor, kv_scan_cb visit, 
 
 /* ---- writing --------------------------------------------------------------------------------- */
 
-/* Adds the pair in @n to the root (@sign 1), or subtracts it (-1). The caller has declared the
- * root. */
+/* Adds the pair in @n to the root's totals (@sign 1), or subtracts it (-1). The caller has declared
+ * the root. */
 static void account(struct kv_root *r, const struct kv_node *n, int sign)
 {
     uint64_t s = (uint64_t)(int64_t)sign; /* -1 subtracts, modulo 2^64. */
@@ -395,9 +459,14 @@ static void account(struct kv_root *r, const struct kv_node *n, int sign)
     r->keys += s;
     r->bytes += s * (p.key.len + p.value.len);
     r->pages += s * KV_PAGES(p.value.len);
-    r->digest += s * kv_pair_digest(&p);
     r->expiring += (uint32_t)s * n->expires;
     r->samples += (uint32_t)s * is_sample(n);
+}
+
+static uint64_t digest_of(const struct kv_node *n)
+{
+    const struct kv_pair p = kv_node_pair(n);
+    return kv_pair_digest(&p);
 }
 
 static int64_t cost_of(size_t value_bytes)
@@ -478,11 +547,12 @@ static int vacate(struct kv_table *t, const struct kv_lookup *at)
         return rc;
     }
     account(t->root, at->node, -1);
+    t->root->digest -= digest_of(at->node);
     return at->node->guarded ? rguard_free(t->values, slot_of(at->node)) : 0;
 }
 
-int kv_table_put(struct kv_table *t, struct kv_lookup *at, const struct kv_pair *p,
-                 unsigned char *slot)
+int kv_table_store(struct kv_table *t, struct kv_lookup *at, const struct kv_pair *p,
+                   unsigned char *slot)
 {
     RGUARD_TEST_ASSERT(slot != NULL || p->value.len < KV_LARGE);
     const bool guarded = slot != NULL && kv_table_keeps_guarded(t, at, p->value.len);
@@ -495,10 +565,31 @@ int kv_table_put(struct kv_table *t, struct kv_lookup *at, const struct kv_pair 
         (void)rguard_free(t->values, slot); /* An error here ends the window. */
     }
     account(t->root, at->node, 1);
-    rc = lacks_buckets(t, t->root->keys) ? split(t) : 0;
+    return lacks_buckets(t, t->root->keys) ? split(t) : 0;
+}
+
+void kv_table_add_to_digest(struct kv_table *t, struct kv_node *const *nodes, size_t n)
+{
+    struct kv_pair pairs[KV_BATCH];
+    RGUARD_TEST_ASSERT(n <= KV_BATCH);
+    for (size_t i = 0; i < n; i++) {
+        pairs[i] = kv_node_pair(nodes[i]);
+    }
+    t->root->digest += n > 0 ? kv_pairs_digest(pairs, n) : 0;
+    sum_root(t->root);
+}
+
+int kv_table_put(struct kv_table *t, struct kv_lookup *at, const struct kv_pair *p,
+                 unsigned char *slot)
+{
+    int rc = kv_table_store(t, at, p, slot);
+    if (rc != 0) {
+        return rc;
+    }
+    t->root->digest += digest_of(at->node);
     sum_root(t->root);
     /* Each put frees more than it takes, so that garbage cannot pile up. */
-    return rc != 0 ? rc : free_garbage(t, 2 * cost_of(p->value.len));
+    return free_garbage(t, 2 * cost_of(p->value.len));
 }
 
 int kv_table_remove(struct kv_table *t, const struct kv_lookup *at)
@@ -542,7 +633,6 @@ static int drop_all(struct kv_table *t)
     int64_t unlimited = 0;
     int rc = 0;
     for (uint32_t b = 0; b < t->root->buckets && rc == 0; b++) {
-        kv_table_prefetch(t, b);
         rc = drop_chain(t, b, &unlimited);
     }
     for (uint32_t s = 1; s * t->segment < t->root->buckets && rc == 0; s++) {

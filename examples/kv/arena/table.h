@@ -77,12 +77,18 @@ int kv_table_walk(const struct kv_table *t, kv_visit visit, void *user);
 /* Visits the nodes of one bucket. */
 int kv_table_walk_bucket(const struct kv_table *t, uint32_t bucket, kv_visit visit, void *user);
 
+#define KV_WALK_BUCKETS 256u
+
+/* Visits the nodes of @n buckets, at most KV_WALK_BUCKETS, in no particular order. It is much
+ * faster than bucket by bucket, because it waits for many nodes at once to come from memory. */
+int kv_table_walk_buckets(const struct kv_table *t, const uint32_t *buckets, size_t n,
+                          kv_visit visit, void *user);
+
 /* Works like kv_store.scan. */
 int kv_table_scan(const struct kv_table *t, uint64_t *cursor, kv_scan_cb visit, void *user);
 
-/* Prefetches the chains that follow @bucket, for a caller that goes through the buckets in
- * order. */
-void kv_table_prefetch(const struct kv_table *t, uint32_t bucket);
+/* Prefetches what kv_table_find() will read for the keys of @n pairs, at most KV_BATCH. */
+void kv_table_prefetch(const struct kv_table *t, const struct kv_pair *p, size_t n);
 
 /* Returns whether a value of @len bytes that is put at @at would keep its guarded slot. */
 bool kv_table_keeps_guarded(const struct kv_table *t, const struct kv_lookup *at, size_t len);
@@ -91,6 +97,13 @@ bool kv_table_keeps_guarded(const struct kv_table *t, const struct kv_lookup *at
  * may be NULL for a value below KV_LARGE. @at is invalid afterwards. */
 int kv_table_put(struct kv_table *t, struct kv_lookup *at, const struct kv_pair *p,
                  unsigned char *slot);
+
+/* These two are the halves of kv_table_put(), for loading a snapshot outside a window. The first
+ * stores @p in at->node. The second adds @n such nodes, at most KV_BATCH, to the digest. Between
+ * the two, only kv_table_find() and kv_table_keeps_guarded() may be called. */
+int kv_table_store(struct kv_table *t, struct kv_lookup *at, const struct kv_pair *p,
+                   unsigned char *slot);
+void kv_table_add_to_digest(struct kv_table *t, struct kv_node *const *nodes, size_t n);
 
 /* Removes the pair at @at, which must exist. @at is invalid afterwards. */
 int kv_table_remove(struct kv_table *t, const struct kv_lookup *at);

@@ -31,6 +31,12 @@ void kv_count(struct kv_engine_stats *stats, const struct kv_pair *p, int sign);
  * pairs. */
 uint64_t kv_pair_digest(const struct kv_pair *p);
 
+/* Returns the sum of kv_pair_digest() over @n pairs, several times as fast as one by one. */
+uint64_t kv_pairs_digest(const struct kv_pair *p, size_t n);
+
+/* Snapshots are written and read in batches of at most this many pairs. */
+#define KV_BATCH 16
+
 /* Returns the hash of @key, which is the same on every replica. */
 uint64_t kv_hash(struct kv_slice key);
 
@@ -71,7 +77,8 @@ struct kv_sink
     void *user;
     /* This is called before the first pair, with the number of pairs. It may be NULL. */
     int (*begin)(void *user, uint64_t keys);
-    int (*pair)(void *user, const struct kv_pair *p);
+    /* This takes the next @n pairs, at most KV_BATCH, which are valid during the call. */
+    int (*pairs)(void *user, const struct kv_pair *p, size_t n);
 };
 
 /* Passes each pair of a snapshot to @to, or only checks the snapshot if @to is NULL. Returns

@@ -299,9 +299,8 @@ static int reset_arenas(struct db *db)
     return rguard_seal(db->arenas[SETTINGS]);
 }
 
-static int load_pair(void *user, const struct kv_pair *p)
+static int load_pair(struct db *db, const struct kv_pair *p)
 {
-    struct db *db = user;
     db_count(&db->root.counters, *p, 1);
     int rc = db_put_pair(db, *p);
     if (rc != 0 || db->batch_bytes < BATCH_BYTES) {
@@ -310,10 +309,19 @@ static int load_pair(void *user, const struct kv_pair *p)
     return reserve_disk_space(db) ? flush(db) : -ENOSPC;
 }
 
+static int load_batch(void *user, const struct kv_pair *p, size_t n)
+{
+    int rc = 0;
+    for (size_t i = 0; i < n && rc == 0; i++) {
+        rc = load_pair(user, &p[i]);
+    }
+    return rc;
+}
+
 static int load_pairs(struct db *db, const struct rguard_load *what)
 {
     const struct kv_source from = {.stream = what->stream, .left = what->bytes};
-    int rc = kv_snapshot_parse(from, &(struct kv_sink){.user = db, .pair = load_pair});
+    int rc = kv_snapshot_parse(from, &(struct kv_sink){.user = db, .pairs = load_batch});
     if (rc != 0) {
         return rc;
     }
