@@ -164,6 +164,29 @@ void rguard__slot_release(rguard_arena *a, struct rguard__slot *s, bool hold)
     }
 }
 
+/* Returns true if @page belongs to a span of packed slots, and all slots on it are intact. False
+ * does not prove damage: the caller then does the full check. */
+RGUARD__RAW static bool packed_page_intact(const rguard_arena *a, size_t page)
+{
+    const uint32_t first = a->pages[page].first;
+    if (first == 0 || a->pages[first - 1].guarded || a->pages[first - 1].released) {
+        return false;
+    }
+    const struct rguard__page *span = &a->pages[first - 1];
+    const size_t size = rguard__packed_class_size(span->class_);
+    const size_t from = (page - (first - 1)) << rguard__page_shift;
+    const size_t to = rguard__min(from + rguard__page, span->carved * size);
+    const uint8_t *base = rguard__page_at(a, first - 1);
+    for (size_t at = from - from % size; at < to; at += size) {
+        const uint64_t meta = rguard__word(base + at + 8);
+        if (rguard__word(base + at) != rguard__packed_check(a->key, base + at, meta) ||
+            rguard__meta_class(meta) != span->class_ || !rguard__packed_intact(a, base + at)) {
+            return false;
+        }
+    }
+    return true;
+}
+
 bool rguard__slots_check(const rguard_arena *a, size_t first, size_t last, struct rguard__slot *bad)
 {
     if (a->used_pages == 0) {
@@ -171,6 +194,9 @@ bool rguard__slots_check(const rguard_arena *a, size_t first, size_t last, struc
     }
     last = rguard__min(last, a->used_pages - 1);
     for (size_t page = first; page <= last; page++) {
+        if (packed_page_intact(a, page)) {
+            continue;
+        }
         uint32_t span = a->pages[page].first;
         uintptr_t at = (uintptr_t)rguard__page_at(a, page);
         uintptr_t end = at + rguard__page;

@@ -9,20 +9,12 @@
 
 #define SPAN_SLOTS 8u
 
-static size_t size_of(unsigned class_)
-{
-    if (class_ < RGUARD__SMALL_COUNT) {
-        return RGUARD__SMALL_MIN + class_ * RGUARD__SMALL_STEP;
-    }
-    unsigned lg = 7 + (class_ - RGUARD__SMALL_COUNT) / 4;
-    return ((size_t)1 << lg) + ((class_ - RGUARD__SMALL_COUNT) % 4 + 1) * ((size_t)1 << (lg - 2));
-}
-
 bool rguard__packed_find(const rguard_arena *a, uint32_t first, size_t offset,
                          struct rguard__slot *s)
 {
     const struct rguard__page *span = &a->pages[first];
-    size_t size = size_of(span->class_); /* never 0, even during another thread's change */
+    size_t size =
+        rguard__packed_class_size(span->class_); /* never 0, even during another thread's change */
     /* Spans are smaller than 4 GiB, so a 32-bit division will do. */
     uint32_t nth = (uint32_t)(offset - ((size_t)first << rguard__page_shift)) / (uint32_t)size;
     if (nth >= span->carved) {
@@ -159,7 +151,7 @@ void *rguard__packed_drain(rguard_arena *a, unsigned class_)
 
 size_t rguard__packed_size(size_t len)
 {
-    return size_of(rguard__packed_class_of(len));
+    return rguard__packed_class_size(rguard__packed_class_of(len));
 }
 
 size_t rguard__packed_pages(size_t len)
@@ -173,7 +165,7 @@ static bool grow(rguard_arena *a, unsigned class_)
 {
     RGUARD_ASSERT(class_ < RGUARD__PACKED_CLASSES);
     struct rguard__packed_class *c = &a->packed[class_];
-    size_t size = size_of(class_);
+    size_t size = rguard__packed_class_size(class_);
     size_t slots = size <= 8 * rguard__page ? SPAN_SLOTS : 1;
     int64_t first =
         rguard__span_take(a, (slots * size + rguard__page - 1) >> rguard__page_shift, class_);

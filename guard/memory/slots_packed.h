@@ -47,6 +47,16 @@ static inline unsigned rguard__packed_class_of(size_t len)
     return RGUARD__SMALL_COUNT + (lg - 7) * 4 + (unsigned)(last >> (lg - 2)) - 4;
 }
 
+/* Returns the size of a slot of @class_. */
+static inline size_t rguard__packed_class_size(unsigned class_)
+{
+    if (class_ < RGUARD__SMALL_COUNT) {
+        return RGUARD__SMALL_MIN + class_ * RGUARD__SMALL_STEP;
+    }
+    unsigned lg = 7 + (class_ - RGUARD__SMALL_COUNT) / 4;
+    return ((size_t)1 << lg) + ((class_ - RGUARD__SMALL_COUNT) % 4 + 1) * ((size_t)1 << (lg - 2));
+}
+
 /* This word type may be unaligned, and may alias whatever the engine stores in a slot. */
 typedef uint64_t __attribute__((may_alias, aligned(1))) rguard__aliased;
 
