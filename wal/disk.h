@@ -40,6 +40,10 @@ struct rguard_disk_ops
     /* Writes durably, and blocks until the write is complete. */
     int (*write)(struct rguard_disk *d, struct rguard_file *f, const void *buf, size_t len,
                  uint64_t offset);
+    /* Works like write(), but the bytes are durable only after sync(). If this operation is NULL,
+     * use write(). */
+    int (*write_unsynced)(struct rguard_disk *d, struct rguard_file *f, const void *buf, size_t len,
+                          uint64_t offset);
     /* Syncs the file (fsync). It also waits for writes that a dead process has left in flight on
      * the file. */
     int (*sync)(struct rguard_disk *d, struct rguard_file *f);

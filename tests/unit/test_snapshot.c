@@ -648,12 +648,29 @@ static void test_other_failures_do_not(void **state)
     assert_int_equal(load(f.t), 0);
 }
 
+/* The header is written last, and the checksum in the file's trailer has to follow. */
+static void test_the_trailer_of_a_long_file_covers_its_header(void **state)
+{
+    static char text[300001];
+    struct store *t = *state;
+    void *bytes;
+    size_t len;
+    memset(text, 'x', sizeof text - 1);
+    assert_int_equal(put(t, 10, 2, 5, text, 3), 0);
+    assert_int_equal(rguard__disk_read_file(t->s.rep.node.disk,
+                                            "snapshot-00000000000000000010-00000000000000000002",
+                                            1u << 20, &bytes, &len),
+                     0);
+    free(bytes);
+}
+
 int main(void)
 {
 #define SNAPSHOT_TEST(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
     const struct CMUnitTest tests[] = {
         SNAPSHOT_TEST(test_nothing_there),
         SNAPSHOT_TEST(test_round_trip),
+        SNAPSHOT_TEST(test_the_trailer_of_a_long_file_covers_its_header),
         SNAPSHOT_TEST(test_two_are_kept),
         SNAPSHOT_TEST(test_one_is_kept_on_a_nearly_full_disk),
         SNAPSHOT_TEST(test_damaged_newest_falls_back),

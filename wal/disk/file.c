@@ -23,6 +23,11 @@
 
 #define FILE_MAGIC 0x454c494652574752ULL /* "RGWRFILE" */
 #define BOUNCE     (256u * 1024u)
+/* A large file is synced after each so many bytes. Each sync competes with those of the log, but
+ * the log's next sync would also have to wait for all that the device has cached. */
+#define SYNC_BYTES (2u << 20)
+/* This is the polynomial of CRC32C, bit-reflected: the highest bit of a CRC stands for x^0. */
+#define POLYNOMIAL 0x82f63b78u
 
 struct trailer
 {
@@ -103,7 +108,11 @@ static int write_blocks(struct rguard_draft *w, uint8_t *blocks, size_t bytes, u
     RGUARD_ASSERT(bytes % DISK_BLOCK == 0 && offset % DISK_BLOCK == 0);
     struct rguard_fp_io io = INJECT_IO(blocks, bytes, offset);
     int fired = RGUARD_FP_IO("wal/file", "a piece of a small file, a snapshot's for one", 0, &io);
-    int rc = rguard__inject_write(w->disk, w->file, &io, blocks, fired);
+    const struct rguard_disk_ops *ops = w->disk->ops;
+    const bool syncs =
+        fired != 0 || ops->write_unsynced == NULL || (offset + bytes) % SYNC_BYTES == 0;
+    int rc = syncs ? rguard__inject_write(w->disk, w->file, &io, blocks, fired)
+                   : ops->write_unsynced(w->disk, w->file, blocks, bytes, offset);
     /* A write that fills the disk half way is short, and the back end reports that as -EIO. */
     return rc == -EIO && !fits(w->disk, bytes) ? -ENOSPC : rc;
 }
@@ -141,12 +150,30 @@ int rguard__draft_add(struct rguard_draft *w, const void *data, size_t len)
     return rc;
 }
 
+/* Returns the product of @a and @b modulo the polynomial. */
+static uint32_t multiply(uint32_t a, uint32_t b)
+{
+    uint32_t product = 0;
+    for (; a != 0; a <<= 1, b = b >> 1 ^ (b % 2 != 0 ? POLYNOMIAL : 0)) {
+        product ^= a >> 31 != 0 ? b : 0;
+    }
+    return product;
+}
+
+/* Returns what the CRC state @crc becomes over @n zero bytes, each of which multiplies it by x^8. */
+static uint32_t over_zeros(uint32_t crc, uint64_t n)
+{
+    for (uint32_t power = 0x80000000u >> 8; n != 0; n /= 2, power = multiply(power, power)) {
+        crc = n % 2 != 0 ? multiply(crc, power) : crc;
+    }
+    return crc;
+}
+
 /* The CRC is patched without reading the file again. A CRC is linear, so the change in the first
  * block is carried to the end as if zeros followed it. */
 int rguard__draft_amend(struct rguard_draft *w, const void *head, size_t len)
 {
     RGUARD_ASSERT(len <= DISK_BLOCK);
-    static const uint8_t zeros[DISK_BLOCK];
     if (w->trailer.length == 0) {
         memcpy(w->bounce, head, len);
         return 0;
@@ -154,10 +181,7 @@ int rguard__draft_amend(struct rguard_draft *w, const void *head, size_t len)
     uint32_t change = rguard_crc32c(0, w->first, DISK_BLOCK);
     memcpy(w->first, head, len);
     change ^= rguard_crc32c(0, w->first, DISK_BLOCK);
-    for (uint64_t at = DISK_BLOCK; at < w->trailer.length; at += DISK_BLOCK) {
-        change = ~rguard_crc32c(~change, zeros, DISK_BLOCK);
-    }
-    w->trailer.crc ^= change;
+    w->trailer.crc ^= over_zeros(change, w->trailer.length - DISK_BLOCK);
     return write_blocks(w, w->first, DISK_BLOCK, 0);
 }
 

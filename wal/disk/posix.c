@@ -171,10 +171,9 @@ int rguard__posix_file_limit(uint64_t len, uint64_t offset)
     return -EFBIG;
 }
 
-int rguard__posix_write(struct rguard_disk *d, struct rguard_file *f, const void *buf, size_t len,
-                        uint64_t offset)
+static int write_with(struct rguard_file *f, const void *buf, size_t len, uint64_t offset,
+                      int flags)
 {
-    (void)d;
     struct iovec iov = {.iov_base = (void *)(uintptr_t)buf, .iov_len = len};
     ssize_t n;
     int rc = rguard__posix_file_limit(len, offset);
@@ -182,12 +181,26 @@ int rguard__posix_write(struct rguard_disk *d, struct rguard_file *f, const void
         return rc;
     }
     do {
-        n = pwritev2(f->fd, &iov, 1, (off_t)offset, RWF_DSYNC);
+        n = pwritev2(f->fd, &iov, 1, (off_t)offset, flags);
     } while (n < 0 && errno == EINTR);
     if (n < 0) {
         return -errno;
     }
     return (size_t)n == len ? 0 : -EIO;
+}
+
+int rguard__posix_write(struct rguard_disk *d, struct rguard_file *f, const void *buf, size_t len,
+                        uint64_t offset)
+{
+    (void)d;
+    return write_with(f, buf, len, offset, RWF_DSYNC);
+}
+
+int rguard__posix_write_unsynced(struct rguard_disk *d, struct rguard_file *f, const void *buf,
+                                 size_t len, uint64_t offset)
+{
+    (void)d;
+    return write_with(f, buf, len, offset, 0);
 }
 
 int rguard__posix_sync(struct rguard_disk *d, struct rguard_file *f)

@@ -48,6 +48,8 @@ int64_t rguard__posix_read(struct rguard_disk *d, struct rguard_file *f, void *b
                            uint64_t offset);
 int rguard__posix_write(struct rguard_disk *d, struct rguard_file *f, const void *buf, size_t len,
                         uint64_t offset);
+int rguard__posix_write_unsynced(struct rguard_disk *d, struct rguard_file *f, const void *buf,
+                                 size_t len, uint64_t offset);
 int rguard__posix_sync(struct rguard_disk *d, struct rguard_file *f);
 int rguard__posix_rename(struct rguard_disk *d, const char *from, const char *to);
 int rguard__posix_unlink_slowly(struct rguard_disk *d, const char *name);
@@ -65,7 +67,7 @@ void rguard__posix_pin(struct rguard_file *f);
 #define POSIX_FILE_OPS                                                                    \
     .close = rguard__posix_close, .size = rguard__posix_size, .read = rguard__posix_read, \
     .write = rguard__posix_write, .sync = rguard__posix_sync, .zero = rguard__posix_zero, \
-    .is_pinned = rguard__posix_is_pinned
+    .write_unsynced = rguard__posix_write_unsynced, .is_pinned = rguard__posix_is_pinned
 #define POSIX_OPS                                                                       \
     POSIX_FILE_OPS, .open = rguard__posix_open, .rename = rguard__posix_rename,         \
                     .unlink = rguard__posix_unlink, .sync_dir = rguard__posix_sync_dir, \
