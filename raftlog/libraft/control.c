@@ -5,6 +5,8 @@
 
 #include <raftguard/testing.h>
 
+#include <stdio.h>
+
 #include <limits.h>
 
 /* ---- start ----------------------------------------------------------------------------------- */
@@ -201,6 +203,48 @@ void rguard__campaign_after(struct rguard_libraft *lr, unsigned ms)
     if (r->state == RAFT_FOLLOWER && r->follower_state.randomized_election_timeout > ms) {
         r->election_timer_start =
             rguard__now(lr->node) + ms - r->follower_state.randomized_election_timeout;
+    }
+}
+
+/* ---- a follower's commit index --------------------------------------------------------------- */
+
+static raft_index stored_and_matched(const struct rguard_libraft *lr)
+{
+    const struct raft *r = lr->raft;
+    const raft_index matched = lr->matched_term == r->current_term ? lr->matched_index : 0;
+    return matched < r->last_stored ? matched : r->last_stored;
+}
+
+raft_index rguard__follower_may_commit(const struct rguard_libraft *lr)
+{
+    const raft_index has = stored_and_matched(lr);
+    if (rguard__followed(lr->raft) == 0 || rguard__installing(lr->raft)) {
+        return 0;
+    }
+    return has < lr->committed ? has : lr->committed;
+}
+
+/* libraft has no call for this, so it is shown a heartbeat. The leader gets an answer that repeats
+ * what it knows. The heartbeat is no sign that the leader lives, so the election timer is put
+ * back. */
+void rguard__follower_commit(struct rguard_libraft *lr, raft_index index)
+{
+    struct raft *r = lr->raft;
+    RGUARD_ASSERT(index != 0 && index <= rguard__follower_may_commit(lr));
+    const raft_index last = stored_and_matched(lr);
+    const raft_time timer_start = r->election_timer_start, now = rguard__now(lr->node);
+    char address[RGUARD_MAX_ADDRESS];
+    snprintf(address, sizeof address, "%s", r->follower_state.current_leader.address);
+    struct raft_message m = {.type = RAFT_IO_APPEND_ENTRIES,
+                             .server_id = rguard__followed(r),
+                             .server_address = address,
+                             .append_entries = {.term = r->current_term,
+                                                .prev_log_index = last,
+                                                .prev_log_term = rguard__log_term(r, last),
+                                                .leader_commit = index}};
+    lr->recv_cb(&lr->io, &m);
+    if (r->election_timer_start >= now && !RGUARD_TEST_OFF("apply_election")) {
+        r->election_timer_start = timer_start;
     }
 }
 

@@ -148,6 +148,11 @@ int rguard__libraft_propose(struct rguard_libraft *lr, struct raft_apply *req,
 int rguard__barrier(struct raft *r, struct rguard_barrier *b);
 /* Makes a leader a follower in the next term. This is safe even inside fsm.apply. */
 void rguard__step_down(struct rguard_libraft *lr);
+/* Returns the last index that this follower has stored, knows to match its leader's log, and knows
+ * to be committed. Returns 0 if it has no leader, or is installing a snapshot. */
+raft_index rguard__follower_may_commit(const struct rguard_libraft *lr);
+/* Makes a follower commit and apply the entries up to @index, which the function above allows. */
+void rguard__follower_commit(struct rguard_libraft *lr, raft_index index);
 /* Makes a follower stand for election now, as TimeoutNow does. */
 void rguard__campaign(struct rguard_libraft *lr);
 /* Makes a candidate start a new election now, beginning with a pre-vote. */

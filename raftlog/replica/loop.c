@@ -130,6 +130,7 @@ static void process_once(rguard_replica *rep)
      * them and answers their proposers in here. */
     rguard__batch_send_if_due(rep);
     run_wal(rep);
+    rguard__catch_up_process(rep);
     rguard__latency_record(&rep->latency);
     rguard__reads_process(rep);
 

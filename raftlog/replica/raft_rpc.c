@@ -237,6 +237,7 @@ void rguard__deliver(rguard_replica *rep, struct raft_message *m)
     rguard__disk_full_incoming(rep, m);
     rguard__batch_on_message(rep, m);
     rguard__before_receiving(rep, m);
+    rguard__catch_up_incoming(rep, m);
     rguard__libraft_receive(&rep->libraft, m);
 }
 

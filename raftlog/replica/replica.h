@@ -19,6 +19,7 @@
 #include "raftlog/net/snapshot.h"
 #include "raftlog/protocol/protocol.h"
 #include "raftlog/replica/blocked.h"
+#include "raftlog/replica/catch_up.h"
 #include "raftlog/replica/monitor.h"
 #include "raftlog/replica/read.h"
 #include "raftlog/replica/repair.h"
@@ -330,6 +331,7 @@ struct rguard_replica
     struct rguard_changes changes;
     struct rguard_recovery recovery;
     struct rguard_blocked blocked;
+    struct rguard_catch_up catch_up;
     struct rguard_tolerance tolerance;
     struct rguard_disk_full full;
     struct rguard_disk_repair repair;

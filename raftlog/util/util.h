@@ -70,6 +70,9 @@ struct rguard_seams
     /* A snapshot is written in slices of this many bytes; 0 means the default of
      * apply/snapshot.c. */
     size_t slice_bytes;
+    /* A follower applies committed entries in slices of this many bytes; 0 means the default of
+     * replica/catch_up.c. */
+    size_t apply_bytes;
     /* A snapshot travels to a follower in chunks of this many bytes; 0 means the default. */
     size_t chunk_bytes;
 

@@ -206,6 +206,7 @@ static int guarded_boot(struct node *n)
                                        .die = die,
                                        .frame_chunk = FRAME_BYTES,
                                        .slice_bytes = SLICE_BYTES,
+                                       .apply_bytes = by_size ? SLICE_BYTES / 2 : 0,
                                        .chunk_bytes = CHUNK_BYTES,
                                        .log_budget = by_size ? w->schedule->trailing * 512u : 0};
     rv = rguard__replica_open(&options, &seams, &g->rep, n->why, sizeof n->why);

@@ -1,0 +1,108 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* libraft applies all that is committed in one call. After a snapshot or a restart that can be
+ * hundreds of thousands of entries. So a follower shows it the commit index in slices:
+ *
+ *     applied | slice | slice | pause | slice | slice | pause | ... | the leader's commit index
+ *
+ * The loop does its other work in the pauses. To libraft this is a leader that commits slowly, which
+ * Raft allows at any time, so nothing else has to know of it. A leader applies at once.
+ *
+ * Invariant: once a follower has been behind for an election timeout, the number of entries that
+ * wait no longer grows. A slow engine then holds up replication, instead of filling the memory. */
+#include "raftlog/replica/replica.h"
+
+#include <raftguard/testing.h>
+
+#include <sys/param.h>
+
+/* A slice ends with the entry that brings it to this many bytes. */
+#define SLICE_BYTES (256u << 10)
+/* Each entry counts as its data plus this many bytes, for the work that any entry takes. */
+#define ENTRY_BYTES 128u
+/* A pause follows when slices have taken this many milliseconds, or after this many slices. */
+#define PAUSE_AFTER_MS     2u
+#define PAUSE_AFTER_SLICES 8u
+
+static uint64_t slice_end(const rguard_replica *rep, const struct raft_append_entries *a,
+                          uint64_t committed);
+static void begin_pause(rguard_replica *rep);
+
+void rguard__catch_up_incoming(rguard_replica *rep, struct raft_message *m)
+{
+    struct rguard_catch_up *c = &rep->catch_up;
+    struct raft_append_entries *a = &m->append_entries;
+    if (m->type != RAFT_IO_APPEND_ENTRIES || a->term < rguard__term(rep->raft)) {
+        return;
+    }
+    const uint64_t end = slice_end(rep, a, a->leader_commit);
+    if (end == a->leader_commit || RGUARD_TEST_OFF("apply_slices")) {
+        return;
+    }
+    c->withheld = MAX(c->withheld, a->leader_commit);
+    a->leader_commit = end;
+}
+
+void rguard__catch_up_process(rguard_replica *rep)
+{
+    struct rguard_catch_up *c = &rep->catch_up;
+    const struct rguard_node *node = &rep->node;
+    const uint64_t from = rguard__committed(rep->raft);
+    const uint64_t to = MIN(c->withheld, rguard__follower_may_commit(&rep->libraft));
+    if (to <= from || node->muted || node->dead || node->ended) {
+        c->is_behind = false;
+        return;
+    }
+    const uint64_t began_ms = rguard__now(node);
+    c->since_ms = c->is_behind ? c->since_ms : began_ms;
+    c->is_behind = true;
+    if (began_ms - c->since_ms <= node->opt.election_ms || RGUARD_TEST_OFF("apply_keeps_up")) {
+        c->allowed = to - from;
+    }
+    if (c->pauses && to - from <= c->allowed) {
+        return;
+    }
+    rguard__follower_commit(&rep->libraft, slice_end(rep, NULL, to));
+    c->spent_ms += rguard__now(node) - began_ms;
+    if (!c->pauses && (++c->slices >= PAUSE_AFTER_SLICES || c->spent_ms >= PAUSE_AFTER_MS)) {
+        begin_pause(rep);
+    }
+}
+
+/* Returns the last index of the next slice, which is at most @committed. The entries of @a, unless
+ * that is NULL, are taken to continue the log. */
+static uint64_t slice_end(const rguard_replica *rep, const struct raft_append_entries *a,
+                          uint64_t committed)
+{
+    const size_t most =
+        rep->node.seams.apply_bytes != 0 ? rep->node.seams.apply_bytes : SLICE_BYTES;
+    uint64_t index = rguard__committed(rep->raft);
+    for (size_t bytes = 0; bytes < most && index < committed;) {
+        index++;
+        const struct raft_entry *e =
+            a != NULL && index > a->prev_log_index && index - a->prev_log_index <= a->n_entries
+                ? &a->entries[index - a->prev_log_index - 1]
+                : rguard__log_entry(rep->raft, index);
+        bytes += ENTRY_BYTES + (e != NULL ? e->buf.len : 0);
+    }
+    return MIN(index, committed);
+}
+
+static void do_nothing(void *user)
+{
+    (void)user;
+}
+
+static void end_pause(void *user)
+{
+    rguard_replica *rep = user;
+    rep->catch_up.pauses = false;
+    rep->catch_up.slices = rep->catch_up.spent_ms = 0;
+    rguard__loop_step(rep);
+}
+
+/* The pause is a round trip through the worker, whose answer the loop has to poll for. libuv would
+ * run a timer of 0 ms before it polls, and one of 1 ms would leave the loop idle. */
+static void begin_pause(rguard_replica *rep)
+{
+    rep->catch_up.pauses = rep->node.net->work(rep->node.channel, do_nothing, end_pause, rep) == 0;
+}
