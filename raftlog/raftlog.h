@@ -230,11 +230,11 @@ struct rguard_engine
     void (*view_close)(void *user, void *view);
 
     /* load() takes the place of restore(), and reads a stream or files instead of one buffer. It
-     * replaces the whole state with a snapshot whose checksums have been verified. For
-     * RGUARD_LOAD_LEADER it runs ON A WORKER THREAD. An error, here or of restore(), means that the
-     * snapshot is damaged, unless it names a shortage, such as -ENOMEM, or a missing feature
-     * (docs/guide/snapshots.md). load() may then be called again, with an older snapshot or the
-     * empty state.
+     * replaces the whole state with a snapshot whose checksums have been verified (but see
+     * RGUARD_ENGINE_LOAD_UNVERIFIED). For RGUARD_LOAD_LEADER it runs ON A WORKER THREAD. An error,
+     * here or of restore(), means that the snapshot is damaged, unless it names a shortage, such as
+     * -ENOMEM, or a missing feature (docs/guide/snapshots.md). load() may then be called again,
+     * with an older snapshot or the empty state.
      *
      * load_begin() and load_end() are optional. load_begin() comes first, and may refuse the
      * snapshot with an error. Nothing has changed then: a leader offers it again, and a start or a
@@ -294,7 +294,11 @@ struct rguard_engine
 enum rguard_engine_flag {
     /* The engine writes to its arenas without rguard_touch(). Every rollback is then a reload, for
      * which it needs restore() or load(), and the scrub checks only canaries. */
-    RGUARD_ENGINE_UNDECLARED = 1
+    RGUARD_ENGINE_UNDECLARED = 1,
+    /* load() is safe with any bytes, so a start need not read the snapshot once before to verify
+     * it. Damage then shows as an error, at the latest after load() has returned, and load() is
+     * called again with the empty state. It needs load(), and does not go with durable(). */
+    RGUARD_ENGINE_LOAD_UNVERIFIED = 2
 };
 
 /* Fills @engine so that it runs libraft's state machine @fsm, of version 1, 2 or 3, which must

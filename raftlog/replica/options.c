@@ -107,7 +107,11 @@ static int check_options(const struct rguard_replica_options *o, char *errmsg, s
     NEEDED("listen_ms: not on a host", o->listen_ms == 0 || o->host == NULL)
     NEEDED("policy", o->policy >= RGUARD_POLICY_ABORT && o->policy <= RGUARD_POLICY_ALWAYS_ABORT)
     NEEDED("on_repeat", o->on_repeat <= RGUARD_REPEAT_REJECT)
-    NEEDED("engine.flags", (o->engine->flags & ~(uint64_t)RGUARD_ENGINE_UNDECLARED) == 0)
+    NEEDED("engine.flags", (o->engine->flags & ~(uint64_t)(RGUARD_ENGINE_UNDECLARED |
+                                                           RGUARD_ENGINE_LOAD_UNVERIFIED)) == 0)
+    NEEDED("RGUARD_ENGINE_LOAD_UNVERIFIED needs load, and no durable",
+           (o->engine->flags & RGUARD_ENGINE_LOAD_UNVERIFIED) == 0 ||
+               (o->engine->load != NULL && o->engine->durable == NULL))
     NEEDED("RGUARD_ENGINE_UNDECLARED needs restore or load",
            (o->engine->flags & RGUARD_ENGINE_UNDECLARED) == 0 || o->engine->restore != NULL ||
                o->engine->load != NULL)

@@ -1,11 +1,17 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* This file loads a snapshot's file into the engine. A snapshot that the engine cannot load counts
- * as damaged: its file stays, and the next older one is tried. */
+ * as damaged: its file stays, and the next older one is tried.
+ *
+ * Invariant: a state goes into use only after the checksum of all its bytes has matched. As a rule
+ * the file is also verified before the engine sees any of it. Only at the start does an engine with
+ * RGUARD_ENGINE_LOAD_UNVERIFIED get the newest snapshot at once. If that proves damaged, the state
+ * is emptied, and the start begins again in the usual way. */
 #include "raftlog/apply/durable.h"
 #include "raftlog/replica/replica.h"
 
 #include <raftguard/testing.h>
 
+#include <errno.h>
 #include <inttypes.h>
 #include <stdlib.h>
 
@@ -19,11 +25,14 @@ static int read_into_state(struct rguard_apply *ap, struct rguard_snapshot_reade
     if (rv != 0 || ap->loading.keeps) {
         return rv;
     }
+    rguard__reader_read_ahead(r);
     rv = rguard__loading_read(ap, &in, r->head.form.files != 0);
     return rv != 0 ? rv : rguard__reader_read(r, NULL, r->head.bytes - r->at);
 }
 
-int rguard__load_now(rguard_replica *rep, int reason, uint64_t index, uint64_t term)
+/* Works like rguard__load_now(). If the file has not been verified, @unreadable is not NULL, and is
+ * set if the load fails by the fault of the disk. That is left to the caller to report. */
+static int load(rguard_replica *rep, int reason, uint64_t index, uint64_t term, bool *unreadable)
 {
     struct rguard_snapshot_reader r = {.file = NULL};
     int rv = index != 0 ? rguard__reader_open(&r, rep->node.disk, index, term) : 0;
@@ -36,9 +45,15 @@ int rguard__load_now(rguard_replica *rep, int reason, uint64_t index, uint64_t t
     if (rv == 0) {
         rep->apply.loading.status = read_into_state(&rep->apply, &r);
         rv = rguard__loading_end(&rep->apply);
+        if (rv != 0 && unreadable != NULL &&
+            (rv == -EIO || rguard__reader_read(&r, NULL, r.head.bytes - r.at) != 0)) {
+            *unreadable = true;
+            rguard__reader_close(&r);
+            return rv;
+        }
         if (rv != 0 && rguard__padding_gives_way(rep)) {
             rguard__reader_close(&r);
-            return rguard__load_now(rep, reason, index, term);
+            return load(rep, reason, index, term, unreadable);
         }
         if (index != 0 && rguard__blames_snapshot(rv) && !RGUARD_TEST_OFF("snapshot_unloadable")) {
             rep->storage.unloadable = index;
@@ -53,9 +68,14 @@ int rguard__load_now(rguard_replica *rep, int reason, uint64_t index, uint64_t t
     return rv;
 }
 
+int rguard__load_now(rguard_replica *rep, int reason, uint64_t index, uint64_t term)
+{
+    return load(rep, reason, index, term, NULL);
+}
+
 /* Gives the engine the state that it starts with: its own durable one, the snapshot @s, or the
  * empty state, which libraft takes for granted if there is no snapshot. */
-static int first_state(rguard_replica *rep, const struct raft_snapshot *s)
+static int first_state(rguard_replica *rep, const struct raft_snapshot *s, bool *unreadable)
 {
     struct rguard_apply *ap = &rep->apply;
     const uint64_t index = s != NULL ? s->index : 0, term = s != NULL ? s->term : 0;
@@ -68,7 +88,7 @@ static int first_state(rguard_replica *rep, const struct raft_snapshot *s)
                     "the engine's state has no applied position: the empty state replaces it");
     }
     ap->loading.keeps = kept;
-    return rguard__load_now(rep, RGUARD_LOAD_START, index, term);
+    return load(rep, RGUARD_LOAD_START, index, term, unreadable);
 }
 
 int rguard__load_first(rguard_replica *rep, struct raft_snapshot **out, raft_index *first)
@@ -76,9 +96,12 @@ int rguard__load_first(rguard_replica *rep, struct raft_snapshot **out, raft_ind
     struct rguard_storage *st = &rep->storage;
     st->unloadable = 0;
     st->may_hold_a_part = st->may_hold_a_part && !RGUARD_TEST_OFF("snapshot_part");
-    for (;;) {
+    for (bool at_once = (rep->apply.engine.flags & RGUARD_ENGINE_LOAD_UNVERIFIED) != 0;;
+         at_once = false) {
         struct raft_snapshot *s;
-        st->unread = rguard__durable_covers(&rep->apply);
+        bool unreadable = false;
+        st->unread = at_once ? rguard__snapshot_in_log(st) : rguard__durable_covers(&rep->apply);
+        at_once = at_once && st->unread != 0;
         int rv = rguard__load_base(st, &s, first);
         st->unread = 0;
         if (rv != 0) {
@@ -90,13 +113,14 @@ int rguard__load_first(rguard_replica *rep, struct raft_snapshot **out, raft_ind
                                  "the engine holds a part of a snapshot, and cannot "
                                  "return to the empty state");
         }
-        rv = s == NULL && st->may_hold_a_part ? RGUARD_ENOTSUP : first_state(rep, s);
+        rv = s == NULL && st->may_hold_a_part ? RGUARD_ENOTSUP
+                                              : first_state(rep, s, at_once ? &unreadable : NULL);
         if (rv == 0) {
             st->may_hold_a_part = false;
             *out = s;
             return 0;
         }
-        const bool damaged = s != NULL && st->unloadable == s->index;
+        const bool damaged = s != NULL && (unreadable || st->unloadable == s->index);
         rguard__snapshot_free(s);
         if (!damaged) {
             return rv;

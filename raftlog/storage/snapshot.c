@@ -22,6 +22,8 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <inttypes.h>
+#include <pthread.h>
+#include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -33,6 +35,8 @@
 #define BLOCK          4096u
 /* One read from the file takes this many bytes. No configuration is longer. */
 #define READ_BYTES (1u << 20)
+/* Only a snapshot of at least this many bytes is worth a thread that reads ahead. */
+#define READ_AHEAD_FROM (4u << 20)
 
 void rguard__snapshot_name(char name[64], uint64_t index, uint64_t term)
 {
@@ -189,6 +193,74 @@ int rguard__writer_end(struct rguard_snapshot_writer *w, int status)
 
 /* ---- reading --------------------------------------------------------------------------------- */
 
+/* This is a read of READ_BYTES at @offset into @blocks. While @runs, the thread owns the struct. */
+struct rguard_read_ahead
+{
+    struct rguard_disk *disk;
+    struct rguard_file *file;
+    uint8_t *blocks;
+    uint64_t offset;
+    int64_t got;
+    pthread_t thread;
+    bool runs;
+};
+
+void rguard__reader_read_ahead(struct rguard_snapshot_reader *r)
+{
+    if (r->head.bytes < READ_AHEAD_FROM || r->ahead != NULL) {
+        return;
+    }
+    RGUARD_ASSERT(r->cap == READ_BYTES);
+    uint8_t *blocks = aligned_alloc(BLOCK, READ_BYTES);
+    r->ahead = blocks != NULL ? malloc(sizeof *r->ahead) : NULL;
+    if (r->ahead == NULL) {
+        free(blocks);
+        return;
+    }
+    *r->ahead = (struct rguard_read_ahead){.disk = r->disk, .file = r->file, .blocks = blocks};
+}
+
+static void *read_ahead(void *user)
+{
+    struct rguard_read_ahead *a = user;
+    a->got = a->disk->ops->read(a->disk, a->file, a->blocks, READ_BYTES, a->offset);
+    return NULL;
+}
+
+static void read_ahead_begin(struct rguard_read_ahead *a, uint64_t offset)
+{
+    sigset_t all, before;
+    sigfillset(&all);
+    a->offset = offset;
+    pthread_sigmask(SIG_SETMASK, &all, &before);
+    a->runs = pthread_create(&a->thread, NULL, read_ahead, a) == 0;
+    pthread_sigmask(SIG_SETMASK, &before, NULL);
+}
+
+/* Waits for the thread, and returns false if there was none. */
+static bool read_ahead_end(struct rguard_read_ahead *a)
+{
+    if (a == NULL || !a->runs) {
+        return false;
+    }
+    pthread_join(a->thread, NULL);
+    a->runs = false;
+    return true;
+}
+
+/* Fills r->blocks from r->from on. Returns the number of bytes, or an error. */
+static int64_t read_blocks(struct rguard_snapshot_reader *r)
+{
+    struct rguard_read_ahead *a = r->ahead;
+    if (!read_ahead_end(a) || a->offset != r->from) {
+        return r->disk->ops->read(r->disk, r->file, r->blocks, r->cap, r->from);
+    }
+    uint8_t *filled = a->blocks;
+    a->blocks = r->blocks;
+    r->blocks = filled;
+    return a->got;
+}
+
 /* Brings the byte at @offset of the file into r->blocks. */
 static int fetch(struct rguard_snapshot_reader *r, uint64_t offset)
 {
@@ -196,11 +268,14 @@ static int fetch(struct rguard_snapshot_reader *r, uint64_t offset)
         return 0;
     }
     r->from = r->to = offset / BLOCK * BLOCK;
-    int64_t got = r->disk->ops->read(r->disk, r->file, r->blocks, r->cap, r->from);
+    int64_t got = read_blocks(r);
     if (got < BLOCK) {
         return got < 0 ? (int)got : RGUARD_ECORRUPT;
     }
     r->to += (uint64_t)got;
+    if (r->ahead != NULL && r->to < data_begins(&r->head) + r->head.bytes) {
+        read_ahead_begin(r->ahead, r->to);
+    }
     return 0;
 }
 
@@ -333,6 +408,11 @@ int rguard__reader_section(struct rguard_snapshot_reader *r, struct raft_buffer 
 
 void rguard__reader_close(struct rguard_snapshot_reader *r)
 {
+    if (r->ahead != NULL) {
+        (void)read_ahead_end(r->ahead);
+        free(r->ahead->blocks);
+        free(r->ahead);
+    }
     if (r->file != NULL) {
         r->disk->ops->close(r->disk, r->file);
     }
@@ -482,6 +562,21 @@ int rguard__snapshot_load(struct rguard_storage *st, struct raft_snapshot **out)
                                    : "; the whole log is replayed");
     }
     return rv;
+}
+
+uint64_t rguard__snapshot_in_log(const struct rguard_storage *st)
+{
+    const struct rguard_node *node = st->node;
+    struct listing l;
+    struct rguard_wal_record rec;
+    if (rguard__snapshots_list(node->disk, &l) != 0 || l.n == 0 ||
+        rguard__snapshot_read(node->disk, &l.files[0], &node->member, false, NULL) != 0) {
+        return 0;
+    }
+    const struct found *f = &l.files[0];
+    const bool continues = rguard__log_begins(node) == f->index + 1 ||
+                           (rguard_wal_stat(node->wal, f->index, &rec) == 0 && rec.term == f->term);
+    return continues || RGUARD_TEST_OFF("snapshot_in_log") ? f->index : 0;
 }
 
 int rguard__snapshot_load_oldest(struct rguard_storage *st, struct raft_snapshot **out)

@@ -79,8 +79,9 @@ struct rguard_storage
     /* This is the index of the newest snapshot that was removed because its state may be wrong, or
      * 0. The scrub does not report such a file as missing. */
     uint64_t dropped;
-    /* The engine's own files already hold the state up to this index. So the data of snapshots up
-     * to it is not needed at the start, and is not verified. 0 means that all are verified. */
+    /* The data of snapshots up to this index is not verified when one is chosen at the start: the
+     * engine's own files hold that state, or it is verified while it loads. 0 means that all
+     * are. */
     uint64_t unread;
     /* This is the index of the oldest snapshot that the engine could not load, or 0. It and
      * newer ones count as damaged until another has replaced them. */
@@ -199,6 +200,7 @@ struct rguard_snapshot_reader
     /* The snapshot's data before this offset has been added to @crc, the running checksum. */
     uint64_t checked;
     uint32_t crc;
+    struct rguard_read_ahead *ahead; /* This is NULL unless the reader reads ahead. */
 };
 
 /* Opens the snapshot at @index and @term, and verifies its header and configuration. Close the
@@ -216,6 +218,9 @@ int rguard__reader_read(void *reader, void *buf, size_t len);
 /* Reads and verifies the part of the snapshot that holds raftguard's own state and not the
  * engine's, which may be empty. Call it before any other read. The caller frees out->base. */
 int rguard__reader_section(struct rguard_snapshot_reader *r, struct raft_buffer *out);
+/* Has a thread read the next part of a large file while the caller works on the present one. That
+ * takes another buffer of 1 MiB. Without the memory or the thread, the reader works as before. */
+void rguard__reader_read_ahead(struct rguard_snapshot_reader *r);
 /* Releases the reader. It may be zeroed, or closed already. */
 void rguard__reader_close(struct rguard_snapshot_reader *r);
 
@@ -251,6 +256,10 @@ int rguard__snapshot_find(struct rguard_disk *d, const struct rguard_wal_member 
 /* Sets *@out to the newest valid snapshot, and logs a damaged one. If none is valid but the log
  * begins at index 1, it succeeds with NULL. */
 int rguard__snapshot_load(struct rguard_storage *st, struct raft_snapshot **out);
+/* Returns the index of the newest snapshot if its header is valid and the log continues it, and
+ * otherwise 0. Choosing that snapshot changes nothing on disk, so its data may be verified
+ * later. */
+uint64_t rguard__snapshot_in_log(const struct rguard_storage *st);
 /* Sets *@out to the oldest snapshot that the log can be replayed from, or to NULL if the log
  * begins at index 1. Returns RGUARD_ECORRUPT if there is no such starting point. */
 int rguard__snapshot_load_oldest(struct rguard_storage *st, struct raft_snapshot **out);

@@ -469,7 +469,8 @@ static int make_store(struct kv_engine *e)
                                    .load = kv_engine_load,
                                    .freeze = kv_engine_freeze,
                                    .read_frozen = kv_engine_read_frozen,
-                                   .thaw = kv_engine_thaw};
+                                   .thaw = kv_engine_thaw,
+                                   .flags = RGUARD_ENGINE_LOAD_UNVERIFIED};
     engine.arenas = kv_engine_arenas(e, &engine.n_arenas);
     e->store = (struct kv_store){.name = "arena",
                                  .engine = engine,

@@ -1,0 +1,221 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* A start reads a large snapshot once, and a follower applies a long backlog in slices. The engine
+ * counts its entries, and has RGUARD_ENGINE_LOAD_UNVERIFIED. */
+#include <errno.h>
+#include <setjmp.h>
+#include <stdarg.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include <cmocka.h>
+
+#include "cluster.h"
+#include "sh.h"
+
+#define PATIENCE_MS 20000u
+#define THRESHOLD   20u
+#define BACKLOG     400u
+/* A snapshot has this many words, and word i is the count plus i. That is enough to read ahead. */
+#define WORDS (640u << 10)
+
+static uint64_t counts[3];
+static unsigned wrong_loads;
+static struct cluster cluster;
+
+static int apply(void *user, uint64_t index, const void *cmd, size_t len, void **result)
+{
+    (void)index;
+    (void)cmd;
+    (void)len;
+    (void)result;
+    ++*(uint64_t *)user;
+    return 0;
+}
+
+static uint64_t digest(void *user)
+{
+    return *(uint64_t *)user;
+}
+
+static int snapshot(void *user, void **data, size_t *len)
+{
+    uint64_t *words = *data = malloc(WORDS * sizeof *words);
+    for (size_t i = 0; words != NULL && i < WORDS; i++) {
+        words[i] = *(uint64_t *)user + i;
+    }
+    *len = WORDS * sizeof *words;
+    return words != NULL ? 0 : -ENOMEM;
+}
+
+/* Accepts any bytes, and overlooks errors. Each wrong word makes the count wrong. */
+static int load(void *user, const struct rguard_load *what)
+{
+    static uint64_t words[WORDS];
+    uint64_t wrong = 0;
+    words[0] = 0;
+    (void)rguard_stream_read(what->stream, words, what->bytes);
+    for (size_t i = 0; i < what->bytes / sizeof words[0]; i++) {
+        wrong += words[i] != words[0] + i;
+    }
+    wrong_loads += wrong != 0;
+    *(uint64_t *)user = words[0] + wrong * 1000;
+    return 0;
+}
+
+static void prepare(struct test_node *node, struct rguard_replica_options *o)
+{
+    counts[o->id - 1] = 0;
+    node->engine.engine = (struct rguard_engine){.size = sizeof node->engine.engine,
+                                                 .user = &counts[o->id - 1],
+                                                 .apply = apply,
+                                                 .digest = digest,
+                                                 .snapshot = snapshot,
+                                                 .load = load,
+                                                 .flags = RGUARD_ENGINE_LOAD_UNVERIFIED};
+}
+
+static int teardown(void **state)
+{
+    (void)state;
+    cluster_destroy(&cluster);
+    return 0;
+}
+
+/* ---- the start ------------------------------------------------------------------------------- */
+
+static unsigned wanted;
+
+static bool has_snapshots(struct cluster *c)
+{
+    return sh_count_names(c->nodes[0].dir, "snapshot-") == wanted;
+}
+
+/* Writes until the lone node has one more snapshot, stops it, and returns its count. */
+static uint64_t run_until_snapshot(void)
+{
+    wanted++;
+    cluster_up(&cluster, 0);
+    cluster_commit(&cluster, THRESHOLD + 2, 1);
+    assert_true(cluster_until(&cluster, has_snapshots, PATIENCE_MS));
+    cluster_down(&cluster, 0);
+    return counts[0];
+}
+
+static uint64_t begin_alone(void)
+{
+    wanted = wrong_loads = 0;
+    cluster_init(&cluster, 1);
+    cluster.snapshot_threshold = THRESHOLD;
+    cluster.prepare = prepare;
+    return run_until_snapshot();
+}
+
+static void damage_newest_snapshot(void)
+{
+    sh_exited(sh_run("printf damage | dd of=$(ls %s/snapshot-* | tail -n 1) bs=1 seek=3000000 "
+                     "conv=notrunc",
+                     cluster.nodes[0].dir),
+              0);
+}
+
+static void expect_start_with(uint64_t count)
+{
+    cluster_up(&cluster, 0);
+    assert_true(cluster_until(&cluster, cluster_has_converged, PATIENCE_MS));
+    assert_int_equal(counts[0], count);
+}
+
+static void test_an_intact_snapshot_loads(void **state)
+{
+    (void)state;
+    expect_start_with(begin_alone());
+}
+
+static void test_a_damaged_snapshot_gives_way_to_the_log(void **state)
+{
+    (void)state; /* It goes red with the switch "snapshot_crc". */
+    const uint64_t count = begin_alone();
+    damage_newest_snapshot();
+    expect_start_with(count);
+    assert_int_equal(wrong_loads, 1); /* So the file was not read before. */
+}
+
+static void test_a_damaged_snapshot_gives_way_to_the_older_one(void **state)
+{
+    (void)state;
+    (void)begin_alone();
+    const uint64_t count = run_until_snapshot();
+    damage_newest_snapshot();
+    expect_start_with(count);
+}
+
+/* A crash after a snapshot from the leader was stored leaves such a directory. */
+static void test_a_damaged_snapshot_does_not_replace_the_log(void **state)
+{
+    (void)state; /* It goes red with the switch "snapshot_in_log". */
+    const uint64_t count = begin_alone();
+    sh_exited(sh_run("cd %s && cp -a 1 before", cluster.dir), 0);
+    (void)run_until_snapshot();
+    sh_exited(sh_run("cd %s && cp 1/snapshot-* before && rm -r 1 && mv before 1", cluster.dir), 0);
+    damage_newest_snapshot();
+    expect_start_with(count);
+    assert_int_equal(wrong_loads, 0);
+}
+
+/* ---- the backlog ----------------------------------------------------------------------------- */
+
+static uint64_t seen, most_at_once;
+
+static void after_poll(uv_check_t *check)
+{
+    (void)check;
+    most_at_once = counts[2] - seen > most_at_once ? counts[2] - seen : most_at_once;
+    seen = counts[2];
+}
+
+/* Node 3 is too patient to become the leader, which would apply all at once. */
+static void prepare_patient(struct test_node *node, struct rguard_replica_options *o)
+{
+    prepare(node, o);
+    o->election_ms = o->id == 3 ? 3 * PATIENCE_MS : o->election_ms;
+}
+
+static void test_a_restarted_follower_applies_its_log_in_slices(void **state)
+{
+    static uv_check_t check;
+    (void)state; /* It goes red with the switch "apply_slices". */
+    cluster_init(&cluster, 3);
+    cluster.command_bytes = 32u << 10;
+    cluster.snapshot_threshold = 100 * BACKLOG;
+    cluster.prepare = prepare_patient;
+    for (unsigned i = 0; i < 3; i++) {
+        cluster_up(&cluster, i);
+    }
+    for (unsigned i = 0; i < BACKLOG / 20; i++) {
+        cluster_commit(&cluster, 20, 1);
+    }
+    assert_true(cluster_until(&cluster, cluster_has_converged, PATIENCE_MS));
+    cluster_down(&cluster, 2);
+    cluster_up(&cluster, 2);
+    uv_check_init(&cluster.loop, &check);
+    uv_check_start(&check, after_poll);
+    const bool converged = cluster_until(&cluster, cluster_has_converged, PATIENCE_MS);
+    uv_close((uv_handle_t *)&check, NULL);
+    after_poll(NULL);
+    assert_true(converged && counts[2] >= BACKLOG);
+    assert_in_range(most_at_once, 1, BACKLOG * 3 / 4);
+}
+
+int main(void)
+{
+#define TEST(name) cmocka_unit_test_teardown(name, teardown)
+    const struct CMUnitTest tests[] = {
+        TEST(test_an_intact_snapshot_loads),
+        TEST(test_a_damaged_snapshot_gives_way_to_the_log),
+        TEST(test_a_damaged_snapshot_gives_way_to_the_older_one),
+        TEST(test_a_damaged_snapshot_does_not_replace_the_log),
+        TEST(test_a_restarted_follower_applies_its_log_in_slices),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
