@@ -7,6 +7,9 @@
  * The loop does its other work in the pauses. To libraft this is a leader that commits slowly, which
  * Raft allows at any time, so nothing else has to know of it. A leader applies at once.
  *
+ * Invariant: a commit index is used only if the log has all entries of the message that named it. It
+ * does not hold without them, since one may reject an earlier entry (util/rejections.h).
+ *
  * Invariant: once a follower has been behind for an election timeout, the number of entries that
  * wait no longer grows. A slow engine then holds up replication, instead of filling the memory. */
 #include "raftlog/replica/replica.h"
@@ -31,14 +34,16 @@ void rguard__catch_up_incoming(rguard_replica *rep, struct raft_message *m)
 {
     struct rguard_catch_up *c = &rep->catch_up;
     struct raft_append_entries *a = &m->append_entries;
-    if (m->type != RAFT_IO_APPEND_ENTRIES || a->term < rguard__term(rep->raft)) {
-        return;
+    if (m->type != RAFT_IO_APPEND_ENTRIES || a->term < rguard__term(rep->raft) ||
+        rguard__log_term(rep->raft, a->prev_log_index) != a->prev_log_term) {
+        return; /* libraft commits nothing for it. */
     }
     const uint64_t end = slice_end(rep, a, a->leader_commit);
     if (end == a->leader_commit || RGUARD_TEST_OFF("apply_slices")) {
         return;
     }
-    c->withheld = MAX(c->withheld, a->leader_commit);
+    c->withheld = a->leader_commit;
+    c->reaches = a->prev_log_index + a->n_entries;
     a->leader_commit = end;
 }
 
@@ -48,7 +53,8 @@ void rguard__catch_up_process(rguard_replica *rep)
     const struct rguard_node *node = &rep->node;
     const uint64_t from = rguard__committed(rep->raft);
     const uint64_t to = MIN(c->withheld, rguard__follower_may_commit(&rep->libraft));
-    if (to <= from || node->muted || node->dead || node->ended) {
+    if (to <= from || rguard__log_last(rep->raft) < c->reaches || node->muted || node->dead ||
+        node->ended) {
         c->is_behind = false;
         return;
     }
@@ -83,6 +89,11 @@ static uint64_t slice_end(const rguard_replica *rep, const struct raft_append_en
                 ? &a->entries[index - a->prev_log_index - 1]
                 : rguard__log_entry(rep->raft, index);
         bytes += ENTRY_BYTES + (e != NULL ? e->buf.len : 0);
+    }
+    /* The engine would be blocked between a rejected entry and its rejection. */
+    for (size_t i = 0; i < rep->node.rejections.n; i++) {
+        const struct rguard_rejection *r = &rep->node.rejections.each[i];
+        index = r->index <= index ? MAX(index, r->at) : index;
     }
     return MIN(index, committed);
 }

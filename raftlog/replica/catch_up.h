@@ -8,8 +8,9 @@
 
 struct rguard_catch_up
 {
-    /* A leader has named this commit index, and libraft was shown a lower one. */
-    uint64_t withheld;
+    /* A leader has named this commit index, and libraft was shown a lower one. Its message ended
+     * with the entry @reaches. */
+    uint64_t withheld, reaches;
     /* True if entries have been waiting to be applied, without a break since @since_ms. */
     bool is_behind;
     uint64_t since_ms;

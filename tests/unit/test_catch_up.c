@@ -102,12 +102,27 @@ static void test_it_waits_for_the_log_of_a_new_leader_to_match(void **state)
     assert_int_equal(step(), 1);
 }
 
+static void test_a_message_that_does_not_fit_the_log_commits_nothing(void **state)
+{
+    struct raft_message m = {
+        .type = RAFT_IO_APPEND_ENTRIES,
+        .append_entries = {
+            .term = 2, .prev_log_index = 70, .prev_log_term = 2, .leader_commit = 70}};
+    (void)state;
+    heartbeat(3);
+    (void)rguard__libraft_incoming(&s.rep.libraft, &m, false);
+    rguard__catch_up_incoming(&s.rep, &m);
+    s.rep.libraft.matched_index = 60;
+    assert_int_equal(step(), 3);
+}
+
 int main(void)
 {
 #define TEST(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
     const struct CMUnitTest tests[] = {
         TEST(test_it_goes_on_after_each_pause),
         TEST(test_a_lasting_backlog_does_not_grow),
+        TEST(test_a_message_that_does_not_fit_the_log_commits_nothing),
         TEST(test_a_slice_is_no_sign_of_the_leader),
         TEST(test_it_waits_for_the_log_of_a_new_leader_to_match),
     };
