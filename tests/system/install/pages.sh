@@ -21,7 +21,14 @@ if ! why=$("${apart[@]}" true 2>&1); then
     apart=()
 fi
 
+# The pages mostly wait, so they run side by side.
+declare -A runs
 for page; do
-    "${apart[@]}" python3 -B manual.py page "$prefix/share/doc/raftguard/docs/testing/$page.md"
-    echo "ok   page $page"
+    "${apart[@]}" python3 -B manual.py page "$prefix/share/doc/raftguard/docs/testing/$page.md" >"$page.log" 2>&1 &
+    runs[$page]=$!
 done
+failed=0
+for page; do
+    if wait "${runs[$page]}"; then echo "ok   page $page"; else cat "$page.log"; failed=1; fi
+done
+test $failed = 0
