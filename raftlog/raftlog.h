@@ -123,8 +123,8 @@ RGUARD_API int rguard_propose(rguard_replica *rep, const void *cmd, size_t len,
 typedef void (*rguard_read_cb)(void *user, int status);
 
 /* Prepares a linearizable read. @cb runs with status 0 when this node was the leader at some moment
- * after the call, and has applied everything that was committed then. That need not include this
- * node's own proposals whose callbacks have not run yet.
+ * after the call, and has applied everything that was committed then. Unless disks are full, it has
+ * also applied the proposals that the program made before the call.
  *
  * The leader confirms with a majority that it still leads (ReadIndex), which takes one round trip.
  * Reads that arrive meanwhile share the next one. There are no leases, and nothing is written to a
@@ -138,7 +138,8 @@ RGUARD_API int rguard_read_barrier(rguard_replica *rep, rguard_read_cb cb, void 
 /* Prepares a linearizable read on any member that follows the log, or on the leader. A follower
  * asks the leader for its commit index, and @cb runs with status 0 once that is applied here. If
  * that takes longer than an election timeout, or the leader changes, @cb gets RGUARD_ENOTLEADER:
- * read on the leader then.
+ * read on the leader then. On the leader it does not wait for proposals that are under way, so it
+ * is faster than rguard_read_barrier() beside writes.
  *
  * Returns: 0 if @cb will run, with @user. After an error it will not.
  * Errors:  RGUARD_ENOTLEADER if no leader is known, if the leader runs a release before 0.3, or if

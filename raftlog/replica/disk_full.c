@@ -145,6 +145,11 @@ static bool majority_lacks(rguard_replica *rep, uint64_t bytes)
     return others_with_space(rep, bytes, false) < half(rep);
 }
 
+bool rguard__disk_full_stops_log(rguard_replica *rep)
+{
+    return rep->full.now || majority_lacks(rep, UINT64_MAX);
+}
+
 int rguard__disk_full_admit(rguard_replica *rep, size_t bytes)
 {
     const uint64_t all = rep->requests.inflight_bytes + bytes;

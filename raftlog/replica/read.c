@@ -152,6 +152,8 @@ static void run_waiting(rguard_replica *rep)
     q->running = q->waiting;
     q->waiting = NULL;
     q->index = 0;
+    q->proposed =
+        q->need_leader && rep->requests.inflight_bytes > 0 ? rguard__log_last(rep->raft) : 0;
     q->owes_commit = q->on_follower = !rguard__leads(rep->raft);
     q->since_ms = q->on_follower ? rguard__now(&rep->node) : 0;
     rguard__read_index_request(&rep->peers);
@@ -200,6 +202,15 @@ static bool has_caught_up(const rguard_replica *rep)
              !rguard__durable_ahead(ap)));
 }
 
+/* Tells whether the running reads wait for proposals that were made before them. Programs for
+ * releases 0.1 and 0.2, whose barrier was a log entry, may rely on that. On a full disk the wait
+ * could last for ever. */
+static bool awaits_proposals(rguard_replica *rep)
+{
+    return rguard__applied(rep->raft) < rep->reads.proposed && !rguard__disk_full_stops_log(rep) &&
+           !RGUARD_TEST_OFF("read_own_writes");
+}
+
 /* Returns the status for the running reads, or RGUARD_EBUSY if they go on waiting. */
 static int outcome(rguard_replica *rep)
 {
@@ -219,10 +230,11 @@ static int outcome(rguard_replica *rep)
     if (rep->node.engine_waits_at != 0 && !RGUARD_TEST_OFF("blocked_read")) {
         return rguard__is_stuck(rep) ? RGUARD_EBLOCKED : RGUARD_EBUSY;
     }
-    if (q->on_follower ? !is_trusted(rep) : !rguard__leads(rep->raft) && !has_caught_up(rep)) {
+    const bool is_ready = has_caught_up(rep) && !awaits_proposals(rep);
+    if (q->on_follower ? !is_trusted(rep) : !rguard__leads(rep->raft) && !is_ready) {
         return RGUARD_ENOTLEADER;
     }
-    return has_caught_up(rep) ? 0 : RGUARD_EBUSY;
+    return is_ready ? 0 : RGUARD_EBUSY;
 }
 
 /* Empties *@list, and runs the callbacks of its reads, which may add new ones. */

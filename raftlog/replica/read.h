@@ -17,6 +17,8 @@ struct rguard_reads
     uint64_t since_ms;
     /* This is the read index of the running reads, or 0 until it is known. */
     uint64_t index;
+    /* The running reads also wait for the program's own proposals up to this index, unless 0. */
+    uint64_t proposed;
     /* True if the running reads were begun on a follower. */
     bool on_follower;
     /* True until this follower's libraft has been told that @index is committed. */

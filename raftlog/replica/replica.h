@@ -737,6 +737,8 @@ void rguard__disk_full_tick(rguard_replica *rep);
 /* Returns true while a full disk keeps this node from campaigning. That ends after three election
  * timeouts without a leader, since nobody else may be able to win. */
 bool rguard__disk_full_bars_campaign(const rguard_replica *rep);
+/* Returns true if this leader's disk is full, or those of so many voters that it may not commit. */
+bool rguard__disk_full_stops_log(rguard_replica *rep);
 /* Returns 0 if this disk and a majority have space for proposals of so many @bytes, RGUARD_EBUSY if
  * this one may have it soon, and otherwise -ENOSPC. */
 int rguard__disk_full_admit(rguard_replica *rep, size_t bytes);

@@ -201,6 +201,20 @@ static bool shows_no_damaged_state(void)
     return status == RGUARD_ENOTLEADER;
 }
 
+static bool awaits_earlier_proposals(void)
+{
+    lead(3);
+    shell_append(&s, TERM, true);
+    s.rep.requests.inflight_bytes = 1;
+    status = PENDING;
+    assert_int_equal(rguard_read_barrier(&s.rep, on_read, NULL), 0);
+    hear_ack(2);
+    const bool waits = status == PENDING;
+    s.raft.commit_index = s.raft.last_applied = 6;
+    rguard__reads_process(&s.rep);
+    return waits && status == 0;
+}
+
 static void test_when_a_leader_reads(void **state)
 {
     (void)state;
@@ -212,6 +226,7 @@ static void test_when_a_leader_reads(void **state)
     only_with("lone_read", a_lone_voter_awaits_its_change);
     only_with("read_new_round", joins_no_round_that_has_begun);
     only_with("muted_read", shows_no_damaged_state);
+    only_with("read_own_writes", awaits_earlier_proposals);
 }
 
 static void test_reads_that_wait_share_a_round_and_fail_with_the_term(void **state)

@@ -244,9 +244,12 @@ static int guarded_propose_once(struct kv_backend *b, const struct rguard_once *
     return rguard_propose_once(b->replica, once, cmd, len, cb, user);
 }
 
+/* The server keeps each connection's commands in order, so a read need not wait for the writes of
+ * other connections, as it would with rguard_read_barrier(). */
 static int guarded_read(struct kv_backend *b, rguard_read_cb cb, void *user)
 {
-    return rguard_read_barrier(b->replica, cb, user);
+    return raft_state(&b->raft) == RAFT_LEADER ? rguard_follower_read_barrier(b->replica, cb, user)
+                                               : rguard_read_barrier(b->replica, cb, user);
 }
 
 static int guarded_follower_read(struct kv_backend *b, rguard_read_cb cb, void *user)
