@@ -41,7 +41,7 @@ static void show(struct rguard_libraft *lr, const struct rguard_flow *f);
 static void send_due(struct rguard_libraft *lr, uint64_t peer, bool heartbeats);
 static void begin_probing(const struct rguard_libraft *lr, struct rguard_flow *f, raft_index next);
 static void on_success(struct rguard_libraft *lr, struct rguard_flow *f, raft_index has);
-static void on_rejection(struct rguard_libraft *lr, struct rguard_flow *f,
+static bool on_rejection(struct rguard_libraft *lr, struct rguard_flow *f,
                          const struct raft_append_entries_result *a);
 
 static void send_to_all(struct rguard_libraft *lr, bool heartbeats)
@@ -73,8 +73,8 @@ void rguard__libraft_send_to(struct rguard_libraft *lr, uint64_t peer)
     if (f == NULL) {
         return;
     }
-    f->heartbeat_ms = 0;
     if (is_in_memory(lr->raft, f)) {
+        f->heartbeat_ms = 0;
         send_due(lr, peer, true);
     } else {
         rguard__peer(lr->raft, peer)->last_send = 0; /* This makes libraft's heartbeat overdue. */
@@ -118,11 +118,11 @@ void rguard__replication_receive(struct rguard_libraft *lr, struct raft_message 
     struct raft_append_entries_result *a = &m->append_entries_result;
     const uint64_t peer = m->server_id;
     struct rguard_flow *f = a->term == lr->raft->current_term ? flow_of(lr, peer) : NULL;
+    bool hurries = false;
     if (f != NULL && a->rejected != 0) {
-        on_rejection(lr, f, a);
+        hurries = on_rejection(lr, f, a) && !RGUARD_TEST_OFF("d43");
         a->rejected = a->last_log_index = 0; /* libraft learns only that the follower lives. */
     }
-    const bool hurries = f != NULL && f->heartbeat_ms == 0;
     show(lr, f);
     lr->recv_cb(&lr->io, m);
     if (hurries) {
@@ -409,27 +409,26 @@ static raft_index earlier(const struct rguard_libraft *lr, const struct rguard_f
     return next - MIN(lr->barrier_index - next, next - lowest);
 }
 
-/* Goes back to where the follower's log may match, and makes a probe due at once. Rejections say
- * nothing while a snapshot is on its way: libraft would take that of a heartbeat for a refusal of
- * the snapshot, and send another copy (D29). */
-static void on_rejection(struct rguard_libraft *lr, struct rguard_flow *f,
+/* Goes back to where the follower's log may match, and tells whether to probe at once. Rejections
+ * say nothing while a snapshot is on its way: libraft would take that of a heartbeat for a refusal
+ * of the snapshot, and send another copy (D29). */
+static bool on_rejection(struct rguard_libraft *lr, struct rguard_flow *f,
                          const struct raft_append_entries_result *a)
 {
     struct raft_progress *p = rguard__peer(lr->raft, f->peer);
     const raft_index last = MIN(a->last_log_index, a->rejected - 1);
-    bool hurries = !RGUARD_TEST_OFF("d43");
     if (p->state == RGUARD_SNAPSHOT || (f->probing && a->rejected != f->next - 1)) {
-        return;
+        return false;
     }
     if (f->probing) {
         begin_probing(lr, f, earlier(lr, f, last));
         /* A follower of release 0.1 does not announce that it has lost its data. */
         p->match_index = MIN(p->match_index, f->next - 1);
-    } else {
-        begin_probing(lr, f, MAX(MIN(f->next, last + 1), p->match_index + 1));
-        /* A follower that keeps dropping the same message gets it only once a heartbeat. */
-        hurries = hurries && f->next != f->rewound;
-        f->rewound = f->next;
+        return true;
     }
-    f->heartbeat_ms = hurries ? 0 : f->heartbeat_ms;
+    begin_probing(lr, f, MAX(MIN(f->next, last + 1), p->match_index + 1));
+    /* A follower that keeps dropping the same message gets it only once a heartbeat. */
+    const bool is_new = f->next != f->rewound;
+    f->rewound = f->next;
+    return is_new;
 }

@@ -228,10 +228,12 @@ static void test_d29_a_rejection_does_not_end_a_snapshot(void **state)
     begin(1000000, 2, 100);
     m.progress[1].state = RGUARD_SNAPSHOT;
     m.progress[1].snapshot_index = 101;
+    m.progress[1].last_send = 1;
     m.answers[m.n_answers++] = (struct answer){0, 101, 1};
     run(10);
     assert_int_equal(m.progress[1].state, RGUARD_SNAPSHOT);
     assert_int_equal(m.n_answers, 1);
+    assert_int_equal(m.progress[1].last_send, 1); /* It makes no heartbeat due either. */
     m.answers[m.n_answers++] = (struct answer){0, 0, m.follower_has = 101};
     append(1);
     run(10);
