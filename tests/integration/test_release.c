@@ -68,7 +68,9 @@ static void test_going_back_from_reused_segments(void **version)
 {
     choose_release(*version);
     lab_make(&lab, "guarded");
-    build_against_the_release("$TREE/tests/integration/release_log.c");
+    lab_expect(&lab, 0, "",
+               "cc -I" OLD "/include $TREE/tests/integration/release_log.c -o program -L" OLD
+               " -lraftguard -lraft -luv");
     sh_exited(lab_run(&lab, "tar -xzf $TREE/tests/fixtures/reused-segments.tar.gz; cp -a 1 2"), 0);
     lab_expect(&lab, 1, "format version", "LD_LIBRARY_PATH=" OLD " ./program 1");
     lab_expect(&lab, 0, "414937873 48481", "diff -r -x lock 1 2 && rguard-wal export 1 | cksum");
