@@ -7,6 +7,7 @@
 #include "raftlog/storage/group.h"
 #include "raftlog/storage/repair.h"
 #include "raftlog/storage/storage.h"
+#include "wal/log/meta.h"
 
 #include <raftguard/data_dir.h>
 #include <raftguard/failpoint.h>
@@ -529,7 +530,8 @@ int rguard__bootstrap(struct rguard_storage *st, const struct raft_configuration
 /* ---- term and vote --------------------------------------------------------------------------- */
 
 /* Term and vote stay in memory until something could leave the node, and are then written
- * together. So a vote costs one durable write, and no message or entry overtakes it. */
+ * together. So a vote costs one write of the metadata. No entry overtakes it, and no message but a
+ * candidate's RequestVote (protocol/election.h). */
 
 int rguard__set_term(struct rguard_storage *st, raft_term term)
 {
@@ -565,7 +567,11 @@ int rguard__vote_flush(struct rguard_storage *st)
         return 0;
     }
     RGUARD_FP_POINT("raftlog/vote", "before a new term or vote becomes durable");
-    int rv = rguard_wal_meta_set(st->node->wal, st->term, st->vote);
+    /* An election waits for a vote. A lone node has nobody to repair its metadata. */
+    const bool parallel =
+        st->vote != 0 && st->node->member.company != 0 && rguard__members(st->raft)->n > 1;
+    int rv = parallel ? rguard__wal_meta_set_parallel(st->node->wal, st->term, st->vote)
+                      : rguard_wal_meta_set(st->node->wal, st->term, st->vote);
     st->vote_dirty = rv != 0;
     return rv;
 }

@@ -22,6 +22,10 @@ struct mount_sim
     void (*work_done)(void *user, int status);
     void *work_user;
     vtime worked_at;
+    /* The loop has last started a write or a job at this time. If it has begun a blocking write
+     * then too, the two have run side by side, and waiting for the first takes no more time. */
+    vtime started_at;
+    bool started_write, side_by_side;
 };
 
 static struct mount_sim *mount_of(struct rguard_disk *d)
@@ -77,6 +81,8 @@ static int64_t m_read(struct rguard_disk *d, struct rguard_file *f, void *buf, s
 static int m_write(struct rguard_disk *d, struct rguard_file *f, const void *buf, size_t len,
                    uint64_t offset)
 {
+    struct mount_sim *m = mount_of(d);
+    m->side_by_side = m->started_at == m->n->w->now + m->n->busy;
     waits(d);
     return noted(d, INNER(d)->ops->write(INNER(d), f, buf, len, offset));
 }
@@ -133,6 +139,13 @@ static vtime latency(struct node *n)
     return t + n->slow;
 }
 
+static void note_start(struct mount_sim *m, bool write)
+{
+    m->started_at = m->n->w->now + m->n->busy;
+    m->started_write = write;
+    m->side_by_side = false;
+}
+
 static int m_write_start(struct rguard_disk *d, struct rguard_file *f, const void *buf, size_t len,
                          uint64_t offset, rguard_disk_write_cb cb, void *user)
 {
@@ -142,6 +155,7 @@ static int m_write_start(struct rguard_disk *d, struct rguard_file *f, const voi
     }
     int rc = m->inner->ops->write_start(m->inner, f, buf, len, offset, cb, user);
     if (rc == 0) {
+        note_start(m, true);
         m->writing = true;
         m->written_at = m->n->w->now + latency(m->n);
         world_at(m->n->w, m->written_at, EV_DISK, m->n);
@@ -156,6 +170,7 @@ static int m_background(struct rguard_disk *d, int (*fn)(void *user),
     if (m->work != NULL) {
         return -EBUSY;
     }
+    note_start(m, false);
     m->work = fn;
     m->work_done = done;
     m->work_user = user;
@@ -194,6 +209,9 @@ static int m_process(struct rguard_disk *d, int wait)
     bool write_now = wait != 0 || now >= m->written_at;
     bool work_now = wait != 0 || now >= m->worked_at;
     int n = 0;
+    if (wait != 0 && m->side_by_side && (m->started_write ? m->writing : m->work != NULL)) {
+        return m->started_write ? finish_write(m, true) : finish_work(m, true);
+    }
     if (wait != 0) {
         waits(d);
     }

@@ -208,8 +208,8 @@ struct wal_table_row
 };
 
 /* The metadata: term, vote and the bounds of the log. The file `meta` has four slots for it, each
- * in its own block. Generation g is written to slots 2g % 4 and (2g + 1) % 4, one durable write
- * after the other. */
+ * in its own block. Generation g is written to slots 2g % 4 and (2g + 1) % 4, by two durable
+ * writes. */
 struct wal_meta
 {
     uint64_t magic;

@@ -66,6 +66,10 @@ struct rguard_wal
     struct rguard_file *meta_file;
     /* One aligned block, from which metadata and segment headers are written. */
     uint8_t *meta_block;
+    /* True while a generation of the metadata is being written. */
+    bool meta_writing;
+    /* The result of its second copy, if that is written in the background; 1 until it is known. */
+    int meta_copy_status;
     struct wal_high_water high_water;
 
     struct wal_segments segments;

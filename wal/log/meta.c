@@ -5,10 +5,15 @@
  *     slot 0   slot 1   slot 2   slot 3
  *     [ generation 2k ] [ generation 2k+1 ] [ two high-water marks (high_water.c) ]
  *
- * Invariant: the two slots of the newest generation were written one after the other, each durably,
- * before the write was reported complete. So a crash damages at most one slot, and a pair in which
- * both are damaged is corruption. The older pair is no substitute then, because it may hold an
- * older vote. */
+ * Invariant: the two slots of the newest generation were written by two durable writes before that
+ * generation was reported complete. So one write that the device loses or misdirects loses nothing.
+ * A pair in which both slots are damaged is corruption. The older pair is no substitute then,
+ * because it may hold an older vote.
+ *
+ * As a rule the two writes follow each other, so that a crash cannot touch both slots. A vote that
+ * an election waits for has both in flight at once. That relies on a slot's contents being one
+ * sector, which a crash leaves old or new; a crash that destroys both is taken for corruption. */
+#include "wal/log/meta.h"
 #include "wal/log/log.h"
 
 #include <raftguard/data_dir.h>
@@ -89,30 +94,95 @@ int rguard__wal_meta_create(rguard_wal *w)
     return rc;
 }
 
-static int write_slot(rguard_wal *w, uint64_t offset)
+/* Writes the sealed @block to the slot that it names. This may run on the worker thread. */
+static int write_slot(const rguard_wal *w, uint8_t *block)
 {
-    struct rguard_fp_io io = INJECT_IO(w->meta_block, WAL_BLOCK, offset);
+    uint32_t slot;
+    memcpy(&slot, block + offsetof(struct wal_meta, slot), sizeof slot);
+    struct rguard_fp_io io = INJECT_IO(block, WAL_BLOCK, (uint64_t)slot * WAL_BLOCK);
     int fired = RGUARD_FP_IO("wal/meta.slot", "one copy of term, vote and the clean flag",
                              RGUARD_FP_CAN_MISDIRECT, rguard__inject_copy(&io));
-    return rguard__inject_write(w->disk, w->meta_file, &io, w->meta_block, fired);
+    return rguard__inject_write(w->disk, w->meta_file, &io, block, fired);
 }
 
-int rguard__wal_meta_write(rguard_wal *w, const struct wal_meta *next)
+static int write_second_copy(void *user)
+{
+    const rguard_wal *w = user;
+    return write_slot(w, w->high_water.block);
+}
+
+static void on_second_copy(void *user, int status)
+{
+    rguard_wal *w = user;
+    RGUARD_ASSERT(w->meta_copy_status > 0 && status <= 0);
+    w->meta_copy_status = status;
+}
+
+/* Starts to write @m to @slot in the background, and returns false if that cannot be done now. The
+ * write takes the place of a high-water mark or of a batch, and borrows that one's buffer. */
+static bool start_second_copy(rguard_wal *w, const struct wal_meta *m, uint32_t slot)
+{
+    const struct rguard_disk_ops *ops = w->disk->ops;
+    w->meta_copy_status = 1;
+    if (!worker_is_busy(w) && ops->background != NULL) {
+        seal_slot(w->high_water.block, m, slot);
+        return ops->background(w->disk, write_second_copy, on_second_copy, w) == 0;
+    }
+    if (w->in_flight) {
+        return false;
+    }
+    RGUARD_ASSERT(w->buf_bytes >= WAL_BLOCK);
+    seal_slot(w->buf, m, slot);
+    return ops->write_start(w->disk, w->meta_file, w->buf, WAL_BLOCK, (uint64_t)slot * WAL_BLOCK,
+                            on_second_copy, w) == 0;
+}
+
+static int await_second_copy(rguard_wal *w)
+{
+    while (w->meta_copy_status > 0) {
+        const int n = w->disk->ops->process(w->disk, 1);
+        if (n < 0) {
+            return n;
+        }
+    }
+    return w->meta_copy_status;
+}
+
+static int write_copies(rguard_wal *w, const struct wal_meta *m, bool parallel)
+{
+    const uint32_t first = (uint32_t)(2 * m->generation % WAL_META_SLOTS);
+    parallel = parallel && !RGUARD_TEST_OFF("vote_parallel") && start_second_copy(w, m, first + 1);
+    seal_slot(w->meta_block, m, first);
+    const int rc = write_slot(w, w->meta_block);
+    if (parallel) {
+        const int second = await_second_copy(w);
+        return rc != 0 ? rc : second;
+    }
+    seal_slot(w->meta_block, m, first + 1);
+    return rc != 0 ? rc : write_slot(w, w->meta_block);
+}
+
+static int write_generation(rguard_wal *w, const struct wal_meta *next, bool parallel)
 {
     RGUARD_TEST_ASSERT(!w->options.read_only);
     RGUARD_TEST_ASSERT(next->term >= w->meta.term);
     if (w->group_ops != NULL) {
         return w->group_ops->meta_write(w, next);
     }
+    if (w->meta_writing && !RGUARD_TEST_OFF("meta_nested")) {
+        /* A high-water mark has failed while a vote waits for its second copy. The older vote must
+         * not be written over that one. */
+        return RGUARD_EBUSY;
+    }
     struct wal_meta m = *next;
     m.generation = w->meta.generation + 1;
     /* The new generation invalidates the older high-water marks, so it must prove as much. */
     m.acked_lsn = MAX(w->acked_lsn, w->high_water.wanted);
     int rc = RGUARD_FP_NEGERR("wal/meta", "before term, vote or the clean flag are written");
-    for (uint32_t i = 0; rc == 0 && i < 2; i++) {
-        uint32_t slot = (uint32_t)((2 * m.generation + i) % WAL_META_SLOTS);
-        seal_slot(w->meta_block, &m, slot);
-        rc = write_slot(w, (uint64_t)slot * WAL_BLOCK);
+    if (rc == 0) {
+        w->meta_writing = true;
+        rc = write_copies(w, &m, parallel);
+        w->meta_writing = false;
     }
     if (rc != 0) {
         rguard__wal_poison(w, rc);
@@ -121,6 +191,11 @@ int rguard__wal_meta_write(rguard_wal *w, const struct wal_meta *next)
     w->meta = m;
     w->high_water.durable = m.acked_lsn;
     return 0;
+}
+
+int rguard__wal_meta_write(rguard_wal *w, const struct wal_meta *next)
+{
+    return write_generation(w, next, false);
 }
 
 int rguard__wal_meta_clean(rguard_wal *w, bool clean)
@@ -133,7 +208,7 @@ int rguard__wal_meta_clean(rguard_wal *w, bool clean)
     return rguard__wal_meta_write(w, &next);
 }
 
-int rguard_wal_meta_set(rguard_wal *w, uint64_t term, uint64_t vote)
+static int set_vote(rguard_wal *w, uint64_t term, uint64_t vote, bool parallel)
 {
     if (w->poisoned != 0) {
         return RGUARD_EPOISONED;
@@ -155,7 +230,17 @@ int rguard_wal_meta_set(rguard_wal *w, uint64_t term, uint64_t vote)
     struct wal_meta next = w->meta;
     next.term = term;
     next.vote = vote;
-    return rguard__wal_meta_write(w, &next);
+    return write_generation(w, &next, parallel);
+}
+
+int rguard_wal_meta_set(rguard_wal *w, uint64_t term, uint64_t vote)
+{
+    return set_vote(w, term, vote, false);
+}
+
+int rguard__wal_meta_set_parallel(rguard_wal *w, uint64_t term, uint64_t vote)
+{
+    return set_vote(w, term, vote, true);
 }
 
 void rguard_wal_meta_get(const rguard_wal *w, uint64_t *term, uint64_t *vote)
