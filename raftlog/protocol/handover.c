@@ -586,7 +586,7 @@ void rguard__handover_close(struct rguard_peers *ps)
 /* ==== the retry after a split vote ============================================================ */
 
 /* Two successors have campaigned in the same term, because the first needed longer than a step to
- * store its vote or to get a processor. The vote is split, and libraft would wait for an election
+ * finish its appends or to get a processor. The vote is split, and libraft would wait for an election
  * timeout.
  *
  * Each sees the other's RequestVote. The one with the better log, or else the lower id, campaigns

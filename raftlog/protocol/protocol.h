@@ -36,6 +36,8 @@
 #define RGUARD_CAN_CHUNKS 16u
 /* The node supports commands that carry a client session's request id. */
 #define RGUARD_CAN_SESSIONS 64u
+/* The node's answer to a RequestVote names the process that has asked (election.h). */
+#define RGUARD_CAN_VOTE_NONCE 1048576u
 /* The node takes tables of mitigations (replica/tolerate.c). */
 #define RGUARD_CAN_TOLERATE 8192u
 /* The node can be asked whether it is ready (replica/readiness.c). */

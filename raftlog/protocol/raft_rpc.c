@@ -4,6 +4,7 @@
  *
  * Invariant: libraft sees a received command only after the checksum in its envelope has been
  * verified. A message with a damaged command is dropped and counted. */
+#include "raftlog/protocol/election.h"
 #include "raftlog/protocol/protocol.h"
 
 #include <raftguard/failpoint.h>
@@ -28,6 +29,7 @@ static int send_frame(struct rguard_peers *ps, const struct raft_message *m, uns
                       unsigned n, rguard_channel_sent sent, void *user)
 {
     struct iovec iov[2];
+    uint8_t nonce[RGUARD_VOTE_NONCE_BYTES];
     struct raft_message lowered;
     if (m->type == RAFT_IO_APPEND_ENTRIES && ps->node->rejections.n > 0) {
         lowered = *m;
@@ -41,11 +43,12 @@ static int send_frame(struct rguard_peers *ps, const struct raft_message *m, uns
     (void)RGUARD_FP_DAMAGE("raftlog/message", "a message, before the frame's checksum is made", 0,
                            ps->out.bytes, ps->out.len);
     iov[0] = (struct iovec){ps->out.bytes, ps->out.len};
+    iov[1] = (struct iovec){nonce, rguard__vote_nonce_put(ps, m, nonce)};
     if (m->type == RAFT_IO_INSTALL_SNAPSHOT) {
         iov[1] = (struct iovec){m->install_snapshot.data.base, m->install_snapshot.data.len};
     }
     return ps->node->net->send(ps->node->channel, m->server_id, (uint16_t)m->type, iov,
-                               m->type == RAFT_IO_INSTALL_SNAPSHOT ? 2 : 1, sent, user);
+                               iov[1].iov_len > 0 ? 2 : 1, sent, user);
 }
 
 /* Returns how many entries from @first on fit into one frame, which is at least one. */
@@ -115,6 +118,9 @@ void rguard__ask_vote_again(struct rguard_peers *ps, uint64_t peer)
 bool rguard__message_decode(struct rguard_peers *ps, uint64_t peer, uint16_t type,
                             const uint8_t *body, size_t len, struct raft_message *m)
 {
+    if (!rguard__vote_nonce_take(ps, type, body, &len)) {
+        return false;
+    }
     const char *address = rguard__address_of(ps, peer);
     int rv = address != NULL ? rguard__rpc_decode(type, body, len, m) : RGUARD_EPROTO;
     if (rv != 0) {

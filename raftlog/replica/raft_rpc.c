@@ -1,11 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* This file passes Raft's own messages between libraft and the peers, in both directions.
  *
- * Invariant: no message leaves before term and vote are durable, and none leaves or reaches libraft
- * while the replica is contained.
+ * Invariant: no message but a RequestVote leaves before term and vote are durable
+ * (protocol/election.h), and none leaves or reaches libraft while the replica is contained.
  *
  * libraft is never told at once that a send has failed, because version 0.15 frees an AppendEntries
  * twice if the answer to it cannot be sent. */
+#include "raftlog/protocol/election.h"
 #include "raftlog/replica/replica.h"
 
 #include <raftguard/failpoint.h>
@@ -35,6 +36,7 @@ static void sending_part_done(void *user, int status);
 static void sending_over(rguard_replica *rep, struct rguard_sending *s, int status);
 static bool is_too_new(rguard_replica *rep, const struct raft_message *m);
 static bool is_barred_vote(const rguard_replica *rep, const struct raft_message *m);
+static bool vote_lets_leave(rguard_replica *rep, const struct raft_message *m);
 
 int rguard__io_send(struct raft_io *io, struct raft_io_send *req,
                     const struct raft_message *message, raft_io_send_cb cb)
@@ -71,11 +73,11 @@ int rguard__io_send(struct raft_io *io, struct raft_io_send *req,
     return 0;
 }
 
-/* Tells whether @m may be sent, after making term and vote durable. */
+/* Tells whether @m may be sent, after making term and vote durable if it has to wait for them. */
 static bool may_leave(rguard_replica *rep, const struct raft_message *m)
 {
     return m->type != RAFT_IO_TIMEOUT_NOW && rguard__may_send_to(&rep->peers, m->server_id) &&
-           !is_too_new(rep, m) && rguard__store_vote(rep) == 0 &&
+           !is_too_new(rep, m) && vote_lets_leave(rep, m) &&
            (!rep->node.muted || RGUARD_TEST_OFF("mute")) &&
            !RGUARD_FP_IF("raftlog/send", "a message to a peer is dropped instead of being sent");
 }
@@ -92,7 +94,8 @@ static int transmit(rguard_replica *rep, struct raft_message *m, rguard_channel_
         return -ENOSPC;
     }
     rguard__libraft_outgoing(&rep->libraft, m);
-    RGUARD_TEST_ASSERT(!rep->storage.vote_dirty);
+    RGUARD_TEST_ASSERT(!rep->storage.vote_dirty || m->type == RAFT_IO_REQUEST_VOTE ||
+                       RGUARD_TEST_OFF("vote_first"));
     const int rv = rguard__message_send(&rep->peers, m, sent, user, frames);
     if (*frames > 0) {
         rguard__symptoms_count(rep, m, true);
@@ -164,6 +167,16 @@ void rguard__sends_failed(rguard_replica *rep)
         rep->pending.sends_failed = s->next;
         sending_finish(rep, s);
     }
+}
+
+/* Writes term and vote if @m has to wait for that, and tells whether @m may leave now. If it need
+ * not wait, they are written at the end of the loop step. */
+static bool vote_lets_leave(rguard_replica *rep, const struct raft_message *m)
+{
+    const enum rguard_send_order order =
+        rep->storage.vote_dirty ? rguard__send_order(&rep->peers, m) : RGUARD_SEND_AT_ONCE;
+    return order == RGUARD_SEND_AT_ONCE ||
+           (order == RGUARD_SEND_AFTER_VOTE && rguard__store_vote(rep) == 0);
 }
 
 /* Returns true if the AppendEntries @m has a rejection, and its receiver may not obey those. */

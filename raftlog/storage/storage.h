@@ -60,7 +60,8 @@ struct rguard_storage
     struct rguard_libraft *libraft;
 
     uint64_t term, vote;
-    /* True while term or vote is newer in memory than on disk. No message may be sent then. */
+    /* True while term or vote is newer in memory than on disk. Only a RequestVote may be sent
+     * then (protocol/election.h). */
     bool vote_dirty;
 
     unsigned appends_in_flight;

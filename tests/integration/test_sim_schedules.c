@@ -127,6 +127,16 @@ static void d20(void **state)
     schedule("d20", 1, SAFETY, "d20", SAFETY);
 }
 
+/* From a leader's death to the first write there are three syncs in a row. Each overlap saves one. */
+static void three_syncs(void **state)
+{
+    (void)state;
+    const char *run = "--schedule tests/sim/schedules/three_syncs.sched --seed 1 --seeds 2";
+    expect(LIVENESS, "early_request", run);
+    expect(LIVENESS, "vote_parallel", run);
+    expect(SAFETY, "vote_first", run);
+}
+
 /* Found by chance on replicas. */
 static void found(const char *name, const char *off, int cut)
 {
@@ -446,6 +456,7 @@ int main(void)
         cmocka_unit_test(d15),
         cmocka_unit_test(d16),
         cmocka_unit_test(d20),
+        cmocka_unit_test(three_syncs),
         cmocka_unit_test(found_on_replicas),
         cmocka_unit_test(rules_of_healing),
         cmocka_unit_test(a_stuck_learner),

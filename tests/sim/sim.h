@@ -117,6 +117,8 @@ struct node;
     X(STEP, step)                                                                            \
     /* The a ms that a `leader` step allows for an election are over. */                     \
     X(LED, led)                                                                              \
+    /* The a ms that a `written` step allows for a leader of a term after b are over. */     \
+    X(WRITTEN, written)                                                                      \
     /* The stall timeout of node a, in its boot b, has expired. */                           \
     X(STALL, stall)                                                                          \
     /* The node's loop resumes after a hang of a ms. */                                      \
@@ -528,6 +530,8 @@ void channel_describe(const struct node *n, char *text, size_t cap);
     X(ADD, "add", 1)                                                                              \
     /* [ms] Some node must lead after this time, or the run fails. */                             \
     X(LEADER, "leader", 1)                                                                        \
+    /* [ms] A leader of a later term must acknowledge a write within this time. */                \
+    X(WRITTEN, "written", 1)                                                                      \
     /* [node*, us] Each blocking disk call takes this long. */                                    \
     X(BLOCK, "block", 2)                                                                          \
     /* [node*, role] The node becomes a standby (0), a voter (1) or a spare (2). */               \
@@ -760,6 +764,11 @@ void oracle_committed(struct node *n);
 void oracle_log(struct node *n, bool all);
 /* Records that @leader has really sent a handover message for @term. */
 void oracle_handover(struct world *w, uint64_t leader, uint64_t term);
+/* Checks a frame in @parts pieces that @n sends, as release 0.1 if @old, against its disk. */
+void oracle_message(struct node *n, bool old, uint64_t to, uint16_t type, const struct iovec *iov,
+                    int parts);
+/* Carries out the step `written`. */
+void election_expect_write(struct world *w, uint64_t ms);
 void oracle_memory(struct node *n); /* Compares the bytes in the node's engine with the model. */
 /* Returns true if @leader has sent a handover message for @term. */
 bool oracle_has_resigned(const struct world *w, uint64_t leader, uint64_t term);

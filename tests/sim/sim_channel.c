@@ -128,6 +128,7 @@ static int c_send(struct rguard_channel *base, uint64_t to, uint16_t type, const
     if (len > (type == RAFT_IO_INSTALL_SNAPSHOT ? c->cfg.max_snapshot : c->cfg.max_frame)) {
         return RGUARD_ETOOBIG;
     }
+    oracle_message(c->n, c->old, to, type, iov, n);
     send_frame(c, to, type, iov, n, len);
     if (fn != NULL) {
         struct sent *s = world_calloc(1, sizeof *s);

@@ -393,7 +393,7 @@ static bool names_a_node(enum step_kind kind)
 {
     return kind != STEP_HEAL && kind != STEP_CUT && kind != STEP_PARTITION && kind != STEP_NET &&
            kind != STEP_HANDOVER && kind != STEP_REMOVE && kind != STEP_ADD && kind != STEP_FORGE &&
-           kind != STEP_LEADER && kind != STEP_CLOCK && kind != STEP_LOSE;
+           kind != STEP_LEADER && kind != STEP_WRITTEN && kind != STEP_CLOCK && kind != STEP_LOSE;
 }
 
 void on_led(struct world *w, struct event *e)
@@ -532,6 +532,9 @@ static bool hit_cluster(struct world *w, struct node *n, const struct step *s)
             return true;
         case STEP_LEADER:
             world_at(w, w->now + s->arg[0] * MS, EV_LED, NULL)->a = s->arg[0];
+            return true;
+        case STEP_WRITTEN:
+            election_expect_write(w, s->arg[0]);
             return true;
         case STEP_EARLY:
             w->early = s->arg[0];

@@ -98,6 +98,7 @@ bool schedule_sane(const struct schedule *s, const struct step *x)
         case STEP_HANDOVER:
         case STEP_PARTITION:
         case STEP_LEADER:
+        case STEP_WRITTEN:
         case STEP_WATCH:
         case STEP_TERM:
         case STEP_CLOCK:

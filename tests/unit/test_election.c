@@ -1,0 +1,103 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Tests which messages may leave before term and vote are durable, and that a vote counts only for
+ * the process that has asked for it. */
+#include <setjmp.h>
+#include <stdarg.h>
+#include <stddef.h>
+
+#include "raftlog/protocol/election.h"
+#include "shell.h"
+
+#include <cmocka.h>
+
+#define ALL (RGUARD_CAN_CLUSTER | RGUARD_CAN_VOTE_NONCE)
+
+static struct shell s;
+
+/* Makes @s node 1 of three. Node 2 is of this release, and node 3 of release 0.2. */
+static int setup(void **state)
+{
+    (void)state;
+    shell_init(&s, 1, 3);
+    struct rguard_peers *ps = &s.rep.peers;
+    for (uint64_t id = 2; id <= 3; id++) {
+        s.net.peers[id - 2].nonce = 1000 * id;
+        ps->states[ps->n_states++] =
+            (struct rguard_peer_state){.peer = id,
+                                       .nonce = 1000 * id,
+                                       .status = RGUARD_PEER_SAME_CLUSTER,
+                                       .handshake.can = id == 2 ? ALL : RGUARD_CAN_CLUSTER};
+    }
+    return 0;
+}
+
+static int teardown(void **state)
+{
+    (void)state;
+    switch_on();
+    shell_fini(&s);
+    return 0;
+}
+
+static enum rguard_send_order order(unsigned short type, uint64_t to, bool pre_vote)
+{
+    const struct raft_message m = {
+        .type = type, .server_id = to, .request_vote.pre_vote = pre_vote};
+    return rguard__send_order(&s.rep.peers, &m);
+}
+
+static void only_a_request_for_a_voter_of_this_release_leaves_early(void **state)
+{
+    assert_int_equal(order(RAFT_IO_REQUEST_VOTE, 2, false), RGUARD_SEND_AT_ONCE);
+    assert_int_equal(order(RAFT_IO_REQUEST_VOTE, 3, false), RGUARD_SEND_AFTER_VOTE);
+    assert_int_equal(order(RAFT_IO_REQUEST_VOTE, 2, true), RGUARD_SEND_AFTER_VOTE);
+    assert_int_equal(order(RAFT_IO_REQUEST_VOTE_RESULT, 2, false), RGUARD_SEND_AFTER_VOTE);
+    assert_int_equal(order(RAFT_IO_APPEND_ENTRIES, 2, false), RGUARD_SEND_AFTER_VOTE);
+
+    s.rep.node.opt.host = (void *)state;
+    const enum rguard_send_order on_a_host = order(RAFT_IO_REQUEST_VOTE, 2, false);
+    s.rep.node.opt.host = NULL;
+    assert_int_equal(on_a_host, RGUARD_SEND_AFTER_VOTE);
+
+    s.net.peers[0].nonce = 0; /* Node 2 has died. */
+    assert_int_equal(order(RAFT_IO_REQUEST_VOTE, 2, false), RGUARD_SEND_AT_HANDSHAKE);
+    s.net.peers[0].nonce = 2001; /* It has come back with release 0.1. */
+    assert_int_equal(order(RAFT_IO_REQUEST_VOTE, 2, false), RGUARD_SEND_AFTER_VOTE);
+}
+
+/* Has the node grant its vote to @peer, and then receive that frame as the process with the boot
+ * nonce @receiver. Returns whether the vote gets through. */
+static bool vote_reaches(uint64_t peer, size_t bytes, uint64_t receiver)
+{
+    struct raft_message m = {.type = RAFT_IO_REQUEST_VOTE_RESULT,
+                             .server_id = peer,
+                             .request_vote_result = {.term = 3, .vote_granted = true}};
+    unsigned frames = 0;
+    assert_int_equal(rguard__message_send(&s.rep.peers, &m, NULL, NULL, &frames), 0);
+    const struct fake_frame *f = &s.net.frames[s.net.n_frames - 1];
+    assert_int_equal(f->len, bytes);
+    s.rep.node.nonce = receiver;
+    return rguard__message_decode(&s.rep.peers, peer, f->type, f->body, f->len, &m) &&
+           m.request_vote_result.term == 3 && m.request_vote_result.vote_granted;
+}
+
+static void a_vote_counts_only_for_the_process_that_has_asked(void **state)
+{
+    (void)state;
+    assert_true(vote_reaches(2, 24, 2000));
+    assert_false(vote_reaches(2, 24, 2002));
+    assert_true(vote_reaches(3, 16, 3002)); /* Release 0.2 gets the answer that it knows. */
+    switch_off("vote_nonce");
+    assert_true(vote_reaches(2, 24, 2002));
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test_setup_teardown(only_a_request_for_a_voter_of_this_release_leaves_early,
+                                        setup, teardown),
+        cmocka_unit_test_setup_teardown(a_vote_counts_only_for_the_process_that_has_asked, setup,
+                                        teardown),
+    };
+    return cmocka_run_group_tests_name("election", tests, NULL, NULL);
+}
