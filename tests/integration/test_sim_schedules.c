@@ -127,14 +127,17 @@ static void d20(void **state)
     schedule("d20", 1, SAFETY, "d20", SAFETY);
 }
 
-/* From a leader's death to the first write there are three syncs in a row. Each overlap saves one. */
+/* From a leader's death to the first write there are three syncs in a row, and each overlap saves
+ * one. The first batch of a segment costs another. The simulator's segments are so small that this
+ * would hit one seed in five, so the count leaves that sync out. */
 static void three_syncs(void **state)
 {
     (void)state;
-    const char *run = "--schedule tests/sim/schedules/three_syncs.sched --seed 1 --seeds 2";
-    expect(LIVENESS, "early_request", run);
-    expect(LIVENESS, "vote_parallel", run);
-    expect(SAFETY, "vote_first", run);
+    const char *run = "--schedule tests/sim/schedules/three_syncs.sched --seed 1 --seeds 4";
+    expect(GREEN, "newest_segment", run);
+    assert_int_equal(simulate("newest_segment,early_request", run), LIVENESS);
+    assert_int_equal(simulate("newest_segment,vote_parallel", run), LIVENESS);
+    assert_int_equal(simulate("vote_first", run), SAFETY);
 }
 
 /* Found by chance on replicas. */
