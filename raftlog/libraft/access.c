@@ -126,7 +126,7 @@ bool rguard__revives_entry_in_use(const struct raft *r, const struct raft_append
     if (a->term < r->current_term || RGUARD_TEST_OFF("d27")) {
         return false;
     }
-    /* Only a later leader can have truncated an entry, so none of the sender's own term comes back. */
+    /* Only a later leader truncates an entry, so none of the sender's own term comes back. */
     for (unsigned i = 0; i < a->n_entries && a->entries[i].term < a->term; i++) {
         raft_index index = a->prev_log_index + 1 + i;
         if (index > rguard__log_offset(r) && rguard__log_term(r, index) != a->entries[i].term &&
@@ -167,22 +167,6 @@ void rguard__await_snapshot(struct rguard_libraft *lr, uint64_t peer, raft_index
         p->state = index != 0 ? RGUARD_SNAPSHOT : RGUARD_PROBE;
         p->snapshot_index = index;
         p->snapshot_last_send = rguard__now(lr->node);
-    }
-}
-
-/* Without this reset the leader would never resend the entries that the peer once had. */
-void rguard__forget_progress(struct rguard_libraft *lr, uint64_t peer)
-{
-    struct raft_progress *p = rguard__peer(lr->raft, peer);
-    if (p != NULL) {
-        rguard__peer_reset(lr->raft, p);
-        p->next_index = rguard__log_last(lr->raft) + 1;
-        rguard__replication_forget(lr, peer);
-    }
-    for (unsigned i = 0; i < lr->n_held; i++) {
-        if (lr->held[i].server_id == peer) {
-            lr->held[i].append_entries_result.last_log_index = 0;
-        }
     }
 }
 

@@ -164,12 +164,14 @@ void rguard__campaign_if_alone(struct raft *r);
 
 /* ---- replication.c --------------------------------------------------------------------------- */
 
-/* Makes the leader send each follower the next entries that it lacks, or a heartbeat that is due. */
+/* Makes the leader send each follower its next entries, or a heartbeat that is due. */
 void rguard__libraft_send_all(struct rguard_libraft *lr);
 /* Sends the pieces that were left for a later loop step. Call it at RGUARD_TIMER_SOON. */
 void rguard__libraft_send_more(struct rguard_libraft *lr);
 /* Has a leader send @peer its next AppendEntries now, instead of at the next heartbeat. */
 void rguard__libraft_send_to(struct rguard_libraft *lr, uint64_t peer);
+/* Resets the leader's progress for @peer, which has lost entries that it had acknowledged. */
+void rguard__forget_progress(struct rguard_libraft *lr, uint64_t peer);
 /* Tells whether libraft's own message @m must be refused, because what flow control allows has been
  * sent in its place. */
 bool rguard__libraft_replaces(struct rguard_libraft *lr, const struct raft_message *m);
@@ -185,8 +187,6 @@ struct raft_buffer rguard__log_swap_last(struct raft *r, const struct raft_entry
 /* Restarts the leader's wait for @peer to acknowledge the snapshot at @index. With @index 0 the
  * leader stops waiting, and probes the peer again. */
 void rguard__await_snapshot(struct rguard_libraft *lr, uint64_t peer, raft_index index);
-/* Resets the leader's progress for @peer, which has lost entries that it had acknowledged. */
-void rguard__forget_progress(struct rguard_libraft *lr, uint64_t peer);
 
 /* ---- membership.c ---------------------------------------------------------------------------- */
 

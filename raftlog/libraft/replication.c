@@ -29,7 +29,7 @@
 
 /* One message has entries that cost at most this many bytes, or a single entry. */
 #define PIECE (1u << 20)
-/* An entry costs this many bytes beyond its data, which stand for the time to store and apply it. */
+/* An entry costs this many bytes beyond its data, for the time to store and apply it. */
 #define ENTRY_COST 128u
 /* The window is set so that a backlog delays other messages by a round trip and this many ms. */
 #define QUEUE_MS 25u
@@ -141,11 +141,22 @@ void rguard__replication_proposed(const struct raft *r)
     }
 }
 
-void rguard__replication_forget(struct rguard_libraft *lr, uint64_t peer)
+/* Without this reset the leader would never resend the entries that the peer once had. */
+void rguard__forget_progress(struct rguard_libraft *lr, uint64_t peer)
 {
     struct rguard_flow *f = flow_of(lr, peer);
+    struct raft_progress *p = rguard__peer(lr->raft, peer);
+    if (p != NULL) {
+        rguard__peer_reset(lr->raft, p);
+        p->next_index = rguard__log_last(lr->raft) + 1;
+    }
     if (f != NULL) {
         f->peer = 0;
+    }
+    for (unsigned i = 0; i < lr->n_held; i++) {
+        if (lr->held[i].server_id == peer) {
+            lr->held[i].append_entries_result.last_log_index = 0;
+        }
     }
 }
 
@@ -215,8 +226,8 @@ static void show(struct rguard_libraft *lr, const struct rguard_flow *f)
 
 /* No fixed window suits every link. One that keeps a fast link busy holds seconds of a slow one,
  * and heartbeats wait behind it. So the window is what the follower acknowledges in two idle round
- * trips and QUEUE_MS. The first round trip keeps the link busy, and the second lets the window grow.
- * The window stays between a 16th of a piece and 16 pieces. It starts at one piece, or at an eighth
+ * trips and QUEUE_MS. The first round trip keeps the link busy, and the second lets the window
+ * grow. It stays between a 16th of a piece and 16 pieces. It starts at one piece, or at an eighth
  * for a follower that is behind. */
 
 static size_t piece_bytes(const struct rguard_libraft *lr)
@@ -394,7 +405,7 @@ static void on_success(struct rguard_libraft *lr, struct rguard_flow *f, raft_in
 /* Returns the index to try after a probe at @f->next was rejected by a follower whose log ends at
  * @last. libraft goes back by one entry for each heartbeat, so a former leader with 100 stale
  * entries would stay behind for 100 heartbeats (D43). Here the distance from the start of this term
- * doubles each time. To go back too far costs little: the follower skips the entries that it has. */
+ * doubles each time. To go back too far costs little: the follower skips what it has. */
 static raft_index earlier(const struct rguard_libraft *lr, const struct rguard_flow *f,
                           raft_index last)
 {

@@ -59,8 +59,6 @@ void rguard__replication_note(struct rguard_libraft *lr, const struct raft_messa
 void rguard__replication_receive(struct rguard_libraft *lr, struct raft_message *m);
 /* Keeps libraft from sending the entry that a leader has just appended. */
 void rguard__replication_proposed(const struct raft *r);
-/* Makes the flow to @peer begin anew, at the nextIndex in libraft's progress. */
-void rguard__replication_forget(struct rguard_libraft *lr, uint64_t peer);
 
 /* ---- elections.c ----------------------------------------------------------------------------- */
 
