@@ -92,4 +92,4 @@ class CatchingUp(ClusterTest):
 
     def test_probes_with_entries_fill_the_link(self):
         _, _, link = self.lagging(off="flow_probe")
-        self.assertGreater(link.stalls_after(0), BACKLOG)
+        until(lambda: sum(link.taken) > 10 * VALUE, "copies of entries, before any has been answered")
