@@ -4,6 +4,8 @@
 #include "wal/fixture.h"
 #include "wal/log/log.h"
 
+#include <raftguard/crc32c.h>
+
 #define SEGMENT (64u * 1024u)
 /* A record of this length makes a batch of three blocks, the last sector of which is padding. */
 #define LEN     11000u
@@ -181,6 +183,61 @@ static void a_lost_write_is_seen_below_the_high_water_mark(void **state)
     close_as_if_killed(f->dir, w);
     tear(f, UINT32_MAX);
     assert_int_equal(look(f, NULL).verdict, RGUARD_WAL_CORRUPT);
+}
+
+/* ---- payloads that have CRCs of their own ---- */
+
+/* Writes rows of 64 bytes, each of which ends in its own CRC32C, over other such rows. All sectors
+ * that are full of such rows have the same CRC32C. */
+static void write_over_other_rows(const struct fixture *f, uint8_t data[LEN])
+{
+    static uint8_t old[LEN];
+    contents(1, 1, old, LEN);
+    contents(2, 1, data, LEN);
+    for (size_t at = 0; at + 64 <= LEN; at += 64) {
+        const uint32_t crcs[] = {rguard_crc32c(0, old + at, 60), rguard_crc32c(0, data + at, 60)};
+        memcpy(old + at + 60, &crcs[0], 4);
+        memcpy(data + at + 60, &crcs[1], 4);
+    }
+    write_over(f, old, data);
+    assert_memory_not_equal(last.stale + WAL_BLOCK, last.written + WAL_BLOCK, WAL_BLOCK);
+}
+
+#define SECOND_BLOCK 0xff00u
+
+static void a_tear_that_keeps_every_crc_is_dropped(void **state)
+{
+    const struct fixture *f = *state;
+    static uint8_t data[LEN];
+    write_over_other_rows(f, data);
+    assert_whole(f, last.index);
+    tear(f, SECOND_BLOCK);
+    const struct rguard_wal_report r = look(f, NULL);
+    assert_int_equal(r.last_index, last.index - 1);
+    assert_int_equal(r.verdict, RGUARD_WAL_TORN_TAIL);
+    assert_int_equal(look(f, "payload_hash").last_index, last.index);
+}
+
+static void a_lost_block_that_keeps_every_crc_is_repaired(void **state)
+{
+    const struct fixture *f = *state;
+    static uint8_t data[LEN], got[LEN];
+    write_over_other_rows(f, data);
+    assert_int_equal(rguard_wal_close(open_log(f)), 0);
+    tear(f, SECOND_BLOCK);
+    assert_int_equal(look(f, NULL).verdict, RGUARD_WAL_CORRUPT);
+    struct rguard_wal_options o = small(f);
+    o.open_damaged = true;
+    rguard_wal *w = must_open(f, &o);
+    struct rguard_wal_record r;
+    assert_int_not_equal(rguard_wal_read(w, last.index, &r, got, LEN), 0);
+    r = (struct rguard_wal_record){.index = last.index, .term = 1, .len = LEN, .data = data};
+    r.crc = rguard_crc32c(0, data, LEN);
+    assert_int_equal(rguard_wal_repair_put(w, &r, 1, last.index), 0);
+    assert_int_equal(rguard_wal_read(w, last.index, &r, got, LEN), 0);
+    assert_memory_equal(got, data, LEN);
+    assert_int_equal(rguard_wal_close(w), 0);
+    assert_whole(f, last.index);
 }
 
 /* ---- one flipped bit ---- */
@@ -402,6 +459,8 @@ int main(void)
         T(stale_sectors_are_a_clean_end_whatever_they_imitate),
         T(a_write_torn_over_stale_sectors_is_dropped),
         T(a_lost_write_is_seen_below_the_high_water_mark),
+        T(a_tear_that_keeps_every_crc_is_dropped),
+        T(a_lost_block_that_keeps_every_crc_is_repaired),
         T(a_flipped_bit_is_not_stale),
         T(a_flipped_bit_that_restores_a_stale_sector_is_no_tear),
         T(a_flipped_bit_is_no_tear_even_if_fingerprints_collide),

@@ -96,6 +96,7 @@ static void encode(rguard_wal *w, struct wal_batch_header *h)
     struct wal_batch_pos pos = {w->meta.uuid, g->sequence, g->salt, w->end, 0};
     struct wal_encoder e;
     h->meta_generation = w->meta.generation;
+    h->payload_hash = g->fingerprint_bytes != 0;
     rguard__wal_encode_start(&e, w->buf, h);
     rguard__wal_encode_follow(&e, &w->last);
     const struct wal_request *r = w->queue.head;

@@ -5,6 +5,8 @@
  * length is used before it has been checked against the space that is really there. */
 #include "wal/log/format.h"
 
+#include "guard/support/hash.h"
+
 #include <raftguard/crc32c.h>
 #include <raftguard/testing.h>
 
@@ -239,6 +241,31 @@ static uint32_t sector_crc(const uint8_t *buf, uint32_t length, uint32_t i, uint
     return rguard_crc32c(seed, buf + from, (size_t)(to - from));
 }
 
+/* Returns the payload_hash of the batch at @buf. Four lanes let the multiplications overlap. */
+static uint64_t payload_hash(const uint8_t *buf, const struct wal_batch_header *h)
+{
+    const uint64_t *words = (const uint64_t *)(const void *)(buf + payload_offset(h));
+    const size_t n = h->payload_length / sizeof *words;
+    uint64_t a = h->salt, b = h->salt, c = h->salt, d = h->salt;
+    size_t i = 0;
+    for (; i + 4 <= n; i += 4) {
+        a = rguard__hash_word(a, words[i]);
+        b = rguard__hash_word(b, words[i + 1]);
+        c = rguard__hash_word(c, words[i + 2]);
+        d = rguard__hash_word(d, words[i + 3]);
+    }
+    for (; i < n; i++) {
+        a = rguard__hash_word(a, words[i]);
+    }
+    return rguard__mix64(rguard__mix64(rguard__mix64(rguard__mix64(a) ^ b) ^ c) ^ d) | 1;
+}
+
+static bool hash_ok(const uint8_t *buf, const struct wal_batch_header *h)
+{
+    return h->payload_hash == 0 || h->payload_hash == payload_hash(buf, h) ||
+           RGUARD_TEST_OFF("payload_hash") || RGUARD_TEST_OFF("wal_crc");
+}
+
 void rguard__wal_encode_start(struct wal_encoder *e, uint8_t *buf, struct wal_batch_header *h)
 {
     if ((h->flags & WAL_STANDS_IN) == 0) {
@@ -314,6 +341,7 @@ void rguard__wal_encode_finish(struct wal_encoder *e, const struct wal_batch_pos
     h->lsn = pos->lsn;
     h->table_crc = rguard_crc32c(seed, e->table, h->n_records * sizeof *e->table);
     h->payload_crc = rguard_crc32c(seed, e->buf + payload_offset(h), h->payload_length);
+    h->payload_hash = h->payload_hash != 0 ? payload_hash(e->buf, h) : 0;
     uint32_t *sectors = (uint32_t *)(void *)(e->buf + WAL_BATCH_HEAD);
     uint32_t n = h->length / WAL_SECTOR;
     for (uint32_t i = 0; i < n; i++) {
@@ -384,7 +412,7 @@ static bool body_ok(const uint8_t *buf, const struct wal_batch_header *h, uint32
            same(h->table_crc, rguard_crc32c(seed, rguard__wal_batch_table(buf, h),
                                             h->n_records * sizeof(struct wal_table_row))) &&
            same(h->payload_crc, rguard_crc32c(seed, buf + payload_offset(h), h->payload_length)) &&
-           table_sane(buf, h);
+           hash_ok(buf, h) && table_sane(buf, h);
 }
 
 static bool is_at_own_pos(const struct wal_batch_header *h, const struct wal_batch_pos *pos)
@@ -446,6 +474,14 @@ void rguard__wal_batch_sectors(const uint8_t *buf, const struct wal_batch_header
     if ((!array_ok && !array_torn) || !prev_ok(buf, h)) {
         states[0] = WAL_SECTOR_ROTTEN;
     }
+}
+
+bool rguard__wal_batch_fails_only_hash(const uint8_t *buf, const struct wal_batch_header *h)
+{
+    struct wal_batch_pos own = {h->uuid, h->segment, h->salt, h->lsn, h->length};
+    return !hash_ok(buf, h) &&
+           h->payload_crc ==
+               rguard_crc32c(rguard__wal_seed(&own), buf + payload_offset(h), h->payload_length);
 }
 
 /* A flipped bit changes a CRC by a value, the syndrome, that depends only on its distance from the

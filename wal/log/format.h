@@ -43,7 +43,8 @@
  *     position where it was found. A block of another offset, file, use of the file or log fails
  *     here; the same check with the seed of its own fields then tells it from garbage;
  *   - its length lies inside the segment and is exactly what its records need;
- *   - sectors_crc, table_crc and payload_crc match, with the same seed;
+ *   - sectors_crc, table_crc and payload_crc match, with the same seed, and so does payload_hash
+ *     unless it is 0;
  *   - the copy of the predecessor's header is zero (not known) or good, and the one that it names;
  *   - its table describes first_index..last_index without a gap and with terms that never decrease.
  * The zeros after the payload are not part of validity: bad padding is a warning.
@@ -185,7 +186,11 @@ struct wal_batch_header
     /* The generation (write count) of the file `meta` when the batch was built. If that file has an
      * older one, it has lost a write. */
     uint64_t meta_generation;
-    uint8_t reserved[64];
+    /* An odd hash of the payload if the batch was written over stale sectors, and otherwise 0. Data
+     * that ends in its own CRC32C has the same CRC32C as all other such data of its length, so no
+     * CRC tells it from the stale data that a torn write leaves in its place. */
+    uint64_t payload_hash;
+    uint8_t reserved[56];
 };
 
 /* Returns false for MARK and CLOSE batches, whose loss makes no difference to the records. */
@@ -309,7 +314,8 @@ WAL_AT(wal_batch_header, stands_lsn, 160);
 WAL_AT(wal_batch_header, tail_index, 168);
 WAL_AT(wal_batch_header, cut_lsn, 176);
 WAL_AT(wal_batch_header, meta_generation, 184);
-WAL_AT(wal_batch_header, reserved, 192);
+WAL_AT(wal_batch_header, payload_hash, 192);
+WAL_AT(wal_batch_header, reserved, 200);
 _Static_assert(sizeof(struct wal_batch_header) == 256, "batch header");
 WAL_AT(wal_table_row, index, 0);
 WAL_AT(wal_table_row, term, 8);
@@ -450,7 +456,8 @@ void rguard__wal_encode_start(struct wal_encoder *e, uint8_t *buf, struct wal_ba
 void rguard__wal_encode_follow(struct wal_encoder *e, const struct wal_batch_header *prev);
 /* Adds the next record to the batch that is being encoded, and copies its data. */
 void rguard__wal_encode_put(struct wal_encoder *e, const struct rguard_wal_record *record);
-/* Computes every CRC for the position @pos, and stores the header in the buffer. */
+/* Computes every CRC for the position @pos, and stores the header in the buffer. It also computes
+ * the header's payload_hash, unless that is 0. */
 void rguard__wal_encode_finish(struct wal_encoder *e, const struct wal_batch_pos *pos);
 
 /* Checks the batch at @buf, which must have pos->space readable bytes. Its header is copied to @h,
@@ -479,6 +486,10 @@ const struct wal_table_row *rguard__wal_batch_table(const uint8_t *buf,
  * @buf. The header @h must be good. @fingerprints are those of these sectors, or NULL. */
 void rguard__wal_batch_sectors(const uint8_t *buf, const struct wal_batch_header *h,
                                const uint32_t *fingerprints, uint8_t *states);
+
+/* Returns true if the payload of the batch at @buf matches its CRC, but not its hash. No CRC then
+ * tells which sectors or records are damaged. The header @h must be good. */
+bool rguard__wal_batch_fails_only_hash(const uint8_t *buf, const struct wal_batch_header *h);
 
 /* Returns true if one flipped bit would make the batch at @buf valid. @sector is its first damaged
  * sector, and @h its good header. The buffer is changed during the call. */

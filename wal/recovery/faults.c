@@ -523,6 +523,7 @@ static void examine_records(struct wal_fault *f, const uint8_t *buf, const uint8
     const struct wal_table_row *t = rguard__wal_batch_table(buf, h);
     size_t table_bytes = h->n_records * sizeof *t;
     bool table_good = rguard_crc32c(rguard__wal_seed(&own), t, table_bytes) == h->table_crc;
+    const bool crcs_tell = !rguard__wal_batch_fails_only_hash(buf, h);
     for (uint32_t i = 0; i < h->n_records; i++) {
         struct wal_lost_record *r = &f->records[i];
         uint64_t at = (uint64_t)((const uint8_t *)&t[i] - buf);
@@ -537,7 +538,7 @@ static void examine_records(struct wal_fault *f, const uint8_t *buf, const uint8
             r->id.len = t[i].len;
             r->id.crc = t[i].crc;
             r->offset = t[i].offset;
-            r->intact = rguard_crc32c(0, buf + t[i].offset, t[i].len) == t[i].crc;
+            r->intact = crcs_tell && rguard_crc32c(0, buf + t[i].offset, t[i].len) == t[i].crc;
         }
         r->live = true;
         r->needed = !r->intact;

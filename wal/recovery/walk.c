@@ -225,6 +225,17 @@ static void excuse_stale_sectors(struct wal_scan *s, size_t k, uint64_t offset, 
     }
 }
 
+/* Counts each stale one of the @n sectors of @batch as damaged, even if it matches its CRC. */
+static void distrust_stale_sectors(const uint8_t *batch, const uint32_t *fingerprints, uint32_t n,
+                                   uint8_t *states)
+{
+    for (uint32_t i = 0; i < n; i++) {
+        if (!rguard__wal_is_blank(batch, NULL, i) && rguard__wal_is_blank(batch, fingerprints, i)) {
+            states[i] = WAL_SECTOR_BLANK;
+        }
+    }
+}
+
 /* Returns true if the batch at @offset seems to have a stale sector, but one flipped bit explains
  * its damage as well. */
 static bool may_be_flipped(struct wal_scan *s, uint64_t offset, const struct wal_batch_header *h,
@@ -248,7 +259,11 @@ static uint32_t judge_body(struct wal_scan *s, size_t k, uint64_t offset,
     if (states == NULL) {
         return condition;
     }
-    rguard__wal_batch_sectors(s->buf + offset, h, fingerprints_at(s, k, offset), states);
+    const uint32_t *fingerprints = fingerprints_at(s, k, offset);
+    rguard__wal_batch_sectors(s->buf + offset, h, fingerprints, states);
+    if (rguard__wal_batch_fails_only_hash(s->buf + offset, h)) {
+        distrust_stale_sectors(s->buf + offset, fingerprints, n, states);
+    }
     excuse_stale_sectors(s, k, offset, h->length, states);
     for (uint32_t i = 0; i < n && s->n_bad > 0; i++) {
         states[i] = s->bad[offset / WAL_SECTOR + i] ? (uint8_t)WAL_SECTOR_ROTTEN : states[i];

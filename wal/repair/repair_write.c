@@ -86,7 +86,8 @@ static void stand_in_header(const rguard_wal *w, const struct wal_fault *f,
                                  .flags = WAL_STANDS_IN,
                                  .length = (uint32_t)p->piece->bytes,
                                  .acked_lsn = p->piece->lsn,
-                                 .meta_generation = f->h.meta_generation};
+                                 .meta_generation = f->h.meta_generation,
+                                 .payload_hash = p->piece->segment.fingerprint_bytes != 0};
     memcpy(h.uuid, w->meta.uuid, WAL_UUID);
     if (is_known_batch(f)) {
         h.stands_lsn = f->h.lsn;
