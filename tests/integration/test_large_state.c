@@ -21,6 +21,7 @@
 
 static uint64_t counts[3];
 static unsigned wrong_loads;
+static bool is_starting;
 static struct cluster cluster;
 
 static int apply(void *user, uint64_t index, const void *cmd, size_t len, void **result)
@@ -78,6 +79,10 @@ static void prepare(struct test_node *node, struct rguard_replica_options *o)
 static int teardown(void **state)
 {
     (void)state;
+    if (is_starting) { /* The loop cannot be closed after a start has failed. */
+        is_starting = false;
+        return sh_remove_dir(cluster.dir);
+    }
     cluster_destroy(&cluster);
     return 0;
 }
@@ -121,7 +126,9 @@ static void damage_newest_snapshot(void)
 
 static void expect_start_with(uint64_t count)
 {
+    is_starting = true;
     cluster_up(&cluster, 0);
+    is_starting = false;
     assert_true(cluster_until(&cluster, cluster_has_converged, PATIENCE_MS));
     assert_int_equal(counts[0], count);
 }
