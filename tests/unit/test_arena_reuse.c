@@ -80,7 +80,7 @@ static size_t resident(void *p, size_t bytes)
 {
     static unsigned char present[64 * MIB / 4096];
     size_t pages = 0;
-    CHECK(bytes <= 64 * MIB && mincore(p, bytes, present) == 0);
+    CHECK(bytes <= scaled(64 * MIB) && mincore(p, bytes, present) == 0);
     for (size_t i = 0; i < bytes / rguard__page; i++) {
         pages += present[i] & 1;
     }
@@ -125,7 +125,8 @@ static void test_a_change_of_size_does_not_exhaust_an_arena(void **state)
 static void expect_given_back(int kind, int seal, bool in_windows)
 {
     rguard_image *image = NULL;
-    open_arena(kind, seal, 64 * MIB, in_windows);
+    const size_t unit = kind == RGUARD_SLOTS_GUARDED ? scaled(MIB) : MIB; /* a page for each slot */
+    open_arena(kind, seal, 64 * unit, in_windows);
     assert_int_equal(rguard_image_create(arena, &image), 0);
     assert_int_equal(fill(4000, 5000), 5000);
     assert_int_equal(rguard_image_take(image, RGUARD_IMAGE_DECLARED, 1, 1), 0);
@@ -134,8 +135,8 @@ static void expect_given_back(int kind, int seal, bool in_windows)
     assert_int_equal(run(free_all), 0);
     assert_true(rguard_image_agrees(image));
     assert_int_equal(rguard_image_take(image, RGUARD_IMAGE_DECLARED, 1, 2), 0);
-    assert_in_range(resident(arena->body, used), 0, 9 * MIB);
-    assert_in_range(resident(rguard__image_shadow(image), used), 0, 11 * MIB);
+    assert_in_range(resident(arena->body, used), 0, 9 * unit);
+    assert_in_range(resident(rguard__image_shadow(image), used), 0, 11 * unit);
     rguard_image_destroy(image);
     close_arena();
 }
@@ -194,7 +195,7 @@ static void test_a_second_free_is_refused_after_the_pages_went_back(void **state
         open_arena(kind, RGUARD_SEAL_CANARY, MIB, false);
         uint8_t *stale = slot[fill(100, MOST) - 1];
         assert_int_equal(run(free_all), 0);
-        assert_int_equal(fill(5000, 1), 1);
+        assert_int_equal(fill(scaled(5000), 1), 1);
         assert_true(arena->pages[rguard__page_of(arena, (uintptr_t)stale)].released);
         assert_int_equal(rguard_free(arena, stale), RGUARD_EDOUBLEFREE);
         assert_int_equal(owner_of(stale).state, RGUARD_OWNER_FREE);
@@ -212,7 +213,7 @@ static void test_a_write_after_free_is_found_before_the_pages_go_back(void **sta
         uint8_t *stale = slot[fill(100, MOST) / 2];
         assert_int_equal(run(free_all), 0);
         raw_invert(stale);
-        assert_int_equal(rguard_alloc(arena, 5000, &p), RGUARD_ECANARY);
+        assert_int_equal(rguard_alloc(arena, scaled(5000), &p), RGUARD_ECANARY);
         assert_int_equal(rguard_check(arena, RGUARD_CHECK_FULL, NULL), RGUARD_ECANARY);
         close_arena();
     }

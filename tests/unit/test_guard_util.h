@@ -25,6 +25,12 @@
 
 #include "guard/window/window.h"
 
+/* Returns the size that takes as many of this machine's pages as @bytes takes pages of 4 KiB. */
+static inline size_t scaled(size_t bytes)
+{
+    return bytes * ((size_t)getpagesize() / 4096);
+}
+
 /* ---- children -------------------------------------------------------------------------------- */
 
 /* cmocka's asserts jump to the parent's stack: a child says where it failed and exits. */

@@ -7,7 +7,7 @@ static rguard_image *image;
 
 static rguard_arena *make_kind(int slots, int seal)
 {
-    return ARENA(.name = "image", .bytes = (size_t)4 << 20, .slots = slots, .seal = seal,
+    return ARENA(.name = "image", .bytes = scaled(4 << 20), .slots = slots, .seal = seal,
                  .scrub_bytes_per_second = UINT64_MAX);
 }
 

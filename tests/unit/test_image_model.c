@@ -259,8 +259,8 @@ static void turn(void)
 
 static void run_model(void)
 {
-    arena = ARENA(.name = "model", .bytes = (size_t)(small ? 320 : 3072) << 10, .slots = slots,
-                  .sample_every = 3, .quarantine_bytes = (size_t)6 * 4096, .seal = seal,
+    arena = ARENA(.name = "model", .bytes = scaled((small ? 320u : 3072u) << 10), .slots = slots,
+                  .sample_every = 3, .quarantine_bytes = 6 * rguard__page, .seal = seal,
                   .scrub_bytes_per_second = UINT64_MAX);
     window = make_window(&arena, 1, 0);
     memset(now, 0, sizeof now);

@@ -11,7 +11,7 @@ static uint8_t *inside;      /* 64 bytes in the sealed arena */
 
 static rguard_arena *make_sealed(int seal, int slots)
 {
-    return ARENA(.name = "sealed", .bytes = (size_t)4 << 20, .slots = slots, .seal = seal);
+    return ARENA(.name = "sealed", .bytes = scaled(4 << 20), .slots = slots, .seal = seal);
 }
 
 static void set(uint8_t *p, uint8_t value, size_t len)
@@ -184,7 +184,7 @@ static int public_store_in_own_window(void *user)
 static int overrun_hidden(void *user)
 {
     uint8_t *p = rguard_writable(sealed, user);
-    for (size_t i = 0; i < ((size_t)5 << 20); i++) {
+    for (size_t i = 0; i < scaled(5 << 20); i++) {
         raw_store(p + i, 0x41);
     }
     return 0;
@@ -564,7 +564,7 @@ static void seal_it(uint8_t **p)
 static void child_audit_parent(void)
 {
     struct rguard_violation v;
-    sealed = ARENA(.bytes = (size_t)1 << 20, .slots = RGUARD_SLOTS_QUARANTINED,
+    sealed = ARENA(.bytes = scaled(1 << 20), .slots = RGUARD_SLOTS_QUARANTINED,
                    .quarantine_bytes = 4 * rguard__page, .seal = RGUARD_SEAL_AUDIT);
     struct rguard_window_options in_two = {
         .size = sizeof in_two, .arenas = &sealed, .n_arenas = 1, .audit_every = 2};

@@ -5,7 +5,7 @@
 
 static rguard_arena *make_kind(int slots, uint32_t every, size_t quarantine)
 {
-    return ARENA(.name = "kinds", .bytes = (size_t)4 << 20, .slots = slots, .sample_every = every,
+    return ARENA(.name = "kinds", .bytes = scaled(4 << 20), .slots = slots, .sample_every = every,
                  .quarantine_bytes = quarantine);
 }
 
@@ -130,14 +130,14 @@ static void test_the_quarantine_is_not_emptied_for_nothing(void **state)
 {
     (void)state;
     rguard_arena *a = make_kind(RGUARD_SLOTS_QUARANTINED, 0, 0);
-    uint8_t *small[] = {make_slot(a, 100), make_slot(a, 100)}, *large = make_slot(a, 5000);
+    uint8_t *small[] = {make_slot(a, 100), make_slot(a, 100)}, *large = make_slot(a, scaled(5000));
     void *p = NULL;
     while (rguard_alloc(a, 100, &p) == 0) {
     }
     assert_int_equal(rguard_free(a, small[0]), 0);
     assert_int_equal(rguard_free(a, large), 0);
     assert_int_equal(rguard_free(a, small[1]), 0);
-    assert_int_equal(rguard_alloc(a, 100000, &p), RGUARD_EARENAFULL);
+    assert_int_equal(rguard_alloc(a, scaled(100000), &p), RGUARD_EARENAFULL);
     assert_int_equal(stats_of(a).quarantined_slots, 3);
     assert_ptr_equal(make_slot(a, 100), small[0]);
     assert_int_equal(stats_of(a).quarantined_slots, 2);

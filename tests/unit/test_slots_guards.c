@@ -58,7 +58,7 @@ static bool has_guard(const rguard_arena *a, const uint8_t *p)
 static void open_arena(int slots, size_t bytes)
 {
     CHECK(rguard_guard_init(NULL) == 0);
-    arena = make_arena(slots, bytes);
+    arena = make_arena(slots, scaled(bytes));
     window = make_window(&arena, 1, 0);
 }
 
@@ -98,7 +98,7 @@ static void child_million(void)
         if (has_guard(arena, p)) {
             with = p;
             late += i >= MANY - 1600;
-        } else if (arena->pages[(p - arena->body) / 4096].guarded) {
+        } else if (arena->pages[rguard__page_of(arena, (uintptr_t)p)].guarded) {
             lost = p;
         } else {
             packed = p;
@@ -181,7 +181,7 @@ static void child_shares(void)
     open_arena(RGUARD_SLOTS_GUARDED, 1024 * MIB);
     (void)outlived();
     uint64_t alone = stats_of(arena).guard_pages;
-    rguard_arena *other = make_arena(RGUARD_SLOTS_GUARDED, 1024 * MIB);
+    rguard_arena *other = make_arena(RGUARD_SLOTS_GUARDED, scaled(1024 * MIB));
     for (unsigned i = 0; i < 100000; i++) {
         (void)make_slot(other, 8);
         (void)make_slot(arena, 8);

@@ -93,7 +93,7 @@ static void child_imprecise(void)
     open_all();
     uint8_t *free_slot = make_slot(arenas[0], 32);
     CHECK(rguard_free(arenas[0], free_slot) == 0);
-    rguard_arena *other = make_arena(RGUARD_SLOTS_GUARDED, 1 << 16); /* not the window's */
+    rguard_arena *other = make_arena(RGUARD_SLOTS_GUARDED, scaled(1 << 16)); /* not the window's */
     uint8_t *foreign = make_slot(other, 32);
     const struct
     {

@@ -50,7 +50,7 @@ static inline void open_all(void)
     unlink(trace_path);
     CHECK(rguard_trace_open(trace_path, 1024) == 0);
     CHECK(rguard_guard_init(&o) == 0);
-    arenas[0] = make_arena(RGUARD_SLOTS_GUARDED, (size_t)1 << 20);
+    arenas[0] = make_arena(RGUARD_SLOTS_GUARDED, scaled(1 << 20));
     arenas[1] = make_arena(RGUARD_SLOTS_PACKED, (size_t)1 << 20);
     window = make_window(arenas, 2, 0);
     object = make_slot(arenas[0], 64);

@@ -236,11 +236,11 @@ static void child_bus(void)
         return;
     }
     rguard_window *w = make_window(&a, 1, 0);
-    uint8_t *p = make_slot(a, 20000);
+    uint8_t *p = make_slot(a, scaled(20000));
     CHECK(ftruncate(a->memfd, 2 * (off_t)rguard__page) == 0); /* header and first page stay */
-    CHECK(rguard_window_run(window, 1, 1, load_it, p + 10000, &v) == RGUARD_EVIOLATION);
+    CHECK(rguard_window_run(window, 1, 1, load_it, p + scaled(10000), &v) == RGUARD_EVIOLATION);
     CHECK(v.kind == RGUARD_V_SIGNAL && v.signo == SIGBUS && v.class_ == RGUARD_CLASS_IMPRECISE);
-    CHECK(v.arena_id == a->id && v.address == (uintptr_t)p + 10000);
+    CHECK(v.arena_id == a->id && v.address == (uintptr_t)p + scaled(10000));
     (void)w;
 }
 
