@@ -11,7 +11,7 @@
 ## make clean         remove build/
 ##
 ## With any target: V=1 shows the commands, CFLAGS= adds flags, FAILPOINTS=0 leaves failpoints out,
-## and LIBRAFT=FOLDER uses a libraft that you have built.
+## WERROR=1 makes warnings errors, and LIBRAFT=FOLDER uses a libraft that you have built.
 
 CC       ?= gcc
 BUILD    ?= build
@@ -92,7 +92,12 @@ $(BUILD)/config.mk: Makefile deploy/packages.mk $(HEADERS_SEEN)
 # The user's flags, from the command line or the environment, are set aside here and added after ours.
 $(foreach f,CPPFLAGS CFLAGS LDFLAGS LDLIBS,$(eval export GIVEN_$f := $$(or $$($f),$$(value GIVEN_$f))) $(eval override undefine $f))
 
-WARN     := -Wall -Wextra -Wpedantic -Wshadow -Wconversion -Wstrict-prototypes -Werror
+# A newer compiler has new warnings, which must not stop a user's build. They are errors in our tests and in CI.
+ifneq ($(filter-out 0 1,$(WERROR)),)
+$(error WERROR is 0 or 1, not '$(WERROR)')
+endif
+WARN     := -Wall -Wextra -Wpedantic -Wshadow -Wconversion -Wstrict-prototypes \
+    $(if $(filter 1,$(or $(WERROR),$(if $(filter testing fuzz,$(VARIANT)),1))),-Werror)
 # Tests and sanitizers need only line numbers. The latter compile three times as long at -O2 -g.
 OPT      ?= $(if $(filter asan tsan,$(VARIANT)),-O1 -g1,-O2 -g$(if $(filter testing,$(VARIANT)),1))
 CFLAGS   += -std=c11 -D_GNU_SOURCE $(OPT) $(WARN) -fPIC -fvisibility=hidden -fno-omit-frame-pointer -pthread
@@ -136,7 +141,7 @@ $(foreach f,CPPFLAGS CFLAGS LDFLAGS LDLIBS,$(eval $f += $$(GIVEN_$f)))
 LAYERS   := guard failpoints wal raftlog
 # The headers at the top of a layer are copied to build/include/raftguard. All but the PRIVATE ones are installed.
 HEADERS  := $(wildcard $(LAYERS:%=%/*.h))
-PRIVATE  := data_dir.h disk.h shared.h testing.h channel.h
+PRIVATE  := data_dir.h disk.h shared.h testing.h channel.h words.h
 PUBLIC   := $(filter-out $(addprefix %/,$(PRIVATE)),$(HEADERS))
 STAGED   := $(addprefix $(BUILD)/include/raftguard/,$(notdir $(HEADERS)))
 
@@ -156,10 +161,12 @@ headers: $(STAGED)
 $(foreach h,$(HEADERS),$(eval $(BUILD)/include/raftguard/$(notdir $h): $h ; @mkdir -p $$(@D) && cp $$< $$@))
 
 COMPILE  = $(CC) $(CPPFLAGS) $(CFLAGS)
-$(B)/obj/%.o: %.c $(HEADERS_SEEN) $$(call if_changed,$$@.flags,$$(COMPILE)) | $(STAGED)
+# -Werror changes no object, so nothing is compiled again when it comes or goes.
+RECORDED = $(filter-out -Werror,$(COMPILE))
+$(B)/obj/%.o: %.c $(HEADERS_SEEN) $$(call if_changed,$$@.flags,$$(RECORDED)) | $(STAGED)
 	@mkdir -p $(@D); rm -f $@.flags
 	$(call say,cc,$<) $(COMPILE) -MMD -MP -c $< -o $@
-	@$(call record,$@.flags,$(COMPILE))
+	@$(call record,$@.flags,$(RECORDED))
 
 # This layer defines no failpoints, so it does without the constructor by which failpoint.h registers them.
 $(B)/obj/failpoints/%.o: CPPFLAGS += -DRGUARD_FP_ITSELF_

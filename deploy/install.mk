@@ -9,7 +9,7 @@
 ## make dist          the sources of the last commit as build/raftguard-VERSION.tar.gz
 ## make static        build/static/rguard-kv, which needs no other file
 ## make install-check install into a temporary folder, use that as the manual says, remove it; try the static rguard-kv
-## make bare-install  the same on a bare Debian 12, from the packages, a git URL and the tarball (root)
+## make bare-install  the same on a bare Debian of this machine's release, from the packages, a git URL and the tarball (root)
 .PHONY: installable deb dist static install-check bare-install
 
 UNITDIR  ?= $(PREFIX)/lib/systemd/system

@@ -10,7 +10,7 @@ NEEDED_build += libjson-c-dev liblz4-dev
 NEEDED_build += libsqlite3-dev
 WANTED_build := libisal-dev systemtap-sdt-dev valgrind
 NEEDED_tests := libcmocka-dev openssl
-WANTED_tests := git btrfs-progs clang-14 libclang-rt-14-dev lld-14 redis-tools curl iproute2 python3 pkg-config
+WANTED_tests := git btrfs-progs clang libclang-rt-dev lld redis-tools curl iproute2 python3 pkg-config
 # The guarded heap is tested under a program in C++.
 WANTED_tests += g++
 # The first release is built with this.
@@ -28,26 +28,29 @@ WANTED_tests += python3-yaml
 WANTED_tests += locales
 # raft_uv compresses its snapshots.
 WANTED_tests += lz4
-# dqlite is the test case of a program that was written for raft_uv.
-NEEDED_tests += libdqlite-dev
-WANTED_tests += go-dqlite
+# dqlite is the test case of a program that was written for raft_uv. After Debian 12 it has its own Raft, and its fork
+# cowsql takes its place.
+DQLITE_NAME  := $(if $(filter 12.%,$(file </etc/debian_version)),dqlite,cowsql)
+NEEDED_tests += lib$(DQLITE_NAME)-dev
+WANTED_tests += go-$(DQLITE_NAME)
 # Bugs are planted in engines on std::map and on RocksDB, which only `make detect` and `make rocksdb` install.
 NEEDED_tests += g++
-NEEDED_engines := python3 librocksdb-dev libclang-rt-14-dev
+NEEDED_engines := python3 librocksdb-dev libclang-rt-dev
 WANTED_bench := libfiu-dev fiu-utils libsodium23
 NEEDED_cluster := python3 redis-tools redis-server
 # Disks and links are delayed with these.
 WANTED_cluster := e2fsprogs iproute2
-NEEDED_heapbench := python3 g++ libclang-rt-14-dev
+NEEDED_heapbench := python3 g++ libclang-rt-dev
 NEEDED_mutants := python3
 NEEDED_model := spin
-NEEDED_fuzz  := clang-14 libclang-rt-14-dev
+NEEDED_fuzz  := clang libclang-rt-dev
 NEEDED_lint  := python3 abigail-tools
 NEEDED_install := python3
 NEEDED_deb   := build-essential debhelper $(WANTED_build) $(NEEDED_install)
 NEEDED_lintian := lintian
 NEEDED_installed := g++ pkg-config cmake man-db zsh redis-tools curl
-WANTED_lint  := git clang-format-14 cppcheck shellcheck flake8 mypy
+# Versions of clang-format disagree, so this is one that both Debian 12 and 13 have.
+WANTED_lint  := git clang-format-19 cppcheck shellcheck flake8 mypy
 NEEDED_bare  := debootstrap git
 # The kernel itself is taken out of its package, and not installed.
 NEEDED_kernels := qemu-system-x86 busybox cpio kmod e2fsprogs xfsprogs btrfs-progs dmsetup
@@ -57,8 +60,8 @@ SYSROOT_arm64 := libc6-dev libraft-dev libuv1-dev liburing-dev libssl-dev libisa
     libmicrohttpd-dev liblmdb-dev libcmocka-dev busybox e2fsprogs xfsprogs btrfs-progs dmsetup binutils libjson-c-dev liblz4-dev \
     libsqlite3-dev
 # The examples in C++, Go and Rust need these. They are large, so only CI installs them.
-NEEDED_languages := g++ clang-14 golang-go rustc bindgen
-WANTED_languages := clang-tidy-14 rustfmt
+NEEDED_languages := g++ clang golang-go rustc bindgen
+WANTED_languages := clang-tidy rustfmt
 PACKAGES     := $(sort $(foreach n,build tests bench fuzz lint bare,$(NEEDED_$n) $(WANTED_$n)))
 
 $(BUILD)/has-%: deploy/packages.mk

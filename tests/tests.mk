@@ -123,6 +123,6 @@ lint: built $(BUILD)/has-lint
 
 SOURCES = $(shell git ls-files -co --exclude-standard '*.c' '*.h' '*.cpp' '*.hpp')
 format: $(BUILD)/has-lint
-	clang-format-14 -i $(SOURCES)
+	clang-format-19 -i $(SOURCES)
 	! command -v rustfmt >/dev/null || rustfmt examples/rust/map.rs
 	! command -v gofmt >/dev/null || gofmt -w examples/cgo

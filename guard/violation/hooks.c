@@ -46,7 +46,7 @@ void rguard__violation_now(struct rguard_violation *v)
  * is attached. */
 #ifdef __clang__
 #pragma clang diagnostic push
-#pragma clang diagnostic ignored "-Wgnu-zero-variadic-macro-arguments"
+#pragma clang diagnostic ignored "-Wpedantic" /* for the macros of sdt.h */
 #endif
 static void probe(const struct rguard_violation *v)
 {

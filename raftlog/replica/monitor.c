@@ -18,7 +18,7 @@
 #define DTRACE_PROBE5(...) ((void)0)
 #endif
 #ifdef __clang__
-#pragma clang diagnostic ignored "-Wgnu-zero-variadic-macro-arguments"
+#pragma clang diagnostic ignored "-Wpedantic" /* for the macros of sdt.h */
 #endif
 
 const char *rguard__cause_name(enum rguard_cause cause)

@@ -31,7 +31,7 @@ static int set_up(void **state)
     sh_make_dir(dir, sizeof dir);
     return sh_run(
                "cp -r --parents Makefile guard/version.h tests/lib/deps.sh "
-               "raftlog/libraft/find.sh [d-t]*/*.mk [d-t]*/*/*.mk tests/*/*/*.mk %s && "
+               "raftlog/libraft/find.sh [d-t]*/*.mk [d-t]*/*/*.mk [d-t]*/*/*/*.mk %s && "
                "echo 'int one;' >%s/guard/one.c",
                dir, dir) ||
            make("", "");
@@ -67,6 +67,18 @@ static void failpoints_can_be_left_out(void **state)
     sh_printed("FAILPOINTS is 0 or 1");
 }
 
+static void a_warning_is_an_error_only_on_request_and_in_tests(void **state)
+{
+    (void)state;
+    assert_false(compiles("WERROR=1", ""));
+    sh_exited(sh_run("echo 'static int unused;' >>%s/guard/one.c", dir), 0);
+    sh_exited(make("WERROR=1", ""), 2);
+    sh_exited(make("", "VARIANT=testing build/testing/obj/guard/one.o"), 2);
+    sh_printed("-Werror=unused-variable");
+    assert_true(compiles("", ""));
+    sh_printed("-Wunused-variable");
+}
+
 static void an_edit_rebuilds_only_if_it_changes_a_flag(void **state)
 {
     (void)state;
@@ -83,6 +95,8 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test_setup_teardown(the_users_flags_follow_ours, set_up, tear_down),
         cmocka_unit_test_setup_teardown(failpoints_can_be_left_out, set_up, tear_down),
+        cmocka_unit_test_setup_teardown(a_warning_is_an_error_only_on_request_and_in_tests, set_up,
+                                        tear_down),
         cmocka_unit_test_setup_teardown(an_edit_rebuilds_only_if_it_changes_a_flag, set_up,
                                         tear_down),
     };

@@ -95,14 +95,14 @@ static void every_build_lists_every_site(void **state)
                                        "-O1 -fsanitize=address",
                                        "-O1 -fsanitize=undefined",
                                        "-Os -fvisibility=hidden"};
-    static const char *const compilers[] = {"gcc", "clang-14"};
+    static const char *const compilers[] = {"gcc", "clang"};
     for (size_t c = 0; c < 2; c++) {
         if (shell("command -v %s", compilers[c]) != 0) {
             continue;
         }
         for (size_t i = 0; i < sizeof hows / sizeof *hows; i++) {
             bool clang_lto = c == 1 && strstr(hows[i], "lto") != NULL;
-            if (clang_lto && shell("command -v ld.lld-14") != 0) {
+            if (clang_lto && shell("command -v ld.lld") != 0) {
                 continue; /* its LTO needs its linker */
             }
             build_and_run(compilers[c], hows[i]);

@@ -55,9 +55,9 @@ static void must_map(void)
 static void test_cpp(void **state)
 {
     (void)state;
-    lab_need("g++ clang++-14");
+    lab_need("g++ clang++");
     lab_make(&lab, "guarded");
-    must("clang++-14" CXXFLAGS "$TREE/examples/cpp/map.cpp -o map " LIBS);
+    must("clang++" CXXFLAGS "$TREE/examples/cpp/map.cpp -o map " LIBS);
     must_map();
     must("g++" CXXFLAGS "$TREE/examples/cpp/map.cpp -o map " LIBS);
     must_map();
@@ -87,7 +87,7 @@ static void test_cpp_refuses(void **state)
 static void test_rust(void **state)
 {
     (void)state;
-    lab_need("rustc bindgen clang-14");
+    lab_need("rustc bindgen clang");
     lab_make(&lab, "guarded");
     must(
         "cp $TREE/examples/rust/* . && bindgen raftguard.h -o bindings.rs --size_t-is-usize "

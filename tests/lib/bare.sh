@@ -1,12 +1,19 @@
 #!/bin/bash
 # SPDX-License-Identifier: Apache-2.0
-# make bare: does what the README says on a Debian 12 that has nothing yet, so that no package of this machine helps.
+# make bare: does what the README says on a Debian that has nothing yet, so that no package of this machine helps.
 # It makes that Debian in BUILD/bare (debootstrap, minbase), clones the committed tree with its history into it, runs
 # the README's first two commands there and times each. BUILD/bare.log has what they print. usage: bare.sh BUILD
 # make bare-install: instead installs there in each way, uses that and removes it. usage: bare.sh BUILD DIST PACKAGES
+# DEBIAN in the environment names the release: 12, 13, bookworm or trixie. By default it is that of this machine.
 # shellcheck disable=SC2016 # what stands in single quotes is for apt, or for a shell inside
 set -u
 root=$1/bare log=$1/bare.log tree=/root/raftguard worker=''
+own=$(sed -n 's/^VERSION_CODENAME=//p' /etc/os-release) release=${DEBIAN:-$own}
+case ${release,,} in
+    12 | bookworm) release=bookworm ;;
+    13 | trixie) release=trixie ;;
+    *) echo "raftguard: DEBIAN is 12, 13, bookworm or trixie, not '$release'" >&2; exit 64 ;;
+esac
 [ "$(id -u)" = 0 ] || { echo "raftguard: make bare needs root, for debootstrap and chroot" >&2; exit 1; }
 
 # apart COMMAND...: with mounts and processes in namespaces of their own, which end with the first process, and that
@@ -41,12 +48,16 @@ try() {
 # From where this machine has its packages, and with all it needs to reach them.
 make_root() {
     local mirror
-    mirror=$(apt-get indextargets --format '$(CODENAME) $(REPO_URI)' 'Created-By: Packages' | sed -n 's/^bookworm //p')
+    mirror=$(apt-get indextargets --format '$(CODENAME) $(REPO_URI)' 'Created-By: Packages' | sed -n "s/^$own //p")
     eval "$(apt-config shell http_proxy Acquire::http::Proxy https_proxy Acquire::https::Proxy)"
     export http_proxy https_proxy
-    apart debootstrap --variant=minbase bookworm "$root" "${mirror%%$'\n'*}" || return
-    rm "$root/etc/apt/sources.list"
-    cp -rL /etc/apt/{apt.conf,sources.list,sources.list.d,apt.conf.d,preferences.d,keyrings,trusted.gpg.d} "$root/etc/apt/" 2>/dev/null
+    apart debootstrap --variant=minbase "$release" "$root" "${mirror%%$'\n'*}" || return
+    # Another release keeps the one source that debootstrap has written.
+    if [ "$release" = "$own" ]; then
+        rm "$root/etc/apt/sources.list"
+        cp -rL /etc/apt/{sources.list,sources.list.d,preferences.d} "$root/etc/apt/" 2>/dev/null
+    fi
+    cp -rL /etc/apt/{apt.conf,apt.conf.d,keyrings,trusted.gpg.d} "$root/etc/apt/" 2>/dev/null
     cp -nL /usr/share/keyrings/* "$root/usr/share/keyrings/"
     cp -L /etc/resolv.conf /etc/hosts "$root/etc/"
     mkdir -p "$root/etc/ssl/certs"; cp -L /etc/ssl/certs/ca-certificates.crt "$root/etc/ssl/certs/" 2>/dev/null
@@ -64,7 +75,7 @@ inside() {
 }
 
 rm -rf --one-file-system "$root"; mkdir -p "$root"; : >"$log"
-try "a Debian 12 in $root" make_root
+try "a Debian $release in $root" make_root
 if [ $# -eq 1 ]; then
     try 'apt-get install -y make && make converge' inside 'apt-get install -y make && make converge'
     try 'make test' inside 'make test'

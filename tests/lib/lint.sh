@@ -9,11 +9,11 @@ files=$(git ls-files -co --exclude-standard '*.c' '*.h')
 cpp=$(git ls-files -co --exclude-standard '*.cpp' '*.hpp')
 others=$(git ls-files -co --exclude-standard '*.go' '*.rs' '*.py')
 
-if command -v clang-format-14 >/dev/null; then
+if command -v clang-format-19 >/dev/null; then
     for f in $files $cpp; do
-        clang-format-14 --dry-run -Werror "$f" >/dev/null 2>&1 || complain "$f: not formatted (make format)"
+        clang-format-19 --dry-run -Werror "$f" >/dev/null 2>&1 || complain "$f: not formatted (make format)"
     done
-else echo "lint: clang-format-14 is not installed; format is not checked"; fi
+else echo "lint: clang-format-19 is not installed; format is not checked"; fi
 
 for f in $files $cpp $others; do
     head -n 1 "$f" | grep -q 'SPDX-License-Identifier: Apache-2.0' || complain "$f: no SPDX line"
@@ -65,9 +65,12 @@ for f in $(echo "$files" | grep '\.c$'); do
 done | { while read -r line; do echo "lint: $line" >&2; found=1; done; [ -z "$found" ]; } || bad=1
 
 # cppcheck does not read raft.h, and would pass over every file that asks for libraft's version.
+# The second and third line of suppressions are for checks that Debian 12's cppcheck does not have.
 if command -v cppcheck >/dev/null; then
     cppcheck --quiet -j "$(nproc)" --std=c11 --enable=warning,portability --inline-suppr --error-exitcode=1 \
         --suppress=missingIncludeSystem --suppress=unknownMacro --suppress=varFuncNullUB --suppress=preprocessorErrorDirective \
+        --suppress=normalCheckLevelMaxBranches --suppress=nullPointerOutOfMemory --suppress=nullPointerOutOfResources \
+        --suppress=nullPointerArithmeticOutOfMemory --suppress=ctunullpointerOutOfMemory --suppress=ctunullpointerOutOfResources \
         -D_GNU_SOURCE -DRAFT_NOMEM=1 -I . -I build/include $(echo "$files" | grep '\.c$') || bad=1
 else echo "lint: cppcheck is not installed; not run"; fi
 
@@ -75,8 +78,8 @@ else echo "lint: cppcheck is not installed; not run"; fi
 has() {
     for tool; do command -v "$tool" >/dev/null || { echo "lint: $tool is not installed; not run"; return 1; }; done
 }
-if has g++ clang-tidy-14; then # its standard error only counts what it does not show
-    clang-tidy-14 --quiet --warnings-as-errors='*' --header-filter=examples \
+if has g++ clang-tidy; then # its standard error only counts what it does not show
+    clang-tidy --quiet --warnings-as-errors='*' --header-filter=examples \
         --checks='-*,bugprone-*,-bugprone-easily-swappable-parameters,clang-analyzer-*' \
         $(echo "$cpp" | grep '\.cpp$') -- -std=c++17 -isystem build/include -iquote . -Iexamples/cpp 2>/dev/null || bad=1
 fi

@@ -58,7 +58,8 @@ static void check_name(struct node *n, uint64_t index, const struct raft_entry *
     }
     if (x == NULL) {
         x = world_calloc(1, sizeof *x);
-        *x = (struct named_entry){m->logs[index], e->term, before, crc, e->type, n->id};
+        *x = (struct named_entry){m->logs[index],          e->term, before, crc,
+                                  (unsigned short)e->type, n->id};
         m->logs[index] = x;
     } else if (x->crc != crc || x->type != e->type) {
         world_fail(n->w, RUN_SAFETY,

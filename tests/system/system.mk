@@ -7,11 +7,11 @@
 ## make hosts         clusters in network namespaces: partitions, loss, delay, membership changes (20 minutes)
 ## make clients       rguard-kv with redis-py and the newest node-redis and ioredis, which it installs
 ## make groups        1,000 groups in each of three processes: costs, handover, kills (RUN='--seconds 1800')
-## make dqlite        Debian's dqlite on our storage and on raft_uv: a flipped bit, conversion, KILLS=100
+## make dqlite        Debian's dqlite (12) or cowsql (13) on our storage and on raft_uv: a flipped bit, conversion, KILLS=100
 ## make heap-programs git, Python, SQLite, Redis, Go and the build of this tree, with and without the guarded heap
 ## make kernels       Debian's own kernel in an emulated machine: eight kinds of disk, protection keys (2 minutes)
 ## make arm64         the same cross-compiled for arm64, with all unit tests of guard, failpoints and wal
-## make bare          the first two commands of the README on a bare Debian 12 in build/bare (root; 15 minutes)
+## make bare          the first two commands of the README on a bare Debian in build/bare (DEBIAN=12 or 13; root; 15 minutes)
 .PHONY: chaos hosts clients groups dqlite heap-programs guest kernels arm64 bare
 
 # ---- clusters
@@ -37,18 +37,19 @@ groups: built $(BUILD)/has-cluster
 # dqlite-node is Debian's dqlite as it is. In dqlite-changed its one call of raft_uv_init() goes to our storage.
 DQLITE   := bin/dqlite-node bin/dqlite-changed bin/rguard-wal librguard-storage.so $(HEAP) dqlite-bug.so
 $(call objects,tests/system/dqlite/*.c): | $(BUILD)/has-tests
+$(B)/obj/tests/system/dqlite/node.o: CPPFLAGS += $(if $(filter cowsql,$(DQLITE_NAME)),-DCOWSQL)
 $(B)/bin/dqlite-node: $(B)/obj/tests/system/dqlite/node.o
 	@mkdir -p $(@D)
-	$(call say,ld,$@) $(CC) $(CFLAGS) $(LDFLAGS) $< -ldqlite -o $@
+	$(call say,ld,$@) $(CC) $(CFLAGS) $(LDFLAGS) $< -l$(DQLITE_NAME) -o $@
 $(B)/bin/dqlite-changed: $(B)/obj/tests/system/dqlite/node.o $(B)/libraftguard.a
 	@mkdir -p $(@D)
-	objcopy --redefine-sym raft_uv_init=rguard_storage_init $$($(CC) -print-file-name=libdqlite.a) $(B)/dqlite.a
+	objcopy --redefine-sym raft_uv_init=rguard_storage_init $$($(CC) -print-file-name=lib$(DQLITE_NAME).a) $(B)/dqlite.a
 	$(call say,ld,$@) $(CC) $(CFLAGS) $(LDFLAGS) $< $(B)/dqlite.a $(B)/libraftguard.a $(LDLIBS) -lsqlite3 -o $@
 $(B)/dqlite-bug.so: $(B)/obj/tests/system/dqlite/bug.o
 	$(call say,ld,$@) $(CC) $(CFLAGS) $(LDFLAGS) -shared $< -lsqlite3 -o $@
 
 # They need Debian's libraft. With another one they are not built, and the test is skipped.
-$(B)/tests/integration/test_dqlite: | $(if $(LIBRAFT)$(filter-out 0.15,$(LIBRAFT_VERSION)),,$(addprefix $(B)/,$(DQLITE)))
+$(B)/tests/integration/test_dqlite: | $(if $(LIBRAFT),,$(addprefix $(B)/,$(DQLITE)))
 
 dqlite:
 	+@$(PARALLEL) VARIANT=testing $(addprefix $(BUILD)/testing/,$(DQLITE))
@@ -94,4 +95,4 @@ arm64: $(BUILD)/has-arm64
 # ---- a Debian that has nothing installed yet
 
 bare: $(BUILD)/has-bare
-	@bash tests/lib/bare.sh $(BUILD)
+	@DEBIAN='$(DEBIAN)' bash tests/lib/bare.sh $(BUILD)

@@ -404,7 +404,9 @@ static void what_libraft_never_noticed_is_not_detected(void **state)
                          .leader_fault = true,
                          .inject_ns = T0,
                          .ops = {&write, 1, 1},
-                         .final = {{true, 9, 1, false}, {true, 9, 2, false}, {true, 9, 2, false}}};
+                         .final = {{.answered = true, .applied = 9, .digest = 1},
+                                   {.answered = true, .applied = 9, .digest = 2},
+                                   {.answered = true, .applied = 9, .digest = 2}}};
     struct cv_run run = {.fired = true};
     event(&t, 1, 0, RGUARD_TRACE_FAULT, 0);
     event(&t, 1, 0.02, RGUARD_TRACE_DETECTED, 0);

@@ -30,7 +30,7 @@ def allocators(build: Path, thorough: bool) -> list[Allocator]:
     plain, heap = build / "bin/heap-workloads", {"LD_PRELOAD": str(build.resolve() / "librguard-heap.so")}
     scudo = sorted(Path("/usr/lib").glob(f"llvm-*/lib/clang/*/lib/linux/*scudo_standalone-{os.uname().machine}.so"))
     if not scudo:
-        sys.exit("bench-heap: Scudo is missing: apt-get install libclang-rt-14-dev")
+        sys.exit("bench-heap: Scudo is missing: apt-get install libclang-rt-dev")
     return [Allocator("glibc", plain, {}),
             Allocator("guarded heap", plain, heap),
             Allocator("Scudo", plain, {"LD_PRELOAD": str(scudo[-1])}),

@@ -111,10 +111,10 @@ class Broken(Exception):
 
 
 def scudo() -> Path:
-    pattern = f"llvm-14/lib/clang/*/lib/linux/libclang_rt.scudo_standalone-{platform.machine()}.so"
+    pattern = f"llvm-*/lib/clang/*/lib/linux/libclang_rt.scudo_standalone-{platform.machine()}.so"
     for library in Path("/usr/lib").glob(pattern):
         return library
-    raise Broken("Scudo is missing: install libclang-rt-14-dev")
+    raise Broken("Scudo is missing: install libclang-rt-dev")
 
 
 def environment(build: Path, allocator: str) -> dict[str, str]:
