@@ -3,7 +3,9 @@
 import contextlib
 import http.client
 import re
+import shutil
 import signal
+import subprocess
 import sys
 import tempfile
 import unittest
@@ -36,6 +38,19 @@ class Dqlite(ScriptTest):
 
     def test_data_goes_there_and_back(self):
         self.script("tests/system/dqlite", "move")
+
+
+class Unattached(unittest.TestCase):
+    def said(self, *command):
+        env = {"LD_PRELOAD": str(BIN.parent / "librguard-storage.so")}
+        return subprocess.run(command, env=env, capture_output=True, text=True).stderr
+
+    def test_a_program_without_libraft_is_warned_of(self):
+        self.assertRegex(self.said("/bin/true"), "attached to nothing in true.*dqlite 1.18")
+        self.assertNotIn("raftguard", self.said(BIN / "dqlite-node"))
+
+    def test_the_commands_that_it_runs_are_not(self):
+        self.assertEqual(re.findall(r"nothing in (\w+)", self.said("/bin/sh", "-c", "/bin/true; :")), ["sh"])
 
 
 def faults(node):
@@ -89,11 +104,12 @@ class Guarded(unittest.TestCase):
                 connection.request(method, key, value)
                 return connection.getresponse().read().decode().strip()
 
-        needs("dqlite-demo")
+        demo = shutil.which("cowsql-demo") or "dqlite-demo"
+        needs(demo)
         folder = Path(self.enterContext(tempfile.TemporaryDirectory(prefix="rguard-dqlite-")))
         self.enterContext(Cluster([node := Node(1, folder / "demo.log")]))
         api = f"127.0.0.1:{free_port()}"
-        node.spawn(["dqlite-demo", "--api", api, "--db", f"127.0.0.1:{free_port()}", "--dir", folder],
+        node.spawn([demo, "--api", api, "--db", f"127.0.0.1:{free_port()}", "--dir", folder],
                    guarded(folder / "bug"))
         for bug in "overflow", "wild":
             patiently(lambda: ask("PUT", f"/{bug}", "before") == "done")
