@@ -40,6 +40,7 @@ static rguard_host *host;
 /* Group g is shards[g - 1]. */
 static struct shard *shards;
 static size_t n_shards, n_open, n_unanswered;
+static unsigned snapshot_every;
 static bool input_ended;
 static char why[256];
 
@@ -112,11 +113,22 @@ static void say(void *shard, int level, const char *line)
     }
 }
 
+/* Returns the number in the environment variable @name, or 0 for the default. */
+static unsigned setting(const char *name)
+{
+    const char *text = getenv(name);
+    if (text != NULL && text[strspn(text, " 0123456789")] != '\0') {
+        fprintf(stderr, "shards: %s: '%s' is not a number\n", name, text);
+    }
+    return text != NULL ? (unsigned)atoi(text) : 0;
+}
+
 static void open_shard(struct shard *s, const struct rguard_peer *peers, size_t n_peers)
 {
-    const char *every = getenv("SHARDS_SNAPSHOT_EVERY");
-    const struct rguard_arena_options memory = {
-        .size = sizeof memory, .name = "shard", .bytes = 1 << 16, .slots = RGUARD_SLOTS_GUARDED};
+    const struct rguard_arena_options memory = {.size = sizeof memory,
+                                                .name = "shard",
+                                                .bytes = 16 * (size_t)getpagesize(),
+                                                .slots = RGUARD_SLOTS_GUARDED};
     s->engine = (struct rguard_engine){.size = sizeof s->engine,
                                        .user = s,
                                        .apply = apply,
@@ -135,7 +147,7 @@ static void open_shard(struct shard *s, const struct rguard_peer *peers, size_t 
                                              .policy = RGUARD_POLICY_REWIND,
                                              .log = say,
                                              .log_user = s};
-    options.snapshot_threshold = every != NULL ? (unsigned)atoi(every) : 0;
+    options.snapshot_threshold = snapshot_every;
     options.snapshot_trailing = options.snapshot_threshold / 2;
     must(rguard_arena_create(&memory, &s->arena));
     must(restore(s, NULL, 0));
@@ -281,8 +293,8 @@ int main(int argc, char **argv)
     for (size_t i = 0; i < n_peers; i++) {
         peers[i] = (struct rguard_peer){i + 1, argv[4 + i]};
     }
-    const char *election = getenv("SHARDS_ELECTION_MS");
-    const unsigned election_ms = election != NULL ? (unsigned)atoi(election) : 0;
+    const unsigned election_ms = setting("SHARDS_ELECTION_MS");
+    snapshot_every = setting("SHARDS_SNAPSHOT_EVERY");
     const struct rguard_host_options options = {.size = sizeof options,
                                                 .loop = loop,
                                                 .dir = argv[1],

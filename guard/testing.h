@@ -21,9 +21,6 @@ int rguard__test_off(const char *name);
 #define RGUARD_TEST_OFF(name) 0
 #endif
 
-/* Returns 1 if the environment variable @variable, a comma-separated list, contains @name. */
-int rguard__env_lists(const char *variable, const char *name);
-
 /* Asserts an invariant of the library's own state, in every build. Bad input never asserts.
  * A failure prints the file, the line and the expression with write(2) and aborts, so signal
  * handlers may use it. */

@@ -482,8 +482,7 @@ static int run(struct program *p, const struct kv_settings *set)
         if (reloads(set)) {
             uv_signal_start(&p->hangup, on_hangup, SIGHUP);
         }
-        const char *stretch = getenv("RGUARD_KV_STRETCH");
-        p->stretch_us = stretch != NULL ? strtoll(stretch, NULL, 10) : 0;
+        p->stretch_us = set->stretch_us;
         uv_prepare_start(&p->turn, on_turn);
         get_ready(p, set);
     }

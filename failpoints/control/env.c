@@ -10,6 +10,8 @@
 
 #ifndef RGUARD_NO_FAILPOINTS
 
+#include <raftguard/words.h>
+
 #include <ctype.h>
 #include <errno.h>
 #include <limits.h>
@@ -21,14 +23,12 @@ static int read_allow(struct rguard_fp_error *err)
 {
     static const char name[] = "RGUARD_FAILPOINTS_ALLOW";
     const char *text = rguard__fp_env(name);
-    if (text == NULL || strcmp(text, "destructive") == 0) {
-        rguard__fp_set_allow(FP_ALLOW_ALL);
-    } else if (strcmp(text, "safe") == 0 || strcmp(text, "none") == 0) {
-        rguard__fp_set_allow(*text == 's' ? FP_ALLOW_SAFE : FP_ALLOW_NONE);
-    } else {
+    const int choice = text != NULL ? rguard__choice(text, "destructive, safe or none") : 0;
+    if (choice < 0) {
         return rguard__fp_error(err, RGUARD_ESPEC, 0, strlen(text),
                                 "%s: expected destructive, safe or none", name);
     }
+    rguard__fp_set_allow(choice == 0 ? FP_ALLOW_ALL : choice == 1 ? FP_ALLOW_SAFE : FP_ALLOW_NONE);
     return 0;
 }
 

@@ -19,6 +19,8 @@
 #include "failpoints/tool/tool.h"
 #include "guard/support/hash.h"
 
+#include <raftguard/words.h>
+
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -105,8 +107,8 @@ static bool option(struct plan *p, const char *name, char *value)
         return fp_tool_number(name, value, MAX_STEPS, &p->steps);
     }
     if (strcmp(name, "--budget") == 0) {
-        p->quorum = strcmp(value, "quorum") == 0;
-        return p->quorum || strcmp(value, "none") == 0;
+        p->quorum = rguard__choice(value, "quorum") == 0;
+        return p->quorum || rguard__choice(value, "none") == 0;
     }
     if (strcmp(name, "--catalog") == 0) {
         p->catalog = value;

@@ -6,6 +6,8 @@
  * decides the exit code. */
 #include "failpoints/tool/tool.h"
 
+#include <raftguard/words.h>
+
 #include <dirent.h>
 #include <errno.h>
 #include <inttypes.h>
@@ -49,12 +51,12 @@ static int is_socket_name(const struct dirent *d)
 
 static bool has_role(const char *path, const char *role)
 {
-    char *list[] = {(char *)(uintptr_t) "list"};
+    char *list[] = {(char *)(uintptr_t)"list"};
     struct fp_buf reply = {0};
     bool has = false;
     if (fp_tool_exchange(path, 1, list, 0, &reply) == CODE_OK) {
         json_object *said = fp_json_parse(path, reply.data);
-        has = strcmp(fp_json_text(said, "role"), role) == 0;
+        has = rguard__choice(role, fp_json_text(said, "role")) == 0;
         json_object_put(said);
     }
     free(reply.data);
@@ -64,18 +66,16 @@ static bool has_role(const char *path, const char *role)
 /* Returns true if @nodes, the argument of -n, selects @node, whose socket is at @path. */
 static bool chosen(const char *nodes, const char *node, size_t len, const char *path)
 {
-    if (strcmp(nodes, "all") == 0) {
+    if (rguard__choice(nodes, "all") == 0) {
         return true;
     }
-    if (strcmp(nodes, "leader") == 0 || strcmp(nodes, "follower") == 0) {
+    if (rguard__choice(nodes, "leader or follower") >= 0) {
         return has_role(path, nodes);
     }
-    for (const char *p = nodes; *p != '\0';) {
-        size_t n = strcspn(p, ",");
-        if (n == len && memcmp(p, node, n) == 0) {
+    for (struct rguard__word name; rguard__next_item(&nodes, ",", &name);) {
+        if (name.len == len && memcmp(name.text, node, len) == 0) {
             return true;
         }
-        p += n + (p[n] == ',');
     }
     return false;
 }
@@ -91,8 +91,8 @@ static int request_nodes(const struct options *o, int argc, char **argv, int64_t
     int rv = CODE_OK;
     bool found = false;
     /* Two nodes can both believe that they lead: an old leader that was paused, and the new one. */
-    bool several = strcmp(o->nodes, "all") == 0 || strcmp(o->nodes, "follower") == 0 ||
-                   strcmp(o->nodes, "leader") == 0 || strchr(o->nodes, ',') != NULL;
+    bool several =
+        rguard__choice(o->nodes, "all, leader or follower") >= 0 || strchr(o->nodes, ',') != NULL;
     for (int i = 0; i < n; i++) {
         char path[sizeof((struct sockaddr_un *)0)->sun_path];
         int len = snprintf(path, sizeof path, "%s/%s", o->dir, names[i]->d_name);

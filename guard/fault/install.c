@@ -7,6 +7,7 @@
 #include "guard/violation/crash.h"
 
 #include <raftguard/crc32c.h>
+#include <raftguard/words.h>
 
 #include <dlfcn.h>
 #include <errno.h>
@@ -57,7 +58,7 @@ static int install(void)
     }
     rguard__trap_installed = true;
     rguard__trap_handler = rguard__trap;
-    set_strict(getauxval(AT_SECURE) == 0 && rguard__env_lists("RGUARD_STRICT", "1"));
+    set_strict(getauxval(AT_SECURE) == 0 && rguard__lists(getenv("RGUARD_STRICT"), "on"));
     if (rguard__can_repair(rguard__previous(SIGSEGV))) {
         rguard__timeout_thread_start();
         rguard__repair_hook_exit();

@@ -6,6 +6,8 @@
  * the address space, and the constructor only does what can wait. */
 #include "guard/heap/heap.h"
 
+#include <raftguard/words.h>
+
 #include <dlfcn.h>
 #include <fcntl.h>
 #include <limits.h>
@@ -182,32 +184,23 @@ static void be_thorough(void)
     }
 }
 
-static bool is_word(const char *text, size_t len, const char *word)
-{
-    return len == strlen(word) && strncasecmp(text, word, len) == 0;
-}
-
 /* A mistyped word ends the process, which would otherwise run with fewer checks than its user
  * believes. */
 static void read_settings(void)
 {
     const char *list = getauxval(AT_SECURE) == 0 ? getenv("RGUARD_HEAP") : NULL;
-    bool verbose = false;
-    for (size_t len; list != NULL && *list != '\0'; list += len + (list[len] != '\0')) {
-        len = strcspn(list, ", ");
-        if (is_word(list, len, "thorough")) {
-            be_thorough();
-        } else if (is_word(list, len, "verbose")) {
-            verbose = true;
-        } else if (len > 0 && !is_word(list, len, "default")) {
-            dprintf(
-                STDERR_FILENO,
-                "raftguard: RGUARD_HEAP: '%.*s' is unknown; there are: default thorough verbose\n",
-                (int)len, list);
+    const char *const choices = "default thorough verbose", *rest = list;
+    for (struct rguard__word word; rguard__next_item(&rest, RGUARD__COMMA_OR_BLANK, &word);) {
+        if (rguard__word_choice(word, choices) < 0) {
+            dprintf(STDERR_FILENO, "raftguard: RGUARD_HEAP: '%.*s' is unknown; there are: %s\n",
+                    (int)word.len, word.text, choices);
             _exit(EX_USAGE);
         }
     }
-    if (verbose) {
+    if (rguard__lists(list, "thorough")) {
+        be_thorough();
+    }
+    if (rguard__lists(list, "verbose")) {
         dprintf(STDERR_FILENO, "raftguard: the guarded heap serves malloc in process %d (%s)\n",
                 (int)getpid(), rguard__heap_settings.thorough ? "thorough" : "default");
     }

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Error texts, the library's version, the report of a failed assertion, and lists in the
- * environment. Every layer uses these. */
+/* Error texts, the library's version, and the report of a failed assertion. Every layer uses
+ * these. */
 #include "guard/support/output.h"
 
 #include <raftguard/error.h>
@@ -62,18 +62,4 @@ void rguard__assert_failed(const char *file, int line, const char *expr)
     const char *const words[] = {"raftguard: assertion failed: ", file, ":", p, ": ", expr, "\n"};
     rguard__output(words, sizeof words / sizeof words[0], true);
     abort();
-}
-
-int rguard__env_lists(const char *variable, const char *name)
-{
-    const char *list = getenv(variable);
-    while (list != NULL && *list != '\0') {
-        size_t n = strcspn(list, ",");
-        if (n == strlen(name) && memcmp(list, name, n) == 0) {
-            return 1;
-        }
-        list += n;
-        list += *list == ',';
-    }
-    return 0;
 }

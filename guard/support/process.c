@@ -46,7 +46,7 @@ static void after_fork(void)
 static void init(void)
 {
     rguard__find_valgrind();
-    rguard__check_forced();
+    rguard__check_environment();
     rguard__pkru_init();
     init_error = rguard__kernel_init();
     if (init_error != 0) {

@@ -193,8 +193,8 @@ uint32_t rguard__backtrace_own(uint64_t *frames, uint32_t cap, uintptr_t pc);
 /* Returns true if RGUARD_FORCE, a comma-separated list in the environment, contains @what. */
 bool rguard__forced(const char *what);
 
-/* Warns on standard error of unknown names in RGUARD_FORCE. */
-void rguard__check_forced(void);
+/* Warns on standard error of unknown values in RGUARD_FORCE, RGUARD_STRICT and RGUARD_FOREIGN. */
+void rguard__check_environment(void);
 
 /* Each bit stands for a detector that a test has turned off with RGUARD_TEST_OFF. */
 enum rguard__off {

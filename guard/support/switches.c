@@ -1,43 +1,24 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Reads two lists from the environment. RGUARD_FORCE makes a kernel facility look absent, so that
+/* Reads switches from the environment. RGUARD_FORCE makes a kernel facility look absent, so that
  * its fallback runs. RGUARD_TEST_OFF turns a detector off, in test builds only (testing.h). */
 #include "guard/support/support.h"
 
-#include <stdio.h>
-#include <stdlib.h>
+#include <raftguard/words.h>
 
-static const char *const forcible[] = {
-    "no-huge-pages", "no-madv-guard", "no-memfd",    "no-pagemap-scan",
-    "no-pkeys",      "no-uffd",       "no-vm-readv", NULL};
+#include <stdlib.h>
 
 bool rguard__forced(const char *what)
 {
-    return rguard__env_lists("RGUARD_FORCE", what);
+    return rguard__lists(getenv("RGUARD_FORCE"), what);
 }
 
-/* Warns if @name is unknown, so that a typo does not pass for a test of the fallback. */
-static void check_name(const char *name)
+void rguard__check_environment(void)
 {
-    for (size_t i = 0; forcible[i] != NULL; i++) {
-        if (strcmp(name, forcible[i]) == 0) {
-            return;
-        }
-    }
-    fprintf(stderr, "raftguard: RGUARD_FORCE: '%s' is unknown and ignored; there are:", name);
-    for (size_t i = 0; forcible[i] != NULL; i++) {
-        fprintf(stderr, " %s", forcible[i]);
-    }
-    fprintf(stderr, "\n");
-}
-
-void rguard__check_forced(void)
-{
-    const char *env = getenv("RGUARD_FORCE");
-    char list[256], *save = NULL;
-    snprintf(list, sizeof list, "%s", env != NULL ? env : "");
-    for (char *name = strtok_r(list, ",", &save); name != NULL; name = strtok_r(NULL, ",", &save)) {
-        check_name(name);
-    }
+    rguard__warn_of_unknown("RGUARD_FORCE",
+                            "no-huge-pages no-madv-guard no-memfd no-pagemap-scan no-pkeys no-uffd "
+                            "no-vm-readv none");
+    rguard__warn_of_unknown("RGUARD_STRICT", "on off");
+    rguard__warn_of_unknown("RGUARD_FOREIGN", "report abort");
 }
 
 #ifdef RGUARD_TESTING

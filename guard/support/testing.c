@@ -8,6 +8,7 @@
  *
  * The second and third are for `make mutants`, and are read once, when the process starts. */
 #include <raftguard/testing.h>
+#include <raftguard/words.h>
 
 #ifdef RGUARD_TESTING
 #include <fcntl.h>
@@ -38,7 +39,7 @@ int rguard__test_off(const char *name)
         return is_mutant;
     }
     check_list();
-    return is_mutant || rguard__env_lists("RGUARD_TEST_OFF", name);
+    return is_mutant || rguard__lists(getenv("RGUARD_TEST_OFF"), name);
 }
 
 /* Reports an unknown switch and ends the process. A test that expects its child to fail would take
@@ -79,12 +80,9 @@ static size_t find(const char *name, size_t len)
 
 static void check_list(void)
 {
-    for (const char *list = getenv("RGUARD_TEST_OFF"); list != NULL && *list != '\0';) {
-        const size_t len = strcspn(list, ",");
-        if (len > 0) {
-            (void)find(list, len);
-        }
-        list += len + (list[len] == ',');
+    const char *list = getenv("RGUARD_TEST_OFF");
+    for (struct rguard__word name; rguard__next_item(&list, RGUARD__COMMA_OR_BLANK, &name);) {
+        (void)find(name.text, name.len);
     }
 }
 

@@ -18,6 +18,8 @@
 
 #include "guard/support/output.h"
 
+#include <raftguard/words.h>
+
 #include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -427,8 +429,7 @@ void rguard_foreign_call(const char *what, const void *pc)
         line, sizeof line, "raftguard: %s() in a window, called at 0x%llx, term %llu index %llu\n",
         v.what, (unsigned long long)v.pc, (unsigned long long)v.term, (unsigned long long)v.index);
     rguard__output((const char *[]){line}, 1, false);
-    const char *policy = getenv("RGUARD_FOREIGN");
-    if (policy != NULL && strcmp(policy, "abort") == 0) {
+    if (rguard__lists(getenv("RGUARD_FOREIGN"), "abort")) {
         abort();
     }
     rguard__leave();

@@ -22,6 +22,7 @@
 #include <raftguard/data_dir.h>
 #include <raftguard/failpoint.h>
 #include <raftguard/testing.h>
+#include <raftguard/words.h>
 
 #include <ctype.h>
 #include <dirent.h>
@@ -684,13 +685,13 @@ void rguard__bundles_tick(rguard_replica *rep)
 
 static int take_bound(struct rguard_bundles *all, char *errmsg, size_t cap)
 {
-    const char *text = secure_getenv("RGUARD_BUNDLE_MIB");
-    char *end = NULL;
+    const struct rguard__word given = rguard__word(secure_getenv("RGUARD_BUNDLE_MIB"));
+    uint64_t mib = given.len == 0 ? DEFAULT_MIB : 0;
     struct rlimit limit;
-    const uint64_t mib = text != NULL ? strtoull(text, &end, 10) : DEFAULT_MIB;
-    if (text != NULL && (!isdigit((unsigned char)text[0]) || *end != '\0' || mib > UINT32_MAX)) {
+    if (given.len > 0 && rguard__word_choice(given, "none") < 0 &&
+        !rguard__word_number(given, UINT32_MAX, &mib)) {
         return rguard__fail(errmsg, cap, -EINVAL, "RGUARD_BUNDLE_MIB=%s: not a number of MiB",
-                            text);
+                            given.text);
     }
     /* A write beyond the limit on the size of files would end the process. */
     all->most_bytes =

@@ -4,6 +4,8 @@
 #include "raftlog/multiraft/admit.h"
 #include "raftlog/replica/replica.h"
 
+#include <raftguard/words.h>
+
 #include <errno.h>
 #include <limits.h>
 #include <stdlib.h>
@@ -132,25 +134,21 @@ static int check_options(const struct rguard_replica_options *o, char *errmsg, s
 /* Replaces o->on_repeat by the mode that is in effect. */
 static int settle_on_repeat(struct rguard_replica_options *o, char *errmsg, size_t cap)
 {
-    static const char *const names[] = {[RGUARD_REPEAT_STOP] = "stop",
-                                        [RGUARD_REPEAT_TOLERATE] = "tolerate",
-                                        [RGUARD_REPEAT_REJECT] = "reject"};
+    static const char modes[] = "stop, tolerate or reject"; /* as in enum rguard_on_repeat */
     const char *given = secure_getenv("RGUARD_ON_REPEAT");
-    if (given == NULL || given[0] == '\0') {
+    if (rguard__word(given).len == 0) {
         const uint64_t usual =
             rguard__heap(NULL) != NULL ? RGUARD_REPEAT_TOLERATE : RGUARD_REPEAT_STOP;
         o->on_repeat = o->on_repeat != RGUARD_REPEAT_DEFAULT ? o->on_repeat : usual;
         return 0;
     }
-    for (uint64_t mode = RGUARD_REPEAT_STOP; mode <= RGUARD_REPEAT_REJECT; mode++) {
-        if (strcasecmp(given, names[mode]) == 0) {
-            o->on_repeat = mode;
-            return 0;
-        }
+    const int mode = rguard__choice(given, modes);
+    if (mode < 0) {
+        return rguard__fail(errmsg, cap, -EINVAL, "RGUARD_ON_REPEAT is \"%.40s\", and must be %s",
+                            given, modes);
     }
-    return rguard__fail(errmsg, cap, -EINVAL,
-                        "RGUARD_ON_REPEAT is \"%.40s\", and must be stop, tolerate or reject",
-                        given);
+    o->on_repeat = RGUARD_REPEAT_STOP + (uint64_t)mode;
+    return 0;
 }
 
 static void copy_options(rguard_replica *rep, const struct rguard_replica_options *o)

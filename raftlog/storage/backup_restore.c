@@ -20,6 +20,7 @@
 #include <raftguard/data_dir.h>
 #include <raftguard/failpoint.h>
 #include <raftguard/testing.h>
+#include <raftguard/words.h>
 
 #include <errno.h>
 #include <fcntl.h>
@@ -325,16 +326,8 @@ int rguard__backup_restore(const char *file, const struct rguard_restore *to,
  *
  *     list = id "=" address { "," id "=" address }
  *
- * No name is looked up, because the machines may not exist yet. */
-
-/* Returns the id that @item begins with, or 0 if it has none. */
-static uint64_t id_of(const char *item)
-{
-    char *end;
-    errno = 0;
-    uint64_t id = strtoull(item, &end, 10);
-    return item[0] >= '0' && item[0] <= '9' && *end == '=' && errno == 0 ? id : 0;
-}
+ * Blanks around an id or an address do not matter. No name is looked up, because the machines may
+ * not exist yet. */
 
 static bool is_address(const char *text)
 {
@@ -345,16 +338,18 @@ static bool is_address(const char *text)
 size_t rguard__peers_parse(char *list, struct rguard_peer peers[RGUARD_MAX_MEMBERS])
 {
     size_t n = 0;
-    for (char *item; (item = strsep(&list, ",")) != NULL; n++) {
-        uint64_t id = id_of(item);
-        if (id == 0 || n == RGUARD_MAX_MEMBERS) {
+    for (char *address; (address = strsep(&list, ",")) != NULL;) {
+        const struct rguard__word name = rguard__word(strsep(&address, "="));
+        uint64_t id = 0;
+        if (address == NULL || !rguard__word_number(name, UINT64_MAX, &id) || id == 0 ||
+            n == RGUARD_MAX_MEMBERS) {
             return 0;
         }
-        char *address = strchr(item, '=') + 1;
+        address = rguard__trim(address);
         if (strncmp(address, "localhost:", 10) == 0) {
             memcpy(address, "127.0.0.1:", 10); /* rguard-kv spells localhost this way too. */
         }
-        peers[n] = (struct rguard_peer){id, address};
+        peers[n++] = (struct rguard_peer){id, address};
     }
     return n;
 }

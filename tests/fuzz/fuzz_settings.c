@@ -1,10 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* What an operator writes for the channel: the same bytes as a key file, as an address, and as
- * the names in a certificate. */
+/* What an operator writes for the channel: the same bytes as a key file, as an address, as
+ * the names in a certificate, and as a list of words. */
 #include "fuzz.h"
 
 #include "raftlog/net/tls.h"
 #include "raftlog/util/address.h"
+
+#include <raftguard/words.h>
 
 #include <openssl/x509v3.h>
 #include <string.h>
@@ -42,6 +44,21 @@ static void check_names(const uint8_t *data, size_t size)
     X509_free(reversed);
 }
 
+static void check_words(char *text)
+{
+    const char *list = text, *end = text + strlen(text);
+    for (struct rguard__word item; rguard__next_item(&list, ",", &item);) {
+        uint64_t n = 0;
+        RGUARD_ASSERT(item.len > 0 && item.text >= text && item.text + item.len <= list &&
+                      list <= end);
+        RGUARD_ASSERT(rguard__word_choice(item, "on, off or none") < 3);
+        RGUARD_ASSERT(!rguard__word_number(item, UINT32_MAX, &n) ||
+                      n == strtoull(item.text, NULL, 10));
+    }
+    const size_t len = rguard__word(text).len;
+    RGUARD_ASSERT(strlen(rguard__trim(text)) == len);
+}
+
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     struct rguard_keys keys;
@@ -54,6 +71,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     if (rguard__address_parse(text, &endpoints) == 0) {
         RGUARD_ASSERT(strlen(text) < RGUARD_MAX_ADDRESS && endpoints.n <= 1);
     }
+    check_words(text);
     free(text);
     check_names(data, size);
     return 0;

@@ -272,7 +272,8 @@ static const char tiny[] =
 
 static const char library[] =
     "failpoints/language/*.c failpoints/sites/*.c failpoints/control/*.c "
-    "$(find guard -name error.c -o -name json.c -o -name output.c -o -name trace.c)";
+    "$(find guard -name error.c -o -name json.c -o -name output.c -o -name trace.c "
+    "-o -name words.c)";
 
 static const char flags[] =
     "-std=c11 -D_GNU_SOURCE -pthread -iquote . -Ibuild/include -Wall -Wextra -Wpedantic -Werror";

@@ -4,8 +4,9 @@
  * Invariant: a caller who names a back end gets that one or its error, never another. */
 #include "wal/disk/posix.h"
 
+#include <raftguard/words.h>
+
 #include <errno.h>
-#include <string.h>
 #include <unistd.h>
 
 /* Falls back to the thread back end whatever the error of io_uring was. If the directory itself is
@@ -28,13 +29,16 @@ static int open_backend(const char *dir, const char *backend, struct rguard_disk
     if (backend == NULL) {
         return open_any(dir, out);
     }
-    if (strcmp(backend, "uring") == 0) {
-        return rguard__disk_uring_open(dir, out);
+    switch (rguard__choice(backend, "uring, thread or sync")) {
+        case 0:
+            return rguard__disk_uring_open(dir, out);
+        case 1:
+            return rguard__disk_thread_open(dir, out);
+        case 2:
+            return rguard__disk_sync_open(dir, out);
+        default:
+            return -EINVAL;
     }
-    if (strcmp(backend, "thread") == 0) {
-        return rguard__disk_thread_open(dir, out);
-    }
-    return strcmp(backend, "sync") == 0 ? rguard__disk_sync_open(dir, out) : -EINVAL;
 }
 
 /* Closed standard streams are occupied during the open, so that neither the directory, the ring nor

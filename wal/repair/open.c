@@ -9,6 +9,7 @@
 #include "failpoints/control/env.h"
 
 #include <raftguard/data_dir.h>
+#include <raftguard/words.h>
 
 #include <errno.h>
 #include <stdio.h>
@@ -104,7 +105,7 @@ int rguard_wal_open(const char *dir, const struct rguard_wal_options *options, r
         return rc;
     }
     bool from_env = o.backend == NULL;
-    if (from_env) {
+    if (from_env && rguard__word(getenv("RGUARD_WAL_BACKEND")).len > 0) {
         o.backend = getenv("RGUARD_WAL_BACKEND");
     }
     rc = rguard__disk_open(dir, o.backend, &disk);

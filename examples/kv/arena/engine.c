@@ -22,6 +22,7 @@
 #include <raftguard/failpoint.h>
 #include <raftguard/raftlog.h>
 #include <raftguard/testing.h>
+#include <raftguard/words.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/resource.h>
@@ -64,16 +65,9 @@ static int make_store(struct kv_engine *e);
 
 unsigned kv_detect_parse(const char *list)
 {
-    static const char *const names[] = {"quarantine", "audit", "seal"};
-    unsigned bits = 0;
-    while (list != NULL && *list != '\0') {
-        size_t n = strcspn(list, ",");
-        for (unsigned i = 0; i < 3; i++) {
-            bits |= strlen(names[i]) == n && memcmp(names[i], list, n) == 0 ? 1u << i : 0;
-        }
-        list += n + (list[n] == ',');
-    }
-    return bits;
+    return (rguard__lists(list, "quarantine on") ? KV_DETECT_QUARANTINE : 0) |
+           (rguard__lists(list, "audit on") ? KV_DETECT_AUDIT : 0) |
+           (rguard__lists(list, "seal on") ? KV_DETECT_SEAL : 0);
 }
 
 /* Unseals both arenas if @begin, or seals them again, around writes outside a window: set-up and

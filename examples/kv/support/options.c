@@ -5,6 +5,8 @@
 
 #include "options.h"
 
+#include <raftguard/words.h>
+
 #include <getopt.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -147,14 +149,17 @@ static const char *parse_peers(const char *text, struct kv_settings *set)
     for (char *one = strtok_r(copy, ",", &save); one != NULL; one = strtok_r(NULL, ",", &save)) {
         char address[KV_ADDRESS_CAP], *equals = strchr(one, '=');
         uint64_t id = 0;
+        if (rguard__word(one).len == 0) {
+            continue;
+        }
         if (equals == NULL) {
             return "expected ID=HOST:PORT,ID=HOST:PORT,...";
         }
         *equals = '\0';
-        if (!kv_number(one, 1, UINT64_MAX, &id)) {
+        if (!kv_number(rguard__trim(one), 1, UINT64_MAX, &id)) {
             return "an id is a number from 1 on";
         }
-        if (!kv_address(equals + 1, address)) {
+        if (!kv_address(rguard__trim(equals + 1), address)) {
             return "an address is " KV_NO_ADDRESS;
         }
         bool known = false;
@@ -176,7 +181,7 @@ static const char *parse_peers(const char *text, struct kv_settings *set)
         set->peers[set->n_peers] = (struct rguard_peer){id, set->peer_address[set->n_peers]};
         set->n_peers++;
     }
-    return text[strspn(text, ",")] != '\0' ? NULL : "no nodes";
+    return text[strspn(text, RGUARD__COMMA_OR_BLANK)] != '\0' ? NULL : "no nodes";
 }
 
 static const char *own_address(const struct kv_settings *set)
@@ -208,11 +213,19 @@ static int check_protection(const struct kv_settings *set)
     return -1;
 }
 
-/* Returns whether the engine's author has asked for every bug to stop the node. */
-static bool is_strict(void)
+/* Earlier releases ran with any value in these variables, so a wrong one gets only a warning. */
+static void read_environment(struct kv_settings *set)
 {
-    const char *strict = getenv("RGUARD_STRICT");
-    return strict != NULL && strcmp(strict, "1") == 0;
+    const struct rguard__word stretch = rguard__word(getenv("RGUARD_KV_STRETCH"));
+    uint64_t us = 0;
+    if (stretch.len > 0 && rguard__word_choice(stretch, "off") < 0 &&
+        !rguard__word_number(stretch, INT64_MAX, &us)) {
+        fprintf(stderr,
+                "rguard-kv: RGUARD_KV_STRETCH: '%s' is no number of microseconds, and ignored\n",
+                stretch.text);
+    }
+    set->stretch_us = (int64_t)us;
+    rguard__warn_of_unknown("RGUARD_KV_DETECT", "quarantine audit seal on off");
 }
 
 /* Checks that the options fit together, and fills in what follows from them. Returns -1 or an exit
@@ -254,7 +267,8 @@ static int check_settings(struct kv_settings *set)
         return kv_complain(EXIT_USAGE, "--raft bare", "has no --on-repeat");
     }
     if (set->on_repeat == RGUARD_REPEAT_DEFAULT) {
-        set->on_repeat = is_strict() ? RGUARD_REPEAT_STOP : RGUARD_REPEAT_TOLERATE;
+        const bool strict = rguard__lists(getenv("RGUARD_STRICT"), "on");
+        set->on_repeat = strict ? RGUARD_REPEAT_STOP : RGUARD_REPEAT_TOLERATE;
     }
     if (set->lmdb && (set->bare || set->unguarded)) {
         return kv_complain(EXIT_USAGE, "--engine lmdb", "has no --raft bare or --guards off");
@@ -276,13 +290,31 @@ static const char *take_path(const char *arg, const char **out)
     return arg[0] != '\0' ? NULL : "empty";
 }
 
+/* Sets *@out to whether @arg is the choice at @position among @choices. */
+static const char *take_choice(const char *arg, const char *choices, int position, bool *out)
+{
+    const int choice = rguard__choice(arg, choices);
+    *out = choice == position;
+    return choice >= 0 ? NULL : choices;
+}
+
 static const char *take_on_repeat(const char *arg, int *out)
 {
-    *out = strcmp(arg, "stop") == 0       ? RGUARD_REPEAT_STOP
-           : strcmp(arg, "tolerate") == 0 ? RGUARD_REPEAT_TOLERATE
-           : strcmp(arg, "reject") == 0   ? RGUARD_REPEAT_REJECT
-                                          : RGUARD_REPEAT_DEFAULT;
-    return *out != RGUARD_REPEAT_DEFAULT ? NULL : "stop, tolerate or reject";
+    static const char modes[] = "stop, tolerate or reject"; /* as in enum rguard_on_repeat */
+    const int mode = rguard__choice(arg, modes);
+    *out = RGUARD_REPEAT_STOP + mode;
+    return mode >= 0 ? NULL : modes;
+}
+
+/* The number comes first, because "1" has always meant one millisecond here. */
+static const char *take_watch(const char *arg, struct kv_settings *set)
+{
+    set->unwatched = false;
+    set->stall_ms = 0;
+    return to_unsigned(arg, 600000, &set->stall_ms) ||
+                   take_choice(arg, "on or off", 1, &set->unwatched) == NULL
+               ? NULL
+               : "on, off, or 1 to 600000 ms";
 }
 
 static const char *take_network_option(struct kv_settings *set, int c, const char *arg)
@@ -298,8 +330,7 @@ static const char *take_network_option(struct kv_settings *set, int c, const cha
         case 'p':
             return parse_peers(arg, set);
         case 'f':
-            set->never_bootstrap = strcmp(arg, "never") == 0;
-            return set->never_bootstrap || strcmp(arg, "auto") == 0 ? NULL : "auto or never";
+            return take_choice(arg, "auto or never", 1, &set->never_bootstrap);
         case 'a':
             return take_address(arg, set->address);
         case 'j':
@@ -321,8 +352,7 @@ static const char *take_network_option(struct kv_settings *set, int c, const cha
         case 'u':
             return take_path(arg, &set->users);
         default:
-            set->exit_when_removed = strcmp(arg, "exit") == 0;
-            return set->exit_when_removed || strcmp(arg, "wait") == 0 ? NULL : "wait or exit";
+            return take_choice(arg, "wait or exit", 1, &set->exit_when_removed);
     }
 }
 
@@ -335,8 +365,7 @@ static const char *take_option(struct kv_settings *set, int c, const char *arg)
         case 'd':
             return take_path(arg, &set->dir);
         case 'e':
-            set->lmdb = strcmp(arg, "lmdb") == 0;
-            return set->lmdb || strcmp(arg, "arena") == 0 ? NULL : "arena or lmdb";
+            return take_choice(arg, "arena or lmdb", 1, &set->lmdb);
         case 'E':
             return to_unsigned(arg, 600000, &set->election_ms) ? NULL : "not 1 to 600000 ms";
         case 'H':
@@ -344,33 +373,23 @@ static const char *take_option(struct kv_settings *set, int c, const char *arg)
         case 's':
             return to_unsigned(arg, 1u << 30, &set->snapshot_threshold) ? NULL : "not a number";
         case 'W':
-            set->unwatched = strcmp(arg, "off") == 0;
-            set->stall_ms = 0;
-            return set->unwatched || strcmp(arg, "on") == 0 ||
-                           to_unsigned(arg, 600000, &set->stall_ms)
-                       ? NULL
-                       : "on, off, or 1 to 600000 ms";
+            return take_watch(arg, set);
         case 'g':
             return to_unsigned(arg, 1u << 30, &set->digest_every) ? NULL : "not a number";
         case 'I':
             return kv_number(arg, 0, 1u << 30, &set->image_every) ? NULL : "not a number";
         case 'o':
-            set->no_notice = strcmp(arg, "timeout") == 0;
-            return set->no_notice || strcmp(arg, "gasp") == 0 ? NULL : "gasp or timeout";
+            return take_choice(arg, "gasp or timeout", 1, &set->no_notice);
         case 'R':
             return take_on_repeat(arg, &set->on_repeat);
         case 'Y':
-            set->no_repair = strcmp(arg, "off") == 0;
-            return set->no_repair || strcmp(arg, "auto") == 0 ? NULL : "auto or off";
+            return take_choice(arg, "auto or off", 1, &set->no_repair);
         case 'y':
-            set->torn_waits = strcmp(arg, "wait") == 0;
-            return set->torn_waits || strcmp(arg, "vote") == 0 ? NULL : "vote or wait";
+            return take_choice(arg, "vote or wait", 1, &set->torn_waits);
         case 'G':
-            set->unguarded = strcmp(arg, "off") == 0;
-            return set->unguarded || strcmp(arg, "on") == 0 ? NULL : "on or off";
+            return take_choice(arg, "on or off", 1, &set->unguarded);
         case 'r':
-            set->bare = strcmp(arg, "bare") == 0;
-            return set->bare || strcmp(arg, "guarded") == 0 ? NULL : "guarded or bare";
+            return take_choice(arg, "guarded or bare", 1, &set->bare);
         case 'M':
             return take_address(arg, set->metrics);
         case 'V':
@@ -411,5 +430,6 @@ int kv_options_parse(int argc, char **argv, struct kv_settings *set)
     if (optind < argc) {
         return kv_complain(EXIT_USAGE, argv[optind], "unexpected argument");
     }
+    read_environment(set);
     return check_settings(set);
 }

@@ -10,6 +10,8 @@
 
 #include "address.h"
 
+#include <raftguard/words.h>
+
 #include <ctype.h>
 #include <errno.h>
 #include <openssl/evp.h>
@@ -163,7 +165,7 @@ const char *kv_user_init(struct kv_user *user, const char *name, const char *rig
         return "a name has 1 to 64 letters, digits and . _ - @";
     }
     for (enum kv_right r = KV_MAY_READ; r <= KV_MAY_OPERATE; r++) {
-        if (strcmp(right, kv_right_name(r)) == 0) {
+        if (rguard__choice(right, kv_right_name(r)) == 0) {
             *user = (struct kv_user){.right = r, .rounds = KV_ROUNDS};
             memcpy(user->name, name, len);
             return NULL;

@@ -6,6 +6,8 @@
 #include "examples/kv/support/options.h"
 #include "tools.h"
 
+#include <raftguard/words.h>
+
 #include <errno.h>
 #include <getopt.h>
 #include <inttypes.h>
@@ -135,7 +137,7 @@ static int prepare(struct arguments *w, struct kv_admin *e)
         return kv_complain(EXIT_USAGE, "--timeout", "not 1 to 86400 seconds");
     }
     while (w->at != NULL) {
-        if (kv_admin_add_node(e, strsep(&w->at, ",")) < 0) {
+        if (kv_admin_add_node(e, rguard__trim(strsep(&w->at, ","))) < 0) {
             return kv_complain(EXIT_USAGE, "--at", KV_NO_ADDRESS);
         }
     }

@@ -2,6 +2,7 @@
 /* The table of all faults, and the scripts that inject them. */
 #include <raftguard/raftlog.h>
 #include <raftguard/testing.h>
+#include <raftguard/words.h>
 #include <signal.h>
 #include <stdio.h>
 #include <string.h>
@@ -165,15 +166,10 @@ const struct cv_fault cv_faults[] = {
     {0},
 };
 
-static bool same(const char *a, const char *b, size_t len)
-{
-    return strlen(a) == len && memcmp(a, b, len) == 0;
-}
-
 const struct cv_fault *cv_fault_find(const char *name, size_t len)
 {
     for (const struct cv_fault *f = cv_faults; f->name != NULL; f++) {
-        if (same(f->name, name, len)) {
+        if (rguard__word_choice((struct rguard__word){name, len}, f->name) == 0) {
             return f;
         }
     }

@@ -5,6 +5,7 @@
 #include <inttypes.h>
 #include <limits.h>
 #include <raftguard/version.h>
+#include <raftguard/words.h>
 #include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -95,21 +96,31 @@ static void list_json(FILE *to)
     cv_text_free(&t);
 }
 
+/* Takes the next item of *@list, even an empty one, and sets *@list to NULL after the last. */
+static struct rguard__word take_item(const char **list)
+{
+    const char *comma = strchr(*list, ',');
+    const struct rguard__word item = rguard__trimmed(*list, strcspn(*list, ","));
+    *list = comma != NULL ? comma + 1 : NULL;
+    return item;
+}
+
 static void parse_faults(struct cv_options *o, const char *text)
 {
     o->n_faults = 0;
-    o->all_faults = strcmp(text, "all") == 0;
+    o->all_faults = rguard__choice(text, "all") == 0;
     if (o->all_faults) {
         for (const struct cv_fault *f = cv_faults; f->name != NULL; f++) {
             o->faults[o->n_faults++] = f;
         }
         return;
     }
-    for (const char *p = text;; p++) {
-        size_t len = strcspn(p, ",");
-        const struct cv_fault *f = cv_fault_find(p, len);
+    while (text != NULL) {
+        const struct rguard__word name = take_item(&text);
+        const struct cv_fault *f = cv_fault_find(name.text, name.len);
         if (f == NULL || o->n_faults == sizeof o->faults / sizeof *o->faults) {
-            fprintf(stderr, "rguard-converge: --fault: '%.*s' is no fault; known:\n", (int)len, p);
+            fprintf(stderr, "rguard-converge: --fault: '%.*s' is no fault; known:\n", (int)name.len,
+                    name.text);
             list_faults(stderr);
             exit(EX_USAGE);
         }
@@ -119,10 +130,6 @@ static void parse_faults(struct cv_options *o, const char *text)
             }
         }
         o->faults[o->n_faults++] = f;
-        p += len;
-        if (*p == '\0') {
-            return;
-        }
     }
 }
 
@@ -139,42 +146,40 @@ static uint64_t parse_number(const char *option, const char *text, int base, uin
     return v;
 }
 
-static bool one_of(const char *option, const char *text, const char *a, const char *b)
+/* Returns the position of @word among @choices, or ends the program. */
+static int one_of(const char *option, struct rguard__word word, const char *choices)
 {
-    if (strcmp(text, a) != 0 && strcmp(text, b) != 0) {
-        usage_error("--%s: '%s' is neither %s nor %s", option, text, a, b);
+    const int position = rguard__word_choice(word, choices);
+    if (position < 0) {
+        usage_error("--%s: '%.*s' is none of %s", option, (int)word.len, word.text, choices);
     }
-    return strcmp(text, b) == 0;
+    return position;
 }
 
 static void parse_role(struct cv_options *o, const char *text)
 {
-    bool both = strcmp(text, "both") == 0;
-    o->roles[CV_LEADER] = both || strcmp(text, "leader") == 0;
-    o->roles[CV_FOLLOWER] = both || strcmp(text, "follower") == 0;
-    if (!o->roles[CV_LEADER] && !o->roles[CV_FOLLOWER]) {
-        usage_error("--role: '%s' is none of leader, follower, both", text);
-    }
+    const int role = one_of("role", rguard__word(text), "leader, follower, both");
+    o->roles[CV_LEADER] = role != 1;
+    o->roles[CV_FOLLOWER] = role != 0;
 }
 
 static void parse_baseline(struct cv_options *o, const char *text)
 {
-    bool all = strcmp(text, "all") == 0;
-    o->baseline_libraft = all || strcmp(text, "libraft") == 0;
-    o->baseline_etcd = all || strcmp(text, "etcd") == 0;
-    if (!o->baseline_libraft && !o->baseline_etcd && strcmp(text, "none") != 0) {
-        usage_error("--baseline: '%s' is none of none, libraft, etcd, all", text);
-    }
+    const int bits = one_of("baseline", rguard__word(text), "none, libraft, etcd, all");
+    o->baseline_libraft = (bits & 1) != 0;
+    o->baseline_etcd = (bits & 2) != 0;
 }
 
 static unsigned parse_duration(const char *text)
 {
     char *unit;
     unsigned long n = strtoul(text, &unit, 10);
-    if (n == 0 || n > 100000 || strlen(unit) != 1 || strchr("smh", *unit) == NULL) {
+    if (n == 0 || n > 100000 || strlen(unit) != 1 || strchr("smhSMH", *unit) == NULL) {
         usage_error("--soak: '%s' is no duration such as 90s, 30m or 2h", text);
     }
-    return (unsigned)n * (*unit == 'h' ? 3600 : *unit == 'm' ? 60 : 1);
+    return (unsigned)n * (strchr("hH", *unit) != NULL   ? 3600
+                          : strchr("mM", *unit) != NULL ? 60
+                                                        : 1);
 }
 
 /* Makes the path absolute, because the nodes run in another directory. */
@@ -187,27 +192,16 @@ static void parse_key_file(struct cv_options *o, const char *text)
     }
 }
 
-static bool is_word(const char *text, size_t len, const char *word)
-{
-    return strlen(word) == len && memcmp(text, word, len) == 0;
-}
-
 static void parse_engine(struct cv_options *o, const char *text)
 {
     o->engines[CV_ARENA] = o->engines[CV_LMDB] = o->engines[CV_SQLITE] = false;
-    for (const char *p = text; p != NULL; p = p[0] == ',' ? p + 1 : NULL) {
-        const size_t len = strcspn(p, ",");
-        const bool both = is_word(p, len, "both"), arena = both || is_word(p, len, "arena"),
-                   lmdb = both || is_word(p, len, "lmdb"), sqlite = is_word(p, len, "sqlite");
-        if (!arena && !lmdb && !sqlite) {
-            usage_error("--engine: '%.*s' is none of sqlite, arena, lmdb, both", (int)len, p);
-        }
-        o->engines[CV_ARENA] |= arena;
-        o->engines[CV_LMDB] |= lmdb;
-        o->engines[CV_SQLITE] |= sqlite;
-        p += len;
-    }
     o->engine = text;
+    while (text != NULL) {
+        const int engine = one_of("engine", take_item(&text), "sqlite, arena, lmdb, both");
+        o->engines[CV_SQLITE] |= engine == 0;
+        o->engines[CV_ARENA] |= engine == 1 || engine == 3;
+        o->engines[CV_LMDB] |= engine == 2 || engine == 3;
+    }
 }
 
 static void parse_node(struct cv_options *o, const char *text)
@@ -262,7 +256,7 @@ static void parse_one(struct cv_options *o, int which, const char *arg)
             parse_baseline(o, arg);
             break;
         case 'h':
-            o->timeout_handover = one_of("handover", arg, "gasp", "timeout");
+            o->timeout_handover = one_of("handover", rguard__word(arg), "gasp, timeout") == 1;
             break;
         case 'K':
             parse_key_file(o, arg);

@@ -5,6 +5,7 @@
 #include <errno.h>
 #include <raftguard/failpoint.h>
 #include <raftguard/trace.h>
+#include <raftguard/words.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -45,19 +46,10 @@ static unsigned number(const char *flag, const char *text)
 /* Returns true if @text is the word @yes, and false if it is @no. */
 static bool choice(const char *flag, const char *text, const char *no, const char *yes)
 {
-    if (strcasecmp(text, no) != 0 && strcasecmp(text, yes) != 0) {
+    if (rguard__choice(text, no) < 0 && rguard__choice(text, yes) < 0) {
         errx(EX_USAGE, "%s: '%s' is neither %s nor %s", flag, text, no, yes);
     }
-    return strcasecmp(text, yes) == 0;
-}
-
-static char *trim(char *text)
-{
-    text += strspn(text, " \t");
-    for (size_t n = strlen(text); n > 0 && strchr(" \t", text[n - 1]) != NULL; n--) {
-        text[n - 1] = '\0';
-    }
-    return text;
+    return rguard__choice(text, yes) == 0;
 }
 
 /* Reads "1=HOST:PORT,...". It cuts up a copy, so that the command line stays as ps shows it. */
@@ -74,7 +66,8 @@ static void take_peers(struct rguard_replica_options *o, const char *text)
         if (address == NULL || o->n_peers == RGUARD_MAX_MEMBERS) {
             errx(EX_USAGE, "--peers: expected ID=HOST:PORT, for at most 16 nodes");
         }
-        peers[o->n_peers] = (struct rguard_peer){number("--peers", trim(id)), trim(address)};
+        peers[o->n_peers] =
+            (struct rguard_peer){number("--peers", rguard__trim(id)), rguard__trim(address)};
     }
     o->peers = peers;
 }
