@@ -121,7 +121,7 @@ static void on_answer(void *user, int status, void *result, uint64_t index)
     t.answered = true;
     t.status = status;
     t.index = index;
-    if (user != NULL && status == 0) {
+    if (user != NULL && result != NULL && status == 0) {
         memcpy(user, result, sizeof t.client);
     }
 }

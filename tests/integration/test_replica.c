@@ -429,7 +429,8 @@ static void damage_log(struct cluster *c, long at, size_t n)
     assert_non_null(f);
     assert_int_equal(fseek(f, at, SEEK_SET), 0);
     assert_int_equal(fwrite(zeros, 1, n, f), n);
-    assert_int_equal(fclose(f), 0);
+    const int closed = fclose(f);
+    assert_int_equal(closed, 0);
 }
 
 static int try_open(struct cluster *c, char *err, size_t cap)

@@ -75,6 +75,9 @@ static void models_examples_mean_the_same(void **state)
 {
     (void)state;
     struct fp_spec *spec = malloc(sizeof *spec);
+    if (spec == NULL) {
+        abort();
+    }
     for (size_t i = 0; i < sizeof sames / sizeof *sames; i++) {
         struct fp_buf out = {0};
         struct rguard_fp_error err = {0, 0, ""};

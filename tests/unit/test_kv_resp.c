@@ -155,7 +155,7 @@ static void test_announced_lengths_cost_nothing(void **state)
 static void pass_over(unsigned argc, size_t len)
 {
     static const char zeros[50000];
-    char head[32];
+    char head[32] = "";
     struct resp_parser p;
     struct resp_request r;
     resp_init(&p);

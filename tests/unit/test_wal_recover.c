@@ -300,6 +300,9 @@ static void stale_bytes_are_no_records(void **state)
 {
     struct fixture *f = *state;
     uint8_t *stale = aligned_alloc(4096, 65536);
+    if (stale == NULL) {
+        abort();
+    }
     fresh(f, KILLED);
     size_t len = stale_batch(f->dir, stale);
     patch(f->dir, FIRST_SEGMENT, batch_at[5], stale, len);

@@ -114,7 +114,7 @@ static bool index_follows(MDB_cursor *index, MDB_cursor_op op, const struct name
     unsigned char buffer[2][NAME_BYTES];
     MDB_val key = op == MDB_SET_RANGE ? index_key(from, buffer[0]) : (MDB_val){0}, sum;
     const int rc = mdb_cursor_get(index, &key, &sum, op);
-    if (rc != 0 || record == NULL) {
+    if (rc != 0 || name == NULL || record == NULL) {
         return rc == MDB_NOTFOUND && record == NULL;
     }
     const MDB_val wanted = index_key(name, buffer[1]);

@@ -46,7 +46,7 @@ static unsigned choose_victim(const struct cv_trial *t, int role, uint64_t *rng)
 static void warm_up(struct cv_supervisor *s, bool first, uint64_t *rng)
 {
     const struct cv_cluster *c = s->cluster;
-    unsigned ports[CV_MAX_NODES];
+    unsigned ports[CV_MAX_NODES] = {0};
     for (unsigned i = 0; i < c->n; i++) {
         ports[i] = c->nodes[i].port;
     }
