@@ -31,7 +31,7 @@ static const char *intern(const char *text, size_t len)
     {
         struct interned *next;
         char text[];
-    } * all;
+    } *all;
     for (struct interned *i = all; i != NULL; i = i->next) {
         if (strlen(i->text) == len && memcmp(i->text, text, len) == 0) {
             return i->text;

@@ -26,7 +26,7 @@ struct type_info
         void (*others[4])(void);
         bool (*catches)(const struct type_info *self, const struct type_info *thrown, void **object,
                         unsigned outer);
-    } * methods;
+    } *methods;
     const char *name;
 };
 
@@ -37,7 +37,7 @@ struct exception
     {
         void (*destructors[2])(void);
         const char *(*what)(const struct exception *self);
-    } * methods;
+    } *methods;
 };
 
 /* This is the exception that has left an apply on this thread. */

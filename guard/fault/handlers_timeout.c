@@ -37,7 +37,7 @@
 #define LIMIT_NS 100000000u
 
 enum phase { FREE = 0, FILLING = 1, RUNNING = 2, TAKEN = 3 };
-#define PHASE(state) ((enum phase)((state)&3u))
+#define PHASE(state) ((enum phase)((state) & 3u))
 #define SEQ_STEP     4u
 
 /* This struct describes one repair attempt that is being timed. */

@@ -255,7 +255,7 @@ static int copy_listed(rguard_image *i)
 /* Gives back the shadow's copy of the listed pages that the arena has released. */
 static void drop_released(const rguard_image *i)
 {
-    for (uint32_t k = 0, n; k<i->n_list; k += n> 0 ? n : 1) {
+    for (uint32_t k = 0, n; k < i->n_list; k += n > 0 ? n : 1) {
         n = released_run(i, i->records, k);
         if (n > 0) {
             (void)madvise(i->shadow + ((size_t)i->list[k] << rguard__page_shift),

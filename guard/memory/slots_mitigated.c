@@ -86,7 +86,7 @@ int rguard__mitigated_take(rguard_arena *a, size_t len, uint8_t *flags, void **o
                                            rguard__body_bytes(a) / PADDING_SHARE);
     int rv = fits ? rguard__slot_take(a, len + padding, obj) : RGUARD_EARENAFULL;
     if (rv == RGUARD_EARENAFULL && padding != 0) {
-        *flags &= (uint8_t) ~(RGUARD__PAD_BEHIND | RGUARD__PAD_BEFORE);
+        *flags &= (uint8_t)~(RGUARD__PAD_BEHIND | RGUARD__PAD_BEFORE);
         rv = rguard__slot_take(a, len, obj);
     }
     if (rv == 0 && rguard__slot_find(a, (uintptr_t)*obj, &s)) {

@@ -13,7 +13,7 @@
 #define RGUARD_INSTALL_MS 2000u /* libraft waits this long for the answer to a snapshot. */
 
 /* Returns the @type whose member @field is at @p, like the kernel's container_of(). */
-#define RGUARD_OWNER(p, type, field) ((type *)(void *)((char *)(p)-offsetof(type, field)))
+#define RGUARD_OWNER(p, type, field) ((type *)(void *)((char *)(p) - offsetof(type, field)))
 
 /* Tells whether libraft is taking or installing a snapshot. It ignores others meanwhile. */
 static inline bool rguard__has_snapshot_to_store(const struct raft *r)

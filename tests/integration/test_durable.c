@@ -25,7 +25,7 @@ static struct database
     struct rguard_mark mark;
     uint64_t count;
     unsigned restores;
-} * db;
+} *db;
 
 /* One life of the process. */
 static struct life

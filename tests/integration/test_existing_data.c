@@ -66,7 +66,7 @@ static struct shared
     {
         _Atomic uint64_t count, applied, standing, role, ticks;
     } of[LAB_NODES];
-} * shared;
+} *shared;
 
 static int self;
 static struct database db;

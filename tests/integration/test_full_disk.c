@@ -182,7 +182,7 @@ static void test_lmdb_must_ask_first(void **engine)
 
 #define ON(engine, test)                                     \
     {                                                        \
-#test " on " engine, test, NULL, tear_down, (char[]) \
+        #test " on " engine, test, NULL, tear_down, (char[]) \
         {                                                    \
             engine                                           \
         }                                                    \

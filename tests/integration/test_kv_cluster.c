@@ -546,10 +546,7 @@ static int choose_lmdb(void **state)
     return setenv("RGUARD_TEST_ENGINE", "lmdb", 1);
 }
 
-#define ON_LMDB(test)                                            \
-    {                                                            \
-#test " on lmdb", test, choose_lmdb, lab_tear_down, NULL \
-    }
+#define ON_LMDB(test) {#test " on lmdb", test, choose_lmdb, lab_tear_down, NULL}
 
 int main(void)
 {

@@ -15,7 +15,7 @@ static struct cluster c;
 static char why[256], listing[128];
 static int outcome;
 
-#define NODE(id) (&c.nodes[(id)-1])
+#define NODE(id) (&c.nodes[(id) - 1])
 #define PENDING  1
 #define AWAIT(condition)                                \
     for (unsigned waited = 0; !(condition); waited++) { \

@@ -201,7 +201,7 @@ static void test_the_storage_of_a_program_for_raft_uv(void **state)
 
 #define PROGRAM(test, version)                                 \
     {                                                          \
-#test " " version, test, NULL, lab_tear_down, (char[]) \
+        #test " " version, test, NULL, lab_tear_down, (char[]) \
         {                                                      \
             version                                            \
         }                                                      \

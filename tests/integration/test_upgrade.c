@@ -313,7 +313,7 @@ static void test_emptied_and_of_the_second_release(void **engine)
 
 #define ON(test, engine)                                   \
     {                                                      \
-#test ", " engine, test, NULL, tear_down, (char[]) \
+        #test ", " engine, test, NULL, tear_down, (char[]) \
         {                                                  \
             engine                                         \
         }                                                  \

@@ -99,7 +99,7 @@ static void work_class(const struct options *o, struct shared_state *b, enum cas
             break;
         }
         for (c.number = from; c.number < to && atomic_load(&b->failed) == 0; c.number++) {
-            atomic_store(&b->at[job], (uint64_t) class << 56 | c.number);
+            atomic_store(&b->at[job], (uint64_t)class << 56 | c.number);
             if (case_run(&c) != 0) {
                 uint64_t none = 0;
                 if (o->keep_going) {
@@ -109,7 +109,7 @@ static void work_class(const struct options *o, struct shared_state *b, enum cas
                     continue;
                 }
                 atomic_compare_exchange_strong(&b->failed, &none,
-                                               (uint64_t) class << 56 | (c.number + 1));
+                                               (uint64_t)class << 56 | (c.number + 1));
             }
             atomic_fetch_add(&b->done[class], 1);
         }

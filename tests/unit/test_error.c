@@ -77,7 +77,7 @@ static void child_assert(void)
     close(fds[1]);
     char text[256] = "";
     size_t len = 0;
-    for (ssize_t n = 1; n > 0 && len<sizeof text - 1; len += n> 0 ? (size_t)n : 0) {
+    for (ssize_t n = 1; n > 0 && len < sizeof text - 1; len += n > 0 ? (size_t)n : 0) {
         n = read(fds[0], text + len, sizeof text - 1 - len);
     }
     int status = 0;

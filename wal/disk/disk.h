@@ -55,11 +55,8 @@ void rguard__wal_drop_lock(struct wal_lock *lock);
 /* ---- inject.c: what a failpoint does to a durable write ---- */
 
 /* Describes a write of whole blocks to a failpoint, which may tear it at a sector boundary. */
-#define INJECT_IO(buf_, len_, offset_)                            \
-    (struct rguard_fp_io)                                         \
-    {                                                             \
-        (buf_), (len_), (offset_), 512, (len_), RGUARD_FP_NONE, 0 \
-    }
+#define INJECT_IO(buf_, len_, offset_) \
+    (struct rguard_fp_io){(buf_), (len_), (offset_), 512, (len_), RGUARD_FP_NONE, 0}
 
 /* Points @io at a copy of its buffer, so that a failpoint damages the copy while the caller goes on
  * using the original. Returns @io, or NULL if memory is short. */

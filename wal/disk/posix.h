@@ -68,10 +68,10 @@ void rguard__posix_pin(struct rguard_file *f);
     .close = rguard__posix_close, .size = rguard__posix_size, .read = rguard__posix_read, \
     .write = rguard__posix_write, .sync = rguard__posix_sync, .zero = rguard__posix_zero, \
     .write_unsynced = rguard__posix_write_unsynced, .is_pinned = rguard__posix_is_pinned
-#define POSIX_OPS                                                                       \
-    POSIX_FILE_OPS, .open = rguard__posix_open, .rename = rguard__posix_rename,         \
-                    .unlink = rguard__posix_unlink, .sync_dir = rguard__posix_sync_dir, \
-                    .list = rguard__posix_list, .free_bytes = rguard__posix_free_bytes
+#define POSIX_OPS                                                               \
+    POSIX_FILE_OPS, .open = rguard__posix_open, .rename = rguard__posix_rename, \
+        .unlink = rguard__posix_unlink, .sync_dir = rguard__posix_sync_dir,     \
+        .list = rguard__posix_list, .free_bytes = rguard__posix_free_bytes
 
 /* Returns -EFBIG if a write would reach beyond RLIMIT_FSIZE, and otherwise 0. Call it before every
  * write, because the kernel answers such a write with SIGXFSZ, which ends the process. */

@@ -46,7 +46,7 @@ static struct table
 {
     uint64_t end;
     char records[];
-} * table;
+} *table;
 
 #define MAX_END (TABLE_BYTES - sizeof *table)
 

@@ -53,7 +53,7 @@ static struct
     atomic_uint leaders, n_samples;
     struct report nodes[NODES];
     uint64_t latency_ns[SAMPLES];
-} * shared;
+} *shared;
 
 static char addresses[NODES][32];
 static unsigned long window = 4096;
