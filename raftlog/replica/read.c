@@ -188,6 +188,7 @@ static void commit_read_index(rguard_replica *rep)
     if (m.server_address != NULL && !rep->node.muted && !rep->node.dead && !rep->node.ended) {
         const struct rguard_restart restart = rguard__libraft_incoming(&rep->libraft, &m, false);
         RGUARD_ASSERT(restart.index == 0); /* A heartbeat that matches truncates nothing. */
+        rguard__catch_up_incoming(rep, &m);
         rguard__libraft_receive(&rep->libraft, &m);
     }
 }

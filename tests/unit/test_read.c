@@ -405,6 +405,19 @@ static bool commits_without_a_heartbeat(void)
     return s.n_got == 1 && s.got[0].append_entries.leader_commit == 6;
 }
 
+static bool applies_a_backlog_in_slices(void)
+{
+    follow();
+    s.rep.node.seams.apply_bytes = 1;
+    start_read();
+    for (int i = 6; i <= 9; i++) {
+        shell_append(&s, TERM, true);
+    }
+    hear_answer(s.rep.node.nonce, 1, 9);
+    rguard__catch_up_process(&s.rep);
+    return s.n_got == 2 && s.got[0].append_entries.leader_commit == 6;
+}
+
 static bool asks_again_and_gives_up(void)
 {
     follow();
@@ -434,6 +447,7 @@ static void test_when_a_follower_reads(void **state)
     only_with("read_old_answer", takes_only_the_answer_to_its_query);
     only_with("read_wait", awaits_the_read_index);
     only_with("read_commit", commits_without_a_heartbeat);
+    only_with("apply_slices", applies_a_backlog_in_slices);
     only_with("read_timeout", asks_again_and_gives_up);
     only_with("read_probation", shows_nothing_on_probation);
 }
