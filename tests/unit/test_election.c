@@ -65,6 +65,21 @@ static void only_a_request_for_a_voter_of_this_release_leaves_early(void **state
     assert_int_equal(order(RAFT_IO_REQUEST_VOTE, 2, false), RGUARD_SEND_AFTER_VOTE);
 }
 
+static void a_request_that_reaches_nobody_is_kept_for_the_next_handshake(void **state)
+{
+    (void)state;
+    const struct raft_message m = {
+        .type = RAFT_IO_REQUEST_VOTE, .server_id = 2, .request_vote.term = 3};
+    struct raft_io io = {.impl = &s.rep};
+    s.raft.state = RAFT_CANDIDATE;
+    s.raft.current_term = 3;
+    s.rep.storage.vote_dirty = true;
+    s.net.peers[0].nonce = 0;
+    assert_int_equal(rguard__io_send(&io, NULL, &m, NULL), RAFT_NOCONNECTION);
+    assert_int_equal(s.net.n_frames, 0);
+    assert_true(rguard__seeks_votes(&s.rep.peers));
+}
+
 /* Has the node grant its vote to @peer, and then receive that frame as the process with the boot
  * nonce @receiver. Returns whether the vote gets through. */
 static bool vote_reaches(uint64_t peer, size_t bytes, uint64_t receiver)
@@ -96,6 +111,8 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test_setup_teardown(only_a_request_for_a_voter_of_this_release_leaves_early,
                                         setup, teardown),
+        cmocka_unit_test_setup_teardown(
+            a_request_that_reaches_nobody_is_kept_for_the_next_handshake, setup, teardown),
         cmocka_unit_test_setup_teardown(a_vote_counts_only_for_the_process_that_has_asked, setup,
                                         teardown),
     };
