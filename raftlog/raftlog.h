@@ -290,6 +290,12 @@ struct rguard_engine
 
     /* This is 0, or enum rguard_engine_flag values joined by |. */
     uint64_t flags;
+
+    /* prefetch() is optional, and lets an engine hide the cache misses of a large state. While
+     * entries are applied in a row, it is shown each command some entries before apply() gets it, in
+     * the guard window of the earlier entry. It may read the state, but must not change it. The
+     * command's checksum is not verified yet, and the command may never be applied. */
+    void (*prefetch)(void *user, const void *cmd, size_t len);
 };
 
 enum rguard_engine_flag {

@@ -25,6 +25,10 @@
 
 #include <errno.h>
 #include <stdlib.h>
+#include <sys/param.h>
+
+/* engine.prefetch() is shown the command that comes this many entries after the present one. */
+#define PREFETCH_DISTANCE 6u
 
 static int guarded(struct rguard_apply *ap, int (*body)(void *ap), struct rguard_violation *v);
 static int apply_in_window(void *user);
@@ -85,6 +89,33 @@ static int apply_in_window(void *user)
     return call_engine(ap);
 }
 
+static size_t head_bytes(const struct raft_buffer *buf)
+{
+    return RGUARD_ENVELOPE_BYTES + (rguard__has_request_id(buf) ? RGUARD_REQUEST_ID_BYTES : 0);
+}
+
+/* Shows the engine a later command, and has the processor fetch a still later one. A retry shows
+ * none, so that a fault of prefetch() cannot make the present entry one that keeps failing. */
+static void prefetch(const struct rguard_apply *ap)
+{
+    const uint64_t index = ap->command.index + PREFETCH_DISTANCE;
+    if (index > rguard__committed(ap->raft) ||
+        (ap->poison.count > 0 && !RGUARD_TEST_OFF("prefetch_retry"))) {
+        return;
+    }
+    const struct raft_entry *later = rguard__log_entry(ap->raft, index + 2);
+    if (later != NULL) {
+        __builtin_prefetch(later->buf.base);
+        __builtin_prefetch((const uint8_t *)later->buf.base + MIN(later->buf.len, 64));
+    }
+    const struct raft_entry *e = rguard__log_entry(ap->raft, index);
+    if (ap->engine.prefetch != NULL && e != NULL && e->type == RAFT_COMMAND &&
+        e->buf.len >= head_bytes(&e->buf)) {
+        const size_t head = head_bytes(&e->buf);
+        ap->engine.prefetch(ap->engine.user, (const uint8_t *)e->buf.base + head, e->buf.len - head);
+    }
+}
+
 /* Calls engine.apply() with the program's bytes, unless the entry needs a newer engine or the
  * session table says that it is not to be applied. */
 static int call_engine(void *user)
@@ -92,8 +123,8 @@ static int call_engine(void *user)
     struct rguard_apply *ap = user;
     const struct rguard_command *c = &ap->command;
     struct rguard_request_id t = {.version = 0};
-    const size_t head = RGUARD_ENVELOPE_BYTES +
-                        (rguard__request_id_read(&c->buf, &t) ? RGUARD_REQUEST_ID_BYTES : 0);
+    const size_t head = head_bytes(&c->buf);
+    (void)rguard__request_id_read(&c->buf, &t);
     ap->result = NULL;
     if (t.version > ap->engine.version) {
         return RGUARD_EUNSUPPORTED;
@@ -102,6 +133,7 @@ static int call_engine(void *user)
         return 0;
     }
     ap->undeclared.engine_ran = true;
+    prefetch(ap);
     return ap->engine.apply(ap->engine.user, c->index, (const uint8_t *)c->buf.base + head,
                             c->buf.len - head, &ap->result);
 }

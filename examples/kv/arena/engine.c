@@ -268,6 +268,16 @@ int kv_engine_apply(void *user, uint64_t index, const void *cmd, size_t len, voi
     return kv_apply(kv_store_arena(user), cmd, len, result);
 }
 
+static void prefetch(void *user, const void *cmd, size_t len)
+{
+    size_t cursor = KV_COMMAND_HEADER;
+    enum kv_op op;
+    unsigned n;
+    if (kv_command_check(cmd, len, &op, &n) == 0 && n > 0 && kv_table_check(TABLE(user)) == 0) {
+        kv_table_expect(TABLE(user), kv_command_next(cmd, &cursor));
+    }
+}
+
 /* ---- reads ----------------------------------------------------------------------------------- */
 
 static int check(void *user)
@@ -464,7 +474,8 @@ static int make_store(struct kv_engine *e)
                                    .freeze = kv_engine_freeze,
                                    .read_frozen = kv_engine_read_frozen,
                                    .thaw = kv_engine_thaw,
-                                   .flags = RGUARD_ENGINE_LOAD_UNVERIFIED};
+                                   .flags = RGUARD_ENGINE_LOAD_UNVERIFIED,
+.prefetch = prefetch};
     engine.arenas = kv_engine_arenas(e, &engine.n_arenas);
     e->store = (struct kv_store){.name = "arena",
                                  .engine = engine,

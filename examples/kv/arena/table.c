@@ -337,6 +337,35 @@ void kv_table_prefetch(const struct kv_table *t, const struct kv_pair *p, size_t
     }
 }
 
+/* Returns the head of the chain for @hash, or NULL if the directory's link is damaged. */
+static const kv_link *head_if_intact(const struct kv_table *t, uint32_t hash)
+{
+    const uint32_t bucket = bucket_of(t, hash);
+    const kv_link segment = t->directory[bucket >> __builtin_ctz(t->segment)];
+    return segment == link_to(target(segment))
+               ? (const kv_link *)target(segment) + (bucket & (t->segment - 1))
+               : NULL;
+}
+
+/* Each load needs the one before it. So each call fetches the bucket of its own key, the first node
+ * for the key two calls ago, and the second node for the key four calls ago. */
+void kv_table_expect(struct kv_table *t, struct kv_slice key)
+{
+    uint32_t *oldest = &t->expected[t->n_expected++ % KV_EXPECTED];
+    const kv_link *head = head_if_intact(t, *oldest);
+    const struct kv_node *first = head != NULL ? target(*head) : NULL;
+    if (first != NULL && *head == link_to(first)) {
+        prefetch_node(first->next);
+        prefetch_rest(*head);
+    }
+    head = head_if_intact(t, t->expected[(t->n_expected + 1) % KV_EXPECTED]);
+    if (head != NULL) {
+        prefetch_node(*head);
+    }
+    *oldest = (uint32_t)kv_hash(key);
+    __builtin_prefetch(head_if_intact(t, *oldest));
+}
+
 int kv_table_walk_bucket(const struct kv_table *t, uint32_t bucket, kv_visit visit, void *user)
 {
     struct kv_node *n = NULL;

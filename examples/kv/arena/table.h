@@ -42,6 +42,9 @@ struct kv_root
     uint32_t sum; /* This is the CRC32C of the fields above. */
 };
 
+/* The table prefetches for this many keys that are about to be looked up. */
+#define KV_EXPECTED 4u
+
 struct kv_table
 {
     rguard_arena *nodes, *values;
@@ -55,6 +58,8 @@ struct kv_table
      * may be a detached table. */
     int (*changing)(void *user, const struct kv_table *t, uint32_t bucket);
     void *user;
+    /* These are the hashes of the last keys for kv_table_expect(), and how many it has had. */
+    uint32_t expected[KV_EXPECTED], n_expected;
 };
 
 /* The callback of a walk. A result other than 0 ends the walk, which returns it. */
@@ -89,6 +94,8 @@ int kv_table_scan(const struct kv_table *t, uint64_t *cursor, kv_scan_cb visit, 
 
 /* Prefetches what kv_table_find() will read for the keys of @n pairs, at most KV_BATCH. */
 void kv_table_prefetch(const struct kv_table *t, const struct kv_pair *p, size_t n);
+/* Prefetches the same for one @key, which is to be looked up after KV_EXPECTED further calls. */
+void kv_table_expect(struct kv_table *t, struct kv_slice key);
 
 /* Returns whether a value of @len bytes that is put at @at would keep its guarded slot. */
 bool kv_table_keeps_guarded(const struct kv_table *t, const struct kv_lookup *at, size_t len);

@@ -352,7 +352,8 @@ void kv_serve_register(struct call *call)
     kv_queue_refusal(call, NULL, bare ? RGUARD_ENOTSUP : kv_queue_write(call, NULL, 0));
 }
 
-static void answer_write(struct client *c, const struct op *op)
+/* *@term is 0, or the node's term, which an earlier call for this client has looked up. */
+static void answer_write(struct client *c, const struct op *op, uint64_t *term)
 {
     struct kv_context *ctx = &c->server->ctx;
     const size_t at = c->out.len;
@@ -365,7 +366,8 @@ static void answer_write(struct client *c, const struct op *op)
         kv_reply_result(op->write.result, &c->out);
     }
     if (op->index != 0 && !c->out.failed && c->out.data[at] != '-') {
-        rguard_trace(RGUARD_TRACE_ACK, kv_info(ctx).term, op->index, ++ctx->acked, 0);
+        *term = *term != 0 ? *term : kv_info(ctx).term;
+        rguard_trace(RGUARD_TRACE_ACK, *term, op->index, ++ctx->acked, 0);
     }
 }
 
@@ -567,7 +569,7 @@ static bool has_had_share(uint64_t *since_ns)
 
 void kv_queue_answer(struct client *c)
 {
-    uint64_t since_ns = 0;
+    uint64_t since_ns = 0, term = 0;
     while (!c->closing && c->head != NULL && !c->head->waiting &&
            (c->lists || c->out.len + c->sending.len < kv_replies_share(c->server))) {
         struct op *op = c->head;
@@ -583,7 +585,7 @@ void kv_queue_answer(struct client *c)
         c->queued -= op->len;
         c->reads -= op->kind == READ;
         if (op->kind == WRITE) {
-            answer_write(c, op);
+            answer_write(c, op, &term);
         } else if (op->kind == SERVER_COMMAND) {
             answer_server_command(c, op->bytes);
         } else if (op->kind == REPLY) {
