@@ -112,7 +112,8 @@ static void prefetch(const struct rguard_apply *ap)
     if (ap->engine.prefetch != NULL && e != NULL && e->type == RAFT_COMMAND &&
         e->buf.len >= head_bytes(&e->buf)) {
         const size_t head = head_bytes(&e->buf);
-        ap->engine.prefetch(ap->engine.user, (const uint8_t *)e->buf.base + head, e->buf.len - head);
+        ap->engine.prefetch(ap->engine.user, (const uint8_t *)e->buf.base + head,
+                            e->buf.len - head);
     }
 }
 

@@ -28,6 +28,7 @@ struct node
     enum deed deed;
     unsigned deeds; /* how often it errs */
     int read_rv;
+    uint64_t prefetched; /* The engine was last shown this later command. */
     uint8_t bytes[ENTRIES + 2][BYTES];
 };
 
@@ -484,6 +485,37 @@ static void test_second_fault_is_poison(void **state)
     assert_int_equal(n->s.rep.node.recovery_state, RGUARD_LADDER_POISONED);
 }
 
+static void prefetch_and_fail(void *user, const void *cmd, size_t len)
+{
+    struct node *n = user;
+    assert_int_equal(len, sizeof n->prefetched);
+    memcpy(&n->prefetched, cmd, len);
+    (void)rguard_window_raise(RGUARD_V_INJECTED);
+}
+
+/* Applies the first entry again, with an engine that fails whenever it is shown a later one. */
+static int apply_with_prefetch(struct node *n)
+{
+    assert_int_equal(engine_restore(n, NULL, 0), 0);
+    rguard__digests_forget(&n->s.rep.apply.digests);
+    n->s.raft.last_applied = 0;
+    n->s.raft.commit_index = ENTRIES;
+    n->s.rep.apply.engine.prefetch = prefetch_and_fail;
+    return apply(n);
+}
+
+static void test_a_fault_in_prefetch_blames_no_entry(void **state)
+{
+    struct node *n = *state;
+    assert_int_equal(apply_with_prefetch(n), 0);
+    assert_int_equal(n->prefetched, 7 * 7);
+    assert_int_equal(*n->sum, sum_of(1));
+    switch_off("prefetch_retry");
+    const int rv = apply_with_prefetch(n);
+    switch_on();
+    assert_int_equal(rv, RAFT_SHUTDOWN);
+}
+
 /* The engine's content, checked as guard.h has it: against a sum that is kept beside it. */
 struct reading
 {
@@ -787,6 +819,7 @@ int main(void)
         RELOAD_TEST(test_abort_after_a_divergence),
         RELOAD_TEST(test_failure_after_a_divergence),
         RELOAD_TEST(test_second_fault_is_poison),
+        RELOAD_TEST(test_a_fault_in_prefetch_blames_no_entry),
         RELOAD_TEST(test_from_an_image),
         RELOAD_TEST(test_images_that_are_not_used),
         cmocka_unit_test_setup_teardown(test_an_undeclared_write_before_an_image, setup_audited,

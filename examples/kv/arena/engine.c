@@ -475,7 +475,7 @@ static int make_store(struct kv_engine *e)
                                    .read_frozen = kv_engine_read_frozen,
                                    .thaw = kv_engine_thaw,
                                    .flags = RGUARD_ENGINE_LOAD_UNVERIFIED,
-.prefetch = prefetch};
+                                   .prefetch = prefetch};
     engine.arenas = kv_engine_arenas(e, &engine.n_arenas);
     e->store = (struct kv_store){.name = "arena",
                                  .engine = engine,
