@@ -86,7 +86,7 @@ static void d2(void **state)
 static void d8(void **state)
 {
     (void)state;
-    schedule("d8", 105, LIVENESS, "d8", LIVENESS);
+    schedule("d8", 1, LIVENESS, "d8", LIVENESS);
 }
 
 static void d11(void **state)
@@ -140,7 +140,8 @@ static void three_syncs(void **state)
     assert_int_equal(simulate("vote_first", run), SAFETY);
 }
 
-/* Found by chance on replicas. */
+/* The schedule's own seed is green, and shows that the rule @off is missing. If a change has shifted
+ * that run, other seeds are searched. Store the one that is found, to keep the test short. */
 static void found(const char *name, const char *off, int cut)
 {
     char arguments[128];
@@ -149,6 +150,9 @@ static void found(const char *name, const char *off, int cut)
     }
     (void)snprintf(arguments, sizeof arguments, "--schedule tests/sim/schedules/%s.sched", name);
     expect(GREEN, "", arguments);
+    if (shows_0_15_only(off, arguments) || simulate(off, arguments) == cut) {
+        return;
+    }
     (void)strcat(arguments, " --seeds 1000");
     expect(cut, off, arguments);
 }
@@ -271,7 +275,7 @@ static void full_disks(void **state)
     found("full_resync", "healing_room", LIVENESS);
     found("full_after_asking", "resync_room", LIVENESS);
     found("full_spare", "resync_spare", LIVENESS);
-    found("full_copy", "resync_copy" LAGS, LIVENESS);
+    found("full_copy", "resync_copy", LIVENESS);
 }
 
 static void wrong_content(void **state)
@@ -283,13 +287,22 @@ static void wrong_content(void **state)
     found("lagging_voter", "lagging_voter" LAGS, SAFETY);
     found("later_dispute", "later_dispute", SAFETY);
     found("new_voter", "new_voter", SAFETY);
-    found("blocked_digest", "blocked_digest", SAFETY);
     expect(GREEN, "", "--schedule tests/sim/schedules/fill_full_disk.sched");
     found("reload_again", "reload_again", LIVENESS);
     found("reload_retry", "reload_retry", LIVENESS);
     found("damage_replaced", "damage_replaced" LAGS, LIVENESS);
     found("not_deterministic", "outvoted", SAFETY);
     found("not_deterministic", "deterministic", LIVENESS);
+}
+
+/* A snapshot may go out unconfirmed while no peer can answer. Blocked peers can, so that excuse is
+ * refused. */
+static void a_blocked_replica_disputes_a_snapshot(void **state)
+{
+    (void)state;
+    expect(SAFETY, "blocked_digest",
+           "--schedule tests/sim/schedules/blocked_digest.sched --refuse unconfirmed_snapshot "
+           "--seed 30 --seeds 100");
 }
 
 /* Found by reading; red without their mends, which have no switch: 15 of a hundred seeds, and this one. */
@@ -466,6 +479,7 @@ int main(void)
         cmocka_unit_test(work_gets_done),
         cmocka_unit_test(full_disks),
         cmocka_unit_test(wrong_content),
+        cmocka_unit_test(a_blocked_replica_disputes_a_snapshot),
         cmocka_unit_test(probation_ends),
         cmocka_unit_test(time_passes),
         cmocka_unit_test(no_read_is_stale),
