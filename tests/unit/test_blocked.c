@@ -1,0 +1,116 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* After a forced rejection, some members wait for the state of a replica that a later entry blocks.
+ * These tests show that the two sides do not wait for each other. */
+#include <setjmp.h>
+#include <stdarg.h>
+#include <stddef.h>
+
+#include "shell.h"
+
+#include <cmocka.h>
+
+enum { TERM = 2, ENTRY = 5 };
+
+static struct shell s;
+
+/* Makes node 1 one of three voters that hear each other. ENTRY blocks it for the reason @why. */
+static void begin(enum rguard_block why)
+{
+    shell_init(&s, 1, 3);
+    for (unsigned id = 2; id <= 3; id++) {
+        s.net.peers[id - 2].nonce = 2 * id;
+        s.rep.peers.states[s.rep.peers.n_states++] =
+            (struct rguard_peer_state){.peer = id,
+                                       .nonce = 2 * id,
+                                       .status = RGUARD_PEER_SAME_CLUSTER,
+                                       .handshake.can = RGUARD_CAN_REJECT};
+    }
+    for (int i = 1; i <= ENTRY; i++) {
+        shell_append(&s, TERM, true);
+    }
+    s.raft.commit_index = s.raft.last_applied = ENTRY;
+    shell_follow(&s, 2, TERM);
+    rguard__block(&s.rep, why, ENTRY, ENTRY + 1);
+}
+
+/* Encodes @report about ENTRY, and delivers it as a frame from @peer. */
+static void hear(uint64_t peer, struct rguard_entry_report report)
+{
+    report.index = ENTRY;
+    report.term = TERM;
+    rguard__entry_report_send(&s.rep.peers, peer, &report);
+    assert_true(s.net.n_frames > 0);
+    const struct fake_frame frame = s.net.frames[s.net.n_frames - 1];
+    assert_int_equal(frame.type, RGUARD_FRAME_OUTCOME);
+    rguard__blocked_frame(&s.rep, peer, frame.body, frame.len);
+}
+
+/* Returns true if a tolerated result is kept once @waiting voters say that they need a state. */
+static bool keeps_result(unsigned waiting)
+{
+    begin(RGUARD_BLOCK_UNCONFIRMED);
+    for (unsigned id = 2; id <= 3; id++) {
+        hear(id, (struct rguard_entry_report){.state = RGUARD_ENTRY_PENDING,
+                                              .cannot_rebuild = id - 2 < waiting});
+    }
+    const bool kept = s.rep.blocked.why == RGUARD_BLOCK_NONE;
+    assert_true(kept == (strstr(s.log, "wait for this replica's state") != NULL));
+    shell_fini(&s);
+    return kept;
+}
+
+static void a_result_stays_if_its_judges_need_the_state(void **state)
+{
+    (void)state;
+    assert_false(keeps_result(1)); /* The other voter can still make a majority. */
+    assert_true(keeps_result(2));
+    switch_off("judges_need_state");
+    const bool keeps_without = keeps_result(2);
+    switch_on();
+    assert_false(keeps_without);
+}
+
+/* Returns the voter that a blocked leader hands over to, or 0. Node 3 reports the state @of_3. */
+static uint64_t successor(enum rguard_block why, enum rguard_entry_state of_3)
+{
+    static struct raft_progress progress[SHELL_SERVERS];
+    begin(why);
+    s.rep.blocked.cannot_rebuild = why == RGUARD_BLOCK_CONTAINS_REJECTED;
+    hear(2, (struct rguard_entry_report){.state = RGUARD_ENTRY_PENDING});
+    hear(3, (struct rguard_entry_report){.state = of_3});
+    shell_lead(&s, TERM);
+    progress[2].match_index = ENTRY;
+    s.raft.leader_state.progress = progress;
+    s.rep.libraft.barrier_index = 1;
+    s.rep.blocked.barrier.busy = true; /* The shell cannot append another entry. */
+    s.net.now_ms += 2 * SHELL_ELECTION;
+    for (unsigned i = 0; i < s.rep.peers.n_states; i++) {
+        s.rep.peers.states[i].answered_ms = s.net.now_ms;
+    }
+    rguard__blocked_tick(&s.rep);
+    const uint64_t id = rguard__awaits_successor(&s.rep) ? s.rep.changes.change.id : 0;
+    shell_fini(&s);
+    return id;
+}
+
+static void a_leader_that_needs_a_state_hands_over_to_a_blocked_voter(void **state)
+{
+    (void)state;
+    assert_int_equal(successor(RGUARD_BLOCK_FAILED, RGUARD_ENTRY_APPLIED), 3);
+    assert_int_equal(successor(RGUARD_BLOCK_FAILED, RGUARD_ENTRY_BEHIND), 0);
+    assert_int_equal(successor(RGUARD_BLOCK_CONTAINS_REJECTED, RGUARD_ENTRY_PENDING), 0);
+    assert_int_equal(successor(RGUARD_BLOCK_CONTAINS_REJECTED, RGUARD_ENTRY_BEHIND), 3);
+    switch_off("rebuild_hands_over");
+    const uint64_t without = successor(RGUARD_BLOCK_CONTAINS_REJECTED, RGUARD_ENTRY_BEHIND);
+    switch_on();
+    assert_int_equal(without, 0);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(a_result_stays_if_its_judges_need_the_state),
+        cmocka_unit_test(a_leader_that_needs_a_state_hands_over_to_a_blocked_voter),
+    };
+    return cmocka_run_group_tests_name("blocked", tests, NULL, NULL);
+}
