@@ -1,11 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Reads switches from the environment. RGUARD_FORCE makes a kernel facility look absent, so that
  * its fallback runs. RGUARD_TEST_OFF turns a detector off, in test builds only (testing.h). */
+#include "guard/support/output.h"
 #include "guard/support/support.h"
 
 #include <raftguard/words.h>
 
 #include <stdlib.h>
+
+/* A warning shows at most this many bytes of a word. */
+#define SHOWN_BYTES 64u
 
 bool rguard__forced(const char *what)
 {
@@ -41,3 +45,21 @@ uint32_t rguard__off_flags(void)
     return flags;
 }
 #endif
+
+void rguard__warn_of_unknown(const char *variable, const char *choices)
+{
+    const char *list = getenv(variable);
+    for (struct rguard__word item; rguard__next_item(&list, RGUARD__COMMA_OR_BLANK, &item);) {
+        if (rguard__word_choice(item, choices) >= 0) {
+            continue;
+        }
+        char shown[SHOWN_BYTES + 1] = "";
+        for (size_t i = 0; i < item.len && i < SHOWN_BYTES; i++) {
+            shown[i] = (unsigned char)item.text[i] < ' ' ? '?' : item.text[i];
+        }
+        const char *const line[] = {
+            "raftguard: ", variable, ": '", shown, "' is unknown and ignored; there are: ",
+            choices,       "\n"};
+        rguard__output(line, sizeof line / sizeof line[0], false);
+    }
+}

@@ -1,15 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Implements words.h. The tests of characters are written out, because those of the C library
  * depend on the locale: in Turkish, "AUDIT" in lower case is not "audit". */
-#include "guard/support/output.h"
-
 #include <raftguard/words.h>
 
-#include <stdlib.h>
 #include <string.h>
-
-/* A warning shows at most this many bytes of a word. */
-#define SHOWN_BYTES 64u
 
 static bool is_blank(char c)
 {
@@ -134,22 +128,4 @@ bool rguard__lists(const char *list, const char *choices)
         }
     }
     return false;
-}
-
-void rguard__warn_of_unknown(const char *variable, const char *choices)
-{
-    const char *list = getenv(variable);
-    for (struct rguard__word item; rguard__next_item(&list, RGUARD__COMMA_OR_BLANK, &item);) {
-        if (rguard__word_choice(item, choices) >= 0) {
-            continue;
-        }
-        char shown[SHOWN_BYTES + 1] = "";
-        for (size_t i = 0; i < item.len && i < SHOWN_BYTES; i++) {
-            shown[i] = (unsigned char)item.text[i] < ' ' ? '?' : item.text[i];
-        }
-        const char *const line[] = {
-            "raftguard: ", variable, ": '", shown, "' is unknown and ignored; there are: ",
-            choices,       "\n"};
-        rguard__output(line, sizeof line / sizeof line[0], false);
-    }
 }

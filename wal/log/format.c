@@ -246,7 +246,7 @@ static uint64_t payload_hash(const uint8_t *buf, const struct wal_batch_header *
 {
     const uint64_t *words = (const uint64_t *)(const void *)(buf + payload_offset(h));
     const size_t n = h->payload_length / sizeof *words;
-    uint64_t a = h->salt, b = h->salt, c = h->salt, d = h->salt;
+    uint64_t a = h->salt, b = a, c = a, d = a;
     size_t i = 0;
     for (; i + 4 <= n; i += 4) {
         a = rguard__hash_word(a, words[i]);
