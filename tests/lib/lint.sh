@@ -89,6 +89,8 @@ fi
 if has mypy; then
     mypy --strict --no-error-summary --cache-dir "$build/mypy" tests/lib/mutants.py tests/lib/suite.py \
         tests/bench/heap/run.py tests/system/engines/*.py || bad=1
+    mypy --strict --ignore-missing-imports --no-error-summary --cache-dir "$build/mypy" \
+        tests/bench/cluster/*.py || bad=1
 fi
 if has rustfmt; then
     rustfmt --check examples/rust/map.rs || bad=1

@@ -629,6 +629,7 @@ static void test_a_leader_starts_over_with_a_peer(void **state)
         shell_append(&p->a.s, TERM, true);
     }
     shell_lead(&p->a.s, TERM);
+    rguard__io_init(&p->a.s.rep); /* A leader answers a handshake with a probe. */
     p->a.s.raft.leader_state.progress = progress;
     rguard__handshake_send(&p->b.s.rep.peers, 1, false);
     exchange(p);
