@@ -95,6 +95,9 @@ def sort_findings(row, cluster, fault):
                 continue  # This is the guard's record of that same report, which the next process logs.
             elif not (fault is tools.OOB_WRITE and finding.kind == "violation"):  # the guard sees that one too
                 bugs.setdefault((finding.kind, finding.place()), finding)
+    # When one node has ended, the others are killed, perhaps in the middle of their report of the same bug.
+    placed = {kind for kind, place in bugs if place}
+    bugs = {(kind, place): bug for (kind, place), bug in bugs.items() if place or kind not in placed}
     # The guard repeats what ASan or Valgrind have said, without the place.
     row.bugs = [bug for bug in bugs.values() if bug.kind != "violation" or len(bugs) == 1]
 

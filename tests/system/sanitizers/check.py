@@ -148,6 +148,13 @@ class Quick(Case):
         (self.home / "scraps").write_bytes(os.fsencode("".join(random.Random(1).choices(scraps, k=5000))))
         self.run_it(1, "--asan", "sh -c 'cat scraps'")
 
+    def test_a_report_that_was_cut_short_hides_no_place(self):
+        (self.home / "src/a.c").touch()
+        opening = "ERROR: AddressSanitizer: heap-buffer-overflow on address 0x1\n"
+        (self.home / "reports").write_text(f"{opening}{opening}    #0 f\tsrc/a.c:7\n")
+        self.run_it(1, "--asan", "sh -c 'cat reports'")
+        self.assertIn("heap-buffer-overflow at src/a.c:7", (self.home / "out/report.txt").read_text())
+
     def test_usage(self):
         for words in [], ["--node", ""], ["--node", "x", "--tools", "msan"], ["--asan", "x", "--tools", "tsan"]:
             self.run_it(64, *words)
