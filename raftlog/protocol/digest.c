@@ -111,7 +111,16 @@ static void note_dispute(struct rguard_peers *ps, struct rguard_digest_reply hea
 {
     struct rguard_agreement *a = &ps->agreement;
     const struct rguard_digest_at *own = rguard__digest_at(ps->digests, heard.index);
-    if (heard.known && own != NULL && own->digest != heard.digest) {
+    if (own == NULL && a->disputer != 0 && heard.index == a->disputed.index) {
+        own = &a->disputed;
+    }
+    if (!heard.known || own == NULL) {
+        return;
+    }
+    if (own->digest == heard.digest) {
+        a->shared_at = MAX(a->shared_at, heard.index);
+    } else {
+        a->disputed = *own;
         a->disputer = heard.peer;
         a->disputer_nonce = ps->node->net->nonce(ps->node->channel, heard.peer);
     }
@@ -120,8 +129,9 @@ static void note_dispute(struct rguard_peers *ps, struct rguard_digest_reply hea
 bool rguard__state_is_disputed(const struct rguard_peers *ps)
 {
     const struct rguard_agreement *a = &ps->agreement;
-    return a->tie != 0 ||
-           (a->disputer != 0 &&
+    const uint64_t shared_at = RGUARD_TEST_OFF("dispute_shared") ? 0 : a->shared_at;
+    return shared_at < a->tie ||
+           (a->disputer != 0 && shared_at < a->disputed.index &&
             ps->node->net->nonce(ps->node->channel, a->disputer) == a->disputer_nonce &&
             !RGUARD_TEST_OFF("disputed_fill"));
 }
@@ -145,7 +155,8 @@ bool rguard__digest_frame(struct rguard_peers *ps, uint64_t peer, uint16_t type,
 
 void rguard__comparisons_abandon(struct rguard_peers *ps)
 {
-    ps->probation.index = ps->agreement.index = ps->agreement.disputer = 0;
+    ps->probation.index = ps->agreement.index = 0;
+    ps->agreement.disputer = ps->agreement.shared_at = 0;
 }
 
 /* ==== agreement =============================================================================== */

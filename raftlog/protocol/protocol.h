@@ -335,6 +335,10 @@ struct rguard_agreement
     /* This member, which need not vote, has last shown a digest that differs from this replica's,
      * in the run of its process that has this nonce. It is 0 once a majority has agreed. */
     uint64_t disputer, disputer_nonce;
+    /* This is the index of that digest, and this replica's own digest there. */
+    struct rguard_digest_at disputed;
+    /* This is the highest index at which any member has shown this replica's digest. */
+    uint64_t shared_at;
     unsigned voters; /* There were this many voters when the latest comparison began. */
     /* These count the comparisons in which this replica agreed, diverged, or found a tie. */
     uint64_t agreed, diverged, ties;
@@ -727,8 +731,8 @@ bool rguard__digest_frame(struct rguard_peers *ps, uint64_t peer, uint16_t type,
 void rguard__digest_queries_process(struct rguard_peers *ps);
 /* Asks @peer for its digest at @index. */
 void rguard__digest_query(struct rguard_peers *ps, uint64_t peer, uint64_t index);
-/* Returns true if this replica's state is in a tie, or if a connected member has another digest
- * and no majority has agreed with this replica since. */
+/* Returns true if this replica's state is in a tie, or a connected member has another digest,
+ * and no member has had this replica's digest at that entry or a later one. */
 bool rguard__state_is_disputed(const struct rguard_peers *ps);
 /* Abandons the open comparisons of digests. Call it when the state has been replaced. */
 void rguard__comparisons_abandon(struct rguard_peers *ps);

@@ -159,9 +159,10 @@ enum rguard_snapshot_decision rguard__snapshot_decide(rguard_replica *rep)
     }
     rguard__say(&rep->node, RGUARD_LOG_WARN, "no peer confirms the snapshot at %" PRIu64 ": %s",
                 v->own.index, v->disputed ? "a peer has another digest" : "no peer has the entry");
-    const bool awaited = (rep->transfers.awaited && rguard__leads(rep->raft)) ||
-                         (rep->transfers.fill_awaited && !rguard__state_is_disputed(&rep->peers));
-    if (awaited && !v->disputed && c->withheld == 0 && rep->peers.agreement.tie == 0) {
+    const bool awaited =
+        (rep->transfers.awaited && rguard__leads(rep->raft) && rep->peers.agreement.tie == 0) ||
+        (rep->transfers.fill_awaited && !rguard__state_is_disputed(&rep->peers));
+    if (awaited && !v->disputed && c->withheld == 0) {
         return RGUARD_SNAPSHOT_TRUST;
     }
     /* Snapshots before the first withheld index count as confirmed, so an unconfirmed one must not

@@ -396,6 +396,7 @@ static void a_blocked_replica_waits_for_its_peers(void **state)
     rule("tolerate_overruled", "overruled_waits", LIVENESS);
     rule("tolerate_overruled", "overruled_tie", LIVENESS);
     rule("fill_disputed", "disputed_fill", SAFETY);
+    found("dispute_shared", "dispute_shared", LIVENESS);
     rule("tolerate_replay", "blocked_read", SAFETY);
     rule("blocked_one", "fill", LIVENESS);
 }
