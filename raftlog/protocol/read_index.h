@@ -35,7 +35,7 @@ struct rguard_read_index
     bool is_overdue;
     /* True if a peer's query may be waiting for its answer. */
     bool has_queries;
-    /* This node has sent this many different queries as a follower. */
+    /* As a follower, this node has asked its leader for a read index this many times. */
     uint64_t queries;
     /* This is the request of this node's own reads. */
     struct
@@ -66,9 +66,9 @@ void rguard__read_index_overdue(struct rguard_peers *ps);
 /* Repeats the open round or, if @own_waits, this follower's query. Call it at every tick. */
 void rguard__read_index_tick(struct rguard_peers *ps, bool own_waits);
 
-/* Begins a round that goes to every peer, voter or not, and returns its number. */
+/* Begins a ReadIndex round that goes to every peer, voter or not, and returns its number. */
 uint64_t rguard__read_index_begin(struct rguard_peers *ps);
-/* Sends the latest round to every peer that has not acknowledged it. */
+/* Sends the latest ReadIndex round to every peer that has not acknowledged it. */
 void rguard__read_index_ask(struct rguard_peers *ps);
 
 /* Handles a frame of the type RGUARD_FRAME_DISK_FULL, RGUARD_FRAME_READ_QUERY or
