@@ -2,7 +2,8 @@
 # SPDX-License-Identifier: Apache-2.0
 # make bare: does what the README says on a Debian that has nothing yet, so that no package of this machine helps.
 # It makes that Debian in BUILD/bare (debootstrap, minbase), clones the committed tree with its history into it, runs
-# the README's first two commands there and times each. BUILD/bare.log has what they print. usage: bare.sh BUILD
+# the README's first two commands, `make lint` and `make deb` there, and times each. BUILD/bare.log has what they print.
+# usage: bare.sh BUILD
 # make bare-install: instead installs there in each way, uses that and removes it. usage: bare.sh BUILD DIST PACKAGES
 # DEBIAN in the environment names the release: 12, 13, bookworm or trixie. By default it is that of this machine.
 # shellcheck disable=SC2016 # what stands in single quotes is for apt, or for a shell inside
@@ -80,6 +81,8 @@ if [ $# -eq 1 ]; then
     try 'apt-get install -y make && make converge' inside 'apt-get install -y make && make converge'
     try 'make test' inside 'make test'
     tail -n 1 "$log"
+    try 'make lint' inside 'make lint'
+    try 'make deb' inside 'make deb'
 else
     check='RGUARD_FIRST_RELEASE=/root/4f00214 bash tests/system/install'
     try 'what is to be installed' cp -a "$1"/deb/*.deb "$1/$2.tar.gz" "$1/4f00214" "$root/root/"

@@ -11,7 +11,7 @@
 ## make heap-programs git, Python, SQLite, Redis, Go and the build of this tree, with and without the guarded heap
 ## make kernels       Debian's own kernel in an emulated machine: eight kinds of disk, protection keys (2 minutes)
 ## make arm64         the same cross-compiled for arm64, with all unit tests of guard, failpoints and wal
-## make bare          the first two commands of the README on a bare Debian in build/bare (DEBIAN=12 or 13; root; 15 minutes)
+## make bare          the README's two commands, lint and deb on a bare Debian in build/bare (DEBIAN=12 or 13; root; 30 minutes)
 .PHONY: chaos hosts clients groups dqlite heap-programs guest kernels arm64 bare
 
 # ---- clusters
