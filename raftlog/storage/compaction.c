@@ -81,8 +81,19 @@ uint64_t rguard__disk_space(const struct rguard_storage *st)
     return d->ops->free_bytes != NULL ? d->ops->free_bytes(d) : UINT64_MAX;
 }
 
+/* Returns true if a snapshot is being stored or is about to be, after which the log is trimmed. The
+ * pause after a failure counts only if space has been freed for the next attempt. */
+static bool expects_snapshot(const struct rguard_storage *st)
+{
+    const struct rguard_compaction *c = &st->compaction;
+    const bool has_freed = c->failed_at == 0 && !RGUARD_TEST_OFF("room_expected");
+    return rguard__stores_snapshot(st->raft) ||
+           (rguard__snapshot_is_due(st->raft) && rguard__applied(st->raft) > c->failed_at &&
+            (has_freed || !rguard__compaction_pauses(st)));
+}
+
 /* Bytes beyond the log's allocated space come from the disk's free space. One more segment is
- * set aside from that, and the size of a snapshot if one is being stored. */
+ * set aside from that, and the size of a snapshot if one is expected. */
 uint64_t rguard__log_space(const struct rguard_storage *st, uint64_t most)
 {
     const uint64_t allocated = rguard_wal_room(st->node->wal);
@@ -92,7 +103,7 @@ uint64_t rguard__log_space(const struct rguard_storage *st, uint64_t most)
     if (most <= allocated) {
         return most;
     }
-    const uint64_t rest = rguard__stores_snapshot(st->raft) ? st->compaction.state_bytes : 0;
+    const uint64_t rest = expects_snapshot(st) ? st->compaction.state_bytes : 0;
     const uint64_t free = rguard__disk_space(st), needed = segment_bytes(st) + rest;
     return allocated + MIN(free - MIN(free, needed), most - allocated);
 }
@@ -113,13 +124,11 @@ uint64_t rguard__log_reserve(const struct rguard_storage *st)
 
 int rguard__log_admit(const struct rguard_storage *st, uint64_t bytes)
 {
-    const struct raft *r = st->raft;
     if (rguard__log_space(st, bytes) == bytes) {
         return 0;
     }
-    bool due = rguard__snapshot_is_due(r) && !rguard__compaction_pauses(st) &&
-               rguard__applied(r) > st->compaction.failed_at;
-    return due || rguard__stores_snapshot(r) ? RGUARD_EBUSY : -ENOSPC;
+    const bool soon = rguard_wal_expects_room(st->node->wal) && !RGUARD_TEST_OFF("room_expected");
+    return soon || expects_snapshot(st) ? RGUARD_EBUSY : -ENOSPC;
 }
 
 /* Returns how short space is, from 0 (enough) to 2, on a disk that has @free bytes where @needs are

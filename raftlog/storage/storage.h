@@ -400,8 +400,8 @@ uint64_t rguard__log_reserve(const struct rguard_storage *st);
 uint64_t rguard__space_beside_log(const struct rguard_storage *st);
 /* Returns the size in bytes of the largest snapshot file in the directory, damaged or not. */
 uint64_t rguard__largest_snapshot_file(const struct rguard_storage *st);
-/* Returns 0 if the log has space for @bytes more, RGUARD_EBUSY if a snapshot may soon free some,
- * and otherwise -ENOSPC. */
+/* Returns 0 if the log has space for @bytes more, RGUARD_EBUSY if a snapshot or the log's
+ * background work may soon make some, and otherwise -ENOSPC. */
 int rguard__log_admit(const struct rguard_storage *st, uint64_t bytes);
 
 /* ---- backup_restore.c ------------------------------------------------------------------------ */

@@ -97,7 +97,7 @@ static void test_by_count_they_are_kept(void **state)
 }
 
 /* One node alone, on a disk of so many MiB, which goes with this process. Skips without mounts. */
-static void start_on_disk(const char *size)
+static void start_on_disk(const char *size, const char *off)
 {
     static char peers[64];
     char dir[96];
@@ -111,6 +111,7 @@ static void start_on_disk(const char *size)
         skip();
     }
     lab.nodes[0].peers = peers;
+    lab.off = off;
     lab_start(&lab, 0);
     REQUIRE(lab_leader(&lab) == 0);
 }
@@ -119,17 +120,47 @@ static void start_on_disk(const char *size)
 static void test_overwriting_goes_on_on_a_small_disk(void **state)
 {
     (void)state;
-    start_on_disk("size=48m");
+    start_on_disk("size=48m", NULL);
     for (unsigned round = 0; round < WRITES; round++) {
         REQUIRE(set_in_time(round % 5, round));
     }
+}
+
+/* Fills two segments of a disk that has space for three, while the third is held back from being
+ * completed. Returns with the refusal of a write in `reply`. */
+static void outrun_the_next_segment(const char *off)
+{
+    start_on_disk("size=32m", off);
+    lab_arm(&lab, 0, "wal/segment.sync", "1*off->pause");
+    for (unsigned round = 0; round < 12; round++) {
+        REQUIRE(set_in_time(0, round));
+    }
+    for (unsigned round = 0; set(lab.nodes[0].port, 0, round); round++) {
+        REQUIRE(round < 5);
+    }
+}
+
+/* A disk is not full while the log is making space on it. */
+static void test_a_write_waits_for_the_next_segment(void **state)
+{
+    outrun_the_next_segment(NULL);
+    for (int i = 0; i < 20; i++) {
+        REQUIRE(!set(lab.nodes[0].port, 0, 0) && strncmp(reply, "-BUSY", 5) == 0);
+        lab_nap();
+    }
+    lab_arm(&lab, 0, "wal/segment.sync", "off");
+    REQUIRE(set_in_time(0, 0));
+    lab_tear_down(state);
+
+    outrun_the_next_segment("room_expected");
+    REQUIRE(!set_in_time(0, 0) && strncmp(reply, "-ERR No space left", 18) == 0);
 }
 
 /* What is there can be read, and deleted, and then there is room again. */
 static void test_a_full_disk_refuses_writes(void **state)
 {
     (void)state;
-    start_on_disk("size=48m");
+    start_on_disk("size=48m", NULL);
     unsigned keys = 0;
     while (keys < 60 && set_in_time(keys, 0)) {
         keys++;
@@ -155,6 +186,7 @@ int main(void)
         cmocka_unit_test_teardown(test_overwritten_values_are_forgotten, lab_tear_down),
         cmocka_unit_test_teardown(test_by_count_they_are_kept, lab_tear_down),
         cmocka_unit_test_teardown(test_overwriting_goes_on_on_a_small_disk, lab_tear_down),
+        cmocka_unit_test_teardown(test_a_write_waits_for_the_next_segment, lab_tear_down),
         cmocka_unit_test_teardown(test_a_full_disk_refuses_writes, lab_tear_down),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -313,6 +313,7 @@ static void failed(rguard_wal *w, int status)
         return; /* A freed file could not be removed. It stays until the next open. */
     }
     f->error = status;
+    f->fails = true;
     f->retry_ms = rguard__wal_now_ms(w) + RETRY_MS;
     f->state = WAL_SPARE_NONE;
 }
@@ -335,6 +336,7 @@ static void succeeded(rguard_wal *w)
             f->state = WAL_SPARE_READY;
             w->stats.recycled += f->recycled;
             w->stats.segment_error = 0;
+            f->fails = false;
             break;
         case WAL_SPARE_DISCARD:
             f->state = WAL_SPARE_NONE;
@@ -486,6 +488,17 @@ void rguard_wal_yield(rguard_wal *w)
     rguard__wal_prealloc_step(w);
 }
 
+bool rguard_wal_expects_room(const rguard_wal *w)
+{
+    w = w->shared_log != NULL ? w->shared_log : w;
+    const struct wal_prealloc *f = &w->prealloc;
+    const bool idle = f->state == WAL_SPARE_NONE || f->state == WAL_SPARE_READY;
+    if (f->running ? idle : next_step(w) == STEP_REMOVE) {
+        return true;
+    }
+    return !f->fails && (f->running || pauses(w) || next_step(w) != STEP_NONE);
+}
+
 bool rguard__wal_prealloc_ready(const rguard_wal *w, uint64_t need)
 {
     const struct wal_prealloc *f = &w->prealloc;
@@ -545,6 +558,7 @@ void rguard__wal_prealloc_free(rguard_wal *w, uint64_t first, uint64_t end)
     struct wal_prealloc *f = &w->prealloc;
     f->free_from = f->free_to == 0 ? first : f->free_from; /* Later ranges extend the first one. */
     f->free_to = end;
+    f->fails = false;
     note_activity(w);
 }
 

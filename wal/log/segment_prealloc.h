@@ -52,6 +52,8 @@ struct wal_prealloc
     bool running;
     /* True if the next segment is being made from an old segment file that is no longer needed. */
     bool recycled;
+    /* True if the last attempt at a spare has failed, and no file has been freed since. */
+    bool fails;
     /* True once the log is closing. No further segment file is begun then. */
     bool closing;
     /* True while a write waits for the next segment file to be ready. */
