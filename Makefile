@@ -97,7 +97,7 @@ ifneq ($(filter-out 0 1,$(WERROR)),)
 $(error WERROR is 0 or 1, not '$(WERROR)')
 endif
 WARN     := -Wall -Wextra -Wpedantic -Wshadow -Wconversion -Wstrict-prototypes \
-    $(if $(filter 1,$(or $(WERROR),$(if $(filter testing fuzz,$(VARIANT)),1))),-Werror)
+    $(if $(filter 1,$(WERROR)),-Werror)
 # Tests and sanitizers need only line numbers. The latter compile three times as long at -O2 -g.
 OPT      ?= $(if $(filter asan tsan,$(VARIANT)),-O1 -g1,-O2 -g$(if $(filter testing,$(VARIANT)),1))
 CFLAGS   += -std=c11 -D_GNU_SOURCE $(OPT) $(WARN) -fPIC -fvisibility=hidden -fno-omit-frame-pointer -pthread

@@ -67,14 +67,16 @@ static void failpoints_can_be_left_out(void **state)
     sh_printed("FAILPOINTS is 0 or 1");
 }
 
-static void a_warning_is_an_error_only_on_request_and_in_tests(void **state)
+static void a_warning_is_an_error_only_on_request(void **state)
 {
     (void)state;
     assert_false(compiles("WERROR=1", ""));
     sh_exited(sh_run("echo 'static int unused;' >>%s/guard/one.c", dir), 0);
     sh_exited(make("WERROR=1", ""), 2);
-    sh_exited(make("", "VARIANT=testing build/testing/obj/guard/one.o"), 2);
     sh_printed("-Werror=unused-variable");
+    sh_exited(make("", "-n VARIANT=testing build/testing/obj/guard/one.o"), 0);
+    sh_printed("build/testing/obj/guard/one.o");
+    assert_null(strstr(sh_output, "-Werror"));
     assert_true(compiles("", ""));
     sh_printed("-Wunused-variable");
 }
@@ -95,7 +97,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test_setup_teardown(the_users_flags_follow_ours, set_up, tear_down),
         cmocka_unit_test_setup_teardown(failpoints_can_be_left_out, set_up, tear_down),
-        cmocka_unit_test_setup_teardown(a_warning_is_an_error_only_on_request_and_in_tests, set_up,
+        cmocka_unit_test_setup_teardown(a_warning_is_an_error_only_on_request, set_up,
                                         tear_down),
         cmocka_unit_test_setup_teardown(an_edit_rebuilds_only_if_it_changes_a_flag, set_up,
                                         tear_down),
