@@ -64,7 +64,7 @@ static const char usage_options[] =
     "                        silent; tolerate (default) makes a memory error harmless, or else\n"
     "                        waits for rguard-reject; reject skips an entry that fails everywhere\n"
     "  --repair auto|off     off: refuses to start on a damaged directory\n"
-    "  --torn-tail vote|wait  wait: after a torn write, asks the others before it votes\n"
+    "  --torn-tail vote|wait  wait: after a crash, asks the others before it votes\n"
     "  --handover gasp|timeout  timeout: a failing leader tells nobody (for measurements)\n"
     "  --guards on|off       off: no windows, scrub, images or comparisons (for measurements)\n"
     "  --raft guarded|bare   bare: the same server and engine on stock libraft with raft_uv, "
