@@ -210,8 +210,11 @@ static bool put_program(struct fp_buf *out, const struct firing *f, size_t n)
 static int put_name(struct fp_buf *out, const struct fp_journal_record *r, size_t n)
 {
     struct firing *f = calloc(n, sizeof *f);
+    if (f == NULL) {
+        return CODE_FAILED;
+    }
     size_t count = 0;
-    bool fits = f != NULL;
+    bool fits = true;
     for (size_t i = 0; fits && i < n;) {
         size_t k = i + 1;
         while (k < n && r[k].ordinal == r[i].ordinal) {

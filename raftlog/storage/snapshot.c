@@ -397,7 +397,10 @@ int rguard__reader_section(struct rguard_snapshot_reader *r, struct raft_buffer 
     }
     const size_t len = r->head.form.section - 4;
     uint8_t *bytes = malloc(len + 4);
-    int rv = bytes != NULL ? rguard__reader_read(r, bytes, len + 4) : -ENOMEM;
+    if (bytes == NULL) {
+        return -ENOMEM;
+    }
+    int rv = rguard__reader_read(r, bytes, len + 4);
     if (rv != 0 || rguard_crc32c(0, bytes, len) != rguard__get32(bytes + len)) {
         free(bytes);
         return rv != 0 ? rv : RGUARD_ECORRUPT;

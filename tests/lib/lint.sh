@@ -65,12 +65,13 @@ for f in $(echo "$files" | grep '\.c$'); do
 done | { while read -r line; do echo "lint: $line" >&2; found=1; done; [ -z "$found" ]; } || bad=1
 
 # cppcheck does not read raft.h, and would pass over every file that asks for libraft's version.
-# The second and third line of suppressions are for checks that Debian 12's cppcheck does not have.
+# A test need not check an allocation: if that fails, so does the test.
 if command -v cppcheck >/dev/null; then
     cppcheck --quiet -j "$(nproc)" --std=c11 --enable=warning,portability --inline-suppr --error-exitcode=1 \
         --suppress=missingIncludeSystem --suppress=unknownMacro --suppress=varFuncNullUB --suppress=preprocessorErrorDirective \
-        --suppress=normalCheckLevelMaxBranches --suppress=nullPointerOutOfMemory --suppress=nullPointerOutOfResources \
-        --suppress=nullPointerArithmeticOutOfMemory --suppress=ctunullpointerOutOfMemory --suppress=ctunullpointerOutOfResources \
+        --suppress=normalCheckLevelMaxBranches --suppress='nullPointerArithmeticOutOfMemory:tests/*' \
+        --suppress='nullPointerOutOfMemory:tests/*' --suppress='nullPointerOutOfResources:tests/*' \
+        --suppress='ctunullpointerOutOfMemory:tests/*' --suppress='ctunullpointerOutOfResources:tests/*' \
         -D_GNU_SOURCE -DRAFT_NOMEM=1 -I . -I build/include $(echo "$files" | grep '\.c$') || bad=1
 else echo "lint: cppcheck is not installed; not run"; fi
 

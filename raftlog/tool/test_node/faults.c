@@ -60,7 +60,10 @@ static int add_arena(struct rguard_engine *engine)
                                                  .bytes = ARENA_BYTES,
                                                  .slots = RGUARD_SLOTS_QUARANTINED};
     all = calloc(inner.n_arenas + 1, sizeof *all);
-    const int rc = all != NULL ? rguard_arena_create(&options, &arena) : -ENOMEM;
+    if (all == NULL) {
+        return -ENOMEM;
+    }
+    const int rc = rguard_arena_create(&options, &arena);
     if (rc != 0) {
         return rc;
     }
