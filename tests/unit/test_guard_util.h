@@ -73,11 +73,13 @@ static inline int in_child(void (*fn)(void))
     return in_child_off(NULL, fn);
 }
 
-#define assert_exits(status, code)                    \
-    do {                                              \
-        int status_ = (status);                       \
-        assert_true(WIFEXITED(status_));              \
-        assert_int_equal(WEXITSTATUS(status_), code); \
+#define assert_exits(status, code)                                              \
+    do {                                                                        \
+        int status_ = (status);                                                 \
+        if (WIFSIGNALED(status_)) {                                             \
+            fail_msg("the child was killed: %s", strsignal(WTERMSIG(status_))); \
+        }                                                                       \
+        assert_int_equal(WEXITSTATUS(status_), code);                           \
     } while (0)
 
 #define assert_dies_of(status, signo)               \

@@ -7,7 +7,7 @@
 #include <sys/mman.h>
 #include <sys/syscall.h>
 
-#define MANY    1000000u
+#define MILLION 1000000u
 #define MIB     ((size_t)1 << 20)
 #define SPARE   8000u /* mappings that must be left for the program, at the least */
 #define MAP_MAX 65530u
@@ -81,23 +81,27 @@ static void expect_overrun(uint8_t *p, uint32_t kind, uint32_t class_)
 
 /* ---- tests ------------------------------------------------------------------------------------- */
 
+/* One value in 16 takes a guard, and with it a page that is filled with the pattern. A million values
+ * would take 5 GB on pages of 64 KiB, so there are fewer where pages are larger. */
 static void child_million(void)
 {
+    const uint64_t many = MILLION / scaled(1);
+    CHECK(many > MAP_MAX / 2);
     open_arena(RGUARD_SLOTS_GUARDED, (size_t)8 << 30);
-    uint64_t **all = malloc(MANY * sizeof *all);
+    uint64_t **all = malloc(many * sizeof *all);
     CHECK(all != NULL);
-    for (uint64_t i = 0; i < MANY; i++) {
+    for (uint64_t i = 0; i < many; i++) {
         all[i] = (void *)make_slot(arena, sizeof *all[i]);
         *all[i] = i;
     }
     uint8_t *with = NULL, *lost = NULL, *packed = NULL;
     unsigned late = 0;
-    for (uint64_t i = 0; i < MANY; i++) {
+    for (uint64_t i = 0; i < many; i++) {
         uint8_t *p = (uint8_t *)all[i];
         CHECK(*all[i] == i);
         if (has_guard(arena, p)) {
             with = p;
-            late += i >= MANY - 1600;
+            late += i >= many - 1600;
         } else if (arena->pages[rguard__page_of(arena, (uintptr_t)p)].guarded) {
             lost = p;
         } else {
