@@ -18,6 +18,9 @@
 #include <errno.h>
 #include <signal.h>
 
+/* An address below this one is taken for a null pointer plus an offset. */
+#define NULL_PAGE_BYTES 4096u
+
 static void put_head(struct rguard__text *t, const struct rguard_violation *v);
 static void take_stack(struct rguard__stack *s, const struct rguard_violation *v, uint64_t caller);
 static void take_history(struct rguard__stack *s, const struct rguard_violation *v, bool freed);
@@ -33,6 +36,14 @@ void rguard__print_report(const struct rguard_violation *v, bool wait)
     take_history(&stacks[2], v, false);
     rguard__print_stacks(head, stacks, RGUARD__STACKS, wait);
     errno = saved_errno;
+}
+
+/* The address is also 0 if the signal was sent, or if the processor names none. The signal's code
+ * tells those apart. */
+bool rguard__is_null_dereference(const struct rguard_violation *v)
+{
+    return v->kind == RGUARD_V_WILD && v->signo == SIGSEGV && v->address < NULL_PAGE_BYTES &&
+           (v->si_code == SEGV_MAPERR || v->si_code == SEGV_ACCERR);
 }
 
 /* ---- what happened --------------------------------------------------------------------------- */
@@ -129,7 +140,8 @@ static const char *place_words(const struct rguard_violation *v)
         case RGUARD_V_BOUNDS:
             return in_heap(v) ? " outside a block" : " outside a slot";
         default:
-            return " at a wild address";
+            return rguard__is_null_dereference(v) ? " through a null pointer"
+                                                  : " at a wild address";
     }
 }
 

@@ -5,6 +5,10 @@
 /* The report of a fatal violation, for a person to read. */
 #include <raftguard/guard.h>
 
+/* Returns true if @v is an access through a null pointer, or to a member of what that points to.
+ * The kind of such a violation is RGUARD_V_WILD. A signal handler may call this. */
+bool rguard__is_null_dereference(const struct rguard_violation *v);
+
 /* Writes a report of @v to standard error: what happened, in which entry, the stack, and where the
  * block was allocated. Call it on the thread that found @v. It takes no lock, does not allocate,
  * and returns also if the stack is smashed, so a signal handler may call it.

@@ -3,6 +3,7 @@
  * the end of the process, and marker files. Nothing here calls into another module of raftlog,
  * except through a pointer in the node. */
 #include "guard/support/output.h"
+#include "guard/violation/report.h"
 #include "guard/violation/restart.h"
 #include "raftlog/util/util.h"
 
@@ -60,11 +61,17 @@ static void remember(struct rguard_node *node, const struct rguard_violation *v,
     (void)rguard_violation_text(v, node->last_violation.text, sizeof node->last_violation.text);
 }
 
+/* Returns the words that follow a violation in the log if its kind alone would mislead, or "". */
+static const char *remark_on(const struct rguard_violation *v)
+{
+    return rguard__is_null_dereference(v) ? " (a null pointer dereference)" : "";
+}
+
 void rguard__say_violation(struct rguard_node *node, const struct rguard_violation *v)
 {
     char text[512];
     rguard_violation_text(v, text, sizeof text);
-    rguard__say(node, RGUARD_LOG_ERROR, "%s", text);
+    rguard__say(node, RGUARD_LOG_ERROR, "%s%s", text, remark_on(v));
     if (rguard_violation_advice(v, text, sizeof text) > 0) {
         rguard__say(node, RGUARD_LOG_ERROR, "%s", text);
     }
@@ -93,9 +100,10 @@ struct rguard__crash rguard__last_crash(struct rguard_node *node, const char *pa
         remember(node, &crash.v, stat(path, &file) == 0 ? file.st_mtime : time(NULL));
         (void)rguard_violation_text(&crash.v, text, sizeof text);
         rguard__crash_symbols(path, names);
-        rguard__say(node, RGUARD_LOG_ERROR, "the last run ended by: %s%s%s%s", text,
-                    names[0] != '\0' ? " in " : "", names,
-                    aborted ? " (an abort; what was logged before it says why)" : "");
+        rguard__say(
+            node, RGUARD_LOG_ERROR, "the last run ended by: %s%s%s%s", text,
+            names[0] != '\0' ? " in " : "", names,
+            aborted ? " (an abort; what was logged before it says why)" : remark_on(&crash.v));
     } else if (rv != -ENOENT) {
         rguard__say(node, RGUARD_LOG_ERROR,
                     "the last run ended by a fault, but %s is unreadable: %s", path,

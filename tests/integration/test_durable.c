@@ -361,12 +361,14 @@ static void test_a_fault_in_any_call_is_named(void **state)
         RUN(128 + SIGSEGV, .writes = 3, .call = calls[i], .deed = store_wildly, .no_rollback = true,
             .snapshot_every = strcmp(calls[i], "snapshot") == 0);
         sh_printed("raftguard: fatal fault (wild) in store_wildly");
+        sh_printed(" through a null pointer");
         assert_int_equal(rguard_crash_read(crash, &v), 0);
         assert_int_equal(v.address, 16);
     }
     RUN(128 + SIGABRT, .writes = 1, .call = "apply", .deed = give_up);
     sh_printed("log: the last run ended by: violation=wild class=fatal");
     sh_printed("repeat=0 in store_wildly");
+    sh_printed(" (a null pointer dereference)");
     sh_printed("abort < give_up");
 }
 
@@ -378,6 +380,7 @@ static void test_a_wild_store_costs_the_state(void **state)
 #endif
     RUN(0, .writes = 2);
     RUN(128 + SIGABRT, .writes = 1, .call = "apply", .deed = store_wildly);
+    sh_printed("repeat=0 (a null pointer dereference)");
     sh_printed("log: that was in store_wildly");
     RUN(0, .writes = 1);
     sh_printed("it had been given up");

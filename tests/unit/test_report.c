@@ -19,6 +19,7 @@
 #define NOINLINE __attribute__((noinline))
 #define BLOCK(at, len) \
     .arena_id = RGUARD_HEAP_ARENA_ID, .offset = (at), .slot_offset = (at) - (len), .address = 4096
+#define SEGV(code, at) .kind = RGUARD_V_WILD, .signo = SIGSEGV, .si_code = (code), .address = (at)
 
 static char self[PATH_MAX], dir[128];
 static volatile int calls;
@@ -48,6 +49,10 @@ static const struct
      "raftguard: signal: the program aborted (SIGABRT)\n"},
     {{.kind = RGUARD_V_GUARD_HIGH, .arena_id = 1, .arena = "kv", .address = 16},
      "guard_high: access past the end of an arena\n  address 0x10, arena kv, thread"},
+    {{SEGV(SEGV_MAPERR, 24)}, "wild: access through a null pointer\n  address 0x18, "},
+    {{SEGV(SEGV_MAPERR, 4096)}, "wild: access at a wild address\n  address 0x1000, "},
+    {{SEGV(SI_KERNEL, 0), .index = 3}, "wild: access at a wild address, in entry 3"},
+    {{SEGV(SI_USER, 0), .index = 4}, "wild: access at a wild address, in entry 4"},
     {{.kind = RGUARD_V_TIMEOUT, .index = 9}, "timeout: apply did not return in time, in entry 9"}};
 #define N_WORDINGS (sizeof wordings / sizeof wordings[0])
 
