@@ -86,14 +86,20 @@ static int refuse(struct rguard_wal_report *report, int rv, const char *why)
     return rguard__fail(report->message, sizeof report->message, rv, "%s", why);
 }
 
-/* Returns an error if @dir is the directory of a whole host. */
-static int refuse_host(const char *dir, struct rguard_wal_report *report)
+/* Sets @id to the group whose folder @dir is, and @log_dir to its host's shared log. Returns
+ * RGUARD_NO_GROUP if @dir is no group's folder, and an error if it is that of a whole host. */
+static int find_group(const char *dir, uint64_t *id, char log_dir[PATH_MAX],
+                      struct rguard_wal_report *report)
 {
+    *id = rguard__group_of_folder(dir, log_dir);
+    if (*id != 0) {
+        return 0;
+    }
     return has(dir, RGUARD_FOLDER_GROUPS) && has(dir, RGUARD_FOLDER_LOG) && !has_log(dir)
                ? refuse(report, RGUARD_EREFUSED,
                         "this is a multi-Raft host: name one of its folders " RGUARD_FOLDER_GROUPS
                         "/ID")
-               : 0;
+               : RGUARD_NO_GROUP;
 }
 
 /* ---- opening --------------------------------------------------------------------------------- */
@@ -137,13 +143,15 @@ int rguard__member_log_live(const char *dir, rguard_wal **out, struct rguard_dis
                             struct rguard_wal_report *report)
 {
     char log_dir[PATH_MAX];
-    const uint64_t id = rguard__group_of_folder(dir, log_dir);
-    rguard_wal *shared_log = NULL;
-    if (id == 0) {
-        const int rv = refuse_host(dir, report);
-        return rv != 0 ? rv : rguard__wal_open_live(dir, RGUARD_PREFIX_SNAPSHOT, out, disk, report);
+    uint64_t id;
+    int rv = find_group(dir, &id, log_dir, report);
+    if (rv != 0) {
+        return rv != RGUARD_NO_GROUP
+                   ? rv
+                   : rguard__wal_open_live(dir, RGUARD_PREFIX_SNAPSHOT, out, disk, report);
     }
-    int rv = rguard__wal_open_live(log_dir, RGUARD_PREFIX_SNAPSHOT, &shared_log, disk, report);
+    rguard_wal *shared_log = NULL;
+    rv = rguard__wal_open_live(log_dir, RGUARD_PREFIX_SNAPSHOT, &shared_log, disk, report);
     if (rv == 0 && (rv = rguard__disk_live(dir, RGUARD_PREFIX_SNAPSHOT, disk)) != 0) {
         (void)rguard_wal_close(shared_log);
         return rv;
@@ -222,14 +230,13 @@ int rguard__group_log_survivor(const char *dir, bool look, rguard_wal **out,
                                struct rguard_wal_report *report)
 {
     char log_dir[PATH_MAX];
-    const uint64_t id = rguard__group_of_folder(dir, log_dir);
-    rguard_wal *shared_log = NULL;
-    if (id == 0) {
-        const int rv = refuse_host(dir, report);
-        return rv != 0 ? rv : RGUARD_NO_GROUP;
+    uint64_t id;
+    int rv = find_group(dir, &id, log_dir, report);
+    if (rv != 0) {
+        return rv;
     }
-    int rv =
-        open_shared(log_dir, (struct rguard_wal_options){.read_only = look}, &shared_log, report);
+    rguard_wal *shared_log = NULL;
+    rv = open_shared(log_dir, (struct rguard_wal_options){.read_only = look}, &shared_log, report);
     rv = open_group(rv, shared_log, NULL, id, out, report);
     if (rv != 0) {
         return rv;

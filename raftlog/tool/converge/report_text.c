@@ -318,8 +318,7 @@ static void text_problems(const struct cv_report *r, bool baselines, struct cv_t
         const struct cv_row *row = &r->rows[i];
         for (size_t k = 0; k < row->n_runs; k++) {
             const struct cv_run *run = &row->runs[k];
-            if ((row->system != CV_RAFTGUARD) != baselines || cv_as_required(run) ||
-                !cv_row_lists(row, k)) {
+            if (!cv_is_problem(row, k, baselines)) {
                 continue;
             }
             if (!any) {

@@ -275,6 +275,12 @@ bool cv_row_lists(const struct cv_row *row, size_t run)
     return true;
 }
 
+bool cv_is_problem(const struct cv_row *row, size_t run, bool baselines)
+{
+    return (row->system != CV_RAFTGUARD) == baselines && !cv_as_required(&row->runs[run]) &&
+           cv_row_lists(row, run);
+}
+
 /* Returns true if most of the row's recovery time passed before @event, while writes went on. */
 static bool came_late(const struct cv_row *row, const struct cv_samples *event)
 {
