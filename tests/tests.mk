@@ -55,7 +55,7 @@ $(B)/obj/tests/integration/heap_probe.o: override CFLAGS += -fno-builtin -U_FORT
 $(B)/tests/integration/test_heap: | $(B)/bin/heap-probe $(B)/librguard-heap.so $(B)/librguard-heap.a
 $(B)/tests/integration/test_tolerate: | $(B)/librguard-heap.so
 
-$(B)/tests/integration/test_bundle $(B)/tests/integration/test_reject $(B)/tests/integration/test_restart $(B)/tests/integration/test_existing_data: | $(B)/librguard-heap.so
+$(B)/tests/integration/test_bundle $(B)/tests/integration/test_reject $(B)/tests/integration/test_restart $(B)/tests/integration/test_founding_data: | $(B)/librguard-heap.so
 
 # A test in Python gets a launcher of the same name, so that it is picked, started and counted like one in C.
 $(PY_TESTS): $(B)/%: %.py tests/tests.mk | $(BUILD)/has-tests
