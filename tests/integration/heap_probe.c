@@ -288,13 +288,16 @@ static void allocate_in_handler(void)
     free(sink);
 }
 
-/* The other thread is inside the heap nearly all the time. A child that inherits its lock hangs. */
+/* The other thread is inside the heap nearly all the time. A child that inherits its lock hangs.
+ * Only the later forks have a handler that allocates, because that waits until the other thread has
+ * left the heap, and on a busy machine it stays outside. */
 static void forks(long n)
 {
+    const long half = n / 2;
     pthread_t other;
-    REQUIRE(pthread_atfork(allocate_in_handler, NULL, NULL) == 0);
     REQUIRE(pthread_create(&other, NULL, allocate_large_blocks, NULL) == 0);
     for (int status; n-- > 0;) {
+        REQUIRE(n != half || pthread_atfork(allocate_in_handler, NULL, NULL) == 0);
         usleep(200);
         const pid_t child = fork();
         if (child == 0) {

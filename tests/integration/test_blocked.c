@@ -415,6 +415,13 @@ static bool all_are_blocked_alike(struct cluster *c)
            blocked_index(0) == blocked_index(2);
 }
 
+static bool third_is_blocked_later(struct cluster *c)
+{
+    (void)c;
+    return blocked_index(0) != 0 && blocked_index(2) > blocked_index(0);
+}
+
+/* The others can ask for a state only once node 3 is blocked, so it has taken no snapshot before. */
 static void test_a_blocked_member_fills_those_that_are_blocked_earlier(void **state)
 {
     static const uint64_t bad = BAD, worse = WORSE;
@@ -424,10 +431,17 @@ static void test_a_blocked_member_fills_those_that_are_blocked_earlier(void **st
     (void)state; /* The switch is "blocked_fills". */
     begin(RGUARD_REPEAT_TOLERATE, FAILS);
     t.bug[2] = NO_BUG;
+    t.no_restore[0] = t.no_restore[1] = true;
     start();
     while (t.tries[2] == 0) {
         (void)outcome(rguard_proposev(leader(), both, 2, &taken));
         cluster_run(&t.c, 50);
+    }
+    assert_true(cluster_until(&t.c, third_is_blocked_later, WAIT_MS));
+    for (unsigned i = 0; i < 2; i++) {
+        cluster_down(&t.c, i);
+        t.no_restore[i] = false;
+        cluster_up(&t.c, i);
     }
     assert_true(cluster_until(&t.c, all_are_blocked_alike, WAIT_MS));
     assert_int_equal(cluster_info(&t.c, 0).digest, cluster_info(&t.c, 2).digest);
