@@ -261,7 +261,8 @@ static int64_t read_blocks(struct rguard_snapshot_reader *r)
     return a->got;
 }
 
-/* Brings the byte at @offset of the file into r->blocks. */
+/* Brings the byte at @offset of the file into r->blocks. A read that fails with EIO is tried once
+ * more, because the callers take that error for damage, and give the snapshot up. */
 static int fetch(struct rguard_snapshot_reader *r, uint64_t offset)
 {
     if (offset >= r->from && offset < r->to) {
@@ -269,6 +270,9 @@ static int fetch(struct rguard_snapshot_reader *r, uint64_t offset)
     }
     r->from = r->to = offset / BLOCK * BLOCK;
     int64_t got = read_blocks(r);
+    if (got == -EIO && !RGUARD_TEST_OFF("snapshot_read_again")) {
+        got = read_blocks(r);
+    }
     if (got < BLOCK) {
         return got < 0 ? (int)got : RGUARD_ECORRUPT;
     }
