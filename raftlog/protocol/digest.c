@@ -524,23 +524,46 @@ static bool nobody_leads(const struct rguard_peers *ps)
     return leaderless(ps, LEADERLESS_TIMEOUTS);
 }
 
-/* Tells whether a diverged replica must leave probation so that the cluster gets a leader. After a
- * restart of all nodes, none reaches the disputed entry without one. If every voter is up and none
- * of them has won, this replica has to lead: its state has been rebuilt, and no peer
- * has disagreed. */
-static bool deadlocked(struct rguard_peers *ps)
+/* Tells whether this replica is a voter. A non-voter cannot lead, and is no part of a majority. */
+static bool is_voter(const struct rguard_peers *ps)
+{
+    return rguard__conf_votes(rguard__members(ps->raft), ps->node->opt.id) ||
+           RGUARD_TEST_OFF("probation_non_voter");
+}
+
+/* Tells whether all other voters have been heard within an election timeout. One that repairs its
+ * disk sends only handshakes. It counts too, because its repair may need a leader. */
+static bool other_voters_run(const struct rguard_peers *ps)
 {
     const struct raft_configuration *members = rguard__members(ps->raft);
-    if (ps->probation.diverged_at == 0 || ps->probation.told || !leaderless(ps, DEADLOCK)) {
-        return false;
-    }
-    unsigned here = 0;
+    unsigned running = 0;
     for (unsigned i = 0; i < ps->n_states; i++) {
         const struct rguard_peer_state *c = &ps->states[i];
-        here += rguard__conf_votes(members, c->peer) &&
-                rguard__now(ps->node) - c->heard_ms < ps->node->opt.election_ms;
+        const uint64_t heard_ms =
+            c->status == RGUARD_PEER_REFUSED || RGUARD_TEST_OFF("probation_repairing")
+                ? c->heard_ms
+                : MAX(c->heard_ms, c->handshake_ms);
+        running += rguard__conf_votes(members, c->peer) &&
+                   rguard__now(ps->node) - heard_ms < ps->node->opt.election_ms;
     }
-    return here + 1 == rguard__conf_voters(members);
+    return running + 1 == rguard__conf_voters(members);
+}
+
+/* Tells whether a diverged replica must leave probation so that the cluster gets a leader. After a
+ * restart of all nodes, none reaches the disputed entry without one. If every voter is up and none
+ * of them has won, this replica has to lead: its state has been rebuilt, and no peer has disagreed.
+ * A voter that has just returned gets an election timeout in which to disagree. */
+static bool deadlocked(struct rguard_peers *ps)
+{
+    struct rguard_probation *p = &ps->probation;
+    const uint64_t now = rguard__now(ps->node);
+    if (!other_voters_run(ps)) {
+        p->absent_ms = now;
+        return false;
+    }
+    return p->diverged_at != 0 && !p->told && is_voter(ps) && leaderless(ps, DEADLOCK) &&
+           (now - p->absent_ms >= ps->node->opt.election_ms ||
+            RGUARD_TEST_OFF("probation_returned"));
 }
 
 /* Chooses the entry whose digest a replica on probation asks about. The choice stays the same until
@@ -597,12 +620,13 @@ enum rguard_verdict rguard__probation_ask(struct rguard_peers *ps)
 
 /* ---- 2. a peer agrees ------------------------------------------------------------------------ */
 
-/* Ends the probation if the voters that agree, together with this replica, are a majority. */
+/* Ends the probation if the voters that agree, together with this replica, are a majority. A
+ * non-voter needs at least one that agrees, also where a single voter is a majority. */
 static enum rguard_verdict clear_if_quorum(struct rguard_peers *ps)
 {
     struct rguard_probation *p = &ps->probation;
     const unsigned voters = rguard__conf_voters(rguard__members(ps->raft));
-    if (voters == 0 || p->n_agreed + 1 <= voters / 2) {
+    if (voters == 0 || p->n_agreed + 1 <= voters / 2 || (p->n_agreed == 0 && !is_voter(ps))) {
         return RGUARD_VERDICT_NONE;
     }
     rguard_trace(RGUARD_TRACE_PROBATION_END, rguard__term(ps->raft), p->index, p->digest, p->index);

@@ -438,6 +438,7 @@ static void on_handshake(struct rguard_peers *ps, uint64_t peer, const uint8_t *
     if (c->status == RGUARD_PEER_REFUSED && handshake.cluster + 1 == c->refused_as) {
         return;
     }
+    c->handshake_ms = rguard__now(ps->node);
     evaluate(ps, c);
     if ((handshake.can & RGUARD_CAN_PROBE) != 0 && c->status != RGUARD_PEER_REFUSED &&
         ps->node->net->probe != NULL) {

@@ -142,7 +142,8 @@ struct rguard_peer_state
     uint64_t peer;
     /* The peer's last handshake came from the run of its process that has this nonce. */
     uint64_t nonce;
-    uint32_t serial; /* The peer's last handshake had this serial number. */
+    uint32_t serial;       /* The peer's last handshake had this serial number. */
+    uint64_t handshake_ms; /* The peer's last handshake arrived at this time. */
     /* True if the peer's present process was seen without data, or is known to have bootstrapped
      * the cluster together with this node. */
     bool met_fresh;
@@ -295,6 +296,7 @@ struct rguard_digest_queries
 struct rguard_probation
 {
     uint64_t began_ms;
+    uint64_t absent_ms; /* Some other voter was last found not to be running at this time. */
     uint64_t index;  /* The peers are asked for their digest at this index; 0 if not chosen yet. */
     uint64_t digest; /* This is the replica's own digest after the entry at `index`. */
     uint64_t agreed[RGUARD_CHANNEL_MAX_PEERS]; /* These voters have confirmed the digest. */

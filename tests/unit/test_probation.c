@@ -115,6 +115,60 @@ static void test_alone(void **state)
     shell_fini(&s);
 }
 
+/* The only voter is a majority, but a non-voter is no part of it. */
+static void test_non_voter_needs_the_only_voter(void **state)
+{
+    struct shell s;
+    (void)state;
+    on_probation(&s, 2);
+    s.servers[0].role = RAFT_STANDBY;
+    s.rep.peers.probation.diverged_at = 5;
+    for (unsigned i = 0; i < 20; i++) {
+        s.net.now_ms += s.rep.node.opt.election_ms;
+        fake_channel_drain(&s.net, 0);
+        rguard__probe_digests(&s.rep);
+        assert_false(over(&s)); /* This fails with "probation_non_voter" switched off. */
+    }
+    answer_from(&s, 2, 10, digest_of(10), 1);
+    assert_true(over(&s));
+    shell_fini(&s);
+}
+
+/* Lets half an election timeout pass, in which the peers up to @last show that they are running, and
+ * have no digest to compare. */
+static void wait_beside(struct shell *s, uint64_t last)
+{
+    s->net.now_ms += (s->rep.node.opt.election_ms + 1) / 2;
+    for (uint64_t peer = 2; peer <= last; peer++) {
+        s->rep.peers.states[peer - 2].heard_ms = s->net.now_ms;
+    }
+    fake_channel_drain(&s->net, 0);
+    rguard__probe_digests(&s->rep);
+}
+
+/* A diverged replica leads unconfirmed only if all voters run, and the last one has had time to
+ * disagree. */
+static void test_returning_voter_gets_time_to_disagree(void **state)
+{
+    struct shell s;
+    (void)state;
+    on_probation(&s, 3);
+    s.rep.peers.probation.diverged_at = 5;
+    for (uint64_t peer = 2; peer <= 3; peer++) {
+        s.rep.peers.states[s.rep.peers.n_states++] = (struct rguard_peer_state){
+            .peer = peer, .nonce = SHELL_NONCE(peer), .status = RGUARD_PEER_SAME_CLUSTER};
+    }
+    for (unsigned i = 0; i < 40; i++) {
+        wait_beside(&s, 2);
+    }
+    wait_beside(&s, 3);
+    assert_false(over(&s)); /* This fails with "probation_returned" switched off. */
+    wait_beside(&s, 3);
+    assert_true(over(&s));
+    assert_non_null(strstr(s.log, "nobody else can lead"));
+    shell_fini(&s);
+}
+
 /* Not known, another index, a shape that is wrong: none of it counts, for or against. */
 static void test_what_does_not_count(void **state)
 {
@@ -504,6 +558,8 @@ int main(void)
         cmocka_unit_test(test_one_of_three_is_enough),
         cmocka_unit_test(test_two_of_five),
         cmocka_unit_test(test_alone),
+        cmocka_unit_test(test_non_voter_needs_the_only_voter),
+        cmocka_unit_test(test_returning_voter_gets_time_to_disagree),
         cmocka_unit_test(test_what_does_not_count),
         cmocka_unit_test(test_peers_forget),
         cmocka_unit_test(test_one_forgets_the_others_count),
