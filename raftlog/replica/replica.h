@@ -280,8 +280,9 @@ struct rguard_transfers
     /* True if a snapshot file was damaged or unfit to send. The next one is then read and verified
      * in full before it is offered to a follower. */
     bool verify_next;
-    /* True if no snapshot was fit to send, so that a follower waits for the next one. */
-    bool awaited;
+    /* No snapshot was fit to send to the follower with this id, so it waits for the next one; 0 if
+     * none waits. */
+    uint64_t awaited;
     /* True if that is so for a blocked member, whose engine cannot confirm any snapshot. */
     bool fill_awaited;
     /* This receiver takes in the leader's snapshot; NULL if none is arriving. */
@@ -682,6 +683,10 @@ void rguard__blame_cleared(rguard_replica *rep);
 /* Returns true if @want, a frame that normally asks for bytes of a snapshot, instead reports that
  * the follower @peer cannot use this replica's snapshot. It has then acted on the report. */
 bool rguard__complaint_hear(rguard_replica *rep, uint64_t peer, const struct rguard_transfer *want);
+/* Hands over, so that @follower gets another member's snapshot: only a leader sends snapshots. It
+ * does nothing without a successor, or soon after the last such handover. Call it inside a loop
+ * step, outside libraft. */
+void rguard__let_another_send(rguard_replica *rep, uint64_t follower);
 
 /* ---- membership.c ---------------------------------------------------------------------------- */
 

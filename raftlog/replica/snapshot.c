@@ -122,6 +122,7 @@ void rguard__snapshot_resume(rguard_replica *rep)
     }
     const enum rguard_snapshot_decision decision =
         moot ? RGUARD_SNAPSHOT_DISCARD : rguard__snapshot_decide(rep);
+    const uint64_t follower = rep->transfers.awaited;
     rep->divergence.waiting = NULL;
     rep->peers.confirmation.open = false;
     p->file.alone = p->file.alone && decision == RGUARD_SNAPSHOT_TRUST;
@@ -132,6 +133,12 @@ void rguard__snapshot_resume(rguard_replica *rep)
         p->file.status = RGUARD_ECANCELED;
         put_over(p);
         rguard__compaction_retry_soon(&rep->storage);
+    }
+    /* The follower that waits may be the one that can decide the dispute. Until it has, this leader's
+     * next snapshot would be disputed too, but another member may have an older, confirmed one. */
+    if (!moot && decision != RGUARD_SNAPSHOT_TRUST && follower != 0 &&
+        rep->peers.confirmation.disputed && !RGUARD_TEST_OFF("disputed_hands_over")) {
+        rguard__let_another_send(rep, follower);
     }
 }
 
@@ -215,7 +222,8 @@ static void put_over(struct put *p)
     }
     if (!RGUARD_TEST_OFF("awaited_once")) {
         /* A member that still waits will ask again. */
-        rep->transfers.awaited = rep->transfers.fill_awaited = false;
+        rep->transfers.awaited = 0;
+        rep->transfers.fill_awaited = false;
     }
     if (p->file.status == 0 && p->file.alone && p->file.tight != 0) {
         rguard__withheld_clear(rep);

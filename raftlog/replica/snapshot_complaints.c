@@ -30,8 +30,7 @@ static bool has_successor(rguard_replica *rep, uint64_t follower)
     return false;
 }
 
-/* Hands over, so that @follower gets another member's snapshot: only a leader sends snapshots. */
-static void let_another_send(rguard_replica *rep, uint64_t follower)
+void rguard__let_another_send(rguard_replica *rep, uint64_t follower)
 {
     struct rguard_blame *b = &rep->blame;
     const uint64_t now = rguard__now(&rep->node);
@@ -67,7 +66,7 @@ bool rguard__complaint_hear(rguard_replica *rep, uint64_t peer, const struct rgu
                     peer);
         b->reload_due = !RGUARD_TEST_OFF("snapshot_accused");
     } else if (want->round == RGUARD_ROUND_DOUBTED) {
-        let_another_send(rep, peer);
+        rguard__let_another_send(rep, peer);
     } else if (rguard__senders_reject(rep, peer, want->index)) {
         rguard__say(&rep->node, RGUARD_LOG_ERROR,
                     "member %" PRIu64 " cannot load the snapshot at %" PRIu64
@@ -76,7 +75,7 @@ bool rguard__complaint_hear(rguard_replica *rep, uint64_t peer, const struct rgu
         rguard__event(&rep->node, "damage", "\"in\":\"snapshot\"");
         b->rejected = want->index;
         if (++b->complaints > 1) {
-            let_another_send(rep, peer);
+            rguard__let_another_send(rep, peer);
         }
     }
     return true;

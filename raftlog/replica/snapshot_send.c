@@ -362,7 +362,11 @@ static void opened(struct rguard_snapshot_sender *snd)
                         (first_withheld(rep) == 0 || h->index < first_withheld(rep));
     const bool bad = snd->note.why != 0 || !usable;
     rep->transfers.verify_next = bad || (rep->transfers.verify_next && !snd->verifies);
-    *(snd->fills != 0 ? &rep->transfers.fill_awaited : &rep->transfers.awaited) = !usable;
+    if (snd->fills != 0) {
+        rep->transfers.fill_awaited = !usable;
+    } else {
+        rep->transfers.awaited = usable ? 0 : snd->peer;
+    }
     if (bad) {
         make_another(snd);
     }

@@ -199,6 +199,7 @@ static void rules_of_healing(void **state)
     found("cut_whole", "cut_whole", CRASH);
     found("read_poisoned", "read_poisoned", CRASH);
     found("load_again", "load_again", SAFETY);
+    found("snapshot_read_again", "snapshot_read_again", SAFETY);
     found("resync", "resync_learner,floor_raise", SAFETY);
     found("resync_alone", "resync_learner", SAFETY);
     found("resync", "resync_vote", SAFETY);
@@ -287,6 +288,9 @@ static void wrong_content(void **state)
     found("lagging_voter", "lagging_voter" LAGS, SAFETY);
     found("later_dispute", "later_dispute", SAFETY);
     found("new_voter", "new_voter", SAFETY);
+    found("disputed_hands_over", "disputed_hands_over", LIVENESS);
+    found("probation_non_voter", "probation_non_voter", LIVENESS);
+    found("probation_repairing", "probation_repairing", LIVENESS);
     expect(GREEN, "", "--schedule tests/sim/schedules/fill_full_disk.sched");
     found("reload_again", "reload_again", LIVENESS);
     found("reload_retry", "reload_retry", LIVENESS);
