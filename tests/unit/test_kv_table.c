@@ -6,6 +6,9 @@
 
 #include "examples/kv/server/context.h"
 
+#include <sys/mman.h>
+#include <unistd.h>
+
 static unsigned char bytes[20000];
 
 static struct kv_engine *open_with(struct kv_engine_limits limits)
@@ -57,6 +60,42 @@ static void test_memory_follows_the_bytes(void **state)
     }
     assert_int_equal(arena_stats(e, 0).live_slots, 3); /* root, directory, one segment */
     assert_int_equal(arena_stats(e, 1).live_slots, 0);
+    kv_engine_close(e);
+}
+
+/* Returns whether the page that lies 6 MiB after the last node is in memory. */
+static bool is_faulted_in_ahead(struct kv_engine *e, uint64_t keys)
+{
+    uintptr_t last = 0;
+    unsigned char resident;
+    for (uint64_t key = 0; key < keys; key++) {
+        struct kv_slice value;
+        assert_true(kv_engine_get(e, &key, sizeof key, &value));
+        last = (uintptr_t)value.data > last ? (uintptr_t)value.data : last;
+    }
+    const uintptr_t at = last + (6u << 20);
+    assert_int_equal(mincore((void *)(at & ~(uintptr_t)(getpagesize() - 1)), 1, &resident), 0);
+    return resident % 2 != 0;
+}
+
+static void test_a_large_load_has_its_pages_faulted_in_ahead(void **state)
+{
+    enum { KEYS = 3600, VALUE = 10000 }; /* It goes red with the switch "kv_prefault". */
+    const struct kv_engine_limits limits = {.unguarded = true};
+    struct kv_engine *e = open_with(limits), *copy = open_with(limits);
+    void *data;
+    size_t len;
+    (void)state;
+    for (uint64_t key = 0; key < KEYS; key++) {
+        memcpy(bytes, &key, sizeof key);
+        assert_int_equal(set_as(e, KV_OP_SET_WIDE, key, VALUE), KV_OK);
+    }
+    assert_int_equal(kv_engine_snapshot(e, &data, &len), 0);
+    assert_int_equal(kv_engine_restore(copy, data, len), 0);
+    assert_int_equal(kv_engine_digest_memory(copy), kv_engine_digest(e));
+    assert_true(is_faulted_in_ahead(copy, KEYS));
+    free(data);
+    kv_engine_close(copy);
     kv_engine_close(e);
 }
 
@@ -418,6 +457,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_memory_follows_the_bytes),
+        cmocka_unit_test(test_a_large_load_has_its_pages_faulted_in_ahead),
         cmocka_unit_test(test_a_large_table_is_freed_in_slices),
         cmocka_unit_test(test_writes_alone_keep_garbage_down),
         cmocka_unit_test(test_a_snapshot_outlasts_a_flush),

@@ -16,6 +16,7 @@
 #include "engine.h"
 #include "examples/kv/data/address_space.h"
 #include "examples/kv/data/faults.h"
+#include "prefault.h"
 #include "snapshot.h"
 
 #include <errno.h>
@@ -47,7 +48,8 @@ struct kv_engine
     struct kv_store store;
     rguard_arena *arenas[2];
     struct kv_table table;
-    struct kv_snapshot frozen; /* This is the snapshot that is being read in slices, if any. */
+    struct kv_snapshot frozen;   /* This is the snapshot that is being read in slices, if any. */
+    struct kv_prefault prefault; /* This is in use while a snapshot is loaded. */
     struct kv_engine_limits limits;
     rguard_arena *settings_arena; /* This is NULL without KV_DETECT_SEAL. */
     /* This points to the limits in use: in settings_arena, or to the field limits. */
@@ -392,8 +394,13 @@ static int restore_none(void *user, uint64_t keys)
 {
     struct kv_engine *e = user;
     int rc = rguard_arena_reset(VALUES(e));
-    return rc != 0 || (rc = rguard_arena_reset(NODES(e))) != 0 ? rc
-                                                               : kv_table_init(&e->table, keys);
+    if (rc != 0 || (rc = rguard_arena_reset(NODES(e))) != 0) {
+        return rc;
+    }
+    rc = kv_table_init(&e->table, keys);
+    const uintptr_t begin = (uintptr_t)e->table.root; /* The root is the arena's first slot. */
+    e->prefault = (struct kv_prefault){.begin = begin, .end = begin + e->limits.node_bytes};
+    return rc;
 }
 
 static int restore_pair(struct kv_engine *e, const struct kv_pair *p, struct kv_node **out)
@@ -422,6 +429,9 @@ static int restore_pairs(void *user, const struct kv_pair *p, size_t n)
         stored++;
     }
     kv_table_add_to_digest(TABLE(user), nodes, stored);
+    if (stored > 0) {
+        kv_prefault_reached(&((struct kv_engine *)user)->prefault, nodes[stored - 1]);
+    }
     return rc;
 }
 
@@ -433,6 +443,7 @@ static int restore(struct kv_engine *e, struct kv_source from)
         return rc;
     }
     rc = kv_snapshot_parse(from, &(struct kv_sink){e, restore_none, restore_pairs});
+    kv_prefault_wait(&e->prefault);
     (void)set_writable(e, false);
     return rc;
 }
