@@ -31,6 +31,8 @@
 #define PIECE (1u << 20)
 /* An entry costs this many bytes beyond its data, for the time to store and apply it. */
 #define ENTRY_COST 128u
+/* A piece of a backlog has at most this many entries. A follower handles each in one loop step. */
+#define BACKLOG_ENTRIES 1024u
 /* The window is set so that a backlog delays other messages by a round trip and this many ms. */
 #define QUEUE_MS 25u
 
@@ -287,8 +289,11 @@ static unsigned piece(const struct rguard_libraft *lr, const struct rguard_flow 
     const size_t there =
         MIN(rguard__log_last(lr->raft) + 1 - f->next, (size_t)(l->entries + l->size - e));
     const size_t limit = MIN(piece_bytes(lr), f->window / 2);
+    const bool is_backlog =
+        f->next + BACKLOG_ENTRIES <= lr->raft->commit_index && !RGUARD_TEST_OFF("flow_backlog");
+    const size_t most = is_backlog ? MIN(there, BACKLOG_ENTRIES) : there;
     unsigned n = 1;
-    for (size_t bytes = cost(e); n < there && (bytes += cost(&e[n])) <= limit;) {
+    for (size_t bytes = cost(e); n < most && (bytes += cost(&e[n])) <= limit;) {
         n++;
     }
     return n;

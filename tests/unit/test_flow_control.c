@@ -193,6 +193,21 @@ static void test_a_backlog_leaves_in_one_piece_a_step(void **state)
     }
 }
 
+static void test_a_backlog_of_small_entries_leaves_in_short_pieces(void **state)
+{
+    (void)state; /* It goes red with the switch "flow_backlog". */
+    begin(1000000, 1000, 10000);
+    for (unsigned i = 0; i < ENTRIES; i++) {
+        m.entries[i].buf.len = 8;
+    }
+    rguard__libraft_send_all(&m.s.rep.libraft);
+    struct rguard_flow *f = &m.s.rep.libraft.replication.flows[0];
+    *f = (struct rguard_flow){
+        .peer = FOLLOWER, .term = TERM, .next = 2, .acked = 1, .window = 8u << 20};
+    rguard__libraft_send_all(&m.s.rep.libraft);
+    assert_in_range(m.entries_sent, 1, 1024);
+}
+
 /* Nothing but a heartbeat follows the lost message. */
 static void test_a_lost_message_is_sent_again(void **state)
 {
@@ -248,6 +263,7 @@ int main(void)
         cmocka_unit_test(test_a_far_follower_gets_the_whole_link),
         cmocka_unit_test(test_a_disk_that_has_become_slow_does_not_shut_the_window),
         cmocka_unit_test(test_a_backlog_leaves_in_one_piece_a_step),
+        cmocka_unit_test(test_a_backlog_of_small_entries_leaves_in_short_pieces),
         cmocka_unit_test(test_a_lost_message_is_sent_again),
         cmocka_unit_test_teardown(test_the_window_reopens_without_acknowledgements, teardown),
         cmocka_unit_test(test_d29_a_rejection_does_not_end_a_snapshot),
