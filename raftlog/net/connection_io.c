@@ -19,6 +19,7 @@
 #include <errno.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/param.h>
 
 /* Sends are refused while this many bytes wait for one peer. InstallSnapshot frames do
  * not count. */
@@ -262,6 +263,8 @@ int rguard__connection_send_bytes(struct connection *conn, uint16_t type, uint64
 /* After this many ms of work on incoming TLS handshakes, those handshakes pause for just as
  * long. */
 #define HANDSHAKE_MS 10u
+/* After reads in a row have taken this many ns, the loop does its other work before the next. */
+#define BURST_NS 1000000u
 
 static void start_reading(struct connection *conn);
 
@@ -445,9 +448,11 @@ bool rguard__connection_admits(struct connection *conn, uint64_t id)
 static void on_alloc(uv_handle_t *h, size_t suggested, uv_buf_t *buf)
 {
     struct connection *conn = h->data;
+    const bool yields = conn->burst_ns >= BURST_NS && !RGUARD_TEST_OFF("read_yields");
     (void)suggested;
     *buf = conn->c->tls != NULL ? uv_buf_init(conn->c->ciphertext, sizeof conn->c->ciphertext)
                                 : read_space(conn);
+    buf->len = yields ? 0 : MIN(buf->len, MAX_READ);
 }
 
 static void hung_up(struct connection *conn, ssize_t error)
@@ -471,22 +476,35 @@ static void take_ciphertext(struct connection *conn, size_t len)
     decrypt(conn);
 }
 
-static void on_read(uv_stream_t *s, ssize_t n, const uv_buf_t *buf)
+static void take_bytes(struct connection *conn, size_t len)
 {
-    struct connection *conn = s->data;
-    (void)buf;
-    if (n == 0) {
-        return;
-    }
-    if (n < 0) {
-        hung_up(conn, n);
-    } else if (conn->c->tls != NULL) {
-        take_ciphertext(conn, (size_t)n);
-    } else if (rguard__looks_like_tls(conn->buf, (size_t)n)) {
+    if (conn->c->tls != NULL) {
+        take_ciphertext(conn, len);
+    } else if (rguard__looks_like_tls(conn->buf, len)) {
         rguard__connection_reject(conn,
                                   "it speaks TLS, and this node has neither key nor certificate");
     } else {
-        take_text(conn, (size_t)n);
+        take_text(conn, len);
+    }
+}
+
+/* libuv reads again at once after each read that fills its buffer, so one iteration of the loop
+ * would handle a leader's whole window of entries. An empty buffer makes it poll first. */
+static void on_read(uv_stream_t *s, ssize_t n, const uv_buf_t *buf)
+{
+    struct connection *conn = s->data;
+    if (n > 0 && (size_t)n == buf->len) {
+        const uint64_t began = uv_hrtime();
+        take_bytes(conn, (size_t)n);
+        conn->burst_ns += uv_hrtime() - began;
+        return;
+    }
+    const bool has_yielded = n == UV_ENOBUFS && conn->burst_ns >= BURST_NS;
+    conn->burst_ns = 0;
+    if (n > 0) {
+        take_bytes(conn, (size_t)n);
+    } else if (n < 0 && !has_yielded) {
+        hung_up(conn, n);
     }
 }
 

@@ -27,6 +27,8 @@
 /* The rate limit of log messages remembers this many warnings about peers, and as many about
  * incoming connections that have not identified themselves as a peer's. */
 #define MAX_WARNINGS 64u
+/* One read from a connection takes at most this many bytes. */
+#define MAX_READ (128u << 10)
 /* These texts follow an address in error messages. */
 #define NOT_AN_ADDRESS "is not the HOST:PORT of one machine"
 #define NOT_LOOPBACK   "is not a loopback one: that needs a cluster key or certificates"
@@ -79,6 +81,8 @@ struct connection
     /* The read buffer holds `have` bytes of plain text that are not yet a whole frame. */
     uint8_t *buf;
     size_t have, cap;
+    /* The reads in a row that have filled their buffer have taken this many ns to handle. */
+    uint64_t burst_ns;
 
     /* These frames, oldest first, have not been passed to libuv in full. */
     struct write_buffer *waiting, **waiting_end;
@@ -189,7 +193,7 @@ struct transport
     void (*closed)(void *user);
     void *closed_user;
     char datagram[1500];
-    char ciphertext[256 * 1024]; /* Each read from a TLS connection lands in this buffer. */
+    char ciphertext[MAX_READ]; /* Each read from a TLS connection lands in this buffer. */
 };
 
 /* Iterates @p over all peer slots of the transport @c, the free ones included. */

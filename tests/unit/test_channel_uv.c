@@ -4,6 +4,8 @@
  * peers. */
 #include "channel_world.h"
 
+#include "raftlog/net/transport.h"
+
 /* ---- node 1 to node 2 ------------------------------------------------------------------------ */
 
 static void on_ordered(void *user, uint64_t peer, uint16_t type, const uint8_t *body, size_t len)
@@ -59,6 +61,32 @@ static void test_frames_in_order(void **state)
     assert_false(w->b.out_of_order);
     assert_int_equal(w->sent_ok, 3000);
     assert_int_equal(w->sent_failed, 0);
+}
+
+static void on_slow_frame(void *user, uint64_t peer, uint16_t type, const uint8_t *body, size_t len)
+{
+    on_frame(user, peer, type, body, len);
+    usleep(100);
+}
+
+/* Ten frames take a millisecond or more, and one further read has at most 32. */
+static void test_a_backlog_of_frames_lets_the_loop_poll(void **state)
+{
+    enum { FRAMES = 300 }; /* It goes red with the switch "read_yields". */
+    static const uint8_t body[MAX_FRAME];
+    struct world *w = *state;
+    ((struct transport *)w->b.c)->cfg.events.frame = on_slow_frame;
+    for (unsigned i = 0; i < FRAMES; i++) {
+        assert_int_equal(send_bytes(&w->a, 2, SOME_TYPE, body, sizeof body), 0);
+    }
+    unsigned most = 0;
+    while (w->b.frames < FRAMES && w->b.downs == 0) {
+        const unsigned before = w->b.frames;
+        uv_run(&w->loop, UV_RUN_ONCE);
+        most = w->b.frames - before > most ? w->b.frames - before : most;
+    }
+    assert_int_equal(w->b.frames, FRAMES);
+    assert_in_range(most, 1, 10 + 32);
 }
 
 static void test_what_peers_know_of_each_other(void **state)
@@ -338,6 +366,7 @@ int main(void)
 #define CHANNEL_TEST(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
     const struct CMUnitTest tests[] = {
         CHANNEL_TEST(test_frames_in_order),
+        CHANNEL_TEST(test_a_backlog_of_frames_lets_the_loop_poll),
         CHANNEL_TEST(test_what_peers_know_of_each_other),
         CHANNEL_TEST(test_what_cannot_be_sent),
         CHANNEL_TEST(test_addresses),
