@@ -11,9 +11,9 @@
  *
  * RULE 5. A leader that hears of a recovering member appends an entry that announces its return.
  * The member acknowledges only what is committed, so a majority of the others commits that entry.
- * From then on every leader has it, and no candidate that counted on a forgotten vote can win. Of
- * two voters, the one that has not forgotten has everything, so the entry counts as soon as it is
- * stored. */
+ * From then on every leader has it. A candidate that holds a forgotten vote lacks it, and needs a
+ * vote from that majority, so it cannot win any more (tests/model/five_voters.pml). Of two voters,
+ * the one that has not forgotten has everything, so the entry counts as soon as it is stored. */
 #include "raftlog/protocol/repair.h"
 
 #include <raftguard/testing.h>

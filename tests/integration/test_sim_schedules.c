@@ -210,9 +210,22 @@ static void rules_of_healing(void **state)
     found("lost_segment", "high_water,newest_segment", SAFETY);
     found("second_cluster", "fresh_id", SAFETY);
     found("torn_wait", "torn_wait", SAFETY);
+    found("forgotten_vote", "floor_acks", SAFETY);
     found("snapshots_two", "resync_unled", LIVENESS);
     found("snapshots_last", "resync_last_copy", SAFETY);
     expect(GREEN, "", "--profile all_rot --seeds 10");
+}
+
+/* Node 3 votes for node 2, is wiped, and helps to elect another leader of the same term. */
+static void a_wiped_voter_of_five_votes_twice(void **state)
+{
+    (void)state;
+    expect(GREEN, "", "--schedule tests/sim/schedules/voted_twice.sched");
+    assert_int_equal(simulate("",
+                              "--schedule tests/sim/schedules/voted_twice.sched --verbose | "
+                              "tr -d '\\n' | grep -q 'vote<3 t3 yes.*-- empty 3.*"
+                              "[135]. leader of term 3.*vote<4 t3 no'"),
+                     0);
 }
 
 /* Before the disk of node 2 works again. */
@@ -480,6 +493,7 @@ int main(void)
         cmocka_unit_test(three_syncs),
         cmocka_unit_test(found_on_replicas),
         cmocka_unit_test(rules_of_healing),
+        cmocka_unit_test(a_wiped_voter_of_five_votes_twice),
         cmocka_unit_test(a_stuck_learner),
         cmocka_unit_test(work_gets_done),
         cmocka_unit_test(full_disks),

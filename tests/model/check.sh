@@ -36,6 +36,12 @@ unsafe OFF=ASKS WIPES=1 FOUNDING=1
 unsafe TEARS=2
 unsafe TEARS=1 BEFORE=3 AFTER=7
 END
+    sed 's/safe /&five_voters /' <<'END'
+safe TERMS=2
+
+unsafe OFF=ENTRY TERMS=2
+unsafe OFF=ACKS TERMS=2
+END
     sed 's/safe /&election /' <<'END'
 safe CRASHES=1 WIPES=1
 safe CRASHES=1 WIPES=1 OLD=1
