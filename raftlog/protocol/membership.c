@@ -22,6 +22,7 @@
 #include <inttypes.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/param.h>
 
 #define HEAD_BYTES 40u
 
@@ -68,7 +69,8 @@ int rguard__membership_decode(const uint8_t *bytes, size_t len, struct rguard_me
  *     the other members        send queries until a reply shows that entry, and then use the reply
  *     the file                 is deleted when the node's own log has caught up
  *
- * So a member that returns late does not override later changes of address with its old list.
+ * So a member that returns late does not override later changes of address with its old list. It
+ * may be elected before it has had a reply, so a leader first waits for the replies of a majority.
  *
  * Invariant: the list says where members are, never who they are. */
 
@@ -101,7 +103,8 @@ const char *rguard__moved(const struct rguard_peers *ps, uint64_t id, const char
     return listed != NULL ? listed : address;
 }
 
-bool rguard__moves_due(const struct rguard_peers *ps)
+/* Tells whether the list applies, and has an address that differs from the one in the log. */
+static bool differs_from_log(const struct rguard_peers *ps)
 {
     const struct raft_configuration *members = rguard__members(ps->raft);
     for (unsigned i = 0; i < members->n && rguard__is_moving(ps); i++) {
@@ -113,8 +116,42 @@ bool rguard__moves_due(const struct rguard_peers *ps)
     return false;
 }
 
-void rguard__moves_on_reply(struct rguard_peers *ps, const struct rguard_membership_msg *msg)
+bool rguard__moves_due(const struct rguard_peers *ps)
 {
+    if (!differs_from_log(ps)) {
+        return false;
+    }
+    const struct raft_configuration *members = rguard__members(ps->raft);
+    const uint64_t replied = ps->moves.term == rguard__term(ps->raft) ? ps->moves.replied : 0;
+    unsigned n = 0;
+    for (unsigned i = 0; i < MIN(members->n, RGUARD_MAX_MEMBERS); i++) {
+        const struct raft_server *s = &members->servers[i];
+        n += s->role == RAFT_VOTER && (s->id == ps->node->opt.id || (replied >> i & 1) != 0);
+    }
+    return n > rguard__conf_voters(members) / 2 || RGUARD_TEST_OFF("moves_majority");
+}
+
+bool rguard__moves_await_replies(const struct rguard_peers *ps)
+{
+    return rguard__leads(ps->raft) && differs_from_log(ps) && !rguard__moves_due(ps);
+}
+
+static void note_reply(struct rguard_peers *ps, uint64_t from)
+{
+    const struct raft_configuration *members = rguard__members(ps->raft);
+    if (ps->moves.term != rguard__term(ps->raft)) {
+        ps->moves.term = rguard__term(ps->raft);
+        ps->moves.replied = 0;
+    }
+    for (unsigned i = 0; i < MIN(members->n, RGUARD_MAX_MEMBERS); i++) {
+        ps->moves.replied |= members->servers[i].id == from ? UINT64_C(1) << i : 0;
+    }
+}
+
+void rguard__moves_on_reply(struct rguard_peers *ps, uint64_t from,
+                            const struct rguard_membership_msg *msg)
+{
+    note_reply(ps, from);
     const char *own = rguard__conf_address(&msg->members, ps->node->opt.id);
     bool knows = msg->final || (own != NULL && strcmp(own, ps->node->opt.address) == 0);
     if (rguard__is_moving(ps) && !msg->moving && knows && !RGUARD_TEST_OFF("moves_hear")) {
@@ -139,7 +176,7 @@ static bool is_in_the_log(const struct rguard_peers *ps)
     const uint64_t index = ps->moves.done_by;
     if (rguard__leads(ps->raft)) {
         return rguard__members_committed(ps->libraft) &&
-               (!rguard__moves_due(ps) || has_moved_since(ps));
+               (!differs_from_log(ps) || has_moved_since(ps));
     }
     return index != 0 && rguard__applied(ps->raft) >= index && rguard__stored(ps->raft) >= index;
 }
@@ -548,7 +585,7 @@ bool rguard__membership_on_reply(struct rguard_peers *ps, uint64_t from,
         return false;
     }
     learn(ps, msg);
-    rguard__moves_on_reply(ps, msg);
+    rguard__moves_on_reply(ps, from, msg);
     const char *address = rguard__conf_address(&msg->members, ps->node->opt.id);
     if (address != NULL && !msg->moving) {
         is_listed(ps, address, msg->final);

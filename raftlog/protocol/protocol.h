@@ -366,6 +366,8 @@ struct rguard_moves
     struct raft_configuration list;
     /* The cluster's log has the new addresses by this index; 0 while that is not known. */
     uint64_t done_by;
+    /* Bit i is set if member i of the configuration has replied to a query in the term @term. */
+    uint64_t replied, term;
 };
 
 /* All the state of this module, for one replica. */
@@ -622,12 +624,16 @@ bool rguard__is_moving(const struct rguard_peers *ps);
 /* Returns the address of member @id in the operator's list of new addresses while that list is in
  * force, and else @address. */
 const char *rguard__moved(const struct rguard_peers *ps, uint64_t id, const char *address);
-/* Tells whether the operator's list of new addresses has an address that a leader has yet to put
- * into the log. */
+/* Tells whether this leader is to put the operator's list of new addresses into the log now: the log
+ * lacks one of them, and the replies of a majority have not shown that the list is outdated. */
 bool rguard__moves_due(const struct rguard_peers *ps);
-/* Stops using the operator's list of addresses if the membership reply @msg shows that the
- * cluster's log has the new addresses. */
-void rguard__moves_on_reply(struct rguard_peers *ps, const struct rguard_membership_msg *msg);
+/* Tells whether this node leads, and waits for those replies. It takes no other change meanwhile,
+ * because the list could undo that. */
+bool rguard__moves_await_replies(const struct rguard_peers *ps);
+/* Stops using the operator's list of addresses if the membership reply @msg of node @from shows
+ * that the cluster's log has the new addresses. */
+void rguard__moves_on_reply(struct rguard_peers *ps, uint64_t from,
+                            const struct rguard_membership_msg *msg);
 /* Deletes the operator's list of addresses once this node's own log has them. */
 void rguard__moves_tick(struct rguard_peers *ps);
 

@@ -130,7 +130,8 @@ int rguard_members(rguard_replica *rep, rguard_member_cb each, void *user)
         each(user, &m);
     }
     finish_pending_changes(rep);
-    return is_idle(rep) && (rep->changes.to_remove == 0 || !rguard__leads(rep->raft))
+    return is_idle(rep) && !rguard__moves_await_replies(&rep->peers) &&
+                   (rep->changes.to_remove == 0 || !rguard__leads(rep->raft))
                ? 0
                : RGUARD_EBUSY;
 }
@@ -147,7 +148,7 @@ int rguard_members_change(rguard_replica *rep, const struct rguard_change *chang
         return rguard__fail(errmsg, errmsg_cap, why, "%s", rguard_strerror(why));
     }
     finish_pending_changes(rep);
-    if (!is_idle(rep)) {
+    if (!is_idle(rep) || rguard__moves_await_replies(&rep->peers)) {
         return rguard__fail(errmsg, errmsg_cap, RGUARD_EBUSY,
                             "another change is under way, or the leader has committed nothing yet");
     }

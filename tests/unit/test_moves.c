@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A follower gives up its list of new addresses once a peer shows that the cluster has them. */
+/* A member gives up its list of new addresses once a peer shows that the cluster has them. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -30,7 +30,7 @@ static bool gives_up_its_list(struct rguard_membership_msg card)
 
     card.members = s.raft.configuration;
     card.last_index = 1;
-    rguard__moves_on_reply(ps, &card);
+    rguard__moves_on_reply(ps, 3, &card);
     const bool follows = strcmp(rguard__moved(ps, 2, LATER), LATER) == 0;
     rguard__moves_tick(ps);
     assert_int_equal(sh_count_names(dir, RGUARD_FILE_ADDRESSES), 1);
@@ -61,11 +61,45 @@ static void test_a_reply_with_old_addresses_does_not(void **state)
     assert_false(gives_up_its_list((struct rguard_membership_msg){.final = false}));
 }
 
+/* Node 1 is elected with a list that moves node 2. Returns whether it puts the list into the log,
+ * before or after node 3 has replied with @card. */
+static bool puts_its_list_into_the_log(struct rguard_membership_msg card)
+{
+    struct shell s;
+    shell_init(&s, 1, 3);
+    struct rguard_peers *ps = &s.rep.peers;
+    s.rep.node.opt.address = s.addresses[0];
+    assert_int_equal(raft_configuration_add(&ps->moves.list, 2, LISTED, RAFT_VOTER), 0);
+    card.members = s.raft.configuration;
+    card.last_index = 1;
+    rguard__moves_on_reply(ps, 3, &(struct rguard_membership_msg){.moving = true});
+    shell_lead(&s, 3);
+    bool due = rguard__moves_due(ps);
+    assert_true(due || rguard__moves_await_replies(ps));
+    rguard__moves_on_reply(ps, 3, &card);
+    due = due || rguard__moves_due(ps);
+    assert_false(rguard__moves_await_replies(ps));
+    raft_configuration_close(&ps->moves.list);
+    shell_fini(&s);
+    return due;
+}
+
+static void test_a_leader_asks_whether_its_list_is_outdated(void **state)
+{
+    (void)state;
+    assert_true(puts_its_list_into_the_log((struct rguard_membership_msg){.moving = true}));
+    assert_false(puts_its_list_into_the_log((struct rguard_membership_msg){.moving = false}));
+    switch_off("moves_majority");
+    assert_true(puts_its_list_into_the_log((struct rguard_membership_msg){.moving = false}));
+    switch_on();
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_a_leaders_reply_ends_the_list),
         cmocka_unit_test(test_a_reply_with_old_addresses_does_not),
+        cmocka_unit_test(test_a_leader_asks_whether_its_list_is_outdated),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
