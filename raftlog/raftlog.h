@@ -128,7 +128,8 @@ typedef void (*rguard_read_cb)(void *user, int status);
  *
  * The leader confirms with a majority that it still leads (ReadIndex), which takes one round trip.
  * Reads that arrive meanwhile share the next one. There are no leases, and nothing is written to a
- * disk, unless the majority needs a member that runs release 0.1.
+ * disk, unless the majority needs a member that runs release 0.1. If no majority answers for about
+ * three election timeouts, @cb gets RGUARD_ENOTLEADER.
  *
  * Returns: 0 if @cb will run, with @user. After an error it will not.
  * Errors:  RGUARD_ENOTLEADER, RGUARD_ESTATE and RGUARD_EBLOCKED, as for rguard_propose(); -ENOMEM.

@@ -22,11 +22,12 @@ struct rguard_propose_req
 {
     struct raft_apply apply;
     rguard_replica *rep;
-    rguard_propose_cb cb;
+    rguard_propose_cb cb; /* This is NULL once the proposal has timed out. */
     void *user;
     size_t bytes;
     bool has_request_id;
     uint64_t proposed_ns;
+    TAILQ_ENTRY(rguard_propose_req) pending;
     struct rguard_propose_req *next;
 };
 
@@ -105,6 +106,9 @@ static int admit(rguard_replica *rep, const struct rguard_proposal *proposals, s
 static int may_serve(const rguard_replica *rep)
 {
     const int rv = rguard__may_lead_requests(rep);
+    if (rv == 0 && rguard__lacks_quorum(rep)) {
+        return RGUARD_ENOTLEADER;
+    }
     return rv == 0 && rguard__is_stuck(rep) ? RGUARD_EBLOCKED : rv;
 }
 
@@ -140,6 +144,7 @@ static int propose_one(rguard_replica *rep, const struct rguard_proposal *p,
     rguard__batch_add(rep, rv == 0 ? req->apply.index : 0);
     if (rv == 0) {
         rep->requests.inflight_bytes += bytes;
+        TAILQ_INSERT_TAIL(&rep->requests.pending, req, pending);
         return 0;
     }
 err:
@@ -168,6 +173,9 @@ static void on_applied(struct raft_apply *apply, int status, void *result)
     struct rguard_propose_req *req = apply->data;
     rguard_replica *rep = req->rep;
     struct rguard_requests *q = &rep->requests;
+    if (req->cb != NULL) {
+        TAILQ_REMOVE(&q->pending, req, pending);
+    }
     const bool waits =
         status == 0 ? rep->node.engine_waits_at != 0 : apply->index == rep->recovery.failing;
     if (!waits || rep->node.ended) {
@@ -189,7 +197,7 @@ static void answer(struct rguard_propose_req *req, int status, void *result)
     rguard_propose_cb cb = req->cb;
     void *user = req->user;
     uint64_t index = req->apply.index;
-    if (status == 0) {
+    if (status == 0 && cb != NULL) {
         rguard__latency_acknowledged(&rep->latency, req->proposed_ns);
     }
     RGUARD_TEST_ASSERT(rep->requests.inflight_bytes >= req->bytes);
@@ -200,7 +208,9 @@ static void answer(struct rguard_propose_req *req, int status, void *result)
         status = rep->apply.sessions.status;
         index = rep->apply.sessions.index;
     }
-    cb(user, status, status == 0 ? result : NULL, index);
+    if (cb != NULL) {
+        cb(user, status, status == 0 ? result : NULL, index);
+    }
 }
 
 void rguard__proposers_answer(rguard_replica *rep, uint64_t index, bool counts)
@@ -218,6 +228,17 @@ void rguard__proposers_fail(rguard_replica *rep, int status)
     while ((req = rep->requests.waiting) != NULL) {
         rep->requests.waiting = req->next;
         answer(req, status, NULL);
+    }
+}
+
+void rguard__proposers_time_out(rguard_replica *rep)
+{
+    struct rguard_propose_req *req;
+    while ((req = TAILQ_FIRST(&rep->requests.pending)) != NULL) {
+        const rguard_propose_cb cb = req->cb;
+        TAILQ_REMOVE(&rep->requests.pending, req, pending);
+        req->cb = NULL;
+        cb(req->user, RGUARD_ELOST, NULL, req->apply.index);
     }
 }
 

@@ -7,6 +7,8 @@
  *     the disk      a tick         2 stall timeouts                  3 election timeouts
  *     the network   a tick         10, or an election timeout        libraft, in 1 or 2 timeouts
  *
+ * A leader whose majority depends on a recovering voter does not hand over, but fails its requests.
+ *
  * loop.c lists the other reasons for a handover, and protocol/handover.c has the message. */
 #include "raftlog/replica/replica.h"
 
@@ -22,6 +24,9 @@
  * timeout if that is less, but never after fewer than so many ticks. */
 #define NETWORK_STALL_TIMEOUTS 10u
 #define NETWORK_TICKS          4u
+/* A leader that waits for a recovering voter fails its requests after so many election timeouts. If
+ * it hears from no majority at all, libraft has made it step down before. */
+#define QUORUM_ELECTIONS 3u
 
 const char *rguard__stall_name(enum rguard_stall what)
 {
@@ -136,4 +141,51 @@ void rguard__network_stall_tick(rguard_replica *rep)
         rguard__handover_rearm(&rep->peers);
         report(rep, RGUARD_STALL_NETWORK, "no majority answers: handing over");
     }
+}
+
+/* ---- a majority that depends on a recovering voter ------------------------------------------- */
+
+/* A voter that has lost its term and vote answers heartbeats, so libraft goes on leading, but that
+ * voter counts for no commit and no read. The leader must not step down: it is giving that voter a
+ * copy of the data, and the others may be unable to elect a leader again. So it only answers its
+ * clients as if it had. */
+
+static uint64_t progress(const rguard_replica *rep)
+{
+    return rguard__committed(rep->raft) + rep->peers.read_index.confirmed;
+}
+
+bool rguard__lacks_quorum(const rguard_replica *rep)
+{
+    const struct rguard_replica_options *o = &rep->node.opt;
+    return rep->stall.quorum_ticks * o->heartbeat_ms >
+               (uint64_t)QUORUM_ELECTIONS * o->election_ms &&
+           rep->stall.progress == progress(rep);
+}
+
+/* Time is counted in ticks, so that a pause of this process fails no request. */
+void rguard__quorum_stall_tick(rguard_replica *rep)
+{
+    struct rguard_stall_state *f = &rep->stall;
+    const bool waits =
+        rguard__leads(rep->raft) && (rguard__committed(rep->raft) < rguard__log_last(rep->raft) ||
+                                     rguard__read_index_is_open(&rep->peers));
+    if (!waits || f->progress != progress(rep) || !rguard__any_voter_is_recovering(&rep->peers) ||
+        RGUARD_TEST_OFF("quorum_stall")) {
+        f->quorum_ticks = 0;
+        f->progress = progress(rep);
+        return;
+    }
+    const bool was_reported = rguard__lacks_quorum(rep);
+    f->quorum_ticks++;
+    if (!rguard__lacks_quorum(rep)) {
+        return;
+    }
+    if (!was_reported) {
+        rguard__say(&rep->node, RGUARD_LOG_WARN,
+                    "no majority answers without a voter that is recovering: reads and writes fail "
+                    "until one does");
+    }
+    rguard__proposers_time_out(rep);
+    rguard__reads_fail(rep, RGUARD_ENOTLEADER);
 }

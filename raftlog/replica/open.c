@@ -139,6 +139,7 @@ void rguard__replica_wire(rguard_replica *rep)
         rep->node.seams.digest_ring != 0 ? rep->node.seams.digest_ring : RGUARD_DIGEST_RING;
     rep->apply.digests.every = rep->node.opt.digest_every;
     rep->stall.timeout = rguard__stall_timeout_of(&rep->node.opt);
+    TAILQ_INIT(&rep->requests.pending);
 }
 
 /* Returns true if @seams, as the caller has given them, are those of a process of its own. */
@@ -295,7 +296,7 @@ static void on_raft_closed(struct raft *r)
     void (*closed)(void *user) = rep->close.closed;
     void *user = rep->close.user;
     rguard__proposers_fail(rep, RGUARD_ECANCELED);
-    rguard__reads_cancel(rep);
+    rguard__reads_fail(rep, RGUARD_ECANCELED);
     rguard__changes_cancel(rep);
     if (rep->close.wal_status != 0) {
         rguard__say(&rep->node, RGUARD_LOG_ERROR, "the log was not closed cleanly: %s",

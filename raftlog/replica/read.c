@@ -63,7 +63,8 @@ void rguard__reads_process(rguard_replica *rep)
     }
 }
 
-/* A leader's reads need no timeout, because a leader that no majority answers steps down. */
+/* A leader's reads need no timeout here. A leader that no majority answers steps down, or fails them
+ * in rguard__quorum_stall_tick(). */
 void rguard__reads_tick(rguard_replica *rep)
 {
     struct rguard_reads *q = &rep->reads;
@@ -75,10 +76,13 @@ void rguard__reads_tick(rguard_replica *rep)
     rguard__read_index_tick(&rep->peers, q->running != NULL);
 }
 
-void rguard__reads_cancel(rguard_replica *rep)
+void rguard__reads_fail(rguard_replica *rep, int status)
 {
-    answer(rep, &rep->reads.running, RGUARD_ECANCELED);
-    answer(rep, &rep->reads.waiting, RGUARD_ECANCELED);
+    /* Both lists are emptied first, because a callback may add a read. */
+    struct rguard_read_req *running = rep->reads.running, *waiting = rep->reads.waiting;
+    rep->reads.running = rep->reads.waiting = NULL;
+    answer(rep, &running, status);
+    answer(rep, &waiting, status);
 }
 
 void rguard__reads_free(rguard_replica *rep)

@@ -35,8 +35,8 @@ void rguard__reads_process(rguard_replica *rep);
 /* Repeats unanswered messages, and fails a follower's reads after an election timeout. Call it at
  * every tick. */
 void rguard__reads_tick(rguard_replica *rep);
-/* Answers all reads with RGUARD_ECANCELED, when the replica closes. */
-void rguard__reads_cancel(rguard_replica *rep);
+/* Answers all reads with the error @status. */
+void rguard__reads_fail(rguard_replica *rep, int status);
 /* Frees the request structs that were kept for reuse. */
 void rguard__reads_free(rguard_replica *rep);
 

@@ -27,6 +27,8 @@
 #include "raftlog/storage/storage.h"
 #include "raftlog/watchdog/watchdog.h"
 
+#include <sys/queue.h>
+
 /* This is what the replica remembers from one loop step to the next (loop.c). A loop step handles
  * one event, and then all the work that the event has made necessary. */
 struct rguard_loop_state
@@ -61,6 +63,9 @@ struct rguard_stall_state
     unsigned silent_ticks;
     /* True if the handover message for the present network stall has been sent. */
     bool network_reported;
+    /* For this many ticks, while a voter was recovering, the leader has waited in vain for a commit
+     * or a ReadIndex round. @progress is the sum of the commit index and the last confirmed round. */
+    uint64_t quorum_ticks, progress;
     /* These counters of stalls, by enum rguard_stall, are for the metrics. */
     uint64_t stalls[RGUARD_STALLS];
 };
@@ -89,6 +94,8 @@ struct rguard_requests
     /* The last warning about a member that is too old for client sessions, or for the engine's
      * version, named this id. It keeps the warning from being repeated. */
     uint64_t old_member;
+    /* These proposals are with libraft and not answered yet, in the order of the log. */
+    TAILQ_HEAD(, rguard_propose_req) pending;
     /* The structs of finished proposals are kept in this list for reuse. */
     struct rguard_propose_req *propose_free;
     /* The entries of these proposals are committed, and the engine is blocked before their results
@@ -425,6 +432,9 @@ void rguard__on_handover(void *user, const uint8_t *bytes, size_t len);
 void rguard__proposers_answer(rguard_replica *rep, uint64_t index, bool counts);
 /* Answers all proposers that wait for a blocked engine with the error @status. */
 void rguard__proposers_fail(rguard_replica *rep, int status);
+/* Answers all proposers whose entries are not applied yet with RGUARD_ELOST. The entries stay in the
+ * log. Call it only while new proposals are refused. */
+void rguard__proposers_time_out(rguard_replica *rep);
 /* Frees the request structs that were kept for reuse. */
 void rguard__requests_free(rguard_replica *rep);
 
@@ -731,6 +741,11 @@ void rguard__network_stall_hear(rguard_replica *rep, uint64_t peer);
 /* With options.watch, sends the handover message if this leader has heard from no majority for ten
  * stall timeouts or an election timeout, whichever is less. Call it at every tick. */
 void rguard__network_stall_tick(rguard_replica *rep);
+/* Tells whether this leader has had no majority for three election timeouts, although it hears from
+ * enough voters, because some of those are recovering. It then takes no proposals. */
+bool rguard__lacks_quorum(const rguard_replica *rep);
+/* Fails the reads and proposals that wait while rguard__lacks_quorum(). Call it at every tick. */
+void rguard__quorum_stall_tick(rguard_replica *rep);
 
 /* ---- disk_full.c ----------------------------------------------------------------------------- */
 

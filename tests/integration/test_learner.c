@@ -246,6 +246,83 @@ static void test_who_is_called_has_a_cluster(void **state)
     cluster_destroy(&c);
 }
 
+/* ---- a leader whose majority depends on a recovering voter ----------------------------------- */
+
+enum { PENDING = 1 };
+static int write_status, read_status;
+
+static void on_written(void *user, int status, void *result, uint64_t index)
+{
+    (void)user;
+    (void)result;
+    (void)index;
+    assert_int_equal(write_status, PENDING);
+    write_status = status;
+}
+
+static void on_read(void *user, int status)
+{
+    (void)user;
+    assert_int_equal(read_status, PENDING);
+    read_status = status;
+}
+
+static bool both_are_answered(struct cluster *c)
+{
+    (void)c;
+    return write_status != PENDING && read_status != PENDING;
+}
+
+static bool one_follows_as_a_learner(struct cluster *c)
+{
+    for (unsigned i = 0; i < c->n; i++) {
+        if (c->nodes[i].up && cluster_info(c, i).standing == RGUARD_STANDING_LEARNER) {
+            return cluster_info(c, i).applied_index > 0;
+        }
+    }
+    return false;
+}
+
+/* Stops one follower and wipes the other. Returns false if the leader has stepped down meanwhile, as
+ * it may on a busy machine, or else gives it a read and a write. */
+static bool strand(struct cluster *c, unsigned leader)
+{
+    const unsigned wiped = (leader + 1) % 3, dead = (leader + 2) % 3;
+    cluster_down(c, wiped);
+    wipe(c, wiped);
+    cluster_down(c, dead);
+    cluster_up(c, wiped);
+    write_status = read_status = PENDING;
+    return cluster_until(c, one_follows_as_a_learner, 2000) &&
+           rguard_read_barrier(c->nodes[leader].rep, on_read, NULL) == 0 &&
+           cluster_propose(c, leader, 1, 1, on_written, NULL) == 1;
+}
+
+static void test_requests_end_beside_a_dead_and_a_wiped_voter(void **state)
+{
+    /* The wiped voter answers heartbeats, so the leader stays. This is red without "quorum_stall". */
+    (void)state;
+    struct cluster c;
+    bool stayed = false;
+    grow(&c, 3, 3);
+    for (unsigned tries = 0; !stayed; tries++) {
+        assert_true(tries < CLUSTER_TRIES && cluster_until(&c, all_are_members, 8000));
+        const unsigned leader = (unsigned)cluster_leader(&c);
+        if (strand(&c, leader)) {
+            assert_true(cluster_until(&c, both_are_answered, 8000));
+            assert_int_equal(read_status, RGUARD_ENOTLEADER);
+            assert_int_equal(write_status, RGUARD_ELOST);
+            assert_int_equal(cluster_propose(&c, leader, 1, 1, on_written, NULL), 0);
+            stayed = cluster_leader(&c) == (int)leader;
+        }
+        cluster_up(&c, (leader + 2) % 3);
+        cluster_commit(&c, 1, 1);
+    }
+    assert_true(cluster_until(&c, all_are_members, 8000));
+    assert_int_equal(cluster_info(&c, (unsigned)cluster_leader(&c)).inflight_bytes, 0);
+    cluster_destroy(&c);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -255,6 +332,7 @@ int main(void)
         cmocka_unit_test(test_a_founder_does_not_take_itself_for_the_only_one),
         cmocka_unit_test(test_founders_give_way),
         cmocka_unit_test(test_who_is_called_has_a_cluster),
+        cmocka_unit_test(test_requests_end_beside_a_dead_and_a_wiped_voter),
     };
     return cmocka_run_group_tests_name("learner", tests, NULL, NULL);
 }

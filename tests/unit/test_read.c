@@ -17,7 +17,7 @@ static int status; /* The last read has this status, or PENDING. */
 static void begin(unsigned n)
 {
     if (s.pid != 0) {
-        rguard__reads_cancel(&s.rep);
+        rguard__reads_fail(&s.rep, RGUARD_ECANCELED);
         rguard__reads_free(&s.rep);
         shell_fini(&s);
     }
