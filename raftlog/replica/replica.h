@@ -95,7 +95,7 @@ struct rguard_requests
      * version, named this id. It keeps the warning from being repeated. */
     uint64_t old_member;
     /* These proposals are with libraft and not answered yet, in the order of the log. */
-    TAILQ_HEAD(, rguard_propose_req) pending;
+    TAILQ_HEAD(rguard_proposals, rguard_propose_req) pending;
     /* The structs of finished proposals are kept in this list for reuse. */
     struct rguard_propose_req *propose_free;
     /* The entries of these proposals are committed, and the engine is blocked before their results
