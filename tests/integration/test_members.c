@@ -199,6 +199,7 @@ static void a_leader_that_has_moved_is_found(void **state)
     must(RGUARD_CHANGE_PROMOTE, 4);
     must(RGUARD_CHANGE_DEMOTE, 3);
     cluster_down(&c, 2);
+    AWAIT(members_are("1 2 3s- 4")) /* A slow close can make node 2 seem silent too. */
     assert_int_equal(change(RGUARD_CHANGE_MOVE, 4, 0, NODE(5)->address), 0);
     cluster_run(&c,
                 3 * c.election_ms); /* it calls for votes from where it was, and hears nothing */
