@@ -227,13 +227,27 @@ static void use(struct plan *p, const struct recipe *r, const char *site, size_t
     digest(p, r->program);
 }
 
-/* Adds the recipes for one of the program's own sites. A site that is armed and has had no hit is
- * left out: the load does not reach it, so a step for it would never fire. */
+/* Returns true, and says so, if the site @name is armed and has had no hit. The load does not reach
+ * it then, so a step for it would never fire. */
+static bool is_left_out(const json_object *list, const char *name)
+{
+    const json_object *site;
+    for (size_t i = 0; (site = fp_json_at(list, "sites", i)) != NULL; i++) {
+        if (strcmp(fp_json_text(site, "name"), name) == 0 &&
+            *fp_json_text(site, "program") != '\0' &&
+            strcmp(fp_json_text(site, "hits"), "0") == 0) {
+            fprintf(stderr, "rguard-fp: plan: %s is left out: it has had no hit\n", name);
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Adds the recipes for one of the program's own sites. */
 static void use_own(struct plan *p, const json_object *list, const json_object *site)
 {
     const char *name = fp_json_text(site, "name");
-    if (*fp_json_text(site, "program") != '\0' && strcmp(fp_json_text(site, "hits"), "0") == 0) {
-        fprintf(stderr, "rguard-fp: plan: %s is left out: it has had no hit\n", name);
+    if (is_left_out(list, name)) {
         return;
     }
     for (size_t i = 0; i < OWN_RECIPES; i++) {
@@ -256,8 +270,13 @@ static int choose_recipes(struct plan *p, const json_object *list)
         return CODE_FAILED;
     }
     p->digest = RGUARD__FNV_BASIS;
+    bool left_out = false;
     for (size_t i = 0; i < RECIPES; i++) {
-        if (list == NULL || takes(list, recipes[i].site, recipes[i].program)) {
+        /* The catalogue may be a follower's, which says nothing of the sites of a leader. */
+        if (list != NULL && (i == 0 || strcmp(recipes[i].site, recipes[i - 1].site) != 0)) {
+            left_out = !recipes[i].leader && is_left_out(list, recipes[i].site);
+        }
+        if (list == NULL || (!left_out && takes(list, recipes[i].site, recipes[i].program))) {
             use(p, &recipes[i], recipes[i].site, &p->n_known);
         }
     }
