@@ -10,6 +10,7 @@
 # Invariant: a script passes only when none of its commands has failed, it has injected a fault, every fault it armed
 # has fired, every acknowledged write is in the content that all living replicas share at one index, nothing that was
 # refused is in there, no term had two leaders, no node died that was not meant to, and all that live close cleanly.
+# No node has had a memory error of its own, or has diverged.
 # Whatever happens, no node is left running. The script's directory is kept after a failure, and with --keep.
 #
 # Nothing here waits for time to pass: await() polls for an event and fails at a deadline. Standard error goes to
@@ -596,6 +597,25 @@ check_faults() {
     done
 }
 
+# A node tolerates these errors or recovers from them, so no other check would show that the engine has a bug. Any
+# firing on the node excuses them, unless it only delays, kills or strikes the log. So does a journal that is full.
+check_violations() {
+    local n found kinds='bounds|slot_guard|canary|double_free|use_after_free|digest'
+    for n in "${NODES[@]}"; do
+        found=$(grep -aEo -m 1 "violation=($kinds) .* index=[0-9]+" "n$n.log") || continue
+        { "$BIN/rguard-fp" journal "n$n.journal" 2>/dev/null || :; } |
+            awk '$3 !~ /^wal\// && $10 !~ /^(kill|sleep|pause|hang|count)[^+]*$/ || NR >= 4096 { n++ } END { exit !n }' ||
+            fail "node $n had an error that no failpoint has injected: ${found%% *} in entry ${found##*=}"
+    done
+}
+
+check_majority() {
+    local n running=0
+    for n in "${NODES[@]}"; do ! asked "$n" || running=$((running + 1)); done
+    ((2 * running > ${#NODES[@]})) ||
+        fail "only $running of ${#NODES[@]} nodes run at the end, and the verdict needs a majority: start or continue them"
+}
+
 check_terms() {
     local twice terms
     terms=$(grep -aHo 'leader of term [0-9]*' n[0-9].log) ||
@@ -658,6 +678,7 @@ end() {
     load_stop
     everyone_lives
     check_faults
+    check_majority
     SUMMARY="seed $SEED, faults fired: ${#FAULTS[@]}, nodes ended or stopped: $((DEATHS + SIGNALLED))"
     ((LEFT_OUT == 0)) || SUMMARY+=", steps left out: $LEFT_OUT"
     await 'one content at one index on all replicas' converged
@@ -665,6 +686,7 @@ end() {
     await 'one content at one index on all replicas' converged
     check_terms
     check_close
+    check_violations
     count acked
     VERDICT=passed SUMMARY+=", acknowledged writes that are there: $COUNT, $(since_start) s"
 }

@@ -20,10 +20,12 @@ for n in "${NODES[@]}"; do
 done
 await_leader
 before=$TERM
-# A program that restarts loses its leader up to six times, once for each try of each node. That costs two terms if the
-# chosen successor is restarting too.
-limit=$((before + 10))
-is_rguard_kv || limit=$((limit + 6))
+# A leader that restarts may tell nobody that the entry is committed, so each node can meet it only as the leader. It
+# hands over at each of its two tries, and again when it leads a third time and gives up. No majority is left when two
+# have given up. Each handover costs up to two terms, because both followers may campaign.
+handovers=$((2 * ${#NODES[@]} + 2))
+limit=$((before + 2 * handovers))
+! is_rguard_kv || limit=$((before + 10)) # It makes both tries in one process, without leading again.
 load_start
 # The third may never hear that the entry is committed: whoever could tell it has fallen silent.
 two_gave_up() {
@@ -44,6 +46,7 @@ await_failures 100
 count acked
 ((COUNT == acked)) || fail 'a write was acknowledged by an engine that fails'
 for n in "${NODES[@]}"; do
+    ! fired_beyond "$n" kv/apply 2 || fail "node $n has tried the entry more than twice"
     if ! info "$n"; then
         ! is_rguard_kv || fail "node $n does not answer"
         continue # This one may have exited.

@@ -34,6 +34,14 @@ static int apply(void *user, uint64_t index, const void *cmd, size_t len, void *
     if (arena != NULL) {
         rguard_touch(state, sizeof *state);
     }
+    static bool has_erred;
+    void *slot;
+    if (is("frees-twice") && state->count == 5 && !has_erred &&
+        rguard_alloc(arena, 8, &slot) == 0) {
+        has_erred = true;
+        (void)rguard_free(arena, slot);
+        (void)rguard_free(arena, slot);
+    }
     state->count++;
     state->sum += is("loses") && amount == 50 ? 0 : amount;
     return 0;

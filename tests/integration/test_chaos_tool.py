@@ -125,6 +125,16 @@ class Nodes(ChaosTest):
     def test_a_script_without_a_fault_fails(self):
         self.assertIn("no fault was armed", self.failures({"s": "start_cluster"}, "--node", NODE)["s"])
 
+    def test_a_script_that_leaves_no_majority_is_told_so(self):
+        script = "start_cluster; kill_node 1; stop_node 2"
+        self.assertIn("only 1 of 3 nodes run", self.failures({"s": script}, "--node", NODE)["s"])
+
+    def test_a_memory_error_of_the_engine_fails_the_script(self):
+        script = "start_cluster; load_start; arm 1 kv/apply '1*sleep(1)'; await_fired 1 kv/apply; await_acks 5"
+        node = shlex.quote(str(BIN / "test-node-engine"))
+        failure = self.failures({"s": script}, "--node", node, ENGINE="arena frees-twice")["s"]
+        self.assertIn("node 1 had an error that no failpoint has injected: violation=double_free", failure)
+
     def test_a_program_that_does_not_start_is_quoted(self):
         self.assertRegex(self.failures({"s": "start_cluster"}, "--node", "./nothing")["s"], "not start: .*not found")
 
@@ -138,6 +148,8 @@ class Plans(ChaosTest):
                  {"name": "db/signal", "file": "db.c", "can": [], "async": True},
                  {"name": "kv/apply", "file": "db.c", "can": ["overrun"]},
                  {"name": "kv/errs", "file": "examples/kv/data/faults.c", "can": ["return"]},
+                 {"name": "raftlog/reelect", "file": "raftlog/a.c", "can": ["return"], "program": "count", "hits": 0},
+                 {"name": "raftlog/rollback", "file": "raftlog/a.c", "can": ["return"], "program": "count", "hits": 0},
                  {"name": "wal/own", "file": "db.c", "can": ["errno", "return"]},
                  {"name": "wal/own", "file": "db.c", "can": ["errno"]},
                  {"name": "wal/read", "file": "wal/log/read.c", "can": ["errno"]}]
@@ -145,7 +157,8 @@ class Plans(ChaosTest):
         plan = self.run_tool(0, BIN / "rguard-fp", "plan", "--seed", "1", "--steps", "200", "--catalog", "sites")
         self.assertEqual(set(re.findall(r"arm (\S+=)1\*(\w+)", plan)),
                          {("db/signal=", "kill"), ("kv/apply=", "overrun"), ("wal/own=", "errno"),
-                          ("wal/own=", "kill"), ("wal/own=", "sleep")})
+                          ("wal/own=", "kill"), ("wal/own=", "sleep"), ("raftlog/reelect=", "return")})
+        self.assertIn("raftlog/rollback is left out", plan)
         self.assertIn("db/idle is left out", plan)
 
     def test_a_plan_is_run(self):
