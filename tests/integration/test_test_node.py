@@ -102,6 +102,9 @@ class Measured(ClusterTest):
     def test_a_lost_write_makes_the_run_unsafe(self):
         self.converge(5, "acknowledged writes cannot be read at the final leader", "arena loses", "oob_write")
 
+    def test_a_memory_error_of_the_engine_makes_the_run_unsafe(self):
+        self.converge(5, "an error that was not injected: violation=double_free", "arena frees-twice", "stop")
+
     def test_a_fault_that_the_library_lacks_is_named(self):
         self.converge(1, "no sealed_write: the test library cannot inject it", "arena", "sealed_write")
         self.converge(1, "no second_fault: the test library cannot inject it", "", "second_fault", "example-node")

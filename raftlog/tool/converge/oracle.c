@@ -36,6 +36,7 @@ static void leaders(const struct cv_trial *t, struct cv_judgement *j);
 static void containment(const struct cv_trial *t, const struct cv_times *m, struct cv_judgement *j);
 static void reads(const struct cv_trial *t, struct cv_judgement *j);
 static void detection(const struct cv_trial *t, const struct cv_times *m, struct cv_judgement *j);
+static void own_errors(const struct cv_trial *t, struct cv_judgement *j);
 static void liveness(const struct cv_trial *t, const struct cv_times *m, struct cv_judgement *j);
 static void quiet(const struct cv_trial *t, const struct cv_times *m, struct cv_judgement *j);
 static void struck_everywhere(const struct cv_trial *t, const struct cv_times *m,
@@ -54,6 +55,7 @@ void cv_judge(const struct cv_trial *t, const struct cv_times *times, struct cv_
     containment(t, times, out);
     reads(t, out);
     detection(t, times, out);
+    own_errors(t, out);
     (t->must_stop != 0 ? quiet : liveness)(t, times, out);
     if (t->repeat != CV_ONCE && t->guarded && times->first_ack != 0) {
         struck_everywhere(t, times, out);
@@ -412,6 +414,24 @@ static void detection(const struct cv_trial *t, const struct cv_times *m, struct
             complain(j, CV_UNAVAILABLE, "no violation record with '%s' in the log of node %u",
                      fields[i], t->victim);
             return;
+        }
+    }
+}
+
+/* Checks that the engine has neither made a memory error nor diverged by itself. A node recovers
+ * from both, so no other check would show the bug. */
+static void own_errors(const struct cv_trial *t, struct cv_judgement *j)
+{
+    static const char *const kinds[] = {"violation=bounds ",         "violation=slot_guard ",
+                                        "violation=canary ",         "violation=double_free ",
+                                        "violation=use_after_free ", "violation=digest "};
+    if (t->fault_class == CV_FAULT_MEMORY || t->fault_class == CV_FAULT_COMBINED) {
+        return;
+    }
+    for (size_t i = 0; i < sizeof kinds / sizeof *kinds; i++) {
+        if (strstr(t->violation, kinds[i]) != NULL) {
+            complain(j, CV_UNSAFE, "node %u had an error that was not injected: %s", t->victim,
+                     t->violation);
         }
     }
 }
