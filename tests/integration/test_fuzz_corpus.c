@@ -34,7 +34,7 @@ int main(void)
         TARGET("groups"),      TARGET("handshake"),   TARGET("kv_text"),   TARGET("resp"),
         TARGET("rpc"),         TARGET("settings"),    TARGET("wal_dir"),   TARGET("elf"),
         TARGET("clients"),     TARGET("kv_commands"), TARGET("import"),    TARGET("transfer"),
-        TARGET("mitigations"), TARGET("status"),
+        TARGET("mitigations"), TARGET("status"),      TARGET("test_node"),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -80,6 +80,13 @@ static void forget_keys(void)
     searchable = 0;
 }
 
+/* Returns true if both the key and the value of @r end within it. */
+static bool has_texts(const struct record *r)
+{
+    const size_t last = r->bytes - sizeof *r - 1;
+    return r->key[last] == '\0' && strlen(r->key) < last;
+}
+
 /* Keeps those of the first @end bytes that are records of entries before @index. Returns false if
  * it has met something that is no record. */
 static bool keep_records(uint64_t end, uint64_t index)
@@ -89,7 +96,7 @@ static bool keep_records(uint64_t end, uint64_t index)
     for (count = last_index = 0; intact && at < end; at += record_at(at)->bytes, count++) {
         const struct record *r = record_at(at);
         intact = end - at > sizeof *r && r->bytes > sizeof *r && r->bytes <= end - at &&
-                 r->bytes % 8 == 0 && r->n == count && r->key[r->bytes - sizeof *r - 1] == '\0';
+                 r->bytes % 8 == 0 && r->n == count && has_texts(r);
         if (!intact || r->index >= index) {
             break;
         }
