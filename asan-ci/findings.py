@@ -37,6 +37,13 @@ class Finding:
     def frames(self):
         return self.stacks[0][1] if self.stacks else []
 
+    @property
+    def summary(self) -> str:
+        """A violation has no stack, so its row must say more than its kind."""
+        if self.message.startswith("violation=digest "):
+            return "violation: the replicas differ; is apply() deterministic, and does a snapshot hold all state?"
+        return self.message.split()[0] if self.kind == "violation" else self.kind
+
     def place(self, above=None):
         """The innermost frame in the sources, or else with any file; of the callers of the function @above."""
         skip = max((i + 1 for i, frame in enumerate(self.frames) if above and above in frame.function), default=0)

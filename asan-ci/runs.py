@@ -113,7 +113,7 @@ def judge(tool, options, fault=None):
     row.seconds, row.logs = time.monotonic() - began, f"{options.out / tool.name / row.run}.*.log"
     sort_findings(row, cluster, fault)
     if row.bugs:
-        row.verdict, row.why, row.place = FAILED, row.bugs[0].kind, row.bugs[0].place()
+        row.verdict, row.why, row.place = FAILED, row.bugs[0].summary, row.bugs[0].place()
     elif row.passed and not fault:
         row.why = f"no report in {cluster.writes} writes"
     elif row.passed and row.planted:

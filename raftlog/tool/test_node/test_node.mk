@@ -19,8 +19,12 @@ lib: $(if $(filter release testing,$(VARIANT)),,$(B)/libraftguard-test-node.a)
 
 # ---- installation
 
-# The instrumented library is the archive of the variant asan, so a tree that has run `make asan-ci` compiles nothing
-# for it. INSTALL_ASAN=0 leaves it out.
+# The instrumented library has the objects of the variant asan, so a tree that has run `make asan-ci` compiles only one
+# file for it. That file replaces the code that reads the test switches. INSTALL_ASAN=0 leaves the library out.
+$(B)/libraftguard-asan.a: $$(filter-out %/guard/support/testing.o,$$(LIB_OBJ)) $(call objects,asan-ci/no_switches.c)
+	@rm -f $@
+	$(AR) qcs $@ $^
+
 INSTALL_ASAN ?= 1
 ifneq ($(filter-out 0 1,$(INSTALL_ASAN)),)
 $(error INSTALL_ASAN is 0 or 1, not '$(INSTALL_ASAN)')
@@ -31,12 +35,12 @@ TEST_PC  := raftguard-test-node.pc $(if $(filter 1,$(INSTALL_ASAN)),raftguard-as
 installable: test-libraries
 test-libraries: | $(filter all built lib tools,$(MAKECMDGOALS))
 	+@$(PARALLEL) VARIANT= $(BUILD)/libraftguard-test-node.a
-	+@$(if $(filter 1,$(INSTALL_ASAN)),$(PARALLEL) VARIANT=asan $(BUILD)/asan/libraftguard.a)
+	+@$(if $(filter 1,$(INSTALL_ASAN)),$(PARALLEL) VARIANT=asan $(BUILD)/asan/libraftguard-asan.a)
 
 install-lib: install-test-libraries
 install-test-libraries: installable
 	install -D -m 644 -t '$(TO_LIB)' $(BUILD)/libraftguard-test-node.a
-	$(if $(filter 1,$(INSTALL_ASAN)),install -m 644 $(BUILD)/asan/libraftguard.a '$(TO_LIB)/libraftguard-asan.a')
+	$(if $(filter 1,$(INSTALL_ASAN)),install -m 644 -t '$(TO_LIB)' $(BUILD)/asan/libraftguard-asan.a)
 	for f in $(TEST_PC); do $(FILL) deploy/link/$$f.in | install -D -m 644 /dev/stdin '$(TO_LIB)/pkgconfig/'$$f || exit; done
 
 uninstall-lib: uninstall-test-libraries
@@ -46,4 +50,4 @@ uninstall-test-libraries:
 # ---- tests
 
 $(call program,test-node-engine,tests/integration/node_engine.c $(TEST_NODE_SRC))
-$(B)/tests/integration/test_test_node: | $(B)/bin/test-node-engine
+$(B)/tests/integration/test_test_node $(B)/tests/integration/test_chaos_tool: | $(B)/bin/test-node-engine

@@ -16,6 +16,7 @@ main_job() {
     rguard-converge --fault oob_write,double_free,kill --runs 1 --out report >log 2>&1 || { cat log; false; }
     test -s report/report.html
     prints '*UNFIT*not instrumented*' rguard-sanitize --asan rguard-kv
+    prints '' find "$prefix/lib" -name 'libr*guard*' -type f -exec grep -l RGUARD_TEST_MUTANT {} ';'
 }
 
 # The example runs on the rguard-kv that has failpoints, also after it has been copied elsewhere.

@@ -155,6 +155,10 @@ class Quick(Case):
         self.run_it(1, "--asan", "sh -c 'cat reports'")
         self.assertIn("heap-buffer-overflow at src/a.c:7", (self.home / "out/report.txt").read_text())
 
+    def test_replicas_that_differ_are_explained(self):
+        self.run_it(1, "--asan", "sh -c 'echo violation=digest class=diverged'")
+        self.assertIn("does a snapshot hold all state?", (self.home / "out/report.txt").read_text())
+
     def test_usage(self):
         for words in [], ["--node", ""], ["--node", "x", "--tools", "msan"], ["--asan", "x", "--tools", "tsan"]:
             self.run_it(64, *words)
