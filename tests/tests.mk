@@ -36,10 +36,11 @@ SIM_DISK := tests/sim/disk_sim*.c
 $(B)/tests/unit/test_wal_shared: $(call objects,tests/unit/test_wal_shared.c $(SIM_DISK)) $(B)/libraftguard.a
 	$(call link,-lcmocka)
 
-# The tests of rguard-converge are linked with all of it but its main().
+# The tests of rguard-converge are linked with all of it but its main(). The rule names its targets, because make 4.4
+# would prefer the pattern rule above.
 CONVERGE_OBJ := $(filter-out %/main.o,$(call objects,raftlog/tool/converge/*.c))
 $(B)/obj/tests/unit/test_converge_%.o: CPPFLAGS += -Iraftlog/tool/converge
-$(B)/tests/unit/test_converge_%: $(B)/obj/tests/unit/test_converge_%.o $(CONVERGE_OBJ) $(B)/libraftguard.a
+$(filter $(B)/tests/unit/test_converge_%,$(C_TESTS)): $(B)/%: $(B)/obj/%.o $(CONVERGE_OBJ) $(B)/libraftguard.a
 	$(call link,-lcmocka -lm)
 
 # uv-counter writes data directories with raft_uv, for the tests of their conversion.
