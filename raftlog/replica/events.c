@@ -276,6 +276,10 @@ static void on_timer(void *user, enum rguard_timer which)
         case RGUARD_TIMER_TICK:
             rguard__senders_tick(rep);
             rguard__receiver_tick(rep);
+            if (rguard__quorum_stall_tick(rep)) {
+                rguard__proposers_time_out(rep);
+                rguard__reads_fail(rep, RGUARD_ENOTLEADER);
+            }
             rguard__loop_tick(rep);
             rguard__blocked_tick(rep);
             rguard__reads_tick(rep);

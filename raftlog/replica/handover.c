@@ -164,7 +164,7 @@ bool rguard__lacks_quorum(const rguard_replica *rep)
 }
 
 /* Time is counted in ticks, so that a pause of this process fails no request. */
-void rguard__quorum_stall_tick(rguard_replica *rep)
+bool rguard__quorum_stall_tick(rguard_replica *rep)
 {
     struct rguard_stall_state *f = &rep->stall;
     const bool waits =
@@ -174,18 +174,17 @@ void rguard__quorum_stall_tick(rguard_replica *rep)
         RGUARD_TEST_OFF("quorum_stall")) {
         f->quorum_ticks = 0;
         f->progress = progress(rep);
-        return;
+        return false;
     }
     const bool was_reported = rguard__lacks_quorum(rep);
     f->quorum_ticks++;
     if (!rguard__lacks_quorum(rep)) {
-        return;
+        return false;
     }
     if (!was_reported) {
         rguard__say(&rep->node, RGUARD_LOG_WARN,
                     "no majority answers without a voter that is recovering: reads and writes fail "
                     "until one does");
     }
-    rguard__proposers_time_out(rep);
-    rguard__reads_fail(rep, RGUARD_ENOTLEADER);
+    return true;
 }

@@ -337,7 +337,6 @@ void rguard__loop_tick(rguard_replica *rep)
         rguard__disk_stalled(rep);
     }
     rguard__network_stall_tick(rep);
-    rguard__quorum_stall_tick(rep);
     /* A follower's tick does nothing but start elections. */
     if (!rep->node.muted && (rguard__leads(rep->raft) || rguard__may_campaign(rep))) {
         rguard__libraft_tick(&rep->libraft, rep->storage.appends_in_flight > 0);

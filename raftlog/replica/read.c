@@ -64,7 +64,7 @@ void rguard__reads_process(rguard_replica *rep)
 }
 
 /* A leader's reads need no timeout here. A leader that no majority answers steps down, or fails them
- * in rguard__quorum_stall_tick(). */
+ * after rguard__quorum_stall_tick(). */
 void rguard__reads_tick(rguard_replica *rep)
 {
     struct rguard_reads *q = &rep->reads;

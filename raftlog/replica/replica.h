@@ -744,8 +744,8 @@ void rguard__network_stall_tick(rguard_replica *rep);
 /* Tells whether this leader has had no majority for three election timeouts, although it hears from
  * enough voters, because some of those are recovering. It then takes no proposals. */
 bool rguard__lacks_quorum(const rguard_replica *rep);
-/* Fails the reads and proposals that wait while rguard__lacks_quorum(). Call it at every tick. */
-void rguard__quorum_stall_tick(rguard_replica *rep);
+/* Call this at every tick. If it returns true, fail the reads and proposals that wait. */
+bool rguard__quorum_stall_tick(rguard_replica *rep);
 
 /* ---- disk_full.c ----------------------------------------------------------------------------- */
 
