@@ -121,7 +121,7 @@ class LoadedCluster(Cluster):
         (folder / "users").write_text(user_line("op", "operate"))
         (folder / "password").write_text("secret\n")
         run(BIN / "rguard-kv", "keygen", folder / "key")
-        certify(folder / "ca")
+        certify(folder / "ca", "-addext", "keyUsage=keyCertSign")
         return ssl.create_default_context(cafile=folder / "ca.pem")
 
     def secure(self, node):
