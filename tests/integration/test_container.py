@@ -76,12 +76,13 @@ class Process1(ClusterTest):
         node.socket().sendall(b"SET a 2\r\n")
 
     def test_a_disk_error_is_not_recorded_as_a_wild_pointer(self):
-        for off, code, kind in ("", 128 + signal.SIGABRT, "signal"), ("process_1", -signal.SIGSEGV, "wild"):
+        for off, code in ("", 128 + signal.SIGABRT), ("process_1", -signal.SIGSEGV):
             node = self.first(off)
             self.strike(node, "wal/write", "1*errno(EIO)")
             self.assertEqual(node.process.wait(PATIENCE), code)
-            node.launch()
-            until(lambda: f"ended by: violation={kind}" in node.log.read_text())
+            if not off:  # What abort() leaves otherwise depends on the version of glibc.
+                node.launch()
+                until(lambda: "ended by: violation=signal" in node.log.read_text())
 
     def test_failpoints_end_it(self):
         for action, how in ("panic", signal.SIGABRT), ("kill", signal.SIGKILL):

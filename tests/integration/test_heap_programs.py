@@ -144,6 +144,8 @@ class Programs(unittest.TestCase):
             return answers, digest
 
         needs("redis-server")
+        if b"\0mallocx\0" in Path(shutil.which("redis-server")).read_bytes():
+            self.skipTest("this Redis calls jemalloc's mallocx(), which docs/guide/heap.md names as a limit")
         answers, _ = self.same(job, "redis-server")
         self.assertEqual([answer for answer in answers if answer.startswith("-")], [])
 

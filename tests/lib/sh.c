@@ -76,19 +76,26 @@ const char *sh_read(const char *dir, const char *name)
     return sh_output;
 }
 
+/* This bypasses cmocka, whose newer versions cut a long message off. */
+static void show_output(void)
+{
+    fflush(stdout);
+    fprintf(stderr, "%s%s\n", sh_output, overflow != NULL ? overflow : "");
+}
+
 void sh_printed(const char *words)
 {
     if (strstr(sh_output, words) == NULL) {
-        fail_msg("'%s' was not printed; this was: %s%s", words, sh_output,
-                 overflow != NULL ? overflow : "");
+        show_output();
+        fail_msg("'%s' is not in the output above", words);
     }
 }
 
 void sh_exited(int got, int expected)
 {
     if (got != expected) {
-        fail_msg("exit code %d instead of %d: %s%s", got, expected, sh_output,
-                 overflow != NULL ? overflow : "");
+        show_output();
+        fail_msg("exit code %d instead of %d, after the output above", got, expected);
     }
 }
 
