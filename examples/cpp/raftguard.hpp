@@ -25,6 +25,7 @@
 #include <raftguard/raftlog.h>
 #include <uv.h>
 
+#include <cstdint>
 #include <cstdlib>
 #include <cstring>
 #include <memory>
