@@ -36,7 +36,9 @@ class BadSnapshot(ClusterTest):
             node.kill()
         self.off = off
         leader, *_ = self.nodes = self.settled_cluster(FLAGS, off)
-        self.assertEqual(leader.ask(f"SET large {VALUE}"), "+OK")
+        # libraft 0.22 sends an empty follower the log while it has all of it, so that must outgrow what is kept.
+        for value in [10 * VALUE] * 9 * good + [VALUE]:
+            self.assertEqual(leader.ask(f"SET large {value}"), "+OK")
         for _ in range(good):
             self.next_snapshot(leader)
         self.arm(leader, "kv/snapshot", "1*bitflip")

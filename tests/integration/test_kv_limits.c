@@ -13,6 +13,7 @@
 #include <unistd.h>
 
 #include <cmocka.h>
+#include <uv.h>
 
 #include "lab.h"
 
@@ -56,10 +57,12 @@ static void test_no_descriptors_at_all(void **state)
     const struct rlimit none = {3, enough.rlim_max};
     REQUIRE(prlimit(pid, RLIMIT_NOFILE, &none, NULL) == 0);
     int fd = lab_dial(lab.nodes[0].port);
-    lab_await_log(&lab, 0, "no connections for", "open files");
     lab_kill(&lab, 1);
     lab_start(&lab, 1);
-    lab_await_log(&lab, 0, "no connections from peers", "open files");
+    if (uv_version() < 0x012d00) { /* From 1.45 on, libuv keeps a failed accept() to itself. */
+        lab_await_log(&lab, 0, "no connections for", "open files");
+        lab_await_log(&lab, 0, "no connections from peers", "open files");
+    }
     REQUIRE(prlimit(pid, RLIMIT_NOFILE, &enough, NULL) == 0);
     close(fd);
     lab_require_equal(&lab);
