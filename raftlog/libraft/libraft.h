@@ -231,6 +231,9 @@ struct rguard_install *rguard__install_begin(struct rguard_libraft *lr, uint64_t
 /* Notes that the snapshot tracked by @i has been sent in full or, if @status is not 0, could not be
  * sent. */
 void rguard__install_sent(struct rguard_libraft *lr, struct rguard_install *i, int status);
+/* Notes that the snapshot which libraft wants to send to @peer is not sent now, so that libraft asks
+ * again at its next heartbeat and not after its timeout. */
+void rguard__install_refused(struct rguard_libraft *lr, uint64_t peer);
 
 /* ---- access.c: configurations ---------------------------------------------------------------- */
 

@@ -113,6 +113,14 @@ void rguard__install_sent(struct rguard_libraft *lr, struct rguard_install *i, i
     i->sent_ms = lr->node->channel != NULL ? rguard__now(lr->node) : 0;
 }
 
+/* The older versions go back to probing by themselves, when they hear that the send has failed. */
+void rguard__install_refused(struct rguard_libraft *lr, uint64_t peer)
+{
+    if (RGUARD_LIBRAFT >= 22) {
+        rguard__await_snapshot(lr, peer, 0);
+    }
+}
+
 void rguard__install_answered(struct rguard_libraft *lr, const struct raft_message *m)
 {
     struct rguard_install *i = find_install(lr, m->server_id);

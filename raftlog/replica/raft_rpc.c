@@ -60,10 +60,14 @@ int rguard__io_send(struct raft_io *io, struct raft_io_send *req,
         return RAFT_NOMEM;
     }
     *s = (struct rguard_sending){.req = req, .cb = cb, .rep = rep};
-    if (!may_leave(rep, &m)) {
+    if (m.type == RAFT_IO_INSTALL_SNAPSHOT) {
+        const int rv = may_leave(rep, &m) ? rguard__sender_begin(rep, m.server_id) : -ENOTCONN;
+        if (rv != 0) {
+            rguard__install_refused(&rep->libraft, m.server_id);
+        }
+        sending_over(rep, s, rv);
+    } else if (!may_leave(rep, &m)) {
         sending_over(rep, s, -ENOTCONN);
-    } else if (m.type == RAFT_IO_INSTALL_SNAPSHOT) {
-        sending_over(rep, s, rguard__sender_begin(rep, m.server_id));
     } else {
         s->status = transmit(rep, &m, sending_part_done, s, &s->parts);
         if (s->parts == 0) {
