@@ -97,8 +97,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test_setup_teardown(the_users_flags_follow_ours, set_up, tear_down),
         cmocka_unit_test_setup_teardown(failpoints_can_be_left_out, set_up, tear_down),
-        cmocka_unit_test_setup_teardown(a_warning_is_an_error_only_on_request, set_up,
-                                        tear_down),
+        cmocka_unit_test_setup_teardown(a_warning_is_an_error_only_on_request, set_up, tear_down),
         cmocka_unit_test_setup_teardown(an_edit_rebuilds_only_if_it_changes_a_flag, set_up,
                                         tear_down),
     };

@@ -201,6 +201,8 @@ class Disks(StatusTest):
         leader, victim, other = nodes = self.healthy(self.start(flags))
         victim.end()
         shutil.rmtree(str(victim.port))
+        for _ in range(9):  # libraft 0.22 sends the log while it has all of it, so that must outgrow what is kept.
+            until(lambda: any(node.ask(f"SET large {'x' * 10**6}") == "+OK" for node in (leader, other)))
         until(lambda: self.write([leader, other]) and all(
             len(node.files("snapshot-*")) > 1 and int(node.client().info("applied_index")) > 60
             for node in (leader, other)), pause=0)

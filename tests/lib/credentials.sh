@@ -12,14 +12,17 @@ for ca in ca other-ca; do
 done
 openssl req -new -key node.key -subj /CN=node -out request
 
-# issue FILE AUTHORITY NAME DAYS
+# issue FILE AUTHORITY NAME VALIDITY...
 issue() {
     echo "subjectAltName=DNS:localhost,DNS:$3" >names
-    openssl x509 -req -in request -CA "$2" -CAkey "$2.key" -extfile names -days "$4" -out "$1"
+    file=$1 ca=$2; shift 3
+    openssl x509 -req -in request -CA "$ca" -CAkey "$ca.key" -extfile names -out "$file" "$@"
 }
 for id in 1 2; do
-    issue cert$id ca raftguard-$id.orders.test 1
-    issue other$id other-ca raftguard-$id.orders.test 1
+    issue cert$id ca raftguard-$id.orders.test -days 1
+    issue other$id other-ca raftguard-$id.orders.test -days 1
 done
-issue expired1 ca raftguard-1.orders.test -1
-issue foreign1 ca raftguard-1.billing.test 1
+# OpenSSL 3.0 knows only the first way, and 3.5 allows only the second.
+issue expired1 ca raftguard-1.orders.test -days -1 ||
+    issue expired1 ca raftguard-1.orders.test -not_before 20200101000000Z -not_after 20200102000000Z
+issue foreign1 ca raftguard-1.billing.test -days 1

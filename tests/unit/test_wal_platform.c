@@ -211,7 +211,8 @@ static int replica_without_io_uring(struct fixture *f)
         !replica_logs(f, "thread", "log: back end thread, as asked for\n")) {
         return 1;
     }
-    if (!refuse_call(SYS_io_uring_enter, EPERM)) {
+    /* From 1.45 on libuv has a ring too, and aborts if it can set that up but not enter it. */
+    if (!refuse_call(uv_version() < 0x012d00 ? SYS_io_uring_enter : SYS_io_uring_setup, EPERM)) {
         return 77;
     }
     return replica_logs(f, NULL,

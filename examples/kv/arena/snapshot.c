@@ -157,7 +157,7 @@ static int save_next(struct kv_snapshot *s, const struct kv_table *t, size_t len
         buckets[n] = s->cursor;
         n += claim(s, t, s->cursor);
     }
-    return kv_table_walk_buckets(t, buckets, n, save_pair, s);
+    return n > 0 ? kv_table_walk_buckets(t, buckets, n, save_pair, s) : 0;
 }
 
 /* Saves buckets until @len bytes are ready. The last bytes are held back until every bucket has
