@@ -110,12 +110,40 @@ static void a_child_closes_nothing_twice(void **state)
     assert_int_equal(in_child(drop_in_a_child, *state), 0);
 }
 
+/* Drops a lock while a child that has run no fork handler shares its files, and takes it again. */
+static int take_again_beside_a_child(struct fixture *f)
+{
+    struct wal_lock *lock;
+    assert_int_equal(rguard__wal_take_lock(f->dir, &lock), 0);
+    const pid_t child = _Fork();
+    while (child == 0) {
+        pause();
+    }
+    assert_true(child > 0);
+    rguard__wal_drop_lock(lock);
+    const int rc = rguard__wal_take_lock(f->dir, &lock);
+    kill(child, SIGKILL);
+    waitpid(child, NULL, 0);
+    rguard__wal_drop_lock(rc == 0 ? lock : NULL);
+    return rc;
+}
+
+static void a_dropped_lock_is_free_whoever_shares_its_files(void **state)
+{
+    assert_int_equal(take_again_beside_a_child(*state), 0);
+    setenv("RGUARD_TEST_OFF", "unlock", 1);
+    const int rc = take_again_beside_a_child(*state);
+    unsetenv("RGUARD_TEST_OFF");
+    assert_int_equal(rc, RGUARD_ELOCKED);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         EACH(a_lock_file_that_is_removed_changes_nothing),
         EACH(the_file_alone_keeps_others_out),
         EACH(a_child_that_outlives_its_parent_holds_nothing),
+        EACH(a_dropped_lock_is_free_whoever_shares_its_files),
         {"a_child_closes_nothing_twice", a_child_closes_nothing_twice, setup, teardown, NULL},
     };
     return cmocka_run_group_tests_name("wal_lock", tests, NULL, NULL);

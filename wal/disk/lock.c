@@ -137,6 +137,11 @@ void rguard__wal_drop_lock(struct wal_lock *lock)
         at = &(*at)->next;
     }
     *at = lock->next;
+    /* A child of vfork() or posix_spawn() runs no fork handler, and may share the files for a while. */
+    if (!RGUARD_TEST_OFF("unlock")) {
+        (void)flock(lock->file, LOCK_UN);
+        (void)flock(lock->dir, LOCK_UN);
+    }
     close_both(lock);
     pthread_mutex_unlock(&mutex);
     free(lock);
