@@ -18,7 +18,6 @@
 
 #include <errno.h>
 #include <fcntl.h>
-#include <malloc.h>
 #include <raftguard/failpoint.h>
 #include <raftguard/testing.h>
 #include <raftguard/trace.h>
@@ -173,8 +172,6 @@ int main(int argc, char **argv)
     open_streams();
     act_as_process_1();
     signal(SIGPIPE, SIG_IGN);
-    /* glibc's fast bins would scatter the small blocks that libraft takes for each entry. */
-    (void)mallopt(M_MXFAST, 0);
     for (size_t i = 0; argc > 1 && i < sizeof tools / sizeof tools[0]; i++) {
         if (strcmp(argv[1], tools[i].name) == 0) {
             int code = tools[i].run(argc - 1, argv + 1);

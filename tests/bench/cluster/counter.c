@@ -9,7 +9,6 @@
 
 #include <err.h>
 #include <errno.h>
-#include <malloc.h>
 #include <signal.h>
 #include <stdatomic.h>
 #include <stdio.h>
@@ -341,7 +340,6 @@ int main(int argc, char **argv)
         err(1, "%s", argv[1]);
     }
     choose_addresses();
-    (void)mallopt(M_MXFAST, 0); /* The manual advises this for a high rate of small commands. */
     pid_t pids[NODES];
     for (unsigned i = 0; i < NODES; i++) {
         if ((pids[i] = fork()) < 0) {
