@@ -135,15 +135,22 @@ static void outrun_the_next_segment(const char *off)
     for (unsigned round = 0; round < 12; round++) {
         REQUIRE(set_in_time(0, round));
     }
+    /* Until its file has all its blocks, their space still counts as free. */
+    const double end = lab_now() + LAB_TIMEOUT_S;
+    while (lab_run(&lab, "test \"$(du -k 1/*03.wal | cut -f1)\" -ge 8192") != 0) {
+        REQUIRE(lab_now() < end);
+        lab_nap();
+    }
     for (unsigned round = 0; set(lab.nodes[0].port, 0, round); round++) {
         REQUIRE(round < 5);
     }
 }
 
-/* A disk is not full while the log is making space on it. */
+/* A disk is not full while the log is making space on it. No snapshot is taken here, because one
+ * could free a segment at any time. */
 static void test_a_write_waits_for_the_next_segment(void **state)
 {
-    outrun_the_next_segment(NULL);
+    outrun_the_next_segment("log_room");
     for (int i = 0; i < 20; i++) {
         REQUIRE(!set(lab.nodes[0].port, 0, 0) && strncmp(reply, "-BUSY", 5) == 0);
         lab_nap();
@@ -152,7 +159,7 @@ static void test_a_write_waits_for_the_next_segment(void **state)
     REQUIRE(set_in_time(0, 0));
     lab_tear_down(state);
 
-    outrun_the_next_segment("room_expected");
+    outrun_the_next_segment("log_room,room_expected");
     REQUIRE(!set_in_time(0, 0) && strncmp(reply, "-ERR No space left", 18) == 0);
 }
 
