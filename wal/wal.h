@@ -471,9 +471,6 @@ RGUARD_API int rguard_wal_scrub_step(rguard_wal *w, size_t max_bytes, int *done)
  * rest of the current segment, and the next segment if it is ready. A record takes a little more
  * than its length, and a batch at least 4 KiB. */
 RGUARD_API uint64_t rguard_wal_room(const rguard_wal *w);
-/* Returns true while the log's background work is about to add free space: it prepares the next
- * segment, or removes old ones. */
-RGUARD_API bool rguard_wal_expects_room(const rguard_wal *w);
 
 /* Releases the disk space of the preallocated next segment file and of old ones that were kept for
  * reuse, and preallocates no segment for 5 s unless an append needs one. */

@@ -20,6 +20,7 @@
  * including any later entries that were acknowledged. */
 #include "raftlog/storage/snapshot.h"
 #include "raftlog/storage/storage.h"
+#include "wal/log/segment_prealloc.h"
 
 #include <raftguard/crc32c.h>
 #include <raftguard/failpoint.h>
@@ -127,7 +128,7 @@ int rguard__log_admit(const struct rguard_storage *st, uint64_t bytes)
     if (rguard__log_space(st, bytes) == bytes) {
         return 0;
     }
-    const bool soon = rguard_wal_expects_room(st->node->wal) && !RGUARD_TEST_OFF("room_expected");
+    const bool soon = rguard__wal_expects_room(st->node->wal) && !RGUARD_TEST_OFF("room_expected");
     return soon || expects_snapshot(st) ? RGUARD_EBUSY : -ENOSPC;
 }
 

@@ -488,7 +488,7 @@ void rguard_wal_yield(rguard_wal *w)
     rguard__wal_prealloc_step(w);
 }
 
-bool rguard_wal_expects_room(const rguard_wal *w)
+bool rguard__wal_expects_room(const rguard_wal *w)
 {
     w = w->shared_log != NULL ? w->shared_log : w;
     const struct wal_prealloc *f = &w->prealloc;

@@ -116,4 +116,8 @@ void rguard__wal_prealloc_finish(rguard_wal *w);
 /* Waits for the preallocator's running job, and closes the file of the next segment. */
 void rguard__wal_prealloc_stop(rguard_wal *w);
 
+/* Returns true while the log's background work is about to add free space: it prepares the next
+ * segment, or removes old ones. */
+bool rguard__wal_expects_room(const rguard_wal *w);
+
 #endif

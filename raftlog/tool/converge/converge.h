@@ -364,7 +364,8 @@ const char *cv_row_grade(const struct cv_row *row);
 /* Returns true if the report describes the failed run row->runs[@run] in full. It does so for every
  * run of raftguard, but only for the first failed one of stock libraft or etcd. */
 bool cv_row_lists(const struct cv_row *row, size_t run);
-/* Returns true if row->runs[@run] belongs in the list of problems of the baselines, or else in that of raftguard. */
+/* Returns true if row->runs[@run] has failed, and the report lists it. With @baselines only runs of
+ * stock libraft or etcd count, and otherwise only those of raftguard. */
 bool cv_is_problem(const struct cv_row *row, size_t run, bool baselines);
 /* Returns true if most of the row's recovery time passed before detection, while writes went on. */
 bool cv_row_found_late(const struct cv_row *row);
