@@ -1,6 +1,6 @@
 # shellcheck shell=bash
 # SPDX-License-Identifier: Apache-2.0
-# What every chaos script shares: a cluster of three nodes, a load, waiting, the verdict. The nodes are processes of
+# What every chaos script shares: a cluster of three nodes, a load, faults and waiting. The nodes are processes of
 # rguard-kv, or of the program that --node names. docs/testing/chaos.md describes the functions that are for scripts.
 #
 #     . lib.sh; begin "$@"; start_cluster; load_start
@@ -40,6 +40,8 @@ LEADER='' TERM=0 LOADER='' DIR='' VERDICT='' SHELL_LOG='' NODE_COMMAND='' SIGNAL
 . "${CHAOS_LIB%.sh}-errors.sh"
 # shellcheck source=lib-plan.sh
 . "${CHAOS_LIB%.sh}-plan.sh"
+# shellcheck source=lib-verdict.sh
+. "${CHAOS_LIB%.sh}-verdict.sh"
 
 # ---- beginning and end ---------------------------------------------------------------------------
 
@@ -151,9 +153,16 @@ report() {
     done
     grep -av 'Killed\|Aborted\|Terminated\|Connection re' shell.log | tail -n 10
     for n in "${NODES[@]}"; do
-        [[ ! -e n$n.log ]] || tail -n 6 "n$n.log" | sed "s/^/n$n.log: /"
+        [[ -e n$n.log ]] || continue
+        {
+            grep -aE -m 1 -A 6 '^raftguard: .*, in entry [0-9]|ERROR: [A-Za-z]+Sanitizer' "n$n.log" && echo ...
+            tail -n 6 "n$n.log"
+        } | sed "s/^/n$n.log: /"
     done
 }
+
+# last_words NODE: prints why the node has ended. A sanitizer says that well before its last line.
+last_words() { grep -a -m 1 '^SUMMARY: ' "n$1.log" || tail -n 1 "n$1.log"; }
 
 skip() {
     VERDICT=skipped
@@ -192,7 +201,7 @@ await() {
     until "$@"; do
         check_shell || abort_script
         [[ ! -e $DIR/load.spent ]] || what="${what%% (the load *} (the load has sent all its LOAD_MAX writes)"
-        ((SECONDS < until)) || fail "$what: not within $PATIENCE s"
+        ((SECONDS < until)) || fail "$what: not within $PATIENCE s$(own_error | sed 's/^/; /')"
         everyone_lives
         tick 0.03
     done
@@ -218,7 +227,7 @@ everyone_lives() {
     for n in "${NODES[@]}"; do
         [[ ${UP[n]:-0} == 0 ]] || is_alive "$n" || {
             UP[n]=0
-            fail "node $n died: $(tail -n 1 "n$n.log")"
+            fail "node $n died: $(last_words "$n")"
         }
     done
 }
@@ -318,7 +327,7 @@ start_cluster() {
             return
         fi
         for n in "${NODES[@]}"; do
-            ((try < 3)) || is_alive "$n" || fail "node $n does not start: $(tail -n 1 "n$n.log")"
+            ((try < 3)) || is_alive "$n" || fail "node $n does not start: $(last_words "$n")"
         done
         for n in "${NODES[@]}"; do
             is_dead "$n" || kill -KILL "${PID[n]}" || :
@@ -364,7 +373,7 @@ info() {
 asked() { [[ ${MUTE[$1]:-0} == 0 && -n ${PID[$1]:-} ]] && { [[ ${UP[$1]:-1} == 1 ]] || is_alive "$1"; }; }
 
 # logged NODE PATTERN: whether the node's log has a line that matches, in the sense of grep.
-logged() { grep -aq -e "$2" "n$1.log"; }
+logged() { check_node "${1:-}"; grep -aq -e "$2" "n$1.log"; }
 
 # Sets LEADER and TERM to the leader with the highest term.
 find_leader() {
@@ -566,13 +575,17 @@ counts_beyond() {
     ((sum >= $1))
 }
 
+check_number() { [[ ${1:-} =~ ^(0|[1-9][0-9]{0,8})$ ]] || fail "'${1:-}' is not a number"; }
+
 # That many more than there are now.
 await_acks() {
+    check_number "${1:-}"
     [[ -n $LOADER ]] || fail 'there is no load: call load_start first'
     count acked
     await "$1 more writes acknowledged" counts_beyond $((COUNT + $1)) acked
 }
 await_failures() {
+    check_number "${1:-}"
     count refused; local sum=$COUNT
     count unknown
     await "$1 more writes not acknowledged" counts_beyond $((sum + COUNT + $1)) refused unknown
@@ -583,110 +596,4 @@ load_stop() {
     : >load.stop
     wait "$LOADER"
     LOADER=''
-}
-
-# ---- verdict -------------------------------------------------------------------------------------
-
-check_faults() {
-    local f
-    ((${#FAULTS[@]} + DEATHS + SIGNALLED > 0)) || fail 'no fault was armed, and no node was killed or stopped'
-    for f in "${FAULTS[@]}"; do
-        # shellcheck disable=SC2086
-        set -- $f
-        fired_beyond "$@" || fail "$2 on node $1 did not fire"
-    done
-}
-
-# A node tolerates these errors or recovers from them, so no other check would show that the engine has a bug. Any
-# firing on the node excuses them, unless it only delays, kills or strikes the log. So does a journal that is full.
-check_violations() {
-    local n found kinds='bounds|slot_guard|canary|double_free|use_after_free|digest'
-    for n in "${NODES[@]}"; do
-        found=$(grep -aEo -m 1 "violation=($kinds) .* index=[0-9]+" "n$n.log") || continue
-        { "$BIN/rguard-fp" journal "n$n.journal" 2>/dev/null || :; } |
-            awk '$3 !~ /^wal\// && $10 !~ /^(kill|sleep|pause|hang|count)[^+]*$/ || NR >= 4096 { n++ } END { exit !n }' ||
-            fail "node $n had an error that no failpoint has injected: ${found%% *} in entry ${found##*=}"
-    done
-}
-
-check_majority() {
-    local n running=0
-    for n in "${NODES[@]}"; do ! asked "$n" || running=$((running + 1)); done
-    ((2 * running > ${#NODES[@]})) ||
-        fail "only $running of ${#NODES[@]} nodes run at the end, and the verdict needs a majority: start or continue them"
-}
-
-check_terms() {
-    local twice terms
-    terms=$(grep -aHo 'leader of term [0-9]*' n[0-9].log) ||
-        fail "no node has logged that it leads: print the replica's log to standard error"
-    twice=$(sort -u <<<"$terms" | awk '{ print $NF }' | sort | uniq -d | paste -sd' ')
-    [[ -z $twice ]] || fail "two leaders in term $twice"
-}
-
-# read_back FILE: asks the leader for the writes in that file, 100 at a time. It sorts their keys into the caller's
-# variables there and missing, and those with another value into different as well.
-read_back() {
-    local fd ids id requests request LINE BULK
-    there='' missing='' different=''
-    find_leader && connect "$LEADER" || return 1
-    while mapfile -t -n 100 ids && ((${#ids[@]} > 0)); do
-        requests=''
-        for id in "${ids[@]}"; do
-            printf -v request '*2\r\n$3\r\nGET\r\n$%d\r\nk%s\r\n' $((${#id} + 1)) "$id"
-            requests+=$request
-        done
-        printf %s "$requests" >&"$fd"
-        for id in "${ids[@]}"; do
-            { read_reply 5 && [[ $LINE == \$* ]]; } || break 2
-            if [[ $LINE == '$-1' ]]; then missing+=" k$id"; else there+=" k$id"; fi
-            [[ $LINE == '$-1' || $BULK == "v$id-$SEED" ]] || different+=" k$id is '$BULK'"
-        done
-    done <"$1"
-    exec {fd}>&-
-    ((${#ids[@]} == 0))
-}
-
-# Every acknowledged write has its value at the leader, and no refused one is there.
-check_content() {
-    local there missing different
-    await 'an answer to GET for each acknowledged write' read_back acked
-    [[ -z $missing ]] || fail "acknowledged but lost:${missing:0:300}"
-    [[ -z $different ]] || fail "acknowledged with another value:${different:0:300}"
-    await 'an answer to GET for each refused write' read_back refused
-    [[ -z $there ]] || fail "refused but there:${there:0:300}"
-}
-
-check_close() {
-    local n alive=()
-    for n in "${NODES[@]}"; do ! asked "$n" || alive+=("$n"); done
-    for n in "${alive[@]}"; do
-        UP[n]=0
-        kill -TERM "${PID[n]}"
-    done
-    for n in "${alive[@]}"; do
-        await_death "$n"
-        ((STATUS == 0)) || fail "node $n: SIGTERM ended it with status $STATUS: $(tail -n 1 "n$n.log")"
-    done
-}
-
-# Judges the run. finish() prints the verdict, because a later command of the script may still fail.
-end() {
-    [[ $VERDICT != passed ]] || return 0 # rguard-chaos calls this after a script that may have called it.
-    check_shell || abort_script
-    check_node 1
-    load_stop
-    everyone_lives
-    check_faults
-    check_majority
-    SUMMARY="seed $SEED, faults fired: ${#FAULTS[@]}, nodes ended or stopped: $((DEATHS + SIGNALLED))"
-    ((LEFT_OUT == 0)) || SUMMARY+=", steps left out: $LEFT_OUT"
-    await 'one content at one index on all replicas' converged
-    check_content
-    await 'one content at one index on all replicas' converged
-    check_terms
-    check_close
-    check_violations
-    count acked
-    VERDICT=passed SUMMARY+=", acknowledged writes that are there: $COUNT, $(since_start) s"
 }

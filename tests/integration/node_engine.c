@@ -35,9 +35,10 @@ static int apply(void *user, uint64_t index, const void *cmd, size_t len, void *
         rguard_touch(state, sizeof *state);
     }
     static bool has_erred;
-    void *slot;
-    if (is("frees-twice") && state->count == 5 && !has_erred &&
-        rguard_alloc(arena, 8, &slot) == 0) {
+    void *slot = NULL;
+    const bool failed = RGUARD_FP_NEGERR("engine/stage", "before the amount is added") != 0;
+    if ((is("frees-twice") && state->count == 5 && !has_erred) || (is("bad-cleanup") && failed)) {
+        (void)rguard_alloc(arena, 8, &slot);
         has_erred = true;
         (void)rguard_free(arena, slot);
         (void)rguard_free(arena, slot);
@@ -71,6 +72,8 @@ static int restore(void *user, const void *data, size_t len)
     }
     if (rc == 0) {
         memcpy(state, len > 0 ? data : &(struct state){0}, sizeof *state);
+        state->count -= is("restores-wrongly") && len > 0; /* The digest does not show this. */
+        state->sum -= is("restores-less") && len > 0;
     }
     return rc;
 }

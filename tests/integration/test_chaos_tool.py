@@ -14,6 +14,7 @@ from cluster import BIN, TREE
 
 CHAOS = TREE / "failpoints/chaos"
 NODE = shlex.quote(str(BIN / "example-node"))
+ENGINE = shlex.quote(str(BIN / "test-node-engine"))
 
 
 class ChaosTest(unittest.TestCase):
@@ -131,9 +132,34 @@ class Nodes(ChaosTest):
 
     def test_a_memory_error_of_the_engine_fails_the_script(self):
         script = "start_cluster; load_start; arm 1 kv/apply '1*sleep(1)'; await_fired 1 kv/apply; await_acks 5"
-        node = shlex.quote(str(BIN / "test-node-engine"))
-        failure = self.failures({"s": script}, "--node", node, ENGINE="arena frees-twice")["s"]
+        failure = self.failures({"s": script}, "--node", ENGINE, ENGINE="arena frees-twice")["s"]
         self.assertIn("node 1 had an error that no failpoint has injected: violation=double_free", failure)
+
+    def test_an_injected_errno_excuses_no_memory_error(self):
+        script = "start_cluster; load_start; arm 2 engine/stage '1*errno(EIO)'; await_fired 2 engine/stage; "
+        scripts = {"plain": script, "expected": script + "expect_violation 2",
+                   "in-vain": script + "expect_violation 2; expect_violation 3"}
+        cases = self.chaos(1, scripts, "--node", ENGINE, ENGINE="arena bad-cleanup")
+        self.assertIn("no failpoint has injected: violation=double_free", cases["plain"][0].get("message"))
+        self.assertIsNone(cases["expected"].find("failure"))
+        self.assertIn("node 3 was expected to have a violation", cases["in-vain"][0].get("message"))
+
+    def test_an_injected_overrun_that_was_found_excuses_no_divergence(self):
+        script = """start_cluster; load_start; await_acks 60; pick_follower; arm $FOLLOWER kv/apply '1*overrun(16)'
+                    await 'a violation' logged $FOLLOWER violation=; await_caught_up $FOLLOWER
+                    kill_node $FOLLOWER; start $FOLLOWER; await 'a divergence' logged $FOLLOWER violation=digest
+                    check_violations; skip no"""
+        failure = self.failures({"s": script}, "--node", ENGINE + " --snapshot-threshold 20",
+                                ENGINE="arena restores-less")["s"]
+        self.assertIn("no failpoint has injected: violation=digest", failure)
+
+    def test_a_misspelt_variable_node_or_number_fails_the_script(self):
+        failures = self.failures({"variable": "start_cluster; kill_node 1; start 1 RGUARD_FAILPOINT=kv/apply=kill",
+                                  "node": "start_cluster; if logged 4 x; then :; fi",
+                                  "number": "true\nawait_acks 5O"}, "--node", NODE)
+        self.assertIn("RGUARD_FAILPOINT is unknown", failures["variable"])
+        self.assertIn("'4' is not a node", failures["node"])
+        self.assertIn("'5O' is not a number (number:2", failures["number"])
 
     def test_a_program_that_does_not_start_is_quoted(self):
         self.assertRegex(self.failures({"s": "start_cluster"}, "--node", "./nothing")["s"], "not start: .*not found")

@@ -1,0 +1,152 @@
+# shellcheck shell=bash
+# SPDX-License-Identifier: Apache-2.0
+# Judges the run of a chaos script. lib.sh states the invariant, and end() lists the checks in their order.
+# shellcheck disable=SC2016,SC2034 # RESP has dollars; some variables are for lib.sh
+
+MEMORY_ERRORS='bounds|slot_guard|canary|double_free|use_after_free'
+declare -a VIOLATION_EXPECTED=() # 1: the node must have a violation
+
+check_faults() {
+    local f
+    ((${#FAULTS[@]} + DEATHS + SIGNALLED > 0)) || fail 'no fault was armed, and no node was killed or stopped'
+    for f in "${FAULTS[@]}"; do
+        # shellcheck disable=SC2086
+        set -- $f
+        fired_beyond "$@" || fail "$2 on node $1 did not fire"
+    done
+}
+
+# injected NODE: prints which errors the node's failpoints may have caused: "none", "memory" errors, or "any". An
+# injected errno or return only leads the engine down a path of its own, except at the sites that plant bugs (kv/*).
+# raftguard must keep damage to the log and to messages from the engine. A full journal may have dropped any firing.
+injected() {
+    { "$BIN/rguard-fp" journal "n$1.journal" 2>/dev/null || :; } | awk '
+        NR >= 4096 { any = 1 }
+        $3 ~ /^(wal|raftlog)\// { next }
+        $10 ~ /(^|\+)(overrun|double_free)/ { memory = 1 }
+        $10 ~ /(^|\+)(bitflip|torn|truncate|zero|garbage|short|lost|misdirect|callback)/ { any = 1 }
+        $3 ~ /^kv\// && $10 ~ /^return/ { any = 1 }
+        END { print any ? "any" : memory ? "memory" : "none" }'
+}
+
+# Prints the first error of a node that no failpoint has injected, if there is one. A node tolerates such errors or
+# recovers from them, so no other check would show that the engine has a bug.
+own_error() {
+    local n kinds found
+    for n in "${NODES[@]}"; do
+        [[ -e n$n.log && -z ${VIOLATION_EXPECTED[n]:-} ]] || continue
+        kinds="$MEMORY_ERRORS|digest"
+        case $(injected "$n") in
+        any) continue ;;
+        memory) # Only an injected error that went unnoticed can make the node diverge.
+            grep -aEq "violation=($MEMORY_ERRORS) " "n$n.log" || continue
+            kinds=digest ;;
+        esac
+        found=$(grep -aEo -m 1 "violation=($kinds) .* index=[0-9]+" "n$n.log") || continue
+        echo "node $n had an error that no failpoint has injected: ${found%% *} in entry ${found##*=}"
+        return
+    done
+}
+
+expect_violation() {
+    check_node "${1:-}"
+    VIOLATION_EXPECTED[$1]=1
+}
+
+check_violations() {
+    local n found
+    found=$(own_error)
+    [[ -z $found ]] || fail "$found"
+    for n in "${!VIOLATION_EXPECTED[@]}"; do
+        logged "$n" 'violation=' || fail "node $n was expected to have a violation, and had none"
+    done
+}
+
+# A node goes on after it has named a misspelt variable, so the fault or detector that was meant is missing.
+check_variables() {
+    local found
+    ! found=$(grep -aH -m 1 '^raftguard: .* is unknown and ignored' n[0-9].log) || fail "${found%%$'\n'*}"
+}
+
+check_majority() {
+    local n running=0
+    for n in "${NODES[@]}"; do ! asked "$n" || running=$((running + 1)); done
+    ((2 * running > ${#NODES[@]})) ||
+        fail "only $running of ${#NODES[@]} nodes run at the end, and the verdict needs a majority: start or continue them"
+}
+
+check_terms() {
+    local twice terms
+    terms=$(grep -aHo 'leader of term [0-9]*' n[0-9].log) ||
+        fail "no node has logged that it leads: print the replica's log to standard error"
+    twice=$(sort -u <<<"$terms" | awk '{ print $NF }' | sort | uniq -d | paste -sd' ')
+    [[ -z $twice ]] || fail "two leaders in term $twice"
+}
+
+# read_back FILE: asks the leader for the writes in that file, 100 at a time. It sorts their keys into the caller's
+# variables there and missing, and those with another value into different as well.
+read_back() {
+    local fd ids id requests request LINE BULK
+    there='' missing='' different=''
+    find_leader && connect "$LEADER" || return 1
+    while mapfile -t -n 100 ids && ((${#ids[@]} > 0)); do
+        requests=''
+        for id in "${ids[@]}"; do
+            printf -v request '*2\r\n$3\r\nGET\r\n$%d\r\nk%s\r\n' $((${#id} + 1)) "$id"
+            requests+=$request
+        done
+        printf %s "$requests" >&"$fd"
+        for id in "${ids[@]}"; do
+            { read_reply 5 && [[ $LINE == \$* ]]; } || break 2
+            if [[ $LINE == '$-1' ]]; then missing+=" k$id"; else there+=" k$id"; fi
+            [[ $LINE == '$-1' || $BULK == "v$id-$SEED" ]] || different+=" k$id is '$BULK'"
+        done
+    done <"$1"
+    exec {fd}>&-
+    ((${#ids[@]} == 0))
+}
+
+# Every acknowledged write has its value at the leader, and no refused one is there.
+check_content() {
+    local there missing different
+    await 'an answer to GET for each acknowledged write' read_back acked
+    [[ -z $missing ]] || fail "acknowledged but lost:${missing:0:300}"
+    [[ -z $different ]] || fail "acknowledged with another value:${different:0:300}"
+    await 'an answer to GET for each refused write' read_back refused
+    [[ -z $there ]] || fail "refused but there:${there:0:300}"
+}
+
+check_close() {
+    local n alive=()
+    for n in "${NODES[@]}"; do ! asked "$n" || alive+=("$n"); done
+    for n in "${alive[@]}"; do
+        UP[n]=0
+        kill -TERM "${PID[n]}"
+    done
+    for n in "${alive[@]}"; do
+        await_death "$n"
+        ((STATUS == 0)) || fail "node $n: SIGTERM ended it with status $STATUS: $(last_words "$n")"
+    done
+}
+
+# Judges the run. finish() prints the verdict, because a later command of the script may still fail.
+end() {
+    [[ $VERDICT != passed ]] || return 0 # rguard-chaos calls this after a script that may have called it.
+    check_shell || abort_script
+    check_node 1
+    load_stop
+    everyone_lives
+    check_faults
+    check_majority
+    SUMMARY="seed $SEED, faults fired: ${#FAULTS[@]}, nodes ended or stopped: $((DEATHS + SIGNALLED))"
+    ((LEFT_OUT == 0)) || SUMMARY+=", steps left out: $LEFT_OUT"
+    await 'one content at one index on all replicas' converged
+    check_content
+    await 'one content at one index on all replicas' converged
+    check_terms
+    check_close
+    check_variables
+    check_violations
+    count acked
+    VERDICT=passed SUMMARY+=", acknowledged writes that are there: $COUNT, $(since_start) s"
+}
