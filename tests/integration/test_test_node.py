@@ -38,12 +38,24 @@ class Alone(ClusterTest):
             node.write(range(49))
             self.assertEqual(node.get("k8"), "v48")
             node.write([49])
+            self.addCleanup(node.kill)  # At SIGTERM it would report the lost command again.
             return node.get("k9") == "command 49 fails its check"
         self.only_with("test_node_check", found)
 
     def test_a_check_that_cannot_fail_is_found(self):
         self.only_with("test_node_unapplied",
                        lambda off: "but was never applied" in Counter(self).start("blind", off=off).get("k"))
+
+    def test_a_wrong_state_that_nobody_reads_is_found_at_the_end(self):
+        def found(off):
+            node = Counter(self).start("restores-wrongly", "--snapshot-threshold 20")
+            node.write(range(60))
+            until(lambda: [file for file in node.files("snapshot*") if "tmp" not in file.name])
+            node.kill()
+            node.start("restores-wrongly", off=off).get("anything")
+            node.process.terminate()
+            return node.process.wait() == 1 and "command 0 fails its check" in node.log.read_text()
+        self.only_with("test_node_last_check", found)
 
     def test_the_writes_survive_each_kind_of_snapshot(self):
         for engine in "buffer", "frozen", "stream", "files", "arena stream", "durable files":
@@ -65,7 +77,9 @@ class Alone(ClusterTest):
             with contextlib.suppress(ConnectionError):
                 node.ask("SET last one")
             self.assertEqual(node.process.wait(), -signal.SIGKILL)
-            return node.start("durable", off=off).get("last") == "one"
+            answer = node.start("durable", off=off).get("last")
+            node.kill()
+            return answer == "one"
         self.only_with("test_node_cut_back", counts_once)
 
     def test_faults_in_an_arena_are_rolled_back(self):

@@ -3,6 +3,7 @@
  * serves clients until SIGTERM. */
 #include <err.h>
 #include <errno.h>
+#include <inttypes.h>
 #include <raftguard/failpoint.h>
 #include <raftguard/trace.h>
 #include <raftguard/words.h>
@@ -181,17 +182,21 @@ static const char *guard_of(const struct rguard_replica_options *o)
 
 /* ---- running --------------------------------------------------------------------------------- */
 
-static void on_closed(void *user)
+static void on_closed(void *wrong)
 {
-    (void)user;
+    if (wrong != NULL) {
+        errx(1, "command %" PRIu64 " fails its check", *(const uint64_t *)wrong);
+    }
     exit(0);
 }
 
 static void on_term(uv_signal_t *term, int signo)
 {
+    static uint64_t n;
     (void)signo;
     uv_signal_stop(term);
-    rguard_replica_close(replica, on_closed, NULL);
+    const bool failed = rguard__test_find_wrong_command(replica, &n);
+    rguard_replica_close(replica, on_closed, failed ? &n : NULL);
 }
 
 int rguard_test_node_run(const struct rguard_test_node *given, void (*plant)(void), int argc,

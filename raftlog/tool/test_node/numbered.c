@@ -198,6 +198,27 @@ static void answer_get(const void *value, rguard_test_reply *out)
     rguard_test_reply_bytes(out, value, value != NULL ? strlen(value) : 0);
 }
 
+/* ---- the last check -------------------------------------------------------------------------- */
+
+/* Sets the number at @first_wrong to that of the first command that fails its check, or to @count. */
+static int check_each(void *first_wrong)
+{
+    uint64_t *n = first_wrong;
+    for (*n = 0; *n < count && author.check(inner.user, *n, count);) {
+        ++*n;
+    }
+    return 0;
+}
+
+bool rguard__test_find_wrong_command(rguard_replica *replica, uint64_t *n)
+{
+    struct rguard_replica_info info = {.size = sizeof info};
+    return count > 0 && rguard_replica_info(replica, &info) == 0 &&
+           info.ladder == RGUARD_LADDER_SERVING && info.applied_index >= last_index &&
+           !RGUARD_TEST_OFF("test_node_last_check") &&
+           rguard_replica_read(replica, check_each, n) == 0 && *n < count;
+}
+
 /* ---- saving snapshots ------------------------------------------------------------------------ */
 
 static int snapshot(void *user, void **data, size_t *len)
