@@ -69,6 +69,12 @@ static void test_forced_fallbacks_are_degraded_and_still_trap(void **state)
     doctor("RGUARD_BIN", "RGUARD_FORCE=no-uffd,no-ufd", "--json");
     sh_printed("'no-ufd' is unknown and ignored; there are: no-huge-pages");
     assert_null(strstr(sh_output, "'no-uffd'"));
+    doctor("RGUARD_BIN", "RGUARD_HAEP=1 RGUARD_FAILPOINT=1 rguard_strict=1", "--json");
+    sh_printed("RGUARD_HAEP is unknown and ignored; did you mean RGUARD_HEAP?");
+    sh_printed("RGUARD_FAILPOINT is unknown and ignored; did you mean RGUARD_FAILPOINTS?");
+    sh_printed("rguard_strict is unknown and ignored; did you mean RGUARD_STRICT?");
+    doctor("RGUARD_BIN", "RGUARD_STRICT=0 RGUARD_KV_PORT=1 RGUARD_FAILPOINTS_NODE=n", "--json");
+    assert_null(strstr(sh_output, "did you mean"));
 }
 
 static void test_a_trap_that_does_not_work_is_found(void **state)
