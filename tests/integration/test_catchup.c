@@ -122,7 +122,8 @@ static void test_no_space_for_the_snapshot(void **state)
     lab_require_acked(&lab, acked, KEYS + 100, big_then_small);
     lab_kill(&lab, leader);
     lab_start(&lab, third);
-    REQUIRE(lab_leader(&lab) == full); /* the third lacks the last hundred */
+    /* The third lacks the last hundred, so it can lead only after it has got them from a leader. */
+    lab_await_log(&lab, full, "leader of term", "");
     lab_require_acked(&lab, acked, KEYS + 100, big_then_small);
     lab_start(&lab, leader);
     lab_require_equal(&lab);

@@ -117,4 +117,6 @@ class Guarded(unittest.TestCase):
             self.assertRaises(OSError, ask, "PUT", "/key", bug)
             self.assertEqual(patiently(lambda: ask("GET", f"/{bug}")), "before")
         self.assertEqual(faults(node), ["canary", "wild"])
-        self.assertEqual(node.end(), 0)
+        # The program serves before it awaits signals. Until then Go drops a SIGPWR, where a SIGTERM would kill it.
+        until(lambda: node.process.send_signal(signal.SIGPWR) or node.process.poll() is not None)
+        self.assertEqual(node.process.returncode, 0)
