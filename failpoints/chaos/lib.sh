@@ -155,7 +155,7 @@ report() {
     for n in "${NODES[@]}"; do
         [[ -e n$n.log ]] || continue
         {
-            grep -aE -m 1 -A 6 '^raftguard: .*, in entry [0-9]|ERROR: [A-Za-z]+Sanitizer' "n$n.log" && echo ...
+            grep -aE -m 5 '^raftguard: .*, in entry [0-9]|ERROR: [A-Za-z]+Sanitizer|^ +#[0-3] ' "n$n.log" && echo ...
             tail -n 6 "n$n.log"
         } | sed "s/^/n$n.log: /"
     done
