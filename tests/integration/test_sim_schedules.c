@@ -319,7 +319,6 @@ static void wrong_content(void **state)
 static void a_blocked_replica_disputes_a_snapshot(void **state)
 {
     (void)state;
-    ONLY_WITH_0_15(); /* Few seeds show it, and other ones with each version. */
     expect(SAFETY, "blocked_digest",
            "--schedule tests/sim/schedules/blocked_digest.sched --refuse unconfirmed_snapshot "
            "--seed 30 --seeds 100");
