@@ -4,6 +4,7 @@
 
 /* A violation says which detector has found something. Its diagnosis says which mistake the program
  * has most likely made, and with which block. A mitigation is chosen from that. */
+#include <assert.h>
 #include <stdint.h>
 
 /* These are the memory errors that a mitigation can make harmless. */
@@ -35,6 +36,6 @@ struct rguard__diagnosis
     uint8_t in_heap;
     uint32_t reserved;
 };
-_Static_assert(sizeof(struct rguard__diagnosis) == 32, "the layout of a crash file");
+static_assert(sizeof(struct rguard__diagnosis) == 32, "the layout of a crash file");
 
 #endif
