@@ -48,9 +48,10 @@ struct rguard_test_node
 
     /* Returns true if the state shows command @n as it must after the first @count commands. Read
      * the state as a client's request would. It runs in rguard_replica_read(): at the leader
-     * for a client's read, and on every node for every command at SIGTERM. Sometimes the library
-     * claims one command more than it has applied, and asks for that one. The answer must then be
-     * false, which shows that the check can fail. */
+     * for a client's read, and at SIGTERM on each node that is not recovering, for as many
+     * commands as take two seconds. Sometimes the library claims one command more than it has
+     * applied, and asks for that one. The answer must then be false, which shows that the check can
+     * fail. */
     bool (*check)(void *user, uint64_t n, uint64_t count);
 
     /* A first node leaves all further fields zero. */
@@ -74,7 +75,7 @@ struct rguard_test_node
     size_t n_verbs;
 };
 
-/* Runs a node until SIGTERM, and then ends the process with status 0 if every command passes its
+/* Runs a node until SIGTERM, and then ends the process with status 0 unless a command fails its
  * check. Call it through rguard_test_node_main(), which supplies @plant. After an error it prints
  * the reason and ends the process: with 64 for a wrong flag, 70 for a wrong @node, 78 for wrong
  * failpoints, and else 1.

@@ -17,15 +17,15 @@ check_faults() {
 }
 
 # injected NODE: prints which errors the node's failpoints may have caused: "none", "memory" errors, or "any". An
-# injected errno or return only leads the engine down a path of its own, except at the sites that plant bugs (kv/*).
+# injected errno or return only leads the engine down a path of its own, except at the sites that plant bugs.
 # raftguard must keep damage to the log and to messages from the engine. A full journal may have dropped any firing.
 injected() {
     { "$BIN/rguard-fp" journal "n$1.journal" 2>/dev/null || :; } | awk '
         NR >= 4096 { any = 1 }
+        $10 ~ /(^|\+)(overrun|double_free)/ { if ($3 == "kv/apply") memory = 1; else any = 1 }
         $3 ~ /^(wal|raftlog)\// { next }
-        $10 ~ /(^|\+)(overrun|double_free)/ { memory = 1 }
         $10 ~ /(^|\+)(bitflip|torn|truncate|zero|garbage|short|lost|misdirect|callback)/ { any = 1 }
-        $3 ~ /^kv\// && $10 ~ /^return/ { any = 1 }
+        $3 ~ /^kv\/(plant|stray|errs|clock|misread)$/ && $10 ~ /^return/ { any = 1 }
         END { print any ? "any" : memory ? "memory" : "none" }'
 }
 

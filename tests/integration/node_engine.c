@@ -231,6 +231,9 @@ static size_t command(void *user, uint64_t n, void *buf, size_t cap)
 static bool check(void *user, uint64_t n, uint64_t count)
 {
     (void)user, (void)n;
+    if (is("check-faults")) {
+        return *(volatile bool *)(uintptr_t)(16 + (n & 7));
+    }
     return is("blind") || (state->count == count && state->sum == count * (count + 1) / 2);
 }
 

@@ -57,6 +57,11 @@ class Alone(ClusterTest):
             return node.process.wait() == 1 and "command 0 fails its check" in node.log.read_text()
         self.only_with("test_node_last_check", found)
 
+    def test_a_check_that_faults_at_the_end_has_failed(self):
+        node = Counter(self).start("arena check-faults")
+        until(lambda: node.ask("SET k v") == "+OK")
+        self.assertEqual(node.end(), 1, node.log.read_text())
+
     def test_the_writes_survive_each_kind_of_snapshot(self):
         for engine in "buffer", "frozen", "stream", "files", "arena stream", "durable files":
             with self.subTest(engine):

@@ -27,6 +27,7 @@
 #include <string.h>
 #include <sys/mman.h>
 #include <unistd.h>
+#include <uv.h>
 
 #include "parts.h"
 
@@ -34,6 +35,8 @@
 #define TABLE_BYTES   (1u << 30)
 #define COMMAND_BYTES (1u << 20)
 #define TABLE_FILE    "test-node.table"
+/* The check at SIGTERM stops after this time, because the tools wait only so long for an exit. */
+#define LAST_CHECK_NS 2000000000u
 
 struct record
 {
@@ -200,23 +203,38 @@ static void answer_get(const void *value, rguard_test_reply *out)
 
 /* ---- the last check -------------------------------------------------------------------------- */
 
-/* Sets the number at @first_wrong to that of the first command that fails its check, or to @count. */
-static int check_each(void *first_wrong)
+enum { PASSES, FAILS, NOTHING_TO_CHECK };
+
+struct last_check
 {
-    uint64_t *n = first_wrong;
-    for (*n = 0; *n < count && author.check(inner.user, *n, count);) {
-        ++*n;
+    uint64_t applied_index, n;
+};
+
+/* Runs as a guarded read, so no worker is loading the table meanwhile. */
+static int check_one(void *what)
+{
+    const struct last_check *c = what;
+    if (c->n >= count || c->applied_index < last_index) {
+        return NOTHING_TO_CHECK;
     }
-    return 0;
+    return author.check(inner.user, c->n, count) ? PASSES : FAILS;
 }
 
 bool rguard__test_find_wrong_command(rguard_replica *replica, uint64_t *n)
 {
     struct rguard_replica_info info = {.size = sizeof info};
-    return count > 0 && rguard_replica_info(replica, &info) == 0 &&
-           info.ladder == RGUARD_LADDER_SERVING && info.applied_index >= last_index &&
-           !RGUARD_TEST_OFF("test_node_last_check") &&
-           rguard_replica_read(replica, check_each, n) == 0 && *n < count;
+    if (rguard_replica_info(replica, &info) != 0 || info.ladder != RGUARD_LADDER_SERVING ||
+        RGUARD_TEST_OFF("test_node_last_check")) {
+        return false;
+    }
+    const uint64_t deadline = uv_hrtime() + LAST_CHECK_NS;
+    struct last_check c = {.applied_index = info.applied_index};
+    int rc;
+    while ((rc = rguard_replica_read(replica, check_one, &c)) == PASSES && uv_hrtime() < deadline) {
+        c.n++;
+    }
+    *n = c.n;
+    return rc == FAILS || rc == RGUARD_EVIOLATION;
 }
 
 /* ---- saving snapshots ------------------------------------------------------------------------ */

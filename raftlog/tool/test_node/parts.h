@@ -30,9 +30,9 @@ int rguard__test_add_numbers(struct rguard_engine *engine, struct rguard_test_no
  * the replica and its start. Returns 0 or a negative error. */
 int rguard__test_open_numbers(const char *dir);
 
-/* Runs the author's check on every command that this replica has applied, unless it is recovering.
- * Returns true if one fails, and sets *@n to its number. Clients read only at the leader, so nothing
- * else checks the state of a follower. */
+/* Runs the author's check on the commands that this replica has applied, unless it is recovering.
+ * Returns true if one fails or faults, and sets *@n to its number. Clients read only at the leader,
+ * so nothing else checks the state of a follower. */
 bool rguard__test_find_wrong_command(rguard_replica *replica, uint64_t *n);
 
 #endif
