@@ -163,10 +163,11 @@ class Repair(HostTest):
         self.c.check_all()
 
     def test_an_entry_that_no_peer_has_any_more_is_given_up(self):
-        one, two, _ = self.c.nodes
+        one, two, three = self.c.nodes
         n = self.write(4)
         self.c.come_to_rest()
-        self.stop(one)
+        self.stop(one, two, three)  # A leader keeps its log for a follower from which it has heard lately.
+        self.start(two, three)
         self.write(4, 70)
         flip(segment(one), place_of(one, n))
         self.start(one)
