@@ -125,6 +125,7 @@ void cv_evidence_state(const struct cv_cluster *c, unsigned leader, unsigned run
     unsigned port = c->nodes[leader - 1].port;
     struct cv_trial now = *t;
     now.in_state = (struct cv_bits){0};
+    now.final_register = -1; /* It stays so for etcd, whose load does not write the register. */
     now.final_read_ns = cv_now();
     now.read_at = t->state_read ? t->read_at : leader;
     now.state_read = (t->untraced ? cv_etcd_read(port, run, &t->ops, &now.in_state)
