@@ -21,7 +21,7 @@ INSTALLED := rguard-kv rguard-status rguard-reject rguard-wal rguard-fp rguard-d
 LIBEXEC := rguard-converge rguard-kv example-node example-sqlite example-sqlite-libraft
 COMMANDS := $(INSTALLED) rguard-chaos rguard-converge rguard-sanitize
 # The manual is installed with all that it links to or tells the reader to copy, each at its place in the tree.
-MANUAL   := README.md CHANGELOG.md docs/README.md docs/*/*.md docs/*/*.svg $(LAYERS:%=%/README.md) $(HEADERS) wal/*/*.h guard/heap/heap.h \
+DOCUMENTS := README.md CHANGELOG.md docs/README.md docs/*/*.md docs/*/*.svg $(LAYERS:%=%/README.md) $(HEADERS) wal/*/*.h guard/heap/heap.h \
     tests/fuzz/README.md tests/system/hosts/README.md asan-ci/recipes/* examples/*.c examples/cgo/*.go examples/cgo/go.mod \
     examples/cpp/*.?pp examples/rust/*.rs examples/kv/lmdb/store.c raftlog/tool/wal/tool.h \
     raftlog/tool/status/status.h examples/sqlite/README.md examples/sqlite/*.[ch]
@@ -67,7 +67,7 @@ install: installable
 	install -D -m 644 -t '$(TO)/share/raftguard' $(addprefix deploy/,alerts.yml dashboard.json node.conf recovery.bt \
 	    Containerfile statefulset.yml)
 	chmod 755 '$(TO)/share/raftguard/recovery.bt'
-	for f in $(MANUAL); do install -D -m 644 $$f '$(TO)/share/doc/raftguard/'$$f || exit; done
+	for f in $(DOCUMENTS); do install -D -m 644 $$f '$(TO)/share/doc/raftguard/'$$f || exit; done
 ifeq ($(MAN),1)
 	python3 -B deploy/manuals --version $(VERSION) --date $(DATE) --docs '$(PREFIX)/share/doc/raftguard' \
 	    --share '$(TO)/share' --zsh '$(DESTDIR)$(ZSHDIR)' --headers $(PUBLIC) --tools $(COMMANDS:%='$(TO)/bin/%')

@@ -92,6 +92,15 @@ static void an_edit_rebuilds_only_if_it_changes_a_flag(void **state)
     assert_false(compiles("", ""));
 }
 
+/* A default for MANUAL would make a measurement rewrite the user's checkout. */
+static void a_table_goes_into_the_manual_only_on_request(void **state)
+{
+    (void)state;
+    const char *show = "--eval 'show: ; $(info [$(into_manual)])' show";
+    sh_exited(make("", show), 0);
+    sh_printed("[]");
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -99,6 +108,8 @@ int main(void)
         cmocka_unit_test_setup_teardown(failpoints_can_be_left_out, set_up, tear_down),
         cmocka_unit_test_setup_teardown(a_warning_is_an_error_only_on_request, set_up, tear_down),
         cmocka_unit_test_setup_teardown(an_edit_rebuilds_only_if_it_changes_a_flag, set_up,
+                                        tear_down),
+        cmocka_unit_test_setup_teardown(a_table_goes_into_the_manual_only_on_request, set_up,
                                         tear_down),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
