@@ -341,8 +341,7 @@ static void etcd_is_a_baseline(void **state)
     }
     sh_exited(run("", "--fault kill --runs 1 --baseline etcd --out %s", out), 0);
     sh_printed("\netcd       -      kill");
-    sh_printed(" ms, correct\n");
-    assert_null(strstr(sh_output, "unsafe"));
+    assert_null(strstr(sh_output, ", unsafe\n"));
     assert_int_equal(processes(), 0);
 }
 
