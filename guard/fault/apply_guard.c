@@ -2,7 +2,7 @@
 /* Opens and closes apply guards, and marks the beginning and the end of each apply.
  *
  * Invariant: the guarded heap sends its findings down the fatal path while any guard is open, and
- * no apply ends once a thread has begun to restart the process. */
+ * no apply ends once a thread has begun to restart the process, or a sweep has found damage. */
 #include "guard/fault/apply_guard.h"
 
 #include "guard/fault/fault.h"
@@ -11,17 +11,53 @@
 
 #include <errno.h>
 #include <stdlib.h>
+#include <unistd.h>
+
+/* A sweep that has found damage waits for the running applies for at most this many ms. */
+#define SWEEP_WAITS_MS 5000u
 
 /* This many open guards use the guarded heap. */
 static unsigned heap_users;
 /* True between the heap's begin() and end() on this thread. */
 static RGUARD__PER_THREAD bool heap_notes;
 
+/* This many applies are running on the guarded heap. The thread of each has the heap here. */
+static unsigned n_applies;
+static RGUARD__PER_THREAD const struct rguard__heap *apply_heap;
+/* The first is true once a sweep has found damage, and the second once an apply has a finding. */
+static bool sweep_found, apply_found;
+/* This test switch is read in advance, because reading one may allocate. */
+static bool sweep_hurries;
+
 /* ---- around an apply ------------------------------------------------------------------------- */
 
 static void count(struct rguard__apply_guard *g)
 {
     __atomic_store_n(&g->serial, g->serial + 1, __ATOMIC_RELEASE);
+}
+
+/* Has the heap check the blocks of this thread's apply, if it has one, for the last time. */
+static void end_on_heap(void)
+{
+    if (apply_heap != NULL) {
+        apply_heap->end();
+        heap_notes = false;
+        apply_heap = NULL;
+        __atomic_sub_fetch(&n_applies, 1, __ATOMIC_SEQ_CST);
+    }
+}
+
+/* Does not return if a sweep has found damage. The sweep reports it, unless this thread's apply
+ * finds it among its own blocks first. */
+static void stop_if_sweep_found(void)
+{
+    if (__builtin_expect(__atomic_load_n(&sweep_found, __ATOMIC_SEQ_CST), 0) &&
+        !rguard__thread.in_handler) {
+        end_on_heap();
+        for (;;) {
+            pause();
+        }
+    }
 }
 
 void rguard__entry_begin(struct rguard__apply_guard *g, uint64_t term, uint64_t index)
@@ -45,6 +81,8 @@ void rguard__entry_begin(struct rguard__apply_guard *g, uint64_t term, uint64_t 
         }
         g->heap->begin();
         heap_notes = true;
+        __atomic_add_fetch(&n_applies, apply_heap == NULL, __ATOMIC_SEQ_CST);
+        apply_heap = g->heap;
     }
 }
 
@@ -53,6 +91,7 @@ void rguard__entry_check(const struct rguard__apply_guard *g)
     if (g->heap != NULL && heap_notes && !RGUARD_TEST_OFF("heap_before_commit")) {
         g->heap->end();
         g->heap->begin();
+        stop_if_sweep_found();
     }
 }
 
@@ -61,10 +100,7 @@ void rguard__entry_end(struct rguard__apply_guard *g)
     if (!g->is_open) {
         return;
     }
-    if (g->heap != NULL) {
-        g->heap->end();
-        heap_notes = false;
-    }
+    end_on_heap();
     rguard__stop_if_restarting();
     rguard__thread.applying = NULL;
     count(g);
@@ -88,19 +124,43 @@ int rguard__checked_call(const struct rguard__apply_guard *g, int (*body)(void *
 
 void rguard__stop_if_restarting(void)
 {
+    stop_if_sweep_found();
     if (__builtin_expect(__atomic_load_n(&rguard__restarting, __ATOMIC_RELAXED) != 0, 0) &&
         rguard__restarts() && !RGUARD_TEST_OFF("restart_stops_others")) {
         rguard__restart_claim();
     }
 }
 
-/* ---- opening and closing --------------------------------------------------------------------- */
+/* ---- the findings of the heap ---------------------------------------------------------------- */
 
-__attribute__((noreturn)) static void on_heap_finding(struct rguard_violation *v, uintptr_t fp)
+/* A sweep may come across damage while the apply that has done it still runs. Only that apply's own
+ * check can name the entry, without which a bug that repeats is not recognised. So the running
+ * applies go first. If one of them finds the damage, this function does not return. */
+static void await_applies(void)
 {
+    __atomic_store_n(&sweep_found, true, __ATOMIC_SEQ_CST);
+    for (unsigned ms = 0; __atomic_load_n(&n_applies, __ATOMIC_SEQ_CST) > 0 &&
+                          (ms < SWEEP_WAITS_MS || __atomic_load_n(&apply_found, __ATOMIC_SEQ_CST));
+         ms++) {
+        usleep(1000);
+    }
+}
+
+/* Once an apply has a finding, no other thread reports the same damage without the entry. */
+__attribute__((noreturn)) static void on_heap_finding(struct rguard_violation *v, uintptr_t fp,
+                                                      bool swept)
+{
+    if (apply_heap != NULL) {
+        __atomic_store_n(&apply_found, true, __ATOMIC_SEQ_CST);
+    } else if ((swept || __atomic_load_n(&apply_found, __ATOMIC_SEQ_CST)) &&
+               !__atomic_load_n(&sweep_hurries, __ATOMIC_RELAXED)) {
+        await_applies();
+    }
     rguard__violation_now(v);
     rguard__die_at(v, fp);
 }
+
+/* ---- opening and closing --------------------------------------------------------------------- */
 
 static int attach_heap(struct rguard__apply_guard *g)
 {
@@ -109,6 +169,7 @@ static int attach_heap(struct rguard__apply_guard *g)
         return 0;
     }
     g->heap = heap;
+    __atomic_store_n(&sweep_hurries, RGUARD_TEST_OFF("heap_sweep_waits"), __ATOMIC_RELAXED);
     __atomic_add_fetch(&heap_users, 1, __ATOMIC_ACQ_REL);
     return heap->attach(on_heap_finding); /* The child of a fork has to attach anew. */
 }

@@ -74,8 +74,8 @@ void rguard__entry_check(const struct rguard__apply_guard *g);
  * engine that apply no entry. */
 int rguard__checked_call(const struct rguard__apply_guard *g, int (*body)(void *user), void *user);
 
-/* Does not return if another thread has found a fault and is about to restart the process. Call it
- * before anything leaves a state that may be damaged. */
+/* Does not return if another thread has found a fault and is about to restart the process, or if a
+ * sweep of the heap has found damage. Call it before anything leaves a state that may be damaged. */
 void rguard__stop_if_restarting(void);
 
 /* This statement makes a C++ exception that would unwind the present function a fatal violation,

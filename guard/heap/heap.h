@@ -538,6 +538,8 @@ void rguard__heap_end(void);
  * tracked. */
 void rguard__check_lock_all(bool lock, bool child);
 
+/* True while this thread verifies the whole heap. */
+extern RGUARD__PER_THREAD bool rguard__heap_sweeping;
 /* Implements rguard__heap.check_all(). */
 void rguard__heap_check_all(void);
 /* Starts the thread that sweeps the heap, unless this process has it. Returns 0 or -errno. */

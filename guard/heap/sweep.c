@@ -13,6 +13,8 @@
 #define WORK_NS 500000u
 #define REST    49u
 
+RGUARD__PER_THREAD bool rguard__heap_sweeping;
+
 /* The thread runs in the process with this id. */
 static pid_t started_in;
 static uint64_t n_passes;
@@ -23,6 +25,7 @@ static uint64_t covered_ns;
 static void sweep(void (*between)(void))
 {
     const struct rguard__region *slabs = &rguard__slab_region, *spans = &rguard__guarded_region;
+    rguard__heap_sweeping = true;
     for (size_t at = 0; at < RGUARD__LOAD(slabs->used); at += RGUARD__UNIT) {
         rguard__slab_verify(slabs->base + at, slabs->base + at + RGUARD__UNIT, 0);
         between();
@@ -33,6 +36,7 @@ static void sweep(void (*between)(void))
         at = (size_t)(next - spans->base);
         between();
     }
+    rguard__heap_sweeping = false;
 }
 
 static void go_on(void)

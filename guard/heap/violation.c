@@ -281,7 +281,7 @@ static void die(struct rguard_violation *v, const char *what, uintptr_t caller)
     rguard__libc_move(v->what, what, strnlen(what, sizeof v->what - 1), SIZE_MAX);
     v->pc = caller != 0 ? caller & RGUARD__ADDRESS : RGUARD__CALLER;
     if (fatal != NULL) {
-        fatal(v, frame_of(v->pc));
+        fatal(v, frame_of(v->pc), rguard__heap_sweeping);
     }
     report_once(v);
     abort();

@@ -13,8 +13,8 @@
 
 /* This function gets each finding of the heap, on the thread that made it, and must not return. @v
  * has all fields but the class, the log entry, the time and the stack; @fp is the frame pointer of
- * the function that contains @v->pc. */
-typedef void (*rguard__heap_fatal)(struct rguard_violation *v, uintptr_t fp);
+ * the function that contains @v->pc. @swept is true if a check of the whole heap has made it. */
+typedef void (*rguard__heap_fatal)(struct rguard_violation *v, uintptr_t fp, bool swept);
 
 struct rguard__heap_stats
 {

@@ -117,6 +117,12 @@ __attribute__((noinline)) static void spin(void)
     }
 }
 
+/* The guarded heap begins a sweep every second. */
+static void outlast_a_sweep(void)
+{
+    usleep(2500000);
+}
+
 static void wait_for_go(void)
 {
     while (faccessat(home, "go", F_OK, 0) != 0) {
@@ -313,6 +319,9 @@ static int strike(const char *bug)
     IF("throw", throw_exception())
     IF("spin", spin())
     IF("slow", usleep(300000))
+    IF("overrun_slowly", overrun(); outlast_a_sweep())
+    IF("overrun_old_slowly", old_block[forty] = 1; outlast_a_sweep())
+    IF("overrun_and_wait", overrun(); wait_for_go())
     IF("wait", wait_for_go())
     IF("threads", fault_in_threads())
     IF("linger", fault_and_linger())

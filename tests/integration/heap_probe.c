@@ -93,18 +93,19 @@ static const char *text_of(long n)
     return outside;
 }
 
-static void on_finding(struct rguard_violation *v, uintptr_t fp)
+static void on_finding(struct rguard_violation *v, uintptr_t fp, bool swept)
 {
+    (void)swept;
     dprintf(STDOUT_FILENO, "found %s %ld %d\n", rguard_violation_kind_name(v->kind),
             (long)v->slot_offset, fp != 0);
     _exit(3);
 }
 
 /* Prints the error, the distance, the block's length and its flags, and whether its site is known. */
-static void on_finding_diagnose(struct rguard_violation *v, uintptr_t fp)
+static void on_finding_diagnose(struct rguard_violation *v, uintptr_t fp, bool swept)
 {
     struct rguard__diagnosis d = {.error = 0};
-    (void)fp;
+    (void)fp, (void)swept;
     heap->diagnose(v, &d);
     dprintf(STDOUT_FILENO, "error %d by %lu of %lu with %d at %d\n", d.error, d.distance, d.len,
             d.flags, d.site != 0);

@@ -358,6 +358,27 @@ class GuardedHeap(Test):
             self.says(node, f"last run ended by: violation=canary [^\n]*arena=heap[^\n]* index={index} ", "is replaced")
         self.assertRegex(node.ask("metrics"), "raftguard_heap_bytes [1-9]")
 
+    def test_the_sweep_leaves_an_apply_its_own_damage(self):
+        for off in ("", "heap_sweep_waits"):
+            node = self.alone("", off, env=HEAP)
+            index = int(node.ask("put nothing").split()[1]) + 1
+            self.assertEqual(node.once("overrun_slowly"), "ready")
+            self.says(node, f"last run ended by: violation=canary [^\n]* index={0 if off else index} ")
+
+    def test_an_apply_that_the_sweep_has_waited_for_is_neither_committed_nor_answered(self):
+        for words in ("", "durable"):
+            node = self.alone(words, env=HEAP)
+            node.ask("now allocate")
+            index = int(node.ask("put nothing").split()[1]) + 1
+            self.assertEqual(node.once("overrun_old_slowly"), "ready")
+            self.assertNotIn(f"commit of {index}\n", node.said().partition("fatal fault")[0])
+            self.says(node, "last run ended by: violation=canary [^\n]* index=0 ")
+
+    def test_the_sweep_does_not_wait_for_ever(self):
+        node = self.alone("", env=HEAP)
+        self.assertEqual(node.once("overrun_and_wait"), "ready")
+        self.says(node, "last run ended by: violation=canary ")
+
     def test_applies_and_reads_are_checked(self):
         for verb, switch in (("put", "heap_entry"), ("read", "heap_read")):
             self.assertEqual(self.alone("", env=HEAP).once("overrun", verb), "ready")

@@ -96,7 +96,8 @@ int main(int argc, char **argv)
     /* SQLite's statistics would put one lock around every allocation of all threads. */
     sqlite3_config(SQLITE_CONFIG_MEMSTATUS, 0);
     heap = find_heap != nullptr ? find_heap() : nullptr;
-    if (heap != nullptr && heap->attach([](rguard_violation *, uintptr_t) { abort(); }) != 0) {
+    if (heap != nullptr &&
+        heap->attach([](rguard_violation *, uintptr_t, bool) { abort(); }) != 0) {
         return 1;
     }
     if (heap != nullptr && argv[1] == std::string("sweep")) {
