@@ -51,6 +51,7 @@ run_plan() {
 plan_step() {
     local node=$1 hits=$2 site=$3 program=${*:4} fatal=0
     [[ $node != leader ]] || { await_leader; node=$LEADER; }
+    local was_up=${UP[node]}
     case $site=$program in
     *=*bitflip* | *=*lost* | *=*misdirect*)
         say "left out: $site=$program"
@@ -62,9 +63,25 @@ plan_step() {
     *) is_rguard_kv || doom "$node" ;; # Another program may answer the fault by exiting.
     esac
     arm "$node" "$site" "@after($hits)$program"
+    if [[ $1 == leader ]] && is_withdrawn "$node" "$site"; then
+        UP[node]=$was_up
+        plan_step "$@"
+        return
+    fi
     await_fired "$node" "$site"
     ((!fatal)) || await_death "$node"
 }
+
+# is_withdrawn NODE SITE: waits for the fault that was armed last, on the leader. An earlier step may depose that node,
+# which then may never pass the site. In that case the fault is taken back, and the status is 0.
+is_withdrawn() {
+    local before=${FAULTS[-1]##* }
+    await "$2 on node $1 did not fire" fired_or_deposed "$1" "$2" "$before"
+    ! fired_beyond "$1" "$2" "$before" && fp "$1" off "$2" && ! fired_beyond "$1" "$2" "$before" || return 1
+    unset 'FAULTS[-1]'
+    say "node $1 no longer leads"
+}
+fired_or_deposed() { fired_beyond "$@" || { info "$1" && [[ ${INFO[role]} != leader ]]; }; }
 
 # A node that is dying or restarting does not take the command, and comes back with nothing armed.
 plan_heal() {

@@ -3,7 +3,9 @@
 # Judges the run of a chaos script. lib.sh states the invariant, and end() lists the checks in their order.
 # shellcheck disable=SC2016,SC2034 # RESP has dollars; some variables are for lib.sh
 
-MEMORY_ERRORS='bounds|slot_guard|canary|double_free|use_after_free'
+MEMORY_ERRORS='asan|bounds|canary|double_free|guard_high|guard_low|io|magic|page_digest|sealed_write|slot_guard'
+MEMORY_ERRORS+='|stack_overflow|undeclared_write|undo|use_after_free|value|wild|wrong_arena'
+JOURNAL_FIRINGS=4096
 declare -a VIOLATION_EXPECTED=() # 1: the node must have a violation
 
 check_faults() {
@@ -16,17 +18,17 @@ check_faults() {
     done
 }
 
-# injected NODE: prints which errors the node's failpoints may have caused: "none", "memory" errors, or "any". An
-# injected errno or return only leads the engine down a path of its own, except at the sites that plant bugs.
-# raftguard must keep damage to the log and to messages from the engine. A full journal may have dropped any firing.
+# injected NODE: prints which errors the node's failpoints may have caused: "none", "aborts", "memory" errors, or
+# "any". An injected errno or return only leads the engine down a path of its own, which may end in an abort, except at
+# the sites that plant bugs. raftguard must keep damage to the log and to messages from the engine.
 injected() {
-    { "$BIN/rguard-fp" journal "n$1.journal" 2>/dev/null || :; } | awk '
-        NR >= 4096 { any = 1 }
+    journal_of "$1" | awk '
+        $10 !~ /^(sleep|delay|pause|hang|yield|print|kill|exit)/ { aborts = 1 }
         $10 ~ /(^|\+)(overrun|double_free)/ { if ($3 == "kv/apply") memory = 1; else any = 1 }
         $3 ~ /^(wal|raftlog)\// { next }
         $10 ~ /(^|\+)(bitflip|torn|truncate|zero|garbage|short|lost|misdirect|callback)/ { any = 1 }
         $3 ~ /^kv\/(plant|stray|errs|clock|misread)$/ && $10 ~ /^return/ { any = 1 }
-        END { print any ? "any" : memory ? "memory" : "none" }'
+        END { print any ? "any" : memory ? "memory" : aborts ? "aborts" : "none" }'
 }
 
 # Prints the first error of a node that no failpoint has injected, if there is one. A node tolerates such errors or
@@ -38,12 +40,16 @@ own_error() {
         kinds="$MEMORY_ERRORS|digest"
         case $(injected "$n") in
         any) continue ;;
+        none) kinds+='|signal|exception' ;;
         memory) # Only an injected error that went unnoticed can make the node diverge.
             grep -aEq "violation=($MEMORY_ERRORS) " "n$n.log" || continue
             kinds=digest ;;
         esac
         found=$(grep -aEo -m 1 "violation=($kinds) .* index=[0-9]+" "n$n.log") || continue
-        echo "node $n had an error that no failpoint has injected: ${found%% *} in entry ${found##*=}"
+        found="node $n had an error that no failpoint has injected: ${found%% *} in entry ${found##*=}"
+        (($(journal_of "$n" | wc -l) < JOURNAL_FIRINGS)) ||
+            found+=" (its journal keeps only the last $JOURNAL_FIRINGS firings; if an earlier one did, call expect_violation)"
+        echo "$found"
         return
     done
 }

@@ -27,7 +27,7 @@ NODES=(1 2 3)
 ELECTION_MS=300
 HEARTBEAT_MS=30
 PATIENCE=${RGUARD_CHAOS_PATIENCE:-40} # seconds, of one await
-LOAD_MAX=4000                         # writes; below what rguard-kv's INFO digests from memory
+LOAD_MAX=16000                        # writes; below what rguard-kv's INFO digests from memory
 
 declare -A INFO=()                # of the node that was asked last
 declare -a PID=() PORT=() RAFT=() # by node
@@ -355,11 +355,19 @@ read_reply() {
     BULK=${BULK%$'\r\n'}
 }
 
+# send_command WORD...: sends a command to the caller's fd, in one write. A printf with the line ends in its format
+# would write each line by itself, and all but the first would wait 40 ms for the node's delayed acknowledgement.
+send_command() {
+    local word request="*$#"$'\r\n'
+    for word in "$@"; do request+="\$${#word}"$'\r\n'$word$'\r\n'; done
+    printf %s "$request" >&"$fd"
+}
+
 info() {
     local fd line LINE BULK=''
     INFO=()
     connect "${1:-}" || return 1
-    { printf '*1\r\n$4\r\nINFO\r\n' >&"$fd" && read_reply 1; } || BULK=''
+    { send_command INFO && read_reply 1; } || BULK=''
     exec {fd}>&-
     [[ -n $BULK ]] || return 1
     while IFS= read -r line; do
@@ -471,8 +479,9 @@ fp() {
     "$BIN/rguard-fp" -s "n$1.sock" "${@:2}"
 }
 
-# The count comes from the journal, which is there after the process has gone. A node that is starting has none yet.
-fired() { FIRED=$({ "$BIN/rguard-fp" journal "n$1.journal" 2>/dev/null || :; } | awk -v s="$2" '$3 == s' | wc -l); }
+# A node's journal is there after the process has gone. A node that is starting has none yet.
+journal_of() { "$BIN/rguard-fp" journal "n$1.journal" 2>/dev/null || :; }
+fired() { FIRED=$(journal_of "$1" | awk -v s="$2" '$3 == s' | wc -l); }
 fired_beyond() { fired "$1" "$2" && ((FIRED > $3)); }
 
 expect_fault() { fired "$1" "$2"; FAULTS+=("$1 $2 $FIRED"); }
@@ -519,7 +528,7 @@ load_run() {
             [[ -n $fd ]] || { tick 0.02; continue; }
         fi
         id=$((id + 1)) key=k$id value=v$id-$SEED line=
-        printf '*3\r\n$3\r\nSET\r\n$%d\r\n%s\r\n$%d\r\n%s\r\n' ${#key} "$key" ${#value} "$value" >&"$fd" || :
+        send_command SET "$key" "$value" || :
         IFS= read -r -t 1 -u "$fd" line || :
         line=${line%$'\r'}
         if [[ $line == +OK* ]]; then
@@ -541,13 +550,12 @@ load_run() {
 
 # burst NODE FIRST N: N writes from kFIRST on, all at once; nobody waits for the answers.
 burst() {
-    local fd i key value
+    local fd i value
     printf -v value '%064d' 0
     connect "$1" || fail "node $1 does not answer"
     for ((i = $2; i < $2 + $3; i++)); do
-        key=k$i
-        printf '*3\r\n$3\r\nSET\r\n$%d\r\n%s\r\n$64\r\n%s\r\n' ${#key} "$key" "$value" || break
-    done >&"$fd"
+        send_command SET "k$i" "$value" || break
+    done
     # Kept open: a client that is gone might be taken for one that gave up.
 }
 
@@ -556,7 +564,7 @@ first_line_of_get() {
     local fd
     connect "$1" || fail "node $1 does not take clients"
     LINE=''
-    { printf '*2\r\n$3\r\nGET\r\n$%d\r\n%s\r\n' ${#2} "$2" >&"$fd" && read_reply 2; } || :
+    { send_command GET "$2" && read_reply 2; } || :
     exec {fd}>&-
 }
 

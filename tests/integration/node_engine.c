@@ -43,6 +43,13 @@ static int apply(void *user, uint64_t index, const void *cmd, size_t len, void *
         (void)rguard_free(arena, slot);
         (void)rguard_free(arena, slot);
     }
+    if (is("frees-wrongly") && state->count == 5 && !has_erred) {
+        has_erred = true;
+        (void)rguard_free(arena, &outside);
+    }
+    if (is("aborts")) {
+        abort();
+    }
     state->count++;
     state->sum += is("loses") && amount == 50 ? 0 : amount;
     return 0;
@@ -231,6 +238,9 @@ static size_t command(void *user, uint64_t n, void *buf, size_t cap)
 static bool check(void *user, uint64_t n, uint64_t count)
 {
     (void)user, (void)n;
+    if (is("checks-slowly")) {
+        sleep(1);
+    }
     if (is("check-faults")) {
         return *(volatile bool *)(uintptr_t)(16 + (n & 7));
     }

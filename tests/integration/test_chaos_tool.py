@@ -4,6 +4,7 @@ import json
 import os
 import re
 import shlex
+import socket
 import subprocess
 import tempfile
 import unittest
@@ -37,6 +38,17 @@ class ChaosTest(unittest.TestCase):
     def failures(self, scripts, *options, **env):
         cases = self.chaos(1, scripts, *options, **env)
         return {name: case.find("failure").get("message") for name, case in cases.items()}
+
+
+class Client(ChaosTest):
+    def test_a_command_is_one_write(self):
+        """Further writes would each wait for an acknowledgement. A datagram shows where the first one ends."""
+        server = self.enterContext(socket.socket(type=socket.SOCK_DGRAM))
+        server.bind(("127.0.0.1", 0))
+        self.chaos(2, {"s": f"""say the C library splits the first output of a process
+                                exec {{fd}}>/dev/udp/127.0.0.1/{server.getsockname()[1]}
+                                send_command GET 'a *'; skip sent"""})
+        self.assertEqual(server.recv(99, socket.MSG_DONTWAIT), b"*2\r\n$3\r\nGET\r\n$3\r\na *\r\n")
 
 
 class Mistakes(ChaosTest):
@@ -135,6 +147,25 @@ class Nodes(ChaosTest):
         failure = self.failures({"s": script}, "--node", ENGINE, ENGINE="arena frees-twice")["s"]
         self.assertIn("node 1 had an error that no failpoint has injected: violation=double_free", failure)
 
+    def test_a_free_of_what_is_no_slot_fails_the_script(self):
+        script = "start_cluster; load_start; arm 1 kv/apply '1*sleep(1)'; await_fired 1 kv/apply; await_acks 10"
+        failure = self.failures({"s": script}, "--node", ENGINE, ENGINE="arena frees-wrongly")["s"]
+        self.assertIn("node 1 had an error that no failpoint has injected: violation=wrong_arena", failure)
+
+    def test_an_abort_fails_the_script_unless_it_was_injected(self):
+        script = "start_cluster; load_start; {}; await_death 1; start 1; await_caught_up 1"
+        cases = self.chaos(1, {"own": script.format("kill_node 1; start 1 ENGINE=arena,aborts; doom 1"),
+                               "injected": script.format("doom 1; arm 1 engine/stage '1*abort'")},
+                           "--node", ENGINE, ENGINE="arena")
+        self.assertIn("no failpoint has injected: violation=signal", cases["own"][0].get("message"))
+        self.assertIsNone(cases["injected"].find("failure"))
+
+    def test_a_full_journal_excuses_nothing(self):
+        script = """start_cluster; arm 1 engine/stage 'yield+yield+yield+yield'; load_start
+                    until fired_beyond 1 engine/stage 4095; do await_acks 100; done"""
+        failure = self.failures({"s": script}, "--node", ENGINE, ENGINE="arena frees-twice")["s"]
+        self.assertRegex(failure, "node 1 had an error .*double_free.*keeps only the last 4096 firings")
+
     def test_an_injected_errno_excuses_no_memory_error(self):
         script = "start_cluster; load_start; arm 2 engine/stage '1*errno(EIO)'; await_fired 2 engine/stage; "
         scripts = {"plain": script, "expected": script + "expect_violation 2",
@@ -192,6 +223,15 @@ class Plans(ChaosTest):
         (self.home / "p").write_bytes(b"# a comment\r\n" + step + b"\r\n")
         self.chaos(0, {}, "--plan", "p", "--node", NODE)
         self.assertIn("faults fired: 1, nodes ended or stopped: 1", self.said)
+
+    def test_a_step_for_the_leader_follows_the_leadership(self):
+        (self.home / "steps").write_text("step 1 node leader when hit(raftlog/reelect,200) "
+                                         "arm raftlog/reelect=1*return expect fired(1)\n")
+        self.chaos(0, {"s": """start_cluster; load_start; await_leader
+                               is_armed() { [[ $(fp $LEADER list) == *'@after(200)'* ]]; }
+                               { await 'the step' is_armed; fp $LEADER set raftlog/send '@ttl(3s)return'; } &
+                               run_plan ../../steps"""})
+        self.assertIn("no longer leads", (self.home / "chaos-reports/s.log").read_text())
 
     def test_a_bad_line_of_a_plan_is_named(self):
         (self.home / "p").write_text("\nheal node 4 after 1 expect converged")

@@ -57,6 +57,13 @@ class Alone(ClusterTest):
             return node.process.wait() == 1 and "command 0 fails its check" in node.log.read_text()
         self.only_with("test_node_last_check", found)
 
+    def test_the_check_at_the_end_is_cut_short(self):
+        """To check all commands would take five minutes."""
+        node = Counter(self).start("checks-slowly")
+        node.write(range(300))
+        node.process.terminate()
+        self.assertEqual(node.process.wait(60), 0)
+
     def test_a_check_that_faults_at_the_end_has_failed(self):
         node = Counter(self).start("arena check-faults")
         until(lambda: node.ask("SET k v") == "+OK")
@@ -123,6 +130,7 @@ class Measured(ClusterTest):
 
     def test_a_memory_error_of_the_engine_makes_the_run_unsafe(self):
         self.converge(5, "an error that was not injected: violation=double_free", "arena frees-twice", "stop")
+        self.converge(5, "an error that was not injected: violation=wrong_arena", "arena frees-wrongly", "stop")
 
     def test_a_fault_that_the_library_lacks_is_named(self):
         self.converge(1, "no sealed_write: the test library cannot inject it", "arena", "sealed_write")
