@@ -8,9 +8,8 @@ MEMORY_ERRORS+='|stack_overflow|undeclared_write|undo|use_after_free|value|wild|
 JOURNAL_FIRINGS=4096
 declare -a VIOLATION_EXPECTED=() # 1: the node must have a violation
 
-check_faults() {
+check_fired() {
     local f
-    ((${#FAULTS[@]} + DEATHS + SIGNALLED > 0)) || fail 'no fault was armed, and no node was killed or stopped'
     for f in "${FAULTS[@]}"; do
         # shellcheck disable=SC2086
         set -- $f
@@ -34,19 +33,23 @@ injected() {
 # Prints the first error of a node that no failpoint has injected, if there is one. A node tolerates such errors or
 # recovers from them, so no other check would show that the engine has a bug.
 own_error() {
-    local n kinds found
+    local n kinds fatal found
     for n in "${NODES[@]}"; do
         [[ -e n$n.log && -z ${VIOLATION_EXPECTED[n]:-} ]] || continue
-        kinds="$MEMORY_ERRORS|digest"
+        kinds="$MEMORY_ERRORS|digest" fatal=$MEMORY_ERRORS
         case $(injected "$n") in
         any) continue ;;
-        none) kinds+='|signal|exception' ;;
+        none) fatal+='|signal|exception' ;;
         memory) # Only an injected error that went unnoticed can make the node diverge.
             grep -aEq "violation=($MEMORY_ERRORS) " "n$n.log" || continue
-            kinds=digest ;;
+            kinds=digest fatal=digest ;;
         esac
-        found=$(grep -aEo -m 1 "violation=($kinds) .* index=[0-9]+" "n$n.log") || continue
-        found="node $n had an error that no failpoint has injected: ${found%% *} in entry ${found##*=}"
+        if found=$(grep -aEo -m 1 "violation=($kinds) .* index=[0-9]+" "n$n.log"); then
+            found="${found%% *} in entry ${found##*=}"
+        else # A node that has died logs the record only at its next start. An abort on purpose has no such line.
+            found=$(grep -aEo -m 1 "fatal fault \(($fatal)\).*" "n$n.log") || continue
+        fi
+        found="node $n had an error that no failpoint has injected: $found"
         (($(journal_of "$n" | wc -l) < JOURNAL_FIRINGS)) ||
             found+=" (its journal keeps only the last $JOURNAL_FIRINGS firings; if an earlier one did, call expect_violation)"
         echo "$found"
@@ -64,7 +67,7 @@ check_violations() {
     found=$(own_error)
     [[ -z $found ]] || fail "$found"
     for n in "${!VIOLATION_EXPECTED[@]}"; do
-        logged "$n" 'violation=' || fail "node $n was expected to have a violation, and had none"
+        logged "$n" 'violation=\|fatal fault (' || fail "node $n was expected to have a violation, and had none"
     done
 }
 
@@ -142,11 +145,12 @@ end() {
     check_node 1
     load_stop
     everyone_lives
-    check_faults
+    ((${#FAULTS[@]} + DEATHS + SIGNALLED > 0)) || fail 'no fault was armed, and no node was killed or stopped'
     check_majority
     SUMMARY="seed $SEED, faults fired: ${#FAULTS[@]}, nodes ended or stopped: $((DEATHS + SIGNALLED))"
     ((LEFT_OUT == 0)) || SUMMARY+=", steps left out: $LEFT_OUT"
     await 'one content at one index on all replicas' converged
+    check_fired # Only now has every follower passed the sites of the last write.
     check_content
     await 'one content at one index on all replicas' converged
     check_terms

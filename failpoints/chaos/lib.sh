@@ -486,10 +486,12 @@ fired_beyond() { fired "$1" "$2" && ((FIRED > $3)); }
 
 expect_fault() { fired "$1" "$2"; FAULTS+=("$1 $2 $FIRED"); }
 
+# A fault that ends the process may fire before the node has confirmed it.
 arm() {
     (($# == 3)) || fail 'arm needs a node, a site and a program'
     expect_fault "$1" "$2"
-    fp "$1" set "$2" "$3" 2>fp.err || fail "node $1 does not take $2=$3: $(head -n 1 fp.err)"
+    fp "$1" set "$2" "$3" 2>fp.err || fired_beyond "$1" "$2" "${FAULTS[-1]##* }" ||
+        fail "node $1 does not take $2=$3: $(head -n 1 fp.err)"
     say "node $1: $2=$3"
 }
 await_fired() {
@@ -533,7 +535,7 @@ load_run() {
         line=${line%$'\r'}
         if [[ $line == +OK* ]]; then
             echo "$id" >>acked
-            tick 0.004
+            tick 0.01
             continue
         elif [[ $line =~ ^-(MOVED|CLUSTERDOWN|BUSY|OOM) ]] || { is_rguard_kv && [[ $line == -ERR* ]]; }; then
             echo "$id" >>refused

@@ -6,7 +6,7 @@
 # shellcheck source=lib.sh
 . "${CHAOS_LIB:-$(dirname "$0")/lib.sh}"
 begin "$@"
-[[ -z ${CHAOS_PLAN:-} ]] || LOAD_MAX=30000 # Such a plan may be long.
+[[ -z ${CHAOS_PLAN:-} ]] || LOAD_MAX=120000 # Such a plan may be long.
 start_cluster
 load_start
 [[ -n ${CHAOS_PLAN:-} ]] || make_plan schedule 6

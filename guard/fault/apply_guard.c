@@ -10,20 +10,23 @@
 #include "guard/violation/restart.h"
 
 #include <errno.h>
+#include <pthread.h>
 #include <stdlib.h>
 #include <unistd.h>
 
 /* A sweep that has found damage waits for the running applies for at most this many ms. */
 #define SWEEP_WAITS_MS 5000u
+/* An apply that has a finding gets this many ms to report it, before another thread does. */
+#define REPORT_MS 60000u
 
 /* This many open guards use the guarded heap. */
 static unsigned heap_users;
 /* True between the heap's begin() and end() on this thread. */
 static RGUARD__PER_THREAD bool heap_notes;
 
-/* This many applies are running on the guarded heap. The thread of each has the heap here. */
+/* This many applies are running on the guarded heap. The thread of each has its guard here. */
 static unsigned n_applies;
-static RGUARD__PER_THREAD const struct rguard__heap *apply_heap;
+static RGUARD__PER_THREAD struct rguard__apply_guard *running;
 /* The first is true once a sweep has found damage, and the second once an apply has a finding. */
 static bool sweep_found, apply_found;
 /* This test switch is read in advance, because reading one may allocate. */
@@ -36,15 +39,16 @@ static void count(struct rguard__apply_guard *g)
     __atomic_store_n(&g->serial, g->serial + 1, __ATOMIC_RELEASE);
 }
 
-/* Has the heap check the blocks of this thread's apply, if it has one, for the last time. */
-static void end_on_heap(void)
+/* Has the heap check the blocks of the apply of @g for the last time, and stops timing it. */
+static void finish(struct rguard__apply_guard *g)
 {
-    if (apply_heap != NULL) {
-        apply_heap->end();
+    if (running != NULL) {
+        running->heap->end();
         heap_notes = false;
-        apply_heap = NULL;
+        running = NULL;
         __atomic_sub_fetch(&n_applies, 1, __ATOMIC_SEQ_CST);
     }
+    count(g);
 }
 
 /* Does not return if a sweep has found damage. The sweep reports it, unless this thread's apply
@@ -53,7 +57,9 @@ static void stop_if_sweep_found(void)
 {
     if (__builtin_expect(__atomic_load_n(&sweep_found, __ATOMIC_SEQ_CST), 0) &&
         !rguard__thread.in_handler) {
-        end_on_heap();
+        if (running != NULL) {
+            finish(running);
+        }
         for (;;) {
             pause();
         }
@@ -81,8 +87,8 @@ void rguard__entry_begin(struct rguard__apply_guard *g, uint64_t term, uint64_t 
         }
         g->heap->begin();
         heap_notes = true;
-        __atomic_add_fetch(&n_applies, apply_heap == NULL, __ATOMIC_SEQ_CST);
-        apply_heap = g->heap;
+        __atomic_add_fetch(&n_applies, running == NULL, __ATOMIC_SEQ_CST);
+        running = g;
     }
 }
 
@@ -100,10 +106,9 @@ void rguard__entry_end(struct rguard__apply_guard *g)
     if (!g->is_open) {
         return;
     }
-    end_on_heap();
+    finish(g);
     rguard__stop_if_restarting();
     rguard__thread.applying = NULL;
-    count(g);
 }
 
 int rguard__checked_call(const struct rguard__apply_guard *g, int (*body)(void *user), void *user)
@@ -135,25 +140,27 @@ void rguard__stop_if_restarting(void)
 
 /* A sweep may come across damage while the apply that has done it still runs. Only that apply's own
  * check can name the entry, without which a bug that repeats is not recognised. So the running
- * applies go first. If one of them finds the damage, this function does not return. */
+ * applies go first. If one of them finds the damage, it ends the process image meanwhile. */
 static void await_applies(void)
 {
     __atomic_store_n(&sweep_found, true, __ATOMIC_SEQ_CST);
-    for (unsigned ms = 0; __atomic_load_n(&n_applies, __ATOMIC_SEQ_CST) > 0 &&
-                          (ms < SWEEP_WAITS_MS || __atomic_load_n(&apply_found, __ATOMIC_SEQ_CST));
-         ms++) {
+    for (unsigned ms = 0; __atomic_load_n(&n_applies, __ATOMIC_SEQ_CST) > 0; ms++) {
+        if (ms >= (__atomic_load_n(&apply_found, __ATOMIC_SEQ_CST) ? REPORT_MS : SWEEP_WAITS_MS)) {
+            return;
+        }
         usleep(1000);
     }
 }
 
-/* Once an apply has a finding, no other thread reports the same damage without the entry. */
+/* Once an apply has a finding, no other thread reports the same damage without the entry. A thread
+ * that is handling a fault never waits, because the applies may be waiting for it. */
 __attribute__((noreturn)) static void on_heap_finding(struct rguard_violation *v, uintptr_t fp,
                                                       bool swept)
 {
-    if (apply_heap != NULL) {
+    if (running != NULL) {
         __atomic_store_n(&apply_found, true, __ATOMIC_SEQ_CST);
     } else if ((swept || __atomic_load_n(&apply_found, __ATOMIC_SEQ_CST)) &&
-               !__atomic_load_n(&sweep_hurries, __ATOMIC_RELAXED)) {
+               !rguard__thread.in_handler && !__atomic_load_n(&sweep_hurries, __ATOMIC_RELAXED)) {
         await_applies();
     }
     rguard__violation_now(v);
@@ -162,11 +169,23 @@ __attribute__((noreturn)) static void on_heap_finding(struct rguard_violation *v
 
 /* ---- opening and closing --------------------------------------------------------------------- */
 
+/* The child of a fork has none of its parent's applies, nor the thread that waits for them. */
+static void forget_applies(void)
+{
+    n_applies = 0;
+    running = NULL;
+    sweep_found = apply_found = false;
+}
+
 static int attach_heap(struct rguard__apply_guard *g)
 {
+    static bool forks_watched;
     const struct rguard__heap *heap = rguard__heap(NULL);
     if (heap == NULL) {
         return 0;
+    }
+    if (!__atomic_exchange_n(&forks_watched, true, __ATOMIC_ACQ_REL)) {
+        pthread_atfork(NULL, NULL, forget_applies);
     }
     g->heap = heap;
     __atomic_store_n(&sweep_hurries, RGUARD_TEST_OFF("heap_sweep_waits"), __ATOMIC_RELAXED);

@@ -371,6 +371,8 @@ __attribute__((noreturn, cold)) void rguard__heap_bad_copy(const void *p, size_t
 /* This function gets the heap's findings. If it is NULL, they are printed and the process
  * aborts. */
 extern rguard__heap_fatal rguard__heap_on_fatal;
+/* True while this thread verifies the whole heap. */
+extern RGUARD__PER_THREAD bool rguard__heap_sweeping;
 /* Implements rguard__heap.attribute(). */
 bool rguard__heap_attribute(struct rguard_violation *v);
 /* Implements rguard__heap.diagnose(). */
@@ -538,8 +540,6 @@ void rguard__heap_end(void);
  * tracked. */
 void rguard__check_lock_all(bool lock, bool child);
 
-/* True while this thread verifies the whole heap. */
-extern RGUARD__PER_THREAD bool rguard__heap_sweeping;
 /* Implements rguard__heap.check_all(). */
 void rguard__heap_check_all(void);
 /* Starts the thread that sweeps the heap, unless this process has it. Returns 0 or -errno. */

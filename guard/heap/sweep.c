@@ -13,8 +13,6 @@
 #define WORK_NS 500000u
 #define REST    49u
 
-RGUARD__PER_THREAD bool rguard__heap_sweeping;
-
 /* The thread runs in the process with this id. */
 static pid_t started_in;
 static uint64_t n_passes;

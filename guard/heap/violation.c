@@ -28,6 +28,7 @@ struct block
 };
 
 rguard__heap_fatal rguard__heap_on_fatal;
+RGUARD__PER_THREAD bool rguard__heap_sweeping;
 /* The block copy that this thread was refused would have gone this many bytes beyond its block. */
 static RGUARD__PER_THREAD size_t refused_bytes;
 

@@ -153,11 +153,11 @@ class Nodes(ChaosTest):
         self.assertIn("node 1 had an error that no failpoint has injected: violation=wrong_arena", failure)
 
     def test_an_abort_fails_the_script_unless_it_was_injected(self):
-        script = "start_cluster; load_start; {}; await_death 1; start 1; await_caught_up 1"
+        script = "start_cluster; load_start; {}; await_death 1"
         cases = self.chaos(1, {"own": script.format("kill_node 1; start 1 ENGINE=arena,aborts; doom 1"),
                                "injected": script.format("doom 1; arm 1 engine/stage '1*abort'")},
                            "--node", ENGINE, ENGINE="arena")
-        self.assertIn("no failpoint has injected: violation=signal", cases["own"][0].get("message"))
+        self.assertIn("no failpoint has injected: fatal fault (signal)", cases["own"][0].get("message"))
         self.assertIsNone(cases["injected"].find("failure"))
 
     def test_a_full_journal_excuses_nothing(self):

@@ -130,7 +130,7 @@ class Measured(ClusterTest):
 
     def test_a_memory_error_of_the_engine_makes_the_run_unsafe(self):
         self.converge(5, "an error that was not injected: violation=double_free", "arena frees-twice", "stop")
-        self.converge(5, "an error that was not injected: violation=wrong_arena", "arena frees-wrongly", "stop")
+        self.converge(5, "an error that was not injected: violation=wrong_arena", "arena frees-wrongly", "abort")
 
     def test_a_fault_that_the_library_lacks_is_named(self):
         self.converge(1, "no sealed_write: the test library cannot inject it", "arena", "sealed_write")

@@ -407,7 +407,21 @@ unsigned cv_cluster_end(struct cv_cluster *c, unsigned timeout_ms, char *complai
     return bad;
 }
 
-void cv_cluster_violation(const struct cv_cluster *c, unsigned id, char *buf, size_t cap)
+static bool is_of_engine(const char *violation)
+{
+    static const char *const others[] = {"violation=signal ", "violation=timeout ",
+                                         "violation=envelope ", "violation=injected ",
+                                         "violation=foreign_call "};
+    for (size_t i = 0; i < sizeof others / sizeof *others; i++) {
+        if (strncmp(violation, others[i], strlen(others[i])) == 0) {
+            return false;
+        }
+    }
+    return true;
+}
+
+void cv_cluster_violation(const struct cv_cluster *c, unsigned id, bool of_engine, char *buf,
+                          size_t cap)
 {
     char path[600], line[1200];
     snprintf(path, sizeof path, "%s/n%u.log", c->dir, id);
@@ -418,7 +432,7 @@ void cv_cluster_violation(const struct cv_cluster *c, unsigned id, char *buf, si
     }
     while (f != NULL && fgets(line, sizeof line, f) != NULL) {
         const char *at = strstr(line, "violation=");
-        if (at != NULL) {
+        if (at != NULL && (!of_engine || is_of_engine(at))) {
             snprintf(buf, cap, "%.*s", (int)strcspn(at, "\n"), at);
             break;
         }

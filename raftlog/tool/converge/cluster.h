@@ -105,8 +105,9 @@ void cv_cluster_trace(struct cv_cluster *c, struct cv_events *ev);
 unsigned cv_cluster_end(struct cv_cluster *c, unsigned timeout_ms, char *complaint, size_t cap);
 
 /* Copies to @buf the first line in which node @id reported a memory violation in this run, or
- * "". */
-void cv_cluster_violation(const struct cv_cluster *c, unsigned id, char *buf, size_t cap);
+ * "". With @of_engine, it skips the kinds that a fault of process, disk or network may cause. */
+void cv_cluster_violation(const struct cv_cluster *c, unsigned id, bool of_engine, char *buf,
+                          size_t cap);
 
 /* Writes the path of the data directory of node @id to @buf. */
 void cv_cluster_data(const struct cv_cluster *c, unsigned id, char *buf, size_t cap);

@@ -422,18 +422,10 @@ static void detection(const struct cv_trial *t, const struct cv_times *m, struct
  * from both, so no other check would show the bug. */
 static void own_errors(const struct cv_trial *t, struct cv_judgement *j)
 {
-    /* A fault of the process, the disk or the network may cause these, and no others. */
-    static const char *const kinds[] = {"violation=signal ", "violation=timeout ",
-                                        "violation=envelope ", "violation=injected ",
-                                        "violation=foreign_call "};
-    bool explained = t->violation[0] == '\0' || t->fault_class == CV_FAULT_MEMORY ||
-                     t->fault_class == CV_FAULT_COMBINED;
-    for (size_t i = 0; i < sizeof kinds / sizeof *kinds; i++) {
-        explained = explained || strstr(t->violation, kinds[i]) != NULL;
-    }
-    if (!explained) {
+    if (t->engine_error[0] != '\0' && t->fault_class != CV_FAULT_MEMORY &&
+        t->fault_class != CV_FAULT_COMBINED) {
         complain(j, CV_UNSAFE, "node %u had an error that was not injected: %s", t->victim,
-                 t->violation);
+                 t->engine_error);
     }
 }
 

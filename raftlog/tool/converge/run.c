@@ -106,7 +106,8 @@ static void collect(struct cv_supervisor *s)
     }
     cv_reap(s);
     cv_cluster_trace(s->cluster, t->ev);
-    cv_cluster_violation(s->cluster, t->victim, t->violation, sizeof t->violation);
+    cv_cluster_violation(s->cluster, t->victim, false, t->violation, sizeof t->violation);
+    cv_cluster_violation(s->cluster, t->victim, true, t->engine_error, sizeof t->engine_error);
     for (unsigned i = 0; i < t->nodes; i++) {
         t->lost_records += s->cluster->nodes[i].ring.lost;
     }
