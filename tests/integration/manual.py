@@ -169,6 +169,8 @@ def run(shell, commands, folder):
             script.wait(PATIENCE)
         except subprocess.TimeoutExpired:
             out.write(f"(no end after {PATIENCE} s)\n")
+            for log in sorted(folder.glob("*.log")):
+                out.write(f"-- {log.name} ends with:\n{log.read_text(errors='replace')[-3000:]}\n")
         finally:
             with contextlib.suppress(ProcessLookupError):
                 os.killpg(script.pid, signal.SIGKILL)

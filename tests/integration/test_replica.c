@@ -80,21 +80,31 @@ static void read_when_cancelled(void *user, int status, void *result, uint64_t i
     struct cluster *c = user;
     (void)result;
     (void)index;
-    c->lost += status != 0;
-    c->read_status = rguard_replica_read(c->nodes[0].rep, meet_damage, NULL);
+    if (status != 0) {
+        c->lost++;
+        c->read_status = rguard_replica_read(c->nodes[0].rep, meet_damage, NULL);
+    }
 }
 
+/* The only voter may commit a command before it has closed. Such a round shows nothing. */
 static void test_damage_is_met_while_closing(void **state)
 {
-    struct cluster c;
     (void)state;
-    start_all(&c, 1);
-    assert_int_equal(cluster_write(&c, 20, 1), 20);
-    assert_int_equal(cluster_propose(&c, 0, 3, 1, read_when_cancelled, &c), 3);
-    cluster_down(&c, 0);
-    assert_int_equal(c.lost, 3);
-    assert_int_equal(c.read_status, RGUARD_EVIOLATION);
-    cluster_destroy(&c);
+    for (unsigned round = 0; round < 10; round++) {
+        struct cluster c;
+        start_all(&c, 1);
+        assert_int_equal(cluster_write(&c, 20, 1), 20);
+        assert_int_equal(cluster_propose(&c, 0, 3, 1, read_when_cancelled, &c), 3);
+        cluster_down(&c, 0);
+        const bool all_cancelled = c.lost == 3;
+        const int read_status = c.read_status;
+        cluster_destroy(&c);
+        if (all_cancelled) {
+            assert_int_equal(read_status, RGUARD_EVIOLATION);
+            return;
+        }
+    }
+    fail_msg("no close has cancelled all three commands");
 }
 
 static unsigned old_leader;
