@@ -168,7 +168,8 @@ struct cv_trial
     struct cv_final final[CV_MAX_NODES];
     /* This is the line in which the victim reported a memory violation, or "". */
     char violation[400];
-    /* This is the first such line that no fault of process, disk or network explains, or "". */
+    /* This is the first line of the victim's log with a violation that a fault of process, disk or
+     * network cannot cause, such as a double free, or "". */
     char engine_error[400];
 };
 
