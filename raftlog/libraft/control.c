@@ -93,6 +93,11 @@ void rguard__libraft_tell_elected(struct rguard_libraft *lr)
     }
 }
 
+void rguard__libraft_owe_elected(struct rguard_libraft *lr)
+{
+    lr->owes_elected = !lr->term_barrier.busy;
+}
+
 static void tell_elected(struct rguard_libraft *lr)
 {
     lr->owes_elected = true;

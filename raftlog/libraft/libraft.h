@@ -66,8 +66,8 @@ struct rguard_libraft
     struct raft_message held[RGUARD_CHANNEL_MAX_PEERS];
     char held_address[RGUARD_CHANNEL_MAX_PEERS][RGUARD_MAX_ADDRESS];
     unsigned n_held;
-    /* True if this leader's first entry is committed, and options.elected has not run yet because
-     * the engine is behind. */
+    /* True if this leader's first entry is committed, and options.elected has to wait because
+     * the engine is behind or the leader refuses requests. */
     bool owes_elected;
 
     /* libraft is told that this index is an uncommitted configuration, so that it refuses
@@ -139,8 +139,10 @@ bool rguard__libraft_started(struct rguard_libraft *lr);
 /* Appends a newly elected leader's no-op entry, unless @has_space is false because the disk is
  * full. Returns 0 or a libraft error. */
 int rguard__libraft_lead(struct rguard_libraft *lr, bool has_space);
-/* Runs options.elected, if that has had to wait until the engine has caught up. */
+/* Runs options.elected, if that is owed and the engine has caught up. */
 void rguard__libraft_tell_elected(struct rguard_libraft *lr);
+/* Makes this leader owe options.elected once more, unless its first entry is yet to commit. */
+void rguard__libraft_owe_elected(struct rguard_libraft *lr);
 /* Appends a command like raft_apply(), but leaves the sending to rguard__libraft_send_all(). */
 int rguard__libraft_propose(struct rguard_libraft *lr, struct raft_apply *req,
                             const struct raft_buffer *buf, raft_apply_cb cb);

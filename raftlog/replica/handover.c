@@ -148,7 +148,7 @@ void rguard__network_stall_tick(rguard_replica *rep)
 /* A voter that has lost its term and vote answers heartbeats, so libraft goes on leading, but that
  * voter counts for no commit and no read. The leader must not step down: it is giving that voter a
  * copy of the data, and the others may be unable to elect a leader again. So it only answers its
- * clients as if it had. */
+ * clients as if it had, and options.elected tells the program when it serves again. */
 
 static uint64_t progress(const rguard_replica *rep)
 {
@@ -174,6 +174,7 @@ bool rguard__quorum_stall_tick(rguard_replica *rep)
         RGUARD_TEST_OFF("quorum_stall")) {
         f->quorum_ticks = 0;
         f->progress = progress(rep);
+        rguard__libraft_tell_elected(&rep->libraft);
         return false;
     }
     const bool was_reported = rguard__lacks_quorum(rep);
@@ -185,6 +186,9 @@ bool rguard__quorum_stall_tick(rguard_replica *rep)
         rguard__say(&rep->node, RGUARD_LOG_WARN,
                     "no majority answers without a voter that is recovering: reads and writes fail "
                     "until one does");
+    }
+    if (!RGUARD_TEST_OFF("elected_again")) {
+        rguard__libraft_owe_elected(&rep->libraft);
     }
     return true;
 }

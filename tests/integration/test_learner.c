@@ -298,6 +298,56 @@ static bool strand(struct cluster *c, unsigned leader)
            cluster_propose(c, leader, 1, 1, on_written, NULL) == 1;
 }
 
+/* The option `elected` last ran in this term, at any node. */
+static uint64_t elected_in;
+
+static void on_elected(void *user)
+{
+    const struct test_node *node = user;
+    elected_in = cluster_info(node->cluster, (unsigned)(node - node->cluster->nodes)).term;
+}
+
+static void with_elected(struct test_node *node, struct rguard_replica_options *o)
+{
+    (void)node;
+    o->elected = on_elected;
+}
+
+static bool has_told_elected(struct cluster *c)
+{
+    (void)c;
+    return elected_in != 0;
+}
+
+/* The program has been told that the node does not lead, so it must hear that it does again. This is
+ * red without "elected_again". */
+static void test_a_stranded_leader_that_serves_again_says_so(void **state)
+{
+    (void)state;
+    struct cluster c;
+    cluster_init(&c, 3);
+    c.prepare = with_elected;
+    for (unsigned i = 0; i < c.n; i++) {
+        cluster_up(&c, i);
+    }
+    cluster_commit(&c, 20, 1);
+    bool stayed = false;
+    for (unsigned tries = 0; !stayed; tries++) {
+        assert_true(tries < CLUSTER_TRIES && cluster_until(&c, all_are_members, 8000));
+        const unsigned leader = (unsigned)cluster_leader(&c);
+        const uint64_t term = cluster_info(&c, leader).term;
+        const bool stranded = strand(&c, leader) && cluster_until(&c, both_are_answered, 8000);
+        elected_in = 0;
+        cluster_run(&c, 3 * c.heartbeat_ms);
+        assert_true(!stranded || elected_in == 0);
+        cluster_up(&c, (leader + 2) % 3);
+        assert_true(!stranded || cluster_until(&c, has_told_elected, 8000));
+        stayed = stranded && elected_in == term;
+        cluster_commit(&c, 1, 1);
+    }
+    cluster_destroy(&c);
+}
+
 static void test_requests_end_beside_a_dead_and_a_wiped_voter(void **state)
 {
     /* The wiped voter answers heartbeats, so the leader stays. This is red without "quorum_stall". */
@@ -333,6 +383,7 @@ int main(void)
         cmocka_unit_test(test_founders_give_way),
         cmocka_unit_test(test_who_is_called_has_a_cluster),
         cmocka_unit_test(test_requests_end_beside_a_dead_and_a_wiped_voter),
+        cmocka_unit_test(test_a_stranded_leader_that_serves_again_says_so),
     };
     return cmocka_run_group_tests_name("learner", tests, NULL, NULL);
 }
