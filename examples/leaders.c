@@ -40,7 +40,7 @@ static int restore(void *user, const void *data, size_t len)
 static void applied(void *user, int status, void *result, uint64_t index)
 {
     (void)user, (void)index;
-    warnx("%s", status == 0 ? (char *)result : rguard_strerror(status));
+    fprintf(stderr, "list: %s\n", status == 0 ? (char *)result : rguard_strerror(status));
 }
 
 static void elected(void *id)
