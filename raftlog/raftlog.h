@@ -472,8 +472,9 @@ struct rguard_replica_options
 
     /* This callback, which may be NULL, runs each time that this node has become the leader and has
      * applied all that earlier leaders committed. It may propose, read or close the replica. The
-     * end of the leadership shows as RGUARD_ENOTLEADER or RGUARD_ELOST. If a leader has given
-     * these for want of a majority and then serves again, this runs again, in the same term. */
+     * end of the leadership shows in a proposal's RGUARD_ENOTLEADER or RGUARD_ELOST. A leader that
+     * gave these for want of a majority may resume its term. This then runs again, once the
+     * proposals that got RGUARD_ELOST are applied. */
     void (*elected)(void *user);
 
     /* This enum rguard_on_repeat says what follows when an entry fails again after a rollback. The

@@ -84,7 +84,8 @@ int rguard__barrier(struct raft *r, struct rguard_barrier *b)
 void rguard__libraft_tell_elected(struct rguard_libraft *lr)
 {
     const struct rguard_node *node = lr->node;
-    if (!lr->owes_elected || node->engine_waits_at != 0) {
+    if (!lr->owes_elected || node->engine_waits_at != 0 ||
+        rguard__applied(lr->raft) < lr->elected_after) {
         return;
     }
     lr->owes_elected = false;
@@ -95,7 +96,8 @@ void rguard__libraft_tell_elected(struct rguard_libraft *lr)
 
 void rguard__libraft_owe_elected(struct rguard_libraft *lr)
 {
-    lr->owes_elected = !lr->term_barrier.busy;
+    lr->owes_elected = true;
+    lr->elected_after = rguard__log_last(lr->raft);
 }
 
 static void tell_elected(struct rguard_libraft *lr)
@@ -120,6 +122,7 @@ int rguard__libraft_lead(struct rguard_libraft *lr, bool has_space)
     lr->n_held = 0;
     lr->barrier_index = 0;
     lr->owes_elected = false;
+    lr->elected_after = 0;
     if (!has_space) {
         tell_elected(lr);
         return 0;

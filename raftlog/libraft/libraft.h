@@ -66,9 +66,10 @@ struct rguard_libraft
     struct raft_message held[RGUARD_CHANNEL_MAX_PEERS];
     char held_address[RGUARD_CHANNEL_MAX_PEERS][RGUARD_MAX_ADDRESS];
     unsigned n_held;
-    /* True if this leader's first entry is committed, and options.elected has to wait because
-     * the engine is behind or the leader refuses requests. */
+    /* True if options.elected is due, but has to wait until the engine has caught up and the entry
+     * at @elected_after is applied. */
     bool owes_elected;
+    uint64_t elected_after;
 
     /* libraft is told that this index is an uncommitted configuration, so that it refuses
      * membership changes (libraft defect D20). 0 if it is told nothing. */
@@ -141,7 +142,7 @@ bool rguard__libraft_started(struct rguard_libraft *lr);
 int rguard__libraft_lead(struct rguard_libraft *lr, bool has_space);
 /* Runs options.elected, if that is owed and the engine has caught up. */
 void rguard__libraft_tell_elected(struct rguard_libraft *lr);
-/* Makes this leader owe options.elected once more, unless its first entry is yet to commit. */
+/* Makes options.elected due once more, when all that this leader has appended is applied. */
 void rguard__libraft_owe_elected(struct rguard_libraft *lr);
 /* Appends a command like raft_apply(), but leaves the sending to rguard__libraft_send_all(). */
 int rguard__libraft_propose(struct rguard_libraft *lr, struct raft_apply *req,

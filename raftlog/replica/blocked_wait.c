@@ -151,7 +151,9 @@ static void catch_up(rguard_replica *rep)
         }
         if (index > rguard__applied(rep->raft)) {
             node->engine_waits_at = 0;
-            rguard__libraft_tell_elected(&rep->libraft);
+            if (!rguard__lacks_quorum(rep)) {
+                rguard__libraft_tell_elected(&rep->libraft);
+            }
             return;
         }
         const struct raft_entry *e = rguard__log_entry(rep->raft, index);

@@ -298,13 +298,16 @@ static bool strand(struct cluster *c, unsigned leader)
            cluster_propose(c, leader, 1, 1, on_written, NULL) == 1;
 }
 
-/* The option `elected` last ran in this term, at any node. */
-static uint64_t elected_in;
+/* The option `elected` last ran in this term, at any node, with so many bytes in flight. */
+static uint64_t elected_in, inflight_then;
 
 static void on_elected(void *user)
 {
     const struct test_node *node = user;
-    elected_in = cluster_info(node->cluster, (unsigned)(node - node->cluster->nodes)).term;
+    const struct rguard_replica_info info =
+        cluster_info(node->cluster, (unsigned)(node - node->cluster->nodes));
+    inflight_then = info.inflight_bytes;
+    elected_in = info.term;
 }
 
 static void with_elected(struct test_node *node, struct rguard_replica_options *o)
@@ -336,13 +339,15 @@ static void test_a_stranded_leader_that_serves_again_says_so(void **state)
         assert_true(tries < CLUSTER_TRIES && cluster_until(&c, all_are_members, 8000));
         const unsigned leader = (unsigned)cluster_leader(&c);
         const uint64_t term = cluster_info(&c, leader).term;
-        const bool stranded = strand(&c, leader) && cluster_until(&c, both_are_answered, 8000);
+        const bool stranded = strand(&c, leader);
+        assert_true(!stranded || cluster_until(&c, both_are_answered, 8000));
         elected_in = 0;
         cluster_run(&c, 3 * c.heartbeat_ms);
         assert_true(!stranded || elected_in == 0);
         cluster_up(&c, (leader + 2) % 3);
         assert_true(!stranded || cluster_until(&c, has_told_elected, 8000));
         stayed = stranded && elected_in == term;
+        assert_true(!stayed || inflight_then == 0);
         cluster_commit(&c, 1, 1);
     }
     cluster_destroy(&c);
