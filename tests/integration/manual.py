@@ -139,11 +139,13 @@ def names():
         yield from (f"{page}: {finding}" for finding in findings)
 
 
-def free_ports():
-    """All but the last digit of ten free ports, below those that the kernel hands out."""
-    for stem in random.sample(range(1000, 2000), 1000):
+def free_ports(held: contextlib.ExitStack) -> Iterator[str]:
+    """All but the last digit of ten free ports. A page may stop its nodes and start them again, so nobody else may take
+    these meanwhile: the other tests use none below 12000, and the first of the ten is held against other pages."""
+    for stem in random.sample(range(1000, 1200), 200):
         with contextlib.suppress(OSError):
-            for port in range(10 * stem, 10 * stem + 10):
+            held.enter_context(socket.create_server(("127.0.0.1", 10 * stem)))
+            for port in range(10 * stem + 1, 10 * stem + 10):
                 for kind in socket.SOCK_STREAM, socket.SOCK_DGRAM:
                     with socket.socket(type=kind) as probe:
                         probe.bind(("127.0.0.1", port))
@@ -177,8 +179,8 @@ def run(shell, commands, folder):
     return (folder / "printed").read_text().split(END + "\n")
 
 
-def try_page(page, shell, folder):
-    ports = dict(zip(("710", "720"), free_ports()))
+def try_page(page, shell, folder, held):
+    ports = dict(zip(("710", "720"), free_ports(held)))
     text = re.sub(r"\b7[12]0(?=\d\b|\$)", lambda stem: ports[stem[0]], page.read_text())
     commands, expected = [], []
     for kind, body in BLOCK.findall(text):
@@ -208,8 +210,8 @@ def try_pages(shell="sh", machines=False, pages=tuple(page for page in PAGES if 
     for page in (page for page in pages if uses_ssh(page) == machines):
         if os.environ.get("LIBRAFT") and "dqlite-demo" in page.read_text():
             continue  # it runs on Debian's libraft only
-        with tempfile.TemporaryDirectory(prefix="rguard-manual-") as folder:
-            yield from (f"{page}: {finding}" for finding in try_page(page, shell, Path(folder)))
+        with tempfile.TemporaryDirectory(prefix="rguard-manual-") as folder, contextlib.ExitStack() as held:
+            yield from (f"{page}: {finding}" for finding in try_page(page, shell, Path(folder), held))
 
 
 signal.signal(signal.SIGTERM, signal.default_int_handler)  # no node outlives us
