@@ -126,6 +126,13 @@ struct rguard_wal_report;
 int rguard__wal_open_live(const char *dir, const char *also, struct rguard_wal **out,
                           struct rguard_disk **disk, struct rguard_wal_report *report);
 
+/* Allocates a block-aligned buffer of @bytes, or returns NULL. It is for large buffers that come and
+ * go. With aligned_alloc() those fragment the heap (glibc's bug 14581), so that each worker thread
+ * keeps a dozen of them. */
+uint8_t *rguard__blocks_alloc(size_t bytes);
+/* Frees a buffer of rguard__blocks_alloc(). NULL is allowed. */
+void rguard__blocks_free(uint8_t *blocks);
+
 /* Atomically writes a whole file of any length, such as a snapshot. It goes to "tmp-<name>",
  * which is synced and renamed, and the directory is synced before the call returns. On disk the
  * contents are followed by padding and a trailer with their length and CRC32C. */

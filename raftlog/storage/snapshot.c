@@ -211,10 +211,10 @@ void rguard__reader_read_ahead(struct rguard_snapshot_reader *r)
         return;
     }
     RGUARD_ASSERT(r->cap == READ_BYTES);
-    uint8_t *blocks = aligned_alloc(BLOCK, READ_BYTES);
+    uint8_t *blocks = rguard__blocks_alloc(READ_BYTES);
     r->ahead = blocks != NULL ? malloc(sizeof *r->ahead) : NULL;
     if (r->ahead == NULL) {
-        free(blocks);
+        rguard__blocks_free(blocks);
         return;
     }
     *r->ahead = (struct rguard_read_ahead){.disk = r->disk, .file = r->file, .blocks = blocks};
@@ -329,7 +329,7 @@ static int open_by_name(struct rguard_snapshot_reader *r, struct rguard_disk *d,
         return rv;
     }
     r->cap = len < READ_BYTES ? (len / BLOCK + 1) * BLOCK : READ_BYTES;
-    r->blocks = aligned_alloc(BLOCK, r->cap);
+    r->blocks = rguard__blocks_alloc(r->cap);
     rv = r->blocks != NULL ? fetch(r, 0) : -ENOMEM;
     if (rv == 0) {
         rv = read_head(r, len);
@@ -417,14 +417,14 @@ void rguard__reader_close(struct rguard_snapshot_reader *r)
 {
     if (r->ahead != NULL) {
         (void)read_ahead_end(r->ahead);
-        free(r->ahead->blocks);
+        rguard__blocks_free(r->ahead->blocks);
         free(r->ahead);
     }
     if (r->file != NULL) {
         r->disk->ops->close(r->disk, r->file);
     }
     raft_configuration_close(&r->conf);
-    free(r->blocks);
+    rguard__blocks_free(r->blocks);
     *r = (struct rguard_snapshot_reader){.file = NULL};
 }
 

@@ -126,6 +126,22 @@ static void test_overwriting_goes_on_on_a_small_disk(void **state)
     }
 }
 
+/* Worker threads write and verify the snapshots, and each has an arena of its own in glibc. The log
+ * lies in the main thread's [heap], which is left out here. */
+static void test_snapshots_leave_no_memory_with_the_workers(void **state)
+{
+    (void)state;
+    start_on_disk("size=96m", NULL);
+    for (unsigned round = 0; round < 1200; round++) {
+        REQUIRE(set_in_time(0, round));
+    }
+    const long outside = number(
+        "# %d\nawk '/^[0-9a-f]+-/ {heap = /\\[heap]/} /^Anonymous:/ && !heap {kib += $2} "
+        "END {print int(kib / 1024)}' /proc/%d/smaps",
+        0);
+    assert_in_range(outside, 1, 35);
+}
+
 /* Fills two segments of a disk that has space for three, while the third is held back from being
  * completed. Returns with the refusal of a write in `reply`. */
 static void outrun_the_next_segment(const char *off)
@@ -193,6 +209,7 @@ int main(void)
         cmocka_unit_test_teardown(test_overwritten_values_are_forgotten, lab_tear_down),
         cmocka_unit_test_teardown(test_by_count_they_are_kept, lab_tear_down),
         cmocka_unit_test_teardown(test_overwriting_goes_on_on_a_small_disk, lab_tear_down),
+        cmocka_unit_test_teardown(test_snapshots_leave_no_memory_with_the_workers, lab_tear_down),
         cmocka_unit_test_teardown(test_a_write_waits_for_the_next_segment, lab_tear_down),
         cmocka_unit_test_teardown(test_a_full_disk_refuses_writes, lab_tear_down),
     };

@@ -10,6 +10,8 @@
  * sees them too. Those operations take whole blocks, so a trailer has to record the length. */
 #include "wal/disk/disk.h"
 
+#include "guard/support/sanitizers.h"
+
 #include <raftguard/crc32c.h>
 #include <raftguard/data_dir.h>
 #include <raftguard/error.h>
@@ -56,6 +58,31 @@ struct rguard_draft
     bool durable;
 };
 
+/* The address that malloc() has returned is kept just before the buffer. ASan is told that the rest
+ * of the slack is out of bounds. */
+uint8_t *rguard__blocks_alloc(size_t bytes)
+{
+    uint8_t *all = malloc(bytes + DISK_BLOCK);
+    if (all == NULL) {
+        return NULL;
+    }
+    uint8_t *blocks = all + DISK_BLOCK - (uintptr_t)all % DISK_BLOCK;
+    RGUARD_ASSERT((size_t)(blocks - all) >= sizeof all);
+    memcpy(blocks - sizeof all, &all, sizeof all);
+    rguard__poison(all, (size_t)(blocks - all) - sizeof all);
+    rguard__poison(blocks + bytes, (size_t)(all + DISK_BLOCK - blocks));
+    return blocks;
+}
+
+void rguard__blocks_free(uint8_t *blocks)
+{
+    uint8_t *all = NULL;
+    if (blocks != NULL) {
+        memcpy(&all, blocks - sizeof all, sizeof all);
+    }
+    free(all);
+}
+
 /* Returns true if the disk has @bytes free. A file that cannot fit is not begun, because it would
  * for a while take space that the log may need. */
 static bool fits(struct rguard_disk *d, uint64_t bytes)
@@ -79,7 +106,7 @@ static int create(struct rguard_draft *w, const char *name, uint64_t bytes)
 
 static void release(struct rguard_draft *w)
 {
-    free(w->first);
+    rguard__blocks_free(w->first);
     free(w);
 }
 
@@ -92,7 +119,7 @@ int rguard__draft_begin(struct rguard_disk *d, const char *name, uint64_t bytes,
     }
     *w = (struct rguard_draft){.disk = d,
                                .trailer.magic = FILE_MAGIC,
-                               .first = aligned_alloc(DISK_BLOCK, BOUNCE + 2 * DISK_BLOCK)};
+                               .first = rguard__blocks_alloc(BOUNCE + 2 * DISK_BLOCK)};
     int rc = w->first != NULL ? create(w, name, bytes) : -ENOMEM;
     if (rc != 0) {
         release(w);
