@@ -371,7 +371,8 @@ __attribute__((noreturn, cold)) void rguard__heap_bad_copy(const void *p, size_t
 /* This function gets the heap's findings. If it is NULL, they are printed and the process
  * aborts. */
 extern rguard__heap_fatal rguard__heap_on_fatal;
-/* True while this thread searches the whole heap for damage, which another may have done. */
+/* True while this thread checks every block of the heap. Damage that it finds then may be the work
+ * of any thread, such as one that is still applying an entry. */
 extern RGUARD__PER_THREAD bool rguard__heap_sweeping;
 /* Implements rguard__heap.attribute(). */
 bool rguard__heap_attribute(struct rguard_violation *v);

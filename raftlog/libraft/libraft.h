@@ -140,9 +140,11 @@ bool rguard__libraft_started(struct rguard_libraft *lr);
 /* Appends a newly elected leader's no-op entry, unless @has_space is false because the disk is
  * full. Returns 0 or a libraft error. */
 int rguard__libraft_lead(struct rguard_libraft *lr, bool has_space);
-/* Runs options.elected, if that is owed and the engine has caught up. */
+/* Runs the program's callback options.elected, which tells it that this node leads, if a call is
+ * pending and the state machine has applied all that must precede it. */
 void rguard__libraft_tell_elected(struct rguard_libraft *lr);
-/* Makes options.elected due once more, when all that this leader has appended is applied. */
+/* Schedules another call of the program's callback options.elected in this term, for when the state
+ * machine has applied the leader's present log. It is for a leader that is refusing requests. */
 void rguard__libraft_owe_elected(struct rguard_libraft *lr);
 /* Appends a command like raft_apply(), but leaves the sending to rguard__libraft_send_all(). */
 int rguard__libraft_propose(struct rguard_libraft *lr, struct raft_apply *req,
