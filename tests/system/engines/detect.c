@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* One run of `make detect`: a replica that is its cluster's only voter applies a fixed list of
- * entries, one of which has a bug. detect.py starts it in an empty directory.
+/* One planted bug of `make detect`: a replica that is its cluster's only voter applies a fixed list
+ * of entries, one of which has the bug. matrix.py starts it in an empty directory.
  *
  *     work    an old block is     work    the guilty entry:         work    snapshot    close
  *             allocated, and              a new block is allocated,
@@ -15,16 +15,15 @@
  *     closed     replica and engine are closed */
 #include "bug.h"
 #include "engine.h"
+#include "solo.h"
 
-#include <dlfcn.h>
 #include <err.h>
+#include <errno.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/mman.h>
 #include <sys/resource.h>
-#include <sys/stat.h>
-#include <unistd.h>
-#include <uv.h>
 
 /* Each stretch of work has this many entries, and overwrites this many keys. */
 #define WORK 30u
@@ -52,26 +51,6 @@ static struct
 
 /* The bug strikes this block. If that was freed, `reuser` may be a live block at its address. */
 static char *block, *reuser;
-static rguard_replica *replica;
-static unsigned proposed, answered;
-static bool snapshot_kept;
-
-/* Prints a line without touching the heap. */
-static void say(const char *line)
-{
-    char text[PATH_MAX];
-    int len = snprintf(text, sizeof text, "%s\n", line);
-    if (write(STDOUT_FILENO, text, (size_t)len) != len) {
-        err(1, "standard output");
-    }
-}
-
-static void must(int rv, const char *what)
-{
-    if (rv != 0) {
-        errx(1, "%s: %s", what, rguard_strerror(rv));
-    }
-}
 
 /* ---- the entries ----------------------------------------------------------------------------- */
 
@@ -149,13 +128,10 @@ static void guilty(void)
     }
 }
 
-static int apply(void *user, uint64_t index, const void *cmd, size_t len, void **result)
+static void apply(unsigned entry, uint64_t index)
 {
-    (void)user, (void)index, (void)result;
+    (void)index;
     static unsigned steps;
-    unsigned entry;
-    must(len == sizeof entry ? 0 : RGUARD_EPROTO, "an entry");
-    memcpy(&entry, cmd, sizeof entry);
     if (entry == PUT_VICTIM) {
         put("victim", bug.length);
     } else if (entry == GUILTY) {
@@ -166,85 +142,9 @@ static int apply(void *user, uint64_t index, const void *cmd, size_t len, void *
     } else if (bug.old) {
         allocate();
     }
-    return 0;
 }
 
-/* ---- the proposer ---------------------------------------------------------------------------- */
-
-static void on_answer(void *user, int status, void *result, uint64_t index)
-{
-    (void)user, (void)result, (void)index;
-    must(status, "a proposal");
-    if (answered++ == GUILTY) {
-        say("answered");
-    }
-}
-
-/* Proposes the entries before number @end, and waits for treuser answers. */
-static void propose_up_to(unsigned end)
-{
-    while (answered < end) {
-        int rv = proposed < end
-                     ? rguard_propose(replica, &proposed, sizeof proposed, on_answer, NULL)
-                     : RGUARD_EBUSY;
-        if (rv == RGUARD_ENOTLEADER || rv == RGUARD_EBUSY) {
-            uv_run(uv_default_loop(), UV_RUN_ONCE);
-        } else {
-            must(rv, "rguard_propose");
-            proposed++;
-        }
-    }
-}
-
-static void on_event(void *user, const char *json)
-{
-    (void)user;
-    if (!snapshot_kept && strstr(json, "\"snapshot\"") != NULL &&
-        strstr(json, "\"taken\"") != NULL) {
-        must(answered > GUILTY ? 0 : RGUARD_ESTATE, "a snapshot before the bug");
-        snapshot_kept = true;
-    }
-}
-
-static void on_log(void *user, int level, const char *line)
-{
-    (void)user;
-    if (level >= RGUARD_LOG_WARN) {
-        warnx("%s", line);
-    }
-}
-
-static void on_closed(void *user)
-{
-    (void)user;
-    replica = NULL;
-}
-
-static void open_replica(const char *address)
-{
-    static struct raft raft;
-    struct rguard_engine engine = {.size = sizeof engine, .apply = apply};
-    const struct rguard_peer self = {1, address};
-    const struct rguard_replica_options options = {.size = sizeof options,
-                                                   .raft = &raft,
-                                                   .loop = uv_default_loop(),
-                                                   .dir = "raft",
-                                                   .id = self.id,
-                                                   .address = address,
-                                                   .peers = &self,
-                                                   .n_peers = 1,
-                                                   .engine = &engine,
-                                                   .snapshot_threshold = END,
-                                                   .policy = RGUARD_POLICY_ALWAYS_ABORT,
-                                                   .wal_segment_bytes = 128 << 10,
-                                                   .log = on_log,
-                                                   .event = on_event};
-    char why[512] = "";
-    must(mkdir(options.dir, 0700) == 0 ? 0 : -errno, options.dir);
-    engine_open(&engine);
-    must(rguard_replica_open(&options, &replica, why, sizeof why), why);
-    must(rguard_replica_start(replica, why, sizeof why), why);
-}
+/* ---- the process ----------------------------------------------------------------------------- */
 
 static bool parse(int argc, char **argv)
 {
@@ -271,23 +171,15 @@ int main(int argc, char **argv)
     }
     /* A damaged allocator may spin for ever. */
     setrlimit(RLIMIT_CPU, &(struct rlimit){3, 4});
-    /* The first line names the file that has malloc(), since a failed preload is only a warning. */
-    Dl_info allocator;
-    say(dladdr(dlsym(RTLD_DEFAULT, "malloc"), &allocator) != 0 ? allocator.dli_fname : "?");
-    open_replica(argv[1]);
-    const unsigned batches[] = {OLD_BLOCK + 1, GUILTY, GUILTY + 1, END};
-    for (size_t i = 0; i < sizeof batches / sizeof batches[0]; i++) {
-        propose_up_to(batches[i]);
-    }
+    solo_open(argv[1], apply, END);
+    solo_propose_up_to(OLD_BLOCK + 1, NULL);
+    solo_propose_up_to(GUILTY, NULL);
+    solo_propose_up_to(GUILTY + 1, "answered");
+    solo_propose_up_to(END, NULL);
     say("worked");
-    while (!snapshot_kept) {
-        uv_run(uv_default_loop(), UV_RUN_ONCE);
-    }
+    solo_await_snapshot();
     say("snapshot");
-    rguard_replica_close(replica, on_closed, NULL);
-    while (replica != NULL) {
-        uv_run(uv_default_loop(), UV_RUN_ONCE);
-    }
+    solo_close();
     if (from("live") && bug.access != bug_named("engine-free")) {
         engine_release("victim", block);
     }

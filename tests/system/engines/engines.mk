@@ -31,9 +31,9 @@ $(eval $(call engines_object,$(ENGINES_OBJ)/asan,cpp,COMPILE_CPP,-fsanitize=addr
 $(ENGINES_OBJ)/rocksdb.o $(ENGINES_OBJ)/asan/rocksdb.o: | $(BUILD)/has-engines
 
 DETECT   := $(addprefix $(B)/bin/detect-,map sqlite rocksdb)
-$(DETECT): $(B)/bin/detect-%: $(addprefix $(ENGINES_OBJ)/,detect.o bug.o %.o) $(B)/libraftguard.a
+$(DETECT): $(B)/bin/detect-%: $(addprefix $(ENGINES_OBJ)/,detect.o solo.o bug.o %.o) $(B)/libraftguard.a
 	$(call link,$(ENGINE_LIBS_$*) -lstdc++)
-$(DETECT:%=%-asan): $(B)/bin/detect-%-asan: $(addprefix $(ENGINES_OBJ)/asan/,detect.o bug.o %.o) $(B)/libraftguard.a
+$(DETECT:%=%-asan): $(B)/bin/detect-%-asan: $(addprefix $(ENGINES_OBJ)/asan/,detect.o solo.o bug.o %.o) $(B)/libraftguard.a
 	$(call link,$(ENGINE_LIBS_$*) -lstdc++ -fsanitize=address)
 
 # This program links the heap, and those above get it by a preload.

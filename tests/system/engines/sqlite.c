@@ -78,7 +78,7 @@ char *engine_block(const char *key)
     char *block = sqlite3_mprintf("%s", sqlite3_column_text(get, 0));
     must(sqlite3_reset(get) == SQLITE_OK && block != NULL);
     if (sqlite3_msize(block) != (strlen(block) + 8) / 8 * 8) {
-        errx(1, "this SQLite pads a block otherwise than detect.py assumes");
+        errx(1, "this SQLite pads a block otherwise than matrix.py assumes");
     }
     return block;
 }
