@@ -1,13 +1,14 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The guarded heap under a replica, on a slice of `make detect`: std::map and SQLite, with two lengths each."""
+"""The guarded heap under a replica, on a slice of `make detect`: the census, and bugs in std::map and SQLite."""
 import sys
 import unittest
+from functools import partial
 
 from cluster import BIN, TREE
 
 sys.path.insert(1, str(TREE / "tests/system/engines"))
-from detect import default_goal, page  # noqa: E402
-from matrix import AGES, BUGS, CONTROL, Case, run, run_all  # noqa: E402
+from census import MISUSES, NO_BUG, PLACES, SHAPES, Trial, judge, reported, worse_than_glibc  # noqa: E402
+from matrix import AGES, BUGS, CONTROL, REPORT, Case, run, run_all  # noqa: E402
 
 BUILD = BIN.parent
 if not (BUILD / "librguard-heap.so").exists():
@@ -18,34 +19,67 @@ BLOCKS = ("map", 53), ("map", 30000), ("sqlite", 1024), ("sqlite", 200005)
 
 
 def is_known_miss(case):
-    """The manual lists these misses of the goal. Whether some of them are found depends on where blocks lie."""
+    """These miss the default goal. Whether some of them are found depends on where blocks lie."""
     return (case.within_malloc()  # No allocator can tell this from a good access.
             or case.bug.source == "reused" or (case.bug.source, case.age) == ("freed", "old")  # It may be in use again.
             or case.bug.name == "a store 24 bytes past the end"  # It may land in the next block.
             or case.bug.name == "new[] with free")  # It does no harm, and only the thorough mode refuses it.
 
 
-class Detect(unittest.TestCase):
+class Census(unittest.TestCase):
+    @classmethod
+    def setUpClass(cls):
+        trials = [Trial(shape, place, "rare", 20) for shape in SHAPES for place in PLACES
+                  if shape in MISUSES or place == "apply"]
+        # At a busy site only chance reports a read past the end, and so excuses its wrong value.
+        trials += [Trial(shape, "apply", "busy", 300) for shape in SHAPES
+                   if shape.kind in ("use after free", "unset", "none") and shape.only_reads]
+        cls.verdicts = run_all(partial(judge, BUILD), trials, ["glibc", "ours"], 4)
+
+    def test_the_weights_are_those_of_the_census(self):
+        self.assertEqual([sum(shape.weight for shape in shapes) for shapes in (SHAPES, MISUSES)], [68, 40])
+
+    def test_no_shape_fares_worse_than_on_glibc(self):
+        self.assertEqual(worse_than_glibc(self.verdicts, "ours"), [])
+
+    def test_most_misuses_of_a_block_are_reported_at_a_rare_site(self):
+        missed = [v for v in self.verdicts if v.allocator == "ours" and v.trial.site == "rare"
+                  and v.trial.shape in MISUSES and not v.report]
+        self.assertGreaterEqual(reported(self.verdicts, "ours", "rare", MISUSES), 36, missed)
+
+    def test_no_bug_is_no_finding(self):
+        self.assertEqual({(v.right, v.report, v.end) for v in self.verdicts if v.trial.shape is NO_BUG},
+                         {(True, "", "exit 0")})
+
+
+class Planted(unittest.TestCase):
     def outcome(self, age, allocator, off=""):
         return run(BUILD, Case(OFF_BY_ONE, "map", age, 53), allocator, off).outcome
 
-    def test_the_default_goal_is_met(self):
+    def check_the_default_goal(self, off):
         cases = [Case(bug, engine, age, length) for bug in BUGS for engine, length in BLOCKS for age in AGES]
-        results = run_all(BUILD, [c for c in cases if c.in_default_goal() and not is_known_miss(c)], ["ours"], 4)
-        covered, missed = default_goal(results)
+        covered = [c for c in cases if c.in_default_goal() and not is_known_miss(c)]
         self.assertGreater(len(covered), 60)
-        self.assertFalse(missed, page(results))
-        for result in covered:
+        for result in run_all(partial(run, BUILD, off=off), covered, ["ours"], 4):
+            self.assertIn(result.outcome, ("before", "reported"), result)
             self.assertRegex(result.report, r"^raftguard: (?!wild).* in entry \d+", result.case)
 
+    def test_the_default_goal_is_met(self):
+        self.check_the_default_goal(off="")
+
+    def test_the_default_goal_is_met_without_sampling(self):
+        self.check_the_default_goal(off="heap_sample")
+
     def test_no_bug_is_no_finding(self):
-        for result in run_all(BUILD, [Case(CONTROL, engine, "new", length) for engine, length in BLOCKS], ["ours"], 4):
+        cases = [Case(CONTROL, engine, "new", length) for engine, length in BLOCKS]
+        for result in run_all(partial(run, BUILD), cases, ["ours"], 4):
             self.assertEqual(result.end, "exit 0", result.said)
+            self.assertNotRegex(result.said, REPORT)
 
     def test_a_new_block_is_checked_before_the_answer(self):
         self.assertEqual(self.outcome("new", "glibc"), "never")
         self.assertEqual(self.outcome("new", "ours"), "before")
-        self.assertEqual(self.outcome("new", "ours", off="heap_noted,heap_sweep"), "later")
+        self.assertEqual(self.outcome("new", "ours", off="heap_noted,heap_sweep,heap_sample"), "later")
 
     def test_an_old_block_is_checked_before_a_snapshot_is_kept(self):
         case = Case(OFF_BY_ONE, "map", "old", 200005)

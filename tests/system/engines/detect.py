@@ -1,161 +1,150 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Plants bugs in real replicas, and prints which allocator finds them before the answer, later, or never.
+"""Runs bugs in real replicas under five allocators: the shapes of real engines' bugs, and then planted accesses.
 
-It writes table.md and detect.json. A missed goal is printed, and is no error. The exit code is 1 if a run without a
-bug does not come to its end, or if a run fails before its bug.
+It writes table.md, census.json and detect.json. A missed goal is printed, and is no error. The exit code is 1 if a run
+without a bug goes wrong, or if a run fails before its bug.
 """
 import argparse
 import json
 import os
 import resource
 import sys
-import textwrap
-from collections import defaultdict
 from collections.abc import Iterable
+from functools import partial
 from pathlib import Path
 
-from matrix import AGES, ALLOCATORS, BUGS, CONTROL, ENGINES, LENGTHS, OUTCOMES, SIZES, Broken, Case, Result, run_all
+from census import MISUSES, NO_BUG, PLACES, SHAPES, SITES, Trial, Verdict, judge, reported, worse_than_glibc
+from matrix import AGES, ALLOCATORS, BUGS, CONTROL, ENGINES, LENGTHS, REPORT, Broken, Case, Result, run, run_all
 
-LEGEND = f"""`B`: found before the client was answered. `L`: found later, at the latest when the engine was closed.
-`-`: never found. The four letters are for a new small block, a new large one, an old small one and an old large one.
-Each stands for two runs, with {SIZES["small"][0]} and {SIZES["small"][1]} bytes or with {SIZES["large"][0]} and
-{SIZES["large"][1]}, and shows the later finding. It is in lower case if the other run found nothing. A new block is
-allocated in the guilty entry. An old one was allocated 30 entries earlier, and also freed then if the bug is a use
-after free or a double free. The 300 more frees are of blocks of the same length, and stop at one that gets the freed
-address, which then stays live. Where the engines differ, there is a group for each: %s.
-Any crash counts as a finding, and a hang does not."""
-
-
-def paragraph(text: str, indent: str = "") -> str:
-    return textwrap.fill(" ".join(text.split()), 120, subsequent_indent=indent)
-
-
-def listed(words: Iterable[object]) -> str:
-    *others, last = map(str, words)
-    return f"{', '.join(others)} and {last}" if others else last
+CENSUS_NOTE = """\
+Each shape runs up to {:,} times in an apply, in a read and on a background thread. *Right* and *wrong* describe the
+values that the program got. *Reported* means that the allocator named a memory error, which a plain crash does not.
+The process goes on unless the cell says *stops* or *crashes*. At a *rare* site the block is allocated on the bug's own
+call path. At a *busy* site it has the call path and the length of the ordinary traffic. A shape counts in proportion to
+the places where it was reported. It fares worse than on glibc if it gets a wrong value, or is stopped for a read, where
+glibc goes on with right values; a wrong value from past the end is excused if it was reported. ASan and the thorough
+mode are meant to stop at a bad read."""
+PLANTED_NOTE = """\
+Single bad accesses are also planted in an apply, on new and old blocks of {}.
+The cells count the runs by when the bug was found: before the client's answer / later / never. Any crash counts as a
+finding here. A read that is reported while the process goes on counts with the first number."""
+KINDS = {"write": "writes", "copy": "block copies", "read": "reads", "free": "frees"}
 
 
-# ---- the table
-
-def letter(results: list[Result], engine: str, age: str, lengths: tuple[int, ...]) -> str:
-    outcomes = [r.outcome for r in results if (r.case.engine, r.case.age) == (engine, age) and r.case.length in lengths]
-    found = [outcome for outcome in outcomes if outcome != "never"]
-    if not found:
-        return "-" if outcomes else "?"
-    latest = "L" if "later" in found else "B"
-    return latest if found == outcomes else latest.lower()
+def markdown(first: list[str], allocators: list[str], rows: Iterable[list[str]]) -> str:
+    head = [*first, *(ALLOCATORS[a] for a in allocators)]
+    return "\n".join(f"| {' | '.join(row)} |" for row in (head, ["---"] * len(head), *rows))
 
 
-def cell(results: list[Result], engines: list[str]) -> str:
-    groups = ["".join(letter(results, engine, age, lengths) for age in AGES for lengths in SIZES.values())
-              for engine in engines]
-    return f"`{' '.join(groups) if len(set(groups)) > 1 else groups[0]}`"
+def number(weight: float) -> str:
+    return f"{round(weight, 1):g}"
 
 
-def table(results: list[Result]) -> str:
-    allocators = list(dict.fromkeys(r.allocator for r in results))
-    engines = list(dict.fromkeys(r.case.engine for r in results))
-    rows = [["bug", *(ALLOCATORS[a] for a in allocators)], ["---"] * (1 + len(allocators))]
-    for bug in dict.fromkeys(r.case.bug for r in results):
-        rows.append([bug.name, *(cell([r for r in results if r.case.bug is bug and r.allocator == a], engines)
-                                 for a in allocators)])
-    planted = [[r.outcome for r in results if r.allocator == a and r.case.bug is not CONTROL] for a in allocators]
-    rows.append([f"**{len(planted[0])} runs: before, later, never**",
-                 *(", ".join(str(column.count(outcome)) for outcome in OUTCOMES) for column in planted)])
-    lines = "\n".join(f"| {' | '.join(row)} |" for row in rows)
-    return f"{lines}\n\n{paragraph(LEGEND % listed(ENGINES[e] for e in engines))}"
+def in_words(places: list[Verdict]) -> str:
+    """Describes the runs of one shape at one site. It tells the worst that happened in any place."""
+    found = sum(bool(v.report) for v in places)
+    ends = {"hangs" if v.end == "hang" else "stops" if v.report else "crashes" for v in places if not v.went_on}
+    value = "wrong" if not all(v.right for v in places) else "right" if any(v.went_on for v in places) else ""
+    report = "reported" if found == len(places) else f"reported in {found} of {len(places)} places" if found else ""
+    return ", ".join(filter(None, (value, report or ("" if ends else "unreported"), *sorted(ends))))
 
 
-# ---- the goals
-
-def default_goal(results: list[Result]) -> tuple[list[Result], list[Result]]:
-    """Returns the runs that the goal for the default mode covers, and those of them that miss it."""
-    covered = [r for r in results if r.allocator == "ours" and r.case.in_default_goal()]
-    return covered, [r for r in covered if r.outcome != "before"]
+def cell(verdicts: list[Verdict]) -> str:
+    rare, busy = (in_words([v for v in verdicts if v.trial.site == site]) for site in SITES)
+    return rare if rare == busy else f"rare: {rare}; busy: {busy}"
 
 
-def thorough_goal(results: list[Result]) -> tuple[list[Result], list[Result]]:
-    """Returns the thorough runs whose bug ASan has found, and those of them that found it later than ASan or never."""
-    asan = {r.case: OUTCOMES.index(r.outcome) for r in results if r.allocator == "asan" and r.outcome != "never"}
-    covered = [r for r in results if r.allocator == "thorough" and r.case in asan]
-    return covered, [r for r in covered if OUTCOMES.index(r.outcome) > asan[r.case]]
+def census_tables(verdicts: list[Verdict], allocators: list[str]) -> str:
+    shapes = tuple(dict.fromkeys(v.trial.shape for v in verdicts if v.trial.shape is not NO_BUG))
+    rows = [[shape.title, str(shape.weight),
+             *(cell([v for v in verdicts if (v.trial.shape, v.allocator) == (shape, a)]) for a in allocators)]
+            for shape in shapes]
+    groups = {"the {} that overflow a block, use it after its free or free it wrongly":
+              tuple(shape for shape in shapes if shape in MISUSES), "all {}": shapes}
+    sums = [[f"reported at a {site} site, of {title.format(sum(shape.weight for shape in group))}",
+             *(number(reported(verdicts, a, site, group)) for a in allocators)]
+            for title, group in groups.items() for site in SITES]
+    if "glibc" in allocators:
+        worse = ({v.trial.shape for v in worse_than_glibc(verdicts, a)} for a in allocators)
+        sums.append(["worse than on glibc in some run", *(str(sum(s.weight for s in some)) for some in worse)])
+    return "\n\n".join([markdown(["the bug", "real bugs"], allocators, rows), markdown(["real bugs"], allocators, sums),
+                        CENSUS_NOTE.format(verdicts[0].trial.executions)])
 
 
-def where(cases: list[Case], among: list[Case]) -> str:
-    """Describes exactly these cases of one bug. It leaves out engine, age or length where all of them are meant."""
-    lengths: dict[tuple[str, str], list[int]] = defaultdict(list)
-    for case in cases:
-        lengths[case.engine, case.age].append(case.length)
-    ages: dict[tuple[str, tuple[int, ...]], list[str]] = defaultdict(list)
-    for (engine, age), some in lengths.items():
-        ages[engine, tuple(some)].append(age)
-    engines: dict[tuple[tuple[str, ...], tuple[int, ...]], list[str]] = defaultdict(list)
-    for (engine, these), some_ages in ages.items():
-        engines[tuple(some_ages), these].append(ENGINES[engine])
-    return "; ".join(
-        f"{'all' if len(age) == len(AGES) else age[0]} blocks"
-        + (f" of {listed(these)} bytes" if set(these) != {c.length for c in among} else "")
-        + (f" in {listed(names)}" if len(names) < len({c.engine for c in among}) else "")
-        for (age, these), names in engines.items())
+def planted_table(results: list[Result], allocators: list[str]) -> str:
+    def counts(kind: str, allocator: str) -> str:
+        outcomes = [r.outcome for r in results if (r.case.bug.kind, r.allocator) == (kind, allocator)]
+        return " / ".join(str(sum(map(outcomes.count, o))) for o in (["before", "reported"], ["later"], ["never"]))
+
+    engines = ", ".join(dict.fromkeys(ENGINES[r.case.engine] for r in results))
+    rows = ([title, *(counts(kind, a) for a in allocators)] for kind, title in KINDS.items())
+    return f"{PLANTED_NOTE.format(engines)}\n\n{markdown(['planted'], allocators, rows)}"
 
 
-def goal(title: str, covered: list[Result], missed: list[Result]) -> str:
-    lines = [paragraph(f"{title} It is met in {len(covered) - len(missed)} of {len(covered)} runs."
-                       + (" These miss it:" if missed else ""))] + [""] * bool(missed)
-    groups: dict[tuple[str, str], list[Case]] = defaultdict(list)
-    for r in missed:
-        why = "never, as it stays within what malloc gave" if r.case.within_malloc() and r.outcome == "never" else ""
-        groups[r.case.bug.name, why or r.outcome].append(r.case)
-    for (bug, outcome), cases in groups.items():
-        lines.append(paragraph(f"- {bug} ({outcome}): {where(cases, [r.case for r in covered])}.", "  "))
-    return "\n".join(lines)
+def print_goals(verdicts: list[Verdict]) -> None:
+    worse = dict.fromkeys(f"{v.trial.shape.name} ({v.trial.site})" for v in worse_than_glibc(verdicts, "ours"))
+    print(f"Goal: no shape fares worse than on glibc. {'Missed by ' + ', '.join(worse) if worse else 'Met'}.")
+    for site in SITES:
+        found = reported(verdicts, "ours", site, MISUSES)
+        print(f"Goal: 36 of the 40 are reported by default. At a {site} site: {number(found)}.")
 
 
-def page(results: list[Result]) -> str:
-    goals = [("**The goal by default** is to find, before the answer, every bad write and free of a block that the "
-              "batch has handled, and every bad block copy.", *default_goal(results)),
-             ("**The goal of the thorough mode** is to find all that ASan finds, and as early.",
-              *thorough_goal(results))]
-    return "\n\n".join([table(results), *(goal(*each) for each in goals if each[1])]) + "\n"
+def write_json(path: Path, records: Iterable[dict[str, object]]) -> None:
+    path.write_text("[\n" + ",\n".join(map(json.dumps, records)) + "\n]\n")
 
 
-def as_json(results: list[Result]) -> str:
-    missed = {*default_goal(results)[1], *thorough_goal(results)[1]}
-    runs = [{"bug": r.case.bug.name, "engine": r.case.engine, "allocator": r.allocator, "age": r.case.age,
-             "length": r.case.length, "outcome": r.outcome, "misses_goal": r in missed, "stage": r.stage,
-             "end": r.end, "report": r.report} for r in results]
-    return "[\n" + ",\n".join(map(json.dumps, runs)) + "\n]\n"
-
-
-# ---- the command
-
-def main() -> str | None:
+def arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--build", type=Path, default=Path("build"), help="the folder with bin/ and the heap")
     parser.add_argument("--out", type=Path, default=Path("build/detect"))
-    parser.add_argument("--engines", nargs="+", choices=ENGINES, default=list(ENGINES))
     parser.add_argument("--allocators", nargs="+", choices=ALLOCATORS, default=list(ALLOCATORS))
+    names = [shape.name for shape in SHAPES if shape is not NO_BUG]
+    parser.add_argument("--shapes", nargs="*", choices=names, default=names, help="with none, the census is left out")
+    parser.add_argument("--executions", type=int, default=1000, help="of a shape in one process")
+    parser.add_argument("--engines", nargs="*", choices=ENGINES, default=list(ENGINES),
+                        help="with none, the planted bugs are left out")
     parser.add_argument("--lengths", nargs="+", type=int, choices=LENGTHS, default=LENGTHS)
-    parser.add_argument("--bugs", default="", metavar="TEXT", help="only the bugs whose names contain this")
+    parser.add_argument("--bugs", default="", metavar="TEXT", help="only the planted bugs whose names contain this")
     parser.add_argument("--jobs", type=int, default=2 * len(os.sched_getaffinity(0)))
     args = parser.parse_args()
-    if not any(args.bugs in bug.name for bug in BUGS) or args.jobs < 1:
-        parser.error("--jobs is at least 1" if args.jobs < 1 else f"no bug has '{args.bugs}' in its name")
+    if min(args.jobs, args.executions) < 1:
+        parser.error("--jobs and --executions are at least 1")
+    if not any(args.bugs in bug.name for bug in BUGS):
+        parser.error(f"no bug has '{args.bugs}' in its name")
+    return args
+
+
+def main() -> str | None:
+    args = arguments()
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+    trials = [Trial(shape, place, site, args.executions) for shape in SHAPES for place in PLACES for site in SITES
+              if shape.name in args.shapes or (args.shapes and shape is NO_BUG)]
     cases = [Case(bug, engine, age, length) for bug in BUGS if args.bugs in bug.name or bug is CONTROL
              for engine in args.engines for age in AGES for length in args.lengths]
-    print(f"{len(cases) * len(args.allocators)} processes, {args.jobs} at a time", file=sys.stderr)
+    print(f"{(len(trials) + len(cases)) * len(args.allocators)} processes, {args.jobs} at a time", file=sys.stderr)
     try:
-        results = run_all(args.build.resolve(), cases, args.allocators, args.jobs)
+        verdicts = run_all(partial(judge, args.build.resolve()), trials, args.allocators, args.jobs)
+        results = run_all(partial(run, args.build.resolve()), cases, args.allocators, args.jobs)
     except (Broken, OSError) as error:
         return f"detect: {error}"
+    page = "\n\n".join(([census_tables(verdicts, args.allocators)] if verdicts else [])
+                       + ([planted_table(results, args.allocators)] if results else [])) + "\n"
     args.out.mkdir(parents=True, exist_ok=True)
-    (args.out / "table.md").write_text(page(results))
-    (args.out / "detect.json").write_text(as_json(results))
-    print(f"<!-- detect -->\n{page(results)}<!-- end -->")
-    alarms = [r for r in results if r.case.bug is CONTROL and r.end != "exit 0"]
-    return "\n".join(f"detect: {r.end} without a bug: {r.case.engine} on {r.allocator}, {r.case.age} block of "
-                     f"{r.case.length} bytes\n{r.said}" for r in alarms) or None
+    (args.out / "table.md").write_text(page)
+    write_json(args.out / "census.json", (
+        {"shape": v.trial.shape.name, "place": v.trial.place, "site": v.trial.site, "allocator": v.allocator,
+         "right": v.right, "reported_by": v.reported_by, "went_on": v.went_on, "end": v.end, "report": v.report}
+        for v in verdicts))
+    write_json(args.out / "detect.json", (
+        {"bug": r.case.bug.name, "engine": r.case.engine, "allocator": r.allocator, "age": r.case.age,
+         "length": r.case.length, "outcome": r.outcome, "stage": r.stage, "end": r.end, "report": r.report}
+        for r in results))
+    print(f"<!-- detect -->\n{page}<!-- end -->")
+    if {"glibc", "ours"} <= set(args.allocators) and {v.trial.shape for v in verdicts} == set(SHAPES):
+        print_goals(verdicts)
+    alarms = [*(v for v in verdicts if v.trial.shape is NO_BUG and (v.report or not v.right or not v.went_on)),
+              *(r for r in results if r.case.bug is CONTROL and (r.end != "exit 0" or REPORT.search(r.said)))]
+    return "\n".join(f"detect: a run without a bug went wrong: {alarm}" for alarm in alarms) or None
 
 
 if __name__ == "__main__":

@@ -3,7 +3,7 @@
 
 ##
 ## Testing the guarded heap
-## make detect        which allocator finds which bug in std::map, SQLite and RocksDB (RUN=--help, MANUAL=PAGE)
+## make detect        what five allocators make of real engines' bugs, and of planted ones (RUN=--help, MANUAL=PAGE)
 ## make rocksdb       three nodes of RocksDB on the guarded heap: bugs, kills, checkpoints (RUN=--help)
 .PHONY: detect rocksdb
 
@@ -36,15 +36,23 @@ $(DETECT): $(B)/bin/detect-%: $(addprefix $(ENGINES_OBJ)/,detect.o solo.o bug.o 
 $(DETECT:%=%-asan): $(B)/bin/detect-%-asan: $(addprefix $(ENGINES_OBJ)/asan/,detect.o solo.o bug.o %.o) $(B)/libraftguard.a
 	$(call link,$(ENGINE_LIBS_$*) -lstdc++ -fsanitize=address)
 
+# The census stores nothing in its std::map. An optimiser would remove its bugs, and merge or split its call paths.
+CENSUS   := $(B)/bin/census $(B)/bin/census-asan
+$(ENGINES_OBJ)/census.o $(ENGINES_OBJ)/asan/census.o: private override CFLAGS += -O0 -fno-builtin -U_FORTIFY_SOURCE
+$(B)/bin/census: $(addprefix $(ENGINES_OBJ)/,census.o solo.o map.o) $(B)/libraftguard.a
+	$(call link,-lstdc++)
+$(B)/bin/census-asan: $(addprefix $(ENGINES_OBJ)/asan/,census.o solo.o map.o) $(B)/libraftguard.a
+	$(call link,-lstdc++ -fsanitize=address)
+
 # This program links the heap, and those above get it by a preload.
 $(B)/bin/rocksdb-node: $(addprefix $(ENGINES_OBJ)/,rocksdb_node.o bug.o rocksdb.o) $(B)/libraftguard.a $(B)/librguard-heap.a
 	$(call link,$(B)/librguard-heap.a -lrocksdb -lstdc++)
 
-$(B)/tests/integration/test_detect: | $(B)/bin/detect-map $(B)/bin/detect-sqlite $(HEAP:%=$(B)/%)
+$(B)/tests/integration/test_detect: | $(addprefix $(B)/bin/,census detect-map detect-sqlite) $(HEAP:%=$(B)/%)
 
-# MANUAL=docs/guide/heap.md puts the table between that page's markers.
+# MANUAL=docs/guide/heap.md puts the tables between that page's markers.
 detect: $(BUILD)/has-engines
-	+@$(PARALLEL) $(DETECT) $(DETECT:%=%-asan) $(B)/librguard-heap.so
+	+@$(PARALLEL) $(CENSUS) $(DETECT) $(DETECT:%=%-asan) $(B)/librguard-heap.so
 	python3 -B $(ENGINES_SRC)/detect.py --build $(B) --out $(BUILD)/$@ $(RUN)
 	$(into_manual)
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The bugs, engines, allocators and blocks of `make detect`, and how one combination of them is run."""
+"""The planted bugs of `make detect`, with their engines and blocks, and how a program is run under an allocator."""
 import os
 import platform
 import re
@@ -10,19 +10,23 @@ from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
+from typing import TypeVar
 
 from ports import free_port
 
 ENGINES = {"map": "std::map", "sqlite": "SQLite", "rocksdb": "RocksDB"}
 ALLOCATORS = {"glibc": "glibc", "scudo": "Scudo", "asan": "ASan", "ours": "guarded heap", "thorough": "thorough"}
 AGES = ("new", "old")
-# Of each two lengths, one is a multiple of 16 and the other is odd.
-SIZES = {"small": (53, 1024), "large": (30000, 200005)}
-LENGTHS = SIZES["small"] + SIZES["large"]
-# The outcomes are in order, the best first.
-OUTCOMES = ("before", "later", "never")
-STAGES = ("guilty", "answered", "worked", "snapshot", "closed")
-PATIENCE = 30  # seconds
+# Of the two small lengths and of the two large ones, one is a multiple of 16 and the other is odd.
+LENGTHS = (53, 1024, 30000, 200005)
+PATIENCE = 60  # seconds
+# This matches the line in which the guarded heap, ASan, Scudo or glibc names a memory error, but no plain crash.
+REPORT = re.compile(r"raftguard: (use_after_free|slot_guard|bounds|canary|double_free|wrong_arena): .*"
+                    r"|AddressSanitizer: (?!SEGV|DEADLYSIGNAL|BUS|ILL|nested|stack-overflow).*"
+                    r"|Scudo ERROR: .*|GWP-ASan detected a memory error"
+                    r"|^((free|malloc|munmap_chunk|malloc_consolidate)\(\): |corrupted |double free ).*", re.MULTILINE)
+C = TypeVar("C")
+R = TypeVar("R")
 
 
 @dataclass(frozen=True)
@@ -94,7 +98,10 @@ class Result:
 
     @property
     def outcome(self) -> str:
-        """A crash or an error of the engine counts as a finding, although it names no bug. A hang does not."""
+        """Returns "before" or "later" than the answer if the process was ended, even by a crash that names no bug.
+        Otherwise it returns "reported" for a bad read that was, and else "never"."""
+        if self.end == "exit 0" and self.case.bug.access in ("load", "memcpy-from") and REPORT.search(self.said):
+            return "reported"
         if self.end in ("exit 0", "hang"):
             return "never"
         return "before" if self.stage == "guilty" else "later"
@@ -145,26 +152,33 @@ def execute(command: list[str], env: dict[str, str]) -> tuple[list[str], str, st
     return out.splitlines(), end, said
 
 
-def run(build: Path, case: Case, allocator: str, off: str = "") -> Result:
-    """Runs one process, with the test switches `off`."""
+def start(build: Path, program: str, words: Iterable[object], allocator: str,
+          off: str = "") -> tuple[list[str], str, str]:
+    """Runs a program on solo.c under the allocator, with the test switches `off`. Returns what execute() does."""
     env = {name: value for name, value in os.environ.items() if name.startswith(("RGUARD_TEST_", "LD_LIBRARY_PATH"))}
     env |= environment(build, allocator) | ({"RGUARD_TEST_OFF": off} if off else {})
-    program = build / "bin" / f"detect-{case.engine}{'-asan' if allocator == 'asan' else ''}"
-    words = (case.length, case.age, case.bug.source, case.bug.access, *case.bug.span(case.length))
-    command = [str(program), f"127.0.0.1:{free_port()}", *map(str, words)]
+    command = [f"{build}/bin/{program}{'-asan' * (allocator == 'asan')}", f"127.0.0.1:{free_port()}", *map(str, words)]
     lines, end, said = execute(command, env)
     malloc, *stages = lines or [""]
     expected = env.get("LD_PRELOAD", "asan" if allocator == "asan" else "libc.so")
-    complete = tuple(stages) == STAGES
-    if expected not in malloc or not stages or end == "SIGKILL" or (end == "exit 0" and not complete):
+    if expected not in malloc or end == "SIGKILL" or (end == "exit 0" and "closed" not in stages):
         raise Broken(f"{env} {' '.join(command)}: {end} after {lines}\n{said}")
+    return stages, end, said
+
+
+def run(build: Path, case: Case, allocator: str, off: str = "") -> Result:
+    words = (case.length, case.age, case.bug.source, case.bug.access, *case.bug.span(case.length))
+    stages, end, said = start(build, f"detect-{case.engine}", words, allocator, off)
+    if not stages:
+        raise Broken(f"{case} on {allocator}: {end} before the bug\n{said}")
     return Result(case, allocator, stages[-1], end, said)
 
 
-def run_all(build: Path, cases: Iterable[Case], allocators: Iterable[str], jobs: int) -> list[Result]:
+def run_all(one: Callable[[C, str], R], cases: Iterable[C], allocators: Iterable[str], jobs: int) -> list[R]:
+    """Calls one(case, allocator) for every pair, `jobs` at a time."""
     pool = ThreadPoolExecutor(jobs)
     try:
-        futures = [pool.submit(run, build, case, allocator) for case in cases for allocator in allocators]
+        futures = [pool.submit(one, case, allocator) for case in cases for allocator in allocators]
         return [future.result() for future in futures]
     finally:
         pool.shutdown(cancel_futures=True)
