@@ -43,6 +43,12 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} tolerates a memory bug, which has yet to be fixed"
 
+      - alert: RaftguardBugSurvived
+        expr: raftguard_heap_survived_total > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has gone on after a bad {{ $labels.access }}, which has yet to be fixed"
+
       - alert: RaftguardViolation
         expr: increase(raftguard_violations_total[15m]) > 0
         labels: {severity: warning}

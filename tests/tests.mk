@@ -51,10 +51,10 @@ $(call program,test-probe,tests/integration/probe.c tests/lib/sh.c,-lcmocka)
 $(B)/obj/tests/integration/probe.o: | $(BUILD)/has-tests
 
 # test_heap.py runs this program on the guarded heap. Its calls of memcpy() and the like must stay calls.
-$(call program,heap-probe,tests/integration/heap_probe.c)
-$(B)/obj/tests/integration/heap_probe.o: override CFLAGS += -fno-builtin -U_FORTIFY_SOURCE
+$(call program,heap-probe,tests/integration/heap_probe*.c)
+$(B)/obj/tests/integration/heap_probe%o: override CFLAGS += -fno-builtin -U_FORTIFY_SOURCE
 $(B)/tests/integration/test_heap: | $(B)/bin/heap-probe $(B)/librguard-heap.so $(B)/librguard-heap.a
-$(B)/tests/integration/test_tolerate: | $(B)/librguard-heap.so
+$(B)/tests/integration/test_tolerate $(B)/tests/integration/test_survive: | $(B)/librguard-heap.so
 
 $(B)/tests/integration/test_bundle $(B)/tests/integration/test_reject $(B)/tests/integration/test_restart $(B)/tests/integration/test_founding_data: | $(B)/librguard-heap.so
 
@@ -95,7 +95,7 @@ $(RELEASES): release-%: $(BUILD)/has-tests
 # Tests are built in the testing variant, where detectors can be switched off. The integration tests also run the
 # ordinary tools, and some of them these.
 BESIDE_TESTS := $(call needed_by,test_bench test_bench_cluster test_wal_compare,benchmarks) \
-    $(call needed_by,test_release test_upgrade test_identity test_status,releases)
+    $(call needed_by,test_release test_upgrade test_identity test_status test_survive,releases)
 
 # ---- running them
 

@@ -153,10 +153,16 @@ static void await_applies(void)
 }
 
 /* Once an apply has a finding, no other thread reports the same damage without the entry. A thread
- * that is handling a fault never waits, because the applies may be waiting for it. */
+ * that is handling a fault never waits, because the applies may be waiting for it. Damage that the
+ * heap has come across in the middle of an apply is that entry's only if its own check finds it. */
 __attribute__((noreturn)) static void on_heap_finding(struct rguard_violation *v, uintptr_t fp,
                                                       bool swept)
 {
+    const bool is_of_no_entry = swept && running != NULL && !rguard__thread.in_handler;
+    if (is_of_no_entry) {
+        finish(running);
+        rguard__thread.applying = NULL;
+    }
     if (running != NULL) {
         __atomic_store_n(&apply_found, true, __ATOMIC_SEQ_CST);
     } else if ((swept || __atomic_load_n(&apply_found, __ATOMIC_SEQ_CST)) &&
@@ -164,6 +170,9 @@ __attribute__((noreturn)) static void on_heap_finding(struct rguard_violation *v
         await_applies();
     }
     rguard__violation_now(v);
+    if (is_of_no_entry) {
+        v->term = v->index = 0;
+    }
     rguard__die_at(v, fp);
 }
 
@@ -177,16 +186,31 @@ static void forget_applies(void)
     sweep_found = apply_found = false;
 }
 
+/* A restart replays the entries that have done the damage. If that has not helped several times
+ * over, then further restarts would only keep the replay from ending. */
+static void excuse_incurable_sites(const struct rguard__heap *heap)
+{
+    const struct rguard__site_count *c = rguard__history()->by_chance;
+    for (unsigned i = 0; i < RGUARD__COUNTED_SITES; i++) {
+        if (c[i].count >= RGUARD__INCURABLE) {
+            heap->excuse(rguard__code_address(c[i].site, RGUARD__BY_PATH));
+        }
+    }
+}
+
 static int attach_heap(struct rguard__apply_guard *g)
 {
-    static bool forks_watched;
+    static bool was_attached;
     const struct rguard__heap *heap = rguard__heap(NULL);
     if (heap == NULL) {
         return 0;
     }
-    if (!__atomic_exchange_n(&forks_watched, true, __ATOMIC_ACQ_REL)) {
+    if (!__atomic_exchange_n(&was_attached, true, __ATOMIC_ACQ_REL)) {
         pthread_atfork(NULL, NULL, forget_applies);
+        excuse_incurable_sites(heap);
     }
+    rguard__crash_diagnose_with(rguard__diagnose);
+    heap->configure(&(struct rguard__heap_user){rguard__violation_now, g->stops, g->has_arenas});
     g->heap = heap;
     __atomic_store_n(&sweep_hurries, RGUARD_TEST_OFF("heap_sweep_waits"), __ATOMIC_RELAXED);
     __atomic_add_fetch(&heap_users, 1, __ATOMIC_ACQ_REL);

@@ -19,7 +19,7 @@
 
 struct rguard__apply_guard
 {
-    /* The caller sets the first four fields, and zeroes the others. */
+    /* The caller sets the first six fields, and zeroes the others. */
 
     /* The crash file is written into this directory, which must exist; NULL means nowhere. */
     const char *dir;
@@ -28,6 +28,8 @@ struct rguard__apply_guard
     bool every_fault;
     /* True if faults restart the process. */
     bool restarts;
+    /* These two are those of struct rguard__heap_user. */
+    bool stops, has_arenas;
     /* An apply that has run this many ms is reported, and with @restarts it is a fault. 0 means
      * RGUARD__APPLY_TIMEOUT_MS, and UINT64_MAX never. */
     uint64_t timeout_ms;

@@ -6,21 +6,30 @@
 #include "guard/heap/heap.h"
 
 #include <errno.h>
-#include <sys/mman.h>
+#include <unistd.h>
 
 /* A freed slot is reused only after its thread has freed so many bytes more of the same class. That
- * is at least one slot, and at most half a queue. */
+ * is at least one slot, and at most so many. */
 #define DELAY_BYTES (16u << 10)
+#define DELAY_SLOTS 64u
 /* A queue exchanges about so many bytes with the slabs at a time, and at most so many slots. */
 #define BATCH_BYTES (8u << 10)
-#define BATCH_SLOTS (RGUARD__QUEUE_SLOTS / 4)
-/* On average, one small block in so many gets a guard page. */
-#define SAMPLE_EVERY 8192u
+#define BATCH_SLOTS 32u
+/* Each thread may keep free slots of so many bytes, and gets more in steps of that size. All threads
+ * together get at most SHARED_BYTES more, but one that applies entries gets all that it needs. */
+#define OWN_BYTES    ((size_t)128 << 10)
+#define SHARED_BYTES ((size_t)32 << 20)
+/* The list of an apply's blocks begins with room for so many, and doubles up to so many. An apply
+ * that allocates more is followed by a check of the whole heap. */
+#define FIRST_NOTED ((size_t)4 << 10)
+#define MOST_NOTED  ((size_t)4 << 20)
 
 RGUARD__PER_THREAD struct rguard__cache *rguard__cache;
 /* True once this thread's cache was closed. The C library still frees memory after that. */
 static RGUARD__PER_THREAD bool thread_is_ending;
 static pthread_key_t key;
+/* The threads have been granted this many bytes beyond their own. */
+static size_t granted;
 
 static void close_cache(void *cache);
 
@@ -49,13 +58,19 @@ struct rguard__cache *rguard__cache_open(void)
     if (c == NULL) {
         return NULL;
     }
-    for (uint32_t i = 1; i < RGUARD__CLASSES; i++) {
+    for (uint32_t i = 1, first = 0; i < RGUARD__CLASSES; i++) {
         struct rguard__queue *q = &c->queues[i];
-        q->delay = (uint16_t)slots_in(DELAY_BYTES, i, RGUARD__QUEUE_SLOTS / 2);
+        q->delay = (uint16_t)slots_in(DELAY_BYTES, i, DELAY_SLOTS);
         q->limit = (uint16_t)(q->delay + 2 * slots_in(BATCH_BYTES, i, BATCH_SLOTS));
+        q->mask = (uint16_t)(UINT32_MAX >> __builtin_clz(q->limit - 1u));
+        q->first = (uint16_t)first;
+        first += q->mask + 1u;
+        RGUARD_ASSERT(first <= RGUARD__QUEUED_SLOTS);
     }
+    c->allowance = OWN_BYTES;
     c->random = (uintptr_t)c ^ rguard__clock_ns(CLOCK_MONOTONIC);
-    rguard__cache_draw_sample(c);
+    /* The C library puts a thread's descriptor on top of its stack. */
+    c->stack_top = gettid() == getpid() ? (uintptr_t)__libc_stack_end : (uintptr_t)pthread_self();
     rguard__cache = c; /* The next call may allocate. */
     (void)pthread_setspecific(key, c);
     return c;
@@ -66,12 +81,14 @@ static void give_back(struct rguard__cache *c, uint32_t class_, uint32_t n)
 {
     const int saved_errno = errno;
     struct rguard__queue *q = &c->queues[class_];
+    q->ready = q->ready - q->head < n ? q->head + n : q->ready;
     while (n > 0) {
-        const uint32_t at = q->head % RGUARD__QUEUE_SLOTS;
-        const uint32_t run = (uint32_t)rguard__min(n, RGUARD__QUEUE_SLOTS - at);
+        const struct rguard__heap_slot *from = rguard__queued(c, q, q->head);
+        const uint32_t run = (uint32_t)rguard__min(n, q->mask + 1u - (q->head & q->mask));
         q->head += run;
         n -= run;
-        rguard__slabs_give(class_, &c->slots[class_][at], run);
+        c->bytes -= (size_t)run * rguard__size_classes[class_].size;
+        rguard__slabs_give(class_, from, run);
     }
     errno = saved_errno;
 }
@@ -85,16 +102,27 @@ static void close_cache(void *cache)
     for (uint32_t i = 1; i < RGUARD__CLASSES; i++) {
         give_back(c, i, c->queues[i].tail - c->queues[i].head);
     }
+    RGUARD_ASSERT(c->bytes == 0);
+    __atomic_sub_fetch(&granted, c->allowance - OWN_BYTES, __ATOMIC_RELAXED);
     rguard__control_unmap(c->noted, c->most_noted * sizeof *c->noted);
     rguard__control_unmap(c, sizeof *c);
 }
 
-/* The distances are random, so that a loop's allocations all get their turn. */
-void rguard__cache_draw_sample(struct rguard__cache *c)
+/* Makes the cache fit its allowance, by getting more or else by giving slots back, the largest
+ * first. The slots of the class @in_use stay, so that the block that was freed last waits. */
+static void keep_within_allowance(struct rguard__cache *c, uint32_t in_use)
 {
-    c->random = c->random * UINT64_C(6364136223846793005) + 1;
-    c->countdown =
-        rguard__heap_settings.thorough ? 1 : 1 + (uint32_t)(c->random >> 33) % (2 * SAMPLE_EVERY);
+    if (c->bytes <= c->allowance) {
+        return;
+    }
+    if (c->noted != NULL || RGUARD__LOAD(granted) < SHARED_BYTES) {
+        __atomic_add_fetch(&granted, OWN_BYTES, __ATOMIC_RELAXED);
+        c->allowance += OWN_BYTES;
+        return;
+    }
+    for (uint32_t i = RGUARD__CLASSES - 1; i > 0 && c->bytes > c->allowance / 4 * 3; i--) {
+        give_back(c, i, i != in_use ? c->queues[i].tail - c->queues[i].head : 0);
+    }
 }
 
 bool rguard__cache_refill(struct rguard__cache *c, uint32_t class_)
@@ -103,8 +131,10 @@ bool rguard__cache_refill(struct rguard__cache *c, uint32_t class_)
     struct rguard__queue *q = &c->queues[class_];
     struct rguard__heap_slot taken[BATCH_SLOTS];
     RGUARD_ASSERT(q->head == q->ready);
+    keep_within_allowance(c, class_);
     for (uint32_t n = rguard__slabs_take(class_, taken, batch_of(q)); n > 0;) {
-        c->slots[class_][--q->head % RGUARD__QUEUE_SLOTS] = taken[--n];
+        *rguard__queued(c, q, --q->head) = taken[--n];
+        c->bytes += rguard__size_classes[class_].size;
     }
     errno = saved_errno;
     return q->head != q->ready;
@@ -113,22 +143,47 @@ bool rguard__cache_refill(struct rguard__cache *c, uint32_t class_)
 void rguard__cache_drain(struct rguard__cache *c, uint32_t class_)
 {
     const struct rguard__queue *q = &c->queues[class_];
-    RGUARD_ASSERT(q->ready - q->head >= batch_of(q));
-    give_back(c, class_, batch_of(q));
+    if (q->tail - q->head == q->limit) {
+        RGUARD_ASSERT(q->ready - q->head >= batch_of(q));
+        give_back(c, class_, batch_of(q));
+    }
+    keep_within_allowance(c, class_);
 }
 
+bool rguard__cache_note_more(struct rguard__cache *c)
+{
+    if (c->n_noted > c->most_noted || c->most_noted == MOST_NOTED) {
+        return false;
+    }
+    const int saved_errno = errno;
+    const size_t most = c->most_noted != 0 ? 2 * c->most_noted : FIRST_NOTED;
+    struct rguard__heap_slot *noted = rguard__control_map(most * sizeof *noted);
+    if (noted != NULL) {
+        rguard__libc_move(noted, c->noted, c->n_noted * sizeof *noted, SIZE_MAX);
+        rguard__control_unmap(c->noted, c->most_noted * sizeof *noted);
+        c->noted = noted;
+        c->most_noted = most;
+    }
+    errno = saved_errno;
+    return noted != NULL;
+}
+
+/* All slots are verified before any leaves the list, where a finding is recognised as the apply's
+ * own. */
 void rguard__cache_release(struct rguard__cache *c)
 {
     const size_t n = c->n_held;
-    c->n_held = c->held_bytes = 0;
-    for (const struct rguard__heap_slot *slot = c->held; slot < c->held + n; slot++) {
-        const uint32_t class_ = c->held_classes[slot - c->held];
-        const uint32_t size = rguard__size_classes[class_].size;
-        if (!rguard__slot_is_blank(slot->start, size) ||
-            rguard__word_damage(slot->start - RGUARD__GAP) != 0) {
-            rguard__slab_verify(slot->start, slot->start + size, 0);
+    for (size_t i = 0; i < n; i++) {
+        const uint8_t *start = c->held[i].start;
+        const uint32_t size = rguard__size_classes[c->held_classes[i]].size;
+        if (!rguard__free_slot_intact(start, size, *c->held[i].tag) ||
+            rguard__word_damage(start - RGUARD__GAP) != 0) {
+            rguard__slab_verify(start, start + size, 0);
         }
-        rguard__cache_note(c, (struct rguard__heap_slot){.start = slot->start});
-        rguard__cache_put(c, class_, *slot);
+    }
+    c->n_held = c->held_bytes = 0;
+    for (size_t i = 0; i < n; i++) {
+        rguard__cache_note(c, (struct rguard__heap_slot){.start = c->held[i].start});
+        rguard__cache_put(c, c->held_classes[i], c->held[i]);
     }
 }

@@ -4,19 +4,20 @@
  *
  * A thorough heap also verifies all blocks on the pages that were written since the last check. The
  * kernel knows which those are, by the means that guard/memory/audit.c describes. Where it does not
- * (before Linux 6.7), the whole heap is verified. */
+ * (before Linux 6.7), the whole heap is verified. Either takes longer as the heap grows, so it has a
+ * budget of time, and is put off to a later apply while that is spent. */
 #include "guard/heap/heap.h"
 #include "guard/support/linux.h"
 
 #include <errno.h>
-#include <sys/mman.h>
 #include <unistd.h>
 
-/* An apply that allocates more blocks than this is followed by a check of the whole heap. */
-#define MOST_NOTED ((size_t)4 << 20)
 /* The list of an apply's blocks keeps its memory for up to this many. */
 #define KEPT_NOTED ((size_t)64 << 10)
 #define RANGES     64u
+/* The checks of written pages may take one part in so many of the time, and so many ns in a row. */
+#define SCAN_SHARE    16u
+#define SCAN_BURST_NS UINT64_C(250000000)
 
 /* These descriptors track the written pages. They are opened at the first check. */
 static struct
@@ -24,22 +25,21 @@ static struct
     pthread_mutex_t lock;
     bool tried;
     int uffd, pagemap;
+    /* The budget of time is whole again at this time. */
+    uint64_t rested_at_ns;
+    /* True if a check has been put off, so that the next one covers earlier applies too. */
+    bool is_late;
 } tracking = {.uffd = -1, .pagemap = -1};
 
-static void verify_noted(struct rguard__cache *c);
-static bool verify_written(void);
+static void verify_noted(const struct rguard__cache *c);
+static void verify_written(void);
 
 void rguard__heap_begin(void)
 {
     struct rguard__cache *c = rguard__cache_open();
-    if (c == NULL || RGUARD__HEAP_OFF(apply)) {
-        return;
+    if (c != NULL && !RGUARD__HEAP_OFF(apply)) {
+        c->applying = true;
     }
-    if (c->noted == NULL) {
-        c->noted = rguard__control_map(MOST_NOTED * sizeof *c->noted);
-        c->most_noted = c->noted != NULL ? MOST_NOTED : 0;
-    }
-    c->applying = true;
 }
 
 void rguard__heap_end(void)
@@ -49,13 +49,35 @@ void rguard__heap_end(void)
         return;
     }
     c->applying = false;
-    const bool listed = c->n_noted <= c->most_noted;
     verify_noted(c);
     rguard__cache_release(c);
-    if (!listed ||
-        (rguard__heap_settings.thorough && !RGUARD__HEAP_OFF(written) && !verify_written())) {
-        rguard__heap_check_all();
+    if (c->n_noted > c->most_noted) {
+        rguard__heap_verify_all();
     }
+    c->n_noted = 0;
+    if (c->most_noted > KEPT_NOTED) {
+        rguard__control_unmap(c->noted, c->most_noted * sizeof *c->noted);
+        c->noted = NULL;
+        c->most_noted = 0;
+    }
+    if (rguard__heap_settings.thorough && !RGUARD__HEAP_OFF(written)) {
+        verify_written();
+    }
+}
+
+static bool lists(const struct rguard__heap_slot *slots, size_t n, const uint8_t *start)
+{
+    while (n > 0 && slots[n - 1].start != start) {
+        n--;
+    }
+    return n > 0;
+}
+
+bool rguard__apply_has_handled(const uint8_t *start)
+{
+    const struct rguard__cache *c = rguard__cache;
+    return c != NULL && (c->n_noted > c->most_noted || lists(c->noted, c->n_noted, start) ||
+                         lists(c->held, c->n_held, start));
 }
 
 /* Verifies what an apply has noted. Another thread may be freeing it. */
@@ -67,27 +89,23 @@ static void verify_block(const uint8_t *p, bool has_tag)
         return;
     }
     const uint32_t class_ = rguard__slot_at(p, &slot), size = rguard__size_classes[class_].size;
-    const uint32_t tag = RGUARD__LOAD(*slot.tag), slack = tag & RGUARD__TAG_SLACK;
+    const uint64_t tag = RGUARD__LOAD(*slot.tag), slack = tag & RGUARD__TAG_SLACK;
     const bool is_live = has_tag && class_ != 0 && (tag & RGUARD__TAG_LIVE) != 0 && slack <= size;
     if (!is_live || !rguard__edges_intact(slot.start, size - slack, size)) {
         rguard__slab_verify(p, p + 1, 0);
     }
 }
 
-static void verify_noted(struct rguard__cache *c)
+static void verify_noted(const struct rguard__cache *c)
 {
     const size_t n = rguard__min(c->n_noted, c->most_noted);
     for (size_t i = 0; i < n; i++) {
         /* Most blocks have been freed again, and are verified with the slots that are held. */
-        const uint32_t *tag = c->noted[i].tag;
+        const uint64_t *tag = c->noted[i].tag;
         if (tag == NULL || (RGUARD__LOAD(*tag) & RGUARD__TAG_LIVE) != 0) {
             verify_block(c->noted[i].start, tag != NULL);
         }
     }
-    if (n > KEPT_NOTED) {
-        (void)madvise(c->noted + KEPT_NOTED, (n - KEPT_NOTED) * sizeof *c->noted, MADV_DONTNEED);
-    }
-    c->n_noted = 0;
 }
 
 /* ---- written pages --------------------------------------------------------------------------- */
@@ -161,20 +179,30 @@ static bool scan(const struct rguard__region *r)
     return true;
 }
 
-/* The lock makes an apply wait while another thread's check is looking at its pages. Returns false
- * if the written pages are not known. */
-static bool verify_written(void)
+/* The lock makes an apply wait while another thread's check is looking at its pages. */
+static void verify_written(void)
 {
     const int saved_errno = errno;
     rguard__heap_lock(&tracking.lock);
     if (!tracking.tried) {
         start_tracking();
     }
-    const bool known =
-        tracking.pagemap >= 0 && scan(&rguard__slab_region) && scan(&rguard__guarded_region);
+    const uint64_t now = rguard__clock_ns(CLOCK_MONOTONIC);
+    const uint64_t owed_ns = tracking.rested_at_ns > now ? tracking.rested_at_ns - now : 0;
+    const bool waits = owed_ns > SCAN_BURST_NS * SCAN_SHARE;
+    if (!waits) {
+        const uint64_t began = rguard__clock_ns(CLOCK_THREAD_CPUTIME_ID);
+        rguard__heap_sweeping = tracking.is_late;
+        if (tracking.pagemap < 0 || !scan(&rguard__slab_region) || !scan(&rguard__guarded_region)) {
+            rguard__heap_verify_all();
+        }
+        rguard__heap_sweeping = false;
+        tracking.rested_at_ns =
+            now + owed_ns + (rguard__clock_ns(CLOCK_THREAD_CPUTIME_ID) - began) * SCAN_SHARE;
+    }
+    tracking.is_late = waits;
     rguard__heap_unlock(&tracking.lock);
     errno = saved_errno;
-    return known;
 }
 
 /* The descriptors that a child inherits would act on its parent's pages. */

@@ -1,42 +1,51 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The block copies and string copies of the C library, with bounds. Each looks its arguments up in
- * the heap, and is refused before it has written anything if either would leave a live block.
+/* The C library's copies and comparisons, with bounds. Each looks its arguments up in the heap.
  * Addresses outside the heap pass unchecked.
  *
- * Invariant: nothing here takes a lock, so these functions stay safe in signal handlers. */
+ *     a write that would leave a live block    is refused before it has written anything
+ *     a read that would                        is reported, and goes ahead if it is survived
+ *
+ * A copy that reads past the end of a block gets zeros from there on, and not what the neighbours
+ * hold, so that all replicas copy the same.
+ *
+ * Invariant: with good arguments nothing here takes a lock, so these functions stay safe in signal
+ * handlers. */
 #include "guard/heap/heap.h"
 
-/* Returns how many bytes from @p on lie in one live block, or SIZE_MAX if @p is not in the heap. */
-RGUARD__HOT size_t room_at(const uint8_t *p)
+#include <strings.h>
+
+RGUARD__HOT void require_room(const void *p, size_t len, const char *what, uintptr_t caller)
 {
-    if (rguard__region_has(&rguard__slab_region, p)) {
-        struct rguard__heap_slot slot;
-        const uint32_t class_ = rguard__slot_at(p, &slot), tag = RGUARD__LOAD(*slot.tag);
-        const uint8_t *end = slot.start + rguard__tag_len(tag, class_);
-        return class_ != 0 && (tag & RGUARD__TAG_LIVE) != 0 && p < end ? (size_t)(end - p) : 0;
+    if (RGUARD__UNLIKELY(len > rguard__room_at(p)) && !RGUARD__HEAP_OFF(bounds)) {
+        rguard__heap_bad_write(p, len, RGUARD_V_BOUNDS, what, caller);
     }
-    if (RGUARD__UNLIKELY(rguard__region_has(&rguard__guarded_region, p))) {
-        const struct rguard__span *s = rguard__span_at(p);
-        return s != NULL && s->live && (size_t)(p - s->start) < s->len
-                   ? s->len - (size_t)(p - s->start)
-                   : 0;
-    }
-    return SIZE_MAX;
 }
 
-RGUARD__HOT void require_room(const void *p, size_t len, uint32_t access, const char *what,
+/* Returns how many of the @len bytes at @p are to be read, which is fewer if they leave a block. */
+RGUARD__HOT size_t readable(const void *p, size_t len, const char *what, uintptr_t caller)
+{
+    return RGUARD__UNLIKELY(len > rguard__room_at(p)) && !RGUARD__HEAP_OFF(bounds)
+               ? rguard__min(len, rguard__heap_bad_read(p, len, what, caller))
+               : len;
+}
+
+/* The compiler knows that the destination has @room bytes. */
+RGUARD__HOT void *copy_within(void *to, const void *from, size_t len, size_t room, const char *what,
                               uintptr_t caller)
 {
-    if (RGUARD__UNLIKELY(len > room_at(p)) && !RGUARD__HEAP_OFF(bounds)) {
-        rguard__heap_bad_copy(p, len, access, what, caller);
+    require_room(to, len, what, caller);
+    const size_t n = readable(from, len, what, caller);
+    if (RGUARD__UNLIKELY(n < len && len <= room)) {
+        rguard__libc_move(to, from, n, room);
+        rguard__libc_set((char *)to + n, 0, len - n, SIZE_MAX);
+        return to;
     }
+    return rguard__libc_move(to, from, len, room);
 }
 
 RGUARD__HOT void *copy(void *to, const void *from, size_t len, const char *what, uintptr_t caller)
 {
-    require_room(to, len, RGUARD_ACCESS_WRITE, what, caller);
-    require_room(from, len, RGUARD_ACCESS_READ, what, caller);
-    return rguard__libc_move(to, from, len, SIZE_MAX);
+    return copy_within(to, from, len, SIZE_MAX, what, caller);
 }
 
 RGUARD_API void *memcpy(void *to, const void *from, size_t len)
@@ -50,9 +59,7 @@ RGUARD_API void *fortified_memcpy(void *to, const void *from, size_t len,
                                   size_t room) __asm__("__memcpy_chk");
 void *fortified_memcpy(void *to, const void *from, size_t len, size_t room)
 {
-    require_room(to, len, RGUARD_ACCESS_WRITE, "memcpy", RGUARD__CALLER);
-    require_room(from, len, RGUARD_ACCESS_READ, "memcpy", RGUARD__CALLER);
-    return rguard__libc_move(to, from, len, room);
+    return copy_within(to, from, len, room, "memcpy", RGUARD__CALLER);
 }
 
 RGUARD_API void *memmove(void *to, const void *from, size_t len)
@@ -67,21 +74,41 @@ RGUARD_API void *mempcpy(void *to, const void *from, size_t len)
 
 RGUARD_API void *memset(void *to, int byte, size_t len)
 {
-    require_room(to, len, RGUARD_ACCESS_WRITE, "memset", RGUARD__CALLER);
+    require_room(to, len, "memset", RGUARD__CALLER);
     return rguard__libc_set(to, byte, len, SIZE_MAX);
 }
 
+RGUARD__WRAPPER int memcmp(const void *a, const void *b, size_t len)
+{
+    (void)readable(a, len, "memcmp", RGUARD__CALLER);
+    (void)readable(b, len, "memcmp", RGUARD__CALLER);
+    return RGUARD__NEXT(memcmp)(a, b, len);
+}
+
+/* clang turns a memcmp() that is only compared with 0 into this. */
+RGUARD_API int bcmp(const void *a, const void *b, size_t len)
+    __attribute__((weak, alias("memcmp")));
+
 /* ---- strings --------------------------------------------------------------------------------- */
+
+/* Returns the length of the string at @p, but at most @most. A string ends with its block. */
+RGUARD__HOT size_t length_of(const char *p, size_t most, const char *what, uintptr_t caller)
+{
+    const size_t room = RGUARD__HEAP_OFF(bounds) ? SIZE_MAX : rguard__room_at(p);
+    const size_t len = strnlen(p, rguard__min(most, room));
+    return RGUARD__UNLIKELY(len == room && len < most)
+               ? strnlen(p, rguard__min(most, rguard__heap_bad_read(p, len + 1, what, caller)))
+               : len;
+}
 
 /* Copies the string @from, but at most @most bytes of it, and then writes zeros until @total bytes
  * are written, or one zero if @total is 0. Returns the end of the copied string. */
 static char *copy_string(char *to, const char *from, size_t most, size_t total, const char *what,
                          uintptr_t caller)
 {
-    const size_t len = most == SIZE_MAX ? strlen(from) : strnlen(from, most);
+    const size_t len = length_of(from, most, what, caller);
     total = total != 0 ? total : len + 1;
-    require_room(to, total, RGUARD_ACCESS_WRITE, what, caller);
-    require_room(from, len + (len < most), RGUARD_ACCESS_READ, what, caller);
+    require_room(to, total, what, caller);
     rguard__libc_move(to, from, len, SIZE_MAX);
     return rguard__libc_set(to + len, 0, total - len, SIZE_MAX);
 }
@@ -110,24 +137,18 @@ RGUARD_API char *stpncpy(char *to, const char *from, size_t n)
     return n > 0 ? copy_string(to, from, n, n, "stpncpy", RGUARD__CALLER) : to;
 }
 
-/* Returns the end of the string @to, which must lie in its block, as the bytes that follow must. */
-static char *end_of(char *to, const char *what, uintptr_t caller)
-{
-    const size_t len = strlen(to);
-    require_room(to, len + 1, RGUARD_ACCESS_READ, what, caller);
-    return to + len;
-}
-
 RGUARD_API char *strcat(char *to, const char *from)
 {
     const uintptr_t caller = RGUARD__CALLER;
-    (void)copy_string(end_of(to, "strcat", caller), from, SIZE_MAX, 0, "strcat", caller);
+    (void)copy_string(to + length_of(to, SIZE_MAX, "strcat", caller), from, SIZE_MAX, 0, "strcat",
+                      caller);
     return to;
 }
 
 RGUARD_API char *strncat(char *to, const char *from, size_t n)
 {
     const uintptr_t caller = RGUARD__CALLER;
-    (void)copy_string(end_of(to, "strncat", caller), from, n, 0, "strncat", caller);
+    (void)copy_string(to + length_of(to, SIZE_MAX, "strncat", caller), from, n, 0, "strncat",
+                      caller);
     return to;
 }

@@ -1,49 +1,75 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Blocks that end at a guard page, so that an overflow faults at once, and a bad read too.
  *
- *     span    [untouched ...][pattern   block   pattern][guard page][untouched ...]
- *                            ^ page                     ^ page
+ *     span    [zeros ...][pattern   block   pattern][guard page][zeros ...]
+ *                                                   ^ end
  *
  * The pattern after the block is less than its alignment, unless the block was resized in place. A
- * freed block loses its pages at once, and they stay inaccessible while it is in quarantine. Spans
- * have powers of two as sizes and are never merged: a free one holds address space, but no memory.
+ * freed block waits in a quarantine, in one of three ways (enum rguard__span_pages):
  *
- * Invariant: a span that is neither live nor in quarantine is accessible and reads as zeros. */
+ *     discarded    a block of 32 MiB or more, which glibc unmaps too; or all, if thorough
+ *     protected    a block of the sample, or of 1 MiB or more
+ *     open         any other, under a checksum, so that it costs no system call
+ *
+ * A span that has waited long enough serves a new block with its pages and its guard as they are.
+ * One that waits longer loses its pages. Spans have powers of two as sizes and are never merged.
+ *
+ * Invariant: a span that is neither live nor in quarantine reads as zeros, all but its guard. */
 #include "guard/heap/heap.h"
 #include "guard/support/linux.h"
 
-#include <dlfcn.h>
+#include <sched.h>
 #include <sys/mman.h>
 #include <sys/sysinfo.h>
-#include <unwind.h>
 
 #define ORDERS 48u
-/* A span of this order or more gets a hard guard. A light one would cost page tables for the whole
- * block when that is freed, even if the program has never touched it. */
-#define HARD_ORDER 26u
-/* The quarantine holds at most so many spans, and so many bytes of address space. */
-#define QUARANTINE_SPANS          256u
-#define QUARANTINE_BYTES          ((size_t)1 << 30)
-#define THOROUGH_QUARANTINE_SPANS 65536u
+/* A freed block of this many bytes or more is discarded. Its span has at least this order, and a
+ * hard guard, because light ones would cost page tables for the whole block. */
+#define DISCARDED_BYTES ((size_t)32 << 20)
+#define HARD_ORDER      26u
+/* A freed span waits until so many bytes of spans have followed it into its quarantine. That keeps
+ * so many more for reuse: of large blocks the second number, and an eighth of what is live. */
+#define DELAY_BYTES          ((size_t)4 << 20)
+#define THOROUGH_DELAY_BYTES (65536 * 2 * rguard__page)
+#define KEPT_SAMPLED_BYTES   ((size_t)1 << 20)
+#define KEPT_LARGE_BYTES     ((size_t)4 << 20)
+/* Where a guard page is missing, this many bytes of it hold the pattern. */
+#define OPEN_END_BYTES 256u
 /* The size of a block from here on is compared with the machine's memory. */
 #define HUGE_BYTES ((size_t)1 << 28)
 
-static pthread_mutex_t lock;
+static pthread_mutex_t mutex;
+/* True while this thread holds the lock, which its signal handlers then cannot take. */
+static RGUARD__PER_THREAD volatile bool has_lock;
 static struct rguard__span *free_spans[ORDERS];
-static struct
+/* The sampled blocks have a quarantine of their own, so that large buffers do not push them out. */
+static struct quarantine
 {
     struct rguard__span *first, *last;
     size_t n, bytes;
-} quarantine;
-/* These count the live blocks' bytes, the live blocks with a guard, the small ones among them, and
- * the hard guards of all spans. */
-static size_t live_bytes, n_guarded, n_small, n_hard;
+} of_large, of_sampled;
+/* These count the bytes of the pages of live blocks and of freed ones that keep them, the live
+ * blocks with a guard, and the hard guards of all spans. Any thread changes them at any time. */
+static size_t live_bytes, kept_bytes, n_guarded, n_hard;
+#define ADD(counter, n) __atomic_add_fetch(&(counter), (size_t)(n), __ATOMIC_RELAXED)
 
 /* True if the last attempt at a light guard has failed, as all do in locked memory. */
 static bool light_refused;
 
-static struct rguard__span *take_span(uint8_t order);
-static void end_quarantine(void);
+static struct rguard__span *take_span(uint8_t order, struct quarantine *q);
+static void enter_quarantine(struct rguard__span *s, enum rguard__span_pages pages);
+
+static void lock(void)
+{
+    has_lock = true;
+    rguard__heap_lock(&mutex);
+}
+
+static void unlock(void)
+{
+    rguard__heap_unlock(&mutex);
+    has_lock = false;
+}
 
 /* Returns the first of the pages that hold the block of @s and the pattern before it. */
 static uint8_t *first_page(const struct rguard__span *s)
@@ -51,132 +77,152 @@ static uint8_t *first_page(const struct rguard__span *s)
     return (uint8_t *)((uintptr_t)(s->start - RGUARD__ALIGN) & ~(rguard__page - 1));
 }
 
-static uint8_t *guard_page(const struct rguard__span *s)
+static size_t block_bytes(const struct rguard__span *s)
 {
-    return (uint8_t *)rguard__page_align((uintptr_t)s->start + s->len);
+    return (size_t)(s->end - first_page(s));
 }
 
-/* Returns where the pattern after the block ends. Without a guard, it fills the guard's page. */
+static uint8_t *pattern_start(const struct rguard__span *s)
+{
+    return s->start - rguard__min((size_t)(s->start - first_page(s)), RGUARD__PATTERN_BYTES);
+}
+
 static uint8_t *pattern_end(const struct rguard__span *s)
 {
-    return guard_page(s) + (s->guard == RGUARD__SPAN_OPEN ? rguard__page : 0);
+    return s->end + (s->guard == RGUARD__SPAN_OPEN ? OPEN_END_BYTES : 0);
 }
 
+static bool is_live(const struct rguard__span *s)
+{
+    return (RGUARD__LOAD(s->tag) & RGUARD__TAG_LIVE) != 0;
+}
+
+static uint64_t checksum(const struct rguard__span *s)
+{
+    return rguard__checksum(pattern_start(s), (size_t)(s->end - pattern_start(s)));
+}
+
+/* Returns a damaged byte of the block of @s, whose pages are open, or NULL. */
 static const uint8_t *damage_of(const struct rguard__span *s)
 {
+    if (!is_live(s)) {
+        return s->tag != 0 && checksum(s) != (s->tag & RGUARD__TAG_SUM) ? s->start : NULL;
+    }
     const uint8_t *after = rguard__pattern_damage(s->start + s->len, pattern_end(s));
-    return after != NULL ? after : rguard__pattern_damage(first_page(s), s->start);
+    return after != NULL ? after : rguard__pattern_damage(pattern_start(s), s->start);
 }
 
-/* ---- guards ---------------------------------------------------------------------------------- */
+/* ---- pages; the caller holds the lock, or the span is busy ----------------------------------- */
 
-/* Makes pages read as zeros. The kernel refuses that for locked memory. */
+/* Makes whole pages read as zeros, and gives their memory back if the kernel takes it. */
 static void empty_pages(uint8_t *from, const uint8_t *to)
 {
-    if (madvise(from, (size_t)(to - from), MADV_DONTNEED) != 0) {
-        rguard__libc_set(from, 0, (size_t)(to - from), SIZE_MAX);
+    if (!rguard__discard(from, (size_t)(to - from))) {
+        rguard__wipe(from, to);
     }
 }
 
-static bool may_guard_hard(void)
-{
-    return n_hard < rguard__heap_settings.hard_guards;
-}
-
-/* Puts the guard after the block of @s, if one is to be had, and the pattern up to it. */
+/* Puts a guard at the end of @s, which has none, if one is to be had. */
 static void close_end(struct rguard__span *s)
 {
-    uint8_t *page = guard_page(s);
-    s->guard = RGUARD__SPAN_OPEN;
-    const bool wanted = !RGUARD__HEAP_OFF(guards);
-    const bool may_be_light = wanted && s->order < HARD_ORDER;
-    light_refused = may_be_light ? !rguard__guard_light(page, rguard__page) : light_refused;
-    if (may_be_light && !light_refused) {
-        s->guard = RGUARD__SPAN_LIGHT;
-    } else if (wanted && may_guard_hard() && rguard__hide(page, rguard__page) == 0) {
+    const bool wanted = !RGUARD__HEAP_OFF(guards), may_be_light = wanted && s->order < HARD_ORDER;
+    if (may_be_light) {
+        s->guard = rguard__guard_light(s->end, rguard__page) ? RGUARD__SPAN_LIGHT : s->guard;
+        RGUARD__STORE(light_refused, s->guard == RGUARD__SPAN_OPEN);
+    }
+    if (wanted && s->guard == RGUARD__SPAN_OPEN &&
+        RGUARD__LOAD(n_hard) < rguard__heap_settings.hard_guards &&
+        rguard__hide(s->end, rguard__page) == 0) {
         s->guard = RGUARD__SPAN_HARD;
-        n_hard++;
+        ADD(n_hard, 1);
     }
-    n_guarded += s->guard != RGUARD__SPAN_OPEN;
-    rguard__pattern_fill(s->start + s->len, pattern_end(s));
 }
 
-/* Makes the pages of @s from @from on accessible and empty, its guard included. Returns false if
- * the kernel refuses. */
-static bool open_pages(const struct rguard__span *s, uint8_t *from)
+/* Makes the page at the end of @s accessible and zero. Returns false if the kernel refuses. */
+static bool open_end(struct rguard__span *s)
 {
-    const size_t len = (size_t)(guard_page(s) + rguard__page - from);
-    if (s->guard == RGUARD__SPAN_LIGHT) {
-        return madvise(from, len, RGUARD__MADV_GUARD_REMOVE) == 0;
+    if (s->guard == RGUARD__SPAN_OPEN && s->end != NULL) {
+        rguard__wipe(s->end, s->end + rguard__page);
+    } else if (s->guard == RGUARD__SPAN_LIGHT
+                   ? madvise(s->end, rguard__page, RGUARD__MADV_GUARD_REMOVE) != 0
+                   : s->guard == RGUARD__SPAN_HARD && rguard__show(s->end, rguard__page) != 0) {
+        return false;
     }
-    if (s->guard == RGUARD__SPAN_OPEN) {
-        empty_pages(from, from + len);
-        return true;
-    }
-    const bool shown = rguard__show(from, len) == 0;
-    n_hard -= shown;
-    return shown;
+    ADD(n_hard, -(s->guard == RGUARD__SPAN_HARD));
+    s->guard = RGUARD__SPAN_OPEN;
+    s->openings++;
+    return true;
 }
 
-/* Takes the pages of a freed block away, and makes them inaccessible if it has a guard. */
-static void hide_block(struct rguard__span *s)
+/* Sets the freed block of @s aside, and returns what has become of its pages. */
+static enum rguard__span_pages retire(struct rguard__span *s)
 {
-    uint8_t *from = first_page(s);
-    const size_t len = (size_t)(guard_page(s) - from);
-    if (s->guard == RGUARD__SPAN_LIGHT) {
+    uint8_t *const from = first_page(s);
+    const size_t len = block_bytes(s);
+    const bool thorough = rguard__heap_settings.thorough;
+    if (thorough && s->guard == RGUARD__SPAN_LIGHT) {
         if (rguard__guard_light(from, len)) {
-            return;
+            return RGUARD__PAGES_DISCARDED;
         }
         /* The program has locked some pages, and those before them have become guards. */
         (void)madvise(from, len, RGUARD__MADV_GUARD_REMOVE);
     }
-    empty_pages(from, pattern_end(s));
-    if (s->guard == RGUARD__SPAN_HARD) {
-        (void)rguard__hide(from, len);
+    if (s->len >= DISCARDED_BYTES || (thorough && s->guard == RGUARD__SPAN_HARD)) {
+        empty_pages(from, s->end);
+        if (s->guard == RGUARD__SPAN_HARD) {
+            (void)rguard__hide(from, len);
+        }
+        return RGUARD__PAGES_DISCARDED;
     }
+    if ((s->context != 0 || s->len >= RGUARD__PROTECTED_BYTES) && s->guard != RGUARD__SPAN_OPEN &&
+        rguard__hide(from, len) == 0) {
+        return RGUARD__PAGES_PROTECTED;
+    }
+    /* glibc lets a program free a large block of which it has protected a page, such as a stack. */
+    if (s->len > RGUARD__SMALL_MAX && (uintptr_t)s->start % rguard__page == 0) {
+        (void)rguard__show(from, len);
+    }
+    RGUARD__STORE(s->tag, s->tag | checksum(s));
+    return RGUARD__PAGES_OPEN;
+}
+
+/* Returns true if the program seems to have used only the beginning of the large block of @s. */
+static bool is_barely_used(const struct rguard__span *s)
+{
+    unsigned char resident = 1;
+    return s->len >= RGUARD__PROTECTED_BYTES &&
+           mincore(first_page(s) + rguard__page_align(s->len / 8), rguard__page, &resident) == 0 &&
+           (resident & 1) == 0;
+}
+
+/* Makes the span @s, which has left its quarantine with its pages as @was says, accessible and zero.
+ * With @keep it keeps its memory. Returns false if the kernel refuses; the span is then lost. */
+static bool recycle(struct rguard__span *s, enum rguard__span_pages was, bool keep)
+{
+    uint8_t *const from = first_page(s);
+    const bool discarded = was == RGUARD__PAGES_DISCARDED;
+    if (was == RGUARD__PAGES_OPEN && !RGUARD__HEAP_OFF(reuse) && damage_of(s) != NULL) {
+        rguard__heap_sweeping = true;
+        rguard__heap_damaged(s->start, 0);
+        rguard__heap_sweeping = false;
+    }
+    if (discarded && s->guard == RGUARD__SPAN_LIGHT
+            ? madvise(from, block_bytes(s), RGUARD__MADV_GUARD_REMOVE) != 0
+            : was != RGUARD__PAGES_OPEN && rguard__show(from, block_bytes(s)) != 0) {
+        RGUARD__STORE(s->pages, RGUARD__PAGES_DISCARDED);
+        return false;
+    }
+    if (!discarded && keep && !is_barely_used(s)) {
+        rguard__wipe(pattern_start(s), s->end);
+    } else if (!discarded || s->guard == RGUARD__SPAN_OPEN) {
+        empty_pages(s->base, s->end);
+    }
+    s->openings++;
+    RGUARD__STORE(s->tag, 0);
+    return true;
 }
 
 /* ---- allocating, resizing and freeing -------------------------------------------------------- */
-
-/* This holds the return addresses from a caller of the heap outwards. */
-struct stack
-{
-    uint64_t frames[RGUARD_SLOT_FRAMES];
-    uint32_t n;
-};
-
-/* The unwinder begins with the heap's own frames, which are left out. */
-static _Unwind_Reason_Code add_frame(struct _Unwind_Context *context, void *stack)
-{
-    struct stack *s = stack;
-    const uintptr_t pc = _Unwind_GetIP(context);
-    if (s->n > 0) {
-        s->frames[s->n++] = pc;
-    } else if (pc == (s->frames[0] & RGUARD__ADDRESS)) {
-        s->n = 1;
-    }
-    return s->n < RGUARD_SLOT_FRAMES ? _URC_NO_REASON : _URC_END_OF_STACK;
-}
-
-/* Returns true if @caller may be the unwinder, which allocates while it holds its own lock. */
-static bool may_be_unwinder(uintptr_t caller)
-{
-    struct dl_find_object unwinder;
-    return _dl_find_object((void *)(uintptr_t)_Unwind_Backtrace, &unwinder) != 0 ||
-           (caller >= (uintptr_t)unwinder.dlfo_map_start &&
-            caller < (uintptr_t)unwinder.dlfo_map_end);
-}
-
-/* Only a thorough heap unwinds the stack, which takes microseconds. Frame pointers would be quicker,
- * but Debian's libraries have none. Call this without the lock. */
-static struct stack stack_of(uintptr_t caller)
-{
-    struct stack s = {.frames = {caller}};
-    if (rguard__heap_settings.thorough && !may_be_unwinder(caller & RGUARD__ADDRESS)) {
-        (void)_Unwind_Backtrace(add_frame, &s);
-    }
-    return s;
-}
 
 /* The kernel refuses a mapping that exceeds memory and swap together, but it is not asked about
  * each block here. */
@@ -187,62 +233,95 @@ static bool exceeds_memory(size_t len)
            len / machine.mem_unit > machine.totalram + machine.totalswap;
 }
 
-void *rguard__guarded_alloc(size_t len, size_t align, bool optional, uintptr_t caller)
+/* Stores the stack of @caller in @frames, if a bad read of the freed block of @s would be caught.
+ * Otherwise the caller alone will do, as in a slab. */
+static void take_stack(const struct rguard__span *s, uint64_t *frames, uintptr_t caller)
 {
+    if (s->context != 0 || s->len >= RGUARD__PROTECTED_BYTES) {
+        (void)rguard__heap_unwind(frames, RGUARD_SLOT_FRAMES, caller,
+                                  rguard__heap_settings.thorough);
+    } else {
+        frames[0] = caller;
+        frames[1] = 0;
+    }
+}
+
+/* Adds the live block of @s to the counters, or with a @sign of -1 takes it out of them. */
+static void count(const struct rguard__span *s, ptrdiff_t sign)
+{
+    ADD(live_bytes, sign * (ptrdiff_t)block_bytes(s));
+    ADD(n_guarded, sign * (s->guard != RGUARD__SPAN_OPEN));
+}
+
+struct rguard__span *rguard__guarded_alloc(size_t len, size_t align, uint32_t context, bool grows,
+                                           uintptr_t caller)
+{
+    const struct rguard__heap_settings *settings = &rguard__heap_settings;
     const size_t reserved = rguard__guarded_region.reserved;
-    if (len > reserved || align > reserved || exceeds_memory(len)) {
+    /* Where guards are hard, the default sample leaves half of them to large blocks. */
+    if (len > reserved || align > reserved || exceeds_memory(len) ||
+        (context != 0 && RGUARD__LOAD(light_refused) &&
+         RGUARD__LOAD(n_hard) >= settings->hard_guards / (settings->thorough ? 1 : 2))) {
         return NULL;
     }
     const size_t bytes =
         rguard__page_align(len + RGUARD__ALIGN + (align > RGUARD__ALIGN ? align : 0));
-    const struct stack stack = stack_of(caller);
-    rguard__heap_lock(&lock);
-    const bool affordable =
-        n_small < rguard__heap_settings.small_guarded && (!light_refused || may_guard_hard());
-    /* A large block gets room to grow in place. */
     const size_t room = bytes + rguard__page + (len > RGUARD__SMALL_MAX ? bytes / 4 : 0);
     struct rguard__span *s =
-        !optional || affordable ? take_span((uint8_t)(64 - __builtin_clzl(room - 1))) : NULL;
-    uint8_t *start = NULL;
-    if (s != NULL) {
-        start = s->start = (uint8_t *)((uintptr_t)(s->base + bytes - len) & ~(align - 1));
-        s->len = len;
-        s->marks = 0;
-        memcpy(s->allocated, stack.frames, sizeof s->allocated);
-        RGUARD__STORE(s->live, true); /* mitigate.c reads the span without this lock. */
-        rguard__pattern_fill(first_page(s), start);
-        close_end(s);
-        live_bytes += len;
-        n_small += len <= RGUARD__SMALL_MAX;
+        take_span((uint8_t)(64 - __builtin_clzl(room - 1)), context != 0 ? &of_sampled : &of_large);
+    if (s == NULL) {
+        return NULL;
     }
-    rguard__heap_unlock(&lock);
-    return start;
+    const bool keeps_guard = s->guard != RGUARD__SPAN_OPEN && align <= rguard__page &&
+                             (grows ? s->end == s->base + bytes : s->end >= s->base + bytes);
+    if (!keeps_guard && !open_end(s)) {
+        RGUARD__STORE(s->pages, RGUARD__PAGES_DISCARDED);
+        return NULL;
+    }
+    s->start = (uint8_t *)((uintptr_t)((keeps_guard ? s->end : s->base + bytes) - len) & -align);
+    s->len = len;
+    s->context = (uint16_t)context;
+    if (!keeps_guard) {
+        uint8_t *const end = (uint8_t *)rguard__page_align((uintptr_t)s->start + len);
+        if (s->end > end) {
+            (void)rguard__discard(end, (size_t)(s->end - end));
+        }
+        s->end = end;
+        close_end(s);
+    }
+    rguard__pattern_fill(pattern_start(s), s->start);
+    rguard__pattern_fill(s->start + len, pattern_end(s));
+    take_stack(s, s->allocated, caller);
+    count(s, 1);
+    RGUARD__STORE(s->tag, RGUARD__TAG_LIVE);
+    RGUARD__STORE(s->pages, RGUARD__PAGES_OPEN);
+    return s;
 }
 
 struct rguard__span *rguard__guarded_block(const void *p, const char *what, uintptr_t caller)
 {
     struct rguard__span *s =
         rguard__region_has(&rguard__guarded_region, p) ? rguard__span_at(p) : NULL;
-    if (s == NULL || s->start != p || !s->live) {
+    if (s == NULL || s->start != p || !is_live(s)) {
         rguard__heap_bad_free(p, what, caller);
     }
     return s;
 }
 
-/* Takes the lock for a change of the block of @s, which must be live and intact. */
+/* Verifies the block of @s, which must be live, and takes the lock for a change of it. */
 static void lock_block(const struct rguard__span *s, uintptr_t caller)
 {
-    rguard__heap_lock(&lock);
-    const bool live = s->live;
-    const uint8_t *damage = live && !RGUARD__HEAP_OFF(edges) ? damage_of(s) : NULL;
-    if (live && damage == NULL) {
-        return;
+    lock();
+    const uint8_t *damage = is_live(s) && !RGUARD__HEAP_OFF(edges) ? damage_of(s) : NULL;
+    if (damage != NULL) {
+        unlock();
+        rguard__heap_damaged(damage, caller);
+        lock();
     }
-    rguard__heap_unlock(&lock);
-    if (!live) {
+    if (!is_live(s)) {
+        unlock();
         rguard__heap_bad_free(s->start, "free", caller);
     }
-    rguard__heap_damaged(damage, caller);
 }
 
 /* A block that keeps growing moves only when it has outgrown its span, so the copying takes linear time. */
@@ -254,76 +333,118 @@ bool rguard__guarded_resize(struct rguard__span *s, size_t len, uintptr_t caller
         return false;
     }
     lock_block(s, caller);
-    uint8_t *const old_guard = guard_page(s);
-    uint8_t *const new_guard = (uint8_t *)rguard__page_align((uintptr_t)s->start + len);
-    const bool resized = new_guard == old_guard || open_pages(s, old_guard);
+    uint8_t *const old_end = s->end, *const end =
+                                         (uint8_t *)rguard__page_align((uintptr_t)s->start + len);
+    count(s, -1);
+    const bool resized = end == old_end || open_end(s);
     if (resized) {
-        live_bytes += len - s->len;
-        s->len = len;
-    }
-    if (resized && new_guard != old_guard) {
-        if (new_guard < old_guard) {
-            empty_pages(new_guard, old_guard);
+        rguard__wipe(s->start + s->len, old_end);
+        if (end < old_end) {
+            empty_pages(end, old_end);
         }
-        n_guarded -= s->guard != RGUARD__SPAN_OPEN;
-        close_end(s);
-    } else if (resized) {
-        rguard__pattern_fill(s->start + len, new_guard);
+        s->len = len;
+        s->end = end;
+        if (end != old_end) {
+            close_end(s);
+        }
+        rguard__pattern_fill(s->start + len, pattern_end(s));
     }
-    rguard__heap_unlock(&lock);
+    count(s, 1);
+    unlock();
     return resized;
-}
-
-/* Where guards are hard, the quarantine leaves most of them to the live blocks. */
-static bool quarantine_is_full(void)
-{
-    const struct rguard__heap_settings *settings = &rguard__heap_settings;
-    const size_t spans = settings->thorough ? THOROUGH_QUARANTINE_SPANS : QUARANTINE_SPANS;
-    const size_t bytes = settings->thorough ? SIZE_MAX : QUARANTINE_BYTES;
-    return quarantine.n >
-               (!light_refused ? spans : rguard__min(spans, settings->hard_guards / 4)) ||
-           quarantine.bytes > rguard__min(bytes, rguard__guarded_region.reserved / 16);
 }
 
 void rguard__guarded_free(struct rguard__span *s, uintptr_t caller)
 {
-    const struct stack stack = stack_of(caller);
+    uint64_t freed[RGUARD_SLOT_FRAMES] = {0};
+    take_stack(s, freed, caller);
     lock_block(s, caller);
-    s->live = false;
-    memcpy(s->freed, stack.frames, sizeof s->freed);
-    live_bytes -= s->len;
-    n_small -= s->len <= RGUARD__SMALL_MAX;
-    n_guarded -= s->guard != RGUARD__SPAN_OPEN;
-    hide_block(s);
-    s->next = NULL;
-    *(quarantine.n++ > 0 ? &quarantine.last->next : &quarantine.first) = s;
-    quarantine.last = s;
-    quarantine.bytes += (size_t)1 << s->order;
-    while (quarantine.n > 1 && quarantine_is_full()) {
-        end_quarantine();
+    rguard__libc_move(s->freed, freed, sizeof freed, SIZE_MAX);
+    RGUARD__STORE(s->pages, RGUARD__PAGES_BUSY);
+    RGUARD__STORE(s->tag, RGUARD__TAG_FREED);
+    unlock();
+    count(s, -1);
+    if (s->context != 0) {
+        rguard__sample_end(s->context);
     }
-    rguard__heap_unlock(&lock);
+    rguard__cache_note(rguard__cache, (struct rguard__heap_slot){.start = s->start});
+    enter_quarantine(s, retire(s));
 }
 
-/* ---- spans ----------------------------------------------------------------------------------- */
+/* ---- the quarantines ------------------------------------------------------------------------- */
+
+static size_t size_of(const struct rguard__span *s)
+{
+    return (size_t)1 << s->order;
+}
+
+/* Where guards are hard, a quarantine leaves most of them to the live blocks. */
+static size_t delay_bytes(void)
+{
+    const struct rguard__heap_settings *settings = &rguard__heap_settings;
+    size_t delay = settings->thorough ? THOROUGH_DELAY_BYTES : DELAY_BYTES;
+    if (RGUARD__LOAD(light_refused)) {
+        delay = rguard__min(delay, settings->hard_guards / 4 * 2 * rguard__page);
+    }
+    return rguard__min(delay, rguard__guarded_region.reserved / 16);
+}
+
+/* Takes the span that follows @before, or else the first, out of @q and makes it busy. Returns the
+ * span, and in *@was what had become of its pages. The caller holds the lock. */
+static struct rguard__span *leave(struct quarantine *q, struct rguard__span *before,
+                                  enum rguard__span_pages *was)
+{
+    struct rguard__span **link = before != NULL ? &before->next : &q->first, *s = *link;
+    *link = s->next;
+    q->last = q->last == s ? before : q->last;
+    q->n--;
+    q->bytes -= size_of(s);
+    *was = s->pages;
+    ADD(kept_bytes, *was != RGUARD__PAGES_DISCARDED ? -block_bytes(s) : 0);
+    RGUARD__STORE(s->pages, RGUARD__PAGES_BUSY);
+    return s;
+}
 
 static void add_free_span(struct rguard__span *s)
 {
     s->next = free_spans[s->order];
     free_spans[s->order] = s;
+    RGUARD__STORE(s->pages, RGUARD__PAGES_OPEN);
 }
 
-/* Frees the span that has been in quarantine longest. One that cannot be opened is never used
- * again. */
-static void end_quarantine(void)
+/* Frees the oldest spans of @q, until it has only @n of them or @most bytes. A free span keeps
+ * no hard guard, because those are few. The caller holds the lock, which this drops meanwhile. */
+static void shorten(struct quarantine *q, size_t n, size_t most)
 {
-    struct rguard__span *s = quarantine.first;
-    quarantine.first = s->next;
-    quarantine.n--;
-    quarantine.bytes -= (size_t)1 << s->order;
-    if (open_pages(s, first_page(s))) {
-        add_free_span(s);
+    enum rguard__span_pages was;
+    while (q->n > n && q->bytes > most) {
+        struct rguard__span *s = leave(q, NULL, &was);
+        unlock();
+        const bool usable = recycle(s, was, false);
+        if (usable && s->guard != RGUARD__SPAN_LIGHT) {
+            (void)open_end(s);
+        }
+        lock();
+        if (usable) {
+            add_free_span(s);
+        }
     }
+}
+
+/* The newest two spans stay whatever their size, so that a program can take turns with them. */
+static void enter_quarantine(struct rguard__span *s, enum rguard__span_pages pages)
+{
+    struct quarantine *q = s->context != 0 ? &of_sampled : &of_large;
+    const size_t share = rguard__min(RGUARD__LOAD(live_bytes) / 8, 16 * KEPT_LARGE_BYTES);
+    ADD(kept_bytes, pages != RGUARD__PAGES_DISCARDED ? block_bytes(s) : 0);
+    lock();
+    s->next = NULL;
+    *(q->n++ > 0 ? &q->last->next : &q->first) = s;
+    q->last = s;
+    q->bytes += size_of(s);
+    RGUARD__STORE(s->pages, pages);
+    shorten(q, 2, delay_bytes() + (q == &of_large ? KEPT_LARGE_BYTES + share : KEPT_SAMPLED_BYTES));
+    unlock();
 }
 
 /* Divides new address space into spans of @order. */
@@ -346,33 +467,93 @@ static void add_spans(uint8_t order)
     }
 }
 
-/* When address space runs out, the quarantine gives up what it has. */
-static struct rguard__span *take_span(uint8_t order)
+/* Returns a busy span of @order that reads as zeros: one that has waited long enough in @q, or else
+ * a free one. When address space runs out, the quarantines give up what they have. */
+static struct rguard__span *take_span(uint8_t order, struct quarantine *q)
 {
+    enum rguard__span_pages was;
     RGUARD_ASSERT(order < ORDERS);
+    lock();
+    const size_t delay = delay_bytes();
+    size_t behind = q->bytes;
+    for (struct rguard__span *before = NULL, *s = q->first;
+         s != NULL && (behind -= size_of(s)) >= delay; before = s, s = s->next) {
+        if (s->order == order) {
+            (void)leave(q, before, &was);
+            unlock();
+            return recycle(s, was, true) ? s : NULL;
+        }
+    }
     if (free_spans[order] == NULL) {
         add_spans(order);
     }
-    while (free_spans[order] == NULL && quarantine.n > 0) {
-        end_quarantine();
+    if (free_spans[order] == NULL) {
+        shorten(&of_large, 0, 0);
+        shorten(&of_sampled, 0, 0);
     }
     struct rguard__span *s = free_spans[order];
     if (s != NULL) {
         free_spans[order] = s->next;
+        RGUARD__STORE(s->pages, RGUARD__PAGES_BUSY);
     }
+    unlock();
     return s;
+}
+
+bool rguard__guarded_trim(void)
+{
+    lock();
+    const bool any = of_large.n > 0;
+    shorten(&of_large, 0, 0);
+    unlock();
+    return any;
 }
 
 /* ---- for the other files --------------------------------------------------------------------- */
 
+bool rguard__guarded_bars(const struct rguard__span *s, const uint8_t *p)
+{
+    if (s->end == NULL || p >= s->end) {
+        return s->guard != RGUARD__SPAN_OPEN && p < s->end + rguard__page;
+    }
+    return RGUARD__LOAD(s->pages) != RGUARD__PAGES_OPEN && p >= first_page(s);
+}
+
+/* The guard page gets the pattern, so that a read past the end of a block finds the same there as in
+ * a slab. The block's quarantine goes on under a checksum, which the running apply verifies. */
+bool rguard__guarded_open(struct rguard__span *s)
+{
+    if (has_lock) {
+        return false;
+    }
+    for (lock(); RGUARD__LOAD(s->pages) == RGUARD__PAGES_BUSY; lock()) {
+        unlock();
+        sched_yield();
+    }
+    if (s->pages == RGUARD__PAGES_PROTECTED && rguard__show(first_page(s), block_bytes(s)) == 0) {
+        RGUARD__STORE(s->tag, s->tag | checksum(s));
+        s->openings++;
+        RGUARD__STORE(s->pages, RGUARD__PAGES_OPEN);
+        rguard__cache_note(rguard__cache, (struct rguard__heap_slot){.start = s->start});
+    }
+    const bool is_guarded = s->guard != RGUARD__SPAN_OPEN;
+    const bool opened = s->pages == RGUARD__PAGES_OPEN && (!is_guarded || open_end(s));
+    if (opened && is_guarded) {
+        rguard__pattern_fill(s->end, pattern_end(s));
+        ADD(n_guarded, -is_live(s));
+    }
+    unlock();
+    return opened;
+}
+
 const uint8_t *rguard__guarded_verify(const uint8_t *from, const uint8_t *to)
 {
     while (from < to) {
-        rguard__heap_lock(&lock);
+        lock();
         const struct rguard__span *s = rguard__span_at(from);
-        const uint8_t *damage = s->live ? damage_of(s) : NULL;
-        from = s->base + ((size_t)1 << s->order);
-        rguard__heap_unlock(&lock);
+        const uint8_t *damage = RGUARD__LOAD(s->pages) == RGUARD__PAGES_OPEN ? damage_of(s) : NULL;
+        from = s->base + size_of(s);
+        unlock();
         if (damage != NULL) {
             rguard__heap_damaged(damage, 0);
         }
@@ -382,13 +563,11 @@ const uint8_t *rguard__guarded_verify(const uint8_t *from, const uint8_t *to)
 
 void rguard__guarded_stats(struct rguard__heap_stats *stats)
 {
-    rguard__heap_lock(&lock);
-    stats->bytes += live_bytes + n_small * rguard__page;
-    stats->guarded_blocks += n_guarded;
-    rguard__heap_unlock(&lock);
+    stats->bytes += RGUARD__LOAD(live_bytes) + RGUARD__LOAD(kept_bytes);
+    stats->guarded_blocks += RGUARD__LOAD(n_guarded);
 }
 
 void rguard__guarded_lock_all(bool take)
 {
-    (take ? pthread_mutex_lock : pthread_mutex_unlock)(&lock);
+    (take ? pthread_mutex_lock : pthread_mutex_unlock)(&mutex);
 }

@@ -7,31 +7,38 @@
  *
  * A block is what malloc() returns. It lies in a slot of a slab, or alone before a guard page:
  *
- *     slab      [pattern][block  pattern][     pattern     ][block     pattern] ...
- *                        <--  a slot  --><-- a free slot -->
+ *     slab      [pattern][block  pattern][freed block  pattern][zeros    pattern] ...
+ *                        <--  a slot  --><- under a checksum -><-- never used ->
  *     guarded   [pattern   block][guard page]      large blocks, a sample, or all if thorough
  *
- * Invariant: every byte of a slab that is in no live block holds the pattern, and at least 8 such
- * bytes lie between two blocks. So one comparison finds overflows, underflows and writes after
- * free. It is made when a block is freed, when a slot is reused, after an apply, and by the sweep.
+ * Invariant: a new block is zero, and a freed one keeps its contents until it is reused. So a
+ * program that reads an unset field, or a block that it has just freed, gets on as with glibc.
+ *
+ * Invariant: the bytes beside a block hold the pattern, and a freed block is inaccessible or has a
+ * checksum. Both are verified when a block is freed or reused, after an apply, and by the sweep.
  *
  * Invariant: no length, state or link is stored in the mapping that holds the blocks.
  *
- *     malloc.c, copy.c   what the program calls: begin here
- *     init.c             RGUARD_HEAP, fork, sanitizers, and the interface for a replica
- *     check.c, sweep.c   the checks after an apply, and those of the whole heap
- *     mitigate.c         blocks that are padded or held back, so that a known bug does no harm
- *     cache.c            each thread's free slots, which delay their reuse
- *     slabs.c            the slabs that all threads share
- *     guarded.c          blocks with a guard page, and their quarantine
- *     violation.c        what a damaged byte means, and how the process ends
- *     region.c           address space, size classes and allocation sites
- *     pattern.c          the comparison with the pattern */
+ *     malloc.c, bad_alloc.c   the malloc family, new and delete: begin here
+ *     copy.c, io.c            the C library's copies and system calls, with bounds
+ *     init.c                  RGUARD_HEAP, fork, sanitizers, and the interface for a replica
+ *     check.c, sweep.c        the checks after an apply, and those of the whole heap
+ *     mitigate.c              blocks that are padded or held back, so that a known bug does no harm
+ *     cache.c                 each thread's free slots, which delay their reuse
+ *     slabs.c                 the slabs that all threads share
+ *     sample.c, unwind.c      which blocks get a guard page, by the stacks that allocate them
+ *     guarded.c               blocks with a guard page, and their quarantine
+ *     signals.c               the handler of SIGSEGV, which runs before the program's own
+ *     violation.c             what a finding means, and whether the process ends
+ *     survived.c              the findings after which the program has gone on
+ *     region.c                address space, size classes and the table of callers
+ *     pattern.c               the comparison with the pattern, the checksum, and zeroing */
 #include "guard/memory/heap.h"
 #include "guard/memory/padding.h"
 #include "guard/support/support.h"
 
 #include <pthread.h>
+#include <setjmp.h>
 
 #pragma GCC visibility push(hidden)
 
@@ -49,7 +56,32 @@
 void *rguard__libc_move(void *to, const void *from, size_t len,
                         size_t room) __asm__("__memmove_chk");
 void *rguard__libc_set(void *to, int byte, size_t len, size_t room) __asm__("__memset_chk");
+/* The process's first stack begins here, with the number of its arguments. */
+extern void *__libc_stack_end;
 #pragma GCC visibility pop
+
+/* This marks a function of the C library that the heap wraps. A program may have one of its own. */
+#define RGUARD__WRAPPER RGUARD_API __attribute__((weak))
+
+/* These are the wrapped functions that the C library has under no second name. */
+/* clang-format off */
+#define RGUARD__WRAPPED(X) \
+    X(read) X(pread) X(pread64) X(recv) X(recvfrom) X(readv) X(preadv) X(preadv64) X(recvmsg) \
+    X(write) X(pwrite) X(pwrite64) X(send) X(sendto) X(writev) X(pwritev) X(pwritev64) X(sendmsg) \
+    X(memcmp) X(sigaction) X(signal) X(__sysv_signal) X(sigprocmask) X(pthread_sigmask)
+/* clang-format on */
+#define RGUARD__NEXT_ENUM(name) RGUARD__NEXT_##name,
+enum rguard__next { RGUARD__WRAPPED(RGUARD__NEXT_ENUM) RGUARD__NEXT_FUNCTIONS };
+
+/* RGUARD__NEXT(name) is the function that the heap's one of that name wraps. */
+extern uintptr_t rguard__next[RGUARD__NEXT_FUNCTIONS];
+uintptr_t rguard__next_find(enum rguard__next which);
+RGUARD__HOT uintptr_t rguard__next_of(enum rguard__next which)
+{
+    const uintptr_t known = __atomic_load_n(&rguard__next[which], __ATOMIC_RELAXED);
+    return RGUARD__LIKELY(known != 0) ? known : rguard__next_find(which);
+}
+#define RGUARD__NEXT(name) ((__typeof__(&name))rguard__next_of(RGUARD__NEXT_##name))
 
 /* ---- settings -------------------------------------------------------------------------------- */
 
@@ -57,15 +89,20 @@ struct rguard__heap_settings
 {
     /* True with RGUARD_HEAP=thorough. */
     bool thorough;
-    /* At most this many small blocks have a guard page at a time. */
-    size_t small_guarded;
+    /* True if every finding ends the process, a bad read too. */
+    bool stops;
+    /* True if a replica's engine keeps its state in arenas, and not in the heap. */
+    bool has_arenas;
+    /* At most this many blocks of the sample are live at a time. It is 0 until the heap has its
+     * signal handler. */
+    size_t most_sampled;
     /* At most this many guards may be PROT_NONE mappings, of which a process has few. */
     size_t hard_guards;
     /* Each of these is true if a test has switched that detector off. */
     struct
     {
         bool edges, reuse, delay, frees, bounds, guards, apply, written, sweep, release, fork,
-            zeroes, holds, holds_engine;
+            sample, holds, holds_engine;
     } off;
 };
 extern struct rguard__heap_settings rguard__heap_settings;
@@ -76,14 +113,16 @@ extern struct rguard__heap_settings rguard__heap_settings;
 #define RGUARD__HEAP_OFF(name) false
 #endif
 
-/* ---- the pattern ----------------------------------------------------------------------------- */
+/* ---- pattern.c ------------------------------------------------------------------------------- */
 
 /* The pattern is this byte. It occurs in no UTF-8 text, and eight of them are no valid address. It
- * is the same in every process, so that replicas which read uninitialised memory still agree. */
+ * is the same in every process, so that replicas which read just past a block still agree. */
 #define RGUARD__PATTERN      0xf7
 #define RGUARD__PATTERN_WORD UINT64_C(0xf7f7f7f7f7f7f7f7)
 /* At least this many bytes of the pattern lie between two blocks of a slab. */
 #define RGUARD__GAP 8u
+/* At most this many hold it on one side of a block, so that no page is touched for it alone. */
+#define RGUARD__PATTERN_BYTES 1024u
 /* Every block is aligned to this. */
 #define RGUARD__ALIGN 16u
 
@@ -93,8 +132,45 @@ static inline void rguard__pattern_fill(uint8_t *from, const uint8_t *to)
     rguard__libc_set(from, RGUARD__PATTERN, (size_t)(to - from), SIZE_MAX);
 }
 
+/* Returns the first byte from @from up to @to that is not @byte, or NULL. */
+const uint8_t *rguard__first_other(const uint8_t *from, const uint8_t *to, uint8_t byte);
+
 /* Returns the first byte from @from up to @to that does not hold the pattern, or NULL. */
-const uint8_t *rguard__pattern_damage(const uint8_t *from, const uint8_t *to);
+static inline const uint8_t *rguard__pattern_damage(const uint8_t *from, const uint8_t *to)
+{
+    return rguard__first_other(from, to, RGUARD__PATTERN);
+}
+
+/* Zeroes the bytes from @from up to @to. It writes to no whole page that is zero already, so that
+ * memory which the program has never touched takes no room. */
+void rguard__wipe(uint8_t *from, const uint8_t *to);
+
+/* Slots of up to this many bytes are summed and zeroed by a loop, without a call. */
+#define RGUARD__INLINE_BYTES 128u
+typedef uint64_t rguard__vector __attribute__((vector_size(16), may_alias));
+
+/* Returns Fletcher's sums of the 64-bit words in @len bytes at @p, mixed so that the high bits
+ * depend on all of them. Both arguments are multiples of 16. */
+RGUARD__HOT uint64_t rguard__sum_narrow(const uint8_t *p, size_t len)
+{
+    rguard__vector a = {0, 0}, b = {0, 0};
+    for (size_t i = 0; i < len; i += sizeof a) {
+        a += *(const rguard__vector *)(const void *)(p + i);
+        b += a;
+    }
+    return a[0] * UINT64_C(0x9e3779b97f4a7c15) + a[1] * UINT64_C(0xbf58476d1ce4e5b9) +
+           b[0] * UINT64_C(0x94d049bb133111ea) + b[1] * UINT64_C(0xd6e8feb86659fd92);
+}
+/* Works as rguard__sum_narrow(), with another result, and faster for many bytes. */
+uint64_t rguard__sum_wide(const uint8_t *p, size_t len);
+
+/* Returns the checksum of @len bytes at @p, both multiples of 16, in the bits RGUARD__TAG_SUM. */
+#define RGUARD__TAG_SUM (UINT64_MAX << 46)
+RGUARD__HOT uint64_t rguard__checksum(const uint8_t *p, size_t len)
+{
+    return (len > RGUARD__INLINE_BYTES ? rguard__sum_wide(p, len) : rguard__sum_narrow(p, len)) &
+           RGUARD__TAG_SUM;
+}
 
 /* ---- region.c: address space ----------------------------------------------------------------- */
 
@@ -196,8 +272,8 @@ static inline uintptr_t rguard__with_flags(uintptr_t caller, unsigned flags)
     return (caller & (RGUARD__FAMILY | RGUARD__ADDRESS)) | (uintptr_t)flags << RGUARD__FLAGS_SHIFT;
 }
 
-/* This hash table holds the callers that have allocated. A block remembers its caller's position
- * there, the site; site 0 stands for one that has found no place. */
+/* This hash table holds the callers that have allocated or freed. A block remembers its callers'
+ * positions there, their sites; site 0 stands for one that has found no place. */
 #define RGUARD__SITE_BITS 14u
 extern uintptr_t rguard__sites[1u << RGUARD__SITE_BITS];
 
@@ -215,14 +291,25 @@ RGUARD__HOT uint32_t rguard__site_of(uintptr_t caller)
 
 /* ---- the bookkeeping of a slab --------------------------------------------------------------- */
 
-/* Each slot has a tag of 32 bits: {site: 14, freed: 1, live: 1, counted: 1, slot size minus block length: 15}.
+/* Each slot has a tag of 64 bits:
+ *
+ *     {checksum: 18, site that freed: 14, site that allocated: 14,
+ *      freed: 1, live: 1, counted: 1, slot size minus block length: 15}
+ *
  * The tag of a slot that has never held a block is 0. A block that a mitigation holds is both freed
  * and live, and "counted" stands for RGUARD__IS_COUNTED. */
-#define RGUARD__TAG_SLACK      0x7fffu
-#define RGUARD__TAG_COUNTED    (1u << 15)
-#define RGUARD__TAG_LIVE       (1u << 16)
-#define RGUARD__TAG_FREED      (1u << 17)
-#define RGUARD__TAG_SITE_SHIFT 18u
+#define RGUARD__TAG_SLACK       UINT64_C(0x7fff)
+#define RGUARD__TAG_COUNTED     (UINT64_C(1) << 15)
+#define RGUARD__TAG_LIVE        (UINT64_C(1) << 16)
+#define RGUARD__TAG_FREED       (UINT64_C(1) << 17)
+#define RGUARD__TAG_SITE_SHIFT  18u
+#define RGUARD__TAG_FREER_SHIFT 32u
+
+/* Returns the caller whose site lies at @shift in @tag, or 0. */
+static inline uintptr_t rguard__tag_caller(uint64_t tag, unsigned shift)
+{
+    return RGUARD__LOAD(rguard__sites[(tag >> shift) % (1u << RGUARD__SITE_BITS)]);
+}
 
 #define RGUARD__MOST_SLOTS (RGUARD__UNIT / RGUARD__ALIGN)
 
@@ -232,21 +319,19 @@ struct rguard__slab
     /* These link the slabs of one class that have a free slot, or the slabs that are not in use. */
     _Alignas(64) struct rguard__slab *prev;
     struct rguard__slab *next;
-    /* The pattern has been written to this many bytes from the start. The rest is untouched. */
-    uint32_t filled;
     /* The first n_used slots have been handed out at some time, and n_free of them are back. */
     uint32_t n_used, n_free;
     /* A bit is set for each slot that is back. None is set in the words before first_free. */
     uint32_t first_free;
     uint64_t free[RGUARD__MOST_SLOTS / 64];
-    uint32_t tags[RGUARD__MOST_SLOTS];
+    uint64_t tags[RGUARD__MOST_SLOTS];
 };
 
 /* This pair names a slot of a slab. */
 struct rguard__heap_slot
 {
     uint8_t *start;
-    uint32_t *tag;
+    uint64_t *tag;
 };
 
 /* Returns the bookkeeping of the slab with the number @unit. */
@@ -270,7 +355,7 @@ RGUARD__HOT uint32_t rguard__slot_at(const void *p, struct rguard__heap_slot *sl
 }
 
 /* Returns the length of the block that has the @tag, in a slot of @class_. */
-RGUARD__HOT size_t rguard__tag_len(uint32_t tag, uint32_t class_)
+RGUARD__HOT size_t rguard__tag_len(uint64_t tag, uint32_t class_)
 {
     return rguard__size_classes[class_].size - (tag & RGUARD__TAG_SLACK);
 }
@@ -283,44 +368,57 @@ RGUARD__HOT uint64_t rguard__word_damage(const uint8_t *p)
     return word ^ RGUARD__PATTERN_WORD;
 }
 
-/* Returns true if the pattern is intact in the gap before the block of @len bytes at @start, and
- * from its end to that of its slot of @size bytes. */
+/* Returns the offset at which the pattern after a block of @len bytes ends, in a slot of @size
+ * bytes. The gap at the end of the slot holds the pattern too. */
+RGUARD__HOT size_t rguard__pattern_end(size_t len, size_t size)
+{
+    return rguard__min(len + RGUARD__PATTERN_BYTES, size - RGUARD__GAP);
+}
+
+/* Returns true if the pattern is intact on both sides of the block of @len bytes at @start, in a
+ * slot of @size bytes. */
 RGUARD__HOT bool rguard__edges_intact(const uint8_t *start, size_t len, size_t size)
 {
     const size_t last = size - RGUARD__GAP;
-    const uint64_t before = rguard__word_damage(start - RGUARD__GAP);
+    const uint64_t gaps =
+        rguard__word_damage(start - RGUARD__GAP) | rguard__word_damage(start + last);
     if (RGUARD__UNLIKELY(size - len > 32)) {
-        return before == 0 && rguard__pattern_damage(start + len, start + size) == NULL;
+        return gaps == 0 &&
+               rguard__pattern_damage(start + len, start + rguard__pattern_end(len, size)) == NULL;
     }
-    /* Four words cover the bytes after the block, and overlap if those are fewer than 32. */
-    return (before | rguard__word_damage(start + len) |
+    /* Three words cover the bytes up to the gap, and overlap if those are fewer than 24. */
+    return (gaps | rguard__word_damage(start + len) |
             rguard__word_damage(start + rguard__min(len + 8, last)) |
-            rguard__word_damage(start + rguard__min(len + 16, last)) |
-            rguard__word_damage(start + last)) == 0;
+            rguard__word_damage(start + rguard__min(len + 16, last))) == 0;
 }
 
-/* Slots of up to this many bytes are filled and compared by a loop, and not by the C library. */
-#define RGUARD__INLINE_BYTES 128u
-typedef uint64_t rguard__vector __attribute__((vector_size(16), may_alias));
-
-/* Returns true if all @size bytes of the slot at @start hold the pattern. */
-RGUARD__HOT bool rguard__slot_is_blank(const uint8_t *start, size_t size)
+/* Returns true if the free slot of @size bytes at @start, which has the @tag, is as it was left. A
+ * slot of a page or more that has never been used is not read, since that would map its pages. */
+RGUARD__HOT bool rguard__free_slot_intact(const uint8_t *start, size_t size, uint64_t tag)
 {
-    if (size > RGUARD__INLINE_BYTES) {
-        return rguard__pattern_damage(start, start + size) == NULL;
+    if (RGUARD__LIKELY(tag != 0)) {
+        return rguard__checksum(start, size) == (tag & RGUARD__TAG_SUM);
     }
-    const rguard__vector *v = (const void *)start;
-    rguard__vector damage = v[0] ^ RGUARD__PATTERN_WORD;
-    for (size_t i = 1; i < size / sizeof *v; i++) {
-        damage |= v[i] ^ RGUARD__PATTERN_WORD;
-    }
-    return (damage[0] | damage[1]) == 0;
+    return size >= rguard__page ||
+           rguard__first_other(start, start + size - RGUARD__GAP, 0) == NULL;
 }
 
 /* ---- the bookkeeping of a guarded block ------------------------------------------------------ */
 
 /* A span has no guard, a lightweight one, or a hard one (guard/support/map.c). */
 enum rguard__span_guard { RGUARD__SPAN_OPEN, RGUARD__SPAN_LIGHT, RGUARD__SPAN_HARD };
+
+/* This says what has been done to the pages that hold the block of a span. */
+enum rguard__span_pages {
+    /* They can be read and written. If the block is freed, it has a checksum. */
+    RGUARD__PAGES_OPEN,
+    /* One thread is working on the span without the lock, and no other may use it. */
+    RGUARD__PAGES_BUSY,
+    /* The block is freed, and its pages are inaccessible, but have their contents. */
+    RGUARD__PAGES_PROTECTED,
+    /* The block is freed, and its pages have gone back to the system. */
+    RGUARD__PAGES_DISCARDED
+};
 
 /* A guarded block lies in a span of 2^order bytes. Several small spans share a unit, and a large
  * one has several. The word of a unit in the layout is {first unit of the span: 26, order: 6}. */
@@ -329,15 +427,18 @@ struct rguard__span
     /* These describe the span's present or last block. */
     uint8_t *start;
     size_t len;
-    bool live;
-    /* These are the flags RGUARD__IS_HELD and RGUARD__IS_COUNTED of a block with a mitigation. */
-    uint8_t marks;
-    /* This says what follows the block's last page (enum rguard__span_guard). */
-    uint8_t guard;
+    /* This has the three flags and the checksum of a slot's tag. It is 0 if the span is free. */
+    uint64_t tag;
+    /* This is the block's place in the sample (sample.c), or 0 if it was not sampled. */
+    uint16_t context;
+    /* These are an enum rguard__span_guard and an enum rguard__span_pages. */
+    uint8_t guard, pages;
     uint8_t order;
-    /* The span begins here. */
-    uint8_t *base;
-    /* This links the spans in quarantine, or the free ones of one order. */
+    /* This rises whenever pages of the span become accessible. */
+    uint16_t openings;
+    /* The span begins at `base`. Its guard page lies at `end`, which is NULL in a new span. */
+    uint8_t *base, *end;
+    /* This links the spans in a quarantine, or the free ones of one order. */
     struct rguard__span *next;
     /* These stacks allocated and freed the block. Each begins with a caller, and ends at a 0. */
     uint64_t allocated[RGUARD_SLOT_FRAMES], freed[RGUARD_SLOT_FRAMES];
@@ -356,36 +457,172 @@ static inline struct rguard__span *rguard__span_at(const void *p)
     return layout != 0 ? spans + (((uintptr_t)p % RGUARD__UNIT) >> (layout & 63)) : NULL;
 }
 
-/* ---- violation.c: the first three functions end the process ---------------------------- */
+/* Returns how many bytes from @p on lie in one live block, or SIZE_MAX if @p is not in the heap. */
+RGUARD__HOT size_t rguard__room_at(const void *p)
+{
+    if (rguard__region_has(&rguard__slab_region, p)) {
+        struct rguard__heap_slot slot;
+        const uint32_t class_ = rguard__slot_at(p, &slot);
+        const uint64_t tag = RGUARD__LOAD(*slot.tag);
+        const ptrdiff_t room = slot.start + rguard__tag_len(tag, class_) - (const uint8_t *)p;
+        return class_ != 0 && (tag & RGUARD__TAG_LIVE) != 0 && room > 0 ? (size_t)room : 0;
+    }
+    if (RGUARD__UNLIKELY(rguard__region_has(&rguard__guarded_region, p))) {
+        const struct rguard__span *s = rguard__span_at(p);
+        const bool live = s != NULL && (RGUARD__LOAD(s->tag) & RGUARD__TAG_LIVE) != 0;
+        const size_t offset = live ? (size_t)((const uint8_t *)p - s->start) : 0;
+        return live && offset < s->len ? s->len - offset : 0;
+    }
+    return SIZE_MAX;
+}
 
-/* Reports that the byte at @p should hold the pattern and does not. @caller may be 0. */
-__attribute__((noreturn, cold)) void rguard__heap_damaged(const uint8_t *p, uintptr_t caller);
+/* ---- violation.c, survived.c, signals.c ------------------------------------------------------ */
+
+/* Reports that the byte at @p has been overwritten, or the freed block that begins there. @caller
+ * may be 0. It returns only if the block's site is excused (rguard__heap.excuse()). */
+__attribute__((cold)) void rguard__heap_damaged(const uint8_t *p, uintptr_t caller);
 /* Reports that @what() was given @p, which is not the start of a live block of its family. */
 __attribute__((noreturn, cold)) void rguard__heap_bad_free(const void *p, const char *what,
                                                            uintptr_t caller);
-/* Reports that @what() was about to access @len bytes from @p on, which leave a live block. */
-__attribute__((noreturn, cold)) void rguard__heap_bad_copy(const void *p, size_t len,
-                                                           uint32_t access, const char *what,
-                                                           uintptr_t caller);
+/* Reports that @what() is about to read @len bytes from @p on, which leave a live block. If it
+ * returns, the read may go ahead. Its result is how many bytes the block has from @p on, be it freed,
+ * or SIZE_MAX if @p lies in none. */
+__attribute__((cold)) size_t rguard__heap_bad_read(const void *p, size_t len, const char *what,
+                                                   uintptr_t caller);
+/* Reports a write of @len bytes from @p on, which leave a live block. @what() is about to make it,
+ * or has made it if @kind is RGUARD_V_IO and not RGUARD_V_BOUNDS. */
+__attribute__((noreturn, cold)) void rguard__heap_bad_write(const void *p, size_t len,
+                                                            uint32_t kind, const char *what,
+                                                            uintptr_t caller);
 
-/* This function gets the heap's findings. If it is NULL, they are printed and the process
+/* Returns true if the instruction that has raised the SIGSEGV @s may be tried again. */
+struct rguard__signal;
+bool rguard__heap_survives_fault(const struct rguard__signal *s);
+/* Reports the SIGSEGV @s, which is about to end the process, if it has hit a guard of the heap and
+ * no replica has reported it. */
+void rguard__heap_report_fault(const struct rguard__signal *s);
+
+/* This function gets the heap's fatal findings. If it is NULL, they are printed and the process
  * aborts. */
 extern rguard__heap_fatal rguard__heap_on_fatal;
-/* True while this thread checks every block of the heap. Damage that it finds then may be the work
- * of any thread, such as one that is still applying an entry. */
+/* True while this thread verifies blocks that it has not come to by way of the program's own use of
+ * them. Damage that it finds then may be the work of any thread, and of any earlier entry. */
 extern RGUARD__PER_THREAD bool rguard__heap_sweeping;
-/* Implements rguard__heap.attribute(). */
+/* These implement rguard__heap.attribute(), diagnose() and excuse(). */
 bool rguard__heap_attribute(struct rguard_violation *v);
-/* Implements rguard__heap.diagnose(). */
 void rguard__heap_diagnose(const struct rguard_violation *v, struct rguard__diagnosis *out);
-/* Installs a handler that reports a hit on a guard page, unless the program has a handler. */
+void rguard__heap_excuse(uintptr_t site);
+
+/* This function, unless it is NULL, fills in the log entry of a finding that is survived. */
+extern void (*rguard__heap_stamp)(struct rguard_violation *v);
+/* Counts the finding @v, after which the program goes on, and records it if it is the first of its
+ * kind. This is signal-safe. */
+void rguard__survived_add(struct rguard_violation *v);
+/* Prints the reports of the recorded findings that have had none. */
+void rguard__survived_print(void);
+/* Leaves the reports that are still due to the parent, in the child of a fork. */
+void rguard__survived_forked(void);
+/* These implement rguard__heap.survived() and n_survived(). */
+uint64_t rguard__survived(unsigned i, struct rguard_violation *out);
+uint64_t rguard__survived_total(uint32_t access);
+
+/* Installs the heap's handler of SIGSEGV. The child of a fork calls it again. */
 void rguard__heap_catch_faults(void);
+
+/* ---- unwind.c, sample.c ---------------------------------------------------------------------- */
+
+/* This is a place on a stack: a return address, and the stack pointer after that return. */
+struct rguard__frame
+{
+    uintptr_t pc, sp;
+};
+#define RGUARD__CALLERS_FRAME \
+    ((struct rguard__frame){RGUARD__CALLER, (uintptr_t)__builtin_dwarf_cfa()})
+
+/* This hash table holds, for a return address, the layout of the frame that it returns to:
+ * {low half of the address: 32, offset of the next return address: 16, size of the frame: 16}. */
+#define RGUARD__LAYOUT_BITS 14u
+extern uint64_t rguard__layouts[1u << RGUARD__LAYOUT_BITS];
+
+/* Returns the place of the return address @pc in that table. */
+RGUARD__HOT uint64_t *rguard__layout_of(uintptr_t pc)
+{
+    return &rguard__layouts[(pc ^ pc >> RGUARD__LAYOUT_BITS) % (1u << RGUARD__LAYOUT_BITS)];
+}
+
+/* Returns the address up to which the stack at @sp can be read, on a thread whose own stack ends at
+ * @top. Of any other stack, such as a coroutine's, only the present page is certain to exist. */
+RGUARD__HOT uintptr_t rguard__stack_limit(uintptr_t sp, uintptr_t top)
+{
+    return top - sp < (uintptr_t)8 << 20 ? top : (sp | 4095) + 1;
+}
+
+/* Moves @f to its caller. Returns false if its layout is not known, or leads beyond @limit. */
+RGUARD__HOT bool rguard__frame_up(struct rguard__frame *f, uintptr_t limit)
+{
+    const uint64_t layout = __atomic_load_n(rguard__layout_of(f->pc), __ATOMIC_RELAXED);
+    const uintptr_t size = (uint16_t)layout;
+    if (layout >> 32 != (uint32_t)f->pc || size - 1 >= limit - f->sp) {
+        return false;
+    }
+    f->pc = *(const uintptr_t *)(f->sp + (uint16_t)(layout >> 16));
+    f->sp += size;
+    return true;
+}
+
+/* Fills the @n @frames with the calling thread's stack, from the address @from on, which may have
+ * the bits of a caller. What is not known is 0. Returns the number of frames. With @quickly, the
+ * table of layouts is trusted. Call it without a lock of the heap. */
+uint32_t rguard__heap_unwind(uint64_t *frames, uint32_t n, uintptr_t from, bool quickly);
+/* While this thread is in the C++ runtime's unwinder, a fault jumps here. Otherwise it is NULL. */
+extern RGUARD__PER_THREAD jmp_buf *volatile rguard__unwinder_exit;
+
+/* A calling context is a caller of the heap, so many of the calls that have led to it, and the
+ * magnitude of the length that it asks for. */
+#define RGUARD__CONTEXT_CALLS 4
+#define RGUARD__CONTEXT_BITS  15u
+/* This many blocks of each context get a guard page before chance has a say. */
+#define RGUARD__FIRST_BLOCKS 4u
+
+struct rguard__context
+{
+    /* These are further bits of the context's hash. They are 0 in an entry that is not in use. */
+    uint16_t check;
+    /* A block is sampled if a number from RGUARD__FIRST_BLOCKS to 255 is drawn that is not less. */
+    uint8_t rarity;
+    /* This many of the context's sampled blocks are live. */
+    uint8_t live;
+};
+extern struct rguard__context rguard__contexts[1u << RGUARD__CONTEXT_BITS];
+
+/* Returns the place of the context with the @hash, after adding it if need be. It is never 0. */
+uint32_t rguard__context_add(uint64_t hash);
+
+/* These two split the hash of a context into its first place and its check. */
+RGUARD__HOT uint32_t rguard__context_place(uint64_t hash)
+{
+    return (uint32_t)(hash >> (64 - RGUARD__CONTEXT_BITS));
+}
+RGUARD__HOT uint16_t rguard__context_check(uint64_t hash)
+{
+    return (uint16_t)(hash >> 32 | 1);
+}
+
+/* Returns true if the budget allows a guard page for a block of @context, for which the number
+ * @drawn was drawn. Call rguard__sample_end() when that block is freed, or could not be had. */
+bool rguard__sample_begin(uint32_t context, uint32_t drawn);
+void rguard__sample_end(uint32_t context);
+/* Gives the sample the larger budget of a process with a replica, all of it unspent. */
+void rguard__sample_widen(void);
 
 /* ---- malloc.c, mitigate.c -------------------------------------------------------------------- */
 
 /* These two allocate and free a block without regard to mitigations. @align is a power of two. */
 void *rguard__block_alloc(size_t len, size_t align, uintptr_t caller);
 void rguard__block_free(void *p, const char *what, uintptr_t caller);
+
+/* Calls the C++ library's new handler. If there is none, it throws std::bad_alloc for @caller. */
+void rguard__new_failed(uintptr_t caller);
 
 /* True once the heap has been given a mitigation. Until then malloc() and free() call nothing in mitigate.c. */
 extern bool rguard__heap_mitigates;
@@ -416,6 +653,8 @@ bool rguard__slabs_trim(void);
 /* Verifies the slots that overlap the bytes from @from up to @to, which lie in one slab. Other
  * threads may be using those slots. @caller goes into a report. */
 void rguard__slab_verify(const uint8_t *from, const uint8_t *to, uintptr_t caller);
+/* Works as rguard__slab_verify(), for slots that the heap has come across by itself. */
+void rguard__slab_verify_by_chance(const uint8_t *from, const uint8_t *to, uintptr_t caller);
 /* Returns the bytes of all slabs that hold memory. */
 size_t rguard__slabs_bytes(void);
 /* Takes or releases all locks of slabs.c, around a fork. */
@@ -423,16 +662,28 @@ void rguard__slabs_lock_all(bool lock);
 
 /* ---- guarded.c ------------------------------------------------------------------------------- */
 
-/* Allocates a zeroed block before a guard page. Returns NULL without memory, or if the block is
- * @optional and the budget of guard pages is used up. */
-void *rguard__guarded_alloc(size_t len, size_t align, bool optional, uintptr_t caller);
+/* A freed block of this many bytes or more is always made inaccessible, so it is never sampled. */
+#define RGUARD__PROTECTED_BYTES ((size_t)1 << 20)
+
+/* Allocates a block before a guard page. @context is its place in the sample, or 0. If it @grows, it
+ * gets the room that its span has. Returns NULL without memory, or if the block is sampled and there
+ * is no guard page to spare. */
+struct rguard__span *rguard__guarded_alloc(size_t len, size_t align, uint32_t context, bool grows,
+                                           uintptr_t caller);
 /* Returns the span of the live block that begins at @p, or reports a bad call of @what(). */
 struct rguard__span *rguard__guarded_block(const void *p, const char *what, uintptr_t caller);
 /* Verifies the block of @s and puts it into quarantine. */
 void rguard__guarded_free(struct rguard__span *s, uintptr_t caller);
 /* Changes the length of the block of @s without moving it. Returns false if it has to move. */
 bool rguard__guarded_resize(struct rguard__span *s, size_t len, uintptr_t caller);
-/* Verifies the live guarded blocks whose spans overlap the bytes from @from up to @to, and returns
+/* Makes the freed block and the guard page of the span @s accessible, so that a bad access can go
+ * ahead. Returns false if the block has lost its contents, or the kernel refuses. */
+bool rguard__guarded_open(struct rguard__span *s);
+/* Returns true if the heap has made the address @p in the span @s inaccessible. */
+bool rguard__guarded_bars(const struct rguard__span *s, const uint8_t *p);
+/* Ends the quarantine of all blocks, and returns true if there were any. */
+bool rguard__guarded_trim(void);
+/* Verifies the guarded blocks whose spans overlap the bytes from @from up to @to, and returns
  * where the last of those spans ends. */
 const uint8_t *rguard__guarded_verify(const uint8_t *from, const uint8_t *to);
 /* Adds the guarded blocks to @stats. */
@@ -442,7 +693,8 @@ void rguard__guarded_lock_all(bool lock);
 
 /* ---- cache.c --------------------------------------------------------------------------------- */
 
-#define RGUARD__QUEUE_SLOTS 128u
+/* The queues of all classes together have room for this many slots. */
+#define RGUARD__QUEUED_SLOTS 4352u
 /* An apply holds at most so many of the slots that it has freed, with so many bytes together. */
 #define RGUARD__HELD_SLOTS 1024u
 #define RGUARD__HELD_BYTES ((size_t)4 << 20)
@@ -451,30 +703,34 @@ void rguard__guarded_lock_all(bool lock);
  *
  *     head <-- may be reused --> ready <-- the last `delay` that were freed --> tail
  *
- * The three positions only count up, and are taken modulo RGUARD__QUEUE_SLOTS. */
+ * The three positions only count up, and are taken modulo the size of the queue's ring. */
 struct rguard__queue
 {
     uint32_t head, ready, tail;
     /* The queue holds fewer than `limit` slots. */
     uint16_t delay, limit;
+    /* The ring has mask + 1 places, which begin at `first` among the cache's slots. */
+    uint16_t mask, first;
 };
 
 struct rguard__cache
 {
-    /* The allocation at which this reaches 0 gets a guard page. */
-    uint32_t countdown;
     /* True between rguard__heap.begin() and end(). */
     bool applying;
     uint64_t random;
+    /* The thread's own stack ends here. */
+    uintptr_t stack_top;
+    /* The slots in the queues have this many bytes, and may have up to `allowance`. */
+    size_t bytes, allowance;
     /* The running apply has allocated or resized n_noted blocks. `noted` lists the first of them,
-     * and has room for most_noted. Those without a tag there are guarded or resized blocks, and slots
-     * that the apply has freed but could not hold until its end. */
+     * and has room for most_noted. Those without a tag there are resized blocks, and blocks that
+     * the apply has freed but does not hold. */
     struct rguard__heap_slot *noted;
     size_t n_noted, most_noted;
     /* The running apply has freed the slots in `held`, which wait there for their check. */
     size_t n_held, held_bytes;
     struct rguard__queue queues[RGUARD__CLASSES];
-    struct rguard__heap_slot slots[RGUARD__CLASSES][RGUARD__QUEUE_SLOTS];
+    struct rguard__heap_slot slots[RGUARD__QUEUED_SLOTS];
     struct rguard__heap_slot held[RGUARD__HELD_SLOTS];
     uint8_t held_classes[RGUARD__HELD_SLOTS];
 };
@@ -488,24 +744,31 @@ void rguard__caches_init(void);
 /* Returns the calling thread's cache, which it creates if need be, or NULL if it cannot have
  * one. */
 struct rguard__cache *rguard__cache_open(void);
-/* Draws the number of allocations until the next one that gets a guard page. */
-void rguard__cache_draw_sample(struct rguard__cache *c);
 /* Fetches slots for a queue that has none ready. Returns false without memory. */
 bool rguard__cache_refill(struct rguard__cache *c, uint32_t class_);
-/* Gives the oldest slots of a full queue back to their slabs. */
+/* Gives slots back to their slabs, because the queue of @class_ or the whole cache is full. */
 void rguard__cache_drain(struct rguard__cache *c, uint32_t class_);
 /* Checks that nothing was written to the blocks that this thread has freed while it applied the
  * present entry, and lets them be reused after the usual delay. */
 void rguard__cache_release(struct rguard__cache *c);
+
+/* Returns the place in the queue @q of @c that has the @position. */
+RGUARD__HOT struct rguard__heap_slot *rguard__queued(struct rguard__cache *c,
+                                                     const struct rguard__queue *q,
+                                                     uint32_t position)
+{
+    return &c->slots[q->first + (position & q->mask)];
+}
 
 /* Appends a freed slot to its queue. */
 RGUARD__HOT void rguard__cache_put(struct rguard__cache *c, uint32_t class_,
                                    struct rguard__heap_slot slot)
 {
     struct rguard__queue *q = &c->queues[class_];
-    c->slots[class_][q->tail++ % RGUARD__QUEUE_SLOTS] = slot;
+    *rguard__queued(c, q, q->tail++) = slot;
+    c->bytes += rguard__size_classes[class_].size;
     q->ready += q->tail - q->ready > q->delay || RGUARD__HEAP_OFF(delay);
-    if (RGUARD__UNLIKELY(q->tail - q->head == q->limit)) {
+    if (RGUARD__UNLIKELY(q->tail - q->head == q->limit || c->bytes > c->allowance)) {
         rguard__cache_drain(c, class_);
     }
 }
@@ -523,12 +786,18 @@ RGUARD__HOT void rguard__cache_hold(struct rguard__cache *c, uint32_t class_,
     c->held_bytes += rguard__size_classes[class_].size;
 }
 
+/* Enlarges the full list of noted blocks. Returns false if it cannot, or has failed to before. */
+bool rguard__cache_note_more(struct rguard__cache *c);
+
 /* Notes that the block in @slot was allocated or resized, if an apply is running. @c may be
  * NULL. */
 RGUARD__HOT void rguard__cache_note(struct rguard__cache *c, struct rguard__heap_slot slot)
 {
-    if (c != NULL && c->applying && c->n_noted++ < c->most_noted) {
-        c->noted[c->n_noted - 1] = slot;
+    if (c != NULL && c->applying) {
+        if (RGUARD__LIKELY(c->n_noted < c->most_noted) || rguard__cache_note_more(c)) {
+            c->noted[c->n_noted] = slot;
+        }
+        c->n_noted++;
     }
 }
 
@@ -537,17 +806,33 @@ RGUARD__HOT void rguard__cache_note(struct rguard__cache *c, struct rguard__heap
 /* These two begin and end the check of an apply. */
 void rguard__heap_begin(void);
 void rguard__heap_end(void);
+/* Returns true if the present or last apply of this thread has allocated, resized or freed the block
+ * at @start. After the apply's check has passed, it has handled none. */
+bool rguard__apply_has_handled(const uint8_t *start);
 /* Takes or releases the lock of check.c, around a fork. The @child forgets which pages are
  * tracked. */
 void rguard__check_lock_all(bool lock, bool child);
 
-/* Implements rguard__heap.check_all(). */
+/* Verifies the whole heap. The second implements rguard__heap.check_all(), and differs in setting
+ * rguard__heap_sweeping. */
+void rguard__heap_verify_all(void);
 void rguard__heap_check_all(void);
 /* Starts the thread that sweeps the heap, unless this process has it. Returns 0 or -errno. */
 int rguard__sweep_start(void);
+/* Has that thread print the reports that are due. Returns false if this process has no such thread.
+ * This is signal-safe. */
+bool rguard__sweep_wake(void);
 /* Adds the sweep's progress to @stats. */
 void rguard__sweep_stats(struct rguard__heap_stats *stats);
 
+/* These implement rguard__heap.stats() and unguarded(). */
+void rguard__heap_read_stats(struct rguard__heap_stats *out);
+uint64_t rguard__heap_unguarded(void);
+/* Says on standard error, once, if most of the process's memory lies outside the heap. */
+void rguard__heap_warn_if_unguarded(void);
+
+/* Returns true if the process's malloc() is this heap's. */
+bool rguard__heap_is_first(void);
 /* Sets the heap up, once. Returns false if it has no address space. */
 bool rguard__heap_init(void);
 

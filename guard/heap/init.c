@@ -5,6 +5,7 @@
  * Other libraries allocate before this one's constructor has run. So the first allocation reserves
  * the address space, and the constructor only does what can wait. */
 #include "guard/heap/heap.h"
+#include "guard/support/output.h"
 
 #include <raftguard/words.h>
 
@@ -27,26 +28,36 @@
 extern size_t __sanitizer_get_allocated_size(const volatile void *p)
     __attribute__((weak, visibility("default")));
 
-/* The process's first stack begins here, with the number of its arguments. */
-extern void *__libc_stack_end __attribute__((visibility("default")));
+/* Without RGUARD_HEAP=thorough, this many blocks of the sample may be live. */
+#define MOST_SAMPLED 4096u
+/* Fewer bytes than these outside the heap are what any process has. */
+#define UNGUARDED_BYTES ((uint64_t)32 << 20)
 
 /* True if the regions are reserved, and if this heap serves the process's malloc(). */
 static bool has_regions, serves;
+/* True with RGUARD_HEAP=verbose, and if the environment makes every finding fatal. */
+static bool is_verbose, is_told_to_stop;
 
 static void leave_preload(void);
 static int attach(rguard__heap_fatal fatal);
-static void read_stats(struct rguard__heap_stats *out);
+static void configure(const struct rguard__heap_user *user);
 
-static struct rguard__heap interface = {.version = RGUARD_VERSION_STRING,
+static struct rguard__heap interface = {.version = RGUARD__HEAP_INTERFACE,
+                                        .size = sizeof interface,
                                         .attach = attach,
                                         .begin = rguard__heap_begin,
                                         .end = rguard__heap_review_and_end,
                                         .check_all = rguard__heap_check_all,
                                         .attribute = rguard__heap_attribute,
-                                        .stats = read_stats,
+                                        .stats = rguard__heap_read_stats,
                                         .diagnose = rguard__heap_diagnose,
                                         .mitigate = rguard__heap_mitigate,
-                                        .hits = rguard__heap_hits};
+                                        .hits = rguard__heap_hits,
+                                        .configure = configure,
+                                        .excuse = rguard__heap_excuse,
+                                        .survived = rguard__survived,
+                                        .n_survived = rguard__survived_total,
+                                        .unguarded = rguard__heap_unguarded};
 
 const struct rguard__heap *rguard_heap_interface(void)
 {
@@ -56,17 +67,79 @@ const struct rguard__heap *rguard_heap_interface(void)
 static int attach(rguard__heap_fatal fatal)
 {
     RGUARD__STORE(rguard__heap_on_fatal, fatal);
-    if (fatal == NULL) {
-        rguard__heap_mitigate(0, 0);
+    if (fatal != NULL) {
+        rguard__sample_widen();
+        return rguard__sweep_start();
     }
-    return fatal != NULL ? rguard__sweep_start() : 0;
+    rguard__heap_mitigate(0, 0);
+    RGUARD__STORE(rguard__heap_stamp, NULL);
+    RGUARD__STORE(rguard__heap_settings.stops, is_told_to_stop);
+    return 0;
 }
 
-static void read_stats(struct rguard__heap_stats *out)
+static void configure(const struct rguard__heap_user *user)
+{
+    RGUARD__STORE(rguard__heap_stamp, user->stamp);
+    if (user->stops) {
+        RGUARD__STORE(rguard__heap_settings.stops, true);
+    }
+    if (user->has_arenas) {
+        RGUARD__STORE(rguard__heap_settings.has_arenas, true);
+    }
+}
+
+void rguard__heap_read_stats(struct rguard__heap_stats *out)
 {
     *out = (struct rguard__heap_stats){.bytes = rguard__slabs_bytes()};
     rguard__guarded_stats(out);
     rguard__sweep_stats(out);
+}
+
+/* ---- memory that is not the heap's ----------------------------------------------------------- */
+
+/* Returns the number @field, from 0, in the file at @path, or @otherwise if there is none. */
+static size_t read_number(const char *path, unsigned field, size_t otherwise)
+{
+    char text[128] = "", *at = text;
+    size_t n = 0;
+    const int fd = open(path, O_RDONLY | O_CLOEXEC);
+    if (fd >= 0) {
+        (void)!read(fd, text, sizeof text - 1);
+        close(fd);
+    }
+    for (unsigned i = 0; i <= field; i++) {
+        n = strtoul(at, &at, 10);
+    }
+    return n != 0 ? n : otherwise;
+}
+
+/* The second and third number in statm are the resident pages, and those of them that are shared or
+ * belong to files. The heap's bookkeeping takes up to half as much as its slabs. */
+uint64_t rguard__heap_unguarded(void)
+{
+    struct rguard__heap_stats before, after;
+    if (RGUARD__LOAD(rguard__heap_settings.has_arenas)) {
+        return 0;
+    }
+    rguard__heap_read_stats(&before);
+    const uint64_t resident = read_number("/proc/self/statm", 1, 0) * rguard__page;
+    const uint64_t shared = read_number("/proc/self/statm", 2, 0) * rguard__page;
+    rguard__heap_read_stats(&after);
+    const uint64_t own = before.bytes > after.bytes ? before.bytes : after.bytes;
+    const uint64_t outside = resident > shared + own ? resident - shared - own : 0;
+    return outside >= UNGUARDED_BYTES + 2 * own ? outside : 0;
+}
+
+void rguard__heap_warn_if_unguarded(void)
+{
+    static bool warned;
+    char line[256];
+    const uint64_t outside = RGUARD__LOAD(warned) ? 0 : rguard__heap_unguarded();
+    if (outside != 0 && !__atomic_exchange_n(&warned, true, __ATOMIC_RELAXED)) {
+        snprintf(line, sizeof line, "raftguard: the guarded heap warns: " RGUARD__UNGUARDED "\n",
+                 outside >> 20);
+        rguard__output((const char *[]){line}, 1, false);
+    }
 }
 
 /* ---- fork ------------------------------------------------------------------------------------ */
@@ -114,6 +187,10 @@ static void in_child(void)
     after_fork(true);
     rguard__heap_on_fatal = NULL;
     rguard__thread.tid = 0;
+    rguard__survived_forked();
+    if (serves) {
+        rguard__heap_catch_faults();
+    }
 }
 
 /* pthread_atfork() calls this function of the C library. The handlers that were registered first
@@ -152,19 +229,6 @@ bool rguard__heap_init(void)
 
 /* ---- RGUARD_HEAP ----------------------------------------------------------------------------- */
 
-/* Returns the number in the file at @path, or @otherwise if there is none. */
-static size_t read_number(const char *path, size_t otherwise)
-{
-    char text[32] = "";
-    const int fd = open(path, O_RDONLY | O_CLOEXEC);
-    if (fd >= 0) {
-        (void)!read(fd, text, sizeof text - 1);
-        close(fd);
-    }
-    const size_t n = strtoul(text, NULL, 10);
-    return n != 0 ? n : otherwise;
-}
-
 /* A small block with a guard takes a page. Those may have a quarter of the memory that the process
  * can use, and hard guards two thirds of its mappings. */
 static void be_thorough(void)
@@ -172,16 +236,13 @@ static void be_thorough(void)
     struct sysinfo machine = {.mem_unit = 0};
     (void)sysinfo(&machine);
     size_t memory = machine.totalram * machine.mem_unit;
-    memory = rguard__min(memory, read_number("/sys/fs/cgroup/memory.max", memory));
+    memory = rguard__min(memory, read_number("/sys/fs/cgroup/memory.max", 0, memory));
     memory =
-        rguard__min(memory, read_number("/sys/fs/cgroup/memory/memory.limit_in_bytes", memory));
+        rguard__min(memory, read_number("/sys/fs/cgroup/memory/memory.limit_in_bytes", 0, memory));
     memory = rguard__min(memory, rguard__guarded_region.reserved);
-    rguard__heap_settings.small_guarded = memory / 4 / rguard__page;
-    rguard__heap_settings.hard_guards = read_number("/proc/sys/vm/max_map_count", 65530) / 3;
+    rguard__heap_settings.most_sampled = memory / 4 / rguard__page;
+    rguard__heap_settings.hard_guards = read_number("/proc/sys/vm/max_map_count", 0, 65530) / 3;
     rguard__heap_settings.thorough = interface.thorough = true;
-    if (rguard__cache != NULL) {
-        rguard__cache_draw_sample(rguard__cache);
-    }
 }
 
 /* A mistyped word ends the process, which would otherwise run with fewer checks than its user
@@ -197,10 +258,14 @@ static void read_settings(void)
             _exit(EX_USAGE);
         }
     }
+    rguard__heap_settings.most_sampled = MOST_SAMPLED;
     if (rguard__lists(list, "thorough")) {
         be_thorough();
     }
-    if (rguard__lists(list, "verbose")) {
+    rguard__heap_settings.stops = is_told_to_stop =
+        interface.thorough || rguard__lists(secure_getenv("RGUARD_ON_REPEAT"), "stop");
+    is_verbose = rguard__lists(list, "verbose");
+    if (is_verbose) {
         dprintf(STDERR_FILENO, "raftguard: the guarded heap serves malloc in process %d (%s)\n",
                 (int)getpid(), rguard__heap_settings.thorough ? "thorough" : "default");
     }
@@ -219,7 +284,7 @@ static void read_test_switches(void)
     rguard__heap_settings.off.sweep = RGUARD_TEST_OFF("heap_sweep");
     rguard__heap_settings.off.release = RGUARD_TEST_OFF("heap_release");
     rguard__heap_settings.off.fork = RGUARD_TEST_OFF("heap_fork");
-    rguard__heap_settings.off.zeroes = RGUARD_TEST_OFF("heap_zeroes");
+    rguard__heap_settings.off.sample = RGUARD_TEST_OFF("heap_sample");
     rguard__heap_settings.off.holds = RGUARD_TEST_OFF("heap_holds");
     rguard__heap_settings.off.holds_engine = RGUARD_TEST_OFF("heap_holds_engine");
 }
@@ -232,19 +297,6 @@ RGUARD_API const char *__asan_default_options(void);
 __attribute__((weak)) const char *__asan_default_options(void)
 {
     return "verify_asan_link_order=0";
-}
-
-/* Returns true if the process's malloc() is this heap's. The pointers keep the compiler and the
- * linker from assuming so. */
-static bool is_first(void)
-{
-    void *(*volatile allocate)(size_t) = malloc;
-    void (*volatile release)(void *) = free;
-    void *p = allocate(1);
-    const bool ours = rguard__region_has(&rguard__slab_region, p) ||
-                      rguard__region_has(&rguard__guarded_region, p);
-    release(p);
-    return ours;
 }
 
 /* Returns true if @text begins with @prefix. */
@@ -295,7 +347,7 @@ static void leave_preload(void)
 __attribute__((constructor(102))) static void start(void)
 {
     const bool sanitized = __sanitizer_get_allocated_size != NULL;
-    if (!is_first()) {
+    if (!rguard__heap_is_first()) {
         dprintf(
             STDERR_FILENO, "raftguard: the guarded heap steps aside for %s\n",
             sanitized ? "the sanitizer" : "another malloc, which comes first: nothing is guarded");
@@ -307,13 +359,20 @@ __attribute__((constructor(102))) static void start(void)
     }
     serves = true;
     read_test_switches();
-    read_settings();
+    for (enum rguard__next which = 0; which < RGUARD__NEXT_FUNCTIONS; which++) {
+        (void)rguard__next_of(which); /* A signal handler could not look it up. */
+    }
     rguard__heap_catch_faults();
+    read_settings();
 }
 
 /* Without a replica nothing sweeps the heap, so a thorough one is verified at the end. */
 __attribute__((destructor)) static void finish(void)
 {
+    rguard__survived_print();
+    if (is_verbose) {
+        rguard__heap_warn_if_unguarded();
+    }
     if (rguard__heap_settings.thorough) {
         rguard__heap_check_all();
     }

@@ -1,40 +1,77 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The malloc family, and C++'s new and delete.
  *
- *     malloc()   takes the oldest slot of the thread's queue, and verifies that all of it holds the
- *                pattern. Then it writes the slot's tag, and nothing else.
- *     free()     verifies the tag and the pattern on both sides of the block, fills the block with
- *                the pattern, and appends the slot to the queue.
+ *     malloc()   takes the oldest slot of the thread's queue, and verifies its checksum. Then it
+ *                zeroes the block, and writes the pattern after it and the slot's tag.
+ *     free()     verifies the tag and the pattern on both sides of the block, puts the checksum of
+ *                the slot into its tag, and appends the slot to the queue.
  *
- * Invariant: a tag says "live" for as long as its slot may hold anything but the pattern. Another
- * thread's check relies on that order. */
+ * Invariant: while a slot is being written, its tag says that a live block fills it, and the gap at
+ * its end is never anything but the pattern. Another thread's check relies on both. */
 #include "guard/heap/heap.h"
 
-#include <dlfcn.h>
 #include <errno.h>
 #include <malloc.h>
 #include <stdlib.h>
 #include <unistd.h>
 
-/* No slot is aligned to more than this. */
-#define SLOT_ALIGN_MAX 4096u
-
 /* ---- allocating ------------------------------------------------------------------------------ */
+
+/* Writes the pattern after the block of @len bytes at @start, in a slot of @size bytes. */
+RGUARD__HOT void write_pattern(uint8_t *start, size_t len, size_t size)
+{
+    static const uint64_t word = RGUARD__PATTERN_WORD;
+    if (RGUARD__UNLIKELY(size - len > 32)) {
+        rguard__pattern_fill(start + len, start + rguard__pattern_end(len, size));
+        return;
+    }
+    __builtin_memcpy(start + len, &word, sizeof word);
+    __builtin_memcpy(start + rguard__min(len + 8, size - RGUARD__GAP), &word, sizeof word);
+    __builtin_memcpy(start + rguard__min(len + 16, size - RGUARD__GAP), &word, sizeof word);
+}
+
+/* Zeroes the slot of @size bytes at @start, all but its gap. */
+RGUARD__HOT void zero_slot(uint8_t *start, size_t size)
+{
+    if (size > RGUARD__INLINE_BYTES) {
+        size < 2 * rguard__page ? (void)rguard__libc_set(start, 0, size - RGUARD__GAP, SIZE_MAX)
+                                : rguard__wipe(start, start + size - RGUARD__GAP);
+        return;
+    }
+    for (size_t i = RGUARD__ALIGN; i < size; i += RGUARD__ALIGN) {
+        *(volatile rguard__vector *)(void *)(start + i - RGUARD__ALIGN) = (rguard__vector){0, 0};
+    }
+    __builtin_memset(start + size - RGUARD__ALIGN, 0, RGUARD__ALIGN - RGUARD__GAP);
+}
+
+/* Tells other threads' checks that the slot with this @tag is being written. */
+RGUARD__HOT void begin_writing(uint64_t *tag, uint64_t live)
+{
+    RGUARD__STORE(*tag, (live & ~RGUARD__TAG_SLACK) | RGUARD__GAP);
+    __atomic_thread_fence(__ATOMIC_RELEASE);
+}
 
 /* Gives a slot to a block of @len bytes. */
 RGUARD__HOT void *occupy(struct rguard__heap_slot slot, uint32_t class_, size_t len,
                          uintptr_t caller)
 {
     const uint32_t size = rguard__size_classes[class_].size;
-    if (RGUARD__UNLIKELY(!rguard__slot_is_blank(slot.start, size)) && !RGUARD__HEAP_OFF(reuse)) {
-        if ((*slot.tag & RGUARD__TAG_LIVE) != 0) {
-            rguard__heap_bad_free(slot.start, "free", caller); /* Two threads freed it at once. */
-        }
-        rguard__slab_verify(slot.start, slot.start + size, caller);
+    const uint64_t old = *slot.tag;
+    if (RGUARD__UNLIKELY((old & RGUARD__TAG_LIVE) != 0) && !RGUARD__HEAP_OFF(frees)) {
+        rguard__heap_bad_free(slot.start, "free", caller); /* Two threads freed it at once. */
     }
-    RGUARD__STORE(*slot.tag, rguard__site_of(caller) << RGUARD__TAG_SITE_SHIFT | RGUARD__TAG_LIVE |
-                                 (size - (uint32_t)len));
-    __atomic_thread_fence(__ATOMIC_RELEASE);
+    const bool intact = rguard__free_slot_intact(slot.start, size, old);
+    if (RGUARD__UNLIKELY(!intact) && !RGUARD__HEAP_OFF(reuse)) {
+        rguard__slab_verify_by_chance(slot.start, slot.start + size, caller);
+    }
+    const uint64_t tag = (uint64_t)rguard__site_of(caller) << RGUARD__TAG_SITE_SHIFT |
+                         RGUARD__TAG_LIVE | (size - len);
+    begin_writing(slot.tag, tag);
+    if (old != 0 || !intact) {
+        zero_slot(slot.start, size);
+    }
+    write_pattern(slot.start, len, size);
+    RGUARD__STORE(*slot.tag, tag);
     return slot.start;
 }
 
@@ -45,38 +82,81 @@ RGUARD__HOT void *from_cache(struct rguard__cache *c, uint32_t class_, size_t le
         errno = ENOMEM;
         return NULL;
     }
-    const struct rguard__heap_slot slot = c->slots[class_][q->head++ % RGUARD__QUEUE_SLOTS];
+    const struct rguard__heap_slot slot = *rguard__queued(c, q, q->head++);
+    c->bytes -= rguard__size_classes[class_].size;
+    void *p = occupy(slot, class_, len, caller);
     rguard__cache_note(c, slot);
-    return occupy(slot, class_, len, caller);
+    return p;
 }
 
-/* Serves what is not a small block from an existing cache: a thread's first and last allocations,
- * large and aligned blocks, and those that are sampled for a guard page. */
-__attribute__((noinline)) static void *allocate_slowly(size_t len, size_t align, uintptr_t caller)
+/* Returns the place of the calling context of a block of @len bytes, whose caller has the frame
+ * @f. */
+RGUARD__HOT uint32_t context_of(const struct rguard__cache *c, struct rguard__frame f, size_t len,
+                                uintptr_t caller)
+{
+    const uintptr_t limit = rguard__stack_limit(f.sp, c->stack_top);
+    uint64_t hash = caller + ((uint64_t)__builtin_clzl(len | 31) << 48);
+    for (int i = 0; i < RGUARD__CONTEXT_CALLS && rguard__frame_up(&f, limit); i++) {
+        hash = (hash << 13 | hash >> 51) + f.pc;
+    }
+    hash = (hash ^ hash >> 32) * UINT64_C(0x9e3779b97f4a7c15);
+    const uint32_t place = rguard__context_place(hash);
+    return RGUARD__LIKELY(RGUARD__LOAD(rguard__contexts[place].check) ==
+                          rguard__context_check(hash))
+               ? place
+               : rguard__context_add(hash);
+}
+
+/* Returns the number that was drawn last for the sample: see struct rguard__context. */
+RGUARD__HOT uint32_t drawn(const struct rguard__cache *c)
+{
+    return RGUARD__FIRST_BLOCKS +
+           (uint32_t)((c->random >> 32) * (256 - RGUARD__FIRST_BLOCKS) >> 32);
+}
+
+/* Returns the calling context of a block if chance picks the block for the sample, and else 0. */
+RGUARD__HOT uint32_t draw(struct rguard__cache *c, struct rguard__frame f, size_t len,
+                          uintptr_t caller)
+{
+    const uint32_t context = context_of(c, f, len, caller);
+    c->random = c->random * UINT64_C(6364136223846793005) + 1;
+    return drawn(c) >= RGUARD__LOAD(rguard__contexts[context].rarity) ? context : 0;
+}
+
+/* Returns the size class for a block, or 0 if it needs a span. A program may take away the access to
+ * a block of whole pages, which a check of its slab would fault on. */
+static uint32_t class_for_aligned(size_t len, size_t align)
+{
+    const bool has_own_pages = align >= rguard__page && len >= rguard__page;
+    uint32_t i =
+        len > RGUARD__SMALL_MAX || has_own_pages ? RGUARD__CLASSES : rguard__class_for(len);
+    while (i < RGUARD__CLASSES &&
+           ((rguard__size_classes[i].size | rguard__size_classes[i].first) & (align - 1)) != 0) {
+        i++;
+    }
+    return i < RGUARD__CLASSES ? i : 0;
+}
+
+/* Serves a large or aligned block, one that is picked for the sample by its @context, or one for a
+ * thread that is ending, and so has no cache @c. */
+__attribute__((noinline)) static void *place(struct rguard__cache *c, size_t len, size_t align,
+                                             uint32_t context, bool grows, uintptr_t caller)
 {
     const int saved_errno = errno;
-    if (!rguard__heap_init()) {
-        errno = ENOMEM;
-        return NULL;
-    }
-    struct rguard__cache *c = rguard__cache_open();
-    /* A program may take away the access to a block of whole pages, which a check of its slab would
-     * fault on. */
-    const bool has_own_pages = align >= rguard__page && len >= rguard__page;
-    const bool fits_a_slot = len <= RGUARD__SMALL_MAX && align <= SLOT_ALIGN_MAX && !has_own_pages;
-    uint32_t class_ = fits_a_slot ? rguard__class_for(len) : 0;
-    while (rguard__size_classes[class_].size % align != 0) {
-        class_++; /* The largest class is a multiple of every such alignment. */
-    }
-    const bool sampled = c != NULL && (c->countdown == 0 || rguard__heap_settings.thorough);
-    if (sampled) {
-        rguard__cache_draw_sample(c);
-    }
+    const uint32_t class_ = class_for_aligned(len, align);
+    struct rguard__span *span = NULL;
     struct rguard__heap_slot slot;
-    void *p =
-        class_ == 0 || sampled ? rguard__guarded_alloc(len, align, class_ != 0, caller) : NULL;
-    if (p != NULL) {
-        rguard__cache_note(c, (struct rguard__heap_slot){.start = p});
+    void *p = NULL;
+    if (context != 0 && len < RGUARD__PROTECTED_BYTES && rguard__sample_begin(context, drawn(c)) &&
+        (span = rguard__guarded_alloc(len, align, context, grows, caller)) == NULL) {
+        rguard__sample_end(context);
+    }
+    if (span == NULL && class_ == 0) {
+        span = rguard__guarded_alloc(len, align, 0, grows, caller);
+    }
+    if (span != NULL) {
+        p = span->start;
+        rguard__cache_note(c, (struct rguard__heap_slot){p, &span->tag});
     } else if (class_ != 0 && c != NULL) {
         p = from_cache(c, class_, len, caller);
     } else if (class_ != 0 && rguard__slabs_take(class_, &slot, 1) == 1) {
@@ -86,19 +166,37 @@ __attribute__((noinline)) static void *allocate_slowly(size_t len, size_t align,
     return p;
 }
 
-RGUARD__HOT void *allocate_plainly(size_t len, uintptr_t caller)
+/* Serves any block, also a thread's first. The program's call has the frame @f. */
+__attribute__((noinline)) static void *allocate_slowly(size_t len, size_t align, bool grows,
+                                                       struct rguard__frame f, uintptr_t caller)
+{
+    const int saved_errno = errno;
+    if (rguard__cache == NULL && !rguard__heap_init()) {
+        errno = ENOMEM;
+        return NULL;
+    }
+    struct rguard__cache *c = rguard__cache_open();
+    errno = saved_errno;
+    return place(c, len, align, c != NULL ? draw(c, f, len, caller) : 0, grows, caller);
+}
+
+/* A large block that realloc() moves is likely to go on growing. */
+RGUARD__HOT void *allocate_plainly(size_t len, bool grows, uintptr_t caller)
 {
     struct rguard__cache *c = rguard__cache;
-    if (RGUARD__UNLIKELY(c == NULL || len > RGUARD__SMALL_MAX || --c->countdown == 0)) {
-        return allocate_slowly(len, RGUARD__ALIGN, caller);
+    if (RGUARD__UNLIKELY(c == NULL || len > RGUARD__SMALL_MAX)) {
+        return allocate_slowly(len, RGUARD__ALIGN, grows, RGUARD__CALLERS_FRAME, caller);
+    }
+    const uint32_t context = draw(c, RGUARD__CALLERS_FRAME, len, caller);
+    if (RGUARD__UNLIKELY(context != 0)) {
+        return place(c, len, RGUARD__ALIGN, context, false, caller);
     }
     return from_cache(c, rguard__class_for(len), len, caller);
 }
 
 void *rguard__block_alloc(size_t len, size_t align, uintptr_t caller)
 {
-    return align <= RGUARD__ALIGN ? allocate_plainly(len, caller)
-                                  : allocate_slowly(len, align, caller);
+    return allocate_slowly(len, align, false, RGUARD__CALLERS_FRAME, caller);
 }
 
 RGUARD__HOT bool mitigates(void)
@@ -106,10 +204,16 @@ RGUARD__HOT bool mitigates(void)
     return RGUARD__UNLIKELY(__atomic_load_n(&rguard__heap_mitigates, __ATOMIC_RELAXED));
 }
 
+/* Returns true if a block from @caller is to get a mitigation. */
+RGUARD__HOT bool is_mitigated(uintptr_t caller)
+{
+    return mitigates() && rguard__flags_for(caller) != 0;
+}
+
 RGUARD__HOT void *allocate(size_t len, uintptr_t caller)
 {
-    return mitigates() ? rguard__mitigated_alloc(len, RGUARD__ALIGN, caller)
-                       : allocate_plainly(len, caller);
+    return is_mitigated(caller) ? rguard__mitigated_alloc(len, RGUARD__ALIGN, caller)
+                                : allocate_plainly(len, false, caller);
 }
 
 RGUARD_API void *malloc(size_t len)
@@ -120,19 +224,19 @@ RGUARD_API void *malloc(size_t len)
 RGUARD_API void *calloc(size_t n, size_t each)
 {
     size_t len;
-    void *p = allocate(__builtin_mul_overflow(n, each, &len) ? SIZE_MAX : len, RGUARD__CALLER);
-    return rguard__region_has(&rguard__slab_region, p) ? rguard__libc_set(p, 0, len, SIZE_MAX) : p;
+    return allocate(__builtin_mul_overflow(n, each, &len) ? SIZE_MAX : len, RGUARD__CALLER);
 }
 
 /* As in glibc, an alignment that is no power of two is rounded up to one. */
-static void *allocate_aligned(size_t len, size_t align, uintptr_t caller)
+RGUARD__HOT void *allocate_aligned(size_t len, size_t align, uintptr_t caller)
 {
     if (align > SIZE_MAX / 2 + 1) {
         errno = EINVAL;
         return NULL;
     }
     align = align <= RGUARD__ALIGN ? RGUARD__ALIGN : (size_t)1 << (64 - __builtin_clzl(align - 1));
-    return (mitigates() ? rguard__mitigated_alloc : rguard__block_alloc)(len, align, caller);
+    return is_mitigated(caller) ? rguard__mitigated_alloc(len, align, caller)
+                                : allocate_slowly(len, align, false, RGUARD__CALLERS_FRAME, caller);
 }
 
 RGUARD_API void *memalign(size_t align, size_t len)
@@ -193,19 +297,6 @@ RGUARD__HOT void verify_edges(const uint8_t *start, size_t len, uint32_t class_,
     }
 }
 
-/* Fills the block of @len bytes at @start with the pattern. */
-RGUARD__HOT void erase(uint8_t *start, size_t len)
-{
-    if (len > RGUARD__INLINE_BYTES) {
-        rguard__pattern_fill(start, start + len);
-        return;
-    }
-    for (size_t i = 0; i < len; i += sizeof(rguard__vector)) {
-        *(volatile rguard__vector *)(void *)(start + i) =
-            (rguard__vector){RGUARD__PATTERN_WORD, RGUARD__PATTERN_WORD};
-    }
-}
-
 /* Only a thorough heap insists on the right family, because mixing them does no harm here. */
 __attribute__((noinline)) static void release_guarded(void *p, const char *what, uintptr_t caller)
 {
@@ -243,10 +334,12 @@ RGUARD__HOT void release_plainly(void *p, const char *what, uintptr_t caller)
     /* The block and its tag may both be out of the cache, and this fetches them side by side. */
     __builtin_prefetch((char *)p - RGUARD__GAP, 1);
     __builtin_prefetch((char *)p + 64, 1);
-    const uint32_t class_ = live_slot(p, &slot, what, caller), tag = *slot.tag;
+    const uint32_t class_ = live_slot(p, &slot, what, caller);
+    const uint64_t tag = (uint32_t)*slot.tag;
     verify_edges(p, rguard__tag_len(tag, class_), class_, caller);
-    erase(p, rguard__tag_len(tag, class_));
-    RGUARD__STORE(*slot.tag, tag ^ (RGUARD__TAG_LIVE | RGUARD__TAG_FREED));
+    RGUARD__STORE(*slot.tag, (tag & ~RGUARD__TAG_LIVE) | RGUARD__TAG_FREED |
+                                 (uint64_t)rguard__site_of(caller) << RGUARD__TAG_FREER_SHIFT |
+                                 rguard__checksum(p, rguard__size_classes[class_].size));
     struct rguard__cache *c = rguard__cache;
     if (RGUARD__UNLIKELY(c == NULL)) {
         release_slowly(class_, slot);
@@ -286,7 +379,8 @@ RGUARD_API void free(void *p)
 RGUARD_API int malloc_trim(size_t pad)
 {
     (void)pad;
-    return rguard__slabs_trim();
+    const bool any = rguard__guarded_trim();
+    return rguard__slabs_trim() || any;
 }
 
 /* ---- resizing -------------------------------------------------------------------------------- */
@@ -308,12 +402,14 @@ static bool resize_in_place(uint8_t *p, size_t len, size_t *old_len, uintptr_t c
         return false;
     }
     verify_edges(p, *old_len, class_, caller);
-    if (len < *old_len) {
-        rguard__pattern_fill(p + len, p + *old_len);
+    const uint32_t size = rguard__size_classes[class_].size;
+    const uint64_t tag = (*slot.tag & ~RGUARD__TAG_SLACK) | (size - len);
+    begin_writing(slot.tag, tag);
+    if (len > *old_len) {
+        rguard__libc_set(p + *old_len, 0, len - *old_len, SIZE_MAX);
     }
-    RGUARD__STORE(*slot.tag, (*slot.tag & ~RGUARD__TAG_SLACK) |
-                                 (rguard__size_classes[class_].size - (uint32_t)len));
-    __atomic_thread_fence(__ATOMIC_RELEASE);
+    write_pattern(p, len, size);
+    RGUARD__STORE(*slot.tag, tag);
     return true;
 }
 
@@ -325,13 +421,18 @@ RGUARD_API void *realloc(void *p, size_t len)
     const uintptr_t caller = RGUARD__CALLER;
     size_t old_len = 0;
     const uint8_t flags = mitigates() ? rguard__mitigated_len(p, &old_len) : 0;
-    const bool moves = mitigates() && rguard__flags_for(caller) != 0;
+    const bool moves = is_mitigated(caller);
     if (p != NULL && len > 0 && flags == 0 &&
         resize_in_place(p, moves ? SIZE_MAX : len, &old_len, caller)) {
         rguard__cache_note(rguard__cache, (struct rguard__heap_slot){.start = p});
         return p;
     }
-    void *moved = p == NULL || len > 0 ? allocate(len, rguard__with_flags(caller, flags)) : NULL;
+    void *moved = NULL;
+    if (p == NULL || len > 0) {
+        moved = moves || flags != 0
+                    ? rguard__mitigated_alloc(len, RGUARD__ALIGN, rguard__with_flags(caller, flags))
+                    : allocate_plainly(len, p != NULL, caller);
+    }
     if (p != NULL && moved != NULL) {
         rguard__libc_move(moved, p, rguard__min(len, old_len + rguard__padding_behind(flags)),
                           SIZE_MAX);
@@ -342,133 +443,137 @@ RGUARD_API void *realloc(void *p, size_t len)
     return moved;
 }
 
-/* The result is the length that was asked for, because the pattern begins right after it. */
+/* The result is the length that was asked for, because the pattern begins right after it. To ask
+ * for that of a freed block is a bad read. */
 RGUARD_API size_t malloc_usable_size(void *p)
 {
-    struct rguard__heap_slot slot;
     size_t len;
-    if (mitigates() && rguard__mitigated_len(p, &len) != 0) {
-        return len;
+    if (p == NULL || (mitigates() && rguard__mitigated_len(p, &len) != 0)) {
+        return p != NULL ? len : 0;
     }
-    if (RGUARD__UNLIKELY(!rguard__region_has(&rguard__slab_region, p))) {
-        return p != NULL ? rguard__guarded_block(p, "malloc_usable_size", RGUARD__CALLER)->len : 0;
+    struct rguard__heap_slot slot;
+    const uint32_t class_ =
+        rguard__region_has(&rguard__slab_region, p) ? rguard__slot_at(p, &slot) : 0;
+    const struct rguard__span *s =
+        rguard__region_has(&rguard__guarded_region, p) ? rguard__span_at(p) : NULL;
+    if (class_ != 0 ? slot.start != p || *slot.tag == 0 : s == NULL || s->start != p) {
+        rguard__heap_bad_free(p, "malloc_usable_size", RGUARD__CALLER);
     }
-    const uint32_t class_ = live_slot(p, &slot, "malloc_usable_size", RGUARD__CALLER);
-    return rguard__tag_len(*slot.tag, class_);
+    len = class_ != 0 ? rguard__tag_len(*slot.tag, class_) : s->len;
+    if (RGUARD__UNLIKELY(((class_ != 0 ? *slot.tag : s->tag) & RGUARD__TAG_LIVE) == 0)) {
+        (void)rguard__heap_bad_read(p, 1, "malloc_usable_size", RGUARD__CALLER);
+    }
+    return len;
 }
 
 /* ---- C++ ------------------------------------------------------------------------------------- */
 
 /* These are the operators under their mangled names. The C++ library builds the aligned and nothrow
  * forms on them and on aligned_alloc(). */
-#define OPERATOR RGUARD_API __attribute__((weak))
-OPERATOR void *operator_new(size_t len) __asm__("_Znwm");
-OPERATOR void *operator_new_array(size_t len) __asm__("_Znam");
-OPERATOR void operator_delete(void *p) __asm__("_ZdlPv");
-OPERATOR void operator_delete_array(void *p) __asm__("_ZdaPv");
-OPERATOR void operator_delete_sized(void *p, size_t len) __asm__("_ZdlPvm");
-OPERATOR void operator_delete_array_sized(void *p, size_t len) __asm__("_ZdaPvm");
+RGUARD__WRAPPER void *operator_new(size_t len) __asm__("_Znwm");
+RGUARD__WRAPPER void *operator_new_array(size_t len) __asm__("_Znam");
+RGUARD__WRAPPER void operator_delete(void *p) __asm__("_ZdlPv");
+RGUARD__WRAPPER void operator_delete_array(void *p) __asm__("_ZdaPv");
+RGUARD__WRAPPER void operator_delete_sized(void *p, size_t len) __asm__("_ZdlPvm");
+RGUARD__WRAPPER void operator_delete_array_sized(void *p, size_t len) __asm__("_ZdaPvm");
 
-/* A program may replace some of the operators, and the standard lets the others call those. So the
- * operators here do without each other only if the process uses all of them. */
 static void *own_new(size_t len) __attribute__((alias("_Znwm")));
 static void *own_new_array(size_t len) __attribute__((alias("_Znam")));
 static void own_delete(void *p) __attribute__((alias("_ZdlPv")));
 static void own_delete_array(void *p) __attribute__((alias("_ZdaPv")));
 
-static bool find_replacements(void)
+enum operators {
+    UNKNOWN,
+    /* The process uses all the operators here, so each knows the family of its blocks. */
+    OWN,
+    /* The program has replaced some. The standard lets the others call those, and those may call
+     * malloc() or free(), so all blocks count as that family. */
+    MIXED,
+    /* Another malloc() serves the process, as it does if dlopen() has loaded the heap. */
+    FOREIGN
+};
+
+/* The volatile pointers keep the compiler and the linker from assuming that the functions in use are
+ * those of this file. */
+static void *(*const volatile malloc_in_use)(size_t) = malloc;
+static void (*const volatile free_in_use)(void *) = free;
+
+bool rguard__heap_is_first(void)
+{
+    void *p = malloc_in_use(1);
+    const bool ours = rguard__room_at(p) != SIZE_MAX;
+    free_in_use(p);
+    return ours;
+}
+
+static enum operators find_operators(void)
 {
     void *(*volatile new_in_use)(size_t) = operator_new;
     void *(*volatile new_array_in_use)(size_t) = operator_new_array;
     void (*volatile delete_in_use)(void *) = operator_delete;
     void (*volatile delete_array_in_use)(void *) = operator_delete_array;
-    return new_in_use != own_new || new_array_in_use != own_new_array ||
-           delete_in_use != own_delete || delete_array_in_use != own_delete_array;
+    if (!rguard__heap_is_first()) {
+        return FOREIGN;
+    }
+    return new_in_use == own_new && new_array_in_use == own_new_array &&
+                   delete_in_use == own_delete && delete_array_in_use == own_delete_array
+               ? OWN
+               : MIXED;
 }
 
-RGUARD__HOT bool are_replaced(void)
+RGUARD__HOT enum operators operators(void)
 {
-    static int known; /* This is 0 at first, then 1 for no and 2 for yes. */
-    if (RGUARD__UNLIKELY(RGUARD__LOAD(known) == 0)) {
-        RGUARD__STORE(known, 1 + find_replacements());
+    static enum operators known;
+    if (RGUARD__UNLIKELY(RGUARD__LOAD(known) == UNKNOWN)) {
+        RGUARD__STORE(known, find_operators());
     }
-    return RGUARD__UNLIKELY(RGUARD__LOAD(known) == 2);
+    return RGUARD__LOAD(known);
 }
 
-/* Leaves a failed allocation to the C++ library, which calls the new handler and throws. Its own
- * operator takes the block from malloc(). */
-__attribute__((noinline)) static void *new_failed(size_t len, uintptr_t caller)
+/* Tries until there is a block, or the new handler or rguard__new_failed() has thrown. */
+RGUARD__HOT void *allocate_or_throw(size_t len, uintptr_t caller)
 {
-    Dl_info object;
-    void *next = dlsym(RTLD_NEXT, "_Znwm");
-    if (next == NULL && dladdr((void *)(caller & RGUARD__ADDRESS), &object) != 0) {
-        next = dlsym(dlopen(object.dli_fname, RTLD_LAZY | RTLD_NOLOAD), "_Znwm");
-    }
-    if (next == NULL || (uintptr_t)next == (uintptr_t)own_new) {
-        abort();
-    }
-    void *p = ((void *(*)(size_t))(uintptr_t)next)(len);
-    if (rguard__region_has(&rguard__guarded_region, p)) {
-        uint64_t *site = &rguard__span_at(p)->allocated[0];
-        *site = rguard__with_flags(caller, rguard__flags_of(*site));
+    void *p;
+    while (RGUARD__UNLIKELY(
+        (p = operators() != FOREIGN ? allocate(len, caller) : malloc_in_use(len)) == NULL)) {
+        rguard__new_failed(caller & RGUARD__ADDRESS);
     }
     return p;
 }
 
-/* Returns @caller with its @family. If the program has replaced an operator, that may call malloc()
- * or free(), so all count as that family. */
-RGUARD__HOT uintptr_t of_family(uintptr_t caller, uintptr_t family)
-{
-    return are_replaced() ? caller : caller | family;
-}
-
 void *operator_new(size_t len)
 {
-    const uintptr_t caller = of_family(RGUARD__CALLER, RGUARD__BY_NEW);
-    void *p = allocate(len, caller);
-    return RGUARD__LIKELY(p != NULL) ? p : new_failed(len, caller);
+    return allocate_or_throw(len, RGUARD__CALLER | (operators() == OWN ? RGUARD__BY_NEW : 0));
 }
 
 void *operator_new_array(size_t len)
 {
-    if (are_replaced()) {
-        return operator_new(len);
-    }
-    const uintptr_t caller = RGUARD__CALLER | RGUARD__BY_NEW_ARRAY;
-    void *p = allocate(len, caller);
-    return RGUARD__LIKELY(p != NULL) ? p : new_failed(len, caller);
+    return operators() == OWN ? allocate_or_throw(len, RGUARD__CALLER | RGUARD__BY_NEW_ARRAY)
+                              : operator_new(len);
 }
 
 void operator_delete(void *p)
 {
-    release(p, "delete", of_family(RGUARD__CALLER, RGUARD__BY_NEW));
+    operators() != FOREIGN
+        ? release(p, "delete", RGUARD__CALLER | (operators() == OWN ? RGUARD__BY_NEW : 0))
+        : free_in_use(p);
 }
 
 void operator_delete_array(void *p)
 {
-    if (are_replaced()) {
-        operator_delete(p);
-    } else {
-        release(p, "delete[]", RGUARD__CALLER | RGUARD__BY_NEW_ARRAY);
-    }
+    operators() == OWN ? release(p, "delete[]", RGUARD__CALLER | RGUARD__BY_NEW_ARRAY)
+                       : operator_delete(p);
 }
 
 void operator_delete_sized(void *p, size_t len)
 {
     (void)len;
-    if (are_replaced()) {
-        operator_delete(p);
-    } else {
-        release(p, "delete", RGUARD__CALLER | RGUARD__BY_NEW);
-    }
+    operators() == OWN ? release(p, "delete", RGUARD__CALLER | RGUARD__BY_NEW) : operator_delete(p);
 }
 
 void operator_delete_array_sized(void *p, size_t len)
 {
     (void)len;
-    if (are_replaced()) {
-        operator_delete_array(p);
-    } else {
-        release(p, "delete[]", RGUARD__CALLER | RGUARD__BY_NEW_ARRAY);
-    }
+    operators() == OWN ? release(p, "delete[]", RGUARD__CALLER | RGUARD__BY_NEW_ARRAY)
+                       : operator_delete_array(p);
 }

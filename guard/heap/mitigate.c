@@ -4,13 +4,11 @@
  * the guard pages and the sweep treat it like any other.
  *
  * A block's padding is recorded in spare bits of its caller, which its site or its span keeps
- * anyway. Whether it is held, and whether it has been counted, is in its tag or span.
+ * anyway. Whether it is held, and whether it has been counted, is in its tag.
  *
  * Invariant: those two marks, the queue and the counters change only under the lock, and a block is
  * marked as counted before it is freed. So whoever holds the lock may read an uncounted block. */
 #include "guard/heap/heap.h"
-
-#include "guard/support/hash.h"
 
 /* The padding of all blocks takes at most this many bytes. Further blocks get none. */
 #define MOST_PADDING ((size_t)1 << 30)
@@ -18,15 +16,14 @@
 #define NEWEST 2u
 #define QUEUE  (RGUARD__HOLD_BLOCKS + 1)
 
-/* This describes a live block, with its padding. It has either a tag or a span. */
+/* This describes a live block, with its padding. */
 struct block
 {
     uint8_t *start;
     size_t len;
     uintptr_t caller;
     uint8_t flags;
-    uint32_t *tag;
-    struct rguard__span *span;
+    uint64_t *tag;
 };
 
 bool rguard__heap_mitigates;
@@ -75,26 +72,22 @@ void rguard__mitigated_lock_all(bool take)
 /* Finds the live block that contains @p. Returns false if there is none, or it has no mitigation. */
 static bool find(const void *p, struct block *b)
 {
-    struct rguard__heap_slot slot;
-    *b = (struct block){.flags = 0};
-    if (rguard__region_has(&rguard__slab_region, p)) {
-        const uint32_t class_ = rguard__slot_at(p, &slot), tag = RGUARD__LOAD(*slot.tag);
-        if (class_ != 0 && (tag & RGUARD__TAG_LIVE) != 0) {
-            *b = (struct block){
-                .start = slot.start,
-                .len = rguard__tag_len(tag, class_),
-                .caller = rguard__sites[tag >> RGUARD__TAG_SITE_SHIFT],
-                .flags = (uint8_t)(((tag & RGUARD__TAG_FREED) != 0 ? RGUARD__IS_HELD : 0) |
-                                   ((tag & RGUARD__TAG_COUNTED) != 0 ? RGUARD__IS_COUNTED : 0)),
-                .tag = slot.tag};
-        }
-    } else if (rguard__region_has(&rguard__guarded_region, p)) {
-        struct rguard__span *s = rguard__span_at(p);
-        if (s != NULL && RGUARD__LOAD(s->live)) {
-            *b = (struct block){s->start, s->len, s->allocated[0], s->marks, NULL, s};
-        }
+    struct rguard__heap_slot slot = {NULL, NULL};
+    struct rguard__span *s =
+        rguard__region_has(&rguard__guarded_region, p) ? rguard__span_at(p) : NULL;
+    const uint32_t class_ =
+        rguard__region_has(&rguard__slab_region, p) ? rguard__slot_at(p, &slot) : 0;
+    *b = (struct block){.tag = s != NULL ? &s->tag : slot.tag};
+    const uint64_t tag = s != NULL || class_ != 0 ? RGUARD__LOAD(*b->tag) : 0;
+    if ((tag & RGUARD__TAG_LIVE) == 0) {
+        return false;
     }
-    b->flags |= rguard__flags_of(b->caller);
+    b->start = s != NULL ? s->start : slot.start;
+    b->len = s != NULL ? s->len : rguard__tag_len(tag, class_);
+    b->caller = s != NULL ? s->allocated[0] : rguard__tag_caller(tag, RGUARD__TAG_SITE_SHIFT);
+    b->flags = (uint8_t)(rguard__flags_of(b->caller) |
+                         ((tag & RGUARD__TAG_FREED) != 0 ? RGUARD__IS_HELD : 0) |
+                         ((tag & RGUARD__TAG_COUNTED) != 0 ? RGUARD__IS_COUNTED : 0));
     return rguard__flags_of(b->caller) != 0;
 }
 
@@ -108,10 +101,6 @@ static bool find_given(const void *p, struct block *b)
 static void mark(struct block *b, unsigned marks)
 {
     b->flags = (uint8_t)((b->flags & RGUARD__MITIGATION_FLAGS) | marks);
-    if (b->span != NULL) {
-        b->span->marks = (uint8_t)marks;
-        return;
-    }
     RGUARD__STORE(*b->tag, (*b->tag & ~(RGUARD__TAG_FREED | RGUARD__TAG_COUNTED)) |
                                ((marks & RGUARD__IS_HELD) != 0 ? RGUARD__TAG_FREED : 0) |
                                ((marks & RGUARD__IS_COUNTED) != 0 ? RGUARD__TAG_COUNTED : 0));
@@ -144,9 +133,6 @@ void *rguard__mitigated_alloc(size_t len, size_t align, uintptr_t caller)
     uint8_t *start = rguard__block_alloc(total, align, rguard__with_flags(caller, flags));
     if (start == NULL) {
         return NULL;
-    }
-    if (rguard__region_has(&rguard__slab_region, start) && !RGUARD__HEAP_OFF(zeroes)) {
-        rguard__libc_set(start, 0, total, SIZE_MAX);
     }
     __atomic_add_fetch(&padding, rguard__padding(flags), __ATOMIC_RELAXED);
     return start + rguard__padding_before(flags);
@@ -184,16 +170,11 @@ static void count_padding(struct block *b)
     }
 }
 
-/* The library's CRC32C is not used, because it may need another library. */
 static uint64_t checksum(const struct block *b)
 {
-    const uint8_t *p = b->start + rguard__padding_before(b->flags);
     const size_t len = rguard__min(b->len - rguard__padding(b->flags), RGUARD__HOLD_WATCHED);
-    uint64_t sum = 0;
-    for (size_t i = 0; i + 8 <= len; i += 8) {
-        sum = rguard__hash_word(sum, rguard__word_damage(p + i));
-    }
-    return rguard__fnv1a(sum, p + len - len % 8, len % 8);
+    return rguard__checksum(b->start + rguard__padding_before(b->flags),
+                            (len + RGUARD__ALIGN - 1) & ~(size_t)(RGUARD__ALIGN - 1));
 }
 
 /* Returns the held block at @position of the queue, and counts a write to it since the last look. */

@@ -1,44 +1,87 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Compares memory with the pattern. Most of what the heap costs for blocks of a kilobyte and more is
- * spent here. */
+/* Compares memory with the pattern, sums it and zeroes it. Most of what the heap costs for blocks of
+ * a kilobyte and more is spent here. */
 #include "guard/heap/heap.h"
 
-/* On x86-64 the comparison is compiled twice, and the loader picks one for the processor. */
+/* On x86-64 the loops are compiled twice, and the loader picks one for the processor. */
 #if defined(__x86_64__)
 #define FOR_EACH_PROCESSOR __attribute__((target_clones("avx2", "default")))
 #else
 #define FOR_EACH_PROCESSOR
 #endif
 
+/* No page is smaller than this. */
+#define PAGE 4096u
+
 typedef uint64_t wide __attribute__((vector_size(32), aligned(1), may_alias));
 
-#define DAMAGE(p) (*(const wide *)(const void *)(p) ^ RGUARD__PATTERN_WORD)
+#define WIDE_AT(p) (*(const wide *)(const void *)(p))
 
-/* Returns true if the bytes from @from up to @to hold the pattern. There are at least 32 of them.
- * The first and the last 32 are read where they lie, and the others from aligned addresses. */
-FOR_EACH_PROCESSOR static bool is_intact(const uint8_t *from, const uint8_t *to)
+/* Returns true if each word from @from up to @to is @word. There are at least 32 bytes. The first
+ * and the last 32 are read where they lie, and the others from aligned addresses. */
+FOR_EACH_PROCESSOR static bool is_all(const uint8_t *from, const uint8_t *to, uint64_t word)
 {
-    wide damage = DAMAGE(from) | DAMAGE(to - sizeof(wide));
+    wide other = (WIDE_AT(from) ^ word) | (WIDE_AT(to - sizeof(wide)) ^ word);
     const uint8_t *p = from + sizeof(wide) - (uintptr_t)from % sizeof(wide);
-    for (; p + 4 * sizeof(wide) <= to; p += 4 * sizeof(wide)) {
-        damage |= (DAMAGE(p) | DAMAGE(p + sizeof(wide))) |
-                  (DAMAGE(p + 2 * sizeof(wide)) | DAMAGE(p + 3 * sizeof(wide)));
+    for (; p + 2 * sizeof(wide) <= to; p += 2 * sizeof(wide)) {
+        other |= (WIDE_AT(p) ^ word) | (WIDE_AT(p + sizeof(wide)) ^ word);
     }
-    for (; p + sizeof(wide) < to; p += sizeof(wide)) {
-        damage |= DAMAGE(p);
+    if (p + sizeof(wide) < to) {
+        other |= WIDE_AT(p) ^ word;
     }
-    return (damage[0] | damage[1] | damage[2] | damage[3]) == 0;
+    return (other[0] | other[1] | other[2] | other[3]) == 0;
 }
 
-const uint8_t *rguard__pattern_damage(const uint8_t *from, const uint8_t *to)
+const uint8_t *rguard__first_other(const uint8_t *from, const uint8_t *to, uint8_t byte)
 {
-    if (to - from >= (ptrdiff_t)sizeof(wide) && is_intact(from, to)) {
+    if (to - from >= (ptrdiff_t)sizeof(wide) && is_all(from, to, byte * (UINT64_MAX / 255))) {
         return NULL;
     }
     for (; from < to; from++) {
-        if (*from != RGUARD__PATTERN) {
+        if (*from != byte) {
             return from;
         }
     }
     return NULL;
+}
+
+void rguard__wipe(uint8_t *from, const uint8_t *to)
+{
+    uint8_t *dirty = from;
+    for (uint8_t *p = from + -(uintptr_t)from % PAGE; p + PAGE <= to; p += PAGE) {
+        if (rguard__word_damage(p) == RGUARD__PATTERN_WORD && is_all(p, p + PAGE, 0)) {
+            rguard__libc_set(dirty, 0, (size_t)(p - dirty), SIZE_MAX);
+            dirty = p + PAGE;
+        }
+    }
+    rguard__libc_set(dirty, 0, (size_t)(to - dirty), SIZE_MAX);
+}
+
+/* Four pairs of sums take turns, so that no addition waits for the one before it. */
+FOR_EACH_PROCESSOR static uint64_t sum(const uint8_t *p, size_t len)
+{
+    wide a = {0, 0, 0, 0}, a1 = a, a2 = a, a3 = a, b = a, b1 = a, b2 = a, b3 = a;
+    const uint8_t *const end = p + len;
+    for (; p + 4 * sizeof(wide) <= end; p += 4 * sizeof(wide)) {
+        b += a += WIDE_AT(p);
+        b1 += a1 += WIDE_AT(p + sizeof(wide));
+        b2 += a2 += WIDE_AT(p + 2 * sizeof(wide));
+        b3 += a3 += WIDE_AT(p + 3 * sizeof(wide));
+    }
+    b = ((b + b1 + b2 + b3) << 2) - (a1 + a3) - ((a2 + a3) << 1);
+    a += a1 + a2 + a3;
+    for (; p + sizeof(wide) <= end; p += sizeof(wide)) {
+        b += a += WIDE_AT(p);
+    }
+    /* The factors of `a` are odd and those of `b` even, so that a change of one word shows. */
+    return a[0] * UINT64_C(0xa0761d6478bd642f) + a[1] * UINT64_C(0xe7037ed1a0b428db) +
+           a[2] * UINT64_C(0x8ebc6af09c88c6e3) + a[3] * UINT64_C(0x589965cc75374cc3) +
+           b[0] * UINT64_C(0xff51afd7ed558ccc) + b[1] * UINT64_C(0xc4ceb9fe1a85ec52) +
+           b[2] * UINT64_C(0x2545f4914f6cdd1e) + b[3] * UINT64_C(0x9fb21c651e98df26) +
+           rguard__sum_narrow(p, (size_t)(end - p));
+}
+
+uint64_t rguard__sum_wide(const uint8_t *p, size_t len)
+{
+    return sum(p, len);
 }

@@ -2,8 +2,8 @@
 /* The heap's address space, its size classes and its table of allocation sites.
  *
  * Each of the two regions is reserved once, without access, and opened from its start as it is
- * needed. So one subtraction and one comparison tell whether an address belongs to the heap, and a
- * core dump or a strict overcommit policy sees only what is in use.
+ * needed. So one subtraction and one comparison tell whether an address belongs to the heap. A core
+ * dump or a strict overcommit policy sees only what has been opened.
  *
  * Invariant: whatever lies below region.used has accessible bookkeeping, so that any thread may
  * look an address up without a lock. */
@@ -17,7 +17,7 @@
 /* A new caller tries this many places in the table of sites. */
 #define SITE_PROBES 16u
 
-struct rguard__heap_settings rguard__heap_settings = {.small_guarded = 512, .hard_guards = 4096};
+struct rguard__heap_settings rguard__heap_settings = {.hard_guards = 4096};
 struct rguard__region rguard__slab_region = {.stride = sizeof(struct rguard__slab)};
 struct rguard__region rguard__guarded_region = {.stride = RGUARD__MOST_SPANS *
                                                           sizeof(struct rguard__span)};
@@ -66,6 +66,7 @@ static bool reserve(struct rguard__region *r, size_t bytes)
     r->books = p + layout;
     r->base = (uint8_t *)((uintptr_t)(p + ahead) & ~(RGUARD__UNIT - 1));
     r->reserved = bytes;
+    (void)madvise(p, ahead + bytes + RGUARD__UNIT, MADV_DONTDUMP);
     (void)madvise(p, (size_t)(r->base - p) + (r == &rguard__slab_region ? 0 : bytes),
                   MADV_NOHUGEPAGE);
     return true;
@@ -74,8 +75,9 @@ static bool reserve(struct rguard__region *r, size_t bytes)
 /* Opens the part of an array at @p that belongs to the bytes of a region from @from up to @to. */
 static bool open_part(void *p, size_t each, size_t from, size_t to)
 {
-    const size_t begin = for_units(from, each);
-    return rguard__show((uint8_t *)p + begin, for_units(to, each) - begin) == 0;
+    const size_t begin = for_units(from, each), len = for_units(to, each) - begin;
+    (void)madvise((uint8_t *)p + begin, len, MADV_DODUMP);
+    return rguard__show((uint8_t *)p + begin, len) == 0;
 }
 
 size_t rguard__region_grow(struct rguard__region *r, size_t bytes)
@@ -96,13 +98,13 @@ size_t rguard__region_grow(struct rguard__region *r, size_t bytes)
     return used / RGUARD__UNIT;
 }
 
-/* Each slot is aligned to the largest power of two that divides its size, up to 4096. The bytes
- * before the first slot are the gap before its block. */
+/* Each slot is aligned to the largest power of two that divides its size, up to 4096. Slots of many
+ * pages begin in the middle of one, so that the gap before a block takes no page of its own. */
 static void compute_size_classes(void)
 {
     for (uint32_t i = 1, size = 0; i < RGUARD__CLASSES; i++) {
         size += size < 256 ? RGUARD__ALIGN : 1u << (28 - __builtin_clz(size));
-        const uint16_t first = (uint16_t)rguard__min(size & -size, 4096);
+        const uint16_t first = (uint16_t)rguard__min(size & -size, size <= 8192 ? 4096 : 2048);
         rguard__size_classes[i] =
             (struct rguard__size_class){.reciprocal = ((uint64_t)1 << 40) / size + 1,
                                         .size = size,

@@ -1,39 +1,37 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The slabs, from which all threads take slots in batches. A slab serves one size class until its
- * last slot has come back. Then any class may have it, or its memory returns to the system:
+ * last slot has come back. It keeps its freed blocks even then, until another class needs it, or its
+ * memory returns to the system:
  *
- *     new --> in use, by one class --> empty, with the pattern --> released, without memory
+ *     new --> in use, by one class --> empty, with its freed blocks --> released, without memory
  *                     ^                         |                           |
  *                     +-------------------------+---------------------------+
  *
  * Invariant: a slab changes its class only under the lock of the pool, and nothing is in it then.
- * That lock is taken after the lock of a class, never before. */
+ * Its slots that have never been used are zero. No thread holds two locks of this file at a time,
+ * except in a fork. */
 #include "guard/heap/heap.h"
-
-#include <sys/mman.h>
 
 /* The pool keeps this many empty slabs with their memory, and one more for every so many in use. */
 #define KEPT_EMPTY 16u
 #define KEPT_SHARE 8u
-/* A byte that looks damaged is read this many times more, together with its slot's tag. */
+/* A slot that looks damaged is read this many times more, together with its tag. */
 #define CONFIRMATIONS 16
 
-/* A class lists those of its slabs that have a slot to give. */
-static struct size_class
+struct slab_list
 {
     _Alignas(64) pthread_mutex_t lock;
     struct rguard__slab *first, *last;
-} classes[RGUARD__CLASSES];
+};
 
-static struct
-{
-    pthread_mutex_t lock;
-    struct rguard__slab *empty, *released;
-    size_t n_in_use, n_empty;
-} pool;
+/* A class lists those of its slabs that have a slot to give. The pool lists the empty slabs, the
+ * oldest first, and its lock also guards the variables after it. */
+static struct slab_list classes[RGUARD__CLASSES], pool;
+static struct rguard__slab *released;
+static size_t n_in_use, n_empty;
 
 static struct rguard__slab *open_slab(uint32_t class_);
-static void close_slab(struct rguard__slab *s);
+static void close_slabs(struct rguard__slab *first);
 static bool release_slabs(size_t keep);
 
 static size_t number_of(const struct rguard__slab *s)
@@ -51,7 +49,7 @@ static bool has_a_slot(const struct rguard__slab *s, uint32_t class_)
     return s->n_free > 0 || s->n_used < rguard__size_classes[class_].n_slots;
 }
 
-static void append(struct size_class *list, struct rguard__slab *s)
+static void append(struct slab_list *list, struct rguard__slab *s)
 {
     s->prev = list->last;
     s->next = NULL;
@@ -59,7 +57,7 @@ static void append(struct size_class *list, struct rguard__slab *s)
     list->last = s;
 }
 
-static void detach(struct size_class *list, const struct rguard__slab *s)
+static void detach(struct slab_list *list, const struct rguard__slab *s)
 {
     *(s->prev != NULL ? &s->prev->next : &list->first) = s->next;
     *(s->next != NULL ? &s->next->prev : &list->last) = s->prev;
@@ -67,7 +65,7 @@ static void detach(struct size_class *list, const struct rguard__slab *s)
 
 /* ---- taking and giving slots ----------------------------------------------------------------- */
 
-/* Takes up to @n slots of @s, lowest first. New ones get the pattern only now, so that a slab takes
+/* Takes up to @n slots of @s, lowest first. New ones get their gaps only now, so that a slab takes
  * no more memory than its class has needed. */
 static uint32_t take_from(struct rguard__slab *s, uint32_t class_, struct rguard__heap_slot *out,
                           uint32_t n)
@@ -84,26 +82,30 @@ static uint32_t take_from(struct rguard__slab *s, uint32_t class_, struct rguard
         *bits &= *bits - 1;
         out[taken++] = (struct rguard__heap_slot){slots + i * c->size, &s->tags[i]};
     }
-    for (; taken < n && s->n_used < c->n_slots; s->n_used++) {
-        const size_t i = s->n_used;
-        out[taken++] = (struct rguard__heap_slot){slots + i * c->size, &s->tags[i]};
-    }
-    const uint32_t end = c->first + s->n_used * c->size;
-    if (end > s->filled) {
-        rguard__pattern_fill(memory_of(s) + s->filled, memory_of(s) + end);
-        RGUARD__STORE(s->filled, end);
+    for (size_t i = s->n_used; taken < n && i < c->n_slots; i++) {
+        uint8_t *const start = slots + i * c->size;
+        if (i == 0) {
+            rguard__pattern_fill(start - RGUARD__GAP, start);
+        }
+        rguard__pattern_fill(start + c->size - RGUARD__GAP, start + c->size);
+        RGUARD__STORE(s->n_used, s->n_used + 1);
+        out[taken++] = (struct rguard__heap_slot){start, &s->tags[i]};
     }
     return taken;
 }
 
 uint32_t rguard__slabs_take(uint32_t class_, struct rguard__heap_slot *out, uint32_t n)
 {
-    struct size_class *list = &classes[class_];
+    struct slab_list *list = &classes[class_];
     uint32_t taken = 0;
     rguard__heap_lock(&list->lock);
-    struct rguard__slab *fresh = list->first == NULL ? open_slab(class_) : NULL;
-    if (fresh != NULL) {
-        append(list, fresh);
+    if (list->first == NULL) {
+        rguard__heap_unlock(&list->lock);
+        struct rguard__slab *fresh = open_slab(class_);
+        rguard__heap_lock(&list->lock);
+        if (fresh != NULL) {
+            append(list, fresh);
+        }
     }
     while (taken < n && list->first != NULL) {
         struct rguard__slab *s = list->first;
@@ -119,8 +121,8 @@ uint32_t rguard__slabs_take(uint32_t class_, struct rguard__heap_slot *out, uint
 /* A slot that is back already was freed by two threads at the same moment. */
 void rguard__slabs_give(uint32_t class_, const struct rguard__heap_slot *slots, uint32_t n)
 {
-    struct size_class *list = &classes[class_];
-    bool closed = false;
+    struct slab_list *list = &classes[class_];
+    struct rguard__slab *emptied = NULL;
     rguard__heap_lock(&list->lock);
     for (const struct rguard__heap_slot *slot = slots; slot < slots + n; slot++) {
         struct rguard__slab *s = rguard__slab(rguard__unit_of(&rguard__slab_region, slot->start));
@@ -137,82 +139,107 @@ void rguard__slabs_give(uint32_t class_, const struct rguard__heap_slot *slots, 
         s->first_free = (uint32_t)rguard__min(s->first_free, i / 64);
         if (++s->n_free == s->n_used && !RGUARD__HEAP_OFF(release)) {
             detach(list, s);
-            close_slab(s);
-            closed = true;
+            s->next = emptied;
+            emptied = s;
         }
     }
     rguard__heap_unlock(&list->lock);
-    if (closed) {
-        (void)release_slabs(KEPT_EMPTY + RGUARD__LOAD(pool.n_in_use) / KEPT_SHARE);
+    if (emptied != NULL) {
+        close_slabs(emptied);
+        (void)release_slabs(KEPT_EMPTY + RGUARD__LOAD(n_in_use) / KEPT_SHARE);
     }
 }
 
 /* ---- the pool -------------------------------------------------------------------------------- */
 
-static struct rguard__slab *open_slab(uint32_t class_)
+static uint32_t class_of(const struct rguard__slab *s)
+{
+    return RGUARD__LOAD(rguard__slab_region.layout[number_of(s)]);
+}
+
+/* Takes the oldest empty slab out of the pool, or returns NULL if that has no more than @keep. */
+static struct rguard__slab *take_empty(size_t keep)
 {
     rguard__heap_lock(&pool.lock);
-    struct rguard__slab **from = pool.empty != NULL ? &pool.empty : &pool.released, *s = *from;
+    struct rguard__slab *s = n_empty > keep ? pool.first : NULL;
     if (s != NULL) {
-        pool.n_empty -= from == &pool.empty;
-        *from = s->next;
-    } else {
+        detach(&pool, s);
+        n_empty--;
+    }
+    rguard__heap_unlock(&pool.lock);
+    return s;
+}
+
+/* Makes the empty slab @s zero again, and with @release gives its memory to the system. The evidence
+ * of a write after free would go with its blocks, so they are verified first. */
+static void clear_slab(struct rguard__slab *s, bool release)
+{
+    uint8_t *const memory = memory_of(s);
+    const struct rguard__size_class *c = &rguard__size_classes[class_of(s)];
+    const size_t n_used = s->n_used;
+    rguard__slab_verify_by_chance(memory, memory + RGUARD__UNIT, 0);
+    rguard__heap_lock(&pool.lock);
+    RGUARD__STORE(rguard__slab_region.layout[number_of(s)], 0);
+    RGUARD__STORE(s->n_used, 0);
+    rguard__heap_unlock(&pool.lock);
+    if (!release || !rguard__discard(memory, RGUARD__UNIT)) {
+        rguard__wipe(memory, memory + c->first + n_used * c->size);
+    }
+    memset(s->tags, 0, n_used * sizeof *s->tags);
+    memset(s->free, 0, (n_used + 63) / 64 * sizeof *s->free);
+    s->n_free = s->first_free = 0;
+    if (release) {
+        const uintptr_t from = rguard__page_align((uintptr_t)s->tags);
+        (void)rguard__discard((void *)from, ((uintptr_t)(s + 1) - from) & ~(rguard__page - 1));
+    }
+}
+
+static struct rguard__slab *open_slab(uint32_t class_)
+{
+    struct rguard__slab *s = take_empty(0);
+    if (s != NULL && class_of(s) != class_) {
+        clear_slab(s, false);
+    }
+    rguard__heap_lock(&pool.lock);
+    if (s == NULL && released != NULL) {
+        s = released;
+        released = s->next;
+    } else if (s == NULL) {
         const size_t unit = rguard__region_grow(&rguard__slab_region, RGUARD__UNIT);
         s = unit != SIZE_MAX ? rguard__slab(unit) : NULL;
     }
     if (s != NULL) {
-        RGUARD_ASSERT(s->n_used == 0 && s->n_free == 0);
-        RGUARD__STORE(pool.n_in_use, pool.n_in_use + 1);
+        RGUARD_ASSERT(s->n_used == s->n_free);
+        RGUARD__STORE(n_in_use, n_in_use + 1);
         RGUARD__STORE(rguard__slab_region.layout[number_of(s)], class_);
     }
     rguard__heap_unlock(&pool.lock);
     return s;
 }
 
-static void close_slab(struct rguard__slab *s)
+/* Puts the empty slab @first, and those that are linked to it, into the pool. */
+static void close_slabs(struct rguard__slab *first)
 {
     rguard__heap_lock(&pool.lock);
-    RGUARD__STORE(rguard__slab_region.layout[number_of(s)], 0);
-    memset(s->tags, 0, s->n_used * sizeof *s->tags);
-    memset(s->free, 0, (s->n_used + 63) / 64 * sizeof *s->free);
-    s->n_used = s->n_free = s->first_free = 0;
-    s->next = pool.empty;
-    pool.empty = s;
-    pool.n_empty++;
-    RGUARD__STORE(pool.n_in_use, pool.n_in_use - 1);
-    rguard__heap_unlock(&pool.lock);
-}
-
-/* Gives the whole pages among @len bytes at @p back to the system. */
-static void release_pages(void *p, size_t len)
-{
-    const uintptr_t from = rguard__page_align((uintptr_t)p);
-    (void)madvise((void *)from, ((uintptr_t)p + len - from) & ~(rguard__page - 1), MADV_DONTNEED);
-}
-
-/* Releases the memory of all empty slabs but @keep. The evidence of a write after free would go
- * with it, so each is verified first. Returns true if any was released. */
-static bool release_slabs(size_t keep)
-{
-    const uint8_t *damage = NULL;
-    rguard__heap_lock(&pool.lock);
-    const bool any = pool.n_empty > keep;
-    while (pool.n_empty > keep && damage == NULL) {
-        struct rguard__slab *s = pool.empty;
-        damage = rguard__pattern_damage(memory_of(s), memory_of(s) + s->filled);
-        if (damage == NULL) {
-            RGUARD__STORE(s->filled, 0);
-            release_pages(memory_of(s), RGUARD__UNIT);
-            release_pages(s->tags, sizeof s->tags);
-            pool.empty = s->next;
-            pool.n_empty--;
-            s->next = pool.released;
-            pool.released = s;
-        }
+    for (struct rguard__slab *next; first != NULL; first = next) {
+        next = first->next;
+        append(&pool, first);
+        n_empty++;
+        RGUARD__STORE(n_in_use, n_in_use - 1);
     }
     rguard__heap_unlock(&pool.lock);
-    if (damage != NULL) {
-        rguard__heap_damaged(damage, 0);
+}
+
+/* Releases the memory of all empty slabs but the newest @keep. Returns true if there were more. */
+static bool release_slabs(size_t keep)
+{
+    bool any = false;
+    for (struct rguard__slab *s; (s = take_empty(keep)) != NULL; any = true) {
+        clear_slab(s, true);
+        rguard__heap_lock(&pool.lock);
+        s->next = released;
+        released = s;
+        rguard__heap_unlock(&pool.lock);
     }
     return any;
 }
@@ -225,7 +252,7 @@ bool rguard__slabs_trim(void)
 size_t rguard__slabs_bytes(void)
 {
     rguard__heap_lock(&pool.lock);
-    const size_t n = pool.n_in_use + pool.n_empty;
+    const size_t n = n_in_use + n_empty;
     rguard__heap_unlock(&pool.lock);
     return n * RGUARD__UNIT;
 }
@@ -241,59 +268,73 @@ void rguard__slabs_lock_all(bool lock)
 
 /* ---- verifying slots that other threads are using -------------------------------------------- */
 
-/* Slots are read without a lock, so a byte may look damaged because its slot has just been handed
- * out. Real damage stays. A byte counts as damaged only if it is wrong, and outside a live block
- * according to a tag that is the same before and after, many times in a row. For an intact byte to
- * pass once, its slot must be handed out and come back between two loads. */
-static bool stays_damaged(const uint8_t *p)
+/* Returns the length of the block that has the @tag, in a slot of @size bytes. A slot that has never
+ * been used counts as full, and so does one whose tag is still that of a larger class. */
+static size_t length_in(uint64_t tag, size_t size)
 {
-    static const uint32_t no_tag;
-    struct rguard__heap_slot slot;
-    rguard__heap_lock(&pool.lock);
-    const struct rguard__slab *s = rguard__slab(rguard__unit_of(&rguard__slab_region, p));
-    const uint32_t class_ = rguard__slot_at(p, &slot);
-    const uint32_t *tag = class_ != 0 ? slot.tag : &no_tag;
-    bool damaged = (uintptr_t)p % RGUARD__UNIT < RGUARD__LOAD(s->filled);
-    for (int i = 0; i < CONFIRMATIONS && damaged; i++) {
-        const uint32_t before = RGUARD__LOAD(*tag);
-        const bool in_block =
-            (before & RGUARD__TAG_LIVE) != 0 && p < slot.start + rguard__tag_len(before, class_);
-        damaged = !in_block && RGUARD__LOAD(*p) != RGUARD__PATTERN && RGUARD__LOAD(*tag) == before;
-    }
-    rguard__heap_unlock(&pool.lock);
-    return damaged;
+    const size_t slack = tag & RGUARD__TAG_SLACK;
+    return size - (slack >= RGUARD__GAP && slack <= size ? slack : RGUARD__GAP);
 }
 
-static void verify_pattern(const uint8_t *from, const uint8_t *to, uintptr_t caller)
+RGUARD__HOT bool is_intact(const uint8_t *start, size_t size, uint64_t tag)
 {
-    const uint8_t *damage = from < to ? rguard__pattern_damage(from, to) : NULL;
-    if (damage != NULL && stays_damaged(damage)) {
-        rguard__heap_damaged(damage, caller);
+    return rguard__edges_intact(start, length_in(tag, size), size) &&
+           ((tag & RGUARD__TAG_LIVE) != 0 || rguard__free_slot_intact(start, size, tag));
+}
+
+/* Returns the first damaged byte of a slot that is not intact. A checksum names none, and then the
+ * start of the slot stands for it. */
+static const uint8_t *first_damage(const uint8_t *start, size_t size, uint64_t tag)
+{
+    const size_t len = length_in(tag, size);
+    const uint8_t *p = rguard__pattern_damage(start - RGUARD__GAP, start);
+    p = p != NULL || tag != 0 ? p : rguard__first_other(start, start + len, 0);
+    p = p != NULL ? p : rguard__pattern_damage(start + len, start + rguard__pattern_end(len, size));
+    p = p != NULL ? p : rguard__pattern_damage(start + size - RGUARD__GAP, start + size);
+    return p != NULL ? p : start;
+}
+
+/* Slots are read without a lock, so one may look damaged because it has just been handed out. Real
+ * damage stays. A slot counts as damaged only if it is so according to a tag that is the same before
+ * and after, many times in a row. For an intact slot to pass once, it must be handed out and come
+ * back between two loads. Returns the damaged byte of the slot at @p, or NULL. */
+static const uint8_t *lasting_damage(const struct rguard__slab *s, const uint8_t *p)
+{
+    struct rguard__heap_slot slot;
+    const uint8_t *damage = NULL;
+    rguard__heap_lock(&pool.lock);
+    const uint32_t class_ = rguard__slot_at(p, &slot), size = rguard__size_classes[class_].size;
+    bool lasts = class_ != 0 && slot.tag < s->tags + RGUARD__LOAD(s->n_used);
+    for (int i = 0; i < CONFIRMATIONS && lasts; i++) {
+        const uint64_t before = RGUARD__LOAD(*slot.tag);
+        damage =
+            is_intact(slot.start, size, before) ? NULL : first_damage(slot.start, size, before);
+        __atomic_thread_fence(__ATOMIC_ACQUIRE);
+        lasts = damage != NULL && RGUARD__LOAD(*slot.tag) == before;
     }
+    rguard__heap_unlock(&pool.lock);
+    return lasts ? damage : NULL;
 }
 
 void rguard__slab_verify(const uint8_t *from, const uint8_t *to, uintptr_t caller)
 {
-    const size_t unit = rguard__unit_of(&rguard__slab_region, from);
-    const struct rguard__slab *s = rguard__slab(unit);
-    const uint32_t class_ = RGUARD__LOAD(rguard__slab_region.layout[unit]);
-    const struct rguard__size_class *c = &rguard__size_classes[class_];
+    const struct rguard__slab *s = rguard__slab(rguard__unit_of(&rguard__slab_region, from));
+    const struct rguard__size_class *c = &rguard__size_classes[class_of(s)];
     const uint8_t *const first = memory_of(s) + c->first;
-    const uint8_t *const filled = memory_of(s) + RGUARD__LOAD(s->filled);
-    to = to < filled ? to : filled;
-    verify_pattern(from, to < first ? to : first, caller);
+    const size_t n = rguard__min(RGUARD__LOAD(s->n_used), c->n_slots);
     size_t i = from < first ? 0 : (size_t)(from - first) * c->reciprocal >> 40;
-    const uint8_t *slot = class_ != 0 ? first + i * c->size : from;
-    for (; slot < to && slot + c->size <= filled && i < c->n_slots; slot += c->size, i++) {
-        const uint32_t tag = RGUARD__LOAD(s->tags[i]);
-        /* If the slab has just changed its class, the tag may be that of a larger slot. */
-        const size_t slack = tag & RGUARD__TAG_SLACK;
-        const bool live = (tag & RGUARD__TAG_LIVE) != 0 && slack <= c->size;
-        const size_t len = live ? c->size - slack : 0;
-        if (!rguard__edges_intact(slot, len, c->size)) {
-            verify_pattern(slot - RGUARD__GAP, slot, caller);
-            verify_pattern(slot + len, slot + c->size, caller);
+    for (const uint8_t *slot = first + i * c->size; slot < to && i < n; slot += c->size, i++) {
+        const uint8_t *damage =
+            is_intact(slot, c->size, RGUARD__LOAD(s->tags[i])) ? NULL : lasting_damage(s, slot);
+        if (damage != NULL) {
+            rguard__heap_damaged(damage, caller);
         }
     }
-    verify_pattern(slot, to, caller);
+}
+
+void rguard__slab_verify_by_chance(const uint8_t *from, const uint8_t *to, uintptr_t caller)
+{
+    rguard__heap_sweeping = true;
+    rguard__slab_verify(from, to, caller);
+    rguard__heap_sweeping = false;
 }

@@ -3,9 +3,11 @@
  * across: that of blocks which stay live, and of slots which stay free.
  *
  * Under a replica a thread sweeps all the time. It begins a pass every second, and takes longer
- * where that would need more than its share of a processor. */
+ * where that would need more than its share of a processor. That thread also prints the reports
+ * that no thread of the program should wait for. */
 #include "guard/heap/heap.h"
 
+#include <semaphore.h>
 #include <unistd.h>
 
 #define PASS_NS UINT64_C(1000000000)
@@ -15,6 +17,8 @@
 
 /* The thread runs in the process with this id. */
 static pid_t started_in;
+/* This is posted when a report is due. */
+static sem_t alarm_clock;
 static uint64_t n_passes;
 /* The last complete pass began at this time. Before the first, it is when the thread started. */
 static uint64_t covered_ns;
@@ -23,7 +27,6 @@ static uint64_t covered_ns;
 static void sweep(void (*between)(void))
 {
     const struct rguard__region *slabs = &rguard__slab_region, *spans = &rguard__guarded_region;
-    rguard__heap_sweeping = true;
     for (size_t at = 0; at < RGUARD__LOAD(slabs->used); at += RGUARD__UNIT) {
         rguard__slab_verify(slabs->base + at, slabs->base + at + RGUARD__UNIT, 0);
         between();
@@ -34,23 +37,33 @@ static void sweep(void (*between)(void))
         at = (size_t)(next - spans->base);
         between();
     }
-    rguard__heap_sweeping = false;
 }
 
 static void go_on(void)
 {
 }
 
-void rguard__heap_check_all(void)
+void rguard__heap_verify_all(void)
 {
     if (!RGUARD__HEAP_OFF(sweep)) {
         sweep(go_on);
     }
 }
 
+void rguard__heap_check_all(void)
+{
+    rguard__heap_sweeping = true;
+    rguard__heap_verify_all();
+    rguard__heap_sweeping = false;
+}
+
 static void pause_for(uint64_t ns)
 {
-    (void)nanosleep(&(struct timespec){(time_t)(ns / PASS_NS), (long)(ns % PASS_NS)}, NULL);
+    const uint64_t end = rguard__clock_ns(CLOCK_MONOTONIC) + ns;
+    const struct timespec until = {(time_t)(end / PASS_NS), (long)(end % PASS_NS)};
+    while (sem_clockwait(&alarm_clock, CLOCK_MONOTONIC, &until) == 0) {
+        rguard__survived_print();
+    }
 }
 
 static void rest_if_due(void)
@@ -66,11 +79,15 @@ static void rest_if_due(void)
 static void *run(void *unused)
 {
     (void)pthread_setname_np(pthread_self(), "rguard-sweep");
-    while (!RGUARD__HEAP_OFF(sweep)) {
+    rguard__heap_sweeping = true;
+    for (;;) {
         const uint64_t began = rguard__clock_ns(CLOCK_MONOTONIC);
-        sweep(rest_if_due);
-        RGUARD__STORE(covered_ns, began);
-        RGUARD__STORE(n_passes, n_passes + 1);
+        if (!RGUARD__HEAP_OFF(sweep)) {
+            sweep(rest_if_due);
+            RGUARD__STORE(covered_ns, began);
+            RGUARD__STORE(n_passes, n_passes + 1);
+        }
+        rguard__heap_warn_if_unguarded();
         pause_for(PASS_NS - rguard__min(rguard__clock_ns(CLOCK_MONOTONIC) - began, PASS_NS));
     }
     return unused;
@@ -82,6 +99,9 @@ int rguard__sweep_start(void)
     const pid_t self = getpid();
     sigset_t blocked, before;
     pthread_t thread;
+    if (RGUARD__LOAD(started_in) == 0) {
+        (void)sem_init(&alarm_clock, 0, 0);
+    }
     if (__atomic_exchange_n(&started_in, self, __ATOMIC_SEQ_CST) == self) {
         return 0;
     }
@@ -97,6 +117,11 @@ int rguard__sweep_start(void)
         return -rv;
     }
     return -pthread_detach(thread);
+}
+
+bool rguard__sweep_wake(void)
+{
+    return RGUARD__LOAD(started_in) == getpid() && sem_post(&alarm_clock) == 0;
 }
 
 void rguard__sweep_stats(struct rguard__heap_stats *stats)

@@ -1,17 +1,27 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Turns what the heap has found into a violation that names the block, and ends the process with
- * it. Under a replica the violation goes to the replica, which hands over and restarts.
+/* Turns what the heap has found into a violation that names the block, and decides what follows:
  *
- * Invariant: nothing here takes a lock or allocates, and no caller holds a lock that malloc() needs. */
+ *     a bad read                                       the program goes on (survived.c)
+ *     damage that is found by chance, at a site that   the same
+ *       is excused because restarts have not cured it
+ *     anything else, and everything if the heap stops  the process ends
+ *
+ * Under a replica a fatal violation goes to the replica, which hands over and restarts.
+ *
+ * Invariant: the way to the end takes no lock and does not allocate, and no caller holds a lock that
+ * malloc() needs. */
 #include "guard/fault/fault.h"
 #include "guard/heap/heap.h"
 #include "guard/violation/report.h"
 
+#include <errno.h>
 #include <stdlib.h>
 #include <unistd.h>
 
 /* Damage within this many bytes before a block may be an underflow of that block. */
 #define UNDERFLOW_BYTES 64
+/* At most this many sites are excused. */
+#define MOST_EXCUSED 8u
 
 /* This is what is known of the block that lies, or lay, at some address. */
 struct block
@@ -21,8 +31,8 @@ struct block
     size_t len;
     /* A block that a mitigation holds is live too. */
     bool live, held;
-    /* A block of a slab has a site and the end of its slot; a guarded block has a span. */
-    uint32_t site;
+    /* A block of a slab has a tag and the end of its slot; a guarded block has a span. */
+    uint64_t tag;
     const uint8_t *slot_end;
     const struct rguard__span *span;
 };
@@ -31,20 +41,29 @@ rguard__heap_fatal rguard__heap_on_fatal;
 RGUARD__PER_THREAD bool rguard__heap_sweeping;
 /* The block copy that this thread was refused would have gone this many bytes beyond its block. */
 static RGUARD__PER_THREAD size_t refused_bytes;
+static uintptr_t excused[MOST_EXCUSED];
+static unsigned n_excused;
 
 static struct block block_at(const void *p);
 static uintptr_t caller_of(struct block b);
 static struct block culprit(const uint8_t **p);
 static void describe(struct rguard_violation *v, uint32_t kind, const void *p, struct block b);
-__attribute__((noreturn)) static void die(struct rguard_violation *v, const char *what,
-                                          uintptr_t caller);
+static struct block describe_copy(struct rguard_violation *v, const uint8_t *p, size_t len);
+static void locate(struct rguard_violation *v, const char *what, uintptr_t caller);
+static bool may_go_on(const struct rguard_violation *v, struct block b);
+static bool is_by_chance(const struct rguard_violation *v, struct block b);
+__attribute__((noreturn)) static void die(struct rguard_violation *v);
 
 void rguard__heap_damaged(const uint8_t *p, uintptr_t caller)
 {
     struct rguard_violation v = {.access = RGUARD_ACCESS_WRITE};
     const struct block b = culprit(&p);
     describe(&v, b.start != NULL && !b.live ? RGUARD_V_USE_AFTER_FREE : RGUARD_V_CANARY, p, b);
-    die(&v, "", caller);
+    locate(&v, "", caller != 0 ? caller : RGUARD__CALLER);
+    if (!may_go_on(&v, b)) {
+        die(&v);
+    }
+    rguard__survived_add(&v);
 }
 
 void rguard__heap_bad_free(const void *p, const char *what, uintptr_t caller)
@@ -55,26 +74,69 @@ void rguard__heap_bad_free(const void *p, const char *what, uintptr_t caller)
         b.start != NULL && p == b.start + rguard__padding_before(rguard__flags_of(caller_of(b)));
     describe(&v, was_given && (!b.live || b.held) ? RGUARD_V_DOUBLE_FREE : RGUARD_V_WRONG_ARENA, p,
              b);
-    die(&v, what, caller);
+    locate(&v, what, caller != 0 ? caller : RGUARD__CALLER);
+    die(&v);
 }
 
-/* The address that is reported is the first one outside the block. */
-void rguard__heap_bad_copy(const void *p, size_t len, uint32_t access, const char *what,
-                           uintptr_t caller)
+size_t rguard__heap_bad_read(const void *p, size_t len, const char *what, uintptr_t caller)
 {
-    struct rguard_violation v = {.access = access};
-    struct block b = block_at(p);
-    const uint8_t *at = p;
-    if (b.live && at >= b.start && at <= b.start + b.len) {
-        at = b.start + b.len;
-        refused_bytes = len - (size_t)(at - (const uint8_t *)p);
-    } else if (b.slot_end != NULL && block_at(b.slot_end).live &&
-               (b.slot_end - at <= RGUARD__GAP ||
-                (at > b.start && (size_t)(b.slot_end - at) < len))) {
-        b = block_at(b.slot_end);
+    const int saved_errno = errno;
+    struct rguard_violation v = {.access = RGUARD_ACCESS_READ};
+    const struct block b = describe_copy(&v, p, len);
+    locate(&v, what, caller);
+    if (!may_go_on(&v, b) || (b.span != NULL && !rguard__guarded_open(rguard__span_at(p)))) {
+        die(&v);
     }
-    describe(&v, b.start != NULL && !b.live ? RGUARD_V_USE_AFTER_FREE : RGUARD_V_BOUNDS, at, b);
-    die(&v, what, caller);
+    rguard__survived_add(&v);
+    errno = saved_errno;
+    const size_t offset = (uintptr_t)p - (uintptr_t)b.start;
+    return b.start != NULL && offset <= b.len ? b.len - offset : SIZE_MAX;
+}
+
+void rguard__heap_bad_write(const void *p, size_t len, uint32_t kind, const char *what,
+                            uintptr_t caller)
+{
+    struct rguard_violation v = {.access = RGUARD_ACCESS_WRITE};
+    (void)describe_copy(&v, p, len);
+    v.kind = v.kind == RGUARD_V_BOUNDS ? kind : v.kind;
+    locate(&v, what, caller);
+    die(&v);
+}
+
+/* Describes the SIGSEGV @s in @v. Returns false if it has hit no span that has had a block. */
+static bool describe_fault(const struct rguard__signal *s, struct rguard_violation *v)
+{
+    *v = (struct rguard_violation){.access = s->access,
+                                   .address = (uintptr_t)s->info->si_addr,
+                                   .pc = s->pc,
+                                   .signo = s->signo,
+                                   .si_code = s->info->si_code};
+    return s->located && rguard__heap_attribute(v);
+}
+
+/* Another thread may have opened the page since the fault. Then the instruction is tried again, but
+ * only once for each opening, because the program may have protected the page itself. */
+bool rguard__heap_survives_fault(const struct rguard__signal *s)
+{
+    static RGUARD__PER_THREAD uintptr_t retried;
+    const uint8_t *const p = s->info->si_addr;
+    struct rguard__span *span =
+        rguard__region_has(&rguard__guarded_region, p) ? rguard__span_at(p) : NULL;
+    struct rguard_violation v;
+    if (span == NULL || !describe_fault(s, &v)) {
+        return false;
+    }
+    if (!rguard__guarded_bars(span, p)) {
+        const uintptr_t before = retried;
+        retried = (uintptr_t)p ^ (uintptr_t)RGUARD__LOAD(span->openings) << 48;
+        return retried != before;
+    }
+    if (!may_go_on(&v, block_at(p)) || !rguard__guarded_open(span)) {
+        return false;
+    }
+    rguard__unblock_faults(); /* The unwinder may fault. */
+    rguard__survived_add(&v);
+    return true;
 }
 
 bool rguard__heap_attribute(struct rguard_violation *v)
@@ -88,36 +150,40 @@ bool rguard__heap_attribute(struct rguard_violation *v)
     return true;
 }
 
-/* Returns how far the damage runs from @p in the @direction 1 or -1, until a gap of the slab is
- * intact. */
+/* Returns how far the damage at @p runs in the @direction 1 or -1. It passes a slot for as long as
+ * the gap at the far end of that is damaged too, and ends with the last damaged byte of pattern. */
 static size_t damaged_run(const uint8_t *p, ptrdiff_t direction)
 {
-    const size_t unit = rguard__unit_of(&rguard__slab_region, p);
-    const uint8_t *from = rguard__slab_region.base + unit * RGUARD__UNIT;
-    const uint8_t *to = from + RGUARD__LOAD(rguard__slab(unit)->filled);
     size_t run = 0;
-    for (size_t n = 1; p >= from && p < to && n - run <= RGUARD__GAP; n++, p += direction) {
-        run = *p != RGUARD__PATTERN ? n : run;
+    struct rguard__heap_slot slot;
+    for (const uint8_t *at = p; rguard__region_has(&rguard__slab_region, at); at += direction) {
+        const struct block b = block_at(at);
+        const uint32_t class_ = rguard__slot_at(at, &slot);
+        const size_t size = rguard__size_classes[class_].size, offset = (size_t)(at - slot.start);
+        const size_t len = b.start != NULL ? b.len : size - RGUARD__GAP;
+        const struct rguard__slab *slab = rguard__slab(rguard__unit_of(&rguard__slab_region, at));
+        if (class_ == 0 || slot.tag >= slab->tags + slab->n_used) {
+            break;
+        }
+        if (offset >= size - RGUARD__GAP ||
+            (offset >= len && offset < rguard__pattern_end(len, size))) {
+            if (*at == RGUARD__PATTERN) {
+                break;
+            }
+            run = (size_t)((at - p) * direction) + 1;
+        }
     }
-    return run;
+    return run > 0 ? run : 1;
 }
 
-/* Returns true if the program has followed or freed a pointer that it read from the pattern. x86-64
- * does not name the address of such a fault, so there any address that is not canonical counts. */
-static bool used_pattern(const struct rguard_violation *v)
-{
-    const bool is_pattern = (v->address ^ RGUARD__PATTERN_WORD) << 8 >> 40 == 0;
-    return v->kind == RGUARD_V_WILD ? is_pattern || v->si_code == SI_KERNEL
-                                    : is_pattern && v->kind == RGUARD_V_WRONG_ARENA;
-}
-
-/* A pointer out of the pattern was read from a block that was freed or never written, and damage
- * without a block lies in a slab that has been emptied. Neither has a site. */
+/* A pointer that is garbage, for which x86-64 names no address, may have been read from a block that
+ * was freed and reused. Damage without a block lies in a slot that has never been used. Neither has
+ * a site. */
 void rguard__heap_diagnose(const struct rguard_violation *v, struct rguard__diagnosis *out)
 {
-    const bool is_ours = v->arena_id == RGUARD_HEAP_ARENA_ID && v->kind != RGUARD_V_WRONG_ARENA;
     const uint8_t *p = (const uint8_t *)(uintptr_t)v->address;
-    if (!is_ours && !used_pattern(v)) {
+    const bool is_ours = v->arena_id == RGUARD_HEAP_ARENA_ID && v->kind != RGUARD_V_WRONG_ARENA;
+    if (!is_ours && (v->kind != RGUARD_V_WILD || v->si_code != SI_KERNEL)) {
         return;
     }
     const struct block b = is_ours ? block_at(p - v->offset) : (struct block){0};
@@ -126,7 +192,8 @@ void rguard__heap_diagnose(const struct rguard_violation *v, struct rguard__diag
                                       .len = b.start != NULL ? b.len - rguard__padding(flags) : 0,
                                       .error = RGUARD__USE_AFTER_FREE,
                                       .flags = flags,
-                                      .in_heap = 1};
+                                      .in_heap = 1,
+                                      .by_chance = is_ours && is_by_chance(v, b)};
     if (v->kind == RGUARD_V_DOUBLE_FREE) {
         out->error = RGUARD__DOUBLE_FREE;
     } else if (b.start != NULL && v->kind != RGUARD_V_USE_AFTER_FREE) {
@@ -134,10 +201,48 @@ void rguard__heap_diagnose(const struct rguard_violation *v, struct rguard__diag
         out->error = before ? RGUARD__UNDERRUN : RGUARD__OVERRUN;
         out->distance =
             (uint64_t)(before ? -v->offset - 1 : v->slot_offset) +
-            (v->kind == RGUARD_V_CANARY && b.span == NULL      ? damaged_run(p, before ? -1 : 1)
-             : v->kind == RGUARD_V_BOUNDS && refused_bytes > 0 ? refused_bytes
-                                                               : 1);
+            (v->kind == RGUARD_V_CANARY && b.span == NULL ? damaged_run(p, before ? -1 : 1)
+             : v->what[0] != '\0' && refused_bytes > 0    ? refused_bytes
+                                                          : 1);
     }
+}
+
+/* ---- whether the program goes on ------------------------------------------------------------- */
+
+/* Returns true if the same mistake, in the same entry, might not be found at another try. A refused
+ * call always is. So is a write into a block that the apply has freed, or right beside one that it
+ * has handled, wherever that block lies. In a thorough heap a trap needs no luck either. */
+static bool is_by_chance(const struct rguard_violation *v, struct block b)
+{
+    const bool is_beside = v->slot_offset < RGUARD__ALIGN && v->offset >= -(int64_t)RGUARD__ALIGN;
+    if (v->what[0] != '\0' || v->kind == RGUARD_V_DOUBLE_FREE ||
+        (v->signo != 0 && rguard__heap_settings.thorough)) {
+        return false;
+    }
+    return v->access == RGUARD_ACCESS_READ || !is_beside || !rguard__apply_has_handled(b.start);
+}
+
+void rguard__heap_excuse(uintptr_t site)
+{
+    for (unsigned i = 0; i < n_excused; i++) {
+        if (excused[i] == site) {
+            return;
+        }
+    }
+    if (n_excused < MOST_EXCUSED) {
+        excused[n_excused] = site;
+        RGUARD__STORE(n_excused, n_excused + 1);
+    }
+}
+
+static bool may_go_on(const struct rguard_violation *v, struct block b)
+{
+    bool is_excused = false;
+    for (unsigned i = RGUARD__LOAD(n_excused); i-- > 0;) {
+        is_excused |= excused[i] == (caller_of(b) & RGUARD__ADDRESS);
+    }
+    return !RGUARD__LOAD(rguard__heap_settings.stops) &&
+           (v->access == RGUARD_ACCESS_READ || (is_excused && is_by_chance(v, b)));
 }
 
 /* ---- which block ----------------------------------------------------------------------------- */
@@ -152,8 +257,8 @@ static struct block block_at(const void *p)
         }
         return (struct block){.start = s->start,
                               .len = s->len,
-                              .live = s->live,
-                              .held = (s->marks & RGUARD__IS_HELD) != 0,
+                              .live = (RGUARD__LOAD(s->tag) & RGUARD__TAG_LIVE) != 0,
+                              .held = (RGUARD__LOAD(s->tag) & RGUARD__TAG_FREED) != 0,
                               .span = s};
     }
     if (!rguard__region_has(&rguard__slab_region, p)) {
@@ -167,19 +272,20 @@ static struct block block_at(const void *p)
                                rguard__size_classes[rguard__slab_region.layout[unit]].first;
         return (const uint8_t *)p < first ? block_at(first) : (struct block){0};
     }
-    const uint32_t tag = RGUARD__LOAD(*slot.tag);
+    const uint64_t tag = RGUARD__LOAD(*slot.tag);
     return (struct block){.start = tag != 0 ? slot.start : NULL,
                           .len = rguard__tag_len(tag, class_),
                           .live = (tag & RGUARD__TAG_LIVE) != 0,
                           .held = (tag & RGUARD__TAG_FREED) != 0,
-                          .site = tag >> RGUARD__TAG_SITE_SHIFT,
+                          .tag = tag,
                           .slot_end = slot.start + rguard__size_classes[class_].size};
 }
 
 /* Returns the caller that allocated @b, or 0. */
 static uintptr_t caller_of(struct block b)
 {
-    return b.span != NULL ? b.span->allocated[0] : rguard__sites[b.site];
+    return b.span != NULL ? b.span->allocated[0]
+                          : rguard__tag_caller(b.tag, RGUARD__TAG_SITE_SHIFT);
 }
 
 /* Returns the block whose user has most likely written the damaged byte *@p, and moves *@p to the
@@ -238,10 +344,35 @@ static void describe(struct rguard_violation *v, uint32_t kind, const void *p, s
     if (b.span != NULL) {
         v->n_alloc_frames = copy_stack(v->alloc_frames, b.span->allocated);
         v->n_free_frames = b.live ? 0 : copy_stack(v->free_frames, b.span->freed);
-    } else if (b.site != 0) {
-        v->alloc_frames[0] = rguard__sites[b.site] & RGUARD__ADDRESS;
-        v->n_alloc_frames = 1;
+    } else {
+        v->alloc_frames[0] = caller_of(b) & RGUARD__ADDRESS;
+        v->free_frames[0] = rguard__tag_caller(b.tag, RGUARD__TAG_FREER_SHIFT) & RGUARD__ADDRESS;
+        v->n_alloc_frames = v->alloc_frames[0] != 0;
+        v->n_free_frames = v->free_frames[0] != 0;
     }
+}
+
+/* Describes an access of @len bytes from @p on, by the first of them that lies outside a live block.
+ * Returns the block that it was meant for. */
+static struct block describe_copy(struct rguard_violation *v, const uint8_t *p, size_t len)
+{
+    struct block b = block_at(p);
+    refused_bytes = 0;
+    if (b.live && p >= b.start && p <= b.start + b.len) {
+        refused_bytes = len - (size_t)(b.start + b.len - p);
+        p = b.start + b.len;
+    } else if (b.slot_end != NULL && block_at(b.slot_end).live &&
+               (b.slot_end - p <= RGUARD__GAP || (p > b.start && (size_t)(b.slot_end - p) < len))) {
+        b = block_at(b.slot_end);
+    }
+    describe(v, b.start != NULL && !b.live ? RGUARD_V_USE_AFTER_FREE : RGUARD_V_BOUNDS, p, b);
+    return b;
+}
+
+static void locate(struct rguard_violation *v, const char *what, uintptr_t caller)
+{
+    rguard__libc_move(v->what, what, strnlen(what, sizeof v->what - 1), SIZE_MAX);
+    v->pc = caller & RGUARD__ADDRESS;
 }
 
 /* ---- the end --------------------------------------------------------------------------------- */
@@ -276,40 +407,24 @@ static uintptr_t frame_of(uintptr_t caller)
     return frame[0];
 }
 
-static void die(struct rguard_violation *v, const char *what, uintptr_t caller)
+/* The replica may have this thread's apply checked first, whose findings are then its own. */
+static void die(struct rguard_violation *v)
 {
     const rguard__heap_fatal fatal = RGUARD__LOAD(rguard__heap_on_fatal);
-    rguard__libc_move(v->what, what, strnlen(what, sizeof v->what - 1), SIZE_MAX);
-    v->pc = caller != 0 ? caller & RGUARD__ADDRESS : RGUARD__CALLER;
+    const bool swept = rguard__heap_sweeping &&
+                       !rguard__apply_has_handled((uint8_t *)(uintptr_t)v->address - v->offset);
+    rguard__heap_sweeping = false;
     if (fatal != NULL) {
-        fatal(v, frame_of(v->pc), rguard__heap_sweeping);
+        fatal(v, frame_of(v->pc), swept);
     }
     report_once(v);
     abort();
 }
 
-/* Under a replica the library's own handler has reported the fault before it calls this one. */
-static void on_fault(int signo, siginfo_t *info, void *context)
+void rguard__heap_report_fault(const struct rguard__signal *s)
 {
-    const struct rguard__signal s = rguard__signal_read(signo, info, context);
-    struct rguard_violation v = {.access = s.access,
-                                 .address = (uintptr_t)info->si_addr,
-                                 .pc = s.pc,
-                                 .signo = signo,
-                                 .si_code = info->si_code};
-    if (s.located && RGUARD__LOAD(rguard__heap_on_fatal) == NULL && rguard__heap_attribute(&v)) {
+    struct rguard_violation v;
+    if (RGUARD__LOAD(rguard__heap_on_fatal) == NULL && describe_fault(s, &v)) {
         report_once(&v);
-    }
-    rguard__default_action(signo, s.sent);
-}
-
-/* SA_NODEFER tells the library's handler that this one repairs no faults. */
-void rguard__heap_catch_faults(void)
-{
-    struct sigaction act;
-    if (sigaction(SIGSEGV, NULL, &act) == 0 && act.sa_handler == SIG_DFL) {
-        act = (struct sigaction){.sa_sigaction = on_fault,
-                                 .sa_flags = SA_ONSTACK | SA_SIGINFO | SA_NODEFER};
-        (void)sigaction(SIGSEGV, &act, NULL);
     }
 }

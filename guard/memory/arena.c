@@ -210,6 +210,8 @@ int rguard_arena_create(const struct rguard_arena_options *options, rguard_arena
         goto unmap_body;
     }
     a->tracked = a->seal == RGUARD_SEAL_AUDIT;
+    a->dumped_bytes = o.bytes < 2 * RGUARD__DUMP_STEP ? o.bytes : RGUARD__DUMP_STEP;
+    rguard__spare_core(a->body + a->dumped_bytes, o.bytes - a->dumped_bytes);
     rguard__write_magic(a);
     rguard__poison(a->map, a->map_bytes);
     rguard__slot_poison(a, a->body, o.bytes);

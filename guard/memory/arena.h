@@ -256,6 +256,8 @@ struct rguard_arena
      * last changed, so that scans can skip unchanged groups of pages. */
     uint64_t *group_stamps;
     uint32_t n_pages, used_pages;
+    /* A core dump has this many bytes of the body. The rest has never been used. */
+    size_t dumped_bytes;
 
     /* These enum rguard__off bits name the detectors that a test has turned off. */
     uint32_t off;

@@ -1,18 +1,58 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Finds the guarded heap, which the program may have linked or preloaded. */
+/* Finds the guarded heap, which the program may have linked or preloaded, and which may be of an
+ * earlier release than this library. */
 #include "guard/memory/heap.h"
 
 #include <string.h>
 
 #pragma weak rguard_heap_interface
 
+static void ignore_user(const struct rguard__heap_user *user)
+{
+    (void)user;
+}
+
+static void ignore_site(uintptr_t site)
+{
+    (void)site;
+}
+
+static uint64_t no_bug(unsigned i, struct rguard_violation *out)
+{
+    (void)i, (void)out;
+    return 0;
+}
+
+static uint64_t no_findings(uint32_t access)
+{
+    (void)access;
+    return 0;
+}
+
+static uint64_t no_bytes(void)
+{
+    return 0;
+}
+
+/* This stands for the heap of release 0.3, with the functions that it lacks. */
+static struct rguard__heap completed = {.configure = ignore_user,
+                                        .excuse = ignore_site,
+                                        .survived = no_bug,
+                                        .n_survived = no_findings,
+                                        .unguarded = no_bytes};
+
 const struct rguard__heap *rguard__heap(const char **other)
 {
     const struct rguard__heap *heap =
         rguard_heap_interface != NULL ? rguard_heap_interface() : NULL;
-    const bool fits = heap != NULL && strcmp(heap->version, RGUARD_VERSION_STRING) == 0;
+    const bool fits = heap != NULL && strcmp(heap->version, RGUARD__HEAP_INTERFACE) == 0;
     if (other != NULL) {
         *other = heap != NULL && !fits ? heap->version : NULL;
+    }
+    if (fits && heap->size == 0) {
+        /* Threads that come here together all write the same bytes. */
+        memcpy(&completed, heap, offsetof(struct rguard__heap, configure));
+        return &completed;
     }
     return fits ? heap : NULL;
 }

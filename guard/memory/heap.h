@@ -3,17 +3,19 @@
 #define RGUARD_GUARD_MEMORY_HEAP_H
 
 /* This is all that the library knows of the guarded heap (guard/heap/), which is a library of its
- * own that a program links or preloads. The two are built from one version of the sources.
+ * own that a program links or preloads. The two may be of different releases, so the structs
+ * here only ever grow at their ends, and rguard__heap_stats not at all.
  *
  * Damage to the heap is never undone, because libraries keep pointers into it and hold locks while
- * they use it. So no check here returns a finding: each one ends the process image. */
+ * they use it. So no check here returns a finding: one that is not survived ends the process image. */
 #include "guard/violation/diagnosis.h"
 
 #include <raftguard/guard.h>
 
 /* This function gets each finding of the heap, on the thread that made it, and must not return. @v
  * has all fields but the class, the log entry, the time and the stack; @fp is the frame pointer of
- * the function that contains @v->pc. @swept is true if a check of the whole heap has made it. */
+ * the function that contains @v->pc. @swept is true if the heap has come across the damage by
+ * itself, so that it need not be the work of this thread or of its present entry. */
 typedef void (*rguard__heap_fatal)(struct rguard_violation *v, uintptr_t fp, bool swept);
 
 struct rguard__heap_stats
@@ -27,12 +29,40 @@ struct rguard__heap_stats
     uint64_t sweeps, sweep_age_ns;
 };
 
+/* The interface has the name of the release that introduced it. A heap whose interface has another
+ * name cannot be used. */
+#define RGUARD__HEAP_INTERFACE "0.3.0"
+
+/* This format refuses a heap whose interface has the other name that it is given. */
+#define RGUARD__HEAP_MISFITS                                                                    \
+    "the guarded heap is of version %.32s, which this library cannot use; link or preload the " \
+    "heap of release " RGUARD_VERSION_STRING
+
+/* This format says that so many MiB, from rguard__heap.unguarded(), lie outside the heap. */
+#define RGUARD__UNGUARDED                                                                       \
+    "most of the process's memory, %lu MiB, does not come from malloc(); a state that is kept " \
+    "by another allocator is not guarded"
+
+/* An apply guard tells the heap this about its replica. */
+struct rguard__heap_user
+{
+    /* This fills in the log entry and the time of a finding that is survived. It is signal-safe. */
+    void (*stamp)(struct rguard_violation *v);
+    /* True if every finding is to end the process, a bad read too. */
+    bool stops;
+    /* True if the engine has arenas, so that memory outside the heap is no cause for a warning. */
+    bool has_arenas;
+};
+
 struct rguard__heap
 {
-    /* This is the heap's RGUARD_VERSION_STRING. It is the first field in every release. */
+    /* This is RGUARD__HEAP_INTERFACE. It is the first field in every release. */
     const char *version;
     /* True with RGUARD_HEAP=thorough. */
     bool thorough;
+    /* The heap's struct has this many bytes. In release 0.3 it is 0, and the struct ends after
+     * hits(). rguard__heap() adds what is missing, as functions that do nothing. */
+    uint32_t size;
     /* Sends the heap's findings to @fatal, and starts the thread that sweeps the heap. With NULL
      * the heap reports a finding itself and aborts, as it does at first. Returns 0 or -errno. */
     int (*attach)(rguard__heap_fatal fatal);
@@ -58,13 +88,27 @@ struct rguard__heap
     void (*mitigate)(uintptr_t site, uint8_t flags);
     /* Stores how many errors the mitigations were seen to make harmless, by enum rguard__error. */
     void (*hits)(uint64_t out[RGUARD__ERRORS]);
+
+    /* Adds what @user asks for to what earlier callers have, until attach(NULL). */
+    void (*configure)(const struct rguard__heap_user *user);
+    /* From now on the program goes on after damage that is found by chance in or beside the blocks
+     * of @site, unless every finding is to end it. One thread at a time may call this. */
+    void (*excuse)(uintptr_t site);
+    /* Returns how often the bug number @i, from 0, has been seen and survived, and stores its first
+     * finding in @out. Returns 0 if there are no more bugs than @i. */
+    uint64_t (*survived)(unsigned i, struct rguard_violation *out);
+    /* Returns how many findings with the @access (enum rguard_access) have been survived. */
+    uint64_t (*n_survived)(uint32_t access);
+    /* Returns the bytes of private memory outside the heap if they are most of the process's, and
+     * otherwise 0. It reads a file of /proc. */
+    uint64_t (*unguarded)(void);
 };
 
 /* The guarded heap exports this function. It returns NULL if the heap has stepped aside. */
 RGUARD_API const struct rguard__heap *rguard_heap_interface(void);
 
-/* Returns the guarded heap if it serves this process's malloc(), and otherwise NULL. A heap of
- * another version is not returned, and its version goes to *@other, which may be NULL. Call it once
+/* Returns the guarded heap if it serves this process's malloc(), and otherwise NULL. A heap with
+ * another interface is not returned, and the name of that goes to *@other, which may be NULL. Call it once
  * before a signal handler does; later calls are signal-safe. */
 const struct rguard__heap *rguard__heap(const char **other);
 

@@ -81,6 +81,9 @@ int rguard_image_create(rguard_arena *a, rguard_image **out)
         rguard__control_unmap(i, meta_bytes);
         return -ENOMEM;
     }
+    /* An image is only a copy, so a core dump does without a large one. */
+    rguard__spare_core(i, meta_bytes);
+    rguard__spare_core(i->shadow, i->shadow_bytes);
     i->arena = a;
     i->epochs = (uint64_t *)(void *)(i + 1);
     i->records = (struct rguard__page *)(void *)(i->epochs + a->n_pages);

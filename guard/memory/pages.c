@@ -8,6 +8,8 @@
 
 #include <raftguard/crc32c.h>
 
+#include <sys/mman.h>
+
 uint32_t rguard__tracked;
 
 /* Returns the first page of the lowest run of @n released pages. Failing that, it returns the start
@@ -53,6 +55,12 @@ int64_t rguard__span_take(rguard_arena *a, size_t n, unsigned class_)
         record = (struct rguard__page){.first = first + 1};
     }
     a->used_pages = end > a->used_pages ? end : a->used_pages;
+    const size_t used = (size_t)end << rguard__page_shift;
+    if (used > a->dumped_bytes) {
+        const size_t to = rguard__min(used + RGUARD__DUMP_STEP, rguard__body_bytes(a));
+        (void)madvise(a->body + a->dumped_bytes, to - a->dumped_bytes, MADV_DODUMP);
+        a->dumped_bytes = to;
+    }
     return first;
 }
 

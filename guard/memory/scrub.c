@@ -148,6 +148,7 @@ int rguard_scrub_step(rguard_arena *a, size_t max_bytes, struct rguard_violation
         if (a->scrub.checksums == NULL) {
             return -ENOMEM;
         }
+        rguard__spare_core(a->scrub.checksums, table_bytes(a));
         rguard__tracking(a, 1);
         (void)mprotect(a->scrub.checksums, table_bytes(a), PROT_READ);
     }

@@ -195,6 +195,7 @@ static int make_alias(rguard_arena *a)
         return -ENOMEM;
     }
     (void)madvise(hidden, len, MADV_DONTFORK);
+    rguard__spare_core(hidden, len);
     a->hidden = hidden;
     a->hidden_bytes = len;
     a->alias = hidden + rguard__page - a->body;
@@ -265,14 +266,13 @@ int rguard__seal_discard(rguard_arena *a, uint8_t *from, size_t bytes)
     return rv;
 }
 
-/* Locked pages cannot be given back. They are zeroed all the same, because an old header would pass
+/* Pages that the kernel does not take back are zeroed all the same, because an old header would pass
  * its check. */
 void rguard__seal_give_back(rguard_arena *a, uint32_t first, uint32_t n)
 {
     uint8_t *from = rguard__page_at(a, first);
     const size_t bytes = (size_t)n << rguard__page_shift;
-    if ((a->memfd >= 0 ? rguard__seal_discard(a, from, bytes)
-                       : madvise(from, bytes, MADV_DONTNEED)) != 0) {
+    if (a->memfd >= 0 ? rguard__seal_discard(a, from, bytes) != 0 : !rguard__discard(from, bytes)) {
         rguard__raw_fill(from + a->alias, 0, bytes);
     }
     rguard__audit_cleared(a, from, bytes);

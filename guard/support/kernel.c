@@ -17,13 +17,24 @@
 size_t rguard__page;
 unsigned rguard__page_shift;
 #endif
-bool rguard__madv_guard;
+bool rguard__madv_guard, rguard__madv_dontneed;
 bool rguard__vm_readv;
 
 static void *scratch_page(void)
 {
     return mmap(NULL, rguard__page, PROT_READ | PROT_WRITE,
                 MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE, -1, 0);
+}
+
+/* Returns true if the @advice wipes @page out. An emulator may accept advice and do nothing. */
+static bool wipes(volatile char *page, int advice)
+{
+    void *const p = (void *)(uintptr_t)page;
+    *page = 1;
+    return madvise(p, rguard__page, advice) == 0 &&
+           (advice != RGUARD__MADV_GUARD_INSTALL ||
+            madvise(p, rguard__page, RGUARD__MADV_GUARD_REMOVE) == 0) &&
+           *page == 0;
 }
 
 int rguard__kernel_init(void)
@@ -37,8 +48,10 @@ int rguard__kernel_init(void)
     if (page == MAP_FAILED) {
         return -ENOMEM;
     }
-    rguard__madv_guard = !rguard__forced("no-madv-guard") &&
-                         madvise(page, rguard__page, RGUARD__MADV_GUARD_INSTALL) == 0;
+    (void)munlock(page, rguard__page); /* The kernel refuses both for locked memory. */
+    rguard__madv_dontneed = wipes(page, MADV_DONTNEED);
+    rguard__madv_guard =
+        !rguard__forced("no-madv-guard") && wipes(page, RGUARD__MADV_GUARD_INSTALL);
     munmap(page, rguard__page);
     return 0;
 }

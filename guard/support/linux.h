@@ -8,8 +8,9 @@
 #include <stdint.h>
 #include <sys/ioctl.h>
 
-#define RGUARD__MADV_GUARD_INSTALL 102
-#define RGUARD__MADV_GUARD_REMOVE  103
+#define RGUARD__MADV_DONTNEED_LOCKED 24
+#define RGUARD__MADV_GUARD_INSTALL   102
+#define RGUARD__MADV_GUARD_REMOVE    103
 
 #define RGUARD__UFFD_USER_MODE_ONLY 1
 #define RGUARD__UFFD_WP_UNPOPULATED ((uint64_t)1 << 13)

@@ -52,6 +52,19 @@ int rguard__guard_set(void *p, size_t len)
     return rguard__guard_light(p, len) ? 0 : rguard__guard_hard(p, len);
 }
 
+bool rguard__discard(void *p, size_t len)
+{
+    return rguard__madv_dontneed && (madvise(p, len, MADV_DONTNEED) == 0 ||
+                                     madvise(p, len, RGUARD__MADV_DONTNEED_LOCKED) == 0);
+}
+
+void rguard__spare_core(void *p, size_t len)
+{
+    if (len >= RGUARD__DUMP_STEP) {
+        (void)madvise(p, len, MADV_DONTDUMP);
+    }
+}
+
 bool rguard__hard_guards(void)
 {
     return __atomic_load_n(&mprotect_used, __ATOMIC_RELAXED);

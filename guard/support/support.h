@@ -75,10 +75,13 @@ static inline size_t rguard__page_align(size_t bytes)
  * it. */
 extern bool rguard__madv_guard;
 
+/* True if MADV_DONTNEED makes pages read as zeros. */
+extern bool rguard__madv_dontneed;
+
 /* True if backtraces may use process_vm_readv(2). */
 extern bool rguard__vm_readv;
 
-/* Sets the page size, rguard__madv_guard and rguard__vm_readv. Returns 0 or -ENOMEM. */
+/* Sets the page size and the three variables above. Returns 0 or -ENOMEM. */
 int rguard__kernel_init(void);
 
 /* Fills those fields of @caps that describe kernel facilities, by probing. Returns 0 or -ENOMEM. */
@@ -116,6 +119,14 @@ int rguard__guard_set(void *p, size_t len);
 
 /* Makes whole pages accessible again, filled with zeros. Returns 0 or -errno. */
 int rguard__guard_clear(void *p, size_t len);
+
+/* Gives whole pages of private memory back to the system, so that they read as zeros. Returns false
+ * if the kernel cannot, and the caller then has to zero them. */
+bool rguard__discard(void *p, size_t len);
+
+/* Leaves the @len bytes at @p out of core dumps, if they are so many that it matters. */
+#define RGUARD__DUMP_STEP ((size_t)32 << 20)
+void rguard__spare_core(void *p, size_t len);
 
 /* Returns true once the process has made any hard (PROT_NONE) guard. */
 bool rguard__hard_guards(void);

@@ -34,7 +34,10 @@ struct rguard__diagnosis
     uint8_t is_old;
     /* This is 1 if the block lies in the guarded heap. */
     uint8_t in_heap;
-    uint32_t reserved;
+    /* This is 1 if another try of the same entry might not lead to this finding, as with a block
+     * that was sampled for a guard page, or damage that the sweep has come across. */
+    uint8_t by_chance;
+    uint8_t reserved[3];
 };
 static_assert(sizeof(struct rguard__diagnosis) == 32, "the layout of a crash file");
 

@@ -67,6 +67,7 @@ void rguard__fatal(struct rguard_violation *v, int signo, uintptr_t fp)
     }
     if (e.restarts) {
         rguard__history_add(v);
+        rguard__history_add_site(&e.diagnosis);
         rguard__restart();
     }
     if (last_step != NULL && e.is_fault) {

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Puts a fatal violation into words, and chooses the stacks that explain it.
+/* Puts a violation into words, and chooses the stacks that explain it.
  *
  *     raftguard: canary: write 3 bytes past the end of a block of 40 bytes, in entry 7 of term 2
  *       address 0x7f31c2a0102b, thread 4711
@@ -155,6 +155,8 @@ static void put_block(struct rguard__text *t, const struct rguard_violation *v)
 {
     if (v->kind == RGUARD_V_DOUBLE_FREE) {
         rguard__put(t, " of");
+    } else if (v->kind == RGUARD_V_USE_AFTER_FREE && found_later(v) && v->offset == 0) {
+        rguard__put(t, " somewhere in"); /* A checksum does not say which byte has changed. */
     } else if (v->offset < 0) {
         rguard__put(t, " ");
         put_bytes(t, -(uint64_t)v->offset);
@@ -178,9 +180,11 @@ static void put_head(struct rguard__text *t, const struct rguard_violation *v)
 {
     const char *event = event_words(v);
     const bool has_block = in_heap(v) && (v->offset != 0 || v->slot_offset != 0);
+    const bool is_survived = in_heap(v) && v->class_ == RGUARD_CLASS_NONE;
+    const bool is_refused = in_heap(v) && !is_survived && v->kind != RGUARD_V_IO;
     rguard__put(t, "raftguard: %s: ", rguard_violation_kind_name(v->kind));
     if (v->what[0] != '\0') {
-        rguard__put(t, "%.*s%s: ", (int)sizeof v->what, v->what, in_heap(v) ? " refused" : "");
+        rguard__put(t, "%.*s%s: ", (int)sizeof v->what, v->what, is_refused ? " refused" : "");
     }
     if (event != NULL) {
         rguard__put(t, "%s%s", event, has_block && v->kind != RGUARD_V_DOUBLE_FREE ? "," : "");
@@ -195,7 +199,7 @@ static void put_head(struct rguard__text *t, const struct rguard_violation *v)
     if (v->index != 0) {
         rguard__put(t, ", in entry %lu of term %lu", v->index, v->term);
     }
-    rguard__put(t, "\n  ");
+    rguard__put(t, "%s\n  ", is_survived ? "; the program goes on" : "");
     if (v->address != 0 || v->kind == RGUARD_V_WILD) {
         rguard__put(t, "address 0x%lx, ", v->address);
     }
@@ -203,7 +207,7 @@ static void put_head(struct rguard__text *t, const struct rguard_violation *v)
         rguard__put(t, "arena %.*s, ", (int)sizeof v->arena, v->arena);
     }
     rguard__put(t, "thread %lu\n", (unsigned long)v->tid);
-    /* The processor names no address if that is not canonical, as the guarded heap's pattern is. */
+    /* The processor names no address if that is not canonical. */
     if (v->kind == RGUARD_V_WILD && v->si_code == SI_KERNEL) {
         rguard__put(t,
                     "  the pointer is garbage, not NULL; if it was read from freed memory, "

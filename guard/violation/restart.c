@@ -117,6 +117,35 @@ void rguard__history_add(const struct rguard_violation *v)
     }
 }
 
+/* Returns the place of @site in @h. A new site takes the place with the lowest count. */
+static struct rguard__site_count *count_of(struct rguard__history *h,
+                                           struct rguard__code_location site)
+{
+    struct rguard__site_count *least = h->by_chance;
+    for (struct rguard__site_count *c = h->by_chance; c < h->by_chance + RGUARD__COUNTED_SITES;
+         c++) {
+        if (c->site.module == site.module && c->site.offset == site.offset) {
+            return c;
+        }
+        least = c->count < least->count ? c : least;
+    }
+    *least = (struct rguard__site_count){site, 0};
+    return least;
+}
+
+void rguard__history_add_site(const struct rguard__diagnosis *d)
+{
+    if (d->by_chance) {
+        count_of(&next.history, rguard__locate_by_path(d->site))->count++;
+    }
+}
+
+uint32_t rguard__history_of_site(const struct rguard__diagnosis *d)
+{
+    struct rguard__history copy = history;
+    return d->by_chance ? count_of(&copy, rguard__locate_by_path(d->site))->count : 0;
+}
+
 int rguard__restart_enable(void)
 {
     if (start == NULL) {

@@ -5,12 +5,20 @@
 /* A restart replaces the process in place, by execve(2): the new image has the same process id,
  * program, arguments and environment. Nothing less is clean for every engine, because libraries
  * keep pointers to the heap in their globals, and hold locks when a fault comes. */
+#include "guard/violation/diagnosis.h"
+#include "guard/violation/modules.h"
+
 #include <raftguard/guard.h>
 
 #include <sys/types.h>
 
 /* Violation kinds are below this number. */
 #define RGUARD__MAX_KINDS 64u
+
+/* The history counts the findings by chance of this many allocation sites. */
+#define RGUARD__COUNTED_SITES 8u
+/* After this many, every mitigation of the site has been tried, and no restart will cure it. */
+#define RGUARD__INCURABLE 5u
 
 /* The history is what each image of a process hands on to the next. */
 struct rguard__history
@@ -25,6 +33,14 @@ struct rguard__history
      * highest that has timed out. */
     uint32_t doublings;
     uint64_t slow_index;
+    /* The guarded heap has found errors by chance in the blocks of these sites, which are named by
+     * path. Such a finding comes at another entry in each replay, so only its site shows that it
+     * repeats. A place whose count is 0 is not in use. */
+    struct rguard__site_count
+    {
+        struct rguard__code_location site;
+        uint32_t count;
+    } by_chance[RGUARD__COUNTED_SITES];
 };
 
 /* Returns the history of the earlier images, which is all zero in the first. */
@@ -35,6 +51,12 @@ uint64_t rguard__started_s(void);
 
 /* Adds @v to the history that the next image will get. This is signal-safe. */
 void rguard__history_add(const struct rguard_violation *v);
+
+/* Counts the finding with the diagnosis @d for the next image, if it was made by chance. This is
+ * signal-safe. */
+void rguard__history_add_site(const struct rguard__diagnosis *d);
+/* Returns how often the earlier images have made the finding @d by chance. */
+uint32_t rguard__history_of_site(const struct rguard__diagnosis *d);
 
 /* Makes faults restart the calling process, until a matching rguard__restart_disable(). Returns 0,
  * or -errno if the process could not find out how it was started, as without /proc. */

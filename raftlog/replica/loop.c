@@ -322,6 +322,7 @@ void rguard__loop_tick(rguard_replica *rep)
     rguard__disk_full_tick(rep);
     rguard__divergence_tick(rep);
     rguard__tolerance_tick(rep);
+    rguard__heap_tick(rep);
     rguard__agreement_tick(&rep->peers);
     RGUARD_FP_POINT("raftlog/tick",
                     "the loop's tick: what waits here stops heartbeats and elections");

@@ -282,6 +282,9 @@ static void heap(struct page *p, const struct rguard__heap *h)
     h->stats(&s);
     gauge(p, "heap_bytes", s.bytes, "Held by the guarded heap.");
     gauge(p, "heap_guarded_blocks", s.guarded_blocks, "Its live blocks that end at a guard page.");
+    family(p, "counter", "heap_survived_total", "Bad accesses after which the program went on.");
+    labelled(p, "access", "read", h->n_survived(RGUARD_ACCESS_READ));
+    labelled(p, "access", "write", h->n_survived(RGUARD_ACCESS_WRITE));
     counter(p, "heap_sweeps_total", s.sweeps, "Times that all of it was checked.");
     if (s.sweeps > 0) {
         family(p, "gauge", "heap_sweep_age_seconds", "Every block was checked within this time.");

@@ -314,6 +314,7 @@ static void on_raft_closed(struct raft *r)
 static void replica_free(rguard_replica *rep)
 {
     rguard__tolerance_close(rep);
+    rguard__heap_close(rep);
     rguard__bundles_free(rep);
     rguard__requests_free(rep);
     rguard__reads_free(rep);

@@ -341,6 +341,7 @@ struct rguard_replica
     struct rguard_blocked blocked;
     struct rguard_catch_up catch_up;
     struct rguard_tolerance tolerance;
+    struct rguard_survived survived;
     struct rguard_disk_full full;
     struct rguard_disk_repair repair;
     struct rguard_divergence divergence;

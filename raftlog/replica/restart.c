@@ -10,6 +10,8 @@
  *     that apply has timed out      the same, and N gets twice the time; but it has not failed if
  *                                   that would poison the replica
  *     faults in a row elsewhere     the last one gets a mitigation
+ *     a finding by chance, at a     the site gets a mitigation, whichever entry was running; where
+ *       site that has had one       no bug is tolerated, that entry has failed for good
  *
  * Invariant: the crash file is removed after the doubt about the state is on the disk, and before
  * the failure is counted, so that none counts twice. A start that finds no crash file tries a failed
@@ -17,7 +19,6 @@
 #include "raftlog/multiraft/admit.h"
 #include "raftlog/replica/replica.h"
 
-#include "guard/support/output.h"
 #include "guard/violation/restart.h"
 
 #include <raftguard/data_dir.h>
@@ -32,13 +33,17 @@
 #include <unistd.h>
 
 static int open_guard(rguard_replica *rep, char *errmsg, size_t cap);
-static int follow_crash(rguard_replica *rep, const struct rguard__crash *crash);
+static int follow_crash(rguard_replica *rep, const struct rguard__crash *crash, bool site_repeats);
 static void continue_counting(rguard_replica *rep, const struct rguard__crash *crash);
 
 int rguard__expect_faults(rguard_replica *rep, bool may_restart, char *errmsg, size_t cap)
 {
     struct rguard_node *node = &rep->node;
     const int policy = node->opt.policy;
+    const char *other;
+    if (rguard__heap(&other) == NULL && other != NULL) {
+        return rguard__fail(errmsg, cap, RGUARD_EUNSUPPORTED, RGUARD__HEAP_MISFITS, other);
+    }
     node->restarts = may_restart && policy != RGUARD_POLICY_ALWAYS_ABORT &&
                      (policy == RGUARD_POLICY_RESTART || rguard__heap(NULL) != NULL);
     int rv = open_guard(rep, errmsg, cap);
@@ -47,12 +52,19 @@ int rguard__expect_faults(rguard_replica *rep, bool may_restart, char *errmsg, s
     }
     const char *path = rep->apply.guard.entry.crash_file;
     const struct rguard__crash crash = rguard__last_crash(node, path);
-    rv = follow_crash(rep, &crash);
+    const uint32_t at_site = rguard__history_of_site(&crash.diagnosis);
+    rv = follow_crash(rep, &crash, at_site > 1);
     if (rv != 0) {
         return rguard__fail(errmsg, cap, rv,
                             "the engine's state is in doubt after a fault, and %s takes no note of "
                             "that: %s",
                             node->opt.dir, rguard_strerror(rv));
+    }
+    if (at_site >= RGUARD__INCURABLE && node->opt.on_repeat == RGUARD_REPEAT_STOP) {
+        return rguard__fail(errmsg, cap, RGUARD_EVIOLATION,
+                            "the blocks of one allocation site were found damaged in %u runs in "
+                            "turn; fix the engine, or let it tolerate bugs that repeat",
+                            at_site);
     }
     continue_counting(rep, &crash);
     return 0;
@@ -69,6 +81,8 @@ static int open_guard(rguard_replica *rep, char *errmsg, size_t cap)
         .dir = node->opt.dir,
         .every_fault = node->opt.host == NULL || rep->apply.engine.durable != NULL,
         .restarts = node->restarts,
+        .stops = node->opt.on_repeat == RGUARD_REPEAT_STOP,
+        .has_arenas = rep->apply.engine.n_arenas > 0,
         .timeout_ms = node->opt.apply_timeout_ms};
     int rv = rguard__apply_guard_open(g);
     if (rv != 0) {
@@ -90,8 +104,7 @@ static int open_guard(rguard_replica *rep, char *errmsg, size_t cap)
 void rguard__say_policy(const rguard_replica *rep)
 {
     const struct rguard_node *node = &rep->node;
-    const char *other;
-    const struct rguard__heap *heap = rguard__heap(&other);
+    const struct rguard__heap *heap = rguard__heap(NULL);
     const char *policy = node->opt.policy == RGUARD_POLICY_RESTART  ? "restart"
                          : node->opt.policy != RGUARD_POLICY_REWIND ? "abort"
                          : node->restarts                           ? "rewind, or else restart"
@@ -103,17 +116,6 @@ void rguard__say_policy(const rguard_replica *rep)
                 heap == NULL     ? "none"
                 : heap->thorough ? "thorough"
                                  : "on");
-    if (other != NULL) {
-        char line[256];
-        snprintf(line, sizeof line,
-                 "the guarded heap is of version %.32s and this library of %s: applies are not "
-                 "checked before their answer; use the heap of the same release",
-                 other, RGUARD_VERSION_STRING);
-        rguard__say(node, RGUARD_LOG_ERROR, "%s", line);
-        if (node->opt.log == NULL) {
-            rguard__output((const char *[]){"raftguard: ", line, "\n"}, 3, false);
-        }
-    }
     if (node->restarts && node->opt.keep_signals) {
         rguard__say(node, RGUARD_LOG_WARN,
                     "with keep_signals, a fault that raises a signal causes no restart");
@@ -131,7 +133,7 @@ static bool is_new_program(const char *record)
            stat(record, &crash) == 0 && program.st_ctime > crash.st_mtime;
 }
 
-static int follow_crash(rguard_replica *rep, const struct rguard__crash *crash)
+static int follow_crash(rguard_replica *rep, const struct rguard__crash *crash, bool site_repeats)
 {
     struct rguard_apply *ap = &rep->apply;
     const struct rguard_violation *v = &crash->v;
@@ -146,7 +148,7 @@ static int follow_crash(rguard_replica *rep, const struct rguard__crash *crash)
     (void)unlink(ap->guard.entry.crash_file);
     if ((crash->flags & RGUARD__CRASH_IN_ENTRY) == 0) {
         if (!stops && (crash->flags & RGUARD__CRASH_FAULT) != 0 &&
-            rguard__history()->in_a_row > 1) {
+            (site_repeats || rguard__history()->in_a_row > 1)) {
             (void)rguard__tolerate(rep, v, crash);
         }
         return 0;
@@ -155,8 +157,14 @@ static int follow_crash(rguard_replica *rep, const struct rguard__crash *crash)
         return 0;
     }
     rguard__poison_load(ap);
-    if (rguard__poison_count(ap, v->index, (crash->flags & RGUARD__CRASH_NEVER_APPLIED) != 0) > 1 &&
-        !fixed && (stops || !rguard__tolerate(rep, v, crash))) {
+    const bool entry_repeats =
+        rguard__poison_count(ap, v->index, (crash->flags & RGUARD__CRASH_NEVER_APPLIED) != 0) > 1;
+    if (site_repeats && !entry_repeats && !stops) {
+        struct rguard_violation of_no_entry = *v;
+        of_no_entry.index = 0;
+        (void)rguard__tolerate(rep, &of_no_entry, crash);
+    } else if ((entry_repeats || site_repeats) && !fixed &&
+               (stops || !rguard__tolerate(rep, v, crash))) {
         rep->recovery.given_up = v->index;
         ap->poison.given_up = !stops;
     }

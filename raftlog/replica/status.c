@@ -14,9 +14,6 @@
 #include <inttypes.h>
 #include <limits.h>
 
-/* A reply has room to describe this many of the tolerated bugs. It counts them all. */
-#define NAMED_BUGS 4u
-
 /* ---- troubles -------------------------------------------------------------------------------- */
 
 static void poisoned(const rguard_replica *rep, struct rguard_status_reply *out)
@@ -125,9 +122,11 @@ static void of_standing(const rguard_replica *rep, const struct rguard_replica_i
 static void of_bugs(const rguard_replica *rep, struct rguard_status_reply *out)
 {
     char bug[RGUARD_BUG_LINE], path[PATH_MAX];
-    for (unsigned i = 0; i < NAMED_BUGS && rguard__tolerated_bug(rep, i, bug, sizeof bug); i++) {
+    for (unsigned i = 0; i < RGUARD_NAMED_BUGS && rguard__tolerated_bug(rep, i, bug, sizeof bug);
+         i++) {
         rguard__status_trouble(out, "tolerated", "it tolerates a bug: %s", bug);
     }
+    rguard__heap_status(rep, out);
     if (!out->brief && rguard__last_bundle(rep, path)) {
         rguard__status_line(out, "bundle %s", path);
     }

@@ -34,9 +34,6 @@ static void put_into_force(rguard_replica *rep);
 static void store(rguard_replica *rep);
 static void spread(rguard_replica *rep);
 static void announce(const rguard_replica *rep, unsigned i, uint64_t index, uint64_t peer);
-static struct rguard__mitigation locate_bug(const rguard_replica *rep,
-                                            const struct rguard_violation *v,
-                                            const struct rguard__diagnosis *d, const char *names);
 
 static bool is_allowed(const rguard_replica *rep)
 {
@@ -98,7 +95,7 @@ bool rguard__tolerate(rguard_replica *rep, const struct rguard_violation *v,
         return false;
     }
     const struct rguard__mitigation bug =
-        locate_bug(rep, v, &d, crash != NULL ? crash->names : NULL);
+        rguard__locate_bug(rep, v, &d, crash != NULL ? crash->names : NULL);
     const enum rguard__step step =
         rguard__mitigations_step(rep->tolerance.table, v->index, &d, &bug, &at);
     if (step == RGUARD__STEP_NONE) {
@@ -149,11 +146,9 @@ static const char *file_of(uint64_t address)
     return path == NULL ? "" : strrchr(path, '/') != NULL ? strrchr(path, '/') + 1 : path;
 }
 
-/* Returns the site and the place of the bug. @names are the functions that ran in an earlier process
- * image, or NULL. A simulated replica reads no symbols. */
-static struct rguard__mitigation locate_bug(const rguard_replica *rep,
-                                            const struct rguard_violation *v,
-                                            const struct rguard__diagnosis *d, const char *names)
+struct rguard__mitigation rguard__locate_bug(const rguard_replica *rep,
+                                             const struct rguard_violation *v,
+                                             const struct rguard__diagnosis *d, const char *names)
 {
     struct rguard__mitigation m = {.site = rguard__locate_by_build(d->site), .in_heap = d->in_heap};
     struct rguard_text place = {m.place, sizeof m.place, 0};

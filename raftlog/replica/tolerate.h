@@ -9,6 +9,8 @@
 
 /* A line that describes a tolerated bug fits into this many bytes. */
 #define RGUARD_BUG_LINE 448u
+/* A status reply has room to describe this many tolerated bugs, and as many that are survived. */
+#define RGUARD_NAMED_BUGS 4u
 
 struct rguard_tolerance
 {
@@ -71,6 +73,12 @@ void rguard__padding_protects_log(rguard_replica *rep);
 /* Returns true if the entry @index has needed a mitigation, here or on a peer. */
 bool rguard__tolerate_is_new_at(const rguard_replica *rep, uint64_t index);
 
+/* Returns the site of the bug @v with the diagnosis @d, and words for its place. @names are the
+ * functions that ran in an earlier process image, or NULL. A simulated replica reads no symbols. */
+struct rguard__mitigation rguard__locate_bug(const rguard_replica *rep,
+                                             const struct rguard_violation *v,
+                                             const struct rguard__diagnosis *d, const char *names);
+
 /* Returns the number of mitigations in force. */
 unsigned rguard__mitigation_count(const rguard_replica *rep);
 /* Returns how many errors of the kind @error (enum rguard__error) the mitigations were seen to make
@@ -79,5 +87,22 @@ uint64_t rguard__tolerated(const rguard_replica *rep, unsigned error);
 /* Describes the tolerated bug number @i in one line of printable ASCII. Returns false if there are
  * not so many. */
 bool rguard__tolerated_bug(const rguard_replica *rep, unsigned i, char *line, size_t cap);
+
+/* ---- heap.c: what the guarded heap has let the program survive ------------------------------- */
+
+struct rguard_survived
+{
+    /* This many of the heap's bugs have been logged. The first ones have their lines here. */
+    unsigned n_logged;
+    char *lines[RGUARD_NAMED_BUGS];
+};
+
+/* Logs a bug that has not been logged yet. Call it at every tick. */
+void rguard__heap_tick(rguard_replica *rep);
+/* Frees the lines. */
+void rguard__heap_close(rguard_replica *rep);
+/* Appends the troubles and notes that come from the heap. */
+struct rguard_status_reply;
+void rguard__heap_status(const rguard_replica *rep, struct rguard_status_reply *out);
 
 #endif

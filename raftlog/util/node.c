@@ -58,6 +58,7 @@ static void remember(struct rguard_node *node, const struct rguard_violation *v,
 {
     node->last_violation.kind = v->kind;
     node->last_violation.time = time;
+    node->last_violation.in_heap = v->arena_id == RGUARD_HEAP_ARENA_ID;
     (void)rguard_violation_text(v, node->last_violation.text, sizeof node->last_violation.text);
 }
 

@@ -126,6 +126,7 @@ struct rguard_node
     {
         uint32_t kind;
         int64_t time;
+        bool in_heap;
         char text[256];
     } last_violation;
     uint64_t repaired; /* This counts the damaged extents of the log that were repaired. */

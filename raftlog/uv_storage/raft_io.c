@@ -133,10 +133,9 @@ static int check_heap(struct raft_io *io)
 {
     const char *other;
     (void)rguard__heap(&other);
-    return other == NULL ? 0
-                         : rguard__fail(io->errmsg, sizeof io->errmsg, -EINVAL,
-                                        "the guarded heap is of version %s, and the storage of %s",
-                                        other, RGUARD_VERSION_STRING);
+    return other == NULL
+               ? 0
+               : rguard__fail(io->errmsg, sizeof io->errmsg, -EINVAL, RGUARD__HEAP_MISFITS, other);
 }
 
 int rguard__uv_storage_init(rguard_uv_init *stock_init, struct raft_io *io, uv_loop_t *loop,

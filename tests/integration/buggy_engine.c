@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A replicated counter with planted bugs, for test_restart.py, test_tolerate.py and test_reject.py.
+/* A replicated counter with planted bugs, for test_restart.py and the tests that import it.
  *
  *     buggy_engine ID PEERS [WORD...]     PEERS is host:port,host:port,...; has() shows the words
  *
@@ -299,6 +299,29 @@ static void churn(void)
     }
 }
 
+/* Follows a pointer out of a block that was freed, and that has been reused for text unless a
+ * mitigation holds it back. */
+static void follow_stale_pointer(void)
+{
+    char *volatile *holder = malloc(sizeof *holder);
+    *holder = (char *)words;
+    free((void *)holder);
+    for (int i = 0; i < 2000; i++) {
+        free(strdup("garbage"));
+    }
+    forty += **holder - **holder;
+}
+
+/* Frees the old block, and then more blocks of its site than a mitigation holds back. */
+static void outlast_the_hold(void)
+{
+    for (int i = 0; i < 9000; i++) {
+        char *block = malloc(i == 0 ? 3000 : 8);
+        old_block = i == 0 ? block : old_block;
+        free(block);
+    }
+}
+
 static int strike(const char *bug)
 {
 #define IF(name, deed)            \
@@ -334,6 +357,13 @@ static int strike(const char *bug)
     IF("forget", free(old_block = strdup("kept")))
     IF("churn", churn())
     IF("recall", return strcmp(old_block, "kept") == 0 ? 0 : -ENOENT)
+    IF("follow", follow_stale_pointer())
+    IF("outlast", outlast_the_hold())
+    IF("scribble", old_block[9] = 1)
+    IF("reuse", for (int i = 0; i < 20; i++) free(calloc(3000, 1)))
+    IF("trap_old", old_block[48] = 1)
+    IF("map", memset(mmap(NULL, 100 << 20, 3, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0), 1, 100 << 20))
+    IF("grow", memset(old_block = malloc(100 << 20), 1, 100 << 20))
     IF("refuse", return -EIO)
 #undef IF
     strike_with_length(bug);
@@ -591,10 +621,16 @@ int main(int argc, char **argv)
                                                  : has("rewind") ? RGUARD_POLICY_REWIND
                                                  : has("abort")  ? RGUARD_POLICY_ALWAYS_ABORT
                                                                  : 0,
+                                       .on_repeat = has("stop") ? RGUARD_REPEAT_STOP : 0,
                                        .watch = has("watch"),
                                        .apply_timeout_ms = has("impatient") ? 199 : 0,
                                        .log = say,
                                        .event = on_event};
+    if (has("join")) {
+        o.join = peers[0].address;
+        o.peers = NULL;
+        o.n_peers = 0;
+    }
     if (has("host")) {
         move_to_host(&o);
     }

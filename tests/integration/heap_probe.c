@@ -4,10 +4,10 @@
  *     heap-probe STEP...
  *
  * The steps work on one block, so that a test can spell out a bug: "malloc=40 store=40 free". Each
- * is printed before it runs, and "done" after the last. Other steps are whole workloads. */
-#include "guard/memory/heap.h"
+ * is printed before it runs, and "done" after the last. Other steps are whole workloads, and
+ * those that concern the rest of the process are in heap_probe_guest.c. */
+#include "heap_probe.h"
 
-#include <err.h>
 #include <errno.h>
 #include <malloc.h>
 #include <pthread.h>
@@ -19,46 +19,24 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
-#define REQUIRE(test) ((test) ? (void)0 : errx(1, "line %d: %s", __LINE__, #test))
-
 void *fortified_memcpy(void *to, const void *from, size_t len, size_t room) __asm__("__memcpy_chk");
 
-static const struct rguard__heap *heap;
-/* These are volatile, so that the compiler neither removes a bug nor warns of it. */
-static char *volatile block;
-static void *volatile sink;
-static volatile size_t length;
+const struct rguard__heap *heap;
+char *volatile block;
+void *volatile sink;
+volatile size_t length;
+char **later_steps;
 static char outside[1 << 20];
 static atomic_bool stop;
 
 /* ---- steps on one block ---------------------------------------------------------------------- */
 
-/* Now and then a small block gets a guard page by chance. Such a block is set aside unless the step
- * wants one, so that a test knows which check it meets. */
-static bool has_guard_page(void)
-{
-    struct rguard__heap_stats stats;
-    heap->stats(&stats);
-    return stats.guarded_blocks > 0;
-}
-
 __attribute__((noinline)) static void allocate_the_block(long n)
 {
     length = (size_t)n;
     block = malloc(length);
-    while (!heap->thorough && length < 100000 && has_guard_page()) {
-        free(block);
-        block = malloc(length);
-    }
     REQUIRE(block != NULL);
     memset(block, 'x', length);
-}
-
-static void sampled(long n)
-{
-    for (length = (size_t)n; block = malloc(length), !has_guard_page();) {
-        free(block);
-    }
 }
 
 /* Allocates and frees @n blocks of the block's length. */
@@ -131,17 +109,22 @@ static void churn_at_the_site(long n)
     block = kept;
 }
 
-/* Gives the site of allocate_at_the_site() the mitigation @flags. */
-static void mitigate_the_site(long flags)
+static uintptr_t site_of_the_block(void)
 {
     struct rguard__diagnosis d;
-    allocate_at_the_site(1);
     heap->diagnose(
         &(struct rguard_violation){
             .kind = RGUARD_V_BOUNDS, .arena_id = RGUARD_HEAP_ARENA_ID, .address = (uintptr_t)block},
         &d);
     REQUIRE(d.site != 0);
-    heap->mitigate(d.site, (uint8_t)flags);
+    return d.site;
+}
+
+/* Gives the site of allocate_at_the_site() the mitigation @flags. */
+static void mitigate_the_site(long flags)
+{
+    allocate_at_the_site(1);
+    heap->mitigate(site_of_the_block(), (uint8_t)flags);
     free(block);
 }
 
@@ -222,6 +205,21 @@ static size_t random_length(unsigned *seed)
 static void require_content(const unsigned char *p, size_t len, unsigned char byte)
 {
     REQUIRE(len == 0 || (p[0] == byte && memcmp(p, p + 1, len - 1) == 0));
+}
+
+/* Each of @n new blocks is zero, and so is what realloc() adds, whatever lay there before. */
+static void zeros(long n)
+{
+    unsigned seed = 1;
+    for (long i = 0; i < n; i++) {
+        const size_t len = random_length(&seed) * (i % 50 == 0 ? 9 : 1) + 2;
+        const size_t less = len - (size_t)rand_r(&seed) % (len / 2), more = less + len / 8;
+        unsigned char *p = i % 5 == 0 ? aligned_alloc((size_t)64 << i % 8, len) : malloc(len);
+        require_content(p, len, 0);
+        p = resized(resized(memset(p, 'z', len), less), more);
+        require_content(p + less, more - less, 0);
+        free(memset(p, 'z', more));
+    }
 }
 
 static void *mix(void *rounds)
@@ -313,7 +311,7 @@ static void forks(long n)
     pthread_join(other, NULL);
 }
 
-static long resident_mib(void)
+long resident_mib(void)
 {
     long pages = 0;
     FILE *f = fopen("/proc/self/statm", "r");
@@ -360,13 +358,7 @@ static void grow(long mib)
 
 static void run(const char *name, long n)
 {
-#define STEP(word, ...)            \
-    if (strcmp(name, word) == 0) { \
-        __VA_ARGS__;               \
-        return;                    \
-    }
     STEP("malloc", allocate_the_block(n))
-    STEP("sampled", sampled(n))
     STEP("realloc", sink = realloc(block, (size_t)n))
     STEP("resize", block = resized(block, (size_t)n))
     STEP("free", free(block + n))
@@ -378,6 +370,11 @@ static void run(const char *name, long n)
     STEP("memcpy-from", memcpy(outside, block, (size_t)n))
     STEP("memcpy-at", memcpy(block + n, outside, length))
     STEP("fortified", fortified_memcpy(outside, block, (size_t)n, sizeof outside))
+    STEP("copied", REQUIRE(outside[n - 1] == 'x' && outside[n] == 0))
+    STEP("memcmp", outside[0] = (char)memcmp(outside + 1, block, (size_t)n))
+    STEP("strcpy-from", strcpy(outside, block))
+    STEP("usable", REQUIRE(malloc_usable_size(block) == length))
+    STEP("kept", REQUIRE(block[n] == 'x'))
     STEP("memmove", memmove(block, outside, (size_t)n))
     STEP("mempcpy", sink = mempcpy(block, outside, (size_t)n))
     STEP("memset", memset(block, 0, (size_t)n))
@@ -397,6 +394,9 @@ static void run(const char *name, long n)
     STEP("mitigate-all", heap->mitigate(0, (uint8_t)n))
     STEP("mitigate-site", mitigate_the_site(n))
     STEP("at-site", allocate_at_the_site(n))
+    STEP("excuse", heap->excuse(site_of_the_block()))
+    STEP("reads", REQUIRE(heap->n_survived(RGUARD_ACCESS_READ) == (uint64_t)n))
+    STEP("writes", REQUIRE(heap->n_survived(RGUARD_ACCESS_WRITE) == (uint64_t)n))
     STEP("hits", require_hits(n))
     STEP("zero", REQUIRE(block[n] == 0))
     STEP("stored", REQUIRE(block[n] == 'A'))
@@ -405,12 +405,13 @@ static void run(const char *name, long n)
     STEP("check-all", heap->check_all())
     STEP("await-sweeps", await_sweeps(n))
     STEP("contract", contract(n))
+    STEP("zeros", zeros(n))
     STEP("threads", threads(n))
     STEP("forks", forks(n))
     STEP("sizes", sizes(n))
     STEP("grow", grow(n))
     STEP("exit", _exit(0))
-    errx(64, "there is no step '%s'", name);
+    run_as_guest(name, n);
 }
 
 int main(int argc, char **argv)
@@ -423,6 +424,7 @@ int main(int argc, char **argv)
         if (value != NULL) {
             *value++ = '\0';
         }
+        later_steps = argv + i + 1;
         run(argv[i], value != NULL ? atol(value) : 0);
     }
     dprintf(STDOUT_FILENO, "done\n");

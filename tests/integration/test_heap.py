@@ -6,6 +6,7 @@ import resource
 import shutil
 import signal
 import subprocess
+import sys
 import tempfile
 import unittest
 from pathlib import Path
@@ -13,7 +14,8 @@ from pathlib import Path
 from cluster import BIN
 
 LIBRARY = BIN.parent / "librguard-heap.so"
-SMALL, MIDDLE, LARGE = 40, 30_000, 200_000
+SMALL, MIDDLE, LARGE, HUGE = 40, 30_000, 200_000, 2_000_000
+STOP = {"RGUARD_ON_REPEAT": "stop"}
 resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
 
 
@@ -22,14 +24,27 @@ def run(command, preload=True, **env):
                           env=os.environ | ({"LD_PRELOAD": str(LIBRARY)} if preload else {}) | env)
 
 
+def probe(steps, sample=False, off="", **env):
+    """Unless a test asks for the sample, a small block lies in a slab, so that the test knows which check it meets."""
+    sample = sample or "thorough" in env.get("RGUARD_HEAP", "").lower()
+    return run([BIN / "heap-probe", *steps.split()], RGUARD_TEST_OFF=off if sample else f"heap_sample,{off}", **env)
+
+
 class Probe(unittest.TestCase):
+    def survives(self, kind, steps, **env):
+        """Requires that the steps all run, with one report of this kind, and returns the report."""
+        done = probe(steps, **env)
+        self.assertEqual(done.returncode, 0, (steps, done.stderr))
+        self.assertEqual(re.findall(r"^raftguard: (\w+): .*; the program goes on$", done.stderr, re.M), [kind], steps)
+        return done.stderr
+
     def passes(self, steps, **env):
-        done = run([BIN / "heap-probe", *steps.split()], **env)
+        done = probe(steps, **env)
         self.assertEqual((done.returncode, done.stderr), (0, ""), steps)
 
     def finds(self, kind, steps, **env):
         """Requires that the last step is the one that finds a violation of this kind, and returns the report."""
-        done = run([BIN / "heap-probe", *steps.split()], **env)
+        done = probe(steps, **env)
         self.assertEqual(done.stdout.split(), steps.split(), done.stderr)
         self.assertIn(done.returncode, (-signal.SIGABRT, -signal.SIGSEGV), steps)
         self.assertRegex(done.stderr, f"^raftguard: {kind}: ", steps)
@@ -37,7 +52,7 @@ class Probe(unittest.TestCase):
 
     def hands_over(self, finding, steps, **env):
         """The same for a heap that a replica has attached to. `finding` is the kind and the offset from the end."""
-        done = run([BIN / "heap-probe", "attach", *steps.split()], **env)
+        done = probe(f"attach {steps}", **env)
         self.assertEqual(done.returncode, 3, (steps, done.stderr))
         self.assertRegex(done.stdout, f"\nfound {finding} 1\n", steps)
 
@@ -50,21 +65,23 @@ class Bugs(Probe):
         self.hands_over("canary 100", f"malloc={MIDDLE} store={MIDDLE + 100} free")
         self.hands_over("canary 0", "malloc=41 store=41 realloc=42")
         self.hands_over("canary 0", "malloc=50 resize=41 store=41 free")
-        self.passes("malloc=40 store=40 free exit", RGUARD_TEST_OFF="heap_edges")
+        self.passes("malloc=40 store=40 free exit", off="heap_edges")
 
     def test_an_overflow_into_a_free_slot_is_blamed_on_its_block(self):
         self.hands_over("canary 0", "malloc=600 smear=2000 churn=1000")
 
     def test_reuse_finds_a_write_after_free(self):
-        for length in SMALL, 1000, MIDDLE:
-            self.finds("use_after_free", f"malloc={length} free store={length - 1} churn=1000")
+        for length in SMALL, 1000, MIDDLE, LARGE:
+            for at in 0, length // 2 + 7, length - 1:
+                self.finds("use_after_free", f"malloc={length} free store={at} churn=1000")
         self.finds("use_after_free", "malloc=40 realloc=400 store=0 churn=1000")
-        self.passes("malloc=40 free store=0 churn=1000 exit", RGUARD_TEST_OFF="heap_reuse")
+        self.passes("malloc=40 free store=0 churn=1000 exit", off="heap_reuse")
 
     def test_a_freed_block_waits_before_it_is_reused(self):
-        self.passes(f"malloc={SMALL} free never-reused=60 malloc={LARGE} free never-reused=200")
+        self.passes(f"malloc={SMALL} free never-reused=60 malloc={LARGE} free never-reused=15")
+        self.passes(f"malloc={SMALL} free never-reused=10000", sample=True)
         self.passes(f"malloc={MIDDLE} free never-reused=1")
-        done = run([BIN / "heap-probe", f"malloc={MIDDLE}", "free", "never-reused=1"], RGUARD_TEST_OFF="heap_delay")
+        done = probe(f"malloc={MIDDLE} free never-reused=1", off="heap_delay")
         self.assertIn("sink != block", done.stderr)
 
     def test_double_and_wrong_frees_are_refused(self):
@@ -73,28 +90,40 @@ class Bugs(Probe):
             self.finds("double_free", f"malloc={length} free realloc=10")
             self.finds("wrong_arena", f"malloc={length} free=16")
         self.finds("wrong_arena", "free-global")
-        self.passes("malloc=40 free free exit", RGUARD_TEST_OFF="heap_frees")
+        self.passes("malloc=40 free free exit", off="heap_frees")
 
     def test_a_copy_is_refused_before_it_writes(self):
-        for function in ("memcpy memcpy-from fortified memmove mempcpy memset "
+        for function in ("memcpy memmove mempcpy memset "
                          "strcpy stpcpy strncpy stpncpy strcat strncat").split():
             self.hands_over("bounds 0", f"malloc=13 {function}=13 check-all {function}=14")
         self.hands_over("bounds 0", f"malloc={LARGE} memcpy={LARGE} memcpy={LARGE + 1}")
         self.hands_over("bounds -41", "malloc=40 memcpy-at=-1")
-        self.hands_over("use_after_free -40", "malloc=40 free memcpy-from=0 memcpy-from=1")
-        self.passes("malloc=13 memcpy=14 exit", RGUARD_TEST_OFF="heap_bounds")
+        self.hands_over("use_after_free -40", "malloc=40 free memcpy=0 memcpy=1")
+        self.passes("malloc=13 memcpy=14 exit", off="heap_bounds")
 
     def test_large_blocks_have_guard_pages(self):
         for force in "", "no-madv-guard":
-            self.finds("slot_guard", f"malloc={LARGE} load={LARGE}", RGUARD_FORCE=force)
-            self.finds("use_after_free", f"malloc={LARGE} free load=0", RGUARD_FORCE=force)
+            self.finds("slot_guard", f"malloc={LARGE} store={LARGE}", RGUARD_FORCE=force)
+            self.finds("use_after_free", f"malloc={HUGE} free store=0", RGUARD_FORCE=force)
             self.finds("slot_guard", f"malloc={LARGE} resize=230000 store=229999 smear=250000", RGUARD_FORCE=force)
             self.finds("slot_guard", f"malloc={LARGE} resize=130000 smear={LARGE}", RGUARD_FORCE=force)
-        self.passes(f"malloc={LARGE} load={LARGE}", RGUARD_TEST_OFF="heap_guards")
-        self.finds("canary", f"malloc={LARGE} store={LARGE} free", RGUARD_TEST_OFF="heap_guards")
+        self.passes(f"malloc={LARGE} load={LARGE}", off="heap_guards")
+        self.finds("canary", f"malloc={LARGE} store={LARGE} free", off="heap_guards")
 
-    def test_some_small_blocks_have_guard_pages(self):
-        self.finds("slot_guard", "sampled=48 load=48")
+    def test_the_first_blocks_of_a_site_have_guard_pages(self):
+        self.finds("slot_guard", "malloc=48 " * 4 + "store=48", sample=True)
+        self.finds("use_after_free", "malloc=48 free store=0", sample=True)
+
+    def test_a_site_includes_its_callers_and_grows_rare_within_a_budget(self):
+        self.passes("sites=300000", sample=True)
+        self.assertIn("guarded", probe("sites=300000").stderr)
+
+    def test_a_system_call_that_overruns_its_buffer_is_found(self):
+        for call in "read", "pread", "readv", "recv", "recvmsg":
+            for how in {}, {"sample": True}, {"RGUARD_HEAP": "thorough"}:
+                self.finds("io", f"malloc=32 {call}=32 {call}=37", **how)
+        self.finds("use_after_free", "malloc=32 free pread=1", RGUARD_HEAP="thorough")
+        self.passes("malloc=32 pread=37 exit", off="heap_bounds")
 
     def test_a_thorough_heap_traps_bad_reads(self):
         for force in "", "no-madv-guard":
@@ -107,14 +136,79 @@ class Bugs(Probe):
         self.assertEqual((done.returncode, done.stderr), (-signal.SIGSEGV, ""))
 
 
+class Reads(Probe):
+    def test_every_new_block_is_zero(self):
+        for how in {}, {"sample": True}, {"RGUARD_HEAP": "thorough"}, {"RGUARD_FORCE": "no-madv-guard"}:
+            self.passes("zeros=5000 check-all", **how)
+
+    def test_a_freed_block_keeps_its_contents(self):
+        for length in SMALL, MIDDLE, LARGE:
+            self.passes(f"malloc={length} free kept=0 begin malloc={length} free end kept={length - 1} check-all")
+
+    def test_a_read_of_a_guard_is_reported_and_goes_on(self):
+        for force in "", "no-madv-guard":
+            for length in 48, LARGE, HUGE:
+                how = {"sample": True, "RGUARD_FORCE": force}
+                self.survives("use_after_free", f"malloc={length} free kept={length - 1} kept=0 reads=1 churn=40", **how)
+                self.survives("slot_guard", f"malloc={length} load={length} kept=0 reads=1 check-all free", **how)
+
+    def test_a_bug_is_reported_once_with_three_stacks_and_counted_each_time(self):
+        stacks = r"happened at:\n.*#1 .*freed at:\n.*#0 .*allocated at:\n +#0 allocate_the_block"
+        for read, sample in ("kept=9", True), ("memcpy-from=9", True), ("memcpy-from=9", False):
+            report = self.survives("use_after_free", f"malloc=40 free {read} " * 3 + "reads=3", sample=sample)
+            self.assertRegex(report, re.compile(stacks, re.S))
+
+    def test_the_functions_that_read_have_bounds(self):
+        for sample in False, True:
+            for call in "memcpy-from", "fortified", "memcmp", "write", "pwrite", "writev", "send", "sendmsg":
+                self.survives("bounds", f"malloc=32 {call}=32 reads=0 {call}=33 reads=1", sample=sample)
+                self.survives("use_after_free", f"malloc=32 free {call}=32 reads=1", sample=sample)
+                self.finds("bounds", f"malloc=32 {call}=33", sample=sample, **STOP)
+            self.survives("use_after_free", "malloc=32 free usable", sample=sample)
+
+    def test_a_copy_from_past_the_end_gets_zeros(self):
+        for sample in False, True:
+            self.survives("bounds", "malloc=13 memcpy-from=40 copied=13", sample=sample)
+            self.survives("bounds", "malloc=13 strcpy-from copied=13", sample=sample)
+
+    def test_a_write_after_a_read_that_was_survived_is_still_found(self):
+        self.assertEqual(probe("malloc=40 free begin kept=0 store=0 end exit", True).stdout.split()[-1], "end")
+        self.assertEqual(probe("malloc=48 load=48 store=48 free exit", True).stdout.split()[-1], "free")
+
+    def test_a_read_is_fatal_where_that_is_asked_for_or_the_contents_are_gone(self):
+        self.finds("use_after_free", "malloc=40 free load=0", sample=True, **STOP)
+        self.finds("use_after_free", "malloc=40000000 free load=0")
+
+    def test_a_program_may_offer_more_room_than_it_has(self):
+        for sample in False, True:
+            self.passes("malloc=32 offer=32 free", sample=sample)
+
+    def test_it_goes_on_in_a_program_with_a_handler_or_a_mask_of_its_own(self):
+        for first in "handler", "signal", "handler vfork", "block-signals", "coroutine":
+            self.survives("use_after_free", f"{first} malloc=40 free kept=0", sample=True)
+        for first in "handler", "signal", "handler vfork":
+            self.assertEqual(probe(f"{first} load", True).returncode, 7)
+
+    def test_threads_that_read_one_freed_block_at_once_all_go_on(self):
+        self.assertEqual(probe("stale-readers=60", True).returncode, 0)
+
+    def test_only_what_is_found_by_chance_is_excused(self):
+        self.survives("use_after_free", "malloc=40 excuse free store=0 check-all writes=1 churn=1000 zeros=100")
+        self.survives("use_after_free", "malloc=40 excuse free store=0 writes=1 stored=0", sample=True)
+        self.finds("canary", "malloc=40 excuse begin malloc=40 store=40 end")
+        self.finds("canary", "malloc=40 excuse at-site=40 store=40 check-all")
+        self.finds("canary", "malloc=40 excuse store=40 check-all", **STOP)
+
+
 class Checks(Probe):
     def test_the_end_of_an_apply_verifies_what_it_has_handled(self):
         for length in SMALL, MIDDLE, LARGE + 1:
             self.finds("canary", f"begin malloc={length} store={length} end")
             self.finds("canary", f"malloc={length} begin resize={length + 1} store=-1 end")
         self.finds("use_after_free", "malloc=40 begin free churn=500 store=0 end")
+        self.finds("use_after_free", f"malloc={LARGE} begin free store=0 end")
         self.finds("use_after_free", "malloc=40 begin free churn-other=3000 store=0 end")
-        self.passes("begin malloc=40 store=40 end exit", RGUARD_TEST_OFF="heap_noted")
+        self.passes("begin malloc=40 store=40 end exit", off="heap_noted")
 
     def test_an_apply_with_too_many_blocks_to_list_is_still_checked(self):
         self.finds("canary", "malloc=8 begin churn=4300000 malloc=40 store=40 end")
@@ -122,14 +216,17 @@ class Checks(Probe):
     def test_a_thorough_heap_verifies_the_pages_that_an_apply_has_written(self):
         for force in "", "no-uffd":
             self.finds("canary", "malloc=41 begin end begin store=41 end", RGUARD_HEAP="thorough", RGUARD_FORCE=force)
-        self.passes("malloc=41 begin store=41 end exit", RGUARD_HEAP="thorough", RGUARD_TEST_OFF="heap_written")
+        self.passes("malloc=41 begin store=41 end exit", RGUARD_HEAP="thorough", off="heap_written")
+
+    def test_a_thorough_heap_puts_that_off_where_it_would_take_too_long(self):
+        self.passes("many-applies=20000", RGUARD_HEAP="thorough")
 
     def test_the_sweep_finds_damage_that_nothing_touches_again(self):
         for length in SMALL, LARGE + 1:
             self.finds("canary", f"malloc={length} store={length} check-all")
-        self.finds("use_after_free", "malloc=40 free store=20 check-all")
+            self.finds("use_after_free", f"malloc={length} free store=20 check-all")
         self.hands_over("canary 0", "malloc=40 await-sweeps=1 store=40 await-sweeps=3")
-        self.passes("malloc=40 store=40 check-all exit", RGUARD_TEST_OFF="heap_sweep")
+        self.passes("malloc=40 store=40 check-all exit", off="heap_sweep")
 
 
 class Mitigations(Probe):
@@ -137,7 +234,7 @@ class Mitigations(Probe):
     BEHIND, BEFORE, HOLD, IGNORE, ALL = 1, 4, 16, 48, 53
 
     def diagnoses(self, expected, steps):
-        done = run([BIN / "heap-probe", "diagnose", *steps.split()])
+        done = probe(f"diagnose {steps}")
         self.assertRegex(done.stdout, f"\nerror {expected} at 1\n$", steps)
 
     def test_a_finding_is_diagnosed(self):
@@ -156,17 +253,14 @@ class Mitigations(Probe):
                 steps += [f"begin at-site={n} zero={n + 63} zero=-64 zero=0 smear={n + 64} memcpy-from={n + 64}",
                           f"store=-64 free stored=0 memset=1 free end hits={1111 * i}"]
             self.passes(" ".join([*steps, "check-all"]), RGUARD_HEAP=mode)
-        for switch, steps in ("heap_zeroes", "zero=40"), ("heap_holds", "store=0 free stored=0"):
-            again = f" at-site=40 {steps}" * 3  # A block that is sampled for a guard page is zeroed anyway.
-            done = run([BIN / "heap-probe", *f"mitigate-site={self.ALL}{again}".split()], RGUARD_TEST_OFF=switch)
-            self.assertNotEqual(done.returncode, 0, switch)
+        self.finds("use_after_free", f"mitigate-site={self.ALL} at-site=40 free store=0 check-all", off="heap_holds")
 
     def test_other_sites_and_longer_errors_are_still_found(self):
         self.finds("canary", f"mitigate-site={self.ALL} malloc=40 store=40 free")
         self.finds("double_free", f"mitigate-site={self.ALL} malloc=40 free free")
         self.finds("canary", f"mitigate-site={self.BEHIND} at-site=41 store=105 free")
         self.finds("canary", f"mitigate-site={self.BEFORE} at-site=40 store=-65 free")
-        self.finds("slot_guard", f"mitigate-site={self.BEHIND} at-site={LARGE} load={LARGE + 64}")
+        self.finds("slot_guard", f"mitigate-site={self.BEHIND} at-site={LARGE} store={LARGE + 64}")
         self.finds("wrong_arena", f"mitigate-site={self.BEFORE} at-site=40 free=-64")
         self.finds("double_free", f"mitigate-site={self.HOLD} at-site=40 free free")
 
@@ -181,7 +275,7 @@ class Mitigations(Probe):
 
     def test_a_held_block_is_freed_in_the_end(self):
         self.passes(f"mitigate-site={self.IGNORE} at-site=40 free churn-site=8000 free hits=1")
-        self.finds("double_free", f"mitigate-site={self.IGNORE} at-site={LARGE} free churn-site=400 free")
+        self.finds("double_free", f"mitigate-site={self.IGNORE} at-site={LARGE} free churn-site=345 free")
 
     def test_a_correct_program_runs_with_every_mitigation(self):
         self.passes(f"mitigate-all={self.ALL} threads=3000 forks=5 check-all")
@@ -190,10 +284,11 @@ class Mitigations(Probe):
 class Correct(Probe):
     def test_the_contract_of_malloc_holds(self):
         self.passes("contract check-all")
+        self.passes("contract check-all", sample=True)
         self.passes("contract", RGUARD_HEAP="thorough")
 
     def test_threads_and_checks_beside_each_other_raise_no_alarm(self):
-        self.passes("threads=10000")
+        self.passes("threads=10000", sample=True)
         self.passes("threads=1000", RGUARD_HEAP="thorough")
         self.passes("threads=300", RGUARD_HEAP="thorough", RGUARD_FORCE="no-madv-guard,no-uffd")
 
@@ -202,8 +297,8 @@ class Correct(Probe):
         self.passes("forks=40")
 
     def test_freed_memory_serves_other_sizes_and_returns_to_the_system(self):
-        self.passes("sizes=32")
-        self.assertIn("resident_mib", run([BIN / "heap-probe", "sizes=32"], RGUARD_TEST_OFF="heap_release").stderr)
+        self.passes("sizes=48")
+        self.assertIn("resident_mib", probe("sizes=48", off="heap_release").stderr)
 
     def test_a_locked_block_can_be_freed(self):
         self.passes("malloc=131072 mlock free churn=300")
@@ -212,13 +307,42 @@ class Correct(Probe):
         self.passes("grow=16 check-all")
 
     def test_it_runs_under_a_limit_on_address_space(self):
-        done = run(["sh", "-c", 'ulimit -v 500000 && exec "$0" contract sizes=32', BIN / "heap-probe"])
+        done = run(["sh", "-c", 'ulimit -v 500000 && exec "$0" contract sizes=48', BIN / "heap-probe"])
         self.assertEqual((done.returncode, done.stderr), (0, ""))
 
     def test_an_unknown_setting_is_refused(self):
         done = run([BIN / "heap-probe"], RGUARD_HEAP="thorough,strict")
         self.assertEqual((done.returncode, done.stdout), (64, ""))
         self.assertIn("'strict' is unknown", done.stderr)
+
+
+class Guest(Probe):
+    def test_a_large_or_aligned_buffer_for_each_request_keeps_its_pages(self):
+        self.passes("buffers=4096 buffers=131072 buffers=3000000", sample=True)
+
+    def test_idle_threads_and_barely_used_buffers_take_little_memory(self):
+        self.passes("idle-threads=500", sample=True)
+        self.passes("barely-used=5000", sample=True)
+
+    def test_little_stays_locked(self):
+        done = probe("locked=3145728", True)
+        if "mlockall" in done.stderr:
+            self.skipTest("needs the right to lock all memory")
+        self.assertEqual((done.returncode, done.stderr), (0, ""))
+
+    def test_a_core_dump_leaves_out_what_was_never_used(self):
+        self.passes(f"malloc={SMALL} dumped=64 malloc={LARGE} dumped=64")
+
+    def test_it_works_where_the_kernel_only_pretends_to_take_advice(self):
+        self.passes("pretend zeros=5000 malloc=40000000 free zeros=500 trim zeros=500 check-all", sample=True)
+        self.finds("slot_guard", f"pretend malloc={LARGE} store={LARGE}")
+
+    def test_a_program_may_protect_pages_of_its_blocks(self):
+        self.passes("protect=262144 churn=40 zeros=300", sample=True)
+
+    def test_memory_outside_the_heap_is_pointed_out(self):
+        self.assertIn("does not come from malloc()", probe("map=100", RGUARD_HEAP="verbose").stderr)
+        self.assertNotIn("warns", probe("malloc=100000000", RGUARD_HEAP="verbose").stderr)
 
 
 @unittest.skipUnless(shutil.which("g++"), "needs g++")
@@ -247,6 +371,18 @@ class Programs(unittest.TestCase):
         for linked in [], [LIBRARY.with_suffix(".a")]:
             self.assertEqual(self.outcome(self.build("-DREPLACES", *linked), preload=not linked,
                                           RGUARD_HEAP="thorough"), (0, "bad_alloc\nnull\n", ""))
+
+    def test_a_failed_new_throws_with_a_static_cpp_library(self):
+        for heap in [LIBRARY.with_suffix(".a")], [LIBRARY, f"-Wl,-rpath,{LIBRARY.parent}"]:
+            self.assertEqual(self.outcome(self.build("-static-libstdc++", *heap), preload=False), self.FINE)
+
+    def test_a_library_that_is_loaded_later_works_with_the_heap_and_without(self):
+        library = self.build("-shared", "-fPIC", "-Wl,--no-as-needed", LIBRARY, f"-Wl,-rpath,{LIBRARY.parent}")
+        loader = [sys.executable, "-c", f"import ctypes; ctypes.CDLL('{library}').main(1, None)"]
+        self.assertEqual(self.outcome(*loader), self.FINE)
+        code, out, said = self.outcome(*loader, preload=False)
+        self.assertEqual((code, out), self.FINE[:2], said)
+        self.assertIn("steps aside", said)
 
     def test_the_archive_links_and_the_report_names_line_and_function(self):
         program = self.build(LIBRARY.with_suffix(".a"))

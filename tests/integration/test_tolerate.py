@@ -64,15 +64,15 @@ class Heap(Buggy):
         self.put([node], "overrun")
         self.assertEqual(re.findall(r'"in_a_row":(\d+),"pause_ms":(\d+)', node.said()), [("1", "0")] * 2)
 
-    def test_a_pointer_out_of_a_freed_block_is_cured(self):
-        node = self.alone("", env=HEAP)
-        self.put([node], "walk 5")
+    def test_a_pointer_out_of_a_reused_block_is_cured(self):
+        node = self.alone("", "heap_sample", env=HEAP)
+        self.put([node], "follow")
         self.says(node, "all blocks of the heap are zeroed, held back when freed")
 
     def test_what_the_engine_has_freed_outlasts_the_frees_of_the_rest(self):
         for off, kept in ("", True), ("heap_holds_engine", False):
-            node = self.alone("", off, env=HEAP)
-            self.put([node], "walk 5")
+            node = self.alone("", f"heap_sample,{off}", env=HEAP)
+            self.put([node], "follow")
             self.put([node], "forget")
             self.assertEqual(node.ask("now churn"), "OK 0")
             self.assertEqual(node.ask("now recall") == "OK 0", kept)

@@ -1,7 +1,7 @@
 #!/bin/sh
 # SPDX-License-Identifier: Apache-2.0
 # make releases: builds an earlier release from the history, into BUILD/COMMIT: include/, libraftguard.*, bin/rguard-kv,
-# and its sources in src/. The tests of run-tests.sh find these folders in RGUARD_RELEASES. Without the history (a
+# its guarded heap if it has one, and its sources in src/. The tests of run-tests.sh find these folders in RGUARD_RELEASES. Without the history (a
 # tarball, a shallow clone) nothing is built, and the tests that need it are skipped.
 # usage: release.sh BUILD COMMIT
 set -eu
@@ -21,6 +21,7 @@ cp "$1/config.mk" "$to/"
 echo "  cc  release $commit, for tests against it"
 # The optimiser would take most of the time. The first release is small, and has warnings without it.
 optimise=-O0; [ "$commit" != 4f00214 ] || optimise=-O2
+heap=; [ ! -d "$to/src/guard/heap" ] || heap=../librguard-heap.so
 ${MAKE:-make} --no-print-directory -C "$to/src" BUILD=.. VARIANT= OPT="$optimise" \
-    ../libraftguard.a ../libraftguard.so.0 ../bin/rguard-kv >"$to/log"
+    ../libraftguard.a ../libraftguard.so.0 ../bin/rguard-kv ${heap:+"$heap"} >"$to/log"
 touch "$to/complete"

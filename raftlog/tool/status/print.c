@@ -289,6 +289,7 @@ static void json_reported(FILE *to, const struct st_reply *r, bool is_host)
     json_number(to, "rejected", r->rejected, !is_host);
     json_number(to, "mitigations", r->mitigations, !is_host);
     json_number(to, "tolerated", r->tolerated, !is_host);
+    json_number(to, "bad_reads", r->bad_reads, !is_host);
     json_number(to, "restarts", r->restarts, !is_host);
     json_text(to, "last_violation", r->violation_kind);
     json_number(to, "last_violation_seconds_ago", r->violation_age, r->violation_kind[0] != '\0');

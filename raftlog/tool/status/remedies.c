@@ -74,6 +74,16 @@ static const struct
     {"stale_credentials",
      "Mend the files before its next start, which would fail. Its log says what is wrong."},
     {"tolerated", "Fix the engine. Until then the members make the bug harmless."},
+    {"survived",
+     "Fix the engine. The member's standard error has a report with the stacks. Check the data "
+     "that "
+     "this code has written."},
+    {"thorough",
+     "Fix the engine, and check the data that this code has written. The member's standard error "
+     "has "
+     "a report with the stacks."},
+    {"unguarded",
+     "Build the engine to use the system's malloc(), and not an allocator of its own."},
     {"bundle",
      "Give it to the author of the engine. It holds user data. This replays the bug:\n  "
      "RGUARD_REPLAY=FILE PROGRAM ARGUMENTS"},

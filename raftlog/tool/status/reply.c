@@ -103,6 +103,7 @@ static void parse_field(struct st_reply *reply, const char *key, const char *val
         {"blocked", .number = &reply->blocked},
         {"rejected", .number = &reply->rejected},
         {"tolerated", .number = &reply->tolerated},
+        {"bad_reads", .number = &reply->bad_reads},
         {"mitigations", .number = &reply->mitigations},
         {"restarts", .number = &reply->restarts},
         {"disk_free", .number = &reply->disk_free},

@@ -66,7 +66,7 @@ struct st_reply
     const char *bundle; /* This is the path of the node's last bundle. */
     const char *error;  /* The node has refused the request for this reason. */
     uint64_t cluster, term, leader, last, commit, applied;
-    uint64_t blocked, rejected, mitigations, tolerated, restarts;
+    uint64_t blocked, rejected, mitigations, tolerated, bad_reads, restarts;
     uint64_t disk_free;        /* This is UINT64_MAX if it is not known. */
     uint64_t groups, troubled; /* A host has this many groups, and this many in trouble. */
     /* The last violation was this many seconds ago, and has this kind and text. */

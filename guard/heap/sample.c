@@ -1,0 +1,104 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Decides which blocks get a guard page, and become inaccessible when they are freed. Many bugs lie
+ * on paths that seldom run, so the sample is drawn for each calling context by itself:
+ *
+ *     the first 4 blocks of a context    always
+ *     later ones                         ever more rarely, down to 1 in 252
+ *
+ * Two budgets bound the cost. One of time is a token bucket, whose lower part is kept for contexts
+ * that have had few samples. One of memory limits the live blocks, of each context and in all, so
+ * that blocks which are never freed leave room for others.
+ *
+ * Invariant: the counters are updated without a lock. A lost update costs or saves one sample. */
+#include "guard/heap/heap.h"
+
+/* In the long run one block is sampled in this many ns. */
+#define INTERVAL_NS 1000000u
+/* This many blocks may be sampled at once, in a process without a replica and in one with. The first
+ * is less, so that a program that runs briefly is not slowed down. */
+#define SHORT_BURST 256u
+#define LONG_BURST  1024u
+/* A context may have this many sampled blocks live, or one if those of all contexts fill three
+ * quarters of their budget. */
+#define LIVE_PER_CONTEXT 32u
+/* A new context tries this many places in the table. */
+#define PROBES 8u
+
+struct rguard__context rguard__contexts[1u << RGUARD__CONTEXT_BITS];
+static uint64_t burst = SHORT_BURST;
+/* The bucket is full again at this time. */
+static uint64_t full_at_ns;
+static size_t n_live;
+
+/* The contexts that find no place share the first one that is used. */
+uint32_t rguard__context_add(uint64_t hash)
+{
+    const uint16_t check = rguard__context_check(hash);
+    for (uint32_t i = 0; i < PROBES; i++) {
+        const uint32_t place = (rguard__context_place(hash) + i) % (1u << RGUARD__CONTEXT_BITS);
+        uint16_t there = RGUARD__LOAD(rguard__contexts[place].check);
+        if (there == check ||
+            (there == 0 && place > 1 &&
+             __atomic_compare_exchange_n(&rguard__contexts[place].check, &there, check, false,
+                                         __ATOMIC_RELAXED, __ATOMIC_RELAXED))) {
+            return place;
+        }
+    }
+    return 1;
+}
+
+/* Takes a token, if the part of the bucket that is open to a context of this @rarity has one. */
+static bool take_token(uint32_t rarity)
+{
+    const uint64_t now = rguard__clock_ns(CLOCK_MONOTONIC), full_at = RGUARD__LOAD(full_at_ns);
+    const uint64_t owed_ns = full_at > now ? full_at - now : 0;
+    const uint64_t quarters = rarity == 0 ? 4 : rarity < RGUARD__FIRST_BLOCKS ? 3 : 1;
+    if (owed_ns >= RGUARD__LOAD(burst) * INTERVAL_NS / 4 * quarters) {
+        return false;
+    }
+    RGUARD__STORE(full_at_ns, now + owed_ns + INTERVAL_NS);
+    return true;
+}
+
+/* A context grows rarer also while it is refused, so that its blocks return to the fast path. But it
+ * loses one of its first blocks only to the highest draw. */
+static bool is_affordable(struct rguard__context *c, uint32_t drawn, size_t live, size_t most)
+{
+    const uint32_t rarity = RGUARD__LOAD(c->rarity);
+    const bool taken = live < most &&
+                       RGUARD__LOAD(c->live) < (live < most / 4 * 3 ? LIVE_PER_CONTEXT : 1) &&
+                       take_token(rarity);
+    const uint32_t next = rarity >= RGUARD__FIRST_BLOCKS ? rarity + (UINT8_MAX - rarity + 3) / 4
+                                                         : rarity + (taken || drawn == UINT8_MAX);
+    if (next != rarity) {
+        RGUARD__STORE(c->rarity, (uint8_t)next);
+    }
+    return taken;
+}
+
+/* In a thorough heap no context ever grows rare. */
+bool rguard__sample_begin(uint32_t context, uint32_t drawn)
+{
+    struct rguard__context *c = &rguard__contexts[context];
+    const size_t live = RGUARD__LOAD(n_live), most = rguard__heap_settings.most_sampled;
+    if (most == 0 || RGUARD__HEAP_OFF(sample) ||
+        !(rguard__heap_settings.thorough ? live < most : is_affordable(c, drawn, live, most))) {
+        return false;
+    }
+    __atomic_add_fetch(&c->live, 1, __ATOMIC_RELAXED);
+    __atomic_add_fetch(&n_live, 1, __ATOMIC_RELAXED);
+    return true;
+}
+
+void rguard__sample_end(uint32_t context)
+{
+    __atomic_sub_fetch(&rguard__contexts[context].live, 1, __ATOMIC_RELAXED);
+    __atomic_sub_fetch(&n_live, 1, __ATOMIC_RELAXED);
+}
+
+void rguard__sample_widen(void)
+{
+    if (__atomic_exchange_n(&burst, LONG_BURST, __ATOMIC_RELAXED) != LONG_BURST) {
+        RGUARD__STORE(full_at_ns, 0);
+    }
+}

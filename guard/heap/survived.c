@@ -1,0 +1,128 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The findings after which the program has gone on: bad reads, and damage at a site that is excused.
+ * Each is counted. The first of each bug is also recorded and reported, where a bug is a kind of
+ * error, the caller that has allocated the block, and the code that has accessed it.
+ *
+ * A report takes a tenth of a second, which a leader cannot spare. So under a replica the sweep's
+ * thread prints it.
+ *
+ * Invariant: a record never changes once its count is above 0. */
+#include "guard/heap/heap.h"
+#include "guard/support/hash.h"
+#include "guard/violation/report.h"
+
+#include <dlfcn.h>
+#include <unistd.h>
+
+/* Further bugs than these are only counted. */
+#define MOST_BUGS 64u
+/* A signal stack of fewer bytes may be too small for printing a report. */
+#define REPORT_STACK_BYTES ((size_t)32 << 10)
+
+void (*rguard__heap_stamp)(struct rguard_violation *v);
+
+static struct bug
+{
+    /* This is a hash of what makes the bug, or 0 in a record that is not in use. */
+    uint64_t key;
+    uint64_t count;
+    bool is_printed;
+    struct rguard_violation first;
+} bugs[MOST_BUGS];
+static uint64_t n_reads, n_writes;
+static pthread_mutex_t printing;
+
+/* Returns the code to blame for @v. All bugs that fault in strlen() have that function in common, so
+ * in the C library it is the first frame outside. */
+static uint64_t culprit_code(const struct rguard_violation *v)
+{
+    struct dl_find_object libc = {.dlfo_map_start = NULL, .dlfo_map_end = NULL};
+    (void)_dl_find_object((void *)(uintptr_t)rguard__libc_move, &libc);
+    for (uint32_t i = 0; i < v->n_frames; i++) {
+        if (v->frames[i] < (uintptr_t)libc.dlfo_map_start ||
+            v->frames[i] >= (uintptr_t)libc.dlfo_map_end) {
+            return v->frames[i];
+        }
+    }
+    return v->pc;
+}
+
+static bool has_little_stack(void)
+{
+    stack_t stack;
+    return sigaltstack(NULL, &stack) == 0 && (stack.ss_flags & SS_ONSTACK) != 0 &&
+           stack.ss_size < REPORT_STACK_BYTES;
+}
+
+/* Damage shows wherever a check comes across it, so that place is no part of its key. */
+void rguard__survived_add(struct rguard_violation *v)
+{
+    const bool is_read = v->access == RGUARD_ACCESS_READ;
+    if (v->signo != 0) {
+        v->n_frames = rguard__heap_unwind(v->frames, RGUARD_VIOLATION_FRAMES, v->pc, false);
+    }
+    const uint64_t block =
+        rguard__hash_word(v->kind == RGUARD_V_USE_AFTER_FREE, v->alloc_frames[0]);
+    const uint64_t key = rguard__hash_word(block, is_read ? culprit_code(v) : 0) | 1;
+    __atomic_add_fetch(is_read ? &n_reads : &n_writes, 1, __ATOMIC_RELAXED);
+    for (struct bug *b = bugs; b < bugs + MOST_BUGS; b++) {
+        uint64_t there = RGUARD__LOAD(b->key);
+        if (there == 0 && __atomic_compare_exchange_n(&b->key, &there, key, false, __ATOMIC_ACQ_REL,
+                                                      __ATOMIC_ACQUIRE)) {
+            void (*const stamp)(struct rguard_violation *) = RGUARD__LOAD(rguard__heap_stamp);
+            if (v->signo == 0) {
+                v->n_frames = rguard__heap_unwind(v->frames, RGUARD_VIOLATION_FRAMES, v->pc, false);
+            }
+            if (stamp != NULL && !rguard__heap_sweeping) {
+                stamp(v);
+            }
+            v->class_ = RGUARD_CLASS_NONE;
+            v->tid = (uint32_t)gettid();
+            b->first = *v;
+            RGUARD__STORE(b->count, 1);
+            if (!rguard__sweep_wake() && !has_little_stack()) {
+                rguard__survived_print();
+            }
+            return;
+        }
+        if (there == key) {
+            __atomic_add_fetch(&b->count, RGUARD__LOAD(b->count) != 0, __ATOMIC_RELAXED);
+            return;
+        }
+    }
+}
+
+/* The lock makes exit() wait for a report that another thread is printing. */
+void rguard__survived_print(void)
+{
+    pthread_mutex_lock(&printing);
+    for (struct bug *b = bugs; b < bugs + MOST_BUGS && RGUARD__LOAD(b->key) != 0; b++) {
+        if (RGUARD__LOAD(b->count) != 0 && !b->is_printed) {
+            b->is_printed = true;
+            rguard__print_report(&b->first, true);
+        }
+    }
+    pthread_mutex_unlock(&printing);
+}
+
+void rguard__survived_forked(void)
+{
+    pthread_mutex_init(&printing, NULL);
+    for (struct bug *b = bugs; b < bugs + MOST_BUGS && b->key != 0; b++) {
+        b->is_printed = true;
+    }
+}
+
+uint64_t rguard__survived(unsigned i, struct rguard_violation *out)
+{
+    const uint64_t count = i < MOST_BUGS ? RGUARD__LOAD(bugs[i].count) : 0;
+    if (count != 0) {
+        *out = bugs[i].first;
+    }
+    return count;
+}
+
+uint64_t rguard__survived_total(uint32_t access)
+{
+    return access == RGUARD_ACCESS_READ ? RGUARD__LOAD(n_reads) : RGUARD__LOAD(n_writes);
+}

@@ -1,0 +1,320 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The steps of heap-probe (heap_probe.c) that concern the process around the heap: system calls,
+ * signals, threads, and what the heap costs in memory and page faults. */
+#include "heap_probe.h"
+
+#include <linux/filter.h>
+#include <linux/seccomp.h>
+#include <malloc.h>
+#include <pthread.h>
+#include <signal.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <sys/mman.h>
+#include <sys/prctl.h>
+#include <sys/resource.h>
+#include <sys/socket.h>
+#include <sys/syscall.h>
+#include <sys/uio.h>
+#include <ucontext.h>
+#include <unistd.h>
+
+static char bytes[64];
+
+/* ---- system calls ---------------------------------------------------------------------------- */
+
+/* Returns a socket from which @n bytes can be read. What is written to it goes to *@peer. */
+static int socket_with(long n, int *peer)
+{
+    int pair[2];
+    REQUIRE(socketpair(AF_UNIX, SOCK_STREAM, 0, pair) == 0);
+    REQUIRE(write(pair[1], memset(bytes, 'r', sizeof bytes), (size_t)n) == n);
+    *peer = pair[1];
+    return pair[0];
+}
+
+/* Has the kernel read or fill @n bytes of the block, and requires that all of them get through. */
+static void transfer(const char *name, long n)
+{
+    int peer;
+    const size_t len = (size_t)n;
+    const int fd = socket_with(n, &peer), file = memfd_create("file", 0);
+    struct iovec parts[] = {{bytes, 0}, {block, len}};
+    struct msghdr message = {.msg_iov = parts, .msg_iovlen = 2};
+    REQUIRE(write(file, bytes, len) == n);
+    STEP("read", REQUIRE(read(fd, block, len) == n))
+    STEP("offer", REQUIRE(read(fd, block, 100000) == n))
+    STEP("pread", REQUIRE(pread(file, block, len, 0) == n))
+    STEP("readv", REQUIRE(readv(fd, parts, 2) == n))
+    STEP("recv", REQUIRE(recv(fd, block, len, 0) == n))
+    STEP("recvmsg", REQUIRE(recvmsg(fd, &message, 0) == n))
+    STEP("write", REQUIRE(write(fd, block, len) == n && read(peer, bytes, 1) == 1 && *bytes == 'x'))
+    STEP("pwrite", REQUIRE(pwrite(file, block, len, 0) == n))
+    STEP("writev", REQUIRE(writev(fd, parts, 2) == n))
+    STEP("send", REQUIRE(send(fd, block, len, 0) == n))
+    STEP("sendmsg", REQUIRE(sendmsg(fd, &message, 0) == n))
+    errx(64, "there is no step '%s'", name);
+}
+
+/* Runs the later steps in a new image whose every madvise() succeeds and does nothing, as it does
+ * under qemu-user. */
+static void pretend(void)
+{
+    struct sock_filter code[] = {BPF_STMT(BPF_LD | BPF_W | BPF_ABS, 0),
+                                 BPF_JUMP(BPF_JMP | BPF_JEQ | BPF_K, SYS_madvise, 0, 1),
+                                 BPF_STMT(BPF_RET | BPF_K, SECCOMP_RET_ERRNO | 0),
+                                 BPF_STMT(BPF_RET | BPF_K, SECCOMP_RET_ALLOW)};
+    REQUIRE(prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) == 0 &&
+            prctl(PR_SET_SECCOMP, SECCOMP_MODE_FILTER, &(struct sock_fprog){4, code}) == 0);
+    REQUIRE(execv("/proc/self/exe", later_steps - 1) == 0);
+}
+
+/* ---- signals --------------------------------------------------------------------------------- */
+
+static void on_crash(int signo)
+{
+    _exit(signo == SIGSEGV ? 7 : 8);
+}
+
+static void install_handler(void)
+{
+    struct sigaction act = {.sa_handler = on_crash, .sa_flags = (int)SA_RESETHAND}, old;
+    REQUIRE(sigaction(SIGSEGV, &act, &old) == 0 && old.sa_handler == SIG_DFL);
+    REQUIRE(sigaction(SIGSEGV, NULL, &old) == 0 && old.sa_handler == on_crash);
+}
+
+/* The child resets the handler, as Python's does before it starts a program. */
+static void reset_in_child(void)
+{
+    if (vfork() == 0) {
+        signal(SIGSEGV, SIG_DFL);
+        _exit(0);
+    }
+}
+
+static void block_signals(void)
+{
+    sigset_t all;
+    sigfillset(&all);
+    REQUIRE(pthread_sigmask(SIG_BLOCK, &all, NULL) == 0 &&
+            sigprocmask(SIG_SETMASK, &all, NULL) == 0);
+}
+
+static ucontext_t home;
+
+/* The return address is garbage, as it is on the stacks of some coroutine libraries. */
+static void allocate_on_a_stack_without_end(void)
+{
+    ((volatile uintptr_t *)__builtin_frame_address(0))[1] = 4096;
+    for (int i = 0; i < 100; i++) {
+        free(sink = malloc(24));
+    }
+    setcontext(&home);
+}
+
+static void run_a_coroutine(void)
+{
+    static char stack[65536];
+    ucontext_t other;
+    REQUIRE(getcontext(&other) == 0);
+    other.uc_stack = (stack_t){.ss_sp = stack, .ss_size = sizeof stack};
+    makecontext(&other, allocate_on_a_stack_without_end, 0);
+    REQUIRE(swapcontext(&home, &other) == 0);
+}
+
+static void unprotect(int signo)
+{
+    (void)signo;
+    REQUIRE(mprotect(block, (size_t)getpagesize(), PROT_READ | PROT_WRITE) == 0);
+}
+
+/* The program's own handler gets the faults in its blocks, and it may free one that it has
+ * protected. */
+static void protect(long n)
+{
+    block = valloc(length = (size_t)n);
+    signal(SIGSEGV, unprotect);
+    for (int i = 0; i < 3; i++) {
+        REQUIRE(mprotect(block, (size_t)getpagesize(), PROT_NONE) == 0);
+        block[i] = 1;
+    }
+    signal(SIGSEGV, SIG_DFL);
+    REQUIRE(mprotect(block, (size_t)getpagesize(), PROT_NONE) == 0);
+    free(block);
+}
+
+/* ---- threads --------------------------------------------------------------------------------- */
+
+static pthread_barrier_t barrier;
+
+static void *read_stale_blocks(void *rounds)
+{
+    for (long i = 0; i < (long)rounds; i++) {
+        if (pthread_barrier_wait(&barrier) != 0) {
+            free(block = memset(malloc(2 << 20), 'x', 2 << 20));
+        }
+        pthread_barrier_wait(&barrier);
+        REQUIRE(block[i] == 'x');
+    }
+    return NULL;
+}
+
+static void *allocate_and_idle(void *seed)
+{
+    unsigned r = (unsigned)(uintptr_t)seed;
+    for (int i = 0; i < 600; i++) {
+        const size_t len = (size_t)(16 + rand_r(&r) % 16) << rand_r(&r) % 12;
+        free(memset(malloc(len), 1, len));
+    }
+    if (pthread_barrier_wait(&barrier) != 0) {
+        REQUIRE(resident_mib() < 200);
+    }
+    pthread_barrier_wait(&barrier);
+    return NULL;
+}
+
+/* Runs @n threads, of which each gets @argument, or its number if that is 0. */
+static void run_threads(long n, void *(*run)(void *), long argument)
+{
+    pthread_t threads[500];
+    REQUIRE(n <= 500 && pthread_barrier_init(&barrier, NULL, (unsigned)n) == 0);
+    for (long i = 0; i < n; i++) {
+        REQUIRE(pthread_create(&threads[i], NULL, run, (void *)(argument != 0 ? argument : i)) ==
+                0);
+    }
+    for (long i = 0; i < n; i++) {
+        pthread_join(threads[i], NULL);
+    }
+}
+
+/* ---- costs ----------------------------------------------------------------------------------- */
+
+static uint64_t guarded_blocks(void)
+{
+    struct rguard__heap_stats stats;
+    heap->stats(&stats);
+    return stats.guarded_blocks;
+}
+
+/* All blocks of sites() come through these two functions, which have no tail call. */
+__attribute__((noinline)) static void *inner_wrapper(void)
+{
+    return memset(malloc(24), 0, 1);
+}
+
+__attribute__((noinline)) static bool wrapper_gets_guarded(bool keep)
+{
+    const uint64_t before = guarded_blocks();
+    void *p = inner_wrapper();
+    const bool guarded = guarded_blocks() > before;
+    free(keep ? NULL : p);
+    return guarded;
+}
+
+/* A busy caller of a wrapper is sampled now and then, one that frees nothing takes few guard pages,
+ * and a new caller of the same wrapper still gets one at once. */
+static void sites(long n)
+{
+    long guarded = 0, kept = 0;
+    for (long i = 0; i < n; i++) {
+        guarded += wrapper_gets_guarded(false);
+        kept += wrapper_gets_guarded(true);
+    }
+    REQUIRE(guarded > 8 && guarded < n / 100 && kept <= 34);
+    REQUIRE(wrapper_gets_guarded(false));
+}
+
+static long page_faults(void)
+{
+    struct rusage used;
+    REQUIRE(getrusage(RUSAGE_SELF, &used) == 0);
+    return used.ru_minflt;
+}
+
+/* Once the heap is warm, a buffer of @len bytes for each request seldom needs new pages. */
+static void buffers(long len)
+{
+    const long requests = 400000000 / len > 3000 ? 3000 : 400000000 / len;
+    long before = 0;
+    for (long i = 0; i < 2 * requests; i++) {
+        before = i == requests ? page_faults() : before;
+        free(memset(aligned_alloc(len == 4096 ? 4096 : 16, (size_t)len), 1, (size_t)len));
+    }
+    REQUIRE(page_faults() - before < requests * (len / 4096) / 10);
+}
+
+static void barely_used(long n)
+{
+    for (long i = 0; i < n; i++) {
+        memset(sink = malloc(65536), 1, 100);
+    }
+    heap->check_all();
+    REQUIRE(resident_mib() < 60 * getpagesize() / 4096);
+}
+
+static void locked(long len)
+{
+    REQUIRE(mlockall(MCL_CURRENT | MCL_FUTURE) == 0);
+    const long before = resident_mib();
+    for (int i = 0; i < 300; i++) {
+        heap->begin();
+        free(memset(malloc((size_t)len), 1, (size_t)len));
+        heap->end();
+    }
+    REQUIRE(resident_mib() - before < 32);
+}
+
+/* Requires that a core dump would have the block, and less than @mib in all. */
+static void dumped(long mib)
+{
+    char line[512];
+    unsigned long from = 0, to = 0, a, b, all = 0;
+    FILE *f = fopen("/proc/self/smaps", "r");
+    while (fgets(line, sizeof line, f) != NULL) {
+        if (sscanf(line, "%lx-%lx", &a, &b) == 2) {
+            from = a, to = b;
+        } else if (strncmp(line, "VmFlags:", 8) == 0) {
+            const bool is_left_out = strstr(line, " dd") != NULL;
+            REQUIRE(!is_left_out || (uintptr_t)block - from >= to - from);
+            all += is_left_out ? 0 : to - from;
+        }
+    }
+    REQUIRE(fclose(f) == 0 && all >> 20 < (unsigned long)mib);
+}
+
+/* With @n live blocks, as many empty applies make so few checks of all pages that they keep well within
+ * a limit on CPU time. With a check each they would take a hundred times as long. */
+static void many_applies(long n)
+{
+    for (long i = 0; i < n; i++) {
+        sink = malloc(24);
+    }
+    REQUIRE(setrlimit(RLIMIT_CPU, &(struct rlimit){20, 20}) == 0);
+    for (long i = 0; i < 20 * n; i++) {
+        heap->begin();
+        heap->end();
+    }
+}
+
+void run_as_guest(const char *name, long n)
+{
+    STEP("pretend", pretend())
+    STEP("handler", install_handler())
+    STEP("signal", REQUIRE(signal(SIGSEGV, on_crash) == SIG_DFL))
+    STEP("vfork", reset_in_child())
+    STEP("block-signals", block_signals())
+    STEP("coroutine", run_a_coroutine())
+    STEP("protect", protect(n))
+    STEP("stale-readers", run_threads(4, read_stale_blocks, n))
+    STEP("idle-threads", run_threads(n, allocate_and_idle, 0))
+    STEP("sites", sites(n))
+    STEP("buffers", buffers(n))
+    STEP("barely-used", barely_used(n))
+    STEP("locked", locked(n))
+    STEP("dumped", dumped(n))
+    STEP("many-applies", many_applies(n))
+    STEP("trim", malloc_trim(0))
+    STEP("map", memset(mmap(NULL, (size_t)n << 20, PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0),
+                       1, (size_t)n << 20))
+    transfer(name, n);
+}
