@@ -41,6 +41,8 @@ NEEDED_cluster := python3 redis-tools redis-server
 # Disks and links are delayed with these.
 WANTED_cluster := e2fsprogs iproute2
 NEEDED_heapbench := python3 g++ libclang-rt-dev
+# Only a run of that benchmark needs these, and not its build.
+NEEDED_heaploads := rocksdb-tools time
 NEEDED_mutants := python3
 NEEDED_model := spin
 NEEDED_fuzz  := clang libclang-rt-dev

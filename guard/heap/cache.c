@@ -19,12 +19,9 @@
  * together get at most SHARED_BYTES more, but one that applies entries gets all that it needs. */
 #define OWN_BYTES    ((size_t)128 << 10)
 #define SHARED_BYTES ((size_t)32 << 20)
-/* The list of an apply's blocks begins with room for so many, and doubles up to so many. An apply
- * that allocates more is followed by a check of the whole heap. */
-#define FIRST_NOTED ((size_t)4 << 10)
-#define MOST_NOTED  ((size_t)4 << 20)
+/* What lies further than this below the top of a thread's stack is taken for another stack. */
+#define MOST_STACK_BYTES ((size_t)8 << 20)
 
-RGUARD__PER_THREAD struct rguard__cache *rguard__cache;
 /* True once this thread's cache was closed. The C library still frees memory after that. */
 static RGUARD__PER_THREAD bool thread_is_ending;
 static pthread_key_t key;
@@ -70,7 +67,9 @@ struct rguard__cache *rguard__cache_open(void)
     c->allowance = OWN_BYTES;
     c->random = (uintptr_t)c ^ rguard__clock_ns(CLOCK_MONOTONIC);
     /* The C library puts a thread's descriptor on top of its stack. */
-    c->stack_top = gettid() == getpid() ? (uintptr_t)__libc_stack_end : (uintptr_t)pthread_self();
+    c->stack.top = gettid() == getpid() ? (uintptr_t)__libc_stack_end : (uintptr_t)pthread_self();
+    c->stack.low = c->stack.top;
+    c->stack.floor = c->stack.top - rguard__min(c->stack.top, MOST_STACK_BYTES);
     rguard__cache = c; /* The next call may allocate. */
     (void)pthread_setspecific(key, c);
     return c;
@@ -148,24 +147,6 @@ void rguard__cache_drain(struct rguard__cache *c, uint32_t class_)
         give_back(c, class_, batch_of(q));
     }
     keep_within_allowance(c, class_);
-}
-
-bool rguard__cache_note_more(struct rguard__cache *c)
-{
-    if (c->n_noted > c->most_noted || c->most_noted == MOST_NOTED) {
-        return false;
-    }
-    const int saved_errno = errno;
-    const size_t most = c->most_noted != 0 ? 2 * c->most_noted : FIRST_NOTED;
-    struct rguard__heap_slot *noted = rguard__control_map(most * sizeof *noted);
-    if (noted != NULL) {
-        rguard__libc_move(noted, c->noted, c->n_noted * sizeof *noted, SIZE_MAX);
-        rguard__control_unmap(c->noted, c->most_noted * sizeof *noted);
-        c->noted = noted;
-        c->most_noted = most;
-    }
-    errno = saved_errno;
-    return noted != NULL;
 }
 
 /* All slots are verified before any leaves the list, where a finding is recognised as the apply's

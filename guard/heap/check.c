@@ -65,21 +65,6 @@ void rguard__heap_end(void)
     }
 }
 
-static bool lists(const struct rguard__heap_slot *slots, size_t n, const uint8_t *start)
-{
-    while (n > 0 && slots[n - 1].start != start) {
-        n--;
-    }
-    return n > 0;
-}
-
-bool rguard__apply_has_handled(const uint8_t *start)
-{
-    const struct rguard__cache *c = rguard__cache;
-    return c != NULL && (c->n_noted > c->most_noted || lists(c->noted, c->n_noted, start) ||
-                         lists(c->held, c->n_held, start));
-}
-
 /* Verifies what an apply has noted. Another thread may be freeing it. */
 static void verify_block(const uint8_t *p, bool has_tag)
 {
@@ -206,11 +191,13 @@ static void verify_written(void)
 }
 
 /* The descriptors that a child inherits would act on its parent's pages. */
-void rguard__check_lock_all(bool lock, bool child)
+void rguard__check_forked(void)
 {
-    if (child) {
-        stop_tracking();
-        tracking.tried = false;
-    }
+    stop_tracking();
+    tracking.tried = false;
+}
+
+void rguard__check_lock_all(bool lock)
+{
     (lock ? pthread_mutex_lock : pthread_mutex_unlock)(&tracking.lock);
 }

@@ -27,12 +27,15 @@
  * hard guard, because light ones would cost page tables for the whole block. */
 #define DISCARDED_BYTES ((size_t)32 << 20)
 #define HARD_ORDER      26u
-/* A freed span waits until so many bytes of spans have followed it into its quarantine. That keeps
- * so many more for reuse: of large blocks the second number, and an eighth of what is live. */
+/* A freed span is not reused until so many bytes of spans have followed it into its quarantine. */
 #define DELAY_BYTES          ((size_t)4 << 20)
 #define THOROUGH_DELAY_BYTES (65536 * 2 * rguard__page)
-#define KEPT_SAMPLED_BYTES   ((size_t)1 << 20)
-#define KEPT_LARGE_BYTES     ((size_t)4 << 20)
+/* Beyond that delay, each quarantine keeps so many bytes ready for reuse. That of large blocks also
+ * keeps an eighth of what is live. */
+#define KEPT_SAMPLED_BYTES ((size_t)1 << 20)
+#define KEPT_LARGE_BYTES   ((size_t)4 << 20)
+/* A span that stays busy for this many ns belongs to a thread that a fork has left behind. */
+#define BUSY_NS UINT64_C(10000000000)
 /* Where a guard page is missing, this many bytes of it hold the pattern. */
 #define OPEN_END_BYTES 256u
 /* The size of a block from here on is compared with the machine's memory. */
@@ -41,6 +44,8 @@
 static pthread_mutex_t mutex;
 /* True while this thread holds the lock, which its signal handlers then cannot take. */
 static RGUARD__PER_THREAD volatile bool has_lock;
+/* This thread is summing or zeroing the freed block of this span, or it is NULL. */
+static RGUARD__PER_THREAD const struct rguard__span *volatile working_on;
 static struct rguard__span *free_spans[ORDERS];
 /* The sampled blocks have a quarantine of their own, so that large buffers do not push them out. */
 static struct quarantine
@@ -178,11 +183,9 @@ static enum rguard__span_pages retire(struct rguard__span *s)
         rguard__hide(from, len) == 0) {
         return RGUARD__PAGES_PROTECTED;
     }
-    /* glibc lets a program free a large block of which it has protected a page, such as a stack. */
-    if (s->len > RGUARD__SMALL_MAX && (uintptr_t)s->start % rguard__page == 0) {
-        (void)rguard__show(from, len);
-    }
+    working_on = s;
     RGUARD__STORE(s->tag, s->tag | checksum(s));
+    working_on = NULL;
     return RGUARD__PAGES_OPEN;
 }
 
@@ -212,11 +215,13 @@ static bool recycle(struct rguard__span *s, enum rguard__span_pages was, bool ke
         RGUARD__STORE(s->pages, RGUARD__PAGES_DISCARDED);
         return false;
     }
+    working_on = s;
     if (!discarded && keep && !is_barely_used(s)) {
         rguard__wipe(pattern_start(s), s->end);
     } else if (!discarded || s->guard == RGUARD__SPAN_OPEN) {
         empty_pages(s->base, s->end);
     }
+    working_on = NULL;
     s->openings++;
     RGUARD__STORE(s->tag, 0);
     return true;
@@ -239,7 +244,7 @@ static void take_stack(const struct rguard__span *s, uint64_t *frames, uintptr_t
 {
     if (s->context != 0 || s->len >= RGUARD__PROTECTED_BYTES) {
         (void)rguard__heap_unwind(frames, RGUARD_SLOT_FRAMES, caller,
-                                  rguard__heap_settings.thorough);
+                                  s->context == 0 || rguard__heap_settings.thorough);
     } else {
         frames[0] = caller;
         frames[1] = 0;
@@ -511,6 +516,11 @@ bool rguard__guarded_trim(void)
 
 /* ---- for the other files --------------------------------------------------------------------- */
 
+bool rguard__guarded_unprotect(const struct rguard__span *s)
+{
+    return s == working_on && rguard__show(first_page(s), block_bytes(s)) == 0;
+}
+
 bool rguard__guarded_bars(const struct rguard__span *s, const uint8_t *p)
 {
     if (s->end == NULL || p >= s->end) {
@@ -526,8 +536,12 @@ bool rguard__guarded_open(struct rguard__span *s)
     if (has_lock) {
         return false;
     }
+    const uint64_t began = rguard__clock_ns(CLOCK_MONOTONIC);
     for (lock(); RGUARD__LOAD(s->pages) == RGUARD__PAGES_BUSY; lock()) {
         unlock();
+        if (rguard__clock_ns(CLOCK_MONOTONIC) - began > BUSY_NS) {
+            return false;
+        }
         sched_yield();
     }
     if (s->pages == RGUARD__PAGES_PROTECTED && rguard__show(first_page(s), block_bytes(s)) == 0) {

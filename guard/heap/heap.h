@@ -11,8 +11,8 @@
  *                        <--  a slot  --><- under a checksum -><-- never used ->
  *     guarded   [pattern   block][guard page]      large blocks, a sample, or all if thorough
  *
- * Invariant: a new block is zero, and a freed one keeps its contents until it is reused. So a
- * program that reads an unset field, or a block that it has just freed, gets on as with glibc.
+ * Invariant: a new block is zero, and a freed one keeps its contents until its memory is reused or
+ * goes back to the system. So a program that reads an unset field, or a block that it has just freed, gets on as with glibc.
  *
  * Invariant: the bytes beside a block hold the pattern, and a freed block is inaccessible or has a
  * checksum. Both are verified when a block is freed or reused, after an apply, and by the sweep.
@@ -31,6 +31,7 @@
  *     signals.c               the handler of SIGSEGV, which runs before the program's own
  *     violation.c             what a finding means, and whether the process ends
  *     survived.c              the findings after which the program has gone on
+ *     noted.c, usage.c        the blocks that an apply has handled; the memory in use
  *     region.c                address space, size classes and the table of callers
  *     pattern.c               the comparison with the pattern, the checksum, and zeroing */
 #include "guard/memory/heap.h"
@@ -68,6 +69,8 @@ extern void *__libc_stack_end;
 #define RGUARD__WRAPPED(X) \
     X(read) X(pread) X(pread64) X(recv) X(recvfrom) X(readv) X(preadv) X(preadv64) X(recvmsg) \
     X(write) X(pwrite) X(pwrite64) X(send) X(sendto) X(writev) X(pwritev) X(pwritev64) X(sendmsg) \
+    X(open) X(open64) X(openat) X(openat64) X(fopen) X(fopen64) X(stat) X(stat64) X(access) \
+    X(unlink) X(rename) X(mkdir) X(fwrite) \
     X(memcmp) X(sigaction) X(signal) X(__sysv_signal) X(sigprocmask) X(pthread_sigmask)
 /* clang-format on */
 #define RGUARD__NEXT_ENUM(name) RGUARD__NEXT_##name,
@@ -144,6 +147,8 @@ static inline const uint8_t *rguard__pattern_damage(const uint8_t *from, const u
 /* Zeroes the bytes from @from up to @to. It writes to no whole page that is zero already, so that
  * memory which the program has never touched takes no room. */
 void rguard__wipe(uint8_t *from, const uint8_t *to);
+/* Copies @len bytes into a new block, and spares the same pages. */
+void rguard__copy_onto_zeros(void *to, const void *from, size_t len);
 
 /* Slots of up to this many bytes are summed and zeroed by a loop, without a call. */
 #define RGUARD__INLINE_BYTES 128u
@@ -289,6 +294,9 @@ RGUARD__HOT uint32_t rguard__site_of(uintptr_t caller)
                : rguard__site_add(caller, site);
 }
 
+/* Returns true if the code at @address belongs to the C library or to the dynamic linker. */
+bool rguard__is_in_libc(uintptr_t address);
+
 /* ---- the bookkeeping of a slab --------------------------------------------------------------- */
 
 /* Each slot has a tag of 64 bits:
@@ -321,6 +329,9 @@ struct rguard__slab
     struct rguard__slab *next;
     /* The first n_used slots have been handed out at some time, and n_free of them are back. */
     uint32_t n_used, n_free;
+    /* True once an overflow in this slab has been survived. Its traces would be blamed on each
+     * neighbour in turn, so the slab is not verified again until it is cleared. */
+    bool is_excused;
     /* A bit is set for each slot that is back. None is set in the words before first_free. */
     uint32_t first_free;
     uint64_t free[RGUARD__MOST_SLOTS / 64];
@@ -516,10 +527,13 @@ void rguard__heap_excuse(uintptr_t site);
 /* This function, unless it is NULL, fills in the log entry of a finding that is survived. */
 extern void (*rguard__heap_stamp)(struct rguard_violation *v);
 /* Counts the finding @v, after which the program goes on, and records it if it is the first of its
- * kind. This is signal-safe. */
+ * kind. The handler of SIGSEGV calls it, although it takes the locks of the unwinder and of printing. */
 void rguard__survived_add(struct rguard_violation *v);
 /* Prints the reports of the recorded findings that have had none. */
 void rguard__survived_print(void);
+/* Waits for @ns, and meanwhile prints each report that falls due. From the first call on, all reports
+ * of this process are left to the calling thread. */
+void rguard__survived_serve(uint64_t ns);
 /* Leaves the reports that are still due to the parent, in the child of a fork. */
 void rguard__survived_forked(void);
 /* These implement rguard__heap.survived() and n_survived(). */
@@ -550,11 +564,18 @@ RGUARD__HOT uint64_t *rguard__layout_of(uintptr_t pc)
     return &rguard__layouts[(pc ^ pc >> RGUARD__LAYOUT_BITS) % (1u << RGUARD__LAYOUT_BITS)];
 }
 
-/* Returns the address up to which the stack at @sp can be read, on a thread whose own stack ends at
- * @top. Of any other stack, such as a coroutine's, only the present page is certain to exist. */
-RGUARD__HOT uintptr_t rguard__stack_limit(uintptr_t sp, uintptr_t top)
+/* This is what a thread knows of its own stack. */
+struct rguard__stack_bounds
 {
-    return top - sp < (uintptr_t)8 << 20 ? top : (sp | 4095) + 1;
+    /* All from `low` up to `top` can be read. The stack does not reach down to `floor`. */
+    uintptr_t floor, low, top;
+};
+
+/* Returns the address up to which the stack at @sp can be read. Of a stack that is not the thread's
+ * @own, such as a coroutine's, only the present page is certain to exist. */
+RGUARD__HOT uintptr_t rguard__stack_limit(uintptr_t sp, const struct rguard__stack_bounds *own)
+{
+    return sp - own->low < own->top - own->low ? own->top : (sp | 4095) + 1;
 }
 
 /* Moves @f to its caller. Returns false if its layout is not known, or leads beyond @limit. */
@@ -574,6 +595,8 @@ RGUARD__HOT bool rguard__frame_up(struct rguard__frame *f, uintptr_t limit)
  * the bits of a caller. What is not known is 0. Returns the number of frames. With @quickly, the
  * table of layouts is trusted. Call it without a lock of the heap. */
 uint32_t rguard__heap_unwind(uint64_t *frames, uint32_t n, uintptr_t from, bool quickly);
+/* Keeps all threads out of the unwinder, whose lock a @child would inherit, or lets them in again. */
+void rguard__unwinder_lock_all(bool lock, bool child);
 /* While this thread is in the C++ runtime's unwinder, a fault jumps here. Otherwise it is NULL. */
 extern RGUARD__PER_THREAD jmp_buf *volatile rguard__unwinder_exit;
 
@@ -588,7 +611,8 @@ struct rguard__context
 {
     /* These are further bits of the context's hash. They are 0 in an entry that is not in use. */
     uint16_t check;
-    /* A block is sampled if a number from RGUARD__FIRST_BLOCKS to 255 is drawn that is not less. */
+    /* A block is picked if a number from RGUARD__FIRST_BLOCKS to 255 is drawn that is not less than
+     * this. So its values below that range count the context's first blocks. */
     uint8_t rarity;
     /* This many of the context's sampled blocks are live. */
     uint8_t live;
@@ -650,6 +674,9 @@ uint32_t rguard__slabs_take(uint32_t class_, struct rguard__heap_slot *out, uint
 void rguard__slabs_give(uint32_t class_, const struct rguard__heap_slot *slots, uint32_t n);
 /* Returns the memory of all empty slabs to the system, and returns true if there were any. */
 bool rguard__slabs_trim(void);
+/* Returns the memory of the slabs that were empty at the last call too. After the first call nothing
+ * else does, so that freed blocks outlast the entry that has freed them, however many they are. */
+void rguard__slabs_age(void);
 /* Verifies the slots that overlap the bytes from @from up to @to, which lie in one slab. Other
  * threads may be using those slots. @caller goes into a report. */
 void rguard__slab_verify(const uint8_t *from, const uint8_t *to, uintptr_t caller);
@@ -679,6 +706,9 @@ bool rguard__guarded_resize(struct rguard__span *s, size_t len, uintptr_t caller
 /* Makes the freed block and the guard page of the span @s accessible, so that a bad access can go
  * ahead. Returns false if the block has lost its contents, or the kernel refuses. */
 bool rguard__guarded_open(struct rguard__span *s);
+/* glibc lets a program free a large block of which it has protected a page, such as a stack's guard.
+ * If the heap itself has faulted on that in the span @s, this lifts the protection and returns true. */
+bool rguard__guarded_unprotect(const struct rguard__span *s);
 /* Returns true if the heap has made the address @p in the span @s inaccessible. */
 bool rguard__guarded_bars(const struct rguard__span *s, const uint8_t *p);
 /* Ends the quarantine of all blocks, and returns true if there were any. */
@@ -718,8 +748,7 @@ struct rguard__cache
     /* True between rguard__heap.begin() and end(). */
     bool applying;
     uint64_t random;
-    /* The thread's own stack ends here. */
-    uintptr_t stack_top;
+    struct rguard__stack_bounds stack;
     /* The slots in the queues have this many bytes, and may have up to `allowance`. */
     size_t bytes, allowance;
     /* The running apply has allocated or resized n_noted blocks. `noted` lists the first of them,
@@ -801,7 +830,7 @@ RGUARD__HOT void rguard__cache_note(struct rguard__cache *c, struct rguard__heap
     }
 }
 
-/* ---- check.c, sweep.c, init.c ---------------------------------------------------------------- */
+/* ---- check.c, sweep.c, usage.c, init.c ------------------------------------------------------- */
 
 /* These two begin and end the check of an apply. */
 void rguard__heap_begin(void);
@@ -809,9 +838,10 @@ void rguard__heap_end(void);
 /* Returns true if the present or last apply of this thread has allocated, resized or freed the block
  * at @start. After the apply's check has passed, it has handled none. */
 bool rguard__apply_has_handled(const uint8_t *start);
-/* Takes or releases the lock of check.c, around a fork. The @child forgets which pages are
- * tracked. */
-void rguard__check_lock_all(bool lock, bool child);
+/* Takes or releases the lock of check.c, around a fork. */
+void rguard__check_lock_all(bool lock);
+/* Forgets which pages are tracked, in the child of a fork. */
+void rguard__check_forked(void);
 
 /* Verifies the whole heap. The second implements rguard__heap.check_all(), and differs in setting
  * rguard__heap_sweeping. */
@@ -819,14 +849,14 @@ void rguard__heap_verify_all(void);
 void rguard__heap_check_all(void);
 /* Starts the thread that sweeps the heap, unless this process has it. Returns 0 or -errno. */
 int rguard__sweep_start(void);
-/* Has that thread print the reports that are due. Returns false if this process has no such thread.
- * This is signal-safe. */
-bool rguard__sweep_wake(void);
 /* Adds the sweep's progress to @stats. */
 void rguard__sweep_stats(struct rguard__heap_stats *stats);
 
-/* These implement rguard__heap.stats() and unguarded(). */
-void rguard__heap_read_stats(struct rguard__heap_stats *out);
+/* Returns the statistics of the heap, all but those of the sweep. */
+struct rguard__heap_stats rguard__heap_usage(void);
+/* Returns the number @field, from 0, in the file at @path, or @otherwise if there is none. */
+size_t rguard__read_number(const char *path, unsigned field, size_t otherwise);
+/* Implements rguard__heap.unguarded(). */
 uint64_t rguard__heap_unguarded(void);
 /* Says on standard error, once, if most of the process's memory lies outside the heap. */
 void rguard__heap_warn_if_unguarded(void);

@@ -5,7 +5,6 @@
  * Other libraries allocate before this one's constructor has run. So the first allocation reserves
  * the address space, and the constructor only does what can wait. */
 #include "guard/heap/heap.h"
-#include "guard/support/output.h"
 
 #include <raftguard/words.h>
 
@@ -16,6 +15,7 @@
 #include <stdlib.h>
 #include <strings.h>
 #include <sys/auxv.h>
+#include <sys/single_threaded.h>
 #include <sys/syscall.h>
 #include <sys/sysinfo.h>
 #include <sysexits.h>
@@ -30,8 +30,6 @@ extern size_t __sanitizer_get_allocated_size(const volatile void *p)
 
 /* Without RGUARD_HEAP=thorough, this many blocks of the sample may be live. */
 #define MOST_SAMPLED 4096u
-/* Fewer bytes than these outside the heap are what any process has. */
-#define UNGUARDED_BYTES ((uint64_t)32 << 20)
 
 /* True if the regions are reserved, and if this heap serves the process's malloc(). */
 static bool has_regions, serves;
@@ -41,6 +39,7 @@ static bool is_verbose, is_told_to_stop;
 static void leave_preload(void);
 static int attach(rguard__heap_fatal fatal);
 static void configure(const struct rguard__heap_user *user);
+static void read_stats(struct rguard__heap_stats *out);
 
 static struct rguard__heap interface = {.version = RGUARD__HEAP_INTERFACE,
                                         .size = sizeof interface,
@@ -49,7 +48,7 @@ static struct rguard__heap interface = {.version = RGUARD__HEAP_INTERFACE,
                                         .end = rguard__heap_review_and_end,
                                         .check_all = rguard__heap_check_all,
                                         .attribute = rguard__heap_attribute,
-                                        .stats = rguard__heap_read_stats,
+                                        .stats = read_stats,
                                         .diagnose = rguard__heap_diagnose,
                                         .mitigate = rguard__heap_mitigate,
                                         .hits = rguard__heap_hits,
@@ -88,58 +87,10 @@ static void configure(const struct rguard__heap_user *user)
     }
 }
 
-void rguard__heap_read_stats(struct rguard__heap_stats *out)
+static void read_stats(struct rguard__heap_stats *out)
 {
-    *out = (struct rguard__heap_stats){.bytes = rguard__slabs_bytes()};
-    rguard__guarded_stats(out);
+    *out = rguard__heap_usage();
     rguard__sweep_stats(out);
-}
-
-/* ---- memory that is not the heap's ----------------------------------------------------------- */
-
-/* Returns the number @field, from 0, in the file at @path, or @otherwise if there is none. */
-static size_t read_number(const char *path, unsigned field, size_t otherwise)
-{
-    char text[128] = "", *at = text;
-    size_t n = 0;
-    const int fd = open(path, O_RDONLY | O_CLOEXEC);
-    if (fd >= 0) {
-        (void)!read(fd, text, sizeof text - 1);
-        close(fd);
-    }
-    for (unsigned i = 0; i <= field; i++) {
-        n = strtoul(at, &at, 10);
-    }
-    return n != 0 ? n : otherwise;
-}
-
-/* The second and third number in statm are the resident pages, and those of them that are shared or
- * belong to files. The heap's bookkeeping takes up to half as much as its slabs. */
-uint64_t rguard__heap_unguarded(void)
-{
-    struct rguard__heap_stats before, after;
-    if (RGUARD__LOAD(rguard__heap_settings.has_arenas)) {
-        return 0;
-    }
-    rguard__heap_read_stats(&before);
-    const uint64_t resident = read_number("/proc/self/statm", 1, 0) * rguard__page;
-    const uint64_t shared = read_number("/proc/self/statm", 2, 0) * rguard__page;
-    rguard__heap_read_stats(&after);
-    const uint64_t own = before.bytes > after.bytes ? before.bytes : after.bytes;
-    const uint64_t outside = resident > shared + own ? resident - shared - own : 0;
-    return outside >= UNGUARDED_BYTES + 2 * own ? outside : 0;
-}
-
-void rguard__heap_warn_if_unguarded(void)
-{
-    static bool warned;
-    char line[256];
-    const uint64_t outside = RGUARD__LOAD(warned) ? 0 : rguard__heap_unguarded();
-    if (outside != 0 && !__atomic_exchange_n(&warned, true, __ATOMIC_RELAXED)) {
-        snprintf(line, sizeof line, "raftguard: the guarded heap warns: " RGUARD__UNGUARDED "\n",
-                 outside >> 20);
-        rguard__output((const char *[]){line}, 1, false);
-    }
 }
 
 /* ---- fork ------------------------------------------------------------------------------------ */
@@ -151,12 +102,14 @@ extern void _IO_list_resetlock(void) __attribute__((visibility("default")));
 
 /* The child has only the thread that forked, so no other may be in the middle of a change. A thread
  * may allocate while it holds any other lock, so the heap's must be taken last. fork() takes the one
- * on the streams after all handlers have run, which is why it is taken here first. */
+ * on the streams after all handlers have run, which is why it is taken here first. A process of one
+ * thread needs no lock, and may hold one if it forks in a signal handler. */
 static void before_fork(void)
 {
-    if (!RGUARD__HEAP_OFF(fork)) {
+    if (!__libc_single_threaded && !RGUARD__HEAP_OFF(fork)) {
+        rguard__unwinder_lock_all(true, false);
         _IO_list_lock();
-        rguard__check_lock_all(true, false);
+        rguard__check_lock_all(true);
         rguard__mitigated_lock_all(true);
         rguard__guarded_lock_all(true);
         rguard__slabs_lock_all(true);
@@ -171,8 +124,9 @@ static void after_fork(bool child)
         rguard__slabs_lock_all(false);
         rguard__guarded_lock_all(false);
         rguard__mitigated_lock_all(false);
-        rguard__check_lock_all(false, child);
+        rguard__check_lock_all(false);
         (child ? _IO_list_resetlock : _IO_list_unlock)();
+        rguard__unwinder_lock_all(false, child);
     }
 }
 
@@ -187,6 +141,7 @@ static void in_child(void)
     after_fork(true);
     rguard__heap_on_fatal = NULL;
     rguard__thread.tid = 0;
+    rguard__check_forked();
     rguard__survived_forked();
     if (serves) {
         rguard__heap_catch_faults();
@@ -236,12 +191,13 @@ static void be_thorough(void)
     struct sysinfo machine = {.mem_unit = 0};
     (void)sysinfo(&machine);
     size_t memory = machine.totalram * machine.mem_unit;
-    memory = rguard__min(memory, read_number("/sys/fs/cgroup/memory.max", 0, memory));
-    memory =
-        rguard__min(memory, read_number("/sys/fs/cgroup/memory/memory.limit_in_bytes", 0, memory));
+    memory = rguard__min(memory, rguard__read_number("/sys/fs/cgroup/memory.max", 0, memory));
+    memory = rguard__min(
+        memory, rguard__read_number("/sys/fs/cgroup/memory/memory.limit_in_bytes", 0, memory));
     memory = rguard__min(memory, rguard__guarded_region.reserved);
     rguard__heap_settings.most_sampled = memory / 4 / rguard__page;
-    rguard__heap_settings.hard_guards = read_number("/proc/sys/vm/max_map_count", 0, 65530) / 3;
+    rguard__heap_settings.hard_guards =
+        rguard__read_number("/proc/sys/vm/max_map_count", 0, 65530) / 3;
     rguard__heap_settings.thorough = interface.thorough = true;
 }
 

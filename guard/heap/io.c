@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The system calls that read and write buffers, with bounds. The kernel raises no signal at a guard
+/* The system calls that take buffers or paths, with bounds. The kernel raises no signal at a guard
  * page: it stops short, or fails with EFAULT. So without these a bad buffer would go unreported, and
  * a call that works with glibc would fail here.
  *
@@ -14,8 +14,12 @@
 
 #include <dlfcn.h>
 #include <errno.h>
+#include <fcntl.h>
 #include <limits.h>
+#include <stdarg.h>
+#include <stdio.h>
 #include <sys/socket.h>
+#include <sys/stat.h>
 #include <sys/uio.h>
 #include <unistd.h>
 
@@ -63,6 +67,18 @@ RGUARD__HOT void check_sources(struct buffers all, const char *what, uintptr_t c
             (void)rguard__heap_bad_read(all.each[i].iov_base, all.each[i].iov_len, what, caller);
         }
     }
+}
+
+/* A path is only checked for lying in a live block. */
+RGUARD__HOT void check_path(const char *path, const char *what, uintptr_t caller)
+{
+    check_sources(ONE(path, 1), what, caller);
+}
+
+/* With MSG_TRUNC the result may count bytes that the kernel has dropped. */
+RGUARD__HOT struct buffers unless_dropped(struct buffers all, int flags)
+{
+    return (flags & MSG_TRUNC) == 0 ? all : listed(NULL, 0);
 }
 
 /* Finds the first buffer that leaves its block, and takes a guard page out of the kernel's way.
@@ -113,7 +129,52 @@ static void check_target(struct iovec b, size_t before, ssize_t result, const ch
         return result;                                                \
     }
 
+/* These two define the wrapper of a function that takes a `path`. The second is for those whose last
+ * argument is a mode only if the `flags` create a file. */
+#define NAMES(type, name, parameters, arguments) \
+    RGUARD__WRAPPER type name parameters         \
+    {                                            \
+        check_path(path, #name, RGUARD__CALLER); \
+        return RGUARD__NEXT(name) arguments;     \
+    }
+#define OPENS(name, parameters, arguments)                                       \
+    RGUARD__WRAPPER int name parameters                                          \
+    {                                                                            \
+        va_list rest;                                                            \
+        va_start(rest, flags);                                                   \
+        const mode_t mode = __OPEN_NEEDS_MODE(flags) ? va_arg(rest, mode_t) : 0; \
+        va_end(rest);                                                            \
+        check_path(path, #name, RGUARD__CALLER);                                 \
+        return RGUARD__NEXT(name) arguments;                                     \
+    }
+
+/* The C library hands a long run of bytes straight to the kernel. */
+RGUARD__WRAPPER size_t fwrite(const void *p, size_t each, size_t n, FILE *to)
+{
+    check_sources(ONE(p, each * n), "fwrite", RGUARD__CALLER);
+    return RGUARD__NEXT(fwrite)(p, each, n, to);
+}
+
+RGUARD__WRAPPER int rename(const char *from, const char *to)
+{
+    check_path(from, "rename", RGUARD__CALLER);
+    check_path(to, "rename", RGUARD__CALLER);
+    return RGUARD__NEXT(rename)(from, to);
+}
+
 /* clang-format off */
+OPENS(open, (const char *path, int flags, ...), (path, flags, mode))
+OPENS(open64, (const char *path, int flags, ...), (path, flags, mode))
+OPENS(openat, (int fd, const char *path, int flags, ...), (fd, path, flags, mode))
+OPENS(openat64, (int fd, const char *path, int flags, ...), (fd, path, flags, mode))
+NAMES(FILE *, fopen, (const char *path, const char *mode), (path, mode))
+NAMES(FILE *, fopen64, (const char *path, const char *mode), (path, mode))
+NAMES(int, stat, (const char *path, struct stat *out), (path, out))
+NAMES(int, stat64, (const char *path, struct stat64 *out), (path, out))
+NAMES(int, access, (const char *path, int mode), (path, mode))
+NAMES(int, unlink, (const char *path), (path))
+NAMES(int, mkdir, (const char *path, mode_t mode), (path, mode))
+
 SENDS(write, (int fd, const void *p, size_t len), (fd, p, len), ONE(p, len))
 SENDS(pwrite, (int fd, const void *p, size_t len, off_t at), (fd, p, len, at), ONE(p, len))
 SENDS(pwrite64, (int fd, const void *p, size_t len, off_t at), (fd, p, len, at), ONE(p, len))
@@ -128,11 +189,13 @@ SENDS(sendmsg, (int fd, const struct msghdr *m, int flags), (fd, m, flags), of_m
 RECEIVES(read, (int fd, void *p, size_t len), (fd, p, len), ONE(p, len))
 RECEIVES(pread, (int fd, void *p, size_t len, off_t at), (fd, p, len, at), ONE(p, len))
 RECEIVES(pread64, (int fd, void *p, size_t len, off_t at), (fd, p, len, at), ONE(p, len))
-RECEIVES(recv, (int fd, void *p, size_t len, int flags), (fd, p, len, flags), ONE(p, len))
+RECEIVES(recv, (int fd, void *p, size_t len, int flags), (fd, p, len, flags),
+         unless_dropped(ONE(p, len), flags))
 RECEIVES(recvfrom, (int fd, void *p, size_t len, int flags, __SOCKADDR_ARG from, socklen_t *n),
-         (fd, p, len, flags, from, n), ONE(p, len))
+         (fd, p, len, flags, from, n), unless_dropped(ONE(p, len), flags))
 RECEIVES(readv, (int fd, const struct iovec *v, int n), (fd, v, n), listed(v, (size_t)n))
 RECEIVES(preadv, (int fd, const struct iovec *v, int n, off_t at), (fd, v, n, at), listed(v, (size_t)n))
 RECEIVES(preadv64, (int fd, const struct iovec *v, int n, off_t at), (fd, v, n, at), listed(v, (size_t)n))
-RECEIVES(recvmsg, (int fd, struct msghdr *m, int flags), (fd, m, flags), of_message(m))
+RECEIVES(recvmsg, (int fd, struct msghdr *m, int flags), (fd, m, flags),
+         unless_dropped(of_message(m), flags))
 /* clang-format on */

@@ -94,7 +94,7 @@ RGUARD__HOT void *from_cache(struct rguard__cache *c, uint32_t class_, size_t le
 RGUARD__HOT uint32_t context_of(const struct rguard__cache *c, struct rguard__frame f, size_t len,
                                 uintptr_t caller)
 {
-    const uintptr_t limit = rguard__stack_limit(f.sp, c->stack_top);
+    const uintptr_t limit = rguard__stack_limit(f.sp, &c->stack);
     uint64_t hash = caller + ((uint64_t)__builtin_clzl(len | 31) << 48);
     for (int i = 0; i < RGUARD__CONTEXT_CALLS && rguard__frame_up(&f, limit); i++) {
         hash = (hash << 13 | hash >> 51) + f.pc;
@@ -309,11 +309,14 @@ __attribute__((noinline)) static void release_guarded(void *p, const char *what,
     errno = saved_errno;
 }
 
-/* Takes a slot that a thread without a cache has freed. */
-__attribute__((noinline)) static void release_slowly(uint32_t class_, struct rguard__heap_slot slot)
+/* Takes a slot that a thread without a cache has freed. The C library frees after a thread's
+ * destructors have run, when a new cache would never be closed. */
+__attribute__((noinline)) static void release_slowly(uint32_t class_, struct rguard__heap_slot slot,
+                                                     uintptr_t caller)
 {
     const int saved_errno = errno;
-    struct rguard__cache *c = rguard__cache_open();
+    struct rguard__cache *c =
+        rguard__is_in_libc(caller & RGUARD__ADDRESS) ? NULL : rguard__cache_open();
     if (c != NULL) {
         rguard__cache_put(c, class_, slot);
     } else {
@@ -342,7 +345,7 @@ RGUARD__HOT void release_plainly(void *p, const char *what, uintptr_t caller)
                                  rguard__checksum(p, rguard__size_classes[class_].size));
     struct rguard__cache *c = rguard__cache;
     if (RGUARD__UNLIKELY(c == NULL)) {
-        release_slowly(class_, slot);
+        release_slowly(class_, slot, caller);
     } else if (c->applying) {
         rguard__cache_hold(c, class_, slot);
     } else {
@@ -434,8 +437,8 @@ RGUARD_API void *realloc(void *p, size_t len)
                     : allocate_plainly(len, p != NULL, caller);
     }
     if (p != NULL && moved != NULL) {
-        rguard__libc_move(moved, p, rguard__min(len, old_len + rguard__padding_behind(flags)),
-                          SIZE_MAX);
+        rguard__copy_onto_zeros(moved, p,
+                                rguard__min(len, old_len + rguard__padding_behind(flags)));
     }
     if (moved != NULL || len == 0) {
         release(p, "realloc", caller);

@@ -45,16 +45,35 @@ const uint8_t *rguard__first_other(const uint8_t *from, const uint8_t *to, uint8
     return NULL;
 }
 
-void rguard__wipe(uint8_t *from, const uint8_t *to)
+/* Zeroes @len bytes at @to, or copies them from @from if that is elsewhere. */
+static void transfer(uint8_t *to, const uint8_t *from, size_t len)
 {
-    uint8_t *dirty = from;
-    for (uint8_t *p = from + -(uintptr_t)from % PAGE; p + PAGE <= to; p += PAGE) {
-        if (rguard__word_damage(p) == RGUARD__PATTERN_WORD && is_all(p, p + PAGE, 0)) {
-            rguard__libc_set(dirty, 0, (size_t)(p - dirty), SIZE_MAX);
-            dirty = p + PAGE;
+    to == from ? rguard__libc_set(to, 0, len, SIZE_MAX)
+               : rguard__libc_move(to, from, len, SIZE_MAX);
+}
+
+/* Works as transfer(), but leaves out the whole pages at @from that are zero. */
+static void transfer_sparsely(uint8_t *to, const uint8_t *from, size_t len)
+{
+    size_t done = 0;
+    for (size_t at = -(uintptr_t)from % PAGE; at + PAGE <= len; at += PAGE) {
+        if (rguard__word_damage(from + at) == RGUARD__PATTERN_WORD &&
+            is_all(from + at, from + at + PAGE, 0)) {
+            transfer(to + done, from + done, at - done);
+            done = at + PAGE;
         }
     }
-    rguard__libc_set(dirty, 0, (size_t)(to - dirty), SIZE_MAX);
+    transfer(to + done, from + done, len - done);
+}
+
+void rguard__wipe(uint8_t *from, const uint8_t *to)
+{
+    transfer_sparsely(from, from, (size_t)(to - from));
+}
+
+void rguard__copy_onto_zeros(void *to, const void *from, size_t len)
+{
+    transfer_sparsely(to, from, len);
 }
 
 /* Four pairs of sums take turns, so that no addition waits for the one before it. */

@@ -9,6 +9,8 @@
  * look an address up without a lock. */
 #include "guard/heap/heap.h"
 
+#include <dlfcn.h>
+#include <sys/auxv.h>
 #include <sys/mman.h>
 #include <sys/resource.h>
 
@@ -33,7 +35,7 @@ bool rguard__regions_init(size_t most)
 {
     struct rlimit limit;
     if (getrlimit(RLIMIT_AS, &limit) == 0) {
-        most = rguard__min(most, limit.rlim_cur / 3);
+        most = rguard__min(most, limit.rlim_cur / 10 * 3);
     }
     compute_size_classes();
     for (size_t bytes = most; rguard__slab_region.base == NULL && bytes >= STEP; bytes /= 2) {
@@ -128,6 +130,15 @@ uint32_t rguard__site_add(uintptr_t caller, uint32_t from)
         }
     }
     return 0;
+}
+
+bool rguard__is_in_libc(uintptr_t address)
+{
+    struct dl_find_object it, libc;
+    return _dl_find_object((void *)address, &it) == 0 &&
+           _dl_find_object((void *)(uintptr_t)rguard__libc_move, &libc) == 0 &&
+           (it.dlfo_link_map == libc.dlfo_link_map ||
+            (uintptr_t)it.dlfo_map_start == getauxval(AT_BASE));
 }
 
 void rguard__heap_lock(pthread_mutex_t *lock)

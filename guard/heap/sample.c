@@ -2,7 +2,7 @@
 /* Decides which blocks get a guard page, and become inaccessible when they are freed. Many bugs lie
  * on paths that seldom run, so the sample is drawn for each calling context by itself:
  *
- *     the first 4 blocks of a context    always
+ *     the first 4 blocks of a context    all, as far as the budgets allow
  *     later ones                         ever more rarely, down to 1 in 252
  *
  * Two budgets bound the cost. One of time is a token bucket, whose lower part is kept for contexts
@@ -30,7 +30,7 @@ static uint64_t burst = SHORT_BURST;
 static uint64_t full_at_ns;
 static size_t n_live;
 
-/* The contexts that find no place share the first one that is used. */
+/* The contexts that find no place all share place 1. */
 uint32_t rguard__context_add(uint64_t hash)
 {
     const uint16_t check = rguard__context_check(hash);

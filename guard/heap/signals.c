@@ -6,10 +6,11 @@
  *
  *     kernel --> the heap's handler --> the program's handler, or the default action
  *
- * The program sees only its own action. The kernel has that action's mask and flags, so the
+ * The program sees its own action. The kernel has that action's mask and flags, so the
  * program's handler runs as it would without the heap. A replica's handler counts as the program's.
  *
- * Invariant: in the process that the heap serves, no thread blocks SIGSEGV outside a handler. */
+ * Invariant: no mask that the program sets through these functions blocks SIGSEGV, except that of its
+ * own handler of SIGSEGV. */
 #include "guard/fault/fault.h"
 #include "guard/heap/heap.h"
 
@@ -40,13 +41,25 @@ static int install(const struct sigaction *act)
     return RGUARD__NEXT(sigaction)(SIGSEGV, &ours, NULL);
 }
 
+/* This stands for the default action until the program sets one. A runtime such as Go's passes a fault
+ * in C code on to the handler that it has found, but dies on the spot if it has found none, before a
+ * replica can restart the process. SA_NODEFER tells a replica that this handler repairs nothing. */
+static void end_process(int signo, siginfo_t *info, void *context)
+{
+    const struct rguard__signal s = rguard__signal_read(signo, info, context);
+    rguard__heap_report_fault(&s);
+    rguard__default_action(signo, s.sent);
+}
+
 void rguard__heap_catch_faults(void)
 {
     struct sigaction act;
     sigset_t segv;
     installed_in = getpid();
     if (RGUARD__NEXT(sigaction)(SIGSEGV, NULL, &act) == 0 && act.sa_sigaction != on_fault) {
-        (void)install(&act);
+        const struct sigaction ending = {.sa_sigaction = end_process,
+                                         .sa_flags = SA_ONSTACK | SA_SIGINFO | SA_NODEFER};
+        (void)install(act.sa_handler == SIG_DFL ? &ending : &act);
     }
     sigemptyset(&segv);
     sigaddset(&segv, SIGSEGV);
@@ -69,7 +82,6 @@ static void on_fault(int signo, siginfo_t *info, void *context)
         return;
     }
     if (act.sa_handler == SIG_DFL || act.sa_handler == SIG_IGN) {
-        rguard__heap_report_fault(&s);
         installed_in = 0;
         rguard__default_action(signo, s.sent);
         return;
@@ -90,6 +102,12 @@ static bool is_caught(int signo)
 RGUARD__WRAPPER int sigaction(int signo, const struct sigaction *act, struct sigaction *old)
 {
     if (!is_caught(signo)) {
+        struct sigaction sparing;
+        if (act != NULL && installed_in != 0) {
+            sparing = *act;
+            sigdelset(&sparing.sa_mask, SIGSEGV);
+            act = &sparing;
+        }
         const int rv = RGUARD__NEXT(sigaction)(signo, act, old);
         if (rv == 0 && old != NULL && old->sa_sigaction == on_fault) {
             *old = theirs;

@@ -12,6 +12,8 @@
  * except in a fork. */
 #include "guard/heap/heap.h"
 
+#include <unistd.h>
+
 /* The pool keeps this many empty slabs with their memory, and one more for every so many in use. */
 #define KEPT_EMPTY 16u
 #define KEPT_SHARE 8u
@@ -29,10 +31,18 @@ struct slab_list
 static struct slab_list classes[RGUARD__CLASSES], pool;
 static struct rguard__slab *released;
 static size_t n_in_use, n_empty;
+/* This many slabs have been emptied since the last rguard__slabs_age(), which this process calls. */
+static size_t n_young;
+static pid_t aged_in;
 
 static struct rguard__slab *open_slab(uint32_t class_);
 static void close_slabs(struct rguard__slab *first);
 static bool release_slabs(size_t keep);
+
+static size_t kept_empty(void)
+{
+    return KEPT_EMPTY + RGUARD__LOAD(n_in_use) / KEPT_SHARE;
+}
 
 static size_t number_of(const struct rguard__slab *s)
 {
@@ -146,7 +156,9 @@ void rguard__slabs_give(uint32_t class_, const struct rguard__heap_slot *slots, 
     rguard__heap_unlock(&list->lock);
     if (emptied != NULL) {
         close_slabs(emptied);
-        (void)release_slabs(KEPT_EMPTY + RGUARD__LOAD(n_in_use) / KEPT_SHARE);
+        if (RGUARD__LOAD(n_empty) > kept_empty() && RGUARD__LOAD(aged_in) != getpid()) {
+            (void)release_slabs(kept_empty());
+        }
     }
 }
 
@@ -188,6 +200,7 @@ static void clear_slab(struct rguard__slab *s, bool release)
     memset(s->tags, 0, n_used * sizeof *s->tags);
     memset(s->free, 0, (n_used + 63) / 64 * sizeof *s->free);
     s->n_free = s->first_free = 0;
+    RGUARD__STORE(s->is_excused, false);
     if (release) {
         const uintptr_t from = rguard__page_align((uintptr_t)s->tags);
         (void)rguard__discard((void *)from, ((uintptr_t)(s + 1) - from) & ~(rguard__page - 1));
@@ -225,6 +238,7 @@ static void close_slabs(struct rguard__slab *first)
         next = first->next;
         append(&pool, first);
         n_empty++;
+        n_young++;
         RGUARD__STORE(n_in_use, n_in_use - 1);
     }
     rguard__heap_unlock(&pool.lock);
@@ -242,6 +256,16 @@ static bool release_slabs(size_t keep)
         rguard__heap_unlock(&pool.lock);
     }
     return any;
+}
+
+void rguard__slabs_age(void)
+{
+    RGUARD__STORE(aged_in, getpid());
+    rguard__heap_lock(&pool.lock);
+    const size_t young = n_young;
+    n_young = 0;
+    rguard__heap_unlock(&pool.lock);
+    (void)release_slabs(young > kept_empty() ? young : kept_empty());
 }
 
 bool rguard__slabs_trim(void)
@@ -304,7 +328,8 @@ static const uint8_t *lasting_damage(const struct rguard__slab *s, const uint8_t
     const uint8_t *damage = NULL;
     rguard__heap_lock(&pool.lock);
     const uint32_t class_ = rguard__slot_at(p, &slot), size = rguard__size_classes[class_].size;
-    bool lasts = class_ != 0 && slot.tag < s->tags + RGUARD__LOAD(s->n_used);
+    bool lasts =
+        class_ != 0 && !RGUARD__LOAD(s->is_excused) && slot.tag < s->tags + RGUARD__LOAD(s->n_used);
     for (int i = 0; i < CONFIRMATIONS && lasts; i++) {
         const uint64_t before = RGUARD__LOAD(*slot.tag);
         damage =
@@ -318,7 +343,7 @@ static const uint8_t *lasting_damage(const struct rguard__slab *s, const uint8_t
 
 void rguard__slab_verify(const uint8_t *from, const uint8_t *to, uintptr_t caller)
 {
-    const struct rguard__slab *s = rguard__slab(rguard__unit_of(&rguard__slab_region, from));
+    struct rguard__slab *s = rguard__slab(rguard__unit_of(&rguard__slab_region, from));
     const struct rguard__size_class *c = &rguard__size_classes[class_of(s)];
     const uint8_t *const first = memory_of(s) + c->first;
     const size_t n = rguard__min(RGUARD__LOAD(s->n_used), c->n_slots);
@@ -328,13 +353,15 @@ void rguard__slab_verify(const uint8_t *from, const uint8_t *to, uintptr_t calle
             is_intact(slot, c->size, RGUARD__LOAD(s->tags[i])) ? NULL : lasting_damage(s, slot);
         if (damage != NULL) {
             rguard__heap_damaged(damage, caller);
+            RGUARD__STORE(s->is_excused, s->is_excused || damage != slot);
         }
     }
 }
 
 void rguard__slab_verify_by_chance(const uint8_t *from, const uint8_t *to, uintptr_t caller)
 {
+    const bool was_sweeping = rguard__heap_sweeping;
     rguard__heap_sweeping = true;
     rguard__slab_verify(from, to, caller);
-    rguard__heap_sweeping = false;
+    rguard__heap_sweeping = was_sweeping;
 }

@@ -11,7 +11,7 @@
 #include "guard/support/hash.h"
 #include "guard/violation/report.h"
 
-#include <dlfcn.h>
+#include <semaphore.h>
 #include <unistd.h>
 
 /* Further bugs than these are only counted. */
@@ -31,16 +31,16 @@ static struct bug
 } bugs[MOST_BUGS];
 static uint64_t n_reads, n_writes;
 static pthread_mutex_t printing;
+/* True if a thread prints the reports, which waits for this semaphore. */
+static bool has_printer;
+static sem_t due;
 
 /* Returns the code to blame for @v. All bugs that fault in strlen() have that function in common, so
  * in the C library it is the first frame outside. */
 static uint64_t culprit_code(const struct rguard_violation *v)
 {
-    struct dl_find_object libc = {.dlfo_map_start = NULL, .dlfo_map_end = NULL};
-    (void)_dl_find_object((void *)(uintptr_t)rguard__libc_move, &libc);
     for (uint32_t i = 0; i < v->n_frames; i++) {
-        if (v->frames[i] < (uintptr_t)libc.dlfo_map_start ||
-            v->frames[i] >= (uintptr_t)libc.dlfo_map_end) {
+        if (!rguard__is_in_libc(v->frames[i])) {
             return v->frames[i];
         }
     }
@@ -80,7 +80,9 @@ void rguard__survived_add(struct rguard_violation *v)
             v->tid = (uint32_t)gettid();
             b->first = *v;
             RGUARD__STORE(b->count, 1);
-            if (!rguard__sweep_wake() && !has_little_stack()) {
+            if (RGUARD__LOAD(has_printer)) {
+                (void)sem_post(&due);
+            } else if (!has_little_stack()) {
                 rguard__survived_print();
             }
             return;
@@ -105,8 +107,22 @@ void rguard__survived_print(void)
     pthread_mutex_unlock(&printing);
 }
 
+void rguard__survived_serve(uint64_t ns)
+{
+    const uint64_t end = rguard__clock_ns(CLOCK_MONOTONIC) + ns;
+    const struct timespec until = {(time_t)(end / 1000000000), (long)(end % 1000000000)};
+    if (!has_printer) {
+        (void)sem_init(&due, 0, 0);
+        RGUARD__STORE(has_printer, true);
+    }
+    while (sem_clockwait(&due, CLOCK_MONOTONIC, &until) == 0) {
+        rguard__survived_print();
+    }
+}
+
 void rguard__survived_forked(void)
 {
+    has_printer = false;
     pthread_mutex_init(&printing, NULL);
     for (struct bug *b = bugs; b < bugs + MOST_BUGS && b->key != 0; b++) {
         b->is_printed = true;

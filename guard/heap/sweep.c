@@ -7,7 +7,6 @@
  * that no thread of the program should wait for. */
 #include "guard/heap/heap.h"
 
-#include <semaphore.h>
 #include <unistd.h>
 
 #define PASS_NS UINT64_C(1000000000)
@@ -17,8 +16,6 @@
 
 /* The thread runs in the process with this id. */
 static pid_t started_in;
-/* This is posted when a report is due. */
-static sem_t alarm_clock;
 static uint64_t n_passes;
 /* The last complete pass began at this time. Before the first, it is when the thread started. */
 static uint64_t covered_ns;
@@ -57,13 +54,16 @@ void rguard__heap_check_all(void)
     rguard__heap_sweeping = false;
 }
 
+/* Returns the memory of empty slabs to the system once a second, and waits for @ns. */
 static void pause_for(uint64_t ns)
 {
-    const uint64_t end = rguard__clock_ns(CLOCK_MONOTONIC) + ns;
-    const struct timespec until = {(time_t)(end / PASS_NS), (long)(end % PASS_NS)};
-    while (sem_clockwait(&alarm_clock, CLOCK_MONOTONIC, &until) == 0) {
-        rguard__survived_print();
+    static uint64_t aged_at;
+    const uint64_t now = rguard__clock_ns(CLOCK_MONOTONIC);
+    if (now - aged_at >= PASS_NS) {
+        aged_at = now;
+        rguard__slabs_age();
     }
+    rguard__survived_serve(ns);
 }
 
 static void rest_if_due(void)
@@ -80,6 +80,7 @@ static void *run(void *unused)
 {
     (void)pthread_setname_np(pthread_self(), "rguard-sweep");
     rguard__heap_sweeping = true;
+    pause_for(0);
     for (;;) {
         const uint64_t began = rguard__clock_ns(CLOCK_MONOTONIC);
         if (!RGUARD__HEAP_OFF(sweep)) {
@@ -99,9 +100,6 @@ int rguard__sweep_start(void)
     const pid_t self = getpid();
     sigset_t blocked, before;
     pthread_t thread;
-    if (RGUARD__LOAD(started_in) == 0) {
-        (void)sem_init(&alarm_clock, 0, 0);
-    }
     if (__atomic_exchange_n(&started_in, self, __ATOMIC_SEQ_CST) == self) {
         return 0;
     }
@@ -117,11 +115,6 @@ int rguard__sweep_start(void)
         return -rv;
     }
     return -pthread_detach(thread);
-}
-
-bool rguard__sweep_wake(void)
-{
-    return RGUARD__LOAD(started_in) == getpid() && sem_post(&alarm_clock) == 0;
 }
 
 void rguard__sweep_stats(struct rguard__heap_stats *stats)

@@ -21,6 +21,7 @@
 /* One quick stack in this many is left to the unwinder, which notices a frame of varying size. */
 #define RELEARN_EVERY 64u
 
+static pthread_rwlock_t forks = PTHREAD_RWLOCK_WRITER_NONRECURSIVE_INITIALIZER_NP;
 uint64_t rguard__layouts[1u << RGUARD__LAYOUT_BITS];
 RGUARD__PER_THREAD jmp_buf *volatile rguard__unwinder_exit;
 
@@ -72,9 +73,8 @@ static _Unwind_Reason_Code visit(struct _Unwind_Context *context, void *stack)
     return f.pc != 0 && add(s, f.pc) ? _URC_NO_REASON : _URC_END_OF_STACK;
 }
 
-/* Returns true if @caller may be the unwinder, which allocates while it holds its own lock. That is
- * so only in a program that registers generated code, and a call of it by the unwinder would then
- * wait for ever. */
+/* Returns true if @caller may be the unwinder itself. In a program that registers generated code, the
+ * unwinder allocates while it holds its lock, and to enter it again would wait for ever. */
 static bool may_be_unwinder(uintptr_t caller)
 {
     struct dl_find_object unwinder;
@@ -83,16 +83,48 @@ static bool may_be_unwinder(uintptr_t caller)
             caller < (uintptr_t)unwinder.dlfo_map_end);
 }
 
-/* The unwinder faults on a stack that does not end properly, as that of a coroutine may not. */
+/* Finds out whether @sp lies on the thread's own stack, by reading each page from there up to the
+ * part that is known. Between two stacks there is a guard, whose fault leaves this function. */
+static void explore(struct rguard__stack_bounds *own, uintptr_t sp)
+{
+    const uintptr_t floor = own->floor, low = sp & ~(uintptr_t)4095;
+    if (sp <= floor || sp >= own->low) {
+        return;
+    }
+    for (uintptr_t page = low; page < own->low; page += 4096) {
+        *(volatile uintptr_t *)&own->floor = page + 4095;
+        (void)*(const volatile char *)page;
+    }
+    own->floor = floor;
+    own->low = low;
+}
+
+/* The unwinder faults on a stack that does not end properly, as that of a coroutine may not. So it
+ * is not run before the heap has its signal handler. */
 static void unwind(struct stack *s)
 {
     jmp_buf exit;
-    if (rguard__unwinder_exit == NULL && !may_be_unwinder(s->frames[0] & RGUARD__ADDRESS)) {
-        if (_setjmp(exit) == 0) {
-            rguard__unwinder_exit = &exit;
-            (void)_Unwind_Backtrace(visit, s);
+    if (rguard__unwinder_exit != NULL || rguard__heap_settings.most_sampled == 0 ||
+        may_be_unwinder(s->frames[0] & RGUARD__ADDRESS) || pthread_rwlock_tryrdlock(&forks) != 0) {
+        return;
+    }
+    if (_setjmp(exit) == 0) {
+        rguard__unwinder_exit = &exit;
+        (void)_Unwind_Backtrace(visit, s);
+        if (rguard__cache != NULL) {
+            explore(&rguard__cache->stack, (uintptr_t)exit);
         }
-        rguard__unwinder_exit = NULL;
+    }
+    rguard__unwinder_exit = NULL;
+    pthread_rwlock_unlock(&forks);
+}
+
+void rguard__unwinder_lock_all(bool lock, bool child)
+{
+    if (child) {
+        forks = (pthread_rwlock_t)PTHREAD_RWLOCK_WRITER_NONRECURSIVE_INITIALIZER_NP;
+    } else {
+        (lock ? pthread_rwlock_wrlock : pthread_rwlock_unlock)(&forks);
     }
 }
 
@@ -103,7 +135,7 @@ static bool walk(struct stack *s, struct rguard__frame f)
     if (rguard__cache == NULL || ++walks % RELEARN_EVERY == 0) {
         return false;
     }
-    const uintptr_t limit = rguard__stack_limit(f.sp, rguard__cache->stack_top);
+    const uintptr_t limit = rguard__stack_limit(f.sp, &rguard__cache->stack);
     while (add(s, f.pc)) {
         if (!rguard__frame_up(&f, limit)) {
             return RGUARD__LOAD(*rguard__layout_of(f.pc)) == ((uint64_t)f.pc << 32 | OUTERMOST);

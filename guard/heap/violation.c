@@ -8,8 +8,7 @@
  *
  * Under a replica a fatal violation goes to the replica, which hands over and restarts.
  *
- * Invariant: the way to the end takes no lock and does not allocate, and no caller holds a lock that
- * malloc() needs. */
+ * Invariant: nothing here allocates, and no caller holds a lock that malloc() needs. */
 #include "guard/fault/fault.h"
 #include "guard/heap/heap.h"
 #include "guard/violation/report.h"
@@ -38,7 +37,6 @@ struct block
 };
 
 rguard__heap_fatal rguard__heap_on_fatal;
-RGUARD__PER_THREAD bool rguard__heap_sweeping;
 /* The block copy that this thread was refused would have gone this many bytes beyond its block. */
 static RGUARD__PER_THREAD size_t refused_bytes;
 static uintptr_t excused[MOST_EXCUSED];
@@ -125,6 +123,9 @@ bool rguard__heap_survives_fault(const struct rguard__signal *s)
     struct rguard_violation v;
     if (span == NULL || !describe_fault(s, &v)) {
         return false;
+    }
+    if (rguard__guarded_unprotect(span)) {
+        return true;
     }
     if (!rguard__guarded_bars(span, p)) {
         const uintptr_t before = retried;

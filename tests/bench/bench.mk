@@ -5,7 +5,7 @@
 ## Benchmarks
 ## make bench-cluster three nodes beside one Redis; the library alone; delayed disks and links, beside etcd (8 minutes)
 ##                    with SIZE=1G: stalls, catching up, restart and memory at that size of state
-## make bench-heap    time and memory of std::map and SQLite on the guarded heap, beside glibc, Scudo and ASan (4 minutes)
+## make bench-heap    time and memory of engines and buffers on the guarded heap, beside glibc, Scudo and ASan (6 minutes)
 ## make bench-sqlite  writes a second of a guarded SQLite cluster, beside the same program on glibc (1 minute)
 ## make compare       libraft's own log and ours through seven disk faults: what is lost, and what is reported
 ## make benchmarks    build the programs of the benchmarks without running them
@@ -39,7 +39,7 @@ $(B)/bin/heap-workloads $(B)/bin/heap-workloads-asan: tests/bench/heap/workloads
 	@mkdir -p $(@D)
 	$(call say,cc,$@) $(CXX) -std=c++17 -O2 $(CPPFLAGS) $(if $(filter %-asan,$@),-fsanitize=address) $< -lsqlite3 -pthread -o $@
 
-bench-heap:
+bench-heap: $(BUILD)/has-heaploads
 	+@$(PARALLEL) $(addprefix $(B)/,librguard-heap.so bin/heap-workloads bin/heap-workloads-asan)
 	python3 -B tests/bench/heap/run.py $(B) $(BENCH)
 

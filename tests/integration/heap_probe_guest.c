@@ -3,6 +3,7 @@
  * signals, threads, and what the heap costs in memory and page faults. */
 #include "heap_probe.h"
 
+#include <fcntl.h>
 #include <linux/filter.h>
 #include <linux/seccomp.h>
 #include <malloc.h>
@@ -15,7 +16,9 @@
 #include <sys/resource.h>
 #include <sys/socket.h>
 #include <sys/syscall.h>
+#include <sys/time.h>
 #include <sys/uio.h>
+#include <sys/wait.h>
 #include <ucontext.h>
 #include <unistd.h>
 
@@ -49,6 +52,8 @@ static void transfer(const char *name, long n)
     STEP("recv", REQUIRE(recv(fd, block, len, 0) == n))
     STEP("recvmsg", REQUIRE(recvmsg(fd, &message, 0) == n))
     STEP("write", REQUIRE(write(fd, block, len) == n && read(peer, bytes, 1) == 1 && *bytes == 'x'))
+    STEP("fwrite", REQUIRE(fwrite(block, 1, len, fdopen(file, "w")) == len))
+    STEP("open", block[0] = '/', block[1] = 0, free(block), REQUIRE(open(block, O_RDONLY) >= 0))
     STEP("pwrite", REQUIRE(pwrite(file, block, len, 0) == n))
     STEP("writev", REQUIRE(writev(fd, parts, 2) == n))
     STEP("send", REQUIRE(send(fd, block, len, 0) == n))
@@ -79,7 +84,7 @@ static void on_crash(int signo)
 static void install_handler(void)
 {
     struct sigaction act = {.sa_handler = on_crash, .sa_flags = (int)SA_RESETHAND}, old;
-    REQUIRE(sigaction(SIGSEGV, &act, &old) == 0 && old.sa_handler == SIG_DFL);
+    REQUIRE(sigaction(SIGSEGV, &act, &old) == 0);
     REQUIRE(sigaction(SIGSEGV, NULL, &old) == 0 && old.sa_handler == on_crash);
 }
 
@@ -98,6 +103,38 @@ static void block_signals(void)
     sigfillset(&all);
     REQUIRE(pthread_sigmask(SIG_BLOCK, &all, NULL) == 0 &&
             sigprocmask(SIG_SETMASK, &all, NULL) == 0);
+}
+
+static void read_the_block(int signo)
+{
+    REQUIRE(block[signo] == 'x');
+}
+
+static void read_in_handler(void)
+{
+    struct sigaction act = {.sa_handler = read_the_block};
+    sigfillset(&act.sa_mask);
+    REQUIRE(sigaction(SIGUSR1, &act, NULL) == 0 && raise(SIGUSR1) == 0);
+}
+
+static volatile sig_atomic_t n_forks;
+
+static void fork_and_wait(int signo)
+{
+    const pid_t child = fork();
+    child == 0 ? _exit(0) : (void)waitpid(child, &signo, 0);
+    n_forks++;
+}
+
+/* The signals often come while the one thread holds a lock of the heap. */
+static void fork_in_handler(long n)
+{
+    signal(SIGPROF, fork_and_wait);
+    REQUIRE(setitimer(ITIMER_PROF, &(struct itimerval){{0, 1000}, {0, 1000}}, NULL) == 0);
+    while (n_forks < n) {
+        malloc_trim(0);
+    }
+    signal(SIGPROF, SIG_IGN);
 }
 
 static ucontext_t home;
@@ -122,6 +159,69 @@ static void run_a_coroutine(void)
     REQUIRE(swapcontext(&home, &other) == 0);
 }
 
+/* The frame of this function has the size that its caller asks for. */
+__attribute__((noinline)) static void allocate_below_an_array(int bytes_in_frame)
+{
+    volatile char array[bytes_in_frame];
+    array[0] = 0;
+    free(sink = malloc(length + (size_t)array[0]));
+}
+
+/* This runs on a thread whose stack has a guard page below it, and then the coroutine's stack. */
+static void *switch_below_the_guard(void *stack)
+{
+    ucontext_t other;
+    allocate_below_an_array(3000);
+    REQUIRE(getcontext(&other) == 0);
+    other.uc_stack = (stack_t){.ss_sp = stack, .ss_size = 65536};
+    other.uc_link = &home;
+    makecontext(&other, (void (*)(void))allocate_below_an_array, 1, 8);
+    REQUIRE(swapcontext(&home, &other) == 0);
+    return NULL;
+}
+
+static void run_on_adjacent_stacks(void)
+{
+    char *all = mmap(NULL, 1 << 20, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
+    pthread_attr_t how;
+    pthread_t thread;
+    REQUIRE(mprotect(all + 65536, 65536, PROT_NONE) == 0 && pthread_attr_init(&how) == 0);
+    REQUIRE(pthread_attr_setstack(&how, all + (1 << 17), (1 << 20) - (1 << 17)) == 0);
+    REQUIRE(pthread_create(&thread, &how, switch_below_the_guard, all) == 0);
+    pthread_join(thread, NULL);
+}
+
+void register_frame(const void *table) __asm__("__register_frame");
+
+static void *unwind_for_ever(void *unused)
+{
+    for (;;) {
+        allocate_below_an_array(16);
+        allocate_below_an_array(64);
+    }
+    return unused;
+}
+
+/* Once a program has registered generated code, the unwinder takes a lock, which no child may
+ * inherit. This table has one empty entry. A frame of varying size always needs the unwinder. */
+static void fork_beside_the_unwinder(long n)
+{
+    static const uint32_t table[8] = {12, 0, 1};
+    pthread_t other;
+    register_frame(table);
+    length = 2 << 20;
+    REQUIRE(pthread_create(&other, NULL, unwind_for_ever, NULL) == 0);
+    for (int status; n-- > 0;) {
+        const pid_t child = fork();
+        if (child == 0) {
+            alarm(10);
+            allocate_below_an_array(16);
+            _exit(0);
+        }
+        REQUIRE(waitpid(child, &status, 0) == child && status == 0);
+    }
+}
+
 static void unprotect(int signo)
 {
     (void)signo;
@@ -132,7 +232,8 @@ static void unprotect(int signo)
  * protected. */
 static void protect(long n)
 {
-    block = valloc(length = (size_t)n);
+    char *const start = malloc(length = (size_t)n);
+    block = start + -(uintptr_t)start % (uintptr_t)getpagesize();
     signal(SIGSEGV, unprotect);
     for (int i = 0; i < 3; i++) {
         REQUIRE(mprotect(block, (size_t)getpagesize(), PROT_NONE) == 0);
@@ -140,7 +241,7 @@ static void protect(long n)
     }
     signal(SIGSEGV, SIG_DFL);
     REQUIRE(mprotect(block, (size_t)getpagesize(), PROT_NONE) == 0);
-    free(block);
+    free(start);
 }
 
 /* ---- threads --------------------------------------------------------------------------------- */
@@ -171,6 +272,26 @@ static void *allocate_and_idle(void *seed)
     }
     pthread_barrier_wait(&barrier);
     return NULL;
+}
+
+static void *do_nothing(void *unused)
+{
+    return unused;
+}
+
+/* The C library frees what the stacks of earlier threads held on a later thread, as that ends. */
+static void detached_threads(long n)
+{
+    pthread_attr_t how;
+    pthread_t thread;
+    REQUIRE(pthread_attr_init(&how) == 0 &&
+            pthread_attr_setdetachstate(&how, PTHREAD_CREATE_DETACHED) == 0);
+    for (long i = 0; i < n; i++) {
+        REQUIRE(pthread_attr_setstacksize(&how, (size_t)48 << 20) == 0);
+        REQUIRE(pthread_create(&thread, &how, do_nothing, NULL) == 0);
+        usleep(50);
+    }
+    REQUIRE(resident_mib() < 12 * getpagesize() / 4096);
 }
 
 /* Runs @n threads, of which each gets @argument, or its number if that is 0. */
@@ -252,6 +373,22 @@ static void barely_used(long n)
     REQUIRE(resident_mib() < 60 * getpagesize() / 4096);
 }
 
+/* Frees @n blocks, and then finds each as it was. */
+static void mass_free(long n)
+{
+    long *volatile *all = malloc((size_t)n * sizeof *all);
+    for (long i = 0; i < n; i++) {
+        *(all[i] = malloc(64)) = i;
+    }
+    for (long i = 0; i < n; i++) {
+        free(all[i]);
+    }
+    for (long i = 0; i < n; i++) {
+        REQUIRE(*all[i] == i);
+    }
+    free((void *)all);
+}
+
 static void locked(long len)
 {
     REQUIRE(mlockall(MCL_CURRENT | MCL_FUTURE) == 0);
@@ -300,10 +437,17 @@ void run_as_guest(const char *name, long n)
 {
     STEP("pretend", pretend())
     STEP("handler", install_handler())
-    STEP("signal", REQUIRE(signal(SIGSEGV, on_crash) == SIG_DFL))
+    STEP("signal", REQUIRE(signal(SIGSEGV, on_crash) != SIG_ERR))
     STEP("vfork", reset_in_child())
     STEP("block-signals", block_signals())
     STEP("coroutine", run_a_coroutine())
+    STEP("adjacent-stacks", run_on_adjacent_stacks())
+    STEP("read-in-handler", read_in_handler())
+    STEP("fork-in-handler", fork_in_handler(n))
+    STEP("fork-beside-unwinder", fork_beside_the_unwinder(n))
+    STEP("detached", detached_threads(n))
+    STEP("mass-free", mass_free(n))
+    STEP("resident", REQUIRE(resident_mib() < n))
     STEP("protect", protect(n))
     STEP("stale-readers", run_threads(4, read_stale_blocks, n))
     STEP("idle-threads", run_threads(n, allocate_and_idle, 0))

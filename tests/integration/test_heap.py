@@ -145,6 +145,9 @@ class Reads(Probe):
         for length in SMALL, MIDDLE, LARGE:
             self.passes(f"malloc={length} free kept=0 begin malloc={length} free end kept={length - 1} check-all")
 
+    def test_under_a_replica_many_freed_blocks_keep_theirs_for_a_while(self):
+        self.passes("attach await-sweeps=1 mass-free=400000 await-sweeps=5 resident=20")
+
     def test_a_read_of_a_guard_is_reported_and_goes_on(self):
         for force in "", "no-madv-guard":
             for length in 48, LARGE, HUGE:
@@ -160,11 +163,12 @@ class Reads(Probe):
 
     def test_the_functions_that_read_have_bounds(self):
         for sample in False, True:
-            for call in "memcpy-from", "fortified", "memcmp", "write", "pwrite", "writev", "send", "sendmsg":
+            for call in "memcpy-from", "fortified", "memcmp", "write", "pwrite", "writev", "send", "sendmsg", "fwrite":
                 self.survives("bounds", f"malloc=32 {call}=32 reads=0 {call}=33 reads=1", sample=sample)
                 self.survives("use_after_free", f"malloc=32 free {call}=32 reads=1", sample=sample)
                 self.finds("bounds", f"malloc=32 {call}=33", sample=sample, **STOP)
             self.survives("use_after_free", "malloc=32 free usable", sample=sample)
+            self.survives("use_after_free", "malloc=32 open", sample=sample)
 
     def test_a_copy_from_past_the_end_gets_zeros(self):
         for sample in False, True:
@@ -186,6 +190,7 @@ class Reads(Probe):
     def test_it_goes_on_in_a_program_with_a_handler_or_a_mask_of_its_own(self):
         for first in "handler", "signal", "handler vfork", "block-signals", "coroutine":
             self.survives("use_after_free", f"{first} malloc=40 free kept=0", sample=True)
+        self.survives("use_after_free", "malloc=40 free read-in-handler", sample=True)
         for first in "handler", "signal", "handler vfork":
             self.assertEqual(probe(f"{first} load", True).returncode, 7)
 
@@ -195,6 +200,7 @@ class Reads(Probe):
     def test_only_what_is_found_by_chance_is_excused(self):
         self.survives("use_after_free", "malloc=40 excuse free store=0 check-all writes=1 churn=1000 zeros=100")
         self.survives("use_after_free", "malloc=40 excuse free store=0 writes=1 stored=0", sample=True)
+        self.survives("canary", "malloc=40 excuse smear=60 check-all free churn=1000 check-all writes=1")
         self.finds("canary", "malloc=40 excuse begin malloc=40 store=40 end")
         self.finds("canary", "malloc=40 excuse at-site=40 store=40 check-all")
         self.finds("canary", "malloc=40 excuse store=40 check-all", **STOP)
@@ -295,6 +301,7 @@ class Correct(Probe):
     def test_a_child_can_allocate_whatever_other_threads_were_doing(self):
         """Without the switch "heap_fork", a child hangs."""
         self.passes("forks=40")
+        self.passes("fork-beside-unwinder=1000 exit")
 
     def test_freed_memory_serves_other_sizes_and_returns_to_the_system(self):
         self.passes("sizes=48")
@@ -323,6 +330,7 @@ class Guest(Probe):
     def test_idle_threads_and_barely_used_buffers_take_little_memory(self):
         self.passes("idle-threads=500", sample=True)
         self.passes("barely-used=5000", sample=True)
+        self.passes("untouched=50000000 resize=200000000 resident=20")
 
     def test_little_stays_locked(self):
         done = probe("locked=3145728", True)
@@ -338,7 +346,17 @@ class Guest(Probe):
         self.finds("slot_guard", f"pretend malloc={LARGE} store={LARGE}")
 
     def test_a_program_may_protect_pages_of_its_blocks(self):
-        self.passes("protect=262144 churn=40 zeros=300", sample=True)
+        for sample in False, True:
+            self.passes("protect=200000 churn=40 zeros=300", sample=sample)
+
+    def test_a_stack_is_not_walked_beyond_its_end(self):
+        self.passes("adjacent-stacks", sample=True)
+
+    def test_a_program_of_one_thread_may_fork_in_a_signal_handler(self):
+        self.passes("fork-in-handler=40")
+
+    def test_threads_that_never_allocate_leave_nothing_behind(self):
+        self.passes("detached=4000")
 
     def test_memory_outside_the_heap_is_pointed_out(self):
         self.assertIn("does not come from malloc()", probe("map=100", RGUARD_HEAP="verbose").stderr)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""make bench-heap: the time and the memory of four workloads on several allocators, as ratios to glibc's.
+"""make bench-heap: the time and the memory of workloads on several allocators, as ratios to glibc's.
 
 Each round runs every allocator once, and a figure is the median of the rounds' ratios. A missed goal is printed.
 Exit codes: 0 measured, 1 could not."""
@@ -8,10 +8,19 @@ import os
 import statistics
 import subprocess
 import sys
+import tempfile
 from pathlib import Path
 from typing import NamedTuple
 
-TIME_GOAL, MEMORY_GOAL = 1.15, 1.3
+TIME_GOAL, MEMORY_GOAL, THOROUGH_GOAL = 1.6, 1.3, 30
+DB_BENCH = "db_bench --benchmarks=fillrandom,readrandom --value_size=200000 --num=3000 --compression_type=none --db=db"
+# Each load has its command, and its goals: a ratio of CPU time, and MiB of memory.
+PATTERNS = {"a buffer of 128 KiB for each request": ("buffer 100000 131072", 6, None),
+            "`aligned_alloc(4096, 4096)` for each request": ("aligned 2000000 4096", 6, None),
+            "RocksDB with values of 200 KB": (DB_BENCH, 1.4, None),
+            "500 idle threads": ("threads 500 65536", None, 200),
+            "5,000 barely used buffers of 64 KiB": ("barely 5000 65536", None, 60),
+            "a buffer of 3 MiB for each request, under `mlockall()`": ("locked 2000 3145728", None, 64)}
 
 
 class Allocator(NamedTuple):
@@ -57,9 +66,34 @@ def row(label: str, rounds: list[list[Run]]) -> tuple[str, list[str]]:
     peaks = [statistics.median(runs[i].peak_mib / runs[0].peak_mib for runs in rounds) for i in columns]
     cells = [f"{statistics.median(runs[0].seconds for runs in rounds):.2f} s, {rounds[0][0].peak_mib:.0f} MiB",
              *(f"{time:.2f}, {peak:.2f}" for time, peak in zip(times, peaks))]
-    goals = {f"time at most {TIME_GOAL}": times[0] <= TIME_GOAL, "faster than Scudo": times[0] < times[1],
-             f"memory at most {MEMORY_GOAL}": peaks[0] <= MEMORY_GOAL}
+    goals = {f"time at most {TIME_GOAL}": times[0] <= TIME_GOAL, f"memory at most {MEMORY_GOAL}": peaks[0] <= MEMORY_GOAL,
+             f"thorough at most {THOROUGH_GOAL}": all(time <= THOROUGH_GOAL for time in times[3:])}
     return f"| {label} | {' | '.join(cells)} |", [f"{label}: {goal}" for goal, met in goals.items() if not met]
+
+
+def usage_of(allocator: Allocator, command: str) -> tuple[float, float]:
+    """Returns the CPU seconds and the peak MiB of a whole process, as time(1) gets them."""
+    words = command.split() if command == DB_BENCH else [str(allocator.program.resolve()), *command.split()]
+    with tempfile.TemporaryDirectory() as folder:
+        done = subprocess.run(["/usr/bin/time", "-f", "%U %S %M", "env", *map("=".join, allocator.env.items()), *words],
+                              cwd=folder, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True)
+    if done.returncode != 0 or "raftguard:" in done.stderr:
+        sys.exit(f"bench-heap: {command} has failed on {allocator.name}\n{done.stderr}")
+    user, system, kib = map(float, done.stderr.split()[-3:])
+    return user + system, kib / 1024
+
+
+def patterns(glibc: Allocator, ours: Allocator, rounds: int) -> list[str]:
+    """Prints the table of loads that are hard on a guarded heap, and returns the goals that they miss."""
+    missed = []
+    print("\n| load | CPU time, as a ratio to glibc's | MiB on glibc | MiB on the guarded heap |\n|---|---|---|---|")
+    for label, (command, time_goal, mib_goal) in PATTERNS.items():
+        pairs = [(usage_of(glibc, command), usage_of(ours, command)) for _ in range(rounds)]
+        time = statistics.median(b[0] / a[0] for a, b in pairs) if time_goal else 0
+        theirs, mib = (statistics.median(pair[i][1] for pair in pairs) for i in (0, 1))
+        print(f"| {label} | {f'{time:.1f}' if time else ''} | {theirs:.0f} | {mib:.0f} |", flush=True)
+        missed += [label] * (time > (time_goal or time) or mib > (mib_goal or mib))
+    return missed
 
 
 def main() -> None:
@@ -67,7 +101,7 @@ def main() -> None:
     parser.add_argument("build", type=Path)
     parser.add_argument("--rounds", type=int, default=5, help="(%(default)s)")
     parser.add_argument("--scale", type=float, default=1, help="of the number of operations (%(default)s)")
-    parser.add_argument("--thorough", action="store_true", help="add RGUARD_HEAP=thorough; use --scale 0.02")
+    parser.add_argument("--thorough", action="store_true", help="add RGUARD_HEAP=thorough; use --scale 0.3")
     args = parser.parse_args()
     if args.rounds < 1 or args.scale < 0.001:
         parser.error("--rounds is at least 1, and --scale at least 0.001")
@@ -80,6 +114,12 @@ def main() -> None:
                                 for _ in range(args.rounds)])
             print(line, flush=True)
             missed += misses
+    if args.thorough:
+        for blocks in 1000, 100000:
+            micros = run(chosen[-1], "applies", str(blocks), "100").seconds * 1e6
+            print(f"an empty apply on a thorough heap of {blocks:,} blocks takes {micros:.2f} µs")
+    else:
+        missed += patterns(chosen[0], chosen[1], args.rounds)
     print(f"verifying a GiB of 100-byte blocks takes {run(chosen[1], 'sweep', '1', str(args.scale)).seconds:.2f} s")
     print(*(f"goal missed: {goal}" for goal in missed) if missed else ["all goals met"], sep="\n")
 

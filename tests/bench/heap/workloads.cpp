@@ -2,17 +2,21 @@
 /* The workloads of `make bench-heap`. They run on whatever malloc() the process has.
  *
  *     heap-workloads map|sqlite|sweep THREADS SCALE
+ *     heap-workloads buffer|aligned|threads|barely|locked|applies COUNT BYTES
  *
- * Each thread has a state of its own, and its share of the operations. On the guarded heap each
+ * In the first three, each thread has a state of its own, and its share of the operations. On the guarded heap each
  * operation is checked as a replica checks an apply, and the sweep runs. The program prints its
  * seconds and a checksum of the states. */
 #include "guard/memory/heap.h"
 
+#include <pthread.h>
 #include <sqlite3.h>
+#include <sys/mman.h>
 #include <atomic>
 #include <chrono>
 #include <cstdio>
 #include <cstdlib>
+#include <cstring>
 #include <map>
 #include <random>
 #include <string>
@@ -86,12 +90,77 @@ void sweep(double scale)
     const std::chrono::duration<double> took = std::chrono::steady_clock::now() - began;
     printf("%f %zu\n", took.count() / scale, blocks.size());
 }
+
+void *use(void *block, size_t bytes)
+{
+    asm volatile("" : : "r"(memset(block, 1, bytes)) : "memory");
+    return block;
+}
+
+/* Each of @n threads allocates and frees blocks of up to @bytes, and then waits for the others. */
+void idle_threads(size_t n, size_t bytes)
+{
+    pthread_barrier_t all;
+    pthread_barrier_init(&all, nullptr, unsigned(n));
+    std::vector<std::thread> threads;
+    for (size_t i = 1; i <= n; i++) {
+        threads.emplace_back([&all, bytes, i] {
+            std::minstd_rand random(i);
+            for (int k = 0; k < 600; k++) {
+                const size_t len = (bytes / 2 + random() % (bytes / 2)) >> random() % 12;
+                free(use(malloc(len), len));
+            }
+            pthread_barrier_wait(&all);
+        });
+    }
+    for (std::thread &thread : threads) {
+        thread.join();
+    }
+}
+
+/* Prints the seconds of an apply that does nothing, beside @n live blocks of @bytes. */
+void empty_applies(size_t n, size_t bytes)
+{
+    const std::vector<std::string> blocks(n, std::string(bytes, 'v'));
+    const auto began = std::chrono::steady_clock::now();
+    for (int i = 0; i < 1000000; i++) {
+        heap->begin();
+        heap->end();
+    }
+    const std::chrono::duration<double> took = std::chrono::steady_clock::now() - began;
+    printf("%.9f %zu\n", took.count() / 1000000, blocks.size());
+}
+
+/* Runs one of the ordinary uses of malloc() that are hard on a guarded heap, and returns false if
+ * @name is none of them. The caller measures these from outside. */
+bool pattern(const std::string &name, size_t n, size_t bytes)
+{
+    const bool reuses = name == "buffer" || name == "aligned" || name == "locked";
+    if (name == "locked" && mlockall(MCL_CURRENT | MCL_FUTURE) != 0) {
+        perror("mlockall");
+        exit(1);
+    }
+    for (size_t i = 0; i < n && reuses; i++) {
+        free(use(name == "aligned" ? aligned_alloc(4096, bytes) : malloc(bytes), bytes));
+    }
+    for (size_t i = 0; i < n && name == "barely"; i++) {
+        use(malloc(bytes), 100);  // NOLINT: the blocks stay until the end.
+    }
+    if (name == "threads") {
+        idle_threads(n, bytes);
+    }
+    return reuses || name == "barely" || name == "threads";
+}
 }  // namespace
 
 int main(int argc, char **argv)
 {
     if (argc != 4) {
         return 64;
+    }
+    const size_t count = strtoul(argv[2], nullptr, 10), bytes = strtoul(argv[3], nullptr, 10);
+    if (pattern(argv[1], count, bytes)) {
+        return 0;
     }
     /* SQLite's statistics would put one lock around every allocation of all threads. */
     sqlite3_config(SQLITE_CONFIG_MEMSTATUS, 0);
@@ -102,6 +171,10 @@ int main(int argc, char **argv)
     }
     if (heap != nullptr && argv[1] == std::string("sweep")) {
         sweep(strtod(argv[3], nullptr));
+        return 0;
+    }
+    if (heap != nullptr && argv[1] == std::string("applies")) {
+        empty_applies(count, bytes);
         return 0;
     }
     const long n_threads = strtol(argv[2], nullptr, 10);
