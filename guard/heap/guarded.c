@@ -362,6 +362,10 @@ bool rguard__guarded_resize(struct rguard__span *s, size_t len, uintptr_t caller
 void rguard__guarded_free(struct rguard__span *s, uintptr_t caller)
 {
     uint64_t freed[RGUARD_SLOT_FRAMES] = {0};
+    if (s->context != 0 && rguard__sample_is_suspended()) {
+        rguard__sample_end(s->context);
+        s->context = 0;
+    }
     take_stack(s, freed, caller);
     lock_block(s, caller);
     rguard__libc_move(s->freed, freed, sizeof freed, SIZE_MAX);

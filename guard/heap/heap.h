@@ -70,7 +70,7 @@ extern void *__libc_stack_end;
     X(read) X(pread) X(pread64) X(recv) X(recvfrom) X(readv) X(preadv) X(preadv64) X(recvmsg) \
     X(write) X(pwrite) X(pwrite64) X(send) X(sendto) X(writev) X(pwritev) X(pwritev64) X(sendmsg) \
     X(open) X(open64) X(openat) X(openat64) X(fopen) X(fopen64) X(stat) X(stat64) X(access) \
-    X(unlink) X(rename) X(mkdir) X(fwrite) \
+    X(lstat) X(lstat64) X(opendir) X(rmdir) X(unlink) X(rename) X(mkdir) X(fwrite) \
     X(memcmp) X(sigaction) X(signal) X(__sysv_signal) X(sigprocmask) X(pthread_sigmask)
 /* clang-format on */
 #define RGUARD__NEXT_ENUM(name) RGUARD__NEXT_##name,
@@ -636,6 +636,11 @@ RGUARD__HOT uint16_t rguard__context_check(uint64_t hash)
  * @drawn was drawn. Call rguard__sample_end() when that block is freed, or could not be had. */
 bool rguard__sample_begin(uint32_t context, uint32_t drawn);
 void rguard__sample_end(uint32_t context);
+/* Suspends the sample for a moment, in the child of a fork. In a server that forks for each
+ * connection, every child would otherwise spend its budget on the same contexts. */
+void rguard__sample_forked(void);
+/* Returns true during that moment, when no freed block is to be protected either. */
+bool rguard__sample_is_suspended(void);
 /* Gives the sample the larger budget of a process with a replica, all of it unspent. */
 void rguard__sample_widen(void);
 
@@ -711,7 +716,7 @@ bool rguard__guarded_open(struct rguard__span *s);
 bool rguard__guarded_unprotect(const struct rguard__span *s);
 /* Returns true if the heap has made the address @p in the span @s inaccessible. */
 bool rguard__guarded_bars(const struct rguard__span *s, const uint8_t *p);
-/* Ends the quarantine of all blocks, and returns true if there were any. */
+/* Ends the quarantine of all large blocks, and returns true if there were any. */
 bool rguard__guarded_trim(void);
 /* Verifies the guarded blocks whose spans overlap the bytes from @from up to @to, and returns
  * where the last of those spans ends. */

@@ -142,6 +142,7 @@ static void in_child(void)
     rguard__heap_on_fatal = NULL;
     rguard__thread.tid = 0;
     rguard__check_forked();
+    rguard__sample_forked();
     rguard__survived_forked();
     if (serves) {
         rguard__heap_catch_faults();

@@ -12,6 +12,7 @@
 #undef _TIME_BITS
 #include "guard/heap/heap.h"
 
+#include <dirent.h>
 #include <dlfcn.h>
 #include <errno.h>
 #include <fcntl.h>
@@ -171,6 +172,10 @@ NAMES(FILE *, fopen, (const char *path, const char *mode), (path, mode))
 NAMES(FILE *, fopen64, (const char *path, const char *mode), (path, mode))
 NAMES(int, stat, (const char *path, struct stat *out), (path, out))
 NAMES(int, stat64, (const char *path, struct stat64 *out), (path, out))
+NAMES(int, lstat, (const char *path, struct stat *out), (path, out))
+NAMES(int, lstat64, (const char *path, struct stat64 *out), (path, out))
+NAMES(DIR *, opendir, (const char *path), (path))
+NAMES(int, rmdir, (const char *path), (path))
 NAMES(int, access, (const char *path, int mode), (path, mode))
 NAMES(int, unlink, (const char *path), (path))
 NAMES(int, mkdir, (const char *path, mode_t mode), (path, mode))

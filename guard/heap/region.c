@@ -16,6 +16,9 @@
 
 /* A region is opened in steps of this many bytes. */
 #define STEP ((size_t)4 << 20)
+/* A region has at most this many bytes under an emulator, which betrays itself by accepting advice
+ * that does not exist. qemu-user takes memory for each page that is reserved. */
+#define EMULATED_BYTES ((size_t)4 << 30)
 /* A new caller tries this many places in the table of sites. */
 #define SITE_PROBES 16u
 
@@ -36,6 +39,9 @@ bool rguard__regions_init(size_t most)
     struct rlimit limit;
     if (getrlimit(RLIMIT_AS, &limit) == 0) {
         most = rguard__min(most, limit.rlim_cur / 10 * 3);
+    }
+    if (madvise(NULL, 0, -1) == 0) {
+        most = rguard__min(most, EMULATED_BYTES);
     }
     compute_size_classes();
     for (size_t bytes = most; rguard__slab_region.base == NULL && bytes >= STEP; bytes /= 2) {
@@ -79,7 +85,7 @@ static bool open_part(void *p, size_t each, size_t from, size_t to)
 {
     const size_t begin = for_units(from, each), len = for_units(to, each) - begin;
     (void)madvise((uint8_t *)p + begin, len, MADV_DODUMP);
-    return rguard__show((uint8_t *)p + begin, len) == 0;
+    return len == 0 || rguard__show((uint8_t *)p + begin, len) == 0;
 }
 
 size_t rguard__region_grow(struct rguard__region *r, size_t bytes)

@@ -18,6 +18,8 @@
  * is less, so that a program that runs briefly is not slowed down. */
 #define SHORT_BURST 256u
 #define LONG_BURST  1024u
+/* The child of a fork samples nothing for this many ns. */
+#define CHILD_WAITS_NS 100000000u
 /* A context may have this many sampled blocks live, or one if those of all contexts fill three
  * quarters of their budget. */
 #define LIVE_PER_CONTEXT 32u
@@ -28,6 +30,8 @@ struct rguard__context rguard__contexts[1u << RGUARD__CONTEXT_BITS];
 static uint64_t burst = SHORT_BURST;
 /* The bucket is full again at this time. */
 static uint64_t full_at_ns;
+/* The child of a fork samples again from this time on. It is 0 in any other process. */
+static uint64_t resumes_at_ns;
 static size_t n_live;
 
 /* The contexts that find no place all share place 1. */
@@ -96,9 +100,22 @@ void rguard__sample_end(uint32_t context)
     __atomic_sub_fetch(&n_live, 1, __ATOMIC_RELAXED);
 }
 
+void rguard__sample_forked(void)
+{
+    resumes_at_ns = rguard__clock_ns(CLOCK_MONOTONIC) + CHILD_WAITS_NS;
+    full_at_ns = resumes_at_ns + burst * INTERVAL_NS;
+}
+
+bool rguard__sample_is_suspended(void)
+{
+    const uint64_t at = RGUARD__LOAD(resumes_at_ns);
+    return at != 0 && !rguard__heap_settings.thorough && rguard__clock_ns(CLOCK_MONOTONIC) < at;
+}
+
 void rguard__sample_widen(void)
 {
     if (__atomic_exchange_n(&burst, LONG_BURST, __ATOMIC_RELAXED) != LONG_BURST) {
         RGUARD__STORE(full_at_ns, 0);
+        RGUARD__STORE(resumes_at_ns, 0);
     }
 }

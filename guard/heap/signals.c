@@ -66,7 +66,12 @@ void rguard__heap_catch_faults(void)
     (void)RGUARD__NEXT(pthread_sigmask)(SIG_UNBLOCK, &segv, NULL);
 }
 
-static void on_fault(int signo, siginfo_t *info, void *context)
+#if defined(__x86_64__)
+/* qemu-user 7.2 starts a handler on a stack that is not aligned. */
+__attribute__((force_align_arg_pointer))
+#endif
+static void
+on_fault(int signo, siginfo_t *info, void *context)
 {
     const int saved_errno = errno;
     const struct rguard__signal s = rguard__signal_read(signo, info, context);

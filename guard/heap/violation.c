@@ -132,6 +132,8 @@ bool rguard__heap_survives_fault(const struct rguard__signal *s)
         retried = (uintptr_t)p ^ (uintptr_t)RGUARD__LOAD(span->openings) << 48;
         return retried != before;
     }
+    /* An emulator may not say. If it was a write, the checksum or the pattern will show that. */
+    v.access = v.access != RGUARD_ACCESS_UNKNOWN ? v.access : RGUARD_ACCESS_READ;
     if (!may_go_on(&v, block_at(p)) || !rguard__guarded_open(span)) {
         return false;
     }

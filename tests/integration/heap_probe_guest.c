@@ -210,7 +210,9 @@ static void fork_beside_the_unwinder(long n)
     pthread_t other;
     register_frame(table);
     length = 2 << 20;
-    REQUIRE(pthread_create(&other, NULL, unwind_for_ever, NULL) == 0);
+    for (int i = 0; i < 3; i++) {
+        REQUIRE(pthread_create(&other, NULL, unwind_for_ever, NULL) == 0);
+    }
     for (int status; n-- > 0;) {
         const pid_t child = fork();
         if (child == 0) {
@@ -274,24 +276,23 @@ static void *allocate_and_idle(void *seed)
     return NULL;
 }
 
-static void *do_nothing(void *unused)
+static void *meet(void *unused)
 {
+    pthread_barrier_wait(&barrier);
     return unused;
 }
 
 /* The C library frees what the stacks of earlier threads held on a later thread, as that ends. */
 static void detached_threads(long n)
 {
-    pthread_attr_t how;
     pthread_t thread;
-    REQUIRE(pthread_attr_init(&how) == 0 &&
-            pthread_attr_setdetachstate(&how, PTHREAD_CREATE_DETACHED) == 0);
-    for (long i = 0; i < n; i++) {
-        REQUIRE(pthread_attr_setstacksize(&how, (size_t)48 << 20) == 0);
-        REQUIRE(pthread_create(&thread, &how, do_nothing, NULL) == 0);
-        usleep(50);
+    REQUIRE(pthread_barrier_init(&barrier, NULL, 20) == 0);
+    for (long i = 1; i <= n; i++) {
+        REQUIRE(i % 20 == 0 ? meet(NULL) == NULL && usleep(2000) == 0
+                            : pthread_create(&thread, NULL, meet, NULL) == 0 &&
+                                  pthread_detach(thread) == 0);
     }
-    REQUIRE(resident_mib() < 12 * getpagesize() / 4096);
+    REQUIRE(resident_mib() < 10 * getpagesize() / 4096);
 }
 
 /* Runs @n threads, of which each gets @argument, or its number if that is 0. */

@@ -17,8 +17,9 @@
 #include <sys/syscall.h>
 
 #define NOINLINE __attribute__((noinline))
-#define BLOCK(at, len) \
-    .arena_id = RGUARD_HEAP_ARENA_ID, .offset = (at), .slot_offset = (at) - (len), .address = 4096
+#define BLOCK(at, len)                                                              \
+    .class_ = RGUARD_CLASS_FATAL, .arena_id = RGUARD_HEAP_ARENA_ID, .offset = (at), \
+    .slot_offset = (at) - (len), .address = 4096
 #define SEGV(code, at) .kind = RGUARD_V_WILD, .signo = SIGSEGV, .si_code = (code), .address = (at)
 
 static char self[PATH_MAX], dir[128];

@@ -75,13 +75,11 @@ static const struct
      "Mend the files before its next start, which would fail. Its log says what is wrong."},
     {"tolerated", "Fix the engine. Until then the members make the bug harmless."},
     {"survived",
-     "Fix the engine. The member's standard error has a report with the stacks. Check the data "
-     "that "
-     "this code has written."},
+     "Fix the engine, and check the data that this code has written. The member's standard error "
+     "has a report with the stacks. The count leaves out what no check has seen."},
     {"thorough",
      "Fix the engine, and check the data that this code has written. The member's standard error "
-     "has "
-     "a report with the stacks."},
+     "has a report with the stacks."},
     {"unguarded",
      "Build the engine to use the system's malloc(), and not an allocator of its own."},
     {"bundle",
