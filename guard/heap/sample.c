@@ -5,17 +5,18 @@
  *     the first 4 blocks of a context    all, as far as the budgets allow
  *     later ones                         ever more rarely, down to 1 in 252
  *
- * Two budgets bound the cost. One of time is a token bucket, whose lower part is kept for contexts
- * that have had few samples. One of memory limits the live blocks, of each context and in all, so
- * that blocks which are never freed leave room for others.
+ * Time is budgeted by two token buckets, one for first blocks and one for later ones, so that busy
+ * contexts take nothing from new ones. Memory is budgeted by a limit on the live blocks, of each
+ * context and in all, so that blocks which are never freed leave room for others.
  *
  * Invariant: the counters are updated without a lock. A lost update costs or saves one sample. */
 #include "guard/heap/heap.h"
 
-/* In the long run one block is sampled in this many ns. */
-#define INTERVAL_NS 1000000u
-/* This many blocks may be sampled at once, in a process without a replica and in one with. The first
- * is less, so that a program that runs briefly is not slowed down. */
+/* Each bucket gains a token in this many ns. */
+#define INTERVAL_NS UINT64_C(1000000)
+/* The bucket for first blocks holds this many tokens, in a process without a replica and in one with.
+ * The first is less, so that a program that runs briefly is not slowed down. The other bucket holds
+ * twice as many. */
 #define SHORT_BURST 256u
 #define LONG_BURST  1024u
 /* The child of a fork samples nothing for this many ns. */
@@ -28,8 +29,8 @@
 
 struct rguard__context rguard__contexts[1u << RGUARD__CONTEXT_BITS];
 static uint64_t burst = SHORT_BURST;
-/* The bucket is full again at this time. */
-static uint64_t full_at_ns;
+/* The buckets are full again at these times. */
+static uint64_t full_at_ns[2];
 /* The child of a fork samples again from this time on. It is 0 in any other process. */
 static uint64_t resumes_at_ns;
 static size_t n_live;
@@ -51,16 +52,19 @@ uint32_t rguard__context_add(uint64_t hash)
     return 1;
 }
 
-/* Takes a token, if the part of the bucket that is open to a context of this @rarity has one. */
+/* Takes a token for a block of a context with this @rarity. The last quarter of the first bucket is
+ * kept for contexts that have had no sample at all. */
 static bool take_token(uint32_t rarity)
 {
-    const uint64_t now = rguard__clock_ns(CLOCK_MONOTONIC), full_at = RGUARD__LOAD(full_at_ns);
+    const bool is_later = rarity >= RGUARD__FIRST_BLOCKS;
+    const uint64_t now = rguard__clock_ns(CLOCK_MONOTONIC),
+                   full_at = RGUARD__LOAD(full_at_ns[is_later]);
     const uint64_t owed_ns = full_at > now ? full_at - now : 0;
-    const uint64_t quarters = rarity == 0 ? 4 : rarity < RGUARD__FIRST_BLOCKS ? 3 : 1;
+    const uint64_t quarters = is_later ? 8 : rarity == 0 ? 4 : 3;
     if (owed_ns >= RGUARD__LOAD(burst) * INTERVAL_NS / 4 * quarters) {
         return false;
     }
-    RGUARD__STORE(full_at_ns, now + owed_ns + INTERVAL_NS);
+    RGUARD__STORE(full_at_ns[is_later], now + owed_ns + INTERVAL_NS);
     return true;
 }
 
@@ -103,7 +107,8 @@ void rguard__sample_end(uint32_t context)
 void rguard__sample_forked(void)
 {
     resumes_at_ns = rguard__clock_ns(CLOCK_MONOTONIC) + CHILD_WAITS_NS;
-    full_at_ns = resumes_at_ns + burst * INTERVAL_NS;
+    full_at_ns[0] = resumes_at_ns + burst * INTERVAL_NS;
+    full_at_ns[1] = resumes_at_ns + 2 * burst * INTERVAL_NS;
 }
 
 bool rguard__sample_is_suspended(void)
@@ -115,7 +120,8 @@ bool rguard__sample_is_suspended(void)
 void rguard__sample_widen(void)
 {
     if (__atomic_exchange_n(&burst, LONG_BURST, __ATOMIC_RELAXED) != LONG_BURST) {
-        RGUARD__STORE(full_at_ns, 0);
+        RGUARD__STORE(full_at_ns[0], 0);
+        RGUARD__STORE(full_at_ns[1], 0);
         RGUARD__STORE(resumes_at_ns, 0);
     }
 }

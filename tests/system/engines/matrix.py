@@ -21,7 +21,7 @@ AGES = ("new", "old")
 LENGTHS = (53, 1024, 30000, 200005)
 PATIENCE = 60  # seconds
 # This matches the line in which the guarded heap, ASan, Scudo or glibc names a memory error, but no plain crash.
-REPORT = re.compile(r"raftguard: (use_after_free|slot_guard|bounds|canary|double_free|wrong_arena): .*"
+REPORT = re.compile(r"raftguard: (use_after_free|slot_guard|bounds|canary|double_free|wrong_arena|io): .*"
                     r"|AddressSanitizer: (?!SEGV|DEADLYSIGNAL|BUS|ILL|nested|stack-overflow).*"
                     r"|Scudo ERROR: .*|GWP-ASan detected a memory error"
                     r"|^((free|malloc|munmap_chunk|malloc_consolidate)\(\): |corrupted |double free ).*", re.MULTILINE)
