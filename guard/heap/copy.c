@@ -78,8 +78,11 @@ RGUARD_API void *memset(void *to, int byte, size_t len)
     return rguard__libc_set(to, byte, len, SIZE_MAX);
 }
 
+/* The bytes and their tags may both be out of the cache, and are fetched side by side. */
 RGUARD__WRAPPER int memcmp(const void *a, const void *b, size_t len)
 {
+    __builtin_prefetch(a);
+    __builtin_prefetch(b);
     (void)readable(a, len, "memcmp", RGUARD__CALLER);
     (void)readable(b, len, "memcmp", RGUARD__CALLER);
     return RGUARD__NEXT(memcmp)(a, b, len);

@@ -31,7 +31,7 @@
 #define DELAY_BYTES          ((size_t)4 << 20)
 #define THOROUGH_DELAY_BYTES (65536 * 2 * rguard__page)
 /* Beyond that delay, each quarantine keeps so many bytes ready for reuse. That of large blocks also
- * keeps an eighth of what is live. */
+ * keeps twice what is live, up to 32 times that much, for programs that free in waves. */
 #define KEPT_SAMPLED_BYTES ((size_t)1 << 20)
 #define KEPT_LARGE_BYTES   ((size_t)4 << 20)
 /* A span that stays busy for this many ns belongs to a thread that a fork has left behind. */
@@ -444,7 +444,7 @@ static void shorten(struct quarantine *q, size_t n, size_t most)
 static void enter_quarantine(struct rguard__span *s, enum rguard__span_pages pages)
 {
     struct quarantine *q = s->context != 0 ? &of_sampled : &of_large;
-    const size_t share = rguard__min(RGUARD__LOAD(live_bytes) / 8, 16 * KEPT_LARGE_BYTES);
+    const size_t share = rguard__min(2 * RGUARD__LOAD(live_bytes), 32 * KEPT_LARGE_BYTES);
     ADD(kept_bytes, pages != RGUARD__PAGES_DISCARDED ? block_bytes(s) : 0);
     lock();
     s->next = NULL;

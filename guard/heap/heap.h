@@ -151,7 +151,7 @@ void rguard__wipe(uint8_t *from, const uint8_t *to);
 void rguard__copy_onto_zeros(void *to, const void *from, size_t len);
 
 /* Slots of up to this many bytes are summed and zeroed by a loop, without a call. */
-#define RGUARD__INLINE_BYTES 128u
+#define RGUARD__INLINE_BYTES 256u
 typedef uint64_t rguard__vector __attribute__((vector_size(16), may_alias));
 
 /* Returns Fletcher's sums of the 64-bit words in @len bytes at @p, mixed so that the high bits
@@ -327,6 +327,8 @@ struct rguard__slab
     /* These link the slabs of one class that have a free slot, or the slabs that are not in use. */
     _Alignas(64) struct rguard__slab *prev;
     struct rguard__slab *next;
+    /* The slab belongs to this set, by which its lock is found, for as long as it is in use. */
+    uint32_t shard;
     /* The first n_used slots have been handed out at some time, and n_free of them are back. */
     uint32_t n_used, n_free;
     /* True once an overflow in this slab has been survived. Its traces would be blamed on each

@@ -83,6 +83,9 @@ RGUARD__HOT void *from_cache(struct rguard__cache *c, uint32_t class_, size_t le
         return NULL;
     }
     const struct rguard__heap_slot slot = *rguard__queued(c, q, q->head++);
+    /* The next slot's tag and bytes may share their cache lines with other threads' slots. */
+    __builtin_prefetch(rguard__queued(c, q, q->head)->tag, 1);
+    __builtin_prefetch(rguard__queued(c, q, q->head)->start, 1);
     c->bytes -= rguard__size_classes[class_].size;
     void *p = occupy(slot, class_, len, caller);
     rguard__cache_note(c, slot);

@@ -17,6 +17,9 @@
 /* The pool keeps this many empty slabs with their memory, and one more for every so many in use. */
 #define KEPT_EMPTY 16u
 #define KEPT_SHARE 8u
+/* Threads take their slots from this many sets of slabs in turn, so that they seldom share a lock or
+ * a cache line. */
+#define SHARDS 8u
 /* A slot that looks damaged is read this many times more, together with its tag. */
 #define CONFIRMATIONS 16
 
@@ -26,9 +29,9 @@ struct slab_list
     struct rguard__slab *first, *last;
 };
 
-/* A class lists those of its slabs that have a slot to give. The pool lists the empty slabs, the
+/* In each set, a class lists those of its slabs that have a slot to give. The pool lists the empty slabs, the
  * oldest first, and its lock also guards the variables after it. */
-static struct slab_list classes[RGUARD__CLASSES], pool;
+static struct slab_list classes[SHARDS][RGUARD__CLASSES], pool;
 static struct rguard__slab *released;
 static size_t n_in_use, n_empty;
 /* This many slabs have been emptied since the last rguard__slabs_age(), which this process calls. */
@@ -106,7 +109,10 @@ static uint32_t take_from(struct rguard__slab *s, uint32_t class_, struct rguard
 
 uint32_t rguard__slabs_take(uint32_t class_, struct rguard__heap_slot *out, uint32_t n)
 {
-    struct slab_list *list = &classes[class_];
+    static uint32_t n_threads;
+    static RGUARD__PER_THREAD uint32_t thread;
+    thread = thread != 0 ? thread : __atomic_add_fetch(&n_threads, 1, __ATOMIC_RELAXED);
+    struct slab_list *list = &classes[thread % SHARDS][class_];
     uint32_t taken = 0;
     rguard__heap_lock(&list->lock);
     if (list->first == NULL) {
@@ -114,6 +120,7 @@ uint32_t rguard__slabs_take(uint32_t class_, struct rguard__heap_slot *out, uint
         struct rguard__slab *fresh = open_slab(class_);
         rguard__heap_lock(&list->lock);
         if (fresh != NULL) {
+            fresh->shard = thread % SHARDS;
             append(list, fresh);
         }
     }
@@ -131,11 +138,17 @@ uint32_t rguard__slabs_take(uint32_t class_, struct rguard__heap_slot *out, uint
 /* A slot that is back already was freed by two threads at the same moment. */
 void rguard__slabs_give(uint32_t class_, const struct rguard__heap_slot *slots, uint32_t n)
 {
-    struct slab_list *list = &classes[class_];
+    struct slab_list *list = NULL;
     struct rguard__slab *emptied = NULL;
-    rguard__heap_lock(&list->lock);
     for (const struct rguard__heap_slot *slot = slots; slot < slots + n; slot++) {
         struct rguard__slab *s = rguard__slab(rguard__unit_of(&rguard__slab_region, slot->start));
+        if (list != &classes[s->shard][class_]) {
+            if (list != NULL) {
+                rguard__heap_unlock(&list->lock);
+            }
+            list = &classes[s->shard][class_];
+            rguard__heap_lock(&list->lock);
+        }
         const uint32_t i = (uint32_t)(slot->tag - s->tags);
         const uint64_t bit = (uint64_t)1 << (i % 64);
         if (RGUARD__UNLIKELY((s->free[i / 64] & bit) != 0 || i >= s->n_used)) {
@@ -153,7 +166,9 @@ void rguard__slabs_give(uint32_t class_, const struct rguard__heap_slot *slots, 
             emptied = s;
         }
     }
-    rguard__heap_unlock(&list->lock);
+    if (list != NULL) {
+        rguard__heap_unlock(&list->lock);
+    }
     if (emptied != NULL) {
         close_slabs(emptied);
         if (RGUARD__LOAD(n_empty) > kept_empty() && RGUARD__LOAD(aged_in) != getpid()) {
@@ -284,8 +299,8 @@ size_t rguard__slabs_bytes(void)
 void rguard__slabs_lock_all(bool lock)
 {
     int (*const change)(pthread_mutex_t *) = lock ? pthread_mutex_lock : pthread_mutex_unlock;
-    for (uint32_t i = 0; i < RGUARD__CLASSES; i++) {
-        change(&classes[i].lock);
+    for (uint32_t i = 0; i < SHARDS * RGUARD__CLASSES; i++) {
+        change(&classes[i / RGUARD__CLASSES][i % RGUARD__CLASSES].lock);
     }
     change(&pool.lock);
 }
