@@ -239,12 +239,15 @@ static bool exceeds_memory(size_t len)
 }
 
 /* Stores the stack of @caller in @frames, if a bad read of the freed block of @s would be caught.
- * Otherwise the caller alone will do, as in a slab. */
+ * Otherwise the caller alone will do, as in a slab. A context's first blocks get the slow unwinder,
+ * which teaches the quick one. */
 static void take_stack(const struct rguard__span *s, uint64_t *frames, uintptr_t caller)
 {
     if (s->context != 0 || s->len >= RGUARD__PROTECTED_BYTES) {
-        (void)rguard__heap_unwind(frames, RGUARD_SLOT_FRAMES, caller,
-                                  s->context == 0 || rguard__heap_settings.thorough);
+        const bool is_first =
+            s->context != 0 && !rguard__heap_settings.thorough &&
+            RGUARD__LOAD(rguard__contexts[s->context].rarity) <= RGUARD__FIRST_BLOCKS;
+        (void)rguard__heap_unwind(frames, RGUARD_SLOT_FRAMES, caller, !is_first);
     } else {
         frames[0] = caller;
         frames[1] = 0;

@@ -12,7 +12,7 @@
  * Invariant: the counters are updated without a lock. A lost update costs or saves one sample. */
 #include "guard/heap/heap.h"
 
-/* Each bucket gains a token in this many ns. */
+/* The bucket for first blocks gains a token in this many ns, and the other in four times as many. */
 #define INTERVAL_NS UINT64_C(1000000)
 /* The bucket for first blocks holds this many tokens, in a process without a replica and in one with.
  * The first is less, so that a program that runs briefly is not slowed down. The other bucket holds
@@ -60,11 +60,12 @@ static bool take_token(uint32_t rarity)
     const uint64_t now = rguard__clock_ns(CLOCK_MONOTONIC),
                    full_at = RGUARD__LOAD(full_at_ns[is_later]);
     const uint64_t owed_ns = full_at > now ? full_at - now : 0;
+    const uint64_t interval_ns = is_later ? 4 * INTERVAL_NS : INTERVAL_NS;
     const uint64_t quarters = is_later ? 8 : rarity == 0 ? 4 : 3;
-    if (owed_ns >= RGUARD__LOAD(burst) * INTERVAL_NS / 4 * quarters) {
+    if (owed_ns >= RGUARD__LOAD(burst) / 4 * quarters * interval_ns) {
         return false;
     }
-    RGUARD__STORE(full_at_ns[is_later], now + owed_ns + INTERVAL_NS);
+    RGUARD__STORE(full_at_ns[is_later], now + owed_ns + interval_ns);
     return true;
 }
 
@@ -108,7 +109,7 @@ void rguard__sample_forked(void)
 {
     resumes_at_ns = rguard__clock_ns(CLOCK_MONOTONIC) + CHILD_WAITS_NS;
     full_at_ns[0] = resumes_at_ns + burst * INTERVAL_NS;
-    full_at_ns[1] = resumes_at_ns + 2 * burst * INTERVAL_NS;
+    full_at_ns[1] = resumes_at_ns + 2 * burst * 4 * INTERVAL_NS;
 }
 
 bool rguard__sample_is_suspended(void)

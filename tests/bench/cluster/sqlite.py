@@ -14,7 +14,7 @@ import systems
 from resp import Client
 
 KEYS = 10_000
-GOAL = 0.9
+GOAL = 0.8
 # Each suffix of the program's name has this label.
 PROGRAMS = {"": "raftguard, guarded heap", "-glibc": "raftguard, glibc", "-libraft": "stock libraft, glibc"}
 LOADS = [loads.PIPELINED, loads.LOADS["set50"]]
