@@ -205,12 +205,14 @@ static int attach_heap(struct rguard__apply_guard *g)
     if (heap == NULL) {
         return 0;
     }
-    if (!__atomic_exchange_n(&was_attached, true, __ATOMIC_ACQ_REL)) {
+    const bool is_first = !__atomic_exchange_n(&was_attached, true, __ATOMIC_ACQ_REL);
+    if (is_first) {
         pthread_atfork(NULL, NULL, forget_applies);
         excuse_incurable_sites(heap);
     }
     rguard__crash_diagnose_with(rguard__diagnose);
-    heap->configure(&(struct rguard__heap_user){rguard__violation_now, g->stops, g->has_arenas});
+    heap->configure(&(struct rguard__heap_user){rguard__violation_now, g->stops, g->has_arenas,
+                                                is_first && rguard__history()->restarts > 0});
     g->heap = heap;
     __atomic_store_n(&sweep_hurries, RGUARD_TEST_OFF("heap_sweep_waits"), __ATOMIC_RELAXED);
     __atomic_add_fetch(&heap_users, 1, __ATOMIC_ACQ_REL);

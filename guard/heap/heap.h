@@ -638,9 +638,9 @@ RGUARD__HOT uint16_t rguard__context_check(uint64_t hash)
  * @drawn was drawn. Call rguard__sample_end() when that block is freed, or could not be had. */
 bool rguard__sample_begin(uint32_t context, uint32_t drawn);
 void rguard__sample_end(uint32_t context);
-/* Suspends the sample for a moment, in the child of a fork. In a server that forks for each
- * connection, every child would otherwise spend its budget on the same contexts. */
-void rguard__sample_forked(void);
+/* Suspends the sample for a moment, and spends its reserves. It is for a process that is in a hurry
+ * and runs the same code as others before it: the child of a fork, or an image after a restart. */
+void rguard__sample_suspend(void);
 /* Returns true during that moment, when no freed block is to be protected either. */
 bool rguard__sample_is_suspended(void);
 /* Gives the sample the larger budget of a process with a replica, all of it unspent. */

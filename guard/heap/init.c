@@ -82,6 +82,10 @@ static void configure(const struct rguard__heap_user *user)
     if (user->stops) {
         RGUARD__STORE(rguard__heap_settings.stops, true);
     }
+    if (user->is_recovering && !rguard__heap_settings.stops) {
+        rguard__sample_widen();
+        rguard__sample_suspend();
+    }
     if (user->has_arenas) {
         RGUARD__STORE(rguard__heap_settings.has_arenas, true);
     }
@@ -142,7 +146,7 @@ static void in_child(void)
     rguard__heap_on_fatal = NULL;
     rguard__thread.tid = 0;
     rguard__check_forked();
-    rguard__sample_forked();
+    rguard__sample_suspend();
     rguard__survived_forked();
     if (serves) {
         rguard__heap_catch_faults();

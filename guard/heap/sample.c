@@ -19,8 +19,8 @@
  * twice as many. */
 #define SHORT_BURST 256u
 #define LONG_BURST  1024u
-/* The child of a fork samples nothing for this many ns. */
-#define CHILD_WAITS_NS 100000000u
+/* A suspension of the sample lasts this many ns. */
+#define SUSPENDED_NS 300000000u
 /* A context may have this many sampled blocks live, or one if those of all contexts fill three
  * quarters of their budget. */
 #define LIVE_PER_CONTEXT 32u
@@ -31,7 +31,7 @@ struct rguard__context rguard__contexts[1u << RGUARD__CONTEXT_BITS];
 static uint64_t burst = SHORT_BURST;
 /* The buckets are full again at these times. */
 static uint64_t full_at_ns[2];
-/* The child of a fork samples again from this time on. It is 0 in any other process. */
+/* A suspension ends at this time. It is 0 if there has been none. */
 static uint64_t resumes_at_ns;
 static size_t n_live;
 
@@ -105,11 +105,12 @@ void rguard__sample_end(uint32_t context)
     __atomic_sub_fetch(&n_live, 1, __ATOMIC_RELAXED);
 }
 
-void rguard__sample_forked(void)
+void rguard__sample_suspend(void)
 {
-    resumes_at_ns = rguard__clock_ns(CLOCK_MONOTONIC) + CHILD_WAITS_NS;
-    full_at_ns[0] = resumes_at_ns + burst * INTERVAL_NS;
-    full_at_ns[1] = resumes_at_ns + 2 * burst * 4 * INTERVAL_NS;
+    const uint64_t end = rguard__clock_ns(CLOCK_MONOTONIC) + SUSPENDED_NS;
+    RGUARD__STORE(resumes_at_ns, end);
+    RGUARD__STORE(full_at_ns[0], end + burst * INTERVAL_NS);
+    RGUARD__STORE(full_at_ns[1], end + 2 * burst * 4 * INTERVAL_NS);
 }
 
 bool rguard__sample_is_suspended(void)

@@ -52,6 +52,8 @@ struct rguard__heap_user
     bool stops;
     /* True if the engine has arenas, so that memory outside the heap is no cause for a warning. */
     bool has_arenas;
+    /* True if the process has just restarted in place, so that clients may be waiting for it. */
+    bool is_recovering;
 };
 
 struct rguard__heap

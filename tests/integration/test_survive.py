@@ -60,6 +60,7 @@ class Chance(Survivor):
     def trap_twice(self, node):
         """Two entries each overrun an older block of one site, which has a guard page because it is the first."""
         for _ in range(2):
+            until(lambda: re.search(r"heap_sweeps_total [2-9]", node.ask("metrics")))  # A restart suspends the sample.
             node.ask("now allocate")
             node.arm()
             node.send("put once trap_old")
