@@ -10,6 +10,7 @@
 #include <stdlib.h>
 
 typedef void new_handler(void);
+typedef new_handler *handler_getter(void);
 typedef void *operator_new(size_t len);
 
 /* Each of these is NULL unless the program was started with it. */
@@ -41,9 +42,9 @@ void rguard__new_failed(uintptr_t caller)
 {
     const bool can_throw = allocate_exception != NULL && throw_exception != NULL &&
                            bad_alloc_type != NULL && bad_alloc_table != NULL;
-    new_handler *(*get)(void) = get_new_handler;
+    handler_getter *get = get_new_handler;
     if (get == NULL && !can_throw) {
-        get = (new_handler * (*)(void)) find_later("_ZSt15get_new_handlerv", caller);
+        get = (handler_getter *)find_later("_ZSt15get_new_handlerv", caller);
     }
     new_handler *handler = get != NULL ? get() : NULL;
     if (handler != NULL) {

@@ -385,9 +385,11 @@ void rguard__guarded_free(struct rguard__span *s, uintptr_t caller)
 
 /* ---- the quarantines ------------------------------------------------------------------------- */
 
-static size_t size_of(const struct rguard__span *s)
+/* Returns the bytes with which @s counts in its quarantine. A large block of the sample counts with a
+ * quarter of its span, or a few of them would push all others out. */
+static size_t charge_of(const struct rguard__span *s)
 {
-    return (size_t)1 << s->order;
+    return (size_t)1 << (s->context != 0 && s->len > RGUARD__SMALL_MAX ? s->order - 2 : s->order);
 }
 
 /* Where guards are hard, a quarantine leaves most of them to the live blocks. */
@@ -410,7 +412,7 @@ static struct rguard__span *leave(struct quarantine *q, struct rguard__span *bef
     *link = s->next;
     q->last = q->last == s ? before : q->last;
     q->n--;
-    q->bytes -= size_of(s);
+    q->bytes -= charge_of(s);
     *was = s->pages;
     ADD(kept_bytes, *was != RGUARD__PAGES_DISCARDED ? -block_bytes(s) : 0);
     RGUARD__STORE(s->pages, RGUARD__PAGES_BUSY);
@@ -453,8 +455,8 @@ static void enter_quarantine(struct rguard__span *s, enum rguard__span_pages pag
     s->next = NULL;
     *(q->n++ > 0 ? &q->last->next : &q->first) = s;
     q->last = s;
-    q->bytes += size_of(s);
-    RGUARD__STORE(s->pages, pages);
+    q->bytes += charge_of(s);
+    RGUARD__STORE(s->pages, (uint8_t)pages);
     shorten(q, 2, delay_bytes() + (q == &of_large ? KEPT_LARGE_BYTES + share : KEPT_SAMPLED_BYTES));
     unlock();
 }
@@ -489,7 +491,7 @@ static struct rguard__span *take_span(uint8_t order, struct quarantine *q)
     const size_t delay = delay_bytes();
     size_t behind = q->bytes;
     for (struct rguard__span *before = NULL, *s = q->first;
-         s != NULL && (behind -= size_of(s)) >= delay; before = s, s = s->next) {
+         s != NULL && (behind -= charge_of(s)) >= delay; before = s, s = s->next) {
         if (s->order == order) {
             (void)leave(q, before, &was);
             unlock();
@@ -573,7 +575,7 @@ const uint8_t *rguard__guarded_verify(const uint8_t *from, const uint8_t *to)
         lock();
         const struct rguard__span *s = rguard__span_at(from);
         const uint8_t *damage = RGUARD__LOAD(s->pages) == RGUARD__PAGES_OPEN ? damage_of(s) : NULL;
-        from = s->base + size_of(s);
+        from = s->base + ((size_t)1 << s->order);
         unlock();
         if (damage != NULL) {
             rguard__heap_damaged(damage, 0);

@@ -636,7 +636,7 @@ RGUARD__HOT uint16_t rguard__context_check(uint64_t hash)
 
 /* Returns true if the budget allows a guard page for a block of @context, for which the number
  * @drawn was drawn. Call rguard__sample_end() when that block is freed, or could not be had. */
-bool rguard__sample_begin(uint32_t context, uint32_t drawn);
+bool rguard__sample_begin(uint32_t context, uint32_t drawn, bool is_large);
 void rguard__sample_end(uint32_t context);
 /* Suspends the sample for a moment, and spends its reserves. It is for a process that is in a hurry
  * and runs the same code as others before it: the child of a fork, or an image after a restart. */

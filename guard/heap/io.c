@@ -174,6 +174,7 @@ NAMES(int, stat, (const char *path, struct stat *out), (path, out))
 NAMES(int, stat64, (const char *path, struct stat64 *out), (path, out))
 NAMES(int, lstat, (const char *path, struct stat *out), (path, out))
 NAMES(int, lstat64, (const char *path, struct stat64 *out), (path, out))
+/* cppcheck-suppress CastIntegerToAddressAtReturn */
 NAMES(DIR *, opendir, (const char *path), (path))
 NAMES(int, rmdir, (const char *path), (path))
 NAMES(int, access, (const char *path, int mode), (path, mode))

@@ -70,13 +70,14 @@ static bool take_token(uint32_t rarity)
 }
 
 /* A context grows rarer also while it is refused, so that its blocks return to the fast path. But it
- * loses one of its first blocks only to the highest draw. */
-static bool is_affordable(struct rguard__context *c, uint32_t drawn, size_t live, size_t most)
+ * loses one of its first blocks only to the highest draw. Large first blocks are few, and need no token. */
+static bool is_affordable(struct rguard__context *c, uint32_t drawn, bool is_large, size_t live,
+                          size_t most)
 {
     const uint32_t rarity = RGUARD__LOAD(c->rarity);
     const bool taken = live < most &&
                        RGUARD__LOAD(c->live) < (live < most / 4 * 3 ? LIVE_PER_CONTEXT : 1) &&
-                       take_token(rarity);
+                       ((is_large && rarity < RGUARD__FIRST_BLOCKS) || take_token(rarity));
     const uint32_t next = rarity >= RGUARD__FIRST_BLOCKS ? rarity + (UINT8_MAX - rarity + 3) / 4
                                                          : rarity + (taken || drawn == UINT8_MAX);
     if (next != rarity) {
@@ -86,12 +87,13 @@ static bool is_affordable(struct rguard__context *c, uint32_t drawn, size_t live
 }
 
 /* In a thorough heap no context ever grows rare. */
-bool rguard__sample_begin(uint32_t context, uint32_t drawn)
+bool rguard__sample_begin(uint32_t context, uint32_t drawn, bool is_large)
 {
     struct rguard__context *c = &rguard__contexts[context];
     const size_t live = RGUARD__LOAD(n_live), most = rguard__heap_settings.most_sampled;
     if (most == 0 || RGUARD__HEAP_OFF(sample) ||
-        !(rguard__heap_settings.thorough ? live < most : is_affordable(c, drawn, live, most))) {
+        !(rguard__heap_settings.thorough ? live < most
+                                         : is_affordable(c, drawn, is_large, live, most))) {
         return false;
     }
     __atomic_add_fetch(&c->live, 1, __ATOMIC_RELAXED);

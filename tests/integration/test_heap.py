@@ -152,7 +152,7 @@ class Reads(Probe):
         for force in "", "no-madv-guard":
             for length in 48, LARGE, HUGE:
                 how = {"sample": True, "RGUARD_FORCE": force}
-                self.survives("use_after_free", f"malloc={length} free kept={length - 1} kept=0 reads=1 churn=40", **how)
+                self.survives("use_after_free", f"malloc={length} free kept={length - 1} reads=1 churn=40", **how)
                 self.survives("slot_guard", f"malloc={length} load={length} kept=0 reads=1 check-all free", **how)
 
     def test_a_bug_is_reported_once_with_three_stacks_and_counted_each_time(self):

@@ -84,7 +84,7 @@ class Monitor(ClusterTest):
             self.assertRegex(Path(TREE, "docs/operate/monitoring.md").read_text(), f"`{name}[`{{]")
         for file in "alerts.yml", "dashboard.json":
             for name in re.findall(r"raftguard_\w+", Path(TREE, "deploy", file).read_text()):
-                if not re.search("certificate|credentials|member_udp_ok|heap", name):  # These need TLS, a peer or the heap.
+                if not re.search("certificate|credentials|member_udp_ok|heap", name):  # TLS, a peer, the heap
                     self.assertRegex(page, f"\n{name}[ {{]")
 
     def test_recovery(self):

@@ -66,7 +66,8 @@ def row(label: str, rounds: list[list[Run]]) -> tuple[str, list[str]]:
     peaks = [statistics.median(runs[i].peak_mib / runs[0].peak_mib for runs in rounds) for i in columns]
     cells = [f"{statistics.median(runs[0].seconds for runs in rounds):.2f} s, {rounds[0][0].peak_mib:.0f} MiB",
              *(f"{time:.2f}, {peak:.2f}" for time, peak in zip(times, peaks))]
-    goals = {f"time at most {TIME_GOAL}": times[0] <= TIME_GOAL, f"memory at most {MEMORY_GOAL}": peaks[0] <= MEMORY_GOAL,
+    goals = {f"time at most {TIME_GOAL}": times[0] <= TIME_GOAL,
+             f"memory at most {MEMORY_GOAL}": peaks[0] <= MEMORY_GOAL,
              f"thorough at most {THOROUGH_GOAL}": all(time <= THOROUGH_GOAL for time in times[3:])}
     return f"| {label} | {' | '.join(cells)} |", [f"{label}: {goal}" for goal, met in goals.items() if not met]
 

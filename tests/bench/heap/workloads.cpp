@@ -29,6 +29,7 @@ extern "C" const struct rguard__heap *find_heap() __asm__("rguard_heap_interface
 namespace {
 const struct rguard__heap *heap;
 std::atomic<uint64_t> checksum;
+std::vector<void *> kept;
 
 /* Runs @operation(key, value) @n times, on 100,000 keys in all and values of 16 to 200 bytes. */
 template <typename Operation>
@@ -144,7 +145,7 @@ bool pattern(const std::string &name, size_t n, size_t bytes)
         free(use(name == "aligned" ? aligned_alloc(4096, bytes) : malloc(bytes), bytes));
     }
     for (size_t i = 0; i < n && name == "barely"; i++) {
-        use(malloc(bytes), 100);  // NOLINT: the blocks stay until the end.
+        kept.push_back(use(malloc(bytes), 100));
     }
     if (name == "threads") {
         idle_threads(n, bytes);
