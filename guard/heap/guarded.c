@@ -15,7 +15,7 @@
  * One that waits longer loses its pages. Spans have powers of two as sizes and are never merged.
  *
  * Invariant: a span that is neither live nor in quarantine reads as zeros, all but its guard. */
-#include "guard/heap/heap.h"
+#include "guard/heap/sample.h"
 #include "guard/support/linux.h"
 
 #include <sched.h>
@@ -47,12 +47,13 @@ static RGUARD__PER_THREAD volatile bool has_lock;
 /* This thread is summing or zeroing the freed block of this span, or it is NULL. */
 static RGUARD__PER_THREAD const struct rguard__span *volatile working_on;
 static struct rguard__span *free_spans[ORDERS];
-/* The sampled blocks have a quarantine of their own, so that large buffers do not push them out. */
+/* Large blocks, small ones of the sample and large ones of the sample each have a quarantine, so
+ * that none pushes the others out. */
 static struct quarantine
 {
     struct rguard__span *first, *last;
     size_t n, bytes;
-} of_large, of_sampled;
+} of_large, of_sampled, of_large_sampled;
 /* These count the bytes of the pages of live blocks and of freed ones that keep them, the live
  * blocks with a guard, and the hard guards of all spans. Any thread changes them at any time. */
 static size_t live_bytes, kept_bytes, n_guarded, n_hard;
@@ -74,6 +75,11 @@ static void unlock(void)
 {
     rguard__heap_unlock(&mutex);
     has_lock = false;
+}
+
+static struct quarantine *quarantine_for(uint32_t context, size_t len)
+{
+    return context == 0 ? &of_large : len > RGUARD__SMALL_MAX ? &of_large_sampled : &of_sampled;
 }
 
 /* Returns the first of the pages that hold the block of @s and the pattern before it. */
@@ -276,7 +282,7 @@ struct rguard__span *rguard__guarded_alloc(size_t len, size_t align, uint32_t co
         rguard__page_align(len + RGUARD__ALIGN + (align > RGUARD__ALIGN ? align : 0));
     const size_t room = bytes + rguard__page + (len > RGUARD__SMALL_MAX ? bytes / 4 : 0);
     struct rguard__span *s =
-        take_span((uint8_t)(64 - __builtin_clzl(room - 1)), context != 0 ? &of_sampled : &of_large);
+        take_span((uint8_t)(64 - __builtin_clzl(room - 1)), quarantine_for(context, len));
     if (s == NULL) {
         return NULL;
     }
@@ -386,7 +392,7 @@ void rguard__guarded_free(struct rguard__span *s, uintptr_t caller)
 /* ---- the quarantines ------------------------------------------------------------------------- */
 
 /* Returns the bytes with which @s counts in its quarantine. A large block of the sample counts with a
- * quarter of its span, or a few of them would push all others out. */
+ * quarter of its span, so that it waits for some dozens of others. */
 static size_t charge_of(const struct rguard__span *s)
 {
     return (size_t)1 << (s->context != 0 && s->len > RGUARD__SMALL_MAX ? s->order - 2 : s->order);
@@ -448,7 +454,7 @@ static void shorten(struct quarantine *q, size_t n, size_t most)
 /* The newest two spans stay whatever their size, so that a program can take turns with them. */
 static void enter_quarantine(struct rguard__span *s, enum rguard__span_pages pages)
 {
-    struct quarantine *q = s->context != 0 ? &of_sampled : &of_large;
+    struct quarantine *q = quarantine_for(s->context, s->len);
     const size_t share = rguard__min(2 * RGUARD__LOAD(live_bytes), 32 * KEPT_LARGE_BYTES);
     ADD(kept_bytes, pages != RGUARD__PAGES_DISCARDED ? block_bytes(s) : 0);
     lock();
@@ -504,6 +510,7 @@ static struct rguard__span *take_span(uint8_t order, struct quarantine *q)
     if (free_spans[order] == NULL) {
         shorten(&of_large, 0, 0);
         shorten(&of_sampled, 0, 0);
+        shorten(&of_large_sampled, 0, 0);
     }
     struct rguard__span *s = free_spans[order];
     if (s != NULL) {

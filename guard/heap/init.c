@@ -4,7 +4,7 @@
  *
  * Other libraries allocate before this one's constructor has run. So the first allocation reserves
  * the address space, and the constructor only does what can wait. */
-#include "guard/heap/heap.h"
+#include "guard/heap/sample.h"
 
 #include <raftguard/words.h>
 

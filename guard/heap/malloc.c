@@ -8,7 +8,7 @@
  *
  * Invariant: while a slot is being written, its tag says that a live block fills it, and the gap at
  * its end is never anything but the pattern. Another thread's check relies on both. */
-#include "guard/heap/heap.h"
+#include "guard/heap/sample.h"
 
 #include <errno.h>
 #include <malloc.h>

@@ -10,6 +10,7 @@
 #define FIRST_NOTED ((size_t)4 << 10)
 #define MOST_NOTED  ((size_t)4 << 20)
 
+/* These two are defined here because nearly every file of the heap uses them. */
 RGUARD__PER_THREAD struct rguard__cache *rguard__cache;
 RGUARD__PER_THREAD bool rguard__heap_sweeping;
 

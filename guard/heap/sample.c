@@ -10,7 +10,7 @@
  * context and in all, so that blocks which are never freed leave room for others.
  *
  * Invariant: the counters are updated without a lock. A lost update costs or saves one sample. */
-#include "guard/heap/heap.h"
+#include "guard/heap/sample.h"
 
 /* The bucket for first blocks gains a token in this many ns, and the other in four times as many. */
 #define INTERVAL_NS UINT64_C(1000000)

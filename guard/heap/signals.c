@@ -12,7 +12,7 @@
  * Invariant: no mask that the program sets through these functions blocks SIGSEGV, except that of its
  * own handler of SIGSEGV. */
 #include "guard/fault/fault.h"
-#include "guard/heap/heap.h"
+#include "guard/heap/sample.h"
 
 #include <errno.h>
 #include <ucontext.h>

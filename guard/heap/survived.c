@@ -7,7 +7,7 @@
  * thread prints it.
  *
  * Invariant: a record never changes once its count is above 0. */
-#include "guard/heap/heap.h"
+#include "guard/heap/sample.h"
 #include "guard/support/hash.h"
 #include "guard/violation/report.h"
 

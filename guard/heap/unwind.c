@@ -7,7 +7,7 @@
  * Invariant: the table is only a hint. A frame that has been seen with two layouts, as after
  * alloca(), ends every walk. Until then a walk may take a wrong word for a return address, but it
  * reads nothing outside the stack. */
-#include "guard/heap/heap.h"
+#include "guard/heap/sample.h"
 
 #include <dlfcn.h>
 #include <unwind.h>
