@@ -391,11 +391,13 @@ void rguard__guarded_free(struct rguard__span *s, uintptr_t caller)
 
 /* ---- the quarantines ------------------------------------------------------------------------- */
 
-/* Returns the bytes with which @s counts in its quarantine. A large block of the sample counts with a
- * quarter of its span, so that it waits for some dozens of others. */
+/* Returns the bytes with which @s counts in its quarantine. The smallest of the sample's large blocks
+ * count with a quarter of their spans, so that each waits for some dozens of others. */
 static size_t charge_of(const struct rguard__span *s)
 {
-    return (size_t)1 << (s->context != 0 && s->len > RGUARD__SMALL_MAX ? s->order - 2 : s->order);
+    const bool is_light =
+        s->context != 0 && s->len > RGUARD__SMALL_MAX && s->order <= RGUARD__UNIT_SHIFT;
+    return (size_t)1 << (is_light ? s->order - 2 : s->order);
 }
 
 /* Where guards are hard, a quarantine leaves most of them to the live blocks. */
@@ -455,7 +457,8 @@ static void shorten(struct quarantine *q, size_t n, size_t most)
 static void enter_quarantine(struct rguard__span *s, enum rguard__span_pages pages)
 {
     struct quarantine *q = quarantine_for(s->context, s->len);
-    const size_t share = rguard__min(2 * RGUARD__LOAD(live_bytes), 32 * KEPT_LARGE_BYTES);
+    const size_t share =
+        2 * KEPT_LARGE_BYTES * rguard__min(RGUARD__LOAD(live_bytes) / KEPT_LARGE_BYTES, 16);
     ADD(kept_bytes, pages != RGUARD__PAGES_DISCARDED ? block_bytes(s) : 0);
     lock();
     s->next = NULL;
@@ -463,7 +466,10 @@ static void enter_quarantine(struct rguard__span *s, enum rguard__span_pages pag
     q->last = s;
     q->bytes += charge_of(s);
     RGUARD__STORE(s->pages, (uint8_t)pages);
-    shorten(q, 2, delay_bytes() + (q == &of_large ? KEPT_LARGE_BYTES + share : KEPT_SAMPLED_BYTES));
+    if (q != &of_large) {
+        shorten(q, 2, delay_bytes() + KEPT_SAMPLED_BYTES);
+    }
+    shorten(&of_large, 2, delay_bytes() + KEPT_LARGE_BYTES + share);
     unlock();
 }
 

@@ -38,13 +38,14 @@ bool rguard__regions_init(size_t most)
 {
     struct rlimit limit;
     if (getrlimit(RLIMIT_AS, &limit) == 0) {
-        most = rguard__min(most, limit.rlim_cur / 10 * 3);
+        most = rguard__min(most, limit.rlim_cur / 3);
     }
     if (madvise(NULL, 0, -1) == 0) {
         most = rguard__min(most, EMULATED_BYTES);
     }
     compute_size_classes();
-    for (size_t bytes = most; rguard__slab_region.base == NULL && bytes >= STEP; bytes /= 2) {
+    for (size_t bytes = most / 5 * 4; rguard__slab_region.base == NULL && bytes >= STEP;
+         bytes /= 2) {
         (void)reserve(&rguard__slab_region, bytes & ~(STEP - 1));
     }
     for (size_t bytes = most; rguard__guarded_region.base == NULL && bytes >= STEP; bytes /= 2) {

@@ -52,8 +52,8 @@ class BadSnapshot(ClusterTest):
         node.start(FLAGS, peers(self.nodes), self.off)
 
     def is_right(self, node):
-        """INFO computes the digest from memory."""
-        return node.client().info("ladder") == "serving" and len({n.client().info("digest") for n in self.nodes}) == 1
+        """INFO computes the digest from memory. It has no ladder while the node has closed its replica."""
+        return "ladder:serving" in node.ask("INFO") and len({n.client().info("digest") for n in self.nodes}) == 1
 
     def test_a_snapshot_with_other_content_is_not_kept(self):
         leader, follower, _ = self.flip("")
