@@ -150,7 +150,7 @@ __attribute__((noinline)) static void *place(struct rguard__cache *c, size_t len
     struct rguard__span *span = NULL;
     struct rguard__heap_slot slot;
     void *p = NULL;
-    if (context != 0 && len < RGUARD__PROTECTED_BYTES &&
+    if (c != NULL && context != 0 && len < RGUARD__PROTECTED_BYTES &&
         rguard__sample_begin(context, drawn(c), len > RGUARD__SMALL_MAX) &&
         (span = rguard__guarded_alloc(len, align, context, grows, caller)) == NULL) {
         rguard__sample_end(context);
