@@ -149,7 +149,7 @@ void rguard__wipe(uint8_t *from, const uint8_t *to);
 /* Copies @len bytes into a new block, and spares the same pages. */
 void rguard__copy_onto_zeros(void *to, const void *from, size_t len);
 
-/* Slots of up to this many bytes are summed and zeroed by a loop, without a call. */
+/* Memory of up to this many bytes is checksummed and zeroed by an inline loop, to save a call. */
 #define RGUARD__INLINE_BYTES 256u
 typedef uint64_t rguard__vector __attribute__((vector_size(16), may_alias));
 
@@ -168,8 +168,9 @@ RGUARD__HOT uint64_t rguard__sum_narrow(const uint8_t *p, size_t len)
 /* Works as rguard__sum_narrow(), with another result, and faster for many bytes. */
 uint64_t rguard__sum_wide(const uint8_t *p, size_t len);
 
-/* Returns the checksum of @len bytes at @p, both multiples of 16, in the bits RGUARD__TAG_SUM. */
+/* A checksum of heap memory occupies these bits of a 64-bit word. */
 #define RGUARD__TAG_SUM (UINT64_MAX << 46)
+/* Returns the checksum of @len bytes at @p. The address and the length are multiples of 16. */
 RGUARD__HOT uint64_t rguard__checksum(const uint8_t *p, size_t len)
 {
     return (len > RGUARD__INLINE_BYTES ? rguard__sum_wide(p, len) : rguard__sum_narrow(p, len)) &
@@ -450,7 +451,7 @@ struct rguard__span
     uint16_t openings;
     /* The span begins at `base`. Its guard page lies at `end`, which is NULL in a new span. */
     uint8_t *base, *end;
-    /* This links the spans in a quarantine, or the free ones of one order. */
+    /* This is the next span among those held back after free(), or the unused ones of one size. */
     struct rguard__span *next;
     /* These stacks allocated and freed the block. Each begins with a caller, and ends at a 0. */
     uint64_t allocated[RGUARD_SLOT_FRAMES], freed[RGUARD_SLOT_FRAMES];

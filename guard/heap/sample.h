@@ -72,7 +72,7 @@ struct rguard__context
     /* A block is picked if a number from RGUARD__FIRST_BLOCKS to 255 is drawn that is not less than
      * this. So its values below that range count the context's first blocks. */
     uint8_t rarity;
-    /* This many of the context's sampled blocks are live. */
+    /* This counts the blocks from this calling context that got a guard page and are not freed. */
     uint8_t live;
 };
 extern struct rguard__context rguard__contexts[1u << RGUARD__CONTEXT_BITS];

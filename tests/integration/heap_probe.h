@@ -25,7 +25,8 @@ extern volatile size_t length;
 extern char **later_steps;
 
 long resident_mib(void);
-/* Runs the step @name of heap_probe_guest.c with the number @n, or ends the program. */
+/* Runs the command-line step "@name=@n" that heap_probe_guest.c defines. An unknown step ends the
+ * program. */
 void run_as_guest(const char *name, long n);
 
 #endif
