@@ -4,7 +4,7 @@
 # `make help` prints the lines that begin with ##.
 
 ## make               the library, the tools and the examples, into build/
-## make test          every fast test; ends with 'N passed, N failed' (T=pattern picks some)
+## make test          the unit tests and some clusters; ends with 'N passed, N failed' (T=pattern picks among all tests)
 ## make converge      inject faults into a real cluster and time its recovery; writes build/converge/
 ## make install       DESTDIR= PREFIX=/usr/local; without failpoints unless FAILPOINTS=1
 ## make bench         the cost of single calls, each beside a baseline; writes build/bench/bench.json (2 minutes)
@@ -134,6 +134,10 @@ endif
 ifeq ($(or $(FAILPOINTS),$(if $(filter release,$(VARIANT)),0)),0)
 CPPFLAGS += -DRGUARD_NO_FAILPOINTS
 endif
+# A static link can then leave out the functions that the program never calls.
+ifeq ($(VARIANT),release)
+CFLAGS   += -ffunction-sections
+endif
 $(foreach f,CPPFLAGS CFLAGS LDFLAGS LDLIBS,$(eval $f += $$(GIVEN_$f)))
 
 # ---- sources
@@ -152,7 +156,7 @@ PRELOADS := librguard-foreign.so librguard-storage.so
 
 # The library is every other file of every module but tool/ and heap/, and the files for the installed version of libraft.
 LIB_SRC  := $(filter-out $(LAYERS:%=%/tool/%) guard/heap/% $(FOREIGN) $(PRELOAD),$(wildcard $(LAYERS:%=%/*.c) $(LAYERS:%=%/*/*.c)))
-LIB_SRC  += $(wildcard raftlog/libraft/$(LIBRAFT_VERSION)/*.c)
+LIB_SRC  += $(wildcard raftlog/replica/*/*.c raftlog/libraft/$(LIBRAFT_VERSION)/*.c)
 LIB_OBJ  := $(LIB_SRC:%.c=$(B)/obj/%.o)
 
 # ---- objects

@@ -113,7 +113,7 @@ static:
 $(B)/bin/rguard-kv-static: deploy/static.sh $(KV_SRC:%.c=$(B)/obj/%.o) $(B)/libraftguard.a
 	@mkdir -p $(@D)
 	$(call say,ld,$@) sh $< $(COMPILE) $(filter-out -rdynamic,$(LDFLAGS)) -URGUARD_HAVE_ISAL guard/support/crc32c.c \
-	    $(filter %.o %.a,$^) $(patsubst -luv,-luv_a,$(filter-out -lisal,$(LDLIBS))) -llz4 -lmicrohttpd -llmdb -o $@
+	    $(filter %.o %.a,$^) $(patsubst -luv,-luv_a,$(filter-out -lisal,$(LDLIBS))) -llz4 -ljson-c -lmicrohttpd -llmdb -o $@
 
 # ---- checks
 

@@ -4,7 +4,7 @@
 
 # The package of an optional header belongs here, so that the first build already sees the header.
 NEEDED_build := gcc libc6-dev make libraft-dev libuv1-dev liburing-dev libssl-dev libmicrohttpd-dev liblmdb-dev
-# Only rguard-wal and rguard-fp link these.
+# Only the tools link these.
 NEEDED_build += libjson-c-dev liblz4-dev
 # Only the example on SQLite links this.
 NEEDED_build += libsqlite3-dev

@@ -97,7 +97,7 @@ typedef struct rguard_window rguard_window;
     X(RGUARD_V_VALUE, 23, "value")                                            \
     /* A block copy would have left its block of the guarded heap. */         \
     X(RGUARD_V_BOUNDS, 24, "bounds")                                          \
-    /* An apply did not return in time. */                                    \
+    /* An apply or a read did not return in time. */                          \
     X(RGUARD_V_TIMEOUT, 25, "timeout")                                        \
     /* A C++ exception left an apply. */                                      \
     X(RGUARD_V_EXCEPTION, 26, "exception")                                    \

@@ -10,6 +10,10 @@
  *
  *     RGUARD_TEST_OFF="guard_pages,double_free,d13" program ...
  *
+ * Switches are for detectors, for planted bugs that an oracle must find, for workarounds of
+ * libraft's defects, and for rules that have a model in tests/model. A few only set up a situation
+ * for a test. An ordinary fix has a test and no switch.
+ *
  * Using the macro with a string literal is all it takes to add a switch: the build collects the
  * names from the sources (tests/lib/switches.sh prints them). A process that finds any other name
  * in the variable says so and exits with 64. `make mutants` checks that some test fails without

@@ -373,9 +373,10 @@ struct rguard_replica_options
      * followers that lag. With 0 the log keeps half of the size that triggers a snapshot, at most
      * 64 MiB. */
     unsigned snapshot_trailing;
-    /* The replicas compare engine.digest every so many entries; 0 means 1024, and UINT_MAX never. A
-     * replica that differs from a majority rebuilds its state, and a snapshot is sent to followers
-     * only if a peer has confirmed its digest (docs/concepts/divergence.md). */
+    /* The replicas compare engine.digest every so many entries; 0 means 1024, and UINT_MAX never.
+     * If entries come more slowly, they compare every ten election timeouts. A replica that differs
+     * from a majority rebuilds its state, and a snapshot is sent to followers only if a peer has
+     * confirmed its digest (docs/concepts/divergence.md). */
     unsigned digest_every;
     /* An image, an in-memory copy of the arenas, is taken every so many entries; 0 means never.
      * After a memory fault, rebuilding the state from an image takes milliseconds. Images double
@@ -480,6 +481,12 @@ struct rguard_replica_options
     /* This enum rguard_on_repeat says what follows when an entry fails again after a rollback. The
      * environment variable RGUARD_ON_REPEAT (stop, tolerate or reject) takes precedence. */
     uint64_t on_repeat;
+
+    /* A body of rguard_replica_read() that has not returned after this many ms is reported on
+     * standard error. Where the process is restarted after a fault (@policy), it is restarted then
+     * too, so no body may be left by an exception or a longjmp(). With 0 a read is only reported,
+     * after @apply_timeout_ms. UINT64_MAX means never. */
+    uint64_t read_timeout_ms;
 };
 
 /* ---- values of options ----------------------------------------------------------------------- */
@@ -736,10 +743,12 @@ RGUARD_API const char *rguard_standing_name(uint64_t standing);
 
 /* ---- guarded reads and scrubbing ------------------------------------------------------------- */
 
-/* Runs @body(@user) so that a fault in it is a violation, and not the end of the process. @body
- * reads the engine's arenas, and follows the rules of guard windows (guard.h).
+/* Runs @body(@user), which reads the engine's state, under guard. With arenas, @body follows the
+ * rules of guard windows (guard.h). It is timed by options.read_timeout_ms.
  *
- * If @body meets damage, the state is reloaded from snapshot and log, and @body runs a second time.
+ * A fault in @body ends or restarts the process, as options.policy says. There are two exceptions.
+ * The guarded heap survives bad reads, unless on_repeat is RGUARD_REPEAT_STOP. And if @body meets
+ * damage in an arena under RGUARD_POLICY_REWIND, the state is reloaded, and @body runs again.
  * Whatever the first run has produced must be discarded, and so must every pointer into the arenas,
  * such as the result of a proposal whose callback this is. A leader then steps down, but a read
  * after rguard_read_barrier() is still linearizable: the reloaded state is that of the last entry
@@ -943,7 +952,7 @@ enum rguard_change_kind {
     RGUARD_CHANGE_PROMOTE = 2,
     /* The voter @id becomes a non-voter. */
     RGUARD_CHANGE_DEMOTE = 3,
-    /* The member @id leaves the cluster. */
+    /* The member @id leaves the cluster. If it leads, proposals get RGUARD_EBUSY meanwhile. */
     RGUARD_CHANGE_REMOVE = 4,
     /* The non-voter @by is promoted, and then the voter @id is removed. */
     RGUARD_CHANGE_REPLACE = 5,

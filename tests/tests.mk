@@ -3,13 +3,14 @@
 
 ##
 ## Checking a change
+## make check         all unit and integration tests (T=pattern picks some)
 ## make lint          format, dependencies between modules, the ABI, function length, cppcheck, shellcheck, flake8, mypy
 ## make format        clang-format the sources in place
-## make mutants       name the test switches that no test notices; resumes (SWITCHES='d1 tie' T=pattern)
+## make mutants       name the test switches that no test notices; resumes (SWITCHES='d1 tie' SAMPLE=4 T=pattern)
 ## make asan-ci       the unit tests and planted faults under AddressSanitizer and UBSan
 ## make tsan-ci       the unit tests under ThreadSanitizer (T=pattern picks some; T=threads)
 ## make sanitize      clusters of rguard-kv under ASan, UBSan, TSan and Valgrind (ALL=1: more)
-.PHONY: test tests unit-tests mutants releases lint format asan-ci tsan-ci sanitize
+.PHONY: test check tests unit-tests mutants releases lint format asan-ci tsan-ci sanitize
 
 # ---- test programs
 
@@ -29,7 +30,7 @@ $(TESTLIB_OBJ) $(C_TESTS:$(B)/%=$(B)/obj/%.o): | $(BUILD)/has-tests
 
 # A test is linked with tests/lib, and with all of rguard-kv but its main().
 $(B)/tests/%: $(B)/obj/tests/%.o $(TESTLIB_OBJ) $(call objects,$(filter-out %/main.c,$(KV_SRC))) $(B)/libraftguard.a
-	$(call link,-lcmocka -lmicrohttpd -llmdb -lm)
+	$(call link,-lcmocka -ljson-c -lmicrohttpd -llmdb -lm)
 
 # The shared log is tested on the simulated disk.
 SIM_DISK := tests/sim/disk_sim*.c
@@ -38,10 +39,10 @@ $(B)/tests/unit/test_wal_shared: $(call objects,tests/unit/test_wal_shared.c $(S
 
 # The tests of rguard-converge are linked with all of it but its main(). The rule names its targets, because make 4.4
 # would prefer the pattern rule above.
-CONVERGE_OBJ := $(filter-out %/main.o,$(call objects,raftlog/tool/converge/*.c))
+CONVERGE_OBJ := $(filter-out %/main.o,$(call objects,raftlog/tool/converge/*.c examples/kv/support/resp.c guard/tool/json.c))
 $(B)/obj/tests/unit/test_converge_%.o: CPPFLAGS += -Iraftlog/tool/converge
 $(filter $(B)/tests/unit/test_converge_%,$(C_TESTS)): $(B)/%: $(B)/obj/%.o $(CONVERGE_OBJ) $(B)/libraftguard.a
-	$(call link,-lcmocka -lm)
+	$(call link,-lcmocka -ljson-c -lm)
 
 # uv-counter writes data directories with raft_uv, for the tests of their conversion.
 $(call program,uv-counter,tests/integration/uv_counter.c)
@@ -66,8 +67,24 @@ $(PY_TESTS): $(B)/%: %.py tests/tests.mk | $(BUILD)/has-tests
 
 # ---- what a run of the tests builds
 
-# T picks the test programs whose paths contain it, as run-tests.sh does.
-PICKED   := $(if $(T),$(foreach t,$(TESTS),$(if $(findstring $(T),$(t)),$(t))),$(TESTS))
+# `make test` runs the unit tests and these, which try each main promise on a real cluster.
+QUICK    := replica linear restart tolerate reject disk_repair members kv_watchdog
+
+# These programs take longest, and start first, so that the short ones fill the gaps.
+LONG     := sim_schedules sim wal_oracle chaos_tool heap manual converge guard_tools kv_cluster languages
+
+integration = $(1:%=$(B)/tests/integration/test_%)
+in_order    = $(filter $(1),$(call integration,$(LONG))) $(filter-out $(call integration,$(LONG)),$(1))
+SUITE_all   := $(filter $(B)/tests/integration/%,$(TESTS)) $(filter $(B)/tests/unit/%,$(TESTS))
+SUITE_quick := $(call integration,$(QUICK)) $(filter $(B)/tests/unit/%,$(TESTS))
+SUITE_rest  := $(filter-out $(SUITE_quick),$(SUITE_all))
+SUITE    := $(if $(T),all,$(if $(filter check,$(MAKECMDGOALS)),all,$(if $(filter test,$(MAKECMDGOALS)),quick,all)))
+ifndef SUITE_$(SUITE)
+$(error SUITE is quick, rest or all, not '$(SUITE)')
+endif
+
+# T picks the test programs whose paths contain it.
+PICKED   := $(call in_order,$(foreach t,$(SUITE_$(SUITE)),$(if $(T),$(if $(findstring $(T),$(t)),$(t)),$(t))))
 
 # $(call needed_by,TESTS,FILES) is FILES if one of these tests is picked.
 needed_by = $(if $(strip $(foreach t,$(1),$(filter %/$(t),$(PICKED)))),$(2))
@@ -99,16 +116,18 @@ BESIDE_TESTS := $(call needed_by,test_bench test_bench_cluster test_wal_compare,
 
 # ---- running them
 
+check: test
 test: built
 	+@$(if $(strip $(BESIDE_TESTS)),$(PARALLEL) $(BESIDE_TESTS))
-	+@$(PARALLEL) VARIANT=testing T='$(T)' tests
-	@$(RAFT_ENV) bash tests/lib/run-tests.sh $(BUILD) testing '$(T)'
+	+@$(PARALLEL) VARIANT=testing T='$(T)' SUITE=$(SUITE) tests
+	@$(RAFT_ENV) RGUARD_TEST_PROGRAMS="$${RGUARD_TEST_PROGRAMS:-$(PICKED:$(B)/tests/%=%)}" \
+	    bash tests/lib/run-tests.sh $(BUILD) testing '$(T)'
 
 # Every test switch in turn is held off until some test fails. Here all tools come from the testing variant.
 mutants: built $(BUILD)/has-mutants
 	+@$(if $(filter releases,$(BESIDE_TESTS)),$(PARALLEL) releases)
 	+@$(PARALLEL) VARIANT=testing T='$(T)' tests $(filter benchmarks,$(BESIDE_TESTS))
-	@$(RAFT_ENV) python3 -B tests/lib/mutants.py $(BUILD) --jobs $(JOBS) --pattern '$(T)' $(SWITCHES)
+	@$(RAFT_ENV) python3 -B tests/lib/mutants.py $(BUILD) --jobs $(JOBS) --pattern '$(T)' $(SAMPLE:%=--sample %) $(SWITCHES)
 
 asan-ci:
 	@sh asan-ci/run.sh $(BUILD)

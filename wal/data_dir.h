@@ -36,10 +36,12 @@
 #define RGUARD_FILE_POISON "poison"
 /* "rejected-<index>" begins with the program's bytes of a command that the cluster has rejected. */
 #define RGUARD_PREFIX_REJECTED "rejected-"
-/* This file holds the mitigations against bugs of the engine (raftlog/replica/tolerate.c). */
+/* This file holds the mitigations against bugs of the engine (raftlog/replica/failed_entry/tolerate.c). */
 #define RGUARD_FILE_MITIGATIONS "mitigations"
 /* This file holds the report of the last fatal fault. */
 #define RGUARD_FILE_CRASH "crash"
+/* This file names a slow apply, in case the process is killed in it (guard/fault/kills.h). */
+#define RGUARD_FILE_KILLS "applying"
 /* This file holds what disk repair must remember across restarts, such as recent re-syncs. */
 #define RGUARD_FILE_REPAIR_STATE "healing"
 /* For an engine that keeps its state on disk, this file says which state it may start with
@@ -80,6 +82,9 @@
 /* "withheld-<index>" says that no peer has confirmed the state in the snapshot at this index, so
  * that snapshot is sent to nobody. */
 #define RGUARD_MARKER_WITHHELD "withheld"
+/* "recomputed-<index><count>" says, in its last two digits, how often this replica has reloaded a
+ * disputed state for a member that the entry at this index has blocked. */
+#define RGUARD_MARKER_RECOMPUTED "recomputed"
 /* "origin-<number>" ties the state of an engine on disk to this directory. */
 #define RGUARD_MARKER_ORIGIN "origin"
 /* "founder-<id>" names the member from whose state this directory's cluster was founded. */

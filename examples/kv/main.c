@@ -19,7 +19,6 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <raftguard/failpoint.h>
-#include <raftguard/testing.h>
 #include <raftguard/trace.h>
 #include <signal.h>
 #include <stdio.h>
@@ -86,7 +85,7 @@ static void act_as_process_1(void)
 {
     static const int ending[] = {SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGABRT};
     struct sigaction now;
-    if (getpid() != 1 || RGUARD_TEST_OFF("process_1")) {
+    if (getpid() != 1) {
         return;
     }
     for (size_t i = 0; i < sizeof ending / sizeof ending[0]; i++) {

@@ -74,7 +74,7 @@ void rguard__fp_act(struct fp_point *point, struct fp_program *program, uint32_t
 void rguard__fp_end(uint32_t action, int status)
 {
     RGUARD_TEST_ASSERT(fp_action_is(action, FP_ENDS));
-    if (action == RGUARD_FP_KILL && getpid() == 1 && !RGUARD_TEST_OFF("process_1")) {
+    if (action == RGUARD_FP_KILL && getpid() == 1) {
         _exit(128 + SIGKILL); /* The kernel drops a SIGKILL that process 1 sends itself. */
     }
     if (action == RGUARD_FP_KILL) {

@@ -118,15 +118,12 @@ int fp_tool_journal(const struct options *o, int argc, char **argv)
             goto out;
         }
         if (o->json) {
-            struct fp_buf line = {0};
-            rguard__fp_put(&line, "{\"ns\":%" PRIu64 ",\"pid\":%u,\"tid\":%u,\"name\":", r->ns,
-                           r->pid, r->tid);
-            rguard__fp_put_string(&line, r->name);
-            rguard__fp_put(&line, ",\"arming\":%u,\"ordinal\":%" PRIu64 ",\"term\":%u,\"step\":",
-                           r->arming, r->ordinal, r->term);
-            rguard__fp_put_string(&line, step.data);
-            printf("%.*s}\n", (int)line.len, line.data);
-            free(line.data);
+            json_object *line =
+                JSON_OBJECT({"ns", json_uint(r->ns)}, {"pid", json_uint(r->pid)},
+                            {"tid", json_uint(r->tid)}, {"name", json_text(r->name)},
+                            {"arming", json_uint(r->arming)}, {"ordinal", json_uint(r->ordinal)},
+                            {"term", json_uint(r->term)}, {"step", json_text(step.data)});
+            json_print(stdout, line, JSON_COMPACT);
         } else {
             printf("%" PRIu64 ".%09" PRIu64 " %u/%u %s arming %u hit %" PRIu64 " term %u %s\n",
                    r->ns / 1000000000, r->ns % 1000000000, r->pid, r->tid, r->name, r->arming,
@@ -298,12 +295,8 @@ int fp_tool_replay(const struct options *o, int argc, char **argv)
     }
     int rv = load(argv[1], &j) ? put_run(&out, &j, run) : CODE_FAILED;
     if (rv == CODE_OK && o->json) {
-        struct fp_buf line = {0};
         rguard__fp_put_bytes(&out, "", 1);
-        rguard__fp_put(&line, "{\"config\":");
-        rguard__fp_put_string(&line, out.data);
-        printf("%.*s}\n", (int)line.len, line.data);
-        free(line.data);
+        json_print(stdout, JSON_OBJECT({"config", json_text(out.data)}), JSON_COMPACT);
     } else if (rv == CODE_OK) {
         fwrite(out.data, 1, out.len, stdout);
     }

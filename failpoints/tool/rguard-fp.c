@@ -128,18 +128,13 @@ static int check(const struct options *o, int argc, char **argv)
     struct rguard_fp_error err = {0, 0, ""};
     int rv = rguard_fp_check(text, &err);
     if (o->json) {
-        struct fp_buf out = {0};
-        if (rv == 0) {
-            rguard__fp_put(&out, "{\"ok\":true}");
-        } else {
-            rguard__fp_put(&out, "{\"ok\":false,\"code\":\"%s\",\"error\":", rguard_err_name(rv));
-            rguard__fp_put_string(&out, err.message);
-            rguard__fp_put(&out, ",\"offset\":%zu,\"length\":%zu}", err.offset, err.length);
+        json_object *reply = JSON_OBJECT({"ok", json_flag(rv == 0)});
+        if (rv != 0) {
+            JSON_EXTEND(reply, {"code", json_text(rguard_err_name(rv))},
+                        {"error", json_text(err.message)}, {"offset", json_uint(err.offset)},
+                        {"length", json_uint(err.length)});
         }
-        if (!out.failed) {
-            printf("%.*s\n", (int)out.len, out.data);
-        }
-        free(out.data);
+        json_print(stdout, reply, JSON_COMPACT);
     }
     if (rv != 0) {
         fp_tool_show_spec_error("check", text, err.message, err.offset, err.length);

@@ -9,8 +9,7 @@
  *
  * A function of type int returns an exit code, and has printed any error to stderr. */
 #include "failpoints/language/language.h"
-
-#include <json-c/json.h>
+#include "guard/tool/json.h"
 
 /* These are the exit codes of rguard-fp, which usage() explains. */
 enum code {

@@ -11,7 +11,9 @@
 
 #include <errno.h>
 #include <pthread.h>
+#include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 #include <unistd.h>
 
 /* A sweep that has found damage waits for the running applies for at most this many ms. */
@@ -29,8 +31,6 @@ static unsigned n_applies;
 static RGUARD__PER_THREAD struct rguard__apply_guard *running;
 /* The first is true once a sweep has found damage, and the second once an apply has a finding. */
 static bool sweep_found, apply_found;
-/* This test switch is read in advance, because reading one may allocate. */
-static bool sweep_hurries;
 
 /* ---- around an apply ------------------------------------------------------------------------- */
 
@@ -79,6 +79,9 @@ void rguard__entry_begin(struct rguard__apply_guard *g, uint64_t term, uint64_t 
     g->entry.term = term;
     __atomic_store_n(&g->entry.index, index, __ATOMIC_RELAXED);
     __atomic_store_n(&g->tid, t->tid != 0 ? t->tid : rguard__tid(), __ATOMIC_RELAXED);
+    /* The last read may have been left by an exception or a longjmp(). */
+    __atomic_store_n(&g->read_serial, 0, __ATOMIC_RELAXED);
+    t->reading = false;
     count(g);
     t->applying = &g->entry;
     if (g->heap != NULL && !RGUARD_TEST_OFF("heap_entry")) {
@@ -111,8 +114,15 @@ void rguard__entry_end(struct rguard__apply_guard *g)
     rguard__thread.applying = NULL;
 }
 
-int rguard__checked_call(const struct rguard__apply_guard *g, int (*body)(void *user), void *user)
+int rguard__checked_read(struct rguard__apply_guard *g, int (*body)(void *user), void *user)
 {
+    struct rguard__thread *t = rguard__self();
+    const uint64_t outer = g->read_serial;
+    const bool was_reading = t->reading;
+    t->reading = true;
+    g->last_read_serial += 2;
+    __atomic_store_n(&g->tid, t->tid != 0 ? t->tid : rguard__tid(), __ATOMIC_RELAXED);
+    __atomic_store_n(&g->read_serial, outer != 0 ? outer : g->last_read_serial, __ATOMIC_RELEASE);
     const bool notes = g->heap != NULL && !heap_notes && !RGUARD_TEST_OFF("heap_read");
     if (notes) {
         g->heap->begin();
@@ -123,6 +133,8 @@ int rguard__checked_call(const struct rguard__apply_guard *g, int (*body)(void *
         g->heap->end();
         heap_notes = false;
     }
+    __atomic_store_n(&g->read_serial, outer, __ATOMIC_RELAXED);
+    t->reading = was_reading;
     rguard__stop_if_restarting();
     return rv;
 }
@@ -131,7 +143,7 @@ void rguard__stop_if_restarting(void)
 {
     stop_if_sweep_found();
     if (__builtin_expect(__atomic_load_n(&rguard__restarting, __ATOMIC_RELAXED) != 0, 0) &&
-        rguard__restarts() && !RGUARD_TEST_OFF("restart_stops_others")) {
+        rguard__restarts()) {
         rguard__restart_claim();
     }
 }
@@ -166,7 +178,7 @@ __attribute__((noreturn)) static void on_heap_finding(struct rguard_violation *v
     if (running != NULL) {
         __atomic_store_n(&apply_found, true, __ATOMIC_SEQ_CST);
     } else if ((swept || __atomic_load_n(&apply_found, __ATOMIC_SEQ_CST)) &&
-               !rguard__thread.in_handler && !__atomic_load_n(&sweep_hurries, __ATOMIC_RELAXED)) {
+               !rguard__thread.in_handler) {
         await_applies();
     }
     rguard__violation_now(v);
@@ -214,12 +226,11 @@ static int attach_heap(struct rguard__apply_guard *g)
     heap->configure(&(struct rguard__heap_user){rguard__violation_now, g->stops, g->has_arenas,
                                                 is_first && rguard__history()->restarts > 0});
     g->heap = heap;
-    __atomic_store_n(&sweep_hurries, RGUARD_TEST_OFF("heap_sweep_waits"), __ATOMIC_RELAXED);
     __atomic_add_fetch(&heap_users, 1, __ATOMIC_ACQ_REL);
     return heap->attach(on_heap_finding); /* The child of a fork has to attach anew. */
 }
 
-static int open_crash_file(struct rguard__apply_guard *g)
+static int name_files(struct rguard__apply_guard *g)
 {
     if (g->dir == NULL) {
         return 0;
@@ -229,6 +240,12 @@ static int open_crash_file(struct rguard__apply_guard *g)
         return -errno;
     }
     g->entry.crash_file = path;
+    const int dir_len = (int)(strrchr(path, '/') - path);
+    if (g->kills_name != NULL &&
+        asprintf(&g->kills_file, "%.*s/%s", dir_len, path, g->kills_name) < 0) {
+        g->kills_file = NULL;
+        return -ENOMEM;
+    }
     return g->every_fault ? rguard__crash_file_add(path, &g->crash_file) : 0;
 }
 
@@ -243,7 +260,7 @@ int rguard__apply_guard_open(struct rguard__apply_guard *g)
     g->entry.restarts = g->restarts;
     g->timeout_ms = g->timeout_ms != 0 ? g->timeout_ms : RGUARD__APPLY_TIMEOUT_MS;
     rguard__asan_listen(true);
-    rv = open_crash_file(g);
+    rv = name_files(g);
     rv = rv != 0 ? rv : attach_heap(g);
     rv = rv != 0 ? rv : rguard__apply_timeout_add(g);
     if (rv != 0) {
@@ -265,14 +282,18 @@ void rguard__apply_guard_close(struct rguard__apply_guard *g)
         return;
     }
     rguard__apply_timeout_remove(g);
+    if (g->kills.applying != 0 || g->kills.index != 0) {
+        rguard__apply_guard_set_kills(g, 0, 0);
+    }
     if (g->heap != NULL && __atomic_sub_fetch(&heap_users, 1, __ATOMIC_ACQ_REL) == 0) {
         (void)g->heap->attach(NULL);
     }
     rguard__apply_guard_stop_restarts(g);
     rguard__crash_file_remove(g->crash_file);
     free(g->entry.crash_file);
+    free(g->kills_file);
     g->heap = NULL;
     g->crash_file = NULL;
-    g->entry.crash_file = NULL;
+    g->entry.crash_file = g->kills_file = NULL;
     g->is_open = false;
 }

@@ -7,10 +7,11 @@
  *
  *     a fatal fault in an apply is recorded with its entry, and restarts the process if wanted
  *     the guarded heap has checked the blocks of an apply before the caller goes on
- *     an apply that does not return is noticed
+ *     an apply that does not return is noticed, and so is one in which the process is killed
  *     no C++ exception unwinds the caller
  *
  * Faults are caught only after rguard_guard_init(). */
+#include "guard/fault/kills.h"
 #include "guard/memory/heap.h"
 #include "guard/support/thread.h"
 
@@ -19,10 +20,12 @@
 
 struct rguard__apply_guard
 {
-    /* The caller sets the first six fields, and zeroes the others. */
+    /* The caller sets the first eight fields, and zeroes the others. */
 
     /* The crash file is written into this directory, which must exist; NULL means nowhere. */
     const char *dir;
+    /* The record of kills has this name in @dir; NULL means that none is kept. */
+    const char *kills_name;
     /* True if the crash file gets every fatal violation of the process, and not only those in this
      * guard's applies. */
     bool every_fault;
@@ -33,6 +36,8 @@ struct rguard__apply_guard
     /* An apply that has run this many ms is reported, and with @restarts it is a fault. 0 means
      * RGUARD__APPLY_TIMEOUT_MS, and UINT64_MAX never. */
     uint64_t timeout_ms;
+    /* This is the same for a read, but with 0 a read is only reported, after @timeout_ms. */
+    uint64_t read_timeout_ms;
 
     /* This is the guarded heap, or NULL. */
     const struct rguard__heap *heap;
@@ -40,10 +45,16 @@ struct rguard__apply_guard
     struct rguard__entry entry;
     /* This number rises when an apply begins and when it ends, so it is odd during one. */
     uint64_t serial;
-    /* The thread with this id applies the entry. */
+    /* Each read gets an even serial of its own. These are the running read's, or 0, and the newest. */
+    uint64_t read_serial, last_read_serial;
+    /* The thread with this id applies the entry, or reads. */
     uint32_t tid;
-    /* The timeout thread sets this to the serial of an apply that it has reported. */
+    /* The timeout thread sets this to the serial of an apply or read that it has reported. */
     uint64_t overdue;
+    /* These are the path of the record of kills, or NULL, and its contents. The timeout thread
+     * changes only kills.applying. */
+    char *kills_file;
+    struct rguard__kills kills;
 
     /* The remaining fields belong to apply_guard.c and apply_timeout.c. */
     bool is_open;
@@ -61,6 +72,10 @@ int rguard__apply_guard_open(struct rguard__apply_guard *g);
  * which a restart would undo. */
 void rguard__apply_guard_stop_restarts(struct rguard__apply_guard *g);
 
+/* Records that @count runs have been killed in the entry at @index; two zeros remove the record.
+ * Call it between applies. It may wait for the disk. */
+void rguard__apply_guard_set_kills(struct rguard__apply_guard *g, uint64_t index, uint64_t count);
+
 /* Closes @g, if it is open. */
 void rguard__apply_guard_close(struct rguard__apply_guard *g);
 
@@ -72,9 +87,9 @@ void rguard__entry_end(struct rguard__apply_guard *g);
 /* Has the heap check what the present apply has done so far, for example before it commits. */
 void rguard__entry_check(const struct rguard__apply_guard *g);
 
-/* Returns what @body(@user) does, after the heap has checked its blocks. It is for calls of the
- * engine that apply no entry. */
-int rguard__checked_call(const struct rguard__apply_guard *g, int (*body)(void *user), void *user);
+/* Runs @body(@user), which reads the engine's state, under the timeout for reads. Returns what
+ * @body does, after the heap has checked its blocks. Reads may nest. */
+int rguard__checked_read(struct rguard__apply_guard *g, int (*body)(void *user), void *user);
 
 /* Does not return if another thread has found a fault and is about to restart the process, or if a
  * sweep of the heap has found damage. Call it before anything leaves a state that may be damaged. */

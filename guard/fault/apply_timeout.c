@@ -1,10 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Notices an apply that does not return. One thread looks at every open apply guard a few times in
- * each timeout, so an apply pays for no clock reading.
+/* Notices an apply that does not return. One thread looks at every open apply guard at short
+ * intervals, so an apply pays for no clock reading. An apply that it sees twice is named in the
+ * record of kills (kills.h).
  *
  * An overdue apply is reported on standard error. If its guard restarts, its thread gets SIGABRT,
  * so that the violation has the stack at which it is stuck. The new image allows that entry twice
  * the time (restart.h), and so an apply that is only slow succeeds in the end.
+ * A read is timed in the same way, but is ended only if the program has set a timeout for reads.
  *
  * Invariant: only the time that this thread has meant to sleep counts. A process that was stopped,
  * or a machine that was suspended, is not taken for a stuck apply. */
@@ -17,13 +19,13 @@
 #include <sys/syscall.h>
 #include <unistd.h>
 
-/* The thread looks this many times in the shortest timeout, and at least once in LONGEST_NAP_MS. */
-#define LOOKS          4u
-#define LONGEST_NAP_MS 5000u
+/* The thread sleeps this many ms between two looks. An apply can fill some tens of MB meanwhile. */
+#define NAP_MS 20u
 /* A stuck thread has this many seconds to take its signal, which it may have blocked. */
 #define SIGNAL_SECONDS 1
 
-/* The lock guards the list and `stopping`. `users` is held while the thread starts or stops. */
+/* The lock guards the list, `stopping` and the records of kills. `users` is held while the thread
+ * starts or stops. */
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER, users = PTHREAD_MUTEX_INITIALIZER;
 static pthread_cond_t changed = PTHREAD_COND_INITIALIZER;
 static struct rguard__apply_guard *guards;
@@ -33,7 +35,8 @@ static pthread_t thread;
 /* The thread with this id has been sent SIGABRT for an overdue apply; 0 if none has. */
 static uint32_t signalled;
 
-/* The apply of this entry was the last to be found overdue, after so many ms. */
+/* The apply of this entry was the last to be found overdue, after so many ms. The index 0
+ * stands for a read. */
 static struct
 {
     uint64_t index, ms;
@@ -45,7 +48,12 @@ static void say_stuck(void)
     char line[96];
     struct rguard__text text = {line, sizeof line, 0};
     const char *const words = line;
-    rguard__put(&text, "the apply of entry %lu has not returned for %lu ms", stuck.index, stuck.ms);
+    if (stuck.index != 0) {
+        rguard__put(&text, "the apply of entry %lu has not returned for %lu ms", stuck.index,
+                    stuck.ms);
+    } else {
+        rguard__put(&text, "a read has not returned for %lu ms", stuck.ms);
+    }
     rguard__say_on_stderr(&words, 1);
 }
 
@@ -58,10 +66,22 @@ bool rguard__apply_timed_out(void)
     return true;
 }
 
+void rguard__apply_guard_set_kills(struct rguard__apply_guard *g, uint64_t index, uint64_t count)
+{
+    pthread_mutex_lock(&lock);
+    g->kills = (struct rguard__kills){.count = count, .index = index};
+    rguard__kills_store(g->kills_file, g->kills);
+    pthread_mutex_unlock(&lock);
+}
+
 /* ---- the timeout thread ---------------------------------------------------------------------- */
 
+/* Returns the ms that the entry at @index may take, or a read if @index is 0. */
 static uint64_t timeout_of(const struct rguard__apply_guard *g, uint64_t index)
 {
+    if (index == 0) {
+        return g->read_timeout_ms != 0 ? g->read_timeout_ms : g->timeout_ms;
+    }
     const struct rguard__history *h = rguard__history();
     const unsigned doublings = index <= h->slow_index ? (unsigned)rguard__min(h->doublings, 32) : 0;
     return g->timeout_ms > UINT64_MAX >> doublings ? UINT64_MAX : g->timeout_ms << doublings;
@@ -77,28 +97,40 @@ __attribute__((noreturn)) static void end_apply(struct rguard__apply_guard *g)
         sleep(SIGNAL_SECONDS);
     }
     struct rguard_violation v = {.kind = RGUARD_V_TIMEOUT};
-    rguard__thread.applying = &g->entry;
+    rguard__thread.applying = stuck.index != 0 ? &g->entry : NULL;
+    rguard__thread.reading = stuck.index == 0;
     rguard__thread.explain = say_stuck;
     rguard__violation_now(&v);
     v.tid = tid;
     rguard__die_at(&v, 0);
 }
 
-/* Looks at @g, for which @ms have passed since the last look. */
-static void look_at(struct rguard__apply_guard *g, uint64_t ms)
+static void record_applying(struct rguard__apply_guard *g, uint64_t index)
 {
-    const uint64_t serial = __atomic_load_n(&g->serial, __ATOMIC_ACQUIRE);
-    const uint64_t index = __atomic_load_n(&g->entry.index, __ATOMIC_RELAXED);
-    g->seen_ms = serial == g->seen ? g->seen_ms + ms : 0;
+    if (g->kills_file != NULL && g->kills.applying != index) {
+        g->kills.applying = index;
+        rguard__kills_store(g->kills_file, g->kills);
+    }
+}
+
+static void look_at(struct rguard__apply_guard *g)
+{
+    const uint64_t of_apply = __atomic_load_n(&g->serial, __ATOMIC_ACQUIRE);
+    const bool applies = of_apply % 2 == 1;
+    const uint64_t serial = applies ? of_apply : __atomic_load_n(&g->read_serial, __ATOMIC_ACQUIRE);
+    const uint64_t index = applies ? __atomic_load_n(&g->entry.index, __ATOMIC_RELAXED) : 0;
+    g->seen_ms = serial == g->seen ? g->seen_ms + NAP_MS : 0;
     g->seen = serial;
-    if (serial % 2 == 0 || g->seen_ms < timeout_of(g, index) || g->overdue == serial ||
+    record_applying(g, g->seen_ms > 0 ? index : 0);
+    if (serial == 0 || g->seen_ms < timeout_of(g, index) || g->overdue == serial ||
         RGUARD_TEST_OFF("apply_timeout")) {
         return;
     }
     __atomic_store_n(&g->overdue, serial, __ATOMIC_RELAXED);
     stuck.index = index;
     stuck.ms = g->seen_ms;
-    if (__atomic_load_n(&g->entry.restarts, __ATOMIC_RELAXED)) {
+    if (__atomic_load_n(&g->entry.restarts, __ATOMIC_RELAXED) &&
+        (applies || g->read_timeout_ms != 0)) {
         end_apply(g);
     }
     if (rguard__may_use_stderr()) {
@@ -106,16 +138,12 @@ static void look_at(struct rguard__apply_guard *g, uint64_t ms)
     }
 }
 
-/* Sleeps until the next look is due or the list changes. Returns the ms that count as slept. */
-static uint64_t nap(void)
+/* Sleeps until the next look is due. Returns false if it was woken before. */
+static bool nap(void)
 {
-    uint64_t ms = LONGEST_NAP_MS;
-    for (const struct rguard__apply_guard *g = guards; g != NULL; g = g->next) {
-        ms = g->timeout_ms / LOOKS < ms ? g->timeout_ms / LOOKS + 1 : ms;
-    }
-    const uint64_t until = rguard__clock_ns(CLOCK_MONOTONIC) + ms * 1000000u;
+    const uint64_t until = rguard__clock_ns(CLOCK_MONOTONIC) + NAP_MS * UINT64_C(1000000);
     const struct timespec t = {(time_t)(until / 1000000000u), (long)(until % 1000000000u)};
-    return pthread_cond_clockwait(&changed, &lock, CLOCK_MONOTONIC, &t) != 0 ? ms : 0;
+    return pthread_cond_clockwait(&changed, &lock, CLOCK_MONOTONIC, &t) != 0;
 }
 
 static void *watch(void *unused)
@@ -123,9 +151,9 @@ static void *watch(void *unused)
     pthread_setname_np(pthread_self(), "rguard-timeout");
     pthread_mutex_lock(&lock);
     while (!stopping) {
-        const uint64_t ms = nap();
-        for (struct rguard__apply_guard *g = guards; g != NULL && ms > 0; g = g->next) {
-            look_at(g, ms);
+        const bool is_due = nap();
+        for (struct rguard__apply_guard *g = guards; g != NULL && is_due; g = g->next) {
+            look_at(g);
         }
     }
     pthread_mutex_unlock(&lock);
@@ -157,17 +185,13 @@ static int start_thread(void)
 
 int rguard__apply_timeout_add(struct rguard__apply_guard *g)
 {
-    if (g->timeout_ms == UINT64_MAX) {
+    if (g->timeout_ms == UINT64_MAX && timeout_of(g, 0) == UINT64_MAX) {
         return 0;
     }
     pthread_mutex_lock(&users);
     pthread_mutex_lock(&lock);
     const int rv = guards == NULL ? start_thread() : 0;
     if (rv == 0) {
-        /* Only a shorter timeout changes the nap, and a nap that is cut short does not count. */
-        if (g->timeout_ms / LOOKS < LONGEST_NAP_MS) {
-            pthread_cond_signal(&changed);
-        }
         g->next = guards;
         guards = g;
     }

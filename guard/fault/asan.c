@@ -43,7 +43,7 @@ static void on_asan_report(const char *text)
     memcpy(v.arena, placed.arena, sizeof v.arena);
     v.offset = placed.offset;
     v.access = __asan_get_report_access_type() != 0 ? RGUARD_ACCESS_WRITE : RGUARD_ACCESS_READ;
-    if (rguard__restarts() && !RGUARD_TEST_OFF("asan_restart")) {
+    if (rguard__restarts()) {
         /* A report of a bad free has no pc. */
         const bool located = v.pc != 0;
         v.pc = located ? v.pc : (uintptr_t)__builtin_return_address(0);

@@ -53,8 +53,6 @@ struct rguard__trap_options
     uintptr_t malloc_from, malloc_to;
     /* These enum rguard__off bits name the detectors that a test has turned off. */
     uint32_t off;
-    /* True if a test has turned off rguard__fatal_skip_step(). */
-    bool skips_no_step;
 };
 extern struct rguard__trap_options rguard__trap_options;
 

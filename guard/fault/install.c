@@ -35,8 +35,7 @@ static void find_allocator(void)
 {
     struct dl_find_object found;
     rguard__trap_options.heap = rguard__heap(NULL);
-    if (_dl_find_object((void *)(uintptr_t)malloc, &found) == 0 &&
-        !RGUARD_TEST_OFF("fault_in_malloc")) {
+    if (_dl_find_object((void *)(uintptr_t)malloc, &found) == 0) {
         rguard__trap_options.malloc_from = (uintptr_t)found.dlfo_map_start;
         rguard__trap_options.malloc_to = (uintptr_t)found.dlfo_map_end;
     }
@@ -84,7 +83,6 @@ int rguard_guard_init(const struct rguard_guard_options *options)
     find_allocator();
     (void)rguard_crc32c(0, "", 0); /* selects the back end, which the handler must not do */
     rguard__trap_options.off = rguard__off_flags();
-    rguard__trap_options.skips_no_step = RGUARD_TEST_OFF("fatal_step");
     rguard__trap_options.share_signals |= o->size >= sizeof *o && o->share_signals;
     rv = o->keep_signals || rguard__trap_installed ? 0 : install();
     if (rv != 0) {

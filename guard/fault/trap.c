@@ -279,7 +279,7 @@ void rguard__trap(int signo, siginfo_t *info, void *context)
         return;
     }
     rguard__pkru_restore(context);
-    if (!is_from_outside(&s) && !rguard__trap_options.skips_no_step) {
+    if (!is_from_outside(&s)) {
         rguard__fatal_skip_step();
     }
     if (granted_store(&s, saved_errno)) {

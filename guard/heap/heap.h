@@ -262,10 +262,11 @@ RGUARD__HOT uint32_t rguard__class_for(size_t len)
 #define RGUARD__BY_NEW_ARRAY ((uintptr_t)2 << 62)
 #define RGUARD__FAMILY       ((uintptr_t)3 << 62)
 #define RGUARD__CALLER       ((uintptr_t)__builtin_return_address(0))
-/* The six bits below the family are the flags of the block's mitigation, and the rest is the
- * address. */
+/* The six bits below the family are the flags of the block's mitigation. The next is set
+ * only in the table of sites, for one that has a stack. The rest is the address. */
 #define RGUARD__FLAGS_SHIFT 56u
-#define RGUARD__ADDRESS     (((uintptr_t)1 << RGUARD__FLAGS_SHIFT) - 1)
+#define RGUARD__HAS_STACK   ((uintptr_t)1 << 55)
+#define RGUARD__ADDRESS     (RGUARD__HAS_STACK - 1)
 
 /* These two read and replace the flags in a caller. */
 static inline uint8_t rguard__flags_of(uintptr_t caller)
@@ -293,6 +294,11 @@ RGUARD__HOT uint32_t rguard__site_of(uintptr_t caller)
                ? site
                : rguard__site_add(caller, site);
 }
+
+/* Returns a site that stands for the whole stack @frames, which begins with a caller, or 0 if there
+ * is no room. The second function returns the stack of the site that allocated in @tag, or NULL. */
+uint32_t rguard__site_with_stack(const uint64_t frames[RGUARD_SLOT_FRAMES]);
+const uint64_t *rguard__tag_stack(uint64_t tag);
 
 /* Returns true if the code at @address belongs to the C library or to the dynamic linker. */
 bool rguard__is_in_libc(uintptr_t address);
@@ -518,6 +524,8 @@ void rguard__heap_report_fault(const struct rguard__signal *s);
 /* This function gets the heap's fatal findings. If it is NULL, they are printed and the process
  * aborts. */
 extern rguard__heap_fatal rguard__heap_on_fatal;
+/* This many blocks have needed padding and got none. A diagnosis says if there are any. */
+extern uint64_t rguard__n_over_budget;
 /* True while this thread verifies blocks that it has not come to by way of the program's own use of
  * them. Damage that it finds then may be the work of any thread, and of any earlier entry. */
 extern RGUARD__PER_THREAD bool rguard__heap_sweeping;
@@ -548,21 +556,26 @@ void rguard__heap_catch_faults(void);
 /* ---- malloc.c, mitigate.c -------------------------------------------------------------------- */
 
 /* These two allocate and free a block without regard to mitigations. @align is a power of two. */
-void *rguard__block_alloc(size_t len, size_t align, uintptr_t caller);
+void *rguard__block_alloc(size_t len, size_t align, bool grows, uintptr_t caller);
 void rguard__block_free(void *p, const char *what, uintptr_t caller);
 
 /* Calls the C++ library's new handler. If there is none, it throws std::bad_alloc for @caller. */
 void rguard__new_failed(uintptr_t caller);
 
-/* True once the heap has been given a mitigation. Until then malloc() and free() call nothing in mitigate.c. */
+/* While this is false, malloc() and free() call nothing in mitigate.c. */
 extern bool rguard__heap_mitigates;
-/* These implement rguard__heap.mitigate() and hits(). Flags of 0 end all mitigations. */
+/* These implement the functions of rguard__heap with those names. Flags of 0 end all mitigations. */
 void rguard__heap_mitigate(uintptr_t site, uint8_t flags);
+void rguard__heap_mitigate_in(uintptr_t site, uint8_t flags, const struct rguard__scope *scope);
+void rguard__heap_record_callers(uintptr_t site, uint64_t len);
 void rguard__heap_hits(uint64_t out[RGUARD__ERRORS]);
-/* Returns the flags that a block from @caller is to get, those in @caller included. */
-uint8_t rguard__flags_for(uintptr_t caller);
-/* Allocates a block with those flags, if there are any. */
-void *rguard__mitigated_alloc(size_t len, size_t align, uintptr_t caller);
+uint64_t rguard__heap_over_budget(void);
+/* Returns the most flags that a block of @len bytes from @caller may get, whoever has called that. */
+uint8_t rguard__flags_for(size_t len, uintptr_t caller);
+/* Returns true if such a block may get flags, or is to remember its callers. */
+bool rguard__may_mitigate(size_t len, uintptr_t caller);
+/* Allocates such a block. It also gets the flags in @caller. */
+void *rguard__mitigated_alloc(size_t len, size_t align, bool grows, uintptr_t caller);
 /* Frees or holds the block at @p. Returns false, and does nothing, if it has no mitigation. */
 bool rguard__mitigated_free(void *p, const char *what, uintptr_t caller);
 /* Returns the flags of the block at @p. Unless they are 0, *@len gets its length without padding. */

@@ -56,7 +56,10 @@ static struct rguard__heap interface = {.version = RGUARD__HEAP_INTERFACE,
                                         .excuse = rguard__heap_excuse,
                                         .survived = rguard__survived,
                                         .n_survived = rguard__survived_total,
-                                        .unguarded = rguard__heap_unguarded};
+                                        .unguarded = rguard__heap_unguarded,
+                                        .mitigate_in = rguard__heap_mitigate_in,
+                                        .record_callers = rguard__heap_record_callers,
+                                        .over_budget = rguard__heap_over_budget};
 
 const struct rguard__heap *rguard_heap_interface(void)
 {
@@ -71,6 +74,7 @@ static int attach(rguard__heap_fatal fatal)
         return rguard__sweep_start();
     }
     rguard__heap_mitigate(0, 0);
+    rguard__heap_record_callers(0, 0);
     RGUARD__STORE(rguard__heap_stamp, NULL);
     RGUARD__STORE(rguard__heap_settings.stops, is_told_to_stop);
     return 0;

@@ -198,9 +198,9 @@ RGUARD__HOT void *allocate_plainly(size_t len, bool grows, uintptr_t caller)
     return from_cache(c, rguard__class_for(len), len, caller);
 }
 
-void *rguard__block_alloc(size_t len, size_t align, uintptr_t caller)
+void *rguard__block_alloc(size_t len, size_t align, bool grows, uintptr_t caller)
 {
-    return allocate_slowly(len, align, false, RGUARD__CALLERS_FRAME, caller);
+    return allocate_slowly(len, align, grows, RGUARD__CALLERS_FRAME, caller);
 }
 
 RGUARD__HOT bool mitigates(void)
@@ -208,16 +208,16 @@ RGUARD__HOT bool mitigates(void)
     return RGUARD__UNLIKELY(__atomic_load_n(&rguard__heap_mitigates, __ATOMIC_RELAXED));
 }
 
-/* Returns true if a block from @caller is to get a mitigation. */
-RGUARD__HOT bool is_mitigated(uintptr_t caller)
+/* Returns true if a block of @len bytes from @caller is left to mitigate.c. */
+RGUARD__HOT bool is_mitigated(size_t len, uintptr_t caller)
 {
-    return mitigates() && rguard__flags_for(caller) != 0;
+    return mitigates() && rguard__may_mitigate(len, caller);
 }
 
 RGUARD__HOT void *allocate(size_t len, uintptr_t caller)
 {
-    return is_mitigated(caller) ? rguard__mitigated_alloc(len, RGUARD__ALIGN, caller)
-                                : allocate_plainly(len, false, caller);
+    return is_mitigated(len, caller) ? rguard__mitigated_alloc(len, RGUARD__ALIGN, false, caller)
+                                     : allocate_plainly(len, false, caller);
 }
 
 RGUARD_API void *malloc(size_t len)
@@ -239,8 +239,9 @@ RGUARD__HOT void *allocate_aligned(size_t len, size_t align, uintptr_t caller)
         return NULL;
     }
     align = align <= RGUARD__ALIGN ? RGUARD__ALIGN : (size_t)1 << (64 - __builtin_clzl(align - 1));
-    return is_mitigated(caller) ? rguard__mitigated_alloc(len, align, caller)
-                                : allocate_slowly(len, align, false, RGUARD__CALLERS_FRAME, caller);
+    return is_mitigated(len, caller)
+               ? rguard__mitigated_alloc(len, align, false, caller)
+               : allocate_slowly(len, align, false, RGUARD__CALLERS_FRAME, caller);
 }
 
 RGUARD_API void *memalign(size_t align, size_t len)
@@ -421,14 +422,15 @@ static bool resize_in_place(uint8_t *p, size_t len, size_t *old_len, uintptr_t c
 }
 
 /* As in glibc, a length of 0 frees the block. The C library builds reallocarray() on this. A block
- * that has a mitigation, or is to get one, always moves, and keeps the mitigation. If it grows, it
+ * that has a mitigation, or may get one, always moves, and keeps the mitigation. If it grows, it
  * also keeps what an overrun has written into its padding, as a block that grows in place would. */
 RGUARD_API void *realloc(void *p, size_t len)
 {
     const uintptr_t caller = RGUARD__CALLER;
     size_t old_len = 0;
-    const uint8_t flags = mitigates() ? rguard__mitigated_len(p, &old_len) : 0;
-    const bool moves = is_mitigated(caller);
+    const bool has_rules = mitigates();
+    const uint8_t flags = has_rules ? rguard__mitigated_len(p, &old_len) : 0;
+    const bool moves = has_rules && rguard__flags_for(len, caller) != 0;
     if (p != NULL && len > 0 && flags == 0 &&
         resize_in_place(p, moves ? SIZE_MAX : len, &old_len, caller)) {
         rguard__cache_note(rguard__cache, (struct rguard__heap_slot){.start = p});
@@ -436,8 +438,9 @@ RGUARD_API void *realloc(void *p, size_t len)
     }
     void *moved = NULL;
     if (p == NULL || len > 0) {
-        moved = moves || flags != 0
-                    ? rguard__mitigated_alloc(len, RGUARD__ALIGN, rguard__with_flags(caller, flags))
+        moved = has_rules && (flags != 0 || rguard__may_mitigate(len, caller))
+                    ? rguard__mitigated_alloc(len, RGUARD__ALIGN, p != NULL,
+                                              rguard__with_flags(caller, flags))
                     : allocate_plainly(len, p != NULL, caller);
     }
     if (p != NULL && moved != NULL) {

@@ -8,10 +8,14 @@
  *
  * Invariant: those two marks, the queue and the counters change only under the lock, and a block is
  * marked as counted before it is freed. So whoever holds the lock may read an uncounted block. */
-#include "guard/heap/heap.h"
+#include "guard/heap/sample.h"
 
-/* The padding of all blocks takes at most this many bytes. Further blocks get none. */
-#define MOST_PADDING ((size_t)1 << 30)
+/* A block that needs padding gets it while the padding of all blocks takes at most this many bytes.
+ * One that is outside its site's scope (guard/memory/scope.h) gets it up to the second bound, in case
+ * the bug is wider than it has seemed. An apply or a read may exceed both bounds by a quarter, so
+ * loading a state cannot use them up. */
+#define MOST_PADDING  ((size_t)1 << 30)
+#define CHEAP_PADDING ((size_t)8 << 20)
 /* After each apply, this many of the blocks that were held before it are searched for writes. */
 #define NEWEST 2u
 #define QUEUE  (RGUARD__HOLD_BLOCKS + 1)
@@ -28,6 +32,12 @@ struct block
 
 bool rguard__heap_mitigates;
 static struct rguard__rules rules;
+static struct rguard__scope scopes[RGUARD__RULES];
+/* The blocks of this site and size class remember their callers, without any rule. */
+static uintptr_t recorded_site;
+static unsigned recorded_size;
+/* True once there has been a rule, so that any block may have flags. */
+static bool has_had_rules;
 static pthread_mutex_t lock;
 static uint64_t hits[RGUARD__ERRORS];
 static size_t padding;
@@ -47,14 +57,40 @@ static struct
 
 void rguard__heap_mitigate(uintptr_t site, uint8_t flags)
 {
+    rguard__heap_mitigate_in(site, flags, &(struct rguard__scope){{0}});
+}
+
+void rguard__heap_mitigate_in(uintptr_t site, uint8_t flags, const struct rguard__scope *scope)
+{
     rguard__heap_lock(&lock);
+    const uint32_t rule = rguard__rule_of(&rules, site);
+    if (rule < RGUARD__RULES) {
+        (void)rguard__scope_join(&scopes[rule], scope);
+    } else if (rules.n < RGUARD__RULES) {
+        scopes[rules.n] = *scope;
+    }
     if (flags == 0) {
         rguard__rules_clear(&rules);
     } else {
         rguard__rules_add(&rules, site, flags);
+        has_had_rules = true;
         RGUARD__STORE(rguard__heap_mitigates, true);
     }
     rguard__heap_unlock(&lock);
+}
+
+void rguard__heap_record_callers(uintptr_t site, uint64_t len)
+{
+    rguard__heap_lock(&lock);
+    RGUARD__STORE(recorded_size, rguard__size_bit(len));
+    RGUARD__STORE(recorded_site, site);
+    RGUARD__STORE(rguard__heap_mitigates, has_had_rules || site != 0);
+    rguard__heap_unlock(&lock);
+}
+
+uint64_t rguard__heap_over_budget(void)
+{
+    return RGUARD__LOAD(rguard__n_over_budget);
 }
 
 void rguard__heap_hits(uint64_t out[RGUARD__ERRORS])
@@ -108,31 +144,102 @@ static void mark(struct block *b, unsigned marks)
 
 /* ---- allocating ------------------------------------------------------------------------------ */
 
-uint8_t rguard__flags_for(uintptr_t caller)
+static bool is_affordable(unsigned flags, size_t bound)
 {
-    return rguard__flags_join(rguard__rules_find(&rules, caller & RGUARD__ADDRESS),
-                              rguard__flags_of(caller));
+    const struct rguard__cache *c = rguard__cache;
+    return RGUARD__LOAD(padding) + rguard__padding(flags) <=
+           bound + (c != NULL && c->applying ? bound / 4 : 0);
 }
 
-void *rguard__mitigated_alloc(size_t len, size_t align, uintptr_t caller)
+/* Returns true if the site of @caller has a rule, and the scope of that has the @bit. */
+static bool is_in_scope(uintptr_t caller, unsigned bit)
 {
-    unsigned flags = rguard__flags_for(caller);
+    const uint32_t rule = rguard__rule_of(&rules, caller & RGUARD__ADDRESS);
+    return rule < RGUARD__RULES && rguard__scope_has(&scopes[rule], bit);
+}
+
+static bool is_recorded(size_t len, uintptr_t caller)
+{
+    return (caller & RGUARD__ADDRESS) == RGUARD__LOAD(recorded_site) &&
+           rguard__size_bit(len) == RGUARD__LOAD(recorded_size);
+}
+
+/* Returns the flags for a block from @caller, those in @caller included. */
+static uint8_t flags_if(bool in_scope, uintptr_t caller)
+{
+    const unsigned own = rguard__rules_own(&rules, caller & RGUARD__ADDRESS);
+    const bool pads = own == 0 || in_scope || is_affordable(own, CHEAP_PADDING);
+    return rguard__flags_join(
+        pads ? own : own & ~(unsigned)RGUARD__PADDED,
+        rguard__flags_join(RGUARD__LOAD(rules.all), rguard__flags_of(caller)));
+}
+
+uint8_t rguard__flags_for(size_t len, uintptr_t caller)
+{
+    return flags_if(is_in_scope(caller, rguard__size_bit(len)), caller);
+}
+
+bool rguard__may_mitigate(size_t len, uintptr_t caller)
+{
+    return RGUARD__LOAD(rules.all) != 0 || is_recorded(len, caller) ||
+           (rguard__rule_of(&rules, caller & RGUARD__ADDRESS) < RGUARD__RULES &&
+            rguard__flags_for(len, caller) != 0);
+}
+
+/* Returns those of the @flags that a block of @len bytes from @caller can have. */
+static unsigned feasible(unsigned flags, size_t len, size_t align, uintptr_t caller)
+{
     if (rguard__padding_before(flags) % align != 0) {
         flags &= ~(unsigned)RGUARD__PAD_BEFORE;
     }
-    if (len > SIZE_MAX / 2 || RGUARD__LOAD(padding) + rguard__padding(flags) > MOST_PADDING) {
-        flags &= ~(unsigned)(RGUARD__PAD_BEFORE | RGUARD__PAD_BEHIND);
+    if (len > SIZE_MAX / 2) {
+        return 0;
     }
-    caller = rguard__with_flags(caller, 0);
+    if ((flags & RGUARD__PADDED) != 0 && !is_affordable(flags, MOST_PADDING)) {
+        __atomic_add_fetch(&rguard__n_over_budget, 1, __ATOMIC_RELAXED);
+        flags &= ~(unsigned)RGUARD__PADDED;
+    }
     /* Without a place in the table of sites, a block could not remember its padding. */
-    if (flags == 0 || rguard__site_of(rguard__with_flags(caller, flags)) == 0) {
-        return rguard__block_alloc(len, align, caller);
+    return rguard__site_of(rguard__with_flags(caller, flags)) != 0 ? flags : 0;
+}
+
+/* Has the new block at @start remember the stack @frames, which begins with its caller. */
+static void remember(const uint8_t *start, const uint64_t frames[RGUARD_SLOT_FRAMES])
+{
+    const uint64_t mask = ((UINT64_C(1) << RGUARD__SITE_BITS) - 1) << RGUARD__TAG_SITE_SHIFT;
+    struct rguard__heap_slot slot;
+    if (!rguard__region_has(&rguard__slab_region, start)) {
+        struct rguard__span *s = rguard__span_at(start);
+        rguard__libc_move(s->allocated, frames, sizeof s->allocated, SIZE_MAX);
+        return;
     }
+    const uint64_t site = rguard__site_with_stack(frames);
+    if (site != 0 && rguard__slot_at(start, &slot) != 0) {
+        RGUARD__STORE(*slot.tag, (*slot.tag & ~mask) | site << RGUARD__TAG_SITE_SHIFT);
+    }
+}
+
+/* The size class is tested first, which spares most blocks the walk of the stack. Callers that cannot
+ * be found count as in the scope. */
+void *rguard__mitigated_alloc(size_t len, size_t align, bool grows, uintptr_t caller)
+{
+    uint64_t frames[RGUARD_SLOT_FRAMES];
+    const bool has_size = is_in_scope(caller, rguard__size_bit(len));
+    const uint32_t n = has_size || is_recorded(len, caller)
+                           ? rguard__heap_unwind(frames, RGUARD_SLOT_FRAMES, caller, true)
+                           : 0;
+    const bool in_scope =
+        has_size && (n < 2 || is_in_scope(caller, rguard__callers_bit(frames, n)));
+    const unsigned flags = feasible(flags_if(in_scope, caller), len, align, caller);
     /* The pointer to an empty block must still lie inside the padded one. */
-    const size_t total = (len > 0 ? len : 1) + rguard__padding(flags);
-    uint8_t *start = rguard__block_alloc(total, align, rguard__with_flags(caller, flags));
+    const size_t total = len + (len == 0 && flags != 0) + rguard__padding(flags);
+    frames[0] = rguard__with_flags(caller, flags);
+    uint8_t *start = rguard__block_alloc(total, align, grows && flags == 0, frames[0]);
     if (start == NULL) {
         return NULL;
+    }
+    if (n > 1) {
+        remember(start, frames);
     }
     __atomic_add_fetch(&padding, rguard__padding(flags), __ATOMIC_RELAXED);
     return start + rguard__padding_before(flags);

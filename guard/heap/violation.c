@@ -37,6 +37,7 @@ struct block
 };
 
 rguard__heap_fatal rguard__heap_on_fatal;
+uint64_t rguard__n_over_budget;
 /* The block copy that this thread was refused would have gone this many bytes beyond its block. */
 static RGUARD__PER_THREAD size_t refused_bytes;
 static uintptr_t excused[MOST_EXCUSED];
@@ -196,7 +197,8 @@ void rguard__heap_diagnose(const struct rguard_violation *v, struct rguard__diag
                                       .error = RGUARD__USE_AFTER_FREE,
                                       .flags = flags,
                                       .in_heap = 1,
-                                      .by_chance = is_ours && is_by_chance(v, b)};
+                                      .by_chance = is_ours && is_by_chance(v, b),
+                                      .over_budget = RGUARD__LOAD(rguard__n_over_budget) > 0};
     if (v->kind == RGUARD_V_DOUBLE_FREE) {
         out->error = RGUARD__DOUBLE_FREE;
     } else if (b.start != NULL && v->kind != RGUARD_V_USE_AFTER_FREE) {
@@ -348,9 +350,10 @@ static void describe(struct rguard_violation *v, uint32_t kind, const void *p, s
         v->n_alloc_frames = copy_stack(v->alloc_frames, b.span->allocated);
         v->n_free_frames = b.live ? 0 : copy_stack(v->free_frames, b.span->freed);
     } else {
-        v->alloc_frames[0] = caller_of(b) & RGUARD__ADDRESS;
+        const uint64_t *stack = rguard__tag_stack(b.tag),
+                       alone[RGUARD_SLOT_FRAMES] = {caller_of(b)};
         v->free_frames[0] = rguard__tag_caller(b.tag, RGUARD__TAG_FREER_SHIFT) & RGUARD__ADDRESS;
-        v->n_alloc_frames = v->alloc_frames[0] != 0;
+        v->n_alloc_frames = copy_stack(v->alloc_frames, stack != NULL ? stack : alone);
         v->n_free_frames = v->free_frames[0] != 0;
     }
 }

@@ -339,6 +339,8 @@ struct rguard_arena
     /* `crowded` is set when an allocation is refused that might have fitted without the padding of
      * other slots. The arena's user clears it. With `unpadded` set, new slots get no padding. */
     bool crowded, unpadded;
+    /* This many slots have needed padding and got none, for lack of room. */
+    uint64_t over_budget;
     /* This is rguard__blank_tolerated() once the arena has a mitigation, and else NULL. The audit lies below the slot allocator, and calls it through here. */
     bool (*excuses)(const rguard_arena *a, const uint8_t *at, size_t len, uint8_t *copy);
     struct rguard__mitigated mitigated;

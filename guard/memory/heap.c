@@ -29,9 +29,20 @@ static uint64_t no_findings(uint32_t access)
     return 0;
 }
 
-static uint64_t no_bytes(void)
+static uint64_t zero(void)
 {
     return 0;
+}
+
+static void mitigate_whole_site(uintptr_t site, uint8_t flags, const struct rguard__scope *scope)
+{
+    (void)scope;
+    rguard_heap_interface()->mitigate(site, flags);
+}
+
+static void record_nothing(uintptr_t site, uint64_t len)
+{
+    (void)site, (void)len;
 }
 
 /* This stands for the heap of release 0.3, with the functions that it lacks. */
@@ -39,7 +50,10 @@ static struct rguard__heap completed = {.configure = ignore_user,
                                         .excuse = ignore_site,
                                         .survived = no_bug,
                                         .n_survived = no_findings,
-                                        .unguarded = no_bytes};
+                                        .unguarded = zero,
+                                        .mitigate_in = mitigate_whole_site,
+                                        .record_callers = record_nothing,
+                                        .over_budget = zero};
 
 const struct rguard__heap *rguard__heap(const char **other)
 {

@@ -8,6 +8,7 @@
  *
  * Damage to the heap is never undone, because libraries keep pointers into it and hold locks while
  * they use it. So no check here returns a finding: one that is not survived ends the process image. */
+#include "guard/memory/scope.h"
 #include "guard/violation/diagnosis.h"
 
 #include <raftguard/guard.h>
@@ -104,6 +105,13 @@ struct rguard__heap
     /* Returns the bytes of private memory outside the heap if they are most of the process's, and
      * otherwise 0. It reads a file of /proc. */
     uint64_t (*unguarded)(void);
+    /* Works as mitigate(), but blocks outside the @scope are padded only while that is cheap. */
+    void (*mitigate_in)(uintptr_t site, uint8_t flags, const struct rguard__scope *scope);
+    /* Has the new blocks of @site in the size class of @len remember their callers, which a finding
+     * then shows. It replaces the site of the last call; 0 stands for none. */
+    void (*record_callers)(uintptr_t site, uint64_t len);
+    /* Returns how many blocks have needed padding and got none, because the budget had run out. */
+    uint64_t (*over_budget)(void);
 };
 
 /* The guarded heap exports this function. It returns NULL if the heap has stepped aside. */

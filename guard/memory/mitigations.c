@@ -6,7 +6,10 @@
  *     double free         the same, and the second free is ignored
  *
  * A step is for the block's allocation site. It is for every site of the arena or heap if that site
- * is unknown, or if the errors keep coming from new sites. Such padding ends at 2 KiB. */
+ * is unknown, or if the errors keep coming from new sites. Such padding ends at 2 KiB.
+ *
+ * In the heap, a site's padding has a scope (scope.h). It begins with the callers and the size class of
+ * one block, and grows with each block that it has missed. */
 #include "guard/memory/mitigations.h"
 
 #include "guard/violation/text.h"
@@ -33,6 +36,8 @@ _Static_assert(HEAD == 168 && sizeof(struct rguard__mitigation) == 256 &&
 /* An entry whose errors move from site to site may have been diagnosed wrongly, so every site gets
  * the first step against each error. */
 #define AGAINST_ALL (1u | 1u << RGUARD__PAD_BEFORE_SHIFT | RGUARD__HOLD)
+/* A scope names at most this many stacks of callers, or size classes, before it has all of them. */
+#define MOST_IN_SCOPE 3u
 
 static bool is_for_all(const struct rguard__mitigation *m)
 {
@@ -101,6 +106,95 @@ static uint8_t cure(const struct rguard__diagnosis *d, unsigned flags, unsigned 
     }
 }
 
+/* ---- scopes ---------------------------------------------------------------------------------- */
+
+/* These are the two ranges of bits in a scope. */
+static const struct range
+{
+    unsigned from, to;
+} CALLERS = {0, RGUARD__SCOPE_HASHES}, SIZES = {RGUARD__SCOPE_HASHES, RGUARD__SCOPE_BITS};
+
+static unsigned count(const struct rguard__scope *s, struct range r)
+{
+    unsigned n = 0;
+    for (unsigned bit = r.from; bit < r.to; bit++) {
+        n += rguard__scope_has(s, bit);
+    }
+    return n;
+}
+
+static void include(struct rguard__scope *s, struct range r)
+{
+    for (unsigned bit = r.from; bit < r.to; bit++) {
+        s->left_out[bit / 8] &= (uint8_t)~(1u << bit % 8);
+    }
+}
+
+static bool needs_padding(const struct rguard__diagnosis *d)
+{
+    return d->error == RGUARD__OVERRUN || d->error == RGUARD__UNDERRUN;
+}
+
+static bool has_scope(const struct rguard__mitigation *m)
+{
+    return m->in_heap && !is_for_all(m);
+}
+
+struct rguard__scope rguard__scope_of(const struct rguard__diagnosis *d, const uint64_t *frames,
+                                      uint32_t n)
+{
+    const unsigned size = rguard__size_bit(d->len), callers = rguard__callers_bit(frames, n);
+    struct rguard__scope s;
+    memset(&s, 0xff, sizeof s);
+    if (needs_padding(d)) {
+        include(&s, (struct range){size, size + 1});
+        include(&s, (struct range){callers, callers + (n > 1)});
+    }
+    return s;
+}
+
+/* Adds the scope that @t has for its site to @m, and generalizes it so that few misses can follow.
+ * Known callers keep a scope narrow, so they get every size with the second. A finding by chance comes
+ * late, and only a few of them are acted on, so one such miss is enough. */
+static void widen_scope(const struct rguard__mitigations *t, const struct rguard__diagnosis *d,
+                        struct rguard__mitigation *m)
+{
+    const unsigned at = find(t, m), most = d->by_chance ? 1 : MOST_IN_SCOPE;
+    if (!has_scope(m) || !needs_padding(d) || at == t->n) {
+        return;
+    }
+    (void)rguard__scope_join(&m->scope, &t->each[at].scope);
+    const bool any_caller = count(&m->scope, CALLERS) > most;
+    if (any_caller) {
+        include(&m->scope, CALLERS);
+    }
+    if (count(&m->scope, SIZES) > (any_caller ? most : 1)) {
+        include(&m->scope, SIZES);
+    }
+}
+
+/* ---- steps ----------------------------------------------------------------------------------- */
+
+enum rguard__step rguard__mitigations_recognize(struct rguard__mitigations *t,
+                                                const struct rguard__diagnosis *d,
+                                                const struct rguard__mitigation *bug,
+                                                unsigned *changed)
+{
+    struct rguard__mitigation m = *bug;
+    const unsigned at = find(t, &m);
+    const uint8_t needed = cure(d, d->flags, RGUARD__LAST_STEP);
+    if (needed == 0 || !covers(in_force(t, &m), needed)) {
+        return RGUARD__STEP_NONE;
+    }
+    widen_scope(t, d, &m);
+    if (has_scope(&m) && at < t->n && rguard__scope_join(&t->each[at].scope, &m.scope)) {
+        *changed = at;
+        return RGUARD__STEP_WIDENED;
+    }
+    return RGUARD__STEP_RETRY;
+}
+
+/* A scope can grow only a few times, so that is not counted as a step. */
 enum rguard__step rguard__mitigations_step(struct rguard__mitigations *t, uint64_t index,
                                            const struct rguard__diagnosis *d,
                                            const struct rguard__mitigation *bug, unsigned *changed)
@@ -110,11 +204,27 @@ enum rguard__step rguard__mitigations_step(struct rguard__mitigations *t, uint64
         t->last_entry = index;
         t->steps = t->retries = t->new_sites = 0;
     }
-    if (t->steps >= RGUARD__MITIGATION_STEPS && !RGUARD_TEST_OFF("mitigation_steps")) {
+    if (t->steps >= RGUARD__MITIGATION_STEPS) {
         return RGUARD__STEP_NONE;
     }
-    const uint8_t present = in_force(t, &m), needed = cure(d, d->flags, RGUARD__LAST_STEP);
-    if (needed != 0 && covers(present, needed) && t->retries < MOST_RETRIES) {
+    const uint8_t present = in_force(t, &m);
+    enum rguard__step known = rguard__mitigations_recognize(t, d, &m, changed);
+    /* Callers are of no use if they stay unknown, or if the retries have not matched them. */
+    if ((known != RGUARD__STEP_WIDENED || d->by_chance) && has_scope(&m) && needs_padding(d) &&
+        (count(&m.scope, CALLERS) == 0 || t->retries >= MOST_RETRIES)) {
+        include(&m.scope, CALLERS);
+        if (rguard__mitigations_recognize(t, d, &m, changed) == RGUARD__STEP_WIDENED) {
+            known = RGUARD__STEP_WIDENED;
+        }
+    }
+    if (known == RGUARD__STEP_WIDENED) {
+        (void)rguard__mitigations_note(t, index);
+        return known;
+    }
+    if (known == RGUARD__STEP_RETRY && d->over_budget && needs_padding(d)) {
+        return RGUARD__STEP_NONE;
+    }
+    if (known == RGUARD__STEP_RETRY && t->retries < MOST_RETRIES) {
         t->retries++;
         t->steps++;
         (void)rguard__mitigations_note(t, index);
@@ -132,6 +242,7 @@ enum rguard__step rguard__mitigations_step(struct rguard__mitigations *t, uint64
         return RGUARD__STEP_NONE;
     }
     m.flags = moves ? rguard__flags_join(m.flags, AGAINST_ALL) : m.flags;
+    widen_scope(t, d, &m);
     const int at = rguard__mitigations_add(t, &m);
     if (at < 0) {
         return RGUARD__STEP_NONE;
@@ -149,13 +260,18 @@ int rguard__mitigations_add(struct rguard__mitigations *t, const struct rguard__
     if (at >= RGUARD__MITIGATIONS) {
         return -1;
     }
-    const uint8_t before = at < t->n ? t->each[at].flags : 0;
+    struct rguard__mitigation *to = &t->each[at];
+    const uint8_t before = at < t->n ? to->flags : 0;
+    const bool joins = at < t->n && has_scope(m);
+    const bool grew = joins && rguard__scope_join(&to->scope, &m->scope);
     if (covers(before, m->flags)) {
-        return -1;
+        return grew ? (int)at : -1;
     }
+    const struct rguard__scope scope = joins ? to->scope : m->scope;
     t->n += at == t->n;
-    t->each[at] = *m;
-    t->each[at].flags = rguard__flags_join(before, m->flags);
+    *to = *m;
+    to->scope = scope;
+    to->flags = rguard__flags_join(before, m->flags);
     return (int)at;
 }
 
@@ -209,7 +325,7 @@ static bool is_valid(const struct rguard__mitigation *m)
     const unsigned before = (m->flags & RGUARD__PAD_BEFORE) >> RGUARD__PAD_BEFORE_SHIFT;
     return m->flags != 0 && m->flags <= RGUARD__MITIGATION_FLAGS && m->in_heap <= 1 &&
            m->error < RGUARD__ERRORS && m->arena[sizeof m->arena - 1] == '\0' &&
-           m->place[sizeof m->place - 1] == '\0' &&
+           (!m->in_heap || m->no_name == '\0') && m->place[sizeof m->place - 1] == '\0' &&
            (!is_for_all(m) ||
             (m->site.offset == 0 && behind <= LAST_STEP_FOR_ALL && before <= LAST_STEP_FOR_ALL));
 }
@@ -244,6 +360,16 @@ const char *rguard__error_name(unsigned error)
     return names[error < RGUARD__ERRORS ? error : 0];
 }
 
+static void put_range(struct rguard__text *t, const char *name, const struct rguard__scope *s,
+                      struct range r)
+{
+    if (count(s, r) == r.to - r.from) {
+        rguard__put(t, "%s: all", name);
+    } else {
+        rguard__put(t, "%s: %lu", name, (unsigned long)count(s, r));
+    }
+}
+
 void rguard__mitigation_text(const struct rguard__mitigation *m, char *line, size_t cap)
 {
     struct rguard__text t = {line, cap, 0};
@@ -257,6 +383,11 @@ void rguard__mitigation_text(const struct rguard__mitigation *m, char *line, siz
     }
     rguard__put(&t, "%s%s", (m->flags & RGUARD__HOLD) != 0 ? ", held back when freed" : "",
                 (m->flags & RGUARD__IGNORE_FREE) != 0 ? ", and may be freed twice" : "");
+    if (has_scope(m) && (m->flags & RGUARD__PADDED) != 0) {
+        put_range(&t, " (callers", &m->scope, CALLERS);
+        put_range(&t, ", size classes", &m->scope, SIZES);
+        rguard__put(&t, ")");
+    }
     for (; *line != '\0'; line++) {
         *line = *line < ' ' || *line > '~' ? '?' : *line;
     }

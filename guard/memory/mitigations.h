@@ -9,6 +9,7 @@
  *
  * Invariant: a mitigation is only ever widened, so tables can be merged in any order. */
 #include "guard/memory/padding.h"
+#include "guard/memory/scope.h"
 #include "guard/violation/diagnosis.h"
 #include "guard/violation/modules.h"
 
@@ -25,8 +26,17 @@ struct rguard__mitigation
 {
     /* This allocation site gets the mitigation. All zeros stand for every site. */
     struct rguard__code_location site;
-    /* The blocks lie in the arenas with this name, unless they lie in the guarded heap. */
-    char arena[24];
+    /* The blocks lie in the arenas with this name. If they lie in the guarded heap, the name is
+     * empty and a scope follows it, which release 0.3 ignores. */
+    union
+    {
+        char arena[24];
+        struct
+        {
+            char no_name;
+            struct rguard__scope scope;
+        };
+    };
     uint8_t in_heap;
     /* These say what is done to the blocks (padding.h). */
     uint8_t flags;
@@ -66,8 +76,21 @@ enum rguard__step {
     RGUARD__STEP_WIDENED
 };
 
+/* Returns the scope of the one block of the heap that has suffered the error @d. It was allocated by
+ * the stack of @n @frames. If that has only the site, the scope has no callers. */
+struct rguard__scope rguard__scope_of(const struct rguard__diagnosis *d, const uint64_t *frames,
+                                      uint32_t n);
+
+/* Looks up the error @d, which has occurred only once so far, and counts no step. Returns
+ * RGUARD__STEP_NONE unless the block lacks a mitigation that its site has. If the block is outside
+ * the scope, that is widened. The other arguments are those of rguard__mitigations_step(). */
+enum rguard__step rguard__mitigations_recognize(struct rguard__mitigations *t,
+                                                const struct rguard__diagnosis *d,
+                                                const struct rguard__mitigation *bug,
+                                                unsigned *changed);
+
 /* Takes the next step against the error @d in the log entry @index. @bug gives the site, the arena
- * and the place. After RGUARD__STEP_WIDENED, *@changed is the position of the mitigation. */
+ * or the scope, and the place. After RGUARD__STEP_WIDENED, *@changed is the mitigation's position. */
 enum rguard__step rguard__mitigations_step(struct rguard__mitigations *t, uint64_t index,
                                            const struct rguard__diagnosis *d,
                                            const struct rguard__mitigation *bug, unsigned *changed);

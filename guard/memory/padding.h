@@ -22,6 +22,7 @@ enum {
      * 0 (none) to 3. rguard__padding_bytes() turns a level into bytes. */
     RGUARD__PAD_BEHIND = 0x03,
     RGUARD__PAD_BEFORE = 0x0c,
+    RGUARD__PADDED = RGUARD__PAD_BEHIND | RGUARD__PAD_BEFORE,
     /* The block is held back when it is freed. */
     RGUARD__HOLD = 0x10,
     /* A second free of the block is ignored while it is held. */
@@ -86,15 +87,22 @@ struct rguard__rules
     uintptr_t sites[RGUARD__RULES];
 };
 
-/* Returns the flags of the rule for @site itself, without those for every site. */
-static inline uint8_t rguard__rules_own(const struct rguard__rules *r, uintptr_t site)
+/* Returns the position of the mitigation for the allocation @site, or RGUARD__RULES if none. */
+static inline uint32_t rguard__rule_of(const struct rguard__rules *r, uintptr_t site)
 {
     for (uint32_t i = __atomic_load_n(&r->n, __ATOMIC_ACQUIRE); i-- > 0;) {
         if (r->sites[i] == site) {
-            return __atomic_load_n(&r->flags[i], __ATOMIC_RELAXED);
+            return i;
         }
     }
-    return 0;
+    return RGUARD__RULES;
+}
+
+/* Returns the flags of the rule for @site itself, without those for every site. */
+static inline uint8_t rguard__rules_own(const struct rguard__rules *r, uintptr_t site)
+{
+    const uint32_t i = rguard__rule_of(r, site);
+    return i < RGUARD__RULES ? __atomic_load_n(&r->flags[i], __ATOMIC_RELAXED) : 0;
 }
 
 /* Returns the flags for a block that is allocated at @site. */

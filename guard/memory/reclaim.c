@@ -21,8 +21,7 @@
 void *rguard__reclaim(rguard_arena *a)
 {
     void *damaged = NULL;
-    const bool drains = !RGUARD_TEST_OFF("arena_reclaim");
-    for (unsigned c = 0; c < RGUARD__PACKED_CLASSES + RGUARD__GUARDED_CLASSES && drains; c++) {
+    for (unsigned c = 0; c < RGUARD__PACKED_CLASSES + RGUARD__GUARDED_CLASSES; c++) {
         void *obj = c < RGUARD__PACKED_CLASSES
                         ? rguard__packed_drain(a, c)
                         : rguard__guarded_drain(a, c - RGUARD__PACKED_CLASSES);

@@ -153,7 +153,7 @@ void rguard__slot_release(rguard_arena *a, struct rguard__slot *s, bool hold)
         rguard__reclaim_if_idle(a, s->len);
     }
     /* The scrubber has left out the padding, which it no longer does in a free slot. */
-    if (s->flags != 0 && !RGUARD_TEST_OFF("padding_stamped")) {
+    if (s->flags != 0) {
         rguard__stamp(a, s->obj, s->obj + s->len);
     }
     poison_object(a, s);

@@ -27,7 +27,7 @@ void rguard__arena_mitigate(rguard_arena *a, uintptr_t site, uint8_t flags)
     a->fast_len = a->fast_bytes = 0;
     a->fast_guarded = false;
     a->mitigates = true;
-    a->excuses = RGUARD_TEST_OFF("mitigation_excuses") ? NULL : rguard__blank_tolerated;
+    a->excuses = rguard__blank_tolerated;
     rguard__rules_add(&a->rules, site, flags);
 }
 
@@ -64,9 +64,7 @@ void rguard__padding_charge(rguard_arena *a, const struct rguard__slot *s, int s
     const size_t padding = rguard__padding(s->flags);
     if (padding != 0) {
         a->mitigated.padding += (uint64_t)sign * padding;
-        a->mitigated.growth +=
-            (uint64_t)sign *
-            (RGUARD_TEST_OFF("mitigation_growth") ? padding : growth(a, s->len - padding, padding));
+        a->mitigated.growth += (uint64_t)sign * growth(a, s->len - padding, padding);
     }
 }
 
@@ -86,13 +84,12 @@ int rguard__mitigated_take(rguard_arena *a, size_t len, uint8_t *flags, void **o
                                            rguard__body_bytes(a) / PADDING_SHARE);
     int rv = fits ? rguard__slot_take(a, len + padding, obj) : RGUARD_EARENAFULL;
     if (rv == RGUARD_EARENAFULL && padding != 0) {
-        *flags &= (uint8_t)~(RGUARD__PAD_BEHIND | RGUARD__PAD_BEFORE);
+        __atomic_add_fetch(&a->over_budget, 1, __ATOMIC_RELAXED);
+        *flags &= (uint8_t)~RGUARD__PADDED;
         rv = rguard__slot_take(a, len, obj);
     }
     if (rv == 0 && rguard__slot_find(a, (uintptr_t)*obj, &s)) {
-        if (!RGUARD_TEST_OFF("mitigation_zeroes")) {
-            rguard__raw_fill(s.obj + a->alias, 0, s.len);
-        }
+        rguard__raw_fill(s.obj + a->alias, 0, s.len);
         set_flags(a, &s, *flags);
         rguard__padding_charge(a, &s, 1);
     }
@@ -138,7 +135,7 @@ static void count_held(rguard_arena *a, const struct rguard__slot *s, int sign)
 
 bool rguard__may_hold(const rguard_arena *a, const struct rguard__slot *s)
 {
-    return (s->flags & RGUARD__HOLD) != 0 && !RGUARD_TEST_OFF("mitigation_holds") &&
+    return (s->flags & RGUARD__HOLD) != 0 &&
            a->mitigated.tail - a->mitigated.head < RGUARD__HOLD_QUEUE;
 }
 
@@ -220,7 +217,7 @@ void rguard__held_review(rguard_arena *a)
     }
     m->checked = m->tail;
     (void)inspect(a, m->head + m->turn++ % (m->tail - m->head), &s);
-    while (holds_too_much(a) && !RGUARD_TEST_OFF("mitigation_bound")) {
+    while (holds_too_much(a)) {
         rguard__held_free_oldest(a);
     }
 }

@@ -2,10 +2,7 @@
 /* JSON strings, by the rule in json.h. No byte after the end of the text is read. */
 #include "guard/support/json.h"
 
-#include <stdint.h>
-
 static size_t utf8_length(const unsigned char *p, size_t max);
-static void to_file(void *file, const char *bytes, size_t len);
 
 void rguard__json_string(const char *text, size_t max, rguard_json_sink *sink, void *user)
 {
@@ -24,11 +21,6 @@ void rguard__json_string(const char *text, size_t max, rguard_json_sink *sink, v
         at += len != 0 ? len : 1;
     }
     sink(user, "\"", 1);
-}
-
-void rguard__json_print(FILE *to, const char *text)
-{
-    rguard__json_string(text, SIZE_MAX, to_file, to);
 }
 
 /* Returns the length of the UTF-8 character at @p, or 0 if it is malformed or longer than @max.
@@ -51,9 +43,4 @@ static size_t utf8_length(const unsigned char *p, size_t max)
         }
     }
     return len;
-}
-
-static void to_file(void *file, const char *bytes, size_t len)
-{
-    (void)fwrite(bytes, 1, len, file);
 }

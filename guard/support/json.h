@@ -22,7 +22,4 @@ typedef void rguard_json_sink(void *user, const char *bytes, size_t len);
  * calls only @sink, so it is as safe in a signal handler as @sink is. */
 void rguard__json_string(const char *text, size_t max, rguard_json_sink *sink, void *user);
 
-/* Prints @text to @to as a JSON string, quotes included. Errors are left in ferror(). */
-void rguard__json_print(FILE *to, const char *text);
-
 #endif

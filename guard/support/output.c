@@ -45,17 +45,8 @@ static _Atomic uint64_t full_since_ms;
 static _Atomic uint64_t waited_us, waited_in;
 /* `cut` is true if the last write has ended in the middle of a line. */
 static _Atomic bool cut, ending;
-/* These test switches are read in advance, because reading one is not signal-safe. */
-static bool blocks, never_waits, skips_terminal;
 
 static void write_parts(struct iovec *parts, unsigned n, bool waits);
-
-__attribute__((constructor)) static void read_switches(void)
-{
-    blocks = RGUARD_TEST_OFF("output_drops");
-    never_waits = RGUARD_TEST_OFF("last_lines");
-    skips_terminal = RGUARD_TEST_OFF("output_terminal");
-}
 
 static struct iovec part_of(const char *text)
 {
@@ -87,7 +78,7 @@ void rguard__output(const char *const words[], unsigned n, bool waits)
     for (unsigned i = NOTICE_WORDS; i < n; i++) {
         parts[i] = part_of(words[i - NOTICE_WORDS]);
     }
-    write_parts(parts, n, (waits || ending) && !never_waits);
+    write_parts(parts, n, waits || ending);
 
     uint64_t lost = 0;
     for (unsigned i = NOTICE_WORDS; i < n; i++) {
@@ -137,7 +128,7 @@ static long write_once(struct iovec *parts, unsigned n)
 {
     struct stat st = {.st_mode = 0};
     RGUARD__SYSCALL(SYS_fstat, STDERR_FILENO, &st);
-    if (blocks || !(S_ISSOCK(st.st_mode) || S_ISFIFO(st.st_mode) || S_ISCHR(st.st_mode))) {
+    if (!(S_ISSOCK(st.st_mode) || S_ISFIFO(st.st_mode) || S_ISCHR(st.st_mode))) {
         return RGUARD__SYSCALL(SYS_writev, STDERR_FILENO, parts, n);
     }
     if (S_ISSOCK(st.st_mode)) {
@@ -176,7 +167,7 @@ static bool await_terminal(void)
     }
     const uint64_t ms = (TERMINAL_US - rguard__min(waited_us, TERMINAL_US)) / 1000;
     RGUARD__SYSCALL(SYS_fstat, STDERR_FILENO, &st);
-    if (ms == 0 || !S_ISCHR(st.st_mode) || skips_terminal) {
+    if (ms == 0 || !S_ISCHR(st.st_mode)) {
         return false;
     }
     (void)has_room(ms);

@@ -34,18 +34,11 @@ static void exit_for(int sig)
     _exit(128 + sig);
 }
 
-/* This test switch is read in advance, because reading one is not signal-safe. */
-static bool ignores_process_1;
-__attribute__((constructor)) static void read_switch(void)
-{
-    ignores_process_1 = RGUARD_TEST_OFF("process_1");
-}
-
 /* When the handler returns, a faulting instruction runs again, and the process dies right there. A
  * signal that was sent does not repeat, and must be sent again. */
 void rguard__default_action(int sig, bool sent)
 {
-    const bool is_dropped = (sent || sig == SIGABRT) && getpid() == 1 && !ignores_process_1;
+    const bool is_dropped = (sent || sig == SIGABRT) && getpid() == 1;
     struct sigaction act;
     memset(&act, 0, sizeof act);
     act.sa_handler = is_dropped ? exit_for : SIG_DFL;

@@ -31,6 +31,8 @@ struct rguard__thread
 {
     /* This is the entry that this thread is applying under an apply guard, or NULL. */
     const struct rguard__entry *volatile applying;
+    /* True while this thread reads the engine's state for the program, or acts on a fault in that. */
+    volatile bool reading;
     /* This is the window that is open on this thread, or NULL. */
     rguard_window *volatile window;
     /* These identify the log entry that the window was opened for. */

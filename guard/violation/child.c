@@ -135,8 +135,7 @@ __attribute__((constructor)) static void reap_after_exec(void)
     sigset_t all, before;
     pthread_t thread;
     if (getpid() != 1 ||
-        waitid(P_ALL, 0, &how, (int)(WEXITED | WNOHANG | WNOWAIT | __WCLONE)) != 0 ||
-        RGUARD_TEST_OFF("reap_reporter")) {
+        waitid(P_ALL, 0, &how, (int)(WEXITED | WNOHANG | WNOWAIT | __WCLONE)) != 0) {
         return;
     }
     sigfillset(&all);

@@ -43,6 +43,8 @@ struct appendix
     struct rguard__code_location site;
     /* This is the CRC32C of the two fields before it. */
     uint64_t crc;
+    /* This stack allocated the block. It is only used for names, and release 0.3 lacks it. */
+    struct rguard__code_location allocated[RGUARD_SLOT_FRAMES];
 };
 
 static rguard__diagnoser *diagnoser;
@@ -213,7 +215,8 @@ static uint32_t crc_of(const struct appendix *a)
     return rguard_crc32c(0, (const char *)a + from, offsetof(struct appendix, crc) - from);
 }
 
-void rguard__crash_append(const char *names, const struct rguard__diagnosis *d)
+void rguard__crash_append(const struct rguard_violation *v, const char *names,
+                          const struct rguard__diagnosis *d)
 {
     struct appendix a = {.diagnosis = *d, .site = rguard__locate_by_path(d->site)};
     const size_t len = d->error != RGUARD__NO_DIAGNOSIS ? sizeof a : strlen(names);
@@ -221,6 +224,9 @@ void rguard__crash_append(const char *names, const struct rguard__diagnosis *d)
     memset(a.names, ' ', sizeof a.names);
     memcpy(a.names, names, strlen(names));
     a.crc = crc_of(&a);
+    for (uint32_t i = 0; i < v->n_alloc_frames; i++) {
+        a.allocated[i] = rguard__locate_by_path(v->alloc_frames[i]);
+    }
     if (entry_file() != NULL) {
         (void)put(entry_file(), O_APPEND, &a, len);
     }
@@ -244,9 +250,13 @@ static void read_appendix(int fd, struct rguard__crash *crash)
     for (size_t i = 0; i < len; i++) {
         crash->names[i] = a.names[i] < ' ' || a.names[i] > '~' ? '?' : a.names[i];
     }
-    if (n == (ssize_t)sizeof a && a.crc == crc_of(&a) && a.diagnosis.error < RGUARD__ERRORS) {
+    if (n >= (ssize_t)offsetof(struct appendix, allocated) && a.crc == crc_of(&a) &&
+        a.diagnosis.error < RGUARD__ERRORS) {
         crash->diagnosis = a.diagnosis;
         crash->diagnosis.site = rguard__code_address(a.site, RGUARD__BY_PATH);
+    }
+    for (size_t i = 0; n == (ssize_t)sizeof a && i < RGUARD_SLOT_FRAMES; i++) {
+        crash->allocated[i] = rguard__code_address(a.allocated[i], RGUARD__BY_PATH);
     }
 }
 

@@ -9,6 +9,8 @@
 
 /* A line of function names has at most this many bytes, with its NUL. */
 #define RGUARD__SYMBOLS_BYTES 400u
+/* This is the line if no function has a name. */
+#define RGUARD__NO_SYMBOLS "code without symbols"
 
 /* Writes the function names of the innermost @frames to @out, as in "store < apply < ...". Frames
  * without a symbol are skipped. This is signal-safe. */
@@ -50,10 +52,11 @@ struct rguard__crash
     /* These are enum rguard__crash_flag values. Releases 0.1 and 0.2 write 0. */
     uint32_t flags;
 
-    /* rguard__crash_load() takes these two from the rest of the file, and zeroes what is not there.
-     * The diagnosis's site is an address in the reader's process. */
+    /* rguard__crash_load() takes these from the rest of the file, and zeroes what is not there.
+     * The diagnosis's site, and v.alloc_frames as `allocated`, are addresses in the reader's process. */
     struct rguard__diagnosis diagnosis;
     char names[RGUARD__SYMBOLS_BYTES];
+    uint64_t allocated[RGUARD_SLOT_FRAMES];
 };
 #define RGUARD__CRASH_BYTES offsetof(struct rguard__crash, diagnosis)
 
@@ -91,8 +94,9 @@ void rguard__crash_write(const struct rguard_violation *v, bool is_fault);
 void rguard__crash_note(const struct rguard_violation *v);
 /* Returns true if there is a crash file to which rguard__crash_append() would add anything. */
 bool rguard__crash_takes_names(void);
-/* Adds the function @names and the diagnosis @d to all crash files but the program's. */
-void rguard__crash_append(const char *names, const struct rguard__diagnosis *d);
+/* Adds the function @names and the diagnosis @d of @v to all crash files but the program's. */
+void rguard__crash_append(const struct rguard_violation *v, const char *names,
+                          const struct rguard__diagnosis *d);
 /* Fills @out with the diagnosis of @v, if the crash files take one. */
 void rguard__crash_diagnose(const struct rguard_violation *v, struct rguard__diagnosis *out);
 

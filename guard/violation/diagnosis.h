@@ -37,7 +37,9 @@ struct rguard__diagnosis
     /* This is 1 if another try of the same entry might not lead to this finding, as with a block
      * that was sampled for a guard page, or damage that the sweep has come across. */
     uint8_t by_chance;
-    uint8_t reserved[3];
+    /* This is 1 if the guarded heap has refused padding to a block that needed it. */
+    uint8_t over_budget;
+    uint8_t reserved[2];
 };
 static_assert(sizeof(struct rguard__diagnosis) == 32, "the layout of a crash file");
 

@@ -159,7 +159,7 @@ static void name_functions(const struct ending *e)
         return;
     }
     rguard__symbolize_fault(e->v, names);
-    rguard__crash_append(names, &e->diagnosis);
+    rguard__crash_append(e->v, names, &e->diagnosis);
     const char *const words[] = {"fatal fault (", rguard_violation_kind_name(e->v->kind), ") in ",
                                  names, e->restarts ? "; the process restarts" : ""};
     if (is_reported(e)) {

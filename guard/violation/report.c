@@ -109,7 +109,7 @@ static const char *event_words(const struct rguard_violation *v)
         [RGUARD_V_PAGE_DIGEST] = "a page has changed without rguard_touch()",
         [RGUARD_V_ASAN] = "AddressSanitizer reported an error",
         [RGUARD_V_VALUE] = "a stored value failed its checksum",
-        [RGUARD_V_TIMEOUT] = "apply did not return in time",
+        [RGUARD_V_TIMEOUT] = "the engine did not return in time",
         [RGUARD_V_EXCEPTION] = "a C++ exception left apply"};
     if (v->kind == RGUARD_V_SIGNAL) {
         return signal_words(v->signo);

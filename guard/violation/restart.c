@@ -92,8 +92,6 @@ static uint64_t loaded_ns;
 static pid_t enabled_by;
 static unsigned enabled;
 static int spare_fd = -1;
-/* These test switches are read in advance, because reading one is not signal-safe. */
-static bool keeps_descriptors, keeps_timeout;
 
 /* ---- while the program runs ------------------------------------------------------------------ */
 
@@ -111,7 +109,7 @@ void rguard__history_add(const struct rguard_violation *v)
 {
     struct rguard__history *h = &next.history;
     __atomic_add_fetch(&h->violations[v->kind % RGUARD__MAX_KINDS], 1, __ATOMIC_RELAXED);
-    if (v->kind == RGUARD_V_TIMEOUT && !keeps_timeout) {
+    if (v->kind == RGUARD_V_TIMEOUT && rguard__self()->applying != NULL) {
         h->doublings += v->index <= h->slow_index || h->doublings == 0;
         h->slow_index = v->index > h->slow_index ? v->index : h->slow_index;
     }
@@ -155,8 +153,6 @@ int rguard__restart_enable(void)
         __atomic_store_n(&enabled, 0, __ATOMIC_RELEASE); /* The count was the parent's. */
     }
     if (__atomic_fetch_add(&enabled, 1, __ATOMIC_ACQ_REL) == 0) {
-        keeps_descriptors = RGUARD_TEST_OFF("restart_descriptors");
-        keeps_timeout = RGUARD_TEST_OFF("timeout_doubles");
         __atomic_store_n(&spare_fd, open("/", O_PATH | O_CLOEXEC), __ATOMIC_RELEASE);
     }
     return 0;
@@ -172,11 +168,10 @@ void rguard__restart_disable(void)
 unsigned rguard__restart_pause_ms(void)
 {
     static bool paused;
-    if (__atomic_exchange_n(&paused, true, __ATOMIC_RELAXED) || history.in_a_row < 2 ||
-        RGUARD_TEST_OFF("restart_pause")) {
+    if (__atomic_exchange_n(&paused, true, __ATOMIC_RELAXED) || history.backoff < 2) {
         return 0;
     }
-    const unsigned doublings = (unsigned)rguard__min(history.in_a_row - 2, 16);
+    const unsigned doublings = (unsigned)rguard__min(history.backoff - 2, 16);
     return (unsigned)rguard__min(FIRST_PAUSE_MS << doublings, LONGEST_PAUSE_MS);
 }
 
@@ -241,9 +236,6 @@ static bool is_file(int fd, const char *path, struct file_id id)
  * port or a lock. */
 static void restore_descriptors(void)
 {
-    if (keeps_descriptors) {
-        return;
-    }
     if (syscall(SYS_close_range, 3, UINT_MAX, CLOSE_RANGE_CLOEXEC) != 0) {
         for (int fd = 3; fd < start->descriptor_limit; fd++) {
             fcntl(fd, F_SETFD, FD_CLOEXEC);
@@ -274,6 +266,9 @@ static bool leave_history(void)
     const struct rguard__entry *entry = rguard__self()->applying;
     const bool bounded = entry != NULL && entry->is_bounded && entry->never_applied;
     next.history.in_a_row = healthy || bounded ? 1 : history.in_a_row + 1;
+    /* No replay repeats a read, so a longer pause would only let one client keep the node down. */
+    const bool in_read = entry == NULL && rguard__self()->reading;
+    next.history.backoff = next.history.in_a_row == 1 ? 1 : in_read ? 2 : history.backoff + 1;
     const int fd = memfd_create(HISTORY_FILE, 0);
     return fd >= 0 && write(fd, &next, sizeof next) == (ssize_t)sizeof next;
 }

@@ -29,6 +29,8 @@ struct rguard__history
     uint64_t violations[RGUARD__MAX_KINDS];
     /* This many restarts have followed each other without a healthy minute in between. */
     uint32_t in_a_row;
+    /* The pause is that of this many restarts in a row. Faults in reads do not take it above 2. */
+    uint32_t backoff;
     /* The apply timeout is doubled this many times for the entries up to slow_index, which is the
      * highest that has timed out. */
     uint32_t doublings;

@@ -12,8 +12,6 @@
 #include "guard/violation/stack.h"
 #include "guard/violation/text.h"
 
-#include <raftguard/testing.h>
-
 #include <dlfcn.h>
 #include <fcntl.h>
 #include <link.h>
@@ -125,15 +123,6 @@ void rguard__stack_from(struct rguard__stack *out, const uint64_t *frames, uint3
     }
 }
 
-/* The switch is read at the start, because the environment may be smashed along with the stack. */
-static bool unwinds_in_place;
-#ifdef RGUARD_TESTING
-__attribute__((constructor)) static void read_switch(void)
-{
-    unwinds_in_place = RGUARD_TEST_OFF("unwind_in_child");
-}
-#endif
-
 struct unwinding
 {
     uint64_t from;
@@ -160,11 +149,7 @@ static void unwind(void *unwinding)
 void rguard__stack_unwind(struct rguard__stack *out, uint64_t pc)
 {
     struct unwinding u = {.from = pc};
-    if (unwinds_in_place) {
-        unwind(&u);
-    } else {
-        (void)rguard__child_run(&(struct rguard__child){unwind, &u, UNWIND_SECONDS});
-    }
+    (void)rguard__child_run(&(struct rguard__child){unwind, &u, UNWIND_SECONDS});
     if (u.stack.n > 1) {
         out->n = u.stack.n;
         memcpy(out->at, u.stack.at, sizeof out->at);
@@ -181,13 +166,14 @@ static void put_names(const struct rguard__stack *stack, char out[RGUARD__SYMBOL
         if (rguard__object_open(stack->at[i], &o)) {
             const char *name = rguard__elf_function(o.file, o.len, stack->at[i] - o.bias);
             if (name != NULL) {
-                rguard__put(&t, "%s%s", named++ > 0 ? " < " : "", name);
+                rguard__put(&t, "%s", named++ > 0 ? " < " : "");
+                rguard__put_demangled(&t, name);
             }
             rguard__object_close(&o);
         }
     }
     if (t.len == 0) {
-        rguard__put(&t, "code without symbols");
+        rguard__put(&t, RGUARD__NO_SYMBOLS);
     }
 }
 

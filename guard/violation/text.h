@@ -18,6 +18,9 @@ struct rguard__text
 __attribute__((format(printf, 2, 3))) void rguard__put(struct rguard__text *t, const char *format,
                                                        ...);
 
+/* Appends the qualified name of the C++ or Rust function with the @symbol, or else the symbol. */
+void rguard__put_demangled(struct rguard__text *t, const char *symbol);
+
 #pragma GCC visibility pop
 
 #endif

@@ -151,9 +151,7 @@ static int take_mitigated(rguard_arena *a, size_t len, uintptr_t pc, uint8_t *fl
             return rv;
         }
         const uint8_t *oldest = rguard__held_oldest(a);
-        if (oldest == NULL || RGUARD_TEST_OFF("held_give_way") ||
-            (a->window != NULL && rguard__undo_names(a->window, oldest) &&
-             !RGUARD_TEST_OFF("held_for_rewind"))) {
+        if (oldest == NULL || (a->window != NULL && rguard__undo_names(a->window, oldest))) {
             rguard__padding_blame(a, len);
             return rv;
         }

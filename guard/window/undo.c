@@ -162,7 +162,7 @@ static inline bool find_object(const rguard_arena *a, const uint8_t *p, size_t l
 static void include_padding(const rguard_arena *a, void **p, size_t *len, size_t *into)
 {
     struct rguard__slot s;
-    if (!rguard__slot_find(a, (uintptr_t)*p, &s) || RGUARD_TEST_OFF("mitigation_undone")) {
+    if (!rguard__slot_find(a, (uintptr_t)*p, &s)) {
         return;
     }
     const size_t end =

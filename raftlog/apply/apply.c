@@ -10,8 +10,8 @@
  *         engine.commit()        the heap checks its blocks before this, and again after it
  *
  * A fault that a rollback may cure makes rguard__apply() return RGUARD_EVIOLATION, and
- * replica/rollback.c decides what follows. Any other ends the process image on the spot
- * (replica/restart.c). The last section sets up the guards.
+ * replica/failed_entry/decision.c decides what follows. Any other ends the process image on the spot
+ * (replica/recovery/restart.c). The last section sets up the guards.
  *
  * Invariant: the engine gets no command with a wrong checksum, and neither its transaction nor the
  * session table is committed before the window and the heap have found nothing. */
@@ -99,8 +99,7 @@ static size_t head_bytes(const struct raft_buffer *buf)
 static void prefetch(const struct rguard_apply *ap)
 {
     const uint64_t index = ap->command.index + PREFETCH_DISTANCE;
-    if (index > rguard__committed(ap->raft) ||
-        (ap->poison.count > 0 && !RGUARD_TEST_OFF("prefetch_retry"))) {
+    if (index > rguard__committed(ap->raft) || ap->poison.count > 0) {
         return;
     }
     const struct raft_entry *later = rguard__log_entry(ap->raft, index + 2);
@@ -141,8 +140,7 @@ static int call_engine(void *user)
 
 void rguard__abandon(struct rguard_apply *ap, const struct rguard_violation *v)
 {
-    if (ap->engine.rollback != NULL && (v == NULL || rguard__reload_helps(v)) &&
-        !RGUARD_TEST_OFF("rollback_hook")) {
+    if (ap->engine.rollback != NULL && (v == NULL || rguard__reload_helps(v))) {
         rguard__entry_begin(&ap->guard, ap->command.term, ap->command.index);
         ap->engine.rollback(ap->engine.user);
         rguard__entry_end(&ap->guard);
@@ -302,8 +300,7 @@ int rguard__apply_open(struct rguard_apply *ap, char *errmsg, size_t cap)
 void rguard__apply_limit_jumps(struct rguard_apply *ap)
 {
     if (ap->window != NULL) {
-        const bool never = ap->node->opt.policy == RGUARD_POLICY_RESTART && ap->node->restarts &&
-                           !RGUARD_TEST_OFF("restart_no_jump");
+        const bool never = ap->node->opt.policy == RGUARD_POLICY_RESTART && ap->node->restarts;
         ap->window->jumps = never ? RGUARD__JUMP_NEVER : RGUARD__JUMP_IF_SAFE;
     }
 }
@@ -321,9 +318,7 @@ void rguard__apply_close(struct rguard_apply *ap)
 
 bool rguard__state_is_loading(const struct rguard_apply *ap)
 {
-    return ap->loading.what.reason != 0 &&
-           (ap->engine.load != NULL || ap->loading.replaces_damage) &&
-           !RGUARD_TEST_OFF("state_away");
+    return ap->loading.what.reason != 0 && (ap->engine.load != NULL || ap->loading.replaces_damage);
 }
 
 uint64_t rguard__state_index(const struct rguard_apply *ap)
@@ -350,7 +345,7 @@ void rguard__digest_remember(struct rguard_apply *ap, uint64_t index)
 void rguard__digest_catch_up(struct rguard_apply *ap)
 {
     uint64_t applied = rguard__applied(ap->raft);
-    if (!ap->node->muted && applied != 0 && ap->node->engine_waits_at == 0 &&
+    if (rguard__may(ap->node, RGUARD_MAY_APPLY) && applied != 0 && ap->node->engine_waits_at == 0 &&
         !rguard__durable_ahead(ap) && rguard__digest_at(&ap->digests, applied) == NULL) {
         rguard__digest_remember(ap, applied);
     }

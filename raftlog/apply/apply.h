@@ -2,16 +2,16 @@
 /* This module is the only one that calls the engine. It applies entries under guard, takes
  * snapshots of the engine's state, and rebuilds that state after damage.
  *
- *     apply.c      the guarded call of engine.apply(): begin here
- *     poison.c     how often an entry has failed, and whether it was ever applied
- *     undeclared.c engines that write to their arenas without rguard_touch()
- *     rollback.c   rebuilding the state from an image or a snapshot, and the log
- *     snapshot.c   saving and loading snapshots through the engine's callbacks
- *     sessions.c   client sessions, which make a retried write apply only once
- *     durable.c    engines whose state outlives the process
+ *     apply.c         the guarded call of engine.apply(): begin here
+ *     failed_entry.c  how often an entry has failed, and whether it was ever applied
+ *     undeclared.c    engines that write to their arenas without rguard_touch()
+ *     rollback.c      rebuilding the state from an image or a snapshot, and the log
+ *     snapshot.c      saving and loading snapshots through the engine's callbacks
+ *     sessions.c      client sessions, which make a retried write apply only once
+ *     durable.c       engines whose state outlives the process
  *
  * A function that finds memory damage returns RGUARD_EVIOLATION and describes it in @v. What
- * follows is decided in replica/rollback.c. All functions run on the loop's thread, unless their
+ * follows is decided in replica/. All functions run on the loop's thread, unless their
  * comment names a worker. */
 #ifndef RGUARD_RAFTLOG_APPLY_H
 #define RGUARD_RAFTLOG_APPLY_H
@@ -32,6 +32,18 @@ struct rguard_command
     struct raft_buffer buf;
 };
 
+/* An entry that keeps failing is given up, and is not tried again for one of these times. Each is
+ * longer than the one before. */
+enum rguard_given_up {
+    RGUARD_GIVEN_UP_NOT,
+    /* The next process image tries the entry again. */
+    RGUARD_GIVEN_UP_FOR_IMAGE,
+    /* The entry is tried again when an operator restarts the process. */
+    RGUARD_GIVEN_UP_FOR_PROCESS,
+    /* The process may be about to end for a clean state, so its next start is not an operator's. */
+    RGUARD_GIVEN_UP_FOR_NEXT_START
+};
+
 /* This record counts how often one entry has failed in the engine. It survives a restart. */
 struct rguard_poison
 {
@@ -43,22 +55,21 @@ struct rguard_poison
     unsigned count;
     /* True if no run of this member's process has applied the entry with a result that counted. */
     bool never_applied;
-    /* True if the entry is not tried any more until an operator restarts the process. */
-    bool given_up;
-    /* True if the process may be about to end for a clean state, so that the next start is not an
-     * operator's. */
-    bool ends;
+    enum rguard_given_up given_up;
 };
 
 /* The history tells which entries this member cannot have applied, in this run or an earlier one
- * (poison.c). */
+ * (failed_entry.c). */
 struct rguard_history
 {
     /* False while the member has not got back all that it may have lost. */
     bool is_known;
-    /* No earlier run has had an entry of a later term than @term, or one of that term after the
-     * index @last. */
+    /* No earlier run has had an entry of a later term than @term, or stored one after the index
+     * @last. */
     uint64_t term, last;
+    /* True if an earlier run may have led in @term. A leader may apply an entry that only its
+     * followers have stored. */
+    bool may_have_led;
     /* No earlier run has applied the entry with this index, or a later one. */
     uint64_t from;
     /* This run has applied the entries up to this index, with results that count. */
@@ -129,9 +140,8 @@ struct rguard_images
     uint64_t index, digest;
     /* New images are due once the entry with this index has been applied. */
     uint64_t next;
-    /* No pages are copied into the images before this time (ms), which limits the load on the
-     * loop. */
-    uint64_t pause_ms;
+    /* No pages are copied into the images while this runs, which limits the load on the loop. */
+    struct rguard_timeout pause;
 };
 
 /* This is the progress of a snapshot that is taken while entries go on being applied. */
@@ -199,8 +209,6 @@ struct rguard_loading
     struct rguard_load what;
     /* True if a durable engine keeps its state, so that only the library's section is loaded. */
     bool keeps;
-    /* The loop sets this flag to make the worker's next read fail with RGUARD_ECANCELED. */
-    atomic_bool canceled;
     /* The status is 0, or the first error of this load. */
     int status;
     /* The library's section of the snapshot waits here until the load ends. */
@@ -219,8 +227,6 @@ struct rguard_check
     uint64_t index, expected;
     /* The worker sets this flag if the snapshot's content does not match the state. */
     bool failed;
-    /* The loop sets this flag when the replica closes, to stop the worker. */
-    atomic_bool canceled;
 };
 
 /* This struct holds the engine, its guards, and all that the library knows about its state. */
@@ -251,6 +257,8 @@ struct rguard_apply
     bool replay_may_repeat;
     /* True after a failed load has left the state damaged or half replaced. Nobody may read it. */
     bool is_unusable;
+    /* The loop sets this when the replica closes, to stop a worker that reads a snapshot. */
+    atomic_bool canceled;
     /* These count the bytes of all commands applied, and the commands whose checksum was wrong. */
     uint64_t applied_bytes, bad_envelopes;
 
@@ -260,6 +268,9 @@ struct rguard_apply
     /* This record of a later entry returns once the entry that has displaced it is passed. */
     struct rguard_poison displaced;
     struct rguard_history history;
+    /* The entry with this index is given up, because earlier runs were killed in it; 0 means none.
+     * Kills are not counted in @poison, since they cast no doubt on a durable state. */
+    uint64_t killed_in;
     struct rguard_undeclared undeclared;
     struct rguard_images images;
     struct rguard_frozen frozen;
@@ -331,25 +342,28 @@ bool rguard__arenas_intact(const struct rguard_apply *ap, struct rguard_violatio
  * that the state is damaged; @v then describes the violation. */
 bool rguard__snapshot_failed(const struct rguard_apply *ap, int why, struct rguard_violation *v);
 
-/* ---- poison.c: entries that fail ------------------------------------------------------------- */
+/* ---- failed_entry.c: entries that fail ------------------------------------------------------- */
 
 /* Reads which entry has failed in the engine in an earlier process, and how often, if the data
  * directory has a valid record of that. */
 void rguard__poison_load(struct rguard_apply *ap);
 /* Counts a failure of entry @index, and returns how often it has failed, this time included.
  * @never_applied is what rguard__never_applied() has said in the run that failed. */
-unsigned rguard__poison_count(struct rguard_apply *ap, uint64_t index, bool never_applied);
-/* Writes to the data directory which entry has failed in the engine, with its @term, and how often.
- * An error is only logged. */
-void rguard__poison_store(struct rguard_apply *ap, uint64_t term);
+unsigned rguard__poison_count(struct rguard_apply *ap, uint64_t term, uint64_t index,
+                              bool never_applied);
+/* Writes ap->poison to the data directory. An error is only logged.
+ * Returns false, and logs that, if the disk has refused it. */
+bool rguard__poison_store(struct rguard_apply *ap);
 /* Notes that the state has got past the entry @index, and forgets the failures up to there. Call it
  * before anybody sees that state. */
 void rguard__poison_passed(struct rguard_apply *ap, uint64_t index);
-/* Lets the next start try an entry again that has been given up. Call it when the replica closes. */
-void rguard__poison_release(struct rguard_apply *ap);
+/* Shortens the time for which an entry is given up to @most, and stores that if it is a change. */
+void rguard__poison_limit(struct rguard_apply *ap, enum rguard_given_up most);
 /* Notes which entries no earlier run of the process can have had. Call it before libraft starts,
  * and again until history.is_known is true. */
 void rguard__history_begin(struct rguard_apply *ap);
+/* Notes that another member is the leader of @term. */
+void rguard__history_follows(struct rguard_apply *ap, uint64_t term);
 /* Returns true if it is certain that this member has never applied the entry with this @term and
  * @index, with a result that counted. */
 bool rguard__never_applied(const struct rguard_apply *ap, uint64_t term, uint64_t index);

@@ -33,7 +33,6 @@
 #include "raftlog/apply/durable.h"
 
 #include <raftguard/data_dir.h>
-#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <stdlib.h>
@@ -72,7 +71,7 @@ static bool was_loaded(const struct loaded *l, uint64_t index, uint64_t term)
 {
     for (size_t i = 0; i < l->n; i++) {
         if (rguard__get64(l->each[i]) == index && rguard__get64(l->each[i] + 8) == term) {
-            return !RGUARD_TEST_OFF("durable_loaded");
+            return true;
         }
     }
     return false;
@@ -103,7 +102,7 @@ void rguard__durable_before_snapshot(struct rguard_apply *ap)
 {
     const uint64_t applied = rguard__engine_index(ap->node, ap->raft);
     if (ap->engine.durable != NULL && ap->durable.committed != applied &&
-        ap->loading.what.reason == 0 && !RGUARD_TEST_OFF("durable_exact")) {
+        ap->loading.what.reason == 0) {
         rguard__commit(ap, applied, rguard__log_term(ap->raft, applied));
     }
 }
@@ -132,8 +131,7 @@ static int read_file(struct rguard_apply *ap)
 static int recall_origin(struct rguard_apply *ap, uint64_t marker_origin)
 {
     struct rguard_durable *d = &ap->durable;
-    d->origin =
-        marker_origin != 0 && !RGUARD_TEST_OFF("durable_name") ? marker_origin : ap->node->nonce;
+    d->origin = marker_origin != 0 ? marker_origin : ap->node->nonce;
     int rv = read_file(ap);
     if (rv != 0 && d->found.index != 0 && d->found.origin == d->origin) {
         rguard__say(ap->node, RGUARD_LOG_WARN,
@@ -188,15 +186,14 @@ int rguard__durable_start(struct rguard_apply *ap, enum rguard_start start, char
     const bool foreign = d->found.index != 0 && d->found.origin != d->origin;
     if (start != RGUARD_START_FROM_STATE) {
         const struct loaded l = start == RGUARD_START_AGAIN ? read_loaded(ap) : (struct loaded){0};
-        if (foreign && !was_loaded(&l, d->found.index, d->found.term) &&
-            !RGUARD_TEST_OFF("durable_origin")) {
+        if (foreign && !was_loaded(&l, d->found.index, d->found.term)) {
             return refuse_foreign(ap, rv, errmsg, cap);
         }
         /* Before the first start only an interrupted founding can have stored a position. */
         const bool refused = start == RGUARD_START_FIRST
                                  ? unmarked || (d->found.index != 0 && !foreign)
                                  : unmarked && rv == -ENOENT && marker_origin == 0;
-        if (refused && !RGUARD_TEST_OFF("durable_content")) {
+        if (refused) {
             return rguard__refuse_content(ap, errmsg, cap);
         }
     }
@@ -232,14 +229,14 @@ static const char *objection(const struct rguard_apply *ap, uint64_t index, uint
     if (m->origin != ap->durable.origin) {
         return "it is as a snapshot has left it";
     }
-    if (m->generation != ap->durable.generation && !RGUARD_TEST_OFF("durable_generation")) {
+    if (m->generation != ap->durable.generation) {
         return "it had been given up";
     }
     if (m->index < index) {
         return "the snapshot is newer";
     }
     bool logged = m->index == index || rguard_wal_stat(ap->node->wal, m->index, &rec) == 0;
-    if ((!logged || rec.term != m->term) && !RGUARD_TEST_OFF("durable_log")) {
+    if (!logged || rec.term != m->term) {
         return "the log does not have that entry";
     }
     return ap->poison.count > 0 && ap->poison.index >= m->index ? "an entry has failed on it"
@@ -272,8 +269,7 @@ bool rguard__durable_keep(struct rguard_apply *ap, uint64_t index, uint64_t term
 
 bool rguard__durable_ahead(const struct rguard_apply *ap)
 {
-    return rguard__engine_index(ap->node, ap->raft) < ap->durable.kept &&
-           !RGUARD_TEST_OFF("durable_ahead");
+    return rguard__engine_index(ap->node, ap->raft) < ap->durable.kept;
 }
 
 /* ---- while the replica runs ------------------------------------------------------------------ */
@@ -293,8 +289,9 @@ void rguard__commit(struct rguard_apply *ap, uint64_t index, uint64_t term)
 void rguard__durable_catch_up(struct rguard_apply *ap)
 {
     const uint64_t applied = rguard__applied(ap->raft), snapshot = rguard__snapshot_index(ap->raft);
-    if (ap->durable.committed < snapshot && snapshot <= applied && !ap->node->muted &&
-        ap->node->engine_waits_at == 0 && ap->loading.what.reason == 0) {
+    if (ap->durable.committed < snapshot && snapshot <= applied &&
+        rguard__may(ap->node, RGUARD_MAY_APPLY) && ap->node->engine_waits_at == 0 &&
+        ap->loading.what.reason == 0) {
         rguard__commit(ap, applied, rguard__log_term(ap->raft, applied));
     }
 }
@@ -309,10 +306,7 @@ int rguard__durable_distrust(struct rguard_apply *ap)
         return rguard__durable_invalidate(ap);
     }
     /* A file that is gone or damaged keeps no state. After another error it may be read again. */
-    return rv == -ENOENT || rv == RGUARD_ECHECKSUM || rv == -EFBIG ||
-                   RGUARD_TEST_OFF("durable_unread")
-               ? 0
-               : rv;
+    return rv == -ENOENT || rv == RGUARD_ECHECKSUM || rv == -EFBIG ? 0 : rv;
 }
 
 int rguard__durable_invalidate(struct rguard_apply *ap)

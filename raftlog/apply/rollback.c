@@ -175,15 +175,15 @@ static int step(struct rguard_apply *ap, uint64_t *pages)
 int rguard__images_take(struct rguard_apply *ap, struct rguard_violation *v)
 {
     uint64_t applied = rguard__applied(ap->raft), pages = 0;
-    if (ap->images.each == NULL || ap->node->muted || ap->node->closing || applied == 0 ||
-        ap->node->engine_waits_at != 0 || rguard__state_is_loading(ap) ||
-        applied < ap->images.next || rguard__now(ap->node) < ap->images.pause_ms ||
-        !rguard__declares(ap)) {
+    if (ap->images.each == NULL || !rguard__may(ap->node, RGUARD_MAY_APPLY | RGUARD_MAY_BEGIN) ||
+        applied == 0 || ap->node->engine_waits_at != 0 || rguard__state_is_loading(ap) ||
+        applied < ap->images.next ||
+        rguard__timeout_runs(&ap->images.pause, rguard__now(ap->node)) || !rguard__declares(ap)) {
         return 0;
     }
     int rv = step(ap, &pages);
     ap->images.index = rv == 0 ? applied : 0;
-    ap->images.pause_ms = rguard__now(ap->node) + pages / PAGES_PER_MS;
+    rguard__timeout_start(&ap->images.pause, rguard__now(ap->node), pages / PAGES_PER_MS);
     if (rv == -EAGAIN) {
         return 0;
     }

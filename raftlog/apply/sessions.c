@@ -186,7 +186,7 @@ static void register_client(struct rguard_apply *ap, uint64_t random)
 static void answer_again(struct rguard_apply *ap, uint8_t *session, uint64_t number)
 {
     const uint32_t kind = rguard__get32(session + KIND);
-    const bool rejected = rejections_in_a_row(session) > 0 && !RGUARD_TEST_OFF("reject_session");
+    const bool rejected = rejections_in_a_row(session) > 0;
     if (number != rguard__get64(session + NUMBER) || (kind == KIND_LOST && !rejected)) {
         ap->sessions.status = RGUARD_ENOANSWER;
         return;
@@ -268,7 +268,7 @@ void rguard__sessions_skipped(struct rguard_apply *ap)
 {
     struct rguard_request_id t;
     uint8_t *session = advance(ap, &t), kept[RGUARD_SEAT_BYTES];
-    if (session != NULL && ap->engine.get_seat != NULL && !RGUARD_TEST_OFF("get_seat") &&
+    if (session != NULL && ap->engine.get_seat != NULL &&
         ap->engine.get_seat(ap->engine.user, slot_of(t.client), kept) == 0 && is_intact(kept) &&
         memcmp(kept + ID, session + ID, ANSWER - ID) == 0) {
         memcpy(session, kept, sizeof kept);
@@ -335,7 +335,7 @@ int rguard__sessions_load(struct rguard_apply *ap, const void *bytes, size_t len
             return RGUARD_ECHECKSUM;
         }
     }
-    int rv = RGUARD_TEST_OFF("clients_load") ? 0 : replace(&ap->sessions.table, bytes, len);
+    int rv = replace(&ap->sessions.table, bytes, len);
     ap->sessions.capacity = ap->sessions.table.len;
     ap->sessions.imaged = false;
     return rv;

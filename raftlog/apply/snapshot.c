@@ -108,7 +108,7 @@ static size_t next_bytes(const struct rguard_apply *ap)
 int rguard__frozen_next(struct rguard_apply *ap, bool *last, struct rguard_violation *v)
 {
     struct rguard_frozen *f = &ap->frozen;
-    if (!f->held || ap->node->muted || ap->node->ended) {
+    if (!f->held || !rguard__may(ap->node, RGUARD_MAY_APPLY)) {
         return RGUARD_ECANCELED;
     }
     f->slice.len = next_bytes(ap);
@@ -320,7 +320,7 @@ static int read_into_buffer(struct rguard_loading *l, rguard_stream *in)
 int rguard__loading_read(struct rguard_apply *ap, rguard_stream *in, bool files)
 {
     struct rguard_load what = ap->loading.what;
-    in->canceled = &ap->loading.canceled;
+    in->canceled = &ap->canceled;
     if (files) {
         return ap->engine.view_files != NULL
                    ? rguard__files_unpack(ap->node->opt.dir, in, what.bytes, load_files, ap)

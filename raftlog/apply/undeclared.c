@@ -31,8 +31,7 @@
 
 static bool has_flag(const struct rguard_apply *ap)
 {
-    return (ap->engine.flags & RGUARD_ENGINE_UNDECLARED) != 0 &&
-           !RGUARD_TEST_OFF("undeclared_flag");
+    return (ap->engine.flags & RGUARD_ENGINE_UNDECLARED) != 0;
 }
 
 /* An engine that has not called rguard_touch() yet may only have had no reason to. That does no

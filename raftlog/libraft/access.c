@@ -187,6 +187,11 @@ unsigned rguard__conf_voters(const struct raft_configuration *conf)
     return n;
 }
 
+bool rguard__is_majority(const struct raft_configuration *conf, unsigned n)
+{
+    return n >= rguard__majority(rguard__conf_voters(conf));
+}
+
 bool rguard__conf_votes(const struct raft_configuration *conf, raft_id id)
 {
     for (unsigned i = 0; i < conf->n; i++) {

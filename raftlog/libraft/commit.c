@@ -71,7 +71,7 @@ void rguard__release_successes(struct rguard_libraft *lr)
     if (lr->barrier_index == 0 || r->last_stored < lr->barrier_index) {
         return;
     }
-    while (lr->n_held > 0 && !lr->node->muted) {
+    while (lr->n_held > 0 && rguard__may(lr->node, RGUARD_MAY_APPLY)) {
         struct raft_message m = lr->held[--lr->n_held];
         char address[RGUARD_MAX_ADDRESS];
         strcpy(address, lr->held_address[lr->n_held]);
@@ -182,7 +182,7 @@ void rguard__commit_acknowledged(struct raft *r, const struct raft_message *m)
         news = news || (s->id == m->server_id && !known);
         holders += s->role == RAFT_VOTER && (known || s->id == m->server_id);
     }
-    if (news && holders > rguard__conf_voters(&r->configuration) / 2) {
+    if (news && rguard__is_majority(&r->configuration, holders)) {
         r->commit_index = index;
     }
 }

@@ -60,25 +60,29 @@ bool rguard__libraft_started(struct rguard_libraft *lr)
 
 /* ---- a leader -------------------------------------------------------------------------------- */
 
-static void on_barrier(struct raft_barrier *req, int status)
+/* A request's data is set for as long as libraft has the request. */
+bool rguard__barrier_is_busy(const struct raft_barrier *b)
 {
-    struct rguard_barrier *b = req->data;
-    (void)status;
-    b->busy = false;
+    return b->data != NULL;
 }
 
-static int append_barrier(struct raft *r, struct rguard_barrier *b, raft_barrier_cb cb)
+static void on_barrier(struct raft_barrier *b, int status)
 {
-    RGUARD_ASSERT(!b->busy);
-    b->request.data = b;
-    int rv = raft_barrier(r, &b->request, cb);
-    b->busy = rv == 0;
+    (void)status;
+    b->data = NULL;
+}
+
+static int append_barrier(struct raft *r, struct raft_barrier *b, raft_barrier_cb cb)
+{
+    RGUARD_ASSERT(!rguard__barrier_is_busy(b));
+    int rv = raft_barrier(r, b, cb);
+    b->data = rv == 0 ? r : NULL;
     return rv;
 }
 
-int rguard__barrier(struct raft *r, struct rguard_barrier *b)
+raft_index rguard__barrier(struct raft *r, struct raft_barrier *b)
 {
-    return append_barrier(r, b, on_barrier);
+    return !rguard__barrier_is_busy(b) && append_barrier(r, b, on_barrier) == 0 ? b->index : 0;
 }
 
 void rguard__libraft_tell_elected(struct rguard_libraft *lr)
@@ -89,7 +93,8 @@ void rguard__libraft_tell_elected(struct rguard_libraft *lr)
         return;
     }
     lr->owes_elected = false;
-    if (node->opt.elected != NULL && rguard__leads(lr->raft) && !node->muted && !node->closing) {
+    if (node->opt.elected != NULL && rguard__leads(lr->raft) &&
+        rguard__may(node, RGUARD_MAY_TALK | RGUARD_MAY_BEGIN)) {
         node->opt.elected(node->opt.log_user);
     }
 }
@@ -110,7 +115,7 @@ static void on_term_barrier(struct raft_barrier *req, int status)
 {
     on_barrier(req, status);
     if (status == 0) {
-        tell_elected(RGUARD_OWNER(req, struct rguard_libraft, term_barrier.request));
+        tell_elected(RGUARD_OWNER(req, struct rguard_libraft, term_barrier));
     }
 }
 
@@ -131,7 +136,7 @@ int rguard__libraft_lead(struct rguard_libraft *lr, bool has_space)
     if (rv != 0) {
         return rv;
     }
-    lr->barrier_index = lr->term_barrier.request.index;
+    lr->barrier_index = lr->term_barrier.index;
     if (!RGUARD_TEST_OFF("d20")) {
         rguard__hold_changes(lr, lr->barrier_index);
     }
@@ -148,7 +153,7 @@ int rguard__libraft_propose(struct rguard_libraft *lr, struct raft_apply *req,
     const unsigned members = r->configuration.n;
     struct raft_change *change = RGUARD_RAFT_CHANGE(r);
     RGUARD_RAFT_CHANGE(r) = NULL;
-    r->configuration.n = RGUARD_TEST_OFF("together") ? members : 0;
+    r->configuration.n = 0;
     int rv = raft_apply(r, req, buf, 1, cb);
     r->configuration.n = members;
     RGUARD_RAFT_CHANGE(r) = change;
@@ -251,7 +256,7 @@ void rguard__follower_commit(struct rguard_libraft *lr, raft_index index)
                                                 .prev_log_term = rguard__log_term(r, last),
                                                 .leader_commit = index}};
     lr->recv_cb(&lr->io, &m);
-    if (r->election_timer_start >= now && !RGUARD_TEST_OFF("apply_election")) {
+    if (r->election_timer_start >= now) {
         r->election_timer_start = timer_start;
     }
 }

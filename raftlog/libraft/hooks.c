@@ -118,7 +118,7 @@ void rguard__libraft_after_step(struct rguard_libraft *lr, bool a_voter_recovers
     if (r->state != RAFT_LEADER || (lr->change_gate != 0 && r->commit_index >= lr->change_gate)) {
         rguard__allow_changes(lr);
     }
-    if (r->state == RAFT_LEADER && a_voter_recovers && !RGUARD_TEST_OFF("learner_gate")) {
+    if (r->state == RAFT_LEADER && a_voter_recovers) {
         rguard__hold_changes(lr, rguard__log_last(r));
     }
     rguard__release_successes(lr);

@@ -29,13 +29,6 @@ struct rguard_install
     bool queued;      /* True until all of the snapshot has been sent. */
 };
 
-/* A barrier is a no-op entry. @busy is true until libraft has called back for it. */
-struct rguard_barrier
-{
-    struct raft_barrier request;
-    bool busy;
-};
-
 /* This holds a replica's struct raft, with the state that the workarounds need. */
 struct rguard_libraft
 {
@@ -61,7 +54,7 @@ struct rguard_libraft
     /* This is the no-op entry with which this leader began its term, and its index. Until it is
      * durable, each peer's latest successful AppendEntries result waits in @held, so that no entry
      * of an older term is committed by counting replicas (libraft defect D11). */
-    struct rguard_barrier term_barrier;
+    struct raft_barrier term_barrier;
     uint64_t barrier_index;
     struct raft_message held[RGUARD_CHANNEL_MAX_PEERS];
     char held_address[RGUARD_CHANNEL_MAX_PEERS][RGUARD_MAX_ADDRESS];
@@ -149,8 +142,11 @@ void rguard__libraft_owe_elected(struct rguard_libraft *lr);
 /* Appends a command like raft_apply(), but leaves the sending to rguard__libraft_send_all(). */
 int rguard__libraft_propose(struct rguard_libraft *lr, struct raft_apply *req,
                             const struct raft_buffer *buf, raft_apply_cb cb);
-/* Appends a no-op entry. @b must not be busy. Returns 0 or a libraft error. */
-int rguard__barrier(struct raft *r, struct rguard_barrier *b);
+/* Appends a no-op entry with the request @b, which is all zero at first, and returns its index.
+ * Returns 0 if libraft refuses, or if @b is busy. */
+raft_index rguard__barrier(struct raft *r, struct raft_barrier *b);
+/* Tells whether libraft has yet to answer the request @b. */
+bool rguard__barrier_is_busy(const struct raft_barrier *b);
 /* Makes a leader a follower in the next term. This is safe even inside fsm.apply. */
 void rguard__step_down(struct rguard_libraft *lr);
 /* Returns the last index that this follower has stored, knows to match its leader's log, and knows
@@ -244,6 +240,8 @@ void rguard__install_refused(struct rguard_libraft *lr, uint64_t peer);
 
 /* Returns the number of voters in @conf. */
 unsigned rguard__conf_voters(const struct raft_configuration *conf);
+/* Tells whether @n voters are a majority of those in @conf. */
+bool rguard__is_majority(const struct raft_configuration *conf, unsigned n);
 /* Tells whether @id is a voter in @conf. */
 bool rguard__conf_votes(const struct raft_configuration *conf, raft_id id);
 /* Tells whether @id is the only voter in @conf. */

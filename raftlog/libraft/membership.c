@@ -98,8 +98,7 @@ bool rguard__leads_alone(const struct rguard_libraft *lr)
 {
     const struct raft *r = lr->raft;
     raft_index change = r->configuration_uncommitted_index;
-    bool stable =
-        change <= r->last_applied || change == lr->change_gate || RGUARD_TEST_OFF("lone_read");
+    bool stable = change <= r->last_applied || change == lr->change_gate;
     return stable && r->state == RAFT_LEADER && rguard__conf_lone(&r->configuration, r->id);
 }
 
@@ -162,7 +161,7 @@ void rguard__not_caught_up(struct rguard_libraft *lr, struct raft_append_entries
 {
     const struct raft *r = lr->raft;
     if (r->state != RAFT_LEADER || a->rejected != 0 ||
-        rguard__conf_votes(&r->configuration, peer) || RGUARD_TEST_OFF("learner_promoted")) {
+        rguard__conf_votes(&r->configuration, peer)) {
         return;
     }
     bool promoted = r->leader_state.promotee_id == peer;

@@ -289,8 +289,7 @@ static unsigned piece(const struct rguard_libraft *lr, const struct rguard_flow 
     const size_t there =
         MIN(rguard__log_last(lr->raft) + 1 - f->next, (size_t)(l->entries + l->size - e));
     const size_t limit = MIN(piece_bytes(lr), f->window / 2);
-    const bool is_backlog =
-        f->next + BACKLOG_ENTRIES <= lr->raft->commit_index && !RGUARD_TEST_OFF("flow_backlog");
+    const bool is_backlog = f->next + BACKLOG_ENTRIES <= lr->raft->commit_index;
     const size_t most = is_backlog ? MIN(there, BACKLOG_ENTRIES) : there;
     unsigned n = 1;
     for (size_t bytes = cost(e); n < most && (bytes += cost(&e[n])) <= limit;) {
@@ -398,8 +397,7 @@ static void on_success(struct rguard_libraft *lr, struct rguard_flow *f, raft_in
     }
     if (has > f->acked) {
         acknowledge(lr, f, has);
-    } else if (f->in_flight > 0 && now - f->moved_ms >= r->election_timeout &&
-               !RGUARD_TEST_OFF("flow_reopen")) {
+    } else if (f->in_flight > 0 && now - f->moved_ms >= r->election_timeout) {
         /* The follower accepts heartbeats, so the entries have arrived. One that has lost data
          * acknowledges none that is uncommitted, and may need more before any can be committed. */
         acknowledge(lr, f, f->next - 1);

@@ -20,7 +20,7 @@ int rguard__group_quarantine(const struct rguard_node *node);
 /* Does for a group what rguard__discard_log() does for a lone replica. */
 int rguard__group_discard(struct rguard_node *node, bool all);
 
-/* The replicas of one directory share this state for their bundles (replica/bundle.c). */
+/* The replicas of one directory share this state for their bundles (replica/recovery/bundle.c). */
 struct rguard_bundle_share
 {
     /* This replica is writing a bundle, and the others wait for it. It is NULL if none is. */

@@ -9,8 +9,6 @@
  * group needs none of this: its process lives on, so it travels in a message batch. */
 #include "raftlog/multiraft/multiraft.h"
 
-#include <raftguard/testing.h>
-
 #include <errno.h>
 #include <string.h>
 #include <sys/mman.h>
@@ -33,7 +31,7 @@ struct handover_page
 /* Sends every datagram twice, since one may be lost. It is async-signal-safe. */
 static void send_datagrams(const struct handover_page *page)
 {
-    for (unsigned k = 0; k < 2 * NEIGHBOURS && !RGUARD_TEST_OFF("host_notice"); k++) {
+    for (unsigned k = 0; k < 2 * NEIGHBOURS; k++) {
         const unsigned i = k % NEIGHBOURS;
         if (page->to[i].len > 0) {
             (void)send(page->to[i].fd, page->to[i].bytes, page->to[i].len,

@@ -72,6 +72,7 @@ static int take_options(rguard_host *h, const struct rguard_host_options *given,
     o->group_log_bytes = o->group_log_bytes != 0 ? o->group_log_bytes : GROUP_LOG_BYTES;
     o->scrub_bytes_per_second =
         o->scrub_bytes_per_second != 0 ? o->scrub_bytes_per_second : SCRUB_RATE;
+    rguard__set_phase(&h->node, RGUARD_PHASE_RUNNING);
     /* The shared log takes records of any length, because it copies those that were written
      * under other options. */
     h->node.opt =
@@ -210,10 +211,10 @@ static void on_idle_closed(uv_handle_t *idle)
 
 int rguard_host_close(rguard_host *h, void (*cb)(void *user), void *user)
 {
-    if (h->node.closing || h->n_groups > 0) {
-        return h->node.closing ? RGUARD_ESTATE : RGUARD_EBUSY;
+    if (rguard__is_closing(&h->node) || h->n_groups > 0) {
+        return rguard__is_closing(&h->node) ? RGUARD_ESTATE : RGUARD_EBUSY;
     }
-    h->node.closing = true;
+    rguard__set_phase(&h->node, RGUARD_PHASE_CLOSING);
     h->closed = cb;
     h->closed_user = user;
     rguard__watchdog_close(&h->node);
@@ -380,7 +381,7 @@ static int check_replica(const struct rguard_replica_options *o, char *errmsg, s
     if (o->watch && !o->host->opt.watch) {
         return rguard__fail(errmsg, cap, -EINVAL, "option missing or wrong: watch is the host's");
     }
-    if (o->host->node.closing) {
+    if (rguard__is_closing(&o->host->node)) {
         return rguard__fail(errmsg, cap, RGUARD_ESTATE, "the host is closing");
     }
     if (rguard__group_log_owner(o->host->shared, o->group) != NULL) {
@@ -627,7 +628,7 @@ static int open_or_salvage(rguard_host *h, char *errmsg, size_t cap)
                                 "%s: the metadata is lost; nothing was changed", h->log_dir)
                  : rguard__storage_open(&h->node, why, sizeof why);
     const bool damaged = rv == RGUARD_ECORRUPT || rv == RGUARD_ESUSPECT || rv == -EIO;
-    if (!damaged || h->opt.repair != RGUARD_REPAIR_AUTO || RGUARD_TEST_OFF("salvage")) {
+    if (!damaged || h->opt.repair != RGUARD_REPAIR_AUTO) {
         return rv != 0 ? rguard__fail(errmsg, cap, rv, "%s", why) : 0;
     }
     const char *advice = strstr(why, "; nothing was changed"); /* The salvage makes it needless. */

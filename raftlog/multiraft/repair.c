@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The host's share of disk repair. The host makes the shared log intact, and so turns its damage
  * into missing entries of single groups. Each group then repairs itself as a lone replica does
- * (replica/repair.c).
+ * (replica/recovery/repair.c).
  *
  *     at the start   what is left of a damaged shared log is copied into a new one (a salvage)
  *     while it runs  the scrub finds damage, and compaction copies the log past it

@@ -118,7 +118,7 @@ void rguard__neighbour_drop_if_unused(struct neighbour *n)
 
 void rguard__host_schedule(rguard_host *h)
 {
-    if (!h->node.closing) {
+    if (!rguard__is_closing(&h->node)) {
         uv_idle_start(&h->idle, h->step);
     }
 }
@@ -308,7 +308,7 @@ int rguard__post(struct group *g, struct neighbour *n, uint32_t type, const stru
     if (sent != NULL) {
         c->receipts[c->n_receipts++] = (struct receipt){g, sent, user};
     }
-    if (c->awaits < rguard__group_log_vote_index(g->log) && !RGUARD_TEST_OFF("host_votes")) {
+    if (c->awaits < rguard__group_log_vote_index(g->log)) {
         c->awaits = rguard__group_log_vote_index(g->log);
     }
     return 0;

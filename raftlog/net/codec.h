@@ -6,51 +6,43 @@
 
 #include "raftlog/libraft/libraft.h"
 
-/* These are the types of frames. */
+/* These are the types of frames. The types 1 to 6 are libraft's RAFT_IO_ codes. */
 enum {
-    /* The types 1 to 6 are libraft's RAFT_IO_ codes. */
+    /* The channel handles these frames itself. */
     /* This frame opens a connection. Its body is the sender's address for clients. */
     RGUARD_FRAME_HELLO = 16,
-    RGUARD_FRAME_DIGEST_ASK = 17, /* This frame asks for a digest (protocol/digest.c). */
-    RGUARD_FRAME_DIGEST = 18,     /* This frame answers a digest query. */
-    /* The handshake (protocol/handshake.c) has the type of a digest query, but is too long to be
-     * one. So release 0.1 ignores it silently. */
-    RGUARD_FRAME_HANDSHAKE = RGUARD_FRAME_DIGEST_ASK,
-    /* These two frames compare a range of two logs. Release 0.1 is never sent them. */
-    RGUARD_FRAME_RECORDS_ASK = 19,
-    RGUARD_FRAME_RECORDS = 20,
-    RGUARD_FRAME_REPAIR = 23, /* This frame is a repair message (repair.h). */
-    /* These three frames carry a snapshot (snapshot.h). They need a peer with RGUARD_CAN_CHUNKS. */
-    RGUARD_FRAME_OFFER = 24,
-    RGUARD_FRAME_WANT = 25,
-    RGUARD_FRAME_PART = 26,
-    /* This frame is a free space report (protocol/disk_full.c) or part of a ReadIndex round
-     * (protocol/read_index.c). It needs a peer with RGUARD_CAN_DISK_FULL. */
-    RGUARD_FRAME_DISK_FULL = 29,
-    /* With these two frames a follower gets a read index. They need RGUARD_CAN_READ_INDEX. */
-    RGUARD_FRAME_READ_QUERY = 44,
-    RGUARD_FRAME_READ_ANSWER = 45,
-    /* This frame asks whether a voter is ready, or says so (replica/readiness.c). It needs a peer with
-     * RGUARD_CAN_READY. */
-    RGUARD_FRAME_READY = 43,
     /* This frame carries the messages of many Raft groups from one multi-Raft host to another. */
     RGUARD_FRAME_BATCH = 31,
-    /* This frame is a table of mitigations (replica/tolerate.c). It needs a peer with
-     * RGUARD_CAN_TOLERATE. */
-    RGUARD_FRAME_MITIGATIONS = 36,
     /* A membership query opens a connection in place of a HELLO, and is addressed to node 0. */
     RGUARD_FRAME_QUERY = 32,
     /* The reply to a query travels back on the same connection, as that to a probe does. */
     RGUARD_FRAME_ANSWER = 33,
     /* This frame follows a HELLO if the address for clients is too long to fit into that. */
     RGUARD_FRAME_ANNOUNCE = 34,
-    /* These two frames need a peer with RGUARD_CAN_PROBE. The first is a probe or its reply
-     * (probe.c), and the second a handover message without its MAC (protocol/handover.c). */
+    /* This frame is a probe or its reply (probe.c). It needs a peer with RGUARD_CAN_PROBE. */
     RGUARD_FRAME_PROBE = 37,
-    RGUARD_FRAME_HANDOVER = 38,
-    /* This frame says what has become of an entry that fails repeatedly (protocol/blocked.c). It
-     * needs a peer with RGUARD_CAN_REJECT. */
-    RGUARD_FRAME_OUTCOME = 35
+
+    /* The remaining frames go to the replica. The table in replica/events.c gives the length of
+     * each and the capability that it needs, and the file that is named here has its format. */
+    RGUARD_FRAME_DIGEST_ASK = 17, /* protocol/digest.c */
+    RGUARD_FRAME_DIGEST = 18,
+    /* The handshake has the type of a digest query, but is too long to be one. So release 0.1
+     * ignores it silently. */
+    RGUARD_FRAME_HANDSHAKE = RGUARD_FRAME_DIGEST_ASK, /* protocol/handshake.c */
+    RGUARD_FRAME_RECORDS_ASK = 19,
+    RGUARD_FRAME_RECORDS = 20,
+    RGUARD_FRAME_REPAIR = 23, /* net/repair.h */
+    RGUARD_FRAME_OFFER = 24,  /* net/snapshot.h */
+    RGUARD_FRAME_WANT = 25,
+    RGUARD_FRAME_PART = 26,
+    RGUARD_FRAME_DISK_FULL = 29,                      /* protocol/disk_full.c */
+    RGUARD_FRAME_READ_ROUND = RGUARD_FRAME_DISK_FULL, /* protocol/read_index.c */
+    RGUARD_FRAME_READ_QUERY = 44,
+    RGUARD_FRAME_READ_ANSWER = 45,
+    RGUARD_FRAME_OUTCOME = 35,     /* protocol/failed_entry.c */
+    RGUARD_FRAME_MITIGATIONS = 36, /* guard/memory/mitigations.h */
+    RGUARD_FRAME_HANDOVER = 38,    /* protocol/handover.c */
+    RGUARD_FRAME_READY = 43        /* replica/report/readiness.c */
 };
 
 /* An AppendEntries is split into frames of about this many bytes. */

@@ -303,7 +303,7 @@ static size_t take_frame(struct connection *conn, const uint8_t *bytes, size_t h
 static void await_rest(struct connection *conn, bool begun)
 {
     if (conn->c->tls != NULL || conn->session.is_client || conn->peer == NULL ||
-        conn->state != CONN_READY || RGUARD_TEST_OFF("frame_deadline")) {
+        conn->state != CONN_READY) {
         return;
     }
     const int64_t claimed = rguard__frame_measure(&conn->c->cfg, true, conn->buf, conn->have);
@@ -448,7 +448,7 @@ bool rguard__connection_admits(struct connection *conn, uint64_t id)
 static void on_alloc(uv_handle_t *h, size_t suggested, uv_buf_t *buf)
 {
     struct connection *conn = h->data;
-    const bool yields = conn->burst_ns >= BURST_NS && !RGUARD_TEST_OFF("read_yields");
+    const bool yields = conn->burst_ns >= BURST_NS;
     (void)suggested;
     *buf = conn->c->tls != NULL ? uv_buf_init(conn->c->ciphertext, sizeof conn->c->ciphertext)
                                 : read_space(conn);

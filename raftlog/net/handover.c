@@ -107,7 +107,7 @@ static bool is_genuine(const struct handover_key *k, const uint8_t *head, const 
 {
     uint8_t expected[RGUARD_HANDOVER_MAC];
     return mac != NULL && make_mac(k, head, rguard__get64(mac), expected) &&
-           (CRYPTO_memcmp(mac, expected, sizeof expected) == 0 || RGUARD_TEST_OFF("notice_code"));
+           CRYPTO_memcmp(mac, expected, sizeof expected) == 0;
 }
 
 bool rguard__transport_handover_is_from(struct rguard_channel *base, uint64_t id, uint64_t nonce,
@@ -125,7 +125,7 @@ bool rguard__transport_handover_is_from(struct rguard_channel *base, uint64_t id
         c->bad_frames++;
         return false;
     }
-    if (rguard__get64(mac) <= p->from.serial && !RGUARD_TEST_OFF("notice_serial")) {
+    if (rguard__get64(mac) <= p->from.serial) {
         /* A replay does not count in bad_frames, because every message is sent twice. */
         return false;
     }

@@ -126,8 +126,7 @@ static int64_t ahead_of_majority(struct transport *c, int64_t wall)
 int64_t rguard__transport_time_ms(struct rguard_channel *base)
 {
     const int64_t wall = wall_ms();
-    return RGUARD_TEST_OFF("majority_time") ? wall
-                                            : wall - ahead_of_majority(transport_of(base), wall);
+    return wall - ahead_of_majority(transport_of(base), wall);
 }
 
 /* ---- what has been found --------------------------------------------------------------------- */
@@ -270,7 +269,7 @@ static void on_timer(uv_timer_t *t)
 /* The timer for redialling is free while the connection is up, and is taken back when that ends. */
 void rguard__probe_begin(struct peer *p)
 {
-    if (p->probe.replied_by == 0 && may_ask(p) && !RGUARD_TEST_OFF("probes")) {
+    if (p->probe.replied_by == 0 && may_ask(p)) {
         p->retry.data = p;
         uv_timer_start(&p->retry, on_timer, 0, PROBE_EVERY_MS);
     }
@@ -310,7 +309,7 @@ static void take_reply(struct peer *p, uint64_t nonce, const struct rguard_probe
     if (q->refused_before) {
         q->duplicate_until_ms = q->replied_ms + DUPLICATE_MS;
     }
-    if (p->nonce != nonce && !RGUARD_TEST_OFF("address_wins")) {
+    if (p->nonce != nonce) {
         rguard__connection_end(p->in);
     }
     report(p->c, p);
@@ -375,8 +374,7 @@ bool rguard__probe_admits(struct connection *conn, struct peer *p, uint64_t nonc
 {
     struct probe *q = &p->probe;
     const int64_t now = boot_ms();
-    if (q->replied_by == 0 || q->replied_by == nonce || now - q->replied_ms > HOLDS_ID_MS ||
-        RGUARD_TEST_OFF("address_wins")) {
+    if (q->replied_by == 0 || q->replied_by == nonce || now - q->replied_ms > HOLDS_ID_MS) {
         return true;
     }
     if (now < q->duplicate_until_ms) {

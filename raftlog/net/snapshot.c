@@ -30,7 +30,7 @@ int rguard__transfer_send(const struct rguard_node *node, uint64_t peer, uint16_
 {
     RGUARD_ASSERT(type >= RGUARD_FRAME_OFFER && type <= RGUARD_FRAME_PART);
     uint8_t head[RGUARD_TRANSFER_HEAD];
-    if (node->muted || node->ended) {
+    if (!rguard__may(node, RGUARD_MAY_TALK)) {
         return -ENOTCONN;
     }
     uint8_t *p = rguard__put64(head, t->index);

@@ -158,8 +158,7 @@ bool rguard__session_carry_over(struct rguard_session *s, const struct rguard_tl
     if (!SSL_is_init_finished(s->ssl)) {
         return false;
     }
-    return (by_key(tls) ? rguard__key_is_trusted(s) : rguard__certs_are_trusted(s)) ||
-           RGUARD_TEST_OFF("withdrawn");
+    return by_key(tls) ? rguard__key_is_trusted(s) : rguard__certs_are_trusted(s);
 }
 
 /* ==== one session ============================================================================= */

@@ -95,8 +95,7 @@ static int read_keys(int fd, const char *path, struct rguard_keys *out, char *er
                             "key file %s: not a regular file of at most %d bytes", path, MAX_FILE);
     }
     /* The group's bits are also the mask of an ACL, so they are set if an ACL names a reader. */
-    const mode_t others = RGUARD_TEST_OFF("key_group") ? S_IRWXG | S_IRWXO : S_IRWXO;
-    if ((st.st_mode & others) != 0 && !RGUARD_TEST_OFF("key_mode")) {
+    if ((st.st_mode & S_IRWXO) != 0) {
         return rguard__fail(errmsg, cap, -EACCES,
                             "key file %s: mode %04o lets everybody at it; it must be 0600 or 0640",
                             path, st.st_mode & ALLPERMS);

@@ -5,8 +5,6 @@
  * and a peer that depends on one of those warns of it. */
 #include "raftlog/net/tls.h"
 
-#include <raftguard/testing.h>
-
 #include <inttypes.h>
 #include <openssl/err.h>
 #include <sys/param.h>
@@ -86,7 +84,7 @@ void rguard__expiry_of(SSL_CTX *ctx, struct rguard_expiry *out)
 
 bool rguard__expires_soon(const struct rguard_expiry *e, int64_t now)
 {
-    return e->at != 0 && now >= e->soon && !RGUARD_TEST_OFF("cert_expiry");
+    return e->at != 0 && now >= e->soon;
 }
 
 void rguard__expiry_text(enum rguard_cert_kind kind, int64_t at, int64_t now, char *buf, size_t cap)

@@ -9,8 +9,6 @@
  * any order. If they have only some in common, nobody can tell whether those name the cluster. */
 #include "raftlog/net/tls.h"
 
-#include <raftguard/testing.h>
-
 #include <errno.h>
 #include <openssl/x509v3.h>
 #include <stdlib.h>
@@ -52,7 +50,7 @@ static bool is_abbreviation(const GENERAL_NAMES *names, uint64_t id, const char 
         char other[RGUARD_MAX_ADDRESS];
         if (node_in(sk_GENERAL_NAME_value(names, i), other) == id &&
             strncmp(other, domain, len) == 0 && other[len] == '.') {
-            return !RGUARD_TEST_OFF("cert_short_names");
+            return true;
         }
     }
     return false;
@@ -76,7 +74,7 @@ static bool domains_of(const GENERAL_NAMES *names, uint64_t id, char out[RGUARD_
                 found = true;
             }
         }
-        if (!found || (text.len > 0 && RGUARD_TEST_OFF("cert_all_domains"))) {
+        if (!found) {
             return text.len > 0;
         }
         rguard__text_add(&text, "%s" PREFIX "N%s", text.len > 0 ? " " : "", next);
@@ -125,7 +123,7 @@ int rguard__tls_name_cluster(struct rguard_tls *tls, const X509 *cert, const cha
 bool rguard__cert_names(const struct rguard_tls *tls, const X509 *cert, uint64_t id)
 {
     char domains[RGUARD_DOMAINS_BYTES];
-    return (cert != NULL && find(cert, id, tls->domains, domains)) || RGUARD_TEST_OFF("cert_names");
+    return cert != NULL && find(cert, id, tls->domains, domains);
 }
 
 const char *rguard__cert_misnames(struct rguard_session *s, const X509 *cert)

@@ -119,7 +119,7 @@ int rguard_credentials_reload(rguard_credentials *k, char *errmsg, size_t errmsg
     const uint32_t sum = checksum(k);
     int rv = k->o.load(k->o.paths, k->o.arg, &loaded, errmsg, errmsg_cap);
     rv = rv != 0 ? rv : use(k, loaded, true, errmsg, errmsg_cap);
-    k->outdated = !RGUARD_TEST_OFF("credentials_order");
+    k->outdated = true;
     k->stale = rv != 0;
     *(rv == 0 ? &k->in_use : &k->refused) = sum;
     return rv;
@@ -237,7 +237,7 @@ static void check_files(rguard_credentials *k)
     c->loaded = c->rv == 0 ? loaded : NULL;
     c->tried = true;
     c->sum = checksum(k);
-    if (c->sum != expected && !RGUARD_TEST_OFF("credentials_settled")) {
+    if (c->sum != expected) {
         drop_result(k);
     }
 }
@@ -245,9 +245,7 @@ static void check_files(rguard_credentials *k)
 static void *run_thread(void *arg)
 {
     rguard_credentials *k = arg;
-    if (!RGUARD_TEST_OFF("credentials_faults")) {
-        rguard__unblock_faults();
-    }
+    rguard__unblock_faults();
     uv_mutex_lock(&k->lock);
     while (!k->closed) {
         if (!k->busy) {
@@ -317,7 +315,7 @@ static void take_result(rguard_credentials *k)
         say(k, RGUARD_LOG_INFO, k->o.paths[0], ": the changed files are in use now");
         return;
     }
-    if (!k->stale || k->refused != c->sum || RGUARD_TEST_OFF("credentials_once")) {
+    if (!k->stale || k->refused != c->sum) {
         say(k, RGUARD_LOG_ERROR, c->errmsg, "; what was read before stays in use");
     }
     k->stale = true;
@@ -352,7 +350,7 @@ static void between_checks(rguard_credentials *k)
     k->outdated = false;
     k->stale &= c->sum != k->in_use;
     const bool rests = k->stale && c->sum == k->refused && ++k->checks % RETRY_CHECKS != 0;
-    c->wanted = c->sum != k->in_use && !rests && !RGUARD_TEST_OFF("credentials_follow");
+    c->wanted = c->sum != k->in_use && !rests;
 }
 
 static void on_timer(uv_timer_t *timer)
@@ -373,10 +371,6 @@ static void on_timer(uv_timer_t *timer)
     k->waited = 0;
     between_checks(k);
     if (k->closed) { /* A callback has closed the credentials. */
-        return;
-    }
-    if (RGUARD_TEST_OFF("credentials_thread")) {
-        check_files(k);
         return;
     }
     uv_mutex_lock(&k->lock);

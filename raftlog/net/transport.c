@@ -260,7 +260,7 @@ static int use_keys(void *user, void *loaded, bool asked, char *errmsg, size_t c
     if (fresh->flaw != NULL) {
         return rguard__fail(errmsg, cap, -EINVAL, "certificate %s: %s", cert, fresh->flaw);
     }
-    if (!asked && strcmp(old->domains, fresh->domains) != 0 && !RGUARD_TEST_OFF("cert_renamed")) {
+    if (!asked && strcmp(old->domains, fresh->domains) != 0) {
         return rguard__fail(errmsg, cap, -EINVAL,
                             "certificate %s has %.140s instead of %.140s, which takes a reload by "
                             "hand on all nodes",

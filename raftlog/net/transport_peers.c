@@ -123,9 +123,6 @@ static void dial_back(struct peer *p, bool restarted)
     bool stale = restarted && p->up && p->heard;
     bool stuck = p->out != NULL && p->out->state == CONN_CONNECTING && p->out->endpoints.n == 1 &&
                  age_ms(p->out) > LOST_SYN_MS;
-    if (RGUARD_TEST_OFF("call_back")) {
-        return;
-    }
     if (stale || stuck) {
         rguard__connection_end(p->out);
     }
@@ -411,7 +408,7 @@ static void on_first_frame(struct connection *conn, const struct rguard_frame *f
  * The victim is the oldest of those in the middle of a TLS handshake or of the others, whichever
  * group is larger. So no number of idle connections can push out a distant member that is slow to
  * complete its handshake. */
-static void evict_stranger(struct transport *c, struct connection *newcomer)
+static void evict_stranger(struct transport *c)
 {
     struct connection *oldest[2] = {NULL, NULL};
     unsigned n[2] = {0, 0};
@@ -422,8 +419,7 @@ static void evict_stranger(struct transport *c, struct connection *newcomer)
         }
     }
     if (n[0] + n[1] > MAX_STRANGERS) {
-        rguard__connection_reject(RGUARD_TEST_OFF("make_room") ? newcomer : oldest[n[1] > n[0]],
-                                  "too many connections");
+        rguard__connection_reject(oldest[n[1] > n[0]], "too many connections");
     }
 }
 
@@ -438,7 +434,7 @@ static void accept_connection(struct connection *conn)
     }
     uv_ip_name(&from.any, conn->address, sizeof conn->address);
     rguard__connection_established(conn);
-    evict_stranger(conn->c, conn);
+    evict_stranger(conn->c);
 }
 
 /* ---- the listener ---------------------------------------------------------------------------- */

@@ -40,7 +40,7 @@ bool rguard__transport_should_warn(struct transport *c, const char *who, const c
         if (k->quiet_until_ms <= now) {
             place = k;
         } else if (k->about == about) {
-            return RGUARD_TEST_OFF("quiet");
+            return false;
         }
     }
     if (place != NULL) {

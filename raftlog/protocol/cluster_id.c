@@ -38,11 +38,11 @@ uint64_t rguard__control_entry_append(struct rguard_peers *ps, uint32_t kind, ui
                                       uint64_t b)
 {
     struct rguard_identity *i = &ps->identity;
-    RGUARD_TEST_ASSERT(!i->barrier.busy);
+    RGUARD_TEST_ASSERT(!rguard__barrier_is_busy(&i->barrier));
     rguard__control_entry_prepare(ps, kind, a, b);
-    int rv = rguard__barrier(ps->raft, &i->barrier);
+    const uint64_t index = rguard__barrier(ps->raft, &i->barrier);
     i->control_pending = false;
-    return rv == 0 ? i->barrier.request.index : 0;
+    return index;
 }
 
 /* Tells whether the payload of a barrier entry is an intact control entry. */
@@ -171,7 +171,7 @@ bool rguard__is_fresh(const struct rguard_peers *ps)
     rguard_wal_meta_get(ps->node->wal, &term, &vote);
     uint64_t last = rguard_wal_last_index(ps->node->wal);
     return ps->node->damage == RGUARD_DAMAGE_NONE && term <= 1 && vote == 0 && m->cluster == 0 &&
-           (m->returning == 0 ? last <= 1 : last == 0 && !ps->node->started);
+           (m->returning == 0 ? last <= 1 : last == 0 && !rguard__has_started(ps->node));
 }
 
 void rguard__cluster_id_adopt(struct rguard_peers *ps, uint64_t cluster)

@@ -48,17 +48,6 @@ static bool never_bootstraps(const struct rguard_peers *ps)
     return ps->node->opt.founding == RGUARD_FOUNDING_NEVER;
 }
 
-/* Returns the bit of @peer in the masks of struct rguard_founding, or 0 if the options lack it. */
-static uint32_t bit_of(const struct rguard_peers *ps, uint64_t peer)
-{
-    for (size_t i = 0; i < ps->node->opt.n_peers; i++) {
-        if (ps->node->opt.peers[i].id == peer) {
-            return UINT32_C(1) << i;
-        }
-    }
-    return 0;
-}
-
 bool rguard__bootstrap_must_ask(const struct rguard_peers *ps)
 {
     const struct rguard_replica_options *o = &ps->node->opt;
@@ -74,8 +63,7 @@ static uint64_t bootstrap_token(const struct rguard_peers *ps)
     uint64_t id = 0;
     for (size_t i = 0; i < ps->node->opt.n_peers; i++) {
         uint64_t peer = ps->node->opt.peers[i].id;
-        uint64_t h = peer == ps->node->opt.id ? ps->node->nonce
-                                              : ps->node->net->nonce(ps->node->channel, peer);
+        uint64_t h = peer == ps->node->opt.id ? ps->node->nonce : rguard__nonce_of(ps->node, peer);
         id += rguard__hash_word(h, peer); /* A sum does not depend on the order of the peers. */
     }
     return MAX(id >> 32, 1) << 32;
@@ -84,8 +72,8 @@ static uint64_t bootstrap_token(const struct rguard_peers *ps)
 /* Stops asking, and stores the decision to bootstrap a cluster or to join one. */
 static enum rguard_bootstrap_decision decide(struct rguard_peers *ps, bool bootstrap)
 {
-    RGUARD_ASSERT(ps->founding.asking);
-    ps->founding.asking = ps->query.unlisted = false;
+    rguard__set_phase(ps->node, RGUARD_PHASE_OPENED);
+    ps->query.unlisted = false;
     if (bootstrap) {
         RGUARD_ASSERT(!never_bootstraps(ps) && !ps->founding.called_by_cluster);
         rguard__identity_mark_intact(ps);
@@ -111,8 +99,7 @@ static void arm_tick(struct rguard_peers *ps)
 
 void rguard__bootstrap_begin(struct rguard_peers *ps)
 {
-    RGUARD_TEST_ASSERT(!ps->node->started);
-    ps->founding.asking = true;
+    rguard__set_phase(ps->node, RGUARD_PHASE_ASKING);
     ps->founding.since_ms = ps->founding.polled_ms = rguard__now(ps->node);
     ps->founding.called_by_cluster = ps->node->opt.n_peers == 1 && ps->node->member.company != 0;
     if (never_bootstraps(ps)) {
@@ -134,13 +121,13 @@ void rguard__bootstrap_begin(struct rguard_peers *ps)
 static void note_answer(struct rguard_peers *ps, uint64_t peer, bool say)
 {
     ps->founding.answered_ms = rguard__now(ps->node);
-    if (say && (ps->founding.reported_peers & bit_of(ps, peer)) == 0) {
-        ps->founding.reported_peers |= bit_of(ps, peer);
-        rguard__say(ps->node, RGUARD_LOG_INFO,
-                    "peer %llu closes connections or sends no handshake, so no cluster is "
-                    "founded: it has another key, does not know this node, which waits to be "
-                    "added, hangs, or is another program",
-                    (unsigned long long)peer);
+    struct rguard_peer_state *c = say ? rguard__peer_record(ps, peer) : NULL;
+    if (c != NULL) {
+        rguard__say_once(ps->node, &c->said_no_handshake, 1, RGUARD_LOG_INFO,
+                         "peer %llu closes connections or sends no handshake, so no cluster is "
+                         "founded: it has another key, does not know this node, which waits to be "
+                         "added, hangs, or is another program",
+                         (unsigned long long)peer);
     }
 }
 
@@ -148,12 +135,12 @@ static void note_answer(struct rguard_peers *ps, uint64_t peer, bool say)
 static bool answers(struct rguard_peers *ps, uint64_t peer)
 {
     const struct rguard_node *node = ps->node;
-    if (RGUARD_TEST_OFF("shut_out") ||
-        (rguard__peer_status(ps, peer) == RGUARD_PEER_FIRST_RELEASE &&
-         (ps->founding.empty_old_peers & bit_of(ps, peer)) != 0)) {
+    const struct rguard_peer_state *c = rguard__peer_find(ps, peer);
+    if (rguard__peer_status(ps, peer) == RGUARD_PEER_FIRST_RELEASE && c != NULL &&
+        c->is_old_and_empty) {
         return false;
     }
-    return node->net->nonce(node->channel, peer) != 0 ||
+    return rguard__nonce_of(node, peer) != 0 ||
            (node->net->accepts != NULL && node->net->accepts(node->channel, peer));
 }
 
@@ -164,7 +151,7 @@ static void discount_pause(struct rguard_peers *ps)
     const uint64_t now = rguard__now(ps->node), beat = ps->node->opt.heartbeat_ms;
     const uint64_t gap = now - MIN(f->polled_ms, now);
     f->polled_ms = now;
-    if (gap > 2 * beat && !RGUARD_TEST_OFF("founding_pause")) {
+    if (gap > 2 * beat) {
         f->answered_ms = MIN(MAX(f->answered_ms, f->since_ms) + gap - beat, now);
     }
 }
@@ -210,13 +197,13 @@ static enum rguard_bootstrap_decision poll_empty(struct rguard_peers *ps)
     bool must_wait =
         ps->founding.cluster_seen || ps->node->member.company != 0 ||
         rguard__now(ps->node) - since < (uint64_t)WAIT_TIMEOUTS * ps->node->opt.election_ms;
-    if (silent > 0 && fresh > ps->node->opt.n_peers / 2 && !must_wait) {
+    if (silent > 0 && fresh >= rguard__majority(ps->node->opt.n_peers) && !must_wait) {
         rguard__say(ps->node, RGUARD_LOG_WARN,
                     "founds a new, empty cluster, though %zu of %zu peers did not answer: if "
                     "there was data before, stop this node and start those first",
                     silent, ps->node->opt.n_peers - 1);
     }
-    if (silent == 0 || (fresh > ps->node->opt.n_peers / 2 && !must_wait)) {
+    if (silent == 0 || (fresh >= rguard__majority(ps->node->opt.n_peers) && !must_wait)) {
         return decide(ps, true);
     }
     return RGUARD_BOOTSTRAP_UNDECIDED;
@@ -224,7 +211,7 @@ static enum rguard_bootstrap_decision poll_empty(struct rguard_peers *ps)
 
 enum rguard_bootstrap_decision rguard__bootstrap_poll(struct rguard_peers *ps)
 {
-    if (!ps->founding.asking || ps->node->closing) {
+    if (!rguard__is_asking(ps->node)) {
         return RGUARD_BOOTSTRAP_UNDECIDED;
     }
     if (ps->founding.from_state) {
@@ -246,7 +233,7 @@ enum rguard_bootstrap_decision rguard__bootstrap_tick(struct rguard_peers *ps)
 
 void rguard__bootstrap_stranger(struct rguard_peers *ps)
 {
-    ps->founding.cluster_seen = ps->founding.cluster_seen || ps->founding.asking;
+    ps->founding.cluster_seen = ps->founding.cluster_seen || rguard__is_asking(ps->node);
 }
 
 /* An unknown node without data does not prevent a bootstrap. It is a new node that lists this one,
@@ -254,8 +241,7 @@ void rguard__bootstrap_stranger(struct rguard_peers *ps)
 bool rguard__bootstrap_stranger_frame(struct rguard_peers *ps, uint64_t id, uint16_t type,
                                       const uint8_t *body, size_t len)
 {
-    if (!ps->founding.asking || ps->founding.called_by_cluster || ps->node->closing ||
-        RGUARD_TEST_OFF("overhear")) {
+    if (!rguard__is_asking(ps->node) || ps->founding.called_by_cluster) {
         return false;
     }
     if (rguard__handshake_shows_data(type, body, len)) {
@@ -271,8 +257,7 @@ bool rguard__bootstrap_stranger_frame(struct rguard_peers *ps, uint64_t id, uint
 
 void rguard__bootstrap_disconnected(struct rguard_peers *ps, uint64_t peer)
 {
-    if (!ps->founding.asking || ps->node->closing ||
-        ps->node->net->nonce(ps->node->channel, peer) != 0 || RGUARD_TEST_OFF("shut_out")) {
+    if (!rguard__is_asking(ps->node) || rguard__nonce_of(ps->node, peer) != 0) {
         return;
     }
     note_answer(ps, peer, true);
@@ -284,8 +269,10 @@ static void note_old_candidate(struct rguard_peers *ps, uint64_t peer, const uin
 {
     struct raft_message m;
     if (rguard__message_decode(ps, peer, RAFT_IO_REQUEST_VOTE, body, len, &m)) {
-        ps->founding.empty_old_peers &= ~bit_of(ps, peer);
-        ps->founding.empty_old_peers |= m.request_vote.last_log_index <= 1 ? bit_of(ps, peer) : 0;
+        struct rguard_peer_state *c = rguard__peer_record(ps, peer);
+        if (c != NULL) {
+            c->is_old_and_empty = m.request_vote.last_log_index <= 1;
+        }
     }
 }
 
@@ -295,11 +282,11 @@ enum rguard_bootstrap_decision rguard__bootstrap_frame(struct rguard_peers *ps, 
                                                        uint16_t type, const uint8_t *body,
                                                        size_t len)
 {
-    if (ps->founding.asking && type == RAFT_IO_REQUEST_VOTE &&
+    if (rguard__is_asking(ps->node) && type == RAFT_IO_REQUEST_VOTE &&
         rguard__peer_status(ps, peer) == RGUARD_PEER_FIRST_RELEASE) {
         note_old_candidate(ps, peer, body, len);
     }
-    if (ps->founding.asking && !ps->founding.from_state &&
+    if (rguard__is_asking(ps->node) && !ps->founding.from_state &&
         (type == RAFT_IO_APPEND_ENTRIES || type == RAFT_IO_INSTALL_SNAPSHOT) &&
         (rguard__peer_status(ps, peer) == RGUARD_PEER_FIRST_RELEASE ||
          rguard__peer_status(ps, peer) == RGUARD_PEER_SAME_CLUSTER)) {
@@ -337,8 +324,7 @@ static uint64_t new_id(struct rguard_peers *ps)
 {
     const uint64_t token = ps->node->member.proposed >> 32;
     uint64_t high = token != 0 ? token : ps->node->net->random(ps->node->channel);
-    uint64_t low =
-        token != 0 && RGUARD_TEST_OFF("fresh_id") ? 0 : ps->node->net->random(ps->node->channel);
+    uint64_t low = ps->node->net->random(ps->node->channel);
     return high << 32 | low | 1;
 }
 
@@ -367,7 +353,7 @@ static bool all_know(struct rguard_peers *ps, uint64_t proposed, bool silent)
             (status == RGUARD_PEER_SAME_CLUSTER && c != NULL &&
              (proposed == 0 || s->role == RAFT_SPARE || c->handshake.expected_id == proposed));
         if (!knows && !(silent && status == RGUARD_PEER_UNKNOWN)) {
-            return RGUARD_TEST_OFF("all_know");
+            return false;
         }
     }
     return true;
@@ -383,14 +369,17 @@ static bool has_no_id(const struct rguard_peers *ps)
 static bool is_new(const struct rguard_peers *ps)
 {
     const struct raft *r = ps->raft;
-    return rguard__log_last(r) <= 1 && (rguard__term(r) <= 2 || RGUARD_TEST_OFF("is_new"));
+    return rguard__log_last(r) <= 1 && rguard__term(r) <= 2;
 }
 
 void rguard__cluster_id_lead(struct rguard_peers *ps)
 {
     const struct raft *r = ps->raft;
     bool lone = rguard__members(r)->n == 1;
-    rguard__forget_announcements(ps);
+    FOR_EACH_PEER (c, ps) {
+        c->boot.announced_at =
+            0; /* A recovering member's return is announced again in this term. */
+    }
     if (has_no_id(ps) && (lone || is_new(ps)) && all_know(ps, 0, true)) {
         uint64_t id = !is_new(ps) && proposed_id(ps) != 0 ? proposed_id(ps) : new_id(ps);
         rguard__control_entry_prepare(ps, RGUARD_CONTROL_CLUSTER_ID, id, 0);
@@ -417,7 +406,8 @@ static void assign_id(struct rguard_peers *ps, bool tick)
 
 void rguard__identity_tick(struct rguard_peers *ps)
 {
-    if (rguard__leads(ps->raft) && !ps->node->muted && !ps->identity.barrier.busy) {
+    if (rguard__leads(ps->raft) && rguard__may(ps->node, RGUARD_MAY_TALK) &&
+        !rguard__barrier_is_busy(&ps->identity.barrier)) {
         assign_id(ps, true);
     }
     rguard__floor_tick(ps);
@@ -455,10 +445,11 @@ void rguard__identity_process(struct rguard_peers *ps)
         rguard__members(r)->n > 1) {
         rguard__identity_remember_others(ps);
     }
-    if (rguard__leads(r) && !ps->node->muted && !i->barrier.busy) {
+    if (rguard__leads(r) && rguard__may(ps->node, RGUARD_MAY_TALK) &&
+        !rguard__barrier_is_busy(&i->barrier)) {
         assign_id(ps, false);
     }
-    if (i->changed && !ps->node->muted) {
+    if (i->changed && rguard__may(ps->node, RGUARD_MAY_TALK)) {
         i->changed = false;
         if (rguard__leads(r)) {
             rguard__handover_lead(ps); /* The handover message depends on the cluster id. */

@@ -54,17 +54,12 @@ static const char *obstacle(const struct rguard_peer_state *c, int *level)
     }
     *level = RGUARD_LOG_ERROR;
     if (c->handshake.offers_state && c->handshake.cluster == 0) {
-        return RGUARD_TEST_OFF("founding_rival")
-                   ? NULL
-                   : "offers a state too: start one of the two with an empty state, and without "
-                     "RGUARD_FOUNDING_FROM_STATE";
+        return "offers a state too: start one of the two with an empty state, and without "
+               "RGUARD_FOUNDING_FROM_STATE";
     }
     if (!c->handshake.fresh || c->handshake.last != 0 || c->handshake.founder) {
-        return RGUARD_TEST_OFF("founding_late")
-                   ? NULL
-                   : "has a cluster already: to join that, start this node with an empty state, "
-                     "and "
-                     "without RGUARD_FOUNDING_FROM_STATE; to give it up, empty all directories";
+        return "has a cluster already: to join that, start this node with an empty state, and "
+               "without RGUARD_FOUNDING_FROM_STATE; to give it up, empty all directories";
     }
     return (c->handshake.can & RGUARD_CAN_FIRST_STATE) == 0 ? "runs an older release: upgrade it"
                                                             : NULL;
@@ -101,7 +96,7 @@ bool rguard__all_await_first_state(struct rguard_peers *ps)
 
 bool rguard__accept_first_state(struct rguard_peers *ps)
 {
-    RGUARD_ASSERT(ps->founding.asking && !ps->founding.from_state);
+    RGUARD_ASSERT(rguard__is_asking(ps->node) && !ps->founding.from_state);
     for (size_t i = 0; i < ps->node->opt.n_peers && !ps->founding.called_by_cluster; i++) {
         const struct rguard_peer_state *c = rguard__peer_state(ps, ps->node->opt.peers[i].id);
         if (c == NULL || !c->handshake.offers_state || c->handshake.cluster == 0) {
@@ -110,13 +105,9 @@ bool rguard__accept_first_state(struct rguard_peers *ps)
         rguard__say(ps->node, RGUARD_LOG_INFO,
                     "peer %llu has founded a cluster from its state, and is to send it",
                     (unsigned long long)c->peer);
-        ps->founding.asking = false;
+        rguard__set_phase(ps->node, RGUARD_PHASE_OPENED);
         rguard__identity_mark_intact(ps);
-        if (RGUARD_TEST_OFF("founding_floor")) {
-            rguard__cluster_id_propose(ps, c->handshake.cluster);
-        } else {
-            rguard__identity_mark_lacking(ps, c->handshake.cluster, first_state);
-        }
+        rguard__identity_mark_lacking(ps, c->handshake.cluster, first_state);
         /* Without the marker, this node can only refuse RGUARD_FOUNDING_FROM_STATE later. */
         (void)rguard__marker_make(ps->node, RGUARD_MARKER_FOUNDER, c->peer);
         RGUARD_FP_POINT("raftlog/found.accept", "a node has stored that it lacks the first state");
@@ -128,7 +119,8 @@ bool rguard__accept_first_state(struct rguard_peers *ps)
 bool rguard__bootstrap_is_owed(const struct rguard_peers *ps)
 {
     const struct rguard_node *node = ps->node;
-    return rguard__is_recovering(node) && node->floor.in_file && has_never_voted(node) &&
-           node->floor.end.term == first_state.term && node->floor.end.index == first_state.index &&
-           rguard_wal_last_index(node->wal) == 0 && node->opt.n_peers > 0;
+    return rguard__is_recovering(node) && node->floor.file >= RGUARD_FLOOR_FILE_VALID &&
+           has_never_voted(node) && node->floor.end.term == first_state.term &&
+           node->floor.end.index == first_state.index && rguard_wal_last_index(node->wal) == 0 &&
+           node->opt.n_peers > 0;
 }

@@ -24,6 +24,11 @@
 #include <limits.h>
 #include <sys/param.h>
 
+static unsigned voters(const struct rguard_peers *ps)
+{
+    return rguard__conf_voters(rguard__members(ps->raft));
+}
+
 void rguard__digest_query(struct rguard_peers *ps, uint64_t peer, uint64_t index)
 {
     uint8_t body[8];
@@ -56,7 +61,7 @@ static void answer(struct rguard_peers *ps, uint64_t peer, uint64_t index)
     /* A replica on probation replies too. Two that agree are a quorum of three, and a cluster in
      * which every replica waited for one that is not on probation would have no candidate. */
     bool known = d != NULL;
-    if (ps->node->muted) {
+    if (!rguard__may(ps->node, RGUARD_MAY_TALK)) {
         return;
     }
     uint8_t *p = rguard__put64(body, index);
@@ -70,12 +75,10 @@ static void answer(struct rguard_peers *ps, uint64_t peer, uint64_t index)
  * Only the latest query of each peer is kept. */
 static void asked(struct rguard_peers *ps, uint64_t peer, uint64_t index)
 {
-    struct rguard_digest_queries *w = &ps->digest_queries;
     /* An engine's durable state may be ahead of the replay of the log, and that replay makes no
      * progress while there is no leader. */
     const uint64_t reached = MAX(rguard__engine_index(ps->node, ps->raft), ps->digests->index);
     const struct rguard_digest_at *d = rguard__digest_newest(ps->digests, reached);
-    unsigned i = 0;
     if (index <= reached) {
         answer(ps, peer, index);
         return;
@@ -83,27 +86,20 @@ static void asked(struct rguard_peers *ps, uint64_t peer, uint64_t index)
     if (d != NULL) {
         answer(ps, peer, d->index);
     }
-    while (i < w->n_asked && w->asked[i].peer != peer) {
-        i++;
-    }
-    if (i < RGUARD_CHANNEL_MAX_PEERS) {
-        RGUARD_ASSERT(i <= w->n_asked);
-        w->asked[i] = (struct rguard_digest_query){.peer = peer, .index = index};
-        w->n_asked += i == w->n_asked;
+    struct rguard_peer_state *c = rguard__peer_record(ps, peer);
+    if (c != NULL) {
+        c->digest_asked = index;
     }
 }
 
 void rguard__digest_queries_process(struct rguard_peers *ps)
 {
-    struct rguard_digest_queries *w = &ps->digest_queries;
-    for (unsigned i = 0; i < w->n_asked;) {
-        struct rguard_digest_query q = w->asked[i];
-        if (q.index > rguard__engine_index(ps->node, ps->raft)) {
-            i++;
-            continue;
+    FOR_EACH_PEER (c, ps) {
+        const uint64_t index = c->digest_asked;
+        if (index != 0 && index <= rguard__engine_index(ps->node, ps->raft)) {
+            c->digest_asked = 0;
+            answer(ps, c->peer, index);
         }
-        w->asked[i] = w->asked[--w->n_asked];
-        answer(ps, q.peer, q.index);
     }
 }
 
@@ -122,27 +118,29 @@ static void note_dispute(struct rguard_peers *ps, struct rguard_digest_reply hea
     } else {
         a->disputed = *own;
         a->disputer = heard.peer;
-        a->disputer_nonce = ps->node->net->nonce(ps->node->channel, heard.peer);
+        a->disputer_nonce = rguard__nonce_of(ps->node, heard.peer);
     }
+}
+
+bool rguard__has_disputer(const struct rguard_peers *ps)
+{
+    const struct rguard_agreement *a = &ps->agreement;
+    return a->disputer != 0 && a->shared_at < a->disputed.index &&
+           rguard__nonce_of(ps->node, a->disputer) == a->disputer_nonce;
 }
 
 bool rguard__state_is_disputed(const struct rguard_peers *ps)
 {
-    const struct rguard_agreement *a = &ps->agreement;
-    const uint64_t shared_at = RGUARD_TEST_OFF("dispute_shared") ? 0 : a->shared_at;
-    return shared_at < a->tie ||
-           (a->disputer != 0 && shared_at < a->disputed.index &&
-            ps->node->net->nonce(ps->node->channel, a->disputer) == a->disputer_nonce &&
-            !RGUARD_TEST_OFF("disputed_fill"));
+    return ps->agreement.shared_at < ps->agreement.tie || rguard__has_disputer(ps);
 }
 
 bool rguard__digest_frame(struct rguard_peers *ps, uint64_t peer, uint16_t type,
-                          const uint8_t *body, size_t len, struct rguard_digest_reply *heard)
+                          const uint8_t *body, struct rguard_digest_reply *heard)
 {
-    if (type == RGUARD_FRAME_DIGEST_ASK && len == 8) {
+    if (type == RGUARD_FRAME_DIGEST_ASK) {
         asked(ps, peer, rguard__get64(body));
     }
-    if (type != RGUARD_FRAME_DIGEST || len != 24 || rguard__get64(body + 16) > 1) {
+    if (type != RGUARD_FRAME_DIGEST || rguard__get64(body + 16) > 1) {
         return false;
     }
     *heard = (struct rguard_digest_reply){.peer = peer,
@@ -151,6 +149,35 @@ bool rguard__digest_frame(struct rguard_peers *ps, uint64_t peer, uint16_t type,
                                           .known = rguard__get64(body + 16) == 1};
     note_dispute(ps, *heard);
     return true;
+}
+
+/* Keeps @heard in the record of its sender, if that is a voter. */
+static void keep_reply(struct rguard_peers *ps, enum rguard_digest_use use,
+                       struct rguard_digest_reply heard)
+{
+    struct rguard_peer_state *c = rguard__peer_record(ps, heard.peer);
+    if (c != NULL && rguard__conf_votes(rguard__members(ps->raft), heard.peer)) {
+        c->replies[use] = heard;
+    }
+}
+
+static void forget_replies(struct rguard_peers *ps, enum rguard_digest_use use)
+{
+    FOR_EACH_PEER (c, ps) {
+        c->replies[use] = (struct rguard_digest_reply){.peer = 0};
+    }
+}
+
+static struct rguard_digest_replies replies(const struct rguard_peers *ps,
+                                            enum rguard_digest_use use)
+{
+    struct rguard_digest_replies all = {.n = 0};
+    FOR_EACH_PEER (c, ps) {
+        if (c->replies[use].peer != 0) {
+            all.each[all.n++] = c->replies[use];
+        }
+    }
+    return all;
 }
 
 void rguard__comparisons_abandon(struct rguard_peers *ps)
@@ -163,7 +190,7 @@ void rguard__comparisons_abandon(struct rguard_peers *ps)
 
 /* An engine that has computed something wrong cannot know it. So every digest_every entries, each
  * replica asks the others for their digest at the same entry. It also asks about the last entry
- * once it has become idle, because no further entry may come.
+ * once it has become idle, because no further entry may come, and when entries come slowly.
  *
  * For example, at entry 2048 node 3 has digest B and hears A from nodes 1 and 2. Those two hear A
  * from each other and go on. Node 3 has diverged, and reloads its state.
@@ -176,16 +203,23 @@ void rguard__comparisons_abandon(struct rguard_peers *ps)
  * A replica on probation takes part only if it had diverged and its digest differs again. */
 
 #define IDLE_BEATS 2u /* A replica is idle after this many heartbeats without a new entry. */
+/* A replica that has new entries compares at least once in this many election timeouts. */
+#define MOST_TIMEOUTS 10u
 
 /* ---- asking ---------------------------------------------------------------------------------- */
 
 static void report_tie(struct rguard_peers *ps);
 
+static bool has_diverged(const struct rguard_peers *ps)
+{
+    return ps->node->divergence.index != 0;
+}
+
 /* Tells whether this replica's recovery state lets it judge itself by a majority's digest. */
 static bool compares(const struct rguard_peers *ps)
 {
-    return ps->node->recovery_state == RGUARD_LADDER_SERVING ||
-           (ps->node->recovery_state == RGUARD_LADDER_PROBATION && ps->probation.diverged_at != 0);
+    return rguard__is_trusted(ps->node) ||
+           (ps->node->state.recovery == RGUARD_LADDER_PROBATION && has_diverged(ps));
 }
 
 /* Tells whether the latest comparison began at least an election timeout ago. */
@@ -203,11 +237,11 @@ static void open_comparison(struct rguard_peers *ps, struct rguard_digest_at own
     }
     a->index = own.index;
     a->digest = own.digest;
-    a->n_heard = 0;
+    forget_replies(ps, RGUARD_FOR_AGREEMENT);
     a->began_ms = rguard__now(ps->node);
-    a->voters = rguard__conf_voters(rguard__members(ps->raft));
+    a->voters = voters(ps);
     /* On probation the timer is running already. */
-    if (ps->node->recovery_state == RGUARD_LADDER_SERVING) {
+    if (rguard__is_trusted(ps->node)) {
         rguard__arm(ps->node, RGUARD_TIMER_PROBE, ps->node->opt.heartbeat_ms);
     }
 }
@@ -218,12 +252,12 @@ static void compare_at(struct rguard_peers *ps, uint64_t index)
     struct rguard_agreement *a = &ps->agreement;
     const struct rguard_digest_at *d = rguard__digest_at(ps->digests, index);
     report_tie(ps);
-    RGUARD_TEST_ASSERT(index > a->last && ps->node->recovery_state == RGUARD_LADDER_SERVING);
+    RGUARD_TEST_ASSERT(index > a->last && rguard__is_trusted(ps->node));
     a->last = index;
     a->index = 0;
     /* This replica has no digest at @index if it has installed a snapshot that skipped
      * the entry. */
-    if (d != NULL && rguard__conf_voters(rguard__members(ps->raft)) > 1) {
+    if (d != NULL && voters(ps) > 1) {
         open_comparison(ps, *d);
         query_once(ps, index);
     }
@@ -232,16 +266,16 @@ static void compare_at(struct rguard_peers *ps, uint64_t index)
 void rguard__agreement_process(struct rguard_peers *ps)
 {
     struct rguard_agreement *a = &ps->agreement;
-    uint64_t applied = rguard__applied(ps->raft),
-             index = rguard__last_milestone(ps->digests, rguard__applied(ps->raft));
-    if (ps->node->recovery_state != RGUARD_LADDER_SERVING) {
+    const uint64_t applied = rguard__applied(ps->raft),
+                   index = rguard__last_milestone(ps->digests, applied);
+    if (!rguard__is_trusted(ps->node)) {
         /* A comparison is dropped if it is about a state that is being given up. */
         a->index = compares(ps) ? a->index : 0;
         return;
     }
     /* A comparison stays open until it is decided, or is old both in entries and in time, because
      * entries may come faster than replies. */
-    if (index <= a->last || ps->node->closing ||
+    if (index <= a->last || !rguard__may(ps->node, RGUARD_MAY_BEGIN) ||
         (a->index != 0 && (applied - a->index < ps->digests->n / 2 || !is_old(ps)))) {
         return;
     }
@@ -252,18 +286,16 @@ bool rguard__agreement_is_due(const struct rguard_peers *ps)
 {
     const uint64_t every = ps->digests->every, applied = rguard__applied(ps->raft);
     return every != 0 && every != UINT_MAX && applied > ps->agreement.last &&
-           ps->node->recovery_state == RGUARD_LADDER_SERVING && !ps->node->closing &&
-           rguard__conf_voters(rguard__members(ps->raft)) > 1 &&
-           rguard__digest_at(ps->digests, applied) != NULL && !RGUARD_TEST_OFF("idle_digest");
+           rguard__is_trusted(ps->node) && rguard__may(ps->node, RGUARD_MAY_BEGIN) &&
+           voters(ps) > 1 && rguard__digest_at(ps->digests, applied) != NULL &&
+           !RGUARD_TEST_OFF("idle_digest");
 }
 
 /* Tells whether a tie stands, and a voter that may decide it has been added since. */
 static bool tie_has_new_voter(const struct rguard_peers *ps)
 {
     const struct rguard_agreement *a = &ps->agreement;
-    return a->tie != 0 && a->index == 0 &&
-           rguard__conf_voters(rguard__members(ps->raft)) > a->voters &&
-           !RGUARD_TEST_OFF("new_voter");
+    return a->tie != 0 && a->index == 0 && voters(ps) > a->voters;
 }
 
 /* Occasional writes cost at most one comparison per election timeout. Without writes there is no
@@ -272,7 +304,12 @@ void rguard__agreement_tick(struct rguard_peers *ps)
 {
     struct rguard_agreement *a = &ps->agreement;
     const uint64_t now = rguard__now(ps->node), applied = rguard__applied(ps->raft);
-    if (tie_has_new_voter(ps) && rguard__agreement_is_due(ps)) {
+    if (a->settled_ms == 0 || !rguard__agreement_is_due(ps)) {
+        a->settled_ms = now;
+    }
+    const bool is_overdue = now - MAX(a->began_ms, a->settled_ms) >=
+                            (uint64_t)MOST_TIMEOUTS * ps->node->opt.election_ms;
+    if ((is_overdue || tie_has_new_voter(ps)) && rguard__agreement_is_due(ps)) {
         compare_at(ps, applied);
     } else if (applied != a->applied) {
         a->applied = applied;
@@ -285,7 +322,7 @@ void rguard__agreement_tick(struct rguard_peers *ps)
 
 void rguard__agreement_ask(struct rguard_peers *ps)
 {
-    if (!compares(ps) || ps->agreement.index == 0 || ps->node->closing) {
+    if (!compares(ps) || ps->agreement.index == 0 || !rguard__may(ps->node, RGUARD_MAY_BEGIN)) {
         return;
     }
     if (is_old(ps)) {
@@ -296,31 +333,30 @@ void rguard__agreement_ask(struct rguard_peers *ps)
 
 /* ---- counting -------------------------------------------------------------------------------- */
 
+/* Tells whether this replica is a voter. A non-voter cannot lead, and is no part of a majority. */
+static bool is_voter(const struct rguard_peers *ps)
+{
+    return rguard__conf_votes(rguard__members(ps->raft), ps->node->opt.id);
+}
+
+static struct rguard_tally tally(const struct rguard_peers *ps)
+{
+    const struct rguard_digest_replies all = replies(ps, RGUARD_FOR_AGREEMENT);
+    return rguard__tally(&all, ps->agreement.digest);
+}
+
 static void conclude(struct rguard_peers *ps)
 {
     ps->agreement.index = 0;
-    if (ps->node->recovery_state == RGUARD_LADDER_SERVING) {
+    if (rguard__is_trusted(ps->node)) {
         rguard__disarm(ps->node, RGUARD_TIMER_PROBE);
     }
 }
 
-/* Returns how many of the voters that have replied have @digest. */
-static unsigned with_digest(const struct rguard_agreement *a, uint64_t digest)
+/* Returns what the replies so far mean for the open comparison. */
+static enum rguard_comparison outcome(const struct rguard_peers *ps)
 {
-    unsigned n = 0;
-    for (unsigned i = 0; i < a->n_heard; i++) {
-        n += a->heard[i].known && a->heard[i].digest == digest;
-    }
-    return n;
-}
-
-static bool all_remember(const struct rguard_agreement *a)
-{
-    bool all = true;
-    for (unsigned i = 0; i < a->n_heard; i++) {
-        all = all && a->heard[i].known;
-    }
-    return all;
+    return rguard__tally_compare(tally(ps), voters(ps), is_voter(ps));
 }
 
 /* Drops the open comparison in favour of a dispute about the later entry @index, if a voter does
@@ -329,24 +365,10 @@ static bool all_remember(const struct rguard_agreement *a)
 static void give_way_to(struct rguard_peers *ps, uint64_t index)
 {
     struct rguard_agreement *a = &ps->agreement;
-    if (index > a->index && !all_remember(a) && ps->node->recovery_state == RGUARD_LADDER_SERVING &&
-        rguard__now(ps->node) - a->began_ms >= 2 * (uint64_t)ps->node->opt.heartbeat_ms &&
-        !RGUARD_TEST_OFF("later_dispute")) {
+    if (index > a->index && tally(ps).unknown > 0 && rguard__is_trusted(ps->node) &&
+        rguard__now(ps->node) - a->began_ms >= 2 * (uint64_t)ps->node->opt.heartbeat_ms) {
         a->index = 0;
     }
-}
-
-/* Returns a reply whose digest a majority of the @n voters has, or NULL. That takes at least two
- * replies: one against one is a tie, even if the other replica is the only voter. */
-static const struct rguard_digest_reply *majority(const struct rguard_agreement *a, unsigned n)
-{
-    const unsigned too_few = RGUARD_TEST_OFF("tie") ? 0 : MAX(n / 2, 1);
-    for (unsigned i = 0; i < a->n_heard; i++) {
-        if (a->heard[i].known && with_digest(a, a->heard[i].digest) > too_few) {
-            return &a->heard[i];
-        }
-    }
-    return NULL;
 }
 
 /* Logs a tie and emits it as an event, if the digests in the open comparison differ and none has a
@@ -356,21 +378,16 @@ static void report_tie(struct rguard_peers *ps)
     struct rguard_agreement *a = &ps->agreement;
     char list[48 * (RGUARD_CHANNEL_MAX_PEERS + 1)];
     struct rguard_text text = {list, sizeof list, 0};
-    bool differs = false;
-    if (a->index == 0 || a->tie != 0 ||
-        majority(a, rguard__conf_voters(rguard__members(ps->raft))) != NULL) {
+    if (a->index == 0 || a->tie != 0 || tally(ps).other == 0 ||
+        outcome(ps) == RGUARD_COMPARISON_AGREED || outcome(ps) == RGUARD_COMPARISON_OUTVOTED) {
         return;
     }
-    RGUARD_ASSERT(a->n_heard <= RGUARD_CHANNEL_MAX_PEERS);
     rguard__text_add(&text, "\"%" PRIu64 "\":\"%016" PRIx64 "\"", ps->node->opt.id, a->digest);
-    for (const struct rguard_digest_reply *h = a->heard; h < a->heard + a->n_heard; h++) {
+    FOR_EACH_PEER (c, ps) {
+        const struct rguard_digest_reply *h = &c->replies[RGUARD_FOR_AGREEMENT];
         if (h->known) {
-            differs = differs || h->digest != a->digest;
             rguard__text_add(&text, ",\"%" PRIu64 "\":\"%016" PRIx64 "\"", h->peer, h->digest);
         }
-    }
-    if (!differs) {
-        return;
     }
     a->tie = a->index;
     a->ties++;
@@ -393,7 +410,7 @@ static enum rguard_verdict diverged_at(struct rguard_peers *ps, uint64_t digest)
     }
     a->tie = 0;
     a->undecidable = false;
-    if (ps->probation.diverged_at != 0) {
+    if (has_diverged(ps)) {
         conclude(ps);
         return RGUARD_VERDICT_STILL_DIVERGED;
     }
@@ -403,7 +420,7 @@ static enum rguard_verdict diverged_at(struct rguard_peers *ps, uint64_t digest)
                 (unsigned long long)digest);
     RGUARD_TEST_ASSERT(a->index != 0);
     a->diverged++;
-    ps->probation.diverged_at = a->index;
+    ps->node->divergence.index = a->index;
     conclude(ps);
     return RGUARD_VERDICT_DIVERGED;
 }
@@ -416,13 +433,9 @@ static void move_to_lagging_voter(struct rguard_peers *ps, struct rguard_digest_
 {
     struct rguard_agreement *a = &ps->agreement;
     const struct rguard_digest_at *own = rguard__digest_at(ps->digests, heard.index);
-    bool disputed = false;
-    for (unsigned i = 0; i < a->n_heard; i++) {
-        disputed = disputed || (a->heard[i].known && a->heard[i].digest != a->digest);
-    }
     if (heard.index < a->index && heard.index > a->moved_to && heard.known && own != NULL &&
-        own->digest != heard.digest && disputed && (a->tie != 0 || is_old(ps)) &&
-        ps->node->recovery_state == RGUARD_LADDER_SERVING && !RGUARD_TEST_OFF("lagging_voter")) {
+        own->digest != heard.digest && tally(ps).other > 0 && (a->tie != 0 || is_old(ps)) &&
+        rguard__is_trusted(ps->node)) {
         a->last = a->moved_to = heard.index;
         a->index = 0;
         open_comparison(ps, *own);
@@ -434,7 +447,6 @@ enum rguard_verdict rguard__agreement_on_reply(struct rguard_peers *ps,
                                                struct rguard_digest_reply heard)
 {
     struct rguard_agreement *a = &ps->agreement;
-    unsigned n = rguard__conf_voters(rguard__members(ps->raft)), i = 0;
     if (a->index == 0 || !compares(ps) ||
         !rguard__conf_votes(rguard__members(ps->raft), heard.peer)) {
         return RGUARD_VERDICT_NONE;
@@ -443,27 +455,18 @@ enum rguard_verdict rguard__agreement_on_reply(struct rguard_peers *ps,
     if (heard.index != a->index) {
         return RGUARD_VERDICT_NONE;
     }
-    while (i < a->n_heard && a->heard[i].peer != heard.peer) {
-        i++;
-    }
-    if (i == RGUARD_CHANNEL_MAX_PEERS) {
-        return RGUARD_VERDICT_NONE;
-    }
-    RGUARD_ASSERT(i <= a->n_heard && i < RGUARD_CHANNEL_MAX_PEERS);
-    a->heard[i] = heard;
-    a->n_heard += i == a->n_heard;
-    bool self = rguard__conf_votes(rguard__members(ps->raft), ps->node->opt.id);
-    const struct rguard_digest_reply *others = majority(a, n);
-    if (with_digest(a, a->digest) + self > n / 2) {
+    keep_reply(ps, RGUARD_FOR_AGREEMENT, heard);
+    const enum rguard_comparison found = outcome(ps);
+    if (found == RGUARD_COMPARISON_AGREED) {
         a->tie = a->disputer = 0;
         a->undecidable = false;
         a->agreed++;
         conclude(ps);
-    } else if (others != NULL) {
-        return diverged_at(ps, others->digest);
-    } else if (a->n_heard + self >= n) {
+    } else if (found == RGUARD_COMPARISON_OUTVOTED) {
+        return diverged_at(ps, tally(ps).rival);
+    } else if (found == RGUARD_COMPARISON_UNDECIDED) {
         report_tie(ps);
-        a->undecidable = a->undecidable || all_remember(a);
+        a->undecidable = a->undecidable || tally(ps).unknown == 0;
         conclude(ps);
     }
     return RGUARD_VERDICT_NONE;
@@ -496,16 +499,15 @@ enum rguard_verdict rguard__agreement_on_reply(struct rguard_peers *ps,
 /* After this many election timeouts without a leader, probation may end without a comparison. */
 #define DEADLOCK 10u
 
-static enum rguard_verdict clear_if_quorum(struct rguard_peers *ps);
+static enum rguard_verdict clear_if_quorum(struct rguard_peers *ps, unsigned agreed);
 
 /* ---- 1. asking ------------------------------------------------------------------------------- */
 
 void rguard__probation_begin(struct rguard_peers *ps)
 {
     ps->probation.began_ms = rguard__now(ps->node);
-    ps->agreement.index = 0;
-    ps->probation.index = 0;
-    ps->probation.n_agreed = 0;
+    ps->probation.index = ps->agreement.index = 0;
+    forget_replies(ps, RGUARD_FOR_PROBATION);
     ps->probation.told = false;
     rguard__arm(ps->node, RGUARD_TIMER_PROBE, 0);
 }
@@ -514,8 +516,7 @@ void rguard__probation_begin(struct rguard_peers *ps)
  * election timeouts. */
 static bool leaderless(const struct rguard_peers *ps, uint64_t timeouts)
 {
-    uint64_t since = ps->probation.began_ms;
-    since = ps->libraft->leader_heard_ms > since ? ps->libraft->leader_heard_ms : since;
+    const uint64_t since = MAX(ps->probation.began_ms, ps->libraft->leader_heard_ms);
     return rguard__now(ps->node) - since >= timeouts * ps->node->opt.election_ms;
 }
 
@@ -524,25 +525,15 @@ static bool nobody_leads(const struct rguard_peers *ps)
     return leaderless(ps, LEADERLESS_TIMEOUTS);
 }
 
-/* Tells whether this replica is a voter. A non-voter cannot lead, and is no part of a majority. */
-static bool is_voter(const struct rguard_peers *ps)
-{
-    return rguard__conf_votes(rguard__members(ps->raft), ps->node->opt.id) ||
-           RGUARD_TEST_OFF("probation_non_voter");
-}
-
 /* Tells whether all other voters have been heard within an election timeout. One that repairs its
  * disk sends only handshakes. It counts too, because its repair may need a leader. */
 static bool other_voters_run(const struct rguard_peers *ps)
 {
     const struct raft_configuration *members = rguard__members(ps->raft);
     unsigned running = 0;
-    for (unsigned i = 0; i < ps->n_states; i++) {
-        const struct rguard_peer_state *c = &ps->states[i];
+    FOR_EACH_PEER (c, ps) {
         const uint64_t heard_ms =
-            c->status == RGUARD_PEER_REFUSED || RGUARD_TEST_OFF("probation_repairing")
-                ? c->heard_ms
-                : MAX(c->heard_ms, c->handshake_ms);
+            c->boot.status == RGUARD_PEER_REFUSED ? c->heard_ms : MAX(c->heard_ms, c->handshake_ms);
         running += rguard__conf_votes(members, c->peer) &&
                    rguard__now(ps->node) - heard_ms < ps->node->opt.election_ms;
     }
@@ -558,12 +549,11 @@ static bool deadlocked(struct rguard_peers *ps)
     struct rguard_probation *p = &ps->probation;
     const uint64_t now = rguard__now(ps->node);
     if (!other_voters_run(ps)) {
-        p->absent_ms = now;
+        rguard__timeout_start(&p->absence, now, ps->node->opt.election_ms);
         return false;
     }
-    return p->diverged_at != 0 && !p->told && is_voter(ps) && leaderless(ps, DEADLOCK) &&
-           (now - p->absent_ms >= ps->node->opt.election_ms ||
-            RGUARD_TEST_OFF("probation_returned"));
+    return has_diverged(ps) && !p->told && is_voter(ps) && leaderless(ps, DEADLOCK) &&
+           !rguard__timeout_runs(&p->absence, now);
 }
 
 /* Chooses the entry whose digest a replica on probation asks about. The choice stays the same until
@@ -574,23 +564,23 @@ static void choose_index(struct rguard_peers *ps)
 {
     struct rguard_probation *p = &ps->probation;
     uint64_t applied = rguard__applied(ps->raft);
-    bool forgotten = p->forgotten || p->index < p->diverged_at;
+    bool forgotten = p->forgotten || p->index < ps->node->divergence.index;
     p->forgotten = false;
     if (p->index != 0 && !forgotten && applied - p->index < ps->digests->n / 2) {
         return;
     }
-    const struct rguard_digest_at *d = rguard__digest_at(
-        ps->digests, rguard__last_milestone(ps->digests, rguard__applied(ps->raft)));
+    const struct rguard_digest_at *d =
+        rguard__digest_at(ps->digests, rguard__last_milestone(ps->digests, applied));
     if (d == NULL || p->index == 0 || d->index < p->index + ps->digests->n / 2) {
         /* Entries arrive slowly enough for the peers to remember the newest digest. */
-        d = rguard__digest_newest(ps->digests, rguard__applied(ps->raft));
+        d = rguard__digest_newest(ps->digests, applied);
     }
     uint64_t index = d != NULL ? d->index : 0;
     if (index != p->index) {
         p->index = index;
         p->digest = d != NULL ? d->digest : 0;
-        p->n_agreed = 0;
-    } else if (forgotten && nobody_leads(ps) && !ps->probation.diverged_at) {
+        forget_replies(ps, RGUARD_FOR_PROBATION);
+    } else if (forgotten && nobody_leads(ps) && !has_diverged(ps)) {
         rguard__node_restart(ps->node,
                              "nobody leads, and a peer remembers nothing that can be compared");
     }
@@ -599,19 +589,20 @@ static void choose_index(struct rguard_peers *ps)
 enum rguard_verdict rguard__probation_ask(struct rguard_peers *ps)
 {
     struct rguard_probation *p = &ps->probation;
-    if (ps->node->recovery_state != RGUARD_LADDER_PROBATION || ps->node->closing) {
+    if (ps->node->state.recovery != RGUARD_LADDER_PROBATION ||
+        !rguard__may(ps->node, RGUARD_MAY_BEGIN)) {
         return RGUARD_VERDICT_NONE;
     }
     choose_index(ps);
-    const bool blind =
-        ps->node->opt.engine->digest == NULL || (p->index == 0 && p->diverged_at == 0);
+    const bool blind = ps->node->opt.engine->digest == NULL || (p->index == 0 && !has_diverged(ps));
+    unsigned agreed = replies(ps, RGUARD_FOR_PROBATION).n;
     if (blind || deadlocked(ps)) {
         rguard__say(ps->node, RGUARD_LOG_WARN, "probation ends without a comparison: %s",
                     blind ? "the engine has no digest" : "nobody else can lead");
         p->index = 0;
-        p->n_agreed = rguard__conf_voters(rguard__members(ps->raft));
+        agreed = voters(ps);
     }
-    enum rguard_verdict verdict = clear_if_quorum(ps);
+    enum rguard_verdict verdict = clear_if_quorum(ps, agreed);
     if (verdict == RGUARD_VERDICT_NONE) {
         query_and_retry(ps, p->index);
     }
@@ -620,40 +611,23 @@ enum rguard_verdict rguard__probation_ask(struct rguard_peers *ps)
 
 /* ---- 2. a peer agrees ------------------------------------------------------------------------ */
 
-/* Ends the probation if the voters that agree, together with this replica, are a majority. A
- * non-voter needs at least one that agrees, also where a single voter is a majority. */
-static enum rguard_verdict clear_if_quorum(struct rguard_peers *ps)
+/* Ends the probation if it is enough that @agreed other voters have this replica's digest. */
+static enum rguard_verdict clear_if_quorum(struct rguard_peers *ps, unsigned agreed)
 {
     struct rguard_probation *p = &ps->probation;
-    const unsigned voters = rguard__conf_voters(rguard__members(ps->raft));
-    if (voters == 0 || p->n_agreed + 1 <= voters / 2 || (p->n_agreed == 0 && !is_voter(ps))) {
+    if (!rguard__tally_clears(agreed, voters(ps), is_voter(ps))) {
         return RGUARD_VERDICT_NONE;
     }
     rguard_trace(RGUARD_TRACE_PROBATION_END, rguard__term(ps->raft), p->index, p->digest, p->index);
     rguard__disarm(ps->node, RGUARD_TIMER_PROBE);
-    p->diverged_at = ps->agreement.index = ps->agreement.tie = ps->agreement.disputer = 0;
+    ps->node->divergence.index = ps->agreement.index = ps->agreement.tie = ps->agreement.disputer =
+        0;
     if (ps->node->opt.engine->digest != NULL && p->index != 0) {
         rguard__say(ps->node, RGUARD_LOG_INFO,
                     "probation ended: digest %016llx at index %llu agrees",
                     (unsigned long long)p->digest, (unsigned long long)p->index);
     }
     return RGUARD_VERDICT_CLEARED;
-}
-
-static enum rguard_verdict agrees(struct rguard_peers *ps, uint64_t peer)
-{
-    struct rguard_probation *p = &ps->probation;
-    RGUARD_TEST_ASSERT(ps->node->recovery_state == RGUARD_LADDER_PROBATION);
-    for (unsigned i = 0; i < p->n_agreed; i++) {
-        if (p->agreed[i] == peer) {
-            return RGUARD_VERDICT_NONE;
-        }
-    }
-    if (rguard__conf_votes(rguard__members(ps->raft), peer) &&
-        p->n_agreed < RGUARD_CHANNEL_MAX_PEERS) {
-        p->agreed[p->n_agreed++] = peer;
-    }
-    return clear_if_quorum(ps);
 }
 
 /* ---- 3. a peer disagrees --------------------------------------------------------------------- */
@@ -663,20 +637,20 @@ static enum rguard_verdict disagrees(struct rguard_peers *ps, uint64_t peer,
 {
     struct rguard_probation *p = &ps->probation;
     /* A diverged replica moves on to a newer entry, which may have overwritten the wrong data. */
-    p->forgotten = p->forgotten || p->diverged_at;
+    p->forgotten = p->forgotten || has_diverged(ps);
     open_comparison(ps, *own);
-    if (p->told || (rguard__stores_snapshot(ps->raft) && !p->diverged_at)) {
-        return p->diverged_at ? RGUARD_VERDICT_NONE : RGUARD_VERDICT_DEFERRED;
+    if (p->told || (rguard__stores_snapshot(ps->raft) && !has_diverged(ps))) {
+        return has_diverged(ps) ? RGUARD_VERDICT_NONE : RGUARD_VERDICT_DEFERRED;
     }
     p->told = true;
     rguard__say(ps->node, RGUARD_LOG_ERROR,
                 "diverged: digest %016llx at index %llu, peer %llu has %016llx%s",
                 (unsigned long long)own->digest, (unsigned long long)own->index,
                 (unsigned long long)peer, (unsigned long long)digest,
-                p->diverged_at ? ", also now that the state was made anew: this replica does "
-                                 "not lead"
-                               : "");
-    return p->diverged_at ? RGUARD_VERDICT_NONE : RGUARD_VERDICT_DIFFERS;
+                has_diverged(ps)
+                    ? ", also now that the state was made anew: this replica does not lead"
+                    : "");
+    return has_diverged(ps) ? RGUARD_VERDICT_NONE : RGUARD_VERDICT_DIFFERS;
 }
 
 enum rguard_verdict rguard__probation_on_reply(struct rguard_peers *ps,
@@ -685,19 +659,22 @@ enum rguard_verdict rguard__probation_on_reply(struct rguard_peers *ps,
     struct rguard_probation *p = &ps->probation;
     const struct rguard_digest_at *own = rguard__digest_at(ps->digests, heard.index);
     p->forgotten = p->forgotten || (!heard.known && heard.index == p->index);
-    if (!heard.known || ps->node->recovery_state != RGUARD_LADDER_PROBATION ||
-        heard.index > p->index || heard.index < p->diverged_at ||
+    if (!heard.known || ps->node->state.recovery != RGUARD_LADDER_PROBATION ||
+        heard.index > p->index || heard.index < ps->node->divergence.index ||
         (heard.index < p->index && !nobody_leads(ps))) {
         return RGUARD_VERDICT_NONE;
     }
+    if (own != NULL && heard.digest != own->digest) {
+        return disagrees(ps, heard.peer, own, heard.digest);
+    }
     if (own != NULL) {
-        return heard.digest == own->digest ? agrees(ps, heard.peer)
-                                           : disagrees(ps, heard.peer, own, heard.digest);
+        keep_reply(ps, RGUARD_FOR_PROBATION, heard);
+        return clear_if_quorum(ps, replies(ps, RGUARD_FOR_PROBATION).n);
     }
     /* A reloaded state has no digests from before its snapshot, so only a restart ends this wait. A
      * diverged replica must not restart: the next process is not on probation, and could lead with
      * the same state. */
-    if (heard.index < p->index && !p->diverged_at) {
+    if (heard.index < p->index && !has_diverged(ps)) {
         rguard__node_restart(ps->node,
                              "nobody leads, and a peer has applied less than can be compared");
     }
@@ -727,8 +704,9 @@ bool rguard__needs_confirmation(const struct rguard_peers *ps)
 
 void rguard__confirmation_begin(struct rguard_peers *ps, struct rguard_digest_at own)
 {
-    ps->confirmation =
-        (struct rguard_confirmation){.open = true, .own = own, .began_ms = rguard__now(ps->node)};
+    ps->confirmation = (struct rguard_confirmation){.state = RGUARD_CONFIRMATION_OPEN, .own = own};
+    rguard__timeout_start(&ps->confirmation.wait, rguard__now(ps->node),
+                          (uint64_t)CONFIRM_TIMEOUTS * ps->node->opt.election_ms);
     query_once(ps, own.index);
 }
 
@@ -741,7 +719,7 @@ static bool nobody_can(const struct rguard_peers *ps)
     for (unsigned i = 0; nobody && i < rguard__members(r)->n; i++) {
         const uint64_t id = rguard__members(r)->servers[i].id;
         const struct rguard_progress p = rguard__progress(r, id);
-        nobody = id == ps->node->opt.id || ps->node->net->nonce(ps->node->channel, id) == 0 ||
+        nobody = id == ps->node->opt.id || rguard__nonce_of(ps->node, id) == 0 ||
                  p.next <= rguard__log_offset(r);
     }
     return nobody;
@@ -751,14 +729,16 @@ void rguard__confirmation_tick(struct rguard_peers *ps)
 {
     struct rguard_confirmation *v = &ps->confirmation;
     const uint64_t applied = rguard__applied(ps->raft);
-    v->open = v->open && !ps->node->muted && !nobody_can(ps) &&
-              rguard__now(ps->node) - v->began_ms <
-                  (uint64_t)CONFIRM_TIMEOUTS * ps->node->opt.election_ms;
-    if (!v->open) {
+    if (v->state != RGUARD_CONFIRMATION_OPEN) {
+        return;
+    }
+    if (!rguard__may(ps->node, RGUARD_MAY_TALK) || nobody_can(ps) ||
+        !rguard__timeout_runs(&v->wait, rguard__now(ps->node))) {
+        v->state = RGUARD_CONFIRMATION_CLOSED;
         return;
     }
     query_once(ps, v->own.index);
-    if (v->forgotten && applied > v->own.index) {
+    if (v->replies.unknown > 0 && applied > v->own.index) {
         query_once(ps, applied);
     }
 }
@@ -766,26 +746,24 @@ void rguard__confirmation_tick(struct rguard_peers *ps)
 bool rguard__confirmation_on_reply(struct rguard_peers *ps, struct rguard_digest_reply heard)
 {
     struct rguard_confirmation *v = &ps->confirmation;
-    if (!v->open || heard.index < v->own.index) {
+    if (v->state != RGUARD_CONFIRMATION_OPEN || heard.index < v->own.index) {
         return false;
     }
     const bool exact = heard.index == v->own.index;
     const struct rguard_digest_at *own =
         exact ? &v->own : rguard__digest_at(ps->digests, heard.index);
-    v->forgotten = v->forgotten || (exact && !heard.known);
-    if (!heard.known || own == NULL) {
+    if (own == NULL || (!heard.known && !exact)) {
         return false;
     }
-    if (heard.digest != own->digest) {
-        v->disputed = true;
-        /* An older entry is not reopened once a later one has been compared. */
-        if (own->index >= ps->agreement.last) {
-            give_way_to(ps, own->index);
-            open_comparison(ps, *own);
-        }
-        return false;
+    rguard__tally_add(&v->replies, heard, own->digest);
+    const bool same = heard.known && heard.digest == own->digest;
+    if (same && rguard__tally_confirms(v->replies, exact)) {
+        v->state = RGUARD_CONFIRMATION_GIVEN;
     }
-    v->confirmed = exact || (v->forgotten && !v->disputed);
-    v->open = !v->confirmed;
-    return v->confirmed;
+    /* An older entry is not reopened once a later one has been compared. */
+    if (heard.known && !same && own->index >= ps->agreement.last) {
+        give_way_to(ps, own->index);
+        open_comparison(ps, *own);
+    }
+    return v->state == RGUARD_CONFIRMATION_GIVEN;
 }

@@ -8,9 +8,9 @@ enum { FREE_SPACE, BODY_BYTES = 24 };
 
 void rguard__free_space_report(struct rguard_peers *ps, uint64_t peer, uint64_t bytes)
 {
-    const struct rguard_peer_state *c = rguard__peer_state(ps, peer);
     uint8_t body[BODY_BYTES];
-    if (c != NULL && (c->handshake.can & RGUARD_CAN_DISK_FULL) != 0 && !ps->node->muted) {
+    if (rguard__peer_can(ps, peer, RGUARD_CAN_DISK_FULL) &&
+        rguard__may(ps->node, RGUARD_MAY_TALK)) {
         rguard__put64(rguard__put64(rguard__put64(body, FREE_SPACE), bytes), 0);
         rguard__tell(ps->node, peer, RGUARD_FRAME_DISK_FULL, body, sizeof body);
     }
@@ -18,27 +18,24 @@ void rguard__free_space_report(struct rguard_peers *ps, uint64_t peer, uint64_t 
 
 uint64_t rguard__free_space_of(struct rguard_peers *ps, uint64_t peer)
 {
-    for (unsigned i = 0; i < ps->n_states; i++) {
-        struct rguard_peer_state *c = &ps->states[i];
-        if (c->peer == peer && c->free_space_until_ms != 0) {
-            c->free_space_until_ms =
-                rguard__now(ps->node) < c->free_space_until_ms ? c->free_space_until_ms : 0;
-            return c->free_space_until_ms != 0 ? c->free_space : UINT64_MAX;
-        }
+    struct rguard_peer_state *c = rguard__peer_find(ps, peer);
+    if (c != NULL && c->free_space_until_ms != 0 &&
+        rguard__now(ps->node) >= c->free_space_until_ms) {
+        c->free_space_until_ms = 0;
     }
-    return UINT64_MAX;
+    return c != NULL && c->free_space_until_ms != 0 ? c->free_space : UINT64_MAX;
 }
 
-bool rguard__free_space_frame(struct rguard_peers *ps, uint64_t peer, const uint8_t *body,
-                              size_t len)
+bool rguard__is_free_space_report(const uint8_t *body)
 {
-    if (len < BODY_BYTES || rguard__get64(body) != FREE_SPACE) {
-        return false;
-    }
+    return rguard__get64(body) == FREE_SPACE;
+}
+
+void rguard__free_space_frame(struct rguard_peers *ps, uint64_t peer, const uint8_t *body)
+{
     struct rguard_peer_state *c = rguard__peer_state(ps, peer);
     if (c != NULL) {
         c->free_space = rguard__get64(body + 8);
         c->free_space_until_ms = rguard__now(ps->node) + ps->node->opt.election_ms;
     }
-    return true;
 }

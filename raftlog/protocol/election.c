@@ -11,8 +11,7 @@
  * expects them, and otherwise 0. */
 static uint64_t nonce_for_votes(struct rguard_peers *ps, uint64_t peer)
 {
-    const struct rguard_peer_state *c = rguard__peer_state(ps, peer);
-    return c != NULL && (c->handshake.can & RGUARD_CAN_VOTE_NONCE) != 0 ? c->nonce : 0;
+    return rguard__peer_can(ps, peer, RGUARD_CAN_VOTE_NONCE) ? rguard__nonce_of(ps->node, peer) : 0;
 }
 
 enum rguard_send_order rguard__send_order(struct rguard_peers *ps, const struct raft_message *m)
@@ -20,8 +19,7 @@ enum rguard_send_order rguard__send_order(struct rguard_peers *ps, const struct 
     if (RGUARD_TEST_OFF("vote_first")) {
         return RGUARD_SEND_AT_ONCE;
     }
-    if (m->type != RAFT_IO_REQUEST_VOTE || m->request_vote.pre_vote || ps->node->opt.host != NULL ||
-        RGUARD_TEST_OFF("early_request")) {
+    if (m->type != RAFT_IO_REQUEST_VOTE || m->request_vote.pre_vote || ps->node->opt.host != NULL) {
         return RGUARD_SEND_AFTER_VOTE;
     }
     if (nonce_for_votes(ps, m->server_id) != 0) {

@@ -185,15 +185,13 @@ unsigned rguard__handover_planned(struct rguard_peers *ps)
     }
     const unsigned reached = send_message(ps, bytes, iov.iov_len);
     /* A group on a multi-Raft host has used the connections already. */
-    if (g->bytes == 0 || node->muted || node->dead || RGUARD_TEST_OFF("handover_frame")) {
+    if (g->bytes == 0 || !rguard__may(node, RGUARD_MAY_TALK)) {
         return reached;
     }
     unsigned queued = 0;
     for (uint32_t i = 0; i < g->n_hints; i++) {
         const uint64_t id = g->hint_id[i];
-        const struct rguard_peer_state *c = rguard__peer_state(ps, id);
-        if (c != NULL && (c->handshake.can & RGUARD_CAN_PROBE) != 0 &&
-            rguard__may_send_to(ps, id)) {
+        if (rguard__peer_can(ps, id, RGUARD_CAN_PROBE) && rguard__may_send_to(ps, id)) {
             queued +=
                 node->net->send(node->channel, id, RGUARD_FRAME_HANDOVER, &iov, 1, NULL, NULL) == 0;
         }
@@ -239,8 +237,7 @@ static void arm(struct rguard_peers *ps, struct message_page *page)
 void rguard__handover_renew(struct rguard_peers *ps)
 {
     const struct rguard_handover_message *g = ps->handover.message;
-    if (g != NULL && g->page->armed && page_check(g->page) == g->page->check &&
-        !RGUARD_TEST_OFF("notice_renew")) {
+    if (g != NULL && g->page->armed && page_check(g->page) == g->page->check) {
         struct message_page page = *g->page;
         arm(ps, &page);
     }
@@ -248,7 +245,7 @@ void rguard__handover_renew(struct rguard_peers *ps)
 
 void rguard__handover_rearm(struct rguard_peers *ps)
 {
-    if (ps->handover.message != NULL && !RGUARD_TEST_OFF("gasp_again")) {
+    if (ps->handover.message != NULL) {
         rguard__handover_renew(ps); /* A receiver accepts each MAC only once. */
         ps->handover.message->spent_term = 0;
     }
@@ -294,7 +291,7 @@ void rguard__handover_members(struct rguard_peers *ps)
             n++;
         }
     }
-    if ((!same || n != g->n_hints) && !RGUARD_TEST_OFF("new_voters")) {
+    if (!same || n != g->n_hints) {
         rguard__handover_lead(ps);
     }
 }
@@ -334,7 +331,7 @@ bool rguard__handover_helps(const struct rguard_peers *ps)
     for (uint32_t i = 0; i < g->n_hints; i++) {
         ahead += g->hint_acked[i] > rguard__stored(ps->raft);
     }
-    return ahead > (g->n_hints + 1) / 2 || RGUARD_TEST_OFF("slow_disks");
+    return ahead >= rguard__majority(g->n_hints + 1);
 }
 
 /* ---- the follower's side --------------------------------------------------------------------- */
@@ -421,7 +418,7 @@ static bool is_from(const struct rguard_node *node, uint64_t leader, uint64_t no
     const uint8_t *mac = len > bare ? bytes + bare : NULL;
     uint8_t head[MESSAGE_HEAD];
     if (node->net->handover_is_from == NULL) {
-        return mac == NULL && nonce != 0 && nonce == node->net->nonce(node->channel, leader);
+        return mac == NULL && nonce != 0 && nonce == rguard__nonce_of(node, leader);
     }
     memcpy(head, bytes, sizeof head);
     rguard__put32(head + 12, 0);
@@ -434,8 +431,7 @@ static bool is_from(const struct rguard_node *node, uint64_t leader, uint64_t no
 static bool still_follows(const struct rguard_peers *ps, uint64_t term, uint64_t leader)
 {
     const struct raft *r = ps->raft;
-    const bool refused = rguard__voted_for(r) == 0 && ps->libraft->matched_term == term &&
-                         !RGUARD_TEST_OFF("short_heir");
+    const bool refused = rguard__voted_for(r) == 0 && ps->libraft->matched_term == term;
     return rguard__role(r) == RAFT_FOLLOWER && rguard__followed(r) == leader &&
            (rguard__term(r) == term || refused);
 }
@@ -456,16 +452,15 @@ static bool schedule_campaign(struct rguard_peers *ps, uint64_t term, uint64_t l
     h->wanted_term = term;
     h->wanted_leader = leader;
     h->wanted_at_ms = rguard__now(ps->node) + (rank > 0 ? rank * rank_step_ms(ps->node) : 0);
-    h->give_up_ms = h->wanted_at_ms + ps->node->opt.election_ms;
     return true;
 }
 
-/* Handles a handover message. It has come on the connection of @peer, or as a datagram if @peer is
- * 0. A connection is authenticated, so a message on it needs no MAC. */
-static bool receive(struct rguard_peers *ps, uint64_t peer, const uint8_t *bytes, size_t len)
+/* A connection is authenticated, so a message on it needs no MAC. */
+bool rguard__handover_receive(struct rguard_peers *ps, uint64_t peer, const uint8_t *bytes,
+                              size_t len)
 {
     int n = parse_message(bytes, len, ps);
-    if (n < 0 || !ps->node->started ||
+    if (n < 0 || !rguard__has_started(ps->node) ||
         RGUARD_FP_IF("raftlog/notice", "a leader's notice is lost")) {
         return false;
     }
@@ -475,26 +470,13 @@ static bool receive(struct rguard_peers *ps, uint64_t peer, const uint8_t *bytes
     if (RGUARD_TEST_OFF("notice_check")) {
         term = rguard__term(ps->raft);
         leader = rguard__followed(ps->raft);
-        nonce = leader != 0 ? ps->node->net->nonce(ps->node->channel, leader) : 0;
+        nonce = leader != 0 ? rguard__nonce_of(ps->node, leader) : 0;
     }
-    const bool genuine =
-        peer != 0 ? leader == peer && nonce == ps->node->net->nonce(ps->node->channel, peer)
-                  : is_from(ps->node, leader, nonce, bytes, len);
+    const bool genuine = peer != 0 ? leader == peer && nonce == rguard__nonce_of(ps->node, peer)
+                                   : is_from(ps->node, leader, nonce, bytes, len);
     return genuine && !names_another(ps->node->opt.id, bytes + MESSAGE_HEAD, (uint32_t)n) &&
            schedule_campaign(ps, term, leader,
                              own_rank(ps->node->opt.id, bytes + MESSAGE_HEAD, (uint32_t)n));
-}
-
-bool rguard__handover_receive(struct rguard_peers *ps, const uint8_t *bytes, size_t len)
-{
-    return receive(ps, 0, bytes, len);
-}
-
-bool rguard__handover_frame(struct rguard_peers *ps, uint64_t peer, const uint8_t *bytes,
-                            size_t len)
-{
-    RGUARD_ASSERT(peer != 0);
-    return receive(ps, peer, bytes, len);
 }
 
 /* A multi-Raft host's handover message has no acknowledged indexes to rank the followers by. Their
@@ -523,10 +505,10 @@ bool rguard__handover_is_due(struct rguard_peers *ps, bool may_campaign, bool st
     }
     uint64_t now = rguard__now(ps->node);
     if (!still_follows(ps, h->wanted_term, h->wanted_leader) || !may_campaign ||
-        now > h->give_up_ms) {
+        now > h->wanted_at_ms + ps->node->opt.election_ms) {
         h->wanted = false;
         /* Clearing the term lets this node accept another message of the same term. */
-        h->wanted_term = RGUARD_TEST_OFF("deaf") ? h->wanted_term : 0;
+        h->wanted_term = 0;
         return false;
     }
     if (now < h->wanted_at_ms) {
@@ -616,7 +598,7 @@ static bool goes_before(const struct rguard_peers *ps, const struct raft_request
 void rguard__split_vote_observe(struct rguard_peers *ps, const struct raft_request_vote *rival)
 {
     struct rguard_handover_state *h = &ps->handover;
-    if (rival->pre_vote || !campaigns_in(ps, rival->term) || RGUARD_TEST_OFF("rematch")) {
+    if (rival->pre_vote || !campaigns_in(ps, rival->term)) {
         return;
     }
     const uint64_t now = rguard__now(ps->node);

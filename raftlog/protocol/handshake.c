@@ -66,129 +66,23 @@ static uint64_t committed(const struct rguard_peers *ps)
     return rguard__committed(ps->raft) > dropped ? rguard__committed(ps->raft) : dropped;
 }
 
-/* ---- what is known of a peer ----------------------------------------------------------------- */
-
-/* Tells by a peer's boot nonce whether it sends handshakes. Release 0.1, with odd nonces,
- * does not. */
-static bool sends_handshakes(uint64_t nonce)
-{
-    return (nonce & 1) == 0;
-}
-
-struct rguard_peer_state *rguard__peer_state(struct rguard_peers *ps, uint64_t peer)
-{
-    uint64_t nonce = ps->node->net->nonce(ps->node->channel, peer);
-    for (unsigned i = 0; i < ps->n_states; i++) {
-        if (ps->states[i].peer == peer) {
-            return nonce != 0 && ps->states[i].nonce == nonce ? &ps->states[i] : NULL;
-        }
-    }
-    return NULL;
-}
-
-enum rguard_peer_status rguard__peer_status(const struct rguard_peers *ps, uint64_t peer)
-{
-    uint64_t nonce = ps->node->net->nonce(ps->node->channel, peer);
-    const struct rguard_peer_state *c =
-        rguard__peer_state((struct rguard_peers *)(uintptr_t)ps, peer);
-    if (nonce != 0 && !sends_handshakes(nonce)) {
-        return RGUARD_PEER_FIRST_RELEASE;
-    }
-    return c != NULL ? c->status : RGUARD_PEER_UNKNOWN;
-}
-
-bool rguard__peer_is_recovering(struct rguard_peers *ps, uint64_t peer)
-{
-    const struct rguard_peer_state *c = rguard__peer_state(ps, peer);
-    return c != NULL && c->handshake.returning != 0;
-}
-
-bool rguard__peer_lacks_capability(struct rguard_peers *ps, uint64_t peer, uint64_t what)
-{
-    const struct rguard_peer_state *c = rguard__peer_state(ps, peer);
-    return rguard__peer_status(ps, peer) == RGUARD_PEER_FIRST_RELEASE ||
-           (c != NULL && (c->handshake.can & what) == 0);
-}
-
-/* Returns the capability bits in the last handshake of @peer, or 0 if it has never sent one. */
-static uint64_t last_capabilities(const struct rguard_peers *ps, uint64_t peer)
-{
-    for (unsigned i = 0; i < ps->n_states; i++) {
-        if (ps->states[i].peer == peer) {
-            return ps->states[i].handshake.can;
-        }
-    }
-    return 0;
-}
-
-bool rguard__peer_supported(const struct rguard_peers *ps, uint64_t peer, uint64_t what)
-{
-    return (last_capabilities(ps, peer) & what) != 0;
-}
-
-uint64_t rguard__peer_engine_version(const struct rguard_peers *ps, uint64_t peer)
-{
-    return last_capabilities(ps, peer) >> RGUARD_CAN_VERSION_SHIFT;
-}
-
-/* An empty voter counts too, because it becomes a recovering member once it hears of
- * the cluster. */
-bool rguard__any_voter_is_recovering(struct rguard_peers *ps)
-{
-    for (unsigned i = 0; i < ps->n_states; i++) {
-        const struct rguard_peer_state *c = &ps->states[i];
-        const bool empty = c->handshake.fresh && !RGUARD_TEST_OFF("empty_voter");
-        if ((c->handshake.returning != 0 || empty) && rguard__peer_state(ps, c->peer) == c &&
-            rguard__conf_votes(rguard__members(ps->raft), c->peer)) {
-            return true;
-        }
-    }
-    return false;
-}
-
-/* Returns the slot for the state of @peer: its old one, a new one, or that of a disconnected peer
- * if the table is full. Returns NULL if there is none. */
-static struct rguard_peer_state *slot_for(struct rguard_peers *ps, uint64_t peer)
-{
-    unsigned i = 0;
-    while (i < ps->n_states && ps->states[i].peer != peer) {
-        i++;
-    }
-    for (unsigned k = 0; i == RGUARD_CHANNEL_MAX_PEERS && k < i; k++) {
-        i = ps->node->net->nonce(ps->node->channel, ps->states[k].peer) == 0 ? k : i;
-    }
-    if (i == RGUARD_CHANNEL_MAX_PEERS) {
-        return NULL;
-    }
-    RGUARD_ASSERT(i <= ps->n_states && i < RGUARD_CHANNEL_MAX_PEERS);
-    ps->n_states += i == ps->n_states;
-    if (ps->states[i].peer != peer) {
-        ps->states[i] = (struct rguard_peer_state){.peer = peer};
-    }
-    return &ps->states[i];
-}
-
 /* ---- whether a peer belongs to this cluster -------------------------------------------------- */
 
 /* Marks the peer as one of another cluster, and logs that once for each cluster id that
  * it shows. */
 static void refuse(struct rguard_peers *ps, struct rguard_peer_state *c, const char *why)
 {
-    bool told = c->refused_as == c->handshake.cluster + 1;
-    c->status = RGUARD_PEER_REFUSED;
-    c->refused_as = c->handshake.cluster + 1;
+    c->boot.status = RGUARD_PEER_REFUSED;
     ps->refusals++;
-    if (!told) {
-        rguard__say(ps->node, RGUARD_LOG_ERROR,
-                    "peer %llu of cluster %016llx is refused by this node of cluster "
-                    "%016llx: %s. It has %llu entries, this node %llu, and neither log "
-                    "has been changed: find out which one has your data before you "
-                    "empty the other one's directory",
-                    (unsigned long long)c->peer, (unsigned long long)c->handshake.cluster,
-                    (unsigned long long)ps->node->member.cluster, why,
-                    (unsigned long long)c->handshake.last,
-                    (unsigned long long)rguard_wal_last_index(ps->node->wal));
-    }
+    rguard__say_once(ps->node, &c->refused_as, c->handshake.cluster + 1, RGUARD_LOG_ERROR,
+                     "peer %llu of cluster %016llx is refused by this node of cluster "
+                     "%016llx: %s. It has %llu entries, this node %llu, and neither log "
+                     "has been changed: find out which one has your data before you "
+                     "empty the other one's directory",
+                     (unsigned long long)c->peer, (unsigned long long)c->handshake.cluster,
+                     (unsigned long long)ps->node->member.cluster, why,
+                     (unsigned long long)c->handshake.last,
+                     (unsigned long long)rguard_wal_last_index(ps->node->wal));
 }
 
 /* Tells whether this node's log holds more than the first entry, which the bootstrap writes. */
@@ -228,8 +122,8 @@ static enum rguard_peer_status classify(const struct rguard_peers *ps,
             (rguard__same_founders(a->cluster, ps->node->member.proposed) && committed(ps) <= 1);
         return was_founding ? RGUARD_PEER_COMPARING : RGUARD_PEER_REFUSED;
     }
-    return c->status == RGUARD_PEER_SAME_CLUSTER || a->last <= 1 ? RGUARD_PEER_SAME_CLUSTER
-                                                                 : RGUARD_PEER_COMPARING;
+    return c->boot.status == RGUARD_PEER_SAME_CLUSTER || a->last <= 1 ? RGUARD_PEER_SAME_CLUSTER
+                                                                      : RGUARD_PEER_COMPARING;
 }
 
 static void compare_on(struct rguard_peers *ps, struct rguard_peer_state *c);
@@ -241,8 +135,7 @@ static bool was_elected_here(const struct rguard_peers *ps, const struct rguard_
 {
     uint64_t term, vote;
     rguard_wal_meta_get(ps->node->wal, &term, &vote);
-    return vote == c->peer && c->handshake.cluster == 0 && c->handshake.committed <= 1 &&
-           !RGUARD_TEST_OFF("first_leader");
+    return vote == c->peer && c->handshake.cluster == 0 && c->handshake.committed <= 1;
 }
 
 /* Handles an accepted peer while this node has no cluster id. The node adopts the peer's id if it
@@ -252,7 +145,7 @@ static void join(struct rguard_peers *ps, struct rguard_peer_state *c)
 {
     const struct rguard_identity *own = &ps->identity;
     const struct rguard_handshake *a = &c->handshake;
-    RGUARD_ASSERT(ps->node->member.cluster == 0 && c->status == RGUARD_PEER_SAME_CLUSTER);
+    RGUARD_ASSERT(ps->node->member.cluster == 0 && c->boot.status == RGUARD_PEER_SAME_CLUSTER);
     const uint64_t proposed = ps->node->member.proposed;
     bool ours =
         a->cluster != 0
@@ -260,10 +153,10 @@ static void join(struct rguard_peers *ps, struct rguard_peer_state *c)
                   (!has_records(ps) && rguard__same_founders(a->cluster, proposed))
             : a->last <= 1 || a->returning != 0 || rguard__same_founders(a->expected_id, proposed);
     /* The result is kept, because the next term erases the vote. */
-    c->met_fresh = c->met_fresh || was_elected_here(ps, c);
+    c->boot.met_fresh = c->boot.met_fresh || was_elected_here(ps, c);
     if (ours) {
         rguard__cluster_id_adopt(ps, a->cluster);
-    } else if (!has_records(ps) && !c->met_fresh && ps->node->started &&
+    } else if (!has_records(ps) && !c->boot.met_fresh && rguard__has_started(ps->node) &&
                !RGUARD_TEST_OFF("founders")) {
         /* This node has bootstrapped a second cluster by mistake. */
         rguard__identity_mark_lost(ps);
@@ -283,11 +176,11 @@ static void evaluate(struct rguard_peers *ps, struct rguard_peer_state *c)
                                              : "its records are not of that cluster");
         return;
     }
-    bool begins = status == RGUARD_PEER_COMPARING && c->status != status;
-    c->status = status;
+    bool begins = status == RGUARD_PEER_COMPARING && c->boot.status != status;
+    c->boot.status = status;
     if (begins) {
-        c->from = 2;
-        c->differs = 0;
+        c->boot.from = 2;
+        c->boot.differs = 0;
         compare_on(ps, c);
     }
     if (status == RGUARD_PEER_SAME_CLUSTER && ps->node->member.cluster == 0) {
@@ -304,18 +197,10 @@ void rguard__peers_reevaluate(struct rguard_peers *ps)
     if (ps->node->member.cluster != 0) {
         ps->node->net->cluster(ps->node->channel, ps->node->member.cluster, 0);
     }
-    for (unsigned i = 0; i < ps->n_states; i++) {
-        struct rguard_peer_state *c = &ps->states[i];
-        if (rguard__peer_state(ps, c->peer) == c) {
+    FOR_EACH_PEER (c, ps) {
+        if (rguard__peer_is_present(ps, c)) {
             evaluate(ps, c);
         }
-    }
-}
-
-void rguard__forget_announcements(struct rguard_peers *ps)
-{
-    for (unsigned i = 0; i < ps->n_states; i++) {
-        ps->states[i].announced_at = 0;
     }
 }
 
@@ -329,7 +214,7 @@ static void send_handshake(struct rguard_peers *ps, uint64_t peer, bool asks)
     uint8_t *p = rguard__put32(body, ++ps->handshakes_sent);
     p = rguard__put32(
         p, (asks ? (uint32_t)HANDSHAKE_ASKS : 0u) |
-               (ps->node->recovery_state == RGUARD_LADDER_POISONED ? (uint32_t)HANDSHAKE_STOPPED
+               (ps->node->state.recovery == RGUARD_LADDER_POISONED ? (uint32_t)HANDSHAKE_STOPPED
                                                                    : 0u) |
                (ps->founding.founder ? (uint32_t)HANDSHAKE_FOUNDER : 0u) |
                (rguard__offers_first_state(ps) ? (uint32_t)HANDSHAKE_OFFERS_STATE
@@ -347,14 +232,14 @@ static void send_handshake(struct rguard_peers *ps, uint64_t peer, bool asks)
     p = rguard__put64(p, own->assigned != 0 ? own->assigned : ps->node->member.proposed);
     p = rguard__put64(p, committed(ps));
     p = rguard__put64(p, rguard_wal_last_index(ps->node->wal));
-    rguard__put64(p, c != NULL ? c->serial : 0);
+    rguard__put64(p, c != NULL ? c->boot.serial : 0);
     rguard__tell(ps->node, peer, RGUARD_FRAME_HANDSHAKE, body, sizeof body);
 }
 
 void rguard__handshake_send(struct rguard_peers *ps, uint64_t peer, bool asks)
 {
     const struct raft *r = ps->raft;
-    if (rguard__is_silent(ps->node) || ps->node->wal == NULL) {
+    if (!rguard__may(ps->node, RGUARD_MAY_GREET) || ps->node->wal == NULL) {
         return; /* A peer that hears from this node later will ask for its handshake. */
     }
     if (peer != 0) {
@@ -375,21 +260,9 @@ void rguard__handshake_send(struct rguard_peers *ps, uint64_t peer, bool asks)
 
 void rguard__announce_stopped(struct rguard_peers *ps)
 {
-    for (unsigned i = 0; i < ps->n_states; i++) {
-        send_handshake(ps, ps->states[i].peer, false);
+    FOR_EACH_PEER (c, ps) {
+        send_handshake(ps, c->peer, false);
     }
-}
-
-unsigned rguard__count_stopped_voters(struct rguard_peers *ps)
-{
-    unsigned n = 0;
-    for (unsigned i = 0; i < ps->n_states; i++) {
-        const struct rguard_peer_state *c = &ps->states[i];
-        n += c->handshake.stopped && c->status == RGUARD_PEER_SAME_CLUSTER &&
-             rguard__peer_state(ps, c->peer) == c &&
-             rguard__conf_votes(rguard__members(ps->raft), c->peer);
-    }
-    return n;
 }
 
 void rguard__handshake_on_connect(struct rguard_peers *ps, uint64_t peer)
@@ -405,10 +278,9 @@ void rguard__handshake_on_connect(struct rguard_peers *ps, uint64_t peer)
 /* Stores the handshake @p of @peer, unless a newer one is known, and evaluates the peer. */
 static void on_handshake(struct rguard_peers *ps, uint64_t peer, const uint8_t *p)
 {
-    struct rguard_peer_state *c = slot_for(ps, peer);
-    uint64_t nonce = ps->node->net->nonce(ps->node->channel, peer);
+    struct rguard_peer_state *c = rguard__peer_record(ps, peer);
     uint32_t serial = rguard__get32(p);
-    if (c == NULL || (c->nonce == nonce && serial <= c->serial)) {
+    if (c == NULL || serial <= c->boot.serial) {
         return; /* The table is full, or a newer handshake is known. */
     }
     struct rguard_handshake handshake = {.fresh = (rguard__get32(p + 4) & HANDSHAKE_FRESH) != 0,
@@ -422,25 +294,18 @@ static void on_handshake(struct rguard_peers *ps, uint64_t peer, const uint8_t *
                                          .last = rguard__get64(p + 48),
                                          .heard = rguard__get64(p + 56)};
     handshake.offers_state = (rguard__get32(p + 4) & HANDSHAKE_OFFERS_STATE) != 0;
-    if (c->nonce != nonce) { /* A new boot may have another directory. */
-        c->status = RGUARD_PEER_UNKNOWN;
-        c->announced_at = 0;
-        c->met_fresh = false;
-        c->read = (struct rguard_read_peer){0};
-    }
-    c->met_fresh = c->met_fresh || handshake.fresh;
+    c->boot.met_fresh = c->boot.met_fresh || handshake.fresh;
     if (handshake.returning != 0 && handshake.returning != c->handshake.returning) {
         rguard__forget_progress(ps->libraft, peer);
     }
-    c->nonce = nonce;
-    c->serial = serial;
+    c->boot.serial = serial;
     c->handshake = handshake;
-    if (c->status == RGUARD_PEER_REFUSED && handshake.cluster + 1 == c->refused_as) {
+    if (c->boot.status == RGUARD_PEER_REFUSED && handshake.cluster + 1 == c->refused_as) {
         return;
     }
     c->handshake_ms = rguard__now(ps->node);
     evaluate(ps, c);
-    if ((handshake.can & RGUARD_CAN_PROBE) != 0 && c->status != RGUARD_PEER_REFUSED &&
+    if ((handshake.can & RGUARD_CAN_PROBE) != 0 && c->boot.status != RGUARD_PEER_REFUSED &&
         ps->node->net->probe != NULL) {
         ps->node->net->probe(ps->node->channel, peer);
     }
@@ -474,13 +339,13 @@ static int digest(const struct rguard_peers *ps, uint64_t from, uint64_t to, uin
 static void ask_for_records(struct rguard_peers *ps, struct rguard_peer_state *c)
 {
     uint8_t body[16];
-    if (ps->node->muted) {
+    if (!rguard__may(ps->node, RGUARD_MAY_TALK)) {
         return; /* The first tick after the node is unmuted asks again. */
     }
-    uint64_t to =
-        c->differs != 0 ? (c->from + c->differs) / 2 : rguard_wal_last_index(ps->node->wal);
-    to = to - c->from >= MAX_RANGE ? c->from + MAX_RANGE - 1 : to;
-    rguard__put64(rguard__put64(body, c->from), to);
+    uint64_t to = c->boot.differs != 0 ? (c->boot.from + c->boot.differs) / 2
+                                       : rguard_wal_last_index(ps->node->wal);
+    to = to - c->boot.from >= MAX_RANGE ? c->boot.from + MAX_RANGE - 1 : to;
+    rguard__put64(rguard__put64(body, c->boot.from), to);
     rguard__tell(ps->node, c->peer, RGUARD_FRAME_RECORDS_ASK, body, sizeof body);
 }
 
@@ -488,9 +353,6 @@ static void answer_records(struct rguard_peers *ps, uint64_t peer, uint64_t from
 {
     uint64_t last = rguard_wal_last_index(ps->node->wal), sum = 0, term = 0;
     uint8_t body[32];
-    if (ps->node->muted) {
-        return;
-    }
     from = from < rguard__log_begins(ps->node) ? rguard__log_begins(ps->node) : from;
     to = to < last ? to : last;
     if (to >= from && (to - from >= MAX_RANGE || digest(ps, from, to, &sum, &term) != 0)) {
@@ -506,8 +368,8 @@ static void answer_records(struct rguard_peers *ps, uint64_t peer, uint64_t from
  * recovering member. */
 static void compared(struct rguard_peers *ps, struct rguard_peer_state *c)
 {
-    RGUARD_TEST_ASSERT(c->status == RGUARD_PEER_COMPARING);
-    c->status = RGUARD_PEER_SAME_CLUSTER;
+    RGUARD_TEST_ASSERT(c->boot.status == RGUARD_PEER_COMPARING);
+    c->boot.status = RGUARD_PEER_SAME_CLUSTER;
     if (c->handshake.cluster != 0) {
         rguard__identity_mark_lost(ps);
     }
@@ -517,10 +379,12 @@ static void compared(struct rguard_peers *ps, struct rguard_peer_state *c)
 static void compare_on(struct rguard_peers *ps, struct rguard_peer_state *c)
 {
     /* Compaction may have dropped records since the last step. */
-    c->from = c->from < rguard__log_begins(ps->node) ? rguard__log_begins(ps->node) : c->from;
+    c->boot.from =
+        c->boot.from < rguard__log_begins(ps->node) ? rguard__log_begins(ps->node) : c->boot.from;
     uint64_t last = rguard_wal_last_index(ps->node->wal);
-    c->differs = c->differs < c->from || c->differs > last ? 0 : c->differs;
-    if (c->from <= last) {
+    c->boot.differs =
+        c->boot.differs < c->boot.from || c->boot.differs > last ? 0 : c->boot.differs;
+    if (c->boot.from <= last) {
         ask_for_records(ps, c);
     } else {
         compared(ps, c);
@@ -532,7 +396,7 @@ static void on_range_reply(struct rguard_peers *ps, struct rguard_peer_state *c,
 {
     uint64_t from = rguard__get64(p), to = rguard__get64(p + 8);
     uint64_t last = rguard_wal_last_index(ps->node->wal), sum = 0, term = 0;
-    if (from < c->from || from < rguard__log_begins(ps->node) ||
+    if (from < c->boot.from || from < rguard__log_begins(ps->node) ||
         (to >= from && (to > last || to - from >= MAX_RANGE))) {
         return; /* The reply is to an older query, or the log has been truncated. */
     }
@@ -556,8 +420,8 @@ static void on_range_reply(struct rguard_peers *ps, struct rguard_peer_state *c,
         compared(ps, c);
         return;
     }
-    c->from = same ? to + 1 : from;
-    c->differs = same ? c->differs : to;
+    c->boot.from = same ? to + 1 : from;
+    c->boot.differs = same ? c->boot.differs : to;
     compare_on(ps, c);
 }
 
@@ -569,24 +433,22 @@ bool rguard__handshake_shows_data(uint16_t type, const uint8_t *body, size_t len
            (rguard__get64(body + 16) != 0 || rguard__get64(body + 48) > 1);
 }
 
-bool rguard__handshake_frame(struct rguard_peers *ps, uint64_t peer, uint16_t type,
-                             const uint8_t *body, size_t len)
+void rguard__handshake_frame(struct rguard_peers *ps, uint64_t peer, const uint8_t *body)
 {
-    if (type == RGUARD_FRAME_HANDSHAKE && len >= HANDSHAKE_BYTES) {
-        on_handshake(ps, peer, body);
-        if ((rguard__get32(body + 4) & HANDSHAKE_ASKS) != 0) {
-            rguard__handshake_send(ps, peer, false);
-        }
-        return true;
+    on_handshake(ps, peer, body);
+    if ((rguard__get32(body + 4) & HANDSHAKE_ASKS) != 0) {
+        rguard__handshake_send(ps, peer, false);
     }
+}
+
+void rguard__range_frame(struct rguard_peers *ps, uint64_t peer, uint16_t type, const uint8_t *body)
+{
     struct rguard_peer_state *c = rguard__peer_state(ps, peer);
-    if (type == RGUARD_FRAME_RECORDS_ASK && len == 16) {
+    if (type == RGUARD_FRAME_RECORDS_ASK) {
         answer_records(ps, peer, rguard__get64(body), rguard__get64(body + 8));
-    } else if (type == RGUARD_FRAME_RECORDS && len == 32 && c != NULL &&
-               c->status == RGUARD_PEER_COMPARING) {
+    } else if (c != NULL && c->boot.status == RGUARD_PEER_COMPARING) {
         on_range_reply(ps, c, body);
     }
-    return type == RGUARD_FRAME_RECORDS_ASK || type == RGUARD_FRAME_RECORDS;
 }
 
 /* Refuses a peer that runs release 0.1 if this node has a cluster id. Returns true if it did. */
@@ -595,15 +457,14 @@ static bool is_too_old(struct rguard_peers *ps, uint64_t peer)
     if (ps->node->member.cluster == 0) {
         return false;
     }
-    struct rguard_peer_state *c = slot_for(ps, peer);
+    struct rguard_peer_state *c = rguard__peer_record(ps, peer);
     ps->refusals++;
-    if (c != NULL && c->refused_as != TOO_OLD) {
-        c->refused_as = TOO_OLD;
-        rguard__say(ps->node, RGUARD_LOG_ERROR,
-                    "peer %llu is refused: it runs a release that knows no cluster ids, "
-                    "and this cluster has "
-                    "one, %016llx; upgrade it",
-                    (unsigned long long)peer, (unsigned long long)ps->node->member.cluster);
+    if (c != NULL) {
+        rguard__say_once(ps->node, &c->refused_as, TOO_OLD, RGUARD_LOG_ERROR,
+                         "peer %llu is refused: it runs a release that knows no cluster ids, "
+                         "and this cluster has "
+                         "one, %016llx; upgrade it",
+                         (unsigned long long)peer, (unsigned long long)ps->node->member.cluster);
     }
     return true;
 }
@@ -611,7 +472,7 @@ static bool is_too_old(struct rguard_peers *ps, uint64_t peer)
 bool rguard__peer_accept_frame(struct rguard_peers *ps, uint64_t peer, uint16_t type)
 {
     struct rguard_peer_state *c = rguard__peer_state(ps, peer);
-    if (!sends_handshakes(ps->node->net->nonce(ps->node->channel, peer))) {
+    if (rguard__peer_status(ps, peer) == RGUARD_PEER_FIRST_RELEASE) {
         return !is_too_old(ps, peer);
     }
     if (c == NULL) {
@@ -624,30 +485,22 @@ bool rguard__peer_accept_frame(struct rguard_peers *ps, uint64_t peer, uint16_t 
     }
     bool leads = type == RAFT_IO_APPEND_ENTRIES || type == RAFT_IO_INSTALL_SNAPSHOT ||
                  type == RGUARD_FRAME_OFFER;
-    if (c->status == RGUARD_PEER_SAME_CLUSTER && leads) {
+    if (c->boot.status == RGUARD_PEER_SAME_CLUSTER && leads) {
         rguard__cluster_id_adopt(ps, c->handshake.cluster);
     }
-    return c->status == RGUARD_PEER_SAME_CLUSTER;
-}
-
-bool rguard__may_send_to(const struct rguard_peers *ps, uint64_t peer)
-{
-    enum rguard_peer_status status = rguard__peer_status(ps, peer);
-    return status != RGUARD_PEER_REFUSED &&
-           (status != RGUARD_PEER_FIRST_RELEASE || ps->node->member.cluster == 0);
+    return c->boot.status == RGUARD_PEER_SAME_CLUSTER;
 }
 
 void rguard__handshake_tick(struct rguard_peers *ps)
 {
-    for (unsigned i = 0; i < ps->n_states; i++) {
-        struct rguard_peer_state *c = &ps->states[i];
-        if (rguard__peer_state(ps, c->peer) != c) {
+    FOR_EACH_PEER (c, ps) {
+        if (!rguard__peer_is_present(ps, c)) {
             continue;
         }
         if (c->handshake.heard < ps->changed_in) {
             rguard__handshake_send(ps, c->peer, true);
         }
-        if (c->status == RGUARD_PEER_COMPARING) {
+        if (c->boot.status == RGUARD_PEER_COMPARING) {
             compare_on(ps, c);
         }
     }

@@ -22,7 +22,6 @@
 #include <inttypes.h>
 #include <stdlib.h>
 #include <string.h>
-#include <sys/param.h>
 
 #define HEAD_BYTES 40u
 
@@ -122,13 +121,14 @@ bool rguard__moves_due(const struct rguard_peers *ps)
         return false;
     }
     const struct raft_configuration *members = rguard__members(ps->raft);
-    const uint64_t replied = ps->moves.term == rguard__term(ps->raft) ? ps->moves.replied : 0;
     unsigned n = 0;
-    for (unsigned i = 0; i < MIN(members->n, RGUARD_MAX_MEMBERS); i++) {
+    for (unsigned i = 0; i < members->n; i++) {
         const struct raft_server *s = &members->servers[i];
-        n += s->role == RAFT_VOTER && (s->id == ps->node->opt.id || (replied >> i & 1) != 0);
+        const struct rguard_peer_state *c = rguard__peer_find(ps, s->id);
+        const bool replied = c != NULL && c->replied_term == rguard__term(ps->raft);
+        n += s->role == RAFT_VOTER && (s->id == ps->node->opt.id || replied);
     }
-    return n > rguard__conf_voters(members) / 2 || RGUARD_TEST_OFF("moves_majority");
+    return rguard__is_majority(members, n);
 }
 
 bool rguard__moves_await_replies(const struct rguard_peers *ps)
@@ -136,25 +136,16 @@ bool rguard__moves_await_replies(const struct rguard_peers *ps)
     return rguard__leads(ps->raft) && differs_from_log(ps) && !rguard__moves_due(ps);
 }
 
-static void note_reply(struct rguard_peers *ps, uint64_t from)
-{
-    const struct raft_configuration *members = rguard__members(ps->raft);
-    if (ps->moves.term != rguard__term(ps->raft)) {
-        ps->moves.term = rguard__term(ps->raft);
-        ps->moves.replied = 0;
-    }
-    for (unsigned i = 0; i < MIN(members->n, RGUARD_MAX_MEMBERS); i++) {
-        ps->moves.replied |= members->servers[i].id == from ? UINT64_C(1) << i : 0;
-    }
-}
-
 void rguard__moves_on_reply(struct rguard_peers *ps, uint64_t from,
                             const struct rguard_membership_msg *msg)
 {
-    note_reply(ps, from);
+    struct rguard_peer_state *c = rguard__peer_record(ps, from);
+    if (c != NULL) {
+        c->replied_term = rguard__term(ps->raft);
+    }
     const char *own = rguard__conf_address(&msg->members, ps->node->opt.id);
     bool knows = msg->final || (own != NULL && strcmp(own, ps->node->opt.address) == 0);
-    if (rguard__is_moving(ps) && !msg->moving && knows && !RGUARD_TEST_OFF("moves_hear")) {
+    if (rguard__is_moving(ps) && !msg->moving && knows) {
         ps->moves.done_by = msg->last_index;
     }
 }
@@ -184,7 +175,7 @@ static bool is_in_the_log(const struct rguard_peers *ps)
 void rguard__moves_tick(struct rguard_peers *ps)
 {
     struct rguard_disk *d = ps->node->disk;
-    if (ps->moves.list.n == 0 || ps->node->closing || !is_in_the_log(ps)) {
+    if (ps->moves.list.n == 0 || !rguard__may(ps->node, RGUARD_MAY_BEGIN) || !is_in_the_log(ps)) {
         return;
     }
     int rv = d->ops->unlink(d, RGUARD_FILE_ADDRESSES);
@@ -199,18 +190,17 @@ void rguard__moves_tick(struct rguard_peers *ps)
 
 /* ==== whom the channel connects to ============================================================ */
 
-/* Tells whether the sender's log is more up to date than one that ends with @term and @index. */
-static bool is_ahead(const struct rguard_membership_msg *msg, uint64_t term, uint64_t index)
+static struct rguard_log_end end_of(const struct rguard_membership_msg *msg)
 {
-    return msg->last_term != term ? msg->last_term > term : msg->last_index > index;
+    return (struct rguard_log_end){msg->last_term, msg->last_index};
 }
 
 /* Tells whether some peer has shown a log that is more up to date than this node's. */
 static bool is_behind(const struct rguard_peers *ps)
 {
     const raft_index last = rguard__log_last(ps->raft);
-    return is_ahead(&ps->query.newest, rguard__log_term(ps->raft, last), last) &&
-           !RGUARD_TEST_OFF("hearsay");
+    const struct rguard_log_end own = {rguard__log_term(ps->raft, last), last};
+    return !rguard__log_reaches(own, ps->query.newest.end);
 }
 
 const struct raft_configuration *rguard__newest_members(const struct rguard_peers *ps)
@@ -227,28 +217,14 @@ const char *rguard__address_of(const struct rguard_peers *ps, uint64_t id)
     }
     /* A former member's address is still needed: a leader that has removed itself leads until that
      * change is committed. */
-    for (unsigned i = 0; address == NULL && i < ps->n_reached; i++) {
-        address = ps->reached[i].id == id ? ps->reached[i].address : NULL;
+    const struct rguard_peer_state *c = address == NULL ? rguard__peer_find(ps, id) : NULL;
+    if (c != NULL && c->address[0] != 0) {
+        address = c->address;
     }
     for (size_t i = 0; address == NULL && i < o->n_peers; i++) {
         address = o->peers[i].id == id ? o->peers[i].address : NULL;
     }
     return rguard__moved(ps, id, address);
-}
-
-/* Records a member that the channel connects to, so that it is disconnected once it has left. */
-static void remember(struct rguard_peers *ps, uint64_t id, const char *address)
-{
-    RGUARD_ASSERT(id != ps->node->opt.id);
-    unsigned i = 0;
-    while (i < ps->n_reached && ps->reached[i].id != id) {
-        i++;
-    }
-    if (i < RGUARD_CHANNEL_MAX_PEERS && strlen(address) < RGUARD_MAX_ADDRESS) {
-        ps->n_reached += i == ps->n_reached;
-        ps->reached[i].id = id;
-        strcpy(ps->reached[i].address, address);
-    }
 }
 
 void rguard__reach(struct rguard_peers *ps, uint64_t id)
@@ -258,8 +234,11 @@ void rguard__reach(struct rguard_peers *ps, uint64_t id)
         return;
     }
     ps->node->net->peer(ps->node->channel, id, address);
-    if (rguard__conf_find(rguard__newest_members(ps), id) != NULL) {
-        remember(ps, id, address);
+    /* A member's address is kept, so that the member is disconnected once it has left. */
+    const bool is_member = rguard__conf_find(rguard__newest_members(ps), id) != NULL;
+    struct rguard_peer_state *c = is_member ? rguard__peer_record(ps, id) : NULL;
+    if (c != NULL && strlen(address) < sizeof c->address) {
+        strcpy(c->address, address);
     }
 }
 
@@ -312,13 +291,12 @@ static bool members_are_final(const struct rguard_peers *ps)
 
 void rguard__addresses_tick(struct rguard_peers *ps)
 {
-    for (unsigned i = ps->n_reached; i-- > 0;) {
-        const uint64_t id = ps->reached[i].id;
+    FOR_EACH_PEER (c, ps) {
         bool left =
-            rguard__conf_find(rguard__members(ps->raft), id) == NULL && members_are_final(ps);
-        if (left || ps->query.removed) {
-            ps->node->net->forget(ps->node->channel, id);
-            ps->reached[i] = ps->reached[--ps->n_reached];
+            rguard__conf_find(rguard__members(ps->raft), c->peer) == NULL && members_are_final(ps);
+        if (c->address[0] != 0 && (left || ps->query.removed)) {
+            ps->node->net->forget(ps->node->channel, c->peer);
+            c->address[0] = 0;
         }
     }
     reach_members(ps);
@@ -359,19 +337,17 @@ static struct rguard_membership_msg own_view(const struct rguard_peers *ps, uint
         .members = *rguard__members(ps->raft)};
 }
 
-/* Keeps a copy of the message if it shows the most recent log so far, and connects to
- * its members. */
+/* Keeps the members in @msg if it shows the most recent log so far, and connects to them. */
 static void learn(struct rguard_peers *ps, const struct rguard_membership_msg *msg)
 {
-    struct rguard_membership_msg *newest = &ps->query.newest;
+    struct rguard_shown_log *newest = &ps->query.newest;
     struct raft_configuration members;
-    if (!is_ahead(msg, newest->last_term, newest->last_index) ||
+    if (rguard__log_reaches(newest->end, end_of(msg)) ||
         rguard__conf_copy(&msg->members, &members) != 0) {
         return;
     }
     raft_configuration_close(&newest->members);
-    *newest = *msg;
-    newest->members = members;
+    *newest = (struct rguard_shown_log){end_of(msg), members, msg->cluster};
     ps->query.removed = ps->query.removed && rguard__conf_find(&members, ps->node->opt.id) == NULL;
     reach_members(ps);
 }
@@ -429,7 +405,7 @@ static void ask_absent_members(struct rguard_peers *ps)
     uint8_t bytes[RGUARD_QUERY_BYTES];
     for (unsigned i = 0; i < msg.members.n; i++) {
         const struct raft_server *s = &msg.members.servers[i];
-        if (s->id != node->opt.id && node->net->nonce(node->channel, s->id) == 0) {
+        if (s->id != node->opt.id && rguard__nonce_of(node, s->id) == 0) {
             node->net->query(node->channel, s->address, bytes,
                              rguard__membership_encode(&msg, bytes));
         }
@@ -443,10 +419,10 @@ static bool is_understood(struct rguard_peers *ps)
 {
     const struct rguard_node *node = ps->node;
     const bool forgot =
-        ps->founding.asking || rguard__is_repairing(node) || rguard__is_recovering(node);
+        rguard__is_asking(ps->node) || rguard__is_repairing(node) || rguard__is_recovering(node);
     bool named = node->member.cluster != 0;
-    for (unsigned i = 0; i < ps->n_states && forgot; i++) {
-        named = named || ps->states[i].handshake.cluster != 0;
+    FOR_EACH_PEER (c, ps) {
+        named = named || (forgot && c->handshake.cluster != 0);
     }
     return named || node->opt.join != NULL;
 }
@@ -467,22 +443,22 @@ void rguard__membership_query_tick(struct rguard_peers *ps)
     e->pause_ms -= e->pause_ms < o->heartbeat_ms ? e->pause_ms : o->heartbeat_ms;
     e->removed = e->removed && !heard;
     bool lost = e->quiet_ms >= (uint64_t)WAIT_TIMEOUTS * o->election_ms && is_understood(ps);
-    if (e->pause_ms > 0 || rguard__is_silent(ps->node)) {
+    if (e->pause_ms > 0 || !rguard__may(ps->node, RGUARD_MAY_GREET)) {
         return;
     }
     if (!(lost || rguard__is_moving(ps) || e->joining)) {
-        if (rguard__leads(ps->raft) && ps->node->member.cluster != 0 &&
-            !RGUARD_TEST_OFF("ask_absent")) {
+        if (rguard__leads(ps->raft) && ps->node->member.cluster != 0) {
             e->pause_ms = (uint64_t)WAIT_TIMEOUTS * o->election_ms;
             ask_absent_members(ps);
         }
         return;
     }
-    if (lost && e->joining && !e->said_waits) {
-        e->said_waits = true;
-        rguard__say(ps->node, RGUARD_LOG_WARN, "not added yet by way of %s, asking on: %s", o->join,
-                    e->newest.cluster == 0 ? "no member of a cluster answers there"
-                                           : "the leader's log says why, if there is a leader");
+    if (lost && e->joining) {
+        rguard__say_once(ps->node, &e->said_waits, 1, RGUARD_LOG_WARN,
+                         "not added yet by way of %s, asking on: %s", o->join,
+                         e->newest.cluster == 0
+                             ? "no member of a cluster answers there"
+                             : "the leader's log says why, if there is a leader");
     }
     e->pause_ms = lost ? o->election_ms : 0;
     ask_around(ps);
@@ -501,7 +477,7 @@ static void learn_from_query(struct rguard_peers *ps, const struct rguard_member
 void rguard__membership_learn(struct rguard_peers *ps, const uint8_t *bytes, size_t len)
 {
     struct rguard_membership_msg msg;
-    if (!RGUARD_TEST_OFF("learn_in_repair") && rguard__membership_decode(bytes, len, &msg) == 0) {
+    if (rguard__membership_decode(bytes, len, &msg) == 0) {
         learn_from_query(ps, &msg);
         raft_configuration_close(&msg.members);
     }
@@ -526,10 +502,9 @@ size_t rguard__membership_query_answer(struct rguard_peers *ps,
 static bool proves_removal(const struct rguard_peers *ps, const struct rguard_membership_msg *msg)
 {
     const struct rguard_membership_msg own = own_view(ps, ps->libraft->leader_heard_ms);
-    return msg->final && ((msg->echo == own.echo && msg->last_term >= ps->libraft->matched_term &&
-                           !is_ahead(&own, msg->last_term, msg->last_index) &&
-                           !is_ahead(&ps->query.newest, msg->last_term, msg->last_index)) ||
-                          RGUARD_TEST_OFF("last_word"));
+    return msg->final && msg->echo == own.echo && msg->last_term >= ps->libraft->matched_term &&
+           rguard__log_reaches(end_of(msg), end_of(&own)) &&
+           rguard__log_reaches(end_of(msg), ps->query.newest.end);
 }
 
 /* Handles a reply that lists this node's id at @address. If the reply is @final (from a leader with
@@ -540,12 +515,12 @@ static void is_listed(struct rguard_peers *ps, const char *address, bool final)
     const struct rguard_replica_options *o = &ps->node->opt;
     if (strcmp(address, o->address) == 0) {
         ps->query.joining = ps->query.joining && !final;
-    } else if (!ps->query.said_elsewhere && (final || ps->query.joining)) {
-        ps->query.said_elsewhere = true;
-        rguard__say(ps->node, RGUARD_LOG_ERROR,
-                    "the cluster has member %" PRIu64
-                    " at %s, not at %s: start it there, or move it; a new node needs another id",
-                    o->id, address, o->address);
+    } else if (final || ps->query.joining) {
+        rguard__say_once(
+            ps->node, &ps->query.said_elsewhere, 1, RGUARD_LOG_ERROR,
+            "the cluster has member %" PRIu64
+            " at %s, not at %s: start it there, or move it; a new node needs another id",
+            o->id, address, o->address);
     }
 }
 
@@ -554,8 +529,7 @@ static void is_listed(struct rguard_peers *ps, const char *address, bool final)
 static void note_if_unlisted(struct rguard_peers *ps, uint64_t leader, bool listed)
 {
     const struct rguard_replica_options *o = &ps->node->opt;
-    const bool unlisted =
-        !listed && ps->founding.asking && !ps->query.joining && !RGUARD_TEST_OFF("unlisted");
+    const bool unlisted = !listed && rguard__is_asking(ps->node) && !ps->query.joining;
     if (unlisted && !ps->query.unlisted) {
         rguard__say(ps->node, RGUARD_LOG_WARN,
                     "node %" PRIu64
@@ -575,13 +549,10 @@ bool rguard__membership_on_reply(struct rguard_peers *ps, uint64_t from,
     const uint64_t cluster =
         ps->node->member.cluster != 0 ? ps->node->member.cluster : e->newest.cluster;
     if (cluster != 0 && msg->cluster != cluster) {
-        if (!e->said_foreign) {
-            rguard__say(ps->node, RGUARD_LOG_ERROR,
-                        "node %" PRIu64 " answers for another cluster, %016" PRIx64
-                        ", not %016" PRIx64,
-                        from, msg->cluster, cluster);
-        }
-        e->said_foreign = true;
+        rguard__say_once(ps->node, &e->said_foreign, 1, RGUARD_LOG_ERROR,
+                         "node %" PRIu64 " answers for another cluster, %016" PRIx64
+                         ", not %016" PRIx64,
+                         from, msg->cluster, cluster);
         return false;
     }
     learn(ps, msg);

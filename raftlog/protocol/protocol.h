@@ -4,18 +4,21 @@
  *     cluster_id.c             the stored cluster id, and control entries in the log
  *     cluster_id_bootstrap.c   how empty nodes bootstrap a cluster, and how it gets its id
  *     cluster_id_founding.c    how they do so when one of them brings the first state
+ *     peer.c                   the peer table: what is known of each peer (see peer.h)
  *     handshake.c              who a peer is, and whether it belongs to this cluster
  *     membership.c             the members' addresses; joining; learning of a removal
  *     handover.c               a failing leader has a follower campaign at once
- *     digest.c                 replicas compare the digests of their states
- *     blocked.c                what has become of an entry that keeps failing (see blocked.h)
+ *     digest.c                 replicas compare the digests of their states (see digest.h)
+ *     tally.c                  what the peers' digests add up to (see tally.h)
+ *     failed_entry.c           what has become of an entry that keeps failing
  *     vote_floor.c             when a node that has lost data may vote again
  *     disk_full.c              free space reports
  *     read_index.c             the index that a linearizable read waits for (see read_index.h)
  *     repair.c                 help for a member whose directory is damaged (see repair.h)
  *     raft_rpc.c               libraft's messages, out and in
  *
- * This module exchanges messages and returns what it has learned; replica/ acts on that. Everything
+ * This module exchanges messages and returns what it has learned; replica/ acts on that. A function
+ * that takes a frame's body without a length relies on the table in replica/events.c. Everything
  * runs on the loop's thread, except that a signal handler may call rguard__handover_send().
  *
  * Three terms recur. A *boot* is one run of a node's process, identified by a random nonce. A
@@ -26,35 +29,8 @@
 #define RGUARD_RAFTLOG_PROTOCOL_H
 
 #include "raftlog/net/codec.h"
-#include "raftlog/protocol/blocked.h"
-#include "raftlog/protocol/read_index.h"
-
-/* A node announces its capabilities in the handshake, as these bits. */
-/* The node supports cluster ids and recovering members (those that lost data). */
-#define RGUARD_CAN_CLUSTER 1u
-/* The node accepts snapshots in chunks, whatever their layout (net/snapshot.h). */
-#define RGUARD_CAN_CHUNKS 16u
-/* The node supports commands that carry a client session's request id. */
-#define RGUARD_CAN_SESSIONS 64u
-/* The node's answer to a RequestVote names the process that has asked (election.h). */
-#define RGUARD_CAN_VOTE_NONCE 1048576u
-/* The node takes tables of mitigations (replica/tolerate.c). */
-#define RGUARD_CAN_TOLERATE 8192u
-/* The node can be asked whether it is ready (replica/readiness.c). */
-#define RGUARD_CAN_READY 131072u
-/* As a leader, the node gives its followers a read index (read_index.c). */
-#define RGUARD_CAN_READ_INDEX 262144u
-/* The node supports free space reports (disk_full.c) and ReadIndex rounds (read_index.c). */
-#define RGUARD_CAN_DISK_FULL 512u
-#define RGUARD_CAN_REPAIR    1024u /* The node supports repair messages (net/repair.h). */
-/* The node can help to found a cluster from another node's state (cluster_id_founding.c). */
-#define RGUARD_CAN_FIRST_STATE 2048u
-/* The node answers probes (net/probe.c), and takes a handover message from its connection. */
-#define RGUARD_CAN_PROBE 16384u
-/* The node reports on entries that keep failing, and obeys rejections (blocked.c). */
-#define RGUARD_CAN_REJECT 4096u
-/* The capability bits from this one upwards hold the node's engine.version. */
-#define RGUARD_CAN_VERSION_SHIFT 48
+#include "raftlog/protocol/digest.h"
+#include "raftlog/protocol/peer.h"
 
 /* A control entry is a Raft barrier entry with a payload for this library, of this many bytes. */
 #define RGUARD_CONTROL_ENTRY_BYTES 32u
@@ -71,7 +47,7 @@ enum {
     RGUARD_CONTROL_RETURNED_OF_TWO = 3,
     RGUARD_CONTROL_PROPOSED_ID = 4, /* The leader proposes a as the cluster's id. */
     RGUARD_CONTROL_REPLACE = 5, /* Non-voter b, which the next entry promotes, replaces voter a. */
-    /* The entry at index a, of term b, is applied as nothing (util/rejections.h). */
+    /* The entry at index a, of term b, is applied as nothing (util/failed_entry.h). */
     RGUARD_CONTROL_REJECT = 6
 };
 
@@ -97,112 +73,19 @@ struct rguard_identity
     uint8_t control[RGUARD_CONTROL_ENTRY_BYTES];
     bool control_pending;
     /* A leader appends control entries through this request, so only one is in flight. */
-    struct rguard_barrier barrier;
-};
-
-/* Tells whether a peer belongs to this node's cluster, as far as the handshake has shown. */
-enum rguard_peer_status {
-    /* No handshake from the peer's present process has been evaluated yet. */
-    RGUARD_PEER_UNKNOWN,
-    RGUARD_PEER_FIRST_RELEASE, /* The peer runs release 0.1, which sends no handshake. */
-    RGUARD_PEER_COMPARING,     /* This node is comparing its log with the peer's. */
-    /* Only this node has a cluster id. The peer is not accepted until it shows the same id, or says
-     * that it has lost its data. */
-    RGUARD_PEER_UNPROVEN,
-    RGUARD_PEER_SAME_CLUSTER, /* The peer belongs to this cluster. */
-    RGUARD_PEER_REFUSED       /* The peer belongs to another cluster. */
-};
-
-/* What a node says about itself in its handshake. */
-struct rguard_handshake
-{
-    bool fresh;       /* The sender has no data, and has never voted. */
-    bool founder;     /* The sender has bootstrapped a cluster since its process started. */
-    uint64_t can;     /* These are the sender's RGUARD_CAN_ bits. */
-    uint64_t cluster; /* This is the sender's stored cluster id, or 0. */
-    /* While the sender is recovering from a loss of data, this number identifies that loss; else it
-     * is 0. */
-    uint64_t returning;
-    /* This is the cluster id that the sender's log assigns, or else the proposed id or bootstrap
-     * token in its metadata; 0 if it has none. */
-    uint64_t expected_id;
-    uint64_t committed; /* The sender knows its log to be committed up to this index. */
-    uint64_t last;      /* The sender's log ends at this index. */
-    uint64_t heard;     /* This is the serial of the last handshake that the sender got from us. */
-    /* The sender has stopped because its engine writes to guarded memory without declaring it. */
-    bool stopped;
-    /* The sender has the first state of a cluster that nobody has led yet. While @cluster is 0, it
-     * has yet to found that cluster. */
-    bool offers_state;
-};
-
-/* What this node knows about one peer. */
-struct rguard_peer_state
-{
-    uint64_t peer;
-    /* The peer's last handshake came from the run of its process that has this nonce. */
-    uint64_t nonce;
-    uint32_t serial;       /* The peer's last handshake had this serial number. */
-    uint64_t handshake_ms; /* The peer's last handshake arrived at this time. */
-    /* True if the peer's present process was seen without data, or is known to have bootstrapped
-     * the cluster together with this node. */
-    bool met_fresh;
-    struct rguard_handshake handshake;
-    enum rguard_peer_status status;
-    /* While this node compares its log with the peer's, the comparison goes on at this index. No
-     * earlier record is known to differ. */
-    uint64_t from;
-    /* While this node compares its log with the peer's, some record between `from` and this index
-     * (inclusive) differs; 0 if none is known to. */
-    uint64_t differs;
-    /* This is the peer's cluster id + 1 when a refusal was last logged, so each is logged once. */
-    uint64_t refused_as;
-    /* In the entry at this index, this leader has announced that the peer is back after a loss of
-     * data; 0 if it has not. */
-    uint64_t announced_at;
-    /* The peer last sent a Raft, digest, snapshot or free space message at this time. */
-    uint64_t heard_ms;
-    /* The peer last answered an RPC at this time, which shows that it hears us; 0 if never. */
-    uint64_t answered_ms;
-    /* The peer has reported that its log can take free_space more bytes. The report expires at
-     * free_space_until_ms, which is 0 if there is none. */
-    uint64_t free_space, free_space_until_ms;
-    struct rguard_read_peer read;
-    /* The last snapshot that was sent to the peer ends at this index; 0 if none was sent. */
-    uint64_t sent_snapshot;
-};
-
-/* Where the peers' logs ended when they answered this process, which asks after a loss of data to
- * learn when it may vote again. `leader` is a leader's answer; peer 0 means no answer. */
-struct rguard_peer_ends
-{
-    struct rguard_peer_end
-    {
-        uint64_t peer;
-        struct rguard_log_end end;
-    } leader, each[RGUARD_CHANNEL_MAX_PEERS];
-    unsigned n;
+    struct raft_barrier barrier;
 };
 
 /* The state of a node with an empty directory that decides whether to bootstrap a new cluster or to
  * join an existing one. */
 struct rguard_founding
 {
-    bool asking;       /* The node has not decided yet, and libraft has not been started. */
     bool founder;      /* This node has bootstrapped a cluster since its process started. */
     bool from_state;   /* This node is about to found a cluster from its engine's state. */
     bool cluster_seen; /* The node has seen a sign that a cluster exists already. */
-    bool
-        /* A node with data that is not among options.peers has connected to this one, which
-         * therefore must not bootstrap a cluster. */
-        called_by_cluster;
-    uint32_t
-        /* Bit i is set if options.peers[i] runs release 0.1 and has only the first entry. */
-        empty_old_peers;
-    uint32_t
-        /* Bit i is set once a log message has said that options.peers[i] is alive but sends no
-         * handshake. */
-        reported_peers;
+    /* A node with data that is not among options.peers has connected to this one, which therefore
+     * must not bootstrap a cluster. */
+    bool called_by_cluster;
     /* The last log message about why a cluster is not founded from this node's state named this
      * peer and this reason. */
     uint64_t awaited;
@@ -227,6 +110,14 @@ struct rguard_membership_msg
     struct raft_configuration members;
 };
 
+/* Another node has shown the end of its log, the members in it, and its cluster id. */
+struct rguard_shown_log
+{
+    struct rguard_log_end end;
+    struct raft_configuration members;
+    uint64_t cluster;
+};
+
 /* The state of this node's membership queries. */
 struct rguard_membership_query
 {
@@ -236,7 +127,7 @@ struct rguard_membership_query
     /* A leader's reply has left out this node, which is empty and does not ask to join. */
     bool unlisted;
     /* Of all membership queries and replies received, this one showed the most up-to-date log. */
-    struct rguard_membership_msg newest;
+    struct rguard_shown_log newest;
     uint64_t heard_ms;  /* As of the last tick, a leader was last heard at this time. */
     uint64_t committed; /* This was the commit index at the last tick. */
     /* This node has gone without a working leader for this many ms. Each tick adds one heartbeat
@@ -245,16 +136,9 @@ struct rguard_membership_query
     /* The next membership query is sent in this many ms at the earliest. Each tick subtracts one
      * heartbeat interval. */
     uint64_t pause_ms;
-    /* Each flag is set once its warning has been logged: that this node has not been added yet,
+    /* Each of these is 1 once its warning has been logged: that this node has not been added yet,
      * that the cluster lists it at another address, or that another cluster has replied. */
-    bool said_waits, said_elsewhere, said_foreign;
-};
-
-/* A member whose address has been given to the channel. */
-struct rguard_reached
-{
-    uint64_t id;
-    char address[RGUARD_MAX_ADDRESS];
+    uint64_t said_waits, said_elsewhere, said_foreign;
 };
 
 /* The state of handovers, in which a failing leader has a follower campaign at once: the message
@@ -266,9 +150,8 @@ struct rguard_handover_state
     uint64_t wanted_term;   /* The last handover message was for this term. */
     uint64_t wanted_leader; /* The last handover message came from this leader. */
     /* After a handover message, this node campaigns at this time. Followers with longer logs go
-     * first. */
+     * first. An election timeout later the message is too old to act on. */
     uint64_t wanted_at_ms;
-    uint64_t give_up_ms;    /* After this time the handover message is too old to act on. */
     bool campaigning;       /* A handover message started the present candidacy. */
     uint64_t campaigned_ms; /* The last candidacy after a handover began at this time. */
     uint64_t split_term;    /* This candidate has seen a rival in this term. */
@@ -278,87 +161,6 @@ struct rguard_handover_state
     uint64_t notices_sent, notices_received, notices_ignored, elections;
 };
 
-/* A peer's query for the digest at a log index. */
-struct rguard_digest_query
-{
-    uint64_t peer, index;
-};
-
-/* The digest queries that wait until this node has applied their entry, at most one per peer. */
-struct rguard_digest_queries
-{
-    struct rguard_digest_query asked[RGUARD_CHANNEL_MAX_PEERS];
-    unsigned n_asked;
-};
-
-/* The state of probation: after a rollback or a reload, a replica may not campaign until a quorum
- * has confirmed the digest of its state. */
-struct rguard_probation
-{
-    uint64_t began_ms;
-    uint64_t absent_ms; /* Some other voter was last found not to be running at this time. */
-    uint64_t index;  /* The peers are asked for their digest at this index; 0 if not chosen yet. */
-    uint64_t digest; /* This is the replica's own digest after the entry at `index`. */
-    uint64_t agreed[RGUARD_CHANNEL_MAX_PEERS]; /* These voters have confirmed the digest. */
-    unsigned n_agreed;
-    bool told; /* A peer's differing digest has been logged during this probation. */
-    /* It is no use to wait for replies about `index`, mostly because a peer has forgotten that
-     * digest. A newer index is to be chosen. */
-    bool forgotten;
-    /* At this log index, a majority had another digest than this replica. It is 0 if that has not
-     * happened, or a quorum has agreed with the replica since. */
-    uint64_t diverged_at;
-};
-
-/* A peer's reply to a digest query. */
-struct rguard_digest_reply
-{
-    uint64_t peer, index, digest;
-    bool known; /* False if the peer no longer remembers its digest at that index. */
-};
-
-/* The state of the periodic comparison of digests, which detects a diverged replica. */
-struct rguard_agreement
-{
-    uint64_t last; /* The latest periodic comparison of digests was about this log index. */
-    /* The comparison of digests that is under way is about this log index; 0 if there is none. */
-    uint64_t index;
-    uint64_t digest;   /* This is the replica's own digest in the open comparison. */
-    uint64_t began_ms; /* The latest comparison began at this time. */
-    struct rguard_digest_reply heard[RGUARD_CHANNEL_MAX_PEERS]; /* These voters have replied. */
-    unsigned n_heard;
-    uint64_t moved_to; /* A comparison was last moved back to this index, for a voter that lags. */
-    /* At this log index the replicas' digests differed and none had a majority (a tie). It is 0 if
-     * there was no tie, or a majority has been found since. */
-    uint64_t tie;
-    /* True if every voter has given its digest and still none has a majority, so waiting cannot
-     * break the tie. */
-    bool undecidable;
-    /* This member, which need not vote, has last shown a digest that differs from this replica's,
-     * in the run of its process that has this nonce. It is 0 once a majority has agreed. */
-    uint64_t disputer, disputer_nonce;
-    /* This is the index of that digest, and this replica's own digest there. */
-    struct rguard_digest_at disputed;
-    /* This is the highest index at which any member has shown this replica's digest. */
-    uint64_t shared_at;
-    unsigned voters; /* There were this many voters when the latest comparison began. */
-    /* These count the comparisons in which this replica agreed, diverged, or found a tie. */
-    uint64_t agreed, diverged, ties;
-    /* This was the applied index at the last tick, and the time since which it has not moved. */
-    uint64_t applied, applied_ms;
-};
-
-/* The state of asking the peers to confirm a snapshot's digest before the snapshot is stored. */
-struct rguard_confirmation
-{
-    struct rguard_digest_at own; /* The snapshot has this index and digest. */
-    uint64_t began_ms;
-    bool open;      /* The replica is still waiting for a confirmation. */
-    bool confirmed; /* A peer has confirmed the snapshot's digest. */
-    bool disputed;  /* A peer has replied with another digest. */
-    bool forgotten; /* A peer no longer remembers its digest at the snapshot's index. */
-};
-
 /* The new addresses that an operator has put into the directory while the cluster was down. */
 struct rguard_moves
 {
@@ -366,8 +168,6 @@ struct rguard_moves
     struct raft_configuration list;
     /* The cluster's log has the new addresses by this index; 0 while that is not known. */
     uint64_t done_by;
-    /* Bit i is set if member i of the configuration has replied to a query in the term @term. */
-    uint64_t replied, term;
 };
 
 /* All the state of this module, for one replica. */
@@ -390,20 +190,17 @@ struct rguard_peers
      * 0.1. */
     uint64_t refusals;
     struct rguard_founding founding;
-    struct rguard_peer_ends ends;
+    /* This is the shortest log that a leader has shown to this process (vote_floor.c). */
+    struct rguard_peer_end leader_end;
 
     struct rguard_moves moves;
     struct rguard_membership_query query;
-    struct rguard_reached reached[RGUARD_CHANNEL_MAX_PEERS];
-    unsigned n_reached;
 
     struct rguard_handover_state handover;
 
-    struct rguard_digest_queries digest_queries;
     struct rguard_probation probation;
     struct rguard_agreement agreement;
     struct rguard_confirmation confirmation;
-    struct rguard_entry_exchanges exchanges;
 
     struct rguard_read_index read_index;
     /* True once the channel polls the log's descriptor. That waits until a repair has ended,
@@ -538,56 +335,32 @@ bool rguard__accept_first_state(struct rguard_peers *ps);
 
 /* ---- handshake.c ----------------------------------------------------------------------------- */
 
-/* Returns what is known of @peer, or NULL unless it is connected and its present process has sent a
- * handshake. */
-struct rguard_peer_state *rguard__peer_state(struct rguard_peers *ps, uint64_t peer);
-/* Returns what the handshake has shown about whether the present process of @peer belongs to this
- * cluster. */
-enum rguard_peer_status rguard__peer_status(const struct rguard_peers *ps, uint64_t peer);
-/* Tells whether @peer is connected and has said that it is recovering from a loss of data. */
-bool rguard__peer_is_recovering(struct rguard_peers *ps, uint64_t peer);
-/* Tells whether a connected voter is recovering from a loss of data, or is empty and so about
- * to. */
-bool rguard__any_voter_is_recovering(struct rguard_peers *ps);
-/* Tells whether the present process of @peer has shown that it lacks the RGUARD_CAN_ bit @what. */
-bool rguard__peer_lacks_capability(struct rguard_peers *ps, uint64_t peer, uint64_t what);
-/* Tells whether the last handshake of @peer, connected or not, had the RGUARD_CAN_ bit @what. */
-bool rguard__peer_supported(const struct rguard_peers *ps, uint64_t peer, uint64_t what);
-/* Returns the engine.version in the last handshake of @peer, or 0 if it has never sent one. */
-uint64_t rguard__peer_engine_version(const struct rguard_peers *ps, uint64_t peer);
-
 /* Sends this node's handshake to @peer, or to all members if @peer is 0. With @asks, each receiver
  * replies with its own. */
 void rguard__handshake_send(struct rguard_peers *ps, uint64_t peer, bool asks);
 /* Sends the handshake on a connection to @peer that has just come up. */
 void rguard__handshake_on_connect(struct rguard_peers *ps, uint64_t peer);
-/* Handles a handshake or a frame of a log comparison. Returns false for any other frame. */
-bool rguard__handshake_frame(struct rguard_peers *ps, uint64_t peer, uint16_t type,
-                             const uint8_t *body, size_t len);
+/* Stores the handshake @body of @peer, unless a newer one is known, evaluates the peer, and replies
+ * if it asks for that. */
+void rguard__handshake_frame(struct rguard_peers *ps, uint64_t peer, const uint8_t *body);
+/* Handles a query or a reply by which two nodes compare a range of their logs. */
+void rguard__range_frame(struct rguard_peers *ps, uint64_t peer, uint16_t type,
+                         const uint8_t *body);
 /* Tells whether a frame is the handshake of a node that has a cluster id or more than one entry. */
 bool rguard__handshake_shows_data(uint16_t type, const uint8_t *body, size_t len);
 /* Tells whether a frame of @type from @peer may be processed, and notes that the peer was heard.
  * The peer must be of this cluster. If the frame is a leader's, a node without a cluster id adopts
  * that leader's. */
 bool rguard__peer_accept_frame(struct rguard_peers *ps, uint64_t peer, uint16_t type);
-/* Tells whether Raft messages may be sent to @peer. They may, unless it is of another cluster, or
- * runs release 0.1 while this node has a cluster id. */
-bool rguard__may_send_to(const struct rguard_peers *ps, uint64_t peer);
 /* Decides anew for every connected peer whether it belongs to this cluster. Call it when this
  * node's stored identity has changed. */
 void rguard__peers_reevaluate(struct rguard_peers *ps);
-/* Forgets for which recovering members this node has appended an entry that announces their return,
- * so that it does so again in its new term as leader. */
-void rguard__forget_announcements(struct rguard_peers *ps);
 /* Repeats the handshakes that peers have not acknowledged, and the queries of unfinished
  * comparisons of this node's log with a peer's. */
 void rguard__handshake_tick(struct rguard_peers *ps);
 /* Tells every known peer that this replica has stopped because its engine wrote to guarded memory
  * without declaring it. */
 void rguard__announce_stopped(struct rguard_peers *ps);
-/* Returns how many connected voters have said that they stopped because their engine wrote to
- * guarded memory without declaring it. */
-unsigned rguard__count_stopped_voters(struct rguard_peers *ps);
 
 /* ---- vote_floor.c ---------------------------------------------------------------------------- */
 
@@ -697,12 +470,11 @@ void rguard__handover_to_successor(struct rguard_peers *ps, uint64_t successor);
  * has changed. */
 void rguard__handover_renew(struct rguard_peers *ps);
 
-/* Handles a datagram. Returns true if it is a new handover message from this node's leader; this
- * node then schedules its campaign, after those of the followers with longer logs. */
-bool rguard__handover_receive(struct rguard_peers *ps, const uint8_t *bytes, size_t len);
-/* Does the same as rguard__handover_receive() for a message on the connection of @peer. */
-bool rguard__handover_frame(struct rguard_peers *ps, uint64_t peer, const uint8_t *bytes,
-                            size_t len);
+/* Handles a message that has come on the connection of @peer, or as a datagram if @peer is 0.
+ * Returns true if it is a new handover message from this node's leader; this node then schedules
+ * its campaign, after those of the followers with longer logs. */
+bool rguard__handover_receive(struct rguard_peers *ps, uint64_t peer, const uint8_t *bytes,
+                              size_t len);
 /* Handles the news that the multi-Raft host of @peer is ending. If @peer led this group, that
  * counts as its handover message, and the result is true. */
 bool rguard__leader_is_gone(struct rguard_peers *ps, uint64_t peer);
@@ -716,72 +488,6 @@ void rguard__split_vote_observe(struct rguard_peers *ps, const struct raft_reque
 /* Returns true, once, when this candidate is to campaign again after a split vote. */
 bool rguard__split_vote_retry_is_due(struct rguard_peers *ps, bool may_campaign);
 
-/* ---- digest.c -------------------------------------------------------------------------------- */
-
-/* What the peers' digests say about this replica's state. */
-enum rguard_verdict {
-    RGUARD_VERDICT_NONE,    /* The peers' digests call for no action yet. */
-    RGUARD_VERDICT_CLEARED, /* A quorum has the same digest, so probation is over. */
-    /* A peer's digest differs, but the verdict waits until the snapshot that is being written is
-     * complete. */
-    RGUARD_VERDICT_DEFERRED,
-    /* After this replica's rollback, a peer has another digest at the same entry. */
-    RGUARD_VERDICT_DIFFERS,
-    RGUARD_VERDICT_DIVERGED, /* A majority shares a digest that differs from this replica's. */
-    /* A majority shares another digest even after this replica has reloaded its state. */
-    RGUARD_VERDICT_STILL_DIVERGED
-};
-
-/* Answers a digest query, or decodes a reply into *@heard. Returns true only for a valid reply. */
-bool rguard__digest_frame(struct rguard_peers *ps, uint64_t peer, uint16_t type,
-                          const uint8_t *body, size_t len, struct rguard_digest_reply *heard);
-/* Answers the waiting digest queries whose entries this node has applied by now. */
-void rguard__digest_queries_process(struct rguard_peers *ps);
-/* Asks @peer for its digest at @index. */
-void rguard__digest_query(struct rguard_peers *ps, uint64_t peer, uint64_t index);
-/* Returns true if this replica's state is in a tie, or a connected member has another digest,
- * and no member has had this replica's digest at that entry or a later one. */
-bool rguard__state_is_disputed(const struct rguard_peers *ps);
-/* Abandons the open comparisons of digests. Call it when the state has been replaced. */
-void rguard__comparisons_abandon(struct rguard_peers *ps);
-
-/* Begins a periodic comparison of digests if the applied index has passed the next multiple of
- * digest_every. Call it at the end of each loop step. */
-void rguard__agreement_process(struct rguard_peers *ps);
-/* Compares the digest at the last applied entry once the replica has become idle. */
-void rguard__agreement_tick(struct rguard_peers *ps);
-/* Tells whether the digest at the last applied entry has yet to be compared. Until it has been, an
- * idle group on a multi-Raft host does not stop its heartbeats. */
-bool rguard__agreement_is_due(const struct rguard_peers *ps);
-/* Asks the peers again for their digests, if a comparison is under way. Call it when
- * RGUARD_TIMER_PROBE fires. */
-void rguard__agreement_ask(struct rguard_peers *ps);
-/* Counts a voter's digest in the comparison that is under way. Returns whether that shows this
- * replica to have diverged from the majority. */
-enum rguard_verdict rguard__agreement_on_reply(struct rguard_peers *ps,
-                                               struct rguard_digest_reply heard);
-
-/* Begins probation, in which this replica does not campaign until a quorum has confirmed its
- * digest. It may be called inside fsm.apply, so the first digest query waits for a timer. */
-void rguard__probation_begin(struct rguard_peers *ps);
-/* Chooses an entry for a replica on probation and asks the peers for their digests at it, or ends
- * probation if no comparison is needed or possible. Call it when RGUARD_TIMER_PROBE fires. */
-enum rguard_verdict rguard__probation_ask(struct rguard_peers *ps);
-/* Compares a peer's digest with that of a replica on probation, and returns whether the probation
- * is over, has failed, or goes on. */
-enum rguard_verdict rguard__probation_on_reply(struct rguard_peers *ps,
-                                               struct rguard_digest_reply heard);
-
-/* Tells whether a peer must confirm a snapshot's digest before it is stored. That is so if digests
- * are in use, and there are peers. */
-bool rguard__needs_confirmation(const struct rguard_peers *ps);
-/* Asks the peers to confirm @own, the digest of a snapshot that is about to be stored. */
-void rguard__confirmation_begin(struct rguard_peers *ps, struct rguard_digest_at own);
-/* Asks again for the confirmation of a snapshot's digest, or gives up if none can come in time. */
-void rguard__confirmation_tick(struct rguard_peers *ps);
-/* Returns true if a peer's reply confirms the digest of the snapshot that waits to be stored. */
-bool rguard__confirmation_on_reply(struct rguard_peers *ps, struct rguard_digest_reply heard);
-
 /* ---- disk_full.c ----------------------------------------------------------------------------- */
 
 /* Tells @peer that this node's log can take @bytes more. UINT64_MAX means that space is ample. */
@@ -789,9 +495,10 @@ void rguard__free_space_report(struct rguard_peers *ps, uint64_t peer, uint64_t 
 /* Returns how many more bytes the on-disk log of @peer can take, or UINT64_MAX without a recent
  * report. */
 uint64_t rguard__free_space_of(struct rguard_peers *ps, uint64_t peer);
-/* Handles a frame of the type RGUARD_FRAME_DISK_FULL. Returns false if it is no free space report. */
-bool rguard__free_space_frame(struct rguard_peers *ps, uint64_t peer, const uint8_t *body,
-                              size_t len);
+/* Tells whether the @body of a frame of the type RGUARD_FRAME_DISK_FULL is a free space report. */
+bool rguard__is_free_space_report(const uint8_t *body);
+/* Notes the free space report @body of @peer. */
+void rguard__free_space_frame(struct rguard_peers *ps, uint64_t peer, const uint8_t *body);
 
 /* ---- raft_rpc.c ------------------------------------------------------------------------------ */
 

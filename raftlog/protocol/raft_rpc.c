@@ -13,7 +13,7 @@
 /* ---- sending --------------------------------------------------------------------------------- */
 
 /* Returns the commit index for a frame that ends after @n entries of @a. The follower must not
- * apply a rejected entry before it has the rejection (rule 2 of util/rejections.h). */
+ * apply a rejected entry before it has the rejection (rule 2 of util/failed_entry.h). */
 static uint64_t commit_to_tell(const struct rguard_peers *ps, const struct raft_append_entries *a,
                                unsigned n)
 {

@@ -28,9 +28,6 @@ enum { ROUND = 1, ACK = 2, ROUND_BYTES = 24, QUERY_BYTES = 32 };
 /* A round that is not confirmed after this many ms goes to the remaining voters. */
 #define OVERDUE_MS 2u
 
-#define FOR_EACH_PEER(c, ps) \
-    for (struct rguard_peer_state *c = (ps)->states; c < (ps)->states + (ps)->n_states; c++)
-
 static void begin_if_wanted(struct rguard_peers *ps);
 static void send_query(struct rguard_peers *ps);
 static void answer_queries(struct rguard_peers *ps);
@@ -39,11 +36,10 @@ static void answer_queries(struct rguard_peers *ps);
  * Returns whether it has. */
 static bool tell(struct rguard_peers *ps, uint64_t peer, uint16_t type, const uint64_t words[4])
 {
-    const bool of_round = type == RGUARD_FRAME_DISK_FULL;
-    const struct rguard_peer_state *c = rguard__peer_state(ps, peer);
+    const bool of_round = type == RGUARD_FRAME_READ_ROUND;
     uint8_t body[QUERY_BYTES];
-    if (c == NULL || ps->node->muted ||
-        (c->handshake.can & (of_round ? RGUARD_CAN_DISK_FULL : RGUARD_CAN_READ_INDEX)) == 0) {
+    if (!rguard__may(ps->node, RGUARD_MAY_TALK) ||
+        !rguard__peer_can(ps, peer, of_round ? RGUARD_CAN_DISK_FULL : RGUARD_CAN_READ_INDEX)) {
         return false;
     }
     for (size_t i = 0; i < 4; i++) {
@@ -56,14 +52,13 @@ static bool tell(struct rguard_peers *ps, uint64_t peer, uint16_t type, const ui
 /* Returns 1 if the word of member @id counts towards a majority, and otherwise 0. */
 static unsigned votes(const struct rguard_peers *ps, uint64_t id)
 {
-    return rguard__conf_votes(rguard__members(ps->raft), id) || RGUARD_TEST_OFF("read_voters");
+    return rguard__conf_votes(rguard__members(ps->raft), id);
 }
 
 /* Tells whether this node and so many @others are a majority of the voters. */
 static bool is_majority(const struct rguard_peers *ps, unsigned others)
 {
-    return votes(ps, ps->node->opt.id) + others >
-           rguard__conf_voters(rguard__members(ps->raft)) / 2;
+    return rguard__is_majority(rguard__members(ps->raft), votes(ps, ps->node->opt.id) + others);
 }
 
 /* Tells whether this node may confirm a leader. It may not if it has lost its term and vote,
@@ -86,8 +81,7 @@ static bool knows_commit(const struct rguard_peers *ps)
 static uint64_t want_round(struct rguard_peers *ps)
 {
     struct rguard_read_index *ri = &ps->read_index;
-    const bool joins = rguard__read_index_is_open(ps) && RGUARD_TEST_OFF("read_new_round");
-    const uint64_t round = ri->wanted = ri->round + !joins;
+    const uint64_t round = ri->wanted = ri->round + 1;
     begin_if_wanted(ps);
     return round;
 }
@@ -142,8 +136,8 @@ static bool ask(struct rguard_peers *ps, struct rguard_peer_state *c)
 {
     const struct rguard_read_index *ri = &ps->read_index;
     const uint64_t words[4] = {ROUND, ri->term, ri->round};
-    const bool sent = tell(ps, c->peer, RGUARD_FRAME_DISK_FULL, words);
-    c->read.asked = sent ? ri->round : c->read.asked;
+    const bool sent = tell(ps, c->peer, RGUARD_FRAME_READ_ROUND, words);
+    c->boot.read.asked = sent ? ri->round : c->boot.read.asked;
     return sent;
 }
 
@@ -153,7 +147,7 @@ static unsigned ask_voters(struct rguard_peers *ps, bool only_fast)
 {
     unsigned n = 0;
     FOR_EACH_PEER (c, ps) {
-        n += c->read.asked < ps->read_index.round && (c->read.is_fast || !only_fast) &&
+        n += c->boot.read.asked < ps->read_index.round && (c->boot.read.is_fast || !only_fast) &&
              votes(ps, c->peer) && ask(ps, c);
     }
     return n;
@@ -192,7 +186,7 @@ static void close_if_confirmed(struct rguard_peers *ps)
     struct rguard_read_index *ri = &ps->read_index;
     unsigned acks = 0;
     FOR_EACH_PEER (c, ps) {
-        acks += c->read.acked == ri->round && votes(ps, c->peer);
+        acks += c->boot.read.acked == ri->round && votes(ps, c->peer);
     }
     if (!is_majority(ps, acks) && rguard__committed(ps->raft) <= ri->last &&
         !RGUARD_TEST_OFF("roll_call")) {
@@ -200,7 +194,7 @@ static void close_if_confirmed(struct rguard_peers *ps)
     }
     ri->confirmed = ri->round;
     FOR_EACH_PEER (c, ps) {
-        c->read.is_fast = c->read.acked == ri->round;
+        c->boot.read.is_fast = c->boot.read.acked == ri->round;
     }
     rguard__disarm(ps->node, RGUARD_TIMER_READ);
 }
@@ -209,21 +203,18 @@ void rguard__read_index_process(struct rguard_peers *ps)
 {
     if (!rguard__leads(ps->raft)) {
         ps->read_index.wanted = 0;
-        ps->read_index.has_queries = false;
         return;
     }
     if (rguard__read_index_is_open(ps)) {
         close_if_confirmed(ps);
     }
     begin_if_wanted(ps);
-    if (ps->read_index.has_queries) {
-        answer_queries(ps);
-    }
+    answer_queries(ps);
 }
 
 void rguard__read_index_overdue(struct rguard_peers *ps)
 {
-    if (rguard__read_index_is_open(ps) && !RGUARD_TEST_OFF("read_overdue")) {
+    if (rguard__read_index_is_open(ps)) {
         ps->read_index.is_overdue = true;
         (void)ask_voters(ps, false);
     }
@@ -241,7 +232,7 @@ bool rguard__read_index_needs_entry(struct rguard_peers *ps)
         const uint64_t id = members->servers[i].id;
         if (id != ps->node->opt.id && votes(ps, id) &&
             rguard__peer_lacks_capability(ps, id, RGUARD_CAN_DISK_FULL)) {
-            return !RGUARD_TEST_OFF("read_fallback");
+            return true;
         }
     }
     return false;
@@ -257,7 +248,7 @@ uint64_t rguard__read_index_begin(struct rguard_peers *ps)
 void rguard__read_index_ask(struct rguard_peers *ps)
 {
     FOR_EACH_PEER (c, ps) {
-        if (c->read.acked < ps->read_index.round) {
+        if (c->boot.read.acked < ps->read_index.round) {
             (void)ask(ps, c);
         }
     }
@@ -267,7 +258,7 @@ void rguard__read_index_tick(struct rguard_peers *ps, bool own_waits)
 {
     uint64_t index;
     FOR_EACH_PEER (c, ps) {
-        c->read.is_fast = false;
+        c->boot.read.is_fast = false;
     }
     if (rguard__read_index_is_open(ps)) {
         ps->read_index.is_overdue = true;
@@ -293,48 +284,35 @@ static void send_query(struct rguard_peers *ps)
  * three voters that is a majority, and no round is needed. */
 static void on_query(struct rguard_peers *ps, struct rguard_peer_state *c, const uint64_t words[4])
 {
-    struct rguard_read_peer *p = &c->read;
+    struct rguard_read_peer *p = &c->boot.read;
     if (p->query.term == words[0] && p->query.boot == words[1] && p->query.number >= words[2]) {
         return; /* This query, or a later one, is waiting already. */
     }
-    const bool is_confirmed =
-        is_majority(ps, words[3] == 1 && votes(ps, c->peer)) || RGUARD_TEST_OFF("read_query_round");
+    const bool is_confirmed = is_majority(ps, words[3] == 1 && votes(ps, c->peer));
     p->query.term = words[0];
     p->query.boot = words[1];
     p->query.number = words[2];
     p->query.round = is_confirmed ? 0 : want_round(ps);
-    ps->read_index.has_queries = true;
 }
 
 /* Tells whether followers may be given the commit index. They are not while this leader's engine
  * waits at an entry: a follower that has applied the entry since it reported a failure would show a
- * result that may yet be rejected (replica/reject.c). Nor are they if the index is between an entry
- * and its rejection, because they commit up to it (rule 2 of util/rejections.h). */
+ * result that may yet be rejected (replica/failed_entry/reject.c). Nor are they if the index is between an entry
+ * and its rejection, because they commit up to it (rule 2 of util/failed_entry.h). */
 static bool may_answer(const struct rguard_peers *ps)
 {
     const uint64_t committed = rguard__committed(ps->raft);
-    return knows_commit(ps) &&
-           ((rguard__engine_index(ps->node, ps->raft) == committed &&
-             ps->node->engine_waits_at == 0) ||
-            RGUARD_TEST_OFF("read_leader_blocked")) &&
-           (rguard__rejection_across(&ps->node->rejections, committed) == NULL ||
-            RGUARD_TEST_OFF("read_rejection"));
+    return knows_commit(ps) && rguard__engine_index(ps->node, ps->raft) == committed &&
+           ps->node->engine_waits_at == 0 &&
+           rguard__rejection_across(&ps->node->rejections, committed) == NULL;
 }
 
 static void answer_queries(struct rguard_peers *ps)
 {
-    struct rguard_read_index *ri = &ps->read_index;
-    if (!may_answer(ps)) {
-        return;
-    }
-    ri->has_queries = false;
     FOR_EACH_PEER (c, ps) {
-        struct rguard_read_peer *p = &c->read;
-        if (p->query.term != rguard__term(ps->raft)) {
-            continue;
-        }
-        if (p->query.round > ri->confirmed) {
-            ri->has_queries = true;
+        struct rguard_read_peer *p = &c->boot.read;
+        if (p->query.term != rguard__term(ps->raft) || p->query.round > ps->read_index.confirmed ||
+            !may_answer(ps)) {
             continue;
         }
         const uint64_t words[4] = {p->query.term, p->query.boot, p->query.number,
@@ -348,8 +326,7 @@ static bool on_answer(struct rguard_peers *ps, uint64_t peer, const uint64_t wor
 {
     struct rguard_read_index *ri = &ps->read_index;
     const bool is_awaited = words[1] == ps->node->nonce && words[2] == ri->queries;
-    if (words[0] != ri->own.term || peer != ri->own.leader || ri->own.answer != 0 ||
-        (!is_awaited && !RGUARD_TEST_OFF("read_old_answer"))) {
+    if (words[0] != ri->own.term || peer != ri->own.leader || ri->own.answer != 0 || !is_awaited) {
         return false;
     }
     ri->own.answer = words[3];
@@ -363,31 +340,31 @@ static bool on_answer(struct rguard_peers *ps, uint64_t peer, const uint64_t wor
 static bool on_round(struct rguard_peers *ps, struct rguard_peer_state *c, const uint64_t words[4])
 {
     const uint64_t kind = words[0], term = words[1], round = words[2];
-    if (term != rguard__term(ps->raft) && !RGUARD_TEST_OFF("read_term")) {
+    if (term != rguard__term(ps->raft)) {
         return false;
     }
     if (kind == ROUND && may_confirm(ps)) {
-        (void)tell(ps, c->peer, RGUARD_FRAME_DISK_FULL, (const uint64_t[4]){ACK, term, round});
-    } else if (kind == ACK && round <= ps->read_index.round && round > c->read.acked) {
-        c->read.acked = round;
+        (void)tell(ps, c->peer, RGUARD_FRAME_READ_ROUND, (const uint64_t[4]){ACK, term, round});
+    } else if (kind == ACK && round <= ps->read_index.round && round > c->boot.read.acked) {
+        c->boot.read.acked = round;
         return true;
     }
     return false;
 }
 
 bool rguard__read_index_frame(struct rguard_peers *ps, uint64_t peer, uint16_t type,
-                              const uint8_t *body, size_t len)
+                              const uint8_t *body)
 {
     struct rguard_peer_state *c = rguard__peer_state(ps, peer);
-    const size_t needed = type == RGUARD_FRAME_DISK_FULL ? ROUND_BYTES : QUERY_BYTES;
+    const size_t needed = type == RGUARD_FRAME_READ_ROUND ? ROUND_BYTES : QUERY_BYTES;
     uint64_t words[4] = {0};
-    if (c == NULL || len < needed) {
+    if (c == NULL) {
         return false;
     }
     for (size_t i = 0; i < needed / 8; i++) {
         words[i] = rguard__get64(body + 8 * i);
     }
-    if (type == RGUARD_FRAME_DISK_FULL) {
+    if (type == RGUARD_FRAME_READ_ROUND) {
         return on_round(ps, c, words);
     }
     if (type == RGUARD_FRAME_READ_ANSWER) {

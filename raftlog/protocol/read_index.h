@@ -33,8 +33,6 @@ struct rguard_read_index
     uint64_t confirmed, wanted;
     /* True if the voters that were asked first have not confirmed the latest round in time. */
     bool is_overdue;
-    /* True if a peer's query may be waiting for its answer. */
-    bool has_queries;
     /* As a follower, this node has asked its leader for a read index this many times. */
     uint64_t queries;
     /* This is the request of this node's own reads. */
@@ -71,9 +69,9 @@ uint64_t rguard__read_index_begin(struct rguard_peers *ps);
 /* Sends the latest ReadIndex round to every peer that has not acknowledged it. */
 void rguard__read_index_ask(struct rguard_peers *ps);
 
-/* Handles a frame of the type RGUARD_FRAME_DISK_FULL, RGUARD_FRAME_READ_QUERY or
+/* Handles a frame of the type RGUARD_FRAME_READ_ROUND, RGUARD_FRAME_READ_QUERY or
  * RGUARD_FRAME_READ_ANSWER. Returns true if it has brought news that a loop step must act on. */
 bool rguard__read_index_frame(struct rguard_peers *ps, uint64_t peer, uint16_t type,
-                              const uint8_t *body, size_t len);
+                              const uint8_t *body);
 
 #endif

@@ -22,8 +22,8 @@ static uint64_t own_cluster_id(const struct rguard_peers *ps)
 bool rguard__can_repair_with(struct rguard_peers *ps, const struct rguard_peer_state *c)
 {
     const uint64_t own = ps->node->member.cluster;
-    return c != NULL && rguard__peer_state(ps, c->peer) == c &&
-           (c->handshake.can & RGUARD_CAN_REPAIR) != 0 && c->status != RGUARD_PEER_REFUSED &&
+    return c != NULL && rguard__peer_is_present(ps, c) &&
+           (c->handshake.can & RGUARD_CAN_REPAIR) != 0 && c->boot.status != RGUARD_PEER_REFUSED &&
            (own == 0 || c->handshake.cluster == 0 || c->handshake.cluster == own);
 }
 
@@ -39,9 +39,11 @@ void rguard__repair_msg_send(struct rguard_peers *ps, uint64_t peer, struct rgua
     uint8_t head[RGUARD_REPAIR_MSG_HEAD];
     const struct iovec iov[] = {{head, sizeof head}, {(void *)(uintptr_t)a.items, a.len}};
     a.cluster = own_cluster_id(ps);
+    if (!rguard__may(ps->node, RGUARD_MAY_GREET)) {
+        return;
+    }
     rguard__repair_msg_head(head, &a);
-    for (unsigned i = 0; i < ps->n_states && !rguard__is_silent(ps->node); i++) {
-        const struct rguard_peer_state *c = &ps->states[i];
+    FOR_EACH_PEER (c, ps) {
         if ((peer == 0 || c->peer == peer) && rguard__can_repair_with(ps, c)) {
             (void)ps->node->net->send(ps->node->channel, c->peer, RGUARD_FRAME_REPAIR, iov,
                                       a.len > 0 ? 2 : 1, NULL, NULL);
@@ -69,12 +71,11 @@ void rguard__repair_msg_send(struct rguard_peers *ps, uint64_t peer, struct rgua
 /* ---- asking ---------------------------------------------------------------------------------- */
 
 /* Advances @from past the missing records that some peer is being asked for already. */
-static uint64_t past_open_requests(const struct rguard_peers *ps, const struct rguard_fetch *f,
-                                   uint64_t from)
+static uint64_t past_open_requests(const struct rguard_peers *ps, uint64_t from)
 {
     struct rguard_want first;
     for (unsigned i = 0; i < ps->n_states && rguard__wal_wants(ps->node->wal, from, &first, 1);) {
-        const struct rguard_source *s = &f->sources[i];
+        const struct rguard_source *s = &ps->states[i].source;
         bool taken = s->echo != 0 && first.index >= s->first && first.index <= s->last;
         from = taken ? s->last + 1 : from;
         i = taken ? 0 : i + 1;
@@ -82,16 +83,16 @@ static uint64_t past_open_requests(const struct rguard_peers *ps, const struct r
     return from;
 }
 
-/* Sends peer number @i the next request of its sweep (one pass over all the missing records), or
+/* Sends the peer @c the next request of its sweep (one pass over all the missing records), or
  * ends the sweep. Only the first sweep divides the records among the peers; later ones ask every
  * peer for everything. */
-static void ask(struct rguard_peers *ps, struct rguard_fetch *f, unsigned i)
+static void ask(struct rguard_peers *ps, struct rguard_fetch *f, struct rguard_peer_state *c)
 {
-    struct rguard_source *s = &f->sources[i];
+    struct rguard_source *s = &c->source;
     struct rguard_want wants[RGUARD_MOST_WANTS];
     uint8_t items[RGUARD_MOST_WANTS * RGUARD_WANT_BYTES];
-    const uint64_t from = s->sweeps == 0 ? past_open_requests(ps, f, s->next) : s->next;
-    const size_t most = ps->node->started ? IN_USE : RGUARD_MOST_WANTS;
+    const uint64_t from = s->sweeps == 0 ? past_open_requests(ps, s->next) : s->next;
+    const size_t most = rguard__has_started(ps->node) ? IN_USE : RGUARD_MOST_WANTS;
     const size_t n = rguard__wal_wants(ps->node->wal, from, wants, most);
     if (n == 0) {
         s->next = 0;
@@ -106,8 +107,8 @@ static void ask(struct rguard_peers *ps, struct rguard_fetch *f, unsigned i)
         s->last = wants[k].index > s->last ? wants[k].index : s->last;
     }
     s->echo = ps->node->nonce + ++f->questions;
-    s->asked_ms = rguard__now(ps->node);
-    rguard__repair_msg_send(ps, ps->states[i].peer,
+    rguard__timeout_start(&s->wait, rguard__now(ps->node), ps->node->opt.election_ms);
+    rguard__repair_msg_send(ps, c->peer,
                             (struct rguard_repair_msg){.kind = RGUARD_REPAIR_MSG_WANTS,
                                                        .echo = s->echo,
                                                        .items = items,
@@ -116,10 +117,10 @@ static void ask(struct rguard_peers *ps, struct rguard_fetch *f, unsigned i)
 
 void rguard__fetch_ask(struct rguard_peers *ps, struct rguard_fetch *f)
 {
-    for (unsigned i = 0; i < ps->n_states; i++) {
-        struct rguard_source *s = &f->sources[i];
-        bool due = rguard__now(ps->node) - s->asked_ms >= ps->node->opt.election_ms;
-        if (!rguard__can_repair_with(ps, &ps->states[i])) {
+    FOR_EACH_PEER (c, ps) {
+        struct rguard_source *s = &c->source;
+        bool due = !rguard__timeout_runs(&s->wait, rguard__now(ps->node));
+        if (!rguard__can_repair_with(ps, c)) {
             *s = (struct rguard_source){.echo = 0};
             continue;
         }
@@ -128,18 +129,18 @@ void rguard__fetch_ask(struct rguard_peers *ps, struct rguard_fetch *f)
             s->sweeps++;
         }
         if (s->echo == 0 && (s->sweeps < SWEEPS || s->next != 0 || due)) {
-            ask(ps, f, i);
+            ask(ps, f, c);
         }
     }
 }
 
-bool rguard__fetch_has_failed(struct rguard_peers *ps, const struct rguard_fetch *f)
+bool rguard__fetch_has_failed(struct rguard_peers *ps)
 {
     unsigned there = 0, swept = 0;
-    for (unsigned i = 0; i < ps->n_states; i++) {
-        if (rguard__can_repair_with(ps, &ps->states[i])) {
+    FOR_EACH_PEER (c, ps) {
+        if (rguard__can_repair_with(ps, c)) {
             there++;
-            swept += f->sources[i].sweeps >= SWEEPS;
+            swept += c->source.sweeps >= SWEEPS;
         }
     }
     return there > 0 && swept == there;
@@ -214,7 +215,7 @@ bool rguard__fetch_on_reply(struct rguard_peers *ps, struct rguard_fetch *f, uin
                             struct rguard_repair_msg a)
 {
     RGUARD_ASSERT(rguard__peer_state(ps, peer) != NULL);
-    struct rguard_source *s = &f->sources[rguard__peer_state(ps, peer) - ps->states];
+    struct rguard_source *s = &rguard__peer_state(ps, peer)->source;
     if (s->echo == 0 || a.echo != s->echo || a.index < s->first || a.index > s->last) {
         return false;
     }
@@ -233,10 +234,10 @@ bool rguard__fetch_on_reply(struct rguard_peers *ps, struct rguard_fetch *f, uin
     return good;
 }
 
-void rguard__fetch_restart_sweeps(struct rguard_fetch *f)
+void rguard__fetch_restart_sweeps(struct rguard_peers *ps)
 {
-    for (unsigned i = 0; i < RGUARD_CHANNEL_MAX_PEERS; i++) {
-        f->sources[i].sweeps = 0;
+    FOR_EACH_PEER (c, ps) {
+        c->source.sweeps = 0;
     }
 }
 
@@ -283,7 +284,7 @@ bool rguard__fetch_from_memory(struct rguard_peers *ps)
 static uint64_t recovering(struct rguard_peers *ps)
 {
     uint64_t all = 0;
-    for (const struct rguard_peer_state *c = ps->states; c < ps->states + ps->n_states; c++) {
+    FOR_EACH_PEER (c, ps) {
         if (rguard__peer_is_recovering(ps, c->peer) &&
             rguard__conf_votes(rguard__members(ps->raft), c->peer)) {
             all += c->handshake.returning;
@@ -295,21 +296,17 @@ static uint64_t recovering(struct rguard_peers *ps)
 static bool waits_for_recovering(struct rguard_peers *ps, struct rguard_resync_grant *p)
 {
     const uint64_t now = rguard__now(ps->node), present = recovering(ps);
-    if (present != p->recovering || RGUARD_TEST_OFF("resync_stuck")) {
+    if (present != p->recovering) {
         p->recovering = present;
-        p->recovering_ms = now;
+        rguard__timeout_start(&p->wait, now, (uint64_t)STUCK_TIMEOUTS * ps->node->opt.election_ms);
     }
-    return present != 0 &&
-           now - p->recovering_ms < (uint64_t)STUCK_TIMEOUTS * ps->node->opt.election_ms;
+    return present != 0 && rguard__timeout_runs(&p->wait, now);
 }
 
 static bool is_its_turn(struct rguard_peers *ps, struct rguard_resync_grant *p, uint64_t peer)
 {
-    bool taken =
-        p->peer != 0 && p->peer != peer &&
-        rguard__now(ps->node) - p->since_ms < (uint64_t)TURN_TIMEOUTS * ps->node->opt.election_ms;
-    return (!taken && (rguard__peer_is_recovering(ps, peer) || !waits_for_recovering(ps, p))) ||
-           RGUARD_TEST_OFF("resync_turn");
+    bool taken = p->peer != peer && rguard__timeout_runs(&p->turn, rguard__now(ps->node));
+    return !taken && (rguard__peer_is_recovering(ps, peer) || !waits_for_recovering(ps, p));
 }
 
 /* Tells whether @index is committed, and stored by a majority without @peer and
@@ -325,7 +322,7 @@ static bool others_have(struct rguard_peers *ps, uint64_t peer, uint64_t index)
         have += s->role == RAFT_VOTER && s->id != peer && has >= index &&
                 !rguard__peer_is_recovering(ps, s->id);
     }
-    return (have > rguard__conf_voters(members) / 2 && rguard__committed(ps->raft) >= index) ||
+    return (rguard__is_majority(members, have) && rguard__committed(ps->raft) >= index) ||
            RGUARD_TEST_OFF("resync_majority");
 }
 
@@ -333,32 +330,30 @@ void rguard__resync_grant_consider(struct rguard_peers *ps, struct rguard_resync
                                    uint64_t peer, uint64_t echo)
 {
     const uint64_t term = rguard__term(ps->raft);
+    const uint64_t turn_ms = (uint64_t)TURN_TIMEOUTS * ps->node->opt.election_ms;
     if (!rguard__takes_proposals(ps->raft) || !rguard__members_committed(ps->libraft) ||
         rguard__conf_find(rguard__members(ps->raft), peer) == NULL || !is_its_turn(ps, p, peer)) {
         return;
     }
     if (p->peer != peer || p->echo != echo || p->term != term) {
-        if (p->barrier.busy || rguard__barrier(ps->raft, &p->barrier) != 0) {
+        if (rguard__barrier(ps->raft, &p->barrier) == 0) {
             return;
         }
         p->peer = peer;
         p->echo = echo;
         p->term = term;
-        p->proof = p->barrier.request.index;
-        p->granted = false;
-        p->since_ms = rguard__now(ps->node);
+        p->proof = p->barrier.index;
+        rguard__timeout_start(&p->turn, rguard__now(ps->node), turn_ms);
     }
     if (!others_have(ps, peer, p->proof)) {
         /* This member's turn is left to expire, because the voter that the majority lacks may be
          * waiting for its own turn to re-sync. */
         return;
     }
-    p->since_ms = rguard__now(ps->node);
+    rguard__timeout_start(&p->turn, rguard__now(ps->node), turn_ms);
     RGUARD_TEST_ASSERT(p->peer == peer && p->term == term && p->proof != 0);
-    if (!p->granted) {
-        p->granted = true;
-        rguard__say(ps->node, RGUARD_LOG_WARN, "member %llu may re-sync", (unsigned long long)peer);
-    }
+    rguard__say_once(ps->node, &p->said, p->proof, RGUARD_LOG_WARN, "member %llu may re-sync",
+                     (unsigned long long)peer);
     rguard__repair_msg_send(
         ps, peer,
         (struct rguard_repair_msg){

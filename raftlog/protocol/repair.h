@@ -21,23 +21,9 @@ void rguard__repair_msg_send(struct rguard_peers *ps, uint64_t peer, struct rgua
 
 /* ---- repair.c: fetching records -------------------------------------------------------------- */
 
-/* The state of fetching missing records. A sweep asks one peer for all of them, in order. */
+/* The counters of fetching missing records. The requests to a peer are in its record (peer.h). */
 struct rguard_fetch
 {
-    struct rguard_source
-    {
-        /* The peer's reply to the open request for records must repeat this value; 0 if no request
-         * is open. */
-        uint64_t echo;
-        /* The last request was for records with the indexes first to last (inclusive), and was sent
-         * at asked_ms. */
-        uint64_t first, last, asked_ms;
-        /* The next request to this peer asks for the missing records from this index on. */
-        uint64_t next;
-        /* This many passes over all the missing records have ended or timed out with this peer,
-         * since the last record was repaired. */
-        unsigned sweeps;
-    } sources[RGUARD_CHANNEL_MAX_PEERS]; /* Source i is the peer rguard_peers.states[i]. */
     /* These count the requests sent, the records taken from peers, and those given to peers. */
     uint64_t questions, fetched, served;
 };
@@ -55,13 +41,13 @@ bool rguard__fetch_on_reply(struct rguard_peers *ps, struct rguard_fetch *f, uin
                             struct rguard_repair_msg a);
 /* Forgets how often each peer has been asked in vain for the missing records. Call it when fewer
  * records are missing, because every peer is then worth asking again. */
-void rguard__fetch_restart_sweeps(struct rguard_fetch *f);
+void rguard__fetch_restart_sweeps(struct rguard_peers *ps);
 /* Offers the damaged log a few of its missing records from libraft's entries in memory. Returns
  * true if it accepted any. */
 bool rguard__fetch_from_memory(struct rguard_peers *ps);
 /* Tells whether fetching has failed: at least one peer was asked, and none has any
  * missing record. */
-bool rguard__fetch_has_failed(struct rguard_peers *ps, const struct rguard_fetch *f);
+bool rguard__fetch_has_failed(struct rguard_peers *ps);
 
 /* ---- repair.c: the re-sync grant ------------------------------------------------------------- */
 
@@ -69,17 +55,18 @@ bool rguard__fetch_has_failed(struct rguard_peers *ps, const struct rguard_fetch
 struct rguard_resync_grant
 {
     /* The leader has been handling the re-sync request `echo` of member `peer`. Other members wait
-     * until a few election timeouts after since_ms. */
-    uint64_t peer, echo, since_ms;
+     * while its turn runs. */
+    uint64_t peer, echo;
+    struct rguard_timeout turn;
     /* After the request, the leader appended a barrier at index `proof` in `term`. It grants the
      * re-sync once a majority without the asker has stored that entry. */
     uint64_t term, proof;
     /* `recovering` is a fingerprint of the voters that are still recovering from a loss of data,
-     * and so hold up a grant; 0 if none is. It has not changed since recovering_ms. */
-    uint64_t recovering, recovering_ms;
-    struct rguard_barrier barrier;
-    /* True once the present request has been granted. */
-    bool granted;
+     * or 0 if none is. They hold up a grant while `wait` runs, which starts at each change. */
+    uint64_t recovering;
+    struct rguard_timeout wait;
+    struct raft_barrier barrier;
+    uint64_t said; /* The last grant that was logged had this proof. */
 };
 
 /* Handles a member's request to discard its log and re-sync, and sends the grant once that is safe.

@@ -33,7 +33,7 @@ void rguard__log_ends_answer(struct rguard_peers *ps, uint64_t peer,
 {
     const struct raft *r = ps->raft;
     struct rguard_repair_msg answer = {.kind = RGUARD_REPAIR_MSG_LOST, .echo = a->echo};
-    if (ps->node->started &&
+    if (rguard__has_started(ps->node) &&
         (!rguard__is_recovering(ps->node) || RGUARD_TEST_OFF("floor_silent"))) {
         const bool leads =
             rguard__leads(r) && (rguard__term(r) >= a->term || RGUARD_TEST_OFF("floor_old_leader"));
@@ -44,50 +44,41 @@ void rguard__log_ends_answer(struct rguard_peers *ps, uint64_t peer,
     rguard__repair_msg_send(ps, peer, answer);
 }
 
-/* Returns the position of @peer in ends->each, or ends->n if it has not answered yet. */
-static unsigned place_of(const struct rguard_peer_ends *ends, uint64_t peer)
-{
-    unsigned i = 0;
-    while (i < ends->n && ends->each[i].peer != peer) {
-        i++;
-    }
-    return i;
-}
-
 /* Keeps the shorter of two log ends. Any answer since this process started is a safe floor, and the
  * shortest is reached soonest. */
-static void keep_shortest(struct rguard_peer_end *known, struct rguard_peer_end heard)
+static void keep_shortest(struct rguard_peer_end *known, struct rguard_log_end heard)
 {
-    if (known->peer == 0 || rguard__log_reaches(known->end, heard.end)) {
-        *known = heard;
+    if (!known->is_known || rguard__log_reaches(known->end, heard)) {
+        *known = (struct rguard_peer_end){heard, true};
     }
 }
 
 bool rguard__log_ends_on_reply(struct rguard_peers *ps, uint64_t peer,
                                const struct rguard_repair_msg *a)
 {
-    struct rguard_peer_ends *ends = &ps->ends;
-    const struct rguard_peer_end heard = {peer, {a->term, a->index}};
-    const unsigned i = place_of(ends, peer);
+    struct rguard_peer_state *c = rguard__peer_find(ps, peer);
+    const struct rguard_log_end heard = {a->term, a->index};
     /* A peer that has lost entries may have lost the cluster id too, so its id is not checked. */
     const bool lost = a->kind == RGUARD_REPAIR_MSG_LOST;
-    if (a->echo != ps->node->nonce ||
+    if (c == NULL || a->echo != ps->node->nonce ||
         (!lost && rguard__peer_status(ps, peer) != RGUARD_PEER_SAME_CLUSTER &&
          !rguard__repair_msg_is_ours(ps, a))) {
         return false;
     }
-    if (lost && (!ps->node->floor.is_precaution || RGUARD_TEST_OFF("floor_precaution"))) {
+    if (lost && !ps->node->floor.is_precaution) {
         return true;
     }
     if (a->kind == RGUARD_REPAIR_MSG_LEADS) {
-        keep_shortest(&ends->leader, heard);
+        keep_shortest(&ps->leader_end, heard);
     }
-    if (i < RGUARD_CHANNEL_MAX_PEERS) {
-        keep_shortest(&ends->each[i], heard);
-        RGUARD_ASSERT(i <= ends->n);
-        ends->n += i == ends->n;
-    }
+    keep_shortest(&c->log_end, heard);
     return true;
+}
+
+/* Tells whether there is an @answer, and a log that ends at @end reaches it. */
+static bool reaches(struct rguard_log_end end, struct rguard_peer_end answer)
+{
+    return answer.is_known && rguard__log_reaches(end, answer.end);
 }
 
 /* Tells whether every other voter has answered, and a log that ends at @end reaches all
@@ -97,9 +88,9 @@ static bool reaches_all_other_voters(const struct rguard_peers *ps, struct rguar
     const struct raft_configuration *members = rguard__members(ps->raft);
     for (unsigned k = 0; k < members->n; k++) {
         const struct raft_server *s = &members->servers[k];
-        const unsigned i = place_of(&ps->ends, s->id);
+        const struct rguard_peer_state *c = rguard__peer_find(ps, s->id);
         if (s->role == RAFT_VOTER && s->id != ps->node->opt.id &&
-            (i == ps->ends.n || !rguard__log_reaches(end, ps->ends.each[i].end))) {
+            (c == NULL || !reaches(end, c->log_end))) {
             return false;
         }
     }
@@ -111,11 +102,10 @@ static bool reaches_all_other_voters(const struct rguard_peers *ps, struct rguar
  * for it. */
 static bool reaches_lowered_floor(const struct rguard_peers *ps, struct rguard_log_end end)
 {
-    const struct rguard_peer_end *leader = &ps->ends.leader;
     if (rguard__floor_is_unknown(ps->node)) {
         return false;
     }
-    return (leader->peer != 0 && rguard__log_reaches(end, leader->end)) ||
+    return reaches(end, ps->leader_end) ||
            (!rguard__is_recovering(ps->node) && reaches_all_other_voters(ps, end));
 }
 
@@ -144,19 +134,19 @@ static bool is_one_of_two(const struct rguard_peers *ps)
 static void announce_returns(struct rguard_peers *ps, bool tick)
 {
     const struct raft *r = ps->raft;
-    if (!rguard__leads(r) || ps->node->muted) {
+    if (!rguard__leads(r) || !rguard__may(ps->node, RGUARD_MAY_TALK)) {
         return;
     }
-    for (unsigned i = 0; i < ps->n_states && !ps->identity.barrier.busy; i++) {
-        struct rguard_peer_state *c = &ps->states[i];
-        if (c->handshake.returning == 0 || c->status != RGUARD_PEER_SAME_CLUSTER ||
-            rguard__peer_state(ps, c->peer) != c) {
+    FOR_EACH_PEER (c, ps) {
+        if (rguard__barrier_is_busy(&ps->identity.barrier) || c->handshake.returning == 0 ||
+            c->boot.status != RGUARD_PEER_SAME_CLUSTER || !rguard__peer_is_present(ps, c)) {
             continue;
         }
         uint64_t has = rguard__progress(r, c->peer).has;
-        if (has > c->announced_at || (tick && c->announced_at != 0 && has == c->announced_at)) {
+        if (has > c->boot.announced_at ||
+            (tick && c->boot.announced_at != 0 && has == c->boot.announced_at)) {
             bool pair = is_one_of_two(ps) && rguard__conf_votes(rguard__members(r), c->peer);
-            c->announced_at = rguard__control_entry_append(
+            c->boot.announced_at = rguard__control_entry_append(
                 ps, pair ? RGUARD_CONTROL_RETURNED_OF_TWO : RGUARD_CONTROL_RETURNED, c->peer,
                 c->handshake.returning);
         }
@@ -169,12 +159,8 @@ static void announce_returns(struct rguard_peers *ps, bool tick)
 
 static bool has_shown_cluster_id(const struct rguard_peers *ps, uint64_t peer)
 {
-    for (unsigned i = 0; i < ps->n_states; i++) {
-        if (ps->states[i].peer == peer) {
-            return ps->states[i].handshake.cluster != 0;
-        }
-    }
-    return false;
+    const struct rguard_peer_state *c = rguard__peer_find(ps, peer);
+    return c != NULL && c->handshake.cluster != 0;
 }
 
 bool rguard__any_voter_may_lack_vote(struct rguard_peers *ps)
@@ -190,8 +176,7 @@ bool rguard__any_voter_may_lack_vote(struct rguard_peers *ps)
     for (unsigned i = 0; i < members->n && node->member.cluster != 0; i++) {
         const struct raft_server *s = &members->servers[i];
         if (s->role == RAFT_VOTER && s->id != node->opt.id && !has_shown_cluster_id(ps, s->id) &&
-            (is_young || rguard__peer_status(ps, s->id) == RGUARD_PEER_UNPROVEN) &&
-            !RGUARD_TEST_OFF("late_voter")) {
+            (is_young || rguard__peer_status(ps, s->id) == RGUARD_PEER_UNPROVEN)) {
             return true;
         }
     }

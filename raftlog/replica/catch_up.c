@@ -8,13 +8,11 @@
  * Raft allows at any time, so nothing else has to know of it. A leader applies at once.
  *
  * Invariant: a commit index is used only if the log has all entries of the message that named it. It
- * does not hold without them, since one may reject an earlier entry (util/rejections.h).
+ * does not hold without them, since one may reject an earlier entry (util/failed_entry.h).
  *
  * Invariant: once a follower has been behind for an election timeout, the number of entries that
  * wait no longer grows. A slow engine then holds up replication, instead of filling the memory. */
 #include "raftlog/replica/replica.h"
-
-#include <raftguard/testing.h>
 
 #include <sys/param.h>
 
@@ -39,7 +37,7 @@ void rguard__catch_up_incoming(rguard_replica *rep, struct raft_message *m)
         return; /* libraft commits nothing for it. */
     }
     const uint64_t end = slice_end(rep, a, a->leader_commit);
-    if (end == a->leader_commit || RGUARD_TEST_OFF("apply_slices")) {
+    if (end == a->leader_commit) {
         return;
     }
     c->withheld = a->leader_commit;
@@ -53,15 +51,16 @@ void rguard__catch_up_process(rguard_replica *rep)
     const struct rguard_node *node = &rep->node;
     const uint64_t from = rguard__committed(rep->raft);
     const uint64_t to = MIN(c->withheld, rguard__follower_may_commit(&rep->libraft));
-    if (to <= from || rguard__log_last(rep->raft) < c->reaches || node->muted || node->dead ||
-        node->ended) {
-        c->is_behind = false;
+    if (to <= from || rguard__log_last(rep->raft) < c->reaches ||
+        !rguard__may(node, RGUARD_MAY_APPLY)) {
+        c->grows_until_ms = 0;
         return;
     }
     const uint64_t began_ms = rguard__now(node);
-    c->since_ms = c->is_behind ? c->since_ms : began_ms;
-    c->is_behind = true;
-    if (began_ms - c->since_ms <= node->opt.election_ms || RGUARD_TEST_OFF("apply_keeps_up")) {
+    if (c->grows_until_ms == 0) {
+        c->grows_until_ms = began_ms + node->opt.election_ms;
+    }
+    if (began_ms <= c->grows_until_ms) {
         c->allowed = to - from;
     }
     if (c->pauses && to - from <= c->allowed) {

@@ -11,9 +11,8 @@ struct rguard_catch_up
     /* A leader has named this commit index, and libraft was shown a lower one. Its message ended
      * with the entry @reaches. */
     uint64_t withheld, reaches;
-    /* True if entries have been waiting to be applied, without a break since @since_ms. */
-    bool is_behind;
-    uint64_t since_ms;
+    /* The number of entries that wait to be applied may grow until this time; 0 if none waits. */
+    uint64_t grows_until_ms;
     /* During a pause, at most this many stored and committed entries may wait. */
     uint64_t allowed;
     /* Since the last pause this many slices were applied, in this many milliseconds. */

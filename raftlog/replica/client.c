@@ -68,6 +68,14 @@ int rguard_proposev(rguard_replica *rep, const struct rguard_proposal *proposals
     return rv;
 }
 
+/* Returns true if this leader has appended its own removal. It could show a client the result of a
+ * later command, and no member that remains would know (failed_entry/reject.c). */
+static bool is_leaving(const rguard_replica *rep)
+{
+    return rguard__conf_find(rguard__members(rep->raft), rep->node.opt.id) == NULL &&
+           !RGUARD_TEST_OFF("reject_leaving");
+}
+
 /* Returns 0 if all @n proposals can be taken now, and otherwise the error for the program. @t is
  * the request id of a single one, or NULL. */
 static int admit(rguard_replica *rep, const struct rguard_proposal *proposals, size_t n,
@@ -96,7 +104,7 @@ static int admit(rguard_replica *rep, const struct rguard_proposal *proposals, s
     if (rv != 0) {
         return rv;
     }
-    return rguard__awaits_successor(rep) ||
+    return rguard__awaits_successor(rep) || is_leaving(rep) ||
                    rep->requests.inflight_bytes + bytes > rep->node.opt.max_inflight_bytes
                ? RGUARD_EBUSY
                : rguard__disk_full_admit(rep, bytes);
@@ -137,7 +145,7 @@ static int propose_one(rguard_replica *rep, const struct rguard_proposal *p,
     *req = (struct rguard_propose_req){
         .rep = rep, .cb = p->cb, .user = p->user, .bytes = bytes, .has_request_id = t != NULL};
     req->apply.data = req;
-    req->proposed_ns = rguard__latency_proposed(&rep->latency);
+    req->proposed_ns = rguard__latency_proposed(&rep->monitor.latency);
     rguard__loop_step_begin(rep);
     rv = from_raft(rguard__libraft_propose(&rep->libraft, &req->apply, &buf, on_applied));
     rguard__loop_step_leave(rep);
@@ -178,7 +186,7 @@ static void on_applied(struct raft_apply *apply, int status, void *result)
     }
     const bool waits =
         status == 0 ? rep->node.engine_waits_at != 0 : apply->index == rep->recovery.failing;
-    if (!waits || rep->node.ended) {
+    if (!waits || !rguard__may(&rep->node, RGUARD_MAY_FINISH)) {
         answer(req,
                waits ? RGUARD_ECANCELED : from_raft(RGUARD_TEST_OFF("apply_status") ? 0 : status),
                result);
@@ -198,7 +206,7 @@ static void answer(struct rguard_propose_req *req, int status, void *result)
     void *user = req->user;
     uint64_t index = req->apply.index;
     if (status == 0 && cb != NULL) {
-        rguard__latency_acknowledged(&rep->latency, req->proposed_ns);
+        rguard__latency_acknowledged(&rep->monitor.latency, req->proposed_ns);
     }
     RGUARD_TEST_ASSERT(rep->requests.inflight_bytes >= req->bytes);
     rep->requests.inflight_bytes -= req->bytes;
@@ -296,14 +304,14 @@ static int propose_with(rguard_replica *rep, const struct rguard_proposal *p,
     if (rv != 0) {
         return rv;
     }
-    const uint64_t old = RGUARD_TEST_OFF("old_member") ? 0 : old_member(rep, t->version);
-    if (old != 0 && old != rep->requests.old_member) {
-        rguard__say(&rep->node, RGUARD_LOG_WARN,
-                    "%s are refused until member %llu is up with a release "
-                    "that knows them, or is removed",
-                    t->version > 0 ? "the engine's newer commands" : "writes with a client's id",
-                    (unsigned long long)old);
-        rep->requests.old_member = old;
+    const uint64_t old = old_member(rep, t->version);
+    if (old != 0) {
+        rguard__say_once(
+            &rep->node, &rep->requests.old_member, old, RGUARD_LOG_WARN,
+            "%s are refused until member %llu is up with a release "
+            "that knows them, or is removed",
+            t->version > 0 ? "the engine's newer commands" : "writes with a client's id",
+            (unsigned long long)old);
     }
     return old != 0 ? RGUARD_EOLDMEMBER : propose_one(rep, p, t);
 }
@@ -358,7 +366,7 @@ int rguard_handover(rguard_replica *rep)
 int rguard_replica_scrub(rguard_replica *rep, size_t max_bytes)
 {
     struct rguard_violation v;
-    if (!rep->node.started || rep->node.closing || rep->node.muted || rep->loop.depth != 0 ||
+    if (!rguard__may(&rep->node, RGUARD_MAY_SERVE) || rep->loop.depth != 0 ||
         rguard__state_is_loading(&rep->apply)) {
         return RGUARD_ESTATE;
     }
@@ -390,15 +398,17 @@ int rguard_replica_read(rguard_replica *rep, int (*body)(void *user), void *user
         return RGUARD_ESTATE;
     }
     if (rep->apply.window == NULL) {
-        return rguard__checked_call(&rep->apply.guard, body, user);
+        return rguard__checked_read(&rep->apply.guard, body, user);
     }
     int rv = read_once(rep, body, user, &v);
     if (rv != RGUARD_EVIOLATION || rep->recovery.read_bug) {
         return rv;
     }
     rguard__loop_step_begin(rep); /* The end of this step steps down and begins probation. */
-    rguard__contain_damage(rep, &v);
-    if (rep->node.recovery_state == RGUARD_LADDER_CONTAINED && !RGUARD_TEST_OFF("read_anew")) {
+    rguard__self()->reading = true;
+    rguard__contain_damage(rep, &v); /* This may restart the process. */
+    rguard__self()->reading = false;
+    if (rep->node.state.recovery == RGUARD_LADDER_CONTAINED) {
         rv = reload_and_read(rep, body, user);
     } else if (rguard__state_is_loading(&rep->apply)) {
         rv = RGUARD_ESTATE; /* The leader's snapshot is about to replace the damaged state. */
@@ -429,16 +439,18 @@ static int read_once(rguard_replica *rep, int (*body)(void *user), void *user,
                      struct rguard_violation *v)
 {
     struct guarded_read read = {rep, body, user, v};
-    return rguard__checked_call(&rep->apply.guard, read_in_window, &read);
+    return rguard__checked_read(&rep->apply.guard, read_in_window, &read);
 }
 
 /* Returns false while the state is damaged. A read can arrive then, because stepping down runs the
  * callbacks of pending requests before the reload. */
 static bool may_read(const rguard_replica *rep)
 {
-    return !rep->node.muted || rep->node.recovery_state == RGUARD_LADDER_ROLLED_BACK ||
-           (rep->node.recovery_state == RGUARD_LADDER_POISONED && !rep->apply.undeclared.proven &&
-            !rep->divergence.stopped);
+    /* A replica that was poisoned for these reasons has a wrong state. */
+    const bool wrong =
+        rep->node.state.recovery == RGUARD_LADDER_POISONED &&
+        (rep->apply.undeclared.proven || rep->node.divergence.step == RGUARD_DIVERGENCE_STOPPED);
+    return rguard__may(&rep->node, RGUARD_MAY_READ) && !wrong;
 }
 
 /* Returns true while a durable engine has a state that the replica has not accepted yet, or that
@@ -446,7 +458,7 @@ static bool may_read(const rguard_replica *rep)
 static bool is_early(const rguard_replica *rep)
 {
     return rep->apply.engine.durable != NULL &&
-           (!rep->node.started || rguard__durable_ahead(&rep->apply));
+           (!rguard__has_started(&rep->node) || rguard__durable_ahead(&rep->apply));
 }
 
 /* Reloads the state and repeats the read. If that fails again, the cause is a bug in the engine and
@@ -457,8 +469,7 @@ static int reload_and_read(rguard_replica *rep, int (*body)(void *user), void *u
     struct rguard_violation v;
     /* libraft 0.15 counts an entry as applied only after its proposer's callback has returned. */
     uint64_t last = rguard__engine_index(&rep->node, rep->raft);
-    rguard__reload(rep, rep->apply.command.index > last && rep->node.engine_waits_at == 0 &&
-                                !RGUARD_TEST_OFF("read_applied")
+    rguard__reload(rep, rep->apply.command.index > last && rep->node.engine_waits_at == 0
                             ? rep->apply.command.index
                             : last);
     int rv = may_read(rep) ? read_once(rep, body, user, &v) : RGUARD_ESTATE;

@@ -97,21 +97,21 @@ static unsigned others_with_space(rguard_replica *rep, uint64_t bytes, bool read
     return n;
 }
 
-static unsigned half(const rguard_replica *rep)
+static bool is_majority(const rguard_replica *rep, unsigned n)
 {
-    return rguard__conf_voters(rguard__members(rep->raft)) / 2;
+    return rguard__is_majority(rguard__members(rep->raft), n);
 }
 
 bool rguard__disk_full_check(rguard_replica *rep)
 {
-    if (rep->node.wal == NULL || rep->node.dead || rep->node.closing) {
+    if (rep->node.wal == NULL || !rguard__may(&rep->node, RGUARD_MAY_BEGIN)) {
         return false;
     }
     if (!rep->full.now && is_full(rep)) {
         change(rep, true);
     }
     if (!rep->full.now || !rguard__leads(rep->raft) ||
-        others_with_space(rep, UINT64_MAX, true) <= half(rep) || RGUARD_TEST_OFF("full_leader")) {
+        !is_majority(rep, others_with_space(rep, UINT64_MAX, true))) {
         return false;
     }
     rguard__say(&rep->node, RGUARD_LOG_WARN, "the others have free space: handing over");
@@ -133,7 +133,7 @@ void rguard__disk_full_tick(rguard_replica *rep)
  * that is long enough, or all disks may be full. */
 bool rguard__disk_full_bars_campaign(const rguard_replica *rep)
 {
-    return rep->full.now && half(rep) > 0 &&
+    return rep->full.now && !is_majority(rep, 1) &&
            rguard__now(&rep->node) - MAX(rep->full.since_ms, rep->libraft.leader_heard_ms) <
                (uint64_t)CAMPAIGN_DELAY * rep->node.opt.election_ms;
 }
@@ -142,7 +142,7 @@ bool rguard__disk_full_bars_campaign(const rguard_replica *rep)
 
 static bool majority_lacks(rguard_replica *rep, uint64_t bytes)
 {
-    return others_with_space(rep, bytes, false) < half(rep);
+    return !is_majority(rep, others_with_space(rep, bytes, false) + 1);
 }
 
 bool rguard__disk_full_stops_log(rguard_replica *rep)
@@ -154,7 +154,7 @@ int rguard__disk_full_admit(rguard_replica *rep, size_t bytes)
 {
     const uint64_t all = rep->requests.inflight_bytes + bytes;
     const uint64_t kept = reserve(rep) / (bytes > SMALL ? 1 : 4), needed = all + all / 32 + kept;
-    int rv = RGUARD_TEST_OFF("disk_takes") ? 0 : rguard__log_admit(&rep->storage, needed);
+    int rv = rguard__log_admit(&rep->storage, needed);
     if (rv != 0) {
         rep->full.wanted = bytes + bytes / 32 + kept;
     }
@@ -236,8 +236,7 @@ bool rguard__disk_full_may_install(rguard_replica *rep, const struct raft_instal
     const uint64_t bytes = unwritten + (rep->apply.engine.durable != NULL ? 2 * growth : 0);
     const bool log_takes =
         !lacks(rep, SMALL) && !(rep->full.now && rep->storage.appends_in_flight > 0);
-    if ((log_takes && rguard__disk_space(&rep->storage) >= bytes + reserve(rep)) ||
-        RGUARD_TEST_OFF("full_install")) {
+    if (log_takes && rguard__disk_space(&rep->storage) >= bytes + reserve(rep)) {
         return true;
     }
     rguard__disk_full_needs_snapshot(rep, bytes);

@@ -1,86 +1,20 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The channel calls this file for every event of the loop: frames, handover messages, connections
- * and timers. Each event goes to the module that handles it. One that may enter libraft runs as a
- * loop step (loop.c). */
-#include "raftlog/replica/bundle.h"
-#include "raftlog/replica/health.h"
+ * and timers. Each event goes to the module that handles it; for frames, a table says which. An event that may enter libraft runs as a loop step (loop.c). */
+#include "raftlog/replica/recovery/bundle.h"
 #include "raftlog/replica/replica.h"
+#include "raftlog/replica/report/report.h"
 
 #include <raftguard/testing.h>
 
 static uint64_t quiescent_leader(void *user);
 
-/* ---- from peers ------------------------------------------------------------------------------ */
-
-static void on_digest(rguard_replica *rep, struct rguard_digest_reply heard)
-{
-    if (rguard__state_is_loading(&rep->apply)) {
-        return;
-    }
-    rguard__blocked_digest(rep, heard);
-    const bool confirms = rguard__confirmation_on_reply(&rep->peers, heard);
-    rguard__follow_verdict(rep, rguard__probation_on_reply(&rep->peers, heard));
-    rguard__follow_verdict(rep, rguard__agreement_on_reply(&rep->peers, heard));
-    if (rep->recovery.suspect || confirms) {
-        rguard__loop_step_begin(rep);
-        rguard__snapshot_resume(rep);
-        rguard__loop_step_end(rep);
-    }
-}
-
-static void on_transfer(rguard_replica *rep, uint64_t peer, uint16_t type, const uint8_t *body,
-                        size_t len)
-{
-    struct rguard_transfer t;
-    int rv = rguard__transfer_decode(body, len, &t);
-    if (rv != 0) {
-        rguard__say(&rep->node, RGUARD_LOG_WARN, "part of a snapshot from peer %llu dropped: %s",
-                    (unsigned long long)peer, rguard_strerror(rv));
-        return;
-    }
-    rguard__loop_step_begin(rep);
-    if (type == RGUARD_FRAME_OFFER) {
-        rguard__receiver_on_offer(rep, peer, &t);
-    } else if (type == RGUARD_FRAME_PART) {
-        rguard__receiver_on_part(rep, peer, &t);
-    } else if (!rguard__complaint_hear(rep, peer, &t)) {
-        rguard__sender_on_want(rep, peer, &t);
-    }
-    rguard__loop_step_end(rep);
-}
+/* ---- the handlers of frames ------------------------------------------------------------------ */
 
 /* Starts libraft if the repair of the data directory has just ended. */
 static void begin_if(rguard_replica *rep, bool repaired)
 {
     rguard__replica_begin(rep, repaired ? RGUARD_BOOTSTRAP_JOIN : RGUARD_BOOTSTRAP_UNDECIDED);
-}
-
-static void on_repair_frame(rguard_replica *rep, uint64_t peer, const uint8_t *body, size_t len)
-{
-    rguard__loop_step_begin(rep);
-    bool repaired = rguard__disk_repair_frame(rep, peer, body, len);
-    rguard__loop_step_end(rep);
-    begin_if(rep, repaired);
-}
-
-/* Handles a free space report or a ReadIndex message. Acknowledging a round needs no loop step. */
-static void on_space_or_read(rguard_replica *rep, uint64_t peer, uint16_t type, const uint8_t *body,
-                             size_t len)
-{
-    if ((type == RGUARD_FRAME_DISK_FULL &&
-         rguard__free_space_frame(&rep->peers, peer, body, len)) ||
-        rguard__read_index_frame(&rep->peers, peer, type, body, len)) {
-        rguard__loop_step_begin(rep);
-        rguard__changes_append(rep);
-        rguard__loop_step_end(rep);
-    }
-}
-
-/* Acts on a handover message that has been accepted. */
-static void follow_handover(rguard_replica *rep)
-{
-    rguard__stall_timeout_grace(rguard__replica_stall_timeout(rep), rguard__now(&rep->node));
-    rguard__loop_step(rep);
 }
 
 /* Repeats what waits for an answer of @peer, because a connection to it or from it has come up: the
@@ -94,7 +28,7 @@ static void send_again(rguard_replica *rep, uint64_t peer)
         rguard__store_vote(rep) == 0) {
         rguard__ask_vote_again(&rep->peers, peer);
     }
-    if (node->started && !node->ended && !node->muted && node->opt.host == NULL &&
+    if (rguard__may(node, RGUARD_MAY_STEP | RGUARD_MAY_TALK) && node->opt.host == NULL &&
         rguard__leads(rep->raft) && !RGUARD_TEST_OFF("connect_heartbeat")) {
         rguard__loop_step_begin(rep);
         rguard__libraft_send_to(&rep->libraft, peer);
@@ -102,67 +36,245 @@ static void send_again(rguard_replica *rep, uint64_t peer)
     }
 }
 
-void rguard__on_frame(void *user, uint64_t peer, uint16_t type, const uint8_t *body, size_t len)
+/* Goes on with whatever waits to learn who the peers are. */
+static void follow_handshake(rguard_replica *rep)
 {
-    rguard_replica *rep = user;
-    struct rguard_digest_reply heard;
+    rguard__tolerance_process(rep);
+    begin_if(rep, rguard__disk_repair_step(rep, false));
+    rguard__replica_begin(rep, rguard__bootstrap_poll(&rep->peers));
+    rguard__loop_step_begin(rep);
+    rguard__stop_with_peers(rep);
+    rguard__loop_step_end(rep);
+}
+
+/* A handshake opens each connection. */
+static void on_handshake(rguard_replica *rep, const struct rguard_frame *f)
+{
+    rguard__handshake_frame(&rep->peers, f->from, f->body);
+    rguard__tolerance_on_connect(rep, f->from);
+    follow_handshake(rep);
+    if (!RGUARD_TEST_OFF("answer_lost")) {
+        send_again(rep, f->from);
+    }
+}
+
+static void on_range(rguard_replica *rep, const struct rguard_frame *f)
+{
+    rguard__range_frame(&rep->peers, f->from, f->type, f->body);
+    follow_handshake(rep);
+}
+
+static void on_repair(rguard_replica *rep, const struct rguard_frame *f)
+{
+    rguard__loop_step_begin(rep);
+    bool repaired = rguard__disk_repair_frame(rep, f->from, f->body, f->len);
+    rguard__loop_step_end(rep);
+    begin_if(rep, repaired);
+}
+
+static void on_mitigations(rguard_replica *rep, const struct rguard_frame *f)
+{
+    rguard__tolerance_frame(rep, f->from, f->body, f->len);
+    rguard__tolerance_process(rep);
+}
+
+static void on_raft(rguard_replica *rep, const struct rguard_frame *f)
+{
     struct raft_message m;
-    if (type == RGUARD_FRAME_REPAIR) {
-        on_repair_frame(rep, peer, body, len);
-        return;
-    }
-    const bool of_handshake = rguard__handshake_frame(&rep->peers, peer, type, body, len);
-    if (rguard__tolerance_frame(rep, peer, type, body, len)) {
-        return;
-    }
-    if (of_handshake) {
-        begin_if(rep, rguard__disk_repair_step(rep, false));
-        rguard__replica_begin(rep, rguard__bootstrap_poll(&rep->peers));
-        rguard__loop_step_begin(rep);
-        rguard__stop_with_peers(rep);
-        rguard__loop_step_end(rep);
-        /* A handshake opens each connection. A digest query has the same type, and one word. */
-        if (type == RGUARD_FRAME_HANDSHAKE && len > sizeof(uint64_t) &&
-            !RGUARD_TEST_OFF("answer_lost")) {
-            send_again(rep, peer);
-        }
-        return;
-    }
-    rguard__replica_begin(rep, rguard__bootstrap_frame(&rep->peers, peer, type, body, len));
-    if (!rep->node.started || !rguard__peer_accept_frame(&rep->peers, peer, type)) {
-        return;
-    }
-    rguard__network_stall_hear(rep, peer);
-    if (type == RGUARD_FRAME_DIGEST_ASK || type == RGUARD_FRAME_DIGEST) {
-        if (rguard__digest_frame(&rep->peers, peer, type, body, len, &heard)) {
-            on_digest(rep, heard);
-        }
-    } else if (type >= RGUARD_FRAME_OFFER && type <= RGUARD_FRAME_PART) {
-        on_transfer(rep, peer, type, body, len);
-    } else if (type == RGUARD_FRAME_HANDOVER) {
-        if (rguard__handover_frame(&rep->peers, peer, body, len)) {
-            follow_handover(rep);
-        }
-    } else if (type == RGUARD_FRAME_OUTCOME) {
-        rguard__loop_step_begin(rep);
-        rguard__blocked_frame(rep, peer, body, len);
-        rguard__loop_step_end(rep);
-    } else if (type == RGUARD_FRAME_READY) {
-        rguard__readiness_frame(rep, peer, body, len);
-    } else if (type == RGUARD_FRAME_DISK_FULL || type == RGUARD_FRAME_READ_QUERY ||
-               type == RGUARD_FRAME_READ_ANSWER) {
-        on_space_or_read(rep, peer, type, body, len);
-    } else if (rguard__message_decode(&rep->peers, peer, type, body, len, &m)) {
+    if (rguard__message_decode(&rep->peers, f->from, f->type, f->body, f->len, &m)) {
         rguard__loop_step_begin(rep);
         rguard__deliver(rep, &m);
         rguard__loop_step_end(rep);
     }
 }
 
+static void on_digest(rguard_replica *rep, const struct rguard_frame *f)
+{
+    struct rguard_digest_reply heard;
+    if (!rguard__digest_frame(&rep->peers, f->from, f->type, f->body, &heard) ||
+        rguard__state_is_loading(&rep->apply)) {
+        return;
+    }
+    rguard__blocked_digest(rep, heard);
+    const bool confirms = rguard__confirmation_on_reply(&rep->peers, heard);
+    rguard__follow_verdict(rep, rguard__probation_on_reply(&rep->peers, heard));
+    rguard__follow_verdict(rep, rguard__agreement_on_reply(&rep->peers, heard));
+    if (rep->recovery.suspect || confirms) {
+        rguard__loop_step_begin(rep);
+        rguard__snapshot_resume(rep);
+        rguard__loop_step_end(rep);
+    }
+}
+
+static void on_transfer(rguard_replica *rep, const struct rguard_frame *f)
+{
+    struct rguard_transfer t;
+    int rv = rguard__transfer_decode(f->body, f->len, &t);
+    if (rv != 0) {
+        rguard__say(&rep->node, RGUARD_LOG_WARN, "part of a snapshot from peer %llu dropped: %s",
+                    (unsigned long long)f->from, rguard_strerror(rv));
+        return;
+    }
+    rguard__loop_step_begin(rep);
+    if (f->type == RGUARD_FRAME_OFFER) {
+        rguard__receiver_on_offer(rep, f->from, &t);
+    } else if (f->type == RGUARD_FRAME_PART) {
+        rguard__receiver_on_part(rep, f->from, &t);
+    } else if (!rguard__complaint_hear(rep, f->from, &t)) {
+        rguard__sender_on_want(rep, f->from, &t);
+    }
+    rguard__loop_step_end(rep);
+}
+
+/* Runs a loop step, in which reads and a membership change may go on. */
+static void go_on(rguard_replica *rep)
+{
+    rguard__loop_step_begin(rep);
+    rguard__changes_append(rep);
+    rguard__loop_step_end(rep);
+}
+
+static void on_free_space(rguard_replica *rep, const struct rguard_frame *f)
+{
+    rguard__free_space_frame(&rep->peers, f->from, f->body);
+    go_on(rep);
+}
+
+/* Acknowledging a round needs no loop step. */
+static void on_read_index(rguard_replica *rep, const struct rguard_frame *f)
+{
+    if (rguard__read_index_frame(&rep->peers, f->from, f->type, f->body)) {
+        go_on(rep);
+    }
+}
+
+static void on_outcome(rguard_replica *rep, const struct rguard_frame *f)
+{
+    rguard__loop_step_begin(rep);
+    rguard__blocked_frame(rep, f->from, f->body, f->len);
+    rguard__loop_step_end(rep);
+}
+
+static void on_ready(rguard_replica *rep, const struct rguard_frame *f)
+{
+    rguard__readiness_frame(rep, f->from, f->body);
+}
+
+/* Acts on a handover message that has been accepted. */
+static void follow_handover(rguard_replica *rep)
+{
+    rguard__stall_timeout_grace(rguard__replica_stall_timeout(rep), rguard__now(&rep->node));
+    rguard__loop_step(rep);
+}
+
+static void on_handover(rguard_replica *rep, const struct rguard_frame *f)
+{
+    if (rguard__handover_receive(&rep->peers, f->from, f->body, f->len)) {
+        follow_handover(rep);
+    }
+}
+
+/* ---- the table of frames --------------------------------------------------------------------- */
+
+/* A row says when a frame is handled, and by whom. */
+struct row
+{
+    uint16_t type;
+    /* The body has @least to @most bytes. A handler with a decoder of its own sets no bounds. */
+    size_t least, most;
+    /* The frame is dropped if its sender has shown that it lacks this RGUARD_CAN_ bit. */
+    uint64_t capability;
+    /* A MEMBER has proved to be of this cluster, and is heard only once libraft has been started.
+     * The handler of a frame from ANYBODY judges the sender itself. */
+    enum { ANYBODY, MEMBER } from;
+    /* The frame is dropped unless the replica may do this (enum rguard_action). */
+    unsigned permission;
+    void (*handle)(rguard_replica *rep, const struct rguard_frame *f);
+    /* Unless this is NULL, the row is only for bodies that it accepts. */
+    bool (*accepts)(const uint8_t *body);
+};
+
+#define ANY         SIZE_MAX
+#define FRAME(name) RGUARD_FRAME_##name
+#define CAN(name)   RGUARD_CAN_##name
+#define MAY(name)   RGUARD_MAY_##name
+
+/* The first row that fits a frame applies. The types 17 and 29 have two uses each: the length tells
+ * a handshake from a digest query, and the first word a free space report from a ReadIndex round. */
+/* clang-format off */
+static const struct row rows[] = {
+    /* type             least most capability       from     permission               handler */
+    {FRAME(HANDSHAKE),   64, ANY, 0,               ANYBODY, 0,                       on_handshake,   NULL},
+    {FRAME(DIGEST_ASK),   8,   8, 0,               MEMBER,  0,                       on_digest,      NULL},
+    {FRAME(DIGEST),      24,  24, 0,               MEMBER,  0,                       on_digest,      NULL},
+    {FRAME(RECORDS_ASK), 16,  16, 0,               ANYBODY, MAY(TALK),               on_range,       NULL},
+    {FRAME(RECORDS),     32,  32, 0,               ANYBODY, 0,                       on_range,       NULL},
+    {FRAME(REPAIR),       0, ANY, 0,               ANYBODY, MAY(GREET) | MAY(BEGIN), on_repair,      NULL},
+    {FRAME(OFFER),        0, ANY, CAN(CHUNKS),     MEMBER,  MAY(TALK),               on_transfer,    NULL},
+    {FRAME(WANT),         0, ANY, CAN(CHUNKS),     MEMBER,  0,                       on_transfer,    NULL},
+    {FRAME(PART),         0, ANY, CAN(CHUNKS),     MEMBER,  0,                       on_transfer,    NULL},
+    {FRAME(DISK_FULL),   24, ANY, CAN(DISK_FULL),  MEMBER,  0,                       on_free_space,  rguard__is_free_space_report},
+    {FRAME(READ_ROUND),  24, ANY, CAN(DISK_FULL),  MEMBER,  0,                       on_read_index,  NULL},
+    {FRAME(OUTCOME),      0, ANY, CAN(REJECT),     MEMBER,  0,                       on_outcome,     NULL},
+    {FRAME(MITIGATIONS),  0, ANY, CAN(TOLERATE),   ANYBODY, MAY(BEGIN),              on_mitigations, NULL},
+    {FRAME(HANDOVER),     0, ANY, CAN(PROBE),      MEMBER,  0,                       on_handover,    NULL},
+    {FRAME(READY),       16, ANY, CAN(READY),      MEMBER,  0,                       on_ready,       NULL},
+    {FRAME(READ_QUERY),  32, ANY, CAN(READ_INDEX), MEMBER,  0,                       on_read_index,  NULL},
+    {FRAME(READ_ANSWER), 32, ANY, CAN(READ_INDEX), MEMBER,  0,                       on_read_index,  NULL},
+};
+/* clang-format on */
+
+/* libraft's own messages have this row. So has an unknown type, which their decoder reports. */
+static const struct row raft_row = {.from = MEMBER, .handle = on_raft};
+
+/* Returns the row for @f, or NULL if its type is known and no row fits its body. */
+static const struct row *row_of(const struct rguard_frame *f)
+{
+    bool is_known = false;
+    for (const struct row *r = rows; r < rows + sizeof rows / sizeof *rows; r++) {
+        is_known = is_known || r->type == f->type;
+        if (r->type == f->type && f->len >= r->least && f->len <= r->most &&
+            (r->accepts == NULL || r->accepts(f->body))) {
+            return r;
+        }
+    }
+    return is_known ? NULL : &raft_row;
+}
+
+/* Tells whether @f comes from a member, and notes that it was heard. A leader's message makes an
+ * empty node join its cluster. */
+static bool is_from_member(rguard_replica *rep, const struct rguard_frame *f)
+{
+    rguard__tolerance_process(rep);
+    rguard__replica_begin(rep,
+                          rguard__bootstrap_frame(&rep->peers, f->from, f->type, f->body, f->len));
+    if (!rguard__has_started(&rep->node) ||
+        !rguard__peer_accept_frame(&rep->peers, f->from, f->type)) {
+        return false;
+    }
+    rguard__network_stall_hear(rep, f->from);
+    return true;
+}
+
+void rguard__on_frame(void *user, uint64_t peer, uint16_t type, const uint8_t *body, size_t len)
+{
+    rguard_replica *rep = user;
+    const struct rguard_frame f = {.type = type, .from = peer, .body = body, .len = len};
+    const struct row *row = row_of(&f);
+    if (row != NULL && (row->from == ANYBODY || is_from_member(rep, &f)) &&
+        (row->capability == 0 ||
+         !rguard__peer_lacks_capability(&rep->peers, peer, row->capability)) &&
+        rguard__may(&rep->node, row->permission)) {
+        row->handle(rep, &f);
+    }
+}
+
+/* ---- other events from peers ----------------------------------------------------------------- */
+
 void rguard__on_handover(void *user, const uint8_t *bytes, size_t len)
 {
     rguard_replica *rep = user;
-    if (!rguard__handover_receive(&rep->peers, bytes, len)) {
+    if (!rguard__handover_receive(&rep->peers, 0, bytes, len)) {
         rep->peers.handover.notices_ignored++;
         return;
     }
@@ -199,11 +311,6 @@ void rguard__on_connection(void *user, uint64_t peer, bool up)
     send_again(rep, peer);
 }
 
-static bool answers_membership_queries(const rguard_replica *rep)
-{
-    return rep->node.started && !rep->node.closing && !rep->node.muted;
-}
-
 /* Writes the reply to a membership query into @answer and returns its length, or 0 for no reply. A
  * query that asks to join also adds its sender. */
 static size_t on_membership_query(void *user, uint64_t from, const uint8_t *body, size_t len,
@@ -215,10 +322,11 @@ static size_t on_membership_query(void *user, uint64_t from, const uint8_t *body
     if (rguard__status_answer(rep, from, body, len, answer, &status_bytes)) {
         return status_bytes;
     }
-    if (rguard__is_repairing(&rep->node) && !rep->node.closing) {
+    if (rguard__is_repairing(&rep->node) && rguard__may(&rep->node, RGUARD_MAY_BEGIN)) {
         rguard__membership_learn(&rep->peers, body, len);
     }
-    if (!answers_membership_queries(rep) || rguard__membership_decode(body, len, &card) != 0) {
+    if (!rguard__may(&rep->node, RGUARD_MAY_SERVE) ||
+        rguard__membership_decode(body, len, &card) != 0) {
         return 0;
     }
     size_t n = rguard__membership_query_answer(&rep->peers, &card, answer);
@@ -233,9 +341,9 @@ static void on_membership_reply(void *user, uint64_t from, const uint8_t *body, 
 {
     rguard_replica *rep = user;
     struct rguard_membership_msg card;
-    bool waits =
-        (rguard__is_repairing(&rep->node) || rep->peers.founding.asking) && !rep->node.closing;
-    if (!(answers_membership_queries(rep) || waits) ||
+    bool waits = (rguard__is_repairing(&rep->node) || rguard__is_asking(&rep->node)) &&
+                 rguard__may(&rep->node, RGUARD_MAY_BEGIN);
+    if (!(rguard__may(&rep->node, RGUARD_MAY_SERVE) || waits) ||
         rguard__membership_decode(body, len, &card) != 0) {
         return;
     }
@@ -264,11 +372,11 @@ static bool on_overhear(void *user, uint64_t id, uint16_t type, const uint8_t *b
 static void on_timer(void *user, enum rguard_timer which)
 {
     rguard_replica *rep = user;
-    if (rep->peers.founding.asking && which == RGUARD_TIMER_TICK) {
+    if (rguard__is_asking(&rep->node) && which == RGUARD_TIMER_TICK) {
         rguard__replica_begin(rep, rguard__bootstrap_tick(&rep->peers));
     }
     begin_if(rep, which == RGUARD_TIMER_TICK && rguard__disk_repair_step(rep, true));
-    if (!rep->node.started || rep->node.ended) {
+    if (!rguard__may(&rep->node, RGUARD_MAY_STEP)) {
         return;
     }
     rguard__loop_step_begin(rep);
@@ -301,7 +409,7 @@ static void on_timer(void *user, enum rguard_timer which)
         /* If a campaign is due after a handover message, the end of the loop step begins it. For a
          * closing leader this timer ends the wait for a successor. */
         case RGUARD_TIMER_HANDOVER:
-            if (rep->node.closing) {
+            if (!rguard__may(&rep->node, RGUARD_MAY_BEGIN)) {
                 rguard__loop_step_end(rep);
                 rguard__replica_finish_close(rep);
                 return;
@@ -352,7 +460,7 @@ struct rguard_channel_events rguard__events(rguard_replica *rep)
 static bool is_in_good_standing(const rguard_replica *rep)
 {
     const struct rguard_node *node = &rep->node;
-    return node->started && !node->closing && node->recovery_state == RGUARD_LADDER_SERVING &&
+    return rguard__may(node, RGUARD_MAY_SERVE) && rguard__is_trusted(node) &&
            node->member.cluster != 0 && rguard__standing(rep) == RGUARD_STANDING_MEMBER;
 }
 

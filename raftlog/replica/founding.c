@@ -120,9 +120,8 @@ static int find_if_empty(rguard_replica *rep, bool *empty)
     if (!*empty) {
         return 0;
     }
-    int rv = (rep->node.member.proposed & 1) != 0 && !RGUARD_TEST_OFF("founding_leftover")
-                 ? rguard__snapshot_remove(&rep->storage, &first)
-                 : 0;
+    int rv =
+        (rep->node.member.proposed & 1) != 0 ? rguard__snapshot_remove(&rep->storage, &first) : 0;
     if (rv != 0 && rv != -ENOENT) {
         return rv;
     }
@@ -150,7 +149,7 @@ static int check_used_directory(const rguard_replica *rep, char *errmsg, size_t 
     const bool harmless = rep->apply.engine.durable != NULL
                               ? founder == node->opt.id || rep->apply.durable.found.index != 0
                               : founder != 0;
-    if (!harmless && !RGUARD_TEST_OFF("founding_used")) {
+    if (!harmless) {
         return rguard__fail(
             errmsg, cap, RGUARD_EFOREIGN,
             "%s has a cluster that was not founded from the engine's state, which "
@@ -186,7 +185,7 @@ static struct copy_names copy_names(void)
  * person knows which, so neither the state nor the copy is touched. */
 static int check_against_copy(const rguard_replica *rep, bool asked, char *errmsg, size_t cap)
 {
-    if (rep->apply.engine.durable == NULL || RGUARD_TEST_OFF("founding_copy")) {
+    if (rep->apply.engine.durable == NULL) {
         return 0;
     }
     struct rguard_disk *d = rep->node.disk;
@@ -220,7 +219,7 @@ static int refuse_unless_empty(rguard_replica *rep, char *errmsg, size_t cap)
 {
     const struct rguard_engine *e = &rep->apply.engine;
     if (e->durable == NULL || (e->snapshot == NULL && e->view_open == NULL) ||
-        rep->apply.durable.found.index != 0 || RGUARD_TEST_OFF("founding_compare")) {
+        rep->apply.durable.found.index != 0) {
         return 0;
     }
     const uint64_t digest = rguard__engine_digest(&rep->apply);

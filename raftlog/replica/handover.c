@@ -115,7 +115,7 @@ static bool has_heard_majority(const rguard_replica *rep)
         heard += s->role == RAFT_VOTER &&
                  (s->id == rep->node.opt.id || (rep->stall.heard >> i & 1) != 0);
     }
-    return heard > rguard__conf_voters(members) / 2;
+    return rguard__is_majority(members, heard);
 }
 
 /* The handover datagram may get through although nothing comes back. Time is counted in ticks, so
@@ -187,8 +187,6 @@ bool rguard__quorum_stall_tick(rguard_replica *rep)
                     "no majority answers without a voter that is recovering: reads and writes fail "
                     "until one does");
     }
-    if (!RGUARD_TEST_OFF("elected_again")) {
-        rguard__libraft_owe_elected(&rep->libraft);
-    }
+    rguard__libraft_owe_elected(&rep->libraft);
     return true;
 }

@@ -18,10 +18,10 @@
  *     its disk is full                        disk_full.c
  *     its disk or its network stalls          handover.c
  *     it is killed, or its loop stalls        the watchdog, which has a copy of the message
- *     a follower cannot use its snapshots     snapshot_complaints.c
+ *     a follower cannot use its snapshots     snapshot/complaints.c
  *     it has been removed                     here
  *     the program asks, or closes it          client.c, membership.c, open.c */
-#include "raftlog/replica/bundle.h"
+#include "raftlog/replica/recovery/bundle.h"
 #include "raftlog/replica/replica.h"
 
 #include <raftguard/failpoint.h>
@@ -59,16 +59,19 @@ void rguard__loop_step_begin(rguard_replica *rep)
     rep->loop.depth++;
     rguard__watchdog_pulse(&rep->node);
     RGUARD_FP_CONTEXT(RGUARD_FP_KEY_NODE, rep->node.opt.id);
-    RGUARD_FP_CONTEXT(RGUARD_FP_KEY_ROLE,
-                      rep->node.muted ? RGUARD_FP_ROLE_CONTAINED : rguard__role(rep->raft));
+    RGUARD_FP_CONTEXT(RGUARD_FP_KEY_ROLE, rguard__is_muted(&rep->node) ? RGUARD_FP_ROLE_CONTAINED
+                                                                       : rguard__role(rep->raft));
     RGUARD_FP_CONTEXT(RGUARD_FP_KEY_TERM, rguard__term(rep->raft));
 }
 
 void rguard__loop_step_end(rguard_replica *rep)
 {
     RGUARD_ASSERT(rep->loop.depth > 0);
-    if (rep->loop.depth == 1 && rep->node.started && !rep->node.ended) {
+    if (rep->loop.depth == 1 && rguard__may(&rep->node, RGUARD_MAY_STEP)) {
         process_pending_work(rep);
+#ifdef RGUARD_TESTING
+        rguard__check_invariants(rep);
+#endif
     }
     rguard__loop_step_leave(rep);
 }
@@ -90,7 +93,7 @@ static void process_pending_work(rguard_replica *rep)
 {
     struct rguard_violation v;
     RGUARD_ASSERT(rep->loop.depth == 1);
-    rguard__latency_record(&rep->latency);
+    rguard__latency_record(&rep->monitor.latency);
     if (rguard__images_take(&rep->apply, &v) != 0) {
         rguard__contain_damage(rep, &v);
     }
@@ -118,7 +121,7 @@ static void process_pending_work(rguard_replica *rep)
         rguard__arm(&rep->node, RGUARD_TIMER_SOON, 0);
     }
     arm_wal(rep);
-    if (rep->node.closing && !rguard__leads(rep->raft)) {
+    if (rguard__is_closing(&rep->node) && !rguard__leads(rep->raft)) {
         rguard__replica_finish_close(rep);
     }
 }
@@ -131,7 +134,7 @@ static void process_once(rguard_replica *rep)
     rguard__batch_send_if_due(rep);
     run_wal(rep);
     rguard__catch_up_process(rep);
-    rguard__latency_record(&rep->latency);
+    rguard__latency_record(&rep->monitor.latency);
     rguard__reads_process(rep);
 
     /* Damage is handled first, because a reload steps down, and the rest of this pass depends on
@@ -162,15 +165,15 @@ static void process_once(rguard_replica *rep)
 
 void rguard__replica_finish_close(rguard_replica *rep)
 {
-    if (!rep->node.ended) {
+    if (rguard__may(&rep->node, RGUARD_MAY_FINISH)) {
         /* This is set before libraft cancels requests, because their callbacks may begin a step. */
-        rep->node.ended = true;
+        rguard__set_phase(&rep->node, rguard__has_started(&rep->node) ? RGUARD_PHASE_CLOSED
+                                                                      : RGUARD_PHASE_CANCELED);
         atomic_store(&rep->apply.view.canceled, true);
-        atomic_store(&rep->apply.loading.canceled, true);
-        atomic_store(&rep->apply.check.canceled, true);
+        atomic_store(&rep->apply.canceled, true);
         rguard__handover_follow(&rep->peers);
         rguard__watchdog_close(&rep->node);
-        rguard__poison_release(&rep->apply);
+        rguard__poison_limit(&rep->apply, RGUARD_GIVEN_UP_FOR_IMAGE);
         rguard__libraft_close(&rep->libraft, rep->close.raft_closed);
     }
 }
@@ -194,7 +197,8 @@ static bool same(const struct fingerprint *a, const struct fingerprint *b)
 
 static void run_wal(rguard_replica *rep)
 {
-    if (rep->node.wal != NULL && rguard_wal_process(rep->node.wal) != 0 && !rep->node.dead) {
+    if (rep->node.wal != NULL && rguard_wal_process(rep->node.wal) != 0 &&
+        rguard__may(&rep->node, RGUARD_MAY_STORE)) {
         rguard__storage_failed(rep, rguard_wal_poisoned(rep->node.wal), "log");
     }
 }
@@ -262,7 +266,7 @@ static void follow_role(rguard_replica *rep)
         return;
     }
     if (rep->loop.role == RAFT_LEADER && changed) {
-        if (rguard__term(r) == rep->loop.term && !RGUARD_TEST_OFF("removed")) {
+        if (rguard__term(r) == rep->loop.term) {
             /* It has stepped down by itself: it was removed, or hears from nobody. */
             rguard__handover_planned(&rep->peers);
         }
@@ -287,11 +291,11 @@ static void follow_role(rguard_replica *rep)
 
 static void end_if_failed(rguard_replica *rep)
 {
-    if (rep->node.dead) {
+    if (!rguard__may(&rep->node, RGUARD_MAY_STORE)) {
         rguard__node_die(&rep->node, "its storage failed");
     }
     if (rguard__role(rep->raft) == RAFT_UNAVAILABLE &&
-        rep->node.recovery_state != RGUARD_LADDER_POISONED) {
+        rep->node.state.recovery != RGUARD_LADDER_POISONED) {
         rguard__say(&rep->node, RGUARD_LOG_ERROR, "libraft became unavailable: %s",
                     raft_errmsg(rep->raft)[0] != '\0' ? raft_errmsg(rep->raft) : "no message");
         rguard__node_die(&rep->node, "libraft cannot continue");
@@ -339,7 +343,8 @@ void rguard__loop_tick(rguard_replica *rep)
     }
     rguard__network_stall_tick(rep);
     /* A follower's tick does nothing but start elections. */
-    if (!rep->node.muted && (rguard__leads(rep->raft) || rguard__may_campaign(rep))) {
+    if (rguard__may(&rep->node, RGUARD_MAY_TALK) &&
+        (rguard__leads(rep->raft) || rguard__may_campaign(rep))) {
         rguard__libraft_tick(&rep->libraft, rep->storage.appends_in_flight > 0);
     }
 }
@@ -371,14 +376,14 @@ void rguard__loop_tick(rguard_replica *rep)
 void rguard__batch_add(rguard_replica *rep, uint64_t index)
 {
     if (rep->batch.first == 0) {
-        rep->batch.first = RGUARD_TEST_OFF("together") ? 0 : index;
+        rep->batch.first = index;
         rguard__arm(&rep->node, RGUARD_TIMER_SOON, 0);
     }
 }
 
 static bool leads(const rguard_replica *rep)
 {
-    return rguard__leads(rep->raft) && !rep->node.muted;
+    return rguard__leads(rep->raft) && rguard__may(&rep->node, RGUARD_MAY_TALK);
 }
 
 /* Returns true if the pending proposal batch is to wait: the previous one is recent and not about

@@ -44,8 +44,8 @@ static const char *name_of(int kind)
 
 static bool may_change(const rguard_replica *rep)
 {
-    return rguard__takes_proposals(rep->raft) && !rep->node.muted && !rep->node.closing &&
-           !rep->node.dead;
+    return rguard__takes_proposals(rep->raft) &&
+           rguard__may(&rep->node, RGUARD_MAY_TALK | RGUARD_MAY_BEGIN);
 }
 
 static bool is_idle(const rguard_replica *rep)
@@ -92,7 +92,7 @@ static void finish_replacement(rguard_replica *rep)
 {
     struct rguard_changes *c = &rep->changes;
     struct rguard_plan plan;
-    if (!may_change(rep) || !is_idle(rep) || RGUARD_TEST_OFF("finish_replacement")) {
+    if (!may_change(rep) || !is_idle(rep)) {
         return;
     }
     if (c->to_remove_term != rguard__term(rep->raft)) {
@@ -122,7 +122,7 @@ static void finish_pending_changes(rguard_replica *rep)
 int rguard_members(rguard_replica *rep, rguard_member_cb each, void *user)
 {
     const struct raft_configuration *members = rguard__members(rep->raft);
-    if (rep->node.ended) {
+    if (!rguard__may(&rep->node, RGUARD_MAY_FINISH)) {
         return RGUARD_ESTATE;
     }
     for (unsigned i = 0; i < members->n; i++) {
@@ -144,7 +144,8 @@ int rguard_members_change(rguard_replica *rep, const struct rguard_change *chang
         return rguard__fail(errmsg, errmsg_cap, -EINVAL, "size is not that of the struct");
     }
     if (!may_change(rep)) {
-        int why = rep->node.muted || rep->node.closing ? RGUARD_ESTATE : RGUARD_ENOTLEADER;
+        int why = !rguard__may(&rep->node, RGUARD_MAY_TALK | RGUARD_MAY_BEGIN) ? RGUARD_ESTATE
+                                                                               : RGUARD_ENOTLEADER;
         return rguard__fail(errmsg, errmsg_cap, why, "%s", rguard_strerror(why));
     }
     finish_pending_changes(rep);
@@ -174,9 +175,9 @@ void rguard__on_join_request(rguard_replica *rep, uint64_t id, const char *addre
         return;
     }
     int rv = rguard_members_change(rep, &add, NULL, NULL, why, sizeof why);
-    if (rv != 0 && rv != RGUARD_EBUSY && rep->changes.not_admitted != id) {
-        rep->changes.not_admitted = id;
-        rguard__say(&rep->node, RGUARD_LOG_WARN, "node %" PRIu64 " cannot join: %s", id, why);
+    if (rv != 0 && rv != RGUARD_EBUSY) {
+        rguard__say_once(&rep->node, &rep->changes.not_admitted, id, RGUARD_LOG_WARN,
+                         "node %" PRIu64 " cannot join: %s", id, why);
     }
 }
 
@@ -238,7 +239,7 @@ static int append(rguard_replica *rep)
         return RGUARD_ELOST;
     }
     if (!rguard__members_committed(&rep->libraft) ||
-        (replaces && rep->peers.identity.barrier.busy)) {
+        (replaces && rguard__barrier_is_busy(&rep->peers.identity.barrier))) {
         return 0; /* A later tick tries again. */
     }
     const bool moves_all = c->change.kind == RGUARD_CHANGE_MOVE && c->address[0] == '\0';
@@ -332,7 +333,7 @@ static void answer(rguard_replica *rep, int status)
     struct rguard_changes *c = &rep->changes;
     RGUARD_ASSERT(c->step != RGUARD_CHANGE_NONE);
     c->step = RGUARD_CHANGE_NONE;
-    if (status != 0 && (c->cause[0] == '\0' || RGUARD_TEST_OFF("change_cause"))) {
+    if (status != 0 && c->cause[0] == '\0') {
         snprintf(c->cause, sizeof c->cause, "%s", rguard_strerror(status));
     }
     rguard__say(&rep->node, status == 0 ? RGUARD_LOG_INFO : RGUARD_LOG_WARN,
@@ -402,13 +403,13 @@ struct rguard_member rguard__member(rguard_replica *rep, const struct raft_serve
     }
     m.announce = node->net->announced(node->channel, s->id);
     m.leads = rguard__followed(rep->raft) == s->id;
-    m.alive = node->net->nonce(node->channel, s->id) != 0;
+    m.alive = rguard__nonce_of(node, s->id) != 0;
     m.learns = rguard__peer_is_recovering(&rep->peers, s->id);
     if (rguard__takes_proposals(rep->raft)) {
         const struct rguard_peer_state *c = rguard__peer_state(&rep->peers, s->id);
         const struct rguard_progress p = rguard__progress(rep->raft, s->id);
         if (c != NULL) { /* Of a member of release 0.1, only the connection is known. */
-            m.alive = c->status == RGUARD_PEER_SAME_CLUSTER && c->answered_ms != 0 &&
+            m.alive = c->boot.status == RGUARD_PEER_SAME_CLUSTER && c->answered_ms != 0 &&
                       rguard__now(node) - c->answered_ms < node->opt.election_ms;
         }
         m.lag = p.has < rguard__committed(rep->raft) ? rguard__committed(rep->raft) - p.has : 0;
@@ -462,7 +463,7 @@ static bool has_answered(rguard_replica *rep, uint64_t id, uint64_t read_index_r
     const struct rguard_peer_state *c = rguard__peer_state(&rep->peers, id);
     return id == rep->node.opt.id ||
            rguard__peer_lacks_capability(&rep->peers, id, RGUARD_CAN_DISK_FULL) ||
-           (c != NULL && c->read.acked >= read_index_round);
+           (c != NULL && c->boot.read.acked >= read_index_round);
 }
 
 /* Returns 0 if a majority of the voters in @plan is alive. Member @moved does not count as alive,
@@ -483,7 +484,7 @@ static int check_majority(rguard_replica *rep, uint64_t moved, uint64_t gone,
     if (voters == 0) {
         return REFUSE(RGUARD_EREFUSED, "that is the last voter");
     }
-    if (alive <= voters / 2 && !RGUARD_TEST_OFF("majority_alive")) {
+    if (alive < rguard__majority(voters)) {
         return REFUSE(RGUARD_EREFUSED, "only %u of %u voters would be alive, which is no majority",
                       alive, voters);
     }

@@ -3,7 +3,7 @@
  *
  * Opening sets up the guards, the data directory, the sockets and libraft, in this order. After a
  * failure nothing is left open. */
-#include "raftlog/replica/bundle.h"
+#include "raftlog/replica/recovery/bundle.h"
 
 #include "failpoints/control/env.h"
 #include "raftlog/storage/bundle.h"
@@ -129,7 +129,6 @@ void rguard__replica_wire(rguard_replica *rep)
 {
     rep->node.on_fatal = rguard__before_exit;
     rep->node.opt.engine = &rep->apply.engine;
-    rep->node.recovery_state = RGUARD_LADDER_SERVING;
     rep->raft = rep->node.opt.raft;
     rep->storage.node = rep->apply.node = rep->peers.node = rep->libraft.node = &rep->node;
     rep->apply.raft = rep->libraft.raft = rep->storage.raft = rep->peers.raft = rep->raft;
@@ -229,7 +228,7 @@ static int open_channel(rguard_replica *rep, char *errmsg, size_t cap)
 
 int rguard_replica_reload_keys(rguard_replica *rep, char *errmsg, size_t errmsg_cap)
 {
-    if (rep->node.closing) {
+    if (rguard__is_closing(&rep->node)) {
         return rguard__fail(errmsg, errmsg_cap, RGUARD_ESTATE, "the replica is closing");
     }
     return rep->node.net->reload_keys(rep->node.channel, errmsg, errmsg_cap);
@@ -267,27 +266,23 @@ void rguard_replica_close(rguard_replica *rep, void (*cb)(void *user), void *use
                            "the program has closed its replica without starting it");
     }
     rguard__batch_flush(rep);
-    if (rep->node.closing) {
+    if (rguard__is_closing(&rep->node)) {
         return;
     }
-    rep->node.closing = true;
     rep->node.restarts = false;
     rguard__apply_guard_stop_restarts(&rep->apply.guard);
     rep->close.raft_closed = on_raft_closed;
     rep->close.closed = cb;
     rep->close.user = user;
-    if (rep->node.started && rguard__leads(rep->raft) &&
-        rguard__handover_planned(&rep->peers) > 0) {
-        rguard__arm(&rep->node, RGUARD_TIMER_HANDOVER,
-                    MIN(rep->node.opt.election_ms / 2, SUCCESSOR_WAIT_MS));
+    if (!rguard__has_started(&rep->node)) {
+        rguard__replica_finish_close(rep);
         return;
     }
-    if (rep->node.started) {
-        /* The caller may be inside a loop step, so a timer does the rest. */
-        rguard__arm(&rep->node, RGUARD_TIMER_HANDOVER, 0);
-    } else {
-        rguard__replica_finish_close(rep);
-    }
+    rguard__set_phase(&rep->node, RGUARD_PHASE_CLOSING);
+    /* The caller may be inside a loop step, so a timer does the rest. */
+    const bool waits = rguard__leads(rep->raft) && rguard__handover_planned(&rep->peers) > 0;
+    rguard__arm(&rep->node, RGUARD_TIMER_HANDOVER,
+                waits ? MIN(rep->node.opt.election_ms / 2, SUCCESSOR_WAIT_MS) : 0);
 }
 
 static void on_raft_closed(struct raft *r)

@@ -2,7 +2,7 @@
 /* This file implements struct raft_fsm, through which libraft applies a committed entry, takes a
  * snapshot of the state, or replaces it.
  *
- * An entry that fails is rolled back and applied again inside the same call (rollback.c), so
+ * An entry that fails is rolled back and applied again inside the same call (failed_entry/), so
  * libraft never notices. The proposer is answered only when that call has returned. A leader would
  * swallow an error from it, so it returns none unless the replica is POISONED and muted already.
  * If the replica is blocked (blocked.h), libraft is told that its entries are applied. */
@@ -17,7 +17,6 @@
 #include <stdlib.h>
 
 static int fsm_apply(struct raft_fsm *fsm, const struct raft_buffer *buf, void **result);
-static bool apply_or_recover(rguard_replica *rep, struct rguard_command c);
 static int fsm_snapshot(struct raft_fsm *fsm, struct raft_buffer *bufs[], unsigned *n_bufs);
 static int fsm_snapshot_finalize(struct raft_fsm *fsm, struct raft_buffer *bufs[],
                                  unsigned *n_bufs);
@@ -45,23 +44,25 @@ static int fsm_apply(struct raft_fsm *fsm, const struct raft_buffer *buf, void *
     rguard__reload_if_suspect(rep);
     rguard__rejections_check(rep);
     *result = NULL;
-    if (rep->node.recovery_state != RGUARD_LADDER_POISONED && rep->node.engine_waits_at == 0 &&
+    if (rep->node.state.recovery != RGUARD_LADDER_POISONED && rep->node.engine_waits_at == 0 &&
         rguard__apply_next(rep, (struct rguard_command){term, index, *buf})) {
         *result = rep->apply.result;
         /* A proposer waits here only if its entry was retried, which no majority has confirmed. */
         rguard__proposers_fail(rep, RGUARD_ELOST);
     }
-    return rep->node.recovery_state == RGUARD_LADDER_POISONED ? RAFT_SHUTDOWN : 0;
+    return rep->node.state.recovery == RGUARD_LADDER_POISONED ? RAFT_SHUTDOWN : 0;
 }
 
 /* Applies @c under guard. Returns false if the replica is now blocked or POISONED. */
 static bool apply_and_judge(rguard_replica *rep, struct rguard_command c)
 {
     struct rguard_apply *ap = &rep->apply;
-    rguard__latency_applying(&rep->latency);
+    rguard__latency_applying(&rep->monitor.latency);
     RGUARD_FP_CONTEXT(RGUARD_FP_KEY_INDEX, c.index);
     RGUARD_FP_POINT("raftlog/apply", "before a committed command is applied");
-    if (!apply_or_recover(rep, c)) {
+    const bool is_warned = rguard__tolerate_is_new_at(rep, c.index);
+    const uint64_t hits = is_warned ? rguard__tolerated(rep, RGUARD__ERRORS) : 0;
+    if (!rguard__apply_with_retries(rep, c)) {
         return false;
     }
     RGUARD_TEST_ASSERT(!rep->recovery.suspect);
@@ -69,10 +70,14 @@ static bool apply_and_judge(rguard_replica *rep, struct rguard_command c)
     rguard__digest_remember(ap, c.index);
     if (rguard__tolerate_is_new_at(rep, c.index)) {
         rguard__block(rep, RGUARD_BLOCK_UNCONFIRMED, c.index, c.index + 1);
+        if (is_warned && hits == rguard__tolerated(rep, RGUARD__ERRORS) &&
+            (ap->poison.index != c.index || ap->poison.count < 2)) {
+            rep->blocked.result = RGUARD_RESULT_CLEAN;
+        }
         return false;
     }
     rguard_trace(RGUARD_TRACE_APPLIED, c.term, c.index, ap->digests.present, 0);
-    if (rep->node.recovery_state == RGUARD_LADDER_ROLLED_BACK) {
+    if (rep->node.state.recovery == RGUARD_LADDER_ROLLED_BACK) {
         rguard__begin_probation(rep);
     }
     return true;
@@ -102,43 +107,6 @@ bool rguard__apply_next(rguard_replica *rep, struct rguard_command c)
     return true;
 }
 
-/* Makes sure that no later start keeps a durable state which has an unconfirmed result of @c. */
-static void distrust_until_confirmed(rguard_replica *rep, const struct rguard_command *c)
-{
-    struct rguard_apply *ap = &rep->apply;
-    /* The record of a later entry has the same effect, and must go on counting its failures. */
-    const bool has_later =
-        ap->poison.count > 0 && ap->poison.index > c->index && !RGUARD_TEST_OFF("later_failure");
-    if (ap->engine.durable != NULL && rguard__tolerate_is_new_at(rep, c->index) && !has_later) {
-        if (ap->poison.index != c->index) {
-            rguard__poison_count(ap, c->index, rguard__never_applied(ap, c->term, c->index));
-        }
-        rguard__poison_store(ap, c->term);
-    }
-}
-
-/* Applies @c, with a rollback and a retry after each failure. Returns false if the replica is now
- * blocked or POISONED. */
-static bool apply_or_recover(rguard_replica *rep, struct rguard_command c)
-{
-    struct rguard_violation v;
-    void *copy = NULL;
-    bool goes_on = c.index != rep->recovery.given_up;
-    if (!goes_on) {
-        rguard__give_up_entry(rep, &c);
-    }
-    while (goes_on) {
-        distrust_until_confirmed(rep, &c);
-        const int rv = rguard__apply(&rep->apply, &c, &v);
-        goes_on = rv == 0 || rguard__recover_entry(rep, &c, rv, &v, &copy);
-        if (rv == 0 || RGUARD_TEST_OFF("apply_again")) {
-            break;
-        }
-    }
-    free(copy);
-    return goes_on;
-}
-
 void rguard__state_replaced(rguard_replica *rep, uint64_t next)
 {
     rguard__comparisons_abandon(&rep->peers);
@@ -158,7 +126,7 @@ static bool is_behind(const rguard_replica *rep)
     const bool for_peer = rep->libraft.snapshot_conf_chosen &&
                           (rep->transfers.awaited || rep->transfers.fill_awaited) &&
                           rep->blocked.why == RGUARD_BLOCK_FAILED &&
-                          !rguard__state_is_provisional(rep) && !RGUARD_TEST_OFF("blocked_fills");
+                          !rguard__state_is_provisional(rep);
     return rep->node.engine_waits_at != 0 && !for_peer;
 }
 
@@ -168,7 +136,8 @@ static int take_state(rguard_replica *rep, struct raft_buffer *out)
 {
     const bool sliced = !rguard__in_one_piece(&rep->apply);
     rguard__rejections_check(rep);
-    if ((!sliced && rep->apply.engine.snapshot == NULL) || rep->node.muted || is_behind(rep) ||
+    if ((!sliced && rep->apply.engine.snapshot == NULL) ||
+        !rguard__may(&rep->node, RGUARD_MAY_APPLY) || is_behind(rep) ||
         rguard__durable_ahead(&rep->apply) ||
         rguard__rejection_across(&rep->node.rejections,
                                  rguard__engine_index(&rep->node, rep->raft)) != NULL) {
@@ -230,7 +199,7 @@ static int fsm_snapshot_finalize(struct raft_fsm *fsm, struct raft_buffer *bufs[
 }
 
 /* Completes the load of a snapshot. @buf has no data, which stays in the file: at the start it has
- * been loaded by now (snapshot_load.c), and the leader's has been read by a worker (snapshot.c).
+ * been loaded by now (snapshot/load.c), and the leader's has been read by a worker (snapshot/store.c).
  * This function owns @buf on success only; after a failure libraft frees it. */
 static int fsm_restore(struct raft_fsm *fsm, struct raft_buffer *buf)
 {
@@ -239,7 +208,7 @@ static int fsm_restore(struct raft_fsm *fsm, struct raft_buffer *buf)
         return RAFT_INVALID;
     }
     int rv = RGUARD_FP_NEGERR("raftlog/snapshot.restore", "the engine refuses a snapshot");
-    if (rv == 0 && rep->node.started) {
+    if (rv == 0 && rguard__has_started(&rep->node)) {
         const uint64_t index = rep->apply.loading.what.index;
         rv = rguard__loading_end(&rep->apply);
         if (index != 0 && rguard__blames_snapshot(rv)) {
@@ -250,7 +219,7 @@ static int fsm_restore(struct raft_fsm *fsm, struct raft_buffer *buf)
         rguard__say(&rep->node, RGUARD_LOG_ERROR, "engine refused the snapshot: %s",
                     rguard_strerror(rv));
         /* libraft 0.15 would go on with a log that the state does not fit. */
-        if (rep->node.started) {
+        if (rguard__has_started(&rep->node)) {
             rguard__node_die(&rep->node, "a snapshot from the leader cannot be restored");
         }
         rep->full.now = rv == -ENOSPC;

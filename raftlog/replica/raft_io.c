@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* This file implements struct raft_io, through which libraft reaches the storage and the clock.
- * Messages are in raft_rpc.c, and snapshots in snapshot.c.
+ * Messages are in raft_rpc.c, and snapshots in snapshot/.
  *
  * Invariant: libraft is never told of a failed write. After two of them, version 0.15 truncates at
  * an index that is gone, and crashes. The process ends instead (state.c), and a full disk is waited
@@ -45,7 +45,7 @@ static int io_append(struct raft_io *io, struct raft_io_append *req,
                      const struct raft_entry entries[], unsigned n, raft_io_append_cb cb)
 {
     rguard_replica *rep = io->impl;
-    if (rep->node.muted || rep->node.dead || rguard__store_vote(rep) != 0) {
+    if (!rguard__may(&rep->node, RGUARD_MAY_TALK) || rguard__store_vote(rep) != 0) {
         return RAFT_IOERR;
     }
     if (rguard__leaves_no_voter(&rep->libraft, entries, n)) {
@@ -117,13 +117,13 @@ static void on_appended(void *user, int status)
     bool leads = rguard__leads(rep->raft);
     if (status != 0 && !(leads ? RGUARD_TEST_OFF("d1") : RGUARD_TEST_OFF("d2"))) {
         rguard__storage_failed(rep, status, "log append");
-        if (rep->node.ended) {
+        if (!rguard__may(&rep->node, RGUARD_MAY_FINISH)) {
             rguard__append_lost(a.req, a.cb);
         }
         return; /* Unless the replica is closed, the present loop step ends the process. */
     }
     RGUARD_FP_POINT("raftlog/appended", "entries are durable, libraft does not know yet");
-    if (!rep->node.dead) {
+    if (rguard__may(&rep->node, RGUARD_MAY_STORE)) {
         rguard__batch_on_stored(rep);
         a.cb(a.req, status == 0 ? 0 : RAFT_IOERR);
     }
@@ -133,7 +133,9 @@ static int io_truncate(struct raft_io *io, raft_index index)
 {
     rguard_replica *rep = io->impl;
     RGUARD_FP_POINT("raftlog/truncate", "before entries that a leader has overruled go");
-    int rv = rep->node.dead ? RGUARD_EPOISONED : rguard_wal_truncate_suffix(rep->node.wal, index);
+    int rv = !rguard__may(&rep->node, RGUARD_MAY_STORE)
+                 ? RGUARD_EPOISONED
+                 : rguard_wal_truncate_suffix(rep->node.wal, index);
     if (rv != 0) {
         rguard__storage_failed(rep, rv, "log truncation");
         return RAFT_IOERR;
@@ -213,7 +215,7 @@ static int io_start(struct raft_io *io, unsigned msecs, raft_io_tick_cb tick, ra
 {
     rguard_replica *rep = io->impl;
     rep->loop.tick_ms = msecs;
-    rguard_wal_wait_for_room(rep->node.wal, !goes_on() && !RGUARD_TEST_OFF("full_waits"));
+    rguard_wal_wait_for_room(rep->node.wal, !goes_on());
     if (rguard__connect(&rep->peers) != 0) {
         return RAFT_IOERR;
     }

@@ -82,7 +82,7 @@ static bool may_leave(rguard_replica *rep, const struct raft_message *m)
 {
     return m->type != RAFT_IO_TIMEOUT_NOW && rguard__may_send_to(&rep->peers, m->server_id) &&
            !is_too_new(rep, m) && vote_lets_leave(rep, m) &&
-           (!rep->node.muted || RGUARD_TEST_OFF("mute")) &&
+           (!rguard__is_muted(&rep->node) || RGUARD_TEST_OFF("mute")) &&
            !RGUARD_FP_IF("raftlog/send", "a message to a peer is dropped instead of being sent");
 }
 
@@ -204,7 +204,7 @@ static bool has_unknown_rejection(rguard_replica *rep, const struct raft_message
  * with an older release or engine is sent nothing from that entry on until it is upgraded. */
 static bool is_too_new(rguard_replica *rep, const struct raft_message *m)
 {
-    if (m->type != RAFT_IO_APPEND_ENTRIES || RGUARD_TEST_OFF("too_new")) {
+    if (m->type != RAFT_IO_APPEND_ENTRIES) {
         return false;
     }
     if (has_unknown_rejection(rep, m) ||
@@ -238,9 +238,10 @@ void rguard__sends_free(rguard_replica *rep)
 
 void rguard__deliver(rguard_replica *rep, struct raft_message *m)
 {
-    bool mute = rep->node.muted && !RGUARD_TEST_OFF("mute");
-    if (mute || rep->node.dead || rep->libraft.recv_cb == NULL || rep->node.ended ||
-        is_barred_vote(rep, m) || rguard__libraft_must_wait(&rep->libraft, m)) {
+    bool mute = rguard__is_muted(&rep->node) && !RGUARD_TEST_OFF("mute");
+    if (mute || !rguard__may(&rep->node, RGUARD_MAY_STORE | RGUARD_MAY_FINISH) ||
+        rep->libraft.recv_cb == NULL || is_barred_vote(rep, m) ||
+        rguard__libraft_must_wait(&rep->libraft, m)) {
         rguard__rpc_discard(m);
         return;
     }
@@ -257,6 +258,9 @@ void rguard__deliver(rguard_replica *rep, struct raft_message *m)
     rguard__disk_full_incoming(rep, m);
     rguard__batch_on_message(rep, m);
     rguard__before_receiving(rep, m);
+    if (m->type == RAFT_IO_APPEND_ENTRIES) {
+        rguard__history_follows(&rep->apply, m->append_entries.term);
+    }
     rguard__catch_up_incoming(rep, m);
     rguard__libraft_receive(&rep->libraft, m);
 }
@@ -270,7 +274,7 @@ static bool is_barred_vote(const rguard_replica *rep, const struct raft_message 
         return !rguard__floor_admits(&rep->peers, &m->request_vote);
     }
     return m->type == RAFT_IO_REQUEST_VOTE_RESULT && m->request_vote_result.vote_granted &&
-           !rguard__may_campaign(rep) && !RGUARD_TEST_OFF("late_vote");
+           !rguard__may_campaign(rep);
 }
 
 void rguard__before_receiving(rguard_replica *rep, struct raft_message *m)

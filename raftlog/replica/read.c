@@ -57,8 +57,8 @@ void rguard__reads_process(rguard_replica *rep)
         }
     }
     /* An entry would hold up a transfer of leadership, whose successor must have the whole log. */
-    if (rguard__read_index_needs_entry(&rep->peers) && !q->barrier.busy &&
-        rguard__may_lead_requests(rep) == 0 && !rguard__awaits_successor(rep) && !rep->full.now) {
+    if (rguard__read_index_needs_entry(&rep->peers) && rguard__may_lead_requests(rep) == 0 &&
+        !rguard__awaits_successor(rep) && !rep->full.now) {
         (void)rguard__barrier(rep->raft, &q->barrier); /* After a failure a later step retries. */
     }
 }
@@ -69,8 +69,7 @@ void rguard__reads_tick(rguard_replica *rep)
 {
     struct rguard_reads *q = &rep->reads;
     if (q->running != NULL && q->on_follower &&
-        rguard__now(&rep->node) - q->since_ms > rep->node.opt.election_ms &&
-        !RGUARD_TEST_OFF("read_timeout")) {
+        rguard__now(&rep->node) - q->since_ms > rep->node.opt.election_ms) {
         answer(rep, &q->running, RGUARD_ENOTLEADER);
     }
     rguard__read_index_tick(&rep->peers, q->running != NULL);
@@ -92,20 +91,14 @@ void rguard__reads_free(rguard_replica *rep)
 
 /* ---- taking a read --------------------------------------------------------------------------- */
 
-/* Tells whether a follower may show its state. After a rollback it may not until a quorum has
- * confirmed its digest, just as it may not lead. */
-static bool is_trusted(const rguard_replica *rep)
-{
-    return rep->node.recovery_state == RGUARD_LADDER_SERVING || RGUARD_TEST_OFF("read_probation");
-}
-
 /* Returns 0 if a read index can be requested now, and otherwise the error for the program. */
 static int may_read(rguard_replica *rep, bool need_leader)
 {
     const int rv = rguard__may_lead_requests(rep);
-    const uint64_t leader = rv == RGUARD_ENOTLEADER && !need_leader && rep->node.started
-                                ? rguard__followed(rep->raft)
-                                : 0;
+    const uint64_t leader =
+        rv == RGUARD_ENOTLEADER && !need_leader && rguard__has_started(&rep->node)
+            ? rguard__followed(rep->raft)
+            : 0;
     if (rv != 0 && leader == 0) {
         return rv;
     }
@@ -113,7 +106,7 @@ static int may_read(rguard_replica *rep, bool need_leader)
         return RGUARD_EBLOCKED;
     }
     return rv == 0 || (rguard__peer_supported(&rep->peers, leader, RGUARD_CAN_READ_INDEX) &&
-                       is_trusted(rep))
+                       rguard__is_trusted(&rep->node))
                ? 0
                : RGUARD_ENOTLEADER;
 }
@@ -178,7 +171,7 @@ static void commit_read_index(rguard_replica *rep)
     const uint64_t term = rep->peers.read_index.own.term, leader = rep->peers.read_index.own.leader;
     if (rguard__committed(r) >= q->index || rguard__stored(r) < q->index ||
         rguard__term(r) != term || rguard__followed(r) != leader ||
-        rguard__log_term(r, q->index) != term || RGUARD_TEST_OFF("read_commit")) {
+        rguard__log_term(r, q->index) != term) {
         return;
     }
     struct raft_message m = {.type = RAFT_IO_APPEND_ENTRIES,
@@ -189,7 +182,7 @@ static void commit_read_index(rguard_replica *rep)
                                                 .prev_log_term = term,
                                                 .leader_commit = q->index}};
     q->owes_commit = false;
-    if (m.server_address != NULL && !rep->node.muted && !rep->node.dead && !rep->node.ended) {
+    if (m.server_address != NULL && rguard__may(&rep->node, RGUARD_MAY_TALK)) {
         const struct rguard_restart restart = rguard__libraft_incoming(&rep->libraft, &m, false);
         RGUARD_ASSERT(restart.index == 0); /* A heartbeat that matches truncates nothing. */
         rguard__catch_up_incoming(rep, &m);
@@ -201,7 +194,7 @@ static void commit_read_index(rguard_replica *rep)
 static bool has_caught_up(const rguard_replica *rep)
 {
     const struct rguard_apply *ap = &rep->apply;
-    return (rguard__applied(rep->raft) >= rep->reads.index || RGUARD_TEST_OFF("read_wait")) &&
+    return rguard__applied(rep->raft) >= rep->reads.index &&
            (!rep->reads.on_follower ||
             (!rguard__installing(rep->raft) && !rguard__state_is_loading(ap) &&
              !rguard__durable_ahead(ap)));
@@ -212,8 +205,7 @@ static bool has_caught_up(const rguard_replica *rep)
  * could last for ever. */
 static bool awaits_proposals(rguard_replica *rep)
 {
-    return rguard__applied(rep->raft) < rep->reads.proposed && !rguard__disk_full_stops_log(rep) &&
-           !RGUARD_TEST_OFF("read_own_writes");
+    return rguard__applied(rep->raft) < rep->reads.proposed && !rguard__disk_full_stops_log(rep);
 }
 
 /* Returns the status for the running reads, or RGUARD_EBUSY if they go on waiting. */
@@ -228,15 +220,15 @@ static int outcome(rguard_replica *rep)
         commit_read_index(rep);
     }
     /* Damage may have been found since the last apply, and the state has not been reloaded yet. */
-    if (rep->node.muted && !RGUARD_TEST_OFF("muted_read")) {
+    if (!rguard__may(&rep->node, RGUARD_MAY_TALK)) {
         return RGUARD_ENOTLEADER;
     }
     rguard__rejections_check(rep);
-    if (rep->node.engine_waits_at != 0 && !RGUARD_TEST_OFF("blocked_read")) {
+    if (rep->node.engine_waits_at != 0) {
         return rguard__is_stuck(rep) ? RGUARD_EBLOCKED : RGUARD_EBUSY;
     }
     const bool is_ready = has_caught_up(rep) && !awaits_proposals(rep);
-    if (q->on_follower ? !is_trusted(rep) : !rguard__leads(rep->raft) && !is_ready) {
+    if (q->on_follower ? !rguard__is_trusted(&rep->node) : !rguard__leads(rep->raft) && !is_ready) {
         return RGUARD_ENOTLEADER;
     }
     return is_ready ? 0 : RGUARD_EBUSY;

@@ -8,7 +8,7 @@
  *     loop.c          the proposal batch is released to the disk and the peers
  *     raft_io.c       the entries become durable; raft_rpc.c sends them and gets the answers
  *     raft_fsm.c      libraft has committed the entry
- *     apply/apply.c   the engine applies it under guard; a fault leads to rollback.c
+ *     apply/apply.c   the engine applies it under guard; a fault leads to failed_entry/
  *     client.c        the proposer's callback runs
  *
  * All functions run on the loop's thread, unless their comment names a worker. */
@@ -16,14 +16,16 @@
 #define RGUARD_RAFTLOG_REPLICA_H
 
 #include "raftlog/apply/apply.h"
-#include "raftlog/net/snapshot.h"
 #include "raftlog/protocol/protocol.h"
-#include "raftlog/replica/blocked.h"
 #include "raftlog/replica/catch_up.h"
-#include "raftlog/replica/monitor.h"
+#include "raftlog/replica/failed_entry/blocked.h"
+#include "raftlog/replica/failed_entry/tolerate.h"
 #include "raftlog/replica/read.h"
-#include "raftlog/replica/repair.h"
-#include "raftlog/replica/tolerate.h"
+#include "raftlog/replica/recovery/digest.h"
+#include "raftlog/replica/recovery/recovery.h"
+#include "raftlog/replica/recovery/repair.h"
+#include "raftlog/replica/report/monitor.h"
+#include "raftlog/replica/snapshot/snapshot.h"
 #include "raftlog/storage/storage.h"
 #include "raftlog/watchdog/watchdog.h"
 
@@ -145,102 +147,6 @@ struct rguard_changes
     uint64_t committed_before, committed_lately, sampled_ms;
 };
 
-/* This struct tracks the recovery from memory faults (rollback.c). */
-struct rguard_recovery
-{
-    /* True if the state is damaged, and must be reloaded before anything else uses it. */
-    bool suspect;
-    /* True if the state differs from other replicas', so that the images and the newest snapshot
-     * may be wrong too. The next reload then starts at the oldest snapshot. */
-    bool diverged;
-    /* True if a read has failed on a freshly reloaded state, which shows a bug in the engine.
-     * Failing reads then cause no reload, until something else has caused one. */
-    bool read_bug;
-    /* These count the memory faults found, those cured by undoing one entry's writes (rewinds), and
-     * the times that the state was rebuilt (reloads). */
-    uint64_t violations, rewinds, reloads;
-    /* The memory scrubber has found this many pages changed without rguard_touch(), each within a
-     * minute of the one before, and the last at the time finding_ms. */
-    unsigned findings;
-    uint64_t finding_ms;
-    /* The entry with this index keeps failing, and this process image does not try it any more. 0
-     * means none. */
-    uint64_t given_up;
-    /* While a leader steps down because the entry with this index has failed, its proposer is kept
-     * waiting for the outcome; otherwise it is 0. */
-    uint64_t failing;
-    /* True if a fault in an apply has ended the last process image. The other members may have met
-     * it too, so that nobody leads. */
-    bool follows_fault;
-    /* The process with this id has opened the replica. A child of it must not hand over. */
-    pid_t pid;
-};
-
-/* This struct tracks a replica whose digest differs from its peers', and the snapshots that no peer
- * has confirmed (digest.c). */
-struct rguard_divergence
-{
-    /* A marker file records that the replica's digest differed from a majority's at this index; 0
-     * if there is no such file. */
-    uint64_t recorded_index;
-    /* This is the index of the first stored snapshot whose digest no peer has confirmed, or 0.
-     * Neither it nor a later one is sent to a follower. */
-    uint64_t withheld;
-    /* peers.agreement.agreed, which counts the digest comparisons in which a majority agreed with
-     * this replica, had this value when an unconfirmed snapshot was last stored, or its replacement
-     * tried. When the count rises, a new snapshot is taken. */
-    uint64_t agreed;
-    /* The state has been rebuilt this many more times since the first reload failed to cure the
-     * divergence. The pause doubles with each. */
-    unsigned retries;
-    /* True if the replica has asked for a re-sync: to discard log and snapshots, and get the
-     * leader's. */
-    bool resyncs;
-    /* True if the replica has stopped, because it diverged again after a re-sync. */
-    bool stopped;
-    /* This snapshot waits for a peer to confirm its digest before it is written (snapshot.c). */
-    struct put *waiting;
-    /* True if the state was rolled back, or its digest disputed, after the snapshot in @waiting was
-     * taken. That snapshot is then discarded. */
-    bool discard_waiting;
-};
-
-/* This struct tracks snapshots that are bad although their checksums match (snapshot_blame.c). */
-struct rguard_blame
-{
-    /* For this many of this replica's snapshots in a row, the digest computed from their content
-     * was not that of the state. The second one causes a reload. */
-    unsigned bad_content;
-    /* Followers have failed to load this many of this replica's snapshots since one last
-     * acknowledged a snapshot. From the second on, the leader hands over. */
-    unsigned complaints;
-    /* A follower could not load this replica's snapshot at this index; 0 if there is no such
-     * one. */
-    uint64_t rejected;
-    /* This node has handed leadership over this many times so that a follower gets another member's
-     * snapshot. The pause between such handovers doubles with each. */
-    unsigned handovers;
-    /* Before this time (ms) the leader does not hand over again for a follower that cannot use its
-     * snapshots. */
-    uint64_t handover_ms;
-    /* True if a follower has reported that this replica's snapshot gave it a wrong state, and
-     * another member's the right one. This replica then reloads its own state. */
-    bool reload_due;
-
-    /* The leader's snapshot at this index did not load here, and the leader has not been told
-     * yet. */
-    uint64_t refused;
-    /* The state was installed from a snapshot of the member with this id, and no majority has
-     * agreed with its digest since; otherwise 0. */
-    uint64_t source;
-    /* peers.agreement.agreed, which counts the digest comparisons in which a majority agreed with
-     * this replica, had this value when the snapshot of @source was installed. */
-    uint64_t agreed;
-    /* This follower diverged after it had loaded a snapshot of the member with this id, and
-     * declines that member's snapshots until the time until_ms; 0 if there is none. */
-    uint64_t declined_sender, until_ms;
-};
-
 /* This struct tracks a full disk (disk_full.c). */
 struct rguard_disk_full
 {
@@ -269,36 +175,6 @@ struct rguard_pending
     /* This request to store a snapshot has yet to be told that it failed; NULL if there is none. */
     struct raft_io_snapshot_put *put_refused;
     raft_io_snapshot_put_cb put_refused_cb;
-};
-
-/* This record describes the last AppendEntries that the follower @peer was sent from the log on
- * disk, and not from libraft's memory: its first index, and the time (ms). */
-struct rguard_backfill
-{
-    uint64_t peer, first, sent_ms;
-};
-
-/* This struct tracks the snapshots that travel to and from this replica. */
-struct rguard_transfers
-{
-    struct rguard_backfill backfills[RGUARD_CHANNEL_MAX_PEERS];
-    /* This list has one sender for each follower that is being sent a snapshot. */
-    struct rguard_snapshot_sender *senders;
-    /* True if a snapshot file was damaged or unfit to send. The next one is then read and verified
-     * in full before it is offered to a follower. */
-    bool verify_next;
-    /* No snapshot was fit to send to the follower with this id, so it waits for the next one; 0 if
-     * none waits. */
-    uint64_t awaited;
-    /* True if that is so for a blocked member, whose engine cannot confirm any snapshot. */
-    bool fill_awaited;
-    /* This receiver takes in the leader's snapshot; NULL if none is arriving. */
-    struct rguard_snapshot_receiver *receiver;
-    /* After a failed transfer, this follower ignores the leader's offers of a snapshot until this
-     * time (ms). */
-    uint64_t pause_ms;
-    /* This many received snapshots in a row could not be stored. */
-    unsigned failures;
 };
 
 /* This struct holds the callbacks that run while a replica closes, in this order: io_closed,
@@ -344,13 +220,12 @@ struct rguard_replica
     struct rguard_survived survived;
     struct rguard_disk_full full;
     struct rguard_disk_repair repair;
-    struct rguard_divergence divergence;
+    struct rguard_unconfirmed unconfirmed;
     struct rguard_blame blame;
     struct rguard_pending pending;
     struct rguard_transfers transfers;
     struct rguard_closing close;
     struct rguard_monitor monitor;
-    struct rguard_latency latency;
     /* This is NULL if the replica makes no bundles (bundle.h). */
     struct rguard_bundles *bundles;
     /* True if the replica was opened to replay a bundle. */
@@ -474,22 +349,14 @@ void rguard__before_receiving(rguard_replica *rep, struct raft_message *m);
 /* Returns 0 if this replica leads and is fit to take a request, whether it is blocked or not, and
  * otherwise the error for the program. */
 int rguard__may_lead_requests(const rguard_replica *rep);
-/* Returns true if a replica may move from the recovery state @from to @to (enum
- * rguard_ladder_state). */
-bool rguard__recovery_state_allows(uint32_t from, uint32_t to);
+/* Asserts what holds between two loop steps. Test builds call it after each. */
+void rguard__check_invariants(const rguard_replica *rep);
 /* Moves the replica to the recovery state @to (enum rguard_ladder_state), and reports the change.
- * That state decides whether the replica is muted, that is, exchanges no Raft messages. It asserts
- * that the move is allowed. */
+ * It asserts that the move is allowed. */
 void rguard__set_recovery_state(rguard_replica *rep, uint32_t to);
-/* Returns true if this node may stand for election: it is SERVING or BLOCKED, and is not closing, removed,
- * recovering lost entries, installing a snapshot, or holding back for a full disk. */
+/* Returns true if the state lets this node stand for election, and it has not diverged, and is not
+ * removed, recovering lost entries, installing a snapshot, or holding back for a full disk. */
 bool rguard__may_campaign(const rguard_replica *rep);
-/* Returns the enum rguard_role that the program is shown. */
-int rguard__public_role(const rguard_replica *rep);
-/* Returns this node's enum rguard_standing. */
-uint64_t rguard__standing(const rguard_replica *rep);
-/* Returns the static word for rguard_replica_info.state. */
-const char *rguard__state_word(const rguard_replica *rep);
 
 /* Runs just before the process ends, or @restarts, for the reason @why. It logs that, and a leader
  * hands over. */
@@ -502,202 +369,6 @@ int rguard__store_vote(rguard_replica *rep);
 /* Waits until the queued truncation of the log is durable, and then ends the process for the reason
  * @why. It is for cases that libraft handles correctly only at a restart. */
 __attribute__((noreturn)) void rguard__start_over(rguard_replica *rep, const char *why);
-
-/* ---- restart.c ------------------------------------------------------------------------------- */
-
-/* Arranges that a fatal fault leaves a record in the directory, which must be open, and restarts
- * the process if @may_restart and the policy say so. It then acts on the record that the last image
- * has left, and sleeps if restarts have followed each other closely. */
-int rguard__expect_faults(rguard_replica *rep, bool may_restart, char *errmsg, size_t cap);
-/* Reads the record of an entry that has failed in an earlier run. If that run has ended to get a
- * clean state for an entry that keeps failing, this one does not try the entry. */
-void rguard__poison_resume(rguard_replica *rep);
-/* Logs the policy for memory faults that is in effect, and whether there is a guarded heap. */
-void rguard__say_policy(const rguard_replica *rep);
-
-/* ---- rollback.c: the state is damaged -------------------------------------------------------- */
-
-/* Prepares the leader's handover message, and has the guard's signal handler send it at once on a
- * memory fault in an apply, or on a fatal one. */
-int rguard__hook_violations(rguard_replica *rep);
-/* Undoes rguard__hook_violations(). */
-void rguard__unhook_violations(rguard_replica *rep);
-/* Recovers after rguard__apply() has failed with @rv for the command @c; @v describes the violation
- * if @rv is RGUARD_EVIOLATION. Returns true if the state is rolled back and @c may be applied
- * again, and false if the replica is now blocked or POISONED. It may also end the process. If @c
- * had to be read from the disk, the caller frees *@copy. */
-bool rguard__recover_entry(rguard_replica *rep, struct rguard_command *c, int rv,
-                           struct rguard_violation *v, void **copy);
-/* Blocks or poisons the replica instead of applying @c, which keeps failing. */
-void rguard__give_up_entry(rguard_replica *rep, const struct rguard_command *c);
-/* Handles the damage @v to the engine's state, found between two applies. The replica stops all
- * Raft messages at once, and rguard__reload_if_suspect() rebuilds the state later. If the leader's
- * snapshot is about to replace the state, that cures it instead. Under any policy but
- * RGUARD_POLICY_REWIND the process ends or restarts. */
-void rguard__contain_damage(rguard_replica *rep, struct rguard_violation *v);
-/* If rguard__contain_damage() has found the state damaged, steps down, rebuilds the state, and
- * begins probation: no campaigning until a quorum confirms the digest. */
-void rguard__reload_if_suspect(rguard_replica *rep);
-/* Rebuilds the state as of entry @to, from an image or a snapshot, and the log, and moves the
- * recovery state from CONTAINED to ROLLED_BACK. The process ends if that fails. The replica stays
- * CONTAINED if the replay catches the engine at an undeclared write. */
-void rguard__reload(rguard_replica *rep, uint64_t to);
-/* Puts a rolled-back replica on probation: it does not campaign until a quorum confirms its
- * digest. */
-void rguard__begin_probation(rguard_replica *rep);
-/* Asks the peers again for the digests that are still awaited, and acts on the verdict, if any. */
-void rguard__probe_digests(rguard_replica *rep);
-/* Acts on what a comparison of digests with the peers has shown about this replica's state. */
-void rguard__follow_verdict(rguard_replica *rep, enum rguard_verdict verdict);
-/* Stops this replica too, if two peers have stopped because the engine makes undeclared writes. */
-void rguard__stop_with_peers(rguard_replica *rep);
-
-/* ---- digest.c: the state has diverged -------------------------------------------------------- */
-
-/* This decision says what becomes of a new snapshot after the peers were asked to confirm its
- * digest. */
-enum rguard_snapshot_decision {
-    /* The snapshot is discarded, and the log stays. */
-    RGUARD_SNAPSHOT_DISCARD,
-    /* The snapshot is stored so that the log can shrink, but it is sent to nobody. */
-    RGUARD_SNAPSHOT_WITHHOLD,
-    /* The snapshot is stored, and may be sent to followers. */
-    RGUARD_SNAPSHOT_TRUST
-};
-
-/* Reads the marker files in which earlier processes have recorded a digest that differed from a
- * majority's, an unconfirmed snapshot, or a bad snapshot from a leader. */
-int rguard__divergence_load(rguard_replica *rep);
-/* If an earlier process had another digest than a majority, keeps this one from campaigning until a
- * quorum confirms its digest (probation). Call it once libraft has started. */
-void rguard__divergence_resume(rguard_replica *rep);
-/* Records on disk, and reports, that a majority has another digest than this replica. */
-void rguard__divergence_found(rguard_replica *rep);
-/* Asks to discard log and snapshots and get the leader's (a re-sync), because the digest still
- * differs from a majority's after a reload. It stops the replica instead if a re-sync has not cured
- * it either. */
-void rguard__divergence_persists(rguard_replica *rep);
-/* Forgets the divergence, because a quorum has confirmed this replica's digest. */
-void rguard__divergence_cleared(rguard_replica *rep);
-/* When it is due, reloads a diverged state once more, or takes a snapshot to replace an unconfirmed
- * or bad one. Call it at every tick. */
-void rguard__divergence_tick(rguard_replica *rep);
-/* Decides what becomes of the snapshot whose digest the peers were asked to confirm. */
-enum rguard_snapshot_decision rguard__snapshot_decide(rguard_replica *rep);
-/* Records that the data directory no longer has a snapshot that is withheld from followers because
- * no peer has confirmed its digest. */
-void rguard__withheld_clear(rguard_replica *rep);
-
-/* ---- snapshot.c, snapshot_load.c ------------------------------------------------------------- */
-
-/* Implements raft_io.snapshot_put. @trailing is 0 for a snapshot that has come from the leader. */
-int rguard__snapshot_put(struct raft_io *io, unsigned trailing, struct raft_io_snapshot_put *req,
-                         const struct raft_snapshot *snapshot, raft_io_snapshot_put_cb cb);
-/* Tells libraft that its request to store a snapshot has failed, if such an answer is pending. */
-void rguard__snapshot_refused(rguard_replica *rep);
-/* Writes or discards the snapshot that waits for a peer to confirm its digest, once the peers have
- * answered or the wait is over. Until then it does nothing. */
-void rguard__snapshot_resume(rguard_replica *rep);
-/* Implements raft_io.snapshot_get. libraft gets a snapshot without data; the sender reads the
- * file. */
-int rguard__snapshot_get(struct raft_io *io, struct raft_io_snapshot_get *req,
-                         raft_io_snapshot_get_cb cb);
-
-/* Gives the engine the newest snapshot that it can load, at the start. *@out gets its description
- * for libraft, or NULL if there is none, and *@first the index from which the log is to be
- * loaded. */
-int rguard__load_first(rguard_replica *rep, struct raft_snapshot **out, raft_index *first);
-/* Replaces the state with the snapshot at @index, or with the empty state for 0, and blocks until
- * that is done. @reason is an enum rguard_load_reason. If an error shows that the snapshot is
- * damaged, storage.unloadable becomes @index. */
-int rguard__load_now(rguard_replica *rep, int reason, uint64_t index, uint64_t term);
-/* Reads the leader's snapshot @s, which has just been stored, into the engine. It runs on a
- * worker. */
-int rguard__load_stored(rguard_replica *rep, const struct raft_snapshot *s);
-/* Has the engine compute the digest of a newly written snapshot file, and returns an error if that
- * is not the digest of the state. It runs on a worker as rguard_put.check, with the replica as
- * @user. */
-int rguard__check_stored(void *user, struct rguard_snapshot_reader *r);
-
-/* ---- snapshot_send.c, snapshot_receive.c: from a leader to a follower ------------------------ */
-
-/* Begins to send a snapshot to @peer, unless one is on its way. Returns RGUARD_EBUSY if that has to
- * wait, or if the peer was sent entries from the disk instead. */
-int rguard__sender_begin(rguard_replica *rep, uint64_t peer);
-/* Begins or continues to send the blocked @peer a snapshot at @index or later. This node need not
- * lead. The transfer ends soon after these calls do. */
-void rguard__sender_fill(rguard_replica *rep, uint64_t peer, uint64_t index);
-/* Handles the request of the follower @peer for more bytes of its snapshot. */
-void rguard__sender_on_want(rguard_replica *rep, uint64_t peer, const struct rguard_transfer *want);
-/* Has the next tick end all transfers of the snapshot at @index, which @peer could not load.
- * Returns false, and does nothing, if @peer was not being sent that one, or this is known
- * already. */
-bool rguard__senders_reject(rguard_replica *rep, uint64_t peer, uint64_t index);
-/* For each snapshot that is being sent, repeats the offer to the follower and renews the bytes
- * allowed until the next tick, or ends the transfer if it is over. Call it at every tick. */
-void rguard__senders_tick(rguard_replica *rep);
-/* Returns the index of the oldest snapshot that is being sent, or UINT64_MAX. */
-uint64_t rguard__senders_oldest(const rguard_replica *rep);
-/* Frees the state of all outgoing snapshot transfers, when the replica is freed. */
-void rguard__senders_free(rguard_replica *rep);
-/* Makes the storing of @put, a snapshot whose digest no peer has confirmed, keep the last confirmed
- * snapshot and all log entries after it on disk. If replicas disagree about the digest and neither
- * side has a majority, a member that was away can then replay those entries and decide. Nothing
- * extra is kept if all voters have taken sides already, or the disk is short of space. */
-void rguard__backfill_retain(rguard_replica *rep, struct rguard_put *put);
-
-/* Handles a leader's offer of a snapshot: it begins or continues to receive it, or declines. */
-void rguard__receiver_on_offer(rguard_replica *rep, uint64_t peer,
-                               const struct rguard_transfer *offer);
-/* Queues a chunk of the leader's snapshot for the worker to write to the disk. It ignores any chunk
- * but the one that is expected next. */
-void rguard__receiver_on_part(rguard_replica *rep, uint64_t peer,
-                              const struct rguard_transfer *part);
-/* Abandons the incoming snapshot if this node has applied its entries meanwhile, or no leader has
- * offered it for 600 election timeouts. */
-void rguard__receiver_tick(rguard_replica *rep);
-/* Returns the member that has lately offered the snapshot which is arriving, or 0. */
-uint64_t rguard__receiver_source(const rguard_replica *rep);
-/* Ends the incoming snapshot transfer and returns its file, which has all data and lacks only its
- * final name. Call it when libraft stores the received snapshot. */
-struct rguard_snapshot_writer rguard__receiver_take(rguard_replica *rep);
-/* Frees the state of the incoming snapshot transfer, if there is one, and removes its unfinished
- * file. */
-void rguard__receiver_free(rguard_replica *rep);
-/* Prepares the engine for the leader's snapshot @s. Returns false if libraft must not see @s now,
- * because the engine refuses it, the disk is full, or another transfer has to end first. */
-bool rguard__snapshot_admit(rguard_replica *rep, const struct raft_install_snapshot *s);
-
-/* ---- snapshot_blame.c, snapshot_complaints.c: bad although the checksums match --------------- */
-
-/* Reads the marker files that say whose snapshot the state stems from, and which snapshot from a
- * leader an earlier process could not load. */
-int rguard__blame_load(rguard_replica *rep);
-/* Reloads the state if a follower got a wrong state from this replica's snapshot, or takes another
- * snapshot if the last one was bad. Call it at every tick. */
-void rguard__blame_tick(rguard_replica *rep);
-/* Notes the outcome of a snapshot that this replica has taken. A second one in a row with bad
- * content is treated as damage to the state. */
-void rguard__blame_made(rguard_replica *rep, const struct rguard_put *put);
-/* Records that the state now stems from the snapshot of member @sender, which has replaced the
- * log. */
-void rguard__blame_installed(rguard_replica *rep, uint64_t sender);
-/* Ends the process, because the leader's snapshot at @index has failed to load with @error. */
-__attribute__((noreturn)) void rguard__blame_unloadable(rguard_replica *rep, uint64_t index,
-                                                        int error);
-/* Returns true if this follower declines the snapshot in @offer; @peer has then been told why. */
-bool rguard__blame_offer(rguard_replica *rep, uint64_t peer, const struct rguard_transfer *offer);
-/* Stops suspecting the sender of the last snapshot, because a quorum has confirmed this replica's
- * digest. If it had diverged with one member's snapshot and was cured by another's, the first
- * member is told that its snapshot was wrong. */
-void rguard__blame_cleared(rguard_replica *rep);
-/* Returns true if @want, a frame that normally asks for bytes of a snapshot, instead reports that
- * the follower @peer cannot use this replica's snapshot. It has then acted on the report. */
-bool rguard__complaint_hear(rguard_replica *rep, uint64_t peer, const struct rguard_transfer *want);
-/* Hands over, so that @follower gets another member's snapshot: only a leader sends snapshots. It
- * does nothing without a successor, or soon after the last such handover. Call it inside a loop
- * step, outside libraft. */
-void rguard__let_another_send(rguard_replica *rep, uint64_t follower);
 
 /* ---- membership.c ---------------------------------------------------------------------------- */
 

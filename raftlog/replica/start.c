@@ -2,8 +2,8 @@
 /* This file starts a replica. One with a log replays it at once. An empty one first asks its peers
  * whether there is a cluster already, and starts when it knows; founding.c deals with the data that
  * its engine may have. A damaged one is repaired first (repair.c). */
-#include "raftlog/replica/bundle.h"
 #include "raftlog/replica/founding.h"
+#include "raftlog/replica/recovery/bundle.h"
 
 #include "guard/violation/restart.h"
 
@@ -22,8 +22,7 @@ static void log_recovery(rguard_replica *rep, uint64_t began_ms);
 
 int rguard_replica_start(rguard_replica *rep, char *errmsg, size_t errmsg_cap)
 {
-    if (rep->node.started || rep->peers.founding.asking || rguard__is_repairing(&rep->node) ||
-        rep->node.closing) {
+    if (rep->node.state.phase != RGUARD_PHASE_OPENED || rguard__is_repairing(&rep->node)) {
         return rguard__fail(errmsg, errmsg_cap, RGUARD_ESTATE, "already started");
     }
     if (rep->replays) {
@@ -87,7 +86,7 @@ void rguard__replica_begin(rguard_replica *rep, enum rguard_bootstrap_decision b
  * damaged it begins the repair instead. */
 static int take_part(rguard_replica *rep, bool new_cluster, char *errmsg, size_t errmsg_cap)
 {
-    RGUARD_TEST_ASSERT(!rep->node.started);
+    RGUARD_TEST_ASSERT(!rguard__has_started(&rep->node));
     if (rep->node.damage != RGUARD_DAMAGE_NONE) {
         return rguard__disk_repair_begin(rep, errmsg, errmsg_cap);
     }
@@ -112,7 +111,7 @@ static int take_part(rguard_replica *rep, bool new_cluster, char *errmsg, size_t
                             "%s has a snapshot, but the engine has neither restore() nor load()",
                             rep->node.opt.dir);
     }
-    if (rv != 0 && rep->node.recovery_state == RGUARD_LADDER_POISONED) {
+    if (rv != 0 && rep->node.state.recovery == RGUARD_LADDER_POISONED) {
         rguard__bundles_finish(rep);
         return rguard__fail(
             errmsg, errmsg_cap, -EIO,
@@ -135,7 +134,7 @@ static int take_part(rguard_replica *rep, bool new_cluster, char *errmsg, size_t
     rguard_trace(RGUARD_TRACE_ROLLED_BACK, rguard__term(rep->raft),
                  MAX(rguard__applied(rep->raft), rep->apply.durable.kept),
                  rep->apply.digests.present, 3);
-    rep->node.started = true;
+    rguard__set_phase(&rep->node, RGUARD_PHASE_RUNNING);
     rep->loop.role = RAFT_UNAVAILABLE;
     rguard__loop_step_begin(rep);
     const bool lone = rguard__libraft_started(&rep->libraft);

@@ -55,7 +55,7 @@ bool rguard__half_restored(const char *dir)
 {
     char path[PATH_MAX];
     snprintf(path, sizeof path, "%s/" RGUARD_FILE_RESTORING, dir);
-    return access(path, F_OK) == 0 && !RGUARD_TEST_OFF("restoring");
+    return access(path, F_OK) == 0;
 }
 
 /* ---- the id ---------------------------------------------------------------------------------- */
@@ -115,7 +115,7 @@ uint64_t rguard__rejected_by(const struct rguard_wal_record *e)
     const uint8_t *p = e->data;
     const bool rejects = e->type == RAFT_BARRIER && e->len == 32 && memcmp(p, "RRGRSAYS", 8) == 0 &&
                          rguard__get32(p + 8) == 6;
-    return rejects && !RGUARD_TEST_OFF("rejection_kept") ? rguard__get64(p + 16) : 0;
+    return rejects ? rguard__get64(p + 16) : 0;
 }
 
 static void written(void *data, int status)

@@ -85,9 +85,6 @@ static void remove_drafts(const char *dir)
 void rguard__bundles_clear(const char *dir)
 {
     char path[PATH_MAX];
-    if (RGUARD_TEST_OFF("bundle_clear")) {
-        return;
-    }
     (void)rguard__bundles_trim(dir, 0, 0);
     remove_drafts(dir);
     snprintf(path, sizeof path, "%s/" RGUARD_FOLDER_GROUPS, dir);

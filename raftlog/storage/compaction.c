@@ -87,7 +87,7 @@ uint64_t rguard__disk_space(const struct rguard_storage *st)
 static bool expects_snapshot(const struct rguard_storage *st)
 {
     const struct rguard_compaction *c = &st->compaction;
-    const bool has_freed = c->failed_at == 0 && !RGUARD_TEST_OFF("room_expected");
+    const bool has_freed = c->failed_at == 0;
     return rguard__stores_snapshot(st->raft) ||
            (rguard__snapshot_is_due(st->raft) && rguard__applied(st->raft) > c->failed_at &&
             (has_freed || !rguard__compaction_pauses(st)));
@@ -115,7 +115,7 @@ uint64_t rguard__space_beside_log(const struct rguard_storage *st)
     /* A damaged log preallocates too, as soon as a re-sync has cut its damage off. */
     const bool may_preallocate =
         free >= segment_bytes(st) && rguard_wal_room(st->node->wal) < segment_bytes(st);
-    return may_preallocate && !RGUARD_TEST_OFF("resync_spare") ? free - segment_bytes(st) : free;
+    return may_preallocate ? free - segment_bytes(st) : free;
 }
 
 uint64_t rguard__log_reserve(const struct rguard_storage *st)
@@ -128,7 +128,7 @@ int rguard__log_admit(const struct rguard_storage *st, uint64_t bytes)
     if (rguard__log_space(st, bytes) == bytes) {
         return 0;
     }
-    const bool soon = rguard__wal_expects_room(st->node->wal) && !RGUARD_TEST_OFF("room_expected");
+    const bool soon = rguard__wal_expects_room(st->node->wal);
     return soon || expects_snapshot(st) ? RGUARD_EBUSY : -ENOSPC;
 }
 
@@ -136,7 +136,7 @@ int rguard__log_admit(const struct rguard_storage *st, uint64_t bytes)
  * wanted. */
 static unsigned tightness(uint64_t needs, uint64_t free)
 {
-    return free >= needs || RGUARD_TEST_OFF("tight") ? 0 : free >= needs / 2 ? 1 : 2;
+    return free >= needs ? 0 : free >= needs / 2 ? 1 : 2;
 }
 
 static uint64_t bytes_of(const struct rguard_storage *st, raft_index index)
@@ -180,7 +180,7 @@ void rguard__compaction_step(struct rguard_storage *st)
 
 bool rguard__compaction_pauses(const struct rguard_storage *st)
 {
-    return rguard__now(st->node) < st->compaction.retry_ms && !RGUARD_TEST_OFF("snapshot_pause");
+    return rguard__timeout_runs(&st->compaction.pause, rguard__now(st->node));
 }
 
 void rguard__compaction_restart(struct rguard_storage *st, const struct raft_snapshot *s)
@@ -194,17 +194,16 @@ void rguard__compaction_restart(struct rguard_storage *st, const struct raft_sna
 void rguard__compaction_failed(struct rguard_storage *st)
 {
     struct rguard_compaction *c = &st->compaction;
-    c->pause_ms = c->pause_ms == 0 ? PAUSE_MS : c->pause_ms * 2;
-    c->pause_ms = c->pause_ms < LONGEST_PAUSE ? c->pause_ms : LONGEST_PAUSE;
-    c->retry_ms = rguard__now(st->node) + c->pause_ms;
+    rguard__timeout_back_off(&c->pause, &c->backoff_ms, rguard__now(st->node), PAUSE_MS,
+                             LONGEST_PAUSE);
     c->failed_at = rguard__applied(st->raft);
 }
 
 void rguard__compaction_retry_soon(struct rguard_storage *st)
 {
-    st->compaction.pause_ms = 0;
+    st->compaction.backoff_ms = 0;
     st->compaction.failed_at = 0;
-    st->compaction.retry_ms = rguard__now(st->node) + st->node->opt.election_ms;
+    rguard__timeout_start(&st->compaction.pause, rguard__now(st->node), st->node->opt.election_ms);
 }
 
 bool rguard__compaction_overdue(const struct rguard_storage *st)
@@ -476,8 +475,7 @@ static void leave_out(struct listing *l, uint64_t index)
 static void drop_unloadable(const struct rguard_put *p)
 {
     struct listing l;
-    if (p->unloadable == 0 || RGUARD_TEST_OFF("snapshot_replaced") ||
-        rguard__snapshots_list(p->disk, &l) != 0) {
+    if (p->unloadable == 0 || rguard__snapshots_list(p->disk, &l) != 0) {
         return;
     }
     while (l.n > 0 && l.files[l.n - 1].index < p->unloadable) {
@@ -566,7 +564,7 @@ void rguard__put_end(struct rguard_storage *st, struct rguard_put *p,
     }
     unsigned trailing = p->installs ? 0 : rguard__compaction_keep(st, s->index, f);
     RGUARD_ASSERT(p->installs || trailing > 0);
-    if (p->status == 0 && !st->node->dead) {
+    if (p->status == 0 && rguard__may(st->node, RGUARD_MAY_STORE)) {
         p->log_reset = p->installs;
         p->status = trim_log(st, s, trailing, p->tight > 0, p->retained);
     }
@@ -582,7 +580,7 @@ void rguard__put_end(struct rguard_storage *st, struct rguard_put *p,
     rguard__say(st->node, given_up ? RGUARD_LOG_INFO : RGUARD_LOG_ERROR,
                 "snapshot at index %llu not stored: %s", s->index,
                 given_up ? "given up" : rguard_strerror(p->status));
-    if (p->status == -ENOSPC && !p->installs && !st->node->dead) {
+    if (p->status == -ENOSPC && !p->installs && rguard__may(st->node, RGUARD_MAY_STORE)) {
         free_more_space(st, p->kept_snapshot);
     }
 }

@@ -6,7 +6,6 @@
 
 #include <raftguard/data_dir.h>
 #include <raftguard/shared.h>
-#include <raftguard/testing.h>
 
 #include <dirent.h>
 #include <errno.h>
@@ -74,7 +73,7 @@ static uint64_t group_of_path(const char *dir, char log_dir[PATH_MAX])
 uint64_t rguard__group_of_folder(const char *dir, char log_dir[PATH_MAX])
 {
     char real[PATH_MAX];
-    if (has_log(dir) || RGUARD_TEST_OFF("group_folder")) {
+    if (has_log(dir)) {
         return 0;
     }
     const uint64_t id = group_of_path(dir, log_dir);
@@ -177,7 +176,7 @@ int rguard__group_follow_snapshot(struct rguard_disk *disk, rguard_wal *wal)
     uint64_t term, vote;
     rguard_wal_member_get(wal, &m);
     if (m.returning == 0 || rguard__snapshot_find(disk, &m, UINT64_MAX, &s, &note) != 0 ||
-        s == NULL || RGUARD_TEST_OFF("group_follows_snapshot")) {
+        s == NULL) {
         rguard__snapshot_free(s);
         return 0;
     }

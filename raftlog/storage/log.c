@@ -2,7 +2,7 @@
 /* Opens a replica's directory, loads it for libraft, and writes term, vote and entries.
  *
  * A damaged log is repaired at the open if no record is missing, or if the newest snapshot
- * covers all that are. Any other damage is left to the peers (replica/repair.c). If there is no
+ * covers all that are. Any other damage is left to the peers (replica/recovery/repair.c). If there is no
  * peer to ask, the log stays as it is and the node refuses to start. */
 #include "raftlog/storage/group.h"
 #include "raftlog/storage/repair.h"
@@ -164,8 +164,8 @@ static int note_tear(struct rguard_node *node)
     }
     int rv = open_damaged(node, true, &look);
     close_log(node);
-    const bool crashed = look.verdict == RGUARD_WAL_CLEAN_END && rv == 0 && !look.clean_close &&
-                         look.last_index > 0 && !RGUARD_TEST_OFF("crash_waits");
+    const bool crashed =
+        look.verdict == RGUARD_WAL_CLEAN_END && rv == 0 && !look.clean_close && look.last_index > 0;
     if (look.verdict != RGUARD_WAL_TORN_TAIL && !is_damage(&look) && !crashed) {
         return look.verdict == RGUARD_WAL_CLEAN_END ? rv : 0;
     }
@@ -182,7 +182,7 @@ static bool is_alone(const struct rguard_node *node)
     struct rguard_notes notes;
     rguard__notes_load(node, &notes);
     (void)rguard__last_members(node, node->wal, &members);
-    const bool had_peers = notes.members.n > 1 && !RGUARD_TEST_OFF("group_noted_peers");
+    const bool had_peers = notes.members.n > 1;
     const bool alone = members.n == 0 ? node->opt.n_peers == 1
                                       : members.n == 1 && members.servers[0].id == node->opt.id;
     raft_configuration_close(&members);
@@ -199,8 +199,7 @@ static int check_group(struct rguard_node *node, char *errmsg, size_t cap)
         return rguard__fail(errmsg, cap, rv, "%s: %s", node->opt.dir, rguard_strerror(rv));
     }
     rguard_wal_member_get(node->wal, &m);
-    if (m.returning == 0 || m.company == 0 || rguard__knows_a_peer(node, NULL) || !is_alone(node) ||
-        RGUARD_TEST_OFF("group_alone")) {
+    if (m.returning == 0 || m.company == 0 || rguard__knows_a_peer(node, NULL) || !is_alone(node)) {
         return 0;
     }
     return rguard__fail(errmsg, cap, RGUARD_ECORRUPT,
@@ -269,6 +268,7 @@ static bool may_precede_a_log(const char *name)
                                         RGUARD_FILE_POISON,
                                         RGUARD_FILE_MITIGATIONS,
                                         RGUARD_FILE_CRASH,
+                                        RGUARD_FILE_KILLS,
                                         RGUARD_FILE_REPAIR_STATE,
                                         RGUARD_FILE_JOURNAL,
                                         RGUARD_FILE_VOTE_FLOOR};
@@ -459,7 +459,7 @@ static int load_entries(struct rguard_storage *st, uint64_t first, struct raft_e
         entries[i].batch = data; /* A start that fails frees the entry through this pointer. */
         entries[i].buf = (struct raft_buffer){data, rec.len};
         rv = rguard_wal_read(st->node->wal, first + i, &rec, data, rec.len);
-        if (rv == RGUARD_ECHECKSUM && !RGUARD_TEST_OFF("load_again")) {
+        if (rv == RGUARD_ECHECKSUM) {
             /* The record was intact at the open. The next open of the log examines it, and may
              * repair it. */
             return -EIO;

@@ -80,8 +80,7 @@ static int find_member(struct rguard_survivor *s, const struct raft_snapshot *sn
 {
     const uint64_t id = s->report.node_id;
     int rv = find_configuration(s->wal, snapshot, 0, &s->conf);
-    s->removed = id != 0 && s->conf.n > 0 && rguard__conf_find(&s->conf, id) == NULL &&
-                 !RGUARD_TEST_OFF("removed_survivor");
+    s->removed = id != 0 && s->conf.n > 0 && rguard__conf_find(&s->conf, id) == NULL;
     if (rv == 0 && s->removed) {
         rv = find_configuration(s->wal, snapshot, id, &s->former);
     }

@@ -266,7 +266,7 @@ int rguard__cover_by_snapshot(const struct rguard_node *node, rguard_wal *wal)
         rguard__snapshot_newest(node->disk, &own, &s, &note) != 0 || s == NULL) {
         return RGUARD_ECORRUPT;
     }
-    int rv = RGUARD_TEST_OFF("cover") ? RGUARD_ECORRUPT : rguard_wal_cover(wal, s->index, s->term);
+    int rv = rguard_wal_cover(wal, s->index, s->term);
     rguard__snapshot_free(s);
     return rv;
 }
@@ -285,7 +285,7 @@ static int give_up(const struct rguard_node *node, const struct rguard_wal_optio
         return 0;
     }
     /* The cut's copy of the tail has filled the disk. Its space returns once its deletion is synced. */
-    if (rv == -ENOSPC && !RGUARD_TEST_OFF("resync_copy")) {
+    if (rv == -ENOSPC) {
         (void)rguard__wal_clear_quarantine(damaged);
         (void)node->disk->ops->sync_dir(node->disk);
     }

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The storage's share of disk repair: finding damage early, remembering a repair across
- * restarts, and discarding what cannot be repaired. replica/repair.c drives it. */
+ * restarts, and discarding what cannot be repaired. replica/recovery/repair.c drives it. */
 #ifndef RGUARD_RAFTLOG_STORAGE_REPAIR_H
 #define RGUARD_RAFTLOG_STORAGE_REPAIR_H
 

@@ -270,7 +270,7 @@ static int fetch(struct rguard_snapshot_reader *r, uint64_t offset)
     }
     r->from = r->to = offset / BLOCK * BLOCK;
     int64_t got = read_blocks(r);
-    if (got == -EIO && !RGUARD_TEST_OFF("snapshot_read_again")) {
+    if (got == -EIO) {
         got = read_blocks(r);
     }
     if (got < BLOCK) {
@@ -583,7 +583,7 @@ uint64_t rguard__snapshot_in_log(const struct rguard_storage *st)
     const struct found *f = &l.files[0];
     const bool continues = rguard__log_begins(node) == f->index + 1 ||
                            (rguard_wal_stat(node->wal, f->index, &rec) == 0 && rec.term == f->term);
-    return continues || RGUARD_TEST_OFF("snapshot_in_log") ? f->index : 0;
+    return continues ? f->index : 0;
 }
 
 int rguard__snapshot_load_oldest(struct rguard_storage *st, struct raft_snapshot **out)

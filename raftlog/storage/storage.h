@@ -26,8 +26,9 @@ struct rguard_compaction
     /* A snapshot covers the entries up to and including this index, so they are dropped from
      * memory, a few in each loop step. */
     uint64_t shed_to;
-    /* After a failed snapshot, none is tried before this time on the node's clock. */
-    uint64_t retry_ms;
+    /* After a failed snapshot, none is tried while this runs. */
+    struct rguard_timeout pause;
+    uint64_t backoff_ms; /* The last pause after a failure was this long. */
     /* This was the applied index when a snapshot last failed, or 0. On a full disk the next attempt
      * waits until a later entry is applied. */
     uint64_t failed_at;
@@ -37,7 +38,6 @@ struct rguard_compaction
     /* True once a snapshot was stored since the start. The first one comes early, by an amount that
      * depends on the node's id, so that the members do not all take theirs at once. */
     bool staggered;
-    unsigned pause_ms; /* The pause after a failed snapshot has grown to this length. */
     /* This says how short disk space is. At 0 there is enough. At 1 the log may grow only half as
      * much as usual before a snapshot is due, and at 2 a quarter. */
     unsigned tight;

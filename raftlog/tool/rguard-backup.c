@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* rguard-backup saves, checks and restores backups with the functions of backup.h. It overwrites
  * nothing. */
+#include "guard/tool/json.h"
 #include "raftlog/storage/backup_file.h"
 #include "raftlog/storage/bundle.h"
 
@@ -85,22 +86,16 @@ static void show_progress(void *user, const char *verb, uint64_t done, uint64_t 
                   p->terminal ? "\033[K" : "\n");
 }
 
-/* Prints what a bundle has beyond a backup: more members of the JSON object, or more lines. */
-static void show_record(const struct rguard_bundle_record *r, bool json)
+/* Prints what a bundle has beyond a backup. */
+static void show_record(const struct rguard_bundle_record *r)
 {
     char text[RGUARD_EVENT_BYTES];
-    if (json) {
-        (void)rguard_violation_json(&r->v, text, sizeof text);
-        (void)printf(", \"group\": %" PRIu64 ", \"apply_error\": %d, \"violation\": %s", r->group,
-                     r->error, text);
-        return;
-    }
     rguard__bundle_cause(r, text, sizeof text);
-    (void)printf("\na bundle for RGUARD_REPLAY");
+    (void)printf("a bundle for RGUARD_REPLAY");
     if (r->group != 0) {
         (void)printf(", of group %" PRIu64, r->group);
     }
-    (void)printf(": %s", text);
+    (void)printf(": %s\n", text);
 }
 
 /* Checks @file, which may be a backup or a bundle, and describes it in @b. */
@@ -114,6 +109,25 @@ static int check(const char *file, struct rguard_backup *b, char *why, size_t ca
     return rguard__backup_read_file(b, file, NULL, why, cap);
 }
 
+static void show_json(const struct rguard_backup *b, const char *when)
+{
+    const struct rguard_backup_info *i = &b->info;
+    json_object *all = JSON_OBJECT(
+        {"cluster", json_hex(i->cluster, 16)}, {"node_id", json_uint(i->node)},
+        {"taken_at", json_text(when)}, {"last_term", json_uint(i->last_term)},
+        {"last_index", json_uint(i->last_index)}, {"snapshot_index", json_uint(i->snapshot_index)});
+    if (b->is_bundle) {
+        char text[RGUARD_EVENT_BYTES];
+        (void)rguard_violation_json(&b->record.v, text, sizeof text);
+        JSON_EXTEND(all, {"group", json_uint(b->record.group)},
+                    {"apply_error", json_int(b->record.error)}, {"violation", json_verbatim(text)});
+    }
+    if (i->damaged_snapshot != 0) {
+        JSON_EXTEND(all, {"damaged_snapshot", json_uint(i->damaged_snapshot)});
+    }
+    json_print_line(stdout, all);
+}
+
 static void show(const struct rguard_backup *b, bool json)
 {
     const struct rguard_backup_info *i = &b->info;
@@ -122,19 +136,16 @@ static void show(const struct rguard_backup *b, bool json)
     if (tm != NULL) {
         (void)strftime(when, sizeof when, "%FT%TZ", tm);
     }
-    (void)printf(json ? "{\"cluster\": \"%016" PRIx64 "\", \"node_id\": %" PRIu64
-                        ", \"taken_at\": \"%s\", \"last_term\": %" PRIu64
-                        ", \"last_index\": %" PRIu64 ", \"snapshot_index\": %" PRIu64
-                      : "cluster %016" PRIx64 "\nnode %" PRIu64 ", as of %s\nlast term %" PRIu64
-                        ", last index %" PRIu64 "; snapshot at %" PRIu64,
+    if (json) {
+        show_json(b, when);
+        return;
+    }
+    (void)printf("cluster %016" PRIx64 "\nnode %" PRIu64 ", as of %s\nlast term %" PRIu64
+                 ", last index %" PRIu64 "; snapshot at %" PRIu64 "\n",
                  i->cluster, i->node, when, i->last_term, i->last_index, i->snapshot_index);
     if (b->is_bundle) {
-        show_record(&b->record, json);
+        show_record(&b->record);
     }
-    if (json && i->damaged_snapshot != 0) {
-        (void)printf(", \"damaged_snapshot\": %" PRIu64, i->damaged_snapshot);
-    }
-    (void)puts(json ? "}" : "");
 }
 
 /* Runs the command that the @n arguments in @words name. Returns the exit code. */

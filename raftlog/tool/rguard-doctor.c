@@ -19,7 +19,7 @@
 #include <sysexits.h>
 #include <unistd.h>
 
-#include "guard/support/json.h"
+#include "guard/tool/json.h"
 
 /* A missing feature makes raftguard unusable if it is NEEDED, degraded if it DEGRADES, and leaves
  * the verdict alone if it is OPTIONAL. */
@@ -116,16 +116,16 @@ static void print_json(const struct finding *f, size_t n, const struct use *u, c
                        bool trapped, const char *why, int verdict)
 {
     static const char *const verdicts[] = {"ok", "degraded", "unusable"};
-    printf("{\"version\":\"%s\",\"verdict\":\"%s\"", rguard_version(), verdicts[verdict]);
+    json_object *all = JSON_OBJECT({"version", json_text(rguard_version())},
+                                   {"verdict", json_text(verdicts[verdict])});
     for (size_t i = 0; i < n; i++) {
-        printf(",\"%s\":%s", f[i].key, f[i].found ? "true" : "false");
+        JSON_EXTEND(all, {f[i].key, json_flag(f[i].found)});
     }
-    printf(",\"log\":\"%s\",\"io_uring_problem\":\"%s\",\"guard_pages\":\"%s\",\"seals\":\"%s\"",
-           u->log, u->uring, u->guards, u->seals);
-    printf(",\"crc32c\":\"%s\",\"selftest\":%s,\"selftest_problem\":", crc,
-           trapped ? "true" : "false");
-    rguard__json_print(stdout, trapped ? "" : why);
-    puts("}");
+    JSON_EXTEND(all, {"log", json_text(u->log)}, {"io_uring_problem", json_text(u->uring)},
+                {"guard_pages", json_text(u->guards)}, {"seals", json_text(u->seals)},
+                {"crc32c", json_text(crc)}, {"selftest", json_flag(trapped)},
+                {"selftest_problem", json_text(trapped ? "" : why)});
+    json_print(stdout, all, JSON_COMPACT);
 }
 
 /* Probes the machine and prints the findings. Returns the verdict, which is the exit code. */

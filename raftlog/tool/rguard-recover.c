@@ -17,7 +17,7 @@
 #include <string.h>
 #include <sys/random.h>
 
-#include "guard/support/json.h"
+#include "guard/tool/json.h"
 
 enum { CODE_DONE = 0, CODE_FAILED = 1, CODE_UNCONFIRMED = 2, CODE_USAGE = 64 };
 
@@ -99,21 +99,22 @@ static void show(const struct rguard_survivor *s)
 static void show_json(const struct rguard_survivor *s)
 {
     const struct rguard_wal_report *r = &s->report;
-    (void)printf("{\"node_id\": %" PRIu64 ", \"address\": ", r->node_id);
-    rguard__json_print(stdout, s->address != NULL ? s->address : "");
-    (void)printf(", \"cluster\": \"%016" PRIx64 "\", \"last_term\": %" PRIu64
-                 ", \"last_index\": %" PRIu64 ",\n \"snapshot_index\": %" PRIu64
-                 ", \"returning\": %s, \"removed\": %s, \"members\": [",
-                 s->member.cluster, r->last_term != 0 ? r->last_term : r->base_term, r->last_index,
-                 s->snapshot_index, s->member.returning != 0 ? "true" : "false",
-                 s->removed ? "true" : "false");
+    json_object *members = json_array();
     for (unsigned i = 0; i < s->conf.n; i++) {
         const struct raft_server *m = &s->conf.servers[i];
-        (void)printf("%s{\"id\": %llu, \"address\": ", i > 0 ? ", " : "", m->id);
-        rguard__json_print(stdout, m->address);
-        (void)printf(", \"role\": \"%s\"}", role_name(m->role));
+        json_append(members,
+                    JSON_OBJECT({"id", json_uint(m->id)}, {"address", json_text(m->address)},
+                                {"role", json_text(role_name(m->role))}));
     }
-    (void)printf("]}\n");
+    json_object *all = JSON_OBJECT(
+        {"node_id", json_uint(r->node_id)},
+        {"address", json_text(s->address != NULL ? s->address : "")},
+        {"cluster", json_hex(s->member.cluster, 16)},
+        {"last_term", json_uint(r->last_term != 0 ? r->last_term : r->base_term)},
+        {"last_index", json_uint(r->last_index)}, {"snapshot_index", json_uint(s->snapshot_index)},
+        {"returning", json_flag(s->member.returning != 0)}, {"removed", json_flag(s->removed)},
+        {"members", members});
+    json_print_line(stdout, all);
 }
 
 /* ---- the new cluster ------------------------------------------------------------------------- */

@@ -21,7 +21,7 @@ static void keep(struct rguard_digests *d, uint64_t index)
 {
     const struct rguard_digest_at at = {.index = index, .digest = d->present};
     d->ring[index & (d->n - 1)] = at;
-    if (d->every != 0 && index % d->every == 0 && !RGUARD_TEST_OFF("milestones")) {
+    if (d->every != 0 && index % d->every == 0) {
         *milestone(d, index) = at;
     }
 }

@@ -22,17 +22,34 @@
 
 #include "guard/support/json.h"
 
-void rguard__say(const struct rguard_node *node, int level, const char *fmt, ...)
+__attribute__((format(printf, 3, 0))) static void say(const struct rguard_node *node, int level,
+                                                      const char *fmt, va_list args)
 {
     char line[768];
-    va_list args;
-    if (node->opt.log == NULL) {
-        return;
+    if (node->opt.log != NULL) {
+        vsnprintf(line, sizeof line, fmt, args);
+        node->opt.log(node->opt.log_user, level, line);
     }
+}
+
+void rguard__say(const struct rguard_node *node, int level, const char *fmt, ...)
+{
+    va_list args;
     va_start(args, fmt);
-    vsnprintf(line, sizeof line, fmt, args);
+    say(node, level, fmt, args);
     va_end(args);
-    node->opt.log(node->opt.log_user, level, line);
+}
+
+void rguard__say_once(const struct rguard_node *node, uint64_t *said, uint64_t about, int level,
+                      const char *fmt, ...)
+{
+    va_list args;
+    if (*said != about) {
+        *said = about;
+        va_start(args, fmt);
+        say(node, level, fmt, args);
+        va_end(args);
+    }
 }
 
 void rguard_log_stderr(void *user, int level, const char *line)
@@ -169,7 +186,7 @@ void rguard__node_restart(struct rguard_node *node, const char *why)
 
 void rguard__node_damaged(struct rguard_node *node, const char *why)
 {
-    node->memory_damaged = !RGUARD_TEST_OFF("damage_doubt");
+    node->memory_damaged = true;
     rguard__node_restart(node, why);
 }
 
@@ -189,6 +206,11 @@ void rguard__disarm(const struct rguard_node *node, enum rguard_timer which)
     node->net->disarm(node->channel, which);
 }
 
+uint64_t rguard__nonce_of(const struct rguard_node *node, uint64_t peer)
+{
+    return node->net->nonce(node->channel, peer);
+}
+
 void rguard__tell(const struct rguard_node *node, uint64_t peer, uint16_t type, void *body,
                   size_t len)
 {
@@ -198,17 +220,6 @@ void rguard__tell(const struct rguard_node *node, uint64_t peer, uint16_t type, 
 bool rguard__repairs_itself(const struct rguard_node *node)
 {
     return node->seams.open_unrepairable != NULL && node->opt.repair == RGUARD_REPAIR_AUTO;
-}
-
-bool rguard__is_repairing(const struct rguard_node *node)
-{
-    return node->recovery_state == RGUARD_LADDER_REPAIRING ||
-           node->recovery_state == RGUARD_LADDER_RESYNCING;
-}
-
-bool rguard__is_silent(const struct rguard_node *node)
-{
-    return node->muted && !rguard__is_repairing(node);
 }
 
 bool rguard__is_recovering(const struct rguard_node *node)
@@ -249,10 +260,6 @@ static void add_json_bytes(void *t, const char *bytes, size_t len)
 
 void rguard__text_quote(struct rguard_text *t, const char *s)
 {
-    if (RGUARD_TEST_OFF("escape")) {
-        rguard__text_add(t, "\"%s\"", s);
-        return;
-    }
     rguard__json_string(s, SIZE_MAX, add_json_bytes, t);
 }
 

@@ -6,7 +6,9 @@
 #define RGUARD_RAFTLOG_UTIL_H
 
 #include "guard/violation/crash.h"
-#include "raftlog/util/rejections.h"
+#include "raftlog/util/failed_entry.h"
+#include "raftlog/util/state.h"
+#include "raftlog/util/timeout.h"
 #include "raftlog/util/vote_floor.h"
 
 #include <raftguard/channel.h>
@@ -34,6 +36,12 @@
         (head) = (head)->next; \
         free(first);           \
     }
+
+/* Returns how many of @n voters are a majority. */
+static inline unsigned rguard__majority(size_t n)
+{
+    return (unsigned)(n / 2 + 1);
+}
 
 /* ---- node.c ---------------------------------------------------------------------------------- */
 
@@ -84,6 +92,22 @@ struct rguard_seams
 #define RGUARD_ONE_MORE(name, value, text) +1
 enum { RGUARD_KINDS = 0 RGUARD_VIOLATION_KINDS(RGUARD_ONE_MORE) };
 
+/* A replica has diverged if a majority has another digest at the same entry. protocol/digest.c
+ * finds that out, and replica/recovery/digest.c acts on it. All is zero once a quorum agrees. */
+struct rguard_divergence
+{
+    uint64_t index;          /* The digests have differed at this entry; 0 if they have not. */
+    uint64_t recorded_index; /* A marker file records this index; 0 if there is no such file. */
+    /* A replica whose digest keeps differing goes through these steps, in this order. */
+    enum {
+        RGUARD_DIVERGENCE_RELOAD, /* The replica rebuilds its state from its own directory. */
+        RGUARD_DIVERGENCE_RESYNC, /* The replica asks to discard its data and get the leader's. */
+        RGUARD_DIVERGENCE_RESYNC_REPORTED, /* The replica still asks, and an event has said so. */
+        RGUARD_DIVERGENCE_STOPPED /* The replica has diverged again after a re-sync, and stopped. */
+    } step;
+    unsigned retries; /* The reload has been repeated this often. The pause doubles each time. */
+};
+
 /* The node holds a replica's identity, resources and condition. Every module reads it, and
  * replica/ changes it. */
 struct rguard_node
@@ -102,22 +126,14 @@ struct rguard_node
     struct rguard_vote_floor floor;
     uint64_t nonce; /* This random number identifies the present run of the process. */
 
-    /* This is the node's recovery state (serving, rolled back, repairing ...), an enum
-     * rguard_ladder_state. */
-    uint32_t recovery_state;
-    /* True while the node is cut off from Raft after a fault, or during a repair of its directory:
-     * it then sends, acknowledges and accepts no Raft messages. replica/state.c lists those
-     * states. */
-    bool muted;
-    bool started, closing;
-    /* While the engine is behind libraft (replica/blocked.h), this is the next entry that it needs;
+    struct rguard_state state;
+    /* While the engine is behind libraft (replica/failed_entry/blocked.h), this is the next entry that it needs;
      * otherwise it is 0. */
     uint64_t engine_waits_at;
     struct rguard_rejections rejections;
+    struct rguard_divergence divergence;
     /* True if a memory fault that no rollback cures restarts the process in place. */
     bool restarts;
-    bool ended; /* True once libraft has been closed, or is about to be. */
-    bool dead;  /* True once the storage has failed. The process ends after this loop step. */
 
     uint64_t violations[RGUARD_KINDS]; /* This counts the reported violations, by kind. */
     /* This is the latest violation, which may have ended the last process, with its Unix time. The
@@ -131,7 +147,7 @@ struct rguard_node
     } last_violation;
     uint64_t repaired; /* This counts the damaged extents of the log that were repaired. */
     /* This says which damage keeps libraft from being started: none, a damaged log, a damaged
-     * snapshot, or a state that has diverged from the majority's (replica/repair.c). */
+     * snapshot, or a state that has diverged from the majority's (replica/recovery/repair.c). */
     enum {
         RGUARD_DAMAGE_NONE,
         RGUARD_DAMAGE_LOG,
@@ -149,6 +165,10 @@ struct rguard_node
 /* Passes one formatted log message to the program's log callback, if it has one. */
 void rguard__say(const struct rguard_node *node, int level, const char *fmt, ...)
     __attribute__((format(printf, 3, 4)));
+/* Works as rguard__say(), unless *@said is @about already, and then stores @about there. So a
+ * message is not repeated until it is about something else. @about must not be 0. */
+void rguard__say_once(const struct rguard_node *node, uint64_t *said, uint64_t about, int level,
+                      const char *fmt, ...) __attribute__((format(printf, 5, 6)));
 /* Logs violation @v, emits it as an event, and counts it under its kind. */
 void rguard__say_violation(struct rguard_node *node, const struct rguard_violation *v);
 /* Emits violation @v as an event. */
@@ -178,17 +198,14 @@ uint64_t rguard__now(const struct rguard_node *node);
 void rguard__arm(const struct rguard_node *node, enum rguard_timer which, uint64_t ms);
 /* Cancels timer @which. */
 void rguard__disarm(const struct rguard_node *node, enum rguard_timer which);
+/* Returns the number that identifies the present run of the process of @peer (its boot nonce), or 0
+ * if that peer is not connected to this node. */
+uint64_t rguard__nonce_of(const struct rguard_node *node, uint64_t peer);
 /* Sends one frame to @peer, best effort: the caller does not learn whether it has left. */
 void rguard__tell(const struct rguard_node *node, uint64_t peer, uint16_t type, void *body,
                   size_t len);
 /* Tells whether this node repairs its directory by itself when that is damaged. */
 bool rguard__repairs_itself(const struct rguard_node *node);
-/* Tells whether the node is repairing or re-syncing its directory now, instead of running
- * libraft. */
-bool rguard__is_repairing(const struct rguard_node *node);
-/* Tells whether the node must send nothing at all, because a fault has muted it. A node that is
- * muted for a repair or re-sync is not silent: it still sends handshakes and repair messages. */
-bool rguard__is_silent(const struct rguard_node *node);
 /* Tells whether this node is a recovering member: it has given up entries and has not got them
  * back yet (vote_floor.h). */
 bool rguard__is_recovering(const struct rguard_node *node);

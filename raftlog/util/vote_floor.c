@@ -17,6 +17,7 @@
 
 #include <errno.h>
 #include <stdlib.h>
+#include <sys/param.h>
 
 #define FLOOR_BYTES 16u /* The floor's file has this many bytes without `returning`. */
 #define TIED_BYTES  24u /* The floor's file has this many bytes with `returning`. */
@@ -32,7 +33,7 @@ bool rguard__log_reaches(struct rguard_log_end end, struct rguard_log_end other)
 
 bool rguard__floor_is_unknown(const struct rguard_node *node)
 {
-    return rguard__is_recovering(node) && !node->floor.in_file;
+    return rguard__is_recovering(node) && node->floor.file < RGUARD_FLOOR_FILE_VALID;
 }
 
 bool rguard__has_floor(const struct rguard_node *node)
@@ -107,15 +108,14 @@ static int write_file(struct rguard_node *node, struct rguard_log_end end, uint6
     const struct iovec iov = {bytes, returning != 0 ? TIED_BYTES : FLOOR_BYTES};
     RGUARD_ASSERT(end.index != 0);
     rguard__put64(rguard__put64(rguard__put64(bytes, end.term), end.index), returning);
-    node->floor.file_may_exist = true;
+    node->floor.file = MAX(node->floor.file, RGUARD_FLOOR_FILE_UNUSABLE);
     return rguard__disk_write_file(node->disk, RGUARD_FILE_VOTE_FLOOR, &iov, 1);
 }
 
 /* Raises the floor to @end, unless it is higher already, and stores it durably. */
 static int store(struct rguard_node *node, struct rguard_log_end end)
 {
-    struct rguard_vote_floor next = {
-        .end = node->floor.end, .in_file = true, .file_may_exist = true};
+    struct rguard_vote_floor next = {.end = node->floor.end, .file = RGUARD_FLOOR_FILE_VALID};
     raise_to(&next, end);
     int rv = write_file(node, next.end, 0);
     if (rv == 0) {
@@ -137,12 +137,9 @@ static int load_file(struct rguard_node *node)
     }
     const uint8_t *p = data;
     const bool intact = rv == 0 && len >= FLOOR_BYTES && rguard__get64(p + 8) != 0;
-    floor->file_may_exist = true;
-    floor->is_tied = intact && len == TIED_BYTES;
-    floor->in_file =
-        intact && (!floor->is_tied || rguard__get64(p + 16) == node->member.returning ||
-                   RGUARD_TEST_OFF("floor_tied"));
-    if (floor->in_file) {
+    floor->file = RGUARD_FLOOR_FILE_UNUSABLE;
+    if (intact && (len != TIED_BYTES || rguard__get64(p + 16) == node->member.returning)) {
+        floor->file = len == TIED_BYTES ? RGUARD_FLOOR_FILE_TIED : RGUARD_FLOOR_FILE_VALID;
         floor->end = (struct rguard_log_end){rguard__get64(p), rguard__get64(p + 8)};
     }
     free(data);
@@ -152,7 +149,7 @@ static int load_file(struct rguard_node *node)
 int rguard__floor_load(struct rguard_node *node)
 {
     uint64_t at;
-    node->floor = (struct rguard_vote_floor){.in_file = false};
+    node->floor = (struct rguard_vote_floor){.file = RGUARD_FLOOR_FILE_NONE};
     int rv = load_file(node);
     if (node->opt.torn_tail == RGUARD_TORN_WAIT && !RGUARD_TEST_OFF("torn_wait")) {
         const bool listed = rguard__marker_find(node, RGUARD_MARKER_TORN, &at) == 0;
@@ -167,12 +164,13 @@ int rguard__floor_load(struct rguard_node *node)
 /* A failure to rewrite the floor's file is ignored, because the old file still holds the floor. */
 int rguard__floor_tie(struct rguard_node *node)
 {
-    if (node->floor.file_may_exist && node->member.returning == 0) {
+    if (node->floor.file != RGUARD_FLOOR_FILE_NONE && node->member.returning == 0) {
         int rv = rguard__floor_forget(node);
         return rv != 0 ? rv : rguard__floor_load(node);
     }
-    if (node->floor.in_file && !node->floor.is_tied) {
-        node->floor.is_tied = write_file(node, node->floor.end, node->member.returning) == 0;
+    if (node->floor.file == RGUARD_FLOOR_FILE_VALID &&
+        write_file(node, node->floor.end, node->member.returning) == 0) {
+        node->floor.file = RGUARD_FLOOR_FILE_TIED;
     }
     return 0;
 }
@@ -202,7 +200,7 @@ int rguard__floor_set(struct rguard_node *node, struct rguard_log_end end)
 int rguard__floor_forget(struct rguard_node *node)
 {
     struct rguard_disk *d = node->disk;
-    if (!node->floor.file_may_exist) {
+    if (node->floor.file == RGUARD_FLOOR_FILE_NONE) {
         return 0;
     }
     int rv = d->ops->unlink(d, RGUARD_FILE_VOTE_FLOOR);
@@ -210,7 +208,7 @@ int rguard__floor_forget(struct rguard_node *node)
         rv = d->ops->sync_dir(d);
     }
     if (rv == 0) {
-        node->floor.in_file = node->floor.file_may_exist = false;
+        node->floor.file = RGUARD_FLOOR_FILE_NONE;
     }
     return rv;
 }

@@ -36,12 +36,13 @@ struct rguard_log_end
 struct rguard_vote_floor
 {
     struct rguard_log_end end; /* This is the floor. Its index is 0 if the directory notes none. */
-    bool in_file;              /* True if the floor's file exists, is intact and is not outdated. */
-    /* True if the floor's file may be on the disk. Unlike in_file, this is also true of an outdated
-     * file or after a failed write. */
-    bool file_may_exist;
-    /* True if the floor's file records which loss of data it was written for (member.returning). */
-    bool is_tied;
+    /* Each state of the floor's file says more than the one before it. */
+    enum {
+        RGUARD_FLOOR_FILE_NONE,
+        RGUARD_FLOOR_FILE_UNUSABLE, /* A file may exist, but is damaged, outdated or half written. */
+        RGUARD_FLOOR_FILE_VALID,    /* The file holds the floor. */
+        RGUARD_FLOOR_FILE_TIED      /* The file also names its loss of data (member.returning). */
+    } file;
     /* True if the floor's only reason is a crash that left no sign of a loss. */
     bool is_precaution;
 };

@@ -44,7 +44,7 @@ static struct voters last_voters(const struct rguard_uv_storage *o)
  * recovered. */
 static bool has_noted_floor(const struct rguard_uv_storage *o)
 {
-    return o->node.floor.in_file;
+    return o->node.floor.file >= RGUARD_FLOOR_FILE_VALID;
 }
 
 static int refuse(struct rguard_uv_storage *o, const char *why, const char *tool)
@@ -85,7 +85,7 @@ static int give_up(struct rguard_uv_storage *o, bool all)
     struct rguard_node *node = &o->node;
     const struct rguard_wal_options options = rguard__log_options(node);
     const bool first = !has_noted_floor(o);
-    if (rguard__wal_has_lost_vote(node->wal) && !RGUARD_TEST_OFF("uv_forgetful")) {
+    if (rguard__wal_has_lost_vote(node->wal)) {
         return refuse(o, "term and vote are lost, so this member must be replaced",
                       "see rguard-wal verify");
     }
@@ -138,7 +138,7 @@ static int discard_damage(struct rguard_uv_storage *o, struct raft_snapshot **ba
     }
     rguard__uv_storage_stored(o, rguard_wal_last_index(o->node.wal));
     const struct voters v = last_voters(o);
-    const bool alone = v.self && !v.others && !RGUARD_TEST_OFF("uv_alone");
+    const bool alone = v.self && !v.others;
     if (has_noted_floor(o)) {
         return alone ? start_over(o, base) : 0;
     }
@@ -368,7 +368,7 @@ static int look_at(void *user, const char *name)
     } else if (is_fence(c->disk, name)) {
         c->fence = true;
     } else if (fnmatch(theirs, name, FNM_EXTMATCH) == 0) {
-        c->raft_uv = !RGUARD_TEST_OFF("uv_refused");
+        c->raft_uv = true;
     }
     return 0;
 }
@@ -430,11 +430,12 @@ static int open_ours(struct rguard_uv_storage *o)
     }
     node->member.size = sizeof node->member;
     rguard_wal_member_get(node->wal, &node->member);
-    if (!c.fence && !RGUARD_TEST_OFF("uv_fence")) {
+    if (!c.fence) {
         rv = rguard__disk_write_file(node->disk, FENCE, &(struct iovec){text, sizeof text - 1}, 1);
     }
     rv = rv != 0 ? rv : rguard__floor_load(node);
-    if (rv == 0 && c.floor_file && !node->floor.in_file) { /* The file is damaged. */
+    if (rv == 0 && c.floor_file &&
+        node->floor.file < RGUARD_FLOOR_FILE_VALID) { /* The file is damaged. */
         rv = rguard__floor_bound_by_term(node);
     }
     return rv;

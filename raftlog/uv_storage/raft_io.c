@@ -230,7 +230,7 @@ static void on_idle(uv_idle_t *handle)
  * would starve the loop. */
 void rguard__uv_storage_wake(struct rguard_uv_storage *o)
 {
-    if (o->node.closing) {
+    if (rguard__is_closing(&o->node)) {
         return;
     }
     const int ms = rguard_wal_timeout_ms(o->node.wal);
@@ -241,7 +241,7 @@ void rguard__uv_storage_wake(struct rguard_uv_storage *o)
 
 int rguard__uv_storage_attach(struct rguard_uv_storage *o)
 {
-    int rv = o->node.closing ? RGUARD_ECANCELED : rguard__uv_storage_open(o);
+    int rv = rguard__is_closing(&o->node) ? RGUARD_ECANCELED : rguard__uv_storage_open(o);
     if (rv != 0 || o->on_loop) {
         return rv;
     }
@@ -272,7 +272,7 @@ static void on_handle_closed(uv_handle_t *handle)
 static void detach(struct rguard_uv_storage *o)
 {
     uv_handle_t *handles[] = {(void *)&o->readable, (void *)&o->later, (void *)&o->at_once};
-    o->node.closing = true;
+    rguard__set_phase(&o->node, RGUARD_PHASE_CLOSING);
     for (size_t i = 0; i < sizeof handles / sizeof handles[0]; i++) {
         if (handles[i]->data != NULL) {
             o->users++;
@@ -304,7 +304,7 @@ static void appended(void *change, int status)
     struct rguard_log_change *c = change;
     struct rguard_uv_storage *o = c->adapter;
     struct raft_io_append *req = c->req;
-    if (!o->node.closing) {
+    if (!rguard__is_closing(&o->node)) {
         rguard__uv_storage_abort_on(o, status, "write the log");
         rguard__uv_storage_stored(o, c->records[c->n - 1].index);
     }
@@ -354,7 +354,7 @@ static int change(struct rguard_uv_storage *o, struct raft_io_append *req,
                                                    .len = (uint32_t)MIN(e->buf.len, UINT32_MAX),
                                                    .data = e->buf.base};
     }
-    if (o->held_end == NULL || RGUARD_TEST_OFF("uv_hold")) {
+    if (o->held_end == NULL) {
         return carry_out(o, c);
     }
     *o->held_end = c;
@@ -471,6 +471,7 @@ static struct rguard_uv_storage *storage_new(struct raft_io *io, uv_loop_t *loop
         .node.opt = {.dir = o->dir, .max_entry_bytes = LARGEST_ENTRY, .log = print},
         .storage.node = &o->node,
         .users = 1};
+    rguard__set_phase(&o->node, RGUARD_PHASE_RUNNING);
     snprintf(o->dir, sizeof o->dir, "%s", dir);
     for (size_t n = strlen(o->dir); n > 1 && o->dir[n - 1] == '/'; n--) {
         o->dir[n - 1] = '\0';

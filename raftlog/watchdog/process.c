@@ -274,7 +274,7 @@ static bool has_stalled(const struct process *v, const struct sample *now)
     if (state != NULL && *state == 'T') {
         return now->at >= v->pulse + b->stopped_ns;
     }
-    if (state == NULL || now->ran == 0 || b->counts_waiting) {
+    if (state == NULL || now->ran == 0) {
         return now->at >= since + BLIND * b->timeout_ns;
     }
     if (*state == 'R') {
@@ -323,9 +323,7 @@ int rguard__watchdog_main(void *process_args)
         return 1; /* This file does not know the system calls of this processor. */
     }
     leave_parent(l);
-    if (!l->shared_page->keeps_slice) {
-        wake_promptly();
-    }
+    wake_promptly();
     fill(&v, NULL, sizeof v);
     v.shared_page = l->shared_page;
     v.v4 = call(SYS_socket, AF_INET, SOCK_DGRAM, 0, 0);

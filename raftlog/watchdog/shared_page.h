@@ -63,10 +63,6 @@ struct shared_page
      * `proc`. */
     _Atomic uint32_t thread;
     char proc[PROC_FILES][64];
-    /* A test sets this to plant a bug: a wait for a processor then counts as a stall. */
-    bool counts_waiting;
-    /* A test sets this to leave the watchdog process the time slice of its parent. */
-    bool keeps_slice;
 
     /* n_datagrams slots hold a handover message now, and n_slots have ever been in use. */
     _Atomic uint32_t n_datagrams, n_slots;

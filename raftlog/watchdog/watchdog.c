@@ -226,7 +226,6 @@ static int new_watchdog(const struct rguard_replica_options *o, struct rguard_wa
     w->was_ready = true;
     w->timeout = rguard__stall_timeout_of(o);
     w->starter.shared_page->stopped_ns = (o->stall_ms != 0 ? o->stall_ms : STOPPED_MS) * MS;
-    w->starter.shared_page->counts_waiting = RGUARD_TEST_OFF("stall_waiting");
     show_thread(w);
     uv_prepare_init(o->loop, &w->before_sleep);
     uv_timer_init(o->loop, &w->alarm);
@@ -383,7 +382,7 @@ static int run_one_process(struct starter *k)
         return pid;
     }
     k->child = pid;
-    rguard__restart_reaps(pid, !RGUARD_TEST_OFF("restart_reaps"));
+    rguard__restart_reaps(pid, true);
     pthread_mutex_unlock(&k->lock);
     (void)TEMP_FAILURE_RETRY(waitid(P_PID, (id_t)pid, &how, WEXITED | WNOWAIT | __WALL));
     pthread_mutex_lock(&k->lock);
@@ -451,7 +450,6 @@ static int start_watchdog(struct starter *k)
     if (k->shared_page == MAP_FAILED) {
         return -ENOMEM;
     }
-    k->shared_page->keeps_slice = RGUARD_TEST_OFF("short_slice");
     int rv = start_thread(k);
     if (rv != 0) {
         munmap(k->shared_page, sizeof *k->shared_page);
@@ -528,7 +526,5 @@ void rguard__stall_timeout_learn(struct rguard_stall_timeout *p, uint64_t ms, ui
 
 void rguard__stall_timeout_grace(struct rguard_stall_timeout *p, uint64_t now)
 {
-    if (!RGUARD_TEST_OFF("stall_grace")) {
-        p->grace_until_ms = now + GRACE_MS;
-    }
+    p->grace_until_ms = now + GRACE_MS;
 }

@@ -18,10 +18,11 @@ benchmarks: $(B)/bin/rguard-bench $(B)/bin/rguard-wal-compare $(BENCH_TOOLS)
 HAVE_FIU := $(call have,fiu-control.h,1)
 $(B)/obj/tests/bench/%.o: CPPFLAGS += -Iguard -Iwal $(if $(HAVE_FIU),-DRGUARD_HAVE_FIU)
 # It shares the description of the machine and the statistics with rguard-converge.
-BENCH_SRC := tests/bench/*.c $(patsubst %,raftlog/tool/converge/%.c,machine reply stats text)
-$(call program,rguard-bench,$(BENCH_SRC),$(if $(HAVE_FIU),-lfiu) -lm)
+BENCH_SRC := tests/bench/*.c examples/kv/support/resp.c guard/tool/json.c \
+    $(patsubst %,raftlog/tool/converge/%.c,machine reply stats text)
+$(call program,rguard-bench,$(BENCH_SRC),$(if $(HAVE_FIU),-lfiu) -ljson-c -lm)
 
-$(call program,rguard-wal-compare,tests/bench/compare/*.c)
+$(call program,rguard-wal-compare,tests/bench/compare/*.c guard/tool/json.c,-ljson-c)
 $(call program,rguard-bench-counter,tests/bench/cluster/counter.c)
 $(call program,rguard-bench-delay,tests/bench/cluster/delay.c)
 

@@ -56,30 +56,26 @@ void bench_print_row(const struct bench_result *r)
 
 void bench_json(const struct bench_result *results, size_t n, struct cv_text *out)
 {
-    struct cv_json j = {.out = out};
-    cv_json_open(&j, NULL, '[');
+    json_object *rows = json_array();
     for (size_t i = 0; i < n; i++) {
         const struct bench_result *r = &results[i];
         const struct bench *b = &r->bench;
         bool measured = has_figures(r);
         double none = (double)NAN;
-        cv_json_open(&j, NULL, '{');
-        cv_json_string(&j, "name", r->row->name);
-        cv_json_number(&j, "value", measured ? b->value : none, 4);
-        cv_json_string(&j, "unit", r->row->unit);
-        cv_json_string(&j, "anchor", r->row->anchor);
-        cv_json_number(&j, "anchor_value", measured ? b->anchor_value : none, 4);
-        cv_json_number(&j, "ratio", r->ratio, 4);
-        cv_json_string(&j, "goal", r->row->goal);
-        cv_json_bool(&j, "ok", r->state == BENCH_MET || r->state == BENCH_MEASURED);
-        cv_json_string(&j, "state", states[r->state]);
-        cv_json_number(&j, "ratio_low", measured ? b->low : none, 4);
-        cv_json_number(&j, "ratio_high", measured ? b->high : none, 4);
-        cv_json_uint(&j, "trials", b->trials);
-        cv_json_number(&j, "load", r->load1, 2);
-        cv_json_string(&j, "note", b->note);
-        cv_json_close(&j, '}');
+        json_object *object =
+            JSON_OBJECT({"name", json_text(r->row->name)},
+                        {"value", json_number(measured ? b->value : none, 4)},
+                        {"unit", json_text(r->row->unit)}, {"anchor", json_text(r->row->anchor)},
+                        {"anchor_value", json_number(measured ? b->anchor_value : none, 4)},
+                        {"ratio", json_number(r->ratio, 4)}, {"goal", json_text(r->row->goal)},
+                        {"ok", json_flag(r->state == BENCH_MET || r->state == BENCH_MEASURED)},
+                        {"state", json_text(states[r->state])},
+                        {"ratio_low", json_number(measured ? b->low : none, 4)},
+                        {"ratio_high", json_number(measured ? b->high : none, 4)},
+                        {"trials", json_uint(b->trials)}, {"load", json_number(r->load1, 2)},
+                        {"note", json_text(b->note)});
+        json_append(rows, object);
     }
-    cv_json_close(&j, ']');
+    cv_text_json(out, rows, JSON_INDENTED);
     cv_text_add(out, "\n");
 }

@@ -46,7 +46,7 @@ static int count_frame(struct rguard_channel *c, uint64_t to, uint16_t type,
     (void)n;
     (void)sent;
     (void)user;
-    RGUARD_ASSERT(!node.rep.node.muted);
+    RGUARD_ASSERT(!rguard__is_muted(&node.rep.node));
     node.sent++;
     return 0;
 }
@@ -78,6 +78,13 @@ static void no_arm(struct rguard_channel *c, enum rguard_timer which, uint64_t m
 static void no_disarm(struct rguard_channel *c, enum rguard_timer which)
 {
     (void)c, (void)which;
+}
+
+static int refuse_message(struct raft_io *io, struct raft_io_send *req,
+                          const struct raft_message *m, raft_io_send_cb cb)
+{
+    (void)io, (void)req, (void)m, (void)cb;
+    return RAFT_NOCONNECTION;
 }
 
 static const struct rguard_channel_ops ops = {.send = count_frame,
@@ -135,7 +142,9 @@ static void start(uint8_t flags)
     rep->node.nonce = 4;
     rep->node.opt.id = 1;
     rep->node.opt.engine = &rep->apply.engine;
-    rep->node.started = true;
+    rep->node.state.phase = RGUARD_PHASE_RUNNING;
+    rep->loop.depth = 1; /* No loop step ends, so libraft never runs. */
+    rep->libraft.io.send = refuse_message;
     rep->node.wal = wal;
     rep->node.member = nobody;
     if ((flags & NAMED) != 0) {
@@ -153,10 +162,10 @@ static void happen(enum event event)
             node.boot += 2;
             break;
         case MUTE:
-            node.rep.node.muted = true;
+            node.rep.node.state.recovery = RGUARD_LADDER_CONTAINED;
             break;
         case SPEAK:
-            node.rep.node.muted = false;
+            node.rep.node.state.recovery = RGUARD_LADDER_SERVING;
             break;
         case LISTEN:
             (void)rguard__peer_accept_frame(&node.rep.peers, 2, RAFT_IO_APPEND_ENTRIES);
@@ -181,13 +190,12 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         node.sent = 0;
         if (type < EVENTS) {
             happen(type);
-        } else if (type == RGUARD_FRAME_DISK_FULL || type == RGUARD_FRAME_READ_QUERY ||
+        } else if ((type == RGUARD_FRAME_HANDSHAKE && len != 8) ||
+                   type == RGUARD_FRAME_RECORDS_ASK || type == RGUARD_FRAME_RECORDS ||
+                   type == RGUARD_FRAME_DISK_FULL || type == RGUARD_FRAME_READ_QUERY ||
                    type == RGUARD_FRAME_READ_ANSWER) {
-            (void)rguard__free_space_frame(&node.rep.peers, 2, data + at, len);
-            (void)rguard__read_index_frame(&node.rep.peers, 2, type, data + at, len);
+            rguard__on_frame(&node.rep, 2, type, data + at, len);
             rguard__read_index_process(&node.rep.peers);
-        } else {
-            (void)rguard__handshake_frame(&node.rep.peers, 2, type, data + at, len);
         }
         at += len;
         RGUARD_ASSERT(node.sent <= 2);

@@ -1,10 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The file of a program or a library, in which the name of a function is looked up, and what
- * addr2line prints about such a file. */
+ * addr2line prints about such a file. The same text is also taken for a mangled name. */
 #include "fuzz.h"
 
 #include "guard/violation/crash.h"
 #include "guard/violation/stack.h"
+#include "guard/violation/text.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -18,6 +19,8 @@ static void parse_sources(const char *data, size_t size)
         RGUARD_ASSERT(s.function + s.function_len < s.line && s.line + s.line_len <= at);
         RGUARD_ASSERT(at <= end);
     }
+    char name[64];
+    rguard__put_demangled(&(struct rguard__text){name, sizeof name, 0}, text);
     free(text);
 }
 

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Requests from clients, arriving in pieces whose size byte 0 decides. */
+/* Requests from clients, arriving in pieces whose size byte 0 decides, and replies from servers. */
 #include "examples/kv/support/resp.h"
 #include "fuzz.h"
 
@@ -27,6 +27,10 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     if (size < 1) {
         return 0;
     }
+    struct resp_reply reply;
+    const long len = resp_parse_reply((const char *)data, size, &reply);
+    RGUARD_ASSERT(len <= (long)size);
+    RGUARD_ASSERT(len <= 0 || reply.text + reply.len <= (const char *)data + len);
     size_t piece = data[0] == 0 ? size : data[0];
     resp_init(&p);
     for (size_t at = 1; at < size && rc >= 0;) {

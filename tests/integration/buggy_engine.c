@@ -32,8 +32,9 @@
 #include <unistd.h>
 #include <uv.h>
 
-/* buggy_engine_cpp.cpp has these two. The second runs the loop inside a try block. */
+/* buggy_engine_cpp.cpp has these three. The last runs the loop inside a try block. */
 void throw_exception(void);
+void overrun_vector(size_t len);
 int run_catching(uv_loop_t *loop);
 
 static char **words;
@@ -276,16 +277,46 @@ __attribute__((noinline)) static bool walk_freed(size_t n)
     return n == 0;
 }
 
+/* As in an interpreter, all blocks of the next two functions come from this one site, through several
+ * @layers. The alignment keeps the hashes of their callers the same when other code changes. */
+__attribute__((noinline, aligned(4096))) static char *xmalloc(size_t len, unsigned layers)
+{
+    return layers > 0 ? xmalloc(len, layers - 1) : malloc(len);
+}
+
+/* Allocates @n blocks that stay, and overruns the last one by @by bytes. */
+__attribute__((noinline)) static bool add_records(size_t n, size_t len, size_t by)
+{
+    while (n-- > 0) {
+        old_block = xmalloc(len, 4);
+        memset(old_block, 'x', len + (n == 0 ? by : 0));
+    }
+    return true;
+}
+
+static char *header;
+
+/* Allocates so many blocks that the widest padding for all of them would exceed its budget. */
+__attribute__((noinline)) static void load_keys(void)
+{
+    for (unsigned i = 0; i < 25000; i++) {
+        old_block = xmalloc(forty, 4);
+    }
+    header = xmalloc(forty, 4);
+}
+
 /* Runs a bug that is followed by a length, and adds 1000 to the counter if its result is wrong. */
 static void strike_with_length(const char *bug)
 {
-    size_t len, by = 1;
+    size_t n, len, by = 1;
     const bool right = sscanf(bug, "behind %zu %zu", &len, &by) >= 1 ? write_behind(len, by)
                        : sscanf(bug, "before %zu", &len) == 1        ? write_before(len)
                        : sscanf(bug, "stale %zu", &len) == 1         ? use_after_free(len)
                        : sscanf(bug, "again %zu", &len) == 1         ? free_again(len)
-                       : sscanf(bug, "walk %zu", &len) == 1          ? walk_freed(len)
-                                                                     : true;
+                       : sscanf(bug, "records %zu %zu %zu", &n, &len, &by) == 3
+                           ? add_records(n, len, by)
+                       : sscanf(bug, "walk %zu", &len) == 1 ? walk_freed(len)
+                                                            : true;
     if (!right) {
         *count += 1000;
     }
@@ -340,12 +371,14 @@ static int strike(const char *bug)
     IF("allocate", old_block = malloc(forty))
     IF("overrun_old", old_block[forty] = 1)
     IF("throw", throw_exception())
+    IF("vector", overrun_vector(forty))
     IF("spin", spin())
     IF("slow", usleep(300000))
     IF("overrun_slowly", overrun(); outlast_a_sweep())
     IF("overrun_old_slowly", old_block[forty] = 1; outlast_a_sweep())
     IF("overrun_and_wait", overrun(); wait_for_go())
     IF("wait", wait_for_go())
+    IF("fault_once_and_wait", strike("once wild"); wait_for_go())
     IF("threads", fault_in_threads())
     IF("linger", fault_and_linger())
     IF("child", fault_in_child())
@@ -354,6 +387,7 @@ static int strike(const char *bug)
     IF("free_twice", free_twice())
     IF("overrun_count", ((volatile char *)count)[sizeof *count] = 'x')
     IF("fill", return fill_arena())
+    IF("fill_unchecked", if (fill_arena() != 0) store_wildly(NULL))
     IF("forget", free(old_block = strdup("kept")))
     IF("churn", churn())
     IF("recall", return strcmp(old_block, "kept") == 0 ? 0 : -ENOENT)
@@ -364,6 +398,9 @@ static int strike(const char *bug)
     IF("trap_old", old_block[48] = 1)
     IF("map", memset(mmap(NULL, 100 << 20, 3, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0), 1, 100 << 20))
     IF("grow", memset(old_block = malloc(100 << 20), 1, 100 << 20))
+    IF("header", header = xmalloc(forty, 4))
+    IF("keys", load_keys())
+    IF("overrun_header", memset(header, 'x', forty + 3000))
     IF("refuse", return -EIO)
 #undef IF
     strike_with_length(bug);
@@ -439,6 +476,9 @@ static int restore(void *user, const void *data, size_t len)
     *count = 0;
     if (len > 0) {
         memcpy(count, data, sizeof *count);
+    }
+    if (has("keys")) {
+        load_keys();
     }
     return has("full") ? fill_arena() : 0;
 }
@@ -624,6 +664,7 @@ int main(int argc, char **argv)
                                        .on_repeat = has("stop") ? RGUARD_REPEAT_STOP : 0,
                                        .watch = has("watch"),
                                        .apply_timeout_ms = has("impatient") ? 199 : 0,
+                                       .read_timeout_ms = has("short_reads") ? 199 : 0,
                                        .log = say,
                                        .event = on_event};
     if (has("join")) {

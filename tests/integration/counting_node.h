@@ -20,18 +20,30 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/mman.h>
+#include <sys/wait.h>
+#include <time.h>
 #include <unistd.h>
 #include <uv.h>
 
-#include "lab.h"
+#include "sh.h"
 
+#define NODES   3
 #define REFUSED 3
 #define KILLED  (128 + SIGKILL)
 #define DATA    1000 /* This is the count in a database that has existing data. */
 
-#define AWAIT(condition)                                                        \
-    for (const double end = lab_now() + LAB_TIMEOUT_S; !(condition); lab_nap()) \
-    REQUIRE(lab_now() < end)
+/* Fails the test, and shows what the nodes have logged, unless @condition holds. */
+#define REQUIRE(condition) \
+    sh_exited((condition) ? 0 : 1 + sh_run("tail -n 99 %s/log*; echo line %d", home, __LINE__), 0)
+
+#define AWAIT(condition)                                                              \
+    for (const time_t limit = time(NULL) + SH_PATIENCE_S; !(condition); usleep(5000)) \
+    REQUIRE(time(NULL) < limit)
+
+/* The folder has the directories 1, 2 and 3, and the databases and logs of the nodes. */
+static char home[64];
+static int ports[NODES];
+static pid_t pids[NODES]; /* A node that does not run has 0. */
 
 struct database
 {
@@ -46,8 +58,8 @@ static struct run
     unsigned snapshot_every;
     /* The digest of the empty state is @seed. */
     uint64_t seed;
-    /* These name a test switch, and a failpoint at which the process is killed. */
-    const char *off, *kill_at;
+    /* The process is killed at this failpoint. */
+    const char *kill_at;
     /* A silent engine does not report content that has no applied position. A forgetful one loses
      * its commits with the process. */
     bool alone, silent, forgetful, in_memory, killed_after_load, never_campaigns;
@@ -64,7 +76,7 @@ static struct shared
     struct status
     {
         _Atomic uint64_t count, applied, standing, role, ticks;
-    } of[LAB_NODES];
+    } of[NODES];
 } *shared;
 
 static int self;
@@ -76,7 +88,7 @@ static rguard_replica *replica;
 static inline const char *path_of(int node)
 {
     static char path[PATH_MAX];
-    snprintf(path, sizeof path, "%s/db%d", lab.dir, node + 1);
+    snprintf(path, sizeof path, "%s/db%d", home, node + 1);
     return path;
 }
 
@@ -231,13 +243,13 @@ static inline void tick(uv_timer_t *timer)
 
 static inline int live(void)
 {
-    char why[512], dir[96], addresses[LAB_NODES][32];
-    struct rguard_peer peers[LAB_NODES] = {{.id = 0}};
-    for (int i = 0; i < LAB_NODES; i++) {
-        snprintf(addresses[i], sizeof addresses[i], "127.0.0.1:%d", lab.nodes[i].port);
+    char why[512], dir[96], addresses[NODES][32];
+    struct rguard_peer peers[NODES] = {{.id = 0}};
+    for (int i = 0; i < NODES; i++) {
+        snprintf(addresses[i], sizeof addresses[i], "127.0.0.1:%d", ports[i]);
         peers[i] = (struct rguard_peer){(uint64_t)i + 1, addresses[i]};
     }
-    snprintf(dir, sizeof dir, "%s/%d", lab.dir, self + 1);
+    snprintf(dir, sizeof dir, "%s/%d", home, self + 1);
     const struct rguard_engine engine = {.size = sizeof engine,
                                          .apply = apply,
                                          .digest = digest,
@@ -254,7 +266,7 @@ static inline int live(void)
                                                    .id = peers[self].id,
                                                    .address = peers[self].address,
                                                    .peers = run.alone ? &peers[self] : peers,
-                                                   .n_peers = run.alone ? 1 : LAB_NODES,
+                                                   .n_peers = run.alone ? 1 : NODES,
                                                    .engine = &engine,
                                                    .election_ms = run.never_campaigns ? 600000 : 80,
                                                    .heartbeat_ms = 10,
@@ -283,16 +295,13 @@ static inline int live(void)
 static inline void start(int node, struct run settings)
 {
     char log[PATH_MAX];
-    snprintf(log, sizeof log, "%s/log%d", lab.dir, node + 1);
+    snprintf(log, sizeof log, "%s/log%d", home, node + 1);
     shared->of[node] = (struct status){.count = 0};
-    lab.nodes[node].pid = fork();
-    if (lab.nodes[node].pid == 0) {
+    pids[node] = fork();
+    if (pids[node] == 0) {
         self = node;
         run = settings;
         signal(SIGSEGV, SIG_DFL); /* This removes cmocka's handler. */
-        if (run.off != NULL) {
-            setenv("RGUARD_TEST_OFF", run.off, 1);
-        }
         _exit(freopen(log, "a", stderr) != NULL ? live() : 1);
     }
 }
@@ -304,19 +313,51 @@ static inline void start(int node, struct run settings)
 
 /* ---- the test's side ------------------------------------------------------------------------- */
 
+static inline void shell(const char *command)
+{
+    sh_exited(sh_run("cd %s && %s", home, command), 0);
+}
+
+static inline void kill_node(int node)
+{
+    kill(pids[node], SIGKILL);
+    waitpid(pids[node], NULL, 0);
+    pids[node] = 0;
+}
+
+static inline void await_exit(int node, int code)
+{
+    const int got = sh_wait(pids[node]);
+    pids[node] = got < 0 ? pids[node] : 0;
+    REQUIRE(got == code);
+}
+
+/* Returns how many lines in the node's log contain both @one and @other. */
+static inline int logged(int node, const char *one, const char *other)
+{
+    sh_run("grep -sF \"%s\" %s/log%d | grep -cF \"%s\"", one, home, node + 1, other);
+    return atoi(sh_output);
+}
+
+static inline int end(void **state)
+{
+    (void)state;
+    for (int i = 0; i < NODES; i++) {
+        if (pids[i] > 0) {
+            kill_node(i);
+        }
+    }
+    return sh_remove_dir(home);
+}
+
 static inline int begin(void **state)
 {
     (void)state;
-    lab_make(&lab, "guarded");
-    lab_expect(&lab, 0, "", "mkdir -p 1 2 3");
+    sh_make_dir(home, sizeof home);
+    sh_free_ports(ports, NODES);
+    shell("mkdir -p 1 2 3");
     memset(shared, 0, sizeof *shared);
     return 0;
-}
-
-static inline void begin_anew(void)
-{
-    lab_tear_down(NULL);
-    begin(NULL);
 }
 
 static inline void give(int node, struct database d)
@@ -337,9 +378,9 @@ static inline uint64_t stored_count(int node)
 static inline bool all_have(uint64_t least)
 {
     const struct status *first = NULL;
-    for (int i = 0; i < LAB_NODES; i++) {
+    for (int i = 0; i < NODES; i++) {
         const struct status *s = &shared->of[i];
-        if (lab.nodes[i].pid == 0) {
+        if (pids[i] == 0) {
             continue;
         }
         first = first != NULL ? first : s;
@@ -368,8 +409,8 @@ static inline void let_time_pass(void)
 
 static inline void require_refusal(int node, const char *words)
 {
-    lab_await_exit(&lab, node, REFUSED);
-    REQUIRE(lab_count_in_log(&lab, node, words, "RGUARD_FOUNDING_FROM_STATE") > 0);
+    await_exit(node, REFUSED);
+    REQUIRE(logged(node, words, "RGUARD_FOUNDING_FROM_STATE") > 0);
 }
 
 /* Maps the memory that the test shares with its nodes. main() calls this first. */
@@ -378,6 +419,6 @@ static inline void map_shared(void)
     shared = mmap(NULL, sizeof *shared, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
 }
 
-#define CASE(name) cmocka_unit_test_setup_teardown(name, begin, lab_tear_down)
+#define CASE(name) cmocka_unit_test_setup_teardown(name, begin, end)
 
 #endif

@@ -190,6 +190,7 @@ static bool has_reloaded(struct cluster *c)
 
 static void test_a_stray_write_is_found_and_undone(void **state)
 {
+    /* The switch is "snapshot_content". */
     begin(*(enum way *)*state);
     sums[0].value += 1000000;
     cluster_commit(&cluster, THRESHOLD + 2, 1);
@@ -253,7 +254,7 @@ static bool keeps_the_bad_snapshot(void)
 static void test_a_snapshot_that_does_not_load_goes_once_it_is_replaced(void **state)
 {
     (void)state;
-    assert_false(keeps_the_bad_snapshot()); /* It stays without "snapshot_replaced". */
+    assert_false(keeps_the_bad_snapshot());
 }
 
 static void test_a_node_whose_snapshots_do_not_load_takes_a_peers(void **state)

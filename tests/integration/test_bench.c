@@ -8,9 +8,11 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/inotify.h>
 #include <sys/wait.h>
 
 #include <cmocka.h>
+#include <poll.h>
 #include <signal.h>
 #include <time.h>
 #include <unistd.h>
@@ -125,11 +127,30 @@ static void test_a_row_that_cannot_run(void **state)
     assert_int_equal(bench("", "--only crc32c_4k --seconds 0.1 --dir /dev/null/x"), 1);
 }
 
-/* Starts a row of an hour, interrupts when a name with @prefix is there, and waits for the end. */
+/* Returns true once the inotify descriptor @fd reports a name with @prefix, however short its life. */
+static bool was_created(int fd, const char *prefix)
+{
+    _Alignas(struct inotify_event) char events[4096];
+    while (poll(&(struct pollfd){.fd = fd, .events = POLLIN}, 1, 30000) == 1) {
+        const ssize_t n = read(fd, events, sizeof events);
+        for (ssize_t at = 0; at < n;) {
+            const struct inotify_event *e = (const void *)(events + at);
+            if (e->len > 0 && strncmp(e->name, prefix, strlen(prefix)) == 0) {
+                return true;
+            }
+            at += (ssize_t)(sizeof *e + e->len);
+        }
+    }
+    return false;
+}
+
+/* Starts a row of an hour, interrupts when a name with @prefix appears, and waits for the end. */
 static void interrupt_at(const char *dir, const char *prefix)
 {
     char program[300];
     snprintf(program, sizeof program, "%s/rguard-bench", getenv("RGUARD_BIN"));
+    const int watch = inotify_init1(IN_CLOEXEC);
+    assert_true(inotify_add_watch(watch, dir, IN_CREATE) >= 0);
     pid_t pid = fork();
     if (pid == 0) {
         (void)!freopen("/dev/null", "w", stdout);
@@ -138,10 +159,8 @@ static void interrupt_at(const char *dir, const char *prefix)
         _exit(127);
     }
     struct timespec pause = {.tv_nsec = 1000000};
-    for (int i = 0; i < 10000 && !sh_count_names(dir, prefix); i++) {
-        nanosleep(&pause, NULL);
-    }
-    assert_true(sh_count_names(dir, prefix));
+    const bool seen = was_created(watch, prefix);
+    close(watch);
     int status = 0;
     pid_t ended = 0;
     assert_int_equal(kill(pid, SIGINT), 0);
@@ -154,6 +173,7 @@ static void interrupt_at(const char *dir, const char *prefix)
         waitpid(pid, &status, 0);
         fail_msg("it went on measuring");
     }
+    assert_true(seen);
     assert_true(WIFSIGNALED(status) && WTERMSIG(status) == SIGINT);
     assert_false(sh_count_names(dir, "tmp-"));
     assert_false(sh_count_names(dir, "bench.json")); /* half a run is no result */

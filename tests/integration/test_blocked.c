@@ -22,7 +22,7 @@
 #define WORSE 0xdeadu
 
 /* A node's engine has one of these bugs. After OVERRUN_AND_DRIFT each node has its own digest. */
-enum bug { NO_BUG, FAILS, OVERRUN, OVERRUN_AND_DRIFT };
+enum bug { NO_BUG, FAILS, OVERRUN, OVERRUN_AND_DRIFT, OVERRUN_AND_FAILS };
 
 static struct
 {
@@ -59,11 +59,12 @@ static int buggy_apply(void *user, uint64_t index, const void *cmd, size_t len, 
         return t.apply(user, index, cmd, len, result);
     }
     t.tries[i]++;
-    if (t.bug[i] == FAILS) {
-        rguard_window_raise(RGUARD_V_INJECTED);
-    } else if (t.bug[i] != NO_BUG && rguard_alloc(e->arenas[1], 32, &slot) == 0) {
+    if (t.bug[i] >= OVERRUN && rguard_alloc(e->arenas[1], 32, &slot) == 0) {
         ((volatile char *)slot)[32] = 1;
         rguard_free(e->arenas[1], slot);
+    }
+    if (t.bug[i] == FAILS || t.bug[i] == OVERRUN_AND_FAILS) {
+        rguard_window_raise(RGUARD_V_INJECTED);
     }
     value += t.bug[i] == OVERRUN_AND_DRIFT ? i : 0;
     return t.apply(user, index, &value, sizeof value, result);
@@ -110,8 +111,7 @@ static void converge(void)
 
 static rguard_replica *leader(void)
 {
-    assert_true(cluster_until(&t.c, cluster_has_leader, WAIT_MS));
-    return t.c.nodes[cluster_leader(&t.c)].rep;
+    return t.c.nodes[cluster_await_leader(&t.c)].rep;
 }
 
 /* ---- a client with a session ----------------------------------------------------------------- */
@@ -248,7 +248,7 @@ static void on_read(void *user, int status)
 static void test_blocked_replicas_stay_members_until_an_operator_rejects(void **state)
 {
     char path[256], kept[sizeof(uint64_t)];
-    (void)state; /* The switches are "reject_session" and "reject_slows". */
+    (void)state;
     begin(RGUARD_REPEAT_TOLERATE, FAILS);
     start();
     const uint64_t digest = cluster_info(&t.c, 0).digest, index = block();
@@ -371,7 +371,7 @@ static void test_a_change_of_members_takes_force(void **state)
 {
     const struct rguard_change removal = {sizeof removal, RGUARD_CHANGE_REMOVE, 3, 0, NULL};
     char why[512];
-    (void)state; /* The switch is "reject_members". */
+    (void)state;
     begin(RGUARD_REPEAT_REJECT, FAILS);
     start();
     cluster_down(&t.c, 2);
@@ -428,7 +428,7 @@ static void test_a_blocked_member_fills_those_that_are_blocked_earlier(void **st
     const struct rguard_proposal both[] = {{&bad, sizeof bad, on_answer, NULL},
                                            {&worse, sizeof worse, on_answer, NULL}};
     size_t taken;
-    (void)state; /* The switch is "blocked_fills". */
+    (void)state;
     begin(RGUARD_REPEAT_TOLERATE, FAILS);
     t.bug[2] = NO_BUG;
     t.no_restore[0] = t.no_restore[1] = true;
@@ -505,6 +505,7 @@ static void test_an_entry_that_a_member_has_applied_cannot_be_rejected(void **st
 
 static void test_a_tolerated_result_counts_when_a_majority_has_it(void **state)
 {
+    /* The switch is "tolerate". */
     (void)state;
     begin(RGUARD_REPEAT_TOLERATE, OVERRUN);
     start();
@@ -517,6 +518,21 @@ static void test_a_tolerated_result_counts_when_a_majority_has_it(void **state)
     assert_int_equal(request(3, BAD), 0);
     converge();
     assert_int_equal(cluster_info(&t.c, 0).violations, violations);
+    cluster_destroy(&t.c);
+}
+
+/* Node 3 learns of the mitigation before the entry, and needs none. */
+static void test_a_member_that_meets_no_bug_keeps_its_result(void **state)
+{
+    (void)state;
+    begin(RGUARD_REPEAT_REJECT, OVERRUN_AND_FAILS);
+    t.bug[2] = NO_BUG;
+    start();
+    cluster_down(&t.c, 2);
+    (void)block();
+    cluster_up(&t.c, 2);
+    converge();
+    assert_int_equal(request(2, BAD), 0);
     cluster_destroy(&t.c);
 }
 
@@ -548,6 +564,7 @@ int main(void)
         cmocka_unit_test(test_a_member_that_has_applied_a_rejected_entry_gives_it_up),
         cmocka_unit_test(test_an_entry_that_a_member_has_applied_cannot_be_rejected),
         cmocka_unit_test(test_a_tolerated_result_counts_when_a_majority_has_it),
+        cmocka_unit_test(test_a_member_that_meets_no_bug_keeps_its_result),
         cmocka_unit_test(test_tolerated_results_that_differ_do_not_count),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

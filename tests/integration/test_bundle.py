@@ -11,6 +11,7 @@ import time
 from pathlib import Path
 
 from cluster import NO_WATCHDOG, PATIENCE, ClusterTest, KvNode, peers, run, until
+from observe import await_event, events, needs_to_run
 from test_restart import HEAP, Engine, Test, program
 
 
@@ -20,8 +21,7 @@ def bundles(node):
 
 def bundle_of(node, n=1):
     """Waits until the node has announced `n` bundles, and returns the path of the last."""
-    events = until(lambda: re.findall(r'^{.*"event":"bundle".*}$', node.said(), re.M)[n - 1:], "a bundle")
-    return Path(json.loads(events[0])["file"])
+    return Path(await_event(node, "bundle", n)["file"])
 
 
 def replay(bundle, words, cwd=None, armed=False, address="127.0.0.1:1", **env):
@@ -50,7 +50,7 @@ class Bundles(Test):
         """Has one entry free a slot twice in its first try, and returns its index."""
         node.arm()
         node.ask("put once free_twice")
-        return int(re.findall(r'"event":"violation".*?"index":(\d+)', node.said())[-1])
+        return events(node, "violation")[-1]["index"]
 
     def test_a_rolled_back_violation_is_replayed_beside_its_running_node(self):
         node = self.alone(self.REWINDS + " snapshots")
@@ -86,52 +86,43 @@ class Bundles(Test):
         self.ends(replay(bundle_of(node), "restart"), 1, "(?s)store_wildly.*the fault came")
 
     def test_an_error_from_apply_leaves_one(self):
-        for off in "", "bundle_of_error":
-            node = self.alone("restart", off)
-            self.assertEqual(node.once("refuse"), "ready")
-            self.assertEqual(len(bundles(node)) > 0, not off)
-            if not off:
-                self.ends(replay(bundle_of(node), "restart", armed=True), 1,
-                          r"(?s)had, in entry (\d+): apply\(\) returned -5 .*came in entry \1: apply\(\) returned -5 ")
-                self.ends(run(f"rguard-backup check {bundle_of(node)}"), 0, r"RGUARD_REPLAY: apply\(\) returned -5 ")
+        node = self.alone("restart")
+        self.assertEqual(node.once("refuse"), "ready")
+        self.assertTrue(bundles(node))
+        self.ends(replay(bundle_of(node), "restart", armed=True), 1,
+                  r"(?s)had, in entry (\d+): apply\(\) returned -5 .*came in entry \1: apply\(\) returned -5 ")
+        self.ends(run(f"rguard-backup check {bundle_of(node)}"), 0, r"RGUARD_REPLAY: apply\(\) returned -5 ")
 
     def test_a_rejected_entry_is_replayed_only_as_the_guilty_one(self):
-        def later_bundle(off):
-            node = self.alone(self.REWINDS, off, env={"RGUARD_ON_REPEAT": "reject", **HEAP})
-            node.send("put abort")
-            node.shows(restarts=2, state="serving")
-            self.ends(replay(bundle_of(node), self.REWINDS), 1, "the fault came")
-            self.put(node)
-            self.rolled_back(node)
-            return replay(bundle_of(node, 2), self.REWINDS)
-
-        self.ends(later_bundle(""), 0, f"(?s)was rejected.*the digest is {3:016x}")
-        self.ends(later_bundle("bundle_rejected"), 1, "the fault came")
+        node = self.alone(self.REWINDS, env={"RGUARD_ON_REPEAT": "reject", **HEAP})
+        node.send("put abort")
+        node.shows(restarts=2, state="serving")
+        self.ends(replay(bundle_of(node), self.REWINDS), 1, "the fault came")
+        self.put(node)
+        self.rolled_back(node)
+        self.ends(replay(bundle_of(node, 2), self.REWINDS), 0, f"(?s)was rejected.*the digest is {3:016x}")
 
     def test_the_next_start_finishes_what_a_kill_has_interrupted(self):
-        for off, expected in ("", 1), ("bundle_resumes", 0):
-            node = self.alone(self.REWINDS)
-            index = self.rolled_back(node)
-            node.kill()
-            draft = node.home / f"data/tmp-bundle-{index}"
-            if not draft.exists():
-                (node.home / f"data/bundle-{index}").rename(draft)
-            with draft.open("ab") as file:
-                file.write(b"half a piece" * 1000)
-            (node.home / "data/tmp-bundle-99").write_text("torn")
-            node.start(self.REWINDS, off)
-            until(lambda: bundles(node) == [f"bundle-{index}"] * expected)
-            if expected:
-                self.ends(replay(bundle_of(node), self.REWINDS, armed=True), 1, "double_free")
+        node = self.alone(self.REWINDS)
+        index = self.rolled_back(node)
+        node.kill()
+        draft = node.home / f"data/tmp-bundle-{index}"
+        if not draft.exists():
+            (node.home / f"data/bundle-{index}").rename(draft)
+        with draft.open("ab") as file:
+            file.write(b"half a piece" * 1000)
+        (node.home / "data/tmp-bundle-99").write_text("torn")
+        node.start(self.REWINDS)
+        until(lambda: bundles(node) == [f"bundle-{index}"])
+        self.ends(replay(bundle_of(node), self.REWINDS, armed=True), 1, "double_free")
 
     def test_only_the_newest_are_kept(self):
-        for off, kept in ("", 4), ("bundle_bounds", 5):
-            node, made = self.alone(self.REWINDS, off), []
-            for n in range(1, 6):
-                self.put(node)
-                self.rolled_back(node)
-                made.append(bundle_of(node, n).name)
-            self.assertEqual(bundles(node), sorted(made[-kept:]))
+        node, made = self.alone(self.REWINDS), []
+        for n in range(1, 6):
+            self.put(node)
+            self.rolled_back(node)
+            made.append(bundle_of(node, n).name)
+        self.assertEqual(bundles(node), sorted(made[-4:]))
 
     def test_the_bound_of_bytes(self):
         node = self.alone(self.REWINDS, env={"RGUARD_BUNDLE_MIB": "1"})
@@ -154,21 +145,20 @@ class Bundles(Test):
         Path("small").write_text(f'#!/usr/bin/env -S unshare --mount sh\n'
                                  f'mount -t tmpfs -o size=48m none data && exec {program()} "$@"\n')
         Path("small").chmod(0o700)
-        if run("unshare --mount mount -t tmpfs none .")[0] != 0:
-            self.skipTest("needs to mount a file system")
+        needs_to_run("unshare --mount mount -t tmpfs none .")
         return Path("small").resolve()
 
     def test_a_full_disk_is_cleared_of_bundles_at_the_start(self):
         self.needs_small_disks()
         for words, draft in ("", "tmp-bundle-7"), ("host", "groups/1/tmp-bundle-7"):
-            for off in "", "bundle_clear":
-                node = Engine(self)
-                script = ("mount -t tmpfs -o size=8m none data; " + "mkdir -p data/log data/groups/1; " * bool(words)
-                          + f"head -c 1m /dev/zero >data/bundle-3; cat /dev/zero >data/{draft}; "
-                          f"RGUARD_TEST_OFF={off} {program()} 1 {node.peers} {words}; find data -name '*bundle*'")
-                done = subprocess.run(["unshare", "--mount", "sh", "-c", script], cwd=node.home, input="", text=True,
-                                      capture_output=True, timeout=PATIENCE)
-                self.assertEqual(len(done.stdout.split()), 2 if off else 0, done)
+            node = Engine(self)
+            script = ("mount -t tmpfs -o size=8m none data; " + "mkdir -p data/log data/groups/1; " * bool(words)
+                      + f"head -c 1m /dev/zero >data/bundle-3; cat /dev/zero >data/{draft}; "
+                      f"find data -name '*bundle*' | wc -l; {program()} 1 {node.peers} {words}; "
+                      "find data -name '*bundle*'")
+            done = subprocess.run(["unshare", "--mount", "sh", "-c", script], cwd=node.home, input="", text=True,
+                                  capture_output=True, timeout=PATIENCE)
+            self.assertEqual(done.stdout.split(), ["2"], done)
 
     def test_bundles_give_way_on_a_small_disk(self):
         small = self.needs_small_disks()
@@ -177,49 +167,43 @@ class Bundles(Test):
             (data / "ballast").write_bytes(b"")
             (data / "ballast").write_bytes(bytes(shutil.disk_usage(data).free - (mib << 20)))
 
-        for off in "", "bundle_space", "bundle_yields":
-            node = self.alone(self.REWINDS, off, path=small)
-            data = node.proc("cwd") / "data"
-            first = data / f"bundle-{self.rolled_back(node)}"
-            bundle_of(node)
-            leave(30)  # The log and the next snapshot need 18 MiB.
-            self.put(node)
-            self.rolled_back(node)
-            until(lambda: node.said().count("left a bundle") == 2 or "too little space to spare" in node.said())
-            self.assertEqual(len(list(data.glob("*bundle*"))), 2 if off == "bundle_space" else 1)
-            leave(10)
-            self.put(node)
-            self.rolled_back(node)  # A tick looks at the disk before it begins a bundle.
-            until(lambda: len(re.findall("left a bundle|no bundle", node.said())) == 3)
-            self.assertEqual(first.exists(), off == "bundle_yields")
+        node = self.alone(self.REWINDS, path=small)
+        data = node.proc("cwd") / "data"
+        first = data / f"bundle-{self.rolled_back(node)}"
+        bundle_of(node)
+        leave(30)  # The log and the next snapshot need 18 MiB.
+        self.put(node)
+        self.rolled_back(node)
+        until(lambda: len(events(node, "bundle")) == 2 or "too little space to spare" in node.said())
+        self.assertEqual(list(data.glob("*bundle*")), [first])
+        leave(10)
+        self.put(node)
+        self.rolled_back(node)  # A tick looks at the disk before it begins a bundle.
+        until(lambda: not first.exists(), "the bundle to make room")
 
     def test_a_group_leaves_room_for_the_others(self):
         small = self.needs_small_disks()
-        for off, said in ("", "too little space to spare"), ("bundle_others", "left a bundle"):
-            node = self.alone("host " + self.REWINDS, off, path=small)
-            until(lambda: node.ask("aside nothing").startswith("OK"))
-            self.rolled_back(node)
-            bundle_of(node)
-            # This group needs 18 MiB, and the other a quarter of one.
-            data = node.proc("cwd") / "data"
-            (data / "ballast").write_bytes(bytes(shutil.disk_usage(data).free - (145 << 18)))
-            self.put(node)
-            index = self.rolled_back(node)
-            self.assertIn(said, until(lambda: re.search(f"the violation at entry {index}.*", node.said()))[0])
+        node = self.alone("host " + self.REWINDS, path=small)
+        until(lambda: node.ask("aside nothing").startswith("OK"))
+        self.rolled_back(node)
+        bundle_of(node)
+        # This group needs 18 MiB, and the other a quarter of one.
+        data = node.proc("cwd") / "data"
+        (data / "ballast").write_bytes(bytes(shutil.disk_usage(data).free - (145 << 18)))
+        self.put(node)
+        index = self.rolled_back(node)
+        said = until(lambda: re.search(f"the violation at entry {index}.*", node.said()))[0]
+        self.assertIn("too little space to spare", said)
 
     def test_the_groups_of_a_host_write_in_turn(self):
-        for off in "", "bundle_turns":
-            node = self.alone("host restart failpoints", off, env={"RGUARD_FAILPOINTS": "raftlog/bundle.write=1*pause"})
-            until(lambda: node.ask("aside nothing").startswith("OK"))
-            self.assertEqual(node.once("refuse"), "ready")
-            until(lambda: node.ask("aside nothing").startswith("OK"))
-            self.assertEqual(node.once("refuse", "aside"), "ready")
-            if off:
-                bundle_of(node)
-            else:
-                self.put(node)
-                time.sleep(0.15)  # A group that does not wait begins within two heartbeats.
-                self.assertEqual((len(list(node.home.glob("data/groups/*/tmp-bundle-*"))), bundles(node)), (2, []))
+        node = self.alone("host restart failpoints", env={"RGUARD_FAILPOINTS": "raftlog/bundle.write=1*pause"})
+        until(lambda: node.ask("aside nothing").startswith("OK"))
+        self.assertEqual(node.once("refuse"), "ready")
+        until(lambda: node.ask("aside nothing").startswith("OK"))
+        self.assertEqual(node.once("refuse", "aside"), "ready")
+        self.put(node)
+        time.sleep(0.15)  # A group that does not wait begins within two heartbeats.
+        self.assertEqual((len(list(node.home.glob("data/groups/*/tmp-bundle-*"))), bundles(node)), (2, []))
 
     def test_a_damaged_bundle_is_refused_by_name(self):
         node = self.alone(self.REWINDS)
@@ -243,11 +227,11 @@ class Bundles(Test):
         node.kill()
         state = (node.home / "state").read_bytes()
         self.ends(replay(bundle, "durable", node.home), 2, "data belongs to a node")
-        self.ends(replay(bundle, "durable", node.home, RGUARD_TEST_OFF="replay_directory"), 2, "no replay has made")
-        self.assertEqual((node.home / "state").read_bytes(), state)
         shutil.rmtree(node.home / "data")
-        self.ends(replay(bundle, "durable", node.home, RGUARD_TEST_OFF="replay_state"), 0, "no fault")
-        self.assertNotEqual((node.home / "state").read_bytes(), state)
+        self.ends(replay(bundle, "durable", node.home), 2, "no replay has made")
+        self.assertEqual((node.home / "state").read_bytes(), state)
+        (node.home / "state").unlink()
+        self.ends(replay(bundle, "durable", node.home), 0, "no fault")
         self.ends(replay(bundle, "durable", node.home, True), 1, "the fault came")
 
     def test_a_host_replays_in_the_group_of_the_bundle(self):
@@ -291,23 +275,20 @@ class Kv(ClusterTest):
         self.expect(0, "had, after entry", f"env RGUARD_REPLAY={bundle} {KvNode(self).line('')}")
 
     def test_compaction_spares_the_snapshot_of_a_bundle(self):
-        def has_its_snapshot(off):
-            def three_more_snapshots():
-                seen = set(node.files("snapshot-*"))
-                enough = len(seen) + 3
-                until(lambda: node.ask("SET a 1") and seen.update(node.files("snapshot-*")) or len(seen) >= enough)
+        def three_more_snapshots():
+            seen = set(node.files("snapshot-*"))
+            enough = len(seen) + 3
+            until(lambda: node.ask("SET a 1") and seen.update(node.files("snapshot-*")) or len(seen) >= enough)
 
-            node = KvNode(self).start(NO_WATCHDOG + "--snapshot-threshold 2", off=off)
-            three_more_snapshots()
-            self.arm(node, "raftlog/bundle", "return")
-            self.arm(node, "raftlog/rollback", "1*return")
-            three_more_snapshots()
-            three_more_snapshots()
-            self.arm(node, "raftlog/bundle", "off")
-            until(lambda: re.search("left a bundle|no bundle", node.log.read_text()))
-            return any("at 0\n" not in run(f"rguard-backup check {file}")[1] for file in node.files("bundle-*"))
-
-        self.only_with("bundle_retains", has_its_snapshot)
+        node = KvNode(self).start(NO_WATCHDOG + "--snapshot-threshold 2")
+        three_more_snapshots()
+        self.arm(node, "raftlog/bundle", "return")
+        self.arm(node, "raftlog/rollback", "1*return")
+        three_more_snapshots()
+        three_more_snapshots()
+        self.arm(node, "raftlog/bundle", "off")
+        bundle, = until(lambda: node.files("bundle-*"))
+        self.assertNotIn("at 0\n", run(f"rguard-backup check {bundle}")[1])
 
     def test_a_backup_names_the_damaged_snapshot_that_it_skips(self):
         node = KvNode(self).start(NO_WATCHDOG + "--snapshot-threshold 4")
@@ -325,22 +306,16 @@ class Kv(ClusterTest):
         self.arm(follower, "raftlog/rollback", "1*return")
         until(lambda: leader.ask("SET a 1") and follower.files("tmp-bundle-*"))
         follower.stop()
-        shutil.copytree(str(follower.port), "behind")
+        own = set(follower.files("snapshot-*"))
         for _ in range(32):  # The leader's log keeps 8 MiB before its older snapshot.
             until(lambda: any(node.ask("SET a " + "x" * 500000) == "+OK" for node in nodes if node.runs()))
-
-        def is_made(off):
-            shutil.rmtree(str(follower.port))
-            shutil.copytree("behind", str(follower.port))
-            follower.start(flags, peers(nodes), off, RGUARD_FAILPOINTS="raftlog/bundle=return")
-            until(lambda: any(re.search(r"digest:\w+", node.ask("INFO"))[0] in follower.ask("INFO")
-                              for node in nodes if node is not follower))
-            self.arm(follower, "raftlog/bundle", "off")
-            said = until(lambda: re.search("left a bundle|no bundle", follower.log.read_text()))[0]
-            follower.stop()
-            return said != "no bundle"
-
-        self.only_with("bundle_rescue", is_made)
+        follower.start(flags, peers(nodes), RGUARD_FAILPOINTS="raftlog/bundle=return")
+        # The bundle is held back until the follower has the leader's state, and has stored it.
+        until(lambda: any(re.search(r"digest:\w+", node.ask("INFO"))[0] in follower.ask("INFO")
+                          for node in nodes if node is not follower))
+        until(lambda: set(follower.files("snapshot-*")) - own)
+        self.arm(follower, "raftlog/bundle", "off")
+        until(lambda: follower.files("bundle-*"))
 
     def test_a_rejection_is_kept_by_a_backup_and_stops_an_export(self):
         node = KvNode(self).start(NO_WATCHDOG, RGUARD_ON_REPEAT="reject")
@@ -351,9 +326,7 @@ class Kv(ClusterTest):
         node.stop()
         self.expect(5, "rejects an earlier entry", f"rguard-wal export {node.port} --raft-uv exported")
         self.expect(0, "^", f"rguard-backup save {node.port} backup")
-        for off, value in ("", "1"), ("rejection_kept", "2"):
-            new = KvNode(self)
-            self.expect(0, "^", f"env RGUARD_TEST_OFF={off} rguard-backup restore backup {new.port} --id 1 "
-                                f"--peers 1={new.address}")
-            new.start(NO_WATCHDOG)
-            self.assertEqual(until(lambda: re.fullmatch(r"\d", new.ask("GET a") or ""))[0], value)
+        new = KvNode(self)
+        self.expect(0, "^", f"rguard-backup restore backup {new.port} --id 1 --peers 1={new.address}")
+        new.start(NO_WATCHDOG)
+        self.assertEqual(until(lambda: re.fullmatch(r"\d", new.ask("GET a") or ""))[0], "1")

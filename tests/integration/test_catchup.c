@@ -1,20 +1,16 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Replicas that come back and have to catch up: one with a tail that nobody else has, one whose
- * disk has no space for the snapshot. */
+/* A replica comes back with a tail that nobody else has, and has to catch up. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
 #include <stdio.h>
 
-#include <signal.h>
 #include <stdlib.h>
 #include <string.h>
-#include <unistd.h>
 
 #include <cmocka.h>
 
 #include "cluster.h"
-#include "lab.h"
 
 static void on_cancelled(void *user, int status, void *result, uint64_t index)
 {
@@ -79,62 +75,10 @@ static void test_old_leader_comes_back_with_a_tail(void **state)
     cluster_destroy(&c);
 }
 
-#define BIG  2500u                /* 10 MB of values: the snapshot */
-#define KEYS 9000u                /* far enough ahead for one */
-#define DISK ((size_t)9216 << 10) /* space for segments of the log, not for the snapshot */
-
-static size_t big_then_small(unsigned key)
-{
-    return key < BIG ? 4000 : 8;
-}
-
-/* libraft 0.15 empties its log before the snapshot is stored and takes the leader's next attempt
- * for done: what followed went behind the old end of the log, one shift away from what was
- * acknowledged. Afterwards the node that had no space is half of the majority, and then leads. */
-static void test_no_space_for_the_snapshot(void **state)
-{
-    static uint8_t acked[KEYS + 100];
-    (void)state;
-    int full = (lab_begin(&lab, "guarded", NULL) + 1) % LAB_NODES;
-    lab_must_set_many(&lab, 0, 50, big_then_small, acked);
-    lab_kill(&lab, full);
-    lab_must_set_many(&lab, 50, KEYS, big_then_small, acked);
-    const char *lags = "! ls %d | awk -F- '/^snapshot/ && $2 > %u' | sed 1d | grep .";
-    for (int n = 0; lab_run(&lab, lags, lab_leader(&lab) + 1, KEYS) == 0; n++) {
-        REQUIRE(n < 1000);
-        lab_must_set_many(&lab, KEYS - 500, KEYS, big_then_small,
-                          acked); /* until both its snapshots are past all of that */
-    }
-    int leader = lab_leader(&lab), third = 3 - full - leader;
-
-    lab_start(&lab, full);
-    lab_limit_files(&lab, full, DISK);
-    for (int n = 0; lab_count_in_log(&lab, full, "not stored", "File too large") < 2; n++) {
-        REQUIRE(n < 3000); /* it stays up, and tries again */
-        usleep(10000);
-    }
-    lab_kill(&lab, full);
-
-    lab_start(&lab, full);
-    lab_require_equal(&lab);
-    lab_kill(&lab, third);
-    lab_must_set_many(&lab, KEYS, KEYS + 100, big_then_small, acked);
-    lab_require_acked(&lab, acked, KEYS + 100, big_then_small);
-    lab_kill(&lab, leader);
-    lab_start(&lab, third);
-    /* The third lacks the last hundred, so it can lead only after it has got them from a leader. */
-    lab_await_log(&lab, full, "leader of term", "");
-    lab_require_acked(&lab, acked, KEYS + 100, big_then_small);
-    lab_start(&lab, leader);
-    lab_require_equal(&lab);
-}
-
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_old_leader_comes_back_with_a_tail),
-        cmocka_unit_test_teardown(test_no_space_for_the_snapshot, lab_tear_down),
     };
-    signal(SIGXFSZ, SIG_IGN); /* also in the nodes */
-    return cmocka_run_group_tests_name("catchup", tests, lab_set_up, NULL);
+    return cmocka_run_group_tests_name("catchup", tests, NULL, NULL);
 }

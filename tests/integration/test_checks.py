@@ -119,6 +119,12 @@ class Mutants(Build):
         self.assertEqual(runs.read_text(), "\n" * 4)
         self.assertEqual(self.mutants("d0")[0], 2)
 
+    def test_a_sample_is_the_same_each_time(self):
+        self.program("notices", f"{PROBE} is-off d1 && {PROBE} is-off d2 && {PROBE} is-off d8")
+        first, second = (self.mutants("--sample", "2", "d1", "d2", "d8")[1] for _ in range(2))
+        self.assertRegex(first, r"2 of \d+ switches tried, 2 killed")
+        self.assertEqual(sorted(first.splitlines()), sorted(second.splitlines()))
+
     def test_a_failure_with_another_cause_is_no_kill(self):
         for name, passes in ("once", "-ne 2"), ("from_then_on", "-lt 2"), ("always", "-eq 0"):
             runs = self.build / name

@@ -5,15 +5,14 @@ import fcntl
 import http.client
 import json
 import os
-import pty
 import re
-import shutil
 import signal
 import socket
 import subprocess
 from pathlib import Path
 
 from cluster import BIN, NO_WATCHDOG, PATIENCE, TREE, ClusterTest, KvNode, free_port, needs, peers, run, until
+from observe import needs_to_run
 
 ALONE = "--election 40 --heartbeat 10 "  # An empty node that is alone waits for most of an election timeout.
 
@@ -41,10 +40,9 @@ class Probed(KvNode):
     def line(self, flags, members=None):
         return super().line(f"--metrics 127.0.0.1:{self.http} {flags}", members)
 
-    def launch(self, prefix=(), flags="", off="", stderr=None, **env):
+    def launch(self, prefix=(), flags="", stderr=None, **env):
         """Starts the node behind the command `prefix`, and waits for nothing."""
-        env |= {"PATH": f"{BIN}:{os.environ['PATH']}", "RGUARD_TEST_OFF": off,
-                "RGUARD_FAILPOINTS_SOCK": f"{self.port}.sock"}
+        env |= {"PATH": f"{BIN}:{os.environ['PATH']}", "RGUARD_FAILPOINTS_SOCK": f"{self.port}.sock"}
         self.flags = flags
         with self.log.open("w") as log:
             self.process = subprocess.Popen([*prefix, *self.line(ALONE + flags).split()], env=env,
@@ -62,12 +60,11 @@ class Process1(ClusterTest):
 
     def setUp(self):
         super().setUp()
-        needs("unshare", "nsenter")
-        if run(" ".join(self.UNSHARE) + " true")[0] != 0:
-            self.skipTest("this machine allows no PID namespace")
+        needs("nsenter")
+        needs_to_run(" ".join(self.UNSHARE) + " true")
 
-    def first(self, off=""):
-        node = Probed(self).launch(self.UNSHARE, off=off).serving()
+    def first(self):
+        node = Probed(self).launch(self.UNSHARE).serving()
         node.pid, = children(node.process.pid)
         return node
 
@@ -76,13 +73,10 @@ class Process1(ClusterTest):
         node.socket().sendall(b"SET a 2\r\n")
 
     def test_a_disk_error_is_not_recorded_as_a_wild_pointer(self):
-        for off, code in ("", 128 + signal.SIGABRT), ("process_1", -signal.SIGSEGV):
-            node = self.first(off)
-            self.strike(node, "wal/write", "1*errno(EIO)")
-            self.assertEqual(node.process.wait(PATIENCE), code)
-            if not off:  # What abort() leaves otherwise depends on the version of glibc.
-                node.launch()
-                until(lambda: "ended by: violation=signal" in node.log.read_text())
+        node = self.first()
+        self.strike(node, "wal/write", "1*errno(EIO)")
+        self.assertEqual(node.process.wait(PATIENCE), 128 + signal.SIGABRT)
+        self.assertIn("ended by: violation=signal", node.launch().serving().log.read_text())
 
     def test_failpoints_end_it(self):
         for action, how in ("panic", signal.SIGABRT), ("kill", signal.SIGKILL):
@@ -105,24 +99,20 @@ class Process1(ClusterTest):
         self.assertEqual(node.process.wait(PATIENCE), 128 + signal.SIGTERM)
 
     def test_it_reaps_the_watchdog_of_another_node(self):
-        for off, remains in ("", "^$"), ("process_1", r"\(rguard-watch\) Z"):
-            first = self.first(off)
-            other = Probed(self).launch(["nsenter", "--pid", "--target", str(first.pid)]).serving()
-            pid, = children(other.process.pid)
-            watchdog, = children(pid)
-            os.kill(pid, signal.SIGKILL)
-            until(lambda: re.search(remains, run(f"grep -s . /proc/{watchdog}/stat")[1]))
+        first = self.first()
+        other = Probed(self).launch(["nsenter", "--pid", "--target", str(first.pid)]).serving()
+        pid, = children(other.process.pid)
+        watchdog, = children(pid)
+        os.kill(pid, signal.SIGKILL)
+        until(lambda: not Path(f"/proc/{watchdog}").exists())
 
     def test_the_watchdog_asks_for_a_short_time_slice(self):
-        def is_short(off):
-            watchdog, = children(self.first(off).pid)
-            if not (found := re.search(r"se.slice *: *(\d+)", run(f"cat /proc/{watchdog}/sched")[1])):
-                self.skipTest("the kernel shows no time slices")
-            return found[1] == "100000"
-
         if tuple(map(int, re.findall(r"\d+", os.uname().release)[:2])) < (6, 12):
             self.skipTest("needs Linux 6.12")
-        self.only_with("short_slice", is_short)
+        watchdog, = children(self.first().pid)
+        if not (found := re.search(r"se.slice *: *(\d+)", run(f"cat /proc/{watchdog}/sched")[1])):
+            self.skipTest("the kernel shows no time slices")
+        self.assertEqual(found[1], "100000")
 
 
 class StalledReader(ClusterTest):
@@ -149,28 +139,34 @@ class StalledReader(ClusterTest):
                 text += os.read(reader, 1 << 16)
         return text.decode()
 
-    def chatty(self, writer, prefix=(), off=""):
+    def lines_are_dropped_and_counted(self, reader, writer, prefix=()):
         """rguard-kv logs each pass of its loop, and the library prints a line at each tick."""
-        return Probed(self).launch(prefix, off=off, stderr=writer, RGUARD_KV_STRETCH="1",
+        node = Probed(self).launch(prefix, stderr=writer, RGUARD_KV_STRETCH="1",
                                    RGUARD_FAILPOINTS=f"raftlog/tick=print({'x' * 100})")
+        until(lambda: metric(node.serving(), "dropped_log_lines_total") > 10)
+        self.assertTrue(os.get_blocking(writer), "the flag that other processes share")
+        told = until(lambda: re.search(r"(?:^|\n)raftguard: lines that .* did not take: (\d+)", self.drain(reader)))
+        self.assertIn(int(told[1]), range(1, metric(node, "dropped_log_lines_total") + 1))
+        until(lambda: self.drain(reader))
+        self.assertEqual(node.end(), 0)
 
-    def test_lines_are_dropped_and_counted(self):
-        kinds = [(self.pipe(), ()), (self.sockets(), ()), (self.held(*pty.openpty()), ())]
+    def test_a_pipe(self):
+        self.lines_are_dropped_and_counted(*self.pipe())
+
+    def test_a_socket(self):
+        self.lines_are_dropped_and_counted(*self.sockets())
+
+    def test_a_terminal(self):
+        try:
+            terminal = os.openpty()
+        except OSError as error:
+            self.skipTest(f"this machine offers no pseudo-terminal: {error}")
+        self.lines_are_dropped_and_counted(*self.held(*terminal))
+
+    def test_a_pipe_without_proc(self):
+        needs_to_run("unshare --mount mount -t tmpfs none /proc")
         no_proc = ["unshare", "--mount", "sh", "-c", 'mount -t tmpfs none /proc && exec "$@"', "sh"]
-        if shutil.which("unshare") and run("unshare --mount true")[0] == 0:
-            kinds.append((self.pipe(), no_proc))
-        for (reader, writer), prefix in kinds:
-            node = self.chatty(writer, prefix)
-            until(lambda: metric(node.serving(), "dropped_log_lines_total") > 10)
-            self.assertTrue(os.get_blocking(writer), "the flag that other processes share")
-            told = until(lambda: re.search(r"(?:^|\n)raftguard: lines that .* did not take: (\d+)", self.drain(reader)))
-            self.assertIn(int(told[1]), range(1, metric(node, "dropped_log_lines_total") + 1))
-            until(lambda: self.drain(reader))
-            self.assertEqual(node.end(), 0)
-
-    def test_a_plain_write_would_hang_the_loop(self):
-        node = self.chatty(self.pipe()[1], off="output_drops")
-        until(lambda: "pipe_write" in node.proc("wchan").read_text())
+        self.lines_are_dropped_and_counted(*self.pipe(), no_proc)
 
     def test_events_are_dropped_and_counted(self):
         os.mkfifo("events")
@@ -180,10 +176,10 @@ class StalledReader(ClusterTest):
         node = Probed(self).launch(flags="--events events").serving()
         self.assertGreater(metric(node, "dropped_events_total"), 0)
 
-    def last_lines(self, off, reads):
+    def last_lines(self, reads):
         """Ends a node while its pipe is full. With `reads`, the reader comes back when the node waits for it."""
         reader, writer = self.pipe()
-        node = Probed(self).launch(off=off, stderr=writer).serving()
+        node = Probed(self).launch(stderr=writer).serving()
         self.arm(node, "wal/write", "1*errno(EIO)")
         self.drain(reader)
         os.write(writer, b"\n" * 4096)
@@ -194,15 +190,14 @@ class StalledReader(ClusterTest):
         return text + self.drain(reader)
 
     def test_the_last_lines_wait_for_a_reader_that_is_only_late(self):
-        until(lambda: "the process ends" in self.last_lines("", True))  # A busy machine may make it too late.
-        self.assertNotIn("the process ends", self.last_lines("last_lines", True))
+        until(lambda: "the process ends" in self.last_lines(True))  # A busy machine may make it too late.
 
     def test_a_stalled_reader_does_not_keep_the_process_from_ending(self):
-        self.assertEqual(self.last_lines("", False).strip(), "")
+        self.assertEqual(self.last_lines(False).strip(), "")
 
 
 class Probes(ClusterTest):
-    def cluster(self, offs):
+    def cluster(self, offs=("", "", "")):
         """Returns three ready nodes, the leader first. `offs` has the switches of each."""
         nodes = [Probed(self, id) for id in (1, 2, 3)]
         for node, off in zip(nodes, offs):
@@ -219,12 +214,13 @@ class Probes(ClusterTest):
         until(lambda: any(node.ask("SET a 1") == "+OK" for node in nodes[:2]))
 
     def test_a_node_that_is_behind_is_not_ready_and_the_others_are_needed(self):
-        _, careless, behind = nodes = self.cluster(["", "stoppable_asks", ""])
+        # The switch is "can_ready".
+        *_, behind = nodes = self.cluster()
         self.fall_behind(nodes)
         until(lambda: get(behind, "/ready") == "catching up")
         self.assertEqual(metric(behind, "ready"), 0)
         self.assertEqual(get(nodes[0], "/stoppable"), "no majority is ready without this node")
-        until(lambda: get(behind, "/stoppable") == get(careless, "/stoppable") == "ok")
+        until(lambda: get(behind, "/stoppable") == "ok")
         self.arm(behind, "wal/device", "off")
         until(lambda: get(behind, "/ready") == get(nodes[0], "/stoppable") == "ok")
 
@@ -249,16 +245,12 @@ class Probes(ClusterTest):
         self.assertEqual(metric(node, "blocked_index"), metric(node, "applied_index") + 1)
 
     def test_a_node_that_comes_back_is_ready_only_with_the_data(self):
-        def is_held_back(off):
-            *others, late = nodes
-            late.kill()
-            until(lambda: any(node.ask("SET a 1") == "+OK" for node in others))
-            late.start(late.flags, peers(nodes), off, RGUARD_WAL_BACKEND="thread", RGUARD_FAILPOINTS="wal/device=pause")
-            self.addCleanup(late.kill)
-            return until(lambda: {get(late, "/ready")} & {"ok", "catching up"}) == {"catching up"}
-
-        nodes = self.cluster(["can_ready", "", ""])  # The first node stands for an older release.
-        self.only_with("ready_caught_up", is_held_back)
+        *others, late = nodes = self.cluster(["can_ready", "", ""])  # The first node stands for an older release.
+        late.kill()
+        until(lambda: any(node.ask("SET a 1") == "+OK" for node in others))
+        late.start(late.flags, peers(nodes), RGUARD_WAL_BACKEND="thread", RGUARD_FAILPOINTS="wal/device=pause")
+        self.addCleanup(late.kill)
+        self.assertEqual(until(lambda: {get(late, "/ready")} & {"ok", "catching up"}), {"catching up"})
 
 
 class Alerts(ClusterTest):

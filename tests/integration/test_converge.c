@@ -179,9 +179,9 @@ static void information_needs_no_cluster(void **state)
     sh_printed("double_free");
     sh_printed("leader, follower");
     sh_exited(run("", "--list --json"), 0);
-    sh_printed("\"faults\": [{");
+    sh_printed("\"faults\": [\n");
     sh_printed("\"name\": \"double_free\"");
-    sh_printed("\"roles\": [\"leader\", \"follower\"]");
+    sh_printed("\"roles\": [\n        \"leader\",\n        \"follower\"\n");
     sh_exited(run("", "--version"), 0);
     sh_exited(run("", "--help"), 0);
     sh_printed("--baseline");

@@ -200,7 +200,7 @@ static void test_an_old_segment_is_deleted_on_all_nodes(void **state)
 
 /* Restarts a node alone, after it has lost a segment whose records its snapshot covers. Returns its
  * recovery state. */
-static int starts_without_a_covered_segment(const char *off)
+static int starts_without_a_covered_segment(void)
 {
     struct cluster c;
     cluster_init(&c, 3);
@@ -218,10 +218,8 @@ static int starts_without_a_covered_segment(const char *off)
         cluster_down(&c, i);
     }
     sh_exited(sh_run("rm %s/*02.wal", c.nodes[0].dir), 0);
-    setenv("RGUARD_TEST_OFF", off, 1);
     cluster_up(&c, 0);
     const int state = (int)cluster_info(&c, 0).ladder;
-    unsetenv("RGUARD_TEST_OFF");
     cluster_destroy(&c);
     return state;
 }
@@ -229,8 +227,7 @@ static int starts_without_a_covered_segment(const char *off)
 static void test_a_snapshot_makes_up_for_a_lost_segment(void **state)
 {
     (void)state;
-    assert_int_equal(starts_without_a_covered_segment(""), RGUARD_LADDER_SERVING);
-    assert_int_equal(starts_without_a_covered_segment("cover"), RGUARD_LADDER_REPAIRING);
+    assert_int_equal(starts_without_a_covered_segment(), RGUARD_LADDER_SERVING);
 }
 
 /* ---- re-sync --------------------------------------------------------------------------------- */
@@ -285,7 +282,7 @@ static void test_nodes_without_snapshots_elect_the_intact_one(void **state)
     (void)state;
     start(&c, 8);
     assert_true(cluster_until(&c, all_store_nothing, PATIENCE_MS));
-    const unsigned whole = (unsigned)cluster_leader(&c);
+    const unsigned whole = cluster_await_leader(&c);
     const uint64_t applied = rguard__applied(&c.nodes[whole].raft);
     for (unsigned i = 0; i < 3; i++) {
         if (i != whole) {
@@ -344,9 +341,6 @@ static void test_only_a_clean_close_spares_a_careful_node_the_wait(void **state)
     (void)state;
     assert_false(starts_with_a_floor(false));
     assert_true(starts_with_a_floor(true));
-    setenv("RGUARD_TEST_OFF", "crash_waits", 1);
-    assert_false(starts_with_a_floor(true));
-    unsetenv("RGUARD_TEST_OFF");
 }
 
 static unsigned asker;
@@ -407,7 +401,7 @@ static void compare_often(struct test_node *node, struct rguard_replica_options 
 
 static bool withholds_nothing(struct cluster *c)
 {
-    return c->nodes[0].rep->divergence.withheld == 0;
+    return c->nodes[0].rep->unconfirmed.withheld == 0;
 }
 
 static void test_a_withheld_snapshot_is_renewed(void **state)
@@ -418,10 +412,7 @@ static void test_a_withheld_snapshot_is_renewed(void **state)
     cluster_down(&c, 0);
     sh_exited(sh_run("touch %s/withheld-30", c.nodes[0].dir), 0);
     c.prepare = compare_often;
-    setenv("RGUARD_TEST_OFF", "withheld_renew", 1);
     cluster_up(&c, 0);
-    write_singly(&c, 12);
-    unsetenv("RGUARD_TEST_OFF");
     assert_false(withholds_nothing(&c));
     for (unsigned ms = 0; !cluster_until(&c, withholds_nothing, 100); ms += 100) {
         assert_true(ms < PATIENCE_MS);
@@ -468,7 +459,7 @@ static bool trusts_a_later_one(void)
     write_singly(&c, 20);
     assert_true(cluster_until(&c, leader_stores_nothing, PATIENCE_MS));
 
-    rep->peers.confirmation.confirmed = false;
+    rep->peers.confirmation.state = RGUARD_CONFIRMATION_CLOSED;
     const bool trusts = rguard__snapshot_decide(rep) == RGUARD_SNAPSHOT_TRUST;
     cluster_destroy(&c);
     return trusts;
@@ -478,9 +469,6 @@ static void test_only_the_replacement_needs_no_confirmation(void **state)
 {
     (void)state;
     assert_false(trusts_a_later_one());
-    setenv("RGUARD_TEST_OFF", "awaited_once", 1);
-    assert_true(trusts_a_later_one());
-    unsetenv("RGUARD_TEST_OFF");
 }
 
 /* ---- the watchdog ---------------------------------------------------------------------------- */

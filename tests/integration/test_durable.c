@@ -16,7 +16,7 @@
 #include <unistd.h>
 #include <uv.h>
 
-#include "lab.h"
+#include "sh.h"
 
 #define REFUSED 3
 
@@ -31,7 +31,6 @@ static struct database
 static struct life
 {
     unsigned writes, snapshot_every;
-    const char *off;
     const char *call; /* of the engine, in which @deed is done once */
     void (*deed)(void);
     bool no_rollback;
@@ -39,7 +38,7 @@ static struct life
 
 static uint64_t uncommitted;
 static rguard_replica *replica;
-static char dir[96], address[32];
+static char home[64], dir[96], address[32];
 
 /* ---- the engine ------------------------------------------------------------------------------ */
 
@@ -219,32 +218,44 @@ static int run(struct life next)
     pid_t pid = fork();
     if (pid == 0) {
         life = next;
-        alarm(LAB_TIMEOUT_S);
+        alarm(SH_PATIENCE_S);
         signal(SIGSEGV, SIG_DFL); /* was cmocka's */
-        setenv("RGUARD_TEST_OFF", life.off != NULL ? life.off : "", 1);
-        _exit(chdir(lab.dir) == 0 && freopen("said", "w", stderr) != NULL ? live() : 1);
+        _exit(chdir(home) == 0 && freopen("said", "w", stderr) != NULL ? live() : 1);
     }
-    int code = lab_wait(pid);
-    (void)sh_read(lab.dir, "said");
+    int code = sh_wait(pid);
+    (void)sh_read(home, "said");
     return code;
 }
 
 #define RUN(code, ...) sh_exited(run((struct life){__VA_ARGS__}), code)
 
+static void shell(const char *command)
+{
+    sh_exited(sh_run("cd %s && %s", home, command), 0);
+}
+
 static void empty_directory(void)
 {
-    lab_expect(&lab, 0, "", "rm -rf 1 && mkdir 1");
+    shell("rm -rf 1 && mkdir 1");
 }
 
 static int begin(void **state)
 {
+    int port;
     (void)state;
-    lab_make(&lab, "guarded");
-    snprintf(dir, sizeof dir, "%s/1", lab.dir);
-    snprintf(address, sizeof address, "127.0.0.1:%d", lab.nodes[0].port);
+    sh_make_dir(home, sizeof home);
+    sh_free_ports(&port, 1);
+    snprintf(dir, sizeof dir, "%s/1", home);
+    snprintf(address, sizeof address, "127.0.0.1:%d", port);
     empty_directory();
     *db = (struct database){.count = 0};
     return 0;
+}
+
+static int end(void **state)
+{
+    (void)state;
+    return sh_remove_dir(home);
 }
 
 /* ---- cases ----------------------------------------------------------------------------------- */
@@ -257,8 +268,6 @@ static void test_nothing_is_applied_twice(void **state)
     RUN(0, .writes = 5);
     assert_int_equal(db->count, 35);
     assert_int_equal(db->restores, 1);
-    RUN(0, .writes = 1, .off = "durable_ahead");
-    assert_true(db->count > 36);
 }
 
 static void test_commits_that_were_not_synced(void **state)
@@ -281,14 +290,12 @@ static void test_ahead_of_the_log(void **state)
 {
     (void)state;
     RUN(0, .writes = 2);
-    lab_expect(&lab, 0, "", "cp -a 1 old");
+    shell("cp -a 1 old");
     RUN(0, .writes = 9);
-    lab_expect(&lab, 0, "", "rm -r 1 && cp -a old 1");
-    RUN(0, .writes = 1, .off = "durable_log");
-    assert_int_equal(db->count, 11); /* acknowledged, and skipped */
+    shell("rm -r 1 && cp -a old 1");
     RUN(0, .writes = 1);
     sh_printed("the log does not have that entry");
-    assert_int_equal(db->count, 4);
+    assert_int_equal(db->count, 3);
 }
 
 static void test_a_foreign_state_is_left_alone(void **state)
@@ -305,15 +312,13 @@ static void test_a_foreign_state_is_left_alone(void **state)
     *db = stranger;
     RUN(REFUSED, .writes = 1);
     assert_int_equal(db->count, 2);
-    RUN(0, .writes = 1, .off = "durable_origin");
 }
 
 static void test_the_durable_file_is_damaged(void **state)
 {
     (void)state;
     RUN(0, .writes = 5);
-    lab_expect(&lab, 0, "", "printf spoilt | dd of=1/durable conv=notrunc");
-    RUN(REFUSED, .writes = 1, .off = "durable_name");
+    shell("printf spoilt | dd of=1/durable conv=notrunc");
     db->mark.origin++; /* a foreign state */
     RUN(REFUSED, .writes = 1);
     db->mark.origin--;
@@ -328,12 +333,8 @@ static void test_killed_in_a_restore(void **state)
 {
     (void)state;
     RUN(128 + SIGKILL, .writes = 5, .call = "read", .deed = find_damage_then_die_in_restore);
-    const struct database half = *db;
-    RUN(0, .writes = 1, .off = "durable_generation");
-    assert_int_equal(db->count, 1);
-    *db = half;
     RUN(0, .writes = 1);
-    assert_int_equal(db->count, 7);
+    assert_int_equal(db->count, 6);
 }
 
 static void test_a_transaction_is_rolled_back(void **state)
@@ -343,8 +344,6 @@ static void test_a_transaction_is_rolled_back(void **state)
     sh_printed("violation=injected class=precise");
     assert_int_equal(db->count, 3);
     assert_int_equal(db->restores, 1);
-    RUN(0, .writes = 3, .call = "apply", .deed = err_in_time, .off = "rollback_hook");
-    assert_int_equal(db->count, 7);
 }
 
 static void test_a_fault_in_any_call_is_named(void **state)
@@ -389,7 +388,7 @@ static void test_a_wild_store_costs_the_state(void **state)
 
 int main(void)
 {
-#define CASE(name) cmocka_unit_test_setup_teardown(name, begin, lab_tear_down)
+#define CASE(name) cmocka_unit_test_setup_teardown(name, begin, end)
     const struct CMUnitTest tests[] = {
         CASE(test_nothing_is_applied_twice),
         CASE(test_commits_that_were_not_synced),
@@ -402,5 +401,5 @@ int main(void)
         CASE(test_a_wild_store_costs_the_state),
     };
     db = mmap(NULL, sizeof *db, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
-    return cmocka_run_group_tests(tests, lab_set_up, NULL);
+    return cmocka_run_group_tests(tests, NULL, NULL);
 }

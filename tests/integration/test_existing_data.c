@@ -11,11 +11,8 @@ static void test_content_is_refused_at_every_try(void **state)
     for (int try = 0; try < 2; try++) {
         START(0, PLAIN, .alone = try == 1);
         require_refusal(0, "the engine has data");
-        REQUIRE(stored_count(0) == DATA && lab_count_in_log(&lab, 0, "a copy stays", "") == 0);
+        REQUIRE(stored_count(0) == DATA && logged(0, "a copy stays", "") == 0);
     }
-    START(0, PLAIN, .alone = true, .off = "durable_content,founding_compare");
-    write_on(0, 1);
-    REQUIRE(stored_count(0) == 1);
 }
 
 static void test_content_that_only_the_digest_shows(void **state)
@@ -23,7 +20,7 @@ static void test_content_that_only_the_digest_shows(void **state)
     (void)state;
     give_data(0);
     START(0, PLAIN, .silent = true, .seed = 7, .kill_at = "raftlog/found.compare");
-    lab_await_exit(&lab, 0, KILLED);
+    await_exit(0, KILLED);
     for (int try = 0; try < 2; try++) {
         START(0, PLAIN, .silent = true, .seed = 7);
         require_refusal(0, "the engine has data");
@@ -46,27 +43,23 @@ static void test_a_second_refusal_spares_the_copy(void **state)
         give(0, (struct database){.count = left});
         START(0, .founding = try % 2 ? RGUARD_FOUNDING_FROM_STATE : RGUARD_FOUNDING_AUTO,
               .silent = true, .seed = 7, .alone = true);
-        lab_await_exit(&lab, 0, REFUSED);
+        await_exit(0, REFUSED);
         REQUIRE(stored_count(0) == left);
     }
-    REQUIRE(lab_count_in_log(&lab, 0, "differs from its copy", "") == 4);
-    lab_expect(&lab, 0, "", "cd 1 && for f in quarantine-snap*; do mv $f ${f#quarantine-}; done");
+    REQUIRE(logged(0, "differs from its copy", "") == 4);
+    shell("cd 1 && for f in quarantine-snap*; do mv $f ${f#quarantine-}; done");
     START(0, PLAIN, .silent = true, .seed = 7);
-    lab_await_exit(&lab, 0, REFUSED);
+    await_exit(0, REFUSED);
     REQUIRE(stored_count(0) == DATA);
-
-    give(0, (struct database){.count = 0});
-    START(0, PLAIN, .silent = true, .seed = 7, .alone = true, .off = "founding_copy");
-    write_on(0, 1);
 }
 
 /* Has a fatal fault end the node, and makes the file "durable" unreadable for the next start. */
 static void fault_and_hide_the_file(void)
 {
-    lab_kill(&lab, 0);
+    kill_node(0);
     START(0, PLAIN, .alone = true, .faults = true);
-    lab_await_exit(&lab, 0, 128 + SIGSEGV);
-    lab_expect(&lab, 0, "", "mv 1/durable . && ln -s durable 1/durable");
+    await_exit(0, 128 + SIGSEGV);
+    shell("mv 1/durable . && ln -s durable 1/durable");
 }
 
 static void test_a_read_error_does_not_end_the_distrust(void **state)
@@ -76,15 +69,11 @@ static void test_a_read_error_does_not_end_the_distrust(void **state)
     write_on(0, 1);
     fault_and_hide_the_file();
     START(0, PLAIN, .alone = true);
-    lab_await_exit(&lab, 0, REFUSED);
-    lab_expect(&lab, 0, "", "rm 1/durable && mv durable 1");
+    await_exit(0, REFUSED);
+    shell("rm 1/durable && mv durable 1");
     START(0, PLAIN, .alone = true);
     write_on(1, 1);
-    REQUIRE(lab_count_in_log(&lab, 0, "is replaced", "it had been given up") == 1);
-
-    fault_and_hide_the_file();
-    START(0, PLAIN, .alone = true, .off = "durable_unread");
-    write_on(2, 1);
+    REQUIRE(logged(0, "is replaced", "it had been given up") == 1);
 }
 
 static void test_an_empty_or_half_loaded_state_is_replaced(void **state)
@@ -92,44 +81,42 @@ static void test_an_empty_or_half_loaded_state_is_replaced(void **state)
     (void)state;
     START(0, PLAIN, .silent = true, .seed = 7, .alone = true);
     write_on(0, 2);
-    lab_kill(&lab, 0);
+    kill_node(0);
     give(0, (struct database){.count = DATA});
     START(0, PLAIN, .seed = 7, .alone = true);
     write_on(2, 1);
     REQUIRE(shared->of[0].count == 3);
-    lab_expect(&lab, 0, "", "! ls 1 | grep snapshot");
+    shell("! ls 1 | grep snapshot");
 }
 
 /* ---- checkpoints ----------------------------------------------------------------------------- */
 
 /* Has node 3 load a leader's checkpoint, and kills it before it commits. The snapshot ends with a
  * barrier, which the leader's engine never sees. */
-static void kill_after_a_checkpoint(const char *off)
+static void kill_after_a_checkpoint(void)
 {
-    for (int i = 0; i < LAB_NODES; i++) {
-        START(i, PLAIN, .snapshot_every = 8, .off = off);
+    for (int i = 0; i < NODES; i++) {
+        START(i, PLAIN, .snapshot_every = 8);
     }
     write_on(0, 1);
-    lab_kill(&lab, 2);
+    kill_node(2);
     write_on(1, 2);
     /* A leader keeps no entries for a peer that it has never heard. */
     for (int i = 0; i < 2; i++) {
-        lab_kill(&lab, i);
-        START(i, PLAIN, .snapshot_every = 8, .off = off);
+        kill_node(i);
+        START(i, PLAIN, .snapshot_every = 8);
     }
     shared->barriers = 20;
     AWAIT(shared->barriers == 0);
     START(2, PLAIN, .killed_after_load = true);
-    lab_await_exit(&lab, 2, KILLED);
+    await_exit(2, KILLED);
 }
 
 static void test_a_checkpoint_bears_the_senders_position(void **state)
 {
     (void)state;
-    kill_after_a_checkpoint(NULL);
+    kill_after_a_checkpoint();
     const struct database loaded = read_database(path_of(2));
-    START(2, PLAIN, .off = "durable_loaded");
-    require_refusal(2, "does not belong to");
 
     /* The same sender's own database is at another entry, and is truly foreign. */
     write_on(3, 1);
@@ -143,7 +130,7 @@ static void test_a_checkpoint_bears_the_senders_position(void **state)
     give(2, loaded);
     START(2, PLAIN, .forgetful = true);
     write_on(4, 1);
-    lab_kill(&lab, 2);
+    kill_node(2);
     START(2, PLAIN);
     write_on(5, 1);
 }
@@ -151,7 +138,10 @@ static void test_a_checkpoint_bears_the_senders_position(void **state)
 static void test_a_checkpoint_needs_the_position_of_its_entry(void **state)
 {
     (void)state;
-    kill_after_a_checkpoint("durable_exact");
+    kill_after_a_checkpoint();
+    struct database loaded = read_database(path_of(2));
+    loaded.mark.index--;
+    give(2, loaded);
     START(2, PLAIN);
     require_refusal(2, "does not belong to");
 
@@ -173,5 +163,5 @@ int main(void)
         CASE(test_a_checkpoint_needs_the_position_of_its_entry),
     };
     map_shared();
-    return cmocka_run_group_tests(tests, lab_set_up, NULL);
+    return cmocka_run_group_tests(tests, NULL, NULL);
 }

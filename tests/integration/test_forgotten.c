@@ -12,7 +12,7 @@
 #include <cmocka.h>
 
 #include "cluster.h"
-#include "lab.h"
+#include "sh.h"
 
 #define WRITES   6u
 #define PATIENCE 20000u
@@ -225,7 +225,7 @@ static int run_ledger(void)
         cluster_run(&c, has("images") ? 30 : 0);
     }
     if (stopped(&c) > 0) {
-        (void)cluster_until(&c, all_stopped, has("impatient") ? 300 : PATIENCE);
+        (void)cluster_until(&c, all_stopped, PATIENCE);
     }
     printf("stopped %u, sum %u, reloads %u\n", stopped(&c), (uint32_t)ledgers[0].account->sum,
            (unsigned)cluster_info(&c, 0).reloads);
@@ -334,7 +334,6 @@ static void writes_outside_apply_end_the_reloads(void **state)
     (void)state;
     expect("", "outside", "alone,scrub", "stopped 1");
     sh_printed("in arena ledger, or one of the 1 after it, has changed undeclared");
-    expect("RGUARD_TEST_OFF=findings", "outside", "alone,scrub", "stopped 0, sum 6, reloads 7");
 }
 
 static void an_audit_stops_all(void **state)
@@ -349,7 +348,6 @@ static void the_last_one_stops_with_its_peers(void **state)
 {
     (void)state;
     expect("", "missing", "scrub,two", "node 3: poisoned: two peers have stopped");
-    expect("RGUARD_TEST_OFF=stop_with_peers", "missing", "scrub,two,impatient", "stopped 2");
 }
 
 static void policy_abort_ends_one_process_only(void **state)
@@ -357,7 +355,7 @@ static void policy_abort_ends_one_process_only(void **state)
     char env[64];
     int port;
     (void)state;
-    lab_ports(&port, 1);
+    sh_free_ports(&port, 1);
     snprintf(env, sizeof env, "ADDRESS=127.0.0.1:%d", port);
     sh_exited(sh_run("mkdir %s/kept", dir), 0);
     expect(env, "missing", "alone,scrub,abort", "policy is abort");

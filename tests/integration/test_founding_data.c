@@ -8,15 +8,15 @@ static void test_the_others_receive_the_data(void **state)
     give_data(1);
     START(0, WAITS);
     START(1, SOURCE);
-    lab_await_log(&lab, 1, "peer 3", "has not answered yet");
+    AWAIT(logged(1, "peer 3", "has not answered yet"));
     START(2, PLAIN);
     write_on(DATA, 3);
-    lab_kill(&lab, 1);
+    kill_node(1);
     write_on(DATA + 3, 3);
     START(1, SOURCE);
     write_on(DATA + 6, 1);
-    REQUIRE(lab_count_in_log(&lab, 1, "has a cluster already", "none is founded") == 1);
-    REQUIRE(lab_count_in_log(&lab, 1, "the engine's state", "is replaced") == 0);
+    REQUIRE(logged(1, "has a cluster already", "none is founded") == 1);
+    REQUIRE(logged(1, "the engine's state", "is replaced") == 0);
 }
 
 static void test_data_in_memory_outlives_its_process(void **state)
@@ -25,44 +25,39 @@ static void test_data_in_memory_outlives_its_process(void **state)
     give_data(0);
     START(0, SOURCE, .alone = true, .in_memory = true);
     write_on(DATA, 2);
-    lab_kill(&lab, 0);
+    kill_node(0);
     give(0, (struct database){.count = 0});
     START(0, PLAIN, .alone = true, .in_memory = true);
     write_on(DATA + 2, 1);
 
     /* The option does not replace the cluster's data even if only its snapshot is left. */
-    lab_kill(&lab, 0);
-    lab_expect(&lab, 0, "", "rm 1/meta 1/*.wal");
+    kill_node(0);
+    shell("rm 1/meta 1/*.wal");
     START(0, SOURCE, .alone = true, .in_memory = true);
     write_on(DATA, 1);
 }
 
 /* Starts a founding whose source never leads, and kills that once the others have bootstrapped. */
-static void lose_the_source(const char *off)
+static void lose_the_source(void)
 {
     give_data(0);
     START(0, SOURCE, .never_campaigns = true);
-    START(1, PLAIN, .off = off);
-    START(2, PLAIN, .off = off);
-    lab_await_log(&lab, 1, "recovered in", "");
-    lab_await_log(&lab, 2, "recovered in", "");
-    lab_kill(&lab, 0);
+    START(1, PLAIN);
+    START(2, PLAIN);
+    AWAIT(shared->of[1].standing != RGUARD_STANDING_ASKING && shared->of[1].ticks > 0);
+    AWAIT(shared->of[2].standing != RGUARD_STANDING_ASKING && shared->of[2].ticks > 0);
+    kill_node(0);
 }
 
 static void test_nobody_leads_without_the_data(void **state)
 {
     (void)state;
-    lose_the_source(NULL);
+    lose_the_source();
     shared->writes = 1;
     let_time_pass();
     REQUIRE(shared->writes == 1);
     START(0, PLAIN);
     write_on(DATA, 1);
-
-    begin_anew();
-    lose_the_source("founding_floor");
-    write_on(0, 1);
-    REQUIRE(shared->of[1].count < DATA);
 }
 
 /* The data bears the position of an earlier cluster, and the source's commits are lost. */
@@ -76,7 +71,7 @@ static void test_the_source_is_killed_at_each_step(void **state)
     START(2, WAITS);
     for (size_t i = 0; i < sizeof steps / sizeof steps[0]; i++) {
         START(0, SOURCE, .forgetful = true, .kill_at = steps[i]);
-        lab_await_exit(&lab, 0, KILLED);
+        await_exit(0, KILLED);
         REQUIRE(stored_count(0) == DATA);
     }
     START(0, PLAIN);
@@ -90,8 +85,8 @@ static void test_the_others_are_killed_before_their_first_entry(void **state)
     START(0, SOURCE);
     START(1, WAITS, .kill_at = "raftlog/found.accept");
     START(2, WAITS, .kill_at = "raftlog/found.accept");
-    lab_await_exit(&lab, 1, KILLED);
-    lab_await_exit(&lab, 2, KILLED);
+    await_exit(1, KILLED);
+    await_exit(2, KILLED);
     START(1, WAITS);
     START(2, WAITS);
     write_on(DATA, 1);
@@ -102,8 +97,7 @@ static void test_an_unfinished_founding_is_given_up(void **state)
     (void)state;
     give_data(0);
     START(0, SOURCE, .alone = true, .kill_at = "raftlog/found.saved");
-    lab_await_exit(&lab, 0, KILLED);
-    lab_expect(&lab, 0, "", "cp -a 1 unfinished");
+    await_exit(0, KILLED);
     START(0, PLAIN, .alone = true);
     require_refusal(0, "the engine has data");
     REQUIRE(stored_count(0) == DATA);
@@ -111,11 +105,6 @@ static void test_an_unfinished_founding_is_given_up(void **state)
     START(0, PLAIN, .alone = true);
     write_on(0, 1);
     REQUIRE(shared->of[0].count == 1);
-
-    lab_kill(&lab, 0);
-    lab_expect(&lab, 0, "", "rm -r 1 db1 && mv unfinished 1");
-    START(0, PLAIN, .alone = true, .off = "founding_leftover");
-    write_on(DATA, 1);
 }
 
 static void test_two_nodes_claim_the_data(void **state)
@@ -126,24 +115,18 @@ static void test_two_nodes_claim_the_data(void **state)
     START(0, SOURCE);
     START(1, SOURCE);
     START(2, WAITS);
-    lab_await_log(&lab, 0, "peer 2", "offers a state too");
-    lab_await_log(&lab, 1, "peer 1", "offers a state too");
+    AWAIT(logged(0, "peer 2", "offers a state too"));
+    AWAIT(logged(1, "peer 1", "offers a state too"));
     let_time_pass();
-    for (int i = 0; i < LAB_NODES; i++) {
+    for (int i = 0; i < NODES; i++) {
         REQUIRE(shared->of[i].standing == RGUARD_STANDING_ASKING);
     }
     REQUIRE(stored_count(0) == DATA && stored_count(1) == 5 * DATA);
-    lab_kill(&lab, 1);
+    kill_node(1);
     give(1, (struct database){.count = 0});
     START(1, WAITS);
     write_on(DATA, 1);
     REQUIRE(shared->of[1].count < 2 * DATA);
-
-    begin_anew();
-    START(0, SOURCE, .off = "founding_rival");
-    START(1, SOURCE);
-    START(2, WAITS);
-    lab_await_log(&lab, 0, "founded a cluster", "");
 }
 
 static void test_a_cluster_exists_already(void **state)
@@ -154,21 +137,21 @@ static void test_a_cluster_exists_already(void **state)
     write_on(0, 1);
     give_data(0);
     START(0, SOURCE);
-    lab_await_log(&lab, 0, "no cluster is founded", "has a cluster already");
+    AWAIT(logged(0, "no cluster is founded", "has a cluster already"));
     let_time_pass();
     REQUIRE(shared->of[0].standing == RGUARD_STANDING_ASKING && stored_count(0) == DATA);
-    lab_kill(&lab, 0);
-    START(0, SOURCE, .off = "founding_late");
-    lab_await_log(&lab, 0, "founded a cluster", "");
 }
 
-/* Leaves the directory with a cluster that began empty and has one write, and brings other data. */
-static void use_the_directory(bool in_memory)
+/* Leaves the directory with a cluster that began empty and has one write, and brings other data.
+ * Returns the database that belongs to the directory. */
+static struct database use_the_directory(bool in_memory)
 {
     START(0, PLAIN, .alone = true, .in_memory = in_memory);
     write_on(0, 1);
-    lab_kill(&lab, 0);
+    kill_node(0);
+    const struct database own = read_database(path_of(0));
     give_data(0);
+    return own;
 }
 
 static void test_a_used_directory_does_not_empty_the_database(void **state)
@@ -176,21 +159,18 @@ static void test_a_used_directory_does_not_empty_the_database(void **state)
     (void)state;
     /* A founding that was given up does not count. */
     START(0, SOURCE, .alone = true, .forgetful = true, .kill_at = "raftlog/found.saved");
-    lab_await_exit(&lab, 0, KILLED);
-    use_the_directory(false);
+    await_exit(0, KILLED);
+    const struct database own = use_the_directory(false);
     for (int try = 0; try < 2; try++) {
         START(0, SOURCE, .alone = true, .silent = try == 1);
         require_refusal(0, "was not founded from");
         REQUIRE(stored_count(0) == DATA);
     }
-    START(0, SOURCE, .alone = true, .off = "founding_used");
-    write_on(1, 1);
-    REQUIRE(stored_count(0) < DATA);
 
     /* The directory's own database starts with the option. */
-    lab_kill(&lab, 0);
+    give(0, own);
     START(0, SOURCE, .alone = true);
-    write_on(2, 1);
+    write_on(1, 1);
 }
 
 static void test_no_log_is_replayed_on_data_in_memory(void **state)
@@ -199,8 +179,6 @@ static void test_no_log_is_replayed_on_data_in_memory(void **state)
     use_the_directory(true);
     START(0, SOURCE, .alone = true, .in_memory = true);
     require_refusal(0, "was not founded from");
-    START(0, SOURCE, .alone = true, .in_memory = true, .off = "founding_used");
-    write_on(DATA + 1, 1);
 }
 
 static void test_the_founder_may_lose_its_commits(void **state)
@@ -209,7 +187,7 @@ static void test_the_founder_may_lose_its_commits(void **state)
     give_data(0);
     START(0, SOURCE, .alone = true, .forgetful = true);
     write_on(DATA, 1);
-    lab_kill(&lab, 0);
+    kill_node(0);
     START(0, SOURCE, .alone = true);
     write_on(DATA + 1, 1);
 }
@@ -223,33 +201,27 @@ static void test_a_resync_keeps_no_part_of_a_snapshot(void **state)
     START(1, WAITS, .in_memory = true);
     START(2, WAITS, .in_memory = true);
     write_on(DATA, 1);
-    for (int i = 0; i < LAB_NODES; i++) {
-        lab_kill(&lab, i);
+    for (int i = 0; i < NODES; i++) {
+        kill_node(i);
         START(i, SOURCE, .in_memory = true, .spoils_loads = i == 0);
     }
-    lab_await_exit(&lab, 0, 128 + SIGABRT);
-    REQUIRE(lab_count_in_log(&lab, 0, "holds a part of a snapshot", "") > 0);
+    await_exit(0, 128 + SIGABRT);
+    REQUIRE(logged(0, "holds a part of a snapshot", "") > 0);
     START(0, SOURCE, .in_memory = true);
     write_on(DATA + 1, 1);
-
-    lab_kill(&lab, 0);
-    START(0, SOURCE, .in_memory = true, .spoils_loads = true, .off = "snapshot_part");
-    write_on(DATA + 2, 1);
-    REQUIRE(lab_count_in_log(&lab, 0, "re-sync:", "given up") == 2);
 }
 
 /* Runs in a new image of this program, on the guarded heap, and founds a cluster of one. */
 static int overrun_and_found(const char *dir, const char *port)
 {
-    snprintf(lab.dir, sizeof lab.dir, "%s", dir);
-    lab.nodes[0].port = (int)strtol(port, NULL, 10);
+    snprintf(home, sizeof home, "%s", dir);
+    ports[0] = (int)strtol(port, NULL, 10);
     run = (struct run){SOURCE, .alone = true, .overruns = true, .kill_at = "raftlog/found.saved"};
     return live();
 }
 
 static void test_no_cluster_is_founded_on_a_damaged_heap(void **state)
 {
-    static const char *const offs[] = {"", "heap_founding,heap_sweep"};
     char program[PATH_MAX], heap[PATH_MAX + 32], command[3 * PATH_MAX];
     (void)state;
     assert_non_null(realpath("/proc/self/exe", program));
@@ -259,13 +231,17 @@ static void test_no_cluster_is_founded_on_a_damaged_heap(void **state)
         skip(); /* A build with a sanitizer has no guarded heap. */
     }
     give_data(0);
-    for (int i = 0; i < 2; i++) {
-        snprintf(command, sizeof command, "RGUARD_TEST_OFF=%s LD_PRELOAD=%s %s %s %d; test $? = %d",
-                 offs[i], heap, program, lab.dir, lab.nodes[0].port,
-                 i == 0 ? 128 + SIGABRT : KILLED);
-        lab_expect(&lab, 0, "", command);
-        lab_expect(&lab, i == 0, "", "ls 1 | grep -q ^snapshot");
-    }
+    snprintf(command, sizeof command, "LD_PRELOAD=%s %s %s %d; test $? = %d", heap, program, home,
+             ports[0], 128 + SIGABRT);
+    shell(command);
+    shell("! ls 1 | grep ^snapshot");
+
+    /* Without the checks it saves the damaged state. */
+    snprintf(command, sizeof command,
+             "RGUARD_TEST_OFF=heap_founding,heap_sweep LD_PRELOAD=%s %s %s %d; test $? = %d", heap,
+             program, home, ports[0], KILLED);
+    shell(command);
+    shell("ls 1 | grep ^snapshot");
 }
 
 int main(int argc, char **argv)
@@ -289,5 +265,5 @@ int main(int argc, char **argv)
     if (argc == 3) {
         return overrun_and_found(argv[1], argv[2]);
     }
-    return cmocka_run_group_tests(tests, lab_set_up, NULL);
+    return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -272,8 +272,8 @@ static const char tiny[] =
 
 static const char library[] =
     "failpoints/language/*.c failpoints/sites/*.c failpoints/control/*.c "
-    "$(find guard -name error.c -o -name json.c -o -name output.c -o -name trace.c "
-    "-o -name words.c)";
+    "guard/support/error.c guard/support/json.c guard/support/output.c guard/support/trace.c "
+    "guard/support/words.c";
 
 static const char flags[] =
     "-std=c11 -D_GNU_SOURCE -pthread -iquote . -Ibuild/include -Wall -Wextra -Wpedantic -Werror";
@@ -338,7 +338,7 @@ static void tool_without_failpoints_checks(void **state)
 {
     (void)state;
     need_compiler();
-    compile("-O1 -DRGUARD_NO_FAILPOINTS", "failpoints/tool/*.c -ljson-c", "fp");
+    compile("-O1 -DRGUARD_NO_FAILPOINTS", "failpoints/tool/*.c guard/tool/json.c -ljson-c", "fp");
     assert_int_equal(shell("%s/fp check 5*return", dir), 0);
     assert_int_equal(shell("%s/fp check 5*retrun", dir), 2);
     /* Only the process that it controls needs failpoints, so it goes as far as the socket. */

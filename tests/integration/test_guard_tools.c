@@ -16,6 +16,8 @@
 
 #include <raftguard/guard.h>
 
+#include "sh.h"
+
 static rguard_arena *arenas[2];
 static rguard_window *window;
 static uint8_t *slots[2];
@@ -85,13 +87,11 @@ static int program(const char *what)
 #define MEMCHECK    "valgrind --error-exitcode=99"
 #define SIGNAL_SAFE "python3 tests/lib/signal-safe.py"
 
-static char output[65536];
-
 /* @tool with its options, on this program or, if not NULL, on @other beside the folder of this
  * one. */
 static int run(const char *tool, const char *other, const char *arguments)
 {
-    char self[512], command[1024];
+    char self[512];
     ssize_t n = readlink("/proc/self/exe", self, sizeof self - 1);
     assert_true(n > 0);
     self[n] = '\0';
@@ -99,15 +99,7 @@ static int run(const char *tool, const char *other, const char *arguments)
         *strrchr(self, '/') = '\0';
         *strrchr(self, '/') = '\0';
     }
-    snprintf(command, sizeof command, "%s %s%s %s 2>&1", tool, self, other != NULL ? other : "",
-             arguments);
-    FILE *f = popen(command, "r");
-    assert_non_null(f);
-    size_t len = fread(output, 1, sizeof output - 1, f);
-    output[len] = '\0';
-    int status = pclose(f);
-    assert_true(WIFEXITED(status));
-    return WEXITSTATUS(status);
+    return sh_run("%s %s%s %s", tool, self, other != NULL ? other : "", arguments);
 }
 
 static void need_valgrind(void)
@@ -127,13 +119,13 @@ static void test_memcheck(void **state)
     skip();
 #endif
     assert_int_equal(run(MEMCHECK, NULL, "--program nothing"), 0);
-    assert_non_null(strstr(output, "ERROR SUMMARY: 0 errors"));
+    sh_printed("ERROR SUMMARY: 0 errors");
     assert_int_equal(run(MEMCHECK, NULL, "--program packed"), 99);
-    assert_non_null(strstr(output, "Invalid write of size 1"));
-    assert_non_null(strstr(output, "overrun (test_guard_tools.c"));
+    sh_printed("Invalid write of size 1");
+    sh_printed("overrun (test_guard_tools.c");
     assert_int_equal(run(MEMCHECK, NULL, "--program guarded"), 99);
-    assert_non_null(strstr(output, "Invalid write of size 1"));
-    assert_null(strstr(output, "Process terminating"));
+    sh_printed("Invalid write of size 1");
+    assert_null(strstr(sh_output, "Process terminating"));
 }
 
 /* Some cells of the detection matrix: each takes half a second here. All of them take minutes, and
@@ -143,8 +135,8 @@ static void test_matrix(void **state)
     (void)state;
     need_valgrind();
     int rc = run("RGUARD_FORCE= RGUARD_MATRIX_STEP=37 valgrind -q", "/unit/test_guard_matrix", "");
-    if (rc != 0 || strstr(output, "# 18 cells, 0 not as expected") == NULL) {
-        fail_msg("exit code %d\n%s", rc, output);
+    if (rc != 0 || strstr(sh_output, "# 18 cells, 0 not as expected") == NULL) {
+        fail_msg("exit code %d\n%s", rc, sh_output);
     }
 }
 
@@ -155,11 +147,9 @@ static void test_handler_is_signal_safe(void **state)
         print_message("# python3 or objdump is not installed\n");
         skip();
     }
-    if (run(SIGNAL_SAFE, NULL, "") != 0) {
-        fail_msg("%s", output);
-    }
+    sh_exited(run(SIGNAL_SAFE, NULL, ""), 0);
     assert_int_equal(run(SIGNAL_SAFE, NULL, "rguard_arena_create"), 1);
-    assert_non_null(strstr(output, "pthread_mutex_lock"));
+    sh_printed("pthread_mutex_lock");
 }
 
 int main(int argc, char **argv)

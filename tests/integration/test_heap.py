@@ -78,6 +78,7 @@ class Bugs(Probe):
         self.passes("malloc=40 free store=0 churn=1000 exit", off="heap_reuse")
 
     def test_a_freed_block_waits_before_it_is_reused(self):
+        # The switch is "heap_sample".
         self.passes(f"malloc={SMALL} free never-reused=60 malloc={LARGE} free never-reused=15")
         self.passes(f"malloc={SMALL} free never-reused=10000", sample=True)
         self.passes(f"malloc={MIDDLE} free never-reused=1")

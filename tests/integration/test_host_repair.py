@@ -75,6 +75,11 @@ class HostTest(unittest.TestCase):
         except Failure as failure:
             self.fail("\n".join([str(failure), *(other.log.read_text() for other in self.c.nodes)]))
 
+    def has_said(self, node, line):
+        """Checks the log once every host has answered a request, and so has opened all its groups."""
+        self.c.infos()
+        self.assertIn(line, node.log.read_text())
+
     def groups_in_log(self, node):
         return {int(line.split()[1][:-1]) for line in node.log.read_text().splitlines() if "damaged" in line} - {0}
 
@@ -100,11 +105,10 @@ class Repair(HostTest):
         flip(segment(one), place_of(one, first))
         flip(segment(two), place_of(two, second))
         damaged = segment(one).read_bytes()
-        self.assertEqual(self.ends_at_start(one, RGUARD_TEST_OFF="salvage"), 1)
         for step in "copied", "moved":
             self.assertEqual(self.ends_at_start(one, RGUARD_FAILPOINTS=f"raftlog/salvage.{step}=kill"), -signal.SIGKILL)
         self.start(one, two)
-        self.await_line(two, "log: salvaged")
+        self.has_said(two, "log: salvaged")
         self.assertIn("are recovering members now: 0", two.log.read_text())
         for node in one, two:
             self.await_line(node, "group 2: log: intact again")
@@ -121,7 +125,7 @@ class Repair(HostTest):
         self.stop(two, one)
         os.truncate(segment(one), place_of(one, n) // 4096 * 4096)
         self.start(one, three, RGUARD_TEST_OFF=off)
-        self.await_line(one, f"are recovering members now: {GROUPS}")
+        self.has_said(one, f"are recovering members now: {GROUPS}")
         self.c.write(self.c.groups[0])
         self.c.until("an answer", lambda: not self.c.wanted) if off else self.c.run(1)
         return not self.c.wanted
@@ -147,8 +151,8 @@ class Repair(HostTest):
         self.start(one, RGUARD_FAILPOINTS="raftlog/group_discard=kill")
         self.assertEqual(one.process.wait(60), -signal.SIGKILL)
         self.start(one)
-        self.await_line(one, "group 3: re-sync: log and snapshots are given up")
         self.c.come_to_rest()
+        self.has_said(one, "group 3: re-sync: log and snapshots are given up")
         self.assertEqual(self.groups_in_log(one), {3})
         kept = one.folder / "groups/3/quarantine-1"
         self.assertEqual(sorted(path.name for path in kept.glob("snapshot-*")), names)
@@ -157,7 +161,7 @@ class Repair(HostTest):
         self.stop(one)
         shutil.rmtree(one.folder / "log")
         self.start(one)
-        self.await_line(one, f"are recovering members now: {GROUPS}")
+        self.has_said(one, f"are recovering members now: {GROUPS}")
         self.c.come_to_rest()
         self.stop(two)
         self.c.check_all()
@@ -171,8 +175,8 @@ class Repair(HostTest):
         self.write(4, 70)
         flip(segment(one), place_of(one, n))
         self.start(one)
-        self.await_line(one, "group 4: re-sync: the end of the log is given up")
         self.c.come_to_rest()
+        self.has_said(one, "group 4: re-sync: the end of the log is given up")
         self.assertEqual(self.groups_in_log(one), {4})
         self.stop(two)
         self.c.check_all()
@@ -184,7 +188,7 @@ class Repair(HostTest):
         self.c.end(one, signal.SIGKILL)
         self.assertIn("the log's file has been deleted", one.log.read_text())
         self.start(one)
-        self.await_line(one, f"are recovering members now: {GROUPS}")
+        self.has_said(one, f"are recovering members now: {GROUPS}")
         self.c.come_to_rest()
         self.stop(two)
         self.c.check_all()
@@ -233,9 +237,9 @@ class Alone(HostTest):
                 flip(segment(node), at)
                 flip(snapshot, 20)
         self.await_line(node, "group 2: log: intact again")
-        self.await_line(node, "group 1: scrub: the snapshot is damaged")
         self.c.until("an intact log", lambda: self.c.run(0.1) and run(f"rguard-wal verify {node.folder}/log")[0] == 0)
         self.c.until("a new snapshot", lambda: snapshots(node, 1)[-1] != snapshot)
+        self.has_said(node, "group 1: scrub: the snapshot is damaged")
         self.stop(node)
         self.start(node)
         self.c.check_all()
@@ -253,7 +257,7 @@ class Alone(HostTest):
             flip(segment(node), place_of(node, n))
         self.assertIn("start the host", self.tool(f"rguard-recover {node.folder}/groups/2", 1))
         self.start(node)
-        self.await_line(node, "run rguard-recover on this folder")
+        self.has_said(node, "run rguard-recover on this folder")
         for number in 1, 3, 4:
             self.write(number)
         self.assertIn("group 1: log: 1 damaged extent repaired", node.log.read_text())
@@ -268,7 +272,7 @@ class Alone(HostTest):
         self.c.check_all()
 
     def test_groups_without_peers_do_not_start_empty_after_losing_their_log(self):
-        """Only by "group_follows_snapshot" does group 1 still know its cluster, and a term to go on from."""
+        """Only from its snapshot does group 1 still know its cluster, and a term to go on from."""
         node, = self.c.nodes
         self.write(1, 25)
         self.stop(node)
@@ -283,8 +287,6 @@ class Alone(HostTest):
         self.tool(f"rguard-recover {node.folder}/groups/1 --new-cluster --accept-data-loss")
         self.assertEqual(self.ends_at_start(node), 0)
         self.assertNotIn("groups/1: this group", node.log.read_text())
-        self.assertEqual(self.ends_at_start(node, RGUARD_TEST_OFF="group_alone"), 0)
-        self.assertNotIn("may have lost", node.log.read_text())
 
 
 class Backup(HostTest):
@@ -293,8 +295,6 @@ class Backup(HostTest):
         self.c.come_to_rest()
         source, file = self.c.nodes[0].folder, self.folder / "backup"
         self.assertIn("name one of its folders", self.tool(f"rguard-backup save {source} {file}", 1))
-        with mock.patch.dict(os.environ, RGUARD_TEST_OFF="group_folder"):
-            self.tool(f"rguard-backup save {source}/groups/1 {file}", 1)
         for number in range(1, GROUPS + 1):
             self.tool(f"rguard-backup save {source}/groups/{number} {file}{number}")
         self.stop(*self.c.nodes)

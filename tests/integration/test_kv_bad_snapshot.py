@@ -1,19 +1,16 @@
 # SPDX-License-Identifier: Apache-2.0
 """A bit flips while the leader serialises its state, before any checksum is computed."""
 import shutil
-import subprocess
-import time
 
-from cluster import BIN, PATIENCE, ClusterTest, peers, until
+from cluster import PATIENCE, ClusterTest, peers, until
+from observe import EVENTS, await_event, events
 
-FLAGS = "--snapshot-threshold 30 --digest-every 5 --engine arena"
+FLAGS = "--snapshot-threshold 30 --digest-every 5 --engine arena" + EVENTS
 VALUE = "x" * 100_000  # Nearly every bit of a snapshot belongs to this value.
 UNCHECKED = "snapshot_content"  # The engine is like one without digest_snapshot().
 UNNOTICED = UNCHECKED + ",snapshot_crc"  # And its load() takes any content.
-
-
-def says(node, text):
-    return text in node.log.read_text()
+IN_SNAPSHOT = {"in": "snapshot"}
+PROBATION_ENDS = {"from": "probation", "to": "serving"}
 
 
 def newest(node):
@@ -57,13 +54,13 @@ class BadSnapshot(ClusterTest):
 
     def test_a_snapshot_with_other_content_is_not_kept(self):
         leader, follower, _ = self.flip("")
-        self.assertTrue(says(leader, "does not have the digest of the state: another one is made"))
+        self.assertTrue(events(leader, "damage", **IN_SNAPSHOT))
         self.assertEqual(leader.client().info("violations"), "0")
         self.restart(follower, empty=True)
         until(lambda: self.is_right(follower))
-        self.assertTrue(says(follower, "receiving the snapshot"))
+        await_event(follower, "snapshot", outcome="installed")
         self.restart(leader)
-        self.assertFalse(says(leader, "refused"))
+        self.assertFalse(events(leader, "damage"))
 
     def test_a_start_takes_the_older_snapshot_or_the_log(self):
         for good in 1, 0:
@@ -73,26 +70,23 @@ class BadSnapshot(ClusterTest):
             has_older = len(leader.files("snapshot-*")) > 1
             self.assertTrue(has_older or not good)
             instead = "an older snapshot is used" if has_older else "the whole log is replayed"
-            failed = subprocess.run(["env", "RGUARD_TEST_OFF=snapshot_unloadable", f"PATH={BIN}",
-                                     *leader.line(FLAGS, peers(self.nodes)).split()],
-                                    capture_output=True, text=True, timeout=PATIENCE)
-            self.assertEqual((failed.returncode, "refused the snapshot" in failed.stderr), (1, True))
             self.restart(leader)
             self.assertIn(instead, leader.log.read_text())
             until(lambda: self.is_right(leader))
 
     def test_a_follower_tells_the_sender(self):
-        def recovers(off):
-            leader, follower, _ = self.flip(f"{UNCHECKED},{off}".strip(","))
-            self.restart(follower, empty=True)
-            self.assertNotEqual(follower.process.wait(PATIENCE), 0)
-            self.assertTrue(says(follower, "the leader is asked for another"))
-            self.assertEqual(follower.files("snapshot-*"), [])
-            self.restart(follower)
-            until(lambda: follower.process.poll() is not None or says(leader, "cannot load the snapshot"))
-            return follower.process.poll() is None and until(lambda: self.is_right(follower))
-
-        self.only_with("snapshot_complaint", recovers)
+        leader, follower, _ = self.flip(UNCHECKED)
+        self.restart(follower, empty=True)
+        self.assertNotEqual(follower.process.wait(PATIENCE), 0)
+        self.assertTrue(events(follower, "damage", **IN_SNAPSHOT))
+        self.assertEqual(follower.files("snapshot-*"), [])
+        # The next transfer finds the bad snapshot, and opens it only when the new one has been stored.
+        self.arm(leader, "raftlog/snapshot.put", "sleep(200ms)")
+        self.arm(leader, "raftlog/snapshot.get", "sleep(400ms)")
+        self.restart(follower)
+        until(lambda: follower.process.poll() is not None or events(leader, "damage", **IN_SNAPSHOT))
+        self.assertIsNone(follower.process.poll())
+        until(lambda: self.is_right(follower))
 
     def test_a_leader_whose_snapshots_are_all_bad_hands_over(self):
         leader, follower, _ = self.flip(UNCHECKED)
@@ -101,37 +95,31 @@ class BadSnapshot(ClusterTest):
             self.restart(follower, empty)
             self.assertNotEqual(follower.process.wait(PATIENCE), 0)
         self.restart(follower)
-        until(lambda: says(leader, "this leader hands over") and self.is_right(follower))
+        await_event(leader, "handover", notice="sent")
+        until(lambda: self.is_right(follower))
+        self.assertIn("this leader hands over", leader.log.read_text())
 
-    def outvote_a_follower(self, off):
+    def outvote_a_follower(self):
         """It loads the bad snapshot, is outvoted, and ends for the re-sync."""
-        leader, follower, _ = self.flip(f"{UNNOTICED},{off}".strip(","))
+        leader, follower, _ = self.flip(UNNOTICED)
         bad = newest(leader)
         self.restart(follower, empty=True)
         until(lambda: newest(follower) == bad)
         for _ in range(5):
             self.assertTrue(self.write())
         follower.process.wait(PATIENCE)
-        self.assertTrue(says(follower, "the next process re-syncs"))
+        self.assertTrue(events(follower, "outvoted", step="resync"))
         self.assertEqual(newest(leader), bad)
         self.restart(follower)
         return leader, follower
 
     def test_a_replica_that_differs_after_a_load_takes_another_members_snapshot(self):
-        def recovers(off):
-            _, follower = self.outvote_a_follower(off)
-            until(lambda: says(follower, "is not deterministic") or says(follower, "probation ended"))
-            return not says(follower, "is not deterministic") and until(lambda: self.is_right(follower))
-
-        self.only_with("snapshot_source", recovers)
+        _, follower = self.outvote_a_follower()
+        until(lambda: events(follower, "outvoted", step="stop") or events(follower, "ladder", **PROBATION_ENDS))
+        self.assertFalse(events(follower, "outvoted", step="stop"))
+        until(lambda: self.is_right(follower))
 
     def test_the_sender_of_a_wrong_snapshot_reloads(self):
-        def reloads(off):
-            leader, _ = self.outvote_a_follower(off)
-            until(lambda: says(leader, "got a wrong state from this replica's snapshot"))
-            if off:
-                time.sleep(0.3)  # Fifteen ticks.
-                return says(leader, "state rebuilt")
-            return until(lambda: says(leader, "state rebuilt") and self.is_right(leader))
-
-        self.only_with("snapshot_accused", reloads)
+        leader, _ = self.outvote_a_follower()
+        until(lambda: leader.client().info("reloads") != "0" and self.is_right(leader))
+        self.assertIn("got a wrong state from this replica's snapshot", leader.log.read_text())

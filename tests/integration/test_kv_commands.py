@@ -16,6 +16,10 @@ def mset(prefix, n):
 
 
 class Alone(TypedClusterTest):
+    def alone(self, flags="", off=""):
+        """An empty node that is alone waits for most of an election timeout, so that is made short."""
+        return super().alone(f"--election 50 {flags}", off)
+
     def test_large_values_and_deadlines_outlive_the_process(self):
         value = os.urandom(MAX_VALUE)
         for engine in ENGINES:
@@ -30,8 +34,7 @@ class Alone(TypedClusterTest):
             self.assertTrue(client("GET k") == value)
 
     def test_a_short_transaction_cannot_fill_the_arena(self):
-        self.only_with("kv_effort", lambda off: "64 MiB" in str(
-            self.alone(off=off).exec("SETRANGE k 2000000 x", *(f"COPY k {i}" for i in range(40)))))
+        self.assertIn("64 MiB", str(self.alone().exec("SETRANGE k 2000000 x", *(f"COPY k {i}" for i in range(40)))))
 
     def test_a_limit_discards_the_whole_transaction(self):
         limits = {"64 MiB": [f"COPY big {i}" for i in range(9)], "32 MiB": ["GET big"] * 6, "8000000": ["APPEND big x"]}
@@ -149,20 +152,18 @@ class Alone(TypedClusterTest):
         self.assertEqual(client.all(f"{once} 3 GETDEL k", "HELLO 3", f"{once} 3 GETDEL k")[::2], ["$-1", "_"])
 
     def test_watch(self):
-        def breaks(off):
-            client, other = self.alone(off=off), self.connect(self.node)
-            self.assertEqual(client.all("SET a 1", "WATCH a", "SET b 1", "MULTI", "INCR a", "EXEC")[-1], [2])
-            replies = []
-            for line in "SET a 2", "MSET c 1 a 2", "EXPIRE a 900", "RENAME b a", "FLUSHALL":
-                client("WATCH z a")
-                other(line)
-                replies.append(client.exec("INCR n"))
-            client.all("SET a 1 EX 900", "WATCH a")
-            self.arm(self.node, "kv/clock", "return")
-            self.assertEqual([client.exec("GET z"), client.exec("GET z")], ["*-1", ["$-1"]])
-            client("WATCH until the end")
-            return replies == ["*-1"] * 5
-        self.only_with("kv_watch", breaks)
+        client, other = self.alone(), self.connect(self.node)
+        self.assertEqual(client.all("SET a 1", "WATCH a", "SET b 1", "MULTI", "INCR a", "EXEC")[-1], [2])
+        replies = []
+        for line in "SET a 2", "MSET c 1 a 2", "EXPIRE a 900", "RENAME b a", "FLUSHALL":
+            client("WATCH z a")
+            other(line)
+            replies.append(client.exec("INCR n"))
+        client.all("SET a 1 EX 900", "WATCH a")
+        self.arm(self.node, "kv/clock", "return")
+        self.assertEqual([client.exec("GET z"), client.exec("GET z")], ["*-1", ["$-1"]])
+        client("WATCH until the end")
+        self.assertEqual(replies, ["*-1"] * 5)
 
     def test_a_watch_outlasts_writes_to_other_keys(self):
         client, other = self.alone(), self.connect(self.node)
@@ -193,19 +194,17 @@ class Cluster(TypedClusterTest):
         until(lambda: len({(client.info("digest"), client.info("applied_index")) for client in clients}) == 1)
 
     def test_what_a_new_leader_must_not_undo(self):
-        def outcomes(off):
-            first = self.cluster(offs=[f"kv_sweep,{off}"] * 3)
-            client = self.connect(first)
-            until(lambda: client("SET k 1 EX 900") == "+OK")
-            self.arm(first, "kv/clock", "return")
-            self.assertEqual(client.all("GET k", "WATCH w"), ["$-1", "+OK"])
-            seen = self.lead(self.nodes[first.id % 3]).all("GET k", "SET w 1")[0]
-            self.lead(first)
-            return seen, client.exec("INCR w")
-        self.assertEqual(outcomes(""), ("$-1", "*-1"))
-        self.assertEqual(outcomes("kv_reap,kv_watch_term"), (b"1", [2]))
+        first = self.cluster(offs=["kv_sweep"] * 3)
+        client = self.connect(first)
+        until(lambda: client("SET k 1 EX 900") == "+OK")
+        self.arm(first, "kv/clock", "return")
+        self.assertEqual(client.all("GET k", "WATCH w"), ["$-1", "+OK"])
+        self.assertEqual(self.lead(self.nodes[first.id % 3]).all("GET k", "SET w 1")[0], "$-1")
+        self.lead(first)
+        self.assertEqual(client.exec("INCR w"), "*-1")
 
     def test_deadlines_come_with_a_snapshot_and_are_swept(self):
+        # The switch is "kv_sweep".
         self.cluster(self.MIXED)
         client = self.lead(self.nodes[0])
         until(lambda: client("SET stays 1 EX 9000") == "+OK")
@@ -260,58 +259,49 @@ class Cluster(TypedClusterTest):
         self.assertEqual([node[1] for node in follower("CLUSTER SLOTS")[0][2:]], [node.port for node in self.nodes])
 
     def test_moved_names_an_ipv6_host_as_redis_does(self):
-        def followed(off):
-            leader = self.cluster(["--announce [::1]:7"] * 3, [off] * 3)
-            follower = self.nodes[leader.id % 3]
-            until(lambda: follower.ask("MEMBER LIST") == "-MOVED 0 [::1]:7")  # The tool needs the brackets.
-            return [follower.ask("GET a"), follower.ask("SET a 1")] == ["-MOVED 0 ::1:7"] * 2
-        self.only_with("kv_moved", followed)
+        leader = self.cluster(["--announce [::1]:7"] * 3)
+        follower = self.nodes[leader.id % 3]
+        until(lambda: follower.ask("MEMBER LIST") == "-MOVED 0 [::1]:7")  # The tool needs the brackets.
+        self.assertEqual([follower.ask("GET a"), follower.ask("SET a 1")], ["-MOVED 0 ::1:7"] * 2)
 
     def test_transactions_beside_a_member_of_the_last_release(self):
-        def whole(off):
-            shy = "--election 60000"
-            client = self.connect(self.cluster([*ENGINES, shy], [off, off, "kv_atomic"]))
-            until(lambda: client.exec("INCR n") == [1])
-            self.assertEqual(client.exec("INCRBYFLOAT f -1e-30"), [b"-0.00000000000000000"])
-            self.assertEqual(client("INCRBYFLOAT f 1.5"), b"1.5")
-            steps = "INCR n", *["STRLEN k"] * 40, "INCR n"
-            reply = client.all("SETRANGE k 2000000 x", "MULTI", *steps, "EXEC")[-1]
-            self.level()
-            if client("GET n") != b"1":
-                return False
-            self.assertRegex(reply, "^-EXECABORT .*64 MiB")
-            self.nodes[2].stop()
-            self.start(self.nodes[2], shy)
-            until(lambda: client.exec(*steps)[-1] == 3)
-            self.level()
-            return True
-        self.only_with("kv_dry_run", whole)
+        shy = "--election 60000"
+        client = self.connect(self.cluster([*ENGINES, shy], ["", "", "kv_atomic"]))
+        until(lambda: client.exec("INCR n") == [1])
+        self.assertEqual(client.exec("INCRBYFLOAT f -1e-30"), [b"-0.00000000000000000"])
+        self.assertEqual(client("INCRBYFLOAT f 1.5"), b"1.5")
+        steps = "INCR n", *["STRLEN k"] * 40, "INCR n"
+        reply = client.all("SETRANGE k 2000000 x", "MULTI", *steps, "EXEC")[-1]
+        self.level()
+        self.assertEqual(client("GET n"), b"1")
+        self.assertRegex(reply, "^-EXECABORT .*64 MiB")
+        self.nodes[2].stop()
+        self.start(self.nodes[2], shy)
+        until(lambda: client.exec(*steps)[-1] == 3)
+        self.level()
 
     def test_an_older_member_is_sent_nothing_new(self):
-        def spared(off):
-            shy = "--election 60000"
-            leader = self.cluster([self.MIXED[0]] * 2 + [shy], [off, off, "kv_version"])
-            if not self.gets_snapshots():
-                self.skipTest("it waits for a snapshot to be refused")
-            client, old = self.connect(leader), self.nodes[2]
-            until(lambda: client("INCR n") == 1)
-            self.assertRegex(client("SET k 1 EX 900"), "too old")
-            self.assertEqual(client.all("SET k 1", "MGET k", "DEL k"), ["+OK", [b"1"], 1])
-            old.stop()
-            self.start(old, shy)
-            self.level()
-            old.stop()
-            self.assertEqual(client("SET k 1 EX 900"), "+OK")
-            self.start(old, shy, "kv_version")
-            for _ in range(60):
-                client("INCR n")
-            if old.process.poll():
-                return False
-            old.kill()
-            shutil.rmtree(str(old.port))  # now it needs a snapshot
-            self.start(old, shy, "kv_version")
-            heir = self.nodes[leader.id % 2]
-            self.lead(heir)
-            until(lambda: old.process.poll() or "upgrade it" in heir.log.read_text())
-            return old.process.poll() is None
-        self.only_with("too_new", spared)
+        shy = "--election 60000"
+        leader = self.cluster([self.MIXED[0]] * 2 + [shy], ["", "", "kv_version"])
+        if not self.gets_snapshots():
+            self.skipTest("it waits for a snapshot to be refused")
+        client, old = self.connect(leader), self.nodes[2]
+        until(lambda: client("INCR n") == 1)
+        self.assertRegex(client("SET k 1 EX 900"), "too old")
+        self.assertEqual(client.all("SET k 1", "MGET k", "DEL k"), ["+OK", [b"1"], 1])
+        old.stop()
+        self.start(old, shy)
+        self.level()
+        old.stop()
+        self.assertEqual(client("SET k 1 EX 900"), "+OK")
+        self.start(old, shy, "kv_version")
+        for _ in range(60):
+            client("INCR n")
+        self.assertIsNone(old.process.poll())
+        old.kill()
+        shutil.rmtree(str(old.port))  # now it needs a snapshot
+        self.start(old, shy, "kv_version")
+        heir = self.nodes[leader.id % 2]
+        self.lead(heir)
+        until(lambda: old.process.poll() or "upgrade it" in heir.log.read_text())
+        self.assertIsNone(old.process.poll())

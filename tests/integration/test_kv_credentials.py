@@ -53,10 +53,9 @@ class Changes(ClusterTest):
         node = self.start()
         self.assertEqual([self.days(""), self.days("client_"), self.days("", "authority")], [5, 5, 30])
         self.publish("second", 9, "operate")
-        until(lambda: node.log.read_text().count("are in use now") == 3)
-        self.assertEqual([self.days(""), self.days("client_")], [9, 9])
+        until(lambda: [self.days(""), self.days("client_")] == [9, 9])
+        until(lambda: run(f"rguard-kv member list --at {node.at} {OPERATOR}")[0] == 0, "the new user")
         self.assertEqual(ssl.get_server_certificate((node.host, node.port)), Path("data/tls.pem").read_text())
-        self.expect(0, "leader", f"rguard-kv member list --at {node.at} {OPERATOR}")
         for name in "data/tls.pem", "data/users":
             os.chmod(name, 0o640)
             os.truncate(name, 100)
@@ -114,10 +113,8 @@ class Fips(ClusterTest):
         self.expect(0, "leader", f"env OPENSSL_CONF=fips.cnf rguard-kv member list --at {nodes[1].at} {OPERATOR}")
 
     def test_the_client_port_still_refuses_slow_key_exchanges(self):
-        def refused(off):
-            node = KvNode(self).start(f"{TLS} --founding never", off=off, OPENSSL_CONF="fips.cnf")
-            return run(f"openssl s_client -groups P-521 -connect {node.at}")[0] != 0
-        self.only_with("kv_fips_groups", refused)
+        node = KvNode(self).start(f"{TLS} --founding never", OPENSSL_CONF="fips.cnf")
+        self.assertNotEqual(run(f"openssl s_client -groups P-521 -connect {node.at}")[0], 0)
 
     def test_errors_name_their_cause(self):
         line, off = KvNode(self).line, "fips_groups"

@@ -5,6 +5,7 @@ import subprocess
 import time
 
 from cluster import PATIENCE, ClusterTest, peers, run, until
+from observe import EVENTS, events
 
 SNAPSHOTS = "--snapshot-threshold 10"
 ALL_BUT_SNAPSHOTS = "[!s]*"
@@ -82,9 +83,9 @@ class Deleted(ClusterTest):
         self.keeps_what_it_acknowledged(harm)
 
     def test_a_deleted_snapshot_is_replaced(self):
-        leader, *_ = nodes = self.settled_cluster(SNAPSHOTS)
+        leader, *_ = nodes = self.settled_cluster(SNAPSHOTS + EVENTS)
         fill(leader, nodes)
-        until(lambda: delete(leader, "snapshot-*") or "the snapshot is damaged" in leader.log.read_text())
+        until(lambda: delete(leader, "snapshot-*") or events(leader, "damage", **{"in": "snapshot"}))
         until(lambda: leader.files("snapshot-*"))
 
     def test_a_member_that_has_lost_its_log_heals(self):
@@ -93,7 +94,7 @@ class Deleted(ClusterTest):
         victim.kill()
         delete(victim, "meta", "*.wal")
         victim.start(SNAPSHOTS, peers(nodes))
-        until(lambda: "no longer recovering" in victim.log.read_text()
+        until(lambda: "standing:member" in victim.ask("INFO")
               and victim.client().info("digest") == leader.client().info("digest"))
 
     def test_snapshots_alone_found_no_cluster(self):

@@ -73,7 +73,7 @@ class CatchingUp(ClusterTest):
         for node in voters:
             node.start(NO_WATCHDOG, peers(nodes), off)
         until(lambda: any(node.ask("SET first 1") == "+OK" for node in voters))
-        until(lambda: "member of cluster" in follower.log.read_text())
+        until(lambda: int(follower.client().info("cluster"), 16))
         follower.stop()
         for i in range(VALUES):
             until(lambda: any(node.ask(f"SET key{i} {'x' * VALUE}") == "+OK" for node in voters))

@@ -21,12 +21,11 @@ class Founding(ClusterTest):
     def test_a_peer_that_refuses_the_handshake_is_not_silent(self):
         for key in "key", "other":
             self.expect(0, "^$", f"rguard-kv keygen {key}")
-        for off in "shut_out", "":
-            first, *empty = nodes = self.three()
-            first.start("--key-file key")
-            for node in empty:
-                node.start("--key-file other", peers(nodes), off)
-            self.assertTrue(founds(empty[0]) if off else keep_asking(*empty))
+        first, *empty = nodes = self.three()
+        first.start("--key-file key")
+        for node in empty:
+            node.start("--key-file other", peers(nodes))
+        self.assertTrue(keep_asking(*empty))
         until(lambda: "it has another key" in empty[0].log.read_text())
         first.kill()
         founds(empty[0])
@@ -45,13 +44,9 @@ class Founding(ClusterTest):
             node.start("", f"--address {node.address} --join {first.address}")
             until(lambda: first.ask(f"MEMBER promote {node.id}") == "+OK")
         until(lambda: first.ask("MEMBER LIST").count("lag=0") == 3)
-
-        def emptied(off=""):
-            first.kill()
-            shutil.rmtree(str(first.port))
-            return first.start("--election 1000", off=off)
-        self.assertEqual(emptied("overhear").ask("GET a"), "$-1")
-        self.assertTrue(keep_asking(emptied(), seconds=0))
+        first.kill()
+        shutil.rmtree(str(first.port))
+        self.assertTrue(keep_asking(first.start("--election 1000"), seconds=0))
         self.assertIn("has a cluster and calls this node", first.log.read_text())
         first.kill()
         with others[0].frozen(), others[1].frozen():

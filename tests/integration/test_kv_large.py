@@ -42,17 +42,11 @@ class Memory(TypedClusterTest):
 
     def test_a_pipeline_that_is_sent_before_anything_is_read(self):
         words = [b"%07d" % i * 1500 for i in range(2500)]
-
-        def answered(off, flags=""):
-            self.node = KvNode(self).start(NO_WATCHDOG + QUICK + flags, off=off)
+        for flags in "", TLS:
+            self.node = KvNode(self).start(NO_WATCHDOG + QUICK + flags)
             client = self.deaf(flags)
-            client.sock.settimeout(0.5 if off else 30)
-            try:
-                return client.all(*(["ECHO", word] for word in words)) == words
-            except TimeoutError:
-                return False
-        self.only_with("kv_backlog", answered)
-        self.assertTrue(answered("", TLS))
+            client.sock.settimeout(30)
+            self.assertTrue(client.all(*(["ECHO", word] for word in words)) == words)
 
     def test_a_pipeline_beyond_the_limit_ends_with_an_error(self):
         other, client = self.alone(QUICK), self.deaf()
@@ -70,35 +64,29 @@ class Memory(TypedClusterTest):
         self.assertIn("its pipeline is too long", self.node.log.read_text())
 
     def test_replies_are_bounded_over_all_connections(self):
-        def bounded(off):
-            other = self.alone(QUICK, off)
-            other.all("SETRANGE big 7999999 x", "SET small 1")
-            hogs = [self.deaf() for _ in range(11)]
-            for hog in hogs:
-                hog.send("MGET big big big")
-                until(lambda: has_reply(hog))
-            self.assertEqual(other("GET small"), b"1")
-            if int(other.info("reply_bytes")) > 256 * MIB or not refused(other):
-                return False
-            hogs[0].close()
-            until(lambda: len(other("GETDEL big")) == 8000000)
-            for hog in hogs:
-                hog.close()
-            until(lambda: other.info("reply_bytes") == "0")
-            return True
-
-        def refused(client):
-            replies = client.all("GET big", "GETDEL big", ["ECHO", b"x" * 7000000], "STRLEN big")
-            return [str(reply[:12]) for reply in replies[:3]] == ["-OOM 256 MiB"] * 3 and replies[3] == 8000000
-        self.only_with("kv_replies", bounded)
+        other = self.alone(QUICK)
+        other.all("SETRANGE big 7999999 x", "SET small 1")
+        hogs = [self.deaf() for _ in range(11)]
+        for hog in hogs:
+            hog.send("MGET big big big")
+            until(lambda: has_reply(hog))
+        self.assertEqual(other("GET small"), b"1")
+        self.assertLessEqual(int(other.info("reply_bytes")), 256 * MIB)
+        replies = other.all("GET big", "GETDEL big", ["ECHO", b"x" * 7000000], "STRLEN big")
+        self.assertEqual([str(reply[:12]) for reply in replies[:3]] + replies[3:], ["-OOM 256 MiB"] * 3 + [8000000])
+        hogs[0].close()
+        until(lambda: len(other("GETDEL big")) == 8000000)
+        for hog in hogs:
+            hog.close()
+        until(lambda: other.info("reply_bytes") == "0")
 
 
 class AllKeys(TypedClusterTest):
     OLD = sorted(b"old%d" % i for i in range(14000))
 
-    def filled(self, engine, off=""):
+    def filled(self, engine):
         """Starts a node on which KEYS takes four slices."""
-        self.node = KvNode(self).start(NO_WATCHDOG + QUICK + engine, off=off, RGUARD_WAL_BACKEND="thread")
+        self.node = KvNode(self).start(NO_WATCHDOG + QUICK + engine, RGUARD_WAL_BACKEND="thread")
         client = self.connect(self.node)
         until(lambda: client(mset("old", range(len(self.OLD)))) == "+OK")
         return client
@@ -108,12 +96,12 @@ class AllKeys(TypedClusterTest):
         return until(lambda: other.info("listing") == "1" and "yes" or has_reply(client), pause=0) == "yes"
 
     def test_keys_lets_the_loop_run_and_writes_wait(self):
-        def sliced(engine, off=""):
-            client = self.filled(engine, off)
+        def sliced(engine):
+            client = self.filled(engine)
             other, scanner = self.connect(self.node), self.connect(self.node)
             self.assertEqual([len(reply) for reply in client.exec("KEYS old1", "GET old10", "KEYS *")], [1, 2, 14000])
             self.arm(self.node, "kv/read", "sleep(20)")
-            for _ in range(1 if off else 50):  # A busy machine may miss the slices.
+            for _ in range(50):  # A busy machine may miss the slices.
                 client.send("KEYS *")
                 if self.is_between_slices(client, other):
                     other.send("FLUSHALL")
@@ -125,23 +113,16 @@ class AllKeys(TypedClusterTest):
             return False
         for engine in ENGINES:
             self.assertTrue(sliced(engine))
-        self.assertFalse(sliced(ENGINES[0], "kv_slices"))
 
     def test_keys_sees_all_or_nothing_of_a_write_that_was_under_way(self):
-        def torn(client, writer, prefix):
-            before = writer.info("last_index")
-            self.arm(self.node, "wal/device", "1*sleep(100)")
-            writer.send(mset(prefix, range(200)))
-            until(lambda: client.info("last_index") != before, pause=0)
-            listed = len(client(f"KEYS {prefix}*"))
-            self.assertEqual(writer.reply(), "+OK")
-            return listed not in (0, 200)
-
-        def whole(off):
-            client, writer = self.filled(ENGINES[0], off), self.connect(self.node)
-            self.arm(self.node, "kv/read", "sleep(50)")
-            return not any(torn(client, writer, f"new{i}.") for i in range(50 if off else 1))
-        self.only_with("kv_listing_changed", whole)
+        client, writer = self.filled(ENGINES[0]), self.connect(self.node)
+        self.arm(self.node, "kv/read", "sleep(50)")
+        before = writer.info("last_index")
+        self.arm(self.node, "wal/device", "1*sleep(100)")
+        writer.send(mset("new", range(200)))
+        until(lambda: client.info("last_index") != before, pause=0)
+        self.assertIn(len(client("KEYS new*")), (0, 200))
+        self.assertEqual(writer.reply(), "+OK")
 
     def test_a_client_that_leaves_during_keys_holds_up_no_write(self):
         client, other = self.filled(ENGINES[0]), self.connect(self.node)

@@ -3,6 +3,7 @@
 import contextlib
 import os
 import random
+import re
 import shutil
 import struct
 import subprocess
@@ -12,8 +13,10 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from cluster import BIN, NO_WATCHDOG, ClusterTest, KvNode, TypedClusterTest, peers, until
+from observe import EVENTS, await_event, events
 
 LMDB = "--engine lmdb"
+QUICK = "--election 50 "  # A node that is alone then leads at once.
 KILLS = int(os.environ.get("RGUARD_TEST_KILLS", 4))
 
 
@@ -23,7 +26,7 @@ class Cluster(ClusterTest):
         self.peers = peers(self.nodes)
         for node, own in zip(self.nodes, flags):
             node.start(f"{own} --election 200 --digest-every 20", self.peers)
-        until(lambda: all("member of cluster" in node.log.read_text() for node in self.nodes))
+        until(lambda: all(re.search("\ncluster:0*[1-9a-f]", node.ask("INFO")) for node in self.nodes))
 
     def ask(self, *lines):
         """The answers of whoever leads, after as many tries as it takes."""
@@ -104,19 +107,17 @@ class Kills(Cluster):
 
 class Files(ClusterTest):
     def filled(self):
-        node = KvNode(self).start(LMDB)
+        node = KvNode(self).start(NO_WATCHDOG + QUICK + LMDB)
         until(lambda: node.ask("SET a precious") == "+OK")
         node.stop()
         return node, Path(f"{node.port}/lmdb")
 
     def test_the_machine_has_crashed(self):
-        def made_anew(off):
-            node, folder = self.filled()
-            (folder / "state").write_text("00000000-0000-4000-8000-000000000000")
-            node.start(LMDB, off=off)
-            until(lambda: node.ask("GET a") == "precious")
-            return "is kept" not in node.log.read_text()
-        self.only_with("lmdb_boot", made_anew)
+        node, folder = self.filled()
+        (folder / "state").write_text("00000000-0000-4000-8000-000000000000")
+        node.start(LMDB)
+        until(lambda: node.ask("GET a") == "precious")
+        self.assertNotIn("is kept", node.log.read_text())
 
     def heals(self, damage, killed=False, off=""):
         node, folder = self.filled()
@@ -210,7 +211,7 @@ class Trees(TypedClusterTest):
     def setUp(self):
         """The scrub needs seconds for the values before these keys, unless a test deletes them."""
         super().setUp()
-        client = self.alone(LMDB)
+        client = self.alone(QUICK + LMDB)
         client.exec(*(f"SETRANGE a{i} 33000 x" for i in range(100)), *(["SET", key, "old"] for key in self.KEYS))
         self.save()
 
@@ -226,7 +227,7 @@ class Trees(TypedClusterTest):
         return File(self.node)
 
     def start(self, off=""):
-        client = self.connect(self.node.start(NO_WATCHDOG + LMDB, off=off))
+        client = self.connect(self.node.start(NO_WATCHDOG + LMDB + EVENTS, off=off))
         until(lambda: isinstance(client("DBSIZE"), int))
         return client
 
@@ -268,13 +269,13 @@ class Trees(TypedClusterTest):
             self.start(off)
             if off:
                 time.sleep(0.5)
-                return "violation=value" in self.node.log.read_text()
-            return until(lambda: "violation=value" in self.node.log.read_text())
+                return events(self.node, "violation", kind="value")
+            return await_event(self.node, "violation", kind="value")
         self.only_with("lmdb_scrub_lookup", lambda off: found(File.damage_branch, [b"pairs"], off))
         self.assertTrue(found(File.damage_branch, [b"sums"], ""))
         self.restore().damage_header(b"pairs")
         self.start("lmdb_index")
-        until(lambda: "violation=value" in self.node.log.read_text())
+        await_event(self.node, "violation", kind="value")
         self.assertFalse(found(File.damage_header, [b"pairs"], "lmdb_index,lmdb_scrub_totals"))
 
     def test_writes_during_a_pass_are_no_damage(self):
@@ -290,16 +291,15 @@ class Trees(TypedClusterTest):
         self.assertEqual([client.info("violations"), client.info("reloads")], ["1", "0"])
 
     def test_damage_that_fails_only_writes_ends_one_run(self):
-        def discarded(flag, off=""):
+        def discarded(flag):
             file = self.restore()
             file.flip(file.child(file.branches(b"pairs")[-1]) + 10, flag)  # Each commit writes to this leaf.
             line = self.node.line(NO_WATCHDOG + LMDB).split()
-            env = os.environ | {"PATH": str(BIN), "RGUARD_TEST_OFF": off}
+            env = os.environ | {"PATH": str(BIN)}
             self.node.process = subprocess.Popen(line, env=env, stderr=subprocess.DEVNULL)
             until(lambda: self.node.process.poll() is not None or self.node.ask("SET a 1") is None)
             return Path(f"{self.node.port}/lmdb/state").read_bytes().startswith(b"doubted")
         overflow, dirty = 0x04, 0x10
-        self.assertFalse(discarded(dirty, off="lmdb_doubt"))
         for flag in overflow, dirty:
             self.assertTrue(discarded(flag))
             self.assertEqual(self.answer("KEYS key*"), self.KEYS)
@@ -312,7 +312,7 @@ class Trees(TypedClusterTest):
         unindexed()
         self.assertEqual(self.answer("KEYS key*"), self.KEYS)
         self.assertRegex(self.node.log.read_text(), "(?s)no current checksum index.*is kept")
-        self.assertNotIn("violation", self.node.log.read_text())
+        self.assertFalse(events(self.node, "violation"))
         self.assertEqual(self.answer(["GET", unindexed().damage_header(b"pairs")]), b"old")
         self.assertIn("may be torn or damaged", self.node.log.read_text())
 

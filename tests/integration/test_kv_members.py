@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """MEMBER and rguard-kv member, on clusters of three."""
 import json
+import select
 import socket
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -60,6 +61,7 @@ class Changes(ClusterTest):
                       and damaged.client().info("digest") == new.client().info("digest"))
 
     def test_a_member_that_has_just_hung_counts_for_no_majority(self):
+        # The switch is "fresh_majority".
         leader, hung, other = self.settled_cluster()
         new = KvNode(self, 4)
         new.start("", f"--address {new.address} --join {leader.address}")
@@ -71,12 +73,6 @@ class Changes(ClusterTest):
                 self.assertEqual(leader.ask("SET a 1"), "+OK", words)
             self.assertEqual(leader.ask("MEMBER LIST").count("votes=1"), 3, words)
 
-    def test_without_a_fresh_answer_a_removal_costs_the_majority(self):
-        leader, hung, other = self.settled_cluster(off="fresh_majority")
-        with hung.frozen():
-            self.assertRegex(leader.ask(f"MEMBER remove {other.id}"), "^-UNKNOWN")
-            self.assertNotEqual(leader.ask("SET a 1"), "+OK")
-
     def test_refusals(self):
         node = KvNode(self).start()
         tool = f"rguard-kv member --at {node.at}"
@@ -87,15 +83,13 @@ class Changes(ClusterTest):
             self.assertRegex(node.ask(f"MEMBER {words}"), "^-ERR")
 
     def test_writes_wait_while_leadership_is_handed_over(self):
-        def waits(off):
-            leader, heir, _ = self.settled_cluster(off=off)
-            operator, writer = leader.client(), leader.client()
-            with heir.frozen():
-                operator.send(f"MEMBER LEAD {heir.id}")
-                until(lambda: "MEMBER lead" in leader.log.read_text())
-                return not writer("SET a 1").startswith("-BUSY")
-        self.assertTrue(waits(""))
-        until(lambda: not waits("kv_hold"))
+        leader, heir, _ = self.settled_cluster()
+        operator, writer = leader.client(), leader.client()
+        with heir.frozen():
+            operator.send(f"MEMBER LEAD {heir.id}")
+            # On a busy machine the attempt may have timed out, and been answered, before the list shows it.
+            until(lambda: "changing" in leader.ask("MEMBER LIST LOCAL") or select.select([operator.file], [], [], 0)[0])
+            self.assertNotRegex(writer("SET a 1"), "^-BUSY")
 
 
 class LeaderDies(ClusterTest):

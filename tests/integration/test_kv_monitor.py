@@ -149,14 +149,11 @@ class Monitor(ClusterTest):
         until(node.write)
 
     def test_slow_clients(self):
-        def crowded(node):
-            for _ in range(70):
-                with contextlib.suppress(ConnectionError):
-                    self.enterContext(socket.create_connection((HOST, node.http))).sendall(b"GET /hea")
-            return node.get("/health")[0]
-
-        self.assertEqual(crowded(self.alone()), 200)
-        self.assertRaises(ConnectionError, crowded, self.alone(off="http_seats"))
+        node = self.alone()
+        for _ in range(70):
+            with contextlib.suppress(ConnectionError):
+                self.enterContext(socket.create_connection((HOST, node.http))).sendall(b"GET /hea")
+        self.assertEqual(node.get("/health")[0], 200)
 
     def test_full_disk(self):
         node = self.alone("--events /dev/full")

@@ -14,9 +14,9 @@ class OnRepeat(TypedClusterTest):
         for node in nodes:
             self.arm(node, site, f"{program}[index>={index}]")
 
-    def sealed(self, flags, off=""):
+    def sealed(self, flags):
         """Starts a node on which every new SET fails, and returns a client of it."""
-        self.node = KvNode(self).start(NO_WATCHDOG + flags, off=off, RGUARD_KV_DETECT="seal")
+        self.node = KvNode(self).start(NO_WATCHDOG + flags, RGUARD_KV_DETECT="seal")
         client = self.connect(self.node)
         until(lambda: client("DBSIZE") == 0)
         self.plant([self.node], client, "kv/stray", "return(sealed_write)")  # No mitigation helps against this.
@@ -55,8 +55,8 @@ class OnRepeat(TypedClusterTest):
         until(lambda: client("GET a") == "$-1")
 
     def test_rejections_in_a_row_slow_only_their_connection(self):
-        def slowed(off):
-            client, other = self.sealed(QUICK + "--on-repeat reject", off), self.connect(self.node)
+        def slowed():
+            client, other = self.sealed(QUICK + "--on-repeat reject"), self.connect(self.node)
             for key in "abc":
                 self.assertRegex(client(f"SET {key} 1"), "^-REJECTED|^-UNKNOWN")
                 until(lambda: other("DEL a") == 0)
@@ -65,8 +65,7 @@ class OnRepeat(TypedClusterTest):
             waits = not select.select([client.sock], [], [], 0)[0]
             self.assertEqual(client.reply(), 0)
             return waits
-        until(lambda: slowed(""))  # On a busy machine the pause may be over before it is seen.
-        self.assertFalse(slowed("kv_throttle"))
+        until(slowed)  # On a busy machine the pause may be over before it is seen.
 
     def test_clients_of_a_cluster_that_tolerates_a_bug(self):
         leader = self.cluster(["--engine arena", "--engine lmdb", ""])

@@ -31,8 +31,8 @@ def events(node, member):
     return [event for event in map(json.loads, lines) if event["event"] == "peer" and event["member"] == member.id]
 
 
-def logs(node, words):
-    until(lambda: words in node.log.read_text(), repr(words))
+def has_said(node, words):
+    node.test.assertIn(words, node.log.read_text())
 
 
 class Firewall(contextlib.AbstractContextManager):
@@ -117,12 +117,12 @@ class Udp(Peers):
         return self.grow(nodes, (flags, f"{flags} --bind 127.0.0.1:{self.firewall.inner[1]}"), off)
 
     def test_it_is_told_and_planned_handovers_do_without(self):
-        """Red without "probes" or "handover_frame". No election timeout comes to help."""
+        """No election timeout comes to help."""
         first, second = self.blocked(600000)
         self.assertEqual(self.lead(first, second), "+OK")
         self.assertEqual(self.lead(second, first), "+OK")
-        logs(first, f"UDP does not reach member 2 at {second.address}")
-        self.assertEqual([about(first, "udp_ok", second), about(second, "udp_ok", first)], [0, 1])
+        until(lambda: [about(first, "udp_ok", second), about(second, "udp_ok", first)] == [0, 1])
+        has_said(first, f"UDP does not reach member 2 at {second.address}")
         self.assertNotIn("UDP", second.log.read_text())
         self.firewall.opened = True
         until(lambda: [event["udp_blocked"] for event in events(first, second)] == [True, False])
@@ -132,7 +132,7 @@ class Udp(Peers):
         until(lambda: metric(second, 'handovers_total{notice="received"}') == 2)
 
     def test_a_failed_transfer_names_its_cause(self):
-        """Red without "change_cause". The nodes act as the release before probes, which is sent none."""
+        """The nodes act as the release before probes, which is sent none."""
         first, second = self.blocked(500, "can_probe")
         until(lambda: "member 2 has not campaigned: its release needs UDP" in first.ask("MEMBER LEAD 2"))
         self.assertIsNone(about(first, "clock_offset_seconds", second))
@@ -140,30 +140,27 @@ class Udp(Peers):
 
 class Clock(Peers):
     def test_a_leader_that_is_an_hour_ahead(self):
-        def keeps_its_keys(off):
-            leader, *others = self.grow(self.three(), ["--election 600000"] * 3, off)
-            until(lambda: all(about(leader, "clock_offset_seconds", node) is not None for node in others))
-            self.assertEqual(metric(leader, "clock_offset_seconds"), 0)
-            self.assertEqual(leader.ask("SET before 1 EX 900"), "+OK")
-            self.arm(leader, "raftlog/clock", "return")
-            if leader.ask("GET before") != "1":
-                return False
-            self.assertEqual(leader.ask("SET after 1 EX 900"), "+OK")
-            self.assertAlmostEqual(metric(leader, "clock_offset_seconds"), 3600, delta=1)
-            self.assertAlmostEqual(about(leader, "clock_offset_seconds", others[0]), -3600, delta=1)
-            logs(leader, "s ahead of the majority's")
-            logs(others[0], "s ahead of this node's")
-            self.assertAlmostEqual(until(lambda: events(others[0], leader))[0]["clock_offset_ms"], 3600e3, delta=1e3)
-            self.assertEqual(metric(others[0], "clock_offset_seconds"), 0)  # One wrong clock is no majority.
-            self.assertEqual(self.lead(leader, others[0]), "+OK")
-            self.assertIn(int(until(lambda: others[0].ask("TTL after").partition(":")[2])), range(800, 902))
-            return True
-        self.only_with("majority_time", keeps_its_keys)
+        # The switch is "can_probe".
+        leader, *others = self.grow(self.three(), ["--election 600000"] * 3)
+        until(lambda: all(about(leader, "clock_offset_seconds", node) is not None for node in others))
+        self.assertEqual(metric(leader, "clock_offset_seconds"), 0)
+        self.assertEqual(leader.ask("SET before 1 EX 900"), "+OK")
+        self.arm(leader, "raftlog/clock", "return")
+        self.assertEqual(leader.ask("GET before"), "1")
+        self.assertEqual(leader.ask("SET after 1 EX 900"), "+OK")
+        self.assertAlmostEqual(metric(leader, "clock_offset_seconds"), 3600, delta=1)
+        self.assertAlmostEqual(about(leader, "clock_offset_seconds", others[0]), -3600, delta=1)
+        self.assertAlmostEqual(until(lambda: events(others[0], leader))[0]["clock_offset_ms"], 3600e3, delta=1e3)
+        self.assertEqual(metric(others[0], "clock_offset_seconds"), 0)  # One wrong clock is no majority.
+        until(lambda: events(leader, leader) and leader.ask("PING"))
+        has_said(leader, "s ahead of the majority's")
+        has_said(others[0], "s ahead of this node's")
+        self.assertEqual(self.lead(leader, others[0]), "+OK")
+        self.assertIn(int(until(lambda: others[0].ask("TTL after").partition(":")[2])), range(800, 902))
 
 
 class OneId(Peers):
     def test_the_configured_address_wins(self):
-        """Red without "address_wins"."""
         self.expect(0, "^", "rguard-kv keygen key")
         flags = "--election 600000 --key-file key"
         leader, member = nodes = self.grow(self.three()[:2], [flags] * 2)
@@ -172,10 +169,10 @@ class OneId(Peers):
             shutil.copytree(str(member.port), str(clone.port))
         until(lambda: about(leader, "udp_ok", member))
         self.start(clone, peers(nodes), f"{flags} --bind {clone.address}")
-        logs(leader, f"two processes use id 2: the one at {member.address} is the member")
-        logs(clone, "this one is refused, because the other is at the member's address")
-        logs(member, "this one is at the member's address, and the other is refused")
-        self.assertEqual([about(node, "duplicate", member) for node in (leader, member, clone)], [1, 1, 1])
+        until(lambda: [about(node, "duplicate", member) for node in (leader, member, clone)] == [1, 1, 1])
+        has_said(leader, f"two processes use id 2: the one at {member.address} is the member")
+        has_said(clone, "this one is refused, because the other is at the member's address")
+        has_said(member, "this one is at the member's address, and the other is refused")
         self.assertTrue(until(lambda: events(leader, member))[0]["duplicate"])
         self.assertEqual(leader.ask("SET b 1"), "+OK")
         member.kill()  # A new process at the address gets in, although the clone is quicker.
@@ -185,7 +182,6 @@ class OneId(Peers):
 
 class Members(Peers):
     def test_one_was_away_while_the_others_were_replaced(self):
-        """Red without "ask_absent" or "learn_in_repair"."""
         first, away = nodes = self.grow(self.three()[:2])
         third, fourth = KvNode(self, 3), KvNode(self, 4)
         until(lambda: first.ask("SET a what_is_to_be_damaged") == "+OK" == first.ask("SET a 1"))
@@ -211,7 +207,6 @@ class Members(Peers):
         until(lambda: "\nkeys:2\r" in away.ask("INFO"))
 
     def test_a_removed_member_as_the_last_copy(self):
-        """Red without "removed_survivor" or "unlisted"."""
         gone, other = nodes = self.grow(self.three()[:2], ["--election 200"] * 2)
         self.member(gone, "remove 1")
         for node in nodes:
@@ -226,8 +221,8 @@ class Members(Peers):
         for node in nodes:
             self.start(node, peers(nodes), "--election 200")
         until(lambda: gone.ask("GET a") == "1")
-        logs(other, f"node 1 leads a cluster of which this node is no member: add it there as member 2 at "
-                    f"{other.address}")
+        advice = f"node 1 leads a cluster of which this node is no member: add it there as member 2 at {other.address}"
+        until(lambda: advice in other.log.read_text(), advice)
         self.member(gone, f"add 2 {other.address}")
         until(lambda: "\nkeys:1\r" in other.ask("INFO"))
 

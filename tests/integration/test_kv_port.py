@@ -44,11 +44,11 @@ class Tls(ClusterTest):
         certify("other")
         tool = f"rguard-kv member list --at {KvNode(self, host='127.0.0.2').start(PROTECTED).at} {OPERATOR}"
         self.expect(1, "certificate is refused: self", f"{tool} --tls-ca other.pem")
-        self.only_with("kv_host", lambda off: "address mismatch" in run(f"env RGUARD_TEST_OFF={off} {tool}")[1])
+        self.assertIn("address mismatch", run(tool)[1])
 
     def test_sighup_takes_a_new_certificate_but_no_faulty_file(self):
-        node = KvNode(self).start(PROTECTED)
-        old = node.client()
+        node = KvNode(self).start(PROTECTED, NOTIFY_SOCKET=None)  # Under systemd, SIGHUP always reloads.
+        old = until(node.client)
         certify("node", "IP:127.0.0.1,DNS:localhost")
         self.assertIn("read again", node.hang_up())
         for name in "node.key", "users":
@@ -97,19 +97,17 @@ class Users(ClusterTest):
         self.assertEqual(client.reply(), "")
 
     def test_sighup_disconnects_a_user_who_is_gone(self):
-        def disconnected(off):
-            Path("more").write_text(Path("users").read_text() + user_line("ann", "read"))
-            node = KvNode(self).start("--users more", off=off)
-            ann, other = node.client("ann"), node.client()
-            Path("more").write_text(Path("users").read_text())
-            node.hang_up()
-            self.assertIn("WRONGPASS", other("AUTH ann secret"))
-            return ann("PING") == ""
-        self.only_with("kv_revoke", disconnected)
+        Path("more").write_text(Path("users").read_text() + user_line("ann", "read"))
+        node = KvNode(self).start("--users more", NOTIFY_SOCKET=None)
+        other, ann = until(node.client), node.client("ann")
+        Path("more").write_text(Path("users").read_text())
+        node.hang_up()
+        self.assertIn("WRONGPASS", other("AUTH ann secret"))
+        self.assertEqual(ann("PING"), "")
 
     def test_guessing_holds_up_neither_the_loop_nor_other_hosts(self):
-        def overtakes(off):
-            node = KvNode(self).start("--users users", off=off)
+        def overtakes():
+            node = KvNode(self).start("--users users")
             guessers = [node.client(None, "127.0.0.2") for _ in range(8)]
             honest = node.client()
             with node.frozen():
@@ -120,34 +118,29 @@ class Users(ClusterTest):
             self.assertEqual(honest.reply(), "+OK")
             return "auth_failures:8" not in honest.reply()
         Path("users").write_text(user_line("operate", "operate", 100000))
-        until(lambda: overtakes(""))
-        self.assertFalse(overtakes("kv_fair"))
+        until(overtakes)
 
 
 class Strangers(ClusterTest):
     def test_they_cannot_send_much(self):
-        def dropped(off):
-            client = KvNode(self).start("--users users", off=off).client(None)
-            with contextlib.suppress(ConnectionError):
-                client.send("SET a " + "x" * 100000)
-            return client.reply() == ""
-        self.only_with("kv_stranger_bytes", dropped)
+        client = KvNode(self).start("--users users").client(None)
+        with contextlib.suppress(ConnectionError):
+            client.send("SET a " + "x" * 100000)
+        self.assertEqual(client.reply(), "")
 
     def test_they_give_way_when_the_server_is_full(self):
-        def admitted(off):
-            node = KvNode(self).start("--users users", off=off)
-            with contextlib.ExitStack() as crowd:
-                user = node.client()
-                for _ in range(1023):
-                    crowd.enter_context(node.socket())
-                    user("PING")
-                return node.client(None)("AUTH read secret") == "+OK" and user("PING") == "+PONG"
         resource.setrlimit(resource.RLIMIT_NOFILE, (2048, 2048))
-        self.only_with("kv_evict", admitted)
+        node = KvNode(self).start("--users users")
+        with contextlib.ExitStack() as crowd:
+            user = node.client()
+            for _ in range(1023):
+                crowd.enter_context(node.socket())
+                user("PING")
+            self.assertEqual([node.client(None)("AUTH read secret"), user("PING")], ["+OK", "+PONG"])
 
     def test_the_loop_turns_between_their_handshakes(self):
-        def turns(off):
-            node = KvNode(self).start(PROTECTED, off=off)
+        def turns():
+            node = KvNode(self).start(PROTECTED)
             crowd = [node.socket() for _ in range(100)]
             user = node.client()
             with node.frozen():
@@ -160,8 +153,7 @@ class Strangers(ClusterTest):
         with contextlib.suppress(ssl.SSLWantReadError):
             ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).wrap_bio(ssl.MemoryBIO(), wire, server_hostname="a").do_handshake()
         hello = wire.read()
-        until(lambda: turns(""))
-        self.assertFalse(turns("kv_share"))
+        until(turns)
 
 
 class OffLoopback(ClusterTest):
@@ -192,11 +184,9 @@ class OffLoopback(ClusterTest):
         self.expect(0, "leader", f"unshare --mount sh bare rguard-kv member list --at localhost:{node.port}")
 
     def test_an_old_command_line_serves_only_its_machine(self):
-        def denied(off):
-            node = KvNode(self, host=self.HERE).start(off=off)
-            self.assertEqual(node.ask("PING"), "+PONG")
-            return node.client(source=self.THERE)("PING").startswith("-DENIED")
-        self.only_with("kv_local", denied)
+        node = KvNode(self, host=self.HERE).start()
+        self.assertEqual(node.ask("PING"), "+PONG")
+        self.assertRegex(node.client(source=self.THERE)("PING"), "^-DENIED")
 
     def test_ipv6(self):
         if not socket.has_dualstack_ipv6() or "::1" not in run("ip addr")[1]:

@@ -102,7 +102,7 @@ class Alone(Retries):
         for flags, told in ways:
             self.assertTrue(self.survives(flags, "kv/stray", "1*return(canary_smash)", told), flags)
 
-    def restarts(self, flags, off):
+    def restarts(self, flags):
         node, once = self.begin(flags)
         for number in 1, 2:
             node.ask(f"{once} {number} INCR n")
@@ -111,17 +111,15 @@ class Alone(Retries):
             applied = int(node.client().info("applied_index"))
             until(lambda: self.fill(4) or self.backup(node) > applied)
         node.stop()
-        node.start(QUICK, off=off)
-        reply = self.insist(f"{once} 2 INCR n")
+        node.start(QUICK)
+        self.assertEqual(self.insist(f"{once} 2 INCR n"), ":2")
         self.assertEqual(node.ask("GET n"), "$-1")
-        return reply == ":2"
 
     def test_restart_from_the_log(self):
-        self.assertTrue(self.restarts("", ""))
-        self.assertEqual(self.restarts("", "get_seat"), self.engine != "lmdb")
+        self.restarts("")
 
     def test_restart_from_a_snapshot(self):
-        self.only_with("clients_load", lambda off: self.restarts("--snapshot-threshold 4", off))
+        self.restarts("--snapshot-threshold 4")
 
     def test_backup_and_restore(self):
         node, once = self.begin("--snapshot-threshold 4")
@@ -208,26 +206,19 @@ class Cluster(Retries):
         self.start(self.nodes[2])
         self.assertEqual(self.insist(f"{self.register()} 1 INCR n"), ":1")
 
-    @any_engine
-    def test_not_refused_without_the_check(self):
-        self.begin("old_member", "old_member", "can_tickets")
-        self.assertEqual(self.insist(f"{self.register()} 1 INCR n"), ":1")
-
 
 class AloneOnLmdb(Alone):
     engine = "lmdb"
 
     def test_damage_to_the_librarys_memory_costs_the_database(self):
-        def holds(off):
-            node, once = self.begin(off=off)
-            self.arm(node, "raftlog/seat", "1*return(1)")
-            node.ask(f"{once} 1 INCR n")
-            node.ask(f"{once} 1 INCR n")
-            node.kill()
-            node.start(QUICK)
-            self.assertEqual(self.insist("GET n"), "1")
-            return "is replaced" in node.log.read_text()
-        self.only_with("damage_doubt", holds)
+        node, once = self.begin()
+        self.arm(node, "raftlog/seat", "1*return(1)")
+        node.ask(f"{once} 1 INCR n")
+        node.ask(f"{once} 1 INCR n")
+        node.kill()
+        node.start(QUICK)
+        self.assertEqual(self.insist("GET n"), "1")
+        self.assertIn("is replaced", node.log.read_text())
 
 
 class ClusterOnLmdb(Cluster):

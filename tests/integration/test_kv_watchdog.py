@@ -97,28 +97,21 @@ class Handover(Cluster):
         self.heir(others)
 
     def test_waiting_for_a_processor_is_no_stall(self):
-        def told_while_starved(off, wait):
-            leader, follower, other = self.cluster("--watch 10" if off else "", f"stall_learn,path_lost,{off}")
-            for node in follower, other:
-                self.arm(node, "raftlog/notice", "return(1)")
-            before = metric(follower, "notices_ignored_total")  # a starved loop may be told of only once
-            hog = self.enterContext(subprocess.Popen(["sh", "-c", "while :; do :; done"]))
-            try:
-                for pid in hog.pid, leader.process.pid:
-                    os.sched_setaffinity(pid, {min(os.sched_getaffinity(0))})
-                os.sched_setscheduler(leader.process.pid, os.SCHED_IDLE, os.sched_param(0))
-                return wait(lambda: metric(follower, "notices_ignored_total") - before)
-            finally:
-                hog.kill()
-
-        def in_a_second(count):
-            time.sleep(1)
-            return count()
-
         if proc("self", "schedstat") in ("", "0 0 0\n"):
             self.skipTest("the kernel does not count waits for a processor")
-        self.assertFalse(told_while_starved("", in_a_second))
-        self.assertTrue(told_while_starved("stall_waiting", until))
+        leader, follower, other = self.cluster("", "stall_learn,path_lost")
+        for node in follower, other:
+            self.arm(node, "raftlog/notice", "return(1)")
+        before = metric(follower, "notices_ignored_total")
+        hog = self.enterContext(subprocess.Popen(["sh", "-c", "while :; do :; done"]))
+        try:
+            for pid in hog.pid, leader.process.pid:
+                os.sched_setaffinity(pid, {min(os.sched_getaffinity(0))})
+            os.sched_setscheduler(leader.process.pid, os.SCHED_IDLE, os.sched_param(0))
+            time.sleep(1)
+            self.assertEqual(metric(follower, "notices_ignored_total"), before)
+        finally:
+            hog.kill()
 
 
 class Process(Cluster):

@@ -22,11 +22,9 @@ static void test_large_snapshot(void **state)
     for (unsigned i = 0; i < 3; i++) {
         cluster_up(&c, i);
     }
-    assert_true(cluster_until(&c, cluster_has_leader, 10000));
-    unsigned away = ((unsigned)cluster_leader(&c) + 1) % 3;
+    unsigned away = (cluster_await_leader(&c) + 1) % 3;
     cluster_down(&c, away);
-    assert_int_equal(cluster_write(&c, 250, 1), 250);
-    cluster_run(&c, 1500);
+    cluster_commit_snapshots(&c, 1);
     cluster_up(&c, away);
     assert_true(cluster_until(&c, cluster_has_converged, 60000));
     cluster_destroy(&c);

@@ -160,7 +160,7 @@ static void test_a_damaged_snapshot_gives_way_to_the_older_one(void **state)
 /* A crash after a snapshot from the leader was stored leaves such a directory. */
 static void test_a_damaged_snapshot_does_not_replace_the_log(void **state)
 {
-    (void)state; /* It goes red with the switch "snapshot_in_log". */
+    (void)state;
     const uint64_t count = begin_alone();
     sh_exited(sh_run("cd %s && cp -a 1 before", cluster.dir), 0);
     (void)run_until_snapshot();
@@ -191,7 +191,7 @@ static void prepare_patient(struct test_node *node, struct rguard_replica_option
 static void test_a_restarted_follower_applies_its_log_in_slices(void **state)
 {
     static uv_check_t check;
-    (void)state; /* It goes red with the switch "apply_slices". */
+    (void)state;
     cluster_init(&cluster, 3);
     cluster.command_bytes = 32u << 10;
     cluster.snapshot_threshold = 100 * BACKLOG;

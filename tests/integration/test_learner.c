@@ -37,8 +37,7 @@ static bool is_changed(struct cluster *c)
 static int change(struct cluster *c, unsigned i, bool promote)
 {
     static struct raft_change req;
-    assert_true(cluster_until(c, cluster_has_leader, 5000));
-    struct raft *r = &c->nodes[cluster_leader(c)].raft;
+    struct raft *r = &c->nodes[cluster_await_leader(c)].raft;
     change_done = false;
     int rv = promote ? raft_assign(r, &req, i + 1, RAFT_VOTER, on_changed)
                      : raft_add(r, &req, i + 1, c->nodes[i].address, on_changed);
@@ -141,7 +140,7 @@ static void test_one_of_two_loses_everything(void **state)
     assert_true(cluster_until(&c, all_are_members, 5000));
     cluster_commit(&c, 20, 1);
     assert_true(cluster_until(&c, all_are_members, 5000));
-    unsigned follower = 1u - (unsigned)cluster_leader(&c);
+    unsigned follower = 1u - cluster_await_leader(&c);
     raft_set_election_timeout(&c.nodes[1u - follower].raft, 60000);
     cluster_down(&c, follower);
     wipe(&c, follower);
@@ -200,7 +199,7 @@ static void test_founders_give_way(void **state)
     assert_true(cluster_until(&c, cluster_has_leader, 5000));
     cluster_commit(&c, 10, 100);
     assert_true(cluster_until(&c, cluster_has_converged, 5000));
-    uint64_t digest = cluster_info(&c, (unsigned)cluster_leader(&c)).digest;
+    uint64_t digest = cluster_info(&c, cluster_await_leader(&c)).digest;
     for (unsigned i = 1; i < 5; i++) {
         cluster_down(&c, i);
     }
@@ -216,7 +215,7 @@ static void test_founders_give_way(void **state)
     cluster_up(&c, 3);
     cluster_up(&c, 4);
     assert_true(cluster_until(&c, all_are_members, 10000));
-    assert_true(cluster_info(&c, (unsigned)cluster_leader(&c)).digest == digest);
+    assert_true(cluster_info(&c, cluster_await_leader(&c)).digest == digest);
     cluster_destroy(&c);
 }
 
@@ -234,7 +233,7 @@ static void test_who_is_called_has_a_cluster(void **state)
     c.n = 3;
     cluster_up(&c, 1);
     cluster_up(&c, 2);
-    /* The loop stands still for longer than the two wait. Without "founding_pause" they count that. */
+    /* The loop stands still for longer than the two wait. They must not count that. */
     usleep(400000);
     cluster_run(&c, 1500);
     assert_int_equal(cluster_info(&c, 1).last_index, 0);
@@ -322,8 +321,7 @@ static bool has_told_elected(struct cluster *c)
     return elected_in != 0;
 }
 
-/* The program has been told that the node does not lead, so it must hear that it does again. This is
- * red without "elected_again". */
+/* The program has been told that the node does not lead, so it must hear that it does again. */
 static void test_a_stranded_leader_that_serves_again_says_so(void **state)
 {
     (void)state;
@@ -337,7 +335,7 @@ static void test_a_stranded_leader_that_serves_again_says_so(void **state)
     bool stayed = false;
     for (unsigned tries = 0; !stayed; tries++) {
         assert_true(tries < CLUSTER_TRIES && cluster_until(&c, all_are_members, 8000));
-        const unsigned leader = (unsigned)cluster_leader(&c);
+        const unsigned leader = cluster_await_leader(&c);
         const uint64_t term = cluster_info(&c, leader).term;
         const bool stranded = strand(&c, leader);
         assert_true(!stranded || cluster_until(&c, both_are_answered, 8000));
@@ -362,7 +360,7 @@ static void test_requests_end_beside_a_dead_and_a_wiped_voter(void **state)
     grow(&c, 3, 3);
     for (unsigned tries = 0; !stayed; tries++) {
         assert_true(tries < CLUSTER_TRIES && cluster_until(&c, all_are_members, 8000));
-        const unsigned leader = (unsigned)cluster_leader(&c);
+        const unsigned leader = cluster_await_leader(&c);
         if (strand(&c, leader)) {
             assert_true(cluster_until(&c, both_are_answered, 8000));
             assert_int_equal(read_status, RGUARD_ENOTLEADER);
@@ -374,7 +372,7 @@ static void test_requests_end_beside_a_dead_and_a_wiped_voter(void **state)
         cluster_commit(&c, 1, 1);
     }
     assert_true(cluster_until(&c, all_are_members, 8000));
-    assert_int_equal(cluster_info(&c, (unsigned)cluster_leader(&c)).inflight_bytes, 0);
+    assert_int_equal(cluster_info(&c, cluster_await_leader(&c)).inflight_bytes, 0);
     cluster_destroy(&c);
 }
 

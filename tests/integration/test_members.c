@@ -25,8 +25,7 @@ static int outcome;
 
 static unsigned leader(void)
 {
-    AWAIT(cluster_has_leader(&c))
-    return (unsigned)cluster_leader(&c) + 1;
+    return cluster_await_leader(&c) + 1;
 }
 
 static void on_changed(void *user, int status)
@@ -72,7 +71,7 @@ static bool members_are(const char *expected)
 
 static void all_take_writes(void)
 {
-    assert_int_equal(cluster_write(&c, 30, 1), 30);
+    cluster_commit(&c, 30, 1);
     AWAIT(cluster_has_converged(&c))
 }
 
@@ -150,15 +149,6 @@ static void what_is_refused(void **state)
     AWAIT(NODE(3)->removals == 1)
 }
 
-static void without_the_rule_the_majority_is_lost(void **state)
-{
-    (void)state;
-    cluster_down(&c, 2);
-    switch_off("majority_alive");
-    assert_int_equal(change(RGUARD_CHANGE_REMOVE, 2, 0, NULL), RGUARD_ELOST);
-    assert_false(cluster_has_leader(&c));
-}
-
 /* More of them than the channel has slots. */
 static void absent_non_voters_block_no_change(void **state)
 {
@@ -184,10 +174,7 @@ static void a_member_moves_and_finds_a_leader_that_it_never_knew(void **state)
     must(RGUARD_CHANGE_PROMOTE, 4);
     must(RGUARD_CHANGE_LEAD, 4);
     NODE(3)->join = NODE(2)->address;
-    switch_off("hearsay");
     cluster_up(&c, 2);
-    assert_false(cluster_until(&c, cluster_has_converged, 3 * c.election_ms));
-    switch_on();
     all_take_writes();
     AWAIT(members_are("1 2 3 4"))
 }
@@ -219,22 +206,21 @@ static void a_new_node_with_a_members_id_calls_nobody(void **state)
     NODE(4)->join = NODE(2)->address;
     cluster_up(&c, 3);
     AWAIT(NODE(4)->rep->peers.query.said_elsewhere)
-    assert_int_equal(NODE(4)->rep->peers.n_reached, 0);
+    FOR_EACH_PEER (peer, &NODE(4)->rep->peers) {
+        assert_string_equal(peer->address, "");
+    }
 }
 
 static void the_next_leader_finishes_a_replacement(void **state)
 {
     (void)state;
     join(4, 1);
-    switch_off("finish_replacement");
     AWAIT(begin(RGUARD_CHANGE_REPLACE, 3, 4, NULL) == 0)
     while (!rguard__conf_votes(&NODE(1)->raft.configuration, 4)) {
         uv_run(&c.loop, UV_RUN_NOWAIT);
     }
     cluster_down(&c, 0);
     assert_int_equal(outcome, RGUARD_ELOST);
-    AWAIT(members_are("1- 2 3 4"))
-    switch_on();
     AWAIT(members_are("1- 2 4") && NODE(3)->removals == 1)
 }
 
@@ -250,8 +236,6 @@ static void a_stale_membership_reply_removes_nobody(void **state)
                                               .members = {NODE(3)->raft.configuration.servers, 2}};
     (void)state;
     assert_false(rguard__membership_on_reply(ps, 1, &old));
-    switch_off("last_word");
-    assert_true(rguard__membership_on_reply(ps, 1, &old));
 }
 
 #define TEST(name) cmocka_unit_test_setup_teardown(name, set_up, tear_down)
@@ -261,7 +245,6 @@ int main(void)
     const struct CMUnitTest tests[] = {
         TEST(a_node_joins_by_a_follower_and_replaces_the_leader),
         TEST(what_is_refused),
-        TEST(without_the_rule_the_majority_is_lost),
         TEST(absent_non_voters_block_no_change),
         TEST(a_member_moves_and_finds_a_leader_that_it_never_knew),
         TEST(a_leader_that_has_moved_is_found),

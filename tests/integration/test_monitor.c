@@ -29,10 +29,6 @@ static void test_an_event_is_json_whatever_its_text(void **state)
     sh_printed("\"reason\":\"a\\\"\\\\\\u000a\\u00ffü\"}");
     rguard__monitor_end(&rep, memset(endless, 'x', sizeof endless - 1));
     sh_printed("\"fatal\",\"truncated\":true}");
-    switch_off("escape");
-    rguard__monitor_end(&rep, "\n");
-    switch_on();
-    sh_printed("\n");
 }
 
 static void test_metrics_are_cut_as_by_snprintf(void **state)

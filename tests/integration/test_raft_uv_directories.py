@@ -238,8 +238,6 @@ class Directories(unittest.TestCase):
         for change in flipped(file, 3), flipped(file, 8 * 20), changed(file, frame[:-1]), changed(file, frame * 2):
             with change:
                 self.refused(folder, file.name)
-        with flipped(file, 3):
-            self.convert("import", folder, RGUARD_TEST_OFF="uv_magic")
         state = next(NAMES)  # one that raft_uv would take for compressed
         state.write_bytes(frame + random.randbytes(300000) + bytes(9 << 20))
         file.write_bytes(subprocess.check_output(["lz4", "-c", "--content-size", state]))
@@ -262,7 +260,6 @@ class Directories(unittest.TestCase):
                 self.refused(folder, "open-1")
         with flipped(file, 8 * (start + 40)):
             self.refused(folder, "flipped")
-            self.convert("import", folder, says="torn tail", RGUARD_TEST_OFF="uv_one_bit")
 
     def test_missing_files(self):
         folder = closed(threshold=NEVER)
@@ -322,7 +319,6 @@ class Directories(unittest.TestCase):
         folder = closed(commands=1)
         with open(folder / "open-9", "w"):
             self.convert("import", folder, codes=[4], says="in use")
-            self.convert("import", folder, RGUARD_TEST_OFF="uv_live")
 
     def test_interrupted(self):
         folder = closed(commands=1)

@@ -1,10 +1,27 @@
 # SPDX-License-Identifier: Apache-2.0
 """Faults that end the process at every try of an entry block real replicas, until the entry is rejected."""
-from cluster import until
+from cluster import ClusterTest, KvCluster, until
+from observe import events
 import test_tolerate
 from test_restart import HEAP
 
 REJECT = {"RGUARD_ON_REPEAT": "reject"}
+
+
+class TornTail(ClusterTest):
+    engine = "arena"
+
+    def test_a_member_that_waits_with_its_vote_knows_that_it_has_never_applied_the_entry(self):
+        cluster = KvCluster(self, "--on-repeat reject").found()
+        *others, late = cluster.nodes
+        index = int(late.info()["last_index"]) + 1
+        bug = HEAP | {"RGUARD_FAILPOINTS": f"kv/stray=return(wild_pointer)[index>={index}]"}
+        cluster.stop()
+        cluster.start(*others, **bug)
+        until(lambda: any("keeps failing" in node.answers("SET a 1")[0] for node in others))
+        cluster.start(late, flags="--torn-tail wait", **bug)
+        until(lambda: late.events("rejected"))
+        cluster.kill()
 
 
 class Rejection(test_tolerate.Buggy):
@@ -16,7 +33,7 @@ class Rejection(test_tolerate.Buggy):
                 self.propose(nodes, bug)
                 for node in nodes:
                     node.shows(state="serving", count=count, rejected=n)
-                    self.says(node, f"is rejected: its {len(bug) + 1} bytes")
+                    self.assertEqual(events(node, "rejected")[-1]["bytes"], len(bug) + 1)
                 self.put(nodes, "nothing")
 
     def test_a_supervised_process_is_blocked_at_its_third_start(self):
@@ -28,26 +45,17 @@ class Rejection(test_tolerate.Buggy):
         node.shows(state="blocked", role="leader", count=1)
         self.assertEqual(node.ask("put nothing"), "RGUARD_EBLOCKED 0")
 
-    def block_both_groups(self, off=""):
-        node = self.alone("host", off, env=HEAP)
+    def test_the_groups_of_a_host_are_blocked_one_by_one(self):
+        node = self.alone("host", env=HEAP)
         node.send("put wild")
         node.shows(state="blocked")
         until(lambda: node.ask("aside nothing").startswith("OK"))
         node.send("aside wild")
-        return node
-
-    def test_the_groups_of_a_host_are_blocked_one_by_one(self):
-        node = self.block_both_groups()
         node.shows(state="blocked", restarts=4)
         until(lambda: node.info("other")["state"] == "blocked")
-        self.says(self.block_both_groups("stays_given_up"), "restart 5,")
-
-    def fail_behind_a_tolerated_entry(self, off=""):
-        node = self.alone("durable", off, env=HEAP)
-        self.put([node], "behind 40")
-        node.send("put wild")
-        return node
 
     def test_a_durable_engine_counts_failures_behind_a_tolerated_entry(self):
-        self.fail_behind_a_tolerated_entry().shows(state="blocked", restarts=4)
-        self.says(self.fail_behind_a_tolerated_entry("later_failure"), "restart 6,")
+        node = self.alone("durable", env=HEAP)
+        self.put([node], "behind 40")
+        node.send("put wild")
+        node.shows(state="blocked", restarts=4)

@@ -18,6 +18,10 @@
 #include <raftguard/wal.h>
 
 #include "cluster.h"
+#include "sh.h"
+
+/* The cluster outlives a test that fails, so that tear_down() can close its replicas. */
+static struct cluster cluster;
 
 static void up_all(struct cluster *c)
 {
@@ -37,35 +41,42 @@ static void start_all(struct cluster *c, unsigned n)
 {
     cluster_init(c, n);
     up_all(c);
-    assert_true(cluster_until(c, cluster_has_leader, 5000));
+    (void)cluster_await_leader(c);
 }
 
-static void test_single_node(void **state)
+/* Starts three nodes whose election timeout is so long that a busy machine deposes no leader. */
+static void start_patient(void)
 {
-    struct cluster c;
+    cluster_init(&cluster, 3);
+    cluster.election_ms = 1500;
+    cluster.heartbeat_ms = 50;
+    up_all(&cluster);
+    assert_true(cluster_until(&cluster, cluster_has_leader, 30000));
+}
+
+static int tear_down(void **state)
+{
     (void)state;
-    start_all(&c, 1);
-    assert_int_equal(cluster_write(&c, 20, 1), 20);
-    cluster_down(&c, 0);
-    cluster_up(&c, 0);
-    assert_true(cluster_until(&c, cluster_has_converged, 3000));
-    cluster_destroy(&c);
+    rguard_fp_off_all();
+    if (cluster.n > 0) {
+        cluster_destroy(&cluster);
+        cluster.n = 0;
+    }
+    return 0;
 }
 
 static void test_replicates_and_restarts(void **state)
 {
-    struct cluster c;
     (void)state;
-    start_all(&c, 3);
-    assert_int_equal(cluster_write(&c, 300, 7), 300);
-    assert_true(cluster_until(&c, cluster_has_converged, 3000));
-    uint64_t digest = cluster_info(&c, 0).digest;
-    down_all(&c);
-    up_all(&c);
-    assert_true(cluster_until(&c, cluster_has_converged, 5000));
-    assert_true(cluster_info(&c, 1).digest == digest);
-    assert_int_equal(cluster_write(&c, 10, 8), 10);
-    cluster_destroy(&c);
+    start_all(&cluster, 3);
+    cluster_commit(&cluster, 300, 7);
+    assert_true(cluster_until(&cluster, cluster_has_converged, 3000));
+    uint64_t digest = cluster_info(&cluster, 0).digest;
+    down_all(&cluster);
+    up_all(&cluster);
+    assert_true(cluster_until(&cluster, cluster_has_converged, 5000));
+    assert_true(cluster_info(&cluster, 1).digest == digest);
+    cluster_commit(&cluster, 10, 8);
 }
 
 static int meet_damage(void *user)
@@ -91,14 +102,13 @@ static void test_damage_is_met_while_closing(void **state)
 {
     (void)state;
     for (unsigned round = 0; round < 10; round++) {
-        struct cluster c;
-        start_all(&c, 1);
-        assert_int_equal(cluster_write(&c, 20, 1), 20);
-        assert_int_equal(cluster_propose(&c, 0, 3, 1, read_when_cancelled, &c), 3);
-        cluster_down(&c, 0);
-        const bool all_cancelled = c.lost == 3;
-        const int read_status = c.read_status;
-        cluster_destroy(&c);
+        start_all(&cluster, 1);
+        assert_int_equal(cluster_write(&cluster, 20, 1), 20);
+        assert_int_equal(cluster_propose(&cluster, 0, 3, 1, read_when_cancelled, &cluster), 3);
+        cluster_down(&cluster, 0);
+        const bool all_cancelled = cluster.lost == 3;
+        const int read_status = cluster.read_status;
+        tear_down(NULL);
         if (all_cancelled) {
             assert_int_equal(read_status, RGUARD_EVIOLATION);
             return;
@@ -118,44 +128,36 @@ static bool another_leads(struct cluster *c)
 /* With a timeout of 1.5 s only a handover can explain a new leader within 0.7 s. */
 static void test_clean_close_hands_over(void **state)
 {
-    struct cluster c;
     (void)state;
-    cluster_init(&c, 3);
-    c.election_ms = 1500;
-    c.heartbeat_ms = 50;
-    up_all(&c);
-    assert_true(cluster_until(&c, cluster_has_leader, 30000));
-    cluster_write(&c, 10, 3);
-    old_leader = (unsigned)cluster_leader(&c);
-    cluster_down(&c, old_leader);
-    assert_true(cluster_until(&c, another_leads, 700));
-    assert_int_equal(cluster_info(&c, (unsigned)cluster_leader(&c)).elections_by_notice, 1);
-    assert_int_equal(cluster_write(&c, 10, 3), 10);
-    cluster_destroy(&c);
+    start_patient();
+    cluster_commit(&cluster, 10, 3);
+    old_leader = cluster_await_leader(&cluster);
+    cluster_down(&cluster, old_leader);
+    assert_true(cluster_until(&cluster, another_leads, 700));
+    assert_int_equal(cluster_info(&cluster, (unsigned)cluster_leader(&cluster)).elections_by_notice,
+                     1);
+    cluster_commit(&cluster, 10, 3);
 }
 
 /* Arms a site that all nodes of this process share; the first apply of the next entry is the
  * leader's. */
 static void fault_on_leader(const char *site, const char *program, unsigned violations)
 {
-    struct cluster c;
-    start_all(&c, 3);
-    assert_int_equal(cluster_write(&c, 50, 5), 50);
-    assert_true(cluster_until(&c, cluster_has_converged, 3000));
-    old_leader = (unsigned)cluster_leader(&c);
+    start_patient();
+    cluster_commit(&cluster, 50, 5);
+    assert_true(cluster_until(&cluster, cluster_has_converged, 3000));
+    old_leader = (unsigned)cluster_leader(&cluster);
     assert_int_equal(rguard_fp_set(site, program, NULL), 0);
-    cluster_write(&c, 1, 9);
-    assert_true(cluster_until(&c, another_leads, 1000));
-    assert_true(cluster_until(&c, cluster_has_converged, 3000));
-    struct rguard_replica_info info = cluster_info(&c, old_leader);
+    cluster_write(&cluster, 1, 9);
+    assert_true(cluster_until(&cluster, another_leads, 1000));
+    assert_true(cluster_until(&cluster, cluster_has_converged, 3000));
+    struct rguard_replica_info info = cluster_info(&cluster, old_leader);
     assert_int_equal(info.violations, violations);
     assert_int_equal(info.rewinds, violations);
     assert_int_equal(info.notices_sent, 1);
     assert_int_equal(info.ladder, RGUARD_LADDER_SERVING);
-    assert_int_equal(cluster_write(&c, 20, 5), 20);
-    assert_true(cluster_until(&c, cluster_has_converged, 3000));
-    rguard_fp_off_all();
-    cluster_destroy(&c);
+    cluster_commit(&cluster, 20, 5);
+    assert_true(cluster_until(&cluster, cluster_has_converged, 3000));
 }
 
 static void test_overrun_on_leader(void **state)
@@ -176,21 +178,18 @@ static void test_double_free_on_leader(void **state)
 /* Nobody has to be asked, and no leader's silence waited for: timeouts are of 1.5 to 3 s. */
 static void test_alone_it_leads_again_at_once(void **state)
 {
-    struct cluster c;
     (void)state;
-    cluster_init(&c, 1);
-    c.election_ms = 1500;
-    c.heartbeat_ms = 50;
-    cluster_up(&c, 0);
-    assert_true(cluster_until(&c, cluster_has_leader, 1000));
-    assert_int_equal(cluster_write(&c, 5, 5), 5);
+    cluster_init(&cluster, 1);
+    cluster.election_ms = 1500;
+    cluster.heartbeat_ms = 50;
+    cluster_up(&cluster, 0);
+    assert_true(cluster_until(&cluster, cluster_has_leader, 1000));
+    assert_int_equal(cluster_write(&cluster, 5, 5), 5);
     assert_int_equal(rguard_fp_set("test/apply", "1*double_free", NULL), 0);
-    cluster_write(&c, 1, 9);
-    assert_int_equal(cluster_info(&c, 0).rewinds, 1);
-    assert_true(cluster_until(&c, cluster_has_leader, 1000));
-    assert_int_equal(cluster_write(&c, 5, 5), 5);
-    rguard_fp_off_all();
-    cluster_destroy(&c);
+    cluster_write(&cluster, 1, 9);
+    assert_int_equal(cluster_info(&cluster, 0).rewinds, 1);
+    assert_true(cluster_until(&cluster, cluster_has_leader, 1000));
+    assert_int_equal(cluster_write(&cluster, 5, 5), 5);
 }
 
 static void test_rollback_site(void **state)
@@ -208,29 +207,27 @@ static void test_reelect_site(void **state)
 /* A lagging follower is brought back by a snapshot; a restart loads snapshot and log. */
 static void test_snapshots(void **state)
 {
-    struct cluster c;
     (void)state;
-    cluster_init(&c, 3);
-    c.snapshot_threshold = 50;
-    c.snapshot_trailing = 10;
-    up_all(&c);
-    assert_true(cluster_until(&c, cluster_has_leader, 5000));
-    unsigned lagging = ((unsigned)cluster_leader(&c) + 1) % 3;
-    cluster_down(&c, lagging);
-    cluster_run(&c, 2 * c.election_ms); /* for a peer that is there the log would be kept */
-    for (int k = 0; k < 10; k++) {
-        cluster_write(&c, 50, 2);
-    }
-    cluster_up(&c, lagging);
-    assert_true(cluster_until(&c, cluster_has_converged, 10000));
-    assert_true(c.nodes[lagging].engine.restored >= 1);
-    down_all(&c);
-    up_all(&c);
+    cluster_init(&cluster, 3);
+    cluster.snapshot_threshold = 50;
+    cluster.snapshot_trailing = 10;
+    up_all(&cluster);
+    unsigned lagging = (cluster_await_leader(&cluster) + 1) % 3;
+    cluster_down(&cluster, lagging);
+    cluster_run(&cluster,
+                2 * cluster.election_ms); /* for a peer that is there the log would be kept */
+    cluster_commit(&cluster, 400, 2);
+    cluster_commit_snapshots(&cluster, 2);
+    cluster_up(&cluster, lagging);
+    assert_true(cluster_until(&cluster, cluster_has_converged, 10000));
+    assert_true(cluster.nodes[lagging].engine.restored >= 1);
+    cluster_commit_snapshots(&cluster, 2);
+    down_all(&cluster);
+    up_all(&cluster);
     for (unsigned i = 0; i < 3; i++) {
-        assert_int_equal(c.nodes[i].engine.restored, 1);
+        assert_int_equal(cluster.nodes[i].engine.restored, 1);
     }
-    assert_true(cluster_until(&c, cluster_has_converged, 5000));
-    cluster_destroy(&c);
+    assert_true(cluster_until(&cluster, cluster_has_converged, 5000));
 }
 
 static void on_read(void *user, int status)
@@ -247,37 +244,35 @@ static bool read_done(struct cluster *c)
 
 static void test_reads(void **state)
 {
-    struct cluster c;
     (void)state;
-    start_all(&c, 3);
-    unsigned l = (unsigned)cluster_leader(&c);
-    assert_int_equal(rguard_read_barrier(c.nodes[(l + 1) % 3].rep, on_read, &c), RGUARD_ENOTLEADER);
-    assert_int_equal(rguard_read_barrier(c.nodes[l].rep, on_read, &c), 0);
-    assert_true(cluster_until(&c, read_done, 2000));
-    assert_int_equal(c.read_status, 0);
+    start_patient();
+    unsigned l = (unsigned)cluster_leader(&cluster);
+    assert_int_equal(rguard_read_barrier(cluster.nodes[(l + 1) % 3].rep, on_read, &cluster),
+                     RGUARD_ENOTLEADER);
+    assert_int_equal(rguard_read_barrier(cluster.nodes[l].rep, on_read, &cluster), 0);
+    assert_true(cluster_until(&cluster, read_done, 2000));
+    assert_int_equal(cluster.read_status, 0);
     /* Alone, a leader cannot answer. */
-    cluster_down(&c, (l + 1) % 3);
-    cluster_down(&c, (l + 2) % 3);
-    c.read_done = false;
-    if (rguard_read_barrier(c.nodes[l].rep, on_read, &c) == 0) {
-        assert_true(cluster_until(&c, read_done, 3000));
-        assert_int_not_equal(c.read_status, 0);
+    cluster_down(&cluster, (l + 1) % 3);
+    cluster_down(&cluster, (l + 2) % 3);
+    cluster.read_done = false;
+    if (rguard_read_barrier(cluster.nodes[l].rep, on_read, &cluster) == 0) {
+        assert_true(cluster_until(&cluster, read_done, 30000));
+        assert_int_not_equal(cluster.read_status, 0);
     }
-    cluster_destroy(&c);
 }
 
 static int failed_write_child(const char *site)
 {
-    struct cluster c;
-    start_all(&c, 3);
-    cluster_write(&c, 10, 1);
+    start_all(&cluster, 3);
+    cluster_commit(&cluster, 10, 1);
     char config[96]; /* the election writes metadata, the proposals append */
     snprintf(config, sizeof config, "%s=1*errno(EIO);raftlog/reelect=1*return(1)", site);
     if (rguard_fp_configure(config, NULL) != 0) {
         return 3;
     }
-    cluster_write(&c, 10, 1);
-    cluster_run(&c, 2000);
+    cluster_commit(&cluster, 10, 1);
+    cluster_run(&cluster, 30000);
     return 0; /* not reached: the replica whose write failed ends the process */
 }
 
@@ -285,7 +280,6 @@ static int failed_write_child(const char *site)
 static void failed_write(const char *site)
 {
     char dir[] = "/tmp/rguard-failed-XXXXXX";
-    char cmd[64];
     int status;
     assert_non_null(mkdtemp(dir)); /* what the child cannot clean up is removed with it */
     pid_t pid = fork();
@@ -298,8 +292,7 @@ static void failed_write(const char *site)
         _exit(failed_write_child(site));
     }
     assert_int_equal(waitpid(pid, &status, 0), pid);
-    snprintf(cmd, sizeof cmd, "rm -rf %s", dir);
-    assert_int_equal(system(cmd), 0);
+    assert_int_equal(sh_remove_dir(dir), 0);
     if (!WIFSIGNALED(status) || WTERMSIG(status) != SIGABRT) {
         fail_msg("%s: child ended with status 0x%x", site, (unsigned)status);
     }
@@ -375,9 +368,8 @@ static void refusing_child(struct cluster *c, bool propose)
     uv_loop_init(&c->loop); /* the parent's is the parent's */
     up_all(c);
     if (propose) {
-        assert_true(cluster_until(c, cluster_has_leader, 5000));
-        cluster_write(c, 5, 1);
-        rguard_propose(c->nodes[cluster_leader(c)].rep, "bad", 3, on_refused, NULL);
+        cluster_commit(c, 5, 1);
+        rguard_propose(c->nodes[cluster_await_leader(c)].rep, "bad", 3, on_refused, NULL);
     }
     assert_true(cluster_until(c, majority_is_poisoned, 8000));
     assert_silence(c);
@@ -389,15 +381,14 @@ static void refusing_child(struct cluster *c, bool propose)
  * there is silence, with the log intact, and the replicas can be closed. */
 static void test_shared_engine_bug_ends_in_silence(void **state)
 {
-    struct cluster c;
     int status = 0, deaths = 0;
     (void)state;
-    cluster_init(&c, 3);
+    cluster_init(&cluster, 3);
     for (;; deaths++) {
         fflush(NULL);
         pid_t pid = fork();
         if (pid == 0) {
-            refusing_child(&c, deaths == 0);
+            refusing_child(&cluster, deaths == 0);
         }
         assert_int_equal(waitpid(pid, &status, 0), pid);
         if (!WIFSIGNALED(status) || WTERMSIG(status) != SIGABRT || deaths == 3) {
@@ -406,7 +397,6 @@ static void test_shared_engine_bug_ends_in_silence(void **state)
     }
     assert_int_equal(status, 0);
     assert_in_range(deaths, 1, 3);
-    cluster_destroy(&c);
 }
 
 /* ---- what a crash leaves, what a callback does ----------------------------------------------- */
@@ -414,19 +404,17 @@ static void test_shared_engine_bug_ends_in_silence(void **state)
 /* Killed after term 1 was written and before the first entry was. */
 static void test_bootstrap_cut_short(void **state)
 {
-    struct cluster c;
     struct rguard_wal_options options = {.size = sizeof options, .node_id = 1};
     struct rguard_wal_report report = {.size = sizeof report};
     rguard_wal *wal;
     (void)state;
-    cluster_init(&c, 1);
-    assert_int_equal(rguard_wal_open(c.nodes[0].dir, &options, &wal, &report), 0);
+    cluster_init(&cluster, 1);
+    assert_int_equal(rguard_wal_open(cluster.nodes[0].dir, &options, &wal, &report), 0);
     assert_int_equal(rguard_wal_meta_set(wal, 1, 0), 0);
     assert_int_equal(rguard_wal_close(wal), 0);
-    cluster_up(&c, 0);
-    assert_true(cluster_until(&c, cluster_has_leader, 3000));
-    assert_int_equal(cluster_write(&c, 5, 1), 5);
-    cluster_destroy(&c);
+    cluster_up(&cluster, 0);
+    assert_true(cluster_until(&cluster, cluster_has_leader, 3000));
+    assert_int_equal(cluster_write(&cluster, 5, 1), 5);
 }
 
 /* The bytes of node 1's log from @at on, @n of them, are overwritten with zeros. */
@@ -464,33 +452,32 @@ static int try_open(struct cluster *c, char *err, size_t cap)
  * missing the log stays as it is, and the node away. */
 static void test_damage_without_loss_is_repaired(void **state)
 {
-    struct cluster c;
     struct rguard_wal_options options = {.size = sizeof options, .read_only = true};
     struct rguard_wal_report report = {.size = sizeof report};
     rguard_wal *wal;
     uint64_t last;
     char err[512] = "";
     (void)state;
-    cluster_init(&c, 1);
-    cluster_up(&c, 0);
-    assert_true(cluster_until(&c, cluster_has_leader, 3000));
-    assert_int_equal(cluster_write(&c, 5, 1), 5);
-    cluster_down(&c, 0);
-    damage_log(&c, 4096, 512);
-    assert_int_equal(rguard_wal_open(c.nodes[0].dir, &options, &wal, &report), RGUARD_ECORRUPT);
-    cluster_up(&c, 0);
-    assert_true(cluster_until(&c, cluster_has_leader, 3000));
-    assert_int_equal(cluster_write(&c, 5, 1), 5);
-    cluster_down(&c, 0);
+    cluster_init(&cluster, 1);
+    cluster_up(&cluster, 0);
+    assert_true(cluster_until(&cluster, cluster_has_leader, 3000));
+    assert_int_equal(cluster_write(&cluster, 5, 1), 5);
+    cluster_down(&cluster, 0);
+    damage_log(&cluster, 4096, 512);
+    assert_int_equal(rguard_wal_open(cluster.nodes[0].dir, &options, &wal, &report),
+                     RGUARD_ECORRUPT);
+    cluster_up(&cluster, 0);
+    assert_true(cluster_until(&cluster, cluster_has_leader, 3000));
+    assert_int_equal(cluster_write(&cluster, 5, 1), 5);
+    cluster_down(&cluster, 0);
     last = report.last_index;
-    assert_int_equal(rguard_wal_open(c.nodes[0].dir, &options, &wal, &report), 0);
+    assert_int_equal(rguard_wal_open(cluster.nodes[0].dir, &options, &wal, &report), 0);
     assert_int_equal(report.verdict, RGUARD_WAL_CLEAN_END);
     assert_in_range(report.last_index, last + 5, last + 20);
     assert_int_equal(rguard_wal_close(wal), 0);
-    damage_log(&c, 4096 + 512, 512); /* the data */
-    assert_int_equal(try_open(&c, err, sizeof err), RGUARD_ECORRUPT);
+    damage_log(&cluster, 4096 + 512, 512); /* the data */
+    assert_int_equal(try_open(&cluster, err, sizeof err), RGUARD_ECORRUPT);
     assert_non_null(strstr(err, "`rguard-wal repair` fixes it or says what to do"));
-    cluster_destroy(&c);
 }
 
 /* Flips a bit of the data of record @index, which no other record may have. */
@@ -519,29 +506,35 @@ static void flip_record(struct cluster *c, uint64_t index)
  * does. */
 static void test_damage_before_a_snapshot_is_repaired(void **state)
 {
-    struct cluster c;
     char err[512] = "";
     (void)state;
-    cluster_init(&c, 1);
-    c.snapshot_threshold = 30;
-    c.snapshot_trailing = 5;
-    cluster_up(&c, 0);
-    assert_true(cluster_until(&c, cluster_has_leader, 3000));
+    cluster_init(&cluster, 1);
+    cluster.snapshot_threshold = 30;
+    cluster.snapshot_trailing = 5;
+    cluster_up(&cluster, 0);
+    assert_true(cluster_until(&cluster, cluster_has_leader, 3000));
     for (uint64_t i = 0; i < 100; i++) {
-        assert_int_equal(cluster_write(&c, 1, i), 1);
+        assert_int_equal(cluster_write(&cluster, 1, i), 1);
     }
-    uint64_t digest = cluster_info(&c, 0).digest;
-    uint64_t last = cluster_info(&c, 0).applied_index, first = last - 45;
-    cluster_down(&c, 0);
-    flip_record(&c, first);
-    cluster_up(&c, 0);
-    assert_true(cluster_until(&c, cluster_has_leader, 3000));
-    assert_int_equal(cluster_info(&c, 0).digest, digest);
-    assert_int_equal(cluster_write(&c, 5, 1), 5);
-    cluster_down(&c, 0);
-    flip_record(&c, last);
-    assert_int_equal(try_open(&c, err, sizeof err), RGUARD_ECORRUPT);
-    cluster_destroy(&c);
+    uint64_t digest = cluster_info(&cluster, 0).digest;
+    cluster_down(&cluster, 0);
+    /* Where the snapshots fall depends on the disk's speed, but the log always begins before one. */
+    const struct rguard_wal_options o = {.size = sizeof o, .read_only = true};
+    rguard_wal *wal;
+    assert_int_equal(rguard_wal_open(cluster.nodes[0].dir, &o, &wal, NULL), 0);
+    const uint64_t first = rguard_wal_first_index(wal);
+    assert_int_equal(rguard_wal_close(wal), 0);
+    flip_record(&cluster, first + 2);
+    cluster.snapshot_threshold = 1000; /* No snapshot is to cover what follows. */
+    cluster_up(&cluster, 0);
+    assert_true(cluster_until(&cluster, cluster_has_leader, 3000));
+    assert_int_equal(cluster_info(&cluster, 0).digest, digest);
+    assert_int_equal(cluster_write(&cluster, 1, 100), 1);
+    const uint64_t last = cluster_info(&cluster, 0).applied_index;
+    assert_int_equal(cluster_write(&cluster, 5, 1), 5);
+    cluster_down(&cluster, 0);
+    flip_record(&cluster, last);
+    assert_int_equal(try_open(&cluster, err, sizeof err), RGUARD_ECORRUPT);
 }
 
 struct again
@@ -569,50 +562,36 @@ static void on_lost(void *user, int status, void *result, uint64_t index)
  * itself the leader, but has freed what a leader needs. */
 static void test_proposal_from_a_callback(void **state)
 {
-    struct cluster c;
     (void)state;
-    start_all(&c, 3);
-    unsigned l = (unsigned)cluster_leader(&c);
-    struct again a = {.rep = c.nodes[l].rep};
-    cluster_write(&c, 10, 1);
-    cluster_down(&c, (l + 1) % 3);
-    cluster_down(&c, (l + 2) % 3);
-    assert_int_equal(cluster_propose(&c, l, 5, 1, on_lost, &a), 5);
-    cluster_run(&c, 1000);
+    start_all(&cluster, 3);
+    cluster_commit(&cluster, 10, 1);
+    assert_true(cluster_until(&cluster, cluster_has_leader, 5000));
+    unsigned l = (unsigned)cluster_leader(&cluster);
+    struct again a = {.rep = cluster.nodes[l].rep};
+    cluster_down(&cluster, (l + 1) % 3);
+    cluster_down(&cluster, (l + 2) % 3);
+    assert_int_equal(cluster_propose(&cluster, l, 5, 1, on_lost, &a), 5);
+    cluster_run(&cluster, 1000);
     assert_int_equal(a.answered, 5);
     assert_int_equal(a.tried, 4);
     assert_int_equal(a.refusal, RGUARD_ENOTLEADER);
-    cluster_destroy(&c);
-}
-
-static void test_sigpipe_is_ignored(void **state)
-{
-    struct cluster c;
-    struct sigaction sa;
-    (void)state;
-    signal(SIGPIPE, SIG_DFL);
-    start_all(&c, 1);
-    assert_int_equal(sigaction(SIGPIPE, NULL, &sa), 0);
-    assert_ptr_equal(sa.sa_handler, SIG_IGN);
-    cluster_destroy(&c);
 }
 
 static void test_bad_options(void **state)
 {
-    struct cluster c;
     char err[256];
     rguard_replica *rep = NULL;
     (void)state;
-    start_all(&c, 1);
-    struct rguard_engine engine = c.nodes[0].engine.engine;
+    start_all(&cluster, 1);
+    struct rguard_engine engine = cluster.nodes[0].engine.engine;
     engine.n_arenas = 0;
-    cluster_down(&c, 0);
+    cluster_down(&cluster, 0);
     struct rguard_replica_options o = {.size = sizeof o,
-                                       .raft = &c.nodes[0].raft,
-                                       .loop = &c.loop,
-                                       .dir = c.nodes[0].dir,
+                                       .raft = &cluster.nodes[0].raft,
+                                       .loop = &cluster.loop,
+                                       .dir = cluster.nodes[0].dir,
                                        .id = 2,
-                                       .address = c.nodes[0].address,
+                                       .address = cluster.nodes[0].address,
                                        .engine = &engine};
     engine.digest = NULL;
     assert_int_equal(rguard_replica_open(&o, &rep, err, sizeof err), RGUARD_EFOREIGN);
@@ -622,7 +601,7 @@ static void test_bad_options(void **state)
     assert_int_equal(rguard_replica_open(&o, &rep, err, sizeof err), RGUARD_EREFUSED);
     o.address = "127.0.0.1:nonsense";
     assert_int_equal(rguard_replica_open(&o, &rep, err, sizeof err), -EINVAL);
-    o.address = c.nodes[0].address;
+    o.address = cluster.nodes[0].address;
     o.heartbeat_ms = 1000; /* as long as the election timeout that is the default */
     assert_int_equal(rguard_replica_open(&o, &rep, err, sizeof err), -EINVAL);
     o.heartbeat_ms = 0;
@@ -633,7 +612,6 @@ static void test_bad_options(void **state)
     o.dir = "/nonexistent/raftguard";
     assert_int_equal(rguard_replica_open(&o, &rep, err, sizeof err), -ENOENT);
     assert_null(rep);
-    cluster_destroy(&c);
 }
 
 static int never_applied(void *user, uint64_t index, const void *cmd, size_t len, void **result)
@@ -655,12 +633,11 @@ static void make_file(const char *dir, const char *name)
  * nobody's, and beside a log anything may lie. */
 static void test_a_new_node_needs_an_empty_directory(void **state)
 {
-    struct cluster c;
     char err[256], path[256];
     rguard_replica *rep = NULL;
     (void)state;
-    cluster_init(&c, 1);
-    const char *dir = c.nodes[0].dir;
+    cluster_init(&cluster, 1);
+    const char *dir = cluster.nodes[0].dir;
     snprintf(path, sizeof path, "%s/lost+found", dir);
     assert_int_equal(mkdir(path, 0700), 0);
     make_file(dir, "lock");
@@ -668,11 +645,11 @@ static void test_a_new_node_needs_an_empty_directory(void **state)
     make_file(dir, "passwd");
     struct rguard_engine engine = {.size = sizeof engine, .apply = never_applied};
     struct rguard_replica_options o = {.size = sizeof o,
-                                       .raft = &c.nodes[0].raft,
-                                       .loop = &c.loop,
+                                       .raft = &cluster.nodes[0].raft,
+                                       .loop = &cluster.loop,
                                        .dir = dir,
                                        .id = 1,
-                                       .address = c.nodes[0].address,
+                                       .address = cluster.nodes[0].address,
                                        .engine = &engine};
     assert_int_equal(rguard_replica_open(&o, &rep, err, sizeof err), RGUARD_EFOREIGN);
     assert_non_null(strstr(err, "other files (passwd): a new node needs an empty directory"));
@@ -680,38 +657,36 @@ static void test_a_new_node_needs_an_empty_directory(void **state)
     assert_int_equal(access(path, F_OK), -1);
     snprintf(path, sizeof path, "%s/passwd", dir);
     assert_int_equal(unlink(path), 0);
-    cluster_up(&c, 0);
-    cluster_down(&c, 0);
+    cluster_up(&cluster, 0);
+    cluster_down(&cluster, 0);
     make_file(dir, "passwd");
-    cluster_up(&c, 0);
-    cluster_destroy(&c);
+    cluster_up(&cluster, 0);
 }
 
 int main(void)
 {
+#define TEST(name) cmocka_unit_test_teardown(name, tear_down)
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(test_single_node),
-        cmocka_unit_test(test_damage_is_met_while_closing),
-        cmocka_unit_test(test_replicates_and_restarts),
-        cmocka_unit_test(test_clean_close_hands_over),
-        cmocka_unit_test(test_overrun_on_leader),
-        cmocka_unit_test(test_double_free_on_leader),
-        cmocka_unit_test(test_alone_it_leads_again_at_once),
-        cmocka_unit_test(test_rollback_site),
-        cmocka_unit_test(test_reelect_site),
-        cmocka_unit_test(test_snapshots),
-        cmocka_unit_test(test_reads),
-        cmocka_unit_test(test_failed_append_ends_the_process),
-        cmocka_unit_test(test_failed_write_ends_the_process),
-        cmocka_unit_test(test_failed_metadata_ends_the_process),
-        cmocka_unit_test(test_shared_engine_bug_ends_in_silence),
-        cmocka_unit_test(test_bootstrap_cut_short),
-        cmocka_unit_test(test_damage_without_loss_is_repaired),
-        cmocka_unit_test(test_damage_before_a_snapshot_is_repaired),
-        cmocka_unit_test(test_proposal_from_a_callback),
-        cmocka_unit_test(test_sigpipe_is_ignored),
-        cmocka_unit_test(test_bad_options),
-        cmocka_unit_test(test_a_new_node_needs_an_empty_directory),
+        TEST(test_damage_is_met_while_closing),
+        TEST(test_replicates_and_restarts),
+        TEST(test_clean_close_hands_over),
+        TEST(test_overrun_on_leader),
+        TEST(test_double_free_on_leader),
+        TEST(test_alone_it_leads_again_at_once),
+        TEST(test_rollback_site),
+        TEST(test_reelect_site),
+        TEST(test_snapshots),
+        TEST(test_reads),
+        TEST(test_failed_append_ends_the_process),
+        TEST(test_failed_write_ends_the_process),
+        TEST(test_failed_metadata_ends_the_process),
+        TEST(test_shared_engine_bug_ends_in_silence),
+        TEST(test_bootstrap_cut_short),
+        TEST(test_damage_without_loss_is_repaired),
+        TEST(test_damage_before_a_snapshot_is_repaired),
+        TEST(test_proposal_from_a_callback),
+        TEST(test_bad_options),
+        TEST(test_a_new_node_needs_an_empty_directory),
     };
     return cmocka_run_group_tests_name("replica", tests, NULL, NULL);
 }

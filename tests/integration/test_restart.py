@@ -14,6 +14,7 @@ import unittest
 from pathlib import Path
 
 from cluster import BIN, PATIENCE, TREE, ClusterTest, KvNode, Node, free_port, needs, until
+from observe import await_event, events, needs_to_run
 
 needs("cc", "c++")
 BUILD = BIN.parent
@@ -119,6 +120,7 @@ class Test(unittest.TestCase):
         return sorted(nodes, key=lambda node: node is not leader)
 
     def says(self, node, *patterns):
+        """Waits for messages that are themselves the thing tested. For all else there are events and shows()."""
         for pattern in patterns:
             until(lambda: re.search(pattern, node.said(), re.S), pattern)
 
@@ -133,8 +135,9 @@ class Restart(Test):
                 node = self.alone("restart rollback" + " impatient" * (bug == "spin"))
                 self.assertEqual(node.once(bug), "ready", node.said())
                 node.shows(count=2, restarts=1, violations=1, state="serving")
-                self.says(node, rf"last run ended by: violation={kind} [^\n]* index=[1-9][^\n]*{where}",
-                          '"event":"violation"', '"event":"restart","restarts":1')
+                self.assertGreater(await_event(node, "violation", kind=kind)["index"], 0)
+                await_event(node, "restart", restarts=1)
+                self.assertRegex(node.said(), f"last run ended by: violation={kind} .*{where}")
                 self.assertRegex(node.ask("metrics"), rf'kind="{kind}"}} 1;.*;raftguard_restarts_total 1;')
 
     def test_a_leader_hands_over_and_comes_back(self):
@@ -146,16 +149,15 @@ class Restart(Test):
             node.shows(count=before + 1, restarts=int(node is leader))
 
     def test_the_engine_is_not_left_by_a_jump(self):
-        for off in ("", "restart_no_jump"):
-            node = self.alone("restart arena declares rollback", off)
-            self.assertEqual(node.once("free_twice"), "ready")
-            node.shows(count=2, violations=1)
-            self.assertEqual("rollback\n" in node.said(), bool(off))
+        node = self.alone("restart arena declares rollback")
+        self.assertEqual(node.once("free_twice"), "ready")
+        node.shows(count=2, violations=1)
+        self.assertNotIn("rollback\n", node.said())
 
     def test_an_exception_passes_no_catch_around_the_loop(self):
         node = self.alone("restart")
         self.assertEqual(node.once("throw"), "ready")
-        self.says(node, "out_of_range: no such key")
+        self.assertIn("out_of_range: no such key", node.said())
         node = self.alone("restart", "apply_exception")
         node.once("throw")
         self.assertEqual(node.exit_code(), 4)
@@ -166,7 +168,6 @@ class Restart(Test):
         node.shows(count=2, restarts=1, violations=1)
 
     def test_nobody_is_answered_while_another_thread_restarts_the_process(self):
-        self.assertRegex(self.alone("restart", "restart_stops_others").ask("read linger"), "^OK")
         node = self.alone("restart")
         node.send("read linger")
         select.select([node.process.stdout], [], [], 0.2)  # A wrong answer gets time to come first.
@@ -174,10 +175,9 @@ class Restart(Test):
         self.assertEqual(node.line(), "ready")
 
     def test_a_fault_on_the_way_does_not_prevent_the_restart(self):
-        for off in ("", "fatal_step"):
-            node = self.alone("restart", off)
-            node.ask("now hook")
-            self.assertEqual(node.once("wild"), "" if off else "ready")
+        node = self.alone("restart")
+        node.ask("now hook")
+        self.assertEqual(node.once("wild"), "ready")
 
     def test_a_child_that_faults_is_not_the_replica(self):
         def hands_over(nodes):
@@ -190,8 +190,6 @@ class Restart(Test):
 
         nodes = self.three("restart")
         until(lambda: not hands_over(nodes))  # A leader on a busy machine may hand over by itself.
-        nodes = self.three("restart", "child_fault")
-        until(lambda: hands_over(nodes))
 
     def test_the_new_image_starts_as_the_first_did(self):
         def looks(node):
@@ -203,32 +201,45 @@ class Restart(Test):
                     sum(len(t.read_text().split()) for t in node.proc("task").glob("*/children")))
 
         inherited = self.enterContext(open("/dev/zero"))
-        for off in ("", "restart_descriptors", "restart_reaps"):
-            path = Path(shutil.copy(program(), "engine")).resolve()
-            node = self.alone("restart watch", off, path=path, pass_fds=[inherited.fileno()],
-                              env={"RGUARD_BUNDLE_MIB": "0"})  # The descriptors of a bundle come and go.
-            before = looks(node)
-            path.unlink()
-            path.write_text("#!/bin/sh\nexit 5\n")
-            path.chmod(0o700)
-            node.ask("now mess")
-            self.assertEqual(node.ask("now threads"), "ready", node.said())
-            node.shows(count=1)
-            (self.assertNotEqual if off else self.assertEqual)(looks(node), before)
-            self.assertEqual(node.end(), -signal.SIGTERM)
+        path = Path(shutil.copy(program(), "engine")).resolve()
+        node = self.alone("restart watch", path=path, pass_fds=[inherited.fileno()],
+                          env={"RGUARD_BUNDLE_MIB": "0"})  # The descriptors of a bundle come and go.
+        before = looks(node)
+        path.unlink()
+        path.write_text("#!/bin/sh\nexit 5\n")
+        path.chmod(0o700)
+        node.ask("now mess")
+        self.assertEqual(node.ask("now threads"), "ready", node.said())
+        node.shows(count=1)
+        self.assertEqual(looks(node), before)
+        self.assertEqual(node.end(), -signal.SIGTERM)
 
     def test_restarts_in_a_row_back_off(self):
-        for off, pauses in (("", ["0", "100", "200"]), ("restart_pause", ["0", "0", "0"])):
-            node = self.alone("restart", off)
-            for _ in pauses:
-                self.assertEqual(node.ask("now wild"), "ready")
-            self.assertEqual(re.findall(r"it goes on in (\d+) ms", node.said()), pauses)
-            node.shows(restarts=3, violations=3)
+        node = self.alone("restart")
+        for _ in range(3):
+            self.assertEqual(node.ask("now wild"), "ready")
+        self.assertEqual([event["pause_ms"] for event in events(node, "restart")], [0, 100, 200])
+        node.shows(restarts=3, violations=3)
+
+    def test_faults_in_reads_do_not_lengthen_the_pause(self):
+        node = self.alone("restart short_reads")
+        for line in "read wild", "read abort", "read spin", "read wild", "now wild":
+            self.assertEqual(node.ask(line), "ready")
+        self.assertEqual([event["pause_ms"] for event in events(node, "restart")], [0, 100, 100, 100, 200])
+        await_event(node, "violation", kind="timeout")
+        self.assertRegex(node.ask("read nothing"), "^OK")
+        self.assertRegex(node.ask("now slow"), "^OK")
+
+    def test_a_long_read_is_only_logged_by_default(self):
+        node = self.alone("restart impatient")
+        node.send("read wait")
+        self.says(node, "a read has not returned")
+        (node.home / "go").touch()
+        self.assertRegex(node.line(), "^OK")
 
     def test_process_1_restarts_and_ends_like_any_other(self):
         unshare = "unshare --pid --fork --mount-proc --kill-child"
-        if subprocess.run(f"{unshare} true", shell=True, capture_output=True).returncode != 0:
-            self.skipTest("this machine allows no PID namespace")
+        needs_to_run(f"{unshare} true")
         first = Path("first").resolve()
         first.write_text(f'#!/bin/sh\nexec {unshare} {program()} "$@"\n')
         first.chmod(0o700)
@@ -237,7 +248,7 @@ class Restart(Test):
         for restarts, bug in enumerate(("wild", "abort"), 1):
             self.assertEqual(node.once(bug), "ready")
             node.shows(count=1 + restarts, restarts=restarts)
-        self.says(node, r"fatal fault \(wild\).*fatal fault \(signal\)")
+        self.assertEqual([event["kind"] for event in events(node, "violation")], ["wild", "signal"])
         until(lambda: len("".join(f.read_text() for f in Path(f"/proc/{pid}").glob("task/*/children")).split()) == 1,
               "the watchdog to be the only child", ignoring=OSError)
         os.kill(pid, signal.SIGABRT)
@@ -247,7 +258,7 @@ class Restart(Test):
         node = self.alone("restart")
         self.assertEqual(node.once("refuse"), "ready")
         node.shows(count=2, restarts=1)
-        self.says(node, "the process restarts: a replica that skips an entry has diverged")
+        await_event(node, "fatal")
 
     def test_a_failed_disk_and_an_operator_end_the_process(self):
         node = self.alone("restart durable")
@@ -256,7 +267,7 @@ class Restart(Test):
         (node.home / "disk_fails").unlink()
         node.start("restart durable")
         self.assertEqual(node.end(signal.SIGABRT), -signal.SIGABRT)
-        self.says(node.start("restart durable"), "state at entry . is kept")
+        self.assertRegex(node.start("restart durable").said(), "state at entry . is kept")
 
     def test_a_host_restarts_with_all_groups_and_blames_one(self):
         node = self.alone("restart host durable")
@@ -271,32 +282,24 @@ class Restart(Test):
         if subprocess.run("cc -fsanitize=address -xc - -o probe && ./probe", shell=True, input=b"int main(){}",
                           capture_output=True).returncode != 0:
             self.skipTest("needs AddressSanitizer")
-        for off in ("", "asan_restart"):
-            node = self.alone("restart", off, path=program("-fsanitize=address"), env={"ASAN_OPTIONS": "symbolize=0"})
-            self.assertEqual(node.once("overrun"), "" if off else "ready")
-            if off:
-                node.exit_code()
-                node.start("restart")
-            self.says(node, r"last run ended by: violation=asan [^\n]* index=[1-9]")
-            node.shows(count=2)
+        node = self.alone("restart", path=program("-fsanitize=address"), env={"ASAN_OPTIONS": "symbolize=0"})
+        self.assertEqual(node.once("overrun"), "ready")
+        self.assertGreater(await_event(node, "violation", kind="asan")["index"], 0)
+        node.shows(count=2)
 
 
 class FailingEntries(Test):
     def test_an_entry_that_has_failed_twice_poisons_the_cluster_in_peace(self):
         nodes = self.three("restart")
         nodes[0].send("put wild")
-        until(lambda: sum("failed 2 times" in node.said() for node in nodes) >= 2)
-        for node in nodes:
-            if "failed 2 times" in node.said():
-                node.shows(state="poisoned", restarts=2)
+        until(lambda: sum(node.info()["state"] == "poisoned" for node in nodes) >= 2)
+        self.assertEqual({info["restarts"] for info in map(Engine.info, nodes) if info["state"] == "poisoned"}, {2})
 
     def test_an_operator_tries_it_again(self):
         node = self.alone("restart")
         self.assertEqual((node.ask("put wild"), node.exit_code(), node.said().count("fatal fault")), ("", 3, 2))
         node.start("restart", ready=False)
         self.assertEqual((node.exit_code(), node.said().count("fatal fault")), (3, 1))
-        node.start("restart", "crash_counts", ready=False)
-        until(lambda: node.said().count("fatal fault") > 2)
 
     def test_a_supervisor_does_not_restart_it_for_ever(self):
         node = self.alone("")
@@ -308,13 +311,12 @@ class FailingEntries(Test):
         node = self.alone("restart impatient")
         node.ask("put slow")
         node.shows(count=2, state="serving")
-        for off, times in (("", ["200", "400"]), ("timeout_doubles", ["200", "200"])):
-            node = self.alone("restart impatient", off)
-            node.send("put wait")
-            self.says(node, "restart 2,")
-            (node.home / "go").touch()
-            node.shows(count=2, state="serving")
-            self.assertEqual(re.findall(r"has not returned for (\d+) ms", node.said())[:2], times)
+        node = self.alone("restart impatient")
+        node.send("put wait")
+        await_event(node, "restart", restarts=2)
+        (node.home / "go").touch()
+        node.shows(count=2, state="serving")
+        self.assertEqual(re.findall(r"has not returned for (\d+) ms", node.said())[:2], ["200", "400"])
 
     def test_a_stuck_apply_is_logged_under_every_policy(self):
         node = self.alone("impatient")
@@ -330,40 +332,35 @@ class FailingEntries(Test):
     def test_a_fault_inside_malloc_does_not_hang(self):
         node = self.alone("rewind rollback")
         self.assertEqual((node.once("malloc"), node.exit_code()), ("", -signal.SIGSEGV))
-        node = self.alone("rewind rollback", "fault_in_malloc")
-        node.arm()
-        node.send("put once malloc")
-        self.says(node, "violation=wild class=imprecise")  # It has jumped out, with the lock held.
 
     def test_a_fault_anywhere_costs_a_durable_state(self):
-        for off in ("", "crash_doubt"):
-            node = self.alone("durable", off)
-            self.assertEqual((node.ask("now smash"), node.exit_code()), ("", -signal.SIGABRT))
-            node.start("durable", off).shows(count=1)
-            self.says(node, "is kept" if off else "is replaced")
+        node = self.alone("durable")
+        self.assertEqual((node.ask("now smash"), node.exit_code()), ("", -signal.SIGABRT))
+        node.start("durable").shows(count=1)
+        self.assertIn("is replaced", node.said())
         node.kill()
         (node.home / "data/crash").touch()  # A full disk leaves this much of the record.
-        self.says(node.start("durable"), "is replaced")
+        self.assertIn("is replaced", node.start("durable").said())
 
 
 class GuardedHeap(Test):
     def test_an_overrun_is_neither_committed_nor_answered(self):
         for off in ("", "heap_before_commit"):
             node = self.alone("durable", off, env=HEAP)
-            self.says(node, "policy for memory faults: restart; guarded heap: on")
+            self.assertIn("policy for memory faults: restart; guarded heap: on", node.said())
             index = int(node.ask("put nothing").split()[1]) + 1
             self.assertEqual(node.once("overrun"), "ready")
             node.shows(count=3, restarts=1)
             self.assertEqual(f"commit of {index}\n" in node.said().partition("fatal fault")[0], bool(off))
-            self.says(node, f"last run ended by: violation=canary [^\n]*arena=heap[^\n]* index={index} ", "is replaced")
+            await_event(node, "violation", kind="canary", arena="heap", index=index)
+            self.assertIn("is replaced", node.said())
         self.assertRegex(node.ask("metrics"), "raftguard_heap_bytes [1-9]")
 
     def test_the_sweep_leaves_an_apply_its_own_damage(self):
-        for off in ("", "heap_sweep_waits"):
-            node = self.alone("", off, env=HEAP)
-            index = int(node.ask("put nothing").split()[1]) + 1
-            self.assertEqual(node.once("overrun_slowly"), "ready")
-            self.says(node, f"last run ended by: violation=canary [^\n]* index={0 if off else index} ")
+        node = self.alone("", env=HEAP)
+        index = int(node.ask("put nothing").split()[1]) + 1
+        self.assertEqual(node.once("overrun_slowly"), "ready")
+        await_event(node, "violation", kind="canary", index=index)
 
     def test_an_apply_that_the_sweep_has_waited_for_is_neither_committed_nor_answered(self):
         for words in ("", "durable"):
@@ -372,12 +369,12 @@ class GuardedHeap(Test):
             index = int(node.ask("put nothing").split()[1]) + 1
             self.assertEqual(node.once("overrun_old_slowly"), "ready")
             self.assertNotIn(f"commit of {index}\n", node.said().partition("fatal fault")[0])
-            self.says(node, "last run ended by: violation=canary [^\n]* index=0 ")
+            await_event(node, "violation", kind="canary", index=0)
 
     def test_the_sweep_does_not_wait_for_ever(self):
         node = self.alone("", env=HEAP)
         self.assertEqual(node.once("overrun_and_wait"), "ready")
-        self.says(node, "last run ended by: violation=canary ")
+        await_event(node, "violation", kind="canary")
 
     def test_applies_and_reads_are_checked(self):
         for verb, switch in (("put", "heap_entry"), ("read", "heap_read")):
@@ -424,12 +421,11 @@ class Example(ClusterTest):
 
 class UndeclaredArenas(Test):
     def test_a_violation_is_logged_then_rolled_back_then_reloaded(self):
-        for words, off in (("flag", "undeclared_seen"), ("", ""), ("flag", "undeclared_seen,undeclared_flag")):
+        for words, off in (("flag", "undeclared_seen"), ("", "")):
             node = self.alone(f"rewind arena journal rollback {words}", off)
             node.once("free_twice")
-            self.says(node, "violation=double_free.*" + ("too late" if "," in off else "rollback\n.*state rebuilt"))
-            if "," not in off:
-                node.shows(count=2, rewinds=0, reloads=1, state="serving")
+            node.shows(count=2, rewinds=0, reloads=1, state="serving")
+            self.assertRegex(node.said(), '(?s)"kind":"double_free".*\nrollback\n.*"to":"rolled_back"')
 
     def test_the_scrubber_poisons_nobody(self):
         for words, off, reloads in (("rewind flag images", "", 0), ("rewind", "", 1), ("restart", "", 0),

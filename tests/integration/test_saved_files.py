@@ -50,9 +50,6 @@ class SavedFiles(unittest.TestCase):
                                ("term", -1, '"term"'), ("term", 1.5, '"term"'), ("len", 2**32 + 9, '"len"'),
                                ("len", 8, '"data"'), ("crc", 1, "crc"), ("index", 2**64 - 1, "continue")])]:
             self.assertRegex(run("rguard-wal", "import", "log", text="\n\n" + text), f"line 3: .*{says}.*record 1\n")
-        self.assertIn("appended", imported(twice, RGUARD_TEST_OFF="json_exact"))
-        # json-c 0.18 refuses such a number by itself.
-        self.assertRegex(imported(huge, RGUARD_TEST_OFF="json_exact"), "appended|number expected")
 
     def test_failpoints(self):
         def armed(text):

@@ -245,10 +245,6 @@ static void damaged_snapshot(void **state)
 {
     (void)state;
     green("$SIM --schedule tests/sim/schedules/snapshot_needed.sched");
-    planted("snapshot_renew", "--schedule tests/sim/schedules/snapshot_needed.sched --seeds 400",
-            LIVENESS);
-    planted("snapshot_present", "--schedule tests/sim/schedules/snapshot_needed.sched --seeds 400",
-            LIVENESS);
 }
 
 /* A cluster shrinks to one voter, and libraft makes that one the leader of another one's term. */

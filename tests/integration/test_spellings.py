@@ -36,11 +36,11 @@ class Spellings(TypedClusterTest):
 
     def test_flags_and_lists(self):
         node, other = KvNode(self), KvNode(self, 2)
-        flags = "--guards YES --watch false --repair On --founding AUTO --torn-tail Wait --on-repeat STOP"
-        node.spawn([*node.line(flags).split(), "--peers", f" 1 = {node.address}, 2={other.address} "],
+        node.flags = "--guards YES --watch false --repair On --founding AUTO --torn-tail Wait --on-repeat STOP"
+        node.spawn([*node.line(node.flags).split(), "--peers", f" 1 = {node.address}, 2={other.address} "],
                    {"PATH": str(BIN)})
         self.addCleanup(node.stop)
-        until(lambda: "RESP on" in node.log.read_text())
+        until(lambda: node.ask("PING") == "+PONG")
         other.start("", peers([node, other]))
         at = f" {node.at}, {other.at}"
         until(lambda: other.address in self.tool("rguard-kv", "member", "--at", at, "list").stdout)

@@ -151,13 +151,13 @@ class Three(ClusterTest):
             self.leader(nodes)
             self.level(nodes)
             victim = self.leader(nodes)
-            seen = len(victim.log.read_text())
+            seen, restarts = len(victim.log.read_text()), victim.counts()["restarts"]
             self.arm(victim, site, f"1*{bug}")
             with contextlib.suppress(ConnectionError):
                 # The write is never acknowledged. An error means that a busy machine has moved the leadership.
                 self.assertRegex(str(victim.ask("EXECUTE", "INSERT INTO t VALUES(?, 'x' || ?)", n, n)), "^-")
                 self.write(nodes, n)
-            until(lambda: "restarted in place" in victim.log.read_text()[seen:])
+            until(lambda: victim.counts()["restarts"] != restarts)
             self.assertRegex(victim.log.read_text()[seen:], report)
         self.leader(nodes)
         self.level(nodes)

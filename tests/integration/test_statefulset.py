@@ -17,6 +17,7 @@ from pathlib import Path
 from socket import create_connection
 
 from cluster import BIN, PATIENCE, TREE, ClusterTest, Node, certify, needs, run, until
+from observe import needs_to_run
 from resp import Client
 
 try:
@@ -122,6 +123,7 @@ class StatefulSet(ClusterTest):
     def setUp(self):
         """The test moves into a network namespace of its own, in which a bridge joins the pods."""
         super().setUp()
+        needs_to_run("unshare --mount --pid --fork --mount-proc true")
         new_network = 0x40000000
         if ctypes.CDLL(None).unshare(new_network) != 0 or run("ip link add name pods up type bridge")[0] != 0:
             self.skipTest("needs root, network namespaces and bridges")

@@ -15,7 +15,7 @@ import threading
 import time
 from pathlib import Path
 
-from cluster import BIN, NO_WATCHDOG, ClusterTest, KvNode, Node, free_port, peers, run, until
+from cluster import BIN, NO_WATCHDOG, ClusterTest, KvCluster, KvNode, Node, free_port, peers, run, until
 
 FAST = NO_WATCHDOG + "--election 200 --heartbeat 5 "
 
@@ -39,6 +39,10 @@ class StatusTest(ClusterTest):
         except TimeoutError as error:
             raise AssertionError(self.seen) from error
 
+    def prints(self, code, pattern, line):
+        """Waits until a command has this exit code and output. An election can change both for a moment."""
+        until(lambda: (got := run(line))[0] == code and re.search(pattern, got[1]), f"{line} to print {pattern}")
+
     def healthy(self, nodes, *words):
         """Waits until there is no trouble, and returns the nodes with the leader first."""
         seen = until(lambda: (s := status(nodes[0].address, *words))["exit"] == 0 and s, "health")
@@ -54,21 +58,23 @@ class StatusTest(ClusterTest):
 class Processes(StatusTest):
     def test_stop_hang_and_kill(self):
         leader, victim, other = nodes = self.healthy(self.start())
-        self.expect(0, r"takes writes, and survives 1 more failure", f"rguard-status --timeout 20 {victim.address}")
+        self.prints(0, r"takes writes, and survives 1 more failure", f"rguard-status --timeout 20 {victim.address}")
         with victim.frozen():
             self.named("hung", victim, other.address, "--timeout 0.3")
-            self.expect(2, f"{victim.address} +voter +hung", f"rguard-kv status {other.address}")
+            self.prints(2, f"{victim.address} +voter +hung", f"rguard-kv status {other.address}")
         self.healthy(nodes)
         self.arm(victim, "raftlog/apply", "1*hang")
         until(lambda: any(node.ask("SET a 1") == "+OK" for node in (leader, other)))
         self.named("hung", victim, other.address, "--timeout 0.3")
         victim.kill()
         self.assertIn(f"replace {victim.id}", self.named("down", victim, other.address)["remedy"])
-        seen = until(lambda: (s := status(other.address))["exit"] == 2 and s)
-        self.assertEqual((seen["survives"], seen["members"][other.id]["cannot_reach"]), (0, [victim.id]))
+        until(lambda: (s := status(other.address))["exit"] == 2
+              and (s["survives"], s["members"][other.id]["cannot_reach"]) == (0, [victim.id]))
         leader.kill()
         self.assertIn("rguard-recover", self.named("no_majority", None, other.address)["remedy"])
         self.assertEqual((self.seen["exit"], self.seen["takes_writes"]), (3, False))
+        other.end()  # It may have taken over meanwhile, and would then list the members at once.
+        other.start(FAST, peers(nodes))
         with subprocess.Popen([BIN / "rguard-kv", "member", "--at", other.at, "list"], stderr=subprocess.PIPE) as tool:
             self.assertIn(b"waiting for a leader", tool.stderr.readline())
             self.assertIn(b"STATE", tool.stderr.readline())
@@ -79,11 +85,7 @@ class Processes(StatusTest):
         nodes = self.three()
         for node in nodes[:2]:
             node.start(FAST, peers(nodes))
-
-        def survives_nothing(off):
-            tool = f"env RGUARD_TEST_OFF={off} rguard-status"
-            return until(lambda: (s := status(nodes[0].address, tool=tool))["exit"] == 2 and s)["survives"] == 0
-        self.only_with("status_evidence", survives_nothing)
+        self.assertEqual(until(lambda: (s := status(nodes[0].address))["exit"] == 2 and s)["survives"], 0)
 
     def test_poison_entry_and_a_cured_violation(self):
         leader, victim, _ = nodes = self.healthy(self.start("--on-repeat stop"))
@@ -96,7 +98,7 @@ class Processes(StatusTest):
         self.arm(victim, "kv/apply", "overrun(16)")
         until(lambda: any(node.ask("SET a 2") == "+OK" for node in nodes if node != victim))
         self.named("poisoned", victim, victim.address, text="keeps failing")
-        self.expect(0, f"{victim.id} +voter +poisoned", f"rguard-kv member --at {leader.at} list")
+        self.prints(0, f"{victim.id} +voter +poisoned", f"rguard-kv member --at {leader.at} list")
 
     def test_a_tolerated_bug_and_its_bundle(self):
         node = KvNode(self).start(FAST)
@@ -158,18 +160,16 @@ class Disks(StatusTest):
             until(lambda: re.search(f"{victim.id} +voter +{state} ", run(f"rguard-kv member --at {other.at} list")[1]))
             self.arm(victim, failpoint, "off")
 
-    def test_a_stall_shows_only_because_it_is_measured(self):
-        def shows(off):
-            node = KvNode(self).start(FAST, off=off, RGUARD_WAL_BACKEND="thread")
-            until(lambda: self.write([node]))
-            self.arm(node, "wal/device", "hang")
-            node.client().send("SET a 2")
-            self.expect(0, "^", f"rguard-fp -s {node.port}.sock wait wal/device")
-            time.sleep(0.25)  # A write is stalled after an election timeout.
-            state = status(node.address, "--timeout 20")["members"][1]["state"]
-            node.kill()
-            return state == "stalled"
-        self.only_with("symptoms", shows)
+    def test_a_write_that_hangs_shows_as_a_stall(self):
+        node = KvNode(self).start(FAST, RGUARD_WAL_BACKEND="thread")
+        until(lambda: self.write([node]))
+        self.arm(node, "wal/device", "hang")
+        node.client().send("SET a 2")
+        self.expect(0, "^", f"rguard-fp -s {node.port}.sock wait wal/device")
+        time.sleep(0.25)  # A write is stalled after an election timeout.
+        state = status(node.address, "--timeout 20")["members"][1]["state"]
+        node.kill()
+        self.assertEqual(state, "stalled")
 
     def test_damage_that_nobody_is_there_to_repair(self):
         nodes = self.healthy(self.start())
@@ -323,16 +323,14 @@ class Rejection(StatusTest):
         self.expect(4, "nothing has changed", f"rguard-reject --index 99 --timeout 0.1 {nodes[0].address}")
 
     def test_a_request_for_another_cluster_is_refused(self):
-        def refuses(off):
-            node = KvNode(self).start(FAST, off=off)
-            until(lambda: node.ask("DBSIZE") == ":0")
-            body = struct.pack("<II24x8s4xIIQQQ", 0, 4, b"RGSTATUS", 2, 1, 0, 12345, 2)
-            head, rest = struct.pack("<4sHHI", b"RGF1", 1, 32, len(body)), bytes(24) + body
-            with socket.create_connection(("127.0.0.1", int(node.address.split(":")[1]))) as sock:
-                sock.sendall(head + struct.pack("<I", crc32c(head + rest)) + rest)
-                length, = struct.unpack_from("<I", sock.recv(40, socket.MSG_WAITALL), 8)
-                return b"another cluster" in sock.recv(length, socket.MSG_WAITALL)
-        self.only_with("reject_cluster", refuses)
+        node = KvNode(self).start(FAST)
+        until(lambda: node.ask("DBSIZE") == ":0")
+        body = struct.pack("<II24x8s4xIIQQQ", 0, 4, b"RGSTATUS", 2, 1, 0, 12345, 2)
+        head, rest = struct.pack("<4sHHI", b"RGF1", 1, 32, len(body)), bytes(24) + body
+        with socket.create_connection(("127.0.0.1", int(node.address.split(":")[1]))) as sock:
+            sock.sendall(head + struct.pack("<I", crc32c(head + rest)) + rest)
+            length, = struct.unpack_from("<I", sock.recv(40, socket.MSG_WAITALL), 8)
+            self.assertIn(b"another cluster", sock.recv(length, socket.MSG_WAITALL))
 
 
 class Credentials(StatusTest):
@@ -376,18 +374,13 @@ class Credentials(StatusTest):
 
 class OtherPrograms(StatusTest):
     def test_earlier_releases(self):
-        for commit, release in ("206130a", "0.2"), ("4f00214", "0.1"):
-            folder = Path(os.environ.get("RGUARD_RELEASES", BIN.parents[1]), commit, "bin")
-            if not folder.exists():
-                self.skipTest("needs make releases")
-            *new, old = nodes = self.three()
-            with contextlib.ExitStack() as stack:
-                old.flags = ""
-                old.spawn(f"{folder}/rguard-kv --id 3 --dir {old.port} --listen {old.at} --election 200 --heartbeat 5 "
-                          f"{peers(nodes)}".split())
-                stack.callback(old.kill)
+        for release in "0.2", "0.1":
+            with KvCluster(self, version=release).found() as cluster:
+                *new, old = cluster.nodes
                 for node in new:
-                    node.start(FAST, peers(nodes))
+                    node.end()
+                    node.version = None
+                    cluster.start(node)
                 until(lambda: (s := status(new[0].address))["exit"] == 0 and s["members"][3]["release"] == release)
                 refused = old.client().info("bad_frames")
                 seen = until(lambda: (s := status(new[0].address))["exit"] == 0 and s)
@@ -425,8 +418,7 @@ class Input(StatusTest):
         self.arm(node, "wal/append", "errno(ENOSPC)")
         node.client().send("SET a 2")
         self.named("disk_full", node, node.address)
-        self.only_with("status_escape", lambda off: r"'it'\''s\x1b[2J$(é)'" in run(
-            f"env RGUARD_TEST_OFF={off} rguard-status --timeout 20 {node.address}")[1])
+        self.assertIn(r"'it'\''s\x1b[2J$(é)'", run(f"rguard-status --timeout 20 {node.address}")[1])
         self.expect(1, "no groups", f"rguard-status --timeout 20 --group 1 {node.address}")
         self.expect(1, "no member has reported", f"rguard-status --timeout 0.2 {node.at}")
         node.kill()

@@ -6,6 +6,7 @@ import subprocess
 from pathlib import Path
 
 from cluster import BIN, ClusterTest, KvNode, free_port, until
+from observe import await_event
 from test_restart import HEAP, Engine
 from test_status import status
 from test_tolerate import Buggy
@@ -30,10 +31,12 @@ class Reads(Survivor):
             self.put(nodes, "walk 1")
         for node in nodes:
             node.shows(count=4, restarts=0, violations=0, mitigations=0)
-            self.says(node, r"read after free at byte 0 of a block of 8 bytes, in entry \d+ of term \d+; the program "
-                      "goes on.*happened at:.*walk_freed.*freed at:.*walk_freed.*allocated at:.*walk_freed",
-                      "a bad read is survived: read after free of a block of 8 bytes allocated in walk_freed",
-                      '"event":"survived","access":"read"')
+            bug = await_event(node, "survived", access="read")["bug"]
+            self.assertIn("read after free of a block of 8 bytes allocated in walk_freed", bug)
+            self.says(node, r"(?s)read after free at byte 0 of a block of 8 bytes, in entry \d+ of term "
+                      r"\d+; the program goes on.*happened at:.*walk_freed.*freed at:.*walk_freed.*"
+                      "allocated at:.*walk_freed")
+            self.assertIn(f"a bad read is survived: {bug}", node.said())
             self.assertEqual(node.said().count("the program goes on"), 1)
             self.assertIn(';raftguard_heap_survived_total{access="read"} 3;', node.ask("metrics"))
         trouble, seen = self.finding(nodes[0], "survived")
@@ -88,17 +91,17 @@ class Chance(Survivor):
         node = self.alone("", "heap_sample,heap_sweep", env=HEAP)
         node.ask("now outlast"), node.ask("now scribble")
         until(lambda: node.ask("put reuse") == "ready")
-        self.says(node, "last run ended by: violation=use_after_free [^\n]* index=0 ")
+        await_event(node, "violation", kind="use_after_free", index=0)
 
     def test_damage_that_no_mitigation_cures_does_not_keep_the_replay_from_ending(self):
         node, strict = (self.alone("", "heap_sample", env=env) for env in (HEAP, STOP))
         for each in node, strict:
             each.ask("put outlast"), each.send("put scribble")
-        self.says(node, "a bad write is survived")
+        await_event(node, "survived", access="write")
         node.shows(count=3, restarts=5, state="serving")
         self.assertRegex(node.ask("put reuse"), "^OK")
         self.assertEqual(strict.exit_code(), 3)
-        self.says(strict, "found damaged in 5 runs")
+        self.assertIn("found damaged in 5 runs", strict.said())
 
 
 class Guest(Survivor):
@@ -106,8 +109,9 @@ class Guest(Survivor):
         inside, outside = self.alone("", env=HEAP), self.alone("", env=HEAP)
         self.put([inside], "grow")
         self.put([outside], "map")
-        self.says(outside, r"the guarded heap warns: most of the process's memory, \d+ MiB, does not come from malloc")
         self.assertEqual(self.finding(outside, "unguarded")[1]["exit"], 0)
+        until(lambda: "does not come from malloc" in outside.said(), "the warning, which may follow the note")
+        self.assertRegex(outside.said(), r"most of the process's memory, \d+ MiB, does not come from malloc")
         self.assertNotIn("unguarded", [note["code"] for note in status(inside.peers)["notes"]])
 
     def test_the_heap_of_release_3_still_checks_each_apply(self):
@@ -123,7 +127,7 @@ class Guest(Survivor):
         subprocess.run("cc -shared -fPIC -xc - -o other.so".split(), input=source, text=True, check=True)
         node = Engine(self).start("", env={"LD_PRELOAD": str(Path("other.so").resolve())}, ready=False)
         self.assertEqual(node.exit_code(), 3)
-        self.says(node, "the guarded heap is of version 9.0.0, which this library cannot use")
+        self.assertIn("the guarded heap is of version 9.0.0, which this library cannot use", node.said())
 
 
 class Example(ClusterTest):

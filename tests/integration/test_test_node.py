@@ -82,17 +82,15 @@ class Alone(ClusterTest):
                 self.assertEqual("is kept" in node.log.read_text(), "durable" in engine)
 
     def test_a_write_that_a_durable_engine_has_not_stored_counts_once(self):
-        def counts_once(off):
-            node = Counter(self).start("durable", off=off)
-            node.write(range(5))
-            self.arm(node, "engine/commit", "kill")
-            with contextlib.suppress(ConnectionError):
-                node.ask("SET last one")
-            self.assertEqual(node.process.wait(), -signal.SIGKILL)
-            answer = node.start("durable", off=off).get("last")
-            node.kill()
-            return answer == "one"
-        self.only_with("test_node_cut_back", counts_once)
+        node = Counter(self).start("durable")
+        node.write(range(5))
+        self.arm(node, "engine/commit", "kill")
+        with contextlib.suppress(ConnectionError):
+            node.ask("SET last one")
+        self.assertEqual(node.process.wait(), -signal.SIGKILL)
+        answer = node.start("durable").get("last")
+        node.kill()
+        self.assertEqual(answer, "one")
 
     def test_faults_in_an_arena_are_rolled_back(self):
         for site, fault, cure in [("kv/apply", "overrun(16)", "rewinds"), ("kv/apply", "double_free", "rewinds"),

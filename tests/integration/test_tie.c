@@ -101,8 +101,8 @@ static void long_tie(const char *off, unsigned confirmed)
     write_snapshots(confirmed);
     errs_next[wrong] = true;
     write_snapshots(3);
-    assert_true(replica(wrong)->divergence.withheld != 0 &&
-                replica(right)->divergence.withheld != 0);
+    assert_true(replica(wrong)->unconfirmed.withheld != 0 &&
+                replica(right)->unconfirmed.withheld != 0);
     assert_true(replica(wrong)->peers.agreement.tie != 0);
 }
 
@@ -136,6 +136,7 @@ static bool wrong_one_knows(struct cluster *all)
 /* Once the tie is decided, a confirmed snapshot may bring the member the rest of the way. */
 static void test_the_returning_member_decides_from_the_log(void **state)
 {
+    /* The switch is "withheld". */
     (void)state;
     long_tie("", 0);
     up(away);
@@ -145,7 +146,7 @@ static void test_the_returning_member_decides_from_the_log(void **state)
 
     write_snapshots(3); /* What was retained goes. */
     for (unsigned i = 0; i < 3; i++) {
-        assert_int_equal(replica(i)->divergence.withheld, 0);
+        assert_int_equal(replica(i)->unconfirmed.withheld, 0);
         assert_true(rguard_wal_first_index(replica(i)->node.wal) > 1);
     }
 }
@@ -161,15 +162,6 @@ static void test_it_begins_at_the_last_confirmed_snapshot_also_after_a_restart(v
     }
     require_decided();
     assert_true(c.nodes[away].engine.restored > 0);
-}
-
-static void test_without_backfill_the_tie_lasts(void **state)
-{
-    (void)state;
-    long_tie("backfill", 0);
-    up(away);
-    assert_false(cluster_until(&c, cluster_alike, QUIET_MS));
-    assert_int_equal(c.nodes[away].engine.restored, 0);
 }
 
 static bool was_sent_a_snapshot(struct cluster *all)
@@ -206,6 +198,7 @@ static void err_in_the_last_entry(const char *off)
 
 static void test_an_idle_cluster_compares_once(void **state)
 {
+    /* The switch is "idle_digest". */
     (void)state;
     err_in_the_last_entry("");
     require_decided();
@@ -231,7 +224,6 @@ int main(void)
         cmocka_unit_test_teardown(test_the_returning_member_decides_from_the_log, finish),
         cmocka_unit_test_teardown(
             test_it_begins_at_the_last_confirmed_snapshot_also_after_a_restart, finish),
-        cmocka_unit_test_teardown(test_without_backfill_the_tie_lasts, finish),
         cmocka_unit_test_teardown(test_a_disputed_snapshot_spreads_unless_withheld, finish),
         cmocka_unit_test_teardown(test_no_log_is_retained_if_all_differ, finish),
         cmocka_unit_test_teardown(test_an_idle_cluster_compares_once, finish),

@@ -3,7 +3,9 @@
 import re
 
 from cluster import NO_WATCHDOG, ClusterTest, KvNode, free_port, peers, until
+from observe import EVENTS, await_event, events
 from test_restart import HEAP, Engine, Test, program
+from test_status import status
 
 TOLERATE = {"RGUARD_ON_REPEAT": "tolerate"}
 ERRORS = "overrun", "underrun", "use_after_free", "double_free"
@@ -32,6 +34,11 @@ class Buggy(Test):
         for node in nodes:
             node.shows(count=count, state="serving")
 
+    def await_snapshot(self, node):
+        """Writes until a snapshot covers all that was applied before the call."""
+        seen = set(node.home.glob("data/snapshot-*"))
+        until(lambda: self.put([node], "nothing") or len(set(node.home.glob("data/snapshot-*")) - seen) > 1)
+
     def cluster(self, words, **how):
         members = ",".join(f"127.0.0.1:{free_port()}" for _ in range(3))
         nodes = [Engine(self, id, members).start(words, **how) for id in (1, 2, 3)]
@@ -46,8 +53,8 @@ class Heap(Buggy):
             self.put(nodes, f"{command} 40")
             for node in nodes:
                 node.shows(mitigations=n)
-                self.says(node, rf"a bug is tolerated, [^\n]*: {error} of a block of 40 bytes allocated in {function} ",
-                          f'"event":"mitigation","error":"{error}"')
+                self.assertIn(f"40 bytes allocated in {function} ", await_event(node, "mitigation", error=error)["bug"])
+                self.assertRegex(node.said(), f"a bug is tolerated, .*: {error} of a block")
         before = [node.info() for node in nodes]
         for length in 2, 700, 200_000:
             for command in COMMANDS:
@@ -62,12 +69,12 @@ class Heap(Buggy):
     def test_what_is_found_at_the_end_of_a_new_entry_costs_no_pause(self):
         node = self.alone("", env=HEAP)
         self.put([node], "overrun")
-        self.assertEqual(re.findall(r'"in_a_row":(\d+),"pause_ms":(\d+)', node.said()), [("1", "0")] * 2)
+        self.assertEqual([(event["in_a_row"], event["pause_ms"]) for event in events(node, "restart")], [(1, 0)] * 2)
 
     def test_a_pointer_out_of_a_reused_block_is_cured(self):
         node = self.alone("", "heap_sample", env=HEAP)
         self.put([node], "follow")
-        self.says(node, "all blocks of the heap are zeroed, held back when freed")
+        self.assertIn("all blocks of the heap are zeroed, held back when freed", node.said())
 
     def test_what_the_engine_has_freed_outlasts_the_frees_of_the_rest(self):
         for off, kept in ("", True), ("heap_holds_engine", False):
@@ -80,10 +87,10 @@ class Heap(Buggy):
     def test_padding_is_widened_to_its_bound(self):
         node = self.alone("", env=HEAP)
         self.put([node], "behind 40 3000")
-        self.says(node, "padded with 65536 bytes behind")
+        self.assertIn("padded with 65536 bytes behind", node.said())
         node.send("put behind 40 70000")
         node.shows(state="blocked", count=2, mitigations=1)
-        self.says(node, "is beyond the bounds of the mitigations: overrun")
+        self.assertIn("is beyond the bounds of the mitigations: overrun", node.said())
 
     def test_a_group_on_a_host_has_its_own_table(self):
         node = self.alone("host", env=HEAP)
@@ -92,18 +99,63 @@ class Heap(Buggy):
         self.assertLessEqual({"mitigations": 0, "state": "serving"}.items(), node.info("other").items())
 
 
+class OneSite(Buggy):
+    """The engine allocates its whole state at one site, and in the size class of the guilty blocks."""
+
+    def has_budget(self, node):
+        return not any("budget" in trouble["text"] for trouble in status(node.peers)["troubles"])
+
+    def test_only_the_guilty_callers_are_padded_and_each_miss_costs_one_restart(self):
+        node = self.alone("", env=HEAP)
+        self.put([node], "keys")
+        for command, restarts in (("records 1 40 3000", 2), ("records 1 41 3000", 2), ("records 1 700 3000", 3),
+                                  ("records 1 200000 3000", 3), ("overrun_header", 4)):
+            self.put([node], command)
+            node.shows(restarts=restarts, mitigations=1)
+        self.assertTrue(self.has_budget(node))
+        self.assertIn("allocated in add_records ", await_event(node, "mitigation")["bug"])
+
+    def test_the_status_names_the_user_of_a_container(self):
+        node = self.alone("", env=HEAP)
+        self.put([node], "vector")
+        self.assertRegex(str(status(node.peers)["troubles"]), r"allocated in store::pack \S+ in store::pack < ")
+
+    def test_a_load_pads_its_guilty_block_and_leaves_padding_for_new_ones(self):
+        node = self.alone("keys snapshots", env=HEAP)
+        self.put([node], "header")
+        self.await_snapshot(node)
+        for command in "overrun_header", "records 1 700 3000":
+            self.put([node], command)
+            node.shows(restarts=2, mitigations=1)
+        self.assertTrue(self.has_budget(node))
+
+    def test_a_budget_that_runs_out_is_named_and_not_tried_again(self):
+        node = self.alone("", env=HEAP)
+        self.propose([node], "records 25000 40 3000")
+        node.shows(state="blocked", restarts=3)
+        self.assertFalse(self.has_budget(node))
+
+
 class Arenas(Buggy):
     def test_a_slot_error_is_cured_across_a_restart_in_place(self):
         node = self.alone("arena declares restart", env=TOLERATE)
         self.put([node], "again 40")
         node.shows(restarts=2, mitigations=1, tolerated=1)
-        self.says(node, r"double_free of a block of 40 bytes allocated in free_again \S+ in [^\n]*free_again")
+        self.assertRegex(await_event(node, "mitigation", error="double_free")["bug"],
+                         r"40 bytes allocated in free_again \S+ in .*free_again")
 
     def test_an_old_slot_is_loaded_again_with_its_padding(self):
         node = self.alone("arena declares rewind images", env=TOLERATE)
         self.put([node], "overrun_count")
         node.shows(restarts=0, mitigations=1, tolerated=1)
-        self.says(node, "all blocks of arena a are zeroed, padded with 64 bytes behind")
+        self.assertIn("all blocks of arena a are zeroed, padded with 64 bytes behind", node.said())
+        # The counter's slot is older than the replica, so it lacks a mitigation that is known from the start.
+        other = Engine(self)
+        (other.home / "data/mitigations").write_bytes((node.home / "data/mitigations").read_bytes())
+        other.start("arena declares rewind images", env=TOLERATE)
+        self.put([other], "nothing")
+        self.put([other], "overrun_count")
+        self.assertEqual(other.info()["violations"], 1)
 
     def test_padding_does_not_make_a_state_unloadable(self):
         # The slots are those of a load, and then those of an entry in the log.
@@ -113,18 +165,14 @@ class Arenas(Buggy):
             node.send("put overrun_count")
             node.shows(state="blocked", count=2, restarts=0)
             self.stop(node)
-            node.start(words, "padding_gives_way", env=TOLERATE).shows(state="blocked", count=2)
-            self.says(node, "arena a has no room for padding")
-        node = self.alone("arena declares rewind full", "padding_gives_way", env=TOLERATE)
-        node.send("put overrun_count")
-        self.assertNotEqual(node.exit_code(), 0)
+            node.start(words, env=TOLERATE).shows(state="blocked", count=2)
+            self.assertIn("arena a has no room for padding", node.said())
 
-    def filled_under_padding(self, words="", off=""):
-        node = self.alone(f"arena declares rewind {words}", off, env={**TOLERATE, **HEAP})
+    def filled_under_padding(self, words=""):
+        node = self.alone(f"arena declares rewind {words}", env={**TOLERATE, **HEAP})
         self.put([node], "overrun_count")
-        seen = set(node.home.glob("data/snapshot-*"))
         if words == "snapshots":
-            until(lambda: self.put([node], "nothing") or len(set(node.home.glob("data/snapshot-*")) - seen) > 1)
+            self.await_snapshot(node)
         count = node.info()["count"]
         self.propose([node], "fill")
         return node, count
@@ -134,56 +182,53 @@ class Arenas(Buggy):
         node.shows(state="serving", count=count + 1, restarts=1)
         node, count = self.filled_under_padding()
         node.shows(state="blocked", count=count, tolerated=1)
-        node, count = self.filled_under_padding(off="padding_protects_log")
-        node.shows(state="blocked", count=count - 1)
+
+    def test_the_log_keeps_its_padding_if_a_full_arena_makes_a_new_entry_fault(self):
+        node = self.alone("arena declares rewind", env=TOLERATE)
+        self.put([node], "overrun_count")
+        self.put([node], "nothing")
+        node.send("put fill_unchecked")
+        for ready in False, True:
+            self.assertNotEqual(node.exit_code(), 0)
+            self.assertNotIn("has no room for padding", node.said())
+            node.start("arena declares rewind", env=TOLERATE, ready=ready)
+        node.shows(state="blocked", count=3, tolerated=1)
 
     def test_an_earlier_failure_at_each_start_does_not_hide_a_later_one(self):
-        for off in "", "later_failure":
-            # The counter's slot is older than the replica, so each start overruns it once.
-            node = self.alone("arena declares rewind", off, env={**TOLERATE, **HEAP})
-            self.put([node], "overrun_count")
-            self.propose([node], "abort")
-            if off:
-                self.says(node, "restart 3, ")
-            else:
-                node.shows(state="blocked", count=2, restarts=2)
+        # The counter's slot is older than the replica, so each start overruns it once.
+        node = self.alone("arena declares rewind", env={**TOLERATE, **HEAP})
+        self.put([node], "overrun_count")
+        self.propose([node], "abort")
+        node.shows(state="blocked", count=2, restarts=2)
 
-    def cured(self, off=""):
-        node = self.alone("arena declares rewind", off, env=TOLERATE)
+    def cured(self):
+        node = self.alone("arena declares rewind", env=TOLERATE)
         self.put([node], "behind 40")
         return node
 
-    def violations_after_a_start(self, node, off="", **how):
+    def violations_after_a_start(self, node, **how):
         self.stop(node)
-        node.start("arena declares rewind", off, env=TOLERATE, **how).shows(count=2, state="serving", mitigations=1)
+        node.start("arena declares rewind", env=TOLERATE, **how).shows(count=2, state="serving", mitigations=1)
         return node.info()["violations"]
-
-    def test_without_tolerance_the_replica_is_blocked(self):
-        node = self.alone("arena declares rewind", "tolerate", env=TOLERATE)
-        node.send("put behind 40")
-        node.shows(state="blocked", count=1, mitigations=0)
 
     def test_a_restart_does_not_meet_the_fault_anew(self):
         self.assertEqual(self.violations_after_a_start(self.cured()), 0)
-        self.assertGreater(self.violations_after_a_start(self.cured("mitigation_stored")), 0)
 
     def test_a_damaged_file_is_ignored_and_a_stop_is_still_a_stop(self):
         node = self.cured()
         file = node.home / "data/mitigations"
         file.write_bytes(file.read_bytes()[:-1] + b"x")
         self.assertGreater(self.violations_after_a_start(node), 0)
-        self.says(node, "the file mitigations is ignored")
+        self.assertIn("the file mitigations is ignored", node.said())
         self.stop(node)
         node.start("arena declares rewind", env={"RGUARD_ON_REPEAT": "stop"}, ready=False)
-        self.says(node, "poisoned: entry")
+        await_event(node, "ladder", to="poisoned")
 
     def test_mitigations_lapse_with_another_build(self):
         node, other = self.cured(), program(ANOTHER_BUILD)
         self.assertGreater(self.violations_after_a_start(node, path=other), 0)
-        self.says(node, "the mitigations lapse, because the program's build has changed")
+        self.assertIn("the mitigations lapse, because the program's build has changed", node.said())
         self.assertEqual(self.violations_after_a_start(node, path=other), 0)
-        self.violations_after_a_start(node, "mitigation_lapses")
-        self.assertNotIn("the mitigations lapse", node.said())
 
     def test_a_peer_of_another_build_learns_by_itself(self):
         *nodes, last = self.cluster("arena declares rewind", env=TOLERATE)
@@ -199,15 +244,12 @@ class Stopping(Buggy):
         nodes = self.cluster("arena declares rewind", off="tolerate", env=TOLERATE)
         self.propose(nodes, "again 40")
         for node in nodes:
-            node.shows(state="blocked")
+            node.shows(state="blocked", count=1, mitigations=0)
         until(lambda: [node.ask("needed") for node in nodes] == ["stoppable"] * 3)
-        self.stop(nodes[0])
-        nodes[0].start("arena declares rewind", "tolerate,stoppable_blocked", env=TOLERATE).shows(state="blocked")
-        self.assertRegex(nodes[0].ask("needed"), "no majority")
 
     def test_a_blocked_member_is_needed_by_a_leader_that_serves(self):
         members = ",".join(f"127.0.0.1:{free_port()}" for _ in range(3))
-        offs = "", "tolerate,fill", "tolerate,fill,stoppable_vote"
+        offs = "", "tolerate,fill", "tolerate,fill"
         words = "arena declares rewind immune", "arena declares rewind", "arena declares rewind"
         nodes = [Engine(self, i + 1, members).start(words[i], offs[i], env=TOLERATE) for i in range(3)]
         self.put(nodes, "nothing")
@@ -216,7 +258,6 @@ class Stopping(Buggy):
         for node in nodes[1:]:
             node.shows(state="blocked")
         until(lambda: nodes[0].ask("put nothing").startswith("OK") and "no majority" in nodes[1].ask("needed"))
-        self.assertEqual(nodes[2].ask("needed"), "stoppable")
 
 
 class Kv(ClusterTest):
@@ -227,7 +268,7 @@ class Kv(ClusterTest):
         return dict(re.findall(r"(\w+):(\S+)", node.ask("INFO")))
 
     def start(self, node, members, off="", **env):
-        node.start(NO_WATCHDOG, members, off, RGUARD_KV_DETECT="quarantine", **env)
+        node.start(NO_WATCHDOG + EVENTS, members, off, RGUARD_KV_DETECT="quarantine", **env)
 
     def level(self, nodes):
         """Returns the leader once all serve, and have the same digest at the same index."""
@@ -269,14 +310,13 @@ class Kv(ClusterTest):
                 self.assertEqual([now[key] for key in ("term", "violations", "mitigations")],
                                  [was["term"], was["violations"], str(n)])
                 self.assertEqual(int(now["tolerated"]), int(was["tolerated"]) + 20, error)
-                self.assertRegex(node.log.read_text(), f"a bug is tolerated, .*: {error} of a block")
+                self.assertTrue(events(node, "mitigation", error=error))
                 self.arm(node, bug[0], "off")
 
     def test_a_new_member_does_not_meet_the_fault(self):
-        def learns(off):
-            nodes, new = self.cluster(off), KvNode(self, 4)
-            setting = self.plant(nodes, *self.BUGS[0])
-            self.start(new, f"--address {new.address} --join {nodes[0].address}", RGUARD_FAILPOINTS=setting)
-            self.level([*nodes, new])
-            return self.info(new)["violations"] == "0" and "a bug is tolerated, as peer" in new.log.read_text()
-        self.only_with("mitigation_spreads", learns)
+        nodes, new = self.cluster(), KvNode(self, 4)
+        setting = self.plant(nodes, *self.BUGS[0])
+        self.start(new, f"--address {new.address} --join {nodes[0].address}", RGUARD_FAILPOINTS=setting)
+        self.level([*nodes, new])
+        self.assertEqual(self.info(new)["violations"], "0")
+        self.assertNotEqual(await_event(new, "mitigation")["peer"], 0)

@@ -12,32 +12,21 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-#include <sys/wait.h>
 
-static char output[1 << 16];
+#include "sh.h"
 
-/* Runs the oracle and returns its exit code; stdout is in `output`. */
+/* Runs the oracle and returns its exit code; what it has printed is in sh_output. */
 static int oracle(const char *planted, const char *arguments)
 {
-    char command[1024];
-    const char *bin = getenv("RGUARD_TESTING_BIN");
-    (void)snprintf(command, sizeof command, "RGUARD_TEST_OFF=%s %s/rguard-wal-oracle %s 2>&1",
-                   planted, bin != NULL ? bin : "build/testing/bin", arguments);
-    FILE *pipe = popen(command, "r");
-    assert_non_null(pipe);
-    size_t n = fread(output, 1, sizeof output - 1, pipe);
-    output[n] = '\0';
-    int status = pclose(pipe);
-    return WIFEXITED(status) ? WEXITSTATUS(status) : 255;
+    return sh_run("RGUARD_TEST_OFF=%s %s/rguard-wal-oracle %s", planted, sh_testing_bin(),
+                  arguments);
 }
 
 static void green(const char *classes, unsigned long seed)
 {
     char arguments[256];
     (void)snprintf(arguments, sizeof arguments, "--seed %lu %s", seed, classes);
-    if (oracle("", arguments) != 0) {
-        fail_msg("%s", output);
-    }
+    sh_exited(oracle("", arguments), 0);
 }
 
 static unsigned long factor(void)
@@ -108,9 +97,9 @@ static void red(void **state)
         if (!is_known_green) {
             assert_int_equal(oracle("", arguments), 0);
         }
-        if (oracle(p->bug, arguments) != 1 || strstr(output, "again: ") == NULL) {
+        if (oracle(p->bug, arguments) != 1 || strstr(sh_output, "again: ") == NULL) {
             fail_msg("%s is not found in %u cases of seed %lu: %s", p->bug, p->within, seed,
-                     output);
+                     sh_output);
         }
     }
     last = p;
@@ -119,19 +108,19 @@ static void red(void **state)
 /* The same seed, the same case, the same story. */
 static void replays(void **state)
 {
-    char first[sizeof output], arguments[128];
+    char first[sizeof sh_output], arguments[128];
     (void)state;
     assert_int_equal(
         oracle("early_ack", "--seed 7 --crash 100 --single 0 --double 0 --stale 0 --scrub 0"), 1);
-    const char *again = strstr(output, "again: rguard-wal-oracle ");
+    const char *again = strstr(sh_output, "again: rguard-wal-oracle ");
     assert_non_null(again);
     (void)snprintf(arguments, sizeof arguments, "%.*s",
                    (int)strcspn(again + strlen("again: rguard-wal-oracle "), "\n"),
                    again + strlen("again: rguard-wal-oracle "));
     assert_int_equal(oracle("early_ack", arguments), 1);
-    memcpy(first, output, sizeof first);
+    memcpy(first, sh_output, sizeof first);
     assert_int_equal(oracle("early_ack", arguments), 1);
-    assert_string_equal(first, output);
+    assert_string_equal(first, sh_output);
 }
 
 static void usage(void **state)

@@ -23,6 +23,8 @@
 #include <time.h>
 #include <unistd.h>
 
+#include "sh.h"
+
 #define SEGMENT "00000000000000000001.wal"
 
 static char tool[512];
@@ -137,9 +139,7 @@ static inline int group_setup(void **state)
 static inline int group_teardown(void **state)
 {
     (void)state;
-    char line[256];
-    (void)snprintf(line, sizeof line, "rm -rf %s", root);
-    return system(line);
+    return sh_remove_dir(root);
 }
 
 #define T(test) cmocka_unit_test_setup(test, setup)

@@ -12,7 +12,7 @@ from pathlib import Path
 
 # From the bottom up. Modules joined by | lie side by side, and do not know each other.
 LAYERS = {
-    "guard": "support violation memory window fault heap",
+    "guard": "support violation memory window fault heap|tool",
     "failpoints": "language sites control tool",
     "wal": "disk log recovery repair shared",
     "raftlog": "util libraft watchdog|net apply|storage|protocol multiraft replica|uv_storage tool",

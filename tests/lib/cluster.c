@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "cluster.h"
 
+#include <glob.h>
 #include <netinet/in.h>
 #include <setjmp.h>
 #include <stdarg.h>
@@ -14,8 +15,11 @@
 
 #include <raftguard/failpoint.h>
 
-#define SCRATCH 64u
-#define TICK_MS 50u
+#include "sh.h"
+
+#define SCRATCH     64u
+#define TICK_MS     50u
+#define PATIENCE_MS 30000u
 
 struct test_state
 {
@@ -146,17 +150,23 @@ static void engine_close(struct test_engine *e)
 
 /* ---- cluster --------------------------------------------------------------------------------- */
 
-/* Returns a free port. The socket in *@held keeps it from being returned again until it is
- * closed. */
+/* Returns a free port. The socket in *@held keeps it from being returned again until it is closed.
+ * The port lies below those that the kernel gives to outgoing connections, so that a node that
+ * restarts finds it free. */
 static int free_port(int *held)
 {
     struct sockaddr_in sa = {.sin_family = AF_INET, .sin_addr.s_addr = htonl(INADDR_LOOPBACK)};
-    socklen_t len = sizeof sa;
-    int fd = socket(AF_INET, SOCK_STREAM, 0);
-    assert_int_equal(bind(fd, (struct sockaddr *)&sa, sizeof sa), 0);
-    assert_int_equal(getsockname(fd, (struct sockaddr *)&sa, &len), 0);
-    *held = fd;
-    return ntohs(sa.sin_port);
+    *held = socket(AF_INET, SOCK_STREAM, 0);
+    for (unsigned tries = 0; tries < CLUSTER_TRIES; tries++) {
+        uint16_t dice;
+        assert_int_equal(getentropy(&dice, sizeof dice), 0);
+        sa.sin_port = htons((uint16_t)(10000 + dice % 10000));
+        if (bind(*held, (struct sockaddr *)&sa, sizeof sa) == 0) {
+            return ntohs(sa.sin_port);
+        }
+    }
+    fail_msg("no port is free");
+    return -1;
 }
 
 static void on_log(void *user, int level, const char *line)
@@ -310,9 +320,7 @@ void cluster_destroy(struct cluster *c)
     }
     uv_run(&c->loop, UV_RUN_DEFAULT);
     assert_int_equal(uv_loop_close(&c->loop), 0);
-    char cmd[160];
-    snprintf(cmd, sizeof cmd, "rm -rf %s", c->dir);
-    assert_int_equal(system(cmd), 0);
+    assert_int_equal(sh_remove_dir(c->dir), 0);
 }
 
 struct rguard_replica_info cluster_info(struct cluster *c, unsigned i)
@@ -342,6 +350,12 @@ int cluster_leader(struct cluster *c)
 bool cluster_has_leader(struct cluster *c)
 {
     return cluster_leader(c) >= 0;
+}
+
+unsigned cluster_await_leader(struct cluster *c)
+{
+    assert_true(cluster_until(c, cluster_has_leader, PATIENCE_MS));
+    return (unsigned)cluster_leader(c);
 }
 
 bool cluster_alike(struct cluster *c)
@@ -410,7 +424,7 @@ unsigned cluster_write(struct cluster *c, unsigned n, uint64_t value)
     unsigned accepted = cluster_propose(c, (unsigned)leader, n, value, on_applied, &b);
     b.expected = accepted;
     batch_now = &b;
-    assert_true(cluster_until(c, batch_done, 5000));
+    assert_true(cluster_until(c, batch_done, PATIENCE_MS));
     c->acked += b.acked;
     c->lost += accepted - b.acked;
     return b.acked;
@@ -421,8 +435,32 @@ void cluster_commit(struct cluster *c, unsigned n, uint64_t value)
     for (unsigned tries = 0; n > 0; tries++) {
         assert_true(tries < CLUSTER_TRIES);
         cluster_run(c, tries > 0 ? c->heartbeat_ms : 0);
-        assert_true(cluster_until(c, cluster_has_leader, 5000));
+        (void)cluster_await_leader(c);
         n -= cluster_write(c, n, value);
+    }
+}
+
+static bool all_have_two_snapshots(struct cluster *c)
+{
+    for (unsigned i = 0; i < c->n; i++) {
+        char pattern[160];
+        glob_t found = {0};
+        snprintf(pattern, sizeof pattern, "%s/snapshot-*", c->nodes[i].dir);
+        const bool has_two = glob(pattern, 0, NULL, &found) == 0 && found.gl_pathc >= 2;
+        globfree(&found);
+        if (c->nodes[i].up && !has_two) {
+            return false;
+        }
+    }
+    return true;
+}
+
+void cluster_commit_snapshots(struct cluster *c, uint64_t value)
+{
+    assert_true(c->snapshot_threshold > 0);
+    for (unsigned tries = 0; !cluster_until(c, all_have_two_snapshots, TICK_MS); tries++) {
+        assert_true(tries < PATIENCE_MS / TICK_MS);
+        cluster_commit(c, c->snapshot_threshold, value);
     }
 }
 

@@ -77,6 +77,8 @@ void cluster_run(struct cluster *c, unsigned ms);
 
 /* Returns the index of the leader of the highest term, or -1. */
 int cluster_leader(struct cluster *c);
+/* Returns the index of the leader, and first runs the loop for as long as there is none. */
+unsigned cluster_await_leader(struct cluster *c);
 /* Returns the result of rguard_replica_info() for node @i. */
 struct rguard_replica_info cluster_info(struct cluster *c, unsigned i);
 
@@ -90,6 +92,10 @@ unsigned cluster_write(struct cluster *c, unsigned n, uint64_t value);
 /* Writes until @n increments are acknowledged. On a busy machine the leader can change at any time;
  * an increment that was cut off by that is repeated, and may be applied twice. */
 void cluster_commit(struct cluster *c, unsigned n, uint64_t value);
+/* Writes increments of @value until each running node has two snapshots on its disk, and so has cut
+ * its log. A number of entries does not ensure that, because a snapshot is stored only
+ * when peers have confirmed its digest, and a close discards one that still waits. */
+void cluster_commit_snapshots(struct cluster *c, uint64_t value);
 /* Returns true if all running nodes serve, have applied their whole logs, and have the same applied
  * index and digest. */
 bool cluster_alike(struct cluster *c);

@@ -3,23 +3,30 @@
 
     Node, Cluster       a server process of any program, and several of them
     KvNode              a node of rguard-kv on loopback
+    Member, KvCluster   three of those, and a client that follows their leader and checks what was acknowledged
     ClusterTest         a test that has a folder of its own, and whose nodes end with it
     TypedClusterTest    the same for tests of commands, with clients that decode every type of reply
 
 A test waits with until() and never for a fixed time, so that a busy machine only makes it slower.
 """
+import collections
 import contextlib
 import hashlib
+import itertools
+import json
 import os
 import random
+import re
 import shutil
 import signal
 import socket
 import ssl
 import subprocess
 import tempfile
+import threading
 import time
 import unittest
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from resp import Client, TypedClient
@@ -27,6 +34,9 @@ from resp import Client, TypedClient
 TREE = Path(__file__).resolve().parents[2]
 # The programs in this folder have test switches.
 BIN = Path(os.environ.get("RGUARD_TESTING_BIN", "build/testing/bin")).resolve()
+# The programs in this one are built as users get them.
+PLAIN_BIN = Path(os.environ.get("RGUARD_BIN", "build/bin")).resolve()
+RELEASES = Path(os.environ.get("RGUARD_RELEASES", "build")).resolve()
 PATIENCE = 30  # seconds
 # These ports lie below those that the kernel gives to outgoing connections, so a node that restarts finds its own free.
 PORTS = iter(random.sample(range(20000, 30000), 10000))
@@ -50,6 +60,26 @@ def until(condition, what="a condition", seconds=PATIENCE, ignoring=ConnectionEr
         time.sleep(pause)
     logs = "".join(f"\n-- {log}\n{log.read_text(errors='replace')}" for log in Path().glob("*.log"))
     raise TimeoutError(f"waited {seconds} s for {what}{logs}") from last
+
+
+def stays(condition, what, seconds=2):
+    """Requires that condition() is true for ten election timeouts of a KvCluster. It checks what must not happen."""
+    end = time.monotonic() + seconds
+    until(lambda: not condition() or time.monotonic() > end, what, ignoring=())
+    assert time.monotonic() > end and condition(), what
+
+
+def release(version):
+    """Returns the folder of an earlier release, or skips the test if `make releases` has not built it."""
+    folder = RELEASES / {"0.1": "4f00214", "0.2": "206130a", "0.3": "6a032323"}[version]
+    if not (folder / "complete").exists():
+        raise unittest.SkipTest(f"needs release {version}: make releases")
+    return folder
+
+
+def libraft():
+    """Returns the version of libraft in this build, such as "0.15"."""
+    return (RELEASES / "config.mk").read_text().split("LIBRAFT_VERSION :=")[1].split()[0]
 
 
 def free_port(host="127.0.0.1"):
@@ -155,6 +185,7 @@ class Cluster(contextlib.AbstractContextManager):
 
 class KvNode(Node):
     """Clients connect to `at`, peers to `address`. The client port also names its directory, log and socket."""
+    version = None
 
     def __init__(self, test, id=1, host="127.0.0.1"):
         self.test, self.host, self.port = test, host, free_port()
@@ -167,13 +198,21 @@ class KvNode(Node):
                 f"--engine {self.test.engine} {flags} {members or peers([self])}")
 
     def start(self, flags="", members=None, off="", **env):
-        """Starts with an empty log file and the test switches `off`, and waits until the node listens."""
+        """Starts with an empty log file and the test switches `off`, and waits until the node reports that it is
+        ready, as systemd does. A test that sets NOTIFY_SOCKET itself, or to None, has to wait by other means."""
         self.flags = flags
         self.log.write_text("")
-        self.spawn(self.line(flags, members).split(),
-                   {"PATH": str(BIN), "RGUARD_TEST_OFF": off, "RGUARD_FAILPOINTS_SOCK": f"{self.port}.sock", **env})
+        manager = self.test.enterContext(socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM))
+        manager.bind("")  # The kernel picks a name in the abstract namespace.
+        variables = {"PATH": str(BIN), "RGUARD_TEST_OFF": off, "RGUARD_FAILPOINTS_SOCK": f"{self.port}.sock",
+                     "NOTIFY_SOCKET": "@" + manager.getsockname()[1:].decode(), **env}
+        self.spawn(self.line(flags, members).split(), {k: v for k, v in variables.items() if v is not None})
         self.test.addCleanup(self.stop)
-        until(lambda: "RESP on" in self.log.read_text())
+        if self.version == "0.1":  # That release does not know systemd.
+            until(lambda: "RESP on" in self.log.read_text())
+        elif "NOTIFY_SOCKET" not in env:
+            until(lambda: manager.recv(99, socket.MSG_DONTWAIT) == b"READY=1", f"node {self.id} to start",
+                  ignoring=BlockingIOError)
         return self
 
     def stop(self):
@@ -215,6 +254,133 @@ class KvNode(Node):
         return [file for pattern in patterns for file in Path(str(self.port)).glob(pattern)]
 
 
+class Member(KvNode):
+    """A node of a KvCluster. It runs the release `version`, or this build if that is None."""
+
+    def __init__(self, test, id, version):
+        super().__init__(test, id)
+        self.version, self.dir, self.event_file = version, Path(str(self.port)), Path(f"{self.port}.jsonl")
+
+    def answers(self, *requests):
+        """Returns the replies to a pipeline. They are "" if the node is gone."""
+        with contextlib.suppress(ConnectionError), self.socket() as sock, contextlib.closing(Client(sock)) as client:
+            return client.all(*requests)
+        return [""] * len(requests)
+
+    def info(self):
+        """Returns the fields of INFO. All are "" if the node is gone."""
+        lines = self.answers("INFO")[0].splitlines()
+        return collections.defaultdict(str, (line.split(":", 1) for line in lines if ":" in line))
+
+    def shows(self, **fields):
+        """Waits until INFO has these values."""
+        until(lambda: fields.items() <= self.info().items(), f"node {self.id} to show {fields}")
+
+    def events(self, name):
+        """Returns the events of this name, from all runs of this build."""
+        lines = self.event_file.read_text().split("\n")[:-1]
+        return [event for event in map(json.loads, lines) if event["event"] == name]
+
+
+class KvCluster(Cluster):
+    """Every method of the client puts up with a change of leader, which a busy machine can cause at any time."""
+    NOT_NOW = ("-MOVED", "-CLUSTERDOWN", "-UNKNOWN", "-BUSY")
+
+    def __init__(self, test, flags="", off="", version=None, size=3):
+        super().__init__(Member(test, id, version) for id in range(1, size + 1))
+        self.test, self.flags, self.off = test, flags, off
+        self.acknowledged, self.numbers = {}, itertools.count()
+
+    def start(self, *nodes, flags="", members=None, **env):
+        """Starts these nodes, or all. Unless switches are off, they run the build that users get."""
+        for node in nodes or self.nodes:
+            folder = release(node.version) / "bin" if node.version else BIN if self.off else PLAIN_BIN
+            events = "" if "--raft bare" in self.flags else f"--events {node.event_file}"
+            own = {"0.1": "--engine arena", "0.2": NO_WATCHDOG, "0.3": NO_WATCHDOG, None: NO_WATCHDOG + events}
+            node.start(f"--election 200 --snapshot-threshold 300 --digest-every 50 {own[node.version]} {self.flags} "
+                       + flags, members or peers(self.nodes), self.off, PATH=str(folder), **env)
+
+    def found(self, **env):
+        """Starts all nodes, and waits until each of them has the first write and a vote."""
+        self.start(**env)
+        self.write()
+        until(lambda: all(node.info()["standing"] in ("member", "") for node in self.nodes), "three members")
+        self.converge()
+        return self
+
+    def up(self):
+        """Returns the nodes that should run: those that were started, and that the test has not seen end."""
+        return [node for node in self.started() if node.process.returncode is None]
+
+    def stop(self):
+        for node in self.up():
+            node.stop()
+
+    def leader(self):
+        """Waits for a node that answers reads. Its role is not enough, because it may have lost its followers."""
+        return until(lambda: next((n for n in self.up() if n.answers("DBSIZE")[0][:1] == ":"), None), "a leader")
+
+    def roles(self):
+        """Returns all nodes, the leader first."""
+        leader = self.leader()
+        return sorted(self.nodes, key=lambda node: node is not leader)
+
+    def stays_leaderless(self):
+        stays(lambda: all(node.info()["role"] not in ("leader", "") and node.ask("SET nobody leads")[:1] == "-"
+                          for node in self.up()), "all nodes run, and none leads")
+
+    def ask(self, *requests):
+        """Returns the leader's replies. The requests may be repeated, so they must be idempotent."""
+        def attempt():
+            replies = self.leader().answers(*requests)
+            return all(reply and not reply.startswith(self.NOT_NOW) for reply in replies) and replies
+        return until(attempt, "an answer")
+
+    def new_pairs(self, count, size):
+        return {f"k{n}": f"v{n}".ljust(size, "x") for n in itertools.islice(self.numbers, count)}
+
+    def write(self, count=1, size=0):
+        """Writes `count` new keys, k0=v0 and so on, with their values padded to `size`."""
+        for left in range(count, 0, -50):
+            pairs = self.new_pairs(min(left, 50), size)
+            until(lambda: set(self.ask(*(["SET", *pair] for pair in pairs.items()))) == {"+OK"}, "a write")
+            self.acknowledged |= pairs
+
+    @contextlib.contextmanager
+    def load(self, clients=1):
+        """During the block, threads write new keys to whoever takes them. They repeat no write."""
+        def client():
+            node = self.nodes[0]
+            while not done.wait(0.01 * clients):
+                pairs = self.new_pairs(random.choice((1, 4, 16)), random.choice((8, 40, 200, 700)))
+                replies = node.answers(*(["SET", *pair] for pair in pairs.items()))
+                self.acknowledged.update(pair for pair, reply in zip(pairs.items(), replies) if reply == "+OK")
+                node = node if replies[-1] == "+OK" else random.choice(self.nodes)
+        done = threading.Event()
+        with ThreadPoolExecutor(clients) as pool, contextlib.ExitStack() as stack:
+            stack.callback(done.set)
+            threads = [pool.submit(client) for _ in range(clients)]
+            yield
+        for thread in threads:
+            thread.result()
+
+    def states(self, *nodes):
+        """Returns the set of (applied index, digest) of these nodes, or of all that are up."""
+        return {(info["applied_index"], info["digest"]) for info in map(Member.info, nodes or self.up())}
+
+    def converge(self):
+        """Waits until all nodes that are up have one state. Stock libraft may take 30 s to send a snapshot again."""
+        until(lambda: len(states := self.states()) == 1 and states.pop()[1].strip("0"), "one state", 2 * PATIENCE)
+
+    def check(self):
+        """Requires that the nodes converge, and that no acknowledged write is lost."""
+        self.converge()
+        keys = list(self.acknowledged)
+        for some in (keys[at:at + 200] for at in range(0, len(keys), 200)):
+            for key, value in zip(some, self.ask(*(["GET", key] for key in some))):
+                self.test.assertEqual(value, self.acknowledged[key], key)
+
+
 class ClusterTest(unittest.TestCase):
     engine = os.environ.get("RGUARD_TEST_ENGINE", "arena")
 
@@ -237,7 +403,7 @@ class ClusterTest(unittest.TestCase):
         for node in nodes:
             node.start(flags, peers(nodes), off)
         leader, = until(lambda: [n for n in nodes if n.ask("MEMBER LIST").count("alive=1 learns=0") == 3][-1:])
-        until(lambda: all("member of cluster" in node.log.read_text() for node in nodes)
+        until(lambda: all(re.search(r"\ncluster:0*[1-9a-f]", node.ask("INFO")) for node in nodes)
               and leader.ask("MEMBER LIST").count("lag=0") == 3)
         return sorted(nodes, key=lambda node: node != leader)
 
@@ -247,6 +413,22 @@ class ClusterTest(unittest.TestCase):
         self.assertEqual(got, code, said)
         self.assertRegex(said, pattern)
         return said
+
+    def shell(self, command, code=0, pattern="^"):
+        """Like expect(), for a line of sh. PLAIN_BIN is first in PATH, and $TREE names the source tree."""
+        env = os.environ | {"PATH": f"{PLAIN_BIN}:{os.environ['PATH']}", "TREE": str(TREE)}
+        done = subprocess.run(command, shell=True, env=env, text=True, errors="replace", stdin=subprocess.DEVNULL,
+                              stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
+        self.assertEqual(done.returncode, code, f"{command}\n{done.stdout}")
+        self.assertRegex(done.stdout, pattern)
+        return done.stdout
+
+    @contextlib.contextmanager
+    def unchanged(self, command):
+        """Requires that a line of sh prints the same after the block as before."""
+        before = self.shell(command)
+        yield
+        self.assertEqual(self.shell(command), before)
 
     def arm(self, node, failpoint, program):
         self.expect(0, "^", f"rguard-fp -s {node.port}.sock set {failpoint} {program}")

@@ -55,6 +55,10 @@ if grep -rnP "\braft->(?!data\b)|\br->($fields)\b" raftlog --exclude-dir=libraft
     complain "only raftlog/libraft looks into a struct raft"
 fi
 
+if grep -rnP 'node(\.|->)state(\.\w+)? = ' raftlog --exclude=state.c; then
+    complain "only util/state.c changes the state of a node"
+fi
+
 # A function of more than 70 lines says why in the line above it ("/* long: ... */"); tables are exempt.
 for f in $(echo "$files" | grep '\.c$'); do
     awk -v f="$f" '

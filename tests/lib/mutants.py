@@ -5,7 +5,8 @@ A mutant is the testing build with one switch held off by RGUARD_TEST_MUTANT (gu
 it by passing without the mutation, failing with it, passing without it again and failing with it again. A test that
 fails by chance or under load is unlikely to keep to that pattern.
 
-The tests whose source names the switch are tried first, each alone. That settles most mutants in seconds.
+The tests whose source names the switch are tried first, each alone. That settles most mutants in seconds. A
+sample tries a switch that has such a test only on the programs that name it.
 
 For the others, each program runs once unmutated. That survey shows which of its tests pass, how long it takes and
 which switches it reads. A mutant is tried only on programs that read its switch: first those whose sources name it,
@@ -19,6 +20,7 @@ import argparse
 import hashlib
 import json
 import os
+import random
 import re
 import signal
 import subprocess
@@ -67,6 +69,7 @@ class Campaign:
         self.surveys: dict[str, Run] = {}
         self.kills: dict[str, str] = {}
         self.spared: dict[str, list[str]] = {}
+        self.tried: set[str] = set()
         self.lock = threading.Lock()
         self.surveying: dict[str, threading.Lock] = defaultdict(threading.Lock)
         self.runners: set[subprocess.Popen[bytes]] = set()
@@ -80,18 +83,21 @@ class Campaign:
             self.kills = {switch: kill for switch, kill in saved["kills"].items() if kill.split(":")[0] in same}
             self.spared = {switch: sorted(same.intersection(tried)) for switch, tried in saved["spared"].items()}
 
-    def judge(self, switch: str) -> bool:
-        """Tries programs until one kills the mutant, prints the verdict, and returns whether one did."""
+    def judge(self, switch: str, named_only: bool) -> bool:
+        """Tries programs until one kills the mutant, prints the verdict, and returns False if it has survived."""
         left = [program for program in self.programs if program not in self.spared.get(switch, [])]
-        words, name = words_near(switch), re.compile(rf"""["'=,]{switch}["', ]""")
+        words, name = words_near(switch), name_of(switch)
         rank = {program: (not name.search(self.sources[program]), -len(words & set(program.split("_")[1:])))
                 for program in left}
         for program in sorted(left, key=lambda program: (rank[program], self.cost(program), program)):
-            for test in tests_naming(switch, name, self.sources[program]):
+            for test in tests_naming(switch, self.sources[program]):
                 if switch not in self.kills and (killers := self.killers_alone(switch, program, test)):
                     with self.lock:
                         self.kills[switch] = f"{program}: {killers[0]}"
                         self.save()
+        named_only = named_only and any(tests_naming(switch, source) for source in self.sources.values())
+        if named_only:
+            left = [program for program in left if switch in self.tried and name.search(self.sources[program])]
         while left and switch not in self.kills:
             program = min(left, key=lambda program: (rank[program], self.cost(program), program))
             left.remove(program)
@@ -104,6 +110,11 @@ class Campaign:
                 self.save()
         if switch in self.kills:
             print(f"killed    {switch} by {self.kills[switch]}\n", end="", flush=True)
+        elif named_only and switch not in self.tried:
+            print(f"skipped   {switch}: no test that names it runs here and reads it\n", end="", flush=True)
+            return True
+        elif named_only:
+            print(f"SURVIVED  {switch}: the programs that name it pass\n", end="", flush=True)
         else:
             readers = sum(switch in self.surveys[program].reached for program in self.programs)
             print(f"SURVIVED  {switch}: {readers} of {len(self.programs)} programs read it\n", end="", flush=True)
@@ -132,6 +143,7 @@ class Campaign:
         passed = [case for case in first.passed if case != EXIT]
         if not passed or switch not in first.reached:
             return []
+        self.tried.add(switch)
         return self.confirm(switch, program, self.run(program, switch, first.limit_s(), only).misses(passed),
                             first.limit_s(), only)
 
@@ -213,8 +225,15 @@ def sources_of(program: str) -> str:
     return text + "".join(script.read_text() for script in scripts)
 
 
-def tests_naming(switch: str, name: re.Pattern[str], source: str) -> list[str]:
+def name_of(switch: str) -> re.Pattern[str]:
+    return re.compile(rf"""["'=,]{switch}["', ]""")
+
+
+def tests_naming(switch: str, source: str) -> list[str]:
     """Returns the test functions, in C or Python, whose text has the name. A row of a table bears the switch's."""
+    name = name_of(switch)
+    if switch not in source:
+        return []
     functions = re.findall(r"^static void (\w+)\(void \*\*state\)\n(.*?)^}", source, re.M | re.S)
     functions += re.findall(r"^    def (test\w+)\(self\):(.*?)(?=^ {0,4}\S|\Z)", source, re.M | re.S)
     return [switch] * (f'{{"{switch}",' in source) + [function for function, text in functions if name.search(text)]
@@ -236,12 +255,19 @@ def stamps_of(build: Path) -> dict[str, str]:
             for file in build.glob("testing/tests/*/*")}
 
 
+def sample_of(switches: list[str], size: int) -> list[str]:
+    """Returns a sample that depends on the commit alone, so that a failure can be repeated."""
+    commit = subprocess.run(["git", "rev-parse", "HEAD"], capture_output=True).stdout
+    return random.Random(commit).sample(switches, min(size, len(switches)))
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("build", type=Path)
     parser.add_argument("switch", nargs="*", help="default: all")
     parser.add_argument("--pattern", default="", help="only programs whose names contain this")
     parser.add_argument("--jobs", type=int, default=2, help="mutants at a time")
+    parser.add_argument("--sample", type=int, help="only so many switches; each commit gets others")
     args = parser.parse_intermixed_args()
     switches = subprocess.check_output(["sh", "tests/lib/switches.sh"], text=True).split()
     if unknown := sorted(set(args.switch) - set(switches)):
@@ -253,17 +279,20 @@ def main() -> int:
     if not programs:
         parser.error("no test program is built, or none matches")
     campaign, chosen = Campaign(args.build, switches, programs), list(dict.fromkeys(args.switch)) or switches
+    if args.sample:
+        chosen = sample_of(chosen, args.sample)
     for number in signal.SIGTERM, signal.SIGHUP:
         signal.signal(number, signal.default_int_handler)
     with ThreadPoolExecutor(args.jobs) as pool:
         try:
-            survivors = [switch for switch, killed in zip(chosen, pool.map(campaign.judge, chosen)) if not killed]
+            verdicts = pool.map(lambda switch: campaign.judge(switch, bool(args.sample)), chosen)
+            survivors = [switch for switch, settled in zip(chosen, verdicts) if not settled]
         except KeyboardInterrupt:
             print("interrupted; the same command goes on from here", file=sys.stderr)
             return 130
         finally:
             campaign.stop()
-    print(f"{len(chosen)} of {len(switches)} switches tried, {len(chosen) - len(survivors)} killed, "
+    print(f"{len(chosen)} of {len(switches)} switches tried, {len(campaign.kills.keys() & chosen)} killed, "
           f"{len(survivors)} survived{': ' if survivors else ''}{' '.join(survivors)}")
     return 1 if survivors else 0
 

@@ -1,6 +1,6 @@
 #!/bin/bash
 # SPDX-License-Identifier: Apache-2.0
-# Runs every test program of a build, one on each processor, and adds up their TAP lines.
+# Runs every test program of a build, three on each processor, and adds up their TAP lines.
 # usage: run-tests.sh BUILD VARIANT [PATTERN]     RGUARD_TEST_PROGRAMS="unit/test_wal ...": only among these
 # RGUARD_TEST_ONLY=FUNCTION runs only the test function of that name.
 # A program that crashes, times out or reports nothing counts as one failure.
@@ -8,8 +8,8 @@
 # Its child processes add TAP lines of their own to the file that RGUARD_TEST_TAP names.
 build=$1; variant=$2; pattern=$3
 limit=${RGUARD_TEST_SECONDS:-600}
-# They share one disk, and in RGUARD_TEST_DIR they fill it.
-at_once=$(nproc); [ "$at_once" -le 4 ] || at_once=4
+# Most programs wait more than they compute. They share one disk, and in RGUARD_TEST_DIR they fill it.
+at_once=$((3 * $(nproc))); [ "$at_once" -le 8 ] || at_once=8
 [ -z "$RGUARD_TEST_DIR" ] || at_once=1
 at_once=${RGUARD_TEST_JOBS:-$at_once}
 passed=0; failed=0; skipped=0
@@ -71,7 +71,6 @@ until_fewer_than() {
     done
 }
 
-# The long ones first, so that the short ones fill the gaps.
 for source in ${RGUARD_TEST_PROGRAMS:-$(cd tests && echo integration/test_*.[cp]* unit/test_*.c)}; do
     program=$build/$variant/tests/${source%.*}
     [[ -x $program && $program == *"$pattern"* ]] || continue

@@ -4,6 +4,7 @@
 
 #include <stdbool.h>
 #include <stddef.h>
+#include <sys/types.h>
 
 /* These helpers let a test act like a user at a shell: it runs a command, inspects its output or
  * files, and has a temporary folder. An action that fails also fails the running test. */
@@ -13,6 +14,14 @@ extern char sh_output[1 << 16];
 
 /* Runs a line of sh. Returns its exit code, or 255 if it has none. */
 int sh_run(const char *fmt, ...) __attribute__((format(printf, 1, 2)));
+
+/* Waits for a child process for at most SH_PATIENCE_S. Returns its exit code, 128 + the signal that
+ * has ended it, or -1 if it still runs. */
+#define SH_PATIENCE_S 30
+int sh_wait(pid_t pid);
+
+/* Finds @n different ports on loopback that are free now; @n is at most 8. */
+void sh_free_ports(int *ports, size_t n);
 
 /* Reads a file into sh_output, and returns that. It is "" if there is no such file. */
 const char *sh_read(const char *dir, const char *name);

@@ -110,9 +110,26 @@ static inline void shell_init(struct shell *s, uint64_t id, unsigned n)
     s->rep.libraft.io.impl = &s->rep;
     s->rep.libraft.recv_cb = shell_recv;
     s->rep.libraft.tick_cb = shell_tick;
-    s->rep.node.started = true;
+    s->rep.node.state.phase = RGUARD_PHASE_RUNNING;
     /* As if everything happened inside an outer loop step: the test runs the pending work. */
     s->rep.loop.depth = 1;
+}
+
+/* Connects @peer with the boot @nonce, as if its handshake had shown it to be of this cluster and to
+ * have the capabilities @can. Returns its record. */
+static inline struct rguard_peer_state *shell_meet(struct shell *s, uint64_t peer, uint64_t nonce,
+                                                   uint64_t can)
+{
+    for (unsigned i = 0; i < s->net.n_peers; i++) {
+        if (s->net.peers[i].id == peer) {
+            s->net.peers[i].nonce = nonce;
+        }
+    }
+    struct rguard_peer_state *c = rguard__peer_record(&s->rep.peers, peer);
+    c->boot.serial = 1;
+    c->boot.status = RGUARD_PEER_SAME_CLUSTER;
+    c->handshake = (struct rguard_handshake){.can = can};
+    return c;
 }
 
 /* Gives the replica a real log, and a place for snapshots, in @dir. */

@@ -55,8 +55,11 @@ END
 safe RESTARTS=1 WIPES=1
 safe RESTARTS=1 TOLERATE=1 TERMS=2
 safe RESTARTS=1 FORCE=1 TERMS=2
+safe REMOVE=1
 
 unsafe OFF=ALL
+unsafe OFF=MEMBERS REMOVE=1
+unsafe OFF=LEAVING
 unsafe OFF=TERM_ RESTARTS=1
 unsafe OFF=NEVER RESTARTS=1
 unsafe OFF=SYNC RESTARTS=2
@@ -67,6 +70,21 @@ unsafe OFF=UNDO FORCE=1 TERMS=2
 unsafe OFF=JUDGE TOLERATE=1 TERMS=2
 unsafe OFF=DIGEST TOLERATE=1 TERMS=2
 unsafe OFF=PROPOSERS RESTARTS=1 TERMS=2
+END
+    sed 's/safe /&divergence /' <<'END'
+safe ERRORS=2
+
+unsafe OFF=TIE
+unsafe OFF=MAJORITY ERRORS=2
+unsafe OFF=QUORUM
+unsafe OFF=INDEX
+unsafe OFF=MARKER
+unsafe OFF=CONFIRM
+unsafe OFF=EARLIER
+unsafe OFF=WITHHOLD
+
+# This is a limit that docs/concepts/divergence.md states.
+unsafe ERRORS=2 ALIKE=1
 END
 }
 

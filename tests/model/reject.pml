@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* This model has three Raft nodes and one committed entry that keeps failing. It checks the two
- * decisions about that entry: the verdict on a tolerated result (raftlog/replica/blocked_wait.c),
- * and the rejection (raftlog/replica/reject.c). check.sh runs it.
+ * decisions about that entry: the verdict on a tolerated result (raftlog/replica/failed_entry/blocked_wait.c),
+ * and the rejection (raftlog/replica/failed_entry/reject.c). check.sh runs it.
  *
  * Every log has the entry, and the model's logs are what follows it. Node 0 has proposed it, and
  * its proposer waits. Each try of the entry may succeed or fail, any node may campaign at any time,
@@ -19,6 +19,7 @@
  *     RESTARTS  how often a node restarts
  *     WIPES     1 if a restart may also lose the directory; the log is then repaired at once
  *     TOLERATE  1 if the entry succeeds only under a mitigation, with a digest that may differ
+ *     REMOVE    1 if node 0 may be removed; it goes on running, but is no longer asked
  *     FORCE     1 if an operator rejects the entry whatever the others say
  *
  * OFF names one rule that is switched off. Each comment below says what then happens. */
@@ -33,6 +34,8 @@
 #define JUDGE     9  /* A tolerated result counts at once. */
 #define DIGEST    10 /* A peer confirms a tolerated result whatever its digest is. */
 #define PROPOSERS 11 /* A node that is filled gives its waiting proposer a result. */
+#define MEMBERS   12 /* A change of members since the entry does not prevent a rejection. */
+#define LEAVING   13 /* Node 0 has proposed the entry after its own removal. */
 
 #ifndef OFF
 #define OFF 0
@@ -45,6 +48,9 @@
 #endif
 #ifndef TOLERATE
 #define TOLERATE 0
+#endif
+#ifndef REMOVE
+#define REMOVE 0
 #endif
 #ifndef FORCE
 #define FORCE 0
@@ -74,7 +80,8 @@
 #define DECIDED(i) (AT(i) != 0 && AT(i) <= commit[i])
 #define SAME(i, j, x) (E(i, x) == E(j, x))
 /* Node j has said that it has failed, and has never applied the entry. */
-#define VOUCHES(i, j) (vouched[j] == term[i] || OFF == TERM_ && vouched[j] != 0)
+#define VOUCHES(i, j) (vouched[j] == term[i] || OFF == TERM_ && vouched[j] != 0 || j == 0 && gone)
+#define SAME_MEMBERS  (!changed || OFF == MEMBERS)
 
 byte term[N], top[N], commit[N], log[N * (LEN + 1)], state[N];
 bool leads[N];
@@ -91,6 +98,8 @@ bool offered[N];
 byte odd = N;
 bool computed_by_odd[N];
 bool waiting = true, seen, rejected;
+/* Node 0 is no member any more. If the members have changed, that happened after the entry. */
+bool gone = (OFF == LEAVING), changed;
 byte restarts;
 hidden byte x;
 
@@ -169,7 +178,8 @@ inline follow(i, j)
         if :: i == 0 && waiting && OFF == PROPOSERS -> answer(i) :: else fi;                  \
         waiting = waiting && i != 0 }                                                       \
     :: d_step { leads[i] && state[i] == FAILED && AT(i) == 0 && top[i] < LEN &&             \
-                (FORCE || sure[i] && VOUCHES(i, j) && (VOUCHES(i, h) || OFF == ALL)) ->     \
+                (FORCE || SAME_MEMBERS && sure[i] && VOUCHES(i, j) &&                       \
+                          (VOUCHES(i, h) || OFF == ALL)) ->                                 \
         top[i]++; E(i, top[i]) = term[i] + REJECT }
 
 /* Nodes 1 and 2 are alike unless one is odd, so the first restart need not be tried on both. */
@@ -179,7 +189,8 @@ inline follow(i, j)
 /* These are the steps that node i takes by itself. */
 #define NODE(i, j, h)                                                                       \
     PAIR(i, j, h) PAIR(i, h, j)                                                             \
-    :: d_step { MAY_TRY(i) && !TOLERATE -> assert(!late[i]); count(i) }                     \
+    :: d_step { MAY_TRY(i) && !TOLERATE -> assert(!late[i]); count(i);                      \
+        if :: i == 0 && waiting && !FORCE -> answer(i); waiting = false :: else fi }        \
     :: d_step { MAY_TRY(i) && TOLERATE ->                                                   \
         assert(!late[i]); state[i] = UNCONFIRMED; offered[i] = true;                        \
         computed_by_odd[i] = (odd == i) }                                                   \
@@ -205,6 +216,7 @@ active proctype cluster()
     :: skip
     fi;
     do
+    :: d_step { REMOVE && !gone -> gone = true; changed = true }
     NODE(0, 1, 2)
     NODE(1, 2, 0)
     NODE(2, 0, 1)

@@ -316,8 +316,9 @@ struct node
     const char *failpoint;
     char program[32];
     uint64_t fired_before;
-    bool erred;       /* The node may have made its current state wrong itself. */
-    bool always_errs; /* The node applies every entry wrongly until the faults end. */
+    bool erred;          /* The node may have made its current state wrong itself. */
+    bool was_recovering; /* After its last event the node still lacked data that it had lost. */
+    bool always_errs;    /* The node applies every entry wrongly until the faults end. */
     /* After its last event the node was marked as diverged at this entry, or 0. */
     uint64_t diverged_at;
     bool note_failed;  /* The disk may have refused to record that the node has diverged. */

@@ -4,7 +4,7 @@
 ##
 ## Simulating and fuzzing
 ## make sim           simulated clusters under every fault, from a seed (SEEDS=1000 SEED=1)
-## make model         who may vote, elections and rejections, checked by spin (T=pattern picks some cases)
+## make model         who may vote, elections, rejections and divergence, checked by spin (T=pattern picks some cases)
 ## make soak          the log against its model, then an hour of the simulator (SOAK_SECONDS=3600 or SEEDS=N, SEED=1)
 ##                    with SOAK='--seed N ...': only the log, with these options
 ##                    with DURATION=30m: random faults in real clusters instead (SEED=N)

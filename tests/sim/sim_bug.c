@@ -102,8 +102,20 @@ bool bug_step(struct world *w, const struct step *s)
            s->kind == STEP_OPERATOR;
 }
 
+void bug_observe(struct node *n)
+{
+    struct bugs *all = &n->w->bugs;
+    all->longest = log_last(n->raft) > all->longest ? log_last(n->raft) : all->longest;
+    if (all->on_repeat != RGUARD_REPEAT_DEFAULT) {
+        const bool recovers = !n->w->system->votes(n);
+        all->in_doubt = recovers || n->was_recovering ? all->longest : all->in_doubt;
+        n->was_recovering = recovers;
+    }
+}
+
 void bug_boot(struct node *n)
 {
+    n->w->bugs.in_doubt = n->w->bugs.longest;
     const uint64_t bit = UINT64_C(1) << n->id;
     n->met_bug = n->unjudged_result = false;
     for (struct bug *b = n->w->bugs.each; b < n->w->bugs.each + n->w->bugs.n; b++) {
@@ -250,24 +262,26 @@ static void reject_in_node(struct node *n, void *arg)
             all->forced[all->n_forced++] = index;
         }
     }
+    all->blocking = index;
     if (n->w->verbose && index != 0) {
         printf("%*soperator: %s: %s\n", 12, "", rguard_strerror(*rv), answer);
     }
 }
 
-/* Returns true if a non-voter is ahead of @leader with a result that does not count. It can neither
- * send its state nor lead. */
-static bool has_unusable_source(const struct node *leader)
+/* Returns true if the manual allows that the entry which blocks @leader is rejected only by force. A
+ * member must be gone for good, or have changed, restarted or lost data since the entry, or have
+ * applied it. */
+static bool may_need_force(const struct node *leader)
 {
-    const struct world *w = leader->w;
+    struct world *w = leader->w;
+    const uint64_t index = w->bugs.blocking;
+    const struct bug *b = bug_at(&w->bugs, index);
+    bool may = index <= w->bugs.in_doubt || (b != NULL && b->counts) ||
+               rguard__log_configuration(leader->raft, index, log_last(leader->raft)) != 0;
     for (const struct node *x = w->nodes; x < w->nodes + w->n; x++) {
-        if (node_up(x) && x->raft != NULL && w->system->provisional(x) &&
-            node_applied(x) > node_applied(leader) &&
-            !rguard__conf_votes(&leader->raft->configuration, x->id)) {
-            return true;
-        }
+        may = may || !node_up(x) || x->foreign != 0;
     }
-    return false;
+    return may;
 }
 
 void on_operator(struct world *w, struct event *e)
@@ -280,16 +294,18 @@ void on_operator(struct world *w, struct event *e)
     if (leader == NULL || node_free(leader) > w->now || all->operator_mode == OPERATOR_AWAY) {
         return;
     }
-    const bool refused = node_enter(leader, reject_in_node, &rv) &&
-                         (rv == RGUARD_EREFUSED || (rv == -EEXIST && has_unusable_source(leader)));
+    const bool refused = node_enter(leader, reject_in_node, &rv) && rv == RGUARD_EREFUSED;
     all->refusals = w->liveness_phase && refused ? all->refusals + 1 : 0;
     if (all->refusals < PATIENCE) {
         return;
     }
     all->refusals = 0;
-    if (rv == RGUARD_EREFUSED && sim_below(&all->random, 2) == 0) {
+    if (!may_need_force(leader) || !excused(w, EXCUSE_MAYBE_APPLIED)) {
+        return;
+    }
+    if (sim_below(&all->random, 2) == 0) {
         all->operator_mode = OPERATOR_FORCES;
-    } else if (rv == RGUARD_EREFUSED || excused(w, EXCUSE_UNUSABLE_SOURCE)) {
+    } else {
         install_fix(w);
     }
 }

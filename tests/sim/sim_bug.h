@@ -72,6 +72,10 @@ struct bugs
     uint64_t operator_ms;
     /* In the liveness phase, so many looks in a row have found a leader that needs force. */
     unsigned refusals;
+    uint64_t blocking; /* This entry has blocked the leader at the last look. */
+    /* The entries up to this one existed when a node last started, or still lacked lost data. */
+    uint64_t in_doubt;
+    uint64_t longest; /* No log has had an entry after this one. */
     /* The operator has rejected these entries after a warning that a write may be undone. */
     uint64_t forced[MAX_REJECTIONS];
     unsigned n_forced;
@@ -84,6 +88,9 @@ struct bugs
 
 /* Runs a `repeat`, `bug`, `build` or `operator` step. Returns false for any other step. */
 bool bug_step(struct world *w, const struct step *s);
+/* Notes of which entries the node cannot know whether it has applied them before a loss of data.
+ * Call it after each of its events. */
+void bug_observe(struct node *n);
 /* Gives the node's new process the bugs of the build that is installed. */
 void bug_boot(struct node *n);
 /* Applies a command to @engine. After a `repeat` step it also adds @index to a checksum in the

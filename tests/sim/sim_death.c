@@ -66,6 +66,16 @@ static bool must_roll_back(const struct node *n)
     return n->met_bug || n->struck > 0 || n->w->errs;
 }
 
+static bool has_bugs(const struct node *n)
+{
+    return n->w->bugs.n > 0;
+}
+
+static bool has_bugs_and_errors(const struct node *n)
+{
+    return has_bugs(n) && n->w->errs;
+}
+
 static bool knows_rejection(const struct node *n)
 {
     const struct bugs *all = &n->w->bugs;
@@ -101,6 +111,8 @@ static const struct
     {"the state can no longer be trusted", met_bug, EXCUSE_ENDS_BUG},
     {"policy is abort", must_roll_back, EXCUSE_ENDS_BUG},
     {"contains an entry that has been rejected", knows_rejection, EXCUSE_ENDS_BUG},
+    {"without a result that was given up", has_bugs, EXCUSE_ENDS_BUG},
+    {"is disputed, and a blocked member needs it", has_bugs_and_errors, EXCUSE_ENDS_BUG},
     {"the next process re-syncs", needs_resync, EXCUSE_ENDS_RESYNC},
     {"not committed", has_uncommitted, EXCUSE_ENDS_TRUNCATION},
 };

@@ -23,7 +23,7 @@
     X(LATENT_DAMAGE, "latent_damage", "concepts/memory-faults.md#not-detected")              \
     X(UNJUDGED_RESULT, "unjudged_result", "concepts/repeating-bugs.md#limits")               \
     X(FORCED_REJECTION, "forced_rejection", "concepts/repeating-bugs.md#rejecting-an-entry") \
-    X(UNUSABLE_SOURCE, "unusable_source", "concepts/repeating-bugs.md#limits")               \
+    X(MAYBE_APPLIED, "maybe_applied", "concepts/repeating-bugs.md#rejecting-an-entry")       \
     X(POISONED, "poisoned", "concepts/failover.md#what-each-fault-costs")                    \
     X(LOST_WRITE, "lost_write", "reference/log-format.md#limits")                            \
     X(REVERTED_DISK, "reverted_disk", "reference/log-format.md#limits")                      \

@@ -317,7 +317,7 @@ static int guarded_scrub(struct node *n)
 static void guarded_resync(struct node *n, void *unused)
 {
     (void)unused;
-    if (replica_of(n)->node.started) {
+    if (rguard__has_started(&replica_of(n)->node)) {
         (void)rguard__resync(replica_of(n));
     }
 }
@@ -340,14 +340,14 @@ static uint64_t guarded_leader(const struct node *n)
 
 static bool takes_part(const rguard_replica *rep)
 {
-    return rep->node.recovery_state == RGUARD_LADDER_SERVING ||
-           rep->node.recovery_state == RGUARD_LADDER_PROBATION ||
-           rep->node.recovery_state == RGUARD_LADDER_BLOCKED;
+    return rep->node.state.recovery == RGUARD_LADDER_SERVING ||
+           rep->node.state.recovery == RGUARD_LADDER_PROBATION ||
+           rep->node.state.recovery == RGUARD_LADDER_BLOCKED;
 }
 
 static bool guarded_may_ack(const struct node *n)
 {
-    return !replica_of(n)->node.muted && takes_part(replica_of(n));
+    return !rguard__is_muted(&replica_of(n)->node) && takes_part(replica_of(n));
 }
 
 static uint64_t guarded_applied(const struct node *n)
@@ -364,7 +364,7 @@ static bool guarded_provisional(const struct node *n)
 
 static bool guarded_votes(const struct node *n)
 {
-    return !replica_of(n)->peers.founding.asking && !rguard__has_floor(&replica_of(n)->node);
+    return !rguard__is_asking(&replica_of(n)->node) && !rguard__has_floor(&replica_of(n)->node);
 }
 
 static void guarded_promised(const struct node *n, struct promise *p)
@@ -400,7 +400,7 @@ static bool guarded_parse_handover(const uint8_t *bytes, size_t len, uint64_t *l
 static const char *guarded_state(const struct node *n)
 {
     const rguard_replica *rep = replica_of(n);
-    return rep != NULL ? rguard_ladder_state_name(rep->node.recovery_state) : "?";
+    return rep != NULL ? rguard_ladder_state_name(rep->node.state.recovery) : "?";
 }
 
 /* A node may campaign on a handover message only if the leader of that term has sent one. */
@@ -505,8 +505,8 @@ static void check_stored(struct node *n)
     const rguard_replica *rep = replica_of(n);
     const struct raft *r = n->raft;
     struct rguard_wal_record rec = {.term = 0};
-    if (rep->node.dead || rep->node.wal == NULL || RGUARD_RAFT_PUT(r).data != NULL ||
-        r->last_stored <= rguard__snapshot_index(r)) {
+    if (!rguard__may(&rep->node, RGUARD_MAY_STORE) || rep->node.wal == NULL ||
+        RGUARD_RAFT_PUT(r).data != NULL || r->last_stored <= rguard__snapshot_index(r)) {
         return;
     }
     uint64_t term = rguard__log_term(r, r->last_stored);
@@ -542,9 +542,19 @@ static void check_cluster_id(struct node *n)
 static bool fills_unchecked(const struct node *n)
 {
     const rguard_replica *rep = replica_of(n);
-    for (unsigned i = 0; i < rep->peers.exchanges.n && rep->transfers.fill_awaited; i++) {
-        const struct rguard_entry_report *report = &rep->peers.exchanges.each[i].report;
-        if (report->wants_state && !oracle_was_wrong(n, report->index - 1)) {
+    FOR_EACH_PEER (c, &rep->peers) {
+        const struct rguard_entry_report *report = &c->boot.report;
+        if (rep->transfers.fill_awaited && report->wants_state &&
+            !oracle_was_wrong(n, report->index - 1)) {
+            return true;
+        }
+    }
+    /* A node that is blocked itself keeps no report about an earlier entry. */
+    for (const struct node *x = n->w->nodes; x < n->w->nodes + n->w->n; x++) {
+        if (rep->transfers.fill_awaited && rep->blocked.why == RGUARD_BLOCK_FAILED && node_up(x) &&
+            x->raft != NULL && replica_of(x) != NULL &&
+            rguard__fill_source(replica_of(x), n->id) == n->id &&
+            !oracle_was_wrong(n, replica_of(x)->blocked.needs - 1)) {
             return true;
         }
     }
@@ -561,7 +571,9 @@ static void note_unconfirmed(struct node *n)
                        v->own.digest != w->model.v[v->own.index - 1].digest;
     const bool replaces =
         (rep->transfers.awaited && n->raft->state == RAFT_LEADER) || fills_unchecked(n);
-    const bool unasked = wrong && !v->disputed && (v->confirmed ? v->forgotten : replaces);
+    const bool unasked =
+        wrong && v->replies.other == 0 &&
+        (v->state == RGUARD_CONFIRMATION_GIVEN ? v->replies.unknown > 0 : replaces);
     const bool lone = n->wrong_since != 0 && rguard__conf_lone(&n->raft->configuration, n->id);
     const uint64_t index = lone ? n->raft->last_applied : unasked ? v->own.index : 0;
     w->unconfirmed = index > w->unconfirmed ? index : w->unconfirmed;
@@ -582,8 +594,8 @@ static bool majority_was_wrong(const struct node *n, uint64_t index)
 static void check_diverged(struct node *n)
 {
     struct guarded *g = n->sut;
-    const uint64_t diverged_at = g->rep->peers.probation.diverged_at;
-    if (!g->rep->node.started) {
+    const uint64_t diverged_at = g->rep->node.divergence.index;
+    if (!rguard__has_started(&g->rep->node)) {
         return;
     }
     if (diverged_at != 0 && diverged_at != n->diverged_at && !oracle_was_wrong(n, diverged_at) &&
@@ -592,16 +604,18 @@ static void check_diverged(struct node *n)
                    (unsigned)n->id);
     }
     /* The power may have failed in the event that cleared the mark; then the note is gone. */
-    const bool noted = g->rep->divergence.recorded_index != 0 || (n->always_errs && !n->emptied);
+    const bool noted =
+        g->rep->node.divergence.recorded_index != 0 || (n->always_errs && !n->emptied);
     if (!g->checked && n->diverged_at != 0 && diverged_at == 0 && noted &&
         !(n->note_failed && excused(n->w, EXCUSE_NOTE_FAILED))) {
         world_fail(n->w, RUN_SAFETY, "node %u has forgotten that it has diverged", (unsigned)n->id);
     }
-    if (g->rep->divergence.resyncs && rguard__was_resynced(g->rep)) {
+    if (g->rep->node.divergence.step == RGUARD_DIVERGENCE_RESYNC_REPORTED &&
+        rguard__was_resynced(g->rep)) {
         world_fail(n->w, RUN_LIVENESS, "node %u re-syncs again and again", (unsigned)n->id);
     }
     const bool refused = n->failed.io || n->failed.full || n->failed.lack;
-    n->note_failed = n->lied || (refused && g->rep->divergence.recorded_index == 0);
+    n->note_failed = n->lied || (refused && g->rep->node.divergence.recorded_index == 0);
     g->checked = true;
     n->diverged_at = diverged_at;
 }
@@ -610,30 +624,30 @@ static void check_diverged(struct node *n)
 static void guarded_check(struct node *n)
 {
     const rguard_replica *rep = replica_of(n);
-    n->on_probation = rep->node.recovery_state != RGUARD_LADDER_SERVING;
+    n->on_probation = rep->node.state.recovery != RGUARD_LADDER_SERVING;
     check_handover(n);
     check_rewind(n);
     check_stored(n);
     note_unconfirmed(n);
     check_diverged(n);
-    if (rep->node.muted == takes_part(rep)) {
+    if (rguard__is_muted(&rep->node) == takes_part(rep)) {
         world_fail(n->w, RUN_SAFETY, "node %u is %s and %smute", (unsigned)n->id,
-                   rguard_ladder_state_name(rep->node.recovery_state),
-                   rep->node.muted ? "" : "not ");
+                   rguard_ladder_state_name(rep->node.state.recovery),
+                   rguard__is_muted(&rep->node) ? "" : "not ");
     }
-    if (rep->node.recovery_state == RGUARD_LADDER_POISONED && n->struck < 2) {
+    if (rep->node.state.recovery == RGUARD_LADDER_POISONED && n->struck < 2) {
         world_fail(n->w, RUN_SAFETY, "node %u is poisoned by a single fault", (unsigned)n->id);
     }
-    if (rep->node.recovery_state == RGUARD_LADDER_VIOLATED) {
+    if (rep->node.state.recovery == RGUARD_LADDER_VIOLATED) {
         world_fail(n->w, RUN_SAFETY, "node %u is violated, and nothing was decided",
                    (unsigned)n->id);
     }
-    if (rep->node.recovery_state != RGUARD_LADDER_SERVING &&
-        rep->node.recovery_state != RGUARD_LADDER_BLOCKED && n->raft->state == RAFT_LEADER) {
+    if (rep->node.state.recovery != RGUARD_LADDER_SERVING &&
+        rep->node.state.recovery != RGUARD_LADDER_BLOCKED && n->raft->state == RAFT_LEADER) {
         world_fail(n->w, RUN_SAFETY, "node %u is %s and leads", (unsigned)n->id,
-                   rguard_ladder_state_name(rep->node.recovery_state));
+                   rguard_ladder_state_name(rep->node.state.recovery));
     }
-    if (rep->node.dead || rep->loop.depth != 0) {
+    if (!rguard__may(&rep->node, RGUARD_MAY_STORE) || rep->loop.depth != 0) {
         world_fail(n->w, RUN_SAFETY, "node %u goes on after its end", (unsigned)n->id);
     }
     check_commit_rule(n);

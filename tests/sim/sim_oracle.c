@@ -401,11 +401,13 @@ static bool errs(struct node *n, uint64_t from)
 static bool is_comparable(struct node *n)
 {
     const struct system *s = n->w->system;
-    if (!s->may_ack(n) || (s->provisional != NULL && s->provisional(n))) {
+    if (!s->may_ack(n)) {
         return false;
     }
-    oracle_tolerated(n, node_applied(n));
-    return rejection_unknown_to(n, node_applied(n)) == NULL;
+    /* Only the last result can lack its verdict. The voters may change before that comes. */
+    const bool is_provisional = s->provisional != NULL && s->provisional(n);
+    oracle_tolerated(n, node_applied(n) - (is_provisional && node_applied(n) > 0));
+    return !is_provisional && rejection_unknown_to(n, node_applied(n)) == NULL;
 }
 
 static void check_content(struct node *n)
@@ -417,6 +419,7 @@ static void check_content(struct node *n)
         world_fail(w, RUN_SAFETY, "node %u has applied entry %llu, committed are %llu",
                    (unsigned)n->id, UINT(applied), UINT(n->raft->commit_index));
     }
+    bug_observe(n);
     if (n->seen_applied < rguard__snapshot_index(n->raft)) {
         n->skipped_to = rguard__snapshot_index(n->raft);
     }

@@ -16,7 +16,8 @@ static rguard_replica *replica_of(const struct node *n)
 static rguard_replica *watched(const struct node *n)
 {
     rguard_replica *rep = replica_of(n);
-    return rep != NULL && rep->node.opt.watch && !rep->node.ended ? rep : NULL;
+    return rep != NULL && rep->node.opt.watch && rguard__may(&rep->node, RGUARD_MAY_FINISH) ? rep
+                                                                                            : NULL;
 }
 
 /* Sends the handover message as the watchdog would, whether or not the replica sends it too. */

@@ -95,10 +95,10 @@ static void test_the_minority_has_diverged(void **state)
     answer_from(&s, 2, EVERY, OTHER);
     answer_from(&s, 9, EVERY, OTHER); /* A node that is no member does not count. */
     answer_from(&s, 3, EVERY, OTHER);
-    assert_int_equal(s.rep.node.recovery_state, RGUARD_LADDER_SERVING);
+    assert_int_equal(s.rep.node.state.recovery, RGUARD_LADDER_SERVING);
     answer_from(&s, 4, EVERY, OTHER);
-    assert_int_equal(s.rep.node.recovery_state, RGUARD_LADDER_CONTAINED);
-    assert_true(s.rep.recovery.suspect && s.rep.recovery.diverged);
+    assert_int_equal(s.rep.node.state.recovery, RGUARD_LADDER_CONTAINED);
+    assert_true(s.rep.recovery.suspect && s.rep.recovery.from_oldest);
     assert_non_null(strstr(s.log, "diverged: digest 00000000000000aa at index 10"));
     shell_fini(&s);
 }
@@ -112,7 +112,7 @@ static void test_nobody_knows(void **state)
     answer_from(&s, 2, EVERY, OTHER);
     answer_from(&s, 3, EVERY, OTHER + 1);
     assert_true(open_at(&s, 0));
-    assert_int_equal(s.rep.node.recovery_state, RGUARD_LADDER_SERVING);
+    assert_int_equal(s.rep.node.state.recovery, RGUARD_LADDER_SERVING);
     assert_non_null(strstr(s.log, "no digest at index 10 has a majority"));
     shell_fini(&s);
 }
@@ -129,12 +129,12 @@ static void test_peers_forget(void **state)
     answer(&s, 3, EVERY, 0, 0);
     assert_true(open_at(&s, 0));
     assert_non_null(strstr(s.log, "\"1\":\"00000000000000aa\",\"2\":\"00000000000000bb\"\n"));
-    assert_int_equal(s.rep.node.recovery_state, RGUARD_LADDER_SERVING);
+    assert_int_equal(s.rep.node.state.recovery, RGUARD_LADDER_SERVING);
     apply_up_to(&s, 2 * EVERY);
     assert_true(open_at(&s, 2 * EVERY));
     answer_from(&s, 2, 2 * EVERY, OTHER);
     answer_from(&s, 3, 2 * EVERY, OTHER);
-    assert_int_equal(s.rep.node.recovery_state, RGUARD_LADDER_CONTAINED);
+    assert_int_equal(s.rep.node.state.recovery, RGUARD_LADDER_CONTAINED);
     shell_fini(&s);
 }
 
@@ -153,7 +153,7 @@ static void test_waits_for_a_snapshot(void **state)
     assert_true(open_at(&s, EVERY));
     RGUARD_RAFT_PUT(&s.raft).data = NULL;
     answer_from(&s, 3, EVERY, OTHER);
-    assert_int_equal(s.rep.node.recovery_state, RGUARD_LADDER_CONTAINED);
+    assert_int_equal(s.rep.node.state.recovery, RGUARD_LADDER_CONTAINED);
     shell_fini(&s);
 }
 
@@ -182,12 +182,12 @@ static void test_a_rollback_ends_the_comparison(void **state)
     (void)state;
     start(&s, 3);
     apply_up_to(&s, EVERY);
-    s.rep.node.recovery_state = RGUARD_LADDER_PROBATION;
+    s.rep.node.state.recovery = RGUARD_LADDER_PROBATION;
     rguard__agreement_process(&s.rep.peers);
-    s.rep.node.recovery_state = RGUARD_LADDER_SERVING;
+    s.rep.node.state.recovery = RGUARD_LADDER_SERVING;
     answer_from(&s, 2, EVERY, OTHER);
     answer_from(&s, 3, EVERY, OTHER);
-    assert_int_equal(s.rep.node.recovery_state, RGUARD_LADDER_SERVING);
+    assert_int_equal(s.rep.node.state.recovery, RGUARD_LADDER_SERVING);
     shell_fini(&s);
 }
 

@@ -115,11 +115,6 @@ static void test_a_change_of_size_does_not_exhaust_an_arena(void **state)
         assert_true(sizes_take_turns(kind, true));
         assert_true(sizes_take_turns(kind, false));
     }
-    setenv("RGUARD_TEST_OFF", "arena_reclaim", 1);
-    const bool packed = sizes_take_turns(RGUARD_SLOTS_PACKED, true);
-    const bool guarded = sizes_take_turns(RGUARD_SLOTS_GUARDED, true);
-    unsetenv("RGUARD_TEST_OFF");
-    assert_false(packed || guarded);
 }
 
 static void expect_given_back(int kind, int seal, bool in_windows)

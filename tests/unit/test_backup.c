@@ -105,8 +105,6 @@ static void test_a_rejection_outlives_a_restore(void **state)
 {
     (void)state;
     assert_int_equal(rejected_after_two_restores(), 8);
-    setenv("RGUARD_TEST_OFF", "rejection_kept", 1);
-    assert_int_equal(rejected_after_two_restores(), 0);
 }
 
 static unsigned unnoticed_flips(int fd)
@@ -144,9 +142,6 @@ static void test_half_a_restore_does_not_open(void **state)
     assert_int_equal(rguard_fp_set("wal/file.rename", "1*errno(EIO)", NULL), 0);
     assert_int_equal(rguard_backup_restore("backup", &to, NULL, NULL, 0), -EIO);
     assert_int_equal(rguard__real_log(NULL, "node", NULL, &wal, &report), RGUARD_EREFUSED);
-    setenv("RGUARD_TEST_OFF", "restoring", 1);
-    assert_int_equal(rguard__real_log(NULL, "node", NULL, &wal, &report), 0);
-    assert_int_equal(rguard_wal_close(wal), 0);
 }
 
 static void append(rguard_wal *wal, unsigned n)
@@ -187,8 +182,6 @@ static void test_segments_that_are_read_are_not_recycled(void **state)
 {
     (void)state;
     assert_int_equal(lost_to_a_slow_reader(), 0);
-    setenv("RGUARD_TEST_OFF", "hold", 1);
-    assert_int_not_equal(lost_to_a_slow_reader(), 0);
 }
 
 int main(void)

@@ -18,12 +18,7 @@ static void begin(enum rguard_block why)
 {
     shell_init(&s, 1, 3);
     for (unsigned id = 2; id <= 3; id++) {
-        s.net.peers[id - 2].nonce = 2 * id;
-        s.rep.peers.states[s.rep.peers.n_states++] =
-            (struct rguard_peer_state){.peer = id,
-                                       .nonce = 2 * id,
-                                       .status = RGUARD_PEER_SAME_CLUSTER,
-                                       .handshake.can = RGUARD_CAN_REJECT};
+        shell_meet(&s, id, 2 * id, RGUARD_CAN_REJECT);
     }
     for (int i = 1; i <= ENTRY; i++) {
         shell_append(&s, TERM, true);
@@ -64,10 +59,6 @@ static void a_result_stays_if_its_judges_need_the_state(void **state)
     (void)state;
     assert_false(keeps_result(1)); /* The other voter can still make a majority. */
     assert_true(keeps_result(2));
-    switch_off("judges_need_state");
-    const bool keeps_without = keeps_result(2);
-    switch_on();
-    assert_false(keeps_without);
 }
 
 /* Returns the voter that a blocked leader hands over to, or 0. Node 3 reports the state @of_3. */
@@ -82,7 +73,7 @@ static uint64_t successor(enum rguard_block why, enum rguard_entry_state of_3)
     progress[2].match_index = ENTRY;
     s.raft.leader_state.progress = progress;
     s.rep.libraft.barrier_index = 1;
-    s.rep.blocked.barrier.busy = true; /* The shell cannot append another entry. */
+    s.rep.blocked.barrier.data = &s; /* The shell cannot append another entry. */
     s.net.now_ms += 2 * SHELL_ELECTION;
     for (unsigned i = 0; i < s.rep.peers.n_states; i++) {
         s.rep.peers.states[i].answered_ms = s.net.now_ms;
@@ -100,10 +91,6 @@ static void a_leader_that_needs_a_state_hands_over_to_a_blocked_voter(void **sta
     assert_int_equal(successor(RGUARD_BLOCK_FAILED, RGUARD_ENTRY_BEHIND), 0);
     assert_int_equal(successor(RGUARD_BLOCK_CONTAINS_REJECTED, RGUARD_ENTRY_PENDING), 0);
     assert_int_equal(successor(RGUARD_BLOCK_CONTAINS_REJECTED, RGUARD_ENTRY_BEHIND), 3);
-    switch_off("rebuild_hands_over");
-    const uint64_t without = successor(RGUARD_BLOCK_CONTAINS_REJECTED, RGUARD_ENTRY_BEHIND);
-    switch_on();
-    assert_int_equal(without, 0);
 }
 
 int main(void)

@@ -76,7 +76,7 @@ static void test_it_goes_on_after_each_pause(void **state)
 
 static void test_a_lasting_backlog_does_not_grow(void **state)
 {
-    (void)state; /* It goes red with the switch "apply_keeps_up". */
+    (void)state;
     heartbeat(20);
     heartbeat(30);
     assert_int_equal(step(), 10);
@@ -87,7 +87,7 @@ static void test_a_lasting_backlog_does_not_grow(void **state)
 
 static void test_a_slice_is_no_sign_of_the_leader(void **state)
 {
-    (void)state; /* It goes red with the switch "apply_election". */
+    (void)state;
     heartbeat(20);
     s.net.now_ms += 100;
     assert_int_equal(step(), 9);

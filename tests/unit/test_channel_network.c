@@ -118,12 +118,6 @@ static void test_peer_that_calls_is_called_at_once(void **state)
     struct peer *p = rguard__transport_find_peer(transport_of(w->a.c), 2);
     AWAIT(w, p->retry_ms >= 160 && p->out == NULL)
     uv_timer_stop(&p->retry); /* the longest of pauses */
-    switch_off("call_back");
-    introduce(w);
-    AWAIT(w, p->in != NULL)
-    assert_null(p->out);
-    switch_on();
-    w->b.c->ops->forget(w->b.c, 1);
     introduce(w);
     assert_all_arrives(w);
 }
@@ -138,11 +132,7 @@ static void test_idle_strangers_keep_nobody_out(void **state)
         idle[i] = raw_connect(w->b.address);
     }
     AWAIT(w, counted(&w->b) == 100 - 64)
-    switch_off("make_room");
     introduce(w);
-    AWAIT(w, counted(&w->b) > 100 - 64 + 2)
-    assert_int_equal(w->a.ups, 0);
-    switch_on();
     assert_all_arrives(w);
     for (int i = 0; i < 100; i++) {
         close(idle[i]);
@@ -184,12 +174,6 @@ static void test_a_raised_length_has_a_deadline(void **state)
     call(&w->b, 1, w->a.address);
     int fd = send_raised_length(w);
     AWAIT(w, recv(fd, &byte, 1, MSG_DONTWAIT) == 0 && said(&w->b, "timed out"))
-    close(fd);
-    switch_off("frame_deadline");
-    fd = send_raised_length(w);
-    for (const uint64_t end = uv_hrtime() + 600000000; uv_hrtime() < end; step(w)) {
-    }
-    assert_int_equal(recv(fd, &byte, 1, MSG_DONTWAIT), -1);
     close(fd);
 }
 

@@ -96,8 +96,6 @@ static void test_one_line_on_both_sides(void **state)
         w->a.log[0] = '\0';
         assert_refused(&w->b, &w->a, cases[i].words);
     }
-    switch_off("quiet");
-    AWAIT(w, said(&w->a, "not trust") > 1)
 }
 
 static void test_id_is_bound_to_the_certificate(void **state)
@@ -117,8 +115,6 @@ static void test_id_is_bound_to_the_certificate(void **state)
     call(&w->b, 3, w->a.address);
     AWAIT(w, w->a.downs > 0 && said(&w->b, "names another node"))
     assert_int_equal(transport_of(w->b.c)->peers[0].nonce + w->b.ups, 0);
-    switch_off("cert_names");
-    AWAIT(w, both_connected(w))
 }
 
 static void assert_s_client_is_refused(struct world *w, const char *options)
@@ -172,11 +168,7 @@ static void test_key_is_changed(void **state)
     connect_both(w, KEY("a"), KEY("b"));
     assert_int_equal(reload(&w->a, "cat blue >>a") + reload(&w->b, "cat blue >>b"), 0);
     assert_true(both_connected(w));
-    switch_off("withdrawn");
     assert_int_equal(reload(&w->b, "cp blue b"), 0);
-    assert_true(both_connected(w));
-    switch_on();
-    assert_int_equal(reload(&w->b, "true"), 0);
     assert_int_equal(w->b.downs, 1);
     assert_int_equal(w->b.c->ops->nonce(w->b.c, 1), 0);
     assert_int_equal(w->b.c->ops->handover_fd(w->b.c, 1), -1);
@@ -228,8 +220,6 @@ static void test_bad_key_files_change_nothing(void **state)
     }
     introduce(w);
     AWAIT(w, both_connected(w))
-    switch_off("key_mode");
-    assert_int_equal(reload(&w->b, "true"), 0);
 }
 
 /* With an ACL that names a reader, the mode shows the ACL's mask, which is 0440 too. */
@@ -238,8 +228,6 @@ static void test_a_group_may_read_the_key(void **state)
     struct world *w = *state;
     sh_run("rm -f b; cp red b; chmod 440 b");
     connect_both(w, KEY("red"), KEY("b"));
-    switch_off("key_group");
-    assert_int_equal(reload(&w->b, "true"), -EACCES);
     sh_run("rm -f b");
 }
 
@@ -251,9 +239,6 @@ static void test_another_domain_takes_a_reload_by_hand(void **state)
     sh_run("cp foreign1 a");
     AWAIT(w, said(&w->a, "raftguard-N.billing.test instead of raftguard-N.orders.test"))
     assert_still_works(w);
-    switch_off("cert_renamed");
-    sh_run("(echo >>a)");
-    AWAIT(w, said(&w->b, "another cluster"))
 }
 
 /* ---- names and expiry ------------------------------------------------------------------------ */
@@ -323,10 +308,6 @@ static void test_the_order_of_names_does_not_matter(void **state)
     assert_true(joins(w, ",.prod.test", ".PROD.test"));
     assert_true(joins(w, ",.db,.db.prod.svc", ".db.prod.svc,.db.prod,"));
     assert_true(joins(w, ".internal,.prod", ".prod,.internal,.prod"));
-    switch_off("cert_short_names");
-    assert_false(joins(w, ",.prod.test", ".prod.test"));
-    switch_off("cert_all_domains");
-    assert_true(joins(w, ".internal,.prod", ".internal,.staging"));
 }
 
 /* Starts a node with the files "a" and "trusted", and checks in how many days each kind of
@@ -367,8 +348,6 @@ static void test_expiry_is_told_weeks_before(void **state)
     assert_expiry(w, (int[]){90, 0, 500}, NULL);
     reissue("cert1", "a", "w", NULL, -300, 29);
     assert_expiry(w, (int[]){29, 0, 500}, "the certificate expires within 29 days");
-    switch_off("cert_expiry");
-    assert_expiry(w, (int[]){29, 0, 500}, NULL);
 }
 
 int main(void)

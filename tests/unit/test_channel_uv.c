@@ -72,7 +72,7 @@ static void on_slow_frame(void *user, uint64_t peer, uint16_t type, const uint8_
 /* Ten frames take a millisecond or more, and one further read has at most 32. */
 static void test_a_backlog_of_frames_lets_the_loop_poll(void **state)
 {
-    enum { FRAMES = 300 }; /* It goes red with the switch "read_yields". */
+    enum { FRAMES = 300 };
     static const uint8_t body[MAX_FRAME];
     struct world *w = *state;
     ((struct transport *)w->b.c)->cfg.events.frame = on_slow_frame;

@@ -74,6 +74,7 @@ static void assert_dropped_after(struct world *w, struct wire *x, unsigned sound
 
 static void test_altered_and_cut(void **state)
 {
+    /* No KeyUpdate lies between the records, as it would with "lasting_keys" switched off. */
     struct wire x;
     switch_off("frame_crc"); /* it is TLS that finds them */
     start_both(*state, KEY("red"), KEY("red"));
@@ -169,7 +170,7 @@ static void catch_notice(struct world *w)
 static bool is_taken(const struct world *w)
 {
     follower.rep.peers.handover.wanted_term = 0; /* it has given up on the last one */
-    return rguard__handover_receive(&follower.rep.peers, w->b.last_handover,
+    return rguard__handover_receive(&follower.rep.peers, 0, w->b.last_handover,
                                     w->b.last_handover_len);
 }
 
@@ -180,8 +181,6 @@ static void test_handover_message_is_good_once(void **state)
         assert_true(is_taken(*state));
         assert_false(is_taken(*state));
     }
-    switch_off("notice_serial");
-    assert_true(is_taken(*state));
 }
 
 static void test_handover_message_altered(void **state)
@@ -198,9 +197,6 @@ static void test_handover_message_altered(void **state)
     assert_false(is_taken(w));
     w->b.last_handover_len += RGUARD_HANDOVER_MAC;
     assert_int_equal(counted(&w->b), RGUARD_HANDOVER_MAC + 1);
-    switch_off("notice_code");
-    w->b.last_handover[w->b.last_handover_len - 1] ^= 1;
-    assert_true(is_taken(w));
 }
 
 static void test_handover_message_reflected_or_of_another_term(void **state)
@@ -230,10 +226,6 @@ static void test_handover_message_belongs_to_its_session(void **state)
     assert_false(is_taken(*state));
     catch_notice(*state);
     assert_true(is_taken(*state));
-    switch_off("notice_renew");
-    new_sessions(*state);
-    catch_notice(*state);
-    assert_false(is_taken(*state));
 }
 
 static void test_handover_message_outlives_the_connections(void **state)

@@ -580,6 +580,15 @@ static void a_run_that_did_not_fire_is_redone(void **state)
     struct cv_trial t = {.nodes = 3};
     cv_row_add(&rows[0], &run, &t);
     assert_true(rows[0].redone == 1 && rows[0].n_runs == 12 && rows[0].correct == 12);
+    run.stall = (struct cv_stall){T0, T0 + 80000000, CV_STALL_DISK};
+    cv_row_add(&rows[0], &run, &t);
+    assert_true(rows[0].redone == 1 && rows[0].spoilt == 1 && rows[0].n_runs == 12);
+    struct cv_text out = {0};
+    cv_report_text(&report, &out);
+    cv_report_json(&report, &out);
+    has(&out, "Runs repeated because the machine stalled: 1.");
+    has(&out, "\"spoilt\": 1");
+    cv_text_free(&out);
 }
 
 static void fast_means_a_handover_before_the_timeout(void **state)

@@ -151,32 +151,32 @@ static void an_incomplete_reply_is_not_parsed(void **state)
     static const char *const whole[] = {"+OK\r\n",    "-MOVED 0 127.0.0.1:7\r\n",
                                         ":12\r\n",    "$-1\r\n",
                                         "$0\r\n\r\n", "$5\r\na\r\nbc\r\n"};
-    struct cv_reply r;
+    struct resp_reply r;
     for (size_t i = 0; i < sizeof whole / sizeof *whole; i++) {
         size_t n = strlen(whole[i]);
         for (size_t k = 0; k < n; k++) {
-            assert_int_equal(cv_resp_parse(whole[i], k, &r), 0);
+            assert_int_equal(resp_parse_reply(whole[i], k, &r), 0);
         }
-        assert_int_equal(cv_resp_parse(whole[i], n, &r), n);
+        assert_int_equal(resp_parse_reply(whole[i], n, &r), n);
     }
     assert_true(r.type == '$' && r.len == 5 && memcmp(r.text, "a\r\nbc", 5) == 0);
-    assert_int_equal(cv_resp_parse("-MOVED 0 x\r\n+OK\r\n", 17, &r), 12);
-    assert_true(cv_resp_is(&r, "MOVED") && !cv_resp_is(&r, "MOVEDX"));
+    assert_int_equal(resp_parse_reply("-MOVED 0 x\r\n+OK\r\n", 17, &r), 12);
+    assert_true(resp_reply_starts(&r, "MOVED") && !resp_reply_starts(&r, "MOVEDX"));
 }
 
 static void garbage_is_no_reply(void **state)
 {
     (void)state;
-    struct cv_reply r;
+    struct resp_reply r;
     static const char *const bad[] = {"HTTP/1.1\r\n",     "\n",    "$x\r\n", "$-2\r\n",
                                       "$99999999999\r\n", "+OK\n", "*1\r\n"};
     for (size_t i = 0; i < sizeof bad / sizeof *bad; i++) {
-        assert_int_equal(cv_resp_parse(bad[i], strlen(bad[i]), &r), -1);
+        assert_int_equal(resp_parse_reply(bad[i], strlen(bad[i]), &r), -1);
     }
     char endless[5000];
     memset(endless, 'a', sizeof endless);
     endless[0] = '+';
-    assert_int_equal(cv_resp_parse(endless, sizeof endless, &r), -1);
+    assert_int_equal(resp_parse_reply(endless, sizeof endless, &r), -1);
 }
 
 static void info_fields(void **state)

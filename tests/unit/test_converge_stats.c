@@ -73,24 +73,19 @@ static void json_is_well_formed(void **state)
 {
     (void)state;
     struct cv_text t = {0};
-    struct cv_json j = {.out = &t};
-    cv_json_open(&j, NULL, '{');
-    cv_json_string(&j, "a", "x\"\\\n\x01");
-    cv_json_string(&j, "none", NULL);
-    cv_json_open(&j, "list", '[');
-    cv_json_number(&j, NULL, 1.25, 2);
-    cv_json_number(&j, NULL, (double)NAN, 2);
-    cv_json_number(&j, NULL, (double)INFINITY, 2);
-    cv_json_close(&j, ']');
-    cv_json_open(&j, "empty", '{');
-    cv_json_close(&j, '}');
-    cv_json_uint(&j, "n", UINT64_MAX);
-    cv_json_bool(&j, "yes", true);
-    cv_json_close(&j, '}');
+    json_object *list = json_array();
+    json_append(list, json_number(1.5, 2));
+    json_append(list, json_number((double)NAN, 2));
+    json_append(list, json_number((double)INFINITY, 2));
+    cv_text_json(
+        &t,
+        JSON_OBJECT({"a", json_text("/\"\\\n\xff")}, {"none", json_text(NULL)}, {"list", list},
+                    {"n", json_uint(UINT64_MAX)}, {"yes", json_flag(true)}),
+        JSON_COMPACT);
     assert_string_equal(t.data,
-                        "{\n  \"a\": \"x\\\"\\\\\\u000a\\u0001\",\n  \"none\": null,\n"
-                        "  \"list\": [1.25, null, null],\n  \"empty\": {},\n"
-                        "  \"n\": 18446744073709551615,\n  \"yes\": true\n}\n");
+                        "{\"a\":\"/"
+                        "\\\"\\\\\\u000a\\u00ff\",\"none\":null,\"list\":[1.50,null,null],\"n\":"
+                        "18446744073709551615,\"yes\":true}\n");
     cv_text_free(&t);
 }
 

@@ -122,16 +122,13 @@ static void test_files_are_swapped_or_replaced_in_turn(void **state)
 {
     struct world *w = *state;
     begin(w);
-    swap('b'); /* With the switch "credentials_follow" off, the test waits here in vain. */
+    swap('b');
     AWAIT(w, strcmp(used, "ab") == 0)
     sh_run("(echo c >new; mv new ..data/one)");
     AWAIT(w, is_stale())
     const unsigned before = loads;
     AWAIT(w, loads > before + 2)
     assert_int_equal(said(&w->a, "faulty; what was read before stays in use"), 1);
-    switch_off("credentials_once");
-    AWAIT(w, said(&w->a, "faulty") > 1)
-    switch_on();
     sh_run("(echo c >new; mv new ..data/two)");
     AWAIT(w, strcmp(used, "abc") == 0 && !is_stale())
     sh_run("mv ..data/two away");
@@ -173,36 +170,26 @@ static void test_files_that_change_during_a_load_are_not_used(void **state)
     hold(*state);
     swap('c');
     assert_ends_with(*state, "ac");
-    switch_off("credentials_settled");
-    hold(*state);
-    swap('c');
-    assert_ends_with(*state, "ab");
 }
 
 static void test_a_slow_load_does_not_undo_a_later_reload(void **state)
 {
     struct world *w = *state;
-    for (int off = 0; off <= 1; off++) {
-        hold(w);
-        swap('c');
-        assert_int_equal(rguard_credentials_reload(k, NULL, 0), 0);
-        swap('b'); /* The thread's last checksum is as if it had been taken before the swap. */
-        sem_post(&go_on);
-        AWAIT(w, strcmp(used, "acb") == 0)
-        assert_int_equal(releases, !off);
-        switch_off("credentials_order");
-    }
+    hold(w);
+    swap('c');
+    assert_int_equal(rguard_credentials_reload(k, NULL, 0), 0);
+    swap('b'); /* The thread's last checksum is as if it had been taken before the swap. */
+    sem_post(&go_on);
+    AWAIT(w, strcmp(used, "acb") == 0)
+    assert_int_equal(releases, 1);
 }
 
 /* A fault whose signal is blocked ends the process without a handover or a record. */
 static void test_a_fault_on_the_thread_reaches_the_handler(void **state)
 {
-    for (int off = 0; off <= 1; off++) {
-        hold(*state);
-        assert_int_equal(blocks_faults, off);
-        assert_ends_with(*state, "ab");
-        switch_off("credentials_faults");
-    }
+    hold(*state);
+    assert_false(blocks_faults);
+    assert_ends_with(*state, "ab");
 }
 
 static void test_the_loop_does_not_wait_for_a_file_system(void **state)
@@ -218,9 +205,6 @@ static void test_the_loop_does_not_wait_for_a_file_system(void **state)
     sem_post(&go_on);
     AWAIT(w, releases == 1)
     assert_string_equal(used, "a");
-    switch_off("credentials_thread");
-    hold(w);
-    assert_true(held_the_loop);
 }
 
 #define TEST(name) cmocka_unit_test_setup_teardown(name, set_up, end)

@@ -31,8 +31,7 @@ static int set_up(void **state)
     ops = *s.rep.node.disk->ops;
     ops.free_bytes = room;
     s.rep.node.disk->ops = &ops;
-    s.rep.peers.states[s.rep.peers.n_states++] = (struct rguard_peer_state){
-        .peer = 2, .nonce = SHELL_NONCE(2), .handshake.can = RGUARD_CAN_DISK_FULL};
+    shell_meet(&s, 2, SHELL_NONCE(2), RGUARD_CAN_DISK_FULL);
     free_bytes = 0;
     rguard__disk_full_check(&s.rep);
     return !s.rep.full.now;
@@ -51,7 +50,9 @@ static void hear(uint64_t kind, uint64_t a, uint64_t b)
 {
     uint8_t body[24];
     rguard__put64(rguard__put64(rguard__put64(body, kind), a), b);
-    (void)rguard__free_space_frame(&s.rep.peers, 2, body, sizeof body);
+    if (rguard__is_free_space_report(body)) {
+        rguard__free_space_frame(&s.rep.peers, 2, body);
+    }
 }
 
 static void test_only_what_fits_is_taken_and_sent(void **state)
@@ -78,9 +79,6 @@ static void test_no_snapshot_is_installed_without_space(void **state)
     assert_false(rguard__snapshot_admit(&s.rep, &snapshot));
     free_bytes = 2u << 20;
     assert_true(rguard__disk_full_may_install(&s.rep, &snapshot));
-    free_bytes = 0;
-    switch_off("full_install");
-    assert_true(rguard__snapshot_admit(&s.rep, &snapshot));
 }
 
 static void test_a_proposal_that_does_not_fit(void **state)
@@ -88,20 +86,16 @@ static void test_a_proposal_that_does_not_fit(void **state)
     (void)state;
     s.rep.storage.compaction.failed_at = UINT64_MAX; /* no snapshot will help */
     assert_int_equal(rguard__disk_full_admit(&s.rep, 4u << 20), -ENOSPC);
-    switch_off("disk_takes");
-    assert_int_equal(rguard__disk_full_admit(&s.rep, 4u << 20), 0);
 }
 
 static void test_a_snapshot_whose_digest_no_peer_remembers(void **state)
 {
     (void)state;
     s.rep.peers.confirmation =
-        (struct rguard_confirmation){.own.index = 9, .forgotten = true, .disputed = true};
+        (struct rguard_confirmation){.own.index = 9, .replies = {.other = 1, .unknown = 1}};
     assert_int_equal(rguard__snapshot_decide(&s.rep), RGUARD_SNAPSHOT_DISCARD);
-    s.rep.peers.confirmation.disputed = false;
+    s.rep.peers.confirmation.replies.other = 0;
     assert_int_equal(rguard__snapshot_decide(&s.rep), RGUARD_SNAPSHOT_WITHHOLD);
-    switch_off("full_unvouched");
-    assert_int_equal(rguard__snapshot_decide(&s.rep), RGUARD_SNAPSHOT_DISCARD);
 }
 
 /* The node leads term 3. Its predecessor may have acknowledged entry 4, which is not applied
@@ -127,8 +121,6 @@ static void test_a_lone_voter_is_ready_without_a_barrier(void **state)
     assert_string_equal(rguard_replica_not_ready(&s.rep), "catching up");
     s.raft.commit_index = s.raft.last_applied = 4;
     assert_null(rguard_replica_not_ready(&s.rep));
-    switch_off("ready_alone");
-    assert_string_equal(rguard_replica_not_ready(&s.rep), "catching up");
 }
 
 #define TEST(name) cmocka_unit_test_setup_teardown(name, set_up, tear_down)

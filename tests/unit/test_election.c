@@ -19,15 +19,8 @@ static int setup(void **state)
 {
     (void)state;
     shell_init(&s, 1, 3);
-    struct rguard_peers *ps = &s.rep.peers;
-    for (uint64_t id = 2; id <= 3; id++) {
-        s.net.peers[id - 2].nonce = 1000 * id;
-        ps->states[ps->n_states++] =
-            (struct rguard_peer_state){.peer = id,
-                                       .nonce = 1000 * id,
-                                       .status = RGUARD_PEER_SAME_CLUSTER,
-                                       .handshake.can = id == 2 ? ALL : RGUARD_CAN_CLUSTER};
-    }
+    shell_meet(&s, 2, 2000, ALL);
+    shell_meet(&s, 3, 3000, RGUARD_CAN_CLUSTER);
     return 0;
 }
 

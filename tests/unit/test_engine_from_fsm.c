@@ -180,20 +180,14 @@ static void begin(unsigned nodes, int of_version)
     c.command_bytes = 11; /* Followers then get commands at odd addresses. */
 }
 
-static void commit_in_steps(void)
-{
-    for (int i = 0; i < 4; i++) {
-        cluster_commit(&c, 9, 5);
-    }
-}
-
 static void run_version(int of_version)
 {
     begin(3, of_version);
     cluster_up(&c, 0);
     cluster_up(&c, 1);
     assert_true(cluster_until(&c, cluster_has_converged, PATIENCE_MS));
-    commit_in_steps();
+    cluster_commit(&c, 36, 5);
+    cluster_commit_snapshots(&c, 5);
     for (unsigned i = 0; i < 2; i++) {
         cluster_down(&c, i);
         cluster_up(&c, i);
@@ -223,21 +217,13 @@ static void test_each_version_is_replicated(void **state)
     }
 }
 
-static bool has_two_snapshots(struct cluster *cluster)
-{
-    (void)cluster;
-    return machines[0].finalized >= 2;
-}
-
 static void test_an_older_snapshot_replaces_one_that_is_refused(void **state)
 {
     (void)state;
     begin(1, 2);
     c.snapshot_trailing = 100;
     cluster_up(&c, 0);
-    while (!has_two_snapshots(&c)) {
-        cluster_commit(&c, 1, 5);
-    }
+    cluster_commit_snapshots(&c, 5);
     const uint64_t sum = machines[0].state[0];
     cluster_down(&c, 0);
     machines[0].refuses = true;

@@ -5,10 +5,9 @@
 #include "failpoints/sites/registry.h"
 #include "fp_util.h"
 
-#include <linux/filter.h>
-#include <linux/seccomp.h>
-#include <sys/prctl.h>
 #include <sys/syscall.h>
+
+#include "common.h"
 
 static bool site(void)
 {
@@ -162,19 +161,6 @@ static void threads_without_a_hazard_slot_count_too(void **state)
 
 /* ---- a kernel that has no barriers ----------------------------------------------------------- */
 
-static int forbid_membarrier(void)
-{
-    struct sock_filter code[] = {
-        BPF_STMT(BPF_LD | BPF_W | BPF_ABS, offsetof(struct seccomp_data, nr)),
-        BPF_JUMP(BPF_JMP | BPF_JEQ | BPF_K, SYS_membarrier, 0, 1),
-        BPF_STMT(BPF_RET | BPF_K, SECCOMP_RET_ERRNO | ENOSYS),
-        BPF_STMT(BPF_RET | BPF_K, SECCOMP_RET_ALLOW)};
-    struct sock_fprog program = {sizeof code / sizeof *code, code};
-    return prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) != 0
-               ? -1
-               : prctl(PR_SET_SECCOMP, SECCOMP_MODE_FILTER, &program);
-}
-
 /* In a child; what fails there ends it with another status. */
 static void without_barriers(void **state)
 {
@@ -182,7 +168,7 @@ static void without_barriers(void **state)
     for (int late = 0; late < 2; late++) {
         pid_t child = fork();
         if (child == 0) {
-            if (forbid_membarrier() != 0) {
+            if (!refuse_call(SYS_membarrier, ENOSYS)) {
                 _exit(77);
             }
             if (!late) {

@@ -195,7 +195,7 @@ static void test_a_backlog_leaves_in_one_piece_a_step(void **state)
 
 static void test_a_backlog_of_small_entries_leaves_in_short_pieces(void **state)
 {
-    (void)state; /* It goes red with the switch "flow_backlog". */
+    (void)state;
     begin(1000000, 1000, 10000);
     for (unsigned i = 0; i < ENTRIES; i++) {
         m.entries[i].buf.len = 8;
@@ -233,8 +233,6 @@ static void test_the_window_reopens_without_acknowledgements(void **state)
 {
     (void)state;
     assert_true(reaches_a_follower_that_acknowledges_nothing());
-    switch_off("flow_reopen");
-    assert_false(reaches_a_follower_that_acknowledges_nothing());
 }
 
 static void test_d29_a_rejection_does_not_end_a_snapshot(void **state)

@@ -47,8 +47,8 @@ static int set_up(void **state)
         cluster_up(&c, i);
     }
     assert_true(cluster_until(&c, is_named, 10000));
-    assert_int_equal(cluster_write(&c, 1, 1), 1);
-    assert_true(cluster_until(&c, cluster_alike, 5000));
+    cluster_commit(&c, 1, 1);
+    assert_true(cluster_until(&c, cluster_has_converged, 10000));
     leader = &c.nodes[cluster_leader(&c)];
     real = leader->rep->libraft.io;
     leader->rep->libraft.io.send = measure;
@@ -59,7 +59,6 @@ static int set_up(void **state)
 static int tear_down(void **state)
 {
     (void)state;
-    unsetenv("RGUARD_TEST_OFF");
     rguard_fp_off_all();
     cluster_destroy(&c);
     return 0;
@@ -87,10 +86,7 @@ static void propose_all(void)
 static void test_one_message_in_the_next_pass(void **state)
 {
     (void)state;
-    setenv("RGUARD_TEST_OFF", "together", 1);
-    assert_int_equal(cluster_write(&c, N, 1), N);
-    assert_int_equal(longest, 1);
-    unsetenv("RGUARD_TEST_OFF");
+    assert_int_equal(cluster_write(&c, 1, 1), 1);
     propose_all();
     uv_run(&c.loop, UV_RUN_NOWAIT);
     assert_int_equal(longest, N);
@@ -151,8 +147,6 @@ static void test_digests_outlast_a_long_batch(void **state)
 {
     (void)state;
     assert_true(remembers_over_a_long_round());
-    setenv("RGUARD_TEST_OFF", "milestones", 1);
-    assert_false(remembers_over_a_long_round());
 }
 
 static void test_libraft_does_not_overtake_a_batch(void **state)

@@ -23,6 +23,7 @@
 
 #include <raftguard/guard.h>
 
+#include "common.h"
 #include "guard/window/window.h"
 
 /* Returns the size that takes as many of this machine's pages as @bytes takes pages of 4 KiB. */
@@ -215,14 +216,6 @@ static inline unsigned mappings(void)
     }
     close(fd);
     return lines;
-}
-
-static inline uint64_t next_random(uint64_t *seed)
-{
-    *seed ^= *seed << 13;
-    *seed ^= *seed >> 7;
-    *seed ^= *seed << 17;
-    return *seed;
 }
 
 /* ---- deeds, and bodies of windows ------------------------------------------------------------ */

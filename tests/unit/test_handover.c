@@ -353,9 +353,6 @@ static void test_who_refused_the_successor_campaigns(void **state)
     take_notice(p, 3);
     assert_false(stands_in_the_next_term(p, 2, TERM));
     assert_false(stands_in_the_next_term(p, 0, TERM + 1));
-    switch_off("short_heir");
-    assert_false(stands_in_the_next_term(p, 0, TERM));
-    switch_on();
     assert_true(stands_in_the_next_term(p, 0, TERM));
 }
 
@@ -423,10 +420,10 @@ static void test_what_calls_it_off(void **state)
                 s->raft.state = RAFT_CANDIDATE;
                 break;
             case 3:
-                s->rep.node.recovery_state = RGUARD_LADDER_PROBATION;
+                s->rep.node.state.recovery = RGUARD_LADDER_PROBATION;
                 break;
             case 4:
-                s->rep.node.closing = true;
+                s->rep.node.state.phase = RGUARD_PHASE_CLOSING;
                 break;
             case 5:
                 s->raft.follower_state.current_leader.id = 0;
@@ -458,9 +455,9 @@ static void test_not_from_my_leader(void **state)
     s->raft.state = RAFT_LEADER;
     deliver(p);
     shell_follow(s, 1, TERM);
-    s->rep.node.started = false;
+    s->rep.node.state.phase = RGUARD_PHASE_OPENED;
     deliver(p);
-    s->rep.node.started = true;
+    s->rep.node.state.phase = RGUARD_PHASE_RUNNING;
     assert_int_equal(s->rep.peers.handover.notices_received, 0);
     deliver(p);
     assert_int_equal(s->rep.peers.handover.notices_received, 1);

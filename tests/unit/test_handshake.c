@@ -648,7 +648,7 @@ static void test_muted(void **state)
     struct pair *p = *state;
     struct node *n = &p->a;
     write_both(p, 9);
-    n->s.rep.node.muted = true;
+    n->s.rep.node.state.recovery = RGUARD_LADDER_CONTAINED;
     begin_to_compare(p, 0);
     for (unsigned i = 0; i < 5; i++) {
         assert_int_equal(hand_over(n, &p->b), 0);
@@ -656,7 +656,7 @@ static void test_muted(void **state)
         rguard__handshake_tick(&n->s.rep.peers);
     }
     assert_false(listens(&p->b));
-    n->s.rep.node.muted = false;
+    n->s.rep.node.state.recovery = RGUARD_LADDER_SERVING;
     assert_false(listens(&p->b));
     exchange(p);
     tick(p);

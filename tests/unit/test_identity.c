@@ -298,12 +298,11 @@ static void lead(struct node *n)
     for (unsigned i = 0; i < 3; i++) {
         n->progress[i].match_index = 1;
     }
-    for (unsigned i = 0; i < 2; i++) {
-        rep->peers.states[i] = (struct rguard_peer_state){
-            .peer = i + 2, .nonce = BOOT, .status = RGUARD_PEER_SAME_CLUSTER, .handshake.last = 1};
-        rep->peers.states[i].handshake.cluster = rep->node.member.cluster;
+    rep->peers.n_states = 0;
+    for (unsigned id = 2; id <= 3; id++) {
+        shell_meet(&n->s, id, BOOT, 0)->handshake =
+            (struct rguard_handshake){.cluster = rep->node.member.cluster, .last = 1};
     }
-    rep->peers.n_states = 2;
 }
 
 static void on_barrier(struct raft_barrier *req, int status)
@@ -316,9 +315,9 @@ static void on_barrier(struct raft_barrier *req, int status)
 static int begin_term(struct node *n)
 {
     struct rguard_replica *rep = &n->s.rep;
-    rep->libraft.term_barrier.request.data = rep;
+    rep->libraft.term_barrier.data = rep;
     rguard__cluster_id_lead(&rep->peers);
-    int rv = raft_barrier(&n->s.raft, &rep->libraft.term_barrier.request, on_barrier);
+    int rv = raft_barrier(&n->s.raft, &rep->libraft.term_barrier, on_barrier);
     rep->peers.identity.control_pending = false;
     return rv;
 }
@@ -380,8 +379,6 @@ static void test_the_first_leader_draws_a_fresh_id(void **state)
     const uint64_t id = first_id(n, 10);
     assert_true(rguard__same_founders(id, TOKEN));
     assert_int_not_equal(id, first_id(n, 20));
-    switch_off("fresh_id");
-    assert_int_equal(first_id(n, 10), first_id(n, 20));
 }
 
 /* All founders know the token, but that does not make it an id that they have agreed on. */
@@ -419,9 +416,6 @@ static void test_no_id_while_a_member_runs_the_first_release(void **state)
     rguard__identity_process(&n->s.rep.peers);
     assert_int_equal(last_index(n), 2);
     assert_int_equal(n->s.rep.peers.identity.assigned, 0);
-    switch_off("all_know");
-    assert_int_equal(begin_term(n), 0);
-    assert_int_equal(last_index(n), 3);
 }
 
 /* The disk refuses: libraft gets its own bytes back, and frees them. */
@@ -443,8 +437,8 @@ static void commit(struct node *n)
         n->progress[k].match_index = last_index(n);
     }
     n->s.raft.commit_index = n->s.raft.last_applied = last_index(n);
-    if (i->barrier.busy) {
-        i->barrier.request.cb(&i->barrier.request, 0);
+    if (rguard__barrier_is_busy(&i->barrier)) {
+        i->barrier.cb(&i->barrier, 0);
     }
 }
 
@@ -569,7 +563,7 @@ static void test_two_voters_count_only_by_a_committed_change(void **state)
     assert_said(n, SAYS_BACK, 2, 6);
     commit(n);
     n->s.raft.commit_index = 0;
-    rguard__forget_announcements(&n->s.rep.peers);
+    n->s.rep.peers.states[0].boot.announced_at = 0;
     switch_off("floor_pair");
     rguard__identity_process(&n->s.rep.peers);
     assert_said(n, SAYS_BACK_2, 2, 6);

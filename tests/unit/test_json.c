@@ -9,6 +9,7 @@
 #include <cmocka.h>
 
 #include "guard/support/json.h"
+#include "guard/tool/json.h"
 
 static char output[256];
 
@@ -80,15 +81,25 @@ static void a_truncated_character_is_escaped(void **state)
     assert_string_equal(quoted_up_to(unterminated, 2), "\"\\u00e2\\u0082\"");
 }
 
-static void a_file_gets_the_same_bytes(void **state)
+static json_object *even_numbers(const struct json_generator *g, size_t i)
+{
+    (void)g;
+    return i % 2 == 0 ? JSON_OBJECT({"i", json_uint(i)}, {"none", json_array()}) : NULL;
+}
+
+static void the_tools_escape_alike_and_print_an_element_on_each_line(void **state)
 {
     (void)state;
     char *text;
     size_t len;
     FILE *to = open_memstream(&text, &len);
-    rguard__json_print(to, "Müller\xff\n");
+    const struct json_generator rows = {.n = 4, .make = even_numbers};
+    json_print_rows(
+        to, JSON_OBJECT({"name", json_text("Müller\xff\n")}, {"rows", json_generate(rows)}));
     fclose(to);
-    assert_string_equal(text, quoted("Müller\xff\n"));
+    assert_string_equal(text,
+                        "{\"name\": \"Müller\\u00ff\\u000a\",\n \"rows\": [\n"
+                        "  {\"i\": 0, \"none\": []},\n  {\"i\": 2, \"none\": []}\n ]}\n");
     free(text);
 }
 
@@ -99,7 +110,7 @@ int main(void)
         cmocka_unit_test(quotes_and_control_characters_are_escaped),
         cmocka_unit_test(invalid_bytes_are_escaped_one_by_one),
         cmocka_unit_test(a_truncated_character_is_escaped),
-        cmocka_unit_test(a_file_gets_the_same_bytes),
+        cmocka_unit_test(the_tools_escape_alike_and_print_an_element_on_each_line),
     };
     return cmocka_run_group_tests_name("json", tests, NULL, NULL);
 }

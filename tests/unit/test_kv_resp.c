@@ -13,6 +13,8 @@
 
 #include <cmocka.h>
 
+#include "common.h"
+
 static void feed(struct resp_parser *p, const char *data, size_t len)
 {
     while (len > 0) {
@@ -201,14 +203,6 @@ static void test_inline_has_a_size(void **state)
     assert_int_equal(status, RESP_ERROR);
     assert_string_equal(p.error, "too big inline request");
     resp_free(&p);
-}
-
-static uint64_t next_random(uint64_t *seed)
-{
-    *seed ^= *seed << 13;
-    *seed ^= *seed >> 7;
-    *seed ^= *seed << 17;
-    return *seed;
 }
 
 /* Garbage from an alphabet that reaches deep: the same in one piece and in odd ones, every argument

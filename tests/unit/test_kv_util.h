@@ -20,6 +20,8 @@
 
 #include <cmocka.h>
 
+#include "common.h"
+
 static inline struct kv_engine *open_engine(void)
 {
     struct kv_engine *e = NULL;
@@ -83,14 +85,6 @@ static inline void expect(const struct kv_engine *e, const char *key, const char
 static inline void expect_honest_digest(struct kv_engine *e)
 {
     assert_int_equal(kv_engine_digest(e), kv_engine_digest_memory(e));
-}
-
-static inline uint64_t next_random(uint64_t *seed)
-{
-    *seed ^= *seed << 13;
-    *seed ^= *seed >> 7;
-    *seed ^= *seed << 17;
-    return *seed;
 }
 
 #endif

@@ -12,6 +12,8 @@
 
 #include <cmocka.h>
 
+#include "common.h"
+
 enum { BARE, WITH_REPLICA, KEEPS_SIGPIPE };
 
 struct pipe_case
@@ -19,16 +21,6 @@ struct pipe_case
     int how;
     char dir[128];
 };
-
-static int no_apply(void *user, uint64_t index, const void *cmd, size_t len, void **result)
-{
-    (void)user;
-    (void)index;
-    (void)cmd;
-    (void)len;
-    (void)result;
-    return 0;
-}
 
 static void open_replica(const struct pipe_case *c)
 {
@@ -81,11 +73,10 @@ static void write_to_closed_socket(void *user)
 static int sigpipe(int how)
 {
     struct pipe_case c = {.how = how, .dir = "/tmp/rguard-sigpipe-XXXXXX"};
-    char text[1024], command[256];
+    char text[1024];
     assert_non_null(mkdtemp(c.dir));
     int status = forked(write_to_closed_socket, &c, text, sizeof text);
-    snprintf(command, sizeof command, "rm -rf %s", c.dir);
-    assert_int_equal(system(command), 0);
+    assert_int_equal(sh_remove_dir(c.dir), 0);
     if (WIFEXITED(status) && WEXITSTATUS(status) != 0) {
         fail_msg("child: %d %s", WEXITSTATUS(status), text);
     }

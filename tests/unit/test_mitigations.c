@@ -132,9 +132,6 @@ static void test_each_bug_is_cured_for_every_length_but_only_at_its_site(void **
     (void)state;
     SKIP_UNDER_ASAN("the bugs fault");
     assert_exits(in_child(cure_all), 0);
-#ifdef RGUARD_TESTING
-    assert_exits(in_child_off("mitigation_holds", cure_all), 99);
-#endif
 }
 
 static void widen(void)
@@ -203,9 +200,6 @@ static void test_a_slot_and_its_padding_read_as_zeros(void **state)
 {
     (void)state;
     assert_exits(in_child(read_zeros), 0);
-#ifdef RGUARD_TESTING
-    assert_exits(in_child_off("mitigation_zeroes", read_zeros), 99);
-#endif
 }
 
 static void rewind_each_error(void)
@@ -231,9 +225,6 @@ static void test_a_rewind_takes_a_tolerated_error_back(void **state)
 {
     (void)state;
     assert_exits(in_child(rewind_each_error), 0);
-#ifdef RGUARD_TESTING
-    assert_exits(in_child_off("mitigation_undone", rewind_each_error), 99);
-#endif
 }
 
 static int write_undeclared(void *p)
@@ -270,9 +261,6 @@ static void test_audit_and_scrub_excuse_padding_and_held_slots(void **state)
     (void)state;
     SKIP_UNDER_ASAN("an examined window faults");
     assert_exits(in_child(write_where_it_is_tolerated), 0);
-#ifdef RGUARD_TESTING
-    assert_exits(in_child_off("mitigation_excuses", write_where_it_is_tolerated), 99);
-#endif
 }
 
 static void churn(unsigned n, size_t len)
@@ -308,9 +296,6 @@ static void test_held_slots_are_bounded_and_come_back_with_an_image(void **state
 {
     (void)state;
     assert_exits(in_child(hold_for_a_while), 0);
-#ifdef RGUARD_TESTING
-    assert_exits(in_child_off("mitigation_bound", hold_for_a_while), 99);
-#endif
 }
 
 /* Objects of these lengths just fill their size class, so that the least padding enlarges them by
@@ -334,9 +319,6 @@ static void test_padding_takes_a_quarter_of_an_arena_at_most(void **state)
 {
     (void)state;
     assert_exits(in_child(pad_half_an_arena), 0);
-#ifdef RGUARD_TESTING
-    assert_exits(in_child_off("mitigation_growth", pad_half_an_arena), 99);
-#endif
 }
 
 /* Allocates until the arena is full, after a use of the held slot @named unless that is NULL. */
@@ -365,10 +347,6 @@ static void test_held_slots_give_way_unless_a_rewind_needs_them(void **state)
 {
     (void)state;
     assert_exits(in_child(take_the_room_of_held_slots), 0);
-#ifdef RGUARD_TESTING
-    assert_exits(in_child_off("held_give_way", take_the_room_of_held_slots), 99);
-    assert_exits(in_child_off("held_for_rewind", take_the_room_of_held_slots), 99);
-#endif
 }
 
 static void free_with_written_padding(void)
@@ -388,9 +366,6 @@ static void test_the_free_of_a_padded_slot_is_no_damage_to_the_scrub(void **stat
 {
     (void)state;
     assert_exits(in_child(free_with_written_padding), 0);
-#ifdef RGUARD_TESTING
-    assert_exits(in_child_off("padding_stamped", free_with_written_padding), 99);
-#endif
 }
 
 /* ---- the table ------------------------------------------------------------------------------- */
@@ -435,9 +410,43 @@ static void test_sites_that_keep_changing_widen_to_all_in_few_steps(void **state
 {
     (void)state;
     assert_exits(in_child(move_from_site_to_site), 0);
-#ifdef RGUARD_TESTING
-    assert_exits(in_child_off("mitigation_steps", move_from_site_to_site), 99);
-#endif
+}
+
+/* Lets one entry overrun a block of @len bytes from @caller, unless the scope has it. A @caller of 0 is
+ * unknown. Returns true if the entry has failed. */
+static bool misses(uint64_t caller, uint64_t len)
+{
+    const uint64_t frames[] = {1, caller};
+    const struct rguard__diagnosis d = {.error = RGUARD__OVERRUN, .len = len};
+    struct rguard__mitigation m = {.site = {1, 1}, .in_heap = 1};
+    unsigned at;
+    if (table.n > 0 && rguard__scope_has(&table.each[0].scope, rguard__size_bit(len)) &&
+        rguard__scope_has(&table.each[0].scope, rguard__callers_bit(frames, 2))) {
+        return false;
+    }
+    m.scope = rguard__scope_of(&d, frames, caller != 0 ? 2 : 1);
+    assert_int_equal(rguard__mitigations_step(&table, 5, &d, &m, &at), RGUARD__STEP_WIDENED);
+    return true;
+}
+
+static void test_a_scope_reaches_the_whole_site_in_few_misses_and_merges(void **state)
+{
+    (void)state;
+    for (uint64_t callers = 1; callers < 20; callers++) {
+        unsigned n = 0;
+        table = (struct rguard__mitigations){.n = 0};
+        assert_true(misses(77, 0));
+        struct rguard__mitigations first = table;
+        for (uint64_t i = 0; i < 1000; i++) {
+            n += misses(callers - 1 - i % callers, i * i);
+        }
+        assert_in_range(n, 2, 6);
+        assert_int_equal(rguard__mitigations_add(&table, &first.each[0]), -1);
+        assert_int_equal(rguard__mitigations_add(&first, &table.each[0]), 0);
+        assert_true(rguard__mitigations_read(&first, rguard__mitigations_seal(&first), &table));
+        assert_memory_equal(&table.each[0].scope, &(struct rguard__scope){{0}},
+                            sizeof(struct rguard__scope));
+    }
 }
 
 static void damage_each_byte(void)
@@ -479,6 +488,7 @@ int main(void)
         cmocka_unit_test(test_the_free_of_a_padded_slot_is_no_damage_to_the_scrub),
         cmocka_unit_test(test_a_block_from_before_its_mitigation_is_retried_twice),
         cmocka_unit_test(test_sites_that_keep_changing_widen_to_all_in_few_steps),
+        cmocka_unit_test(test_a_scope_reaches_the_whole_site_in_few_misses_and_merges),
         cmocka_unit_test(test_a_damaged_table_is_refused),
         cmocka_unit_test(test_again_with_mprotect_guards),
     };

@@ -49,9 +49,6 @@ static void test_a_leaders_reply_ends_the_list(void **state)
 {
     (void)state;
     assert_true(gives_up_its_list((struct rguard_membership_msg){.final = true}));
-    switch_off("moves_hear");
-    assert_false(gives_up_its_list((struct rguard_membership_msg){.final = true}));
-    switch_on();
 }
 
 static void test_a_reply_with_old_addresses_does_not(void **state)
@@ -89,9 +86,6 @@ static void test_a_leader_asks_whether_its_list_is_outdated(void **state)
     (void)state;
     assert_true(puts_its_list_into_the_log((struct rguard_membership_msg){.moving = true}));
     assert_false(puts_its_list_into_the_log((struct rguard_membership_msg){.moving = false}));
-    switch_off("moves_majority");
-    assert_true(puts_its_list_into_the_log((struct rguard_membership_msg){.moving = false}));
-    switch_on();
 }
 
 int main(void)

@@ -5,7 +5,8 @@
 
 #include "guard/support/output.h"
 
-#include <fcntl.h>
+#include <errno.h>
+#include <pty.h>
 #include <sched.h>
 #include <termios.h>
 
@@ -22,12 +23,22 @@ static void await_rest(pid_t pid)
     }
 }
 
-/* The other process holds the terminal's lock for as long as output is suspended. */
-static bool line_arrives(const char *off)
+static void need_terminal(void)
 {
-    int status, master = posix_openpt(O_RDWR | O_NOCTTY);
-    assert_true(master >= 0 && unlockpt(master) == 0);
-    const int terminal = open(ptsname(master), O_WRONLY | O_NOCTTY);
+    int master, terminal;
+    if (openpty(&master, &terminal, NULL, NULL, NULL) != 0) {
+        print_message("# this machine offers no pseudo-terminal: %s\n", strerror(errno));
+        skip();
+    }
+    close(terminal);
+    close(master);
+}
+
+/* The other process holds the terminal's lock for as long as output is suspended. */
+static bool line_arrives(void)
+{
+    int status, master, terminal;
+    assert_int_equal(openpty(&master, &terminal, NULL, NULL, NULL), 0);
     assert_int_equal(tcflow(terminal, TCOOFF), 0);
     const pid_t other = fork();
     if (other == 0) {
@@ -37,9 +48,6 @@ static bool line_arrives(const char *off)
     const pid_t writer = fork();
     if (writer == 0) {
         dup2(terminal, STDERR_FILENO);
-        if (off != NULL) {
-            setenv("RGUARD_TEST_OFF", off, 1);
-        }
         execl("/proc/self/exe", "test_output", "write", NULL);
         _exit(2);
     }
@@ -57,14 +65,11 @@ static void test_a_line_outlasts_another_writer(void **state)
 {
     unsigned arrived = 0;
     (void)state;
+    need_terminal();
     for (unsigned i = 0; i < 500 && arrived < 5; i++) {
-        arrived += line_arrives(NULL);
+        arrived += line_arrives();
     }
     assert_int_equal(arrived, 5);
-#ifdef RGUARD_TESTING
-    assert_false(line_arrives("output_terminal") && line_arrives("output_terminal") &&
-                 line_arrives("output_terminal"));
-#endif
 }
 
 int main(int argc, char **argv)

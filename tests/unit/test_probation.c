@@ -37,7 +37,7 @@ static void on_probation(struct shell *s, unsigned n)
         applied(s, i, true);
     }
     shell_follow(s, n > 1 ? 2 : 1, 2);
-    s->rep.node.recovery_state = RGUARD_LADDER_PROBATION;
+    s->rep.node.state.recovery = RGUARD_LADDER_PROBATION;
     rguard__probation_begin(&s->rep.peers);
 }
 
@@ -51,7 +51,7 @@ static void answer_from(struct shell *s, uint64_t peer, uint64_t index, uint64_t
 
 static bool over(const struct shell *s)
 {
-    return s->rep.node.recovery_state == RGUARD_LADDER_SERVING;
+    return s->rep.node.state.recovery == RGUARD_LADDER_SERVING;
 }
 
 static void test_asks_everybody_from_the_loop(void **state)
@@ -122,12 +122,12 @@ static void test_non_voter_needs_the_only_voter(void **state)
     (void)state;
     on_probation(&s, 2);
     s.servers[0].role = RAFT_STANDBY;
-    s.rep.peers.probation.diverged_at = 5;
+    s.rep.node.divergence.index = 5;
     for (unsigned i = 0; i < 20; i++) {
         s.net.now_ms += s.rep.node.opt.election_ms;
         fake_channel_drain(&s.net, 0);
         rguard__probe_digests(&s.rep);
-        assert_false(over(&s)); /* This fails with "probation_non_voter" switched off. */
+        assert_false(over(&s));
     }
     answer_from(&s, 2, 10, digest_of(10), 1);
     assert_true(over(&s));
@@ -153,16 +153,15 @@ static void test_returning_voter_gets_time_to_disagree(void **state)
     struct shell s;
     (void)state;
     on_probation(&s, 3);
-    s.rep.peers.probation.diverged_at = 5;
+    s.rep.node.divergence.index = 5;
     for (uint64_t peer = 2; peer <= 3; peer++) {
-        s.rep.peers.states[s.rep.peers.n_states++] = (struct rguard_peer_state){
-            .peer = peer, .nonce = SHELL_NONCE(peer), .status = RGUARD_PEER_SAME_CLUSTER};
+        shell_meet(&s, peer, SHELL_NONCE(peer), 0);
     }
     for (unsigned i = 0; i < 40; i++) {
         wait_beside(&s, 2);
     }
     wait_beside(&s, 3);
-    assert_false(over(&s)); /* This fails with "probation_returned" switched off. */
+    assert_false(over(&s));
     wait_beside(&s, 3);
     assert_true(over(&s));
     assert_non_null(strstr(s.log, "nobody else can lead"));
@@ -252,7 +251,7 @@ static void test_nothing_in_common_and_nobody_leads(void **state)
     answer_from(&s, 2, 10, 0, 0);
     assert_true(died_of(forked(ask_again, &s, text, sizeof text), SIGABRT));
     assert_non_null(strstr(text, "nothing that can be compared"));
-    s.rep.peers.probation.diverged_at = true;
+    s.rep.node.divergence.index = true;
     rguard__probe_digests(&s.rep);
     assert_false(over(&s));
     shell_fini(&s);
@@ -314,7 +313,7 @@ static void test_rebuilt_and_still_diverged(void **state)
     struct shell s;
     (void)state;
     on_probation(&s, 3);
-    s.rep.peers.probation.diverged_at = true;
+    s.rep.node.divergence.index = true;
     rguard__probe_digests(&s.rep);
     answer_from(&s, 2, 10, digest_of(10) ^ 1, 1);
     answer_from(&s, 3, 10, digest_of(10) ^ 1, 1);
@@ -322,7 +321,7 @@ static void test_rebuilt_and_still_diverged(void **state)
     assert_non_null(strstr(s.log, "this replica does not lead"));
     answer_from(&s, 3, 10, digest_of(10), 1); /* it has been made anew as well */
     assert_true(over(&s));
-    assert_false(s.rep.peers.probation.diverged_at);
+    assert_false(s.rep.node.divergence.index);
     shell_fini(&s);
 }
 
@@ -332,7 +331,7 @@ static void test_diverged_and_right_again(void **state)
     struct shell s;
     (void)state;
     on_probation(&s, 3);
-    s.rep.peers.probation.diverged_at = true;
+    s.rep.node.divergence.index = true;
     rguard__probe_digests(&s.rep);
     answer_from(&s, 2, 10, digest_of(10) ^ 1, 1);
     applied(&s, 12, true);
@@ -358,7 +357,7 @@ static void test_peer_is_too_old(void **state)
     s.rep.apply.digests.ring[5] = (struct rguard_digest_at){0, 0};
     s.net.now_ms += 3 * s.rep.node.opt.election_ms;
     assert_true(died_of(forked(hear_of_entry_5, &s, text, sizeof text), SIGABRT));
-    s.rep.peers.probation.diverged_at = true; /* the next process would lead, with the same state */
+    s.rep.node.divergence.index = true; /* the next process would lead, with the same state */
     assert_int_equal(forked(hear_of_entry_5, &s, text, sizeof text), 0);
     shell_fini(&s);
 }
@@ -461,10 +460,10 @@ static void test_stays_silent_when_not_asked_for(void **state)
     struct shell s;
     (void)state;
     on_probation(&s, 3);
-    s.rep.node.recovery_state = RGUARD_LADDER_SERVING;
+    s.rep.node.state.recovery = RGUARD_LADDER_SERVING;
     rguard__probe_digests(&s.rep); /* a timer that was late */
-    s.rep.node.recovery_state = RGUARD_LADDER_PROBATION;
-    s.rep.node.closing = true;
+    s.rep.node.state.recovery = RGUARD_LADDER_PROBATION;
+    s.rep.node.state.phase = RGUARD_PHASE_CLOSING;
     rguard__probe_digests(&s.rep);
     assert_int_equal(s.net.n_frames, 0);
     shell_fini(&s);
@@ -506,7 +505,7 @@ static void test_answers_later_what_it_does_not_know_yet(void **state)
     struct shell s;
     (void)state;
     on_probation(&s, 3);
-    s.rep.node.recovery_state = RGUARD_LADDER_SERVING;
+    s.rep.node.state.recovery = RGUARD_LADDER_SERVING;
     fake_channel_drain(&s.net, 0);
     ask(&s, 3, UINT64_MAX);
     ask(&s, 3, 12);
@@ -538,13 +537,13 @@ static void test_answers_what_it_knows(void **state)
     struct shell s;
     (void)state;
     on_probation(&s, 3);
-    s.rep.node.recovery_state = RGUARD_LADDER_SERVING;
+    s.rep.node.state.recovery = RGUARD_LADDER_SERVING;
     assert_reply(&s, 10, true);
     assert_reply(&s, 1, true);
     assert_reply(&s, 0, false);
-    s.rep.node.recovery_state = RGUARD_LADDER_PROBATION; /* A replica on probation replies too. */
+    s.rep.node.state.recovery = RGUARD_LADDER_PROBATION; /* A replica on probation replies too. */
     assert_reply(&s, 10, true);
-    s.rep.node.muted = true; /* says nothing at all */
+    s.rep.node.state.recovery = RGUARD_LADDER_CONTAINED; /* says nothing at all */
     fake_channel_drain(&s.net, 0);
     ask(&s, 3, 10);
     assert_int_equal(s.net.n_frames, 0);

@@ -127,7 +127,7 @@ static void test_first_refusal_is_recorded(void **state)
     refuse_once(n);
     assert_int_equal(n->s.rep.apply.poison.index, INDEX);
     assert_int_equal(n->s.rep.apply.poison.count, 1);
-    assert_int_equal(n->s.rep.node.recovery_state, RGUARD_LADDER_SERVING);
+    assert_int_equal(n->s.rep.node.state.recovery, RGUARD_LADDER_SERVING);
 }
 
 static void test_second_refusal_is_poison(void **state)
@@ -137,8 +137,8 @@ static void test_second_refusal_is_poison(void **state)
     n->applied = 0;
     assert_int_equal(apply(n), RAFT_SHUTDOWN);
     assert_int_equal(n->applied, 1);
-    assert_int_equal(n->s.rep.node.recovery_state, RGUARD_LADDER_POISONED);
-    assert_true(n->s.rep.node.muted);
+    assert_int_equal(n->s.rep.node.state.recovery, RGUARD_LADDER_POISONED);
+    assert_true(rguard__is_muted(&n->s.rep.node));
     assert_non_null(strstr(n->s.log, "entry 7 of term 5 failed 2 times"));
     n->answer = 0; /* too late in this process */
     n->s.raft.last_applied++;
@@ -161,7 +161,7 @@ static void test_poison_on_a_leader(void **state)
     assert_int_equal(n->s.n_got, 1);
     assert_int_equal(n->s.got[0].type, RAFT_IO_APPEND_ENTRIES_RESULT);
     assert_int_equal(n->s.got[0].append_entries_result.term, TERM + 1);
-    assert_int_equal(n->s.rep.node.recovery_state, RGUARD_LADDER_POISONED);
+    assert_int_equal(n->s.rep.node.state.recovery, RGUARD_LADDER_POISONED);
     assert_int_equal(fake_channel_datagram(&n->s.net, 2, datagram, sizeof datagram), 0);
 }
 
@@ -228,7 +228,7 @@ static void restore_in_child(void *user)
 
 static int status_of_restore(struct node *n, char text[1024])
 {
-    n->s.rep.node.started = true;
+    n->s.rep.node.state.phase = RGUARD_PHASE_RUNNING;
     return forked(restore_in_child, n, text, 1024);
 }
 
@@ -250,10 +250,10 @@ static void test_snapshot_from_the_leader(void **state)
     struct node *n = *state;
     struct raft_buffer buf = {raft_malloc(4), 4};
     n->s.rep.peers.agreement.index = 5;
-    n->s.rep.peers.probation.diverged_at = true;
+    n->s.rep.node.divergence.index = true;
     assert_int_equal(n->s.rep.fsm.restore(&n->s.rep.fsm, &buf), 0);
     assert_int_equal(n->s.rep.peers.agreement.index, 0);
-    assert_true(n->s.rep.peers.probation.diverged_at); /* until a quorum agrees */
+    assert_true(n->s.rep.node.divergence.index); /* until a quorum agrees */
 }
 
 int main(void)

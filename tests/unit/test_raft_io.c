@@ -139,9 +139,9 @@ static void test_vote_that_cannot_be_written(void **state)
     io->set_vote(io, 1);
     send_message(n, &m);
     assert_int_equal(n->s.net.n_frames, 0); /* nothing leaves */
-    assert_true(n->s.rep.node.dead);
-    assert_true(n->s.rep.node.muted);
-    assert_int_equal(n->s.rep.node.recovery_state, RGUARD_LADDER_CONTAINED);
+    assert_true(!rguard__may(&n->s.rep.node, RGUARD_MAY_STORE));
+    assert_true(rguard__is_muted(&n->s.rep.node));
+    assert_int_equal(n->s.rep.node.state.recovery, RGUARD_LADDER_CONTAINED);
     rguard_fp_off_all();
     send_message(n, &m);
     assert_int_equal(n->s.net.n_frames, 0); /* nor later */
@@ -193,7 +193,7 @@ static void test_what_never_leaves(void **state)
         .type = RAFT_IO_TIMEOUT_NOW, .server_id = 2, .server_address = n->s.addresses[1]};
     struct raft_message vote = vote_for(n, 2);
     send_message(n, &timeout_now); /* D14 */
-    n->s.rep.node.muted = true;
+    n->s.rep.node.state.recovery = RGUARD_LADDER_CONTAINED;
     send_message(n, &vote);
     assert_int_equal(n->s.net.n_frames, 0);
     rguard__sends_failed(&n->s.rep);
@@ -312,9 +312,9 @@ static void test_request_vote_is_repeated_on_a_new_connection(void **state)
     n->s.raft.candidate_state.in_pre_vote = true;
     rguard__on_connection(&n->s.rep, 3, true);
     assert_int_equal(votes_asked(n), 3);
-    n->s.rep.node.recovery_state = RGUARD_LADDER_PROBATION;
+    n->s.rep.node.state.recovery = RGUARD_LADDER_PROBATION;
     rguard__on_connection(&n->s.rep, 3, true);
-    n->s.rep.node.recovery_state = RGUARD_LADDER_SERVING;
+    n->s.rep.node.state.recovery = RGUARD_LADDER_SERVING;
     n->s.raft.state = RAFT_FOLLOWER;
     rguard__on_connection(&n->s.rep, 3, true);
     assert_int_equal(votes_asked(n), 3);
@@ -500,9 +500,9 @@ static void test_nothing_is_sent_after_a_failed_write(void **state)
     rguard_fp_off_all();
     assert_int_equal(n->append_calls, 0); /* a leader that reports it lets replicas diverge */
     assert_int_equal(n->s.n_got, 0);
-    assert_true(rep->node.dead);
-    assert_true(rep->node.muted);
-    assert_int_equal(rep->node.recovery_state, RGUARD_LADDER_CONTAINED);
+    assert_true(!rguard__may(&rep->node, RGUARD_MAY_STORE));
+    assert_true(rguard__is_muted(&rep->node));
+    assert_int_equal(rep->node.state.recovery, RGUARD_LADDER_CONTAINED);
     assert_true(fake_channel_datagram(&n->s.net, 2, datagram, sizeof datagram) > 0);
     assert_true(fake_channel_datagram(&n->s.net, 3, datagram, sizeof datagram) > 0);
     assert_int_equal(append(n, bytes, &second), RAFT_IOERR);
@@ -517,7 +517,7 @@ static void test_muted_appends_nothing(void **state)
     struct raft_io_append req;
     uint8_t bytes[BYTES];
     fill(bytes);
-    n->s.rep.node.muted = true;
+    n->s.rep.node.state.recovery = RGUARD_LADDER_CONTAINED;
     assert_int_equal(append(n, bytes, &req), RAFT_IOERR);
     assert_int_equal(rguard_wal_last_index(n->s.rep.node.wal), 0);
     assert_int_equal(n->append_calls, 0);
@@ -634,15 +634,15 @@ static void test_what_is_not_delivered(void **state)
 {
     struct node *n = *state;
     struct rguard_replica *rep = &n->s.rep;
-    rep->node.muted = true;
+    rep->node.state.recovery = RGUARD_LADDER_CONTAINED;
     receive(n, 2, false);
-    rep->node.muted = false;
-    rep->node.dead = true;
+    rep->node.state.recovery = RGUARD_LADDER_SERVING;
+    rep->node.state.storage = RGUARD_STORAGE_FAILED;
     receive(n, 2, false);
-    rep->node.dead = false;
-    rep->node.started = false;
+    rep->node.state.storage = RGUARD_STORAGE_OK;
+    rep->node.state.phase = RGUARD_PHASE_OPENED;
     receive(n, 2, false);
-    rep->node.started = true;
+    rep->node.state.phase = RGUARD_PHASE_RUNNING;
     receive(n, 77, false);
     for (unsigned type = 0; type < 20; type++) {
         rguard__on_frame(rep, 2, (uint16_t)type, (const uint8_t *)"garbage", 7);
@@ -659,13 +659,13 @@ static void test_votes_for_a_replica_on_probation(void **state)
     struct node *n = *state;
     struct raft_message m = {.type = RAFT_IO_REQUEST_VOTE_RESULT,
                              .request_vote_result = {.term = TERM, .vote_granted = true}};
-    n->s.rep.node.recovery_state = RGUARD_LADDER_PROBATION;
+    n->s.rep.node.state.recovery = RGUARD_LADDER_PROBATION;
     rguard__deliver(&n->s.rep, &m);
     assert_int_equal(n->s.n_got, 0);
     m.request_vote_result.vote_granted = false;
     rguard__deliver(&n->s.rep, &m);
     assert_int_equal(n->s.n_got, 1);
-    n->s.rep.node.recovery_state = RGUARD_LADDER_SERVING;
+    n->s.rep.node.state.recovery = RGUARD_LADDER_SERVING;
     m.request_vote_result.vote_granted = true;
     rguard__deliver(&n->s.rep, &m);
     assert_int_equal(n->s.n_got, 2);

@@ -23,11 +23,7 @@ static void begin(unsigned n)
     }
     shell_init(&s, 1, n);
     for (unsigned id = 2; id <= n; id++) {
-        s.net.peers[id - 2].nonce = 2 * id;
-        s.rep.peers.states[s.rep.peers.n_states++] = (struct rguard_peer_state){
-            .peer = id,
-            .nonce = 2 * id,
-            .handshake.can = RGUARD_CAN_DISK_FULL | RGUARD_CAN_READ_INDEX};
+        shell_meet(&s, id, 2 * id, RGUARD_CAN_DISK_FULL | RGUARD_CAN_READ_INDEX);
     }
     for (int i = 1; i <= 5; i++) {
         shell_append(&s, i < 5 ? 2 : TERM, true);
@@ -68,13 +64,13 @@ static void hear(uint64_t peer, uint16_t type, const uint64_t words[4])
     for (size_t i = 0; i < 4; i++) {
         rguard__put64(body + 8 * i, words[i]);
     }
-    (void)rguard__read_index_frame(&s.rep.peers, peer, type, body, sizeof body);
+    rguard__on_frame(&s.rep, peer, type, body, sizeof body);
     rguard__reads_process(&s.rep);
 }
 
 static void hear_round(uint64_t peer, uint64_t kind, uint64_t term, uint64_t round)
 {
-    hear(peer, RGUARD_FRAME_DISK_FULL, (const uint64_t[4]){kind, term, round});
+    hear(peer, RGUARD_FRAME_READ_ROUND, (const uint64_t[4]){kind, term, round});
 }
 
 static void hear_ack(uint64_t peer)
@@ -196,7 +192,7 @@ static bool shows_no_damaged_state(void)
 {
     lead(3);
     start_read();
-    s.rep.node.muted = true;
+    s.rep.node.state.recovery = RGUARD_LADDER_CONTAINED;
     hear_ack(2);
     return status == RGUARD_ENOTLEADER;
 }
@@ -219,14 +215,14 @@ static void test_when_a_leader_reads(void **state)
 {
     (void)state;
     only_with("roll_call", awaits_a_majority);
-    only_with("read_voters", ignores_non_voters);
-    only_with("read_voters", a_removed_leader_does_not_count_itself);
-    only_with("read_term", ignores_another_term);
+    assert_true(ignores_non_voters());
+    assert_true(a_removed_leader_does_not_count_itself());
+    assert_true(ignores_another_term());
     only_with("read_own_term", awaits_a_commit_of_its_term);
-    only_with("lone_read", a_lone_voter_awaits_its_change);
-    only_with("read_new_round", joins_no_round_that_has_begun);
-    only_with("muted_read", shows_no_damaged_state);
-    only_with("read_own_writes", awaits_earlier_proposals);
+    assert_true(a_lone_voter_awaits_its_change());
+    assert_true(joins_no_round_that_has_begun());
+    assert_true(shows_no_damaged_state());
+    assert_true(awaits_earlier_proposals());
 }
 
 static void test_reads_that_wait_share_a_round_and_fail_with_the_term(void **state)
@@ -253,26 +249,26 @@ static bool asks_the_fastest_and_then_the_rest(void)
 {
     lead(3);
     start_read();
-    assert_int_equal(sent(RGUARD_FRAME_DISK_FULL), 23);
+    assert_int_equal(sent(RGUARD_FRAME_READ_ROUND), 23);
     hear_ack(3);
     assert_false(s.net.armed[RGUARD_TIMER_READ]);
     hear_ack(2);
     start_read();
-    assert_int_equal(sent(RGUARD_FRAME_DISK_FULL), 3);
+    assert_int_equal(sent(RGUARD_FRAME_READ_ROUND), 3);
     assert_true(s.net.armed[RGUARD_TIMER_READ]);
     rguard__read_index_overdue(&s.rep.peers);
-    if (sent(RGUARD_FRAME_DISK_FULL) != 2) {
+    if (sent(RGUARD_FRAME_READ_ROUND) != 2) {
         return false;
     }
     hear_ack(2);
     start_read();
-    assert_int_equal(sent(RGUARD_FRAME_DISK_FULL), 2);
+    assert_int_equal(sent(RGUARD_FRAME_READ_ROUND), 2);
     rguard__reads_tick(&s.rep);
-    assert_int_equal(sent(RGUARD_FRAME_DISK_FULL), 23);
+    assert_int_equal(sent(RGUARD_FRAME_READ_ROUND), 23);
     hear_ack(2);
     s.net.peers[0].nonce = 0; /* Node 2 is gone. */
     start_read();
-    return sent(RGUARD_FRAME_DISK_FULL) == 3;
+    return sent(RGUARD_FRAME_READ_ROUND) == 3;
 }
 
 /* Node 3 runs release 0.1, and node 2 falls silent. */
@@ -280,7 +276,7 @@ static bool falls_back_on_an_entry(void)
 {
     lead(3);
     s.net.peers[1].nonce = SHELL_NONCE(3);
-    s.rep.reads.barrier.busy = true; /* This libraft cannot append, so the test does. */
+    s.rep.reads.barrier.data = &s; /* This libraft cannot append, so the test does. */
     start_read();
     assert_false(rguard__read_index_needs_entry(&s.rep.peers));
     rguard__read_index_overdue(&s.rep.peers);
@@ -296,8 +292,8 @@ static bool falls_back_on_an_entry(void)
 static void test_who_is_asked(void **state)
 {
     (void)state;
-    only_with("read_overdue", asks_the_fastest_and_then_the_rest);
-    only_with("read_fallback", falls_back_on_an_entry);
+    assert_true(asks_the_fastest_and_then_the_rest());
+    assert_true(falls_back_on_an_entry());
 }
 
 /* ---- a leader that a follower asks ----------------------------------------------------------- */
@@ -343,9 +339,9 @@ static bool gives_no_index_before_a_rejection(void)
 static void test_when_a_follower_gets_a_read_index(void **state)
 {
     (void)state;
-    only_with("read_query_round", a_query_counts_as_one_voter);
-    only_with("read_leader_blocked", a_blocked_leader_gives_no_index);
-    only_with("read_rejection", gives_no_index_before_a_rejection);
+    assert_true(a_query_counts_as_one_voter());
+    assert_true(a_blocked_leader_gives_no_index());
+    assert_true(gives_no_index_before_a_rejection());
 }
 
 /* ---- a follower ------------------------------------------------------------------------------ */
@@ -355,7 +351,7 @@ static bool confirms_only_its_own_term(void)
     follow();
     hear_round(3, ROUND, TERM - 1, 7);
     hear_round(2, ROUND, TERM, 7);
-    return sent(RGUARD_FRAME_DISK_FULL) == 2;
+    return sent(RGUARD_FRAME_READ_ROUND) == 2;
 }
 
 static bool confirms_nothing_after_losing_its_term(void)
@@ -433,7 +429,7 @@ static bool shows_nothing_on_probation(void)
 {
     follow();
     start_read();
-    s.rep.node.recovery_state = RGUARD_LADDER_PROBATION;
+    s.rep.node.state.recovery = RGUARD_LADDER_PROBATION;
     hear_answer(s.rep.node.nonce, 1, 5);
     return status == RGUARD_ENOTLEADER &&
            rguard_follower_read_barrier(&s.rep, on_read, NULL) == RGUARD_ENOTLEADER;
@@ -442,14 +438,14 @@ static bool shows_nothing_on_probation(void)
 static void test_when_a_follower_reads(void **state)
 {
     (void)state;
-    only_with("read_term", confirms_only_its_own_term);
+    assert_true(confirms_only_its_own_term());
     only_with("read_floor", confirms_nothing_after_losing_its_term);
-    only_with("read_old_answer", takes_only_the_answer_to_its_query);
-    only_with("read_wait", awaits_the_read_index);
-    only_with("read_commit", commits_without_a_heartbeat);
-    only_with("apply_slices", applies_a_backlog_in_slices);
-    only_with("read_timeout", asks_again_and_gives_up);
-    only_with("read_probation", shows_nothing_on_probation);
+    assert_true(takes_only_the_answer_to_its_query());
+    assert_true(awaits_the_read_index());
+    assert_true(commits_without_a_heartbeat());
+    assert_true(applies_a_backlog_in_slices());
+    assert_true(asks_again_and_gives_up());
+    assert_true(shows_nothing_on_probation());
 }
 
 static void test_an_older_leader_is_not_asked(void **state)

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The recovery states: every pair of states is allowed or not as written down here, a move that is
- * not allowed ends the process, and the mute follows the state. */
+ * not allowed ends the process, and each state allows what it should. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -8,6 +8,7 @@
 #include "shell.h"
 
 #include <cmocka.h>
+#include <errno.h>
 
 #define STATES 11u
 
@@ -28,7 +29,7 @@ struct move
     uint32_t from, to;
 };
 
-/* These moves are the arrows of the picture in replica/state.c. */
+/* These moves are written down apart from the table in util/state.c. */
 static const struct move drawn[] = {
     {SERVING, VIOLATED},
     {VIOLATED, CONTAINED},
@@ -111,42 +112,46 @@ static void test_names(void **state)
 #undef NAME
 }
 
-/* Whether a state is muted, as replica/state.c describes it. VIOLATED leaves that as it was. */
-static bool is_muted(uint32_t s)
+/* These rules hold in every combination of phase, recovery state and storage state. */
+static void test_what_the_states_allow(void **state)
 {
-    return s != SERVING && s != VIOLATED && s != PROBATION && s != BLOCKED;
+    (void)state;
+    for (unsigned i = 0; i < RGUARD_PHASES * STATES * RGUARD_STORAGE_STATES; i++) {
+        const struct rguard_node node = {.state = {.phase = i % RGUARD_PHASES,
+                                                   .recovery = i / RGUARD_PHASES % STATES,
+                                                   .storage = i / RGUARD_PHASES / STATES}};
+        const uint32_t r = node.state.recovery;
+        const bool stores = node.state.storage == RGUARD_STORAGE_OK;
+        const bool sound = stores && (r == SERVING || r == PROBATION || r == BLOCKED);
+        const bool open =
+            node.state.phase != RGUARD_PHASE_CLOSED && node.state.phase != RGUARD_PHASE_CANCELED;
+        assert_int_equal(rguard__may(&node, RGUARD_MAY_TALK), sound && open);
+        assert_int_equal(rguard__may(&node, RGUARD_MAY_APPLY), sound && open);
+        assert_int_equal(rguard__may(&node, RGUARD_MAY_STORE), stores);
+        assert_int_equal(rguard__may(&node, RGUARD_MAY_SERVE),
+                         sound && node.state.phase == RGUARD_PHASE_RUNNING);
+        assert_int_equal(rguard__may(&node, RGUARD_MAY_CAMPAIGN),
+                         sound && r != PROBATION && node.state.phase < RGUARD_PHASE_CLOSING);
+        assert_int_equal(rguard__may(&node, RGUARD_MAY_READ),
+                         sound || (stores && (r == ROLLED_BACK || r == POISONED)));
+        assert_int_equal(rguard__may(&node, RGUARD_MAY_GREET),
+                         sound || (stores && (r == REPAIRING || r == RESYNCING)));
+    }
 }
 
-static void test_muting_follows_the_state(void **state)
+static void test_a_failed_storage_mutes_every_state(void **state)
 {
-    struct shell s;
+    static const uint32_t talking[] = {SERVING, PROBATION, BLOCKED};
     (void)state;
-    shell_init(&s, 1, 3);
-    for (size_t i = 0; i < sizeof drawn / sizeof drawn[0]; i++) {
-        s.rep.node.recovery_state = drawn[i].from;
-        s.rep.node.muted = is_muted(drawn[i].from);
-        rguard__set_recovery_state(&s.rep, drawn[i].to);
-        assert_int_equal(s.rep.node.recovery_state, drawn[i].to);
-        bool before = is_muted(drawn[i].from);
-        assert_int_equal(s.rep.node.muted,
-                         drawn[i].to == VIOLATED ? before : is_muted(drawn[i].to));
+    for (size_t i = 0; i < sizeof talking / sizeof talking[0]; i++) {
+        struct shell s;
+        shell_init(&s, 1, 3);
+        s.rep.node.state.recovery = talking[i];
+        rguard__storage_failed(&s.rep, -EIO, "log");
+        assert_int_equal(s.rep.node.state.recovery, CONTAINED);
+        assert_int_equal(rguard__public_role(&s.rep), RGUARD_ROLE_CONTAINED);
+        shell_fini(&s);
     }
-    shell_fini(&s);
-}
-
-static void test_who_may_campaign(void **state)
-{
-    struct shell s;
-    (void)state;
-    shell_init(&s, 1, 3);
-    for (uint32_t l = 0; l < STATES; l++) {
-        s.rep.node.recovery_state = l;
-        s.rep.node.closing = false;
-        assert_int_equal(rguard__may_campaign(&s.rep), l == SERVING || l == BLOCKED);
-        s.rep.node.closing = true;
-        assert_false(rguard__may_campaign(&s.rep));
-    }
-    shell_fini(&s);
 }
 
 /* A snapshot from the leader is being stored: libraft's log is a promise until it is. As a leader
@@ -177,7 +182,7 @@ struct attempt
 static void move_in_child(void *user)
 {
     struct attempt *a = user;
-    a->s->rep.node.recovery_state = a->move.from;
+    a->s->rep.node.state.recovery = a->move.from;
     rguard__set_recovery_state(&a->s->rep, a->move.to);
 }
 
@@ -209,8 +214,8 @@ int main(void)
         cmocka_unit_test(test_which_state_may_follow_which),
         cmocka_unit_test(test_unknown_states_are_refused),
         cmocka_unit_test(test_names),
-        cmocka_unit_test(test_muting_follows_the_state),
-        cmocka_unit_test(test_who_may_campaign),
+        cmocka_unit_test(test_what_the_states_allow),
+        cmocka_unit_test(test_a_failed_storage_mutes_every_state),
         cmocka_unit_test(test_no_candidate_while_installing),
         cmocka_unit_test(test_illegal_move_ends_the_process),
     };

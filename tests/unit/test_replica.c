@@ -11,6 +11,8 @@
 
 #include <cmocka.h>
 
+#include "common.h"
+
 static void on_applied(void *user, int status, void *result, uint64_t index)
 {
     unsigned *calls = user;
@@ -80,13 +82,13 @@ static void test_a_muted_or_closing_leader_refuses(void **state)
     struct shell s;
     (void)state;
     start(&s);
-    s.rep.node.muted = true;
+    s.rep.node.state.recovery = RGUARD_LADDER_CONTAINED;
     assert_refused(&s, RGUARD_ESTATE);
-    s.rep.node.muted = false;
-    s.rep.node.closing = true;
+    s.rep.node.state.recovery = RGUARD_LADDER_SERVING;
+    s.rep.node.state.phase = RGUARD_PHASE_CLOSING;
     assert_refused(&s, RGUARD_ESTATE);
-    s.rep.node.closing = false;
-    s.rep.node.started = false;
+    s.rep.node.state.phase = RGUARD_PHASE_RUNNING;
+    s.rep.node.state.phase = RGUARD_PHASE_OPENED;
     assert_refused(&s, RGUARD_ESTATE);
     shell_fini(&s);
 }
@@ -165,16 +167,6 @@ struct later_engine
     struct rguard_engine now;
     uint64_t later;
 };
-
-static int no_apply(void *user, uint64_t index, const void *cmd, size_t len, void **result)
-{
-    (void)user;
-    (void)index;
-    (void)cmd;
-    (void)len;
-    (void)result;
-    return 0;
-}
 
 static int nonce(void *user, uint64_t *out)
 {

@@ -5,16 +5,16 @@
 
 #include "guard/violation/crash.h"
 #include "guard/violation/report.h"
+#include "guard/violation/text.h"
 #include "sh.h"
 
 #include <limits.h>
-#include <linux/filter.h>
-#include <linux/seccomp.h>
 #include <pthread.h>
 #include <sys/file.h>
-#include <sys/prctl.h>
 #include <sys/stat.h>
 #include <sys/syscall.h>
+
+#include "common.h"
 
 #define NOINLINE __attribute__((noinline))
 #define BLOCK(at, len)                                                              \
@@ -54,7 +54,8 @@ static const struct
     {{SEGV(SEGV_MAPERR, 4096)}, "wild: access at a wild address\n  address 0x1000, "},
     {{SEGV(SI_KERNEL, 0), .index = 3}, "wild: access at a wild address, in entry 3"},
     {{SEGV(SI_USER, 0), .index = 4}, "wild: access at a wild address, in entry 4"},
-    {{.kind = RGUARD_V_TIMEOUT, .index = 9}, "timeout: apply did not return in time, in entry 9"}};
+    {{.kind = RGUARD_V_TIMEOUT, .index = 9},
+     "timeout: the engine did not return in time, in entry 9"}};
 #define N_WORDINGS (sizeof wordings / sizeof wordings[0])
 
 static void print_wordings(void)
@@ -146,17 +147,6 @@ static void smash_stack(void)
     smash();
 }
 
-static void forbid_children(void)
-{
-    struct sock_filter filter[] = {
-        BPF_STMT(BPF_LD | BPF_W | BPF_ABS, offsetof(struct seccomp_data, nr)),
-        BPF_JUMP(BPF_JMP | BPF_JEQ | BPF_K, SYS_clone, 0, 1),
-        BPF_STMT(BPF_RET | BPF_K, SECCOMP_RET_ERRNO | EAGAIN),
-        BPF_STMT(BPF_RET | BPF_K, SECCOMP_RET_ALLOW)};
-    CHECK(prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) == 0);
-    CHECK(prctl(PR_SET_SECCOMP, SECCOMP_MODE_FILTER, &(struct sock_fprog){4, filter}) == 0);
-}
-
 static void disturbed(void)
 {
     _exit(98);
@@ -188,11 +178,10 @@ static void next_image(void)
     siginfo_t how;
     lock_folder();
     CHECK(close(creat("go", 0600)) == 0);
-    const bool never_reaped = RGUARD_TEST_OFF("reap_reporter");
-    while (waitid(P_ALL, 0, &how, WEXITED | WNOWAIT | __WALL) == 0 && !never_reaped) {
+    while (waitid(P_ALL, 0, &how, WEXITED | WNOWAIT | __WALL) == 0) {
         usleep(1000);
     }
-    puts(waitid(P_ALL, 0, &how, WEXITED | WNOWAIT | __WALL) == 0 ? "a zombie" : "no child");
+    puts("no child");
 }
 
 static int play(const char *scene)
@@ -207,7 +196,7 @@ static int play(const char *scene)
     } else if (strcmp(scene, "next") == 0) {
         next_image();
     } else if (strcmp(scene, "alone") == 0) {
-        forbid_children();
+        CHECK(refuse_call(SYS_clone, EAGAIN));
         sort_keys(false);
         _exit(0);
     } else if (strcmp(scene, "unread") == 0) {
@@ -301,8 +290,6 @@ static void survives_a_smashed_stack(void **state)
     sh_printed("raftguard: wild: ");
     sh_printed("#0 smash");
     sh_printed("status 0");
-    run("RGUARD_TEST_OFF=unwind_in_child", "smash");
-    sh_printed("status 139");
 }
 
 /* Puts an addr2line into the folder that notes each run and waits for the next image. */
@@ -339,14 +326,32 @@ static void leaves_no_zombie_to_process_1(void **state)
     run("unshare -Urpf env PATH=$PWD", "exec");
     sh_printed("#0 Store::put(int) at ");
     sh_printed("no child");
-    run("unshare -Urpf env PATH=$PWD RGUARD_TEST_OFF=reap_reporter", "exec");
-    sh_printed("a zombie");
+}
+
+static void demangles_without_a_tool(void **state)
+{
+    static const char *const cases[][2] = {
+        {"_ZNSt6vectorIiSaIiEE9push_backERKi", "std::vector::push_back"},
+        {"_ZN2db5TableILi16ENS_3RowEED2Ev", "db::Table::~Table"},
+        {"_ZL4packm", "pack"},
+        {"_ZN3map5store17h0123456789abcdefE", "map::store"},
+        {"_ZN26_$LT$a..B$u20$as$u20$C$GT$3put17h0123456789abcdefE", "a::B::put"},
+        {"_RNvMCs1_3mapNtB2_5Store3put", "map::Store::put"},
+        {"_RB_", "_RB_"},
+        {"_ZN99cut", "_ZN99cut"}};
+    char name[64];
+    (void)state;
+    for (size_t i = 0; i < sizeof cases / sizeof *cases; i++) {
+        rguard__put_demangled(&(struct rguard__text){name, sizeof name, 0}, cases[i][0]);
+        assert_string_equal(name, cases[i][1]);
+    }
 }
 
 int main(int argc, char **argv)
 {
     const struct CMUnitTest tests[] = {cmocka_unit_test(says_what_happened),
                                        cmocka_unit_test(shows_lines_and_demangled_names),
+                                       cmocka_unit_test(demangles_without_a_tool),
                                        cmocka_unit_test(names_functions_without_addr2line),
                                        cmocka_unit_test(reports_where_no_process_can_be_started),
                                        cmocka_unit_test(survives_a_closed_standard_error),

@@ -116,6 +116,7 @@ static void append(struct node *n, uint64_t index, bool stored)
 static int apply(struct node *n)
 {
     struct raft_buffer buf = {n->bytes[n->s.raft.last_applied + 1], BYTES};
+    n->s.raft.commit_index += n->s.raft.commit_index == n->s.raft.last_applied;
     void *result;
     int rv = n->s.rep.fsm.apply(&n->s.rep.fsm, &buf, &result);
     n->s.raft.last_applied += rv == 0;
@@ -165,7 +166,7 @@ static int setup_sealed(void **state, int seal)
     for (uint64_t i = 1; i <= ENTRIES + 1; i++) {
         append(n, i, i <= ENTRIES);
         if (i == BARRIER) {
-            n->s.raft.last_applied++;
+            n->s.raft.commit_index = ++n->s.raft.last_applied;
         } else if (i <= ENTRIES) {
             assert_int_equal(apply(n), 0);
         }
@@ -229,7 +230,7 @@ static void is_healed(struct node *n, uint64_t reloads)
     const struct rguard_digest_at *d =
         rguard__digest_at(&n->s.rep.apply.digests, n->s.raft.last_applied);
     assert_int_equal(*n->sum, sum_of(n->s.raft.last_applied));
-    assert_int_equal(n->s.rep.node.recovery_state, RGUARD_LADDER_PROBATION);
+    assert_int_equal(n->s.rep.node.state.recovery, RGUARD_LADDER_PROBATION);
     assert_int_equal(n->s.rep.recovery.reloads, reloads);
     assert_non_null(d);
     assert_int_equal(d->digest, *n->sum);
@@ -242,8 +243,8 @@ static void test_from_the_log(void **state)
 {
     struct node *n = *state;
     damage(n);
-    assert_true(n->s.rep.node.muted);
-    assert_int_equal(n->s.rep.node.recovery_state, RGUARD_LADDER_CONTAINED);
+    assert_true(rguard__is_muted(&n->s.rep.node));
+    assert_int_equal(n->s.rep.node.state.recovery, RGUARD_LADDER_CONTAINED);
     assert_int_equal(rguard_replica_read(&n->s.rep, NULL, NULL), RGUARD_ESTATE);
     rguard__reload_if_suspect(&n->s.rep);
     is_healed(n, 1);
@@ -302,18 +303,18 @@ static void test_after_a_divergence(void **state)
     struct node *n = *state;
     struct raft_snapshot *left;
     put_snapshot(n, 8, 2000 + sum_of(8));
-    n->s.rep.recovery.diverged = true;
+    n->s.rep.recovery.from_oldest = true;
     damage(n);
     rguard__reload_if_suspect(&n->s.rep);
     is_healed(n, 1);
-    assert_false(n->s.rep.recovery.diverged);
+    assert_false(n->s.rep.recovery.from_oldest);
     assert_int_equal(rguard__snapshot_load(&n->s.rep.storage, &left), 0);
     assert_null(left);
     put_snapshot(n, 3, 1000 + sum_of(3));
     put_snapshot(n, 8, 2000 + sum_of(8)); /* with two of them, the log loses its beginning */
     assert_int_equal(rguard_wal_first_index(n->s.rep.node.wal), 3);
-    n->s.rep.node.recovery_state = RGUARD_LADDER_SERVING;
-    n->s.rep.recovery.diverged = true;
+    n->s.rep.node.state.recovery = RGUARD_LADDER_SERVING;
+    n->s.rep.recovery.from_oldest = true;
     damage(n);
     rguard__reload_if_suspect(&n->s.rep);
     assert_int_equal(*n->sum, 1000 + sum_of(ENTRIES));
@@ -403,7 +404,7 @@ static void test_policy_abort(void **state)
 static void diverge_in_child(void *user)
 {
     struct node *n = user;
-    n->s.rep.recovery.diverged = true;
+    n->s.rep.recovery.from_oldest = true;
     reload_in_child(n);
 }
 
@@ -429,7 +430,7 @@ static void behind_the_snapshot(void *user)
     rguard__probe_digests(&n->s.rep);
     rguard__put64(rguard__put64(rguard__put64(body, 8), sum_of(8)), 1);
     rguard__on_frame(&n->s.rep, 3, RGUARD_FRAME_DIGEST, body, sizeof body);
-    assert_int_equal(n->s.rep.node.recovery_state,
+    assert_int_equal(n->s.rep.node.state.recovery,
                      RGUARD_LADDER_PROBATION); /* somebody may lead yet */
     n->s.net.now_ms += 100 * SHELL_ELECTION;
     rguard__on_frame(&n->s.rep, 3, RGUARD_FRAME_DIGEST, body, sizeof body);
@@ -482,7 +483,32 @@ static void test_second_fault_is_poison(void **state)
     n->s.rep.apply.poison.index = ENTRIES + 1; /* as the new process finds it noted */
     n->s.rep.apply.poison.count = 1;
     assert_int_equal(apply(n), RAFT_SHUTDOWN);
-    assert_int_equal(n->s.rep.node.recovery_state, RGUARD_LADDER_POISONED);
+    assert_int_equal(n->s.rep.node.state.recovery, RGUARD_LADDER_POISONED);
+}
+
+static int always_fail(void *user, uint64_t index, const void *cmd, size_t len, void **result)
+{
+    (void)user, (void)cmd, (void)len, (void)result;
+    return index > ENTRIES ? rguard_window_raise(RGUARD_V_INJECTED) : 0;
+}
+
+static void test_an_entry_stays_given_up_behind_an_earlier_one(void **state)
+{
+    struct node *n = *state;
+    rguard_replica *rep = &n->s.rep;
+    const struct rguard_command later = {TERM, ENTRIES + 2, {n->bytes[ENTRIES + 1], BYTES}};
+    rep->node.opt.on_repeat = RGUARD_REPEAT_TOLERATE;
+    rep->apply.engine.apply = always_fail;
+    rep->apply.poison = (struct rguard_poison){
+        .index = later.index, .term = TERM, .count = 2, .given_up = RGUARD_GIVEN_UP_FOR_PROCESS};
+    assert_int_equal(apply(n), 0);
+    assert_int_equal(rep->blocked.index, ENTRIES + 1);
+    /* A member's state takes the replica past the earlier entry. */
+    rguard__rejections_loaded(&rep->node.rejections, ENTRIES + 1);
+    rguard__state_replaced(rep, later.index);
+    assert_false(rguard__apply_next(rep, later));
+    assert_int_equal(rep->blocked.index, later.index);
+    assert_int_equal(rep->apply.poison.count, 2);
 }
 
 static void prefetch_and_fail(void *user, const void *cmd, size_t len)
@@ -510,10 +536,6 @@ static void test_a_fault_in_prefetch_blames_no_entry(void **state)
     assert_int_equal(apply_with_prefetch(n), 0);
     assert_int_equal(n->prefetched, 7 * 7);
     assert_int_equal(*n->sum, sum_of(1));
-    switch_off("prefetch_retry");
-    const int rv = apply_with_prefetch(n);
-    switch_on();
-    assert_int_equal(rv, RAFT_SHUTDOWN);
 }
 
 /* The engine's content, checked as guard.h has it: against a sum that is kept beside it. */
@@ -575,10 +597,10 @@ static void test_images_that_are_not_used(void **state)
     is_healed(n, 1);
     assert_non_null(strstr(n->s.log, "the snapshot at 0 and the log up to 13"));
     assert_int_equal(rep->apply.images.index, 0);
-    rep->node.recovery_state = RGUARD_LADDER_SERVING;
+    rep->node.state.recovery = RGUARD_LADDER_SERVING;
     rguard__images_take(&rep->apply, &(struct rguard_violation){0});
     assert_int_equal(rep->apply.images.index, ENTRIES + 1);
-    rep->recovery.diverged = true;
+    rep->recovery.from_oldest = true;
     damage(n);
     rguard__reload_if_suspect(rep);
     is_healed(n, 2);
@@ -598,7 +620,7 @@ static void test_a_read_from_a_proposal_callback(void **state)
     *n->sum ^= 1;
     assert_int_equal(rguard_replica_read(&n->s.rep, read_sum, &r), 0);
     assert_int_equal(r.sum, sum_of(ENTRIES + 1));
-    n->s.raft.last_applied++;
+    n->s.raft.commit_index = ++n->s.raft.last_applied;
     rguard__reload_if_suspect(&n->s.rep);
     is_healed(n, 1);
 }
@@ -691,7 +713,7 @@ static void test_damage_by_the_engine_is_poison(void **state)
     rep->apply.engine.apply = apply_over_the_edge;
     damage(n);
     rguard__reload_if_suspect(rep);
-    assert_int_equal(rep->node.recovery_state, RGUARD_LADDER_POISONED);
+    assert_int_equal(rep->node.state.recovery, RGUARD_LADDER_POISONED);
     assert_int_equal(rep->recovery.reloads, 1);
     assert_non_null(strstr(n->s.log, "a bug in the engine"));
     assert_int_equal(apply(n), RAFT_SHUTDOWN);
@@ -755,14 +777,14 @@ static void test_reads_inside_a_loop_step(void **state)
     assert_true(reads_right(n));
     assert_int_equal(n->s.raft.state, RAFT_LEADER);
     assert_int_equal(n->s.n_got, 0);
-    assert_true(rep->node.muted);
+    assert_true(rguard__is_muted(&rep->node));
     assert_true(reads_right(n));
     assert_int_equal(rep->recovery.reloads, 1);
     rguard__reload_if_suspect(rep);
     assert_int_equal(n->s.n_got, 1); /* libraft is told of a later term */
     is_healed(n, 1);
     shell_follow(&n->s, 2, TERM);
-    rep->node.recovery_state = RGUARD_LADDER_SERVING;
+    rep->node.state.recovery = RGUARD_LADDER_SERVING;
     *n->sum ^= 1;
     assert_true(reads_right(n));
     assert_int_equal(apply(n), 0); /* the next entry reloads as well */
@@ -819,6 +841,7 @@ int main(void)
         RELOAD_TEST(test_abort_after_a_divergence),
         RELOAD_TEST(test_failure_after_a_divergence),
         RELOAD_TEST(test_second_fault_is_poison),
+        RELOAD_TEST(test_an_entry_stays_given_up_behind_an_earlier_one),
         RELOAD_TEST(test_a_fault_in_prefetch_blames_no_entry),
         RELOAD_TEST(test_from_an_image),
         RELOAD_TEST(test_images_that_are_not_used),

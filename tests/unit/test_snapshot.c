@@ -225,10 +225,6 @@ static void test_one_is_kept_on_a_nearly_full_disk(void **state)
     assert_int_equal(put(t, 9, 2, 10, DATA, 1), 0);
     assert_int_equal(each_file(t, is_snapshot), 1);
     assert_int_equal(load(t), 9);
-    switch_off("tight");
-    assert_int_equal(put(t, 12, 2, 10, DATA, 1), 0);
-    switch_on();
-    assert_int_equal(each_file(t, is_snapshot), 2);
 }
 
 /* ---- damage ---------------------------------------------------------------------------------- */
@@ -610,7 +606,7 @@ static void fail_to_put(void *user)
     char path[512];
     snprintf(path, sizeof path, "%s/tmp-snapshot-%020u-%020u", f->t->dir, 9u, 2u);
     if (f->closing) {
-        f->t->s.rep.node.ended = true;
+        f->t->s.rep.node.state.phase = RGUARD_PHASE_CLOSED;
     }
     if (f->log_fails ? rguard_fp_set("wal/write", "errno(EIO)", NULL) != 0
                      : mkdir(path, 0700) != 0 && errno != EEXIST) {

@@ -40,6 +40,7 @@ static struct
     uint64_t sent;             /* bytes in chunks */
     unsigned pieces, refusals, begun, ended;
     struct rguard_load last;
+    char failure[RGUARD_EVENT_BYTES]; /* This is the last event about a failed snapshot. */
     atomic_bool loads_wait, views_wait, waiting;
 } t;
 
@@ -336,17 +337,6 @@ static void test_outlives_newer_snapshots(void **state)
     assert_int_equal(files(leader, "snapshot-*", path), 2);
 }
 
-static void test_unless_spared_the_file_being_sent_is_removed(void **state)
-{
-    char path[256];
-    (void)state;
-    switch_off("spare_file");
-    hold_half_way();
-    next_snapshot();
-    next_snapshot();
-    assert_int_equal(files(leader, "snapshot-*", path), 2);
-}
-
 static void test_damaged_chunk(void **state)
 {
     (void)state;
@@ -366,6 +356,28 @@ static void test_damaged_chunk_unchecked(void **state)
     finish();
     assert_int_equal(t.sent, 2 * BYTES);
     assert_int_equal(t.begun, 1);
+}
+
+static void keep_failure(void *user, const char *json)
+{
+    (void)user;
+    if (strstr(json, "\"snapshot\",\"outcome\":\"failed\"") != NULL) {
+        snprintf(t.failure, sizeof t.failure, "%s", json);
+    }
+}
+
+static void test_a_failed_transfer_has_an_event(void **state)
+{
+    char fields[64];
+    (void)state;
+    switch_off("chunk_crc");
+    assert_int_equal(rguard_fp_set("raftlog/snapshot.chunk", "1*bitflip(3)", NULL), 0);
+    come_back();
+    rep(away)->node.opt.event = keep_failure;
+    finish();
+    assert_int_equal(rep(away)->monitor.snapshots[RGUARD_NOT_STORED], 1);
+    snprintf(fields, sizeof fields, "\"index\":%u,\"bytes\":%zu}", (unsigned)t.last.index, BYTES);
+    assert_non_null(strstr(t.failure, fields));
 }
 
 /* Nothing can be committed without the follower that waits for it. */
@@ -417,9 +429,6 @@ static void test_answers_while_it_loads(void **state)
     UNTIL(rguard__peer_state(&rep(leader)->peers, away + 1)->answered_ms > since + 50)
     assert_int_equal(rguard_replica_read(rep(away), nothing, NULL), RGUARD_ESTATE);
     assert_int_equal(rguard_replica_scrub(rep(away), 0), RGUARD_ESTATE);
-    switch_off("state_away");
-    assert_int_equal(rguard_replica_read(rep(away), nothing, NULL), 0);
-    switch_on();
     cluster_down(&c, away); /* which cuts the load short */
     t.loads_wait = false;
     come_back();
@@ -454,7 +463,7 @@ static void test_throttled(void **state)
     UNTIL(t.sent > before)
     cluster_run(&c, 50);
     assert_in_range(t.sent - before, 1, 2 * CHUNK);
-    switch_off("throttle");
+    rep(leader)->node.opt.transfer_bytes_per_second = UINT64_MAX;
     assert_int_equal(cluster_write(&c, 1, 7), 1);
     rguard__senders_tick(rep(leader));
     UNTIL(t.sent >= BYTES)
@@ -479,9 +488,9 @@ int main(void)
         cmocka_unit_test_prestate_setup_teardown(test_files, setup, teardown, &t),
         TEST(test_resumes),
         TEST(test_outlives_newer_snapshots),
-        TEST(test_unless_spared_the_file_being_sent_is_removed),
         TEST(test_damaged_chunk),
         TEST(test_damaged_chunk_unchecked),
+        TEST(test_a_failed_transfer_has_an_event),
         TEST(test_damaged_file),
         TEST(test_dropped_files),
         TEST(test_refused),

@@ -1,7 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* rguard_storage_init() on a real directory. The test stands in for libraft and the network.
- * Each of these in RGUARD_TEST_OFF turns a case red: uv_refused uv_fence floor_votes floor_stands uv_alone
- * uv_forgetful uv_hold uv_keep. */
+ * The switches "floor_votes" and "floor_stands" each turn a case red. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>

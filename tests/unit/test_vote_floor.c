@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The vote floor of node 1 of 3, with a real directory. Its log has ENTRIES entries of term 2, and
- * its own term is TERM. Rule 5 is tested in test_identity.c. */
+ * its own term is TERM. Rule 5 is tested in test_identity.py. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -41,12 +41,7 @@ static int setup(void **state)
     n->node = &n->s.rep.node;
     n->peers = &n->s.rep.peers;
     for (unsigned i = 0; i < n->s.net.n_peers; i++) {
-        n->s.net.peers[i].nonce = BOOT;
-        n->peers->states[n->peers->n_states++] =
-            (struct rguard_peer_state){.peer = i + 2,
-                                       .nonce = BOOT,
-                                       .status = RGUARD_PEER_SAME_CLUSTER,
-                                       .handshake.can = RGUARD_CAN_REPAIR};
+        shell_meet(&n->s, i + 2, BOOT, RGUARD_CAN_REPAIR);
     }
     shell_open(&n->s, n->dir, "sync");
     shell_follow(&n->s, 2, TERM);
@@ -70,7 +65,10 @@ static int teardown(void **state)
 static void restart(struct node *n)
 {
     assert_int_equal(rguard_wal_close(n->node->wal), 0);
-    n->peers->ends = (struct rguard_peer_ends){.n = 0};
+    n->peers->leader_end.is_known = false;
+    FOR_EACH_PEER (c, n->peers) {
+        c->log_end.is_known = false;
+    }
     shell_open(&n->s, n->dir, "sync");
 }
 
@@ -184,9 +182,6 @@ static void test_the_floor_of_an_earlier_loss_does_not_count(void **state)
     assert_int_equal(rguard_wal_member_set(n->node->wal, &n->node->member), 0);
     restart(n);
     assert_false(considers(n, 2, ENTRIES));
-    switch_off("floor_tied");
-    restart(n);
-    assert_true(considers(n, 2, ENTRIES));
 }
 
 static void test_no_floor_stays_if_nothing_was_given_up(void **state)
@@ -209,10 +204,7 @@ static void test_only_a_precaution_does_without_a_damaged_voter(void **state)
     assert_int_equal(rguard__marker_make(n->node, RGUARD_MARKER_TORN, RGUARD_NO_SIGN_OF_LOSS), 0);
     restart(n);
     hear(n, 2, RGUARD_REPAIR_MSG_ENDS, 2, ENTRIES);
-    switch_off("floor_precaution");
-    hear(n, 3, RGUARD_REPAIR_MSG_LOST, 0, 0);
     assert_true(rguard__has_floor(n->node));
-    switch_on();
     hear(n, 3, RGUARD_REPAIR_MSG_LOST, 0, 0);
     assert_false(rguard__has_floor(n->node));
 }

@@ -325,6 +325,7 @@ static void term_and_vote(void **state)
     assert_int_equal(rguard_wal_meta_set(w, 3, 0), 0);
     assert_int_equal(rguard_wal_meta_set(w, 3, 2), 0);
     assert_int_equal(rguard_wal_meta_set(w, 3, 2), 0);
+    /* The switch is "second_vote". */
     assert_int_equal(rguard_wal_meta_set(w, 3, 1), RGUARD_EVOTED);
     assert_int_equal(rguard_wal_meta_set(w, 3, 0), RGUARD_EVOTED);
     assert_int_equal(rguard_wal_meta_set(w, 2, 1), -EINVAL);

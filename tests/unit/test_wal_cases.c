@@ -165,7 +165,7 @@ static void a_batch_of_another_log(void **state)
             assert_non_null(strstr(r.message, "another log"));
         }
     }
-    remove_tree(other.dir);
+    sh_remove_dir(other.dir);
 }
 
 /* ---- writes that were lost ---- */

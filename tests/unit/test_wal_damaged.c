@@ -242,7 +242,7 @@ static void what_can_only_be_read(void **state)
             assert_int_equal(rguard_wal_close(w), 0);
             (void)snprintf(other, sizeof other, "%s/meta", second.dir);
             assert_int_equal(rename(other, PATH(f->dir, "meta")), 0);
-            remove_tree(second.dir);
+            sh_remove_dir(second.dir);
         }
         uint32_t before = dir_sum(f->dir);
         rguard_wal *w = NULL;
@@ -260,18 +260,6 @@ static void what_can_only_be_read(void **state)
 }
 
 /* ---- cutting ---- */
-
-static size_t count_files(const char *dir, const char *prefix)
-{
-    DIR *d = opendir(dir);
-    struct dirent *entry;
-    size_t n = 0;
-    while ((entry = readdir(d)) != NULL) {
-        n += strncmp(entry->d_name, prefix, strlen(prefix)) == 0;
-    }
-    closedir(d);
-    return n;
-}
 
 /* Checks that the quarantine file has every byte that the cut at @lsn dropped, with its offset. */
 static void check_quarantine(const char *dir, uint64_t lsn, const uint8_t *before, size_t len)
@@ -323,12 +311,12 @@ static void drop_tail_cuts_before_the_first_damage(void **state)
             }
             assert_int_equal(r.last_index, left);
             assert_int_equal(r.dropped_records, RECORDS - left);
-            assert_int_equal(count_files(f->dir, "quarantine-"), 1);
+            assert_int_equal(sh_count_names(f->dir, "quarantine-"), 1);
             check_quarantine(f->dir, batch_at[b], all, sizeof all);
             opens(f->dir, RGUARD_WAL_CLEAN_END, left, "after the cut");
             assert_int_equal(rguard_wal_drop_tail(f->dir, true, false, &r), 0); /* nothing to cut */
             assert_int_equal(r.verdict, RGUARD_WAL_CLEAN_END);
-            assert_int_equal(count_files(f->dir, "quarantine-"), 1);
+            assert_int_equal(sh_count_names(f->dir, "quarantine-"), 1);
         }
     }
 }
@@ -343,7 +331,7 @@ static void drop_tail_of_torn_and_lost_tails(void **state)
     assert_int_equal(r.verdict, RGUARD_WAL_TORN_TAIL);
     assert_int_equal(r.dropped_records, 3);
     assert_int_equal(rguard_wal_drop_tail(f->dir, false, false, &r), 0);
-    assert_int_equal(count_files(f->dir, "quarantine-"), 1);
+    assert_int_equal(sh_count_names(f->dir, "quarantine-"), 1);
     opens(f->dir, RGUARD_WAL_CLEAN_END, RECORDS - 3, "torn");
     fresh(f, CLOSED); /* the whole tail is gone, and that it was there is known from meta */
     zero(f->dir, FIRST_SEGMENT, batch_at[3], 92 * 1024 - batch_at[3]);
@@ -402,10 +390,6 @@ static void drop_tail_revives_nothing(void **state)
     assert_int_equal(rguard_wal_drop_tail(f->dir, true, false, &r), RGUARD_ECORRUPT);
     assert_non_null(strstr(r.message, "bring back records 12 to 20"));
     assert_int_equal(dir_sum(f->dir), before);
-    setenv("RGUARD_TEST_OFF", "cut_revives", 1);
-    const int rc = rguard_wal_drop_tail(f->dir, true, false, &r);
-    unsetenv("RGUARD_TEST_OFF");
-    assert_true(rc == 0 && r.last_index == 20);
 
     lose_the_end_before_a_base(f, false);
     assert_int_equal(rguard_wal_drop_tail(f->dir, true, false, &r), 0);
@@ -504,7 +488,7 @@ static void lost_metadata_is_rebuilt(void **state)
         flip(f->dir, "00000000000000000008.wal", 8192 + 1000, 3);
         before = dir_sum(f->dir);
         assert_int_equal(rguard_wal_renew_meta(f->dir, false, &r), RGUARD_ECORRUPT);
-        assert_int_equal(count_files(f->dir, "meta"), 0);
+        assert_int_equal(sh_count_names(f->dir, "meta"), 0);
     }
 }
 
@@ -527,7 +511,7 @@ static void drop_tail_over_several_segments(void **state)
         uint64_t left = r.last_index;
         assert_int_equal(left, missing ? 22 : 22 + 1);
         assert_int_equal(r.dropped_records, 60 - left);
-        assert_int_equal(count_files(f->dir, "00000000000000000005"), 0);
+        assert_int_equal(sh_count_names(f->dir, "00000000000000000005"), 0);
         w = must_open(f, &o);
         check_range(w, 1, left, 1, 5000);
         append_range(w, left + 1, left + 30, 2, 5000, 1);
@@ -544,7 +528,7 @@ static void drop_tail_leaves_intact_locked_and_foreign_logs_alone(void **state)
     struct rguard_wal_options o = recover_options();
     struct rguard_wal_report r = {.size = sizeof r};
     assert_int_equal(rguard_wal_drop_tail(f->dir, true, false, &r), RGUARD_EFOREIGN); /* empty */
-    assert_int_equal(count_files(f->dir, "lock"), 0);
+    assert_int_equal(sh_count_names(f->dir, "lock"), 0);
     fresh(f, CLOSED);
     uint32_t before = dir_sum(f->dir);
     assert_int_equal(rguard_wal_drop_tail(f->dir, true, false, &r), 0);

@@ -662,9 +662,6 @@ static void a_file_that_does_not_fit_is_not_begun(void **state)
     full.free_bytes = three_pages;
     d->ops = &full;
     assert_int_equal(rguard__disk_write_file(d, "snapshot-1", &iov, 1), -ENOSPC);
-    assert_int_equal(setenv("RGUARD_TEST_OFF", "file_room", 1), 0);
-    assert_int_equal(rguard__disk_write_file(d, "snapshot-1", &iov, 1), 0);
-    assert_int_equal(unsetenv("RGUARD_TEST_OFF"), 0);
     iov.iov_len--;
     assert_int_equal(rguard__disk_write_file(d, "snapshot-1", &iov, 1), 0);
     d->ops->destroy(d);

@@ -117,7 +117,7 @@ static void a_zeroed_end_is_damage(void **state)
 
 static void a_new_term_does_not_hide_a_lost_end(void **state)
 {
-    is_found(*state, zeroed_and_voted, "keep_evidence", 5,
+    is_found(*state, zeroed_and_voted, "high_water", 5,
              "ends below an address that was acknowledged");
 }
 
@@ -333,7 +333,6 @@ static int vote_beside_a_mark(struct fixture *f)
 static void a_vote_does_not_start_a_batch_beside_a_mark(void **state)
 {
     assert_int_equal(vote_beside_a_mark(*state), 1);
-    assert_int_equal(in_child_without("mark_in_flight", vote_beside_a_mark, *state), 0);
 }
 
 int main(void)

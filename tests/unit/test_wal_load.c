@@ -156,7 +156,7 @@ static void a_small_segment_that_cannot_be_read(void **state)
         assert_null(w);
         assert_int_equal(dir_sum(killed.dir), before);
     }
-    remove_tree(killed.dir);
+    sh_remove_dir(killed.dir);
 }
 
 /* Direct reads return the block layer's own error codes for what a device cannot read. */

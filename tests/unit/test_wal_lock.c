@@ -131,10 +131,6 @@ static int take_again_beside_a_child(struct fixture *f)
 static void a_dropped_lock_is_free_whoever_shares_its_files(void **state)
 {
     assert_int_equal(take_again_beside_a_child(*state), 0);
-    setenv("RGUARD_TEST_OFF", "unlock", 1);
-    const int rc = take_again_beside_a_child(*state);
-    unsetenv("RGUARD_TEST_OFF");
-    assert_int_equal(rc, RGUARD_ELOCKED);
 }
 
 int main(void)

@@ -2,7 +2,7 @@
 /* What kernels, containers and file systems differ in. */
 #include "tests/lib/wal/fault_disk.h"
 
-#include "lab.h"
+#include "sh.h"
 
 #include <raftguard/raftlog.h>
 #include <uv.h>
@@ -11,6 +11,8 @@
 #include <signal.h>
 #include <sys/mount.h>
 #include <sys/statvfs.h>
+
+#include "common.h"
 
 /* ---- files ---- */
 
@@ -163,23 +165,13 @@ static void hear(void *user, int level, const char *line)
     (void)snprintf(said + strlen(said), sizeof said - strlen(said), "%s\n", line);
 }
 
-static int no_apply(void *user, uint64_t index, const void *cmd, size_t len, void **result)
-{
-    (void)user;
-    (void)index;
-    (void)cmd;
-    (void)len;
-    (void)result;
-    return 0;
-}
-
 static bool replica_logs(const struct fixture *f, const char *backend, const char *line)
 {
     static struct raft raft;
     char address[32];
     uv_loop_t loop;
     int port;
-    lab_ports(&port, 1);
+    sh_free_ports(&port, 1);
     (void)snprintf(address, sizeof address, "127.0.0.1:%d", port);
     const struct rguard_peer self = {7, address};
     struct rguard_engine engine = {.size = sizeof engine, .apply = no_apply};

@@ -60,7 +60,7 @@ static void every_back_end_leaves_the_same_bytes(void **state)
         append_range(w, 121, 130, 2, 5000, 3);
         assert_int_equal(rguard_wal_close(w), 0);
         sums[i] = dir_sum(run.dir);
-        remove_tree(run.dir);
+        sh_remove_dir(run.dir);
     }
     assert_int_equal(sums[0], sums[1]);
 }
@@ -418,7 +418,7 @@ static void zeros_keep_pace_with_the_log(void **state)
     assert_in_range(spare_bytes_after(&f, w, 1, 20), 1, 1 << 20);
     assert_int_equal(spare_bytes_after(&f, w, 21, 52), 4 << 20);
     assert_int_equal(rguard_wal_close(w), 0);
-    remove_tree(f.dir);
+    sh_remove_dir(f.dir);
 }
 
 enum other_user { NOBODY, A_READER, A_LINK };

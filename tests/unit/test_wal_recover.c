@@ -463,7 +463,7 @@ static void foreign_directories_are_refused(void **state)
     patch(f->dir, FIRST_SEGMENT, 0, all, 96 * 1024);
     refused(f->dir, RGUARD_WAL_FOREIGN, &r, "segment of another log");
     free(all);
-    remove_tree(other.dir);
+    sh_remove_dir(other.dir);
     /* A file that happens to be called meta. */
     empty_dir(f->dir);
     touch(f->dir, "meta");

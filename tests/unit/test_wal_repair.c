@@ -109,7 +109,7 @@ static void a_rejected_term_is_forgotten(void **state)
 {
     struct fixture *f = *state;
     struct rguard_wal_record r[12];
-    remove_tree(f->dir);
+    sh_remove_dir(f->dir);
     make_dir(f->dir);
     rguard_wal *w = open_damaged(f->dir);
     for (uint64_t i = 0; i < 12; i++) {

@@ -267,7 +267,6 @@ static void a_flipped_bit_that_restores_a_stale_sector_is_no_tear(void **state)
     write_over(f, old, data);
     flip(f->dir, last.file, last.offset + PAYLOAD + 5000, 2);
     assert_int_equal(look(f, NULL).verdict, RGUARD_WAL_SUSPECT_TAIL);
-    assert_int_equal(look(f, "stale_bit").verdict, RGUARD_WAL_TORN_TAIL);
     /* One bit does not explain a tear that has left a second sector as it was. */
     tear(f, 1u << (PAYLOAD + 5000) / WAL_SECTOR | 1u << (PAYLOAD + 9000) / WAL_SECTOR);
     assert_int_equal(look(f, NULL).verdict, RGUARD_WAL_TORN_TAIL);
@@ -295,7 +294,7 @@ static void a_flipped_bit_is_no_tear_even_if_fingerprints_collide(void **state)
         assert_int_equal(look(f, NULL).verdict, RGUARD_WAL_SUSPECT_TAIL);
     }
     flip_and_collide(f, offsetof(struct wal_batch_header, salt));
-    assert_int_equal(look(f, "stale_header_bit").verdict, RGUARD_WAL_TORN_TAIL);
+    assert_int_equal(look(f, NULL).verdict, RGUARD_WAL_SUSPECT_TAIL);
 }
 
 /* ---- version 2 ---- */
@@ -326,7 +325,6 @@ static void a_clean_close_leaves_version_2(void **state)
     struct fixture *f = *state;
     write_over_other_data(f);
     assert_int_equal(count_reused(f, 16), 2); /* These are the current segment and the spare. */
-    assert_int_equal(in_child_without("zero_stale", reused_after_a_close, f), 2);
     assert_int_equal(reused_after_a_close(f), 0);
     assert_whole(f, last.index); /* Any stale byte would be a warning now. */
 }
@@ -344,7 +342,6 @@ static void only_files_with_known_contents_are_not_zeroed(void **state)
 {
     struct fixture *f = *state;
     static uint8_t data[LEN];
-    assert_int_equal(in_child_without("reuse", reused_in_one_life, f), 0);
     assert_int_equal(reused_in_one_life(f), 1);
     rguard_wal *w = fill_until_reused(f, data);
     assert_int_equal(current_segment(w)->fingerprint_bytes, 0);
@@ -436,7 +433,6 @@ static void the_pool_shrinks_when_the_log_is_idle(void **state)
 {
     struct fixture *f = *state;
     assert_int_equal(files_after_idling(f), 4); /* The current one, the spare and two old ones. */
-    assert_int_equal(in_child_without("pool_idle", files_after_idling, f), 11);
 }
 
 static void the_pool_is_given_up_when_space_is_short(void **state)

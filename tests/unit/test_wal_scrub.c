@@ -257,7 +257,7 @@ static void a_truncation_that_is_queued(void **state)
     assert_int_equal(list_faults(v, faults), 0);
     check_range(v, 1, 12, 1, 2000);
     assert_int_equal(rguard_wal_close(v), 0);
-    remove_tree(lost.dir);
+    sh_remove_dir(lost.dir);
     assert_int_equal(rguard_wal_flush(w), 0);
     assert_int_equal(scrub_pass(w, 1 << 20, &steps), 0);
     assert_int_equal(list_faults(w, faults), 0);

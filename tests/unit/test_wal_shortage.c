@@ -395,6 +395,7 @@ static int beyond_the_limit(struct fixture *f)
 
 static void a_file_size_limit_is_an_error(void **state)
 {
+    /* The switch is "file_limit". */
     assert_int_equal(in_child(beyond_the_limit, *state), 0);
 }
 

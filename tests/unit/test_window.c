@@ -108,6 +108,7 @@ static void test_error_from_the_body_undoes_everything(void **state)
 
 static void test_raise_undoes_everything_and_is_precise(void **state)
 {
+    /* The switch is "undo". */
     (void)state;
     struct script s = two_slots();
     struct rguard_violation v;

@@ -129,6 +129,7 @@ static void every_case(int slots, size_t first_deed, enum origin first, enum ori
 
 static void test_packed(void **state)
 {
+    /* The switch is "commit_check". */
     (void)state;
     every_case(RGUARD_SLOTS_PACKED, 0, FRESH, FREED);
 }

@@ -308,7 +308,7 @@ static void test_d11_nothing_reaches_a_muted_node(void **state)
     lead_with_barrier(s);
     assert_false(passes(s, result_of(2, 3, 0, 4)));
     s->raft.last_stored = 5;
-    s->rep.node.muted = true;
+    s->rep.node.state.recovery = RGUARD_LADDER_CONTAINED;
     settle(s);
     assert_int_equal(s->n_got, 0);
 }
@@ -733,10 +733,7 @@ static void test_d1_nobody_else_steps_down(void **state)
 /* Node 3 has said that it has lost something. */
 static void let_learn(struct shell *s)
 {
-    s->rep.peers.states[0] = (struct rguard_peer_state){
-        .peer = 3, .nonce = s->net.base.ops->nonce(&s->net.base, 3), .handshake = {.returning = 5}};
-    s->rep.peers.n_states = 1;
-    assert_ptr_equal(rguard__peer_state(&s->rep.peers, 3), &s->rep.peers.states[0]);
+    shell_meet(s, 3, SHELL_NONCE(3), 0)->handshake.returning = 5;
 }
 
 static void test_no_change_while_a_voter_recovers(void **state)
@@ -750,10 +747,6 @@ static void test_no_change_while_a_voter_recovers(void **state)
     s->rep.peers.states[0].handshake.returning = 0;
     settle(s);
     assert_int_equal(s->raft.configuration_uncommitted_index, 0);
-    s->rep.peers.states[0].handshake.returning = 5;
-    switch_off("learner_gate");
-    settle(s);
-    assert_int_equal(s->raft.configuration_uncommitted_index, 0);
 }
 
 static void test_a_recovering_member_is_not_promoted(void **state)
@@ -765,12 +758,9 @@ static void test_a_recovering_member_is_not_promoted(void **state)
     s->servers[2].role = RAFT_STANDBY;
     s->raft.leader_state.promotee_id = 3;
     s->raft.leader_state.round_index = 4;
-    for (unsigned off = 0; off < 2; off++) {
-        struct raft_message m = result_of(3, 3, 0, 4);
-        rguard__before_receiving(&s->rep, &m);
-        assert_int_equal(m.append_entries_result.last_log_index, off ? 4 : 3);
-        switch_off("learner_promoted");
-    }
+    struct raft_message m = result_of(3, 3, 0, 4);
+    rguard__before_receiving(&s->rep, &m);
+    assert_int_equal(m.append_entries_result.last_log_index, 3);
 }
 
 int main(void)

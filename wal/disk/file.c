@@ -87,8 +87,7 @@ void rguard__blocks_free(uint8_t *blocks)
  * for a while take space that the log may need. */
 static bool fits(struct rguard_disk *d, uint64_t bytes)
 {
-    return d->ops->free_bytes == NULL || d->ops->free_bytes(d) >= bytes ||
-           RGUARD_TEST_OFF("file_room");
+    return d->ops->free_bytes == NULL || d->ops->free_bytes(d) >= bytes;
 }
 
 static int create(struct rguard_draft *w, const char *name, uint64_t bytes)

@@ -57,7 +57,7 @@ static void in_parent(void)
 
 static void in_child(void)
 {
-    for (struct wal_lock *l = locks; l != NULL && !RGUARD_TEST_OFF("fork_lock"); l = l->next) {
+    for (struct wal_lock *l = locks; l != NULL; l = l->next) {
         close_both(l);
     }
     pthread_mutex_unlock(&mutex);
@@ -89,7 +89,7 @@ static int lock_both(struct wal_lock *l, const char *dir, const char *path)
     if (l->dir < 0) {
         return -errno;
     }
-    if (lock(l->dir) == RGUARD_ELOCKED && !RGUARD_TEST_OFF("dir_lock")) {
+    if (lock(l->dir) == RGUARD_ELOCKED) {
         return RGUARD_ELOCKED;
     }
     /* Not every file system can lock a directory. There the lock on the file has to suffice. */
@@ -138,10 +138,8 @@ void rguard__wal_drop_lock(struct wal_lock *lock)
     }
     *at = lock->next;
     /* A child of vfork() or posix_spawn() runs no fork handler, and may share the files for a while. */
-    if (!RGUARD_TEST_OFF("unlock")) {
-        (void)flock(lock->file, LOCK_UN);
-        (void)flock(lock->dir, LOCK_UN);
-    }
+    (void)flock(lock->file, LOCK_UN);
+    (void)flock(lock->dir, LOCK_UN);
     close_both(lock);
     pthread_mutex_unlock(&mutex);
     free(lock);

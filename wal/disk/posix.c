@@ -373,7 +373,7 @@ uint64_t rguard__posix_free_bytes(struct rguard_disk *d)
 
 int rguard__fd_above_streams(int fd)
 {
-    if (fd < 0 || fd > STDERR_FILENO || RGUARD_TEST_OFF("streams")) {
+    if (fd < 0 || fd > STDERR_FILENO) {
         return fd;
     }
     int above = fcntl(fd, F_DUPFD_CLOEXEC, STDERR_FILENO + 1);
@@ -432,7 +432,7 @@ static int reserve_open(struct disk_posix *d, const char *name, int flags)
     int fd;
     do {
         fd = rguard__fd_above_streams(openat(d->dirfd, name, flags | O_CLOEXEC, 0600));
-    } while (fd < 0 && errno == EMFILE && !RGUARD_TEST_OFF("reserve") && give_up_one(d));
+    } while (fd < 0 && errno == EMFILE && give_up_one(d));
     return fd < 0 ? -errno : fd;
 }
 

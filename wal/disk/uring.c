@@ -72,7 +72,7 @@ static int submit(struct disk_uring *u, struct io_uring_sqe *sqe, uint64_t tag)
         n = io_uring_submit(&u->ring);
     } while (n == -EINTR);
     bool shortage = n == -ENOMEM || n == -EAGAIN || n == -EBUSY;
-    if (shortage && !RGUARD_TEST_OFF("lack")) {
+    if (shortage) {
         u->unsubmitted = sqe;
         return -ENOMEM;
     }

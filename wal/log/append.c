@@ -178,7 +178,7 @@ static void acknowledge(rguard_wal *w)
         }
     }
     /* In a damaged log acked_lsn lies beyond the end, and is the evidence that records are lost. */
-    if (w->delivering == 0 && (!w->damaged || RGUARD_TEST_OFF("keep_evidence"))) {
+    if (w->delivering == 0 && !w->damaged) {
         w->acked_lsn = w->completed_lsn;
     }
 }

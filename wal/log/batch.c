@@ -338,8 +338,7 @@ static bool defer(rguard_wal *w, int err)
     /* A retry on a full disk is costly: it zeroes most of a segment again. */
     unsigned delay = full ? FULL_DISK_DELAY : 1;
     w->retries += !full;
-    if (w->poisoned != 0 || (!is_shortage(err) && !full) || w->retries > RETRY_LIMIT ||
-        RGUARD_TEST_OFF("lack")) {
+    if (w->poisoned != 0 || (!is_shortage(err) && !full) || w->retries > RETRY_LIMIT) {
         return false;
     }
     w->batch_requests = 0;

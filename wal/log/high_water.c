@@ -39,7 +39,7 @@ void rguard__wal_high_water_raise(rguard_wal *w, uint64_t lsn)
 
 bool rguard__wal_high_water_is_urgent(const rguard_wal *w)
 {
-    if (w->high_water.blocks_batches && !RGUARD_TEST_OFF("mark_in_flight")) {
+    if (w->high_water.blocks_batches) {
         return true; /* A vote may have proved as much meanwhile, but the write goes on. */
     }
     if (!is_behind(w)) {

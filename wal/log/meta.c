@@ -151,7 +151,7 @@ static int await_second_copy(rguard_wal *w)
 static int write_copies(rguard_wal *w, const struct wal_meta *m, bool parallel)
 {
     const uint32_t first = (uint32_t)(2 * m->generation % WAL_META_SLOTS);
-    parallel = parallel && !RGUARD_TEST_OFF("vote_parallel") && start_second_copy(w, m, first + 1);
+    parallel = parallel && start_second_copy(w, m, first + 1);
     seal_slot(w->meta_block, m, first);
     const int rc = write_slot(w, w->meta_block);
     if (parallel) {
@@ -169,7 +169,7 @@ static int write_generation(rguard_wal *w, const struct wal_meta *next, bool par
     if (w->group_ops != NULL) {
         return w->group_ops->meta_write(w, next);
     }
-    if (w->meta_writing && !RGUARD_TEST_OFF("meta_nested")) {
+    if (w->meta_writing) {
         /* A high-water mark has failed while a vote waits for its second copy. The older vote must
          * not be written over that one. */
         return RGUARD_EBUSY;

@@ -85,7 +85,7 @@ static int fetch(rguard_wal *w, uint64_t index, const struct wal_locator *loc)
         return 0;
     }
     const struct wal_segment *segment = rguard__wal_segments_find(&w->segments, loc->lsn);
-    if (segment == NULL && w->poisoned != 0 && !RGUARD_TEST_OFF("read_poisoned")) {
+    if (segment == NULL && w->poisoned != 0) {
         return RGUARD_EPOISONED; /* A failed repair has left the handle without segments. */
     }
     RGUARD_ASSERT(segment != NULL);

@@ -290,8 +290,7 @@ static void choose_zeros(rguard_wal *w)
     rguard__wal_fingerprints_free(f->fingerprints);
     f->fingerprints = NULL;
     f->recycled = f->old_name != 0;
-    if (f->recycled && !(f->waiting && f->need > f->segment.bytes - table) &&
-        !RGUARD_TEST_OFF("reuse")) {
+    if (f->recycled && !(f->waiting && f->need > f->segment.bytes - table)) {
         f->fingerprints = rguard__wal_fingerprints_take(w, f->old_name);
     }
     if (f->fingerprints != NULL) {
@@ -398,7 +397,7 @@ static uint64_t pool_limit(const rguard_wal *w)
     if (f->closing || now < f->retry_ms) {
         return 0; /* A pending retry means that the disk is full. */
     }
-    const bool busy = now < f->idle_ms || RGUARD_TEST_OFF("pool_idle");
+    const bool busy = now < f->idle_ms;
     return busy && f->ample_space ? MAX(KEEP, POOL_BYTES / w->options.segment_bytes) : KEEP;
 }
 
@@ -461,7 +460,7 @@ int rguard__wal_prealloc_timeout_ms(const rguard_wal *w)
     uint64_t due = f->idle_ms;
     if (f->state == WAL_SPARE_NONE && spare_is_due(w)) {
         due = f->retry_ms;
-    } else if (f->free_to - oldest_freed(f) <= KEEP || RGUARD_TEST_OFF("pool_idle")) {
+    } else if (f->free_to - oldest_freed(f) <= KEEP) {
         return -1;
     }
     uint64_t now = rguard__wal_now_ms(w);

@@ -134,7 +134,7 @@ static int zero_stale(rguard_wal *w, const struct wal_segment *g, struct rguard_
 
 int rguard__wal_segment_zero_stale(rguard_wal *w, struct wal_segment *g)
 {
-    if (g->fingerprint_bytes == 0 || RGUARD_TEST_OFF("zero_stale")) {
+    if (g->fingerprint_bytes == 0) {
         return 0;
     }
     RGUARD_ASSERT(!w->in_flight && !w->damaged && w->closing);

@@ -4,7 +4,6 @@
  * Invariant: only names from <raftguard/data_dir.h> are removed; an operator's tmp-notes stays. */
 #include <raftguard/data_dir.h>
 #include <raftguard/disk.h>
-#include <raftguard/testing.h>
 
 #include <string.h>
 
@@ -54,8 +53,7 @@ static int find_temp_file(void *found, const char *name)
 void rguard__remove_temp_files(struct rguard_disk *d)
 {
     char name[64];
-    while (!RGUARD_TEST_OFF("leftovers") && d->ops->list(d, find_temp_file, name) == 1 &&
-           d->ops->unlink(d, name) == 0) {
+    while (d->ops->list(d, find_temp_file, name) == 1 && d->ops->unlink(d, name) == 0) {
         /* Each listing finds one file. */
     }
 }

@@ -199,7 +199,7 @@ bool rguard__wal_openable(const struct wal_scan *s)
 bool rguard__wal_readable(const struct wal_scan *s)
 {
     return s->error == 0 && !s->empty && !s->aborted && s->index.n > 0 &&
-           (s->conditions & (WAL_C_VERSION | WAL_C_FOREIGN)) == 0 && !RGUARD_TEST_OFF("read_lost");
+           (s->conditions & (WAL_C_VERSION | WAL_C_FOREIGN)) == 0;
 }
 
 /* ---- report ---- */

@@ -66,8 +66,7 @@ static bool are_blank(struct wal_scan *s, size_t k, uint64_t offset, size_t n)
  * younger than all stale bytes, so the header is not stale even if it matches a fingerprint. */
 static bool has_salt(const struct wal_scan *s, size_t k, const struct wal_batch_header *h)
 {
-    return __builtin_popcountll(h->salt ^ s->segments.v[k].salt) <= 1 &&
-           !RGUARD_TEST_OFF("stale_header_bit");
+    return __builtin_popcountll(h->salt ^ s->segments.v[k].salt) <= 1;
 }
 
 /* Returns what lies at @offset. A stale sector is nothing, whatever it looks like. A batch with an unreadable sector is not valid, and if that is its
@@ -246,7 +245,7 @@ static bool may_be_flipped(struct wal_scan *s, uint64_t offset, const struct wal
     RGUARD_ASSERT(first != NULL);
     const uint32_t i = (uint32_t)(first - states);
     return !rguard__wal_is_zero(batch + (size_t)i * WAL_SECTOR, WAL_SECTOR) &&
-           rguard__wal_batch_one_bit_off(batch, h, i) && !RGUARD_TEST_OFF("stale_bit");
+           rguard__wal_batch_one_bit_off(batch, h, i);
 }
 
 /* Classifies a damaged batch whose header is good. It is torn if every damaged sector is zero or

@@ -70,8 +70,7 @@ static bool follows_base(const struct wal_scan *s)
 static bool may_revive(const struct wal_scan *s)
 {
     const struct wal_cut *cut = &s->cut;
-    if (cut->last_index <= s->base_index || cut->end >= s->base_lsn || follows_base(s) ||
-        RGUARD_TEST_OFF("cut_revives")) {
+    if (cut->last_index <= s->base_index || cut->end >= s->base_lsn || follows_base(s)) {
         return false;
     }
     return s->last.cut_lsn >= cut->end || s->last.type == WAL_RESET || s->end <= s->base_lsn;
@@ -199,7 +198,7 @@ static int cut_here(rguard_wal *w, struct wal_scan *s, const char *copy,
         goto explain;
     }
     rc = rguard__wal_rescan(w, &again);
-    if (rc == 0 && w->damaged && !RGUARD_TEST_OFF("cut_whole")) {
+    if (rc == 0 && w->damaged) {
         rc = RGUARD_ECORRUPT; /* A write of the cut was lost, or has hit what was to stay. */
     }
     if (rc != 0 && again.message[0] != '\0') {

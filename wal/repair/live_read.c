@@ -146,9 +146,7 @@ static int pin(struct live_view *s, const char *name)
     }
     s->n++;
     strcpy(h->name, name);
-    if (!RGUARD_TEST_OFF("hold")) {
-        rguard__posix_pin(h->file);
-    }
+    rguard__posix_pin(h->file);
     int64_t bytes = s->real->ops->size(s->real, h->file);
     h->bytes = (uint64_t)bytes;
     return bytes < 0 ? (int)bytes : 0;

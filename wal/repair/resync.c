@@ -203,7 +203,7 @@ static void inherit_vote(rguard_wal *w, const rguard_wal *old, uint64_t cluster,
 static int start_over(rguard_wal *w, bool dispensable)
 {
     RGUARD_ASSERT(w->meta.first_segment == NO_SEGMENT);
-    int rc = RGUARD_TEST_OFF("resync_order") ? 0 : rguard__wal_meta_create(w);
+    int rc = rguard__wal_meta_create(w);
     if (rc != 0) {
         return rc;
     }
@@ -227,7 +227,7 @@ int rguard__wal_start_over(struct rguard_disk *disk, const struct rguard_wal_opt
     inherit_vote(w, old, cluster, term);
     RGUARD_ASSERT(w->meta.term >= old->meta.term);
     /* Without a leader's @term, nothing says that another copy of the data exists. */
-    rc = start_over(w, term != 0 || RGUARD_TEST_OFF("uv_keep"));
+    rc = start_over(w, term != 0);
     rguard__wal_release(w);
     return rc;
 }

@@ -240,8 +240,7 @@ static int group_repair_offered(rguard_wal *wal)
 {
     struct group_log *l = group_of(wal);
     const uint64_t written = MAX(l->appended, l->state_at);
-    const bool waits =
-        written > l->shared->durable && (wal->damaged || RGUARD_TEST_OFF("repair_queued"));
+    const bool waits = written > l->shared->durable && wal->damaged;
     if (rguard_wal_is_full(wal)) {
         return -ENOSPC;
     }
@@ -259,9 +258,6 @@ static int group_repair_offered(rguard_wal *wal)
 static bool may_have_term(const rguard_wal *wal, uint64_t index, uint64_t term)
 {
     uint64_t before = group_term(wal, index), after = before;
-    if (before == 0 && RGUARD_TEST_OFF("cover_neighbours")) {
-        return true;
-    }
     for (uint64_t i = index; before == 0 && i > wal->base_index;) {
         before = group_term(wal, --i);
     }
@@ -312,9 +308,7 @@ int rguard__group_log_give_up(rguard_wal *log, bool all, uint64_t covered)
     } else if (lost != 0) {
         rguard__group_log_keep(l, log->base_index, lost - 1);
     }
-    if (!RGUARD_TEST_OFF("group_floor")) {
-        rguard__group_log_mark_recovering(l);
-    }
+    rguard__group_log_mark_recovering(l);
     log->damaged = l->n_lost > 0;
     int rc = rguard__shared_write_state(l);
     return rc != 0 ? rc : rguard__shared_flush(l->shared);

@@ -136,8 +136,7 @@ static bool is_in_doubt(const struct load *d, const struct group_log *l)
 static void put_in_doubt(struct group_log *l)
 {
     l->salvage.in_doubt = true;
-    if (l->wal.meta.cluster == 0 && l->wal.meta.term < FIRST_ELECTION &&
-        !RGUARD_TEST_OFF("doubt_never_founds")) {
+    if (l->wal.meta.cluster == 0 && l->wal.meta.term < FIRST_ELECTION) {
         l->wal.meta.term = FIRST_ELECTION;
         l->wal.meta.vote = 0;
     }
@@ -227,8 +226,7 @@ static void replay_state(const struct load *d, struct group_log *l, uint64_t at,
     const bool deleted = r->type == GROUP_DELETE ||
                          (across_gap && v->cluster != 0 && v->cluster != r->state.cluster);
     const uint64_t last = deleted ? 0 : r->state.last_index;
-    for (; v->highest > MAX(last, l->wal.base_index) && !RGUARD_TEST_OFF("salvage_truncation");
-         v->highest--) {
+    for (; v->highest > MAX(last, l->wal.base_index); v->highest--) {
         forget(entry_in(l, v->highest));
     }
     if (r->type == GROUP_STATE) {
@@ -271,7 +269,7 @@ static void forget_the_uncertain(const struct load *d, struct group_log *l)
 {
     const uint64_t first = d->first_state_gap, last = MIN(d->last_state_gap, d->last_entry_gap);
     struct entry_ref later = {.at = l->salvage.until, .term = l->salvage.term};
-    if (first == 0 || first > last || RGUARD_TEST_OFF("salvage_stale")) {
+    if (first == 0 || first > last) {
         return;
     }
     for (struct entry_ref *p = l->entries + count_of(l); p-- > l->entries;) {
@@ -326,7 +324,7 @@ static int count(struct group_log *l)
 static int mark_all_recovering(struct rguard_shared *s)
 {
     const struct rguard_wal_member whole = {.size = sizeof whole};
-    if (s->shared_log->meta.returning == 0 || RGUARD_TEST_OFF("lane_loss")) {
+    if (s->shared_log->meta.returning == 0) {
         return 0;
     }
     for (size_t i = 0; i < s->n; i++) {
@@ -392,7 +390,7 @@ static void wake_nobody(void *owner)
 int rguard__shared_salvage(rguard_wal *damaged, struct rguard_shared **out)
 {
     RGUARD_ASSERT(damaged->options.read_only && damaged->base_index <= damaged->tail_index);
-    if (damaged->damage->scan_aborted && !RGUARD_TEST_OFF("salvage_aborted")) {
+    if (damaged->damage->scan_aborted) {
         return -EIO;
     }
     uint8_t *gaps = calloc(damaged->tail_index - damaged->base_index + 1, 1);
@@ -418,7 +416,7 @@ uint64_t rguard__shared_drop_deleted(struct rguard_shared *s, uint64_t after)
 {
     for (uint64_t id = after; (id = rguard__shared_next(s, id)) != 0;) {
         struct group_log *l = rguard__group_log_find(s, id);
-        if (l->salvage.in_doubt && !l->salvage.expected && !RGUARD_TEST_OFF("salvage_deleted")) {
+        if (l->salvage.in_doubt && !l->salvage.expected) {
             rguard__group_log_remove(l);
             return id;
         }

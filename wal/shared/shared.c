@@ -404,7 +404,7 @@ static bool has_space_to_purge(const struct rguard_shared *s, bool blocked)
 {
     const rguard_wal *w = s->shared_log;
     const uint64_t needed = PURGE_SEGMENTS * w->options.segment_bytes + (blocked ? 2 * s->live : 0);
-    return w->disk->ops->free_bytes == NULL || RGUARD_TEST_OFF("purge_space") ||
+    return w->disk->ops->free_bytes == NULL ||
            w->disk->ops->free_bytes(w->disk) >= needed - MIN(needed, rguard_wal_room(w));
 }
 
@@ -416,8 +416,7 @@ static int compact_step(struct rguard_shared *s)
     const rguard_wal *w = s->shared_log;
     const uint64_t bytes = MIN(STEP_BYTES + 2 * (w->end - s->stepped_lsn), MOST_BYTES);
     const bool purges = s->purge > s->compacted;
-    const bool frees = purges ? frees_a_segment(s) && !RGUARD_TEST_OFF("purge_frees")
-                              : frees_a_segment(s) || s->purge > w->base_index;
+    const bool frees = purges ? frees_a_segment(s) : frees_a_segment(s) || s->purge > w->base_index;
     int rc = frees ? free_front(s) : 0;
     const bool blocked = rc == RGUARD_ECHECKSUM;
     if (rc == 0 && is_long(s)) {

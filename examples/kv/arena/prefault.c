@@ -9,7 +9,6 @@
 
 #include "prefault.h"
 
-#include <raftguard/testing.h>
 #include <signal.h>
 #include <sys/mman.h>
 
@@ -30,8 +29,7 @@ static void *fault_in(void *chunk)
 void kv_prefault_reached(struct kv_prefault *p, const void *address)
 {
     const uintptr_t at = (uintptr_t)address, next = at / CHUNK * CHUNK + CHUNK;
-    if (at < p->begin + LEAST_BYTES || next <= p->chunk || next + CHUNK > p->end ||
-        RGUARD_TEST_OFF("kv_prefault")) {
+    if (at < p->begin + LEAST_BYTES || next <= p->chunk || next + CHUNK > p->end) {
         return;
     }
     kv_prefault_wait(p);

@@ -10,7 +10,6 @@
 
 #include <errno.h>
 #include <raftguard/failpoint.h>
-#include <raftguard/testing.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/param.h>
@@ -142,7 +141,7 @@ int kv_snapshot_freeze(struct kv_snapshot *s, struct kv_table *t)
         kv_snapshot_thaw(s);
         return -ENOMEM;
     }
-    t->changing = RGUARD_TEST_OFF("kv_frozen") ? NULL : save_bucket;
+    t->changing = save_bucket;
     t->user = s;
     return 0;
 }

@@ -694,7 +694,7 @@ int kv_table_clear(struct kv_table *t)
     struct kv_root *r = t->root;
     const bool large = r->buckets > t->segment || r->bytes > SLICE_BYTES;
     (void)rguard_touch(r, sizeof *r);
-    int rc = large && !RGUARD_TEST_OFF("kv_detach") ? detach(t) : drop_all(t);
+    int rc = large ? detach(t) : drop_all(t);
     if (rc == 0) {
         *r = (struct kv_root){
             .garbage = r->garbage, .generation = r->generation, .buckets = t->segment};

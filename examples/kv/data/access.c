@@ -245,7 +245,7 @@ static uint64_t work_of(const struct kv_run *r)
 
 bool kv_work_fits(struct kv_run *r)
 {
-    return work_of(r) <= KV_MAX_WORK || RGUARD_TEST_OFF("kv_effort") ||
+    return work_of(r) <= KV_MAX_WORK ||
            at_limit(r, "ERR the transaction has already gone through 64 MiB of values");
 }
 

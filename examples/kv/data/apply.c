@@ -11,7 +11,6 @@
 
 #include <errno.h>
 #include <inttypes.h>
-#include <raftguard/testing.h>
 #include <stdio.h>
 #include <string.h>
 #include <sys/mman.h>
@@ -254,7 +253,7 @@ int kv_read(struct kv_store *store, struct kv_workspace *workspace, const void *
 
 int kv_read_slice(struct kv_store *store, struct kv_workspace *workspace, const void *transaction)
 {
-    return run_read(store, workspace, transaction, !RGUARD_TEST_OFF("kv_slices"));
+    return run_read(store, workspace, transaction, true);
 }
 
 int kv_dry_run(struct kv_store *store, struct kv_workspace *workspace, const void *transaction,

@@ -18,7 +18,6 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <raftguard/failpoint.h>
-#include <raftguard/testing.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -86,7 +85,7 @@ static bool reserve_disk_space(const struct db *db)
     int fd;
     if (mdb_env_info(db->env, &info) != 0 || mdb_stat(db->batch, db->dbi, &tree) != 0 ||
         mdb_env_get_fd(db->env, &fd) != 0 || fstat(fd, &file) != 0 || fstatvfs(fd, &disk) != 0 ||
-        disk.f_blocks == 0 || RGUARD_TEST_OFF("lmdb_room")) {
+        disk.f_blocks == 0) {
         return true;
     }
     const size_t records = db->batch_bytes - db->batch_changes * PAGE;
@@ -381,9 +380,7 @@ static int set_state(const struct db *db, const char word[WORD_BYTES])
  * handler may call this. */
 static void distrust_file(const struct db *db)
 {
-    if (!RGUARD_TEST_OFF("lmdb_doubt")) {
-        (void)!pwrite(db->state_fd, doubted, WORD_BYTES, 0);
-    }
+    (void)!pwrite(db->state_fd, doubted, WORD_BYTES, 0);
 }
 
 /* A fatal fault during an entry or a commit may come from a damaged file. */
@@ -414,8 +411,7 @@ static bool open_old_file(struct db *db, const char *state, const char *boot)
     const bool cached =
         memcmp(state, boot, WORD_BYTES) == 0 && memcmp(boot, doubted, WORD_BYTES) != 0;
     bool indexed = false;
-    if (!(synced || cached || RGUARD_TEST_OFF("lmdb_boot")) || open_file(db) != 0 ||
-        !db_get_root(db, &indexed)) {
+    if (!(synced || cached) || open_file(db) != 0 || !db_get_root(db, &indexed)) {
         return false;
     }
     if (indexed) {

@@ -15,7 +15,6 @@
 #include <fcntl.h>
 #include <inttypes.h>
 #include <microhttpd.h>
-#include <raftguard/testing.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -193,7 +192,7 @@ static void on_client(void *user, struct MHD_Connection *c, void **state,
         return;
     }
     *state = slot = &http.slots[http.next_slot++ % SLOTS];
-    if (*slot != NULL && !RGUARD_TEST_OFF("http_seats")) {
+    if (*slot != NULL) {
         shutdown(MHD_get_connection_info(*slot, MHD_CONNECTION_INFO_CONNECTION_FD)->connect_fd,
                  SHUT_RDWR);
     }

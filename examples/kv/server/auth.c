@@ -14,7 +14,6 @@
 
 #include "client.h"
 
-#include <raftguard/testing.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -105,8 +104,7 @@ void kv_auth_use(struct kv_server *s, struct kv_users *users)
     free(s->auth.users);
     s->auth.users = users;
     for (struct client *c = s->clients; c != NULL; c = c->next) {
-        if (c->user.right != KV_MAY_NOTHING && kv_users_same(users, &c->user) == NULL &&
-            !RGUARD_TEST_OFF("kv_revoke")) {
+        if (c->user.right != KV_MAY_NOTHING && kv_users_same(users, &c->user) == NULL) {
             kv_client_dismiss(c);
         }
     }
@@ -178,8 +176,7 @@ static struct attempt *whose_turn(const struct kv_server *s)
 {
     const struct client *best = NULL;
     for (const struct client *c = s->clients; c != NULL; c = c->next) {
-        if (c->attempt != NULL && (best == NULL || *last_failure(c) <= *last_failure(best) ||
-                                   RGUARD_TEST_OFF("kv_fair"))) {
+        if (c->attempt != NULL && (best == NULL || *last_failure(c) <= *last_failure(best))) {
             best = c;
         }
     }

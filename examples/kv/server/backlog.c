@@ -38,8 +38,7 @@ bool kv_backlog_wanted(const struct client *c)
 {
     const uint64_t patience_ms = is_full(c->server) && !c->ignores_input ? GIVE_UP_MS : AHEAD_MS;
     return !c->eof && !c->paused && !c->unauthenticated &&
-           (c->backlog.drops_until_ms != 0 || kv_stalled_ms(c) >= patience_ms) &&
-           !RGUARD_TEST_OFF("kv_backlog");
+           (c->backlog.drops_until_ms != 0 || kv_stalled_ms(c) >= patience_ms);
 }
 
 /* A client that never stops sending must not occupy the loop for ever. */

@@ -171,7 +171,7 @@ static void reply_moved(const char *leader, struct kv_failure f, struct resp_out
 {
     char host[KV_HOST_CAP];
     uint16_t port;
-    if (!f.brackets && kv_address_split(leader, host, &port) && !RGUARD_TEST_OFF("kv_moved")) {
+    if (!f.brackets && kv_address_split(leader, host, &port)) {
         resp_error(out, "MOVED %u %s:%u", f.slot, host, port);
     } else {
         resp_error(out, "MOVED %u %s", f.slot, leader);

@@ -13,7 +13,6 @@
 #include "client.h"
 
 #include <errno.h>
-#include <raftguard/testing.h>
 
 void kv_listings_init(struct kv_server *s)
 {
@@ -42,7 +41,7 @@ static bool has_changed(struct kv_server *s, const struct kv_backend_info *info)
     l->term = info->term;
     l->reloads = info->reloads;
     l->entries = s->ctx.store->entries;
-    return changed && !RGUARD_TEST_OFF("kv_listing_changed");
+    return changed;
 }
 
 static int run_slice(struct kv_server *s, int (*body)(void *user), void *user)

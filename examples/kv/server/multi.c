@@ -144,7 +144,7 @@ static int propose_for_old_members(struct call *call)
         return 0;
     }
     head->flags ^= KV_ATOMIC;
-    int rc = RGUARD_TEST_OFF("kv_dry_run") ? 0 : kv_in_read_window(call->ctx, dry_run, &d);
+    int rc = kv_in_read_window(call->ctx, dry_run, &d);
     if (rc == 0 && d.stops) {
         resp_raw(call->out, workspace->reply, workspace->answer.len);
     } else if (rc == 0) {

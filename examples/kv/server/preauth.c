@@ -9,7 +9,6 @@
 #include "client.h"
 #include "examples/kv/support/log.h"
 
-#include <raftguard/testing.h>
 #include <time.h>
 
 #define TICK_MS   10
@@ -61,7 +60,7 @@ void kv_preauth_leave(struct client *c)
 bool kv_preauth_evict(struct kv_server *s)
 {
     struct client *oldest = TAILQ_FIRST(&s->preauth.clients);
-    if (oldest == NULL || RGUARD_TEST_OFF("kv_evict")) {
+    if (oldest == NULL) {
         return false;
     }
     kv_client_close(oldest);
@@ -80,12 +79,12 @@ static uint64_t processor_ns(void)
 void kv_preauth_serve(struct client *c)
 {
     struct preauth *preauth = &c->server->preauth;
-    if (c->pending.bytes > MAX_BYTES && !RGUARD_TEST_OFF("kv_stranger_bytes")) {
+    if (c->pending.bytes > MAX_BYTES) {
         kv_client_warn(c, "sends too much before AUTH", "");
         kv_client_close(c);
         return;
     }
-    c->pending.deferred = preauth->spent_ns >= SHARE_NS && !RGUARD_TEST_OFF("kv_share");
+    c->pending.deferred = preauth->spent_ns >= SHARE_NS;
     if (!c->pending.deferred) {
         uint64_t start = processor_ns();
         kv_client_serve(c);

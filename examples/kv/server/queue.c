@@ -24,7 +24,6 @@
 #include "client.h"
 
 #include <errno.h>
-#include <raftguard/testing.h>
 #include <raftguard/trace.h>
 #include <stdlib.h>
 #include <string.h>
@@ -323,8 +322,7 @@ int kv_queue_write(struct call *call, const struct resp_out *entry, unsigned tra
         c->waiting--;
         free_op(op);
         kv_throttle_note(c, rc, 0);
-        call->deferred =
-            rc == RGUARD_EBUSY && c->server->changes > 0 && !RGUARD_TEST_OFF("kv_hold");
+        call->deferred = rc == RGUARD_EBUSY && c->server->changes > 0;
         return call->deferred ? 0 : rc;
     }
     if (entry != NULL) {
@@ -475,7 +473,7 @@ static void on_reaped(void *user, int status, void *result, uint64_t index)
  * those that are not committed. */
 static bool needs_entry(const struct kv_context *ctx, const struct op *op)
 {
-    return (workspace_of(op)->expired.n > 0 && !RGUARD_TEST_OFF("kv_reap")) ||
+    return workspace_of(op)->expired.n > 0 ||
            (op->confirms && kv_info(ctx).applied_index < op->index);
 }
 

@@ -12,7 +12,6 @@
 #include "client.h"
 #include "examples/kv/support/log.h"
 
-#include <raftguard/testing.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -276,7 +275,7 @@ static const char *refusal(struct client *c)
     struct kv_server *s = c->server;
     int len = sizeof c->from;
     (void)uv_tcp_getpeername(&c->tcp, (struct sockaddr *)&c->from, &len);
-    if (s->local_only && !is_local(c) && !RGUARD_TEST_OFF("kv_local")) {
+    if (s->local_only && !is_local(c)) {
         return DENIED;
     }
     if (!leaves_descriptors(&c->tcp)) {

@@ -13,7 +13,6 @@
 
 #include "client.h"
 
-#include <raftguard/testing.h>
 #include <sys/param.h>
 
 #define TICK_MS        10u
@@ -125,7 +124,7 @@ void kv_throttle_note(struct client *c, int status, uint64_t index)
 
 bool kv_throttle_delays_write(struct client *c)
 {
-    if (c->throttle.writes_ms <= uv_now(c->server->loop) || RGUARD_TEST_OFF("kv_throttle")) {
+    if (c->throttle.writes_ms <= uv_now(c->server->loop)) {
         return false;
     }
     wake_at(c, c->throttle.writes_ms);
@@ -176,7 +175,7 @@ void kv_replies_count(struct client *c)
 
 bool kv_replies_fit(struct client *c, size_t len)
 {
-    if (len <= SMALL_REPLY || RGUARD_TEST_OFF("kv_replies")) {
+    if (len <= SMALL_REPLY) {
         return true;
     }
     kv_replies_count(c);

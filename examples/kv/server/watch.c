@@ -14,7 +14,6 @@
 
 #include "client.h"
 
-#include <raftguard/testing.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -133,7 +132,7 @@ static void break_watches(void *user, const struct kv_command *command, const st
 
 void kv_watch_proposed(struct kv_server *s, const void *entry)
 {
-    if (s->watches > 0 && !RGUARD_TEST_OFF("kv_watch")) {
+    if (s->watches > 0) {
         kv_each_key(entry, s->ctx.workspace->argv, break_watches, s);
     }
 }
@@ -145,7 +144,7 @@ bool kv_watch_holds(const struct watch *w)
     }
     const struct kv_server *s = w->server;
     return !w->broken && (w->flushes == s->flushes || !w->found) && w->soonest >= s->ctx.latest &&
-           (w->term == kv_info(&s->ctx).term || RGUARD_TEST_OFF("kv_watch_term"));
+           w->term == kv_info(&s->ctx).term;
 }
 
 bool kv_watch_defers(struct call *call)

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The request parser and the reply writer.
+/* The parsers and the writers of requests and replies.
  *
  *     request = "*" argc CRLF { "$" length CRLF bytes CRLF }        an array of bulk strings
  *             | words separated by blanks, "quoted" or 'quoted', LF   inline, for telnet
@@ -529,4 +529,66 @@ void resp_number_field(struct resp_out *o, const char *name, int64_t value)
 {
     resp_string(o, name);
     resp_integer(o, value);
+}
+
+/* ---- the client's side ----------------------------------------------------------------------- */
+
+void resp_command(struct resp_out *o, const char *const *words)
+{
+    size_t n = 0;
+    while (words[n] != NULL) {
+        n++;
+    }
+    resp_array(o, n);
+    for (size_t i = 0; i < n; i++) {
+        resp_string(o, words[i]);
+    }
+}
+
+#define MAX_BULK (16l << 20)
+#define MAX_LINE 4096u
+
+long resp_parse_reply(const char *data, size_t len, struct resp_reply *out)
+{
+    if (len == 0) {
+        return 0;
+    }
+    if (strchr("+-:$", data[0]) == NULL || data[0] == '\0') {
+        return -1;
+    }
+    const char *end = memchr(data, '\n', len < MAX_LINE ? len : MAX_LINE);
+    if (end == NULL) {
+        return len < MAX_LINE ? 0 : -1;
+    }
+    if (end[-1] != '\r' || end - data < 2) {
+        return -1;
+    }
+    size_t line = (size_t)(end - data) + 1;
+    *out = (struct resp_reply){data[0], false, data + 1, line - 3};
+    if (data[0] != '$') {
+        return (long)line;
+    }
+    char digits[24] = "", *rest;
+    memcpy(digits, out->text, out->len < sizeof digits ? out->len : 0);
+    long n = strtol(digits, &rest, 10);
+    if (rest == digits || (size_t)(rest - digits) != out->len || n < -1 || n > MAX_BULK) {
+        return -1;
+    }
+    if (n == -1) {
+        out->nil = true;
+        out->len = 0;
+        return (long)line;
+    }
+    if (len < line + (size_t)n + 2) {
+        return 0;
+    }
+    out->text = data + line;
+    out->len = (size_t)n;
+    return (long)line + n + 2;
+}
+
+bool resp_reply_starts(const struct resp_reply *reply, const char *word)
+{
+    size_t n = strlen(word);
+    return reply->len >= n && memcmp(reply->text, word, n) == 0;
 }

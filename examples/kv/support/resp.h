@@ -6,8 +6,8 @@
 #include <stddef.h>
 #include <stdint.h>
 
-/* A parser of requests and a writer of replies in RESP, the protocol of Redis. It uses no
- * sockets. */
+/* The codec for RESP, the protocol of Redis. rguard-kv, its member command, the test library and
+ * rguard-converge share it. It uses no sockets. */
 
 #define RESP_MAX_ARGS    65535       /* A request has at most this many words, with its name. */
 #define RESP_MAX_INLINE  (64u << 10) /* An inline request has at most this many bytes. */
@@ -128,5 +128,28 @@ void resp_text(struct resp_out *o, bool resp3, struct resp_out *text);
 /* These two append one field of a map. */
 void resp_field(struct resp_out *o, const char *name, const char *value);
 void resp_number_field(struct resp_out *o, const char *name, int64_t value);
+
+/* ---- the client's side ----------------------------------------------------------------------- */
+
+/* Appends the request whose words are in @words, which ends with NULL. */
+void resp_command(struct resp_out *o, const char *const *words);
+
+struct resp_reply
+{
+    /* The type is the reply's first byte: '+', '-', ':' or '$'. */
+    char type;
+    /* True if the reply is the nil bulk string, "$-1". */
+    bool nil;
+    /* The text points into the buffer that was parsed, and is not terminated. */
+    const char *text;
+    size_t len;
+};
+
+/* Parses one reply at the start of @data. Returns its length in bytes, 0 if it is incomplete, or -1
+ * if it is malformed, of another type, or a bulk string of more than 16 MiB. */
+long resp_parse_reply(const char *data, size_t len, struct resp_reply *out);
+
+/* Returns true if @reply begins with @word, such as "MOVED". */
+bool resp_reply_starts(const struct resp_reply *reply, const char *word);
 
 #endif

@@ -11,7 +11,6 @@
 #include "tls.h"
 
 #include <openssl/err.h>
-#include <raftguard/testing.h>
 #include <string.h>
 #include <sys/stat.h>
 
@@ -40,8 +39,7 @@ static SSL_CTX *new_context(const SSL_METHOD *method)
         SSL_CTX_set_num_tickets(ctx, 0);
         SSL_CTX_set_default_passwd_cb_userdata(ctx, no_passphrase);
         /* With a finite field of 8192 bits, one handshake would hold up the loop. */
-        if (!SSL_CTX_set1_groups_list(ctx, "X25519:P-256:P-384") &&
-            !RGUARD_TEST_OFF("kv_fips_groups")) {
+        if (!SSL_CTX_set1_groups_list(ctx, "X25519:P-256:P-384")) {
             SSL_CTX_set1_groups_list(ctx, "P-256:P-384"); /* The FIPS provider lacks X25519. */
         }
         ERR_clear_error();

@@ -10,7 +10,6 @@
 #include <errno.h>
 #include <openssl/err.h>
 #include <poll.h>
-#include <raftguard/testing.h>
 #include <string.h>
 #include <unistd.h>
 #include <uv.h>
@@ -77,28 +76,29 @@ static bool transfer(struct kv_conn *conn, char *bytes, size_t len, bool sending
     return true;
 }
 
+/* The reply is read byte by byte, so that nothing after it is taken from the connection. */
 enum kv_reply kv_conn_receive(struct kv_conn *conn)
 {
-    char line[512] = "", byte = '\0';
-    uint64_t len = 0;
-    for (size_t n = 0; byte != '\n' && n < sizeof line - 1; n++) {
-        if (!transfer(conn, &byte, 1, false)) {
+    char bytes[sizeof conn->text] = "";
+    struct resp_reply r;
+    long parsed = 0;
+    for (size_t n = 0; parsed == 0 && n < sizeof bytes; n++) {
+        if (!transfer(conn, bytes + n, 1, false)) {
             return broken(conn);
         }
-        line[n] = (unsigned char)byte >= ' ' ? byte : '\0';
+        parsed = resp_parse_reply(bytes, n + 1, &r);
     }
-    if (byte == '\n' && (line[0] == '+' || line[0] == '-')) {
-        snprintf(conn->text, sizeof conn->text, "%s", line + 1);
-        return line[0] == '+' ? KV_REPLY_OK : KV_REPLY_ERROR;
-    }
-    if (line[0] != '$' || !kv_number(line + 1, 0, sizeof conn->text - 2, &len)) {
+    if (parsed <= 0 || r.type == ':' || r.nil) {
         return fail(conn, KV_REPLY_FATAL, "this is not the client port of rguard-kv");
     }
-    if (!transfer(conn, conn->text, len + 2, false)) {
-        return broken(conn);
+    /* A line may be shown to the user, so it ends at its first control character. */
+    size_t len = r.type == '$' ? r.len : 0;
+    while (len < r.len && (unsigned char)r.text[len] >= ' ') {
+        len++;
     }
+    memcpy(conn->text, r.text, len);
     conn->text[len] = '\0';
-    return KV_REPLY_OK;
+    return r.type == '-' ? KV_REPLY_ERROR : KV_REPLY_OK;
 }
 
 static enum kv_reply call(struct kv_conn *conn, struct resp_out *request)
@@ -158,7 +158,7 @@ static enum kv_reply tls_handshake(struct kv_conn *conn, const char *address)
     SSL *ssl = NULL;
     conn->bio = BIO_push(BIO_new_ssl(conn->tls, 1), conn->bio);
     BIO_get_ssl(conn->bio, &ssl);
-    if (ssl == NULL || (!RGUARD_TEST_OFF("kv_host") && !expect_host(ssl, address))) {
+    if (ssl == NULL || !expect_host(ssl, address)) {
         return fail(conn, KV_REPLY_FATAL, kv_tls_error());
     }
     while (BIO_do_handshake(conn->bio) != 1) {

@@ -11,6 +11,7 @@
 #include <errno.h>
 #include <getopt.h>
 #include <inttypes.h>
+#include <json-c/json.h>
 #include <stdlib.h>
 #include <string.h>
 #include <strings.h>
@@ -196,25 +197,40 @@ static void explain_delay(struct kv_admin *e)
     }
 }
 
-static const char *truth(bool value)
+/* Adds @value to @object. Returns false if memory has run out for either of them. */
+static bool put(json_object *object, const char *key, json_object *value)
 {
-    return value ? "true" : "false";
+    return object != NULL && value != NULL && json_object_object_add(object, key, value) == 0;
 }
 
-static void print_json(const struct kv_member_list *members)
+/* Returns the exit code. Addresses and states were checked when they were read, and are ASCII. */
+static int print_json(const struct kv_member_list *members)
 {
-    printf("{\"changing\":%s,\"members\":[", truth(members->changing));
-    for (const struct kv_member *m = members->all; m < members->all + members->n; m++) {
-        bool announced = strcmp(m->announce, "-") != 0;
-        printf("%s{\"id\":%" PRIu64 ",\"address\":\"%s\",", m > members->all ? "," : "", m->id,
-               m->address);
-        printf(announced ? "\"announce\":\"%s\"," : "\"announce\":%s,",
-               announced ? m->announce : "null");
-        printf("\"votes\":%s,\"leads\":%s,\"alive\":%s,\"learns\":%s,\"lag\":%" PRIu64 ",",
-               truth(m->votes), truth(m->leads), truth(m->alive), truth(m->learns), m->lag);
-        printf("\"state\":\"%s\"}", state_of(m));
+    json_object *list = json_object_new_object(), *all = json_object_new_array();
+    bool good = put(list, "changing", json_object_new_boolean(members->changing)) &&
+                put(list, "members", all);
+    for (const struct kv_member *m = members->all; good && m < members->all + members->n; m++) {
+        json_object *one = json_object_new_object();
+        good = json_object_array_add(all, one) == 0 &&
+               put(one, "id", json_object_new_uint64(m->id)) &&
+               put(one, "address", json_object_new_string(m->address)) &&
+               (strcmp(m->announce, "-") != 0
+                    ? put(one, "announce", json_object_new_string(m->announce))
+                    : json_object_object_add(one, "announce", NULL) == 0) &&
+               put(one, "votes", json_object_new_boolean(m->votes)) &&
+               put(one, "leads", json_object_new_boolean(m->leads)) &&
+               put(one, "alive", json_object_new_boolean(m->alive)) &&
+               put(one, "learns", json_object_new_boolean(m->learns)) &&
+               put(one, "lag", json_object_new_uint64(m->lag)) &&
+               put(one, "state", json_object_new_string(state_of(m)));
     }
-    puts("]}");
+    const char *text = good ? json_object_to_json_string_ext(list, JSON_C_TO_STRING_PLAIN) : NULL;
+    const int code = text != NULL ? 0 : kv_complain(EXIT_FAILURE, "member", "out of memory");
+    if (text != NULL) {
+        puts(text);
+    }
+    json_object_put(list);
+    return code;
 }
 
 int kv_tool_member(int argc, char **argv)
@@ -232,7 +248,7 @@ int kv_tool_member(int argc, char **argv)
     if (code == 0 && arguments.list) {
         kv_admin_ask_states(&admin);
         if (arguments.json) {
-            print_json(&admin.members);
+            code = print_json(&admin.members);
         } else {
             print_table(stdout, &admin.members);
         }

@@ -64,7 +64,7 @@ static bool own_copy_decides(const struct raft *r, raft_index index)
         holders += s->role == RAFT_VOTER &&
                    (s->id == r->id || r->leader_state.progress[i].match_index >= index);
     }
-    return holders > rguard__conf_voters(&r->configuration) / 2;
+    return rguard__is_majority(&r->configuration, holders);
 }
 
 /* D42: for each entry that it has stored, a leader counts the copies of all uncommitted ones, so
@@ -148,7 +148,7 @@ static int io_append(struct raft_io *io, struct raft_io_append *req,
         take_back_role(lr->raft, entries);
         return rv;
     }
-    if (!lr->node->dead) {
+    if (rguard__may(lr->node, RGUARD_MAY_STORE)) {
         rguard__node_die(lr->node, "libraft cannot take back an entry that was refused");
     }
     return 0; /* This loop step ends the process. */

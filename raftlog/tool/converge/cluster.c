@@ -124,6 +124,7 @@ int cv_cluster_start(struct cv_cluster *c, unsigned id)
         child(c, id, parent);
     }
     node->pid = pid;
+    node->waited_ns = 0;
     node->starts++;
     return 0;
 }
@@ -181,6 +182,12 @@ int cv_cluster_open(struct cv_cluster *c, const struct cv_options *o, int system
                                                 : strerror(errno));
             return -1;
         }
+    }
+    /* Only the runs with a bug on every node forbid an election, so only they can be spoilt. */
+    const int error = c->bug[0] != '\0' ? cv_stalls_start(&c->stalls, c->dir) : 0;
+    if (error != 0) {
+        fail(c->dir, strerror(-error));
+        return -1;
     }
     if (needs & CV_NEEDS_RELAY && cv_relay_open(c) != 0) {
         return -1;
@@ -464,6 +471,7 @@ void cv_cluster_close(struct cv_cluster *c, bool keep)
             waitpid(node->pid, NULL, 0);
         }
     }
+    cv_stalls_stop(&c->stalls);
     if (c->relay > 0) {
         close(c->relay_fd); /* The relay exits when this socket closes. */
         waitpid(c->relay, NULL, 0);

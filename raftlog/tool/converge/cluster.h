@@ -25,6 +25,8 @@ struct cv_node
     off_t log_from;
     /* These failpoints are armed when the node next starts. */
     char failpoints[80];
+    /* The process had waited this many ns for a processor when that was last sampled. */
+    uint64_t waited_ns;
     struct cv_ring ring;
 };
 
@@ -59,6 +61,8 @@ struct cv_cluster
     /* The relay has this process id, or 0 if there is none. @relay_fd carries its commands. */
     pid_t relay;
     int relay_fd;
+    /* The machine has had these stalls since the cluster was opened. */
+    struct cv_stalls stalls;
     unsigned n;
     /* All files of the cluster lie below this absolute path. */
     char dir[512];

@@ -181,8 +181,12 @@ struct cv_run
     double crash_ms;
     /* True if a handover message brought writes back before any election timeout could expire. */
     bool fast;
-    /* True if the run counts: the fault hit its target, or raftguard failed even without it. */
+    /* True if the run counts: the fault hit its target, or raftguard failed even without it. A run
+     * that is repeated because of @stall does not count either. */
     bool fired;
+    /* This pause of the machine's scheduler or disk explains an election that has made the run
+     * fail. It is all zero if there was none. */
+    struct cv_stall stall;
     /* True if a process exited that should not have. */
     bool died;
     unsigned victim;
@@ -229,6 +233,8 @@ struct cv_row
     /* These count the row's runs: by verdict, those repeated because the fault missed (they are not
      * among @runs), and those with cv_run.fast or cv_run.died. */
     unsigned correct, unavailable, unsafe, redone, fast, died;
+    /* This many runs were repeated because a stall had spoilt them. They are not among @runs. */
+    unsigned spoilt;
     /* These count the runs in which a memory fault went undetected, digests differed, the
      * acknowledged writes could not be looked for, and replicas stopped as required at an entry
      * that always fails. */
@@ -282,6 +288,10 @@ extern volatile int cv_interrupted;
 
 /* Identifies the machine and measures its latencies, with a file in @dir. Returns 0 or -errno. */
 int cv_machine_measure(struct cv_machine *m, const char *dir);
+/* Creates a file without a name in @dir, whose writes are durable. Returns it, or -errno. */
+int cv_scratch_open(const char *dir);
+/* Writes the 4 KiB block number @block of such a file. Returns 0 or -errno. */
+int cv_scratch_write(int fd, unsigned block);
 /* Writes the git commit of the tree that holds the executable to @buf, or "unknown". */
 void cv_commit(char *buf, size_t cap);
 
@@ -308,6 +318,8 @@ struct cv_strike
     uint64_t seed;
     /* True if the fault was not injected as intended. */
     bool missed;
+    /* True if the run is to be repeated in case a stall of the machine spoils it. */
+    bool repeats_if_spoilt;
     /* The caller sets the run's number, which becomes part of every key that it writes. */
     struct cv_run run;
     /* The caller frees the trial with cv_trial_free(). */

@@ -50,16 +50,9 @@ unsigned cv_evidence_final(const struct cv_cluster *c, unsigned timeout_ms, stru
 
 /* ---- state ----------------------------------------------------------------------------------- */
 
-static int ask_key(struct cv_conn *conn, const char *key, int len)
-{
-    char cmd[120];
-    int n = snprintf(cmd, sizeof cmd, "*2\r\n$3\r\nGET\r\n$%d\r\n%s\r\n", len, key);
-    return cv_conn_send(conn, cmd, (size_t)n);
-}
-
 static int take_value(struct cv_conn *conn, unsigned run, int64_t *seq)
 {
-    struct cv_reply r;
+    struct resp_reply r;
     int rv = cv_conn_reply(conn, cv_now() + 2000000000u, &r);
     if (rv != 0) {
         return rv;
@@ -79,8 +72,8 @@ static int read_batch(struct cv_conn *conn, unsigned run, struct cv_trial *t, si
         const struct cv_op *op = &t->ops.v[*next];
         char key[40];
         if (op->kind == CV_SET && op->outcome != CV_MOVED && op->outcome != CV_DOWN) {
-            int len = cv_load_key(key, sizeof key, run, op->seq);
-            int rv = ask_key(conn, key, len);
+            cv_load_key(key, sizeof key, run, op->seq);
+            int rv = cv_conn_ask(conn, (const char *[]){"GET", key, NULL});
             if (rv != 0) {
                 return rv;
             }
@@ -108,9 +101,9 @@ static int read_all(unsigned port, unsigned run, struct cv_trial *t)
         rv = read_batch(&conn, run, t, &next);
     }
     char key[40];
-    int len = cv_load_register(key, sizeof key, run);
+    cv_load_register(key, sizeof key, run);
     if (rv == 0) {
-        rv = ask_key(&conn, key, len);
+        rv = cv_conn_ask(&conn, (const char *[]){"GET", key, NULL});
     }
     if (rv == 0) {
         rv = take_value(&conn, run, &t->final_register);
@@ -203,11 +196,12 @@ int cv_evidence_history(const struct cv_trial *t, const char *path)
     struct cv_text out = {0};
     for (size_t i = 0; i < t->ops.n; i++) {
         const struct cv_op *op = &t->ops.v[i];
-        cv_text_add(&out,
-                    "{\"client\":%u,\"op\":\"%s\",\"seq\":%u,\"call_ns\":%llu,\"return_ns\":%llu,"
-                    "\"status\":\"%s\",\"value\":%lld}\n",
-                    op->node, kinds[op->kind], op->seq, (unsigned long long)op->invoke,
-                    (unsigned long long)op->reply, outcomes[op->outcome], (long long)op->value);
+        json_object *line = JSON_OBJECT(
+            {"client", json_uint(op->node)}, {"op", json_text(kinds[op->kind])},
+            {"seq", json_uint(op->seq)}, {"call_ns", json_uint(op->invoke)},
+            {"return_ns", json_uint(op->reply)}, {"status", json_text(outcomes[op->outcome])},
+            {"value", json_int(op->value)});
+        cv_text_json(&out, line, JSON_COMPACT);
     }
     int rv = cv_text_save(&out, path);
     cv_text_free(&out);
@@ -220,12 +214,12 @@ int cv_evidence_events(const struct cv_trial *t, const char *path)
     for (unsigned n = 0; n < t->nodes; n++) {
         for (size_t i = 0; i < t->ev[n].n; i++) {
             const struct rguard_trace_record *r = &t->ev[n].v[i];
-            cv_text_add(&out,
-                        "{\"node\":%u,\"ns\":%llu,\"event\":\"%s\",\"pid\":%u,\"term\":%llu,"
-                        "\"index\":%llu,\"a\":\"%llx\",\"b\":\"%llx\"}\n",
-                        n + 1, (unsigned long long)r->ns, rguard_trace_event_name(r->event), r->pid,
-                        (unsigned long long)r->term, (unsigned long long)r->index,
-                        (unsigned long long)r->a, (unsigned long long)r->b);
+            json_object *line = JSON_OBJECT(
+                {"node", json_uint(n + 1)}, {"ns", json_uint(r->ns)},
+                {"event", json_text(rguard_trace_event_name(r->event))}, {"pid", json_uint(r->pid)},
+                {"term", json_uint(r->term)}, {"index", json_uint(r->index)},
+                {"a", json_hex(r->a, 1)}, {"b", json_hex(r->b, 1)});
+            cv_text_json(&out, line, JSON_COMPACT);
         }
     }
     int rv = cv_text_save(&out, path);

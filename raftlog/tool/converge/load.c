@@ -10,6 +10,7 @@
  */
 #include "load.h"
 
+#include <err.h>
 #include <errno.h>
 #include <raftguard/testing.h>
 #include <stdio.h>
@@ -50,8 +51,9 @@ struct conn
     /* The last write to the register key has been answered once @head has reached this position in
      * the queue. */
     size_t after_register;
-    char *out, *in;
-    size_t out_len, out_cap, in_len, in_cap;
+    struct resp_out out;
+    char *in;
+    size_t in_len, in_cap;
     /* This ring holds the seq of each operation in flight, with the oldest at @head. */
     uint32_t *queue;
     size_t head, tail, queue_cap;
@@ -136,7 +138,7 @@ static void conn_down(struct cv_load *l, struct conn *c, uint64_t now)
     c->state = CLOSED;
     c->accepts = false;
     c->retry_ns = l->etcd ? UINT64_MAX : now + RECONNECT_NS;
-    c->out_len = c->in_len = 0;
+    c->out.len = c->in_len = 0;
 }
 
 static void conn_up(struct cv_load *l, struct conn *c, uint64_t now)
@@ -152,10 +154,10 @@ static void conn_up(struct cv_load *l, struct conn *c, uint64_t now)
         return;
     }
     struct pollfd p = {.fd = c->fd, .events = POLLOUT};
-    int err = 0;
-    socklen_t n = sizeof err;
+    int error = 0;
+    socklen_t n = sizeof error;
     if (poll(&p, 1, 0) == 1) {
-        if (getsockopt(c->fd, SOL_SOCKET, SO_ERROR, &err, &n) != 0 || err != 0) {
+        if (getsockopt(c->fd, SOL_SOCKET, SO_ERROR, &error, &n) != 0 || error != 0) {
             conn_down(l, c, now);
         } else {
             c->state = OPEN;
@@ -165,26 +167,26 @@ static void conn_up(struct cv_load *l, struct conn *c, uint64_t now)
 
 static void conn_flush(struct cv_load *l, struct conn *c, uint64_t now)
 {
-    if (c->state != OPEN || c->out_len == 0) {
+    if (c->state != OPEN || c->out.len == 0) {
         return;
     }
-    ssize_t n = send(c->fd, c->out, c->out_len, MSG_NOSIGNAL);
+    ssize_t n = send(c->fd, c->out.data, c->out.len, MSG_NOSIGNAL);
     if (n < 0) {
         if (errno != EAGAIN) {
             conn_down(l, c, now);
         }
         return;
     }
-    memmove(c->out, c->out + n, c->out_len - (size_t)n);
-    c->out_len -= (size_t)n;
+    memmove(c->out.data, c->out.data + n, c->out.len - (size_t)n);
+    c->out.len -= (size_t)n;
 }
 
-static void answered(struct cv_load *l, struct cv_op *op, const struct cv_reply *r, uint64_t now)
+static void answered(struct cv_load *l, struct cv_op *op, const struct resp_reply *r, uint64_t now)
 {
     RGUARD_ASSERT(op->outcome == CV_PENDING);
     op->reply = now;
     if (r->type == '-') {
-        op->outcome = cv_resp_is(r, "MOVED") ? CV_MOVED : CV_ERROR;
+        op->outcome = resp_reply_starts(r, "MOVED") ? CV_MOVED : CV_ERROR;
         return;
     }
     op->outcome = CV_OK;
@@ -225,10 +227,10 @@ static void conn_read(struct cv_load *l, struct conn *c)
         }
         c->in_len += (size_t)n;
         size_t used = 0;
-        struct cv_reply r;
+        struct resp_reply r;
         long took = 0;
         while (!l->etcd && c->head != c->tail &&
-               (took = cv_resp_parse(c->in + used, c->in_len - used, &r)) > 0) {
+               (took = resp_parse_reply(c->in + used, c->in_len - used, &r)) > 0) {
             answered(l, &l->history->v[c->queue[c->head++ % c->queue_cap]], &r, now);
             c->accepts = r.type != '-';
             used += (size_t)took;
@@ -263,16 +265,6 @@ static void queue_push(struct conn *c, uint32_t seq)
     c->queue[c->tail++ % c->queue_cap] = seq;
 }
 
-static void append(struct conn *c, const char *data, size_t len)
-{
-    if (c->out_cap - c->out_len < len) {
-        c->out_cap = (c->out_len + len) * 2;
-        c->out = cv_grow(c->out, c->out_cap);
-    }
-    memcpy(c->out + c->out_len, data, len);
-    c->out_len += len;
-}
-
 /* Chooses the kind of the next operation, or returns -1 to skip it. A linearizability checker tries
  * every order of overlapping operations. So a connection has at most one register write in flight,
  * and a probe halves its rate for each unanswered read. */
@@ -304,24 +296,28 @@ static void arrive(struct cv_load *l, struct conn *c, uint64_t now)
     struct cv_op *op = &h->v[h->n++];
     *op = (struct cv_op){.invoke = now, .seq = seq, .node = (uint8_t)c->node, .value = -1};
     op->kind = (uint8_t)kind;
-    if (c->state != OPEN || c->out_len > MAX_OUT) {
+    if (c->state != OPEN || c->out.len > MAX_OUT) {
         op->outcome = CV_DOWN;
         op->reply = now;
         return;
     }
-    char key[40], value[VALUE_BYTES + 1], cmd[256];
-    int k = op->kind == CV_SET ? cv_load_key(key, sizeof key, l->run, seq)
-                               : cv_load_register(key, sizeof key, l->run);
-    int n;
-    if (op->kind == CV_GET_REGISTER) {
-        n = snprintf(cmd, sizeof cmd, "*2\r\n$3\r\nGET\r\n$%d\r\n%s\r\n", k, key);
+    char key[40], value[VALUE_BYTES + 1], put[256];
+    const bool reads = op->kind == CV_GET_REGISTER;
+    if (op->kind == CV_SET) {
+        cv_load_key(key, sizeof key, l->run, seq);
     } else {
-        int v = cv_load_value(value, sizeof value, l->run, seq);
-        n = l->etcd ? cv_etcd_put(cmd, sizeof cmd, key, value)
-                    : snprintf(cmd, sizeof cmd, "*3\r\n$3\r\nSET\r\n$%d\r\n%s\r\n$%d\r\n%s\r\n", k,
-                               key, v, value);
+        cv_load_register(key, sizeof key, l->run);
     }
-    append(c, cmd, (size_t)n);
+    cv_load_value(value, sizeof value, l->run, seq);
+    if (l->etcd) {
+        resp_raw(&c->out, put, (size_t)cv_etcd_put(put, sizeof put, key, value));
+    } else {
+        resp_command(&c->out,
+                     (const char *[]){reads ? "GET" : "SET", key, reads ? NULL : value, NULL});
+    }
+    if (c->out.failed) {
+        errx(1, "memory: none left");
+    }
     queue_push(c, seq);
     c->after_register = kind == CV_SET_REGISTER ? c->tail : c->after_register;
 }
@@ -405,7 +401,7 @@ size_t cv_load_step(struct cv_load *l, struct pollfd *p)
         }
         conn_flush(l, c, now);
         if (c->fd >= 0) {
-            short want = c->state == CONNECTING || c->out_len != 0 ? POLLOUT : 0;
+            short want = c->state == CONNECTING || c->out.len != 0 ? POLLOUT : 0;
             p[used++] = (struct pollfd){.fd = c->fd, .events = (short)(POLLIN | want)};
         }
     }
@@ -439,7 +435,7 @@ void cv_load_close(struct cv_load *l)
         if (c->fd >= 0) {
             close(c->fd);
         }
-        free(c->out);
+        resp_out_free(&c->out);
         free(c->in);
         free(c->queue);
     }

@@ -101,7 +101,7 @@ void cv_commit(char *buf, size_t cap)
 
 /* ---- calibration ----------------------------------------------------------------------------- */
 
-static int measure_fsync(const char *dir, struct cv_samples *us)
+int cv_scratch_open(const char *dir)
 {
     char path[600];
     if ((size_t)snprintf(path, sizeof path, "%s/calibration.tmp", dir) >= sizeof path) {
@@ -113,27 +113,34 @@ static int measure_fsync(const char *dir, struct cv_samples *us)
         /* This file system does not support O_DIRECT. */
         fd = open(path, flags, 0600);
     }
+    fd = fd >= 0 ? fd : -errno;
+    unlink(path);
+    return fd;
+}
+
+int cv_scratch_write(int fd, unsigned block)
+{
+    static _Alignas(BLOCK) char bytes[BLOCK];
+    memset(bytes, 0x5a, BLOCK);
+    return pwrite(fd, bytes, BLOCK, (off_t)block * BLOCK) == (ssize_t)BLOCK ? 0 : -errno;
+}
+
+static int measure_fsync(const char *dir, struct cv_samples *us)
+{
+    int fd = cv_scratch_open(dir), rv = 0;
     if (fd < 0) {
-        return -errno;
-    }
-    void *block = NULL;
-    int rv = posix_memalign(&block, BLOCK, BLOCK) != 0 ? -ENOMEM : 0;
-    if (rv == 0) {
-        memset(block, 0x5a, BLOCK);
+        return fd;
     }
     /* The first pass allocates the blocks. Only the second is timed, since the log also overwrites
      * blocks that exist. */
     for (unsigned i = 0; rv == 0 && i < 2 * FSYNC_ROUNDS; i++) {
         uint64_t t = cv_now();
-        if (pwrite(fd, block, BLOCK, (off_t)(i % FSYNC_ROUNDS) * BLOCK) != (ssize_t)BLOCK) {
-            rv = -errno;
-        } else if (i >= FSYNC_ROUNDS) {
+        rv = cv_scratch_write(fd, i % FSYNC_ROUNDS);
+        if (rv == 0 && i >= FSYNC_ROUNDS) {
             cv_samples_add(us, (double)(cv_now() - t) / 1e3);
         }
     }
-    free(block);
     close(fd);
-    unlink(path);
     return rv;
 }
 

@@ -73,27 +73,16 @@ static void list_faults(FILE *to)
 
 static void list_json(FILE *to)
 {
-    struct cv_text t = {0};
-    struct cv_json j = {.out = &t};
-    cv_json_open(&j, NULL, '{');
-    cv_json_open(&j, "faults", '[');
+    json_object *faults = json_array();
     for (const struct cv_fault *f = cv_faults; f->name != NULL; f++) {
-        cv_json_open(&j, NULL, '{');
-        cv_json_string(&j, "name", f->name);
-        cv_json_open(&j, "roles", '[');
-        for (int role = CV_LEADER; role <= CV_FOLLOWER; role++) {
-            if (role == CV_LEADER || !f->leader_only) {
-                cv_json_string(&j, NULL, cv_role_name(role));
-            }
+        json_object *roles = json_array();
+        for (int role = CV_LEADER; role <= (f->leader_only ? CV_LEADER : CV_FOLLOWER); role++) {
+            json_append(roles, json_text(cv_role_name(role)));
         }
-        cv_json_close(&j, ']');
-        cv_json_string(&j, "description", f->description);
-        cv_json_close(&j, '}');
+        json_append(faults, JSON_OBJECT({"name", json_text(f->name)}, {"roles", roles},
+                                        {"description", json_text(f->description)}));
     }
-    cv_json_close(&j, ']');
-    cv_json_close(&j, '}');
-    fputs(t.data, to);
-    cv_text_free(&t);
+    json_print(to, JSON_OBJECT({"faults", faults}), JSON_INDENTED);
 }
 
 /* Takes the next item of *@list, even an empty one, and sets *@list to NULL after the last. */

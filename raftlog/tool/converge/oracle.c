@@ -23,6 +23,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/param.h>
 
 #include "text.h"
 
@@ -65,6 +66,26 @@ void cv_judge(const struct cv_trial *t, const struct cv_times *times, struct cv_
                cv_acked_since(t, times->first_ack) < CV_FURTHER) {
         complain(out, CV_UNAVAILABLE, "writes came back, but not for long");
     }
+}
+
+const struct cv_stall *cv_spoiling_stall(const struct cv_judgement *j,
+                                         const struct cv_stalls *stalls, unsigned election_ms)
+{
+    if (j->verdict != CV_UNAVAILABLE || j->n_reasons != 1 || j->election_ns == 0) {
+        return NULL;
+    }
+    /* This is a leader's default stall timeout (docs/concepts/failover.md). */
+    const uint64_t least_ns = MIN(MAX(election_ms / 6, 25), 100) * 1000000ull;
+    const struct cv_stall *longest = NULL;
+    for (size_t i = 0; i < stalls->n; i++) {
+        const struct cv_stall *s = &stalls->v[i];
+        if (s->from + least_ns <= MIN(s->to, j->election_ns) &&
+            s->to + 2000000ull * election_ms >= j->election_ns &&
+            (longest == NULL || s->to - s->from > longest->to - longest->from)) {
+            longest = s;
+        }
+    }
+    return longest;
 }
 
 const char *cv_verdict_name(int verdict)
@@ -393,9 +414,28 @@ static uint64_t answered_undetected(const struct cv_trial *t, const struct cv_ti
     return 0;
 }
 
+/* Returns true if another node had become leader, and had detected a tolerated bug, before that bug
+ * struck the victim. The victim then has that node's mitigation, and nothing to detect. Such a run is
+ * never counted as correct: run.c repeats it, because leadership has moved before the fault. */
+static bool peer_found_it_first(const struct cv_trial *t, const struct cv_times *m)
+{
+    for (unsigned n = 0; n < t->nodes && t->repeat == CV_TOLERATED && m->detected == 0; n++) {
+        bool leads = false;
+        for (size_t i = 0; i < t->ev[n].n && t->ev[n].v[i].ns < m->fault; i++) {
+            const struct rguard_trace_record *r = &t->ev[n].v[i];
+            leads |= r->event == RGUARD_TRACE_LEADER && r->term > t->term0;
+            if (leads && r->event == RGUARD_TRACE_DETECTED && r->ns >= t->inject_ns) {
+                return true;
+            }
+        }
+    }
+    return false;
+}
+
 static void detection(const struct cv_trial *t, const struct cv_times *m, struct cv_judgement *j)
 {
-    if (t->fault_class != CV_FAULT_MEMORY || !t->guarded || m->fault == 0) {
+    if (t->fault_class != CV_FAULT_MEMORY || !t->guarded || m->fault == 0 ||
+        peer_found_it_first(t, m)) {
         return;
     }
     if (m->detected == 0 && t->violation[0] == '\0' && m->restarted == 0) {
@@ -547,16 +587,21 @@ static void further_writes(const struct cv_trial *t, const struct cv_times *m,
     if (acked < CV_FURTHER) {
         complain(j, CV_UNAVAILABLE, "only %" PRIu64 " writes followed the recovery", acked);
     }
+    const struct rguard_trace_record *first = NULL;
+    unsigned node = 0;
     for (unsigned n = 0; n < t->nodes; n++) {
         for (size_t i = 0; i < t->ev[n].n; i++) {
             const struct rguard_trace_record *r = &t->ev[n].v[i];
-            if (r->term > m->term && r->ns <= end) {
-                complain(j, CV_UNAVAILABLE,
-                         "node %u began term %" PRIu64
-                         ", %.0f ms after the recovery in term %" PRIu64,
-                         n + 1, r->term, cv_ms(m->first_ack, r->ns), m->term);
-                return;
+            if (r->term > m->term && r->ns <= end && (first == NULL || r->ns < first->ns)) {
+                first = r;
+                node = n + 1;
             }
         }
+    }
+    if (first != NULL) {
+        j->election_ns = first->ns;
+        complain(j, CV_UNAVAILABLE,
+                 "node %u began term %" PRIu64 ", %.0f ms after the recovery in term %" PRIu64,
+                 node, first->term, cv_ms(m->first_ack, first->ns), m->term);
     }
 }

@@ -15,6 +15,8 @@
 
 /* The program gives up after this many runs in succession whose fault missed. */
 #define MAX_REDONE 8u
+/* A run that a stall of the machine has spoilt is repeated at most this many times. */
+#define MAX_SPOILT 5u
 /* A soak ends after this many failed runs, since each of them keeps its data. */
 #define MAX_FAILED 10u
 
@@ -24,7 +26,7 @@ struct plan
     uint64_t rng, until;
     /* These are the runs that are planned for the next cluster. */
     struct cv_strike *strikes;
-    unsigned redone, failed;
+    unsigned redone, spoilt, failed;
     /* The journal is NULL without --resume. */
     rguard_wal *journal;
     /* The file history.edn is NULL without --soak. */
@@ -123,7 +125,14 @@ static void say_result(const struct cv_row *row, const struct cv_run *run, size_
                        size_t total)
 {
     say_which(row, done, total);
-    if (!run->fired) {
+    if (run->stall.to != 0) {
+        fprintf(stderr, ": an election followed a stall of the machine's %s for %.0f ms",
+                cv_stall_name(run->stall.kind), cv_ms(run->stall.from, run->stall.to));
+        fprintf(stderr, run->fired ? "; no repeats are left" : "; once more\n");
+        if (!run->fired) {
+            return;
+        }
+    } else if (!run->fired) {
         fprintf(stderr, ": the fault did not hit what was meant; once more\n");
         return;
     }
@@ -168,7 +177,8 @@ static int note(struct plan *p, const struct cv_strike *k)
     say_result(k->row, &k->run, cv_runs_done(p->report) + !k->run.fired, p->report->planned);
     p->report->last_number = k->run.number;
     p->failed += k->run.fired && !cv_as_required(&k->run);
-    p->redone = k->run.fired ? 0 : p->redone + 1;
+    p->redone = k->run.fired || k->run.stall.to != 0 ? 0 : p->redone + 1;
+    p->spoilt = k->run.fired ? 0 : p->spoilt + (k->run.stall.to != 0);
     if (p->redone == MAX_REDONE) {
         warnx("%s: was not carried out in %u attempts%s", k->row->fault->name, MAX_REDONE,
               k->row->fault->failpoint != NULL ? "; is the node built with failpoints?" : "");
@@ -189,6 +199,7 @@ static int run_series(struct plan *p, size_t planned)
         p->strikes[i] = (struct cv_strike){.row = row,
                                            .earlier_runs = (unsigned)row->n_runs + row->redone + i,
                                            .seed = cv_random(&p->rng),
+                                           .repeats_if_spoilt = p->spoilt < MAX_SPOILT,
                                            .run.number = p->report->last_number + 1 + i};
     }
     say_start(p->strikes->row, cv_runs_done(p->report) + 1, p->report->planned);

@@ -15,11 +15,11 @@
 
 static const struct question
 {
-    const char *words, *request, *expected;
+    const char *words, *request[4], *expected;
 } questions[] = {
-    {"GET of a missing key", "*2\r\n$3\r\nGET\r\n$1\r\nx\r\n", "$-1\r\n"},
-    {"SET k v", "*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1\r\nv\r\n", "+OK\r\n"},
-    {"GET k", "*2\r\n$3\r\nGET\r\n$1\r\nk\r\n", "$1\r\nv\r\n"},
+    {"GET of a missing key", {"GET", "x"}, "$-1\r\n"},
+    {"SET k v", {"SET", "k", "v"}, "+OK\r\n"},
+    {"GET k", {"GET", "k"}, "$1\r\nv\r\n"},
 };
 
 static void quote(const char *bytes, size_t len)
@@ -40,9 +40,9 @@ static void quote(const char *bytes, size_t len)
 static int ask_once(unsigned port, const struct question *q, uint64_t deadline)
 {
     struct cv_conn conn;
-    struct cv_reply r = {0};
+    struct resp_reply r = {0};
     int rv = cv_conn_open(&conn, port);
-    rv = rv == 0 ? cv_conn_send(&conn, q->request, strlen(q->request)) : rv;
+    rv = rv == 0 ? cv_conn_ask(&conn, q->request) : rv;
     rv = rv == 0 ? cv_conn_reply(&conn, cv_now() + ANSWER_NS, &r) : rv;
     if (rv == 0 && r.type == '-' && cv_now() < deadline) {
         rv = -EAGAIN;

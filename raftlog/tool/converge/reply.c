@@ -16,54 +16,6 @@
 
 #include "text.h"
 
-#define MAX_BULK (16l << 20)
-#define MAX_LINE 4096u
-
-long cv_resp_parse(const char *data, size_t len, struct cv_reply *out)
-{
-    if (len == 0) {
-        return 0;
-    }
-    if (strchr("+-:$", data[0]) == NULL || data[0] == '\0') {
-        return -1;
-    }
-    const char *end = memchr(data, '\n', len < MAX_LINE ? len : MAX_LINE);
-    if (end == NULL) {
-        return len < MAX_LINE ? 0 : -1;
-    }
-    if (end[-1] != '\r' || end - data < 2) {
-        return -1;
-    }
-    size_t line = (size_t)(end - data) + 1;
-    *out = (struct cv_reply){data[0], false, data + 1, line - 3};
-    if (data[0] != '$') {
-        return (long)line;
-    }
-    char digits[24] = "", *rest;
-    memcpy(digits, out->text, out->len < sizeof digits ? out->len : 0);
-    long n = strtol(digits, &rest, 10);
-    if (rest == digits || (size_t)(rest - digits) != out->len || n < -1 || n > MAX_BULK) {
-        return -1;
-    }
-    if (n == -1) {
-        out->nil = true;
-        out->len = 0;
-        return (long)line;
-    }
-    if (len < line + (size_t)n + 2) {
-        return 0;
-    }
-    out->text = data + line;
-    out->len = (size_t)n;
-    return (long)line + n + 2;
-}
-
-bool cv_resp_is(const struct cv_reply *reply, const char *word)
-{
-    size_t n = strlen(word);
-    return reply->len >= n && memcmp(reply->text, word, n) == 0;
-}
-
 bool cv_info_text(const char *info, const char *name, char *buf, size_t cap)
 {
     size_t n = strlen(name);
@@ -177,6 +129,14 @@ int cv_conn_send(struct cv_conn *c, const char *data, size_t len)
     return 0;
 }
 
+int cv_conn_ask(struct cv_conn *c, const char *const *words)
+{
+    char bytes[256];
+    struct resp_out request = {.data = bytes, .cap = sizeof bytes, .fixed = true};
+    resp_command(&request, words);
+    return request.failed ? -E2BIG : cv_conn_send(c, bytes, request.len);
+}
+
 /* Reads the bytes that have arrived, or waits until some do. */
 static int receive(struct cv_conn *c, uint64_t deadline_ns)
 {
@@ -201,7 +161,7 @@ int cv_conn_all(struct cv_conn *c, uint64_t deadline_ns)
     return rv == -EPIPE ? 0 : rv;
 }
 
-int cv_conn_reply(struct cv_conn *c, uint64_t deadline_ns, struct cv_reply *out)
+int cv_conn_reply(struct cv_conn *c, uint64_t deadline_ns, struct resp_reply *out)
 {
     if (c->used != 0) {
         memmove(c->buf, c->buf + c->used, c->len - c->used);
@@ -209,7 +169,7 @@ int cv_conn_reply(struct cv_conn *c, uint64_t deadline_ns, struct cv_reply *out)
         c->used = 0;
     }
     for (;;) {
-        long n = cv_resp_parse(c->buf, c->len, out);
+        long n = resp_parse_reply(c->buf, c->len, out);
         if (n != 0) {
             c->used = n > 0 ? (size_t)n : 0;
             return n > 0 ? 0 : -EPROTO;
@@ -232,14 +192,13 @@ void cv_conn_close(struct cv_conn *c)
 
 int cv_info(unsigned port, unsigned timeout_ms, char *buf, size_t cap)
 {
-    static const char ask[] = "*1\r\n$4\r\nINFO\r\n";
     struct cv_conn c;
     int rv = cv_conn_open(&c, port);
     if (rv != 0) {
         return rv;
     }
-    struct cv_reply r;
-    rv = cv_conn_send(&c, ask, sizeof ask - 1);
+    struct resp_reply r;
+    rv = cv_conn_ask(&c, (const char *[]){"INFO", NULL});
     if (rv == 0) {
         rv = cv_conn_reply(&c, cv_now() + timeout_ms * 1000000ull, &r);
     }

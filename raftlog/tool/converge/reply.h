@@ -7,26 +7,9 @@
 #include <stddef.h>
 #include <stdint.h>
 
-/* A client for RESP, the protocol of Redis, and helpers for sockets on 127.0.0.1. It parses only
- * the replies that the harness needs: simple strings, errors, integers and bulk strings. */
+#include "examples/kv/support/resp.h"
 
-struct cv_reply
-{
-    /* The type is the reply's first byte: '+', '-', ':' or '$'. */
-    char type;
-    /* True if the reply is the nil bulk string, "$-1". */
-    bool nil;
-    /* The text points into the buffer that was parsed, and is not terminated. */
-    const char *text;
-    size_t len;
-};
-
-/* Parses one reply at the start of @data. Returns its length in bytes, 0 if it is incomplete, or -1
- * if it is malformed, of another type, or a bulk string of more than 16 MiB. */
-long cv_resp_parse(const char *data, size_t len, struct cv_reply *out);
-
-/* Returns true if @reply begins with @word, such as "MOVED". */
-bool cv_resp_is(const struct cv_reply *reply, const char *word);
+/* A client for the codec of resp.h, and helpers for sockets on 127.0.0.1. */
 
 /* Copies the value of the line "@name:" in the INFO text @info. Returns false if there is none. */
 bool cv_info_text(const char *info, const char *name, char *buf, size_t cap);
@@ -47,9 +30,11 @@ struct cv_conn
 int cv_conn_open(struct cv_conn *c, unsigned port);
 /* Sends all of @data, and waits up to 2 s for that. Returns 0 or -errno. */
 int cv_conn_send(struct cv_conn *c, const char *data, size_t len);
+/* Sends the short request whose words are in @words, which ends with NULL, in the same way. */
+int cv_conn_ask(struct cv_conn *c, const char *const *words);
 /* Waits until @deadline_ns for the next reply. Returns 0, -ETIMEDOUT, -EPROTO, -EPIPE or another
  * -errno. @out is valid until the next call. */
-int cv_conn_reply(struct cv_conn *c, uint64_t deadline_ns, struct cv_reply *out);
+int cv_conn_reply(struct cv_conn *c, uint64_t deadline_ns, struct resp_reply *out);
 /* Reads into c->buf until the server closes, and terminates the text. Returns 0 or -errno. */
 int cv_conn_all(struct cv_conn *c, uint64_t deadline_ns);
 /* Closes the connection and frees its buffer. */

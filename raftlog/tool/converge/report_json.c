@@ -8,122 +8,100 @@
 #include "converge.h"
 #include "load.h"
 
-static void json_samples(struct cv_json *j, const char *key, const struct cv_samples *s)
+static json_object *json_samples(const struct cv_samples *s)
 {
     struct cv_summary m = cv_summarise(s);
-    cv_json_open(j, key, '{');
-    cv_json_number(j, "min", m.min, 3);
-    cv_json_number(j, "p50", m.p50, 3);
-    cv_json_number(j, "p95", m.p95, 3);
-    cv_json_number(j, "p99", m.p99, 3);
-    cv_json_number(j, "max", m.max, 3);
-    cv_json_open(j, "samples", '[');
+    json_object *samples = json_array();
     for (size_t i = 0; i < s->n; i++) {
-        cv_json_number(j, NULL, s->v[i], 3);
+        json_append(samples, json_number(s->v[i], 3));
     }
-    cv_json_close(j, ']');
-    cv_json_close(j, '}');
+    return JSON_OBJECT({"min", json_number(m.min, 3)}, {"p50", json_number(m.p50, 3)},
+                       {"p95", json_number(m.p95, 3)}, {"p99", json_number(m.p99, 3)},
+                       {"max", json_number(m.max, 3)}, {"samples", samples});
 }
 
-static void json_run(struct cv_json *j, const struct cv_run *k)
+static json_object *json_run(const struct cv_run *k)
 {
     const struct cv_times *m = &k->times;
-    cv_json_open(j, NULL, '{');
-    cv_json_uint(j, "run", k->number);
-    cv_json_string(j, "verdict", cv_verdict_name(k->judgement.verdict));
-    cv_json_uint(j, "victim", k->victim);
-    cv_json_uint(j, "winner", m->winner);
-    cv_json_bool(j, "by_notice", m->by_notice);
-    cv_json_bool(j, "fast", k->fast);
-    cv_json_bool(j, "died_unasked", k->died);
-    cv_json_number(j, "write_recovery_ms", k->write_recovery_ms, 3);
-    cv_json_number(j, "longest_gap_ms", k->longest_gap_ms, 3);
-    cv_json_number(j, "outage_ms", cv_ms(m->last_ack_before, m->first_ack), 3);
-    cv_json_number(j, "convergence_ms", k->convergence_ms, 3);
-    cv_json_uint(j, "converged_index", m->converged_index);
-    cv_json_open(j, "events_ms", '{');
-    cv_json_number(j, "detected", cv_ms(m->fault, m->detected), 3);
-    cv_json_number(j, "contained", cv_ms(m->fault, m->contained), 3);
-    cv_json_number(j, "notice_sent", cv_ms(m->fault, m->notice_sent), 3);
-    cv_json_number(j, "notice_received", cv_ms(m->fault, m->notice_recv), 3);
-    cv_json_number(j, "wal_verified", cv_ms(m->fault, m->wal_verified), 3);
-    cv_json_number(j, "rolled_back", cv_ms(m->fault, m->rolled_back), 3);
-    cv_json_number(j, "candidate", cv_ms(m->fault, m->candidate), 3);
-    cv_json_number(j, "leader", cv_ms(m->fault, m->leader), 3);
-    cv_json_number(j, "first_ack", cv_ms(m->fault, m->first_ack), 3);
-    cv_json_number(j, "restarted", cv_ms(m->fault, m->restarted), 3);
-    cv_json_number(j, "serving", cv_ms(m->fault, m->serving), 3);
-    cv_json_number(j, "converged", cv_ms(m->fault, m->converged), 3);
-    cv_json_close(j, '}');
-    cv_json_uint(j, "acked", k->judgement.acked);
-    cv_json_uint(j, "lost", k->judgement.lost);
-    cv_json_uint(j, "elections", k->elections);
-    cv_json_uint(j, "further_writes", k->further);
-    cv_json_uint(j, "tolerated", k->tolerated);
-    cv_json_uint(j, "logs_checked", k->logs_checked);
-    cv_json_uint(j, "trace_records_lost", k->trace_lost);
-    cv_json_string(j, "violation", k->violation[0] != '\0' ? k->violation : NULL);
-    cv_json_open(j, "reasons", '[');
+    json_object *reasons = json_array();
     for (unsigned i = 0; i < k->judgement.n_reasons; i++) {
-        cv_json_string(j, NULL, k->judgement.reasons[i]);
+        json_append(reasons, json_text(k->judgement.reasons[i]));
     }
-    cv_json_close(j, ']');
-    cv_json_string(j, "kept", k->kept[0] != '\0' ? k->kept : NULL);
-    cv_json_close(j, '}');
+    return JSON_OBJECT(
+        {"run", json_uint(k->number)},
+        {"verdict", json_text(cv_verdict_name(k->judgement.verdict))},
+        {"victim", json_uint(k->victim)}, {"winner", json_uint(m->winner)},
+        {"by_notice", json_flag(m->by_notice)}, {"fast", json_flag(k->fast)},
+        {"died_unasked", json_flag(k->died)},
+        {"write_recovery_ms", json_number(k->write_recovery_ms, 3)},
+        {"longest_gap_ms", json_number(k->longest_gap_ms, 3)},
+        {"outage_ms", json_number(cv_ms(m->last_ack_before, m->first_ack), 3)},
+        {"convergence_ms", json_number(k->convergence_ms, 3)},
+        {"converged_index", json_uint(m->converged_index)},
+        {"events_ms",
+         JSON_OBJECT({"detected", json_number(cv_ms(m->fault, m->detected), 3)},
+                     {"contained", json_number(cv_ms(m->fault, m->contained), 3)},
+                     {"notice_sent", json_number(cv_ms(m->fault, m->notice_sent), 3)},
+                     {"notice_received", json_number(cv_ms(m->fault, m->notice_recv), 3)},
+                     {"wal_verified", json_number(cv_ms(m->fault, m->wal_verified), 3)},
+                     {"rolled_back", json_number(cv_ms(m->fault, m->rolled_back), 3)},
+                     {"candidate", json_number(cv_ms(m->fault, m->candidate), 3)},
+                     {"leader", json_number(cv_ms(m->fault, m->leader), 3)},
+                     {"first_ack", json_number(cv_ms(m->fault, m->first_ack), 3)},
+                     {"restarted", json_number(cv_ms(m->fault, m->restarted), 3)},
+                     {"serving", json_number(cv_ms(m->fault, m->serving), 3)},
+                     {"converged", json_number(cv_ms(m->fault, m->converged), 3)})},
+        {"acked", json_uint(k->judgement.acked)}, {"lost", json_uint(k->judgement.lost)},
+        {"elections", json_uint(k->elections)},
+        {"stall_ms", json_number(cv_ms(k->stall.from, k->stall.to), 3)},
+        {"further_writes", json_uint(k->further)}, {"tolerated", json_uint(k->tolerated)},
+        {"logs_checked", json_uint(k->logs_checked)},
+        {"trace_records_lost", json_uint(k->trace_lost)},
+        {"violation", json_text(k->violation[0] != '\0' ? k->violation : NULL)},
+        {"reasons", reasons}, {"kept", json_text(k->kept[0] != '\0' ? k->kept : NULL)});
 }
 
-static void json_row(struct cv_json *j, const struct cv_row *row)
+static json_object *json_row(const struct cv_row *row)
 {
-    cv_json_open(j, NULL, '{');
-    cv_json_string(j, "system", cv_system_name(row->system));
-    cv_json_string(j, "engine", cv_engine_name(row->engine));
-    cv_json_string(j, "fault", row->fault->name);
-    cv_json_string(j, "role", cv_role_name(row->role));
-    cv_json_bool(j, "every_node", row->fault->repeat != CV_ONCE);
-    cv_json_uint(j, "runs", row->n_runs);
-    cv_json_uint(j, "correct", row->correct);
-    cv_json_uint(j, "unavailable", row->unavailable);
-    cv_json_uint(j, "unsafe", row->unsafe);
-    cv_json_uint(j, "acked", row->acked);
-    cv_json_uint(j, "lost", row->lost);
-    json_samples(j, "write_recovery_ms", &row->write_recovery);
-    json_samples(j, "convergence_ms", &row->convergence);
-    json_samples(j, "longest_gap_ms", &row->longest_gap);
-    json_samples(j, "after_notice_ms", &row->after_notice);
-    json_samples(j, "level_ms", &row->catch_up);
-    json_samples(j, "throughput_fall_percent", &row->fall);
-    json_samples(j, "crash_ms", &row->crash);
-    cv_json_uint(j, "as_required", row->correct + row->quiet);
-    cv_json_uint(j, "unnoticed", row->unnoticed);
-    cv_json_number(j, "load_s", row->load_s, 3);
-    cv_json_uint(j, "redone", row->redone);
-    cv_json_uint(j, "fast", row->fast);
-    cv_json_uint(j, "died_unasked", row->died);
-    cv_json_open(j, "phases_ms", '{');
-    cv_json_number(j, "detect", cv_summarise(&row->detect).p50, 3);
-    cv_json_number(j, "contain", cv_summarise(&row->contain).p50, 3);
-    cv_json_number(j, "verify", cv_summarise(&row->verify).p50, 3);
-    cv_json_number(j, "rollback", cv_summarise(&row->rollback).p50, 3);
-    cv_json_number(j, "handover", cv_summarise(&row->handover).p50, 3);
-    cv_json_number(j, "election", cv_summarise(&row->election).p50, 3);
-    cv_json_close(j, '}');
-    cv_json_open(j, "details", '[');
+    json_object *details = json_array();
     for (size_t i = 0; i < row->n_runs; i++) {
-        json_run(j, &row->runs[i]);
+        json_append(details, json_run(&row->runs[i]));
     }
-    cv_json_close(j, ']');
-    cv_json_close(j, '}');
+    return JSON_OBJECT(
+        {"system", json_text(cv_system_name(row->system))},
+        {"engine", json_text(cv_engine_name(row->engine))}, {"fault", json_text(row->fault->name)},
+        {"role", json_text(cv_role_name(row->role))},
+        {"every_node", json_flag(row->fault->repeat != CV_ONCE)}, {"runs", json_uint(row->n_runs)},
+        {"correct", json_uint(row->correct)}, {"unavailable", json_uint(row->unavailable)},
+        {"unsafe", json_uint(row->unsafe)}, {"acked", json_uint(row->acked)},
+        {"lost", json_uint(row->lost)}, {"write_recovery_ms", json_samples(&row->write_recovery)},
+        {"convergence_ms", json_samples(&row->convergence)},
+        {"longest_gap_ms", json_samples(&row->longest_gap)},
+        {"after_notice_ms", json_samples(&row->after_notice)},
+        {"level_ms", json_samples(&row->catch_up)},
+        {"throughput_fall_percent", json_samples(&row->fall)},
+        {"crash_ms", json_samples(&row->crash)},
+        {"as_required", json_uint(row->correct + row->quiet)},
+        {"unnoticed", json_uint(row->unnoticed)}, {"load_s", json_number(row->load_s, 3)},
+        {"redone", json_uint(row->redone)}, {"spoilt", json_uint(row->spoilt)},
+        {"fast", json_uint(row->fast)}, {"died_unasked", json_uint(row->died)},
+        {"phases_ms", JSON_OBJECT({"detect", json_number(cv_summarise(&row->detect).p50, 3)},
+                                  {"contain", json_number(cv_summarise(&row->contain).p50, 3)},
+                                  {"verify", json_number(cv_summarise(&row->verify).p50, 3)},
+                                  {"rollback", json_number(cv_summarise(&row->rollback).p50, 3)},
+                                  {"handover", json_number(cv_summarise(&row->handover).p50, 3)},
+                                  {"election", json_number(cv_summarise(&row->election).p50, 3)})},
+        {"details", details});
 }
 
-static void json_quantiles(struct cv_json *j, const char *key, const struct cv_samples *s)
+static json_object *json_quantiles(const struct cv_samples *s)
 {
     double *v = cv_sorted(s);
-    cv_json_open(j, key, '{');
-    cv_json_number(j, "p50", cv_quantile(v, s->n, 0.50), 1);
-    cv_json_number(j, "p99", cv_quantile(v, s->n, 0.99), 1);
-    cv_json_uint(j, "n", s->n);
-    cv_json_close(j, '}');
+    json_object *object =
+        JSON_OBJECT({"p50", json_number(cv_quantile(v, s->n, 0.50), 1)},
+                    {"p99", json_number(cv_quantile(v, s->n, 0.99), 1)}, {"n", json_uint(s->n)});
     free(v);
+    return object;
 }
 
 void cv_report_json(const struct cv_report *r, struct cv_text *out)
@@ -131,43 +109,28 @@ void cv_report_json(const struct cv_report *r, struct cv_text *out)
     const struct cv_options *o = r->options;
     char seed[24];
     snprintf(seed, sizeof seed, "0x%" PRIx64, o->seed);
-    struct cv_json j = {.out = out};
-    cv_json_open(&j, NULL, '{');
-    cv_json_string(&j, "schema", "raftguard.converge/1");
-    cv_json_string(&j, "version", rguard_version());
-    cv_json_string(&j, "commit", r->commit);
-    cv_json_string(&j, "seed", seed);
-    cv_json_string(&j, "command", o->command);
-    cv_json_bool(&j, "partial", cv_runs_done(r) < r->planned);
-    cv_json_open(&j, "machine", '{');
-    cv_json_string(&j, "cpu", r->machine->cpu);
-    cv_json_uint(&j, "cpus", r->machine->cpus);
-    cv_json_string(&j, "kernel", r->machine->kernel);
-    cv_json_string(&j, "fs", r->machine->fs);
-    cv_json_number(&j, "load1", r->machine->load1, 2);
-    cv_json_close(&j, '}');
-    cv_json_open(&j, "calibration", '{');
-    json_quantiles(&j, "fsync_us", &r->machine->fsync_us);
-    json_quantiles(&j, "rtt_us", &r->machine->rtt_us);
-    cv_json_close(&j, '}');
-    cv_json_open(&j, "config", '{');
-    cv_json_uint(&j, "nodes", o->nodes);
-    cv_json_string(&j, "engine", o->engine);
-    cv_json_string(&j, "node", o->node);
-    cv_json_uint(&j, "strikes", o->strikes);
-    cv_json_uint(&j, "election_ms", o->election_ms);
-    cv_json_uint(&j, "heartbeat_ms", o->heartbeat_ms);
-    cv_json_uint(&j, "offered_per_node_per_s", CV_RATE_PER_NODE);
-    cv_json_string(&j, "handover", o->timeout_handover ? "timeout" : "gasp");
-    cv_json_close(&j, '}');
-    cv_json_open(&j, "published_ms", '{');
-    cv_json_number(&j, "etcd_out_of_bounds", CV_PUBLISHED_ETCD_MS, 0);
-    cv_json_number(&j, "tikv_double_free", CV_PUBLISHED_TIKV_MS, 0);
-    cv_json_close(&j, '}');
-    cv_json_open(&j, "rows", '[');
+    json_object *rows = json_array();
     for (size_t i = 0; i < r->n_rows; i++) {
-        json_row(&j, &r->rows[i]);
+        json_append(rows, json_row(&r->rows[i]));
     }
-    cv_json_close(&j, ']');
-    cv_json_close(&j, '}');
+    json_object *object = JSON_OBJECT(
+        {"schema", json_text("raftguard.converge/1")}, {"version", json_text(rguard_version())},
+        {"commit", json_text(r->commit)}, {"seed", json_text(seed)},
+        {"command", json_text(o->command)}, {"partial", json_flag(cv_runs_done(r) < r->planned)},
+        {"machine",
+         JSON_OBJECT({"cpu", json_text(r->machine->cpu)}, {"cpus", json_uint(r->machine->cpus)},
+                     {"kernel", json_text(r->machine->kernel)}, {"fs", json_text(r->machine->fs)},
+                     {"load1", json_number(r->machine->load1, 2)})},
+        {"calibration", JSON_OBJECT({"fsync_us", json_quantiles(&r->machine->fsync_us)},
+                                    {"rtt_us", json_quantiles(&r->machine->rtt_us)})},
+        {"config", JSON_OBJECT({"nodes", json_uint(o->nodes)}, {"engine", json_text(o->engine)},
+                               {"node", json_text(o->node)}, {"strikes", json_uint(o->strikes)},
+                               {"election_ms", json_uint(o->election_ms)},
+                               {"heartbeat_ms", json_uint(o->heartbeat_ms)},
+                               {"offered_per_node_per_s", json_uint(CV_RATE_PER_NODE)},
+                               {"handover", json_text(o->timeout_handover ? "timeout" : "gasp")})},
+        {"published_ms", JSON_OBJECT({"etcd_out_of_bounds", json_number(CV_PUBLISHED_ETCD_MS, 0)},
+                                     {"tikv_double_free", json_number(CV_PUBLISHED_TIKV_MS, 0)})},
+        {"rows", rows});
+    cv_text_json(out, object, JSON_INDENTED);
 }

@@ -130,7 +130,7 @@ void cv_say_story(const struct cv_report *r, struct cv_text *out)
 
 void cv_say_totals(const struct cv_report *r, struct cv_text *out)
 {
-    size_t n = 0, correct = 0, unsafe = 0, quiet = 0;
+    size_t n = 0, correct = 0, unsafe = 0, quiet = 0, spoilt = 0;
     uint64_t lost = 0;
     for (size_t i = 0; i < r->n_rows; i++) {
         const struct cv_row *row = &r->rows[i];
@@ -139,6 +139,7 @@ void cv_say_totals(const struct cv_report *r, struct cv_text *out)
             correct += row->correct;
             quiet += row->quiet;
             unsafe += row->unsafe;
+            spoilt += row->spoilt;
             lost += row->lost;
         }
     }
@@ -150,6 +151,9 @@ void cv_say_totals(const struct cv_report *r, struct cv_text *out)
         cv_text_add(out, "%zu UNSAFE, ", unsafe);
     }
     cv_text_add(out, "%" PRIu64 " acked writes lost.", lost);
+    if (spoilt != 0) {
+        cv_text_add(out, " Runs repeated because the machine stalled: %zu.", spoilt);
+    }
 }
 
 void cv_report_headline(const struct cv_report *r, struct cv_text *out)
@@ -262,6 +266,9 @@ static void text_row(const struct cv_row *row, int width, struct cv_text *out)
     }
     if (row->quiet != 0) {
         cv_text_add(out, "  (%u as required)", row->quiet);
+    }
+    if (row->spoilt != 0) {
+        cv_text_add(out, "  (%u spoilt by a stall)", row->spoilt);
     }
     if (row->redone != 0) {
         cv_text_add(out, "  (%u redone)", row->redone);

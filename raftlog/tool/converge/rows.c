@@ -206,7 +206,8 @@ static void keep_timeline(struct cv_timeline *k, const struct cv_run *run, const
 bool cv_row_add(struct cv_row *row, const struct cv_run *run, const struct cv_trial *trial)
 {
     if (!run->fired) {
-        row->redone++;
+        row->spoilt += run->stall.to != 0;
+        row->redone += run->stall.to == 0;
         return false;
     }
     const struct cv_times *m = &run->times;

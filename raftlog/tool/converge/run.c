@@ -92,27 +92,6 @@ static void watch(struct cv_supervisor *s, bool last)
     CV_AWAIT(s, cv_load_pending(s->load) == 0 || !drains, DRAIN_MS);
 }
 
-static void collect(struct cv_supervisor *s)
-{
-    struct cv_trial *t = s->t;
-    bool hope = !is_hopeless(s) && (t->guarded || has_recovered(s));
-    unsigned ms = hope ? cv_recovery_timeout_ms(s) : s->cluster->election_ms;
-    for (unsigned tries = 0; tries < 3 && !t->state_read; tries++) {
-        unsigned leader = cv_evidence_final(s->cluster, ms, t);
-        if (leader == 0) {
-            break;
-        }
-        cv_evidence_state(s->cluster, leader, s->number, t);
-    }
-    cv_reap(s);
-    cv_cluster_trace(s->cluster, t->ev);
-    cv_cluster_violation(s->cluster, t->victim, false, t->violation, sizeof t->violation);
-    cv_cluster_violation(s->cluster, t->victim, true, t->engine_error, sizeof t->engine_error);
-    for (unsigned i = 0; i < t->nodes; i++) {
-        t->lost_records += s->cluster->nodes[i].ring.lost;
-    }
-}
-
 /* Returns true if a node has won a term after t->term0, before the time @before_ns. */
 static bool leader_changed(const struct cv_trial *t, uint64_t before_ns)
 {
@@ -132,6 +111,29 @@ static bool leader_changed(const struct cv_trial *t, uint64_t before_ns)
     return false;
 }
 
+static void collect(struct cv_supervisor *s)
+{
+    struct cv_trial *t = s->t;
+    /* A victim that had lost its leadership before the fault may show no recovery, but is sound. */
+    bool hope = (!is_hopeless(s) && (t->guarded || has_recovered(s))) ||
+                (t->guarded && leader_changed(t, s->times.fault));
+    unsigned ms = hope ? cv_recovery_timeout_ms(s) : s->cluster->election_ms;
+    for (unsigned tries = 0; tries < 3 && !t->state_read; tries++) {
+        unsigned leader = cv_evidence_final(s->cluster, ms, t);
+        if (leader == 0) {
+            break;
+        }
+        cv_evidence_state(s->cluster, leader, s->number, t);
+    }
+    cv_reap(s);
+    cv_cluster_trace(s->cluster, t->ev);
+    cv_cluster_violation(s->cluster, t->victim, false, t->violation, sizeof t->violation);
+    cv_cluster_violation(s->cluster, t->victim, true, t->engine_error, sizeof t->engine_error);
+    for (unsigned i = 0; i < t->nodes; i++) {
+        t->lost_records += s->cluster->nodes[i].ring.lost;
+    }
+}
+
 static bool is_stuck(const struct cv_trial *t)
 {
     bool stuck = !t->state_read;
@@ -142,8 +144,8 @@ static bool is_stuck(const struct cv_trial *t)
 }
 
 /* Computes the verdict and the figures of a run. A run whose fault missed is repeated, unless that
- * would hide a lost write, a crash or a stuck cluster. */
-static void judge(const struct cv_cluster *c, struct cv_strike *k)
+ * would hide a lost write, a crash or a stuck cluster. So is a run that a stall has spoilt. */
+static void judge(struct cv_cluster *c, struct cv_strike *k)
 {
     const struct cv_trial *t = &k->trial;
     struct cv_run *out = &k->run;
@@ -152,6 +154,10 @@ static void judge(const struct cv_cluster *c, struct cv_strike *k)
     out->died = t->died_wrongly != 0;
     out->fired = (!k->missed && out->times.fault != 0 && !leader_changed(t, out->times.fault)) ||
                  (t->guarded && (out->died || is_stuck(t) || out->judgement.verdict == CV_UNSAFE));
+    cv_stalls_read(&c->stalls);
+    const struct cv_stall *stall = cv_spoiling_stall(&out->judgement, &c->stalls, c->election_ms);
+    out->stall = stall != NULL ? *stall : (struct cv_stall){0};
+    out->fired &= stall == NULL || !k->repeats_if_spoilt;
     out->victim = t->victim;
     out->trace_lost = t->lost_records;
     out->logs_checked = 0;

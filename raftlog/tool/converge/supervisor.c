@@ -15,6 +15,7 @@
 /* A baseline may never recover, so the supervisor gives up on it sooner. */
 #define BASELINE_MS 5000u
 #define MEASURE_NS  5000000u
+#define SAMPLE_NS   10000000u
 #define IDLE_NS     1000000u
 
 uint64_t cv_in_ms(unsigned ms)
@@ -68,6 +69,17 @@ static void measure(struct cv_supervisor *s)
     }
 }
 
+static void sample_waits(struct cv_supervisor *s)
+{
+    struct cv_cluster *c = s->cluster;
+    if (cv_now() - s->sampled >= SAMPLE_NS) {
+        s->sampled = cv_now();
+        for (struct cv_node *node = c->nodes; node < c->nodes + c->n; node++) {
+            cv_stalls_sample(&c->stalls, node->pid, &node->waited_ns);
+        }
+    }
+}
+
 bool cv_step(struct cv_supervisor *s, uint64_t deadline)
 {
     s->error = cv_interrupted ? CV_INTERRUPTED : s->error;
@@ -79,6 +91,7 @@ bool cv_step(struct cv_supervisor *s, uint64_t deadline)
     cv_reap(s);
     cv_cluster_trace(s->cluster, s->t->ev);
     measure(s);
+    sample_waits(s);
     uint64_t now = cv_now(), due = cv_load_due(s->load);
     due = due < now + IDLE_NS ? due : now + IDLE_NS;
     struct timespec ts = {.tv_nsec = due > now ? (long)(due - now) : 0};

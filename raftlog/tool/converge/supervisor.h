@@ -22,6 +22,8 @@ struct cv_supervisor
     /* These are the steps of recovery that had happened by the time @measured. */
     struct cv_times times;
     uint64_t measured;
+    /* The nodes' waits for a processor were last sampled at this time. */
+    uint64_t sampled;
     /* Each node may still exit this many times as part of the fault. */
     unsigned may_die[CV_MAX_NODES];
     /* True for a node that the supervisor must not restart yet. */

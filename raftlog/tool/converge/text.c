@@ -1,19 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Growing text, files that appear atomically, and the layout of JSON documents. A document is well
- * formed as long as every cv_json_open() has its cv_json_close(). */
+/* Growing text, and files that appear atomically. */
 #include "text.h"
 
 #include <errno.h>
 #include <fcntl.h>
-#include <math.h>
-#include <raftguard/testing.h>
 #include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
-
-#include "guard/support/json.h"
 
 void *cv_grow(void *p, size_t bytes)
 {
@@ -111,83 +106,8 @@ void cv_text_html(struct cv_text *t, const char *s)
     }
 }
 
-/* ---- JSON ------------------------------------------------------------------------------------ */
-
-static void append(void *text, const char *bytes, size_t len)
+void cv_text_json(struct cv_text *t, json_object *document, int layout)
 {
-    cv_text_add(text, "%.*s", (int)len, bytes);
-}
-
-static void quoted(struct cv_text *t, const char *s)
-{
-    rguard__json_string(s, SIZE_MAX, append, t);
-}
-
-/* Writes what precedes a value: comma, line break, indentation and key. Members of an object get a
- * line each. Elements of an array do not, so a list of samples stays on one line. */
-static void before(struct cv_json *j, const char *key)
-{
-    if (j->comma) {
-        cv_text_add(j->out, key != NULL ? "," : ", ");
-    }
-    if (key != NULL) {
-        cv_text_add(j->out, "\n%*s", (int)(2 * j->depth), "");
-        quoted(j->out, key);
-        cv_text_add(j->out, ": ");
-    }
-    j->comma = true;
-}
-
-void cv_json_open(struct cv_json *j, const char *key, char bracket)
-{
-    before(j, key);
-    cv_text_add(j->out, "%c", bracket);
-    j->depth++;
-    j->comma = false;
-}
-
-void cv_json_close(struct cv_json *j, char bracket)
-{
-    RGUARD_ASSERT(j->depth > 0);
-    j->depth--;
-    if (bracket == '}' && j->comma) {
-        cv_text_add(j->out, "\n%*s", (int)(2 * j->depth), "");
-    }
-    cv_text_add(j->out, "%c", bracket);
-    j->comma = true;
-    if (j->depth == 0) {
-        cv_text_add(j->out, "\n");
-    }
-}
-
-void cv_json_string(struct cv_json *j, const char *key, const char *value)
-{
-    before(j, key);
-    if (value == NULL) {
-        cv_text_add(j->out, "null");
-    } else {
-        quoted(j->out, value);
-    }
-}
-
-void cv_json_uint(struct cv_json *j, const char *key, uint64_t value)
-{
-    before(j, key);
-    cv_text_add(j->out, "%llu", (unsigned long long)value);
-}
-
-void cv_json_number(struct cv_json *j, const char *key, double value, int decimals)
-{
-    before(j, key);
-    if (isfinite(value)) {
-        cv_text_add(j->out, "%.*f", decimals, value);
-    } else {
-        cv_text_add(j->out, "null");
-    }
-}
-
-void cv_json_bool(struct cv_json *j, const char *key, bool value)
-{
-    before(j, key);
-    cv_text_add(j->out, value ? "true" : "false");
+    cv_text_add(t, "%s\n", json_format(document, layout));
+    json_object_put(document);
 }

@@ -3,6 +3,7 @@
 #define CV_TRIAL_H
 
 #include "ring.h"
+#include "stalls.h"
 
 /* A trial is everything that one run recorded. Two things are computed from it: the times of the
  * recovery, and the verdict of the oracles. Both are pure functions of the struct, so a test can
@@ -252,6 +253,8 @@ struct cv_judgement
     bool quiet;
     /* True if two different digests of the state were seen at one log index. */
     bool diverged;
+    /* An election that should not have happened began at this time. It is 0 if there was none. */
+    uint64_t election_ns;
     /* Each reason describes one check of the run that has failed. A correct run has none. */
     unsigned n_reasons;
     char reasons[CV_MAX_REASONS][200];
@@ -259,5 +262,11 @@ struct cv_judgement
 
 /* Runs every oracle on @t. @times must come from cv_measure(). */
 void cv_judge(const struct cv_trial *t, const struct cv_times *times, struct cv_judgement *out);
+
+/* Returns the longest stall of the machine that has spoilt the run, or NULL if none has. A run is
+ * spoilt if its only failure is an election, and a stall of at least the nodes' stall timeout was
+ * under way in the two election timeouts before it. */
+const struct cv_stall *cv_spoiling_stall(const struct cv_judgement *j,
+                                         const struct cv_stalls *stalls, unsigned election_ms);
 
 #endif

@@ -9,8 +9,6 @@
  * that it works. */
 #include "raftlog/tool/status/status.h"
 
-#include <raftguard/testing.h>
-
 #include <inttypes.h>
 #include <stdarg.h>
 #include <string.h>
@@ -314,7 +312,7 @@ static void count_voters(struct st_diagnosis *d, const struct st_node *reference
             m->lag = reference->reply.last - m->reply->last;
         }
         d->voters += m->votes;
-        d->working += m->votes && (m->works || RGUARD_TEST_OFF("status_evidence"));
+        d->working += m->votes && m->works;
     }
     d->majority = d->voters / 2 + 1;
     d->takes_writes = leader != NULL && leader->works && d->working >= d->majority;

@@ -1,10 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Prints a diagnosis for a person, or as JSON. Names and addresses have been checked by reply.c;
  * all other text from a reply is escaped here. */
-#include "guard/support/json.h"
+#include "guard/tool/json.h"
 #include "raftlog/tool/status/status.h"
-
-#include <raftguard/testing.h>
 
 #include <inttypes.h>
 #include <string.h>
@@ -35,7 +33,7 @@ static size_t printable(const unsigned char *c)
 void st_print_escaped(FILE *to, const char *text)
 {
     for (const unsigned char *c = (const unsigned char *)text; *c != '\0';) {
-        const size_t len = RGUARD_TEST_OFF("status_escape") ? 1 : printable(c);
+        const size_t len = printable(c);
         if (len == 0) {
             fprintf(to, "\\x%02x", *c++);
         } else {
@@ -261,97 +259,76 @@ void st_print_table(FILE *to, const struct st_options *o, const struct st_diagno
 
 /* ---- JSON ------------------------------------------------------------------------------------ */
 
-/* These two print a member of an object, after a comma. An empty or unknown value is null. */
-static void json_text(FILE *to, const char *key, const char *text)
+/* These two return null for a value that is empty or unknown. */
+static json_object *text_if_any(const char *text)
 {
-    fprintf(to, ",\"%s\":%s", key, text[0] == '\0' ? "null" : "");
-    if (text[0] != '\0') {
-        rguard__json_print(to, text);
-    }
+    return text[0] != '\0' ? json_text(text) : NULL;
 }
 
-static void json_number(FILE *to, const char *key, uint64_t value, bool known)
+static json_object *number_if(uint64_t value, bool known)
 {
-    fprintf(to, known ? ",\"%s\":%" PRIu64 : ",\"%s\":null", key, value);
+    return known ? json_uint(value) : NULL;
 }
 
-static void json_reported(FILE *to, const struct st_reply *r, bool is_host)
+static void add_reported(json_object *member, const struct st_reply *r, bool is_host)
 {
-    const char *comma = "";
-    json_number(to, "disk_free", r->disk_free, r->disk_free != UINT64_MAX);
-    json_number(to, "groups", r->groups, is_host);
-    json_number(to, "groups_in_trouble", r->troubled, is_host);
-    json_number(to, "term", r->term, !is_host);
-    json_number(to, "last_index", r->last, !is_host);
-    json_number(to, "commit_index", r->commit, !is_host);
-    json_number(to, "applied_index", r->applied, !is_host);
-    json_number(to, "blocked_index", r->blocked, r->blocked != 0);
-    json_number(to, "rejected", r->rejected, !is_host);
-    json_number(to, "mitigations", r->mitigations, !is_host);
-    json_number(to, "tolerated", r->tolerated, !is_host);
-    json_number(to, "bad_reads", r->bad_reads, !is_host);
-    json_number(to, "restarts", r->restarts, !is_host);
-    json_text(to, "last_violation", r->violation_kind);
-    json_number(to, "last_violation_seconds_ago", r->violation_age, r->violation_kind[0] != '\0');
-    json_text(to, "last_bundle", r->bundle);
-    json_number(to, "progress_done", r->done, r->total != 0);
-    json_number(to, "progress_total", r->total, r->total != 0);
-    json_text(to, "progress_unit", r->unit);
-    fputs(",\"cannot_reach\":[", to);
+    json_object *unreached = json_array();
     for (const struct st_listed *l = r->members; l < r->members + r->n_members; l++) {
         if (!l->reached) {
-            fprintf(to, "%s%" PRIu64, comma, l->id);
-            comma = ",";
+            json_append(unreached, json_uint(l->id));
         }
     }
-    fputc(']', to);
-}
-
-static void json_findings(FILE *to, const struct st_options *o, const struct st_diagnosis *d,
-                          bool notes)
-{
-    char text[REMEDY_BYTES];
-    const char *comma = "";
-    fprintf(to, ",\"%s\":[", notes ? "notes" : "troubles");
-    FOR_EACH_FINDING (f, d) {
-        if (f->is_note == notes) {
-            fprintf(to, "%s{\"code\":\"%s\"", comma, f->code);
-            json_number(to, "member", f->member != NULL ? f->member->id : 0, f->member != NULL);
-            json_number(to, "group", f->group, f->group != 0);
-            json_text(to, "text", f->text);
-            remedy(o, d, f, text);
-            json_text(to, "remedy", text);
-            fputc('}', to);
-            comma = ",";
-        }
-    }
-    fputc(']', to);
+    JSON_EXTEND(
+        member, {"disk_free", number_if(r->disk_free, r->disk_free != UINT64_MAX)},
+        {"groups", number_if(r->groups, is_host)},
+        {"groups_in_trouble", number_if(r->troubled, is_host)},
+        {"term", number_if(r->term, !is_host)}, {"last_index", number_if(r->last, !is_host)},
+        {"commit_index", number_if(r->commit, !is_host)},
+        {"applied_index", number_if(r->applied, !is_host)},
+        {"blocked_index", number_if(r->blocked, r->blocked != 0)},
+        {"rejected", number_if(r->rejected, !is_host)},
+        {"mitigations", number_if(r->mitigations, !is_host)},
+        {"tolerated", number_if(r->tolerated, !is_host)},
+        {"bad_reads", number_if(r->bad_reads, !is_host)},
+        {"restarts", number_if(r->restarts, !is_host)},
+        {"last_violation", text_if_any(r->violation_kind)},
+        {"last_violation_seconds_ago", number_if(r->violation_age, r->violation_kind[0] != '\0')},
+        {"last_bundle", text_if_any(r->bundle)},
+        {"progress_done", number_if(r->done, r->total != 0)},
+        {"progress_total", number_if(r->total, r->total != 0)},
+        {"progress_unit", text_if_any(r->unit)}, {"cannot_reach", unreached});
 }
 
 void st_print_json(FILE *to, const struct st_options *o, const struct st_diagnosis *d)
 {
-    fprintf(to, "{\"takes_writes\":%s", d->of_hosts ? "null" : d->takes_writes ? "true" : "false");
-    fprintf(to, d->cluster != 0 ? ",\"cluster\":\"%016" PRIx64 "\"" : ",\"cluster\":null",
-            d->cluster);
-    json_number(to, "leader", d->leader != NULL ? d->leader->id : 0, d->leader != NULL);
-    json_number(to, "survives", d->working - d->majority, d->takes_writes);
-    json_number(to, "voters", d->voters, !d->of_hosts);
-    json_number(to, "working_voters", d->working, !d->of_hosts);
-    fputs(",\"members\":[", to);
+    char text[REMEDY_BYTES], cluster[24];
+    json_object *members = json_array(), *troubles = json_array(), *notes = json_array();
     FOR_EACH_MEMBER (m, d) {
-        fprintf(to, "%s{\"id\":%" PRIu64, m > d->members ? "," : "", m->id);
-        json_text(to, "address", m->address);
-        json_text(to, "role", m->role);
-        json_text(to, "state", m->state);
-        json_text(to, "release", m->release);
-        json_number(to, "lag", m->lag, m->lag != UINT64_MAX);
+        json_object *member = JSON_OBJECT(
+            {"id", json_uint(m->id)}, {"address", text_if_any(m->address)},
+            {"role", text_if_any(m->role)}, {"state", text_if_any(m->state)},
+            {"release", text_if_any(m->release)}, {"lag", number_if(m->lag, m->lag != UINT64_MAX)});
         if (m->reply != NULL) {
-            json_reported(to, m->reply, d->of_hosts);
+            add_reported(member, m->reply, d->of_hosts);
         }
-        fputc('}', to);
+        json_append(members, member);
     }
-    fputc(']', to);
-    json_findings(to, o, d, false);
-    json_findings(to, o, d, true);
-    fputs("}\n", to);
+    FOR_EACH_FINDING (f, d) {
+        remedy(o, d, f, text);
+        json_append(f->is_note ? notes : troubles,
+                    JSON_OBJECT({"code", json_text(f->code)},
+                                {"member", f->member != NULL ? json_uint(f->member->id) : NULL},
+                                {"group", number_if(f->group, f->group != 0)},
+                                {"text", text_if_any(f->text)}, {"remedy", text_if_any(text)}));
+    }
+    snprintf(cluster, sizeof cluster, "%016" PRIx64, d->cluster);
+    json_object *all =
+        JSON_OBJECT({"takes_writes", d->of_hosts ? NULL : json_flag(d->takes_writes)},
+                    {"cluster", d->cluster != 0 ? json_text(cluster) : NULL},
+                    {"leader", d->leader != NULL ? json_uint(d->leader->id) : NULL},
+                    {"survives", number_if(d->working - d->majority, d->takes_writes)},
+                    {"voters", number_if(d->voters, !d->of_hosts)},
+                    {"working_voters", number_if(d->working, !d->of_hosts)}, {"members", members},
+                    {"troubles", troubles}, {"notes", notes});
+    json_print(to, all, JSON_COMPACT);
 }

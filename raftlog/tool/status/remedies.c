@@ -9,8 +9,6 @@
  * Invariant: text from a reply is quoted for the shell, because the operator will paste it. */
 #include "raftlog/tool/status/status.h"
 
-#include <raftguard/testing.h>
-
 #include <inttypes.h>
 #include <string.h>
 
@@ -115,7 +113,7 @@ static const struct
 
 static void add_quoted(struct rguard_text *out, const char *text)
 {
-    if (text[strspn(text, PLAIN)] == '\0' || RGUARD_TEST_OFF("status_escape")) {
+    if (text[strspn(text, PLAIN)] == '\0') {
         rguard__text_add(out, "%s", text);
         return;
     }

@@ -140,7 +140,7 @@ static int apply(void *user, uint64_t index, const void *cmd, size_t len, void *
     static _Alignas(max_align_t) char command[COMMAND_BYTES];
     static char full[] = "the test library's table of writes is full";
     const size_t bytes = sizeof(struct record) + (len + 7) / 8 * 8;
-    if (index <= last_index && !RGUARD_TEST_OFF("test_node_cut_back")) {
+    if (index <= last_index) {
         (void)keep_records(table->end, index);
     }
     *result = bytes > MAX_END - table->end ? full : NULL;

@@ -31,6 +31,8 @@ static int put_binary(FILE *to, const struct rguard_wal_record *r)
     return good ? 0 : -errno;
 }
 
+/* A record may have 256 MiB, of whose digits json-c would hold two copies. So the line is written in
+ * pieces. It has only numbers and hex digits, which need no escapes. */
 static int put_json(FILE *to, const struct rguard_wal_record *r)
 {
     static const char digits[] = "0123456789abcdef";

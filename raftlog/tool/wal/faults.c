@@ -13,8 +13,6 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "guard/support/json.h"
-
 static const char *kind_name(uint32_t kind)
 {
     static const char *const names[] = {"?",    "payload",    "table",
@@ -92,41 +90,37 @@ void tool_faults_text(const char *before, const struct tool_faults *faults)
     }
 }
 
-/* Prints the term, type, length and checksum of each record of @f for which they have survived. */
-static void json_identities(const rguard_wal *w, const struct rguard_wal_fault *f)
+/* Returns the term, type, length and checksum of a fault's record @i, if they have survived. */
+static json_object *identity_json(const struct json_generator *g, size_t i)
 {
-    const char *comma = "";
-    (void)printf(", \"records\": [");
-    for (uint64_t i = f->first_index; w != NULL && has_known_range(f) && i <= f->last_index; i++) {
-        struct rguard_wal_record r;
-        if (rguard_wal_fault_record(w, i, &r) == 0) {
-            (void)printf("%s{\"index\": %" PRIu64 ", \"term\": %" PRIu64
-                         ", \"type\": %u, \"len\": %u, \"crc\": %u}",
-                         comma, i, r.term, r.type, r.len, r.crc);
-            comma = ", ";
-        }
+    const struct rguard_wal_fault *f = g->items;
+    struct rguard_wal_record r;
+    if (rguard_wal_fault_record(g->context, f->first_index + i, &r) != 0) {
+        return NULL;
     }
-    (void)printf("]");
+    return JSON_OBJECT({"index", json_uint(f->first_index + i)}, {"term", json_uint(r.term)},
+                       {"type", json_uint(r.type)}, {"len", json_uint(r.len)},
+                       {"crc", json_uint(r.crc)});
 }
 
-void tool_faults_json(const char *key, const rguard_wal *w, const struct tool_faults *faults)
+static json_object *fault_json(const struct json_generator *g, size_t i)
 {
-    (void)printf(",\n \"%s\": [", key);
-    for (size_t i = 0; i < faults->n; i++) {
-        const struct rguard_wal_fault *f = &faults->v[i];
-        (void)printf("%s\n  {\"kind\": \"%s\", \"verdict\": \"%s\", ", i > 0 ? "," : "",
-                     kind_name(f->kind), rguard_wal_verdict_name(f->verdict));
-        tool_json_string("file", f->file, ", ");
-        (void)printf("\"offset\": %" PRIu64 ", \"damaged_bytes\": %" PRIu64 ", \"lsn\": %" PRIu64
-                     ", \"bytes\": %" PRIu64 ", \"first_index\": %" PRIu64
-                     ", \"last_index\": %" PRIu64 ", \"term\": %" PRIu64 ", ",
-                     f->offset, f->damaged_bytes, f->lsn, f->bytes, f->first_index, f->last_index,
-                     f->term);
-        tool_json_string("text", f->text, "");
-        json_identities(w, f);
-        (void)printf("}");
-    }
-    (void)printf("%s]", faults->n > 0 ? "\n " : "");
+    const struct rguard_wal_fault *f = (const struct rguard_wal_fault *)g->items + i;
+    const bool known = g->context != NULL && has_known_range(f);
+    const struct json_generator records = {known ? f->last_index - f->first_index + 1 : 0,
+                                           identity_json, f, g->context};
+    return JSON_OBJECT({"kind", json_text(kind_name(f->kind))},
+                       {"verdict", json_text(rguard_wal_verdict_name(f->verdict))},
+                       {"file", json_text(f->file)}, {"offset", json_uint(f->offset)},
+                       {"damaged_bytes", json_uint(f->damaged_bytes)}, {"lsn", json_uint(f->lsn)},
+                       {"bytes", json_uint(f->bytes)}, {"first_index", json_uint(f->first_index)},
+                       {"last_index", json_uint(f->last_index)}, {"term", json_uint(f->term)},
+                       {"text", json_text(f->text)}, {"records", json_generate(records)});
+}
+
+json_object *tool_faults_json(const rguard_wal *w, const struct tool_faults *faults)
+{
+    return json_generate((struct json_generator){faults->n, fault_json, faults->v, w});
 }
 
 const struct rguard_wal_fault *tool_faults_in(const struct tool_faults *faults, uint64_t from,
@@ -309,17 +303,16 @@ void tool_advice_print(const struct tool_advice *advice)
     }
 }
 
-void tool_advice_json(const struct tool_advice *advice)
+void tool_advice_json(json_object *object, const struct tool_advice *advice)
 {
-    (void)printf(",\n \"intact_records\": %" PRIu64 ", \"intact\": [", advice->intact);
+    json_object *intact = json_array(), *lines = json_array();
     for (size_t i = 0; i < advice->n_runs && i < TOOL_RUNS; i++) {
-        (void)printf("%s{\"first_index\": %" PRIu64 ", \"last_index\": %" PRIu64 "}",
-                     i > 0 ? ", " : "", advice->runs[i].first, advice->runs[i].last);
+        json_append(intact, JSON_OBJECT({"first_index", json_uint(advice->runs[i].first)},
+                                        {"last_index", json_uint(advice->runs[i].last)}));
     }
-    (void)printf("],\n \"what_to_do\": [");
     for (size_t i = 0; i < advice->n_lines; i++) {
-        (void)printf("%s\n  ", i > 0 ? "," : "");
-        rguard__json_print(stdout, advice->lines[i]);
+        json_append(lines, json_text(advice->lines[i]));
     }
-    (void)printf("%s]", advice->n_lines > 0 ? "\n " : "");
+    JSON_EXTEND(object, {"intact_records", json_uint(advice->intact)}, {"intact", intact},
+                {"what_to_do", lines});
 }

@@ -144,11 +144,10 @@ static int append_all(rguard_wal *w, const struct tool_args *a, struct filling *
 static void print(const struct tool_args *a, uint64_t first, uint64_t last, bool closed, int code)
 {
     if (a->json) {
-        (void)printf("{");
-        tool_json_string("dir", a->dir, ", ");
-        (void)printf("\"code\": %d, \"last_index\": %" PRIu64 ", \"closed\": %s, ", code, last,
-                     closed ? "true" : "false");
-        tool_json_string("message", tool_complaint(), "}\n");
+        json_print_line(stdout,
+                        JSON_OBJECT({"dir", json_text(a->dir)}, {"code", json_int(code)},
+                                    {"last_index", json_uint(last)}, {"closed", json_flag(closed)},
+                                    {"message", json_text(tool_complaint())}));
     } else if (code == CODE_CLEAN) {
         char range[64];
         rguard__wal_range(first, last, range, sizeof range);

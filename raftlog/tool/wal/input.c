@@ -69,7 +69,7 @@ static bool parse(struct tool_input *in, json_tokener *parser, json_object **obj
         errno = 0;
         *object = json_tokener_parse_ex(parser, piece, len);
         const enum json_tokener_error error = json_tokener_get_error(parser);
-        const bool too_large = errno == ERANGE && !RGUARD_TEST_OFF("json_exact");
+        const bool too_large = errno == ERANGE;
         if (too_large || (*object == NULL && error != json_tokener_continue)) {
             const uint64_t line = in->newlines + 1;
             const char *why =
@@ -81,7 +81,7 @@ static bool parse(struct tool_input *in, json_tokener *parser, json_object **obj
         in->newlines += piece[len - 1] == '\n';
         commas += piece[len - 1] == ',';
         bytes += (uint64_t)len;
-        if (commas >= KEYS && !RGUARD_TEST_OFF("json_exact")) {
+        if (commas >= KEYS) {
             return tool_input_refuse(in,
                                      "too many keys or commas: a record has index, term, type, "
                                      "len, crc and data, once each");

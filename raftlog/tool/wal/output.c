@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* This file has the output that the commands of rguard-wal share: diagnostics, progress and JSON.
+/* This file has the output that the commands of rguard-wal share: diagnostics and progress.
  * It also maps verdicts to exit codes, and catches interrupts. */
 #include "raftlog/tool/wal/tool.h"
 
@@ -10,8 +10,6 @@
 #include <string.h>
 #include <time.h>
 #include <unistd.h>
-
-#include "guard/support/json.h"
 
 volatile sig_atomic_t tool_interrupted;
 
@@ -99,13 +97,6 @@ void tool_progress(const char *verb, uint64_t n, const char *unit)
         (void)fprintf(stderr, "\r%s %" PRIu64 " %s", verb, n, unit);
         shown = now;
     }
-}
-
-void tool_json_string(const char *key, const char *text, const char *after)
-{
-    (void)printf("\"%s\": ", key);
-    rguard__json_print(stdout, text);
-    (void)printf("%s", after);
 }
 
 const char *tool_plural(uint64_t n)

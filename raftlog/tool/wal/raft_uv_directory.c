@@ -43,7 +43,7 @@ static bool is_being_written(const struct migration *m, const char *name)
     (void)signal(SIGIO, SIG_IGN);
     const bool busy = fcntl(fd, F_SETLEASE, F_RDLCK) != 0 && errno == EAGAIN;
     close(fd);
-    return busy && !RGUARD_TEST_OFF("uv_live");
+    return busy;
 }
 
 /* Adds the name, inode, size and change time of a file to @fingerprint, and refuses a file that is
@@ -77,7 +77,7 @@ static int check_unchanged(struct migration *m, uint32_t before)
 {
     uint32_t now = 0;
     int code = files_each(m, m->source, fingerprint_file, &now);
-    if (code == CODE_CLEAN && now != before && !RGUARD_TEST_OFF("uv_live")) {
+    if (code == CODE_CLEAN && now != before) {
         return report_refusal(m, CODE_IO, "in use: it has changed while it was read");
     }
     return code;

@@ -251,7 +251,7 @@ enum rguard_wal_verdict ruv_judge_tail(const struct ruv_cursor *c, const char **
         return RGUARD_WAL_CLEAN_END;
     }
     (void)get_batch(p, len, &b);
-    if (has_flipped_bit(p, len, &b) && !RGUARD_TEST_OFF("uv_one_bit")) {
+    if (has_flipped_bit(p, len, &b)) {
         *why = "a bit of this batch has flipped";
         return RGUARD_WAL_CORRUPT;
     }

@@ -7,8 +7,6 @@
 #include <stdarg.h>
 #include <string.h>
 
-#include "guard/support/json.h"
-
 void report_add(struct sentences *to, const char *fmt, ...)
 {
     va_list ap;
@@ -44,30 +42,28 @@ int report_step(const struct migration *m, int rv)
     return rv != 0 ? tool_complain(m->to, rguard_strerror(rv), CODE_IO) : CODE_CLEAN;
 }
 
-static void print_json_list(const char *key, const struct sentences *s)
+static json_object *sentences_json(const struct sentences *s)
 {
-    printf("\"%s\": [", key);
+    json_object *all = json_array();
     for (size_t i = 0; i < s->n; i++) {
-        printf(i > 0 ? ", " : "");
-        rguard__json_print(stdout, s->each[i]);
+        json_append(all, json_text(s->each[i]));
     }
-    printf("], ");
+    return all;
 }
 
 static void print_json(const struct migration *m, int code)
 {
-    printf("{\"code\": %d, ", code);
-    tool_json_string("dir", m->args->dir, ", ");
+    json_object *all = JSON_OBJECT({"code", json_int(code)}, {"dir", json_text(m->args->dir)});
     if (code == CODE_CLEAN) {
-        printf("\"node_id\": %" PRIu64 ", \"term\": %" PRIu64 ", \"vote\": %" PRIu64
-               ", \"first_index\": %" PRIu64 ", \"last_index\": %" PRIu64
-               ", \"snapshot_index\": %llu, \"other_files\": %" PRIu64 ", ",
-               m->id, m->term, m->vote, m->first <= m->last ? m->first : 0, m->last,
-               m->snapshot.index, m->other_files);
-        print_json_list("notes", &m->notes);
-        print_json_list("unchecked", &m->unchecked);
+        JSON_EXTEND(
+            all, {"node_id", json_uint(m->id)}, {"term", json_uint(m->term)},
+            {"vote", json_uint(m->vote)},
+            {"first_index", json_uint(m->first <= m->last ? m->first : 0)},
+            {"last_index", json_uint(m->last)}, {"snapshot_index", json_uint(m->snapshot.index)},
+            {"other_files", json_uint(m->other_files)}, {"notes", sentences_json(&m->notes)},
+            {"unchecked", sentences_json(&m->unchecked)});
     }
-    tool_json_string("message", tool_complaint(), "}\n");
+    json_print_line(stdout, JSON_EXTEND(all, {"message", json_text(tool_complaint())}));
 }
 
 static void print_text(const struct migration *m)

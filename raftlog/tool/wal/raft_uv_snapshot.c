@@ -53,7 +53,7 @@ static int recognise(struct unpacking *u, size_t len)
     if (len == 0) {
         return damaged(u, "it is empty");
     }
-    if (!u->packed && is_frame && wrong_bits <= 8 && !RGUARD_TEST_OFF("uv_magic")) {
+    if (!u->packed && is_frame && wrong_bits <= 8) {
         return damaged(u, "LZ4 with a wrong magic number");
     }
     if (!u->packed || frame.contentChecksumFlag == LZ4F_noContentChecksum) {

@@ -253,20 +253,18 @@ static void print_json(const struct tool_args *a, const struct repair *p, int co
 {
     const struct rguard_wal_report *plan = p->cut ? &p->dropped : &p->advice.plan;
     bool looked = p->found.w != NULL || p->found.r.verdict > RGUARD_WAL_TORN_TAIL;
-    (void)printf("{");
-    tool_json_string("dir", a->dir, ",\n ");
-    tool_json_string("verdict", looked ? rguard_wal_verdict_name(p->found.r.verdict) : "error",
-                     ",\n ");
-    (void)printf("\"code\": %d, \"changed\": %s, \"last_index\": %" PRIu64
-                 ",\n \"lost_first_index\": %" PRIu64 ", \"lost_last_index\": %" PRIu64
-                 ", \"lost_records\": %" PRIu64 ",\n ",
-                 code, p->cut || p->repaired.n > 0 ? "true" : "false", plan->last_index,
-                 plan->damage_first_index, plan->damage_last_index, plan->dropped_records);
-    tool_json_string("quarantine", p->quarantine, ",\n ");
-    tool_json_string("message", p->message, "");
-    tool_faults_json("faults", p->found.w, &p->found.faults);
-    tool_faults_json("mended", NULL, &p->repaired);
-    tool_advice_json(&p->advice);
-    (void)printf("}\n");
+    const char *verdict = looked ? rguard_wal_verdict_name(p->found.r.verdict) : "error";
+    json_object *all =
+        JSON_OBJECT({"dir", json_text(a->dir)}, {"verdict", json_text(verdict)},
+                    {"code", json_int(code)}, {"changed", json_flag(p->cut || p->repaired.n > 0)},
+                    {"last_index", json_uint(plan->last_index)},
+                    {"lost_first_index", json_uint(plan->damage_first_index)},
+                    {"lost_last_index", json_uint(plan->damage_last_index)},
+                    {"lost_records", json_uint(plan->dropped_records)},
+                    {"quarantine", json_text(p->quarantine)}, {"message", json_text(p->message)},
+                    {"faults", tool_faults_json(p->found.w, &p->found.faults)},
+                    {"mended", tool_faults_json(NULL, &p->repaired)});
+    tool_advice_json(all, &p->advice);
+    json_print_rows(stdout, all);
     tool_advice_print(&p->advice);
 }

@@ -16,6 +16,7 @@
  *     raft_uv.h   import and export with --raft-uv; it lists their files
  *
  * To "cut" a log is to drop everything from its first damaged record on. */
+#include "guard/tool/json.h"
 #include "wal/recovery/recovery.h"
 
 #include <signal.h>
@@ -129,9 +130,9 @@ void tool_faults_free(struct tool_faults *faults);
 /* Prints one line for each fault, beginning with @before. */
 void tool_faults_text(const char *before, const struct tool_faults *faults);
 
-/* Prints the faults as the JSON array @key. Unless @w is NULL, each fault lists the term, length
- * and checksum of its records, where those have survived. */
-void tool_faults_json(const char *key, const rguard_wal *w, const struct tool_faults *faults);
+/* Returns the faults as a JSON array, which refers to both arguments. Unless @w is NULL, each fault
+ * lists the term, length and checksum of its records, where those have survived. */
+json_object *tool_faults_json(const rguard_wal *w, const struct tool_faults *faults);
 
 /* Returns the first fault that affects a record from @from to @to, or NULL. */
 const struct rguard_wal_fault *tool_faults_in(const struct tool_faults *faults, uint64_t from,
@@ -191,8 +192,8 @@ void tool_advise(const char *dir, const struct tool_state *s, bool repaired,
 /* Prints each line of the advice to standard error, after "what to do: ". */
 void tool_advice_print(const struct tool_advice *advice);
 
-/* Prints the advice as further members of the JSON object that is being written. */
-void tool_advice_json(const struct tool_advice *advice);
+/* Adds the advice to the JSON @object, as further members. */
+void tool_advice_json(json_object *object, const struct tool_advice *advice);
 
 /* Returns the exit code for the verdict in @r, or CODE_IO if the scan failed with @error. */
 int tool_code(const struct rguard_wal_report *r, int error);
@@ -217,9 +218,6 @@ int tool_output_failed(const char *name, int error);
 /* Shows a progress line if standard error is a terminal and the work has lasted over a second. A
  * NULL @verb erases the line. */
 void tool_progress(const char *verb, uint64_t n, const char *unit);
-
-/* Prints the JSON member `"@key": "@text"`, followed by @after. */
-void tool_json_string(const char *key, const char *text, const char *after);
 
 /* Returns the plural ending for @n things: "s", or "" if @n is 1. */
 const char *tool_plural(uint64_t n);

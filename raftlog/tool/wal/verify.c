@@ -76,75 +76,63 @@ static const char *cluster_name(const struct wal_scan *s, char text[WAL_NAME_MAX
     return s->meta.cluster != 0 ? text : "";
 }
 
-static void json_report(const char *dir, const struct rguard_wal_report *r, int code,
-                        const struct wal_scan *s)
+static json_object *report_json(const char *dir, const struct rguard_wal_report *r, int code,
+                                const struct wal_scan *s)
 {
     char name[WAL_NAME_MAX];
-    tool_json_string("dir", dir, ",\n ");
-    tool_json_string("verdict", s->error != 0 ? "error" : rguard_wal_verdict_name(r->verdict),
-                     ",\n ");
-    (void)printf("\"code\": %d,\n \"clean_close\": %s, \"warnings\": %u,\n", code,
-                 r->clean_close ? "true" : "false", r->warnings);
-    (void)printf(" \"node_id\": %" PRIu64 ", \"term\": %" PRIu64 ", \"vote\": %" PRIu64
-                 ", \"cluster\": \"%s\", \"returning\": %s,\n",
-                 s->meta.node_id, r->term, r->vote, cluster_name(s, name),
-                 s->meta.returning != 0 ? "true" : "false");
-    (void)printf(" \"first_index\": %" PRIu64 ", \"last_index\": %" PRIu64
-                 ", \"last_term\": %" PRIu64 ",\n",
-                 r->first_index, r->last_index, r->last_term);
-    (void)printf(" \"base_index\": %" PRIu64 ", \"base_term\": %" PRIu64 ",\n", r->base_index,
-                 r->base_term);
-    (void)printf(" \"segment_count\": %zu, \"batch_count\": %" PRIu64 ", \"acked_lsn\": %" PRIu64
-                 ", \"end_lsn\": %" PRIu64 ",\n",
-                 s->segments.n, s->batches, r->acked_lsn, s->end);
-    (void)printf(" \"dropped_records\": %" PRIu64 ", \"damage_first_index\": %" PRIu64
-                 ", \"damage_last_index\": %" PRIu64 ",\n ",
-                 r->dropped_records, r->damage_first_index, r->damage_last_index);
-    tool_json_string("file", r->file, ",");
-    (void)printf(" \"offset\": %" PRIu64 ",\n ", r->offset);
-    tool_json_string("message", r->message, ",\n \"harmless\": [");
+    json_object *harmless = json_array();
     for (unsigned i = 0; i < s->warnings && i < WAL_WARNINGS_KEPT; i++) {
         warning_file(&s->warned[i], name);
-        (void)printf("%s\n  {", i > 0 ? "," : "");
-        tool_json_string("file", name, "");
-        (void)printf(", \"offset\": %" PRIu64 ", ", s->warned[i].offset);
-        tool_json_string("text", s->warned[i].what, "}");
+        json_append(harmless, JSON_OBJECT({"file", json_text(name)},
+                                          {"offset", json_uint(s->warned[i].offset)},
+                                          {"text", json_text(s->warned[i].what)}));
     }
-    (void)printf("%s]", s->warnings > 0 ? "\n " : "");
+    const char *verdict = s->error != 0 ? "error" : rguard_wal_verdict_name(r->verdict);
+    return JSON_OBJECT(
+        {"dir", json_text(dir)}, {"verdict", json_text(verdict)}, {"code", json_int(code)},
+        {"clean_close", json_flag(r->clean_close)}, {"warnings", json_uint(r->warnings)},
+        {"node_id", json_uint(s->meta.node_id)}, {"term", json_uint(r->term)},
+        {"vote", json_uint(r->vote)}, {"cluster", json_text(cluster_name(s, name))},
+        {"returning", json_flag(s->meta.returning != 0)},
+        {"first_index", json_uint(r->first_index)}, {"last_index", json_uint(r->last_index)},
+        {"last_term", json_uint(r->last_term)}, {"base_index", json_uint(r->base_index)},
+        {"base_term", json_uint(r->base_term)}, {"segment_count", json_uint(s->segments.n)},
+        {"batch_count", json_uint(s->batches)}, {"acked_lsn", json_uint(r->acked_lsn)},
+        {"end_lsn", json_uint(s->end)}, {"dropped_records", json_uint(r->dropped_records)},
+        {"damage_first_index", json_uint(r->damage_first_index)},
+        {"damage_last_index", json_uint(r->damage_last_index)}, {"file", json_text(r->file)},
+        {"offset", json_uint(r->offset)}, {"message", json_text(r->message)},
+        {"harmless", harmless});
 }
 
-static void json_dump(const struct wal_scan *s, const struct view *view)
+static json_object *batch_json(const struct json_generator *g, size_t i)
 {
+    const struct batch *b = (const struct batch *)g->items + i;
     char name[WAL_NAME_MAX];
-    (void)printf(",\n \"batches\": [");
-    for (size_t i = 0; i < view->n; i++) {
-        const struct wal_batch_header *h = &view->v[i].h;
-        rguard__wal_segment_name(h->segment, name);
-        (void)printf("%s\n  {\"type\": \"%s\", \"file\": \"%s\", \"offset\": %" PRIu64
-                     ", \"length\": %u, \"lsn\": %" PRIu64 ", \"acked_lsn\": %" PRIu64
-                     ", \"first_index\": %" PRIu64 ", \"last_index\": %" PRIu64
-                     ", \"arg_index\": %" PRIu64 "}",
-                     i > 0 ? "," : "", rguard__wal_type_name(h->type), name, view->v[i].offset,
-                     h->length, h->lsn, h->acked_lsn, h->first_index, h->last_index, h->arg_index);
+    rguard__wal_segment_name(b->h.segment, name);
+    return JSON_OBJECT(
+        {"type", json_text(rguard__wal_type_name(b->h.type))}, {"file", json_text(name)},
+        {"offset", json_uint(b->offset)}, {"length", json_uint(b->h.length)},
+        {"lsn", json_uint(b->h.lsn)}, {"acked_lsn", json_uint(b->h.acked_lsn)},
+        {"first_index", json_uint(b->h.first_index)}, {"last_index", json_uint(b->h.last_index)},
+        {"arg_index", json_uint(b->h.arg_index)});
+}
+
+/* Returns NULL for a record that was lost with a damaged batch. */
+static json_object *record_json(const struct json_generator *g, size_t i)
+{
+    const struct wal_scan *s = g->items;
+    const struct wal_locator *e = rguard__wal_index_get(&s->index, s->index.first + i);
+    const struct wal_segment *segment = rguard__wal_segments_find(&s->segments, e->lsn);
+    char name[WAL_NAME_MAX];
+    if (e->lsn == 0 || segment == NULL) {
+        return NULL;
     }
-    (void)printf("\n ],\n \"records\": [");
-    const char *comma = "";
-    for (size_t i = 0; i < s->index.n; i++) {
-        const struct wal_locator *e = rguard__wal_index_get(&s->index, s->index.first + i);
-        const struct wal_segment *g = rguard__wal_segments_find(&s->segments, e->lsn);
-        if (e->lsn == 0 || g == NULL) {
-            /* The record was lost with a damaged batch. */
-            continue;
-        }
-        rguard__wal_segment_name(g->sequence, name);
-        (void)printf("%s\n  {\"index\": %" PRIu64 ", \"term\": %" PRIu64
-                     ", \"type\": %u, \"len\": %u, \"crc\": %u, \"file\": \"%s\", \"offset\": "
-                     "%" PRIu64 "}",
-                     comma, s->index.first + i, e->term, e->type, e->len, e->crc, name,
-                     e->lsn - g->first_lsn);
-        comma = ",";
-    }
-    (void)printf("\n ]");
+    rguard__wal_segment_name(segment->sequence, name);
+    return JSON_OBJECT({"index", json_uint(s->index.first + i)}, {"term", json_uint(e->term)},
+                       {"type", json_uint(e->type)}, {"len", json_uint(e->len)},
+                       {"crc", json_uint(e->crc)}, {"file", json_text(name)},
+                       {"offset", json_uint(e->lsn - segment->first_lsn)});
 }
 
 static void text_dump(const struct wal_scan *s, const struct view *view)
@@ -231,14 +219,16 @@ static int show(const struct tool_args *a, bool dump, const struct wal_scan *s,
         }
     }
     if (a->json) {
-        (void)printf("{");
-        json_report(a->dir, r, code, s);
-        tool_faults_json("faults", again.w, &again.faults);
-        tool_advice_json(&advice);
+        json_object *all = report_json(a->dir, r, code, s);
+        JSON_EXTEND(all, {"faults", tool_faults_json(again.w, &again.faults)});
+        tool_advice_json(all, &advice);
         if (dump) {
-            json_dump(s, view);
+            const struct json_generator batches = {view->n, batch_json, view->v, NULL};
+            const struct json_generator records = {s->index.n, record_json, s, NULL};
+            JSON_EXTEND(all, {"batches", json_generate(batches)},
+                        {"records", json_generate(records)});
         }
-        (void)printf("}\n");
+        json_print_rows(stdout, all);
     } else if (s->error == 0 && r->verdict != RGUARD_WAL_FOREIGN) {
         if (dump) {
             text_dump(s, view);

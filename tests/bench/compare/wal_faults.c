@@ -26,7 +26,7 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
-#include "guard/support/json.h"
+#include "guard/tool/json.h"
 
 enum code { CODE_DONE = 0, CODE_FAILED = 1, CODE_USAGE = 64, CODE_INTERRUPTED = 130 };
 
@@ -329,39 +329,37 @@ static void print_table(struct outcome outcomes[FAULTS][PRODUCTS])
         RECORD_SIZE);
 }
 
-static void json_outcome(const char *name, const struct outcome *o)
+static json_object *outcome_json(const struct outcome *o)
 {
     const struct state *a = &o->before, *b = &o->after;
-    (void)printf(
-        ",\n    \"%s\": {\"ran\": %s, \"silent\": %s, \"told\": %s, \"serves\": %s, "
-        "\"rc\": %d, \"signal\": %d,\n      \"last_before\": %" PRIu64 ", \"last_after\": %" PRIu64
-        ", \"term_before\": %" PRIu64 ", \"term_after\": %" PRIu64 ", \"vote_before\": %" PRIu64
-        ", \"vote_after\": %" PRIu64 ",\n      \"first_wrong\": %" PRIu64
-        ", \"damage_first_index\": %" PRIu64 ", \"damage_last_index\": %" PRIu64 ", \"verdict\": ",
-        name, o->ran ? "true" : "false", o->silent ? "true" : "false", b->told ? "true" : "false",
-        b->serves ? "true" : "false", b->rc, b->signal, a->last, b->last, a->term, b->term, a->vote,
-        b->vote, b->wrong, b->damage_first, b->damage_last);
-    rguard__json_print(stdout, b->verdict);
-    (void)printf(", \"message\": ");
-    rguard__json_print(stdout, b->said);
-    (void)printf("}");
+    return JSON_OBJECT(
+        {"ran", json_flag(o->ran)}, {"silent", json_flag(o->silent)}, {"told", json_flag(b->told)},
+        {"serves", json_flag(b->serves)}, {"rc", json_int(b->rc)}, {"signal", json_int(b->signal)},
+        {"last_before", json_uint(a->last)}, {"last_after", json_uint(b->last)},
+        {"term_before", json_uint(a->term)}, {"term_after", json_uint(b->term)},
+        {"vote_before", json_uint(a->vote)}, {"vote_after", json_uint(b->vote)},
+        {"first_wrong", json_uint(b->wrong)}, {"damage_first_index", json_uint(b->damage_first)},
+        {"damage_last_index", json_uint(b->damage_last)}, {"verdict", json_text(b->verdict)},
+        {"message", json_text(b->said)});
 }
 
 static void print_json(struct outcome outcomes[FAULTS][PRODUCTS])
 {
-    (void)printf(
-        "{\"records\": %u, \"record_size\": %u, \"of\": %d, \"libraft_silent\": %zu, "
-        "\"raftguard_silent\": %zu,\n \"faults\": [",
-        RECORDS, RECORD_SIZE, FAULTS - 1, count_silent(outcomes, 0), count_silent(outcomes, 1));
+    json_object *rows = json_array();
     for (int f = 0; f < FAULTS; f++) {
-        (void)printf("%s\n   {\"fault\": \"%s\", \"text\": ", f > 0 ? "," : "", faults[f].key);
-        rguard__json_print(stdout, faults[f].text);
+        json_object *row =
+            JSON_OBJECT({"fault", json_text(faults[f].key)}, {"text", json_text(faults[f].text)});
         for (size_t i = 0; i < PRODUCTS; i++) {
-            json_outcome(products[i]->name, &outcomes[f][i]);
+            JSON_EXTEND(row, {products[i]->name, outcome_json(&outcomes[f][i])});
         }
-        (void)printf("}");
+        json_append(rows, row);
     }
-    (void)printf("\n ]}\n");
+    json_print_rows(
+        stdout,
+        JSON_OBJECT({"records", json_uint(RECORDS)}, {"record_size", json_uint(RECORD_SIZE)},
+                    {"of", json_uint(FAULTS - 1)},
+                    {"libraft_silent", json_uint(count_silent(outcomes, 0))},
+                    {"raftguard_silent", json_uint(count_silent(outcomes, 1))}, {"faults", rows}));
 }
 
 static int print(struct outcome outcomes[FAULTS][PRODUCTS], bool json)

@@ -25,6 +25,8 @@
 #include <time.h>
 #include <unistd.h>
 
+#include "sh.h"
+
 #define UNUSED __attribute__((unused))
 
 #define FIRST_SEGMENT "00000000000000000001.wal"
@@ -46,21 +48,6 @@ UNUSED static const char *print_into(char text[512], const char *format, ...)
     (void)vsnprintf(text, 512, format, args);
     va_end(args);
     return text;
-}
-
-UNUSED static void remove_tree(const char *dir)
-{
-    DIR *d = opendir(dir);
-    struct dirent *entry;
-    while (d != NULL && (entry = readdir(d)) != NULL) {
-        if (strcmp(entry->d_name, ".") != 0 && strcmp(entry->d_name, "..") != 0) {
-            unlink(PATH(dir, entry->d_name));
-        }
-    }
-    if (d != NULL) {
-        closedir(d);
-    }
-    rmdir(dir);
 }
 
 /* A test group sets this to work in /dev/shm, if it opens thousands of damaged copies and does
@@ -90,7 +77,7 @@ UNUSED static int setup(void **state)
 UNUSED static int teardown(void **state)
 {
     struct fixture *f = *state;
-    remove_tree(f->dir);
+    sh_remove_dir(f->dir);
     free(f);
     return 0;
 }
@@ -346,7 +333,7 @@ UNUSED static void await_mark(rguard_wal *w)
 
 UNUSED static void empty_dir(const char *dir)
 {
-    remove_tree(dir);
+    sh_remove_dir(dir);
     assert_int_equal(mkdir(dir, 0700), 0);
 }
 
@@ -359,7 +346,7 @@ UNUSED static void close_as_if_killed(const char *dir, rguard_wal *w)
     assert_int_equal(rguard_wal_close(w), 0);
     empty_dir(dir);
     copy_dir(before, dir);
-    remove_tree(before);
+    sh_remove_dir(before);
 }
 
 /* Runs @fn in a child process with the detector @off switched off, and returns its result. */

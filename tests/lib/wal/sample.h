@@ -47,7 +47,7 @@ UNUSED static void write_log(const char *dir, enum ending ending)
     if (ending != CLOSED) {
         assert_int_equal(rguard_wal_close(w), 0);
     }
-    remove_tree(tmp.dir);
+    sh_remove_dir(tmp.dir);
 }
 
 UNUSED static int verify(const char *dir, struct rguard_wal_report *r)
@@ -136,7 +136,7 @@ UNUSED static int remove_originals(void **state)
 {
     (void)state;
     for (int i = 0; i < 3; i++) {
-        remove_tree(originals[i]);
+        sh_remove_dir(originals[i]);
     }
     return 0;
 }

@@ -108,8 +108,10 @@ class Result:
 
     @property
     def report(self) -> str:
-        """Returns the first line with words in it. The guard's first line is only a summary of the next."""
-        lines = (line for line in self.said.splitlines() if re.search("[a-z]{3}", line) and "fatal fault" not in line)
+        """Returns the first line with words in it. The guard's first line is only a summary of the next. So is the
+        replica's line about a survived read, which may overtake the report, because another thread prints that."""
+        lines = (line for line in self.said.splitlines()
+                 if re.search("[a-z]{3}", line) and not re.search("fatal fault|a bad read is survived", line))
         return next(lines, "")
 
 

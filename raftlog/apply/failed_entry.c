@@ -1,0 +1,160 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* This file counts how often an entry has failed in the engine, and knows whether the member can
+ * ever have applied it. The record is a file, so that an entry which ends the process is recognised
+ * after the restart:
+ *
+ *     {magic u64, index u64, term u64, count u16, flags u16, crc32c of those 28 bytes u32}
+ *
+ * It is stored before the process ends and before a reload, but not before the retry that follows a
+ * rewind. Releases 0.1 and 0.2 take the flags for a part of the count, which changes nothing there.
+ *
+ * Nothing is written when an entry is applied, so a new process does not know how far the last one
+ * has come. It knows only which entries no earlier one can have had: those that were made later,
+ * and those from a failed entry on, if the record says that this one was never applied.
+ *
+ * Invariant: a record that says so is durably gone before anybody sees a state with its entry. */
+#include "raftlog/apply/apply.h"
+
+#include <raftguard/crc32c.h>
+#include <raftguard/data_dir.h>
+#include <raftguard/testing.h>
+
+#include <errno.h>
+#include <stdlib.h>
+#include <sys/param.h>
+
+#define POISON_MAGIC 0x3153494f50475252ULL /* "RRGPOIS1" */
+#define POISON_BYTES 32u
+
+/* These flags share a word with the count. */
+enum { MOST_COUNTED = 0xffff, NEVER_APPLIED = 1 << 16, GIVEN_UP = 1 << 17, ENDS = 1 << 18 };
+
+void rguard__poison_load(struct rguard_apply *ap)
+{
+    void *data;
+    size_t len;
+    if (rguard__disk_read_file(ap->node->disk, RGUARD_FILE_POISON, POISON_BYTES, &data, &len) !=
+        0) {
+        return;
+    }
+    const uint8_t *p = data;
+    if (len == POISON_BYTES && rguard__get64(p) == POISON_MAGIC &&
+        rguard__get32(p + 28) == rguard_crc32c(0, p, POISON_BYTES - 4)) {
+        const uint32_t word = rguard__get32(p + 24);
+        ap->poison = (struct rguard_poison){.index = rguard__get64(p + 8),
+                                            .term = rguard__get64(p + 16),
+                                            .count = word & MOST_COUNTED,
+                                            .never_applied = (word & NEVER_APPLIED) != 0,
+                                            .given_up = (word & GIVEN_UP) == 0 ? RGUARD_GIVEN_UP_NOT
+                                                        : (word & ENDS) == 0
+                                                            ? RGUARD_GIVEN_UP_FOR_PROCESS
+                                                            : RGUARD_GIVEN_UP_FOR_NEXT_START};
+        ap->history.is_recorded = ap->poison.never_applied;
+    }
+    free(data);
+}
+
+bool rguard__poison_store(struct rguard_apply *ap)
+{
+    const enum rguard_given_up given_up = ap->poison.given_up;
+    uint8_t bytes[POISON_BYTES];
+    uint8_t *p = rguard__put64(bytes, POISON_MAGIC);
+    p = rguard__put64(p, ap->poison.index);
+    p = rguard__put64(p, ap->poison.term);
+    p = rguard__put32(p, MIN(ap->poison.count, MOST_COUNTED) |
+                             (ap->poison.never_applied ? NEVER_APPLIED : 0u) |
+                             (given_up >= RGUARD_GIVEN_UP_FOR_PROCESS ? GIVEN_UP : 0u) |
+                             (given_up == RGUARD_GIVEN_UP_FOR_NEXT_START ? ENDS : 0u));
+    rguard__put32(p, rguard_crc32c(0, bytes, POISON_BYTES - 4));
+    struct iovec iov = {bytes, sizeof bytes};
+    int rv = rguard__disk_write_file(ap->node->disk, RGUARD_FILE_POISON, &iov, 1);
+    ap->history.is_recorded = ap->poison.never_applied || (rv != 0 && ap->history.is_recorded);
+    if (rv != 0) {
+        rguard__say(ap->node, RGUARD_LOG_ERROR, "cannot note the failing entry: %s",
+                    rguard_strerror(rv));
+    }
+    return rv == 0;
+}
+
+unsigned rguard__poison_count(struct rguard_apply *ap, uint64_t term, uint64_t index,
+                              bool never_applied)
+{
+    const unsigned before = ap->poison.index == index ? ap->poison.count : 0;
+    if (ap->poison.index > index && ap->poison.count > 0) {
+        ap->displaced = ap->poison;
+    }
+    ap->poison = (struct rguard_poison){
+        .index = index, .term = term, .count = before + 1, .never_applied = never_applied};
+    return ap->poison.count;
+}
+
+void rguard__poison_limit(struct rguard_apply *ap, enum rguard_given_up most)
+{
+    if (ap->poison.given_up > most) {
+        ap->poison.given_up = most;
+        rguard__poison_store(ap);
+    }
+}
+
+static void remove_record(struct rguard_apply *ap)
+{
+    struct rguard_disk *d = ap->node->disk;
+    int rv = d->ops->unlink(d, RGUARD_FILE_POISON);
+    ap->poison = (struct rguard_poison){0};
+    if (!ap->history.is_recorded || RGUARD_TEST_OFF("never_applied_sync")) {
+        return;
+    }
+    if ((rv != 0 && rv != -ENOENT) || d->ops->sync_dir(d) != 0) {
+        rguard__node_die(ap->node, "its storage failed");
+    }
+    ap->history.is_recorded = false;
+}
+
+void rguard__poison_passed(struct rguard_apply *ap, uint64_t index)
+{
+    ap->history.shown = MAX(ap->history.shown, index);
+    if (ap->guard.kills.index != 0 && ap->guard.kills.index <= index) {
+        rguard__apply_guard_set_kills(&ap->guard, 0, 0);
+    }
+    if (ap->poison.index != 0 && ap->poison.index <= index) {
+        remove_record(ap);
+        /* Otherwise an entry that fails once at each start would keep a later one from ever
+         * failing twice, and the process would restart for ever. */
+        if (ap->displaced.index > index) {
+            ap->poison = ap->displaced;
+            rguard__poison_store(ap);
+        }
+        ap->displaced.index = 0;
+    }
+}
+
+/* ---- whether an entry was ever applied ------------------------------------------------------- */
+
+void rguard__history_begin(struct rguard_apply *ap)
+{
+    struct rguard_history *h = &ap->history;
+    uint64_t vote;
+    h->is_known = !rguard__has_floor(ap->node) || RGUARD_TEST_OFF("never_applied_lost");
+    rguard_wal_meta_get(ap->node->wal, &h->term, &vote);
+    h->last = rguard_wal_last_index(ap->node->wal);
+    h->may_have_led = vote == ap->node->opt.id;
+    h->from = ap->poison.never_applied ? ap->poison.index : UINT64_MAX;
+}
+
+void rguard__history_follows(struct rguard_apply *ap, uint64_t term)
+{
+    ap->history.may_have_led = ap->history.may_have_led && term != ap->history.term;
+}
+
+/* The record does not depend on the log, so it also holds while entries may be missing. */
+bool rguard__never_applied(const struct rguard_apply *ap, uint64_t term, uint64_t index)
+{
+    if (index == ap->killed_in) {
+        return false; /* The kills may have been an operator's, so a rejection needs force. */
+    }
+    const struct rguard_history *h = &ap->history;
+    const bool is_new = term > h->term || (term == h->term && index > h->last && !h->may_have_led);
+    return ((index >= h->from || (h->is_known && is_new)) && index > h->shown &&
+            index > ap->node->rejections.base) ||
+           RGUARD_TEST_OFF("never_applied");
+}

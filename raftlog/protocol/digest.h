@@ -1,0 +1,139 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Replicas compare the digests of their states: periodically, on probation after a rollback, and
+ * before a snapshot is stored. digest.c has the rules. */
+#ifndef RGUARD_RAFTLOG_PROTOCOL_DIGEST_H
+#define RGUARD_RAFTLOG_PROTOCOL_DIGEST_H
+
+#include "raftlog/protocol/tally.h"
+#include "raftlog/util/util.h"
+
+struct rguard_peers;
+
+/* A peer's record (peer.h) keeps its latest reply for each of these comparisons. Only the replies
+ * of voters are kept, and on probation only those that agree. */
+enum rguard_digest_use { RGUARD_FOR_AGREEMENT, RGUARD_FOR_PROBATION, RGUARD_DIGEST_USES };
+
+/* The state of probation: after a rollback or a reload, a replica may not campaign until a quorum
+ * has confirmed the digest of its state. */
+struct rguard_probation
+{
+    uint64_t began_ms;
+    /* This runs for an election timeout after some other voter was found not to be running. */
+    struct rguard_timeout absence;
+    uint64_t index;  /* The peers are asked for their digest at this index; 0 if not chosen yet. */
+    uint64_t digest; /* This is the replica's own digest after the entry at `index`. */
+    bool told;       /* A peer's differing digest has been logged during this probation. */
+    /* It is no use to wait for replies about `index`, mostly because a peer has forgotten that
+     * digest. A newer index is to be chosen. */
+    bool forgotten;
+};
+
+/* The state of the periodic comparison of digests, which detects a diverged replica. */
+struct rguard_agreement
+{
+    uint64_t last; /* The latest periodic comparison of digests was about this log index. */
+    /* The comparison of digests that is under way is about this log index; 0 if there is none. */
+    uint64_t index;
+    uint64_t digest;     /* This is the replica's own digest in the open comparison. */
+    uint64_t began_ms;   /* The latest comparison began at this time. */
+    uint64_t settled_ms; /* A tick has last found nothing to compare at this time. */
+    uint64_t moved_to; /* A comparison was last moved back to this index, for a voter that lags. */
+    /* At this log index the replicas' digests differed and none had a majority (a tie). It is 0 if
+     * there was no tie, or a majority has been found since. */
+    uint64_t tie;
+    /* True if every voter has given its digest and still none has a majority, so waiting cannot
+     * break the tie. */
+    bool undecidable;
+    /* This member, which need not vote, has last shown a digest that differs from this replica's,
+     * in the run of its process that has this nonce. It is 0 once a majority has agreed. */
+    uint64_t disputer, disputer_nonce;
+    /* This is the index of that digest, and this replica's own digest there. */
+    struct rguard_digest_at disputed;
+    /* This is the highest index at which any member has shown this replica's digest. */
+    uint64_t shared_at;
+    unsigned voters; /* There were this many voters when the latest comparison began. */
+    /* These count the comparisons in which this replica agreed, diverged, or found a tie. */
+    uint64_t agreed, diverged, ties;
+    /* This was the applied index at the last tick, and the time since which it has not moved. */
+    uint64_t applied, applied_ms;
+};
+
+/* The state of asking the peers to confirm a snapshot's digest before the snapshot is stored. */
+struct rguard_confirmation
+{
+    struct rguard_digest_at own; /* The snapshot has this index and digest. */
+    struct rguard_timeout wait;
+    /* A confirmation is OPEN while the replica waits for it, and CLOSED if none has come. */
+    enum { RGUARD_CONFIRMATION_CLOSED, RGUARD_CONFIRMATION_OPEN, RGUARD_CONFIRMATION_GIVEN } state;
+    /* This counts every reply, of voters or not, about the snapshot's entry or a later one. Only
+     * those about the snapshot's entry count as unknown. */
+    struct rguard_tally replies;
+};
+
+/* What the peers' digests say about this replica's state. */
+enum rguard_verdict {
+    RGUARD_VERDICT_NONE,    /* The peers' digests call for no action yet. */
+    RGUARD_VERDICT_CLEARED, /* A quorum has the same digest, so probation is over. */
+    /* A peer's digest differs, but the verdict waits until the snapshot that is being written is
+     * complete. */
+    RGUARD_VERDICT_DEFERRED,
+    /* After this replica's rollback, a peer has another digest at the same entry. */
+    RGUARD_VERDICT_DIFFERS,
+    RGUARD_VERDICT_DIVERGED, /* A majority shares a digest that differs from this replica's. */
+    /* A majority shares another digest even after this replica has reloaded its state. */
+    RGUARD_VERDICT_STILL_DIVERGED
+};
+
+/* Answers a digest query, or decodes a reply into *@heard. Returns true only for a valid reply. */
+bool rguard__digest_frame(struct rguard_peers *ps, uint64_t peer, uint16_t type,
+                          const uint8_t *body, struct rguard_digest_reply *heard);
+/* Answers the waiting digest queries whose entries this node has applied by now. */
+void rguard__digest_queries_process(struct rguard_peers *ps);
+/* Asks @peer for its digest at @index. */
+void rguard__digest_query(struct rguard_peers *ps, uint64_t peer, uint64_t index);
+/* Returns true if a connected member has another digest, and no member has had this replica's
+ * digest at that entry or a later one. */
+bool rguard__has_disputer(const struct rguard_peers *ps);
+/* Returns true if this replica's state has such a disputer, or is in a tie. */
+bool rguard__state_is_disputed(const struct rguard_peers *ps);
+/* Abandons the open comparisons of digests. Call it when the state has been replaced. */
+void rguard__comparisons_abandon(struct rguard_peers *ps);
+
+/* Begins a periodic comparison of digests if the applied index has passed the next multiple of
+ * digest_every. Call it at the end of each loop step. */
+void rguard__agreement_process(struct rguard_peers *ps);
+/* Compares the digest at the last applied entry once the replica has become idle. */
+void rguard__agreement_tick(struct rguard_peers *ps);
+/* Tells whether the digest at the last applied entry has yet to be compared. Until it has been, an
+ * idle group on a multi-Raft host does not stop its heartbeats. */
+bool rguard__agreement_is_due(const struct rguard_peers *ps);
+/* Asks the peers again for their digests, if a comparison is under way. Call it when
+ * RGUARD_TIMER_PROBE fires. */
+void rguard__agreement_ask(struct rguard_peers *ps);
+/* Counts a voter's digest in the comparison that is under way. Returns whether that shows this
+ * replica to have diverged from the majority. */
+enum rguard_verdict rguard__agreement_on_reply(struct rguard_peers *ps,
+                                               struct rguard_digest_reply heard);
+
+/* Begins probation, in which this replica does not campaign until a quorum has confirmed its
+ * digest. It may be called inside fsm.apply, so the first digest query waits for a timer. */
+void rguard__probation_begin(struct rguard_peers *ps);
+/* Chooses an entry for a replica on probation and asks the peers for their digests at it, or ends
+ * probation if no comparison is needed or possible. Call it when RGUARD_TIMER_PROBE fires. */
+enum rguard_verdict rguard__probation_ask(struct rguard_peers *ps);
+/* Compares a peer's digest with that of a replica on probation, and returns whether the probation
+ * is over, has failed, or goes on. */
+enum rguard_verdict rguard__probation_on_reply(struct rguard_peers *ps,
+                                               struct rguard_digest_reply heard);
+
+/* Tells whether a peer must confirm a snapshot's digest before it is stored. That is so if digests
+ * are in use, and there are peers. */
+bool rguard__needs_confirmation(const struct rguard_peers *ps);
+/* Asks the peers to confirm @own, the digest of a snapshot that is about to be stored. */
+void rguard__confirmation_begin(struct rguard_peers *ps, struct rguard_digest_at own);
+/* Asks again for the confirmation of a snapshot's digest, or gives up if none can come in time. */
+void rguard__confirmation_tick(struct rguard_peers *ps);
+/* Returns true if a peer's reply confirms the digest of the snapshot that waits to be stored. */
+bool rguard__confirmation_on_reply(struct rguard_peers *ps, struct rguard_digest_reply heard);
+
+#endif

@@ -1,0 +1,217 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The peer table has one record for each peer, with all that the protocols know about it.
+ *
+ * A peer gets its record when there is first something to note, such as its address or handshake.
+ * A record outlives connections, and goes to another peer only if the table is full and its own
+ * peer is not connected.
+ *
+ * Invariant: `boot` holds only what one run of the peer's process has said or been told.
+ * rguard__peer_record() clears it when the peer's nonce has changed, and nothing else does. */
+#ifndef RGUARD_RAFTLOG_PROTOCOL_PEER_H
+#define RGUARD_RAFTLOG_PROTOCOL_PEER_H
+
+#include "raftlog/protocol/digest.h"
+#include "raftlog/protocol/failed_entry.h"
+#include "raftlog/protocol/read_index.h"
+
+/* A node announces its capabilities in the handshake, as these bits. */
+/* This capability bit says that the node checks which cluster a peer belongs to, and knows that a
+ * member which has lost data may not vote as usual until it has caught up. */
+#define RGUARD_CAN_CLUSTER 1u
+/* The node accepts snapshots in chunks, whatever their layout (net/snapshot.h). */
+#define RGUARD_CAN_CHUNKS 16u
+/* The node supports commands that carry a client session's request id. */
+#define RGUARD_CAN_SESSIONS 64u
+/* The node's answer to a RequestVote names the process that has asked (election.h). */
+#define RGUARD_CAN_VOTE_NONCE 1048576u
+/* The node takes tables of mitigations (replica/failed_entry/tolerate.c). */
+#define RGUARD_CAN_TOLERATE 8192u
+/* The node can be asked whether it is ready (replica/report/readiness.c). */
+#define RGUARD_CAN_READY 131072u
+/* As a leader, the node gives its followers a read index (read_index.c). */
+#define RGUARD_CAN_READ_INDEX 262144u
+/* The node supports free space reports (disk_full.c) and ReadIndex rounds (read_index.c). */
+#define RGUARD_CAN_DISK_FULL 512u
+#define RGUARD_CAN_REPAIR    1024u /* The node supports repair messages (net/repair.h). */
+/* The node can help to found a cluster from another node's state (cluster_id_founding.c). */
+#define RGUARD_CAN_FIRST_STATE 2048u
+/* The node answers probes (net/probe.c), and takes a handover message from its connection. */
+#define RGUARD_CAN_PROBE 16384u
+/* The node reports on entries that keep failing, and obeys rejections (blocked.c). */
+#define RGUARD_CAN_REJECT 4096u
+/* The capability bits from this one upwards hold the node's engine.version. */
+#define RGUARD_CAN_VERSION_SHIFT 48
+
+/* Tells whether a peer belongs to this node's cluster, as far as the handshake has shown. */
+enum rguard_peer_status {
+    /* No handshake from the peer's present process has been evaluated yet. */
+    RGUARD_PEER_UNKNOWN,
+    RGUARD_PEER_FIRST_RELEASE, /* The peer runs release 0.1, which sends no handshake. */
+    RGUARD_PEER_COMPARING,     /* This node is comparing its log with the peer's. */
+    /* Only this node has a cluster id. The peer is not accepted until it shows the same id, or says
+     * that it has lost its data. */
+    RGUARD_PEER_UNPROVEN,
+    RGUARD_PEER_SAME_CLUSTER, /* The peer belongs to this cluster. */
+    RGUARD_PEER_REFUSED       /* The peer belongs to another cluster. */
+};
+
+/* What a node says about itself in its handshake. */
+struct rguard_handshake
+{
+    bool fresh;       /* The sender has no data, and has never voted. */
+    bool founder;     /* The sender has bootstrapped a cluster since its process started. */
+    uint64_t can;     /* These are the sender's RGUARD_CAN_ bits. */
+    uint64_t cluster; /* This is the sender's stored cluster id, or 0. */
+    /* While the sender is recovering from a loss of data, this number identifies that loss; else it
+     * is 0. */
+    uint64_t returning;
+    /* This is the cluster id that the sender's log assigns, or else the proposed id or bootstrap
+     * token in its metadata; 0 if it has none. */
+    uint64_t expected_id;
+    uint64_t committed; /* The sender knows its log to be committed up to this index. */
+    uint64_t last;      /* The sender's log ends at this index. */
+    uint64_t heard;     /* This is the serial of the last handshake that the sender got from us. */
+    /* The sender has stopped because its engine writes to guarded memory without declaring it. */
+    bool stopped;
+    /* The sender has the first state of a cluster that nobody has led yet. While @cluster is 0, it
+     * has yet to found that cluster. */
+    bool offers_state;
+};
+
+/* What this node knows about one run of a peer's process. */
+struct rguard_peer_boot
+{
+    uint64_t nonce;  /* This random number identifies the run. */
+    uint32_t serial; /* The run's last handshake had this serial number; 0 if none has come. */
+    enum rguard_peer_status status;
+    /* While this node compares its log with the peer's, no record before `from` is known to differ,
+     * and one between `from` and `differs` (inclusive) is, unless `differs` is 0. */
+    uint64_t from, differs;
+    /* In the entry at this index, this leader has announced that the peer is back after a loss of
+     * data; 0 if it has not. */
+    uint64_t announced_at;
+    /* The peer has said that it is ready in this round of questions (replica/report/readiness.c). */
+    uint64_t ready_round;
+    struct rguard_read_peer read;
+    /* This is the peer's last report about the entry that blocks this node. */
+    struct rguard_entry_report report;
+    /* True if the peer was seen without data, or is known to have bootstrapped the cluster together
+     * with this node. */
+    bool met_fresh;
+    bool has_mitigations; /* The peer has been sent the present table of mitigations. */
+};
+
+/* An answer to the question where a peer's log ends, which this node asks after a loss of data. */
+struct rguard_peer_end
+{
+    struct rguard_log_end end;
+    bool is_known; /* False until there has been an answer. */
+};
+
+/* The state of fetching missing records from one peer (repair.c). */
+struct rguard_source
+{
+    /* The reply to the open request must repeat this value; 0 if no request is open. */
+    uint64_t echo;
+    uint64_t first, last;       /* The last request was for these records (inclusive). */
+    struct rguard_timeout wait; /* The last request may be repeated once this has expired. */
+    uint64_t next; /* The next request asks for the missing records from this index on. */
+    /* This many passes over all the missing records have ended or timed out, since the last record
+     * was repaired. */
+    unsigned sweeps;
+};
+
+/* A leader counts its AppendEntries to a follower, and the results (replica/report/monitor.c). */
+struct rguard_exchange
+{
+    uint32_t sent, answered;
+    /* The last complete sample had this many results for 100 messages; 0 if there is none. */
+    uint32_t percent;
+};
+
+/* What this node knows about one peer. All but `boot` is kept when the peer restarts. */
+struct rguard_peer_state
+{
+    uint64_t peer; /* This is the peer's id. */
+    struct rguard_peer_boot boot;
+
+    /* This is the peer's last handshake, which arrived at handshake_ms. */
+    struct rguard_handshake handshake;
+    uint64_t handshake_ms;
+    /* This is the peer's cluster id + 1 when a refusal was last logged, so each is logged once. */
+    uint64_t refused_as;
+    /* The peer last sent a Raft, digest, snapshot or free space message at this time. */
+    uint64_t heard_ms;
+    /* The peer last answered an RPC at this time, which shows that it hears us; 0 if never. */
+    uint64_t answered_ms;
+    /* The peer has reported that its log can take free_space more bytes. The report expires at
+     * free_space_until_ms, which is 0 if there is none. */
+    uint64_t free_space, free_space_until_ms;
+    /* The last snapshot that was sent to the peer ends at this index; 0 if none was sent. */
+    uint64_t sent_snapshot;
+    /* The last AppendEntries that the peer was sent from the log on disk, and not from libraft's
+     * memory, began at this index and is not repeated while the pause runs. */
+    uint64_t backfill_first;
+    struct rguard_timeout backfill_pause;
+    /* The peer has asked what has become of the entry at this index while that was pending here,
+     * and is told when it no longer is; 0 if there is no such question. */
+    uint64_t report_asked;
+    /* The peer waits for the digest at this index, which is not applied here yet; 0 if none. */
+    uint64_t digest_asked;
+    /* This is the shortest log that the peer has shown to this process (vote_floor.c). */
+    struct rguard_peer_end log_end;
+    /* These are the peer's digests in the open comparisons. One whose peer is 0 has not come. */
+    struct rguard_digest_reply replies[RGUARD_DIGEST_USES];
+    struct rguard_source source;
+    struct rguard_exchange exchange;
+    /* The peer last replied to a membership query while this node was in this term. */
+    uint64_t replied_term;
+    /* This is 1 once this empty node has logged that the peer is alive but sends no handshake. */
+    uint64_t said_no_handshake;
+    bool is_old_and_empty; /* The peer runs release 0.1, and has only the first entry. */
+    /* The channel was given this address while the peer was a member. It is empty before that, and
+     * once the channel has been told to forget the peer. */
+    char address[RGUARD_MAX_ADDRESS];
+};
+
+/* Runs the statement that follows with @c pointing to each record, the oldest first. */
+#define FOR_EACH_PEER(c, ps)                                                                \
+    for (struct rguard_peer_state *c = (struct rguard_peer_state *)(uintptr_t)(ps)->states; \
+         c < (ps)->states + (ps)->n_states; c++)
+
+/* Returns the record of @peer, connected or not, or NULL if it has none. */
+struct rguard_peer_state *rguard__peer_find(const struct rguard_peers *ps, uint64_t peer);
+/* Returns the record of @peer, which is made if need be. If the peer is connected, `boot` is about
+ * its present process. The result is NULL only if all records belong to other connected peers. */
+struct rguard_peer_state *rguard__peer_record(struct rguard_peers *ps, uint64_t peer);
+/* Tells whether the peer of record @c is connected, and its present process has sent a handshake. */
+bool rguard__peer_is_present(const struct rguard_peers *ps, const struct rguard_peer_state *c);
+/* Returns the record of @peer, or NULL unless it is connected and its present process has sent a
+ * handshake. */
+struct rguard_peer_state *rguard__peer_state(const struct rguard_peers *ps, uint64_t peer);
+
+/* Returns what the handshake has shown about whether the present process of @peer belongs to this
+ * cluster. */
+enum rguard_peer_status rguard__peer_status(const struct rguard_peers *ps, uint64_t peer);
+/* Tells whether Raft messages may be sent to @peer. They may, unless it is of another cluster, or
+ * runs release 0.1 while this node has a cluster id. */
+bool rguard__may_send_to(const struct rguard_peers *ps, uint64_t peer);
+/* Tells whether @peer is connected and has said that it is recovering from a loss of data. */
+bool rguard__peer_is_recovering(const struct rguard_peers *ps, uint64_t peer);
+/* Tells whether a connected voter is recovering from a loss of data, or is empty and so about
+ * to. */
+bool rguard__any_voter_is_recovering(const struct rguard_peers *ps);
+/* Returns how many connected voters have said that they stopped because their engine wrote to
+ * guarded memory without declaring it. */
+unsigned rguard__count_stopped_voters(const struct rguard_peers *ps);
+
+/* Tells whether the present process of @peer has shown that it has the RGUARD_CAN_ bit @what. */
+bool rguard__peer_can(const struct rguard_peers *ps, uint64_t peer, uint64_t what);
+/* Tells whether the present process of @peer has shown that it lacks the RGUARD_CAN_ bit @what. */
+bool rguard__peer_lacks_capability(const struct rguard_peers *ps, uint64_t peer, uint64_t what);
+/* Tells whether the last handshake of @peer, connected or not, had the RGUARD_CAN_ bit @what. */
+bool rguard__peer_supported(const struct rguard_peers *ps, uint64_t peer, uint64_t what);
+/* Returns the engine.version in the last handshake of @peer, or 0 if it has never sent one. */
+uint64_t rguard__peer_engine_version(const struct rguard_peers *ps, uint64_t peer);
+
+#endif

@@ -1,0 +1,162 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* A replica is blocked while its engine waits for a decision about one entry. libraft does not
+ * know of that: it goes on voting, replicating and committing, and takes each entry for applied.
+ * The engine catches up afterwards.
+ *
+ *     the entry                               the replica waits until
+ *     was applied under a new mitigation      a majority has the same digest         blocked_wait.c
+ *     keeps failing                           a member that has applied it has sent
+ *                                             its state                              fill.c
+ *                                             or the cluster has rejected it         reject.c
+ *     is rejected by an uncommitted entry     that is committed or truncated         reject.c
+ *     is in the state, and has been rejected  the state is rebuilt, or replaced      reject.c
+ *
+ * Invariant: while the engine is behind libraft, no proposer gets a result, no linearizable read is
+ * answered, and no snapshot is begun, unless a peer waits for one. */
+#ifndef RGUARD_RAFTLOG_REPLICA_BLOCKED_H
+#define RGUARD_RAFTLOG_REPLICA_BLOCKED_H
+
+#include "raftlog/apply/apply.h"
+#include "raftlog/protocol/protocol.h"
+#include "raftlog/storage/storage.h"
+
+/* These are the reasons for which a replica is blocked, in the order of the table above. */
+enum rguard_block {
+    RGUARD_BLOCK_NONE,
+    RGUARD_BLOCK_UNCONFIRMED,
+    RGUARD_BLOCK_FAILED,
+    RGUARD_BLOCK_REJECTING,
+    RGUARD_BLOCK_CONTAINS_REJECTED
+};
+
+/* The replica remembers this many rejected commands that had no client session. */
+#define RGUARD_REJECTED_COMMANDS 8u
+
+/* A command without a client session is known by its length and checksum. */
+struct rguard_rejected_command
+{
+    size_t len;
+    uint32_t crc;
+    /* The same command has been rejected this many times. */
+    uint32_t times;
+};
+
+/* A change in any of these values may end a replica's wait, or change what it reports. */
+struct rguard_blocked_view
+{
+    uint64_t term, last, applied, role, recovery_state;
+};
+
+struct rguard_blocked
+{
+    enum rguard_block why;
+    /* This entry has blocked the replica since this time (ms). */
+    uint64_t index, since_ms;
+    /* A peer's snapshot at this index or a later one would end the wait. The peers are asked what
+     * has become of this entry. */
+    uint64_t needs;
+    /* This is the digest after the entry, if it has a result. */
+    uint64_t digest;
+    /* This is what is known of that result. */
+    enum {
+        RGUARD_RESULT_NONE,      /* The entry has no result here. */
+        RGUARD_RESULT_TOLERATED, /* The entry has met the bug here. */
+        RGUARD_RESULT_CLEAN,     /* It has not failed here, and no error of it was counted. */
+        RGUARD_RESULT_GIVEN_UP,  /* It is never shown here, but may confirm a peer's. */
+        RGUARD_RESULT_OVERRULED  /* A member has applied it with another digest. */
+    } result;
+    /* The peers were last sent this replica's report in this term; 0 if it has changed since. */
+    uint64_t reported_term;
+    /* True if a peer may have asked about an entry that was still pending here. */
+    bool owes_report;
+    /* The last loop step that scheduled rguard__blocked_process() ended with these values. */
+    struct rguard_blocked_view seen;
+    /* A blocked leader appends this entry, which tells the followers at once how far the log is
+     * committed. */
+    struct raft_barrier barrier;
+    /* Before this time (ms) a blocked leader does not hand over to a member that is not blocked. */
+    uint64_t handover_ms;
+    unsigned handover_turn; /* This selects the member that is considered next for that. */
+    /* True if the state cannot be rebuilt without the rejected entry from this node's directory. */
+    bool cannot_rebuild;
+    /* The state was last found undisputed, or was recomputed, at this time (ms). */
+    uint64_t undisputed_ms;
+
+    /* A peer's snapshot is being loaded, and the worker uses the next four fields. */
+    bool is_filling;
+    bool is_stored; /* The file has got its name. */
+    struct rguard_snapshot_writer file;
+    uint64_t file_index, file_term;
+
+    /* This many entries have been applied as nothing, the last one at this time (ms). */
+    uint64_t rejected, rejected_ms;
+    struct rguard_rejected_command commands[RGUARD_REJECTED_COMMANDS];
+};
+
+/* ---- blocked.c ------------------------------------------------------------------------------- */
+
+/* Blocks the replica because of the entry @index. Once that has ended, the engine goes on with the
+ * entry @next. It may be called inside libraft. */
+void rguard__block(rguard_replica *rep, enum rguard_block why, uint64_t index, uint64_t next);
+/* Ends the wait. The engine catches up afterwards, from the loop. */
+void rguard__unblock(rguard_replica *rep);
+/* Returns true if the replica is blocked, and that is not about to end, so that clients get an
+ * error instead of waiting. */
+bool rguard__is_stuck(const rguard_replica *rep);
+/* Returns true if the state has a result that does not count, so that nobody may read it. */
+bool rguard__state_is_provisional(const rguard_replica *rep);
+/* Blocks the replica if its state contains an entry whose rejection is committed. Call it before
+ * the state is used. It may be called inside libraft. */
+void rguard__rejections_check(rguard_replica *rep);
+/* Starts RGUARD_TIMER_SOON if rguard__blocked_process() may have work. Call it at the end of each
+ * loop step. */
+void rguard__blocked_step(rguard_replica *rep);
+
+/* ---- blocked_wait.c -------------------------------------------------------------------------- */
+
+/* Acts on the peers' reports and on rejections, and lets the engine catch up when it may. Call it
+ * inside a loop step, outside libraft. */
+void rguard__blocked_process(rguard_replica *rep);
+/* Asks the peers again what has become of the entry that blocks this replica. */
+void rguard__blocked_tick(rguard_replica *rep);
+/* Handles a frame of the type RGUARD_FRAME_OUTCOME. Call it inside a loop step. */
+void rguard__blocked_frame(rguard_replica *rep, uint64_t peer, const uint8_t *body, size_t len);
+/* Takes the digest of a peer of an older release for its report about the entry that blocks this
+ * replica. */
+void rguard__blocked_digest(rguard_replica *rep, struct rguard_digest_reply heard);
+
+/* ---- reject.c -------------------------------------------------------------------------------- */
+
+/* Lets a leader reject the entry that blocks it, if its options and the rule allow that. It also
+ * unblocks a replica whose wait for a rejection is over. */
+void rguard__rejections_process(rguard_replica *rep);
+
+/* ---- rejected.c ------------------------------------------------------------------------------ */
+
+/* Applies the rejected command @c as nothing, reports that, and keeps the command in a file. */
+void rguard__skip_rejected(rguard_replica *rep, struct rguard_command c);
+/* Returns true if a proposal has to wait because its proposer's last commands were rejected. @t is
+ * its request id, or NULL. */
+bool rguard__slows_proposer(const rguard_replica *rep, const struct rguard_proposal *p,
+                            const struct rguard_request_id *t);
+
+/* ---- fill.c ---------------------------------------------------------------------------------- */
+
+/* Returns true if a snapshot at @index from a peer would unblock this replica. */
+bool rguard__fill_helps(const rguard_replica *rep, uint64_t index);
+/* Returns the peer that this replica asks for its state, or 0. It stays with @sender, whose snapshot
+ * is arriving, if it can. */
+uint64_t rguard__fill_source(const rguard_replica *rep, uint64_t sender);
+/* Prepares the engine for a peer's snapshot at @index and @term, which has arrived in full. Returns
+ * false if the replica is not ready for that. Otherwise call rguard__fill_load() next. */
+bool rguard__fill_admit(rguard_replica *rep, uint64_t index, uint64_t term, uint64_t bytes);
+/* Gives the snapshot @file its name, loads it on the worker, and then unblocks the replica. */
+void rguard__fill_load(rguard_replica *rep, struct rguard_snapshot_writer file);
+
+/* ---- fill_source.c --------------------------------------------------------------------------- */
+
+/* Sends @peer, which the entry @index blocks, a state that has that entry. A state that nobody may
+ * be given is rebuilt first. Call it inside a loop step, outside libraft. */
+void rguard__fill_peer(rguard_replica *rep, uint64_t peer, uint64_t index);
+
+#endif

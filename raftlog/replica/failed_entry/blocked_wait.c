@@ -1,0 +1,387 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* This file is what a blocked replica (blocked.h) does while it waits: it exchanges reports with
+ * its peers, has a majority judge a tolerated result, and lets the engine catch up in the end.
+ *
+ * For example, entry 17 overruns a buffer on every replica. Node 1 fails twice, pads the buffer,
+ * applies 17 and reports its digest. Node 2 has learned of the padding, applies 17 too, and reports
+ * the same digest. That is two of three, so both go on, and node 1 answers the proposer.
+ *
+ *     the reports say                                      the result
+ *     a majority of the voters has the same digest         counts
+ *     a member has applied the entry, with another digest  is replaced by that member's state
+ *     that member is in a tie, and a third agrees with us  stays; the periodic comparison checks it
+ *     a member is so far ahead that it has forgotten       stays; the periodic comparison checks it
+ *     too many have failed, and this one has met no bug    stays, unless a member has another result
+ *     every majority has a rejected entry in its state     stays; the periodic comparison checks it
+ *     every majority asks for the state before the entry   is given up, and undone (fill_source.c)
+ *     no majority can have the same digest any more        is given up
+ *
+ * The result is kept until that member's state has arrived, because a majority may yet confirm it.
+ * The member may be the one that is wrong, and it sends no state while its digest is disputed.
+ *
+ * Invariant: a replica that has reported a failure does not apply that entry in the same run. */
+#include "raftlog/replica/replica.h"
+
+#include <raftguard/testing.h>
+#include <raftguard/trace.h>
+
+#include <inttypes.h>
+#include <sys/param.h>
+
+/* Proposers whose entries are committed wait for this many election timeouts while the replica is
+ * blocked, and are then told that the outcome is unknown. */
+#define PROPOSER_TIMEOUTS 5u
+/* A blocked leader tries at most once in this many election timeouts to hand over. */
+#define HANDOVER_TIMEOUTS 10u
+
+static void judge(rguard_replica *rep);
+static void catch_up(rguard_replica *rep);
+static void remember_digest(rguard_replica *rep);
+static void report_to_all(rguard_replica *rep);
+static void answer_waiting_peers(rguard_replica *rep);
+
+void rguard__blocked_process(rguard_replica *rep)
+{
+    struct rguard_blocked *b = &rep->blocked;
+    if (!rguard__may(&rep->node, RGUARD_MAY_TALK) || rep->apply.loading.what.reason != 0) {
+        return;
+    }
+    rguard__rejections_check(rep);
+    if (b->why != RGUARD_BLOCK_NONE && b->reported_term != rguard__term(rep->raft)) {
+        report_to_all(rep);
+    }
+    if (b->why == RGUARD_BLOCK_UNCONFIRMED) {
+        judge(rep);
+    }
+    rguard__rejections_process(rep);
+    catch_up(rep);
+    remember_digest(rep);
+    answer_waiting_peers(rep);
+}
+
+/* ---- the majority's verdict ------------------------------------------------------------------ */
+
+static void give_up_result(rguard_replica *rep, const char *why)
+{
+    const uint64_t index = rep->blocked.index;
+    rguard__say(&rep->node, RGUARD_LOG_ERROR,
+                "the tolerated result of entry %" PRIu64 " does not count: %s", index, why);
+    rguard__block(rep, RGUARD_BLOCK_FAILED, index, index + 1);
+    rep->blocked.result = RGUARD_RESULT_GIVEN_UP;
+}
+
+static void overrule_result(rguard_replica *rep)
+{
+    rguard__say(&rep->node, RGUARD_LOG_ERROR,
+                "the tolerated result of entry %" PRIu64
+                " is in doubt: a member has applied it with another digest, and is asked for its "
+                "state",
+                rep->blocked.index);
+    rep->blocked.result = RGUARD_RESULT_OVERRULED;
+    report_to_all(rep);
+}
+
+/* Returns why a result stays although no majority has confirmed it, or NULL if it does not. */
+static const char *reason_to_keep(const rguard_replica *rep, const struct rguard_entry_count *c)
+{
+    if (c->outweighs_tie) {
+        return "is kept: a member has the same digest, and those that differ are in a tie";
+    }
+    if (rep->blocked.result == RGUARD_RESULT_OVERRULED) {
+        return NULL;
+    }
+    if (rep->blocked.result == RGUARD_RESULT_CLEAN &&
+        c->voters - c->dissent < rguard__majority(c->voters) && c->unconfirmed.other == 0) {
+        return "is kept: this replica has not met the bug, and no member has another result";
+    }
+    if (c->cannot_rebuild > 0 && c->voters - c->cannot_rebuild < rguard__majority(c->voters)) {
+        return "is kept: the members that could judge it wait for this replica's state";
+    }
+    return c->applied.unknown > 0 ? "is kept: a member has gone beyond it" : NULL;
+}
+
+static void accept_result(rguard_replica *rep, const char *why, bool counts)
+{
+    const uint64_t index = rep->blocked.index;
+    rguard__say(&rep->node, RGUARD_LOG_INFO, "the tolerated result of entry %" PRIu64 " %s", index,
+                why);
+    rguard__poison_passed(&rep->apply, index);
+    rguard__digest_remember(&rep->apply, index);
+    rguard_trace(RGUARD_TRACE_APPLIED, rguard__log_term(rep->raft, index), index,
+                 rep->blocked.digest, 0);
+    rguard__unblock(rep);
+    rguard__proposers_answer(rep, index, counts);
+}
+
+static void judge(rguard_replica *rep)
+{
+    const struct rguard_digest_at own = {rep->blocked.index, rep->blocked.digest};
+    const struct rguard_entry_count count = rguard__entry_reports_count(&rep->peers, own);
+    if (rguard__rejection_of(&rep->node.rejections, own.index) != NULL) {
+        return; /* The result must not be shown while the log may yet reject the entry. */
+    }
+    if (count.agree >= rguard__majority(count.voters) || RGUARD_TEST_OFF("judge")) {
+        accept_result(rep,
+                      rep->apply.engine.digest != NULL
+                          ? "counts: a majority has the same digest"
+                          : "counts: a majority has applied it; the engine has no digest",
+                      true);
+        return;
+    }
+    if (count.applied.other > 0 && rep->blocked.result != RGUARD_RESULT_OVERRULED) {
+        overrule_result(rep);
+    }
+    const char *why = reason_to_keep(rep, &count);
+    if (why != NULL) {
+        accept_result(rep, why, false);
+    } else if (count.voters - count.dissent < rguard__majority(count.voters) &&
+               rguard__fill_source(rep, 0) == 0) {
+        give_up_result(rep, "no majority has the same digest");
+    }
+}
+
+/* Gives up an unconfirmed result if every majority that answers needs a voter that waits for the
+ * state before it. Call it when a member asks for that state. */
+static void give_way(rguard_replica *rep)
+{
+    const struct rguard_blocked *b = &rep->blocked;
+    const struct rguard_entry_count c =
+        rguard__entry_reports_count(&rep->peers, (struct rguard_digest_at){b->index, b->digest});
+    if (b->why == RGUARD_BLOCK_UNCONFIRMED && rep->transfers.fill_awaited && c.behind > 0 &&
+        c.voters - c.dissent - c.behind - (rguard__is_stuck(rep) ? c.absent : 0) <
+            rguard__majority(c.voters)) {
+        give_up_result(rep, "the members that could judge it need the state before it");
+    }
+}
+
+/* ---- catching up ----------------------------------------------------------------------------- */
+
+/* Gives the engine the commands that libraft has passed meanwhile, until it is blocked again. */
+static void catch_up(rguard_replica *rep)
+{
+    struct rguard_node *node = &rep->node;
+    while (node->engine_waits_at != 0 && rep->blocked.why == RGUARD_BLOCK_NONE &&
+           rguard__may(node, RGUARD_MAY_FINISH)) {
+        const uint64_t index = node->engine_waits_at;
+        rguard__reload_if_suspect(rep);
+        rguard__rejections_check(rep);
+        if (!rguard__may(node, RGUARD_MAY_TALK) || rep->blocked.why != RGUARD_BLOCK_NONE) {
+            return;
+        }
+        if (index > rguard__applied(rep->raft)) {
+            node->engine_waits_at = 0;
+            if (!rguard__lacks_quorum(rep)) {
+                rguard__libraft_tell_elected(&rep->libraft);
+            }
+            return;
+        }
+        const struct raft_entry *e = rguard__log_entry(rep->raft, index);
+        RGUARD_ASSERT(e != NULL);
+        if (e->type != RAFT_COMMAND) {
+            node->engine_waits_at++;
+        } else if (rguard__apply_next(rep, (struct rguard_command){e->term, index, e->buf})) {
+            node->engine_waits_at++;
+            /* A retry after a rollback has no majority's confirmation yet. */
+            rguard__proposers_answer(rep, index, rguard__is_trusted(node));
+        }
+    }
+}
+
+/* Records the digest of the state before a failed entry. That is missing if the entry follows one
+ * that the engine never sees, and a blocked peer's snapshot at that index could not be disputed. */
+static void remember_digest(rguard_replica *rep)
+{
+    const struct rguard_blocked *b = &rep->blocked;
+    struct rguard_apply *ap = &rep->apply;
+    if (b->why == RGUARD_BLOCK_FAILED && rep->node.engine_waits_at == b->index &&
+        rep->node.state.recovery == RGUARD_LADDER_BLOCKED &&
+        rguard__may(&rep->node, RGUARD_MAY_TALK) && !b->is_filling &&
+        !rguard__state_is_loading(ap) && rguard__state_index(ap) == b->index - 1 &&
+        rguard__digest_at(&ap->digests, b->index - 1) == NULL) {
+        rguard__digest_remember(ap, b->index - 1);
+    }
+}
+
+/* ---- reports --------------------------------------------------------------------------------- */
+
+static enum rguard_entry_state state_of(const rguard_replica *rep, uint64_t index)
+{
+    const struct rguard_blocked *b = &rep->blocked;
+    const struct rguard_rejection *r = rguard__rejection_of(&rep->node.rejections, index);
+    if (r != NULL && r->committed) {
+        return RGUARD_ENTRY_REJECTED;
+    }
+    if (b->why == RGUARD_BLOCK_NONE || index < b->index) {
+        return index <= rguard__state_index(&rep->apply) ? RGUARD_ENTRY_APPLIED
+                                                         : RGUARD_ENTRY_PENDING;
+    }
+    if (b->why == RGUARD_BLOCK_FAILED) {
+        return index == b->index ? RGUARD_ENTRY_FAILED : RGUARD_ENTRY_BEHIND;
+    }
+    if (b->why == RGUARD_BLOCK_UNCONFIRMED && index == b->index) {
+        return RGUARD_ENTRY_UNCONFIRMED;
+    }
+    return b->result == RGUARD_RESULT_OVERRULED ? RGUARD_ENTRY_BEHIND : RGUARD_ENTRY_PENDING;
+}
+
+static struct rguard_entry_report own_report(const rguard_replica *rep, uint64_t index)
+{
+    const struct rguard_digest_at *d = rguard__digest_at(&rep->apply.digests, index);
+    const enum rguard_entry_state state = state_of(rep, index);
+    const bool blind = rep->apply.engine.digest == NULL;
+    const bool has_result =
+        state == RGUARD_ENTRY_UNCONFIRMED ||
+        (state == RGUARD_ENTRY_FAILED && rep->blocked.result == RGUARD_RESULT_GIVEN_UP);
+    return (struct rguard_entry_report){
+        .index = index,
+        .term = rguard__term(rep->raft),
+        .digest = has_result  ? rep->blocked.digest
+                  : d != NULL ? d->digest
+                              : 0,
+        .state = state,
+        .knows_digest = has_result || d != NULL || blind,
+        .had_result = has_result,
+        .is_tied = rguard__state_is_disputed(&rep->peers),
+        .cannot_rebuild =
+            rep->blocked.why == RGUARD_BLOCK_CONTAINS_REJECTED && rep->blocked.cannot_rebuild,
+        .never_applied =
+            state == RGUARD_ENTRY_FAILED &&
+            rguard__never_applied(&rep->apply, rguard__log_term(rep->raft, index), index)};
+}
+
+static void report_to_all(rguard_replica *rep)
+{
+    struct rguard_blocked *b = &rep->blocked;
+    const struct raft_configuration *members = rguard__members(rep->raft);
+    struct rguard_entry_report report = own_report(rep, b->needs);
+    const uint64_t source = rguard__fill_source(rep, rguard__receiver_source(rep));
+    const bool is_news = b->reported_term != report.term;
+    b->reported_term = report.term;
+    if (!rguard__may(&rep->node, RGUARD_MAY_TALK)) {
+        return;
+    }
+    report.asks = true;
+    for (unsigned i = 0; i < members->n; i++) {
+        report.wants_state = members->servers[i].id == source;
+        if (members->servers[i].id != rep->node.opt.id) {
+            rguard__entry_report_send(&rep->peers, members->servers[i].id, &report);
+        }
+    }
+    if (is_news && members->n > 1 && rguard__takes_proposals(rep->raft) &&
+        !rguard__awaits_successor(rep) && rguard__disk_full_admit(rep, 0) == 0) {
+        (void)rguard__barrier(rep->raft, &b->barrier);
+    }
+}
+
+static void answer(rguard_replica *rep, uint64_t peer, uint64_t index)
+{
+    const struct rguard_entry_report report = own_report(rep, index);
+    struct rguard_peer_state *c = rguard__peer_find(&rep->peers, peer);
+    if (c != NULL) {
+        c->report_asked = report.state == RGUARD_ENTRY_PENDING ? index : 0;
+        rep->blocked.owes_report = rep->blocked.owes_report || c->report_asked != 0;
+    }
+    rguard__entry_report_send(&rep->peers, peer, &report);
+}
+
+static void answer_waiting_peers(rguard_replica *rep)
+{
+    if (!rguard__may(&rep->node, RGUARD_MAY_TALK)) {
+        rep->blocked.owes_report = true;
+        return;
+    }
+    bool owes = false;
+    FOR_EACH_PEER (c, &rep->peers) {
+        if (c->report_asked != 0 && state_of(rep, c->report_asked) != RGUARD_ENTRY_PENDING) {
+            answer(rep, c->peer, c->report_asked);
+        }
+        owes = owes || c->report_asked != 0;
+    }
+    rep->blocked.owes_report = owes;
+}
+
+void rguard__blocked_frame(rguard_replica *rep, uint64_t peer, const uint8_t *body, size_t len)
+{
+    struct rguard_entry_report report;
+    if (!rguard__entry_report_decode(body, len, &report)) {
+        return;
+    }
+    /* A peer's question is kept too, because this replica may be about to ask the same. */
+    if (rep->blocked.why == RGUARD_BLOCK_NONE || report.index == rep->blocked.needs) {
+        rguard__entry_report_keep(&rep->peers, peer, &report);
+    }
+    if (!rguard__may(&rep->node, RGUARD_MAY_TALK | RGUARD_MAY_BEGIN) ||
+        rep->apply.loading.what.reason != 0) {
+        return;
+    }
+    if (report.asks) {
+        answer(rep, peer, report.index);
+    }
+    if (report.wants_state && state_of(rep, report.index) == RGUARD_ENTRY_APPLIED) {
+        give_way(rep);
+        rguard__fill_peer(rep, peer, report.index);
+    }
+    rguard__blocked_process(rep);
+}
+
+void rguard__blocked_digest(rguard_replica *rep, struct rguard_digest_reply heard)
+{
+    const struct rguard_entry_report report = {.index = heard.index,
+                                               .digest = heard.digest,
+                                               .state = RGUARD_ENTRY_APPLIED,
+                                               .knows_digest = heard.known};
+    if (rep->blocked.why != RGUARD_BLOCK_NONE && heard.index == rep->blocked.needs &&
+        rguard__peer_lacks_capability(&rep->peers, heard.peer, RGUARD_CAN_REJECT)) {
+        rguard__entry_report_keep(&rep->peers, heard.peer, &report);
+        rguard__arm(&rep->node, RGUARD_TIMER_SOON, 0);
+    }
+}
+
+/* ---- the tick -------------------------------------------------------------------------------- */
+
+/* Hands over to a voter that has applied the entry, and so can serve the clients. A leader that
+ * waits for a peer's state also hands over to a voter that another entry blocks, because only a
+ * leader can reject that one. The members take turns, since one may be unable to campaign. */
+static void hand_over(rguard_replica *rep)
+{
+    struct rguard_blocked *b = &rep->blocked;
+    const struct raft_configuration *members = rguard__members(rep->raft);
+    const uint64_t now = rguard__now(&rep->node);
+    for (unsigned i = 0; i < members->n && now >= b->handover_ms; i++) {
+        const struct rguard_change lead = {
+            .size = sizeof lead,
+            .kind = RGUARD_CHANGE_LEAD,
+            .id = members->servers[b->handover_turn++ % members->n].id};
+        const struct rguard_entry_report *report =
+            rguard__entry_report_of(&rep->peers, lead.id, b->needs);
+        if (report != NULL &&
+            (report->state == RGUARD_ENTRY_APPLIED ||
+             (report->state == RGUARD_ENTRY_BEHIND && b->cannot_rebuild)) &&
+            rguard_members_change(rep, &lead, NULL, NULL, NULL, 0) == 0) {
+            b->handover_ms = now + (uint64_t)HANDOVER_TIMEOUTS * rep->node.opt.election_ms;
+        }
+    }
+}
+
+void rguard__blocked_tick(rguard_replica *rep)
+{
+    struct rguard_blocked *b = &rep->blocked;
+    if (b->undisputed_ms == 0 || !rguard__has_disputer(&rep->peers)) {
+        b->undisputed_ms = rguard__now(&rep->node);
+    }
+    if (rep->node.state.recovery == RGUARD_LADDER_POISONED) {
+        rguard__proposers_fail(rep, RGUARD_ELOST);
+    }
+    rguard__blocked_process(rep);
+    if (b->why == RGUARD_BLOCK_NONE || !rguard__may(&rep->node, RGUARD_MAY_TALK)) {
+        return;
+    }
+    report_to_all(rep);
+    if (rguard__now(&rep->node) - b->since_ms >
+        (uint64_t)PROPOSER_TIMEOUTS * rep->node.opt.election_ms) {
+        rguard__proposers_fail(rep, RGUARD_ELOST);
+    }
+    if (rguard__leads(rep->raft) && rguard__is_stuck(rep)) {
+        hand_over(rep);
+    }
+}

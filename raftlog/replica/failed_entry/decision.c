@@ -1,0 +1,68 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* This file decides what follows a failure of the engine (failed_entry.h). It reads nothing but its
+ * arguments and changes nothing, so tests/unit/test_failed_entry.c tries it on all inputs. */
+#include "raftlog/replica/failed_entry/failed_entry.h"
+
+#include <raftguard/testing.h>
+
+#define RETRY  RGUARD_NEXT_RETRY
+#define BLOCK  RGUARD_NEXT_BLOCK
+#define POISON RGUARD_NEXT_POISON
+
+static const struct
+{
+    /* True if a mitigation may cure such a failure. */
+    bool may_mitigate;
+    /* This follows if it repeats and no mitigation helps: with RGUARD_REPEAT_STOP, and otherwise. */
+    enum rguard_next_step stopping, tolerating;
+} kinds[RGUARD_FAILURE_KINDS] = {
+    [RGUARD_FAILURE_ERROR] = {false, POISON, BLOCK},
+    [RGUARD_FAILURE_VIOLATION] = {true, POISON, BLOCK},
+    [RGUARD_FAILURE_BAD_ROLLBACK] = {false, RETRY, RETRY},
+    /* No entry is to blame, so there is none that the replica could wait at. */
+    [RGUARD_FAILURE_BAD_RELOAD] = {true, POISON, POISON},
+    [RGUARD_FAILURE_CRASH] = {true, POISON, BLOCK},
+    /* An entry that is only slow must not poison a replica. Each retry gets twice the time. */
+    [RGUARD_FAILURE_TIMEOUT] = {true, RETRY, BLOCK},
+    [RGUARD_FAILURE_CRASH_ELSEWHERE] = {true, RETRY, RETRY},
+    [RGUARD_FAILURE_KILLED] = {false, RETRY, BLOCK},
+};
+
+static enum rguard_next_step last_resort(struct rguard_failure f)
+{
+    RGUARD_ASSERT(f.kind < RGUARD_FAILURE_KINDS);
+    return f.tolerates ? kinds[f.kind].tolerating : kinds[f.kind].stopping;
+}
+
+bool rguard__failure_counts(struct rguard_failure f)
+{
+    return last_resort(f) != RETRY;
+}
+
+enum rguard_next_step rguard__next_step(struct rguard_failure f)
+{
+    const enum rguard_next_step last = last_resort(f);
+    if (f.is_of_old_build || (f.count < 2 && !f.site_repeats)) {
+        return RETRY;
+    }
+    if (!f.tolerates) {
+        return last;
+    }
+    if (kinds[f.kind].may_mitigate && !f.cannot_mitigate) {
+        return RGUARD_NEXT_MITIGATE;
+    }
+    /* A blocked entry may be rejected, so it must have failed twice itself. */
+    return f.count < 2 ? RETRY : last;
+}
+
+enum rguard_rollback rguard__choose_rollback(struct rguard_failure f, enum rguard_next_step step)
+{
+    if (f.extent == RGUARD_EXTENT_NONE || step == POISON) {
+        return RGUARD_ROLLBACK_NONE;
+    }
+    if (f.extent == RGUARD_EXTENT_PROCESS || f.policy != RGUARD_POLICY_REWIND) {
+        return f.can_restart ? RGUARD_ROLLBACK_RESTART : RGUARD_ROLLBACK_EXIT;
+    }
+    return f.extent == RGUARD_EXTENT_ENTRY && !f.needs_snapshot ? RGUARD_ROLLBACK_REWIND
+                                                                : RGUARD_ROLLBACK_RELOAD;
+}

@@ -1,0 +1,278 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* This file applies an entry until it succeeds or is given up. It describes each failure to
+ * decision.c, and execute() carries out the answer, whatever has failed.
+ *
+ * For example, entry 17 overruns a buffer on the leader. The handover message leaves from the
+ * signal handler. The window undoes its writes, the digest is that of entry 16 again, and entry 17
+ * is applied once more.
+ *
+ * Invariant: an entry that is given up does not reach the engine. */
+#include "raftlog/replica/recovery/bundle.h"
+#include "raftlog/replica/replica.h"
+
+#include <raftguard/testing.h>
+#include <raftguard/trace.h>
+
+#include <inttypes.h>
+#include <stdio.h>
+#include <stdlib.h>
+
+/* This is the latest attempt to apply an entry. */
+struct attempt
+{
+    struct rguard_command c;
+    struct rguard_violation v;
+    /* The command is in this buffer if it had to be read from the disk; otherwise it is NULL. */
+    void *copy;
+};
+
+static void distrust_until_confirmed(rguard_replica *rep, const struct rguard_command *c);
+static void recover(rguard_replica *rep, struct attempt *a, int rv);
+static void execute(rguard_replica *rep, struct attempt *a, struct rguard_failure f,
+                    enum rguard_next_step step);
+static void give_up(rguard_replica *rep, const struct rguard_command *c);
+
+static bool is_given_up(const struct rguard_apply *ap, uint64_t index)
+{
+    return ap->killed_in == index ||
+           (ap->poison.index == index && ap->poison.given_up != RGUARD_GIVEN_UP_NOT);
+}
+
+static bool is_poisoned(const rguard_replica *rep)
+{
+    return rep->node.state.recovery == RGUARD_LADDER_POISONED;
+}
+
+static bool goes_on(const rguard_replica *rep)
+{
+    return !is_poisoned(rep) && rep->blocked.why == RGUARD_BLOCK_NONE;
+}
+
+bool rguard__apply_with_retries(rguard_replica *rep, struct rguard_command c)
+{
+    struct rguard_apply *ap = &rep->apply;
+    struct attempt a; /* The violation is large, and is written only if there is one. */
+    int rv = 0;
+    a.c = c;
+    a.copy = NULL;
+    while (goes_on(rep) && !is_given_up(ap, c.index)) {
+        distrust_until_confirmed(rep, &c);
+        rv = rguard__apply(ap, &a.c, &a.v);
+        if (rv != 0) {
+            recover(rep, &a, rv);
+        }
+        if (rv == 0 || RGUARD_TEST_OFF("apply_again")) {
+            break;
+        }
+    }
+    free(a.copy);
+    if (is_given_up(ap, c.index) && !is_poisoned(rep)) {
+        give_up(rep, &c);
+    }
+    if (rv != 0 && is_poisoned(rep) && !rguard__declares(ap)) {
+        ap->is_unusable = true; /* The state has a part of the entry. */
+    }
+    return goes_on(rep);
+}
+
+static unsigned count_failure(struct rguard_apply *ap, const struct rguard_command *c)
+{
+    return rguard__poison_count(ap, c->term, c->index,
+                                rguard__never_applied(ap, c->term, c->index));
+}
+
+/* Makes sure that no later start keeps a durable state which has an unconfirmed result of @c. */
+static void distrust_until_confirmed(rguard_replica *rep, const struct rguard_command *c)
+{
+    struct rguard_apply *ap = &rep->apply;
+    /* The record of a later entry has the same effect, and must go on counting its failures. */
+    const bool has_later = ap->poison.count > 0 && ap->poison.index > c->index;
+    if (ap->engine.durable != NULL && rguard__tolerate_is_new_at(rep, c->index) && !has_later) {
+        if (ap->poison.index != c->index) {
+            count_failure(ap, c);
+        }
+        rguard__poison_store(ap);
+    }
+}
+
+/* ---- the failures ---------------------------------------------------------------------------- */
+
+/* Counts and reports the error @rv of engine.apply(). The engine may have changed anything before
+ * it, so only a new process image has a clean state. */
+static void note_error(rguard_replica *rep, struct attempt *a, int rv, struct rguard_failure *f)
+{
+    rguard__say(&rep->node, RGUARD_LOG_ERROR, "engine cannot apply entry %" PRIu64 ": %s (%d)",
+                a->c.index, rguard_strerror(rv), rv);
+    rguard__abandon(&rep->apply, NULL);
+    f->kind = RGUARD_FAILURE_ERROR;
+    f->extent = RGUARD_EXTENT_PROCESS;
+    f->count = count_failure(&rep->apply, &a->c);
+    rguard__set_recovery_state(rep, RGUARD_LADDER_VIOLATED);
+    rguard__bundle_note_error(rep, &a->c, rv);
+}
+
+/* Counts and reports a violation. It is logged before the engine is entered again, which may
+ * crash. */
+static void note_violation(rguard_replica *rep, struct attempt *a, struct rguard_failure *f)
+{
+    struct rguard_apply *ap = &rep->apply;
+    struct rguard_violation *v = &a->v;
+    const bool is_undone = v->class_ == RGUARD_CLASS_PRECISE || RGUARD_TEST_OFF("rewind_check");
+    f->kind = ap->undeclared.retried && v->kind == RGUARD_V_UNDECLARED_WRITE
+                  ? RGUARD_FAILURE_BAD_ROLLBACK
+                  : RGUARD_FAILURE_VIOLATION;
+    f->extent = is_undone                 ? RGUARD_EXTENT_ENTRY
+                : rguard__reload_helps(v) ? RGUARD_EXTENT_STATE
+                                          : RGUARD_EXTENT_PROCESS;
+    f->count = rguard__failure_counts(*f) ? count_failure(ap, &a->c) : 2;
+    v->repeat = f->count - 1;
+    rep->recovery.violations++;
+    rguard__say_violation(&rep->node, v);
+    rguard__set_recovery_state(rep, RGUARD_LADDER_VIOLATED);
+    rguard__bundle_note(rep, v);
+    rguard__abandon(ap, v);
+    rguard__frozen_thaw(ap);
+}
+
+/* Acts on the attempt @a, for which rguard__apply() has returned @rv. */
+static void recover(rguard_replica *rep, struct attempt *a, int rv)
+{
+    struct rguard_apply *ap = &rep->apply;
+    struct rguard_failure f = {.tolerates = rguard__tolerates(rep),
+                               .policy = (enum rguard_policy)rep->node.opt.policy,
+                               .can_restart = rep->node.restarts};
+    RGUARD_ASSERT(!ap->applying);
+    /* libraft 0.22 still applies entries in the call in which storage has failed. */
+    if (!rguard__may(&rep->node, RGUARD_MAY_STORE)) {
+        rguard__node_die(&rep->node, "its storage failed");
+    }
+    if (rv == RGUARD_EVIOLATION) {
+        note_violation(rep, a, &f);
+    } else {
+        note_error(rep, a, rv, &f);
+    }
+    if (ap->poison.never_applied) {
+        rguard__padding_protects_log(rep);
+    }
+    if (rguard__stop_if_undeclared(rep)) {
+        return;
+    }
+    const enum rguard_next_step step = rguard__tolerate(rep, &f, &a->v, NULL);
+    if (f.kind == RGUARD_FAILURE_VIOLATION && step != RGUARD_NEXT_POISON) {
+        (void)rguard__blame_entries(rep, &a->v);
+    }
+    execute(rep, a, f, step);
+    ap->undeclared.retries = !rguard__stop_if_undeclared(rep) && !is_given_up(ap, a->c.index) &&
+                             !ap->undeclared.caught_in_retry;
+}
+
+void rguard__follow_crash(rguard_replica *rep, struct rguard_failure f,
+                          const struct rguard__crash *crash)
+{
+    struct rguard_apply *ap = &rep->apply;
+    struct attempt a = {.v = crash->v};
+    RGUARD_ASSERT(f.extent == RGUARD_EXTENT_NONE && ap->poison.index == 0);
+    if (!rguard__failure_counts(f)) {
+        (void)rguard__tolerate(rep, &f, &a.v, crash);
+        return;
+    }
+    rguard__poison_load(ap);
+    ap->poison.given_up = RGUARD_GIVEN_UP_NOT; /* A later entry, too, gets another try. */
+    f.count = rguard__poison_count(ap, a.v.term, a.v.index,
+                                   (crash->flags & RGUARD__CRASH_NEVER_APPLIED) != 0);
+    if (f.count < 2) {
+        a.v.index = 0; /* Only the site can need a mitigation, and not this entry. */
+    }
+    const enum rguard_next_step step = rguard__tolerate(rep, &f, &a.v, crash);
+    execute(rep, &a, f, step);
+    rep->recovery.follows_fault = f.tolerates;
+}
+
+/* ---- the executor ---------------------------------------------------------------------------- */
+
+/* Mutes the replica, steps down, and makes sure that the command is intact for its retry. With
+ * @keeps_proposer the entry's proposer goes on waiting for the outcome. */
+static void contain(rguard_replica *rep, struct attempt *a, bool keeps_proposer)
+{
+    rguard__set_recovery_state(rep, RGUARD_LADDER_CONTAINED);
+    rep->recovery.failing = keeps_proposer ? a->c.index : 0;
+    rguard__step_down(&rep->libraft);
+    rep->recovery.failing = 0;
+    const int rv = rguard__verify_command(&rep->apply, &a->c, &a->copy);
+    rguard_trace(RGUARD_TRACE_WAL_VERIFIED, a->c.term, a->c.index, 0, a->c.index);
+    if (rv != 0) {
+        rguard__node_restart(&rep->node,
+                             "the entry is damaged in memory and cannot be read from the log");
+    }
+}
+
+/* Accepts the state that the window's undo log has restored. Returns false if that may differ from
+ * the state before the entry @c. */
+static bool rewound(rguard_replica *rep, const struct rguard_command *c)
+{
+    const uint64_t digest = rguard__engine_digest(&rep->apply);
+    const char *doubt = rguard__rewind_doubt(&rep->apply, digest);
+    if (doubt != NULL) {
+        rguard__say(&rep->node, RGUARD_LOG_ERROR, "the rewind is not trusted: %s", doubt);
+        return false;
+    }
+    rguard__set_recovery_state(rep, RGUARD_LADDER_ROLLED_BACK);
+    rep->recovery.rewinds++;
+    rguard_trace(RGUARD_TRACE_ROLLED_BACK, c->term, c->index - 1, digest, 1);
+    return true;
+}
+
+/* Stores the record of the failure @f, which @step follows, and rolls the state back. */
+static void execute(rguard_replica *rep, struct attempt *a, struct rguard_failure f,
+                    enum rguard_next_step step)
+{
+    struct rguard_apply *ap = &rep->apply;
+    enum rguard_rollback how = rguard__choose_rollback(f, step);
+    if (how == RGUARD_ROLLBACK_REWIND || how == RGUARD_ROLLBACK_RELOAD) {
+        /* A reload may take long, and the proposer is better off with the next leader meanwhile. */
+        contain(rep, a, how == RGUARD_ROLLBACK_REWIND && f.tolerates);
+    }
+    if (how == RGUARD_ROLLBACK_REWIND && !rewound(rep, &a->c)) {
+        how = RGUARD_ROLLBACK_RELOAD;
+    }
+    const bool may_end = how >= RGUARD_ROLLBACK_RELOAD; /* A replay may end the process too. */
+    ap->poison.given_up = step == RGUARD_NEXT_POISON  ? RGUARD_GIVEN_UP_FOR_IMAGE
+                          : step != RGUARD_NEXT_BLOCK ? RGUARD_GIVEN_UP_NOT
+                          : may_end                   ? RGUARD_GIVEN_UP_FOR_NEXT_START
+                                                      : RGUARD_GIVEN_UP_FOR_PROCESS;
+    /* The retry after a rewind does not wait for the disk. */
+    if (how != RGUARD_ROLLBACK_REWIND || step == RGUARD_NEXT_BLOCK) {
+        rguard__poison_store(ap);
+    }
+    if (how == RGUARD_ROLLBACK_RELOAD) {
+        /* The images are copies of the memory in which a bad value was found. */
+        if (f.needs_snapshot || a->v.kind == RGUARD_V_VALUE) {
+            rguard__images_invalidate(ap);
+        }
+        rguard__reload(rep, rguard__engine_index(&rep->node, rep->raft));
+        rguard__poison_limit(ap, RGUARD_GIVEN_UP_FOR_PROCESS);
+    } else if (may_end) {
+        const char *why = f.kind == RGUARD_FAILURE_ERROR
+                              ? "a replica that skips an entry has diverged"
+                              : rguard__why_no_reload(rep);
+        (how == RGUARD_ROLLBACK_RESTART ? rguard__node_restart : rguard__node_die)(&rep->node, why);
+    }
+}
+
+/* Blocks or poisons the replica instead of applying @c. An engine bug that every replica shares
+ * must end as quiet unavailability with the log intact, and not as a cascade of elections. */
+static void give_up(rguard_replica *rep, const struct rguard_command *c)
+{
+    char why[96];
+    if (rguard__tolerates(rep)) {
+        rguard__block(rep, RGUARD_BLOCK_FAILED, c->index, c->index);
+        return;
+    }
+    if (rep->node.state.recovery != RGUARD_LADDER_VIOLATED) { /* An earlier image has failed. */
+        rguard__handover_send(&rep->peers);
+        rguard__frozen_thaw(&rep->apply);
+    }
+    snprintf(why, sizeof why, "entry %" PRIu64 " of term %" PRIu64 " failed %u times", c->index,
+             c->term, rep->apply.poison.count);
+    rguard__poison_replica(rep, why, "fix the engine");
+}

@@ -1,0 +1,122 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* This folder deals with an entry on which the engine fails. A flipped bit strikes once, so the
+ * entry is tried again. A bug strikes at every try and on every replica:
+ *
+ *     first failure ---> RETRY
+ *     a later one -----> MITIGATE, while a mitigation helps --> BLOCK, until the entry is passed
+ *                   +--> POISON, with RGUARD_REPEAT_STOP
+ *
+ *     decision.c                 chooses the step and the rollback, without I/O: begin here
+ *     failed_entry.c             applies an entry, and carries those choices out
+ *     tolerate.c                 the mitigations (tolerate.h)
+ *     blocked.c and the rest     how a blocked replica gets past the entry (blocked.h)
+ *     apply/failed_entry.c       the record that counts an entry's failures across restarts
+ *     protocol/failed_entry.c    members tell each other what has become of the entry
+ *     util/failed_entry.c        the rejections in the log */
+#ifndef RGUARD_RAFTLOG_REPLICA_FAILED_ENTRY_H
+#define RGUARD_RAFTLOG_REPLICA_FAILED_ENTRY_H
+
+#include "raftlog/apply/apply.h"
+
+/* The engine can fail in these ways. */
+enum rguard_failure_kind {
+    /* engine.apply() has returned an error. */
+    RGUARD_FAILURE_ERROR,
+    /* The guard has caught a violation in the apply. */
+    RGUARD_FAILURE_VIOLATION,
+    /* The retry has made an undeclared write, so the rollback has failed, and not the entry. */
+    RGUARD_FAILURE_BAD_ROLLBACK,
+    /* A state that was just rebuilt is damaged. */
+    RGUARD_FAILURE_BAD_RELOAD,
+    /* The last process image has ended by a fault in the apply, by the apply's timeout, or by a
+     * fault outside this replica's applies. */
+    RGUARD_FAILURE_CRASH,
+    RGUARD_FAILURE_TIMEOUT,
+    RGUARD_FAILURE_CRASH_ELSEWHERE,
+    /* The last process was killed in the apply, for its memory perhaps, or by an operator. */
+    RGUARD_FAILURE_KILLED,
+    RGUARD_FAILURE_KINDS
+};
+
+/* A failure has left this much damage in the present process image. */
+enum rguard_extent {
+    /* There is none, because the failure has ended an earlier image. */
+    RGUARD_EXTENT_NONE,
+    /* The undo log covers all that the entry has written. */
+    RGUARD_EXTENT_ENTRY,
+    /* The damage is confined to the engine's state. */
+    RGUARD_EXTENT_STATE,
+    /* Any memory of the process may be wrong. */
+    RGUARD_EXTENT_PROCESS,
+    RGUARD_EXTENTS
+};
+
+/* This is all that the decisions know about a failure. */
+struct rguard_failure
+{
+    enum rguard_failure_kind kind;
+    /* False with RGUARD_REPEAT_STOP, and true in the other modes of options.on_repeat. */
+    bool tolerates;
+    /* So many such failures have followed each other, this one included. */
+    unsigned count;
+    /* True if the program has been replaced since the failure, so that the bug may be fixed. */
+    bool is_of_old_build;
+    /* True if the guarded heap has found damage at the same allocation site before. */
+    bool site_repeats;
+    /* True if a mitigation was sought for this failure, and there is none. */
+    bool cannot_mitigate;
+
+    /* Only the choice of the rollback depends on the remaining fields. */
+    enum rguard_extent extent;
+    enum rguard_policy policy;
+    /* True if the new mitigation is for a block that is older than the entry. That block gets it
+     * only when the state is loaded from a snapshot. */
+    bool needs_snapshot;
+    /* True if the process can get a clean memory by executing its own program again (execve). */
+    bool can_restart;
+};
+
+/* One of these steps follows a failure. After the last two the entry is given up. */
+enum rguard_next_step {
+    RGUARD_NEXT_RETRY,
+    RGUARD_NEXT_MITIGATE,
+    RGUARD_NEXT_BLOCK,
+    RGUARD_NEXT_POISON
+};
+
+/* The state before a failed entry is brought back in one of these ways, the cheapest first. */
+enum rguard_rollback {
+    /* The state is intact, or will not be used any more. */
+    RGUARD_ROLLBACK_NONE,
+    /* The undo log takes the entry back. A reload follows if the result cannot be trusted. */
+    RGUARD_ROLLBACK_REWIND,
+    /* The state is rebuilt from an image or a snapshot, and the log. */
+    RGUARD_ROLLBACK_RELOAD,
+    /* A new process image takes this one's place. */
+    RGUARD_ROLLBACK_RESTART,
+    /* The process ends, and a supervisor has to start it again. */
+    RGUARD_ROLLBACK_EXIT
+};
+
+/* ---- decision.c ------------------------------------------------------------------------------ */
+
+/* Returns true if failures like @f can make the replica give up, and so must be counted. It does not
+ * read @f.count. */
+bool rguard__failure_counts(struct rguard_failure f);
+/* Returns the step that follows @f. If that is RGUARD_NEXT_MITIGATE and no mitigation is found, ask
+ * again with cannot_mitigate; rguard__tolerate() does both. */
+enum rguard_next_step rguard__next_step(struct rguard_failure f);
+/* Returns how the state is brought back after @f, for the @step that follows. */
+enum rguard_rollback rguard__choose_rollback(struct rguard_failure f, enum rguard_next_step step);
+
+/* ---- failed_entry.c -------------------------------------------------------------------------- */
+
+/* Applies @c, with a rollback and a retry after each failure. Returns false if the replica is now
+ * blocked or POISONED. It may also end the process. */
+bool rguard__apply_with_retries(rguard_replica *rep, struct rguard_command c);
+/* Acts on the failure @f, which has ended the last process image and left the record @crash. If its
+ * entry is given up, the replica is blocked or poisoned when it comes to that entry. */
+void rguard__follow_crash(rguard_replica *rep, struct rguard_failure f,
+                          const struct rguard__crash *crash);
+
+#endif

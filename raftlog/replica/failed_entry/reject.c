@@ -1,0 +1,227 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* This file decides that an entry which keeps failing is applied as nothing.
+ * util/failed_entry.h has the rules by which all replicas agree.
+ *
+ * A leader needs no operator's force if all of this holds:
+ *
+ *  1. Every member has reported, in the leader's term, that it has given up on the entry.
+ *  2. Each is sure that it has never applied the entry (apply/failed_entry.c).
+ *  3. The members have not changed since the entry. Only a member takes a command (client.c), and
+ *     only members are sent it, so nobody else can have shown its result.
+ *
+ * A member may restart after its report, and then succeed. No client is shown that result. As a
+ * follower the member gets no read index while the leader is blocked (protocol/read_index.c), so it
+ * has to lead in a later term. If its log has the rejection, it gives the result up first, and
+ * otherwise the rejection can never be committed. tests/model/reject.pml checks the second case. */
+#include "raftlog/replica/replica.h"
+
+#include <raftguard/testing.h>
+
+#include <errno.h>
+#include <inttypes.h>
+
+/* A member that is connected has this many election timeouts to try an entry, before it counts as
+ * one that has not answered. */
+#define TRYING_TIMEOUTS 5u
+
+/* The members fall into these classes, by what they have said about an entry. */
+enum answer { NEVER_APPLIED, MAY_HAVE_APPLIED, APPLIED, TRYING, BEHIND, SILENT, TOO_OLD, ANSWERS };
+
+/* A survey has the ids of the members of each class. */
+struct survey
+{
+    uint64_t ids[ANSWERS][RGUARD_MAX_MEMBERS];
+    unsigned n[ANSWERS];
+    bool members_changed;
+};
+
+static struct survey survey(rguard_replica *rep);
+static bool is_safe(const struct survey *s);
+static void describe(const rguard_replica *rep, const struct survey *s, struct rguard_text *t);
+static int append(rguard_replica *rep, const char *who);
+static void rebuild(rguard_replica *rep);
+
+int rguard_reject(rguard_replica *rep, uint64_t index, bool force, char *errmsg, size_t errmsg_cap)
+{
+    char why[1024];
+    struct rguard_text text = {why, sizeof why, 0};
+    int rv = rguard__may_lead_requests(rep);
+    if (rv != 0) {
+        return rguard__fail(errmsg, errmsg_cap, rv, "%s", rguard_strerror(rv));
+    }
+    if (rguard__rejection_of(&rep->node.rejections, index) != NULL) {
+        return rguard__fail(errmsg, errmsg_cap, 0,
+                            "the log has the rejection of entry %" PRIu64 " already", index);
+    }
+    if (rep->blocked.why == RGUARD_BLOCK_NONE || rep->blocked.index != index) {
+        return rguard__fail(
+            errmsg, errmsg_cap, -ENOENT, "entry %" PRIu64 " does not block the leader, %s %" PRIu64,
+            index,
+            rep->blocked.why == RGUARD_BLOCK_NONE ? "which has applied up to entry" : "but entry",
+            rep->blocked.why == RGUARD_BLOCK_NONE ? rguard__state_index(&rep->apply)
+                                                  : rep->blocked.index);
+    }
+    const struct survey s = survey(rep);
+    describe(rep, &s, &text);
+    rv = s.n[APPLIED] > 0 && !RGUARD_TEST_OFF("reject_applied") ? -EEXIST
+         : s.n[TOO_OLD] > 0                                     ? RGUARD_EOLDMEMBER
+         : s.n[TRYING] > 0                                      ? RGUARD_EBUSY
+         : !force && !is_safe(&s)                               ? RGUARD_EREFUSED
+                                  : append(rep, is_safe(&s) ? "on request" : "by force");
+    return rguard__fail(errmsg, errmsg_cap, rv, "%s", why);
+}
+
+void rguard__rejections_process(rguard_replica *rep)
+{
+    const struct rguard_blocked *b = &rep->blocked;
+    if (b->why == RGUARD_BLOCK_NONE || b->why == RGUARD_BLOCK_UNCONFIRMED) {
+        return;
+    }
+    const struct rguard_rejection *r = rguard__rejection_of(&rep->node.rejections, b->index);
+    if (b->why == RGUARD_BLOCK_CONTAINS_REJECTED) {
+        rebuild(rep);
+    } else if (r != NULL ? r->committed : b->why == RGUARD_BLOCK_REJECTING) {
+        rguard__unblock(rep);
+    } else if (r == NULL && rep->node.opt.on_repeat == RGUARD_REPEAT_REJECT &&
+               rguard__may_lead_requests(rep) == 0) {
+        const struct survey s = survey(rep);
+        if (is_safe(&s)) {
+            (void)append(rep, "by itself");
+        }
+    }
+}
+
+/* ---- the decision ---------------------------------------------------------------------------- */
+
+static enum answer answer_of(rguard_replica *rep, uint64_t id)
+{
+    const struct rguard_blocked *b = &rep->blocked;
+    const bool may_be_trying = rguard__now(&rep->node) - b->since_ms <
+                               (uint64_t)TRYING_TIMEOUTS * rep->node.opt.election_ms;
+    if (id == rep->node.opt.id && b->why != RGUARD_BLOCK_FAILED) {
+        return may_be_trying ? TRYING : MAY_HAVE_APPLIED;
+    }
+    if (id == rep->node.opt.id) {
+        return rguard__never_applied(&rep->apply, rguard__log_term(rep->raft, b->index), b->index)
+                   ? NEVER_APPLIED
+                   : MAY_HAVE_APPLIED;
+    }
+    const struct rguard_entry_report *report = rguard__entry_report_of(&rep->peers, id, b->index);
+    const bool connected = rep->node.net->nonce(rep->node.channel, id) != 0;
+    if (report != NULL && report->state == RGUARD_ENTRY_APPLIED) {
+        return APPLIED;
+    }
+    if (rguard__peer_lacks_capability(&rep->peers, id, RGUARD_CAN_REJECT)) {
+        return TOO_OLD;
+    }
+    if (report != NULL && report->state == RGUARD_ENTRY_FAILED &&
+        (report->term == rguard__term(rep->raft) || RGUARD_TEST_OFF("reject_term"))) {
+        return report->never_applied ? NEVER_APPLIED : MAY_HAVE_APPLIED;
+    }
+    if (report != NULL && report->state == RGUARD_ENTRY_BEHIND) {
+        return BEHIND;
+    }
+    return connected && may_be_trying ? TRYING : SILENT;
+}
+
+static struct survey survey(rguard_replica *rep)
+{
+    const struct raft_configuration *members = rguard__members(rep->raft);
+    struct survey s = {.members_changed =
+                           rguard__log_configuration(rep->raft, rep->blocked.index,
+                                                     rguard__log_last(rep->raft)) != 0};
+    for (unsigned i = 0; i < members->n; i++) {
+        const enum answer a = answer_of(rep, members->servers[i].id);
+        if (s.n[a] < RGUARD_MAX_MEMBERS) {
+            s.ids[a][s.n[a]++] = members->servers[i].id;
+        }
+    }
+    return s;
+}
+
+/* Returns true if nobody can have seen a result of the entry that was surveyed. */
+static bool is_safe(const struct survey *s)
+{
+    const unsigned unheard =
+        RGUARD_TEST_OFF("reject_all") ? 0 : s->n[TRYING] + s->n[BEHIND] + s->n[SILENT];
+    return unheard + s->n[MAY_HAVE_APPLIED] + s->n[APPLIED] + s->n[TOO_OLD] == 0 &&
+           !s->members_changed;
+}
+
+static void describe(const rguard_replica *rep, const struct survey *s, struct rguard_text *t)
+{
+    static const char *const classes[ANSWERS] = {
+        [NEVER_APPLIED] = "failed, and never applied it",
+        [MAY_HAVE_APPLIED] =
+            "failed, but may have applied it in an earlier run, or before a loss of data",
+        [APPLIED] = "has applied it",
+        [TRYING] = "is still trying",
+        [BEHIND] = "is blocked by an earlier entry",
+        [SILENT] = "has not answered",
+        [TOO_OLD] = "runs a release that cannot reject entries"};
+    rguard__text_add(t, "entry %" PRIu64 ":", rep->blocked.index);
+    for (unsigned a = 0; a < ANSWERS; a++) {
+        for (unsigned i = 0; i < s->n[a]; i++) {
+            rguard__text_add(t, "%s %" PRIu64, i == 0 ? " member" : ",", s->ids[a][i]);
+        }
+        if (s->n[a] > 0) {
+            rguard__text_add(t, " %s;", classes[a]);
+        }
+    }
+    rguard__text_add(t, "%s %s", s->members_changed ? " the members have changed since;" : "",
+                     s->n[APPLIED] > 0 ? "the others get that member's state instead"
+                     : is_safe(s)
+                         ? "no client can have seen its result, so only its own command is dropped"
+                         : "if one has applied it, a rejection undoes a write that "
+                           "clients may have seen, and the writes after it may get "
+                           "other results");
+}
+
+/* Appends the rejection of the entry that blocks this leader. */
+static int append(rguard_replica *rep, const char *who)
+{
+    const uint64_t index = rep->blocked.index;
+    RGUARD_ASSERT(rguard__leads(rep->raft) && rep->blocked.why != RGUARD_BLOCK_NONE);
+    RGUARD_ASSERT(rguard__rejection_of(&rep->node.rejections, index) == NULL);
+    if (rguard__barrier_is_busy(&rep->peers.identity.barrier) || rguard__awaits_successor(rep)) {
+        return RGUARD_EBUSY;
+    }
+    const uint64_t at = rguard__control_entry_append(&rep->peers, RGUARD_CONTROL_REJECT, index,
+                                                     rguard__log_term(rep->raft, index));
+    if (at == 0) {
+        return RGUARD_EBUSY;
+    }
+    RGUARD_ASSERT(at > index);
+    rguard__say(&rep->node, RGUARD_LOG_WARN,
+                "the leader rejects entry %" PRIu64 " %s, in entry %" PRIu64, index, who, at);
+    rguard__arm(&rep->node, RGUARD_TIMER_SOON, 0);
+    return 0;
+}
+
+/* ---- a state that contains a rejected entry -------------------------------------------------- */
+
+/* Rebuilds the state from a snapshot before the rejected entry, if the directory has one. Otherwise
+ * the replica waits for a peer's state (fill.c). */
+static void rebuild(rguard_replica *rep)
+{
+    struct rguard_blocked *b = &rep->blocked;
+    if (b->cannot_rebuild || rguard__stores_snapshot(rep->raft) ||
+        !rguard__may(&rep->node, RGUARD_MAY_BEGIN)) {
+        return;
+    }
+    struct raft_snapshot *s =
+        rguard__snapshot_before(rep->node.disk, &rep->node.member, b->index, true);
+    const uint64_t base = s != NULL ? s->index : 0;
+    rguard__snapshot_free(s);
+    RGUARD_ASSERT(b->why == RGUARD_BLOCK_CONTAINS_REJECTED && base < b->index);
+    b->cannot_rebuild = rguard__log_begins(&rep->node) > base + 1;
+    if (b->cannot_rebuild) {
+        return;
+    }
+    rguard__snapshot_drop_after(&rep->storage, base);
+    /* The rejected entry is left to the catching up, which reports it and answers its proposer. */
+    rguard__rebuild(rep, b->index - 1, "its state contains an entry that has been rejected");
+    if (b->why != RGUARD_BLOCK_NONE) {
+        rguard__unblock(rep);
+    }
+}

@@ -1,0 +1,107 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* A replica tolerates a memory bug that repeats by a mitigation, such as padding around the blocks
+ * of one allocation site (guard/memory/mitigations.h). */
+#ifndef RGUARD_RAFTLOG_REPLICA_TOLERATE_H
+#define RGUARD_RAFTLOG_REPLICA_TOLERATE_H
+
+#include "guard/memory/mitigations.h"
+#include "raftlog/replica/failed_entry/failed_entry.h"
+
+/* A line that describes a tolerated bug fits into this many bytes. */
+#define RGUARD_BUG_LINE 448u
+/* A status reply has room to describe this many tolerated bugs, and as many that are survived. */
+#define RGUARD_NAMED_BUGS 4u
+
+struct rguard_tolerance
+{
+    /* This is NULL until the replica has a mitigation. */
+    struct rguard__mitigations *table;
+    /* This identifies the program's build. It is 0 until it is first needed. */
+    uint64_t build;
+    /* True while a peer may lack the table, and while the allocators or the file do. */
+    bool unsent, unapplied, unstored;
+    /* The last warning about a table that is ignored was about this build. */
+    uint64_t ignored_build;
+    /* Padding has absorbed this many writes, and none of them after this entry. */
+    uint64_t padding_hits, padding_hit_index;
+    /* The log has been told of this many hits, and is told of no more before this time (ms). */
+    uint64_t logged_hits, quiet_until_ms;
+    /* The heap records the callers of a site until this entry is applied. It is 0 if the heap does
+     * not, and UINT64_MAX until the end of the log is known. */
+    uint64_t records_until;
+    /* True once the log has said that the budget for padding has run out. */
+    bool over_budget;
+};
+
+/* Loads the stored mitigations and puts them into force. Call it once the data directory is open,
+ * before rguard__tolerate() and before the first snapshot is loaded. */
+void rguard__tolerance_open(rguard_replica *rep);
+/* Takes the mitigations off the engine's arenas, and frees the table. */
+void rguard__tolerance_close(rguard_replica *rep);
+/* Merges the table of mitigations that @peer has sent. */
+void rguard__tolerance_frame(rguard_replica *rep, uint64_t peer, const uint8_t *body, size_t len);
+/* Puts the table into force and sends it to the peers, where that has had to wait. Call it before a
+ * member's frame is handled, and after a handshake. */
+void rguard__tolerance_process(rguard_replica *rep);
+/* Sends the table to @peer again, because a new connection to it has come up. */
+void rguard__tolerance_on_connect(rguard_replica *rep, uint64_t peer);
+/* Returns true if entries must wait for the handshake of @peer, so that they do not overtake the
+ * table. */
+bool rguard__tolerance_awaits(const rguard_replica *rep, uint64_t peer);
+/* Does what had to wait, and logs new hits. Call it at every tick. */
+void rguard__tolerance_tick(rguard_replica *rep);
+
+/* Returns true if options.on_repeat allows mitigations, and blocks a replica instead of poisoning
+ * it. */
+bool rguard__tolerates(const rguard_replica *rep);
+/* Returns the step that follows the failure @f. If that is RGUARD_NEXT_MITIGATE, a mitigation for
+ * the violation @v is in force, stored and logged, and goes to the peers. What the search for one
+ * has found is added to @f. Call it before the arenas are restored or reloaded. @crash is NULL for a
+ * violation of this process image, and otherwise the record that contains @v. */
+enum rguard_next_step rguard__tolerate(rguard_replica *rep, struct rguard_failure *f,
+                                       const struct rguard_violation *v,
+                                       const struct rguard__crash *crash);
+/* Ends the padding in each arena that has just refused an allocation for its sake, and stores that.
+ * Call it when a load or an apply has failed. Returns true if another load may succeed now. */
+bool rguard__padding_gives_way(rguard_replica *rep);
+/* Keeps the padding from giving way if an entry since the newest snapshot has needed it. Call it
+ * when the apply of an entry that was never applied has failed: that entry can be rejected without
+ * loss, and the earlier one cannot. */
+void rguard__padding_protects_log(rguard_replica *rep);
+/* Returns true if the entry @index has needed a mitigation, here or on a peer. */
+bool rguard__tolerate_is_new_at(const rguard_replica *rep, uint64_t index);
+
+/* Returns the site of the bug @v with the diagnosis @d, and words for its place. @crash is as for
+ * rguard__tolerate(). A simulated replica reads no symbols. */
+struct rguard__mitigation rguard__locate_bug(const rguard_replica *rep,
+                                             const struct rguard_violation *v,
+                                             const struct rguard__diagnosis *d,
+                                             const struct rguard__crash *crash);
+
+/* Returns the number of mitigations in force. */
+unsigned rguard__mitigation_count(const rguard_replica *rep);
+/* Returns how many errors of the kind @error (enum rguard__error) the mitigations were seen to make
+ * harmless in this process image. RGUARD__ERRORS stands for all kinds. */
+uint64_t rguard__tolerated(const rguard_replica *rep, unsigned error);
+/* Describes the tolerated bug number @i in one line of printable ASCII. Returns false if there are
+ * not so many. */
+bool rguard__tolerated_bug(const rguard_replica *rep, unsigned i, char *line, size_t cap);
+
+/* ---- heap.c: what the guarded heap has let the program survive ------------------------------- */
+
+struct rguard_survived
+{
+    /* This many of the heap's bugs have been logged. The first ones have their lines here. */
+    unsigned n_logged;
+    char *lines[RGUARD_NAMED_BUGS];
+};
+
+/* Logs a bug that has not been logged yet. Call it at every tick. */
+void rguard__heap_tick(rguard_replica *rep);
+/* Frees the lines. */
+void rguard__heap_close(rguard_replica *rep);
+/* Appends the troubles and notes that come from the heap. */
+struct rguard_status_reply;
+void rguard__heap_status(const rguard_replica *rep, struct rguard_status_reply *out);
+
+#endif

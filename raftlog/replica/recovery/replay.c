@@ -1,0 +1,289 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* With RGUARD_REPLAY set, a replica applies a bundle (bundle.h) instead of taking part in a
+ * cluster:
+ *
+ *     rguard_replica_open()    verifies the bundle; opens a scratch directory, and no socket
+ *     rguard_replica_start()   loads the snapshot, applies the entries, and ends the process
+ *
+ * The guards still detect, but nothing jumps out of the engine, and nothing is rolled back,
+ * restarted, mitigated or timed. So a debugger or a sanitizer sees the fault where it happens.
+ *
+ * Invariant: no state that belongs to a node is replaced. The library never opens the data
+ * directory, and refuses an engine whose own files may be a node's. */
+#include "raftlog/replica/recovery/bundle.h"
+
+#include "guard/violation/report.h"
+#include "guard/violation/violation.h"
+#include "guard/window/window.h"
+#include "raftlog/multiraft/admit.h"
+#include "raftlog/net/transport_null.h"
+#include "raftlog/storage/bundle.h"
+
+#include <raftguard/data_dir.h>
+#include <raftguard/failpoint.h>
+
+#include <errno.h>
+#include <inttypes.h>
+#include <limits.h>
+#include <stdlib.h>
+#include <string.h>
+#include <unistd.h>
+
+/* A durable engine stores this origin with the state of a replay, so that the next replay may
+ * replace that state, and no node takes it for its own. It is odd, which no directory's origin
+ * is. */
+#define REPLAY_ORIGIN 0x59414c5045524755ULL
+
+struct replay
+{
+    rguard_replica *rep;
+    struct rguard_backup bundle;
+    char scratch[PATH_MAX];
+    /* The engine is at this entry, and is in its apply if @applying is true. */
+    uint64_t index;
+    bool applying;
+    _Atomic pid_t reporter; /* This thread reports the fault; 0 before there is one. */
+};
+
+static int null_channel(void *user, const struct rguard_channel_config *config,
+                        struct rguard_channel **out)
+{
+    (void)user, (void)config;
+    *out = rguard__channel_null();
+    return 0;
+}
+
+/* Returns true if @dir is the data directory of a lone replica or of a host. */
+static bool belongs_to_node(const char *dir)
+{
+    static const char *const signs[] = {RGUARD_FILE_META, RGUARD_FOLDER_LOG "/" RGUARD_FILE_META,
+                                        RGUARD_FOLDER_GROUPS};
+    char path[PATH_MAX];
+    bool found = false;
+    for (size_t i = 0; i < sizeof signs / sizeof signs[0] && !found; i++) {
+        snprintf(path, sizeof path, "%s/%s", dir, signs[i]);
+        found = access(path, F_OK) == 0;
+    }
+    return found;
+}
+
+/* A program may open its engine's files in the data directory as soon as the replica is open,
+ * because that has locked it. */
+static void refuse_node_directory(const rguard_replica *rep)
+{
+    const struct rguard_engine *e = &rep->apply.engine;
+    const struct rguard_replica_options *o = &rep->node.opt;
+    const char *dir = o->host != NULL ? rguard__host_given_dir(o->host) : o->dir;
+    char scratch[PATH_MAX];
+    if ((e->commit != NULL || e->view_files != NULL) && belongs_to_node(dir)) {
+        rguard__replay_end(o->host != NULL ? rguard__bundles_dir(rep, scratch) : NULL,
+                           RGUARD_REPLAY_IMPOSSIBLE,
+                           "%s belongs to a node, and this engine keeps files of its own, which a "
+                           "replay would replace: give the program another directory",
+                           dir);
+    }
+}
+
+void rguard__replay_prepare(rguard_replica *rep)
+{
+    struct rguard_replica_options *o = &rep->node.opt;
+    refuse_node_directory(rep);
+    if (o->host == NULL) { /* A host has seen to directory and network itself. */
+        o->dir = rguard__replay_begin();
+        rep->node.seams.open_channel = null_channel;
+    }
+    o->wal_backend = "sync";
+    o->watch = false;
+    o->image_every = 0;
+    o->policy = RGUARD_POLICY_ALWAYS_ABORT;
+    o->on_repeat = RGUARD_REPEAT_STOP;
+}
+
+/* ---- the end --------------------------------------------------------------------------------- */
+
+/* Says where the fault has come, and ends the process. The fault may have come from inside
+ * malloc(), so this uses no stream. */
+__attribute__((noreturn)) static void fault_came(const struct replay *r, const char *what)
+{
+    char where[64];
+    snprintf(where, sizeof where, "%s entry %" PRIu64 ": ", r->applying ? "in" : "after", r->index);
+    rguard__say_on_stderr((const char *const[]){"replay: the fault came ", where, what}, 3);
+    _exit(RGUARD_REPLAY_FAULT);
+}
+
+static void on_fatal(void *replay, const struct rguard_violation *v)
+{
+    fault_came(replay, rguard_violation_kind_name(v->kind));
+}
+
+/* Runs before a violation is reported. Only one thread reports, although the heap's sweep may find
+ * the same damage. AddressSanitizer has written its own report by now, and does not go down the
+ * fatal path. */
+static void on_violation(void *replay, const struct rguard_violation *v)
+{
+    struct replay *r = replay;
+    pid_t first = 0;
+    if (v->class_ == RGUARD_CLASS_FATAL &&
+        !atomic_compare_exchange_strong(&r->reporter, &first, gettid()) && first != gettid()) {
+        for (;;) {
+            pause();
+        }
+    }
+    if (v->kind == RGUARD_V_ASAN) {
+        on_fatal(replay, v);
+    }
+}
+
+/* Reports a violation that a check has found when the store was over. */
+__attribute__((noreturn)) static void found(struct replay *r, const struct rguard_violation *v)
+{
+    rguard__print_report(v, true);
+    on_fatal(r, v);
+    abort();
+}
+
+/* The library cannot go on for the reason @why, such as a failed commit. */
+static void on_die(struct rguard_node *node, const char *why, bool restarts)
+{
+    (void)node, (void)restarts;
+    rguard__replay_end(NULL, RGUARD_REPLAY_IMPOSSIBLE, "%s", why);
+}
+
+/* ---- applying the bundle --------------------------------------------------------------------- */
+
+static void refuse_node_state(struct replay *r)
+{
+    struct rguard_apply *ap = &r->rep->apply;
+    struct rguard_mark mark = {.index = 0};
+    const int rv = ap->engine.durable != NULL ? ap->engine.durable(ap->engine.user, &mark) : 0;
+    if (rv != 0 || (mark.index != 0 && mark.origin != REPLAY_ORIGIN)) {
+        rguard__replay_end(r->scratch, RGUARD_REPLAY_IMPOSSIBLE,
+                           "the engine has a state that no replay has made, and keeps it: give the "
+                           "engine an empty one");
+    }
+    ap->durable.origin = REPLAY_ORIGIN;
+}
+
+/* Sets up the guards so that a fault is reported, and ends the process on the spot. */
+static int expect_faults(struct replay *r)
+{
+    struct rguard_apply *ap = &r->rep->apply;
+    const struct rguard_bundle_record *record = &r->bundle.record;
+    if (ap->window != NULL) {
+        ap->window->jumps = RGUARD__JUMP_NEVER;
+    }
+    if (record->v.kind == RGUARD_V_UNDECLARED_WRITE || record->v.kind == RGUARD_V_PAGE_DIGEST) {
+        ap->undeclared.last_suspect = record->index;
+    }
+    ap->guard = (struct rguard__apply_guard){.timeout_ms = UINT64_MAX};
+    r->rep->node.on_fatal = on_die;
+    rguard__crash_to_stderr(true);
+    rguard__fatal_ends_with(on_fatal, r);
+    const int rv = rguard__apply_guard_open(&ap->guard);
+    return rv != 0 ? rv : rguard_guard_hook_add(on_violation, r);
+}
+
+static int load_state(struct rguard_apply *ap, const struct rguard_backup *b, rguard_stream *in)
+{
+    const size_t section = b->form.section;
+    int rv = rguard__loading_begin(ap, RGUARD_LOAD_START, b->info.snapshot_index,
+                                   b->info.snapshot_bytes - section);
+    if (rv != 0) {
+        return rv;
+    }
+    if (section > 0) { /* The section has the client sessions, and ends with its checksum. */
+        ap->loading.section = (struct raft_buffer){malloc(section), section - 4};
+        rv = ap->loading.section.base != NULL
+                 ? rguard_stream_read(in, ap->loading.section.base, section)
+                 : -ENOMEM;
+    }
+    ap->loading.status = rv != 0 ? rv : rguard__loading_read(ap, in, b->form.files != 0);
+    return rguard__loading_end(ap);
+}
+
+static int take_state(void *replay, const struct rguard_backup *b, rguard_stream *in)
+{
+    struct replay *r = replay;
+    struct rguard_apply *ap = &r->rep->apply;
+    char text[512];
+    rguard__bundle_cause(&b->record, text, sizeof text);
+    rguard__replay_say("node %" PRIu64 " had, %s entry %" PRIu64 ": %s", b->info.node,
+                       b->record.in_apply ? "in" : "after", b->record.index, text);
+    rguard__replay_say("applying entries %" PRIu64 " to %" PRIu64 " to %s",
+                       b->info.snapshot_index + 1, b->info.last_index,
+                       b->info.snapshot_index != 0 ? "the snapshot" : "the empty state");
+    r->index = b->info.snapshot_index;
+    int rv = expect_faults(r);
+    /* As at any start, an engine that is not durable is taken to be empty. */
+    if (rv == 0 && (r->index != 0 || ap->engine.durable != NULL)) {
+        rv = load_state(ap, b, in);
+    }
+    if (rv != 0) {
+        rguard__replay_end(r->scratch, RGUARD_REPLAY_IMPOSSIBLE,
+                           "the engine does not load the snapshot: %s", rguard_strerror(rv));
+    }
+    if (r->index != 0) {
+        rguard__commit(ap, r->index, b->info.snapshot_term);
+    }
+    rguard__replay_remove(r->scratch); /* Nothing can be cleaned up after the fault. */
+    return 0;
+}
+
+static int take_entry(void *replay, const struct rguard_wal_record *e)
+{
+    struct replay *r = replay;
+    struct rguard_apply *ap = &r->rep->apply;
+    const struct rguard_command c = {e->term, e->index, {(void *)(uintptr_t)e->data, e->len}};
+    struct rguard_violation v;
+    r->index = e->index;
+    if (e->type == RGUARD_BUNDLE_REJECTED) {
+        rguard__replay_say("entry %" PRIu64 " was rejected, and is applied as nothing", e->index);
+        if (rguard__rejection_note(ap, e->index, e->index + 1) != 0) {
+            return -ENOMEM;
+        }
+        rguard__skip_entry(ap, c); /* The session of its client has to remember that. */
+    }
+    if (e->type != RAFT_COMMAND) {
+        return 0;
+    }
+    RGUARD_FP_CONTEXT(RGUARD_FP_KEY_INDEX, e->index);
+    r->applying = true;
+    const int rv = rguard__apply(ap, &c, &v);
+    if (rv == RGUARD_EVIOLATION) {
+        found(r, &v);
+    }
+    if (rv != 0) {
+        char what[128];
+        rguard__bundle_cause(&(struct rguard_bundle_record){.error = rv}, what, sizeof what);
+        fault_came(r, what);
+    }
+    r->applying = false;
+    return 0;
+}
+
+void rguard__replay_run(rguard_replica *rep)
+{
+    struct replay r = {.rep = rep, .bundle.is_bundle = true};
+    const struct rguard_backup_sink sink = {&r, take_state, take_entry};
+    struct rguard_violation v;
+    char why[PATH_MAX + 128];
+    const uint64_t group = rguard__replay_group();
+    if (rep->node.opt.host != NULL && group != rep->node.opt.group) {
+        return;
+    }
+    (void)rguard__bundles_dir(rep, r.scratch);
+    refuse_node_state(&r);
+    if (rguard__backup_read_file(&r.bundle, rguard__replay_file(), &sink, why, sizeof why) != 0) {
+        rguard__replay_end(r.scratch, RGUARD_REPLAY_IMPOSSIBLE, "%s", why);
+    }
+    /* These checks find what the scrubber and the heap's sweep would have found later. */
+    if (!rguard__arenas_intact(&rep->apply, &v)) {
+        found(&r, &v);
+    }
+    if (rep->apply.guard.heap != NULL) {
+        rep->apply.guard.heap->check_all();
+    }
+    rguard__replay_end(NULL, RGUARD_REPLAY_NO_FAULT,
+                       "no fault was caught up to entry %" PRIu64 "; the digest is %016" PRIx64,
+                       r.index, rguard__engine_digest(&rep->apply));
+}

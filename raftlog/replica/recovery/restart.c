@@ -1,0 +1,258 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* This file prepares a replica for fatal faults, and acts on the one that ended the last process
+ * image. Such a fault is handled in a signal handler, which can only write a crash file
+ * (guard/violation/fatal.c). So its consequences are drawn here, whoever has started this image:
+ *
+ *     the crash file says           what follows
+ *     a fault, anywhere             a durable engine's state is replaced
+ *     a fault in the apply of N     N has failed once more (failed_entry/decision.c)
+ *     that apply has timed out      the same, and N gets twice the time
+ *     faults in a row elsewhere     the last one gets a mitigation
+ *     a finding by chance, at a     the site gets a mitigation, whichever entry was running; where
+ *       site that has had one       no bug is tolerated, that entry has failed for good
+ *     nothing, for there is none    if the record of kills names an entry, a kill counts against it
+ *
+ * Invariant: the crash file is removed after the doubt about the state is on the disk, and before
+ * the failure is counted, so that none counts twice. A start that finds no crash file tries a failed
+ * entry again. */
+#include "raftlog/multiraft/admit.h"
+#include "raftlog/replica/replica.h"
+
+#include "guard/violation/restart.h"
+
+#include <raftguard/data_dir.h>
+#include <raftguard/testing.h>
+
+#include <errno.h>
+#include <inttypes.h>
+#include <limits.h>
+#include <stdio.h>
+#include <sys/stat.h>
+#include <time.h>
+#include <unistd.h>
+
+static int open_guard(rguard_replica *rep, char *errmsg, size_t cap);
+static int follow_crash(rguard_replica *rep, const struct rguard__crash *crash, bool site_repeats);
+static void follow_kill(rguard_replica *rep, bool has_crashed);
+static void continue_counting(rguard_replica *rep, const struct rguard__crash *crash);
+
+int rguard__expect_faults(rguard_replica *rep, bool may_restart, char *errmsg, size_t cap)
+{
+    struct rguard_node *node = &rep->node;
+    const int policy = node->opt.policy;
+    const char *other;
+    if (rguard__heap(&other) == NULL && other != NULL) {
+        return rguard__fail(errmsg, cap, RGUARD_EUNSUPPORTED, RGUARD__HEAP_MISFITS, other);
+    }
+    node->restarts = may_restart && policy != RGUARD_POLICY_ALWAYS_ABORT &&
+                     (policy == RGUARD_POLICY_RESTART || rguard__heap(NULL) != NULL);
+    int rv = open_guard(rep, errmsg, cap);
+    if (rv != 0) {
+        return rv;
+    }
+    const char *path = rep->apply.guard.entry.crash_file;
+    const struct rguard__crash crash = rguard__last_crash(node, path);
+    const uint32_t at_site = rguard__history_of_site(&crash.diagnosis);
+    rv = follow_crash(rep, &crash, at_site > 1);
+    if (rv != 0) {
+        return rguard__fail(errmsg, cap, rv,
+                            "the engine's state is in doubt after a fault, and %s takes no note of "
+                            "that: %s",
+                            node->opt.dir, rguard_strerror(rv));
+    }
+    if (at_site >= RGUARD__INCURABLE && node->opt.on_repeat == RGUARD_REPEAT_STOP) {
+        return rguard__fail(errmsg, cap, RGUARD_EVIOLATION,
+                            "the blocks of one allocation site were found damaged in %u runs in "
+                            "turn; fix the engine, or let it tolerate bugs that repeat",
+                            at_site);
+    }
+    follow_kill(rep, crash.magic != 0 || crash.flags != 0 || rguard__history()->restarts > 0);
+    continue_counting(rep, &crash);
+    return 0;
+}
+
+/* ---- the policy ------------------------------------------------------------------------------ */
+
+static int open_guard(rguard_replica *rep, char *errmsg, size_t cap)
+{
+    struct rguard_node *node = &rep->node;
+    struct rguard__apply_guard *g = &rep->apply.guard;
+    /* A host has one crash file for all its groups, of which only the durable need their own. */
+    *g = (struct rguard__apply_guard){
+        .dir = node->opt.dir,
+        .kills_name = RGUARD_FILE_KILLS,
+        .every_fault = node->opt.host == NULL || rep->apply.engine.durable != NULL,
+        .restarts = node->restarts,
+        .stops = node->opt.on_repeat == RGUARD_REPEAT_STOP,
+        .has_arenas = rep->apply.engine.n_arenas > 0,
+        .timeout_ms = node->opt.apply_timeout_ms,
+        .read_timeout_ms = node->opt.read_timeout_ms};
+    int rv = rguard__apply_guard_open(g);
+    if (rv != 0) {
+        return rguard__fail(errmsg, cap, rv, "preparing for faults in %s%s: %s", node->opt.dir,
+                            node->restarts ? ", and for a restart in place, which needs /proc" : "",
+                            rguard_strerror(rv));
+    }
+    if (node->restarts && node->opt.policy == RGUARD_POLICY_ABORT) {
+        node->opt.policy = RGUARD_POLICY_RESTART;
+    }
+    RGUARD_ASSERT(!node->restarts || node->opt.policy == RGUARD_POLICY_RESTART ||
+                  node->opt.policy == RGUARD_POLICY_REWIND);
+    g->entry.is_bounded = node->opt.on_repeat != RGUARD_REPEAT_STOP;
+    rguard__apply_limit_jumps(&rep->apply);
+    if (node->opt.log != NULL) {
+        rguard__crash_to_stderr(true);
+    }
+    return 0;
+}
+
+void rguard__say_policy(const rguard_replica *rep)
+{
+    const struct rguard_node *node = &rep->node;
+    const struct rguard__heap *heap = rguard__heap(NULL);
+    const char *policy = node->opt.policy == RGUARD_POLICY_RESTART  ? "restart"
+                         : node->opt.policy != RGUARD_POLICY_REWIND ? "abort"
+                         : node->restarts                           ? "rewind, or else restart"
+                                                                    : "rewind";
+    if (!rguard__is_first_group(node)) {
+        return;
+    }
+    rguard__say(node, RGUARD_LOG_INFO, "policy for memory faults: %s; guarded heap: %s", policy,
+                heap == NULL     ? "none"
+                : heap->thorough ? "thorough"
+                                 : "on");
+    if (node->restarts && node->opt.keep_signals) {
+        rguard__say(node, RGUARD_LOG_WARN,
+                    "with keep_signals, a fault that raises a signal causes no restart");
+    }
+}
+
+/* ---- the last image -------------------------------------------------------------------------- */
+
+/* Returns true if the program's file has changed since the file @record was written, which suggests
+ * that somebody has fixed the engine. */
+static bool is_new_program(const char *record)
+{
+    struct stat program, crash;
+    return rguard__history()->restarts == 0 && stat("/proc/self/exe", &program) == 0 &&
+           stat(record, &crash) == 0 && program.st_ctime > crash.st_mtime;
+}
+
+static int follow_crash(rguard_replica *rep, const struct rguard__crash *crash, bool site_repeats)
+{
+    struct rguard_apply *ap = &rep->apply;
+    const bool is_fault = (crash->flags & RGUARD__CRASH_FAULT) != 0;
+    const bool in_entry = (crash->flags & RGUARD__CRASH_IN_ENTRY) != 0;
+    RGUARD_ASSERT(!rguard__has_started(&rep->node));
+    const int rv = is_fault ? rguard__durable_distrust(ap) : 0;
+    if (rv != 0) {
+        return rv;
+    }
+    const struct rguard_failure f = {.kind = !in_entry ? RGUARD_FAILURE_CRASH_ELSEWHERE
+                                             : crash->v.kind == RGUARD_V_TIMEOUT
+                                                 ? RGUARD_FAILURE_TIMEOUT
+                                                 : RGUARD_FAILURE_CRASH,
+                                     .tolerates = rguard__tolerates(rep),
+                                     .count = in_entry ? 0 : rguard__history()->in_a_row,
+                                     .is_of_old_build = is_new_program(ap->guard.entry.crash_file),
+                                     .site_repeats = site_repeats};
+    /* Only a restart in place hands the findings on, and that keeps the program. */
+    RGUARD_ASSERT(!(f.site_repeats && f.is_of_old_build));
+    (void)unlink(ap->guard.entry.crash_file);
+    if (is_fault || in_entry) {
+        rguard__follow_crash(rep, f, crash);
+    }
+    return 0;
+}
+
+/* Counts a kill against the entry that the last run was applying, unless that run @has_crashed. */
+static void follow_kill(rguard_replica *rep, bool has_crashed)
+{
+    struct rguard__apply_guard *g = &rep->apply.guard;
+    struct rguard__kills k = rguard__kills_load(g->kills_file);
+    if (k.applying == 0 && k.index == 0) {
+        return;
+    }
+    const bool was_killed = k.applying != 0 && !has_crashed;
+    if (was_killed) {
+        k.count = k.applying == k.index ? k.count + 1 : 1;
+        k.index = k.applying;
+    }
+    const struct rguard_failure f = {.kind = RGUARD_FAILURE_KILLED,
+                                     .tolerates = rguard__tolerates(rep),
+                                     .count = (unsigned)k.count,
+                                     .is_of_old_build = is_new_program(g->kills_file)};
+    rep->apply.killed_in = rguard__next_step(f) == RGUARD_NEXT_BLOCK ? k.index : 0;
+    /* The next start tries the entry again. A group on a host must have been closed for that, or
+     * two groups could get the process killed in turn for ever. */
+    if (f.is_of_old_build || (rep->apply.killed_in != 0 && rep->node.opt.host == NULL)) {
+        rguard__apply_guard_set_kills(g, 0, 0);
+    } else {
+        rguard__apply_guard_set_kills(g, k.index, k.count);
+    }
+    if (was_killed) {
+        rguard__say(&rep->node, RGUARD_LOG_WARN,
+                    "the last run was killed while it applied entry %" PRIu64 " (%" PRIu64
+                    " in a row); if nobody did that on purpose, look for a lack of memory",
+                    k.index, k.count);
+        rguard__event(&rep->node, "killed", "\"index\":%" PRIu64 ",\"in_a_row\":%" PRIu64, k.index,
+                      k.count);
+    }
+}
+
+/* A fault elsewhere may have ended the last image, in another group of a host for example. If that
+ * made this replica try its entry again, the two would restart the process in turn for ever. */
+void rguard__poison_resume(rguard_replica *rep)
+{
+    struct rguard_apply *ap = &rep->apply;
+    char path[PATH_MAX];
+    if (ap->poison.index != 0) {
+        return; /* The crash of the last image has just been counted. */
+    }
+    rguard__poison_load(ap);
+    ap->undeclared.last_suspect = ap->poison.count == 0 ? ap->poison.index : 0;
+    if (ap->poison.given_up == RGUARD_GIVEN_UP_NOT) {
+        return;
+    }
+    RGUARD_ASSERT(ap->poison.given_up >= RGUARD_GIVEN_UP_FOR_PROCESS);
+    snprintf(path, sizeof path, "%s/" RGUARD_FILE_POISON, rep->node.opt.dir);
+    const bool after_fault = rguard__history()->restarts > 0 || rep->node.opt.host != NULL;
+    const bool stays = (ap->poison.given_up == RGUARD_GIVEN_UP_FOR_NEXT_START || after_fault) &&
+                       (rep->node.seams.die != NULL || !is_new_program(path));
+    rguard__poison_limit(ap, stays ? RGUARD_GIVEN_UP_FOR_PROCESS : RGUARD_GIVEN_UP_NOT);
+    rep->recovery.follows_fault = stays;
+}
+
+/* Takes over the counts of the earlier images, reports the restart, and backs off. The groups of a
+ * host each take over only the fault in their own apply. */
+static void continue_counting(rguard_replica *rep, const struct rguard__crash *crash)
+{
+    _Static_assert(RGUARD_KINDS <= RGUARD__MAX_KINDS, "the history has room for every kind");
+    struct rguard_node *node = &rep->node;
+    const struct rguard__history *h = rguard__history();
+    const bool own = (crash->flags & RGUARD__CRASH_IN_ENTRY) != 0;
+    if (h->restarts == 0) {
+        return;
+    }
+    for (uint32_t kind = 0; kind < RGUARD_KINDS; kind++) {
+        node->violations[kind] =
+            node->opt.host == NULL ? h->violations[kind] : own && kind == crash->v.kind;
+        rep->recovery.violations += node->violations[kind];
+    }
+    if (crash->v.kind != RGUARD_V_NONE && (node->opt.host == NULL || own)) {
+        rguard__violation_event(node, &crash->v);
+    }
+    const unsigned ms = rguard__restart_pause_ms();
+    if (rguard__is_first_group(node)) {
+        rguard__say(node, RGUARD_LOG_WARN,
+                    "the process has been restarted in place: restart %" PRIu64
+                    ", %u in a row; it goes on in %u ms",
+                    h->restarts, h->in_a_row, ms);
+        rguard__event(node, "restart", "\"restarts\":%" PRIu64 ",\"in_a_row\":%u,\"pause_ms\":%u",
+                      h->restarts, h->in_a_row, ms);
+    }
+    /* A signal ends the pause, so that the program can act on SIGTERM. */
+    if (ms > 0) {
+        (void)nanosleep(&(struct timespec){ms / 1000, ms % 1000 * 1000000L}, NULL);
+    }
+}

@@ -1,0 +1,116 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* This header declares what a replica records as it runs, for its events and its report (report.h).
+ * No decision of the replica depends on it. Durations are taken from the system's clock, because
+ * the channel's has only milliseconds, and a simulator counts how often that one is read. */
+#ifndef RGUARD_RAFTLOG_MONITOR_H
+#define RGUARD_RAFTLOG_MONITOR_H
+
+#include "raftlog/util/util.h"
+
+/* A latency histogram has this many buckets with an upper bound, from 10 us to 10 s. */
+#define RGUARD_BUCKETS 19u
+extern const uint64_t rguard__bucket_us[RGUARD_BUCKETS];
+
+/* A histogram counts durations by bucket. The counts are not cumulative. */
+struct rguard_histogram
+{
+    /* The last element counts the durations above every bound. */
+    uint64_t counts[RGUARD_BUCKETS + 1];
+    double sum_ns;
+};
+
+/* This struct measures how long commands take to commit and to apply. */
+struct rguard_latency
+{
+    struct rguard_histogram commit, apply;
+    /* These clock readings are shared by the commands that are proposed, or committed, together. */
+    uint64_t proposed_ns, committed_ns;
+    /* This many commands were proposed, and applied, since the last rguard__latency_record(). */
+    uint64_t proposals, commands;
+};
+
+/* Symptoms are the faults that a replica bears without a change of its state. */
+struct rguard_symptoms
+{
+    /* The log has had a write in flight since this time, and had finished this many batches then.
+     * The time is 0 while the log is idle. */
+    uint64_t writing_ms, batches;
+    /* This many writes of the log in a row were slow, and the last one took this long. */
+    uint64_t slow_writes, write_ms;
+    /* The channel had refused this many frames when that count was last seen to rise. */
+    uint64_t bad_frames, bad_frame_ms;
+};
+
+/* This is the state behind rguard_replica_not_ready() and rguard_replica_needed(). */
+struct rguard_readiness
+{
+    /* A ready follower has applied the entry at `due`. The leader's commit index was `noted` when
+     * the leader was heard at noted_ms, and becomes due an election timeout later. */
+    uint64_t due, noted, noted_ms;
+    /* This node has asked its peers this many times whether they are ready. */
+    uint64_t round;
+};
+
+/* A node stands for election after a timeout, after a handover message, or as the only voter. */
+enum rguard_cause { RGUARD_BY_TIMEOUT, RGUARD_BY_HANDOVER, RGUARD_BY_ITSELF, RGUARD_CAUSES };
+/* A snapshot was taken by this replica, was installed from the leader, or could not be stored. */
+enum rguard_outcome { RGUARD_TAKEN, RGUARD_INSTALLED, RGUARD_NOT_STORED, RGUARD_OUTCOMES };
+
+/* The monitor holds counters, and the values last reported, from which it detects changes. */
+struct rguard_monitor
+{
+    uint64_t elections[RGUARD_CAUSES], snapshots[RGUARD_OUTCOMES], leader_changes;
+
+    /* rguard__monitor() saw these values at its last call, and reports an event when one has
+     * changed. election_term is the last term in which this node stood for election, and campaigns
+     * counts its elections after a handover message. */
+    uint64_t term, leader, election_term, campaigns, notices_sent, notices_received;
+    const char *role, *standing;
+    /* This is a checksum of the cluster's members, with their roles and addresses, in the
+     * configuration that was last reported. */
+    uint32_t members;
+
+    struct rguard_latency latency;
+    struct rguard_readiness readiness;
+    struct rguard_symptoms symptoms;
+};
+
+/* Returns the label of @cause in metrics and events. */
+const char *rguard__cause_name(enum rguard_cause cause);
+/* Returns the label of @outcome in metrics and events. */
+const char *rguard__outcome_name(enum rguard_outcome outcome);
+/* Returns the enum rguard_role that the program is shown. */
+int rguard__public_role(const rguard_replica *rep);
+/* Returns this node's enum rguard_standing. */
+uint64_t rguard__standing(const rguard_replica *rep);
+/* Counts and reports the changes of term, leader, role and members since the last call. */
+void rguard__monitor(rguard_replica *rep);
+/* Reports a change of the recovery state, as an event and a USDT probe. */
+void rguard__monitor_recovery_state(rguard_replica *rep, uint32_t from, uint32_t to);
+/* Counts and reports a snapshot that has been stored, or has failed. */
+void rguard__monitor_snapshot(rguard_replica *rep, enum rguard_outcome outcome, uint64_t index,
+                              uint64_t bytes);
+/* Reports the event "fatal": the process is about to end for the reason @why. */
+void rguard__monitor_end(rguard_replica *rep, const char *why);
+/* Implements rguard_channel_events.health: reports the event "peer" about node @id. */
+void rguard__on_health(void *replica, uint64_t id, const struct rguard_peer_health *health);
+/* Counts the message @m, which libraft sends or is about to receive. */
+void rguard__symptoms_count(rguard_replica *rep, const struct raft_message *m, bool sent);
+/* Returns for how many ms a write of the log has been stalled, or 0 if none is. */
+uint64_t rguard__disk_stalled_ms(const rguard_replica *rep);
+/* Returns the time in ms of the clock by which symptoms are measured. */
+uint64_t rguard__system_ms(void);
+/* Handles a frame of the type RGUARD_FRAME_READY (readiness.c). */
+void rguard__readiness_frame(rguard_replica *rep, uint64_t peer, const uint8_t *body);
+
+/* Counts a proposal and returns its time, to be passed to rguard__latency_acknowledged(). */
+uint64_t rguard__latency_proposed(struct rguard_latency *l);
+/* Counts a command that is about to be applied. The first call since rguard__latency_record() reads
+ * the clock, which gives the Raft commit time of all those commands. */
+void rguard__latency_applying(struct rguard_latency *l);
+/* Adds a proposal that has succeeded to the commit histogram. */
+void rguard__latency_acknowledged(struct rguard_latency *l, uint64_t proposed_ns);
+/* Adds the commands just applied to the apply histogram. Call it when libraft has returned. */
+void rguard__latency_record(struct rguard_latency *l);
+
+#endif

@@ -1,0 +1,270 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* This file reads the state of a replica's modules, and fills a report with it (report.h). */
+#include "raftlog/replica/report/report.h"
+#include "raftlog/protocol/health.h"
+
+#include "guard/support/support.h"
+#include "guard/violation/restart.h"
+
+#include <errno.h>
+#include <string.h>
+#include <sys/param.h>
+
+/* ---- the summary, which is cheap ------------------------------------------------------------- */
+
+/* Returns the leader's id, or 0 if it is not known. A voter forgets a silent leader when it
+ * campaigns, within two election timeouts. A non-voter or a node on probation never campaigns, so
+ * the same limit is applied here: it would otherwise send its clients to a dead leader for ever. */
+static uint64_t known_leader(const rguard_replica *rep)
+{
+    raft_id leader = 0;
+    const char *address = NULL;
+    if (rguard__has_started(&rep->node)) {
+        raft_leader(rep->raft, &leader, &address);
+    }
+    return rguard__role(rep->raft) == RAFT_FOLLOWER &&
+                   rguard__now(&rep->node) - rep->libraft.leader_heard_ms >=
+                       UINT64_C(2) * rep->node.opt.election_ms
+               ? 0
+               : leader;
+}
+
+const char *rguard__state_word(const rguard_replica *rep)
+{
+    const struct rguard_node *node = &rep->node;
+    if (!rguard__is_trusted(node)) {
+        return rguard_ladder_state_name(node->state.recovery);
+    }
+    if (rguard__is_closing(node) || rep->full.now) {
+        return rguard__is_closing(node) ? "closing" : "full";
+    }
+    if (rguard__standing(rep) != RGUARD_STANDING_MEMBER) {
+        return rguard_standing_name(rguard__standing(rep));
+    }
+    return !rguard__has_started(node)          ? "starting"
+           : rguard__disk_stalled_ms(rep) != 0 ? "stalled"
+           : rep->transfers.receiver != NULL   ? "receiving"
+                                               : "up";
+}
+
+int rguard_replica_info(rguard_replica *rep, struct rguard_replica_info *out)
+{
+    const struct raft *r = rep->raft;
+    size_t size = out->size < sizeof *out ? out->size : sizeof *out;
+    if (size < offsetof(struct rguard_replica_info, cluster)) {
+        return -EINVAL;
+    }
+    uint64_t leader = known_leader(rep);
+    struct rguard_replica_info info = {
+        .size = size,
+        .role = rguard__public_role(rep),
+        .ladder = rep->node.state.recovery,
+        .term = rguard__term(r),
+        .last_index = rguard__log_last(r),
+        .commit_index = MAX(rguard__committed(r), rep->apply.durable.kept),
+        .applied_index = rguard__state_index(&rep->apply),
+        .digest = rep->apply.digests.present,
+        .leader_id = leader,
+        .violations = rep->recovery.violations,
+        .rewinds = rep->recovery.rewinds,
+        .reloads = rep->recovery.reloads,
+        .mitigations = rguard__mitigation_count(rep),
+        .tolerated = rguard__tolerated(rep, RGUARD__ERRORS),
+        .notices_sent = rep->peers.handover.notices_sent,
+        .notices_received = rep->peers.handover.notices_received,
+        .elections_by_notice = rep->peers.handover.elections,
+        .bad_envelopes = rep->apply.bad_envelopes + rep->peers.bad_envelopes,
+        .send_dropped = rep->pending.send_dropped,
+        .inflight_bytes = rep->requests.inflight_bytes,
+        .cluster = rep->node.member.cluster,
+        .standing = rguard__standing(rep),
+        .state = rguard__state_word(rep),
+        .strangers = rep->peers.refusals,
+        .blocked_index = rep->blocked.why != RGUARD_BLOCK_NONE ? rep->blocked.index : 0,
+        .rejected = rep->blocked.rejected,
+        .restarts = rguard__history()->restarts};
+    if (rep->node.channel != NULL) {
+        info.bad_frames = rep->node.net->bad_frames(rep->node.channel);
+        info.peers_connected = rep->node.net->connected(rep->node.channel);
+        info.leader_announce = leader == rep->node.opt.id ? rep->node.opt.announce
+                               : leader != 0 ? rep->node.net->announced(rep->node.channel, leader)
+                                             : NULL;
+    }
+    memcpy(out, &info, size);
+    return 0;
+}
+
+/* A new leader's commit index may be far too low until an entry of its term is committed. A lone
+ * voter with a full disk appends no such entry, and needs none. */
+static bool has_caught_up(const rguard_replica *rep)
+{
+    const struct raft *r = rep->raft;
+    const bool has_all =
+        rguard__leads_alone(&rep->libraft) && rguard__applied(r) >= rguard__stored(r);
+    return rguard__applied(r) >= rep->monitor.readiness.due &&
+           (rguard__log_term(r, rguard__applied(r)) == rguard__term(r) || has_all) &&
+           rep->transfers.receiver == NULL && !rguard__installing(r) &&
+           !rguard__state_is_loading(&rep->apply);
+}
+
+const char *rguard_replica_not_ready(rguard_replica *rep)
+{
+    struct rguard_replica_info info = {.size = sizeof info};
+    if (rguard__is_closing(&rep->node)) {
+        return "closing";
+    }
+    (void)rguard_replica_info(rep, &info);
+    if (info.ladder != RGUARD_LADDER_SERVING) {
+        return rguard_ladder_state_name(info.ladder);
+    }
+    if (info.standing != RGUARD_STANDING_MEMBER) {
+        return rguard_standing_name(info.standing);
+    }
+    if (info.leader_id == 0) {
+        return "no leader";
+    }
+    return has_caught_up(rep) ? NULL : "catching up";
+}
+
+int64_t rguard_replica_time_ms(rguard_replica *rep)
+{
+    const struct rguard_node *node = &rep->node;
+    if (node->channel != NULL && node->net->time_ms != NULL) {
+        return node->net->time_ms(node->channel);
+    }
+    return (int64_t)(rguard__clock_ns(CLOCK_REALTIME) / 1000000);
+}
+
+/* ---- the whole report ------------------------------------------------------------------------ */
+
+static void add_member(void *report, const struct rguard_member *member)
+{
+    struct rguard_report *r = report;
+    if (r->n_members < sizeof r->members / sizeof r->members[0]) {
+        r->members[r->n_members++].member = *member;
+    }
+}
+
+static void add_newest_members(rguard_replica *rep, struct rguard_report *r)
+{
+    const struct raft_configuration *newest = rguard__newest_members(&rep->peers);
+    const struct rguard_peer *given = r->options->peers;
+    r->members_from_options = newest->n == 0;
+    for (size_t i = 0; i < (newest->n > 0 ? newest->n : r->options->n_peers); i++) {
+        const struct raft_server s =
+            newest->n > 0 ? newest->servers[i]
+                          : (struct raft_server){given[i].id, (char *)(uintptr_t)given[i].address,
+                                                 RAFT_VOTER};
+        struct rguard_member member = rguard__member(rep, &s);
+        member.address = rguard__moved(&rep->peers, s.id, s.address);
+        add_member(r, &member);
+    }
+}
+
+static void fill_for_status(rguard_replica *rep, struct rguard_report *r)
+{
+    static const char *const parts[] = {"directory", "log", "snapshot", "state"};
+    r->blocked = rep->blocked.why;
+    r->damaged_part = parts[rep->node.damage];
+    r->unlisted = rep->peers.query.unlisted;
+    r->joining = rep->peers.query.joining;
+    r->failing_index = rep->apply.poison.count > 0 ? rep->apply.poison.index : 0;
+    r->disk_stalled_ms = rguard__disk_stalled_ms(rep);
+    r->receiving = rep->transfers.receiver != NULL;
+    r->received_bytes = r->receiving ? rguard__receiver_progress(rep, &r->expected_bytes) : 0;
+    for (unsigned i = 0; i < RGUARD_NAMED_BUGS; i++) {
+        (void)rguard__tolerated_bug(rep, i, r->tolerated_bugs[i], RGUARD_BUG_LINE);
+    }
+    add_newest_members(rep, r);
+    for (struct rguard_member_report *m = r->members; m < r->members + r->n_members; m++) {
+        const struct rguard_peer_state *c = rguard__peer_find(&rep->peers, m->member.id);
+        m->answers_percent = c != NULL && r->leads ? c->exchange.percent : 0;
+        m->status = rguard__peer_status(&rep->peers, m->member.id);
+    }
+}
+
+static void fill_memory(const struct rguard_apply *ap, struct rguard_report *r)
+{
+    /* During a load a worker may be using the arenas. UINT64_MAX stands for an unknown age. */
+    r->has_arena_stats = ap->loading.what.reason == 0;
+    r->scrub_age_ns = r->has_arena_stats && ap->engine.n_arenas > 0 ? 0 : UINT64_MAX;
+    for (size_t i = 0; r->has_arena_stats && i < ap->engine.n_arenas; i++) {
+        struct rguard_arena_stats s = {.size = sizeof s};
+        (void)rguard_arena_stats(ap->engine.arenas[i], &s);
+        r->scrub_age_ns = MAX(r->scrub_age_ns, s.scrub_age_ns);
+        r->arena_bytes += s.live_bytes;
+    }
+    r->has_heap = ap->guard.heap != NULL;
+    if (r->has_heap) {
+        ap->guard.heap->stats(&r->heap);
+        r->survived_reads = ap->guard.heap->n_survived(RGUARD_ACCESS_READ);
+        r->survived_writes = ap->guard.heap->n_survived(RGUARD_ACCESS_WRITE);
+    }
+}
+
+static void fill_for_metrics(rguard_replica *rep, struct rguard_report *r)
+{
+    const struct rguard_node *node = &rep->node;
+    r->ready = rguard_replica_not_ready(rep) == NULL;
+    r->watched = rguard__has_watchdog(node);
+    r->stalls = rep->stall.stalls;
+    r->violations = node->violations;
+    for (unsigned error = 0; error < RGUARD__ERRORS; error++) {
+        r->tolerated[error] = rguard__tolerated(rep, error);
+    }
+    r->notices_ignored = rep->peers.handover.notices_ignored;
+    r->digests_agreed = rep->peers.agreement.agreed;
+    r->digests_outvoted = rep->peers.agreement.diverged;
+    r->digests_tied = rep->peers.agreement.ties;
+    r->snapshot_withheld = rep->unconfirmed.withheld != 0;
+    r->snapshot_index = rguard__snapshot_index(rep->raft);
+    r->disk_filled = rep->full.times;
+    r->refused_for_space = rep->full.refused;
+    r->records_served = rep->repair.fetch.served;
+    r->repair_refused = rep->repair.refused;
+    r->log_repairs = node->repaired;
+    r->meta_repairs = rep->repair.scrub.metas;
+    r->snapshot_repairs = rep->repair.scrub.snapshots;
+    r->resyncs = rep->repair.resyncs;
+    r->disk_scrub_rounds = rep->repair.scrub.rounds;
+    r->log_stats.size = sizeof r->log_stats;
+    (void)rguard_wal_stats(node->wal, &r->log_stats);
+    r->credentials.size = sizeof r->credentials;
+    r->has_credentials =
+        node->net->credentials != NULL && node->net->credentials(node->channel, &r->credentials);
+    fill_memory(&rep->apply, r);
+    r->members_changing = rguard_members(rep, add_member, r) == RGUARD_EBUSY;
+    r->clock_offset_ms = rguard__peer_health(node, node->opt.id).clock_offset_ms;
+    for (struct rguard_member_report *m = r->members; m < r->members + r->n_members; m++) {
+        m->health = rguard__peer_health(node, m->member.id);
+    }
+}
+
+void rguard__report_fill(rguard_replica *rep, enum rguard_report_kind kind,
+                         struct rguard_report *out)
+{
+    const struct rguard_node *node = &rep->node;
+    RGUARD_ASSERT(!rguard__is_closing(node));
+    *out = (struct rguard_report){
+        .info.size = sizeof out->info,
+        .options = &node->opt,
+        .monitor = &rep->monitor,
+        .leads = rguard__leads(rep->raft),
+        .muted = rguard__is_muted(node),
+        .repairing = rguard__is_repairing(node),
+        .disk_full = rep->full.now,
+        .other_build_tolerates = rep->tolerance.ignored_build != 0,
+        .not_deterministic = node->divergence.step == RGUARD_DIVERGENCE_STOPPED,
+        .diverged_index = node->divergence.index,
+        .tie_index = rep->peers.agreement.tie,
+        .records_fetched = rep->repair.fetch.fetched};
+    (void)rguard_replica_info(rep, &out->info);
+    if (out->repairing || rguard__repairs_itself(node)) {
+        out->log_damage = rguard__wal_damage(node->wal);
+    }
+    if (kind == RGUARD_REPORT_STATUS) {
+        fill_for_status(rep, out);
+    } else {
+        fill_for_metrics(rep, out);
+    }
+}

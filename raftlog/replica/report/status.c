@@ -1,0 +1,236 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* A replica answers rguard-status and rguard-reject. net/status.h has the format of the reply.
+ *
+ * The replica lists its own troubles, the worst first. What takes several members to see, such as a
+ * lost majority, is left to the tool.
+ *
+ * Invariant: a report changes nothing and does not enter the engine, so a replica gives it in every
+ * state, even while it is muted. */
+#include "raftlog/net/status.h"
+#include "raftlog/replica/recovery/bundle.h"
+#include "raftlog/replica/report/report.h"
+
+#include <raftguard/testing.h>
+
+#include <inttypes.h>
+#include <limits.h>
+
+/* A disk is mentioned as slow after this many slow writes in a row. */
+#define SLOW_WRITES 4u
+/* A follower answers each AppendEntries once. Fewer or more answers than these are mentioned. */
+#define FEWEST_PERCENT 80u
+#define MOST_PERCENT   150u
+/* A refused frame is mentioned for this many ms. */
+#define RECENT_MS 60000u
+
+/* These macros append to the reply `out`. */
+#define LINE(...)    rguard__status_line(out, __VA_ARGS__)
+#define TROUBLE(...) rguard__status_trouble(out, __VA_ARGS__)
+#define NOTE(...)    rguard__status_note(out, __VA_ARGS__)
+
+/* ---- the report as text ---------------------------------------------------------------------- */
+
+static void of_summary(const struct rguard_report *r, struct rguard_status_reply *out)
+{
+    LINE("cluster %" PRIu64, r->info.cluster);
+    LINE("term %" PRIu64, r->info.term);
+    LINE("leader %" PRIu64, r->info.leader_id);
+    LINE("last %" PRIu64, r->info.last_index);
+    LINE("commit %" PRIu64, r->info.commit_index);
+    LINE("applied %" PRIu64, r->info.applied_index);
+    LINE("blocked %" PRIu64, r->info.blocked_index);
+    LINE("rejected %" PRIu64, r->info.rejected);
+    LINE("mitigations %" PRIu64, r->info.mitigations);
+    LINE("tolerated %" PRIu64, r->info.tolerated);
+    LINE("restarts %" PRIu64, r->info.restarts);
+    LINE("role %s", rguard_role_name(r->info.role));
+    LINE("dir %s", r->options->dir);
+    LINE("announce %s", r->options->announce != NULL ? r->options->announce : "");
+}
+
+static void of_recovery(const struct rguard_report *r, struct rguard_status_reply *out)
+{
+    const bool poisoned = r->info.ladder == RGUARD_LADDER_POISONED;
+    if (poisoned && r->not_deterministic) {
+        TROUBLE("poisoned", "it has stopped: its engine is not deterministic%s",
+                r->other_build_tolerates ? RGUARD_BUILDS_DIFFER : "");
+    } else if (poisoned && r->failing_index != 0) {
+        TROUBLE("poisoned", "it has stopped, because entry %" PRIu64 " keeps failing",
+                r->failing_index);
+    } else if (poisoned) {
+        TROUBLE("poisoned", "it has stopped for a bug in its engine");
+    } else if (r->blocked == RGUARD_BLOCK_FAILED) {
+        TROUBLE("blocked", "entry %" PRIu64 " keeps failing in its engine, so it applies nothing",
+                r->info.blocked_index);
+    } else if (r->blocked != RGUARD_BLOCK_NONE) {
+        TROUBLE("undecided", "it waits for its peers' word on entry %" PRIu64,
+                r->info.blocked_index);
+    } else if (r->repairing) {
+        const bool resyncs = r->info.ladder == RGUARD_LADDER_RESYNCING;
+        TROUBLE(resyncs ? "resyncing" : "repairing", "its %s is damaged, and it %s",
+                r->damaged_part, resyncs ? "waits for a leader to send it anew" : "asks its peers");
+        if (r->log_damage.records > 0) {
+            LINE("progress %" PRIu64 " %" PRIu64 " records fetched", r->records_fetched,
+                 r->records_fetched + r->log_damage.records);
+        }
+    } else if (r->diverged_index != 0) {
+        TROUBLE("diverged", "its state differs from the majority's at entry %" PRIu64,
+                r->diverged_index);
+    } else if (r->info.ladder != RGUARD_LADDER_SERVING) {
+        TROUBLE("probation", "it has rolled back, and no majority has confirmed its state yet");
+    }
+    if (r->tie_index != 0) {
+        TROUBLE("tie", "the states differ at entry %" PRIu64 ", and none has a majority",
+                r->tie_index);
+    }
+}
+
+static void of_disk(const struct rguard_report *r, struct rguard_status_reply *out)
+{
+    if (r->disk_full) {
+        TROUBLE("disk_full", "its disk is full");
+    }
+    if (r->disk_stalled_ms != 0) {
+        TROUBLE("disk_stalled", "a write of its log has not returned for %" PRIu64 " ms",
+                r->disk_stalled_ms);
+    }
+    if (r->log_damage.extents > 0 && !r->repairing) {
+        TROUBLE("log_damaged", "its log is damaged in %zu places", r->log_damage.extents);
+    }
+}
+
+static void of_standing(const struct rguard_report *r, struct rguard_status_reply *out)
+{
+    if (r->info.standing == RGUARD_STANDING_ASKING && r->unlisted) {
+        TROUBLE("removed", "it is empty, and the cluster does not list it");
+    } else if (r->info.standing == RGUARD_STANDING_ASKING) {
+        TROUBLE("asking", "its directory is empty, and it waits for its peers");
+    } else if (r->info.standing == RGUARD_STANDING_REMOVED) {
+        TROUBLE("removed", "it has been removed from the cluster");
+    } else if (r->info.standing == RGUARD_STANDING_LEARNER) {
+        TROUBLE("recovering", "it has lost entries, and has not got them back");
+    } else if (r->joining && r->info.leader_id == 0) {
+        TROUBLE("joining", "it has asked to join, and has not been added yet");
+    } else if (r->info.leader_id == 0 && !r->muted) {
+        TROUBLE("no_leader", "it hears no leader");
+    }
+    if (r->receiving) {
+        TROUBLE("receiving", "it is behind, and receives a snapshot");
+        LINE("progress %" PRIu64 " %" PRIu64 " bytes received", r->received_bytes,
+             r->expected_bytes);
+    }
+}
+
+static void of_members(const struct rguard_report *r, struct rguard_status_reply *out)
+{
+    FOR_EACH_MEMBER (m, r) {
+        const char *link = m->status == RGUARD_PEER_REFUSED         ? "foreign"
+                           : !m->member.alive                       ? "lost"
+                           : m->status == RGUARD_PEER_FIRST_RELEASE ? "0.1"
+                                                                    : "ok";
+        LINE("member %" PRIu64 " %s %s %" PRIu64 " %s", m->member.id,
+             m->member.votes ? "voter" : "standby", link, m->member.lag, m->member.address);
+        if (out->brief && !m->member.alive && r->leads) {
+            TROUBLE("unreachable", "it cannot reach member %" PRIu64, m->member.id);
+        }
+    }
+}
+
+static void of_symptoms(const struct rguard_report *r, struct rguard_status_reply *out)
+{
+    const struct rguard_symptoms *s = &r->monitor->symptoms;
+    const uint64_t ago_ms = rguard__system_ms() - s->bad_frame_ms;
+    if (s->slow_writes >= SLOW_WRITES && r->options->host == NULL) {
+        NOTE("slow_disk", "its last %" PRIu64 " writes were slow; the latest took %" PRIu64 " ms",
+             s->slow_writes, s->write_ms);
+    }
+    if (s->bad_frame_ms != 0 && ago_ms < RECENT_MS) {
+        NOTE("bad_frames",
+             "it has refused %" PRIu64 " frames or connections, the last %" PRIu64 " s ago",
+             s->bad_frames, ago_ms / 1000);
+    }
+    FOR_EACH_MEMBER (m, r) {
+        const unsigned percent = m->answers_percent;
+        if (percent != 0 && (percent < FEWEST_PERCENT || percent > MOST_PERCENT)) {
+            NOTE(percent < FEWEST_PERCENT ? "lost_messages" : "repeated_messages",
+                 "it gets %u answers for 100 messages to member %" PRIu64, percent, m->member.id);
+        }
+    }
+}
+
+/* ---- the reply ------------------------------------------------------------------------------- */
+
+/* The heap and the channel may serve many replicas, so they append their own lines. */
+static void describe(rguard_replica *rep, struct rguard_status_reply *out)
+{
+    struct rguard_report r;
+    char path[PATH_MAX];
+    rguard__report_fill(rep, RGUARD_REPORT_STATUS, &r);
+    of_summary(&r, out);
+    of_recovery(&r, out);
+    of_disk(&r, out);
+    of_standing(&r, out);
+    of_members(&r, out);
+    for (unsigned i = 0; i < RGUARD_NAMED_BUGS && i < r.info.mitigations; i++) {
+        TROUBLE("tolerated", "it tolerates a bug: %s", r.tolerated_bugs[i]);
+    }
+    rguard__heap_status(rep, out);
+    if (out->brief) {
+        return;
+    }
+    if (rguard__last_bundle(rep, path)) {
+        LINE("bundle %s", path);
+    }
+    rguard__status_of_node(out, &rep->node);
+    for (unsigned i = 0; i < r.n_members && !r.members_from_options; i++) {
+        rguard__status_of_peer(out, &rep->node, r.members[i].member.id);
+    }
+    of_symptoms(&r, out);
+}
+
+/* The caller has proved the key or a certificate, as a peer does. Like a peer it must also name this
+ * cluster, so that a request cannot hit another one that has come to use the address. */
+static void reject(rguard_replica *rep, uint64_t from, const struct rguard_status_request *request,
+                   struct rguard_status_reply *out)
+{
+    char said[1024] = "";
+    if (request->cluster != rep->node.member.cluster) {
+        LINE("error it belongs to another cluster");
+        return;
+    }
+    const int rv = rguard_reject(rep, request->index, request->force, said, sizeof said);
+    if (rv == 0) {
+        rguard__say(&rep->node, RGUARD_LOG_WARN, "rguard-reject, with the id %" PRIu64 ": %s", from,
+                    said);
+    }
+    LINE("result %d", -rv);
+    LINE("said %s", said);
+}
+
+bool rguard__status_answer(rguard_replica *rep, uint64_t from, const uint8_t *body, size_t len,
+                           uint8_t *answer, size_t *n)
+{
+    struct rguard_status_request request;
+    struct rguard_status_reply out = {.bytes = (char *)answer};
+    if (!rguard__status_request_decode(body, len, &request) || RGUARD_TEST_OFF("status")) {
+        return false;
+    }
+    out.brief = request.kind == RGUARD_STATUS_BRIEF;
+    if (!out.brief) {
+        rguard__status_begin(&out, &rep->node);
+    }
+    rguard__status_line(&out, "state %s", rguard__state_word(rep));
+    if (request.group != rep->node.opt.group) {
+        rguard__status_line(&out, "error it is a lone replica, which has no groups");
+    } else if (rguard__is_closing(&rep->node)) {
+        rguard__status_trouble(&out, "closing", "it is closing");
+    } else if (request.kind == RGUARD_STATUS_REJECT) {
+        reject(rep, from, &request, &out);
+    } else if (request.kind == RGUARD_STATUS_REPORT || out.brief) {
+        describe(rep, &out);
+    } else {
+        rguard__status_line(&out, "error its release does not know this request");
+    }
+    *n = out.len;
+    return true;
+}

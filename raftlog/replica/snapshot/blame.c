@@ -1,0 +1,198 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* A snapshot can be bad although its checksums match: the damage was in memory before they were
+ * computed. This file decides what follows, for the replica that has made it and for one that has
+ * received it. complaints.c has what the maker does when it is told.
+ *
+ *     found by       how                               what follows
+ *     its maker      the content has another digest    another is made; if that is bad too, the
+ *                    (apply/snapshot.c)                state is reloaded
+ *     its maker      it does not load                  an older one is loaded, and another is made
+ *     a follower     it does not load                  the follower's process ends; the next one
+ *                                                      tells the leader, which makes another. If
+ *                                                      that is bad too, the leader hands over
+ *     a follower     it diverges, and no majority      it declines that member's offers, so that
+ *                    has agreed since the load         the member hands over. If the next one's
+ *                                                      snapshot cures it, the first reloads
+ *
+ * Invariant: a complaint makes nobody give up a snapshot unless the log can replace it. A follower
+ * whose own engine is at fault costs the others a snapshot, or a handover at growing intervals. */
+#include "raftlog/replica/replica.h"
+
+#include <raftguard/data_dir.h>
+
+#include <inttypes.h>
+
+/* A follower that diverged after loading a member's snapshot declines that member's offers for this
+ * many election timeouts, in the hope of another leader. */
+#define OTHER_LEADER_WAIT 10u
+
+int rguard__blame_load(rguard_replica *rep)
+{
+    int rv = rguard__marker_find(&rep->node, RGUARD_MARKER_SOURCE, &rep->blame.source);
+    return rv != 0 ? rv
+                   : rguard__marker_find(&rep->node, RGUARD_MARKER_REFUSED, &rep->blame.refused);
+}
+
+/* ---- the follower ---------------------------------------------------------------------------- */
+
+/* Sends @peer a complaint about the snapshot @t. @why is one of the RGUARD_ROUND_* values. */
+static void complain(rguard_replica *rep, uint64_t peer, struct rguard_transfer t, uint64_t why)
+{
+    t = (struct rguard_transfer){
+        .index = t.index, .bytes = t.bytes, .form = t.form, .crc = t.crc, .round = why};
+    (void)rguard__transfer_send(&rep->node, peer, RGUARD_FRAME_WANT, &t);
+}
+
+static void forget_source(rguard_replica *rep)
+{
+    if (rep->blame.source != 0) {
+        rguard__marker_drop(&rep->node, RGUARD_MARKER_SOURCE);
+        rep->blame.source = 0;
+    }
+}
+
+void rguard__blame_installed(rguard_replica *rep, uint64_t sender)
+{
+    forget_source(rep);
+    if (sender != 0 && rguard__needs_confirmation(&rep->peers)) {
+        rep->blame.source = sender;
+        rep->blame.agreed = rep->peers.agreement.agreed;
+        (void)rguard__marker_make(&rep->node, RGUARD_MARKER_SOURCE, sender);
+    }
+}
+
+/* libraft has emptied its log in memory, and the engine may hold half of a state. A frame that is
+ * sent now might never leave, so the next process tells the sender. */
+void rguard__blame_unloadable(rguard_replica *rep, uint64_t index, int error)
+{
+    rguard__say(&rep->node, RGUARD_LOG_ERROR,
+                "engine refused the snapshot at %" PRIu64 ": %s; the leader is asked for another",
+                index, rguard_strerror(error));
+    rguard__event(&rep->node, "damage", "\"in\":\"snapshot\"");
+    (void)rguard__marker_make(&rep->node, RGUARD_MARKER_REFUSED, index);
+    rguard__node_die(&rep->node, "a snapshot from the leader cannot be restored");
+}
+
+static bool another_is_connected(const rguard_replica *rep, uint64_t peer)
+{
+    FOR_EACH_PEER (c, &rep->peers) {
+        if (c->peer != peer && rguard__nonce_of(&rep->node, c->peer) != 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Returns true if this replica has diverged since it loaded a snapshot of @peer, and waits for
+ * another member's. A leader of an older release does not hand over, so the wait has an end. */
+static bool doubts(rguard_replica *rep, uint64_t peer)
+{
+    struct rguard_blame *b = &rep->blame;
+    if (peer != b->source || rep->node.divergence.index == 0 || !another_is_connected(rep, peer)) {
+        return false;
+    }
+    if (b->declined_sender != peer) {
+        b->declined_sender = peer;
+        rguard__timeout_start(&b->decline, rguard__now(&rep->node),
+                              (uint64_t)OTHER_LEADER_WAIT * rep->node.opt.election_ms);
+        rguard__say(&rep->node, RGUARD_LOG_WARN,
+                    "this replica has differed since it loaded a snapshot of member %" PRIu64
+                    ": it waits for another member's",
+                    peer);
+    }
+    return rguard__timeout_runs(&b->decline, rguard__now(&rep->node));
+}
+
+/* The sender is told of a snapshot that did not load only once: the fault may have been this
+ * node's, and the sender's next snapshot may have the same bytes. */
+bool rguard__blame_offer(rguard_replica *rep, uint64_t peer, const struct rguard_transfer *offer)
+{
+    const uint64_t refused = rep->blame.refused;
+    if (refused != 0) {
+        rep->blame.refused = 0;
+        rguard__marker_drop(&rep->node, RGUARD_MARKER_REFUSED);
+    }
+    if (refused == offer->index) {
+        complain(rep, peer, *offer, RGUARD_ROUND_UNLOADABLE);
+        rguard__timeout_start(&rep->transfers.pause, rguard__now(&rep->node),
+                              rep->node.opt.election_ms);
+        return true;
+    }
+    if (rep->transfers.receiver == NULL && doubts(rep, peer)) {
+        complain(rep, peer, *offer, RGUARD_ROUND_DOUBTED);
+        return true;
+    }
+    return false;
+}
+
+void rguard__blame_cleared(rguard_replica *rep)
+{
+    struct rguard_blame *b = &rep->blame;
+    if (b->declined_sender != 0 && b->source != 0 && b->declined_sender != b->source) {
+        complain(rep, b->declined_sender, (struct rguard_transfer){.index = 0}, RGUARD_ROUND_WRONG);
+    }
+    b->declined_sender = 0;
+    forget_source(rep);
+}
+
+/* ---- the replica that has made the snapshot -------------------------------------------------- */
+
+/* One bad snapshot may have been damaged while it was serialised. A second one shows that the state
+ * itself is damaged. */
+void rguard__blame_made(rguard_replica *rep, const struct rguard_put *put)
+{
+    struct rguard_blame *b = &rep->blame;
+    struct rguard_violation v;
+    if (put->status == 0) {
+        b->bad_content = 0;
+        b->rejected = 0;
+    }
+    if (put->status == 0 || !rep->apply.check.failed ||
+        !rguard__may(&rep->node, RGUARD_MAY_FINISH)) {
+        return;
+    }
+    rguard__say(&rep->node, RGUARD_LOG_ERROR,
+                "the content of the snapshot at %llu does not have the digest of the state: %s",
+                put->snapshot->index,
+                b->bad_content == 0 ? "another one is made" : "the state is damaged");
+    rguard__event(&rep->node, "damage", "\"in\":\"snapshot\"");
+    if (++b->bad_content > 1 && rguard__snapshot_failed(&rep->apply, RGUARD_ECHECKSUM, &v)) {
+        b->bad_content = 0;
+        rguard__contain_damage(rep, &v);
+    }
+}
+
+/* ---- the tick -------------------------------------------------------------------------------- */
+
+/* Reloads the state from the oldest snapshot. If that holds the damage too, the load brings it into
+ * the digest, and the peers then find that this replica has diverged. */
+static void reload(rguard_replica *rep)
+{
+    struct rguard_violation v = {.kind = RGUARD_V_DIGEST, .class_ = RGUARD_CLASS_IMPRECISE};
+    rep->blame.reload_due = false;
+    rep->recovery.from_oldest = true;
+    rguard__contain_damage(rep, &v);
+}
+
+static bool needs_another_snapshot(const rguard_replica *rep)
+{
+    const uint64_t unloadable = rep->storage.unloadable;
+    return rep->blame.bad_content > 0 || rep->blame.rejected != 0 ||
+           (unloadable != 0 && rguard__applied(rep->raft) >= unloadable);
+}
+
+void rguard__blame_tick(rguard_replica *rep)
+{
+    if (!rguard__is_trusted(&rep->node) || !rguard__may(&rep->node, RGUARD_MAY_BEGIN) ||
+        rguard__stores_snapshot(rep->raft) || rguard__installing(rep->raft)) {
+        return;
+    }
+    if (rep->blame.agreed != rep->peers.agreement.agreed) {
+        forget_source(rep);
+    }
+    if (rep->blame.reload_due) {
+        reload(rep);
+    } else if (needs_another_snapshot(rep) && !rguard__compaction_pauses(&rep->storage)) {
+        rguard__snapshot_now(&rep->libraft);
+    }
+}

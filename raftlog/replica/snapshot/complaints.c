@@ -1,0 +1,79 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* This file handles a follower's complaint about this replica's snapshots. The replica makes
+ * another snapshot, lets another member lead, or reloads its state. blame.c says which
+ * follows when. */
+#include "raftlog/replica/replica.h"
+
+#include <raftguard/testing.h>
+
+#include <inttypes.h>
+
+/* A leader whose snapshots a follower cannot use hands over. Two such handovers are at least this
+ * many election timeouts apart at first. The pause doubles each time, up to LONGEST_PAUSE. */
+#define PAUSE         4u
+#define LONGEST_PAUSE 4096u
+
+/* Returns true if a connected voter other than @follower has all committed entries. */
+static bool has_successor(rguard_replica *rep, uint64_t follower)
+{
+    const struct raft_configuration *members = rguard__members(rep->raft);
+    for (unsigned i = 0; i < members->n; i++) {
+        const uint64_t id = members->servers[i].id;
+        if (id != rep->node.opt.id && id != follower && rguard__conf_votes(members, id) &&
+            !rguard__peer_is_recovering(&rep->peers, id) && rguard__nonce_of(&rep->node, id) != 0 &&
+            rguard__progress(rep->raft, id).has >= rguard__committed(rep->raft)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+void rguard__let_another_send(rguard_replica *rep, uint64_t follower)
+{
+    struct rguard_timeout *pause = &rep->blame.handover_pause;
+    const uint64_t now = rguard__now(&rep->node), ms = rep->node.opt.election_ms;
+    if (!rguard__leads(rep->raft) || rguard__timeout_runs(pause, now) ||
+        !has_successor(rep, follower)) {
+        return;
+    }
+    rguard__timeout_back_off(pause, &rep->blame.backoff_ms, now, PAUSE * ms, LONGEST_PAUSE * ms);
+    rguard__say(&rep->node, RGUARD_LOG_WARN,
+                "member %" PRIu64 " needs another member's snapshot: this leader hands over",
+                follower);
+    rguard__batch_flush(rep);
+    rguard__batch_send_if_due(rep);
+    rguard__handover_planned(&rep->peers);
+    rguard__step_down(&rep->libraft);
+}
+
+bool rguard__complaint_hear(rguard_replica *rep, uint64_t peer, const struct rguard_transfer *want)
+{
+    struct rguard_blame *b = &rep->blame;
+    if (want->round < RGUARD_ROUND_UNLOADABLE) {
+        return false;
+    }
+    if (!rguard__may(&rep->node, RGUARD_MAY_TALK | RGUARD_MAY_BEGIN)) {
+        return true;
+    }
+    if (want->round == RGUARD_ROUND_WRONG) {
+        rguard__say(&rep->node, RGUARD_LOG_ERROR,
+                    "member %" PRIu64
+                    " got a wrong state from this replica's snapshot, and the "
+                    "right one from another member's",
+                    peer);
+        b->reload_due = true;
+    } else if (want->round == RGUARD_ROUND_DOUBTED) {
+        rguard__let_another_send(rep, peer);
+    } else if (rguard__senders_reject(rep, peer, want->index)) {
+        rguard__say(&rep->node, RGUARD_LOG_ERROR,
+                    "member %" PRIu64 " cannot load the snapshot at %" PRIu64
+                    ": another one is made",
+                    peer, want->index);
+        rguard__event(&rep->node, "damage", "\"in\":\"snapshot\"");
+        b->rejected = want->index;
+        if (++b->complaints > 1) {
+            rguard__let_another_send(rep, peer);
+        }
+    }
+    return true;
+}

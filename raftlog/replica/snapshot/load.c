@@ -1,0 +1,173 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* This file loads a snapshot's file into the engine. A snapshot that the engine cannot load counts
+ * as damaged: its file stays, and the next older one is tried.
+ *
+ * Invariant: a state goes into use only after the checksum of all its bytes has matched. As a rule
+ * the file is also verified before the engine sees any of it. Only at the start does an engine with
+ * RGUARD_ENGINE_LOAD_UNVERIFIED get the newest snapshot at once. If that proves damaged, the state
+ * is emptied, and the start begins again in the usual way. */
+#include "raftlog/apply/durable.h"
+#include "raftlog/replica/replica.h"
+
+#include <errno.h>
+#include <inttypes.h>
+#include <stdlib.h>
+
+/* Reads the snapshot's first section, the session table, and gives the rest to the engine, on any
+ * thread. What the engine leaves unread is read too, so that the checksum is verified. */
+static int read_into_state(struct rguard_apply *ap, struct rguard_snapshot_reader *r)
+{
+    rguard_stream in = {.read = rguard__reader_read, .user = r};
+    int rv = ap->loading.status != 0 ? ap->loading.status
+                                     : rguard__reader_section(r, &ap->loading.section);
+    if (rv != 0 || ap->loading.keeps) {
+        return rv;
+    }
+    rguard__reader_read_ahead(r);
+    rv = rguard__loading_read(ap, &in, r->head.form.files != 0);
+    return rv != 0 ? rv : rguard__reader_read(r, NULL, r->head.bytes - r->at);
+}
+
+/* Works like rguard__load_now(). If the file has not been verified, @unreadable is not NULL, and is
+ * set if the load fails by the fault of the disk. That is left to the caller to report. */
+static int load(rguard_replica *rep, int reason, uint64_t index, uint64_t term, bool *unreadable)
+{
+    struct rguard_snapshot_reader r = {.file = NULL};
+    int rv = index != 0 ? rguard__reader_open(&r, rep->node.disk, index, term) : 0;
+    if (rv == 0 && !rep->apply.loading.keeps) {
+        rguard__durable_expect(&rep->apply, index, term);
+    }
+    if (rv == 0) {
+        rv = rguard__loading_begin(&rep->apply, reason, index, r.head.bytes - r.head.form.section);
+    }
+    if (rv == 0) {
+        rep->apply.loading.status = read_into_state(&rep->apply, &r);
+        rv = rguard__loading_end(&rep->apply);
+        if (rv != 0 && unreadable != NULL &&
+            (rv == -EIO || rguard__reader_read(&r, NULL, r.head.bytes - r.at) != 0)) {
+            *unreadable = true;
+            rguard__reader_close(&r);
+            return rv;
+        }
+        if (rv != 0 && rguard__padding_gives_way(rep)) {
+            rguard__reader_close(&r);
+            return load(rep, reason, index, term, unreadable);
+        }
+        if (index != 0 && rguard__blames_snapshot(rv)) {
+            rep->storage.unloadable = index;
+            rguard__event(&rep->node, "damage", "\"in\":\"snapshot\"");
+        }
+    }
+    if (rv != 0) {
+        rguard__say(&rep->node, RGUARD_LOG_ERROR, "engine refused the snapshot at %" PRIu64 ": %s",
+                    index, rguard_strerror(rv));
+    }
+    rguard__reader_close(&r);
+    return rv;
+}
+
+int rguard__load_now(rguard_replica *rep, int reason, uint64_t index, uint64_t term)
+{
+    return load(rep, reason, index, term, NULL);
+}
+
+/* Gives the engine the state that it starts with: its own durable one, the snapshot @s, or the
+ * empty state, which libraft takes for granted if there is no snapshot. */
+static int first_state(rguard_replica *rep, const struct raft_snapshot *s, bool *unreadable)
+{
+    struct rguard_apply *ap = &rep->apply;
+    const uint64_t index = s != NULL ? s->index : 0, term = s != NULL ? s->term : 0;
+    const bool kept = rguard__durable_keep(ap, index, term);
+    if (!rguard__can_load(ap) || (s == NULL && (kept || ap->engine.durable == NULL))) {
+        return 0;
+    }
+    if (s == NULL && ap->durable.found.index == 0) {
+        rguard__say(&rep->node, RGUARD_LOG_INFO,
+                    "the engine's state has no applied position: the empty state replaces it");
+    }
+    ap->loading.keeps = kept;
+    return load(rep, RGUARD_LOAD_START, index, term, unreadable);
+}
+
+int rguard__load_first(rguard_replica *rep, struct raft_snapshot **out, raft_index *first)
+{
+    struct rguard_storage *st = &rep->storage;
+    st->unloadable = 0;
+    for (bool at_once = (rep->apply.engine.flags & RGUARD_ENGINE_LOAD_UNVERIFIED) != 0;;
+         at_once = false) {
+        struct raft_snapshot *s;
+        bool unreadable = false;
+        st->unread = at_once ? rguard__snapshot_in_log(st) : rguard__durable_covers(&rep->apply);
+        at_once = at_once && st->unread != 0;
+        int rv = rguard__load_base(st, &s, first);
+        st->unread = 0;
+        if (rv != 0) {
+            return rv;
+        }
+        /* If a re-sync has removed the snapshots that were refused, a new process starts clean. */
+        if (s == NULL && st->may_hold_a_part && st->unloadable == 0) {
+            rguard__node_restart(&rep->node,
+                                 "the engine holds a part of a snapshot, and cannot "
+                                 "return to the empty state");
+        }
+        rv = s == NULL && st->may_hold_a_part ? RGUARD_ENOTSUP
+                                              : first_state(rep, s, at_once ? &unreadable : NULL);
+        if (rv == 0) {
+            st->may_hold_a_part = false;
+            *out = s;
+            return 0;
+        }
+        const bool damaged = s != NULL && (unreadable || st->unloadable == s->index);
+        rguard__snapshot_free(s);
+        if (!damaged) {
+            return rv;
+        }
+        /* The engine may hold a part of that snapshot, and there may be no other to replace it. One
+         * that cannot return to the empty state, like a struct raft_fsm, needs another. */
+        rv = rguard__load_now(rep, RGUARD_LOAD_START, 0, 0);
+        st->may_hold_a_part = rv == RGUARD_ENOTSUP;
+        if (rv != 0 && !st->may_hold_a_part) {
+            return rv;
+        }
+        st->compaction = (struct rguard_compaction){.counted = 0};
+    }
+}
+
+/* load() destroys the old state, so the file is first read once to verify that the disk returns
+ * what it was given. */
+int rguard__load_stored(rguard_replica *rep, const struct raft_snapshot *s)
+{
+    struct rguard_snapshot_reader r;
+    int rv = rguard__reader_open(&r, rep->node.disk, s->index, s->term);
+    if (rv == 0 && rep->apply.engine.load != NULL) {
+        rv = rguard__reader_read(&r, NULL, r.head.bytes);
+        r.at = r.checked = r.crc = 0;
+    }
+    if (rv == 0) {
+        rv = read_into_state(&rep->apply, &r);
+    }
+    rguard__reader_close(&r);
+    return rv;
+}
+
+/* If the file's own checksum fails, the disk is to blame and not the state. */
+int rguard__check_stored(void *user, struct rguard_snapshot_reader *r)
+{
+    struct rguard_apply *ap = &((rguard_replica *)user)->apply;
+    rguard_stream in = {.read = rguard__reader_read, .user = r, .canceled = &ap->canceled};
+    struct raft_buffer section;
+    int rv = rguard__reader_section(r, &section);
+    free(section.base);
+    if (rv != 0) {
+        return rv;
+    }
+    rv = rguard__check_content(ap,
+                               (struct rguard_load){.bytes = r->head.bytes - r->at, .stream = &in});
+    /* RGUARD_EPROTO means that the engine read beyond the end. */
+    int disk = in.status != RGUARD_EPROTO ? in.status : 0;
+    if (disk == 0) {
+        disk = rguard__reader_read(r, NULL, r->head.bytes - r->at);
+    }
+    ap->check.failed = ap->check.failed && disk == 0;
+    return disk != 0 ? disk : rv;
+}

@@ -1,0 +1,674 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* A leader sends its newest snapshot to a follower in chunks. net/snapshot.h has the protocol, and
+ * receive.c the other side. A worker reads one chunk at a time, so that the loop's other
+ * work comes between two of them.
+ *
+ *     rguard__sender_begin()     libraft wants to send an InstallSnapshot
+ *     open_work(), opened()      the worker opens the file, and the loop offers it
+ *     rguard__sender_on_want()   the follower asks for bytes
+ *     read_next(), read_done()   the worker reads a chunk, and the loop sends it
+ *     tick()                     the offer is repeated until the follower has acknowledged
+ *
+ * A sender outlives a broken connection and newer snapshots: its file stays, and so does the log
+ * after it (storage/compaction.c). It ends when the follower has acknowledged the snapshot, or is
+ * gone, or the log has been dropped after all. If need be, libraft then asks for another.
+ *
+ * A peer of a release that knows no chunks is sent the whole snapshot in one frame. A blocked peer
+ * (fill.c) is sent one by any member that it asks; such an offer has the term 0. */
+#include "raftlog/multiraft/admit.h"
+#include "raftlog/replica/replica.h"
+
+#include <raftguard/crc32c.h>
+#include <raftguard/failpoint.h>
+#include <raftguard/testing.h>
+
+#include <errno.h>
+#include <inttypes.h>
+#include <stdlib.h>
+
+/* A sender gives up when its follower has been silent for this many election timeouts. */
+#define SILENCE_LIMIT 30u
+
+/* A sender transfers one snapshot to one follower, within one term of leadership. */
+struct rguard_snapshot_sender
+{
+    rguard_replica *rep;
+    struct rguard_snapshot_sender *next;
+    struct rguard_install *install;
+    uint64_t peer, term;
+    /* A blocked peer has asked for a snapshot at this index or later, last at the time asked_ms.
+     * The index is 0 if libraft has asked for the transfer; otherwise @install is NULL. */
+    uint64_t fills, asked_ms;
+    /* True if the follower knows no chunks, and gets the snapshot in one frame. */
+    bool one_piece;
+    bool busy;     /* True while the worker or the channel uses this sender. */
+    bool rejected; /* True if some follower could not load this snapshot. */
+    /* This was blame.rejected at the start. A new snapshot clears that, but the worker may have
+     * found the old one by then. */
+    uint64_t rejected_before;
+
+    /* This identifies the snapshot, and has the offset of the next byte to send (at) and the offset
+     * up to which the follower has asked (upto, exclusive). Its round is 0 until the file is
+     * open. */
+    struct rguard_transfer position;
+    /* The follower was last heard at this time (ms). */
+    uint64_t heard_ms;
+    /* This was last_applied at the last tick. If it has not moved since, the rate has no limit. */
+    uint64_t applied;
+    int64_t budget; /* This many bytes may be sent until the next tick. */
+
+    /* The remaining fields belong to the worker while the sender is busy. */
+    struct rguard_wal_member own;
+    /* True if the whole file is verified before it is offered. */
+    bool verifies;
+    /* Snapshots from this index on have no confirmed digest, and are not sent; 0 means none. */
+    uint64_t withheld;
+    struct rguard_snapshot_note note;
+    struct rguard_snapshot_reader reader;
+    uint8_t *bytes;
+    struct rguard_transfer part;
+    int status;
+};
+
+static void read_next(struct rguard_snapshot_sender *snd);
+static bool backfill_send(rguard_replica *rep, uint64_t peer);
+static bool term_at(rguard_replica *rep, uint64_t index, raft_term *term);
+static bool is_in_flight(rguard_replica *rep, uint64_t peer, uint64_t next);
+static unsigned read_batch(rguard_replica *rep, uint64_t first, struct raft_entry *entries);
+
+static void sender_free(struct rguard_snapshot_sender *snd)
+{
+    struct rguard_snapshot_sender **link = &snd->rep->transfers.senders;
+    while (*link != snd) {
+        link = &(*link)->next;
+    }
+    *link = snd->next;
+    rguard__count_snapshot_send(&snd->rep->node, snd->peer, false);
+    rguard__reader_close(&snd->reader);
+    free(snd->bytes);
+    free(snd);
+}
+
+/* Frees the sender. With @status 0 libraft goes on waiting for the follower's answer, until its
+ * timeout; with an error it may ask for another snapshot at once. */
+static void sender_end(struct rguard_snapshot_sender *snd, int status)
+{
+    if (snd->fills == 0) {
+        rguard__install_sent(&snd->rep->libraft, snd->install, status);
+    }
+    if (snd->fills == 0 && status != 0) {
+        rguard__await_snapshot(&snd->rep->libraft, snd->peer, 0);
+    }
+    sender_free(snd);
+}
+
+static bool may_send(const struct rguard_snapshot_sender *snd)
+{
+    const rguard_replica *rep = snd->rep;
+    const bool leads = rguard__leads(rep->raft) && rguard__term(rep->raft) == snd->term;
+    return (leads || snd->fills != 0) && rguard__may(&rep->node, RGUARD_MAY_TALK);
+}
+
+static bool takes_chunks(rguard_replica *rep, uint64_t peer)
+{
+    return rguard__peer_can(&rep->peers, peer, RGUARD_CAN_CHUNKS) && !RGUARD_TEST_OFF("chunks");
+}
+
+static bool is_known(rguard_replica *rep, uint64_t peer)
+{
+    return rguard__peer_status(&rep->peers, peer) != RGUARD_PEER_UNKNOWN;
+}
+
+/* Returns the InstallSnapshot message for the sender's snapshot, without its data. */
+static struct raft_message message(const struct rguard_snapshot_sender *snd)
+{
+    const struct rguard_snapshot_head *h = &snd->reader.head;
+    return (struct raft_message){.type = RAFT_IO_INSTALL_SNAPSHOT,
+                                 .server_id = snd->peer,
+                                 .install_snapshot = {.term = snd->term,
+                                                      .last_index = h->index,
+                                                      .last_term = h->term,
+                                                      .conf = snd->reader.conf,
+                                                      .conf_index = h->conf_index}};
+}
+
+static void cannot_send(struct rguard_snapshot_sender *snd)
+{
+    rguard__say(&snd->rep->node, RGUARD_LOG_ERROR, "no snapshot is sent to peer %llu: %s",
+                (unsigned long long)snd->peer,
+                snd->status == RGUARD_ENOTSUP ? "its release cannot take this one; upgrade it"
+                                              : rguard_strerror(snd->status));
+    snd->rep->transfers.verify_next |= snd->status != RGUARD_ENOTSUP;
+    sender_end(snd,
+               /* A damaged file is replaced at once. Other errors are retried after libraft's
+                * timeout. */
+               snd->status == RGUARD_ECORRUPT ? snd->status : 0);
+}
+
+/* ---- chunks ---------------------------------------------------------------------------------- */
+
+static void offer(struct rguard_snapshot_sender *snd)
+{
+    rguard_replica *rep = snd->rep;
+    const struct raft_message m = message(snd);
+    struct rguard_transfer t = snd->position;
+    if (takes_chunks(rep, snd->peer) && rguard__rpc_encode(&rep->peers.out, &m, 0, 0) == 0) {
+        if (snd->fills == 0) {
+            rguard__peer_state(&rep->peers, snd->peer)->sent_snapshot = t.index;
+        }
+        t.rest = rep->peers.out.bytes;
+        t.len = rep->peers.out.len;
+        t.rest_crc = rguard_crc32c(0, t.rest, t.len);
+        (void)rguard__transfer_send(&rep->node, snd->peer, RGUARD_FRAME_OFFER, &t);
+    }
+}
+
+static void read_work(void *user)
+{
+    struct rguard_snapshot_sender *snd = user;
+    RGUARD_TEST_ASSERT(snd->part.len <= rguard__chunk_bytes(&snd->rep->node));
+    snd->reader.at = snd->part.at;
+    snd->status = rguard__reader_read(&snd->reader, snd->bytes, snd->part.len);
+    snd->part.rest_crc = snd->status == 0 ? rguard_crc32c(0, snd->bytes, snd->part.len) : 0;
+}
+
+static void read_done(void *user)
+{
+    struct rguard_snapshot_sender *snd = user;
+    RGUARD_ASSERT(snd->busy);
+    snd->busy = false;
+    if (snd->status != 0) {
+        cannot_send(snd);
+        return;
+    }
+    if (snd->part.at == snd->position.at && may_send(snd)) {
+        (void)RGUARD_FP_DAMAGE("raftlog/snapshot.chunk", "a chunk of a snapshot, before it is sent",
+                               0, snd->bytes, snd->part.len);
+        if (!takes_chunks(snd->rep, snd->peer) ||
+            rguard__transfer_send(&snd->rep->node, snd->peer, RGUARD_FRAME_PART, &snd->part) != 0) {
+            snd->position.upto = 0; /* Nothing more is sent until the follower asks again. */
+            return;
+        }
+        snd->position.at += snd->part.len;
+        snd->budget -= (int64_t)snd->part.len;
+    }
+    read_next(snd);
+}
+
+/* Has the worker read the next chunk, if the follower wants one and the budget allows it. */
+static void read_next(struct rguard_snapshot_sender *snd)
+{
+    const struct rguard_node *node = &snd->rep->node;
+    if (snd->busy || !may_send(snd) || snd->position.at >= snd->position.upto || snd->budget <= 0) {
+        return;
+    }
+    const uint64_t wanted = snd->position.upto - snd->position.at;
+    snd->part = snd->position;
+    snd->part.rest = snd->bytes;
+    snd->part.len = wanted < rguard__chunk_bytes(node) ? wanted : rguard__chunk_bytes(node);
+    snd->busy = node->net->work(node->channel, read_work, read_done, snd) == 0;
+}
+
+static struct rguard_snapshot_sender *sender_of(const rguard_replica *rep, uint64_t peer)
+{
+    struct rguard_snapshot_sender *snd = rep->transfers.senders;
+    while (snd != NULL && snd->peer != peer) {
+        snd = snd->next;
+    }
+    return snd;
+}
+
+bool rguard__senders_reject(rguard_replica *rep, uint64_t peer, uint64_t index)
+{
+    struct rguard_snapshot_sender *snd = sender_of(rep, peer);
+    if (snd == NULL || snd->position.round == 0 || snd->position.index != index || snd->rejected) {
+        return false;
+    }
+    for (snd = rep->transfers.senders; snd != NULL; snd = snd->next) {
+        snd->rejected = snd->rejected || snd->position.index == index;
+    }
+    return true;
+}
+
+void rguard__sender_on_want(rguard_replica *rep, uint64_t peer, const struct rguard_transfer *want)
+{
+    struct rguard_snapshot_sender *snd = sender_of(rep, peer);
+    if (snd == NULL || snd->position.round == 0 || !rguard__same_data(&snd->position, want)) {
+        return;
+    }
+    if (want->round == snd->position.round) {
+        snd->position.round++;
+        snd->position.at = want->at;
+    }
+    snd->position.upto = want->upto;
+    read_next(snd);
+}
+
+/* Sets how many bytes may be sent until the next tick. A leader that has applied nothing since the
+ * last tick has no clients to protect, and sends without a limit. */
+static void renew_budget(struct rguard_snapshot_sender *snd)
+{
+    const struct rguard_replica_options *o = &snd->rep->node.opt;
+    const uint64_t applied = rguard__applied(snd->rep->raft);
+    const uint64_t per_ms = o->transfer_bytes_per_second / 1000 + 1;
+    const int64_t overdraft = snd->budget < 0 ? snd->budget : 0;
+    bool unlimited = applied == snd->applied || per_ms > INT32_MAX;
+    snd->budget = unlimited ? INT64_MAX : overdraft + (int64_t)(per_ms * o->heartbeat_ms);
+    snd->applied = applied;
+}
+
+/* ---- one piece ------------------------------------------------------------------------------- */
+
+static int read_piece(struct rguard_snapshot_sender *snd)
+{
+    const struct rguard_snapshot_head *h = &snd->reader.head;
+    if (!rguard__form_is_plain(h->form) || h->bytes > RGUARD_MAX_ONE_PIECE - RGUARD_QUERY_BYTES) {
+        return RGUARD_ENOTSUP;
+    }
+    snd->bytes = malloc(h->bytes + 1);
+    return snd->bytes != NULL ? rguard__reader_read(&snd->reader, snd->bytes, h->bytes) : -ENOMEM;
+}
+
+static void piece_sent(void *user, int status)
+{
+    sender_end(user, status);
+}
+
+static void send_piece(struct rguard_snapshot_sender *snd)
+{
+    struct raft_message m = message(snd);
+    unsigned frames = 0;
+    m.install_snapshot.data = (struct raft_buffer){snd->bytes, snd->reader.head.bytes};
+    int rv = rguard__message_send(&snd->rep->peers, &m, piece_sent, snd, &frames);
+    free(snd->bytes);
+    snd->bytes = NULL;
+    snd->busy = true;
+    if (rv != 0) {
+        sender_end(snd, rv);
+    }
+}
+
+/* ---- begin and end --------------------------------------------------------------------------- */
+
+/* Returns the index of the first snapshot whose digest no peer has confirmed, or 0. */
+static uint64_t first_withheld(const rguard_replica *rep)
+{
+    return RGUARD_TEST_OFF("withheld") ? 0 : rep->unconfirmed.withheld;
+}
+
+/* Finds and opens the snapshot to send, on the worker. Damaged data normally shows only at the last
+ * chunk. Once that has happened, the next file is read and verified before it is offered. */
+static void open_work(void *user)
+{
+    struct rguard_snapshot_sender *snd = user;
+    const struct rguard_node *node = &snd->rep->node;
+    struct raft_snapshot *s = NULL;
+    if (snd->withheld != 0) {
+        s = rguard__snapshot_before(node->disk, &snd->own, snd->withheld, snd->verifies);
+    } else {
+        (void)rguard__snapshot_find(node->disk, &snd->own, snd->verifies ? 0 : UINT64_MAX, &s,
+                                    &snd->note);
+    }
+    snd->status = RGUARD_FP_NEGERR("raftlog/snapshot.get", "before a snapshot is read to be sent");
+    if (s == NULL) {
+        return;
+    }
+    if (snd->status == 0) {
+        snd->status = rguard__reader_open(&snd->reader, node->disk, s->index, s->term);
+    }
+    rguard__snapshot_free(s);
+    if (snd->status == 0 && snd->one_piece) {
+        snd->status = read_piece(snd);
+    } else if (snd->status == 0) {
+        snd->bytes = malloc(rguard__chunk_bytes(node));
+        snd->status = snd->bytes != NULL ? 0 : -ENOMEM;
+    }
+}
+
+/* Returns true if the leader still has the entries that follow the sender's snapshot. */
+static bool log_follows(const struct rguard_snapshot_sender *snd)
+{
+    const uint64_t index = snd->reader.head.index;
+    /* backfill_send() sends that part of the log. */
+    const bool on_disk =
+        index < snd->rep->unconfirmed.withheld && rguard__log_begins(&snd->rep->node) <= index + 1;
+    return index != 0 && (on_disk || rguard__log_term(snd->rep->raft, index) != 0);
+}
+
+/* Returns false if this replica or a follower has failed to load the snapshot at @index. */
+static bool loads(const rguard_replica *rep, uint64_t index)
+{
+    const uint64_t unloadable = rep->storage.unloadable;
+    return index != rep->blame.rejected && (unloadable == 0 || index < unloadable);
+}
+
+/* Takes a new snapshot, because the newest is damaged or withheld, or was dropped when the replica
+ * had diverged. */
+static void make_another(const struct rguard_snapshot_sender *snd)
+{
+    rguard_replica *rep = snd->rep;
+    if (snd->note.why != 0) {
+        rguard__say(&rep->node, RGUARD_LOG_ERROR, "%s is damaged: another one is made",
+                    snd->note.bad);
+    }
+    rguard__snapshot_now(&rep->libraft);
+}
+
+/* Offers or sends the snapshot that the worker has opened, unless it is not fit to be sent. */
+static void opened(struct rguard_snapshot_sender *snd)
+{
+    rguard_replica *rep = snd->rep;
+    const struct rguard_snapshot_head *h = &snd->reader.head;
+    const bool usable = (snd->fills != 0 ? h->index >= snd->fills : log_follows(snd)) &&
+                        loads(rep, h->index) && h->index != snd->rejected_before &&
+                        (first_withheld(rep) == 0 || h->index < first_withheld(rep));
+    const bool bad = snd->note.why != 0 || !usable;
+    rep->transfers.verify_next = bad || (rep->transfers.verify_next && !snd->verifies);
+    if (snd->fills != 0) {
+        rep->transfers.fill_awaited = !usable;
+    } else {
+        rep->transfers.awaited = usable ? 0 : snd->peer;
+    }
+    if (bad) {
+        make_another(snd);
+    }
+    if (!may_send(snd) || !usable) {
+        sender_end(snd, RGUARD_ECANCELED);
+        return;
+    }
+    if (snd->fills == 0) {
+        rguard__await_snapshot(&rep->libraft, snd->peer, h->index);
+    }
+    if (snd->one_piece) {
+        send_piece(snd);
+        return;
+    }
+    snd->position = (struct rguard_transfer){
+        .index = h->index, .bytes = h->bytes, .form = h->form, .crc = h->crc, .round = 1};
+    snd->heard_ms = rguard__now(&rep->node);
+    renew_budget(snd);
+    offer(snd);
+}
+
+static void open_done(void *user)
+{
+    struct rguard_snapshot_sender *snd = user;
+    rguard_replica *rep = snd->rep;
+    RGUARD_ASSERT(snd->busy);
+    snd->busy = false;
+    rguard__loop_step_begin(rep);
+    if (rguard__peer_engine_version(&rep->peers, snd->peer) < rguard__version_in_use(&rep->apply)) {
+        snd->status = RGUARD_ENOTSUP;
+    }
+    if (!may_send(snd)) {
+        sender_end(snd, RGUARD_ECANCELED);
+    } else if (snd->status != 0) {
+        cannot_send(snd);
+    } else {
+        opened(snd);
+    }
+    rguard__loop_step_end(rep);
+}
+
+/* Returns true if no snapshot can be sent to @peer just now. */
+static bool must_wait(rguard_replica *rep, uint64_t peer)
+{
+    const bool renews = rep->transfers.verify_next && (rguard__stores_snapshot(rep->raft) ||
+                                                       rguard__compaction_pauses(&rep->storage));
+    return renews || !rguard__may_send_snapshot(&rep->node, peer);
+}
+
+/* Creates a sender, and has the worker open its file. @fills is 0 if libraft has asked. */
+static int sender_start(rguard_replica *rep, uint64_t peer, uint64_t fills)
+{
+    struct rguard_snapshot_sender *snd = malloc(sizeof *snd);
+    if (snd == NULL) {
+        return -ENOMEM;
+    }
+    *snd = (struct rguard_snapshot_sender){
+        .rep = rep,
+        .next = rep->transfers.senders,
+        .install = fills == 0 ? rguard__install_begin(&rep->libraft, peer) : NULL,
+        .peer = peer,
+        .term = fills == 0 ? rguard__term(rep->raft) : 0,
+        .fills = fills,
+        .asked_ms = rguard__now(&rep->node),
+        .one_piece = !takes_chunks(rep, peer),
+        .busy = true,
+        .rejected_before = rep->blame.rejected,
+        .own = rep->node.member,
+        .withheld = first_withheld(rep),
+        .verifies = rep->transfers.verify_next};
+    if (snd->install == NULL && fills == 0) {
+        free(snd);
+        return 0;
+    }
+    rep->transfers.senders = snd;
+    rguard__count_snapshot_send(&rep->node, peer, true);
+    int rv = rep->node.net->work(rep->node.channel, open_work, open_done, snd);
+    if (rv != 0) {
+        sender_end(snd, rv);
+    }
+    return rv;
+}
+
+int rguard__sender_begin(rguard_replica *rep, uint64_t peer)
+{
+    struct rguard_snapshot_sender *other = sender_of(rep, peer);
+    if (other != NULL && other->fills != 0) {
+        other->rejected = true; /* The peer lacks entries, so it needs a leader's snapshot. */
+        return RGUARD_EBUSY;
+    }
+    if (!is_known(rep, peer) || (first_withheld(rep) != 0 && backfill_send(rep, peer)) ||
+        must_wait(rep, peer)) {
+        return RGUARD_EBUSY;
+    }
+    return sender_start(rep, peer, 0);
+}
+
+void rguard__sender_fill(rguard_replica *rep, uint64_t peer, uint64_t index)
+{
+    struct rguard_snapshot_sender *snd = sender_of(rep, peer);
+    const bool lacks_entries = rguard__leads(rep->raft) && rguard__progress(rep->raft, peer).next <=
+                                                               rguard__log_offset(rep->raft);
+    if (snd != NULL && snd->fills == index) {
+        snd->asked_ms = rguard__now(&rep->node);
+    } else if (snd == NULL && !lacks_entries && takes_chunks(rep, peer) && !must_wait(rep, peer)) {
+        (void)sender_start(rep, peer, index);
+    }
+}
+
+static bool is_acknowledged(const struct rguard_snapshot_sender *snd)
+{
+    const struct rguard_progress p = rguard__progress(snd->rep->raft, snd->peer);
+    return p.has >= snd->position.index && p.next > snd->position.index;
+}
+
+static bool is_over(const struct rguard_snapshot_sender *snd)
+{
+    rguard_replica *rep = snd->rep;
+    const struct rguard_progress p = rguard__progress(rep->raft, snd->peer);
+    if (snd->fills != 0) {
+        return !may_send(snd) || snd->rejected ||
+               rguard__now(&rep->node) - snd->asked_ms > rep->node.opt.election_ms;
+    }
+    bool gone = p.next == 0 || (is_known(rep, snd->peer) && !takes_chunks(rep, snd->peer)) ||
+                rguard__now(&rep->node) - snd->heard_ms >
+                    (uint64_t)SILENCE_LIMIT * rep->node.opt.election_ms;
+    return !may_send(snd) || is_acknowledged(snd) || snd->rejected || gone || !log_follows(snd);
+}
+
+static void tick(struct rguard_snapshot_sender *snd)
+{
+    const struct rguard_peer_state *c = rguard__peer_state(&snd->rep->peers, snd->peer);
+    RGUARD_ASSERT(!snd->one_piece);
+    snd->heard_ms = c != NULL && c->heard_ms > snd->heard_ms ? c->heard_ms : snd->heard_ms;
+    if (!is_over(snd)) {
+        if (snd->fills == 0) {
+            rguard__await_snapshot(&snd->rep->libraft, snd->peer, snd->position.index);
+        }
+        renew_budget(snd);
+        offer(snd);
+        read_next(snd);
+    } else if (snd->busy) {
+        snd->budget = 0;
+    } else {
+        if (snd->fills == 0 && may_send(snd) && is_acknowledged(snd)) {
+            snd->rep->blame.complaints = 0;
+        }
+        sender_end(snd, RGUARD_ECANCELED);
+    }
+}
+
+void rguard__senders_tick(rguard_replica *rep)
+{
+    for (struct rguard_snapshot_sender *snd = rep->transfers.senders, *next; snd != NULL;
+         snd = next) {
+        next = snd->next;
+        if (snd->position.round != 0) {
+            tick(snd);
+        }
+    }
+}
+
+uint64_t rguard__senders_oldest(const rguard_replica *rep)
+{
+    uint64_t oldest = UINT64_MAX;
+    for (const struct rguard_snapshot_sender *snd = rep->transfers.senders; snd != NULL;
+         snd = snd->next) {
+        oldest =
+            snd->position.round != 0 && snd->position.index < oldest ? snd->position.index : oldest;
+    }
+    return oldest;
+}
+
+void rguard__senders_free(rguard_replica *rep)
+{
+    while (rep->transfers.senders != NULL) {
+        sender_free(rep->transfers.senders);
+    }
+}
+
+/* ---- backfill -------------------------------------------------------------------------------- */
+
+/* In a tie, replicas have different digests and none has a majority. A member that was away decides
+ * the tie by replaying the disputed entries itself. A snapshot from either side would only repeat
+ * that side's opinion, so those are withheld (digest.c). Storing them frees the log in memory. On
+ * the disk the log is retained, and a leader sends it from there:
+ *
+ *     confirmed snapshot | entries on the disk only ... | withheld snapshot | entries in memory
+ *     a sender sends it    backfill_send() sends them                         libraft sends them
+ *
+ * libraft asks for a snapshot whenever a follower lacks an entry that has left memory. The follower
+ * gets one AppendEntries instead, and its answer makes libraft ask again.
+ *
+ * Invariant: only committed entries are sent from the disk. */
+
+/* One AppendEntries from the disk has at most this many entries. */
+#define BATCH_ENTRIES 512u
+/* The log since the last confirmed snapshot is retained only while the disk has this many times the
+ * space that one snapshot and its log need (storage/compaction.c). */
+#define DISK_MARGIN 5u
+
+void rguard__backfill_retain(rguard_replica *rep, struct rguard_put *put)
+{
+    const struct rguard_storage *st = &rep->storage;
+    struct raft_snapshot *s = rguard__snapshot_before(rep->node.disk, &rep->node.member,
+                                                      rep->unconfirmed.withheld, false);
+    const uint64_t base = s != NULL ? s->index : 0;
+    rguard__snapshot_free(s);
+    if (rguard__log_begins(&rep->node) > base + 1 || rep->peers.agreement.undecidable) {
+        return;
+    }
+    if (rguard__disk_space(st) / DISK_MARGIN <
+        rguard__compaction_needs(st, st->compaction.state_bytes)) {
+        rguard__say(&rep->node, RGUARD_LOG_WARN,
+                    "little space on the disk: the log from entry %" PRIu64
+                    " on is no longer retained for a member that could decide a tie",
+                    base + 1);
+        return;
+    }
+    put->retained = put->retained != 0 && put->retained <= base ? put->retained : base + 1;
+}
+
+/* Sends @peer the next entries that it lacks. Returns false if the disk no longer has them. */
+static bool backfill_send(rguard_replica *rep, uint64_t peer)
+{
+    const uint64_t next = rguard__progress(rep->raft, peer).next;
+    struct raft_entry entries[BATCH_ENTRIES];
+    struct raft_message m = {.type = RAFT_IO_APPEND_ENTRIES, .server_id = peer};
+    struct raft_append_entries *a = &m.append_entries;
+    if (next < rguard__log_begins(&rep->node) || next > rguard__committed(rep->raft) ||
+        !term_at(rep, next - 1, &a->prev_log_term)) {
+        return false;
+    }
+    const unsigned n = is_in_flight(rep, peer, next) ? 0 : read_batch(rep, next, entries);
+    a->term = rguard__term(rep->raft);
+    a->prev_log_index = next - 1;
+    a->entries = entries;
+    a->n_entries = n;
+    a->leader_commit = a->prev_log_index + n;
+    RGUARD_ASSERT(a->leader_commit <= rguard__committed(rep->raft));
+    (void)rguard__io_send(&rep->libraft.io, NULL, &m, NULL); /* It copies the entries. */
+    for (unsigned i = 0; i < n; i++) {
+        free(entries[i].buf.base);
+    }
+    return true;
+}
+
+/* Finds the term of entry @index. The entry just before the log's first is known only as the last
+ * one of a snapshot. */
+static bool term_at(rguard_replica *rep, uint64_t index, raft_term *term)
+{
+    struct rguard_wal_record rec = {.term = 0};
+    if (index == 0 || rguard_wal_stat(rep->node.wal, index, &rec) == 0) {
+        *term = rec.term;
+        return true;
+    }
+    struct raft_snapshot *s =
+        rguard__snapshot_before(rep->node.disk, &rep->node.member, index + 1, false);
+    const bool found = s != NULL && s->index == index;
+    if (found) {
+        *term = s->term;
+    }
+    rguard__snapshot_free(s);
+    return found;
+}
+
+/* Returns true if the AppendEntries that begins at entry @next was sent to @peer lately; otherwise
+ * it notes that it is sent now. libraft asks at every heartbeat. The entries are repeated only
+ * after an election timeout, so that a slow link is not filled with copies; until then the follower
+ * gets a heartbeat. */
+static bool is_in_flight(rguard_replica *rep, uint64_t peer, uint64_t next)
+{
+    struct rguard_peer_state *c = rguard__peer_record(&rep->peers, peer);
+    const uint64_t now = rguard__now(&rep->node);
+    if (c == NULL || (c->backfill_first == next && rguard__timeout_runs(&c->backfill_pause, now))) {
+        return true;
+    }
+    c->backfill_first = next;
+    rguard__timeout_start(&c->backfill_pause, now, rep->node.opt.election_ms);
+    return false;
+}
+
+/* Reads about one frame of entries. It stops at a record that cannot be read, which the next call
+ * tries again: the scrubber repairs it meanwhile. */
+static unsigned read_batch(rguard_replica *rep, uint64_t first, struct raft_entry *entries)
+{
+    struct rguard_wal_record rec;
+    size_t bytes = 0;
+    unsigned n = 0;
+    while (n < BATCH_ENTRIES && first + n <= rguard__committed(rep->raft) &&
+           rguard_wal_stat(rep->node.wal, first + n, &rec) == 0 &&
+           (n == 0 || bytes + rec.len <= RGUARD_FRAME_CHUNK)) {
+        void *data = malloc((size_t)rec.len + 1);
+        if (data == NULL || rguard_wal_read(rep->node.wal, first + n, &rec, data, rec.len) != 0) {
+            free(data);
+            break;
+        }
+        entries[n++] = (struct raft_entry){
+            .term = rec.term, .type = (unsigned short)rec.type, .buf = {data, rec.len}};
+        bytes += rec.len;
+    }
+    return n;
+}

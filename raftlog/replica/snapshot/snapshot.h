@@ -1,0 +1,177 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* A replica stores snapshots, loads them into the engine, and sends them to members that lag. */
+#ifndef RGUARD_RAFTLOG_REPLICA_SNAPSHOT_H
+#define RGUARD_RAFTLOG_REPLICA_SNAPSHOT_H
+
+#include "raftlog/net/snapshot.h"
+#include "raftlog/storage/storage.h"
+
+/* This struct tracks snapshots that are bad although their checksums match (blame.c). */
+struct rguard_blame
+{
+    /* For this many of this replica's snapshots in a row, the digest computed from their content
+     * was not that of the state. The second one causes a reload. */
+    unsigned bad_content;
+    /* Followers have failed to load this many of this replica's snapshots since one last
+     * acknowledged a snapshot. From the second on, the leader hands over. */
+    unsigned complaints;
+    /* A follower could not load this replica's snapshot at this index; 0 if there is no such
+     * one. */
+    uint64_t rejected;
+    /* While this runs, the leader does not hand over again for a follower that cannot use its snapshots. */
+    struct rguard_timeout handover_pause;
+    uint64_t backoff_ms; /* The last pause after a failure was this long. */
+    /* True if a follower has reported that this replica's snapshot gave it a wrong state, and
+     * another member's the right one. This replica then reloads its own state. */
+    bool reload_due;
+
+    /* The leader's snapshot at this index did not load here, and the leader has not been told
+     * yet. */
+    uint64_t refused;
+    /* The state was installed from a snapshot of the member with this id, and no majority has
+     * agreed with its digest since; otherwise 0. */
+    uint64_t source;
+    /* peers.agreement.agreed, which counts the digest comparisons in which a majority agreed with
+     * this replica, had this value when the snapshot of @source was installed. */
+    uint64_t agreed;
+    /* This follower diverged after it had loaded a snapshot of the member with this id, and
+     * declines that member's snapshots while @decline runs; 0 if there is none. */
+    uint64_t declined_sender;
+    struct rguard_timeout decline;
+};
+
+/* This struct tracks the snapshots that travel to and from this replica. */
+struct rguard_transfers
+{
+    /* This list has one sender for each follower that is being sent a snapshot. */
+    struct rguard_snapshot_sender *senders;
+    /* True if a snapshot file was damaged or unfit to send. The next one is then read and verified
+     * in full before it is offered to a follower. */
+    bool verify_next;
+    /* No snapshot was fit to send to the follower with this id, so it waits for the next one; 0 if
+     * none waits. */
+    uint64_t awaited;
+    /* True if that is so for a blocked member, whose engine cannot confirm any snapshot. */
+    bool fill_awaited;
+    /* This receiver takes in the leader's snapshot; NULL if none is arriving. */
+    struct rguard_snapshot_receiver *receiver;
+    /* After a failed transfer, this follower ignores offers of a snapshot while this runs. */
+    struct rguard_timeout pause;
+    uint64_t backoff_ms; /* The last pause after a failure was this long. */
+};
+
+/* ---- store.c, load.c ------------------------------------------------------------------------- */
+
+/* Implements raft_io.snapshot_put. @trailing is 0 for a snapshot that has come from the leader. */
+int rguard__snapshot_put(struct raft_io *io, unsigned trailing, struct raft_io_snapshot_put *req,
+                         const struct raft_snapshot *snapshot, raft_io_snapshot_put_cb cb);
+/* Tells libraft that its request to store a snapshot has failed, if such an answer is pending. */
+void rguard__snapshot_refused(rguard_replica *rep);
+/* Writes or discards the snapshot that waits for a peer to confirm its digest, once the peers have
+ * answered or the wait is over. Until then it does nothing. */
+void rguard__snapshot_resume(rguard_replica *rep);
+/* Implements raft_io.snapshot_get. libraft gets a snapshot without data; the sender reads the
+ * file. */
+int rguard__snapshot_get(struct raft_io *io, struct raft_io_snapshot_get *req,
+                         raft_io_snapshot_get_cb cb);
+
+/* Gives the engine the newest snapshot that it can load, at the start. *@out gets its description
+ * for libraft, or NULL if there is none, and *@first the index from which the log is to be
+ * loaded. */
+int rguard__load_first(rguard_replica *rep, struct raft_snapshot **out, raft_index *first);
+/* Replaces the state with the snapshot at @index, or with the empty state for 0, and blocks until
+ * that is done. @reason is an enum rguard_load_reason. If an error shows that the snapshot is
+ * damaged, storage.unloadable becomes @index. */
+int rguard__load_now(rguard_replica *rep, int reason, uint64_t index, uint64_t term);
+/* Reads the leader's snapshot @s, which has just been stored, into the engine. It runs on a
+ * worker. */
+int rguard__load_stored(rguard_replica *rep, const struct raft_snapshot *s);
+/* Has the engine compute the digest of a newly written snapshot file, and returns an error if that
+ * is not the digest of the state. It runs on a worker as rguard_put.check, with the replica as
+ * @user. */
+int rguard__check_stored(void *user, struct rguard_snapshot_reader *r);
+
+/* ---- send.c, receive.c: from a leader to a follower ------------------------------------------ */
+
+/* Begins to send a snapshot to @peer, unless one is on its way. Returns RGUARD_EBUSY if that has to
+ * wait, or if the peer was sent entries from the disk instead. */
+int rguard__sender_begin(rguard_replica *rep, uint64_t peer);
+/* Begins or continues to send the blocked @peer a snapshot at @index or later. This node need not
+ * lead. The transfer ends soon after these calls do. */
+void rguard__sender_fill(rguard_replica *rep, uint64_t peer, uint64_t index);
+/* Handles the request of the follower @peer for more bytes of its snapshot. */
+void rguard__sender_on_want(rguard_replica *rep, uint64_t peer, const struct rguard_transfer *want);
+/* Has the next tick end all transfers of the snapshot at @index, which @peer could not load.
+ * Returns false, and does nothing, if @peer was not being sent that one, or this is known
+ * already. */
+bool rguard__senders_reject(rguard_replica *rep, uint64_t peer, uint64_t index);
+/* For each snapshot that is being sent, repeats the offer to the follower and renews the bytes
+ * allowed until the next tick, or ends the transfer if it is over. Call it at every tick. */
+void rguard__senders_tick(rguard_replica *rep);
+/* Returns the index of the oldest snapshot that is being sent, or UINT64_MAX. */
+uint64_t rguard__senders_oldest(const rguard_replica *rep);
+/* Frees the state of all outgoing snapshot transfers, when the replica is freed. */
+void rguard__senders_free(rguard_replica *rep);
+/* Makes the storing of @put, a snapshot whose digest no peer has confirmed, keep the last confirmed
+ * snapshot and all log entries after it on disk. If replicas disagree about the digest and neither
+ * side has a majority, a member that was away can then replay those entries and decide. Nothing
+ * extra is kept if all voters have taken sides already, or the disk is short of space. */
+void rguard__backfill_retain(rguard_replica *rep, struct rguard_put *put);
+
+/* Handles a leader's offer of a snapshot: it begins or continues to receive it, or declines. */
+void rguard__receiver_on_offer(rguard_replica *rep, uint64_t peer,
+                               const struct rguard_transfer *offer);
+/* Queues a chunk of the leader's snapshot for the worker to write to the disk. It ignores any chunk
+ * but the one that is expected next. */
+void rguard__receiver_on_part(rguard_replica *rep, uint64_t peer,
+                              const struct rguard_transfer *part);
+/* Abandons the incoming snapshot if this node has applied its entries meanwhile, or no leader has
+ * offered it for 600 election timeouts. */
+void rguard__receiver_tick(rguard_replica *rep);
+/* Returns the member that has lately offered the snapshot which is arriving, or 0. */
+uint64_t rguard__receiver_source(const rguard_replica *rep);
+/* Returns how many bytes of the leader's snapshot have arrived, and sets *@total to its size. A
+ * snapshot must be arriving. */
+uint64_t rguard__receiver_progress(const rguard_replica *rep, uint64_t *total);
+/* Ends the incoming snapshot transfer and returns its file, which has all data and lacks only its
+ * final name. Call it when libraft stores the received snapshot. */
+struct rguard_snapshot_writer rguard__receiver_take(rguard_replica *rep);
+/* Frees the state of the incoming snapshot transfer, if there is one, and removes its unfinished
+ * file. */
+void rguard__receiver_free(rguard_replica *rep);
+/* Prepares the engine for the leader's snapshot @s. Returns false if libraft must not see @s now,
+ * because the engine refuses it, the disk is full, or another transfer has to end first. */
+bool rguard__snapshot_admit(rguard_replica *rep, const struct raft_install_snapshot *s);
+
+/* ---- blame.c, complaints.c: bad although the checksums match --------------------------------- */
+
+/* Reads the marker files that say whose snapshot the state stems from, and which snapshot from a
+ * leader an earlier process could not load. */
+int rguard__blame_load(rguard_replica *rep);
+/* Reloads the state if a follower got a wrong state from this replica's snapshot, or takes another
+ * snapshot if the last one was bad. Call it at every tick. */
+void rguard__blame_tick(rguard_replica *rep);
+/* Notes the outcome of a snapshot that this replica has taken. A second one in a row with bad
+ * content is treated as damage to the state. */
+void rguard__blame_made(rguard_replica *rep, const struct rguard_put *put);
+/* Records that the state now stems from the snapshot of member @sender, which has replaced the
+ * log. */
+void rguard__blame_installed(rguard_replica *rep, uint64_t sender);
+/* Ends the process, because the leader's snapshot at @index has failed to load with @error. */
+__attribute__((noreturn)) void rguard__blame_unloadable(rguard_replica *rep, uint64_t index,
+                                                        int error);
+/* Returns true if this follower declines the snapshot in @offer; @peer has then been told why. */
+bool rguard__blame_offer(rguard_replica *rep, uint64_t peer, const struct rguard_transfer *offer);
+/* Stops suspecting the sender of the last snapshot, because a quorum has confirmed this replica's
+ * digest. If it had diverged with one member's snapshot and was cured by another's, the first
+ * member is told that its snapshot was wrong. */
+void rguard__blame_cleared(rguard_replica *rep);
+/* Returns true if @want, a frame that normally asks for bytes of a snapshot, instead reports that
+ * the follower @peer cannot use this replica's snapshot. It has then acted on the report. */
+bool rguard__complaint_hear(rguard_replica *rep, uint64_t peer, const struct rguard_transfer *want);
+/* Hands over, so that @follower gets another member's snapshot: only a leader sends snapshots. It
+ * does nothing without a successor, or soon after the last such handover. Call it inside a loop
+ * step, outside libraft. */
+void rguard__let_another_send(rguard_replica *rep, uint64_t follower);
+
+#endif

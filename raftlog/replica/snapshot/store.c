@@ -1,0 +1,325 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* This file stores a snapshot: one that the engine has just begun, or one from the leader. libraft
+ * says when, and sees none of the data. A worker writes and reads the file, so that heartbeats go
+ * on.
+ *
+ *     rguard__snapshot_put()   libraft asks
+ *     put_first()              an own snapshot waits for a peer to confirm its digest
+ *     put_next()               the loop gets a slice from the engine  <--+
+ *     put_work()               the worker writes it                      |
+ *     put_done()               back on the loop  ------------------------+
+ *     put_over()               the log is trimmed or replaced, and libraft is told
+ *
+ * send.c and receive.c carry a snapshot to a follower, and load.c gives
+ * it to the engine. */
+#include "raftlog/replica/recovery/bundle.h"
+#include "raftlog/replica/replica.h"
+
+#include <raftguard/failpoint.h>
+#include <raftguard/testing.h>
+
+#include <errno.h>
+#include <stdlib.h>
+
+/* ---- storing a snapshot ---------------------------------------------------------------------- */
+
+/* A put is one snapshot on its way to the disk, with the request of libraft that it answers. */
+struct put
+{
+    rguard_replica *rep;
+    struct raft_io_snapshot_put *req;
+    raft_io_snapshot_put_cb cb;
+    struct rguard_put file;
+    bool views;      /* True while the worker has to write the engine's pinned view. */
+    int refusal;     /* This is the engine's own error from writing the view, or 0. */
+    uint64_t sender; /* This is the leader that sent the snapshot, or 0. */
+};
+
+static int find_data(struct put *p);
+static int put_first(struct put *p);
+static int put_next(struct put *p);
+static void put_work(void *user);
+static void put_done(void *user);
+static void put_over(struct put *p);
+static struct rguard_followers followers(rguard_replica *rep);
+static void put_free(struct put *p);
+static void end_if_unloadable(struct put *p);
+static int refuse_put(rguard_replica *rep, unsigned trailing, struct raft_io_snapshot_put *req,
+                      raft_io_snapshot_put_cb cb);
+
+int rguard__snapshot_put(struct raft_io *io, unsigned trailing, struct raft_io_snapshot_put *req,
+                         const struct raft_snapshot *snapshot, raft_io_snapshot_put_cb cb)
+{
+    rguard_replica *rep = io->impl;
+    struct put *p = malloc(sizeof *p);
+    if (p == NULL) {
+        return refuse_put(rep, trailing, req, cb);
+    }
+    *p = (struct put){.rep = rep,
+                      .req = req,
+                      .cb = cb,
+                      .file = rguard__put_begin(&rep->storage, snapshot, trailing == 0)};
+    rguard__bundles_retain(rep, &p->file);
+    if (find_data(p) != 0 || put_first(p) != 0) {
+        put_free(p);
+        return refuse_put(rep, trailing, req, cb);
+    }
+    /* cppcheck-suppress memleak ; put_done() frees it */
+    return 0;
+}
+
+/* Finds the source of the data if libraft's buffer does not hold it: the receiver's file, slices,
+ * or a view. For an own snapshot it also saves the library's section and prepares the content
+ * check. */
+static int find_data(struct put *p)
+{
+    struct rguard_apply *ap = &p->rep->apply;
+    if (p->file.installs) {
+        p->sender = rguard__followed(p->rep->raft);
+        if (p->file.snapshot->n_bufs == 1 && p->file.bufs->base == NULL) {
+            p->file.writer = rguard__receiver_take(p->rep);
+        }
+        return 0;
+    }
+    if (ap->frozen.held) {
+        p->views = ap->view.open;
+        p->file.files = ap->engine.view_files != NULL;
+        p->file.bufs = &ap->frozen.slice;
+        p->file.last = false;
+    }
+    rguard__check_begin(ap, p->file.snapshot->index);
+    /* rguard__view_write() checks a snapshot that consists of files. */
+    if (ap->engine.digest_snapshot != NULL && !p->file.files) {
+        p->file.check = rguard__check_stored;
+        p->file.user = p->rep;
+    }
+    return ap->section.take != NULL ? ap->section.take(ap, &p->file.section) : 0;
+}
+
+/* Begins to write the snapshot, or first asks the peers to confirm its digest. */
+static int put_first(struct put *p)
+{
+    rguard_replica *rep = p->rep;
+    RGUARD_TEST_ASSERT(rep->unconfirmed.waiting == NULL);
+    p->file.alone = rep->unconfirmed.withheld != 0;
+    if (p->file.installs || !rguard__needs_confirmation(&rep->peers)) {
+        return put_next(p);
+    }
+    rep->unconfirmed.waiting = p;
+    rep->unconfirmed.discard_waiting = false;
+    rguard__confirmation_begin(
+        &rep->peers,
+        (struct rguard_digest_at){p->file.snapshot->index, rguard__engine_digest(&rep->apply)});
+    return 0;
+}
+
+void rguard__snapshot_resume(rguard_replica *rep)
+{
+    struct put *p = rep->unconfirmed.waiting;
+    const bool moot = rep->unconfirmed.discard_waiting || !rguard__may(&rep->node, RGUARD_MAY_TALK);
+    const bool is_open = rep->peers.confirmation.state == RGUARD_CONFIRMATION_OPEN;
+    if (p == NULL || (is_open && !moot)) {
+        return;
+    }
+    const enum rguard_snapshot_decision decision =
+        moot ? RGUARD_SNAPSHOT_DISCARD : rguard__snapshot_decide(rep);
+    const uint64_t follower = rep->transfers.awaited;
+    rep->unconfirmed.waiting = NULL;
+    if (is_open) {
+        rep->peers.confirmation.state = RGUARD_CONFIRMATION_CLOSED;
+    }
+    p->file.alone = p->file.alone && decision == RGUARD_SNAPSHOT_TRUST;
+    if (decision == RGUARD_SNAPSHOT_WITHHOLD) {
+        rguard__backfill_retain(rep, &p->file);
+    }
+    if (decision == RGUARD_SNAPSHOT_DISCARD || put_next(p) != 0) {
+        p->file.status = RGUARD_ECANCELED;
+        put_over(p);
+        rguard__compaction_retry_soon(&rep->storage);
+    }
+    /* The follower that waits may be the one that can decide the dispute. Until it has, this leader's
+     * next snapshot would be disputed too, but another member may have an older, confirmed one. */
+    if (!moot && decision != RGUARD_SNAPSHOT_TRUST && follower != 0 &&
+        rep->peers.confirmation.replies.other > 0) {
+        rguard__let_another_send(rep, follower);
+    }
+}
+
+/* Hands the next part to the worker. Loop and worker alternate, so that the loop's other work comes
+ * between two slices. */
+static int put_next(struct put *p)
+{
+    rguard_replica *rep = p->rep;
+    struct rguard_violation v;
+    p->file.spared = rguard__senders_oldest(rep);
+    if (!p->file.last && !p->views) {
+        p->file.status = rguard__frozen_next(&rep->apply, &p->file.last, &v);
+    }
+    if (p->file.status == RGUARD_EVIOLATION) {
+        rguard__contain_damage(rep, &v);
+        p->file.status = RGUARD_ECANCELED;
+    }
+    return rep->node.net->work(rep->node.channel, put_work, put_done, p);
+}
+
+/* Writes the present part, on the worker. The leader's snapshot is then read into the engine. */
+static void put_work(void *user)
+{
+    struct put *p = user;
+    struct rguard_apply *ap = &p->rep->apply;
+    /* The last part gives the file its name, and a state from a damaged heap must not get one. */
+    if (p->file.status == 0 && p->file.last && !p->file.installs && ap->guard.heap != NULL &&
+        !RGUARD_TEST_OFF("heap_snapshot")) {
+        ap->guard.heap->check_all();
+    }
+    rguard__stop_if_restarting();
+    rguard__put_write(&p->file);
+    if (p->file.status == 0 && p->views) {
+        rguard_stream out = {.write = rguard__writer_add, .user = &p->file.writer};
+        p->file.status = rguard__view_write(ap, &out);
+        p->refusal = out.status == 0 && !ap->check.failed ? p->file.status : 0;
+        rguard__put_write(&p->file);
+    }
+    if (p->file.status == 0 && p->file.installs && ap->loading.what.reason != 0) {
+        ap->loading.status = rguard__load_stored(p->rep, p->file.snapshot);
+    }
+}
+
+static void put_done(void *user)
+{
+    struct put *p = user;
+    rguard_replica *rep = p->rep;
+    struct rguard_violation v;
+    rguard__loop_step_begin(rep);
+    p->views = false;
+    if (p->refusal != 0 && rep->apply.frozen.held && rguard__may(&rep->node, RGUARD_MAY_FINISH) &&
+        rguard__snapshot_failed(&rep->apply, p->refusal, &v)) {
+        rguard__contain_damage(rep, &v);
+    }
+    if (p->file.status != 0 || p->file.last) {
+        put_over(p);
+    } else if (put_next(p) != 0) {
+        p->file.status = -ENOMEM;
+        rguard__put_write(&p->file);
+        put_over(p);
+    }
+    rguard__loop_step_end(rep);
+}
+
+/* Finishes the put, whether it has succeeded or not, tells libraft, and frees @p. */
+static void put_over(struct put *p)
+{
+    rguard_replica *rep = p->rep;
+    const struct rguard_followers all = followers(rep);
+    struct raft_buffer *bufs = p->file.snapshot->bufs;
+    if (p->file.status == 0 && p->file.snapshot->n_bufs == 1) {
+        bufs->len = p->file.writer.head.bytes; /* The size of a view was not known before. */
+    }
+    end_if_unloadable(p);
+    rguard__put_end(&rep->storage, &p->file, &all);
+    const enum rguard_outcome stored = p->file.installs ? RGUARD_INSTALLED : RGUARD_TAKEN;
+    rguard__monitor_snapshot(rep, p->file.status == 0 ? stored : RGUARD_NOT_STORED,
+                             p->file.snapshot->index, rguard__snapshot_bytes(p->file.snapshot));
+    if (!p->file.installs) {
+        rguard__blame_made(rep, &p->file);
+    } else if (p->file.status == 0) {
+        rguard__blame_installed(rep, p->sender);
+    }
+    /* A member that still waits will ask again. */
+    rep->transfers.awaited = 0;
+    rep->transfers.fill_awaited = false;
+    if (p->file.status == 0 && p->file.alone && p->file.tight != 0) {
+        rguard__withheld_clear(rep);
+    }
+    if (p->file.log_reset) {
+        rguard__control_entries_truncate(&rep->peers, 0);
+    }
+    if (p->file.status != 0 && p->file.installs && rguard__may(&rep->node, RGUARD_MAY_FINISH)) {
+        /* libraft 0.15 has emptied its log in memory already, and takes the leader's next attempt
+         * for done: it would continue after a snapshot that was never stored. */
+        rguard__node_die(&rep->node, "a snapshot that replaces the log could not be stored");
+    }
+    p->cb(p->req, p->file.status == 0 ? 0 : RAFT_IOERR);
+    /* libraft has been closed, and so has not ended the load. */
+    if (p->file.installs && rep->apply.loading.what.reason != 0) {
+        rep->apply.loading.status = RGUARD_ECANCELED;
+        (void)rguard__loading_end(&rep->apply);
+        rguard__free_forgotten(bufs);
+    }
+    put_free(p);
+}
+
+static struct rguard_followers followers(rguard_replica *rep)
+{
+    struct rguard_followers all = {.n = 0};
+    FOR_EACH_PEER (c, &rep->peers) {
+        if (rguard__peer_is_present(&rep->peers, c)) {
+            all.each[all.n++] = (struct rguard_follower){c->peer, c->heard_ms, c->sent_snapshot};
+        }
+    }
+    return all;
+}
+
+static void put_free(struct put *p)
+{
+    (void)rguard__writer_end(&p->file.writer, RGUARD_ECANCELED);
+    free(p->file.section.base);
+    free(p);
+}
+
+/* Ends the process if the engine could not load the leader's snapshot. The log on disk has not been
+ * replaced yet, so without that file the next process starts as this one did. */
+static void end_if_unloadable(struct put *p)
+{
+    rguard_replica *rep = p->rep;
+    const int error = rep->apply.loading.status;
+    if (p->file.status == 0 && p->file.installs && rguard__may(&rep->node, RGUARD_MAY_FINISH) &&
+        rguard__blames_snapshot(error)) {
+        (void)rguard__snapshot_remove(&rep->storage, p->file.snapshot);
+        (void)rguard__loading_end(&rep->apply);
+        rguard__blame_unloadable(rep, p->file.snapshot->index, error);
+    }
+}
+
+void rguard__snapshot_refused(rguard_replica *rep)
+{
+    struct raft_io_snapshot_put *req = rep->pending.put_refused;
+    rep->pending.put_refused = NULL;
+    if (req != NULL) {
+        rep->pending.put_refused_cb(req, RAFT_IOERR);
+    }
+}
+
+/* Refuses to store a snapshot for lack of memory. An own snapshot can wait, but an immediate error
+ * makes a follower unavailable, so libraft hears of it from the loop. The leader's snapshot fails
+ * at once, because libraft has emptied its log already. */
+static int refuse_put(rguard_replica *rep, unsigned trailing, struct raft_io_snapshot_put *req,
+                      raft_io_snapshot_put_cb cb)
+{
+    if (trailing == 0) {
+        return RAFT_NOMEM;
+    }
+    rguard__compaction_failed(&rep->storage);
+    RGUARD_TEST_ASSERT(rep->pending.put_refused == NULL);
+    rep->pending.put_refused = req;
+    rep->pending.put_refused_cb = cb;
+    rguard__arm(&rep->node, RGUARD_TIMER_SOON, 0);
+    return 0;
+}
+
+/* ---- a snapshot for a follower --------------------------------------------------------------- */
+
+/* libraft does not say here which follower needs the snapshot, so it gets one without data. When it
+ * sends that, raft_rpc.c sees the follower's id and starts the real transfer. */
+int rguard__snapshot_get(struct raft_io *io, struct raft_io_snapshot_get *req,
+                         raft_io_snapshot_get_cb cb)
+{
+    const rguard_replica *rep = io->impl;
+    struct raft_snapshot *s = rguard__snapshot_new();
+    if (s == NULL) {
+        return RAFT_NOMEM;
+    }
+    s->index = rguard__snapshot_index(rep->raft);
+    cb(req, s, 0);
+    return 0;
+}

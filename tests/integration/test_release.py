@@ -1,0 +1,143 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Programs that were compiled against an earlier release run with today's library, and today's programs start on the
+data that it wrote. The data lies in tests/fixtures."""
+import socket
+
+from cluster import BIN, PLAIN_BIN, ClusterTest, KvCluster, KvNode, free_port, libraft, release, until
+
+LOG = "$TREE/tests/integration/release_log.c"
+TODAY = f"LD_LIBRARY_PATH={PLAIN_BIN.parent}"
+
+
+class Programs01(ClusterTest):
+    VERSION = "0.1"
+    EXAMPLE = None
+
+    def compile(self, source):
+        if libraft() != "0.15":
+            self.skipTest("a program holds the struct raft of libraft 0.15")
+        old = release(self.VERSION)
+        self.shell(f"mkdir data; cc -I{old}/include {source} -o program -L{old} -lraftguard -lraft -luv")
+        self.assertIn(f"{PLAIN_BIN.parent}/libraftguard.so.0", self.shell(f"{TODAY} ldd program"))
+
+    def prints(self, *texts):
+        for text in texts:
+            self.assertIn(text, self.shell(f"{TODAY} timeout 60 ./program data"))
+
+    def test_a_replica(self):
+        self.shell(f"sed s/9001/{free_port()}/ {release(self.EXAMPLE or self.VERSION)}/src/examples/dropin.c >dropin.c")
+        self.compile("dropin.c")
+        self.prints("success, sum 1\n", "success, sum 2\n")
+
+    def test_a_log(self):
+        self.compile(LOG)
+        self.prints(*(f" clean_end 1:1:one 2:1:two 3:1:three {more}durable 1, records 3, success, whole\n"
+                      for more in ("", "4:4:one 5:4:two 6:4:three ")))
+
+    def test_it_refuses_reused_segments_until_this_release_has_closed_the_log(self):
+        self.compile(LOG)
+        old = f"LD_LIBRARY_PATH={release(self.VERSION)} ./program 1"
+        self.shell("tar -xzf $TREE/tests/fixtures/reused-segments.tar.gz; cp -a 1 2")
+        self.shell(old, 1, "format version")
+        self.shell("diff -r -x lock 1 2 && rguard-wal export 1 | cksum", 0, "414937873 48481")
+        self.shell("rguard-wal fill 1 --records 1", 0, "record 41; closed")
+        self.shell(f"{old} | grep clean_end")
+        self.shell("rguard-wal verify 1", 0, "clean_end: records 35 to 44")
+
+
+class Programs02(Programs01):
+    VERSION = "0.2"
+
+
+class Programs03(Programs01):
+    VERSION = "0.3"
+    EXAMPLE = "0.2"  # Release 0.3 has no dropin.c, so that of 0.2 is compiled against it.
+    test_it_refuses_reused_segments_until_this_release_has_closed_the_log = None  # Release 0.3 reads them.
+
+
+class Data(ClusterTest):
+    def unpack(self, fixture):
+        self.shell(f"rm -rf 1; tar -xzf $TREE/tests/fixtures/{fixture}.tar.gz")
+
+    def goes_on(self, host, keys, engine="arena", has=None):
+        """The node has all acknowledged keys, takes more, and starts again. Its address is part of the data.
+        `has` maps further requests to their replies after the first start. Returns what the node has logged."""
+        cluster = KvCluster(self, f"--dir 1 --engine {engine}", size=1)
+        node, = cluster.nodes
+        node.address, cluster.acknowledged = f"{host}:7101", cluster.new_pairs(keys, 0)
+        said = ""
+        for replies in has or {}, {}:
+            until(lambda: not socket.create_server((host, 7101)).close(), "another run to end", ignoring=OSError)
+            cluster.start()
+            self.assertEqual(cluster.ask("GET a"), ["$-1"])
+            self.assertEqual({request: cluster.ask(request)[0] for request in replies}, replies)
+            cluster.check()
+            cluster.write(50)
+            node.stop()
+            said += node.log.read_text()
+            self.assertNotIn(" error: ", said)
+        return said
+
+    def test_directories(self):
+        for n, (fixture, *content) in enumerate([("4f00214-closed", 300), ("4f00214-killed", 368),
+                                                 ("206130a-closed", 300), ("206130a-killed", 321),
+                                                 ("206130a-lmdb", 337, "lmdb")], 1):
+            with self.subTest(fixture):
+                self.unpack(fixture)
+                self.shell("rguard-wal verify 1")
+                self.goes_on(f"127.20.1.{n}", *content)
+
+    def test_a_replica_on_reused_segments(self):
+        self.unpack("6a032323-killed")
+        self.shell("rguard-wal verify 1", 0, "clean_end: records 67 to 414")
+        self.goes_on("127.20.1.8", 320)
+
+    def test_a_high_water_mark_shows_that_the_end_of_the_log_is_lost(self):
+        """The records 116 to 125 are zeroed."""
+        self.unpack("6a032323-bugs")
+        self.shell("dd if=/dev/zero of=$(echo 1/*.wal) bs=4096 seek=227 count=20 conv=notrunc")
+        self.shell("rguard-wal verify 1", 3, "corrupt")
+        # Without the two marks, the same log passes for whole.
+        self.shell("dd if=/dev/zero of=1/meta bs=4096 seek=4 count=2 conv=notrunc && rguard-wal verify 1")
+
+    def test_an_lmdb_file_is_kept_with_its_index(self):
+        self.unpack("6a032323-lmdb")
+        self.assertNotRegex(self.goes_on("127.20.1.9", 300, "lmdb"), "checksum index|made anew|replaces it")
+
+    def test_a_rejection_holds_and_the_mitigations_of_another_build_lapse(self):
+        """The rejected entry sets k96, and would not fail now."""
+        self.unpack("6a032323-bugs")
+        said = self.goes_on("127.20.1.10", 96, has={"GET k96": "$-1", "GET k119": "v119", "DBSIZE": ":119"})
+        self.assertRegex(said, "mitigations lapse.* were 1")
+        self.shell("test ! -e 1/mitigations && grep -q k96 1/rejected-100")
+
+    def test_a_bundle(self):
+        """Release 0.3 replays it to the same digest."""
+        self.unpack("6a032323-bugs")
+        self.shell("rguard-backup check 1/bundle-50", 0, "violation=slot_guard")
+        self.engine = "arena"
+        self.shell(f"RGUARD_REPLAY=1/bundle-50 {KvNode(self).line('')}", 0, "the digest is 17c8e8a4b17532d6")
+
+    def test_a_backup(self):
+        self.shell("zcat $TREE/tests/fixtures/206130a-backup.gz >b && rguard-backup check b", 0, "last index 405")
+        self.shell("rguard-backup restore b 1 --id 1 --peers 1=127.20.1.3:7101")
+        self.goes_on("127.20.1.3", 300)
+
+    def test_a_shared_log_of_groups(self):
+        """Group g has added up 1 to 15 g. Each start adds 1000 to every group, as soon as it has a leader."""
+        self.unpack("206130a-groups")
+        for starts in 1, 2:
+            said = self.shell(": >out; { for i in $(seq 300); do grep -q '^info 4 . 4 ' out && break; echo info; "
+                              "sleep 0.1; done; seq -f 'add %g 1000' 4; } | "
+                              "timeout 60 shards 1 4 1 127.20.1.6:7101 >out && grep -v ^info out")
+            for group in 1, 2, 3, 4:
+                n = 15 * group
+                self.assertIn(f"ok {group} 1000 {n + starts} {n * (n + 1) // 2 + 1000 * starts}\n", said)
+
+    def test_the_storage_of_a_program_for_raft_uv(self):
+        """The checksum is of what release 0.2 itself loads: term, vote, snapshot, and every entry."""
+        self.unpack("206130a-storage")
+        counter = f"timeout 60 {BIN}/uv-counter storage 1 127.20.1.7:7101"
+        self.shell(f"{counter} 150 100 >out && grep -v ^sum out | cksum && grep ^sum out | sed -n '1p;$p'", 0,
+                   "2855282747 11688\nsum 607\nsum 757\n")
+        self.shell(f"{counter} 0 100 >out && grep ^sum out", 0, "sum 757\n")

@@ -1,0 +1,170 @@
+# SPDX-License-Identifier: Apache-2.0
+"""From each earlier release to this one, node by node, while a client writes; and back to release 0.1, as long as one
+member runs it."""
+import contextlib
+import re
+import shutil
+
+from cluster import PATIENCE, ClusterTest, KvCluster, release, until
+
+NO_ID = "0" * 16
+
+
+class Upgrade(ClusterTest):
+    def begin(self, version):
+        self.cluster = KvCluster(self, version=version).found()
+        self.goes_on()
+        return self.cluster.roles()
+
+    def goes_on(self):
+        self.cluster.write(100, size=50)
+        self.cluster.check()
+
+    def replace(self, node, version, emptied=False):
+        with self.cluster.load():
+            node.stop()
+            if emptied:
+                shutil.rmtree(node.dir)
+            node.version = version
+            self.cluster.start(node)
+            enough = len(self.cluster.acknowledged) + 50
+            until(lambda: len(self.cluster.acknowledged) > enough, "writes")
+        self.cluster.check()
+
+    def let_lead(self, node):
+        """Restarts whoever else leads, because release 0.1 cannot be told to hand over."""
+        def leads():
+            if (leader := self.cluster.leader()) is not node:
+                leader.stop()
+                self.cluster.start(leader)
+            return leader is node
+        until(leads, seconds=2 * PATIENCE)
+        self.goes_on()
+
+    def have_no_id(self):
+        self.assertEqual({node.info()["cluster"] for node in self.cluster.nodes if not node.version}, {NO_ID})
+
+    def have_one_id(self):
+        id = until(lambda: (id := self.cluster.nodes[0].info()["cluster"]) != NO_ID and id)
+        for node in self.cluster.nodes:
+            node.shows(cluster=id, standing="member")
+        return id
+
+
+class From01(Upgrade):
+    def test_the_id_comes_with_the_last_node(self):
+        old, one, other = self.begin("0.1")
+        self.replace(one, None)
+        self.replace(other, None)
+        for leader in old, one:
+            self.let_lead(leader)
+            self.have_no_id()
+        self.replace(old, None)
+        self.have_one_id()
+        self.goes_on()
+
+    def test_a_node_can_go_back_until_there_is_an_id(self):
+        first, second, third = self.begin("0.1")
+        for node, version in (first, None), (second, None), (second, "0.1"):
+            self.replace(node, version)
+        self.let_lead(second)
+        self.have_no_id()
+        self.replace(second, None)
+        self.replace(third, None)
+        self.have_one_id()
+        first.stop()
+        with self.unchanged(f"cksum {first.dir}/* 2>/dev/null || true"):
+            self.shell(f"{release('0.1')}/bin/{first.line('--engine arena')}", 1,
+                       "the format version of another release.*nothing was changed")
+        self.cluster.start(first)
+        self.goes_on()
+
+    def test_an_emptied_node_has_no_vote_while_an_old_one_leads(self):
+        """A leader of release 0.1 sends it everything, but cannot tell it that it has caught up."""
+        _, emptied, _ = self.begin("0.1")
+        cluster = self.cluster
+        self.replace(emptied, None, emptied=True)
+        emptied.shows(standing="learner")
+
+        old, other = (node for node in cluster.roles() if node is not emptied)
+        other.kill()
+        client = old.client()
+        client.sock.settimeout(2)
+        with contextlib.suppress(TimeoutError):
+            self.assertNotEqual(client("SET from one"), "+OK")
+        cluster.start(other)
+        self.goes_on()
+
+        old, other = (node for node in cluster.roles() if node is not emptied)
+        old.kill()
+        cluster.stays_leaderless()
+        emptied.shows(standing="learner")
+        other.stop()
+        other.version = None
+        cluster.start(other, old)
+        self.let_lead(other)
+        emptied.shows(standing="member")
+        self.have_no_id()
+        old.kill()
+        self.goes_on()
+
+
+class From02(Upgrade):
+    engine = "arena"
+
+    def test_the_id_stays(self):
+        old, one, other = self.begin("0.2")
+        id = self.have_one_id()
+        self.replace(one, None)
+        self.replace(other, None)
+        self.let_lead(old)
+        self.let_lead(one)
+        self.replace(old, None)
+        self.assertEqual(self.have_one_id(), id)
+
+    def empty_a_follower(self, version):
+        """It returns with this version, is sent a snapshot, and regains its vote."""
+        self.cluster.write(400)
+        emptied = self.cluster.roles()[1]
+        self.replace(emptied, version, emptied=True)
+        self.have_one_id()
+        self.assertIn("receiving the snapshot", emptied.log.read_text())
+        self.cluster.leader().kill()
+        self.goes_on()
+
+    def test_an_emptied_node_under_an_old_leader(self):
+        self.begin("0.2")
+        self.have_one_id()
+        self.empty_a_follower(None)
+
+    def test_an_emptied_old_node_under_a_new_leader(self):
+        nodes = self.begin("0.2")
+        self.have_one_id()
+        for node in nodes:
+            self.replace(node, None)
+        self.empty_a_follower("0.2")
+
+
+class From02OnLmdb(From02):
+    engine = "lmdb"
+
+
+class From03(ClusterTest):
+    engine = "arena"
+
+    def test_both_releases_tolerate_and_reject_together(self):
+        cluster = KvCluster(self, "--on-repeat reject", version="0.3").found()
+        for upgraded, overrun in zip(cluster.nodes, (16, 200000, 0)):
+            upgraded.stop()
+            upgraded.version = None
+            cluster.start(upgraded)
+            cluster.write()
+            cluster.check()
+            for node in cluster.nodes:
+                self.arm(node, "kv/apply", f"overrun({overrun})" if overrun else "off")
+            self.assertRegex(until(lambda: re.search("OK|REJECTED", cluster.ask("SET bug 1")[0]))[0],
+                             "REJECTED" if overrun > 65536 else "OK")
+            cluster.converge()
+            for node in cluster.nodes:
+                self.arm(node, "kv/apply", "off")
+        cluster.check()

@@ -1,0 +1,61 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The tally of digests is tried on every set of replies in clusters of up to six voters. */
+#include <setjmp.h>
+#include <stdarg.h>
+#include <stddef.h>
+
+#include "raftlog/protocol/tally.h"
+
+#include <cmocka.h>
+
+/* A peer has this replica's digest or one of two others, has forgotten its own, or is silent. */
+enum { OWN, B, C, FORGOTTEN, SILENT, CHOICES };
+
+/* Each digit of @choices, to the base CHOICES, says what one of the other voters replies. */
+static void check(unsigned voters, bool votes, unsigned choices)
+{
+    struct rguard_digest_replies all = {.n = 0};
+    unsigned n[CHOICES] = {0};
+    for (unsigned peer = 1; peer + votes <= voters; peer++, choices /= CHOICES) {
+        const unsigned c = choices % CHOICES;
+        /* The digest in a reply that knows none must count neither for this replica nor against. */
+        const struct rguard_digest_reply r = {peer, 7, c < FORGOTTEN ? c : peer % 2, c < FORGOTTEN};
+        n[c]++;
+        all.each[all.n] = r;
+        all.n += c != SILENT;
+    }
+    const struct rguard_tally t = rguard__tally(&all, OWN);
+    const unsigned rivals = n[B] > n[C] ? n[B] : n[C];
+    const bool agreed = 2 * (n[OWN] + votes) > voters, outvoted = 2 * rivals > voters && rivals > 1;
+    assert_true(t.same == n[OWN] && t.other == n[B] + n[C] && t.unknown == n[FORGOTTEN]);
+    assert_true(t.rivals == rivals && (rivals == 0 || (t.rival != OWN && n[t.rival] == rivals)));
+    const enum rguard_comparison c = rguard__tally_compare(t, voters, votes);
+    assert_int_equal(c == RGUARD_COMPARISON_AGREED, agreed);
+    assert_int_equal(c == RGUARD_COMPARISON_OUTVOTED, outvoted);
+    assert_int_equal(c == RGUARD_COMPARISON_OPEN, !agreed && !outvoted && n[SILENT] > 0);
+    assert_true(rguard__tally_confirms(t, true));
+    assert_int_equal(rguard__tally_confirms(t, false), n[FORGOTTEN] > 0 && rivals == 0);
+    /* A non-voter cannot lead, so half of the voters, rounded down, end its probation. */
+    assert_int_equal(rguard__tally_clears(t.same, voters, votes),
+                     votes ? agreed : t.same > 0 && t.same >= voters / 2);
+}
+
+static void test_every_set_of_replies_gets_its_verdict(void **state)
+{
+    (void)state;
+    for (unsigned voters = 1, sets = CHOICES; voters <= 6; voters++, sets *= CHOICES) {
+        for (unsigned choices = 0; choices < sets; choices++) {
+            check(voters, false, choices);
+            check(voters, true, choices);
+        }
+    }
+    assert_false(rguard__tally_clears(1, 0, false));
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(test_every_set_of_replies_gets_its_verdict),
+    };
+    return cmocka_run_group_tests_name("tally", tests, NULL, NULL);
+}
