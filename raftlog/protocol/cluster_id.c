@@ -81,6 +81,8 @@ static void note(struct rguard_peers *ps, uint64_t index, const struct raft_buff
     if (kind == RGUARD_CONTROL_CLUSTER_ID && i->assigned_at == 0) {
         i->assigned_at = index;
         i->assigned = a;
+        /* Once the leader has stored the id, it hears only peers whose handshake expects that. */
+        i->changed = i->changed || ps->node->member.cluster == 0;
     } else if (kind == RGUARD_CONTROL_PROPOSED_ID) {
         i->proposed_at = index;
         i->proposed = a;

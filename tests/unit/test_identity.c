@@ -182,6 +182,18 @@ static void test_an_id_is_taken_when_it_counts(void **state)
     assert_int_equal(cluster_of(n), OURS);
 }
 
+/* A leader that has stored the id drops the frames of a peer whose handshake does not expect it. */
+static void test_the_peers_are_told_of_an_id_before_it_counts(void **state)
+{
+    struct node *n = *state;
+    rguard__identity_process(&n->s.rep.peers);
+    const uint32_t sent = n->s.rep.peers.handshakes_sent;
+    receive(n, SAYS_CLUSTER, OURS, 0);
+    rguard__identity_process(&n->s.rep.peers);
+    assert_int_equal(cluster_of(n), 0);
+    assert_int_equal(n->s.rep.peers.handshakes_sent, sent + 2);
+}
+
 /* Whoever has answered a client has the id in its directory. */
 static void test_the_id_comes_before_the_next_command(void **state)
 {
@@ -690,6 +702,7 @@ int main(void)
 #define IDENTITY_TEST(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
     const struct CMUnitTest tests[] = {
         IDENTITY_TEST(test_an_id_is_taken_when_it_counts),
+        IDENTITY_TEST(test_the_peers_are_told_of_an_id_before_it_counts),
         IDENTITY_TEST(test_the_id_comes_before_the_next_command),
         IDENTITY_TEST(test_known_again_after_a_restart),
         IDENTITY_TEST(test_the_first_id_counts),
