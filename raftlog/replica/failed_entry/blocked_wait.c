@@ -213,6 +213,7 @@ static enum rguard_entry_state state_of(const rguard_replica *rep, uint64_t inde
     }
     if (b->why == RGUARD_BLOCK_NONE || index < b->index) {
         return index <= rguard__state_index(&rep->apply) ? RGUARD_ENTRY_APPLIED
+               : rguard__is_given_up(rep, index)         ? RGUARD_ENTRY_FAILED
                                                          : RGUARD_ENTRY_PENDING;
     }
     if (b->why == RGUARD_BLOCK_FAILED) {
@@ -231,7 +232,8 @@ static struct rguard_entry_report own_report(const rguard_replica *rep, uint64_t
     const bool blind = rep->apply.engine.digest == NULL;
     const bool has_result =
         state == RGUARD_ENTRY_UNCONFIRMED ||
-        (state == RGUARD_ENTRY_FAILED && rep->blocked.result == RGUARD_RESULT_GIVEN_UP);
+        (state == RGUARD_ENTRY_FAILED && rep->blocked.why != RGUARD_BLOCK_NONE &&
+         rep->blocked.result == RGUARD_RESULT_GIVEN_UP);
     return (struct rguard_entry_report){
         .index = index,
         .term = rguard__term(rep->raft),
@@ -310,14 +312,16 @@ void rguard__blocked_frame(rguard_replica *rep, uint64_t peer, const uint8_t *bo
     if (rep->blocked.why == RGUARD_BLOCK_NONE || report.index == rep->blocked.needs) {
         rguard__entry_report_keep(&rep->peers, peer, &report);
     }
+    /* A replica that is loading a state knows nothing of an entry, unless it has given that up. */
+    const bool is_loading = rep->apply.loading.what.reason != 0;
     if (!rguard__may(&rep->node, RGUARD_MAY_TALK | RGUARD_MAY_BEGIN) ||
-        rep->apply.loading.what.reason != 0) {
+        (is_loading && !rguard__is_given_up(rep, report.index))) {
         return;
     }
     if (report.asks) {
         answer(rep, peer, report.index);
     }
-    if (report.wants_state && state_of(rep, report.index) == RGUARD_ENTRY_APPLIED) {
+    if (report.wants_state && !is_loading && state_of(rep, report.index) == RGUARD_ENTRY_APPLIED) {
         give_way(rep);
         rguard__fill_peer(rep, peer, report.index);
     }

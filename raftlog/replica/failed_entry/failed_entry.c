@@ -32,8 +32,9 @@ static void execute(rguard_replica *rep, struct attempt *a, struct rguard_failur
                     enum rguard_next_step step);
 static void give_up(rguard_replica *rep, const struct rguard_command *c);
 
-static bool is_given_up(const struct rguard_apply *ap, uint64_t index)
+bool rguard__is_given_up(const rguard_replica *rep, uint64_t index)
 {
+    const struct rguard_apply *ap = &rep->apply;
     return ap->killed_in == index ||
            (ap->poison.index == index && ap->poison.given_up != RGUARD_GIVEN_UP_NOT);
 }
@@ -55,7 +56,7 @@ bool rguard__apply_with_retries(rguard_replica *rep, struct rguard_command c)
     int rv = 0;
     a.c = c;
     a.copy = NULL;
-    while (goes_on(rep) && !is_given_up(ap, c.index)) {
+    while (goes_on(rep) && !rguard__is_given_up(rep, c.index)) {
         distrust_until_confirmed(rep, &c);
         rv = rguard__apply(ap, &a.c, &a.v);
         if (rv != 0) {
@@ -66,7 +67,7 @@ bool rguard__apply_with_retries(rguard_replica *rep, struct rguard_command c)
         }
     }
     free(a.copy);
-    if (is_given_up(ap, c.index) && !is_poisoned(rep)) {
+    if (rguard__is_given_up(rep, c.index) && !is_poisoned(rep)) {
         give_up(rep, &c);
     }
     if (rv != 0 && is_poisoned(rep) && !rguard__declares(ap)) {
@@ -162,7 +163,8 @@ static void recover(rguard_replica *rep, struct attempt *a, int rv)
         (void)rguard__blame_entries(rep, &a->v);
     }
     execute(rep, a, f, step);
-    ap->undeclared.retries = !rguard__stop_if_undeclared(rep) && !is_given_up(ap, a->c.index) &&
+    ap->undeclared.retries = !rguard__stop_if_undeclared(rep) &&
+                             !rguard__is_given_up(rep, a->c.index) &&
                              !ap->undeclared.caught_in_retry;
 }
 

@@ -111,6 +111,8 @@ enum rguard_rollback rguard__choose_rollback(struct rguard_failure f, enum rguar
 
 /* ---- failed_entry.c -------------------------------------------------------------------------- */
 
+/* Returns true if the replica will not give the entry @index to the engine when it comes to it. */
+bool rguard__is_given_up(const rguard_replica *rep, uint64_t index);
 /* Applies @c, with a rollback and a retry after each failure. Returns false if the replica is now
  * blocked or POISONED. It may also end the process. */
 bool rguard__apply_with_retries(rguard_replica *rep, struct rguard_command c);
