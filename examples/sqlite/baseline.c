@@ -8,6 +8,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/uio.h>
 
 #include "examples/kv/backend/backend.h"
 #include "examples/kv/support/log.h"
@@ -19,6 +20,7 @@ __typeof__(rguard_replica_info) __wrap_rguard_replica_info;
 __typeof__(rguard_replica_read) __wrap_rguard_replica_read;
 __typeof__(rguard_read_barrier) __wrap_rguard_read_barrier;
 __typeof__(rguard_propose) __wrap_rguard_propose;
+__typeof__(rguard_stream_read) __wrap_rguard_stream_read;
 
 static struct rguard_replica_options given;
 static struct kv_store store;
@@ -42,6 +44,26 @@ static int apply_padded(void *user, uint64_t index, const void *entry, size_t le
     return given.engine->apply(user, index, entry, len - bytes[len - 1], result);
 }
 
+/* libraft has a snapshot in one buffer. The engine reads it as a stream, which here is a pointer to
+ * the part that is left. */
+int __wrap_rguard_stream_read(rguard_stream *in, void *buf, size_t len)
+{
+    struct iovec *rest = (void *)in;
+    if (len > rest->iov_len) {
+        return RGUARD_ECORRUPT;
+    }
+    memcpy(buf, rest->iov_base, len);
+    *rest = (struct iovec){(char *)rest->iov_base + len, rest->iov_len - len};
+    return 0;
+}
+
+static int restore_by_load(void *user, const void *data, size_t len)
+{
+    struct iovec rest = {(void *)(uintptr_t)data, len};
+    const struct rguard_load what = {.size = sizeof what, .bytes = len, .stream = (void *)&rest};
+    return given.engine->load(user, &what);
+}
+
 int __wrap_rguard_replica_open(const struct rguard_replica_options *options, rguard_replica **out,
                                char *errmsg, size_t errmsg_cap)
 {
@@ -53,6 +75,7 @@ int __wrap_rguard_replica_open(const struct rguard_replica_options *options, rgu
     given = *options;
     store.engine = *options->engine;
     store.engine.apply = apply_padded;
+    store.engine.restore = restore_by_load;
     *out = NULL;
     return 0;
 }

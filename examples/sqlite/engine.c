@@ -3,9 +3,9 @@
  * malloc(). Nothing here knows of the guard: the program is linked with the guarded heap, and a
  * memory error in SQLite then ends in a handover and a restart before any client is answered.
  *
- *     apply()                 runs one command as one transaction
- *     snapshot(), restore()   are sqlite3_serialize() and sqlite3_deserialize()
- *     digest()                is a sum over all rows, which a hook keeps up to date
+ *     apply()              runs one command as one transaction
+ *     snapshot(), load()   are sqlite3_serialize() and sqlite3_deserialize()
+ *     digest()             is a sum over all rows, which a hook keeps up to date
  *
  * Invariant: what a command does depends only on its bytes and on the database. So whatever could
  * differ between replicas is refused: chance, the clock, files, and the state of the connection.
@@ -18,12 +18,15 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/param.h>
 #include <time.h>
 
 /* These limits keep one command from occupying every replica for ever. A statement may take this
  * many steps of SQLite's virtual machine, and a value or an answer may have this many bytes. */
 #define MAX_STEPS 50000000
 #define MAX_BYTES (16 << 20)
+/* This is SQLite's own limit for a database in memory, in bytes. */
+#define MAX_DATABASE (1 << 30)
 
 static sqlite3 *db;
 static const char *initial_schema;
@@ -42,7 +45,7 @@ static struct
 } command;
 
 static int run(const char *bytes, size_t len, bool may_write);
-static int open_database(const void *image, size_t len, sqlite3 **out);
+static int open_database(const struct rguard_load *what, sqlite3 **out, uint64_t *sum);
 static int restrict_database(sqlite3 *d);
 static int sum_rows(sqlite3 *d, uint64_t *sum);
 static void on_row_change(void *user, sqlite3 *d, int op, const char *database, const char *table,
@@ -85,19 +88,21 @@ static int snapshot(void *user, void **data, size_t *len)
     return 0;
 }
 
-static int restore(void *user, const void *data, size_t len)
+/* Replaces the database. It may run on a worker thread, but never beside a command or a query. */
+static int load(void *user, const struct rguard_load *what)
 {
     (void)user;
     sqlite3 *fresh = NULL;
-    int rc = open_database(data, len, &fresh);
-    rc = rc == SQLITE_OK ? restrict_database(fresh) : rc;
-    rc = rc == SQLITE_OK ? sum_rows(fresh, &row_sum) : rc;
-    if (rc != SQLITE_OK) {
+    uint64_t sum = 0;
+    int err = open_database(what, &fresh, &sum);
+    err = err == 0 ? status_of(restrict_database(fresh)) : err;
+    if (err != 0) {
         sqlite3_close(fresh);
-        return status_of(rc);
+        return err;
     }
     sqlite3_close(db);
     db = fresh;
+    row_sum = sum;
     sqlite3_preupdate_hook(db, on_row_change, NULL);
     return 0;
 }
@@ -114,11 +119,7 @@ static int digest_snapshot(void *user, const struct rguard_load *what, uint64_t 
 {
     (void)user;
     sqlite3 *copy = NULL;
-    void *image = malloc(what->bytes);
-    int err = image != NULL ? rguard_stream_read(what->stream, image, what->bytes) : -ENOMEM;
-    err = err == 0 ? status_of(open_database(image, what->bytes, &copy)) : err;
-    free(image);
-    err = err == 0 ? status_of(sum_rows(copy, sum)) : err;
+    const int err = open_database(what, &copy, sum);
     sqlite3_close(copy);
     return err;
 }
@@ -126,7 +127,7 @@ static int digest_snapshot(void *user, const struct rguard_load *what, uint64_t 
 const struct rguard_engine sql_engine = {.size = sizeof sql_engine,
                                          .apply = apply,
                                          .snapshot = snapshot,
-                                         .restore = restore,
+                                         .load = load,
                                          .digest = digest,
                                          .digest_snapshot = digest_snapshot};
 
@@ -439,20 +440,29 @@ static int restrict_database(sqlite3 *d)
 
 /* ---- opening --------------------------------------------------------------------------------- */
 
-/* Opens a copy of a serialized database, or the empty state if @len is 0. The caller closes *@out,
- * also after an error. */
-static int open_database(const void *image, size_t len, sqlite3 **out)
+/* Opens a database from the snapshot @what, which is read straight into SQLite's buffer, and
+ * computes its digest. The caller closes *@out, also after an error. */
+static int open_database(const struct rguard_load *what, sqlite3 **out, uint64_t *sum)
 {
-    const sqlite3_int64 size = (sqlite3_int64)len;
+    const sqlite3_int64 size = (sqlite3_int64)what->bytes;
+    /* Without room to grow, the first write would make SQLite copy the buffer on the loop. More
+     * room than MAX_DATABASE would raise that limit on this replica alone. */
+    const sqlite3_int64 room = MAX(size, MIN(2 * size + 1, MAX_DATABASE));
     int rc =
         sqlite3_open_v2(":memory:", out, SQLITE_OPEN_READWRITE | SQLITE_OPEN_NOMUTEX, "no clock");
-    unsigned char *copy = rc == SQLITE_OK ? sqlite3_malloc64(len + 1) : NULL;
-    if (copy == NULL) {
-        return SQLITE_NOMEM;
+    unsigned char *image = rc == SQLITE_OK ? sqlite3_malloc64((sqlite3_uint64)room) : NULL;
+    if (image == NULL) {
+        return -ENOMEM;
     }
-    rc = sqlite3_deserialize(*out, "main", len > 0 ? memcpy(copy, image, len) : copy, size, size,
+    const int err = size > 0 ? rguard_stream_read(what->stream, image, what->bytes) : 0;
+    if (err != 0) {
+        sqlite3_free(image);
+        return err;
+    }
+    rc = sqlite3_deserialize(*out, "main", image, size, room,
                              SQLITE_DESERIALIZE_FREEONCLOSE | SQLITE_DESERIALIZE_RESIZEABLE);
-    return rc == SQLITE_OK && len == 0 ? exec(*out, initial_schema) : rc;
+    rc = rc == SQLITE_OK && size == 0 ? exec(*out, initial_schema) : rc;
+    return status_of(rc == SQLITE_OK ? sum_rows(*out, sum) : rc);
 }
 
 int sql_open(const char *schema)
@@ -469,5 +479,5 @@ int sql_open(const char *schema)
     vfs.xCurrentTimeInt64 = no_clock;
     sqlite3_vfs_register(&vfs, false);
     initial_schema = schema;
-    return restore(NULL, NULL, 0);
+    return load(NULL, &(struct rguard_load){.size = sizeof(struct rguard_load)});
 }

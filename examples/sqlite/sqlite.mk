@@ -7,7 +7,7 @@
 
 SQLITE_SRC  := examples/sqlite/engine.c examples/sqlite/main.c $(TEST_NODE_SRC)
 SQLITE_WRAP := $(patsubst %,-Xlinker --wrap=rguard_%,replica_open replica_start replica_close replica_info replica_read \
-    read_barrier propose)
+    read_barrier propose stream_read)
 
 $(call program,example-sqlite,$(SQLITE_SRC),$(EXAMPLE_HEAP) -lsqlite3)
 $(B)/bin/example-sqlite: $(EXAMPLE_HEAP)
