@@ -41,12 +41,17 @@ static void a_tolerated_bug_strikes_on_every_node_every_time(void **state)
     expect(CV_UNAVAILABLE, "struck only 9999 times on node 3");
 }
 
-static void a_rejected_entry_has_failed_on_every_node(void **state)
+static void a_rejected_entry_has_failed_on_two_nodes(void **state)
 {
     (void)state;
     make_it_repeat(CV_REJECTED);
     t.ev[2].n--;
-    expect(CV_UNAVAILABLE, "struck only 0 times on node 3");
+    expect(CV_CORRECT, NULL);
+    t.final[2].rejected = 0;
+    expect(CV_UNAVAILABLE, "node 3 counts 0 rejected");
+    t.final[2].rejected = 1;
+    t.ev[1].n--;
+    expect(CV_UNAVAILABLE, "tried on only 1 of the nodes");
 }
 
 static void every_node_counts_what_it_tolerates(void **state)
@@ -204,7 +209,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         RUN(a_tolerated_bug_strikes_on_every_node_every_time),
-        RUN(a_rejected_entry_has_failed_on_every_node),
+        RUN(a_rejected_entry_has_failed_on_two_nodes),
         RUN(every_node_counts_what_it_tolerates),
         RUN(every_node_counts_one_rejection),
         RUN(a_tolerated_write_is_there),

@@ -12,8 +12,8 @@
  *   detection             a memory fault leaves a violation record that says what and where; an error on
  *                         the guarded heap is found before the client is answered
  *   liveness              writes came back, the replicas converged, nobody died unasked
- *   repeat                a bug that every node has strikes on each; the guilty write is there, or
- *                         is rejected; many further writes pass in one term
+ *   repeat                a bug that every node has strikes on each, or on two if its entry is
+ *                         rejected; the guilty write is there, or is rejected; many further writes pass in one term
  *   quiet                 replaces liveness after a poisoned entry: no exit, no election storm */
 #include "trial.h"
 
@@ -538,17 +538,20 @@ static void quiet(const struct cv_trial *t, const struct cv_times *m, struct cv_
 
 /* ---- a bug that every node has --------------------------------------------------------------- */
 
-/* Checks that the bug has struck on each node, and that the node's own count says so. A tolerated
- * bug must have gone on striking after the recovery. */
+/* Checks that the bug has struck, and that each node's own count says so. A tolerated bug must have
+ * gone on striking on each node after the recovery. A rejected entry must have failed on two nodes,
+ * since one failure may be that node's own fault. The others may give the entry up untried. */
 static void struck_everywhere(const struct cv_trial *t, const struct cv_times *m,
                               struct cv_judgement *j)
 {
     const bool tolerated = t->repeat == CV_TOLERATED;
+    unsigned struck = 0;
     for (unsigned n = 0; n < t->nodes; n++) {
         const struct cv_final *f = &t->final[n];
         const uint64_t strikes =
             cv_events_since(&t->ev[n], RGUARD_TRACE_FAULT, tolerated ? m->first_ack : m->fault);
-        if (strikes < (tolerated ? CV_FURTHER : 1)) {
+        struck += strikes != 0;
+        if (tolerated && strikes < CV_FURTHER) {
             complain(j, CV_UNAVAILABLE, "the bug struck only %" PRIu64 " times on node %u", strikes,
                      n + 1);
         } else if (f->counts && tolerated && f->tolerated < CV_FURTHER) {
@@ -558,6 +561,9 @@ static void struck_everywhere(const struct cv_trial *t, const struct cv_times *m
             complain(j, CV_UNAVAILABLE, "node %u counts %" PRIu64 " rejected entries", n + 1,
                      f->rejected);
         }
+    }
+    if (!tolerated && struck < 2) {
+        complain(j, CV_UNAVAILABLE, "the rejected entry was tried on only %u of the nodes", struck);
     }
 }
 
