@@ -13,6 +13,7 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <ftw.h>
+#include <inttypes.h>
 #include <limits.h>
 #include <raftguard/error.h>
 #include <raftguard/testing.h>
@@ -38,6 +39,8 @@
 #define RING_RECORDS (1u << 18)
 #define READY_MS     15000u
 #define MAX_STARTS   5u
+/* Time limits grow by one ms for this many bytes of state, which is a minute for a gigabyte. */
+#define STATE_BYTES_PER_MS 16384u
 
 volatile int cv_interrupted;
 
@@ -145,6 +148,19 @@ bool cv_cluster_reap(struct cv_cluster *c, unsigned *node, int *status)
 
 /* ---- the cluster ----------------------------------------------------------------------------- */
 
+/* Gives the bug @f to every node that starts from now on. Returns 0, or -1 after a message. */
+static int plant_bug(struct cv_cluster *c, const struct cv_fault *f)
+{
+    snprintf(c->bug, sizeof c->bug, "%s=%s[index%s%" PRIu64 "]", f->failpoint, f->program,
+             f->repeat == CV_TOLERATED ? ">=" : "=", c->filled_index + CV_GUILTY_INDEX);
+    /* Only the runs with a bug on every node forbid an election, so only they can be spoilt. */
+    const int error = cv_stalls_start(&c->stalls, c->dir);
+    if (error != 0) {
+        fail(c->dir, strerror(-error));
+    }
+    return error != 0 ? -1 : 0;
+}
+
 int cv_cluster_open(struct cv_cluster *c, const struct cv_options *o, int system, int engine,
                     unsigned needs, const struct cv_fault *first)
 {
@@ -152,10 +168,6 @@ int cv_cluster_open(struct cv_cluster *c, const struct cv_options *o, int system
         .options = o, .system = system, .engine = engine, .needs = needs, .dir_fd = -1};
     c->election_ms = needs & CV_NEEDS_DEFAULTS ? CV_DEFAULT_ELECTION_MS : o->election_ms;
     c->heartbeat_ms = needs & CV_NEEDS_DEFAULTS ? CV_DEFAULT_HEARTBEAT_MS : o->heartbeat_ms;
-    if (first != NULL && first->repeat != CV_ONCE) {
-        snprintf(c->bug, sizeof c->bug, "%s=%s[index%s%u]", first->failpoint, first->program,
-                 first->repeat == CV_TOLERATED ? ">=" : "=", CV_GUILTY_INDEX);
-    }
     for (unsigned i = 0; i < o->nodes; i++) {
         c->nodes[i] = (struct cv_node){.id = i + 1, .ring.fd = -1};
     }
@@ -183,15 +195,16 @@ int cv_cluster_open(struct cv_cluster *c, const struct cv_options *o, int system
             return -1;
         }
     }
-    /* Only the runs with a bug on every node forbid an election, so only they can be spoilt. */
-    const int error = c->bug[0] != '\0' ? cv_stalls_start(&c->stalls, c->dir) : 0;
-    if (error != 0) {
-        fail(c->dir, strerror(-error));
-        return -1;
-    }
     if (needs & CV_NEEDS_RELAY && cv_relay_open(c) != 0) {
         return -1;
     }
+    int rv = o->state_bytes != 0 ? cv_fill(c) : 0;
+    rv = rv == 0 && first != NULL && first->repeat != CV_ONCE ? plant_bug(c, first) : rv;
+    return rv == 0 ? cv_cluster_start_all(c) : rv;
+}
+
+int cv_cluster_start_all(struct cv_cluster *c)
+{
     for (unsigned id = 1; id <= c->n; id++) {
         int rv = cv_cluster_start(c, id);
         if (rv != 0) {
@@ -200,6 +213,11 @@ int cv_cluster_open(struct cv_cluster *c, const struct cv_options *o, int system
         }
     }
     return 0;
+}
+
+unsigned cv_state_ms(const struct cv_cluster *c)
+{
+    return (unsigned)(c->options->state_bytes / STATE_BYTES_PER_MS);
 }
 
 /* Copies the last line that node @id printed to @buf, for an error message. */
@@ -289,7 +307,7 @@ static int readiness(const struct cv_cluster *c, unsigned *leader, uint64_t *ter
 int cv_cluster_ready(struct cv_cluster *c, unsigned *leader, uint64_t *term)
 {
     char why[400] = "";
-    uint64_t deadline = cv_now() + (READY_MS + 5ull * c->election_ms) * 1000000u;
+    uint64_t deadline = cv_now() + (READY_MS + cv_state_ms(c) + 5ull * c->election_ms) * 1000000u;
     for (int rv = 0; rv != -EPROTO && cv_now() < deadline;) {
         if (cv_interrupted) {
             return CV_INTERRUPTED;
@@ -554,13 +572,15 @@ static void node_command(const struct cv_cluster *c, const struct cv_node *node,
     flag("--election", "%u", c->election_ms);
     flag("--heartbeat", "%u", c->heartbeat_ms);
     flag("--trace", "/proc/%d/fd/%d", (int)supervisor, node->ring.fd);
-    if (o->timeout_handover) {
+    if (o->timeout_handover || c->fill_entries != 0) {
         flag("--handover", "timeout");
     }
     if (c->needs & CV_NEEDS_RELAY) {
         flag("--bind", "127.0.0.1:%u", node->bind_port);
     }
-    if (c->needs & CV_NEEDS_SNAPSHOTS) {
+    if (c->fill_entries != 0) {
+        flag("--snapshot-threshold", "%u", c->fill_entries);
+    } else if (c->needs & CV_NEEDS_SNAPSHOTS && c->filled_index == 0) {
         flag("--snapshot-threshold", "300");
     } else if (c->needs & CV_NEEDS_AUDIT) {
         /* A restart audits every entry after the snapshot, so that stretch must stay short. */

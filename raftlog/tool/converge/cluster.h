@@ -58,6 +58,11 @@ struct cv_cluster
     /* Every process of every node starts with these failpoints, if the text is not empty. */
     char bug[80];
     unsigned election_ms, heartbeat_ms;
+    /* While the cluster is being filled for --state, its nodes take a snapshot after this many
+     * entries. At any other time it is 0. */
+    unsigned fill_entries;
+    /* The entries up to this index belong to that fill. It is 0 without --state. */
+    uint64_t filled_index;
     /* The relay has this process id, or 0 if there is none. @relay_fd carries its commands. */
     pid_t relay;
     int relay_fd;
@@ -70,12 +75,26 @@ struct cv_cluster
     struct cv_node nodes[CV_MAX_NODES];
 };
 
-/* Creates the directory and the trace rings, picks ports and starts the nodes. Returns 0, or -1
- * after a message on stderr. The caller calls cv_cluster_close() in both cases.
+/* Creates the directory and the trace rings, picks ports, fills in the state of --state and starts
+ * the nodes. Returns 0, CV_INTERRUPTED, or -1 after a message on stderr. The caller calls cv_cluster_close() in every case.
  *
  * @first: the fault of the cluster's first run, or NULL. If it repeats, all nodes start with it. */
 int cv_cluster_open(struct cv_cluster *c, const struct cv_options *o, int system, int engine,
                     unsigned needs, const struct cv_fault *first);
+
+/* Starts all nodes, which must be down. Returns 0, or -1 after a message. */
+int cv_cluster_start_all(struct cv_cluster *c);
+
+/* Runs the nodes, which must be down, until each has a snapshot of the size that --state asks for,
+ * and ends them. Returns 0, CV_INTERRUPTED, or -1 after a message. */
+int cv_fill(struct cv_cluster *c);
+
+/* Returns how many ms are added to a time limit because the nodes have to load the state of
+ * --state, perhaps several times. */
+unsigned cv_state_ms(const struct cv_cluster *c);
+
+/* Returns the size of the largest snapshot file of node @id, or 0 if it has none. */
+uint64_t cv_snapshot_bytes(const struct cv_cluster *c, unsigned id);
 
 /* Waits until one node leads, all others follow it, and all are connected. Returns 0,
  * CV_INTERRUPTED, or -1 after a message. */

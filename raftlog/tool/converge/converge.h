@@ -131,6 +131,10 @@ struct cv_options
      * without --soak. */
     unsigned soak_s;
     uint64_t seed;
+    /* Each cluster is filled with a state of this many bytes, which the command line has spelled as
+     * @state. They are 0 and NULL without --state. */
+    uint64_t state_bytes;
+    const char *state;
     bool baseline_libraft, baseline_etcd, resume, timeout_handover, keep, json;
     const char *engine, *out;
     /* This is the absolute path of rguard-kv. */
@@ -192,6 +196,9 @@ struct cv_run
     unsigned victim;
     /* This many elections were won between the fault and the end of the load. */
     unsigned elections;
+    /* This many nodes have neither restarted nor reloaded their state since the fault. It is -1 if
+     * the nodes write no trace. */
+    int never_reloaded;
     /* After a bug that every node has, this many further writes were acknowledged, and each node
      * has counted at least this many errors as tolerated. */
     uint64_t further, tolerated;
@@ -243,6 +250,8 @@ struct cv_row
     uint64_t acked, lost;
     /* These are the least values of cv_run.further and cv_run.tolerated in any run. */
     uint64_t further, tolerated;
+    /* This is the least value of cv_run.never_reloaded in any run. */
+    int never_reloaded;
     /* Load was offered for this many seconds, over all runs. */
     double load_s;
     /* These have a sample from each run that has the figure; see struct cv_run. */
@@ -416,6 +425,8 @@ const char *cv_row_target(const struct cv_row *row);
 const char *cv_row_role(const struct cv_row *row);
 /* Appends the title for the row's fault and role, such as "Leader hit by a double free". */
 void cv_say_case(const struct cv_row *row, struct cv_text *out);
+/* Appends the words that follow "3 nodes" with --state, such as " with 1GB of state". */
+void cv_say_state(const struct cv_options *o, struct cv_text *out);
 /* Appends two sentences on the report's first fault and role: what happened, and how long clients
  * waited. */
 void cv_say_story(const struct cv_report *r, struct cv_text *out);

@@ -71,21 +71,25 @@ static void hit_file(struct target *a, const char *path)
     close(fd);
 }
 
-static glob_t files(const struct cv_supervisor *s, unsigned id, const char *names)
+static glob_t files(const struct cv_cluster *c, unsigned id, const char *names)
 {
     char pattern[96];
     glob_t found = {0};
-    snprintf(pattern, sizeof pattern, "/proc/self/fd/%d/n%u/%s", s->cluster->dir_fd, id, names);
+    snprintf(pattern, sizeof pattern, "/proc/self/fd/%d/n%u/%s", c->dir_fd, id, names);
     (void)glob(pattern, 0, NULL, &found);
     return found;
 }
 
-bool cv_has_snapshot(const struct cv_supervisor *s, unsigned id)
+uint64_t cv_snapshot_bytes(const struct cv_cluster *c, unsigned id)
 {
-    glob_t found = files(s, id, SNAPSHOTS);
-    bool any = found.gl_pathc != 0;
+    glob_t found = files(c, id, SNAPSHOTS);
+    off_t most = 0;
+    for (size_t i = 0; i < found.gl_pathc; i++) {
+        struct stat st;
+        most = stat(found.gl_pathv[i], &st) == 0 && st.st_size > most ? st.st_size : most;
+    }
     globfree(&found);
-    return any;
+    return (uint64_t)most;
 }
 
 bool cv_damage(const struct cv_supervisor *s, unsigned id, int what, size_t from)
@@ -98,7 +102,7 @@ bool cv_damage(const struct cv_supervisor *s, unsigned id, int what, size_t from
         return cv_remove_tree(dir) == 0 && mkdir(dir, 0700) == 0;
     }
     struct target a = {what, s->number, from, what == CV_MANY_RECORDS ? CV_MANY : 1, 0};
-    glob_t found = files(s, id,
+    glob_t found = files(s->cluster, id,
                          what == CV_META        ? "meta"
                          : what == CV_SNAPSHOTS ? SNAPSHOTS
                                                 : logs[s->cluster->system]);

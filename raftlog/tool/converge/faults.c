@@ -377,7 +377,7 @@ static void damage_at_rest(struct cv_supervisor *s)
 {
     const int what = s->fault->how;
     cv_await_acks(s, what == CV_MANY_RECORDS ? CV_MANY + SOME_WRITES : 0);
-    CV_AWAIT(s, what != CV_SNAPSHOTS || cv_has_snapshot(s, s->t->victim),
+    CV_AWAIT(s, what != CV_SNAPSHOTS || cv_snapshot_bytes(s->cluster, s->t->victim) != 0,
              cv_recovery_timeout_ms(s));
     begin(s);
     kill_and_keep_down(s, s->t->victim);

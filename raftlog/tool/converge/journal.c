@@ -8,6 +8,7 @@
  * Structs are stored as they are in memory. That is safe because record 1 admits only the program
  * that wrote them. Mixing the runs of two builds would measure neither anyway. */
 #include <err.h>
+#include <inttypes.h>
 #include <raftguard/crc32c.h>
 #include <raftguard/wal.h>
 #include <stdio.h>
@@ -139,9 +140,10 @@ int cv_journal_open(struct cv_report *r, rguard_wal **w)
     struct rguard_wal_report found = {.size = sizeof found};
     char dir[600], settings[1200];
     snprintf(dir, sizeof dir, "%s/journal", o->out);
-    snprintf(settings, sizeof settings, "%x %x %x %u %u %u %d %d %s", checksum_of("/proc/self/exe"),
-             checksum_of(o->kv), checksum_of(o->sqlite[CV_RAFTGUARD]), o->nodes, o->election_ms,
-             o->heartbeat_ms, o->timeout_handover, o->key_file != NULL,
+    snprintf(settings, sizeof settings, "%x %x %x %u %u %u %d %d %" PRIu64 " %s",
+             checksum_of("/proc/self/exe"), checksum_of(o->kv),
+             checksum_of(o->sqlite[CV_RAFTGUARD]), o->nodes, o->election_ms, o->heartbeat_ms,
+             o->timeout_handover, o->key_file != NULL, o->state_bytes,
              o->node != NULL ? o->node : "");
     (void)mkdir(dir, 0755);
     int rv = rguard_wal_open(dir, &how, w, &found);

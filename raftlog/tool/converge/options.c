@@ -16,6 +16,8 @@
 #include "converge.h"
 #include "raftlog/tool/converge/usage.h"
 
+#define MAX_STATE_MIB 1000u
+
 __attribute__((format(printf, 1, 2), noreturn)) static void usage_error(const char *fmt, ...)
 {
     va_list ap;
@@ -41,6 +43,8 @@ static const char help[] =
     "  --engine NAME[,NAME...]     sqlite (examples/sqlite), or arena, lmdb or both (rguard-kv);\n"
     "                              default arena, with --node none\n"
     "  --node CMD                  your own program, see docs/testing/measuring-recovery.md\n"
+    "  --state SIZE                fill each cluster with so much state first, such as 1GB or\n"
+    "                              64MiB; for --engine sqlite, without --baseline\n"
     "  --election MS               election timeout, default 150\n"
     "  --heartbeat MS              default 15\n"
     "  --seed S                    decides keys, jitter, victims and order; default random\n"
@@ -171,6 +175,23 @@ static unsigned parse_duration(const char *text)
                                                         : 1);
 }
 
+static void parse_state(struct cv_options *o, const char *text)
+{
+    static const uint64_t units[] = {1000, 1000000, 1000000000, 1 << 10, 1 << 20, 1 << 30};
+    const struct rguard__word digits = {text, strspn(text, "0123456789")};
+    const int unit = rguard__choice(text + digits.len, "kB, MB, GB, KiB, MiB, GiB, k, M, G");
+    uint64_t n = 0;
+    if (unit < 0 || !rguard__word_number(digits, UINT32_MAX, &n) || n == 0) {
+        usage_error("--state: '%s' is no size such as 1GB, 500MB or 64MiB", text);
+    }
+    o->state = text;
+    o->state_bytes = n * units[unit % 6];
+    if (o->state_bytes > MAX_STATE_MIB << 20) {
+        usage_error("--state: '%s' is more than %uMiB; SQLite holds 1 GiB, and the runs write too",
+                    text, MAX_STATE_MIB);
+    }
+}
+
 /* Makes the path absolute, because the nodes run in another directory. */
 static void parse_key_file(struct cv_options *o, const char *text)
 {
@@ -232,6 +253,9 @@ static void parse_one(struct cv_options *o, int which, const char *arg)
         case 'c':
             parse_node(o, arg);
             break;
+        case 'z':
+            parse_state(o, arg);
+            break;
         case 'E':
             o->election_ms = (unsigned)parse_number("election", arg, 10, 20, 60000);
             break;
@@ -270,6 +294,7 @@ static const struct option long_options[] = {{"fault", required_argument, NULL, 
                                              {"nodes", required_argument, NULL, LONG('N')},
                                              {"engine", required_argument, NULL, LONG('e')},
                                              {"node", required_argument, NULL, LONG('c')},
+                                             {"state", required_argument, NULL, LONG('z')},
                                              {"election", required_argument, NULL, LONG('E')},
                                              {"heartbeat", required_argument, NULL, LONG('H')},
                                              {"seed", required_argument, NULL, LONG('s')},
@@ -330,6 +355,20 @@ static void check_etcd(struct cv_options *o)
     o->baseline_etcd = false;
 }
 
+/* Checks that every row can have the state of --state. */
+static void check_state(const struct cv_options *o)
+{
+    for (int engine = CV_ARENA; engine <= CV_OWN && o->state != NULL; engine++) {
+        if (o->engines[engine]) {
+            usage_error("--state: only --engine sqlite can be filled, and not %s",
+                        engine == CV_OWN ? "a program of --node" : cv_engine_name(engine));
+        }
+    }
+    if (o->state != NULL && (o->baseline_libraft || o->baseline_etcd)) {
+        usage_error("--state: only raftguard's nodes can be filled, and not those of --baseline");
+    }
+}
+
 /* Checks the options against each other, and fills in defaults that depend on other options. */
 static void resolve(struct cv_options *o)
 {
@@ -346,7 +385,6 @@ static void resolve(struct cv_options *o)
                         o->faults[i]->name);
         }
     }
-    check_etcd(o);
     if (o->strikes == 0) {
         o->strikes = o->soak_s != 0 ? 100 : 1;
     }
@@ -354,6 +392,8 @@ static void resolve(struct cv_options *o)
         o->engines[CV_ARENA] = o->node == NULL;
         o->engine = cv_engine_name(o->node == NULL ? CV_ARENA : CV_OWN);
     }
+    check_state(o);
+    check_etcd(o);
     if (o->election_ms < 3 * o->heartbeat_ms) {
         usage_error("--election %u must be at least three times --heartbeat %u", o->election_ms,
                     o->heartbeat_ms);
@@ -390,6 +430,7 @@ static void replay_line(struct cv_options *o)
                 o->nodes);
     replay_option(&t, "engine", strcmp(o->engine, "own") != 0 ? o->engine : NULL);
     replay_option(&t, "node", o->node);
+    replay_option(&t, "state", o->state);
     cv_text_add(&t, " --election %u --heartbeat %u", o->election_ms, o->heartbeat_ms);
     replay_option(&t, "baseline", baselines[o->baseline_libraft + 2 * o->baseline_etcd]);
     replay_option(&t, "handover", o->timeout_handover ? "timeout" : "gasp");

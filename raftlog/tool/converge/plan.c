@@ -144,6 +144,9 @@ static void say_result(const struct cv_row *row, const struct cv_run *run, size_
     } else {
         fprintf(stderr, ": no recovery");
     }
+    if (row->fault->repeat != CV_ONCE && row->system == CV_RAFTGUARD) {
+        fprintf(stderr, " (nodes that never reloaded: %d)", run->never_reloaded);
+    }
     if (isfinite(run->crash_ms)) {
         fprintf(stderr, " (crashed, gone after %.1f ms)", run->crash_ms);
     }

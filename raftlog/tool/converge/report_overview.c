@@ -149,6 +149,7 @@ void cv_report_markdown(const struct cv_report *r, struct cv_text *out)
     }
     cv_text_add(out, "Each row has ");
     cv_say_runs(r, out);
+    cv_say_state(r->options, out);
     cv_text_add(
         out,
         ", with an election timeout of %u ms, a heartbeat of %u ms and a load average of %.1f.\n",

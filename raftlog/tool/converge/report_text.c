@@ -108,18 +108,26 @@ static bool say_cost(const struct cv_row *row, bool again, struct cv_text *out)
     return true;
 }
 
+void cv_say_state(const struct cv_options *o, struct cv_text *out)
+{
+    if (o->state != NULL) {
+        cv_text_add(out, " with %s of state", o->state);
+    }
+}
+
 void cv_say_story(const struct cv_report *r, struct cv_text *out)
 {
     const struct cv_row *row = &r->rows[0], *baseline = cv_baseline_of(r, 0);
     if (cv_runs_done(r) < r->planned) {
         cv_text_add(out, "PARTIAL, %zu of %zu runs: ", cv_runs_done(r), r->planned);
     }
-    cv_text_add(out, "%s%s of %u nodes was hit by %s. With %s, ",
-                cv_exit_code(r) != 0 ? "FAILED: " : "",
+    cv_text_add(out, "%s%s of %u nodes", cv_exit_code(r) != 0 ? "FAILED: " : "",
                 row->fault->repeat != CV_ONCE ? "Each"
                 : row->role == CV_LEADER      ? "The leader"
                                               : "A follower in a cluster",
-                r->options->nodes, row->fault->words, cv_row_words(row));
+                r->options->nodes);
+    cv_say_state(r->options, out);
+    cv_text_add(out, " was hit by %s. With %s, ", row->fault->words, cv_row_words(row));
     bool again = say_cost(row, false, out);
     if (baseline != NULL) {
         cv_text_add(out, "; with %s, ", cv_row_words(baseline));
@@ -263,6 +271,9 @@ static void text_row(const struct cv_row *row, int width, struct cv_text *out)
         cv_text_add(out, "  (%" PRIu64 " further writes", row->further);
         cv_text_add(out, row->tolerated != 0 ? ", %" PRIu64 " errors tolerated)" : ")",
                     row->tolerated);
+    }
+    if (row->fault->repeat != CV_ONCE && row->system == CV_RAFTGUARD) {
+        cv_text_add(out, "  (nodes that never reloaded: %d)", row->never_reloaded);
     }
     if (row->quiet != 0) {
         cv_text_add(out, "  (%u as required)", row->quiet);

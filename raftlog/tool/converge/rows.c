@@ -93,7 +93,21 @@ static double fall_percent(const struct cv_trial *t, uint64_t from, uint64_t to)
     return offered >= 20 && !t->untraced ? fmax(0, 100 - 100.0 * acked / offered) : (double)NAN;
 }
 
-/* Counts the elections, and what has followed a bug that every node has. */
+/* Returns true if the node with the events @e has restarted or reloaded at @ns or later. A rewind by
+ * the undo log is neither. */
+static bool has_reloaded(const struct cv_events *e, uint64_t ns)
+{
+    for (size_t i = 0; i < e->n; i++) {
+        const struct rguard_trace_record *r = &e->v[i];
+        if (r->ns >= ns && (r->event == RGUARD_TRACE_DIED || r->event == RGUARD_TRACE_START ||
+                            (r->event == RGUARD_TRACE_ROLLED_BACK && r->b != 1))) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Counts the elections, the nodes that never reloaded, and what has followed a bug that every node has. */
 static void count_aftermath(struct cv_run *run, const struct cv_trial *t)
 {
     const struct cv_times *m = &run->times;
@@ -101,7 +115,9 @@ static void count_aftermath(struct cv_run *run, const struct cv_trial *t)
     run->further = t->repeat != CV_ONCE && back != 0 ? cv_acked_since(t, back) : 0;
     run->tolerated = UINT64_MAX;
     run->elections = 0;
+    run->never_reloaded = t->untraced ? -1 : 0;
     for (unsigned n = 0; n < t->nodes; n++) {
+        run->never_reloaded += !t->untraced && !has_reloaded(&t->ev[n], m->fault);
         run->tolerated = MIN(run->tolerated, t->final[n].tolerated);
         run->elections += (unsigned)(cv_events_since(&t->ev[n], RGUARD_TRACE_LEADER, m->fault) -
                                      cv_events_since(&t->ev[n], RGUARD_TRACE_LEADER,
@@ -227,6 +243,8 @@ bool cv_row_add(struct cv_row *row, const struct cv_run *run, const struct cv_tr
     row->lost += run->judgement.lost;
     row->further = row->n_runs == 1 ? run->further : MIN(row->further, run->further);
     row->tolerated = row->n_runs == 1 ? run->tolerated : MIN(row->tolerated, run->tolerated);
+    row->never_reloaded =
+        row->n_runs == 1 ? run->never_reloaded : MIN(row->never_reloaded, run->never_reloaded);
     add(&row->write_recovery, run->write_recovery_ms);
     add(&row->convergence, run->convergence_ms);
     add(&row->longest_gap, run->longest_gap_ms);

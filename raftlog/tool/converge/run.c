@@ -180,14 +180,16 @@ static int run_once(struct cv_cluster *c, struct cv_strike *k, const struct cv_t
                               .t = t,
                               .number = k->run.number,
                               .earlier_runs = k->earlier_runs};
-    *t = (struct cv_trial){.nodes = c->n,
-                           .leader_fault = k->row->role == CV_LEADER && !fault->leader_may_stay,
-                           .guarded = c->system == CV_RAFTGUARD,
-                           .untraced = c->system == CV_ETCD,
-                           .before_answer = on_guarded_heap,
-                           .fault_class = fault->fault_class,
-                           .repeat = fault->repeat,
-                           .guilty_index = fault->repeat != CV_ONCE ? CV_GUILTY_INDEX : 0};
+    *t = (struct cv_trial){
+        .nodes = c->n,
+        .leader_fault = k->row->role == CV_LEADER && !fault->leader_may_stay,
+        .guarded = c->system == CV_RAFTGUARD,
+        .untraced = c->system == CV_ETCD,
+        .before_answer = on_guarded_heap,
+        .fault_class = fault->fault_class,
+        .repeat = fault->repeat,
+        .guilty_index = fault->repeat != CV_ONCE ? c->filled_index + CV_GUILTY_INDEX : 0,
+        .index0 = c->filled_index};
     if (before != NULL) {
         t->index0 = before->final[0].applied;
         memcpy(t->damaged, before->damaged, sizeof t->damaged);
@@ -238,7 +240,7 @@ static void collect_at_end(struct cv_cluster *c, struct cv_strike *strikes, size
         return;
     }
     char complaint[120];
-    unsigned bad = cv_cluster_end(c, END_MS, complaint, sizeof complaint);
+    unsigned bad = cv_cluster_end(c, END_MS + cv_state_ms(c), complaint, sizeof complaint);
     if (bad != 0 && last->died_wrongly == 0) {
         snprintf(last->death, sizeof last->death, "%s", complaint);
     }

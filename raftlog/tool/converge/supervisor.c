@@ -27,7 +27,7 @@ unsigned cv_recovery_timeout_ms(const struct cv_supervisor *s)
 {
     unsigned least = s->t->guarded ? RECOVERY_MS : BASELINE_MS,
              elections = 10 * s->cluster->election_ms;
-    return elections > least ? elections : least;
+    return (elections > least ? elections : least) + cv_state_ms(s->cluster);
 }
 
 /* Returns true if the fault calls for this exit of @node. A baseline's victim has no protection,

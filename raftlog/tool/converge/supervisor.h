@@ -72,7 +72,5 @@ enum cv_damage { CV_ONE_RECORD, CV_MANY_RECORDS, CV_SECTOR, CV_META, CV_SNAPSHOT
 /* Damages the files of node @id, which must be down. Log records are chosen among this run's writes
  * with a seq of at least @from. Returns false if there was not enough to damage. */
 bool cv_damage(const struct cv_supervisor *s, unsigned id, int what, size_t from);
-/* Returns true if the data directory of node @id holds a snapshot. */
-bool cv_has_snapshot(const struct cv_supervisor *s, unsigned id);
 
 #endif

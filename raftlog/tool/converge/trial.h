@@ -83,7 +83,8 @@ struct cv_final
 /* A bug may repeat on every node and at every try. The cluster must then tolerate it, or else reject
  * the guilty entry, which is the first that has the bug. */
 enum cv_repeat { CV_ONCE = 0, CV_TOLERATED, CV_REJECTED };
-/* The guilty entry has this index, which a new cluster reaches soon after its warm-up. */
+/* The guilty entry has this index, which a new cluster reaches soon after its warm-up. With --state
+ * it is counted from the last entry of the fill. */
 #define CV_GUILTY_INDEX 300u
 /* After the recovery from such a bug, this many further writes must pass without an election. */
 #define CV_FURTHER 10000u
@@ -126,7 +127,7 @@ struct cv_trial
     uint64_t lifted_ns;
     /* True for a node whose files were damaged on purpose, in this run or an earlier one. */
     bool damaged[CV_MAX_NODES];
-    /* Entries up to this index belong to earlier runs on the same cluster. */
+    /* Entries up to this index belong to earlier runs on the same cluster, or to its fill. */
     uint64_t index0;
     /* Before the fault, node @leader0 led in term @term0. */
     uint64_t term0;
