@@ -11,6 +11,8 @@
 
 static struct rguard_engine inner;
 static void (*plant_in_program)(void);
+/* Only a command that contains this text reaches the failpoints. */
+static const char *guilty_text;
 static void *(*allocate)(size_t bytes) = malloc;
 static void (*release)(void *block) = free;
 /* The blocks come from this arena, unless it is NULL. It holds nothing between two entries. */
@@ -19,7 +21,8 @@ static rguard_arena *arena;
 static int apply(void *user, uint64_t index, const void *cmd, size_t len, void **result)
 {
     const int rc = inner.apply(user, index, cmd, len, result);
-    if (rc == 0) {
+    const size_t n = strlen(guilty_text);
+    if (rc == 0 && (n == 0 || memmem(cmd, len, guilty_text, n) != NULL)) {
         RGUARD_FP_PLANT_HEAP(allocate, release);
         plant_in_program();
     }
@@ -78,11 +81,12 @@ static int add_arena(struct rguard_engine *engine)
 }
 
 int rguard__test_add_faults(struct rguard_engine *engine, const struct rguard_test_node *node,
-                            void (*plant)(void))
+                            void (*plant)(void), const char *guilty)
 {
     inner = *engine;
     engine->apply = apply;
     plant_in_program = plant;
+    guilty_text = guilty;
     if (node->allocate != NULL) {
         allocate = node->allocate;
         release = node->release;

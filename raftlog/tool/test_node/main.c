@@ -29,9 +29,12 @@ static const char usage[] =
     "  --key-file F                    TLS among the peers (rguard-kv keygen F)\n"
     "  --repair auto|off               whether a damaged directory is repaired from the peers\n"
     "  --handover gasp|timeout         whether a leader that fails tells its followers\n"
+    "  --guilty TEXT                   only commands that contain TEXT reach the engine's "
+    "failpoints\n"
     "  --trace FILE                    where to record events, for rguard-converge\n";
 
 static rguard_replica *replica;
+static const char *guilty = "";
 
 /* ---- the command line ------------------------------------------------------------------------ */
 
@@ -98,6 +101,8 @@ static void take_flag(struct rguard_replica_options *o, const char *flag, const 
     } else if (strcmp(flag, "--handover") == 0) {
         o->no_notice = choice(flag, value, "gasp", "timeout");
         o->watch = !o->no_notice;
+    } else if (strcmp(flag, "--guilty") == 0) {
+        guilty = value;
     } else if (strcmp(flag, "--trace") == 0) {
         int rc = rguard_trace_open(value, 1 << 18);
         if (rc != 0) {
@@ -222,7 +227,7 @@ int rguard_test_node_run(const struct rguard_test_node *given, void (*plant)(voi
     require(engine.apply != NULL && engine.digest != NULL, "the engine needs apply() and digest()");
     o.engine = node.engine = &engine;
     o.policy = o.policy == 0 && engine.n_arenas > 0 ? RGUARD_POLICY_REWIND : o.policy;
-    must(rguard__test_add_faults(&engine, &node, plant), "the arena for planted faults");
+    must(rguard__test_add_faults(&engine, &node, plant, guilty), "the arena for planted faults");
     must(node.n_verbs == 0 ? rguard__test_add_numbers(&engine, &node) : 0, "the table of writes");
 
     const int rc = rguard_fp_init_from_env(&spec);

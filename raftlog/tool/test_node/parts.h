@@ -17,10 +17,10 @@
 const char *rguard__test_listen(const char *address, rguard_replica *replica,
                                 const struct rguard_test_node *node, const char *guard);
 
-/* Wraps @engine so that the failpoints kv/apply and kv/stray, and @plant, follow each apply().
- * Returns 0 or a negative error. */
+/* Wraps @engine so that the failpoints kv/apply and kv/stray, and @plant, follow each apply() of a
+ * command that contains the text @guilty, which may be empty. Returns 0 or a negative error. */
 int rguard__test_add_faults(struct rguard_engine *engine, const struct rguard_test_node *node,
-                            void (*plant)(void));
+                            void (*plant)(void), const char *guilty);
 
 /* Wraps @engine so that it gets the numbered commands of @node, and gives @node the verbs SET and
  * GET. Returns 0 or a negative error. */
