@@ -157,6 +157,17 @@ static void bad_usage_exits_with_64(void **state)
     sh_exited(run("", "--soak 1m --fault kill,repeated_overrun"), 64);
     sh_printed("'repeated_overrun' needs a new cluster");
     sh_exited(run("", "--soak 1m --resume"), 64);
+    static const char *const sizes[] = {"64", "MB", "0MB", "-1MB", "1.5GB", "1TB", "99999999999GB"};
+    for (size_t i = 0; i < sizeof sizes / sizeof *sizes; i++) {
+        sh_exited(run("", "--engine sqlite --state %s", sizes[i]), 64);
+        sh_printed("is no size such as 1GB");
+    }
+    sh_exited(run("", "--engine sqlite --state 1GiB"), 64);
+    sh_printed("'1GiB' is more than 1000MiB");
+    sh_exited(run("", "--engine sqlite,lmdb --state 1MB"), 64);
+    sh_printed("only --engine sqlite can be filled, and not lmdb");
+    sh_exited(run("", "--engine sqlite --state 1MB --baseline libraft"), 64);
+    sh_printed("not those of --baseline");
     static const char *const bad[] = {
         "--wrong",      "--runs",         "--runs 0",      "--runs -1",         "--runs 3x",
         "--nodes 2",    "--nodes 8",      "--role none",   "--node=",           "--handover maybe",
@@ -328,6 +339,29 @@ static void a_bug_on_every_node_is_tolerated_or_rejected(void **state)
     sh_printed("<h2>All nodes hit by the same wild pointer</h2>");
     sh_printed("<th>further writes</th><th>errors tolerated</th>");
     sh_printed("</span>blocked</span>");
+    assert_int_equal(processes(), 0);
+}
+
+static void a_filled_cluster_starts_from_its_snapshots(void **state)
+{
+    (void)state;
+    sh_exited(run("",
+                  "--engine sqlite --state 3MiB --fault rejected_entry --runs 1 --election 1000 "
+                  "--heartbeat 200 --keep --out %s",
+                  out),
+              0);
+    sh_printed(" --state 3MiB ");
+    sh_printed("Each of 3 nodes with 3MiB of state was hit by the same wild pointer.");
+    sh_printed("(nodes that never reloaded: ");
+    sh_read(out, "run.json");
+    sh_printed("\"state_bytes\": 3145728");
+    sh_printed("\"logs_checked\": 3");
+    sh_read(out, "report.html");
+    sh_printed("with 3MiB of state");
+    sh_exited(sh_run("cd %s/run-*; for n in n1 n2 n3; do find $n -name 'snapshot-*' -size +3072k | "
+                     "grep . && grep 'snapshot at [1-9]' $n.log || exit 1; done",
+                     out),
+              0);
     assert_int_equal(processes(), 0);
 }
 
@@ -511,6 +545,7 @@ int main(void)
         RUN(a_fault_without_a_baseline),
         RUN(each_kind_of_script_ends_as_required),
         RUN(a_bug_on_every_node_is_tolerated_or_rejected),
+        RUN(a_filled_cluster_starts_from_its_snapshots),
         RUN(etcd_is_a_baseline),
         RUN(a_campaign_resumes_where_it_stopped),
         RUN(a_soak_leaves_a_history),

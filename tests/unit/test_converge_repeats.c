@@ -111,6 +111,28 @@ static void the_further_writes_are_all_acknowledged(void **state)
     assert_true(isnan(run.write_recovery_ms) && run.further == 9999 && run.elections == 1);
 }
 
+static int never_reloaded(void)
+{
+    judge();
+    struct cv_run run = {.times = m, .judgement = j};
+    cv_run_derive(&run, &t, &(struct cv_options){.election_ms = 150});
+    return run.never_reloaded;
+}
+
+static void a_restart_or_a_reload_is_counted_and_a_rewind_is_not(void **state)
+{
+    (void)state;
+    event(2, -5, RGUARD_TRACE_START, 0, 0, 2);
+    assert_int_equal(never_reloaded(), 3);
+    event(2, 80, RGUARD_TRACE_START, 0, 0, 2);
+    assert_int_equal(never_reloaded(), 2);
+    event(3, 80, RGUARD_TRACE_ROLLED_BACK, 3, 0, 0);
+    t.ev[2].v[t.ev[2].n - 1].b = 1;
+    assert_int_equal(never_reloaded(), 2);
+    t.ev[2].v[t.ev[2].n - 1].b = 2;
+    assert_int_equal(never_reloaded(), 1);
+}
+
 static void the_further_writes_need_no_election(void **state)
 {
     (void)state;
@@ -215,6 +237,7 @@ int main(void)
         RUN(a_tolerated_write_is_there),
         RUN(a_rejected_write_is_neither_there_nor_acknowledged),
         RUN(the_further_writes_are_all_acknowledged),
+        RUN(a_restart_or_a_reload_is_counted_and_a_rewind_is_not),
         RUN(the_further_writes_need_no_election),
         RUN(a_bug_that_a_peer_found_first_is_not_unnoticed),
         RUN(only_a_long_stall_just_before_an_election_spoils_a_run),

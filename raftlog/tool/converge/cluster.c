@@ -39,8 +39,8 @@
 #define RING_RECORDS (1u << 18)
 #define READY_MS     15000u
 #define MAX_STARTS   5u
-/* Time limits grow by one ms for this many bytes of state, which is a minute for a gigabyte. */
-#define STATE_BYTES_PER_MS 16384u
+/* Time limits grow by one ms for this many bytes of state, which is two minutes for a gigabyte. */
+#define STATE_BYTES_PER_MS 8192u
 
 volatile int cv_interrupted;
 

@@ -100,7 +100,7 @@ static bool has_reloaded(const struct cv_events *e, uint64_t ns)
     for (size_t i = 0; i < e->n; i++) {
         const struct rguard_trace_record *r = &e->v[i];
         if (r->ns >= ns && (r->event == RGUARD_TRACE_DIED || r->event == RGUARD_TRACE_START ||
-                            (r->event == RGUARD_TRACE_ROLLED_BACK && r->b != 1))) {
+                            (r->event == RGUARD_TRACE_ROLLED_BACK && r->b >= 2))) {
             return true;
         }
     }
