@@ -21,3 +21,8 @@ tools: $(B)/bin/example-sqlite $(B)/bin/example-sqlite-libraft
 bench-sqlite: $(BUILD)/has-cluster
 	+@$(PARALLEL) $(addprefix $(B)/bin/example-,sqlite sqlite-glibc sqlite-libraft)
 	python3 -B tests/bench/cluster --sqlite $(B)/bin/example-sqlite --out $(BUILD)/bench-cluster --rounds 6 --seconds 1 $(BENCH)
+
+.PHONY: bench-deadly
+bench-deadly: $(BUILD)/has-cluster
+	+@$(PARALLEL) $(B)/bin/example-sqlite
+	python3 -B tests/bench/cluster --sqlite $(B)/bin/example-sqlite --deadly --out $(BUILD)/bench-cluster --seconds 30 $(BENCH)

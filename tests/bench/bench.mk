@@ -7,6 +7,7 @@
 ##                    with SIZE=1G: stalls, catching up, restart and memory at that size of state
 ## make bench-heap    time and memory of engines and buffers on the guarded heap, beside glibc, Scudo and ASan (6 minutes)
 ## make bench-sqlite  writes a second of a guarded SQLite cluster, beside the same program on glibc (1 minute)
+## make bench-deadly  how much of the time that cluster takes writes, with a deadly command every second (2 minutes)
 ## make compare       libraft's own log and ours through seven disk faults: what is lost, and what is reported
 ## make benchmarks    build the programs of the benchmarks without running them
 .PHONY: benchmarks bench bench-cluster bench-heap compare

@@ -51,6 +51,14 @@ class BenchCluster(ScriptTest):
         self.assertEqual((ours["goal"], ours["ok"]), ("ratio>=0.85", ours["ratio"] >= 0.85))
         self.assertGreater(library["count"], 0)
 
+    def test_deadly_commands_are_rejected_and_other_writes_kept(self):
+        said = self.bench(0, "--sqlite", BIN / "example-sqlite", "--deadly", "--seconds", 3,
+                          "--kv-options", "--election 500")
+        self.assertIn("of the time (median); goal 90%: ", said)
+        run, = json.loads((self.out / "deadly.json").read_text())["runs"]
+        self.assertLessEqual(run["rejected"], run["sent"])
+        self.assertLessEqual(run["rejected"], sum(run["restarts"]))
+
     def test_disks_and_links_are_delayed(self):
         said = self.script("-c", DELAYS, TREE / "tests/bench/cluster", TREE / "tests/lib", BIN / "rguard-bench-delay")
         if "unavailable:" in said:
@@ -61,6 +69,7 @@ class BenchCluster(ScriptTest):
 
     def test_what_cannot_run_says_why(self):
         self.bench(64, "--seconds", 0)
+        self.bench(64, "--deadly")
         self.bench(64, "--section", "ceiling", "--delays", "1/1")
         self.assertIn("on or off", self.bench(1, "--only", "guarded", "--kv-options", "--guards maybe"))
         self.assertEqual(os.listdir(self.out), [])

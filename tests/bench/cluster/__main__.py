@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any, NoReturn
 
 sys.path.insert(1, str(Path(__file__).resolve().parents[2] / "lib"))
+import deadly  # noqa: E402
 import devices  # noqa: E402
 import large  # noqa: E402
 import loads  # noqa: E402
@@ -62,7 +63,12 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--engines", nargs="+", choices=large.ENGINES, default=large.ENGINES, help="for --size")
     parser.add_argument("--sqlite", type=Path, metavar="build/bin/example-sqlite",
                         help="measure this program beside its two baselines instead, into sqlite.{json,txt}")
+    parser.add_argument("--deadly", action="store_true",
+                        help="with --sqlite: send a deadly command every second instead, for --seconds, and measure "
+                             "how long other clients can write, into deadly.{json,txt}; the nodes get --kv-options")
     args = parser.parse_args()
+    if args.deadly and (not args.sqlite or args.size or args.only or args.seconds % 1):
+        parser.error("--deadly needs --sqlite and whole --seconds, and takes no --size or --only")
     if args.rounds < 1 or not 0 < args.seconds <= 30:
         parser.error("--rounds is at least 1, --seconds above 0 and at most 30")
     if (args.size or args.sqlite) and (args.section or args.load or args.delays) or args.sqlite and args.other:
@@ -111,6 +117,8 @@ def main() -> int:
     args.out.mkdir(parents=True, exist_ok=True)
     if args.size:
         large.main(args, machine)
+    elif args.deadly:
+        deadly.main(args.sqlite, args.kv_options, args.out, args.rounds, int(args.seconds), machine)
     elif args.sqlite:
         sqlite.main(args.sqlite, args.out, args.rounds, args.seconds, machine)
     else:

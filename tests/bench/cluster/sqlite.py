@@ -25,7 +25,9 @@ class Sqlite(systems.Kv):
         infos = []
         for port in self.ports:
             with contextlib.closing(Client(loads.connect(port))) as client:
-                infos.append(dict(line.split(":", 1) for line in client("INFO").splitlines() if ":" in line))
+                if not (text := client("INFO")):
+                    raise ConnectionResetError("the node has closed the connection")
+                infos.append(dict(line.split(":", 1) for line in text.splitlines() if ":" in line))
         return infos
 
     def applied(self) -> int:
