@@ -173,7 +173,9 @@ bool rguard__any_voter_may_lack_vote(struct rguard_peers *ps)
     const bool is_young =
         ps->founding.founder && rguard__now(node) - ps->founding.since_ms <
                                     (uint64_t)LATE_VOTER_TIMEOUTS * node->opt.election_ms;
-    for (unsigned i = 0; i < members->n && node->member.cluster != 0; i++) {
+    /* The entry with the id may commit in the very step that would let a change through. */
+    const bool has_id = node->member.cluster != 0 || ps->identity.assigned != 0;
+    for (unsigned i = 0; i < members->n && has_id; i++) {
         const struct raft_server *s = &members->servers[i];
         if (s->role == RAFT_VOTER && s->id != node->opt.id && !has_shown_cluster_id(ps, s->id) &&
             (is_young || rguard__peer_status(ps, s->id) == RGUARD_PEER_UNPROVEN)) {
