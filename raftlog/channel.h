@@ -27,6 +27,8 @@
 #define RGUARD_HANDOVER_HEAD 40u
 /* The MAC of a handover message has this many bytes, its serial number included. */
 #define RGUARD_HANDOVER_MAC 40u
+/* The secret that authenticates the warning in a handover message has this many bytes. */
+#define RGUARD_HANDOVER_KEY 32u
 
 /* These are the channel's timers. Each fires once after it is started, and can be restarted. */
 enum rguard_timer {
@@ -155,8 +157,8 @@ struct rguard_channel_ops
      * instead of a socket. It is not async-signal-safe. */
     int (*handover)(struct rguard_channel *c, uint64_t peer, void *bytes, size_t len);
     /* Writes to @mac the MAC with which @peer accepts one handover message that begins with @head.
-     * Returns the MAC's length in bytes, which is 0 without TLS. This operation, handover_is_from()
-     * and reload_keys() are NULL in a channel that does not support TLS. */
+     * Returns the MAC's length in bytes, which is 0 without TLS. This operation and the next
+     * three are NULL in a channel that does not support TLS. */
     size_t (*handover_mac)(struct rguard_channel *c, uint64_t peer, const uint8_t *head,
                            uint8_t *mac);
     /* Tells whether the handover message with @head and @mac comes from the run of @peer that has
@@ -164,6 +166,10 @@ struct rguard_channel_ops
      * is NULL for a message that has none. */
     bool (*handover_is_from)(struct rguard_channel *c, uint64_t peer, uint64_t nonce,
                              const uint8_t *head, const uint8_t *mac);
+    /* Writes to @key a secret for the one handover message with @mac, which this node sends to @peer
+     * if @sends, and else has received from it. Returns false if there is none. */
+    bool (*handover_key)(struct rguard_channel *c, uint64_t peer, bool sends, const uint8_t *mac,
+                         uint8_t key[RGUARD_HANDOVER_KEY]);
     /* Reads the key or the certificates again; see rguard_replica_reload_keys(). */
     int (*reload_keys)(struct rguard_channel *c, char *errmsg, size_t cap);
     /* Fills in @info as rguard_credentials_info() does, and returns whether the channel uses TLS.

@@ -85,6 +85,9 @@ RGUARD_API int rguard_replica_open(const struct rguard_replica_options *options,
  * replica with an empty directory and other peers does that later, from the loop, once it knows
  * whether there is a cluster already. After an error the replica must still be closed.
  *
+ * If a fault has ended the last run, a member that tolerates bugs returns before its snapshot is
+ * loaded. The engine then gets it as it gets a leader's, with RGUARD_LOAD_LEADER.
+ *
  * Errors:  RGUARD_EREFUSED if the cluster in the directory knows this node by another address;
  *          RGUARD_EFOREIGN if a durable engine has data that is not of this directory;
  *          RGUARD_ESTATE if the replica is started or closing; -EINVAL for a wrong options.join;
@@ -112,7 +115,8 @@ typedef void (*rguard_propose_cb)(void *user, int status, void *result, uint64_t
  *          RGUARD_ESTATE if the replica is not started, closing, contained or poisoned; -ENOSPC
  *          if this disk or a majority of the disks is full (small commands are taken a little
  *          longer); RGUARD_EBLOCKED while this leader cannot apply the entry that
- *          rguard_replica_info.blocked_index names.
+ *          rguard_replica_info.blocked_index names; RGUARD_EREFUSED if a command with the same
+ *          bytes was rejected within the last 60 election timeouts.
  * Thread:  the loop's. */
 RGUARD_API int rguard_propose(rguard_replica *rep, const void *cmd, size_t len,
                               rguard_propose_cb cb, void *user);
@@ -762,6 +766,16 @@ RGUARD_API const char *rguard_standing_name(uint64_t standing);
  * Cost:    about 100 ns. */
 RGUARD_API int rguard_replica_read(rguard_replica *rep, int (*body)(void *user), void *user);
 
+/* Works as rguard_replica_read(), for a @body that answers the query in the @len bytes at @query. If
+ * it ends a member's process, all members of that build refuse those bytes for 60 election timeouts.
+ * So a client that tries the next member does not end that one too.
+ *
+ * Errors:  RGUARD_EREFUSED for such a query; otherwise those of rguard_replica_read().
+ * Thread:  the loop's.
+ * Cost:    that of rguard_replica_read(), and a checksum of the query. */
+RGUARD_API int rguard_replica_query(rguard_replica *rep, const void *query, size_t len,
+                                    int (*body)(void *user), void *user);
+
 /* Looks for memory that has changed although nobody wrote it. It checks the next pages of the
  * engine's arenas, as many as their rate allows (rguard_scrub_step()). Call it from a timer, every
  * 10 ms or so. What the program itself writes outside apply() and restore() has to be declared with
@@ -795,7 +809,7 @@ enum rguard_load_reason {
     /* The replica is starting. */
     RGUARD_LOAD_START = 1,
     /* The replica lacks entries that the leader's log no longer has, so the leader has sent its
-     * snapshot. */
+     * snapshot. A replica's own snapshot after a fault comes this way too (rguard_replica_start()). */
     RGUARD_LOAD_LEADER = 2,
     /* The present state is damaged, or differs from the others'. */
     RGUARD_LOAD_REPAIR = 3

@@ -55,7 +55,7 @@ $(B)/obj/tests/integration/probe.o: | $(BUILD)/has-tests
 $(call program,heap-probe,tests/integration/heap_probe*.c)
 $(B)/obj/tests/integration/heap_probe%o: override CFLAGS += -fno-builtin -U_FORTIFY_SOURCE
 $(B)/tests/integration/test_heap: | $(B)/bin/heap-probe $(B)/librguard-heap.so $(B)/librguard-heap.a
-$(B)/tests/integration/test_tolerate $(B)/tests/integration/test_survive: | $(B)/librguard-heap.so
+$(B)/tests/integration/test_tolerate $(B)/tests/integration/test_survive $(B)/tests/integration/test_warnings: | $(B)/librguard-heap.so
 
 $(B)/tests/integration/test_bundle $(B)/tests/integration/test_reject $(B)/tests/integration/test_restart $(B)/tests/integration/test_founding_data: | $(B)/librguard-heap.so
 
@@ -68,7 +68,7 @@ $(PY_TESTS): $(B)/%: %.py tests/tests.mk | $(BUILD)/has-tests
 # ---- what a run of the tests builds
 
 # `make test` runs the unit tests and these, which try each main promise on a real cluster.
-QUICK    := replica linear restart tolerate reject disk_repair members kv_watchdog
+QUICK    := replica linear restart tolerate reject warnings disk_repair members kv_watchdog
 
 # These programs take longest, and start first, so that the short ones fill the gaps.
 LONG     := sim_schedules sim wal_oracle chaos_tool heap manual converge guard_tools kv_cluster languages

@@ -17,7 +17,7 @@ __typeof__(rguard_replica_open) __wrap_rguard_replica_open;
 __typeof__(rguard_replica_start) __wrap_rguard_replica_start;
 __typeof__(rguard_replica_close) __wrap_rguard_replica_close;
 __typeof__(rguard_replica_info) __wrap_rguard_replica_info;
-__typeof__(rguard_replica_read) __wrap_rguard_replica_read;
+__typeof__(rguard_replica_query) __wrap_rguard_replica_query;
 __typeof__(rguard_read_barrier) __wrap_rguard_read_barrier;
 __typeof__(rguard_propose) __wrap_rguard_propose;
 __typeof__(rguard_stream_read) __wrap_rguard_stream_read;
@@ -120,9 +120,10 @@ int __wrap_rguard_replica_info(rguard_replica *rep, struct rguard_replica_info *
     return 0;
 }
 
-int __wrap_rguard_replica_read(rguard_replica *rep, int (*body)(void *user), void *user)
+int __wrap_rguard_replica_query(rguard_replica *rep, const void *query, size_t len,
+                                int (*body)(void *user), void *user)
 {
-    (void)rep;
+    (void)rep, (void)query, (void)len;
     return body(user);
 }
 

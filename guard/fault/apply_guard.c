@@ -82,6 +82,7 @@ void rguard__entry_begin(struct rguard__apply_guard *g, uint64_t term, uint64_t 
     /* The last read may have been left by an exception or a longjmp(). */
     __atomic_store_n(&g->read_serial, 0, __ATOMIC_RELAXED);
     t->reading = false;
+    t->query = 0;
     count(g);
     t->applying = &g->entry;
     if (g->heap != NULL && !RGUARD_TEST_OFF("heap_entry")) {

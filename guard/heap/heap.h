@@ -570,6 +570,8 @@ void rguard__heap_mitigate_in(uintptr_t site, uint8_t flags, const struct rguard
 void rguard__heap_record_callers(uintptr_t site, uint64_t len);
 void rguard__heap_hits(uint64_t out[RGUARD__ERRORS]);
 uint64_t rguard__heap_over_budget(void);
+void rguard__heap_forget(uintptr_t site);
+uint32_t rguard__heap_last_hit(uint64_t frames[RGUARD_SLOT_FRAMES]);
 /* Returns the most flags that a block of @len bytes from @caller may get, whoever has called that. */
 uint8_t rguard__flags_for(size_t len, uintptr_t caller);
 /* Returns true if such a block may get flags, or is to remember its callers. */

@@ -59,7 +59,9 @@ static struct rguard__heap interface = {.version = RGUARD__HEAP_INTERFACE,
                                         .unguarded = rguard__heap_unguarded,
                                         .mitigate_in = rguard__heap_mitigate_in,
                                         .record_callers = rguard__heap_record_callers,
-                                        .over_budget = rguard__heap_over_budget};
+                                        .over_budget = rguard__heap_over_budget,
+                                        .forget = rguard__heap_forget,
+                                        .last_hit = rguard__heap_last_hit};
 
 const struct rguard__heap *rguard_heap_interface(void)
 {

@@ -28,6 +28,8 @@ struct block
     uintptr_t caller;
     uint8_t flags;
     uint64_t *tag;
+    /* This is the block's span, or NULL if it lies in a slab. */
+    const struct rguard__span *span;
 };
 
 bool rguard__heap_mitigates;
@@ -41,6 +43,8 @@ static bool has_had_rules;
 static pthread_mutex_t lock;
 static uint64_t hits[RGUARD__ERRORS];
 static size_t padding;
+/* This stack allocated the block whose padding was last found written to. */
+static uint64_t last_hit[RGUARD_SLOT_FRAMES];
 
 /* The held blocks are those from `head` up to `tail`, modulo QUEUE. Those before `checked` have been
  * searched for writes once, and `turn` picks the next one to be searched again. */
@@ -79,6 +83,32 @@ void rguard__heap_mitigate_in(uintptr_t site, uint8_t flags, const struct rguard
     rguard__heap_unlock(&lock);
 }
 
+/* Other threads read the rules without the lock, so a rule is emptied and not moved. */
+void rguard__heap_forget(uintptr_t site)
+{
+    rguard__heap_lock(&lock);
+    const uint32_t rule = rguard__rule_of(&rules, site);
+    for (size_t i = 0; rule < RGUARD__RULES && i < sizeof scopes[rule].left_out; i++) {
+        RGUARD__STORE(scopes[rule].left_out[i], UINT8_MAX);
+        RGUARD__STORE(rules.flags[rule], 0);
+    }
+    while (rules.n > 0 && rules.flags[rules.n - 1] == 0) {
+        RGUARD__STORE(rules.n, rules.n - 1);
+    }
+    rguard__heap_unlock(&lock);
+}
+
+uint32_t rguard__heap_last_hit(uint64_t frames[RGUARD_SLOT_FRAMES])
+{
+    uint32_t n = 0;
+    rguard__heap_lock(&lock);
+    for (; n < RGUARD_SLOT_FRAMES && last_hit[n] != 0; n++) {
+        frames[n] = last_hit[n];
+    }
+    rguard__heap_unlock(&lock);
+    return n;
+}
+
 void rguard__heap_record_callers(uintptr_t site, uint64_t len)
 {
     rguard__heap_lock(&lock);
@@ -113,7 +143,7 @@ static bool find(const void *p, struct block *b)
         rguard__region_has(&rguard__guarded_region, p) ? rguard__span_at(p) : NULL;
     const uint32_t class_ =
         rguard__region_has(&rguard__slab_region, p) ? rguard__slot_at(p, &slot) : 0;
-    *b = (struct block){.tag = s != NULL ? &s->tag : slot.tag};
+    *b = (struct block){.tag = s != NULL ? &s->tag : slot.tag, .span = s};
     const uint64_t tag = s != NULL || class_ != 0 ? RGUARD__LOAD(*b->tag) : 0;
     if ((tag & RGUARD__TAG_LIVE) == 0) {
         return false;
@@ -273,6 +303,10 @@ static void count_padding(struct block *b)
     hits[RGUARD__UNDERRUN] += under;
     hits[RGUARD__OVERRUN] += over;
     if (under || over) {
+        const uint64_t *stack = b->span != NULL ? b->span->allocated : rguard__tag_stack(*b->tag);
+        for (uint32_t i = 0; i < RGUARD_SLOT_FRAMES; i++) {
+            last_hit[i] = stack != NULL ? stack[i] & RGUARD__ADDRESS : 0;
+        }
         mark(b, RGUARD__IS_COUNTED);
     }
 }

@@ -64,7 +64,8 @@ struct rguard__heap
     /* True with RGUARD_HEAP=thorough. */
     bool thorough;
     /* The heap's struct has this many bytes. In release 0.3 it is 0, and the struct ends after
-     * hits(). rguard__heap() adds what is missing, as functions that do nothing. */
+     * hits(). rguard__heap() adds what is missing, as functions that do nothing, except that
+     * forget() and last_hit() stay NULL. */
     uint32_t size;
     /* Sends the heap's findings to @fatal, and starts the thread that sweeps the heap. With NULL
      * the heap reports a finding itself and aborts, as it does at first. Returns 0 or -errno. */
@@ -112,6 +113,11 @@ struct rguard__heap
     void (*record_callers)(uintptr_t site, uint64_t len);
     /* Returns how many blocks have needed padding and got none, because the budget had run out. */
     uint64_t (*over_budget)(void);
+    /* Ends the mitigation of @site for new blocks, whoever has asked for it. */
+    void (*forget)(uintptr_t site);
+    /* Stores the stack that allocated the block whose padding was last found written to, and returns
+     * the number of its frames. That is 0 if the block knows only its site. */
+    uint32_t (*last_hit)(uint64_t frames[RGUARD_SLOT_FRAMES]);
 };
 
 /* The guarded heap exports this function. It returns NULL if the heap has stepped aside. */

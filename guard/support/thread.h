@@ -25,6 +25,8 @@ struct rguard__entry
     bool never_applied;
     /* True if the entry is tried only a few times, so that restarts for it need no pause. */
     bool is_bounded;
+    /* True if the entry has made a memory error on another member. */
+    bool erred_elsewhere;
 };
 
 struct rguard__thread
@@ -33,6 +35,8 @@ struct rguard__thread
     const struct rguard__entry *volatile applying;
     /* True while this thread reads the engine's state for the program, or acts on a fault in that. */
     volatile bool reading;
+    /* This is the fingerprint of the query that this thread answers, or 0 if that is not known. */
+    volatile uint64_t query;
     /* This is the window that is open on this thread, or NULL. */
     rguard_window *volatile window;
     /* These identify the log entry that the window was opened for. */

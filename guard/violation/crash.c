@@ -164,13 +164,18 @@ static void put_record(const char *path, const struct rguard_violation *v, uint3
     }
 }
 
+uint32_t rguard__crash_flags_in(const struct rguard__entry *e)
+{
+    return RGUARD__CRASH_FAULT | RGUARD__CRASH_IN_ENTRY |
+           (e->never_applied ? RGUARD__CRASH_NEVER_APPLIED : 0u) |
+           (e->erred_elsewhere ? RGUARD__CRASH_ERRED_ELSEWHERE : 0u);
+}
+
 static void put_records(const struct rguard_violation *v, bool is_fault)
 {
     if (entry_file() != NULL) {
-        const uint32_t fault =
-            RGUARD__CRASH_FAULT | RGUARD__CRASH_IN_ENTRY |
-            (rguard__self()->applying->never_applied ? RGUARD__CRASH_NEVER_APPLIED : 0u);
-        put_record(entry_file(), v, is_fault ? fault : 0);
+        put_record(entry_file(), v,
+                   is_fault ? rguard__crash_flags_in(rguard__self()->applying) : 0);
     }
     for (const struct rguard__crash_file *f = other_file(first_file()); f != NULL;
          f = other_file(f->next)) {

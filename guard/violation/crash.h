@@ -37,7 +37,9 @@ enum rguard__crash_flag {
     /* The fault was in the apply of the violation's entry, by the owner of this crash file. */
     RGUARD__CRASH_IN_ENTRY = 2,
     /* That entry had never been applied by the owner of this crash file. */
-    RGUARD__CRASH_NEVER_APPLIED = 4
+    RGUARD__CRASH_NEVER_APPLIED = 4,
+    /* That entry had made a memory error on another member before. */
+    RGUARD__CRASH_ERRED_ELSEWHERE = 8
 };
 
 /* A crash file starts with the first RGUARD__CRASH_BYTES of this record. */
@@ -88,6 +90,9 @@ void rguard__fatal_ends_with(rguard_violation_hook hook, void *user);
 
 /* The rest of this header is signal-safe. */
 
+/* Returns the flags for a fault in the apply of the entry @e. */
+struct rguard__entry;
+uint32_t rguard__crash_flags_in(const struct rguard__entry *e);
 /* Writes the fatal violation @v to all crash files. @is_fault stands for RGUARD__CRASH_FAULT. */
 void rguard__crash_write(const struct rguard_violation *v, bool is_fault);
 /* Writes the fault @v, which the process may survive, to all crash files but the program's. */
@@ -99,6 +104,9 @@ void rguard__crash_append(const struct rguard_violation *v, const char *names,
                           const struct rguard__diagnosis *d);
 /* Fills @out with the diagnosis of @v, if the crash files take one. */
 void rguard__crash_diagnose(const struct rguard_violation *v, struct rguard__diagnosis *out);
+
+/* Returns the diagnosis of the fatal violation for which this thread is running the hooks. */
+struct rguard__diagnosis rguard__fatal_diagnosis(void);
 
 /* Sets whether a fatal fault is also reported on standard error. */
 void rguard__crash_to_stderr(bool on);

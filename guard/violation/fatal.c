@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The way from a fatal violation to the end of the process image. It has these steps:
  *
- *     hooks       a leader's handover message leaves, before anything else
+ *     diagnosis   which block was misused, and how, so that the peers and the next image can tolerate that
+ *     hooks       a leader's handover message leaves, before any file is written
  *     record      the backtrace, the violation ring and the crash files
- *     diagnosis   which block was misused, and how, so that the next image can tolerate that
  *     names       the functions of the backtrace, in the crash files and on standard error
  *     explanation what the finder has to add, such as the message of an exception
  *     report      for a person to read (report.c)
@@ -23,7 +23,7 @@
 #include <stdlib.h>
 #include <unistd.h>
 
-enum step { HOOKS, RECORD, DIAGNOSIS, NAMES, EXPLANATION, REPORT, STEPS };
+enum step { DIAGNOSIS, HOOKS, RECORD, NAMES, EXPLANATION, REPORT, STEPS };
 
 /* This struct describes the fatal violation that a thread is handling. */
 struct ending
@@ -41,6 +41,8 @@ struct ending
 
 /* This is the ending whose step may be skipped on this thread, or NULL. */
 static RGUARD__PER_THREAD struct ending *volatile skippable;
+/* This is the ending whose hooks are running on this thread, or NULL. */
+static RGUARD__PER_THREAD const struct ending *volatile hooked;
 /* True if a fatal fault is also reported on standard error. */
 static _Atomic bool to_stderr;
 /* rguard__fatal_ends_with() has set this function, and its argument. */
@@ -62,12 +64,13 @@ void rguard__fatal(struct rguard_violation *v, int signo, uintptr_t fp)
     if (e.restarts) {
         rguard__restart_claim();
     }
-    for (enum step step = HOOKS; step < STEPS; step++) {
+    for (enum step step = DIAGNOSIS; step < STEPS; step++) {
         run_step(&e, step);
     }
     if (e.restarts) {
         rguard__history_add(v);
         rguard__history_add_site(&e.diagnosis);
+        rguard__thread.query = e.diagnosis.by_chance ? 0 : rguard__thread.query;
         rguard__restart();
     }
     if (last_step != NULL && e.is_fault) {
@@ -79,6 +82,11 @@ void rguard__fatal_ends_with(rguard_violation_hook hook, void *user)
 {
     last_step_user = user;
     last_step = hook;
+}
+
+struct rguard__diagnosis rguard__fatal_diagnosis(void)
+{
+    return hooked != NULL ? hooked->diagnosis : (struct rguard__diagnosis){.site = 0};
 }
 
 void rguard__fatal_skip_step(void)
@@ -140,6 +148,16 @@ static bool is_reported(const struct ending *e)
            e->v->kind == RGUARD_V_EXCEPTION;
 }
 
+/* A leader's warning of a memory error names the functions that were running. */
+static void diagnose(struct ending *e)
+{
+    struct rguard_violation *v = e->v;
+    rguard__crash_diagnose(v, &e->diagnosis);
+    if (e->diagnosis.error != RGUARD__NO_DIAGNOSIS) {
+        v->n_frames = rguard__backtrace(v->frames, RGUARD_VIOLATION_FRAMES, v->pc, e->fp, 0);
+    }
+}
+
 static void record(const struct ending *e)
 {
     struct rguard_violation *v = e->v;
@@ -180,12 +198,13 @@ __attribute__((noinline)) static void run_step(struct ending *e, enum step step)
 {
     if (_setjmp(e->next_step) == 0) {
         skippable = step != HOOKS || e->restarts ? e : NULL;
-        if (step == HOOKS) {
+        hooked = step == HOOKS ? e : NULL;
+        if (step == DIAGNOSIS) {
+            diagnose(e);
+        } else if (step == HOOKS) {
             rguard__detected(e->v);
         } else if (step == RECORD) {
             record(e);
-        } else if (step == DIAGNOSIS) {
-            rguard__crash_diagnose(e->v, &e->diagnosis);
         } else if (step == NAMES) {
             name_functions(e);
         } else if (step == EXPLANATION && rguard__thread.explain != NULL) {

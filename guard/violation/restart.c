@@ -269,6 +269,7 @@ static bool leave_history(void)
     /* No replay repeats a read, so a longer pause would only let one client keep the node down. */
     const bool in_read = entry == NULL && rguard__self()->reading;
     next.history.backoff = next.history.in_a_row == 1 ? 1 : in_read ? 2 : history.backoff + 1;
+    next.history.query = in_read ? rguard__self()->query : 0;
     const int fd = memfd_create(HISTORY_FILE, 0);
     return fd >= 0 && write(fd, &next, sizeof next) == (ssize_t)sizeof next;
 }

@@ -35,6 +35,8 @@ struct rguard__history
      * highest that has timed out. */
     uint32_t doublings;
     uint64_t slow_index;
+    /* The last image has ended in the query with this fingerprint; 0 if it has not. */
+    uint64_t query;
     /* The guarded heap has found errors by chance in the blocks of these sites, which are named by
      * path. Such a finding comes at another entry in each replay, so only its site shows that it
      * repeats. A place whose count is 0 is not in use. */

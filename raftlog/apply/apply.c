@@ -94,6 +94,12 @@ static size_t head_bytes(const struct raft_buffer *buf)
     return RGUARD_ENVELOPE_BYTES + (rguard__has_request_id(buf) ? RGUARD_REQUEST_ID_BYTES : 0);
 }
 
+struct iovec rguard__command_bytes(const struct raft_buffer *buf)
+{
+    const size_t head = MIN(head_bytes(buf), buf->len);
+    return (struct iovec){(uint8_t *)buf->base + head, buf->len - head};
+}
+
 /* Shows the engine a later command, and has the processor fetch a still later one. A retry shows
  * none, so that a fault of prefetch() cannot make the present entry one that keeps failing. */
 static void prefetch(const struct rguard_apply *ap)
@@ -318,7 +324,9 @@ void rguard__apply_close(struct rguard_apply *ap)
 
 bool rguard__state_is_loading(const struct rguard_apply *ap)
 {
-    return ap->loading.what.reason != 0 && (ap->engine.load != NULL || ap->loading.replaces_damage);
+    return ap->loading.what.reason != 0 &&
+           (ap->engine.load != NULL || ap->loading.replaces_damage ||
+            ap->node->state.storage == RGUARD_STORAGE_LOADING);
 }
 
 uint64_t rguard__state_index(const struct rguard_apply *ap)

@@ -304,6 +304,8 @@ void rguard__skip_entry(struct rguard_apply *ap, struct rguard_command c);
  * which the caller frees, and points @c at that. Returns 0 if @c is intact afterwards. */
 int rguard__verify_command(const struct rguard_apply *ap, struct rguard_command *c, void **copy);
 
+/* Returns the program's bytes in the buffer @buf of a command. */
+struct iovec rguard__command_bytes(const struct raft_buffer *buf);
 /* Returns true if a committed entry says that the entry @index is applied as nothing. */
 bool rguard__is_rejected(const struct rguard_apply *ap, uint64_t index);
 /* Notes that the committed entry @at rejects the entry @index, for a replay without a log. Returns
@@ -324,7 +326,7 @@ static inline bool rguard__can_load(const struct rguard_apply *ap)
     return ap->engine.load != NULL || ap->engine.restore != NULL;
 }
 /* Returns true while a worker may be replacing the engine's state, or a load is about to replace a
- * damaged one. Nothing may read the state then. */
+ * damaged or an empty one. Nothing may read the state then. */
 bool rguard__state_is_loading(const struct rguard_apply *ap);
 /* Returns the index of the last entry that the engine's state contains. */
 uint64_t rguard__state_index(const struct rguard_apply *ap);
@@ -465,6 +467,9 @@ void rguard__sessions_applied(struct rguard_apply *ap);
 void rguard__sessions_skipped(struct rguard_apply *ap);
 /* Records that ap->command is rejected, so that its proposer and a retry get RGUARD_EREJECTED. */
 void rguard__sessions_rejected(struct rguard_apply *ap);
+/* Returns true if the engine would be given a command with the request id @t now, which is thus no
+ * retry of an earlier one. */
+bool rguard__request_is_new(const struct rguard_apply *ap, const struct rguard_request_id *t);
 /* Returns how many requests in a row were rejected before @t, or 0 if @t is a retry. */
 uint32_t rguard__rejections_before(const struct rguard_apply *ap,
                                    const struct rguard_request_id *t);

@@ -293,6 +293,11 @@ void rguard__sessions_rejected(struct rguard_apply *ap)
     }
 }
 
+bool rguard__request_is_new(const struct rguard_apply *ap, const struct rguard_request_id *t)
+{
+    return (!t->registers && t->client == 0) || session_before(ap, t) != NULL;
+}
+
 uint32_t rguard__rejections_before(const struct rguard_apply *ap, const struct rguard_request_id *t)
 {
     const uint8_t *session = session_before(ap, t);

@@ -38,6 +38,18 @@ static bool make_mac(const struct handover_key *k, const uint8_t *head, uint64_t
     return rguard__hmac(k->key, text, sizeof text, rguard__put64(mac, serial));
 }
 
+/* A MAC is shorter than the text of any MAC, so the secret never appears in a message. */
+bool rguard__transport_handover_key(struct rguard_channel *base, uint64_t id, bool sends,
+                                    const uint8_t *mac, uint8_t key[RGUARD_HANDOVER_KEY])
+{
+    _Static_assert(
+        RGUARD_HANDOVER_KEY == RGUARD_KEY_BYTES && RGUARD_HANDOVER_MAC < RGUARD_HANDOVER_HEAD + 8,
+        "an HMAC of another text");
+    const struct peer *p = rguard__transport_find_peer(transport_of(base), id);
+    return p != NULL &&
+           rguard__hmac(sends ? p->to.key : p->from.key, mac, RGUARD_HANDOVER_MAC, key);
+}
+
 /* ---- sending --------------------------------------------------------------------------------- */
 
 /* Tells the channel's owner that the sockets and MACs which it holds are out of date. */

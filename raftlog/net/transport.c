@@ -391,6 +391,7 @@ static const struct rguard_channel_ops ops = {
     .handover_fd = rguard__transport_handover_fd,
     .handover_mac = rguard__transport_handover_mac,
     .handover_is_from = rguard__transport_handover_is_from,
+    .handover_key = rguard__transport_handover_key,
     .reload_keys = transport_reload_keys,
     .credentials = transport_credentials,
     .arm = transport_arm,

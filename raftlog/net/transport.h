@@ -285,6 +285,9 @@ size_t rguard__transport_handover_mac(struct rguard_channel *base, uint64_t id, 
  * from the run of peer @id that has this @nonce. */
 bool rguard__transport_handover_is_from(struct rguard_channel *base, uint64_t id, uint64_t nonce,
                                         const uint8_t *head, const uint8_t *mac);
+/* Implements rguard_channel_ops.handover_key. */
+bool rguard__transport_handover_key(struct rguard_channel *base, uint64_t id, bool sends,
+                                    const uint8_t *mac, uint8_t key[RGUARD_HANDOVER_KEY]);
 
 /* ---- transport_peers.c ----------------------------------------------------------------------- */
 /* Implements rguard_channel_ops.query: sends a membership query to @address on a connection of its

@@ -33,10 +33,14 @@
  *     datagram = {magic u32, version u32, crc u32, n_hints u32, leader u64, nonce u64, term u64}
  *                n_hints x {id u64, acked u64}
  *                with TLS, a MAC for this receiver (net/handover.c)
+ *                after a fault, for a receiver that takes it: {warning (warning.h), SHA-256(key | warning)}
  *
  * The crc covers everything before the hints, with itself and n_hints set to zero. In version 2
  * only, it is seeded with the cluster id. The MAC covers the same bytes. It cannot cover the hints,
- * which change after it has been computed. */
+ * which change after it has been computed. A warning is made in the signal handler, so it has a digest
+ * of its own. The key for that is prepared with the MAC, and is all zeros without TLS. */
+/* Only the functions of OpenSSL that it calls deprecated allocate nothing. */
+#define OPENSSL_SUPPRESS_DEPRECATED
 #include "raftlog/protocol/protocol.h"
 #include "raftlog/watchdog/watchdog.h"
 
@@ -46,6 +50,8 @@
 #include <raftguard/trace.h>
 
 #include <errno.h>
+#include <openssl/crypto.h>
+#include <openssl/sha.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/mman.h>
@@ -56,7 +62,9 @@
 #define MESSAGE_CLUSTER 2u
 #define MESSAGE_HEAD    RGUARD_HANDOVER_HEAD
 #define HINT_BYTES      16u
-#define MESSAGE_MAX     (MESSAGE_HEAD + HINT_BYTES * RGUARD_CHANNEL_MAX_PEERS + RGUARD_HANDOVER_MAC)
+#define WARNING_BYTES   (sizeof(struct rguard_warning) + SHA256_DIGEST_LENGTH)
+#define MESSAGE_MAX \
+    (MESSAGE_HEAD + HINT_BYTES * RGUARD_CHANNEL_MAX_PEERS + RGUARD_HANDOVER_MAC + WARNING_BYTES)
 /* A handover message lists each follower's acknowledged index. This value in place of an index
  * marks the only follower that is to campaign. */
 #define SUCCESSOR UINT64_C(0x5249454852494548)
@@ -72,8 +80,10 @@ struct message_page
     uint32_t armed;
     uint64_t term;
     uint32_t n;
-    uint32_t reserved;
+    /* Bit i is set if the receiver number i takes a warning, whose digest needs the key number i. */
+    uint32_t warned;
     struct rguard_receiver to[RGUARD_CHANNEL_MAX_PEERS];
+    uint8_t keys[RGUARD_CHANNEL_MAX_PEERS][RGUARD_HANDOVER_KEY];
     uint8_t message[MESSAGE_HEAD];
 };
 
@@ -119,6 +129,17 @@ static void page_write(struct rguard_handover_message *g, const struct message_p
     }
 }
 
+/* Computes the digest that follows the @warning in a message. Every warning has the same length, so
+ * nobody can extend one. */
+static void sign(const uint8_t key[RGUARD_HANDOVER_KEY], const void *warning, uint8_t *digest)
+{
+    SHA256_CTX sha;
+    SHA256_Init(&sha);
+    SHA256_Update(&sha, key, RGUARD_HANDOVER_KEY);
+    SHA256_Update(&sha, warning, sizeof(struct rguard_warning));
+    SHA256_Final(digest, &sha);
+}
+
 /* ---- the leader's side ----------------------------------------------------------------------- */
 
 /* Writes the prepared message with its hints to @bytes, and marks it as sent. Returns its length,
@@ -144,8 +165,9 @@ static size_t take_message(struct rguard_peers *ps, uint8_t bytes[MESSAGE_MAX])
     return MESSAGE_HEAD + n * HINT_BYTES;
 }
 
-/* Sends the message in @bytes to every voter, and returns to how many it went. */
-static unsigned send_message(struct rguard_peers *ps, uint8_t bytes[MESSAGE_MAX], size_t len)
+/* Sends the message in @bytes to every voter, and returns to how many it went. @w may be NULL. */
+static unsigned send_message(struct rguard_peers *ps, uint8_t bytes[MESSAGE_MAX], size_t len,
+                             const struct rguard_warning *w)
 {
     const struct rguard_handover_message *g = ps->handover.message;
     const struct message_page *p = g->page;
@@ -157,8 +179,14 @@ static unsigned send_message(struct rguard_peers *ps, uint8_t bytes[MESSAGE_MAX]
     for (int round = 0; round < 2; round++) {
         for (uint32_t i = 0; i < p->n; i++) {
             const struct rguard_receiver *to = &p->to[i];
+            size_t end = len + to->mac_len;
             memcpy(bytes + len, to->mac, sizeof to->mac);
-            ssize_t sent = send(to->fd, bytes, len + to->mac_len, MSG_DONTWAIT | MSG_NOSIGNAL);
+            if (w != NULL && (p->warned >> i & 1) != 0) {
+                memcpy(bytes + end, w, sizeof *w);
+                sign(p->keys[i], w, bytes + end + sizeof *w);
+                end += WARNING_BYTES;
+            }
+            ssize_t sent = send(to->fd, bytes, end, MSG_DONTWAIT | MSG_NOSIGNAL);
             reached += round == 0 && sent > 0;
         }
     }
@@ -167,11 +195,16 @@ static unsigned send_message(struct rguard_peers *ps, uint8_t bytes[MESSAGE_MAX]
     return reached;
 }
 
-unsigned rguard__handover_send(struct rguard_peers *ps)
+unsigned rguard__handover_warn(struct rguard_peers *ps, const struct rguard_warning *w)
 {
     uint8_t bytes[MESSAGE_MAX];
     const size_t len = take_message(ps, bytes);
-    return len != 0 ? send_message(ps, bytes, len) : 0;
+    return len != 0 ? send_message(ps, bytes, len, w) : 0;
+}
+
+unsigned rguard__handover_send(struct rguard_peers *ps)
+{
+    return rguard__handover_warn(ps, NULL);
 }
 
 unsigned rguard__handover_planned(struct rguard_peers *ps)
@@ -183,7 +216,7 @@ unsigned rguard__handover_planned(struct rguard_peers *ps)
     if (iov.iov_len == 0) {
         return 0;
     }
-    const unsigned reached = send_message(ps, bytes, iov.iov_len);
+    const unsigned reached = send_message(ps, bytes, iov.iov_len, NULL);
     /* A group on a multi-Raft host has used the connections already. */
     if (g->bytes == 0 || !rguard__may(node, RGUARD_MAY_TALK)) {
         return reached;
@@ -218,7 +251,8 @@ static void arm(struct rguard_peers *ps, struct message_page *page)
     struct rguard_handover_message *g = ps->handover.message;
     const struct rguard_node *node = ps->node;
     RGUARD_TEST_ASSERT(page->armed);
-    page->n = 0;
+    page->n = page->warned = 0;
+    memset(page->keys, 0, sizeof page->keys);
     for (uint32_t i = 0; i < g->n_hints && g->bytes != 0; i++) {
         struct rguard_receiver to = {.fd = node->net->handover_fd(node->channel, g->hint_id[i])};
         if (to.fd < 0) {
@@ -227,6 +261,11 @@ static void arm(struct rguard_peers *ps, struct message_page *page)
         if (node->net->handover_mac != NULL) {
             to.mac_len = (uint32_t)node->net->handover_mac(node->channel, g->hint_id[i],
                                                            page->message, to.mac);
+        }
+        if (rguard__peer_can(ps, g->hint_id[i], RGUARD_CAN_WARN) &&
+            (to.mac_len == 0 || node->net->handover_key(node->channel, g->hint_id[i], true, to.mac,
+                                                        page->keys[page->n]))) {
+            page->warned |= 1u << page->n;
         }
         page->to[page->n++] = to;
     }
@@ -380,6 +419,15 @@ static bool names_another(uint64_t self, const uint8_t *hints, uint32_t n)
     return false;
 }
 
+/* Returns the length of the message of @len bytes without its warning, if it has one. */
+static size_t without_warning(const uint8_t *bytes, size_t len)
+{
+    const bool has_one =
+        len >= MESSAGE_HEAD + WARNING_BYTES &&
+        rguard__get32(bytes + 12) <= (len - MESSAGE_HEAD - WARNING_BYTES) / HINT_BYTES;
+    return has_one ? len - WARNING_BYTES : len;
+}
+
 /* Returns the number of hints, or a negative error if the datagram is not a handover message of
  * this cluster. */
 static int parse_message(const uint8_t *bytes, size_t len, const struct rguard_peers *ps)
@@ -455,10 +503,30 @@ static bool schedule_campaign(struct rguard_peers *ps, uint64_t term, uint64_t l
     return true;
 }
 
+/* Keeps the warning that follows the @len bytes of a genuine message of @leader. Returns false if its
+ * digest is wrong. */
+static bool take_warning(struct rguard_peers *ps, uint64_t leader, const uint8_t *bytes, size_t len)
+{
+    const struct rguard_node *node = ps->node;
+    const size_t bare = MESSAGE_HEAD + rguard__get32(bytes + 12) * HINT_BYTES;
+    uint8_t key[RGUARD_HANDOVER_KEY] = {0}, digest[SHA256_DIGEST_LENGTH];
+    if (len > bare && !node->net->handover_key(node->channel, leader, false, bytes + bare, key)) {
+        return false;
+    }
+    sign(key, bytes + len, digest);
+    if (CRYPTO_memcmp(digest, bytes + len + sizeof(struct rguard_warning), sizeof digest) != 0) {
+        return false;
+    }
+    memcpy(&ps->handover.warning, bytes + len, sizeof ps->handover.warning);
+    ps->handover.warner = leader;
+    return true;
+}
+
 /* A connection is authenticated, so a message on it needs no MAC. */
 bool rguard__handover_receive(struct rguard_peers *ps, uint64_t peer, const uint8_t *bytes,
-                              size_t len)
+                              size_t whole)
 {
+    const size_t len = peer == 0 ? without_warning(bytes, whole) : whole;
     int n = parse_message(bytes, len, ps);
     if (n < 0 || !rguard__has_started(ps->node) ||
         RGUARD_FP_IF("raftlog/notice", "a leader's notice is lost")) {
@@ -474,7 +542,8 @@ bool rguard__handover_receive(struct rguard_peers *ps, uint64_t peer, const uint
     }
     const bool genuine = peer != 0 ? leader == peer && nonce == rguard__nonce_of(ps->node, peer)
                                    : is_from(ps->node, leader, nonce, bytes, len);
-    return genuine && !names_another(ps->node->opt.id, bytes + MESSAGE_HEAD, (uint32_t)n) &&
+    return genuine && (len == whole || take_warning(ps, leader, bytes, len)) &&
+           !names_another(ps->node->opt.id, bytes + MESSAGE_HEAD, (uint32_t)n) &&
            schedule_campaign(ps, term, leader,
                              own_rank(ps->node->opt.id, bytes + MESSAGE_HEAD, (uint32_t)n));
 }

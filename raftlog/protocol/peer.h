@@ -39,6 +39,8 @@
 #define RGUARD_CAN_PROBE 16384u
 /* The node reports on entries that keep failing, and obeys rejections (blocked.c). */
 #define RGUARD_CAN_REJECT 4096u
+/* The node takes warnings (warning.h), as frames and in a handover message. */
+#define RGUARD_CAN_WARN 2097152u
 /* The capability bits from this one upwards hold the node's engine.version. */
 #define RGUARD_CAN_VERSION_SHIFT 48
 

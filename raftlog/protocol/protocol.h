@@ -31,6 +31,7 @@
 #include "raftlog/net/codec.h"
 #include "raftlog/protocol/digest.h"
 #include "raftlog/protocol/peer.h"
+#include "raftlog/protocol/warning.h"
 
 /* A control entry is a Raft barrier entry with a payload for this library, of this many bytes. */
 #define RGUARD_CONTROL_ENTRY_BYTES 32u
@@ -156,6 +157,10 @@ struct rguard_handover_state
     uint64_t campaigned_ms; /* The last candidacy after a handover began at this time. */
     uint64_t split_term;    /* This candidate has seen a rival in this term. */
     uint64_t retry_ms;      /* After a split vote, this candidate campaigns again at this time. */
+    /* This warning has come with a handover message of the member with this id, which is 0 once the
+     * replica has acted on it. */
+    struct rguard_warning warning;
+    uint64_t warner;
     /* These count, for the metrics, the handover messages that were sent, accepted and ignored, and
      * the elections that they started. */
     uint64_t notices_sent, notices_received, notices_ignored, elections;
@@ -458,6 +463,8 @@ bool rguard__handover_helps(const struct rguard_peers *ps);
 /* Sends the prepared handover message, and returns to how many peers it went. It sends only once in
  * a term, unless it is rearmed. It is async-signal-safe, except on a multi-Raft host. */
 unsigned rguard__handover_send(struct rguard_peers *ps);
+/* Does the same as rguard__handover_send(), and adds the warning @w, unless that is NULL. */
+unsigned rguard__handover_warn(struct rguard_peers *ps, const struct rguard_warning *w);
 /* Does the same as rguard__handover_send(), and sends the message over the connections too, in case
  * UDP is blocked. It is for a process that is intact, and is not async-signal-safe. */
 unsigned rguard__handover_planned(struct rguard_peers *ps);
@@ -472,9 +479,9 @@ void rguard__handover_renew(struct rguard_peers *ps);
 
 /* Handles a message that has come on the connection of @peer, or as a datagram if @peer is 0.
  * Returns true if it is a new handover message from this node's leader; this node then schedules
- * its campaign, after those of the followers with longer logs. */
+ * its campaign, after those of the followers with longer logs. A warning goes to ps->handover. */
 bool rguard__handover_receive(struct rguard_peers *ps, uint64_t peer, const uint8_t *bytes,
-                              size_t len);
+                              size_t whole);
 /* Handles the news that the multi-Raft host of @peer is ending. If @peer led this group, that
  * counts as its handover message, and the result is true. */
 bool rguard__leader_is_gone(struct rguard_peers *ps, uint64_t peer);

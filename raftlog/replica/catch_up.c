@@ -5,7 +5,8 @@
  *     applied | slice | slice | pause | slice | slice | pause | ... | the leader's commit index
  *
  * The loop does its other work in the pauses. To libraft this is a leader that commits slowly, which
- * Raft allows at any time, so nothing else has to know of it. A leader applies at once.
+ * Raft allows at any time, so nothing else has to know of it. A leader applies at once. While the
+ * snapshot of the start is still loading, libraft is shown no new commit index at all.
  *
  * Invariant: a commit index is used only if the log has all entries of the message that named it. It
  * does not hold without them, since one may reject an earlier entry (util/failed_entry.h).
@@ -36,7 +37,9 @@ void rguard__catch_up_incoming(rguard_replica *rep, struct raft_message *m)
         rguard__log_term(rep->raft, a->prev_log_index) != a->prev_log_term) {
         return; /* libraft commits nothing for it. */
     }
-    const uint64_t end = slice_end(rep, a, a->leader_commit);
+    const uint64_t end = rep->node.state.storage == RGUARD_STORAGE_LOADING
+                             ? MIN(a->leader_commit, rguard__committed(rep->raft))
+                             : slice_end(rep, a, a->leader_commit);
     if (end == a->leader_commit) {
         return;
     }

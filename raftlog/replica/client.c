@@ -92,9 +92,6 @@ static int admit(rguard_replica *rep, const struct rguard_proposal *proposals, s
             proposals[i].len > rep->node.opt.max_entry_bytes - head) {
             return RGUARD_ETOOBIG;
         }
-        if (rep->blocked.rejected > 0 && rguard__slows_proposer(rep, &proposals[i], t)) {
-            return RGUARD_EBUSY;
-        }
         bytes += head + proposals[i].len;
     }
     if (n > 1 && bytes > rep->node.opt.max_inflight_bytes) {
@@ -105,6 +102,7 @@ static int admit(rguard_replica *rep, const struct rguard_proposal *proposals, s
         return rv;
     }
     return rguard__awaits_successor(rep) || is_leaving(rep) ||
+                   (t != NULL && rguard__slows_session(rep, t)) ||
                    rep->requests.inflight_bytes + bytes > rep->node.opt.max_inflight_bytes
                ? RGUARD_EBUSY
                : rguard__disk_full_admit(rep, bytes);
@@ -127,6 +125,9 @@ static int propose_one(rguard_replica *rep, const struct rguard_proposal *p,
 {
     const size_t head = RGUARD_ENVELOPE_BYTES + (t != NULL ? RGUARD_REQUEST_ID_BYTES : 0);
     size_t bytes = head + p->len;
+    if (rep->blocked.rejected > 0 && rguard__refuses_command(rep, p, t)) {
+        return RGUARD_EREFUSED;
+    }
     struct rguard_propose_req *req = propose_get(rep);
     struct raft_buffer buf = {.base = raft_malloc(bytes), .len = bytes};
     RGUARD_TEST_ASSERT(bytes <= rep->node.opt.max_entry_bytes);
@@ -414,6 +415,20 @@ int rguard_replica_read(rguard_replica *rep, int (*body)(void *user), void *user
         rv = RGUARD_ESTATE; /* The leader's snapshot is about to replace the damaged state. */
     }
     rguard__loop_step_end(rep);
+    return rv;
+}
+
+int rguard_replica_query(rguard_replica *rep, const void *query, size_t len,
+                         int (*body)(void *user), void *user)
+{
+    struct rguard__thread *t = rguard__self();
+    const uint64_t outer = t->query, fingerprint = rguard__fingerprint(query, len);
+    if (rguard__refuses(&rep->node, &rep->warnings.queries, fingerprint)) {
+        return RGUARD_EREFUSED;
+    }
+    t->query = fingerprint;
+    const int rv = rguard_replica_read(rep, body, user);
+    t->query = outer;
     return rv;
 }
 

@@ -7,6 +7,8 @@
 
 #include <raftguard/testing.h>
 
+#include <string.h>
+
 static uint64_t quiescent_leader(void *user);
 
 /* ---- the handlers of frames ------------------------------------------------------------------ */
@@ -18,12 +20,17 @@ static void begin_if(rguard_replica *rep, bool repaired)
 }
 
 /* Repeats what waits for an answer of @peer, because a connection to it or from it has come up: the
- * last request, or its answer, may have found none. A candidate repeats its RequestVote, which is
- * idempotent. A leader sends a heartbeat, since the next commit may need a peer that has just
+ * last request, or its answer, may have found none. A blocked replica repeats its question, and a
+ * candidate its RequestVote, which is idempotent. A leader sends a heartbeat, since the next commit may need a peer that has just
  * restarted; on a host it does not, because its group may be quiescent. */
 static void send_again(rguard_replica *rep, uint64_t peer)
 {
     const struct rguard_node *node = &rep->node;
+    rguard__warnings_relay(rep, peer);
+    if (rep->blocked.why == RGUARD_BLOCK_FAILED && rguard__may(node, RGUARD_MAY_STEP)) {
+        rep->blocked.reported_term = 0;
+        rguard__arm(node, RGUARD_TIMER_SOON, 0);
+    }
     if (rguard__seeks_votes(&rep->peers) && rguard__may_campaign(rep) &&
         rguard__store_vote(rep) == 0) {
         rguard__ask_vote_again(&rep->peers, peer);
@@ -52,6 +59,7 @@ static void on_handshake(rguard_replica *rep, const struct rguard_frame *f)
 {
     rguard__handshake_frame(&rep->peers, f->from, f->body);
     rguard__tolerance_on_connect(rep, f->from);
+    rguard__handover_renew(&rep->peers); /* The peer may take a warning in it. */
     follow_handshake(rep);
     if (!RGUARD_TEST_OFF("answer_lost")) {
         send_again(rep, f->from);
@@ -155,6 +163,13 @@ static void on_outcome(rguard_replica *rep, const struct rguard_frame *f)
     rguard__loop_step_end(rep);
 }
 
+static void on_warning(rguard_replica *rep, const struct rguard_frame *f)
+{
+    struct rguard_warning w;
+    memcpy(&w, f->body, sizeof w);
+    rguard__warning_hear(rep, f->from, &w, false);
+}
+
 static void on_ready(rguard_replica *rep, const struct rguard_frame *f)
 {
     rguard__readiness_frame(rep, f->from, f->body);
@@ -218,6 +233,7 @@ static const struct row rows[] = {
     {FRAME(OUTCOME),      0, ANY, CAN(REJECT),     MEMBER,  0,                       on_outcome,     NULL},
     {FRAME(MITIGATIONS),  0, ANY, CAN(TOLERATE),   ANYBODY, MAY(BEGIN),              on_mitigations, NULL},
     {FRAME(HANDOVER),     0, ANY, CAN(PROBE),      MEMBER,  0,                       on_handover,    NULL},
+    {FRAME(WARNING),    304, ANY, CAN(WARN),       MEMBER,  0,                       on_warning,     NULL},
     {FRAME(READY),       16, ANY, CAN(READY),      MEMBER,  0,                       on_ready,       NULL},
     {FRAME(READ_QUERY),  32, ANY, CAN(READ_INDEX), MEMBER,  0,                       on_read_index,  NULL},
     {FRAME(READ_ANSWER), 32, ANY, CAN(READ_INDEX), MEMBER,  0,                       on_read_index,  NULL},
@@ -274,7 +290,13 @@ void rguard__on_frame(void *user, uint64_t peer, uint16_t type, const uint8_t *b
 void rguard__on_handover(void *user, const uint8_t *bytes, size_t len)
 {
     rguard_replica *rep = user;
-    if (!rguard__handover_receive(&rep->peers, 0, bytes, len)) {
+    struct rguard_handover_state *h = &rep->peers.handover;
+    const bool is_new = rguard__handover_receive(&rep->peers, 0, bytes, len);
+    if (h->warner != 0) {
+        rguard__warning_hear(rep, h->warner, &h->warning, true);
+        h->warner = 0;
+    }
+    if (!is_new) {
         rep->peers.handover.notices_ignored++;
         return;
     }
@@ -389,6 +411,7 @@ static void on_timer(void *user, enum rguard_timer which)
                 rguard__reads_fail(rep, RGUARD_ENOTLEADER);
             }
             rguard__loop_tick(rep);
+            rguard__untried_tick(rep);
             rguard__blocked_tick(rep);
             rguard__reads_tick(rep);
             rguard__snapshot_resume(rep);

@@ -108,6 +108,7 @@ static void process_pending_work(rguard_replica *rep)
     end_if_failed(rep);
 
     rguard__blocked_step(rep);
+    rguard__warnings_step(rep);
 
     /* The entries that were applied may make a snapshot or a comparison of digests due. */
     rguard__compaction_step(&rep->storage);
@@ -326,6 +327,7 @@ void rguard__loop_tick(rguard_replica *rep)
     rguard__disk_full_tick(rep);
     rguard__divergence_tick(rep);
     rguard__tolerance_tick(rep);
+    rguard__trial_expire(rep);
     rguard__heap_tick(rep);
     rguard__agreement_tick(&rep->peers);
     RGUARD_FP_POINT("raftlog/tick",

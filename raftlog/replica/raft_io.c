@@ -225,6 +225,7 @@ static int io_start(struct raft_io *io, unsigned msecs, raft_io_tick_cb tick, ra
             &rep->peers); /* A lone voter has promised its lost entries to nobody else. */
     }
     rguard__floor_check(&rep->peers);
+    rguard__load_meanwhile(rep);
     rguard__libraft_starting(&rep->libraft, tick, recv);
     rguard__arm(&rep->node, RGUARD_TIMER_TICK, msecs);
     return 0;

@@ -98,6 +98,10 @@ static int transmit(rguard_replica *rep, struct raft_message *m, rguard_channel_
         return -ENOSPC;
     }
     rguard__libraft_outgoing(&rep->libraft, m);
+    /* Mitigations and warnings wait for the peer's handshake, and it must apply nothing before them. */
+    if (m->type == RAFT_IO_APPEND_ENTRIES && rguard__tolerance_awaits(rep, m->server_id)) {
+        m->append_entries.leader_commit = 0;
+    }
     RGUARD_TEST_ASSERT(!rep->storage.vote_dirty || m->type == RAFT_IO_REQUEST_VOTE ||
                        RGUARD_TEST_OFF("vote_first"));
     const int rv = rguard__message_send(&rep->peers, m, sent, user, frames);

@@ -20,6 +20,7 @@
 #include "raftlog/replica/catch_up.h"
 #include "raftlog/replica/failed_entry/blocked.h"
 #include "raftlog/replica/failed_entry/tolerate.h"
+#include "raftlog/replica/failed_entry/warning.h"
 #include "raftlog/replica/read.h"
 #include "raftlog/replica/recovery/digest.h"
 #include "raftlog/replica/recovery/recovery.h"
@@ -217,6 +218,7 @@ struct rguard_replica
     struct rguard_blocked blocked;
     struct rguard_catch_up catch_up;
     struct rguard_tolerance tolerance;
+    struct rguard_warnings warnings;
     struct rguard_survived survived;
     struct rguard_disk_full full;
     struct rguard_disk_repair repair;

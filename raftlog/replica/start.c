@@ -131,14 +131,17 @@ static int take_part(rguard_replica *rep, bool new_cluster, char *errmsg, size_t
         return rv;
     }
     log_recovery(rep, began_ms);
-    rguard_trace(RGUARD_TRACE_ROLLED_BACK, rguard__term(rep->raft),
-                 MAX(rguard__applied(rep->raft), rep->apply.durable.kept),
-                 rep->apply.digests.present, 3);
+    if (!rguard__state_is_loading(&rep->apply)) {
+        rguard_trace(RGUARD_TRACE_ROLLED_BACK, rguard__term(rep->raft),
+                     MAX(rguard__applied(rep->raft), rep->apply.durable.kept),
+                     rep->apply.digests.present, 3);
+    }
     rguard__set_phase(&rep->node, RGUARD_PHASE_RUNNING);
     rep->loop.role = RAFT_UNAVAILABLE;
     rguard__loop_step_begin(rep);
     const bool lone = rguard__libraft_started(&rep->libraft);
     rguard__divergence_resume(rep);
+    rguard__warnings_start(rep);
     if (lone) {
         rguard__loop_tick(rep); /* A lone voter is the leader when this function returns. */
     }

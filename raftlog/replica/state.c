@@ -58,7 +58,10 @@ void rguard__check_invariants(const rguard_replica *rep)
         return;
     }
     /* A failed storage ends the process within its step, and so does a rollback end there. */
-    RGUARD_ASSERT(node->state.storage == RGUARD_STORAGE_OK);
+    RGUARD_ASSERT(node->state.storage != RGUARD_STORAGE_FAILED);
+    RGUARD_ASSERT(
+        node->state.storage == RGUARD_STORAGE_OK ||
+        (rguard__state_is_loading(&rep->apply) && rguard__role(rep->raft) == RAFT_FOLLOWER));
     RGUARD_ASSERT(state != RGUARD_LADDER_VIOLATED && state != RGUARD_LADDER_LOG_VERIFIED &&
                   state != RGUARD_LADDER_GASPED);
     /* libraft is started only on a directory that needs no repair. */

@@ -65,9 +65,11 @@ static const struct { const char *name; unsigned may, next; } recovery_states[] 
 #undef TO
 
 static const unsigned storage_states[RGUARD_STORAGE_STATES] = {
-    [RGUARD_STORAGE_OK]     = ALL,
+    [RGUARD_STORAGE_OK]      = ALL,
+    /* The replica votes and stores entries. */
+    [RGUARD_STORAGE_LOADING] = ALL & ~(APPLY | READ | CAMPAIGN | TRUST),
     /* The process ends with the present loop step. */
-    [RGUARD_STORAGE_FAILED] = FINISH | STEP,
+    [RGUARD_STORAGE_FAILED]  = FINISH | STEP,
 };
 /* clang-format on */
 
@@ -132,6 +134,13 @@ void rguard__enter_recovery_state(struct rguard_node *node, uint32_t to)
 {
     RGUARD_ASSERT(rguard__recovery_state_allows(node->state.recovery, to));
     node->state.recovery = to;
+}
+
+void rguard__set_storage_loading(struct rguard_node *node, bool loading)
+{
+    if (node->state.storage != RGUARD_STORAGE_FAILED) {
+        node->state.storage = loading ? RGUARD_STORAGE_LOADING : RGUARD_STORAGE_OK;
+    }
 }
 
 void rguard__set_storage_failed(struct rguard_node *node)

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* What a replica may do follows from three values: its phase, its recovery state, and whether its
- * storage has failed. Each has a table in state.c, and an action is allowed if all three allow it.
+/* What a replica may do follows from three values: its phase, its recovery state, and the state of its
+ * storage. Each has a table in state.c, and an action is allowed if all three allow it.
  * Code asks rguard__may(), and names a state only to enter it, leave it or report it. */
 #ifndef RGUARD_RAFTLOG_UTIL_STATE_H
 #define RGUARD_RAFTLOG_UTIL_STATE_H
@@ -27,7 +27,13 @@ enum rguard_phase {
     RGUARD_PHASES
 };
 
-enum rguard_storage_state { RGUARD_STORAGE_OK, RGUARD_STORAGE_FAILED, RGUARD_STORAGE_STATES };
+/* The storage is LOADING while the snapshot that a replica has started from is yet to reach the engine. */
+enum rguard_storage_state {
+    RGUARD_STORAGE_OK,
+    RGUARD_STORAGE_LOADING,
+    RGUARD_STORAGE_FAILED,
+    RGUARD_STORAGE_STATES
+};
 
 /* These are the things that a replica may be allowed to do. */
 enum rguard_action {
@@ -88,6 +94,8 @@ void rguard__set_phase(struct rguard_node *node, enum rguard_phase to);
 /* Moves the node to the recovery state @to, and asserts that the move is allowed. A replica calls
  * rguard__set_recovery_state() instead, which also reports the change. */
 void rguard__enter_recovery_state(struct rguard_node *node, uint32_t to);
+/* Records whether the snapshot of the start is @loading, unless the storage has failed. */
+void rguard__set_storage_loading(struct rguard_node *node, bool loading);
 /* Records that the storage has failed. There is no way back. */
 void rguard__set_storage_failed(struct rguard_node *node);
 

@@ -67,6 +67,8 @@ struct rguard_seams
     int (*nonce)(void *user, uint64_t *out);
     /* Simulates the end of the process, and does not return. It is NULL outside tests. */
     void (*die)(void *user);
+    /* This record stands for the crash file of the last run. It is NULL if that has left none. */
+    const struct rguard__crash *crash;
     void (*release)(void *user); /* Runs when the replica is gone. It may be NULL. */
     size_t digest_ring; /* The replica remembers this many digests; 0 means RGUARD_DIGEST_RING. */
     /* An AppendEntries is split into frames of about this many bytes; 0 means

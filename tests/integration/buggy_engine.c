@@ -6,8 +6,10 @@
  * It reads lines from its standard input, and answers each with one line:
  *
  *     info, metrics, read BUG   are answered by this node
+ *     query BUG                 is a read whose bytes the replica is given
  *     needed                    says whether this node may be stopped, without waiting for peers
  *     put BUG                   is proposed, and adds 1 to the counter
+ *     thrice BUG                is proposed three times, each time with a harmless command after it
  *     aside BUG                 is proposed in the other group of a host
  *     now BUG                   runs the bug on the loop, outside any apply
  *
@@ -402,6 +404,7 @@ static int strike(const char *bug)
     IF("keys", load_keys())
     IF("overrun_header", memset(header, 'x', forty + 3000))
     IF("refuse", return -EIO)
+    IF("terminate", ((volatile char *)xmalloc(forty, 0))[forty] = '\0')
 #undef IF
     strike_with_length(bug);
     return 0;
@@ -483,6 +486,17 @@ static int restore(void *user, const void *data, size_t len)
     return has("full") ? fill_arena() : 0;
 }
 
+/* With the word "slow_load" a worker loads the snapshot only once the file "go" exists. */
+static int load_slowly(void *user, const struct rguard_load *what)
+{
+    uint64_t value = 0;
+    if (what->reason == RGUARD_LOAD_LEADER) {
+        wait_for_go();
+    }
+    const int rv = what->bytes > 0 ? rguard_stream_read(what->stream, &value, sizeof value) : 0;
+    return rv != 0 ? rv : restore(user, &value, what->bytes);
+}
+
 static uint64_t digest(void *user)
 {
     (void)user;
@@ -507,6 +521,7 @@ static struct rguard_engine make_engine(void)
                                   .apply = apply,
                                   .snapshot = snapshot,
                                   .restore = restore,
+                                  .load = has("slow_load") ? load_slowly : NULL,
                                   .digest = digest,
                                   .arenas = &arena,
                                   .n_arenas = arena != NULL,
@@ -522,6 +537,11 @@ static void answer(void *user, int status, void *result, uint64_t index)
 {
     (void)user, (void)result;
     printf("%s %llu\n", rguard_err_name(status), (unsigned long long)index);
+}
+
+static void ignore_answer(void *user, int status, void *result, uint64_t index)
+{
+    (void)user, (void)status, (void)result, (void)index;
 }
 
 static int read_with(void *bug)
@@ -565,6 +585,15 @@ static void serve(char *line)
         answer(NULL, rguard_replica_scrub(replica, 0), NULL, 0);
     } else if (strncmp(line, "read ", 5) == 0) {
         answer(NULL, rguard_replica_read(replica, read_with, line + 5), NULL, 0);
+    } else if (strncmp(line, "query ", 6) == 0) {
+        answer(NULL, rguard_replica_query(replica, line, strlen(line), read_with, line + 6), NULL,
+               0);
+    } else if (strncmp(line, "thrice ", 7) == 0) {
+        for (unsigned i = 0; i < 6 && rv == 0; i++) {
+            const char *command = i % 2 == 0 ? line + 7 : "nothing";
+            rv = rguard_propose(replica, command, strlen(command) + 1, ignore_answer, NULL);
+        }
+        answer(NULL, rv, NULL, 0);
     } else if (strncmp(line, "now ", 4) == 0) {
         answer(NULL, strike(line + 4), NULL, 0);
     } else if (strncmp(line, "aside ", 6) == 0) {

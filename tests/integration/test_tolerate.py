@@ -313,6 +313,13 @@ class Kv(ClusterTest):
                 self.assertTrue(events(node, "mitigation", error=error))
                 self.arm(node, bug[0], "off")
 
+    def test_a_snapshot_follows_a_tolerated_entry(self):
+        node = KvNode(self).start(f"{NO_WATCHDOG} {EVENTS} --election 50 --heartbeat 5")
+        until(lambda: node.ask("SET first 1") == "+OK")
+        self.plant([node], *self.BUGS[0])
+        index = await_event(node, "mitigation")["index"]
+        self.assertGreaterEqual(await_event(node, "snapshot")["index"], index)
+
     def test_a_new_member_does_not_meet_the_fault(self):
         nodes, new = self.cluster(), KvNode(self, 4)
         setting = self.plant(nodes, *self.BUGS[0])

@@ -40,7 +40,7 @@ struct node
     uint64_t expect; /* The test of ordering expects this sequence number next. */
     bool out_of_order, closed;
     enum rguard_timer last_timer;
-    uint8_t last_handover[256];
+    uint8_t last_handover[512];
     size_t last_handover_len;
     unsigned queries, answers;
     char log[8192];

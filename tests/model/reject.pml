@@ -4,9 +4,9 @@
  * and the rejection (raftlog/replica/failed_entry/reject.c). check.sh runs it.
  *
  * Every log has the entry, and the model's logs are what follows it. Node 0 has proposed it, and
- * its proposer waits. Each try of the entry may succeed or fail, any node may campaign at any time,
- * and a node may be down for any time. A report stays in force for ever, also after its sender has
- * restarted, as it does while a connection has not noticed that.
+ * its proposer waits. Each try of the entry may succeed or fail, and to give it up untried is the same
+ * as to fail. Any node may campaign at any time, and a node may be down for any time. A report stays in
+ * force for ever, also after its sender has restarted, as it does while a connection has not noticed that.
  *
  * The assertions are:
  *
@@ -20,6 +20,7 @@
  *     WIPES     1 if a restart may also lose the directory; the log is then repaired at once
  *     TOLERATE  1 if the entry succeeds only under a mitigation, with a digest that may differ
  *     REMOVE    1 if node 0 may be removed; it goes on running, but is no longer asked
+ *     UNTRIED   1 if a node that has given up on the entry may try it after all, without a restart
  *     FORCE     1 if an operator rejects the entry whatever the others say
  *
  * OFF names one rule that is switched off. Each comment below says what then happens. */
@@ -36,6 +37,7 @@
 #define PROPOSERS 11 /* A node that is filled gives its waiting proposer a result. */
 #define MEMBERS   12 /* A change of members since the entry does not prevent a rejection. */
 #define LEAVING   13 /* Node 0 has proposed the entry after its own removal. */
+#define AFTER_ALL 14 /* A node that tries the entry after all keeps its proposer waiting. */
 
 #ifndef OFF
 #define OFF 0
@@ -51,6 +53,9 @@
 #endif
 #ifndef REMOVE
 #define REMOVE 0
+#endif
+#ifndef UNTRIED
+#define UNTRIED 0
 #endif
 #ifndef FORCE
 #define FORCE 0
@@ -196,6 +201,8 @@ inline follow(i, j)
         computed_by_odd[i] = (odd == i) }                                                   \
     :: d_step { MAY_TRY(i) || state[i] == UNCONFIRMED ->                                    \
         state[i] = FAILED; sure[i] = sure[i] || OFF == NEVER; recorded[i] = sure[i] }       \
+    :: d_step { UNTRIED && state[i] == FAILED ->                                            \
+        state[i] = PENDING; waiting = waiting && (i != 0 || OFF == AFTER_ALL) }             \
     :: d_step { state[i] == FAILED && sure[i] && !FORCE -> vouched[i] = term[i] }           \
     :: d_step { DECIDED(i) && state[i] != SKIPPED && (state[i] != APPLIED || OFF != UNDO) -> \
         state[i] = SKIPPED; sure[i] = false; recorded[i] = false }                          \

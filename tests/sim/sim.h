@@ -70,6 +70,7 @@
 #define ELECTION_MS  150u
 #define HEARTBEAT_MS 15u
 
+#include "guard/violation/crash.h"
 #include "sim_bug.h"
 
 typedef uint64_t vtime; /* A vtime is a virtual time in nanoseconds. */
@@ -325,7 +326,9 @@ struct node
     bool on_probation; /* It has been rolled back, and no peer has agreed with it since. */
     bool resync_asked; /* A step has told the present process to re-sync. */
     unsigned struck;   /* This counts the memory faults injected so far. */
-    bool met_bug;      /* A bug that repeats has struck the present process. */
+    /* The last process has left this record of its fault, unless its magic is 0. */
+    struct rguard__crash crash;
+    bool met_bug; /* A bug that repeats has struck the present process. */
     /* The state may have a tolerated result that no peer could judge. */
     bool unjudged_result;
 
@@ -563,8 +566,8 @@ void channel_describe(const struct node *n, char *text, size_t cap);
     /* (0). */                                                                                    \
     X(LACK, "lack", 2)                                                                            \
     /* [rejects, aborts, sessions] At time 0, the nodes get RGUARD_REPEAT_TOLERATE (0) or */      \
-    /* RGUARD_REPEAT_REJECT (1), perhaps a policy that never rewinds, and the clients retry in */ \
-    /* sessions. The next three steps need this one. */                                           \
+    /* RGUARD_REPEAT_REJECT (1), perhaps a policy that aborts (1) or restarts in place (2), */    \
+    /* and the clients retry in sessions. The next three steps need this one. */                  \
     X(REPEAT, "repeat", 3)                                                                        \
     /* [bit set of nodes, enum bug_kind, percent, back] The next write meets a bug on these */    \
     /* nodes, which spares so many tries. Bit 0 inverts the leader's bit. Unless back is 0, it */ \

@@ -89,6 +89,7 @@ bool bug_step(struct world *w, const struct step *s)
     if (s->kind == STEP_REPEAT && w->system->reject != NULL && w->count.boots == 0) {
         all->on_repeat = s->arg[0] != 0 ? RGUARD_REPEAT_REJECT : RGUARD_REPEAT_TOLERATE;
         all->aborts = s->arg[1] != 0;
+        all->restarts = s->arg[1] == 2;
         all->sessions = s->arg[2] != 0;
         all->random = sim_fork(w->schedule->seed, 61);
     } else if (s->kind == STEP_BUG && repeats) {

@@ -61,6 +61,8 @@ struct bugs
     /* The `repeat` step sets these options for the nodes and the clients. */
     unsigned on_repeat;
     bool aborts, sessions;
+    /* True if a violation in an apply ends the process on the spot, as before a restart in place. */
+    bool restarts;
 
     struct bug each[MAX_BUGS];
     unsigned n;

@@ -153,9 +153,9 @@ void schedule_bugs(struct schedule *s, unsigned kinds)
 {
     struct maker m = {.s = s, .random = sim_fork(s->seed, 60), .alone = s->n == 0};
     const vtime span = s->end - 300 * MS;
-    const uint64_t rejects = below(&m, 2), aborts = below(&m, 4) == 0, sessions = below(&m, 2);
+    const uint64_t rejects = below(&m, 2), policy = below(&m, 6), sessions = below(&m, 2);
     m.victim = 1 + below(&m, s->nodes);
-    put(&m, 0, STEP_REPEAT, rejects, aborts, sessions, 0);
+    put(&m, 0, STEP_REPEAT, rejects, policy == 0 ? 1 : policy < 3 ? 2 : 0, sessions, 0);
     /* With one or two voters, each is needed for every step. */
     if (m.alone && below(&m, 4) == 0) {
         m.alone = false;

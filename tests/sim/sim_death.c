@@ -110,6 +110,7 @@ static const struct
     {"what else was hit is not known", met_bug, EXCUSE_ENDS_BUG},
     {"the state can no longer be trusted", met_bug, EXCUSE_ENDS_BUG},
     {"policy is abort", must_roll_back, EXCUSE_ENDS_BUG},
+    {"a fault restarts it in place", must_roll_back, EXCUSE_ENDS_BUG},
     {"contains an entry that has been rejected", knows_rejection, EXCUSE_ENDS_BUG},
     {"without a result that was given up", has_bugs, EXCUSE_ENDS_BUG},
     {"is disputed, and a blocked member needs it", has_bugs_and_errors, EXCUSE_ENDS_BUG},

@@ -10,6 +10,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "guard/window/window.h"
 #include "raftlog/replica/replica.h"
 #include "wal/repair/repair.h"
 
@@ -118,13 +119,34 @@ static int apply(void *engine, uint64_t index, const void *cmd, size_t len, void
     const uint64_t double_frees = node_double_frees(n);
     const int rv = bug_apply(n, index, cmd, len, !replica_of(n)->apply.applying, result);
     /* A double free ends the window on the spot, unless it is tolerated. */
-    if (node_double_frees(n) != double_frees && rguard__mitigation_count(replica_of(n)) == 0) {
+    if (node_double_frees(n) != double_frees && rguard__mitigation_count(replica_of(n)) == 0 &&
+        !replica_of(n)->warnings.trial.is_in_force) {
         world_fail(n->w, RUN_SAFETY, "node %u overlooks a double free", (unsigned)n->id);
     }
     if (rv == 0) {
         oracle_applied(n, index);
     }
     return rv;
+}
+
+/* Does what guard/violation/fatal.c does before a restart in place: a leader warns its peers, and the
+ * next process gets a record of the fault. The window is left as it is. */
+static void on_violation(void *user, const struct rguard_violation *v)
+{
+    struct node *n = user;
+    rguard_replica *rep = replica_of(n);
+    if (n->w->current != n || !rep->apply.applying) {
+        return;
+    }
+    rguard__warn(rep, v);
+    n->crash = (struct rguard__crash){.magic = RGUARD__CRASH_MAGIC,
+                                      .v = *v,
+                                      .flags = rguard__crash_flags_in(&rep->apply.guard.entry)};
+    rguard__diagnose(v, &n->crash.diagnosis);
+    rguard__self()->window = NULL;
+    rguard__self()->in_handler = rguard__self()->in_library = 0;
+    snprintf(n->why, sizeof n->why, "a fault restarts it in place");
+    node_die(n);
 }
 
 static int open_engine(struct node *n, struct guarded *g)
@@ -154,6 +176,23 @@ static int open_engine(struct node *n, struct guarded *g)
         g->engine.digest_snapshot = kv_snapshot_digest;
     }
     return rv;
+}
+
+/* Checks and notes what a start with the result @rv has made of the directory. */
+static void note_repair(struct node *n, const struct guarded *g, int rv)
+{
+    struct world *w = n->w;
+    if (rv == 0 && node_is_repairing(n) && g->rep->node.damage != RGUARD_DAMAGE_STATE &&
+        !n->damaged) {
+        world_fail(w, RUN_SAFETY, "node %u repairs a disk that no fault has damaged",
+                   (unsigned)n->id);
+    }
+    if (rv == 0 && (g->rep->repair.notes.flags & RGUARD_NOTE_DIVERGED) == 0) {
+        n->resync_asked = false; /* A request outlives the process only by that note. */
+    }
+    n->repair.log_is_intact = rv == 0 && g->rep->node.damage == RGUARD_DAMAGE_SNAPSHOT;
+    n->repair.no_cluster_id = rv == 0 && w->mixed && g->rep->node.member.cluster == 0 &&
+                              g->rep->node.member.proposed == 0;
 }
 
 static int guarded_boot(struct node *n)
@@ -197,7 +236,10 @@ static int guarded_boot(struct node *n)
         .watch = w->watched && !n->old,
         .log = on_log,
         .log_user = n};
+    const struct rguard__crash crash = n->crash;
+    n->crash.magic = 0;
     const struct rguard_seams seams = {.user = n,
+                                       .crash = crash.magic != 0 ? &crash : NULL,
                                        .open_log = open_log,
                                        .open_disk = open_disk,
                                        .open_unrepairable = open_unrepairable,
@@ -210,20 +252,13 @@ static int guarded_boot(struct node *n)
                                        .chunk_bytes = CHUNK_BYTES,
                                        .log_budget = by_size ? w->schedule->trailing * 512u : 0};
     rv = rguard__replica_open(&options, &seams, &g->rep, n->why, sizeof n->why);
+    if (rv == 0 && w->bugs.restarts) {
+        rv = rguard_guard_hook_add(on_violation, n);
+    }
     if (rv == 0) {
         rv = rguard_replica_start(g->rep, n->why, sizeof n->why);
     }
-    if (rv == 0 && node_is_repairing(n) && g->rep->node.damage != RGUARD_DAMAGE_STATE &&
-        !n->damaged) {
-        world_fail(w, RUN_SAFETY, "node %u repairs a disk that no fault has damaged",
-                   (unsigned)n->id);
-    }
-    if (rv == 0 && (g->rep->repair.notes.flags & RGUARD_NOTE_DIVERGED) == 0) {
-        n->resync_asked = false; /* A request outlives the process only by that note. */
-    }
-    n->repair.log_is_intact = rv == 0 && g->rep->node.damage == RGUARD_DAMAGE_SNAPSHOT;
-    n->repair.no_cluster_id = rv == 0 && w->mixed && g->rep->node.member.cluster == 0 &&
-                              g->rep->node.member.proposed == 0;
+    note_repair(n, g, rv);
     n->raft = rv == 0 ? &g->raft : NULL;
     return rv;
 }
@@ -231,6 +266,7 @@ static int guarded_boot(struct node *n)
 static void guarded_drop(struct node *n)
 {
     rguard_replica *rep = replica_of(n);
+    rguard_guard_hook_remove(on_violation, n);
     if (rep != NULL) {
         rguard__unhook_violations(rep);
         rguard_window_destroy(rep->apply.window);
@@ -241,6 +277,7 @@ static void guarded_drop(struct node *n)
 
 static void on_closed(void *user)
 {
+    rguard_guard_hook_remove(on_violation, user);
     node_closed(user);
 }
 
@@ -358,7 +395,7 @@ static uint64_t guarded_applied(const struct node *n)
 static bool guarded_provisional(const struct node *n)
 {
     const rguard_replica *rep = replica_of(n);
-    return rguard__state_is_provisional(rep) ||
+    return rguard__state_is_provisional(rep) || rep->node.state.storage == RGUARD_STORAGE_LOADING ||
            (rep->blocked.why != RGUARD_BLOCK_NONE && rguard__state_is_loading(&rep->apply));
 }
 

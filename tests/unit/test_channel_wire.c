@@ -199,6 +199,49 @@ static void test_handover_message_altered(void **state)
     assert_int_equal(counted(&w->b), RGUARD_HANDOVER_MAC + 1);
 }
 
+/* Has the leader send a warning, and flips a bit @back bytes before its end, unless that is 0. Returns
+ * true if the follower takes the warning. */
+static bool takes_warning(struct world *w, size_t back)
+{
+    const struct rguard_warning sent = {.kind = RGUARD_WARNING_FAILED, .index = 17};
+    struct rguard_handover_state *h = &follower.rep.peers.handover;
+    rguard__handover_rearm(&leader.rep.peers);
+    w->b.handovers = 0;
+    assert_int_equal(rguard__handover_warn(&leader.rep.peers, &sent), 1);
+    AWAIT(w, w->b.handovers == 2)
+    w->b.last_handover[w->b.last_handover_len - back] ^= back != 0;
+    h->warner = 0;
+    assert_int_equal(is_taken(w), back == 0);
+    return h->warner == 1 && memcmp(&h->warning, &sent, sizeof sent) == 0;
+}
+
+static void test_a_warning_is_authenticated_and_only_for_a_peer_that_knows_it(void **state)
+{
+    struct world *w = *state;
+    assert_false(takes_warning(w, 0));
+    const size_t plain = w->b.last_handover_len;
+    const uint64_t nonce = w->a.c->ops->nonce(w->a.c, 2);
+    shell_meet(&leader, 2, nonce, RGUARD_CAN_WARN);
+    assert_true(takes_warning(w, 0));
+    const size_t added = w->b.last_handover_len - plain;
+    for (size_t back = 1; back <= added; back += 5) {
+        (void)takes_warning(w, back);
+        assert_int_equal(follower.rep.peers.handover.warner, 0);
+    }
+
+    /* The warning of an earlier message is no good in a later one. */
+    uint8_t earlier[sizeof w->b.last_handover];
+    assert_true(takes_warning(w, 0));
+    memcpy(earlier, w->b.last_handover + plain, added);
+    rguard__handover_rearm(&leader.rep.peers);
+    catch_notice(w);
+    memcpy(w->b.last_handover + plain, earlier, added);
+    w->b.last_handover_len += added;
+    follower.rep.peers.handover.warner = 0;
+    assert_false(is_taken(w));
+    assert_int_equal(follower.rep.peers.handover.warner, 0);
+}
+
 static void test_handover_message_reflected_or_of_another_term(void **state)
 {
     struct world *w = *state;
@@ -259,6 +302,7 @@ int main(void)
         PAIR_TEST(test_whole_connection_repeated),
         NOTICE_TEST(test_handover_message_is_good_once),
         NOTICE_TEST(test_handover_message_altered),
+        NOTICE_TEST(test_a_warning_is_authenticated_and_only_for_a_peer_that_knows_it),
         NOTICE_TEST(test_handover_message_reflected_or_of_another_term),
         NOTICE_TEST(test_handover_message_belongs_to_its_session),
         NOTICE_TEST(test_handover_message_outlives_the_connections),

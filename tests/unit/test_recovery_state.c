@@ -121,19 +121,21 @@ static void test_what_the_states_allow(void **state)
                                                    .recovery = i / RGUARD_PHASES % STATES,
                                                    .storage = i / RGUARD_PHASES / STATES}};
         const uint32_t r = node.state.recovery;
-        const bool stores = node.state.storage == RGUARD_STORAGE_OK;
+        const bool stores = node.state.storage != RGUARD_STORAGE_FAILED;
+        const bool loaded = node.state.storage == RGUARD_STORAGE_OK;
         const bool sound = stores && (r == SERVING || r == PROBATION || r == BLOCKED);
         const bool open =
             node.state.phase != RGUARD_PHASE_CLOSED && node.state.phase != RGUARD_PHASE_CANCELED;
         assert_int_equal(rguard__may(&node, RGUARD_MAY_TALK), sound && open);
-        assert_int_equal(rguard__may(&node, RGUARD_MAY_APPLY), sound && open);
+        assert_int_equal(rguard__may(&node, RGUARD_MAY_APPLY), sound && open && loaded);
         assert_int_equal(rguard__may(&node, RGUARD_MAY_STORE), stores);
         assert_int_equal(rguard__may(&node, RGUARD_MAY_SERVE),
                          sound && node.state.phase == RGUARD_PHASE_RUNNING);
-        assert_int_equal(rguard__may(&node, RGUARD_MAY_CAMPAIGN),
-                         sound && r != PROBATION && node.state.phase < RGUARD_PHASE_CLOSING);
+        assert_int_equal(
+            rguard__may(&node, RGUARD_MAY_CAMPAIGN),
+            sound && loaded && r != PROBATION && node.state.phase < RGUARD_PHASE_CLOSING);
         assert_int_equal(rguard__may(&node, RGUARD_MAY_READ),
-                         sound || (stores && (r == ROLLED_BACK || r == POISONED)));
+                         loaded && (sound || r == ROLLED_BACK || r == POISONED));
         assert_int_equal(rguard__may(&node, RGUARD_MAY_GREET),
                          sound || (stores && (r == REPAIRING || r == RESYNCING)));
     }

@@ -189,6 +189,8 @@ void kv_reply_failure(const struct kv_context *ctx, struct kv_failure f, struct 
     if (status == RGUARD_EREJECTED) {
         resp_error(out, "REJECTED entry %" PRIu64 " kept failing in the engine; nothing was done",
                    entry);
+    } else if (status == RGUARD_EREFUSED && f.writes) {
+        resp_error(out, "REJECTED the same command has kept failing lately; nothing was done");
     } else if (lost && f.writes && entry != 0) {
         resp_error(out, "UNKNOWN outcome: " KEEPS_FAILING, entry);
     } else if (lost && f.writes) {
@@ -207,7 +209,7 @@ void kv_reply_failure(const struct kv_context *ctx, struct kv_failure f, struct 
         resp_error(out, "CLUSTERDOWN %s", rguard_strerror(status));
     } else if (status == RGUARD_EBUSY) {
         resp_error(out, "BUSY too much is in flight, try again%s",
-                   info.rejected > 0 ? "; a rejected command and its session wait longer" : "");
+                   info.rejected > 0 ? "; the session of a rejected command waits longer" : "");
     } else if (status == -ENOBUFS) {
         resp_error(out, "OOM %u MiB of replies are waiting for clients to read them",
                    KV_MAX_REPLIES >> 20);

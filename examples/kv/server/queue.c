@@ -465,7 +465,7 @@ static void on_reaped(void *user, int status, void *result, uint64_t index)
     (void)result;
     (void)index;
     /* A rejected REAP is no command of the client's, and the read may be sent again. */
-    complete(user, status == RGUARD_EREJECTED ? RGUARD_EBUSY : status);
+    complete(user, status == RGUARD_EREJECTED || status == RGUARD_EREFUSED ? RGUARD_EBUSY : status);
 }
 
 /* Returns whether the read has to wait for a REAP entry. That is so if it has met expired keys. A

@@ -102,7 +102,7 @@ static void wake_at(struct client *c, uint64_t ms)
     start_ticking(c->server);
 }
 
-/* The replica answers RGUARD_EBUSY while it slows down a rejected proposer. A short pause keeps a
+/* After a rejection the replica refuses that command, and answers its session with RGUARD_EBUSY. A short pause keeps a
  * client that retries at once from occupying the loop. */
 void kv_throttle_note(struct client *c, int status, uint64_t index)
 {
@@ -117,7 +117,8 @@ void kv_throttle_note(struct client *c, int status, uint64_t index)
         t->lost_ms = now;
         follow_lost_write(c);
         start_ticking(c->server);
-    } else if (status == RGUARD_EBUSY && kv_info(&c->server->ctx).rejected > 0) {
+    } else if ((status == RGUARD_EBUSY || status == RGUARD_EREFUSED) &&
+               kv_info(&c->server->ctx).rejected > 0) {
         t->writes_ms = MAX(t->writes_ms, now + TICK_MS);
     }
 }

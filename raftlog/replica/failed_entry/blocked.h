@@ -29,18 +29,6 @@ enum rguard_block {
     RGUARD_BLOCK_CONTAINS_REJECTED
 };
 
-/* The replica remembers this many rejected commands that had no client session. */
-#define RGUARD_REJECTED_COMMANDS 8u
-
-/* A command without a client session is known by its length and checksum. */
-struct rguard_rejected_command
-{
-    size_t len;
-    uint32_t crc;
-    /* The same command has been rejected this many times. */
-    uint32_t times;
-};
-
 /* A change in any of these values may end a replica's wait, or change what it reports. */
 struct rguard_blocked_view
 {
@@ -90,7 +78,6 @@ struct rguard_blocked
 
     /* This many entries have been applied as nothing, the last one at this time (ms). */
     uint64_t rejected, rejected_ms;
-    struct rguard_rejected_command commands[RGUARD_REJECTED_COMMANDS];
 };
 
 /* ---- blocked.c ------------------------------------------------------------------------------- */
@@ -130,15 +117,19 @@ void rguard__blocked_digest(rguard_replica *rep, struct rguard_digest_reply hear
 /* Lets a leader reject the entry that blocks it, if its options and the rule allow that. It also
  * unblocks a replica whose wait for a rejection is over. */
 void rguard__rejections_process(rguard_replica *rep);
+/* Has the replica try an entry that it has given up untried (warning.h), if no rejection has come in
+ * time. Call it at every tick. */
+void rguard__untried_tick(rguard_replica *rep);
 
 /* ---- rejected.c ------------------------------------------------------------------------------ */
 
 /* Applies the rejected command @c as nothing, reports that, and keeps the command in a file. */
 void rguard__skip_rejected(rguard_replica *rep, struct rguard_command c);
-/* Returns true if a proposal has to wait because its proposer's last commands were rejected. @t is
- * its request id, or NULL. */
-bool rguard__slows_proposer(const rguard_replica *rep, const struct rguard_proposal *p,
-                            const struct rguard_request_id *t);
+/* Returns true if a command with the bytes of @p was rejected lately. @t is its request id, or NULL. */
+bool rguard__refuses_command(const rguard_replica *rep, const struct rguard_proposal *p,
+                             const struct rguard_request_id *t);
+/* Returns true if the request @t has to wait, because its session's last commands were rejected. */
+bool rguard__slows_session(const rguard_replica *rep, const struct rguard_request_id *t);
 
 /* ---- fill.c ---------------------------------------------------------------------------------- */
 

@@ -36,6 +36,7 @@ bool rguard__is_given_up(const rguard_replica *rep, uint64_t index)
 {
     const struct rguard_apply *ap = &rep->apply;
     return ap->killed_in == index ||
+           (rep->warnings.twice.index == index && rep->warnings.untried.until_ms != 0) ||
            (ap->poison.index == index && ap->poison.given_up != RGUARD_GIVEN_UP_NOT);
 }
 
@@ -58,9 +59,14 @@ bool rguard__apply_with_retries(rguard_replica *rep, struct rguard_command c)
     a.copy = NULL;
     while (goes_on(rep) && !rguard__is_given_up(rep, c.index)) {
         distrust_until_confirmed(rep, &c);
+        ap->guard.entry.erred_elsewhere =
+            rep->warnings.failed_elsewhere == c.index && rep->warnings.is_tolerable;
+        rguard__trial_before(rep, c.index);
         rv = rguard__apply(ap, &a.c, &a.v);
         if (rv != 0) {
             recover(rep, &a, rv);
+        } else if (rguard__trial_after(rep, c.index)) {
+            distrust_until_confirmed(rep, &c);
         }
         if (rv == 0 || RGUARD_TEST_OFF("apply_again")) {
             break;
@@ -88,7 +94,10 @@ static void distrust_until_confirmed(rguard_replica *rep, const struct rguard_co
     struct rguard_apply *ap = &rep->apply;
     /* The record of a later entry has the same effect, and must go on counting its failures. */
     const bool has_later = ap->poison.count > 0 && ap->poison.index > c->index;
-    if (ap->engine.durable != NULL && rguard__tolerate_is_new_at(rep, c->index) && !has_later) {
+    const struct rguard_trial *trial = &rep->warnings.trial;
+    if (ap->engine.durable != NULL && !has_later &&
+        (rguard__tolerate_is_new_at(rep, c->index) ||
+         (trial->peer != 0 && trial->warning.index == c->index))) {
         if (ap->poison.index != c->index) {
             count_failure(ap, c);
         }
@@ -104,6 +113,9 @@ static void note_error(rguard_replica *rep, struct attempt *a, int rv, struct rg
 {
     rguard__say(&rep->node, RGUARD_LOG_ERROR, "engine cannot apply entry %" PRIu64 ": %s (%d)",
                 a->c.index, rguard_strerror(rv), rv);
+    if (f->tolerates) {
+        rguard__warn(rep, NULL);
+    }
     rguard__abandon(&rep->apply, NULL);
     f->kind = RGUARD_FAILURE_ERROR;
     f->extent = RGUARD_EXTENT_PROCESS;
@@ -140,6 +152,7 @@ static void recover(rguard_replica *rep, struct attempt *a, int rv)
 {
     struct rguard_apply *ap = &rep->apply;
     struct rguard_failure f = {.tolerates = rguard__tolerates(rep),
+                               .site_repeats = ap->guard.entry.erred_elsewhere,
                                .policy = (enum rguard_policy)rep->node.opt.policy,
                                .can_restart = rep->node.restarts};
     RGUARD_ASSERT(!ap->applying);
@@ -174,6 +187,7 @@ void rguard__follow_crash(rguard_replica *rep, struct rguard_failure f,
     struct rguard_apply *ap = &rep->apply;
     struct attempt a = {.v = crash->v};
     RGUARD_ASSERT(f.extent == RGUARD_EXTENT_NONE && ap->poison.index == 0);
+    rep->recovery.starts_early = f.tolerates && !f.is_of_old_build && crash->magic != 0;
     if (!rguard__failure_counts(f)) {
         (void)rguard__tolerate(rep, &f, &a.v, crash);
         return;
@@ -182,12 +196,12 @@ void rguard__follow_crash(rguard_replica *rep, struct rguard_failure f,
     ap->poison.given_up = RGUARD_GIVEN_UP_NOT; /* A later entry, too, gets another try. */
     f.count = rguard__poison_count(ap, a.v.term, a.v.index,
                                    (crash->flags & RGUARD__CRASH_NEVER_APPLIED) != 0);
-    if (f.count < 2) {
+    if (f.count < 2 && (crash->flags & RGUARD__CRASH_ERRED_ELSEWHERE) == 0) {
         a.v.index = 0; /* Only the site can need a mitigation, and not this entry. */
     }
     const enum rguard_next_step step = rguard__tolerate(rep, &f, &a.v, crash);
     execute(rep, &a, f, step);
-    rep->recovery.follows_fault = f.tolerates;
+    rep->recovery.follows_fault = f.tolerates && (f.count > 1 || f.site_repeats);
 }
 
 /* ---- the executor ---------------------------------------------------------------------------- */

@@ -9,6 +9,7 @@
  *     decision.c                 chooses the step and the rollback, without I/O: begin here
  *     failed_entry.c             applies an entry, and carries those choices out
  *     tolerate.c                 the mitigations (tolerate.h)
+ *     warning.c, trial.c         a leader warns the others, so that they need not fail (warning.h)
  *     blocked.c and the rest     how a blocked replica gets past the entry (blocked.h)
  *     apply/failed_entry.c       the record that counts an entry's failures across restarts
  *     protocol/failed_entry.c    members tell each other what has become of the entry
@@ -61,7 +62,8 @@ struct rguard_failure
     unsigned count;
     /* True if the program has been replaced since the failure, so that the bug may be fixed. */
     bool is_of_old_build;
-    /* True if the guarded heap has found damage at the same allocation site before. */
+    /* True if this memory error is known to repeat: the guarded heap has found damage at the same
+     * allocation site before, or the entry has made one on another member. */
     bool site_repeats;
     /* True if a mitigation was sought for this failure, and there is none. */
     bool cannot_mitigate;

@@ -9,7 +9,7 @@
  *  3. The members have not changed since the entry. Only a member takes a command (client.c), and
  *     only members are sent it, so nobody else can have shown its result.
  *
- * A member may restart after its report, and then succeed. No client is shown that result. As a
+ * A member may restart after its report, or try an entry that it had given up untried (warning.c), and then succeed. No client is shown that result. As a
  * follower the member gets no read index while the leader is blocked (protocol/read_index.c), so it
  * has to lead in a later term. If its log has the rejection, it gives the result up first, and
  * otherwise the rejection can never be committed. tests/model/reject.pml checks the second case. */
@@ -19,10 +19,14 @@
 
 #include <errno.h>
 #include <inttypes.h>
+#include <stdlib.h>
+#include <string.h>
 
 /* A member that is connected has this many election timeouts to try an entry, before it counts as
  * one that has not answered. */
 #define TRYING_TIMEOUTS 5u
+/* At most this many copies of a command are rejected with it. */
+#define MOST_COPIES 256u
 
 /* The members fall into these classes, by what they have said about an entry. */
 enum answer { NEVER_APPLIED, MAY_HAVE_APPLIED, APPLIED, TRYING, BEHIND, SILENT, TOO_OLD, ANSWERS };
@@ -38,7 +42,7 @@ struct survey
 static struct survey survey(rguard_replica *rep);
 static bool is_safe(const struct survey *s);
 static void describe(const rguard_replica *rep, const struct survey *s, struct rguard_text *t);
-static int append(rguard_replica *rep, const char *who);
+static int append(rguard_replica *rep, const char *who, bool with_copies);
 static void rebuild(rguard_replica *rep);
 
 int rguard_reject(rguard_replica *rep, uint64_t index, bool force, char *errmsg, size_t errmsg_cap)
@@ -66,8 +70,9 @@ int rguard_reject(rguard_replica *rep, uint64_t index, bool force, char *errmsg,
     rv = s.n[APPLIED] > 0 && !RGUARD_TEST_OFF("reject_applied") ? -EEXIST
          : s.n[TOO_OLD] > 0                                     ? RGUARD_EOLDMEMBER
          : s.n[TRYING] > 0                                      ? RGUARD_EBUSY
-         : !force && !is_safe(&s)                               ? RGUARD_EREFUSED
-                                  : append(rep, is_safe(&s) ? "on request" : "by force");
+         : !force && !is_safe(&s)
+             ? RGUARD_EREFUSED
+             : append(rep, is_safe(&s) ? "on request" : "by force", is_safe(&s));
     return rguard__fail(errmsg, errmsg_cap, rv, "%s", why);
 }
 
@@ -86,8 +91,29 @@ void rguard__rejections_process(rguard_replica *rep)
                rguard__may_lead_requests(rep) == 0) {
         const struct survey s = survey(rep);
         if (is_safe(&s)) {
-            (void)append(rep, "by itself");
+            (void)append(rep, "by itself", true);
         }
+    }
+}
+
+/* The leader may yet act on this replica's report. So no proposer goes on waiting, as after a restart. */
+void rguard__untried_tick(rguard_replica *rep)
+{
+    struct rguard_warnings *all = &rep->warnings;
+    const struct rguard_blocked *b = &rep->blocked;
+    if (all->untried.until_ms == 0 ||
+        rguard__timeout_runs(&all->untried, rguard__now(&rep->node)) ||
+        rep->apply.loading.what.reason != 0) {
+        return;
+    }
+    all->untried = (struct rguard_timeout){0};
+    if (b->why == RGUARD_BLOCK_FAILED && b->index == all->twice.index &&
+        b->result == RGUARD_RESULT_NONE && !rguard__is_given_up(rep, b->index)) {
+        rguard__say(&rep->node, RGUARD_LOG_WARN,
+                    "entry %" PRIu64 " has not been rejected, so this replica tries it after all",
+                    b->index);
+        rguard__proposers_fail(rep, RGUARD_ELOST);
+        rguard__unblock(rep);
     }
 }
 
@@ -177,14 +203,70 @@ static void describe(const rguard_replica *rep, const struct survey *s, struct r
                            "other results");
 }
 
-/* Appends the rejection of the entry that blocks this leader. */
-static int append(rguard_replica *rep, const char *who)
+/* Returns true if the entry @e has the program's @bytes, and would reach the engine. The retry of a
+ * request that was applied earlier would not, and must keep its outcome. */
+static bool is_copy(const rguard_replica *rep, const struct raft_entry *e, struct iovec bytes)
+{
+    struct rguard_request_id t;
+    if (e == NULL || e->type != RAFT_COMMAND) {
+        return false;
+    }
+    const struct iovec own = rguard__command_bytes(&e->buf);
+    return own.iov_len == bytes.iov_len && memcmp(own.iov_base, bytes.iov_base, own.iov_len) == 0 &&
+           (!rguard__request_id_read(&e->buf, &t) || rguard__request_is_new(&rep->apply, &t));
+}
+
+static void free_barrier(struct raft_barrier *b, int status)
+{
+    (void)status;
+    free(b);
+}
+
+/* Rejects the later copies of the entry @index, and returns their number. Nobody has applied one,
+ * since nobody has applied that entry. That holds only until its own rejection commits, so theirs
+ * come first. */
+static unsigned reject_copies(rguard_replica *rep, uint64_t index)
+{
+    const struct raft_entry *first = rguard__log_entry(rep->raft, index);
+    const uint64_t last = rguard__log_last(rep->raft);
+    unsigned n = 0;
+    if (first == NULL || rguard__state_index(&rep->apply) != index - 1) {
+        return 0;
+    }
+    const struct iovec bytes = rguard__command_bytes(&first->buf);
+    for (uint64_t i = index + 1; i <= last && n < MOST_COPIES; i++) {
+        if (!is_copy(rep, rguard__log_entry(rep->raft, i), bytes) ||
+            rguard__rejection_of(&rep->node.rejections, i) != NULL) {
+            continue;
+        }
+        struct raft_barrier *b = calloc(1, sizeof *b);
+        rguard__control_entry_prepare(&rep->peers, RGUARD_CONTROL_REJECT, i,
+                                      rguard__log_term(rep->raft, i));
+        const int rv = b != NULL ? raft_barrier(rep->raft, b, free_barrier) : RAFT_NOMEM;
+        rep->peers.identity.control_pending = false;
+        if (rv != 0) {
+            free(b);
+            break;
+        }
+        n++;
+    }
+    return n;
+}
+
+/* Appends the rejection of the entry that blocks this leader. Its copies go with it if @with_copies. */
+static int append(rguard_replica *rep, const char *who, bool with_copies)
 {
     const uint64_t index = rep->blocked.index;
     RGUARD_ASSERT(rguard__leads(rep->raft) && rep->blocked.why != RGUARD_BLOCK_NONE);
     RGUARD_ASSERT(rguard__rejection_of(&rep->node.rejections, index) == NULL);
     if (rguard__barrier_is_busy(&rep->peers.identity.barrier) || rguard__awaits_successor(rep)) {
         return RGUARD_EBUSY;
+    }
+    const unsigned copies = with_copies ? reject_copies(rep, index) : 0;
+    if (copies > 0) {
+        rguard__say(&rep->node, RGUARD_LOG_WARN,
+                    "the leader rejects the copies of entry %" PRIu64 " in its log: %u", index,
+                    copies);
     }
     const uint64_t at = rguard__control_entry_append(&rep->peers, RGUARD_CONTROL_REJECT, index,
                                                      rguard__log_term(rep->raft, index));

@@ -1,9 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* This file applies a rejected entry as nothing. It keeps the command for inspection, and slows its
- * proposer down, because each such command may cost every replica two restarts. */
+/* This file applies a rejected entry as nothing. It keeps the command for inspection, refuses the same
+ * bytes for a while, and slows the client's session down, because each such command costs restarts. */
 #include "raftlog/replica/replica.h"
 
-#include <raftguard/crc32c.h>
 #include <raftguard/data_dir.h>
 
 #include <inttypes.h>
@@ -12,7 +11,7 @@
 #include <string.h>
 #include <sys/param.h>
 
-/* After a rejection its proposer waits for an election timeout. The pause doubles with each
+/* After a rejection its session waits for an election timeout. The pause doubles with each
  * further one in a row, this many times at most. */
 #define DOUBLINGS 6u
 /* The data directory keeps this many rejected commands. */
@@ -57,20 +56,6 @@ static bool keep(rguard_replica *rep, uint64_t index, struct iovec bytes, const 
            rguard__disk_write_file(d, name, &bytes, 1) == 0;
 }
 
-static struct rguard_rejected_command *find_command(const struct rguard_blocked *b, const void *cmd,
-                                                    size_t len)
-{
-    uint32_t crc = 0;
-    for (unsigned i = 0; i < RGUARD_REJECTED_COMMANDS; i++) {
-        const struct rguard_rejected_command *c = &b->commands[i];
-        if (c->times > 0 && c->len == len &&
-            c->crc == (crc = crc != 0 ? crc : rguard_crc32c(0, cmd, len))) {
-            return (struct rguard_rejected_command *)(uintptr_t)c;
-        }
-    }
-    return NULL;
-}
-
 void rguard__skip_rejected(rguard_replica *rep, struct rguard_command c)
 {
     struct rguard_blocked *b = &rep->blocked;
@@ -81,20 +66,14 @@ void rguard__skip_rejected(rguard_replica *rep, struct rguard_command c)
                              "an entry is damaged in memory and cannot be read from the log");
     }
     rguard__skip_entry(&rep->apply, c);
-    const size_t head =
-        RGUARD_ENVELOPE_BYTES + (rguard__has_request_id(&c.buf) ? RGUARD_REQUEST_ID_BYTES : 0);
-    const struct iovec bytes = {(uint8_t *)c.buf.base + head, c.buf.len - head};
-    struct rguard_rejected_command *known = find_command(b, bytes.iov_base, bytes.iov_len);
-    if (known == NULL) {
-        known = &b->commands[b->rejected % RGUARD_REJECTED_COMMANDS];
-        *known = (struct rguard_rejected_command){
-            .len = bytes.iov_len, .crc = rguard_crc32c(0, bytes.iov_base, bytes.iov_len)};
-    }
-    known->times++;
+    const struct iovec bytes = rguard__command_bytes(&c.buf);
+    const uint64_t fingerprint = rguard__fingerprint(bytes.iov_base, bytes.iov_len);
+    const bool is_copy = rguard__refuses(&rep->node, &rep->warnings.commands, fingerprint);
+    rguard__refusal_add(&rep->node, &rep->warnings.commands, fingerprint);
     b->rejected++;
     b->rejected_ms = rguard__now(&rep->node);
     snprintf(name, sizeof name, RGUARD_PREFIX_REJECTED "%" PRIu64, c.index);
-    const bool kept = keep(rep, c.index, bytes, name);
+    const bool kept = !is_copy && keep(rep, c.index, bytes, name);
     rguard__say(&rep->node, RGUARD_LOG_WARN,
                 "entry %" PRIu64 " is rejected: its %zu bytes are applied as nothing%s%s", c.index,
                 bytes.iov_len, kept ? ", and kept at the start of the file " : "",
@@ -104,24 +83,20 @@ void rguard__skip_rejected(rguard_replica *rep, struct rguard_command c)
     free(copy);
 }
 
-/* A proposer without a session is known only by its command. A retry of a rejected request is not
- * held up, because it only fetches the error. */
-bool rguard__slows_proposer(const rguard_replica *rep, const struct rguard_proposal *p,
-                            const struct rguard_request_id *t)
+/* A retry of a request is neither refused nor held up, because it only fetches the outcome. */
+bool rguard__refuses_command(const rguard_replica *rep, const struct rguard_proposal *p,
+                             const struct rguard_request_id *t)
+{
+    const struct rguard_refusals *all = &rep->warnings.commands;
+    return rguard__timeout_runs(&all->any, rguard__now(&rep->node)) &&
+           (t == NULL || rguard__request_is_new(&rep->apply, t)) &&
+           rguard__refuses(&rep->node, all, rguard__fingerprint(p->cmd, p->len));
+}
+
+bool rguard__slows_session(const rguard_replica *rep, const struct rguard_request_id *t)
 {
     const struct rguard_blocked *b = &rep->blocked;
-    const uint64_t pause_ms = rep->node.opt.election_ms;
-    if (b->rejected == 0 || rguard__now(&rep->node) - b->rejected_ms >= pause_ms << DOUBLINGS ||
-        (t != NULL && t->registers)) {
-        return false;
-    }
-    uint32_t times;
-    if (t != NULL && t->client != 0) {
-        times = rguard__rejections_before(&rep->apply, t);
-    } else {
-        const struct rguard_rejected_command *c = find_command(b, p->cmd, p->len);
-        times = c != NULL ? c->times : 0;
-    }
-    return times > 0 && rguard__now(&rep->node) - b->rejected_ms < pause_ms
-                                                                       << MIN(times - 1, DOUBLINGS);
+    const uint32_t times = b->rejected > 0 ? rguard__rejections_before(&rep->apply, t) : 0;
+    return times > 0 && rguard__now(&rep->node) - b->rejected_ms <
+                            (uint64_t)rep->node.opt.election_ms << MIN(times - 1, DOUBLINGS);
 }

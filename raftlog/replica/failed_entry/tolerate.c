@@ -27,7 +27,11 @@
 #define HITS_LOG_MS 60000u
 /* The place of a bug names at most this many of the functions that were running. */
 #define PLACE_NAMES 3u
-#define OVER_BUDGET "the budget for padding has run out"
+/* A snapshot follows a tolerated entry after so many election timeouts. That pause grows each time,
+ * up to the second number. */
+#define SNAPSHOT_TIMEOUTS      60u
+#define MOST_SNAPSHOT_TIMEOUTS 3600u
+#define OVER_BUDGET            "the budget for padding has run out"
 
 static bool merge(rguard_replica *rep, const struct rguard__mitigations *from, uint64_t peer);
 static void changed(rguard_replica *rep);
@@ -52,7 +56,7 @@ static const struct rguard__heap *heap_of(const rguard_replica *rep)
     return is_simulated(rep) ? NULL : rguard__heap(NULL);
 }
 
-static uint64_t own_build(rguard_replica *rep)
+uint64_t rguard__own_build(rguard_replica *rep)
 {
     struct rguard_tolerance *t = &rep->tolerance;
     t->build = t->build != 0 ? t->build : rguard__build_with((uintptr_t)rep->apply.engine.apply);
@@ -64,7 +68,7 @@ static struct rguard__mitigations *table_of(rguard_replica *rep)
 {
     struct rguard_tolerance *t = &rep->tolerance;
     if (t->table == NULL && (t->table = calloc(1, sizeof *t->table)) != NULL) {
-        t->table->build = own_build(rep);
+        t->table->build = rguard__own_build(rep);
     }
     return t->table;
 }
@@ -127,10 +131,9 @@ static void recognize(rguard_replica *rep, struct rguard_failure *f,
 
 /* Adds or widens a mitigation. Returns true also if the table covers the error already, and only the
  * block was older; false if the error cannot be made harmless, or a bound is reached. */
-static bool mitigate(rguard_replica *rep, struct rguard_failure *f,
-                     const struct rguard_violation *v, const struct rguard__crash *crash)
+static bool mitigate(rguard_replica *rep, const struct rguard_violation *v,
+                     struct rguard__diagnosis d, const struct rguard__crash *crash)
 {
-    const struct rguard__diagnosis d = crash != NULL ? crash->diagnosis : diagnosis_of(rep, v);
     unsigned at = 0;
     if (d.error == RGUARD__NO_DIAGNOSIS || RGUARD_TEST_OFF("tolerate") ||
         (d.in_heap && heap_of(rep) == NULL) || table_of(rep) == NULL) {
@@ -155,7 +158,6 @@ static bool mitigate(rguard_replica *rep, struct rguard_failure *f,
                     "entry %" PRIu64 " has hit a block that lacks its mitigation: %s %s", v->index,
                     rguard__error_name(d.error), bug.place);
     }
-    f->needs_snapshot = d.is_old != 0;
     changed(rep);
     return true;
 }
@@ -174,9 +176,41 @@ enum rguard_next_step rguard__tolerate(rguard_replica *rep, struct rguard_failur
         (crash != NULL || f->kind == RGUARD_FAILURE_VIOLATION)) {
         recognize(rep, f, v, crash);
     }
-    f->cannot_mitigate =
-        rguard__next_step(*f) == RGUARD_NEXT_MITIGATE && !mitigate(rep, f, v, crash);
+    if (rguard__next_step(*f) == RGUARD_NEXT_MITIGATE) {
+        const struct rguard__diagnosis d = crash != NULL ? crash->diagnosis : diagnosis_of(rep, v);
+        f->cannot_mitigate = !mitigate(rep, v, d, crash);
+        f->needs_snapshot = !f->cannot_mitigate && d.is_old != 0;
+    }
     return rguard__next_step(*f);
+}
+
+bool rguard__mitigation_choose(rguard_replica *rep, const struct rguard_violation *v,
+                               const struct rguard__diagnosis *d, struct rguard__mitigation *out)
+{
+    const struct rguard__mitigation bug = blocks_of(v, d);
+    struct rguard__mitigations copy = {.n = 0};
+    unsigned at = 0;
+    if (d->in_heap > 1 || d->flags > RGUARD__MITIGATION_FLAGS || RGUARD_TEST_OFF("tolerate") ||
+        (d->in_heap && (heap_of(rep) == NULL || heap_of(rep)->forget == NULL))) {
+        return false;
+    }
+    if (rep->tolerance.table != NULL) {
+        copy = *rep->tolerance.table;
+    }
+    const bool widens =
+        rguard__mitigations_step(&copy, v->index, d, &bug, &at) == RGUARD__STEP_WIDENED;
+    *out = copy.each[at];
+    return widens && out->site.module != 0;
+}
+
+/* A peer's table may have brought the mitigation meanwhile. */
+void rguard__mitigation_keep(rguard_replica *rep, const struct rguard_violation *v,
+                             const struct rguard__diagnosis *d)
+{
+    struct rguard__mitigation m;
+    if (rguard__mitigation_choose(rep, v, d, &m) && mitigate(rep, v, *d, NULL)) {
+        spread(rep);
+    }
 }
 
 bool rguard__tolerate_is_new_at(const rguard_replica *rep, uint64_t index)
@@ -262,8 +296,6 @@ struct rguard__mitigation rguard__locate_bug(const rguard_replica *rep,
     const uint64_t *stack = crash != NULL ? crash->allocated : v->alloc_frames;
     const uint64_t call = (d->in_heap ? own_call(rep, stack, d->site) : d->site) - 1;
     const bool reads_symbols = !is_simulated(rep);
-    const bool found_later = v->signo == 0 && v->what[0] == '\0' && v->kind != RGUARD_V_IO &&
-                             v->kind != RGUARD_V_DOUBLE_FREE;
     if (crash != NULL) {
         snprintf(ran, sizeof ran, "%s", crash->names);
     } else if (reads_symbols && v->pc != 0) {
@@ -281,7 +313,8 @@ struct rguard__mitigation rguard__locate_bug(const rguard_replica *rep,
                          file_of(call), rguard__locate_by_path(call).offset + 1);
     }
     if (ran[0] != '\0') {
-        rguard__text_add(&place, ", %s %s", found_later ? "found in" : "in", shortened(ran));
+        rguard__text_add(&place, ", %s %s", rguard__was_found_later(v) ? "found in" : "in",
+                         shortened(ran));
     }
     return m;
 }
@@ -303,29 +336,49 @@ static uint16_t bit_of_arena(size_t i)
     return (uint16_t)(1u << i % 16);
 }
 
+void rguard__mitigation_enforce(rguard_replica *rep, const struct rguard__mitigation *m)
+{
+    const struct rguard_engine *engine = &rep->apply.engine;
+    const uintptr_t site =
+        m->site.module != 0 ? rguard__code_address(m->site, RGUARD__BY_BUILD) : 0;
+    if (m->site.module != 0 && site == 0) {
+        return; /* The module has been unloaded. */
+    }
+    if (m->in_heap && heap_of(rep) != NULL) {
+        heap_of(rep)->mitigate_in(site, m->flags, &m->scope);
+    }
+    for (size_t i = 0; i < engine->n_arenas && !m->in_heap && rep->apply.loading.what.reason == 0;
+         i++) {
+        if (strcmp(engine->arenas[i]->name, m->arena) == 0) {
+            rguard__arena_mitigate(engine->arenas[i], site, m->flags);
+            engine->arenas[i]->unpadded = rep->tolerance.table != NULL &&
+                                          (rep->tolerance.table->unpadded & bit_of_arena(i)) != 0;
+        }
+    }
+}
+
 /* A worker may be allocating in the arenas while a snapshot is loaded, so they wait for its end. */
 static void put_into_force(rguard_replica *rep)
 {
     struct rguard_tolerance *t = &rep->tolerance;
-    const struct rguard_engine *engine = &rep->apply.engine;
-    RGUARD_ASSERT(rguard__tolerates(rep) && t->table->build == own_build(rep));
+    RGUARD_ASSERT(rguard__tolerates(rep) && t->table->build == rguard__own_build(rep));
     t->unapplied = rep->apply.loading.what.reason != 0;
-    for (const struct rguard__mitigation *m = t->table->each; m < t->table->each + t->table->n;
-         m++) {
-        const uintptr_t site =
-            m->site.module != 0 ? rguard__code_address(m->site, RGUARD__BY_BUILD) : 0;
-        if (m->site.module != 0 && site == 0) {
-            continue; /* The module has been unloaded. */
-        }
-        if (m->in_heap && heap_of(rep) != NULL) {
-            heap_of(rep)->mitigate_in(site, m->flags, &m->scope);
-        }
-        for (size_t i = 0; i < engine->n_arenas && !m->in_heap && !t->unapplied; i++) {
-            if (strcmp(engine->arenas[i]->name, m->arena) == 0) {
-                rguard__arena_mitigate(engine->arenas[i], site, m->flags);
-                engine->arenas[i]->unpadded = (t->table->unpadded & bit_of_arena(i)) != 0;
-            }
-        }
+    for (unsigned i = 0; i < t->table->n; i++) {
+        rguard__mitigation_enforce(rep, &t->table->each[i]);
+    }
+}
+
+void rguard__mitigation_withdraw(rguard_replica *rep, const struct rguard__mitigation *m)
+{
+    RGUARD_ASSERT(rep->apply.loading.what.reason == 0);
+    if (m->in_heap) {
+        heap_of(rep)->forget(rguard__code_address(m->site, RGUARD__BY_BUILD));
+    }
+    for (size_t i = 0; i < rep->apply.engine.n_arenas && !m->in_heap; i++) {
+        rguard__rules_clear(&rep->apply.engine.arenas[i]->rules);
+    }
+    if (rep->tolerance.table != NULL) {
+        put_into_force(rep);
     }
 }
 
@@ -428,7 +481,7 @@ static bool merge(rguard_replica *rep, const struct rguard__mitigations *from, u
     struct rguard__mitigations *table = table_of(rep);
     bool news = false;
     char line[RGUARD_BUG_LINE];
-    RGUARD_ASSERT(from->build == own_build(rep) && from->n <= RGUARD__MITIGATIONS);
+    RGUARD_ASSERT(from->build == rguard__own_build(rep) && from->n <= RGUARD__MITIGATIONS);
     for (unsigned i = 0; table != NULL && i < from->n; i++) {
         const struct rguard__mitigation *m = &from->each[i];
         const bool applies =
@@ -460,6 +513,9 @@ void rguard__tolerance_open(rguard_replica *rep)
     struct rguard__mitigations stored;
     void *bytes = NULL;
     size_t len = 0;
+    if (rep->node.opt.host == NULL) {
+        (void)rguard__own_build(rep); /* A warning names it, and a signal handler cannot find it. */
+    }
     if (!rguard__tolerates(rep)) {
         return;
     }
@@ -473,7 +529,7 @@ void rguard__tolerance_open(rguard_replica *rep)
                     "the file " RGUARD_FILE_MITIGATIONS
                     " is ignored, and they are learned anew: %s",
                     rguard_strerror(rv != 0 ? rv : RGUARD_ECHECKSUM));
-    } else if (intact && stored.build != own_build(rep)) {
+    } else if (intact && stored.build != rguard__own_build(rep)) {
         rguard__say(&rep->node, RGUARD_LOG_WARN,
                     "the mitigations lapse, because the program's build has changed; there were %u",
                     stored.n);
@@ -496,7 +552,8 @@ void rguard__tolerance_open(rguard_replica *rep)
 
 void rguard__tolerance_close(rguard_replica *rep)
 {
-    for (size_t i = 0; rep->tolerance.table != NULL && i < rep->apply.engine.n_arenas; i++) {
+    const bool has_rules = rep->tolerance.table != NULL || rep->warnings.trial.is_in_force;
+    for (size_t i = 0; has_rules && i < rep->apply.engine.n_arenas; i++) {
         rguard_arena *a = rep->apply.engine.arenas[i];
         rguard__rules_clear(&a->rules);
         a->crowded = a->unpadded = false;
@@ -541,7 +598,7 @@ void rguard__tolerance_on_connect(rguard_replica *rep, uint64_t peer)
 
 bool rguard__tolerance_awaits(const rguard_replica *rep, uint64_t peer)
 {
-    return rguard__mitigation_count(rep) > 0 &&
+    return (rguard__mitigation_count(rep) > 0 || rep->warnings.untried.until_ms != 0) &&
            rguard__peer_status(&rep->peers, peer) == RGUARD_PEER_UNKNOWN;
 }
 
@@ -554,7 +611,7 @@ void rguard__tolerance_frame(rguard_replica *rep, uint64_t peer, const uint8_t *
     }
     const bool intact = rguard__mitigations_read(body, len, &theirs);
     const uint64_t build = intact ? theirs.build : UINT64_MAX;
-    if (build == own_build(rep)) {
+    if (build == rguard__own_build(rep)) {
         if (merge(rep, &theirs, peer)) {
             changed(rep);
         }
@@ -599,6 +656,28 @@ static bool is_over_budget(const rguard_replica *rep)
     return blocks > 0;
 }
 
+/* Takes a snapshot some time after an entry has needed a mitigation, because a fixed build would replay
+ * that entry, perhaps with another result. @hits is the number of errors so far. */
+static void cover_hits(rguard_replica *rep, uint64_t now, uint64_t hits)
+{
+    struct rguard_tolerance *t = &rep->tolerance;
+    const uint64_t covered = rguard__snapshot_index(rep->raft), ms = rep->node.opt.election_ms;
+    if (hits != t->all_hits) {
+        t->all_hits = hits;
+        t->hit_index = rguard__state_index(&rep->apply);
+    }
+    if (t->hit_index <= covered) {
+        t->snapshot_pause = (struct rguard_timeout){0};
+    } else if (!rguard__timeout_runs(&t->snapshot_pause, now)) {
+        const bool is_due = t->snapshot_pause.until_ms != 0;
+        rguard__timeout_back_off(&t->snapshot_pause, &t->snapshot_pause_ms, now,
+                                 SNAPSHOT_TIMEOUTS * ms, MOST_SNAPSHOT_TIMEOUTS * ms);
+        if (is_due && rguard__may(&rep->node, RGUARD_MAY_TRUST | RGUARD_MAY_BEGIN)) {
+            rguard__snapshot_now(&rep->libraft);
+        }
+    }
+}
+
 void rguard__tolerance_tick(rguard_replica *rep)
 {
     struct rguard_tolerance *t = &rep->tolerance;
@@ -619,6 +698,7 @@ void rguard__tolerance_tick(rguard_replica *rep)
     date_padding_hits(rep);
     spread(rep);
     const uint64_t now = rguard__now(&rep->node), hits = rguard__tolerated(rep, RGUARD__ERRORS);
+    cover_hits(rep, now, hits);
     if (now < t->quiet_until_ms || (hits <= t->logged_hits && !t->unstored)) {
         return;
     }
@@ -640,18 +720,14 @@ unsigned rguard__mitigation_count(const rguard_replica *rep)
     return rep->tolerance.table != NULL ? rep->tolerance.table->n : 0;
 }
 
-/* The heap serves the whole process, so its hits count for each group that has a mitigation in it. */
-uint64_t rguard__tolerated(const rguard_replica *rep, unsigned error)
+uint64_t rguard__hits(const rguard_replica *rep, bool counts_heap, unsigned error)
 {
     const struct rguard_engine *engine = &rep->apply.engine;
     uint64_t in_heap[RGUARD__ERRORS] = {0}, hits = 0;
-    const unsigned n = rguard__mitigation_count(rep);
-    for (unsigned i = 0; i < n && heap_of(rep) != NULL; i++) {
-        if (rep->tolerance.table->each[i].in_heap) {
-            heap_of(rep)->hits(in_heap);
-        }
+    if (counts_heap && heap_of(rep) != NULL) {
+        heap_of(rep)->hits(in_heap);
     }
-    for (unsigned e = 0; e < RGUARD__ERRORS && n > 0; e++) {
+    for (unsigned e = 0; e < RGUARD__ERRORS; e++) {
         if (error == e || error == RGUARD__ERRORS) {
             hits += in_heap[e];
             for (size_t i = 0; i < engine->n_arenas; i++) {
@@ -660,6 +736,17 @@ uint64_t rguard__tolerated(const rguard_replica *rep, unsigned error)
         }
     }
     return hits;
+}
+
+/* The heap serves the whole process, so its hits count for each group that has a mitigation in it. */
+uint64_t rguard__tolerated(const rguard_replica *rep, unsigned error)
+{
+    const unsigned n = rguard__mitigation_count(rep);
+    bool in_heap = false;
+    for (unsigned i = 0; i < n; i++) {
+        in_heap = in_heap || rep->tolerance.table->each[i].in_heap;
+    }
+    return n > 0 ? rguard__hits(rep, in_heap, error) : 0;
 }
 
 bool rguard__tolerated_bug(const rguard_replica *rep, unsigned i, char *line, size_t cap)

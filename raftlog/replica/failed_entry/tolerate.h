@@ -24,6 +24,11 @@ struct rguard_tolerance
     uint64_t ignored_build;
     /* Padding has absorbed this many writes, and none of them after this entry. */
     uint64_t padding_hits, padding_hit_index;
+    /* This many errors of all kinds were tolerated up to the entry with this index. No snapshot is taken
+     * for their sake while the pause runs, which has last been this long (ms). */
+    uint64_t all_hits, hit_index;
+    struct rguard_timeout snapshot_pause;
+    uint64_t snapshot_pause_ms;
     /* The log has been told of this many hits, and is told of no more before this time (ms). */
     uint64_t logged_hits, quiet_until_ms;
     /* The heap records the callers of a site until this entry is applied. It is 0 if the heap does
@@ -45,8 +50,8 @@ void rguard__tolerance_frame(rguard_replica *rep, uint64_t peer, const uint8_t *
 void rguard__tolerance_process(rguard_replica *rep);
 /* Sends the table to @peer again, because a new connection to it has come up. */
 void rguard__tolerance_on_connect(rguard_replica *rep, uint64_t peer);
-/* Returns true if entries must wait for the handshake of @peer, so that they do not overtake the
- * table. */
+/* Returns true if entries must wait for the handshake of @peer, so that they overtake neither the
+ * table nor a warning. */
 bool rguard__tolerance_awaits(const rguard_replica *rep, uint64_t peer);
 /* Does what had to wait, and logs new hits. Call it at every tick. */
 void rguard__tolerance_tick(rguard_replica *rep);
@@ -61,6 +66,19 @@ bool rguard__tolerates(const rguard_replica *rep);
 enum rguard_next_step rguard__tolerate(rguard_replica *rep, struct rguard_failure *f,
                                        const struct rguard_violation *v,
                                        const struct rguard__crash *crash);
+/* Finds the mitigation of one site that would be added for the memory error @d behind @v, without
+ * adding it. Returns false if there is none. */
+bool rguard__mitigation_choose(rguard_replica *rep, const struct rguard_violation *v,
+                               const struct rguard__diagnosis *d, struct rguard__mitigation *out);
+/* Adds that mitigation to the table, and sends the table to the peers at once. */
+void rguard__mitigation_keep(rguard_replica *rep, const struct rguard_violation *v,
+                             const struct rguard__diagnosis *d);
+/* Gives the mitigation @m to its allocator. An arena does not get it while a state is loading. */
+void rguard__mitigation_enforce(rguard_replica *rep, const struct rguard__mitigation *m);
+/* Takes @m from its allocator again, as far as the table does not have it. No state may be loading. */
+void rguard__mitigation_withdraw(rguard_replica *rep, const struct rguard__mitigation *m);
+/* Returns the number that identifies the program's build. */
+uint64_t rguard__own_build(rguard_replica *rep);
 /* Ends the padding in each arena that has just refused an allocation for its sake, and stores that.
  * Call it when a load or an apply has failed. Returns true if another load may succeed now. */
 bool rguard__padding_gives_way(rguard_replica *rep);
@@ -78,11 +96,20 @@ struct rguard__mitigation rguard__locate_bug(const rguard_replica *rep,
                                              const struct rguard__diagnosis *d,
                                              const struct rguard__crash *crash);
 
+/* Returns true if a check has found @v some time after the access, whose stack is thus unknown. */
+static inline bool rguard__was_found_later(const struct rguard_violation *v)
+{
+    return v->signo == 0 && v->what[0] == '\0' && v->kind != RGUARD_V_IO &&
+           v->kind != RGUARD_V_DOUBLE_FREE;
+}
+
 /* Returns the number of mitigations in force. */
 unsigned rguard__mitigation_count(const rguard_replica *rep);
 /* Returns how many errors of the kind @error (enum rguard__error) the mitigations were seen to make
  * harmless in this process image. RGUARD__ERRORS stands for all kinds. */
 uint64_t rguard__tolerated(const rguard_replica *rep, unsigned error);
+/* Returns the same for the engine's arenas, and with @counts_heap the heap, whatever the table has. */
+uint64_t rguard__hits(const rguard_replica *rep, bool counts_heap, unsigned error);
 /* Describes the tolerated bug number @i in one line of printable ASCII. Returns false if there are
  * not so many. */
 bool rguard__tolerated_bug(const rguard_replica *rep, unsigned i, char *line, size_t cap);

@@ -27,9 +27,11 @@ struct rguard_recovery
     /* While a leader steps down because the entry with this index has failed, its proposer is kept
      * waiting for the outcome; otherwise it is 0. */
     uint64_t failing;
-    /* True if a fault in an apply has ended the last process image. The other members may have met
+    /* True if a fault that repeats has ended the last process image. The other members may have met
      * it too, so that nobody leads. */
     bool follows_fault;
+    /* True if a fault has ended the last run, so that the start need not wait for the snapshot. */
+    bool starts_early;
     /* The process with this id has opened the replica. A child of it must not hand over. */
     pid_t pid;
 };
@@ -40,6 +42,10 @@ struct rguard_recovery
  * the process if @may_restart and the policy say so. It then acts on the record that the last image
  * has left, and sleeps if restarts have followed each other closely. */
 int rguard__expect_faults(rguard_replica *rep, bool may_restart, char *errmsg, size_t cap);
+/* Acts on the record @crash of the last run, and removes its file. @site_repeats is that of struct
+ * rguard_failure. Returns 0, or the disk's error if the doubt about a durable state is not stored. */
+int rguard__follow_crash_file(rguard_replica *rep, const struct rguard__crash *crash,
+                              bool site_repeats);
 /* Reads the record of an entry that has failed in an earlier run. If that run has ended to get a
  * clean state for an entry that keeps failing, this one does not try the entry. */
 void rguard__poison_resume(rguard_replica *rep);

@@ -32,7 +32,6 @@
 #include <unistd.h>
 
 static int open_guard(rguard_replica *rep, char *errmsg, size_t cap);
-static int follow_crash(rguard_replica *rep, const struct rguard__crash *crash, bool site_repeats);
 static void follow_kill(rguard_replica *rep, bool has_crashed);
 static void continue_counting(rguard_replica *rep, const struct rguard__crash *crash);
 
@@ -53,7 +52,7 @@ int rguard__expect_faults(rguard_replica *rep, bool may_restart, char *errmsg, s
     const char *path = rep->apply.guard.entry.crash_file;
     const struct rguard__crash crash = rguard__last_crash(node, path);
     const uint32_t at_site = rguard__history_of_site(&crash.diagnosis);
-    rv = follow_crash(rep, &crash, at_site > 1);
+    rv = rguard__follow_crash_file(rep, &crash, at_site > 1);
     if (rv != 0) {
         return rguard__fail(errmsg, cap, rv,
                             "the engine's state is in doubt after a fault, and %s takes no note of "
@@ -138,9 +137,11 @@ static bool is_new_program(const char *record)
            stat(record, &crash) == 0 && program.st_ctime > crash.st_mtime;
 }
 
-static int follow_crash(rguard_replica *rep, const struct rguard__crash *crash, bool site_repeats)
+int rguard__follow_crash_file(rguard_replica *rep, const struct rguard__crash *crash,
+                              bool site_repeats)
 {
     struct rguard_apply *ap = &rep->apply;
+    const char *path = ap->guard.entry.crash_file; /* A simulated replica has none. */
     const bool is_fault = (crash->flags & RGUARD__CRASH_FAULT) != 0;
     const bool in_entry = (crash->flags & RGUARD__CRASH_IN_ENTRY) != 0;
     RGUARD_ASSERT(!rguard__has_started(&rep->node));
@@ -148,17 +149,19 @@ static int follow_crash(rguard_replica *rep, const struct rguard__crash *crash, 
     if (rv != 0) {
         return rv;
     }
-    const struct rguard_failure f = {.kind = !in_entry ? RGUARD_FAILURE_CRASH_ELSEWHERE
-                                             : crash->v.kind == RGUARD_V_TIMEOUT
-                                                 ? RGUARD_FAILURE_TIMEOUT
-                                                 : RGUARD_FAILURE_CRASH,
-                                     .tolerates = rguard__tolerates(rep),
-                                     .count = in_entry ? 0 : rguard__history()->in_a_row,
-                                     .is_of_old_build = is_new_program(ap->guard.entry.crash_file),
-                                     .site_repeats = site_repeats};
+    struct rguard_failure f = {.kind = !in_entry ? RGUARD_FAILURE_CRASH_ELSEWHERE
+                                       : crash->v.kind == RGUARD_V_TIMEOUT ? RGUARD_FAILURE_TIMEOUT
+                                                                           : RGUARD_FAILURE_CRASH,
+                               .tolerates = rguard__tolerates(rep),
+                               .count = in_entry ? 0 : rguard__history()->in_a_row,
+                               .is_of_old_build = path != NULL && is_new_program(path),
+                               .site_repeats = site_repeats};
     /* Only a restart in place hands the findings on, and that keeps the program. */
     RGUARD_ASSERT(!(f.site_repeats && f.is_of_old_build));
-    (void)unlink(ap->guard.entry.crash_file);
+    f.site_repeats |= (crash->flags & RGUARD__CRASH_ERRED_ELSEWHERE) != 0 && rguard__tolerates(rep);
+    if (path != NULL) {
+        (void)unlink(path);
+    }
     if (is_fault || in_entry) {
         rguard__follow_crash(rep, f, crash);
     }

@@ -31,7 +31,7 @@
 /* ---- the handover message -------------------------------------------------------------------- */
 
 /* Sends the handover message from the guard's signal handler, if the violation is fatal or arose in
- * an apply. It is async-signal-safe: it reads two pages and calls send(2). */
+ * an apply. It is async-signal-safe. */
 static void on_violation(void *user, const struct rguard_violation *v)
 {
     rguard_replica *rep = user;
@@ -39,7 +39,7 @@ static void on_violation(void *user, const struct rguard_violation *v)
         return;
     }
     if (rep->recovery.pid == getpid() || rep->recovery.pid == 0) {
-        rguard__handover_send(&rep->peers);
+        rguard__warn(rep, v);
     }
 }
 

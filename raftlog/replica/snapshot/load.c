@@ -89,11 +89,24 @@ static int first_state(rguard_replica *rep, const struct raft_snapshot *s, bool 
     return load(rep, RGUARD_LOAD_START, index, term, unreadable);
 }
 
+/* Returns true, once, if the snapshot may be left to rguard__load_meanwhile(). */
+static bool take_early_start(rguard_replica *rep)
+{
+    const struct rguard_node *node = &rep->node;
+    const bool may = rep->recovery.starts_early && rep->apply.engine.durable == NULL &&
+                     rguard__can_load(&rep->apply) && node->opt.host == NULL &&
+                     rguard__knows_a_peer(node, node->wal);
+    rep->recovery.starts_early = false;
+    return may;
+}
+
 int rguard__load_first(rguard_replica *rep, struct raft_snapshot **out, raft_index *first)
 {
     struct rguard_storage *st = &rep->storage;
+    const bool is_early = take_early_start(rep);
     st->unloadable = 0;
-    for (bool at_once = (rep->apply.engine.flags & RGUARD_ENGINE_LOAD_UNVERIFIED) != 0;;
+    rguard__set_storage_loading(&rep->node, false);
+    for (bool at_once = is_early || (rep->apply.engine.flags & RGUARD_ENGINE_LOAD_UNVERIFIED) != 0;;
          at_once = false) {
         struct raft_snapshot *s;
         bool unreadable = false;
@@ -103,6 +116,13 @@ int rguard__load_first(rguard_replica *rep, struct raft_snapshot **out, raft_ind
         st->unread = 0;
         if (rv != 0) {
             return rv;
+        }
+        if (is_early && at_once && s != NULL) {
+            rguard__set_storage_loading(&rep->node, true);
+            rguard__rejections_loaded(&rep->node.rejections, s->index);
+            rep->transfers.first = (struct raft_snapshot){.index = s->index, .term = s->term};
+            *out = s;
+            return 0;
         }
         /* If a re-sync has removed the snapshots that were refused, a new process starts clean. */
         if (s == NULL && st->may_hold_a_part && st->unloadable == 0) {

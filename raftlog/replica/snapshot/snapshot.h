@@ -53,6 +53,8 @@ struct rguard_transfers
     uint64_t awaited;
     /* True if that is so for a blocked member, whose engine cannot confirm any snapshot. */
     bool fill_awaited;
+    /* This has the index and the term of the snapshot that is loaded after libraft has started. */
+    struct raft_snapshot first;
     /* This receiver takes in the leader's snapshot; NULL if none is arriving. */
     struct rguard_snapshot_receiver *receiver;
     /* After a failed transfer, this follower ignores offers of a snapshot while this runs. */
@@ -60,7 +62,7 @@ struct rguard_transfers
     uint64_t backoff_ms; /* The last pause after a failure was this long. */
 };
 
-/* ---- store.c, load.c ------------------------------------------------------------------------- */
+/* ---- store.c, load.c, load_meanwhile.c ------------------------------------------------------- */
 
 /* Implements raft_io.snapshot_put. @trailing is 0 for a snapshot that has come from the leader. */
 int rguard__snapshot_put(struct raft_io *io, unsigned trailing, struct raft_io_snapshot_put *req,
@@ -77,8 +79,11 @@ int rguard__snapshot_get(struct raft_io *io, struct raft_io_snapshot_get *req,
 
 /* Gives the engine the newest snapshot that it can load, at the start. *@out gets its description
  * for libraft, or NULL if there is none, and *@first the index from which the log is to be
- * loaded. */
+ * loaded. After a fault it may leave the snapshot to the next function. */
 int rguard__load_first(rguard_replica *rep, struct raft_snapshot **out, raft_index *first);
+/* Has a worker load the snapshot that rguard__load_first() has left, if there is one. Call it when
+ * libraft knows the members, and before it applies an entry. */
+void rguard__load_meanwhile(rguard_replica *rep);
 /* Replaces the state with the snapshot at @index, or with the empty state for 0, and blocks until
  * that is done. @reason is an enum rguard_load_reason. If an error shows that the snapshot is
  * damaged, storage.unloadable becomes @index. */

@@ -168,7 +168,8 @@ static int query(void *request)
 static void on_readable(void *request, int status)
 {
     struct request *r = request;
-    status = status == 0 ? rguard_replica_read(replica, query, r) : status;
+    status = status == 0 ? rguard_replica_query(replica, r->command.data, r->command.len, query, r)
+                         : status;
     finish(r, status, r->result);
 }
 

@@ -1,0 +1,47 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* A warning tells the other members what has made a replica's engine fail, so that they need not fail
+ * too. It travels in a leader's handover message (handover.c), or as a frame of its own.
+ * replica/failed_entry/warning.c says what follows from one. */
+#ifndef RGUARD_RAFTLOG_PROTOCOL_WARNING_H
+#define RGUARD_RAFTLOG_PROTOCOL_WARNING_H
+
+#include "guard/violation/diagnosis.h"
+#include "guard/violation/modules.h"
+
+#include <raftguard/guard.h>
+
+/* A warning names this many of the functions that were running. */
+#define RGUARD_WARNING_FRAMES 4u
+
+/* These values are sent to peers, which ignore one that they do not know. */
+enum rguard_warning_kind {
+    /* The entry has failed on the sender. */
+    RGUARD_WARNING_FAILED = 1,
+    /* The entry has failed on two members, in a way that no mitigation helps against. */
+    RGUARD_WARNING_FAILED_TWICE = 2,
+    /* The sender has applied the entry that it had failed on. */
+    RGUARD_WARNING_PASSED = 3,
+    /* A query has ended a member's process. */
+    RGUARD_WARNING_QUERY = 4
+};
+
+/* Messages hold this struct as it is. */
+struct rguard_warning
+{
+    /* This is an enum rguard_warning_kind. */
+    uint64_t kind;
+    /* The warning holds only for this build of the program. */
+    uint64_t build;
+    /* These identify the entry, or else the fingerprint identifies the query. */
+    uint64_t term, index, fingerprint;
+    /* The rest describes a memory error, unless diagnosis.error is RGUARD__NO_DIAGNOSIS. The block lies
+     * in the arena of this name, or in the guarded heap. */
+    struct rguard__diagnosis diagnosis;
+    char arena[24];
+    /* These are the allocation site, the stack that allocated the block, and the stack that misused it.
+     * Modules are named by their paths, and diagnosis.site is 0. */
+    struct rguard__code_location site, allocated[RGUARD_SLOT_FRAMES], frames[RGUARD_WARNING_FRAMES];
+};
+static_assert(sizeof(struct rguard_warning) == 304, "the layout of a message");
+
+#endif

@@ -1,0 +1,107 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* A leader applies an entry before its followers learn that it is committed. So it is the first to
+ * meet a bug, and can warn them (protocol/warning.h):
+ *
+ *     the warning says                       the receiver
+ *     an entry has made a memory error       tries a mitigation against that error         trial.c
+ *     an entry has failed in any way         counts its own failure as the second          warning.c
+ *     an entry has failed on two members     gives it up untried, in the mode `reject`     warning.c
+ *     the sender has passed the entry        ends the trial                                trial.c
+ *     a query has ended a process            refuses that query for a while                warning.c
+ *
+ * Invariant: a warning is only advice. A replica that misses one meets the bug itself. */
+#ifndef RGUARD_RAFTLOG_REPLICA_WARNING_H
+#define RGUARD_RAFTLOG_REPLICA_WARNING_H
+
+#include "guard/memory/mitigations.h"
+#include "raftlog/protocol/warning.h"
+#include "raftlog/util/util.h"
+
+/* A replica refuses at most this many commands, and as many queries. */
+#define RGUARD_REFUSALS 8u
+
+/* These commands or queries are refused for a while. Each is known by its fingerprint. */
+struct rguard_refusals
+{
+    struct rguard_refusal
+    {
+        uint64_t fingerprint;
+        struct rguard_timeout lasts;
+    } each[RGUARD_REFUSALS];
+    /* The refusal that lasts longest lasts while this runs. */
+    struct rguard_timeout any;
+};
+
+/* A mitigation is on trial while it is in force on another member's word alone. */
+struct rguard_trial
+{
+    /* This member has sent the warning; 0 if there is no trial. */
+    uint64_t peer;
+    struct rguard_warning warning;
+    struct rguard__mitigation mitigation;
+    /* True once the replica has come to the entry, and has given the mitigation to the allocator. */
+    bool is_in_force;
+    /* The trial ends when this expires, or is stopped because that member has passed the entry. */
+    struct rguard_timeout lasts;
+    /* The allocator had seen this many such errors when the present apply began. */
+    uint64_t hits;
+};
+
+struct rguard_warnings
+{
+    /* Another member has failed on the entry with this index; 0 if none is known to. */
+    uint64_t failed_elsewhere;
+    /* True if that was a memory error, against which a mitigation may help. */
+    bool is_tolerable;
+    /* This is the last warning of an entry that has failed on two members. The entry is given up
+     * while @untried runs. Only a replica that has the warning from a handover passes it on. */
+    struct rguard_warning twice;
+    struct rguard_timeout untried;
+    bool relays;
+    /* This replica has failed on the entry with the first index, and has yet to get past it. It has
+     * got past the second, and tells its peers so. Each is 0 if there is none. */
+    uint64_t failed, passed;
+    struct rguard_trial trial;
+    struct rguard_refusals commands, queries;
+    /* This query has ended the last process image, or a leader's. The peers are told of it while it
+     * is refused. */
+    uint64_t query;
+};
+
+/* ---- warning.c ------------------------------------------------------------------------------- */
+
+/* Sends a leader's handover message after the violation @v, with a warning if there is something to
+ * warn of. @v is NULL after an error of engine.apply(). This is async-signal-safe. */
+void rguard__warn(rguard_replica *rep, const struct rguard_violation *v);
+/* Acts on the warning @w of @peer. @in_handover is false if it has come as a frame. */
+void rguard__warning_hear(rguard_replica *rep, uint64_t peer, const struct rguard_warning *w,
+                          bool in_handover);
+/* Sends @peer the warnings that are in force. Call it after the peer's handshake. */
+void rguard__warnings_relay(rguard_replica *rep, uint64_t peer);
+/* Takes over what has failed in the last run: an entry, or a query. Call it at the start. */
+void rguard__warnings_start(rguard_replica *rep);
+/* Tells the peers if this replica has got past an entry that it had failed on. Call it at the end of
+ * each loop step. */
+void rguard__warnings_step(rguard_replica *rep);
+
+/* Returns a number other than 0 by which @len bytes are recognized. */
+uint64_t rguard__fingerprint(const void *bytes, size_t len);
+/* Refuses the bytes with this @fingerprint for a while, in place of the oldest refusal. */
+void rguard__refusal_add(const struct rguard_node *node, struct rguard_refusals *r,
+                         uint64_t fingerprint);
+/* Returns true if the bytes with this @fingerprint are refused now. */
+bool rguard__refuses(const struct rguard_node *node, const struct rguard_refusals *r,
+                     uint64_t fingerprint);
+
+/* ---- trial.c --------------------------------------------------------------------------------- */
+
+/* Puts a mitigation against the memory error in the warning @w of @peer on trial, if one may help. */
+void rguard__trial_begin(rguard_replica *rep, uint64_t peer, const struct rguard_warning *w);
+/* These two surround each try of the entry @index. The second adds the mitigation to the table if
+ * the entry has needed it, and then returns true. */
+void rguard__trial_before(rguard_replica *rep, uint64_t index);
+bool rguard__trial_after(rguard_replica *rep, uint64_t index);
+/* Drops the mitigation that is on trial, if its time is over. Call it at every tick. */
+void rguard__trial_expire(rguard_replica *rep);
+
+#endif

@@ -1,0 +1,171 @@
+# SPDX-License-Identifier: Apache-2.0
+"""A leader that meets a bug warns the others, so that they need not meet it, in real processes."""
+import contextlib
+
+import test_tolerate
+from cluster import until
+from observe import await_event, events
+from test_reject import REJECT
+from test_restart import HEAP, program
+
+
+class Warned(test_tolerate.Buggy):
+    def restarts(self, nodes):
+        return sorted(node.info()["restarts"] for node in nodes)
+
+    def leader(self, nodes):
+        return until(lambda: next((node for node in nodes if node.info()["role"] == "leader"), None), "a leader")
+
+    def follower(self, nodes):
+        return next(node for node in nodes if node.info()["role"] != "leader")
+
+    def await_snapshots(self, nodes):
+        until(lambda: self.put(nodes, "nothing") or all(any(node.home.glob("data/snapshot-*")) for node in nodes))
+
+
+class Tolerated(Warned):
+    def test_only_the_leader_restarts(self):
+        for off, restarts in ("", 1), ("warn", 2):
+            nodes = self.cluster("", off=off, env=HEAP)
+            self.put(nodes, "behind 40")
+            self.assertEqual(min(sum(self.restarts(nodes)), 2), restarts)
+
+    def test_each_bug_costs_one_restart_and_is_named(self):
+        nodes = self.cluster("", env=HEAP)
+        for n, command in enumerate(test_tolerate.COMMANDS, 1):
+            self.put(nodes, f"{command} 40")
+            self.assertEqual(sum(self.restarts(nodes)), n)
+        for node in nodes:
+            node.shows(mitigations=4)
+            self.assertIn("allocated in write_behind ", await_event(node, "mitigation", error="overrun")["bug"])
+
+    def test_the_padding_is_only_for_the_guilty_callers(self):
+        nodes = self.cluster("", env=HEAP)
+        self.put(nodes, "keys")
+        self.put(nodes, "records 1 40 3000")
+        self.assertEqual(self.restarts(nodes), [0, 0, 1])
+        for node in nodes:
+            self.assertRegex(await_event(node, "mitigation")["bug"], r"allocated in add_records .*\(callers: 1,")
+
+    def test_a_fault_that_does_not_repeat_leaves_no_padding(self):
+        nodes = self.cluster("", env=HEAP)
+        for n in 1, 2, 3:
+            leader = self.leader(nodes)
+            leader.arm()
+            self.put(nodes, "once behind 40")
+            self.put(nodes, "nothing")
+            self.assertEqual([node.info()["mitigations"] for node in nodes], [0] * 3)
+            self.assertEqual(sum(self.restarts(nodes)), n)
+
+    def test_a_write_of_zeros_stays_padded_while_the_leader_is_away(self):
+        nodes = self.cluster("abort", env=HEAP)
+        self.propose(nodes, "terminate")
+        until(lambda: not all(node.runs() for node in nodes))
+        others = [node for node in nodes if node.runs()]
+        for node in others:
+            node.shows(count=2)
+        self.put(others, "terminate")
+        self.assertEqual([node.info()["mitigations"] for node in others], [0, 0])
+
+    def test_an_old_block_costs_the_warned_members_one_restart(self):
+        nodes = self.cluster("", env=HEAP)
+        self.put(nodes, "allocate")
+        self.put(nodes, "trap_old")
+        self.assertLessEqual(self.restarts(nodes)[1], 1)
+
+
+class Rejected(Warned):
+    def test_the_last_member_does_not_try_the_entry(self):
+        nodes = self.cluster("", env=HEAP | REJECT)
+        self.propose(nodes, "wild")
+        for node in nodes:
+            node.shows(rejected=1, state="serving")
+        self.assertEqual(self.restarts(nodes)[0], 0)
+
+    def test_members_that_still_load_their_state_reject_and_commit(self):
+        nodes = self.cluster("snapshots slow_load", env=HEAP | REJECT)
+        for node in nodes:
+            (node.home / "go").touch()
+        self.await_snapshots(nodes)
+        for node in nodes:
+            (node.home / "go").unlink()
+        count = nodes[0].info()["count"]
+        self.propose(nodes, "wild")
+        intact = until(lambda: next((node for node in nodes if node.info()["rejected"] == 1), None), "a rejection")
+        until(lambda: intact.ask("put nothing").startswith("OK"))
+        self.assertEqual(self.restarts(nodes), [0, 1, 1])
+        for node in set(nodes) - {intact}:
+            self.assertEqual(node.ask("read nothing"), "RGUARD_ESTATE 0")
+            (node.home / "go").touch()
+            until(lambda: node.info()["count"] == intact.info()["count"] > count, "the same state")
+
+    def test_a_damaged_snapshot_is_left_to_the_next_start(self):
+        nodes = self.cluster("snapshots", env=HEAP | REJECT)
+        self.await_snapshots(nodes)
+        victim = self.follower(nodes)
+        nodes.sort(key=lambda node: node is victim)
+
+        def damage_and_restart():
+            """The newest snapshot may lack the last entry, or be written later, and is then not damaged."""
+            self.put(nodes, "nothing")
+            count, damaged = victim.info()["count"], False
+            for file in victim.home.glob("data/snapshot-*"):
+                with contextlib.suppress(FileNotFoundError), file.open("r+b") as data:
+                    if (at := data.read().rfind(count.to_bytes(8, "little"))) > 100:
+                        data.seek(at)
+                        data.write(bytes(8))
+                        damaged = True
+            if not damaged:
+                return False
+            victim.ask("now wild")
+            victim.shows(count=count, state="serving")
+            return "is not loaded" in victim.said()
+        until(damage_and_restart)
+        self.put(nodes, "nothing")
+
+    def fail_on_two(self, path):
+        """Has an entry end two members, of which one stays away. Returns the third, which runs the program `path`."""
+        *two, last = nodes = self.cluster("abort", env=HEAP | REJECT)
+        self.stop(last)
+        last.start("abort", env=HEAP | REJECT, path=path).shows(count=1)
+        self.put(nodes, "nothing")
+        for node in two:
+            node.arm()
+        with last.frozen():
+            self.propose(two, "once wild")
+            until(lambda: not all(node.runs() for node in two))
+            second = next(node for node in two if node.runs())
+        second.exit_code()
+        second.start("abort", env=HEAP | REJECT)
+        for node in second, last:
+            node.shows(count=3, rejected=0, state="serving")
+        return last
+
+    def test_an_entry_that_cannot_be_rejected_is_tried_after_all(self):
+        self.assertIn("so this replica tries it after all", self.fail_on_two(program()).said())
+
+    def test_another_build_tries_the_entry(self):
+        self.assertEqual(events(self.fail_on_two(program(test_tolerate.ANOTHER_BUILD)), "untried"), [])
+
+    def test_copies_go_with_the_command_and_the_same_bytes_are_refused(self):
+        nodes = self.cluster("", env=HEAP | REJECT)
+        count = nodes[0].info()["count"]
+        until(lambda: self.leader(nodes).ask("thrice wild") == "OK 0")
+        for node in nodes:
+            node.shows(rejected=3, count=count + 3, state="serving")
+        self.assertLessEqual(sum(self.restarts(nodes)), 4)
+        until(lambda: self.leader(nodes).ask("put wild") == "RGUARD_EREFUSED 0")
+        self.put(nodes, "nothing")
+
+
+class Queries(Warned):
+    def test_a_query_that_ends_one_member_is_refused_by_all(self):
+        for choose in self.leader, self.follower:
+            nodes = self.cluster("", env=HEAP)
+            victim = choose(nodes)
+            self.assertEqual(victim.ask("query wild"), "ready")
+            for node in nodes:
+                await_event(node, "refused_query")
+                self.assertEqual(node.ask("query wild"), "RGUARD_EREFUSED 0")
+                until(lambda: node.ask("query nothing") == "OK 0")
+            self.assertEqual(self.restarts(nodes), [0, 0, 1])
