@@ -31,7 +31,9 @@
  * up to the second number. */
 #define SNAPSHOT_TIMEOUTS      60u
 #define MOST_SNAPSHOT_TIMEOUTS 3600u
-#define OVER_BUDGET            "the budget for padding has run out"
+/* An engine that blocks the loop for its snapshot takes none for that above this many bytes. */
+#define MOST_BLOCKING_BYTES (16u << 20)
+#define OVER_BUDGET         "the budget for padding has run out"
 
 static bool merge(rguard_replica *rep, const struct rguard__mitigations *from, uint64_t peer);
 static void changed(rguard_replica *rep);
@@ -672,7 +674,9 @@ static void cover_hits(rguard_replica *rep, uint64_t now, uint64_t hits)
         const bool is_due = t->snapshot_pause.until_ms != 0;
         rguard__timeout_back_off(&t->snapshot_pause, &t->snapshot_pause_ms, now,
                                  SNAPSHOT_TIMEOUTS * ms, MOST_SNAPSHOT_TIMEOUTS * ms);
-        if (is_due && rguard__may(&rep->node, RGUARD_MAY_TRUST | RGUARD_MAY_BEGIN)) {
+        const bool blocks = rguard__in_one_piece(&rep->apply) &&
+                            rep->storage.compaction.state_bytes > MOST_BLOCKING_BYTES;
+        if (is_due && !blocks && rguard__may(&rep->node, RGUARD_MAY_TRUST | RGUARD_MAY_BEGIN)) {
             rguard__snapshot_now(&rep->libraft);
         }
     }
