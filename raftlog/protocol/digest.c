@@ -200,7 +200,8 @@ void rguard__comparisons_abandon(struct rguard_peers *ps)
  *     neither, and some digest differs             there is a tie: it is logged, nothing changes
  *     neither, and some no longer remember         the next comparison decides
  *
- * A replica on probation takes part only if it had diverged and its digest differs again. */
+ * A blocked replica is idle, and compares the last digest that counts. A replica on probation takes
+ * part only if it had diverged and its digest differs again. */
 
 #define IDLE_BEATS 2u /* A replica is idle after this many heartbeats without a new entry. */
 /* A replica that has new entries compares at least once in this many election timeouts. */
@@ -215,11 +216,25 @@ static bool has_diverged(const struct rguard_peers *ps)
     return ps->node->divergence.index != 0;
 }
 
+/* Tells whether this replica's recovery state lets it begin comparisons. */
+static bool asks(const struct rguard_peers *ps)
+{
+    return rguard__is_trusted(ps->node) ||
+           (ps->node->state.recovery == RGUARD_LADDER_BLOCKED && !has_diverged(ps));
+}
+
+/* Returns the last entry whose digest this replica may compare, or 0. */
+static uint64_t newest(const struct rguard_peers *ps)
+{
+    const struct rguard_digest_at *d =
+        rguard__digest_newest(ps->digests, rguard__engine_index(ps->node, ps->raft));
+    return d != NULL ? d->index : 0;
+}
+
 /* Tells whether this replica's recovery state lets it judge itself by a majority's digest. */
 static bool compares(const struct rguard_peers *ps)
 {
-    return rguard__is_trusted(ps->node) ||
-           (ps->node->state.recovery == RGUARD_LADDER_PROBATION && has_diverged(ps));
+    return asks(ps) || (ps->node->state.recovery == RGUARD_LADDER_PROBATION && has_diverged(ps));
 }
 
 /* Tells whether the latest comparison began at least an election timeout ago. */
@@ -241,7 +256,7 @@ static void open_comparison(struct rguard_peers *ps, struct rguard_digest_at own
     a->began_ms = rguard__now(ps->node);
     a->voters = voters(ps);
     /* On probation the timer is running already. */
-    if (rguard__is_trusted(ps->node)) {
+    if (asks(ps)) {
         rguard__arm(ps->node, RGUARD_TIMER_PROBE, ps->node->opt.heartbeat_ms);
     }
 }
@@ -252,7 +267,7 @@ static void compare_at(struct rguard_peers *ps, uint64_t index)
     struct rguard_agreement *a = &ps->agreement;
     const struct rguard_digest_at *d = rguard__digest_at(ps->digests, index);
     report_tie(ps);
-    RGUARD_TEST_ASSERT(index > a->last && rguard__is_trusted(ps->node));
+    RGUARD_TEST_ASSERT(index > a->last && asks(ps));
     a->last = index;
     a->index = 0;
     /* This replica has no digest at @index if it has installed a snapshot that skipped
@@ -270,7 +285,7 @@ void rguard__agreement_process(struct rguard_peers *ps)
                    index = rguard__last_milestone(ps->digests, applied);
     if (!rguard__is_trusted(ps->node)) {
         /* A comparison is dropped if it is about a state that is being given up. */
-        a->index = compares(ps) ? a->index : 0;
+        a->index = compares(ps) && (has_diverged(ps) || a->index <= newest(ps)) ? a->index : 0;
         return;
     }
     /* A comparison stays open until it is decided, or is old both in entries and in time, because
@@ -284,18 +299,24 @@ void rguard__agreement_process(struct rguard_peers *ps)
 
 bool rguard__agreement_is_due(const struct rguard_peers *ps)
 {
-    const uint64_t every = ps->digests->every, applied = rguard__applied(ps->raft);
-    return every != 0 && every != UINT_MAX && applied > ps->agreement.last &&
-           rguard__is_trusted(ps->node) && rguard__may(ps->node, RGUARD_MAY_BEGIN) &&
-           voters(ps) > 1 && rguard__digest_at(ps->digests, applied) != NULL &&
+    const uint64_t every = ps->digests->every;
+    return every != 0 && every != UINT_MAX && asks(ps) && newest(ps) > ps->agreement.last &&
+           rguard__may(ps->node, RGUARD_MAY_BEGIN) && voters(ps) > 1 &&
            !RGUARD_TEST_OFF("idle_digest");
 }
 
-/* Tells whether a tie stands, and a voter that may decide it has been added since. */
-static bool tie_has_new_voter(const struct rguard_peers *ps)
+void rguard__agreement_hurry(struct rguard_peers *ps)
+{
+    ps->agreement.is_urgent = true;
+    ps->agreement.index = ps->agreement.last = 0;
+}
+
+/* Tells whether the next comparison must not wait: the state has a result that nobody has judged,
+ * or a tie stands, and a voter that may decide it has been added since. */
+static bool is_urgent(const struct rguard_peers *ps)
 {
     const struct rguard_agreement *a = &ps->agreement;
-    return a->tie != 0 && a->index == 0 && voters(ps) > a->voters;
+    return a->index == 0 && (a->tie != 0 ? voters(ps) > a->voters : a->is_urgent);
 }
 
 /* Occasional writes cost at most one comparison per election timeout. Without writes there is no
@@ -303,13 +324,13 @@ static bool tie_has_new_voter(const struct rguard_peers *ps)
 void rguard__agreement_tick(struct rguard_peers *ps)
 {
     struct rguard_agreement *a = &ps->agreement;
-    const uint64_t now = rguard__now(ps->node), applied = rguard__applied(ps->raft);
+    const uint64_t now = rguard__now(ps->node), applied = newest(ps);
     if (a->settled_ms == 0 || !rguard__agreement_is_due(ps)) {
         a->settled_ms = now;
     }
     const bool is_overdue = now - MAX(a->began_ms, a->settled_ms) >=
                             (uint64_t)MOST_TIMEOUTS * ps->node->opt.election_ms;
-    if ((is_overdue || tie_has_new_voter(ps)) && rguard__agreement_is_due(ps)) {
+    if ((is_overdue || is_urgent(ps)) && rguard__agreement_is_due(ps)) {
         compare_at(ps, applied);
     } else if (applied != a->applied) {
         a->applied = applied;
@@ -348,7 +369,7 @@ static struct rguard_tally tally(const struct rguard_peers *ps)
 static void conclude(struct rguard_peers *ps)
 {
     ps->agreement.index = 0;
-    if (rguard__is_trusted(ps->node)) {
+    if (asks(ps)) {
         rguard__disarm(ps->node, RGUARD_TIMER_PROBE);
     }
 }
@@ -365,7 +386,7 @@ static enum rguard_comparison outcome(const struct rguard_peers *ps)
 static void give_way_to(struct rguard_peers *ps, uint64_t index)
 {
     struct rguard_agreement *a = &ps->agreement;
-    if (index > a->index && tally(ps).unknown > 0 && rguard__is_trusted(ps->node) &&
+    if (index > a->index && tally(ps).unknown > 0 && asks(ps) &&
         rguard__now(ps->node) - a->began_ms >= 2 * (uint64_t)ps->node->opt.heartbeat_ms) {
         a->index = 0;
     }
@@ -435,7 +456,7 @@ static void move_to_lagging_voter(struct rguard_peers *ps, struct rguard_digest_
     const struct rguard_digest_at *own = rguard__digest_at(ps->digests, heard.index);
     if (heard.index < a->index && heard.index > a->moved_to && heard.known && own != NULL &&
         own->digest != heard.digest && tally(ps).other > 0 && (a->tie != 0 || is_old(ps)) &&
-        rguard__is_trusted(ps->node)) {
+        asks(ps)) {
         a->last = a->moved_to = heard.index;
         a->index = 0;
         open_comparison(ps, *own);
@@ -459,7 +480,7 @@ enum rguard_verdict rguard__agreement_on_reply(struct rguard_peers *ps,
     const enum rguard_comparison found = outcome(ps);
     if (found == RGUARD_COMPARISON_AGREED) {
         a->tie = a->disputer = 0;
-        a->undecidable = false;
+        a->undecidable = a->is_urgent = false;
         a->agreed++;
         conclude(ps);
     } else if (found == RGUARD_COMPARISON_OUTVOTED) {

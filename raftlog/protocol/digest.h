@@ -44,6 +44,8 @@ struct rguard_agreement
     /* True if every voter has given its digest and still none has a majority, so waiting cannot
      * break the tie. */
     bool undecidable;
+    /* True if the state has a result that nobody has judged, and no majority has agreed since. */
+    bool is_urgent;
     /* This member, which need not vote, has last shown a digest that differs from this replica's,
      * in the run of its process that has this nonce. It is 0 once a majority has agreed. */
     uint64_t disputer, disputer_nonce;
@@ -107,6 +109,9 @@ void rguard__agreement_tick(struct rguard_peers *ps);
 /* Tells whether the digest at the last applied entry has yet to be compared. Until it has been, an
  * idle group on a multi-Raft host does not stop its heartbeats. */
 bool rguard__agreement_is_due(const struct rguard_peers *ps);
+/* Makes each tick begin a comparison, until one has a majority or is a tie. Call it when the state
+ * has got a result that no peer could judge. */
+void rguard__agreement_hurry(struct rguard_peers *ps);
 /* Asks the peers again for their digests, if a comparison is under way. Call it when
  * RGUARD_TIMER_PROBE fires. */
 void rguard__agreement_ask(struct rguard_peers *ps);

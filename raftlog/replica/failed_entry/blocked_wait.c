@@ -9,10 +9,10 @@
  *     the reports say                                      the result
  *     a majority of the voters has the same digest         counts
  *     a member has applied the entry, with another digest  is replaced by that member's state
- *     that member is in a tie, and a third agrees with us  stays; the periodic comparison checks it
- *     a member is so far ahead that it has forgotten       stays; the periodic comparison checks it
+ *     that member is in a tie, and a third agrees with us  stays, and a later digest is compared
+ *     a member is so far ahead that it has forgotten       stays, and a later digest is compared
  *     too many have failed, and this one has met no bug    stays, unless a member has another result
- *     every majority has a rejected entry in its state     stays; the periodic comparison checks it
+ *     every majority has a rejected entry in its state     stays, and a later digest is compared
  *     every majority asks for the state before the entry   is given up, and undone (fill_source.c)
  *     no majority can have the same digest any more        is given up
  *
@@ -110,6 +110,9 @@ static void accept_result(rguard_replica *rep, const char *why, bool counts)
     rguard_trace(RGUARD_TRACE_APPLIED, rguard__log_term(rep->raft, index), index,
                  rep->blocked.digest, 0);
     rguard__unblock(rep);
+    if (!counts) {
+        rguard__agreement_hurry(&rep->peers);
+    }
     rguard__proposers_answer(rep, index, counts);
 }
 
