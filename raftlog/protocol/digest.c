@@ -512,7 +512,8 @@ enum rguard_verdict rguard__agreement_on_reply(struct rguard_peers *ps,
  *
  * The peers may be unable to reach the entry: only this replica knows that it is committed, and
  * only this replica can lead. So after some election timeouts without a leader, the newest entry
- * that a peer has applied is good enough. */
+ * that a peer has applied is good enough. To a diverged replica, a blocked leader that waits for its
+ * state counts as none. */
 
 /* After this many election timeouts without a leader, a replica on probation may compare its digest
  * at an older entry than the one that it asked about. */
@@ -537,8 +538,19 @@ void rguard__probation_begin(struct rguard_peers *ps)
  * election timeouts. */
 static bool leaderless(const struct rguard_peers *ps, uint64_t timeouts)
 {
-    const uint64_t since = MAX(ps->probation.began_ms, ps->libraft->leader_heard_ms);
-    return rguard__now(ps->node) - since >= timeouts * ps->node->opt.election_ms;
+    const struct rguard_probation *p = &ps->probation;
+    const uint64_t now = rguard__now(ps->node);
+    const uint64_t led_ms =
+        rguard__timeout_runs(&p->leader_waits, now) ? 0 : ps->libraft->leader_heard_ms;
+    return now - MAX(p->began_ms, led_ms) >= timeouts * ps->node->opt.election_ms;
+}
+
+void rguard__probation_awaited(struct rguard_peers *ps, uint64_t peer)
+{
+    if (has_diverged(ps) && peer == rguard__followed(ps->raft)) {
+        rguard__timeout_start(&ps->probation.leader_waits, rguard__now(ps->node),
+                              ps->node->opt.election_ms);
+    }
 }
 
 static bool nobody_leads(const struct rguard_peers *ps)

@@ -20,6 +20,8 @@ struct rguard_probation
     uint64_t began_ms;
     /* This runs for an election timeout after some other voter was found not to be running. */
     struct rguard_timeout absence;
+    /* This runs for an election timeout after a blocked leader has asked for this replica's state. */
+    struct rguard_timeout leader_waits;
     uint64_t index;  /* The peers are asked for their digest at this index; 0 if not chosen yet. */
     uint64_t digest; /* This is the replica's own digest after the entry at `index`. */
     bool told;       /* A peer's differing digest has been logged during this probation. */
@@ -123,6 +125,8 @@ enum rguard_verdict rguard__agreement_on_reply(struct rguard_peers *ps,
 /* Begins probation, in which this replica does not campaign until a quorum has confirmed its
  * digest. It may be called inside fsm.apply, so the first digest query waits for a timer. */
 void rguard__probation_begin(struct rguard_peers *ps);
+/* Notes that @peer is blocked and waits for this replica's state, and so cannot confirm it. */
+void rguard__probation_awaited(struct rguard_peers *ps, uint64_t peer);
 /* Chooses an entry for a replica on probation and asks the peers for their digests at it, or ends
  * probation if no comparison is needed or possible. Call it when RGUARD_TIMER_PROBE fires. */
 enum rguard_verdict rguard__probation_ask(struct rguard_peers *ps);

@@ -464,6 +464,12 @@ static void an_unjudged_result_is_compared_soon(void **state)
     passes("unjudged_blocked");
 }
 
+static void the_only_state_reaches_the_blocked_replicas(void **state)
+{
+    (void)state;
+    passes("fill_diverged");
+}
+
 /* Both decisions are really taken, under faults. */
 static void bugs_that_repeat(void **state)
 {
@@ -555,6 +561,7 @@ int main(void)
         cmocka_unit_test(a_second_fault_changes_no_decision),
         cmocka_unit_test(slow_writes_do_not_put_off_the_comparison),
         cmocka_unit_test(an_unjudged_result_is_compared_soon),
+        cmocka_unit_test(the_only_state_reaches_the_blocked_replicas),
         cmocka_unit_test(bugs_that_repeat),
         cmocka_unit_test(found_by_chance),
         cmocka_unit_test(bare_is_red),

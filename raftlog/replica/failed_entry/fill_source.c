@@ -76,6 +76,7 @@ void rguard__fill_peer(rguard_replica *rep, uint64_t peer, uint64_t index)
         rep->blocked.why == RGUARD_BLOCK_FAILED && rguard__state_is_provisional(rep);
     const uint64_t marker = next_recomputation(rep, index);
     const bool has_diverged = rep->node.divergence.index != 0;
+    rguard__probation_awaited(&rep->peers, peer);
     if (!has_diverged && (!needs_snapshot(rep, index) || (!has_result && marker == 0))) {
         /* If the two states differed before the entry, this one may be the wrong one. */
         rguard__digest_query(&rep->peers, peer, index - 1);
