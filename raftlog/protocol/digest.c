@@ -183,7 +183,8 @@ static struct rguard_digest_replies replies(const struct rguard_peers *ps,
 void rguard__comparisons_abandon(struct rguard_peers *ps)
 {
     ps->probation.index = ps->agreement.index = 0;
-    ps->agreement.disputer = ps->agreement.shared_at = 0;
+    ps->agreement.disputer = ps->agreement.shared_at = ps->agreement.tie = 0;
+    ps->agreement.undecidable = false;
 }
 
 /* ==== agreement =============================================================================== */

@@ -100,7 +100,7 @@ void rguard__digest_query(struct rguard_peers *ps, uint64_t peer, uint64_t index
 bool rguard__has_disputer(const struct rguard_peers *ps);
 /* Returns true if this replica's state has such a disputer, or is in a tie. */
 bool rguard__state_is_disputed(const struct rguard_peers *ps);
-/* Abandons the open comparisons of digests. Call it when the state has been replaced. */
+/* Abandons the open comparisons of digests, and forgets a tie. Call it when the state has been replaced. */
 void rguard__comparisons_abandon(struct rguard_peers *ps);
 
 /* Begins a periodic comparison of digests if the applied index has passed the next multiple of

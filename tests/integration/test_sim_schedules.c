@@ -468,6 +468,7 @@ static void the_only_state_reaches_the_blocked_replicas(void **state)
 {
     (void)state;
     passes("fill_diverged");
+    passes("fill_old_tie");
 }
 
 /* Both decisions are really taken, under faults. */

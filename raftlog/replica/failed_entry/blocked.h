@@ -67,8 +67,9 @@ struct rguard_blocked
     unsigned handover_turn; /* This selects the member that is considered next for that. */
     /* True if the state cannot be rebuilt without the rejected entry from this node's directory. */
     bool cannot_rebuild;
-    /* The state was last found undisputed, or was recomputed, at this time (ms). */
+    /* At this time (ms) the state was last undisputed or recomputed, or its disputer came or went. */
     uint64_t undisputed_ms;
+    bool had_disputer; /* True if a connected member disputed the state at the last tick. */
 
     /* A peer's snapshot is being loaded, and the worker uses the next four fields. */
     bool is_filling;

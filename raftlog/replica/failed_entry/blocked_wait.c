@@ -373,9 +373,12 @@ static void hand_over(rguard_replica *rep)
 void rguard__blocked_tick(rguard_replica *rep)
 {
     struct rguard_blocked *b = &rep->blocked;
-    if (b->undisputed_ms == 0 || !rguard__has_disputer(&rep->peers)) {
+    const bool has_disputer = rguard__has_disputer(&rep->peers);
+    if (b->undisputed_ms == 0 || !rguard__state_is_disputed(&rep->peers) ||
+        has_disputer != b->had_disputer) {
         b->undisputed_ms = rguard__now(&rep->node);
     }
+    b->had_disputer = has_disputer;
     if (rep->node.state.recovery == RGUARD_LADDER_POISONED) {
         rguard__proposers_fail(rep, RGUARD_ELOST);
     }

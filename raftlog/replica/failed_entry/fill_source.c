@@ -10,8 +10,9 @@
 
 #include <sys/param.h>
 
-/* A state is recomputed when one run of a peer has disputed it for this many election timeouts, so
- * the two do not restart together. The pause doubles each time, also across restarts. */
+/* A state is recomputed when it has been disputed for this many election timeouts. The count begins
+ * anew when the peer that disputes it restarts, so the two do not restart together. The pause
+ * doubles each time, also across restarts. */
 #define DISPUTE_TIMEOUTS 5u
 
 /* Takes a tolerated result that was given up out of the state. The entry stays given up. */
@@ -35,7 +36,7 @@ static uint64_t next_recomputation(const rguard_replica *rep, uint64_t index)
     const uint64_t pauses = (rguard__now(&rep->node) - rep->blocked.undisputed_ms) /
                             DISPUTE_TIMEOUTS / rep->node.opt.election_ms;
     uint64_t last;
-    if (pauses == 0 || rep->blocked.undisputed_ms == 0 || !rguard__has_disputer(&rep->peers) ||
+    if (pauses == 0 || rep->blocked.undisputed_ms == 0 || !rguard__state_is_disputed(&rep->peers) ||
         (rep->blocked.why != RGUARD_BLOCK_NONE && rep->blocked.why != RGUARD_BLOCK_FAILED) ||
         rguard__marker_find(&rep->node, RGUARD_MARKER_RECOMPUTED, &last) != 0) {
         return 0;
@@ -60,7 +61,7 @@ static void recompute(rguard_replica *rep, uint64_t marker)
     }
     rguard__rebuild(rep, rguard__engine_index(&rep->node, rep->raft), why);
     rguard__comparisons_abandon(&rep->peers);
-    rep->peers.agreement.last = 0;
+    rguard__agreement_hurry(&rep->peers);
 }
 
 /* Returns true if no stored snapshot may do for a member that the entry @index blocks. */
