@@ -450,15 +450,17 @@ static enum rguard_verdict diverged_at(struct rguard_peers *ps, uint64_t digest)
 /* A voter that lags cannot break a tie at the entry in question, and answers with its newest digest
  * instead. If this replica had another digest at that earlier entry, the comparison moves there.
  * Other voters may have forgotten that entry, so the later comparisons become due again. Each move
- * goes to a higher index than the one before, so the two cannot alternate for ever. */
+ * for one run of a voter goes to a higher index than the one before, so the two cannot alternate
+ * for ever. */
 static void move_to_lagging_voter(struct rguard_peers *ps, struct rguard_digest_reply heard)
 {
     struct rguard_agreement *a = &ps->agreement;
     const struct rguard_digest_at *own = rguard__digest_at(ps->digests, heard.index);
-    if (heard.index < a->index && heard.index > a->moved_to && heard.known && own != NULL &&
-        own->digest != heard.digest && tally(ps).other > 0 && (a->tie != 0 || is_old(ps)) &&
-        asks(ps)) {
-        a->last = a->moved_to = heard.index;
+    struct rguard_peer_state *c = rguard__peer_record(ps, heard.peer);
+    if (c != NULL && heard.index < a->index && heard.index > c->boot.compared_at && heard.known &&
+        own != NULL && own->digest != heard.digest && tally(ps).other > 0 &&
+        (a->tie != 0 || is_old(ps)) && asks(ps)) {
+        a->last = c->boot.compared_at = heard.index;
         a->index = 0;
         open_comparison(ps, *own);
         query_once(ps, heard.index);

@@ -39,7 +39,6 @@ struct rguard_agreement
     uint64_t digest;     /* This is the replica's own digest in the open comparison. */
     uint64_t began_ms;   /* The latest comparison began at this time. */
     uint64_t settled_ms; /* A tick has last found nothing to compare at this time. */
-    uint64_t moved_to; /* A comparison was last moved back to this index, for a voter that lags. */
     /* At this log index the replicas' digests differed and none had a majority (a tie). It is 0 if
      * there was no tie, or a majority has been found since. */
     uint64_t tie;

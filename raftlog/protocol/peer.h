@@ -94,6 +94,8 @@ struct rguard_peer_boot
     uint64_t announced_at;
     /* The peer has said that it is ready in this round of questions (replica/report/readiness.c). */
     uint64_t ready_round;
+    /* A comparison of digests was last moved back to this index, because the peer lags. */
+    uint64_t compared_at;
     struct rguard_read_peer read;
     /* This is the peer's last report about the entry that blocks this node. */
     struct rguard_entry_report report;

@@ -458,10 +458,11 @@ static void slow_writes_do_not_put_off_the_comparison(void **state)
                      0);
 }
 
-static void an_unjudged_result_is_compared_soon(void **state)
+static void a_blocked_replica_compares_digests(void **state)
 {
     (void)state;
     passes("unjudged_blocked");
+    passes("lagging_blocked");
 }
 
 static void the_only_state_reaches_the_blocked_replicas(void **state)
@@ -561,7 +562,7 @@ int main(void)
         cmocka_unit_test(a_blocked_replica_waits_for_its_peers),
         cmocka_unit_test(a_second_fault_changes_no_decision),
         cmocka_unit_test(slow_writes_do_not_put_off_the_comparison),
-        cmocka_unit_test(an_unjudged_result_is_compared_soon),
+        cmocka_unit_test(a_blocked_replica_compares_digests),
         cmocka_unit_test(the_only_state_reaches_the_blocked_replicas),
         cmocka_unit_test(bugs_that_repeat),
         cmocka_unit_test(found_by_chance),
