@@ -472,6 +472,12 @@ static void the_only_state_reaches_the_blocked_replicas(void **state)
     passes("fill_old_tie");
 }
 
+static void a_member_that_missed_a_rejection_rebuilds_its_state(void **state)
+{
+    (void)state;
+    passes("reject_differs");
+}
+
 /* Both decisions are really taken, under faults. */
 static void bugs_that_repeat(void **state)
 {
@@ -564,6 +570,7 @@ int main(void)
         cmocka_unit_test(slow_writes_do_not_put_off_the_comparison),
         cmocka_unit_test(a_blocked_replica_compares_digests),
         cmocka_unit_test(the_only_state_reaches_the_blocked_replicas),
+        cmocka_unit_test(a_member_that_missed_a_rejection_rebuilds_its_state),
         cmocka_unit_test(bugs_that_repeat),
         cmocka_unit_test(found_by_chance),
         cmocka_unit_test(bare_is_red),

@@ -46,9 +46,16 @@ static bool on_probation(const struct node *n)
     return n->on_probation;
 }
 
+/* A member that was away during a forced rejection has another state than its peers. Their digests
+ * may tell it so before its log does. */
+static bool has_rejected_entry(const struct node *n)
+{
+    return n->raft != NULL && rejection_unknown_to(n, node_applied(n)) != NULL;
+}
+
 static bool somebody_differs(const struct node *n)
 {
-    return n->on_probation && n->w->errs;
+    return n->on_probation && (n->w->errs || has_rejected_entry(n));
 }
 
 static bool needs_resync(const struct node *n)
@@ -63,7 +70,7 @@ static bool met_bug(const struct node *n)
 
 static bool must_roll_back(const struct node *n)
 {
-    return n->met_bug || n->struck > 0 || n->w->errs;
+    return n->met_bug || n->struck > 0 || n->w->errs || has_rejected_entry(n);
 }
 
 static bool has_bugs(const struct node *n)
