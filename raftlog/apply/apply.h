@@ -70,6 +70,8 @@ struct rguard_history
     /* True if an earlier run may have led in @term. A leader may apply an entry that only its
      * followers have stored. */
     bool may_have_led;
+    /* Bit i of @led is set if this run has led in the term @led_term - i. */
+    uint64_t led_term, led;
     /* No earlier run has applied the entry with this index, or a later one. */
     uint64_t from;
     /* This run has applied the entries up to this index, with results that count. */
@@ -366,6 +368,10 @@ void rguard__poison_limit(struct rguard_apply *ap, enum rguard_given_up most);
 void rguard__history_begin(struct rguard_apply *ap);
 /* Notes that another member is the leader of @term. */
 void rguard__history_follows(struct rguard_apply *ap, uint64_t term);
+/* Notes that this member is the leader of @term. */
+void rguard__history_leads(struct rguard_apply *ap, uint64_t term);
+/* Returns true if this run has led in @term. It forgets that 64 terms later. */
+bool rguard__history_has_led(const struct rguard_apply *ap, uint64_t term);
 /* Returns true if it is certain that this member has never applied the entry with this @term and
  * @index, with a result that counted. */
 bool rguard__never_applied(const struct rguard_apply *ap, uint64_t term, uint64_t index);

@@ -146,6 +146,19 @@ void rguard__history_follows(struct rguard_apply *ap, uint64_t term)
     ap->history.may_have_led = ap->history.may_have_led && term != ap->history.term;
 }
 
+void rguard__history_leads(struct rguard_apply *ap, uint64_t term)
+{
+    struct rguard_history *h = &ap->history;
+    h->led = (term - h->led_term < 64 ? h->led << (term - h->led_term) : 0) | 1;
+    h->led_term = term;
+}
+
+bool rguard__history_has_led(const struct rguard_apply *ap, uint64_t term)
+{
+    const struct rguard_history *h = &ap->history;
+    return h->led_term - term < 64 && (h->led >> (h->led_term - term) & 1) != 0;
+}
+
 /* The record does not depend on the log, so it also holds while entries may be missing. */
 bool rguard__never_applied(const struct rguard_apply *ap, uint64_t term, uint64_t index)
 {

@@ -21,6 +21,7 @@ enum {
     IS_TIED = 16,
     CANNOT_REBUILD = 32,
     HAD_RESULT = 64,
+    HAS_LED = 128,
 };
 
 void rguard__entry_report_send(struct rguard_peers *ps, uint64_t peer,
@@ -44,7 +45,7 @@ void rguard__entry_report_send(struct rguard_peers *ps, uint64_t peer,
                       (report->never_applied ? NEVER_APPLIED : 0) | (report->asks ? ASKS : 0) |
                       (report->wants_state ? WANTS_STATE : 0) | (report->is_tied ? IS_TIED : 0) |
                       (report->cannot_rebuild ? CANNOT_REBUILD : 0) |
-                      (report->had_result ? HAD_RESULT : 0)));
+                      (report->had_result ? HAD_RESULT : 0) | (report->has_led ? HAS_LED : 0)));
     rguard__tell(ps->node, peer, RGUARD_FRAME_OUTCOME, body, sizeof body);
 }
 
@@ -64,6 +65,7 @@ bool rguard__entry_report_decode(const uint8_t *body, size_t len, struct rguard_
                                         .is_tied = (flags & IS_TIED) != 0,
                                         .cannot_rebuild = (flags & CANNOT_REBUILD) != 0,
                                         .had_result = (flags & HAD_RESULT) != 0,
+                                        .has_led = (flags & HAS_LED) != 0,
                                         .asks = (flags & ASKS) != 0,
                                         .wants_state = (flags & WANTS_STATE) != 0};
     return true;

@@ -41,6 +41,8 @@ struct rguard_entry_report
     /* True if the sender has FAILED, and is sure that no run of its process has applied the entry
      * with a result that counted. */
     bool never_applied;
+    /* True if the entry is committed, and the sender was the leader of its term. */
+    bool has_led;
     /* True if the sender's state is disputed, so that it sends no unconfirmed snapshot of it. */
     bool is_tied;
     /* True if the sender's state has a rejected entry and cannot be rebuilt without it, so that

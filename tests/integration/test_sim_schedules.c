@@ -442,6 +442,7 @@ static void a_second_fault_changes_no_decision(void **state)
     decides("tolerate_ahead", 1, 0);
     decides("tolerate_ahead_two", 1, 0);
     decides("reject_candidate", 0, 1);
+    decides("reject_candidate_cut", 0, 1);
     decides("fill_tie", 0, 0);
     expect(GREEN, "", "--profile bugs_all --seed 1380396");
     expect(GREEN, "", "--profile bugs_all --seed 408");

@@ -103,6 +103,9 @@ void rguard__blocked_step(rguard_replica *rep)
         (rguard__has_floor(&rep->node) && !RGUARD_TEST_OFF("never_applied_lost"))) {
         rguard__history_begin(&rep->apply);
     }
+    if (rguard__leads(r)) {
+        rguard__history_leads(&rep->apply, rguard__term(r));
+    }
     if (rguard__may(&rep->node, RGUARD_MAY_TALK)) {
         rguard__rejections_check(rep);
     }

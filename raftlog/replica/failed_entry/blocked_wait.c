@@ -228,6 +228,12 @@ static enum rguard_entry_state state_of(const rguard_replica *rep, uint64_t inde
     return b->result == RGUARD_RESULT_OVERRULED ? RGUARD_ENTRY_BEHIND : RGUARD_ENTRY_PENDING;
 }
 
+/* Returns the term of the entry @index if the log has it and it is committed, and otherwise 0. */
+static uint64_t committed_term(const rguard_replica *rep, uint64_t index)
+{
+    return index <= rguard__committed(rep->raft) ? rguard__log_term(rep->raft, index) : 0;
+}
+
 static struct rguard_entry_report own_report(const rguard_replica *rep, uint64_t index)
 {
     const struct rguard_digest_at *d = rguard__digest_at(&rep->apply.digests, index);
@@ -246,6 +252,7 @@ static struct rguard_entry_report own_report(const rguard_replica *rep, uint64_t
         .state = state,
         .knows_digest = has_result || d != NULL || blind,
         .had_result = has_result,
+        .has_led = rguard__history_has_led(&rep->apply, committed_term(rep, index)),
         .is_tied = rguard__state_is_disputed(&rep->peers),
         .cannot_rebuild =
             rep->blocked.why == RGUARD_BLOCK_CONTAINS_REJECTED && rep->blocked.cannot_rebuild,
@@ -310,6 +317,9 @@ void rguard__blocked_frame(rguard_replica *rep, uint64_t peer, const uint8_t *bo
     struct rguard_entry_report report;
     if (!rguard__entry_report_decode(body, len, &report)) {
         return;
+    }
+    if (report.has_led) {
+        rguard__history_follows(&rep->apply, committed_term(rep, report.index));
     }
     /* A peer's question is kept too, because this replica may be about to ask the same. */
     if (rep->blocked.why == RGUARD_BLOCK_NONE || report.index == rep->blocked.needs) {
