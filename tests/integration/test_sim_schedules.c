@@ -479,6 +479,12 @@ static void a_member_that_missed_a_rejection_rebuilds_its_state(void **state)
     passes("reject_differs");
 }
 
+static void a_spare_holds_up_no_rejection(void **state)
+{
+    (void)state;
+    passes("reject_spare");
+}
+
 /* Both decisions are really taken, under faults. */
 static void bugs_that_repeat(void **state)
 {
@@ -572,6 +578,7 @@ int main(void)
         cmocka_unit_test(a_blocked_replica_compares_digests),
         cmocka_unit_test(the_only_state_reaches_the_blocked_replicas),
         cmocka_unit_test(a_member_that_missed_a_rejection_rebuilds_its_state),
+        cmocka_unit_test(a_spare_holds_up_no_rejection),
         cmocka_unit_test(bugs_that_repeat),
         cmocka_unit_test(found_by_chance),
         cmocka_unit_test(bare_is_red),

@@ -158,7 +158,9 @@ static struct survey survey(rguard_replica *rep)
                                                      rguard__log_last(rep->raft)) != 0};
     for (unsigned i = 0; i < members->n; i++) {
         const enum answer a = answer_of(rep, members->servers[i].id);
-        if (s.n[a] < RGUARD_MAX_MEMBERS) {
+        /* A spare is sent no entries, so it can never try this one. */
+        const bool counts = members->servers[i].role != RAFT_SPARE || a == APPLIED;
+        if (counts && s.n[a] < RGUARD_MAX_MEMBERS) {
             s.ids[a][s.n[a]++] = members->servers[i].id;
         }
     }
