@@ -487,6 +487,10 @@ int rguard__sessions_save(struct rguard_apply *ap, struct raft_buffer *out);
 /* Replaces the session table with a saved one. Returns RGUARD_ECHECKSUM if that is damaged, and
  * RGUARD_EUNSUPPORTED if it is malformed or needs a newer engine. */
 int rguard__sessions_load(struct rguard_apply *ap, const void *bytes, size_t len);
+/* These two work like the last two, with a snapshot's whole section. Beside the table, that may say
+ * which later rejections the state obeys (util/failed_entry.h). */
+int rguard__section_save(struct rguard_apply *ap, struct raft_buffer *out);
+int rguard__section_load(struct rguard_apply *ap, const void *bytes, size_t len);
 /* Copies the session table into sessions.image, to go with the images of the arenas. */
 int rguard__sessions_image(struct rguard_apply *ap);
 /* Frees the session table and its copy in sessions.image. */

@@ -17,6 +17,7 @@
  *
  *     table     {magic u64, version in use u64} session ...    empty until the first request id
  *     session   {crc32c of the rest u32, kind u32, id u64, number u64, index u64, answer}
+ *     section   table, and in a snapshot between an entry and its rejection also {obeyed u64}
  *
  * Invariant: the table follows from the log alone, and changes only after an entry's window has
  * closed without a violation. So a rewind has nothing to undo here.
@@ -47,6 +48,7 @@ enum { KIND = 4, ID = 8, NUMBER = 16, INDEX = 24, ANSWER = 32 };
 enum { KIND_LOST, KIND_POINTER, KIND_BYTES };
 
 _Static_assert(ANSWER + RGUARD_MAX_ANSWER == RGUARD_SEAT_BYTES, "size of a session");
+_Static_assert(HEAD_BYTES % 16 == 0 && RGUARD_SEAT_BYTES % 16 == 0, "a length shows `obeyed`");
 
 /* ---- sessions -------------------------------------------------------------------------------- */
 
@@ -343,6 +345,36 @@ int rguard__sessions_load(struct rguard_apply *ap, const void *bytes, size_t len
     int rv = replace(&ap->sessions.table, bytes, len);
     ap->sessions.capacity = ap->sessions.table.len;
     ap->sessions.imaged = false;
+    return rv;
+}
+
+int rguard__section_save(struct rguard_apply *ap, struct raft_buffer *out)
+{
+    const uint64_t obeyed =
+        rguard__rejections_obeyed(&ap->node->rejections, rguard__state_index(ap));
+    const int rv = rguard__sessions_save(ap, out);
+    if (rv != 0 || obeyed == 0) {
+        return rv;
+    }
+    uint8_t *longer = realloc(out->base, out->len + sizeof obeyed);
+    if (longer == NULL) {
+        free(out->base);
+        *out = (struct raft_buffer){NULL, 0};
+        return -ENOMEM;
+    }
+    rguard__put64(longer + out->len, obeyed);
+    *out = (struct raft_buffer){longer, out->len + sizeof obeyed};
+    return 0;
+}
+
+int rguard__section_load(struct rguard_apply *ap, const void *bytes, size_t len)
+{
+    const size_t table = len % 16 == sizeof(uint64_t) ? len - sizeof(uint64_t) : len;
+    const int rv = rguard__sessions_load(ap, bytes, table);
+    if (rv == 0) {
+        ap->node->rejections.obeyed =
+            table < len ? rguard__get64((const uint8_t *)bytes + table) : 0;
+    }
     return rv;
 }
 

@@ -227,7 +227,8 @@ static void send_handshake(struct rguard_peers *ps, uint64_t peer, bool asks)
                              RGUARD_CAN_WARN |
                              ps->node->opt.engine->version << RGUARD_CAN_VERSION_SHIFT |
                              (RGUARD_TEST_OFF("can_tickets") ? 0 : RGUARD_CAN_SESSIONS) |
-                             (RGUARD_TEST_OFF("can_ready") ? 0 : RGUARD_CAN_READY));
+                             (RGUARD_TEST_OFF("can_ready") ? 0 : RGUARD_CAN_READY) |
+                             RGUARD_CAN_OBEYED);
     p = rguard__put64(p, ps->node->member.cluster);
     p = rguard__put64(p, ps->node->member.returning);
     p = rguard__put64(p, own->assigned != 0 ? own->assigned : ps->node->member.proposed);

@@ -79,12 +79,24 @@ const struct rguard_rejection *rguard__rejection_across(const struct rguard_reje
     return first;
 }
 
+uint64_t rguard__rejections_obeyed(const struct rguard_rejections *all, uint64_t index)
+{
+    uint64_t at = all->obeyed;
+    for (size_t i = 0; i < all->n; i++) {
+        const struct rguard_rejection *r = &all->each[i];
+        at = r->committed && r->index <= index && r->at > at ? r->at : at;
+    }
+    return at > index ? at : 0;
+}
+
 const struct rguard_rejection *rguard__rejection_in_state(const struct rguard_rejections *all,
                                                           uint64_t index)
 {
     for (size_t i = 0; i < all->n; i++) {
         const struct rguard_rejection *r = &all->each[i];
-        if (r->committed && r->index <= index && r->at > all->base && !r->skipped) {
+        const bool was_obeyed =
+            r->at <= all->base || (r->index <= all->base && r->at <= all->obeyed);
+        if (r->committed && r->index <= index && !was_obeyed && !r->skipped) {
             return r;
         }
     }

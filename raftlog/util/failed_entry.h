@@ -10,8 +10,9 @@
  *  2. A leader tells a follower that 17 is committed only in a message that reaches up to 20.
  *  3. A replica that has applied 17 before it learned of 20 gives that state up.
  *
- * No snapshot is taken from 17 to 19 once the log has the rejection. So a state that is loaded at
- * one of those indexes counts as having the command, and one from 20 on does not. */
+ * A state that is loaded at an index from 17 to 19 counts as having the command, unless its snapshot
+ * says that it obeys the rejections up to 20. Older releases cannot load such a snapshot, so only a
+ * blocked replica takes one, for a peer that waits. */
 #ifndef RGUARD_RAFTLOG_UTIL_FAILED_ENTRY_H
 #define RGUARD_RAFTLOG_UTIL_FAILED_ENTRY_H
 
@@ -36,6 +37,8 @@ struct rguard_rejections
     size_t n;
     /* The engine's present state was loaded, or kept from an earlier run, at this index. */
     uint64_t base;
+    /* That state obeyed the rejections whose control entries are at this index or before. */
+    uint64_t obeyed;
 };
 
 /* Adds that the entry at @at rejects the one at @index, unless an earlier entry does. Those
@@ -58,6 +61,9 @@ struct rguard_rejection *rguard__rejection_of(const struct rguard_rejections *al
  * it, or NULL. A log that ends at @index has that entry, and lacks the decision about it. */
 const struct rguard_rejection *rguard__rejection_across(const struct rguard_rejections *all,
                                                         uint64_t index);
+/* Returns the highest index after @index with a rejection that the engine's state obeys, or 0. That
+ * state is the one after the entry at @index, and must contain no rejected entry. */
+uint64_t rguard__rejections_obeyed(const struct rguard_rejections *all, uint64_t index);
 /* Returns a committed rejection whose entry the engine's state contains, or NULL. That state is the
  * one after the entry at @index. */
 const struct rguard_rejection *rguard__rejection_in_state(const struct rguard_rejections *all,

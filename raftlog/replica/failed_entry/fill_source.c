@@ -71,6 +71,25 @@ static bool needs_snapshot(const rguard_replica *rep, uint64_t index)
            rep->transfers.fill_awaited;
 }
 
+bool rguard__awaits_rejection(const rguard_replica *rep)
+{
+    const struct rguard_rejections *all = &rep->node.rejections;
+    const struct raft_configuration *members = rguard__members(rep->raft);
+    const uint64_t index = rguard__engine_index(&rep->node, rep->raft);
+    if (rguard__rejection_across(all, index) == NULL) {
+        return false;
+    }
+    bool waits = rep->blocked.why != RGUARD_BLOCK_FAILED;
+    for (size_t i = 0; i < all->n; i++) {
+        waits = waits || (all->each[i].index <= index && !all->each[i].committed);
+    }
+    for (unsigned i = 0; i < members->n; i++) {
+        waits = waits || rguard__peer_lacks_capability(&rep->peers, members->servers[i].id,
+                                                       RGUARD_CAN_OBEYED);
+    }
+    return waits;
+}
+
 void rguard__fill_peer(rguard_replica *rep, uint64_t peer, uint64_t index)
 {
     const bool has_result =
