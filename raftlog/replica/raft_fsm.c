@@ -138,9 +138,7 @@ static int take_state(rguard_replica *rep, struct raft_buffer *out)
     rguard__rejections_check(rep);
     if ((!sliced && rep->apply.engine.snapshot == NULL) ||
         !rguard__may(&rep->node, RGUARD_MAY_APPLY) || is_behind(rep) ||
-        rguard__durable_ahead(&rep->apply) ||
-        rguard__rejection_across(&rep->node.rejections,
-                                 rguard__engine_index(&rep->node, rep->raft)) != NULL) {
+        rguard__durable_ahead(&rep->apply) || rguard__awaits_rejection(rep)) {
         return RAFT_BUSY;
     }
     RGUARD_FP_POINT("raftlog/snapshot.make", "before the engine is asked for a snapshot");

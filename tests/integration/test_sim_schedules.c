@@ -471,6 +471,8 @@ static void the_only_state_reaches_the_blocked_replicas(void **state)
     (void)state;
     passes("fill_diverged");
     passes("fill_old_tie");
+    passes("fill_across");
+    passes("fill_across_standby");
 }
 
 static void a_member_that_missed_a_rejection_rebuilds_its_state(void **state)
