@@ -487,6 +487,14 @@ static void a_spare_holds_up_no_rejection(void **state)
     passes("reject_spare");
 }
 
+/* The excuse is refused in the second run, which shows that the schedule needs the operator. */
+static void a_tie_of_non_voters_needs_a_fixed_engine(void **state)
+{
+    (void)state;
+    passes("fill_standby_tie");
+    expect(ANY, "", "--schedule tests/sim/schedules/fill_standby_tie.sched --refuse undecided");
+}
+
 /* Both decisions are really taken, under faults. */
 static void bugs_that_repeat(void **state)
 {
@@ -581,6 +589,7 @@ int main(void)
         cmocka_unit_test(the_only_state_reaches_the_blocked_replicas),
         cmocka_unit_test(a_member_that_missed_a_rejection_rebuilds_its_state),
         cmocka_unit_test(a_spare_holds_up_no_rejection),
+        cmocka_unit_test(a_tie_of_non_voters_needs_a_fixed_engine),
         cmocka_unit_test(bugs_that_repeat),
         cmocka_unit_test(found_by_chance),
         cmocka_unit_test(bare_is_red),

@@ -15,6 +15,8 @@
  * installs a fix after so many refusals in a row. */
 #define LAST_OPERATOR_MS 100u
 #define PATIENCE         10u
+/* A tie gets so many looks, because the members first try to end it by rebuilding their states. */
+#define TIE_PATIENCE 50u
 
 #define ALL_NODES (~UINT64_C(0))
 
@@ -285,6 +287,27 @@ static bool may_need_force(const struct node *leader)
     return may;
 }
 
+/* Returns true if no voter has got past the entry that blocks @leader, and two non-voters that have
+ * are in a tie. The manual then says to fix the engine. */
+static bool is_blocked_by_tie(const struct node *leader)
+{
+    const struct world *w = leader->w;
+    const struct node *first = NULL;
+    bool differ = false;
+    for (const struct node *x = w->nodes; x < w->nodes + w->n; x++) {
+        if (!node_up(x) || x->raft == NULL || node_applied(x) < w->bugs.blocking) {
+            continue;
+        }
+        if (rguard__conf_votes(&leader->raft->configuration, x->id)) {
+            return false;
+        }
+        first = first != NULL ? first : x;
+        differ = differ || (node_applied(x) == node_applied(first) &&
+                            kv_engine_digest(x->engine) != kv_engine_digest(first->engine));
+    }
+    return differ;
+}
+
 void on_operator(struct world *w, struct event *e)
 {
     struct bugs *all = &w->bugs;
@@ -295,8 +318,13 @@ void on_operator(struct world *w, struct event *e)
     if (leader == NULL || node_free(leader) > w->now || all->operator_mode == OPERATOR_AWAY) {
         return;
     }
-    const bool refused = node_enter(leader, reject_in_node, &rv) && rv == RGUARD_EREFUSED;
-    all->refusals = w->liveness_phase && refused ? all->refusals + 1 : 0;
+    const bool is_due = node_enter(leader, reject_in_node, &rv) && w->liveness_phase;
+    all->refusals = is_due && rv == RGUARD_EREFUSED ? all->refusals + 1 : 0;
+    all->tied_looks += is_due && rv == -EEXIST && is_blocked_by_tie(leader);
+    if (all->tied_looks == TIE_PATIENCE && excused(w, EXCUSE_UNDECIDED)) {
+        all->tied_looks = 0;
+        install_fix(w);
+    }
     if (all->refusals < PATIENCE) {
         return;
     }
