@@ -68,12 +68,12 @@ int rguard_proposev(rguard_replica *rep, const struct rguard_proposal *proposals
     return rv;
 }
 
-/* Returns true if this leader has appended its own removal. It could show a client the result of a
+/* Returns true if this leader has appended its own removal, or made itself a spare. It could show a client the result of a
  * later command, and no member that remains would know (failed_entry/reject.c). */
 static bool is_leaving(const rguard_replica *rep)
 {
-    return rguard__conf_find(rguard__members(rep->raft), rep->node.opt.id) == NULL &&
-           !RGUARD_TEST_OFF("reject_leaving");
+    const struct raft_server *own = rguard__conf_find(rguard__members(rep->raft), rep->node.opt.id);
+    return (own == NULL || own->role == RAFT_SPARE) && !RGUARD_TEST_OFF("reject_leaving");
 }
 
 /* Returns 0 if all @n proposals can be taken now, and otherwise the error for the program. @t is

@@ -86,7 +86,7 @@ static void d2(void **state)
 static void d8(void **state)
 {
     (void)state;
-    schedule("d8", 1, LIVENESS, "d8", LIVENESS);
+    schedule("d8", 9, LIVENESS, "d8", LIVENESS);
 }
 
 static void d11(void **state)

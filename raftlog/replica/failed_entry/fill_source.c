@@ -84,8 +84,9 @@ bool rguard__awaits_rejection(const rguard_replica *rep)
         waits = waits || (all->each[i].index <= index && !all->each[i].committed);
     }
     for (unsigned i = 0; i < members->n; i++) {
-        waits = waits || rguard__peer_lacks_capability(&rep->peers, members->servers[i].id,
-                                                       RGUARD_CAN_OBEYED);
+        const uint64_t id = members->servers[i].id;
+        waits = waits || (id != rep->node.opt.id &&
+                          !rguard__peer_supported(&rep->peers, id, RGUARD_CAN_OBEYED));
     }
     return waits;
 }
