@@ -205,17 +205,35 @@ static void describe(const rguard_replica *rep, const struct survey *s, struct r
                            "other results");
 }
 
-/* Returns true if the entry @e has the program's @bytes, and would reach the engine. The retry of a
- * request that was applied earlier would not, and must keep its outcome. */
-static bool is_copy(const rguard_replica *rep, const struct raft_entry *e, struct iovec bytes)
+/* The search for the copies of a command has found these requests so far, its own the first. */
+struct copies
 {
-    struct rguard_request_id t;
+    struct iovec bytes;
+    struct rguard_request_id requests[MOST_COPIES + 1];
+    unsigned n;
+};
+
+/* Adds the entry @e to @all, and returns true, if it has the same bytes and would reach the engine. The
+ * retry of a request would not, and gets the outcome of the first try. */
+static bool add_copy(const rguard_replica *rep, const struct raft_entry *e, struct copies *all)
+{
+    struct rguard_request_id t = {.client = 0};
     if (e == NULL || e->type != RAFT_COMMAND) {
         return false;
     }
     const struct iovec own = rguard__command_bytes(&e->buf);
-    return own.iov_len == bytes.iov_len && memcmp(own.iov_base, bytes.iov_base, own.iov_len) == 0 &&
-           (!rguard__request_id_read(&e->buf, &t) || rguard__request_is_new(&rep->apply, &t));
+    if (own.iov_len != all->bytes.iov_len ||
+        memcmp(own.iov_base, all->bytes.iov_base, own.iov_len) != 0 ||
+        (rguard__request_id_read(&e->buf, &t) && !rguard__request_is_new(&rep->apply, &t))) {
+        return false;
+    }
+    for (unsigned i = 0; i < all->n && t.client != 0; i++) {
+        if (all->requests[i].client == t.client && all->requests[i].number >= t.number) {
+            return false;
+        }
+    }
+    all->requests[all->n++] = t;
+    return true;
 }
 
 static void free_barrier(struct raft_barrier *b, int status)
@@ -235,9 +253,10 @@ static unsigned reject_copies(rguard_replica *rep, uint64_t index)
     if (first == NULL || rguard__state_index(&rep->apply) != index - 1) {
         return 0;
     }
-    const struct iovec bytes = rguard__command_bytes(&first->buf);
-    for (uint64_t i = index + 1; i <= last && n < MOST_COPIES; i++) {
-        if (!is_copy(rep, rguard__log_entry(rep->raft, i), bytes) ||
+    struct copies all = {.bytes = rguard__command_bytes(&first->buf)};
+    (void)add_copy(rep, first, &all);
+    for (uint64_t i = index + 1; i <= last && all.n <= MOST_COPIES; i++) {
+        if (!add_copy(rep, rguard__log_entry(rep->raft, i), &all) ||
             rguard__rejection_of(&rep->node.rejections, i) != NULL) {
             continue;
         }
