@@ -211,6 +211,7 @@ void rguard__comparisons_abandon(struct rguard_peers *ps)
 /* ---- asking ---------------------------------------------------------------------------------- */
 
 static void report_tie(struct rguard_peers *ps);
+static bool is_forgotten(const struct rguard_peers *ps);
 
 static bool has_diverged(const struct rguard_peers *ps)
 {
@@ -290,9 +291,10 @@ void rguard__agreement_process(struct rguard_peers *ps)
         return;
     }
     /* A comparison stays open until it is decided, or is old both in entries and in time, because
-     * entries may come faster than replies. */
+     * entries may come faster than replies. One that a voter has forgotten gives way sooner. */
     if (index <= a->last || !rguard__may(ps->node, RGUARD_MAY_BEGIN) ||
-        (a->index != 0 && (applied - a->index < ps->digests->n / 2 || !is_old(ps)))) {
+        (a->index != 0 && (applied - a->index < ps->digests->n / 2 || !is_old(ps)) &&
+         !is_forgotten(ps))) {
         return;
     }
     compare_at(ps, index);
@@ -381,15 +383,19 @@ static enum rguard_comparison outcome(const struct rguard_peers *ps)
     return rguard__tally_compare(tally(ps), voters(ps), is_voter(ps));
 }
 
-/* Drops the open comparison in favour of a dispute about the later entry @index, if a voter does
- * not know the earlier one. Its majority may then depend on a voter that is away. The others have
- * had two heartbeats to reply. */
+/* Tells whether a voter does not know the entry of the open comparison. Its majority may then depend on
+ * a voter that is away. The others have had two heartbeats to reply. */
+static bool is_forgotten(const struct rguard_peers *ps)
+{
+    return tally(ps).unknown > 0 && rguard__now(ps->node) - ps->agreement.began_ms >=
+                                        2 * (uint64_t)ps->node->opt.heartbeat_ms;
+}
+
+/* Drops such a comparison in favour of a dispute about the later entry @index. */
 static void give_way_to(struct rguard_peers *ps, uint64_t index)
 {
-    struct rguard_agreement *a = &ps->agreement;
-    if (index > a->index && tally(ps).unknown > 0 && asks(ps) &&
-        rguard__now(ps->node) - a->began_ms >= 2 * (uint64_t)ps->node->opt.heartbeat_ms) {
-        a->index = 0;
+    if (index > ps->agreement.index && is_forgotten(ps) && asks(ps)) {
+        ps->agreement.index = 0;
     }
 }
 

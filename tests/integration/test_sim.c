@@ -142,7 +142,7 @@ static void shrinks(void **state)
     assert_true(fd >= 0);
     close(fd);
     (void)snprintf(command, sizeof command,
-                   "$SIM --profile leftovers --seed 3 --seeds 100 --shrink 20 --save %s", file);
+                   "$SIM --profile leftovers --seed 14 --seeds 100 --shrink 20 --save %s", file);
     assert_int_equal(simulate("d13", command), SAFETY);
     const char *shrunk = strstr(sh_output, "shrunk from ");
     unsigned before = 0, after = 0;
@@ -294,7 +294,7 @@ static struct bug bugs[] = {
     {"d8", "--profile failover --seeds 100", 0},
     {"d11", "--profile figure8 --seeds 60", SAFETY},
     {"read_own_term", "--profile figure8 --seeds 100", SAFETY},
-    {"d13", "--profile leftovers --seed 3 --seeds 100", SAFETY},
+    {"d13", "--profile leftovers --seed 14 --seeds 100", SAFETY},
     {"d15", "--profile members --seeds 100", 0},
     {"d20", "--profile early --seeds 60", SAFETY},
 };

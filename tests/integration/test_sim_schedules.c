@@ -464,12 +464,14 @@ static void a_blocked_replica_compares_digests(void **state)
     (void)state;
     passes("unjudged_blocked");
     passes("lagging_blocked");
+    passes("digest_forgotten");
 }
 
 static void the_only_state_reaches_the_blocked_replicas(void **state)
 {
     (void)state;
     passes("fill_diverged");
+    passes("fill_diverged_blocked");
     passes("fill_old_tie");
     passes("fill_across");
     passes("fill_across_standby");
@@ -485,6 +487,12 @@ static void a_spare_holds_up_no_rejection(void **state)
 {
     (void)state;
     passes("reject_spare");
+}
+
+static void a_retry_is_no_copy_of_a_rejected_command(void **state)
+{
+    (void)state;
+    passes("reject_retry");
 }
 
 /* The excuse is refused in the second run, which shows that the schedule needs the operator. */
@@ -589,6 +597,7 @@ int main(void)
         cmocka_unit_test(the_only_state_reaches_the_blocked_replicas),
         cmocka_unit_test(a_member_that_missed_a_rejection_rebuilds_its_state),
         cmocka_unit_test(a_spare_holds_up_no_rejection),
+        cmocka_unit_test(a_retry_is_no_copy_of_a_rejected_command),
         cmocka_unit_test(a_tie_of_non_voters_needs_a_fixed_engine),
         cmocka_unit_test(bugs_that_repeat),
         cmocka_unit_test(found_by_chance),

@@ -14,6 +14,8 @@
  * anew when the peer that disputes it restarts, so the two do not restart together. The pause
  * doubles each time, also across restarts. */
 #define DISPUTE_TIMEOUTS 5u
+/* A replica that has reloaded after a divergence sends its state when it has been blocked for this many. */
+#define DOUBT_TIMEOUTS 10u
 
 /* Takes a tolerated result that was given up out of the state. The entry stays given up. */
 static void undo_result(rguard_replica *rep)
@@ -91,14 +93,26 @@ bool rguard__awaits_rejection(const rguard_replica *rep)
     return waits;
 }
 
+/* Returns true if this replica has diverged, and must send no state. Probation would end without a
+ * confirmation if the leader waited for that state for long, but a blocked replica has none. */
+static bool is_in_doubt(const rguard_replica *rep)
+{
+    const uint64_t now = rguard__now(&rep->node);
+    const bool is_needed =
+        rep->blocked.why == RGUARD_BLOCK_FAILED &&
+        rep->node.divergence.step == RGUARD_DIVERGENCE_RELOAD &&
+        rguard__timeout_runs(&rep->peers.probation.leader_waits, now) &&
+        now - rep->blocked.since_ms >= (uint64_t)DOUBT_TIMEOUTS * rep->node.opt.election_ms;
+    return rep->node.divergence.index != 0 && !is_needed;
+}
+
 void rguard__fill_peer(rguard_replica *rep, uint64_t peer, uint64_t index)
 {
     const bool has_result =
         rep->blocked.why == RGUARD_BLOCK_FAILED && rguard__state_is_provisional(rep);
     const uint64_t marker = next_recomputation(rep, index);
-    const bool has_diverged = rep->node.divergence.index != 0;
     rguard__probation_awaited(&rep->peers, peer);
-    if (!has_diverged && (!needs_snapshot(rep, index) || (!has_result && marker == 0))) {
+    if (!is_in_doubt(rep) && (!needs_snapshot(rep, index) || (!has_result && marker == 0))) {
         /* If the two states differed before the entry, this one may be the wrong one. */
         rguard__digest_query(&rep->peers, peer, index - 1);
         rguard__sender_fill(rep, peer, index);
