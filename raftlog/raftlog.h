@@ -85,8 +85,8 @@ RGUARD_API int rguard_replica_open(const struct rguard_replica_options *options,
  * replica with an empty directory and other peers does that later, from the loop, once it knows
  * whether there is a cluster already. After an error the replica must still be closed.
  *
- * If a fault has ended the last run, a member that tolerates bugs returns before its snapshot is
- * loaded. The engine then gets it as it gets a leader's, with RGUARD_LOAD_LEADER.
+ * If a fault has ended the last run, a member that tolerates bugs may return before its snapshot is
+ * loaded. engine.load() then gets it as it gets a leader's, with RGUARD_LOAD_LEADER.
  *
  * Errors:  RGUARD_EREFUSED if the cluster in the directory knows this node by another address;
  *          RGUARD_EFOREIGN if a durable engine has data that is not of this directory;

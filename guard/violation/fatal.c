@@ -70,7 +70,6 @@ void rguard__fatal(struct rguard_violation *v, int signo, uintptr_t fp)
     if (e.restarts) {
         rguard__history_add(v);
         rguard__history_add_site(&e.diagnosis);
-        rguard__thread.query = e.diagnosis.by_chance ? 0 : rguard__thread.query;
         rguard__restart();
     }
     if (last_step != NULL && e.is_fault) {
@@ -153,6 +152,9 @@ static void diagnose(struct ending *e)
 {
     struct rguard_violation *v = e->v;
     rguard__crash_diagnose(v, &e->diagnosis);
+    if (e->diagnosis.by_chance || v->kind == RGUARD_V_VALUE) {
+        rguard__thread.query = 0; /* A query that has come across damage is not to blame. */
+    }
     if (e->diagnosis.error != RGUARD__NO_DIAGNOSIS) {
         v->n_frames = rguard__backtrace(v->frames, RGUARD_VIOLATION_FRAMES, v->pc, e->fp, 0);
     }

@@ -324,9 +324,7 @@ void rguard__apply_close(struct rguard_apply *ap)
 
 bool rguard__state_is_loading(const struct rguard_apply *ap)
 {
-    return ap->loading.what.reason != 0 &&
-           (ap->engine.load != NULL || ap->loading.replaces_damage ||
-            ap->node->state.storage == RGUARD_STORAGE_LOADING);
+    return ap->loading.what.reason != 0 && (ap->engine.load != NULL || ap->loading.replaces_damage);
 }
 
 uint64_t rguard__state_index(const struct rguard_apply *ap)

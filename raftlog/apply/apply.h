@@ -328,7 +328,7 @@ static inline bool rguard__can_load(const struct rguard_apply *ap)
     return ap->engine.load != NULL || ap->engine.restore != NULL;
 }
 /* Returns true while a worker may be replacing the engine's state, or a load is about to replace a
- * damaged or an empty one. Nothing may read the state then. */
+ * damaged one. Nothing may read the state then. */
 bool rguard__state_is_loading(const struct rguard_apply *ap);
 /* Returns the index of the last entry that the engine's state contains. */
 uint64_t rguard__state_index(const struct rguard_apply *ap);

@@ -125,13 +125,14 @@ static int propose_one(rguard_replica *rep, const struct rguard_proposal *p,
 {
     const size_t head = RGUARD_ENVELOPE_BYTES + (t != NULL ? RGUARD_REQUEST_ID_BYTES : 0);
     size_t bytes = head + p->len;
-    if (rep->blocked.rejected > 0 && rguard__refuses_command(rep, p, t)) {
-        return RGUARD_EREFUSED;
+    int rv = rep->blocked.rejected > 0 ? rguard__command_admit(rep, p, t) : 0;
+    if (rv != 0) {
+        return rv;
     }
     struct rguard_propose_req *req = propose_get(rep);
     struct raft_buffer buf = {.base = raft_malloc(bytes), .len = bytes};
     RGUARD_TEST_ASSERT(bytes <= rep->node.opt.max_entry_bytes);
-    int rv = -ENOMEM;
+    rv = -ENOMEM;
     if (req == NULL || buf.base == NULL) {
         goto err;
     }
@@ -407,6 +408,7 @@ int rguard_replica_read(rguard_replica *rep, int (*body)(void *user), void *user
     }
     rguard__loop_step_begin(rep); /* The end of this step steps down and begins probation. */
     rguard__self()->reading = true;
+    rguard__self()->query = 0;       /* The damage may have been there before. */
     rguard__contain_damage(rep, &v); /* This may restart the process. */
     rguard__self()->reading = false;
     if (rep->node.state.recovery == RGUARD_LADDER_CONTAINED) {

@@ -57,6 +57,20 @@ class Tolerated(Warned):
             self.assertEqual([node.info()["mitigations"] for node in nodes], [0] * 3)
             self.assertEqual(sum(self.restarts(nodes)), n)
 
+    def test_the_hits_of_another_bug_keep_no_mitigation(self):
+        nodes = self.cluster("abort", env=HEAP)
+        for n, command in enumerate(("behind 40", "once records 1 40 8")):
+            if n == 1:
+                self.leader(nodes).arm()
+            self.propose(nodes, command)
+            gone = until(lambda: next((node for node in nodes if not node.runs()), None))
+            others = [node for node in nodes if node is not gone]
+            for node in others:
+                node.shows(count=2 + 2 * n)
+            self.put(others, "behind 40")
+            self.assertEqual([node.info()["mitigations"] for node in others], [1, 1])
+            gone.start("abort", env=HEAP).shows(count=3 + 2 * n)
+
     def test_a_write_of_zeros_stays_padded_while_the_leader_is_away(self):
         nodes = self.cluster("abort", env=HEAP)
         self.propose(nodes, "terminate")
@@ -100,7 +114,9 @@ class Rejected(Warned):
             until(lambda: node.info()["count"] == intact.info()["count"] > count, "the same state")
 
     def test_a_damaged_snapshot_is_left_to_the_next_start(self):
-        nodes = self.cluster("snapshots", env=HEAP | REJECT)
+        nodes = self.cluster("snapshots slow_load", env=HEAP | REJECT)
+        for node in nodes:
+            (node.home / "go").touch()
         self.await_snapshots(nodes)
         victim = self.follower(nodes)
         nodes.sort(key=lambda node: node is victim)
@@ -156,6 +172,15 @@ class Rejected(Warned):
         self.assertLessEqual(sum(self.restarts(nodes)), 4)
         until(lambda: self.leader(nodes).ask("put wild") == "RGUARD_EREFUSED 0")
         self.put(nodes, "nothing")
+
+        # A fixed engine takes the command, although it replays the rejection.
+        for node in nodes:
+            self.stop(node)
+        for node in nodes:
+            node.start("immune", env=HEAP | REJECT)
+        for node in nodes:
+            node.shows(count=count + 4)
+        self.put(nodes, "wild")
 
 
 class Queries(Warned):

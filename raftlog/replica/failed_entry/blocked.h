@@ -126,9 +126,10 @@ void rguard__untried_tick(rguard_replica *rep);
 
 /* Applies the rejected command @c as nothing, reports that, and keeps the command in a file. */
 void rguard__skip_rejected(rguard_replica *rep, struct rguard_command c);
-/* Returns true if a command with the bytes of @p was rejected lately. @t is its request id, or NULL. */
-bool rguard__refuses_command(const rguard_replica *rep, const struct rguard_proposal *p,
-                             const struct rguard_request_id *t);
+/* Returns 0, or the error for the program if a command with the bytes of @p was rejected lately. @t is its
+ * request id, or NULL. */
+int rguard__command_admit(const rguard_replica *rep, const struct rguard_proposal *p,
+                          const struct rguard_request_id *t);
 /* Returns true if the request @t has to wait, because its session's last commands were rejected. */
 bool rguard__slows_session(const rguard_replica *rep, const struct rguard_request_id *t);
 

@@ -69,7 +69,10 @@ void rguard__skip_rejected(rguard_replica *rep, struct rguard_command c)
     const struct iovec bytes = rguard__command_bytes(&c.buf);
     const uint64_t fingerprint = rguard__fingerprint(bytes.iov_base, bytes.iov_len);
     const bool is_copy = rguard__refuses(&rep->node, &rep->warnings.commands, fingerprint);
-    rguard__refusal_add(&rep->node, &rep->warnings.commands, fingerprint);
+    /* A rejection that is only replayed is an old one, and the engine may be fixed by now. */
+    if (rguard__rejection_of(&rep->node.rejections, c.index)->at > rep->apply.history.last) {
+        rguard__refusal_add(&rep->node, &rep->warnings.commands, fingerprint);
+    }
     b->rejected++;
     b->rejected_ms = rguard__now(&rep->node);
     snprintf(name, sizeof name, RGUARD_PREFIX_REJECTED "%" PRIu64, c.index);
@@ -83,14 +86,20 @@ void rguard__skip_rejected(rguard_replica *rep, struct rguard_command c)
     free(copy);
 }
 
-/* A retry of a request is neither refused nor held up, because it only fetches the outcome. */
-bool rguard__refuses_command(const rguard_replica *rep, const struct rguard_proposal *p,
-                             const struct rguard_request_id *t)
+/* A retry of a request is not refused, because it only fetches the outcome. A new leader cannot tell a
+ * retry until it has applied the entries of earlier terms. */
+int rguard__command_admit(const rguard_replica *rep, const struct rguard_proposal *p,
+                          const struct rguard_request_id *t)
 {
     const struct rguard_refusals *all = &rep->warnings.commands;
-    return rguard__timeout_runs(&all->any, rguard__now(&rep->node)) &&
-           (t == NULL || rguard__request_is_new(&rep->apply, t)) &&
-           rguard__refuses(&rep->node, all, rguard__fingerprint(p->cmd, p->len));
+    if (!rguard__timeout_runs(&all->any, rguard__now(&rep->node)) ||
+        (t != NULL && !rguard__request_is_new(&rep->apply, t)) ||
+        !rguard__refuses(&rep->node, all, rguard__fingerprint(p->cmd, p->len))) {
+        return 0;
+    }
+    const bool is_behind =
+        rguard__log_term(rep->raft, rguard__state_index(&rep->apply)) != rguard__term(rep->raft);
+    return t != NULL && is_behind ? RGUARD_EBUSY : RGUARD_EREFUSED;
 }
 
 bool rguard__slows_session(const rguard_replica *rep, const struct rguard_request_id *t)

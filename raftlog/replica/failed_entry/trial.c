@@ -74,11 +74,22 @@ void rguard__trial_before(rguard_replica *rep, uint64_t index)
     t->hits = rguard__hits(rep, t->mitigation.in_heap, t->mitigation.error);
 }
 
+/* Returns true if the table has a mitigation whose hits are counted together with those of @m. */
+static bool shares_count(const rguard_replica *rep, const struct rguard__mitigation *m)
+{
+    bool shares = false;
+    for (unsigned i = 0; i < rguard__mitigation_count(rep); i++) {
+        shares = shares || (rep->tolerance.table->each[i].flags & m->flags) != 0 ||
+                 rep->tolerance.table->each[i].error == m->error;
+    }
+    return shares;
+}
+
 /* Most blocks of the heap know only their site, but the one that was hit here knows its callers. */
 bool rguard__trial_after(rguard_replica *rep, uint64_t index)
 {
     struct rguard_trial *t = &rep->warnings.trial;
-    if (!t->is_in_force ||
+    if (!t->is_in_force || (index != t->warning.index && shares_count(rep, &t->mitigation)) ||
         t->hits == rguard__hits(rep, t->mitigation.in_heap, t->mitigation.error)) {
         return false;
     }

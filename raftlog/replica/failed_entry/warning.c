@@ -55,8 +55,7 @@ static bool is_costly(const rguard_replica *rep, const struct rguard_violation *
             (v->class_ != RGUARD_CLASS_PRECISE || rep->node.opt.policy != RGUARD_POLICY_REWIND));
 }
 
-/* Fills in @w for a fault on this thread, or leaves its kind 0. Damage that an entry or a query has
- * only come across is not its fault. */
+/* Fills in @w for a fault on this thread, or leaves its kind 0. */
 static void compose(rguard_replica *rep, const struct rguard_violation *v, struct rguard_warning *w)
 {
     struct rguard_warnings *all = &rep->warnings;
@@ -76,7 +75,7 @@ static void compose(rguard_replica *rep, const struct rguard_violation *v, struc
         w->kind = is_second ? RGUARD_WARNING_FAILED_TWICE : RGUARD_WARNING_FAILED;
         w->term = ap->command.term;
         w->index = all->failed = ap->command.index;
-    } else if (!in_entry && t->reading && t->query != 0 && !w->diagnosis.by_chance) {
+    } else if (!in_entry && t->reading && t->query != 0) {
         w->kind = RGUARD_WARNING_QUERY;
         w->fingerprint = t->query;
     }

@@ -62,7 +62,9 @@ int rguard_replica_info(rguard_replica *rep, struct rguard_replica_info *out)
         .term = rguard__term(r),
         .last_index = rguard__log_last(r),
         .commit_index = MAX(rguard__committed(r), rep->apply.durable.kept),
-        .applied_index = rguard__state_index(&rep->apply),
+        .applied_index = rep->node.state.storage == RGUARD_STORAGE_LOADING
+                             ? 0
+                             : rguard__state_index(&rep->apply),
         .digest = rep->apply.digests.present,
         .leader_id = leader,
         .violations = rep->recovery.violations,

@@ -89,12 +89,12 @@ static int first_state(rguard_replica *rep, const struct raft_snapshot *s, bool 
     return load(rep, RGUARD_LOAD_START, index, term, unreadable);
 }
 
-/* Returns true, once, if the snapshot may be left to rguard__load_meanwhile(). */
+/* Returns true, once, if the snapshot may be left to rguard__load_meanwhile(). An engine with only restore() may be read directly at any time, so it must have its state. */
 static bool take_early_start(rguard_replica *rep)
 {
     const struct rguard_node *node = &rep->node;
     const bool may = rep->recovery.starts_early && rep->apply.engine.durable == NULL &&
-                     rguard__can_load(&rep->apply) && node->opt.host == NULL &&
+                     rep->apply.engine.load != NULL && node->opt.host == NULL &&
                      rguard__knows_a_peer(node, node->wal);
     rep->recovery.starts_early = false;
     return may;
