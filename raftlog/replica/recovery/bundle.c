@@ -352,8 +352,8 @@ static int give_name(struct order *o)
                : -errno;
 }
 
-/* Writes the next part of the bundle, and syncs it. The log's syncs would have to wait for one sync of
- * a whole state, also if the device has been given the parts. */
+/* Writes the next part of the bundle. Each part is sent to the device at once, so that no sync has
+ * much to do. */
 static int write_part(struct order *o)
 {
     const struct rguard_backup *b = &o->out;
@@ -367,8 +367,10 @@ static int write_part(struct order *o)
     if (rv != 0 || fflush(b->file) != 0) {
         return rv != 0 ? rv : -errno;
     }
+    (void)sync_file_range(fileno(b->file), 0, 0,
+                          SYNC_FILE_RANGE_WAIT_BEFORE | SYNC_FILE_RANGE_WRITE);
     o->finished = has_state && o->collected == b->info.last_index;
-    return o->finished ? give_name(o) : fdatasync(fileno(b->file)) != 0 ? -errno : 0;
+    return o->finished ? give_name(o) : 0;
 }
 
 static void close_files(struct order *o)
