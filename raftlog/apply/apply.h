@@ -40,7 +40,8 @@ enum rguard_given_up {
     RGUARD_GIVEN_UP_FOR_IMAGE,
     /* The entry is tried again when an operator restarts the process. */
     RGUARD_GIVEN_UP_FOR_PROCESS,
-    /* The process may be about to end for a clean state, so its next start is not an operator's. */
+    /* The entry stays given up across one more start, since the rollback that follows may itself
+     * end the process. */
     RGUARD_GIVEN_UP_FOR_NEXT_START
 };
 

@@ -96,7 +96,7 @@ void rguard__set_phase(struct rguard_node *node, enum rguard_phase to);
 void rguard__enter_recovery_state(struct rguard_node *node, uint32_t to);
 /* Records whether the snapshot of the start is @loading, unless the storage has failed. */
 void rguard__set_storage_loading(struct rguard_node *node, bool loading);
-/* Records that the storage has failed. There is no way back. */
+/* Records that the storage has failed. It stays failed until the replica is started again. */
 void rguard__set_storage_failed(struct rguard_node *node);
 
 #endif

@@ -113,7 +113,8 @@ enum rguard_rollback rguard__choose_rollback(struct rguard_failure f, enum rguar
 
 /* ---- failed_entry.c -------------------------------------------------------------------------- */
 
-/* Returns true if the replica will not give the entry @index to the engine when it comes to it. */
+/* Returns true if the replica will stop before the entry @index instead of applying it, because
+ * applying it has failed here or on other members. */
 bool rguard__is_given_up(const rguard_replica *rep, uint64_t index);
 /* Applies @c, with a rollback and a retry after each failure. Returns false if the replica is now
  * blocked or POISONED. It may also end the process. */

@@ -39,7 +39,8 @@ struct rguard_trial
     uint64_t peer;
     struct rguard_warning warning;
     struct rguard__mitigation mitigation;
-    /* True once the replica has come to the entry, and has given the mitigation to the allocator. */
+    /* This is true once applying has reached the entry that the warning names, and the allocator
+     * has been told to tolerate that entry's heap error. */
     bool is_in_force;
     /* The trial ends when this expires, or is stopped because that member has passed the entry. */
     struct rguard_timeout lasts;

@@ -100,7 +100,7 @@ void rguard__symptoms_count(rguard_replica *rep, const struct raft_message *m, b
 uint64_t rguard__disk_stalled_ms(const rguard_replica *rep);
 /* Returns the time in ms of the clock by which symptoms are measured. */
 uint64_t rguard__system_ms(void);
-/* Handles a frame of the type RGUARD_FRAME_READY (readiness.c). */
+/* Answers a peer that asks whether this replica is ready to serve, or records a peer's answer. */
 void rguard__readiness_frame(rguard_replica *rep, uint64_t peer, const uint8_t *body);
 
 /* Counts a proposal and returns its time, to be passed to rguard__latency_acknowledged(). */
