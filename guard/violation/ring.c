@@ -2,15 +2,21 @@
 /* A lock-free ring buffer of the process's last 64 violations. Writers may be signal handlers, and
  * never wait. A reader that was lapped counts what it lost and continues with the oldest one left.
  *
- * Invariant: cell n % 64 holds violation n completely if and only if its seq is n + 1, before and
- * after it was copied. */
+ * Invariants: a cell has one writer at a time. Cell n % 64 holds violation n completely if and only
+ * if its seq is SEQ(n), before and after it was copied. */
 #include "guard/violation/violation.h"
 
 #define CELLS 64u
 
+#define SEQ(n) (((n) + 1) << 2)
+/* A writer is copying into the cell. */
+#define WRITING 1u
+/* The violation is lost, because a writer of an earlier lap was still copying into the cell. */
+#define DROPPED 2u
+
 struct cell
 {
-    /* This is 1 + the number of the violation in the cell, or 0 while the cell is being written. */
+    /* This is SEQ() of the newest violation that has claimed the cell, with the two flags. */
     uint64_t seq;
     struct rguard_violation v;
 };
@@ -28,10 +34,19 @@ void rguard__record(const struct rguard_violation *v)
     }
     uint64_t n = __atomic_fetch_add(&ring.head, 1, __ATOMIC_RELAXED);
     struct cell *cell = &ring.cells[n % CELLS];
-    __atomic_store_n(&cell->seq, 0, __ATOMIC_RELAXED);
-    __atomic_thread_fence(__ATOMIC_RELEASE);
-    memcpy(&cell->v, v, sizeof *v);
-    __atomic_store_n(&cell->seq, n + 1, __ATOMIC_RELEASE);
+    uint64_t was = __atomic_load_n(&cell->seq, __ATOMIC_RELAXED);
+    do {
+        if (was > SEQ(n)) {
+            return; /* This writer was lapped, and the reader counts the loss. */
+        }
+    } while (!__atomic_compare_exchange_n(&cell->seq, &was,
+                                          SEQ(n) | WRITING | ((was & WRITING) != 0 ? DROPPED : 0),
+                                          false, __ATOMIC_ACQUIRE, __ATOMIC_RELAXED));
+    if ((was & WRITING) == 0) {
+        __atomic_thread_fence(__ATOMIC_RELEASE);
+        memcpy(&cell->v, v, sizeof *v);
+        __atomic_fetch_and(&cell->seq, ~(uint64_t)WRITING, __ATOMIC_RELEASE);
+    }
 }
 
 /* Advances the read position from @from to @to. Returns false if another reader moved it first. */
@@ -56,7 +71,14 @@ static bool take_oldest(struct rguard_violation *out)
             continue;
         }
         struct cell *cell = &ring.cells[tail % CELLS];
-        if (__atomic_load_n(&cell->seq, __ATOMIC_ACQUIRE) != tail + 1) {
+        const uint64_t seq = __atomic_load_n(&cell->seq, __ATOMIC_ACQUIRE);
+        if ((seq & ~(uint64_t)WRITING) == (SEQ(tail) | DROPPED)) {
+            if (move_tail(tail, tail + 1)) {
+                __atomic_fetch_add(&ring.lost, 1, __ATOMIC_RELAXED);
+            }
+            continue;
+        }
+        if (seq != SEQ(tail)) {
             if (__atomic_load_n(&ring.head, __ATOMIC_ACQUIRE) - tail > CELLS) {
                 continue; /* overwritten meanwhile */
             }
@@ -64,8 +86,7 @@ static bool take_oldest(struct rguard_violation *out)
         }
         struct rguard_violation copy = cell->v;
         __atomic_thread_fence(__ATOMIC_ACQUIRE);
-        if (__atomic_load_n(&cell->seq, __ATOMIC_RELAXED) == tail + 1 &&
-            move_tail(tail, tail + 1)) {
+        if (__atomic_load_n(&cell->seq, __ATOMIC_RELAXED) == seq && move_tail(tail, tail + 1)) {
             *out = copy;
             return true;
         }
