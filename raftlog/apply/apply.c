@@ -327,12 +327,6 @@ bool rguard__state_is_loading(const struct rguard_apply *ap)
     return ap->loading.what.reason != 0 && (ap->engine.load != NULL || ap->loading.replaces_damage);
 }
 
-uint64_t rguard__state_index(const struct rguard_apply *ap)
-{
-    const uint64_t given = rguard__engine_index(ap->node, ap->raft);
-    return given > ap->durable.kept ? given : ap->durable.kept;
-}
-
 uint64_t rguard__engine_digest(const struct rguard_apply *ap)
 {
     if (rguard__state_is_loading(ap)) {

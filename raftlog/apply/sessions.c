@@ -363,7 +363,8 @@ int rguard__section_save(struct rguard_apply *ap, struct raft_buffer *out)
         return -ENOMEM;
     }
     rguard__put64(longer + out->len, obeyed);
-    *out = (struct raft_buffer){longer, out->len + sizeof obeyed};
+    out->base = longer;
+    out->len += sizeof obeyed;
     return 0;
 }
 

@@ -130,6 +130,29 @@ static bool is_behind(const rguard_replica *rep)
     return rep->node.engine_waits_at != 0 && !for_peer;
 }
 
+/* Returns true if no snapshot may be taken because the state lies between an entry and its
+ * rejection. One may if the replica is blocked, those rejections are committed, and every member can
+ * load it. */
+static bool awaits_rejection(const rguard_replica *rep)
+{
+    const struct rguard_rejections *all = &rep->node.rejections;
+    const struct raft_configuration *members = rguard__members(rep->raft);
+    const uint64_t index = rguard__engine_index(&rep->node, rep->raft);
+    if (rguard__rejection_across(all, index) == NULL) {
+        return false;
+    }
+    bool waits = rep->blocked.why != RGUARD_BLOCK_FAILED;
+    for (size_t i = 0; i < all->n; i++) {
+        waits = waits || (all->each[i].index <= index && !all->each[i].committed);
+    }
+    for (unsigned i = 0; i < members->n; i++) {
+        const uint64_t id = members->servers[i].id;
+        waits = waits || (id != rep->node.opt.id &&
+                          !rguard__peer_supported(&rep->peers, id, RGUARD_CAN_OBEYED));
+    }
+    return waits;
+}
+
 /* Has the engine begin a snapshot. Returns RAFT_BUSY if it cannot now, or if its state is
  * damaged. */
 static int take_state(rguard_replica *rep, struct raft_buffer *out)
@@ -138,7 +161,7 @@ static int take_state(rguard_replica *rep, struct raft_buffer *out)
     rguard__rejections_check(rep);
     if ((!sliced && rep->apply.engine.snapshot == NULL) ||
         !rguard__may(&rep->node, RGUARD_MAY_APPLY) || is_behind(rep) ||
-        rguard__durable_ahead(&rep->apply) || rguard__awaits_rejection(rep)) {
+        rguard__durable_ahead(&rep->apply) || awaits_rejection(rep)) {
         return RAFT_BUSY;
     }
     RGUARD_FP_POINT("raftlog/snapshot.make", "before the engine is asked for a snapshot");

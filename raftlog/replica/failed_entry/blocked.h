@@ -148,10 +148,6 @@ void rguard__fill_load(rguard_replica *rep, struct rguard_snapshot_writer file);
 
 /* ---- fill_source.c --------------------------------------------------------------------------- */
 
-/* Returns true if no snapshot may be taken because the state lies between an entry and its
- * rejection. One may if the replica is blocked, those rejections are committed, and every member can
- * load it. */
-bool rguard__awaits_rejection(const rguard_replica *rep);
 /* Sends @peer, which the entry @index blocks, a state that has that entry. A state that nobody may
  * be given is rebuilt first. Call it inside a loop step, outside libraft. */
 void rguard__fill_peer(rguard_replica *rep, uint64_t peer, uint64_t index);

@@ -73,26 +73,6 @@ static bool needs_snapshot(const rguard_replica *rep, uint64_t index)
            rep->transfers.fill_awaited;
 }
 
-bool rguard__awaits_rejection(const rguard_replica *rep)
-{
-    const struct rguard_rejections *all = &rep->node.rejections;
-    const struct raft_configuration *members = rguard__members(rep->raft);
-    const uint64_t index = rguard__engine_index(&rep->node, rep->raft);
-    if (rguard__rejection_across(all, index) == NULL) {
-        return false;
-    }
-    bool waits = rep->blocked.why != RGUARD_BLOCK_FAILED;
-    for (size_t i = 0; i < all->n; i++) {
-        waits = waits || (all->each[i].index <= index && !all->each[i].committed);
-    }
-    for (unsigned i = 0; i < members->n; i++) {
-        const uint64_t id = members->servers[i].id;
-        waits = waits || (id != rep->node.opt.id &&
-                          !rguard__peer_supported(&rep->peers, id, RGUARD_CAN_OBEYED));
-    }
-    return waits;
-}
-
 /* Returns true if this replica has diverged, and must send no state. Probation would end without a
  * confirmation if the leader waited for that state for long, but a blocked replica has none. */
 static bool is_in_doubt(const rguard_replica *rep)
