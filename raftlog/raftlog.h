@@ -788,6 +788,25 @@ RGUARD_API int rguard_replica_query(rguard_replica *rep, const void *query, size
  * Thread:  the loop's. */
 RGUARD_API int rguard_replica_scrub(rguard_replica *rep, size_t max_bytes);
 
+/* ---- a snapshot on request ------------------------------------------------------------------- */
+
+/* This callback ends a request for a snapshot, once, on the loop's thread. With @status 0 the data
+ * directory has a snapshot that ends with the entry @index; that is 0 if nothing was applied yet.
+ * Otherwise @status is an error of the disk or the engine, or one of these:
+ *
+ *     RGUARD_EBUSY       none could be begun within three election timeouts
+ *     RGUARD_EREFUSED    it was discarded: no peer has confirmed its digest, or the state is damaged
+ *     RGUARD_ECANCELED   the replica is closing */
+typedef void (*rguard_snapshot_cb)(void *user, int status, uint64_t index);
+
+/* Takes a snapshot of all that this member has applied, unless it has one already.
+ *
+ * Returns: 0 if @cb, which may be NULL, will run later from the loop. After an error it will not.
+ * Errors:  RGUARD_ENOTSUP if the engine makes no snapshots; RGUARD_EBUSY while an earlier request
+ *          is open; RGUARD_ESTATE and RGUARD_EBLOCKED, as for rguard_propose().
+ * Thread:  the loop's. */
+RGUARD_API int rguard_replica_snapshot(rguard_replica *rep, rguard_snapshot_cb cb, void *user);
+
 /* ---- snapshots as streams (docs/guide/snapshots.md) ------------------------------------------ */
 
 /* Appends the @len bytes at @data to a snapshot. A stream is valid during the callback that was

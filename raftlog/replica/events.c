@@ -415,6 +415,7 @@ static void on_timer(void *user, enum rguard_timer which)
             rguard__blocked_tick(rep);
             rguard__reads_tick(rep);
             rguard__snapshot_resume(rep);
+            rguard__snapshot_request_process(rep);
             break;
         case RGUARD_TIMER_PROBE:
             rguard__probe_digests(rep);
@@ -426,6 +427,7 @@ static void on_timer(void *user, enum rguard_timer which)
             rguard__sends_failed(rep);
             rguard__libraft_send_more(&rep->libraft);
             rguard__snapshot_refused(rep);
+            rguard__snapshot_request_process(rep);
             rguard__blocked_process(rep);
             rguard__changes_append(rep);
             break;
@@ -496,7 +498,7 @@ static bool has_work(const rguard_replica *rep)
            rep->full.now || rguard__is_moving(ps) || rguard__agreement_is_due(ps) ||
            rep->reads.running != NULL || rguard__read_index_is_open(ps) ||
            rep->transfers.senders != NULL || rep->transfers.receiver != NULL ||
-           rguard__bundle_is_owed(rep);
+           rguard__bundle_is_owed(rep) || rep->snapshot_request.until_ms != 0;
 }
 
 static bool all_caught_up(const rguard_replica *rep)

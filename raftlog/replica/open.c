@@ -293,6 +293,7 @@ static void on_raft_closed(struct raft *r)
     rguard__proposers_fail(rep, RGUARD_ECANCELED);
     rguard__reads_fail(rep, RGUARD_ECANCELED);
     rguard__changes_cancel(rep);
+    rguard__snapshot_request_end(rep, RGUARD_ECANCELED);
     if (rep->close.wal_status != 0) {
         rguard__say(&rep->node, RGUARD_LOG_ERROR, "the log was not closed cleanly: %s",
                     rguard_strerror(rep->close.wal_status));

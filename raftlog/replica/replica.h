@@ -226,6 +226,7 @@ struct rguard_replica
     struct rguard_blame blame;
     struct rguard_pending pending;
     struct rguard_transfers transfers;
+    struct rguard_snapshot_request snapshot_request;
     struct rguard_closing close;
     struct rguard_monitor monitor;
     /* This is NULL if the replica makes no bundles (bundle.h). */

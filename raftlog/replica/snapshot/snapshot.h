@@ -179,4 +179,23 @@ bool rguard__complaint_hear(rguard_replica *rep, uint64_t peer, const struct rgu
  * step, outside libraft. */
 void rguard__let_another_send(rguard_replica *rep, uint64_t follower);
 
+/* ---- request.c ------------------------------------------------------------------------------- */
+
+/* This is the open request of rguard_replica_snapshot(). */
+struct rguard_snapshot_request
+{
+    rguard_snapshot_cb cb;
+    void *user;
+    uint64_t index;    /* The snapshot must contain this entry. */
+    uint64_t until_ms; /* A snapshot must begin before this time; 0 if no request is open. */
+    int status;        /* The last snapshot since the request has ended with this status. */
+};
+
+/* Begins the requested snapshot, or answers the request. Call it from a timer. */
+void rguard__snapshot_request_process(rguard_replica *rep);
+/* Notes that the storing of a snapshot has ended with @status. */
+void rguard__snapshot_request_stored(rguard_replica *rep, int status);
+/* Answers the open request, if there is one, with @status. */
+void rguard__snapshot_request_end(rguard_replica *rep, int status);
+
 #endif

@@ -225,6 +225,7 @@ static void put_over(struct put *p)
     } else if (p->file.status == 0) {
         rguard__blame_installed(rep, p->sender);
     }
+    rguard__snapshot_request_stored(rep, p->file.status);
     /* A member that still waits will ask again. */
     rep->transfers.awaited = 0;
     rep->transfers.fill_awaited = false;

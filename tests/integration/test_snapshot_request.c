@@ -1,0 +1,93 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* A program asks for a snapshot with rguard_replica_snapshot(). */
+#include <setjmp.h>
+#include <stdarg.h>
+#include <stddef.h>
+#include <stdint.h>
+
+#include <cmocka.h>
+
+#include "cluster.h"
+
+static struct cluster c;
+static uint64_t taken_at;
+
+static void on_taken(void *user, int status, uint64_t index)
+{
+    (void)user;
+    c.read_done = true;
+    c.read_status = status;
+    taken_at = index;
+}
+
+static bool is_answered(struct cluster *cluster)
+{
+    return cluster->read_done;
+}
+
+static int take(unsigned i)
+{
+    c.read_done = false;
+    assert_int_equal(rguard_replica_snapshot(c.nodes[i].rep, on_taken, NULL), 0);
+    assert_int_equal(rguard_replica_snapshot(c.nodes[i].rep, on_taken, NULL), RGUARD_EBUSY);
+    assert_true(cluster_until(&c, is_answered, 20000));
+    return c.read_status;
+}
+
+static void every_member_takes_one_and_starts_from_it(void **state)
+{
+    (void)state;
+    cluster_init(&c, 3);
+    for (unsigned i = 0; i < 3; i++) {
+        cluster_up(&c, i);
+    }
+    cluster_commit(&c, 3, 1);
+    assert_true(cluster_until(&c, cluster_has_converged, 20000));
+    for (unsigned i = 0; i < 6; i++) {
+        const uint64_t applied = cluster_info(&c, i % 3).applied_index;
+        /* On a busy machine the peers' confirmation may come too late. */
+        for (unsigned tries = 0; take(i % 3) != 0; tries++) {
+            assert_true(tries < 3);
+        }
+        assert_true(taken_at >= applied);
+    }
+    assert_int_equal(rguard_replica_snapshot(c.nodes[2].rep, on_taken, NULL), 0);
+    const uint64_t last = taken_at;
+    cluster_down(&c, 2);
+    assert_int_equal(c.read_status, RGUARD_ECANCELED);
+    cluster_up(&c, 2);
+    assert_int_equal(cluster_info(&c, 2).applied_index, last);
+    cluster_destroy(&c);
+}
+
+static int not_now(void *user, void **data, size_t *len)
+{
+    (void)user, (void)data, (void)len;
+    return RGUARD_EBUSY;
+}
+
+static void with_unwilling_engine(struct test_node *node, struct rguard_replica_options *o)
+{
+    (void)o;
+    node->engine.engine.snapshot = not_now;
+}
+
+static void a_request_ends_if_the_engine_makes_none(void **state)
+{
+    (void)state;
+    cluster_init(&c, 1);
+    c.prepare = with_unwilling_engine;
+    cluster_up(&c, 0);
+    cluster_commit(&c, 1, 1);
+    assert_int_equal(take(0), RGUARD_EBUSY);
+    cluster_destroy(&c);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(every_member_takes_one_and_starts_from_it),
+        cmocka_unit_test(a_request_ends_if_the_engine_makes_none),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
