@@ -56,6 +56,18 @@ static bool keep(rguard_replica *rep, uint64_t index, struct iovec bytes, const 
            rguard__disk_write_file(d, name, &bytes, 1) == 0;
 }
 
+/* Release 0.3 refuses no command, and a client's answer should not depend on who leads. */
+static bool has_member_of_0_3(const rguard_replica *rep)
+{
+    FOR_EACH_PEER (c, &rep->peers) {
+        if (c->handshake.can != 0 && (c->handshake.can & RGUARD_CAN_WARN) == 0 &&
+            rguard__conf_find(rguard__members(rep->raft), c->peer) != NULL) {
+            return true;
+        }
+    }
+    return false;
+}
+
 void rguard__skip_rejected(rguard_replica *rep, struct rguard_command c)
 {
     struct rguard_blocked *b = &rep->blocked;
@@ -70,7 +82,8 @@ void rguard__skip_rejected(rguard_replica *rep, struct rguard_command c)
     const uint64_t fingerprint = rguard__fingerprint(bytes.iov_base, bytes.iov_len);
     const bool is_copy = rguard__refuses(&rep->node, &rep->warnings.commands, fingerprint);
     /* A rejection that is only replayed is an old one, and the engine may be fixed by now. */
-    if (rguard__rejection_of(&rep->node.rejections, c.index)->at > rep->apply.history.last) {
+    if (rguard__rejection_of(&rep->node.rejections, c.index)->at > rep->apply.history.last &&
+        !has_member_of_0_3(rep)) {
         rguard__refusal_add(&rep->node, &rep->warnings.commands, fingerprint);
     }
     b->rejected++;
