@@ -149,7 +149,7 @@ bool rguard__session_is_with(const struct rguard_session *s, uint64_t id)
            (id != 0 && rguard__cert_names(s->tls, SSL_get0_peer_certificate(s->ssl), id));
 }
 
-bool rguard__session_carry_over(struct rguard_session *s, const struct rguard_tls *tls)
+bool rguard__session_carry_over(struct rguard_session *s, struct rguard_tls *tls)
 {
     s->tls = tls;
     if (s->ssl == NULL) {

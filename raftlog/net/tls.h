@@ -37,6 +37,9 @@ struct rguard_tls
     struct rguard_keys keys; /* There are no keys if certificates are used. */
     /* This cluster's certificates name their nodes in these domains; see tls_names.c. */
     char domains[RGUARD_DOMAINS_BYTES];
+    char first_domain[RGUARD_MAX_ADDRESS];
+    /* True once a node that this one has dialled was accepted with other domains. */
+    bool domains_vary;
     /* This says why peers will refuse our certificate, or is NULL. */
     const char *flaw;
 };
@@ -45,7 +48,7 @@ struct rguard_tls
 struct rguard_session
 {
     /* The owner sets the fields down to n_fed, and zeroes the rest. */
-    const struct rguard_tls *tls;
+    struct rguard_tls *tls;
     /* Takes bytes that are to go to the network. Returns false if it cannot. */
     bool (*emit)(void *user, const void *bytes, size_t len);
     void *user;
@@ -80,7 +83,7 @@ void rguard__tls_free(struct rguard_tls *tls);
 bool rguard__session_is_with(const struct rguard_session *s, uint64_t id);
 /* Moves a session to the reloaded credentials @tls. Returns false if it has to end, because those
  * credentials would not have allowed it or its handshake is unfinished. */
-bool rguard__session_carry_over(struct rguard_session *s, const struct rguard_tls *tls);
+bool rguard__session_carry_over(struct rguard_session *s, struct rguard_tls *tls);
 
 /* ---- tls.c: after a failure of a session, s->why has the reason ------------------------------ */
 
@@ -138,6 +141,9 @@ int rguard__tls_name_cluster(struct rguard_tls *tls, const X509 *cert, const cha
                              uint64_t id, char *errmsg, size_t cap);
 /* Tells whether @cert names node @id of this cluster, or any node of it if @id is 0. */
 bool rguard__cert_names(const struct rguard_tls *tls, const X509 *cert, uint64_t id);
+/* Works as rguard__cert_names() for the trusted @cert of the other end of @s, and learns from a node
+ * that was dialled whether the domains vary in this cluster. */
+bool rguard__cert_is_expected(const struct rguard_session *s, const X509 *cert);
 /* Returns why rguard__cert_names() has refused @cert. The text may lie in @s. */
 const char *rguard__cert_misnames(struct rguard_session *s, const X509 *cert);
 

@@ -262,8 +262,7 @@ static int on_verified(int sound, X509_STORE_CTX *check)
     const SSL *ssl = X509_STORE_CTX_get_ex_data(check, SSL_get_ex_data_X509_STORE_CTX_idx());
     struct rguard_session *s = SSL_get_app_data(ssl);
     const X509 *cert = X509_STORE_CTX_get0_cert(check);
-    if (!sound || X509_STORE_CTX_get_error_depth(check) > 0 ||
-        rguard__cert_names(s->tls, cert, s->server_id)) {
+    if (!sound || X509_STORE_CTX_get_error_depth(check) > 0 || rguard__cert_is_expected(s, cert)) {
         return sound;
     }
     s->why = rguard__cert_misnames(s, cert);
@@ -303,9 +302,9 @@ bool rguard__certs_are_trusted(const struct rguard_session *s)
     X509 *theirs = SSL_get0_peer_certificate(s->ssl);
     STACK_OF(X509) *own_chain = NULL;
     SSL_get0_chain_certs(s->ssl, &own_chain);
-    return rguard__cert_names(s->tls, theirs, s->server_id) &&
-           flaw_of(s->tls, theirs, SSL_get_peer_cert_chain(s->ssl), !s->is_client) == NULL &&
-           flaw_of(s->tls, SSL_get_certificate(s->ssl), own_chain, s->is_client) == NULL;
+    return flaw_of(s->tls, theirs, SSL_get_peer_cert_chain(s->ssl), !s->is_client) == NULL &&
+           flaw_of(s->tls, SSL_get_certificate(s->ssl), own_chain, s->is_client) == NULL &&
+           rguard__cert_is_expected(s, theirs);
 }
 
 /* ---- files ----------------------------------------------------------------------------------- */

@@ -5,9 +5,16 @@
  * The domain tells the clusters of one authority apart. A name that only abbreviates another, as
  * "raftguard-3" and "raftguard-3.orders" do here, says nothing about the cluster and is left out.
  *
- * Invariant: two nodes accept each other only if the domains that remain are the same for both, in
- * any order. If they have only some in common, nobody can tell whether those name the cluster. */
+ * Two nodes accept each other if the domains that remain are the same, in any order. They overlap
+ * if each has the other's first domain, which is all that release 0.2 asks. Overlapping domains may
+ * be one cluster's and a host name for each zone, or one zone's and a name for each cluster. The
+ * certificates cannot tell which, but the address at which the operator has put a member can.
+ *
+ * Invariant: a caller whose domains only overlap is accepted only after a node that this one has
+ * dialled had such domains. So a cluster whose members all have the same domains admits no other. */
 #include "raftlog/net/tls.h"
+
+#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <openssl/x509v3.h>
@@ -83,20 +90,74 @@ static bool domains_of(const GENERAL_NAMES *names, uint64_t id, char out[RGUARD_
     return false;
 }
 
-/* Tells whether @cert names node @id with the domains @wanted, and writes the domains that it has
- * to @out. An @id of 0 matches any node, and a @wanted of NULL any domains. */
-static bool find(const X509 *cert, uint64_t id, const char *wanted, char *out)
+/* Writes to @out the first domain of node @id that is no abbreviation. There must be one. */
+static void first_domain_of(const GENERAL_NAMES *names, uint64_t id, char *out)
 {
-    GENERAL_NAMES *names = X509_get_ext_d2i(cert, NID_subject_alt_name, NULL, NULL);
+    for (int i = 0; i < sk_GENERAL_NAME_num(names); i++) {
+        if (node_in(sk_GENERAL_NAME_value(names, i), out) == id &&
+            !is_abbreviation(names, id, out)) {
+            return;
+        }
+    }
+    RGUARD_ASSERT(false);
+}
+
+/* Tells whether the list @domains, as domains_of() writes it, has @domain. */
+static bool lists(const char *domains, const char *domain)
+{
+    const size_t len = strlen(domain);
+    for (const char *at = domains; *at != '\0'; at += *at == ' ') {
+        const char *listed = at + strlen(PREFIX "N");
+        at = strchrnul(listed, ' ');
+        if ((size_t)(at - listed) == len && memcmp(listed, domain, len) == 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* A certificate names one node in these domains. */
+struct domains
+{
+    char all[RGUARD_DOMAINS_BYTES], first[RGUARD_MAX_ADDRESS];
+};
+
+/* These say how alike the domains of two nodes are, from the least to the most. */
+enum likeness { UNRELATED, OVERLAPPING, SAME };
+
+static enum likeness compare(const struct rguard_tls *own, const struct domains *other)
+{
+    /* These domains are used by any private network, so they name no cluster. */
+    static const char generic[] = PREFIX "N.internal " PREFIX "N.local " PREFIX "N.localdomain";
+    if (strcmp(own->domains, other->all) == 0) {
+        return SAME;
+    }
+    return lists(other->all, own->first_domain) && lists(own->domains, other->first) &&
+                   !lists(generic, own->first_domain) && !lists(generic, other->first)
+               ? OVERLAPPING
+               : UNRELATED;
+}
+
+/* Tells whether @cert names node @id with domains that are at @least so like those of @tls, and
+ * writes the domains that it has to @out. An @id of 0 matches any node. */
+static bool find(const struct rguard_tls *tls, const X509 *cert, uint64_t id, enum likeness least,
+                 struct domains *out)
+{
+    GENERAL_NAMES *names =
+        cert != NULL ? X509_get_ext_d2i(cert, NID_subject_alt_name, NULL, NULL) : NULL;
     bool found = false;
     uint64_t tried = 0;
-    out[0] = '\0';
+    out->all[0] = '\0';
     for (int i = 0; !found && i < sk_GENERAL_NAME_num(names); i++) {
         char domain[RGUARD_MAX_ADDRESS];
         const uint64_t node = node_in(sk_GENERAL_NAME_value(names, i), domain);
-        if (node != 0 && node != tried && (id == 0 || node == id)) {
-            found = domains_of(names, node, out) && (wanted == NULL || strcmp(out, wanted) == 0);
-            tried = node;
+        if (node == 0 || node == tried || (id != 0 && node != id)) {
+            continue;
+        }
+        tried = node;
+        if (domains_of(names, node, out->all)) {
+            first_domain_of(names, node, out->first);
+            found = compare(tls, out) >= least;
         }
     }
     GENERAL_NAMES_free(names);
@@ -106,10 +167,13 @@ static bool find(const X509 *cert, uint64_t id, const char *wanted, char *out)
 int rguard__tls_name_cluster(struct rguard_tls *tls, const X509 *cert, const char *path,
                              uint64_t id, char *errmsg, size_t cap)
 {
-    if (find(cert, id, NULL, tls->domains)) {
+    struct domains own;
+    if (find(tls, cert, id, UNRELATED, &own)) {
+        strcpy(tls->domains, own.all);
+        strcpy(tls->first_domain, own.first);
         return 0;
     }
-    if (tls->domains[0] != '\0') {
+    if (own.all[0] != '\0') {
         return rguard__fail(errmsg, cap, -EINVAL,
                             "certificate %s names this node in too many domains", path);
     }
@@ -122,22 +186,37 @@ int rguard__tls_name_cluster(struct rguard_tls *tls, const X509 *cert, const cha
 
 bool rguard__cert_names(const struct rguard_tls *tls, const X509 *cert, uint64_t id)
 {
-    char domains[RGUARD_DOMAINS_BYTES];
-    return cert != NULL && find(cert, id, tls->domains, domains);
+    struct domains theirs;
+    return find(tls, cert, id, tls->domains_vary ? OVERLAPPING : SAME, &theirs);
+}
+
+bool rguard__cert_is_expected(const struct rguard_session *s, const X509 *cert)
+{
+    struct domains theirs;
+    if (rguard__cert_names(s->tls, cert, s->server_id)) {
+        return true;
+    }
+    if (!s->is_client || !find(s->tls, cert, s->server_id, OVERLAPPING, &theirs)) {
+        return false;
+    }
+    s->tls->domains_vary = true;
+    return true;
 }
 
 const char *rguard__cert_misnames(struct rguard_session *s, const X509 *cert)
 {
-    char theirs[RGUARD_DOMAINS_BYTES];
-    if (find(cert, 0, s->tls->domains, theirs)) {
+    struct domains theirs;
+    const bool overlaps = find(s->tls, cert, 0, OVERLAPPING, &theirs);
+    if (overlaps && s->is_client) {
         return "its certificate names another node";
     }
-    if (theirs[0] == '\0') {
+    if (theirs.all[0] == '\0') {
         return "its certificate names another cluster, or none";
     }
-    snprintf(s->why_text, sizeof s->why_text,
-             "its certificate names another cluster, or is ambiguous: it has %.140s, and this "
-             "node %.140s",
-             theirs, s->tls->domains);
+    snprintf(
+        s->why_text, sizeof s->why_text, "its certificate %s: it has %.130s, and this node %.130s",
+        overlaps ? "is ambiguous until this node has reached it as a member (rguard-member add)"
+                 : "names another cluster, or is ambiguous",
+        theirs.all, s->tls->domains);
     return s->why_text;
 }

@@ -251,9 +251,9 @@ static int use_keys(void *user, void *loaded, bool asked, char *errmsg, size_t c
         if (strchr(fresh->domains, ' ') != NULL) {
             rguard__transport_say(
                 c, RGUARD_LOG_WARN,
-                "certificate %s names its node in several domains, and admits only "
-                "peers with all of them and no other: %.140s",
-                cert, fresh->domains);
+                "certificate %s names its node in several domains. Where those of the members "
+                "differ, only the first tells clusters apart: %.140s",
+                cert, fresh->first_domain);
         }
         return 0;
     }
@@ -266,6 +266,7 @@ static int use_keys(void *user, void *loaded, bool asked, char *errmsg, size_t c
                             "hand on all nodes",
                             cert, fresh->domains, old->domains);
     }
+    fresh->domains_vary = old->domains_vary && strcmp(old->first_domain, fresh->first_domain) == 0;
     c->tls = fresh;
     /* Whatever is still wrong after the reload is worth logging again. */
     memset(c->warnings, 0, sizeof c->warnings);

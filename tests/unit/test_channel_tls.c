@@ -289,11 +289,12 @@ static bool joins(struct world *w, const char *of_a, const char *of_b)
     }
     start_both(w, CERT("a", "ca"), CERT("b", "ca"));
     introduce(w);
-    AWAIT(w, both_connected(w) || (said(&w->a, "ambiguous") && said(&w->b, "ambiguous")))
+    AWAIT(w,
+          both_connected(w) || (said(&w->a, "another cluster") && said(&w->b, "another cluster")))
     return both_connected(w);
 }
 
-static void test_the_order_of_names_does_not_matter(void **state)
+static void test_which_domains_belong_together(void **state)
 {
     struct world *w = *state;
     assert_false(joins(w, ",.prod.test", ",.staging.test"));
@@ -302,7 +303,10 @@ static void test_the_order_of_names_does_not_matter(void **state)
     assert_false(joins(w, "", ",.staging.test"));
     assert_false(joins(w, ".db,.db.prod.svc", ".db,.db.staging.svc"));
     assert_false(joins(w, ".internal,.prod", ".internal,.staging"));
-    assert_false(joins(w, ".prod", ".prod,.staging"));
+    assert_false(joins(w, ".prod", ".staging,.prod"));
+    assert_false(joins(w, ".prod,.zone-1", ".staging,.zone-1"));
+    assert_true(joins(w, ".prod,.zone-1", ".prod,.zone-2"));
+    assert_true(joins(w, ".prod", ",.prod,.zone-2"));
     assert_false(joins(w, ".prod,.production", ".production"));
     assert_true(joins(w, "", ""));
     assert_true(joins(w, ",.prod.test", ".PROD.test"));
@@ -363,7 +367,7 @@ int main(void)
         PAIR_TEST(test_bad_key_files_change_nothing),
         PAIR_TEST(test_a_group_may_read_the_key),
         PAIR_TEST(test_another_domain_takes_a_reload_by_hand),
-        PAIR_TEST(test_the_order_of_names_does_not_matter),
+        PAIR_TEST(test_which_domains_belong_together),
         PAIR_TEST(test_expiry_is_told_weeks_before),
     };
     return cmocka_run_group_tests_name("channel_tls", tests, make_credentials, remove_credentials);
