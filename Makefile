@@ -145,7 +145,7 @@ $(foreach f,CPPFLAGS CFLAGS LDFLAGS LDLIBS,$(eval $f += $$(GIVEN_$f)))
 LAYERS   := guard failpoints wal raftlog
 # The headers at the top of a layer are copied to build/include/raftguard. All but the PRIVATE ones are installed.
 HEADERS  := $(wildcard $(LAYERS:%=%/*.h))
-PRIVATE  := data_dir.h disk.h shared.h testing.h channel.h words.h
+PRIVATE  := data_dir.h disk.h shared.h testing.h channel.h change.h words.h
 PUBLIC   := $(filter-out $(addprefix %/,$(PRIVATE)),$(HEADERS))
 STAGED   := $(addprefix $(BUILD)/include/raftguard/,$(notdir $(HEADERS)))
 

@@ -16,7 +16,7 @@ UNITDIR  ?= $(PREFIX)/lib/systemd/system
 ZSHDIR   ?= $(PREFIX)/share/zsh/site-functions
 MAN      ?= 1
 
-INSTALLED := rguard-kv rguard-status rguard-reject rguard-wal rguard-fp rguard-doctor rguard-recover rguard-backup
+INSTALLED := rguard-kv rguard-status rguard-member rguard-reject rguard-wal rguard-fp rguard-doctor rguard-recover rguard-backup
 # rguard-converge and rguard-chaos need nodes with failpoints, and find them in libexec.
 LIBEXEC := rguard-converge rguard-kv example-node example-sqlite example-sqlite-libraft
 COMMANDS := $(INSTALLED) rguard-chaos rguard-converge rguard-sanitize

@@ -112,7 +112,7 @@ $(RELEASES): release-%: $(BUILD)/has-tests
 # Tests are built in the testing variant, where detectors can be switched off. The integration tests also run the
 # ordinary tools, and some of them these.
 BESIDE_TESTS := $(call needed_by,test_bench test_bench_cluster test_wal_compare,benchmarks) \
-    $(call needed_by,test_release test_upgrade test_identity test_status test_survive,releases)
+    $(call needed_by,test_release test_upgrade test_identity test_status test_member_tool test_survive,releases)
 
 # ---- running them
 

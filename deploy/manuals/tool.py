@@ -19,6 +19,7 @@ SUMMARIES = {
     "rguard-doctor": "tell what this machine can do for raftguard",
     "rguard-fp": "arm and watch the failpoints of a running process",
     "rguard-kv": "replicated key-value server for Redis clients",
+    "rguard-member": "list and change the members of a cluster",
     "rguard-recover": "make a new cluster of a member that is left",
     "rguard-reject": "have a cluster apply an entry that keeps failing as nothing",
     "rguard-sanitize": "run a node program under the sanitizers, with planted faults",

@@ -225,7 +225,7 @@ static void note_own_duplicate(const struct peer *p, bool refused)
             c, RGUARD_LOG_ERROR, "two processes use id %" PRIu64 ", says member %" PRIu64 ": %s",
             c->cfg.id, p->id,
             refused ? "this one is refused, because the other is at the member's address. Stop "
-                      "this one, or give it a new id and an empty directory"
+                      "this one, or give it a new id and another directory"
                     : "this one is at the member's address, and the other is refused");
     }
     report(c, NULL);
@@ -295,10 +295,12 @@ void rguard__probe_end(struct peer *p)
 static void take_reply(struct peer *p, uint64_t nonce, const struct rguard_probe_msg *m)
 {
     struct probe *q = &p->probe;
+    /* The first request on a connection may overtake its datagram, which a process that has just started ignores anyway. */
+    const bool counts = q->replied_by != 0 && q->missed < MAX_MISSED;
     q->awaits_reply = false;
     q->replied_by = nonce;
     q->replied_ms = boot_ms();
-    q->missed = m->datagram ? 0 : q->missed + (q->missed < MAX_MISSED);
+    q->missed = m->datagram ? 0 : q->missed + counts;
     q->udp_known = q->udp_known || m->datagram || q->missed == MAX_MISSED;
     if (q->replied_ms - q->asked_ms <= MAX_ROUND_TRIP_MS) {
         q->clock_known = true;

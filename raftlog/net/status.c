@@ -2,7 +2,9 @@
 /* Encodes status requests and writes the lines of a reply. A request is little-endian:
  *
  *     an empty membership query of 44 bytes, whose echo is "RGSTATUS";
- *     kind u32, force u32, group, cluster, index u64; later releases may append fields
+ *     kind u32, force u32, group, cluster, index u64;
+ *     since release 0.4: change u32, term, id, by u64, an address padded with zeros;
+ *     later releases may append fields
  *
  * Invariant: a reply consists of whole lines, whatever bytes a name or a message has. */
 #include "raftlog/net/status.h"
@@ -19,27 +21,30 @@
 #include <time.h>
 
 #define MAGIC UINT64_C(0x5355544154534752)
-/* These are the offsets of two fields of the membership query, and of the trailer. */
-enum { MEMBERS_LENGTH_AT = 4, ECHO_AT = 32, TRAILER_AT = 44 };
+/* These are the offsets of two fields of the membership query, of the trailer, and of what release 0.4 has added. */
+enum { MEMBERS_LENGTH_AT = 4, ECHO_AT = 32, TRAILER_AT = 44, CHANGE_AT = 76 };
 
 /* From this round-trip time on, in ms, the network is mentioned as slow. */
 #define SLOW_NETWORK_MS 20u
 
 void rguard__status_request_encode(const struct rguard_status_request *request, uint8_t *bytes)
 {
-    memset(bytes, 0, TRAILER_AT);
+    memset(bytes, 0, RGUARD_STATUS_REQUEST_BYTES);
     rguard__put32(bytes + MEMBERS_LENGTH_AT, 4);
     rguard__put64(bytes + ECHO_AT, MAGIC);
     uint8_t *p = rguard__put32(rguard__put32(bytes + TRAILER_AT, request->kind), request->force);
     p = rguard__put64(rguard__put64(p, request->group), request->cluster);
     p = rguard__put64(p, request->index);
-    RGUARD_ASSERT(p == bytes + RGUARD_STATUS_REQUEST_BYTES);
+    p = rguard__put64(rguard__put32(p, request->change), request->term);
+    p = rguard__put64(rguard__put64(p, request->id), request->by);
+    memcpy(p, request->address, strlen(request->address) + 1);
+    RGUARD_ASSERT(p + sizeof request->address == bytes + RGUARD_STATUS_REQUEST_BYTES);
 }
 
 bool rguard__status_request_decode(const uint8_t *bytes, size_t len,
                                    struct rguard_status_request *request)
 {
-    if (len < RGUARD_STATUS_REQUEST_BYTES || rguard__get64(bytes + ECHO_AT) != MAGIC) {
+    if (len < CHANGE_AT || rguard__get64(bytes + ECHO_AT) != MAGIC) {
         return false;
     }
     const uint8_t *p = bytes + TRAILER_AT;
@@ -48,6 +53,14 @@ bool rguard__status_request_decode(const uint8_t *bytes, size_t len,
                                               .group = rguard__get64(p + 8),
                                               .cluster = rguard__get64(p + 16),
                                               .index = rguard__get64(p + 24)};
+    if (len >= RGUARD_STATUS_REQUEST_BYTES && bytes[RGUARD_STATUS_REQUEST_BYTES - 1] == 0) {
+        p = bytes + CHANGE_AT;
+        request->change = rguard__get32(p);
+        request->term = rguard__get64(p + 4);
+        request->id = rguard__get64(p + 12);
+        request->by = rguard__get64(p + 20);
+        memcpy(request->address, p + 28, sizeof request->address);
+    }
     return true;
 }
 

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The request of rguard-status or rguard-reject to a node, and the node's reply.
+/* The request of rguard-status, rguard-member or rguard-reject to a node, and the node's reply.
  *
  * A request is a membership query (protocol/membership.c) with a trailer. So it travels on a
  * connection of its own, which is authenticated like a peer's. The query names no cluster and no
@@ -17,7 +17,7 @@
 
 #include "raftlog/util/util.h"
 
-#define RGUARD_STATUS_REQUEST_BYTES 76u
+#define RGUARD_STATUS_REQUEST_BYTES (104u + RGUARD_MAX_ADDRESS)
 #define RGUARD_STATUS_FIRST_LINE    "raftguard-status 1\n"
 /* A line of a reply has fewer bytes than this. A longer one is cut. */
 #define RGUARD_STATUS_LINE_BYTES 1088u
@@ -27,16 +27,23 @@ enum rguard_status_kind {
     RGUARD_STATUS_REJECT = 2, /* The node calls rguard_reject(), and replies with the result. */
     /* A multi-Raft host asks one of its groups. The reply is "CODE SENTENCE" for the group's worst
      * trouble, and is empty if it has none. */
-    RGUARD_STATUS_BRIEF = 3
+    RGUARD_STATUS_BRIEF = 3,
+    RGUARD_STATUS_CHANGE =
+        4 /* The node calls rguard_members_change(), and replies with the result. */
 };
 
 struct rguard_status_request
 {
-    uint32_t kind;  /* This is an enum rguard_status_kind. */
-    uint64_t group; /* On a multi-Raft host this group is asked, or with 0 the host itself. */
-    /* These are the arguments of a rejection, which only a node of this cluster carries out. */
-    uint64_t cluster, index;
+    uint32_t kind;    /* This is an enum rguard_status_kind. */
+    uint64_t group;   /* On a multi-Raft host this group is asked, or with 0 the host itself. */
+    uint64_t cluster; /* Only a node of this cluster acts on the request. */
+    /* These are the arguments of a rejection. */
+    uint64_t index;
     bool force;
+    /* These are the arguments of a membership change, which only the leader of @term begins. */
+    uint32_t change;
+    uint64_t term, id, by;
+    char address[RGUARD_MAX_ADDRESS];
 };
 
 /* Encodes @request into @bytes, a buffer of RGUARD_STATUS_REQUEST_BYTES. */

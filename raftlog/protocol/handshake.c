@@ -44,6 +44,8 @@
 #define MAX_RANGE       0x10000u /* A range query covers at most this many records. */
 /* This value of refused_as marks a peer that was refused for running release 0.1. */
 #define TOO_OLD UINT64_MAX
+/* A node that is refused dials again several times within this many ms. */
+#define REDIAL_MS 2000u
 
 /* These are the flags of a handshake. */
 enum {
@@ -77,8 +79,8 @@ static void refuse(struct rguard_peers *ps, struct rguard_peer_state *c, const c
     rguard__say_once(ps->node, &c->refused_as, c->handshake.cluster + 1, RGUARD_LOG_ERROR,
                      "peer %llu of cluster %016llx is refused by this node of cluster "
                      "%016llx: %s. It has %llu entries, this node %llu, and neither log "
-                     "has been changed: find out which one has your data before you "
-                     "empty the other one's directory",
+                     "has been changed. Each may have writes that the other lacks, so delete "
+                     "neither directory: see rguard-status",
                      (unsigned long long)c->peer, (unsigned long long)c->handshake.cluster,
                      (unsigned long long)ps->node->member.cluster, why,
                      (unsigned long long)c->handshake.last,
@@ -432,6 +434,34 @@ bool rguard__handshake_shows_data(uint16_t type, const uint8_t *body, size_t len
 {
     return type == RGUARD_FRAME_HANDSHAKE && len >= HANDSHAKE_BYTES &&
            (rguard__get64(body + 16) != 0 || rguard__get64(body + 48) > 1);
+}
+
+bool rguard__handshake_of_stranger(struct rguard_peers *ps, uint64_t id, uint16_t type,
+                                   const uint8_t *body, size_t len)
+{
+    const uint64_t own = ps->node->member.cluster;
+    const uint64_t theirs =
+        rguard__handshake_shows_data(type, body, len) ? rguard__get64(body + 16) : 0;
+    if (own != 0 && theirs != 0 && theirs != own) {
+        ps->stranger = id;
+        ps->stranger_cluster = theirs;
+        ps->stranger_ms = rguard__now(ps->node);
+    }
+    return own != 0 && (type == RGUARD_FRAME_HELLO || type == RGUARD_FRAME_ANNOUNCE);
+}
+
+uint64_t rguard__calling_cluster(const struct rguard_peers *ps, uint64_t *id)
+{
+    FOR_EACH_PEER (c, ps) {
+        if (rguard__peer_is_present(ps, c) && c->boot.status == RGUARD_PEER_REFUSED &&
+            c->handshake.cluster != 0 &&
+            rguard__conf_find(rguard__members(ps->raft), c->peer) == NULL) {
+            *id = c->peer;
+            return c->handshake.cluster;
+        }
+    }
+    *id = ps->stranger;
+    return rguard__now(ps->node) - ps->stranger_ms < REDIAL_MS ? ps->stranger_cluster : 0;
 }
 
 void rguard__handshake_frame(struct rguard_peers *ps, uint64_t peer, const uint8_t *body)

@@ -194,6 +194,8 @@ struct rguard_peers
     /* This counts the times that a peer was refused for being of another cluster, or of release
      * 0.1. */
     uint64_t refusals;
+    /* This node of another cluster, which is not a peer, has last called at this time. */
+    uint64_t stranger, stranger_cluster, stranger_ms;
     struct rguard_founding founding;
     /* This is the shortest log that a leader has shown to this process (vote_floor.c). */
     struct rguard_peer_end leader_end;
@@ -351,6 +353,12 @@ void rguard__handshake_frame(struct rguard_peers *ps, uint64_t peer, const uint8
 /* Handles a query or a reply by which two nodes compare a range of their logs. */
 void rguard__range_frame(struct rguard_peers *ps, uint64_t peer, uint16_t type,
                          const uint8_t *body);
+/* Notes the cluster of the caller @id, which is not a peer, if the frame is its handshake. Returns
+ * true if that is still to come. */
+bool rguard__handshake_of_stranger(struct rguard_peers *ps, uint64_t id, uint16_t type,
+                                   const uint8_t *body, size_t len);
+/* Returns the id of another cluster whose node *@id calls this one without being a member, or 0. */
+uint64_t rguard__calling_cluster(const struct rguard_peers *ps, uint64_t *id);
 /* Tells whether a frame is the handshake of a node that has a cluster id or more than one entry. */
 bool rguard__handshake_shows_data(uint16_t type, const uint8_t *body, size_t len);
 /* Tells whether a frame of @type from @peer may be processed, and notes that the peer was heard.

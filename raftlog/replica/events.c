@@ -386,7 +386,8 @@ static void on_stranger(void *user, uint64_t id)
 static bool on_overhear(void *user, uint64_t id, uint16_t type, const uint8_t *body, size_t len)
 {
     rguard_replica *rep = user;
-    return rguard__bootstrap_stranger_frame(&rep->peers, id, type, body, len);
+    return rguard__bootstrap_stranger_frame(&rep->peers, id, type, body, len) ||
+           rguard__handshake_of_stranger(&rep->peers, id, type, body, len);
 }
 
 /* ---- from this machine ----------------------------------------------------------------------- */

@@ -233,7 +233,7 @@ static int append(rguard_replica *rep)
 {
     struct rguard_changes *c = &rep->changes;
     const bool replaces = c->change.kind == RGUARD_CHANGE_REPLACE;
-    struct rguard_plan plan;
+    struct rguard_plan plan = {.why = ""};
     RGUARD_ASSERT(c->step == RGUARD_CHANGE_WANTED);
     if (!may_change(rep) || rguard__term(rep->raft) != c->term) {
         return RGUARD_ELOST;
@@ -251,6 +251,7 @@ static int append(rguard_replica *rep)
         rv = RGUARD_EREFUSED; /* The non-voter that was to be promoted has stopped answering. */
     }
     if (rv != 0) {
+        snprintf(c->cause, sizeof c->cause, "%s", plan.why);
         /* The replacement is half done, and its removal is tried again later. */
         return c->to_remove == c->change.id ? RGUARD_ELOST : rv;
     }

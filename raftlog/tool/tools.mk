@@ -4,7 +4,7 @@
 # Each file rguard-NAME.c in this folder is a command of its own.
 SMALL_TOOLS := $(basename $(notdir $(wildcard raftlog/tool/rguard-*.c)))
 $(foreach name,$(SMALL_TOOLS),$(call program,$(name),raftlog/tool/$(name).c guard/tool/json.c,-ljson-c))
-$(B)/bin/rguard-status $(B)/bin/rguard-reject: $(call objects,raftlog/tool/status/*.c)
+$(addprefix $(B)/bin/rguard-,status member reject): $(call objects,raftlog/tool/status/*.c)
 
 $(call program,rguard-wal,raftlog/tool/wal/*.c guard/tool/json.c,-ljson-c -llz4)
 $(call program,rguard-converge,raftlog/tool/converge/*.c examples/kv/support/resp.c guard/tool/json.c,-ljson-c -lm)

@@ -15,6 +15,7 @@ static void as_request(const uint8_t *data, size_t size)
         rguard__status_request_encode(&request, bytes);
         RGUARD_ASSERT(rguard__status_request_decode(bytes, sizeof bytes, &again));
         RGUARD_ASSERT(again.index == request.index && again.force == request.force);
+        RGUARD_ASSERT(again.by == request.by && strcmp(again.address, request.address) == 0);
     }
 }
 
@@ -60,6 +61,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         RGUARD_ASSERT(!d.takes_writes || 2 * d.working > d.voters);
         print(st_print_table, &d);
         print(st_print_json, &d);
+        print(st_print_list, &d);
     }
     return 0;
 }

@@ -67,12 +67,13 @@ class Processes(StatusTest):
         until(lambda: any(node.ask("SET a 1") == "+OK" for node in (leader, other)))
         self.named("hung", victim, other.address, "--timeout 0.3")
         victim.kill()
-        self.assertIn(f"replace {victim.id}", self.named("down", victim, other.address)["remedy"])
+        until(lambda: f"replace {victim.id}" in self.named("down", victim, other.address)["remedy"])
         until(lambda: (s := status(other.address))["exit"] == 2
               and (s["survives"], s["members"][other.id]["cannot_reach"]) == (0, [victim.id]))
         leader.kill()
         self.assertIn("rguard-recover", self.named("no_majority", None, other.address)["remedy"])
         self.assertEqual((self.seen["exit"], self.seen["takes_writes"]), (3, False))
+        self.assertNotIn("rguard-member", json.dumps(self.seen), "that command needs a leader")
         other.end()  # It may have taken over meanwhile, and would then list the members at once.
         other.start(FAST, peers(nodes))
         with subprocess.Popen([BIN / "rguard-kv", "member", "--at", other.at, "list"], stderr=subprocess.PIPE) as tool:
@@ -143,6 +144,40 @@ class Processes(StatusTest):
         self.assertEqual(list(until(lambda: (s := status(leader.address))["exit"] == 0 and s)["members"]),
                          sorted(node.id for node in nodes if node != gone))
 
+    def test_lost_members_return_after_a_recovery(self):
+        *lost, recovered = nodes = self.healthy(self.start())
+        until(lambda: int(recovered.client().info("cluster"), 16) and int(lost[0].client().info("cluster"), 16))
+        for node in nodes:
+            node.kill()
+        self.expect(0, "^", f"rguard-recover {recovered.port} --new-cluster --accept-data-loss")
+        for node in lost:
+            node.start(FAST, peers(nodes))
+        for known in nodes, [recovered]:
+            recovered.stop()
+            recovered.start(FAST, peers(known))
+            remedy = self.named("other_cluster", recovered, recovered.address)["remedy"]
+            self.assertEqual(self.seen["exit"], 2)
+        self.assertEqual(self.named("foreign", recovered, lost[0].address, text="takes writes")["remedy"], remedy)
+        self.assertNotIn("empty", remedy)
+        self.expect(2, "two clusters", f"rguard-member {lost[0].address} {recovered.address} remove {recovered.id}")
+        lost[1].kill()
+        self.assertNotIn("--new-cluster", self.named("no_majority", None, lost[0].address, "--timeout 20")["remedy"])
+        lost[0].kill()
+        self.healthy([recovered])
+
+    def test_a_restart_is_not_blamed_on_udp_or_a_release(self):
+        leader, victim, _ = nodes = self.healthy(self.start())
+        for _ in range(5):
+            victim.kill()
+            victim.start(FAST, peers(nodes))
+            until(lambda: status(leader.address).get("survives"))
+        self.assertNotIn("UDP", "".join(node.log.read_text() for node in nodes))
+        with victim.frozen(), subprocess.Popen([BIN / "rguard-status", "--json", "--timeout", "20", victim.address,
+                                                leader.address], stdout=subprocess.PIPE) as tool:
+            time.sleep(0.2)  # A tool that has not connected by then finds the member down as well.
+            victim.kill()
+            self.assertEqual(json.load(tool.stdout)["members"][victim.id - 1]["state"], "down")
+
 
 class Disks(StatusTest):
     def write(self, nodes):
@@ -159,6 +194,20 @@ class Disks(StatusTest):
             self.named(code, victim, other.address)
             until(lambda: re.search(f"{victim.id} +voter +{state} ", run(f"rguard-kv member --at {other.at} list")[1]))
             self.arm(victim, failpoint, "off")
+
+    def test_a_disk_without_free_space_while_the_log_has_some(self):
+        node = KvNode(self)
+        os.mkdir("small")
+        if run("unshare --mount mount -t tmpfs none small")[0] != 0:
+            self.skipTest("needs mount namespaces")
+        node.spawn(["unshare", "--mount", "sh", "-c",
+                    f"mount -t tmpfs -o size=96m none small && exec {BIN}/{node.line(FAST + '--dir small/node')}"])
+        self.addCleanup(node.stop)
+        self.healthy([node])
+        self.expect(1, "^", f"dd if=/dev/zero of={node.proc('cwd/small/filler')} bs=1M count=97")
+        self.named("disk_low", node, node.address)
+        node.proc("cwd/small/filler").unlink()
+        self.healthy([node])
 
     def test_a_write_that_hangs_shows_as_a_stall(self):
         node = KvNode(self).start(FAST, RGUARD_WAL_BACKEND="thread")
@@ -348,11 +397,30 @@ class Credentials(StatusTest):
         victim.start(FAST + "--key-file wrong", peers(nodes))
         self.named("refused", victim, leader.address, "--key-file key", text="wrong key")
 
+    def issue(self, name, dns):
+        self.expect(0, "^", "openssl req -x509 -newkey ed25519 -noenc -days 365 -CA node.pem -CAkey node.key "
+                    f"-subj /CN=n -addext subjectAltName=DNS:{dns} -keyout {name}.key -out {name}.pem")
+        return f"--cert {name}.pem --cert-key {name}.key --ca node.pem"
+
+    def test_certificates_with_a_host_name_for_each_zone(self):
+        def issue(id, *domains):
+            return self.issue(id, ",DNS:".join(f"raftguard-{id}.{domain}.test" for domain in domains))
+        first, second, third = self.three()
+        own, other = issue(1, "orders", "zone-1"), issue(2, "orders", "zone-2")
+        first.start(FAST + own)
+        # So far "orders" may as well be the zone, and "zone-2" another cluster.
+        self.expect(1, "^", f"rguard-status --timeout 20 {other} {first.address}")
+        self.expect(0, "done", f"rguard-member {own} {first.address} add 2 {second.address}")
+        for node, flags in (second, other), (third, issue(3, "orders", "zone-3")):
+            node.start(FAST + flags, f"--address {node.address} --join {first.address}")
+            until(lambda: status(own, first.address)["members"].get(node.id, {}).get("state") == "up")
+        second.end(), third.end(), first.hang_up()
+        self.expect(0, "leader", f"rguard-member {other} {first.address} list")
+        for domains in ("billing", "zone-1"), ("zone-1", "billing"):
+            self.expect(1, "cluster", f"rguard-status --timeout 20 {issue(4, *domains)} {first.address}")
+
     def test_certificates(self):
-        def issue(name, dns):
-            self.expect(0, "^", "openssl req -x509 -newkey ed25519 -noenc -days 365 -CA node.pem -CAkey node.key "
-                        f"-subj /CN=n -addext subjectAltName=DNS:{dns} -keyout {name}.key -out {name}.pem")
-            return f"--cert {name}.pem --cert-key {name}.key --ca node.pem"
+        issue = self.issue
         own = issue("own", "raftguard-1.prod")
         node = KvNode(self).start(FAST + own)
         for flags in own, issue("operator", "raftguard-9.prod"):
@@ -409,6 +477,10 @@ class OtherPrograms(StatusTest):
         until(lambda: status("--group 1", addresses[0]).get("survives") == 1)
         self.expect(64, "--group", f"rguard-reject --index 1 {addresses[0]}")
         self.expect(2, "does not block", f"rguard-reject --index 1 --group 1 {addresses[0]}")
+        self.expect(64, "--group", f"rguard-member {addresses[0]} list")
+        self.prints(0, "done", f"rguard-member --group 1 {addresses[0]} demote 3")
+        self.prints(0, "standby", f"rguard-member --group 1 {addresses[0]} list")
+        self.expect(0, "^(?!(?s:.*)standby)", f"rguard-member --group 2 {addresses[0]} list")
 
 
 class Input(StatusTest):

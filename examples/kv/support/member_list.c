@@ -7,53 +7,26 @@
 
 #include "member_list.h"
 
+#include <raftguard/change.h>
+
 #include <inttypes.h>
 #include <stdio.h>
 #include <string.h>
-#include <strings.h>
-
-static const struct verb
-{
-    const char *name;
-    int kind;
-    unsigned words;
-    const char *expects;
-} verbs[] = {
-    {"add", RGUARD_CHANGE_ADD, 3, "expected add ID HOST:PORT"},
-    {"promote", RGUARD_CHANGE_PROMOTE, 2, "expected promote ID"},
-    {"demote", RGUARD_CHANGE_DEMOTE, 2, "expected demote ID"},
-    {"remove", RGUARD_CHANGE_REMOVE, 2, "expected remove ID"},
-    {"replace", RGUARD_CHANGE_REPLACE, 3, "expected replace OLD-ID NEW-ID"},
-    {"move", RGUARD_CHANGE_MOVE, 3, "expected move ID HOST:PORT"},
-    {"lead", RGUARD_CHANGE_LEAD, 2, "expected lead ID"},
-    {NULL, 0, 0, "expected list, add, promote, demote, remove, replace, move or lead"},
-};
 
 const char *kv_change_parse(char *const *words, unsigned n, struct kv_change *change)
 {
     struct rguard_change *what = &change->what;
-    char last[KV_ADDRESS_CAP + 1] = "";
-    const struct verb *verb = verbs;
-    while (verb->name != NULL && strcasecmp(words[0], verb->name) != 0) {
-        verb++;
+    const char *wrong = rguard__change_parse(words, n, what);
+    if (wrong != NULL) {
+        return wrong;
     }
-    *what = (struct rguard_change){.size = sizeof *what, .kind = verb->kind};
-    if (n != verb->words || !kv_number(words[1], 1, UINT64_MAX, &what->id)) {
-        return verb->expects;
-    }
-    if (verb->kind == RGUARD_CHANGE_REPLACE) {
-        if (!kv_number(words[2], 1, UINT64_MAX, &what->by)) {
-            return verb->expects;
-        }
-        snprintf(last, sizeof last, " %" PRIu64, what->by);
-    } else if (n == 3) {
-        if (!kv_address(words[2], change->address)) {
+    if (what->address != NULL) {
+        if (!kv_address(what->address, change->address)) {
             return KV_NO_ADDRESS;
         }
         what->address = change->address;
-        snprintf(last, sizeof last, " %s", change->address);
     }
-    snprintf(change->text, sizeof change->text, "%s %" PRIu64 "%s", verb->name, what->id, last);
+    rguard__change_format(what, change->text, sizeof change->text);
     return NULL;
 }
 
@@ -122,32 +95,13 @@ bool kv_member_list_parse(char *text, struct kv_member_list *list)
     return true;
 }
 
-const struct kv_member *kv_member_list_find(const struct kv_member_list *list, uint64_t id)
-{
-    for (unsigned i = 0; i < list->n; i++) {
-        if (list->all[i].id == id) {
-            return &list->all[i];
-        }
-    }
-    return NULL;
-}
-
 bool kv_member_list_shows(const struct kv_member_list *list, const struct rguard_change *change)
 {
-    const struct kv_member *m = kv_member_list_find(list, change->id);
-    const struct kv_member *by = kv_member_list_find(list, change->by);
-    switch (change->kind) {
-        case RGUARD_CHANGE_PROMOTE:
-            return m != NULL && m->votes;
-        case RGUARD_CHANGE_DEMOTE:
-            return m != NULL && !m->votes;
-        case RGUARD_CHANGE_REMOVE:
-            return m == NULL;
-        case RGUARD_CHANGE_REPLACE:
-            return m == NULL && by != NULL && by->votes;
-        case RGUARD_CHANGE_LEAD:
-            return m != NULL && m->leads;
-        default:
-            return m != NULL && strcmp(m->address, change->address) == 0;
+    struct rguard_member members[RGUARD_MAX_MEMBERS] = {{0}};
+    for (unsigned i = 0; i < list->n; i++) {
+        const struct kv_member *m = &list->all[i];
+        members[i] = (struct rguard_member){
+            .id = m->id, .address = m->address, .votes = m->votes, .leads = m->leads};
     }
+    return rguard__change_is_shown(change, members, list->n);
 }

@@ -50,9 +50,6 @@ void kv_member_list_line(void *out, const struct rguard_member *member);
 /* Parses @text, which it overwrites. Returns false if that is no member list. */
 bool kv_member_list_parse(char *text, struct kv_member_list *list);
 
-/* Returns the member with @id, or NULL. */
-const struct kv_member *kv_member_list_find(const struct kv_member_list *list, uint64_t id);
-
 /* Returns whether the list shows the result of @change. */
 bool kv_member_list_shows(const struct kv_member_list *list, const struct rguard_change *change);
 

@@ -21,6 +21,7 @@ static const char usage[] =
     "usage: rguard-kv member --at HOST:PORT[,HOST:PORT...] [options] COMMAND\n"
     "\n"
     "Lists and changes the members of a cluster. Finds the leader, and waits while it is busy.\n"
+    "With a member's peer address in place of --at, this is rguard-member, and has its options.\n"
     "\n"
     "  list [--json] [--local]  --local: what the node itself knows, also without a leader\n"
     "  add ID HOST:PORT      adds a standby (non-voter) at its raft address\n"
@@ -233,10 +234,26 @@ static int print_json(const struct kv_member_list *members)
     return code;
 }
 
+/* Tells whether the command line has an address, but neither --at nor an abbreviation of it. */
+static bool names_peer_port(int argc, char **argv)
+{
+    bool has_address = false;
+    for (int i = 1; i < argc; i++) {
+        if (strncmp(argv[i], "--a", 3) == 0) {
+            return false;
+        }
+        has_address = has_address || strchr(argv[i], ':') != NULL;
+    }
+    return has_address;
+}
+
 int kv_tool_member(int argc, char **argv)
 {
     static struct kv_admin admin;
     struct arguments arguments = {.timeout = "30"};
+    if (names_peer_port(argc, argv)) {
+        return rguard_member_main("rguard-kv ", argc, argv);
+    }
     int code = parse(argc, argv, &arguments);
     code = code >= 0 ? code : prepare(&arguments, &admin);
     if (code >= 0) {

@@ -8,9 +8,10 @@ int kv_tool_keygen(int argc, char **argv);
 int kv_tool_user(int argc, char **argv);
 int kv_tool_member(int argc, char **argv);
 
-/* rguard-kv is linked with the code of rguard-status and rguard-reject (raftlog/tool/status/),
- * because it may be the only file in a container. */
+/* rguard-kv is linked with the code of rguard-status, rguard-member and rguard-reject
+ * (raftlog/tool/status/), because it may be the only file in a container. */
 int rguard_status_main(const char *prefix, int argc, char **argv);
+int rguard_member_main(const char *prefix, int argc, char **argv);
 int rguard_reject_main(const char *prefix, int argc, char **argv);
 
 static inline int kv_tool_status(int argc, char **argv)

@@ -159,10 +159,10 @@ static void keep_in_touch(rguard_replica *rep, struct rguard_damage_summary lack
             "not repaired yet: waiting for %s%s%s; nothing has been given up",
             has_space ? "" : "free space on the disk, and for ",
             lack.records > 0 && !lack.unrepairable ? "a peer that has the records, or " : "",
-            has_no_cluster_id(rep)
-                ? "a person: a directory of release 0.1 is not re-synced, so move it away "
-                  "and start again"
-                : "a leader with a majority of the others");
+            has_no_cluster_id(rep) ? "a person: a directory of release 0.1 is not re-synced, so "
+                                     "move it away, keep it, "
+                                     "and start again"
+                                   : "a leader with a majority of the others");
         if (lack.records > 0) {
             rguard__say(&rep->node, RGUARD_LOG_INFO, "repair: %llu records fetched, %zu missing",
                         (unsigned long long)rep->repair.fetch.fetched, lack.records);

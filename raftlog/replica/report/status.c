@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A replica answers rguard-status and rguard-reject. net/status.h has the format of the reply.
+/* A replica answers rguard-status, rguard-member and rguard-reject. net/status.h has the format of the reply.
  *
  * The replica lists its own troubles, the worst first. What takes several members to see, such as a
  * lost majority, is left to the tool.
@@ -160,6 +160,21 @@ static void of_symptoms(const struct rguard_report *r, struct rguard_status_repl
 
 /* ---- the reply ------------------------------------------------------------------------------- */
 
+static void of_membership(const rguard_replica *rep, struct rguard_status_reply *out)
+{
+    uint64_t id;
+    const uint64_t other = rguard__calling_cluster(&rep->peers, &id);
+    LINE("changing %d", rguard__leads(rep->raft) && (rep->changes.step != RGUARD_CHANGE_NONE ||
+                                                     !rguard__members_committed(&rep->libraft)));
+    LINE("cause %s", rep->changes.cause);
+    if (other != 0) {
+        TROUBLE("other_cluster",
+                "node %" PRIu64 " of cluster %016" PRIx64
+                " takes it for a member, and that cluster may take writes of its own",
+                id, other);
+    }
+}
+
 /* The heap and the channel may serve many replicas, so they append their own lines. */
 static void describe(rguard_replica *rep, struct rguard_status_reply *out)
 {
@@ -170,6 +185,7 @@ static void describe(rguard_replica *rep, struct rguard_status_reply *out)
     of_recovery(&r, out);
     of_disk(&r, out);
     of_standing(&r, out);
+    of_membership(rep, out);
     of_members(&r, out);
     for (unsigned i = 0; i < RGUARD_NAMED_BUGS && i < r.info.mitigations; i++) {
         TROUBLE("tolerated", "it tolerates a bug: %s", r.tolerated_bugs[i]);
@@ -188,19 +204,34 @@ static void describe(rguard_replica *rep, struct rguard_status_reply *out)
     of_symptoms(&r, out);
 }
 
+static int change_members(rguard_replica *rep, const struct rguard_status_request *request,
+                          char *said, size_t cap)
+{
+    const struct rguard_change change = {sizeof change, (int)request->change, request->id,
+                                         request->by, request->address};
+    if (request->term != rguard__term(rep->raft)) {
+        return RGUARD_ENOTLEADER;
+    }
+    snprintf(said, cap, "a change of member %" PRIu64 " begins", change.id);
+    return rguard_members_change(rep, &change, NULL, NULL, said, cap);
+}
+
 /* The caller has proved the key or a certificate, as a peer does. Like a peer it must also name this
  * cluster, so that a request cannot hit another one that has come to use the address. */
-static void reject(rguard_replica *rep, uint64_t from, const struct rguard_status_request *request,
-                   struct rguard_status_reply *out)
+static void act(rguard_replica *rep, uint64_t from, const struct rguard_status_request *request,
+                struct rguard_status_reply *out)
 {
     char said[1024] = "";
     if (request->cluster != rep->node.member.cluster) {
         LINE("error it belongs to another cluster");
         return;
     }
-    const int rv = rguard_reject(rep, request->index, request->force, said, sizeof said);
+    const bool rejects = request->kind == RGUARD_STATUS_REJECT;
+    const int rv = rejects ? rguard_reject(rep, request->index, request->force, said, sizeof said)
+                           : change_members(rep, request, said, sizeof said);
     if (rv == 0) {
-        rguard__say(&rep->node, RGUARD_LOG_WARN, "rguard-reject, with the id %" PRIu64 ": %s", from,
+        rguard__say(&rep->node, rejects ? RGUARD_LOG_WARN : RGUARD_LOG_INFO,
+                    "rguard-%s, with the id %" PRIu64 ": %s", rejects ? "reject" : "member", from,
                     said);
     }
     LINE("result %d", -rv);
@@ -224,8 +255,8 @@ bool rguard__status_answer(rguard_replica *rep, uint64_t from, const uint8_t *bo
         rguard__status_line(&out, "error it is a lone replica, which has no groups");
     } else if (rguard__is_closing(&rep->node)) {
         rguard__status_trouble(&out, "closing", "it is closing");
-    } else if (request.kind == RGUARD_STATUS_REJECT) {
-        reject(rep, from, &request, &out);
+    } else if (request.kind == RGUARD_STATUS_REJECT || request.kind == RGUARD_STATUS_CHANGE) {
+        act(rep, from, &request, &out);
     } else if (request.kind == RGUARD_STATUS_REPORT || out.brief) {
         describe(rep, &out);
     } else {

@@ -73,7 +73,7 @@ static void add_node(struct client *c, const char *address, bool is_given, bool 
     snprintf(node->address, sizeof node->address, "%s", address);
     const int rv = rguard__transport_check(&c->transport->base, address);
     if (first_release) {
-        set_outcome(node, ST_HUNG_UP, "it runs release 0.1");
+        set_outcome(node, ST_NOT_ASKED, "it runs release 0.1");
     } else if (rv != 0) {
         set_outcome(
             node, ST_REFUSED,
@@ -133,7 +133,7 @@ static void on_ended(struct connection *conn)
         finish(c, i, ST_DOWN,
                conn->failure != NULL ? conn->failure : uv_strerror(conn->dial_error));
     } else if (conn->failure == NULL) {
-        finish(c, i, ST_HUNG_UP, "it hangs up without an answer, as releases 0.1 and 0.2 do");
+        finish(c, i, ST_HUNG_UP, "it hangs up without an answer");
     } else {
         finish(c, i, ST_REFUSED, conn->failure);
         if (conn->session.why != NULL && tls != NULL && ++c->calls[i].attempt < tls->keys.n) {
@@ -220,7 +220,12 @@ static bool ask(const struct st_options *o, uint64_t ms, const char *address,
     c.transport = transport_of(channel);
     c.transport->cfg.id = own_id(c.transport->tls);
     rguard__status_request_encode(request, c.request);
+    const unsigned known = c.spreads ? out->n : 0;
     out->n = 0;
+    for (unsigned i = 0; i < known; i++) {
+        const struct st_node was = out->nodes[i];
+        add_node(&c, was.address, was.is_given, was.outcome == ST_NOT_ASKED);
+    }
     for (unsigned i = 0; i < (c.spreads ? o->n_addresses : 1); i++) {
         add_node(&c, c.spreads ? o->addresses[i] : address, true, false);
     }

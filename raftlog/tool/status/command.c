@@ -1,14 +1,25 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The command lines of rguard-status and rguard-reject. */
+/* The command lines of rguard-status, rguard-member and rguard-reject. */
 #include "raftlog/tool/status/status.h"
 #include "raftlog/util/address.h"
+
+#include <raftguard/change.h>
 
 #include <getopt.h>
 #include <signal.h>
 #include <stdlib.h>
 #include <string.h>
+#include <strings.h>
 
-enum { GO_ON = -1, EXIT_TROUBLE = 2, EXIT_NO_WRITES = 3 };
+enum { EXIT_TROUBLE = 2, EXIT_NO_WRITES = 3 };
+
+struct command
+{
+    const char *name, *help;
+    const char *letters; /* These stand for the options that not every command has. */
+    uint64_t timeout_ms;
+    int (*run)(struct st_options *o);
+};
 
 #define SHARED_OPTIONS                                                                         \
     "  --key-file F          the cluster key\n"                                                \
@@ -27,6 +38,28 @@ static const char status_help[] =
     "  -h, --help, --version\n"
     "\n"
     "exit: 0 healthy, 1 no member has reported, 2 trouble, 3 takes no writes, 64 bad usage\n";
+
+static const char member_help[] =
+    "[options] ADDRESS... COMMAND\n"
+    "\n"
+    "Lists and changes the members of a cluster, whatever program they run. ADDRESS is the\n"
+    "HOST:PORT at which any member listens for its peers. Finds the leader, waits while it is\n"
+    "busy, and asks the next one for the outcome if it is lost.\n"
+    "\n"
+    "  list [--json]         shows the members, also without a leader\n"
+    "  add ID HOST:PORT      adds a standby (non-voter) at its peer address\n"
+    "  promote ID            gives a standby a vote, when it has caught up\n"
+    "  demote ID             makes a voter a standby\n"
+    "  remove ID             takes a member out of the cluster; its data stays\n"
+    "  replace OLD NEW       promotes standby NEW, then removes OLD\n"
+    "  move ID HOST:PORT     changes a peer address\n"
+    "  lead ID               hands leadership to a voter\n"
+    "\n" SHARED_OPTIONS
+    "  --timeout SECONDS     how long to keep trying; default 30\n"
+    "  -h, --help, --version\n"
+    "\n"
+    "exit: 0 done, 1 no member has reported, 2 refused, 3 undone by the next leader,\n"
+    "4 timed out with nothing changed, 5 outcome not known, 64 bad usage\n";
 
 static const char reject_help[] =
     "--index N [--force] [options] ADDRESS...\n"
@@ -54,12 +87,12 @@ static const struct option options[] = {
     {"version", no_argument, NULL, 'v'},        {NULL, 0, NULL, 0},
 };
 
-/* ---- the command line: these return GO_ON or an exit code ------------------------------------ */
+/* ---- the command line: these return ST_GO_ON or an exit code --------------------------------- */
 
 static int take_positive(const struct st_options *o, const char *flag, uint64_t *out)
 {
     return st_number(optarg, out) && *out != 0
-               ? GO_ON
+               ? ST_GO_ON
                : st_complain(o, ST_EXIT_USAGE, flag, "not a number above 0");
 }
 
@@ -71,29 +104,29 @@ static int take_timeout(struct st_options *o)
         return st_complain(o, ST_EXIT_USAGE, "--timeout", "not 0.01 to 86400 seconds");
     }
     o->timeout_ms = (uint64_t)(seconds * 1000);
-    return GO_ON;
+    return ST_GO_ON;
 }
 
-static int take_option(struct st_options *o, int letter, const char *word, const char *help)
+static int take_option(struct st_options *o, int letter, const char *word, const struct command *c)
 {
     const char **file = letter == 'k'   ? &o->tls.key
                         : letter == 'c' ? &o->tls.cert
                         : letter == 'p' ? &o->tls.cert_key
                         : letter == 'a' ? &o->tls.ca
                                         : NULL;
-    const bool rejects = help == reject_help;
+    const bool is_own = strchr(c->letters, letter) != NULL;
     if (file != NULL) {
         *file = optarg;
     } else if (letter == 'g') {
         return take_positive(o, "--group", &o->group);
-    } else if (letter == 'i' && rejects) {
+    } else if (letter == 'i' && is_own) {
         return take_positive(o, "--index", &o->index);
     } else if (letter == 't') {
         return take_timeout(o);
-    } else if (letter == (rejects ? 'f' : 'j')) {
-        *(rejects ? &o->force : &o->json) = true;
+    } else if (is_own) {
+        *(letter == 'f' ? &o->force : &o->json) = true;
     } else if (letter == 'h') {
-        printf("usage: %s %s", o->name, help);
+        printf("usage: %s %s", o->name, c->help);
         return 0;
     } else if (letter == 'v') {
         printf("%s %s\n", o->name, rguard_version());
@@ -102,19 +135,16 @@ static int take_option(struct st_options *o, int letter, const char *word, const
         return st_complain(o, ST_EXIT_USAGE, letter == 'i' ? "--index" : word,
                            letter == ':' ? "needs a value" : "no such option (--help)");
     }
-    return GO_ON;
+    return ST_GO_ON;
 }
 
-static int check(const struct st_options *o, bool rejects)
+static int check(const struct st_options *o)
 {
     const struct rguard_tls_files *t = &o->tls;
     const int certificate_files = (t->cert != NULL) + (t->cert_key != NULL) + (t->ca != NULL);
     struct rguard_endpoints unused;
     if (o->n_addresses == 0 || o->n_addresses > RGUARD_MAX_MEMBERS) {
         return st_complain(o, ST_EXIT_USAGE, "usage", "1 to 16 addresses are needed (--help)");
-    }
-    if (rejects && o->index == 0) {
-        return st_complain(o, ST_EXIT_USAGE, "usage", "--index is needed (--help)");
     }
     if (certificate_files != 0 && (certificate_files != 3 || t->key != NULL)) {
         return st_complain(o, ST_EXIT_USAGE, "usage",
@@ -125,29 +155,32 @@ static int check(const struct st_options *o, bool rejects)
             return st_complain(o, ST_EXIT_USAGE, o->addresses[i], "not a HOST:PORT");
         }
     }
-    return GO_ON;
+    return ST_GO_ON;
 }
 
-static int parse(struct st_options *o, int argc, char **argv, const char *help)
+static int parse(struct st_options *o, int argc, char **argv, const struct command *c)
 {
     opterr = 0;
     for (int letter; (letter = getopt_long(argc, argv, ":h", options, NULL)) != -1;) {
-        const int code = take_option(o, letter, argv[optind - 1], help);
-        if (code != GO_ON) {
+        const int code = take_option(o, letter, argv[optind - 1], c);
+        if (code != ST_GO_ON) {
             return code;
         }
     }
     o->addresses = argv + optind;
     o->n_addresses = (unsigned)(argc - optind);
-    return check(o, help == reject_help);
+    return ST_GO_ON;
 }
 
 /* ---- the commands ---------------------------------------------------------------------------- */
 
-static int show_status(const struct st_options *o)
+static int show_status(struct st_options *o)
 {
     static struct st_survey survey; /* These two are too large for the stack. */
     static struct st_diagnosis d;
+    if (check(o) != ST_GO_ON) {
+        return ST_EXIT_USAGE;
+    }
     if (!st_ask_all(o, o->timeout_ms, &survey)) {
         return ST_EXIT_FAILED;
     }
@@ -158,15 +191,65 @@ static int show_status(const struct st_options *o)
     return !d.takes_writes && !d.of_hosts ? EXIT_NO_WRITES : d.troubles > 0 ? EXIT_TROUBLE : 0;
 }
 
-static int run(const char *prefix, bool rejects, int argc, char **argv)
+static int operate(const struct st_options *o, st_step *step)
+{
+    return check(o) == ST_GO_ON ? st_operate(o, step) : ST_EXIT_USAGE;
+}
+
+/* Carries out the subcommand of rguard-member that consists of these @n @words. */
+static int member_subcommand(struct st_options *o, char **words, unsigned n)
+{
+    struct rguard_endpoints unused;
+    if (strcasecmp(words[0], "list") == 0) {
+        return n == 1 ? operate(o, st_list)
+                      : st_complain(o, ST_EXIT_USAGE, words[1], "unexpected argument");
+    }
+    if (o->json) {
+        return st_complain(o, ST_EXIT_USAGE, "--json", "is only for list");
+    }
+    const char *wrong = rguard__change_parse(words, n, &o->change), *address = o->change.address;
+    if (wrong != NULL) {
+        return st_complain(o, ST_EXIT_USAGE, words[0],
+                           o->change.kind != 0 ? wrong : "no such command (--help)");
+    }
+    if (address != NULL &&
+        (strlen(address) >= RGUARD_MAX_ADDRESS || rguard__address_parse(address, &unused) != 0)) {
+        return st_complain(o, ST_EXIT_USAGE, address, "not a HOST:PORT");
+    }
+    return operate(o, st_change);
+}
+
+/* The subcommand begins at the first argument that has no colon. */
+static int member(struct st_options *o)
+{
+    const unsigned all = o->n_addresses;
+    unsigned n = 0;
+    while (n < all && strchr(o->addresses[n], ':') != NULL) {
+        n++;
+    }
+    if (n == 0 || n == all) {
+        return st_complain(o, ST_EXIT_USAGE, "usage",
+                           "a member's HOST:PORT and then a command are needed (--help)");
+    }
+    o->n_addresses = n;
+    return member_subcommand(o, o->addresses + n, all - n);
+}
+
+static int reject(struct st_options *o)
+{
+    return o->index != 0 ? operate(o, st_reject)
+                         : st_complain(o, ST_EXIT_USAGE, "usage", "--index is needed (--help)");
+}
+
+static int run(const char *prefix, const struct command *c, int argc, char **argv)
 {
     char name[64];
-    struct st_options o = {.name = name, .prefix = prefix, .timeout_ms = rejects ? 30000 : 1500};
-    snprintf(name, sizeof name, "%s%s", prefix, rejects ? "reject" : "status");
+    struct st_options o = {.name = name, .prefix = prefix, .timeout_ms = c->timeout_ms};
+    snprintf(name, sizeof name, "%s%s", prefix, c->name);
     signal(SIGPIPE, SIG_IGN);
-    int code = parse(&o, argc, argv, rejects ? reject_help : status_help);
-    if (code == GO_ON) {
-        code = rejects ? st_reject(&o) : show_status(&o);
+    int code = parse(&o, argc, argv, c);
+    if (code == ST_GO_ON) {
+        code = c->run(&o);
     }
     if (fflush(stdout) != 0 || ferror(stdout)) {
         return st_complain(&o, ST_EXIT_FAILED, "standard output", "could not be written");
@@ -176,10 +259,16 @@ static int run(const char *prefix, bool rejects, int argc, char **argv)
 
 int rguard_status_main(const char *prefix, int argc, char **argv)
 {
-    return run(prefix, false, argc, argv);
+    return run(prefix, &(struct command){"status", status_help, "j", 1500, show_status}, argc,
+               argv);
+}
+
+int rguard_member_main(const char *prefix, int argc, char **argv)
+{
+    return run(prefix, &(struct command){"member", member_help, "j", 30000, member}, argc, argv);
 }
 
 int rguard_reject_main(const char *prefix, int argc, char **argv)
 {
-    return run(prefix, true, argc, argv);
+    return run(prefix, &(struct command){"reject", reject_help, "if", 30000, reject}, argc, argv);
 }

@@ -15,6 +15,8 @@
 
 /* An answer that takes this many ms is mentioned as slow. */
 #define SLOW_ANSWER_MS 30u
+/* A disk with fewer free bytes is a trouble, although the log may still have reserved space. */
+#define LEAST_FREE (4u << 20)
 
 #define FOR_EACH_NODE(node, s) \
     for (const struct st_node *node = (s)->nodes; node < (s)->nodes + (s)->n; node++)
@@ -153,17 +155,17 @@ static const struct st_node *node_of(const struct st_diagnosis *d, const struct 
     return with_id != NULL ? with_id : at_address;
 }
 
-/* Returns what some other node that is in touch with @m lists about it, or NULL. */
-static const struct st_listed *reached_by_any(const struct st_diagnosis *d,
-                                              const struct st_survey *s, const struct st_member *m)
+/* Tells whether some node is in touch with @m, and knows that it runs release 0.1. */
+static bool runs_first_release(const struct st_diagnosis *d, const struct st_survey *s,
+                               const struct st_member *m)
 {
     FOR_EACH_NODE (node, s) {
         const struct st_listed *l = is_ours(d, node) ? st_listed(&node->reply, m->id) : NULL;
-        if (l != NULL && l->reached && node->id != m->id) {
-            return l;
+        if (l != NULL && l->first_release) {
+            return true;
         }
     }
-    return NULL;
+    return false;
 }
 
 static void take_old(struct st_diagnosis *d, struct st_member *m, const char *release, bool works)
@@ -182,33 +184,62 @@ static void take_reply(struct st_diagnosis *d, struct st_member *m, const struct
     m->state = reply->state;
     m->release = reply->release;
     m->works = is(reply->state, "up") || is(reply->state, "probation");
+    if (reply->disk_free < LEAST_FREE && !is(reply->state, "full")) {
+        find(d, m, TROUBLE, "disk_low",
+             "its disk has %" PRIu64 " KiB free, so its log cannot grow much further",
+             reply->disk_free >> 10);
+    }
     if (node->answer_ms >= SLOW_ANSWER_MS) {
         find(d, m, NOTE, "slow_network", "its answer took %" PRIu64 " ms", node->answer_ms);
     }
 }
 
+/* Release 0.1 hangs up, but so does any process that ends or restarts. Only a cluster without an id
+ * can have a member of that release, and members of release 0.2 do not say which. */
+static void take_hang_up(struct st_diagnosis *d, const struct st_survey *s, struct st_member *m)
+{
+    if (runs_first_release(d, s, m)) {
+        take_old(d, m, "0.1", true);
+    } else if (d->cluster == 0 && reference_of(s)->reply.is_old) {
+        take_old(d, m, "", false);
+    } else {
+        m->state = "down";
+        find(d, m, TROUBLE, "hung_up", "it hangs up without an answer");
+    }
+}
+
+static void take_foreign(struct st_diagnosis *d, struct st_member *m, const struct st_node *node)
+{
+    const struct st_reply *r = &node->reply;
+    const bool is_led = !is_ours(d, node) && (r->leader != 0 || is(r->role, "leader"));
+    m->state = "foreign";
+    d->is_split = d->is_split || !is_ours(d, node);
+    find(d, m, TROUBLE, "foreign",
+         "at %s answers node %" PRIu64 " of cluster %016" PRIx64 ", with %" PRIu64 " entries%s",
+         m->address, node->id, r->cluster, r->last,
+         is_led ? "; that cluster has a leader, and takes writes of its own" : "");
+}
+
 static void examine(struct st_diagnosis *d, const struct st_survey *s, struct st_member *m)
 {
     const struct st_node *node = node_of(d, s, m);
-    const struct st_listed *seen = reached_by_any(d, s, m);
     if (node == NULL || node->outcome == ST_DOWN) {
         m->state = "down";
         find(d, m, TROUBLE, "down", "it cannot be reached at %s: %s", m->address,
              node != NULL ? node->why : "there are too many addresses to ask");
-    } else if (node->outcome == ST_HUNG_UP) {
-        take_old(d, m, seen == NULL ? "" : seen->first_release ? "0.1" : "0.2", seen != NULL);
+    } else if (node->outcome == ST_HUNG_UP || node->outcome == ST_NOT_ASKED) {
+        take_hang_up(d, s, m);
     } else if (node->outcome != ST_ANSWERED) {
         m->state = node->outcome == ST_SILENT ? "hung" : "refused";
         find(d, m, TROUBLE, m->state, "%s", node->why);
     } else if (node->id != m->id || !is_ours(d, node)) {
-        m->state = "foreign";
-        find(d, m, TROUBLE, "foreign", "at %s answers node %" PRIu64 " of cluster %016" PRIx64,
-             m->address, node->id, node->reply.cluster);
+        take_foreign(d, m, node);
     } else if (node->reply.is_old) {
         take_old(d, m, "0.2", true);
     } else {
         take_reply(d, m, node);
     }
+    d->absent += m->reply == NULL && !is(m->state, "old");
     FOR_EACH_NODE (twin, s) {
         if (m->reply != NULL && is_ours(d, twin) && twin->id == m->id &&
             twin->nonce != node->nonce) {
@@ -256,6 +287,7 @@ static void list_troubles(struct st_diagnosis *d, const struct st_member *m)
         if (!is(l->code, "no_leader") || d->leader != NULL || d->of_hosts) {
             find(d, m, l->is_note ? NOTE : TROUBLE, l->code, "%s", l->text);
         }
+        d->is_split = d->is_split || is(l->code, "other_cluster");
         if (d->n_findings > n) {
             d->findings[n].group = l->group;
         }
@@ -325,7 +357,7 @@ static void count_voters(struct st_diagnosis *d, const struct st_node *reference
         find(
             d, NULL, TROUBLE, "majority_lost",
             "%u of its %u voters have lost their data, so nothing can be committed; member %" PRIu64
-            " has the most",
+            " has the most entries of those that answer",
             empty, d->voters, reference->id);
     } else if (running < d->majority && d->voters > 0) {
         find(d, NULL, TROUBLE, "no_majority", "only %u of its %u voters answer, and it needs %u",

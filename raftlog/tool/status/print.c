@@ -63,6 +63,16 @@ int st_complain_of_silence(const struct st_options *o, const struct st_survey *s
                        "give the peer ports of more members, and their --key-file or certificates");
 }
 
+int st_complain_of_release(const struct st_options *o, const struct st_member *m)
+{
+    char why[160];
+    snprintf(why, sizeof why,
+             "member %" PRIu64
+             " (%s) runs release %s, which does not know this request: upgrade it",
+             m->id, m->role, m->release[0] != '\0' ? m->release : "0.1 or 0.2");
+    return st_complain(o, ST_EXIT_REFUSED, "refused", why);
+}
+
 /* ---- the table ------------------------------------------------------------------------------- */
 
 enum { ID, ADDRESS, ROLE, STATE, LAG, DISK, VIOLATION, TOLERATED, UNREACHED, COLUMNS };
@@ -137,20 +147,30 @@ static void fill(struct row *row, const struct st_diagnosis *d, const struct st_
     }
 }
 
-static void print_members(FILE *to, const struct st_diagnosis *d)
+static bool is_member(const struct st_member *m)
+{
+    return strcmp(m->role, "none") != 0;
+}
+
+/* A @brief table ends after the lag, and leaves out the nodes that are no members. */
+static void print_members(FILE *to, const struct st_diagnosis *d, bool brief)
 {
     struct row row;
     int widths[COLUMNS] = {0};
+    const unsigned columns = brief ? LAG + 1 : COLUMNS;
     for (unsigned k = 0; k <= d->n_members; k++) {
         fill(&row, d, k > 0 ? &d->members[k - 1] : NULL);
-        for (unsigned i = 0; i + 1 < COLUMNS; i++) {
+        for (unsigned i = 0; i + 1 < columns; i++) {
             const int width = (int)strlen(row.cells[i]) + 2;
             widths[i] = width > widths[i] ? width : widths[i];
         }
     }
     for (unsigned k = 0; k <= d->n_members; k++) {
+        if (brief && k > 0 && !is_member(&d->members[k - 1])) {
+            continue;
+        }
         fill(&row, d, k > 0 ? &d->members[k - 1] : NULL);
-        for (unsigned i = 0; i < COLUMNS; i++) {
+        for (unsigned i = 0; i < columns; i++) {
             fprintf(to, "%-*s", widths[i], row.cells[i]);
         }
         fputc('\n', to);
@@ -251,7 +271,7 @@ static void print_findings(FILE *to, const struct st_options *o, const struct st
 
 void st_print_table(FILE *to, const struct st_options *o, const struct st_diagnosis *d)
 {
-    print_members(to, d);
+    print_members(to, d, false);
     print_summary(to, d);
     print_findings(to, o, d, false);
     print_findings(to, o, d, true);
@@ -299,15 +319,20 @@ static void add_reported(json_object *member, const struct st_reply *r, bool is_
         {"progress_unit", text_if_any(r->unit)}, {"cannot_reach", unreached});
 }
 
+static json_object *member_object(const struct st_member *m)
+{
+    return JSON_OBJECT({"id", json_uint(m->id)}, {"address", text_if_any(m->address)},
+                       {"role", text_if_any(m->role)}, {"state", text_if_any(m->state)},
+                       {"release", text_if_any(m->release)},
+                       {"lag", number_if(m->lag, m->lag != UINT64_MAX)});
+}
+
 void st_print_json(FILE *to, const struct st_options *o, const struct st_diagnosis *d)
 {
     char text[REMEDY_BYTES], cluster[24];
     json_object *members = json_array(), *troubles = json_array(), *notes = json_array();
     FOR_EACH_MEMBER (m, d) {
-        json_object *member = JSON_OBJECT(
-            {"id", json_uint(m->id)}, {"address", text_if_any(m->address)},
-            {"role", text_if_any(m->role)}, {"state", text_if_any(m->state)},
-            {"release", text_if_any(m->release)}, {"lag", number_if(m->lag, m->lag != UINT64_MAX)});
+        json_object *member = member_object(m);
         if (m->reply != NULL) {
             add_reported(member, m->reply, d->of_hosts);
         }
@@ -330,5 +355,30 @@ void st_print_json(FILE *to, const struct st_options *o, const struct st_diagnos
                     {"voters", number_if(d->voters, !d->of_hosts)},
                     {"working_voters", number_if(d->working, !d->of_hosts)}, {"members", members},
                     {"troubles", troubles}, {"notes", notes});
+    json_print(to, all, JSON_COMPACT);
+}
+
+/* ---- the list of rguard-member --------------------------------------------------------------- */
+
+void st_print_list(FILE *to, const struct st_options *o, const struct st_diagnosis *d)
+{
+    const struct st_member *leader = d->leader;
+    const uint64_t changing =
+        leader != NULL && leader->reply != NULL ? leader->reply->changing : UINT64_MAX;
+    if (!o->json) {
+        print_members(to, d, true);
+        fputs(changing == 1 ? "A change is under way, and may still be undone.\n" : "", to);
+        return;
+    }
+    json_object *members = json_array();
+    FOR_EACH_MEMBER (m, d) {
+        if (is_member(m)) {
+            json_append(members, member_object(m));
+        }
+    }
+    json_object *all =
+        JSON_OBJECT({"leader", leader != NULL ? json_uint(leader->id) : NULL},
+                    {"changing", changing != UINT64_MAX ? json_flag(changing != 0) : NULL},
+                    {"members", members});
     json_print(to, all, JSON_COMPACT);
 }

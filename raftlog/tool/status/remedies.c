@@ -4,7 +4,10 @@
  *     {id} {address} {dir}   those of the member in trouble
  *     {index}                the entry that blocks it
  *     {status} {reject}      these commands, with the operator's credentials and the group
- *     {member}               rguard-kv member, with the address at which the leader serves clients
+ *     {member}               the same, and with the addresses that the operator has given
+ *
+ * Invariant: no remedy discards data that may exist nowhere else. A directory is moved aside and
+ * never emptied, and a step that gives up writes says so.
  *
  * Invariant: text from a reply is quoted for the shell, because the operator will paste it. */
 #include "raftlog/tool/status/status.h"
@@ -13,6 +16,60 @@
 #include <string.h>
 
 #define PLAIN "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_.:/=+-"
+
+#define TWO_CLUSTERS                                                                               \
+    "Delete nothing: each of the two clusters may have writes that exist nowhere else, as when "   \
+    "lost members return after rguard-recover. Decide which one goes on, as a rule the recovered " \
+    "one. Stop the nodes of the other, and keep their directories. They may then join on new "     \
+    "directories, with --address and --join in place of --peers."
+#define NEW_CLUSTER                                                                           \
+    "stop all nodes, and look at every directory that is left:\n  rguard-recover DIR\n"       \
+    "Make a new cluster of the one with the highest last term, and then index. That cluster " \
+    "lacks "                                                                                  \
+    "the writes that only others had, so keep their directories:\n"                           \
+    "  rguard-recover DIR --new-cluster --accept-data-loss\n"                                 \
+    "Start it. Start the others on new directories, with --address and --join in place of "   \
+    "--peers, and ask again."
+#define FREE_SPACE                                                                             \
+    "Free some space on the disk of {dir}, or enlarge it. Delete no file that the member has " \
+    "made "                                                                                    \
+    "there."
+
+/* A remedy may depend on one of these circumstances. */
+enum circumstance { ALL_ANSWER, NO_WRITES, LEADER_WORKS, IS_STANDBY, IS_SPLIT };
+
+/* The first of these remedies whose circumstance holds takes the place of the usual one. */
+static const struct
+{
+    const char *code;
+    enum circumstance when;
+    const char *remedy;
+} special[] = {
+    {"down", NO_WRITES, "Start it, or open its port."},
+    {"down", IS_STANDBY,
+     "Start it, or open its port. If its machine is lost for good, remove it:\n  {member} remove "
+     "{id}"},
+    {"foreign", IS_SPLIT, TWO_CLUSTERS},
+    {"no_majority", IS_SPLIT, "First decide which of the two clusters goes on."},
+    {"majority_lost", IS_SPLIT, "First decide which of the two clusters goes on."},
+    {"removed", NO_WRITES,
+     "Keep its directory. It can be added again once the cluster takes writes."},
+    {"blocked", LEADER_WORKS, "Wait: it gets the state of a member that has applied the entry."},
+    {"tie", ALL_ANSWER,
+     "No member is down. If this lasts, fix the engine: its apply() is not deterministic, or its "
+     "digest() depends on more than the content. Keep every directory, since any of the states may "
+     "be the right one. The members' logs have the digests."},
+    {"undecided", ALL_ANSWER, "Wait. If it lasts, mend the troubles of the other members."},
+    {"probation", ALL_ANSWER, "Wait. If it lasts, mend the troubles of the other members."},
+    {"repairing", ALL_ANSWER,
+     "Wait. If it makes no progress, stop it, and see what is left:\n  rguard-wal verify {dir}"},
+    {"resyncing", ALL_ANSWER,
+     "It needs a leader with a majority of the others. If there can be none, stop it, and see "
+     "what is left:\n  rguard-wal verify {dir}"},
+    {"asking", ALL_ANSWER,
+     "It joins the others once they have a leader. If the cluster is new and has never had data, "
+     "start its nodes once with --founding auto."},
+};
 
 /* Each line of a remedy is a paragraph, or is a command if it begins with two blanks. */
 static const struct
@@ -23,18 +80,22 @@ static const struct
      "Start it, or open its port. If its machine is lost for good, start a new node with a new id, "
      "and with --address and --join in place of --peers, and let that replace it:\n  {member} "
      "replace {id} NEW-ID"},
+    {"hung_up", "It may be ending or restarting: ask again. If this lasts, read its log."},
     {"hung",
-     "Its process is stopped or stuck, or the network drops its answers. Continue it with "
+     "If its log shows that it has just started, wait until it has loaded its state. Otherwise its "
+     "process is stopped or stuck, or the network drops its answers. Continue it with "
      "kill -CONT, or kill it and start it again."},
     {"refused",
      "Give it the cluster's key or a valid certificate, and check that this command has the same "
      "(--key-file, or --cert, --cert-key and --ca). It reads changed files without a restart."},
     {"foreign",
-     "Stop that node, and start member {id} there on its own directory. If that is lost, start it "
-     "on an empty one, with --founding never."},
+     "Stop that node, and keep its directory. Start member {id} there on its own directory. If "
+     "that "
+     "is lost, start it on a new one, with --founding never."},
+    {"other_cluster", TWO_CLUSTERS},
     {"duplicate_id",
-     "Stop the process that is not at the member's address. A new node needs a new id and an empty "
-     "directory."},
+     "Stop the process that is not at the member's address, and keep its directory, which may be "
+     "the newer one. A new node needs a new id and a new directory."},
     {"unreachable", "Check the network and the firewall between them, and read their logs."},
     {"udp_blocked",
      "Open the peer ports for UDP as well. Until then, a crash of the leader costs an "
@@ -44,20 +105,13 @@ static const struct
     {"no_election",
      "Mend the troubles of its members. If they have none, an election is under way: ask again."},
     {"no_majority",
-     "Start the missing members. Only if a majority is lost for good, stop the others, and make a "
-     "new cluster of the one that has the most:\n  rguard-recover DIR\n"
-     "  rguard-recover DIR --new-cluster --accept-data-loss"},
-    {"majority_lost",
-     "Waiting will not help. If their directories cannot come back, stop all nodes, and make a new "
-     "cluster of that member:\n  rguard-recover DIR --new-cluster --accept-data-loss\n"
-     "Start it. Start the others on empty directories, with --address and --join in place of "
-     "--peers, and ask again."},
+     "Bring the missing members back. Only if a majority is lost for good, " NEW_CLUSTER},
+    {"majority_lost", "Waiting will not help. If their directories cannot come back, " NEW_CLUSTER},
     {"standby",
      "If it is meant to vote, promote it, or let it replace a voter that is lost:\n"
      "  {member} promote {id}\n  {member} replace LOST-ID {id}"},
-    {"disk_full",
-     "Free some space on the disk of {dir}, or enlarge it. Delete no file that the member has made "
-     "there. It then goes on by itself."},
+    {"disk_full", FREE_SPACE " It then goes on by itself."},
+    {"disk_low", FREE_SPACE},
     {"disk_stalled", "Check the device that holds {dir}, and the kernel's log."},
     {"slow_disk", "Check the device that holds {dir}, and what else writes to it."},
     {"poisoned",
@@ -65,7 +119,8 @@ static const struct
      "without a fix, restart the members with RGUARD_ON_REPEAT=tolerate, and ask again."},
     {"blocked",
      "Fix the engine and restart the members, or have the cluster apply the entry as nothing. That "
-     "takes --force while a member is down, or has lost its data:\n"
+     "takes --force while a member is down, or has lost its data, and can then undo a write that a "
+     "client has seen:\n"
      "  {reject} --index {index} {address}"},
     {"undecided", "Wait. If it lasts, start the members that are down."},
     {"certificate", "Replace the files. The member reads them again by itself."},
@@ -113,7 +168,7 @@ static const struct
 
 static void add_quoted(struct rguard_text *out, const char *text)
 {
-    if (text[strspn(text, PLAIN)] == '\0') {
+    if (text[0] != '\0' && text[strspn(text, PLAIN)] == '\0') {
         rguard__text_add(out, "%s", text);
         return;
     }
@@ -149,12 +204,11 @@ static bool begins(const char *text, const char *prefix)
 }
 
 /* Appends what the word in braces at @word stands for. */
-static void expand(const char *word, const struct st_options *o, const struct st_diagnosis *d,
-                   const struct st_finding *f, struct rguard_text *out)
+static void expand(const char *word, const struct st_options *o, const struct st_finding *f,
+                   struct rguard_text *out)
 {
     const struct st_member *m = f->member;
     const struct st_reply *own = m != NULL ? m->reply : NULL;
-    const struct st_reply *leader = d->leader != NULL ? d->leader->reply : NULL;
     if (begins(word, "{id}")) {
         rguard__text_add(out, "%" PRIu64, m != NULL ? m->id : 0);
     } else if (begins(word, "{index}")) {
@@ -164,12 +218,25 @@ static void expand(const char *word, const struct st_options *o, const struct st
     } else if (begins(word, "{dir}")) {
         add_quoted(out, own != NULL && own->dir[0] != '\0' ? own->dir : "DIR");
     } else if (begins(word, "{member}")) {
-        rguard__text_add(out, "rguard-kv member --at ");
-        add_quoted(out, leader != NULL && leader->announce[0] ? leader->announce : "HOST:PORT");
+        add_command(out, o, "member", o->group);
+        for (unsigned i = 0; i < o->n_addresses; i++) {
+            rguard__text_add(out, " ");
+            add_quoted(out, o->addresses[i]);
+        }
     } else {
         add_command(out, o, begins(word, "{reject}") ? "reject" : "status",
                     f->group != 0 ? f->group : o->group);
     }
+}
+
+static bool holds(enum circumstance when, const struct st_diagnosis *d, const struct st_finding *f)
+{
+    const bool all[] = {[ALL_ANSWER] = d->absent == 0,
+                        [NO_WRITES] = !d->takes_writes,
+                        [LEADER_WORKS] = d->leader != NULL && d->leader->works,
+                        [IS_STANDBY] = f->member != NULL && !f->member->votes,
+                        [IS_SPLIT] = d->is_split};
+    return all[when];
 }
 
 static const char *remedy_for(const struct st_diagnosis *d, const struct st_finding *f)
@@ -177,11 +244,10 @@ static const char *remedy_for(const struct st_diagnosis *d, const struct st_find
     if (f->group != 0) {
         return "Ask that group:\n  {status} {address}";
     }
-    if (strcmp(f->code, "blocked") == 0 && d->leader != NULL && d->leader->works) {
-        return "Wait: it gets the state of a member that has applied the entry.";
-    }
-    if (d->of_hosts && strcmp(f->code, "down") == 0) {
-        return "Start it, or open its port.";
+    for (size_t i = 0; i < sizeof special / sizeof special[0]; i++) {
+        if (strcmp(special[i].code, f->code) == 0 && holds(special[i].when, d, f)) {
+            return special[i].remedy;
+        }
     }
     for (size_t i = 0; i < sizeof remedies / sizeof remedies[0]; i++) {
         if (strcmp(remedies[i].code, f->code) == 0) {
@@ -199,7 +265,7 @@ void st_remedy(const struct st_options *o, const struct st_diagnosis *d, const s
         rguard__text_add(out, "%.*s", (int)len, at);
         at += len;
         if (*at == '{') {
-            expand(at, o, d, f, out);
+            expand(at, o, f, out);
             at = strchr(at, '}') + 1;
         }
     }

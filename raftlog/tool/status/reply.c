@@ -114,7 +114,8 @@ static void parse_field(struct st_reply *reply, const char *key, const char *val
         {"bundle", .text = &reply->bundle},
         {"error", .text = &reply->error},
         {"dir", .text = &reply->dir},
-        {"announce", .text = &reply->announce},
+        {"changing", .number = &reply->changing},
+        {"cause", .text = &reply->cause},
         {"release", .text = &reply->release, true},
         {"role", .text = &reply->role, true},
         {"state", .text = &reply->state, true},
@@ -181,8 +182,9 @@ static bool parse_old(const uint8_t *bytes, size_t len, struct st_reply *reply)
 bool st_reply_parse(const uint8_t *bytes, size_t len, struct st_reply *reply)
 {
     const size_t first = strlen(RGUARD_STATUS_FIRST_LINE);
-    *reply = (struct st_reply){.disk_free = UINT64_MAX, .result = UINT64_MAX};
-    reply->release = reply->role = reply->state = reply->dir = reply->announce = reply->error = "";
+    *reply =
+        (struct st_reply){.disk_free = UINT64_MAX, .changing = UINT64_MAX, .result = UINT64_MAX};
+    reply->release = reply->role = reply->state = reply->dir = reply->cause = reply->error = "";
     reply->violation_kind = reply->violation = reply->unit = reply->said = reply->bundle = "";
     if (len >= sizeof reply->text) {
         return false;

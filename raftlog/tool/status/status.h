@@ -1,13 +1,16 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* rguard-status and rguard-reject, which rguard-kv also has as subcommands.
+/* rguard-status, rguard-member and rguard-reject, which rguard-kv also has as subcommands.
  *
- *     command.c    the command line of both, and the steps of rguard-status: begin here
+ *     command.c    the command lines, and the steps of rguard-status: begin here
  *     ask.c        asks all members at once, at their peer ports
  *     reply.c      parses one member's reply
  *     diagnose.c   puts the replies together: members, troubles, and the failures left to survive
  *     remedies.c   says what mends each trouble
  *     print.c      prints the result as a table or as JSON
- *     reject.c     finds the leader, has it reject an entry, and waits for the effect
+ *     operation.c  repeats the steps of the other two commands, and sends their requests
+ *     member.c     has the leader change the members, and waits for the outcome
+ *     change.c     parses a change, and recognises its result
+ *     reject.c     has the leader reject an entry, and waits for the effect
  *
  * Invariant: a reply is bad input. Its text is escaped wherever it is printed. */
 #ifndef RGUARD_RAFTLOG_TOOL_STATUS_H
@@ -22,17 +25,27 @@
 /* Of the troubles and notes in one reply, this many are kept. */
 #define ST_MAX_LINES 32u
 
-enum { ST_EXIT_FAILED = 1, ST_EXIT_USAGE = 64 };
+/* A function that returns an exit code may return ST_GO_ON if the command is not over. */
+enum {
+    ST_GO_ON = -1,
+    ST_EXIT_FAILED = 1,
+    ST_EXIT_REFUSED = 2,
+    ST_EXIT_UNDONE = 3,
+    ST_EXIT_TIMEOUT = 4,
+    ST_EXIT_UNKNOWN = 5,
+    ST_EXIT_USAGE = 64
+};
 
 struct st_options
 {
     const char *name;            /* This is the command's name in messages. */
-    const char *prefix;          /* Advice calls a command this, followed by status or reject. */
+    const char *prefix;          /* Advice calls a command this, followed by its name. */
     struct rguard_tls_files tls; /* These are the same files as a member has. */
     char **addresses;
     unsigned n_addresses;
     uint64_t group, index, timeout_ms;
     bool json, force;
+    struct rguard_change change;
 };
 
 /* ---- reply.c --------------------------------------------------------------------------------- */
@@ -62,7 +75,7 @@ struct st_reply
     /* True for the reply of release 0.2, which has only the cluster, the last index, the members,
      * and perhaps the role of leader. */
     bool is_old;
-    const char *release, *role, *state, *dir, *announce;
+    const char *release, *role, *state, *dir;
     const char *bundle; /* This is the path of the node's last bundle. */
     const char *error;  /* The node has refused the request for this reason. */
     uint64_t cluster, term, leader, last, commit, applied;
@@ -75,8 +88,12 @@ struct st_reply
     /* A transfer or a repair has @done of @total, which @unit names. */
     uint64_t done, total;
     const char *unit;
-    /* rguard_reject() has returned the negative of @result, with the text @said. The result is
-     * UINT64_MAX if the function was not called. */
+    /* This is 1 while a membership change is under way, and UINT64_MAX before release 0.4. The last
+     * change has failed for this cause. */
+    uint64_t changing;
+    const char *cause;
+    /* The requested function has returned the negative of @result, with the text @said. The result
+     * is UINT64_MAX if no function was called. */
     uint64_t result;
     const char *said;
     struct st_listed members[RGUARD_MAX_MEMBERS + 1];
@@ -95,10 +112,11 @@ bool st_number(const char *text, uint64_t *out);
 
 enum st_outcome {
     ST_ANSWERED,
-    ST_DOWN,    /* Nothing has accepted the connection. */
-    ST_SILENT,  /* The connection was accepted, but no reply has come in time. */
-    ST_HUNG_UP, /* The connection was closed without a reply, as release 0.1 does. */
-    ST_REFUSED  /* The authentication has failed, or the reply is of no use. */
+    ST_DOWN,      /* Nothing has accepted the connection. */
+    ST_SILENT,    /* The connection was accepted, but no reply has come in time. */
+    ST_HUNG_UP,   /* The connection was closed without a reply. */
+    ST_NOT_ASKED, /* Another node has said that this one runs release 0.1. */
+    ST_REFUSED    /* The authentication has failed, or the reply is of no use. */
 };
 
 /* This is what has come of asking one address. */
@@ -122,7 +140,8 @@ struct st_survey
 
 /* Asks the addresses in @o for their status, and every member that a reply names, all at once. It
  * returns when all have answered, or after @ms. Returns false, after a message on standard error,
- * if the key or the certificates cannot be used. */
+ * if the key or the certificates cannot be used. @out is empty, or has the previous survey. The
+ * nodes of that are asked again, since the given ones may have left meanwhile. */
 bool st_ask_all(const struct st_options *o, uint64_t ms, struct st_survey *out);
 /* Works as st_ask_all(), but sends @request to @address alone. */
 bool st_ask_one(const struct st_options *o, uint64_t ms, const char *address,
@@ -163,6 +182,8 @@ struct st_diagnosis
     /* The cluster has this many voters, of which this many work and this many are needed. */
     unsigned voters, working, majority;
     bool takes_writes;
+    unsigned absent; /* This many members have not answered as such. */
+    bool is_split;   /* A node of another cluster is at a member's address, or calls a member. */
 };
 
 /* Fills @out from @survey. Returns false if no node has answered. */
@@ -177,21 +198,54 @@ void st_remedy(const struct st_options *o, const struct st_diagnosis *d,
 /* These print the diagnosis @d, for a person or as one line of JSON. */
 void st_print_table(FILE *to, const struct st_options *o, const struct st_diagnosis *d);
 void st_print_json(FILE *to, const struct st_options *o, const struct st_diagnosis *d);
+/* Prints only the members of @d, in the form that @o asks for. */
+void st_print_list(FILE *to, const struct st_options *o, const struct st_diagnosis *d);
 /* Prints @text so that it cannot control a terminal. Such bytes appear as \xNN. */
 void st_print_escaped(FILE *to, const char *text);
 /* Prints "NAME: @what: @why" on standard error, escaped, and returns @code. */
 int st_complain(const struct st_options *o, int code, const char *what, const char *why);
 /* Says on standard error why no node of @survey has answered, and returns ST_EXIT_FAILED. */
 int st_complain_of_silence(const struct st_options *o, const struct st_survey *survey);
+/* Says on standard error that @m is too old for the command, and returns ST_EXIT_REFUSED. */
+int st_complain_of_release(const struct st_options *o, const struct st_member *m);
 
-/* ---- reject.c, command.c --------------------------------------------------------------------- */
+/* ---- operation.c ----------------------------------------------------------------------------- */
 
-/* Carries out rguard-reject, and returns its exit code. */
-int st_reject(const struct st_options *o);
+struct st_operation
+{
+    const struct st_options *o;
+    struct st_survey survey, answer;
+    struct st_diagnosis diagnosis;
+    /* Some member has answered at some time, for this cluster. */
+    bool answered;
+    uint64_t cluster;
+    /* A node may have accepted the request. It is known that one has in @term, unless that is 0. */
+    bool sent;
+    uint64_t term;
+    char waits_for[RGUARD_STATUS_LINE_BYTES]; /* This is the last reason to try again. */
+};
 
-/* These are the two commands. Each returns its exit code. @prefix is "rguard-", or "rguard-kv " for
+/* A step acts on a new op->diagnosis, and returns an exit code or ST_GO_ON. */
+typedef int st_step(struct st_operation *op);
+
+/* Repeats @step until it has an exit code or the time is up, and returns the exit code. */
+int st_operate(const struct st_options *o, st_step *step);
+/* Notes @what as the reason to go on, and returns ST_GO_ON. */
+int st_wait_for(struct st_operation *op, const char *what);
+/* Sends @request to the node whose reply in op->survey is @to. Returns the node's result, or
+ * RGUARD_EBUSY for all that is worth another try. *@said explains it, until the next request. */
+int st_request(struct st_operation *op, const struct st_reply *to,
+               struct rguard_status_request request, const char **said);
+
+/* ---- member.c, reject.c, command.c ----------------------------------------------------------- */
+
+/* These are the steps of the commands. */
+st_step st_list, st_change, st_reject;
+
+/* These are the three commands. Each returns its exit code. @prefix is "rguard-", or "rguard-kv " for
  * the subcommands of that program. */
 int rguard_status_main(const char *prefix, int argc, char **argv);
+int rguard_member_main(const char *prefix, int argc, char **argv);
 int rguard_reject_main(const char *prefix, int argc, char **argv);
 
 #endif

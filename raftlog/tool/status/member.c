@@ -1,0 +1,109 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Lists and changes the members:
+ *
+ *     ask all members -> the leader calls rguard_members_change() -+- refused
+ *            ^                                                     +- accepted: wait for the outcome
+ *            +-----------------------------------------------------+- busy, or no answer
+ *
+ * Invariant: the outcome is read from the members of a leader that has no change under way, in the
+ * term of the request or a later one. A request counts only in the term that it names. So a change
+ * that a later leader does not show will never happen. */
+#include "raftlog/tool/status/status.h"
+
+#include <raftguard/change.h>
+
+static int send_change(struct st_operation *op, const struct st_reply *leader);
+static int explain_failure(struct st_operation *op, const struct st_reply *leader);
+static bool is_shown(const struct st_operation *op, const struct st_reply *leader);
+static int conclude(const struct st_operation *op, int code, const char *outcome);
+
+int st_list(struct st_operation *op)
+{
+    st_print_list(stdout, op->o, &op->diagnosis);
+    if (op->diagnosis.leader == NULL) {
+        st_complain(op->o, 0, "the cluster has no leader", "this list may be out of date");
+    }
+    return 0;
+}
+
+int st_change(struct st_operation *op)
+{
+    const struct rguard_change *change = &op->o->change;
+    const struct st_member *m = op->diagnosis.leader;
+    if (m == NULL || (m->reply != NULL && m->reply->term < op->term)) {
+        return st_wait_for(op, "the cluster has no leader");
+    }
+    const struct st_reply *leader = m->reply;
+    const bool is_old = leader == NULL || leader->changing == UINT64_MAX;
+    if (op->sent && change->kind == RGUARD_CHANGE_LEAD && change->id == m->id) {
+        return conclude(op, 0, "done");
+    }
+    if (!op->sent) {
+        return is_old ? st_complain_of_release(op->o, m) : send_change(op, leader);
+    }
+    if (leader == NULL) {
+        return st_wait_for(op, "the next leader runs a release that reports no status");
+    }
+    if (is_old ? leader->commit < leader->last : leader->changing != 0) {
+        return st_wait_for(op, "a change is still under way");
+    }
+    if (is_shown(op, leader)) {
+        return conclude(op, 0, "done");
+    }
+    return op->term != 0 || is_old ? explain_failure(op, leader) : send_change(op, leader);
+}
+
+static int send_change(struct st_operation *op, const struct st_reply *leader)
+{
+    const struct rguard_change *c = &op->o->change;
+    struct rguard_status_request request = {
+        .kind = RGUARD_STATUS_CHANGE, .change = (uint32_t)c->kind, .id = c->id, .by = c->by};
+    const char *said;
+    snprintf(request.address, sizeof request.address, "%s", c->address != NULL ? c->address : "");
+    const int rv = st_request(op, leader, request, &said);
+    if (rv == 0 || rv == RGUARD_EBUSY) {
+        return st_wait_for(op, rv == 0 ? "the change has not been committed yet" : said);
+    }
+    /* An earlier request that got no answer may be what this one has run into. */
+    return op->sent ? st_wait_for(op, said) : st_complain(op->o, ST_EXIT_REFUSED, "refused", said);
+}
+
+/* Explains why the @leader, which has no change under way, does not show the one that was sent. */
+static int explain_failure(struct st_operation *op, const struct st_reply *leader)
+{
+    const struct st_listed *by = st_listed(leader, op->o->change.by);
+    if (by != NULL && by->votes) {
+        return st_wait_for(op, "the new member votes, but the old one is left: remove it");
+    }
+    if (leader->term != op->term) {
+        return conclude(op, ST_EXIT_UNDONE,
+                        op->o->change.kind == RGUARD_CHANGE_LEAD
+                            ? "another member has been elected"
+                            : "undone by the next leader; nothing has changed");
+    }
+    return leader->cause[0] != '\0'
+               ? st_complain(op->o, ST_EXIT_REFUSED, "refused", leader->cause)
+               : conclude(op, ST_EXIT_UNKNOWN, "another change has followed it; see the list");
+}
+
+static bool is_shown(const struct st_operation *op, const struct st_reply *leader)
+{
+    struct rguard_member members[RGUARD_MAX_MEMBERS + 1] = {{0}};
+    for (unsigned i = 0; i < leader->n_members; i++) {
+        const struct st_listed *l = &leader->members[i];
+        members[i] = (struct rguard_member){.id = l->id, .address = l->address, .votes = l->votes};
+    }
+    return rguard__change_is_shown(&op->o->change, members, leader->n_members);
+}
+
+/* Prints the change with its @outcome, and returns the exit @code. */
+static int conclude(const struct st_operation *op, int code, const char *outcome)
+{
+    char words[RGUARD_MAX_ADDRESS + 64];
+    rguard__change_format(&op->o->change, words, sizeof words);
+    if (code != 0) {
+        return st_complain(op->o, code, words, outcome);
+    }
+    printf("%s: %s\n", words, outcome);
+    return 0;
+}

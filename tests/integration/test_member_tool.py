@@ -1,0 +1,83 @@
+# SPDX-License-Identifier: Apache-2.0
+"""rguard-member, over the peer port."""
+import json
+import shlex
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+from cluster import NO_WATCHDOG, ClusterTest, KvCluster, KvNode, free_port, run, until
+
+
+def roles(tool):
+    """Returns the role of each member, or nothing while there is no leader or a change is under way."""
+    code, said = run(f"{tool} list --json")
+    seen = json.loads(said.splitlines()[0]) if code == 0 else {}
+    return {m["id"]: m["role"] for m in seen["members"]} if seen.get("changing") is False else {}
+
+
+class Changes(ClusterTest):
+    def change(self, tool, words):
+        """On a busy machine an election can undo a change, and a late answer can get it refused."""
+        until(lambda: run(f"{tool} {words}") == (0, f"{words}: done\n"), words)
+
+    def test_every_change_with_a_key(self):
+        self.expect(0, "^$", "rguard-kv keygen key")
+        flags = NO_WATCHDOG + "--key-file key --when-removed exit"
+        first, second = KvNode(self).start(flags), KvNode(self, 2)
+        tool, elsewhere = f"rguard-member --key-file key {first.address}", f"127.0.0.1:{free_port()}"
+        self.expect(1, "neither key nor certificate", f"rguard-member {first.address} add 2 {elsewhere}")
+        self.expect(0, "done", f"{tool} add 2 {elsewhere}")
+        self.expect(2, "a member already", f"{tool} add 2 {elsewhere}")
+        self.expect(2, "the last voter", f"{tool} remove 1")
+        self.expect(4, "nothing has changed", f"{tool} --timeout 0.01 promote 2")
+        self.change(tool, f"move 2 {second.address}")
+        self.expect(0, f"2 +{second.address} +standby +down", f"{tool} list")
+        second.start(flags, f"--address {second.address} --join {first.address}")
+        self.change(tool.replace("rguard-member", "rguard-kv member"), "promote 2")
+        other, = (id for id, role in until(lambda: roles(tool)).items() if role == "voter")
+        until(lambda: (got := run(f"{tool} lead {other}"))[0] == 0 or "leads already" in got[1])
+        self.change(tool, "demote 2")
+        self.assertEqual(until(lambda: roles(tool)), {1: "leader", 2: "standby"})
+        self.change(tool, "replace 1 2")  # The only node that the tool was given exits.
+        self.assertEqual(first.process.wait(), 3)
+        self.assertEqual(until(lambda: roles(f"rguard-member --key-file key {second.address}")), {2: "leader"})
+
+    def test_a_remedy_can_be_pasted_into_a_shell(self):
+        self.expect(0, "^$", "rguard-kv keygen key")
+        Path("it's a $key").write_bytes(Path("key").read_bytes())
+        node = KvNode(self).start("--key-file key")
+        tool = f"rguard-member --key-file key {node.address}"
+        words = shlex.join(["--json", "--timeout", "20", "--key-file", "it's a $key", node.address])
+        for status in "rguard-status", "rguard-kv status":
+            self.change(tool, f"add 2 127.0.0.1:{free_port()}")
+            down, = (t for t in json.loads(self.shell(f"{status} {words}", 2))["troubles"] if t["code"] == "down")
+            self.shell(down["remedy"].splitlines()[-1], 0, "remove 2: done")
+
+    def test_the_next_leader_tells_the_outcome(self):
+        for failpoint, holders, code in ("raftlog/receive", 3, 0), ("raftlog/send", 1, 3):
+            leader, *others = nodes = self.settled_cluster(NO_WATCHDOG)
+            self.arm(leader, failpoint, "return(1)")
+            with ThreadPoolExecutor() as pool:
+                tool = pool.submit(run, f"rguard-member {leader.address} add 4 127.0.0.1:{free_port()}")
+                until(lambda: tool.done() or all("id=4" in n.ask("MEMBER LIST LOCAL") for n in nodes[:holders]))
+                leader.kill()
+                got, said = tool.result()
+            self.assertIn(got, (code, 0), said)  # On a busy machine the request may go to the next leader at once.
+            self.assertEqual(4 in until(lambda: roles(f"rguard-member {others[0].address}")), got == 0, said)
+            for node in others:
+                node.stop()
+
+    def test_a_leader_of_an_earlier_release(self):
+        for release in "0.2", "0.3":
+            with KvCluster(self, version=release, size=1).found() as cluster:
+                tool = f"rguard-member {cluster.nodes[0].address}"
+                self.expect(0, "1 .* leader", f"{tool} list")
+                self.expect(2, f"member 1 .* release {release}", f"{tool} add 2 127.0.0.1:{free_port()}")
+
+    def test_usage(self):
+        here = f"127.0.0.1:{free_port()}"
+        for words in ("", "list 1", "join 1", "add 2", "add 2 nowhere", f"add 2 {'a' * 300}:1", "remove 0", "lead x",
+                      "replace 1", "replace 1 0", "remove 1 --json", "remove 1 --force", "list --index 1"):
+            self.expect(64, "^rguard-member: ", f"rguard-member {here} {words}")
+        self.expect(64, "HOST:PORT and then a command", f"rguard-member list {here}")
+        self.expect(1, "connection refused", f"rguard-member {here} list")
