@@ -6,7 +6,9 @@
  *
  * A program supplies the state machine, called the engine. The replica stores and replicates the
  * log, and applies each entry under guard, so that a memory fault in the engine causes a failover
- * and a rollback, and not a wrong state. A first program needs only the first three sections:
+ * and a rollback, and not a wrong state. Most programs take only the engine and the options from
+ * here, and use the calls of service.h, which work on any thread and any member. A program that
+ * drives the replica itself needs the first three sections:
  *
  *     struct rguard_engine            apply(), and snapshot() with restore()
  *     struct rguard_replica_options   the fields up to engine
@@ -343,7 +345,7 @@ struct rguard_replica_options
     /* Leave this NULL, unless the program looks into libraft's struct. It then provides the memory,
      * and the replica initialises it. */
     struct raft *raft;
-    /* The replica runs on this loop, which the caller drives. */
+    /* The replica runs on this loop, which the caller drives. A service (service.h) needs none. */
     struct uv_loop_s *loop;
     /* This directory holds the node's log, metadata and snapshots. It must exist, and be empty at
      * the first start. */
@@ -491,6 +493,13 @@ struct rguard_replica_options
      * too, so no body may be left by an exception or a longjmp(). With 0 a read is only reported,
      * after @apply_timeout_ms. UINT64_MAX means never. */
     uint64_t read_timeout_ms;
+
+    /* This callback, which may be NULL, runs on the loop's thread with @role_user whenever the
+     * node's role (enum rguard_role) or the leader that it knows has changed, and once when it
+     * begins to take part. @leader_id is 0 if it knows none. It may use or close the replica. A new
+     * leader may not have applied all earlier entries yet: see @elected. */
+    void (*role_changed)(void *user, int role, uint64_t leader_id);
+    void *role_user;
 };
 
 /* ---- values of options ----------------------------------------------------------------------- */

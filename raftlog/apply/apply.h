@@ -132,6 +132,12 @@ struct rguard_sessions
     uint64_t index;
     /* This is the id of the client that was registered last. The proposer's result points here. */
     uint64_t registered;
+    /* This is the request id of the entry that was applied last, if that has registered a client or
+     * has moved a session on from @number_before. Otherwise it is zero. */
+    struct rguard_request_id last;
+    uint64_t number_before;
+    /* The table, and with it the engine's state, has been replaced this many times. */
+    uint64_t loads;
 };
 
 /* Images are in-memory copies of the engine's arenas, from which a reload starts if it can. */
@@ -480,6 +486,8 @@ bool rguard__request_is_new(const struct rguard_apply *ap, const struct rguard_r
 /* Returns how many requests in a row were rejected before @t, or 0 if @t is a retry. */
 uint32_t rguard__rejections_before(const struct rguard_apply *ap,
                                    const struct rguard_request_id *t);
+/* Sets *@number to that of the last write of @client. Returns false if it has no session. */
+bool rguard__session_number(const struct rguard_apply *ap, uint64_t client, uint64_t *number);
 /* Returns the highest engine.version that an applied entry has needed. */
 uint64_t rguard__version_in_use(const struct rguard_apply *ap);
 /* Copies the session table for a snapshot, into memory from malloc(). The copy is empty until an

@@ -202,6 +202,14 @@ static void answer_again(struct rguard_apply *ap, uint8_t *session, uint64_t num
         kind == KIND_BYTES ? session + ANSWER : (void *)(uintptr_t)rguard__get64(session + ANSWER);
 }
 
+/* Makes ap->command, with the request id @t, the last write of @session. */
+static void move_on(struct rguard_apply *ap, uint8_t *session, const struct rguard_request_id *t)
+{
+    ap->sessions.last = *t;
+    ap->sessions.number_before = rguard__get64(session + NUMBER);
+    occupy(session, t->client, t->number, ap->command.index);
+}
+
 /* Updates the table for ap->command, and reads its request id into @t. Returns the session in which
  * the engine's answer is to be stored, or NULL if there is no answer to keep. */
 static uint8_t *advance(struct rguard_apply *ap, struct rguard_request_id *t)
@@ -209,6 +217,7 @@ static uint8_t *advance(struct rguard_apply *ap, struct rguard_request_id *t)
     struct rguard_sessions *c = &ap->sessions;
     c->status = 0;
     c->index = ap->command.index;
+    c->last = (struct rguard_request_id){.client = 0};
     if (!rguard__request_id_read(&ap->command.buf, t)) {
         return NULL;
     }
@@ -221,6 +230,7 @@ static uint8_t *advance(struct rguard_apply *ap, struct rguard_request_id *t)
     }
     if (t->registers) {
         register_client(ap, t->number);
+        c->last = *t;
     }
     if (t->registers || t->client == 0) {
         return NULL;
@@ -235,7 +245,7 @@ static uint8_t *advance(struct rguard_apply *ap, struct rguard_request_id *t)
         answer_again(ap, session, t->number);
         return NULL;
     }
-    occupy(session, t->client, t->number, c->index);
+    move_on(ap, session, t);
     return session;
 }
 
@@ -285,10 +295,11 @@ void rguard__sessions_rejected(struct rguard_apply *ap)
         rguard__request_id_read(&ap->command.buf, &t) ? session_before(ap, &t) : NULL;
     ap->sessions.status = RGUARD_EREJECTED;
     ap->sessions.index = ap->command.index;
+    ap->sessions.last = (struct rguard_request_id){.client = 0};
     ap->result = NULL;
     if (session != NULL) {
         const uint32_t before = rejections_in_a_row(session);
-        occupy(session, t.client, t.number, ap->command.index);
+        move_on(ap, session, &t);
         rguard__put32(session + ANSWER, before + (before < UINT32_MAX));
         rguard__put32(session, crc_of(session));
         ap->sessions.imaged = false;
@@ -304,6 +315,16 @@ uint32_t rguard__rejections_before(const struct rguard_apply *ap, const struct r
 {
     const uint8_t *session = session_before(ap, t);
     return session != NULL ? rejections_in_a_row(session) : 0;
+}
+
+bool rguard__session_number(const struct rguard_apply *ap, uint64_t client, uint64_t *number)
+{
+    const uint8_t *session =
+        session_before(ap, &(struct rguard_request_id){.client = client, .number = UINT64_MAX});
+    if (session != NULL) {
+        *number = rguard__get64(session + NUMBER);
+    }
+    return session != NULL;
 }
 
 /* ---- the whole table ------------------------------------------------------------------------- */
@@ -344,6 +365,8 @@ int rguard__sessions_load(struct rguard_apply *ap, const void *bytes, size_t len
     }
     int rv = replace(&ap->sessions.table, bytes, len);
     ap->sessions.capacity = ap->sessions.table.len;
+    ap->sessions.last = (struct rguard_request_id){.client = 0};
+    ap->sessions.loads++;
     ap->sessions.imaged = false;
     return rv;
 }

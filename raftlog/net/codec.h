@@ -39,6 +39,9 @@ enum {
     RGUARD_FRAME_READ_ROUND = RGUARD_FRAME_DISK_FULL, /* protocol/read_index.c */
     RGUARD_FRAME_READ_QUERY = 44,
     RGUARD_FRAME_READ_ANSWER = 45,
+    RGUARD_FRAME_FORWARD = 47, /* replica/service/forward.c */
+    RGUARD_FRAME_REFUSAL = 48,
+    RGUARD_FRAME_CONFIRMED = 49,
     RGUARD_FRAME_OUTCOME = 35,     /* protocol/failed_entry.c */
     RGUARD_FRAME_MITIGATIONS = 36, /* guard/memory/mitigations.h */
     RGUARD_FRAME_HANDOVER = 38,    /* protocol/handover.c */

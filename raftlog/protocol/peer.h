@@ -43,6 +43,8 @@
 #define RGUARD_CAN_REJECT 4096u
 /* The node takes warnings (warning.h), as frames and in a handover message. */
 #define RGUARD_CAN_WARN 2097152u
+/* The node takes the commands that followers forward (replica/service/forward.c). */
+#define RGUARD_CAN_FORWARD 16777216u
 /* The capability bits from this one upwards hold the node's engine.version. */
 #define RGUARD_CAN_VERSION_SHIFT 48
 

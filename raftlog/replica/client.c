@@ -42,7 +42,9 @@ static void answer(struct rguard_propose_req *req, int status, void *result);
 static int from_raft(int status);
 static int propose_with(rguard_replica *rep, const struct rguard_proposal *p,
                         const struct rguard_request_id *t);
-static uint64_t old_member(rguard_replica *rep, uint64_t version);
+static int propose_if_known(rguard_replica *rep, const struct rguard_proposal *p,
+                            const struct rguard_request_id *t, bool trusts_absent);
+static uint64_t old_member(rguard_replica *rep, uint64_t version, bool trusts_absent);
 static int read_once(rguard_replica *rep, int (*body)(void *user), void *user,
                      struct rguard_violation *v);
 static bool may_read(const rguard_replica *rep);
@@ -102,7 +104,6 @@ static int admit(rguard_replica *rep, const struct rguard_proposal *proposals, s
         return rv;
     }
     return rguard__awaits_successor(rep) || is_leaving(rep) ||
-                   (t != NULL && rguard__slows_session(rep, t)) ||
                    rep->requests.inflight_bytes + bytes > rep->node.opt.max_inflight_bytes
                ? RGUARD_EBUSY
                : rguard__disk_full_admit(rep, bytes);
@@ -226,6 +227,7 @@ static void answer(struct rguard_propose_req *req, int status, void *result)
 void rguard__proposers_answer(rguard_replica *rep, uint64_t index, bool counts)
 {
     struct rguard_propose_req *req;
+    rep->observer.applied(rep, counts && rep->apply.command.index == index);
     while ((req = rep->requests.waiting) != NULL && req->apply.index <= index) {
         rep->requests.waiting = req->next;
         answer(req, counts && req->apply.index == index ? 0 : RGUARD_ELOST, rep->apply.result);
@@ -302,11 +304,35 @@ static int propose_with(rguard_replica *rep, const struct rguard_proposal *p,
     if (e->durable != NULL && (e->put_seat == NULL || e->get_seat == NULL)) {
         return RGUARD_ENOTSUP;
     }
-    int rv = admit(rep, p, 1, t);
-    if (rv != 0) {
-        return rv;
-    }
-    const uint64_t old = old_member(rep, t->version);
+    const int rv = admit(rep, p, 1, t);
+    return rv != 0                         ? rv
+           : rguard__slows_session(rep, t) ? RGUARD_EBUSY
+                                           : propose_if_known(rep, p, t, false);
+}
+
+static void answer_nobody(void *user, int status, void *result, uint64_t index)
+{
+    (void)user, (void)status, (void)result, (void)index;
+}
+
+/* No stored answer is used, so a durable engine needs no put_seat(). A rejection does not slow the
+ * session, which all callers on a member share. A cluster with an id has left release 0.1 behind,
+ * so a member that has not been heard holds nothing up. */
+int rguard__propose_submitted(rguard_replica *rep, const struct rguard_request_id *t,
+                              const void *cmd, size_t len)
+{
+    const struct rguard_proposal p = {cmd, len, answer_nobody, NULL};
+    const size_t bytes = RGUARD_ENVELOPE_BYTES + RGUARD_REQUEST_ID_BYTES + len;
+    const int rv = bytes > rep->node.opt.max_inflight_bytes ? RGUARD_ETOOBIG : admit(rep, &p, 1, t);
+    return rv != 0 ? rv : propose_if_known(rep, &p, t, rep->node.member.cluster != 0);
+}
+
+/* Proposes @p unless a member may not know its request id @t. With @trusts_absent, a member counts
+ * as knowing sessions until it shows otherwise. */
+static int propose_if_known(rguard_replica *rep, const struct rguard_proposal *p,
+                            const struct rguard_request_id *t, bool trusts_absent)
+{
+    const uint64_t old = old_member(rep, t->version, trusts_absent);
     if (old != 0) {
         rguard__say_once(
             &rep->node, &rep->requests.old_member, old, RGUARD_LOG_WARN,
@@ -321,12 +347,12 @@ static int propose_with(rguard_replica *rep, const struct rguard_proposal *p,
 /* Returns the id of a member that may not support request ids or this @version of the engine, or 0.
  * Once an entry with a request id has been applied, all members have supported them, so one that is
  * away holds nothing up. */
-static uint64_t old_member(rguard_replica *rep, uint64_t version)
+static uint64_t old_member(rguard_replica *rep, uint64_t version, bool trusts_absent)
 {
     const struct raft_configuration *members = rguard__members(rep->raft);
     for (unsigned i = 0; i < members->n; i++) {
         const uint64_t id = members->servers[i].id;
-        const bool supports_sessions = rep->apply.sessions.table.len > 0 ||
+        const bool supports_sessions = trusts_absent || rep->apply.sessions.table.len > 0 ||
                                        rguard__peer_supported(&rep->peers, id, RGUARD_CAN_SESSIONS);
         const bool engine_too_old = version > rguard__version_in_use(&rep->apply) &&
                                     version > rguard__peer_engine_version(&rep->peers, id);

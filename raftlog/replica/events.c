@@ -27,6 +27,7 @@ static void send_again(rguard_replica *rep, uint64_t peer)
 {
     const struct rguard_node *node = &rep->node;
     rguard__warnings_relay(rep, peer);
+    rguard__submits_on_connect(rep, peer);
     if (rep->blocked.why == RGUARD_BLOCK_FAILED && rguard__may(node, RGUARD_MAY_STEP)) {
         rep->blocked.reported_term = 0;
         rguard__arm(node, RGUARD_TIMER_SOON, 0);
@@ -163,6 +164,18 @@ static void on_outcome(rguard_replica *rep, const struct rguard_frame *f)
     rguard__loop_step_end(rep);
 }
 
+static void on_forward(rguard_replica *rep, const struct rguard_frame *f)
+{
+    rguard__forwarded_frame(rep, f);
+    rguard__loop_step(rep);
+}
+
+static void on_verdict(rguard_replica *rep, const struct rguard_frame *f)
+{
+    rguard__submits_frame(rep, f);
+    rguard__loop_step(rep);
+}
+
 static void on_warning(rguard_replica *rep, const struct rguard_frame *f)
 {
     struct rguard_warning w;
@@ -237,6 +250,9 @@ static const struct row rows[] = {
     {FRAME(READY),       16, ANY, CAN(READY),      MEMBER,  0,                       on_ready,       NULL},
     {FRAME(READ_QUERY),  32, ANY, CAN(READ_INDEX), MEMBER,  0,                       on_read_index,  NULL},
     {FRAME(READ_ANSWER), 32, ANY, CAN(READ_INDEX), MEMBER,  0,                       on_read_index,  NULL},
+    {FRAME(FORWARD),     28, ANY, CAN(FORWARD),    MEMBER,  MAY(TALK),               on_forward,     NULL},
+    {FRAME(REFUSAL),     20, ANY, CAN(FORWARD),    MEMBER,  0,                       on_verdict,     NULL},
+    {FRAME(CONFIRMED),   16, ANY, CAN(FORWARD),    MEMBER,  0,                       on_verdict,     NULL},
 };
 /* clang-format on */
 
@@ -415,6 +431,7 @@ static void on_timer(void *user, enum rguard_timer which)
             rguard__untried_tick(rep);
             rguard__blocked_tick(rep);
             rguard__reads_tick(rep);
+            rguard__submits_tick(rep);
             rguard__snapshot_resume(rep);
             rguard__snapshot_request_process(rep);
             break;
@@ -479,6 +496,29 @@ struct rguard_channel_events rguard__events(rguard_replica *rep)
                                           .log = on_log};
 }
 
+/* ---- from the replica itself ----------------------------------------------------------------- */
+
+static void on_pass(rguard_replica *rep)
+{
+    const struct rguard_replica_options *o = &rep->node.opt;
+    rguard__submits_process(rep);
+    if (o->role_changed == NULL || rguard__is_closing(&rep->node)) {
+        return;
+    }
+    const int role = rguard__public_role(rep);
+    const uint64_t leader = rguard__known_leader(rep);
+    if (role != rep->observer.role || leader != rep->observer.leader) {
+        rep->observer.role = role;
+        rep->observer.leader = leader;
+        o->role_changed(o->role_user, role, leader);
+    }
+}
+
+struct rguard_observer rguard__observer(void)
+{
+    return (struct rguard_observer){.pass = on_pass, .applied = rguard__submits_applied};
+}
+
 /* ---- quiescing ------------------------------------------------------------------------------- */
 
 /* A multi-Raft host stops the ticks of a group that has nothing to do: it quiesces the group. */
@@ -499,7 +539,8 @@ static bool has_work(const rguard_replica *rep)
            rep->full.now || rguard__is_moving(ps) || rguard__agreement_is_due(ps) ||
            rep->reads.running != NULL || rguard__read_index_is_open(ps) ||
            rep->transfers.senders != NULL || rep->transfers.receiver != NULL ||
-           rguard__bundle_is_owed(rep) || rep->snapshot_request.until_ms != 0;
+           rguard__bundle_is_owed(rep) || rep->snapshot_request.until_ms != 0 ||
+           rep->submits.n > 0 || rep->forwarding.bytes > 0;
 }
 
 static bool all_caught_up(const rguard_replica *rep)

@@ -149,6 +149,7 @@ static void process_once(rguard_replica *rep)
     rguard__monitor(rep);
     follow_role(rep);
     rguard__libraft_after_step(&rep->libraft, rguard__any_voter_may_lack_vote(&rep->peers));
+    rep->observer.pass(rep);
     rguard__identity_process(&rep->peers);
     rguard__changes_process(rep);
     if (rguard__handover_is_due(&rep->peers, rguard__may_campaign(rep),

@@ -139,6 +139,8 @@ void rguard__replica_wire(rguard_replica *rep)
     rep->apply.digests.every = rep->node.opt.digest_every;
     rep->stall.timeout = rguard__stall_timeout_of(&rep->node.opt);
     TAILQ_INIT(&rep->requests.pending);
+    rguard__submits_init(rep);
+    rep->observer = rguard__observer();
 }
 
 /* Returns true if @seams, as the caller has given them, are those of a process of its own. */
@@ -292,6 +294,7 @@ static void on_raft_closed(struct raft *r)
     void *user = rep->close.user;
     rguard__proposers_fail(rep, RGUARD_ECANCELED);
     rguard__reads_fail(rep, RGUARD_ECANCELED);
+    rguard__submits_fail(rep, RGUARD_ECANCELED);
     rguard__changes_cancel(rep);
     rguard__snapshot_request_end(rep, RGUARD_ECANCELED);
     if (rep->close.wal_status != 0) {
@@ -314,6 +317,7 @@ static void replica_free(rguard_replica *rep)
     rguard__bundles_free(rep);
     rguard__requests_free(rep);
     rguard__reads_free(rep);
+    rguard__forwarded_free(rep);
     rguard__sends_free(rep);
     rguard__senders_free(rep);
     rguard__receiver_free(rep);

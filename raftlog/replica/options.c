@@ -16,8 +16,8 @@
 #define FIRST_OPTIONS (offsetof(struct rguard_replica_options, log_user) + sizeof(void *))
 #define FIRST_ENGINE  (offsetof(struct rguard_engine, n_arenas) + sizeof(size_t))
 
-static int take_options(struct rguard_replica_options *o, struct rguard_engine *engine,
-                        const struct rguard_replica_options *given, char *errmsg, size_t cap)
+int rguard__options_copy(struct rguard_replica_options *o, struct rguard_engine *engine,
+                         const struct rguard_replica_options *given, char *errmsg, size_t cap)
 {
     int rv = rguard__take_struct(o, sizeof *o, given, FIRST_OPTIONS);
     const char *what = "options";
@@ -177,7 +177,7 @@ int rguard__options_take(rguard_replica *rep, const struct rguard_replica_option
 {
     struct rguard_replica_options o = {0};
     struct rguard_engine engine = {0};
-    int rv = take_options(&o, &engine, given, errmsg, cap);
+    int rv = rguard__options_copy(&o, &engine, given, errmsg, cap);
     if (rv == 0 && (o.host != NULL || o.group != 0)) {
         rv = rguard__host_admit(&o, &rep->node.seams, errmsg, cap);
     }

@@ -104,6 +104,7 @@ bool rguard__apply_next(rguard_replica *rep, struct rguard_command c)
         return false;
     }
     rguard__poison_passed(ap, c.index);
+    rep->observer.applied(rep, true);
     return true;
 }
 

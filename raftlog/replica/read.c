@@ -161,33 +161,28 @@ static void run_waiting(rguard_replica *rep)
 
 /* ---- answering it ---------------------------------------------------------------------------- */
 
-/* Lets a follower commit up to the read index as soon as it has stored that entry, and not only at
- * the next heartbeat. libraft is given the heartbeat that the leader could have sent with its
- * answer; to Raft that is a delayed message. */
-static void commit_read_index(rguard_replica *rep)
+/* libraft is given the heartbeat that the leader could have sent with its message; to Raft that is
+ * a delayed one. */
+bool rguard__commit_up_to(rguard_replica *rep, uint64_t term, uint64_t leader, uint64_t index)
 {
-    struct rguard_reads *q = &rep->reads;
     const struct raft *r = rep->raft;
-    const uint64_t term = rep->peers.read_index.own.term, leader = rep->peers.read_index.own.leader;
-    if (rguard__committed(r) >= q->index || rguard__stored(r) < q->index ||
-        rguard__term(r) != term || rguard__followed(r) != leader ||
-        rguard__log_term(r, q->index) != term) {
-        return;
+    if (rguard__committed(r) >= index || rguard__stored(r) < index || rguard__term(r) != term ||
+        rguard__followed(r) != leader || rguard__log_term(r, index) != term) {
+        return false;
     }
-    struct raft_message m = {.type = RAFT_IO_APPEND_ENTRIES,
-                             .server_id = leader,
-                             .server_address = rguard__address_of(&rep->peers, leader),
-                             .append_entries = {.term = term,
-                                                .prev_log_index = q->index,
-                                                .prev_log_term = term,
-                                                .leader_commit = q->index}};
-    q->owes_commit = false;
+    struct raft_message m = {
+        .type = RAFT_IO_APPEND_ENTRIES,
+        .server_id = leader,
+        .server_address = rguard__address_of(&rep->peers, leader),
+        .append_entries = {
+            .term = term, .prev_log_index = index, .prev_log_term = term, .leader_commit = index}};
     if (m.server_address != NULL && rguard__may(&rep->node, RGUARD_MAY_TALK)) {
         const struct rguard_restart restart = rguard__libraft_incoming(&rep->libraft, &m, false);
         RGUARD_ASSERT(restart.index == 0); /* A heartbeat that matches truncates nothing. */
         rguard__catch_up_incoming(rep, &m);
         rguard__libraft_receive(&rep->libraft, &m);
     }
+    return true;
 }
 
 /* Tells whether the engine's state contains the read index, and is not being replaced. */
@@ -217,7 +212,8 @@ static int outcome(rguard_replica *rep)
         return rv;
     }
     if (q->owes_commit) {
-        commit_read_index(rep);
+        const struct rguard_read_index *ri = &rep->peers.read_index;
+        q->owes_commit = !rguard__commit_up_to(rep, ri->own.term, ri->own.leader, q->index);
     }
     /* Damage may have been found since the last apply, and the state has not been reloaded yet. */
     if (!rguard__may(&rep->node, RGUARD_MAY_TALK)) {

@@ -35,6 +35,9 @@ void rguard__reads_process(rguard_replica *rep);
 /* Repeats unanswered messages, and fails a follower's reads after an election timeout. Call it at
  * every tick. */
 void rguard__reads_tick(rguard_replica *rep);
+/* Lets a follower commit up to @index, which @leader has named as committed in @term, without
+ * waiting for the next heartbeat. Returns false if it has not stored that entry yet, or need not. */
+bool rguard__commit_up_to(rguard_replica *rep, uint64_t term, uint64_t leader, uint64_t index);
 /* Answers all reads with the error @status. */
 void rguard__reads_fail(rguard_replica *rep, int status);
 /* Frees the request structs that were kept for reuse. */

@@ -26,6 +26,7 @@
 #include "raftlog/replica/recovery/recovery.h"
 #include "raftlog/replica/recovery/repair.h"
 #include "raftlog/replica/report/monitor.h"
+#include "raftlog/replica/service/service.h"
 #include "raftlog/replica/snapshot/snapshot.h"
 #include "raftlog/storage/storage.h"
 #include "raftlog/watchdog/watchdog.h"
@@ -191,6 +192,18 @@ struct rguard_closing
     void *user;
 };
 
+/* The observer is told what the replica does, and may call it as a program does (events.c). */
+struct rguard_observer
+{
+    /* This callback runs in each pass of a loop step, outside libraft. */
+    void (*pass)(rguard_replica *rep);
+    /* This callback runs when an entry has been applied or rejected, and its result is judged. */
+    void (*applied)(rguard_replica *rep, bool counts);
+    /* options.role_changed was last told of this role and this leader. */
+    int role;
+    uint64_t leader;
+};
+
 /* A replica is one member of one Raft group, with its engine, its log and its connections. */
 struct rguard_replica
 {
@@ -213,6 +226,9 @@ struct rguard_replica
     struct rguard_proposal_batch batch;
     struct rguard_requests requests;
     struct rguard_reads reads;
+    struct rguard_submits submits;
+    struct rguard_forwarding forwarding;
+    struct rguard_observer observer;
     struct rguard_changes changes;
     struct rguard_recovery recovery;
     struct rguard_blocked blocked;
@@ -247,6 +263,9 @@ void rguard__replica_wire(rguard_replica *rep);
 
 /* ---- options.c, start.c ---------------------------------------------------------------------- */
 
+/* Copies the options @given and their engine, which may be of any release, into zeroed structs. */
+int rguard__options_copy(struct rguard_replica_options *o, struct rguard_engine *engine,
+                         const struct rguard_replica_options *given, char *errmsg, size_t cap);
 /* Checks the options @given, and copies them into @rep with their defaults. */
 int rguard__options_take(rguard_replica *rep, const struct rguard_replica_options *given,
                          char *errmsg, size_t cap);
@@ -296,6 +315,8 @@ bool rguard__batch_holds(const rguard_replica *rep, const struct raft_message *m
 
 /* Returns the callbacks through which the channel delivers frames, timers and other events. */
 struct rguard_channel_events rguard__events(rguard_replica *rep);
+/* Returns the observer of a new replica. */
+struct rguard_observer rguard__observer(void);
 /* Passes a frame from @peer to the module that handles its @type. @user is the replica. */
 void rguard__on_frame(void *user, uint64_t peer, uint16_t type, const uint8_t *body, size_t len);
 /* Handles a connection to @peer that has come up or gone down. @user is the replica. */
@@ -306,6 +327,10 @@ void rguard__on_handover(void *user, const uint8_t *bytes, size_t len);
 
 /* ---- client.c -------------------------------------------------------------------------------- */
 
+/* Proposes a command that was submitted on some member, with the request id @t. Nobody is answered
+ * from here. The errors are those of rguard_propose_once(). */
+int rguard__propose_submitted(rguard_replica *rep, const struct rguard_request_id *t,
+                              const void *cmd, size_t len);
 /* Answers the proposers that have waited for a blocked engine, up to the entry @index, which has
  * just been applied. That one gets its result if @counts; the others get RGUARD_ELOST. */
 void rguard__proposers_answer(rguard_replica *rep, uint64_t index, bool counts);

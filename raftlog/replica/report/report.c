@@ -12,10 +12,10 @@
 
 /* ---- the summary, which is cheap ------------------------------------------------------------- */
 
-/* Returns the leader's id, or 0 if it is not known. A voter forgets a silent leader when it
+/* A voter forgets a silent leader when it
  * campaigns, within two election timeouts. A non-voter or a node on probation never campaigns, so
  * the same limit is applied here: it would otherwise send its clients to a dead leader for ever. */
-static uint64_t known_leader(const rguard_replica *rep)
+uint64_t rguard__known_leader(const rguard_replica *rep)
 {
     raft_id leader = 0;
     const char *address = NULL;
@@ -54,7 +54,7 @@ int rguard_replica_info(rguard_replica *rep, struct rguard_replica_info *out)
     if (size < offsetof(struct rguard_replica_info, cluster)) {
         return -EINVAL;
     }
-    uint64_t leader = known_leader(rep);
+    uint64_t leader = rguard__known_leader(rep);
     struct rguard_replica_info info = {
         .size = size,
         .role = rguard__public_role(rep),

@@ -74,6 +74,8 @@ void rguard__report_fill(rguard_replica *rep, enum rguard_report_kind kind,
                          struct rguard_report *out);
 /* Returns the static word for rguard_replica_info.state, even if the replica is closing. */
 const char *rguard__state_word(const rguard_replica *rep);
+/* Returns the leader's id, or 0 if it is not known. */
+uint64_t rguard__known_leader(const rguard_replica *rep);
 
 /* If the query @body from node @from is a status request, writes the reply into @answer, sets *@n
  * to its length, and returns true. It answers in every state of the replica. */

@@ -1,0 +1,201 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* A leader proposes the commands that its followers forward. The frames are:
+ *
+ *     FORWARD     try ...    try = {client u64, number u64, ttl u32, crc u32, length u32} command
+ *     REFUSAL     {client u64, number u64, -error u32}    This try has not entered the log.
+ *     CONFIRMED   {term u64, index u64}                   The leader has applied up to this index.
+ *
+ * No result travels back, because the follower applies the entry itself. A confirmation tells it
+ * that the entry is committed, and that its result may be shown.
+ *
+ * While the leader is busy, tries wait in its inbox and take turns with its own commands, in the
+ * order of arrival. Were they refused, the leader's own callers would get all of the engine's time.
+ *
+ * Invariant: a try is refused at most once, and only if it was not proposed. Any try may be dropped
+ * without a word. */
+#include "raftlog/replica/replica.h"
+
+#include <raftguard/crc32c.h>
+
+#include <errno.h>
+#include <stdlib.h>
+#include <string.h>
+
+struct rguard_forwarded
+{
+    STAILQ_ENTRY(rguard_forwarded) link;
+    uint64_t from, since_ms;
+    struct rguard_try t;
+    uint8_t cmd[];
+};
+
+uint8_t *rguard__try_put(uint8_t *p, const struct rguard_try *t)
+{
+    p = rguard__put64(rguard__put64(p, t->client), t->number);
+    p = rguard__put32(rguard__put32(rguard__put32(p, t->ttl_ms), t->crc), (uint32_t)t->len);
+    return mempcpy(p, t->cmd, t->len);
+}
+
+size_t rguard__try_get(const uint8_t *p, size_t len, struct rguard_try *t)
+{
+    if (len < RGUARD_TRY_HEAD || rguard__get32(p + 24) > len - RGUARD_TRY_HEAD) {
+        return 0;
+    }
+    *t = (struct rguard_try){rguard__get64(p),      rguard__get64(p + 8), rguard__get32(p + 16),
+                             rguard__get32(p + 20), p + RGUARD_TRY_HEAD,  rguard__get32(p + 24)};
+    return (t->client != 0 ? t->number != 0 : t->len == 0) ? RGUARD_TRY_HEAD + t->len : 0;
+}
+
+/* ---- proposing ------------------------------------------------------------------------------- */
+
+/* Returns the record of the member @id. It is NULL only if @id is no member. */
+static struct rguard_origin *origin_of(rguard_replica *rep, uint64_t id)
+{
+    const struct raft_configuration *members = rguard__members(rep->raft);
+    const struct raft_server *s = rguard__conf_find(members, id);
+    if (s == NULL || s - members->servers >= RGUARD_MAX_MEMBERS) {
+        return NULL;
+    }
+    struct rguard_origin *o = &rep->forwarding.origins[s - members->servers];
+    if (o->id != id || o->term != rguard__term(rep->raft)) {
+        *o = (struct rguard_origin){.id = id, .term = rguard__term(rep->raft)};
+    }
+    return o;
+}
+
+int rguard__try_propose(rguard_replica *rep, uint64_t from, const struct rguard_try *t)
+{
+    struct rguard_origin *o = origin_of(rep, from);
+    if (o == NULL) {
+        return RGUARD_ENOTLEADER;
+    }
+    if (t->client != 0 && t->client == o->client && t->number <= o->number) {
+        return 0; /* The session table would skip another entry. */
+    }
+    if (rguard_crc32c(0, t->cmd, t->len) != t->crc) {
+        return RGUARD_ECHECKSUM;
+    }
+    const struct rguard_request_id id = {
+        .client = t->client, .number = t->number, .registers = t->client == 0};
+    const int rv = rguard__propose_submitted(rep, &id, t->cmd, t->len);
+    if (rv == 0) {
+        o->client = t->client;
+        o->number = t->number;
+        o->last = rguard__log_last(rep->raft);
+        o->first = o->first != 0 ? o->first : o->last;
+        rep->forwarding.owes = rep->forwarding.owes || from != rep->node.opt.id;
+    }
+    return rv;
+}
+
+/* ---- the inbox ------------------------------------------------------------------------------- */
+
+static void refuse(rguard_replica *rep, uint64_t peer, const struct rguard_try *t, int error)
+{
+    uint8_t body[20];
+    rguard__put32(rguard__put64(rguard__put64(body, t->client), t->number), (uint32_t)-error);
+    /* After these two errors of libraft, the entry may be in the log. */
+    if (error != RGUARD_ELOST && error != RGUARD_ECANCELED &&
+        rguard__may(&rep->node, RGUARD_MAY_TALK)) {
+        rguard__tell(&rep->node, peer, RGUARD_FRAME_REFUSAL, body, sizeof body);
+    }
+}
+
+void rguard__forwarded_frame(rguard_replica *rep, const struct rguard_frame *f)
+{
+    struct rguard_forwarding *all = &rep->forwarding;
+    const uint64_t now = rguard__now(&rep->node);
+    struct rguard_try t;
+    for (size_t at = 0, n; (n = rguard__try_get(f->body + at, f->len - at, &t)) > 0; at += n) {
+        struct rguard_forwarded *w =
+            all->bytes < rep->node.opt.max_inflight_bytes ? malloc(sizeof *w + t.len) : NULL;
+        if (w == NULL) {
+            refuse(rep, f->from, &t, RGUARD_EBUSY);
+            continue;
+        }
+        *w = (struct rguard_forwarded){.from = f->from, .since_ms = now, .t = t};
+        w->t.cmd = memcpy(w->cmd, t.cmd, t.len);
+        all->bytes += sizeof *w + t.len;
+        STAILQ_INSERT_TAIL(&all->inbox, w, link);
+    }
+}
+
+static void drop_first(struct rguard_forwarding *all)
+{
+    struct rguard_forwarded *w = STAILQ_FIRST(&all->inbox);
+    STAILQ_REMOVE_HEAD(&all->inbox, link);
+    all->bytes -= sizeof *w + w->t.len;
+    free(w);
+}
+
+bool rguard__forwarded_propose(rguard_replica *rep, uint64_t until_ms)
+{
+    const struct rguard_forwarded *w = STAILQ_FIRST(&rep->forwarding.inbox);
+    const uint64_t now = w != NULL ? rguard__now(&rep->node) : 0;
+    for (; w != NULL && w->since_ms <= until_ms; w = STAILQ_FIRST(&rep->forwarding.inbox)) {
+        const int rv =
+            now - w->since_ms > w->t.ttl_ms ? -ETIMEDOUT : rguard__try_propose(rep, w->from, &w->t);
+        if (rv == RGUARD_EBUSY) {
+            return false;
+        }
+        if (rv != 0) {
+            refuse(rep, w->from, &w->t, rv);
+        }
+        drop_first(&rep->forwarding);
+    }
+    return true;
+}
+
+void rguard__forwarded_free(rguard_replica *rep)
+{
+    while (!STAILQ_EMPTY(&rep->forwarding.inbox)) {
+        drop_first(&rep->forwarding);
+    }
+}
+
+/* ---- confirming ------------------------------------------------------------------------------ */
+
+bool rguard__state_counts(rguard_replica *rep)
+{
+    if (!rguard__may(&rep->node, RGUARD_MAY_TALK | RGUARD_MAY_TRUST) ||
+        rep->apply.loading.what.reason != 0 || rguard__installing(rep->raft)) {
+        return false;
+    }
+    rguard__rejections_check(rep);
+    return rep->blocked.why == RGUARD_BLOCK_NONE;
+}
+
+/* An entry of the leader's own term rules out a rejection that only another log has. A follower
+ * commits up to the index, so that must not lie between an entry and its rejection. */
+uint64_t rguard__confirmed_index(rguard_replica *rep)
+{
+    const struct raft *r = rep->raft;
+    const uint64_t index = rguard__engine_index(&rep->node, r);
+    return rguard__leads(r) && rguard__state_counts(rep) &&
+                   rguard__log_term(r, index) == rguard__term(r) &&
+                   rguard__rejection_across(&rep->node.rejections, index) == NULL
+               ? index
+               : 0;
+}
+
+void rguard__forwarded_confirm(rguard_replica *rep)
+{
+    struct rguard_forwarding *all = &rep->forwarding;
+    const uint64_t index = all->owes ? rguard__confirmed_index(rep) : 0;
+    if (index == 0) {
+        return;
+    }
+    uint8_t body[16];
+    rguard__put64(rguard__put64(body, rguard__term(rep->raft)), index);
+    all->owes = false;
+    for (struct rguard_origin *o = all->origins; o < all->origins + RGUARD_MAX_MEMBERS; o++) {
+        if (o->term != rguard__term(rep->raft) || o->id == rep->node.opt.id || o->first == 0) {
+            continue;
+        }
+        if (o->first <= index) {
+            rguard__tell(&rep->node, o->id, RGUARD_FRAME_CONFIRMED, body, sizeof body);
+            o->first = o->last > index ? index + 1 : 0;
+        }
+        all->owes = all->owes || o->first != 0;
+    }
+}

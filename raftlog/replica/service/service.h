@@ -1,0 +1,174 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* This folder implements <raftguard/service.h>: commands and queries from any thread and member.
+ *
+ *     threads.c   the public calls; requests pass from other threads to the loop's
+ *     submit.c    a request is tried until it has an outcome, on the member that was asked
+ *     forward.c   commands travel to the leader, which proposes them and confirms what it applied
+ *
+ * Only threads.c knows of threads and libuv, so the simulator runs the other two. Every replica
+ * takes forwarded commands, whether its program has a service or not. */
+#ifndef RGUARD_RAFTLOG_REPLICA_SERVICE_H
+#define RGUARD_RAFTLOG_REPLICA_SERVICE_H
+
+#include "raftlog/net/codec.h"
+
+#include <sys/queue.h>
+
+/* ---- forward.c ------------------------------------------------------------------------------- */
+
+/* A try is one attempt to get a command into the log. With client 0 it registers a session, and its
+ * number is random. */
+struct rguard_try
+{
+    uint64_t client, number;
+    uint32_t ttl_ms; /* The leader drops a try that has waited this long. */
+    uint32_t crc;    /* This is the CRC32C that the command had when it was submitted. */
+    const void *cmd;
+    size_t len;
+};
+
+/* In a frame, this many bytes precede the command of a try. */
+#define RGUARD_TRY_HEAD 28u
+
+/* This is what a leader knows about the commands of one member, itself included. */
+struct rguard_origin
+{
+    uint64_t id, term;       /* The record is free unless @term is the present one. */
+    uint64_t client, number; /* This is the last try that was proposed for the member. */
+    /* The member waits for a confirmation of the entries @first to @last, unless @first is 0. */
+    uint64_t first, last;
+};
+
+/* This is the leader's side of forwarding. */
+struct rguard_forwarding
+{
+    /* These tries of followers wait until the leader admits them. They take @bytes of memory. */
+    STAILQ_HEAD(, rguard_forwarded) inbox;
+    size_t bytes;
+    struct rguard_origin origins[RGUARD_MAX_MEMBERS];
+    bool owes; /* True while a follower may wait for a confirmation. */
+};
+
+/* Encodes @t at @p, and returns the address after it. */
+uint8_t *rguard__try_put(uint8_t *p, const struct rguard_try *t);
+/* Decodes the try that begins the @len bytes at @p. Returns its length, or 0 if it is malformed. */
+size_t rguard__try_get(const uint8_t *p, size_t len, struct rguard_try *t);
+/* Proposes the try @t of the member @from, unless this leader has done so already. Returns 0 or an
+ * error of rguard_propose_once(). */
+int rguard__try_propose(rguard_replica *rep, uint64_t from, const struct rguard_try *t);
+
+/* Puts the tries in the frame @f into the inbox. */
+void rguard__forwarded_frame(rguard_replica *rep, const struct rguard_frame *f);
+/* Proposes or refuses the tries that have arrived by the time @until_ms. Returns false if some of
+ * them go on waiting, because the leader is busy. */
+bool rguard__forwarded_propose(rguard_replica *rep, uint64_t until_ms);
+/* Tells the followers whose commands have been applied. */
+void rguard__forwarded_confirm(rguard_replica *rep);
+/* Drops all tries in the inbox. */
+void rguard__forwarded_free(rguard_replica *rep);
+
+/* Tells whether the engine's state is intact, trusted, and not waiting for a verdict. */
+bool rguard__state_counts(rguard_replica *rep);
+/* Returns the index up to which this leader has applied the log with results that count, and that
+ * no entry rejects. Returns 0 if it cannot say so now, or does not lead. */
+uint64_t rguard__confirmed_index(rguard_replica *rep);
+
+/* ---- submit.c -------------------------------------------------------------------------------- */
+
+/* A request is a command or a query. Its owner sets the fields up to @done and zeroes the others. */
+struct rguard_request
+{
+    bool is_query;
+    const void *data;
+    size_t len;
+    uint32_t crc; /* This is the CRC32C of a command. */
+    /* Copies the @result of a command, or answers a query and returns its status. A query that gets
+     * RGUARD_ESTATE is tried again. */
+    int (*run)(struct rguard_request *r, void *result);
+    /* Gives the request back to its owner, outside libraft. */
+    void (*done)(struct rguard_request *r, int status);
+
+    TAILQ_ENTRY(rguard_request) link;
+    uint64_t since_ms, deadline_ms;
+    uint64_t number; /* The command has this number in the session; 0 until it is first sent. */
+    unsigned tries;  /* This many tries have left and were not refused, so each may be applied. */
+    bool is_sent;    /* True if the command is open, and precedes rguard_submits.next. */
+    /* Once the entry @index has decided the command, this is its status, and @loads is the value
+     * that rguard_sessions.loads had then. */
+    int status;
+    uint64_t index, loads;
+};
+
+TAILQ_HEAD(rguard_request_list, rguard_request);
+
+/* This struct tracks the requests that were made on this member. */
+struct rguard_submits
+{
+    size_t n; /* This many requests are in the lists below. */
+    /* These commands have not been applied here. Those with a number come first, in its order. */
+    struct rguard_request_list open;
+    /* These commands have been applied here, in this order, and wait for a leader's confirmation. */
+    struct rguard_request_list applied;
+    /* These queries wait for the next read barrier, and those in @reading for the present one. */
+    struct rguard_request_list queries, reading;
+    /* These requests have their status, and go back to their owners in the next pass. */
+    struct rguard_request_list over;
+
+    struct
+    {
+        uint64_t client; /* This is 0 while the member has no session. */
+        uint64_t index;  /* The entry with this index has registered the session. */
+        uint64_t number; /* This number was given out last. */
+        /* rguard_sessions.loads had this value when the session was last seen in the table. */
+        uint64_t loads;
+        /* The tries to register have had @asked consecutive numbers, from @first on. */
+        uint64_t first, asked;
+        bool is_asked; /* True if one of them has been sent since the last rewind. */
+    } session;
+
+    /* The open commands before @next have been sent to this leader of this term. They count for
+     * @window bytes. They are sent again if none has been applied when @resend expires. */
+    uint64_t leader, term;
+    struct rguard_request *next;
+    size_t window;
+    struct rguard_timeout resend;
+    uint64_t backoff_ms;
+    bool has_moved; /* True if a command has been applied since the last tick. */
+    /* These errors were the last obstacles to commands and to queries. */
+    int obstacle, query_obstacle;
+    uint64_t old_leader; /* The last warning about a leader of an older release named this id. */
+
+    /* The leader has confirmed these indexes, which the engine has yet to reach; 0 if none. */
+    uint64_t awaited, latest;
+    uint64_t committed; /* This confirmed index is the last that libraft was told of. */
+    /* A read barrier is WANTED to confirm commands. After a query has found the state unreadable,
+     * barriers are PAUSED until the next tick. */
+    enum {
+        RGUARD_BARRIER_NONE,
+        RGUARD_BARRIER_WANTED,
+        RGUARD_BARRIER_RUNNING,
+        RGUARD_BARRIER_PAUSED
+    } barrier;
+};
+
+/* Prepares the lists of a new replica. */
+void rguard__submits_init(rguard_replica *rep);
+/* Takes the request @r, which has no deadline if @timeout_ms is 0. It runs no callback. */
+void rguard__submit(rguard_replica *rep, struct rguard_request *r, uint32_t timeout_ms);
+/* Sends, proposes and answers whatever can be. Call it in each pass of a loop step. */
+void rguard__submits_process(rguard_replica *rep);
+/* Takes the result of the entry that was applied last, if it is this member's command. Without
+ * @counts the entry stays applied, but its result is not to be shown. */
+void rguard__submits_applied(rguard_replica *rep, bool counts);
+/* Handles a leader's refusal or confirmation. */
+void rguard__submits_frame(rguard_replica *rep, const struct rguard_frame *f);
+/* Sends the open commands again if @peer leads, because a connection with it is new. */
+void rguard__submits_on_connect(rguard_replica *rep, uint64_t peer);
+/* Repeats what may have been lost. Call it at every tick. */
+void rguard__submits_tick(rguard_replica *rep);
+/* Answers the requests whose deadlines have passed. It works in any state, outside libraft. */
+void rguard__submits_expire(rguard_replica *rep);
+/* Answers all requests with @status, or with RGUARD_ELOST if they may be applied. */
+void rguard__submits_fail(rguard_replica *rep, int status);
+
+#endif

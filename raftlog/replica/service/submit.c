@@ -1,0 +1,597 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* This file takes a request to its outcome, on the member that was asked.
+ *
+ *     a command   open --> applied here: its result is copied --> confirmed by a leader --> over
+ *     a query     waits for a read barrier --> runs --> over
+ *
+ * All commands of one run of the process share one client session, and are sent in the order of
+ * their numbers. Sending them again is always safe, because the session table skips every number
+ * that is not above its last one. This member sees each entry being applied, so when number n is:
+ *
+ *     an open command has                    so it is
+ *     n                                      applied, or rejected
+ *     less, but above the table's last one   skipped for ever; it gets a new number
+ *     the table's last one, or less          lost: it was decided unseen, as in a snapshot
+ *
+ * A result is shown on the same terms as a follower's read: a leader has applied the entry, this
+ * member has caught up with that leader's index, and its state counts and was not rebuilt. So no
+ * result is shown that may yet be rejected (failed_entry/reject.c), or that is on probation.
+ *
+ * Invariant: a command with no tries is in no log, or only under numbers that are skipped for ever.
+ * Only such a command, and a rejected one, gets an error other than RGUARD_ELOST. */
+#include "raftlog/replica/replica.h"
+
+#include <raftguard/testing.h>
+
+#include <errno.h>
+#include <inttypes.h>
+#include <stdlib.h>
+#include <sys/param.h>
+
+/* A follower has at most this many bytes of commands under way, and one command more. Each counts
+ * as COMMAND_BYTES more than it has. */
+#define WINDOW_BYTES  (4u << 20)
+#define COMMAND_BYTES 4096u
+/* A frame ends with the command that brings it to this many bytes. */
+#define FRAME_BYTES (64u << 10)
+/* The pause before commands are sent again doubles up to this many election timeouts. */
+#define RESEND_TIMEOUTS 4u
+
+static void follow_leader(rguard_replica *rep);
+static void check_session(rguard_replica *rep);
+static void follow_confirmations(rguard_replica *rep);
+static void confirm(rguard_replica *rep, uint64_t index);
+static void send_open(rguard_replica *rep);
+static void begin_barrier(rguard_replica *rep);
+static void reopen(struct rguard_submits *s, struct rguard_request *r);
+static void answer(struct rguard_submits *s);
+
+void rguard__submits_init(rguard_replica *rep)
+{
+    struct rguard_submits *s = &rep->submits;
+    TAILQ_INIT(&s->open);
+    TAILQ_INIT(&s->applied);
+    TAILQ_INIT(&s->queries);
+    TAILQ_INIT(&s->reading);
+    TAILQ_INIT(&s->over);
+    STAILQ_INIT(&rep->forwarding.inbox);
+}
+
+void rguard__submit(rguard_replica *rep, struct rguard_request *r, uint32_t timeout_ms)
+{
+    struct rguard_submits *s = &rep->submits;
+    r->since_ms = rguard__now(&rep->node);
+    r->deadline_ms = timeout_ms != 0 ? r->since_ms + timeout_ms : UINT64_MAX;
+    s->n++;
+    if (r->is_query) {
+        TAILQ_INSERT_TAIL(&s->queries, r, link);
+    } else {
+        reopen(s, r);
+    }
+    rguard__arm(&rep->node, RGUARD_TIMER_SOON, 0);
+}
+
+void rguard__submits_process(rguard_replica *rep)
+{
+    rguard__forwarded_confirm(rep);
+    if (rep->submits.n > 0) {
+        follow_leader(rep);
+        check_session(rep);
+        follow_confirmations(rep);
+        send_open(rep);
+        begin_barrier(rep);
+        answer(&rep->submits);
+    }
+    (void)rguard__forwarded_propose(rep, UINT64_MAX);
+}
+
+/* ---- the lists ------------------------------------------------------------------------------- */
+
+/* Makes @r, which is in no list and cannot be applied under an earlier number, an open command. */
+static void reopen(struct rguard_submits *s, struct rguard_request *r)
+{
+    r->number = r->tries = 0;
+    TAILQ_INSERT_TAIL(&s->open, r, link);
+    s->next = s->next != NULL ? s->next : r;
+}
+
+static void take_out(struct rguard_submits *s, struct rguard_request_list *list,
+                     struct rguard_request *r)
+{
+    s->next = s->next == r ? TAILQ_NEXT(r, link) : s->next;
+    s->window -= r->is_sent ? r->len + COMMAND_BYTES : 0;
+    r->is_sent = false;
+    TAILQ_REMOVE(list, r, link);
+}
+
+static void finish(struct rguard_submits *s, struct rguard_request_list *list,
+                   struct rguard_request *r, int status)
+{
+    RGUARD_ASSERT(r->tries == 0 || status == 0 || status == RGUARD_ELOST ||
+                  status == RGUARD_EREJECTED);
+    take_out(s, list, r);
+    r->status = status;
+    TAILQ_INSERT_TAIL(&s->over, r, link);
+}
+
+static void answer(struct rguard_submits *s)
+{
+    struct rguard_request *r;
+    while ((r = TAILQ_FIRST(&s->over)) != NULL) {
+        TAILQ_REMOVE(&s->over, r, link);
+        s->n--;
+        r->done(r, r->status);
+    }
+}
+
+/* ---- sending --------------------------------------------------------------------------------- */
+
+/* Has all open commands sent again. */
+static void rewind_open(struct rguard_submits *s)
+{
+    s->next = TAILQ_FIRST(&s->open);
+    for (struct rguard_request *r = s->next; r != NULL && r->is_sent; r = TAILQ_NEXT(r, link)) {
+        r->is_sent = false;
+    }
+    s->window = 0;
+    s->session.is_asked = false;
+}
+
+static void want_barrier(struct rguard_submits *s)
+{
+    if (s->barrier != RGUARD_BARRIER_RUNNING) {
+        s->barrier = TAILQ_EMPTY(&s->applied) ? RGUARD_BARRIER_NONE : RGUARD_BARRIER_WANTED;
+    }
+}
+
+static void follow_leader(rguard_replica *rep)
+{
+    struct rguard_submits *s = &rep->submits;
+    const struct raft *r = rep->raft;
+    const uint64_t leader = rguard__leads(r) ? rep->node.opt.id : rguard__followed(r);
+    if (leader != s->leader || rguard__term(r) != s->term) {
+        s->leader = leader;
+        s->term = rguard__term(r);
+        s->backoff_ms = s->awaited = s->latest = 0;
+        s->obstacle = 0;
+        rewind_open(s);
+        want_barrier(s);
+    }
+}
+
+void rguard__submits_on_connect(rguard_replica *rep, uint64_t peer)
+{
+    struct rguard_submits *s = &rep->submits;
+    if (s->n > 0 && peer == s->leader && rguard__may(&rep->node, RGUARD_MAY_STEP)) {
+        rewind_open(s);
+        rguard__arm(&rep->node, RGUARD_TIMER_SOON, 0);
+    }
+}
+
+/* Tells whether another try of a command would soon get the same @error. */
+static bool is_final(int error)
+{
+    return error == RGUARD_ETOOBIG || error == RGUARD_EREFUSED || error == RGUARD_ECHECKSUM ||
+           error == -ENOSPC;
+}
+
+/* Ends the commands of @list whose deadline is not after @now_ms. */
+static void give_up(struct rguard_submits *s, struct rguard_request_list *list, uint64_t now_ms,
+                    int status)
+{
+    for (struct rguard_request *r = TAILQ_FIRST(list), *next; r != NULL; r = next) {
+        next = TAILQ_NEXT(r, link);
+        if (r->deadline_ms <= now_ms) {
+            finish(s, list, r, r->tries > 0 ? RGUARD_ELOST : status);
+        }
+    }
+}
+
+static struct rguard_try try_of(struct rguard_submits *s, struct rguard_request *r, uint64_t now_ms)
+{
+    const uint64_t ttl_ms = MIN(r->deadline_ms - MIN(r->deadline_ms, now_ms), UINT32_MAX);
+    r->number = r->number != 0 ? r->number : ++s->session.number;
+    return (struct rguard_try){s->session.client, r->number, (uint32_t)ttl_ms, r->crc,
+                               r->data,           r->len};
+}
+
+/* Moves on to the command after s->next. */
+static void advance(struct rguard_submits *s)
+{
+    s->next->is_sent = true;
+    s->window += s->next->len + COMMAND_BYTES;
+    s->next = TAILQ_NEXT(s->next, link);
+}
+
+static int forward(rguard_replica *rep, uint8_t *body, size_t len)
+{
+    struct rguard_submits *s = &rep->submits;
+    const struct rguard_node *node = &rep->node;
+    if (s->window == 0) {
+        rguard__timeout_start(&s->resend, rguard__now(node),
+                              MAX(s->backoff_ms, node->opt.election_ms / 2));
+    }
+    return node->net->send(node->channel, s->leader, RGUARD_FRAME_FORWARD,
+                           &(struct iovec){body, len}, 1, NULL, NULL);
+}
+
+/* Sends one frame of commands to the leader. Returns false if it could not. */
+static bool forward_next(rguard_replica *rep, uint64_t now_ms)
+{
+    struct rguard_submits *s = &rep->submits;
+    struct rguard_request *end = s->next;
+    size_t len = 0;
+    for (size_t window = s->window; end != NULL && len < FRAME_BYTES && window < WINDOW_BYTES;) {
+        len += RGUARD_TRY_HEAD + end->len;
+        window += COMMAND_BYTES + end->len;
+        end = TAILQ_NEXT(end, link);
+    }
+    uint8_t *body = len > 0 ? malloc(len) : NULL, *p = body;
+    if (body == NULL) {
+        return false;
+    }
+    for (struct rguard_request *r = s->next; r != end; r = TAILQ_NEXT(r, link)) {
+        const struct rguard_try t = try_of(s, r, now_ms);
+        p = rguard__try_put(p, &t);
+    }
+    const int rv = forward(rep, body, len);
+    free(body);
+    for (; rv == 0 && s->next != end; advance(s)) {
+        s->next->tries++;
+    }
+    return rv == 0;
+}
+
+/* Proposes one command on the leader. Returns false if it has to wait. */
+static bool propose_next(rguard_replica *rep, uint64_t now_ms)
+{
+    struct rguard_submits *s = &rep->submits;
+    struct rguard_request *r = s->next;
+    if (!rguard__forwarded_propose(rep, r->since_ms)) {
+        return false;
+    }
+    const struct rguard_try t = try_of(s, r, now_ms);
+    const int rv = s->obstacle = rguard__try_propose(rep, s->leader, &t);
+    r->tries += rv == 0 || rv == RGUARD_ELOST || rv == RGUARD_ECANCELED;
+    if (rv != 0 && !is_final(rv)) {
+        return false;
+    }
+    advance(s);
+    if (r->tries == 0) {
+        finish(s, &s->open, r, rv);
+    }
+    return true;
+}
+
+/* Each try has another number, which goes into the client's id. Otherwise a late one could bring an
+ * evicted session back, without its last number. */
+static void register_session(rguard_replica *rep)
+{
+    struct rguard_submits *s = &rep->submits;
+    const struct rguard_node *node = &rep->node;
+    if (s->session.first == 0) {
+        s->session.first = node->nonce ^ (uint64_t)node->net->random(node->channel) << 16;
+    }
+    const struct rguard_try t = {
+        .number = s->session.first + s->session.asked++, .ttl_ms = UINT32_MAX, .cmd = ""};
+    uint8_t body[RGUARD_TRY_HEAD];
+    (void)rguard__try_put(body, &t);
+    if (s->leader != node->opt.id) {
+        s->session.is_asked = forward(rep, body, sizeof body) == 0;
+        return;
+    }
+    s->obstacle = rguard__try_propose(rep, s->leader, &t);
+    s->session.is_asked = s->obstacle == 0;
+    rguard__timeout_start(&s->resend, rguard__now(node), node->opt.election_ms);
+    if (is_final(s->obstacle)) {
+        give_up(s, &s->open, UINT64_MAX, s->obstacle);
+    }
+}
+
+/* Returns 0 if commands can be sent now, and otherwise the obstacle. */
+static int may_send(rguard_replica *rep)
+{
+    struct rguard_submits *s = &rep->submits;
+    if (rguard__is_stuck(rep)) {
+        return RGUARD_EBLOCKED;
+    }
+    if (s->leader == 0 || !rguard__may(&rep->node, RGUARD_MAY_SERVE)) {
+        return RGUARD_ENOTLEADER;
+    }
+    if (s->leader == rep->node.opt.id ||
+        rguard__peer_can(&rep->peers, s->leader, RGUARD_CAN_FORWARD)) {
+        return 0;
+    }
+    if (!rguard__peer_lacks_capability(&rep->peers, s->leader, RGUARD_CAN_FORWARD)) {
+        return RGUARD_ENOTLEADER;
+    }
+    rguard__say_once(&rep->node, &s->old_leader, s->leader, RGUARD_LOG_WARN,
+                     "commands wait, because the release of leader %" PRIu64
+                     " takes none from followers; upgrade it, or let another member lead",
+                     s->leader);
+    return RGUARD_EOLDMEMBER;
+}
+
+static void send_open(rguard_replica *rep)
+{
+    struct rguard_submits *s = &rep->submits;
+    if (s->next == NULL) {
+        return;
+    }
+    const int rv = may_send(rep);
+    if (rv != 0) {
+        s->obstacle = rv;
+    } else if (s->session.client != 0) {
+        const uint64_t now_ms = rguard__now(&rep->node);
+        while (s->next != NULL && (s->leader == rep->node.opt.id ? propose_next(rep, now_ms)
+                                                                 : forward_next(rep, now_ms))) {
+        }
+    } else if (!s->session.is_asked) {
+        register_session(rep);
+    }
+}
+
+static void on_refusal(struct rguard_submits *s, uint64_t client, uint64_t number, int error)
+{
+    if (client != s->session.client) {
+        return;
+    }
+    struct rguard_request *r = TAILQ_FIRST(&s->open);
+    while (r != NULL && r->number != 0 && r->number < number) {
+        r = TAILQ_NEXT(r, link);
+    }
+    if (client != 0 ? r == NULL || r->number != number || r->tries == 0
+                    : number - s->session.first >= s->session.asked) {
+        return;
+    }
+    if (client != 0 && --r->tries == 0 && is_final(error)) {
+        finish(s, &s->open, r, error);
+        return;
+    }
+    if (client == 0 && is_final(error)) {
+        give_up(s, &s->open, UINT64_MAX, error);
+    }
+    s->obstacle = error;
+    s->resend.until_ms = s->backoff_ms = 0; /* The next tick sends the commands again. */
+}
+
+/* ---- what the log decides -------------------------------------------------------------------- */
+
+/* Takes out the open commands up to the number @last, which the session has passed. Those up to
+ * @unseen may have been applied, and the others have not. */
+static void pass_over(struct rguard_submits *s, uint64_t last, uint64_t unseen)
+{
+    struct rguard_request *r;
+    while ((r = TAILQ_FIRST(&s->open)) != NULL && r->number != 0 && r->number <= last) {
+        if (r->number <= unseen && r->tries > 0) {
+            finish(s, &s->open, r, RGUARD_ELOST);
+        } else {
+            take_out(s, &s->open, r);
+            reopen(s, r);
+        }
+    }
+}
+
+/* Lets the open command @r, which the entry @index has decided, wait for a confirmation. */
+static void decide(rguard_replica *rep, struct rguard_request *r, uint64_t index, int status)
+{
+    take_out(&rep->submits, &rep->submits.open, r);
+    r->status = status;
+    r->index = index;
+    r->loads = rep->apply.sessions.loads;
+    TAILQ_INSERT_TAIL(&rep->submits.applied, r, link);
+}
+
+static void on_own_entry(rguard_replica *rep, bool counts)
+{
+    struct rguard_submits *s = &rep->submits;
+    const struct rguard_apply *ap = &rep->apply;
+    const uint64_t number = ap->sessions.last.number;
+    pass_over(s, number - counts, counts ? ap->sessions.number_before : number);
+    struct rguard_request *r = TAILQ_FIRST(&s->open);
+    if (r == NULL || r->number != number) {
+        return;
+    }
+    s->obstacle = 0;
+    s->backoff_ms = 0;
+    s->has_moved = true;
+    if (ap->sessions.status == RGUARD_EREJECTED) {
+        r->index = ap->command.index;
+        finish(s, &s->open, r, RGUARD_EREJECTED);
+        return;
+    }
+    decide(rep, r, ap->command.index, 0);
+    (void)r->run(r, ap->result);
+    /* A leader's own result counts at once, as for rguard_propose(), whatever the next entry does. */
+    if (rguard__leads(rep->raft) && ap->command.term == rguard__term(rep->raft) &&
+        rguard__is_trusted(&rep->node)) {
+        finish(s, &s->applied, r, 0);
+    }
+}
+
+void rguard__submits_applied(rguard_replica *rep, bool counts)
+{
+    struct rguard_submits *s = &rep->submits;
+    const struct rguard_sessions *all = &rep->apply.sessions;
+    if (all->last.registers && all->last.number - s->session.first < s->session.asked) {
+        s->session.client = all->registered;
+        s->session.index = all->index;
+        s->session.loads = all->loads;
+        s->session.first += s->session.asked;
+        s->session.asked = s->backoff_ms = 0;
+    } else if (all->last.client == s->session.client && s->session.client != 0) {
+        on_own_entry(rep, counts);
+    }
+}
+
+/* Looks in the session table for what has happened unseen: a snapshot has passed open commands, or
+ * the session was evicted. An eviction ends every try, but it has to be confirmed like a result,
+ * and it hides what a snapshot contains. */
+static void check_session(rguard_replica *rep)
+{
+    struct rguard_submits *s = &rep->submits;
+    const uint64_t index = rguard__engine_index(&rep->node, rep->raft);
+    uint64_t number;
+    if (s->session.client == 0 || index < s->session.index || !rguard__state_counts(rep)) {
+        return;
+    }
+    if (rguard__session_number(&rep->apply, s->session.client, &number)) {
+        pass_over(s, number, number);
+        s->session.loads = rep->apply.sessions.loads;
+        return;
+    }
+    for (struct rguard_request *r = TAILQ_FIRST(&s->open), *next; r != NULL; r = next) {
+        next = TAILQ_NEXT(r, link);
+        r->number = 0;
+        if (r->tries > 0) {
+            decide(rep, r, index, RGUARD_EEVICTED);
+            r->loads = s->session.loads;
+        }
+    }
+    s->session.client = 0;
+    rewind_open(s);
+}
+
+/* ---- confirmations --------------------------------------------------------------------------- */
+
+/* Ends the wait of the commands up to @index, which a leader and this member have applied. */
+static void confirm(rguard_replica *rep, uint64_t index)
+{
+    struct rguard_submits *s = &rep->submits;
+    struct rguard_request *r;
+    while ((r = TAILQ_FIRST(&s->applied)) != NULL && r->index <= index) {
+        if (r->loads != rep->apply.sessions.loads) {
+            finish(s, &s->applied, r, RGUARD_ELOST);
+        } else if (r->status == RGUARD_EEVICTED) {
+            take_out(s, &s->applied, r);
+            reopen(s, r);
+        } else {
+            finish(s, &s->applied, r, 0);
+        }
+    }
+}
+
+/* A follower that lags may never reach the latest confirmed index, so it keeps an older one too. */
+static void follow_confirmations(rguard_replica *rep)
+{
+    struct rguard_submits *s = &rep->submits;
+    while (s->awaited != 0) {
+        if (s->committed != s->awaited &&
+            rguard__commit_up_to(rep, s->term, s->leader, s->awaited)) {
+            s->committed = s->awaited;
+        }
+        if (rguard__engine_index(&rep->node, rep->raft) < s->awaited ||
+            !rguard__state_counts(rep)) {
+            return;
+        }
+        confirm(rep, s->awaited);
+        s->awaited = s->latest > s->awaited ? s->latest : 0;
+    }
+    if (!TAILQ_EMPTY(&s->applied)) {
+        confirm(rep, rguard__confirmed_index(rep));
+    }
+}
+
+void rguard__submits_frame(rguard_replica *rep, const struct rguard_frame *f)
+{
+    struct rguard_submits *s = &rep->submits;
+    const uint64_t first = rguard__get64(f->body), second = rguard__get64(f->body + 8);
+    if (f->type == RGUARD_FRAME_REFUSAL) {
+        on_refusal(s, first, second, -(int)(rguard__get32(f->body + 16) & INT32_MAX));
+    } else if (f->from == s->leader && first == s->term) {
+        s->latest = second;
+        s->awaited = s->awaited != 0 ? s->awaited : second;
+    }
+}
+
+/* ---- queries --------------------------------------------------------------------------------- */
+
+/* A read index also stands in for a confirmation that was lost. */
+static void on_barrier(void *user, int status)
+{
+    rguard_replica *rep = user;
+    struct rguard_submits *s = &rep->submits;
+    struct rguard_request *r;
+    s->barrier = RGUARD_BARRIER_NONE;
+    s->query_obstacle = status;
+    if (status == 0 && rguard__state_counts(rep)) {
+        confirm(rep, rep->reads.index);
+    }
+    while (status == 0 && (r = TAILQ_FIRST(&s->reading)) != NULL) {
+        const int rv = r->run(r, NULL);
+        if (rv == RGUARD_ESTATE) {
+            s->barrier = RGUARD_BARRIER_PAUSED;
+            break;
+        }
+        finish(s, &s->reading, r, rv);
+    }
+    TAILQ_CONCAT(&s->queries, &s->reading, link);
+}
+
+static void begin_barrier(rguard_replica *rep)
+{
+    struct rguard_submits *s = &rep->submits;
+    if (s->barrier != RGUARD_BARRIER_WANTED &&
+        (s->barrier != RGUARD_BARRIER_NONE || TAILQ_EMPTY(&s->queries))) {
+        return;
+    }
+    TAILQ_CONCAT(&s->reading, &s->queries, link);
+    s->barrier = RGUARD_BARRIER_RUNNING;
+    const int rv = rguard_follower_read_barrier(rep, on_barrier, rep);
+    if (rv != 0) {
+        const bool is_old =
+            s->leader != 0 && s->leader != rep->node.opt.id &&
+            rguard__peer_lacks_capability(&rep->peers, s->leader, RGUARD_CAN_READ_INDEX);
+        on_barrier(rep, is_old ? RGUARD_EOLDMEMBER : rv);
+    }
+}
+
+/* ---- time ------------------------------------------------------------------------------------ */
+
+static void give_up_all(struct rguard_submits *s, uint64_t now_ms, int status, int query_status)
+{
+    give_up(s, &s->open, now_ms, status);
+    give_up(s, &s->applied, now_ms, RGUARD_ELOST);
+    give_up(s, &s->queries, now_ms, query_status);
+    give_up(s, &s->reading, now_ms, query_status);
+    answer(s);
+}
+
+static int status_at_deadline(int obstacle)
+{
+    return obstacle == RGUARD_EOLDMEMBER || obstacle == RGUARD_EBLOCKED ? obstacle : -ETIMEDOUT;
+}
+
+void rguard__submits_expire(rguard_replica *rep)
+{
+    struct rguard_submits *s = &rep->submits;
+    if (rep->node.state.recovery == RGUARD_LADDER_POISONED || rep->peers.query.removed) {
+        rguard__submits_fail(rep, RGUARD_ESTATE);
+    }
+    give_up_all(s, rguard__now(&rep->node), status_at_deadline(s->obstacle),
+                status_at_deadline(s->query_obstacle));
+}
+
+void rguard__submits_fail(rguard_replica *rep, int status)
+{
+    give_up_all(&rep->submits, UINT64_MAX, status, status);
+}
+
+void rguard__submits_tick(rguard_replica *rep)
+{
+    struct rguard_submits *s = &rep->submits;
+    want_barrier(s);
+    if (s->n == 0) {
+        return;
+    }
+    const uint64_t now_ms = rguard__now(&rep->node), election_ms = rep->node.opt.election_ms;
+    rguard__submits_expire(rep);
+    if (s->has_moved && s->resend.until_ms != 0) {
+        rguard__timeout_start(&s->resend, now_ms, election_ms / 2);
+    } else if (!rguard__timeout_runs(&s->resend, now_ms)) {
+        rguard__timeout_back_off(&s->resend, &s->backoff_ms, now_ms, election_ms,
+                                 RESEND_TIMEOUTS * election_ms);
+        rewind_open(s);
+    }
+    s->has_moved = false;
+}

@@ -1,0 +1,537 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* This file has the public calls of a service. They pass jobs to the loop's thread:
+ *
+ *     any thread   enqueue() ---- the inbox ---->  on_wake() --> submit.c   the loop's thread
+ *                  await()   <-------------------  on_done()
+ *
+ * A job has a copy of its bytes, and a blocked caller waits on the job and not on the service. So a
+ * caller can leave at its deadline although the engine holds the loop, and a service can be freed
+ * while its last callers are still waking up.
+ *
+ * Invariant: every job that was queued is answered once, before the replica is gone. None of a
+ * caller's callbacks runs after that caller has left. */
+#include "raftlog/replica/replica.h"
+
+#include <raftguard/crc32c.h>
+#include <raftguard/service.h>
+#include <raftguard/testing.h>
+
+#include <errno.h>
+#include <semaphore.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/param.h>
+#include <uv.h>
+
+/* The loop looks at the deadlines, and scrubs, every so many ms. */
+#define TIMER_MS 10u
+/* A caller waits this many ms beyond its deadline for the loop, which knows the outcome better. */
+#define GRACE_MS 100u
+#define NEVER    UINT64_MAX
+
+/* A service goes through these states in this order, and may skip some. */
+enum state { OPENING, RUNNING, STOPPING, CLOSED };
+
+struct rguard_service
+{
+    /* These fields do not change once the service runs. */
+    bool has_thread, scrubs;
+    pthread_t thread; /* This is the loop's thread. */
+    size_t max_bytes, max_command;
+
+    /* Only the loop's thread uses these fields, except that any thread may signal @wake. */
+    rguard_replica *rep;
+    uv_loop_t own_loop;
+    uv_async_t wake;
+    uv_timer_t timer;
+    bool frees_itself; /* True if the service was closed from the loop's thread. */
+
+    /* The mutex protects the remaining fields, and @changed tells of any change in them. */
+    pthread_mutex_t mutex;
+    pthread_cond_t changed;
+    enum state state;
+    struct rguard_request_list inbox;
+    size_t jobs, bytes;     /* This many jobs are unanswered, and they have this many bytes. */
+    unsigned wait_for_room; /* This many callers wait because the queue is full. */
+};
+
+/* This is what a caller asks for. A query has @body, a call @call, and a command neither. */
+struct order
+{
+    rguard_result_cb copy;
+    rguard_query_cb body;
+    rguard_call_cb call;
+    rguard_done_cb done;
+    void *user;
+    bool blocks;
+};
+
+struct job
+{
+    struct rguard_request request; /* This must be the first field. */
+    rguard_service *svc;
+    struct order order;
+    uint64_t deadline_ms;
+    atomic_uint owners; /* The last of the loop and a blocked caller frees the job. */
+    /* The mutex protects @stage, and is held while a callback of a blocked caller runs. */
+    pthread_mutex_t mutex;
+    pthread_cond_t answered;
+    enum { QUEUED, TAKEN, ANSWERED, ABANDONED } stage;
+    int status;
+    _Alignas(max_align_t) uint8_t bytes[];
+};
+
+static int request(rguard_service *svc, const void *data, size_t len, uint32_t timeout_ms,
+                   struct order order);
+static int run(struct rguard_request *r, void *result);
+static void on_done(struct rguard_request *r, int status);
+static void on_replica_closed(void *user);
+
+int rguard_submit(rguard_service *svc, const void *cmd, size_t len, uint32_t timeout_ms,
+                  rguard_result_cb copy, void *user)
+{
+    return request(svc, cmd, len, timeout_ms,
+                   (struct order){.copy = copy, .user = user, .blocks = true});
+}
+
+int rguard_submit_async(rguard_service *svc, const void *cmd, size_t len, uint32_t timeout_ms,
+                        rguard_result_cb copy, rguard_done_cb done, void *user)
+{
+    return request(svc, cmd, len, timeout_ms,
+                   (struct order){.copy = copy, .done = done, .user = user});
+}
+
+int rguard_query(rguard_service *svc, const void *query, size_t len, uint32_t timeout_ms,
+                 rguard_query_cb body, void *user)
+{
+    const struct order order = {.body = body, .user = user, .blocks = true};
+    return body != NULL ? request(svc, query, len, timeout_ms, order) : -EINVAL;
+}
+
+int rguard_query_async(rguard_service *svc, const void *query, size_t len, uint32_t timeout_ms,
+                       rguard_query_cb body, rguard_done_cb done, void *user)
+{
+    const struct order order = {.body = body, .done = done, .user = user};
+    return body != NULL ? request(svc, query, len, timeout_ms, order) : -EINVAL;
+}
+
+static bool is_on_loop(const rguard_service *svc)
+{
+    return pthread_equal(pthread_self(), svc->thread);
+}
+
+int rguard_service_call(rguard_service *svc, rguard_call_cb call, void *user)
+{
+    if (svc == NULL || call == NULL) {
+        return -EINVAL;
+    }
+    if (is_on_loop(svc)) {
+        return svc->rep != NULL ? call(user, svc->rep) : RGUARD_ECANCELED;
+    }
+    return request(svc, NULL, 0, 0, (struct order){.call = call, .user = user, .blocks = true});
+}
+
+/* ---- the caller's side ----------------------------------------------------------------------- */
+
+static uint64_t now_ms(void)
+{
+    struct timespec now;
+    clock_gettime(CLOCK_MONOTONIC, &now);
+    return (uint64_t)now.tv_sec * 1000 + (uint64_t)now.tv_nsec / 1000000;
+}
+
+/* Waits for @cond once. Returns false if the time @until_ms has come. */
+static bool wait_until(pthread_cond_t *cond, pthread_mutex_t *mutex, uint64_t until_ms)
+{
+    const struct timespec at = {(time_t)(until_ms / 1000), (long)(until_ms % 1000) * 1000000};
+    return (until_ms == NEVER ? pthread_cond_wait(cond, mutex)
+                              : pthread_cond_timedwait(cond, mutex, &at)) == 0;
+}
+
+static void init_lock(pthread_cond_t *cond, pthread_mutex_t *mutex)
+{
+    pthread_condattr_t attr;
+    pthread_condattr_init(&attr);
+    pthread_condattr_setclock(&attr, CLOCK_MONOTONIC);
+    pthread_cond_init(cond, &attr);
+    pthread_condattr_destroy(&attr);
+    pthread_mutex_init(mutex, NULL);
+}
+
+static void release(struct job *j)
+{
+    if (atomic_fetch_sub(&j->owners, 1) == 1) {
+        pthread_cond_destroy(&j->answered);
+        pthread_mutex_destroy(&j->mutex);
+        free(j);
+    }
+}
+
+/* Returns 0 if @j can be queued now. Call it with the service's mutex. */
+static int admit(const rguard_service *svc, const struct job *j)
+{
+    const bool fits =
+        svc->jobs < RGUARD_MAX_REQUESTS && j->request.len <= svc->max_bytes - svc->bytes;
+    return svc->state >= STOPPING          ? RGUARD_ECANCELED
+           : fits || j->order.call != NULL ? 0
+                                           : RGUARD_EBUSY;
+}
+
+static int enqueue(rguard_service *svc, struct job *j)
+{
+    pthread_mutex_lock(&svc->mutex);
+    int rv = admit(svc, j);
+    while (rv == RGUARD_EBUSY && j->order.blocks) {
+        svc->wait_for_room++;
+        rv = wait_until(&svc->changed, &svc->mutex, j->deadline_ms) ? admit(svc, j) : -ETIMEDOUT;
+        if (--svc->wait_for_room == 0 && svc->state >= STOPPING) {
+            pthread_cond_broadcast(&svc->changed);
+        }
+    }
+    if (rv == 0) {
+        j->owners++;
+        svc->jobs++;
+        svc->bytes += j->request.len;
+        TAILQ_INSERT_TAIL(&svc->inbox, &j->request, link);
+        (void)uv_async_send(&svc->wake); /* The mutex keeps the handle from being closed. */
+    }
+    pthread_mutex_unlock(&svc->mutex);
+    return rv;
+}
+
+static int await(struct job *j)
+{
+    const uint64_t until_ms = j->deadline_ms == NEVER ? NEVER : j->deadline_ms + GRACE_MS;
+    pthread_mutex_lock(&j->mutex);
+    while (j->stage != ANSWERED && wait_until(&j->answered, &j->mutex, until_ms)) {
+    }
+    const int rv = j->stage == ANSWERED                        ? j->status
+                   : j->stage == TAKEN && !j->request.is_query ? RGUARD_ELOST
+                                                               : -ETIMEDOUT;
+    j->stage = ABANDONED;
+    pthread_mutex_unlock(&j->mutex);
+    return rv;
+}
+
+static int request(rguard_service *svc, const void *data, size_t len, uint32_t timeout_ms,
+                   struct order order)
+{
+    if (svc == NULL || (data == NULL && len > 0)) {
+        return -EINVAL;
+    }
+    if (order.blocks && is_on_loop(svc)) {
+        return -EDEADLK;
+    }
+    if (len > (order.body != NULL ? svc->max_bytes : svc->max_command)) {
+        return RGUARD_ETOOBIG;
+    }
+    struct job *j = malloc(sizeof *j + len);
+    if (j == NULL) {
+        return -ENOMEM;
+    }
+    *j = (struct job){
+        .request = {.is_query = order.body != NULL, .len = len, .run = run, .done = on_done},
+        .svc = svc,
+        .order = order,
+        .deadline_ms = timeout_ms != 0 ? now_ms() + timeout_ms : NEVER,
+        .owners = 1};
+    j->request.data = memcpy(j->bytes, len > 0 ? data : "", len);
+    j->request.crc = order.body == NULL ? rguard_crc32c(0, j->bytes, len) : 0;
+    init_lock(&j->answered, &j->mutex);
+    int rv = enqueue(svc, j);
+    if (rv == 0 && order.blocks) {
+        rv = await(j);
+    }
+    release(j);
+    return rv;
+}
+
+/* ---- the loop's side ------------------------------------------------------------------------- */
+
+/* The body's own return value is kept apart, so that none is taken for an error of the guard. */
+static int run_body(void *user)
+{
+    struct job *j = user;
+    j->status = j->order.body(j->order.user, j->bytes, j->request.len);
+    return 0;
+}
+
+static int run(struct rguard_request *r, void *result)
+{
+    struct job *j = (struct job *)r;
+    rguard_replica *rep = j->svc->rep;
+    int rv = 0;
+    pthread_mutex_lock(&j->mutex);
+    if (j->stage == TAKEN && r->is_query) {
+        rv = rep == NULL  ? RGUARD_ECANCELED
+             : r->len > 0 ? rguard_replica_query(rep, r->data, r->len, run_body, j)
+                          : rguard_replica_read(rep, run_body, j);
+    } else if (j->stage == TAKEN && j->order.copy != NULL) {
+        j->order.copy(j->order.user, result);
+    }
+    pthread_mutex_unlock(&j->mutex);
+    return rv;
+}
+
+static void on_done(struct rguard_request *r, int status)
+{
+    struct job *j = (struct job *)r;
+    rguard_service *svc = j->svc;
+    pthread_mutex_lock(&svc->mutex);
+    RGUARD_ASSERT(svc->jobs > 0 && svc->bytes >= r->len);
+    svc->jobs--;
+    svc->bytes -= r->len;
+    if (svc->wait_for_room > 0) {
+        pthread_cond_broadcast(&svc->changed);
+    }
+    pthread_mutex_unlock(&svc->mutex);
+
+    pthread_mutex_lock(&j->mutex);
+    j->status = status != 0 ? status : j->status;
+    j->stage = ANSWERED;
+    pthread_mutex_unlock(&j->mutex);
+    pthread_cond_signal(&j->answered);
+    if (j->order.done != NULL) {
+        j->order.done(j->order.user, j->status);
+    }
+    release(j);
+}
+
+/* Begins the job @j, which has come from the inbox at the time @now. */
+static void begin(rguard_service *svc, struct job *j, uint64_t now)
+{
+    pthread_mutex_lock(&j->mutex);
+    const bool is_late = j->stage == ABANDONED || j->deadline_ms < now;
+    j->stage = is_late ? j->stage : TAKEN;
+    pthread_mutex_unlock(&j->mutex);
+    if (is_late) {
+        on_done(&j->request, -ETIMEDOUT);
+    } else if (j->order.call != NULL) {
+        on_done(&j->request, j->order.call(j->order.user, svc->rep));
+    } else {
+        rguard__submit(svc->rep, &j->request,
+                       j->deadline_ms == NEVER ? 0 : (uint32_t)MAX(j->deadline_ms - now, 1));
+    }
+}
+
+static void on_timer(uv_timer_t *timer)
+{
+    rguard_service *svc = timer->data;
+    rguard__submits_expire(svc->rep);
+    if (svc->scrubs) {
+        (void)rguard_replica_scrub(svc->rep, 0);
+    } else if (svc->rep->submits.n == 0) {
+        uv_timer_stop(timer);
+    }
+}
+
+static void on_wake(uv_async_t *wake)
+{
+    rguard_service *svc = wake->data;
+    struct rguard_request_list jobs = TAILQ_HEAD_INITIALIZER(jobs);
+    pthread_mutex_lock(&svc->mutex);
+    TAILQ_CONCAT(&jobs, &svc->inbox, link);
+    const bool stops = svc->state == STOPPING;
+    pthread_mutex_unlock(&svc->mutex);
+
+    const uint64_t now = now_ms();
+    for (struct rguard_request *r = TAILQ_FIRST(&jobs), *next; r != NULL; r = next) {
+        next = TAILQ_NEXT(r, link);
+        if (stops) {
+            on_done(r, RGUARD_ECANCELED);
+        } else {
+            begin(svc, (struct job *)r, now);
+        }
+    }
+    if (!stops && !uv_is_active((uv_handle_t *)&svc->timer)) {
+        uv_timer_start(&svc->timer, on_timer, TIMER_MS, TIMER_MS);
+    } else if (stops && svc->rep != NULL) {
+        rguard_replica *rep = svc->rep;
+        svc->rep = NULL;
+        uv_timer_stop(&svc->timer);
+        rguard_replica_close(rep, on_replica_closed, svc);
+    }
+}
+
+/* ---- closing --------------------------------------------------------------------------------- */
+
+/* Moves the service on to the state @to, unless it is beyond that. */
+static void advance(rguard_service *svc, enum state to)
+{
+    pthread_mutex_lock(&svc->mutex);
+    if (svc->state < to && to != CLOSED) {
+        (void)uv_async_send(&svc->wake);
+    }
+    svc->state = MAX(svc->state, to);
+    pthread_cond_broadcast(&svc->changed);
+    pthread_mutex_unlock(&svc->mutex);
+}
+
+/* Frees @svc once it is closed, and no caller uses its mutex any more. */
+static void destroy(rguard_service *svc)
+{
+    pthread_mutex_lock(&svc->mutex);
+    while (svc->state != CLOSED || svc->wait_for_room > 0) {
+        pthread_cond_wait(&svc->changed, &svc->mutex);
+    }
+    RGUARD_ASSERT(svc->jobs == 0);
+    pthread_mutex_unlock(&svc->mutex);
+    pthread_cond_destroy(&svc->changed);
+    pthread_mutex_destroy(&svc->mutex);
+    free(svc);
+}
+
+static void on_wake_closed(uv_handle_t *wake)
+{
+    rguard_service *svc = wake->data;
+    const bool frees = svc->frees_itself && !svc->has_thread;
+    advance(svc, CLOSED);
+    if (frees) {
+        destroy(svc);
+    }
+}
+
+static void on_timer_closed(uv_handle_t *timer)
+{
+    rguard_service *svc = timer->data;
+    uv_close((uv_handle_t *)&svc->wake, on_wake_closed);
+}
+
+static void on_replica_closed(void *user)
+{
+    rguard_service *svc = user;
+    uv_close((uv_handle_t *)&svc->timer, on_timer_closed);
+}
+
+void rguard_service_stop(rguard_service *svc)
+{
+    if (svc != NULL) {
+        advance(svc, STOPPING);
+    }
+}
+
+void rguard_service_close(rguard_service *svc)
+{
+    if (svc == NULL) {
+        return;
+    }
+    advance(svc, STOPPING);
+    pthread_mutex_lock(&svc->mutex);
+    const bool is_closed = svc->state == CLOSED;
+    pthread_mutex_unlock(&svc->mutex);
+    if (is_on_loop(svc) && !is_closed) {
+        svc->frees_itself = true;
+        return;
+    }
+    if (svc->has_thread) {
+        pthread_join(svc->thread, NULL);
+    }
+    destroy(svc);
+}
+
+/* ---- opening --------------------------------------------------------------------------------- */
+
+/* These are the arguments and the result of rguard_service_open(). */
+struct opening
+{
+    rguard_service *svc, **out;
+    struct rguard_replica_options options;
+    char *errmsg;
+    size_t cap;
+    int status;
+    sem_t over;
+};
+
+/* Opens and starts the replica, on the loop's thread. After an error the service is stopped. */
+static int start(struct opening *o)
+{
+    rguard_service *svc = o->svc;
+    svc->thread = pthread_self();
+    int rv = rguard_replica_open(&o->options, &svc->rep, o->errmsg, o->cap);
+    if (rv != 0) {
+        advance(svc, CLOSED);
+        return rv;
+    }
+    const struct rguard_replica_options *opt = &svc->rep->node.opt;
+    rv = uv_async_init(opt->loop, &svc->wake, on_wake);
+    if (rv != 0) {
+        rguard_replica_close(svc->rep, NULL, NULL);
+        advance(svc, CLOSED);
+        return rguard__fail(o->errmsg, o->cap, rv, "event loop: %s", uv_strerror(rv));
+    }
+    (void)uv_timer_init(opt->loop, &svc->timer);
+    svc->wake.data = svc->timer.data = svc;
+    svc->scrubs = svc->has_thread && opt->engine->n_arenas > 0;
+    svc->max_bytes = MIN(opt->max_inflight_bytes, SIZE_MAX / 2);
+    svc->max_command = MIN(opt->max_entry_bytes, svc->max_bytes);
+    svc->max_command -= MIN(svc->max_command, RGUARD_ENVELOPE_BYTES + RGUARD_REQUEST_ID_BYTES);
+    *o->out = svc;
+    rv = rguard_replica_start(svc->rep, o->errmsg, o->cap);
+    advance(svc, rv == 0 ? RUNNING : STOPPING);
+    return rv;
+}
+
+static void *run_loop(void *user)
+{
+    struct opening *o = user;
+    rguard_service *svc = o->svc;
+    (void)pthread_setname_np(pthread_self(), "rguard-loop");
+    o->status = start(o);
+    sem_post(&o->over);
+    (void)uv_run(&svc->own_loop, UV_RUN_DEFAULT);
+    (void)uv_loop_close(&svc->own_loop);
+    if (svc->frees_itself) {
+        pthread_detach(svc->thread);
+        destroy(svc);
+    }
+    return NULL;
+}
+
+static int start_on_thread(struct opening *o)
+{
+    rguard_service *svc = o->svc;
+    pthread_t thread;
+    o->options.loop = &svc->own_loop;
+    svc->has_thread = true;
+    sem_init(&o->over, 0, 0);
+    int rv = uv_loop_init(&svc->own_loop);
+    if (rv == 0 && (rv = -pthread_create(&thread, NULL, run_loop, o)) != 0) {
+        (void)uv_loop_close(&svc->own_loop);
+    }
+    while (rv == 0 && sem_wait(&o->over) != 0) {
+    }
+    sem_destroy(&o->over);
+    if (rv != 0) {
+        svc->has_thread = false;
+        advance(svc, CLOSED);
+        return rguard__fail(o->errmsg, o->cap, rv, "the replica's thread: %s", uv_strerror(rv));
+    }
+    return o->status;
+}
+
+int rguard_service_open(const struct rguard_replica_options *options, rguard_service **out,
+                        char *errmsg, size_t errmsg_cap)
+{
+    struct opening o = {.out = out, .errmsg = errmsg, .cap = errmsg_cap};
+    struct rguard_engine engine = {0};
+    if (options == NULL || out == NULL) {
+        return rguard__fail(errmsg, errmsg_cap, -EINVAL, "options and out must not be NULL");
+    }
+    *out = NULL;
+    int rv = rguard__options_copy(&o.options, &engine, options, errmsg, errmsg_cap);
+    if (rv != 0) {
+        return rv;
+    }
+    o.svc = calloc(1, sizeof *o.svc);
+    if (o.svc == NULL) {
+        return rguard__fail(errmsg, errmsg_cap, -ENOMEM, "out of memory");
+    }
+    init_lock(&o.svc->changed, &o.svc->mutex);
+    TAILQ_INIT(&o.svc->inbox);
+    rv = o.options.loop == NULL && o.options.host == NULL ? start_on_thread(&o) : start(&o);
+    if (rv != 0) {
+        rguard_service_close(o.svc);
+        *out = NULL;
+    }
+    return rv;
+}

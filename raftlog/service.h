@@ -1,0 +1,145 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#ifndef RGUARD_SERVICE_H
+#define RGUARD_SERVICE_H
+
+/* service: a replica that takes commands and queries from any thread, on any member.
+ *
+ *     rguard_service_open()    opens and starts a replica, on a thread of its own
+ *     rguard_submit()          a write, which is applied exactly once unless its deadline passes
+ *     rguard_query()           a linearizable read
+ *     rguard_service_close()
+ *
+ * A follower forwards commands to the leader. Elections, lost connections and a busy leader are
+ * waited out (docs/guide/service.md).
+ *
+ * The callbacks of this header run on the loop's thread, as the engine's apply() does, so the
+ * engine needs no lock. They must not block, nor be left by an exception or a longjmp(). No
+ * function here may be called from a signal handler, from the engine, or from a query's body. */
+
+#include <raftguard/raftlog.h>
+
+#ifdef __cplusplus
+extern "C" {
+#endif
+
+/* A service is a replica with a queue of requests from other threads. */
+typedef struct rguard_service rguard_service;
+
+/* A service holds at most this many unanswered requests. Together they have at most
+ * options.max_inflight_bytes. */
+#define RGUARD_MAX_REQUESTS 4096u
+
+/* Opens and starts a replica, as rguard_replica_open() and rguard_replica_start() do.
+ *
+ * Without options.loop and options.host, the replica gets a thread of its own, which inherits the
+ * caller's signal mask. That thread also scrubs the engine's arenas (rguard_replica_scrub()).
+ *
+ * @options: is as for rguard_replica_open(); its strings must outlive the service.
+ * @out:    is set before the replica starts, so that callbacks can use it; NULL after an error.
+ * Errors:  those of the two functions, which @errmsg explains; -EAGAIN if no thread can be made.
+ * Thread:  any; with options.loop or options.host, the one that runs that loop. */
+RGUARD_API int rguard_service_open(const struct rguard_replica_options *options,
+                                   rguard_service **out, char *errmsg, size_t errmsg_cap);
+
+/* Begins to close the replica, and returns at once. Every request that waits is answered, and later
+ * ones get RGUARD_ECANCELED. A server calls this, joins its threads, and then closes the service.
+ *
+ * Thread:  any; it may be called repeatedly. */
+RGUARD_API void rguard_service_stop(rguard_service *svc);
+
+/* Stops the service, waits until the replica is closed and all callbacks have run, and frees @svc,
+ * which may be NULL. Other threads must begin no further call with it.
+ *
+ * On the loop's thread, as in a callback, it returns at once and the loop does the rest. The engine
+ * must then live until the loop ends.
+ *
+ * Thread:  any. */
+RGUARD_API void rguard_service_close(rguard_service *svc);
+
+/* ---- commands -------------------------------------------------------------------------------- */
+
+/* This callback copies what the caller needs of @result, which this member's apply() has just given
+ * for the command. It runs at most once, and before the next apply(). THE COPY COUNTS ONLY IF THE
+ * COMMAND THEN GETS STATUS 0, so show it to nobody from here. */
+typedef void (*rguard_result_cb)(void *user, void *result);
+
+/* This callback ends an asynchronous request, once, with the @status that the blocking call would
+ * have returned. It may run before the call that made the request has returned on its thread. */
+typedef void (*rguard_done_cb)(void *user, int status);
+
+/* Has the cluster apply the @len bytes at @cmd, never more than once, and waits for the outcome:
+ *
+ *     0              applied; @copy, unless it is NULL, has run with @user
+ *     RGUARD_ELOST   unknown: the command may have been applied, or may still be
+ *     other errors   not applied, and it never will be
+ *
+ * The outcome is unknown if the deadline passes or the replica stops after the command has left. It
+ * is unknown too if this member has no result to trust, because it got the entry only as part of a
+ * snapshot or had to rebuild its state. Commands that wait together are applied in any order.
+ *
+ * @timeout_ms: sets the deadline; with 0 there is none. It also covers a wait for room in the queue.
+ * Errors:  -ETIMEDOUT if no leader has taken the command in time; in its place RGUARD_EOLDMEMBER or
+ *          RGUARD_EBLOCKED if that was the obstacle. RGUARD_EREJECTED, RGUARD_EREFUSED,
+ *          RGUARD_ETOOBIG and -ENOSPC, as for rguard_propose_once(). RGUARD_ECANCELED if the service
+ *          is stopped; RGUARD_ESTATE if the replica is poisoned or removed; -EDEADLK on the loop's
+ *          thread; -EINVAL; -ENOMEM.
+ * Thread:  any but the loop's.
+ * Cost:    on a follower, one round trip more than on the leader. */
+RGUARD_API int rguard_submit(rguard_service *svc, const void *cmd, size_t len, uint32_t timeout_ms,
+                             rguard_result_cb copy, void *user);
+
+/* Works as rguard_submit(), but returns at once. The command is copied.
+ *
+ * Returns: 0 if @done, which may be NULL, will run with @user. After an error no callback will.
+ * Errors:  RGUARD_EBUSY if the queue is full; RGUARD_ETOOBIG; RGUARD_ECANCELED; -EINVAL; -ENOMEM.
+ * Thread:  any. */
+RGUARD_API int rguard_submit_async(rguard_service *svc, const void *cmd, size_t len,
+                                   uint32_t timeout_ms, rguard_result_cb copy, rguard_done_cb done,
+                                   void *user);
+
+/* ---- queries --------------------------------------------------------------------------------- */
+
+/* This callback reads the engine's state to answer the @len bytes at @query, and leaves the answer
+ * at @user. It runs under guard, as the body of rguard_replica_query() does. After a memory fault it
+ * may run again, and must then replace its first answer. */
+typedef int (*rguard_query_cb)(void *user, const void *query, size_t len);
+
+/* Runs @body once this member has applied every command that was acknowledged before the call, on
+ * any member, and waits for that. Nothing is written to a disk.
+ *
+ * @query:  may be NULL if @len is 0. Otherwise a query that has ended a member's process is refused
+ *          for a while, as by rguard_replica_query().
+ * Returns: what @body returns.
+ * Errors:  RGUARD_EREFUSED and RGUARD_EVIOLATION, as for rguard_replica_query(); those of
+ *          rguard_submit() that concern the deadline, the service or the thread.
+ * Thread:  any but the loop's.
+ * Cost:    that of rguard_follower_read_barrier(), shared by all queries that wait together. */
+RGUARD_API int rguard_query(rguard_service *svc, const void *query, size_t len, uint32_t timeout_ms,
+                            rguard_query_cb body, void *user);
+
+/* Works as rguard_query(), but returns at once. The query is copied.
+ *
+ * Returns: 0 if @done, which may be NULL, will run with @user. After an error no callback will.
+ * Errors:  those of rguard_submit_async().
+ * Thread:  any. */
+RGUARD_API int rguard_query_async(rguard_service *svc, const void *query, size_t len,
+                                  uint32_t timeout_ms, rguard_query_cb body, rguard_done_cb done,
+                                  void *user);
+
+/* ---- everything else ------------------------------------------------------------------------- */
+
+/* This callback may use @rep with every function of raftlog.h, except to start or close it. */
+typedef int (*rguard_call_cb)(void *user, rguard_replica *rep);
+
+/* Runs @call on the loop's thread, and waits for it. That is the way to status, metrics, membership
+ * and snapshots. It needs neither a leader nor room in the queue.
+ *
+ * Returns: what @call returns.
+ * Errors:  RGUARD_ECANCELED if the service is stopped; -EINVAL; -ENOMEM.
+ * Thread:  any. */
+RGUARD_API int rguard_service_call(rguard_service *svc, rguard_call_cb call, void *user);
+
+#ifdef __cplusplus
+}
+#endif
+#endif

@@ -1,0 +1,470 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The calls of service.h, with each member on a thread of this process. test_service_linear.py has
+ * kills, partitions and older releases, and the simulator has all other faults. */
+#include <setjmp.h>
+#include <stdarg.h>
+#include <stddef.h>
+#include <stdint.h>
+
+#include <cmocka.h>
+
+#include "cluster.h"
+#include "raftlog/replica/replica.h"
+
+#include <raftguard/host.h>
+#include <raftguard/service.h>
+
+#include <stdlib.h>
+#include <string.h>
+#include <unistd.h>
+
+#define PATIENCE_MS 30000u
+#define LARGE       300000u
+#define UNTIL(condition)                                \
+    for (unsigned waited = 0; !(condition); waited++) { \
+        assert_true(waited < PATIENCE_MS);              \
+        usleep(1000);                                   \
+    }
+
+/* The fixture supplies only ports and directories. */
+static struct cluster c;
+
+/* The engine counts commands. Its result is the count, and a copy of the command. */
+static struct member
+{
+    struct result
+    {
+        uint64_t count;
+        size_t len;
+        char bytes[LARGE];
+    } result;
+    rguard_service *svc;
+    struct rguard_engine engine;
+    struct rguard_replica_options options;
+    atomic_int role;
+    atomic_ulong leader;
+    /* While @holds is set, apply() sets @is_held and does not return. */
+    atomic_bool holds, is_held;
+} members[3];
+
+/* These count the asynchronous requests that have ended, and those with the status @wanted. */
+static atomic_uint n_done, n_wanted;
+static atomic_int wanted;
+
+static int apply(void *user, uint64_t index, const void *cmd, size_t len, void **result)
+{
+    struct member *m = user;
+    (void)index;
+    while ((m->is_held = m->holds)) {
+        usleep(1000);
+    }
+    m->result.count++;
+    m->result.len = len;
+    memcpy(m->result.bytes, cmd, len);
+    *result = &m->result;
+    return 0;
+}
+
+static void on_role(void *user, int role, uint64_t leader_id)
+{
+    struct member *m = user;
+    m->leader = leader_id;
+    m->role = role;
+}
+
+static void prepare(unsigned n)
+{
+    cluster_init(&c, n);
+    memset(members, 0, sizeof members);
+    n_done = n_wanted = 0;
+    wanted = 0;
+    for (unsigned i = 0; i < n; i++) {
+        struct member *m = &members[i];
+        m->engine = (struct rguard_engine){.size = sizeof m->engine, .user = m, .apply = apply};
+        m->options = (struct rguard_replica_options){.size = sizeof m->options,
+                                                     .dir = c.nodes[i].dir,
+                                                     .id = i + 1,
+                                                     .address = c.nodes[i].address,
+                                                     .peers = c.peers,
+                                                     .n_peers = n,
+                                                     .engine = &m->engine,
+                                                     .election_ms = 300,
+                                                     .heartbeat_ms = 30,
+                                                     .wal_segment_bytes = 1 << 20,
+                                                     .log = c.verbose ? rguard_log_stderr : NULL,
+                                                     .role_changed = on_role,
+                                                     .role_user = m};
+    }
+}
+
+static rguard_service *up(unsigned i)
+{
+    char why[512] = "";
+    if (rguard_service_open(&members[i].options, &members[i].svc, why, sizeof why) != 0) {
+        fail_msg("%s", why);
+    }
+    return members[i].svc;
+}
+
+static void down(struct member *m)
+{
+    m->holds = false;
+    rguard_service_close(m->svc);
+    m->svc = NULL;
+    m->role = 0;
+}
+
+static int tear_down(void **state)
+{
+    (void)state;
+    for (unsigned i = 0; i < c.n; i++) {
+        down(&members[i]);
+    }
+    cluster_destroy(&c);
+    return 0;
+}
+
+static struct member *with_role(int role)
+{
+    unsigned i = 0;
+    UNTIL(members[++i % 3].role == role && members[i % 3].leader != 0)
+    return &members[i % 3];
+}
+
+static void copy_count(void *user, void *result)
+{
+    *(uint64_t *)user = ((struct result *)result)->count;
+}
+
+/* Returns the result of one command, or 0 if it has failed. */
+static uint64_t increment(struct member *m)
+{
+    uint64_t count = 0;
+    return rguard_submit(m->svc, "", 0, PATIENCE_MS, copy_count, &count) == 0 ? count : 0;
+}
+
+static int read_count(void *user, const void *query, size_t len)
+{
+    (void)query, (void)len;
+    return (int)((struct member *)user)->result.count;
+}
+
+static int count_on(struct member *m)
+{
+    return rguard_query(m->svc, "n", 1, PATIENCE_MS, read_count, m);
+}
+
+static void on_done(void *user, int status)
+{
+    (void)user;
+    n_wanted += status == wanted;
+    n_done++;
+}
+
+/* ---- three members --------------------------------------------------------------------------- */
+
+enum { THREADS = 9, ROUNDS = 30 };
+static atomic_uint results[THREADS * ROUNDS + 1];
+
+static int hand_over(void *user, rguard_replica *rep)
+{
+    (void)user;
+    return rguard_handover(rep);
+}
+
+static void *write_and_read(void *user)
+{
+    struct member *m = user, *other = &members[(m - members + 1) % 3];
+    for (unsigned i = 0; i < ROUNDS; i++) {
+        const uint64_t count = increment(m);
+        results[count <= THREADS * ROUNDS && count_on(other) >= (int)count ? count : 0]++;
+        for (unsigned k = 0; k < 3 && count % 50 == 0; k++) {
+            (void)rguard_service_call(members[k].svc, hand_over, NULL);
+        }
+    }
+    return NULL;
+}
+
+static void copy_all(void *user, void *result)
+{
+    memcpy(user, result, sizeof(struct result));
+}
+
+static void every_command_is_applied_once_while_leaders_change(void **state)
+{
+    static struct result sent, got;
+    pthread_t threads[THREADS];
+    (void)state;
+    prepare(3);
+    up(0), up(1), up(2);
+    for (unsigned i = 0; i < THREADS; i++) {
+        assert_int_equal(pthread_create(&threads[i], NULL, write_and_read, &members[i % 3]), 0);
+    }
+    for (unsigned i = 0; i < THREADS; i++) {
+        pthread_join(threads[i], NULL);
+    }
+    for (unsigned i = 0; i <= THREADS * ROUNDS; i++) {
+        assert_int_equal(results[i], i != 0);
+    }
+    memset(sent.bytes, 'x', LARGE);
+    struct member *follower = with_role(RGUARD_ROLE_FOLLOWER);
+    assert_int_equal(rguard_submit(follower->svc, sent.bytes, LARGE, 0, copy_all, &got), 0);
+    assert_int_equal(got.count, THREADS * ROUNDS + 1);
+    assert_memory_equal(got.bytes, sent.bytes, LARGE);
+
+    /* The others are told of the next leader, and the last one of having none. */
+    struct member *leader = with_role(RGUARD_ROLE_LEADER);
+    down(leader);
+    follower = with_role(RGUARD_ROLE_FOLLOWER);
+    UNTIL(follower->leader == with_role(RGUARD_ROLE_LEADER)->options.id)
+    down(&members[3 - (leader - members) - (follower - members)]);
+    UNTIL(follower->leader == 0)
+    assert_int_equal(rguard_submit(follower->svc, "", 0, 20, NULL, NULL) != 0, true);
+    assert_int_equal(rguard_query(follower->svc, NULL, 0, 20, read_count, follower), -ETIMEDOUT);
+}
+
+/* The leader admits four commands at a time, and both members have many more. */
+static int narrow(void *user, rguard_replica *rep)
+{
+    (void)user;
+    rep->node.opt.max_inflight_bytes = 4 * 1040;
+    return 0;
+}
+
+static void two_of_three_wait_out_a_busy_leader(void **state)
+{
+    static const char cmd[5000];
+    (void)state;
+    prepare(3);
+    up(0), up(1);
+    for (unsigned i = 0; i < 2; i++) {
+        assert_int_equal(rguard_service_call(members[i].svc, narrow, NULL), 0);
+    }
+    for (unsigned i = 0; i < 60; i++) {
+        assert_int_equal(rguard_submit_async(members[i % 2].svc, cmd, 1000, 0, NULL, on_done, NULL),
+                         0);
+    }
+    UNTIL(n_done == 60)
+    assert_int_equal(n_wanted, 60);
+    /* Only the leader knows that this will never fit. An election may leave a try in doubt. */
+    UNTIL(rguard_submit(with_role(RGUARD_ROLE_FOLLOWER)->svc, cmd, sizeof cmd, 2000, NULL, NULL) ==
+          RGUARD_ETOOBIG)
+    assert_int_equal(count_on(&members[0]), 60);
+}
+
+/* ---- one member ------------------------------------------------------------------------------ */
+
+static void *submit_for_ever(void *svc)
+{
+    on_done(NULL, rguard_submit(svc, "", 0, 0, NULL, NULL));
+    return NULL;
+}
+
+static int open_requests(void *user, rguard_replica *rep)
+{
+    (void)user;
+    return (int)rep->submits.n;
+}
+
+static void the_queue_is_bounded_and_stopping_answers_everybody(void **state)
+{
+    static const char cmd[1001];
+    pthread_t queued, without_room;
+    (void)state;
+    prepare(3);
+    members[0].options.max_inflight_bytes = 1000;
+    rguard_service *svc = up(0);
+    wanted = -ETIMEDOUT;
+    assert_int_equal(rguard_submit_async(svc, "", 0, 20, NULL, on_done, NULL), 0);
+    UNTIL(n_wanted == 1)
+    n_done = n_wanted = 0;
+    wanted = RGUARD_ECANCELED;
+    assert_int_equal(pthread_create(&queued, NULL, submit_for_ever, svc), 0);
+    UNTIL(rguard_service_call(svc, open_requests, NULL) == 1)
+    assert_int_equal(rguard_submit(svc, cmd, 1001, 0, NULL, NULL), RGUARD_ETOOBIG);
+    assert_int_equal(rguard_submit(svc, NULL, 1, 0, NULL, NULL), -EINVAL);
+    assert_int_equal(rguard_query(svc, "", 0, 0, NULL, NULL), -EINVAL);
+    assert_int_equal(rguard_submit_async(svc, cmd, 600, 0, NULL, on_done, NULL), 0);
+    assert_int_equal(rguard_submit_async(svc, cmd, 600, 0, NULL, on_done, NULL), RGUARD_EBUSY);
+    for (unsigned i = 2; i < RGUARD_MAX_REQUESTS; i++) {
+        assert_int_equal(rguard_query_async(svc, "", 0, 0, read_count, on_done, members), 0);
+    }
+    assert_int_equal(rguard_submit_async(svc, "", 0, 0, NULL, on_done, NULL), RGUARD_EBUSY);
+    assert_int_equal(pthread_create(&without_room, NULL, submit_for_ever, svc), 0);
+    assert_int_equal(rguard_submit(svc, "", 0, 20, NULL, NULL), -ETIMEDOUT);
+    assert_int_equal(rguard_service_call(svc, open_requests, NULL), RGUARD_MAX_REQUESTS);
+
+    rguard_service_stop(svc);
+    pthread_join(queued, NULL);
+    pthread_join(without_room, NULL);
+    assert_int_equal(rguard_service_call(svc, open_requests, NULL), RGUARD_ECANCELED);
+    down(members);
+    assert_int_equal(n_done, RGUARD_MAX_REQUESTS + 1);
+    assert_int_equal(n_wanted, n_done);
+}
+
+static void a_deadline_holds_while_the_engine_has_the_loop(void **state)
+{
+    uint64_t late = 0;
+    int rv;
+    (void)state;
+    prepare(1);
+    rguard_service *svc = up(0);
+    assert_int_equal(increment(members), 1);
+    members->holds = true;
+    UNTIL((rv = rguard_submit(svc, "", 0, 50, copy_count, &late)) != -ETIMEDOUT)
+    assert_int_equal(rv, RGUARD_ELOST);
+    UNTIL(members->is_held)
+    assert_int_equal(rguard_submit(svc, "", 0, 10, copy_count, &late), -ETIMEDOUT);
+    members->holds = false;
+    assert_int_equal(increment(members), 3);
+    assert_int_equal(late, 0);
+}
+
+static void on_registered(void *user, int status, void *result, uint64_t index)
+{
+    (void)result, (void)index;
+    on_done(user, status);
+}
+
+/* The command enters the log behind the entries that evict its session. */
+static int evict_and_submit(void *user, rguard_replica *rep)
+{
+    int rv = 0;
+    for (unsigned i = 0; rv == 0 && i < RGUARD_MAX_CLIENTS; i++) {
+        rv = rguard_register_client(rep, on_registered, NULL);
+    }
+    return rv != 0 ? rv : rguard_submit_async(members->svc, "", 0, 0, copy_count, on_done, user);
+}
+
+static void an_evicted_session_is_replaced(void **state)
+{
+    static uint64_t count;
+    (void)state;
+    prepare(1);
+    rguard_service *svc = up(0);
+    assert_int_equal(increment(members), 1);
+    assert_int_equal(rguard_service_call(svc, evict_and_submit, &count), 0);
+    UNTIL(n_done == RGUARD_MAX_CLIENTS + 1)
+    assert_int_equal(n_wanted, n_done);
+    assert_int_equal(count, 2);
+    down(members);
+    members->result.count = 0;
+    up(0);
+    assert_int_equal(increment(members), 3);
+}
+
+/* This callback counts as done only if the loop's thread is treated as the header says. */
+static void close_when_done(void *svc, int status)
+{
+    const bool holds = status == 0 && rguard_submit(svc, "", 0, 0, NULL, NULL) == -EDEADLK &&
+                       rguard_query(svc, "", 0, 0, read_count, members) == -EDEADLK &&
+                       rguard_service_call(svc, open_requests, NULL) == 0;
+    wanted = holds ? RGUARD_ECANCELED : 0;
+    (void)rguard_submit_async(svc, "", 0, 0, NULL, on_done, NULL);
+    rguard_service_close(svc);
+}
+
+static void submit_and_close(void)
+{
+    rguard_service *svc = up(0);
+    members->svc = NULL;
+    assert_int_equal(rguard_submit_async(svc, "", 0, 0, NULL, close_when_done, svc), 0);
+}
+
+static void a_callback_may_close_but_not_block(void **state)
+{
+    (void)state;
+    prepare(1);
+    submit_and_close();
+    UNTIL(n_wanted == 1)
+    /* The directory and the port are given up. */
+    members[1].engine =
+        (struct rguard_engine){.size = sizeof members->engine, .user = &members[1], .apply = apply};
+    members[1].options = members->options;
+    members[1].options.engine = &members[1].engine;
+    UNTIL(rguard_service_open(&members[1].options, &members[1].svc, NULL, 0) == 0)
+    assert_int_equal(count_on(&members[1]), 1);
+    down(&members[1]);
+}
+
+static void a_service_runs_on_the_programs_loop(void **state)
+{
+    (void)state;
+    prepare(1);
+    members->options.loop = &c.loop;
+    submit_and_close();
+    assert_int_equal(uv_run(&c.loop, UV_RUN_DEFAULT), 0);
+    assert_int_equal(n_wanted, 1);
+}
+
+static bool all_are_done(struct cluster *cluster)
+{
+    return n_done == cluster->n;
+}
+
+static void the_groups_of_hosts_forward_too(void **state)
+{
+    rguard_host *hosts[3];
+    (void)state;
+    prepare(3);
+    for (unsigned i = 0; i < 3; i++) {
+        struct rguard_replica_options *o = &members[i].options;
+        const struct rguard_host_options host = {.size = sizeof host,
+                                                 .loop = &c.loop,
+                                                 .dir = o->dir,
+                                                 .id = o->id,
+                                                 .address = o->address,
+                                                 .election_ms = 300,
+                                                 .heartbeat_ms = 30};
+        assert_int_equal(rguard_host_open(&host, &hosts[i], NULL, 0), 0);
+        *o = (struct rguard_replica_options){.size = sizeof *o,
+                                             .host = hosts[i],
+                                             .group = 1,
+                                             .peers = c.peers,
+                                             .n_peers = 3,
+                                             .engine = o->engine};
+        assert_int_equal(rguard_submit_async(up(i), "", 0, 0, NULL, on_done, NULL), 0);
+    }
+    assert_true(cluster_until(&c, all_are_done, PATIENCE_MS));
+    assert_int_equal(n_wanted, 3);
+    for (unsigned i = 0; i < 3; i++) {
+        down(&members[i]);
+        UNTIL((uv_run(&c.loop, UV_RUN_NOWAIT), rguard_host_close(hosts[i], NULL, NULL)) == 0)
+    }
+}
+
+static void a_failed_open_says_why_and_leaves_nothing(void **state)
+{
+    char why[512] = "";
+    (void)state;
+    prepare(1);
+    members->options.id = 0;
+    assert_int_equal(rguard_service_open(&members->options, &members->svc, why, sizeof why),
+                     -EINVAL);
+    assert_non_null(strstr(why, "id"));
+    members->options.id = 1;
+    members->options.n_peers = 0;
+    members->options.join = "no address";
+    assert_int_equal(rguard_service_open(&members->options, &members->svc, NULL, 0), -EINVAL);
+    assert_null(members->svc);
+    members->options.join = NULL;
+    up(0);
+}
+
+int main(void)
+{
+#define TEST(name) cmocka_unit_test_teardown(name, tear_down)
+    const struct CMUnitTest tests[] = {
+        TEST(every_command_is_applied_once_while_leaders_change),
+        TEST(two_of_three_wait_out_a_busy_leader),
+        TEST(the_queue_is_bounded_and_stopping_answers_everybody),
+        TEST(a_deadline_holds_while_the_engine_has_the_loop),
+        TEST(an_evicted_session_is_replaced),
+        TEST(a_callback_may_close_but_not_block),
+        TEST(a_service_runs_on_the_programs_loop),
+        TEST(the_groups_of_hosts_forward_too),
+        TEST(a_failed_open_says_why_and_leaves_nothing),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
