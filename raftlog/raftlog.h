@@ -577,10 +577,13 @@ enum rguard_founding_mode {
     RGUARD_FOUNDING_NEVER = 1,
     /* A replica with an empty directory makes the state that its engine has the first state of a
      * new cluster. It waits until all its peers have answered that they are empty, and they receive
-     * that state before any write is acknowledged. They may have either of the other modes. Set
+     * that state before any write is acknowledged. They may have any of the other modes. Set
      * this on one node only. It may stay set at later starts. If the directory has a cluster that
      * the engine's state does not belong to, the start fails with RGUARD_EFOREIGN. */
-    RGUARD_FOUNDING_FROM_STATE = 2
+    RGUARD_FOUNDING_FROM_STATE = 2,
+    /* A replica with an empty directory bootstraps a cluster only if all its peers have answered
+     * that they are empty too. With RGUARD_FOUNDING_AUTO a majority will do. */
+    RGUARD_FOUNDING_ALL_EMPTY = 3
 };
 
 /* options.log gets one of these levels with each message. */

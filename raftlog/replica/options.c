@@ -34,7 +34,8 @@ int rguard__options_copy(struct rguard_replica_options *o, struct rguard_engine 
                             what);
     }
     o->size = sizeof *o;
-    engine->size = sizeof *engine;
+    /* A smaller size stays, because it shows for which release the engine was written. */
+    engine->size = engine->size < sizeof *engine ? engine->size : sizeof *engine;
     return 0;
 }
 
@@ -99,7 +100,7 @@ static int check_options(const struct rguard_replica_options *o, char *errmsg, s
     NEEDED("torn_tail", o->torn_tail == RGUARD_TORN_VOTE || o->torn_tail == RGUARD_TORN_WAIT)
     NEEDED("torn_tail: not on a host", o->torn_tail == RGUARD_TORN_VOTE || o->host == NULL)
     NEEDED("founding",
-           o->founding >= RGUARD_FOUNDING_AUTO && o->founding <= RGUARD_FOUNDING_FROM_STATE)
+           o->founding >= RGUARD_FOUNDING_AUTO && o->founding <= RGUARD_FOUNDING_ALL_EMPTY)
     NEEDED("RGUARD_FOUNDING_FROM_STATE needs peers, and an engine that saves and loads snapshots",
            o->founding != RGUARD_FOUNDING_FROM_STATE ||
                (o->n_peers > 0 && (o->engine->snapshot != NULL || o->engine->view_open != NULL) &&

@@ -270,6 +270,52 @@ static void test_a_node_whose_snapshots_do_not_load_takes_a_peers(void **state)
     assert_true(cluster_until(&cluster, all_are_right, PATIENCE_MS));
 }
 
+static int know_no_format(void *user, const void *data, size_t len)
+{
+    (void)user, (void)data;
+    return len != 0 ? RGUARD_EPROTO : 0;
+}
+
+static void set_flag(void *flag)
+{
+    *(bool *)flag = true;
+}
+
+/* Tries two wrong builds before the right one starts: one of release 0.2, and one compiled anew. */
+static void prepare_after_wrong_builds(struct test_node *node, struct rguard_replica_options *o)
+{
+    prepare(node, o);
+    struct rguard_engine wrong[] = {*o->engine, *o->engine};
+    struct rguard_replica_options options = *o;
+    wrong[0].size = offsetof(struct rguard_engine, digest_snapshot);
+    wrong[1].load = NULL;
+    wrong[1].restore = know_no_format;
+    sums[0].refuses_from = 1;
+    for (options.engine = wrong; options.engine < wrong + 2; options.engine++) {
+        rguard_replica *rep;
+        bool closed = false;
+        assert_int_equal(rguard_replica_open(&options, &rep, NULL, 0), 0);
+        assert_int_equal(rguard_replica_start(rep, NULL, 0), -EIO);
+        rguard_replica_close(rep, set_flag, &closed);
+        while (!closed) {
+            cluster_run(&cluster, 5);
+        }
+    }
+    sums[0].refuses_from = 0;
+}
+
+static void test_a_wrong_build_does_not_start_and_keeps_the_directory(void **state)
+{
+    (void)state;
+    begin(PIECE);
+    write_until_snapshot(0);
+    write_until_snapshot(0);
+    cluster_down(&cluster, 0);
+    cluster.prepare = prepare_after_wrong_builds;
+    cluster_up(&cluster, 0);
+    assert_true(sums[0].value >= THRESHOLD); /* It has loaded a snapshot of its own. */
+}
+
 static atomic_uint shortages;
 
 static int run_short(void *user, const struct rguard_load *what, uint64_t *value)
@@ -306,6 +352,7 @@ int main(void)
         cmocka_unit_test_teardown(test_a_repair_takes_the_older_snapshot, end),
         cmocka_unit_test_teardown(test_a_snapshot_that_does_not_load_goes_once_it_is_replaced, end),
         cmocka_unit_test_teardown(test_a_node_whose_snapshots_do_not_load_takes_a_peers, end),
+        cmocka_unit_test_teardown(test_a_wrong_build_does_not_start_and_keeps_the_directory, end),
         cmocka_unit_test_teardown(test_a_shortage_is_no_damage, end),
     };
     return cmocka_run_group_tests_name("bad snapshot", tests, NULL, NULL);

@@ -100,10 +100,33 @@ static bool take_early_start(rguard_replica *rep)
     return may;
 }
 
+/* Tells whether the engine is to blame, rather than the snapshot that it has refused with @error at
+ * a start. Up to release 0.2 every refusal ended the start, and an unknown format was answered with
+ * RGUARD_EPROTO. Such an engine that was compiled anew is known by refusing a second snapshot so. */
+static bool is_wrong_engine(const struct rguard_engine *engine, int error, unsigned *malformed)
+{
+    *malformed += error == RGUARD_EPROTO && engine->load == NULL;
+    return engine->size <= offsetof(struct rguard_engine, digest_snapshot) || *malformed > 1;
+}
+
+/* Ends the start with the @error of an engine that is to blame, so that no re-sync follows. */
+static int refuse_start(rguard_replica *rep, int error)
+{
+    rep->storage.lacks_base_snapshot = false;
+    rguard__say(&rep->node, RGUARD_LOG_ERROR,
+                "the engine refuses snapshots whose checksums are right, and nothing was changed: "
+                "run the build that has written them. If this is that build, move %s away, and "
+                "start with a new directory while a majority is up",
+                rep->node.opt.dir);
+    return error;
+}
+
 int rguard__load_first(rguard_replica *rep, struct raft_snapshot **out, raft_index *first)
 {
     struct rguard_storage *st = &rep->storage;
     const bool is_early = take_early_start(rep);
+    unsigned malformed = 0;
+    int refusal = 0;
     st->unloadable = 0;
     rguard__set_storage_loading(&rep->node, false);
     for (bool at_once = is_early || (rep->apply.engine.flags & RGUARD_ENGINE_LOAD_UNVERIFIED) != 0;;
@@ -115,7 +138,7 @@ int rguard__load_first(rguard_replica *rep, struct raft_snapshot **out, raft_ind
         int rv = rguard__load_base(st, &s, first);
         st->unread = 0;
         if (rv != 0) {
-            return rv;
+            return refusal != 0 ? refuse_start(rep, refusal) : rv;
         }
         if (is_early && at_once && s != NULL) {
             rguard__set_storage_loading(&rep->node, true);
@@ -142,6 +165,7 @@ int rguard__load_first(rguard_replica *rep, struct raft_snapshot **out, raft_ind
         if (!damaged) {
             return rv;
         }
+        refusal = !unreadable && is_wrong_engine(&rep->apply.engine, rv, &malformed) ? rv : refusal;
         /* The engine may hold a part of that snapshot, and there may be no other to replace it. One
          * that cannot return to the empty state, like a struct raft_fsm, needs another. */
         rv = rguard__load_now(rep, RGUARD_LOAD_START, 0, 0);
