@@ -55,7 +55,9 @@ spec:
   ordinals: {start: 1}
   # In the default order the second pod waits until the first is ready, which needs a majority.
   podManagementPolicy: Parallel
-  minReadySeconds: 5
+  # With that policy a rolling update deletes a pod even while another is not ready, and it never
+  # asks the budget above. An eviction does, so the pods are updated by evicting them.
+  updateStrategy: {type: OnDelete}
   selector:
     matchLabels: {app: rguard-kv}
   template:

@@ -152,6 +152,7 @@ class StatefulSet(ClusterTest):
             if pod is pods[0]:
                 self.assertEqual((pod.probe("livenessProbe"), pod.probe("readinessProbe")), ("ok", "asking"))
                 self.assertEqual(SET["podManagementPolicy"], "Parallel", "or else the second pod would never start")
+                self.assertEqual(SET["updateStrategy"]["type"], "OnDelete", "a rollout would ignore an unready pod")
         ready()
         leader_says("SET a 1", "+OK")
         # With TLS and peers, a node has every metric that an alert names, but for the peers' certificates and the heap.
