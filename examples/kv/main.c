@@ -335,7 +335,8 @@ static int open_store(const struct kv_settings *set, struct kv_store **store)
  * ms if that is less, so it waits one and a half times as long. */
 static unsigned listen_ms(const struct kv_settings *set)
 {
-    const bool may_bootstrap_alone = set->n_peers == 1 && !set->never_bootstrap && !set->bare;
+    const bool may_bootstrap_alone =
+        set->n_peers == 1 && set->founding != RGUARD_FOUNDING_NEVER && !set->bare;
     return may_bootstrap_alone ? MIN(set->election_ms, 1000) * 3 / 4 : 0;
 }
 
@@ -348,36 +349,35 @@ static int open_all(struct program *p, const struct kv_settings *set, char *errm
                                        .one_machine = !p->keyed,
                                        .shutdown = on_shutdown,
                                        .user = p};
-    struct kv_backend_options backend = {
-        .loop = &p->loop,
-        .dir = set->dir,
-        .id = set->id,
-        .address = set->address,
-        .announce = set->announce,
-        .bind = set->bind[0] != '\0' ? set->bind : NULL,
-        .join = set->join[0] != '\0' ? set->join : NULL,
-        .key_file = set->key_file,
-        .cert = set->cert,
-        .cert_key = set->cert_key,
-        .ca = set->ca,
-        .removed = set->exit_when_removed ? on_removed : NULL,
-        .user = p,
-        .peers = set->peers,
-        .n_peers = set->n_peers,
-        .election_ms = set->election_ms,
-        .heartbeat_ms = set->heartbeat_ms,
-        .snapshot_threshold = set->snapshot_threshold,
-        .digest_every = set->digest_every,
-        .image_every = (unsigned)set->image_every,
-        .listen_ms = listen_ms(set),
-        .founding = set->never_bootstrap ? RGUARD_FOUNDING_NEVER : RGUARD_FOUNDING_AUTO,
-        .on_repeat = set->on_repeat,
-        .no_notice = set->no_notice,
-        .no_repair = set->no_repair,
-        .torn_waits = set->torn_waits,
-        .unwatched = set->unwatched,
-        .stall_ms = set->stall_ms,
-        .unguarded = set->unguarded};
+    struct kv_backend_options backend = {.loop = &p->loop,
+                                         .dir = set->dir,
+                                         .id = set->id,
+                                         .address = set->address,
+                                         .announce = set->announce,
+                                         .bind = set->bind[0] != '\0' ? set->bind : NULL,
+                                         .join = set->join[0] != '\0' ? set->join : NULL,
+                                         .key_file = set->key_file,
+                                         .cert = set->cert,
+                                         .cert_key = set->cert_key,
+                                         .ca = set->ca,
+                                         .removed = set->exit_when_removed ? on_removed : NULL,
+                                         .user = p,
+                                         .peers = set->peers,
+                                         .n_peers = set->n_peers,
+                                         .election_ms = set->election_ms,
+                                         .heartbeat_ms = set->heartbeat_ms,
+                                         .snapshot_threshold = set->snapshot_threshold,
+                                         .digest_every = set->digest_every,
+                                         .image_every = (unsigned)set->image_every,
+                                         .listen_ms = listen_ms(set),
+                                         .founding = set->founding,
+                                         .on_repeat = set->on_repeat,
+                                         .no_notice = set->no_notice,
+                                         .no_repair = set->no_repair,
+                                         .torn_waits = set->torn_waits,
+                                         .unwatched = set->unwatched,
+                                         .stall_ms = set->stall_ms,
+                                         .unguarded = set->unguarded};
     int rc = open_store(set, &p->store);
     if (rc != 0) {
         snprintf(errmsg, cap, "engine: %s%s", rguard_strerror(rc),

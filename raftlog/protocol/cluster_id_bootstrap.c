@@ -113,6 +113,11 @@ void rguard__bootstrap_begin(struct rguard_peers *ps)
                     "a cluster has called this node before, so it founds none: give it all members "
                     "as peers, or an address to join. To found a new cluster, empty %s",
                     ps->node->opt.dir);
+    } else if (ps->node->opt.founding == RGUARD_FOUNDING_ALL_EMPTY && ps->node->opt.n_peers > 1) {
+        rguard__say(ps->node, RGUARD_LOG_INFO,
+                    "%s is empty: this node waits for a leader, or until all its peers have "
+                    "answered that they are empty too",
+                    ps->node->opt.dir);
     }
     arm_tick(ps);
 }
@@ -196,6 +201,7 @@ static enum rguard_bootstrap_decision poll_empty(struct rguard_peers *ps)
     uint64_t since = MAX(ps->founding.answered_ms, ps->founding.since_ms);
     bool must_wait =
         ps->founding.cluster_seen || ps->node->member.company != 0 ||
+        ps->node->opt.founding == RGUARD_FOUNDING_ALL_EMPTY ||
         rguard__now(ps->node) - since < (uint64_t)WAIT_TIMEOUTS * ps->node->opt.election_ms;
     if (silent > 0 && fresh >= rguard__majority(ps->node->opt.n_peers) && !must_wait) {
         rguard__say(ps->node, RGUARD_LOG_WARN,

@@ -55,11 +55,12 @@ static const char *obstacle(const struct rguard_peer_state *c, int *level)
     *level = RGUARD_LOG_ERROR;
     if (c->handshake.offers_state && c->handshake.cluster == 0) {
         return "offers a state too: start one of the two with an empty state, and without "
-               "RGUARD_FOUNDING_FROM_STATE";
+               "RGUARD_FOUNDING_FROM_STATE. Keep a copy of its state";
     }
     if (!c->handshake.fresh || c->handshake.last != 0 || c->handshake.founder) {
         return "has a cluster already: to join that, start this node with an empty state, and "
-               "without RGUARD_FOUNDING_FROM_STATE; to give it up, empty all directories";
+               "without RGUARD_FOUNDING_FROM_STATE; to give it up, move all directories away. Keep "
+               "a copy of this state";
     }
     return (c->handshake.can & RGUARD_CAN_FIRST_STATE) == 0 ? "runs an older release: upgrade it"
                                                             : NULL;

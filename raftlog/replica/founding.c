@@ -150,12 +150,12 @@ static int check_used_directory(const rguard_replica *rep, char *errmsg, size_t 
                               ? founder == node->opt.id || rep->apply.durable.found.index != 0
                               : founder != 0;
     if (!harmless) {
-        return rguard__fail(
-            errmsg, cap, RGUARD_EFOREIGN,
-            "%s has a cluster that was not founded from the engine's state, which "
-            "is left as it is: to found one, empty all directories; otherwise start "
-            "with an empty state, and without RGUARD_FOUNDING_FROM_STATE",
-            node->opt.dir);
+        return rguard__fail(errmsg, cap, RGUARD_EFOREIGN,
+                            "%s has a cluster that was not founded from the engine's state, which "
+                            "is left as it is: to found one, move all directories away; otherwise "
+                            "keep a copy of it, and start "
+                            "with an empty state, and without RGUARD_FOUNDING_FROM_STATE",
+                            node->opt.dir);
     }
     rguard__say(node, RGUARD_LOG_INFO,
                 "%s has a cluster already, so none is founded from the engine's state",

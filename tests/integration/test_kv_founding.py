@@ -1,9 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
 """When nodes with empty directories found a cluster, and when they must not."""
+import re
 import shutil
 import time
 
-from cluster import ClusterTest, KvNode, peers, until
+from cluster import TREE, ClusterTest, KvNode, peers, until
 
 PATIENCE = 1.4  # Seconds; a majority founds a cluster after two election timeouts of silence.
 
@@ -59,6 +60,14 @@ class Founding(ClusterTest):
         first, second, _ = self.three()
         second.start("", peers([first, second]))
         self.assertEqual(first.start().ask("SET a 1"), "+OK")
+
+    def test_the_unit_founds_a_cluster_only_if_all_peers_are_empty(self):
+        flag, = re.findall(r"^ExecStart=.*(--founding \S+)", (TREE / "deploy/rguard-kv@.service").read_text(), re.M)
+        alone, nodes = KvNode(self).start(flag), self.three()
+        self.assertTrue(keep_asking(*(node.start(flag, peers(nodes)) for node in nodes[:2])))
+        nodes[2].start(flag, peers(nodes))
+        for node in alone, *nodes:
+            founds(node)
 
     def test_never(self):
         alone = KvNode(self).start("--founding never")

@@ -38,8 +38,10 @@ static const char usage_options[] =
     "directory\n"
     "                        joins or bootstraps with them. Handover messages use UDP on the\n"
     "                        same port. Given more than once, the lists add up\n"
-    "  --founding auto|never  never: an empty directory waits for a leader. Use it for every\n"
-    "                        start after the cluster's first\n"
+    "  --founding auto|all-empty|never  never: an empty directory waits for a leader. Use it for\n"
+    "                        every start after the cluster's first. all-empty: it founds a "
+    "cluster\n"
+    "                        only if all peers answer that they are empty\n"
     "  --address HOST:PORT   instead of --peers: this node's raft address\n"
     "  --join HOST:PORT      with --address: the raft address of a member, to be added there\n"
     "  --bind HOST:PORT      where to listen for peers, if not at the raft address\n"
@@ -260,7 +262,7 @@ static int check_settings(struct kv_settings *set)
     if (set->bare && (set->metrics[0] != '\0' || set->events != NULL)) {
         return kv_complain(EXIT_USAGE, "--raft bare", "has no --metrics or --events");
     }
-    if (set->bare && set->never_bootstrap) {
+    if (set->bare && set->founding == RGUARD_FOUNDING_NEVER) {
         return kv_complain(EXIT_USAGE, "--raft bare", "needs --founding auto");
     }
     if (set->bare && set->on_repeat != RGUARD_REPEAT_DEFAULT) {
@@ -298,6 +300,19 @@ static const char *take_choice(const char *arg, const char *choices, int positio
     return choice >= 0 ? NULL : choices;
 }
 
+static const char *take_founding(const char *arg, int *out)
+{
+    static const char names[] = "all-empty, auto or never";
+    static const int modes[] = {RGUARD_FOUNDING_ALL_EMPTY, RGUARD_FOUNDING_AUTO,
+                                RGUARD_FOUNDING_NEVER};
+    const int choice = rguard__choice(arg, names);
+    if (choice < 0) {
+        return names;
+    }
+    *out = modes[choice];
+    return NULL;
+}
+
 static const char *take_on_repeat(const char *arg, int *out)
 {
     static const char modes[] = "stop, tolerate or reject"; /* as in enum rguard_on_repeat */
@@ -330,7 +345,7 @@ static const char *take_network_option(struct kv_settings *set, int c, const cha
         case 'p':
             return parse_peers(arg, set);
         case 'f':
-            return take_choice(arg, "auto or never", 1, &set->never_bootstrap);
+            return take_founding(arg, &set->founding);
         case 'a':
             return take_address(arg, set->address);
         case 'j':

@@ -31,7 +31,7 @@ struct kv_settings
     int64_t stretch_us; /* This is from RGUARD_KV_STRETCH. */
     int on_repeat;      /* This is an enum rguard_on_repeat. */
     bool no_notice, no_repair, torn_waits, unwatched, bare, lmdb, unguarded, exit_when_removed;
-    bool never_bootstrap;
+    int founding; /* This is an enum rguard_founding_mode. */
 };
 
 /* Parses the command line into @set. Returns -1 if the node is to run. Otherwise it has printed the
