@@ -28,8 +28,11 @@ enum rguard_status_kind {
     /* A multi-Raft host asks one of its groups. The reply is "CODE SENTENCE" for the group's worst
      * trouble, and is empty if it has none. */
     RGUARD_STATUS_BRIEF = 3,
-    RGUARD_STATUS_CHANGE =
-        4 /* The node calls rguard_members_change(), and replies with the result. */
+    /* The node calls rguard_members_change(), and replies with the result. */
+    RGUARD_STATUS_CHANGE = 4,
+    /* The node calls rguard_replica_snapshot(), unless the last such request had the same index. The
+     * result is -EINPROGRESS until it is known. */
+    RGUARD_STATUS_SNAPSHOT = 5
 };
 
 struct rguard_status_request

@@ -67,17 +67,31 @@ class Changes(ClusterTest):
             for node in others:
                 node.stop()
 
+    def test_snapshot(self):
+        with KvCluster(self).found() as cluster:
+            first, second, third = cluster.nodes
+            tool = f"rguard-member {third.address} snapshot"
+            until(lambda: run(f"{tool} 2")[0] == 0)
+            self.assertEqual([bool(node.files("snapshot-*")) for node in cluster.nodes], [False, True, False])
+            first.stop()
+            cluster.write()
+            cluster.converge()
+            until(lambda: self.expect(2, "member 1: down", tool).count("has a snapshot") == 2)
+            self.assertTrue(len(second.files("snapshot-*")) > 1 and third.files("snapshot-*"))
+            self.expect(2, "no such member", f"{tool} 4")
+
     def test_a_leader_of_an_earlier_release(self):
         for release in "0.2", "0.3":
             with KvCluster(self, version=release, size=1).found() as cluster:
                 tool = f"rguard-member {cluster.nodes[0].address}"
                 self.expect(0, "1 .* leader", f"{tool} list")
-                self.expect(2, f"member 1 .* release {release}", f"{tool} add 2 127.0.0.1:{free_port()}")
+                for words in f"add 2 127.0.0.1:{free_port()}", "snapshot":
+                    self.expect(2, f"member 1 .* release {release}", f"{tool} {words}")
 
     def test_usage(self):
         here = f"127.0.0.1:{free_port()}"
         for words in ("", "list 1", "join 1", "add 2", "add 2 nowhere", f"add 2 {'a' * 300}:1", "remove 0", "lead x",
-                      "replace 1", "replace 1 0", "remove 1 --json", "remove 1 --force", "list --index 1"):
+                      "replace 1", "replace 1 0", "remove 1 --json", "remove 1 --force", "list --index 1", "snapshot 0"):
             self.expect(64, "^rguard-member: ", f"rguard-member {here} {words}")
         self.expect(64, "HOST:PORT and then a command", f"rguard-member list {here}")
         self.expect(1, "connection refused", f"rguard-member {here} list")

@@ -165,6 +165,13 @@ class Processes(StatusTest):
         lost[0].kill()
         self.healthy([recovered])
 
+    def test_three_different_states(self):
+        nodes = self.healthy(self.start("--digest-every 1"))
+        for node, fault in zip(nodes, ("bitflip", "zero")):
+            self.arm(node, "kv/apply", f"1*{fault}")
+        until(lambda: any(node.ask("SET a 12345678") == "+OK" for node in nodes))
+        self.assertIn("not deterministic", self.named("tie", None, nodes[0].address, "--timeout 20")["remedy"])
+
     def test_a_restart_is_not_blamed_on_udp_or_a_release(self):
         leader, victim, _ = nodes = self.healthy(self.start())
         for _ in range(5):

@@ -61,6 +61,13 @@ struct rguard_monitor
 {
     uint64_t elections[RGUARD_CAUSES], snapshots[RGUARD_OUTCOMES], leader_changes;
 
+    /* The last request of rguard-member for a snapshot had this number, and has this result. */
+    struct rguard_snapshot_order
+    {
+        uint64_t number, index;
+        int status;
+    } ordered;
+
     /* rguard__monitor() saw these values at its last call, and reports an event when one has
      * changed. election_term is the last term in which this node stood for election, and campaigns
      * counts its elections after a handover message. */

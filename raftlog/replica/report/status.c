@@ -12,6 +12,7 @@
 
 #include <raftguard/testing.h>
 
+#include <errno.h>
 #include <inttypes.h>
 #include <limits.h>
 
@@ -216,6 +217,41 @@ static int change_members(rguard_replica *rep, const struct rguard_status_reques
     return rguard_members_change(rep, &change, NULL, NULL, said, cap);
 }
 
+static void on_snapshot(void *user, int status, uint64_t index)
+{
+    struct rguard_snapshot_order *order = user;
+    order->status = status;
+    order->index = index;
+}
+
+/* The tool would wait after RGUARD_EBUSY or RGUARD_ESTATE, so every final error is a refusal. */
+static int take_snapshot(rguard_replica *rep, uint64_t number, char *said, size_t cap)
+{
+    struct rguard_snapshot_order *order = &rep->monitor.ordered;
+    const uint64_t id = rep->node.opt.id;
+    if (order->number != number) {
+        const int rv = rguard_replica_snapshot(rep, on_snapshot, order);
+        if (rv != 0) {
+            return rguard__fail(said, cap, rv == RGUARD_EBUSY ? rv : RGUARD_EREFUSED, "%s",
+                                rv == RGUARD_ENOTSUP ? "its engine makes none"
+                                : rv == RGUARD_EBUSY ? "another snapshot is under way"
+                                                     : rguard__state_word(rep));
+        }
+        *order = (struct rguard_snapshot_order){.number = number, .status = -EINPROGRESS};
+    }
+    if (order->status == -EINPROGRESS) {
+        return rguard__fail(said, cap, -EINPROGRESS,
+                            "member %" PRIu64 " is still taking its snapshot", id);
+    }
+    if (order->status != 0) {
+        return rguard__fail(said, cap, RGUARD_EREFUSED, "%s",
+                            order->status == RGUARD_EREFUSED ? "no peer has confirmed its state"
+                                                             : rguard_strerror(order->status));
+    }
+    snprintf(said, cap, "member %" PRIu64 " has a snapshot up to entry %" PRIu64, id, order->index);
+    return 0;
+}
+
 /* The caller has proved the key or a certificate, as a peer does. Like a peer it must also name this
  * cluster, so that a request cannot hit another one that has come to use the address. */
 static void act(rguard_replica *rep, uint64_t from, const struct rguard_status_request *request,
@@ -228,7 +264,9 @@ static void act(rguard_replica *rep, uint64_t from, const struct rguard_status_r
     }
     const bool rejects = request->kind == RGUARD_STATUS_REJECT;
     const int rv = rejects ? rguard_reject(rep, request->index, request->force, said, sizeof said)
-                           : change_members(rep, request, said, sizeof said);
+                   : request->kind == RGUARD_STATUS_SNAPSHOT
+                       ? take_snapshot(rep, request->index, said, sizeof said)
+                       : change_members(rep, request, said, sizeof said);
     if (rv == 0) {
         rguard__say(&rep->node, rejects ? RGUARD_LOG_WARN : RGUARD_LOG_INFO,
                     "rguard-%s, with the id %" PRIu64 ": %s", rejects ? "reject" : "member", from,
@@ -255,7 +293,8 @@ bool rguard__status_answer(rguard_replica *rep, uint64_t from, const uint8_t *bo
         rguard__status_line(&out, "error it is a lone replica, which has no groups");
     } else if (rguard__is_closing(&rep->node)) {
         rguard__status_trouble(&out, "closing", "it is closing");
-    } else if (request.kind == RGUARD_STATUS_REJECT || request.kind == RGUARD_STATUS_CHANGE) {
+    } else if (request.kind == RGUARD_STATUS_REJECT || request.kind == RGUARD_STATUS_CHANGE ||
+               request.kind == RGUARD_STATUS_SNAPSHOT) {
         act(rep, from, &request, &out);
     } else if (request.kind == RGUARD_STATUS_REPORT || out.brief) {
         describe(rep, &out);

@@ -54,6 +54,7 @@ static const char member_help[] =
     "  replace OLD NEW       promotes standby NEW, then removes OLD\n"
     "  move ID HOST:PORT     changes a peer address\n"
     "  lead ID               hands leadership to a voter\n"
+    "  snapshot [ID]         has that member take a snapshot now, or each in turn\n"
     "\n" SHARED_OPTIONS
     "  --timeout SECONDS     how long to keep trying; default 30\n"
     "  -h, --help, --version\n"
@@ -206,6 +207,11 @@ static int member_subcommand(struct st_options *o, char **words, unsigned n)
     }
     if (o->json) {
         return st_complain(o, ST_EXIT_USAGE, "--json", "is only for list");
+    }
+    if (strcasecmp(words[0], "snapshot") == 0) {
+        return n == 1 || (n == 2 && st_number(words[1], &o->snapshot_id) && o->snapshot_id != 0)
+                   ? operate(o, st_snapshot)
+                   : st_complain(o, ST_EXIT_USAGE, words[0], "expected snapshot, or snapshot ID");
     }
     const char *wrong = rguard__change_parse(words, n, &o->change), *address = o->change.address;
     if (wrong != NULL) {

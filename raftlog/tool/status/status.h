@@ -10,6 +10,7 @@
  *     operation.c  repeats the steps of the other two commands, and sends their requests
  *     member.c     has the leader change the members, and waits for the outcome
  *     change.c     parses a change, and recognises its result
+ *     snapshot.c   has one member after the other take a snapshot
  *     reject.c     has the leader reject an entry, and waits for the effect
  *
  * Invariant: a reply is bad input. Its text is escaped wherever it is printed. */
@@ -46,6 +47,7 @@ struct st_options
     uint64_t group, index, timeout_ms;
     bool json, force;
     struct rguard_change change;
+    uint64_t snapshot_id; /* This member is to take a snapshot, or with 0 all. */
 };
 
 /* ---- reply.c --------------------------------------------------------------------------------- */
@@ -237,10 +239,10 @@ int st_wait_for(struct st_operation *op, const char *what);
 int st_request(struct st_operation *op, const struct st_reply *to,
                struct rguard_status_request request, const char **said);
 
-/* ---- member.c, reject.c, command.c ----------------------------------------------------------- */
+/* ---- member.c, snapshot.c, reject.c, command.c ----------------------------------------------- */
 
 /* These are the steps of the commands. */
-st_step st_list, st_change, st_reject;
+st_step st_list, st_change, st_snapshot, st_reject;
 
 /* These are the three commands. Each returns its exit code. @prefix is "rguard-", or "rguard-kv " for
  * the subcommands of that program. */
