@@ -82,8 +82,10 @@ HEADERS_SEEN := $(HEADERS_SEEN)-raft$(firstword $(shell echo $(LIBRAFT) | cat - 
 $(HEADERS_SEEN):
 	@mkdir -p $(BUILD); rm -f $(BUILD)/headers*; touch $@
 
+# A libraft that is there and will not do is refused before any package is installed.
 $(BUILD)/config.mk: Makefile deploy/packages.mk $(HEADERS_SEEN)
-	@sh tests/lib/deps.sh '$(NEEDED_build)' '$(WANTED_build)'
+	@! echo '#include <raft.h>' | $(CC) -E - >/dev/null 2>&1 || CC='$(CC)' sh raftlog/libraft/find.sh '$(LIBRAFT)' >/dev/null
+	@CC='$(CC)' sh tests/lib/deps.sh '$(NEEDED_build)' '$(WANTED_build)'
 	@CC='$(CC)' sh raftlog/libraft/find.sh '$(LIBRAFT)' > $@.tmp
 	@if [ -e $(SYSROOT)/usr/include/isa-l/crc.h ]; then echo 'HAVE_ISAL := 1'; fi >> $@.tmp; mv $@.tmp $@
 

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 # The Debian packages that each job uses. A job fails without those in NEEDED_job, and does less without those in
 # WANTED_job. A target that depends on $(BUILD)/has-job installs both when it is first asked for.
+# tests/lib/deps.sh knows how to find the main ones on other distributions.
 
 # The package of an optional header belongs here, so that the first build already sees the header.
 NEEDED_build := gcc libc6-dev make libraft-dev libuv1-dev liburing-dev libssl-dev libmicrohttpd-dev liblmdb-dev
@@ -29,10 +30,12 @@ WANTED_tests += locales
 # raft_uv compresses its snapshots.
 WANTED_tests += lz4
 # dqlite is the test case of a program that was written for raft_uv. After Debian 12 it has its own Raft, and its fork
-# cowsql takes its place.
+# cowsql takes its place. Both need the system's libraft.
 DQLITE_NAME  := $(if $(filter 12.%,$(file </etc/debian_version)),dqlite,cowsql)
+ifeq ($(LIBRAFT),)
 NEEDED_tests += lib$(DQLITE_NAME)-dev
 WANTED_tests += go-$(DQLITE_NAME)
+endif
 # Bugs are planted in engines on std::map and on RocksDB, which only `make detect` and `make rocksdb` install.
 NEEDED_tests += g++
 NEEDED_engines := python3 librocksdb-dev libclang-rt-dev
@@ -68,10 +71,10 @@ PACKAGES     := $(sort $(foreach n,build tests bench fuzz lint bare,$(NEEDED_$n)
 
 $(BUILD)/has-%: deploy/packages.mk
 	@mkdir -p $(BUILD)
-	@sh tests/lib/deps.sh '$(NEEDED_$*)' '$(WANTED_$*)'
+	@CC='$(CC)' sh tests/lib/deps.sh '$(NEEDED_$*)' '$(WANTED_$*)'
 	@touch $@
 
 ## make deps          install the common Debian packages now (root or sudo), or else print the command
 .PHONY: deps
 deps:
-	@sh tests/lib/deps.sh '$(NEEDED_build)' '$(filter-out $(NEEDED_build),$(PACKAGES))'
+	@CC='$(CC)' sh tests/lib/deps.sh '$(NEEDED_build)' '$(filter-out $(NEEDED_build),$(PACKAGES))'

@@ -5,6 +5,8 @@
 set -eu
 refuse() { echo "raftguard: $*" >&2; exit 1; }
 first() { for file; do [ ! -e "$file" ] || { echo "$file"; break; }; done; }
+advice="only Canonical's 0.15.0 and 0.18.1 and cowsql's 0.22.0 and 0.22.1 work.
+Build v0.22.1 of https://github.com/cowsql/raft in a folder, and run: make LIBRAFT=FOLDER"
 
 root=${1:-}
 if [ -n "$root" ]; then
@@ -16,7 +18,7 @@ if [ -n "$root" ]; then
     echo "LIBRAFT_LIBDIR := ${library%/*}"
 else
     header=$(echo '#include <raft.h>' | ${CC:-cc} -E - 2>/dev/null | sed -n 's/^# 1 "\(.*\/raft\.h\)".*/\1/p' | head -n 1)
-    [ -n "$header" ] || refuse "no raft.h: install libraft, or name a built one with LIBRAFT="
+    [ -n "$header" ] || refuse "the compiler finds no raft.h; $advice"
     root=${header%/include/*}
 fi
 
@@ -36,6 +38,6 @@ maker=Canonical
 
 ! has '^#define RAFT__LEGACY_no' || refuse "$header is of a libraft without raft_io (--disable-v0)"
 case "$maker $version" in
-    'Canonical 0.15.0' | 'Canonical 0.18.1' | 'cowsql 0.22.1') echo "LIBRAFT_VERSION := ${version%.*}" ;;
-    *) refuse "$header is $maker's libraft $version; only Canonical's 0.15.0 and 0.18.1 and cowsql's 0.22.1 work" ;;
+    'Canonical 0.15.0' | 'Canonical 0.18.1' | 'cowsql 0.22.'[01]) echo "LIBRAFT_VERSION := ${version%.*}" ;;
+    *) refuse "$header is $maker's libraft $version; $advice" ;;
 esac

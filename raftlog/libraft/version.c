@@ -13,7 +13,7 @@ static const struct
 {
     const char *function, *version;
 } newest_first[] = {
-    {"raft_match_index", "0.22.1"},
+    {"raft_match_index", "0.22"},
     {"raft_step", "cowsql's 0.17 to 0.21"},
     {"raft_voter_contacts", "0.18.1"},
     {"raft_role", "0.18.0, or cowsql's 0.17"},
@@ -54,7 +54,7 @@ int rguard__libraft_check(char *errmsg, size_t cap)
 {
     Dl_info library = {.dli_fname = "the one in this program"};
     const char *loaded = find("raft_digest", &library) ? version_of(&library) : RGUARD_LIBRAFT_NAME;
-    const bool same = strcmp(loaded, RGUARD_LIBRAFT_NAME) == 0;
+    const bool same = strncmp(loaded, RGUARD_LIBRAFT_NAME, strlen(loaded)) == 0;
     if (same && fields_are_in_place()) {
         return 0;
     }

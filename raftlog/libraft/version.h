@@ -18,10 +18,10 @@
 #include "raftlog/libraft/0.15/layout.h"
 #elif RAFT_VERSION_NUMBER == 1801
 #include "raftlog/libraft/0.18/layout.h"
-#elif RAFT_VERSION_NUMBER == 2201
+#elif RAFT_VERSION_NUMBER == 2200 || RAFT_VERSION_NUMBER == 2201
 #include "raftlog/libraft/0.22/layout.h"
 #else
-#error "raft.h is not that of libraft 0.15, Canonical's 0.18.1 or cowsql's 0.22.1"
+#error "raft.h is not that of libraft 0.15, Canonical's 0.18.1 or cowsql's 0.22"
 #endif
 
 /* These are the values of raft_progress.state, which no version exports. */

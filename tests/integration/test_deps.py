@@ -1,5 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """deps.sh, with an apt-get that, like the real one, installs nothing if it does not know one package."""
+import os
+import shutil
 import subprocess
 import tempfile
 import unittest
@@ -27,3 +29,25 @@ class Deps(unittest.TestCase):
 
     def test_a_needed_package_that_is_missing_is_a_failure(self):
         self.assertEqual(self.deps("absent", "two").returncode, 100)
+
+
+class WithoutApt(unittest.TestCase):
+    def setUp(self):
+        self.folder = Path(self.enterContext(tempfile.TemporaryDirectory(prefix="rguard-deps-")))
+        for name in "sh", "cc", "grep", "pkg-config":
+            (self.folder / name).symlink_to(shutil.which(name, path=os.defpath) or self.skipTest(f"needs {name}"))
+
+    def deps(self, needed, wanted="", **env):
+        done = subprocess.run(["sh", TREE / "tests/lib/deps.sh", needed, wanted], text=True, capture_output=True,
+                              env={"PATH": str(self.folder), **env})
+        return done.returncode, done.stderr
+
+    def test_what_the_compiler_finds_is_enough(self):
+        self.assertEqual(self.deps("gcc libc6-dev libuv1-dev libssl-dev"), (0, ""))
+        self.assertEqual(self.deps("gcc", "python3")[0], 0)
+
+    def test_what_is_missing_is_named_for_dnf(self):
+        code, said = self.deps("gcc g++ libuv1-dev", CC="cc -nostdinc")
+        self.assertEqual(code, 1)
+        self.assertIn("dnf install gcc-c++ libuv-devel\n", said)
+        self.assertIn("pkg-config finds libuv", said)

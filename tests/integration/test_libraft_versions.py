@@ -9,6 +9,8 @@ class Versions(ClusterTest):
     def test_the_build_knows_a_version(self):
         for version, header, code, said in [("0.18.1", "", 0, "LIBRAFT_VERSION := 0.18\n"),
                                             ("0.22.1", "raft_step", 0, "LIBRAFT_VERSION := 0.22\n"),
+                                            ("0.22.0", "raft_step", 0, "LIBRAFT_VERSION := 0.22\n"),
+                                            ("0.11.3", "", 1, "libraft 0.11.3; .*0.22.1.*\n.*make LIBRAFT="),
                                             ("0.16.0", "", 1, "is Canonical's libraft 0.16.0;"),
                                             ("0.18.1", "raft_step", 1, "is cowsql's libraft 0.18.1;"),
                                             ("0.22.1", "#define RAFT__LEGACY_no", 1, "without raft_io")]:

@@ -232,7 +232,10 @@ static int try_ring(struct io_uring *ring)
 
 static int make_ring(struct io_uring *ring)
 {
-    unsigned flags = IORING_SETUP_COOP_TASKRUN | IORING_SETUP_TASKRUN_FLAG | IORING_SETUP_CLAMP;
+    unsigned flags = IORING_SETUP_CLAMP;
+#ifdef IORING_SETUP_COOP_TASKRUN /* A liburing from before Linux 5.19 lacks these. */
+    flags |= IORING_SETUP_COOP_TASKRUN | IORING_SETUP_TASKRUN_FLAG;
+#endif
     int rc = io_uring_queue_init(8, ring, flags);
     if (rc == -EINVAL) {
         /* Kernels before Linux 5.19 do not know these flags. */

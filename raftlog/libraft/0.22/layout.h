@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The layout of cowsql's libraft 0.22.1. 0.15/layout.h and canonical.h say what the names mean.
+/* The layout of cowsql's libraft 0.22. 0.15/layout.h and canonical.h say what the names mean.
  *
  * It has the log twice: the terms in the trail of its core, the entries in its legacy layer.
  *
@@ -9,8 +9,25 @@
 
 #include "raftlog/libraft/opaque.h"
 
-#define RGUARD_LIBRAFT      22
-#define RGUARD_LIBRAFT_NAME "0.22.1"
+#define RGUARD_LIBRAFT 22
+
+#if RAFT_VERSION_RELEASE == 0
+#define RGUARD_LIBRAFT_NAME      "0.22.0"
+#define RGUARD_RAFT_THRESHOLD(r) ((r)->snapshot.threshold)
+#define RGUARD_RAFT_TRAILING(r)  ((r)->snapshot.trailing)
+/* In this release _pending shares its bytes with the flag snapshot.installing. */
+#define RGUARD_RAFT_PENDING(r) (*rguard__pending(r))
+static inline struct raft_snapshot *rguard__pending(const struct raft *r)
+{
+    _Static_assert(sizeof(struct raft_snapshot) <= sizeof r->snapshot.reserved, "it fits");
+    return (struct raft_snapshot *)(uintptr_t)r->snapshot.reserved;
+}
+#else
+#define RGUARD_RAFT_PENDING(r)   ((r)->snapshot._pending)
+#define RGUARD_LIBRAFT_NAME      "0.22.1"
+#define RGUARD_RAFT_THRESHOLD(r) ((r)->legacy.snapshot_threshold)
+#define RGUARD_RAFT_TRAILING(r)  ((r)->legacy.snapshot_trailing)
+#endif
 
 #define RAFT_IO_APPEND_ENTRIES        RAFT_APPEND_ENTRIES
 #define RAFT_IO_APPEND_ENTRIES_RESULT RAFT_APPEND_ENTRIES_RESULT
@@ -19,14 +36,11 @@
 #define RAFT_IO_INSTALL_SNAPSHOT      RAFT_INSTALL_SNAPSHOT
 #define RAFT_IO_TIMEOUT_NOW           RAFT_TIMEOUT_NOW
 
-#define RGUARD_RAFT_LOG(r)       ((r)->legacy.log)
-#define RGUARD_RAFT_CHANGE(r)    ((r)->legacy.change)
-#define RGUARD_RAFT_VOTE(r, i)   ((r)->candidate_state.votes[i].grant)
-#define RGUARD_RAFT_THRESHOLD(r) ((r)->legacy.snapshot_threshold)
-#define RGUARD_RAFT_TRAILING(r)  ((r)->legacy.snapshot_trailing)
-/* libraft keeps these two fields only for the struct's size, so they are free to use. */
-#define RGUARD_RAFT_PUT(r)     ((r)->snapshot._put)
-#define RGUARD_RAFT_PENDING(r) ((r)->snapshot._pending)
+#define RGUARD_RAFT_LOG(r)     ((r)->legacy.log)
+#define RGUARD_RAFT_CHANGE(r)  ((r)->legacy.change)
+#define RGUARD_RAFT_VOTE(r, i) ((r)->candidate_state.votes[i].grant)
+/* libraft keeps _put, _pending and reserved only for the struct's size, so they are free to use. */
+#define RGUARD_RAFT_PUT(r) ((r)->snapshot._put)
 
 #define RGUARD_RAFT_NEVER (~(raft_time)0)
 
