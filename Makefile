@@ -187,6 +187,9 @@ endif
 $(B)/obj/raftlog/watchdog/process.o: override CFLAGS := $(filter-out --coverage -pg -fprofile-% -ftrivial-auto-var-init=%,$(CFLAGS)) \
     -ffreestanding -fno-sanitize=all -fno-stack-protector -fno-lto
 
+# The process that prints a report unmaps the loader's tables, and so cannot bind a function at its first call.
+$(B)/obj/guard/violation/%.o $(B)/obj/guard/support/output.o: override CFLAGS += -fno-plt
+
 # ---- libraries
 
 lib: $(addprefix $(B)/,libraftguard.a libraftguard.so.0 raftguard.pc $(PRELOADS))

@@ -281,7 +281,8 @@ RGUARD_API uint64_t rguard_fp_context(enum rguard_fp_key key, uint64_t value);
 /* ---- control from outside -------------------------------------------------------------------- */
 
 /* Configures failpoints from these environment variables, which a setuid process ignores. Call it
- * once, after rguard_fp_callback() and before threads are started.
+ * once, after rguard_fp_callback() and before threads are started. After a restart in place, a
+ * count such as 1* goes on from where it was.
  *
  *   RGUARD_FAILPOINTS           a config
  *   RGUARD_FAILPOINTS_FILE      path of a config that is armed first

@@ -139,6 +139,11 @@ int rguard_fp_init_from_env(struct rguard_fp_error *err)
     if (rv != 0) {
         goto close;
     }
+    if (!rguard__fp_plan_carry(variable, 0) || !rguard__fp_plan_carry(file, 1)) {
+        fputs(
+            "raftguard: too many failpoints have counts; some begin again at a restart in place\n",
+            stderr);
+    }
     if (file != NULL || variable != NULL) {
         rguard__fp_plan_publish(file);
         rguard__fp_plan_publish(variable); /* last, so that it wins */

@@ -206,7 +206,7 @@ static bool take_firing(struct fp_armed_term *a, uint64_t ordinal, bool alone)
     if (a->per != NULL) {
         return rguard__fp_claim_per(a, ordinal);
     }
-    return a->term.count == 0 || fp_claim(&a->left, alone);
+    return a->term.count == 0 || fp_claim(a->left, alone);
 }
 
 /* Returns the first term that fires at this hit, or NULL. The count is tested last, so that a miss

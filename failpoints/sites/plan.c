@@ -93,6 +93,20 @@ static void publish_order(struct fp_point *point, struct fp_order *order)
     }
 }
 
+bool rguard__fp_plan_carry(struct fp_plan *plan, unsigned source)
+{
+    bool all = true;
+    rguard__fp_lock();
+    for (size_t i = 0; plan != NULL && i < plan->n; i++) {
+        const struct planned *item = &plan->items[i];
+        all &=
+            item->program == NULL ||
+            rguard__fp_program_carry(item->program, rguard__hash_word(item->point->hash, source));
+    }
+    rguard__fp_unlock();
+    return all;
+}
+
 void rguard__fp_plan_publish(struct fp_plan *plan)
 {
     if (plan == NULL) {

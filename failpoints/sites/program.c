@@ -3,6 +3,8 @@
  * which is laid out twice: once to learn its size, and once to fill it. */
 #include "failpoints/sites/program.h"
 
+#include "guard/support/carried.h"
+
 #ifndef RGUARD_NO_FAILPOINTS
 
 #include <stdlib.h>
@@ -90,7 +92,8 @@ static void fill_term(struct fp_armed_term *a, const struct fp_term *t, const st
     a->chance = (uint64_t)(((wide)t->pct << 63) / FP_ALWAYS_PCT);
     a->seed = t->seeded ? t->seed : d->seed;
     a->key = key_of(a->seed, d->node, d->name_hash);
-    a->left = t->count;
+    a->own_left = t->count;
+    a->left = &a->own_left;
     a->plain = t->n_filters == 0 && t->after == 0 && t->every == 0 && t->from == 0 &&
                t->n_at == 0 && t->ttl_ns == 0 && t->per == 0;
 }
@@ -206,6 +209,26 @@ struct fp_program *rguard__fp_program_new(const struct fp_spec *spec, const stru
         return NULL;
     }
     return p;
+}
+
+/* A term such as 3*off only skips hits, as @after(3) does, and each image numbers its hits anew. */
+bool rguard__fp_program_carry(struct fp_program *p, uint64_t name_hash)
+{
+    const uint64_t key = rguard__fnv1a(name_hash, p->text, strlen(p->text));
+    for (uint32_t i = 0; i < p->nterms; i++) {
+        struct fp_armed_term *a = &p->terms[i];
+        if (a->term.count == 0 || p->steps[a->term.first_step].action == RGUARD_FP_OFF) {
+            continue;
+        }
+        uint64_t **counters = a->per != NULL ? &a->per : &a->left;
+        uint64_t *carried =
+            rguard__carry(rguard__hash_word(key, i), *counters, a->per != NULL ? FP_PER_SLOTS : 1);
+        if (carried == NULL) {
+            return false;
+        }
+        *counters = carried;
+    }
+    return true;
 }
 
 /* ---- which sites it is for ------------------------------------------------------------------- */

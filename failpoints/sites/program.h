@@ -40,8 +40,8 @@ struct fp_armed_term
      * count. */
     uint64_t *per;
     /* This atomic counter is the number of firings left, for a term with a count and without
-     * @per. */
-    uint64_t left;
+     * @per. It is `own_left`, unless it is carried over restarts. */
+    uint64_t *left, own_left;
     /* This atomic counter is the number of hits that have passed the term's filters. */
     uint64_t seen;
     /* True if the term has no condition but a probability and a count. */
@@ -131,6 +131,10 @@ struct fp_source
  * holds the registry's lock. */
 struct fp_program *rguard__fp_program_new(const struct fp_spec *spec, const struct fp_source *from,
                                           const struct fp_seed *seed, uint64_t name_hash);
+
+/* Makes the counts of @p, which is not yet published, go on over restarts in place. Returns false if
+ * there is no room for all of them. The caller holds the registry's lock. */
+bool rguard__fp_program_carry(struct fp_program *p, uint64_t name_hash);
 
 /* Returns true if @site is at @location. The file name must be whole trailing components of the
  * site's path. */

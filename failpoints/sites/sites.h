@@ -25,6 +25,9 @@ struct fp_plan;
  * or a config if @name is NULL. Returns as rguard_fp_configure() does. */
 int rguard__fp_plan(const char *name, const char *text, struct fp_plan **plan,
                     struct rguard_fp_error *err);
+/* Makes the counts in @plan, which may be NULL, go on over restarts in place. @source tells the plans
+ * of a process apart. Returns false if there is no room for all of them. */
+bool rguard__fp_plan_carry(struct fp_plan *plan, unsigned source);
 /* Arms what @plan describes, which cannot fail, and frees the plan. @plan may be NULL. */
 void rguard__fp_plan_publish(struct fp_plan *plan);
 

@@ -7,6 +7,7 @@
  * so that the violation has the stack at which it is stuck. The new image allows that entry twice
  * the time (restart.h), and so an apply that is only slow succeeds in the end.
  * A read is timed in the same way, but is ended only if the program has set a timeout for reads.
+ * The thread also makes the restart for a thread whose priority is too low for that.
  *
  * Invariant: only the time that this thread has meant to sleep counts. A process that was stopped,
  * or a machine that was suspended, is not taken for a stuck apply. */
@@ -87,6 +88,11 @@ static uint64_t timeout_of(const struct rguard__apply_guard *g, uint64_t index)
     return g->timeout_ms > UINT64_MAX >> doublings ? UINT64_MAX : g->timeout_ms << doublings;
 }
 
+static bool is_timed(const struct rguard__apply_guard *g)
+{
+    return g->timeout_ms != UINT64_MAX || timeout_of(g, 0) != UINT64_MAX;
+}
+
 /* Ends the process image for the overdue apply of @g, from its own thread if that responds. */
 __attribute__((noreturn)) static void end_apply(struct rguard__apply_guard *g)
 {
@@ -130,7 +136,7 @@ static void look_at(struct rguard__apply_guard *g)
     stuck.index = index;
     stuck.ms = g->seen_ms;
     if (__atomic_load_n(&g->entry.restarts, __ATOMIC_RELAXED) &&
-        (applies || g->read_timeout_ms != 0)) {
+        (applies || g->read_timeout_ms != 0) && rguard__restarts()) {
         end_apply(g);
     }
     if (rguard__may_use_stderr()) {
@@ -152,8 +158,11 @@ static void *watch(void *unused)
     pthread_mutex_lock(&lock);
     while (!stopping) {
         const bool is_due = nap();
+        rguard__restart_if_asked();
         for (struct rguard__apply_guard *g = guards; g != NULL && is_due; g = g->next) {
-            look_at(g);
+            if (is_timed(g)) {
+                look_at(g);
+            }
         }
     }
     pthread_mutex_unlock(&lock);
@@ -185,7 +194,7 @@ static int start_thread(void)
 
 int rguard__apply_timeout_add(struct rguard__apply_guard *g)
 {
-    if (g->timeout_ms == UINT64_MAX && timeout_of(g, 0) == UINT64_MAX) {
+    if (!is_timed(g) && !g->restarts) {
         return 0;
     }
     pthread_mutex_lock(&users);

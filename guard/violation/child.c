@@ -50,19 +50,17 @@ RGUARD__RAW __attribute__((noinline)) long rguard__child_start(const struct rgua
     return pid;
 }
 
-bool rguard__child_wait(long pid)
+void rguard__child_wait(long pid)
 {
-    int status = 0;
-    while (RGUARD__SYSCALL(SYS_wait4, pid, &status, __WALL) == -EINTR) {
+    while (RGUARD__SYSCALL(SYS_wait4, pid, NULL, __WALL) == -EINTR) {
     }
-    return !WIFEXITED(status) || WEXITSTATUS(status) != CUT_SHORT;
 }
 
 bool rguard__child_run(const struct rguard__child *child)
 {
     const long pid = rguard__child_start(child);
     if (pid > 0) {
-        (void)rguard__child_wait(pid);
+        rguard__child_wait(pid);
     }
     return pid > 0;
 }
@@ -77,11 +75,9 @@ bool rguard__child_detach(struct rguard__child *child, void *stack_top)
            clone(child_main, stack_top, CLONE_VM | parent, child) > 0;
 }
 
-void rguard__child_close_all(void)
+void rguard__child_close_above_stderr(void)
 {
     struct rlimit limit = {0, 0};
-    RGUARD__SYSCALL(SYS_close, STDIN_FILENO);
-    RGUARD__SYSCALL(SYS_close, STDOUT_FILENO);
     if (RGUARD__SYSCALL(SYS_close_range, STDERR_FILENO + 1, UINT32_MAX) != 0) {
         RGUARD__SYSCALL(SYS_prlimit64, 0, RLIMIT_NOFILE, NULL, &limit);
     }

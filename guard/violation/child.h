@@ -26,9 +26,8 @@ struct rguard__child
  * called execve(2). Returns its process id, or -errno. */
 long rguard__child_start(const struct rguard__child *child);
 
-/* Waits for the end of the child @pid. Returns false if it faulted or ran out of time before any
- * execve(2). */
-bool rguard__child_wait(long pid);
+/* Waits for the end of the child @pid. */
+void rguard__child_wait(long pid);
 
 /* Starts @child and waits for its end. Returns false if it could not be started. */
 bool rguard__child_run(const struct rguard__child *child);
@@ -37,8 +36,8 @@ bool rguard__child_run(const struct rguard__child *child);
  * a child may call this. @child must stay valid. Returns false if it could not be started. */
 bool rguard__child_detach(struct rguard__child *child, void *stack_top);
 
-/* Closes all descriptors but standard error. Only a child may call this. */
-void rguard__child_close_all(void);
+/* Closes all descriptors but the standard three. Only a child may call this. */
+void rguard__child_close_above_stderr(void);
 
 #pragma GCC visibility pop
 

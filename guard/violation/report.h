@@ -15,7 +15,7 @@ bool rguard__is_null_dereference(const struct rguard_violation *v);
  *
  * @wait: if false, the slow part, which finds files and lines, is finished by another process
  *        after the call has returned. That process holds no descriptor but standard error, and
- *        outlives an execve(2), until which it shares the caller's memory. A caller that is about
+ *        begins at the caller's execve(2), by releasing its memory. A caller that is about
  *        to exit should wait, because a container ends with its first process. */
 void rguard__print_report(const struct rguard_violation *v, bool wait);
 

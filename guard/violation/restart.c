@@ -1,41 +1,48 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Replaces the process in place.
  *
- *     when the library is loaded   a constructor notes how the process was started
+ *     when the library is loaded   a constructor notes how the process was started (start.h)
  *     after a fault                rguard__restart() puts that back, and calls execve(2)
  *     in the new image             the constructor reads the history, and puts back the rest
  *
  * The program may since have changed its directory, overwritten its arguments, opened descriptors
  * without FD_CLOEXEC, or had its file replaced by a new release. None of that reaches the new
- * image. The history travels in a memory file, so the environment stays as it was, a full disk does
+ * image, unless the libraries are new too.
+ *
+ * The history travels in a memory file, so the environment stays as it was, a full disk does
  * not matter, and a start by an operator has none.
  *
  * Invariant: rguard__restart() allocates nothing and takes no lock. What it executes lies in a
  * read-only mapping, out of reach of a wild store. */
 #include "guard/violation/restart.h"
 
+#include "guard/support/carried.h"
 #include "guard/support/output.h"
+#include "guard/support/proc.h"
 #include "guard/support/support.h"
+#include "guard/violation/old_image.h"
+#include "guard/violation/stack.h"
+#include "guard/violation/start.h"
+#include "guard/violation/text.h"
 
-#include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
 #include <limits.h>
 #include <linux/close_range.h>
-#include <sched.h>
+#include <poll.h>
+#include <pthread.h>
 #include <stdlib.h>
 #include <sys/mman.h>
 #include <sys/prctl.h>
-#include <sys/stat.h>
 #include <sys/syscall.h>
 #include <sys/time.h>
 #include <sys/wait.h>
 #include <unistd.h>
 
 #define HISTORY_FILE "raftguard-history"
-/* At most this many inherited descriptors, beside the standard three, reach the new image. */
-#define MAX_INHERITED 256u
-#define MAX_CHILDREN  64u
+/* This changes with the layout of struct process. */
+#define PROCESS_FORMAT "process 1"
+#define MAX_CHILDREN   64u
 
 /* The second restart in a row waits this long, and each further one twice as long as the last. */
 #define FIRST_PAUSE_MS   100u
@@ -43,47 +50,51 @@
 /* An image that has lived this long counts as healthy, and its restart is immediate again. */
 #define HEALTHY_NS (UINT64_C(60) * 1000000000u)
 
-struct file_id
-{
-    dev_t device;
-    ino_t inode;
-};
+/* A new image waits at most this long for the old one to release its files. */
+#define OLD_IMAGE_MS 10000
+/* A thread of low priority waits this long for another one to restart the process. */
+#define DELEGATE_MS 1000u
 
-/* This is how the process was started. The vectors and their strings follow it. */
-struct start
-{
-    char **argv, **envp;
-    char program[PATH_MAX], directory[PATH_MAX];
-    struct file_id program_id, directory_id;
-    sigset_t blocked;
-    cpu_set_t processors;
-    long descriptor_limit;
-    unsigned n_inherited;
-    struct
-    {
-        int fd;
-        struct file_id id;
-    } inherited[MAX_INHERITED];
-};
+/* These signals ask a program to reload or report something. They end it if it has no handler. */
+static const int requests[] = {SIGHUP, SIGUSR1, SIGUSR2};
 
-/* This is the content of the memory file. */
-struct history_file
+/* This is what the new image has to know about the process, even if it is of another release. */
+struct process
 {
-    char version[16];
+    char format[16];
     pid_t pid;
-    struct rguard__history history;
     /* The first image began with this name, these signals ignored, and this PR_SET_PDEATHSIG. */
     char name[16];
     sigset_t ignored;
     int parent_death_signal;
-    pid_t children[MAX_CHILDREN];
-    /* The first image was loaded at this Unix time, in seconds. */
+    /* The first image was loaded by this path, and at this Unix time in seconds. */
+    char command[PATH_MAX];
     uint64_t started_s;
+    /* These of the `requests` would not have ended the last image. */
+    sigset_t handled;
+    pid_t children[MAX_CHILDREN];
+    /* This was rguard__old_image_fd in the last image. */
+    int old_image_fd;
+    /* The program has moved the inherited descriptor `to`, and `from` is a copy of it, or 0. */
+    struct move
+    {
+        int from, to;
+    } moves[RGUARD__MAX_INHERITED];
+};
+
+/* The memory file has this, and then rguard__carried. */
+struct history_file
+{
+    struct process process;
+    /* The history holds only for this release of the library, and for this program. */
+    char version[16];
+    struct rguard__file_id program_id;
+    struct rguard__history history;
 };
 
 uint32_t rguard__restarting;
 
-static const struct start *start;
+static const struct rguard__start *start;
 static int start_error = -ENOENT;
 static struct rguard__history history;
 static struct history_file next;
@@ -92,6 +103,16 @@ static uint64_t loaded_ns;
 static pid_t enabled_by;
 static unsigned enabled;
 static int spare_fd = -1;
+/* The thread that has enabled restarts had this priority, and blocked these signals. */
+static struct rguard__priority usual_priority;
+static sigset_t usually_blocked;
+/* This says how far another thread has taken over the restart from one of low priority. */
+static enum delegation { NOT_ASKED, ASKED, TAKEN, FAILED } delegation;
+/* The first of these processes has forked this one, and the second one was the last to fork. */
+static pid_t forked_by, forking;
+/* This counts the forked processes of this image that have enabled restarts, in memory that they
+ * share. It is NULL until the first fork. */
+static unsigned *forks_enabled;
 
 /* ---- while the program runs ------------------------------------------------------------------ */
 
@@ -102,7 +123,7 @@ const struct rguard__history *rguard__history(void)
 
 uint64_t rguard__started_s(void)
 {
-    return next.started_s;
+    return next.process.started_s;
 }
 
 void rguard__history_add(const struct rguard_violation *v)
@@ -151,9 +172,14 @@ int rguard__restart_enable(void)
     }
     if (__atomic_exchange_n(&enabled_by, getpid(), __ATOMIC_ACQ_REL) != getpid()) {
         __atomic_store_n(&enabled, 0, __ATOMIC_RELEASE); /* The count was the parent's. */
+        if (getpid() != start->pid && forks_enabled != NULL) {
+            __atomic_add_fetch(forks_enabled, 1, __ATOMIC_RELAXED);
+        }
     }
     if (__atomic_fetch_add(&enabled, 1, __ATOMIC_ACQ_REL) == 0) {
         __atomic_store_n(&spare_fd, open("/", O_PATH | O_CLOEXEC), __ATOMIC_RELEASE);
+        usual_priority = rguard__priority();
+        pthread_sigmask(SIG_SETMASK, NULL, &usually_blocked);
     }
     return 0;
 }
@@ -179,7 +205,7 @@ void rguard__restart_reaps(pid_t pid, bool reaps)
 {
     for (unsigned i = 0; i < MAX_CHILDREN; i++) {
         pid_t was = reaps ? 0 : pid;
-        if (__atomic_compare_exchange_n(&next.children[i], &was, reaps ? pid : 0, false,
+        if (__atomic_compare_exchange_n(&next.process.children[i], &was, reaps ? pid : 0, false,
                                         __ATOMIC_ACQ_REL, __ATOMIC_RELAXED)) {
             return;
         }
@@ -188,12 +214,38 @@ void rguard__restart_reaps(pid_t pid, bool reaps)
 
 /* ---- after a fault --------------------------------------------------------------------------- */
 
+/* Returns true if this process was forked, and main() would start what is still running: its
+ * parent, the first process, or another one with a replica. A daemon's parent has exited. */
+static bool is_worker(void)
+{
+    char first[32];
+    if (getpid() == start->pid) {
+        return false;
+    }
+    rguard__put(&(struct rguard__text){first, sizeof first, 0}, "/proc/%lu/exe",
+                (unsigned long)start->pid);
+    return syscall(SYS_getppid) == forked_by ||
+           rguard__is_file(AT_FDCWD, first, start->program_id) ||
+           (forks_enabled != NULL && __atomic_load_n(forks_enabled, __ATOMIC_RELAXED) > 1);
+}
+
+const char *rguard__restart_obstacle(void)
+{
+    if (__atomic_load_n(&enabled, __ATOMIC_ACQUIRE) == 0) {
+        return NULL;
+    }
+    const char *obstacle = rguard__start_obstacle(start);
+    return obstacle == NULL && is_worker()
+               ? "the process was forked, and its parent or a sibling still runs"
+               : obstacle;
+}
+
 bool rguard__restarts(void)
 {
     const struct rguard__entry *applying = rguard__thread.applying;
     return __atomic_load_n(&enabled, __ATOMIC_ACQUIRE) > 0 &&
            __atomic_load_n(&enabled_by, __ATOMIC_ACQUIRE) == getpid() &&
-           (applying == NULL || applying->restarts);
+           (applying == NULL || applying->restarts) && !is_worker();
 }
 
 void rguard__restart_claim(void)
@@ -217,51 +269,93 @@ void rguard__restart_free_descriptor(void)
     }
 }
 
-/* Returns the identity of the file at @path or, if that is "", of the open file @fd. It is all zero
- * if there is no such file. */
-static struct file_id id_of(int fd, const char *path)
+/* Returns true if the descriptor @fd is open on the same file as @inherited was. Only their access
+ * modes tell the ends of a pipe apart. */
+static bool is_inherited(int fd, const struct rguard__inherited *inherited)
 {
-    struct stat st;
-    return fstatat(fd, path, &st, AT_EMPTY_PATH) == 0 ? (struct file_id){st.st_dev, st.st_ino}
-                                                      : (struct file_id){0, 0};
+    return rguard__is_file(fd, "", inherited->id) &&
+           (fcntl(fd, F_GETFL) & O_ACCMODE) == inherited->access;
 }
 
-static bool is_file(int fd, const char *path, struct file_id id)
+/* Copies the descriptor @name for each of the inherited ones that is @missing and is the same. Only
+ * the new image can give it its old number, which another thread may be using here. */
+static void find_moved(void *missing, int folder, const char *name)
 {
-    const struct file_id now = id_of(fd, path);
-    return now.device == id.device && now.inode == id.inode && id.inode != 0;
+    bool *is_missing = missing;
+    const int fd = (int)rguard__proc_number(&name, 10);
+    const int above = start->inherited[start->n_inherited - 1].fd + 1 + STDERR_FILENO;
+    for (unsigned i = 0; i < start->n_inherited && fd > STDERR_FILENO && fd != folder; i++) {
+        if (is_missing[i] && is_inherited(fd, &start->inherited[i])) {
+            next.process.moves[i] =
+                (struct move){fcntl(fd, F_DUPFD, above), start->inherited[i].fd};
+            is_missing[i] = false;
+        }
+    }
 }
 
 /* Leaves the new image only the descriptors that the first one began with. Any other may hold a
  * port or a lock. */
 static void restore_descriptors(void)
 {
+    bool missing[RGUARD__MAX_INHERITED] = {false}, any = false;
     if (syscall(SYS_close_range, 3, UINT_MAX, CLOSE_RANGE_CLOEXEC) != 0) {
         for (int fd = 3; fd < start->descriptor_limit; fd++) {
             fcntl(fd, F_SETFD, FD_CLOEXEC);
         }
     }
     for (unsigned i = 0; i < start->n_inherited; i++) {
-        if (is_file(start->inherited[i].fd, "", start->inherited[i].id)) {
+        if (is_inherited(start->inherited[i].fd, &start->inherited[i])) {
             fcntl(start->inherited[i].fd, F_SETFD, 0);
+        } else if (start->inherited[i].is_stream) {
+            any = missing[i] = true;
+        }
+    }
+    if (any) {
+        rguard__proc_list("/proc/thread-self/fd", find_moved, missing);
+    }
+    next.process.old_image_fd = rguard__old_image_fd;
+    if (rguard__old_image_fd >= 0) {
+        fcntl(rguard__old_image_fd, F_SETFD, 0);
+    }
+}
+
+static void say(const char *what, const char *detail)
+{
+    rguard__output((const char *const[]){"raftguard: ", what, detail, "\n"}, 4, true);
+}
+
+/* A relative path in the arguments must not come to mean another file, such as an empty data
+ * directory. So without the first directory the new image begins where no file can be created. */
+static bool restore_directory(void)
+{
+    if (rguard__is_file(AT_FDCWD, "", start->directory_id) ||
+        (rguard__is_file(AT_FDCWD, start->directory, start->directory_id) &&
+         chdir(start->directory) == 0)) {
+        return true;
+    }
+    say("relative paths will fail, because the restart cannot return to ", start->directory);
+    return chdir("/proc") == 0;
+}
+
+/* execve(2) removes handlers, but a signal that is ignored stays so. A blocked one is taken to be
+ * read by sigwait(3) or signalfd(2). Process 1 is not ended for lack of a handler. */
+static void ignore_requests(void)
+{
+    struct sigaction act;
+    sigemptyset(&next.process.handled);
+    for (size_t i = 0; i < sizeof requests / sizeof *requests && getpid() != 1; i++) {
+        if (sigaction(requests[i], NULL, &act) == 0 &&
+            (act.sa_handler != SIG_DFL || sigismember(&usually_blocked, requests[i]) == 1)) {
+            sigaddset(&next.process.handled, requests[i]);
+            sigaction(requests[i], &(struct sigaction){.sa_handler = SIG_IGN}, NULL);
         }
     }
 }
 
-/* Relative paths in the arguments must mean what they meant, so without the first directory there
- * is no restart. */
-static bool restore_directory(void)
-{
-    return is_file(AT_FDCWD, "", start->directory_id) ||
-           (is_file(AT_FDCWD, start->directory, start->directory_id) &&
-            chdir(start->directory) == 0);
-}
-
-/* Writes the history into a memory file that the new image inherits. */
-static bool leave_history(void)
+/* Adds this restart to the history. Only the thread that has met the fault knows what it was in. */
+static void count_restart(void)
 {
     const bool healthy = rguard__clock_ns(CLOCK_MONOTONIC) - loaded_ns >= HEALTHY_NS;
-    next.pid = getpid();
     next.history.restarts = history.restarts + 1;
     const struct rguard__entry *entry = rguard__self()->applying;
     const bool bounded = entry != NULL && entry->is_bounded && entry->never_applied;
@@ -270,12 +364,24 @@ static bool leave_history(void)
     const bool in_read = entry == NULL && rguard__self()->reading;
     next.history.backoff = next.history.in_a_row == 1 ? 1 : in_read ? 2 : history.backoff + 1;
     next.history.query = in_read ? rguard__self()->query : 0;
-    const int fd = memfd_create(HISTORY_FILE, 0);
-    return fd >= 0 && write(fd, &next, sizeof next) == (ssize_t)sizeof next;
 }
 
-/* Interval timers outlive an execve(2), and their signals would end the new image. The signal mask
- * and the processors are those of the calling thread, which may be any. */
+/* Writes the history into a memory file that the new image inherits. */
+static bool leave_history(void)
+{
+    const size_t carried =
+        offsetof(struct rguard__carried, words) +
+        rguard__min(rguard__carried.used, RGUARD__CARRIED_WORDS) * sizeof(uint64_t);
+    next.process.pid = getpid();
+    next.program_id = start->program_id;
+    memcpy(next.process.command, start->command, sizeof start->command);
+    const int fd = memfd_create(HISTORY_FILE, 0);
+    return fd >= 0 && write(fd, &next, sizeof next) == (ssize_t)sizeof next &&
+           write(fd, &rguard__carried, carried) == (ssize_t)carried;
+}
+
+/* Interval timers outlive an execve(2), and their signals would end the new image. The signal mask,
+ * the priority and the processors are those of the calling thread, which may be any. */
 static void restore_thread(void)
 {
     static const struct itimerval never;
@@ -283,153 +389,200 @@ static void restore_thread(void)
         syscall(SYS_setitimer, timer, &never, NULL);
     }
     syscall(SYS_sched_setaffinity, 0, sizeof start->processors, &start->processors);
+    (void)rguard__priority_set(start->priority);
     pthread_sigmask(SIG_SETMASK, &start->blocked, NULL);
 }
 
-void rguard__restart(void)
+/* An obstacle does not stop the attempt, because many programs can start in spite of one. The old
+ * libraries cannot be loaded again, so after an upgrade only the new program fits. */
+static void replace_image(void)
 {
-    const char *const failed = "raftguard: the process cannot be restarted in place\n";
-    RGUARD_ASSERT(start != NULL);
-    rguard__restart_claim();
+    const char *obstacle = rguard__start_obstacle(start);
+    if (obstacle != NULL) {
+        say(RGUARD__RESTART_IN_DOUBT, obstacle);
+    }
     rguard__restart_free_descriptor();
+    /* Another thread's report may keep the old image alive. An empty report releases it. */
+    if (rguard__old_image_fd < 0) {
+        rguard__print_stacks("", &(struct rguard__stack){.n = 0}, 0, false);
+    }
     restore_descriptors();
+    ignore_requests();
     if (restore_directory() && leave_history()) {
         restore_thread();
-        if (is_file(AT_FDCWD, start->program, start->program_id)) {
+        if (rguard__start_is_upgraded(start)) {
+            say("the program and its libraries have been upgraded, so the restart runs the new ",
+                start->command);
+            execve(start->command, start->argv, start->envp);
+        }
+        if (rguard__is_file(AT_FDCWD, start->program, start->program_id)) {
             execve(start->program, start->argv, start->envp);
         }
         execve("/proc/thread-self/exe", start->argv, start->envp);
     }
-    rguard__output(&failed, 1, true);
+    say("the process cannot be restarted in place", "");
+}
+
+static bool advance(enum delegation from, enum delegation to)
+{
+    return __atomic_compare_exchange_n(&delegation, &from, to, false, __ATOMIC_ACQ_REL,
+                                       __ATOMIC_ACQUIRE);
+}
+
+/* Waits for another thread to replace the image. Returns false if none has tried to. */
+static bool delegate(void)
+{
+    (void)advance(NOT_ASKED, ASKED);
+    for (unsigned ms = 0; !advance(FAILED, NOT_ASKED); ms++) {
+        if (ms >= DELEGATE_MS && advance(ASKED, NOT_ASKED)) {
+            return false;
+        }
+        syscall(SYS_nanosleep, &(struct timespec){0, 1000000}, NULL);
+    }
+    return true;
+}
+
+void rguard__restart_if_asked(void)
+{
+    if (advance(ASKED, TAKEN)) {
+        replace_image();
+        (void)advance(TAKEN, FAILED);
+    }
+}
+
+void rguard__restart(void)
+{
+    RGUARD_ASSERT(start != NULL);
+    rguard__restart_claim();
+    count_restart();
+    if (rguard__priority_set(usual_priority) || !delegate()) {
+        replace_image();
+    }
 }
 
 /* ---- when the library is loaded -------------------------------------------------------------- */
 
 /* Notes what only the first image can know. */
-static void begin_history(void)
+static void begin_process(void)
 {
     struct sigaction act;
     memset(&next, 0, sizeof next);
-    strncpy(next.version, RGUARD_VERSION_STRING, sizeof next.version - 1);
-    prctl(PR_GET_NAME, next.name);
-    prctl(PR_GET_PDEATHSIG, &next.parent_death_signal);
+    strcpy(next.process.format, PROCESS_FORMAT);
+    next.process.started_s = rguard__clock_ns(CLOCK_REALTIME) / 1000000000u;
+    prctl(PR_GET_NAME, next.process.name);
+    prctl(PR_GET_PDEATHSIG, &next.process.parent_death_signal);
     for (int sig = 1; sig < NSIG; sig++) {
         if (sigaction(sig, NULL, &act) == 0 && act.sa_handler == SIG_IGN) {
-            sigaddset(&next.ignored, sig);
+            sigaddset(&next.process.ignored, sig);
         }
+    }
+}
+
+/* This handles a request until the program has installed its own handler. Unlike SIG_IGN, it does
+ * not look like nohup(1), and other programs do not inherit it. */
+static void drop_request(int sig)
+{
+    (void)sig;
+}
+
+/* Gives the inherited descriptors their numbers back, unless a constructor has taken one. */
+static void move_descriptors(void)
+{
+    for (struct move *m = next.process.moves; m < next.process.moves + RGUARD__MAX_INHERITED; m++) {
+        if (m->from > 0) {
+            if (m->to <= STDERR_FILENO || fcntl(m->to, F_GETFD) < 0) {
+                dup2(m->from, m->to);
+            }
+            close(m->from);
+        }
+        m->from = 0;
     }
 }
 
 /* Puts back what the last image could not. It had to go on ignoring SIGPIPE, for one, as long as
  * its other threads ran. */
-static void continue_history(void)
+static void continue_process(void)
 {
     struct sigaction act;
-    history = next.history;
-    prctl(PR_SET_NAME, next.name);
-    if (next.parent_death_signal != 0) {
-        prctl(PR_SET_PDEATHSIG, next.parent_death_signal);
+    prctl(PR_SET_NAME, next.process.name);
+    if (next.process.parent_death_signal != 0) {
+        prctl(PR_SET_PDEATHSIG, next.process.parent_death_signal);
     }
     for (int sig = 1; sig < NSIG; sig++) {
         if (sigaction(sig, NULL, &act) == 0 &&
             (act.sa_handler == SIG_IGN || act.sa_handler == SIG_DFL)) {
-            signal(sig, sigismember(&next.ignored, sig) == 1 ? SIG_IGN : SIG_DFL);
+            signal(sig, sigismember(&next.process.ignored, sig) == 1   ? SIG_IGN
+                        : sigismember(&next.process.handled, sig) == 1 ? drop_request
+                                                                       : SIG_DFL);
         }
     }
     for (unsigned i = 0; i < MAX_CHILDREN; i++) {
-        const pid_t child = next.children[i];
-        next.children[i] = 0;
+        const pid_t child = next.process.children[i];
+        next.process.children[i] = 0;
         if (child > 0 && waitpid(child, NULL, __WALL | WNOHANG) == 0) {
             kill(child, SIGKILL);
             (void)TEMP_FAILURE_RETRY(waitpid(child, NULL, __WALL));
         }
     }
+    struct pollfd old_image = {.fd = next.process.old_image_fd, .events = POLLIN};
+    if (old_image.fd >= 0) {
+        (void)TEMP_FAILURE_RETRY(poll(&old_image, 1, OLD_IMAGE_MS));
+        close(old_image.fd);
+    }
+    move_descriptors();
 }
 
-/* Returns true if the descriptor that is called @name in the folder @fds is a memory file with a
- * history. */
-static bool is_history(DIR *fds, const char *name)
+/* Reads what the last image has left in the memory file @fd. Returns false if that is not meant for
+ * this process. Another program begins its history anew, as if an operator had started it. */
+static bool read_history(int fd)
+{
+    const ssize_t n = pread(fd, &next, sizeof next, 0);
+    if (n < (ssize_t)sizeof next.process || next.process.pid != getpid() ||
+        strncmp(next.process.format, PROCESS_FORMAT, sizeof next.process.format) != 0) {
+        return false;
+    }
+    if (n == (ssize_t)sizeof next &&
+        strncmp(next.version, RGUARD_VERSION_STRING, sizeof next.version - 1) == 0 &&
+        rguard__is_file(AT_FDCWD, "/proc/self/exe", next.program_id)) {
+        history = next.history;
+        (void)!pread(fd, &rguard__carried, sizeof rguard__carried, n);
+        rguard__carried.used = rguard__min(rguard__carried.used, RGUARD__CARRIED_WORDS);
+        rguard__carried.image++;
+    }
+    next.history = history;
+    return true;
+}
+
+/* Reads and closes the descriptor @name if it is a memory file with a history. */
+static void find_history(void *found, int folder, const char *name)
 {
     static const char expected[] = "/memfd:" HISTORY_FILE " ";
     char target[sizeof expected - 1];
-    return readlinkat(dirfd(fds), name, target, sizeof target) == (ssize_t)sizeof target &&
-           memcmp(target, expected, sizeof target) == 0;
+    bool *is_found = found;
+    if (readlinkat(folder, name, target, sizeof target) == (ssize_t)sizeof target &&
+        memcmp(target, expected, sizeof target) == 0) {
+        *is_found = *is_found || read_history(atoi(name));
+        close(atoi(name));
+    }
 }
 
-/* Notes the inherited descriptors in @s. Returns true if one of them had this process's history,
- * which is then in `next`. */
-static bool read_descriptors(DIR *fds, struct start *s)
+static void map_fork_count(void)
 {
-    bool restarted = false;
-    for (const struct dirent *e; (e = readdir(fds)) != NULL;) {
-        const int fd = atoi(e->d_name);
-        if (e->d_name[0] == '.' || fcntl(fd, F_GETFD) != 0) {
-            continue;
-        }
-        if (is_history(fds, e->d_name)) {
-            restarted = restarted || (pread(fd, &next, sizeof next, 0) == (ssize_t)sizeof next &&
-                                      strncmp(next.version, RGUARD_VERSION_STRING,
-                                              sizeof next.version - 1) == 0 &&
-                                      next.pid == getpid());
-            close(fd);
-        } else if (s->n_inherited < MAX_INHERITED) {
-            s->inherited[s->n_inherited].fd = fd;
-            s->inherited[s->n_inherited++].id = id_of(fd, "");
-        }
-    }
-    return restarted;
+    void *page = mmap(NULL, sizeof *forks_enabled, PROT_READ | PROT_WRITE,
+                      MAP_SHARED | MAP_ANONYMOUS, -1, 0);
+    forks_enabled = page != MAP_FAILED ? page : NULL;
 }
 
-/* Reads the arguments, each ended by a NUL, into memory from malloc(). The kernel's copy is used
- * because the loader, if it was run as a command, has taken its own arguments out of argv. */
-static char *read_arguments(size_t *len)
+static void before_fork(void)
 {
-    char *text = NULL;
-    const int fd = open("/proc/self/cmdline", O_RDONLY | O_CLOEXEC);
-    ssize_t n = fd < 0 ? -1 : 1;
-    for (*len = 0; n > 0; *len += n > 0 ? (size_t)n : 0) {
-        char *grown = realloc(text, *len + PATH_MAX);
-        text = grown != NULL ? grown : text;
-        n = grown != NULL ? read(fd, text + *len, PATH_MAX) : -1;
-    }
-    if (fd >= 0) {
-        close(fd);
-    }
-    if (n < 0 || *len == 0 || text[*len - 1] != '\0') {
-        free(text);
-        return NULL;
-    }
-    return text;
+    static pthread_once_t once = PTHREAD_ONCE_INIT;
+    pthread_once(&once, map_fork_count);
+    __atomic_store_n(&forking, getpid(), __ATOMIC_RELAXED);
 }
 
-/* Maps a struct start with copies of the @len bytes of @arguments and of the environment. Its size
- * goes to *@bytes. */
-static struct start *map_start(const char *arguments, size_t len, size_t *bytes)
+static void after_fork(void)
 {
-    size_t argc = 0, envc = 0, text_bytes = len;
-    for (size_t i = 0; i < len; i++) {
-        argc += arguments[i] == '\0';
-    }
-    for (; environ != NULL && environ[envc] != NULL; envc++) {
-        text_bytes += strlen(environ[envc]) + 1;
-    }
-    *bytes = sizeof(struct start) + (argc + envc + 2) * sizeof(char *) + text_bytes;
-    struct start *s =
-        mmap(NULL, *bytes, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
-    if (s == MAP_FAILED) {
-        return NULL;
-    }
-    s->argv = (char **)(void *)(s + 1);
-    s->envp = s->argv + argc + 1;
-    char *text = memcpy(s->envp + envc + 1, arguments, len);
-    for (size_t i = 0; i < argc; i++, text += strlen(text) + 1) {
-        s->argv[i] = text;
-    }
-    for (size_t i = 0; i < envc; i++) {
-        s->envp[i] = text;
-        text = stpcpy(text, environ[i]) + 1;
-    }
-    return s;
+    forked_by = forking;
 }
 
 /* This runs before the program's own constructors, which may open files or change the
@@ -437,35 +590,19 @@ static struct start *map_start(const char *arguments, size_t len, size_t *bytes)
 __attribute__((constructor(101))) static void note_start(void)
 {
     const int saved_errno = errno;
-    size_t len, bytes;
-    char *arguments = read_arguments(&len);
-    DIR *fds = arguments != NULL ? opendir("/proc/self/fd") : NULL;
-    struct start *s = fds != NULL ? map_start(arguments, len, &bytes) : NULL;
-    if (s != NULL) {
-        (void)!readlink("/proc/self/exe", s->program, sizeof s->program - 1);
-        (void)!getcwd(s->directory, sizeof s->directory);
-        s->program_id = id_of(AT_FDCWD, "/proc/self/exe");
-        s->directory_id = id_of(AT_FDCWD, "");
-        s->descriptor_limit = sysconf(_SC_OPEN_MAX);
-        pthread_sigmask(SIG_SETMASK, NULL, &s->blocked);
-        sched_getaffinity(0, sizeof s->processors, &s->processors);
-        if (read_descriptors(fds, s)) {
-            continue_history();
-        } else {
-            begin_history();
-        }
-        mprotect(s, bytes, PROT_READ);
-        start = s;
-    } else if (errno != 0) {
+    bool restarted = false;
+    rguard__proc_list("/proc/self/fd", find_history, &restarted);
+    if (restarted) {
+        continue_process();
+    } else {
+        begin_process();
+    }
+    strncpy(next.version, RGUARD_VERSION_STRING, sizeof next.version - 1);
+    start = rguard__start_note(next.process.command);
+    if (start == NULL && errno != 0) {
         start_error = -errno;
     }
-    if (fds != NULL) {
-        closedir(fds);
-    }
-    free(arguments);
+    pthread_atfork(before_fork, NULL, after_fork);
     loaded_ns = rguard__clock_ns(CLOCK_MONOTONIC);
-    if (next.started_s == 0) {
-        next.started_s = rguard__clock_ns(CLOCK_REALTIME) / 1000000000u;
-    }
     errno = saved_errno;
 }

@@ -77,9 +77,14 @@ void rguard__restart_reaps(pid_t pid, bool reaps);
 
 /* The rest of this header is signal-safe too. */
 
-/* Returns true if a fault on this thread would restart the process now. That is never so in the
- * child of a fork, or in an apply whose guard does not restart. */
+/* Returns true if a fault on this thread would restart the process now. That is never so in a
+ * forked worker, or in an apply whose guard does not restart. */
 bool rguard__restarts(void);
+
+/* Returns why a restart may fail, as a clause that follows RGUARD__RESTART_IN_DOUBT. Returns NULL if
+ * nothing is in its way, or if restarts are not enabled. It costs a stat(2) for each library. */
+const char *rguard__restart_obstacle(void);
+#define RGUARD__RESTART_IN_DOUBT "a restart in place may fail, because "
 
 /* Makes the calling thread the one that restarts the process. If another thread has begun to, the
  * call sleeps until the image is replaced. */
@@ -94,5 +99,9 @@ void rguard__restart_free_descriptor(void);
 /* Replaces the process. It returns only if that has failed, which it has said on standard error,
  * and the caller must then end the process. */
 void rguard__restart(void);
+
+/* Replaces the process if the thread that has met a fault asks for that. It does if it may not raise
+ * its priority, which the new image would inherit. A thread of ordinary priority polls this. */
+void rguard__restart_if_asked(void);
 
 #endif

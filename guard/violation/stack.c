@@ -10,9 +10,11 @@
 #include "guard/violation/stack.h"
 
 #include "guard/support/output.h"
+#include "guard/support/proc.h"
 #include "guard/support/support.h"
 #include "guard/violation/child.h"
 #include "guard/violation/crash.h"
+#include "guard/violation/old_image.h"
 #include "guard/violation/text.h"
 
 #include <errno.h>
@@ -47,15 +49,17 @@ struct job
 {
     _Alignas(16) char detached_stack[128 << 10];
     struct rguard__child detached;
+    struct rguard__old_image image;
     const char *head;
     bool wait, in_child;
     size_t n_stacks, n_frames, n_objects;
     struct rguard__stack stacks[RGUARD__STACKS];
     struct frame frames[MAX_FRAMES];
     struct rguard__object objects[MAX_FRAMES];
-    /* These are the arguments of the next addr2line, and the folders to search for it; NULL stands
-     * for those of PATH. */
-    const char *argv[MAX_FRAMES + 4], *folders;
+    /* These are copies of the objects' paths, and the folders to search for addr2line. */
+    char paths[MAX_FRAMES][PATH_MAX], folders[4 * PATH_MAX];
+    /* These are the arguments of the next addr2line. */
+    const char *argv[MAX_FRAMES + 4];
     char offsets[MAX_FRAMES][20], path[PATH_MAX];
     /* addr2line writes to this pipe, and all its output is collected in `sources`. */
     int pipe[2];
@@ -64,7 +68,8 @@ struct job
 };
 
 static void begin_job(void *job);
-static void finish_job(void *job);
+static void gather(struct job *j);
+static void finish_job(struct job *j);
 static void write_text(const char *text);
 
 void rguard__print_stacks(const char *head, const struct rguard__stack *stacks, size_t n, bool wait)
@@ -77,14 +82,18 @@ void rguard__print_stacks(const char *head, const struct rguard__stack *stacks, 
     }
     struct job *j = (struct job *)mapped;
     j->head = head;
-    j->wait = wait;
+    j->wait = wait || !rguard__old_image_open(&j->image);
     j->in_child = true;
     j->n_stacks = rguard__min(n, RGUARD__STACKS);
     memcpy(j->stacks, stacks, j->n_stacks * sizeof *stacks);
     if (!rguard__child_run(&(struct rguard__child){begin_job, j, REPORT_SECONDS})) {
         j->in_child = false;
         write_text(head);
+        gather(j);
         finish_job(j);
+    }
+    if (!j->wait) {
+        rguard__old_image_leave(&j->image);
     }
     if (j->detached.fn == NULL) { /* A detached child needs the job until the image ends. */
         RGUARD__SYSCALL(SYS_munmap, j, sizeof *j);
@@ -137,18 +146,29 @@ bool rguard__next_source(const char **text, struct rguard__source *out)
     return true;
 }
 
+/* This runs in a child of its own, because the environment lies at the top of the main thread's
+ * stack, and may be smashed with it. */
+RGUARD__RAW static void copy_search_path(void *job)
+{
+    struct job *j = job;
+    const char *folders = is_privileged ? NULL : getenv("PATH");
+    if (folders != NULL) {
+        rguard__put(&(struct rguard__text){j->folders, sizeof j->folders, 0}, "%s:", folders);
+    }
+}
+
 /* Replaces this child with addr2line, which gets no environment, and so no LD_PRELOAD. Its standard
  * input is the program's file, which may have been replaced or removed since it was started. */
 RGUARD__RAW static void exec_tool(void *job)
 {
     struct job *j = job;
     const char *const no_environment[] = {NULL};
-    const char *folders = j->folders != NULL ? j->folders : getenv("PATH");
     RGUARD__SYSCALL(SYS_dup3, j->pipe[1], STDOUT_FILENO);
     RGUARD__SYSCALL(SYS_close, STDIN_FILENO);
-    RGUARD__SYSCALL(SYS_openat, AT_FDCWD, "/proc/self/exe", O_RDONLY);
+    RGUARD__SYSCALL(SYS_openat, AT_FDCWD, rguard__program_file(), O_RDONLY);
     RGUARD__SYSCALL(SYS_dup3, STDIN_FILENO, STDERR_FILENO); /* Its warnings are of no use. */
-    for (const char *f = folders != NULL ? folders : DEFAULT_PATH; *f != '\0'; f += *f == ':') {
+    for (const char *f = j->folders[0] != '\0' ? j->folders : DEFAULT_PATH; *f != '\0';
+         f += *f == ':') {
         const size_t len = strcspn(f, ":");
         rguard__put(&(struct rguard__text){j->path, sizeof j->path, 0}, "%.*s/addr2line", (int)len,
                     f);
@@ -159,14 +179,12 @@ RGUARD__RAW static void exec_tool(void *job)
     }
 }
 
-/* Runs addr2line and appends its output to the job's sources. Returns false if the search for it
- * faulted. */
-static bool run_tool(struct job *j, const char *folders)
+/* Runs addr2line and appends its output to the job's sources. */
+static void run_tool(struct job *j)
 {
     if (RGUARD__SYSCALL(SYS_pipe2, j->pipe) != 0) {
-        return true;
+        return;
     }
-    j->folders = folders;
     const long pid = rguard__child_start(&(struct rguard__child){exec_tool, j, TOOL_SECONDS});
     RGUARD__SYSCALL(SYS_close, j->pipe[1]);
     for (long n = 1; n > 0; j->sources_len += n > 0 ? (size_t)n : 0) {
@@ -174,7 +192,9 @@ static bool run_tool(struct job *j, const char *folders)
                             sizeof j->sources - 1 - j->sources_len);
     }
     RGUARD__SYSCALL(SYS_close, j->pipe[0]);
-    return pid < 0 || rguard__child_wait(pid);
+    if (pid > 0) {
+        rguard__child_wait(pid);
+    }
 }
 
 /* Gives all frames in @object their sources. */
@@ -193,11 +213,8 @@ static void find_sources(struct job *j, const struct rguard__object *object)
     }
     j->argv[argc] = NULL;
 
-    /* The environment lies at the top of the main thread's stack, and may be smashed with it. */
     const char *text = j->sources + j->sources_len;
-    if (is_privileged || !run_tool(j, NULL)) {
-        (void)run_tool(j, DEFAULT_PATH);
-    }
+    run_tool(j);
     j->sources_len += j->sources_len < sizeof j->sources - 1; /* The NUL stays. */
     for (size_t i = 0; i < j->n_frames; i++) {
         if (j->frames[i].object == object) {
@@ -218,12 +235,13 @@ static const struct rguard__object *object_of(struct job *j, uint64_t address)
         return NULL;
     }
     for (size_t i = 0; i < j->n_objects; i++) {
-        if (j->objects[i].path == object->path) {
+        if (strcmp(j->objects[i].path, object->path) == 0) {
             rguard__object_close(object);
             return &j->objects[i];
         }
     }
-    j->n_objects++;
+    rguard__put(&(struct rguard__text){j->paths[j->n_objects], PATH_MAX, 0}, "%s", object->path);
+    object->path = j->paths[j->n_objects++];
     return object;
 }
 
@@ -231,10 +249,10 @@ static const char *object_name(struct job *j, const struct rguard__object *objec
 {
     const char *path = object->path;
     if (path[0] == '\0') {
-        const long len = RGUARD__SYSCALL(SYS_readlinkat, AT_FDCWD, "/proc/self/exe", j->path,
+        const long len = RGUARD__SYSCALL(SYS_readlinkat, AT_FDCWD, rguard__program_file(), j->path,
                                          sizeof j->path - 1);
         j->path[len > 0 ? len : 0] = '\0';
-        path = j->path;
+        path = len > 0 ? j->path : rguard__program_file();
     }
     const char *slash = strrchr(path, '/');
     return slash != NULL ? slash + 1 : path;
@@ -282,16 +300,25 @@ static void put_frame(struct job *j, struct rguard__text *t, const struct frame 
     rguard__put(t, "(%s+0x%lx)\n", object_name(j, o), f->at - o->bias);
 }
 
-/* The stacks go out in one write, so that the next image's log lines do not come between them. */
-static void finish_job(void *job)
+/* Copies into the job all that it needs of the program's memory. */
+static void gather(struct job *j)
 {
-    struct job *j = job;
-    struct rguard__text t = {j->output, sizeof j->output, 0};
     for (const struct rguard__stack *s = j->stacks; s < j->stacks + j->n_stacks; s++) {
         for (uint32_t i = 0; i < s->n; i++) {
             j->frames[j->n_frames++] = (struct frame){s->at[i], object_of(j, s->at[i]), NULL};
         }
     }
+    if (rguard__valgrind && j->in_child) { /* A further child would write to a copy of the job. */
+        copy_search_path(j);
+    } else {
+        (void)rguard__child_run(&(struct rguard__child){copy_search_path, j, TOOL_SECONDS});
+    }
+}
+
+/* The stacks go out in one write, so that the next image's log lines do not come between them. */
+static void finish_job(struct job *j)
+{
+    struct rguard__text t = {j->output, sizeof j->output, 0};
     for (size_t i = 0; i < j->n_objects; i++) {
         if (j->in_child && j->objects[i].file != NULL) {
             find_sources(j, &j->objects[i]);
@@ -311,18 +338,38 @@ static void finish_job(void *job)
     }
 }
 
+/* addr2line can take seconds, for which the old image must hold neither locks nor memory. */
+static void finish_detached(void *job)
+{
+    struct job *j = job;
+    rguard__old_image_unmap_files(&j->image);
+    gather(j);
+    rguard__old_image_keep(&j->image, j, sizeof *j);
+    for (size_t i = 0; i < j->n_objects; i++) {
+        rguard__old_image_keep(&j->image, j->objects[i].file, j->objects[i].len);
+    }
+    rguard__old_image_unmap_memory(&j->image);
+    finish_job(j);
+}
+
 /* The descriptors are closed while the caller still waits, so that its next image finds its lock
  * and its ports free. Even the head is written here, where a SIGPIPE does no harm. */
 static void begin_job(void *job)
 {
     struct job *j = job;
     write_text(j->head);
-    rguard__child_close_all();
+    if (!j->wait) {
+        rguard__old_image_take(&j->image);
+    }
+    rguard__child_close_above_stderr();
     RGUARD__SYSCALL(SYS_prctl, PR_SET_NAME, "rguard-report");
-    j->detached = (struct rguard__child){finish_job, j, REPORT_SECONDS};
+    j->detached = (struct rguard__child){finish_detached, j, REPORT_SECONDS};
     if (j->wait ||
         !rguard__child_detach(&j->detached, j->detached_stack + sizeof j->detached_stack)) {
         j->detached.fn = NULL;
+        RGUARD__SYSCALL(SYS_close, STDIN_FILENO);
+        RGUARD__SYSCALL(SYS_close, STDOUT_FILENO);
+        gather(j);
         finish_job(j);
     }
 }

@@ -50,7 +50,7 @@ void rguard__object_close(const struct rguard__object *object);
 
 /* Writes @head and then @n stacks to standard error, with function names, files and lines.
  *
- * @wait: if false, another process writes the stacks after the call has returned. */
+ * @wait: if false, another process writes the stacks after the caller's execve(2). */
 void rguard__print_stacks(const char *head, const struct rguard__stack *stacks, size_t n,
                           bool wait);
 

@@ -8,6 +8,7 @@
  * @source elf(5). */
 #include "guard/violation/crash.h"
 
+#include "guard/support/proc.h"
 #include "guard/violation/child.h"
 #include "guard/violation/stack.h"
 #include "guard/violation/text.h"
@@ -94,7 +95,7 @@ bool rguard__object_open(uint64_t address, struct rguard__object *out)
         return false;
     }
     *out = (struct rguard__object){object->l_name, object->l_addr, NULL, 0};
-    const char *path = out->path[0] != '\0' ? out->path : "/proc/self/exe";
+    const char *path = out->path[0] != '\0' ? out->path : rguard__program_file();
     const long fd = RGUARD__SYSCALL(SYS_openat, AT_FDCWD, path, O_RDONLY | O_CLOEXEC);
     if (fd >= 0) {
         const long len = RGUARD__SYSCALL(SYS_lseek, fd, 0, SEEK_END);

@@ -10,6 +10,7 @@
 #include "raftlog/net/status.h"
 
 #include "guard/support/output.h"
+#include "guard/violation/restart.h"
 
 #include <raftguard/credentials.h>
 #include <raftguard/testing.h>
@@ -166,6 +167,10 @@ void rguard__status_of_node(struct rguard_status_reply *out, const struct rguard
                             node->last_violation.text);
     }
     of_credentials(out, node);
+    const char *obstacle = rguard__restart_obstacle();
+    if (obstacle != NULL) {
+        rguard__status_note(out, "restart_in_doubt", RGUARD__RESTART_IN_DOUBT "%s", obstacle);
+    }
     if (rguard__output_dropped() > 0) {
         rguard__status_note(out, "dropped_log_lines", "it has dropped %" PRIu64 " log lines",
                             rguard__output_dropped());

@@ -2,6 +2,7 @@
 /* This file starts a replica. One with a log replays it at once. An empty one first asks its peers
  * whether there is a cluster already, and starts when it knows; founding.c deals with the data that
  * its engine may have. A damaged one is repaired first (repair.c). */
+#include "raftlog/multiraft/admit.h"
 #include "raftlog/replica/founding.h"
 #include "raftlog/replica/recovery/bundle.h"
 
@@ -34,6 +35,10 @@ int rguard_replica_start(rguard_replica *rep, char *errmsg, size_t errmsg_cap)
         rguard__say(&rep->node, RGUARD_LOG_ERROR,
                     "the engine saves snapshots, but has neither restore() nor load(): after its "
                     "first snapshot it cannot start again");
+    }
+    const char *obstacle = rguard__is_first_group(&rep->node) ? rguard__restart_obstacle() : NULL;
+    if (obstacle != NULL) {
+        rguard__say(&rep->node, RGUARD_LOG_WARN, RGUARD__RESTART_IN_DOUBT "%s", obstacle);
     }
     if (rep->apply.engine.view_files != NULL) {
         rguard__files_remove(rep->node.opt.dir);

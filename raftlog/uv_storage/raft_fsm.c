@@ -58,6 +58,10 @@ int rguard__uv_storage_guard(struct rguard_uv_storage *o)
         return rguard__fail(o->why, sizeof o->why, rv, "%s: cannot guard the applies: %s", o->dir,
                             rguard_strerror(rv));
     }
+    const char *obstacle = rguard__restart_obstacle();
+    if (obstacle != NULL) {
+        rguard__say(&o->node, RGUARD_LOG_WARN, RGUARD__RESTART_IN_DOUBT "%s", obstacle);
+    }
     wrap_fsm(o, r);
     return 0;
 }

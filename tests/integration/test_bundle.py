@@ -196,7 +196,7 @@ class Bundles(Test):
         self.assertIn("too little space to spare", said)
 
     def test_the_groups_of_a_host_write_in_turn(self):
-        node = self.alone("host restart failpoints", env={"RGUARD_FAILPOINTS": "raftlog/bundle.write=1*pause"})
+        node = self.alone("host restart failpoints", env={"RGUARD_FAILPOINTS": "raftlog/bundle.write=@at(1)pause"})
         until(lambda: node.ask("aside nothing").startswith("OK"))
         self.assertEqual(node.once("refuse"), "ready")
         until(lambda: node.ask("aside nothing").startswith("OK"))

@@ -18,6 +18,7 @@
 #include "raftlog/multiraft/admit.h"
 #include "raftlog/replica/replica.h"
 
+#include "guard/support/proc.h"
 #include "guard/violation/restart.h"
 
 #include <raftguard/data_dir.h>
@@ -133,7 +134,7 @@ void rguard__say_policy(const rguard_replica *rep)
 static bool is_new_program(const char *record)
 {
     struct stat program, crash;
-    return rguard__history()->restarts == 0 && stat("/proc/self/exe", &program) == 0 &&
+    return rguard__history()->restarts == 0 && stat(rguard__program_file(), &program) == 0 &&
            stat(record, &crash) == 0 && program.st_ctime > crash.st_mtime;
 }
 

@@ -138,6 +138,7 @@ static const struct
     {"bundle",
      "Give it to the author of the engine. It holds user data. This replays the bug:\n  "
      "RGUARD_REPLAY=FILE PROGRAM ARGUMENTS"},
+    {"restart_in_doubt", "Run it under a supervisor that starts it again when it ends."},
     {"dropped_log_lines", "Check the program that reads its standard error."},
     {"violation", "Report it to the author of the engine."},
     {"probation", "Wait. If it lasts, start the members that are down."},
