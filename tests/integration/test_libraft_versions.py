@@ -22,8 +22,8 @@ class Versions(ClusterTest):
 
     def test_another_library_is_refused(self):
         for functions, said in [("set_snapshot_threshold", "with other structs"),
-                                ("digest heap_get", f"libraft is not version {libraft()}, which this build was made "
-                                                    "for: ./other.so is 0.16")]:
+                                ("digest heap_get", f"libraft is not version {libraft()}(.[01])?, which this build was "
+                                                    "made for: ./other.so is 0.16")]:
             self.shell(f"printf 'void raft_%s(void) {{}}' {functions} | cc -shared -xc - -o other.so && ! timeout 60 "
                        "env ASAN_OPTIONS=verify_asan_link_order=0 LD_PRELOAD=./other.so "
                        f"{BIN}/{KvNode(self).line('')}", 0, said)
