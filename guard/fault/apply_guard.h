@@ -20,7 +20,7 @@
 
 struct rguard__apply_guard
 {
-    /* The caller sets the first eight fields, and zeroes the others. */
+    /* The caller sets the first ten fields, and zeroes the others. */
 
     /* The crash file is written into this directory, which must exist; NULL means nowhere. */
     const char *dir;
@@ -38,6 +38,9 @@ struct rguard__apply_guard
     uint64_t timeout_ms;
     /* This is the same for a read, but with 0 a read is only reported, after @timeout_ms. */
     uint64_t read_timeout_ms;
+    /* Unless this is NULL, the timeout thread calls it every @ms while no apply is overdue. */
+    void (*watch)(void *user, uint64_t ms);
+    void *user;
 
     /* This is the guarded heap, or NULL. */
     const struct rguard__heap *heap;

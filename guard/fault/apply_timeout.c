@@ -127,7 +127,10 @@ static void look_at(struct rguard__apply_guard *g)
     const uint64_t index = applies ? __atomic_load_n(&g->entry.index, __ATOMIC_RELAXED) : 0;
     g->seen_ms = serial == g->seen ? g->seen_ms + NAP_MS : 0;
     g->seen = serial;
-    record_applying(g, g->seen_ms > 0 ? index : 0);
+    if (g->watch != NULL && (!applies || g->overdue != serial)) {
+        g->watch(g->user, NAP_MS);
+    }
+    record_applying(g, g->seen_ms > 0 && g->timeout_ms != UINT64_MAX ? index : 0);
     if (serial == 0 || g->seen_ms < timeout_of(g, index) || g->overdue == serial ||
         RGUARD_TEST_OFF("apply_timeout")) {
         return;
@@ -194,7 +197,7 @@ static int start_thread(void)
 
 int rguard__apply_timeout_add(struct rguard__apply_guard *g)
 {
-    if (!is_timed(g) && !g->restarts) {
+    if (!is_timed(g) && !g->restarts && g->watch == NULL) {
         return 0;
     }
     pthread_mutex_lock(&users);

@@ -165,8 +165,9 @@ void rguard__clamp_commit(struct rguard_libraft *lr, struct raft_append_entries 
 
 /* The index is advanced only if @m is news to libraft, because libraft then applies the
  * committed entries when it receives @m. */
-void rguard__commit_acknowledged(struct raft *r, const struct raft_message *m)
+void rguard__commit_acknowledged(struct rguard_libraft *lr, const struct raft_message *m)
 {
+    struct raft *r = lr->raft;
     const struct raft_append_entries_result *a = &m->append_entries_result;
     const raft_index index = a->last_log_index;
     unsigned holders = 0;
@@ -182,7 +183,12 @@ void rguard__commit_acknowledged(struct raft *r, const struct raft_message *m)
         news = news || (s->id == m->server_id && !known);
         holders += s->role == RAFT_VOTER && (known || s->id == m->server_id);
     }
-    if (news && rguard__is_majority(&r->configuration, holders)) {
+    if (!news || !rguard__is_majority(&r->configuration, holders)) {
+        return;
+    }
+    if (lr->commit_deferred <= r->commit_index) {
         r->commit_index = index;
+    } else if (lr->commit_deferred < index) {
+        lr->commit_deferred = index;
     }
 }

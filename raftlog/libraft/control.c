@@ -8,6 +8,7 @@
 #include <stdio.h>
 
 #include <limits.h>
+#include <sys/param.h>
 
 /* ---- start ----------------------------------------------------------------------------------- */
 
@@ -259,6 +260,80 @@ void rguard__follower_commit(struct rguard_libraft *lr, raft_index index)
     if (r->election_timer_start >= now) {
         r->election_timer_start = timer_start;
     }
+}
+
+bool rguard__follower_learns_commit(struct rguard_libraft *lr, raft_index index)
+{
+    if (lr->matched_term != lr->raft->current_term || index > lr->matched_index) {
+        return false;
+    }
+    lr->committed = MAX(lr->committed, index);
+    return true;
+}
+
+/* ---- a slow engine --------------------------------------------------------------------------- */
+
+raft_index rguard__known_commit(const struct rguard_libraft *lr)
+{
+    return MAX(lr->commit_deferred, lr->raft->commit_index);
+}
+
+/* An index that a follower has been told is never taken back, or a read on the leader could miss what
+ * a read on that follower has seen. The only voter has no election to fear. */
+bool rguard__defer_commit(struct rguard_libraft *lr, raft_index index)
+{
+    struct raft *r = lr->raft;
+    RGUARD_ASSERT(index == r->last_applied + 1 && index < r->commit_index);
+    const bool leads = rguard__takes_proposals(r) && rguard__conf_voters(&r->configuration) > 1;
+    if (index < lr->commit_sent || (!leads && rguard__follower_may_commit(lr) < r->commit_index)) {
+        return false;
+    }
+    lr->commit_deferred = rguard__known_commit(lr);
+    r->commit_index = index;
+#if RGUARD_LIBRAFT >= 22
+    lr->adapter.committed = index;
+#endif
+    return true;
+}
+
+/* Shows a leader a result in which the member @s acknowledges the entries up to @index. */
+static void show_result(struct rguard_libraft *lr, const struct raft_server *s, raft_index index)
+{
+    struct raft_message m = {
+        .type = RAFT_IO_APPEND_ENTRIES_RESULT,
+        .server_id = s->id,
+        .server_address = s->address,
+        .append_entries_result = {.term = lr->raft->current_term, .last_log_index = index}};
+    rguard__replication_receive(lr, &m);
+}
+
+/* libraft applies entries only when a result is news to it. So it forgets one entry of a follower, and
+ * is shown that follower's last result again. */
+void rguard__leader_commit(struct rguard_libraft *lr)
+{
+    struct raft *r = lr->raft;
+    RGUARD_ASSERT(rguard__takes_proposals(r) && lr->commit_deferred > r->commit_index);
+    for (unsigned i = 0; i < r->configuration.n; i++) {
+        struct raft_progress *p = &r->leader_state.progress[i];
+        if (r->configuration.servers[i].id != r->id && p->match_index > r->commit_index) {
+            r->commit_index = lr->commit_deferred;
+            show_result(lr, &r->configuration.servers[i], p->match_index--);
+            return;
+        }
+    }
+}
+
+void rguard__follower_lives(struct rguard_libraft *lr, raft_id peer)
+{
+    const struct raft_server *s = rguard__conf_find(&lr->raft->configuration, peer);
+    if (s != NULL) {
+        show_result(lr, s, 0);
+    }
+}
+
+void rguard__restart_election_timer(struct rguard_libraft *lr)
+{
+    lr->raft->election_timer_start = rguard__now(lr->node);
 }
 
 /* ---- membership changes ---------------------------------------------------------------------- */

@@ -5,6 +5,8 @@
 
 #include <raftguard/testing.h>
 
+#include <sys/param.h>
+
 /* Plants a bug for the tests: entries are accepted whatever they follow. */
 static void match_blindly(const struct raft *r, struct raft_append_entries *a)
 {
@@ -52,7 +54,7 @@ struct rguard_restart rguard__libraft_incoming(struct rguard_libraft *lr, struct
                 rguard__not_caught_up(lr, &m->append_entries_result, m->server_id);
             }
             rguard__hold_success(lr, m);
-            rguard__commit_acknowledged(lr->raft, m);
+            rguard__commit_acknowledged(lr, m);
             break;
         default:
             break;
@@ -86,6 +88,7 @@ void rguard__libraft_outgoing(struct rguard_libraft *lr, struct raft_message *m)
         rguard__clamp_success(lr, &m->append_entries_result);
     } else if (m->type == RAFT_IO_APPEND_ENTRIES) {
         lr->replication.n_left = m->append_entries.n_entries;
+        lr->commit_sent = MAX(lr->commit_sent, m->append_entries.leader_commit);
     }
 }
 

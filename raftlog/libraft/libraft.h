@@ -50,6 +50,10 @@ struct rguard_libraft
     uint64_t matched_term, matched_index;
     /* This is the highest commit index that a leader has named. The log may not reach it yet. */
     uint64_t committed;
+    /* As a leader this node has named commit indexes up to this one. */
+    uint64_t commit_sent;
+    /* This node has committed up to this index, although libraft may be shown a lower one. */
+    uint64_t commit_deferred;
 
     /* This is the no-op entry with which this leader began its term, and its index. Until it is
      * durable, each peer's latest successful AppendEntries result waits in @held, so that no entry
@@ -154,6 +158,21 @@ void rguard__step_down(struct rguard_libraft *lr);
 raft_index rguard__follower_may_commit(const struct rguard_libraft *lr);
 /* Makes a follower commit and apply the entries up to @index, which the function above allows. */
 void rguard__follower_commit(struct rguard_libraft *lr, raft_index index);
+/* Notes that this follower's leader has committed the entry @index. Returns false, and does nothing,
+ * unless the log has that entry of the leader's. */
+bool rguard__follower_learns_commit(struct rguard_libraft *lr, raft_index index);
+
+/* Makes the entry @index the last that libraft applies for now, by lowering its commit index. Returns
+ * false if it cannot. Call it at the end of that entry's fsm.apply. */
+bool rguard__defer_commit(struct rguard_libraft *lr, raft_index index);
+/* Returns the commit index, with the entries that rguard__defer_commit() has put off. */
+raft_index rguard__known_commit(const struct rguard_libraft *lr);
+/* Has a leader go on with the entries that rguard__defer_commit() has put off. */
+void rguard__leader_commit(struct rguard_libraft *lr);
+/* Makes a leader count @peer as one that has just answered. */
+void rguard__follower_lives(struct rguard_libraft *lr, raft_id peer);
+/* Gives the peers a whole election timeout from now on to be heard in. */
+void rguard__restart_election_timer(struct rguard_libraft *lr);
 /* Makes a follower stand for election now, as TimeoutNow does. */
 void rguard__campaign(struct rguard_libraft *lr);
 /* Makes a candidate start a new election now, beginning with a pre-vote. */

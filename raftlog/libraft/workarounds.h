@@ -46,7 +46,7 @@ void rguard__clamp_success(const struct rguard_libraft *lr, struct raft_append_e
 void rguard__clamp_commit(struct rguard_libraft *lr, struct raft_append_entries *a);
 /* Advances the commit index if the AppendEntries result @m completes a majority for an entry before
  * the last stored one (libraft defect D30). */
-void rguard__commit_acknowledged(struct raft *r, const struct raft_message *m);
+void rguard__commit_acknowledged(struct rguard_libraft *lr, const struct raft_message *m);
 
 /* ---- replication.c --------------------------------------------------------------------------- */
 

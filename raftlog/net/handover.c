@@ -46,8 +46,12 @@ bool rguard__transport_handover_key(struct rguard_channel *base, uint64_t id, bo
         RGUARD_HANDOVER_KEY == RGUARD_KEY_BYTES && RGUARD_HANDOVER_MAC < RGUARD_HANDOVER_HEAD + 8,
         "an HMAC of another text");
     const struct peer *p = rguard__transport_find_peer(transport_of(base), id);
-    return p != NULL &&
-           rguard__hmac(sends ? p->to.key : p->from.key, mac, RGUARD_HANDOVER_MAC, key);
+    if (p == NULL) {
+        return false;
+    }
+    const struct handover_key *k = sends ? &p->to : &p->from;
+    memset(key, 0, RGUARD_HANDOVER_KEY);
+    return k->valid && (p->c->tls == NULL || rguard__hmac(k->key, mac, RGUARD_HANDOVER_MAC, key));
 }
 
 /* ---- sending --------------------------------------------------------------------------------- */

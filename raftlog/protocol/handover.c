@@ -129,14 +129,13 @@ static void page_write(struct rguard_handover_message *g, const struct message_p
     }
 }
 
-/* Computes the digest that follows the @warning in a message. Every warning has the same length, so
- * nobody can extend one. */
-static void sign(const uint8_t key[RGUARD_HANDOVER_KEY], const void *warning, uint8_t *digest)
+void rguard__sign(const uint8_t key[RGUARD_HANDOVER_KEY], const void *bytes, size_t len,
+                  uint8_t *digest)
 {
     SHA256_CTX sha;
     SHA256_Init(&sha);
     SHA256_Update(&sha, key, RGUARD_HANDOVER_KEY);
-    SHA256_Update(&sha, warning, sizeof(struct rguard_warning));
+    SHA256_Update(&sha, bytes, len);
     SHA256_Final(digest, &sha);
 }
 
@@ -183,7 +182,7 @@ static unsigned send_message(struct rguard_peers *ps, uint8_t bytes[MESSAGE_MAX]
             memcpy(bytes + len, to->mac, sizeof to->mac);
             if (w != NULL && (p->warned >> i & 1) != 0) {
                 memcpy(bytes + end, w, sizeof *w);
-                sign(p->keys[i], w, bytes + end + sizeof *w);
+                rguard__sign(p->keys[i], w, sizeof *w, bytes + end + sizeof *w);
                 end += WARNING_BYTES;
             }
             ssize_t sent = send(to->fd, bytes, end, MSG_DONTWAIT | MSG_NOSIGNAL);
@@ -513,7 +512,7 @@ static bool take_warning(struct rguard_peers *ps, uint64_t leader, const uint8_t
     if (len > bare && !node->net->handover_key(node->channel, leader, false, bytes + bare, key)) {
         return false;
     }
-    sign(key, bytes + len, digest);
+    rguard__sign(key, bytes + len, sizeof(struct rguard_warning), digest);
     if (CRYPTO_memcmp(digest, bytes + len + sizeof(struct rguard_warning), sizeof digest) != 0) {
         return false;
     }

@@ -41,7 +41,7 @@
 #define RGUARD_CAN_PROBE 16384u
 /* The node reports on entries that keep failing, and obeys rejections (blocked.c). */
 #define RGUARD_CAN_REJECT 4096u
-/* The node takes warnings (warning.h), as frames and in a handover message. */
+/* The node takes warnings (warning.h), as frames and in a handover message, and keepalives. */
 #define RGUARD_CAN_WARN 2097152u
 /* The node takes the commands that followers forward (replica/service/forward.c). */
 #define RGUARD_CAN_FORWARD 16777216u
@@ -100,6 +100,7 @@ struct rguard_peer_boot
     uint64_t ready_round;
     /* A comparison of digests was last moved back to this index, because the peer lags. */
     uint64_t compared_at;
+    uint64_t keepalive_serial; /* The run's last keepalive had this serial number. */
     struct rguard_read_peer read;
     /* This is the peer's last report about the entry that blocks this node. */
     struct rguard_entry_report report;

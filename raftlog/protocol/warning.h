@@ -8,6 +8,7 @@
 #include "guard/violation/diagnosis.h"
 #include "guard/violation/modules.h"
 
+#include <raftguard/channel.h>
 #include <raftguard/guard.h>
 
 /* A warning names this many of the functions that were running. */
@@ -43,5 +44,10 @@ struct rguard_warning
     struct rguard__code_location site, allocated[RGUARD_SLOT_FRAMES], frames[RGUARD_WARNING_FRAMES];
 };
 static_assert(sizeof(struct rguard_warning) == 304, "the layout of a message");
+
+/* Writes SHA-256(@key | @bytes) to @digest, and is async-signal-safe. All messages under one key must
+ * have the same length, so that nobody can extend one. */
+void rguard__sign(const uint8_t key[RGUARD_HANDOVER_KEY], const void *bytes, size_t len,
+                  uint8_t *digest);
 
 #endif

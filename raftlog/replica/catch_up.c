@@ -5,8 +5,11 @@
  *     applied | slice | slice | pause | slice | slice | pause | ... | the leader's commit index
  *
  * The loop does its other work in the pauses. To libraft this is a leader that commits slowly, which
- * Raft allows at any time, so nothing else has to know of it. A leader applies at once. While the
- * snapshot of the start is still loading, libraft is shown no new commit index at all.
+ * Raft allows at any time, so nothing else has to know of it. While the snapshot of the start is
+ * still loading, libraft is shown no new commit index at all.
+ *
+ * Nobody knows beforehand how long an entry takes. So on a leader too, a slice ends early when the
+ * engine has used a tenth of the election timeout. That time is not held against the peers.
  *
  * Invariant: a commit index is used only if the log has all entries of the message that named it. It
  * does not hold without them, since one may reject an earlier entry (util/failed_entry.h).
@@ -24,7 +27,12 @@
 /* A pause follows when slices have taken this many milliseconds, or after this many slices. */
 #define PAUSE_AFTER_MS     2u
 #define PAUSE_AFTER_SLICES 8u
+/* A leader takes no proposals while its engine has work for more than this many microseconds. */
+#define BACKLOG_US 5000000u
 
+static bool must_yield(const rguard_replica *rep);
+static void yield_if_due(rguard_replica *rep);
+static void follow_commit(rguard_replica *rep);
 static uint64_t slice_end(const rguard_replica *rep, const struct raft_append_entries *a,
                           uint64_t committed);
 static void begin_pause(rguard_replica *rep);
@@ -37,7 +45,7 @@ void rguard__catch_up_incoming(rguard_replica *rep, struct raft_message *m)
         rguard__log_term(rep->raft, a->prev_log_index) != a->prev_log_term) {
         return; /* libraft commits nothing for it. */
     }
-    const uint64_t end = rep->node.state.storage == RGUARD_STORAGE_LOADING
+    const uint64_t end = rep->node.state.storage == RGUARD_STORAGE_LOADING || must_yield(rep)
                              ? MIN(a->leader_commit, rguard__committed(rep->raft))
                              : slice_end(rep, a, a->leader_commit);
     if (end == a->leader_commit) {
@@ -48,7 +56,94 @@ void rguard__catch_up_incoming(rguard_replica *rep, struct raft_message *m)
     a->leader_commit = end;
 }
 
+void rguard__catch_up_to(rguard_replica *rep, uint64_t index)
+{
+    struct rguard_catch_up *c = &rep->catch_up;
+    if (index > c->withheld) {
+        c->withheld = c->reaches = index;
+    }
+}
+
+void rguard__catch_up_applied(rguard_replica *rep, uint64_t index, uint64_t ms)
+{
+    const uint64_t committed = rguard__committed(rep->raft);
+    rep->catch_up.entries++;
+    rep->catch_up.applying_ms += ms;
+    if (must_yield(rep) && index < committed && rguard__may(&rep->node, RGUARD_MAY_SERVE) &&
+        rguard__rejection_across(&rep->node.rejections, index) == NULL &&
+        rguard__defer_commit(&rep->libraft, index) && !rguard__leads(rep->raft)) {
+        rguard__catch_up_to(rep, committed);
+    }
+}
+
+static bool has_deferred(const rguard_replica *rep)
+{
+    return rguard__takes_proposals(rep->raft) &&
+           rep->libraft.commit_deferred > rguard__committed(rep->raft);
+}
+
 void rguard__catch_up_process(rguard_replica *rep)
+{
+    yield_if_due(rep);
+    if (has_deferred(rep) && !must_yield(rep) && rguard__may(&rep->node, RGUARD_MAY_APPLY)) {
+        rguard__leader_commit(&rep->libraft);
+    } else {
+        follow_commit(rep);
+    }
+    yield_if_due(rep);
+}
+
+/* A tick that was overdue comes before the loop has polled. A later one ends the wait, because the
+ * worker that would end the pause may have other jobs. */
+void rguard__catch_up_tick(rguard_replica *rep)
+{
+    struct rguard_catch_up *c = &rep->catch_up;
+    if (!must_yield(rep) || rguard__now(&rep->node) - c->yielded_ms >= rep->loop.tick_ms) {
+        c->entries = c->applying_ms = 0;
+    }
+    if (!has_deferred(rep)) {
+        c->entry_us[0] = c->entry_us[1] = 0;
+    }
+}
+
+/* One slow entry says nothing about the others, so the faster of two slices counts. */
+bool rguard__is_overloaded(const rguard_replica *rep)
+{
+    const uint64_t *us = rep->catch_up.entry_us;
+    return has_deferred(rep) &&
+           (rguard__log_last(rep->raft) - rguard__applied(rep->raft)) * MIN(us[0], us[1]) >
+               BACKLOG_US;
+}
+
+static bool must_yield(const rguard_replica *rep)
+{
+    return rep->catch_up.applying_ms > rep->node.opt.election_ms / 10;
+}
+
+/* Begins a pause if the applies that have just ended have used up the engine's time. A leader does not
+ * leave its heartbeats to the tick, because the next event may bring another apply. */
+static void yield_if_due(rguard_replica *rep)
+{
+    struct rguard_catch_up *c = &rep->catch_up;
+    const uint64_t now = c->applied_ms;
+    c->applied_ms = 0;
+    if (now == 0 || !must_yield(rep) || !rguard__may(&rep->node, RGUARD_MAY_TALK)) {
+        return;
+    }
+    c->yielded_ms = now;
+    c->entry_us[1] = c->pauses ? c->entry_us[1] : c->entry_us[0];
+    c->entry_us[0] = c->applying_ms * 1000 / c->entries;
+    if (rguard__leads(rep->raft) || rguard__followed(rep->raft) != 0) {
+        rguard__restart_election_timer(&rep->libraft);
+    }
+    rguard__libraft_send_all(&rep->libraft);
+    if (!c->pauses) {
+        begin_pause(rep);
+    }
+}
+
+/* Shows a follower the next slice of what its leader has committed. */
+static void follow_commit(rguard_replica *rep)
 {
     struct rguard_catch_up *c = &rep->catch_up;
     const struct rguard_node *node = &rep->node;
@@ -110,6 +205,7 @@ static void end_pause(void *user)
     rguard_replica *rep = user;
     rep->catch_up.pauses = false;
     rep->catch_up.slices = rep->catch_up.spent_ms = 0;
+    rep->catch_up.entries = rep->catch_up.applying_ms = 0;
     rguard__loop_step(rep);
 }
 

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A follower that learns of many committed entries at once applies them in slices, so that its loop
+/* A replica applies a backlog of committed entries in slices, so that its loop
  * goes on answering. */
 #ifndef RGUARD_RAFTLOG_REPLICA_CATCH_UP_H
 #define RGUARD_RAFTLOG_REPLICA_CATCH_UP_H
@@ -19,6 +19,15 @@ struct rguard_catch_up
     uint64_t slices, spent_ms;
     /* True until the loop has polled for its other work. */
     bool pauses;
+
+    /* Since the last tick or pause this many entries were applied, in this many milliseconds. */
+    uint64_t entries, applying_ms;
+    /* The last apply ended at this time (ms), in the present call into libraft; otherwise 0. */
+    uint64_t applied_ms;
+    /* The engine's time was last found to be used up at this time (ms). */
+    uint64_t yielded_ms;
+    /* An entry took so many microseconds on average, the last two times that it was used up. */
+    uint64_t entry_us[2];
 };
 
 /* Lowers the commit index in message @m, so that libraft applies at most one slice for it. Call it
@@ -26,5 +35,14 @@ struct rguard_catch_up
 void rguard__catch_up_incoming(rguard_replica *rep, struct raft_message *m);
 /* Applies the next slice of what was withheld. Call it inside a loop step, outside libraft. */
 void rguard__catch_up_process(rguard_replica *rep);
+/* Has a follower apply the entries up to @index, which its leader has committed, and which it has. */
+void rguard__catch_up_to(rguard_replica *rep, uint64_t index);
+/* Counts @ms for the apply of the entry @index, and ends the slice if the engine has used up its time.
+ * Call it at the end of fsm.apply. */
+void rguard__catch_up_applied(rguard_replica *rep, uint64_t index, uint64_t ms);
+/* Gives the engine new time. Call it at every tick. */
+void rguard__catch_up_tick(rguard_replica *rep);
+/* Tells whether this leader's log has more entries than its engine can apply soon. */
+bool rguard__is_overloaded(const rguard_replica *rep);
 
 #endif

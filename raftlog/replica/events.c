@@ -307,6 +307,14 @@ void rguard__on_handover(void *user, const uint8_t *bytes, size_t len)
 {
     rguard_replica *rep = user;
     struct rguard_handover_state *h = &rep->peers.handover;
+    struct rguard_keepalive k;
+    if (rguard__may(&rep->node, RGUARD_MAY_STEP | RGUARD_MAY_TALK) &&
+        rguard__keepalive_receive(&rep->peers, bytes, len, &k)) {
+        rguard__loop_step_begin(rep);
+        rguard__catch_up_to(rep, rguard__slow_entry_hear(rep, &k));
+        rguard__loop_step_end(rep);
+        return;
+    }
     const bool is_new = rguard__handover_receive(&rep->peers, 0, bytes, len);
     if (h->warner != 0) {
         rguard__warning_hear(rep, h->warner, &h->warning, true);

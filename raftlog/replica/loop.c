@@ -174,6 +174,7 @@ void rguard__replica_finish_close(rguard_replica *rep)
         atomic_store(&rep->apply.view.canceled, true);
         atomic_store(&rep->apply.canceled, true);
         rguard__handover_follow(&rep->peers);
+        rguard__keepalive_prepare(&rep->slow.sender, &rep->peers);
         rguard__watchdog_close(&rep->node);
         rguard__poison_limit(&rep->apply, RGUARD_GIVEN_UP_FOR_IMAGE);
         rguard__libraft_close(&rep->libraft, rep->close.raft_closed);
@@ -316,6 +317,8 @@ void rguard__loop_tick(rguard_replica *rep)
 {
     RGUARD_TEST_ASSERT(rep->loop.depth > 0);
     rguard__arm(&rep->node, RGUARD_TIMER_TICK, rep->loop.tick_ms);
+    rguard__catch_up_tick(rep);
+    rguard__keepalive_prepare(&rep->slow.sender, &rep->peers);
     rguard__handshake_tick(&rep->peers);
     rguard__identity_tick(&rep->peers);
     rguard__membership_query_tick(&rep->peers);

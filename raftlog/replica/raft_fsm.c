@@ -49,6 +49,9 @@ static int fsm_apply(struct raft_fsm *fsm, const struct raft_buffer *buf, void *
         *result = rep->apply.result;
         /* A proposer waits here only if its entry was retried, which no majority has confirmed. */
         rguard__proposers_fail(rep, RGUARD_ELOST);
+        if (rep->slow.last.index == index) {
+            rguard__catch_up_applied(rep, index, rep->slow.last.ms);
+        }
     }
     return rep->node.state.recovery == RGUARD_LADDER_POISONED ? RAFT_SHUTDOWN : 0;
 }
@@ -83,6 +86,18 @@ static bool apply_and_judge(rguard_replica *rep, struct rguard_command c)
     return true;
 }
 
+/* Does the same, and measures the time. Entries in a row share a reading of the clock. */
+static bool apply_timed(rguard_replica *rep, struct rguard_command c)
+{
+    uint64_t *ended_ms = &rep->catch_up.applied_ms;
+    const uint64_t began_ms = *ended_ms != 0 ? *ended_ms : rguard__now(&rep->node);
+    rguard__slow_entry_begin(rep, c.index);
+    const bool counts = apply_and_judge(rep, c);
+    *ended_ms = rguard__now(&rep->node);
+    rguard__slow_entry_end(rep, *ended_ms, *ended_ms - began_ms);
+    return counts;
+}
+
 bool rguard__apply_next(rguard_replica *rep, struct rguard_command c)
 {
     struct rguard_apply *ap = &rep->apply;
@@ -100,7 +115,7 @@ bool rguard__apply_next(rguard_replica *rep, struct rguard_command c)
     } else if (r != NULL && !RGUARD_TEST_OFF("reject_wait")) {
         rguard__block(rep, RGUARD_BLOCK_REJECTING, c.index, c.index);
         return false;
-    } else if (!apply_and_judge(rep, c)) {
+    } else if (!apply_timed(rep, c)) {
         return false;
     }
     rguard__poison_passed(ap, c.index);

@@ -27,6 +27,7 @@
 #include "raftlog/replica/recovery/repair.h"
 #include "raftlog/replica/report/monitor.h"
 #include "raftlog/replica/service/service.h"
+#include "raftlog/replica/slow_entry.h"
 #include "raftlog/replica/snapshot/snapshot.h"
 #include "raftlog/storage/storage.h"
 #include "raftlog/watchdog/watchdog.h"
@@ -233,6 +234,7 @@ struct rguard_replica
     struct rguard_recovery recovery;
     struct rguard_blocked blocked;
     struct rguard_catch_up catch_up;
+    struct rguard_slow_entry slow;
     struct rguard_tolerance tolerance;
     struct rguard_warnings warnings;
     struct rguard_survived survived;

@@ -198,6 +198,9 @@ static void found_on_replicas(void **state)
     seeds_pass("rematch", GREEN_SEEDS);
     passes("stall_grace");
     found("stall_learn", "stall_learn", LIVENESS);
+    seeds_pass("slow_entry", GREEN_SEEDS);
+    seeds_pass("slow_entry_watched", GREEN_SEEDS);
+    expect(GREEN, "", "--profile slow --seeds 20");
     found("stall_disk", "disk_hangs", LIVENESS);
     found("stall_path", "path_lost", LIVENESS);
     passes("deaf");

@@ -215,6 +215,8 @@ struct system
     /* The remaining functions are NULL for a system whose engine is never blocked. */
     /* Returns the last entry that the engine has been given. */
     uint64_t (*applied)(const struct node *n);
+    /* Returns the commit index, of which libraft is shown less while the engine is slow. */
+    uint64_t (*committed)(const struct node *n);
     /* Returns true while the engine has a state that does not count, and that nobody can read. */
     bool (*provisional)(const struct node *n);
     /* Calls rguard_reject() for the entry that blocks the node, which goes to *@index. Returns
@@ -265,6 +267,8 @@ struct node
     vtime rate_since;
     uint64_t local_at_since; /* The node's clock showed this many ns at rate_since. */
     vtime paused_until;
+    /* The apply of each entry after @slow_after, and up to @slow_last, takes this many ms. */
+    uint64_t apply_ms, slow_after, slow_last;
     vtime busy;       /* The loop has waited this long for its disk in the current event. */
     vtime busy_until; /* Such waits delay the node's next event until this time. */
 
@@ -455,6 +459,8 @@ void net_connect(struct node *n, uint64_t to);
 void net_send(struct node *n, uint64_t to, struct packet *p);
 /* Puts the handover messages that the node has passed to send(2) on the wires. */
 void net_collect_handovers(struct node *n);
+/* Carries the keepalives that the node has just sent. */
+void net_collect_keepalives(struct node *n);
 /* Replays a recorded handover message to the node @to. */
 void net_forge(struct world *w, uint64_t to, uint64_t which);
 /* Closes the connections of a process that has ended, as its kernel would. */
@@ -478,106 +484,108 @@ void channel_describe(const struct node *n, char *text, size_t cap);
 /* Each row gives a step's constant, its word in a schedule, and the number of its arguments. The
  * comment above it lists the arguments in brackets. For node*, 0 means whichever node leads at that
  * moment. `restart` is the delay in ms until the supervisor starts the node again. */
-#define STEPS(X)                                                                                  \
-    /* [node*, enum sim_crash, restart] The power fails. */                                       \
-    X(CRASH, "crash", 3)                                                                          \
-    /* [node*, n, enum sim_crash, restart] The power fails after n more disk operations. */       \
-    X(CRASH_AT, "crash_at", 4)                                                                    \
-    /* [node*, restart] The process is killed. */                                                 \
-    X(KILL, "kill", 2)                                                                            \
-    /* [node*, restart] The process shuts down cleanly. */                                        \
-    X(STOP, "stop", 2)                                                                            \
-    /* [node*, ms] The whole machine pauses. */                                                   \
-    X(PAUSE, "pause", 2)                                                                          \
-    /* From now on every node has a watchdog. */                                                  \
-    X(WATCH, "watch", 0)                                                                          \
-    /* [node*, ms] Only the loop pauses, so the watchdog notices. */                              \
-    X(HANG, "hang", 2)                                                                            \
-    /* [least, most] The term must have risen by this much since the last such step. */           \
-    X(TERM, "term", 2)                                                                            \
-    /* [node, 1000000 + ppm] The node's clock runs at this rate. */                               \
-    X(RATE, "rate", 2)                                                                            \
-    /* [node*, us] Each disk completion is delayed; 0 0 ends that on all nodes. */                \
-    X(SLOW, "slow", 2)                                                                            \
-    /* [node*, enum sim_op, enum sim_fault_kind, skip] A later disk operation fails. */           \
-    X(DISK, "disk", 4)                                                                            \
-    /* [node, bytes] The disk has only this much free space; 0 lifts the limit. */                \
-    X(FULL, "full", 2)                                                                            \
-    /* [node, random] One bit flips in the log, a snapshot or the metadata. */                    \
-    X(ROT, "rot", 2)                                                                              \
-    /* [node, random] One sector of those files becomes unreadable. */                            \
-    X(UNREADABLE, "unreadable", 2)                                                                \
-    /* [node, random] Stale blocks will lie behind the end of the log. */                         \
-    X(STALE, "stale", 2)                                                                          \
-    /* [from, to] The wire drops everything. */                                                   \
-    X(CUT, "cut", 2)                                                                              \
-    /* [from, to] The wire works again; 0 0 means all wires. */                                   \
-    X(HEAL, "heal", 2)                                                                            \
-    /* [bit set of nodes] The set is cut off from the rest. Bit 0 inverts the leader's bit. */    \
-    X(PARTITION, "partition", 1)                                                                  \
-    /* [from, to, drop, duplicate, reorder, flip, us] The wire gets these fault rates and this */ \
-    /* delay; 0 0 means all wires. */                                                             \
-    X(NET, "net", 7)                                                                              \
-    /* [node*, kind] The engine has a fault: 0 an overrun, 1 a double free, 2 a forced */         \
-    /* rollback, 3 a smashed canary, 4 two double frees, 5 one wrong result that the node */      \
-    /* cannot notice, 6 a wrong result in every entry. */                                         \
-    X(MEMORY, "memory", 2)                                                                        \
-    /* [node*, random] One bit of a value flips, and the scrubber must find it. */                \
-    X(FLIP, "flip", 2)                                                                            \
-    /* The leader hands over. */                                                                  \
-    X(HANDOVER, "handover", 0)                                                                    \
-    /* [node, which] A recorded handover message is replayed to the node. */                      \
-    X(FORGE, "forge", 2)                                                                          \
-    /* [node] The node is removed, unless it leads; 0 makes the leader remove itself. */          \
-    X(REMOVE, "remove", 1)                                                                        \
-    /* [node] The node is added as a spare and promoted; 0 means the first non-voter. */          \
-    X(ADD, "add", 1)                                                                              \
-    /* [ms] Some node must lead after this time, or the run fails. */                             \
-    X(LEADER, "leader", 1)                                                                        \
-    /* [ms] A leader of a later term must acknowledge a write within this time. */                \
-    X(WRITTEN, "written", 1)                                                                      \
-    /* [node*, us] Each blocking disk call takes this long. */                                    \
-    X(BLOCK, "block", 2)                                                                          \
-    /* [node*, role] The node becomes a standby (0), a voter (1) or a spare (2). */               \
-    X(ROLE, "role", 2)                                                                            \
-    /* [us] This much time passes whenever a replica reads its clock. */                          \
-    X(CLOCK, "clock", 1)                                                                          \
-    /* [node] The next new leader removes the node as soon as it may. */                          \
-    X(EARLY, "early", 1)                                                                          \
-    /* [node*, restart] The node loses its data directory. */                                     \
-    X(EMPTY, "empty", 2)                                                                          \
-    /* [bit set of nodes, restart] All these nodes lose their data directories. */                \
-    X(LOSE, "lose", 2)                                                                            \
-    /* [node, kind, restart] The node gets the directory of another cluster, which has a */       \
-    /* cluster id (0) or none (1). */                                                             \
-    X(FOREIGN, "foreign", 3)                                                                      \
-    /* [node, restart] An operator cuts the node's damaged log. */                                \
-    X(CUT_LOG, "cut_log", 2)                                                                      \
-    /* [node, release] The node restarts on release 0.1 (1) or on this one (0). */                \
-    X(RELEASE, "release", 2)                                                                      \
-    /* [node*, enum rguard_change_kind, by] The leader calls rguard_members_change(). */          \
-    X(MEMBER, "member", 3)                                                                        \
-    /* [node*, enum damage, random, restart] Files are damaged; with restart 0 the node runs */   \
-    /* on. */                                                                                     \
-    X(DAMAGE, "damage", 4)                                                                        \
-    /* [node*] The node asks for a re-sync, as if its state had diverged. */                      \
-    X(RESYNC, "resync", 1)                                                                        \
-    /* [node*, on] A shortage of descriptors and memory for the disk begins (1) or ends */        \
-    /* (0). */                                                                                    \
-    X(LACK, "lack", 2)                                                                            \
-    /* [rejects, aborts, sessions] At time 0, the nodes get RGUARD_REPEAT_TOLERATE (0) or */      \
-    /* RGUARD_REPEAT_REJECT (1), perhaps a policy that aborts (1) or restarts in place (2), */    \
-    /* and the clients retry in sessions. The next three steps need this one. */                  \
-    X(REPEAT, "repeat", 3)                                                                        \
-    /* [bit set of nodes, enum bug_kind, percent, back] The next write meets a bug on these */    \
-    /* nodes, which spares so many tries. Bit 0 inverts the leader's bit. Unless back is 0, it */ \
-    /* is a write so many entries before the last acknowledged one, from each next start on. */   \
-    X(BUG, "bug", 4)                                                                              \
-    /* [bit set of nodes, on] From their next start on, these nodes have all bugs or none. */     \
-    X(BUILD, "build", 2)                                                                          \
-    /* [enum operator_mode, ms] An operator looks at the leader this often, and rejects the */    \
-    /* entry that blocks it: never (0), if that needs no force (1), or in any case (2). */        \
-    X(OPERATOR, "operator", 2)
+#define STEPS(X)                                                                                     \
+    /* [node*, enum sim_crash, restart] The power fails. */                                          \
+    X(CRASH, "crash", 3)                                                                             \
+    /* [node*, n, enum sim_crash, restart] The power fails after n more disk operations. */          \
+    X(CRASH_AT, "crash_at", 4)                                                                       \
+    /* [node*, restart] The process is killed. */                                                    \
+    X(KILL, "kill", 2)                                                                               \
+    /* [node*, restart] The process shuts down cleanly. */                                           \
+    X(STOP, "stop", 2)                                                                               \
+    /* [node*, ms] The whole machine pauses. */                                                      \
+    X(PAUSE, "pause", 2)                                                                             \
+    /* From now on every node has a watchdog. */                                                     \
+    X(WATCH, "watch", 0)                                                                             \
+    /* [node*, ms] Only the loop pauses, so the watchdog notices. */                                 \
+    X(HANG, "hang", 2)                                                                               \
+    /* [least, most] The term must have risen by this much since the last such step. */              \
+    X(TERM, "term", 2)                                                                               \
+    /* [node, 1000000 + ppm] The node's clock runs at this rate. */                                  \
+    X(RATE, "rate", 2)                                                                               \
+    /* [node*, us] Each disk completion is delayed; 0 0 ends that on all nodes. */                   \
+    X(SLOW, "slow", 2)                                                                               \
+    /* [node*, enum sim_op, enum sim_fault_kind, skip] A later disk operation fails. */              \
+    X(DISK, "disk", 4)                                                                               \
+    /* [node, bytes] The disk has only this much free space; 0 lifts the limit. */                   \
+    X(FULL, "full", 2)                                                                               \
+    /* [node, random] One bit flips in the log, a snapshot or the metadata. */                       \
+    X(ROT, "rot", 2)                                                                                 \
+    /* [node, random] One sector of those files becomes unreadable. */                               \
+    X(UNREADABLE, "unreadable", 2)                                                                   \
+    /* [node, random] Stale blocks will lie behind the end of the log. */                            \
+    X(STALE, "stale", 2)                                                                             \
+    /* [from, to] The wire drops everything. */                                                      \
+    X(CUT, "cut", 2)                                                                                 \
+    /* [from, to] The wire works again; 0 0 means all wires. */                                      \
+    X(HEAL, "heal", 2)                                                                               \
+    /* [bit set of nodes] The set is cut off from the rest. Bit 0 inverts the leader's bit. */       \
+    X(PARTITION, "partition", 1)                                                                     \
+    /* [from, to, drop, duplicate, reorder, flip, us] The wire gets these fault rates and this */    \
+    /* delay; 0 0 means all wires. */                                                                \
+    X(NET, "net", 7)                                                                                 \
+    /* [node*, kind] The engine has a fault: 0 an overrun, 1 a double free, 2 a forced */            \
+    /* rollback, 3 a smashed canary, 4 two double frees, 5 one wrong result that the node */         \
+    /* cannot notice, 6 a wrong result in every entry. */                                            \
+    X(MEMORY, "memory", 2)                                                                           \
+    /* [node*, random] One bit of a value flips, and the scrubber must find it. */                   \
+    X(FLIP, "flip", 2)                                                                               \
+    /* The leader hands over. */                                                                     \
+    X(HANDOVER, "handover", 0)                                                                       \
+    /* [node, which] A recorded handover message is replayed to the node. */                         \
+    X(FORGE, "forge", 2)                                                                             \
+    /* [node] The node is removed, unless it leads; 0 makes the leader remove itself. */             \
+    X(REMOVE, "remove", 1)                                                                           \
+    /* [node] The node is added as a spare and promoted; 0 means the first non-voter. */             \
+    X(ADD, "add", 1)                                                                                 \
+    /* [ms] Some node must lead after this time, or the run fails. */                                \
+    X(LEADER, "leader", 1)                                                                           \
+    /* [ms] A leader of a later term must acknowledge a write within this time. */                   \
+    X(WRITTEN, "written", 1)                                                                         \
+    /* [node*, us] Each blocking disk call takes this long. */                                       \
+    X(BLOCK, "block", 2)                                                                             \
+    /* [node*, role] The node becomes a standby (0), a voter (1) or a spare (2). */                  \
+    X(ROLE, "role", 2)                                                                               \
+    /* [us] This much time passes whenever a replica reads its clock. */                             \
+    X(CLOCK, "clock", 1)                                                                             \
+    /* [node] The next new leader removes the node as soon as it may. */                             \
+    X(EARLY, "early", 1)                                                                             \
+    /* [node*, restart] The node loses its data directory. */                                        \
+    X(EMPTY, "empty", 2)                                                                             \
+    /* [bit set of nodes, restart] All these nodes lose their data directories. */                   \
+    X(LOSE, "lose", 2)                                                                               \
+    /* [node, kind, restart] The node gets the directory of another cluster, which has a */          \
+    /* cluster id (0) or none (1). */                                                                \
+    X(FOREIGN, "foreign", 3)                                                                         \
+    /* [node, restart] An operator cuts the node's damaged log. */                                   \
+    X(CUT_LOG, "cut_log", 2)                                                                         \
+    /* [node, release] The node restarts on release 0.1 (1) or on this one (0). */                   \
+    X(RELEASE, "release", 2)                                                                         \
+    /* [node*, enum rguard_change_kind, by] The leader calls rguard_members_change(). */             \
+    X(MEMBER, "member", 3)                                                                           \
+    /* [node*, enum damage, random, restart] Files are damaged; with restart 0 the node runs */      \
+    /* on. */                                                                                        \
+    X(DAMAGE, "damage", 4)                                                                           \
+    /* [node*] The node asks for a re-sync, as if its state had diverged. */                         \
+    X(RESYNC, "resync", 1)                                                                           \
+    /* [node*, on] A shortage of descriptors and memory for the disk begins (1) or ends */           \
+    /* (0). */                                                                                       \
+    X(LACK, "lack", 2)                                                                               \
+    /* [rejects, aborts, sessions] At time 0, the nodes get RGUARD_REPEAT_TOLERATE (0) or */         \
+    /* RGUARD_REPEAT_REJECT (1), perhaps a policy that aborts (1) or restarts in place (2), */       \
+    /* and the clients retry in sessions. The next three steps need this one. */                     \
+    X(REPEAT, "repeat", 3)                                                                           \
+    /* [bit set of nodes, enum bug_kind, percent, back] The next write meets a bug on these */       \
+    /* nodes, which spares so many tries. Bit 0 inverts the leader's bit. Unless back is 0, it */    \
+    /* is a write so many entries before the last acknowledged one, from each next start on. */      \
+    X(BUG, "bug", 4)                                                                                 \
+    /* [bit set of nodes, on] From their next start on, these nodes have all bugs or none. */        \
+    X(BUILD, "build", 2)                                                                             \
+    /* [enum operator_mode, ms] An operator looks at the leader this often, and rejects the */       \
+    /* entry that blocks it: never (0), if that needs no force (1), or in any case (2). */           \
+    X(OPERATOR, "operator", 2)                                                                       \
+    /* [bit set of nodes, ms, count] The next so many entries each take this long on these nodes. */ \
+    X(SLOW_APPLY, "slow_apply", 3)
 
 enum step_kind {
 #define STEP_ENUM(name, text, n) STEP_##name,
@@ -646,6 +654,8 @@ void oracle_foreign(struct node *n);
 bool watchdog_step(struct world *w, struct node *n, const struct step *s);
 /* Sends the node's handover message as its watchdog would, if it has one. */
 void watchdog_fire(struct node *n);
+/* Lets the time pass that the node's engine needs for the entry @index. */
+void watchdog_apply(struct node *n, uint64_t index);
 /* Carries out one step of the schedule. */
 void step_do(struct world *w, const struct step *s);
 void world_restart_poisoned(struct world *w); /* Restarts every replica that is poisoned. */

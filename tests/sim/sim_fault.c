@@ -578,7 +578,7 @@ static void end_node_faults(struct node *n)
     struct world *w = n->w;
     sim_disk_unplan(n->disk);
     sim_disk_capacity(n->disk, 0);
-    n->slow = n->blocks = 0;
+    n->slow = n->blocks = n->apply_ms = 0;
     n->shortage = false;
     n->crash_ops = 0;
     n->failpoint = NULL;

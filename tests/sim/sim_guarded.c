@@ -116,6 +116,7 @@ static int apply(void *engine, uint64_t index, const void *cmd, size_t len, void
 {
     struct node *n = world->current;
     RGUARD_ASSERT(engine == n->engine);
+    watchdog_apply(n, index);
     const uint64_t double_frees = node_double_frees(n);
     const int rv = bug_apply(n, index, cmd, len, !replica_of(n)->apply.applying, result);
     /* A double free ends the window on the spot, unless it is tolerated. */
@@ -387,6 +388,11 @@ static bool guarded_may_ack(const struct node *n)
     return !rguard__is_muted(&replica_of(n)->node) && takes_part(replica_of(n));
 }
 
+static uint64_t guarded_committed(const struct node *n)
+{
+    return rguard__known_commit(&replica_of(n)->libraft);
+}
+
 static uint64_t guarded_applied(const struct node *n)
 {
     return rguard__engine_index(&replica_of(n)->node, n->raft);
@@ -491,15 +497,16 @@ static void check_commit_rule(struct node *n)
     struct guarded *g = n->sut;
     const struct raft *r = n->raft;
     if (r->state == RAFT_LEADER) {
-        uint64_t term = rguard__log_term(r, r->commit_index);
-        if (g->led_term == r->current_term && r->commit_index > g->led_commit &&
-            term != r->current_term && r->configuration.n > 1) {
+        const raft_index commit = guarded_committed(n);
+        uint64_t term = rguard__log_term(r, commit);
+        if (g->led_term == r->current_term && commit > g->led_commit && term != r->current_term &&
+            r->configuration.n > 1) {
             world_fail(n->w, RUN_SAFETY,
                        "node %u leads term %llu and commits entry %llu of term %llu",
-                       (unsigned)n->id, r->current_term, r->commit_index, (unsigned long long)term);
+                       (unsigned)n->id, r->current_term, commit, (unsigned long long)term);
         }
         g->led_term = r->current_term;
-        g->led_commit = r->commit_index;
+        g->led_commit = commit;
     }
 }
 
@@ -713,6 +720,7 @@ const struct system system_guarded = {
     .parse_handover = guarded_parse_handover,
     .handovers = guarded_handovers,
     .state = guarded_state,
+    .committed = guarded_committed,
     .applied = guarded_applied,
     .provisional = guarded_provisional,
     .reject = guarded_reject,

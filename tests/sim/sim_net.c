@@ -286,18 +286,21 @@ static void capture(struct world *w, const struct packet *p)
     w->captured[at] = packet_copy(p);
 }
 
-static void collect(struct node *n, uint64_t to)
+static void collect(struct node *n, uint64_t to, bool hands_over)
 {
     uint8_t bytes[1500];
     ssize_t len;
-    while ((len = recv(n->handover_fds[to - 1][1], bytes, sizeof bytes, MSG_DONTWAIT)) > 0) {
+    while (n->handover_fds[to - 1][1] >= 0 &&
+           (len = recv(n->handover_fds[to - 1][1], bytes, sizeof bytes, MSG_DONTWAIT)) > 0) {
         struct packet *p = world_calloc(1, sizeof *p + (size_t)len);
         p->from = n->id;
         p->to = to;
         p->len = (size_t)len;
         memcpy(p->bytes, bytes, p->len);
-        n->w->count.handovers++;
-        capture(n->w, p);
+        if (hands_over) {
+            n->w->count.handovers++;
+            capture(n->w, p);
+        }
         carry(n->w, EV_DATAGRAM, p, false);
     }
 }
@@ -312,9 +315,14 @@ void net_collect_handovers(struct node *n)
     }
     n->handovers_seen = w->system->handovers(n);
     for (uint64_t id = 1; id <= w->n; id++) {
-        if (n->handover_fds[id - 1][1] >= 0) {
-            collect(n, id);
-        }
+        collect(n, id, true);
+    }
+}
+
+void net_collect_keepalives(struct node *n)
+{
+    for (uint64_t id = 1; id <= n->w->n; id++) {
+        collect(n, id, false);
     }
 }
 

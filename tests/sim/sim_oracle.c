@@ -70,11 +70,13 @@ void oracle_committed(struct node *n)
 {
     struct world *w = n->w;
     const struct raft *r = n->raft;
-    if (r->commit_index < n->seen_commit) {
+    const uint64_t commit =
+        w->system->committed != NULL ? w->system->committed(n) : r->commit_index;
+    if (commit < n->seen_commit) {
         world_fail(w, RUN_SAFETY, "node %u takes back entry %llu, committed up to %llu",
-                   (unsigned)n->id, UINT(r->commit_index + 1), UINT(n->seen_commit));
+                   (unsigned)n->id, UINT(commit + 1), UINT(n->seen_commit));
     }
-    while (n->seen_commit < r->commit_index && !w->over) {
+    while (n->seen_commit < commit && !w->over) {
         uint64_t index = ++n->seen_commit;
         const struct raft_entry *e = log_entry(r, index);
         const struct model_entry *x = model_at(w, index);

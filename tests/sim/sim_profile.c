@@ -525,6 +525,23 @@ static void make_bugs_and_all(struct maker *m)
     m->at = m->s->end;
 }
 
+/* The ordinary schedule of the seed gets slow applies, and in every other seed bugs too. */
+static void make_slow_applies(struct maker *m)
+{
+    if (once_in(m, 2)) {
+        make_bugs_and_all(m);
+    } else {
+        schedule_generate(m->s, m->s->seed, m->s->nodes, true);
+    }
+    for (uint64_t n = between(m, 1, 6); n > 0; n--) {
+        const uint64_t nodes = once_in(m, 3) ? between(m, 0, 255) : 255;
+        const uint64_t ms = between(m, 1, once_in(m, 2) ? 30 : 400);
+        m->at = between(m, 0, m->s->end);
+        put(m, 0, STEP_SLOW_APPLY, nodes, ms, between(m, 1, 600 / ms), 0);
+    }
+    m->at = m->s->end;
+}
+
 static const struct profile
 {
     const char *name, *what;
@@ -556,6 +573,7 @@ static const struct profile
     {"tolerate", "entries need a mitigation, and their results may differ", make_tolerate, 5},
     {"bugs", "bugs of both kinds", make_any_bugs, 5},
     {"bugs_all", "bugs of both kinds among all other faults", make_bugs_and_all, 5},
+    {"slow", "slow applies among all other faults", make_slow_applies, 5},
 };
 #define PROFILES (sizeof profiles / sizeof profiles[0])
 

@@ -105,6 +105,8 @@ bool schedule_sane(const struct schedule *s, const struct step *x)
         case STEP_LOSE:
         case STEP_BUILD:
             return true;
+        case STEP_SLOW_APPLY:
+            return x->arg[1] <= 100000;
         case STEP_REPEAT:
             return x->at == 0;
         case STEP_BUG:

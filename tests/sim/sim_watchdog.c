@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* This file imitates the watchdog process of a node. The handover message and the stall timeout are
+/* This file imitates the watchdog process of a node, and the thread that times its applies. The handover message and the stall timeout are
  * the replica's own. A `pause` or a power failure stops the whole machine, so the watchdog sends
  * nothing then. */
 #include "sim.h"
@@ -67,6 +67,44 @@ static void hang(struct world *w, struct node *n, uint64_t ms)
     world_at(w, n->paused_until, EV_RESUME, n)->a = ms;
 }
 
+void watchdog_apply(struct node *n, uint64_t index)
+{
+    const uint64_t nap_ms = 20;
+    rguard_replica *rep = replica_of(n);
+    if (rep == NULL || index <= n->slow_after || index > n->slow_last) {
+        return;
+    }
+    struct rguard_stall_timeout *timeout = rguard__replica_stall_timeout(rep);
+    const uint64_t stall_ms = rguard__stall_timeout_ms(timeout, node_clock(n) / MS);
+    net_collect_handovers(n);
+    for (uint64_t ms = 1; ms <= n->apply_ms; ms++) {
+        n->busy += MS;
+        if (ms == stall_ms) {
+            watchdog_fire(n);
+        }
+        if (ms % nap_ms == 0) {
+            rguard__slow_entry_watch(rep, nap_ms);
+            net_collect_keepalives(n);
+        }
+    }
+    rguard__stall_timeout_learn(timeout, n->apply_ms, node_clock(n) / MS);
+}
+
+static void slow_down(struct world *w, const struct step *s)
+{
+    uint64_t last = 0;
+    for (unsigned i = 0; i < w->n; i++) {
+        last = w->nodes[i].seen_last > last ? w->nodes[i].seen_last : last;
+    }
+    for (struct node *n = w->nodes; n < w->nodes + w->n; n++) {
+        if ((s->arg[0] >> n->id & 1) != 0) {
+            n->apply_ms = s->arg[1];
+            n->slow_after = last;
+            n->slow_last = last + s->arg[2];
+        }
+    }
+}
+
 static void watch_all(struct world *w)
 {
     w->watched = true;
@@ -102,6 +140,9 @@ bool watchdog_step(struct world *w, struct node *n, const struct step *s)
             if (n != NULL && node_up(n)) {
                 hang(w, n, s->arg[1]);
             }
+            return true;
+        case STEP_SLOW_APPLY:
+            slow_down(w, s);
             return true;
         case STEP_TERM:
             check_term(w, s->arg[0], s->arg[1]);

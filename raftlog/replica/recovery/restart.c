@@ -86,7 +86,9 @@ static int open_guard(rguard_replica *rep, char *errmsg, size_t cap)
         .stops = node->opt.on_repeat == RGUARD_REPEAT_STOP,
         .has_arenas = rep->apply.engine.n_arenas > 0,
         .timeout_ms = node->opt.apply_timeout_ms,
-        .read_timeout_ms = node->opt.read_timeout_ms};
+        .read_timeout_ms = node->opt.read_timeout_ms,
+        .watch = node->opt.host == NULL ? rguard__slow_entry_watch : NULL,
+        .user = rep};
     int rv = rguard__apply_guard_open(g);
     if (rv != 0) {
         return rguard__fail(errmsg, cap, rv, "preparing for faults in %s%s: %s", node->opt.dir,

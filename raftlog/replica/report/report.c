@@ -61,7 +61,7 @@ int rguard_replica_info(rguard_replica *rep, struct rguard_replica_info *out)
         .ladder = rep->node.state.recovery,
         .term = rguard__term(r),
         .last_index = rguard__log_last(r),
-        .commit_index = MAX(rguard__committed(r), rep->apply.durable.kept),
+        .commit_index = MAX(rguard__known_commit(&rep->libraft), rep->apply.durable.kept),
         .applied_index = rep->node.state.storage == RGUARD_STORAGE_LOADING
                              ? 0
                              : rguard__state_index(&rep->apply),
@@ -251,6 +251,7 @@ void rguard__report_fill(rguard_replica *rep, enum rguard_report_kind kind,
         .info.size = sizeof out->info,
         .options = &node->opt,
         .monitor = &rep->monitor,
+        .slow = &rep->slow,
         .leads = rguard__leads(rep->raft),
         .muted = rguard__is_muted(node),
         .repairing = rguard__is_repairing(node),

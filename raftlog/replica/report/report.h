@@ -31,6 +31,7 @@ struct rguard_report
     struct rguard_replica_info info;
     const struct rguard_replica_options *options;
     const struct rguard_monitor *monitor;
+    const struct rguard_slow_entry *slow;
     bool leads, muted, repairing, disk_full, not_deterministic;
     bool other_build_tolerates; /* A peer that runs another build has sent its mitigations. */
     /* At these entries the digest differs from the majority's, or no digest has a majority. */

@@ -21,7 +21,7 @@
 /* A follower answers each AppendEntries once. Fewer or more answers than these are mentioned. */
 #define FEWEST_PERCENT 80u
 #define MOST_PERCENT   150u
-/* A refused frame is mentioned for this many ms. */
+/* A refused frame or a slow entry is mentioned for this many ms. */
 #define RECENT_MS 60000u
 
 /* These macros append to the reply `out`. */
@@ -159,6 +159,16 @@ static void of_symptoms(const struct rguard_report *r, struct rguard_status_repl
     }
 }
 
+static void of_slow_entry(const struct rguard_entry_time *t, uint64_t now,
+                          struct rguard_status_reply *out)
+{
+    if (t->ms >= RGUARD_SLOW_ENTRY_MS && now - t->at_ms < RECENT_MS) {
+        NOTE("slow_entry",
+             "member %" PRIu64 " had spent %" PRIu64 " ms in entry %" PRIu64 ", %" PRIu64 " s ago",
+             t->member, t->ms, t->index, (now - t->at_ms) / 1000);
+    }
+}
+
 /* ---- the reply ------------------------------------------------------------------------------- */
 
 static void of_membership(const rguard_replica *rep, struct rguard_status_reply *out)
@@ -203,6 +213,12 @@ static void describe(rguard_replica *rep, struct rguard_status_reply *out)
         rguard__status_of_peer(out, &rep->node, r.members[i].member.id);
     }
     of_symptoms(&r, out);
+    /* A member cannot answer during its apply, so the others tell of it if it is slower than they. */
+    of_slow_entry(&r.slow->last_slow, rguard__now(&rep->node), out);
+    if (r.slow->of_peer.index > r.slow->last_slow.index ||
+        r.slow->of_peer.ms / 2 > r.slow->last_slow.ms) {
+        of_slow_entry(&r.slow->of_peer, rguard__now(&rep->node), out);
+    }
 }
 
 static int change_members(rguard_replica *rep, const struct rguard_status_request *request,

@@ -113,6 +113,7 @@ static const struct
     {"disk_full", FREE_SPACE " It then goes on by itself."},
     {"disk_low", FREE_SPACE},
     {"disk_stalled", "Check the device that holds {dir}, and the kernel's log."},
+    {"slow_entry", "Other commands wait meanwhile. Make that one faster, or split it."},
     {"slow_disk", "Check the device that holds {dir}, and what else writes to it."},
     {"poisoned",
      "Fix the engine, and restart the member; its log is intact. To get past a failing entry "

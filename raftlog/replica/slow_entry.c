@@ -1,0 +1,63 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* This file keeps one slow apply from costing an election. slow_entry.h has the rules. */
+#include "raftlog/replica/replica.h"
+
+void rguard__slow_entry_begin(rguard_replica *rep, uint64_t index)
+{
+    struct rguard_slow_entry *s = &rep->slow;
+    /* A follower may lack the rejection of an earlier entry (rule 2 of util/failed_entry.h). */
+    const bool commits =
+        rguard__leads(rep->raft) && rguard__rejection_across(&rep->node.rejections, index) == NULL;
+    atomic_store_explicit(&s->term, rguard__term(rep->raft), memory_order_release);
+    atomic_store_explicit(&s->commits, commits, memory_order_release);
+    atomic_store_explicit(&s->index, rguard__is_muted(&rep->node) ? 0 : index,
+                          memory_order_release);
+}
+
+void rguard__slow_entry_end(rguard_replica *rep, uint64_t now, uint64_t ms)
+{
+    struct rguard_slow_entry *s = &rep->slow;
+    s->last = (struct rguard_entry_time){rep->node.opt.id, s->index, ms, now};
+    atomic_store_explicit(&s->index, 0, memory_order_release);
+    /* After a fault the index is 0 already, and the time is that of a rollback. */
+    if (ms >= RGUARD_SLOW_ENTRY_MS && s->last.index != 0) {
+        s->last_slow = s->last;
+        s->count++;
+    }
+}
+
+void rguard__slow_entry_watch(void *replica, uint64_t ms)
+{
+    rguard_replica *rep = replica;
+    struct rguard_slow_entry *s = &rep->slow;
+    const uint64_t index = s->index;
+    s->seen_ms = ms + (index == s->seen ? s->seen_ms : 0);
+    s->seen = index;
+    const struct rguard_keepalive k = {
+        .term = s->term, .index = index, .ms = s->seen_ms, .commits = s->commits};
+    /* An entry that is seen for the first time may have only just begun. */
+    if (index != 0 && index == s->index && k.ms > ms && k.ms >= rep->node.opt.election_ms / 3) {
+        rguard__keepalive_send(&s->sender, &rep->node, k);
+    }
+}
+
+uint64_t rguard__slow_entry_hear(rguard_replica *rep, const struct rguard_keepalive *k)
+{
+    struct rguard_slow_entry *s = &rep->slow;
+    s->of_peer = (struct rguard_entry_time){k->from, k->index, k->ms, rguard__now(&rep->node)};
+    if (k->term != rguard__term(rep->raft)) {
+        return 0;
+    }
+    if (rguard__leads(rep->raft)) {
+        rguard__network_stall_hear(rep, k->from);
+        rguard__follower_lives(&rep->libraft, k->from);
+    }
+    if (k->from != rguard__followed(rep->raft)) {
+        return 0;
+    }
+    if (s->last.index == k->index && k->ms / 2 <= s->last.ms) {
+        rep->libraft.leader_heard_ms = rguard__now(&rep->node);
+        rguard__restart_election_timer(&rep->libraft);
+    }
+    return k->commits && rguard__follower_learns_commit(&rep->libraft, k->index) ? k->index : 0;
+}
