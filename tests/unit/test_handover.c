@@ -96,6 +96,37 @@ static void test_handover_message_reaches_everybody_twice(void **state)
     assert_int_equal(p->leader.rep.peers.handover.notices_sent, 1);
 }
 
+static void shake_hands(struct shell *s, uint64_t peer)
+{
+    struct rguard_peer_state *c = rguard__peer_record(&s->rep.peers, peer);
+    c->boot.serial = 1;
+    c->boot.status = RGUARD_PEER_SAME_CLUSTER;
+    c->handshake.can = RGUARD_CAN_WARN;
+}
+
+static void test_a_keepalive_counts_once_and_only_intact(void **state)
+{
+    struct pair *p = *state;
+    rguard_replica *rep = &p->leader.rep;
+    struct rguard_peers *ps = &p->follower.rep.peers;
+    struct rguard_keepalive k;
+    shake_hands(&p->leader, 2);
+    shake_hands(&p->follower, 1);
+    rguard__keepalive_prepare(&rep->slow.sender, &rep->peers);
+    rguard__keepalive_send(&rep->slow.sender, &rep->node, (struct rguard_keepalive){.index = 9});
+    assert_int_equal(datagrams(&p->leader, 3), 0);
+    p->len = fake_channel_datagram(&p->leader.net, 2, p->notice, sizeof p->notice);
+    for (size_t bit = 0; bit < 8 * p->len; bit++) {
+        assert_false(rguard__keepalive_receive(ps, p->notice, bit / 8, &k));
+        p->notice[bit / 8] ^= (uint8_t)(1u << bit % 8);
+        assert_false(rguard__keepalive_receive(ps, p->notice, p->len, &k));
+        p->notice[bit / 8] ^= (uint8_t)(1u << bit % 8);
+    }
+    assert_true(rguard__keepalive_receive(ps, p->notice, p->len, &k));
+    assert_int_equal(k.index, 9);
+    assert_false(rguard__keepalive_receive(ps, p->notice, p->len, &k));
+}
+
 static void test_once_a_term(void **state)
 {
     struct pair *p = *state;
@@ -560,6 +591,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         HANDOVER_TEST(test_handover_message_reaches_everybody_twice),
         HANDOVER_TEST(test_once_a_term),
+        HANDOVER_TEST(test_a_keepalive_counts_once_and_only_intact),
         HANDOVER_TEST(test_only_a_leader_sends_one),
         HANDOVER_TEST(test_told_to_tell_nobody),
         HANDOVER_TEST(test_voters_only),
