@@ -338,7 +338,11 @@ static inline bool rguard__can_load(const struct rguard_apply *ap)
  * damaged one. Nothing may read the state then. */
 bool rguard__state_is_loading(const struct rguard_apply *ap);
 /* Returns the index of the last entry that the engine's state contains. */
-uint64_t rguard__state_index(const struct rguard_apply *ap);
+static inline uint64_t rguard__state_index(const struct rguard_apply *ap)
+{
+    const uint64_t given = rguard__engine_index(ap->node, ap->raft);
+    return given > ap->durable.kept ? given : ap->durable.kept;
+}
 /* Returns the engine's digest, or 0 if it has no digest(). During a load it returns the last
  * known. */
 uint64_t rguard__engine_digest(const struct rguard_apply *ap);

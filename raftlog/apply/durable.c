@@ -329,9 +329,3 @@ int rguard__durable_invalidate(struct rguard_apply *ap)
     }
     return rv;
 }
-
-uint64_t rguard__state_index(const struct rguard_apply *ap)
-{
-    const uint64_t given = rguard__engine_index(ap->node, ap->raft);
-    return given > ap->durable.kept ? given : ap->durable.kept;
-}

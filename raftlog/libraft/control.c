@@ -278,6 +278,11 @@ raft_index rguard__known_commit(const struct rguard_libraft *lr)
     return MAX(lr->commit_deferred, lr->raft->commit_index);
 }
 
+bool rguard__has_deferred_commit(const struct rguard_libraft *lr)
+{
+    return rguard__takes_proposals(lr->raft) && lr->commit_deferred > lr->raft->commit_index;
+}
+
 /* An index that a follower has been told is never taken back, or a read on the leader could miss what
  * a read on that follower has seen. The only voter has no election to fear. */
 bool rguard__defer_commit(struct rguard_libraft *lr, raft_index index)
@@ -312,7 +317,7 @@ static void show_result(struct rguard_libraft *lr, const struct raft_server *s, 
 void rguard__leader_commit(struct rguard_libraft *lr)
 {
     struct raft *r = lr->raft;
-    RGUARD_ASSERT(rguard__takes_proposals(r) && lr->commit_deferred > r->commit_index);
+    RGUARD_ASSERT(rguard__has_deferred_commit(lr));
     for (unsigned i = 0; i < r->configuration.n; i++) {
         struct raft_progress *p = &r->leader_state.progress[i];
         if (r->configuration.servers[i].id != r->id && p->match_index > r->commit_index) {

@@ -167,6 +167,8 @@ bool rguard__follower_learns_commit(struct rguard_libraft *lr, raft_index index)
 bool rguard__defer_commit(struct rguard_libraft *lr, raft_index index);
 /* Returns the commit index, with the entries that rguard__defer_commit() has put off. */
 raft_index rguard__known_commit(const struct rguard_libraft *lr);
+/* Tells whether this node leads, and has put off committed entries. */
+bool rguard__has_deferred_commit(const struct rguard_libraft *lr);
 /* Has a leader go on with the entries that rguard__defer_commit() has put off. */
 void rguard__leader_commit(struct rguard_libraft *lr);
 /* Makes a leader count @peer as one that has just answered. */

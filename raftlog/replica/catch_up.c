@@ -56,6 +56,21 @@ void rguard__catch_up_incoming(rguard_replica *rep, struct raft_message *m)
     a->leader_commit = end;
 }
 
+void rguard__catch_up_if_deposed(rguard_replica *rep, const struct raft_message *m)
+{
+    struct rguard_libraft *lr = &rep->libraft;
+    const uint64_t term = m->type == RAFT_IO_APPEND_ENTRIES          ? m->append_entries.term
+                          : m->type == RAFT_IO_APPEND_ENTRIES_RESULT ? m->append_entries_result.term
+                          : m->type == RAFT_IO_REQUEST_VOTE && !m->request_vote.pre_vote
+                              ? m->request_vote.term
+                              : 0;
+    if (term > rguard__term(rep->raft) && rguard__has_deferred_commit(lr) &&
+        rguard__may(&rep->node, RGUARD_MAY_APPLY)) {
+        lr->commit_sent = lr->commit_deferred; /* These entries cannot be put off again. */
+        rguard__leader_commit(lr);
+    }
+}
+
 void rguard__catch_up_to(rguard_replica *rep, uint64_t index)
 {
     struct rguard_catch_up *c = &rep->catch_up;
@@ -64,28 +79,33 @@ void rguard__catch_up_to(rguard_replica *rep, uint64_t index)
     }
 }
 
-void rguard__catch_up_applied(rguard_replica *rep, uint64_t index, uint64_t ms)
+void rguard__catch_up_applied(rguard_replica *rep, uint64_t index)
 {
     const uint64_t committed = rguard__committed(rep->raft);
+    if (rep->slow.last.index != index) {
+        return; /* The entry was skipped, or has needed a rollback. */
+    }
     rep->catch_up.entries++;
-    rep->catch_up.applying_ms += ms;
-    if (must_yield(rep) && index < committed && rguard__may(&rep->node, RGUARD_MAY_SERVE) &&
-        rguard__rejection_across(&rep->node.rejections, index) == NULL &&
-        rguard__defer_commit(&rep->libraft, index) && !rguard__leads(rep->raft)) {
+    rep->catch_up.applying_ms += rep->slow.last.ms;
+    if (!must_yield(rep)) {
+        return;
+    }
+    const bool ends = rep->node.engine_waits_at == 0 && index < committed &&
+                      rguard__may(&rep->node, RGUARD_MAY_SERVE) &&
+                      rguard__rejection_across(&rep->node.rejections, index) == NULL &&
+                      rguard__defer_commit(&rep->libraft, index);
+    if (!ends) {
+        yield_if_due(rep); /* More entries may follow before the pause, so heartbeats go now. */
+    } else if (!rguard__leads(rep->raft)) {
         rguard__catch_up_to(rep, committed);
     }
-}
-
-static bool has_deferred(const rguard_replica *rep)
-{
-    return rguard__takes_proposals(rep->raft) &&
-           rep->libraft.commit_deferred > rguard__committed(rep->raft);
 }
 
 void rguard__catch_up_process(rguard_replica *rep)
 {
     yield_if_due(rep);
-    if (has_deferred(rep) && !must_yield(rep) && rguard__may(&rep->node, RGUARD_MAY_APPLY)) {
+    if (rguard__has_deferred_commit(&rep->libraft) && !must_yield(rep) &&
+        rguard__may(&rep->node, RGUARD_MAY_APPLY)) {
         rguard__leader_commit(&rep->libraft);
     } else {
         follow_commit(rep);
@@ -101,7 +121,7 @@ void rguard__catch_up_tick(rguard_replica *rep)
     if (!must_yield(rep) || rguard__now(&rep->node) - c->yielded_ms >= rep->loop.tick_ms) {
         c->entries = c->applying_ms = 0;
     }
-    if (!has_deferred(rep)) {
+    if (!rguard__has_deferred_commit(&rep->libraft)) {
         c->entry_us[0] = c->entry_us[1] = 0;
     }
 }
@@ -110,7 +130,7 @@ void rguard__catch_up_tick(rguard_replica *rep)
 bool rguard__is_overloaded(const rguard_replica *rep)
 {
     const uint64_t *us = rep->catch_up.entry_us;
-    return has_deferred(rep) &&
+    return rguard__has_deferred_commit(&rep->libraft) &&
            (rguard__log_last(rep->raft) - rguard__applied(rep->raft)) * MIN(us[0], us[1]) >
                BACKLOG_US;
 }

@@ -35,11 +35,14 @@ struct rguard_catch_up
 void rguard__catch_up_incoming(rguard_replica *rep, struct raft_message *m);
 /* Applies the next slice of what was withheld. Call it inside a loop step, outside libraft. */
 void rguard__catch_up_process(rguard_replica *rep);
+/* Has a leader apply all that it has committed if the message @m will depose it, so that those proposers
+ * get their results. */
+void rguard__catch_up_if_deposed(rguard_replica *rep, const struct raft_message *m);
 /* Has a follower apply the entries up to @index, which its leader has committed, and which it has. */
 void rguard__catch_up_to(rguard_replica *rep, uint64_t index);
-/* Counts @ms for the apply of the entry @index, and ends the slice if the engine has used up its time.
- * Call it at the end of fsm.apply. */
-void rguard__catch_up_applied(rguard_replica *rep, uint64_t index, uint64_t ms);
+/* Counts the time of the entry @index, and ends the slice if the engine has used up its time.
+ * Call it after rguard__apply_next(). */
+void rguard__catch_up_applied(rguard_replica *rep, uint64_t index);
 /* Gives the engine new time. Call it at every tick. */
 void rguard__catch_up_tick(rguard_replica *rep);
 /* Tells whether this leader's log has more entries than its engine can apply soon. */

@@ -361,7 +361,9 @@ void rguard__changes_process(rguard_replica *rep)
 void rguard__changes_tick(rguard_replica *rep)
 {
     struct rguard_changes *c = &rep->changes;
-    c->waited_ms += rep->node.opt.heartbeat_ms;
+    /* A transfer of leadership first waits for a slow engine, whose backlog no longer grows. */
+    const bool drains = rguard__awaits_successor(rep) && rguard__has_deferred_commit(&rep->libraft);
+    c->waited_ms += drains ? 0 : rep->node.opt.heartbeat_ms;
     c->sampled_ms += rep->node.opt.heartbeat_ms;
     if (c->sampled_ms >= rep->node.opt.election_ms / 2) {
         c->sampled_ms = 0;

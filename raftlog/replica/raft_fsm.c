@@ -49,9 +49,7 @@ static int fsm_apply(struct raft_fsm *fsm, const struct raft_buffer *buf, void *
         *result = rep->apply.result;
         /* A proposer waits here only if its entry was retried, which no majority has confirmed. */
         rguard__proposers_fail(rep, RGUARD_ELOST);
-        if (rep->slow.last.index == index) {
-            rguard__catch_up_applied(rep, index, rep->slow.last.ms);
-        }
+        rguard__catch_up_applied(rep, index);
     }
     return rep->node.state.recovery == RGUARD_LADDER_POISONED ? RAFT_SHUTDOWN : 0;
 }

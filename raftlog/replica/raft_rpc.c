@@ -242,6 +242,7 @@ void rguard__sends_free(rguard_replica *rep)
 
 void rguard__deliver(rguard_replica *rep, struct raft_message *m)
 {
+    rguard__catch_up_if_deposed(rep, m);
     bool mute = rguard__is_muted(&rep->node) && !RGUARD_TEST_OFF("mute");
     if (mute || !rguard__may(&rep->node, RGUARD_MAY_STORE | RGUARD_MAY_FINISH) ||
         rep->libraft.recv_cb == NULL || is_barred_vote(rep, m) ||

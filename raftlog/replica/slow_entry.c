@@ -23,6 +23,11 @@ void rguard__slow_entry_end(rguard_replica *rep, uint64_t now, uint64_t ms)
     if (ms >= RGUARD_SLOW_ENTRY_MS && s->last.index != 0) {
         s->last_slow = s->last;
         s->count++;
+        /* A successor that meets one slow entry after the other does not hand over in turn. */
+        struct rguard_stall_timeout *timeout = rguard__replica_stall_timeout(rep);
+        if (now - ms < timeout->grace_until_ms) {
+            rguard__stall_timeout_grace(timeout, now);
+        }
     }
 }
 

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Slow applies in real nodes depose no leader, unless it is the only one that is slow."""
 import urllib.request
+from concurrent.futures import ThreadPoolExecutor
 
 from cluster import NO_WATCHDOG, ClusterTest, free_port, peers, run, until
 
@@ -52,6 +53,23 @@ class Slow(ClusterTest):
         self.assertEqual(self.metrics("last_index"), last)
         self.slow_down("off")
         until(lambda: self.leader.ask("SET late v") == "+OK")
+
+    def hand_over_with_a_backlog(self, hand_over):
+        self.slow_down("sleep(120)")
+        with ThreadPoolExecutor() as pool:
+            replies = pool.submit(self.leader.client().all, *["SET k v"] * 25)
+            until(lambda: min(self.metrics("slow_entries_total")) >= 3)
+            hand_over(next(node for node in self.nodes if node is not self.leader))
+            self.assertEqual(replies.result(), ["+OK"] * 25)
+
+    def test_a_transfer_waits_for_the_backlog(self):
+        self.hand_over_with_a_backlog(lambda to: self.assertEqual(self.leader.ask(f"MEMBER LEAD {to.id}"), "+OK"))
+
+    def test_a_deposed_leader_answers_what_it_has_committed(self):
+        def stall(_):
+            with self.leader.frozen():
+                until(lambda: any("role:leader" in n.ask("INFO") for n in self.nodes if n is not self.leader))
+        self.hand_over_with_a_backlog(stall)
 
     def test_a_leader_that_hangs_alone_is_replaced(self):
         self.arm(self.leader, "raftlog/apply", "sleep(50000)")

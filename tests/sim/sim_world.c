@@ -95,7 +95,17 @@ static void (*const handlers[EV_KINDS])(struct world *w, struct event *e) = {
 
 void on_step(struct world *w, struct event *e)
 {
-    step_do(w, &w->schedule->steps[e->a]);
+    const struct step *s = &w->schedule->steps[e->a];
+    const struct node *leader = world_leader(w);
+    const bool asks_leader = s->kind == STEP_HANDOVER || s->kind == STEP_MEMBER ||
+                             s->kind == STEP_REMOVE || s->kind == STEP_ADD || s->kind == STEP_ROLE;
+    /* A leader with a slow engine is nearly always busy, so a request waits for it. */
+    if (asks_leader && leader != NULL && leader->apply_ms != 0 && node_free(leader) > w->now &&
+        node_free(leader) < w->schedule->end) {
+        world_at(w, node_free(leader), EV_STEP, NULL)->a = e->a;
+        return;
+    }
+    step_do(w, s);
 }
 
 void on_changed(struct world *w, struct event *e)

@@ -186,6 +186,7 @@ static void catch_up(rguard_replica *rep)
             node->engine_waits_at++;
             /* A retry after a rollback has no majority's confirmation yet. */
             rguard__proposers_answer(rep, index, rguard__is_trusted(node));
+            rguard__catch_up_applied(rep, index);
         }
     }
 }

@@ -84,6 +84,8 @@ static void compose(rguard_replica *rep, const struct rguard_violation *v, struc
 void rguard__warn(rguard_replica *rep, const struct rguard_violation *v)
 {
     struct rguard_warning w = {.build = rep->tolerance.build};
+    rep->slow.index =
+        0; /* While the report is written, no keepalive may have the peers try the entry. */
     compose(rep, v, &w);
     rguard__handover_warn(&rep->peers, w.kind != 0 && !RGUARD_TEST_OFF("warn") ? &w : NULL);
 }
