@@ -301,6 +301,35 @@ bool rguard__defer_commit(struct rguard_libraft *lr, raft_index index)
     return true;
 }
 
+/* Each proposal is an append of its own. If the followers were faster than the leader's disk, libraft
+ * would commit and apply a whole batch one entry at a time. So their progress is hidden. */
+void rguard__defer_stored(struct rguard_libraft *lr, struct raft_io_append *req,
+                          raft_io_append_cb cb)
+{
+    struct raft *r = lr->raft;
+    const struct raft_configuration *c = &r->configuration;
+    raft_index has[RGUARD_MAX_MEMBERS];
+    const unsigned n = rguard__takes_proposals(r) && rguard__conf_voters(c) > 1 &&
+                               c->n <= RGUARD_MAX_MEMBERS && r->last_applied == r->commit_index
+                           ? c->n
+                           : 0;
+    for (unsigned i = 0; i < n; i++) {
+        has[i] = r->leader_state.progress[i].match_index;
+        r->leader_state.progress[i].match_index = MIN(has[i], r->commit_index);
+    }
+    cb(req, 0);
+    unsigned holders = 0;
+    for (unsigned i = 0; i < n && rguard__takes_proposals(r); i++) {
+        struct raft_progress *p = &r->leader_state.progress[i];
+        RGUARD_ASSERT(c->n == n);
+        p->match_index = MAX(p->match_index, has[i]);
+        holders += c->servers[i].role == RAFT_VOTER && p->match_index >= r->last_stored;
+    }
+    if (rguard__is_majority(c, holders) && rguard__log_term(r, r->last_stored) == r->current_term) {
+        lr->commit_deferred = MAX(lr->commit_deferred, r->last_stored);
+    }
+}
+
 /* Shows a leader a result in which the member @s acknowledges the entries up to @index. */
 static void show_result(struct rguard_libraft *lr, const struct raft_server *s, raft_index index)
 {

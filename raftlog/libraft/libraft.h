@@ -165,6 +165,9 @@ bool rguard__follower_learns_commit(struct rguard_libraft *lr, raft_index index)
 /* Makes the entry @index the last that libraft applies for now, by lowering its commit index. Returns
  * false if it cannot. Call it at the end of that entry's fsm.apply. */
 bool rguard__defer_commit(struct rguard_libraft *lr, raft_index index);
+/* Tells libraft by @cb that the append @req is durable. A leader puts off the entries that this commits. */
+void rguard__defer_stored(struct rguard_libraft *lr, struct raft_io_append *req,
+                          raft_io_append_cb cb);
 /* Returns the commit index, with the entries that rguard__defer_commit() has put off. */
 raft_index rguard__known_commit(const struct rguard_libraft *lr);
 /* Tells whether this node leads, and has put off committed entries. */

@@ -30,7 +30,6 @@
 /* A leader takes no proposals while its engine has work for more than this many microseconds. */
 #define BACKLOG_US 5000000u
 
-static bool must_yield(const rguard_replica *rep);
 static void yield_if_due(rguard_replica *rep);
 static void follow_commit(rguard_replica *rep);
 static uint64_t slice_end(const rguard_replica *rep, const struct raft_append_entries *a,
@@ -45,9 +44,10 @@ void rguard__catch_up_incoming(rguard_replica *rep, struct raft_message *m)
         rguard__log_term(rep->raft, a->prev_log_index) != a->prev_log_term) {
         return; /* libraft commits nothing for it. */
     }
-    const uint64_t end = rep->node.state.storage == RGUARD_STORAGE_LOADING || must_yield(rep)
-                             ? MIN(a->leader_commit, rguard__committed(rep->raft))
-                             : slice_end(rep, a, a->leader_commit);
+    const uint64_t end =
+        rep->node.state.storage == RGUARD_STORAGE_LOADING || rguard__must_yield(rep)
+            ? MIN(a->leader_commit, rguard__committed(rep->raft))
+            : slice_end(rep, a, a->leader_commit);
     if (end == a->leader_commit) {
         return;
     }
@@ -87,7 +87,7 @@ void rguard__catch_up_applied(rguard_replica *rep, uint64_t index)
     }
     rep->catch_up.entries++;
     rep->catch_up.applying_ms += rep->slow.last.ms;
-    if (!must_yield(rep)) {
+    if (!rguard__must_yield(rep)) {
         return;
     }
     const bool ends = rep->node.engine_waits_at == 0 && index < committed &&
@@ -104,7 +104,7 @@ void rguard__catch_up_applied(rguard_replica *rep, uint64_t index)
 void rguard__catch_up_process(rguard_replica *rep)
 {
     yield_if_due(rep);
-    if (rguard__has_deferred_commit(&rep->libraft) && !must_yield(rep) &&
+    if (rguard__has_deferred_commit(&rep->libraft) && !rguard__must_yield(rep) &&
         rguard__may(&rep->node, RGUARD_MAY_APPLY)) {
         rguard__leader_commit(&rep->libraft);
     } else {
@@ -118,7 +118,7 @@ void rguard__catch_up_process(rguard_replica *rep)
 void rguard__catch_up_tick(rguard_replica *rep)
 {
     struct rguard_catch_up *c = &rep->catch_up;
-    if (!must_yield(rep) || rguard__now(&rep->node) - c->yielded_ms >= rep->loop.tick_ms) {
+    if (!rguard__must_yield(rep) || rguard__now(&rep->node) - c->yielded_ms >= rep->loop.tick_ms) {
         c->entries = c->applying_ms = 0;
     }
     if (!rguard__has_deferred_commit(&rep->libraft)) {
@@ -135,7 +135,7 @@ bool rguard__is_overloaded(const rguard_replica *rep)
                BACKLOG_US;
 }
 
-static bool must_yield(const rguard_replica *rep)
+bool rguard__must_yield(const rguard_replica *rep)
 {
     return rep->catch_up.applying_ms > rep->node.opt.election_ms / 10;
 }
@@ -147,7 +147,7 @@ static void yield_if_due(rguard_replica *rep)
     struct rguard_catch_up *c = &rep->catch_up;
     const uint64_t now = c->applied_ms;
     c->applied_ms = 0;
-    if (now == 0 || !must_yield(rep) || !rguard__may(&rep->node, RGUARD_MAY_TALK)) {
+    if (now == 0 || !rguard__must_yield(rep) || !rguard__may(&rep->node, RGUARD_MAY_TALK)) {
         return;
     }
     c->yielded_ms = now;

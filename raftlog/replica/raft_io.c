@@ -125,7 +125,11 @@ static void on_appended(void *user, int status)
     RGUARD_FP_POINT("raftlog/appended", "entries are durable, libraft does not know yet");
     if (rguard__may(&rep->node, RGUARD_MAY_STORE)) {
         rguard__batch_on_stored(rep);
-        a.cb(a.req, status == 0 ? 0 : RAFT_IOERR);
+        if (status == 0 && rguard__must_yield(rep) && rguard__may(&rep->node, RGUARD_MAY_SERVE)) {
+            rguard__defer_stored(&rep->libraft, a.req, a.cb);
+        } else {
+            a.cb(a.req, status == 0 ? 0 : RAFT_IOERR);
+        }
     }
 }
 

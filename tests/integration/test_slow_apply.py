@@ -13,7 +13,8 @@ class Slow(ClusterTest):
         self.nodes = self.three()
         for node in self.nodes:
             node.metrics = f"127.0.0.1:{free_port()}"
-            node.start(f"{NO_WATCHDOG} --key-file key --election 1200 --metrics {node.metrics}", peers(self.nodes))
+            node.start(f"{NO_WATCHDOG} --key-file key --election 1200 --metrics {node.metrics}", peers(self.nodes),
+                       RGUARD_WAL_BACKEND="thread")
         self.leader, = until(lambda: [n for n in self.nodes if n.ask("MEMBER LIST").count("alive=1 learns=0") == 3
                                       and n.ask("SET a 1") == "+OK"])
         self.settle()
@@ -44,6 +45,7 @@ class Slow(ClusterTest):
         self.expect(0, f"ms in entry {index:.0f},", f"rguard-status --key-file key {self.leader.address}")
 
     def test_a_backlog_of_minutes_is_not_added_to(self):
+        self.arm(self.leader, "wal/device", "sleep(50)")  # The leader's own write commits the batch.
         self.slow_down("sleep(300)")
         self.leader.socket().sendall(b"SET k v\r\n" * 200)
         until(lambda: min(self.metrics("slow_entries_total")) >= 4)
