@@ -130,7 +130,7 @@ static void look_at(struct rguard__apply_guard *g)
     if (g->watch != NULL && (!applies || g->overdue != serial)) {
         g->watch(g->user, NAP_MS);
     }
-    record_applying(g, g->seen_ms > 0 && g->timeout_ms != UINT64_MAX ? index : 0);
+    record_applying(g, g->seen_ms > 0 && is_timed(g) ? index : 0);
     if (serial == 0 || g->seen_ms < timeout_of(g, index) || g->overdue == serial ||
         RGUARD_TEST_OFF("apply_timeout")) {
         return;
@@ -163,9 +163,7 @@ static void *watch(void *unused)
         const bool is_due = nap();
         rguard__restart_if_asked();
         for (struct rguard__apply_guard *g = guards; g != NULL && is_due; g = g->next) {
-            if (is_timed(g)) {
-                look_at(g);
-            }
+            look_at(g);
         }
     }
     pthread_mutex_unlock(&lock);
