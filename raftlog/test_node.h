@@ -73,6 +73,9 @@ struct rguard_test_node
      * check(). The tools need SET and GET among them. The library itself answers INFO. */
     const struct rguard_test_verb *verbs;
     size_t n_verbs;
+    /* Once all members have engine->version, this text is appended to each command that a verb
+     * proposes, without a NUL. So apply() can tell it from those of older logs. It may be NULL. */
+    const char *version_suffix;
 };
 
 /* Runs a node until SIGTERM, and then ends the process with status 0 unless a command fails its
@@ -104,6 +107,10 @@ struct rguard_test_verb
     /* Writes the reply for the @result of apply() or read(). */
     void (*answer)(const void *result, rguard_test_reply *out);
 };
+
+/* Returns whether the client has closed its connection, or only its sending half. A verb's read()
+ * that takes long may call it now and then; elsewhere it returns false. It costs a system call. */
+RGUARD_API bool rguard_test_client_gone(void);
 
 /* Appends the status "+OK" to @out if @error is NULL, and otherwise the error "-ERR @error". */
 RGUARD_API void rguard_test_reply_status(rguard_test_reply *out, const char *error);

@@ -20,6 +20,7 @@ __typeof__(rguard_replica_info) __wrap_rguard_replica_info;
 __typeof__(rguard_replica_query) __wrap_rguard_replica_query;
 __typeof__(rguard_read_barrier) __wrap_rguard_read_barrier;
 __typeof__(rguard_propose) __wrap_rguard_propose;
+__typeof__(rguard_propose_once) __wrap_rguard_propose_once;
 __typeof__(rguard_stream_read) __wrap_rguard_stream_read;
 
 static struct rguard_replica_options given;
@@ -147,4 +148,12 @@ int __wrap_rguard_propose(rguard_replica *rep, const void *cmd, size_t len, rgua
     int rc = kv_backend_bare.propose(backend, entry, len + padding, cb, user);
     free(entry);
     return rc;
+}
+
+/* The test library calls this only to name the engine's version, which all nodes here share. */
+int __wrap_rguard_propose_once(rguard_replica *rep, const struct rguard_once *once, const void *cmd,
+                               size_t len, rguard_propose_cb cb, void *user)
+{
+    (void)once;
+    return __wrap_rguard_propose(rep, cmd, len, cb, user);
 }

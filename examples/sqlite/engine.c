@@ -9,9 +9,13 @@
  *
  * Invariant: what a command does depends only on its bytes and on the database. So whatever could
  * differ between replicas is refused: chance, the clock, files, and the state of the connection.
- * A command that fails changes nothing and fails alike everywhere, so its error is an answer. */
+ * A command that fails changes nothing and fails alike everywhere, so its error is an answer.
+ *
+ * A log must always replay to the same state. So a rule that changes what a command does holds only
+ * for the commands of a new version (engine.h). */
 #define SQLITE_ENABLE_PREUPDATE_HOOK
 #include "engine.h"
+#include "quota.h"
 
 #include <errno.h>
 #include <raftguard/crc32c.h>
@@ -27,6 +31,15 @@
 #define MAX_BYTES (16 << 20)
 /* This is SQLite's own limit for a database in memory, in bytes. */
 #define MAX_DATABASE (1 << 30)
+/* A command may allocate this many bytes, and twice the size of the database for its journals. */
+#define MAX_MEMORY (160 << 20)
+/* What a connection has cached changes a command's need by less than this many bytes. */
+#define CACHE_MARGIN (32 << 20)
+/* A query may take QUERY_MS. It reads the clock every QUERY_STEPS, and asks every CLIENT_MS whether
+ * its client is still there. */
+#define QUERY_MS    5000
+#define QUERY_STEPS 100
+#define CLIENT_MS   250
 
 static sqlite3 *db;
 static const char *initial_schema;
@@ -34,22 +47,43 @@ static uint64_t row_sum;
 static struct sql_answer answer;
 
 /* This is what is known of the command that runs. */
-static struct
+static struct command
 {
-    /* True while a statement of the client runs, and false during the engine's own. */
-    bool from_client;
+    const char *bytes, *end;
+    int version;
+    bool may_write;
+    /* A query has these: see sql_query(). */
+    bool (*client_gone)(void);
+    int64_t began_ms, asked_ms;
+
+    /* The next parameter to be bound lies here, in JSON if @json. */
+    const char *parameter;
+    bool json;
     bool changes_schema;
-    /* The last statement has altered the table of this name. */
-    char *altered;
+    bool begun; /* True between the script's own BEGIN and COMMIT. */
+    enum { KEYS_ENFORCED, KEYS_JUST_OFF, KEYS_TO_CHECK } foreign_keys;
     size_t answer_bytes;
 } command;
 
-static int run(const char *bytes, size_t len, bool may_write);
+/* This is what the authorizer has learnt of the client's present statement. */
+static struct statement
+{
+    enum { ENGINES_OWN, PREPARING, RUNNING } phase;
+    /* @action is SQLITE_CREATE_TABLE, SQLITE_ALTER_TABLE or SQLITE_DROP_TABLE for @table, or 0. */
+    int action;
+    char *table;
+    bool selects;
+    int64_t steps;
+} statement;
+
+static int run(struct command given);
+static int check_table(void);
+static int on_progress(void *user);
+static int reconnect(void);
+static void close_database(sqlite3 *d);
 static int open_database(const struct rguard_load *what, sqlite3 **out, uint64_t *sum);
 static int restrict_database(sqlite3 *d);
 static int sum_rows(sqlite3 *d, uint64_t *sum);
-static void on_row_change(void *user, sqlite3 *d, int op, const char *database, const char *table,
-                          sqlite3_int64 old_rowid, sqlite3_int64 new_rowid);
 
 /* Converts a result of SQLite for raftguard. */
 static int status_of(int rc)
@@ -58,12 +92,22 @@ static int status_of(int rc)
 }
 
 /* Makes the command fail, unless it has a reason already. */
-static int refuse(const char *why)
+static __attribute__((format(printf, 1, 2))) int refuse(const char *why, ...)
 {
     if (answer.error[0] == '\0') {
-        snprintf(answer.error, sizeof answer.error, "%s", why);
+        va_list arguments;
+        va_start(arguments, why);
+        vsnprintf(answer.error, sizeof answer.error, why, arguments);
+        va_end(arguments);
     }
     return SQLITE_ERROR;
+}
+
+static int64_t now_ms(void)
+{
+    struct timespec t;
+    clock_gettime(CLOCK_MONOTONIC_COARSE, &t);
+    return t.tv_sec * 1000 + t.tv_nsec / 1000000;
 }
 
 /* ---- the engine ------------------------------------------------------------------------------ */
@@ -71,8 +115,13 @@ static int refuse(const char *why)
 static int apply(void *user, uint64_t index, const void *cmd, size_t len, void **result)
 {
     (void)user, (void)index;
+    struct command c = {.bytes = cmd, .end = (const char *)cmd + len, .may_write = true};
+    if (len > 0 && c.end[-1] == SQL_VERSION_SUFFIX[0]) {
+        c.version = SQL_VERSION;
+        c.end--;
+    }
     *result = &answer;
-    return run(cmd, len, true);
+    return run(c);
 }
 
 static int snapshot(void *user, void **data, size_t *len)
@@ -97,13 +146,12 @@ static int load(void *user, const struct rguard_load *what)
     int err = open_database(what, &fresh, &sum);
     err = err == 0 ? status_of(restrict_database(fresh)) : err;
     if (err != 0) {
-        sqlite3_close(fresh);
+        close_database(fresh);
         return err;
     }
-    sqlite3_close(db);
+    close_database(db);
     db = fresh;
     row_sum = sum;
-    sqlite3_preupdate_hook(db, on_row_change, NULL);
     return 0;
 }
 
@@ -120,7 +168,7 @@ static int digest_snapshot(void *user, const struct rguard_load *what, uint64_t 
     (void)user;
     sqlite3 *copy = NULL;
     const int err = open_database(what, &copy, sum);
-    sqlite3_close(copy);
+    close_database(copy);
     return err;
 }
 
@@ -129,13 +177,19 @@ const struct rguard_engine sql_engine = {.size = sizeof sql_engine,
                                          .snapshot = snapshot,
                                          .load = load,
                                          .digest = digest,
+                                         .version = SQL_VERSION,
                                          .digest_snapshot = digest_snapshot};
 
-int sql_query(void *user, const void *cmd, size_t len, void **result)
+int sql_query(const void *cmd, size_t len, bool (*client_gone)(void), void **result)
 {
-    (void)user;
+    const int64_t now = now_ms();
     *result = &answer;
-    return run(cmd, len, false);
+    return run((struct command){.bytes = cmd,
+                                .end = (const char *)cmd + len,
+                                .version = SQL_VERSION,
+                                .client_gone = client_gone,
+                                .began_ms = now,
+                                .asked_ms = now});
 }
 
 /* ---- one command ----------------------------------------------------------------------------- */
@@ -143,6 +197,18 @@ int sql_query(void *user, const void *cmd, size_t len, void **result)
 static int exec(sqlite3 *d, const char *sql)
 {
     return sql != NULL ? sqlite3_exec(d, sql, NULL, NULL, NULL) : SQLITE_NOMEM;
+}
+
+static int on_objection(void *user, int n, char **values, char **names)
+{
+    (void)user, (void)n, (void)names;
+    return refuse("%s", values[0]);
+}
+
+/* Runs the query @sql. If that has a row, its first value is the reason to refuse the command. */
+static int refuse_if(const char *sql)
+{
+    return sql != NULL ? sqlite3_exec(db, sql, on_objection, NULL, NULL) : SQLITE_NOMEM;
 }
 
 static void forget_rows(void)
@@ -177,16 +243,37 @@ static int keep_row(sqlite3_stmt *s)
     return command.answer_bytes <= MAX_BYTES ? SQLITE_OK : refuse("the answer is too large");
 }
 
-/* Runs the statement @s. It takes its parameters from *@next on, up to @end. */
-static int run_statement(sqlite3_stmt *s, const char **next, const char *end)
+static int bind_json(sqlite3_stmt *s, int i, const char *json)
 {
+    sqlite3_stmt *parse = NULL;
+    int rc = sqlite3_prepare_v2(db, "SELECT json_extract(?, '$')", -1, &parse, NULL);
+    rc = rc == SQLITE_OK ? sqlite3_bind_text(parse, 1, json, -1, SQLITE_STATIC) : rc;
+    if (rc == SQLITE_OK && (rc = sqlite3_step(parse)) == SQLITE_ROW) {
+        rc = sqlite3_bind_value(s, i, sqlite3_column_value(parse, 0));
+    } else if (rc == SQLITE_ERROR) {
+        refuse("a parameter is not JSON, where a text has double quotes: %s", json);
+    }
+    sqlite3_finalize(parse);
+    return rc;
+}
+
+static int run_statement(sqlite3_stmt *s)
+{
+    const bool writes = !sqlite3_stmt_readonly(s);
+    if (writes && !command.may_write) {
+        return refuse("a query must not write");
+    }
+    if (writes && command.foreign_keys == KEYS_JUST_OFF) {
+        command.foreign_keys = KEYS_TO_CHECK;
+    }
     int rc = SQLITE_OK;
     for (int i = 1; rc == SQLITE_OK && i <= sqlite3_bind_parameter_count(s); i++) {
-        if (*next == end) {
+        if (command.parameter == command.end) {
             return refuse("too few parameters");
         }
-        rc = sqlite3_bind_text(s, i, *next, -1, SQLITE_STATIC);
-        *next += strlen(*next) + 1;
+        rc = command.json ? bind_json(s, i, command.parameter)
+                          : sqlite3_bind_text(s, i, command.parameter, -1, SQLITE_STATIC);
+        command.parameter += strlen(command.parameter) + 1;
     }
     forget_rows();
     answer.columns = (size_t)sqlite3_column_count(s);
@@ -210,68 +297,125 @@ static int fill_rows(const char *table)
     return rc;
 }
 
-static int run_script(const char *sql, const char *end, bool may_write)
+/* Runs the first statement of *@sql, and advances *@sql to the next. */
+static int run_next(const char **sql)
 {
-    const char *parameters = sql + strlen(sql) + 1;
-    int rc = SQLITE_OK;
-    while (rc == SQLITE_OK && *sql != '\0') {
-        sqlite3_stmt *s = NULL;
-        command.from_client = true;
-        rc = sqlite3_prepare_v2(db, sql, -1, &s, &sql);
-        if (s != NULL) {
-            rc = may_write || sqlite3_stmt_readonly(s) ? run_statement(s, &parameters, end)
-                                                       : refuse("a query must not write");
-        }
-        sqlite3_finalize(s);
-        command.from_client = false;
-        rc = rc == SQLITE_OK && command.altered != NULL ? fill_rows(command.altered) : rc;
-        sqlite3_free(command.altered);
-        command.altered = NULL;
+    sqlite3_stmt *s = NULL;
+    statement.phase = PREPARING;
+    int rc = sqlite3_prepare_v2(db, *sql, -1, &s, sql);
+    statement.phase = RUNNING;
+    rc = s != NULL ? run_statement(s) : rc;
+    sqlite3_finalize(s);
+    statement.phase = ENGINES_OWN;
+    if (rc == SQLITE_OK && command.may_write && statement.table != NULL) {
+        rc = statement.action == SQLITE_ALTER_TABLE ? fill_rows(statement.table) : rc;
+        rc = rc == SQLITE_OK && command.version > 0 ? check_table() : rc;
     }
-    return rc == SQLITE_OK && parameters != end ? refuse("too many parameters") : rc;
-}
-
-static int on_virtual_column(void *user, int n, char **values, char **names)
-{
-    (void)user, (void)n, (void)values, (void)names;
-    return refuse("a generated column must be STORED");
+    sqlite3_free(statement.table);
+    statement = (struct statement){0};
+    return rc;
 }
 
 /* The hook misses what a change of the schema does to rows, so they are summed anew. It also
  * confuses the columns of a table that has a virtual one, so such a table is refused. */
 static int follow_schema(void)
 {
-    static const char virtual_columns[] =
-        "SELECT 1 FROM sqlite_schema AS t, pragma_table_xinfo(t.name) AS c"
-        " WHERE t.type = 'table' AND c.hidden = 2";
-    int rc = sqlite3_exec(db, virtual_columns, on_virtual_column, NULL, NULL);
+    int rc = refuse_if(
+        "SELECT 'a generated column must be STORED'"
+        " FROM sqlite_schema AS t, pragma_table_xinfo(t.name) AS c"
+        " WHERE t.type = 'table' AND c.hidden = 2");
     return rc == SQLITE_OK ? sum_rows(db, &row_sum) : rc;
 }
 
-/* Runs a command, and leaves its outcome in the answer. Returns an error only for a failure that
- * other replicas may not share. */
-static int run(const char *bytes, size_t len, bool may_write)
+/* Checks what can be judged only after the last statement. */
+static int end_script(void)
+{
+    int rc = SQLITE_OK;
+    if (command.parameter != command.end) {
+        rc = refuse("too many parameters");
+    } else if (command.begun) {
+        rc = refuse("a transaction cannot stay open: each command is one");
+    } else if (command.foreign_keys == KEYS_JUST_OFF) {
+        rc = refuse("PRAGMA foreign_keys = OFF ends with its command, so send the writes with it");
+    } else if (command.foreign_keys == KEYS_TO_CHECK) {
+        rc = refuse_if("SELECT 'FOREIGN KEY constraint failed' FROM pragma_foreign_key_check");
+    }
+    return rc == SQLITE_OK && command.may_write && command.changes_schema ? follow_schema() : rc;
+}
+
+static int run_script(void)
+{
+    const char *sql = command.bytes;
+    if (sql == command.end || command.end[-1] != '\0') {
+        return refuse("not a command");
+    }
+    command.json = sqlite3_stricmp(sql, "JSON") == 0 && sql + sizeof "JSON" != command.end;
+    if (command.json && command.version == 0) {
+        return refuse(
+            "JSON is refused until every member has been up with a release that knows it");
+    }
+    sql += command.json ? sizeof "JSON" : 0;
+    command.parameter = sql + strlen(sql) + 1;
+    /* A query has no transaction, so that no failure can leave one open for the next write. */
+    int rc = command.may_write ? exec(db, "BEGIN") : SQLITE_OK;
+    while (rc == SQLITE_OK && *sql != '\0') {
+        rc = run_next(&sql);
+        rc = rc == SQLITE_OK && !command.may_write ? on_progress(NULL) : rc;
+    }
+    return rc == SQLITE_OK ? end_script() : rc;
+}
+
+/* Runs @given with @memory bytes, and commits it or rolls it back. Returns 0 with its outcome in the
+ * answer, RGUARD_ETOOBIG if it needs more, or an error that other replicas may not share. */
+static int attempt(struct command given, int64_t memory)
 {
     const uint64_t sum_before = row_sum;
     const int64_t changes_before = sqlite3_total_changes64(db);
+    sqlite3_int64 size = 0;
+    const void *image = sqlite3_serialize(db, "main", &size, SQLITE_SERIALIZE_NOCOPY);
+    command = given;
     forget_rows();
     answer.error[0] = '\0';
-    command.changes_schema = false;
     sqlite3_set_last_insert_rowid(db, 0);
+    sqlite3_db_config(db, SQLITE_DBCONFIG_ENABLE_FKEY, 1, NULL);
+    sqlite3_progress_handler(db, command.may_write ? MAX_STEPS : QUERY_STEPS, on_progress, NULL);
 
-    int rc = len > 0 && bytes[len - 1] == '\0' ? exec(db, "BEGIN") : refuse("not a command");
-    rc = rc == SQLITE_OK ? run_script(bytes, bytes + len, may_write) : rc;
-    rc = rc == SQLITE_OK && may_write && command.changes_schema ? follow_schema() : rc;
-    if (rc == SQLITE_OK && answer.error[0] == '\0' && (rc = exec(db, "COMMIT")) == SQLITE_OK) {
+    sql_memory_limit(db, image, memory + 2 * size);
+    int rc = run_script();
+    const enum sql_memory had = sql_memory_unlimit();
+    if (rc == SQLITE_OK && had == SQL_MEMORY_ENOUGH && answer.error[0] == '\0' &&
+        (!command.may_write || (rc = exec(db, "COMMIT")) == SQLITE_OK)) {
         answer.changes = sqlite3_total_changes64(db) - changes_before;
         return 0;
     }
-    if (rc == SQLITE_NOMEM || rc == SQLITE_IOERR || rc == SQLITE_CORRUPT) {
-        return status_of(rc);
-    }
-    refuse(sqlite3_errmsg(db));
+    refuse("%s",
+           had == SQL_MEMORY_OVER_LIMIT ? "the command needs too much memory" : sqlite3_errmsg(db));
+    forget_rows();
     row_sum = sum_before;
-    return sqlite3_get_autocommit(db) ? 0 : status_of(exec(db, "ROLLBACK"));
+    const int undone = sqlite3_get_autocommit(db) ? SQLITE_OK : exec(db, "ROLLBACK");
+    if (undone != SQLITE_OK) {
+        return status_of(undone);
+    }
+    if (had != SQL_MEMORY_ENOUGH) {
+        return had == SQL_MEMORY_OVER_LIMIT ? RGUARD_ETOOBIG : -ENOMEM;
+    }
+    return rc == SQLITE_NOMEM || rc == SQLITE_IOERR || rc == SQLITE_CORRUPT ? status_of(rc) : 0;
+}
+
+/* Runs a command, and leaves its outcome in the answer. Returns an error only for a failure that
+ * other replicas may not share.
+ *
+ * How much a command allocates depends a little on what the connection has cached, and so on this
+ * replica's queries and restarts. A write that comes near the limit is therefore repeated on a new
+ * connection, where every replica counts the same bytes. */
+static int run(struct command given)
+{
+    const int64_t memory = given.version > 0 ? MAX_MEMORY : INT64_MAX / 2;
+    int err = attempt(given, given.may_write ? memory - CACHE_MARGIN : memory);
+    if (err == RGUARD_ETOOBIG && given.may_write && (err = reconnect()) == 0) {
+        err = attempt(given, memory);
+    }
+    return err == RGUARD_ETOOBIG ? 0 : err;
 }
 
 /* ---- the digest ------------------------------------------------------------------------------ */
@@ -309,6 +453,13 @@ static void on_row_change(void *user, sqlite3 *d, int op, const char *database, 
         refuse("the largest rowid is refused, because SQLite would choose the next at random");
     }
     if (sqlite3_strnicmp(table, "sqlite_", 7) != 0) {
+        if (statement.action == SQLITE_DROP_TABLE && command.version > 0 &&
+            sqlite3_stricmp(table, statement.table) != 0) {
+            refuse(
+                "DROP TABLE would change rows of %s: to keep them, begin the script with "
+                "PRAGMA foreign_keys = OFF, or else DELETE first",
+                table);
+        }
         row_sum -= op != SQLITE_INSERT ? hash_change(d, table, sqlite3_preupdate_old) : 0;
         row_sum += op != SQLITE_DELETE ? hash_change(d, table, sqlite3_preupdate_new) : 0;
     }
@@ -352,6 +503,87 @@ static int sum_rows(sqlite3 *d, uint64_t *out)
 
 /* ---- what is refused ------------------------------------------------------------------------- */
 
+/* Returns whether the first @len bytes of @word are among the @words, which have blanks between. */
+static bool is_among(const char *word, size_t len, const char *words)
+{
+    while (*words != '\0') {
+        const size_t n = strcspn(words, " ");
+        if (n == len && sqlite3_strnicmp(word, words, (int)n) == 0) {
+            return true;
+        }
+        words += n + (words[n] == ' ');
+    }
+    return false;
+}
+
+/* Refuses a @call, such as "pow" or "pow(2)", for which the C library picks code by the processor. */
+static int check_function(const char *call)
+{
+    const size_t len = strcspn(call, "(");
+    return is_among(call, len,
+                    "exp pow power ln log log2 log10 sin cos tan asin acos atan atan2 "
+                    "sinh cosh tanh asinh acosh atanh")
+               ? refuse("%.*s() depends on the processor, so only a query may use it", (int)len,
+                        call)
+               : SQLITE_OK;
+}
+
+static int on_instruction(void *user, int n, char **values, char **names)
+{
+    (void)user, (void)n, (void)names;
+    const char *opcode = values[1], *p4 = values[5];
+    return is_among(opcode, strlen(opcode), "Function PureFunc") && p4 != NULL ? check_function(p4)
+                                                                               : 0;
+}
+
+/* Checks a table that the statement has made or altered, for what the authorizer is not shown. */
+static int check_table(void)
+{
+    const char *table = statement.table;
+    if (statement.action == SQLITE_CREATE_TABLE && statement.selects) {
+        /* SQLite tells equal names apart as "id:1" to "id:4", and then by random numbers. */
+        char *sql = sqlite3_mprintf(
+            "SELECT 'over five columns have one name, and SQLite would rename them at random: use "
+            "AS'"
+            " FROM pragma_table_info(%Q) GROUP BY lower(rtrim(name, '0123456789'))"
+            " HAVING count(*) > 4 AND max(name GLOB '*:4')",
+            table);
+        const int rc = refuse_if(sql);
+        sqlite3_free(sql);
+        return rc;
+    }
+    /* The program of an INSERT has the calls of each DEFAULT and CHECK. With foreign keys it could
+     * not be compiled before their parents exist. */
+    char *sql = sqlite3_mprintf("EXPLAIN INSERT INTO \"%w\" DEFAULT VALUES", table);
+    int enforced = 1;
+    sqlite3_db_config(db, SQLITE_DBCONFIG_ENABLE_FKEY, -1, &enforced);
+    sqlite3_db_config(db, SQLITE_DBCONFIG_ENABLE_FKEY, 0, NULL);
+    const int rc = sqlite3_exec(db, sql, on_instruction, NULL, NULL);
+    sqlite3_db_config(db, SQLITE_DBCONFIG_ENABLE_FKEY, enforced, NULL);
+    sqlite3_free(sql);
+    return rc == SQLITE_ERROR ? SQLITE_OK : rc; /* The table may be dropped or renamed. */
+}
+
+/* Returns whether a PRAGMA may run. That of foreign_keys does nothing in a transaction, so it is
+ * carried out here. */
+static bool allows_pragma(const char *name, const char *value)
+{
+    if (statement.phase == RUNNING) {
+        /* ADD COLUMN checks the old rows by a table-valued PRAGMA. A client's write could store the
+         * order of such a table's rows, which differs between replicas. */
+        return statement.action == SQLITE_ALTER_TABLE;
+    }
+    if (command.may_write && sqlite3_stricmp(name, "foreign_keys") == 0 && value != NULL) {
+        const bool off = is_among(value, strlen(value), "off false no 0");
+        sqlite3_db_config(db, SQLITE_DBCONFIG_ENABLE_FKEY, !off, NULL);
+        command.foreign_keys = off ? KEYS_JUST_OFF : command.foreign_keys;
+        return off || is_among(value, strlen(value), "on true yes 1");
+    }
+    return is_among(name, strlen(name),
+                    "foreign_key_check foreign_key_list table_info table_xinfo "
+                    "index_list index_info index_xinfo");
+}
+
 static const char *forbidden(int action, const char *database)
 {
     switch (action) {
@@ -363,7 +595,8 @@ static const char *forbidden(int action, const char *database)
             return "ATTACH and DETACH are refused: only the main database is replicated";
         case SQLITE_PRAGMA:
         case SQLITE_ANALYZE:
-            return "PRAGMA and ANALYZE are refused: the state of a connection is not replicated";
+            return "ANALYZE and most PRAGMAs are refused: the state of a connection is not "
+                   "replicated";
         case SQLITE_INSERT:
             return strcmp(database, "main") != 0 ? "temporary objects are not replicated" : NULL;
         default:
@@ -376,25 +609,54 @@ static int authorize(void *user, int action, const char *first, const char *seco
                      const char *database, const char *trigger)
 {
     (void)user, (void)trigger;
-    if (!command.from_client) {
+    if (statement.phase == ENGINES_OWN) {
         return SQLITE_OK;
     }
+    if (command.version > 0) {
+        if (action == SQLITE_PRAGMA && allows_pragma(first, second)) {
+            return SQLITE_OK;
+        }
+        if (action == SQLITE_TRANSACTION &&
+            strcmp(first, command.begun ? "COMMIT" : "BEGIN") == 0) {
+            command.begun = !command.begun;
+            return SQLITE_IGNORE;
+        }
+        if (action == SQLITE_FUNCTION && command.may_write && check_function(second) != SQLITE_OK) {
+            return SQLITE_DENY;
+        }
+    }
     if (forbidden(action, database) != NULL) {
-        refuse(forbidden(action, database));
+        refuse("%s", forbidden(action, database));
         return SQLITE_DENY;
     }
+    statement.selects |= action == SQLITE_SELECT;
     if (action == SQLITE_INSERT || action == SQLITE_UPDATE || action == SQLITE_DELETE) {
         command.changes_schema |= strcmp(first, "sqlite_master") == 0;
-    } else if (action == SQLITE_ALTER_TABLE && command.altered == NULL) {
-        command.altered = sqlite3_mprintf("%s", second);
+    } else if (statement.action == 0 &&
+               (action == SQLITE_CREATE_TABLE || action == SQLITE_ALTER_TABLE ||
+                action == SQLITE_DROP_TABLE)) {
+        statement.action = action;
+        statement.table = sqlite3_mprintf("%s", action == SQLITE_ALTER_TABLE ? second : first);
     }
     return SQLITE_OK;
 }
 
-static int on_too_many_steps(void *user)
+/* Ends a statement that takes too long. Only a query may be judged by the clock. */
+static int on_progress(void *user)
 {
     (void)user;
-    return command.from_client && refuse("the statement takes too many steps");
+    if (statement.phase != ENGINES_OWN &&
+        (command.may_write || (statement.steps += QUERY_STEPS) >= MAX_STEPS)) {
+        return refuse("the statement takes too many steps");
+    }
+    if (command.may_write || now_ms() - command.asked_ms < CLIENT_MS) {
+        return SQLITE_OK;
+    }
+    command.asked_ms = now_ms();
+    if (command.asked_ms - command.began_ms >= QUERY_MS) {
+        return refuse("the query takes more than %d seconds", QUERY_MS / 1000);
+    }
+    return command.client_gone() ? refuse("the client has closed its connection") : SQLITE_OK;
 }
 
 /* This function takes the place of those whose results differ between replicas. Unlike the
@@ -426,19 +688,56 @@ static int restrict_database(sqlite3 *d)
                                    "sqlite_compileoption_used",
                                    "fts3_tokenizer"};
     static const char *modules[] = {"json_each", "json_tree", NULL};
-    int rc = exec(d, "PRAGMA foreign_keys = ON; PRAGMA temp_store = MEMORY");
+    int rc = exec(d, "PRAGMA temp_store = MEMORY");
     for (size_t i = 0; rc == SQLITE_OK && i < sizeof functions / sizeof *functions; i++) {
         rc = sqlite3_create_function(d, functions[i], -1, SQLITE_UTF8, functions[i],
                                      not_deterministic, NULL, NULL);
     }
     sqlite3_drop_modules(d, modules); /* The hook does not see the rows of virtual tables. */
     sqlite3_limit(d, SQLITE_LIMIT_LENGTH, MAX_BYTES);
-    sqlite3_progress_handler(d, MAX_STEPS, on_too_many_steps, NULL);
+    sqlite3_preupdate_hook(d, on_row_change, NULL);
     sqlite3_set_authorizer(d, authorize, NULL);
     return rc;
 }
 
 /* ---- opening --------------------------------------------------------------------------------- */
+
+/* Opens a connection to the @size bytes at @image, a block of @room bytes from sqlite3_malloc(),
+ * and takes that block over. The caller gives *@out to close_database(), also after an error. */
+static int open_image(unsigned char *image, sqlite3_int64 size, sqlite3_int64 room, sqlite3 **out)
+{
+    int rc =
+        sqlite3_open_v2(":memory:", out, SQLITE_OPEN_READWRITE | SQLITE_OPEN_NOMUTEX, "no clock");
+    if (rc == SQLITE_OK) {
+        rc = sqlite3_deserialize(*out, "main", image, size, room, SQLITE_DESERIALIZE_RESIZEABLE);
+    }
+    if (rc != SQLITE_OK) {
+        sqlite3_close(*out);
+        *out = NULL;
+        sqlite3_free(image);
+    }
+    return rc;
+}
+
+static void close_database(sqlite3 *d)
+{
+    void *image = d != NULL ? sqlite3_serialize(d, "main", NULL, SQLITE_SERIALIZE_NOCOPY) : NULL;
+    sqlite3_close(d);
+    sqlite3_free(image);
+}
+
+/* Replaces the connection by one that has cached nothing. The database stays where it is. */
+static int reconnect(void)
+{
+    sqlite3_int64 size = 0;
+    unsigned char *image = sqlite3_serialize(db, "main", &size, SQLITE_SERIALIZE_NOCOPY);
+    sqlite3_close(db);
+    /* The random names of a subquery's columns take memory too. */
+    sqlite3_test_control(SQLITE_TESTCTRL_PRNG_SEED, 1, NULL);
+    const int rc =
+        open_image(image, size, MIN((sqlite3_int64)sqlite3_msize(image), MAX_DATABASE), &db);
+    return status_of(rc == SQLITE_OK ? restrict_database(db) : rc);
+}
 
 /* Opens a database from the snapshot @what, which is read straight into SQLite's buffer, and
  * computes its digest. The caller closes *@out, also after an error. */
@@ -448,9 +747,7 @@ static int open_database(const struct rguard_load *what, sqlite3 **out, uint64_t
     /* Without room to grow, the first write would make SQLite copy the buffer on the loop. More
      * room than MAX_DATABASE would raise that limit on this replica alone. */
     const sqlite3_int64 room = MAX(size, MIN(2 * size + 1, MAX_DATABASE));
-    int rc =
-        sqlite3_open_v2(":memory:", out, SQLITE_OPEN_READWRITE | SQLITE_OPEN_NOMUTEX, "no clock");
-    unsigned char *image = rc == SQLITE_OK ? sqlite3_malloc64((sqlite3_uint64)room) : NULL;
+    unsigned char *image = sqlite3_malloc64((sqlite3_uint64)room);
     if (image == NULL) {
         return -ENOMEM;
     }
@@ -459,8 +756,7 @@ static int open_database(const struct rguard_load *what, sqlite3 **out, uint64_t
         sqlite3_free(image);
         return err;
     }
-    rc = sqlite3_deserialize(*out, "main", image, size, room,
-                             SQLITE_DESERIALIZE_FREEONCLOSE | SQLITE_DESERIALIZE_RESIZEABLE);
+    int rc = open_image(image, size, room, out);
     rc = rc == SQLITE_OK && size == 0 ? exec(*out, initial_schema) : rc;
     return status_of(rc == SQLITE_OK ? sum_rows(*out, sum) : rc);
 }
@@ -468,6 +764,9 @@ static int open_database(const struct rguard_load *what, sqlite3 **out, uint64_t
 int sql_open(const char *schema)
 {
     static sqlite3_vfs vfs;
+    if (sql_memory_init() != SQLITE_OK) {
+        return RGUARD_ESTATE;
+    }
     const sqlite3_vfs *standard = sqlite3_vfs_find(NULL);
     /* With this time zone the modifier 'localtime' means the same on every machine. */
     if (standard == NULL || setenv("TZ", "UTC0", 1) != 0) {

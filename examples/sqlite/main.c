@@ -54,11 +54,17 @@ static void answer_rows(const void *result, rguard_test_reply *out)
     }
 }
 
+static int query(void *user, const void *command, size_t len, void **result)
+{
+    (void)user;
+    return sql_query(command, len, rguard_test_client_gone, result);
+}
+
 static const struct rguard_test_verb verbs[] = {
     {"EXECUTE", "script [parameter ...]", 1, UINT_MAX, NULL, NULL, answer_rows},
-    {"QUERY", "script [parameter ...]", 1, UINT_MAX, NULL, sql_query, answer_rows},
+    {"QUERY", "script [parameter ...]", 1, UINT_MAX, NULL, query, answer_rows},
     {"SET", "key value", 2, 2, "REPLACE INTO kv VALUES(?, ?)", NULL, answer_status},
-    {"GET", "key", 1, 1, "SELECT value FROM kv WHERE key = ?", sql_query, answer_first_value}};
+    {"GET", "key", 1, 1, "SELECT value FROM kv WHERE key = ?", query, answer_first_value}};
 
 static int open_database(void *user, struct rguard_replica_options *options)
 {
@@ -79,6 +85,7 @@ int main(int argc, char **argv)
                                           .allocate = allocate,
                                           .release = sqlite3_free,
                                           .verbs = verbs,
-                                          .n_verbs = sizeof verbs / sizeof *verbs};
+                                          .n_verbs = sizeof verbs / sizeof *verbs,
+                                          .version_suffix = SQL_VERSION_SUFFIX};
     return rguard_test_node_main(&node, argc, argv);
 }

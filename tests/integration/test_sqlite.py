@@ -1,11 +1,23 @@
 # SPDX-License-Identifier: Apache-2.0
 """examples/sqlite as a user meets it: SQL, what is refused, the digest, snapshots, and bugs in the leader."""
 import contextlib
+import json
 import os
 import random
+import socket
+import sqlite3
+import time
 
-from cluster import BIN, ClusterTest, KvNode, peers, until
+from cluster import BIN, ClusterTest, KvNode, peers, release, until
 from resp import TypedClient
+from sql_statements import SCHEMA, statements
+
+ENDLESS = "WITH r(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM r) "
+SLOW = ENDLESS + "SELECT sum(length(hex(zeroblob(1e6 + i % 2)))) FROM r"
+FAMILY = ("CREATE TABLE parent(id INTEGER PRIMARY KEY); CREATE TABLE child(id REFERENCES parent ON DELETE CASCADE); "
+          "INSERT INTO parent VALUES(1); INSERT INTO child VALUES(1)")
+REBUILD = ("CREATE TABLE new(id INTEGER PRIMARY KEY, name); INSERT INTO new(id) SELECT id FROM parent; "
+           "DROP TABLE parent; ALTER TABLE new RENAME TO parent")
 
 
 class SqlNode(KvNode):
@@ -81,6 +93,16 @@ class Alone(ClusterTest):
                          ("BEGIN", "each command is one"), ("COMMIT", "each command is one"),
                          ("SAVEPOINT s", "each command is one"),
                          ("PRAGMA foreign_keys = OFF", "PRAGMA"),
+                         ("PRAGMA foreign_keys = perhaps", "PRAGMA"), ("PRAGMA cache_size = 1", "PRAGMA"),
+                         ("CREATE TABLE p AS SELECT * FROM pragma_foreign_key_check", "PRAGMA"),
+                         ("PRAGMA foreign_keys = OFF; INSERT INTO child VALUES(5)", "FOREIGN KEY constraint failed"),
+                         ("INSERT INTO t VALUES(POW(2, 0.1))", "pow() depends on the processor"),
+                         ("CREATE INDEX i ON t(sin(a))", "sin() depends"),
+                         ("CREATE TABLE d(a DEFAULT (exp(1)) REFERENCES later)", "exp() depends"),
+                         ("ALTER TABLE t ADD b CHECK(ln(b) > 0)", "ln() depends"),
+                         ("ALTER TABLE t ADD b DEFAULT 0 CHECK(b > 0)", "CHECK constraint failed"),
+                         ("CREATE TABLE j AS SELECT * FROM t a, t b, t c, t d, t e, t f", "at random"),
+                         (ENDLESS + "SELECT zeroblob(1e5), i FROM r ORDER BY i", "too much memory"),
                          ("CREATE TABLE temp.u(a)", "temporary"),
                          ("CREATE TEMP TRIGGER g AFTER INSERT ON t BEGIN SELECT 1; END", "temporary"),
                          ("CREATE TRIGGER temp.g AFTER INSERT ON t BEGIN SELECT 1; END", "temporary"),
@@ -94,6 +116,46 @@ class Alone(ClusterTest):
         self.assertIn("has a NUL", self.execute("SELECT 1\0"))
         self.assertEqual(self.digests(), (before, before))
         self.assertFalse(os.path.exists("other.db"))
+
+    def test_parameters_in_json_have_types(self):
+        for given, typed in [(1, b"1"), (2.5, b"2.5"), ('"1"', b"'1'"), ("null", b"NULL"), ("[1]", b"'[1]'")]:
+            self.assertEqual(self.execute("json", "SELECT quote(?)", given), [[typed]])
+        self.assertEqual(self.execute("SELECT quote(?)", 1), [[b"'1'"]])
+        self.assertEqual(self.client(["QUERY", "JSON", "SELECT count(*) > ?", 0]), [[1]])
+        self.assertIn("not JSON", self.execute("JSON", "SELECT ?", "fig"))
+        self.assertIn("syntax error", self.execute("JSON"))
+
+    def test_a_table_is_rebuilt_without_losing_children(self):
+        self.execute(FAMILY)
+        self.assertIn("PRAGMA foreign_keys = OFF", self.execute(REBUILD))
+        self.assertEqual(self.execute(f"PRAGMA foreign_keys = OFF; BEGIN; {REBUILD}; PRAGMA foreign_key_check; COMMIT; "
+                                      "SELECT * FROM child"), [[1]])
+        self.assertEqual(self.execute("DELETE FROM parent; SELECT * FROM child"), [])
+        self.assertEqual(*self.digests())
+
+    def test_a_write_just_under_the_limit_of_memory_takes_effect_once(self):
+        sort = ENDLESS + "SELECT count(DISTINCT printf('%-100000d', i)) FROM (SELECT i FROM r LIMIT 1400)"
+        self.assertEqual(self.execute(f"CREATE TABLE t(a); INSERT INTO t VALUES(1); {sort}"), [[1400]])
+        self.assertEqual(self.execute("INSERT INTO t VALUES(2); SELECT * FROM t"), [[1], [2]])
+        self.assertEqual(*self.digests())
+
+    def test_a_query_that_fails_leaves_nothing_behind(self):
+        wide = "SELECT " + ", ".join(f"zeroblob({16000000 - i}) || ''" for i in range(20))
+        for sql, why in (wide, "too much memory"), ("BEGIN", "is one"), ("VACUUM INTO 'other.db'", "must not write"):
+            self.assertIn(why, self.client(["QUERY", sql]))
+            self.assertEqual(self.client("SET k v"), "+OK")
+
+    def test_a_slow_query_ends_with_its_client_or_its_time(self):
+        with contextlib.closing(TypedClient(self.node.socket())) as leaving:
+            leaving.send(["QUERY", SLOW])
+            leaving.sock.shutdown(socket.SHUT_WR)
+            self.assertIn("has closed", leaving.reply())
+        before = self.node.cpu_seconds()
+        self.client.send(["QUERY", SLOW])
+        until(lambda: self.node.cpu_seconds() > before + 0.1)
+        with self.node.frozen():
+            time.sleep(4.5)  # The limit is on the clock, so this only spares the processor.
+        self.assertIn("5 seconds", self.client.reply())
 
     def test_the_running_digest_follows_random_statements(self):
         self.execute("CREATE TABLE t(a INTEGER PRIMARY KEY AUTOINCREMENT, b REAL UNIQUE, c); "
@@ -126,7 +188,27 @@ class Alone(ClusterTest):
         self.assertEqual(*self.digests())
 
 
+def plain_answer(db, sql, parameters):
+    """Runs a statement in plain SQLite, and returns the reply that a node must give."""
+    def encoded(value):
+        if isinstance(value, float):
+            value, = db.execute("SELECT CAST(? AS TEXT)", [value]).fetchone()
+        return "$-1" if value is None else value
+
+    before = db.total_changes
+    try:
+        with db:
+            db.execute("BEGIN")
+            cursor = db.execute(sql, parameters)
+            rows = [[*map(encoded, row)] for row in cursor]
+        return rows if cursor.description else db.total_changes - before
+    except sqlite3.Error as error:
+        return f"-ERR {error}"
+
+
 class Three(ClusterTest):
+    client, number = None, 0
+
     def leader(self, nodes):
         return until(lambda: [node for node in nodes if node.ask("QUERY", "SELECT 1") == [[1]]])[0]
 
@@ -135,6 +217,65 @@ class Three(ClusterTest):
 
     def level(self, nodes):
         until(lambda: len(states := {node.state() for node in nodes}) == 1 and states.pop()[2] == "serving")
+
+    def once(self, nodes, verb, *words):
+        """Returns the reply to a request, or None if it has taken effect and a change of leader has lost the reply."""
+        self.number += 1
+        *typed, script = words[:1 + (words[0] == "JSON")]
+        mark = f"INSERT INTO kv VALUES({self.number}, ''); " * (verb == "EXECUTE")
+        while True:
+            reply = self.client([verb, *typed, mark + script, *words[len(typed) + 1:]]) if self.client else "-MOVED"
+            if not str(reply).startswith(("-MOVED", "-CLUSTERDOWN", "-UNKNOWN", "-ERR too much in flight")):
+                return None if "kv.key" in str(reply) else reply - bool(mark) if isinstance(reply, int) else reply
+            self.client = self.enterContext(contextlib.closing(TypedClient(self.leader(nodes).socket())))
+
+    def restart(self, nodes, node, flags):
+        self.client = None
+        node.stop()
+        node.start(flags, peers(nodes))
+        self.level(nodes)
+
+    def test_varied_statements_give_what_plain_sqlite_gives(self):
+        nodes, flags = [SqlNode(self, id) for id in (1, 2, 3)], "--snapshot-threshold 300 --handover timeout"
+        for node in nodes:
+            node.start(flags, peers(nodes))
+        until(lambda: self.once(nodes, "EXECUTE", "JSON", "SELECT 1") == [[1]])
+        plain = self.enterContext(contextlib.closing(sqlite3.connect("", isolation_level=None, cached_statements=0)))
+        plain.text_factory = bytes
+        plain.executescript(f"PRAGMA foreign_keys = ON; {SCHEMA}")
+        self.once(nodes, "EXECUTE", SCHEMA)
+        seed, succeeded = int(os.environ.get("SEED", 1)), 0
+        for n, (verb, sql, parameters, refusal) in zip(range(3000), statements(seed)):
+            reply = self.once(nodes, verb, "JSON", sql, *map(json.dumps, parameters))
+            if not (refusal and str(reply).startswith("-ERR") and refusal in reply):
+                self.assertIn(reply, [plain_answer(plain, sql, parameters), None], (seed, n, sql, parameters))
+                succeeded += not isinstance(reply, str)
+            if n % 1000 == 500:  # From here on, this replica's connection has another past than the others'.
+                self.restart(nodes, nodes[n // 1000], flags)
+        self.assertGreater(succeeded, 1800)
+        for table, in plain.execute("SELECT name FROM sqlite_schema WHERE type = 'table'").fetchall():
+            sql = f"SELECT * FROM {table.decode()}"
+            self.assertEqual(self.once(nodes, "QUERY", sql), plain_answer(plain, sql, []))
+        self.level(nodes)
+        self.assertEqual([node.id for node in nodes if "diverged" in node.log.read_text()], [])
+
+    def test_commands_keep_their_meaning_through_an_upgrade_from_0_3(self):
+        nodes, flags = [SqlNode(self, id) for id in (1, 2, 3)], "--snapshot-threshold 20 --handover timeout"
+        for node in nodes:
+            node.start(flags, peers(nodes), PATH=str(release("0.3") / "bin"))
+        until(lambda: self.once(nodes, "EXECUTE", "") == 0 and all(node.files("snapshot*") for node in nodes))
+        self.once(nodes, "EXECUTE", FAMILY)
+        for node in nodes:
+            # Release 0.3 has run the first two, which are refused now, and has refused the third.
+            for sql in REBUILD, "INSERT INTO parent(name) VALUES(pow(2, 3))", "ALTER TABLE child ADD n CHECK(n > 0)":
+                self.once(nodes, "EXECUTE", sql)
+            self.level(nodes)
+            before = node.state()[1]
+            self.restart(nodes, node, "--handover timeout")
+            self.assertEqual(node.state()[1], before)
+        self.assertEqual(self.once(nodes, "QUERY", "SELECT count(*), 1 IN child FROM parent"), [[4, 0]])
+        until(lambda: "processor" in str(self.once(nodes, "EXECUTE", "SELECT pow(2, 3)")))
+        self.assertEqual([node.id for node in nodes if "diverged" in node.log.read_text()], [])
 
     def test_bugs_in_the_leader_cost_no_write_and_no_process(self):
         nodes = [SqlNode(self, id) for id in (1, 2, 3)]

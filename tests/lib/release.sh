@@ -1,13 +1,15 @@
 #!/bin/sh
 # SPDX-License-Identifier: Apache-2.0
 # make releases: builds an earlier release from the history, into BUILD/COMMIT: include/, libraftguard.*, bin/rguard-kv,
-# its guarded heap if it has one, and its sources in src/. The tests of run-tests.sh find these folders in RGUARD_RELEASES. Without the history (a
-# tarball, a shallow clone) nothing is built, and the tests that need it are skipped.
+# its guarded heap and bin/example-sqlite if it has them, and its sources in src/. The tests of run-tests.sh find these
+# folders in RGUARD_RELEASES. Without the history (a tarball,
+# a shallow clone) nothing is built, and the tests that need it are skipped.
 # usage: release.sh BUILD COMMIT
 set -eu
 commit=$2; to=$1/$commit
 skip() { echo "raftguard: release $commit $1; tests against it are skipped"; exit 0; }
 
+[ ! -d "$to/src/examples/sqlite" ] || [ -e "$to/bin/example-sqlite" ] || rm -f "$to/complete"
 [ ! -e "$to/complete" ] || exit 0
 git cat-file -e "$commit^{commit}" 2>/dev/null || skip 'is not in this history'
 [ "$commit" != 4f00214 ] || [ -e /usr/include/sodium.h ] || skip 'needs libsodium-dev'
@@ -22,6 +24,7 @@ echo "  cc  release $commit, for tests against it"
 # The optimiser would take most of the time. The first release is small, and has warnings without it.
 optimise=-O0; [ "$commit" != 4f00214 ] || optimise=-O2
 heap=; [ ! -d "$to/src/guard/heap" ] || heap=../librguard-heap.so
+sqlite=; [ ! -d "$to/src/examples/sqlite" ] || sqlite=../bin/example-sqlite
 ${MAKE:-make} --no-print-directory -C "$to/src" BUILD=.. VARIANT= OPT="$optimise" \
-    ../libraftguard.a ../libraftguard.so.0 ../bin/rguard-kv ${heap:+"$heap"} >"$to/log"
+    ../libraftguard.a ../libraftguard.so.0 ../bin/rguard-kv ${heap:+"$heap"} ${sqlite:+"$sqlite"} >"$to/log"
 touch "$to/complete"

@@ -9,6 +9,7 @@
  * exits when memory runs out. */
 #include <err.h>
 #include <inttypes.h>
+#include <poll.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sysexits.h>
@@ -46,6 +47,7 @@ struct client
     unsigned waiting, running;
     int (*kind)(struct request *r);
     bool ending; /* True once no further request will be read. */
+    bool gone;   /* True once a read() has been told that the client has gone. */
     uv_write_t write;
     struct resp_out sending; /* This is empty unless a write is under way. */
 };
@@ -53,6 +55,8 @@ struct client
 static rguard_replica *replica;
 static const struct rguard_test_node *served;
 static const char *guard_word;
+/* A verb's read() is running for this client, or it is NULL. */
+static struct client *reader;
 
 static void advance(struct client *c);
 
@@ -156,7 +160,28 @@ static void on_applied(void *request, int status, void *result, uint64_t index)
 
 static int start_write(struct request *r)
 {
-    return rguard_propose(replica, r->command.data, r->command.len, on_applied, r);
+    const size_t len = r->command.len;
+    if (served->version_suffix != NULL) {
+        const struct rguard_once once = {.size = sizeof once, .version = served->engine->version};
+        resp_raw(&r->command, served->version_suffix, strlen(served->version_suffix));
+        need_memory(!r->command.failed);
+        const int rc =
+            rguard_propose_once(replica, &once, r->command.data, r->command.len, on_applied, r);
+        if (rc != RGUARD_EOLDMEMBER) {
+            return rc;
+        }
+    }
+    return rguard_propose(replica, r->command.data, len, on_applied, r);
+}
+
+bool rguard_test_client_gone(void)
+{
+    struct pollfd p = {.events = POLLRDHUP};
+    if (reader == NULL) {
+        return false;
+    }
+    reader->gone = uv_fileno((uv_handle_t *)&reader->tcp, &p.fd) != 0 || poll(&p, 1, 0) > 0;
+    return reader->gone;
 }
 
 static int query(void *request)
@@ -168,8 +193,13 @@ static int query(void *request)
 static void on_readable(void *request, int status)
 {
     struct request *r = request;
-    status = status == 0 ? rguard_replica_query(replica, r->command.data, r->command.len, query, r)
-                         : status;
+    if (r->client == NULL || r->client->gone) {
+        status = RGUARD_ECANCELED;
+    } else if (status == 0) {
+        reader = r->client;
+        status = rguard_replica_query(replica, r->command.data, r->command.len, query, r);
+        reader = NULL;
+    }
     finish(r, status, r->result);
 }
 
