@@ -43,7 +43,10 @@ fail() {
     abort_script
 }
 
-command_not_found_handle() { fail "$1: command not found"; }
+command_not_found_handle() {
+    [[ $1 != *$'\r' ]] || fail 'this file has CRLF line ends, and bash needs LF'
+    fail "$1: command not found"
+}
 
 # on_error COMMAND STATUS...: the ERR trap, with the status of each command of the pipeline.
 on_error() {

@@ -119,10 +119,16 @@ seconds() { printf '%d.%03d' $(($1 / 1000)) $(($1 % 1000)); }
 
 # run_script FILE: runs it between begin and end, into $log. Sets result and what.
 run_script() {
-    local again rc
+    local again rc text=$1
+    # Bash can read neither CRLF nor a byte order mark, so it gets a copy without them, which has the same line numbers.
+    if grep -qaE $'\r$|^\xef\xbb\xbf' "$1"; then
+        text=$(realpath -- "$out")/$name.lf.sh
+        sed '1s/^\xef\xbb\xbf//; s/\r$//' "$1" >"$text" || cannot_write
+    fi
     if [[ -n $plan ]]; then printf -v again '%q --plan %q' "$0" "$plan"; else printf -v again '%q %q' "$0" "$1"; fi
     # shellcheck disable=SC2016 # The inner shell expands these.
-    CHAOS_COMMAND=$again CHAOS_PLAN=$plan timeout -s USR2 -k 20 "$limit" bash -c '. "$1"; shift; begin "$@"; . "$0"; end' \
+    CHAOS_COMMAND=$again CHAOS_PLAN=$plan CHAOS_TEXT=$text timeout -s USR2 -k 20 "$limit" \
+        bash -c '. "$1"; shift; begin "$@"; . "$CHAOS_TEXT"; end' \
         "$1" "$here/lib.sh" --seed "$seed" --out "$out" "${options[@]}" >"$log" 2>&1 &
     wait $!
     rc=$?

@@ -90,6 +90,13 @@ class Mistakes(ChaosTest):
                     seq 999999 | head -n 1; x=$(seq 999999 | head -n 1); exec 3</dev/null; skip 'all is well'"""
         self.assertEqual(self.chaos(2, {"s": script})["s"].find("skipped").get("message"), "all is well")
 
+    def test_files_from_windows(self):
+        (self.home / "part").write_text("\r\n")
+        failures = self.failures({"s": "\ufeffif true; then\r\n\r\n  fail reached\r\nfi\r\n",
+                                  "t": '. "$(dirname "$0")/part"\r\n'})
+        self.assertRegex(failures["s"], r"^reached \(.*:3\)")
+        self.assertRegex(failures["t"], "CRLF.*part:1")
+
     def test_a_script_that_ends_early_or_never_does_not_pass(self):
         failures = self.failures({"early": "exit 0", "trap": "trap - EXIT; exit 0"})
         self.assertIn("ended early", failures["early"])
