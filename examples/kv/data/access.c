@@ -4,7 +4,8 @@
  *
  * Invariants:
  *  - Nobody is told that a key has expired before an entry has removed it. So no leader with a
- *    slower clock can bring it back, and the state needs no clock of its own.
+ *    slower clock can bring it back, and the state needs no clock of its own. Only a follower,
+ *    which cannot propose that entry, goes without it once the key has long expired.
  *  - Whether a write fits is decided by counting, never by asking an allocator: replicas with a
  *    different past refuse the same ones. */
 
@@ -38,6 +39,13 @@ bool kv_expired_add(struct kv_expired_keys *expired, struct kv_slice key)
     return expired->n < KV_MAX_EXPIRED;
 }
 
+void kv_note_expired(const struct kv_run *r, struct kv_slice key, int64_t deadline)
+{
+    if (deadline >= r->workspace->removed_before) {
+        (void)kv_expired_add(&r->workspace->expired, key);
+    }
+}
+
 static int find(struct kv_run *r, struct kv_slice key, struct kv_lookup *at)
 {
     return r->wbuf != NULL ? kv_wbuf_find(r->wbuf, key, at)
@@ -68,7 +76,7 @@ bool kv_find(struct kv_run *r, struct kv_slice key, struct kv_lookup *at)
             return at->exists;
         }
         if (!r->logged) {
-            (void)kv_expired_add(&r->workspace->expired, key);
+            kv_note_expired(r, key, at->pair.deadline);
             break;
         }
         kv_remove(r, at);

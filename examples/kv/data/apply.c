@@ -285,6 +285,7 @@ int kv_apply(struct kv_store *store, const void *cmd, size_t len, void **result)
         *result = (void *)run_short(&r, op, cmd, n);
     } else if (kv_transaction_is_valid(cmd, len)) {
         run_transaction(&r, cmd, false);
+        store->stamp = r.now;
         memcpy(answer->bytes, r.out.data, answer->len <= sizeof answer->bytes ? answer->len : 0);
         *result = answer;
     } else {

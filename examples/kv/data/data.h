@@ -124,6 +124,9 @@ struct kv_workspace
     struct kv_answer answer; /* This is the result of the last transaction. */
     int64_t soonest; /* This is the earliest deadline among the keys that a read has found. */
     bool found;      /* True if a read has found any key. */
+    /* A read takes a key with a deadline before this time for removed, and does not list it in
+     * @expired. The caller of the read sets it. */
+    int64_t removed_before;
     struct kv_progress progress;
     struct kv_expired_keys expired;
     struct kv_slice argv[KV_MAX_WORDS]; /* These are the words of the running command. */

@@ -157,7 +157,7 @@ static bool list_key(void *user, const struct kv_pair *p)
         l->left = 0; /* This reply will not be sent. */
     } else if (!l->other_type && kv_glob(l->pattern, p->key)) {
         if (kv_is_expired(r, p)) {
-            (void)kv_expired_add(&r->workspace->expired, p->key);
+            kv_note_expired(r, p->key, p->deadline);
         } else {
             resp_bulk(&r->out, p->key.data, p->key.len);
             l->listed++;

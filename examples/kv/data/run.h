@@ -51,6 +51,9 @@ struct kv_run
 /* Returns whether the deadline of @p lies before the clock of this run. */
 bool kv_is_expired(const struct kv_run *r, const struct kv_pair *p);
 
+/* Notes that a read has met an expired @key, whose removal it may have to wait for. */
+void kv_note_expired(const struct kv_run *r, struct kv_slice key, int64_t deadline);
+
 /* Runs the failpoint kv/read, unless this run is an entry. */
 void kv_inject_in_read(const struct kv_run *r);
 

@@ -17,6 +17,8 @@
 #define IDLE_MS    100u
 #define STEP_MS    10u
 #define BACKOFF_MS 1u
+/* During a pass the log gets the leader's time this often, for followers that meet expired keys. */
+#define STAMP_MS 500
 /* One step looks at this many keys. Each KiB of a value counts as one more. */
 #define STEP_KEYS   768
 #define MAX_ENTRIES 8u /* At most this many REAP entries are in flight. */
@@ -84,7 +86,9 @@ static unsigned take_step(struct kv_context *ctx, struct active_expiry *expiry)
     }
     store->soonest = step.from == 0 ? INT64_MAX : store->soonest;
     int rc = kv_in_read_window(ctx, read_body, &step);
-    if (rc == 0 && ctx->workspace->expired.n > 0) {
+    const bool stamps =
+        step.from != 0 && expiry->entries == 0 && step.now - store->stamp > STAMP_MS;
+    if (rc == 0 && (ctx->workspace->expired.n > 0 || stamps)) {
         rc = kv_propose_reap(ctx, ctx->workspace, step.now, on_reaped, expiry);
         expiry->entries += rc == 0;
     }

@@ -6,7 +6,8 @@
  *  - All slices of a read see the same pairs, so it is linearizable. If an entry is applied between
  *    two slices, the read starts over.
  *  - No write is proposed between two slices, so a read starts over only for the entries that were
- *    under way. The writes that have waited are proposed before the next listing begins.
+ *    under way. The writes that have waited are proposed before the next listing begins. A follower
+ *    cannot hold writes back, so it starts over only once, and then runs all slices in a row.
  *  - One KEYS or SCAN runs at a time, in the order of arrival. A SCAN has to wait because it could
  *    take the place of the cursor that LMDB keeps for the KEYS. */
 
@@ -44,20 +45,26 @@ static bool has_changed(struct kv_server *s, const struct kv_backend_info *info)
     return changed;
 }
 
-static int run_slice(struct kv_server *s, int (*body)(void *user), void *user)
+static int run_slice(struct client *c, int (*body)(void *user), void *user)
 {
+    struct kv_server *s = c->server;
     struct listings *l = &s->listings;
     const struct kv_backend_info info = kv_info(&s->ctx);
     if (l->workspace == NULL && (l->workspace = kv_workspace_new()) == NULL) {
         return -ENOMEM;
     }
-    if (l->holds_writes && info.role != RGUARD_ROLE_LEADER) {
-        return RGUARD_ENOTLEADER; /* A follower cannot hold back the writes. */
+    if (l->holds_writes && info.role != RGUARD_ROLE_LEADER && !c->readonly) {
+        return RGUARD_ENOTLEADER;
     }
-    if (has_changed(s, &info) || !l->holds_writes) {
+    const bool changed = has_changed(s, &info);
+    const bool at_once = changed && l->holds_writes && info.role != RGUARD_ROLE_LEADER;
+    if (changed || !l->holds_writes) {
         l->workspace->progress.paused = false;
     }
-    const int rc = kv_in_read_window(&s->ctx, body, user);
+    int rc;
+    do {
+        rc = kv_in_read_window(&s->ctx, body, user);
+    } while (rc == 0 && l->workspace->progress.paused && at_once);
     return rc == 0 && l->workspace->progress.paused ? -EINPROGRESS : rc;
 }
 
@@ -72,7 +79,7 @@ int kv_listing_run(struct client *c, int (*body)(void *user), void *user)
     if (l->yields || c != TAILQ_FIRST(&l->clients)) {
         return -EINPROGRESS;
     }
-    const int rc = run_slice(c->server, body, user);
+    const int rc = run_slice(c, body, user);
     if (rc == -EINPROGRESS) {
         l->yields = l->holds_writes = true;
     } else {

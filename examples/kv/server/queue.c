@@ -33,6 +33,10 @@
 #define SHARE_NS 10000000u
 /* A write whose reply may hold a value counts for this many bytes more. */
 #define LARGE_REPLY (MAX_QUEUED / 8)
+/* No leader's time is more than a second from the majority's, so two differ by at most this. */
+#define SKEW_MS 2000
+/* A follower waits this long for the leader to remove an expired key, and then redirects. */
+#define REMOVAL_MS (2 * SKEW_MS)
 
 enum kind { REPLY, SERVER_COMMAND, READ, WRITE };
 
@@ -58,6 +62,7 @@ struct op
             struct op *after;    /* This is the next read that waits for the same barrier. */
             struct watch *watch; /* A read-only EXEC keeps its watch here. */
             int64_t now;         /* This is the clock at the read's first run. */
+            uint64_t until_ms;   /* A follower waits for a removal until this time of the loop. */
             uint32_t needs;      /* The reply of the last run had this many bytes. */
             bool lists;          /* True if the read has KEYS or SCAN. */
             bool anywhere;       /* True if a follower may serve the read. */
@@ -371,11 +376,9 @@ static void answer_write(struct client *c, const struct op *op, uint64_t *term)
 
 /* ---- reads ----------------------------------------------------------------------------------- */
 
-/* KEYS and SCAN stay with the leader, which alone can hold writes back and keeps the cursors. */
 bool kv_follower_serves(const struct client *c, unsigned traits)
 {
-    return c->readonly && (traits & KV_WRITES) == 0 && c->server->ctx.ops->follower_read != NULL &&
-           (traits & KV_ALL_KEYS) == 0;
+    return c->readonly && (traits & KV_WRITES) == 0 && c->server->ctx.ops->follower_read != NULL;
 }
 
 static void await_barrier(struct op *op)
@@ -447,6 +450,11 @@ static struct kv_workspace *workspace_of(const struct op *op)
     return op->read.lists ? s->listings.workspace : s->ctx.workspace;
 }
 
+static bool is_on_follower(const struct op *op)
+{
+    return op->read.anywhere && kv_info(&op->client->server->ctx).role != RGUARD_ROLE_LEADER;
+}
+
 /* Runs a read or a slice of it, inside a read window. A repeated run keeps the clock of the first,
  * or ever more keys could expire and the read would never finish. */
 static int read_body(void *user)
@@ -457,6 +465,8 @@ static int read_body(void *user)
         op->read.now = kv_clock(ctx);
         kv_stamp(ctx, op->bytes, op->read.now);
     }
+    workspace_of(op)->removed_before =
+        op->read.now != 0 && is_on_follower(op) ? ctx->store->stamp - SKEW_MS : INT64_MIN;
     return (op->read.lists ? kv_read_slice : kv_read)(ctx->store, workspace_of(op), op->bytes);
 }
 
@@ -488,6 +498,20 @@ static void await_entry(struct op *op)
     if (rc != 0) {
         complete(op, rc);
     }
+}
+
+/* A follower cannot propose a REAP. It repeats the read until the leader's sweep has removed the
+ * keys, or the time in the log is so far past their deadlines that no leader can bring them back. */
+static int await_removal(struct op *op)
+{
+    const uint64_t now = uv_now(op->client->server->loop);
+    op->read.until_ms = op->read.until_ms != 0 ? op->read.until_ms : now + REMOVAL_MS;
+    if (now > op->read.until_ms) {
+        return RGUARD_ENOTLEADER;
+    }
+    op->read.stale = true;
+    kv_throttle_yield(op->client);
+    return -EINPROGRESS;
 }
 
 static int lacks_memory(struct client *c)
@@ -524,6 +548,9 @@ static int run_read(struct client *c, struct op *op)
         c->throttle.retrying_ms = 0;
     }
     if (needs_entry(ctx, op)) {
+        if (is_on_follower(op)) {
+            return await_removal(op);
+        }
         await_entry(op);
         return -EINPROGRESS;
     }
