@@ -26,6 +26,7 @@
 #include <string.h>
 #include <sys/mman.h>
 #include <sys/param.h>
+#include <sys/resource.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
@@ -380,8 +381,7 @@ static int open_all(struct program *p, const struct kv_settings *set, char *errm
                                          .unguarded = set->unguarded};
     int rc = open_store(set, &p->store);
     if (rc != 0) {
-        snprintf(errmsg, cap, "engine: %s%s", rguard_strerror(rc),
-                 rc == -ENOMEM ? "; it needs 20 GiB of address space (ulimit -v)" : "");
+        snprintf(errmsg, cap, "engine: %s", rguard_strerror(rc));
         return rc;
     }
     backend.store = server.store = p->store;
@@ -453,6 +453,27 @@ static void get_ready(struct program *p, const struct kv_settings *set)
     on_ready(&p->ready);
 }
 
+static bool is_limited(int resource)
+{
+    struct rlimit limit;
+    return getrlimit(resource, &limit) == 0 && limit.rlim_cur != RLIM_INFINITY;
+}
+
+/* Names each setting in force that can make a reservation of memory fail. */
+static void name_memory_limits(char *text, size_t cap)
+{
+    FILE *mode = fopen("/proc/sys/vm/overcommit_memory", "re");
+    const bool strict = mode != NULL && fgetc(mode) == '2';
+    if (mode != NULL) {
+        fclose(mode);
+    }
+    snprintf(
+        text, cap, "%s%s%s",
+        is_limited(RLIMIT_AS) ? "; it needs 20 GiB of address space (ulimit -v)" : "",
+        is_limited(RLIMIT_DATA) ? "; ulimit -d counts memory that is only reserved: raise it" : "",
+        strict ? "; vm.overcommit_memory=2 counts memory that is only reserved: set it to 0" : "");
+}
+
 static int run(struct program *p, const struct kv_settings *set)
 {
     char errmsg[512] = "unknown";
@@ -461,13 +482,13 @@ static int run(struct program *p, const struct kv_settings *set)
     uv_loop_init(&p->loop);
     int rc = open_monitor(p, set, errmsg, sizeof errmsg);
     if (rc != 0 || (rc = open_all(p, set, errmsg, sizeof errmsg)) != 0) {
+        if (rc == -ENOMEM) {
+            name_memory_limits(errmsg + strlen(errmsg), sizeof errmsg - strlen(errmsg));
+        }
         kv_http_close();
         p->disk_full = rc == -ENOSPC || rc == -EDQUOT;
         if (!p->disk_full || !p->waited) {
-            char line[sizeof errmsg + 32];
-            snprintf(line, sizeof line, "rguard-kv: %s%s", errmsg,
-                     p->disk_full ? "; waiting for room" : "");
-            rguard_log_stderr(NULL, RGUARD_LOG_ERROR, line);
+            kv_log_plain("%s%s", errmsg, p->disk_full ? "; waiting for room" : "");
         }
         p->code = EXIT_FAILURE;
     } else {

@@ -22,12 +22,26 @@
 
 #include "guard/support/json.h"
 
+/* Replaces the control characters of ASCII and UTF-8, by which a path or a name could forge a line
+ * or drive a terminal. */
+static void mask_controls(char *line)
+{
+    for (unsigned char *c = (unsigned char *)line; *c != '\0'; c++) {
+        if (c[0] == 0xc2 && c[1] >= 0x80 && c[1] < 0xa0) {
+            c[0] = c[1] = '?';
+        } else if (*c < ' ' || *c == 0x7f) {
+            *c = '?';
+        }
+    }
+}
+
 __attribute__((format(printf, 3, 0))) static void say(const struct rguard_node *node, int level,
                                                       const char *fmt, va_list args)
 {
     char line[768];
     if (node->opt.log != NULL) {
         vsnprintf(line, sizeof line, fmt, args);
+        mask_controls(line);
         node->opt.log(node->opt.log_user, level, line);
     }
 }

@@ -5,7 +5,7 @@ import resource
 import socket
 import struct
 
-from cluster import PLAIN_BIN, ClusterTest, KvCluster, run, until
+from cluster import PLAIN_BIN, ClusterTest, KvCluster, KvNode, run, until
 
 
 def limit_descriptors(node, count):
@@ -20,6 +20,28 @@ def knock(node):
     sock = socket.socket()
     sock.connect_ex((node.host, node.port))
     return sock
+
+
+class Messages(ClusterTest):
+    def test_the_limit_that_refuses_memory_is_named(self):
+        for limit, other in "vd", "dv":
+            said = self.shell(f"ulimit -{limit} 40000; {KvNode(self).line('')}", 1, f"ulimit -{limit}")
+            self.assertNotIn(f"ulimit -{other}", said)
+
+    def test_strict_overcommit_is_named(self):
+        """The setting holds for the whole machine, so only its file is replaced, and a limit causes the failure."""
+        mount = "echo 2 >mode; unshare -rm sh -c 'mount --bind mode /proc/sys/vm/overcommit_memory && "
+        if "works" not in self.shell(mount + "echo works' || true"):
+            self.skipTest("needs a mount namespace")
+        self.shell(mount + f"ulimit -d 40000 && {KvNode(self).line('')}'", 1, "vm.overcommit_memory")
+
+    def test_control_characters_do_not_reach_the_log(self):
+        name, node = "a\x1b[2J\x9b\x07é", KvNode(self)
+        node.start(f"--dir {name}").stop()
+        for said in (node.log.read_text(), run(node.line(f"--dir /dev/null/{name}"))[1],
+                     run(node.line(f"--{name}"))[1]):
+            self.assertIn("a?[2J???é", said)
+            self.assertNotRegex(said, "[\x1b\x9b\x07]")
 
 
 class Limits(ClusterTest):

@@ -18,6 +18,31 @@ void kv_log_node(unsigned long long id)
     node = id;
 }
 
+/* Replaces the control characters of ASCII and UTF-8, by which a path or a name could forge a line
+ * or drive a terminal. */
+static void mask_controls(char *line)
+{
+    for (unsigned char *c = (unsigned char *)line; *c != '\0'; c++) {
+        if (c[0] == 0xc2 && c[1] >= 0x80 && c[1] < 0xa0) {
+            c[0] = c[1] = '?';
+        } else if (*c < ' ' || *c == 0x7f) {
+            *c = '?';
+        }
+    }
+}
+
+void kv_log_plain(const char *fmt, ...)
+{
+    char line[4096] = "rguard-kv: ";
+    const size_t at = strlen(line);
+    va_list ap;
+    va_start(ap, fmt);
+    (void)vsnprintf(line + at, sizeof line - at, fmt, ap);
+    va_end(ap);
+    mask_controls(line);
+    rguard_log_stderr(NULL, RGUARD_LOG_ERROR, line);
+}
+
 void kv_log(int level, const char *fmt, ...)
 {
     static const char *const names[] = {"debug", "info", "warning", "error"};
@@ -34,5 +59,6 @@ void kv_log(int level, const char *fmt, ...)
     va_start(ap, fmt);
     (void)vsnprintf(line + at, sizeof line - at, fmt, ap); /* A longer line is cut. */
     va_end(ap);
+    mask_controls(line);
     rguard_log_stderr(NULL, level, line);
 }

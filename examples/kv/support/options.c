@@ -4,6 +4,7 @@
  * Nothing is opened and no name is looked up here. */
 
 #include "options.h"
+#include "log.h"
 
 #include <raftguard/words.h>
 
@@ -125,7 +126,7 @@ static const struct option options[] = {
 
 int kv_complain(int code, const char *what, const char *why)
 {
-    fprintf(stderr, "rguard-kv: %s: %s\n", what, why);
+    kv_log_plain("%s: %s", what, why);
     return code;
 }
 
@@ -222,9 +223,8 @@ static void read_environment(struct kv_settings *set)
     uint64_t us = 0;
     if (stretch.len > 0 && rguard__word_choice(stretch, "off") < 0 &&
         !rguard__word_number(stretch, INT64_MAX, &us)) {
-        fprintf(stderr,
-                "rguard-kv: RGUARD_KV_STRETCH: '%s' is no number of microseconds, and ignored\n",
-                stretch.text);
+        kv_log_plain("RGUARD_KV_STRETCH: '%s' is no number of microseconds, and ignored",
+                     stretch.text);
     }
     set->stretch_us = (int64_t)us;
     rguard__warn_of_unknown("RGUARD_KV_DETECT", "quarantine audit seal on off");

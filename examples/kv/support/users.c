@@ -7,6 +7,7 @@
  * A file is taken whole or not at all. @source RFC 8018 (PBKDF2), by OpenSSL */
 
 #include "users.h"
+#include "log.h"
 
 #include "address.h"
 
@@ -192,7 +193,7 @@ const char *kv_password_read(FILE *file, struct kv_password *password)
 void kv_password_warn(const struct kv_password *password, const char *from)
 {
     if (isblank((unsigned char)password->text[password->len - 1])) {
-        fprintf(stderr, "rguard-kv: %s:1: the blank at the end is part of the password\n", from);
+        kv_log_plain("%s:1: the blank at the end is part of the password", from);
     }
 }
 
