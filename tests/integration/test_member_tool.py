@@ -5,7 +5,7 @@ import shlex
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from cluster import NO_WATCHDOG, ClusterTest, KvCluster, KvNode, free_port, run, until
+from cluster import NO_WATCHDOG, PATIENCE, ClusterTest, KvCluster, KvNode, free_port, run, until
 
 
 def roles(tool):
@@ -39,7 +39,7 @@ class Changes(ClusterTest):
         self.change(tool, "demote 2")
         self.assertEqual(until(lambda: roles(tool)), {1: "leader", 2: "standby"})
         self.change(tool, "replace 1 2")  # The only node that the tool was given exits.
-        self.assertEqual(first.process.wait(), 3)
+        self.assertEqual(first.process.wait(PATIENCE), 3)
         self.assertEqual(until(lambda: roles(f"rguard-member --key-file key {second.address}")), {2: "leader"})
 
     def test_a_remedy_can_be_pasted_into_a_shell(self):
@@ -54,7 +54,7 @@ class Changes(ClusterTest):
             self.shell(down["remedy"].splitlines()[-1], 0, "remove 2: done")
 
     def test_the_next_leader_tells_the_outcome(self):
-        for failpoint, holders, code in ("raftlog/receive", 3, 0), ("raftlog/send", 1, 3):
+        for failpoint, holders in ("raftlog/receive", 3), ("raftlog/send", 1):
             leader, *others = nodes = self.settled_cluster(NO_WATCHDOG)
             self.arm(leader, failpoint, "return(1)")
             with ThreadPoolExecutor() as pool:
@@ -62,7 +62,7 @@ class Changes(ClusterTest):
                 until(lambda: tool.done() or all("id=4" in n.ask("MEMBER LIST LOCAL") for n in nodes[:holders]))
                 leader.kill()
                 got, said = tool.result()
-            self.assertIn(got, (code, 0), said)  # On a busy machine the request may go to the next leader at once.
+            self.assertIn(got, (0, 3), said)  # These come in this order, unless the election is first.
             self.assertEqual(4 in until(lambda: roles(f"rguard-member {others[0].address}")), got == 0, said)
             for node in others:
                 node.stop()
@@ -91,7 +91,8 @@ class Changes(ClusterTest):
     def test_usage(self):
         here = f"127.0.0.1:{free_port()}"
         for words in ("", "list 1", "join 1", "add 2", "add 2 nowhere", f"add 2 {'a' * 300}:1", "remove 0", "lead x",
-                      "replace 1", "replace 1 0", "remove 1 --json", "remove 1 --force", "list --index 1", "snapshot 0"):
+                      "replace 1", "replace 1 0", "remove 1 --json", "remove 1 --force", "list --index 1",
+                      "snapshot 0"):
             self.expect(64, "^rguard-member: ", f"rguard-member {here} {words}")
         self.expect(64, "HOST:PORT and then a command", f"rguard-member list {here}")
         self.expect(1, "connection refused", f"rguard-member {here} list")

@@ -172,18 +172,22 @@ class Processes(StatusTest):
         until(lambda: any(node.ask("SET a 12345678") == "+OK" for node in nodes))
         self.assertIn("not deterministic", self.named("tie", None, nodes[0].address, "--timeout 20")["remedy"])
 
-    def test_a_restart_is_not_blamed_on_udp_or_a_release(self):
-        leader, victim, _ = nodes = self.healthy(self.start())
-        for _ in range(5):
+    def test_a_restart_is_not_blamed_on_udp_or_a_release(self, key=""):
+        leader, victim, _ = nodes = self.healthy(self.start(key), key)
+        for _ in range(0 if key else 5):
             victim.kill()
-            victim.start(FAST, peers(nodes))
-            until(lambda: status(leader.address).get("survives"))
+            victim.start(FAST + key, peers(nodes))
+            until(lambda: status(key, leader.address).get("survives"))
         self.assertNotIn("UDP", "".join(node.log.read_text() for node in nodes))
         with victim.frozen(), subprocess.Popen([BIN / "rguard-status", "--json", "--timeout", "20", victim.address,
-                                                leader.address], stdout=subprocess.PIPE) as tool:
+                                                leader.address, *key.split()], stdout=subprocess.PIPE) as tool:
             time.sleep(0.2)  # A tool that has not connected by then finds the member down as well.
             victim.kill()
             self.assertEqual(json.load(tool.stdout)["members"][victim.id - 1]["state"], "down")
+
+    def test_a_restart_is_not_blamed_on_the_key(self):
+        self.expect(0, "^$", "rguard-kv keygen key")
+        self.test_a_restart_is_not_blamed_on_udp_or_a_release("--key-file key")
 
 
 class Disks(StatusTest):

@@ -19,7 +19,8 @@ struct call
 {
     struct connection *conn; /* This is NULL once the node's outcome is known. */
     unsigned attempt;        /* This number selects the cluster key that is offered. */
-    uint64_t sent_ms;
+    uint64_t sent_ms;        /* The request has left at this time, or not yet if it is 0. */
+    unsigned hang_ups;       /* The node has hung up this often in the TLS handshake. */
 };
 
 struct client
@@ -136,7 +137,10 @@ static void on_ended(struct connection *conn)
         finish(c, i, ST_HUNG_UP, "it hangs up without an answer");
     } else {
         finish(c, i, ST_REFUSED, conn->failure);
-        if (conn->session.why != NULL && tls != NULL && ++c->calls[i].attempt < tls->keys.n) {
+        /* A node without a key hangs up each time. A process that ends does so at most twice: when it closes the connection, and then its listener. */
+        if (tls != NULL &&
+            (conn->session.why != NULL ? ++c->calls[i].attempt < tls->keys.n
+                                       : c->calls[i].sent_ms == 0 && ++c->calls[i].hang_ups <= 2)) {
             dial(c, i);
         }
     }
