@@ -28,6 +28,9 @@
 
 /* The first stack, which begins here, lies above all other mappings. */
 extern void *__libc_stack_end;
+/* This is NULL unless the program has a sanitizer, whose strlen() and the like need its memory. */
+extern size_t __sanitizer_get_allocated_size(const volatile void *p)
+    __attribute__((weak, visibility("default")));
 
 int rguard__old_image_fd = -1;
 
@@ -132,6 +135,9 @@ void rguard__old_image_unmap_files(struct rguard__old_image *image)
 
 void rguard__old_image_unmap_memory(struct rguard__old_image *image)
 {
+    if (__sanitizer_get_allocated_size != NULL) {
+        return;
+    }
     const uintptr_t top = (uintptr_t)__libc_stack_end & -GRAIN;
     rguard__old_image_keep(image, (void *)((uintptr_t)&errno - THREAD_BYTES), 2 * THREAD_BYTES);
     for (uintptr_t at = 0; at < top && image->kept.n < RGUARD__MAX_RANGES;) {

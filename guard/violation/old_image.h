@@ -54,8 +54,8 @@ void rguard__old_image_unmap_files(struct rguard__old_image *image);
 /* Exempts the @len bytes at @p from rguard__old_image_unmap_memory(). */
 void rguard__old_image_keep(struct rguard__old_image *image, const void *p, size_t len);
 
-/* Unmaps the remaining memory. The loader's tables go too, so all code that runs afterwards must be
- * compiled with -fno-plt. */
+/* Unmaps the remaining memory, except under a sanitizer. The loader's tables go too, so all code
+ * that runs afterwards must be compiled with -fno-plt. */
 void rguard__old_image_unmap_memory(struct rguard__old_image *image);
 
 #pragma GCC visibility pop

@@ -286,6 +286,8 @@ class Restart(Test):
         self.assertEqual(node.once("overrun"), "ready")
         self.assertGreater(await_event(node, "violation", kind="asan")["index"], 0)
         node.shows(count=2)
+        self.assertEqual(node.once("abort"), "ready")
+        self.says(node, "it happened at:.*strike")
 
 
 class FailingEntries(Test):
