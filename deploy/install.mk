@@ -23,7 +23,8 @@ COMMANDS := $(INSTALLED) rguard-chaos rguard-converge rguard-sanitize
 # The manual is installed with all that it links to or tells the reader to copy, each at its place in the tree.
 DOCUMENTS := README.md CHANGELOG.md docs/README.md docs/*/*.md docs/*/*.svg $(LAYERS:%=%/README.md) $(HEADERS) wal/*/*.h guard/heap/heap.h \
     tests/fuzz/README.md tests/system/hosts/README.md asan-ci/recipes/* examples/*.c examples/cgo/*.go examples/cgo/go.mod \
-    examples/cpp/*.?pp examples/rust/*.rs examples/kv/lmdb/store.c raftlog/tool/wal/tool.h \
+    examples/cpp/*.?pp examples/rust/Cargo.toml examples/rust/*.rs examples/rust/src/*.rs \
+    examples/kv/lmdb/store.c raftlog/tool/wal/tool.h \
     raftlog/tool/status/status.h examples/sqlite/README.md examples/sqlite/*.[ch]
 
 # ---- the files by which pkg-config and CMake find the library

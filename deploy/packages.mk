@@ -53,7 +53,7 @@ NEEDED_lint  := python3 abigail-tools
 NEEDED_install := python3
 NEEDED_deb   := build-essential debhelper $(WANTED_build) $(NEEDED_install)
 NEEDED_lintian := lintian
-NEEDED_installed := g++ pkg-config cmake man-db zsh redis-tools curl
+NEEDED_installed := g++ cargo pkg-config cmake man-db zsh redis-tools curl
 # Versions of clang-format disagree, so this is one that both Debian 12 and 13 have.
 WANTED_lint  := git clang-format-19 cppcheck shellcheck flake8 mypy
 NEEDED_bare  := debootstrap git
@@ -65,7 +65,7 @@ SYSROOT_arm64 := libc6-dev libraft-dev libuv1-dev liburing-dev libssl-dev libisa
     libmicrohttpd-dev liblmdb-dev libcmocka-dev busybox e2fsprogs xfsprogs btrfs-progs dmsetup binutils libjson-c-dev liblz4-dev \
     libsqlite3-dev
 # The examples in C++, Go and Rust need these. They are large, so only CI installs them.
-NEEDED_languages := g++ clang golang-go rustc bindgen
+NEEDED_languages := g++ clang golang-go rustc cargo
 WANTED_languages := clang-tidy rustfmt
 PACKAGES     := $(sort $(foreach n,build tests bench fuzz lint bare,$(NEEDED_$n) $(WANTED_$n)))
 

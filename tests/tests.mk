@@ -144,5 +144,5 @@ lint: built $(BUILD)/has-lint
 SOURCES = $(shell git ls-files -co --exclude-standard '*.c' '*.h' '*.cpp' '*.hpp')
 format: $(BUILD)/has-lint
 	clang-format-19 -i $(SOURCES)
-	! command -v rustfmt >/dev/null || rustfmt examples/rust/map.rs
+	! command -v rustfmt >/dev/null || rustfmt --config-path examples/rust $$(git ls-files -co --exclude-standard '*.rs')
 	! command -v gofmt >/dev/null || gofmt -w examples/cgo

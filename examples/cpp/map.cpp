@@ -1,152 +1,209 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A tiny replicated map in C++: on one node, then on three in one process.
+/* A replicated std::map on the guarded heap, with a thread for each client. After `make install`:
  *
- *     make && cd examples/cpp
- *     g++ -std=c++17 -I../../build/include map.cpp -o map \
- *         -L../../build -Wl,-rpath,$PWD/../../build -lraftguard -luv
- *     ./map DIR 9001 9002 9003                 ports of 127.0.0.1; DIR keeps the map for the next time
- * The top of raftguard.hpp explains what differs from C. */
+ *     c++ -std=c++17 -g -O2 map.cpp $(pkg-config --cflags --libs raftguard raftguard-heap) -o map
+ *     for i in 1 2 3; do ./map data$i $i 720$i 127.0.0.1:710{1,2,3} & done
+ *     echo 'SET colour green' | nc -N 127.0.0.1 7202
+ *
+ * Any node takes the lines "SET key text", "APPEND key text" and "GET key". */
 #include "raftguard.hpp"
 
-#include <array>
+#include <netinet/in.h>
+#include <netinet/tcp.h>
+#include <unistd.h>
+
+#include <charconv>
 #include <cstdio>
-#include <deque>
 #include <filesystem>
+#include <map>
+#include <thread>
 #include <vector>
 
-/* The state machine. It lies in guarded memory, so it has no pointers and no std::string. */
-struct map
+/* Removes and returns the part of @text before the first @separator. */
+static std::string_view take(std::string_view &text, char separator)
 {
-    struct entry
-    {
-        char key[16], value[48]; /* Both end with a zero byte. */
-    } entries[64];
+    const std::string_view head = text.substr(0, text.find(separator));
+    text.remove_prefix(std::min(head.size() + 1, text.size()));
+    return head;
+}
 
-    /* Returns the entry of @key, or else the first free one, or else nullptr. */
-    constexpr const entry *find(std::string_view key) const noexcept
+/* ---- the engine ------------------------------------------------------------------------------ */
+
+class map
+{
+  public:
+    std::string apply(std::string_view command)
     {
-        for (const entry &e : entries) {
-            if (e.key[0] == '\0' || key == e.key) {
-                return &e;
-            }
+        const std::string_view verb = take(command, ' '), key = take(command, ' ');
+        if ((verb != "SET" && verb != "APPEND") || key.empty()) {
+            return "ERR usage: SET key text, APPEND key text, GET key";
         }
-        return nullptr;
+        const auto [pair, is_new] = pairs.try_emplace(std::string(key));
+        std::string &value = pair->second;
+        sum -= is_new ? 0 : hash(key, value);
+        value.erase(verb == "SET" ? 0 : value.size()).append(command);
+        sum += hash(key, value);
+        return "OK " + std::to_string(value.size());
     }
 
-    /* Applies "key=value". Returns the entry, or nullptr if the pair does not fit. */
-    constexpr entry *apply(std::string_view command) noexcept
+    std::string query(std::string_view key) const
     {
-        std::size_t equals = command.find('=');
-        const entry *found = find(command.substr(0, equals));
-        if (found == nullptr || equals == 0 || equals >= sizeof entry::key ||
-            command.size() - equals > sizeof entry::value) {
-            return nullptr;
+        const auto pair = pairs.find(key);
+        return pair != pairs.end() ? "OK " + pair->second : "NONE";
+    }
+
+    std::uint64_t digest() const
+    {
+        return sum;
+    }
+
+    /* A snapshot is the commands that make the map. */
+    std::string snapshot() const
+    {
+        std::string lines;
+        for (const auto &[key, value] : pairs) {
+            lines.append("SET ").append(key).append(" ").append(value).append("\n");
         }
-        entry &e = raftguard::touch(entries[found - entries]) = {};
-        for (std::size_t i = 0; i < command.size(); i++) {
-            if (i != equals) {
-                (i < equals ? e.key[i] : e.value[i - equals - 1]) = command[i];
+        return lines;
+    }
+
+    static map restore(std::string_view lines)
+    {
+        map restored;
+        while (!lines.empty()) {
+            if (restored.apply(take(lines, '\n')).rfind("OK", 0) != 0) {
+                throw std::invalid_argument("not a snapshot of a map");
             }
         }
-        return &e;
+        return restored;
     }
+
+  private:
+    /* This is FNV-1a. std::hash may differ between two builds, and so between replicas. */
+    static std::uint64_t hash(std::string_view key, std::string_view value)
+    {
+        std::uint64_t h = 0xcbf29ce484222325;
+        for (const std::string_view part : {key, std::string_view(" "), value}) {
+            for (const unsigned char byte : part) {
+                h = (h ^ byte) * 0x100000001b3;
+            }
+        }
+        return h;
+    }
+
+    std::map<std::string, std::string, std::less<>> pairs;
+    std::uint64_t sum = 0;
 };
 
-/* Shows a window without a replica. The write past the end is stopped, and the writes before it
- * are undone. */
-void overrun()
+/* ---- the server ------------------------------------------------------------------------------ */
+
+constexpr std::size_t max_line = 1 << 20;
+
+static std::string respond(raftguard::service<map> &service, std::string_view line)
 {
-    raftguard::trap trap;
-    raftguard::arena memory("text", 1 << 16);
-    raftguard::window window(memory);
-    auto &text = *memory.make<std::array<char, 16>>();
     try {
-        window.run(1, 1, [&text]() noexcept {
-            raftguard::touch(text).fill('x');
-            *static_cast<volatile char *>(text.end()) = 'x';
-            return true;
-        });
-    } catch (const raftguard::violation &v) {
-        std::printf("%s\nundone: %s\n", v.what(), text[0] == '\0' ? "yes" : "no");
+        return (line.rfind("GET ", 0) == 0 ? service.query(line.substr(4)) : service.submit(line))
+            .get();
+    } catch (const raftguard::outcome_unknown &) {
+        return "UNKNOWN whether it was applied";
+    } catch (const std::system_error &e) {
+        return std::string("ERR ") + e.what();
     }
 }
 
-struct node
+static bool send_line(int client, std::string line)
 {
-    explicit node(const rguard_replica_options &options) : replica(options, state.get())
-    {
-        replica.start();
-    }
-    raftguard::engine<map> state{"map"};
-    raftguard::replica replica;
-};
+    line += '\n';
+    return send(client, line.data(), line.size(), MSG_NOSIGNAL) ==
+           static_cast<ssize_t>(line.size());
+}
 
-/* Asks one node after the other until one says yes, which only a leader does. A command whose
- * leader was lost may be carried out twice: that makes no difference to this map. */
-template <class Question>
-void ask(std::deque<node> &nodes, Question question)
+static void serve(raftguard::service<map> &service, int client)
 {
-    enum { no, awaited, yes } answer = no;
-    auto done = [&answer](std::error_code status, auto...) noexcept { answer = status ? no : yes; };
-    for (; answer != yes; uv_run(uv_default_loop(), UV_RUN_ONCE)) {
-        for (node &n : nodes) {
-            if (answer == no) {
-                answer = awaited;
-                answer = question(n.replica, done) ? no : answer;
+    std::string input;
+    char bytes[16384];
+    for (bool open = true; open;) {
+        if (const std::size_t end = input.find('\n'); end < max_line) {
+            const bool crlf = end > 0 && input[end - 1] == '\r';
+            open = send_line(client, respond(service, {input.data(), end - crlf}));
+            input.erase(0, end + 1);
+        } else if (const ssize_t n =
+                       input.size() < max_line ? read(client, bytes, sizeof bytes) : 0;
+                   n > 0) {
+            input.append(bytes, n);
+        } else {
+            open = false;
+        }
+    }
+    if (!input.empty()) {
+        send_line(client, "ERR a line must end within 1 MiB");
+    }
+    close(client);
+}
+
+/* There are no passwords, so only this machine's clients are served. */
+static int listen_at(std::uint16_t port)
+{
+    const sockaddr_in at{AF_INET, htons(port), {htonl(INADDR_LOOPBACK)}, {}};
+    const int fd = socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0), on = 1;
+    if (fd < 0 || setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &on, sizeof on) != 0 ||
+        setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &on, sizeof on) != 0 ||
+        bind(fd, reinterpret_cast<const sockaddr *>(&at), sizeof at) != 0 ||
+        listen(fd, SOMAXCONN) != 0) {
+        throw std::system_error(errno, std::generic_category(), "the port for clients");
+    }
+    return fd;
+}
+
+[[noreturn]] static void accept_clients(raftguard::service<map> &service, int listener)
+{
+    for (;;) {
+        const int client = accept4(listener, nullptr, nullptr, SOCK_CLOEXEC);
+        try {
+            if (client < 0) {
+                throw std::system_error(errno, std::generic_category());
             }
+            std::thread(serve, std::ref(service), client).detach();
+        } catch (const std::exception &e) {
+            std::fprintf(stderr, "map: a client cannot be served: %s\n", e.what());
+            close(client);
+            std::this_thread::sleep_for(std::chrono::milliseconds(100));
         }
     }
 }
 
-void play(const std::string &dir, const std::vector<std::string> &addresses)
+/* Returns 0 if @text is no number of 16 bits. */
+static std::uint16_t number(std::string_view text)
 {
-    std::vector<rguard_peer> peers;
-    for (const std::string &address : addresses) {
-        peers.push_back({peers.size() + 1, address.c_str()});
-    }
-    auto options = raftguard::sized<rguard_replica_options>();
-    options.loop = uv_default_loop();
-    options.peers = peers.data();
-    options.n_peers = peers.size();
-    options.policy = RGUARD_POLICY_REWIND;
-    std::deque<std::string> dirs; /* nothing in a deque moves when it grows */
-    std::deque<node> nodes;
-    for (const rguard_peer &self : peers) {
-        options.id = self.id;
-        options.address = self.address;
-        options.dir = dirs.emplace_back(dir + "/" + std::to_string(self.id)).c_str();
-        std::filesystem::create_directories(options.dir);
-        nodes.emplace_back(options);
-    }
-    for (const char *command : {"colour=blue", "size=small", "colour=green"}) {
-        ask(nodes, [&](auto &leader, auto done) { return leader.propose(command, done); });
-    }
-    ask(nodes, [](auto &leader, auto done) { return leader.read(done); });
-    for (std::size_t i = 0; i < nodes.size(); i++) {
-        const auto &state = nodes[i].state;
-        while (state->find("colour")->value != std::string_view("green")) { /* Followers lag. */
-            uv_run(options.loop, UV_RUN_ONCE);
-        }
-        std::printf("node %zu of %zu: colour %s, size %s\n", i + 1, nodes.size(),
-                    state->find("colour")->value, state->find("size")->value);
-    }
+    std::uint16_t n = 0;
+    const char *end = text.data() + text.size();
+    return std::from_chars(text.data(), end, n).ptr == end ? n : 0;
 }
 
 int main(int argc, char **argv)
-{
-    if (argc != 5) {
-        return std::fputs("usage: map DIR PORT PORT PORT\n", stderr), 64;
+try {
+    std::vector<rguard_peer> peers;
+    for (int i = 4; i < argc; i++) {
+        peers.push_back({peers.size() + 1, argv[i]});
     }
-    std::vector<std::string> addresses;
-    for (int i = 2; i < argc; i++) {
-        addresses.push_back(std::string("127.0.0.1:") + argv[i]);
+    const std::size_t id = argc > 4 ? number(argv[2]) : 0;
+    if (id == 0 || id > peers.size() || number(argv[3]) == 0) {
+        std::fputs("usage: map DIR ID CLIENT_PORT ADDRESS_OF_1 [ADDRESS_OF_2 ...]\n", stderr);
+        return 64;
     }
-    try {
-        overrun();
-        play(argv[1] + std::string("/one"), {addresses[0]});
-        play(argv[1] + std::string("/three"), addresses);
-    } catch (const std::exception &e) {
-        std::fprintf(stderr, "map: %s\n", e.what());
-        return 1;
-    }
+    rguard_replica_options options{};
+    options.dir = argv[1];
+    options.id = id;
+    options.address = peers[id - 1].address;
+    options.peers = peers.data();
+    options.n_peers = peers.size();
+    options.log = rguard_log_stderr;
+    options.watch = true; /* A leader then hands over even when a signal ends it. */
+    const int listener = listen_at(number(argv[3]));
+    std::filesystem::create_directories(options.dir);
+    raftguard::service<map> service(options);
+    accept_clients(service, listener);
+} catch (const std::exception &e) {
+    std::fprintf(stderr, "map: %s\n", e.what());
+    return 1;
 }

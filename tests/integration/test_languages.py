@@ -1,46 +1,101 @@
 # SPDX-License-Identifier: Apache-2.0
 """The examples in other languages, built as their users build them: against the headers and the shared library."""
-from cluster import PLAIN_BIN, ClusterTest, free_port, needs
+import re
+import shutil
+import socket
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+from cluster import PATIENCE, PLAIN_BIN, TREE, Cluster, ClusterTest, Node, free_port, needs, release, until
 
 LIB = PLAIN_BIN.parent
-LIBS = f"-L{LIB} -lraftguard -luv"
 RUN = f"LD_LIBRARY_PATH={LIB} timeout 60"
-CXXFLAGS = f"-std=c++17 -O2 -Wall -Wextra -Werror -I{LIB}/include -I$TREE/examples/cpp"
+CXXFLAGS = f"-std=c++17 -Wall -Wextra -Werror -I{LIB}/include -I$TREE/examples/cpp"
+LIBS = f"-L{LIB} -Wl,--no-as-needed -lraftguard -lrguard-heap"
+
+
+class MapNode(Node):
+    def __init__(self, id, program, addresses):
+        super().__init__(id, f"{id}.log")
+        self.port = free_port()
+        self.command = [program, id, id, self.port, *addresses]
+
+    def start(self):
+        self.spawn(self.command, {"LD_LIBRARY_PATH": str(LIB)})
+
+    def ask(self, line, end="\r\n"):
+        with socket.create_connection(("127.0.0.1", self.port), PATIENCE) as sock, sock.makefile() as replies:
+            sock.sendall((line + end).encode())
+            return replies.readline()[:-1]
 
 
 class Languages(ClusterTest):
-    def run_map(self):
-        """./map founds its clusters, and finds them again."""
-        line = f"{RUN} ./map data {free_port()} {free_port()} {free_port()}"
-        nodes = "".join(f"node {n}: colour green, size small\n" for n in ("1 of 1", "1 of 3", "2 of 3", "3 of 3"))
-        self.shell(f"rm -rf data; {line}", 0, nodes)
-        return self.shell(line, 0, nodes)
+    def cargo(self, program):
+        needs("cargo")
+        shutil.copytree(TREE / "examples/rust", ".", ignore=shutil.ignore_patterns("target", "Cargo.lock"),
+                        dirs_exist_ok=True)
+        self.shell("mkdir src/bin && cp $TREE/tests/integration/wrapper.rs src/bin && RUSTFLAGS=-Dwarnings "
+                   f"RAFTGUARD_LIB_DIR={LIB} cargo build --offline --target-dir target --bin {program}")
+        return f"target/debug/{program}"
 
-    def test_cpp(self):
-        needs("g++", "clang++")
-        for compiler in "clang++", "g++":
-            self.shell(f"{compiler} {CXXFLAGS} $TREE/examples/cpp/map.cpp -o map {LIBS}")
-            said = self.run_map()
-        self.assertIn("violation=slot_guard class=precise arena=text", said)
-        self.assertIn("undone: yes\n", said)
+    def test_the_maps_in_cpp_and_rust_form_one_cluster(self):
+        needs("clang++")
+        rust, addresses = self.cargo("map"), [f"127.0.0.1:{free_port()}" for _ in range(3)]
+        self.shell(f"clang++ {CXXFLAGS} $TREE/examples/cpp/map.cpp -o map {LIBS}")
+        nodes = [MapNode(id, program, addresses) for id, program in enumerate(["./map", rust, "./map"], 1)]
+        cluster = self.enterContext(Cluster(nodes))
+        for node in nodes:
+            self.shell(f"{RUN} {node.command[0]} data 2 {node.port} {addresses[0]}", 64, "^usage")
+            node.start()
+        until(lambda: all(node.ask("GET k") == "NONE" for node in nodes))
+        with ThreadPoolExecutor(30) as threads:  # The replicas compare their digests at entry 1024.
+            replies = list(threads.map(lambda node: node.ask("APPEND k x"), 400 * nodes))
+        self.assertCountEqual(replies, [f"OK {n + 1}" for n in range(1200)])
+        for node in nodes:
+            self.assertEqual(node.ask(f"SET name node {node.id}"), "OK 6")
+            self.assertRegex(node.ask(""), "^ERR usage")
+            self.assertRegex(node.ask("x" * 2 ** 20, end=""), "^ERR a line")
+        self.shell(f"rguard-member {addresses[0]} snapshot")
+        cluster.kill()
+        for node in nodes:
+            node.start()
+        for node in nodes:
+            until(lambda: node.ask("GET name") == "OK node 3")
+            self.assertEqual(node.ask("GET k"), "OK " + 1200 * "x")
+            self.assertIn("librguard-heap", node.proc("maps").read_text())
+            self.assertNotRegex(node.log.read_text(), "diverged|violation=")
 
-    def test_the_cpp_wrapper_refuses_what_is_unsafe(self):
+    def keeps_its_promises(self, wrapper):
+        said = self.shell(f"{RUN} {wrapper} 127.0.0.1:{free_port()} 127.0.0.1:{free_port()}", 0, "as promised\n")
+        self.assertRegex(said, "violation=(canary|slot_guard)")
+
+    def test_the_cpp_wrapper(self):
         needs("g++")
-        compile = f"g++ {CXXFLAGS} $TREE/tests/integration/wrapper.cpp"
-        self.shell(f"{compile} -o wrapper {LIBS} && {RUN} ./wrapper", 0, "as promised\n")
-        for n, why in enumerate(["is_constexpr", "apply() is called by C", "non-literal type", "copy its bytes",
-                                 "body() noexcept", "a violation skips destructors", "captures one pointer"], 1):
-            self.assertIn(why, self.shell(f"{compile} -fsyntax-only -DREFUSE={n}", 1))
+        self.shell(f"g++ {CXXFLAGS} $TREE/tests/integration/wrapper.cpp -o wrapper {LIBS}")
+        self.keeps_its_promises("./wrapper")
 
-    def test_rust(self):
-        needs("rustc", "bindgen", "clang")
-        self.shell("cp $TREE/examples/rust/* . && bindgen raftguard.h -o bindings.rs --size_t-is-usize "
-                   "--no-prepend-enum-name --allowlist-type 'rguard_.*' "
-                   f"--allowlist-function '(rguard|uv)_.*|malloc|free' -- -I{LIB}/include")
-        self.shell(f"rustc --edition 2021 -O -D warnings map.rs {LIBS}")
-        self.run_map()
-        self.shell(f"rustc --edition 2021 --test -D warnings map.rs -o units {LIBS}")
-        self.shell(f"{RUN} ./units --test-threads 1", 0, "test result: ok")
+    def test_the_rust_wrapper(self):
+        self.keeps_its_promises(self.cargo("wrapper"))
+
+    def test_the_declarations_in_rust_are_those_of_the_headers(self):
+        needs("rustc")
+        source = (TREE / "examples/rust/src/sys.rs").read_text()
+        facts = {name: name for name in re.findall(r"pub const (\w+)", source)}
+        for struct, body in re.findall(r"pub struct (\w+) {(.*?)}", source, re.S):
+            for field in re.findall(r"pub (?:r#)?(\w+):", body):
+                facts[f"offsetof(struct {struct}, {field})"] = (
+                    f"unsafe {{ let p = malloc(999) as *const {struct}; "
+                    f"std::ptr::addr_of!((*p).r#{field}) as usize - p as usize }}")
+        self.assertGreater(len(facts), 50)
+        prints = "".join(f'println!("static_assert({c} == {{}});", {rust});' for c, rust in facts.items())
+        Path("facts.rs").write_text(f"{source} fn main() {{ {prints} }}")
+        self.shell(f"rustc --edition 2021 facts.rs && ./facts >facts.cpp && g++ {CXXFLAGS} -fsyntax-only "
+                   "-include cerrno -include raftguard/raftlog.h facts.cpp")
+
+    def test_the_cpp_example_of_0_3_still_builds_and_runs(self):
+        self.shell(f"g++ {CXXFLAGS} {release('0.3')}/src/examples/cpp/map.cpp -o map -L{LIB} -lraftguard -luv")
+        self.shell(f"{RUN} ./map data {free_port()} {free_port()} {free_port()}", 0,
+                   "(?s)undone: yes.*node 3 of 3: colour green")
 
     def test_go(self):
         """Go's cache stays in the build directory, because this takes a minute without it."""

@@ -1,77 +1,100 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* What examples/cpp/raftguard.hpp promises beyond the example: a state survives its snapshot, a window
- * keeps or undoes, and what would skip a destructor or throw into C does not compile (-DREFUSE=1 to 7). */
+/* Checks what examples/cpp/raftguard.hpp promises beyond the example. usage: wrapper ADDRESS ADDRESS */
 #include "raftguard.hpp"
 
+#include <cassert>
 #include <cstdio>
+#include <filesystem>
+#include <vector>
 
-#ifndef REFUSE
-#define REFUSE 0
-#endif
+using std::filesystem::create_directory;
 
+/* Each of the two bugs strikes once, and leaves a folder as its mark. */
 struct counter
 {
-    std::uint64_t sum;
-
-#if REFUSE == 1
-    counter *apply(std::string_view command) noexcept /* whose locals nobody has looked at */
-#elif REFUSE == 2
-    constexpr counter *apply(std::string_view command) /* that may throw */
-#else
-    constexpr counter *apply(std::string_view command) noexcept
-#endif
+    std::unique_ptr<int> apply(std::string_view command)
     {
-#if REFUSE == 3
-        std::string local;
-#endif
-        raftguard::touch(*this).sum += command.size();
-        return this;
+        if (command == "throw" && create_directory("thrown")) {
+            throw std::runtime_error("a bug");
+        }
+        if (command == "overrun" && create_directory("overrun")) {
+            std::vector<char> block(20);
+            static_cast<volatile char *>(block.data())[block.size()] = 1;
+        }
+        return std::make_unique<int>(n += command.empty());
     }
+    int query(std::string_view question) const
+    {
+        return question.empty() ? n : throw std::out_of_range("no such question");
+    }
+    std::uint64_t digest() const
+    {
+        return n;
+    }
+    std::string snapshot() const
+    {
+        return std::string(n, 'x');
+    }
+    static counter restore(std::string_view bytes)
+    {
+        return refuses ? throw 0 : counter{static_cast<int>(bytes.size())};
+    }
+    int n = 0;
+    static inline bool refuses = false;
 };
 
-static bool survives_its_snapshot()
+using service = raftguard::service<counter>;
+
+template <class Error, class Body>
+static bool throws(Body body)
 {
-    raftguard::engine<counter> engine("counter");
-    const rguard_engine *c = engine.get();
-    void *answer, *data;
-    std::size_t len;
-    if (c->apply(c->user, 1, "four", 4, &answer) != 0 || c->snapshot(c->user, &data, &len) != 0) {
-        return false;
+    try {
+        body();
+    } catch (const Error &) {
+        return true;
     }
-    bool emptied = c->restore(c->user, nullptr, 0) == 0 && engine->sum == 0;
-    bool refused = c->restore(c->user, data, len - 1) == RGUARD_EUNSUPPORTED;
-    bool restored = c->restore(c->user, data, len) == 0 && engine->sum == 4;
-    std::free(data);
-    return emptied && refused && restored;
+    return false;
 }
 
-static bool keeps_or_undoes()
+static int count_until_snapshot(service &&s)
 {
-    raftguard::trap trap;
-    raftguard::arena memory("memory", 1 << 16);
-    raftguard::window window(memory);
-    int &number = *memory.make<int>();
-    auto store = [&number](int value, bool keep) noexcept {
-        raftguard::touch(number) = value;
-        return keep;
+    s.submit("throw").get();
+    s.submit("overrun").get();
+    assert(throws<std::out_of_range>([&] { s.query("?").get(); }));
+    assert(throws<std::system_error>([&] { s.submit(std::string(9 << 20, 'x')).get(); }));
+    const int n = *s.submit({}).get() + *s.submit({}).get();
+    std::promise<int> taken;
+    auto take = [](void *user, rguard_replica *rep) {
+        return rguard_replica_snapshot(
+            rep,
+            [](void *p, int status, auto...) {
+                static_cast<std::promise<int> *>(p)->set_value(status);
+            },
+            user);
     };
-    bool kept = window.run(1, 1, [&]() noexcept { return store(1, true); }) && number == 1;
-    bool undone = !window.run(1, 2, [&]() noexcept { return store(2, false); }) && number == 1;
-#if REFUSE == 4
-    memory.make<std::string>();
-#elif REFUSE == 5
-    window.run(1, 3, [] { return true; });
-#elif REFUSE == 6
-    window.run(1, 3, [text = std::string()]() noexcept { return text.empty(); });
-#elif REFUSE == 7
-    raftguard::replica({}, nullptr).read([&kept, &undone](std::error_code) noexcept {
-        kept = undone;
-    });
-#endif
-    return kept && undone;
+    assert(rguard_service_call(s.get(), take, &taken) == 0 && taken.get_future().get() == 0);
+    return n;
 }
 
-int main()
+int main(int, char **argv) /* NOLINT(bugprone-exception-escape): an exception fails the test. */
 {
-    std::puts(survives_its_snapshot() && keeps_or_undoes() ? "as promised" : "not as promised");
+    const rguard_peer peers[] = {{1, argv[1]}, {2, argv[2]}};
+    rguard_replica_options options{};
+    options.id = options.n_peers = 1;
+    options.address = argv[1];
+    options.peers = peers;
+    options.log = rguard_log_stderr;
+    create_directory(options.dir = "alone");
+    assert(count_until_snapshot(service(options)) == 1 + 2);
+    counter::refuses = true;
+    assert(throws<std::system_error>([&] { service s(options); }));
+    counter::refuses = false;
+    assert(service(options).query({}).get() == 2);
+
+    options.n_peers = 2;
+    create_directory(options.dir = "leaderless");
+    assert(throws<std::system_error>([&] { service(options).submit({}, {}).get(); }));
+    auto orphan = service(options).submit({}, std::chrono::hours(1));
+    assert(throws<std::system_error>([&] { orphan.get(); }));
+    std::puts("as promised");
 }

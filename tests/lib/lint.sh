@@ -98,7 +98,7 @@ if has mypy; then
         tests/bench/cluster/*.py || bad=1
 fi
 if has rustfmt; then
-    rustfmt --check examples/rust/map.rs || bad=1
+    rustfmt --check --config-path examples/rust $(echo "$others" | grep '\.rs$') || bad=1
 fi
 if has gofmt go; then
     [ -z "$(gofmt -l examples/cgo)" ] || complain "examples/cgo: not formatted (make format)"

@@ -81,6 +81,32 @@ by_cmake() {
     has_heap cmake/heap-shared
 }
 
+# serves PROGRAM PEER_PORT: a map of one node takes a write, on the guarded heap.
+serves() {
+    local port=$((RANDOM % 2000 + 30000)) node client reply
+    has_heap "$1"
+    "$1" "$1.data" 1 "$port" "$host:$2" 2>log &
+    node=$!
+    until { exec {client}<>"/dev/tcp/127.0.0.1/$port"; } 2>/dev/null; do
+        kill -0 "$node" || { cat log; false; }
+        sleep 0.1
+    done
+    echo 'SET colour green' >&"$client"
+    read -r -t 60 -u "$client" reply
+    prints 'OK 5' echo "$reply"
+    exec {client}>&-
+    kill "$node"
+    wait "$node" || :
+}
+
+languages() {
+    cp -r "$prefix"/share/doc/raftguard/examples/{cpp,rust} .
+    c++ -std=c++17 -Wall -Werror cpp/map.cpp $(pkg-config --cflags --libs raftguard raftguard-heap) -o cpp/map
+    cargo build --quiet --offline --manifest-path rust/Cargo.toml --target-dir rust/target
+    serves cpp/map 7102
+    serves rust/target/debug/map 7103
+}
+
 first_release() {
     cc user.c -I"$RGUARD_FIRST_RELEASE/include" -L"$RGUARD_FIRST_RELEASE" -Wl,--allow-shlib-undefined \
         -lraftguard -luv -o old-shared
@@ -117,7 +143,7 @@ completions() {
     done
 }
 
-[ $# -gt 0 ] || set -- main_job chaos by_pkg_config by_cmake man_pages completions pages \
+[ $# -gt 0 ] || set -- main_job chaos by_pkg_config by_cmake languages man_pages completions pages \
     ${RGUARD_FIRST_RELEASE:+first_release}
 for part; do
     "$part"

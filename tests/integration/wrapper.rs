@@ -1,0 +1,72 @@
+// SPDX-License-Identifier: Apache-2.0
+
+//! Checks what examples/rust promises beyond the example. usage: wrapper ADDRESS ADDRESS
+
+use raftguard::{Engine, Error, Options, Service};
+use std::{env, fs::create_dir, thread, time::Duration};
+
+/// Each of the two bugs strikes once, and leaves a folder as its mark.
+#[derive(Default)]
+struct Counter(usize);
+
+impl Engine for Counter {
+    type Reply = usize;
+
+    fn apply(&mut self, command: &[u8]) -> usize {
+        assert!(command != b"panic" || create_dir("thrown").is_err());
+        if command == b"overrun" && create_dir("overrun").is_ok() {
+            let mut block = vec![0u8; 20];
+            unsafe { block.as_mut_ptr().add(20).write_volatile(1) };
+        }
+        self.0 += usize::from(command.is_empty());
+        self.0
+    }
+    fn query(&self, question: &[u8]) -> usize {
+        assert!(question.is_empty());
+        self.0
+    }
+    fn digest(&self) -> u64 {
+        self.0 as u64
+    }
+    fn snapshot(&self) -> Vec<u8> {
+        vec![0; self.0]
+    }
+    fn restore(snapshot: &[u8]) -> Option<Self> {
+        Some(Self(snapshot.len()))
+    }
+}
+
+fn open(dir: &str, members: u64) -> Result<Service<Counter>, Error> {
+    let _ = create_dir(dir);
+    let peers: Vec<_> = (1..=members).zip(env::args().skip(1)).collect();
+    let (dir, address) = (dir.into(), peers[0].1.clone());
+    Service::open(&Options {
+        dir,
+        id: 1,
+        address,
+        peers,
+        snapshot_threshold: 2,
+        ..Options::default()
+    })
+}
+
+fn main() -> Result<(), Error> {
+    let service = open("alone", 1)?;
+    for (command, count) in [("panic", 0), ("overrun", 0), ("", 1), ("", 2)] {
+        assert_eq!(service.submit(command.as_bytes(), Duration::MAX)?, count);
+    }
+    assert!(thread::scope(|s| s.spawn(|| service.query(b"?", Duration::MAX)).join().is_err()));
+    assert!(open("alone", 1).is_err() && open("a\0b", 1).is_err());
+    drop(service);
+    assert_eq!(open("alone", 1)?.query(b"", Duration::MAX)?, 2);
+
+    let service = open("leaderless", 2)?;
+    let fails = |timeout| matches!(service.submit(b"", timeout), Err(Error::Failed { .. }));
+    assert!(fails(Duration::ZERO));
+    thread::scope(|s| {
+        s.spawn(|| assert!(fails(Duration::MAX)));
+        service.stop();
+    });
+    println!("as promised");
+    Ok(())
+}
