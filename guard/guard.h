@@ -260,8 +260,7 @@ struct rguard_guard_options
  * core as it would have. A program with handlers, signal masks or alternate stacks of its own
  * should read "limits" below.
  *
- * Calls are reference-counted: pair each with rguard_guard_fini(). Two threads must not call it at
- * once.
+ * Calls are reference-counted: pair each with rguard_guard_fini().
  *
  * @options: may be NULL.
  * Errors:   -errno; RGUARD_ENOTSUP when another runtime keeps the signals (ASan with
@@ -280,7 +279,7 @@ RGUARD_API void rguard_guard_fini(void);
 typedef void (*rguard_violation_hook)(void *user, const struct rguard_violation *v);
 
 /* Adds or removes a hook that sees every violation of the process, fatal ones too: a dying leader
- * sends its handover message from one. Only one thread at a time may add or remove hooks.
+ * sends its handover message from one.
  *
  * @user:  must outlive a call that another thread has begun: remove does not wait for it.
  * Errors: -EINVAL; RGUARD_EBUSY beyond 4096 hooks. */

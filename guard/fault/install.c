@@ -11,11 +11,14 @@
 
 #include <dlfcn.h>
 #include <errno.h>
+#include <pthread.h>
 #include <stdlib.h>
 #include <sys/auxv.h>
 
 /* This counts the calls of rguard_guard_init() that rguard_guard_fini() has not undone yet. */
 static unsigned users;
+/* Replicas on different threads may open and close at the same time. */
+static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
 
 /* Turns strict mode on or off. On x86-64 it also installs or removes the single-step handler. */
 static void set_strict(bool on)
@@ -65,7 +68,7 @@ static int install(void)
     return 0;
 }
 
-int rguard_guard_init(const struct rguard_guard_options *options)
+static int add_user(const struct rguard_guard_options *options)
 {
     static const struct rguard_guard_options defaults = {.size = sizeof defaults};
     const struct rguard_guard_options *o = options != NULL ? options : &defaults;
@@ -95,7 +98,7 @@ int rguard_guard_init(const struct rguard_guard_options *options)
     return 0;
 }
 
-void rguard_guard_fini(void)
+static void remove_user(void)
 {
     if (users == 0 || --users > 0) {
         return;
@@ -109,6 +112,21 @@ void rguard_guard_fini(void)
     rguard__crash_path("");
     rguard__crash_to_stderr(false);
     rguard__trap_options.share_signals = false;
+}
+
+int rguard_guard_init(const struct rguard_guard_options *options)
+{
+    pthread_mutex_lock(&lock);
+    const int rv = add_user(options);
+    pthread_mutex_unlock(&lock);
+    return rv;
+}
+
+void rguard_guard_fini(void)
+{
+    pthread_mutex_lock(&lock);
+    remove_user();
+    pthread_mutex_unlock(&lock);
 }
 
 bool rguard__trap_declined(void)

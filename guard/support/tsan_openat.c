@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* openat() for builds with ThreadSanitizer, by way of open().
+/* openat() and opendir() for builds with ThreadSanitizer, by way of open().
  *
- * TSan sees neither openat() nor libuv's close, which is a bare system call. A file that a worker
+ * TSan sees neither of them, nor libuv's close, which is a bare system call. A file that a worker
  * opens would inherit the access history of the socket that had the same descriptor, and seem to
  * race with the loop. This way TSan learns that it is new, and still finds real races for a
  * descriptor. */
@@ -9,6 +9,7 @@
 #include "guard/support/sanitizers.h"
 
 #if RGUARD__TSAN
+#include <dirent.h>
 #include <fcntl.h>
 #include <limits.h>
 #include <stdarg.h>
@@ -27,5 +28,11 @@ int openat(int dir, const char *name, int flags, ...)
     }
     snprintf(path, sizeof path, "/proc/self/fd/%d/%s", dir, name);
     return open(path, flags, mode);
+}
+
+DIR *opendir(const char *name)
+{
+    const int fd = open(name, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+    return fd >= 0 ? fdopendir(fd) : NULL;
 }
 #endif

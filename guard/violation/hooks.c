@@ -4,12 +4,13 @@
  * removes a hook.
  *
  * Invariant: a hook is called with the user pointer that it was added with, and no lock is
- * taken. */
+ * taken to call it. */
 #include "guard/violation/violation.h"
 
 #include <raftguard/trace.h>
 
 #include <errno.h>
+#include <pthread.h>
 
 #if __has_include(<sys/sdt.h>)
 #include <sys/sdt.h>
@@ -30,6 +31,8 @@ struct hook
 static struct hook hooks[MAX_HOOKS];
 /* Only the first `used` entries of hooks[] have ever held a hook, so readers stop there. */
 static unsigned used;
+/* Threads that add or remove a hook take turns. */
+static pthread_mutex_t writing = PTHREAD_MUTEX_INITIALIZER;
 
 void rguard__violation_now(struct rguard_violation *v)
 {
@@ -92,24 +95,29 @@ int rguard_guard_hook_add(rguard_violation_hook hook, void *user)
     if (hook == NULL) {
         return -EINVAL;
     }
-    for (unsigned i = 0; i < MAX_HOOKS; i++) {
+    int rv = RGUARD_EBUSY;
+    pthread_mutex_lock(&writing);
+    for (unsigned i = 0; i < MAX_HOOKS && rv != 0; i++) {
         if (hooks[i].seq % 2 == 0) {
             __atomic_store_n(&hooks[i].fn, hook, __ATOMIC_RELEASE);
             __atomic_store_n(&hooks[i].user, user, __ATOMIC_RELEASE);
             __atomic_add_fetch(&hooks[i].seq, 1, __ATOMIC_RELEASE);
             __atomic_store_n(&used, i < used ? used : i + 1, __ATOMIC_RELEASE);
-            return 0;
+            rv = 0;
         }
     }
-    return RGUARD_EBUSY;
+    pthread_mutex_unlock(&writing);
+    return rv;
 }
 
 void rguard_guard_hook_remove(rguard_violation_hook hook, void *user)
 {
+    pthread_mutex_lock(&writing);
     for (unsigned i = 0; i < used; i++) {
         if (hooks[i].seq % 2 != 0 && hooks[i].fn == hook && hooks[i].user == user) {
             __atomic_add_fetch(&hooks[i].seq, 1, __ATOMIC_RELEASE);
-            return;
+            break;
         }
     }
+    pthread_mutex_unlock(&writing);
 }

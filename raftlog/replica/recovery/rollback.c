@@ -30,12 +30,19 @@
 
 /* ---- the handover message -------------------------------------------------------------------- */
 
+/* Tells whether the calling thread is in an apply of @rep. It may be the thread of another replica. */
+static bool is_applying(const rguard_replica *rep)
+{
+    const struct rguard__apply_guard *g = &rep->apply.guard;
+    return (rguard__self()->applying == &g->entry || !g->is_open) && rep->apply.applying;
+}
+
 /* Sends the handover message from the guard's signal handler, if the violation is fatal or arose in
  * an apply. It is async-signal-safe. */
 static void on_violation(void *user, const struct rguard_violation *v)
 {
     rguard_replica *rep = user;
-    if (v->kind == RGUARD_V_SELFTEST || (v->class_ != RGUARD_CLASS_FATAL && !rep->apply.applying)) {
+    if (v->kind == RGUARD_V_SELFTEST || (v->class_ != RGUARD_CLASS_FATAL && !is_applying(rep))) {
         return;
     }
     if (rep->recovery.pid == getpid() || rep->recovery.pid == 0) {
