@@ -33,7 +33,7 @@
     X(RGUARD_ESTATE, -20020, "not allowed in the present state")                                   \
     X(RGUARD_ELOCKED, -20021, "directory is in use by another process")                            \
     X(RGUARD_ECANCELED, -20022, "canceled by close")                                               \
-    X(RGUARD_ELOST, -20023, "leadership was lost; whether the command commits is unknown")         \
+    X(RGUARD_ELOST, -20023, "leadership was lost or no result came; the outcome is unknown")       \
     X(RGUARD_EREFUSED, -20024, "refused by policy or capability")                                  \
     X(RGUARD_EEVICTED, -20025,                                                                     \
       "client is not known any more; an earlier try may have been applied")                        \

@@ -14,7 +14,8 @@
  *
  * The callbacks of this header run on the loop's thread, as the engine's apply() does, so the
  * engine needs no lock. They must not block, nor be left by an exception or a longjmp(). No
- * function here may be called from a signal handler, from the engine, or from a query's body. */
+ * function here may be called from a signal handler, from the engine, from a query's body, or from
+ * the callback that copies a result. */
 
 #include <raftguard/raftlog.h>
 
@@ -80,7 +81,8 @@ typedef void (*rguard_done_cb)(void *user, int status);
  * @timeout_ms: sets the deadline; with 0 there is none. It also covers a wait for room in the queue.
  * Errors:  -ETIMEDOUT if no leader has taken the command in time; in its place RGUARD_EOLDMEMBER or
  *          RGUARD_EBLOCKED if that was the obstacle. RGUARD_EREJECTED, RGUARD_EREFUSED,
- *          RGUARD_ETOOBIG and -ENOSPC, as for rguard_propose_once(). RGUARD_ECANCELED if the service
+ *          RGUARD_ETOOBIG and -ENOSPC, as for rguard_propose_once(). RGUARD_ECHECKSUM if the command
+ *          was damaged in memory while it waited. RGUARD_ECANCELED if the service
  *          is stopped; RGUARD_ESTATE if the replica is poisoned or removed; -EDEADLK on the loop's
  *          thread; -EINVAL; -ENOMEM.
  * Thread:  any but the loop's.

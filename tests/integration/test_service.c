@@ -38,6 +38,8 @@ static struct member
         size_t len;
         char bytes[LARGE];
     } result;
+    rguard_arena *arena;
+    uint64_t *slot; /* An engine with an arena keeps its count here. */
     rguard_service *svc;
     struct rguard_engine engine;
     struct rguard_replica_options options;
@@ -118,7 +120,11 @@ static int tear_down(void **state)
 {
     (void)state;
     for (unsigned i = 0; i < c.n; i++) {
+        rguard_service_stop(members[i].svc);
+    }
+    for (unsigned i = 0; i < c.n; i++) {
         down(&members[i]);
+        rguard_arena_destroy(members[i].arena);
     }
     cluster_destroy(&c);
     return 0;
@@ -219,7 +225,7 @@ static void every_command_is_applied_once_while_leaders_change(void **state)
     UNTIL(follower->leader == with_role(RGUARD_ROLE_LEADER)->options.id)
     down(&members[3 - (leader - members) - (follower - members)]);
     UNTIL(follower->leader == 0)
-    assert_int_equal(rguard_submit(follower->svc, "", 0, 20, NULL, NULL) != 0, true);
+    UNTIL(rguard_submit(follower->svc, "", 0, 20, NULL, NULL) == -ETIMEDOUT)
     assert_int_equal(rguard_query(follower->svc, NULL, 0, 20, read_count, follower), -ETIMEDOUT);
 }
 
@@ -250,6 +256,71 @@ static void two_of_three_wait_out_a_busy_leader(void **state)
     UNTIL(rguard_submit(with_role(RGUARD_ROLE_FOLLOWER)->svc, cmd, sizeof cmd, 2000, NULL, NULL) ==
           RGUARD_ETOOBIG)
     assert_int_equal(count_on(&members[0]), 60);
+}
+
+static atomic_bool faults;
+
+static int apply_in_arena(void *user, uint64_t index, const void *cmd, size_t len, void **result)
+{
+    struct member *m = user;
+    (void)index, (void)cmd, (void)len;
+    rguard_touch(m->slot, sizeof *m->slot);
+    m->result.count = ++*m->slot;
+    *result = &m->result;
+    return m == members && atomic_exchange(&faults, false) ? rguard_window_raise(RGUARD_V_INJECTED)
+                                                           : 0;
+}
+
+static int empty_arena(void *user, const void *data, size_t len)
+{
+    struct member *m = user;
+    (void)data, (void)len;
+    rguard_arena_reset(m->arena);
+    const int rv = rguard_alloc(m->arena, sizeof *m->slot, (void **)&m->slot);
+    *m->slot = 0;
+    return rv;
+}
+
+static uint64_t digest_of_arena(void *user)
+{
+    return *((struct member *)user)->slot;
+}
+
+/* Damages the count, and returns how often the state was rebuilt before. */
+static int damage(void *user, rguard_replica *rep)
+{
+    *((struct member *)user)->slot += rep->recovery.reloads == 0;
+    return (int)rep->recovery.reloads;
+}
+
+static void a_caller_outlives_a_rewind_and_arenas_are_scrubbed(void **state)
+{
+    const struct rguard_arena_options arena = {
+        .size = sizeof arena, .name = "count", .bytes = 1 << 16};
+    (void)state;
+    prepare(3);
+    for (unsigned i = 0; i < 3; i++) {
+        struct member *m = &members[i];
+        assert_int_equal(rguard_arena_create(&arena, &m->arena), 0);
+        assert_int_equal(empty_arena(m, NULL, 0), 0);
+        m->engine = (struct rguard_engine){.size = sizeof m->engine,
+                                           .user = m,
+                                           .apply = apply_in_arena,
+                                           .restore = empty_arena,
+                                           .digest = digest_of_arena,
+                                           .arenas = &m->arena,
+                                           .n_arenas = 1};
+        m->options.policy = RGUARD_POLICY_REWIND;
+        m->options.digest_every = UINT32_MAX;
+        up(i);
+    }
+    assert_int_equal(increment(members), 1);
+    faults = true;
+    assert_int_equal(increment(members), 2);
+    assert_false(faults);
+    assert_int_equal(count_on(&members[1]), 2);
+    UNTIL(rguard_service_call(members[1].svc, damage, &members[1]) == 1)
+    assert_int_equal(increment(&members[1]), 3);
 }
 
 /* ---- one member ------------------------------------------------------------------------------ */
@@ -321,6 +392,34 @@ static void a_deadline_holds_while_the_engine_has_the_loop(void **state)
     assert_int_equal(late, 0);
 }
 
+/* Returns 0 if all earlier queries have been answered, which they are when the loop has gone on. */
+static int read_slowly(void *user, const void *query, size_t len)
+{
+    (void)user, (void)len;
+    usleep(10000);
+    return n_done != *(const unsigned *)query;
+}
+
+static int begin_slow_queries(void *svc, rguard_replica *rep)
+{
+    int rv = 0;
+    (void)rep;
+    for (unsigned i = 0; rv == 0 && i < 3; i++) {
+        rv = rguard_query_async(svc, &i, sizeof i, 0, read_slowly, on_done, NULL);
+    }
+    return rv;
+}
+
+static void the_loop_goes_on_between_slow_queries(void **state)
+{
+    (void)state;
+    prepare(1);
+    rguard_service *svc = up(0);
+    assert_int_equal(rguard_service_call(svc, begin_slow_queries, svc), 0);
+    UNTIL(n_done == 3)
+    assert_int_equal(n_wanted, 3);
+}
+
 static void on_registered(void *user, int status, void *result, uint64_t index)
 {
     (void)result, (void)index;
@@ -360,7 +459,7 @@ static void close_when_done(void *svc, int status)
     const bool holds = status == 0 && rguard_submit(svc, "", 0, 0, NULL, NULL) == -EDEADLK &&
                        rguard_query(svc, "", 0, 0, read_count, members) == -EDEADLK &&
                        rguard_service_call(svc, open_requests, NULL) == 0;
-    wanted = holds ? RGUARD_ECANCELED : 0;
+    wanted = holds ? RGUARD_ECANCELED : 1;
     (void)rguard_submit_async(svc, "", 0, 0, NULL, on_done, NULL);
     rguard_service_close(svc);
 }
@@ -372,20 +471,31 @@ static void submit_and_close(void)
     assert_int_equal(rguard_submit_async(svc, "", 0, 0, NULL, close_when_done, svc), 0);
 }
 
+static void on_thread_end(void *user)
+{
+    on_done(user, 0);
+}
+
+static void count_thread_end(void *key, int role, uint64_t leader_id)
+{
+    (void)role, (void)leader_id;
+    (void)pthread_setspecific(*(pthread_key_t *)key, key);
+}
+
 static void a_callback_may_close_but_not_block(void **state)
 {
+    static pthread_key_t key;
     (void)state;
     prepare(1);
+    assert_int_equal(pthread_key_create(&key, on_thread_end), 0);
+    members->options.role_changed = count_thread_end;
+    members->options.role_user = &key;
     submit_and_close();
-    UNTIL(n_wanted == 1)
-    /* The directory and the port are given up. */
-    members[1].engine =
-        (struct rguard_engine){.size = sizeof members->engine, .user = &members[1], .apply = apply};
-    members[1].options = members->options;
-    members[1].options.engine = &members[1].engine;
-    UNTIL(rguard_service_open(&members[1].options, &members[1].svc, NULL, 0) == 0)
-    assert_int_equal(count_on(&members[1]), 1);
-    down(&members[1]);
+    UNTIL(n_done == 2)
+    assert_int_equal(n_wanted, 1);
+    members->result.count = 0;
+    up(0); /* The directory and the port were given up. */
+    assert_int_equal(count_on(members), 1);
 }
 
 static void a_service_runs_on_the_programs_loop(void **state)
@@ -458,8 +568,10 @@ int main(void)
     const struct CMUnitTest tests[] = {
         TEST(every_command_is_applied_once_while_leaders_change),
         TEST(two_of_three_wait_out_a_busy_leader),
+        TEST(a_caller_outlives_a_rewind_and_arenas_are_scrubbed),
         TEST(the_queue_is_bounded_and_stopping_answers_everybody),
         TEST(a_deadline_holds_while_the_engine_has_the_loop),
+        TEST(the_loop_goes_on_between_slow_queries),
         TEST(an_evicted_session_is_replaced),
         TEST(a_callback_may_close_but_not_block),
         TEST(a_service_runs_on_the_programs_loop),

@@ -34,6 +34,9 @@
 #define COMMAND_BYTES 4096u
 /* A frame ends with the command that brings it to this many bytes. */
 #define FRAME_BYTES (64u << 10)
+/* Queries run for this many ms in a row. The others wait for the next read barrier, so that slow ones
+ * do not hold up heartbeats. */
+#define QUERIES_MS 5u
 /* The pause before commands are sent again doubles up to this many election timeouts. */
 #define RESEND_TIMEOUTS 4u
 
@@ -73,16 +76,20 @@ void rguard__submit(rguard_replica *rep, struct rguard_request *r, uint32_t time
 
 void rguard__submits_process(rguard_replica *rep)
 {
+    struct rguard_submits *s = &rep->submits;
     rguard__forwarded_confirm(rep);
-    if (rep->submits.n > 0) {
+    if (s->n > 0) {
         follow_leader(rep);
         check_session(rep);
         follow_confirmations(rep);
         send_open(rep);
         begin_barrier(rep);
-        answer(&rep->submits);
+        answer(s);
     }
-    (void)rguard__forwarded_propose(rep, UINT64_MAX);
+    /* Small commands of followers must not pass a large one of the leader for ever. */
+    const bool waits =
+        s->next != NULL && s->leader == rep->node.opt.id && s->obstacle == RGUARD_EBUSY;
+    (void)rguard__forwarded_propose(rep, waits ? s->next->since_ms : UINT64_MAX);
 }
 
 /* ---- the lists ------------------------------------------------------------------------------- */
@@ -175,7 +182,7 @@ static bool is_final(int error)
            error == -ENOSPC;
 }
 
-/* Ends the commands of @list whose deadline is not after @now_ms. */
+/* Ends the requests of @list whose deadline is not after @now_ms. */
 static void give_up(struct rguard_submits *s, struct rguard_request_list *list, uint64_t now_ms,
                     int status)
 {
@@ -506,25 +513,39 @@ void rguard__submits_frame(rguard_replica *rep, const struct rguard_frame *f)
 
 /* ---- queries --------------------------------------------------------------------------------- */
 
-/* A read index also stands in for a confirmation that was lost. */
-static void on_barrier(void *user, int status)
+static void run_queries(rguard_replica *rep)
 {
-    rguard_replica *rep = user;
     struct rguard_submits *s = &rep->submits;
     struct rguard_request *r;
-    s->barrier = RGUARD_BARRIER_NONE;
-    s->query_obstacle = status;
-    if (status == 0 && rguard__state_counts(rep)) {
-        confirm(rep, rep->reads.index);
-    }
-    while (status == 0 && (r = TAILQ_FIRST(&s->reading)) != NULL) {
+    const uint64_t until_ms = rguard__now(&rep->node) + QUERIES_MS;
+    while ((r = TAILQ_FIRST(&s->reading)) != NULL) {
         const int rv = r->run(r, NULL);
         if (rv == RGUARD_ESTATE) {
             s->barrier = RGUARD_BARRIER_PAUSED;
             break;
         }
         finish(s, &s->reading, r, rv);
+        if (rguard__now(&rep->node) >= until_ms) {
+            break;
+        }
     }
+}
+
+/* A read index also stands in for a confirmation that was lost. After an error the replica may be
+ * closed, and have no clock. */
+static void on_barrier(void *user, int status)
+{
+    rguard_replica *rep = user;
+    struct rguard_submits *s = &rep->submits;
+    s->barrier = RGUARD_BARRIER_NONE;
+    s->query_obstacle = status;
+    if (status == 0 && rguard__state_counts(rep)) {
+        confirm(rep, rep->reads.index);
+    }
+    if (status == 0) {
+        run_queries(rep);
+    }
+    TAILQ_CONCAT(&s->reading, &s->queries, link); /* Those that are left keep their turn. */
     TAILQ_CONCAT(&s->queries, &s->reading, link);
 }
 

@@ -4,7 +4,7 @@
  *     any thread   enqueue() ---- the inbox ---->  on_wake() --> submit.c   the loop's thread
  *                  await()   <-------------------  on_done()
  *
- * A job has a copy of its bytes, and a blocked caller waits on the job and not on the service. So a
+ * A job has a copy of its bytes, and a blocked caller no longer needs the service. So a
  * caller can leave at its deadline although the engine holds the loop, and a service can be freed
  * while its last callers are still waking up.
  *
@@ -17,10 +17,14 @@
 #include <raftguard/testing.h>
 
 #include <errno.h>
+#include <limits.h>
+#include <linux/futex.h>
 #include <semaphore.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/param.h>
+#include <sys/syscall.h>
+#include <unistd.h>
 #include <uv.h>
 
 /* The loop looks at the deadlines, and scrubs, every so many ms. */
@@ -28,6 +32,11 @@
 /* A caller waits this many ms beyond its deadline for the loop, which knows the outcome better. */
 #define GRACE_MS 100u
 #define NEVER    UINT64_MAX
+
+/* Blocked callers sleep on this futex, which counts the wake-ups. Those whose jobs leave the inbox
+ * together have the same bit, so one system call wakes a batch. With a call for each, the first
+ * caller would take the processor from the loop before the others are answered. */
+static atomic_uint wakeups;
 
 /* A service goes through these states in this order, and may skip some. */
 enum state { OPENING, RUNNING, STOPPING, CLOSED };
@@ -44,6 +53,7 @@ struct rguard_service
     uv_loop_t own_loop;
     uv_async_t wake;
     uv_timer_t timer;
+    uint32_t answered; /* The callers with these bits are to be woken. */
     bool frees_itself; /* True if the service was closed from the loop's thread. */
 
     /* The mutex protects the remaining fields, and @changed tells of any change in them. */
@@ -51,6 +61,7 @@ struct rguard_service
     pthread_cond_t changed;
     enum state state;
     struct rguard_request_list inbox;
+    unsigned batches;       /* The inbox has been emptied this many times. */
     size_t jobs, bytes;     /* This many jobs are unanswered, and they have this many bytes. */
     unsigned wait_for_room; /* This many callers wait because the queue is full. */
 };
@@ -72,10 +83,10 @@ struct job
     rguard_service *svc;
     struct order order;
     uint64_t deadline_ms;
+    uint32_t bit;       /* A blocked caller sleeps with this bit. */
     atomic_uint owners; /* The last of the loop and a blocked caller frees the job. */
     /* The mutex protects @stage, and is held while a callback of a blocked caller runs. */
     pthread_mutex_t mutex;
-    pthread_cond_t answered;
     enum { QUEUED, TAKEN, ANSWERED, ABANDONED } stage;
     int status;
     _Alignas(max_align_t) uint8_t bytes[];
@@ -140,10 +151,15 @@ static uint64_t now_ms(void)
     return (uint64_t)now.tv_sec * 1000 + (uint64_t)now.tv_nsec / 1000000;
 }
 
+static struct timespec timespec_of(uint64_t ms)
+{
+    return (struct timespec){(time_t)(ms / 1000), (long)(ms % 1000) * 1000000};
+}
+
 /* Waits for @cond once. Returns false if the time @until_ms has come. */
 static bool wait_until(pthread_cond_t *cond, pthread_mutex_t *mutex, uint64_t until_ms)
 {
-    const struct timespec at = {(time_t)(until_ms / 1000), (long)(until_ms % 1000) * 1000000};
+    const struct timespec at = timespec_of(until_ms);
     return (until_ms == NEVER ? pthread_cond_wait(cond, mutex)
                               : pthread_cond_timedwait(cond, mutex, &at)) == 0;
 }
@@ -161,7 +177,6 @@ static void init_lock(pthread_cond_t *cond, pthread_mutex_t *mutex)
 static void release(struct job *j)
 {
     if (atomic_fetch_sub(&j->owners, 1) == 1) {
-        pthread_cond_destroy(&j->answered);
         pthread_mutex_destroy(&j->mutex);
         free(j);
     }
@@ -190,6 +205,7 @@ static int enqueue(rguard_service *svc, struct job *j)
     }
     if (rv == 0) {
         j->owners++;
+        j->bit = j->order.blocks ? 1u << svc->batches % 32 : 0;
         svc->jobs++;
         svc->bytes += j->request.len;
         TAILQ_INSERT_TAIL(&svc->inbox, &j->request, link);
@@ -202,8 +218,15 @@ static int enqueue(rguard_service *svc, struct job *j)
 static int await(struct job *j)
 {
     const uint64_t until_ms = j->deadline_ms == NEVER ? NEVER : j->deadline_ms + GRACE_MS;
+    const struct timespec at = timespec_of(until_ms);
     pthread_mutex_lock(&j->mutex);
-    while (j->stage != ANSWERED && wait_until(&j->answered, &j->mutex, until_ms)) {
+    for (bool is_late = false; j->stage != ANSWERED && !is_late;) {
+        const unsigned seen = wakeups;
+        pthread_mutex_unlock(&j->mutex);
+        is_late = syscall(SYS_futex, &wakeups, FUTEX_WAIT_BITSET_PRIVATE, seen,
+                          until_ms == NEVER ? NULL : &at, NULL, j->bit) != 0 &&
+                  errno == ETIMEDOUT;
+        pthread_mutex_lock(&j->mutex);
     }
     const int rv = j->stage == ANSWERED                        ? j->status
                    : j->stage == TAKEN && !j->request.is_query ? RGUARD_ELOST
@@ -237,7 +260,7 @@ static int request(rguard_service *svc, const void *data, size_t len, uint32_t t
         .owners = 1};
     j->request.data = memcpy(j->bytes, len > 0 ? data : "", len);
     j->request.crc = order.body == NULL ? rguard_crc32c(0, j->bytes, len) : 0;
-    init_lock(&j->answered, &j->mutex);
+    pthread_mutex_init(&j->mutex, NULL);
     int rv = enqueue(svc, j);
     if (rv == 0 && order.blocks) {
         rv = await(j);
@@ -290,7 +313,13 @@ static void on_done(struct rguard_request *r, int status)
     j->status = status != 0 ? status : j->status;
     j->stage = ANSWERED;
     pthread_mutex_unlock(&j->mutex);
-    pthread_cond_signal(&j->answered);
+    svc->answered |= j->bit;
+    if (svc->answered != 0 && (svc->rep == NULL || TAILQ_EMPTY(&svc->rep->submits.over))) {
+        wakeups++;
+        (void)syscall(SYS_futex, &wakeups, FUTEX_WAKE_BITSET_PRIVATE, INT_MAX, NULL, NULL,
+                      svc->answered);
+        svc->answered = 0;
+    }
     if (j->order.done != NULL) {
         j->order.done(j->order.user, j->status);
     }
@@ -331,6 +360,7 @@ static void on_wake(uv_async_t *wake)
     struct rguard_request_list jobs = TAILQ_HEAD_INITIALIZER(jobs);
     pthread_mutex_lock(&svc->mutex);
     TAILQ_CONCAT(&jobs, &svc->inbox, link);
+    svc->batches++;
     const bool stops = svc->state == STOPPING;
     pthread_mutex_unlock(&svc->mutex);
 
