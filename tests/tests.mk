@@ -59,6 +59,10 @@ $(B)/tests/integration/test_ordinary_server $(B)/tests/integration/test_tolerate
 
 $(B)/tests/integration/test_bundle $(B)/tests/integration/test_reject $(B)/tests/integration/test_restart $(B)/tests/integration/test_founding_data: | $(B)/librguard-heap.so
 
+# test_service_linear.py runs this threaded server on the guarded heap.
+$(call program,service-node,tests/integration/service_node.c)
+$(B)/tests/integration/test_service_linear: | $(B)/bin/service-node $(B)/librguard-heap.so
+
 # A test in Python gets a launcher of the same name, so that it is picked, started and counted like one in C.
 $(PY_TESTS): $(B)/%: %.py tests/tests.mk | $(BUILD)/has-tests
 	@mkdir -p $(@D)
@@ -112,7 +116,7 @@ $(RELEASES): release-%: $(BUILD)/has-tests
 # Tests are built in the testing variant, where detectors can be switched off. The integration tests also run the
 # ordinary tools, and some of them these.
 BESIDE_TESTS := $(call needed_by,test_bench test_bench_cluster test_wal_compare,benchmarks) \
-    $(call needed_by,test_release test_upgrade test_identity test_status test_member_tool test_survive,releases)
+    $(call needed_by,test_release test_upgrade test_service_linear test_identity test_status test_member_tool test_survive,releases)
 
 # ---- running them
 

@@ -8,12 +8,13 @@
 ## make bench-heap    time and memory of engines and buffers on the guarded heap, beside glibc, Scudo and ASan (6 minutes)
 ## make bench-sqlite  writes a second of a guarded SQLite cluster, beside the same program on glibc (1 minute)
 ## make bench-deadly  how much of the time that cluster takes writes, with a deadly command every second (2 minutes)
+## make bench-submit  commands from threads, on the leader and on a follower, beside rguard_propose() (1 minute)
 ## make compare       libraft's own log and ours through seven disk faults: what is lost, and what is reported
 ## make benchmarks    build the programs of the benchmarks without running them
-.PHONY: benchmarks bench bench-cluster bench-heap compare
+.PHONY: benchmarks bench bench-cluster bench-heap bench-submit compare
 
 BENCH_TOOLS := $(B)/bin/rguard-bench-counter $(B)/bin/rguard-bench-delay
-benchmarks: $(B)/bin/rguard-bench $(B)/bin/rguard-wal-compare $(BENCH_TOOLS)
+benchmarks: $(B)/bin/rguard-bench $(B)/bin/rguard-wal-compare $(B)/bin/rguard-bench-submit $(BENCH_TOOLS)
 
 # rguard-bench compares failpoints with libfiu, which the first `make bench` installs.
 HAVE_FIU := $(call have,fiu-control.h,1)
@@ -26,6 +27,7 @@ $(call program,rguard-bench,$(BENCH_SRC),$(if $(HAVE_FIU),-lfiu) -ljson-c -lm)
 $(call program,rguard-wal-compare,tests/bench/compare/*.c guard/tool/json.c,-ljson-c)
 $(call program,rguard-bench-counter,tests/bench/cluster/counter.c)
 $(call program,rguard-bench-delay,tests/bench/cluster/delay.c)
+$(call program,rguard-bench-submit,tests/bench/cluster/submit.c)
 
 bench: $(BUILD)/has-bench
 	+@$(PARALLEL) $(B)/bin/rguard-bench $(B)/bin/rguard-kv
@@ -44,6 +46,11 @@ $(B)/bin/heap-workloads $(B)/bin/heap-workloads-asan: tests/bench/heap/workloads
 bench-heap: $(BUILD)/has-heaploads
 	+@$(PARALLEL) $(addprefix $(B)/,librguard-heap.so bin/heap-workloads bin/heap-workloads-asan)
 	python3 -B tests/bench/heap/run.py $(B) $(BENCH)
+
+bench-submit:
+	+@$(PARALLEL) $(B)/bin/rguard-bench-submit
+	rm -rf $(BUILD)/bench-submit && mkdir $(BUILD)/bench-submit
+	$(B)/bin/rguard-bench-submit $(BUILD)/bench-submit $(BENCH)
 
 compare:
 	+@$(PARALLEL) $(B)/bin/rguard-wal-compare

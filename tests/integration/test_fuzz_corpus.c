@@ -30,11 +30,11 @@ int main(void)
 {
 #define TARGET(name) ((struct CMUnitTest){name, replay, NULL, NULL, (char[]){name}})
     const struct CMUnitTest tests[] = {
-        TARGET("backup"),      TARGET("contacts"),    TARGET("failpoint"), TARGET("frame"),
-        TARGET("groups"),      TARGET("handshake"),   TARGET("kv_text"),   TARGET("resp"),
-        TARGET("rpc"),         TARGET("settings"),    TARGET("wal_dir"),   TARGET("elf"),
-        TARGET("clients"),     TARGET("kv_commands"), TARGET("import"),    TARGET("transfer"),
-        TARGET("mitigations"), TARGET("status"),      TARGET("test_node"),
+        TARGET("backup"),   TARGET("contacts"),    TARGET("failpoint"),   TARGET("frame"),
+        TARGET("groups"),   TARGET("handshake"),   TARGET("kv_text"),     TARGET("resp"),
+        TARGET("rpc"),      TARGET("settings"),    TARGET("wal_dir"),     TARGET("elf"),
+        TARGET("clients"),  TARGET("forward"),     TARGET("kv_commands"), TARGET("import"),
+        TARGET("transfer"), TARGET("mitigations"), TARGET("status"),      TARGET("test_node"),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

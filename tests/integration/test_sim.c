@@ -276,6 +276,7 @@ static struct bug bugs[] = {
     {"frame_crc", "--seeds 200", 0},        /* none on the wire */
     {"double_free", "--seeds 60", 0},       /* a second free is not noticed */
     {"scrub", "--seeds 60", SAFETY},        /* nor a flipped bit at rest */
+    {"once", "--profile submit --seeds 60", SAFETY},      /* a retry is applied again */
     {"agreement", "--profile errs --seeds 20", SAFETY},   /* a wrong result is not noticed */
     {"drop_corrupt", "--profile rot --seeds 60", SAFETY}, /* damage taken for a torn tail */
     {"snapshot_crc", "--profile rot --seeds 60", SAFETY}, /* a damaged snapshot is restored */

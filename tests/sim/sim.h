@@ -571,6 +571,8 @@ void channel_describe(const struct node *n, char *text, size_t cap);
     /* [node*, on] A shortage of descriptors and memory for the disk begins (1) or ends */           \
     /* (0). */                                                                                       \
     X(LACK, "lack", 2)                                                                               \
+    /* From time 0 on, the clients submit to any node, as the callers of a service do. */            \
+    X(SUBMIT, "submit", 0)                                                                           \
     /* [rejects, aborts, sessions] At time 0, the nodes get RGUARD_REPEAT_TOLERATE (0) or */         \
     /* RGUARD_REPEAT_REJECT (1), perhaps a policy that aborts (1) or restarts in place (2), */       \
     /* and the clients retry in sessions. The next three steps need this one. */                     \
@@ -703,6 +705,8 @@ struct client
     struct op *doubt; /* The client retries this write, whose outcome it does not know. */
 };
 
+/* Gives @op to the node as a request of a service. Returns 0 if op_done() will follow. */
+int submit_op(struct node *n, struct op *op, const void *cmd, size_t len);
 /* Seeds the clients, and starts those of the fault phase. */
 void clients_start(struct world *w);
 void clients_start_liveness(struct world *w); /* Starts the extra client of the liveness phase. */
@@ -749,8 +753,13 @@ struct model
     uint64_t *leaders;  /* leaders[t] is the leader of term t, or 0. */
     uint64_t *resigned; /* resigned[t] is that leader once it has sent a handover message. */
     size_t n_leaders;
-    uint64_t numbers[CLIENTS + 1]; /* These are the last requests in the clients' sessions. */
-    uint64_t acked;                /* This is the highest index acknowledged to a client. */
+    /* Each session that has had a write is listed with the number of its last one. */
+    struct model_session
+    {
+        uint64_t client, number;
+    } *sessions;
+    size_t n_sessions, sessions_capacity;
+    uint64_t acked; /* This is the highest index acknowledged to a client. */
     /* logs[i] lists every entry seen at index i, committed or not (sim_matching.c). */
     struct named_entry **logs;
     size_t n_logs;
@@ -858,6 +867,7 @@ struct world
     unsigned n;
     struct node nodes[MAX_NODES];
     struct wire wires[MAX_NODES][MAX_NODES];
+    bool submits;                /* The clients use submit_op(). */
     bool watched;                /* The nodes have watchdogs. */
     uint64_t marked_term;        /* The last `term` step has seen this term. */
     struct packet *captured[32]; /* These handover messages are kept for replay. */

@@ -12,6 +12,8 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "raftlog/libraft/libraft.h"
+
 #define CLIENT_TIMEOUT (400 * MS)
 
 static void schedule_client(struct world *w, unsigned client, vtime at, uint64_t op)
@@ -40,6 +42,19 @@ void clients_start_liveness(struct world *w)
 
 /* ---- asking ---------------------------------------------------------------------------------- */
 
+/* Half of the requests go to one node, so that it has several at a time. The last write must succeed
+ * on a follower, if the leader needs any. */
+static uint64_t submit_target(struct world *w, unsigned client)
+{
+    const struct node *leader = world_leader(w);
+    const uint64_t id = 1 + (client % 2 == 1 ? w->schedule->seed % w->n
+                                             : sim_below(&w->clients[client].random, w->n));
+    return client == CLIENTS && leader != NULL && leader->id == id &&
+                   !rguard__conf_lone(&leader->raft->configuration, id)
+               ? id % w->n + 1
+               : id;
+}
+
 static struct op *new_op(struct world *w, unsigned client)
 {
     struct client *c = &w->clients[client];
@@ -60,6 +75,9 @@ static struct op *new_op(struct world *w, unsigned client)
         op->kind = OP_GET;
         c->target = 1 + sim_below(&c->random, w->n);
     }
+    if (w->submits && client != READER) {
+        c->target = submit_target(w, client);
+    }
     op->node = world_node(w, c->target);
     op->invoked = w->now;
     op->floor = w->model.acked;
@@ -69,7 +87,7 @@ static struct op *new_op(struct world *w, unsigned client)
         op->write = c->doubt->write;
         op->key = c->doubt->key;
         op->floor = c->doubt->floor;
-    } else if (w->bugs.sessions && c->session == 0 && client < CLIENTS) {
+    } else if (w->bugs.sessions && !w->submits && c->session == 0 && client < CLIENTS) {
         op->kind = OP_REGISTER;
     }
     return op;
@@ -158,7 +176,7 @@ static int propose(struct node *n, struct op *op)
 {
     size_t size;
     void *cmd = client_command(op, &size);
-    int rv = n->w->system->propose(n, op, cmd, size);
+    int rv = (n->w->submits ? submit_op : n->w->system->propose)(n, op, cmd, size);
     free(cmd);
     return rv;
 }
@@ -179,7 +197,9 @@ static void call_in_node(struct node *n, void *arg)
     op->hint = n->w->system->leader(n);
     op->tried = true;
     op->owed_in = n->boot;
-    int rv = op->kind != OP_GET ? propose(n, op) : n->w->system->read(n, op);
+    int rv = op->kind != OP_GET                      ? propose(n, op)
+             : n->w->submits && op->client != READER ? submit_op(n, op, "", 0)
+                                                     : n->w->system->read(n, op);
     if (rv != 0) {
         op->owed_in = 0;
         op->state = OP_FAILED;

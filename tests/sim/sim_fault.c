@@ -560,6 +560,10 @@ void step_do(struct world *w, const struct step *s)
     if (n == NULL && s->kind == STEP_SLOW && s->arg[1] == 0) {
         n = &w->nodes[0]; /* `slow 0 0` applies to all nodes, even when none leads. */
     }
+    if (s->kind == STEP_SUBMIT) {
+        w->submits = w->system == &system_guarded;
+        return;
+    }
     if (watchdog_step(w, n, s) || bug_step(w, s)) {
         return;
     }

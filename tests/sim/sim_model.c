@@ -52,11 +52,28 @@ static void model_version(struct model *m, unsigned key, uint64_t index, uint64_
     }
 }
 
+/* Returns true if @t has a higher number than any earlier request of its session, and notes it. */
+static bool is_new_request(struct model *m, const struct rguard_request_id *t)
+{
+    size_t i = 0;
+    while (i < m->n_sessions && m->sessions[i].client != t->client) {
+        i++;
+    }
+    if (i == m->n_sessions) {
+        m->sessions = world_grow(m->sessions, i, &m->sessions_capacity, sizeof *m->sessions);
+        m->sessions[m->n_sessions++] = (struct model_session){t->client, 0};
+    }
+    const bool is_new = t->number > m->sessions[i].number;
+    m->sessions[i].number = is_new ? t->number : m->sessions[i].number;
+    return is_new;
+}
+
 /* Returns the id of the SET in the log entry @e, or 0 if it has none, or repeats a request. */
 static uint64_t op_of(struct world *w, const struct raft_entry *e)
 {
     struct rguard_request_id t;
-    const bool in_session = w->bugs.sessions && rguard__request_id_read(&e->buf, &t);
+    const bool in_session =
+        (w->bugs.sessions || w->submits) && rguard__request_id_read(&e->buf, &t);
     const size_t head = w->system->envelope + (in_session ? RGUARD_REQUEST_ID_BYTES : 0);
     enum kv_op op;
     unsigned n = 0;
@@ -74,12 +91,7 @@ static uint64_t op_of(struct world *w, const struct raft_entry *e)
         world_fail(w, RUN_SAFETY, "a write is committed that no client has sent");
         return 0;
     }
-    uint64_t *last = &w->model.numbers[w->history[id - 1]->client];
-    if (in_session && t.number <= *last) {
-        return 0;
-    }
-    *last = in_session ? t.number : *last;
-    return id;
+    return !in_session || is_new_request(&w->model, &t) ? id : 0;
 }
 
 /* Brings the model's engine past the entry @index, with the command that the client has sent. */

@@ -542,6 +542,24 @@ static void make_slow_applies(struct maker *m)
     m->at = m->s->end;
 }
 
+/* The seeds take turns among all faults, bugs that repeat, both, and slow applies. */
+static void make_submit(struct maker *m)
+{
+    const uint64_t turn = m->s->seed % 4;
+    if (turn == 0) {
+        schedule_generate(m->s, m->s->seed, m->s->nodes, true);
+        m->at = m->s->end;
+    } else {
+        (turn == 1 ? make_any_bugs : turn == 2 ? make_bugs_and_all : make_slow_applies)(m);
+    }
+    for (size_t i = 0; i < m->s->n; i++) {
+        if (m->s->steps[i].kind == STEP_RELEASE || m->s->steps[i].kind == STEP_SUBMIT) {
+            return;
+        }
+    }
+    schedule_add(m->s, &(struct step){.kind = STEP_SUBMIT});
+}
+
 static const struct profile
 {
     const char *name, *what;
@@ -574,6 +592,7 @@ static const struct profile
     {"bugs", "bugs of both kinds", make_any_bugs, 5},
     {"bugs_all", "bugs of both kinds among all other faults", make_bugs_and_all, 5},
     {"slow", "slow applies among all other faults", make_slow_applies, 5},
+    {"submit", "clients submit to any node, which forwards and retries", make_submit, 5},
 };
 #define PROFILES (sizeof profiles / sizeof profiles[0])
 

@@ -107,6 +107,7 @@ bool schedule_sane(const struct schedule *s, const struct step *x)
             return true;
         case STEP_SLOW_APPLY:
             return x->arg[1] <= 100000;
+        case STEP_SUBMIT:
         case STEP_REPEAT:
             return x->at == 0;
         case STEP_BUG:
@@ -752,8 +753,8 @@ static void make_hangs(struct maker *m)
     }
 }
 
-/* One seed in eight has bugs that repeat. The imitation of release 0.1 would know too much about
- * those, so they do not meet. */
+/* One seed in eight has bugs that repeat, and one in eight has clients that submit to any node. The
+ * imitation of release 0.1 would know too much about both, so it meets neither. */
 static void make_bugs(struct maker *m)
 {
     bool mixed = false;
@@ -762,6 +763,9 @@ static void make_bugs(struct maker *m)
     }
     if (!mixed && sim_fork(m->s->seed, 59) % 8 == 0) {
         schedule_bugs(m->s, ~0u);
+    }
+    if (!mixed && sim_fork(m->s->seed, 67) % 8 == 0) {
+        put(m, 0, STEP_SUBMIT, 0, 0, 0, 0);
     }
 }
 

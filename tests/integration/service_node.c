@@ -1,0 +1,211 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* This server has a thread for each client, for test_service_linear.py. Its state is the list of all
+ * writes, so that one which was applied twice shows. Each reply is a line: a status, and numbers.
+ *
+ *     set KEY VALUE MS    the write's position in the list; the key 9 always overruns a block
+ *     get KEY 0 MS        the key's last value, or 0
+ *     all 0 0 MS          all values
+ *     bug                 the next write overruns a block, on this node and once
+ *     info                the leader's id, and the restarts in place
+ *     lead ID             the leader hands over to that member
+ *
+ * Built against a release without service.h, it is only a member, and has no clients.
+ * usage: service-node ID DIR BIND PORT ADDRESS1 ADDRESS2 ADDRESS3 */
+#include <err.h>
+#include <raftguard/raftlog.h>
+#include <stdatomic.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <uv.h>
+
+static struct write
+{
+    long key, value;
+} list[1 << 18];
+static size_t length;
+static uint64_t sum;
+static atomic_bool has_bug;
+
+static int append(const void *bytes, size_t len)
+{
+    for (size_t at = 0; at < len && length < sizeof list / sizeof *list; at += sizeof *list) {
+        memcpy(&list[length], (const char *)bytes + at, sizeof *list);
+        sum = sum * 31 + (uint64_t)list[length++].value;
+    }
+    return 0;
+}
+
+static int apply(void *user, uint64_t index, const void *cmd, size_t len, void **result)
+{
+    (void)user, (void)index;
+    append(cmd, len);
+    char *volatile block = malloc(len);
+    if (block != NULL && (atomic_exchange(&has_bug, false) || list[length - 1].key == 9)) {
+        ((volatile char *)block)[len] = 1;
+    }
+    free(block);
+    *result = &length;
+    return 0;
+}
+
+static int snapshot(void *user, void **data, size_t *len)
+{
+    (void)user;
+    *len = length * sizeof *list;
+    *data = malloc(*len + 1);
+    return *data != NULL ? memcpy(*data, list, *len), 0 : -ENOMEM;
+}
+
+static int restore(void *user, const void *data, size_t len)
+{
+    (void)user;
+    length = sum = 0;
+    return append(data, len);
+}
+
+static uint64_t digest(void *user)
+{
+    (void)user;
+    return sum;
+}
+
+#ifndef OLD_RELEASE
+#include <raftguard/service.h>
+
+static rguard_service *svc;
+
+static void copy_position(void *reply, void *result)
+{
+    fprintf(reply, " %zu", *(size_t *)result);
+}
+
+static int get(void *reply, const void *key, size_t len)
+{
+    size_t i = length;
+    while (i > 0 && memcmp(&list[i - 1].key, key, len) != 0) {
+        i--;
+    }
+    fprintf(reply, " %ld", i > 0 ? list[i - 1].value : 0);
+    return 0;
+}
+
+static int get_all(void *reply, const void *query, size_t len)
+{
+    (void)query, (void)len;
+    for (size_t i = 0; i < length; i++) {
+        fprintf(reply, " %ld", list[i].value);
+    }
+    return 0;
+}
+
+static int describe(void *reply, rguard_replica *rep)
+{
+    struct rguard_replica_info info = {.size = sizeof info};
+    const int rv = rguard_replica_info(rep, &info);
+    fprintf(reply, " %u %u", (unsigned)info.leader_id, (unsigned)info.restarts);
+    return rv;
+}
+
+static int lead(void *id, rguard_replica *rep)
+{
+    const struct rguard_change change = {sizeof change, RGUARD_CHANGE_LEAD, (uint64_t)*(long *)id,
+                                         0, NULL};
+    return rguard_members_change(rep, &change, NULL, NULL, NULL, 0);
+}
+
+static int execute(const char *line, FILE *reply)
+{
+    struct write w = {0, 0};
+    unsigned ms = 0;
+    (void)sscanf(line, "%*s %ld %ld %u", &w.key, &w.value, &ms);
+    switch (line[0]) {
+        case 's':
+            return rguard_submit(svc, &w, sizeof w, ms, copy_position, reply);
+        case 'g':
+            return rguard_query(svc, &w.key, sizeof w.key, ms, get, reply);
+        case 'a':
+            return rguard_query(svc, NULL, 0, ms, get_all, reply);
+        case 'b':
+            has_bug = true;
+            return 0;
+        case 'l':
+            return rguard_service_call(svc, lead, &w.key);
+        default:
+            return rguard_service_call(svc, describe, reply);
+    }
+}
+
+static void *serve_client(void *client)
+{
+    char line[128], *text;
+    size_t len;
+    while (fgets(line, sizeof line, client) != NULL) {
+        FILE *reply = open_memstream(&text, &len);
+        const int status = execute(line, reply);
+        fclose(reply);
+        dprintf(fileno(client), "%d%s\n", status, status == 0 ? text : "");
+        free(text);
+    }
+    fclose(client);
+    return NULL;
+}
+
+static void serve(struct rguard_replica_options *o, int port, char *why, size_t cap)
+{
+    const struct sockaddr_in at = {AF_INET, htons((uint16_t)port), {htonl(INADDR_LOOPBACK)}, {0}};
+    const int fd = socket(AF_INET, SOCK_STREAM, 0);
+    if (setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &(int){1}, sizeof(int)) != 0 ||
+        bind(fd, (const struct sockaddr *)&at, sizeof at) != 0 || listen(fd, 64) != 0) {
+        err(1, "port %d", port);
+    }
+    for (const int rv = rguard_service_open(o, &svc, why, cap); rv == 0;) {
+        pthread_t thread;
+        FILE *client = fdopen(accept(fd, NULL, NULL), "r");
+        if (client != NULL && pthread_create(&thread, NULL, serve_client, client) == 0) {
+            pthread_detach(thread);
+        }
+    }
+}
+#else
+static void serve(struct rguard_replica_options *o, int port, char *why, size_t cap)
+{
+    rguard_replica *rep;
+    (void)port;
+    o->loop = uv_default_loop();
+    if (rguard_replica_open(o, &rep, why, cap) == 0 && rguard_replica_start(rep, why, cap) == 0) {
+        uv_run(o->loop, UV_RUN_DEFAULT);
+    }
+}
+#endif
+
+int main(int argc, char **argv)
+{
+    if (argc != 8) {
+        errx(64, "usage: service-node ID DIR BIND PORT ADDRESS1 ADDRESS2 ADDRESS3");
+    }
+    const struct rguard_peer peers[] = {{1, argv[5]}, {2, argv[6]}, {3, argv[7]}};
+    const struct rguard_peer *self = &peers[atoi(argv[1]) - 1];
+    const struct rguard_engine engine = {.size = sizeof engine,
+                                         .apply = apply,
+                                         .snapshot = snapshot,
+                                         .restore = restore,
+                                         .digest = digest};
+    struct rguard_replica_options options = {.size = sizeof options,
+                                             .dir = argv[2],
+                                             .id = self->id,
+                                             .address = self->address,
+                                             .bind = argv[3],
+                                             .peers = peers,
+                                             .n_peers = 3,
+                                             .engine = &engine,
+                                             .election_ms = 200,
+                                             .heartbeat_ms = 20,
+                                             .snapshot_threshold = 60,
+                                             .snapshot_trailing = 20,
+                                             .wal_segment_bytes = 1 << 20,
+                                             .log = rguard_log_stderr};
+    char why[512] = "";
+    serve(&options, atoi(argv[4]), why, sizeof why);
+    errx(1, "%s", why);
+}
