@@ -1,13 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Three nodes keep a replicated list of who has led them. Linking with -lrguard-heap guards it. */
+/* Three nodes append their ids to a list, whoever leads. Linking with -lrguard-heap guards it. */
 #include <err.h>
-#include <raftguard/raftlog.h>
+#include <errno.h>
+#include <raftguard/service.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-#include <uv.h>
+#include <unistd.h>
 
-static rguard_replica *replica;
 static char *list;
 static size_t used;
 
@@ -37,18 +37,9 @@ static int restore(void *user, const void *data, size_t len)
     return apply(user, 0, data, len, &(void *){NULL});
 }
 
-static void applied(void *user, int status, void *result, uint64_t index)
+static void copy_list(void *copy, void *result)
 {
-    (void)user, (void)index;
-    fprintf(stderr, "list: %s\n", status == 0 ? (char *)result : rguard_strerror(status));
-}
-
-static void elected(void *id)
-{
-    int rv = rguard_propose(replica, id, 1, applied, NULL);
-    if (rv != 0) {
-        applied(NULL, rv, NULL, 0);
-    }
+    *(char **)copy = strdup(result);
 }
 
 int main(int argc, char **argv)
@@ -62,19 +53,21 @@ int main(int argc, char **argv)
     const struct rguard_engine engine = {
         .size = sizeof engine, .apply = apply, .snapshot = snapshot, .restore = restore};
     const struct rguard_replica_options options = {.size = sizeof options,
-                                                   .loop = uv_default_loop(),
                                                    .dir = argv[2],
                                                    .id = self->id,
                                                    .address = self->address,
                                                    .peers = peers,
                                                    .n_peers = 3,
-                                                   .engine = &engine,
-                                                   .elected = elected,
-                                                   .log_user = argv[1]};
+                                                   .engine = &engine};
+    rguard_service *svc;
     char why[512];
-    if (rguard_replica_open(&options, &replica, why, sizeof why) != 0 ||
-        rguard_replica_start(replica, why, sizeof why) != 0) {
+    if (rguard_service_open(&options, &svc, why, sizeof why) != 0) {
         errx(1, "%s", why);
     }
-    return uv_run(options.loop, UV_RUN_DEFAULT);
+    for (;; sleep(1)) {
+        char *copy = NULL;
+        const int rv = rguard_submit(svc, argv[1], 1, 10000, copy_list, &copy);
+        fprintf(stderr, "list: %s\n", rv == 0 && copy != NULL ? copy : rguard_strerror(rv));
+        free(copy);
+    }
 }
