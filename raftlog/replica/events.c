@@ -250,8 +250,8 @@ static const struct row rows[] = {
     {FRAME(READY),       16, ANY, CAN(READY),      MEMBER,  0,                       on_ready,       NULL},
     {FRAME(READ_QUERY),  32, ANY, CAN(READ_INDEX), MEMBER,  0,                       on_read_index,  NULL},
     {FRAME(READ_ANSWER), 32, ANY, CAN(READ_INDEX), MEMBER,  0,                       on_read_index,  NULL},
-    {FRAME(FORWARD),     28, ANY, CAN(FORWARD),    MEMBER,  MAY(TALK),               on_forward,     NULL},
-    {FRAME(REFUSAL),     20, ANY, CAN(FORWARD),    MEMBER,  0,                       on_verdict,     NULL},
+    {FRAME(FORWARD),     36, ANY, CAN(FORWARD),    MEMBER,  MAY(TALK),               on_forward,     NULL},
+    {FRAME(REFUSAL),     28, ANY, CAN(FORWARD),    MEMBER,  0,                       on_verdict,     NULL},
     {FRAME(CONFIRMED),   16, ANY, CAN(FORWARD),    MEMBER,  0,                       on_verdict,     NULL},
 };
 /* clang-format on */

@@ -2,7 +2,8 @@
 /* The frames of forwarding reach a follower that has commands under way. The input is a row of
  * {type u8, length u8} body; any other type is a tick.
  *
- * What decodes also encodes. Each forwarded command is refused once, since this node does not lead.
+ * What decodes also encodes. Each forwarded command is refused once, since this node does not lead;
+ * a frame that is repeated is ignored.
  * Each own command is answered once, and never as applied, since the log is empty. */
 #include "fuzz.h"
 
@@ -90,7 +91,8 @@ static unsigned check_tries(const struct rguard_frame *f)
     struct rguard_try t;
     uint8_t again[256];
     unsigned tries = 0;
-    for (size_t at = 0, n; (n = rguard__try_get(f->body + at, f->len - at, &t)) > 0; at += n) {
+    for (size_t at = RGUARD_FORWARD_HEAD, n;
+         (n = rguard__try_get(f->body + at, f->len - at, &t)) > 0; at += n) {
         RGUARD_ASSERT(rguard__try_put(again, &t) == again + n);
         RGUARD_ASSERT(memcmp(again, f->body + at, n) == 0);
         tries++;
@@ -102,17 +104,20 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     rguard_replica *rep = &node.rep;
     unsigned tries = 0;
+    uint64_t serial = 0;
     start(rep);
     for (size_t at = 2; at <= size; at += 2u + data[at - 1]) {
         const struct rguard_frame f = {.type = data[at - 2],
                                        .from = LEADER,
                                        .body = data + at,
                                        .len = MIN(data[at - 1], size - at)};
-        if (f.type == RGUARD_FRAME_FORWARD) {
-            tries += check_tries(&f);
+        if (f.type == RGUARD_FRAME_FORWARD && f.len >= RGUARD_FORWARD_HEAD) {
+            tries += rguard__get64(f.body) > serial ? check_tries(&f) : 0;
+            serial = MAX(serial, rguard__get64(f.body));
             rguard__forwarded_frame(rep, &f);
-        } else if ((f.type == RGUARD_FRAME_REFUSAL && f.len >= 20) ||
+        } else if ((f.type == RGUARD_FRAME_REFUSAL && f.len >= 28) ||
                    (f.type == RGUARD_FRAME_CONFIRMED && f.len >= 16)) {
+            serial = MAX(serial, f.type == RGUARD_FRAME_REFUSAL ? rguard__get64(f.body + 20) : 0);
             rguard__submits_frame(rep, &f);
         } else {
             node.now_ms++;

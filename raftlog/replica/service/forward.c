@@ -1,9 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* A leader proposes the commands that its followers forward. The frames are:
  *
- *     FORWARD     try ...    try = {client u64, number u64, ttl u32, crc u32, length u32} command
- *     REFUSAL     {client u64, number u64, -error u32}    This try has not entered the log.
- *     CONFIRMED   {term u64, index u64}                   The leader has applied up to this index.
+ *     FORWARD     {serial u64} try ...
+ *         try     {client u64, number u64, ttl u32, crc u32, length u32} command
+ *     REFUSAL     {client u64, number u64, -error u32, serial u64}   This try is not in the log.
+ *     CONFIRMED   {term u64, index u64}                              This index is applied.
  *
  * No result travels back, because the follower applies the entry itself. A confirmation tells it
  * that the entry is committed, and that its result may be shown.
@@ -12,7 +13,7 @@
  * order of arrival. Were they refused, the leader's own callers would get all of the engine's time.
  *
  * Invariant: a try is refused at most once, and only if it was not proposed. Any try may be dropped
- * without a word. */
+ * without a word. The serial numbers keep a frame that arrives twice from counting twice. */
 #include "raftlog/replica/replica.h"
 
 #include <raftguard/crc32c.h>
@@ -44,6 +45,16 @@ size_t rguard__try_get(const uint8_t *p, size_t len, struct rguard_try *t)
     *t = (struct rguard_try){rguard__get64(p),      rguard__get64(p + 8), rguard__get32(p + 16),
                              rguard__get32(p + 20), p + RGUARD_TRY_HEAD,  rguard__get32(p + 24)};
     return (t->client != 0 ? t->number != 0 : t->len == 0) ? RGUARD_TRY_HEAD + t->len : 0;
+}
+
+bool rguard__serial_is_new(rguard_replica *rep, uint64_t peer, const uint8_t *serial)
+{
+    struct rguard_peer_state *c = rguard__peer_state(&rep->peers, peer);
+    if (c == NULL || rguard__get64(serial) <= c->boot.forwarding_serial) {
+        return false;
+    }
+    c->boot.forwarding_serial = rguard__get64(serial);
+    return true;
 }
 
 /* ---- proposing ------------------------------------------------------------------------------- */
@@ -92,7 +103,8 @@ int rguard__try_propose(rguard_replica *rep, uint64_t from, const struct rguard_
 
 static void refuse(rguard_replica *rep, uint64_t peer, const struct rguard_try *t, int error)
 {
-    uint8_t body[20];
+    uint8_t body[28];
+    rguard__put64(body + 20, ++rep->forwarding.serial);
     rguard__put32(rguard__put64(rguard__put64(body, t->client), t->number), (uint32_t)-error);
     /* After these two errors of libraft, the entry may be in the log. */
     if (error != RGUARD_ELOST && error != RGUARD_ECANCELED &&
@@ -106,7 +118,11 @@ void rguard__forwarded_frame(rguard_replica *rep, const struct rguard_frame *f)
     struct rguard_forwarding *all = &rep->forwarding;
     const uint64_t now = rguard__now(&rep->node);
     struct rguard_try t;
-    for (size_t at = 0, n; (n = rguard__try_get(f->body + at, f->len - at, &t)) > 0; at += n) {
+    if (!rguard__serial_is_new(rep, f->from, f->body)) {
+        return;
+    }
+    for (size_t at = RGUARD_FORWARD_HEAD, n;
+         (n = rguard__try_get(f->body + at, f->len - at, &t)) > 0; at += n) {
         struct rguard_forwarded *w =
             all->bytes < rep->node.opt.max_inflight_bytes ? malloc(sizeof *w + t.len) : NULL;
         if (w == NULL) {

@@ -27,8 +27,9 @@ struct rguard_try
     size_t len;
 };
 
-/* In a frame, this many bytes precede the command of a try. */
-#define RGUARD_TRY_HEAD 28u
+/* In a frame, this many bytes precede the first try, and the command of each try. */
+#define RGUARD_FORWARD_HEAD 8u
+#define RGUARD_TRY_HEAD     28u
 
 /* This is what a leader knows about the commands of one member, itself included. */
 struct rguard_origin
@@ -43,16 +44,19 @@ struct rguard_origin
 struct rguard_forwarding
 {
     /* These tries of followers wait until the leader admits them. They take @bytes of memory. */
-    STAILQ_HEAD(, rguard_forwarded) inbox;
+    STAILQ_HEAD(rguard_inbox, rguard_forwarded) inbox;
     size_t bytes;
     struct rguard_origin origins[RGUARD_MAX_MEMBERS];
-    bool owes; /* True while a follower may wait for a confirmation. */
+    uint64_t serial; /* The last commands or refusal that this node sent had this number. */
+    bool owes;       /* True while a follower may wait for a confirmation. */
 };
 
 /* Encodes @t at @p, and returns the address after it. */
 uint8_t *rguard__try_put(uint8_t *p, const struct rguard_try *t);
 /* Decodes the try that begins the @len bytes at @p. Returns its length, or 0 if it is malformed. */
 size_t rguard__try_get(const uint8_t *p, size_t len, struct rguard_try *t);
+/* Tells whether the number at @serial is the highest yet from @peer, and remembers it. */
+bool rguard__serial_is_new(rguard_replica *rep, uint64_t peer, const uint8_t *serial);
 /* Proposes the try @t of the member @from, unless this leader has done so already. Returns 0 or an
  * error of rguard_propose_once(). */
 int rguard__try_propose(rguard_replica *rep, uint64_t from, const struct rguard_try *t);

@@ -218,8 +218,10 @@ static int forward(rguard_replica *rep, uint8_t *body, size_t len)
         rguard__timeout_start(&s->resend, rguard__now(node),
                               MAX(s->backoff_ms, node->opt.election_ms / 2));
     }
-    return node->net->send(node->channel, s->leader, RGUARD_FRAME_FORWARD,
-                           &(struct iovec){body, len}, 1, NULL, NULL);
+    uint8_t head[RGUARD_FORWARD_HEAD];
+    const struct iovec parts[] = {{head, sizeof head}, {body, len}};
+    rguard__put64(head, ++rep->forwarding.serial);
+    return node->net->send(node->channel, s->leader, RGUARD_FRAME_FORWARD, parts, 2, NULL, NULL);
 }
 
 /* Sends one frame of commands to the leader. Returns false if it could not. */
@@ -503,9 +505,9 @@ void rguard__submits_frame(rguard_replica *rep, const struct rguard_frame *f)
 {
     struct rguard_submits *s = &rep->submits;
     const uint64_t first = rguard__get64(f->body), second = rguard__get64(f->body + 8);
-    if (f->type == RGUARD_FRAME_REFUSAL) {
+    if (f->type == RGUARD_FRAME_REFUSAL && rguard__serial_is_new(rep, f->from, f->body + 20)) {
         on_refusal(s, first, second, -(int)(rguard__get32(f->body + 16) & INT32_MAX));
-    } else if (f->from == s->leader && first == s->term) {
+    } else if (f->type == RGUARD_FRAME_CONFIRMED && f->from == s->leader && first == s->term) {
         s->latest = second;
         s->awaited = s->awaited != 0 ? s->awaited : second;
     }
