@@ -159,7 +159,10 @@ static void serve(struct rguard_replica_options *o, int port, char *why, size_t 
         bind(fd, (const struct sockaddr *)&at, sizeof at) != 0 || listen(fd, 64) != 0) {
         err(1, "port %d", port);
     }
-    for (const int rv = rguard_service_open(o, &svc, why, cap); rv == 0;) {
+    if (rguard_service_open(o, &svc, why, cap) != 0) {
+        return;
+    }
+    for (;;) {
         pthread_t thread;
         FILE *client = fdopen(accept(fd, NULL, NULL), "r");
         if (client != NULL && pthread_create(&thread, NULL, serve_client, client) == 0) {

@@ -57,7 +57,8 @@ static int apply(void *user, uint64_t index, const void *cmd, size_t len, void *
 {
     struct member *m = user;
     (void)index;
-    while ((m->is_held = m->holds)) {
+    while (m->holds) {
+        m->is_held = true;
         usleep(1000);
     }
     m->result.count++;

@@ -130,7 +130,8 @@ static void *submit(void *user)
 
 static double measure(const struct row *r, unsigned ms)
 {
-    check(rguard_submit(svc, &(uint8_t){(uint8_t)r->leader}, 1, 30000, NULL, NULL));
+    const uint8_t id = (uint8_t)r->leader;
+    check(rguard_submit(svc, &id, 1, 30000, NULL, NULL));
     while (leader != r->leader) {
         let_wanted_lead();
     }
