@@ -38,8 +38,8 @@ struct rguard_tls
     /* This cluster's certificates name their nodes in these domains; see tls_names.c. */
     char domains[RGUARD_DOMAINS_BYTES];
     char first_domain[RGUARD_MAX_ADDRESS];
-    /* True once a node that this one has dialled was accepted with other domains. */
-    bool domains_vary;
+    /* Bit id % 64 is set if the node last dialled as that member was accepted with other domains. */
+    uint64_t domains_vary;
     /* This says why peers will refuse our certificate, or is NULL. */
     const char *flaw;
 };

@@ -10,8 +10,8 @@
  * be one cluster's and a host name for each zone, or one zone's and a name for each cluster. The
  * certificates cannot tell which, but the address at which the operator has put a member can.
  *
- * Invariant: a caller whose domains only overlap is accepted only after a node that this one has
- * dialled had such domains. So a cluster whose members all have the same domains admits no other. */
+ * Invariant: a caller whose domains only overlap is accepted only if the node that was last dialled
+ * for some member had such domains. So a cluster whose members all have the same domains admits no other. */
 #include "raftlog/net/tls.h"
 
 #include <raftguard/testing.h>
@@ -193,13 +193,15 @@ bool rguard__cert_names(const struct rguard_tls *tls, const X509 *cert, uint64_t
 bool rguard__cert_is_expected(const struct rguard_session *s, const X509 *cert)
 {
     struct domains theirs;
-    if (rguard__cert_names(s->tls, cert, s->server_id)) {
-        return true;
+    if (!s->is_client) {
+        return rguard__cert_names(s->tls, cert, s->server_id);
     }
-    if (!s->is_client || !find(s->tls, cert, s->server_id, OVERLAPPING, &theirs)) {
+    if (!find(s->tls, cert, s->server_id, OVERLAPPING, &theirs)) {
         return false;
     }
-    s->tls->domains_vary = true;
+    const uint64_t bit = UINT64_C(1) << s->server_id % 64;
+    s->tls->domains_vary &= ~bit;
+    s->tls->domains_vary |= compare(s->tls, &theirs) != SAME ? bit : 0;
     return true;
 }
 

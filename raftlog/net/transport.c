@@ -266,7 +266,8 @@ static int use_keys(void *user, void *loaded, bool asked, char *errmsg, size_t c
                             "hand on all nodes",
                             cert, fresh->domains, old->domains);
     }
-    fresh->domains_vary = old->domains_vary && strcmp(old->first_domain, fresh->first_domain) == 0;
+    fresh->domains_vary =
+        strcmp(old->first_domain, fresh->first_domain) == 0 ? old->domains_vary : 0;
     c->tls = fresh;
     /* Whatever is still wrong after the reload is worth logging again. */
     memset(c->warnings, 0, sizeof c->warnings);

@@ -294,6 +294,21 @@ static bool joins(struct world *w, const char *of_a, const char *of_b)
     return both_connected(w);
 }
 
+static void test_a_stranger_at_a_members_address_is_forgotten(void **state)
+{
+    struct world *w = *state;
+    assert_true(joins(w, ".zone,.prod", ".zone,.staging"));
+    reissue("cert1", "member", "w", "DNS:raftguard-2.zone,DNS:raftguard-2.prod", 0, 1);
+    start_at(&w->b, "127.0.0.1", CERT("member", "ca"));
+    introduce(w);
+    AWAIT(w, both_connected(w))
+    w->a.c->ops->forget(w->a.c, 2);
+    start_at(&w->b, "127.0.0.2", CERT("b", "ca"));
+    const unsigned before = said(&w->b, "certificate");
+    call(&w->b, 1, w->a.address);
+    AWAIT(w, said(&w->b, "certificate") > before)
+}
+
 static void test_which_domains_belong_together(void **state)
 {
     struct world *w = *state;
@@ -367,6 +382,7 @@ int main(void)
         PAIR_TEST(test_bad_key_files_change_nothing),
         PAIR_TEST(test_a_group_may_read_the_key),
         PAIR_TEST(test_another_domain_takes_a_reload_by_hand),
+        PAIR_TEST(test_a_stranger_at_a_members_address_is_forgotten),
         PAIR_TEST(test_which_domains_belong_together),
         PAIR_TEST(test_expiry_is_told_weeks_before),
     };
