@@ -27,7 +27,13 @@ void rguard__legacy_stepped(struct raft *r)
     struct rguard_adapter *a = &lr->adapter;
     a->stepped = true;
     a->last = rguard__log_last(r);
-    a->committed = MAX(a->committed, r->commit_index);
+    /* Any result makes a leader commit again what it has put off for a slow engine. */
+    if (a->inside && r->state == RAFT_LEADER && lr->commit_deferred > a->shown &&
+        rguard__conf_voters(&r->configuration) > 1) {
+        lr->commit_deferred = MAX(lr->commit_deferred, MIN(r->commit_index, r->last_stored));
+    } else {
+        a->committed = MAX(a->committed, r->commit_index);
+    }
     /* The commit index is hidden, unless the legacy layer has a snapshot to restore. */
     if (a->inside && r->legacy.snapshot_index == 0) {
         r->commit_index = r->last_applied;
