@@ -49,7 +49,8 @@ RGUARD_API int rguard_service_open(const struct rguard_replica_options *options,
 RGUARD_API void rguard_service_stop(rguard_service *svc);
 
 /* Stops the service, waits until the replica is closed and all callbacks have run, and frees @svc,
- * which may be NULL. Other threads must begin no further call with it.
+ * which may be NULL. No other thread may be in a call with it, or make one later: first call
+ * rguard_service_stop(), which lets those calls return, and join the threads.
  *
  * On the loop's thread, as in a callback, it returns at once and the loop does the rest. The engine
  * must then live until the loop ends.
@@ -74,16 +75,17 @@ typedef void (*rguard_done_cb)(void *user, int status);
  *     RGUARD_ELOST   unknown: the command may have been applied, or may still be
  *     other errors   not applied, and it never will be
  *
- * The outcome is unknown if the deadline passes or the replica stops after the command has left. It
- * is unknown too if this member has no result to trust, because it got the entry only as part of a
- * snapshot or had to rebuild its state. Commands that wait together are applied in any order.
+ * The outcome is unknown if, after the command has left, the deadline passes, the replica stops, or
+ * a retry is refused for good, as by a full disk. It is unknown too if this member has no result to
+ * trust, because it got the entry only as part of a snapshot or had to rebuild its state. Commands
+ * that wait together are applied in any order.
  *
  * @timeout_ms: sets the deadline; with 0 there is none. It also covers a wait for room in the queue.
  * Errors:  -ETIMEDOUT if no leader has taken the command in time; in its place RGUARD_EOLDMEMBER or
  *          RGUARD_EBLOCKED if that was the obstacle. RGUARD_EREJECTED, RGUARD_EREFUSED,
- *          RGUARD_ETOOBIG and -ENOSPC, as for rguard_propose_once(). RGUARD_ECHECKSUM if the command
- *          was damaged in memory while it waited. RGUARD_ECANCELED if the service
- *          is stopped; RGUARD_ESTATE if the replica is poisoned or removed; -EDEADLK on the loop's
+ *          RGUARD_ETOOBIG and -ENOSPC, as for rguard_propose_once(). RGUARD_ECHECKSUM if the
+ *          command was damaged in memory while it waited. RGUARD_ECANCELED if the service is
+ *          stopped; RGUARD_ESTATE if the replica is poisoned or removed; -EDEADLK on the loop's
  *          thread; -EINVAL; -ENOMEM.
  * Thread:  any but the loop's.
  * Cost:    on a follower, one round trip more than on the leader. */

@@ -63,11 +63,24 @@ void rguard__reads_process(rguard_replica *rep)
     }
 }
 
+/* Tells whether the only read is a service's. That has deadlines of its own and cannot turn to the
+ * leader, so it waits for as long as this follower advances. */
+static bool is_only_for_service(const rguard_replica *rep)
+{
+    const struct rguard_reads *q = &rep->reads;
+    return rep->submits.barrier == RGUARD_BARRIER_RUNNING && q->waiting == NULL &&
+           q->running != NULL && q->running->next == NULL;
+}
+
 /* A leader's reads need no timeout here. A leader that no majority answers steps down, or fails them
  * after rguard__quorum_stall_tick(). */
 void rguard__reads_tick(rguard_replica *rep)
 {
     struct rguard_reads *q = &rep->reads;
+    if (q->index != 0 && q->applied != rguard__applied(rep->raft) && is_only_for_service(rep)) {
+        q->applied = rguard__applied(rep->raft);
+        q->since_ms = rguard__now(&rep->node);
+    }
     if (q->running != NULL && q->on_follower &&
         rguard__now(&rep->node) - q->since_ms > rep->node.opt.election_ms) {
         answer(rep, &q->running, RGUARD_ENOTLEADER);

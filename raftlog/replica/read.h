@@ -15,6 +15,8 @@ struct rguard_reads
     /* These reads share the read index that has been requested, at the time @since_ms. */
     struct rguard_read_req *running;
     uint64_t since_ms;
+    /* @since_ms was last renewed for a service's read when this entry had been applied. */
+    uint64_t applied;
     /* This is the read index of the running reads, or 0 until it is known. */
     uint64_t index;
     /* The running reads also wait for the program's own proposals up to this index, unless 0. */

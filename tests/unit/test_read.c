@@ -457,6 +457,59 @@ static void test_an_older_leader_is_not_asked(void **state)
     assert_int_equal(s.net.n_frames, 0);
 }
 
+static int run_request(struct rguard_request *r, void *result)
+{
+    (void)r, (void)result;
+    return 0;
+}
+
+static void on_request_done(struct rguard_request *r, int result)
+{
+    on_read(r, result);
+}
+
+static void submit(bool is_query)
+{
+    static struct rguard_request r;
+    r = (struct rguard_request){
+        .is_query = is_query, .data = "", .run = run_request, .done = on_request_done};
+    status = PENDING;
+    rguard__submit(&s.rep, &r, 0);
+    rguard__submits_process(&s.rep);
+}
+
+static void test_a_query_waits_for_a_follower_that_advances(void **state)
+{
+    (void)state;
+    follow();
+    s.raft.last_applied = 1;
+    submit(true);
+    hear_answer(s.rep.node.nonce, s.rep.peers.read_index.queries, 5);
+    while (s.raft.last_applied < 5) {
+        assert_int_equal(status, PENDING);
+        s.raft.last_applied++;
+        s.net.now_ms += s.rep.node.opt.election_ms;
+        rguard__reads_tick(&s.rep);
+        rguard__reads_process(&s.rep);
+        rguard__submits_process(&s.rep);
+    }
+    assert_int_equal(status, 0);
+}
+
+static void test_a_lasting_refusal_ends_a_command_whose_first_try_was_lost(void **state)
+{
+    (void)state;
+    follow();
+    rguard__peer_state(&s.rep.peers, 2)->handshake.can |= RGUARD_CAN_FORWARD;
+    s.rep.submits.session.client = s.rep.submits.session.index = 9;
+    submit(false);
+    rguard__submits_on_connect(&s.rep, 2);
+    rguard__submits_process(&s.rep);
+    hear(2, RGUARD_FRAME_REFUSAL, (const uint64_t[4]){9, 1, UINT64_C(1) << 32 | -RGUARD_ETOOBIG});
+    rguard__submits_process(&s.rep);
+    assert_int_equal(status, RGUARD_ELOST);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -466,6 +519,8 @@ int main(void)
         cmocka_unit_test(test_when_a_follower_gets_a_read_index),
         cmocka_unit_test(test_when_a_follower_reads),
         cmocka_unit_test(test_an_older_leader_is_not_asked),
+        cmocka_unit_test(test_a_query_waits_for_a_follower_that_advances),
+        cmocka_unit_test(test_a_lasting_refusal_ends_a_command_whose_first_try_was_lost),
     };
     return cmocka_run_group_tests_name("read", tests, NULL, NULL);
 }

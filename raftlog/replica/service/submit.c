@@ -266,8 +266,8 @@ static bool propose_next(rguard_replica *rep, uint64_t now_ms)
         return false;
     }
     advance(s);
-    if (r->tries == 0) {
-        finish(s, &s->open, r, rv);
+    if (rv != 0) {
+        finish(s, &s->open, r, r->tries > 0 ? RGUARD_ELOST : rv);
     }
     return true;
 }
@@ -353,11 +353,14 @@ static void on_refusal(struct rguard_submits *s, uint64_t client, uint64_t numbe
                     : number - s->session.first >= s->session.asked) {
         return;
     }
-    if (client != 0 && --r->tries == 0 && is_final(error)) {
-        finish(s, &s->open, r, error);
+    if (client != 0) {
+        r->tries--;
+    }
+    if (client != 0 && is_final(error)) {
+        finish(s, &s->open, r, r->tries > 0 ? RGUARD_ELOST : error);
         return;
     }
-    if (client == 0 && is_final(error)) {
+    if (is_final(error)) {
         give_up(s, &s->open, UINT64_MAX, error);
     }
     s->obstacle = error;
