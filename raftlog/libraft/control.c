@@ -283,6 +283,14 @@ bool rguard__has_deferred_commit(const struct rguard_libraft *lr)
     return rguard__takes_proposals(lr->raft) && lr->commit_deferred > lr->raft->commit_index;
 }
 
+static void forget_commits_after(struct rguard_libraft *lr, raft_index index)
+{
+    lr->raft->commit_index = index;
+#if RGUARD_LIBRAFT >= 22
+    lr->adapter.committed = index; /* This one may be ahead of what the leader has stored. */
+#endif
+}
+
 /* An index that a follower has been told is never taken back, or a read on the leader could miss what
  * a read on that follower has seen. The only voter has no election to fear. */
 bool rguard__defer_commit(struct rguard_libraft *lr, raft_index index)
@@ -294,10 +302,7 @@ bool rguard__defer_commit(struct rguard_libraft *lr, raft_index index)
         return false;
     }
     lr->commit_deferred = rguard__known_commit(lr);
-    r->commit_index = index;
-#if RGUARD_LIBRAFT >= 22
-    lr->adapter.committed = index;
-#endif
+    forget_commits_after(lr, index);
     return true;
 }
 
@@ -316,6 +321,9 @@ void rguard__defer_stored(struct rguard_libraft *lr, struct raft_io_append *req,
     for (unsigned i = 0; i < n; i++) {
         has[i] = r->leader_state.progress[i].match_index;
         r->leader_state.progress[i].match_index = MIN(has[i], r->commit_index);
+    }
+    if (n > 0) {
+        forget_commits_after(lr, r->commit_index);
     }
     cb(req, 0);
     unsigned holders = 0;
