@@ -360,8 +360,8 @@ struct rguard_replica_options
     const char *announce;
     /* These are the cluster's initial voters, this node included. A node with an empty directory
      * asks them, and bootstraps a cluster with them if none has one; alone it does so at once (see
-     * @founding). With no peers it waits to be added to a cluster. Afterwards the configuration in
-     * the log decides. */
+     * @founding). With no peers it needs @join, because it lets in only nodes that it knows.
+     * Afterwards the configuration in the log decides. */
     const struct rguard_peer *peers;
     size_t n_peers;
     /* The replica applies its log to this engine. */

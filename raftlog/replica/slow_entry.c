@@ -54,6 +54,8 @@ uint64_t rguard__slow_entry_hear(rguard_replica *rep, const struct rguard_keepal
         return 0;
     }
     if (rguard__leads(rep->raft)) {
+        struct rguard_peer_state *c = rguard__peer_find(&rep->peers, k->from);
+        c->answered_ms = c->answered_ms != 0 ? s->of_peer.at_ms : 0;
         rguard__network_stall_hear(rep, k->from);
         rguard__follower_lives(&rep->libraft, k->from);
     }

@@ -38,6 +38,7 @@ class Slow(ClusterTest):
         self.settle()
         self.slow_down("sleep(3000)")
         self.assertEqual(self.leader.ask("INCR a"), ":2")
+        self.assertEqual(self.leader.ask("MEMBER LIST").count("alive=1"), 3)
         self.settle()
         self.assertEqual(self.metrics("term"), term)
         index, = self.metrics("slow_entry_index") | self.metrics("applied_index")

@@ -216,7 +216,8 @@ static void describe(rguard_replica *rep, struct rguard_status_reply *out)
     /* A member cannot answer during its apply, so the others tell of it if it is slower than they. */
     of_slow_entry(&r.slow->last_slow, rguard__now(&rep->node), out);
     if (r.slow->of_peer.index > r.slow->last_slow.index ||
-        r.slow->of_peer.ms / 2 > r.slow->last_slow.ms) {
+        (r.slow->of_peer.index == r.slow->last_slow.index &&
+         r.slow->of_peer.ms / 2 > r.slow->last_slow.ms)) {
         of_slow_entry(&r.slow->of_peer, rguard__now(&rep->node), out);
     }
 }
