@@ -136,9 +136,11 @@ endif
 ifeq ($(or $(FAILPOINTS),$(if $(filter release,$(VARIANT)),0)),0)
 CPPFLAGS += -DRGUARD_NO_FAILPOINTS
 endif
-# A static link can then leave out the functions that the program never calls.
+# A static link can then leave out what the program never uses. Code that seldom runs is optimised for size.
 ifeq ($(VARIANT),release)
-CFLAGS   += -ffunction-sections
+CFLAGS   += -ffunction-sections -fdata-sections
+SELDOM   := raftlog/tool raftlog/replica/recovery wal/repair examples/kv/tool examples/kv/monitor
+$(foreach d,$(SELDOM),$(B)/obj/$d/%.o): CFLAGS += -Os
 endif
 $(foreach f,CPPFLAGS CFLAGS LDFLAGS LDLIBS,$(eval $f += $$(GIVEN_$f)))
 

@@ -14,6 +14,6 @@ echo 'SECTIONS { /DISCARD/ : { EXCLUDE_FILE(*libc.a: *libgcc*.a: *crt*.o) *(.eh_
 
 # glibc warns of each function that could load a module. It has those for /etc/hosts and DNS built in.
 status=0
-"$@" "$work/no-gnutls.c" -static -s -Wl,--gc-sections -T "$work/small.ld" 2>"$work/said" || status=$?
+"$@" "$work/no-gnutls.c" -static -s -Wl,--gc-sections,--sort-section=alignment -T "$work/small.ld" 2>"$work/said" || status=$?
 grep -v -e 'in statically linked applications' -e ': in function' "$work/said" >&2 || :
 exit $status

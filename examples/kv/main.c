@@ -453,7 +453,7 @@ static void get_ready(struct program *p, const struct kv_settings *set)
     on_ready(&p->ready);
 }
 
-static bool is_limited(int resource)
+static bool is_limited(unsigned resource)
 {
     struct rlimit limit;
     return getrlimit(resource, &limit) == 0 && limit.rlim_cur != RLIM_INFINITY;
