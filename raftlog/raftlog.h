@@ -343,7 +343,7 @@ struct rguard_replica_options
     /* Set this to sizeof(struct rguard_replica_options). */
     size_t size;
     /* Leave this NULL, unless the program looks into libraft's struct. It then provides the memory,
-     * and the replica initialises it. */
+     * and the replica initialises it. Each proposal is in that struct at once, which is slower. */
     struct raft *raft;
     /* The replica runs on this loop, which the caller drives. A service (service.h) needs none. */
     struct uv_loop_s *loop;

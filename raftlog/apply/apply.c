@@ -113,9 +113,9 @@ static void prefetch(const struct rguard_apply *ap)
         __builtin_prefetch(later->buf.base);
         __builtin_prefetch((const uint8_t *)later->buf.base + MIN(later->buf.len, 64));
     }
-    const struct raft_entry *e = rguard__log_entry(ap->raft, index);
-    if (ap->engine.prefetch != NULL && e != NULL && e->type == RAFT_COMMAND &&
-        e->buf.len >= head_bytes(&e->buf)) {
+    const struct raft_entry *e =
+        ap->engine.prefetch != NULL ? rguard__log_entry(ap->raft, index) : NULL;
+    if (e != NULL && e->type == RAFT_COMMAND && e->buf.len >= head_bytes(&e->buf)) {
         const size_t head = head_bytes(&e->buf);
         ap->engine.prefetch(ap->engine.user, (const uint8_t *)e->buf.base + head,
                             e->buf.len - head);
@@ -129,13 +129,13 @@ static int call_engine(void *user)
     struct rguard_apply *ap = user;
     const struct rguard_command *c = &ap->command;
     struct rguard_request_id t = {.version = 0};
-    const size_t head = head_bytes(&c->buf);
-    (void)rguard__request_id_read(&c->buf, &t);
+    const bool has_id = rguard__request_id_read(&c->buf, &t);
+    const size_t head = RGUARD_ENVELOPE_BYTES + (has_id ? RGUARD_REQUEST_ID_BYTES : 0);
     ap->result = NULL;
     if (t.version > ap->engine.version) {
         return RGUARD_EUNSUPPORTED;
     }
-    if (!rguard__sessions_admit(ap)) {
+    if (has_id && !rguard__sessions_admit(ap)) {
         return 0;
     }
     ap->undeclared.engine_ran = true;

@@ -13,23 +13,6 @@
 #include <errno.h>
 #include <string.h>
 
-raft_index rguard__log_last(const struct raft *r)
-{
-    const struct raft_log *l = RGUARD_RAFT_LOG(r);
-    size_t n = l->front <= l->back ? l->back - l->front : l->size - l->front + l->back;
-    return l->offset + n;
-}
-
-const struct raft_entry *rguard__log_entry(const struct raft *r, raft_index index)
-{
-    const struct raft_log *l = RGUARD_RAFT_LOG(r);
-    if (index <= l->offset || index > rguard__log_last(r)) {
-        return NULL;
-    }
-    size_t at = l->front + (size_t)(index - l->offset - 1);
-    return &l->entries[at < l->size ? at : at - l->size];
-}
-
 raft_term rguard__log_term(const struct raft *r, raft_index index)
 {
     if (index != 0 && index == rguard__snapshot_index(r)) {

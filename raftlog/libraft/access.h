@@ -136,9 +136,22 @@ static inline void rguard__set_fsm(struct raft *r, struct raft_fsm *fsm)
 /* ---- access.c: the log in memory ------------------------------------------------------------- */
 
 /* Returns the index of the last entry, stored or not. */
-raft_index rguard__log_last(const struct raft *r);
+static inline raft_index rguard__log_last(const struct raft *r)
+{
+    const struct raft_log *l = RGUARD_RAFT_LOG(r);
+    size_t n = l->front <= l->back ? l->back - l->front : l->size - l->front + l->back;
+    return l->offset + n;
+}
 /* Returns the entry at @index, or NULL if it is not in memory. */
-const struct raft_entry *rguard__log_entry(const struct raft *r, raft_index index);
+static inline const struct raft_entry *rguard__log_entry(const struct raft *r, raft_index index)
+{
+    const struct raft_log *l = RGUARD_RAFT_LOG(r);
+    if (index <= l->offset || index > rguard__log_last(r)) {
+        return NULL;
+    }
+    size_t at = l->front + (size_t)(index - l->offset - 1);
+    return &l->entries[at < l->size ? at : at - l->size];
+}
 /* Returns the term at @index, or 0 if that is neither in memory nor the snapshot's last index. */
 raft_term rguard__log_term(const struct raft *r, raft_index index);
 /* Returns the index of the last configuration entry in memory in [@from, @to], or 0. */

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Tells libraft what to do: start, propose, step down, campaign, change members. Where libraft
+/* Tells libraft what to do: start, step down, campaign, change members. Where libraft
  * has no call for that, it is handed a message that has the effect. */
 #include "raftlog/libraft/workarounds.h"
 
@@ -73,17 +73,17 @@ static void on_barrier(struct raft_barrier *b, int status)
     b->data = NULL;
 }
 
-static int append_barrier(struct raft *r, struct raft_barrier *b, raft_barrier_cb cb)
+static int append_barrier(struct rguard_libraft *lr, struct raft_barrier *b, raft_barrier_cb cb)
 {
     RGUARD_ASSERT(!rguard__barrier_is_busy(b));
-    int rv = raft_barrier(r, b, cb);
-    b->data = rv == 0 ? r : NULL;
+    int rv = rguard__staged_append(lr) ? raft_barrier(lr->raft, b, cb) : RAFT_NOTLEADER;
+    b->data = rv == 0 ? lr : NULL;
     return rv;
 }
 
-raft_index rguard__barrier(struct raft *r, struct raft_barrier *b)
+raft_index rguard__barrier(struct rguard_libraft *lr, struct raft_barrier *b)
 {
-    return !rguard__barrier_is_busy(b) && append_barrier(r, b, on_barrier) == 0 ? b->index : 0;
+    return !rguard__barrier_is_busy(b) && append_barrier(lr, b, on_barrier) == 0 ? b->index : 0;
 }
 
 void rguard__libraft_tell_elected(struct rguard_libraft *lr)
@@ -133,7 +133,7 @@ int rguard__libraft_lead(struct rguard_libraft *lr, bool has_space)
         tell_elected(lr);
         return 0;
     }
-    int rv = append_barrier(lr->raft, &lr->term_barrier, on_term_barrier);
+    int rv = append_barrier(lr, &lr->term_barrier, on_term_barrier);
     if (rv != 0) {
         return rv;
     }
@@ -142,26 +142,6 @@ int rguard__libraft_lead(struct rguard_libraft *lr, bool has_space)
         rguard__hold_changes(lr, lr->barrier_index);
     }
     return 0;
-}
-
-/* raft_apply() would send one AppendEntries for each entry. So the peers, and any pending
- * promotion, are hidden during the call; rguard__libraft_send_all() later sends the entries
- * together. */
-int rguard__libraft_propose(struct rguard_libraft *lr, struct raft_apply *req,
-                            const struct raft_buffer *buf, raft_apply_cb cb)
-{
-    struct raft *r = lr->raft;
-    const unsigned members = r->configuration.n;
-    struct raft_change *change = RGUARD_RAFT_CHANGE(r);
-    RGUARD_RAFT_CHANGE(r) = NULL;
-    r->configuration.n = 0;
-    int rv = raft_apply(r, req, buf, 1, cb);
-    r->configuration.n = members;
-    RGUARD_RAFT_CHANGE(r) = change;
-    if (rv == 0 && rguard__takes_proposals(r)) {
-        rguard__replication_proposed(r);
-    }
-    return rv;
 }
 
 /* libraft lets a leader whose disk or memory has failed go on leading (D1), and has no call to
@@ -177,6 +157,7 @@ void rguard__step_down(struct rguard_libraft *lr)
                              .server_address = r->address,
                              .append_entries_result = {.term = r->current_term + 1}};
     lr->recv_cb(&lr->io, &m);
+    rguard__staged_fail(lr);
 }
 
 /* ---- a follower ------------------------------------------------------------------------------ */
@@ -306,8 +287,8 @@ bool rguard__defer_commit(struct rguard_libraft *lr, raft_index index)
     return true;
 }
 
-/* Each proposal is an append of its own. If the followers were faster than the leader's disk, libraft
- * would commit and apply a whole batch one entry at a time. So their progress is hidden. */
+/* A batch may have many appends. If the followers were faster than the leader's disk, libraft would
+ * commit and apply more with each of them. So their progress is hidden. */
 void rguard__defer_stored(struct rguard_libraft *lr, struct raft_io_append *req,
                           raft_io_append_cb cb)
 {
@@ -442,7 +423,7 @@ int rguard__configure(struct rguard_libraft *lr, const struct raft_configuration
     RGUARD_TEST_ASSERT(rguard__leads(lr->raft) && rguard__conf_voters(next) > 0);
     struct raft *r = lr->raft;
     struct raft_configuration conf;
-    struct raft_progress *progress = progress_for(r, next);
+    struct raft_progress *progress = rguard__staged_append(lr) ? progress_for(r, next) : NULL;
     if (progress == NULL || rguard__conf_copy(next, &conf) != 0) {
         raft_free(progress);
         return RAFT_NOMEM;

@@ -29,6 +29,22 @@ struct rguard_install
     bool queued;      /* True until all of the snapshot has been sent. */
 };
 
+/* This is a proposed command. The caller sets @buf, from raft_malloc(), and the callback in @raft. */
+struct rguard_apply_req
+{
+    struct raft_apply raft;
+    struct raft_buffer buf;
+    struct rguard_apply_req *next;
+};
+
+/* These @n commands were proposed in @term, and are not in libraft's log yet (proposals.c). */
+struct rguard_staged
+{
+    struct rguard_apply_req *first, *last;
+    size_t n, room, bytes;
+    raft_term term;
+};
+
 /* This holds a replica's struct raft, with the state that the workarounds need. */
 struct rguard_libraft
 {
@@ -36,6 +52,7 @@ struct rguard_libraft
     struct raft *raft;
     /* @raft points to this struct if the program has provided none. */
     struct raft own_raft;
+    struct rguard_staged staged;
     /* replica/ implements these methods. Its send() may be called without a request. It then copies
      * the message and returns the outcome at once, which is RAFT_BUSY for proposals that wait. */
     struct raft_io io;
@@ -144,11 +161,19 @@ void rguard__libraft_tell_elected(struct rguard_libraft *lr);
  * machine has applied the leader's present log. It is for a leader that is refusing requests. */
 void rguard__libraft_owe_elected(struct rguard_libraft *lr);
 /* Appends a command like raft_apply(), but leaves the sending to rguard__libraft_send_all(). */
-int rguard__libraft_propose(struct rguard_libraft *lr, struct raft_apply *req,
-                            const struct raft_buffer *buf, raft_apply_cb cb);
+int rguard__libraft_propose(struct rguard_libraft *lr, struct rguard_apply_req *req);
+/* Stages a leader's command, which sets its index. Returns false if it has to be appended now. */
+bool rguard__stage(struct rguard_libraft *lr, struct rguard_apply_req *req);
+/* Appends the staged commands, and runs no callback. Returns false if libraft has not taken them.
+ * Call it inside a loop step. */
+bool rguard__staged_append(struct rguard_libraft *lr);
+/* Answers the staged commands as libraft answers those of a leader that steps down. */
+void rguard__staged_fail(struct rguard_libraft *lr);
+/* Returns the index of the last staged command, or else of the last entry. */
+raft_index rguard__last_proposed(const struct rguard_libraft *lr);
 /* Appends a no-op entry with the request @b, which is all zero at first, and returns its index.
  * Returns 0 if libraft refuses, or if @b is busy. */
-raft_index rguard__barrier(struct raft *r, struct raft_barrier *b);
+raft_index rguard__barrier(struct rguard_libraft *lr, struct raft_barrier *b);
 /* Tells whether libraft has yet to answer the request @b. */
 bool rguard__barrier_is_busy(const struct raft_barrier *b);
 /* Makes a leader a follower in the next term. This is safe even inside fsm.apply. */

@@ -134,12 +134,14 @@ void rguard__replication_receive(struct rguard_libraft *lr, struct raft_message 
     }
 }
 
-void rguard__replication_proposed(const struct raft *r)
+void rguard__replication_proposed(const struct raft *r, raft_index first)
 {
     const raft_index last = rguard__log_last(r);
     for (unsigned i = 0; i < r->configuration.n; i++) {
         struct raft_progress *p = &r->leader_state.progress[i];
-        p->next_index += p->state == RGUARD_PIPELINE && p->next_index == last;
+        if (p->state == RGUARD_PIPELINE && p->next_index == first) {
+            p->next_index = last + 1;
+        }
     }
 }
 

@@ -57,8 +57,8 @@ void rguard__replication_note(struct rguard_libraft *lr, const struct raft_messa
 /* Passes the AppendEntries result @m to libraft, and sends what it makes due (libraft defects D29,
  * D43 and D44). */
 void rguard__replication_receive(struct rguard_libraft *lr, struct raft_message *m);
-/* Keeps libraft from sending the entry that a leader has just appended. */
-void rguard__replication_proposed(const struct raft *r);
+/* Keeps libraft from sending the entries that a leader has just appended, from @first on. */
+void rguard__replication_proposed(const struct raft *r, raft_index first);
 
 /* ---- elections.c ----------------------------------------------------------------------------- */
 

@@ -40,7 +40,7 @@ uint64_t rguard__control_entry_append(struct rguard_peers *ps, uint32_t kind, ui
     struct rguard_identity *i = &ps->identity;
     RGUARD_TEST_ASSERT(!rguard__barrier_is_busy(&i->barrier));
     rguard__control_entry_prepare(ps, kind, a, b);
-    const uint64_t index = rguard__barrier(ps->raft, &i->barrier);
+    const uint64_t index = rguard__barrier(ps->libraft, &i->barrier);
     i->control_pending = false;
     return index;
 }

@@ -101,7 +101,7 @@ struct rguard_peer_boot
     /* A comparison of digests was last moved back to this index, because the peer lags. */
     uint64_t compared_at;
     uint64_t keepalive_serial; /* The run's last keepalive had this serial number. */
-    /* The last commands or refusal from the peer had this number (replica/service/forward.c). */
+    /* The last forwarding frame from the peer had this serial number (replica/service/forward.c). */
     uint64_t forwarding_serial;
     struct rguard_read_peer read;
     /* This is the peer's last report about the entry that blocks this node. */

@@ -336,7 +336,7 @@ void rguard__resync_grant_consider(struct rguard_peers *ps, struct rguard_resync
         return;
     }
     if (p->peer != peer || p->echo != echo || p->term != term) {
-        if (rguard__barrier(ps->raft, &p->barrier) == 0) {
+        if (rguard__barrier(ps->libraft, &p->barrier) == 0) {
             return;
         }
         p->peer = peer;

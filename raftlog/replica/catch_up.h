@@ -26,7 +26,7 @@ struct rguard_catch_up
     uint64_t applied_ms;
     /* The engine's time was last found to be used up at this time (ms). */
     uint64_t yielded_ms;
-    /* An entry took so many microseconds on average, the last two times that it was used up. */
+    /* An entry took so many microseconds on average in each of the last two slices that ran long. */
     uint64_t entry_us[2];
 };
 

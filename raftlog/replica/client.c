@@ -20,11 +20,10 @@
 
 struct rguard_propose_req
 {
-    struct raft_apply apply;
+    struct rguard_apply_req apply;
     rguard_replica *rep;
     rguard_propose_cb cb; /* This is NULL once the proposal has timed out. */
     void *user;
-    size_t bytes;
     bool has_request_id;
     uint64_t proposed_ns;
     TAILQ_ENTRY(rguard_propose_req) pending;
@@ -119,8 +118,7 @@ static int may_serve(const rguard_replica *rep)
     return rv == 0 && rguard__is_stuck(rep) ? RGUARD_EBLOCKED : rv;
 }
 
-/* Appends one command to libraft's log and to the pending proposal batch. @t is its request id, or
- * NULL. */
+/* Adds one command to the pending proposal batch. @t is its request id, or NULL. */
 static int propose_one(rguard_replica *rep, const struct rguard_proposal *p,
                        const struct rguard_request_id *t)
 {
@@ -145,14 +143,20 @@ static int propose_one(rguard_replica *rep, const struct rguard_proposal *p,
     } else {
         rguard__envelope_write(buf.base, p->cmd, p->len);
     }
-    *req = (struct rguard_propose_req){
-        .rep = rep, .cb = p->cb, .user = p->user, .bytes = bytes, .has_request_id = t != NULL};
-    req->apply.data = req;
+    *req =
+        (struct rguard_propose_req){.apply = {.raft = {.data = req, .cb = on_applied}, .buf = buf},
+                                    .rep = rep,
+                                    .cb = p->cb,
+                                    .user = p->user,
+                                    .has_request_id = t != NULL};
     req->proposed_ns = rguard__latency_proposed(&rep->monitor.latency);
-    rguard__loop_step_begin(rep);
-    rv = from_raft(rguard__libraft_propose(&rep->libraft, &req->apply, &buf, on_applied));
-    rguard__loop_step_leave(rep);
-    rguard__batch_add(rep, rv == 0 ? req->apply.index : 0);
+    rv = 0;
+    if (!rguard__stage(&rep->libraft, &req->apply)) {
+        rguard__loop_step_begin(rep);
+        rv = from_raft(rguard__libraft_propose(&rep->libraft, &req->apply));
+        rguard__loop_step_leave(rep);
+    }
+    rguard__batch_add(rep, rv == 0 ? req->apply.raft.index : 0);
     if (rv == 0) {
         rep->requests.inflight_bytes += bytes;
         TAILQ_INSERT_TAIL(&rep->requests.pending, req, pending);
@@ -195,7 +199,7 @@ static void on_applied(struct raft_apply *apply, int status, void *result)
                result);
         return;
     }
-    RGUARD_TEST_ASSERT(q->waiting == NULL || q->waiting_last->apply.index < apply->index);
+    RGUARD_TEST_ASSERT(q->waiting == NULL || q->waiting_last->apply.raft.index < apply->index);
     req->next = NULL;
     *(q->waiting != NULL ? &q->waiting_last->next : &q->waiting) = req;
     q->waiting_last = req;
@@ -207,12 +211,12 @@ static void answer(struct rguard_propose_req *req, int status, void *result)
     rguard_replica *rep = req->rep;
     rguard_propose_cb cb = req->cb;
     void *user = req->user;
-    uint64_t index = req->apply.index;
+    uint64_t index = req->apply.raft.index;
     if (status == 0 && cb != NULL) {
         rguard__latency_acknowledged(&rep->monitor.latency, req->proposed_ns);
     }
-    RGUARD_TEST_ASSERT(rep->requests.inflight_bytes >= req->bytes);
-    rep->requests.inflight_bytes -= req->bytes;
+    RGUARD_TEST_ASSERT(rep->requests.inflight_bytes >= req->apply.buf.len);
+    rep->requests.inflight_bytes -= req->apply.buf.len;
     req->next = rep->requests.propose_free;
     rep->requests.propose_free = req;
     if (status == 0 && (req->has_request_id || rep->apply.sessions.status == RGUARD_EREJECTED)) {
@@ -228,9 +232,9 @@ void rguard__proposers_answer(rguard_replica *rep, uint64_t index, bool counts)
 {
     struct rguard_propose_req *req;
     rep->observer.applied(rep, counts && rep->apply.command.index == index);
-    while ((req = rep->requests.waiting) != NULL && req->apply.index <= index) {
+    while ((req = rep->requests.waiting) != NULL && req->apply.raft.index <= index) {
         rep->requests.waiting = req->next;
-        answer(req, counts && req->apply.index == index ? 0 : RGUARD_ELOST, rep->apply.result);
+        answer(req, counts && req->apply.raft.index == index ? 0 : RGUARD_ELOST, rep->apply.result);
     }
 }
 
@@ -250,7 +254,7 @@ void rguard__proposers_time_out(rguard_replica *rep)
         const rguard_propose_cb cb = req->cb;
         TAILQ_REMOVE(&rep->requests.pending, req, pending);
         req->cb = NULL;
-        cb(req->user, RGUARD_ELOST, NULL, req->apply.index);
+        cb(req->user, RGUARD_ELOST, NULL, req->apply.raft.index);
     }
 }
 

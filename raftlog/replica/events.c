@@ -542,13 +542,13 @@ static bool has_work(const rguard_replica *rep)
 {
     const struct raft *r = rep->raft;
     const struct rguard_peers *ps = &rep->peers;
-    return rguard__applied(r) != rguard__log_last(r) || rguard__stores_snapshot(r) ||
-           rep->changes.step != RGUARD_CHANGE_NONE || ps->handover.wanted || ps->query.joining ||
-           rep->full.now || rguard__is_moving(ps) || rguard__agreement_is_due(ps) ||
-           rep->reads.running != NULL || rguard__read_index_is_open(ps) ||
-           rep->transfers.senders != NULL || rep->transfers.receiver != NULL ||
-           rguard__bundle_is_owed(rep) || rep->snapshot_request.until_ms != 0 ||
-           rep->submits.n > 0 || rep->forwarding.bytes > 0;
+    return rguard__applied(r) != rguard__last_proposed(&rep->libraft) ||
+           rguard__stores_snapshot(r) || rep->changes.step != RGUARD_CHANGE_NONE ||
+           ps->handover.wanted || ps->query.joining || rep->full.now || rguard__is_moving(ps) ||
+           rguard__agreement_is_due(ps) || rep->reads.running != NULL ||
+           rguard__read_index_is_open(ps) || rep->transfers.senders != NULL ||
+           rep->transfers.receiver != NULL || rguard__bundle_is_owed(rep) ||
+           rep->snapshot_request.until_ms != 0 || rep->submits.n > 0 || rep->forwarding.bytes > 0;
 }
 
 static bool all_caught_up(const rguard_replica *rep)

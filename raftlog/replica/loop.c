@@ -62,6 +62,9 @@ void rguard__loop_step_begin(rguard_replica *rep)
     RGUARD_FP_CONTEXT(RGUARD_FP_KEY_ROLE, rguard__is_muted(&rep->node) ? RGUARD_FP_ROLE_CONTAINED
                                                                        : rguard__role(rep->raft));
     RGUARD_FP_CONTEXT(RGUARD_FP_KEY_TERM, rguard__term(rep->raft));
+    if (rep->loop.depth == 1) {
+        (void)rguard__staged_append(&rep->libraft);
+    }
 }
 
 void rguard__loop_step_end(rguard_replica *rep)
@@ -130,6 +133,11 @@ static void process_pending_work(rguard_replica *rep)
 /* Makes one pass over the pending work of every module. */
 static void process_once(rguard_replica *rep)
 {
+    /* No later command may be applied in this term without those that libraft has refused. */
+    if (!rguard__staged_append(&rep->libraft)) {
+        rguard__step_down(&rep->libraft);
+        rguard__staged_fail(&rep->libraft);
+    }
     /* Writes go to the disk, and those that are durable come back. libraft commits entries, applies
      * them and answers their proposers in here. */
     rguard__batch_send_if_due(rep);
@@ -186,8 +194,9 @@ void rguard__replica_finish_close(rguard_replica *rep)
 static struct fingerprint fingerprint(const rguard_replica *rep)
 {
     const struct raft *r = rep->raft;
-    return (struct fingerprint){rguard__term(r),           rguard__log_last(r), rguard__stored(r),
-                                rguard__applied(r),        rguard__role(r),     rep->libraft.n_held,
+    return (struct fingerprint){rguard__term(r),           rguard__last_proposed(&rep->libraft),
+                                rguard__stored(r),         rguard__applied(r),
+                                rguard__role(r),           rep->libraft.n_held,
                                 rep->peers.handover.wanted};
 }
 
@@ -368,8 +377,8 @@ void rguard__loop_tick(rguard_replica *rep)
  * A batch costs about the same whatever it carries. It never waits for more proposals, only for the
  * batch before it, and not for long, so that a slow network has many batches in flight.
  *
- * Invariant: a proposal is in libraft's log at once, so it keeps its order among whatever else the
- * program asks of libraft.
+ * Invariant: a proposal has its index at once, so it keeps its order among whatever else the
+ * program asks for. It is in libraft's log before the next event (libraft/proposals.c).
  *
  * Invariant: a batch that has waited is sent before the previous one is applied. A fault in that
  * apply ends this node's leadership, and it would refuse its vote to a successor that lacks
@@ -409,6 +418,7 @@ void rguard__batch_send_if_due(rguard_replica *rep)
     if (batch->first == 0) {
         return;
     }
+    (void)rguard__staged_append(&rep->libraft);
     batch->waits = waits(rep);
     batch->first = batch->waits ? batch->first : 0;
     rguard_wal_hold(rep->node.wal, batch->first);
@@ -447,6 +457,8 @@ void rguard__batch_flush(rguard_replica *rep)
 {
     if (rep->batch.first != 0) {
         rep->batch.sent = 0;
-        rguard__loop_step(rep);
+        rguard__loop_step_begin(rep);
+        (void)rguard__staged_append(&rep->libraft);
+        rguard__loop_step_end(rep);
     }
 }

@@ -322,7 +322,7 @@ static void await_successor(rguard_replica *rep)
                  why_no_successor(rep));
         end(c, rguard__leads(r) ? -ETIMEDOUT : RGUARD_ELOST);
     } else if (c->step == RGUARD_CHANGE_WANTED && may_change(rep) &&
-               rguard__applied(r) == rguard__log_last(r) &&
+               rguard__applied(r) == rguard__last_proposed(&rep->libraft) &&
                rguard__progress(r, c->change.id).has == rguard__log_last(r)) {
         rguard__handover_to_successor(&rep->peers, c->change.id);
         c->step = RGUARD_CHANGE_UNDER_WAY;

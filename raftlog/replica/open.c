@@ -293,6 +293,7 @@ static void on_raft_closed(struct raft *r)
     void (*closed)(void *user) = rep->close.closed;
     void *user = rep->close.user;
     rguard__proposers_fail(rep, RGUARD_ECANCELED);
+    rguard__staged_fail(&rep->libraft);
     rguard__reads_fail(rep, RGUARD_ECANCELED);
     rguard__submits_fail(rep, RGUARD_ECANCELED);
     rguard__changes_cancel(rep);

@@ -45,7 +45,7 @@ static int fsm_apply(struct raft_fsm *fsm, const struct raft_buffer *buf, void *
     rguard__rejections_check(rep);
     *result = NULL;
     if (rep->node.state.recovery != RGUARD_LADDER_POISONED && rep->node.engine_waits_at == 0 &&
-        rguard__apply_next(rep, (struct rguard_command){term, index, *buf})) {
+        rguard__apply_next(rep, &(struct rguard_command){term, index, *buf})) {
         *result = rep->apply.result;
         /* A proposer waits here only if its entry was retried, which no majority has confirmed. */
         rguard__proposers_fail(rep, RGUARD_ELOST);
@@ -55,29 +55,29 @@ static int fsm_apply(struct raft_fsm *fsm, const struct raft_buffer *buf, void *
 }
 
 /* Applies @c under guard. Returns false if the replica is now blocked or POISONED. */
-static bool apply_and_judge(rguard_replica *rep, struct rguard_command c)
+static bool apply_and_judge(rguard_replica *rep, const struct rguard_command *c)
 {
     struct rguard_apply *ap = &rep->apply;
     rguard__latency_applying(&rep->monitor.latency);
-    RGUARD_FP_CONTEXT(RGUARD_FP_KEY_INDEX, c.index);
+    RGUARD_FP_CONTEXT(RGUARD_FP_KEY_INDEX, c->index);
     RGUARD_FP_POINT("raftlog/apply", "before a committed command is applied");
-    const bool is_warned = rguard__tolerate_is_new_at(rep, c.index);
+    const bool is_warned = rguard__tolerate_is_new_at(rep, c->index);
     const uint64_t hits = is_warned ? rguard__tolerated(rep, RGUARD__ERRORS) : 0;
     if (!rguard__apply_with_retries(rep, c)) {
         return false;
     }
     RGUARD_TEST_ASSERT(!rep->recovery.suspect);
     RGUARD_FP_POINT("raftlog/applied", "a command was applied, nobody has been answered yet");
-    rguard__digest_remember(ap, c.index);
-    if (rguard__tolerate_is_new_at(rep, c.index)) {
-        rguard__block(rep, RGUARD_BLOCK_UNCONFIRMED, c.index, c.index + 1);
+    rguard__digest_remember(ap, c->index);
+    if (rguard__tolerate_is_new_at(rep, c->index)) {
+        rguard__block(rep, RGUARD_BLOCK_UNCONFIRMED, c->index, c->index + 1);
         if (is_warned && hits == rguard__tolerated(rep, RGUARD__ERRORS) &&
-            (ap->poison.index != c.index || ap->poison.count < 2)) {
+            (ap->poison.index != c->index || ap->poison.count < 2)) {
             rep->blocked.result = RGUARD_RESULT_CLEAN;
         }
         return false;
     }
-    rguard_trace(RGUARD_TRACE_APPLIED, c.term, c.index, ap->digests.present, 0);
+    rguard_trace(RGUARD_TRACE_APPLIED, c->term, c->index, ap->digests.present, 0);
     if (rep->node.state.recovery == RGUARD_LADDER_ROLLED_BACK) {
         rguard__begin_probation(rep);
     }
@@ -85,38 +85,42 @@ static bool apply_and_judge(rguard_replica *rep, struct rguard_command c)
 }
 
 /* Does the same, and measures the time. Entries in a row share a reading of the clock. */
-static bool apply_timed(rguard_replica *rep, struct rguard_command c)
+static bool apply_timed(rguard_replica *rep, const struct rguard_command *c)
 {
     uint64_t *ended_ms = &rep->catch_up.applied_ms;
     const uint64_t began_ms = *ended_ms != 0 ? *ended_ms : rguard__now(&rep->node);
-    rguard__slow_entry_begin(rep, c.index);
+    rguard__slow_entry_begin(rep, c->index);
     const bool counts = apply_and_judge(rep, c);
     *ended_ms = rguard__now(&rep->node);
     rguard__slow_entry_end(rep, *ended_ms, *ended_ms - began_ms);
     return counts;
 }
 
-bool rguard__apply_next(rguard_replica *rep, struct rguard_command c)
+bool rguard__apply_next(rguard_replica *rep, const struct rguard_command *c)
 {
     struct rguard_apply *ap = &rep->apply;
-    const struct rguard_rejection *r = rguard__rejection_of(&rep->node.rejections, c.index);
-    rguard__watchdog_pulse(&rep->node);
+    const struct rguard_rejection *r = rguard__rejection_of(&rep->node.rejections, c->index);
+    /* Entries in a row that begin in the same millisecond share a pulse. */
+    if (rep->catch_up.applied_ms == 0 || rep->slow.last.ms != 0 ||
+        rep->slow.last.index + 1 != c->index) {
+        rguard__watchdog_pulse(&rep->node);
+    }
     if (rguard__durable_ahead(ap)) {
-        rguard__skip_entry(ap, c);
+        rguard__skip_entry(ap, *c);
         ap->result = NULL; /* The proposer was in an earlier process. */
         return true;
     }
     if (r != NULL && r->committed) {
-        rguard__skip_rejected(rep, c);
-        rguard__digest_remember(ap, c.index);
-        rguard_trace(RGUARD_TRACE_APPLIED, c.term, c.index, ap->digests.present, 0);
+        rguard__skip_rejected(rep, *c);
+        rguard__digest_remember(ap, c->index);
+        rguard_trace(RGUARD_TRACE_APPLIED, c->term, c->index, ap->digests.present, 0);
     } else if (r != NULL && !RGUARD_TEST_OFF("reject_wait")) {
-        rguard__block(rep, RGUARD_BLOCK_REJECTING, c.index, c.index);
+        rguard__block(rep, RGUARD_BLOCK_REJECTING, c->index, c->index);
         return false;
     } else if (!apply_timed(rep, c)) {
         return false;
     }
-    rguard__poison_passed(ap, c.index);
+    rguard__poison_passed(ap, c->index);
     rep->observer.applied(rep, true);
     return true;
 }

@@ -87,7 +87,8 @@ static int append(rguard_replica *rep, struct rguard_append *a, const struct raf
         rguard__leads(rep->raft)) {
         memset(entries->buf.base, 0, entries->buf.len);
     }
-    if (identity->control_pending) {
+    const bool is_control = identity->control_pending && entries[n - 1].type == RAFT_BARRIER;
+    if (is_control) {
         other.base = raft_malloc(other.len);
         if (other.base == NULL) {
             return RAFT_NOMEM;
@@ -96,7 +97,7 @@ static int append(rguard_replica *rep, struct rguard_append *a, const struct raf
         other = rguard__log_swap_last(rep->raft, &entries[n - 1], other);
     }
     int rv = rguard__append_begin(&rep->storage, a, entries, n, on_appended);
-    if (rv != 0 && identity->control_pending) {
+    if (rv != 0 && is_control) {
         other = rguard__log_swap_last(rep->raft, &entries[n - 1], other);
     }
     raft_free(other.base);

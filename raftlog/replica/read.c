@@ -59,7 +59,8 @@ void rguard__reads_process(rguard_replica *rep)
     /* An entry would hold up a transfer of leadership, whose successor must have the whole log. */
     if (rguard__read_index_needs_entry(&rep->peers) && rguard__may_lead_requests(rep) == 0 &&
         !rguard__awaits_successor(rep) && !rep->full.now) {
-        (void)rguard__barrier(rep->raft, &q->barrier); /* After a failure a later step retries. */
+        (void)rguard__barrier(&rep->libraft,
+                              &q->barrier); /* After a failure a later step retries. */
     }
 }
 
@@ -162,8 +163,9 @@ static void run_waiting(rguard_replica *rep)
     q->running = q->waiting;
     q->waiting = NULL;
     q->index = 0;
-    q->proposed =
-        q->need_leader && rep->requests.inflight_bytes > 0 ? rguard__log_last(rep->raft) : 0;
+    q->proposed = q->need_leader && rep->requests.inflight_bytes > 0
+                      ? rguard__last_proposed(&rep->libraft)
+                      : 0;
     q->owes_commit = q->on_follower = !rguard__leads(rep->raft);
     q->since_ms = q->on_follower ? rguard__now(&rep->node) : 0;
     rguard__read_index_request(&rep->peers);

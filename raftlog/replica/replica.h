@@ -353,7 +353,7 @@ void rguard__io_init(rguard_replica *rep);
 void rguard__fsm_init(rguard_replica *rep);
 /* Gives the engine the command @c, which is the next one that it needs, with all retries. Returns
  * true if its result counts, and false if the replica is now blocked or POISONED. */
-bool rguard__apply_next(rguard_replica *rep, struct rguard_command c);
+bool rguard__apply_next(rguard_replica *rep, const struct rguard_command *c);
 /* Ends whatever has concerned the state that another member's snapshot has just replaced. The
  * engine goes on with the entry @next, or with libraft's next if that is 0. */
 void rguard__state_replaced(rguard_replica *rep, uint64_t next);

@@ -33,7 +33,8 @@ struct rguard_slow_entry
     uint64_t seen, seen_ms;
     struct rguard_keepalive_sender sender;
 
-    /* These are the last apply here, the last slow one, and the last that a keepalive has named. */
+    /* These are the times of this member's last apply, of its last slow apply, and of the apply in the
+     * last keepalive from a peer. */
     struct rguard_entry_time last, last_slow, of_peer;
     uint64_t count; /* This many applies have been slow. */
 };

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Encodes little-endian integers, and the envelope around each command.
+/* Encodes the envelope around each command.
  *
  * Invariant: a command is checksummed once, when it is proposed, and that checksum stays with it
  * until it is applied. */
@@ -7,31 +7,6 @@
 
 #include <raftguard/crc32c.h>
 #include <raftguard/testing.h>
-
-uint8_t *rguard__put32(uint8_t *p, uint32_t v)
-{
-    for (int i = 0; i < 4; i++) {
-        p[i] = (uint8_t)(v >> (8 * i));
-    }
-    return p + 4;
-}
-
-uint8_t *rguard__put64(uint8_t *p, uint64_t v)
-{
-    return rguard__put32(rguard__put32(p, (uint32_t)v), (uint32_t)(v >> 32));
-}
-
-uint32_t rguard__get32(const uint8_t *p)
-{
-    return (uint32_t)p[0] | (uint32_t)p[1] << 8 | (uint32_t)p[2] << 16 | (uint32_t)p[3] << 24;
-}
-
-uint64_t rguard__get64(const uint8_t *p)
-{
-    return rguard__get32(p) | (uint64_t)rguard__get32(p + 4) << 32;
-}
-
-/* ---- envelopes ------------------------------------------------------------------------------- */
 
 /* The envelope goes with a command from rguard_propose() to the engine's apply, through every
  * memory, wire and disk. It has two formats:
@@ -107,8 +82,7 @@ int rguard__envelope_check(const void *buf, size_t len)
     }
     if (len < RGUARD_ENVELOPE_BYTES || !is_of_known_kind(head, len) ||
         rguard__get32(head + 8) != len - RGUARD_ENVELOPE_BYTES ||
-        rguard__get32(head + 4) !=
-            envelope_crc(head, head + RGUARD_ENVELOPE_BYTES, len - RGUARD_ENVELOPE_BYTES)) {
+        rguard__get32(head + 4) != rguard_crc32c(0, head + 8, len - 8)) {
         return RGUARD_ECHECKSUM;
     }
     return 0;

@@ -16,7 +16,9 @@
 #include <raftguard/raftlog.h>
 #include <raftguard/wal.h>
 
+#include <endian.h>
 #include <stdatomic.h>
+#include <string.h>
 
 /* An address fits in this many bytes: the longest host name, a port and a NUL. */
 #define RGUARD_MAX_ADDRESS 264u
@@ -85,6 +87,8 @@ struct rguard_seams
     size_t apply_bytes;
     /* A snapshot travels to a follower in chunks of this many bytes; 0 means the default. */
     size_t chunk_bytes;
+    /* If true, proposals are staged (libraft/proposals.c) although options.raft is set. */
+    bool always_stages;
 
     /* This watchdog observes the event loop; NULL if there is none. */
     struct rguard_watchdog *watchdog;
@@ -242,11 +246,29 @@ void rguard__event(const struct rguard_node *node, const char *name, const char 
 /* ---- codec.c: all integers in files and messages go through these ---------------------------- */
 
 /* These two store @v little-endian at @p, at any alignment, and return the address after it. */
-uint8_t *rguard__put32(uint8_t *p, uint32_t v);
-uint8_t *rguard__put64(uint8_t *p, uint64_t v);
+static inline uint8_t *rguard__put32(uint8_t *p, uint32_t v)
+{
+    v = htole32(v);
+    return (uint8_t *)memcpy(p, &v, sizeof v) + sizeof v;
+}
+static inline uint8_t *rguard__put64(uint8_t *p, uint64_t v)
+{
+    v = htole64(v);
+    return (uint8_t *)memcpy(p, &v, sizeof v) + sizeof v;
+}
 /* These two load a little-endian integer from @p, at any alignment. */
-uint32_t rguard__get32(const uint8_t *p);
-uint64_t rguard__get64(const uint8_t *p);
+static inline uint32_t rguard__get32(const uint8_t *p)
+{
+    uint32_t v;
+    memcpy(&v, p, sizeof v);
+    return le32toh(v);
+}
+static inline uint64_t rguard__get64(const uint8_t *p)
+{
+    uint64_t v;
+    memcpy(&v, p, sizeof v);
+    return le64toh(v);
+}
 
 /* ---- stream.c -------------------------------------------------------------------------------- */
 

@@ -15,6 +15,7 @@
 
 #include <raftguard/failpoint.h>
 
+#include "raftlog/replica/replica.h"
 #include "sh.h"
 
 #define SCRATCH     64u
@@ -246,6 +247,7 @@ void cluster_up(struct cluster *c, unsigned i)
     if (rv != 0) {
         fail_msg("open of node %u: %d %s", i + 1, rv, err);
     }
+    node->rep->node.seams.always_stages = true; /* That is how a program without o.raft runs. */
     rv = rguard_replica_start(node->rep, err, sizeof err);
     if (rv != 0) {
         fail_msg("start of node %u: %d %s", i + 1, rv, err);

@@ -251,6 +251,7 @@ static int guarded_boot(struct node *n)
                                        .slice_bytes = SLICE_BYTES,
                                        .apply_bytes = by_size ? SLICE_BYTES / 2 : 0,
                                        .chunk_bytes = CHUNK_BYTES,
+                                       .always_stages = true,
                                        .log_budget = by_size ? w->schedule->trailing * 512u : 0};
     rv = rguard__replica_open(&options, &seams, &g->rep, n->why, sizeof n->why);
     if (rv == 0 && w->bugs.restarts) {

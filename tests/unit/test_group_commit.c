@@ -153,10 +153,86 @@ static void test_libraft_does_not_overtake_a_batch(void **state)
 {
     static struct raft_barrier barrier;
     (void)state;
+    leader->rep->node.seams.always_stages = false; /* This program calls libraft by itself. */
     propose_all();
     assert_int_equal(raft_barrier(&leader->raft, &barrier, NULL), 0);
     assert_true(cluster_until(&c, all_answered, 5000));
     assert_int_equal(barrier.index, indexes[0] + 1);
+}
+
+static unsigned appends;
+
+static int count_appends(struct raft_io *io, struct raft_io_append *req,
+                         const struct raft_entry entries[], unsigned n, raft_io_append_cb cb)
+{
+    appends++;
+    return real.append(io, req, entries, n, cb);
+}
+
+/* Makes N proposals, each with its own place in indexes[]. Returns the index that the first will get. */
+static uint64_t stage_all(void)
+{
+    if (RGUARD_LIBRAFT >= 22) {
+        skip();
+    }
+    assert_int_equal(cluster_write(&c, 520, 1), 520); /* libraft's log grows to 1,022 entries. */
+    const uint64_t last = raft_last_index(&leader->raft);
+    for (unsigned i = 0; i < N; i++) {
+        indexes[i] = UINT64_MAX;
+        assert_int_equal(
+            cluster_propose(&c, (unsigned)(leader - c.nodes), 1, 1, note_index, &indexes[i]), 1);
+    }
+    assert_int_equal(raft_last_index(&leader->raft), last);
+    assert_int_equal(cluster_info(&c, (unsigned)(leader - c.nodes)).last_index, last + N);
+    return last + 1;
+}
+
+static void test_staged_commands_are_one_append_before_a_later_entry(void **state)
+{
+    static struct raft_barrier barrier;
+    (void)state;
+    const uint64_t first = stage_all();
+    leader->rep->libraft.io.append = count_appends;
+    assert_int_equal(rguard__barrier(&leader->rep->libraft, &barrier), first + N);
+    assert_int_equal(appends, 2);
+    assert_true(cluster_until(&c, all_answered, 5000));
+    for (unsigned i = 0; i < N; i++) {
+        assert_int_equal(indexes[i], first + i);
+    }
+}
+
+static void test_staged_commands_fail_when_the_leader_steps_down(void **state)
+{
+    (void)state;
+    const uint64_t first = stage_all();
+    rguard__step_down(&leader->rep->libraft);
+    assert_int_equal(answered, N);
+    assert_memory_equal(indexes, (uint64_t[N]){0}, sizeof indexes);
+    rguard__loop_step(leader->rep);
+    assert_int_equal(raft_last_index(&leader->raft), first - 1);
+    assert_int_equal(leader->rep->requests.inflight_bytes, 0);
+}
+
+static void test_a_fault_in_the_middle_of_a_batch_spares_the_answers_before_it(void **state)
+{
+    char fault[64];
+    (void)state;
+    const uint64_t first = stage_all();
+    assert_true(cluster_until(&c, all_answered, 5000) &&
+                cluster_until(&c, cluster_has_converged, 5000));
+    snprintf(fault, sizeof fault, "%u*off->1*double_free", N / 2);
+    assert_int_equal(rguard_fp_set("test/apply", fault, NULL), 0);
+    answered = 0;
+    for (unsigned i = 0; i < N; i++) {
+        assert_int_equal(
+            cluster_propose(&c, (unsigned)(leader - c.nodes), 1, 1, note_index, &indexes[i]), 1);
+    }
+    assert_true(cluster_until(&c, all_answered, 5000));
+    assert_int_equal(leader->rep->recovery.violations, 1);
+    for (unsigned i = 0; i < N; i++) {
+        assert_int_equal(indexes[i], i < N / 2 ? first + N + i : 0);
+    }
+    assert_true(cluster_until(&c, cluster_has_converged, 10000));
 }
 
 static void test_a_batch_is_sent_before_a_voluntary_handover(void **state)
@@ -198,6 +274,12 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test_setup_teardown(test_one_message_in_the_next_pass, set_up, tear_down),
         cmocka_unit_test_setup_teardown(test_libraft_does_not_overtake_a_batch, set_up, tear_down),
+        cmocka_unit_test_setup_teardown(test_staged_commands_are_one_append_before_a_later_entry,
+                                        set_up, tear_down),
+        cmocka_unit_test_setup_teardown(test_staged_commands_fail_when_the_leader_steps_down,
+                                        set_up, tear_down),
+        cmocka_unit_test_setup_teardown(
+            test_a_fault_in_the_middle_of_a_batch_spares_the_answers_before_it, set_up, tear_down),
         cmocka_unit_test_setup_teardown(test_a_batch_is_sent_before_a_voluntary_handover, set_up,
                                         tear_down),
         cmocka_unit_test_setup_teardown(test_a_vector_is_taken_whole_or_refused, set_up, tear_down),

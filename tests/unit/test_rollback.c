@@ -506,7 +506,7 @@ static void test_an_entry_stays_given_up_behind_an_earlier_one(void **state)
     /* A member's state takes the replica past the earlier entry. */
     rguard__rejections_loaded(&rep->node.rejections, ENTRIES + 1);
     rguard__state_replaced(rep, later.index);
-    assert_false(rguard__apply_next(rep, later));
+    assert_false(rguard__apply_next(rep, &later));
     assert_int_equal(rep->blocked.index, later.index);
     assert_int_equal(rep->apply.poison.count, 2);
 }

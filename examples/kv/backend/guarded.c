@@ -25,7 +25,7 @@
 
 struct kv_backend
 {
-    struct raft raft; /* The replica initialises this. */
+    int role; /* This is the last enum rguard_role that the replica has told. */
     const struct kv_store *store;
     struct rguard_engine engine;
     rguard_replica *replica;
@@ -36,6 +36,12 @@ struct kv_backend
     void (*closed)(void *user);
     void *user;
 };
+
+static void on_role(void *backend, int role, uint64_t leader_id)
+{
+    (void)leader_id;
+    ((struct kv_backend *)backend)->role = role;
+}
 
 static void to_log(void *user, int level, const char *line)
 {
@@ -137,7 +143,8 @@ static struct rguard_replica_options options_of(const struct kv_backend_options 
 {
     const struct rguard_replica_options options = {
         .size = sizeof options,
-        .raft = &b->raft,
+        .role_changed = on_role,
+        .role_user = b,
         .loop = o->loop,
         .dir = o->dir,
         .id = o->id,
@@ -248,8 +255,8 @@ static int guarded_propose_once(struct kv_backend *b, const struct rguard_once *
  * other connections, as it would with rguard_read_barrier(). */
 static int guarded_read(struct kv_backend *b, rguard_read_cb cb, void *user)
 {
-    return raft_state(&b->raft) == RAFT_LEADER ? rguard_follower_read_barrier(b->replica, cb, user)
-                                               : rguard_read_barrier(b->replica, cb, user);
+    return b->role == RGUARD_ROLE_LEADER ? rguard_follower_read_barrier(b->replica, cb, user)
+                                         : rguard_read_barrier(b->replica, cb, user);
 }
 
 static int guarded_follower_read(struct kv_backend *b, rguard_read_cb cb, void *user)

@@ -182,7 +182,7 @@ static void catch_up(rguard_replica *rep)
         RGUARD_ASSERT(e != NULL);
         if (e->type != RAFT_COMMAND) {
             node->engine_waits_at++;
-        } else if (rguard__apply_next(rep, (struct rguard_command){e->term, index, e->buf})) {
+        } else if (rguard__apply_next(rep, &(struct rguard_command){e->term, index, e->buf})) {
             node->engine_waits_at++;
             /* A retry after a rollback has no majority's confirmation yet. */
             rguard__proposers_answer(rep, index, rguard__is_trusted(node));
@@ -282,7 +282,7 @@ static void report_to_all(rguard_replica *rep)
     }
     if (is_news && members->n > 1 && rguard__takes_proposals(rep->raft) &&
         !rguard__awaits_successor(rep) && rguard__disk_full_admit(rep, 0) == 0) {
-        (void)rguard__barrier(rep->raft, &b->barrier);
+        (void)rguard__barrier(&rep->libraft, &b->barrier);
     }
 }
 

@@ -50,31 +50,31 @@ static bool goes_on(const rguard_replica *rep)
     return !is_poisoned(rep) && rep->blocked.why == RGUARD_BLOCK_NONE;
 }
 
-bool rguard__apply_with_retries(rguard_replica *rep, struct rguard_command c)
+bool rguard__apply_with_retries(rguard_replica *rep, const struct rguard_command *c)
 {
     struct rguard_apply *ap = &rep->apply;
     struct attempt a; /* The violation is large, and is written only if there is one. */
     int rv = 0;
-    a.c = c;
+    a.c = *c;
     a.copy = NULL;
-    while (goes_on(rep) && !rguard__is_given_up(rep, c.index)) {
-        distrust_until_confirmed(rep, &c);
+    while (goes_on(rep) && !rguard__is_given_up(rep, c->index)) {
+        distrust_until_confirmed(rep, c);
         ap->guard.entry.erred_elsewhere =
-            rep->warnings.failed_elsewhere == c.index && rep->warnings.is_tolerable;
-        rguard__trial_before(rep, c.index);
+            rep->warnings.failed_elsewhere == c->index && rep->warnings.is_tolerable;
+        rguard__trial_before(rep, c->index);
         rv = rguard__apply(ap, &a.c, &a.v);
         if (rv != 0) {
             recover(rep, &a, rv);
-        } else if (rguard__trial_after(rep, c.index)) {
-            distrust_until_confirmed(rep, &c);
+        } else if (rguard__trial_after(rep, c->index)) {
+            distrust_until_confirmed(rep, c);
         }
         if (rv == 0 || RGUARD_TEST_OFF("apply_again")) {
             break;
         }
     }
     free(a.copy);
-    if (rguard__is_given_up(rep, c.index) && !is_poisoned(rep)) {
-        give_up(rep, &c);
+    if (rguard__is_given_up(rep, c->index) && !is_poisoned(rep)) {
+        give_up(rep, c);
     }
     if (rv != 0 && is_poisoned(rep) && !rguard__declares(ap)) {
         ap->is_unusable = true; /* The state has a part of the entry. */

@@ -247,7 +247,8 @@ static void free_barrier(struct raft_barrier *b, int status)
  * come first. */
 static unsigned reject_copies(rguard_replica *rep, uint64_t index)
 {
-    const struct raft_entry *first = rguard__log_entry(rep->raft, index);
+    const struct raft_entry *first =
+        rguard__staged_append(&rep->libraft) ? rguard__log_entry(rep->raft, index) : NULL;
     const uint64_t last = rguard__log_last(rep->raft);
     unsigned n = 0;
     if (first == NULL || rguard__state_index(&rep->apply) != index - 1) {

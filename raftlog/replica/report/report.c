@@ -60,7 +60,7 @@ int rguard_replica_info(rguard_replica *rep, struct rguard_replica_info *out)
         .role = rguard__public_role(rep),
         .ladder = rep->node.state.recovery,
         .term = rguard__term(r),
-        .last_index = rguard__log_last(r),
+        .last_index = rguard__last_proposed(&rep->libraft),
         .commit_index = MAX(rguard__known_commit(&rep->libraft), rep->apply.durable.kept),
         .applied_index = rep->node.state.storage == RGUARD_STORAGE_LOADING
                              ? 0

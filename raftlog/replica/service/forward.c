@@ -92,7 +92,7 @@ int rguard__try_propose(rguard_replica *rep, uint64_t from, const struct rguard_
     if (rv == 0) {
         o->client = t->client;
         o->number = t->number;
-        o->last = rguard__log_last(rep->raft);
+        o->last = rguard__last_proposed(&rep->libraft);
         o->first = o->first != 0 ? o->first : o->last;
         rep->forwarding.owes = rep->forwarding.owes || from != rep->node.opt.id;
     }

@@ -47,7 +47,7 @@ struct rguard_forwarding
     STAILQ_HEAD(rguard_inbox, rguard_forwarded) inbox;
     size_t bytes;
     struct rguard_origin origins[RGUARD_MAX_MEMBERS];
-    uint64_t serial; /* The last commands or refusal that this node sent had this number. */
+    uint64_t serial; /* The last forwarding frame that this node sent had this number. */
     bool owes;       /* True while a follower may wait for a confirmation. */
 };
 
