@@ -20,7 +20,8 @@
  *     RGUARD_FP_PLANT_HEAP(sqlite3_malloc, sqlite3_free);          in apply()
  *     rguard-fp set kv/apply '1*overrun(16)'                       or double_free
  *     rguard-fp set kv/stray '1*return(use_after_free)'            or canary_smash, underrun,
- *                                                                  wild_pointer */
+ *                                                                  wild_pointer
+ *     rguard-fp set kv/stale '1*return(1)'                         a read after free */
 
 #ifndef RGUARD_NO_FAILPOINTS
 
@@ -39,7 +40,7 @@
         }                                                                               \
     } while (0)
 
-/* This statement is the failpoint sites kv/apply and kv/stray. When one of them fires, it takes a
+/* This statement is the failpoint sites kv/apply, kv/stray and kv/stale. When one fires, it takes a
  * block from @allocate(bytes), errs, and gives the block to @release(). Otherwise it calls
  * neither. */
 #define RGUARD_FP_PLANT_HEAP(allocate, release)                                                 \
@@ -57,6 +58,10 @@
         const char *rguard_fault_ = RGUARD_FP_TEXT("kv/stray", "the engine errs on a block");   \
         if (rguard_fault_ != NULL && (rguard_block_ = allocate(RGUARD_PLANT_BYTES_)) != NULL) { \
             rguard_plant_stray_(rguard_fault_, rguard_block_, release);                         \
+        }                                                                                       \
+        if (RGUARD_FP_IF("kv/stale", "the engine reads a block that it has freed") &&           \
+            (rguard_block_ = allocate(RGUARD_PLANT_BYTES_)) != NULL) {                          \
+            rguard_plant_stray_("read_after_free", rguard_block_, release);                     \
         }                                                                                       \
     } while (0)
 
@@ -140,6 +145,8 @@ static __attribute__((unused, noinline)) void rguard_plant_stray_(const char *fa
     release(block);
     if (strcmp(fault, "use_after_free") == 0) {
         words[0] = 1;
+    } else if (strcmp(fault, "read_after_free") == 0) {
+        __asm__ volatile("" : : "r"(words[0]));
     }
 }
 

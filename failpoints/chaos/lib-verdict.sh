@@ -26,7 +26,7 @@ injected() {
         $10 ~ /(^|\+)(overrun|double_free)/ { if ($3 == "kv/apply") memory = 1; else any = 1 }
         $3 ~ /^(wal|raftlog)\// { next }
         $10 ~ /(^|\+)(bitflip|torn|truncate|zero|garbage|short|lost|misdirect|callback)/ { any = 1 }
-        $3 ~ /^kv\/(plant|stray|errs|clock|misread)$/ && $10 ~ /^return/ { any = 1 }
+        $3 ~ /^kv\/(plant|stray|stale|errs|clock|misread)$/ && $10 ~ /^return/ { any = 1 }
         END { print any ? "any" : memory ? "memory" : aborts ? "aborts" : "none" }'
 }
 

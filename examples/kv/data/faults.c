@@ -78,6 +78,11 @@ static bool is(const char *fault, const char *name)
 void kv_inject_fault(const struct kv_fault_targets *s)
 {
     RGUARD_FP_PLANT();
+    void *slot = NULL;
+    if (RGUARD_FP_IF("kv/stale", "the engine reads a slot that it has freed") &&
+        rguard_alloc(s->values, 64, &slot) == 0 && rguard_free(s->values, slot) == 0) {
+        (void)*(volatile char *)slot;
+    }
     const char *fault =
         RGUARD_FP_TEXT("kv/stray", "a value was stored; the engine errs (faults.c)");
     if (fault == NULL) {
