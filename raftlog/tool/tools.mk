@@ -21,11 +21,11 @@ include raftlog/tool/test_node/test_node.mk
 ## make campaign      1000 runs of the main faults, for p99; resumes where it stopped (RUNS= FAULTS=)
 .PHONY: converge converge-all campaign
 
-# Progress goes to standard error. 2>&1 lets a pipe see it as well.
+# Progress and the summary go to standard error. The long table on standard output is also in report.txt.
+FIRST_FAULTS := oob_write,double_free,use_after_free,read_after_free,repeated_overrun,kill
 converge: built
-	$(B)/bin/rguard-converge --fault oob_write,repeated_overrun,double_free,use_after_free,kill --role leader \
-	    --engine sqlite,arena --runs 6 --strikes 3 --election 150 --heartbeat 15 --baseline libraft \
-	    --out $(BUILD)/converge 2>&1
+	@$(B)/bin/rguard-converge --engine sqlite --baseline libraft --runs $(or $(RUNS),3) --strikes 3 \
+	    --fault $(or $(FAULTS),$(FIRST_FAULTS)) --out $(BUILD)/converge $(CONVERGE) 2>&1 >/dev/null
 
 # MANUAL=PAGE: the target's table replaces the text between its two markers there. The markers of campaign are in
 # docs/reference/performance.md, and those of converge-all in docs/internals/benchmarks.md.

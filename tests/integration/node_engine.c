@@ -67,7 +67,9 @@ static int snapshot(void *user, void **data, size_t *len)
 {
     (void)user;
     *data = malloc(*len = sizeof *state);
-    return *data != NULL && memcpy(*data, state, *len) != NULL ? 0 : -ENOMEM;
+    struct state saved = *state;
+    saved.count = is("drops-count") ? 0 : saved.count; /* The digest does not show this. */
+    return *data != NULL && memcpy(*data, &saved, *len) != NULL ? 0 : -ENOMEM;
 }
 
 static int restore(void *user, const void *data, size_t len)

@@ -274,7 +274,7 @@ static void libraft_does_not_notice_a_double_free(void **state)
 {
     (void)state;
     sh_exited(run("", "--fault double_free --runs 1 --baseline libraft --json --out %s", out), 0);
-    sh_printed("bare libraft, double_free at the leader: not noticed");
+    sh_printed("rguard-kv without raftguard, double_free (leader): not noticed");
     sh_printed("\"detected\": null");
     sh_read(out, "summary.svg");
     sh_printed(">not noticed in 1/1 runs<");
@@ -289,12 +289,20 @@ static void sqlite_restarts_in_place_beside_its_baseline(void **state)
             out),
         0);
     sh_printed("no bit_flip in SQLite");
-    sh_printed("With guarded SQLite, ");
-    sh_printed("; with plain SQLite, ");
+    sh_printed("; without it, ");
     sh_printed("1/1 raftguard runs correct");
     sh_read(out, "table.md");
     sh_printed("| fault | at | sqlite | plain sqlite |\n");
     assert_int_equal(processes(), 0);
+}
+
+static void a_read_after_free_is_survived_on_the_heap_and_trapped_in_an_arena(void **state)
+{
+    (void)state;
+    sh_exited(
+        run("", "--fault read_after_free --engine sqlite,arena --runs 1 --json --out %s", out), 0);
+    sh_printed("\"survived\": 1");
+    sh_printed("violation=use_after_free");
 }
 
 /* A fault that needs the scrubber cannot be injected into stock libraft, so that gets no row. */
@@ -375,7 +383,7 @@ static void etcd_is_a_baseline(void **state)
     }
     sh_exited(run("", "--fault kill --runs 1 --baseline etcd --out %s", out), 0);
     sh_printed("\netcd       -      kill");
-    assert_null(strstr(sh_output, ", unsafe\n"));
+    assert_null(strstr(sh_read(out, "run.json"), "\"verdict\": \"unsafe\""));
     assert_int_equal(processes(), 0);
 }
 
@@ -420,6 +428,7 @@ static void the_users_node_has_its_row(void **state)
     (void)state;
     sh_exited(run_node("$RGUARD_BIN/example-node", "--fault oob_write"), 0);
     sh_printed("raftguard  own    oob_write");
+    sh_printed("a restart from snapshots was correct");
     sh_read(out, "run.json");
     sh_printed("\"engine\": \"own\"");
     sh_printed("\"logs_checked\": 3");
@@ -476,7 +485,7 @@ static void ctrl_c_reports_what_is_complete(void **state)
     char args[160];
     snprintf(args, sizeof args, "--fault oob_write,kill --runs 50 --out %s", out);
     pid_t pid = start("", args);
-    for (int i = 0; i < 3000 && strstr(sh_read(dir, "log"), "[1/100] raftguard") == NULL; i++) {
+    for (int i = 0; i < 3000 && strstr(sh_read(dir, "log"), "[1/100] ") == NULL; i++) {
         pause_ms(10);
     }
     kill(pid, SIGINT);
@@ -542,6 +551,7 @@ int main(void)
         RUN(a_killed_follower_and_the_baseline),
         RUN(libraft_does_not_notice_a_double_free),
         RUN(sqlite_restarts_in_place_beside_its_baseline),
+        RUN(a_read_after_free_is_survived_on_the_heap_and_trapped_in_an_arena),
         RUN(a_fault_without_a_baseline),
         RUN(each_kind_of_script_ends_as_required),
         RUN(a_bug_on_every_node_is_tolerated_or_rejected),

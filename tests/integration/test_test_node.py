@@ -4,6 +4,7 @@ import contextlib
 import os
 import signal
 import subprocess
+from xml.etree import ElementTree
 
 from cluster import BIN, TREE, ClusterTest, KvNode, needs, peers, until
 
@@ -125,6 +126,11 @@ class Measured(ClusterTest):
 
     def test_a_lost_write_makes_the_run_unsafe(self):
         self.converge(5, "acknowledged writes cannot be read at the final leader", "arena loses", "oob_write")
+
+    def test_a_snapshot_that_drops_a_field_fails_whichever_fault_is_chosen(self):
+        self.converge(5, "acknowledged writes cannot be read", "arena drops-count", "oob_write")
+        failed = ElementTree.parse("out/junit.xml").findall("testcase[failure]")
+        self.assertEqual([case.get("name") for case in failed], ["leader/snapshot_restart"])
 
     def test_a_memory_error_of_the_engine_makes_the_run_unsafe(self):
         self.converge(5, "an error that was not injected: violation=double_free", "arena frees-twice", "stop")

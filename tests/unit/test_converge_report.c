@@ -144,7 +144,7 @@ static void the_first_line_gives_the_result(void **state)
     has(&t, "replay: rguard-converge --seed 0x5eed");
     assert_string_equal(strtok(t.data, "\n"),
                         "The leader of 3 nodes was hit by an out-of-bounds write. With raftguard, "
-                        "clients could write again after 2.6 ms (median); with libraft alone, "
+                        "clients could write again after 2.6 ms (median); without it, "
                         "after 414 ms. In all, 36/36 raftguard runs correct, 0 acked writes lost.");
     cv_text_free(&t);
     report.rows = &rows[4];
@@ -209,6 +209,10 @@ static void an_interrupted_report_is_marked_partial(void **state)
     has(&t, "<h1>PARTIAL, 72 of 100 runs: ");
     cv_report_svg(&report, &t);
     has(&t, ">PARTIAL. ");
+    cv_report_screen(&report, &t);
+    has(&t, "\nPARTIAL. ");
+    cv_report_junit(&report, &t);
+    has(&t, "tests=\"4\" failures=\"0\" errors=\"1\"");
     cv_text_free(&t);
 }
 
@@ -267,7 +271,7 @@ static void every_curve_is_named(void **state)
         snprintf(name, sizeof name, ">%s</code>", cv_faults[f].name);
         assert_int_equal(count(t.data, name), 1);
     }
-    has(&t, ">raftguard: median 2.6, slowest 4.3 ms<");
+    has(&t, ">rguard-kv with raftguard: median 2.6 ms<");
     cv_text_free(&t);
 }
 
@@ -345,13 +349,25 @@ static void failures_of_a_baseline_are_listed_apart(void **state)
     }
 }
 
-static void the_summary_has_only_bars_that_mean_something(void **state)
+static void only_raftguard_gets_a_verdict(void **state)
 {
     (void)state;
     struct cv_text t = {0};
-    cv_report_svg(&report, &t);
-    has(&t, ">Shorter is better.<");
-    assert_int_equal(count(t.data, "<rect"), 1 + report.n_rows); /* and the background */
+    add_run(&rows[1], 77, 400, CV_UNSAFE);
+    cv_report_junit(&report, &t);
+    has(&t, "tests=\"3\" failures=\"0\" errors=\"0\"");
+    for (const struct cv_fault *f = cv_faults + 2; f->name != NULL; f++) {
+        rows[4].fault = rows[5].fault = f;
+        rows[4].role = rows[5].role = f->leader_only ? CV_LEADER : CV_FOLLOWER;
+        cv_report_screen(&report, &t);
+    }
+    assert_int_equal(count(t.data, "FAILED") + count(t.data, "unsafe"), 0);
+    add_run(&rows[0], 88, 3, CV_UNSAFE);
+    cv_report_screen(&report, &t);
+    has(&t, "\nFAILED. ");
+    for (char *line = strtok(t.data, "\n"); line != NULL; line = strtok(NULL, "\n")) {
+        assert_in_range(strlen(line), 1, 100);
+    }
     cv_text_free(&t);
 }
 
@@ -364,10 +380,12 @@ static void the_summary_stands_alone(void **state)
     has(&t, "<svg xmlns='http://www.w3.org/2000/svg'");
     has(&t, ">Leader hit by a double free<");
     has(&t, ">2.6 ms<");
-    has(&t, "'end'>800</text>"); /* no timeline stretches it */
+    has(&t, ">Shorter is better.<");
+    assert_int_equal(count(t.data, "<rect"), 1 + report.n_rows); /* One is the background. */
+    has(&t, "'end'>800</text>");                                 /* no timeline stretches it */
     has(&t, ">unsafe in 1/13 runs<");
     has(&t, "election timeout 150 ms");
-    assert_int_equal(count(t.data, ">libraft alone<"), 3);
+    assert_int_equal(count(t.data, ">without raftguard<"), 3);
     assert_int_equal(count(t.data, "<svg"), count(t.data, "</svg>"));
     assert_int_equal(count(t.data, "var(") + count(t.data, "href") + count(t.data, "&"), 0);
     cv_text_free(&t);
@@ -386,10 +404,12 @@ static void a_late_crash_of_plain_sqlite_is_no_outage(void **state)
     }
     cv_say_story(&report, &t);
     has(&t,
-        "With guarded SQLite, clients could write again after 2.6 ms (median); with plain "
-        "SQLite, the process crashed 300 ms later and writes paused for at most 150 ms.");
+        "With raftguard, clients could write again after 2.6 ms (median); without "
+        "it, the process crashed 300 ms later and writes paused for at most 150 ms.");
     cv_report_svg(&report, &t);
     has(&t, ", crashed after 300 ms<");
+    assert_int_equal(count(strstr(t.data, "Engine: SQLite"), " raftguard</text>"), 6);
+    assert_int_equal(count(strstr(t.data, "Engine: rguard-kv"), " raftguard</text>"), 4);
     cv_text_free(&t);
 }
 
@@ -420,7 +440,7 @@ static void what_libraft_never_noticed_is_not_detected(void **state)
     report.rows = &rows[3];
     report.n_rows = 1;
     cv_report_html(&report, &out);
-    has(&out, "libraft alone, nothing noticed it and the replicas came to differ.");
+    has(&out, ", nothing noticed it and the replicas came to differ.");
     has(&out, ">not noticed in 1/1 runs<");
     has(&out, "<td>?</td>");
     assert_null(strstr(out.data, "detect"));
@@ -640,7 +660,7 @@ int main(void)
         RUN(counts_of_writes_are_not_shown_side_by_side),
         RUN(a_column_without_figures_is_left_out),
         RUN(failures_of_a_baseline_are_listed_apart),
-        RUN(the_summary_has_only_bars_that_mean_something),
+        RUN(only_raftguard_gets_a_verdict),
         RUN(the_summary_stands_alone),
         RUN(what_libraft_never_noticed_is_not_detected),
         RUN(a_late_crash_of_plain_sqlite_is_no_outage),

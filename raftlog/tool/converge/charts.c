@@ -20,25 +20,16 @@ const char cv_svg_style[] =
     "text{font-family:system-ui,'DejaVu Sans',sans-serif;font-size:13px;fill:#1c2026}\n"
     ".paper{fill:#ffffff}.tick{stroke:#59626d}.strong{font-weight:700}\n"
     ".dim{fill:#59626d;font-size:12px}.alarm{fill:#b5303a}\n"
-    ".raftguard,.lmdb,.own,.sqlite,.libraft,.plain,.rival{fill:currentColor}"
-    ".raftguard{color:#1f6fd0}.sqlite{color:#1a7f37}.plain{color:#8a6a00}"
-    ".lmdb{color:#0b7d78}.own{color:#7347c9}.libraft{color:#b8570a}.rival{color:#a83a86}\n"
+    ".raftguard,.libraft,.rival{fill:currentColor}"
+    ".raftguard{color:#1f6fd0}.libraft{color:#b8570a}.rival{color:#a83a86}\n"
     "@media(prefers-color-scheme:dark){text{fill:#e4e8ed}.paper{fill:#14171b}"
     ".tick{stroke:#a5afba}.dim{fill:#a5afba}.alarm{fill:#ff7b80}"
-    ".raftguard{color:#6cb0ff}.lmdb{color:#45cfc6}.own{color:#b69cff}.libraft{color:#ff9d4d}"
-    ".sqlite{color:#62d283}.plain{color:#dcbb4a}.rival{color:#f08fd2}}\n";
+    ".raftguard{color:#6cb0ff}.libraft{color:#ff9d4d}.rival{color:#f08fd2}}\n";
 
-/* Returns the CSS class that gives the colour of the row's system and engine. */
+/* Returns the CSS class that gives the colour of the row's system. */
 static const char *row_color(const struct cv_row *row)
 {
-    if (row->system == CV_ETCD) {
-        return "rival";
-    }
-    if (row->system == CV_LIBRAFT && row->engine == CV_SQLITE) {
-        return "plain";
-    }
-    bool by_engine = row->system == CV_RAFTGUARD && row->engine != CV_ARENA;
-    return by_engine ? cv_engine_name(row->engine) : cv_system_name(row->system);
+    return row->system == CV_ETCD ? "rival" : cv_system_name(row->system);
 }
 
 struct cv_scale cv_scale_for(double ms)
@@ -133,10 +124,11 @@ static void svg_path_end(struct cv_text *out)
 
 /* The result in one picture: at the top of the page, and by itself as summary.svg.
  *
+ *     SQLite                                   each engine has a part of its own
  *     Leader hit by kill -9
- *     raftguard      232 ms
+ *     with raftguard     232 ms
  *     ###########---|                          the median, and a line to the slowest run
- *     libraft alone  436 ms
+ *     without raftguard  436 ms
  *     #####################---|
  *
  * If anything went wrong in a row, the chart says so in words below the bar. */
@@ -145,7 +137,7 @@ static void svg_path_end(struct cv_text *out)
 #define WIDTH  380
 #define MARGIN 14
 /* The figures after a system's name begin at this x coordinate. */
-#define FIGURE 112
+#define FIGURE 126
 #define LINE   17
 
 /* Each function below draws from @y downwards, and returns the y coordinate at which it ended. */
@@ -156,8 +148,9 @@ static int alarm_line(unsigned n, const char *what, const struct cv_row *row, in
     if (n == 0) {
         return y;
     }
-    cv_text_add(out, "<text class='alarm' x='%d' y='%d'>%s in %u/%zu runs</text>\n", FIGURE,
-                y + LINE, what, n, row->n_runs);
+    cv_text_add(out, "<text class='%s' x='%d' y='%d'>%s in %u/%zu runs</text>\n",
+                row->system == CV_RAFTGUARD ? "alarm" : row_color(row), FIGURE, y + LINE, what, n,
+                row->n_runs);
     return y + LINE;
 }
 
@@ -192,8 +185,15 @@ static int median_bar(struct cv_scale s, const struct cv_row *row, int y, struct
 
 static int draw_row(struct cv_scale s, const struct cv_row *row, int y, struct cv_text *out)
 {
-    cv_text_add(out, "<text y='%d'>%s</text>\n", y + LINE, cv_row_words(row));
-    if (row->write_recovery.n != 0 && row->unnoticed < row->n_runs) {
+    cv_text_add(out, "<text y='%d'>%s</text>\n", y + LINE, cv_row_side(row));
+    if (row->write_recovery.n == 0 && row->crash.n == row->n_runs) {
+        y = alarm_line((unsigned)row->crash.n, "keeps crashing", row, y, out);
+        return alarm_line(row->unsafe, "wrong data", row, y, out);
+    }
+    if (row->survived == row->n_runs) {
+        cv_text_add(out, "<text class='strong raftguard' x='%d' y='%d'>reported, goes on</text>\n",
+                    FIGURE, y += LINE);
+    } else if (row->write_recovery.n != 0 && row->unnoticed < row->n_runs) {
         y = median_bar(s, row, y, out);
     }
     y = alarm_line(row->unnoticed, "not noticed", row, y, out);
@@ -203,19 +203,33 @@ static int draw_row(struct cv_scale s, const struct cv_row *row, int y, struct c
     return alarm_line(row->unavailable - row->quiet, "unavailable", row, y, out);
 }
 
-static int draw_rows(const struct cv_report *r, struct cv_scale s, int y, struct cv_text *out)
+/* Draws all rows that have the engine of the row @first. */
+static int draw_engine(const struct cv_report *r, const struct cv_row *first, struct cv_scale s,
+                       int y, struct cv_text *out)
 {
-    for (size_t i = 0; i < r->n_rows; i++) {
-        if (cv_begins_case(r, i)) {
-            y += i == 0 ? LINE : LINE + 12;
-            cv_text_add(out, "<text class='strong' y='%d'>", y);
-            cv_say_case(&r->rows[i], out);
+    cv_text_add(out, "<text style='font-size:15px' y='%d'>Engine: %s</text>\n", y += LINE + 4,
+                cv_row_engine(first));
+    for (const struct cv_row *row = first, *last = NULL; row < r->rows + r->n_rows; row++) {
+        if (row->engine != first->engine) {
+            continue;
+        }
+        if (last == NULL || row->fault != last->fault || row->role != last->role) {
+            cv_text_add(out, "<text class='strong' y='%d'>", y += LINE + 10);
+            cv_say_case(row, out);
             cv_text_add(out, "</text>\n");
         }
-        y = draw_row(s, &r->rows[i], y + 1, out);
+        y = draw_row(s, last = row, y + 1, out);
     }
     svg_axis(s, y + 10, out);
     return y + 10 + AXIS_HEIGHT;
+}
+
+static int draw_rows(const struct cv_report *r, struct cv_scale s, int y, struct cv_text *out)
+{
+    for (const struct cv_row *row = r->rows; row < r->rows + r->n_rows; row++) {
+        y = cv_begins_engine(r->rows, row) ? draw_engine(r, row, s, y, out) : y;
+    }
+    return y;
 }
 
 void cv_svg_summary(const struct cv_report *r, struct cv_text *out)
@@ -240,19 +254,10 @@ static int draw_footer(const struct cv_report *r, int y, struct cv_text *out)
         cv_text_add(out, ".");
     }
     cv_text_add(out, " Line: the slowest run.</text>\n");
-    if (o->engines[CV_SQLITE] && o->baseline_libraft) {
+    if (o->baseline_libraft) {
         cv_text_add(out,
-                    "<text class='dim' y='%d'>Plain SQLite: on glibc and stock libraft.</text>\n",
-                    y += LINE);
-    }
-    if (o->engines[CV_SQLITE] && o->engines[CV_ARENA]) {
-        cv_text_add(
-            out, "<text class='dim' y='%d'>The other rows: the key-value store rguard-kv.</text>\n",
-            y += LINE);
-    }
-    if (o->engines[CV_LMDB]) {
-        cv_text_add(out,
-                    "<text class='dim' y='%d'>+lmdb: the state is on disk, not in memory.</text>\n",
+                    "<text class='dim' y='%d'>Without raftguard: the same engine on stock "
+                    "libraft.</text>\n",
                     y += LINE);
     }
     cv_text_add(out,
@@ -266,7 +271,7 @@ static int draw_footer(const struct cv_report *r, int y, struct cv_text *out)
 void cv_report_svg(const struct cv_report *r, struct cv_text *out)
 {
     struct cv_text body = {0};
-    int height = draw_footer(r, draw_rows(r, scale_of_writes(r), 56, &body), &body) + MARGIN;
+    int height = draw_footer(r, draw_rows(r, scale_of_writes(r), 50, &body), &body) + MARGIN;
     cv_text_add(out,
                 "<svg xmlns='http://www.w3.org/2000/svg' width='%d' height='%d' "
                 "viewBox='0 0 %d %d' role='img'>\n<title>",
@@ -285,10 +290,10 @@ void cv_report_svg(const struct cv_report *r, struct cv_text *out)
 
 /* ---- distribution ---------------------------------------------------------------------------- */
 
-/* Cumulative distribution of write recovery for one fault at one role.
+/* Cumulative distribution of write recovery for one engine, fault and role.
  *
- *     raftguard: median 232, slowest 286 ms
- *     libraft alone: median 436, slowest 486 ms
+ *     SQLite with raftguard: median 232 ms
+ *     SQLite without raftguard: median 436 ms
  *              :    __/        __/
  *              :  _|        __|
  *     0 ms    150        300        450
@@ -301,12 +306,11 @@ void cv_report_svg(const struct cv_report *r, struct cv_text *out)
 static void name_curve(const struct cv_row *row, int y, struct cv_text *out)
 {
     struct cv_summary w = cv_summarise(&row->write_recovery);
-    cv_text_add(out, "<text class='%s' y='%d'>%s: ", row_color(row), y, cv_row_words(row));
-    if (w.n == 0) {
+    cv_text_add(out, "<text class='%s' y='%d'>%s: ", row_color(row), y, cv_row_words(row).text);
+    if (w.n == 0 || row->unnoticed == row->n_runs) {
         cv_text_add(out, "%s</text>\n", row->unnoticed == row->n_runs ? "not noticed" : "never");
     } else {
-        cv_text_add(out, "median %s, slowest %s ms</text>\n", cv_figure(w.p50).text,
-                    cv_figure(w.max).text);
+        cv_text_add(out, "median %s ms</text>\n", cv_figure(w.p50).text);
     }
 }
 
@@ -331,21 +335,23 @@ static void curve(struct cv_scale s, const struct cv_row *row, int y, struct cv_
 void cv_svg_cdf(const struct cv_report *r, size_t first, struct cv_text *out)
 {
     struct cv_scale s = cv_scale_of(r);
-    const struct cv_row *rows = &r->rows[first];
-    int n = (int)cv_case_rows(r, first), top = (n + 1) * LINE + 4;
+    const struct cv_row *row = &r->rows[first];
+    const struct cv_row *pair[] = {
+        row, cv_row_find(row + 1, cv_case_rows(r, first) - 1, CV_LIBRAFT, row->engine)};
+    const int n = pair[1] != NULL ? 2 : 1, top = (n + 1) * LINE + 4;
     svg_open(top + PLOT + AXIS_HEIGHT, "Share of the runs in which writes were back", out);
     cv_text_add(out,
                 "<line class='grid' x2='100%%' y1='%d' y2='%d'/><text class='dim' x='100%%' y='%d' "
                 "text-anchor='end'>all runs</text>\n",
                 top, top, top - 4);
-    if (cv_election_ms(r, rows) <= s.end) {
+    if (cv_election_ms(r, row) <= s.end) {
         svg_path_begin("timeout", top, PLOT, out);
-        cv_text_add(out, "M%.2f 0v%d", percent(s, cv_election_ms(r, rows)), PLOT);
+        cv_text_add(out, "M%.2f 0v%d", percent(s, cv_election_ms(r, row)), PLOT);
         svg_path_end(out);
     }
     for (int i = 0; i < n; i++) {
-        name_curve(&rows[i], (i + 1) * LINE, out);
-        curve(s, &rows[i], top, out);
+        name_curve(pair[i], (i + 1) * LINE, out);
+        curve(s, pair[i], top, out);
     }
     svg_axis(s, top + PLOT, out);
     cv_text_add(out, "</svg>\n");

@@ -33,7 +33,7 @@ extern const char cv_svg_style[];
  * acknowledged write. */
 void cv_svg_summary(const struct cv_report *r, struct cv_text *out);
 /* Appends the cumulative distribution of the time from the fault to the next acknowledged write,
- * for the rows from @first on that have its fault and role. */
+ * for the row @first and the same engine without raftguard. */
 void cv_svg_cdf(const struct cv_report *r, size_t first, struct cv_text *out);
 /* Appends the timeline of the row's worst run, and the list of its events. */
 void cv_svg_timeline(const struct cv_report *r, const struct cv_row *row, struct cv_text *out);

@@ -445,8 +445,8 @@ static bool is_of_engine(const char *violation)
     return true;
 }
 
-void cv_cluster_violation(const struct cv_cluster *c, unsigned id, bool of_engine, char *buf,
-                          size_t cap)
+bool cv_cluster_said(const struct cv_cluster *c, unsigned id, const char *words, bool of_engine,
+                     char *buf, size_t cap)
 {
     char path[600], line[1200];
     snprintf(path, sizeof path, "%s/n%u.log", c->dir, id);
@@ -456,7 +456,7 @@ void cv_cluster_violation(const struct cv_cluster *c, unsigned id, bool of_engin
         fseeko(f, c->nodes[id - 1].log_from, SEEK_SET);
     }
     while (f != NULL && fgets(line, sizeof line, f) != NULL) {
-        const char *at = strstr(line, "violation=");
+        const char *at = strstr(line, words);
         if (at != NULL && (!of_engine || is_of_engine(at))) {
             snprintf(buf, cap, "%.*s", (int)strcspn(at, "\n"), at);
             break;
@@ -465,6 +465,7 @@ void cv_cluster_violation(const struct cv_cluster *c, unsigned id, bool of_engin
     if (f != NULL) {
         fclose(f);
     }
+    return buf[0] != '\0';
 }
 
 static int remove_one(const char *path, const struct stat *st, int type, struct FTW *ftw)

@@ -127,10 +127,11 @@ void cv_cluster_trace(struct cv_cluster *c, struct cv_events *ev);
  * describes the first of them in @complaint. */
 unsigned cv_cluster_end(struct cv_cluster *c, unsigned timeout_ms, char *complaint, size_t cap);
 
-/* Copies to @buf the first line in which node @id reported a memory violation in this run, or
- * "". With @of_engine, it skips the kinds that a fault of process, disk or network may cause. */
-void cv_cluster_violation(const struct cv_cluster *c, unsigned id, bool of_engine, char *buf,
-                          size_t cap);
+/* Finds the first line that node @id has printed in this run with @words in it, and copies it from
+ * there on to @buf. Returns false and stores "" if there is none. With @of_engine, it skips the
+ * violations that a fault of process, disk or network may cause. */
+bool cv_cluster_said(const struct cv_cluster *c, unsigned id, const char *words, bool of_engine,
+                     char *buf, size_t cap);
 
 /* Writes the path of the data directory of node @id to @buf. */
 void cv_cluster_data(const struct cv_cluster *c, unsigned id, char *buf, size_t cap);

@@ -81,13 +81,15 @@ struct cv_fault
     bool leader_may_stay;
     /* True if the fault raises the nodes' stall timeout. Each timed run then gets a new cluster. */
     bool raises_stall_timeout;
+    /* True if the fault must be the only one that its cluster meets. A soak leaves it out. */
+    bool alone;
     /* True if the cluster is not expected to recover from the fault. */
     bool permanent;
     /* These are true if the fault is also measured, for comparison, on stock libraft and on
      * etcd. */
     bool libraft, etcd;
     /* True if the fault is an error that SQLite can commit on its heap (plant.h). The guarded heap
-     * must find it before the client is answered, and the process must restart in place. */
+     * must find it before the client is answered, and the process must not exit. */
     bool heap;
     /* This enum cv_repeat says how the cluster must get past a bug that every node has. */
     int repeat;
@@ -246,6 +248,8 @@ struct cv_row
      * acknowledged writes could not be looked for, and replicas stopped as required at an entry
      * that always fails. */
     unsigned unnoticed, diverged, unread, quiet;
+    /* In this many runs the victim reported a bad read, and went on. */
+    unsigned survived;
     /* These count the acknowledged writes, and those of them that were lost. */
     uint64_t acked, lost;
     /* These are the least values of cv_run.further and cv_run.tolerated in any run. */
@@ -308,8 +312,6 @@ void cv_commit(char *buf, size_t cap);
 
 /* Parses the command line. Exits on bad usage, and after --help, --list and --version. */
 void cv_options_parse(struct cv_options *o, int argc, char **argv);
-/* Returns true if rguard-kv on stock libraft is to be measured. SQLite has a baseline of its own. */
-bool cv_wants_kv_baseline(const struct cv_options *o);
 
 /* ---- plan.c, run.c, journal.c, preflight.c ------------------------------------------------------
  * Unless noted, these return 0 whatever the verdicts, CV_INTERRUPTED, or -1 after a message on
@@ -382,12 +384,6 @@ void cv_row_free(struct cv_row *row);
 bool cv_as_required(const struct cv_run *run);
 /* Returns the CSS class for the row's verdicts: "good", "warn" or "bad". */
 const char *cv_row_grade(const struct cv_row *row);
-/* Returns true if the report describes the failed run row->runs[@run] in full. It does so for every
- * run of raftguard, but only for the first failed one of stock libraft or etcd. */
-bool cv_row_lists(const struct cv_row *row, size_t run);
-/* Returns true if row->runs[@run] has failed, and the report lists it. With @baselines only runs of
- * stock libraft or etcd count, and otherwise only those of raftguard. */
-bool cv_is_problem(const struct cv_row *row, size_t run, bool baselines);
 /* Returns true if most of the row's recovery time passed before detection, while writes went on. */
 bool cv_row_found_late(const struct cv_row *row);
 /* Returns true if most of the row's recovery time passed before the process crashed, while writes
@@ -397,9 +393,10 @@ bool cv_row_crashed_late(const struct cv_row *row);
 size_t cv_case_rows(const struct cv_report *r, size_t first);
 /* Returns true if @row is the first of its fault and role. */
 bool cv_begins_case(const struct cv_report *r, size_t row);
-/* Returns the first row after @row that has the same fault and role and measures stock libraft or
- * etcd, or NULL. */
-const struct cv_row *cv_baseline_of(const struct cv_report *r, size_t row);
+/* Returns the first of the @n @rows that has this @system and @engine, or NULL. */
+const struct cv_row *cv_row_find(const struct cv_row *rows, size_t n, int system, int engine);
+/* Returns true if @row is the first of the @rows that has its engine. */
+bool cv_begins_engine(const struct cv_row *rows, const struct cv_row *row);
 /* Returns the number of runs in all rows. */
 size_t cv_runs_done(const struct cv_report *r);
 /* Returns the exit code for raftguard's rows: 5 if a run was unsafe, else 3 if a process died, else
@@ -408,20 +405,22 @@ int cv_exit_code(const struct cv_report *r);
 
 /* ---- report_text.c: figures and sentences that the reports share ----------------------------- */
 
-/* Holds a number as text, so that a function can return it by value. */
+/* Holds a number or a few words as text, so that a function can return it by value. */
 struct cv_figure
 {
-    char text[24];
+    char text[40];
 };
 /* Formats @ms with fewer decimals the larger it is: "0.040", "3.1", "127". NaN becomes "-". */
 struct cv_figure cv_figure(double ms);
 /* Formats the row's lost writes, or "?" if none is known but some could not be read back. */
 struct cv_figure cv_lost_figure(const struct cv_row *row);
-/* Returns the label of the row's system and engine, such as "raftguard+lmdb". */
-const char *cv_row_words(const struct cv_row *row);
-/* Returns whom the row's fault hits: "the leader", "a follower" or "every node". */
-const char *cv_row_target(const struct cv_row *row);
-/* Returns the same in one word, for a table: "leader", "follower" or "all". */
+/* Returns the name of the row's engine for a reader, such as "SQLite". */
+const char *cv_row_engine(const struct cv_row *row);
+/* Returns "with raftguard" or "without raftguard". */
+const char *cv_row_side(const struct cv_row *row);
+/* Returns both, as in "SQLite with raftguard". */
+struct cv_figure cv_row_words(const struct cv_row *row);
+/* Returns whom the row's fault hits: "leader", "follower" or "all". */
 const char *cv_row_role(const struct cv_row *row);
 /* Appends the title for the row's fault and role, such as "Leader hit by a double free". */
 void cv_say_case(const struct cv_row *row, struct cv_text *out);
@@ -430,17 +429,22 @@ void cv_say_state(const struct cv_options *o, struct cv_text *out);
 /* Appends two sentences on the report's first fault and role: what happened, and how long clients
  * waited. */
 void cv_say_story(const struct cv_report *r, struct cv_text *out);
-/* Appends how many of raftguard's runs were correct, and how many writes they lost. */
-void cv_say_totals(const struct cv_report *r, struct cv_text *out);
+/* Appends how many of raftguard's runs were correct, and how many writes they lost. The text
+ * @between separates the sentences. */
+void cv_say_totals(const struct cv_report *r, const char *between, struct cv_text *out);
 /* Appends the first line of a report: cv_say_story() and then cv_say_totals(). */
 void cv_report_headline(const struct cv_report *r, struct cv_text *out);
 /* Appends how many runs a row has, such as "12 runs" or "3 to 5 runs". */
 void cv_say_runs(const struct cv_report *r, struct cv_text *out);
 /* Appends the warning that the count of acknowledged writes does not measure throughput. */
 void cv_say_load(struct cv_text *out);
-/* Returns the heading above the failed runs: those of stock libraft and etcd if @baselines is true,
- * and otherwise raftguard's. */
-const char *cv_problems_title(bool baselines);
+/* Appends the verdict on @run, its reasons and where its files are, in several lines. */
+void cv_say_run(const struct cv_row *row, const struct cv_run *run, struct cv_text *out);
+/* Appends a heading and all failed runs of raftguard, or with @baselines the first failed run of
+ * each other row. Appends nothing if there are none. */
+void cv_say_problems(const struct cv_report *r, bool baselines, struct cv_text *out);
+/* Appends the lines on the settings and the machine. */
+void cv_say_settings(const struct cv_report *r, struct cv_text *out);
 /* Appends the footnote with the figures that others have published. */
 void cv_say_published(struct cv_text *out);
 
@@ -452,6 +456,10 @@ void cv_report_svg(const struct cv_report *r, struct cv_text *out);
 void cv_report_markdown(const struct cv_report *r, struct cv_text *out);
 /* Appends the HTML table that replaces the summary chart when there are many rows. */
 void cv_overview_html(const struct cv_report *r, struct cv_text *out);
+/* Appends the screen with which the program ends. It has a line for each engine and case. */
+void cv_report_screen(const struct cv_report *r, struct cv_text *out);
+/* Appends the content of junit.xml to @out. Each row of raftguard is a test case. */
+void cv_report_junit(const struct cv_report *r, struct cv_text *out);
 /* Appends the content of run.json to @out. */
 void cv_report_json(const struct cv_report *r, struct cv_text *out);
 /* Appends the content of report.txt to @out. */

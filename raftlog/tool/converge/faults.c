@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The table of all faults, and the scripts that inject them. */
+#include <err.h>
 #include <raftguard/raftlog.h>
 #include <raftguard/testing.h>
 #include <raftguard/words.h>
@@ -16,7 +17,8 @@
 typedef void fault_script(struct cv_supervisor *s);
 static fault_script fire_once, flip_bit_at_rest, fire_for_a_while, kill_victim, stop_victim,
     disturb_network, damage_at_rest, lose_write, fire_at_start, poison_entry, meet_bug,
-    damage_all_but_leader, restart_old_leader, kill_during_rollback;
+    damage_all_but_leader, restart_old_leader, kill_during_rollback, read_freed,
+    restart_from_snapshots;
 
 const struct cv_fault cv_faults[] = {
     {"oob_write", "an out-of-bounds write", CV_FAULT_MEMORY,
@@ -31,10 +33,14 @@ const struct cv_fault cv_faults[] = {
     {"oob_read", "an out-of-bounds read", CV_FAULT_MEMORY,
      "the engine reads one byte past the end of a value while it applies a command", fire_once,
      .failpoint = "kv/stray", .program = "1*return(oob_read)", .libraft = true},
-    {"use_after_free", "a use after free", CV_FAULT_MEMORY,
+    {"use_after_free", "a write after free", CV_FAULT_MEMORY,
      "the engine stores through a pointer to a value that it has freed", fire_once,
      .failpoint = "kv/stray", .program = "1*return(use_after_free)", .needs = CV_NEEDS_QUARANTINE,
      .libraft = true, .heap = true},
+    {"read_after_free", "a read after free", CV_FAULT_MEMORY,
+     "the engine reads a block that it has just freed, and makes no use of the value", read_freed,
+     .failpoint = "kv/stale", .program = "1*return(1)", .needs = CV_NEEDS_QUARANTINE,
+     .leader_may_stay = true, .alone = true, .libraft = true, .heap = true},
     {"sealed_write", "a write to sealed memory", CV_FAULT_MEMORY,
      "the engine stores into its settings, which are sealed", fire_once, .failpoint = "kv/stray",
      .program = "1*return(sealed_write)", .needs = CV_NEEDS_SEAL, .libraft = true},
@@ -66,7 +72,7 @@ const struct cv_fault cv_faults[] = {
      "from one entry on, every apply on every node stores just before the start of a block",
      meet_bug, .failpoint = "kv/stray", .program = "return(underrun)", .needs = CV_NEEDS_TOLERATE,
      .leader_only = true, .libraft = true, .heap = true, .repeat = CV_TOLERATED},
-    {"repeated_use_after_free", "the same use after free", CV_FAULT_MEMORY,
+    {"repeated_use_after_free", "the same write after free", CV_FAULT_MEMORY,
      "from one entry on, every apply on every node stores into a block that it has freed", meet_bug,
      .failpoint = "kv/stray", .program = "return(use_after_free)",
      .needs = CV_NEEDS_TOLERATE | CV_NEEDS_QUARANTINE, .leader_only = true, .libraft = true,
@@ -93,6 +99,9 @@ const struct cv_fault cv_faults[] = {
     {"kill_default", "kill -9, at default timeouts", CV_FAULT_PROCESS,
      "SIGKILL, with an election timeout of 1000 ms and a heartbeat of 100 ms", kill_victim,
      .needs = CV_NEEDS_DEFAULTS, .libraft = true, .etcd = true},
+    {"snapshot_restart", "kill -9 of all, after a snapshot", CV_FAULT_PROCESS,
+     "SIGKILL of all nodes once each has a snapshot, which must bring the whole state back",
+     restart_from_snapshots, .needs = CV_NEEDS_SNAPSHOTS, .leader_only = true, .alone = true},
     {"torn_tail", "a torn write", CV_FAULT_DISK,
      "one sector of a batch reaches the disk, and the process dies", fire_once,
      .failpoint = "wal/batch", .program = "1*torn(512)+kill", .dies = true},
@@ -323,6 +332,21 @@ static void fire_once(struct cv_supervisor *s)
     await_firing(s, s->t->inject_ns);
 }
 
+/* Has the engine read a freed block. An arena traps that. The guarded heap lets the program go on,
+ * and its report is only in the node's log. */
+static void read_freed(struct cv_supervisor *s)
+{
+    struct cv_trial *t = s->t;
+    fire_once(s);
+    cv_measure(t, &s->times);
+    CV_AWAIT(s,
+             !t->guarded || !s->times.unnoticed ||
+                 cv_cluster_said(s->cluster, t->victim, "read after free of", false, t->bad_read,
+                                 sizeof t->bad_read),
+             cv_recovery_timeout_ms(s));
+    cv_measure(t, &s->times);
+}
+
 /* Flips a bit in memory at rest. The bit flips once the scrubber has seen its page, and is detected
  * on the scrubber's next pass. Both take longer as the state grows. If the bit has not flipped in
  * time, the failpoint is disarmed, since a later flip could not be detected within the run. */
@@ -353,6 +377,25 @@ static void kill_victim(struct cv_supervisor *s)
 {
     begin(s);
     send_signal(s, s->t->victim, SIGKILL);
+}
+
+/* Kills all nodes, so that no peer can supply what a snapshot lacks. The entries after the snapshot
+ * must then reach their old digests, and the writes before it must be readable. */
+static void restart_from_snapshots(struct cv_supervisor *s)
+{
+    for (unsigned id = 1; id <= s->t->nodes; id++) {
+        CV_AWAIT(s, s->exits != 0 || cv_snapshot_bytes(s->cluster, id) != 0,
+                 cv_recovery_timeout_ms(s));
+        if (s->error == 0 && s->exits == 0 && cv_snapshot_bytes(s->cluster, id) == 0) {
+            warnx("%s: node %u has stored no snapshot", s->fault->name, id);
+            s->error = -1;
+        }
+    }
+    cv_await_acks(s, SOME_WRITES);
+    begin(s);
+    for (unsigned id = 1; id <= s->t->nodes; id++) {
+        send_signal(s, id, SIGKILL);
+    }
 }
 
 static void stop_victim(struct cv_supervisor *s)
@@ -439,13 +482,17 @@ static void poison_entry(struct cv_supervisor *s)
     let_timeouts_pass(s, 4);
 }
 
-/* Waits for CV_FURTHER writes that are sent from now on, for as long as any are acknowledged. */
+/* Waits for CV_FURTHER writes that are sent from now on, for as long as any are acknowledged. Nodes
+ * that exit more often than raftguard's may are in a crash loop, which also ends the wait. */
 static void send_further_writes(struct cv_supervisor *s)
 {
     const uint64_t goal = cv_load_acked(s->load) + cv_load_pending(s->load) + CV_FURTHER;
     cv_load_hurry(s->load, true);
     while (cv_load_acked(s->load) < goal && s->error == 0 && !s->timed_out) {
-        s->timed_out = !cv_await_acks(s, SOME_WRITES);
+        const uint64_t next = cv_load_acked(s->load) + SOME_WRITES;
+        CV_AWAIT(s, cv_load_acked(s->load) >= next || s->exits > CV_TRIES * s->t->nodes,
+                 cv_recovery_timeout_ms(s));
+        s->timed_out = cv_load_acked(s->load) < next;
     }
     cv_load_hurry(s->load, false);
 }

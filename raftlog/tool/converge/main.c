@@ -102,7 +102,7 @@ static int make_dirs(const char *path)
 
 /* ---- report ---------------------------------------------------------------------------------- */
 
-/* Removes the rows that have no run because the program was interrupted. */
+/* Removes the rows that have no run, as after an interruption. */
 static void drop_empty_rows(struct cv_report *r)
 {
     size_t n = 0;
@@ -126,30 +126,44 @@ static void say_interrupted(const struct cv_report *r)
         done == 0 ? r->options->out : "");
 }
 
-static int write_files(const struct cv_report *r)
+/* Saves what @writer makes of the report as the file @name, and with @print also prints it. */
+static bool save(const struct cv_report *r, const char *name,
+                 void (*writer)(const struct cv_report *, struct cv_text *), bool print)
 {
-    static void (*const writers[])(const struct cv_report *, struct cv_text *) = {
-        cv_report_json, cv_report_text, cv_report_html, cv_report_svg, cv_report_markdown};
-    static const char *const names[] = {"run.json", "report.txt", "report.html", "summary.svg",
-                                        "table.md"};
-    for (size_t i = 0; i < sizeof names / sizeof *names; i++) {
-        struct cv_text t = {0};
-        char path[600];
-        writers[i](r, &t);
-        snprintf(path, sizeof path, "%s/%s", r->options->out, names[i]);
-        int rv = cv_text_save(&t, path);
-        if (rv == 0 && i == (r->options->json ? 0 : 1)) {
-            fputs(t.data, stdout);
-        }
-        cv_text_free(&t);
-        if (rv != 0) {
-            fprintf(stderr, "rguard-converge: %s: %s\n", path, strerror(-rv));
-            return rv;
-        }
+    struct cv_text t = {0};
+    char path[600];
+    writer(r, &t);
+    snprintf(path, sizeof path, "%s/%s", r->options->out, name);
+    const int rv = cv_text_save(&t, path);
+    if (rv != 0) {
+        fprintf(stderr, "rguard-converge: %s: %s\n", path, strerror(-rv));
+    } else if (print) {
+        fputs(t.data, stdout);
+        fflush(stdout);
     }
-    fflush(stdout);
-    fprintf(stderr, "report: %s/report.html\n", r->options->out);
-    return 0;
+    cv_text_free(&t);
+    return rv == 0;
+}
+
+/* Writes the files and the closing screen. Without any run there is only junit.xml. */
+static bool write_report(const struct cv_report *r)
+{
+    const bool json = r->options->json, begun = save(r, "junit.xml", cv_report_junit, false);
+    if (!begun || r->n_rows == 0) {
+        return begun;
+    }
+    if (!save(r, "run.json", cv_report_json, json) ||
+        !save(r, "report.txt", cv_report_text, !json && !isatty(STDOUT_FILENO)) ||
+        !save(r, "report.html", cv_report_html, false) ||
+        !save(r, "summary.svg", cv_report_svg, false) ||
+        !save(r, "table.md", cv_report_markdown, false)) {
+        return false;
+    }
+    struct cv_text screen = {0};
+    cv_report_screen(r, &screen);
+    fputs(screen.data, stderr);
+    cv_text_free(&screen);
+    return true;
 }
 
 static int converge(struct cv_options *o)
@@ -165,7 +179,9 @@ static int converge(struct cv_options *o)
         return 1;
     }
     cv_commit(report.commit, sizeof report.commit);
-    fprintf(stderr, "replay: %s\n", o->command);
+    if (o->soak_s != 0) {
+        fprintf(stderr, "replay: %s\n", o->command);
+    }
     rv = cv_plan_and_run(&report);
     int code = rv == 0 ? cv_exit_code(&report) : rv == CV_INTERRUPTED ? CV_INTERRUPTED : 1;
     if (code == CV_INTERRUPTED) {
@@ -173,7 +189,7 @@ static int converge(struct cv_options *o)
     }
     /* What was measured is reported, whatever stopped the rest. */
     drop_empty_rows(&report);
-    if (report.n_rows != 0 && write_files(&report) != 0) {
+    if (!write_report(&report)) {
         code = rv == 0 ? 1 : code;
     }
     for (size_t i = 0; i < report.n_rows; i++) {

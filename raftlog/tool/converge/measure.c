@@ -108,6 +108,8 @@ static void measure_victim(const struct cv_trial *t, struct cv_times *m)
     m->restarted = cv_event_after(e, RGUARD_TRACE_START, m->fault);
     m->unnoticed = t->fault_class == CV_FAULT_MEMORY && m->detected == 0 && m->restarted == 0 &&
                    t->victim_down_ns == 0;
+    m->survived = m->unnoticed && t->bad_read[0] != '\0';
+    m->unnoticed &= !m->survived;
     /* A restarted process verifies its log before it records START, so the search begins at the
      * end of the old one. If it restarts in place there is no exit, but only its last record. */
     const uint64_t died = cv_event_after(e, RGUARD_TRACE_DIED, m->fault);
@@ -168,13 +170,14 @@ static void measure_recovery(const struct cv_trial *t, struct cv_times *m)
 
 /* Returns the time from which the victim's state can be trusted again, or 0 if it cannot yet. That
  * is the end of a lasting fault, the restart, or the end of containment after a rollback. A
- * baseline never rolls back, so there it is the restart or the fault itself. */
+ * baseline never rolls back, nor does a node that survives a bad read, so there it is the restart
+ * or the fault itself. */
 static uint64_t recovered_at(const struct cv_trial *t, const struct cv_times *m)
 {
     if (t->lifted_ns != 0) {
         return t->lifted_ns;
     }
-    if (!t->guarded) {
+    if (!t->guarded || m->survived) {
         return m->restarted != 0 ? m->restarted : t->fault_class == CV_FAULT_MEMORY ? m->fault : 0;
     }
     uint64_t at = m->restarted != 0 ? m->restarted : m->rolled_back;
@@ -232,7 +235,8 @@ static void measure_convergence(const struct cv_trial *t, struct cv_times *m)
     }
     uint64_t first_index = cv_applied_by(t, t->lifted_ns != 0 ? t->lifted_ns : m->fault);
     uint64_t top = cv_applied_by(t, UINT64_MAX);
-    if (first_index == 0 || t->lifted_ns != 0 || (!t->guarded && m->restarted == 0)) {
+    if (first_index == 0 || t->lifted_ns != 0 || m->survived ||
+        (!t->guarded && m->restarted == 0)) {
         /* Nothing was rolled back, so entries applied before the fault say nothing about the state
          * now. */
         first_index++;

@@ -52,12 +52,14 @@ static const char help[] =
     "                              without raftguard; Debian's etcd-server\n"
     "  --handover gasp|timeout     timeout: a failing leader tells nobody\n"
     "  --key-file F                TLS among raftguard's nodes (rguard-kv keygen F)\n"
-    "  --out DIR                   report.html, report.txt, run.json, summary.svg, table.md;\n"
-    "                              default build/converge\n"
+    "  --out DIR                   report.html, report.txt, run.json, summary.svg, table.md,\n"
+    "                              junit.xml; default build/converge\n"
     "  --keep                      keep the data of every run, not only of failed ones\n"
     "  --json                      print run.json instead of the table\n"
     "  --list                      print the faults (with --json as JSON) and stop\n"
     "  -h, --help, --version\n\n"
+    "Progress and a summary go to standard error. The table of report.txt goes to standard\n"
+    "output, unless that is a terminal.\n"
     "rguard-kv is taken from RGUARD_KV or from the directory of this program, and\n"
     "example-sqlite from the directory of rguard-kv.\n"
     "exit: 0 every raftguard run as required, 3 a process died that should not, 4 no convergence\n"
@@ -380,7 +382,7 @@ static void resolve(struct cv_options *o)
             usage_error("--fault: '%s' strikes %s", o->faults[i]->name,
                         o->faults[i]->repeat != CV_ONCE ? "a leader first" : "only a leader");
         }
-        if (o->faults[i]->repeat != CV_ONCE && o->soak_s != 0) {
+        if ((o->faults[i]->repeat != CV_ONCE || o->faults[i]->alone) && o->soak_s != 0) {
             usage_error("--fault: '%s' needs a new cluster, and is no part of a soak",
                         o->faults[i]->name);
         }
@@ -458,10 +460,4 @@ void cv_options_parse(struct cv_options *o, int argc, char **argv)
     parse(o, argc, argv);
     resolve(o);
     replay_line(o);
-}
-
-bool cv_wants_kv_baseline(const struct cv_options *o)
-{
-    return o->baseline_libraft &&
-           (o->engines[CV_ARENA] || o->engines[CV_LMDB] || o->engines[CV_OWN]);
 }

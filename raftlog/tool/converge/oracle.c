@@ -434,7 +434,7 @@ static bool peer_found_it_first(const struct cv_trial *t, const struct cv_times 
 
 static void detection(const struct cv_trial *t, const struct cv_times *m, struct cv_judgement *j)
 {
-    if (t->fault_class != CV_FAULT_MEMORY || !t->guarded || m->fault == 0 ||
+    if (t->fault_class != CV_FAULT_MEMORY || !t->guarded || m->fault == 0 || m->survived ||
         peer_found_it_first(t, m)) {
         return;
     }

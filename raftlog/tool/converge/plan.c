@@ -58,7 +58,8 @@ static void make_case(struct cv_report *r, const struct cv_fault *f, int role, b
             add_row(r, CV_RAFTGUARD, engine, f, role)->on_heap = engine == CV_OWN && own_on_heap;
         }
     }
-    if (cv_wants_kv_baseline(o) && f->libraft) {
+    if (o->baseline_libraft && f->libraft &&
+        (o->engines[CV_ARENA] || o->engines[CV_LMDB] || o->engines[CV_OWN])) {
         add_row(r, CV_LIBRAFT, CV_ARENA, f, role);
     }
     if (o->baseline_etcd && f->etcd) {
@@ -72,8 +73,8 @@ static void make_case(struct cv_report *r, const struct cv_fault *f, int role, b
 static bool is_wanted(const struct cv_options *o, const struct cv_fault *f, int role)
 {
     return o->roles[role] && (role == CV_LEADER || !f->leader_only) &&
-           (o->soak_s == 0 ||
-            (!(f->needs & (CV_NEEDS_BALLAST | CV_NEEDS_DEFAULTS)) && f->repeat == CV_ONCE));
+           (o->soak_s == 0 || (!(f->needs & (CV_NEEDS_BALLAST | CV_NEEDS_DEFAULTS)) &&
+                               f->repeat == CV_ONCE && !f->alone));
 }
 
 static int make_rows(struct cv_report *r)
@@ -81,7 +82,7 @@ static int make_rows(struct cv_report *r)
     const struct cv_options *o = r->options;
     struct cv_own own = {0};
     int rv = o->node != NULL ? cv_preflight(o, &own) : 0;
-    r->rows = cv_grow(NULL, o->n_faults * 2 * (CV_ENGINES + 3) * sizeof *r->rows);
+    r->rows = cv_grow(NULL, (o->n_faults * 2 * (CV_ENGINES + 3) + 1) * sizeof *r->rows);
     for (size_t f = 0; f < o->n_faults; f++) {
         if (o->engines[CV_SQLITE] && !cv_heap_can_have(o->faults[f])) {
             warnx("no %s in SQLite: only rguard-kv has that failpoint", o->faults[f]->name);
@@ -101,63 +102,39 @@ static int make_rows(struct cv_report *r)
 
 /* ---- progress -------------------------------------------------------------------------------- */
 
-/* Prints the start of a progress line, such as "[3/72] bare libraft, kill at the leader". */
+/* Prints the start of a progress line, such as "[3/72] SQLite with raftguard, kill (leader): ". */
 static void say_which(const struct cv_row *row, size_t done, size_t total)
 {
     fprintf(stderr, total != 0 ? "[%zu/%zu] " : "[%zu] ", done, total);
-    bool bare_kv = row->system == CV_LIBRAFT && row->engine == CV_ARENA;
-    fprintf(stderr, "%s, %s at %s", bare_kv ? "bare libraft" : cv_row_words(row), row->fault->name,
-            cv_row_target(row));
+    fprintf(stderr, "%s, %s (%s): ", cv_row_words(row).text, row->fault->name, cv_row_role(row));
 }
 
-/* Shows on a terminal which run is under way. The line with its result overwrites this one. */
-static void say_start(const struct cv_row *row, size_t done, size_t total)
+/* Prints the result of a run. Only raftguard's runs get a verdict here, so that nobody takes the
+ * failure of a baseline for one of the program. */
+static void say_result(const struct cv_row *row, const struct cv_run *run)
 {
-    if (isatty(STDERR_FILENO)) {
-        say_which(row, done, total);
-        fputs(" ...\r", stderr);
-    }
-}
-
-/* Prints the result of a run. The reasons for a failure are printed for each run of raftguard, and
- * once for each row of a baseline. */
-static void say_result(const struct cv_row *row, const struct cv_run *run, size_t done,
-                       size_t total)
-{
-    say_which(row, done, total);
     if (run->stall.to != 0) {
-        fprintf(stderr, ": an election followed a stall of the machine's %s for %.0f ms",
-                cv_stall_name(run->stall.kind), cv_ms(run->stall.from, run->stall.to));
-        fprintf(stderr, run->fired ? "; no repeats are left" : "; once more\n");
-        if (!run->fired) {
-            return;
-        }
-    } else if (!run->fired) {
-        fprintf(stderr, ": the fault did not hit what was meant; once more\n");
+        fprintf(stderr, "the %s stalled for %.0f ms; ", cv_stall_name(run->stall.kind),
+                cv_ms(run->stall.from, run->stall.to));
+    }
+    if (!run->fired) {
+        fprintf(stderr, "%sonce more\n", run->stall.to == 0 ? "the fault missed; " : "");
         return;
     }
-    if (run->times.unnoticed) {
-        fprintf(stderr, ": not noticed");
+    if (run->times.unnoticed || run->times.survived) {
+        fputs(run->times.survived ? "reported" : "not noticed", stderr);
     } else if (isfinite(run->write_recovery_ms)) {
-        fprintf(stderr, ": writes back after %.1f ms%s", run->write_recovery_ms,
-                run->fast ? " by handover" : "");
+        fprintf(stderr, "writes back after %s ms", cv_figure(run->write_recovery_ms).text);
     } else {
-        fprintf(stderr, ": no recovery");
+        fputs("no recovery", stderr);
     }
-    if (row->fault->repeat != CV_ONCE && row->system == CV_RAFTGUARD) {
-        fprintf(stderr, " (nodes that never reloaded: %d)", run->never_reloaded);
+    if (row->system == CV_RAFTGUARD) {
+        fprintf(stderr, ", %s", cv_verdict_name(run->judgement.verdict));
+        for (unsigned i = 0; i < run->judgement.n_reasons; i++) {
+            fprintf(stderr, "\n        %s", run->judgement.reasons[i]);
+        }
     }
-    if (isfinite(run->crash_ms)) {
-        fprintf(stderr, " (crashed, gone after %.1f ms)", run->crash_ms);
-    }
-    if (run->judgement.verdict == CV_CORRECT) {
-        fprintf(stderr, ", correct\n");
-        return;
-    }
-    fprintf(stderr, ", %s\n", cv_verdict_name(run->judgement.verdict));
-    for (unsigned i = 0; i < run->judgement.n_reasons && cv_row_lists(row, row->n_runs - 1); i++) {
-        fprintf(stderr, "        %s\n", run->judgement.reasons[i]);
-    }
+    fputc('\n', stderr);
 }
 
 /* ---- runs ------------------------------------------------------------------------------------ */
@@ -177,7 +154,8 @@ static int note_history(struct plan *p, const struct cv_strike *k)
 static int note(struct plan *p, const struct cv_strike *k)
 {
     bool worst = cv_row_add(k->row, &k->run, &k->trial);
-    say_result(k->row, &k->run, cv_runs_done(p->report) + !k->run.fired, p->report->planned);
+    say_which(k->row, cv_runs_done(p->report) + !k->run.fired, p->report->planned);
+    say_result(k->row, &k->run);
     p->report->last_number = k->run.number;
     p->failed += k->run.fired && !cv_as_required(&k->run);
     p->redone = k->run.fired || k->run.stall.to != 0 ? 0 : p->redone + 1;
@@ -205,7 +183,11 @@ static int run_series(struct plan *p, size_t planned)
                                            .repeats_if_spoilt = p->spoilt < MAX_SPOILT,
                                            .run.number = p->report->last_number + 1 + i};
     }
-    say_start(p->strikes->row, cv_runs_done(p->report) + 1, p->report->planned);
+    if (isatty(STDERR_FILENO)) {
+        /* The line with the result overwrites this one. */
+        say_which(p->strikes->row, cv_runs_done(p->report) + 1, p->report->planned);
+        fputs("...\r", stderr);
+    }
     int rv = cv_run_series(p->report->options, p->strikes, &n, p->until);
     for (size_t i = 0; i < planned; i++) {
         rv = rv == 0 && i < n ? note(p, &p->strikes[i]) : rv;
@@ -220,7 +202,7 @@ static int run_series(struct plan *p, size_t planned)
 static bool needs_new_cluster(const struct cv_row *row)
 {
     const struct cv_fault *f = row->fault;
-    return f->raises_stall_timeout || f->repeat != CV_ONCE ||
+    return f->alone || f->raises_stall_timeout || f->repeat != CV_ONCE ||
            (row->on_heap && (f->heap || f->dies));
 }
 
@@ -246,8 +228,8 @@ static int run_rounds(struct plan *p)
     for (size_t i = 0; i < r->n_rows; i++) {
         r->planned += r->rows[i].n_runs > o->runs ? r->rows[i].n_runs : o->runs;
     }
-    fprintf(stderr, "%zu runs in %zu rows, %zu to do\n", r->planned, r->n_rows,
-            r->planned - cv_runs_done(r));
+    fprintf(stderr, "%zu runs in %zu rows, %zu to do; seed 0x%llx\n", r->planned, r->n_rows,
+            r->planned - cv_runs_done(r), (unsigned long long)o->seed);
     for (unsigned goal = 0; goal < o->runs && rv == 0;) {
         goal = goal + o->strikes < o->runs ? goal + o->strikes : o->runs;
         for (size_t i = 0; i < r->n_rows; i++) {
@@ -260,6 +242,38 @@ static int run_rounds(struct plan *p)
         }
     }
     free(order);
+    return rv;
+}
+
+/* Gives the program of --node one run of snapshot_restart, unless that was asked for, since most
+ * other runs end before a snapshot. The run enters the report only if it fails. A program need not
+ * have snapshots, so it is no error if the run is impossible. */
+static int check_snapshots(struct plan *p)
+{
+    struct cv_report *r = p->report;
+    const struct cv_fault *f = cv_fault_find("snapshot_restart", strlen("snapshot_restart"));
+    for (size_t i = 0; i < r->n_rows; i++) {
+        if (r->rows[i].fault == f) {
+            return 0;
+        }
+    }
+    struct cv_strike k = {.row = add_row(r, CV_RAFTGUARD, CV_OWN, f, CV_LEADER),
+                          .seed = cv_random(&p->rng),
+                          .run.number = r->last_number + 1};
+    int rv = 0;
+    for (size_t i = 0, n = 1; rv == 0 && !k.run.fired && i < MAX_REDONE; i++) {
+        cv_trial_free(&k.trial);
+        rv = cv_run_series(r->options, &k, &n, UINT64_MAX);
+    }
+    if (rv == 0 && k.run.fired && !cv_as_required(&k.run)) {
+        r->planned++;
+        rv = note(p, &k);
+    } else if (rv != CV_INTERRUPTED) {
+        warnx("--node: a restart from snapshots %s",
+              k.run.fired ? "was correct" : "was NOT checked");
+        rv = 0;
+    }
+    cv_trial_free(&k.trial);
     return rv;
 }
 
@@ -306,6 +320,7 @@ static int run_soak(struct plan *p)
     }
     p->report->planned = cv_runs_done(p->report) + (rv != 0);
     fclose(p->history);
+    p->history = NULL;
     fprintf(stderr, "history: %s\n", path);
     return rv;
 }
@@ -322,6 +337,7 @@ int cv_plan_and_run(struct cv_report *r)
         p.rng = o->seed + r->last_number;
         p.strikes = cv_grow(NULL, o->strikes * sizeof *p.strikes);
         rv = o->soak_s != 0 ? run_soak(&p) : run_rounds(&p);
+        rv = rv == 0 && o->node != NULL ? check_snapshots(&p) : rv;
         free(p.strikes);
     }
     rguard_wal_close(p.journal);

@@ -5,7 +5,6 @@
 #include <inttypes.h>
 #include <math.h>
 #include <stdio.h>
-#include <stdlib.h>
 #include <string.h>
 
 #include "charts.h"
@@ -25,8 +24,8 @@ static const char style[] =
     "max-width:760px;margin:20px auto;padding:0 16px;overflow-wrap:break-word}\n"
     "h1{font-size:clamp(17px,3vw,21px);line-height:1.35;margin:0 0 8px}\n"
     "h2{font-size:16px;margin:28px 0 4px;padding-top:12px;border-top:1px solid var(--line)}\n"
-    "h3{font-size:14px;margin:20px 0 2px}p{margin:6px 0}ul{padding-left:18px}\n"
-    ".note{color:var(--dim)}.note,summary,li,code,table{font-size:13px}summary{cursor:pointer}\n"
+    "h3{font-size:14px;margin:20px 0 2px}p{margin:6px 0}pre{white-space:pre-wrap}\n"
+    ".note{color:var(--dim)}.note,summary,pre,code,table{font-size:13px}summary{cursor:pointer}\n"
     "details[open]{border:1px solid var(--line);border-radius:6px;padding:8px}\n"
     "table{border-collapse:collapse;width:100%}td,th{padding:3px 2px 3px 11px;text-align:right}\n"
     "td{border-top:1px solid var(--line)}tr>:first-child{text-align:left;padding-left:0}\n"
@@ -179,9 +178,9 @@ static bool has_figures(const struct cv_report *r, const struct column *c)
 static void table_line(const struct cv_row *row, const struct column *columns, size_t n,
                        struct cv_text *out)
 {
-    cv_text_add(out, "<tr><td>%s</td>", cv_row_words(row));
+    cv_text_add(out, "<tr><td>%s</td>", cv_row_words(row).text);
     for (const struct column *c = columns; c < columns + n; c++) {
-        if (c->figure == correct_runs) {
+        if (c->figure == correct_runs && row->system == CV_RAFTGUARD) {
             cv_text_add(out, "<td class='%s'>%s</td>", cv_row_grade(row), c->figure(row).text);
         } else {
             cv_text_add(out, "<td>%s</td>", c->figure(row).text);
@@ -249,7 +248,7 @@ static void result(const struct cv_report *r, struct cv_text *out)
     cv_text_add(out, "<h1>");
     cv_say_story(r, out);
     cv_text_add(out, "</h1>\n<p>");
-    cv_say_totals(r, out);
+    cv_say_totals(r, " ", out);
     cv_text_add(out, "</p>\n<h2>Time until clients could write again</h2>\n");
     if (r->n_rows > FEW_ROWS) {
         cv_text_add(
@@ -271,22 +270,20 @@ static void result(const struct cv_report *r, struct cv_text *out)
             "the slowest run. The pictures below have the same scale.</p>\n");
         cv_svg_summary(r, out);
     }
-    if (r->options->engines[CV_SQLITE]) {
-        cv_text_add(
-            out,
-            "<p class='note'>Guarded SQLite is the system's library, unchanged, on raftguard "
-            "and its guarded heap. After a memory error the process restarts in place.%s</p>\n",
-            r->options->baseline_libraft
-                ? " Plain SQLite is the same program on glibc's heap and stock libraft. "
-                  "There an error may crash the process later, or go unnoticed for as long "
-                  "as the run lasts."
-                : "");
-    }
-    if (r->options->engines[CV_LMDB]) {
-        cv_text_add(
-            out,
-            "<p class='note'>With lmdb the key-value store keeps its state on disk, in LMDB. "
-            "Otherwise it keeps it in memory, in an arena.</p>\n");
+    static const char *const engines[CV_ENGINES + 1] = {
+        [CV_SQLITE] =
+            "is the system's library, unchanged. With raftguard it runs on the guarded heap. "
+            "Without, it has glibc's heap and stock libraft, where an error may crash the process "
+            "later, or go unnoticed for as long as the run lasts",
+        [CV_ARENA] =
+            "is a key-value store in arenas. Without raftguard it runs on stock libraft. It has "
+            "the same guard pages there, so an access to one ends the process",
+        [CV_LMDB] = "keeps its state on disk"};
+    for (const struct cv_row *row = r->rows; row < r->rows + r->n_rows; row++) {
+        if (cv_begins_engine(r->rows, row) && engines[row->engine] != NULL) {
+            cv_text_add(out, "<p class='note'>%s %s.</p>\n", cv_row_engine(row),
+                        engines[row->engine]);
+        }
     }
     if (r->options->baseline_etcd) {
         cv_text_add(out,
@@ -294,51 +291,17 @@ static void result(const struct cv_report *r, struct cv_text *out)
                     "each node through its JSON gateway.</p>\n",
                     CV_ETCD_RATE);
     }
-    if (cv_wants_kv_baseline(r->options)) {
-        cv_text_add(
-            out,
-            "<p class='note'>Libraft alone is the key-value store rguard-kv on stock libraft, "
-            "measured in turns with raftguard. Its memory has the same guard pages, so a "
-            "store into one ends the process, which is started again at once.</p>\n");
-    }
 }
 
-/* Lists the failed runs of the baselines, or else those of raftguard, under a heading that says
- * whose they are. */
-static void problems(const struct cv_report *r, bool baselines, struct cv_text *out)
+/* Appends the plain @text, if there is any, escaped and between two tags. It frees the text. */
+static void quote(const char *open, struct cv_text *text, const char *close, struct cv_text *out)
 {
-    bool any = false;
-    for (size_t i = 0; i < r->n_rows; i++) {
-        const struct cv_row *row = &r->rows[i];
-        for (size_t k = 0; k < row->n_runs; k++) {
-            const struct cv_run *run = &row->runs[k];
-            if (!cv_is_problem(row, k, baselines)) {
-                continue;
-            }
-            if (!any) {
-                cv_text_add(out, "<h2>%s</h2><ul>\n", cv_problems_title(baselines));
-            }
-            any = true;
-            cv_text_add(out, "<li><b>%s</b>, %s at %s, run %u: <b>%s</b>", cv_row_words(row),
-                        row->fault->name, cv_row_target(row), run->number,
-                        cv_verdict_name(run->judgement.verdict));
-            for (unsigned n = 0; n < run->judgement.n_reasons; n++) {
-                cv_text_add(out, "<br>&ndash; ");
-                cv_text_html(out, run->judgement.reasons[n]);
-            }
-            if (run->kept[0] != '\0') {
-                cv_text_add(out, "<br>kept: <code>");
-                cv_text_html(out, run->kept);
-                cv_text_add(out, "</code>");
-            }
-            if (row->system != CV_RAFTGUARD && row->unavailable + row->unsafe > 1) {
-                cv_text_add(out, "<br>and %u more of this baseline row, see run.json",
-                            row->unavailable + row->unsafe - 1);
-            }
-            cv_text_add(out, "</li>\n");
-        }
+    if (text->len != 0) {
+        cv_text_add(out, "%s", open);
+        cv_text_html(out, text->data);
+        cv_text_add(out, "%s\n", close);
     }
-    cv_text_add(out, any ? "</ul>\n" : "");
+    cv_text_free(text);
 }
 
 static void cases(const struct cv_report *r, struct cv_text *out)
@@ -350,7 +313,11 @@ static void cases(const struct cv_report *r, struct cv_text *out)
             cv_say_case(row, out);
             cv_text_add(out, "</h2>\n<p><code>%s</code>: %s.</p>\n", row->fault->name,
                         row->fault->description);
-            cv_svg_cdf(r, i, out);
+            for (size_t k = 0; k < cv_case_rows(r, i); k++) {
+                if (cv_begins_engine(row, row + k)) {
+                    cv_svg_cdf(r, i + k, out);
+                }
+            }
             cv_text_add(
                 out,
                 "<p class='note'>Further left is better: a curve rises by a step for each run "
@@ -363,7 +330,7 @@ static void cases(const struct cv_report *r, struct cv_text *out)
             /* etcd writes no trace, so it has no timeline. */
             continue;
         }
-        cv_text_add(out, "<h3>The worst run of %s (run %u)</h3>\n", cv_row_words(row),
+        cv_text_add(out, "<h3>The worst run of %s (run %u)</h3>\n", cv_row_words(row).text,
                     row->worst.number);
         if (row->worst.times.unnoticed) {
             cv_text_add(out, "<p>Nothing noticed the fault. The node went on with it.</p>\n");
@@ -371,31 +338,6 @@ static void cases(const struct cv_report *r, struct cv_text *out)
         cv_svg_timeline(r, row, out);
         cv_svg_phases(r, row, out);
     }
-}
-
-static void machine_and_settings(const struct cv_report *r, struct cv_text *out)
-{
-    const struct cv_machine *m = r->machine;
-    const struct cv_options *o = r->options;
-    double *f = cv_sorted(&m->fsync_us);
-    double *t = cv_sorted(&m->rtt_us);
-    cv_text_add(out, "<h2>Machine and settings</h2><p>");
-    cv_text_html(out, m->cpu);
-    cv_text_add(out, ", %u cpus, Linux ", m->cpus);
-    cv_text_html(out, m->kernel);
-    cv_text_add(out,
-                ", %s, load %.2f; commit %s. 4 KiB durable write p50 %.0f p99 %.0f &micro;s, "
-                "loopback round trip p50 %.0f p99 %.0f &micro;s. %u nodes, engine: %s, election %u "
-                "ms, heartbeat %u ms, handover by %s, %u writes/s offered to each node.</p>\n",
-                m->fs, m->load1, r->commit, cv_quantile(f, m->fsync_us.n, 0.5),
-                cv_quantile(f, m->fsync_us.n, 0.99), cv_quantile(t, m->rtt_us.n, 0.5),
-                cv_quantile(t, m->rtt_us.n, 0.99), o->nodes, o->engine, o->election_ms,
-                o->heartbeat_ms, o->timeout_handover ? "timeout" : "message", CV_RATE_PER_NODE);
-    cv_text_add(out, "<p>Replay: <code>");
-    cv_text_html(out, o->command);
-    cv_text_add(out, "</code></p>\n");
-    free(f);
-    free(t);
 }
 
 void cv_report_html(const struct cv_report *r, struct cv_text *out)
@@ -408,8 +350,12 @@ void cv_report_html(const struct cv_report *r, struct cv_text *out)
     result(r, out);
     table(r, &verdicts, out);
     load_note(r, out);
-    problems(r, false, out);
-    problems(r, true, out);
+    struct cv_text text = {0};
+    cv_say_problems(r, false, &text);
+    quote("<pre class='bad'>", &text, "</pre>", out);
+    cv_say_problems(r, true, &text);
+    quote("<details><summary>What went wrong without raftguard</summary><pre>", &text,
+          "</pre></details>", out);
     table(r, &recovery, out);
     table(r, &convergence, out);
 
@@ -418,7 +364,9 @@ void cv_report_html(const struct cv_report *r, struct cv_text *out)
             r->n_rows > FEW_ROWS ? cv_case_rows(r, (size_t)(part.rows - r->rows)) : r->n_rows;
         cases(&part, out);
     }
-    machine_and_settings(r, out);
+    cv_say_settings(r, &text);
+    cv_text_add(&text, "replay: %s", r->options->command);
+    quote("<h2>Machine and settings</h2><pre>", &text, "</pre>", out);
     cv_text_add(out, "<p class='note'>");
     cv_say_published(out);
     cv_text_add(out, "</p>\n</body></html>\n");

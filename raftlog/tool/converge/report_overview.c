@@ -18,12 +18,7 @@ static const struct column
 /* Returns the first of the @n @rows that belongs in @column, or NULL. */
 static const struct cv_row *in_column(const struct cv_row *rows, size_t n, int column)
 {
-    for (const struct cv_row *row = rows; row < rows + n; row++) {
-        if (row->system == columns[column].system && row->engine == columns[column].engine) {
-            return row;
-        }
-    }
-    return NULL;
+    return cv_row_find(rows, n, columns[column].system, columns[column].engine);
 }
 
 struct markup
@@ -154,6 +149,6 @@ void cv_report_markdown(const struct cv_report *r, struct cv_text *out)
         out,
         ", with an election timeout of %u ms, a heartbeat of %u ms and a load average of %.1f.\n",
         r->options->election_ms, r->options->heartbeat_ms, r->machine->load1);
-    cv_say_totals(r, out);
+    cv_say_totals(r, " ", out);
     cv_text_add(out, "\n");
 }

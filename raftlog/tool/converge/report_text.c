@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Writes report.txt, and the sentences that it shares with report.html and summary.svg. None of
- * those sentences holds a character that HTML needs escaped. */
+/* Writes report.txt, and the sentences that it shares with the other files. Only those on failed
+ * runs and on the settings can hold a character that HTML needs escaped. */
 #include <inttypes.h>
 #include <math.h>
 #include <stdio.h>
@@ -32,21 +32,25 @@ struct cv_figure cv_lost_figure(const struct cv_row *row)
     return f;
 }
 
-const char *cv_row_words(const struct cv_row *row)
+const char *cv_row_engine(const struct cv_row *row)
 {
-    static const char *const guarded[] = {"raftguard", "raftguard+lmdb", "your node",
-                                          "guarded SQLite"};
-    return row->system == CV_RAFTGUARD ? guarded[row->engine]
-           : row->system == CV_ETCD    ? "etcd"
-           : row->engine == CV_SQLITE  ? "plain SQLite"
-                                       : "libraft alone";
+    static const char *const names[] = {"rguard-kv", "rguard-kv on LMDB", "your node", "SQLite",
+                                        "etcd"};
+    return names[row->engine];
 }
 
-const char *cv_row_target(const struct cv_row *row)
+const char *cv_row_side(const struct cv_row *row)
 {
-    return row->fault->repeat != CV_ONCE ? "every node"
-           : row->role == CV_LEADER      ? "the leader"
-                                         : "a follower";
+    return row->system == CV_RAFTGUARD ? "with raftguard" : "without raftguard";
+}
+
+struct cv_figure cv_row_words(const struct cv_row *row)
+{
+    struct cv_figure f;
+    const bool has_pair = row->system != CV_ETCD && row->engine != CV_OWN;
+    snprintf(f.text, sizeof f.text, has_pair ? "%s %s" : "%s", cv_row_engine(row),
+             cv_row_side(row));
+    return f;
 }
 
 const char *cv_row_role(const struct cv_row *row)
@@ -73,8 +77,9 @@ static bool say_cost(const struct cv_row *row, bool again, struct cv_text *out)
                     row->diverged != 0 ? " and the replicas came to differ" : "");
         return false;
     }
-    if (row->quiet == row->n_runs) {
-        cv_text_add(out, "each replica that met it stopped quietly");
+    if (row->quiet == row->n_runs || row->survived == row->n_runs) {
+        cv_text_add(out, row->quiet != 0 ? "each replica that met it stopped quietly"
+                                         : "it was reported and the node went on");
         return false;
     }
     if (w.n == 0) {
@@ -117,7 +122,8 @@ void cv_say_state(const struct cv_options *o, struct cv_text *out)
 
 void cv_say_story(const struct cv_report *r, struct cv_text *out)
 {
-    const struct cv_row *row = &r->rows[0], *baseline = cv_baseline_of(r, 0);
+    const struct cv_row *row = &r->rows[0];
+    const struct cv_row *baseline = cv_row_find(row, cv_case_rows(r, 0), CV_LIBRAFT, row->engine);
     if (cv_runs_done(r) < r->planned) {
         cv_text_add(out, "PARTIAL, %zu of %zu runs: ", cv_runs_done(r), r->planned);
     }
@@ -127,16 +133,17 @@ void cv_say_story(const struct cv_report *r, struct cv_text *out)
                                               : "A follower in a cluster",
                 r->options->nodes);
     cv_say_state(r->options, out);
-    cv_text_add(out, " was hit by %s. With %s, ", row->fault->words, cv_row_words(row));
+    cv_text_add(out, " was hit by %s. With %s, ", row->fault->words,
+                row->engine == CV_OWN ? "your node" : cv_system_name(row->system));
     bool again = say_cost(row, false, out);
-    if (baseline != NULL) {
-        cv_text_add(out, "; with %s, ", cv_row_words(baseline));
+    if (baseline != NULL && baseline != row) {
+        cv_text_add(out, "; without it, ");
         say_cost(baseline, again, out);
     }
     cv_text_add(out, ".");
 }
 
-void cv_say_totals(const struct cv_report *r, struct cv_text *out)
+void cv_say_totals(const struct cv_report *r, const char *between, struct cv_text *out)
 {
     size_t n = 0, correct = 0, unsafe = 0, quiet = 0, spoilt = 0;
     uint64_t lost = 0;
@@ -160,7 +167,7 @@ void cv_say_totals(const struct cv_report *r, struct cv_text *out)
     }
     cv_text_add(out, "%" PRIu64 " acked writes lost.", lost);
     if (spoilt != 0) {
-        cv_text_add(out, " Runs repeated because the machine stalled: %zu.", spoilt);
+        cv_text_add(out, "%sRuns repeated because the machine stalled: %zu.", between, spoilt);
     }
 }
 
@@ -168,7 +175,7 @@ void cv_report_headline(const struct cv_report *r, struct cv_text *out)
 {
     cv_say_story(r, out);
     cv_text_add(out, " ");
-    cv_say_totals(r, out);
+    cv_say_totals(r, " ", out);
 }
 
 void cv_say_runs(const struct cv_report *r, struct cv_text *out)
@@ -194,10 +201,56 @@ void cv_say_load(struct cv_text *out)
                 CV_RATE_PER_NODE);
 }
 
-const char *cv_problems_title(bool baselines)
+void cv_say_run(const struct cv_row *row, const struct cv_run *run, struct cv_text *out)
 {
-    return baselines ? "Without raftguard: baseline runs that failed"
-                     : "With raftguard: runs that FAILED";
+    cv_text_add(out, "run %u, %s, %s/%s: %s\n", run->number, cv_row_words(row).text,
+                cv_row_role(row), row->fault->name, cv_verdict_name(run->judgement.verdict));
+    for (unsigned n = 0; n < run->judgement.n_reasons; n++) {
+        cv_text_add(out, "    %s\n", run->judgement.reasons[n]);
+    }
+    cv_text_add(out, run->kept[0] != '\0' ? "    kept: %s\n" : "%s", run->kept);
+}
+
+void cv_say_problems(const struct cv_report *r, bool baselines, struct cv_text *out)
+{
+    const char *title = baselines
+                            ? "\nWithout raftguard: baseline runs that failed, one for each row\n"
+                            : "\nWith raftguard: runs that FAILED\n";
+    for (const struct cv_row *row = r->rows; row < r->rows + r->n_rows; row++) {
+        bool wanted = (row->system != CV_RAFTGUARD) == baselines;
+        for (size_t k = 0; k < row->n_runs && wanted; k++) {
+            if (!cv_as_required(&row->runs[k])) {
+                cv_text_add(out, "%s", title);
+                cv_say_run(row, &row->runs[k], out);
+                title = "";
+                wanted = !baselines;
+            }
+        }
+    }
+}
+
+void cv_say_settings(const struct cv_report *r, struct cv_text *out)
+{
+    const struct cv_machine *m = r->machine;
+    const struct cv_options *o = r->options;
+    double *f = cv_sorted(&m->fsync_us);
+    double *t = cv_sorted(&m->rtt_us);
+    cv_text_add(
+        out,
+        "%u nodes, engine: %s, election %u ms, heartbeat %u ms, handover by %s, %u writes/s "
+        "offered to each node\n",
+        o->nodes, o->engine, o->election_ms, o->heartbeat_ms,
+        o->timeout_handover ? "timeout" : "message", CV_RATE_PER_NODE);
+    cv_text_add(out, "%s, %u cpus, Linux %s, %s, load %.2f; commit %s\n", m->cpu, m->cpus,
+                m->kernel, m->fs, m->load1, r->commit);
+    cv_text_add(
+        out,
+        "4 KiB durable write p50 %.0f p99 %.0f us (n=%zu); loopback round trip p50 %.0f p99 "
+        "%.0f us (n=%zu)\n",
+        cv_quantile(f, m->fsync_us.n, 0.5), cv_quantile(f, m->fsync_us.n, 0.99), m->fsync_us.n,
+        cv_quantile(t, m->rtt_us.n, 0.5), cv_quantile(t, m->rtt_us.n, 0.99), m->rtt_us.n);
+    free(f);
+    free(t);
 }
 
 void cv_say_published(struct cv_text *out)
@@ -329,43 +382,8 @@ static void text_phases(const struct cv_report *r, struct cv_text *out)
     }
 }
 
-static void text_problems(const struct cv_report *r, bool baselines, struct cv_text *out)
-{
-    bool any = false;
-    for (size_t i = 0; i < r->n_rows; i++) {
-        const struct cv_row *row = &r->rows[i];
-        for (size_t k = 0; k < row->n_runs; k++) {
-            const struct cv_run *run = &row->runs[k];
-            if (!cv_is_problem(row, k, baselines)) {
-                continue;
-            }
-            if (!any) {
-                cv_text_add(out, "\n%s\n", cv_problems_title(baselines));
-            }
-            any = true;
-            cv_text_add(out, "run %u, %s %s/%s: %s\n", run->number, cv_row_words(row),
-                        cv_row_role(row), row->fault->name,
-                        cv_verdict_name(run->judgement.verdict));
-            for (unsigned n = 0; n < run->judgement.n_reasons; n++) {
-                cv_text_add(out, "    %s\n", run->judgement.reasons[n]);
-            }
-            if (run->kept[0] != '\0') {
-                cv_text_add(out, "    kept: %s\n", run->kept);
-            }
-            if (row->system != CV_RAFTGUARD && row->unavailable + row->unsafe > 1) {
-                cv_text_add(out, "    and %u more of this baseline row, see run.json\n",
-                            row->unavailable + row->unsafe - 1);
-            }
-        }
-    }
-}
-
 void cv_report_text(const struct cv_report *r, struct cv_text *out)
 {
-    const struct cv_machine *m = r->machine;
-    const struct cv_options *o = r->options;
-    double *f = cv_sorted(&m->fsync_us);
-    double *t = cv_sorted(&m->rtt_us);
     cv_report_headline(r, out);
     cv_text_add(out, "\n\n");
     text_table(r, out);
@@ -380,24 +398,10 @@ void cv_report_text(const struct cv_report *r, struct cv_text *out)
     cv_say_load(out);
     cv_text_add(out, "\n");
     text_phases(r, out);
-    text_problems(r, false, out);
-    text_problems(r, true, out);
-    cv_text_add(
-        out,
-        "\n%u nodes, engine: %s, election %u ms, heartbeat %u ms, handover by %s, %u writes/s "
-        "offered to each node\n",
-        o->nodes, o->engine, o->election_ms, o->heartbeat_ms,
-        o->timeout_handover ? "timeout" : "message", CV_RATE_PER_NODE);
-    cv_text_add(out, "%s, %u cpus, Linux %s, %s, load %.2f; commit %s\n", m->cpu, m->cpus,
-                m->kernel, m->fs, m->load1, r->commit);
-    cv_text_add(
-        out,
-        "4 KiB durable write p50 %.0f p99 %.0f us (n=%zu); loopback round trip p50 %.0f p99 "
-        "%.0f us (n=%zu)\n",
-        cv_quantile(f, m->fsync_us.n, 0.5), cv_quantile(f, m->fsync_us.n, 0.99), m->fsync_us.n,
-        cv_quantile(t, m->rtt_us.n, 0.5), cv_quantile(t, m->rtt_us.n, 0.99), m->rtt_us.n);
+    cv_say_problems(r, false, out);
+    cv_say_problems(r, true, out);
+    cv_text_add(out, "\n");
+    cv_say_settings(r, out);
     cv_say_published(out);
-    cv_text_add(out, "\nreplay: %s\n", o->command);
-    free(f);
-    free(t);
+    cv_text_add(out, "\nreplay: %s\n", r->options->command);
 }

@@ -235,6 +235,7 @@ bool cv_row_add(struct cv_row *row, const struct cv_run *run, const struct cv_tr
     row->fast += run->fast;
     row->died += run->died;
     row->unnoticed += m->unnoticed;
+    row->survived += m->survived;
     row->diverged += run->judgement.diverged;
     row->unread += run->judgement.unread;
     row->quiet += run->judgement.quiet;
@@ -284,22 +285,6 @@ const char *cv_row_grade(const struct cv_row *row)
     return row->unsafe != 0 ? "bad" : doubtful ? "warn" : "good";
 }
 
-bool cv_row_lists(const struct cv_row *row, size_t run)
-{
-    for (size_t i = 0; i < run && row->system != CV_RAFTGUARD; i++) {
-        if (row->runs[i].judgement.verdict != CV_CORRECT) {
-            return false;
-        }
-    }
-    return true;
-}
-
-bool cv_is_problem(const struct cv_row *row, size_t run, bool baselines)
-{
-    return (row->system != CV_RAFTGUARD) == baselines && !cv_as_required(&row->runs[run]) &&
-           cv_row_lists(row, run);
-}
-
 /* Returns true if most of the row's recovery time passed before @event, while writes went on. */
 static bool came_late(const struct cv_row *row, const struct cv_samples *event)
 {
@@ -333,14 +318,22 @@ size_t cv_case_rows(const struct cv_report *r, size_t first)
     return n;
 }
 
-const struct cv_row *cv_baseline_of(const struct cv_report *r, size_t row)
+const struct cv_row *cv_row_find(const struct cv_row *rows, size_t n, int system, int engine)
 {
-    for (size_t i = 1; i < cv_case_rows(r, row); i++) {
-        if (r->rows[row + i].system != CV_RAFTGUARD) {
-            return &r->rows[row + i];
+    for (const struct cv_row *row = rows; row < rows + n; row++) {
+        if (row->system == system && row->engine == engine) {
+            return row;
         }
     }
     return NULL;
+}
+
+bool cv_begins_engine(const struct cv_row *rows, const struct cv_row *row)
+{
+    while (rows->engine != row->engine) {
+        rows++;
+    }
+    return rows == row;
 }
 
 void cv_row_free(struct cv_row *row)

@@ -25,8 +25,6 @@
 #define SILENT_NS 1500000000u
 /* The load goes on for this long after a cluster's last recovery, to expose late effects. */
 #define AFTER_MS 200u
-/* A node tries an entry this many times before it gives up on it. */
-#define TRIES    2u
 #define DRAIN_MS 1000u
 #define END_MS   5000u
 
@@ -127,8 +125,9 @@ static void collect(struct cv_supervisor *s)
     }
     cv_reap(s);
     cv_cluster_trace(s->cluster, t->ev);
-    cv_cluster_violation(s->cluster, t->victim, false, t->violation, sizeof t->violation);
-    cv_cluster_violation(s->cluster, t->victim, true, t->engine_error, sizeof t->engine_error);
+    cv_cluster_said(s->cluster, t->victim, "violation=", false, t->violation, sizeof t->violation);
+    cv_cluster_said(s->cluster, t->victim, "violation=", true, t->engine_error,
+                    sizeof t->engine_error);
     for (unsigned i = 0; i < t->nodes; i++) {
         t->lost_records += s->cluster->nodes[i].ring.lost;
     }
@@ -164,7 +163,8 @@ static void judge(struct cv_cluster *c, struct cv_strike *k)
     for (unsigned i = 0; i < t->nodes; i++) {
         out->logs_checked += t->log_read[i];
     }
-    snprintf(out->violation, sizeof out->violation, "%s", t->violation);
+    snprintf(out->violation, sizeof out->violation, "%s",
+             out->times.survived ? t->bad_read : t->violation);
     cv_run_derive(out, t, c->options);
 }
 
@@ -202,7 +202,7 @@ static int run_once(struct cv_cluster *c, struct cv_strike *k, const struct cv_t
     /* A bug that every node has is armed from the start, and strikes when its entry comes. */
     t->inject_ns = t->repeat != CV_ONCE ? cv_now() : 0;
     for (unsigned i = 0; i < c->n && t->repeat != CV_ONCE; i++) {
-        s.may_die[i] = fault->dies && !on_guarded_heap ? TRIES : 0;
+        s.may_die[i] = fault->dies && !on_guarded_heap ? CV_TRIES : 0;
     }
     t->victim = choose_victim(t, k->row->role, &k->seed);
     warm_up(&s, before == NULL, &k->seed);

@@ -46,6 +46,7 @@ void cv_reap(struct cv_supervisor *s)
     unsigned node;
     int status;
     while (cv_cluster_reap(s->cluster, &node, &status)) {
+        s->exits++;
         if (!exit_expected(s, node) && s->t->died_wrongly++ == 0) {
             snprintf(s->t->death, sizeof s->t->death, "node %u died unasked: %s %d", node,
                      WIFEXITED(status) ? "exit status" : "signal",

@@ -9,6 +9,9 @@
  * going, reads the traces and restarts nodes that have exited. After an error all waits return at
  * once, so a script need not check for one. */
 
+/* A node tries an entry this many times before it gives up on it. */
+#define CV_TRIES 2u
+
 struct cv_supervisor
 {
     struct cv_cluster *cluster;
@@ -26,6 +29,8 @@ struct cv_supervisor
     uint64_t sampled;
     /* Each node may still exit this many times as part of the fault. */
     unsigned may_die[CV_MAX_NODES];
+    /* The nodes have exited this many times in all. */
+    unsigned exits;
     /* True for a node that the supervisor must not restart yet. */
     bool kept_down[CV_MAX_NODES];
     /* True if a node could not be restarted, usually because it exits at every start. */

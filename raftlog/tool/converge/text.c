@@ -86,22 +86,13 @@ int cv_text_save(const struct cv_text *t, const char *path)
 
 void cv_text_html(struct cv_text *t, const char *s)
 {
+    static const char special[] = "&<>\"", *const names[] = {"amp", "lt", "gt", "quot"};
     for (; *s != '\0'; s++) {
-        switch (*s) {
-            case '&':
-                cv_text_add(t, "&amp;");
-                break;
-            case '<':
-                cv_text_add(t, "&lt;");
-                break;
-            case '>':
-                cv_text_add(t, "&gt;");
-                break;
-            case '"':
-                cv_text_add(t, "&quot;");
-                break;
-            default:
-                cv_text_add(t, "%c", *s);
+        const char *at = strchr(special, *s);
+        if (at != NULL) {
+            cv_text_add(t, "&%s;", names[at - special]);
+        } else {
+            cv_text_add(t, "%c", (unsigned char)*s < ' ' && *s != '\n' ? ' ' : *s);
         }
     }
 }

@@ -34,7 +34,7 @@ void cv_text_free(struct cv_text *t);
  * Returns 0 or -errno. */
 int cv_text_save(const struct cv_text *t, const char *path);
 
-/* Appends @s with & < > " escaped for HTML. */
+/* Appends @s with & < > " escaped for HTML or XML, and a blank for a control character. */
 void cv_text_html(struct cv_text *t, const char *s);
 
 /* Appends @document in @layout and a newline, and releases the document. */

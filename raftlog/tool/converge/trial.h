@@ -170,6 +170,8 @@ struct cv_trial
     struct cv_final final[CV_MAX_NODES];
     /* This is the line in which the victim reported a memory violation, or "". */
     char violation[400];
+    /* This is the line in which the victim reported the injected bad read as survived, or "". */
+    char bad_read[400];
     /* This is the first line of the victim's log with a violation that a fault of process, disk or
      * network cannot cause, such as a double free, or "". */
     char engine_error[400];
@@ -211,6 +213,8 @@ struct cv_times
     bool by_notice;
     /* True if a memory fault was neither detected nor ended the process. */
     bool unnoticed;
+    /* True if the victim reported the fault and went on, because nothing was damaged. */
+    bool survived;
 };
 
 /* Computes the times of the recovery from the traces and the history in @t. */

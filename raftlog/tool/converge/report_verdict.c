@@ -1,0 +1,130 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Writes the verdict: a closing screen for a person, and junit.xml for CI. Only raftguard's rows are
+ * judged. The screen shows a baseline beside them for comparison, and junit.xml leaves it out. */
+#include <stdio.h>
+
+#include "converge.h"
+
+static size_t failed_runs(const struct cv_row *row)
+{
+    return row->n_runs - row->correct - row->quiet;
+}
+
+/* Says in a few words what the clients of @row, which may be NULL, have met. */
+static struct cv_figure outcome(const struct cv_row *row)
+{
+    if (row == NULL) {
+        return (struct cv_figure){""};
+    }
+    const size_t n = row->n_runs, down = row->unavailable - row->quiet;
+    const char *word = row->quiet == n                                   ? "stopped, as required"
+                       : row->write_recovery.n == 0 && row->crash.n == n ? "keeps crashing"
+                       : row->unsafe != 0                                ? "wrong data"
+                       : row->unnoticed == n                             ? "not noticed"
+                       : row->write_recovery.n == 0                      ? "no recovery"
+                       : row->survived == n                              ? "reported, goes on"
+                                                                         : NULL;
+    struct cv_figure f;
+    if (word != NULL) {
+        snprintf(f.text, sizeof f.text, "%s",
+                 row->system == CV_RAFTGUARD && row->unsafe != 0 ? "unsafe" : word);
+    } else {
+        snprintf(f.text, sizeof f.text, "%.9s ms%s",
+                 cv_figure(cv_summarise(&row->write_recovery).p50).text,
+                 down != 0           ? ", degraded"
+                 : row->crash.n != 0 ? ", crashed"
+                                     : "");
+    }
+    return f;
+}
+
+/* Appends the table for the engine of the row @first. */
+static void engine_table(const struct cv_report *r, const struct cv_row *first, struct cv_text *out)
+{
+    const int baseline = first->system == CV_ETCD ? CV_ETCD : CV_LIBRAFT;
+    const bool compared = cv_row_find(r->rows, r->n_rows, baseline, first->engine) != NULL;
+    const int width = compared ? 18 : 0;
+    cv_text_add(out, "\n%-46s %-*s| %-20s verdict\n", cv_row_engine(first), width,
+                compared ? "without raftguard" : "", "with raftguard");
+    for (size_t i = 0, n; i < r->n_rows; i += n) {
+        n = cv_case_rows(r, i);
+        const struct cv_row *with = cv_row_find(&r->rows[i], n, CV_RAFTGUARD, first->engine);
+        const struct cv_row *without = cv_row_find(&r->rows[i], n, baseline, first->engine);
+        if (with != NULL || without != NULL) {
+            struct cv_text title = {0};
+            cv_say_case(&r->rows[i], &title);
+            cv_text_add(out, "%-46s %-*s| %-20s %s\n", title.data, width, outcome(without).text,
+                        outcome(with).text,
+                        with == NULL             ? "-"
+                        : failed_runs(with) != 0 ? "FAILED"
+                                                 : "correct");
+            cv_text_free(&title);
+        }
+    }
+}
+
+void cv_report_screen(const struct cv_report *r, struct cv_text *out)
+{
+    cv_text_add(out, "\nTime until clients could write again (median of ");
+    cv_say_runs(r, out);
+    cv_text_add(out, ", %u nodes, election timeout %u ms)\n", r->options->nodes,
+                r->options->election_ms);
+    for (const struct cv_row *row = r->rows; row < r->rows + r->n_rows; row++) {
+        if (cv_begins_engine(r->rows, row)) {
+            engine_table(r, row, out);
+        }
+    }
+    cv_say_problems(r, false, out);
+    cv_text_add(out, "\n%s. ",
+                cv_exit_code(r) != 0           ? "FAILED"
+                : cv_runs_done(r) < r->planned ? "PARTIAL"
+                                               : "PASSED");
+    cv_say_totals(r, "\n", out);
+    cv_text_add(out, "\nreport: %s/report.html\n", r->options->out);
+}
+
+static void test_case(const struct cv_row *row, struct cv_text *out)
+{
+    struct cv_text why = {0};
+    for (const struct cv_run *run = row->runs; run < row->runs + row->n_runs; run++) {
+        if (!cv_as_required(run)) {
+            cv_say_run(row, run, &why);
+        }
+    }
+    cv_text_add(out, "  <testcase classname=\"converge.%s\" name=\"%s/%s\" time=\"%.3f\">",
+                cv_engine_name(row->engine), cv_row_role(row), row->fault->name, row->load_s);
+    if (why.len != 0) {
+        cv_text_add(out, "<failure message=\"%zu of %zu runs failed\">", failed_runs(row),
+                    row->n_runs);
+        cv_text_html(out, why.data);
+        cv_text_add(out, "</failure>");
+    }
+    cv_text_add(out, "</testcase>\n");
+    cv_text_free(&why);
+}
+
+void cv_report_junit(const struct cv_report *r, struct cv_text *out)
+{
+    struct cv_text cases = {0};
+    const unsigned errors = r->n_rows == 0 || cv_runs_done(r) < r->planned;
+    unsigned tests = errors, failures = 0;
+    for (const struct cv_row *row = r->rows; row < r->rows + r->n_rows; row++) {
+        if (row->system == CV_RAFTGUARD) {
+            test_case(row, &cases);
+            tests++;
+            failures += failed_runs(row) != 0;
+        }
+    }
+    if (errors != 0) {
+        cv_text_add(&cases,
+                    "  <testcase classname=\"converge\" name=\"complete\"><error message=\"it "
+                    "ended after %zu runs\"/></testcase>\n",
+                    cv_runs_done(r));
+    }
+    cv_text_add(&cases, "</testsuite>");
+    cv_text_add(out,
+                "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n"
+                "<testsuite name=\"converge\" tests=\"%u\" failures=\"%u\" errors=\"%u\">\n%s\n",
+                tests, failures, errors, cases.data);
+    cv_text_free(&cases);
+}
