@@ -5,6 +5,7 @@
 ## Benchmarks
 ## make bench-cluster three nodes beside one Redis; the library alone; delayed disks and links, beside etcd (8 minutes)
 ##                    with SIZE=1G: stalls, catching up, restart and memory at that size of state
+##                    with OTHER=COMMIT: in turns with that commit; bench-sqlite takes it too
 ## make bench-heap    time and memory of engines and buffers on the guarded heap, beside glibc, Scudo and ASan (6 minutes)
 ## make bench-sqlite  writes a second of a guarded SQLite cluster, beside the same program on glibc (1 minute)
 ## make bench-deadly  how much of the time that cluster takes writes, with a deadly command every second (2 minutes)
@@ -13,7 +14,7 @@
 ## make benchmarks    build the programs of the benchmarks without running them
 .PHONY: benchmarks bench bench-cluster bench-heap bench-submit compare
 
-BENCH_TOOLS := $(B)/bin/rguard-bench-counter $(B)/bin/rguard-bench-delay
+BENCH_TOOLS := $(B)/bin/rguard-bench-counter $(B)/bin/rguard-bench-delay $(B)/bin/rguard-bench-floor
 benchmarks: $(B)/bin/rguard-bench $(B)/bin/rguard-wal-compare $(B)/bin/rguard-bench-submit $(BENCH_TOOLS)
 
 # rguard-bench compares failpoints with libfiu, which the first `make bench` installs.
@@ -27,11 +28,23 @@ $(call program,rguard-bench,$(BENCH_SRC),$(if $(HAVE_FIU),-lfiu) -ljson-c -lm)
 $(call program,rguard-wal-compare,tests/bench/compare/*.c guard/tool/json.c,-ljson-c)
 $(call program,rguard-bench-counter,tests/bench/cluster/counter.c)
 $(call program,rguard-bench-delay,tests/bench/cluster/delay.c)
+$(call program,rguard-bench-floor,tests/bench/cluster/floor.c)
 $(call program,rguard-bench-submit,tests/bench/cluster/submit.c)
 
 bench: $(BUILD)/has-bench
 	+@$(PARALLEL) $(B)/bin/rguard-bench $(B)/bin/rguard-kv
 	$(B)/bin/rguard-bench --dir $(BUILD)/bench
+
+# The other commit gets today's counter.c. The builds of `make releases` will not do, because they are not optimised.
+ifneq ($(OTHER),)
+OTHER_TREE := $(BUILD)/other-$(or $(shell git rev-parse -q --verify --short=8 '$(OTHER)^{commit}'),$(error OTHER=$(OTHER) is no commit))
+override BENCH += --other $(OTHER_TREE)/build/bin/rguard-kv
+benchmarks bench-cluster bench-sqlite: $(OTHER_TREE)/complete
+$(OTHER_TREE)/complete: tests/bench/cluster/counter.c
+	mkdir -p $(@D) && git archive '$(OTHER)' | tar -xmC $(@D) && cp $< $(@D)/$<
+	+@$(PARALLEL) -C $(@D) BUILD=build VARIANT= OTHER= $(addprefix build/bin/,rguard-kv rguard-bench-counter example-sqlite)
+	touch $@
+endif
 
 # BENCH='--section ceiling --load pipelined --rounds 1' for less; BENCH=--help.
 bench-cluster: $(BUILD)/has-cluster

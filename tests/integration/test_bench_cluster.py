@@ -51,6 +51,12 @@ class BenchCluster(ScriptTest):
         self.assertEqual((ours["goal"], ours["ok"]), ("ratio>=0.85", ours["ratio"] >= 0.85))
         self.assertGreater(library["count"], 0)
 
+    def test_a_ratio_is_that_of_the_rates_beside_it(self):
+        self.bench(0, "--only", "floor", "guarded", "--load", "set1", "--seconds", 0.05, "--rounds", 2,
+                   "--kv-options", "--watch off")
+        floor, ours = self.rows()
+        self.assertEqual(ours["ratio"], ours["writes_per_s"] / floor["writes_per_s"])
+
     def test_deadly_commands_are_rejected_and_other_writes_kept(self):
         said = self.bench(0, "--sqlite", BIN / "example-sqlite", "--deadly", "--seconds", 3,
                           "--kv-options", "--election 500")

@@ -53,9 +53,10 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--kv-options", type=shlex.split, default="", metavar="TEXT",
                         help="more options for it, such as '--image-every 0'")
     parser.add_argument("--other", type=Path, metavar="KV",
-                        help="a second rguard-kv, which takes turns with the first and gets no --kv-options")
+                        help="a second rguard-kv, which takes turns with the first and gets no --kv-options; "
+                             "so do the rguard-bench-counter and the example-sqlite in its folder")
     parser.add_argument("--tools", type=Path, default="build/bin",
-                        help="has rguard-bench-counter and rguard-bench-delay (%(default)s)")
+                        help="has rguard-bench-counter, -floor and -delay (%(default)s)")
     parser.add_argument("--out", type=Path, default="build/bench-cluster",
                         help="for cluster.{json,txt,svg}; its disk is the one measured (%(default)s)")
     parser.add_argument("--size", type=large.size, metavar="100M|1G",
@@ -67,20 +68,20 @@ def arguments() -> argparse.Namespace:
                         help="with --sqlite: send a deadly command every second instead, for --seconds, and measure "
                              "how long other clients can write, into deadly.{json,txt}; the nodes get --kv-options")
     args = parser.parse_args()
-    if args.deadly and (not args.sqlite or args.size or args.only or args.seconds % 1):
-        parser.error("--deadly needs --sqlite and whole --seconds, and takes no --size or --only")
+    if args.deadly and (not args.sqlite or args.size or args.only or args.other or args.seconds % 1):
+        parser.error("--deadly needs --sqlite and whole --seconds, and takes no --size, --only or --other")
     if args.rounds < 1 or not 0 < args.seconds <= 30:
         parser.error("--rounds is at least 1, --seconds above 0 and at most 30")
-    if (args.size or args.sqlite) and (args.section or args.load or args.delays) or args.sqlite and args.other:
-        parser.error("--size and --sqlite take no --section, --load or --delays, and --sqlite no --other")
+    if (args.size or args.sqlite) and (args.section or args.load or args.delays):
+        parser.error("--size and --sqlite take no --section, --load or --delays")
     chosen = args.section + ["only"] if args.only else args.section or DEFAULT
     args.section = [name for name in sections.SECTIONS if name in chosen]
     if args.delays and "delays" not in chosen:
         parser.error("--delays needs the section delays")
     if "failover" in args.load and args.section != ["delays"]:
         parser.error("--load failover is for --section delays alone")
-    if args.section == ["library"] and (args.load or args.other or args.kv_options):
-        parser.error("the section library takes no --load, --other or --kv-options")
+    if set(args.section) <= set(sections.COUNTERS) and (args.load or args.kv_options):
+        parser.error("the sections library and bulk take no --load or --kv-options")
     if args.other and not os.access(args.other, os.X_OK):
         parser.error(f"--other: {args.other} is no program")
     args.only, args.load = ([*dict.fromkeys(names)] for names in (args.only, args.load))
@@ -120,7 +121,7 @@ def main() -> int:
     elif args.deadly:
         deadly.main(args.sqlite, args.kv_options, args.out, args.rounds, int(args.seconds), machine)
     elif args.sqlite:
-        sqlite.main(args.sqlite, args.out, args.rounds, args.seconds, machine)
+        sqlite.main(args.sqlite, args.other, args.out, args.rounds, args.seconds, machine)
     else:
         return run_sections(args, machine)
     return 0

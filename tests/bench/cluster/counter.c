@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Measures the library alone: three processes replicate a counter through the public API, and the
- * leader keeps a fixed number of 16-byte commands in flight. All guards are on: a guard page, the
+ * leader keeps a fixed number of commands in flight. All guards are on: a guard page, the
  * window with its undo log, digests, images, the scrub and the watchdog.
  *
  * The parent process only observes, through a shared page. It prints a figure only if all three
@@ -22,13 +22,13 @@
 #include <unistd.h>
 #include <uv.h>
 
-#define NODES        3
-#define SAMPLE_EVERY 256 /* The latency of one command in this many is measured. */
-#define SAMPLES      (1u << 16)
-#define PATIENCE_MS  60000
+#define NODES       3
+#define MAX_BYTES   (1u << 20)
+#define SAMPLES     (1u << 16)
+#define PATIENCE_MS 60000
 
 static const char usage[] =
-    "usage: rguard-bench-counter DIR [SECONDS [IN_FLIGHT]]   (3 seconds, 4096 commands)\n"
+    "usage: rguard-bench-counter DIR [SECONDS [IN_FLIGHT [BYTES]]]   (3, 4096, 16)\n"
     "Prints the commands a second that three replicas of a counter carry, as JSON.\n"
     "DIR is an empty directory on the disk to measure. The logs are left in it.";
 
@@ -56,7 +56,7 @@ static struct
 } *shared;
 
 static char addresses[NODES][32];
-static unsigned long window = 4096;
+static unsigned long window = 4096, bytes = sizeof(struct counter);
 static uint64_t acknowledged_before; /* The parent sets this when the measurement begins. */
 
 /* The following is the state of one node's process. */
@@ -65,6 +65,7 @@ static rguard_replica *replica;
 static struct counter *counter;
 static uint64_t proposed, acknowledged, unknown;
 static char why[512];
+static uint8_t command[MAX_BYTES]; /* A command is a struct counter and then padding. */
 
 static void must(int rc)
 {
@@ -79,7 +80,7 @@ static int apply(void *user, uint64_t index, const void *cmd, size_t len, void *
 {
     (void)user, (void)index, (void)result;
     struct counter add;
-    if (len != sizeof add) {
+    if (len != bytes) {
         return RGUARD_EPROTO;
     }
     memcpy(&add, cmd, sizeof add);
@@ -139,10 +140,12 @@ static void on_applied(void *since, int status, void *result, uint64_t index)
 /* Fills the window. A follower's proposal is refused, so only the leader has any in flight. */
 static void propose(void)
 {
+    const uint64_t unsampled = window < 256 ? 0 : 255; /* Reading the clock must cost little. */
     while (proposed - acknowledged - unknown < window && shared->phase < DRAINING) {
         const struct counter add = {.count = 1, .sum = proposed};
-        void *since = proposed % SAMPLE_EVERY == 0 ? (void *)(uintptr_t)uv_hrtime() : NULL;
-        if (rguard_propose(replica, &add, sizeof add, on_applied, since) != 0) {
+        void *since = (proposed & unsampled) == 0 ? (void *)(uintptr_t)uv_hrtime() : NULL;
+        memcpy(command, &add, sizeof add);
+        if (rguard_propose(replica, command, bytes, on_applied, since) != 0) {
             return;
         }
         proposed++;
@@ -260,6 +263,13 @@ static bool has_progressed(void)
     return all_acknowledged() > acknowledged_before;
 }
 
+/* A new log zeroes its files before it writes them, until the first snapshots have freed some. That
+ * matters only if the commands are large enough to keep the disk busy. */
+static bool reuses_segments(void)
+{
+    return bytes < 4096 || all_acknowledged() * bytes >= 96u << 20;
+}
+
 static bool has_ended_equal(void)
 {
     const struct report *r = shared->nodes;
@@ -327,10 +337,12 @@ static void print(struct reading from, struct reading to)
 
 int main(int argc, char **argv)
 {
-    char *rest[2] = {"", ""};
+    char *rest[3] = {"", "", ""};
     const double seconds = argc > 2 ? strtod(argv[2], &rest[0]) : 3;
     window = argc > 3 ? strtoul(argv[3], &rest[1], 10) : window;
-    if (argc < 2 || argc > 4 || argv[1][0] == '-' || *rest[0] != '\0' || *rest[1] != '\0' ||
+    bytes = argc > 4 ? strtoul(argv[4], &rest[2], 10) : bytes;
+    if (argc < 2 || argc > 5 || argv[1][0] == '-' || *rest[0] != '\0' || *rest[1] != '\0' ||
+        *rest[2] != '\0' || bytes < sizeof(struct counter) || bytes > MAX_BYTES ||
         !(seconds > 0 && seconds <= 3600) || window < 1 || window > 1000000) {
         fprintf(stderr, "%s\n", usage);
         return 64;
@@ -339,6 +351,7 @@ int main(int argc, char **argv)
     if (shared == MAP_FAILED || chdir(argv[1]) != 0) {
         err(1, "%s", argv[1]);
     }
+    memset(command, 'v', bytes);
     choose_addresses();
     pid_t pids[NODES];
     for (unsigned i = 0; i < NODES; i++) {
@@ -349,6 +362,7 @@ int main(int argc, char **argv)
         }
     }
     wait_for(has_progressed, "the first command was acknowledged");
+    wait_for(reuses_segments, "the logs had their full size");
     uv_sleep((unsigned)(seconds < 3 ? seconds * 100 : 300));
     shared->phase = MEASURING;
     const struct reading from = take_reading(pids);

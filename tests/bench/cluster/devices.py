@@ -14,6 +14,7 @@ import subprocess
 import tempfile
 import time
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import NamedTuple
 
@@ -128,6 +129,25 @@ def sync_ms(site: Site) -> float:
     with tempfile.NamedTemporaryFile(dir=site.disks[0]) as file, mmap.mmap(-1, 4096) as block:
         with open(os.open(file.name, os.O_WRONLY | os.O_DIRECT | os.O_DSYNC), "wb", 0) as direct:
             return median_ms(lambda: os.pwrite(direct.fileno(), block, 0))
+
+
+def third_of_disk(folder: Path, seconds: float) -> float:
+    """Returns the bytes a second that each of three writers makes durable, by the MiB, in blocks written before."""
+    def write(fd: int) -> float:
+        start, n = time.perf_counter(), 0
+        while n < 32 or time.perf_counter() - start < seconds:
+            os.pwrite(fd, block, n % 32 << 20)
+            n += 1
+        return (n << 20) / (time.perf_counter() - start)
+
+    with contextlib.ExitStack() as held, mmap.mmap(-1, 1 << 20) as block, ThreadPoolExecutor(3) as writers:
+        block.write(os.urandom(1 << 20))
+        names = [held.enter_context(tempfile.NamedTemporaryFile(dir=folder)).name for _ in range(3)]
+        fds = [held.enter_context(open(os.open(name, os.O_WRONLY | os.O_DIRECT | os.O_DSYNC), "wb", 0)).fileno()
+               for name in names]
+        list(writers.map(write, fds))
+        rates = list(writers.map(write, fds))
+    return statistics.mean(rates)
 
 
 def round_trip_ms(site: Site) -> float:

@@ -10,6 +10,7 @@ Row = dict[str, Any]
 
 TITLES = {"ceiling": "Three replicas beside one Redis that syncs each write",
           "library": "The library alone",
+          "bulk": "Large commands",
           "guards": "What the guards cost",
           "keys": "What a million keys cost",
           "only": "Chosen systems",
@@ -92,7 +93,8 @@ def section(name: str, rows: list[Row]) -> str:
     text = f"## {TITLES[name]}\n\n"
     if name == "ceiling":
         # Redis is a column here, and the system is named only if there are two to tell apart.
-        rows = [{**row, "ceiling": cell(group[0], "writes_per_s"), "label": row["label"] if group[2:] else None}
+        several = len({row["label"] for row in rows}) > 2
+        rows = [{**row, "ceiling": cell(group[0], "writes_per_s"), "label": row["label"] if several else None}
                 for _, group in by_load(rows) for row in group[1:]]
     if name != "delays":
         return text + table(rows, COLUMNS) + "\n"

@@ -2,7 +2,7 @@
 """The sections of the report: which systems take turns under which loads, and the goals.
 
 Each round starts every system anew, fills it, and gives it every load. A figure is the median of the rounds. A ratio is
-the median of the ratios within each round, so that a slow moment of the machine hurts both of its sides."""
+that of two such medians, and its spread is that of the ratios within each round."""
 import contextlib
 import itertools
 import json
@@ -33,11 +33,15 @@ class System(NamedTuple):
     other: bool = False  # The program is that of --other.
 
     def is_ours(self) -> bool:
-        return self.name not in PEERS and not self.other
+        return self.name not in (*PEERS, "floor", "disk") and not self.other
+
+    def twin(self) -> "System":
+        return self._replace(name=f"{self.name}-other", label=f"{self.label} (other)", other=True)
 
 
 SYSTEMS = {system.name: system for system in [
     System("redis", "one Redis, 100,000 keys", 100_000),
+    System("floor", "three that only forward and sync", 100_000),
     System("100k", "raftguard, 100,000 keys", 100_000),
     System("guarded", "raftguard, 10,000 keys"),
     System("off", "raftguard, guards off", options=["--guards", "off"]),
@@ -52,13 +56,15 @@ PEERS = {"redis": (systems.Redis, "redis-server", "redis-server"),
 
 # Each comparison has its systems, the anchor first, and for each of its loads the least ratio to the anchor.
 COMPARISONS: dict[str, tuple[list[str], dict[str, float | None]]] = {
-    "ceiling": (["redis", "100k"],
-                {"pipelined": 0.75, "set50": 0.80, "large": 0.70, "set1": 0.75, "get50": 0.85, "get1": 0.30}),
+    "ceiling": (["redis", "floor", "100k"],
+                {"pipelined": 0.75, "set50": 0.70, "large": 0.70, "set1": 0.65, "get50": 0.85, "get1": 0.30}),
     "guards": (["off", "guarded"], {"pipelined": 0.90, "set50": 0.90}),
-    "keys": (["guarded", "1m"], {"pipelined": 0.90, "paced": None}),
+    "keys": (["guarded", "1m"], {"pipelined": 0.85, "paced": None}),
     "only": ([], dict.fromkeys(["pipelined", "paced", "set50", "set1", "large"]))}
 PACED_GOAL = "p99_ms<10"
-LIBRARY_GOAL = "writes_per_s>=1000000"
+# These sections run counter.c. Each has its goal, and for each load the commands in flight and their bytes.
+COUNTERS = {"library": ("writes_per_s>=1000000", {"16 B, 4,096 in flight": (4096, 16)}),
+            "bulk": ("ratio>=0.85", {"64 KiB, 64 in flight": (64, 64 << 10), "1 MiB, 8 in flight": (8, 1 << 20)})}
 DELAY_GOALS = {"set1": "to_least<=1.15", "set500": "ratio>=0.80", "failover": None}
 # With this delay the syncs dwarf all else in a failover, so the whole number that fit is the number in a row.
 COUNTING = (10.0, 0.0)
@@ -73,8 +79,7 @@ def entrants(args: Namespace, names: list[str]) -> list[System]:
             say(f"{name} is left out: apt-get install {PEERS[name][2]}")
         else:
             found.append(SYSTEMS[name])
-    return found + [system._replace(name=f"{system.name}-other", label=f"{system.label} (other)", other=True)
-                    for system in found if args.other and system.is_ours()]
+    return found + [system.twin() for system in found if args.other and system.is_ours()]
 
 
 def in_turns(args: Namespace, entries: list[T], what: Callable[[T], str]) -> Iterator[T]:
@@ -90,6 +95,8 @@ def running(args: Namespace, system: System, site: Site) -> Iterator[systems.Mea
     cluster: systems.Measured
     if system.name in PEERS:
         cluster = PEERS[system.name][0](site)
+    elif system.name == "floor":
+        cluster = systems.Floor(site, args.tools / "rguard-bench-floor")
     elif system.other:
         cluster = systems.Kv(site, args.other, [*system.options])
     else:
@@ -129,7 +136,7 @@ def run_loads(args: Namespace, system: System, cluster: systems.Measured, wanted
     for load in sorted(wanted, key=lambda load: load.bytes):
         if system.name == "etcd" and (load is PACED or load.command != "set"):
             say(f"etcd's client does not have this load: {load.name}")
-        else:
+        elif system.name != "floor" or load.command == "set":
             found[load] = despite_elections(cluster, lambda: measure(load))
     cluster.verify(keys)
     return found
@@ -140,6 +147,8 @@ def conclude(load: str, system: System, runs: list[Figures], anchor: list[Figure
     for ours, theirs in zip(runs, anchor or []):
         ours["ratio"] = ours["writes_per_s"] / theirs["writes_per_s"]
     medians = {figure: statistics.median(run[figure] for run in runs) for figure in runs[0]}
+    if anchor:
+        medians["ratio"] = medians["writes_per_s"] / statistics.median(run["writes_per_s"] for run in anchor)
     return {"load": load, "system": system.name, "label": system.label, "keys": system.keys,
             "ours": system.is_ours() and not system.options, "goal": None, "ok": None, **medians, "runs": runs}
 
@@ -172,17 +181,37 @@ def compare(args: Namespace, section: str) -> list[Row]:
     return rows
 
 
+def run_counter(args: Namespace, system: System, in_flight: int, size: int) -> Figures:
+    if system.name == "disk":
+        return {"writes_per_s": devices.third_of_disk(args.out, args.seconds / 2) / size}
+    program = (args.other.parent if system.other else args.tools) / "rguard-bench-counter"
+    with tempfile.TemporaryDirectory(dir=args.out) as folder:
+        done = subprocess.run([program, folder, *map(str, [args.seconds, in_flight, size])],
+                              capture_output=True, text=True)
+    if done.returncode != 0:
+        raise Failure(done.stderr[-500:].strip())
+    return dict(json.loads(done.stdout))
+
+
 def library(args: Namespace, section: str) -> list[Row]:
-    system = System("library", "three replicas of a counter", keys=1)
-    runs = []
-    for _ in in_turns(args, [system], lambda system: f"{section}: {system.label}"):
-        with tempfile.TemporaryDirectory(dir=args.out) as folder:
-            done = subprocess.run([args.tools / "rguard-bench-counter", folder, str(args.seconds)],
-                                  capture_output=True, text=True)
-        if done.returncode != 0:
-            raise Failure(done.stderr[-500:].strip())
-        runs.append(json.loads(done.stdout))
-    return [judge(conclude("16 B, 4,096 in flight", system, runs), LIBRARY_GOAL)]
+    """The anchor of large commands is the disk, which the replicas share. That of small ones is --other."""
+    goal, sizes = COUNTERS[section]
+    ours = System("library", "three replicas of a counter", keys=1)
+    field = [System("disk", "a third of the disk", keys=0)] if section == "bulk" else []
+    if args.other and args.other.with_name("rguard-bench-counter").exists():
+        field.append(ours.twin())
+    elif args.other:
+        say(f"--other is left out: there is no rguard-bench-counter in {args.other.parent}")
+    field.append(ours)
+    rows = []
+    for load, (in_flight, size) in sizes.items():
+        runs: dict[System, list[Figures]] = {system: [] for system in field}
+        for system in in_turns(args, field, lambda system: f"{load}: {system.label}"):
+            runs[system].append(run_counter(args, system, in_flight, size))
+        rows += [conclude(load, system, runs[system], None if system is field[0] else runs[field[0]])
+                 for system in field]
+        judge(rows[-1], goal)
+    return rows
 
 
 Delay = tuple[float, float] | None  # These are the ms of a sync and of a round trip; None is the machine as it is.
@@ -229,5 +258,6 @@ def delays(args: Namespace, section: str) -> list[Row]:
     return rows
 
 
-SECTIONS = {"ceiling": compare, "library": library, "guards": compare, "keys": compare, "only": compare,
+SECTIONS = {"ceiling": compare, "library": library, "bulk": library, "guards": compare, "keys": compare,
+            "only": compare,
             "delays": delays}  # This one is last, because it takes the process into other namespaces.

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """What the guard costs a whole cluster of examples/sqlite, beside the same program on glibc's heap.
 
-The three clusters stay up, and take turns in an order that rotates. A ratio is the median of the ratios within a
-round, so that a slow moment of the machine hurts both of its sides."""
+The clusters stay up, and take turns in an order that rotates. A ratio is that of two medians, and its spread is that
+of the ratios within each round."""
 import contextlib
 import json
 import statistics
@@ -53,23 +53,27 @@ def table(load: str, runs: dict[str, list[dict[str, float]]]) -> str:
         rate, cpu = (statistics.median(run[figure] for run in rounds) for figure in rounds[0])
         lines.append(f"  {label:34}{rate:9,.0f}{cpu:8.1f}")
         if label != PROGRAMS[""]:
-            ratio = statistics.median(ratios)
-            lines[-1] += (f"{ratio:7.2f} ({min(ratios):.2f} to {max(ratios):.2f})"
-                          f"  goal {GOAL}: {'met' if ratio >= GOAL else 'MISSED'}")
+            ratio = statistics.median(run["writes_per_s"] for run in runs[PROGRAMS[""]]) / rate
+            lines[-1] += f"{ratio:7.2f} ({min(ratios):.2f} to {max(ratios):.2f})"
+            if label in PROGRAMS.values():
+                lines[-1] += f"  goal {GOAL}: {'met' if ratio >= GOAL else 'MISSED'}"
     return "\n".join(lines) + "\n\n"
 
 
-def main(program: Path, out: Path, rounds: int, seconds: float, machine: dict[str, Any]) -> None:
+def main(program: Path, other: Path | None, out: Path, rounds: int, seconds: float, machine: dict[str, Any]) -> None:
     runs: dict[str, dict[str, list[dict[str, float]]]] = {}
+    programs = {label: f"{program}{suffix}" for suffix, label in PROGRAMS.items()}
+    if other:
+        programs[f"{PROGRAMS['']} (other)"] = str(other.with_name(program.name))
     with contextlib.ExitStack() as held:
         clusters = []
-        for suffix, label in PROGRAMS.items():
-            cluster = held.enter_context(Sqlite(systems.Site(3 * [out]), f"{program}{suffix}", []))
+        for label, path in programs.items():
+            cluster = held.enter_context(Sqlite(systems.Site(3 * [out]), path, []))
             cluster.start()
             cluster.fill(KEYS)
             clusters.append((label, cluster))
         for load in LOADS:
-            runs[load.name] = {label: [] for label in PROGRAMS.values()}
+            runs[load.name] = {label: [] for label in programs}
             # This warms each cluster up, and tells how many writes fill the time.
             n = {label: max(1000, int(cluster.count(load, 3000)["writes_per_s"] * seconds))
                  for label, cluster in clusters}

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The servers that are measured: three nodes of rguard-kv or of etcd, or one Redis."""
+"""The servers that are measured: three nodes of rguard-kv, of floor.c or of etcd, or one Redis."""
 import contextlib
 import json
 import os
@@ -160,6 +160,27 @@ class Redis(Measured):
         info = loads.info(self.port)
         if not info["db0"].startswith(f"keys={keys},") or info["aof_enabled"] != "1":
             raise Failure(f"Redis has {info['db0']} and aof_enabled:{info['aof_enabled']}")
+
+
+class Floor(Measured):
+    """Three nodes that only forward and sync. They take nothing but SET, and keep no keys."""
+
+    def __init__(self, site: Site, program: Path) -> None:
+        super().__init__(site)
+        self.program = program
+
+    def command(self, i: int) -> list[object]:
+        return [self.program, self.dirs[i], *(self.ports if i == 0 else [self.ports[i]])]
+
+    def leader(self) -> int:
+        loads.connect(self.ports[0]).close()
+        return int(self.ports[0])
+
+    def fill(self, keys: int) -> None:
+        super().fill(1)
+
+    def verify(self, keys: int) -> None:
+        self.find_leader()  # This fails if a node has ended.
 
 
 class Etcd(Measured):
