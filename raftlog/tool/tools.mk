@@ -24,7 +24,7 @@ include raftlog/tool/test_node/test_node.mk
 # Progress and the summary go to standard error. The long table on standard output is also in report.txt.
 FIRST_FAULTS := oob_write,double_free,use_after_free,read_after_free,repeated_overrun,kill
 converge: built
-	@$(B)/bin/rguard-converge --engine sqlite --baseline libraft --runs $(or $(RUNS),3) --strikes 3 \
+	@$(B)/bin/rguard-converge --engine sqlite --baseline libraft --runs $(or $(RUNS),3) \
 	    --fault $(or $(FAULTS),$(FIRST_FAULTS)) --out $(BUILD)/converge $(CONVERGE) 2>&1 >/dev/null
 
 # MANUAL=PAGE: the target's table replaces the text between its two markers there. The markers of campaign are in

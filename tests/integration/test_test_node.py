@@ -128,7 +128,7 @@ class Measured(ClusterTest):
         self.converge(5, "acknowledged writes cannot be read at the final leader", "arena loses", "oob_write")
 
     def test_a_snapshot_that_drops_a_field_fails_whichever_fault_is_chosen(self):
-        self.converge(5, "acknowledged writes cannot be read", "arena drops-count", "oob_write")
+        self.converge(5, "acknowledged writes cannot be read", "durable drops-count", "kill")
         failed = ElementTree.parse("out/junit.xml").findall("testcase[failure]")
         self.assertEqual([case.get("name") for case in failed], ["leader/snapshot_restart"])
 

@@ -190,10 +190,13 @@ static int draw_row(struct cv_scale s, const struct cv_row *row, int y, struct c
         y = alarm_line((unsigned)row->crash.n, "keeps crashing", row, y, out);
         return alarm_line(row->unsafe, "wrong data", row, y, out);
     }
-    if (row->survived == row->n_runs) {
-        cv_text_add(out, "<text class='strong raftguard' x='%d' y='%d'>reported, goes on</text>\n",
-                    FIGURE, y += LINE);
-    } else if (row->write_recovery.n != 0 && row->unnoticed < row->n_runs) {
+    if (row->correct == row->n_runs && row->survived + row->unnoticed == row->n_runs) {
+        cv_text_add(out, "<text class='strong %s' x='%d' y='%d'>%s, goes on</text>\n",
+                    row_color(row), FIGURE, y + LINE,
+                    row->survived != 0 ? "reported" : "not noticed");
+        return y + LINE;
+    }
+    if (row->write_recovery.n != 0 && row->unnoticed < row->n_runs) {
         y = median_bar(s, row, y, out);
     }
     y = alarm_line(row->unnoticed, "not noticed", row, y, out);

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The table of all faults, and the scripts that inject them. */
 #include <err.h>
+#include <raftguard/data_dir.h>
 #include <raftguard/raftlog.h>
 #include <raftguard/testing.h>
 #include <raftguard/words.h>
@@ -390,6 +391,10 @@ static void restart_from_snapshots(struct cv_supervisor *s)
             warnx("%s: node %u has stored no snapshot", s->fault->name, id);
             s->error = -1;
         }
+        /* Without this file an engine on disk cannot keep its state, and loads the snapshot too. */
+        char name[40];
+        snprintf(name, sizeof name, "n%u/" RGUARD_FILE_DURABLE, id);
+        unlinkat(s->cluster->dir_fd, name, 0);
     }
     cv_await_acks(s, SOME_WRITES);
     begin(s);

@@ -17,10 +17,10 @@ static struct cv_figure outcome(const struct cv_row *row)
         return (struct cv_figure){""};
     }
     const size_t n = row->n_runs, down = row->unavailable - row->quiet;
-    const char *word = row->quiet == n                                   ? "stopped, as required"
+    const char *word = row->quiet == n                                   ? "stops quietly"
                        : row->write_recovery.n == 0 && row->crash.n == n ? "keeps crashing"
                        : row->unsafe != 0                                ? "wrong data"
-                       : row->unnoticed == n                             ? "not noticed"
+                       : row->unnoticed == n && down == 0                ? "not noticed, goes on"
                        : row->write_recovery.n == 0                      ? "no recovery"
                        : row->survived == n                              ? "reported, goes on"
                                                                          : NULL;
@@ -43,8 +43,8 @@ static void engine_table(const struct cv_report *r, const struct cv_row *first, 
 {
     const int baseline = first->system == CV_ETCD ? CV_ETCD : CV_LIBRAFT;
     const bool compared = cv_row_find(r->rows, r->n_rows, baseline, first->engine) != NULL;
-    const int width = compared ? 18 : 0;
-    cv_text_add(out, "\n%-46s %-*s| %-20s verdict\n", cv_row_engine(first), width,
+    const int width = compared ? 21 : 0;
+    cv_text_add(out, "\n%-46s %-*s| %-19s verdict\n", cv_row_engine(first), width,
                 compared ? "without raftguard" : "", "with raftguard");
     for (size_t i = 0, n; i < r->n_rows; i += n) {
         n = cv_case_rows(r, i);
@@ -53,7 +53,7 @@ static void engine_table(const struct cv_report *r, const struct cv_row *first, 
         if (with != NULL || without != NULL) {
             struct cv_text title = {0};
             cv_say_case(&r->rows[i], &title);
-            cv_text_add(out, "%-46s %-*s| %-20s %s\n", title.data, width, outcome(without).text,
+            cv_text_add(out, "%-46s %-*s| %-19s %s\n", title.data, width, outcome(without).text,
                         outcome(with).text,
                         with == NULL             ? "-"
                         : failed_runs(with) != 0 ? "FAILED"
