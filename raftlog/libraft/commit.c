@@ -12,6 +12,7 @@
 #include <raftguard/testing.h>
 
 #include <string.h>
+#include <sys/param.h>
 
 /* ---- D11: a write that a new leader has committed is overwritten ----------------------------- */
 
@@ -190,5 +191,24 @@ void rguard__commit_acknowledged(struct rguard_libraft *lr, const struct raft_me
         r->commit_index = index;
     } else if (lr->commit_deferred < index) {
         lr->commit_deferred = index;
+    }
+}
+
+/* The followers may have acknowledged only a part of an append before the leader had stored it. */
+void rguard__commit_stored(struct rguard_libraft *lr)
+{
+    const struct raft *r = lr->raft;
+    const struct raft_configuration *c = &r->configuration;
+    for (unsigned i = 0; rguard__takes_proposals(r) && i < c->n; i++) {
+        const struct raft_progress *p = r->leader_state.progress;
+        const raft_index index = MIN(p[i].match_index, r->last_stored);
+        unsigned holders = 0;
+        for (unsigned j = 0; index > rguard__known_commit(lr) && j < c->n; j++) {
+            holders += c->servers[j].role == RAFT_VOTER && p[j].match_index >= index;
+        }
+        if (holders > 1 && rguard__is_majority(c, holders) &&
+            rguard__log_term(r, index) == r->current_term) {
+            lr->commit_deferred = index;
+        }
     }
 }

@@ -307,15 +307,10 @@ void rguard__defer_stored(struct rguard_libraft *lr, struct raft_io_append *req,
         forget_commits_after(lr, r->commit_index);
     }
     cb(req, 0);
-    unsigned holders = 0;
     for (unsigned i = 0; i < n && rguard__takes_proposals(r); i++) {
         struct raft_progress *p = &r->leader_state.progress[i];
         RGUARD_ASSERT(c->n == n);
         p->match_index = MAX(p->match_index, has[i]);
-        holders += c->servers[i].role == RAFT_VOTER && p->match_index >= r->last_stored;
-    }
-    if (rguard__is_majority(c, holders) && rguard__log_term(r, r->last_stored) == r->current_term) {
-        lr->commit_deferred = MAX(lr->commit_deferred, r->last_stored);
     }
 }
 

@@ -190,6 +190,9 @@ bool rguard__follower_learns_commit(struct rguard_libraft *lr, raft_index index)
 /* Makes the entry @index the last that libraft applies for now, by lowering its commit index. Returns
  * false if it cannot. Call it at the end of that entry's fsm.apply. */
 bool rguard__defer_commit(struct rguard_libraft *lr, raft_index index);
+/* Has a leader commit, in this loop step, what it has stored and a majority has acknowledged. Call it
+ * when libraft has heard that an append is durable. */
+void rguard__commit_stored(struct rguard_libraft *lr);
 /* Tells libraft by @cb that the append @req is durable. A leader puts off the entries that this commits. */
 void rguard__defer_stored(struct rguard_libraft *lr, struct raft_io_append *req,
                           raft_io_append_cb cb);

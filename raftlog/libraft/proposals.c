@@ -40,7 +40,7 @@ bool rguard__stage(struct rguard_libraft *lr, struct rguard_apply_req *req)
 
 int rguard__libraft_propose(struct rguard_libraft *lr, struct rguard_apply_req *req)
 {
-    return rguard__staged_append(lr) ? append(lr->raft, &req->raft, &req->buf, 1) : RAFT_NOTLEADER;
+    return rguard__staged_append(lr) ? append(lr->raft, &req->raft, &req->buf, 1) : RAFT_NOMEM;
 }
 
 raft_index rguard__last_proposed(const struct rguard_libraft *lr)

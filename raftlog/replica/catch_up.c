@@ -131,7 +131,7 @@ bool rguard__is_overloaded(const rguard_replica *rep)
 {
     const uint64_t *us = rep->catch_up.entry_us;
     return rguard__has_deferred_commit(&rep->libraft) &&
-           (rguard__log_last(rep->raft) - rguard__applied(rep->raft)) * MIN(us[0], us[1]) >
+           (rguard__last_proposed(&rep->libraft) - rguard__applied(rep->raft)) * MIN(us[0], us[1]) >
                BACKLOG_US;
 }
 

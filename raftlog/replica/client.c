@@ -151,6 +151,7 @@ static int propose_one(rguard_replica *rep, const struct rguard_proposal *p,
                                     .has_request_id = t != NULL};
     req->proposed_ns = rguard__latency_proposed(&rep->monitor.latency);
     rv = 0;
+    rguard__watchdog_pulse_coarse(&rep->node);
     if (!rguard__stage(&rep->libraft, &req->apply)) {
         rguard__loop_step_begin(rep);
         rv = from_raft(rguard__libraft_propose(&rep->libraft, &req->apply));

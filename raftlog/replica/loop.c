@@ -415,10 +415,9 @@ static bool waits(const rguard_replica *rep)
 void rguard__batch_send_if_due(rguard_replica *rep)
 {
     struct rguard_proposal_batch *batch = &rep->batch;
-    if (batch->first == 0) {
+    if (batch->first == 0 || !rguard__staged_append(&rep->libraft)) {
         return;
     }
-    (void)rguard__staged_append(&rep->libraft);
     batch->waits = waits(rep);
     batch->first = batch->waits ? batch->first : 0;
     rguard_wal_hold(rep->node.wal, batch->first);

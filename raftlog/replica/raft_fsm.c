@@ -100,11 +100,7 @@ bool rguard__apply_next(rguard_replica *rep, const struct rguard_command *c)
 {
     struct rguard_apply *ap = &rep->apply;
     const struct rguard_rejection *r = rguard__rejection_of(&rep->node.rejections, c->index);
-    /* Entries in a row that begin in the same millisecond share a pulse. */
-    if (rep->catch_up.applied_ms == 0 || rep->slow.last.ms != 0 ||
-        rep->slow.last.index + 1 != c->index) {
-        rguard__watchdog_pulse(&rep->node);
-    }
+    rguard__watchdog_pulse_coarse(&rep->node);
     if (rguard__durable_ahead(ap)) {
         rguard__skip_entry(ap, *c);
         ap->result = NULL; /* The proposer was in an earlier process. */

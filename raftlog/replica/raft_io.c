@@ -131,6 +131,7 @@ static void on_appended(void *user, int status)
         } else {
             a.cb(a.req, status == 0 ? 0 : RAFT_IOERR);
         }
+        rguard__commit_stored(&rep->libraft);
     }
 }
 

@@ -5,6 +5,7 @@
  * Each node has a slot in shared memory. A leader keeps its handover datagram there. The loop gives
  * a pulse in each step, for each entry that it applies, and before it sleeps. */
 #include "raftlog/watchdog/watchdog.h"
+#include "guard/support/support.h"
 
 #include "guard/support/sanitizers.h"
 #include "guard/violation/restart.h"
@@ -55,6 +56,8 @@ struct rguard_watchdog
     pthread_t thread;
     /* The loop's present work began no later than this. It is 0 until the loop has run. */
     uint64_t busy_since_ms;
+    /* The kernel's coarse clock ticks every @tick_ns. While it shows @tick, no pulse is needed. */
+    uint64_t tick, tick_ns;
     bool was_ready;
     uint32_t taken, n_slots; /* This many slots are in use now, and this many have ever been. */
     struct rguard_watchdog_slot slots[MAX_SLOTS];
@@ -72,6 +75,7 @@ static void pulse(struct rguard_watchdog *w, uint64_t sleep_ms)
         rguard__stall_timeout_learn(&w->timeout, now - w->busy_since_ms, now);
     }
     w->busy_since_ms = now + sleep_ms;
+    w->tick = 0;
     const uint64_t timeout = sleep_ms + rguard__stall_timeout_ms(&w->timeout, now);
     atomic_store_explicit(&b->pulse_ns, ns, memory_order_release);
     atomic_store_explicit(&b->timeout_ns, timeout * MS, memory_order_release);
@@ -87,6 +91,16 @@ void rguard__watchdog_extend(const struct rguard_node *node, uint64_t ms)
 void rguard__watchdog_pulse(const struct rguard_node *node)
 {
     rguard__watchdog_extend(node, 0);
+}
+
+void rguard__watchdog_pulse_coarse(const struct rguard_node *node)
+{
+    struct rguard_watchdog *w = node->seams.watchdog;
+    const uint64_t tick = w != NULL ? rguard__clock_ns(CLOCK_MONOTONIC_COARSE) : 0;
+    if (w != NULL && w->busy_since_ms != 0 && tick != w->tick) {
+        pulse(w, 0);
+        w->tick = w->starter.shared_page->timeout_ns >= 10 * w->tick_ns ? tick : 0;
+    }
 }
 
 /* Tells the watchdog process which thread runs the loop. The paths come from /proc/thread-self,
@@ -224,6 +238,9 @@ static int new_watchdog(const struct rguard_replica_options *o, struct rguard_wa
         return rv;
     }
     w->was_ready = true;
+    struct timespec tick = {0, 0};
+    clock_getres(CLOCK_MONOTONIC_COARSE, &tick);
+    w->tick_ns = (uint64_t)tick.tv_nsec;
     w->timeout = rguard__stall_timeout_of(o);
     w->starter.shared_page->stopped_ns = (o->stall_ms != 0 ? o->stall_ms : STOPPED_MS) * MS;
     show_thread(w);

@@ -72,6 +72,9 @@ void rguard__watchdog_set_hint(const struct rguard_node *node, uint32_t i, uint6
                                uint64_t acked);
 /* Tells the watchdog that the loop is making progress. */
 void rguard__watchdog_pulse(const struct rguard_node *node);
+/* Is like rguard__watchdog_pulse(), and cheap enough for every command. It may leave a pulse standing
+ * that is up to a tenth of the stall timeout old. */
+void rguard__watchdog_pulse_coarse(const struct rguard_node *node);
 /* Tells the watchdog that the loop is making progress, and that the next such report may come @ms
  * later than usual. Call it before a blocking call that is not worth an election. */
 void rguard__watchdog_extend(const struct rguard_node *node, uint64_t ms);

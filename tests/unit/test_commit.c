@@ -53,11 +53,33 @@ static void test_commits_nothing_else(void **state)
     assert_int_equal(after(12, 3, RESULT(3, 0, 12)), 0); /* not on its own disk */
 }
 
+static void test_commits_the_acknowledged_part_of_its_append(void **state)
+{
+    struct raft_progress progress[3] = {{.match_index = 10}};
+    const raft_index acknowledged[] = {2, 7, 12}, committed[] = {0, 7, 10};
+    struct shell s;
+    (void)state;
+    shell_init(&s, 1, 3);
+    assert_int_equal(rguard__hook_violations(&s.rep), 0);
+    for (unsigned i = 1; i <= 12; i++) {
+        shell_append(&s, i <= 2 ? 2 : 3, i <= 10);
+    }
+    shell_lead(&s, 3);
+    s.raft.leader_state.progress = progress;
+    for (unsigned i = 0; i < 3; i++) {
+        progress[2].match_index = acknowledged[i];
+        rguard__commit_stored(&s.rep.libraft);
+        assert_int_equal(rguard__known_commit(&s.rep.libraft), committed[i]);
+    }
+    shell_fini(&s);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_commits_what_a_majority_has),
         cmocka_unit_test(test_commits_nothing_else),
+        cmocka_unit_test(test_commits_the_acknowledged_part_of_its_append),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -105,6 +105,23 @@ static void test_a_loop_that_spins(void **state)
     close_both();
 }
 
+static void test_a_coarse_pulse_is_renewed_and_ends_an_extension(void **state)
+{
+    (void)state;
+    open_both(600000);
+    const struct shared_page *page =
+        ((const struct starter *)(void *)nodes[0].seams.watchdog)->shared_page;
+    rguard__watchdog_pulse_coarse(&nodes[0]);
+    const uint64_t timeout = page->timeout_ns;
+    rguard__watchdog_extend(&nodes[0], 1000);
+    rguard__watchdog_pulse_coarse(&nodes[0]);
+    assert_int_equal(page->timeout_ns, timeout);
+    for (const uint64_t first = page->pulse_ns; page->pulse_ns == first;) {
+        rguard__watchdog_pulse_coarse(&nodes[0]);
+    }
+    close_both();
+}
+
 static char first_heard_after(void (*last_deed)(void))
 {
     const pid_t pid = fork();
@@ -146,6 +163,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         TEST(test_one_for_a_loop_and_unseen),
         TEST(test_a_loop_that_spins),
+        TEST(test_a_coarse_pulse_is_renewed_and_ends_an_extension),
         TEST(test_a_closed_node_is_not_spoken_for),
         TEST(test_a_damaged_datagram_is_not_sent),
     };
