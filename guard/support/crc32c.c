@@ -15,6 +15,7 @@
  *
  * @source Castagnoli, Braeuer, Herrmann 1993 (polynomial). */
 #include "guard/support/crc32c_backend.h"
+#include "guard/support/crc32c_combine.h"
 
 #include <raftguard/crc32c.h>
 #include <raftguard/testing.h>
@@ -44,6 +45,8 @@ static uint32_t first_call(uint32_t state, const uint8_t *data, size_t len);
 static pthread_once_t once = PTHREAD_ONCE_INIT;
 static crc32c_fn current = first_call;
 static const struct crc32c_backend *chosen;
+/* A CRC is multiplied by over_zeros[i] when 2^i zero bytes follow. */
+static uint32_t over_zeros[64];
 
 uint32_t rguard_crc32c(uint32_t crc, const void *data, size_t len)
 {
@@ -51,8 +54,22 @@ uint32_t rguard_crc32c(uint32_t crc, const void *data, size_t len)
     return ~run(~crc, data, len);
 }
 
+/* Returns the product of @a and @b modulo the polynomial. */
+static uint32_t multiply(uint32_t a, uint32_t b)
+{
+    uint32_t product = 0;
+    for (; a != 0; a <<= 1, b = b >> 1 ^ (POLYNOMIAL & -(b & 1))) {
+        product ^= b & -(a >> 31);
+    }
+    return product;
+}
+
 static void choose(void)
 {
+    over_zeros[0] = 0x80000000u >> 8; /* That is x^8. */
+    for (size_t i = 1; i < 64; i++) {
+        over_zeros[i] = multiply(over_zeros[i - 1], over_zeros[i - 1]);
+    }
     chosen = rguard__crc32c_choose(rguard__crc32c_backends);
     __atomic_store_n(&current, chosen->run, __ATOMIC_RELEASE);
 }
@@ -61,6 +78,15 @@ static uint32_t first_call(uint32_t state, const uint8_t *data, size_t len)
 {
     (void)pthread_once(&once, choose);
     return chosen->run(state, data, len);
+}
+
+uint32_t rguard__crc32c_combine(uint32_t crc, uint32_t of_data, uint64_t len)
+{
+    (void)pthread_once(&once, choose);
+    for (; len != 0; len &= len - 1) {
+        crc = multiply(over_zeros[__builtin_ctzll(len)], crc);
+    }
+    return crc ^ of_data;
 }
 
 const char *rguard_crc32c_backend(void)

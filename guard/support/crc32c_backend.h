@@ -7,6 +7,9 @@
 #include <stddef.h>
 #include <stdint.h>
 
+/* This is the polynomial, bit-reflected: the highest bit of a CRC stands for x^0. */
+#define POLYNOMIAL 0x82f63b78u
+
 /* A function of this type computes CRC32C. @state is the raw CRC register: it starts as ~0, and the
  * caller inverts the final result. */
 typedef uint32_t (*crc32c_fn)(uint32_t state, const uint8_t *data, size_t len);

@@ -9,8 +9,6 @@
 
 #include <string.h>
 
-#define POLYNOMIAL 0x82f63b78u
-
 _Static_assert(__BYTE_ORDER__ == __ORDER_LITTLE_ENDIAN__, "the first byte is the lowest one");
 
 uint32_t rguard__crc32c_slices[8][256];

@@ -33,6 +33,12 @@ static uint32_t frame_crc(const uint8_t *bytes, size_t len, uint64_t cluster)
 
 void rguard__frame_seal(uint8_t *bytes, const struct rguard_frame *f)
 {
+    rguard__frame_head(bytes, f, &(struct iovec){bytes + RGUARD_FRAME_HEAD, f->len}, 1);
+}
+
+void rguard__frame_head(uint8_t *bytes, const struct rguard_frame *f, const struct iovec *body,
+                        int n)
+{
     RGUARD_ASSERT(f->len <= UINT32_MAX);
     rguard__put32(bytes, FRAME_MAGIC);
     rguard__put32(bytes + 4,
@@ -41,7 +47,11 @@ void rguard__frame_seal(uint8_t *bytes, const struct rguard_frame *f)
     rguard__put64(bytes + 16, f->from);
     rguard__put64(bytes + 24, f->to);
     rguard__put64(bytes + 32, f->nonce);
-    rguard__put32(bytes + 12, frame_crc(bytes, f->len, f->cluster));
+    uint32_t crc = frame_crc(bytes, 0, f->cluster);
+    for (int i = 0; i < n; i++) {
+        crc = rguard_crc32c(crc, body[i].iov_base, body[i].iov_len);
+    }
+    rguard__put32(bytes + 12, crc);
 }
 
 size_t rguard__frame_limit(const struct rguard_channel_config *cfg, bool known, uint16_t type)
@@ -111,6 +121,8 @@ int rguard__frame_open(const uint8_t *bytes, uint64_t cluster, struct rguard_fra
 #define ENTRY_BYTES  16u
 #define APPEND_HEAD  36u
 #define INSTALL_HEAD 36u
+/* An entry of at least this many bytes is sent from where it lies. */
+#define IN_PLACE_BYTES 4096u
 
 enum { FLAG_DISRUPT = 1, FLAG_PRE_VOTE = 2 };
 
@@ -132,8 +144,15 @@ static int reserve(struct rguard_rpc_out *out, size_t len)
     return 0;
 }
 
-static int encode_append(struct rguard_rpc_out *out, const struct raft_append_entries *a,
-                         unsigned first, unsigned n)
+/* Sets @part, and returns 1, or 0 if it is empty. */
+static int add_part(struct iovec *part, void *bytes, size_t len)
+{
+    *part = (struct iovec){bytes, len};
+    return len > 0;
+}
+
+int rguard__append_encode(struct rguard_rpc_out *out, const struct raft_append_entries *a,
+                          unsigned first, unsigned n, struct iovec *parts, int most)
 {
     RGUARD_ASSERT(first + n <= a->n_entries);
     size_t bytes = APPEND_HEAD + (size_t)n * ENTRY_BYTES;
@@ -155,13 +174,19 @@ static int encode_append(struct rguard_rpc_out *out, const struct raft_append_en
         p = rguard__put32(p, a->entries[i].type);
         p = rguard__put32(p, (uint32_t)a->entries[i].buf.len);
     }
+    uint8_t *copied = out->bytes; /* The bytes from here to p are in no part yet. */
+    int used = 0;
     for (unsigned i = first; i < first + n; i++) {
-        if (a->entries[i].buf.len > 0) {
-            memcpy(p, a->entries[i].buf.base, a->entries[i].buf.len);
+        const struct raft_buffer *data = &a->entries[i].buf;
+        if (data->len >= IN_PLACE_BYTES && used + 3 <= most) {
+            used += add_part(&parts[used], copied, (size_t)(p - copied));
+            used += add_part(&parts[used], data->base, data->len);
+            copied = p;
+        } else if (data->len > 0) {
+            p = mempcpy(p, data->base, data->len);
         }
-        p += a->entries[i].buf.len;
     }
-    return 0;
+    return used + add_part(&parts[used], copied, (size_t)(p - copied));
 }
 
 static int encode_install(struct rguard_rpc_out *out, const struct raft_install_snapshot *s)
@@ -192,7 +217,9 @@ int rguard__rpc_encode(struct rguard_rpc_out *out, const struct raft_message *m,
                        unsigned n)
 {
     if (m->type == RAFT_IO_APPEND_ENTRIES) {
-        return encode_append(out, &m->append_entries, first, n);
+        struct iovec whole;
+        const int parts = rguard__append_encode(out, &m->append_entries, first, n, &whole, 1);
+        return parts < 0 ? parts : 0;
     }
     if (m->type == RAFT_IO_INSTALL_SNAPSHOT) {
         return encode_install(out, &m->install_snapshot);

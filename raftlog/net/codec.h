@@ -58,6 +58,8 @@ enum {
 
 /* Every frame begins with a header of this many bytes. */
 #define RGUARD_FRAME_HEAD 40u
+/* The body of an outgoing frame has at most this many parts. */
+#define RGUARD_FRAME_PARTS 128
 
 /* A decoded frame. */
 struct rguard_frame
@@ -74,6 +76,9 @@ struct rguard_frame
 /* Writes the header and checksum of @f to @bytes. The body of f->len bytes must already be at
  * @bytes + RGUARD_FRAME_HEAD. */
 void rguard__frame_seal(uint8_t *bytes, const struct rguard_frame *f);
+/* Writes only the header and checksum of @f to @bytes, for a @body that lies in @n parts. */
+void rguard__frame_head(uint8_t *bytes, const struct rguard_frame *f, const struct iovec *body,
+                        int n);
 /* Returns how many bytes the body of a frame of @type may have. @known is true once the
  * connection's opening HELLO frame has come. */
 size_t rguard__frame_limit(const struct rguard_channel_config *cfg, bool known, uint16_t type);
@@ -99,6 +104,11 @@ struct rguard_rpc_out
  * which the caller sends right after. Returns 0, -ENOMEM, or -EINVAL for an unsupported type. */
 int rguard__rpc_encode(struct rguard_rpc_out *out, const struct raft_message *m, unsigned first,
                        unsigned n);
+/* Encodes an AppendEntries likewise, but as up to @most @parts, so that large entries need not be
+ * copied. The other parts lie in @out, which gets the length of the whole and the capacity for it.
+ * Returns the number of parts, or -ENOMEM. */
+int rguard__append_encode(struct rguard_rpc_out *out, const struct raft_append_entries *a,
+                          unsigned first, unsigned n, struct iovec *parts, int most);
 
 /* Decodes a frame's body into a Raft message. Returns 0, RGUARD_EPROTO or -ENOMEM. The entries, the
  * configuration and the snapshot data are raft_malloc()ed; libraft owns them once the message has

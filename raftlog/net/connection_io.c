@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Writing to a connection and reading from it: the TLS handshake, and then frames.
  *
- * An outgoing frame is copied into a write buffer, and encrypted within that buffer:
+ * Without TLS, a large frame goes to the socket from where its parts lie, and only what the socket
+ * does not take is copied. Any other frame is copied into a write buffer, and encrypted there:
  *
  *     0               wire         text                    end
  *     | TLS records   |  gap       | not encrypted yet     |
@@ -81,14 +82,14 @@ static void on_written(uv_write_t *req, int status)
     }
 }
 
-/* Writes the first @len bytes of the buffer. A queued write costs libuv one or two further system
+/* Writes @len bytes of the buffer at @from. A queued write costs libuv one or two further system
  * calls, so the end of a frame is first offered to the socket directly. If that takes all of it,
  * the buffer is not left writing. */
-static bool write_first(struct write_buffer *p, size_t len, bool is_end)
+static bool write_range(struct write_buffer *p, size_t from, size_t len, bool is_end)
 {
-    RGUARD_ASSERT(!p->writing && len <= p->cap);
+    RGUARD_ASSERT(!p->writing && from + len <= p->cap);
     uv_stream_t *stream = (uv_stream_t *)&p->connection->tcp;
-    uv_buf_t buf = uv_buf_init((char *)p->bytes, (unsigned)len);
+    uv_buf_t buf = uv_buf_init((char *)p->bytes + from, (unsigned)len);
     const int taken = is_end ? uv_try_write(stream, &buf, 1) : 0;
     if (taken > 0 && (size_t)taken == len) {
         return true;
@@ -131,7 +132,7 @@ static bool emit_alone(struct connection *conn, const void *bytes, size_t len)
     }
     conn->replied = true;
     memcpy(p->bytes, bytes, len);
-    if (!write_first(p, len, false)) {
+    if (!write_range(p, 0, len, false)) {
         rguard__write_buffer_done(p, UV_EPIPE);
         return false;
     }
@@ -155,12 +156,13 @@ static bool emit(void *connection, const void *bytes, size_t len)
     return true;
 }
 
-/* Encrypts and writes the next slice of @p. Without TLS the whole frame is written at once. */
+/* Encrypts and writes the next slice of @p. Without TLS all the rest is written at once. */
 static bool write_slice(struct connection *conn, struct write_buffer *p)
 {
     if (conn->c->tls == NULL) {
+        const size_t from = p->text;
         p->text = p->end;
-        return write_first(p, p->end, true);
+        return from == p->end || write_range(p, from, p->end - from, true);
     }
     RGUARD_ASSERT(conn->encrypting == NULL);
     const uint8_t *text = p->bytes + p->text;
@@ -170,7 +172,7 @@ static bool write_slice(struct connection *conn, struct write_buffer *p)
     conn->encrypting = p;
     bool encrypted = rguard__session_write(&conn->session, text, len);
     conn->encrypting = NULL;
-    return encrypted && write_first(p, p->wire, p->text == p->end);
+    return encrypted && write_range(p, 0, p->wire, p->text == p->end);
 }
 
 /* Writes the waiting frames in order, until one has to wait for the write of its previous slice. */
@@ -193,13 +195,36 @@ static void flush(struct connection *conn)
     }
 }
 
-static void gather(uint8_t *at, const struct iovec *iov, int n)
+/* Copies the @n parts of a body to their place in @frame, but not to its first @skip bytes. */
+static uint8_t *gather(uint8_t *frame, size_t skip, const struct iovec *iov, int n)
 {
-    for (int i = 0; i < n; i++) {
-        if (iov[i].iov_len > 0) {
-            at = mempcpy(at, iov[i].iov_base, iov[i].iov_len);
+    size_t at = RGUARD_FRAME_HEAD;
+    for (int i = 0; i < n; at += iov[i++].iov_len) {
+        const size_t from = MAX(at, skip), to = at + iov[i].iov_len;
+        if (from < to) {
+            memcpy(frame + from, (const uint8_t *)iov[i].iov_base + (from - at), to - from);
         }
     }
+    return frame;
+}
+
+/* Offers the socket the header in @p and the @n parts of its body, if the frame is large and may
+ * leave now as it is. Returns how many bytes were taken. An error recurs when the rest is written. */
+static size_t write_in_place(const struct write_buffer *p, const struct iovec *iov, int n)
+{
+    struct connection *conn = p->connection;
+    uv_buf_t parts[1 + RGUARD_FRAME_PARTS];
+    if (p->end <= LEAST_BUFFER || conn->c->tls != NULL || conn->state != CONN_READY ||
+        conn->broken || conn->waiting != NULL) {
+        return 0;
+    }
+    RGUARD_ASSERT(n <= RGUARD_FRAME_PARTS);
+    parts[0] = uv_buf_init((char *)p->bytes, RGUARD_FRAME_HEAD);
+    for (int i = 0; i < n; i++) {
+        parts[1 + i] = uv_buf_init(iov[i].iov_base, (unsigned)iov[i].iov_len);
+    }
+    const int taken = uv_try_write((uv_stream_t *)&conn->tcp, parts, 1 + (unsigned)n);
+    return taken > 0 ? (size_t)taken : 0;
 }
 
 int rguard__connection_send(struct connection *conn, struct rguard_frame f, const struct iovec *iov,
@@ -224,10 +249,15 @@ int rguard__connection_send(struct connection *conn, struct rguard_frame f, cons
         return -ENOMEM;
     }
     uint8_t *frame = p->bytes + p->text;
-    gather(frame + RGUARD_FRAME_HEAD, iov, n);
-    rguard__frame_seal(frame, &f);
+    bool is_gathered = false;
+    rguard__frame_head(frame, &f, iov, n);
     (void)RGUARD_FP_DAMAGE("raftlog/frame.out", "a frame with its checksum, on its way out", 0,
-                           frame, len);
+                           (is_gathered = true, gather(frame, 0, iov, n)), len);
+    if (!is_gathered) {
+        const size_t taken = write_in_place(p, iov, n);
+        gather(frame, taken, iov, n);
+        p->text += taken;
+    }
     p->sent = sent;
     p->user = user;
     /* A snapshot does not count towards MAX_QUEUED, so that heartbeats can still be queued after

@@ -24,11 +24,23 @@ static uint64_t commit_to_tell(const struct rguard_peers *ps, const struct raft_
                : a->leader_commit;
 }
 
+/* Encodes @m as up to @most @parts. Returns their number, or an error; a repeat cannot fail. */
+static int encode(struct rguard_rpc_out *out, const struct raft_message *m, unsigned first,
+                  unsigned n, struct iovec *parts, int most)
+{
+    if (m->type == RAFT_IO_APPEND_ENTRIES) {
+        return rguard__append_encode(out, &m->append_entries, first, n, parts, most);
+    }
+    const int rv = rguard__rpc_encode(out, m, first, n);
+    *parts = (struct iovec){out->bytes, out->len};
+    return rv != 0 ? rv : 1;
+}
+
 /* Sends @m in one frame. Of an AppendEntries, the frame has only @n entries from @first on. */
 static int send_frame(struct rguard_peers *ps, const struct raft_message *m, unsigned first,
                       unsigned n, rguard_channel_sent sent, void *user)
 {
-    struct iovec iov[2];
+    struct iovec iov[RGUARD_FRAME_PARTS];
     uint8_t nonce[RGUARD_VOTE_NONCE_BYTES];
     struct raft_message lowered;
     if (m->type == RAFT_IO_APPEND_ENTRIES && ps->node->rejections.n > 0) {
@@ -36,19 +48,20 @@ static int send_frame(struct rguard_peers *ps, const struct raft_message *m, uns
         lowered.append_entries.leader_commit = commit_to_tell(ps, &m->append_entries, first + n);
         m = &lowered;
     }
-    int rv = rguard__rpc_encode(&ps->out, m, first, n);
-    if (rv != 0) {
-        return rv;
+    int parts = encode(&ps->out, m, first, n, iov, RGUARD_FRAME_PARTS - 1);
+    if (parts < 0) {
+        return parts;
     }
+    /* A failpoint that fires gets the message in one part, and so damages no entry of the log. */
     (void)RGUARD_FP_DAMAGE("raftlog/message", "a message, before the frame's checksum is made", 0,
-                           ps->out.bytes, ps->out.len);
-    iov[0] = (struct iovec){ps->out.bytes, ps->out.len};
-    iov[1] = (struct iovec){nonce, rguard__vote_nonce_put(ps, m, nonce)};
+                           (parts = encode(&ps->out, m, first, n, iov, 1), ps->out.bytes),
+                           ps->out.len);
+    iov[parts] = (struct iovec){nonce, rguard__vote_nonce_put(ps, m, nonce)};
     if (m->type == RAFT_IO_INSTALL_SNAPSHOT) {
-        iov[1] = (struct iovec){m->install_snapshot.data.base, m->install_snapshot.data.len};
+        iov[parts] = (struct iovec){m->install_snapshot.data.base, m->install_snapshot.data.len};
     }
     return ps->node->net->send(ps->node->channel, m->server_id, (uint16_t)m->type, iov,
-                               iov[1].iov_len > 0 ? 2 : 1, sent, user);
+                               parts + (iov[parts].iov_len > 0), sent, user);
 }
 
 /* Returns how many entries from @first on fit into one frame, which is at least one. */

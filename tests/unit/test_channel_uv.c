@@ -361,6 +361,23 @@ static void test_work(void **state)
     w->a.c = NULL;
 }
 
+/* The socket takes the first frames whole, one in part and the others not at all. */
+static void test_the_sender_may_reuse_its_bytes_at_once(void **state)
+{
+    struct world *w = *state;
+    static uint8_t body[1000003];
+    for (wanted_frames = 0; wanted_frames < 24; wanted_frames++) {
+        for (size_t i = 0; i < sizeof body; i += 251) {
+            body[i] = (uint8_t)(i + wanted_frames);
+        }
+        assert_int_equal(send_bytes(&w->a, 2, SOME_TYPE, body, sizeof body), 0);
+    }
+    memset(body, 0, sizeof body);
+    assert_true(run_until(w, b_has_frames, 30000));
+    assert_int_equal(w->b.bytes, 24 * sizeof body);
+    assert_int_equal(w->b.c->ops->bad_frames(w->b.c), 0);
+}
+
 int main(void)
 {
 #define CHANNEL_TEST(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
@@ -374,6 +391,8 @@ int main(void)
         CHANNEL_TEST(test_peer_restarts),
         CHANNEL_TEST(test_peer_moves),
         cmocka_unit_test_setup_teardown(test_close_with_sends_in_flight, setup_large, teardown),
+        cmocka_unit_test_setup_teardown(test_the_sender_may_reuse_its_bytes_at_once, setup_large,
+                                        teardown),
         CHANNEL_TEST(test_handover_datagrams),
         CHANNEL_TEST(test_timers),
         CHANNEL_TEST(test_work),

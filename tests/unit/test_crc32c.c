@@ -2,6 +2,7 @@
 /* Every back end of this build gives the same sum as the definition (one bit at a time) at every
  * length, alignment and split, and the chooser passes over one that does not. */
 #include "guard/support/crc32c_backend.h"
+#include "guard/support/crc32c_combine.h"
 
 #include <setjmp.h>
 #include <stdarg.h>
@@ -241,6 +242,18 @@ static void test_a_back_end_that_fails_its_test_is_not_used(void **state)
     }
 }
 
+static void test_combining_equals_reading(void **state)
+{
+    static uint8_t data[1 << 20];
+    (void)state;
+    for (size_t len = 0; len < sizeof data; len += len / 3 + 1) {
+        const uint32_t before = (uint32_t)len * 0x9e3779b9u + 1;
+        data[len / 2] = (uint8_t)before;
+        assert_int_equal(rguard__crc32c_combine(before, rguard_crc32c(0, data, len), len),
+                         rguard_crc32c(before, data, len));
+    }
+}
+
 static void *ask(void *name)
 {
     *(const char **)name =
@@ -272,6 +285,7 @@ int main(void)
         cmocka_unit_test(test_random_splits),
         cmocka_unit_test(test_every_split_of_a_short_input),
         cmocka_unit_test(test_large_buffer),
+        cmocka_unit_test(test_combining_equals_reading),
         cmocka_unit_test(test_any_flipped_bit_shows),
         cmocka_unit_test(test_a_back_end_that_fails_its_test_is_not_used),
     };

@@ -318,6 +318,37 @@ static void test_append_chunks(void **state)
     free(out.bytes);
 }
 
+static void test_large_entries_are_not_copied(void **state)
+{
+    static const size_t lens[] = {5000, 4096, 3, 0, 9001, 4095, 4097};
+    static uint8_t data[10000];
+    struct raft_entry entries[7];
+    struct rguard_rpc_out out = {0}, whole = {0};
+    (void)state;
+    for (size_t i = 0; i < sizeof data; i++) {
+        data[i] = (uint8_t)(i % 251);
+    }
+    for (size_t i = 0; i < 7; i++) {
+        entries[i] =
+            (struct raft_entry){.term = 9, .type = RAFT_COMMAND, .buf = {data + i, lens[i]}};
+    }
+    const struct raft_message m = append_message(entries, 7);
+    assert_int_equal(rguard__rpc_encode(&whole, &m, 0, 7), 0);
+    for (int most = 1; most <= 8; most++) {
+        struct iovec parts[8];
+        size_t at = 0;
+        const int n = rguard__append_encode(&out, &m.append_entries, 0, 7, parts, most);
+        assert_in_range(n, 1, most);
+        for (int i = 0; i < n; at += parts[i++].iov_len) {
+            assert_memory_equal(parts[i].iov_base, whole.bytes + at, parts[i].iov_len);
+        }
+        assert_int_equal(at, whole.len);
+        assert_int_equal(parts[n - 1].iov_base == entries[6].buf.base, most == 8);
+    }
+    free(out.bytes);
+    free(whole.bytes);
+}
+
 /* Whatever the heap held before: every member writes the first entry for itself, and it is one. */
 static void test_configuration_entry(void **state)
 {
@@ -690,13 +721,22 @@ int main(void)
 {
 #define RPC_TEST(name) cmocka_unit_test_setup_teardown(name, heap_setup, heap_teardown)
     const struct CMUnitTest tests[] = {
-        RPC_TEST(test_fixed_messages),      RPC_TEST(test_timeout_now_refused),
-        RPC_TEST(test_append_chunks),       RPC_TEST(test_configurations),
-        RPC_TEST(test_configuration_entry), RPC_TEST(test_configuration_of_an_entry),
-        RPC_TEST(test_install_snapshot),    RPC_TEST(test_every_truncation),
-        RPC_TEST(test_absurd_counts),       RPC_TEST(test_lengths_do_not_wrap),
-        RPC_TEST(test_most_entries),        RPC_TEST(test_ends_of_a_configuration),
-        RPC_TEST(test_impossible_values),   RPC_TEST(test_mutations),
+        RPC_TEST(test_fixed_messages),
+        RPC_TEST(test_timeout_now_refused),
+        RPC_TEST(test_append_chunks),
+        RPC_TEST(test_configurations),
+        RPC_TEST(test_large_entries_are_not_copied),
+        RPC_TEST(test_configurations),
+        RPC_TEST(test_configuration_entry),
+        RPC_TEST(test_configuration_of_an_entry),
+        RPC_TEST(test_install_snapshot),
+        RPC_TEST(test_every_truncation),
+        RPC_TEST(test_absurd_counts),
+        RPC_TEST(test_lengths_do_not_wrap),
+        RPC_TEST(test_most_entries),
+        RPC_TEST(test_ends_of_a_configuration),
+        RPC_TEST(test_impossible_values),
+        RPC_TEST(test_mutations),
         RPC_TEST(test_out_of_memory),
     };
     return cmocka_run_group_tests_name("rpc", tests, fence_setup, fence_teardown);

@@ -67,6 +67,11 @@ static void encoded_is_valid_only_where_it_belongs(void **state)
         assert_true(rguard__wal_batch_padding_ok(buf, &h, NULL));
         const struct wal_table_row *t = rguard__wal_batch_table(buf, &h);
         assert_int_equal(t[4].len, lens[i]);
+        uint32_t fingerprints[1024];
+        rguard__wal_batch_fingerprints(buf, &h, fingerprints);
+        for (size_t k = 0; k < length / WAL_SECTOR; k++) {
+            assert_int_equal(fingerprints[k], rguard__wal_fingerprint(buf + k * WAL_SECTOR));
+        }
         p.lsn += 4096;
         assert_int_equal(rguard__wal_batch_check(buf, &p, &h), WAL_MISPLACED);
         p = pos_with(length);

@@ -10,6 +10,7 @@
  * sees them too. Those operations take whole blocks, so a trailer has to record the length. */
 #include "wal/disk/disk.h"
 
+#include "guard/support/crc32c_combine.h"
 #include "guard/support/sanitizers.h"
 
 #include <raftguard/crc32c.h>
@@ -28,8 +29,6 @@
 /* A large file is synced after each so many bytes. Each sync competes with those of the log, but
  * the log's next sync would also have to wait for all that the device has cached. */
 #define SYNC_BYTES (2u << 20)
-/* This is the polynomial of CRC32C, bit-reflected: the highest bit of a CRC stands for x^0. */
-#define POLYNOMIAL 0x82f63b78u
 
 struct trailer
 {
@@ -176,25 +175,6 @@ int rguard__draft_add(struct rguard_draft *w, const void *data, size_t len)
     return rc;
 }
 
-/* Returns the product of @a and @b modulo the polynomial. */
-static uint32_t multiply(uint32_t a, uint32_t b)
-{
-    uint32_t product = 0;
-    for (; a != 0; a <<= 1, b = b >> 1 ^ (b % 2 != 0 ? POLYNOMIAL : 0)) {
-        product ^= a >> 31 != 0 ? b : 0;
-    }
-    return product;
-}
-
-/* Returns what the CRC state @crc becomes over @n zero bytes, each of which multiplies it by x^8. */
-static uint32_t over_zeros(uint32_t crc, uint64_t n)
-{
-    for (uint32_t power = 0x80000000u >> 8; n != 0; n /= 2, power = multiply(power, power)) {
-        crc = n % 2 != 0 ? multiply(crc, power) : crc;
-    }
-    return crc;
-}
-
 /* The CRC is patched without reading the file again. A CRC is linear, so the change in the first
  * block is carried to the end as if zeros followed it. */
 int rguard__draft_amend(struct rguard_draft *w, const void *head, size_t len)
@@ -207,7 +187,7 @@ int rguard__draft_amend(struct rguard_draft *w, const void *head, size_t len)
     uint32_t change = rguard_crc32c(0, w->first, DISK_BLOCK);
     memcpy(w->first, head, len);
     change ^= rguard_crc32c(0, w->first, DISK_BLOCK);
-    w->trailer.crc ^= over_zeros(change, w->trailer.length - DISK_BLOCK);
+    w->trailer.crc = rguard__crc32c_combine(change, w->trailer.crc, w->trailer.length - DISK_BLOCK);
     return write_blocks(w, w->first, DISK_BLOCK, 0);
 }
 

@@ -5,6 +5,7 @@
  * length is used before it has been checked against the space that is really there. */
 #include "wal/log/format.h"
 
+#include "guard/support/crc32c_combine.h"
 #include "guard/support/hash.h"
 
 #include <raftguard/crc32c.h>
@@ -309,8 +310,8 @@ void rguard__wal_encode_put(struct wal_encoder *e, const struct rguard_wal_recor
     t->offset = e->offset;
     uint32_t padded = (record->len + 7u) & ~7u;
     if (record->len > 0) {
+        memset(e->buf + e->offset + padded - 8, 0, 8);
         memcpy(e->buf + e->offset, record->data, record->len);
-        memset(e->buf + e->offset + record->len, 0, padded - record->len);
     }
     /* The CRC is taken of the copy, so that data and table agree even if the caller's buffer
      * changes. */
@@ -328,6 +329,20 @@ void rguard__wal_encode_put(struct wal_encoder *e, const struct rguard_wal_recor
     e->n++;
 }
 
+/* Returns the CRC of the payload. Large records are not read again, because the table has theirs. */
+static uint32_t payload_crc(const struct wal_encoder *e, uint32_t seed)
+{
+    uint32_t crc = seed, from = payload_offset(e->header);
+    for (const struct wal_table_row *t = e->table; t < e->table + e->n; t++) {
+        if (t->len >= RGUARD_CRC32C_WORTH_COMBINING) {
+            crc = rguard_crc32c(crc, e->buf + from, t->offset - from);
+            crc = rguard__crc32c_combine(crc, t->crc, t->len);
+            from = t->offset + t->len;
+        }
+    }
+    return rguard_crc32c(crc, e->buf + from, e->offset - from);
+}
+
 void rguard__wal_encode_finish(struct wal_encoder *e, const struct wal_batch_pos *pos)
 {
     struct wal_batch_header *h = e->header;
@@ -340,7 +355,7 @@ void rguard__wal_encode_finish(struct wal_encoder *e, const struct wal_batch_pos
     h->salt = pos->salt;
     h->lsn = pos->lsn;
     h->table_crc = rguard_crc32c(seed, e->table, h->n_records * sizeof *e->table);
-    h->payload_crc = rguard_crc32c(seed, e->buf + payload_offset(h), h->payload_length);
+    h->payload_crc = payload_crc(e, seed);
     h->payload_hash = h->payload_hash != 0 ? payload_hash(e->buf, h) : 0;
     uint32_t *sectors = (uint32_t *)(void *)(e->buf + WAL_BATCH_HEAD);
     uint32_t n = h->length / WAL_SECTOR;
@@ -350,6 +365,19 @@ void rguard__wal_encode_finish(struct wal_encoder *e, const struct wal_batch_pos
     h->sectors_crc = rguard_crc32c(seed, sectors, n * sizeof *sectors);
     h->header_crc = header_crc(h, sizeof *h, seed);
     memcpy(e->buf, h, sizeof *h);
+}
+
+/* A CRC is linear, so the CRC of a whole sector is its fingerprint plus the CRC of a zero sector. */
+void rguard__wal_batch_fingerprints(const uint8_t *buf, const struct wal_batch_header *h,
+                                    uint32_t *out)
+{
+    const struct wal_batch_pos own = {h->uuid, h->segment, h->salt, h->lsn, 0};
+    const uint32_t of_zeros = ~rguard__crc32c_combine(~rguard__wal_seed(&own), 0, WAL_SECTOR);
+    for (size_t i = 0; i < h->length / WAL_SECTOR; i++) {
+        const bool is_whole = i * WAL_SECTOR >= table_offset(h->length);
+        out[i] = is_whole ? sector_array(buf)[i] ^ of_zeros
+                          : rguard__wal_fingerprint(buf + i * WAL_SECTOR);
+    }
 }
 
 static bool sectors_ok(const uint8_t *buf, const struct wal_batch_header *h, uint32_t seed)

@@ -459,6 +459,9 @@ void rguard__wal_encode_put(struct wal_encoder *e, const struct rguard_wal_recor
 /* Computes every CRC for the position @pos, and stores the header in the buffer. It also computes
  * the header's payload_hash, unless that is 0. */
 void rguard__wal_encode_finish(struct wal_encoder *e, const struct wal_batch_pos *pos);
+/* Stores in @out the fingerprint of each sector of the batch that has been encoded at @buf. */
+void rguard__wal_batch_fingerprints(const uint8_t *buf, const struct wal_batch_header *h,
+                                    uint32_t *out);
 
 /* Checks the batch at @buf, which must have pos->space readable bytes. Its header is copied to @h,
  * and can be used after WAL_VALID, WAL_BODY_BAD and WAL_MISPLACED. */

@@ -71,9 +71,7 @@ void rguard__wal_fingerprints_update(rguard_wal *w)
     }
     RGUARD_ASSERT(w->batch.lsn + w->batch.length <= rguard__wal_segment_limit(g));
     uint32_t *table = p->table + (w->batch.lsn - g->first_lsn) / WAL_SECTOR;
-    for (size_t i = 0; i < w->batch.length / WAL_SECTOR; i++) {
-        table[i] = rguard__wal_fingerprint(w->buf + i * WAL_SECTOR);
-    }
+    rguard__wal_batch_fingerprints(w->buf, &w->batch, table);
 }
 
 static struct wal_fingerprints *pop(struct wal_fingerprint_list *l)
