@@ -21,6 +21,7 @@
 #include "raftlog/storage/snapshot.h"
 #include "raftlog/storage/storage.h"
 #include "wal/log/segment_prealloc.h"
+#include "wal/log/truncate.h"
 
 #include <raftguard/crc32c.h>
 #include <raftguard/failpoint.h>
@@ -549,7 +550,7 @@ static int trim_log(struct rguard_storage *st, const struct raft_snapshot *s, un
     if (rv != 0 || (l.n < 2 && !tight) || upto <= trailing) {
         return rv;
     }
-    rv = rguard_wal_truncate_prefix(st->node->wal, upto - trailing);
+    rv = rguard__wal_compact(st->node->wal, upto - trailing);
     return rv == RGUARD_EBUSY ? 0 : rv; /* If the log is busy, the next snapshot trims it. */
 }
 

@@ -2,6 +2,7 @@
 /* Tests the preallocator: segments are made in the background, waited for in the queue and
  * recycled, also on a full disk. */
 #include "tests/lib/wal/fault_disk.h"
+#include "wal/log/truncate.h"
 
 #include <sched.h>
 #include <signal.h>
@@ -453,12 +454,42 @@ static void a_large_file_is_freed_in_pieces_unless_it_is_in_use(void **state)
     assert_false(shrinks_as_it_goes(*state, A_LINK));
 }
 
+static void compaction_waits_only_for_what_it_needs(void **state)
+{
+    struct rguard_wal_options o = small(*state);
+    struct outcome out = {0, 0};
+    uint8_t *data[3];
+    rguard_wal *w = must_open(*state, &o);
+    append_range(w, 1, 120, 1, 5000, 10);
+    assert_int_equal(queue_record(w, 121, 1, 5000, &data[0], NULL), 0);
+    assert_int_equal(rguard_wal_process(w), 0);
+    assert_int_equal(queue_record(w, 122, 1, 5000, &data[1], &out), 0);
+    assert_int_equal(rguard__wal_compact(w, 120), 0);
+    assert_int_equal(out.calls, 0);
+    assert_int_equal(rguard__wal_compact(w, 122), 0);
+    assert_int_equal(out.calls, 1);
+    append_range(w, 123, 130, 1, 5000, 10);
+    assert_int_equal(rguard_wal_truncate_suffix(w, 128), 0);
+    assert_int_equal(queue_record(w, 128, 1, 5000, &data[2], &out), 0);
+    assert_int_equal(rguard__wal_compact(w, 124), 0);
+    assert_int_equal(out.calls, 2);
+    assert_int_equal(rguard_wal_close(w), 0);
+    w = must_open(*state, &o);
+    assert_int_equal(rguard_wal_first_index(w), 125);
+    check_range(w, 125, 128, 1, 5000);
+    assert_int_equal(rguard_wal_close(w), 0);
+    for (int i = 0; i < 3; i++) {
+        free(data[i]);
+    }
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         EACH(a_spare_is_preallocated_in_the_background),
         EACH(every_back_end_leaves_the_same_bytes),
         EACH(a_batch_waits_for_its_segment_in_the_queue),
+        EACH(compaction_waits_only_for_what_it_needs),
         EACH(workers_take_no_signals),
         EACH_WITH(freed_segments_come_back, setup_in_memory),
         EACH(a_recycled_spare_holds_nothing_but_its_headers),

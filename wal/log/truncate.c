@@ -4,6 +4,7 @@
  *
  * Invariant: readers see a truncation at once, and no file is freed before the metadata says
  * durably that it is not needed. */
+#include "wal/log/truncate.h"
 #include "wal/log/log.h"
 
 #include <raftguard/failpoint.h>
@@ -92,8 +93,8 @@ static int prune(rguard_wal *w)
 }
 
 /* Returns true if the queue holds no truncation and record @index is durable. Compaction up to
- * @index can then free disk space while the queued appends wait for it. */
-static bool can_compact_while_full(const rguard_wal *w, uint64_t index)
+ * @index then need not wait for the queued appends, which may in turn wait for disk space. */
+static bool can_compact_now(const rguard_wal *w, uint64_t index)
 {
     for (const struct wal_request *r = w->queue.head; r != NULL; r = r->next) {
         if (r->type == WAL_TRUNC || r->type == WAL_RESET) {
@@ -103,7 +104,7 @@ static bool can_compact_while_full(const rguard_wal *w, uint64_t index)
     return index < w->index.first + w->index.n;
 }
 
-int rguard_wal_truncate_prefix(rguard_wal *w, uint64_t upto_index)
+static int compact(rguard_wal *w, uint64_t upto_index, bool always_flush)
 {
     int rc = writable(w);
     if (rc != 0) {
@@ -123,11 +124,11 @@ int rguard_wal_truncate_prefix(rguard_wal *w, uint64_t upto_index)
     }
     /* The record may still be queued. Also, a queued truncation must be durable before the files
      * with the records that it removes are freed. */
-    rc = rguard__wal_drain(w, true);
+    rc = always_flush || !can_compact_now(w, upto_index) ? rguard__wal_drain(w, true) : 0;
     if (rc != 0) {
         return rc;
     }
-    if (rguard_wal_is_full(w) && !can_compact_while_full(w, upto_index)) {
+    if (rguard_wal_is_full(w) && !can_compact_now(w, upto_index)) {
         return RGUARD_EBUSY;
     }
     const struct wal_locator *loc = rguard__wal_index_get(&w->index, upto_index);
@@ -138,6 +139,16 @@ int rguard_wal_truncate_prefix(rguard_wal *w, uint64_t upto_index)
     w->base_index = upto_index;
     rguard__wal_index_drop_upto(&w->index, upto_index);
     return prune(w);
+}
+
+int rguard_wal_truncate_prefix(rguard_wal *w, uint64_t upto_index)
+{
+    return compact(w, upto_index, true);
+}
+
+int rguard__wal_compact(rguard_wal *w, uint64_t upto_index)
+{
+    return compact(w, upto_index, false);
 }
 
 int rguard_wal_reset(rguard_wal *w, uint64_t index, uint64_t term)
