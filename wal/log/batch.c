@@ -18,9 +18,14 @@
 #include <raftguard/testing.h>
 
 #include <stdlib.h>
+#include <sys/mman.h>
+#include <sys/param.h>
 
 /* One write batch takes at most this many bytes of records and table rows. */
 #define BATCH_BODY (1024u * 1024u)
+/* From the first batch of this many bytes on, the buffer consists of huge pages. */
+#define LARGE_BATCH (128u << 10)
+#define HUGE_PAGE   (2u << 20)
 /* After this many retries, WAL_RETRY_MS apart, a shortage of descriptors or memory counts as
  * permanent, and the queued appends fail. */
 #define RETRY_LIMIT     1500u
@@ -161,6 +166,23 @@ static int start_write(rguard_wal *w)
     return rc;
 }
 
+/* Makes the buffer hold @bytes. The kernel pins each page of a direct write and gives it to the
+ * device as a segment of its own, so a large write is much cheaper from a huge page. */
+static int reserve_buffer(rguard_wal *w, size_t bytes)
+{
+    const size_t rounded = roundup(bytes, HUGE_PAGE);
+    uint8_t *huge =
+        bytes >= LARGE_BATCH && rounded > w->buf_bytes ? aligned_alloc(HUGE_PAGE, rounded) : NULL;
+    if (huge == NULL) {
+        return grow_buffer(&w->buf, &w->buf_bytes, bytes);
+    }
+    (void)madvise(huge, rounded, MADV_HUGEPAGE);
+    free(w->buf);
+    w->buf = huge;
+    w->buf_bytes = rounded;
+    return 0;
+}
+
 static int start(rguard_wal *w, struct wal_batch_header *h, uint64_t bytes)
 {
     int rc = RGUARD_FP_NEGERR("wal/append", "before a batch is submitted");
@@ -172,7 +194,7 @@ static int start(rguard_wal *w, struct wal_batch_header *h, uint64_t bytes)
     if (rc != 0) {
         return rc;
     }
-    rc = grow_buffer(&w->buf, &w->buf_bytes, bytes);
+    rc = reserve_buffer(w, bytes);
     if (rc != 0) {
         return rc;
     }
