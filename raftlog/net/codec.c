@@ -260,8 +260,20 @@ int rguard__rpc_encode(struct rguard_rpc_out *out, const struct raft_message *m,
 
 /* ---- decoding -------------------------------------------------------------------------------- */
 
-/* Decodes an AppendEntries. The data of all entries goes into one allocation, which libraft frees
- * when none of the entries is referenced any more. */
+/* Returns the allocation that libraft frees when it needs none of a message's entries any more, or
+ * NULL. Unless libraft copies them anyway, their @len bytes at *@data move into it. */
+static void *batch_new(const uint8_t **data, size_t len)
+{
+#ifdef RGUARD_RAFT_COPIES_ENTRIES
+    (void)data, (void)len;
+    return raft_malloc(1);
+#else
+    void *batch = raft_malloc(len > 0 ? len : 1);
+    *data = batch != NULL ? memcpy(batch, *data, len) : NULL;
+    return batch;
+#endif
+}
+
 static int decode_append(const uint8_t *p, size_t len, struct raft_append_entries *a)
 {
     if (len < APPEND_HEAD) {
@@ -295,14 +307,13 @@ static int decode_append(const uint8_t *p, size_t len, struct raft_append_entrie
         return 0;
     }
     a->entries = raft_calloc(n, sizeof *a->entries);
-    uint8_t *batch = raft_malloc(bytes > 0 ? bytes : 1);
+    void *batch = batch_new(&data, bytes);
     if (a->entries == NULL || batch == NULL) {
         raft_free(a->entries);
         raft_free(batch);
         return -ENOMEM;
     }
-    memcpy(batch, data, bytes);
-    uint8_t *at = batch;
+    uint8_t *at = (uint8_t *)(uintptr_t)data;
     for (uint32_t i = 0; i < n; i++) {
         struct raft_entry *e = &a->entries[i];
         e->term = rguard__get64(table + i * ENTRY_BYTES);

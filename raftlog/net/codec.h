@@ -112,7 +112,7 @@ int rguard__append_encode(struct rguard_rpc_out *out, const struct raft_append_e
 
 /* Decodes a frame's body into a Raft message. Returns 0, RGUARD_EPROTO or -ENOMEM. The entries, the
  * configuration and the snapshot data are raft_malloc()ed; libraft owns them once the message has
- * been delivered. */
+ * been delivered. Until then the data of the entries may still lie in @body. */
 int rguard__rpc_decode(uint16_t type, const uint8_t *body, size_t len, struct raft_message *out);
 /* Frees what a decoded message owns, if the message is not delivered to libraft. */
 void rguard__rpc_discard(struct raft_message *m);

@@ -68,10 +68,11 @@ bool rguard__request_id_read(const struct raft_buffer *entry, struct rguard_requ
 static bool is_of_known_kind(const uint8_t *head, size_t len)
 {
     struct rguard_request_id t;
-    if (rguard__request_id_read(&(struct raft_buffer){(void *)(uintptr_t)head, len}, &t)) {
-        return rguard__get32(head + 12) == 1u + t.version && t.answer_bytes <= RGUARD_MAX_ANSWER;
+    if (rguard__get32(head) == ENVELOPE_MAGIC) {
+        return rguard__get32(head + 12) == 0;
     }
-    return rguard__get32(head) == ENVELOPE_MAGIC && rguard__get32(head + 12) == 0;
+    return rguard__request_id_read(&(struct raft_buffer){(void *)(uintptr_t)head, len}, &t) &&
+           rguard__get32(head + 12) == 1u + t.version && t.answer_bytes <= RGUARD_MAX_ANSWER;
 }
 
 int rguard__envelope_check(const void *buf, size_t len)
