@@ -15,6 +15,7 @@
  * for the commands of a new version (engine.h). */
 #define SQLITE_ENABLE_PREUPDATE_HOOK
 #include "engine.h"
+#include "cache.h"
 #include "quota.h"
 
 #include <errno.h>
@@ -35,6 +36,11 @@
 #define MAX_MEMORY (160 << 20)
 /* What a connection has cached changes a command's need by less than this many bytes. */
 #define CACHE_MARGIN (32 << 20)
+/* A statement is cached only if preparing it has allocated at most this many bytes. So a full cache
+ * stays far below CACHE_MARGIN. */
+#define MAX_CACHED (256 << 10)
+/* The engine's own statements are cached under these rules, which no client's command has. */
+#define OWN_RULES (-1)
 /* A query may take QUERY_MS. It reads the clock every QUERY_STEPS, and asks every CLIENT_MS whether
  * its client is still there. */
 #define QUERY_MS    5000
@@ -60,6 +66,8 @@ static struct command
     const char *parameter;
     bool json;
     bool changes_schema;
+    /* True from the first statement on that may change how others are compiled. */
+    bool bypasses_cache;
     bool begun; /* True between the script's own BEGIN and COMMIT. */
     enum { KEYS_ENFORCED, KEYS_JUST_OFF, KEYS_TO_CHECK } foreign_keys;
     size_t answer_bytes;
@@ -149,6 +157,7 @@ static int load(void *user, const struct rguard_load *what)
         close_database(fresh);
         return err;
     }
+    sql_cache_clear();
     close_database(db);
     db = fresh;
     row_sum = sum;
@@ -199,6 +208,36 @@ static int exec(sqlite3 *d, const char *sql)
     return sql != NULL ? sqlite3_exec(d, sql, NULL, NULL, NULL) : SQLITE_NOMEM;
 }
 
+/* Gives the first statement of *@sql, or NULL if there is none, and advances *@sql to the next. */
+static int prepare(const char **sql, int rules, sqlite3_stmt **out)
+{
+    *out = sql_cache_take(sql, rules);
+    return *out != NULL ? SQLITE_OK : sqlite3_prepare_v2(db, *sql, -1, out, sql);
+}
+
+/* Ends the use of @s, and caches it if it is @reusable. The text @rest has followed it. */
+static void release(sqlite3_stmt *s, int rules, const char *rest, bool reusable)
+{
+    if (command.bypasses_cache) {
+        sql_cache_clear();
+    }
+    if (s != NULL && reusable && !command.bypasses_cache) {
+        sql_cache_put(s, rules, *rest == '\0');
+    } else {
+        sqlite3_finalize(s);
+    }
+}
+
+/* Runs one frequent statement of the engine's own, which has no rows. */
+static int exec_cached(const char *sql)
+{
+    sqlite3_stmt *s;
+    int rc = prepare(&sql, OWN_RULES, &s);
+    rc = rc == SQLITE_OK ? sqlite3_step(s) : rc;
+    release(s, OWN_RULES, sql, rc == SQLITE_DONE);
+    return rc == SQLITE_DONE ? SQLITE_OK : rc;
+}
+
 static int on_objection(void *user, int n, char **values, char **names)
 {
     (void)user, (void)n, (void)names;
@@ -245,15 +284,16 @@ static int keep_row(sqlite3_stmt *s)
 
 static int bind_json(sqlite3_stmt *s, int i, const char *json)
 {
-    sqlite3_stmt *parse = NULL;
-    int rc = sqlite3_prepare_v2(db, "SELECT json_extract(?, '$')", -1, &parse, NULL);
+    const char *sql = "SELECT json_extract(?, '$')";
+    sqlite3_stmt *parse;
+    int rc = prepare(&sql, OWN_RULES, &parse);
     rc = rc == SQLITE_OK ? sqlite3_bind_text(parse, 1, json, -1, SQLITE_STATIC) : rc;
     if (rc == SQLITE_OK && (rc = sqlite3_step(parse)) == SQLITE_ROW) {
         rc = sqlite3_bind_value(s, i, sqlite3_column_value(parse, 0));
     } else if (rc == SQLITE_ERROR) {
         refuse("a parameter is not JSON, where a text has double quotes: %s", json);
     }
-    sqlite3_finalize(parse);
+    release(parse, OWN_RULES, sql, rc == SQLITE_OK);
     return rc;
 }
 
@@ -300,12 +340,18 @@ static int fill_rows(const char *table)
 /* Runs the first statement of *@sql, and advances *@sql to the next. */
 static int run_next(const char **sql)
 {
-    sqlite3_stmt *s = NULL;
+    const int rules = 2 * command.version + command.may_write;
+    const int64_t allocated = sql_memory_allocated();
+    const bool begun = command.begun;
+    sqlite3_stmt *s;
     statement.phase = PREPARING;
-    int rc = sqlite3_prepare_v2(db, *sql, -1, &s, sql);
+    int rc = prepare(sql, rules, &s);
+    /* The authorizer does not see a cached statement, and it has to see each BEGIN and COMMIT. */
+    const bool reusable =
+        command.begun == begun && sql_memory_allocated() - allocated <= MAX_CACHED;
     statement.phase = RUNNING;
     rc = s != NULL ? run_statement(s) : rc;
-    sqlite3_finalize(s);
+    release(s, rules, *sql, reusable && rc == SQLITE_OK && answer.error[0] == '\0');
     statement.phase = ENGINES_OWN;
     if (rc == SQLITE_OK && command.may_write && statement.table != NULL) {
         rc = statement.action == SQLITE_ALTER_TABLE ? fill_rows(statement.table) : rc;
@@ -357,7 +403,7 @@ static int run_script(void)
     sql += command.json ? sizeof "JSON" : 0;
     command.parameter = sql + strlen(sql) + 1;
     /* A query has no transaction, so that no failure can leave one open for the next write. */
-    int rc = command.may_write ? exec(db, "BEGIN") : SQLITE_OK;
+    int rc = command.may_write ? exec_cached("BEGIN") : SQLITE_OK;
     while (rc == SQLITE_OK && *sql != '\0') {
         rc = run_next(&sql);
         rc = rc == SQLITE_OK && !command.may_write ? on_progress(NULL) : rc;
@@ -384,7 +430,7 @@ static int attempt(struct command given, int64_t memory)
     int rc = run_script();
     const enum sql_memory had = sql_memory_unlimit();
     if (rc == SQLITE_OK && had == SQL_MEMORY_ENOUGH && answer.error[0] == '\0' &&
-        (!command.may_write || (rc = exec(db, "COMMIT")) == SQLITE_OK)) {
+        (!command.may_write || (rc = exec_cached("COMMIT")) == SQLITE_OK)) {
         answer.changes = sqlite3_total_changes64(db) - changes_before;
         return 0;
     }
@@ -604,6 +650,16 @@ static const char *forbidden(int action, const char *database)
     }
 }
 
+/* Returns whether an @action of the authorizer leaves the schema and the connection as they are. */
+static bool only_uses_rows(int action, const char *table)
+{
+    if (action == SQLITE_INSERT || action == SQLITE_UPDATE || action == SQLITE_DELETE) {
+        return strcmp(table, "sqlite_master") != 0;
+    }
+    return action == SQLITE_SELECT || action == SQLITE_READ || action == SQLITE_FUNCTION ||
+           action == SQLITE_RECURSIVE || action == SQLITE_TRANSACTION;
+}
+
 /* SQLite asks this function about each thing that a statement is going to do. */
 static int authorize(void *user, int action, const char *first, const char *second,
                      const char *database, const char *trigger)
@@ -612,6 +668,7 @@ static int authorize(void *user, int action, const char *first, const char *seco
     if (statement.phase == ENGINES_OWN) {
         return SQLITE_OK;
     }
+    command.bypasses_cache |= !only_uses_rows(action, first);
     if (command.version > 0) {
         if (action == SQLITE_PRAGMA && allows_pragma(first, second)) {
             return SQLITE_OK;
@@ -688,7 +745,8 @@ static int restrict_database(sqlite3 *d)
                                    "sqlite_compileoption_used",
                                    "fts3_tokenizer"};
     static const char *modules[] = {"json_each", "json_tree", NULL};
-    int rc = exec(d, "PRAGMA temp_store = MEMORY");
+    /* With an exclusive lock, a commit need not journal and write the first page for its counter. */
+    int rc = exec(d, "PRAGMA temp_store = MEMORY; PRAGMA locking_mode = EXCLUSIVE");
     for (size_t i = 0; rc == SQLITE_OK && i < sizeof functions / sizeof *functions; i++) {
         rc = sqlite3_create_function(d, functions[i], -1, SQLITE_UTF8, functions[i],
                                      not_deterministic, NULL, NULL);
@@ -731,6 +789,7 @@ static int reconnect(void)
 {
     sqlite3_int64 size = 0;
     unsigned char *image = sqlite3_serialize(db, "main", &size, SQLITE_SERIALIZE_NOCOPY);
+    sql_cache_clear();
     sqlite3_close(db);
     /* The random names of a subquery's columns take memory too. */
     sqlite3_test_control(SQLITE_TESTCTRL_PRNG_SEED, 1, NULL);

@@ -17,7 +17,7 @@ static _Thread_local struct limit
 {
     sqlite3 *db; /* This is NULL while there is no limit. */
     const void *image;
-    int64_t left;
+    int64_t left, allocated;
     enum sql_memory state;
 } limit;
 
@@ -30,6 +30,11 @@ enum sql_memory sql_memory_unlimit(void)
 {
     limit.db = NULL;
     return limit.state;
+}
+
+int64_t sql_memory_allocated(void)
+{
+    return limit.allocated;
 }
 
 static int64_t cost_of(void *block)
@@ -51,7 +56,9 @@ static bool may_take(int64_t bytes)
 static void *count(void *block, int64_t replaced)
 {
     if (block != NULL) {
-        limit.left -= cost_of(block) - replaced;
+        const int64_t cost = cost_of(block);
+        limit.left -= cost - replaced;
+        limit.allocated += cost;
     } else {
         limit.state = SQL_MEMORY_EXHAUSTED;
     }

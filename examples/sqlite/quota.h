@@ -23,4 +23,7 @@ void sql_memory_limit(sqlite3 *db, const void *image, int64_t bytes);
 /* Ends the limit, and returns what has happened under it. */
 enum sql_memory sql_memory_unlimit(void);
 
+/* Returns how many bytes this thread has allocated under the present limit, freed ones included. */
+int64_t sql_memory_allocated(void);
+
 #endif

@@ -117,6 +117,31 @@ class Alone(ClusterTest):
         self.assertEqual(self.digests(), (before, before))
         self.assertFalse(os.path.exists("other.db"))
 
+    def test_the_steps_of_a_cached_statement_do_not_add_up(self):
+        for _ in range(4):  # Each run takes about a third of the limit.
+            self.assertEqual(self.execute(ENDLESS + "SELECT i FROM r LIMIT 1 OFFSET 1000000"), [[1000001]])
+
+    def test_a_cached_statement_does_what_a_new_one_does(self):
+        self.execute(FAMILY + "; CREATE TABLE t(a TEXT UNIQUE); INSERT INTO t VALUES('ab'), ('aa')")
+        orphan, failed = "INSERT INTO child VALUES(2); DELETE FROM child", "-ERR FOREIGN KEY constraint failed"
+        for request, reply in 2 * [
+                (["EXECUTE", "SELECT 1"], [[1]]), (["EXECUTE", "SELECT 12"], [[12]]),
+                (["EXECUTE", "SELECT ?; SELECT 2", "x"], [[2]]), (["EXECUTE", "SELECT ?;", "y"], [[b"y"]]),
+                (["QUERY", "SELECT pow(2, 3)"], [[b"8.0"]]),
+                (["EXECUTE", "SELECT pow(2, 3)"], "-ERR pow() depends on the processor, so only a query may use it"),
+                (["EXECUTE", "BEGIN; COMMIT"], 0),
+                (["EXECUTE", "BEGIN; SELECT 1"], "-ERR a transaction cannot stay open: each command is one"),
+                (["EXECUTE", "COMMIT"], "-ERR transactions cannot be opened or ended: each command is one"),
+                (["EXECUTE", "SELECT count(*) FROM t WHERE a GLOB ?", "ab*"], [[1]]),
+                (["EXECUTE", "SELECT count(*) FROM t WHERE a GLOB ?", "*"], [[2]]),
+                (["EXECUTE", f"PRAGMA foreign_keys = OFF;{orphan}; SELECT 1"], [[1]]), (["EXECUTE", orphan], failed),
+                (["QUERY", "SELECT * FROM parent"], [[1]]),
+                (["EXECUTE", "ALTER TABLE parent ADD n DEFAULT 7"], 0), (["QUERY", "SELECT * FROM parent"], [[1, 7]]),
+                (["EXECUTE", f"ALTER TABLE parent DROP n;SELECT * FROM parent;{orphan}"], failed),
+                (["EXECUTE", "SELECT * FROM parent;"], [[1, 7]]), (["EXECUTE", "ALTER TABLE parent DROP n"], 0)]:
+            self.assertEqual(self.client(request), reply, request)
+        self.assertEqual(*self.digests())
+
     def test_parameters_in_json_have_types(self):
         for given, typed in [(1, b"1"), (2.5, b"2.5"), ('"1"', b"'1'"), ("null", b"NULL"), ("[1]", b"'[1]'")]:
             self.assertEqual(self.execute("json", "SELECT quote(?)", given), [[typed]])
