@@ -382,7 +382,7 @@ char *resp_room(struct resp_out *o, size_t len)
         return NULL;
     }
     if (o->cap - o->len < len) {
-        size_t cap = o->cap < 512 ? 1024 : o->cap * 2;
+        size_t cap = o->cap < 64 ? 128 : o->cap * 2;
         cap = cap < o->len + len ? o->len + len : cap;
         char *grown = o->fixed ? NULL : realloc(o->data, cap);
         if (grown == NULL) {

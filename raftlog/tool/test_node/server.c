@@ -399,7 +399,16 @@ static void advance(struct client *c)
         c->first = r->next;
         forget(r);
     }
-    const uv_buf_t bytes = {c->sending.data, c->sending.len};
+    uv_buf_t bytes = {c->sending.data, c->sending.len};
+    /* A queued write costs more system calls, but the replies of a pipeline gather behind it. */
+    const int sent =
+        bytes.len > 0 && c->first == NULL && !c->sending.failed ? uv_try_write(tcp, &bytes, 1) : 0;
+    if (sent > 0) {
+        bytes = (uv_buf_t){bytes.base + sent, bytes.len - (size_t)sent};
+        if (bytes.len == 0) {
+            resp_out_free(&c->sending);
+        }
+    }
     const bool over = bytes.len == 0 ? c->ending && c->first == NULL
                                      : uv_write(&c->write, tcp, &bytes, 1, on_written) != 0;
     if (over || c->sending.failed) {
