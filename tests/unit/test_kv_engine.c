@@ -694,6 +694,49 @@ static void test_an_overrun_is_rolled_back(void **state)
     assert_int_equal(in_child("overrun(64)", NULL, RGUARD_V_SLOT_GUARD), ROLLED_BACK);
 }
 
+/* Overruns a value outside the sample by one byte, reloads, and repeats the index. */
+static int overrun_outside_the_sample(void)
+{
+    struct rguard_window_options options = {.size = sizeof options};
+    const struct kv_slice args[] = {text("b"), text("new")};
+    struct rguard_violation first = {0}, second = {0};
+    struct kv_engine *e = NULL;
+    rguard_window *w = NULL;
+    void *data;
+    size_t len;
+    if (rguard_guard_init(NULL) != 0 ||
+        kv_engine_open(&(struct kv_engine_limits){.samples = 1}, &e) != 0) {
+        return WRONG;
+    }
+    set(e, text("a"), text("keeps its guard page"));
+    set(e, text("b"), text("old"));
+    options.arenas = kv_engine_arenas(e, &options.n_arenas);
+    if (rguard_window_create(&options, &w) != 0 || kv_engine_snapshot(e, &data, &len) != 0 ||
+        rguard_fp_set("kv/apply", "overrun(1)", NULL) != 0) {
+        return WRONG;
+    }
+    struct entry entry = {.engine = e};
+    entry.cmd = encode(KV_OP_SET, args, 2, &entry.len);
+    kv_store_arena(e)->sample(e, 0);
+    if (rguard_window_run(w, 3, 7, run_entry, &entry, &first) != RGUARD_EVIOLATION ||
+        kv_engine_restore(e, data, len) != 0) {
+        return DAMAGED;
+    }
+    entry.cmd = encode(KV_OP_SET, (struct kv_slice[]){text("c"), text("new")}, 2, &entry.len);
+    (void)rguard_window_run(w, 3, 7, run_entry, &entry, &second);
+    return first.kind == RGUARD_V_CANARY && second.kind == RGUARD_V_SLOT_GUARD ? ROLLED_BACK
+                                                                               : WRONG;
+}
+
+static void test_an_overrun_outside_the_sample_meets_a_canary_and_then_a_guard(void **state)
+{
+    (void)state;
+#ifdef __SANITIZE_ADDRESS__
+    skip(); /* ASan reports first and ends the process */
+#endif
+    assert_int_equal(child_of(overrun_outside_the_sample, NULL), ROLLED_BACK);
+}
+
 static void test_a_double_free_is_rolled_back(void **state)
 {
     (void)state;
@@ -738,6 +781,7 @@ int main(void)
         cmocka_unit_test(test_a_flip_shows),
         cmocka_unit_test(test_no_damage_is_read),
         cmocka_unit_test(test_an_overrun_is_rolled_back),
+        cmocka_unit_test(test_an_overrun_outside_the_sample_meets_a_canary_and_then_a_guard),
         cmocka_unit_test(test_a_double_free_is_rolled_back),
         cmocka_unit_test(test_a_flip_is_stored_and_digested),
         cmocka_unit_test(test_the_engine_errs_and_it_is_found),

@@ -8,8 +8,9 @@
  *    window leaves exactly the state before it, and nothing outside the arenas needs to be put
  *    back.
  *  - A value that is put as guarded is first stored at a guard page, so that a store past its end
- *    is stopped and rolled back, whatever the state holds. The table decides whether it stays
- *    there.
+ *    is stopped and rolled back. The table decides whether it stays there. Under heavy load only a
+ *    sample goes that way, and the others are copied once, into their nodes. Which way a value goes
+ *    changes no result, and does not depend on whether a failpoint is armed.
  *
  * apply runs inside the replica's window: no malloc, no lock, no I/O (guard.h). */
 
@@ -54,6 +55,9 @@ struct kv_engine
     rguard_arena *settings_arena; /* This is NULL without KV_DETECT_SEAL. */
     /* This points to the limits in use: in settings_arena, or to the field limits. */
     struct kv_engine_limits *settings;
+    uint64_t index; /* The last call of apply had this index. */
+    /* This many more values may pass a guard page at which they do not stay. */
+    uint64_t passes_left;
     uint64_t after_scrub; /* This is a hash of the value that kv_engine_after_scrub() last chose. */
 };
 
@@ -154,6 +158,7 @@ int kv_engine_open(const struct kv_engine_limits *limits, struct kv_engine **out
     DEFAULT(node_bytes, arena_bytes());
     DEFAULT(value_bytes, arena_bytes());
 #undef DEFAULT
+    e->passes_left = UINT64_MAX;
     const int seal = e->limits.detect & KV_DETECT_AUDIT ? RGUARD_SEAL_AUDIT : RGUARD_SEAL_CANARY;
     const struct rguard_arena_options nodes = {.size = sizeof nodes,
                                                .name = "kv.nodes",
@@ -231,12 +236,43 @@ static void inject_faults(struct kv_engine *e, unsigned char *value, size_t len)
     kv_inject_fault(&s);
 }
 
+static void sample(void *user, uint64_t values)
+{
+    struct kv_engine *e = user;
+    e->passes_left = e->limits.detect == 0 ? values : UINT64_MAX;
+}
+
+/* Returns whether a small value of @len bytes for @at gets a guard page, and counts it. */
+static bool takes_guard(struct kv_engine *e, const struct kv_lookup *at, size_t len)
+{
+    if (e->passes_left == 0) {
+        return kv_table_keeps_guarded(&e->table, at, len);
+    }
+    e->passes_left--;
+    return true;
+}
+
+/* Copies a small value straight into its node. */
+static int put_packed(struct kv_engine *e, struct kv_lookup *at, const struct kv_pair *p)
+{
+    const int rc = kv_table_put(&e->table, at, p, NULL);
+    if (rc == 0) {
+        const bool exposed = p->value.len > 0 && !e->limits.unguarded;
+        inject_faults(e, exposed ? (void *)(uintptr_t)kv_node_pair(at->node).value.data : NULL,
+                      p->value.len);
+    }
+    return rc;
+}
+
 static int put(void *user, struct kv_lookup *at, const struct kv_pair *p, bool guarded)
 {
     struct kv_engine *e = user;
     unsigned char *slot = NULL;
-    const bool at_a_guard = (guarded && !e->limits.unguarded) || p->value.len >= KV_LARGE;
-    int rc = at_a_guard ? store_value(e, p->value, &slot) : 0;
+    if (p->value.len < KV_LARGE &&
+        (!guarded || e->limits.unguarded || !takes_guard(e, at, p->value.len))) {
+        return put_packed(e, at, p);
+    }
+    int rc = store_value(e, p->value, &slot);
     if (rc != 0) {
         return rc;
     }
@@ -266,7 +302,12 @@ static int free_garbage(void *user)
 
 int kv_engine_apply(void *user, uint64_t index, const void *cmd, size_t len, void **result)
 {
-    (void)index;
+    struct kv_engine *e = user;
+    if (index <= e->index) {
+        e->passes_left =
+            UINT64_MAX; /* Entries are repeated after a fault, which may strike again. */
+    }
+    e->index = index;
     return kv_apply(kv_store_arena(user), cmd, len, result);
 }
 
@@ -499,6 +540,7 @@ static int make_store(struct kv_engine *e)
                                  .copy = copy,
                                  .scan = scan,
                                  .put = put,
+                                 .sample = sample,
                                  .remove = remove_pair,
                                  .clear = clear,
                                  .has_garbage = has_garbage,

@@ -3,13 +3,12 @@
 /* The arena engine's hash table.
  *
  *     arena kv.nodes, packed slots                                  arena kv.values, guarded slots
- *     directory -> segment of buckets -> [node | value | key]
+ *     directory -> segment of buckets -> [node | key | value]
  *                                           v next
  *                                        [node | address | key] --> [slack ... value][guard page]
  *
  * A page for each value would be fifty times what a small one needs. So large values and a sample
- * of the others keep the guarded slot that they came in; the rest move into their nodes, between
- * canaries.
+ * of the others keep a guarded slot; the rest lie in their nodes, before a canary.
  *
  * The table grows by one bucket for each key, never all at once: the new bucket takes its keys from
  * one other. Nor is a large table freed at once. FLUSHALL moves its root and directory to a list of
@@ -53,6 +52,8 @@
 /* This ends a chain. It is not 0, so that zeroed memory is no valid link. */
 #define LINK_END  (0x6b76ULL << 48)
 #define NODE_HEAD offsetof(struct kv_node, bytes)
+/* A node's checksum covers this many bytes of its head. */
+#define SUMMED_HEAD (NODE_HEAD - offsetof(struct kv_node, value_sum))
 
 /* A detached table. root.garbage links to the one before it, and root.buckets are left to free. */
 struct garbage
@@ -67,12 +68,18 @@ static int free_garbage(struct kv_table *t, int64_t budget);
 
 static size_t before_key(const struct kv_node *n)
 {
-    return n->guarded ? sizeof(void *) : n->value_len;
+    return n->guarded ? sizeof(void *) : 0;
 }
 
-static size_t from_key_on(const struct kv_node *n)
+static size_t before_value(const struct kv_node *n)
 {
-    return n->key_len + (n->expires ? sizeof(int64_t) : 0);
+    return before_key(n) + n->key_len + (n->expires ? sizeof(int64_t) : 0);
+}
+
+/* Returns how many bytes follow the head of @n. */
+static size_t body_len(const struct kv_node *n)
+{
+    return before_value(n) + (n->guarded ? 0 : (size_t)n->value_len);
 }
 
 static uint64_t slot_word(const struct kv_node *n)
@@ -106,19 +113,12 @@ struct kv_pair kv_node_pair(const struct kv_node *n)
         memcpy(&deadline, n->bytes + before_key(n) + n->key_len, sizeof deadline);
     }
     return (struct kv_pair){
-        key_of(n), {n->guarded ? slot_of(n) : n->bytes, value_len(n)}, deadline};
+        key_of(n), {n->guarded ? slot_of(n) : n->bytes + before_value(n), value_len(n)}, deadline};
 }
 
 static bool is_sample(const struct kv_node *n)
 {
     return n != NULL && n->guarded && value_len(n) < KV_LARGE;
-}
-
-static uint32_t sum_of_head(const struct kv_node *n)
-{
-    size_t len =
-        NODE_HEAD - offsetof(struct kv_node, value_sum) + (n->guarded ? sizeof(void *) : 0);
-    return rguard_crc32c(0, &n->value_sum, len);
 }
 
 static int damaged(void)
@@ -153,6 +153,9 @@ static void set_link(kv_link *link, kv_link to)
 /* Prefetches a small node with its canaries. A prefetch never faults, so @link may be anything. */
 static inline __attribute__((always_inline)) void prefetch_node(kv_link link)
 {
+    if (link == LINK_END) {
+        return; /* An address that is not mapped would cost a walk of the page tables each time. */
+    }
     __builtin_prefetch(target(link - 16));
     __builtin_prefetch(target(link + 48));
     __builtin_prefetch(target(link + 112));
@@ -162,7 +165,7 @@ static inline __attribute__((always_inline)) void prefetch_node(kv_link link)
 static inline __attribute__((always_inline)) void prefetch_rest(kv_link link)
 {
     const struct kv_node *n = target(link);
-    const size_t len = n != NULL && link == link_to(n) ? MIN(before_key(n), LONG_NODE) : 0;
+    const size_t len = n != NULL && link == link_to(n) ? MIN(body_len(n), LONG_NODE) : 0;
     for (size_t at = LINE; at < len; at += LINE) {
         __builtin_prefetch(target(link + 112 + at));
     }
@@ -176,10 +179,10 @@ static int follow(kv_link link, struct kv_node **out)
         return 0;
     }
     prefetch_node(link);
-    if (link != link_to(n) || before_key(n) >= KV_LARGE) {
+    if (link != link_to(n)) {
         return damaged();
     }
-    return rguard_expect(key_of(n).data, from_key_on(n), n->sum ^ sum_of_head(n));
+    return rguard_expect(&n->value_sum, SUMMED_HEAD + before_value(n), n->sum);
 }
 
 static void sum_root(struct kv_root *r)
@@ -338,7 +341,7 @@ void kv_table_prefetch(const struct kv_table *t, const struct kv_pair *p, size_t
 }
 
 /* Returns the head of the chain for @hash, or NULL if the directory's link is damaged. */
-static const kv_link *head_if_intact(const struct kv_table *t, uint32_t hash)
+static inline const kv_link *head_if_intact(const struct kv_table *t, uint32_t hash)
 {
     const uint32_t bucket = bucket_of(t, hash);
     const kv_link segment = t->directory[bucket >> __builtin_ctz(t->segment)];
@@ -484,10 +487,10 @@ int kv_table_scan(const struct kv_table *t, uint64_t *cursor, kv_scan_cb visit, 
 static void account(struct kv_root *r, const struct kv_node *n, int sign)
 {
     uint64_t s = (uint64_t)(int64_t)sign; /* -1 subtracts, modulo 2^64. */
-    const struct kv_pair p = kv_node_pair(n);
+    const size_t len = value_len(n);
     r->keys += s;
-    r->bytes += s * (p.key.len + p.value.len);
-    r->pages += s * KV_PAGES(p.value.len);
+    r->bytes += s * (n->key_len + len);
+    r->pages += s * KV_PAGES(len);
     r->expiring += (uint32_t)s * n->expires;
     r->samples += (uint32_t)s * is_sample(n);
 }
@@ -509,18 +512,16 @@ bool kv_table_keeps_guarded(const struct kv_table *t, const struct kv_lookup *at
     return len >= KV_LARGE || (len > 0 && t->root->samples - is_sample(at->node) < budget);
 }
 
-/* Makes at->node a node with @room bytes before its key, ready to be written. It declares the
- * existing node if that has the right size, and otherwise replaces it. */
+/* Makes at->node a node for @p with @room bytes for the value or its address, ready to be written.
+ * It declares the existing node if that has the right size, and otherwise replaces it. */
 static int resize_node(struct kv_table *t, struct kv_lookup *at, const struct kv_pair *p,
                        size_t room)
 {
-    const struct kv_slice key = p->key;
-    const bool expires = p->deadline != 0;
     struct kv_node *old = at->node;
-    size_t len = NODE_HEAD + room + key.len + (expires ? sizeof p->deadline : 0);
+    size_t len = NODE_HEAD + room + p->key.len + (p->deadline != 0 ? sizeof p->deadline : 0);
     void *slot = NULL;
-    if (old != NULL && before_key(old) == room && old->expires == expires) {
-        (void)rguard_touch(old, expires ? len : NODE_HEAD + room);
+    if (old != NULL && NODE_HEAD + body_len(old) == len) {
+        (void)rguard_touch(old, len);
         return 0;
     }
     int rc = rguard_alloc(t->nodes, len > sizeof *old ? len : sizeof *old, &slot);
@@ -529,25 +530,16 @@ static int resize_node(struct kv_table *t, struct kv_lookup *at, const struct kv
     }
     at->node = slot;
     at->node->next = old != NULL ? old->next : LINK_END;
-    if (key.len > 0) {
-        memcpy(at->node->bytes + room, key.data, key.len);
-    }
-    if (old == NULL) {
-        (void)RGUARD_FP_MUTATE(
-            "kv/node", "a new key's node, not yet linked: overrun its slot, or damage the key", 0,
-            at->node->bytes + room, key.len);
-    }
     set_link(at->link, link_to(at->node));
     return rguard_free(t->nodes, old);
 }
 
-/* Writes the value, the deadline and the checksums of @n. The checksums are computed from the
+/* Writes all of @n but its link. The checksums are computed from the
  * command's bytes in @p, so that damage to the copy shows. */
 static void fill(struct kv_node *n, const struct kv_pair *p, const unsigned char *slot,
                  bool guarded)
 {
     const struct kv_slice value = p->value;
-    uint32_t sum = rguard_crc32c(0, p->key.data, p->key.len);
     n->value_sum = rguard_crc32c(0, value.data, value.len);
     n->value_len = value.len & ((1u << LOW_BITS) - 1);
     n->key_len = p->key.len & (2 * KV_MAX_KEY - 1);
@@ -557,13 +549,18 @@ static void fill(struct kv_node *n, const struct kv_pair *p, const unsigned char
         const uint64_t word = (uintptr_t)slot | value.len >> LOW_BITS << 48;
         memcpy(n->bytes, &word, sizeof word);
     } else if (value.len > 0) {
-        memcpy(n->bytes, slot != NULL ? slot : value.data, value.len);
+        memcpy(n->bytes + before_value(n), slot != NULL ? slot : value.data, value.len);
+    }
+    uint32_t sum = rguard_crc32c(0, &n->value_sum, SUMMED_HEAD + before_key(n));
+    if (p->key.len > 0) {
+        memcpy(n->bytes + before_key(n), p->key.data, p->key.len);
+        sum = rguard_crc32c(sum, p->key.data, p->key.len);
     }
     if (n->expires) {
         memcpy(n->bytes + before_key(n) + n->key_len, &p->deadline, sizeof p->deadline);
         sum = rguard_crc32c(sum, &p->deadline, sizeof p->deadline);
     }
-    n->sum = sum_of_head(n) ^ sum;
+    n->sum = sum;
 }
 
 /* Declares the root, and takes any pair at @at out of the totals and frees its value. The node
@@ -590,6 +587,11 @@ int kv_table_store(struct kv_table *t, struct kv_lookup *at, const struct kv_pai
         return rc;
     }
     fill(at->node, p, slot, guarded);
+    if (!at->exists) {
+        (void)RGUARD_FP_MUTATE(
+            "kv/node", "a new node, from its key on: overrun its slot, or damage it", 0,
+            at->node->bytes + before_key(at->node), body_len(at->node) - before_key(at->node));
+    }
     if (!guarded && slot != NULL) {
         (void)rguard_free(t->values, slot); /* An error here ends the window. */
     }

@@ -25,8 +25,9 @@ struct kv_node
     unsigned value_len : 20, key_len : 10;
     unsigned expires : 1;
     unsigned guarded : 1; /* The value lies in a guarded slot, and not in the node. */
-    /* First comes the value, or the address of its guarded slot with the high bits of its length on
-     * top. The key follows, and then the deadline if the key expires. */
+    /* First comes the address of a guarded slot, with the high bits of the value's length on top.
+     * Then come the key, and the deadline if the key expires. A value that has no slot comes last,
+     * so that a store past its end meets the canary. */
     unsigned char bytes[];
 };
 
@@ -101,7 +102,7 @@ void kv_table_expect(struct kv_table *t, struct kv_slice key);
 bool kv_table_keeps_guarded(const struct kv_table *t, const struct kv_lookup *at, size_t len);
 
 /* Stores @p at @at. @slot holds a copy of the value in t->values, and now belongs to the table. It
- * may be NULL for a value below KV_LARGE. @at is invalid afterwards. */
+ * may be NULL for a value below KV_LARGE. Of @at, only the node is valid afterwards. */
 int kv_table_put(struct kv_table *t, struct kv_lookup *at, const struct kv_pair *p,
                  unsigned char *slot);
 

@@ -23,6 +23,12 @@
 #define SCRUB_MS    10u
 #define SCRUB_BYTES (4u << 20) /* One run checks at most this much, however late the timer is. */
 
+/* The load is heavy if the log has grown by HEAVY_LOAD entries a millisecond for LOAD_MS. Only
+ * SAMPLED small values in each SCRUB_MS then pass a guard page. */
+#define HEAVY_LOAD 40u
+#define LOAD_MS    100u
+#define SAMPLED    16u
+
 struct kv_backend
 {
     int role; /* This is the last enum rguard_role that the replica has told. */
@@ -32,6 +38,9 @@ struct kv_backend
     uv_timer_t scrub;
     /* This is the number of passes at the last call of store->after_scrub. */
     uint64_t scrub_passes;
+    /* The load was last judged at this time of the loop, when the log ended at this index. */
+    uint64_t load_ms, load_index;
+    bool heavy_load;
     unsigned open; /* This many of the replica and the timer are not closed yet. */
     void (*closed)(void *user);
     void *user;
@@ -102,11 +111,29 @@ static void scrub_stats(const struct kv_backend *b, uint64_t *passes, uint64_t *
     }
 }
 
+/* Tells the store how many values pass a guard page. On a node that has met a bug, all do. */
+static void set_sample(struct kv_backend *b)
+{
+    struct rguard_replica_info i = {.size = sizeof i};
+    const uint64_t passed_ms = uv_now(b->scrub.loop) - b->load_ms;
+    (void)rguard_replica_info(b->replica, &i);
+    if (passed_ms >= LOAD_MS) {
+        b->heavy_load = b->load_ms != 0 && i.last_index > b->load_index + HEAVY_LOAD * passed_ms;
+        b->load_ms += passed_ms;
+        b->load_index = i.last_index;
+    }
+    const bool met_bug = i.violations > 0 || i.restarts > 0 || i.mitigations > 0;
+    b->store->sample(b->engine.user, b->heavy_load && !met_bug ? SAMPLED : UINT64_MAX);
+}
+
 static void on_scrub(uv_timer_t *timer)
 {
     struct kv_backend *b = timer->data;
     uint64_t passes, age_ns, findings;
     (void)rguard_replica_scrub(b->replica, SCRUB_BYTES); /* The replica handles any damage. */
+    if (b->store->sample != NULL) {
+        set_sample(b);
+    }
     if (b->store->scrub != NULL) {
         (void)rguard_replica_read(b->replica, b->store->scrub, b->engine.user);
     }

@@ -8,7 +8,7 @@
 struct kv_fault_targets
 {
     rguard_arena *nodes, *values;
-    /* This value was just stored. It is NULL if the value has no guarded slot. */
+    /* This value was just stored. It may be NULL. */
     const volatile unsigned char *value;
     size_t value_len;
     volatile char *sealed;    /* No window may write this byte. */
@@ -20,7 +20,7 @@ struct kv_fault_targets
  * nothing. */
 void kv_inject_fault(const struct kv_fault_targets *s);
 
-/* Runs the failpoint kv/apply on @slot, which belongs to @values or is NULL. */
+/* Runs the failpoint kv/apply on @slot, a value in @values or in its node, or NULL. */
 void kv_inject_in_value(rguard_arena *values, void *slot, size_t len);
 
 /* Returns @len, or one less if the failpoint kv/errs fires. */

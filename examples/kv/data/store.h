@@ -91,6 +91,9 @@ struct kv_store
     /* Stores @p at @at. @p must not point into the store. With @guarded, even a small value is
      * first copied next to a guard page. */
     int (*put)(void *user, struct kv_lookup *at, const struct kv_pair *p, bool guarded);
+    /* Lets only the next @values small values pass a guard page, beside those that stay at one.
+     * With UINT64_MAX all do, as at first and after an entry was repeated. It may be NULL. */
+    void (*sample)(void *user, uint64_t values);
     /* Removes the pair at @at, which must exist. */
     int (*remove)(void *user, const struct kv_lookup *at);
     /* Removes all pairs. */
