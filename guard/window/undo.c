@@ -53,8 +53,8 @@ static inline uint64_t mix(uint64_t sum, uint64_t word)
 
 /* Returns the check word over @ch and its old bytes. It keeps four independent sums, which the
  * processor computes in parallel. Whole words are read from @data, which is the undo log's copy or
- * the original; a partial last word is read from the undo log, where it is padded with zeros. */
-static inline uint64_t change_check(const struct change *ch, const uint8_t *data)
+ * the original. A partial last word is given as @tail, padded with zeros. */
+static inline uint64_t change_check(const struct change *ch, const uint8_t *data, uint64_t tail)
 {
     uint64_t a = rguard__secret() ^ (uintptr_t)ch, b = ch->address, c = ch->what, d = 0;
     size_t words = len_of(ch) / 8;
@@ -68,10 +68,18 @@ static inline uint64_t change_check(const struct change *ch, const uint8_t *data
     for (; data < end; data += 8) {
         a = mix(a, rguard__word(data));
     }
-    if (len_of(ch) % 8 != 0) {
-        d = mix(d, ((const uint64_t *)(const void *)(ch + 1))[words]);
-    }
+    d = mix(d, tail);
     return mix(mix(a, b) * RGUARD__GOLDEN, mix(c * RGUARD__GOLDEN, d));
+}
+
+/* Returns the last @len % 8 of the @len bytes at @p, as a little-endian word. */
+RGUARD__RAW static inline uint64_t tail_of(const uint8_t *p, size_t len)
+{
+    uint64_t tail = 0;
+    for (; len % 8 != 0; len--) {
+        tail = tail << 8 | p[len - 1];
+    }
+    return tail;
 }
 
 /* Returns where the offset of change number @nth is stored. Offsets grow down from the undo log's
@@ -96,12 +104,15 @@ static inline bool append(rguard_window *w, uint32_t kind, const void *p, size_t
     struct change *ch = (struct change *)(void *)(w->log + w->log_used);
     ch->address = (uintptr_t)p;
     ch->what = len | (uint64_t)kind << 32 | (uint64_t)into << 40;
+    /* The tail is read from the original. A load from the fresh copy would span several stores, and
+     * so wait for every earlier store that has missed the cache. */
+    const uint64_t tail = tail_of(p, len);
     if (len > 0) {
         uint64_t *copy = (uint64_t *)(void *)(ch + 1);
-        copy[data / 8 - 1] = 0;
-        rguard__raw_copy(copy, p, len);
+        copy[data / 8 - 1] = tail;
+        rguard__raw_copy(copy, p, len - len % 8);
     }
-    ch->check = change_check(ch, p);
+    ch->check = change_check(ch, p, tail);
     *change_offset(w, w->n_changes++) = (uint32_t)w->log_used;
     w->log_used += sizeof *ch + data;
     RGUARD_TEST_ASSERT(w->log_used + w->n_changes * sizeof(uint32_t) <= w->log_cap);
@@ -220,11 +231,12 @@ static const struct change *change_at(const rguard_window *w, uint32_t nth)
 {
     const struct change *ch = change_unverified(w, nth);
     if (ch == NULL ||
-        padded(len_of(ch)) > (size_t)(w->log + w->log_used - (const uint8_t *)(ch + 1)) ||
-        ch->check != change_check(ch, (const uint8_t *)(ch + 1))) {
+        padded(len_of(ch)) > (size_t)(w->log + w->log_used - (const uint8_t *)(ch + 1))) {
         return NULL;
     }
-    return ch;
+    const uint8_t *data = (const uint8_t *)(ch + 1);
+    const uint64_t tail = len_of(ch) % 8 != 0 ? rguard__word(data + padded(len_of(ch)) - 8) : 0;
+    return ch->check == change_check(ch, data, tail) ? ch : NULL;
 }
 
 size_t rguard__undo_covers(const rguard_window *w, const struct rguard__slot *s, const uint8_t *p)
