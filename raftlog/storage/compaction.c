@@ -8,6 +8,9 @@
  * half the state. An entry counts with its bytes plus 128, for its records in memory. At most 64
  * MiB of trailing entries are kept. Options that count entries apply as well.
  *
+ * Under heavy load the log may grow by the size of the state more, at most 128 MiB. Otherwise a
+ * large state would be written almost without a pause.
+ *
  * If the disk lacks the space for that, the budget is halved or quartered, and only the newest
  * snapshot is kept.
  *
@@ -37,6 +40,10 @@
 #define BASE_BUDGET (16u << 20)
 /* Of the entries that a snapshot covers, at most this many bytes are kept by default. */
 #define MOST_KEPT (64u << 20)
+/* The load is heavy above this many entries a millisecond, on average since the last snapshot. */
+#define HEAVY_LOAD 20u
+/* The log may then exceed its budget by at most this many bytes. */
+#define MOST_EXTRA (128u << 20)
 /* For a lagging peer, a leader keeps up to this many times the bytes that make a snapshot due. */
 #define FOR_PEERS 4u
 #define SEGMENT   (8u << 20) /* This is the default size of a log segment. */
@@ -162,6 +169,23 @@ static uint64_t head_start(const struct rguard_storage *st)
     return st->compaction.staggered || !by_size ? 0 : budget(st) / 8 * eighths;
 }
 
+/* Returns by how many bytes the log may exceed its budget under heavy load. The disk holds the log
+ * of two snapshots, and so needs that space twice. */
+static uint64_t extra_bytes(const struct rguard_storage *st)
+{
+    const uint64_t state = st->compaction.state_bytes, extra = MIN(state, MOST_EXTRA);
+    return rguard__disk_space(st) >= rguard__compaction_needs(st, state) + 2 * extra ? extra : 0;
+}
+
+/* Returns whether a snapshot that is due by the budget waits, because the load is heavy. */
+static bool is_postponed(const struct rguard_storage *st)
+{
+    const struct rguard_compaction *c = &st->compaction;
+    const uint64_t passed_ms = rguard__now(st->node) - c->stored_ms;
+    return c->tight == 0 && c->bytes + head_start(st) < budget(st) + c->extra_bytes &&
+           c->counted > rguard__snapshot_index(st->raft) + HEAVY_LOAD * (passed_ms + 1);
+}
+
 void rguard__compaction_step(struct rguard_storage *st)
 {
     struct rguard_compaction *c = &st->compaction;
@@ -174,7 +198,7 @@ void rguard__compaction_step(struct rguard_storage *st)
            rguard__log_drop_first(st->raft)) {
         shed--;
     }
-    if (c->bytes + head_start(st) >= budget(st)) {
+    if (c->bytes + head_start(st) >= budget(st) && !is_postponed(st)) {
         raft_set_snapshot_threshold(st->raft, 1); /* libraft takes it after the next entry. */
     }
 }
@@ -574,6 +598,8 @@ void rguard__put_end(struct rguard_storage *st, struct rguard_put *p,
         rguard__snapshot_base(st->libraft, s);
         st->compaction.shed_to = s->index > trailing ? s->index - trailing : 0;
         st->compaction.staggered = true;
+        st->compaction.stored_ms = rguard__now(st->node);
+        st->compaction.extra_bytes = extra_bytes(st);
         return;
     }
     bool given_up = p->status == RGUARD_ECANCELED;

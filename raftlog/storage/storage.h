@@ -23,6 +23,9 @@ struct rguard_compaction
     uint64_t counted;
     uint64_t bytes;       /* The entries applied since the last snapshot take this many bytes. */
     uint64_t state_bytes; /* The data of the last snapshot has this many bytes. */
+    /* The last snapshot was stored at this time. Under heavy load the log may grow by @extra_bytes
+     * beyond its budget before the next. */
+    uint64_t stored_ms, extra_bytes;
     /* A snapshot covers the entries up to and including this index, so they are dropped from
      * memory, a few in each loop step. */
     uint64_t shed_to;

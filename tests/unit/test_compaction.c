@@ -101,6 +101,26 @@ static void test_budget_grows_with_the_state(void **state)
     shell_fini(&f.s);
 }
 
+static void test_heavy_load_postpones_a_snapshot_within_a_bound(void **state)
+{
+    static const struct
+    {
+        unsigned extra_kib, passed_ms, tight;
+        bool due;
+    } cases[] = {{61, 0, 0, false}, {60, 0, 0, true}, {61, 1, 0, true}, {99, 0, 1, true}};
+    (void)state;
+    for (size_t i = 0; i < sizeof cases / sizeof *cases; i++) {
+        struct fixture f;
+        struct rguard_compaction *c = &f.s.rep.storage.compaction;
+        set_up(&f, 40, ENTRY); /* 80 KiB */
+        c->extra_bytes = cases[i].extra_kib * KIB;
+        c->stored_ms = rguard__now(&f.s.rep.node) - cases[i].passed_ms;
+        c->tight = cases[i].tight;
+        assert_int_equal(due(&f), cases[i].due);
+        shell_fini(&f.s);
+    }
+}
+
 /* What was written while the snapshot was stored counts for the next one. */
 static void test_counts_from_the_snapshot_on(void **state)
 {
@@ -240,6 +260,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_due_by_size),
+        cmocka_unit_test(test_heavy_load_postpones_a_snapshot_within_a_bound),
         cmocka_unit_test(test_members_stagger_their_snapshots),
         cmocka_unit_test(test_budget_grows_with_the_state),
         cmocka_unit_test(test_counts_from_the_snapshot_on),
