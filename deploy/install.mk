@@ -22,7 +22,8 @@ LIBEXEC := rguard-converge rguard-kv example-node example-sqlite example-sqlite-
 COMMANDS := $(INSTALLED) rguard-chaos rguard-converge rguard-sanitize
 # The manual is installed with all that it links to or tells the reader to copy, each at its place in the tree.
 DOCUMENTS := README.md CHANGELOG.md docs/README.md docs/*/*.md docs/*/*.svg $(LAYERS:%=%/README.md) $(HEADERS) wal/*/*.h guard/heap/heap.h \
-    tests/fuzz/README.md tests/system/hosts/README.md asan-ci/recipes/* examples/*.c examples/cgo/*.go examples/cgo/go.mod \
+    $(addsuffix /README.md,guard/heap raftlog/replica raftlog/tool/converge examples/kv tests/sim tests/bench tests/bench/*) \
+    deploy/manuals/*.txt asan-ci/recipes/* examples/*.c examples/cgo/*.go examples/cgo/go.mod \
     examples/cpp/*.?pp examples/rust/Cargo.toml examples/rust/*.rs examples/rust/src/*.rs \
     examples/kv/lmdb/store.c raftlog/tool/wal/tool.h \
     raftlog/tool/status/status.h examples/sqlite/README.md examples/sqlite/*.[ch]

@@ -610,7 +610,7 @@ enum rguard_role {
 };
 
 /* These are a replica's recovery states, which the API calls its "ladder"
- * (docs/concepts/failover.md). A healthy replica is SERVING. After a memory fault it goes through
+ * (docs/internals/states.md). A healthy replica is SERVING. After a memory fault it goes through
  * the next five (a rewind skips LOG_VERIFIED) and back to SERVING. REPAIRING and RESYNCING are for
  * a damaged directory. GASPED means that the process is about to end, and POISONED that the replica
  * applies nothing any more. A BLOCKED replica takes part in Raft, but its engine waits for a
@@ -899,7 +899,7 @@ struct rguard_proposal
 RGUARD_API int rguard_proposev(rguard_replica *rep, const struct rguard_proposal *proposals,
                                size_t n, size_t *taken);
 
-/* ---- client sessions (docs/guide/client-sessions.md) ----------------------------------------- */
+/* ---- client sessions (docs/guide/service.md) ------------------------------------------------- */
 
 /* A session lets a client retry a write without its being applied twice. These limits are part of
  * the log's format: the number of sessions, the bytes of a stored answer, and the bytes of one

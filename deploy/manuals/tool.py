@@ -5,10 +5,14 @@
     Prose, at the margin.
       TERM  what it means     a command or an option; the meaning goes on in lines that are indented further
     exit: 0 done, 1 ...       to the end of its paragraph
+
+A file TOOL.txt in this folder has the keys of the tool's JSON, as prose and terms.
 """
 import os
 import re
 import subprocess
+from collections.abc import Iterator
+from pathlib import Path
 
 import roff
 
@@ -75,6 +79,12 @@ def read(path):
     return [first, *(Help(path, word) for form, _ in first.forms for word in re.findall(r"^\S+ (\w+) --help", form))]
 
 
+def paragraphs(found: list[list[str]]) -> Iterator[str]:
+    for syntax, meaning in found:
+        yield from (".TP", roff.syntax(syntax)) if syntax else (".PP",)
+        yield roff.prose(meaning) or "."
+
+
 def page(helps):
     for help in helps:
         heading = ".SH" if help is helps[0] else ".SS"
@@ -82,10 +92,12 @@ def page(helps):
         for syntax, meaning in help.forms:
             yield from (".in +4n", ".ti -4n", roff.syntax(syntax), ".br", roff.prose(meaning) or ".", ".in")
         yield f"{heading} DESCRIPTION"
-        for syntax, meaning in help.parts:
-            yield from (".TP", roff.syntax(syntax)) if syntax else (".PP",)
-            yield roff.prose(meaning) or "."
+        yield from paragraphs(help.parts)
         if help.exits:
             yield f"{heading} EXIT STATUS"
         for code, meaning in help.exits:
             yield from (".TP", roff.bold(code), roff.prose(meaning))
+    keys = Path(__file__).with_name(f"{helps[0].command}.txt")
+    if keys.exists():
+        yield ".SH JSON"
+        yield from paragraphs(parts(keys.read_text()))

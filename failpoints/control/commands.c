@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The commands of the control protocol. A request is one line, and its reply is one JSON object on
- * one line. The manual has the exact text.
+ * one line. failpoints/README.md has the exact text.
  *
  * Invariant: a reply is one line whatever the request held, and a refused request has changed
  * nothing. */

@@ -27,8 +27,7 @@ converge: built
 	@$(B)/bin/rguard-converge --engine sqlite --baseline libraft --runs $(or $(RUNS),3) \
 	    --fault $(or $(FAULTS),$(FIRST_FAULTS)) --out $(BUILD)/converge $(CONVERGE) 2>&1 >/dev/null
 
-# MANUAL=PAGE: the target's table replaces the text between its two markers there. The markers of campaign are in
-# docs/reference/performance.md, and those of converge-all in docs/internals/benchmarks.md.
+# MANUAL=PAGE: the target's table replaces the text between the lines <!-- TARGET --> and <!-- end --> there.
 # CONVERGE='...' adds options.
 into_manual = $(if $(MANUAL),sed -i -e '/^<!-- $@ -->/r $(BUILD)/$@/table.md' \
     -e '/^<!-- $@ -->/$(comma)/^<!-- end -->/{/^<!--/!d}' $(MANUAL))

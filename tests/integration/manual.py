@@ -3,9 +3,9 @@
 
 names: the links, source paths, make targets and rguard_ names of every page exist. The index of functions is
 current, and the page of guarantees names every excuse of the simulator, in a comment beside the limit that it states.
-The tutorial shows its example as it is, and that is as short as it says.
+The tutorial shows its example as it is, and that is as short as it says. The pages that the source cites exist.
 
-functions: writes the index of functions anew, from the comments in the public headers.
+functions: writes the index of functions anew, from the public headers.
 
 commands: the blocks of a page run as one script under `sh -e`, in a temporary stand-in for the checkout.
 
@@ -77,30 +77,13 @@ def dead_paths(page):
             yield f"no such file: {path}"
 
 
-def summary(name, comment):
-    """The first sentence of a function's comment, as Markdown. Of a shared comment, the one about this function."""
-    text = re.sub(r" \([^()]*docs/[^()]*\)", "", " ".join(comment.split("\n\n")[0].split()))
-    sentences = re.split(r'(?<=\.) (?=[-A-Z0-9@*"]|rguard_)', text)
-    first = next((each for each in sentences if each.startswith(name + "()")), sentences[0])
-    first = re.sub(r"\*?@\w+(?:->\w+)?|\b(?:\w+\(\)|RGUARD_\w+)", lambda code: f"`{code[0].replace('@', '')}`", first)
-    return re.sub(":$", ".", first).replace("|", r"\|")
-
-
 def function_index():
-    yield "# Functions\n\nThese are all public functions, each with the first sentence of its comment."
-    yield "The header has the whole contract, and `man FUNCTION` shows it too."
+    yield "# Functions\n\nThese are all public functions. The header and `man FUNCTION` have the contract."
     public = [path for layer in LAYERS for path in sorted(Path(layer).glob("*.h"))]
     for path in sorted(public, key=lambda path: (LAYERS.index(path.parent.name), path.stem != path.parent.name)):
-        source = path.read_text()
-        exported = [name for _, name, _ in header.FUNCTION.findall(source)]
-        if not exported:
-            continue
-        yield f"\n## {path.name}\n\nInclude [`<raftguard/{path.name}>`](../../{path}).\n"
-        yield "| function | what it does |\n|---|---|"
-        comments = {name: comment for comment, code in header.pieces(source)
-                    for _, name, _ in header.FUNCTION.findall(code)}
-        for name in exported:
-            yield f"| `{name}()` | {summary(name, comments.get(name, 'Only the macros of this header call it.'))} |"
+        if exported := [f"`{name}()`" for _, name, _ in header.FUNCTION.findall(path.read_text())]:
+            yield f"\n## [`<raftguard/{path.name}>`](../../{path})\n"
+            yield ",\n".join(exported)
     yield f"\nThis page is generated from the headers by `{REGENERATE}`."
 
 
@@ -120,11 +103,20 @@ def tutorial_faults() -> Iterator[str]:
         yield f"{EXAMPLE}: has more than {EXAMPLE_LINES} lines"
 
 
+def dead_citations() -> Iterator[str]:
+    for file in (*FILES, *Path("deploy").glob("*.*")):
+        if file.suffix in (".c", ".h", ".sh", ".py", ".mk", ".pml", ".yml"):
+            for page in re.findall(r"\bdocs/[\w/-]+\.md", file.read_text()):
+                if not Path(page).exists():
+                    yield f"{file}: no such page: {page}"
+
+
 def names():
     if FUNCTIONS.read_text() != "\n".join(function_index()) + "\n":
         yield f"{FUNCTIONS}: out of date; run {REGENERATE}"
     yield from unstated_excuses()
     yield from tutorial_faults()
+    yield from dead_citations()
     source = " ".join(file.read_text() for file in FILES if file.suffix in (".c", ".h", ".sh"))
     known = set(re.findall(r"rguard_\w+", source, re.I))
     known.update(*(re.findall(r"RGUARD_TEST_\w+", file.read_text()) for file in FILES if file.suffix == ".py"))

@@ -71,14 +71,14 @@ static void bad_usage(void **state)
     assert_int_equal(simulate("", "echo nonsense | $SIM --schedule -"), 1);
 }
 
-/* The manual's table has the same excuses, each with the same link to its limit. */
+/* The README's table has the same excuses, each with the same link to its limit in the manual. */
 static void every_excuse_is_in_the_manual(void **state)
 {
     (void)state;
     green(
         "a=$($SIM --refuse list | tr -s ' '); "
-        "b=$(sed -n 's/^| `\\([a-z_]*\\)` |.*](\\.\\.\\/\\(.*\\)) |$/\\1 \\2/p' "
-        "docs/internals/simulator.md); "
+        "b=$(sed -n 's/^| `\\([a-z_]*\\)` |.*](.*docs\\/\\(.*\\)) |$/\\1 \\2/p' "
+        "tests/sim/README.md); "
         "echo \"$a\"; echo \"$b\"; test -n \"$a\" && test \"$a\" = \"$b\"");
     assert_int_equal(simulate("", "$SIM --refuse nothing"), 64);
 }

@@ -32,7 +32,7 @@ unsafe OFF=COMMITTED WIPES=1
 unsafe OFF=PAIR WIPES=1 BEFORE=7 AFTER=3
 unsafe OFF=ASKS WIPES=1 FOUNDING=1
 
-# These are the limits that docs/concepts/disk-repair.md states.
+# These are the limits that docs/concepts/guarantees.md states.
 unsafe TEARS=2
 unsafe TEARS=1 BEFORE=3 AFTER=7
 END
@@ -85,7 +85,7 @@ unsafe OFF=CONFIRM
 unsafe OFF=EARLIER
 unsafe OFF=WITHHOLD
 
-# This is a limit that docs/concepts/divergence.md states.
+# This is a limit that docs/concepts/guarantees.md states.
 unsafe ERRORS=2 ALIKE=1
 END
 }

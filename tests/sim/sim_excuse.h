@@ -5,7 +5,7 @@
 /* An excuse is a place where an oracle accepts what it would otherwise reject, or where a fault is
  * withheld because raftguard does not promise to survive it. Each one rests on a limit that the
  * manual states, and goes through excused(), so that the summary can count it. The table in
- * docs/internals/simulator.md says what each one accepts; a test keeps the two lists equal. */
+ * README.md says what each one accepts; a test keeps the two lists equal. */
 
 #include <stdbool.h>
 #include <stdint.h>
@@ -13,35 +13,35 @@
 
 /* The columns are the constant, the printed name, and the section of the manual with the limit. */
 #define EXCUSES(X)                                                                           \
-    X(WRONG_READ, "wrong_read", "concepts/divergence.md#limits")                             \
-    X(UNDECIDED, "undecided", "concepts/divergence.md#a-tie")                                \
-    X(OWN_SNAPSHOT, "own_snapshot", "concepts/divergence.md#snapshots")                      \
-    X(UNCONFIRMED, "unconfirmed_snapshot", "concepts/divergence.md#limits")                  \
-    X(WRONG_MAJORITY, "wrong_majority", "concepts/divergence.md#limits")                     \
-    X(SECOND_ERROR, "second_error", "concepts/divergence.md#limits")                         \
-    X(NOTE_FAILED, "note_failed", "concepts/divergence.md#limits")                           \
-    X(LATENT_DAMAGE, "latent_damage", "concepts/memory-faults.md#not-detected")              \
-    X(UNJUDGED_RESULT, "unjudged_result", "concepts/repeating-bugs.md#limits")               \
-    X(FORCED_REJECTION, "forced_rejection", "concepts/repeating-bugs.md#rejecting-an-entry") \
-    X(MAYBE_APPLIED, "maybe_applied", "concepts/repeating-bugs.md#rejecting-an-entry")       \
-    X(POISONED, "poisoned", "concepts/failover.md#what-each-fault-costs")                    \
-    X(LOST_WRITE, "lost_write", "reference/log-format.md#limits")                            \
-    X(REVERTED_DISK, "reverted_disk", "reference/log-format.md#limits")                      \
-    X(NO_MAJORITY, "no_majority", "concepts/disk-repair.md#limits")                          \
-    X(NO_PEER, "no_peer", "concepts/disk-repair.md#limits")                                  \
-    X(OLD_PEERS, "old_peers", "concepts/disk-repair.md#limits")                              \
-    X(OLD_DIRECTORY, "old_directory", "concepts/disk-repair.md#limits")                      \
-    X(DOWNGRADE, "downgrade", "operate/upgrading.md#from-01")                                \
-    X(NO_CLUSTER_ID, "no_cluster_id", "operate/upgrading.md#from-01")                        \
-    X(EMPTY_MAJORITY, "empty_majority", "operate/cluster.md#starting")                       \
-    X(ENDS_DISK, "ends_on_disk_error", "concepts/failover.md#what-each-fault-costs")         \
-    X(ENDS_FULL, "ends_on_full_disk", "operate/troubleshooting.md#a-full-disk")              \
-    X(ENDS_DELETED, "ends_on_deleted_log", "concepts/disk-repair.md#the-scrub")              \
-    X(ENDS_RELOAD, "ends_on_failed_reload", "concepts/failover.md#what-each-fault-costs")    \
-    X(ENDS_PROBATION, "ends_on_probation", "concepts/failover.md#limits")                    \
-    X(ENDS_BUG, "ends_on_bug", "concepts/failover.md#what-each-fault-costs")                 \
-    X(ENDS_RESYNC, "ends_to_resync", "concepts/disk-repair.md")                              \
-    X(ENDS_TRUNCATION, "ends_to_truncate", "internals/libraft.md")
+    X(WRONG_READ, "wrong_read", "concepts/guarantees.md#wrong-results")                      \
+    X(UNDECIDED, "undecided", "concepts/guarantees.md#what-needs-an-operator")               \
+    X(OWN_SNAPSHOT, "own_snapshot", "concepts/guarantees.md#wrong-results")                  \
+    X(UNCONFIRMED, "unconfirmed_snapshot", "concepts/guarantees.md#wrong-results")           \
+    X(WRONG_MAJORITY, "wrong_majority", "concepts/guarantees.md#wrong-results")              \
+    X(SECOND_ERROR, "second_error", "concepts/guarantees.md#wrong-results")                  \
+    X(NOTE_FAILED, "note_failed", "concepts/guarantees.md#wrong-results")                    \
+    X(LATENT_DAMAGE, "latent_damage", "concepts/guarantees.md#damaged-memory")               \
+    X(UNJUDGED_RESULT, "unjudged_result", "concepts/guarantees.md#wrong-results")            \
+    X(FORCED_REJECTION, "forced_rejection", "concepts/guarantees.md#operators-and-upgrades") \
+    X(MAYBE_APPLIED, "maybe_applied", "concepts/guarantees.md#what-needs-an-operator")       \
+    X(POISONED, "poisoned", "concepts/guarantees.md#what-needs-an-operator")                 \
+    X(LOST_WRITE, "lost_write", "concepts/guarantees.md#lost-disk-writes")                   \
+    X(REVERTED_DISK, "reverted_disk", "concepts/guarantees.md#lost-disk-writes")             \
+    X(NO_MAJORITY, "no_majority", "concepts/guarantees.md#what-needs-an-operator")           \
+    X(NO_PEER, "no_peer", "concepts/guarantees.md#what-needs-an-operator")                   \
+    X(OLD_PEERS, "old_peers", "concepts/guarantees.md#operators-and-upgrades")               \
+    X(OLD_DIRECTORY, "old_directory", "concepts/guarantees.md#operators-and-upgrades")       \
+    X(DOWNGRADE, "downgrade", "concepts/guarantees.md#operators-and-upgrades")               \
+    X(NO_CLUSTER_ID, "no_cluster_id", "concepts/guarantees.md#operators-and-upgrades")       \
+    X(EMPTY_MAJORITY, "empty_majority", "concepts/guarantees.md#operators-and-upgrades")     \
+    X(ENDS_DISK, "ends_on_disk_error", "concepts/guarantees.md#what-is-survived")            \
+    X(ENDS_FULL, "ends_on_full_disk", "concepts/guarantees.md#what-is-survived")             \
+    X(ENDS_DELETED, "ends_on_deleted_log", "concepts/guarantees.md#what-is-survived")        \
+    X(ENDS_RELOAD, "ends_on_failed_reload", "concepts/guarantees.md#what-is-survived")       \
+    X(ENDS_PROBATION, "ends_on_probation", "concepts/guarantees.md#what-is-survived")        \
+    X(ENDS_BUG, "ends_on_bug", "concepts/guarantees.md#what-is-survived")                    \
+    X(ENDS_RESYNC, "ends_to_resync", "concepts/guarantees.md#what-is-survived")              \
+    X(ENDS_TRUNCATION, "ends_to_truncate", "concepts/guarantees.md#what-is-survived")
 
 enum excuse {
 #define EXCUSE_ENUM(name, text, limit) EXCUSE_##name,

@@ -2,7 +2,7 @@
 """How much of the time clients can write to examples/sqlite, while another client sends a deadly command every second.
 
 A deadly command stores through a wild pointer on every node that applies it. The nodes run on the guarded heap, restart
-in place, and reject such an entry by themselves. docs/testing/measuring-recovery.md has the method."""
+in place, and reject such an entry by themselves. tests/bench/README.md defines the figure."""
 import contextlib
 import itertools
 import json

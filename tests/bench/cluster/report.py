@@ -107,7 +107,7 @@ def section(name: str, rows: list[Row]) -> str:
 
 
 def picture(name: str, rows: list[Row]) -> str:
-    """Draws a bar for each rate. The bars of one load share a scale, and a tick marks the goal."""
+    """Draws a bar for each rate. The bars of one load share a scale."""
     parts, y = [f'<text x="12" y="26" font-size="17">{TITLES[name]}</text>',
                 '<text x="12" y="46" fill="#57606a">Commands a second. Each load has its own scale.</text>'], 46
     for load, group in by_load([row for row in rows if "writes_per_s" in row]):
@@ -116,17 +116,13 @@ def picture(name: str, rows: list[Row]) -> str:
         parts.append(f'<text x="12" y="{y}" font-weight="bold">{with_command(load)}</text>')
         for row in group:
             y += 20
-            width = end = scale * row["writes_per_s"]
+            width = scale * row["writes_per_s"]
             label = f"{row['label'].split(',')[0]}, delay {row['delay']}" if "delay" in row else row["label"]
             note = f", ratio {row['ratio']:.2f}" if "ratio" in row else ""
             parts.append(f'<text x="240" y="{y}" text-anchor="end">{label}</text>'
                          f'<rect x="248" y="{y - 12}" width="{width:.1f}" height="15" '
                          f'fill="{"#0b6bcb" if row["ours"] else "#9aa3ad"}"/>')
-            if goal := (row["goal"] or "").partition("ratio>=")[2]:
-                tick = width * float(goal) / row["ratio"]
-                end, note = max(width, tick), f"{note}, goal {goal}"
-                parts.append(f'<rect x="{247 + tick:.1f}" y="{y - 14}" width="2" height="19"/>')
-            parts.append(f'<text x="{255 + end:.0f}" y="{y}">{number(row["writes_per_s"])}{note}</text>')
+            parts.append(f'<text x="{255 + width:.0f}" y="{y}">{number(row["writes_per_s"])}{note}</text>')
     return "\n".join([f'<svg xmlns="http://www.w3.org/2000/svg" width="760" viewBox="0 0 760 {y + 16}" '
                       'font-family="sans-serif" font-size="13">',
                       '<rect width="100%" height="100%" fill="white"/>', *parts, "</svg>\n"])

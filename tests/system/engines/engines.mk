@@ -50,7 +50,7 @@ $(B)/bin/rocksdb-node: $(addprefix $(ENGINES_OBJ)/,rocksdb_node.o bug.o rocksdb.
 
 $(B)/tests/integration/test_detect: | $(addprefix $(B)/bin/,census detect-map detect-sqlite) $(HEAP:%=$(B)/%)
 
-# MANUAL=docs/guide/heap.md puts the tables between that page's markers.
+# MANUAL=tests/bench/README.md puts the tables between that page's markers.
 detect: $(BUILD)/has-engines
 	+@$(PARALLEL) $(CENSUS) $(DETECT) $(DETECT:%=%-asan) $(B)/librguard-heap.so
 	python3 -B $(ENGINES_SRC)/detect.py --build $(B) --out $(BUILD)/$@ $(RUN)
