@@ -5,9 +5,9 @@
  * Each node has a slot in shared memory. A leader keeps its handover datagram there. The loop gives
  * a pulse in each step, for each entry that it applies, and before it sleeps. */
 #include "raftlog/watchdog/watchdog.h"
-#include "guard/support/support.h"
 
 #include "guard/support/sanitizers.h"
+#include "guard/support/support.h"
 #include "guard/violation/restart.h"
 #include "raftlog/watchdog/shared_page.h"
 

@@ -189,6 +189,8 @@ struct system
     /* Changes the membership like rguard_members_change(). It is NULL for a system that has only
      * libraft's own calls. */
     void (*change)(struct node *n, int kind, uint64_t id, uint64_t by);
+    /* Gives libraft the staged proposals. It is NULL for a system that stages none. */
+    void (*append_staged)(struct node *n);
     /* Scrubs memory, and returns RGUARD_EVIOLATION if it has changed without a write. It is NULL
      * for a system without a scrubber. */
     int (*scrub)(struct node *n);

@@ -232,6 +232,16 @@ struct change
     int role;
 };
 
+/* A replica stages no proposals if its program calls libraft. The simulator has it do both, so
+ * it must keep the invariant of raftlog/libraft/proposals.c by itself. */
+static struct raft *raft_to_append_to(struct node *n)
+{
+    if (n->w->system->append_staged != NULL) {
+        n->w->system->append_staged(n);
+    }
+    return n->raft;
+}
+
 static void assigned(struct raft_change *req, int status)
 {
     struct change *c = (struct change *)req;
@@ -244,7 +254,7 @@ static void added(struct raft_change *req, int status)
     struct change *c = (struct change *)req;
     if (status == 0 && c->assign) {
         c->assign = false;
-        status = raft_assign(c->n->raft, &c->req, c->id, RAFT_VOTER, assigned);
+        status = raft_assign(raft_to_append_to(c->n), &c->req, c->id, RAFT_VOTER, assigned);
         if (status == 0) {
             return;
         }
@@ -255,7 +265,7 @@ static void added(struct raft_change *req, int status)
 static void remove_in_node(struct node *n, void *arg)
 {
     struct change *c = arg;
-    n->w->changing = raft_remove(n->raft, &c->req, c->id, added) == 0;
+    n->w->changing = raft_remove(raft_to_append_to(n), &c->req, c->id, added) == 0;
 }
 
 static void add_in_node(struct node *n, void *arg)
@@ -263,10 +273,10 @@ static void add_in_node(struct node *n, void *arg)
     struct change *c = arg;
     const struct node *other = world_node(n->w, c->id);
     c->assign = true;
-    int rv = raft_add(n->raft, &c->req, c->id, other->address, added);
+    int rv = raft_add(raft_to_append_to(n), &c->req, c->id, other->address, added);
     if (rv == RAFT_DUPLICATEID) { /* An earlier leader has already added the spare. */
         c->assign = false;
-        rv = raft_assign(n->raft, &c->req, c->id, RAFT_VOTER, assigned);
+        rv = raft_assign(raft_to_append_to(n), &c->req, c->id, RAFT_VOTER, assigned);
     }
     n->w->changing = rv == 0;
 }
@@ -274,7 +284,7 @@ static void add_in_node(struct node *n, void *arg)
 static void role_in_node(struct node *n, void *arg)
 {
     struct change *c = arg;
-    n->w->changing = raft_assign(n->raft, &c->req, c->id, c->role, assigned) == 0;
+    n->w->changing = raft_assign(raft_to_append_to(n), &c->req, c->id, c->role, assigned) == 0;
 }
 
 /* Returns the first node that is not a voter, or 0. */

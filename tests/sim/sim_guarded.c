@@ -700,6 +700,11 @@ static void guarded_check(struct node *n)
     check_cluster_id(n);
 }
 
+static void guarded_append_staged(struct node *n)
+{
+    (void)rguard__staged_append(&replica_of(n)->libraft);
+}
+
 const struct system system_guarded = {
     .name = "guarded",
     .envelope = RGUARD_ENVELOPE_BYTES,
@@ -711,6 +716,7 @@ const struct system system_guarded = {
     .follower_reads = true,
     .handover = guarded_handover,
     .change = guarded_change,
+    .append_staged = guarded_append_staged,
     .scrub = guarded_scrub,
     .resync = guarded_resync,
     .leader = guarded_leader,
