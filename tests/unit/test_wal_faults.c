@@ -123,6 +123,29 @@ static void failpoint_append(void **state)
     poison(*state, NO_FAULT, "wal/append");
 }
 
+/* The log has begun a segment for the refused record, and the next record is too large for it. */
+static void a_refused_batch_leaves_no_empty_segment(void **state)
+{
+    struct fixture *f = *state;
+    struct rguard_wal_options o = small(f);
+    struct outcome refused = {0, 0};
+    uint8_t *data;
+    o.segment_bytes = 64 * 1024;
+    rguard_wal *w = must_open(f, &o);
+    append_range(w, 1, 1, 1, 40000, 1);
+    assert_int_equal(rguard_fp_set("wal/append", "1*errno(ENOSPC)", NULL), 0);
+    assert_int_equal(queue_record(w, 2, 1, 40000, &data, &refused), 0);
+    assert_int_equal(rguard_wal_flush(w), -ENOSPC);
+    rguard_fp_off_all();
+    free(data);
+    append_range(w, 2, 2, 1, 100000, 1);
+    assert_int_equal(rguard_wal_close(w), 0);
+    w = must_open(f, &o);
+    check_record(w, 1, 1, 40000);
+    check_record(w, 2, 1, 100000);
+    assert_int_equal(rguard_wal_close(w), 0);
+}
+
 static void metadata_failures(struct fixture *f, enum fault fault, const char *site)
 {
     struct rguard_wal_options o = small(f);
@@ -676,6 +699,7 @@ int main(void)
         EACH(a_short_write_poisons),
         EACH(failpoint_write),
         EACH(failpoint_append),
+        EACH(a_refused_batch_leaves_no_empty_segment),
         EACH(failed_metadata_poisons),
         EACH(close_cancels_what_a_poisoned_log_still_holds),
         EACH(a_read_error_is_never_the_end_of_the_log),

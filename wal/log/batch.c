@@ -227,6 +227,11 @@ void rguard__wal_submit(rguard_wal *w, bool last_try)
     }
     struct wal_batch_header h = next_header(w);
     uint64_t bytes = rguard__wal_batch_bytes(h.n_records, h.payload_length);
+    if (rguard__wal_segment_would_stay_empty(w, bytes)) {
+        h = (struct wal_batch_header){.type = WAL_MARK, .acked_lsn = w->acked_lsn};
+        bytes = rguard__wal_batch_bytes(0, 0);
+        w->batch_requests = 0;
+    }
     int rc = rguard__wal_segment_ensure_space(w, bytes);
     if (rc == WAL_WAIT) {
         w->batch_requests = 0; /* The batch is measured again when the spare is ready. */

@@ -251,6 +251,10 @@ int rguard__wal_segment_ensure_space(rguard_wal *w, uint64_t bytes);
 /* Returns true if a batch of @bytes could be written without waiting for the next segment to be
  * preallocated. */
 bool rguard__wal_segment_ready(const rguard_wal *w, uint64_t bytes);
+/* Returns true if a batch of @bytes would pass over a segment that was begun for a smaller batch,
+ * which was then deferred or refused. Recovery accepts an empty segment only as the first of a
+ * log, so a MARK batch must go into it. */
+bool rguard__wal_segment_would_stay_empty(const rguard_wal *w, uint64_t bytes);
 /* Hands the segments below @first_sequence to the preallocator, to be recycled or removed. */
 void rguard__wal_segments_drop(rguard_wal *w, uint64_t first_sequence);
 

@@ -172,8 +172,15 @@ bool rguard__wal_segment_ready(const rguard_wal *w, uint64_t bytes)
     return fits(w, bytes) || rguard__wal_prealloc_ready(w, WAL_OVERHEAD + bytes);
 }
 
+bool rguard__wal_segment_would_stay_empty(const rguard_wal *w, uint64_t bytes)
+{
+    return w->segments.n > 1 && w->end == current_segment(w)->first_lsn + WAL_FIRST_BATCH &&
+           !fits(w, bytes);
+}
+
 int rguard__wal_segment_ensure_space(rguard_wal *w, uint64_t bytes)
 {
+    RGUARD_TEST_ASSERT(!rguard__wal_segment_would_stay_empty(w, bytes));
     if (fits(w, bytes)) {
         return 0;
     }
