@@ -469,6 +469,8 @@ static void foreign_directories_are_refused(void **state)
     touch(f->dir, "meta");
     patch(f->dir, "meta", 0, "hello", 5);
     refused(f->dir, RGUARD_WAL_FOREIGN, &r, "some meta");
+    touch(f->dir, "healing");
+    refused(f->dir, RGUARD_WAL_CORRUPT, &r, "the damaged meta of an interrupted re-sync");
 }
 
 /* ---- metadata ---- */

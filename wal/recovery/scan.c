@@ -117,6 +117,7 @@ static int list_one(void *user, const char *name)
     struct wal_scan *s = l->s;
     s->have_meta = s->have_meta || strcmp(name, RGUARD_FILE_META) == 0;
     s->have_repair = s->have_repair || strcmp(name, RGUARD_FILE_JOURNAL) == 0;
+    s->have_notes = s->have_notes || strcmp(name, RGUARD_FILE_REPAIR_STATE) == 0;
     if (foreign_name(name)) {
         (void)snprintf(l->foreign_name, sizeof l->foreign_name, "%s", name);
     }
@@ -210,7 +211,7 @@ static void choose_meta(struct wal_scan *s)
     }
     if (other) {
         rguard__wal_note(s, WAL_C_VERSION, 0, 0, "meta has the format version of another release");
-    } else if (best < 0 && !magic && s->n_bad == 0 && s->n_sequences == 0) {
+    } else if (best < 0 && !magic && s->n_bad == 0 && s->n_sequences == 0 && !s->have_notes) {
         rguard__wal_note(s, WAL_C_FOREIGN, 0, 0, "meta is not a raftguard file");
     } else if (best < 0) {
         rguard__wal_note(s, lost, 0, 0, "%s", pair_lost);

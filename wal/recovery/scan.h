@@ -174,6 +174,8 @@ struct wal_scan
     bool aborted;
     /* True if the directory has a repair journal. */
     bool have_repair;
+    /* True if the directory has the notes of a re-sync, and so is a replica's even without a log. */
+    bool have_notes;
 
     struct wal_meta meta;
     bool have_meta;
