@@ -12,7 +12,7 @@
  * large state would be written almost without a pause.
  *
  * If the disk lacks the space for that, the budget is halved or quartered, and only the newest
- * snapshot is kept.
+ * snapshot is kept. The padding on the disk then counts too, of which a lone write has almost 4 KiB.
  *
  * A leader keeps more, up to four times the budget, for a live peer that still lacks it. A peer
  * that has loaded a snapshot needs the entries written meanwhile. Without them it would be sent
@@ -236,11 +236,24 @@ bool rguard__compaction_overdue(const struct rguard_storage *st)
     return st->compaction.bytes / FOR_PEERS >= MAX(budget(st), RESERVE);
 }
 
+/* Returns true if the log has outgrown its budget on a disk that is short of space. */
+static bool crowds_disk(const struct rguard_storage *st)
+{
+    return st->node->wal != NULL &&
+           rguard__wal_distance(st->node->wal, rguard__snapshot_index(st->raft),
+                                MIN(rguard__applied(st->raft), rguard__stored(st->raft))) >=
+               budget(st) &&
+           rguard__disk_space(st) < rguard__compaction_needs(st, st->compaction.state_bytes);
+}
+
 /* A full disk takes no commands, and libraft takes no snapshot without a new entry, although the
  * snapshot may be what frees space. Another attempt is pointless while the state is unchanged. */
 void rguard__compaction_tick(struct rguard_storage *st)
 {
     const struct raft *r = st->raft;
+    if (crowds_disk(st)) {
+        raft_set_snapshot_threshold(st->raft, 1);
+    }
     if (rguard__snapshot_is_due(r) && rguard__log_admit(st, st->node->opt.max_entry_bytes) != 0 &&
         rguard__applied(r) > st->compaction.failed_at &&
         rguard__applied(r) > rguard__snapshot_index(r)) {
@@ -258,6 +271,16 @@ static raft_index entries_that_fit(const struct rguard_storage *st, raft_index i
         used += bytes_of(st, --first);
     }
     return index - first + 1;
+}
+
+/* Returns how many of the @n entries up to @index stay if space is short and their padding counts. */
+static raft_index that_fit_disk(const struct rguard_storage *st, raft_index index, raft_index n)
+{
+    while (st->compaction.tight != 0 && st->node->opt.snapshot_trailing == 0 && n > 1 &&
+           rguard__wal_distance(st->node->wal, index - n + 1, index) > kept(st)) {
+        n /= 2;
+    }
+    return n;
 }
 
 static struct rguard_follower follower(const struct rguard_followers *all, uint64_t peer)
@@ -314,6 +337,7 @@ unsigned rguard__compaction_keep(struct rguard_storage *st, raft_index index,
 {
     raft_index n = st->node->opt.snapshot_trailing != 0 ? st->node->opt.snapshot_trailing
                                                         : entries_that_fit(st, index, kept(st));
+    n = that_fit_disk(st, index, n);
     if (index - needed(st, all, 1, index) < n) {
         return (unsigned)n;
     }
@@ -333,7 +357,7 @@ uint64_t rguard__compaction_begin(const struct rguard_storage *st, uint64_t inde
         bytes += count != 0 ? 0 : ENTRY_BYTES + rec.len;
         begin -= bytes <= kept(st);
     }
-    return begin;
+    return index + 1 - that_fit_disk(st, index, index - begin + 1);
 }
 
 /* ---- storing a snapshot ---------------------------------------------------------------------- */

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Nodes whose disks fill up. No process ends, nothing is lost, and all go on when there is space again."""
+import contextlib
 import ctypes
 import functools
 import http.client
@@ -94,6 +95,18 @@ class Lmdb(Arena):
         cluster.start(*others)
         until(lambda: "waiting for room" in full.log.read_text())
         self.heal(cluster)
+
+
+class LoneWrites(SmallDisks):
+    def test_their_padding_fills_no_disk(self):
+        """Each takes a block of the log, so together they take more than the disk has."""
+        cluster = self.on_disks(KvCluster(self, "--snapshot-threshold 1000000"), 40).found()
+        client = self.enterContext(contextlib.closing(cluster.leader().client()))
+        for n in range(14000):
+            if client(f"SET key {n}") != "+OK":
+                until(lambda: cluster.ask(f"SET key {n}") == ["+OK"], "a write")
+                client = self.enterContext(contextlib.closing(cluster.leader().client()))
+        cluster.converge()
 
 
 def failed_snapshots(port):

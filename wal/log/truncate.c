@@ -151,6 +151,15 @@ int rguard__wal_compact(rguard_wal *w, uint64_t upto_index)
     return compact(w, upto_index, false);
 }
 
+uint64_t rguard__wal_distance(const rguard_wal *w, uint64_t from, uint64_t to)
+{
+    const uint64_t first = from > w->index.first ? from : w->index.first;
+    const struct wal_locator *a = rguard__wal_index_get(&w->index, first);
+    const struct wal_locator *b = rguard__wal_index_get(&w->index, to);
+    const bool is_known = w->group_ops == NULL && a != NULL && b != NULL && a->lsn != 0;
+    return is_known && b->lsn > a->lsn ? b->lsn - a->lsn : 0;
+}
+
 int rguard_wal_reset(rguard_wal *w, uint64_t index, uint64_t term)
 {
     int rc = writable(w);
