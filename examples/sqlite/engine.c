@@ -286,6 +286,7 @@ static int bind_json(sqlite3_stmt *s, int i, const char *json)
 {
     const char *sql = "SELECT json_extract(?, '$')";
     sqlite3_stmt *parse;
+    statement.phase = ENGINES_OWN; /* The authorizer would see it only where it is not cached. */
     int rc = prepare(&sql, OWN_RULES, &parse);
     rc = rc == SQLITE_OK ? sqlite3_bind_text(parse, 1, json, -1, SQLITE_STATIC) : rc;
     if (rc == SQLITE_OK && (rc = sqlite3_step(parse)) == SQLITE_ROW) {
@@ -294,6 +295,7 @@ static int bind_json(sqlite3_stmt *s, int i, const char *json)
         refuse("a parameter is not JSON, where a text has double quotes: %s", json);
     }
     release(parse, OWN_RULES, sql, rc == SQLITE_OK);
+    statement.phase = RUNNING;
     return rc;
 }
 

@@ -142,6 +142,12 @@ class Alone(ClusterTest):
             self.assertEqual(self.client(request), reply, request)
         self.assertEqual(*self.digests())
 
+    def test_a_query_with_json_changes_no_later_result(self):
+        for _ in range(2):
+            self.assertRegex(str(self.execute("JSON", "CREATE TABLE u(a DEFAULT(pow(2, 3)), CHECK(? NOT IN ()))", 1)),
+                             "^-ERR")
+            self.assertEqual(self.client(["QUERY", "JSON", "SELECT ?", 1]), [[1]])
+
     def test_parameters_in_json_have_types(self):
         for given, typed in [(1, b"1"), (2.5, b"2.5"), ('"1"', b"'1'"), ("null", b"NULL"), ("[1]", b"'[1]'")]:
             self.assertEqual(self.execute("json", "SELECT quote(?)", given), [[typed]])
