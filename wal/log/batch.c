@@ -14,6 +14,8 @@
  * because nobody knows what the device holds then. */
 #include "wal/log/log.h"
 
+#include "guard/support/support.h"
+
 #include <raftguard/failpoint.h>
 #include <raftguard/testing.h>
 
@@ -176,7 +178,9 @@ static int reserve_buffer(rguard_wal *w, size_t bytes)
     if (huge == NULL) {
         return grow_buffer(&w->buf, &w->buf_bytes, bytes);
     }
-    (void)madvise(huge, rounded, MADV_HUGEPAGE);
+    if (!rguard__forced("no-huge-pages")) {
+        (void)madvise(huge, rounded, MADV_HUGEPAGE);
+    }
     free(w->buf);
     w->buf = huge;
     w->buf_bytes = rounded;
