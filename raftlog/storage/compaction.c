@@ -273,11 +273,13 @@ static raft_index entries_that_fit(const struct rguard_storage *st, raft_index i
     return index - first + 1;
 }
 
-/* Returns how many of the @n entries up to @index stay if space is short and their padding counts. */
-static raft_index that_fit_disk(const struct rguard_storage *st, raft_index index, raft_index n)
+/* Returns how many of the @n entries up to @index fit into @bytes with their padding. All do,
+ * unless space is short. */
+static raft_index that_fit_disk(const struct rguard_storage *st, raft_index index, raft_index n,
+                                uint64_t bytes)
 {
     while (st->compaction.tight != 0 && st->node->opt.snapshot_trailing == 0 && n > 1 &&
-           rguard__wal_distance(st->node->wal, index - n + 1, index) > kept(st)) {
+           rguard__wal_distance(st->node->wal, index - n + 1, index) > bytes) {
         n /= 2;
     }
     return n;
@@ -337,11 +339,12 @@ unsigned rguard__compaction_keep(struct rguard_storage *st, raft_index index,
 {
     raft_index n = st->node->opt.snapshot_trailing != 0 ? st->node->opt.snapshot_trailing
                                                         : entries_that_fit(st, index, kept(st));
-    n = that_fit_disk(st, index, n);
+    n = that_fit_disk(st, index, n, kept(st));
     if (index - needed(st, all, 1, index) < n) {
         return (unsigned)n;
     }
     raft_index most = entries_that_fit(st, index, budget(st) * FOR_PEERS);
+    most = that_fit_disk(st, index, most, budget(st) * FOR_PEERS);
     raft_index peers = index - needed(st, all, index - most + 1, index) + 1;
     return (unsigned)(n > peers ? n : peers);
 }
@@ -357,7 +360,7 @@ uint64_t rguard__compaction_begin(const struct rguard_storage *st, uint64_t inde
         bytes += count != 0 ? 0 : ENTRY_BYTES + rec.len;
         begin -= bytes <= kept(st);
     }
-    return index + 1 - that_fit_disk(st, index, index - begin + 1);
+    return index + 1 - that_fit_disk(st, index, index - begin + 1, kept(st));
 }
 
 /* ---- storing a snapshot ---------------------------------------------------------------------- */
