@@ -14,6 +14,8 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "raftlog/libraft/libraft.h"
+
 #define LIVENESS (20 * 1000 * MS)
 #define LOOK     (10 * MS)
 
@@ -197,13 +199,18 @@ static void make_node(struct world *w, unsigned i)
 
 static const struct node *not_converged(const struct world *w);
 
+static bool needs_resync(const struct node *n)
+{
+    return node_is_repairing(n) && n->damaged && !n->repair.by_records;
+}
+
 /* Returns true if the node is gone for good, or cannot yet count towards a majority. */
 static bool is_missing(const struct node *n)
 {
     bool votes =
         !node_up(n) || n->raft == NULL || n->w->system->votes == NULL || n->w->system->votes(n);
     return n->state == NODE_BROKEN || n->foreign != 0 ||
-           (node_is_repairing(n) && n->damaged && !n->repair.by_records &&
+           (needs_resync(n) &&
             (!repair_needs_no_leader(n) ||
              (n->repair.no_cluster_id && excused(n->w, EXCUSE_OLD_DIRECTORY)))) ||
            ((n->emptied || n->w->mixed || n->w->empty_majority) && !votes);
@@ -224,8 +231,11 @@ static bool majority_is_broken(const struct world *w)
     }
     for (unsigned i = 0; best != NULL && i < best->configuration.n; i++) {
         const struct raft_server *s = &best->configuration.servers[i];
+        const struct node *n = &w->nodes[s->id - 1];
+        /* A re-sync without a leader needs another voter, so the only voter has none. */
+        const bool is_alone = rguard__conf_lone(&best->configuration, s->id);
         voters += s->role == RAFT_VOTER;
-        broken += s->role == RAFT_VOTER && is_missing(&w->nodes[s->id - 1]);
+        broken += s->role == RAFT_VOTER && (is_missing(n) || (is_alone && needs_resync(n)));
     }
     return broken > 0 && 2 * (voters - broken) <= voters;
 }
