@@ -1038,9 +1038,10 @@ typedef void (*rguard_change_cb)(void *user, int status);
  *          not.
  * Errors:  RGUARD_ENOTLEADER and RGUARD_ESTATE, as for a proposal. RGUARD_EBUSY, to be tried
  *          again, if another change is under way or the non-voter is still catching up.
- *          RGUARD_EREFUSED if the change would leave no voter, or no majority alive. -ENOENT if
- *          there is no such member. -EEXIST if the id or address is taken, or the change is made
- *          already. -EINVAL for a wrong @change. RGUARD_ETOOBIG beyond RGUARD_MAX_MEMBERS.
+ *          RGUARD_EREFUSED if the change would leave no majority alive, or no voter that can
+ *          lead. -ENOENT if there is no such member. -EEXIST if the id or address is taken, or the
+ *          change is made already. -EINVAL for a wrong @change. RGUARD_ETOOBIG beyond
+ *          RGUARD_MAX_MEMBERS.
  * Thread:  the loop's. */
 RGUARD_API int rguard_members_change(rguard_replica *rep, const struct rguard_change *change,
                                      rguard_change_cb cb, void *user, char *errmsg,

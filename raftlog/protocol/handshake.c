@@ -37,6 +37,7 @@
  *     range reply   {from, to, hash, term of the last u64}; to < from if it has none of them */
 #include "guard/support/hash.h"
 #include "raftlog/protocol/protocol.h"
+#include "wal/repair/member.h"
 
 #include <raftguard/testing.h>
 
@@ -57,7 +58,10 @@ enum {
     HANDSHAKE_STOPPED = 8,
     /* The sender has the first state of a cluster that nobody has led yet. It does not claim to be
      * fresh then, so that release 0.2 bootstraps no empty cluster with it. */
-    HANDSHAKE_OFFERS_STATE = 16
+    HANDSHAKE_OFFERS_STATE = 16,
+    /* The sender's metadata is damaged, so it may not know which cluster it belongs to. */
+    HANDSHAKE_LOST_METADATA = 32,
+    HANDSHAKE_DIVERGED = 64 /* The sender has diverged, and no quorum has confirmed it since. */
 };
 
 /* Returns the highest index that this node knows to be committed. Right after a start, that is the
@@ -149,11 +153,11 @@ static void join(struct rguard_peers *ps, struct rguard_peer_state *c)
     const struct rguard_handshake *a = &c->handshake;
     RGUARD_ASSERT(ps->node->member.cluster == 0 && c->boot.status == RGUARD_PEER_SAME_CLUSTER);
     const uint64_t proposed = ps->node->member.proposed;
-    bool ours =
-        a->cluster != 0
-            ? a->cluster == own->assigned || a->cluster == proposed ||
-                  (!has_records(ps) && rguard__same_founders(a->cluster, proposed))
-            : a->last <= 1 || a->returning != 0 || rguard__same_founders(a->expected_id, proposed);
+    bool ours = a->cluster != 0
+                    ? a->cluster == own->assigned || a->cluster == proposed ||
+                          (!has_records(ps) && rguard__same_founders(a->cluster, proposed))
+                    : a->last <= 1 || a->returning != 0 || a->lost_metadata ||
+                          rguard__same_founders(a->expected_id, proposed);
     /* The result is kept, because the next term erases the vote. */
     c->boot.met_fresh = c->boot.met_fresh || was_elected_here(ps, c);
     if (ours) {
@@ -218,6 +222,8 @@ static void send_handshake(struct rguard_peers *ps, uint64_t peer, bool asks)
         p, (asks ? (uint32_t)HANDSHAKE_ASKS : 0u) |
                (ps->node->state.recovery == RGUARD_LADDER_POISONED ? (uint32_t)HANDSHAKE_STOPPED
                                                                    : 0u) |
+               (rguard__wal_has_lost_vote(ps->node->wal) ? (uint32_t)HANDSHAKE_LOST_METADATA : 0u) |
+               (ps->shows_divergence ? (uint32_t)HANDSHAKE_DIVERGED : 0u) |
                (ps->founding.founder ? (uint32_t)HANDSHAKE_FOUNDER : 0u) |
                (rguard__offers_first_state(ps) ? (uint32_t)HANDSHAKE_OFFERS_STATE
                 : rguard__is_fresh(ps)         ? (uint32_t)HANDSHAKE_FRESH
@@ -297,6 +303,8 @@ static void on_handshake(struct rguard_peers *ps, uint64_t peer, const uint8_t *
                                          .last = rguard__get64(p + 48),
                                          .heard = rguard__get64(p + 56)};
     handshake.offers_state = (rguard__get32(p + 4) & HANDSHAKE_OFFERS_STATE) != 0;
+    handshake.lost_metadata = (rguard__get32(p + 4) & HANDSHAKE_LOST_METADATA) != 0;
+    handshake.diverged = (rguard__get32(p + 4) & HANDSHAKE_DIVERGED) != 0;
     c->boot.met_fresh = c->boot.met_fresh || handshake.fresh;
     if (handshake.returning != 0 && handshake.returning != c->handshake.returning) {
         rguard__forget_progress(ps->libraft, peer);
@@ -524,6 +532,10 @@ bool rguard__peer_accept_frame(struct rguard_peers *ps, uint64_t peer, uint16_t 
 
 void rguard__handshake_tick(struct rguard_peers *ps)
 {
+    if (ps->shows_divergence != (ps->node->divergence.index != 0)) {
+        ps->shows_divergence = !ps->shows_divergence;
+        ps->changed_in = ps->handshakes_sent + 1;
+    }
     FOR_EACH_PEER (c, ps) {
         if (!rguard__peer_is_present(ps, c)) {
             continue;

@@ -82,6 +82,8 @@ struct rguard_handshake
     /* The sender has the first state of a cluster that nobody has led yet. While @cluster is 0, it
      * has yet to found that cluster. */
     bool offers_state;
+    bool lost_metadata; /* The sender's metadata is damaged, so a missing id proves nothing. */
+    bool diverged;      /* The sender has diverged, and no quorum has confirmed it since. */
 };
 
 /* What this node knows about one run of a peer's process. */

@@ -191,6 +191,7 @@ struct rguard_peers
     /* This node's handshakes show its present cluster id and recovery from this serial number on.
      * They are repeated until each peer has acknowledged such a one. */
     uint32_t changed_in;
+    bool shows_divergence; /* True while this node's handshakes say that it has diverged. */
     /* This counts the times that a peer was refused for being of another cluster, or of release
      * 0.1. */
     uint64_t refusals;

@@ -133,6 +133,11 @@ static void process_pending_work(rguard_replica *rep)
 /* Makes one pass over the pending work of every module. */
 static void process_once(rguard_replica *rep)
 {
+    /* A replica that has diverged leads only while it refuses all clients (state.c). */
+    if (rep->node.divergence.index != 0 && rguard__leads(rep->raft) &&
+        rguard__may(&rep->node, RGUARD_MAY_TALK) && !rguard__is_stuck(rep)) {
+        hand_over(rep);
+    }
     /* No later command may be applied in this term without those that libraft has refused. */
     if (!rguard__staged_append(&rep->libraft)) {
         rguard__step_down(&rep->libraft);

@@ -469,19 +469,23 @@ static bool has_answered(rguard_replica *rep, uint64_t id, uint64_t read_index_r
            (c != NULL && c->boot.read.acked >= read_index_round);
 }
 
-/* Returns 0 if a majority of the voters in @plan is alive. Member @moved does not count as alive,
- * since nobody knows whether it answers at its new address. Member @gone counts as removed. If a
- * ReadIndex round is given, only those count that have answered it. */
+/* Returns 0 if a majority of the voters in @plan is alive, and one of them can lead. Member @moved
+ * does not count as alive, since nobody knows whether it answers at its new address. Member @gone
+ * counts as removed. If a ReadIndex round is given, only those count that have answered it. */
 static int check_majority(rguard_replica *rep, uint64_t moved, uint64_t gone,
                           uint64_t read_index_round, struct rguard_plan *plan)
 {
-    unsigned voters = 0, alive = 0;
+    unsigned voters = 0, alive = 0, diverged = 0;
     for (unsigned i = 0; i < plan->next.n; i++) {
         const struct rguard_member m = rguard__member(rep, &plan->servers[i]);
         if (m.votes && m.id != gone) {
+            const struct rguard_peer_state *c = rguard__peer_state(&rep->peers, m.id);
+            const bool counts =
+                m.alive && !m.learns && m.id != moved &&
+                (read_index_round == 0 || has_answered(rep, m.id, read_index_round));
             voters++;
-            alive += m.alive && !m.learns && m.id != moved &&
-                     (read_index_round == 0 || has_answered(rep, m.id, read_index_round));
+            alive += counts;
+            diverged += counts && c != NULL && c->handshake.diverged;
         }
     }
     if (voters == 0) {
@@ -490,6 +494,9 @@ static int check_majority(rguard_replica *rep, uint64_t moved, uint64_t gone,
     if (alive < rguard__majority(voters)) {
         return REFUSE(RGUARD_EREFUSED, "only %u of %u voters would be alive, which is no majority",
                       alive, voters);
+    }
+    if (diverged == alive) {
+        return REFUSE(RGUARD_EREFUSED, "every voter that would be alive has diverged");
     }
     return 0;
 }

@@ -385,7 +385,8 @@ void rguard__check_invariants(const rguard_replica *rep);
  * It asserts that the move is allowed. */
 void rguard__set_recovery_state(rguard_replica *rep, uint32_t to);
 /* Returns true if the state lets this node stand for election, and it has not diverged, and is not
- * removed, recovering lost entries, installing a snapshot, or holding back for a full disk. */
+ * removed, recovering lost entries, installing a snapshot, or holding back for a full disk. A
+ * blocked replica that has diverged may stand if nobody has led for long. */
 bool rguard__may_campaign(const rguard_replica *rep);
 
 /* Runs just before the process ends, or @restarts, for the reason @why. It logs that, and a leader

@@ -8,6 +8,11 @@
 #include <raftguard/testing.h>
 #include <raftguard/trace.h>
 
+#include <sys/param.h>
+
+/* A blocked replica that has diverged campaigns after this many election timeouts without a leader. */
+#define LAST_RESORT_TIMEOUTS 10u
+
 int rguard__may_lead_requests(const rguard_replica *rep)
 {
     if (rguard__is_asking(&rep->node) || rguard__is_repairing(&rep->node)) {
@@ -41,10 +46,21 @@ void rguard__set_recovery_state(rguard_replica *rep, uint32_t to)
     }
 }
 
+/* Tells whether a blocked replica that has diverged is to campaign after all. No peer can confirm
+ * its state, and if it has the longest log, nobody else may be electable. It serves no client while
+ * it is blocked, and steps down afterwards. One whose reloaded state was wrong too never leads. */
+static bool is_last_resort(const rguard_replica *rep)
+{
+    const uint64_t since = MAX(rep->blocked.since_ms, rep->libraft.leader_heard_ms);
+    return rep->node.divergence.step == RGUARD_DIVERGENCE_RELOAD && !rep->peers.probation.told &&
+           rguard__now(&rep->node) - since >=
+               (uint64_t)LAST_RESORT_TIMEOUTS * rep->node.opt.election_ms;
+}
+
 bool rguard__may_campaign(const rguard_replica *rep)
 {
-    const bool diverged =
-        rep->node.state.recovery == RGUARD_LADDER_BLOCKED && rep->node.divergence.index != 0;
+    const bool diverged = rep->node.state.recovery == RGUARD_LADDER_BLOCKED &&
+                          rep->node.divergence.index != 0 && !is_last_resort(rep);
     return rguard__may(&rep->node, RGUARD_MAY_CAMPAIGN) && !diverged &&
            rguard__floor_allows_campaign(&rep->node) && !rep->peers.query.removed &&
            !rguard__installing(rep->raft) && !rguard__disk_full_bars_campaign(rep);

@@ -189,6 +189,8 @@ static void found_on_replicas(void **state)
     found("lone_notice", "d16", SAFETY);
     passes("old_leader");
     passes("outvoted_leads");
+    passes("diverged_last_voter");
+    passes("diverged_longest_log");
     passes("new_voters");
     passes("removed");
     passes("gasp_again");
@@ -214,6 +216,7 @@ static void rules_of_healing(void **state)
     passes("cut_revives");
     passes("empty_voter");
     passes("first_leader");
+    passes("peer_lost_metadata");
     passes("cut_whole");
     passes("read_poisoned");
     seeds_pass("load_again", GREEN_SEEDS);
