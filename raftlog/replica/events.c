@@ -101,8 +101,8 @@ static void on_digest(rguard_replica *rep, const struct rguard_frame *f)
 {
     struct rguard_digest_reply heard;
     if (!rguard__digest_frame(&rep->peers, f->from, f->type, f->body, &heard) ||
-        rguard__state_is_loading(&rep->apply)) {
-        return;
+        rep->apply.loading.what.reason != 0) {
+        return; /* A state that is being replaced needs no verdict, and cannot be reloaded. */
     }
     rguard__blocked_digest(rep, heard);
     const bool confirms = rguard__confirmation_on_reply(&rep->peers, heard);

@@ -134,12 +134,12 @@ void rguard__state_replaced(rguard_replica *rep, uint64_t next)
 
 /* Returns true if no snapshot may be taken because the engine is behind libraft. A replica that has
  * given up on an entry saves the state before it for a peer that waits, since that peer may be
- * blocked by an earlier one. */
+ * blocked by an earlier one. It does not while a worker loads a member's state into the engine. */
 static bool is_behind(const rguard_replica *rep)
 {
     const bool for_peer = rep->libraft.snapshot_conf_chosen &&
                           (rep->transfers.awaited || rep->transfers.fill_awaited) &&
-                          rep->blocked.why == RGUARD_BLOCK_FAILED &&
+                          rep->blocked.why == RGUARD_BLOCK_FAILED && !rep->blocked.is_filling &&
                           !rguard__state_is_provisional(rep);
     return rep->node.engine_waits_at != 0 && !for_peer;
 }
@@ -178,6 +178,7 @@ static int take_state(rguard_replica *rep, struct raft_buffer *out)
         rguard__durable_ahead(&rep->apply) || awaits_rejection(rep)) {
         return RAFT_BUSY;
     }
+    RGUARD_TEST_ASSERT(rep->apply.loading.what.reason == 0);
     RGUARD_FP_POINT("raftlog/snapshot.make", "before the engine is asked for a snapshot");
     struct rguard_violation v;
     /* Damaged arenas must not become a snapshot. */
