@@ -36,6 +36,13 @@ static bool cannot_read(const struct node *n)
     return n->failed.io || n->failed.lack || n->damaged;
 }
 
+/* A diverged node opens its log, waits in vain for a re-sync, and only then loads its state. Its
+ * log may have been damaged meanwhile. */
+static bool cannot_reload_after_waiting(const struct node *n)
+{
+    return n->diverged_at != 0 && n->repair.unjudged && n->damaged;
+}
+
 static bool lost_a_segment(const struct node *n)
 {
     return n->unlinked;
@@ -105,6 +112,7 @@ static const struct
     {"its storage failed", log_failed, EXCUSE_ENDS_DISK},
     {"its storage failed", lost_a_segment, EXCUSE_ENDS_DELETED},
     {"it cannot take part", cannot_start, EXCUSE_ENDS_DISK},
+    {"it cannot take part", cannot_reload_after_waiting, EXCUSE_ENDS_RELOAD},
     {"a snapshot that replaces the log could not be stored", cannot_write, EXCUSE_ENDS_DISK},
     {"a snapshot that replaces the log could not be stored", disk_was_full, EXCUSE_ENDS_FULL},
     {"a member's snapshot could not be stored", cannot_write, EXCUSE_ENDS_DISK},
