@@ -83,7 +83,8 @@
  * that snapshot is sent to nobody. */
 #define RGUARD_MARKER_WITHHELD "withheld"
 /* "recomputed-<index><count>" says, in its last two digits, how often this replica has reloaded a
- * disputed state for a member that the entry at this index has blocked. */
+ * disputed state for a member that the entry at this index has blocked, or has restarted again
+ * after diverging at this index. */
 #define RGUARD_MARKER_RECOMPUTED "recomputed"
 /* "origin-<number>" ties the state of an engine on disk to this directory. */
 #define RGUARD_MARKER_ORIGIN "origin"

@@ -322,6 +322,8 @@ static void wrong_content(void **state)
     passes("probation_repairing");
     passes("fill_full_disk");
     seeds_pass("reload_again", GREEN_SEEDS);
+    seeds_pass("restart_again", GREEN_SEEDS);
+    passes("unjudged_again");
     passes("reload_retry");
     expect(GREEN, LAGS, "--schedule tests/sim/schedules/damage_replaced.sched");
     found("not_deterministic", "outvoted", SAFETY);
@@ -479,6 +481,13 @@ static void the_only_state_reaches_the_blocked_replicas(void **state)
     passes("fill_diverged");
     passes("fill_diverged_blocked");
     passes("fill_old_tie");
+    passes("fill_wrong_blocked");
+    passes("fill_unjudged");
+    passes("fill_unjudged_clean");
+    passes("fill_withheld");
+    passes("fill_verdict");
+    passes("fill_snapshot");
+    seeds_pass("fill_right_blocked", 4);
     passes("fill_across");
     passes("fill_across_standby");
 }
@@ -501,12 +510,11 @@ static void a_retry_is_no_copy_of_a_rejected_command(void **state)
     passes("reject_retry");
 }
 
-/* The excuse is refused in the second run, which shows that the schedule needs the operator. */
-static void a_tie_of_non_voters_needs_a_fixed_engine(void **state)
+/* The excuse is refused, so no operator installs a fixed engine. */
+static void a_tie_over_a_tolerated_result_ends_by_itself(void **state)
 {
     (void)state;
-    passes("fill_standby_tie");
-    expect(ANY, "", "--schedule tests/sim/schedules/fill_standby_tie.sched --refuse undecided");
+    expect(GREEN, "", "--schedule tests/sim/schedules/fill_standby_tie.sched --refuse undecided");
 }
 
 /* Both decisions are really taken, under faults. */
@@ -604,7 +612,7 @@ int main(void)
         cmocka_unit_test(a_member_that_missed_a_rejection_rebuilds_its_state),
         cmocka_unit_test(a_spare_holds_up_no_rejection),
         cmocka_unit_test(a_retry_is_no_copy_of_a_rejected_command),
-        cmocka_unit_test(a_tie_of_non_voters_needs_a_fixed_engine),
+        cmocka_unit_test(a_tie_over_a_tolerated_result_ends_by_itself),
         cmocka_unit_test(bugs_that_repeat),
         cmocka_unit_test(found_by_chance),
         cmocka_unit_test(bare_is_red),

@@ -62,10 +62,16 @@ void rguard__unblock(rguard_replica *rep)
 bool rguard__is_stuck(const rguard_replica *rep)
 {
     const struct rguard_blocked *b = &rep->blocked;
-    return b->why == RGUARD_BLOCK_FAILED ||
-           (b->why == RGUARD_BLOCK_UNCONFIRMED && b->result == RGUARD_RESULT_OVERRULED) ||
+    return b->why == RGUARD_BLOCK_FAILED || rguard__doubts_result(rep) ||
            (b->why != RGUARD_BLOCK_NONE &&
             rguard__now(&rep->node) - b->since_ms > rep->node.opt.election_ms);
+}
+
+bool rguard__doubts_result(const rguard_replica *rep)
+{
+    const struct rguard_blocked *b = &rep->blocked;
+    return b->why == RGUARD_BLOCK_UNCONFIRMED &&
+           (b->result == RGUARD_RESULT_OVERRULED || b->result == RGUARD_RESULT_SUSPECT);
 }
 
 bool rguard__state_is_provisional(const rguard_replica *rep)

@@ -50,6 +50,7 @@ struct rguard_blocked
         RGUARD_RESULT_NONE,      /* The entry has no result here. */
         RGUARD_RESULT_TOLERATED, /* The entry has met the bug here. */
         RGUARD_RESULT_CLEAN,     /* It has not failed here, and no error of it was counted. */
+        RGUARD_RESULT_SUSPECT,   /* Nobody can judge it, and a later digest has differed before. */
         RGUARD_RESULT_GIVEN_UP,  /* It is never shown here, but may confirm a peer's. */
         RGUARD_RESULT_OVERRULED  /* A member has applied it with another digest. */
     } result;
@@ -91,6 +92,8 @@ void rguard__unblock(rguard_replica *rep);
 /* Returns true if the replica is blocked, and that is not about to end, so that clients get an
  * error instead of waiting. */
 bool rguard__is_stuck(const rguard_replica *rep);
+/* Returns true if the replica asks for a member's state in place of its tolerated result. */
+bool rguard__doubts_result(const rguard_replica *rep);
 /* Returns true if the state has a result that does not count, so that nobody may read it. */
 bool rguard__state_is_provisional(const rguard_replica *rep);
 /* Blocks the replica if its state contains an entry whose rejection is committed. Call it before
@@ -151,5 +154,11 @@ void rguard__fill_load(rguard_replica *rep, struct rguard_snapshot_writer file);
 /* Sends @peer, which the entry @index blocks, a state that has that entry. A state that nobody may
  * be given is rebuilt first. Call it inside a loop step, outside libraft. */
 void rguard__fill_peer(rguard_replica *rep, uint64_t peer, uint64_t index);
+/* Recomputes the state of a blocked replica if the member that it asks for a state has long disputed
+ * it. Call it at every tick, outside libraft. */
+void rguard__fill_dispute_tick(rguard_replica *rep);
+/* Returns true if this replica's state has differed after the entry @index, so that a tolerated
+ * result of that entry may be the cause. */
+bool rguard__has_differed_after(const rguard_replica *rep, uint64_t index);
 
 #endif

@@ -11,6 +11,7 @@
  *     a member has applied the entry, with another digest  is replaced by that member's state
  *     that member is in a tie, and a third agrees with us  stays, and a later digest is compared
  *     a member is so far ahead that it has forgotten       stays, and a later digest is compared
+ *     the same, and a later digest has differed before     is replaced, if that member's state comes
  *     too many have failed, and this one has met no bug    stays, unless a member has another result
  *     every majority has a rejected entry in its state     stays, and a later digest is compared
  *     every majority asks for the state before the entry   is given up, and undone (fill_source.c)
@@ -33,6 +34,8 @@
 #define PROPOSER_TIMEOUTS 5u
 /* A blocked leader tries at most once in this many election timeouts to hand over. */
 #define HANDOVER_TIMEOUTS 10u
+/* A suspect result is kept after all if no member's state arrives in this many election timeouts. */
+#define SUSPECT_TIMEOUTS 20u
 
 static void judge(rguard_replica *rep);
 static void catch_up(rguard_replica *rep);
@@ -70,15 +73,25 @@ static void give_up_result(rguard_replica *rep, const char *why)
     rep->blocked.result = RGUARD_RESULT_GIVEN_UP;
 }
 
-static void overrule_result(rguard_replica *rep)
+static void doubt_result(rguard_replica *rep, bool is_overruled)
 {
     rguard__say(&rep->node, RGUARD_LOG_ERROR,
-                "the tolerated result of entry %" PRIu64
-                " is in doubt: a member has applied it with another digest, and is asked for its "
-                "state",
-                rep->blocked.index);
-    rep->blocked.result = RGUARD_RESULT_OVERRULED;
+                "the tolerated result of entry %" PRIu64 " is in doubt: %s is asked for its state",
+                rep->blocked.index,
+                is_overruled ? "a member has applied it with another digest, and"
+                             : "a later digest has differed, so a member");
+    rep->blocked.result = is_overruled ? RGUARD_RESULT_OVERRULED : RGUARD_RESULT_SUSPECT;
     report_to_all(rep);
+}
+
+/* Returns true while a member's state may yet replace a suspect result. The wait has an end, because
+ * that member may need this replica to confirm its snapshot. */
+static bool awaits_state(const rguard_replica *rep)
+{
+    const uint64_t waited_ms = rguard__now(&rep->node) - rep->blocked.since_ms;
+    return rep->blocked.result == RGUARD_RESULT_SUSPECT && rguard__fill_source(rep, 0) != 0 &&
+           (rguard__receiver_source(rep) != 0 ||
+            waited_ms < (uint64_t)SUSPECT_TIMEOUTS * rep->node.opt.election_ms);
 }
 
 /* Returns why a result stays although no majority has confirmed it, or NULL if it does not. */
@@ -87,7 +100,7 @@ static const char *reason_to_keep(const rguard_replica *rep, const struct rguard
     if (c->outweighs_tie) {
         return "is kept: a member has the same digest, and those that differ are in a tie";
     }
-    if (rep->blocked.result == RGUARD_RESULT_OVERRULED) {
+    if (rep->blocked.result == RGUARD_RESULT_OVERRULED || awaits_state(rep)) {
         return NULL;
     }
     if (rep->blocked.result == RGUARD_RESULT_CLEAN &&
@@ -132,7 +145,10 @@ static void judge(rguard_replica *rep)
         return;
     }
     if (count.applied.other > 0 && rep->blocked.result != RGUARD_RESULT_OVERRULED) {
-        overrule_result(rep);
+        doubt_result(rep, true);
+    } else if (count.applied.unknown > 0 && !rguard__doubts_result(rep) &&
+               rguard__has_differed_after(rep, own.index)) {
+        doubt_result(rep, false);
     }
     const char *why = reason_to_keep(rep, &count);
     if (why != NULL) {
@@ -226,7 +242,7 @@ static enum rguard_entry_state state_of(const rguard_replica *rep, uint64_t inde
     if (b->why == RGUARD_BLOCK_UNCONFIRMED && index == b->index) {
         return RGUARD_ENTRY_UNCONFIRMED;
     }
-    return b->result == RGUARD_RESULT_OVERRULED ? RGUARD_ENTRY_BEHIND : RGUARD_ENTRY_PENDING;
+    return rguard__doubts_result(rep) ? RGUARD_ENTRY_BEHIND : RGUARD_ENTRY_PENDING;
 }
 
 /* Returns the term of the entry @index if the log has it and it is committed, and otherwise 0. */
@@ -389,6 +405,11 @@ void rguard__blocked_tick(rguard_replica *rep)
         has_disputer != b->had_disputer) {
         b->undisputed_ms = rguard__now(&rep->node);
     }
+    /* A snapshot must not pass for undisputed only because its disputer is restarting. */
+    if (b->had_disputer && !has_disputer && rep->transfers.fill_awaited) {
+        rep->unconfirmed.discard_waiting = true;
+        rep->transfers.fill_awaited = false;
+    }
     b->had_disputer = has_disputer;
     if (rep->node.state.recovery == RGUARD_LADDER_POISONED) {
         rguard__proposers_fail(rep, RGUARD_ELOST);
@@ -405,4 +426,5 @@ void rguard__blocked_tick(rguard_replica *rep)
     if (rguard__leads(rep->raft) && rguard__is_stuck(rep)) {
         hand_over(rep);
     }
+    rguard__fill_dispute_tick(rep);
 }

@@ -20,8 +20,7 @@ static void fill_done(void *user);
 static bool needs_state(const rguard_replica *rep)
 {
     const struct rguard_blocked *b = &rep->blocked;
-    return (b->why == RGUARD_BLOCK_FAILED ||
-            (b->why == RGUARD_BLOCK_UNCONFIRMED && b->result == RGUARD_RESULT_OVERRULED) ||
+    return (b->why == RGUARD_BLOCK_FAILED || rguard__doubts_result(rep) ||
             (b->why == RGUARD_BLOCK_CONTAINS_REJECTED && b->cannot_rebuild)) &&
            !b->is_filling && rguard__can_load(&rep->apply) && !RGUARD_TEST_OFF("fill");
 }

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* This file is the side of the member that a blocked replica asks for its state (fill.c). Nobody
  * may be given a state that has a result which was given up, or that a peer disputes. So the member
- * rebuilds such a state first.
+ * rebuilds such a state first. If the dispute outlasts that, the blocked replica rebuilds its own.
  *
  * Invariant: a file records each rebuild before it begins, so that restarts cannot loop. */
 #include "raftlog/replica/replica.h"
@@ -14,6 +14,8 @@
  * anew when the peer that disputes it restarts, so the two do not restart together. The pause
  * doubles each time, also across restarts. */
 #define DISPUTE_TIMEOUTS 5u
+/* The blocked replica waits for this many, so that its turn comes between the member's first two. */
+#define BLOCKED_TIMEOUTS 8u
 /* A replica that has reloaded after a divergence sends its state when it has been blocked for this many. */
 #define DOUBT_TIMEOUTS 10u
 
@@ -31,20 +33,31 @@ static void undo_result(rguard_replica *rep)
     rguard__poison_limit(ap, RGUARD_GIVEN_UP_FOR_PROCESS);
 }
 
-/* Returns the number for the next marker if it is time to recompute a disputed state for a member
- * that the entry @index blocks, and otherwise 0. */
-static uint64_t next_recomputation(const rguard_replica *rep, uint64_t index)
+/* Returns true if @marker is not the first of its dispute, so that the error is one that repeats. */
+static bool is_repeated(uint64_t marker)
 {
-    const uint64_t pauses = (rguard__now(&rep->node) - rep->blocked.undisputed_ms) /
-                            DISPUTE_TIMEOUTS / rep->node.opt.election_ms;
-    uint64_t last;
-    if (pauses == 0 || rep->blocked.undisputed_ms == 0 || !rguard__state_is_disputed(&rep->peers) ||
-        (rep->blocked.why != RGUARD_BLOCK_NONE && rep->blocked.why != RGUARD_BLOCK_FAILED) ||
-        rguard__marker_find(&rep->node, RGUARD_MARKER_RECOMPUTED, &last) != 0) {
+    return marker % 100 > 1;
+}
+
+bool rguard__has_differed_after(const rguard_replica *rep, uint64_t index)
+{
+    uint64_t marker;
+    return rep->node.divergence.index >= index ||
+           (rguard__marker_find(&rep->node, RGUARD_MARKER_RECOMPUTED, &marker) == 0 &&
+            is_repeated(marker) && marker / 100 > index);
+}
+
+/* Returns the number for the next marker if it is time to recompute a disputed state for a member
+ * that the entry @index blocks, and otherwise 0. The first pause is @timeouts election timeouts. */
+static uint64_t next_recomputation(const rguard_replica *rep, uint64_t index, unsigned timeouts)
+{
+    const struct rguard_blocked *b = &rep->blocked;
+    if (b->undisputed_ms == 0 || !rguard__state_is_disputed(&rep->peers) ||
+        (b->why != RGUARD_BLOCK_NONE && b->why != RGUARD_BLOCK_FAILED)) {
         return 0;
     }
-    last = MAX(last, 100 * index);
-    return pauses >> MIN(last % 100, 63) != 0 ? last + 1 : 0;
+    const uint64_t waited_ms = rguard__now(&rep->node) - MAX(b->undisputed_ms, b->since_ms);
+    return rguard__recomputation_due(rep, index, waited_ms / timeouts / rep->node.opt.election_ms);
 }
 
 /* Computes the state anew, which removes an error that does not repeat. The blocked member cannot
@@ -53,13 +66,16 @@ static void recompute(rguard_replica *rep, uint64_t marker)
 {
     static const char why[] = "its state is disputed, and a blocked member needs it";
     rep->blocked.undisputed_ms = rguard__now(&rep->node);
-    rguard__marker_drop(&rep->node, RGUARD_MARKER_RECOMPUTED);
-    if (rguard__marker_make(&rep->node, RGUARD_MARKER_RECOMPUTED, marker) != 0) {
+    if (!rguard__recomputation_record(rep, marker)) {
         return;
     }
     rguard__say(&rep->node, RGUARD_LOG_WARN, "this replica reloads: %s", why);
     if (rep->unconfirmed.withheld != 0 || rep->node.divergence.index != 0) {
         rguard__snapshot_distrust(&rep->storage);
+    }
+    /* A reload would repeat a wrong tolerated result. Only a start has the peers judge it again. */
+    if (is_repeated(marker) && rguard__mitigation_count(rep) > 0 && rep->node.opt.host == NULL) {
+        rguard__node_restart(&rep->node, why);
     }
     rguard__rebuild(rep, rguard__engine_index(&rep->node, rep->raft), why);
     rguard__comparisons_abandon(&rep->peers);
@@ -90,7 +106,7 @@ void rguard__fill_peer(rguard_replica *rep, uint64_t peer, uint64_t index)
 {
     const bool has_result =
         rep->blocked.why == RGUARD_BLOCK_FAILED && rguard__state_is_provisional(rep);
-    const uint64_t marker = next_recomputation(rep, index);
+    const uint64_t marker = next_recomputation(rep, index, DISPUTE_TIMEOUTS);
     rguard__probation_awaited(&rep->peers, peer);
     if (!is_in_doubt(rep) && (!needs_snapshot(rep, index) || (!has_result && marker == 0))) {
         /* If the two states differed before the entry, this one may be the wrong one. */
@@ -101,6 +117,24 @@ void rguard__fill_peer(rguard_replica *rep, uint64_t peer, uint64_t index)
     } else if (has_result) {
         undo_result(rep);
     } else if (marker != 0) {
+        recompute(rep, marker);
+    }
+}
+
+void rguard__fill_dispute_tick(rguard_replica *rep)
+{
+    const struct rguard_blocked *b = &rep->blocked;
+    const uint64_t source = b->why == RGUARD_BLOCK_FAILED ? rguard__fill_source(rep, 0) : 0;
+    if (source == 0 || !rguard__entry_report_of(&rep->peers, source, b->needs)->is_tied ||
+        !rguard__may(&rep->node, RGUARD_MAY_TALK | RGUARD_MAY_BEGIN) ||
+        rep->transfers.receiver != NULL || rep->apply.loading.what.reason != 0 ||
+        rguard__stores_snapshot(rep->raft)) {
+        return;
+    }
+    /* The reply tells whether the member's dispute is with this replica. */
+    rguard__digest_query(&rep->peers, source, b->index - 1);
+    const uint64_t marker = next_recomputation(rep, b->index, BLOCKED_TIMEOUTS);
+    if (marker != 0) {
         recompute(rep, marker);
     }
 }

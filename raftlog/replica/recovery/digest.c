@@ -23,6 +23,7 @@
 #include <raftguard/testing.h>
 
 #include <inttypes.h>
+#include <sys/param.h>
 
 /* A diverged replica first repeats the reload of its state after this many election timeouts. The
  * pause doubles each time. */
@@ -124,16 +125,41 @@ void rguard__divergence_cleared(rguard_replica *rep)
     rep->node.divergence = (struct rguard_divergence){.index = 0};
 }
 
+uint64_t rguard__recomputation_due(const rguard_replica *rep, uint64_t index, uint64_t pauses)
+{
+    uint64_t last;
+    if (pauses == 0 || rguard__marker_find(&rep->node, RGUARD_MARKER_RECOMPUTED, &last) != 0) {
+        return 0;
+    }
+    last = MAX(last, 100 * index);
+    return pauses >> MIN(last % 100, 63) != 0 ? last + 1 : 0;
+}
+
+bool rguard__recomputation_record(const rguard_replica *rep, uint64_t marker)
+{
+    if (marker == 0) {
+        return false;
+    }
+    rguard__marker_drop(&rep->node, RGUARD_MARKER_RECOMPUTED);
+    return rguard__marker_make(&rep->node, RGUARD_MARKER_RECOMPUTED, marker) == 0;
+}
+
 /* Repeats the reload of a diverged replica when its pause is over. The cause may have been a
- * passing fault, which hit the last reload too. */
+ * passing fault, which hit the last reload too. A replica that cannot reload in place restarts,
+ * unless that would cost a host all its groups. */
 static void reload_again(rguard_replica *rep)
 {
     const struct rguard_probation *p = &rep->peers.probation;
-    const uint64_t pause = (uint64_t)RETRY * rep->node.opt.election_ms
-                           << rep->node.divergence.retries;
-    if (rep->node.divergence.index == 0 || !p->told ||
-        rep->node.opt.policy != RGUARD_POLICY_REWIND || !rguard__can_load(&rep->apply) ||
-        rguard__now(&rep->node) - p->began_ms < pause) {
+    const uint64_t index = rep->node.divergence.index;
+    const uint64_t pauses =
+        (rguard__now(&rep->node) - p->began_ms) / RETRY / rep->node.opt.election_ms;
+    if (index == 0 || !p->told || !rguard__can_load(&rep->apply) ||
+        pauses >> rep->node.divergence.retries == 0) {
+        return;
+    }
+    if (rep->node.opt.policy != RGUARD_POLICY_REWIND &&
+        (rep->node.opt.host != NULL ||
+         !rguard__recomputation_record(rep, rguard__recomputation_due(rep, index, pauses)))) {
         return;
     }
     rep->node.divergence.retries++;
@@ -165,7 +191,11 @@ enum rguard_snapshot_decision rguard__snapshot_decide(rguard_replica *rep)
     const bool awaited =
         (rep->transfers.awaited && rguard__leads(rep->raft) && rep->peers.agreement.tie == 0) ||
         (rep->transfers.fill_awaited && !rguard__state_is_disputed(&rep->peers));
-    if (awaited && v->replies.other == 0 && c->withheld == 0) {
+    /* A blocked peer never reaches this snapshot's entry, but may have cleared a withheld one. */
+    const bool is_cleared = rep->transfers.fill_awaited &&
+                            !rguard__state_is_disputed(&rep->peers) &&
+                            rep->peers.agreement.shared_at >= c->withheld;
+    if (awaited && v->replies.other == 0 && (c->withheld == 0 || is_cleared)) {
         return RGUARD_SNAPSHOT_TRUST;
     }
     /* Snapshots before the first withheld index count as confirmed, so an unconfirmed one must not

@@ -60,4 +60,10 @@ void rguard__withheld_clear(rguard_replica *rep);
 #define RGUARD_BUILDS_DIFFER \
     ", or this build gives other results than the build whose bug the peers tolerate"
 
+/* Returns the number of the next marker if it is time to recompute the state for the sake of the
+ * entry @index, and otherwise 0. The first pause has passed @pauses times, and each marker doubles it. */
+uint64_t rguard__recomputation_due(const rguard_replica *rep, uint64_t index, uint64_t pauses);
+/* Stores @marker. Returns false if it is 0 or was not stored; the state must then stay. */
+bool rguard__recomputation_record(const rguard_replica *rep, uint64_t marker);
+
 #endif
