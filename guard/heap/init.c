@@ -61,7 +61,8 @@ static struct rguard__heap interface = {.version = RGUARD__HEAP_INTERFACE,
                                         .record_callers = rguard__heap_record_callers,
                                         .over_budget = rguard__heap_over_budget,
                                         .forget = rguard__heap_forget,
-                                        .last_hit = rguard__heap_last_hit};
+                                        .last_hit = rguard__heap_last_hit,
+                                        .pause_sample = rguard__sample_pause};
 
 const struct rguard__heap *rguard_heap_interface(void)
 {

@@ -33,6 +33,8 @@ static uint64_t burst = SHORT_BURST;
 static uint64_t full_at_ns[2];
 /* A suspension ends at this time. It is 0 if there has been none. */
 static uint64_t resumes_at_ns;
+/* No token is given out before this time. */
+static uint64_t paused_until_ns;
 static size_t n_live;
 
 /* The contexts that find no place all share place 1. */
@@ -62,7 +64,8 @@ static bool take_token(uint32_t rarity)
     const uint64_t owed_ns = full_at > now ? full_at - now : 0;
     const uint64_t interval_ns = is_later ? 4 * INTERVAL_NS : INTERVAL_NS;
     const uint64_t quarters = is_later ? 8 : rarity == 0 ? 4 : 3;
-    if (owed_ns >= RGUARD__LOAD(burst) / 4 * quarters * interval_ns) {
+    if (now < RGUARD__LOAD(paused_until_ns) ||
+        owed_ns >= RGUARD__LOAD(burst) / 4 * quarters * interval_ns) {
         return false;
     }
     RGUARD__STORE(full_at_ns[is_later], now + owed_ns + interval_ns);
@@ -113,6 +116,11 @@ void rguard__sample_suspend(void)
     RGUARD__STORE(resumes_at_ns, end);
     RGUARD__STORE(full_at_ns[0], end + burst * INTERVAL_NS);
     RGUARD__STORE(full_at_ns[1], end + 2 * burst * 4 * INTERVAL_NS);
+}
+
+void rguard__sample_pause(unsigned ms)
+{
+    RGUARD__STORE(paused_until_ns, rguard__clock_ns(CLOCK_MONOTONIC) + ms * UINT64_C(1000000));
 }
 
 bool rguard__sample_is_suspended(void)

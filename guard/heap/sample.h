@@ -99,6 +99,8 @@ void rguard__sample_end(uint32_t context);
 void rguard__sample_suspend(void);
 /* Returns true during that moment, when no freed block is to be protected either. */
 bool rguard__sample_is_suspended(void);
+/* This is pause_sample() of struct rguard__heap. */
+void rguard__sample_pause(unsigned ms);
 /* Gives the sample the larger budget of a process with a replica, all of it unspent. */
 void rguard__sample_widen(void);
 

@@ -118,6 +118,8 @@ struct rguard__heap
     /* Stores the stack that allocated the block whose padding was last found written to, and returns
      * the number of its frames. That is 0 if the block knows only its site. */
     uint32_t (*last_hit)(uint64_t frames[RGUARD_SLOT_FRAMES]);
+    /* Samples no small blocks for @ms. The sample's reserves are kept for afterwards. */
+    void (*pause_sample)(unsigned ms);
 };
 
 /* The guarded heap exports this function. It returns NULL if the heap has stepped aside. */

@@ -115,6 +115,10 @@ class Bugs(Probe):
         self.finds("slot_guard", "malloc=48 " * 4 + "store=48", sample=True)
         self.finds("use_after_free", "malloc=48 free store=0", sample=True)
 
+    def test_a_pause_keeps_the_first_blocks_of_the_sample_for_later(self):
+        self.finds("canary", "pause=600000 malloc=48 store=48 free", sample=True)
+        self.finds("slot_guard", "pause=600000 " + "malloc=48 " * 4 + "pause=0 malloc=48 store=48", sample=True)
+
     def test_a_site_includes_its_callers_and_grows_rare_within_a_budget(self):
         self.passes("sites=300000", sample=True)
         self.assertIn("guarded", probe("sites=300000").stderr)

@@ -16,6 +16,9 @@
 
 /* A trial ends after this many election timeouts, if the member that warned has not come back. */
 #define TRIAL_TIMEOUTS 60u
+/* To the heap's sample, every path to a mitigated block is new and gets guard pages. That would slow
+ * the handover down, so the sample pauses for this many ms. */
+#define SAMPLE_PAUSE_MS 10u
 
 /* Makes @crash say what @w does, with the addresses of this process. */
 static void translate(const struct rguard_warning *w, struct rguard__crash *crash)
@@ -56,6 +59,9 @@ void rguard__trial_begin(rguard_replica *rep, uint64_t peer, const struct rguard
         return;
     }
     end(rep);
+    if (m.in_heap) {
+        rguard__heap(NULL)->pause_sample(SAMPLE_PAUSE_MS);
+    }
     *t = (struct rguard_trial){.peer = peer, .warning = *w, .mitigation = m};
     rguard__timeout_start(&t->lasts, rguard__now(&rep->node),
                           (uint64_t)TRIAL_TIMEOUTS * rep->node.opt.election_ms);
