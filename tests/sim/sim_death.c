@@ -85,8 +85,18 @@ static bool has_bugs(const struct node *n)
     return n->w->bugs.n > 0;
 }
 
+/* A wrong result may have been overwritten before any oracle saw it. A blocked peer still disputes
+ * the digest before its entry. */
 static bool has_bugs_and_errors(const struct node *n)
 {
+    const struct world *w = n->w;
+    for (const struct bug *b = w->bugs.each; b < w->bugs.each + w->bugs.n; b++) {
+        for (unsigned i = 0; i < w->n && b->index > 1; i++) {
+            if (oracle_was_wrong(&w->nodes[i], b->index - 1)) {
+                return true;
+            }
+        }
+    }
     return has_bugs(n) && n->w->errs;
 }
 
