@@ -2,6 +2,7 @@
 """Rollback without declarations: real processes of buggy_engine.c meet its bugs, and restart in place."""
 import atexit
 import contextlib
+import ctypes
 import functools
 import os
 import re
@@ -13,7 +14,7 @@ import tempfile
 import unittest
 from pathlib import Path
 
-from cluster import BIN, PATIENCE, TREE, ClusterTest, KvNode, Node, free_port, needs, until
+from cluster import BIN, PATIENCE, TREE, ClusterTest, KvNode, Node, free_port, needs, stays, until
 from observe import await_event, events, needs_to_run
 
 needs("cc", "c++")
@@ -139,6 +140,21 @@ class Restart(Test):
                 await_event(node, "restart", restarts=1)
                 self.assertRegex(node.said(), f"last run ended by: violation={kind} .*{where}")
                 self.assertRegex(node.ask("metrics"), rf'kind="{kind}"}} 1;.*;raftguard_restarts_total 1;')
+
+    def test_a_restart_waits_for_a_lock_that_another_process_shares(self):
+        """The test takes a copy of the descriptor, as a child of posix_spawn() has until it runs its program."""
+        node, pidfd_getfd = self.alone("restart"), 438
+        lock = until(lambda: next(fd for fd in Path(f"/proc/{node.process.pid}/fd").iterdir()
+                                  if fd.readlink().name == "lock"))
+        process = os.pidfd_open(node.process.pid)
+        self.addCleanup(os.close, process)
+        if (copy := ctypes.CDLL(None).syscall(pidfd_getfd, process, int(lock.name), 0)) < 0:
+            self.skipTest("this machine allows no pidfd_getfd()")
+        node.arm()
+        node.send("put once wild")
+        stays(lambda: node.process.poll() is None, "the process waits", 1)
+        os.close(copy)
+        node.shows(count=2, restarts=1, state="serving")
 
     def test_a_leader_hands_over_and_comes_back(self):
         leader, *others = nodes = self.three("restart")

@@ -10,6 +10,8 @@
  * its parent. */
 #include "wal/disk/posix.h"
 
+#include "guard/violation/restart.h"
+
 #include <raftguard/data_dir.h>
 #include <raftguard/testing.h>
 
@@ -20,6 +22,12 @@
 #include <stdlib.h>
 #include <sys/file.h>
 #include <unistd.h>
+
+/* A program that uses only the log never restarts in place, and need not link that code. */
+#pragma weak rguard__history
+
+/* After a restart in place, a process waits this many ms in all for locks. */
+#define RESTART_WAIT_MS 5000u
 
 struct wal_lock
 {
@@ -70,13 +78,19 @@ static int watch_forks(void)
     return -rc;
 }
 
-/* Locks @fd without waiting. Returns 0, RGUARD_ELOCKED or -errno. */
+/* Locks @fd. Returns 0, RGUARD_ELOCKED or -errno. It waits only after a restart in place, because a
+ * child of vfork() or posix_spawn() may still share the lock of the previous image. */
 static int lock(int fd)
 {
-    if (flock(fd, LOCK_EX | LOCK_NB) == 0) {
-        return 0;
+    static unsigned waited_ms;
+    const bool restarted = rguard__history != NULL && rguard__history()->restarts > 0;
+    for (; flock(fd, LOCK_EX | LOCK_NB) != 0; waited_ms++) {
+        if (errno != EWOULDBLOCK || !restarted || waited_ms == RESTART_WAIT_MS) {
+            return errno == EWOULDBLOCK ? RGUARD_ELOCKED : -errno;
+        }
+        usleep(1000);
     }
-    return errno == EWOULDBLOCK ? RGUARD_ELOCKED : -errno;
+    return 0;
 }
 
 static int lock_both(struct wal_lock *l, const char *dir, const char *path)
