@@ -212,6 +212,7 @@ void rguard__comparisons_abandon(struct rguard_peers *ps)
 
 static void report_tie(struct rguard_peers *ps);
 static bool is_forgotten(const struct rguard_peers *ps);
+static bool is_outvoted(const struct rguard_peers *ps);
 
 static bool has_diverged(const struct rguard_peers *ps)
 {
@@ -263,11 +264,14 @@ static void open_comparison(struct rguard_peers *ps, struct rguard_digest_at own
     }
 }
 
-/* Begins the periodic comparison at @index, in place of one that is still open. */
+/* Begins the periodic comparison at @index, in place of one that is still undecided. */
 static void compare_at(struct rguard_peers *ps, uint64_t index)
 {
     struct rguard_agreement *a = &ps->agreement;
     const struct rguard_digest_at *d = rguard__digest_at(ps->digests, index);
+    if (is_outvoted(ps)) {
+        return;
+    }
     report_tie(ps);
     RGUARD_TEST_ASSERT(index > a->last && asks(ps));
     a->last = index;
@@ -383,6 +387,12 @@ static enum rguard_comparison outcome(const struct rguard_peers *ps)
     return rguard__tally_compare(tally(ps), voters(ps), is_voter(ps));
 }
 
+/* Tells whether the open comparison has gone against this replica, whose verdict is deferred. */
+static bool is_outvoted(const struct rguard_peers *ps)
+{
+    return ps->agreement.index != 0 && outcome(ps) == RGUARD_COMPARISON_OUTVOTED;
+}
+
 /* Tells whether a voter does not know the entry of the open comparison. Its majority may then depend on
  * a voter that is away. The others have had two heartbeats to reply. */
 static bool is_forgotten(const struct rguard_peers *ps)
@@ -394,7 +404,7 @@ static bool is_forgotten(const struct rguard_peers *ps)
 /* Drops such a comparison in favour of a dispute about the later entry @index. */
 static void give_way_to(struct rguard_peers *ps, uint64_t index)
 {
-    if (index > ps->agreement.index && is_forgotten(ps) && asks(ps)) {
+    if (index > ps->agreement.index && is_forgotten(ps) && asks(ps) && !is_outvoted(ps)) {
         ps->agreement.index = 0;
     }
 }
@@ -453,6 +463,14 @@ static enum rguard_verdict diverged_at(struct rguard_peers *ps, uint64_t digest)
     return RGUARD_VERDICT_DIVERGED;
 }
 
+enum rguard_verdict rguard__agreement_resume(struct rguard_peers *ps)
+{
+    return is_outvoted(ps) && compares(ps) && !rguard__stores_snapshot(ps->raft) &&
+                   rguard__may(ps->node, RGUARD_MAY_BEGIN)
+               ? diverged_at(ps, tally(ps).rival)
+               : RGUARD_VERDICT_NONE;
+}
+
 /* A voter that lags cannot break a tie at the entry in question, and answers with its newest digest
  * instead. If this replica had another digest at that earlier entry, the comparison moves there.
  * Other voters may have forgotten that entry, so the later comparisons become due again. Each move
@@ -465,7 +483,7 @@ static void move_to_lagging_voter(struct rguard_peers *ps, struct rguard_digest_
     struct rguard_peer_state *c = rguard__peer_record(ps, heard.peer);
     if (c != NULL && heard.index < a->index && heard.index > c->boot.compared_at && heard.known &&
         own != NULL && own->digest != heard.digest && tally(ps).other > 0 &&
-        (a->tie != 0 || is_old(ps)) && asks(ps)) {
+        (a->tie != 0 || is_old(ps)) && asks(ps) && !is_outvoted(ps)) {
         a->last = c->boot.compared_at = heard.index;
         a->index = 0;
         open_comparison(ps, *own);

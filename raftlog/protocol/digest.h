@@ -52,7 +52,8 @@ struct rguard_agreement
     uint64_t disputer, disputer_nonce;
     /* This is the index of that digest, and this replica's own digest there. */
     struct rguard_digest_at disputed;
-    /* This is the highest index at which any member has shown this replica's digest. */
+    /* This is the highest index at which any member has shown this replica's digest since the
+     * state was last rebuilt. */
     uint64_t shared_at;
     unsigned voters; /* There were this many voters when the latest comparison began. */
     /* These count the comparisons in which this replica agreed, diverged, or found a tie. */
@@ -120,6 +121,9 @@ void rguard__agreement_ask(struct rguard_peers *ps);
  * replica to have diverged from the majority. */
 enum rguard_verdict rguard__agreement_on_reply(struct rguard_peers *ps,
                                                struct rguard_digest_reply heard);
+/* Returns the verdict that was deferred for a snapshot, once that is stored or given up. No further
+ * reply may come, so call it in each loop step. */
+enum rguard_verdict rguard__agreement_resume(struct rguard_peers *ps);
 
 /* Begins probation, in which this replica does not campaign until a quorum has confirmed its
  * digest. It may be called inside fsm.apply, so the first digest query waits for a timer. */

@@ -107,8 +107,9 @@ static void on_digest(rguard_replica *rep, const struct rguard_frame *f)
     rguard__blocked_digest(rep, heard);
     const bool confirms = rguard__confirmation_on_reply(&rep->peers, heard);
     rguard__follow_verdict(rep, rguard__probation_on_reply(&rep->peers, heard));
-    rguard__follow_verdict(rep, rguard__agreement_on_reply(&rep->peers, heard));
-    if (rep->recovery.suspect || confirms) {
+    const enum rguard_verdict verdict = rguard__agreement_on_reply(&rep->peers, heard);
+    rguard__follow_verdict(rep, verdict);
+    if (rep->recovery.suspect || confirms || verdict == RGUARD_VERDICT_DEFERRED) {
         rguard__loop_step_begin(rep);
         rguard__snapshot_resume(rep);
         rguard__loop_step_end(rep);
