@@ -300,6 +300,7 @@ void rguard__reload(rguard_replica *rep, uint64_t to)
     rguard__set_recovery_state(rep, RGUARD_LADDER_LOG_VERIFIED);
     rguard__set_recovery_state(rep, RGUARD_LADDER_ROLLED_BACK);
     rep->recovery.reloads++;
+    rep->peers.agreement.shared_at = 0;
     rep->recovery.read_bug = false; /* The failed read was one of the state before this reload. */
     rguard_trace(RGUARD_TRACE_ROLLED_BACK, rguard__term(r), to, rep->apply.digests.present, 2);
     rguard__say(&rep->node, RGUARD_LOG_WARN,
