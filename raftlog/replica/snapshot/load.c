@@ -34,6 +34,9 @@ static int load(rguard_replica *rep, int reason, uint64_t index, uint64_t term, 
 {
     struct rguard_snapshot_reader r = {.file = NULL};
     int rv = index != 0 ? rguard__reader_open(&r, rep->node.disk, index, term) : 0;
+    if (rv == RGUARD_ECHECKSUM || rv == RGUARD_ECORRUPT) {
+        rep->storage.unloadable = index; /* The header has been damaged since it was verified. */
+    }
     if (rv == 0 && !rep->apply.loading.keeps) {
         rguard__durable_expect(&rep->apply, index, term);
     }

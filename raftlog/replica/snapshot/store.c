@@ -269,14 +269,17 @@ static void put_free(struct put *p)
 }
 
 /* Ends the process if the engine could not load the leader's snapshot. The log on disk has not been
- * replaced yet, so without that file the next process starts as this one did. */
+ * replaced yet, so without that file the next process starts as this one did. But if the older
+ * snapshots have made room for it, a file that could not be read stays for another try. */
 static void end_if_unloadable(struct put *p)
 {
     rguard_replica *rep = p->rep;
     const int error = rep->apply.loading.status;
     if (p->file.status == 0 && p->file.installs && rguard__may(&rep->node, RGUARD_MAY_FINISH) &&
         rguard__blames_snapshot(error)) {
-        (void)rguard__snapshot_remove(&rep->storage, p->file.snapshot);
+        if (error != -EIO || p->file.tight == 0) {
+            (void)rguard__snapshot_remove(&rep->storage, p->file.snapshot);
+        }
         (void)rguard__loading_end(&rep->apply);
         rguard__blame_unloadable(rep, p->file.snapshot->index, error);
     }
