@@ -484,6 +484,10 @@ static void test_an_old_cluster_gets_its_id_in_two_steps(void **state)
     commit(n);
 
     n->s.rep.peers.states[1].handshake.expected_id = id;
+    n->s.rep.peers.states[1].handshake_ms = rguard__now(&n->s.rep.node);
+    rguard__identity_process(&n->s.rep.peers);
+    assert_int_equal(last_index(n), 4); /* The first peer has been silent for long. */
+    n->s.rep.peers.states[0].heard_ms = rguard__now(&n->s.rep.node);
     rguard__identity_process(&n->s.rep.peers);
     assert_int_equal(last_index(n), 5);
     assert_said(n, SAYS_CLUSTER, id, 0);
