@@ -308,6 +308,22 @@ static void full_disks(void **state)
     passes("full_copy");
 }
 
+static void a_node_starts_with_what_its_disk_has(void **state)
+{
+    (void)state;
+    passes("empty_segment");
+    passes("snapshot_only_copy");
+    passes("snapshot_hit_at_start");
+    passes("resync_meta_lost");
+}
+
+static void a_member_goes_back_to_the_first_release(void **state)
+{
+    (void)state;
+    passes("downgrade_cut_off");
+    passes("old_first_write");
+}
+
 static void wrong_content(void **state)
 {
     (void)state;
@@ -317,6 +333,9 @@ static void wrong_content(void **state)
     expect(GREEN, LAGS, "--schedule tests/sim/schedules/lagging_voter.sched");
     seeds_pass("later_dispute", GREEN_SEEDS);
     passes("new_voter");
+    passes("verdict_deferred");
+    passes("fill_rebuilt");
+    passes("wrong_and_paused");
     passes("disputed_hands_over");
     passes("probation_non_voter");
     passes("probation_repairing");
@@ -596,6 +615,8 @@ int main(void)
         cmocka_unit_test(a_stuck_learner),
         cmocka_unit_test(work_gets_done),
         cmocka_unit_test(full_disks),
+        cmocka_unit_test(a_node_starts_with_what_its_disk_has),
+        cmocka_unit_test(a_member_goes_back_to_the_first_release),
         cmocka_unit_test(wrong_content),
         cmocka_unit_test(a_blocked_replica_disputes_a_snapshot),
         cmocka_unit_test(probation_ends),

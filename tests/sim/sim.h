@@ -361,6 +361,9 @@ struct node
     uint64_t wrong_since;     /* The state has been wrong since this entry; 0 means it is right. */
     vtime wrong_from;         /* A majority has been able to see the error since this time, or 0. */
     vtime wrong_at;           /* The state became wrong at this time. */
+    /* The end of all faults has cut short a pause or a slow apply that would have lasted until this
+     * time. The timers and frames that it has delayed still wait until then. */
+    vtime held_until;
     /* This lists the node's digests since a wrong result was first injected anywhere. */
     struct digest_seen *digests;
     size_t n_digests, digests_capacity;
@@ -783,6 +786,9 @@ uint32_t model_members_crc(const struct raft_buffer *buf);
 /* Returns the array @v, with space for one more than its @n elements of @size bytes. */
 void *world_grow(void *v, size_t n, size_t *capacity, size_t size);
 void oracle_node(struct node *n); /* Runs the oracles on a node, after each event at it. */
+/* Call it before the clock advances by @span. That time does not count against a wrong node which
+ * cannot compare digests with a majority meanwhile. */
+void oracle_time_passes(struct world *w, vtime span);
 /* Checks the entries that the node has newly committed, and extends the model. */
 void oracle_committed(struct node *n);
 /* Checks log matching for the new entries of the node's log, or for @all of them. */

@@ -41,18 +41,19 @@ static rguard_wal *open_log(struct node *n, uint64_t purpose)
     return log;
 }
 
-static void append(rguard_wal *log, uint64_t term, unsigned type, const void *data, size_t len)
+static bool append(rguard_wal *log, uint64_t term, unsigned type, const void *data, size_t len)
 {
     const struct rguard_wal_record r = {.index = rguard_wal_last_index(log) + 1,
                                         .term = term,
                                         .type = type,
                                         .len = (uint32_t)len,
                                         .data = data};
-    RGUARD_ASSERT(rguard_wal_append(log, &r, 1, NULL, NULL) == 0 && rguard_wal_flush(log) == 0);
+    return rguard_wal_append(log, &r, 1, NULL, NULL) == 0 && rguard_wal_flush(log) == 0;
 }
 
-/* Appends the first configuration, which every node writes at bootstrap. */
-static void append_first_configuration(rguard_wal *log, const struct world *w)
+/* Appends the first configuration, which every node writes at bootstrap. Returns false if the disk
+ * fails. */
+static bool append_first_configuration(rguard_wal *log, const struct world *w)
 {
     struct raft_configuration conf;
     struct raft_buffer buf;
@@ -61,10 +62,12 @@ static void append_first_configuration(rguard_wal *log, const struct world *w)
         RGUARD_ASSERT(
             raft_configuration_add(&conf, w->nodes[i].id, w->nodes[i].address, RAFT_VOTER) == 0);
     }
-    RGUARD_ASSERT(rguard__conf_entry(&conf, &buf) == 0 && rguard_wal_meta_set(log, 1, 0) == 0);
-    append(log, 1, RAFT_CHANGE, buf.base, buf.len);
+    RGUARD_ASSERT(rguard__conf_entry(&conf, &buf) == 0);
+    const bool stored =
+        rguard_wal_meta_set(log, 1, 0) == 0 && append(log, 1, RAFT_CHANGE, buf.base, buf.len);
     raft_configuration_close(&conf);
     raft_free(buf.base);
+    return stored;
 }
 
 /* ---- releases -------------------------------------------------------------------------------- */
@@ -79,11 +82,12 @@ static bool somebody_is_old(const struct world *w)
 }
 
 /* Release 0.1 refuses the metadata of a cluster that has an id, and writes its first entry without
- * asking any peer. */
+ * asking any peer. If a planned disk fault hits that write, it exits and is started again. */
 void release_prepare(struct node *n)
 {
     struct rguard_wal_member m = {.size = sizeof m};
     uint64_t term, vote;
+    bool failed = false;
     if (!n->old || n->damaged) {
         return;
     }
@@ -96,9 +100,12 @@ void release_prepare(struct node *n)
     n->old = m.cluster == 0 && m.returning == 0;
     if (n->old && rguard_wal_last_index(log) == 0 && term <= 1 && vote == 0) {
         sim_disk_capacity(n->disk, 0);
-        append_first_configuration(log, n->w);
+        failed = !append_first_configuration(log, n->w);
     }
     sim_disk_kill(n->disk); /* The handle is leaked, like that of a dead node. */
+    if (failed) {
+        release_prepare(n);
+    }
 }
 
 static void step_release(struct node *n, bool old)
@@ -210,13 +217,12 @@ static void step_foreign(struct node *n, bool has_id, vtime after)
     }
     has_id = has_id || (!comparable(n, count) && excused(n->w, EXCUSE_NO_CLUSTER_ID));
     rguard_wal *log = open_log(n, 33000);
-    RGUARD_ASSERT(log != NULL);
-    append_first_configuration(log, w);
+    RGUARD_ASSERT(log != NULL && append_first_configuration(log, w));
     for (size_t i = 2; i <= count; i++) {
         uint64_t what = id + i;
         memcpy(command + RGUARD_ENVELOPE_BYTES, &what, 8);
         rguard__envelope_write(command, &what, 8);
-        append(log, w->model.v[i - 1].term, RAFT_COMMAND, command, sizeof command);
+        RGUARD_ASSERT(append(log, w->model.v[i - 1].term, RAFT_COMMAND, command, sizeof command));
     }
     RGUARD_ASSERT(rguard_wal_meta_set(log, w->model.v[count - 1].term, n->id) == 0);
     if (has_id) {

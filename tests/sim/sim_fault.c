@@ -597,6 +597,7 @@ static void end_node_faults(struct node *n)
     n->crash_ops = 0;
     n->failpoint = NULL;
     n->always_errs = false;
+    n->held_until = node_free(n);
     n->paused_until = n->busy_until = 0;
     n->boot_failures = 0;
     node_set_rate(n, 0);

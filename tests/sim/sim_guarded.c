@@ -25,6 +25,7 @@ struct guarded
     struct rguard_engine engine;
     rguard_replica *rep;
     bool checked;                  /* check_diverged() has run since this start. */
+    unsigned failed_opens;         /* The disk has returned EIO to so many opens of the log. */
     uint64_t led_term, led_commit; /* These are the term and commit index when it last led. */
     uint64_t assigned_at; /* After the previous event, this entry carried the cluster id. */
     uint64_t held_at; /* This was the commit index when it last had a reason to block changes. */
@@ -47,7 +48,15 @@ static int open_log(void *user, const char *dir, const struct rguard_wal_options
     (void)dir;
     o.seed = sim_fork(n->w->schedule->seed, 2000 + n->id * 1000 + n->boot) | 1;
     int rv = node_mount(n, true, &disk);
-    return rv != 0 ? rv : rguard__wal_open_disk(disk, &o, out, report);
+    if (rv != 0) {
+        return rv;
+    }
+    const bool had_failed = n->failed.io;
+    n->failed.io = false;
+    rv = rguard__wal_open_disk(disk, &o, out, report);
+    ((struct guarded *)n->sut)->failed_opens += n->failed.io;
+    n->failed.io = n->failed.io || had_failed;
+    return rv;
 }
 
 static int open_disk(void *user, const char *dir, struct rguard_disk **out)
@@ -183,6 +192,8 @@ static int open_engine(struct node *n, struct guarded *g)
 static void note_repair(struct node *n, const struct guarded *g, int rv)
 {
     struct world *w = n->w;
+    /* A disk that fails the second try too cannot be told from a damaged one. */
+    n->damaged = n->damaged || g->failed_opens > 1;
     if (rv == 0 && node_is_repairing(n) && g->rep->node.damage != RGUARD_DAMAGE_STATE &&
         !n->damaged) {
         world_fail(w, RUN_SAFETY, "node %u repairs a disk that no fault has damaged",
@@ -403,7 +414,7 @@ static bool guarded_provisional(const struct node *n)
 {
     const rguard_replica *rep = replica_of(n);
     return rguard__state_is_provisional(rep) || rep->node.state.storage == RGUARD_STORAGE_LOADING ||
-           (rep->blocked.why != RGUARD_BLOCK_NONE && rguard__state_is_loading(&rep->apply));
+           rguard__state_is_loading(&rep->apply);
 }
 
 static bool guarded_votes(const struct node *n)
@@ -665,6 +676,27 @@ static void check_diverged(struct node *n)
     n->diverged_at = diverged_at;
 }
 
+/* A node that has a majority's other digest may serve on only while it finishes a snapshot. */
+static void check_verdict(struct node *n)
+{
+    const rguard_replica *rep = replica_of(n);
+    const struct rguard_agreement *a = &rep->peers.agreement;
+    struct rguard_digest_replies all = {.n = 0};
+    if (a->index == 0 || n->on_probation || rguard__stores_snapshot(n->raft) ||
+        !rguard__may(&rep->node, RGUARD_MAY_BEGIN) || RGUARD_TEST_OFF("agreement")) {
+        return;
+    }
+    FOR_EACH_PEER (c, &rep->peers) {
+        all.each[all.n++] = c->replies[RGUARD_FOR_AGREEMENT];
+    }
+    const unsigned rivals = rguard__tally(&all, a->digest).rivals;
+    if (rivals > 1 && rivals > a->voters / 2 &&
+        a->voters == rguard__conf_voters(&n->raft->configuration)) {
+        world_fail(n->w, RUN_SAFETY, "node %u serves, and knows that it has diverged",
+                   (unsigned)n->id);
+    }
+}
+
 /* Checks the replica's invariants, above all those of its recovery state, between two events. */
 static void guarded_check(struct node *n)
 {
@@ -675,6 +707,7 @@ static void guarded_check(struct node *n)
     check_stored(n);
     note_unconfirmed(n);
     check_diverged(n);
+    check_verdict(n);
     if (rguard__is_muted(&rep->node) == takes_part(rep)) {
         world_fail(n->w, RUN_SAFETY, "node %u is %s and %smute", (unsigned)n->id,
                    rguard_ladder_state_name(rep->node.state.recovery),

@@ -281,6 +281,11 @@ static uint64_t compared_at(const struct world *w, uint64_t index)
     return every == 0 ? index : (index + every - 1) / every * every;
 }
 
+static bool is_held_up(const struct node *n)
+{
+    return node_free(n) > n->w->now || n->held_until > n->w->now;
+}
+
 static bool reaches(const struct node *from, const struct node *to)
 {
     const struct wire *x = &from->w->wires[from->id - 1][to->id - 1];
@@ -298,8 +303,8 @@ static bool can_show_error(const struct node *x, const struct node *n)
 }
 
 /* Returns true if a majority of the voters of @n, not counting @n, can show its error. All nodes
- * must be up. */
-static bool majority_can_show_error(const struct node *n)
+ * must be up. With @at_once, one that is still inside an apply or a disk call does not count. */
+static bool majority_can_show_error(const struct node *n, bool at_once)
 {
     const struct raft_configuration *c = &n->raft->configuration;
     unsigned voters = 0, able = 0;
@@ -307,9 +312,19 @@ static bool majority_can_show_error(const struct node *n)
         const struct node *x = &n->w->nodes[c->servers[i].id - 1];
         bool votes = c->servers[i].role == RAFT_VOTER;
         voters += votes;
-        able += votes && x != n && can_show_error(x, n);
+        able += votes && x != n && can_show_error(x, n) && (!at_once || !is_held_up(x));
     }
     return able > voters / 2;
+}
+
+void oracle_time_passes(struct world *w, vtime span)
+{
+    for (struct node *n = w->nodes; w->errs && n < w->nodes + w->n; n++) {
+        if (n->wrong_since != 0 && n->wrong_from != 0 && n->raft != NULL &&
+            (is_held_up(n) || !decidable(n) || !majority_can_show_error(n, true))) {
+            n->wrong_from += span;
+        }
+    }
 }
 
 void oracle_applied(struct node *n, uint64_t index)
@@ -381,7 +396,8 @@ static bool errs(struct node *n, uint64_t from)
         n->wrong_since = applied;
         n->wrong_from = n->wrong_at = w->now;
     }
-    if (!decidable(n) || from < compared_at(w, n->wrong_since) || !majority_can_show_error(n)) {
+    if (!decidable(n) || from < compared_at(w, n->wrong_since) ||
+        !majority_can_show_error(n, false)) {
         n->wrong_from = 0;
     } else if (n->wrong_from == 0) {
         n->wrong_from = w->now;

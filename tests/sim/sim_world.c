@@ -137,6 +137,7 @@ static void run_until(struct world *w, vtime end)
 {
     while (!w->over && w->n_events > 0 && w->heap[0].at <= end) {
         struct event e = heap_pop(w);
+        oracle_time_passes(w, e.at - w->now);
         w->now = e.at;
         happen(w, &e);
     }
