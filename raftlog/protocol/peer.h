@@ -138,6 +138,7 @@ struct rguard_source
 struct rguard_exchange
 {
     uint32_t sent, answered;
+    size_t bytes; /* The entries of this sample have at least this many bytes. */
     /* The last complete sample had this many results for 100 messages; 0 if there is none. */
     uint32_t percent;
 };

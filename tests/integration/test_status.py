@@ -331,6 +331,16 @@ class Networks(StatusTest):
         self.network = lambda a, b, data: victim.id in (a, b) and time.sleep(0.02) or data
         self.named("slow_network", victim, other.address)
 
+    def test_answers_to_slices_are_no_duplicates(self):
+        def is_quiet_after_large_writes():
+            leader = self.healthy(nodes)[0]
+            with contextlib.closing(leader.client()) as client:
+                for _ in range(55):
+                    client.all(*[["SET", "a", b"x" * 300000]] * 3)
+            return all(note["code"] != "repeated_messages" for note in status(leader.address)["notes"])
+        nodes = self.start("--election 1000 --heartbeat 100")
+        until(is_quiet_after_large_writes)
+
     def test_drop_and_duplicate(self):
         nodes = self.start()
         for failpoint, program, code in (("raftlog/receive", "30%return", "lost_messages"),

@@ -75,6 +75,9 @@ uint64_t rguard__standing(const rguard_replica *rep)
 #define SLOW_WRITE_MS 15u
 /* The answers of a follower are counted over this many AppendEntries. */
 #define SAMPLE 50u
+/* A follower also answers each slice that it applies (catch_up.c). So further answers say nothing
+ * about the network if a sample's entries have this many bytes. */
+#define SLICED_BYTES (256u << 10)
 
 uint64_t rguard__system_ms(void)
 {
@@ -125,7 +128,11 @@ void rguard__symptoms_count(rguard_replica *rep, const struct raft_message *m, b
     }
     struct rguard_exchange *e = &c->exchange;
     if (sent && e->sent == SAMPLE) {
-        *e = (struct rguard_exchange){.percent = 100 * e->answered / SAMPLE};
+        const bool is_excused = e->answered > SAMPLE && e->bytes >= SLICED_BYTES;
+        *e = (struct rguard_exchange){.percent = is_excused ? 100 : 100 * e->answered / SAMPLE};
+    }
+    for (unsigned i = 0; sent && i < m->append_entries.n_entries && e->bytes < SLICED_BYTES; i++) {
+        e->bytes += m->append_entries.entries[i].buf.len;
     }
     e->sent += sent;
     e->answered += !sent;
