@@ -131,7 +131,10 @@ static unsigned processes(void)
         cwd[len > 0 ? len : 0] = '\0';
         if (strncmp(cwd, dir, strlen(dir)) == 0 && (running == 0 || is_node(e->d_name))) {
             pid_t pid = (pid_t)strtol(e->d_name, NULL, 10);
-            newest = pid > newest ? pid : newest;
+            /* Process ids wrap around, so they are counted from that of the tool. */
+            if (newest == 0 || (unsigned)(pid - running) > (unsigned)(newest - running)) {
+                newest = pid;
+            }
             n++;
         }
     }
