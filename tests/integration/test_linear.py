@@ -5,6 +5,7 @@ import contextlib
 import itertools
 import math
 import random
+import re
 import threading
 import time
 import unittest
@@ -58,7 +59,7 @@ class Clients(ClusterTest):
     def operate(self, client):
         """Records one operation, and returns whether it has succeeded."""
         key, writes, began, reply = random.randrange(4), random.random() < 0.25, next(self.clock), "-UNKNOWN"
-        value = b"w.%d" % began
+        value = b"w.%d.%d" % (began, began)  # A node may always flip the same bit, so a flip must show anywhere.
         with contextlib.suppress(OSError):
             reply = client(["SET", key, value] if writes else ["GET", key])
         if not (failed := isinstance(reply, str) and reply[0] == "-"):
@@ -100,5 +101,5 @@ class Clients(ClusterTest):
     def test_without_the_check_of_reads_they_do(self):
         self.engine = "arena"  # LMDB has another check, which test_kv_lmdb.py switches off.
         self.assertFalse(self.hurt("expect", lambda: any(
-            op.value and not op.value.startswith(b"w.") for ops in self.registers for op in ops)))
+            op.value and not re.fullmatch(rb"w\.(\d+)\.\1", op.value) for ops in self.registers for op in ops)))
         self.cluster.kill()
