@@ -7,7 +7,7 @@
  *     armv8   the crc32c instructions of AArch64
  *     slice8  tables, anywhere
  *
- * The function pointers start at a function that makes the choice and replaces them.
+ * The function pointer starts at a function that makes the choice and replaces it.
  *
  * Invariant: a back end is chosen only if it has just agreed with the table-driven one, at lengths
  * that take it through all its loops, and the tables must give the polynomial's check value. A back
@@ -24,8 +24,6 @@
 
 /* This is the CRC32C of "123456789". */
 #define CHECK_VALUE 0xe3069283u
-/* The wide back ends of x86-64 pass shorter inputs on to sse4.2, so those go there directly. */
-#define SHORT 512u
 
 const struct crc32c_backend *const rguard__crc32c_backends[] = {
 #if defined(__x86_64__)
@@ -45,15 +43,21 @@ const struct crc32c_backend *const rguard__crc32c_backends[] = {
 static uint32_t first_call(uint32_t state, const uint8_t *data, size_t len);
 
 static pthread_once_t once = PTHREAD_ONCE_INIT;
-static crc32c_fn for_long = first_call, for_short = first_call;
+static crc32c_fn run = first_call;
+/* Inputs with fewer bytes than this need no back end, whose call would cost more than they do. */
+static size_t inline_below;
 static const struct crc32c_backend *chosen;
 /* A CRC is multiplied by over_zeros[i] when 2^i zero bytes follow. */
 static uint32_t over_zeros[64];
 
 uint32_t rguard_crc32c(uint32_t crc, const void *data, size_t len)
 {
-    crc32c_fn run = __atomic_load_n(len < SHORT ? &for_short : &for_long, __ATOMIC_ACQUIRE);
-    return ~run(~crc, data, len);
+#if defined(__x86_64__)
+    if (len < __atomic_load_n(&inline_below, __ATOMIC_RELAXED)) {
+        return ~rguard__crc32c_one_stream(~crc, data, len);
+    }
+#endif
+    return ~__atomic_load_n(&run, __ATOMIC_ACQUIRE)(~crc, data, len);
 }
 
 /* Returns the product of @a and @b modulo the polynomial. */
@@ -73,12 +77,9 @@ static void choose(void)
         over_zeros[i] = multiply(over_zeros[i - 1], over_zeros[i - 1]);
     }
     chosen = rguard__crc32c_choose(rguard__crc32c_backends);
-    crc32c_fn direct = chosen->run;
-#if defined(__x86_64__)
-    direct = chosen != &rguard__crc32c_slice8 ? rguard__crc32c_sse42.run : direct;
-#endif
-    __atomic_store_n(&for_long, chosen->run, __ATOMIC_RELEASE);
-    __atomic_store_n(&for_short, direct, __ATOMIC_RELEASE);
+    __atomic_store_n(&run, chosen->run, __ATOMIC_RELEASE);
+    __atomic_store_n(&inline_below, chosen != &rguard__crc32c_slice8 ? CRC32C_ONE_STREAM_BYTES : 0,
+                     __ATOMIC_RELAXED);
 }
 
 static uint32_t first_call(uint32_t state, const uint8_t *data, size_t len)

@@ -48,4 +48,30 @@ const struct crc32c_backend *rguard__crc32c_choose(const struct crc32c_backend *
  * data. */
 extern uint32_t rguard__crc32c_slices[8][256];
 
+/* For shorter inputs than this, one stream of crc32 instructions is as fast as three. */
+#define CRC32C_ONE_STREAM_BYTES 144u
+
+#if defined(__x86_64__)
+/* Works like a back end, and needs SSE4.2. The intrinsics could not be inlined into a function that
+ * has to run without it too. */
+static inline uint32_t rguard__crc32c_one_stream(uint32_t state, const uint8_t *p, size_t len)
+{
+    uint64_t s = state, word;
+    uint32_t half;
+    for (; len >= sizeof word; len -= sizeof word, p += sizeof word) {
+        __builtin_memcpy(&word, p, sizeof word);
+        __asm__ volatile("crc32q %1, %0" : "+r"(s) : "r"(word));
+    }
+    if (len >= sizeof half) {
+        __builtin_memcpy(&half, p, sizeof half);
+        __asm__ volatile("crc32l %1, %k0" : "+r"(s) : "r"(half));
+        p += sizeof half;
+    }
+    for (len %= sizeof half; len > 0; len--) {
+        __asm__ volatile("crc32b %1, %k0" : "+r"(s) : "q"(*p++));
+    }
+    return (uint32_t)s;
+}
+#endif
+
 #endif

@@ -27,8 +27,6 @@
 /* Each stream takes at most this many words a round. A round is then 6 KiB, and joining the streams
  * costs 2 % of it. */
 #define MAX_WORDS 256u
-/* For shorter inputs than this, one stream is as fast as three. */
-#define MIN_BYTES 144u
 
 static uint32_t shift[2 * MAX_WORDS + 1];
 
@@ -75,26 +73,13 @@ TARGET static inline uint64_t three_streams(uint64_t a, const uint8_t *p, size_t
 TARGET static uint32_t run(uint32_t state, const uint8_t *p, size_t len)
 {
     uint64_t s = state;
-    while (len >= MIN_BYTES) {
+    while (len >= CRC32C_ONE_STREAM_BYTES) {
         size_t n = len / 24 < MAX_WORDS ? len / 24 : MAX_WORDS;
         s = three_streams(s, p, n);
         p += 24 * n;
         len -= 24 * n;
     }
-    for (; len >= 8; len -= 8, p += 8) {
-        s = _mm_crc32_u64(s, word(p));
-    }
-    uint32_t t = (uint32_t)s;
-    if (len & 4) {
-        uint32_t v;
-        memcpy(&v, p, sizeof v);
-        t = _mm_crc32_u32(t, v);
-        p += 4;
-    }
-    for (len &= 3; len > 0; len--) {
-        t = _mm_crc32_u8(t, *p++);
-    }
-    return t;
+    return rguard__crc32c_one_stream((uint32_t)s, p, len);
 }
 
 const struct crc32c_backend rguard__crc32c_sse42 = {"sse4.2", prepare, run};
