@@ -18,6 +18,7 @@
 #define DEFAULT_RATE ((uint64_t)64 << 20)
 /* This is the polynomial of CRC32C, bit-reflected. */
 #define POLYNOMIAL 0x82f63b78u
+#define CACHE_LINE 64u
 #define SECOND     1000000000u
 
 struct rguard__page_checksum
@@ -71,6 +72,17 @@ static bool is_one_bit(uint32_t change)
     return false;
 }
 
+/* Prefetches the page that is checked after @page. An idle page is in no cache, and the processor does
+ * not fetch ahead across pages by itself. */
+static inline __attribute__((always_inline)) void prefetch_after(const rguard_arena *a,
+                                                                 uint32_t page)
+{
+    page += page + 1 < a->used_pages && rguard__page_readable(a, a->pages, page + 1) ? 1 : 2;
+    for (size_t at = 0; page < a->used_pages && at < rguard__page; at += CACHE_LINE) {
+        __builtin_prefetch(rguard__page_at(a, page) + at, 0, 0);
+    }
+}
+
 /* Compares @page with its checksum, and renews the checksum. Returns false if the page changed
  * without a declared write. */
 static bool check_page(rguard_arena *a, uint32_t page)
@@ -81,6 +93,7 @@ static bool check_page(rguard_arena *a, uint32_t page)
         d->stamp = 0;
         return true;
     }
+    prefetch_after(a, page);
     uint32_t crc = rguard__page_crc_of_state(a, page);
     bool good =
         d->stamp != a->stamps[page] || d->crc == crc || RGUARD__IS_OFF(a->off, RGUARD__OFF_SCRUB);
