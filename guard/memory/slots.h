@@ -210,6 +210,30 @@ static inline uint8_t rguard__pattern(void)
     return (uint8_t)(rguard__secret() >> 56 | 1);
 }
 
+/* Every free verifies this many bytes of the fill pattern before a guarded object. A FULL check
+ * verifies the rest. */
+#define RGUARD__NEAR_SLACK 128u
+
+/* Returns true if that slack lies in the page of the object of @len bytes at @obj, and is intact. */
+static inline bool rguard__near_intact(const uint8_t *obj, size_t len)
+{
+    return len <= rguard__page - RGUARD__NEAR_SLACK &&
+           rguard__raw_is(obj - RGUARD__NEAR_SLACK, rguard__pattern(), RGUARD__NEAR_SLACK);
+}
+
+/* Returns the length of the live object that begins at @p, in the body of @a, if its slot is one page
+ * and a guard. Otherwise it returns 0. */
+static inline size_t rguard__guarded_live(const rguard_arena *a, const uint8_t *p)
+{
+    const size_t page = (size_t)(p - a->body) >> rguard__page_shift;
+    const struct rguard__page *span = &a->pages[page];
+    return span->first == page + 1 && span->guarded && !span->released && span->pages == 2 &&
+                   span->state == RGUARD__LIVE && span[1].state != RGUARD__NO_GUARD &&
+                   (uintptr_t)p % rguard__page + span->len == rguard__page
+               ? span->len
+               : 0;
+}
+
 /* Fills @s with the guarded slot whose span starts at page @first. Returns false if the slot was
  * never allocated. */
 bool rguard__guarded_find(const rguard_arena *a, uint32_t first, struct rguard__slot *s);

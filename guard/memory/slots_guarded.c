@@ -19,9 +19,6 @@
  * a page that this file made inaccessible is never read by it. */
 #include "guard/memory/memory.h"
 
-/* Every free verifies this many bytes of the fill pattern before the object. A FULL check verifies
- * the rest. */
-#define NEAR_SLACK 128u
 /* This many bytes at the start of a free object hold the fill pattern, to detect a write after
  * free. */
 #define FREE_PATTERN 16u
@@ -54,7 +51,8 @@ bool rguard__guarded_intact(const rguard_arena *a, const struct rguard__slot *s,
     if (rguard__span_hidden(a, &a->pages[s->page])) {
         return true;
     }
-    size_t slack = rguard__min((size_t)(s->obj - s->base), full ? rguard__page : NEAR_SLACK);
+    size_t slack =
+        rguard__min((size_t)(s->obj - s->base), full ? rguard__page : RGUARD__NEAR_SLACK);
     return rguard__slot_end_intact(a, s->page + a->pages[s->page].pages - 1) &&
            rguard__raw_is(s->obj - slack, rguard__pattern(), slack) &&
            (s->state != RGUARD__FREE ||
@@ -84,13 +82,6 @@ static void put_free(rguard_arena *a, const struct rguard__slot *s)
 
 /* ---- the fast path: one-page slots with a guard, outside windows, no quarantine -------------- */
 
-/* Verifies the slack just before the object, as rguard__guarded_intact() does. */
-static inline bool near_intact(const uint8_t *obj, size_t len)
-{
-    return len <= rguard__page - NEAR_SLACK &&
-           rguard__raw_is(obj - NEAR_SLACK, rguard__pattern(), NEAR_SLACK);
-}
-
 uint8_t *rguard__guarded_fast_take(rguard_arena *a, size_t len)
 {
     uint32_t first = a->guarded_free[0];
@@ -99,7 +90,7 @@ uint8_t *rguard__guarded_fast_take(rguard_arena *a, size_t len)
         return NULL;
     }
     uint8_t *obj = rguard__page_at(a, first) - len;
-    if (!near_intact(obj, len) || !rguard__raw_is(obj, rguard__pattern(), FREE_PATTERN)) {
+    if (!rguard__near_intact(obj, len) || !rguard__raw_is(obj, rguard__pattern(), FREE_PATTERN)) {
         return NULL;
     }
     a->guarded_free[0] = span->next;
@@ -119,7 +110,7 @@ size_t rguard__guarded_fast_release(rguard_arena *a, uint8_t *obj)
     size_t len = span->len;
     if (span->first != page + 1 || span->pages != 2 || span->state != RGUARD__LIVE ||
         span[1].state == RGUARD__NO_GUARD || len < FREE_PATTERN ||
-        obj != rguard__page_at(a, page + 1) - len || !near_intact(obj, len)) {
+        obj != rguard__page_at(a, page + 1) - len || !rguard__near_intact(obj, len)) {
         return 0;
     }
     rguard__raw_fill(obj, rguard__pattern(), FREE_PATTERN);

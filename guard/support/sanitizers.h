@@ -93,6 +93,7 @@ static inline bool rguard__raw_is(const void *p, uint8_t byte, size_t len)
     if (len < sizeof want) {
         return len == 0 || (b[0] == byte && memcmp(b, b + 1, len - 1) == 0);
     }
+#pragma GCC unroll 8
     for (size_t i = 0; i < len - sizeof want; i += sizeof want) {
         differs |= *(const rguard__piece *)(const void *)(b + i) ^ want;
     }

@@ -93,7 +93,8 @@ static inline uint32_t *change_offset(const rguard_window *w, uint32_t nth)
 
 /* Appends a change with the @len old bytes at @p, which lies @into bytes inside its object. Returns
  * false if the undo log is full. */
-static inline bool append(rguard_window *w, uint32_t kind, const void *p, size_t len, size_t into)
+static inline __attribute__((always_inline)) bool append(rguard_window *w, uint32_t kind,
+                                                         const void *p, size_t len, size_t into)
 {
     size_t data = padded(len);
     size_t need = sizeof(struct change) + data + (size_t)(w->n_changes + 1) * sizeof(uint32_t);
@@ -155,7 +156,8 @@ static inline bool find_object(const rguard_arena *a, const uint8_t *p, size_t l
 {
     struct rguard__slot s;
     const uint8_t *slot = (const uint8_t *)((uintptr_t)p - RGUARD__HEADER);
-    if (rguard__packed_at(a, slot) && len <= rguard__packed_live(a, slot)) {
+    if (len <=
+        (rguard__packed_at(a, slot) ? rguard__packed_live(a, slot) : rguard__guarded_live(a, p))) {
         *into = 0;
         return true;
     }
@@ -330,7 +332,10 @@ static inline uintptr_t object_damage(const rguard_window *w, uintptr_t obj)
         return (uintptr_t)w->log;
     }
     const uint8_t *slot = (const uint8_t *)(obj - RGUARD__HEADER);
-    bool intact = rguard__packed_at(a, slot) && rguard__packed_pair(a, slot);
+    const bool is_packed = rguard__packed_at(a, slot);
+    const size_t len = is_packed ? 0 : rguard__guarded_live(a, (const uint8_t *)obj);
+    const bool intact = is_packed ? rguard__packed_pair(a, slot)
+                                  : len != 0 && rguard__near_intact((const uint8_t *)obj, len);
     return intact ? 0 : rguard__slot_damage(a, (const uint8_t *)obj);
 }
 
