@@ -266,8 +266,7 @@ static void commit_records(rguard_wal *w)
         r->taken++;
         if (t[i].index <= r->visible_to) {
             RGUARD_ASSERT(t[i].index == w->index.first + w->index.n);
-            struct wal_locator loc = locate(&t[i], w->batch.lsn);
-            rguard__wal_index_push(&w->index, &loc);
+            *rguard__wal_index_push(&w->index) = locate(&t[i], w->batch.lsn);
         }
     }
     w->reserved -= w->batch.n_records;

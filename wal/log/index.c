@@ -89,11 +89,10 @@ int rguard__wal_index_reserve(struct wal_index *ix, size_t n)
     return rc;
 }
 
-void rguard__wal_index_push(struct wal_index *ix, const struct wal_locator *loc)
+struct wal_locator *rguard__wal_index_push(struct wal_index *ix)
 {
     RGUARD_ASSERT(ix->skip + ix->n < ix->chunks * CHUNK);
-    *slot(ix, ix->n) = *loc;
-    ix->n++;
+    return slot(ix, ix->n++);
 }
 
 void rguard__wal_index_clear(struct wal_index *ix, uint64_t next)

@@ -47,8 +47,8 @@ struct wal_index
 
 /* Allocates space for @n more locators, so that as many pushes cannot fail. */
 int rguard__wal_index_reserve(struct wal_index *ix, size_t n);
-/* Appends a locator, for which space must have been reserved. */
-void rguard__wal_index_push(struct wal_index *ix, const struct wal_locator *loc);
+/* Appends a locator, for which space must have been reserved, and returns it to be filled. */
+struct wal_locator *rguard__wal_index_push(struct wal_index *ix);
 /* Empties the index. The locator that is pushed next is for the record with the Raft index
  * @next. */
 void rguard__wal_index_clear(struct wal_index *ix, uint64_t next);

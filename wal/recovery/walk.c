@@ -412,7 +412,7 @@ static bool push_lost(struct wal_scan *s, uint64_t n, uint64_t term, uint32_t fa
     }
     struct wal_locator lost = {.term = term, .fault = fault};
     for (uint64_t i = 0; i < n; i++) {
-        rguard__wal_index_push(&s->index, &lost);
+        *rguard__wal_index_push(&s->index) = lost;
     }
     return true;
 }
@@ -432,8 +432,7 @@ static void push_records(struct wal_scan *s, const struct wal_batch_header *h, c
         return;
     }
     for (uint32_t i = 0; i < h->n_records; i++) {
-        struct wal_locator loc = locate(&t[i], h->lsn);
-        rguard__wal_index_push(ix, &loc);
+        *rguard__wal_index_push(ix) = locate(&t[i], h->lsn);
     }
     if (h->n_records > 0) {
         push_lost(s, h->last_index - t[h->n_records - 1].index, 0, 0);
