@@ -181,6 +181,7 @@ struct rguard_channel_ops
     void (*disarm)(struct rguard_channel *c, enum rguard_timer which);
     /* Returns the time of a monotonic clock, in ms. */
     uint64_t (*now_ms)(struct rguard_channel *c);
+    bool has_real_time; /* True if now_ms() follows CLOCK_MONOTONIC, and is not simulated. */
     /* Returns a pseudo-random number, which is not fit for keys. */
     uint32_t (*random)(struct rguard_channel *c);
     /* Starts to poll @fd for the readable event. Call it at most once; a negative @fd

@@ -58,7 +58,10 @@ __attribute__((noinline)) static int guarded(struct rguard_apply *ap, int (*body
     const uint64_t serial = ap->guard.serial;
     const int rv = ap->window != NULL ? rguard__run_window(ap, body, v) : apply_bare(ap, v);
     ap->applying = false;
-    if (rv == 0) {
+    if (rv == 0 && ap->engine.commit == NULL && !rguard__has_request_id(&ap->command.buf)) {
+        rguard__sessions_pass(ap);
+        ap->durable.committed = index;
+    } else if (rv == 0) {
         if (ap->engine.commit != NULL) {
             rguard__entry_check(&ap->guard);
         }
@@ -105,7 +108,8 @@ struct iovec rguard__command_bytes(const struct raft_buffer *buf)
 static void prefetch(const struct rguard_apply *ap)
 {
     const uint64_t index = ap->command.index + PREFETCH_DISTANCE;
-    if (index > rguard__committed(ap->raft) || ap->poison.count > 0) {
+    if (ap->engine.prefetch == NULL || index > rguard__committed(ap->raft) ||
+        ap->poison.count > 0) {
         return;
     }
     const struct raft_entry *later = rguard__log_entry(ap->raft, index + 2);
@@ -113,8 +117,7 @@ static void prefetch(const struct rguard_apply *ap)
         __builtin_prefetch(later->buf.base);
         __builtin_prefetch((const uint8_t *)later->buf.base + MIN(later->buf.len, 64));
     }
-    const struct raft_entry *e =
-        ap->engine.prefetch != NULL ? rguard__log_entry(ap->raft, index) : NULL;
+    const struct raft_entry *e = rguard__log_entry(ap->raft, index);
     if (e != NULL && e->type == RAFT_COMMAND && e->buf.len >= head_bytes(&e->buf)) {
         const size_t head = head_bytes(&e->buf);
         ap->engine.prefetch(ap->engine.user, (const uint8_t *)e->buf.base + head,
@@ -128,11 +131,11 @@ static int call_engine(void *user)
 {
     struct rguard_apply *ap = user;
     const struct rguard_command *c = &ap->command;
-    struct rguard_request_id t = {.version = 0};
-    const bool has_id = rguard__request_id_read(&c->buf, &t);
+    struct rguard_request_id t;
+    const bool has_id = rguard__has_request_id(&c->buf) && rguard__request_id_read(&c->buf, &t);
     const size_t head = RGUARD_ENVELOPE_BYTES + (has_id ? RGUARD_REQUEST_ID_BYTES : 0);
     ap->result = NULL;
-    if (t.version > ap->engine.version) {
+    if (has_id && t.version > ap->engine.version) {
         return RGUARD_EUNSUPPORTED;
     }
     if (has_id && !rguard__sessions_admit(ap)) {

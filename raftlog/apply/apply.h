@@ -476,6 +476,13 @@ int rguard__loading_end(struct rguard_apply *ap);
 /* Returns true if the engine is to apply ap->command, and false if it registers a client, repeats
  * an earlier write, or comes from a client without an intact session. It changes nothing. */
 bool rguard__sessions_admit(const struct rguard_apply *ap);
+/* Notes that ap->command has changed no session. That is all which one without a request id needs. */
+static inline void rguard__sessions_pass(struct rguard_apply *ap)
+{
+    ap->sessions.status = 0;
+    ap->sessions.index = ap->command.index;
+    ap->sessions.last = (struct rguard_request_id){.client = 0};
+}
 /* Records ap->command and its answer in the session table. Call it after the guard window has
  * closed cleanly. */
 void rguard__sessions_applied(struct rguard_apply *ap);

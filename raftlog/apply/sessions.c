@@ -215,9 +215,7 @@ static void move_on(struct rguard_apply *ap, uint8_t *session, const struct rgua
 static uint8_t *advance(struct rguard_apply *ap, struct rguard_request_id *t)
 {
     struct rguard_sessions *c = &ap->sessions;
-    c->status = 0;
-    c->index = ap->command.index;
-    c->last = (struct rguard_request_id){.client = 0};
+    rguard__sessions_pass(ap);
     if (!rguard__request_id_read(&ap->command.buf, t)) {
         return NULL;
     }

@@ -74,8 +74,10 @@ int rguard__run_window(struct rguard_apply *ap, int (*body)(void *ap), struct rg
     const bool suspect = is_suspect(ap, c->index);
     d->retried = d->retries;
     d->retries = d->engine_ran = false;
-    ap->window->undeclared = !rguard__declares(ap);
-    (void)rguard_window_examine(ap->window, suspect || d->retried);
+    ap->window->undeclared = (!ap->window->touched || has_flag(ap)) && !rguard__declares(ap);
+    if (suspect || d->retried || ap->window->examined) {
+        (void)rguard_window_examine(ap->window, suspect || d->retried);
+    }
     int rv = rguard_window_run(ap->window, c->term, c->index, body, ap, v);
     d->has_applied = d->has_applied || (rv == 0 && d->engine_ran);
     if (rv == RGUARD_EVIOLATION && v->kind == RGUARD_V_UNDECLARED_WRITE) {

@@ -399,6 +399,7 @@ static const struct rguard_channel_ops ops = {
     .arm = transport_arm,
     .disarm = transport_disarm,
     .now_ms = transport_now_ms,
+    .has_real_time = true,
     .random = transport_random,
     .watch = transport_watch,
     .work = transport_work,

@@ -22,7 +22,7 @@ struct rguard_catch_up
 
     /* Since the last tick or pause this many entries were applied, in this many milliseconds. */
     uint64_t entries, applying_ms;
-    /* The last apply ended at this time (ms), in the present call into libraft; otherwise 0. */
+    /* Applies are timed up to this time (ms), in the present call into libraft; otherwise it is 0. */
     uint64_t applied_ms;
     /* The engine's time was last found to be used up at this time (ms). */
     uint64_t yielded_ms;

@@ -143,12 +143,13 @@ static int propose_one(rguard_replica *rep, const struct rguard_proposal *p,
     } else {
         rguard__envelope_write(buf.base, p->cmd, p->len);
     }
-    *req =
-        (struct rguard_propose_req){.apply = {.raft = {.data = req, .cb = on_applied}, .buf = buf},
-                                    .rep = rep,
-                                    .cb = p->cb,
-                                    .user = p->user,
-                                    .has_request_id = t != NULL};
+    /* One initialiser for the whole struct would be a slow string instruction. */
+    req->apply.raft = (struct raft_apply){.data = req, .cb = on_applied};
+    req->apply.buf = buf;
+    req->rep = rep;
+    req->cb = p->cb;
+    req->user = p->user;
+    req->has_request_id = t != NULL;
     req->proposed_ns = rguard__latency_proposed(&rep->monitor.latency);
     rv = 0;
     rguard__watchdog_pulse_coarse(&rep->node);

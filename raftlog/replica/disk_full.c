@@ -22,6 +22,8 @@
 
 /* A command of at most this many bytes may use the log's last free space, the reserve. */
 #define SMALL 4096u
+/* Proposals that are staged together share one check for this many bytes. */
+#define SPARE (64u << 10)
 /* The log needs about this many bytes for an entry, beside the entry's own. */
 #define RECORD 64u
 /* Up to this many bytes at the end of a received snapshot may still be buffered. */
@@ -153,6 +155,16 @@ bool rguard__disk_full_stops_log(rguard_replica *rep)
 int rguard__disk_full_admit(rguard_replica *rep, size_t bytes)
 {
     const uint64_t all = rep->requests.inflight_bytes + bytes;
+    if (rep->libraft.staged.n == 0) {
+        rep->full.spare = 0;
+    } else if (rep->libraft.staged.n == 1) {
+        const uint64_t ample = all + SPARE + (all + SPARE) / 32 + reserve(rep);
+        rep->full.spare = lacks(rep, ample) || majority_lacks(rep, ample) ? 0 : SPARE;
+    }
+    if (bytes < rep->full.spare) {
+        rep->full.spare -= bytes;
+        return 0;
+    }
     const uint64_t kept = reserve(rep) / (bytes > SMALL ? 1 : 4), needed = all + all / 32 + kept;
     int rv = rguard__log_admit(&rep->storage, needed);
     if (rv != 0) {

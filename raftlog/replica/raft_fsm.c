@@ -5,7 +5,12 @@
  * An entry that fails is rolled back and applied again inside the same call (failed_entry/), so
  * libraft never notices. The proposer is answered only when that call has returned. A leader would
  * swallow an error from it, so it returns none unless the replica is POISONED and muted already.
- * If the replica is blocked (blocked.h), libraft is told that its entries are applied. */
+ * If the replica is blocked (blocked.h), libraft is told that its entries are applied.
+ *
+ * Ordinary entries that follow each other form a run, which is timed and counted as a whole. Each still
+ * has its own window and its own check, so a fault names its entry, nothing before it is undone, and a
+ * proposer sees the state just after its own entry. */
+#include "guard/support/support.h"
 #include "raftlog/apply/durable.h"
 #include "raftlog/replica/replica.h"
 
@@ -15,8 +20,14 @@
 
 #include <errno.h>
 #include <stdlib.h>
+#include <sys/param.h>
+
+/* The calls between these functions would cost as much as a small apply. */
+#define INLINE static inline __attribute__((always_inline))
 
 static int fsm_apply(struct raft_fsm *fsm, const struct raft_buffer *buf, void **result);
+INLINE bool apply_ordinary(rguard_replica *rep, const struct rguard_command *c);
+static bool apply_if_due(rguard_replica *rep, const struct rguard_command *c);
 static int fsm_snapshot(struct raft_fsm *fsm, struct raft_buffer *bufs[], unsigned *n_bufs);
 static int fsm_snapshot_finalize(struct raft_fsm *fsm, struct raft_buffer *bufs[],
                                  unsigned *n_bufs);
@@ -34,41 +45,99 @@ void rguard__fsm_init(rguard_replica *rep)
     rguard__poison_resume(rep);
 }
 
+/* Returns true if no fault, warning, mitigation, rejection or durable state bears on the entry @index.
+ * Each rule in apply_if_due() and below needs its condition here. */
+static bool is_ordinary(const rguard_replica *rep, uint64_t index)
+{
+    const struct rguard_node *node = &rep->node;
+    const struct rguard_apply *ap = &rep->apply;
+    const struct rguard_warnings *w = &rep->warnings;
+    return node->state.recovery == RGUARD_LADDER_SERVING && !rep->recovery.suspect &&
+           node->engine_waits_at == 0 && rep->blocked.why == RGUARD_BLOCK_NONE &&
+           rep->requests.waiting == NULL && node->rejections.n == 0 && node->member.cluster != 0 &&
+           index > ap->durable.kept && index != ap->killed_in && ap->poison.index == 0 &&
+           index != w->failed_elsewhere && index != w->twice.index && w->trial.peer == 0 &&
+           ap->guard.kills.index == 0 && !rguard__tolerate_is_new_at(rep, index);
+}
+
 /* Applies the next committed command, or leaves it for later if the engine is blocked. */
 static int fsm_apply(struct raft_fsm *fsm, const struct raft_buffer *buf, void **result)
 {
     rguard_replica *rep = fsm->data;
-    uint64_t index = rguard__applied(rep->raft) + 1; /* libraft 0.15 passes no index. */
-    uint64_t term = rguard__log_term(rep->raft, index);
-    rguard__cluster_id_applied(&rep->peers);
-    rguard__reload_if_suspect(rep);
-    rguard__rejections_check(rep);
-    *result = NULL;
-    if (rep->node.state.recovery != RGUARD_LADDER_POISONED && rep->node.engine_waits_at == 0 &&
-        rguard__apply_next(rep, &(struct rguard_command){term, index, *buf})) {
-        *result = rep->apply.result;
-        /* A proposer waits here only if its entry was retried, which no majority has confirmed. */
-        rguard__proposers_fail(rep, RGUARD_ELOST);
-        rguard__catch_up_applied(rep, index);
-    }
+    const uint64_t index = rguard__applied(rep->raft) + 1; /* libraft 0.15 passes no index. */
+    const struct rguard_command c = {rguard__log_entry(rep->raft, index)->term, index, *buf};
+    const bool counts = is_ordinary(rep, index) ? apply_ordinary(rep, &c) : apply_if_due(rep, &c);
+    *result = counts ? rep->apply.result : NULL;
     return rep->node.state.recovery == RGUARD_LADDER_POISONED ? RAFT_SHUTDOWN : 0;
 }
 
-/* Applies @c under guard. Returns false if the replica is now blocked or POISONED. */
-static bool apply_and_judge(rguard_replica *rep, const struct rguard_command *c)
+/* A proposer waits at this point only if its entry was retried, which no majority has confirmed. */
+static bool count_entry(rguard_replica *rep, uint64_t index)
 {
-    struct rguard_apply *ap = &rep->apply;
-    rguard__latency_applying(&rep->monitor.latency);
-    RGUARD_FP_CONTEXT(RGUARD_FP_KEY_INDEX, c->index);
-    RGUARD_FP_POINT("raftlog/apply", "before a committed command is applied");
-    const bool is_warned = rguard__tolerate_is_new_at(rep, c->index);
-    const uint64_t hits = is_warned ? rguard__tolerated(rep, RGUARD__ERRORS) : 0;
-    if (!rguard__apply_with_retries(rep, c)) {
-        return false;
+    rguard__proposers_fail(rep, RGUARD_ELOST);
+    rguard__catch_up_applied(rep, index);
+    return true;
+}
+
+static bool apply_if_due(rguard_replica *rep, const struct rguard_command *c)
+{
+    rguard__cluster_id_applied(&rep->peers);
+    rguard__reload_if_suspect(rep);
+    rguard__rejections_check(rep);
+    return rep->node.state.recovery != RGUARD_LADDER_POISONED && rep->node.engine_waits_at == 0 &&
+           rguard__apply_next(rep, c) && count_entry(rep, c->index);
+}
+
+/* Notes that the entry @index begins, which with @goes_on is not the first of its run. */
+INLINE void begin_entry(rguard_replica *rep, uint64_t index, bool goes_on)
+{
+    if (goes_on) {
+        atomic_store_explicit(&rep->slow.index, index, memory_order_release);
+        rep->monitor.latency.commands++;
+    } else {
+        rguard__slow_entry_begin(rep, index);
+        rguard__latency_applying(&rep->monitor.latency);
     }
+    RGUARD_FP_CONTEXT(RGUARD_FP_KEY_INDEX, index);
+    RGUARD_FP_POINT("raftlog/apply", "before a committed command is applied");
+}
+
+INLINE void remember_state(rguard_replica *rep, uint64_t index)
+{
     RGUARD_TEST_ASSERT(!rep->recovery.suspect);
     RGUARD_FP_POINT("raftlog/applied", "a command was applied, nobody has been answered yet");
-    rguard__digest_remember(ap, c->index);
+    rguard__digest_remember(&rep->apply, index);
+}
+
+/* From here on the state after the entry @index may be shown. */
+static void pass_entry(rguard_replica *rep, uint64_t index)
+{
+    rguard__poison_passed(&rep->apply, index);
+    rep->observer.applied(rep, true);
+}
+
+/* Ends the timing of the entry @index, and passes it if its result @counts. Returns @counts. */
+static bool end_entry(rguard_replica *rep, uint64_t index, bool counts)
+{
+    rguard__slow_entry_end(rep);
+    if (counts) {
+        pass_entry(rep, index);
+    }
+    return counts;
+}
+
+/* Applies @c until that succeeds; @rv and @v are those of rguard__apply_with_retries(). Returns false
+ * if the replica is now blocked or POISONED. */
+static bool apply_and_judge(rguard_replica *rep, const struct rguard_command *c, int rv,
+                            const struct rguard_violation *v)
+{
+    struct rguard_apply *ap = &rep->apply;
+    const bool is_warned = rguard__tolerate_is_new_at(rep, c->index);
+    const uint64_t hits = is_warned ? rguard__tolerated(rep, RGUARD__ERRORS) : 0;
+    if (!rguard__apply_with_retries(rep, c, rv, v)) {
+        return false;
+    }
+    remember_state(rep, c->index);
     if (rguard__tolerate_is_new_at(rep, c->index)) {
         rguard__block(rep, RGUARD_BLOCK_UNCONFIRMED, c->index, c->index + 1);
         if (is_warned && hits == rguard__tolerated(rep, RGUARD__ERRORS) &&
@@ -84,16 +153,52 @@ static bool apply_and_judge(rguard_replica *rep, const struct rguard_command *c)
     return true;
 }
 
-/* Does the same, and measures the time. Entries in a row share a reading of the clock. */
-static bool apply_timed(rguard_replica *rep, const struct rguard_command *c)
+/* Returns true if the run goes on after the ordinary entry @c. It ends with the last committed entry,
+ * and when the coarse clock moves. That entry is then charged with the time of the whole run. */
+INLINE bool run_goes_on(rguard_replica *rep, const struct rguard_command *c)
 {
-    uint64_t *ended_ms = &rep->catch_up.applied_ms;
-    const uint64_t began_ms = *ended_ms != 0 ? *ended_ms : rguard__now(&rep->node);
-    rguard__slow_entry_begin(rep, c->index);
-    const bool counts = apply_and_judge(rep, c);
-    *ended_ms = rguard__now(&rep->node);
-    rguard__slow_entry_end(rep, *ended_ms, *ended_ms - began_ms);
-    return counts;
+    const uint64_t before = rep->run.clock;
+    if (c->index >= rguard__committed(rep->raft)) {
+        return false;
+    }
+    rep->run.clock = rep->node.net->has_real_time ? rguard__clock_ns(CLOCK_MONOTONIC_COARSE)
+                                                  : rguard__now(&rep->node);
+    return rep->run.clock == before && !rguard__must_yield(rep);
+}
+
+/* Does for an ordinary entry what apply_if_due() would. */
+INLINE bool apply_ordinary(rguard_replica *rep, const struct rguard_command *c)
+{
+    struct rguard_apply *ap = &rep->apply;
+    struct rguard_violation v;
+    const bool leads = rguard__leads(rep->raft);
+    const bool goes_on =
+        rep->run.next == c->index && rep->slow.commits == leads && rep->catch_up.applied_ms != 0;
+    RGUARD_TEST_ASSERT(!rguard__is_given_up(rep, c->index) && !rguard__durable_ahead(ap));
+    if (leads || !goes_on) {
+        rguard__watchdog_pulse_coarse(
+            &rep->node); /* The last proposer's callback has taken time too. */
+    }
+    begin_entry(rep, c->index, goes_on);
+    ap->guard.entry.erred_elsewhere = false;
+    const int rv = rguard__apply(ap, c, &v);
+    if (rv != 0) {
+        return end_entry(rep, c->index, apply_and_judge(rep, c, rv, &v)) &&
+               count_entry(rep, c->index);
+    }
+    remember_state(rep, c->index);
+    rguard_trace(RGUARD_TRACE_APPLIED, c->term, c->index, ap->digests.present, 0);
+    if (!run_goes_on(rep, c)) {
+        return end_entry(rep, c->index, true) && count_entry(rep, c->index);
+    }
+    atomic_store_explicit(&rep->slow.index, 0, memory_order_release);
+    ap->history.shown = MAX(ap->history.shown, c->index);
+    rep->catch_up.entries++;
+    rep->run.next = c->index + 1;
+    if (rguard__has_request_id(&c->buf)) {
+        rep->observer.applied(rep, true);
+    }
+    return true;
 }
 
 bool rguard__apply_next(rguard_replica *rep, const struct rguard_command *c)
@@ -113,11 +218,11 @@ bool rguard__apply_next(rguard_replica *rep, const struct rguard_command *c)
     } else if (r != NULL && !RGUARD_TEST_OFF("reject_wait")) {
         rguard__block(rep, RGUARD_BLOCK_REJECTING, c->index, c->index);
         return false;
-    } else if (!apply_timed(rep, c)) {
-        return false;
+    } else {
+        begin_entry(rep, c->index, false);
+        return end_entry(rep, c->index, apply_and_judge(rep, c, 0, NULL));
     }
-    rguard__poison_passed(ap, c->index);
-    rep->observer.applied(rep, true);
+    pass_entry(rep, c->index);
     return true;
 }
 

@@ -91,6 +91,13 @@ struct rguard_proposal_batch
     bool waits;
 };
 
+/* A run is a sequence of ordinary entries that libraft applies in one call (raft_fsm.c). */
+struct rguard_run
+{
+    uint64_t next;  /* The run goes on with the entry at this index. */
+    uint64_t clock; /* The coarse clock showed this when it was last read. */
+};
+
 /* This struct tracks the program's proposals that are not answered yet (client.c). */
 struct rguard_requests
 {
@@ -164,6 +171,8 @@ struct rguard_disk_full
     uint64_t file;
     /* These count how often the disk became full, and the calls to propose that were refused. */
     uint64_t times, refused;
+    /* While proposals are staged, more of them with this many bytes in all are known to fit. */
+    uint64_t spare;
 };
 
 /* These requests of libraft are finished or refused, but their callbacks must run later, from the
@@ -235,6 +244,7 @@ struct rguard_replica
     struct rguard_blocked blocked;
     struct rguard_catch_up catch_up;
     struct rguard_slow_entry slow;
+    struct rguard_run run;
     struct rguard_tolerance tolerance;
     struct rguard_warnings warnings;
     struct rguard_survived survived;

@@ -41,8 +41,8 @@ struct rguard_slow_entry
 
 /* Notes that the first try of the entry @index begins. */
 void rguard__slow_entry_begin(rguard_replica *rep, uint64_t index);
-/* Notes that this try has ended at the time @now, after @ms. */
-void rguard__slow_entry_end(rguard_replica *rep, uint64_t now, uint64_t ms);
+/* Notes that this try has ended, and how long it has taken. */
+void rguard__slow_entry_end(rguard_replica *rep);
 /* Sends a keepalive if one is due. The thread that times applies calls it, @ms after its last
  * call. */
 void rguard__slow_entry_watch(void *replica, uint64_t ms);

@@ -18,8 +18,7 @@
  * The second has another magic, so that a release without client sessions never applies it. A
  * release without engine versions accepts only a 1 in the fourth word. */
 
-#define ENVELOPE_MAGIC   0x56454752u /* "RGEV" */
-#define REQUEST_ID_MAGIC 0x4b544752u /* "RGTK" */
+#define ENVELOPE_MAGIC 0x56454752u /* "RGEV" */
 
 static uint32_t envelope_crc(const uint8_t *head, const void *cmd, size_t len)
 {
@@ -38,19 +37,13 @@ void rguard__envelope_write(uint8_t *head, const void *cmd, size_t len)
 void rguard__request_id_write(uint8_t *head, const struct rguard_request_id *t, const void *cmd,
                               size_t len)
 {
-    rguard__put32(head, REQUEST_ID_MAGIC);
+    rguard__put32(head, RGUARD_REQUEST_ID_MAGIC);
     uint8_t *id = rguard__put32(rguard__put32(head + 8, (uint32_t)len + RGUARD_REQUEST_ID_BYTES),
                                 1u + t->version);
     uint8_t *p = rguard__put64(rguard__put64(id, t->client), t->number);
     rguard__put32(rguard__put32(p, t->answer_bytes), t->registers);
     rguard__put32(head + 4,
                   rguard_crc32c(envelope_crc(head, id, RGUARD_REQUEST_ID_BYTES), cmd, len));
-}
-
-bool rguard__has_request_id(const struct raft_buffer *entry)
-{
-    return entry->len >= RGUARD_ENVELOPE_BYTES + RGUARD_REQUEST_ID_BYTES &&
-           rguard__get32(entry->base) == REQUEST_ID_MAGIC;
 }
 
 bool rguard__request_id_read(const struct raft_buffer *entry, struct rguard_request_id *t)

@@ -351,12 +351,17 @@ struct rguard_request_id
 };
 
 #define RGUARD_REQUEST_ID_BYTES 24u
+#define RGUARD_REQUEST_ID_MAGIC 0x4b544752u /* The bytes spell "RGTK". */
 /* Writes the envelope (checksummed header) for @cmd, followed by request id @t, into @head, which
  * has RGUARD_ENVELOPE_BYTES + RGUARD_REQUEST_ID_BYTES bytes. */
 void rguard__request_id_write(uint8_t *head, const struct rguard_request_id *t, const void *cmd,
                               size_t len);
 /* Tells whether @entry carries a request id. The checksum is not verified. */
-bool rguard__has_request_id(const struct raft_buffer *entry);
+static inline bool rguard__has_request_id(const struct raft_buffer *entry)
+{
+    return entry->len >= RGUARD_ENVELOPE_BYTES + RGUARD_REQUEST_ID_BYTES &&
+           rguard__get32(entry->base) == RGUARD_REQUEST_ID_MAGIC;
+}
 /* Decodes the request id of @entry into @t. Returns false if it has none. */
 bool rguard__request_id_read(const struct raft_buffer *entry, struct rguard_request_id *t);
 

@@ -10,6 +10,7 @@
 #include <raftguard/failpoint.h>
 
 #include "cluster.h"
+#include "guard/window/window.h"
 #include "raftlog/replica/replica.h"
 
 static struct cluster c;
@@ -235,6 +236,101 @@ static void test_a_fault_in_the_middle_of_a_batch_spares_the_answers_before_it(v
     assert_true(cluster_until(&c, cluster_has_converged, 10000));
 }
 
+static void (*strike)(struct test_engine *e);
+static uint64_t strike_index;
+
+static int apply_and_strike(void *user, uint64_t index, const void *cmd, size_t len, void **result)
+{
+    struct test_engine *e = user;
+    const int rv = e->engine.apply(user, index, cmd, len, result);
+    if (index == strike_index) {
+        strike_index = 0;
+        strike(e);
+    }
+    return rv;
+}
+
+/* Has @node run @what once, in the middle of N entries. Returns the index of that entry. */
+static uint64_t strike_in_a_run(const struct test_node *node, void (*what)(struct test_engine *e))
+{
+    const uint64_t index = strike_index = raft_last_index(&leader->raft) + N / 2;
+    strike = what;
+    node->rep->apply.engine.apply = apply_and_strike;
+    propose_all();
+    assert_true(cluster_until(&c, all_answered, 5000));
+    assert_true(cluster_until(&c, cluster_has_converged, 10000));
+    return index;
+}
+
+__attribute__((no_sanitize("address"))) static void underrun(struct test_engine *e)
+{
+    e->scratch[-1] = 0;
+}
+
+static int restore_with_new_scratch(void *user, const void *data, size_t len)
+{
+    struct test_engine *e = user;
+    assert_int_equal(rguard_arena_reset(e->arenas[1]), 0);
+    assert_int_equal(rguard_alloc(e->arenas[1], 64, (void **)&e->scratch), 0);
+    return e->engine.restore(user, data, len);
+}
+
+static void stall(struct test_engine *e)
+{
+    (void)e;
+    uv_sleep(RGUARD_SLOW_ENTRY_MS + 1);
+}
+
+/* An underrun raises no signal, and every entry of the run declares the same slot. */
+static void test_damage_in_the_middle_of_a_run_names_its_entry(void **state)
+{
+    (void)state;
+    const struct test_node *follower = &c.nodes[leader == c.nodes];
+    follower->rep->apply.engine.restore = restore_with_new_scratch;
+    const uint64_t index = strike_in_a_run(follower, underrun);
+    assert_int_equal(follower->rep->recovery.violations, 1);
+    assert_int_equal(follower->rep->apply.window->violation.index, index);
+}
+
+static void test_a_slow_entry_in_the_middle_of_a_run_ends_it(void **state)
+{
+    (void)state;
+    const struct test_node *follower = &c.nodes[leader == c.nodes];
+    const uint64_t index = strike_in_a_run(follower, stall);
+    const struct rguard_slow_entry *slow = &follower->rep->slow;
+    assert_true(slow->last_slow.index == index || slow->count > 1); /* The machine may stall too. */
+}
+
+static void note_count(void *user, int status, void *count, uint64_t index)
+{
+    (void)user, (void)index;
+    indexes[answered++] = status == 0 ? *(const uint64_t *)count : 0;
+}
+
+static void test_each_proposer_of_a_run_sees_the_state_after_its_own_entry(void **state)
+{
+    (void)state;
+    assert_int_equal(cluster_propose(&c, (unsigned)(leader - c.nodes), N, 1, note_count, NULL), N);
+    assert_true(cluster_until(&c, all_answered, 5000));
+    for (unsigned i = 0; i < N; i++) {
+        assert_int_equal(indexes[i], indexes[0] + i);
+    }
+}
+
+static void test_staged_commands_do_not_outgrow_the_space_of_the_peers(void **state)
+{
+    uint8_t report[24] = {0};
+    (void)state;
+    (void)stage_all();
+    assert_true(cluster_until(&c, all_answered, 5000));
+    rguard__put64(report + 8, rguard__log_reserve(&leader->rep->storage) / 4 + 1000);
+    for (unsigned id = 1; id <= c.n; id++) {
+        rguard__free_space_frame(&leader->rep->peers, id, report);
+    }
+    assert_in_range(cluster_propose(&c, (unsigned)(leader - c.nodes), N, 1, note_index, indexes), 2,
+                    1000 / RGUARD_ENVELOPE_BYTES);
+}
+
 static void test_a_batch_is_sent_before_a_voluntary_handover(void **state)
 {
     (void)state;
@@ -282,6 +378,14 @@ int main(void)
             test_a_fault_in_the_middle_of_a_batch_spares_the_answers_before_it, set_up, tear_down),
         cmocka_unit_test_setup_teardown(test_a_batch_is_sent_before_a_voluntary_handover, set_up,
                                         tear_down),
+        cmocka_unit_test_setup_teardown(test_damage_in_the_middle_of_a_run_names_its_entry, set_up,
+                                        tear_down),
+        cmocka_unit_test_setup_teardown(test_a_slow_entry_in_the_middle_of_a_run_ends_it, set_up,
+                                        tear_down),
+        cmocka_unit_test_setup_teardown(
+            test_each_proposer_of_a_run_sees_the_state_after_its_own_entry, set_up, tear_down),
+        cmocka_unit_test_setup_teardown(test_staged_commands_do_not_outgrow_the_space_of_the_peers,
+                                        set_up, tear_down),
         cmocka_unit_test_setup_teardown(test_a_vector_is_taken_whole_or_refused, set_up, tear_down),
         cmocka_unit_test_setup_teardown(test_a_batch_waits_for_the_one_before, set_up, tear_down),
         cmocka_unit_test_setup_teardown(test_a_waiting_batch_is_sent_before_a_fault, set_up,

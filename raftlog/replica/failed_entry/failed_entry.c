@@ -50,14 +50,17 @@ static bool goes_on(const rguard_replica *rep)
     return !is_poisoned(rep) && rep->blocked.why == RGUARD_BLOCK_NONE;
 }
 
-bool rguard__apply_with_retries(rguard_replica *rep, const struct rguard_command *c)
+bool rguard__apply_with_retries(rguard_replica *rep, const struct rguard_command *c, int rv,
+                                const struct rguard_violation *v)
 {
     struct rguard_apply *ap = &rep->apply;
-    struct attempt a; /* The violation is large, and is written only if there is one. */
-    int rv = 0;
-    a.c = *c;
-    a.copy = NULL;
-    while (goes_on(rep) && !rguard__is_given_up(rep, c->index)) {
+    struct attempt a = {.c = *c};
+    if (rv != 0) {
+        a.v = rv == RGUARD_EVIOLATION ? *v : a.v;
+        recover(rep, &a, rv);
+    }
+    while (goes_on(rep) && !rguard__is_given_up(rep, c->index) &&
+           (rv == 0 || !RGUARD_TEST_OFF("apply_again"))) {
         distrust_until_confirmed(rep, c);
         ap->guard.entry.erred_elsewhere =
             rep->warnings.failed_elsewhere == c->index && rep->warnings.is_tolerable;
@@ -68,7 +71,7 @@ bool rguard__apply_with_retries(rguard_replica *rep, const struct rguard_command
         } else if (rguard__trial_after(rep, c->index)) {
             distrust_until_confirmed(rep, c);
         }
-        if (rv == 0 || RGUARD_TEST_OFF("apply_again")) {
+        if (rv == 0) {
             break;
         }
     }

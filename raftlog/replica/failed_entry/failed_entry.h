@@ -117,8 +117,10 @@ enum rguard_rollback rguard__choose_rollback(struct rguard_failure f, enum rguar
  * applying it has failed here or on other members. */
 bool rguard__is_given_up(const rguard_replica *rep, uint64_t index);
 /* Applies @c, with a rollback and a retry after each failure. Returns false if the replica is now
- * blocked or POISONED. It may also end the process. */
-bool rguard__apply_with_retries(rguard_replica *rep, const struct rguard_command *c);
+ * blocked or POISONED. It may also end the process. Unless @rv is 0, a first
+ * rguard__apply() has just returned it, with @v. */
+bool rguard__apply_with_retries(rguard_replica *rep, const struct rguard_command *c, int rv,
+                                const struct rguard_violation *v);
 /* Acts on the failure @f, which has ended the last process image and left the record @crash. If its
  * entry is given up, the replica is blocked or poisoned when it comes to that entry. */
 void rguard__follow_crash(rguard_replica *rep, struct rguard_failure f,
