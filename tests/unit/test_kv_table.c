@@ -175,33 +175,26 @@ static void test_a_snapshot_outlasts_a_flush(void **state)
     }
 }
 
-static struct kv_backend_info said;
-
-static void say(struct kv_backend *b, struct kv_backend_info *info)
-{
-    (void)b;
-    *info = said;
-    info->role = RGUARD_ROLE_LEADER;
-}
-
 static void test_wide_only_where_needed_and_understood(void **state)
 {
     struct kv_engine *e = open_with((struct kv_engine_limits){.keys = 4, .bytes = 6 * 20});
-    const struct kv_backend_ops ops = {.info = say};
-    const struct kv_context ctx = {
-        .store = kv_store_arena(e), .ops = &ops, .backend = (void *)&said};
+    const struct kv_context ctx = {.store = kv_store_arena(e)};
+    struct kv_backend_info said = {.role = RGUARD_ROLE_LEADER};
     (void)state;
     said.upgraded = true;
-    assert_int_equal(kv_set_op(&ctx), KV_OP_SET);
+    assert_int_equal(kv_set_op(&ctx, &said, 0), KV_OP_SET);
+    assert_int_equal(kv_set_op(&ctx, &said, 4), KV_OP_SET_WIDE);
     said.last_index = 4; /* on their way */
-    assert_int_equal(kv_set_op(&ctx), KV_OP_SET_WIDE);
-    said = (struct kv_backend_info){.upgraded = false};
+    assert_int_equal(kv_set_op(&ctx, &said, 0), KV_OP_SET_WIDE);
+    said = (struct kv_backend_info){.role = RGUARD_ROLE_LEADER};
     for (uint64_t key = 0; key < 5; key++) {
-        assert_int_equal(set_as(e, kv_set_op(&ctx), key, 4), key < 4 ? KV_OK : KV_TOO_MANY_KEYS);
+        assert_int_equal(set_as(e, kv_set_op(&ctx, &said, 0), key, 4),
+                         key < 4 ? KV_OK : KV_TOO_MANY_KEYS);
     }
     said.upgraded = true;
     for (uint64_t key = 4; key < 7; key++) {
-        assert_int_equal(set_as(e, kv_set_op(&ctx), key, 4), key < 6 ? KV_OK : KV_TOO_LARGE);
+        assert_int_equal(set_as(e, kv_set_op(&ctx, &said, 0), key, 4),
+                         key < 6 ? KV_OK : KV_TOO_LARGE);
     }
     assert_int_equal(set_as(e, KV_OP_SET_WIDE, 0, 5), KV_TOO_LARGE);
     assert_int_equal(set_as(e, KV_OP_SET_WIDE, 0, 4), KV_OK);

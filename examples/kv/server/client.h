@@ -186,6 +186,15 @@ struct kv_server
     struct client *scheduled; /* These clients have work to do in the next turn. */
     /* The reads that only a leader serves have their own barriers, and so have all others. */
     struct barrier leader_reads, follower_reads;
+    /* The client that is being served has sent @n plain SETs in a row, and @info is from the first. */
+    struct
+    {
+        struct kv_backend_info info;
+        unsigned n;
+    } sets;
+    /* This many structs of answered writes are kept for reuse. */
+    struct op *spare_ops;
+    unsigned n_spare_ops;
     struct resp_out scratch; /* One command at a time is encoded here. */
     struct kv_slice argv[RESP_MAX_ARGS];
     /* This hash table holds the keys of all WATCHes. */
@@ -328,6 +337,9 @@ void kv_queue_answer(struct client *c);
 
 /* Discards the queue of a client that is closing. */
 void kv_queue_drop(struct client *c);
+
+/* Frees what the queues have kept for reuse. */
+void kv_queue_free_spares(struct kv_server *s);
 
 /* Returns whether so much is queued that no further request may be parsed. */
 bool kv_queue_is_full(const struct client *c);

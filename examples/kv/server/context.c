@@ -102,11 +102,11 @@ void kv_stamp(struct kv_context *ctx, void *transaction, int64_t now)
 
 /* Only a leader looks at its state, because a worker may be loading a follower's. A follower's
  * proposal fails anyway. */
-enum kv_op kv_set_op(const struct kv_context *ctx)
+enum kv_op kv_set_op(const struct kv_context *ctx, const struct kv_backend_info *info,
+                     uint64_t later)
 {
-    const struct kv_backend_info info = kv_info(ctx);
-    const bool wide = info.upgraded && info.role == RGUARD_ROLE_LEADER &&
-                      kv_needs_wide(ctx->store, info.last_index - info.applied_index);
+    const bool wide = info->upgraded && info->role == RGUARD_ROLE_LEADER &&
+                      kv_needs_wide(ctx->store, info->last_index + later - info->applied_index);
     return wide ? KV_OP_SET_WIDE : KV_OP_SET;
 }
 

@@ -53,8 +53,10 @@ void kv_add_step(struct resp_out *to, const struct kv_slice *argv, unsigned argc
 /* Sets the clock of a finished @transaction to @now. */
 void kv_stamp(struct kv_context *ctx, void *transaction, int64_t now);
 
-/* Returns the op for a plain SET: KV_OP_SET, or KV_OP_SET_WIDE near the limits of release 0.1. */
-enum kv_op kv_set_op(const struct kv_context *ctx);
+/* Returns the op for a plain SET: KV_OP_SET, or KV_OP_SET_WIDE near the limits of release 0.1. At most
+ * @later writes have been proposed since kv_info() gave @info. */
+enum kv_op kv_set_op(const struct kv_context *ctx, const struct kv_backend_info *info,
+                     uint64_t later);
 
 /* Proposes @entry, or fails with RGUARD_EOLDMEMBER if a member is too old to apply it. once.client
  * is 0 for a write outside a client session. The flag KV_REVISED is cleared in @entry if a member

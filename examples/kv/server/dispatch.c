@@ -119,13 +119,22 @@ static enum kv_op incr_op(const struct call *call)
                                                                              : KV_OP_INCR;
 }
 
+/* The SETs of a pipeline share one look at the replica. */
+static enum kv_op set_op(struct kv_server *s)
+{
+    if (s->sets.n == 0) {
+        s->sets.info = kv_info(&s->ctx);
+    }
+    return kv_set_op(&s->ctx, &s->sets.info, s->sets.n++);
+}
+
 /* Chooses the kind of entry for a write. Short commands are preferred: they are faster, and older
  * releases can replay them after a downgrade. */
 static enum kv_op op_of(const struct call *call)
 {
     if (call->argc == 3 && kv_is_word(call->argv[0], "SET") &&
         call->argv[2].len <= KV_SHORT_VALUE) {
-        return kv_set_op(call->ctx);
+        return set_op(call->client->server);
     }
     if (call->argc <= KV_SHORT_KEYS && kv_is_word(call->argv[0], "DEL")) {
         return nothing_expires(call->ctx) ? KV_OP_DEL : KV_OP_TRANSACTION;
@@ -196,10 +205,11 @@ static bool begin(struct client *c, struct resp_request request, struct resp_out
     for (unsigned i = 0; i < request.argc; i++) {
         s->argv[i] = (struct kv_slice){request.argv[i].data, request.argv[i].len};
     }
+    const unsigned sets = s->sets.n;
     if (!admit(&call)) {
         c->multi.aborted = true;
     } else if (c->multi.open && kv_multi_takes(&call)) {
-        return true;
+        call.deferred = false;
     } else if (call.server_command != NULL) {
         begin_server_command(&call);
     } else if (call.command->traits & KV_WRITES) {
@@ -207,6 +217,7 @@ static bool begin(struct client *c, struct resp_request request, struct resp_out
     } else {
         kv_queue_read(c, encode(&call, KV_OP_TRANSACTION), call.command->traits, NULL);
     }
+    s->sets.n = s->sets.n != sets ? s->sets.n : 0;
     return !call.deferred;
 }
 
@@ -231,6 +242,7 @@ void kv_dispatch(struct client *c)
     struct resp_out reply = {0};
     unsigned chunks = 0;
     c->more = false;
+    c->server->sets.n = 0;
     while (!c->closing && !c->ignores_input && !c->paused) {
         if (kv_queue_is_full(c)) {
             c->more = true;

@@ -29,8 +29,9 @@
 #include <string.h>
 #include <sys/param.h>
 
-#define MAX_OPS  1024u
-#define SHARE_NS 10000000u
+#define MAX_OPS       1024u
+#define MAX_SPARE_OPS 4096u
+#define SHARE_NS      10000000u
 /* A write whose reply may hold a value counts for this many bytes more. */
 #define LARGE_REPLY (MAX_QUEUED / 8)
 /* No leader's time is more than a second from the majority's, so two differ by at most this. */
@@ -102,6 +103,34 @@ static void free_op(struct op *op)
     free(op);
 }
 
+/* Works like free_op(), but keeps a plain write for new_op(). */
+static void recycle_op(struct kv_server *s, struct op *op)
+{
+    if (op->kind != WRITE || op->write.reply != NULL || s->n_spare_ops == MAX_SPARE_OPS) {
+        free_op(op);
+        return;
+    }
+    reserve(op, 0);
+    op->next = s->spare_ops;
+    s->spare_ops = op;
+    s->n_spare_ops++;
+}
+
+static struct op *take_spare(struct kv_server *s)
+{
+    struct op *op = s->spare_ops;
+    s->spare_ops = op->next;
+    s->n_spare_ops--;
+    return op;
+}
+
+void kv_queue_free_spares(struct kv_server *s)
+{
+    while (s->spare_ops != NULL) {
+        free(take_spare(s));
+    }
+}
+
 void kv_queue_drop(struct client *c)
 {
     for (struct op *op = c->head, *next; op != NULL; op = next) {
@@ -115,7 +144,10 @@ void kv_queue_drop(struct client *c)
 
 static struct op *new_op(struct client *c, enum kind kind, const struct resp_out *bytes)
 {
-    struct op *op = bytes->failed ? NULL : malloc(sizeof *op + bytes->len);
+    struct op *op = bytes->failed ? NULL
+                    : bytes->len == 0 && c->server->spare_ops != NULL
+                        ? take_spare(c->server)
+                        : malloc(sizeof *op + bytes->len);
     if (op == NULL) {
         kv_client_close(c); /* Skipping a reply would mismatch all later ones. */
         return NULL;
@@ -616,6 +648,6 @@ void kv_queue_answer(struct client *c)
         } else if (op->kind == REPLY) {
             resp_raw(&c->out, op->bytes, op->len);
         }
-        free_op(op);
+        recycle_op(c->server, op);
     }
 }

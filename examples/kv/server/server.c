@@ -102,6 +102,7 @@ static void free_server(struct kv_server *s)
     SSL_CTX_free(s->tls);
     free(s->auth.users);
     resp_out_free(&s->scratch);
+    kv_queue_free_spares(s);
     kv_workspace_free(s->ctx.workspace);
     kv_workspace_free(s->listings.workspace);
     free(s);
