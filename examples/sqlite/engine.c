@@ -3,7 +3,7 @@
  * malloc(). Nothing here knows of the guard: the program is linked with the guarded heap, and a
  * memory error in SQLite then ends in a handover and a restart before any client is answered.
  *
- *     apply()              runs one command as one transaction
+ *     apply()              runs one command, wholly or not at all
  *     snapshot(), load()   are sqlite3_serialize() and sqlite3_deserialize()
  *     digest()             is a sum over all rows, which a hook keeps up to date
  *
@@ -11,10 +11,15 @@
  * differ between replicas is refused: chance, the clock, files, and the state of the connection.
  * A command that fails changes nothing and fails alike everywhere, so its error is an answer.
  *
+ * Small writes share a transaction of SQLite's (batch.c), which replicas commit at different times.
+ * Invariant: only a plain success counts there. Any other command is run again in a transaction of
+ * its own, after those before it are committed.
+ *
  * A log must always replay to the same state. So a rule that changes what a command does holds only
  * for the commands of a new version (engine.h). */
 #define SQLITE_ENABLE_PREUPDATE_HOOK
 #include "engine.h"
+#include "batch.h"
 #include "cache.h"
 #include "quota.h"
 
@@ -32,6 +37,8 @@
 #define MAX_BYTES (16 << 20)
 /* This is SQLite's own limit for a database in memory, in bytes. */
 #define MAX_DATABASE (1 << 30)
+/* A database that is loaded has room to grow by at least this many bytes. */
+#define MIN_ROOM (8 << 20)
 /* A command may allocate this many bytes, and twice the size of the database for its journals. */
 #define MAX_MEMORY (160 << 20)
 /* What a connection has cached changes a command's need by less than this many bytes. */
@@ -39,6 +46,11 @@
 /* A statement is cached only if preparing it has allocated at most this many bytes. So a full cache
  * stays far below CACHE_MARGIN. */
 #define MAX_CACHED (256 << 10)
+/* A command that shares a transaction has these lower limits. The database stays BATCH_MARGIN bytes
+ * below its own, so that the commit cannot fail for that. */
+#define BATCH_STEPS  100000
+#define BATCH_MEMORY (4 << 20)
+#define BATCH_MARGIN (256 << 20)
 /* The engine's own statements are cached under these rules, which no client's command has. */
 #define OWN_RULES (-1)
 /* A query may take QUERY_MS. It reads the clock every QUERY_STEPS, and asks every CLIENT_MS whether
@@ -49,7 +61,10 @@
 
 static sqlite3 *db;
 static const char *initial_schema;
-static uint64_t row_sum;
+/* These are the digests of the present rows and of the committed ones. */
+static uint64_t row_sum, committed_sum;
+/* This says when the schema's foreign keys are checked. */
+static enum { KEYS_UNKNOWN, KEYS_IMMEDIATE, KEYS_DEFERRED } key_checks;
 static struct sql_answer answer;
 
 /* This is what is known of the command that runs. */
@@ -58,6 +73,7 @@ static struct command
     const char *bytes, *end;
     int version;
     bool may_write;
+    enum { ALONE, IN_BATCH, REPLAYED } mode;
     /* A query has these: see sql_query(). */
     bool (*client_gone)(void);
     int64_t began_ms, asked_ms;
@@ -85,6 +101,7 @@ static struct statement
 } statement;
 
 static int run(struct command given);
+static int commit_batch(void);
 static int check_table(void);
 static int on_progress(void *user);
 static int reconnect(void);
@@ -111,30 +128,44 @@ static __attribute__((format(printf, 1, 2))) int refuse(const char *why, ...)
     return SQLITE_ERROR;
 }
 
-static int64_t now_ms(void)
+static int64_t clock_ns(clockid_t clock)
 {
     struct timespec t;
-    clock_gettime(CLOCK_MONOTONIC_COARSE, &t);
-    return t.tv_sec * 1000 + t.tv_nsec / 1000000;
+    clock_gettime(clock, &t);
+    return t.tv_sec * INT64_C(1000000000) + t.tv_nsec;
+}
+
+static int64_t now_ms(void)
+{
+    return clock_ns(CLOCK_MONOTONIC_COARSE) / 1000000;
 }
 
 /* ---- the engine ------------------------------------------------------------------------------ */
 
-static int apply(void *user, uint64_t index, const void *cmd, size_t len, void **result)
+static struct command write_command(const char *cmd, size_t len)
 {
-    (void)user, (void)index;
-    struct command c = {.bytes = cmd, .end = (const char *)cmd + len, .may_write = true};
+    struct command c = {.bytes = cmd, .end = cmd + len, .may_write = true};
     if (len > 0 && c.end[-1] == SQL_VERSION_SUFFIX[0]) {
         c.version = SQL_VERSION;
         c.end--;
     }
+    return c;
+}
+
+static int apply(void *user, uint64_t index, const void *cmd, size_t len, void **result)
+{
+    (void)user, (void)index;
     *result = &answer;
-    return run(c);
+    return run(write_command(cmd, len));
 }
 
 static int snapshot(void *user, void **data, size_t *len)
 {
     (void)user;
+    const int err = commit_batch();
+    if (err != 0) {
+        return err;
+    }
     sqlite3_int64 size = 0;
     const void *image = sqlite3_serialize(db, "main", &size, SQLITE_SERIALIZE_NOCOPY);
     if (image == NULL || (*data = malloc((size_t)size)) == NULL) {
@@ -159,8 +190,10 @@ static int load(void *user, const struct rguard_load *what)
     }
     sql_cache_clear();
     close_database(db);
+    sql_batch_clear();
     db = fresh;
-    row_sum = sum;
+    row_sum = committed_sum = sum;
+    key_checks = KEYS_UNKNOWN;
     return 0;
 }
 
@@ -352,7 +385,11 @@ static int run_next(const char **sql)
     const bool reusable =
         command.begun == begun && sql_memory_allocated() - allocated <= MAX_CACHED;
     statement.phase = RUNNING;
-    rc = s != NULL ? run_statement(s) : rc;
+    if (command.bypasses_cache) {
+        key_checks = KEYS_UNKNOWN;
+        rc = command.mode == ALONE ? rc : SQLITE_ABORT;
+    }
+    rc = s != NULL && rc == SQLITE_OK ? run_statement(s) : rc;
     release(s, rules, *sql, reusable && rc == SQLITE_OK && answer.error[0] == '\0');
     statement.phase = ENGINES_OWN;
     if (rc == SQLITE_OK && command.may_write && statement.table != NULL) {
@@ -405,7 +442,7 @@ static int run_script(void)
     sql += command.json ? sizeof "JSON" : 0;
     command.parameter = sql + strlen(sql) + 1;
     /* A query has no transaction, so that no failure can leave one open for the next write. */
-    int rc = command.may_write ? exec_cached("BEGIN") : SQLITE_OK;
+    int rc = command.may_write && sqlite3_get_autocommit(db) ? exec_cached("BEGIN") : SQLITE_OK;
     while (rc == SQLITE_OK && *sql != '\0') {
         rc = run_next(&sql);
         rc = rc == SQLITE_OK && !command.may_write ? on_progress(NULL) : rc;
@@ -413,11 +450,63 @@ static int run_script(void)
     return rc == SQLITE_OK ? end_script() : rc;
 }
 
-/* Runs @given with @memory bytes, and commits it or rolls it back. Returns 0 with its outcome in the
- * answer, RGUARD_ETOOBIG if it needs more, or an error that other replicas may not share. */
+static int on_any_row(void *user, int n, char **values, char **names)
+{
+    (void)user, (void)n, (void)values, (void)names;
+    return SQLITE_ABORT;
+}
+
+/* Returns whether a COMMIT may still refuse the command that has just run. */
+static bool commit_may_refuse(void)
+{
+    static const char deferred[] = "SELECT 1 FROM sqlite_schema WHERE sql LIKE '%deferred%'";
+    sqlite3_int64 size = 0;
+    int cached = 0, ignored;
+    void *image = sqlite3_serialize(db, "main", &size, SQLITE_SERIALIZE_NOCOPY);
+    /* New pages wait in the cache. If the image has to grow for them, memory may run out. */
+    sqlite3_db_status(db, SQLITE_DBSTATUS_CACHE_USED, &cached, &ignored, false);
+    if (command.bypasses_cache ||
+        size + cached > MIN((int64_t)sqlite3_msize(image), MAX_DATABASE - BATCH_MARGIN)) {
+        return true;
+    }
+    if (key_checks == KEYS_UNKNOWN) {
+        const int rc = sqlite3_exec(db, deferred, on_any_row, NULL, NULL);
+        key_checks = rc == SQLITE_OK ? KEYS_IMMEDIATE : KEYS_DEFERRED;
+    }
+    return key_checks == KEYS_DEFERRED;
+}
+
+static int commit(void)
+{
+    /* Only a lack of memory ends a transaction without an error of the command. */
+    const int rc = sqlite3_get_autocommit(db) ? SQLITE_NOMEM : exec_cached("COMMIT");
+    if (rc == SQLITE_OK) {
+        sql_batch_clear();
+        committed_sum = row_sum;
+    }
+    return rc;
+}
+
+/* Commits the write that has run since @began_ns, or adds it to the batch. */
+static int end_write(int64_t began_ns)
+{
+    const size_t len = (size_t)(command.end - command.bytes) + (command.version > 0);
+    return command.mode == REPLAYED ||
+                   (!commit_may_refuse() &&
+                    sql_batch_add(command.bytes, len, clock_ns(CLOCK_MONOTONIC) - began_ns))
+               ? SQLITE_OK
+               : commit();
+}
+
+/* Runs @given with @memory bytes. If it fails, the whole transaction is rolled back. Returns 0 with its
+ * outcome in the answer, RGUARD_ETOOBIG if it needs more, or an error that other replicas may not share. */
 static int attempt(struct command given, int64_t memory)
 {
     const uint64_t sum_before = row_sum;
+    const int64_t began_ns = clock_ns(CLOCK_MONOTONIC);
+    const int steps = given.mode == IN_BATCH ? BATCH_STEPS
+                      : given.may_write      ? MAX_STEPS
+                                             : QUERY_STEPS;
     const int64_t changes_before = sqlite3_total_changes64(db);
     sqlite3_int64 size = 0;
     const void *image = sqlite3_serialize(db, "main", &size, SQLITE_SERIALIZE_NOCOPY);
@@ -426,13 +515,14 @@ static int attempt(struct command given, int64_t memory)
     answer.error[0] = '\0';
     sqlite3_set_last_insert_rowid(db, 0);
     sqlite3_db_config(db, SQLITE_DBCONFIG_ENABLE_FKEY, 1, NULL);
-    sqlite3_progress_handler(db, command.may_write ? MAX_STEPS : QUERY_STEPS, on_progress, NULL);
+    sqlite3_progress_handler(db, steps, on_progress, NULL);
 
-    sql_memory_limit(db, image, memory + 2 * size);
+    memory += 2 * size;
+    sql_memory_limit(db, image, given.mode == IN_BATCH ? BATCH_MEMORY : memory, memory);
     int rc = run_script();
     const enum sql_memory had = sql_memory_unlimit();
     if (rc == SQLITE_OK && had == SQL_MEMORY_ENOUGH && answer.error[0] == '\0' &&
-        (!command.may_write || (rc = exec_cached("COMMIT")) == SQLITE_OK)) {
+        (!command.may_write || (rc = end_write(began_ns)) == SQLITE_OK)) {
         answer.changes = sqlite3_total_changes64(db) - changes_before;
         return 0;
     }
@@ -450,6 +540,35 @@ static int attempt(struct command given, int64_t memory)
     return rc == SQLITE_NOMEM || rc == SQLITE_IOERR || rc == SQLITE_CORRUPT ? status_of(rc) : 0;
 }
 
+static int replay(const char *cmd, size_t len)
+{
+    struct command c = write_command(cmd, len);
+    c.mode = REPLAYED;
+    const int err = attempt(c, INT64_MAX / 2);
+    return err == 0 && answer.error[0] != '\0' ? RGUARD_ECORRUPT : err;
+}
+
+/* Commits the batch, after running it again if it was rolled back. After an error the batch is still
+ * there, and the next call tries again. */
+static int commit_batch(void)
+{
+    const uint64_t sum = row_sum;
+    int err = 0;
+    if (sql_batch_is_empty()) {
+        return 0;
+    }
+    if (sqlite3_get_autocommit(db)) {
+        row_sum = committed_sum;
+        err = sql_batch_replay(replay);
+        err = err == 0 && row_sum != sum ? RGUARD_ECORRUPT : err;
+        row_sum = sum;
+    }
+    if (err != 0 && !sqlite3_get_autocommit(db) && exec(db, "ROLLBACK") != SQLITE_OK) {
+        abort(); /* The open transaction would be taken for the whole batch. */
+    }
+    return err == 0 ? status_of(commit()) : err;
+}
+
 /* Runs a command, and leaves its outcome in the answer. Returns an error only for a failure that
  * other replicas may not share.
  *
@@ -459,7 +578,17 @@ static int attempt(struct command given, int64_t memory)
 static int run(struct command given)
 {
     const int64_t memory = given.version > 0 ? MAX_MEMORY : INT64_MAX / 2;
-    int err = attempt(given, given.may_write ? memory - CACHE_MARGIN : memory);
+    int err;
+    if (given.may_write && !sqlite3_get_autocommit(db)) {
+        given.mode = IN_BATCH;
+        err = attempt(given, memory);
+        if (err != RGUARD_ETOOBIG && (err != 0 || answer.error[0] == '\0')) {
+            return err;
+        }
+        given.mode = ALONE;
+    }
+    err = commit_batch();
+    err = err == 0 ? attempt(given, given.may_write ? memory - CACHE_MARGIN : memory) : err;
     if (err == RGUARD_ETOOBIG && given.may_write && (err = reconnect()) == 0) {
         err = attempt(given, memory);
     }
@@ -807,7 +936,7 @@ static int open_database(const struct rguard_load *what, sqlite3 **out, uint64_t
     const sqlite3_int64 size = (sqlite3_int64)what->bytes;
     /* Without room to grow, the first write would make SQLite copy the buffer on the loop. More
      * room than MAX_DATABASE would raise that limit on this replica alone. */
-    const sqlite3_int64 room = MAX(size, MIN(2 * size + 1, MAX_DATABASE));
+    const sqlite3_int64 room = MAX(size, MIN(2 * size + MIN_ROOM, MAX_DATABASE));
     unsigned char *image = sqlite3_malloc64((sqlite3_uint64)room);
     if (image == NULL) {
         return -ENOMEM;

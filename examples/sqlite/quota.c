@@ -17,13 +17,13 @@ static _Thread_local struct limit
 {
     sqlite3 *db; /* This is NULL while there is no limit. */
     const void *image;
-    int64_t left, allocated;
+    int64_t left, grace, allocated;
     enum sql_memory state;
 } limit;
 
-void sql_memory_limit(sqlite3 *db, const void *image, int64_t bytes)
+void sql_memory_limit(sqlite3 *db, const void *image, int64_t bytes, int64_t most)
 {
-    limit = (struct limit){.db = db, .image = image, .left = bytes};
+    limit = (struct limit){.db = db, .image = image, .left = bytes, .grace = most - bytes + GRACE};
 }
 
 enum sql_memory sql_memory_unlimit(void)
@@ -49,7 +49,7 @@ static bool may_take(int64_t bytes)
     }
     limit.state = limit.state == SQL_MEMORY_ENOUGH ? SQL_MEMORY_OVER_LIMIT : limit.state;
     sqlite3_interrupt(limit.db);
-    return bytes <= limit.left + GRACE;
+    return bytes <= limit.left + limit.grace;
 }
 
 /* Counts @block, which takes the place of one that has cost @replaced bytes, and returns it. */

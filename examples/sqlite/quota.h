@@ -17,8 +17,9 @@ enum sql_memory {
 int sql_memory_init(void);
 
 /* From now on, this thread may hold @bytes more of SQLite's memory, or else @db is interrupted. The
- * growth of the block @image, which holds the database, is not counted. */
-void sql_memory_limit(sqlite3 *db, const void *image, int64_t bytes);
+ * growth of the block @image, which holds the database, is not counted. No allocation is refused until well
+ * beyond @most bytes. */
+void sql_memory_limit(sqlite3 *db, const void *image, int64_t bytes, int64_t most);
 
 /* Ends the limit, and returns what has happened under it. */
 enum sql_memory sql_memory_unlimit(void);

@@ -5,7 +5,7 @@
 #     example-sqlite-glibc     raftguard and glibc's heap
 #     example-sqlite-libraft   stock libraft and glibc's heap
 
-SQLITE_SRC  := $(addprefix examples/sqlite/,engine.c cache.c quota.c main.c) $(TEST_NODE_SRC)
+SQLITE_SRC  := $(addprefix examples/sqlite/,engine.c batch.c cache.c quota.c main.c) $(TEST_NODE_SRC)
 SQLITE_WRAP := $(patsubst %,-Xlinker --wrap=rguard_%,replica_open replica_start replica_close replica_info replica_query \
     read_barrier propose propose_once stream_read)
 

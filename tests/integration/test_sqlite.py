@@ -117,6 +117,33 @@ class Alone(ClusterTest):
         self.assertEqual(self.digests(), (before, before))
         self.assertFalse(os.path.exists("other.db"))
 
+    def test_writes_that_share_a_commit_do_not_share_their_fate(self):
+        large = "REPLACE INTO kv VALUES(1, zeroblob(11e6))"
+        self.execute(f"CREATE TABLE t(a INTEGER PRIMARY KEY); {large}")
+        long, unique = ENDLESS + "SELECT i FROM r LIMIT 1 OFFSET 100000", "-ERR UNIQUE constraint failed: t.a"
+        for n, (sql, reply) in enumerate([
+                ("INSERT OR ROLLBACK INTO t VALUES(1)", unique), ("INSERT OR FAIL INTO t VALUES(NULL), (1)", unique),
+                ("DELETE FROM t; SELECT random()", "-ERR random() is not deterministic"),
+                (long, [[100001]]), (large, 1),
+                ("CREATE TABLE child(a REFERENCES t DEFERRABLE INITIALLY DEFERRED)", 0),
+                ("INSERT INTO child VALUES(-1)", "-ERR FOREIGN KEY constraint failed")]):
+            insert = "INSERT INTO t VALUES(NULL) RETURNING a"
+            # Only after some work without a failure do writes share a commit.
+            replies = self.client.all(*(["EXECUTE", script] for script in [long, insert, insert, sql, insert]))
+            self.assertEqual(replies[1:], [[[3 * n + 1]], [[3 * n + 2]], reply, [[3 * n + 3]]], sql)
+        self.assertEqual(*self.digests())
+
+    def test_a_snapshot_has_the_writes_that_wait_for_their_commit(self):
+        self.node.stop()
+        self.node.start("--snapshot-threshold 50")
+        until(lambda: self.node.ask("EXECUTE", ENDLESS + "SELECT i FROM r LIMIT 1 OFFSET 500000") == [[500001]])
+        self.assertEqual({self.node.ask("SET", key, "v") for key in range(120)}, {"+OK"})
+        until(lambda: self.node.files("snapshot*"))
+        self.assertEqual(self.node.counts()["violations"], "0")
+        self.node.stop()
+        self.node.start()
+        until(lambda: self.node.ask("QUERY", "SELECT count(*) FROM kv") == [[120]])
+
     def test_the_steps_of_a_cached_statement_do_not_add_up(self):
         for _ in range(4):  # Each run takes about a third of the limit.
             self.assertEqual(self.execute(ENDLESS + "SELECT i FROM r LIMIT 1 OFFSET 1000000"), [[1000001]])

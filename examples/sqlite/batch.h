@@ -1,0 +1,22 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#ifndef SQL_BATCH_H
+#define SQL_BATCH_H
+
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+
+/* Returns true if no command waits for a COMMIT. */
+bool sql_batch_is_empty(void);
+
+/* Keeps a copy of a command that has succeeded in @ns nanoseconds. Returns false, and keeps nothing,
+ * if it is time to commit. */
+bool sql_batch_add(const char *command, size_t len, int64_t ns);
+
+/* Calls @run for each command, in their order, until that returns an error. */
+int sql_batch_replay(int (*run)(const char *command, size_t len));
+
+/* Forgets the commands, because they are committed or the database is replaced. */
+void sql_batch_clear(void);
+
+#endif
