@@ -175,9 +175,9 @@ INLINE bool apply_ordinary(rguard_replica *rep, const struct rguard_command *c)
     const bool goes_on =
         rep->run.next == c->index && rep->slow.commits == leads && rep->catch_up.applied_ms != 0;
     RGUARD_TEST_ASSERT(!rguard__is_given_up(rep, c->index) && !rguard__durable_ahead(ap));
+    /* On a leader, the last proposer's callback may have taken long. */
     if (leads || !goes_on) {
-        rguard__watchdog_pulse_coarse(
-            &rep->node); /* The last proposer's callback has taken time too. */
+        rguard__watchdog_pulse_coarse(&rep->node);
     }
     begin_entry(rep, c->index, goes_on);
     ap->guard.entry.erred_elsewhere = false;
