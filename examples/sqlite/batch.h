@@ -13,10 +13,11 @@ bool sql_batch_is_empty(void);
  * if it is time to commit. */
 bool sql_batch_add(const char *command, size_t len, int64_t ns);
 
-/* Calls @run for each command, in their order, until that returns an error. */
+/* Calls @run for each command that waits for a COMMIT, oldest first. Stops at the first error, and
+ * returns it. */
 int sql_batch_replay(int (*run)(const char *command, size_t len));
 
-/* Forgets the commands, because they are committed or the database is replaced. */
+/* Forgets the waiting commands. Call it after a COMMIT, or when the database is replaced. */
 void sql_batch_clear(void);
 
 #endif

@@ -47,7 +47,7 @@
  * stays far below CACHE_MARGIN. */
 #define MAX_CACHED (256 << 10)
 /* A command that shares a transaction has these lower limits. The database stays BATCH_MARGIN bytes
- * below its own, so that the commit cannot fail for that. */
+ * below MAX_DATABASE meanwhile, so that the COMMIT cannot find it full. */
 #define BATCH_STEPS  100000
 #define BATCH_MEMORY (4 << 20)
 #define BATCH_MARGIN (256 << 20)

@@ -214,7 +214,8 @@ static inline uint8_t rguard__pattern(void)
  * verifies the rest. */
 #define RGUARD__NEAR_SLACK 128u
 
-/* Returns true if that slack lies in the page of the object of @len bytes at @obj, and is intact. */
+/* Returns true if the RGUARD__NEAR_SLACK bytes before the object of @len bytes at @obj lie in its
+ * page, and still hold the fill pattern. */
 static inline bool rguard__near_intact(const uint8_t *obj, size_t len)
 {
     return len <= rguard__page - RGUARD__NEAR_SLACK &&

@@ -107,10 +107,8 @@ size_t rguard__guarded_fast_release(rguard_arena *a, uint8_t *obj)
         return 0;
     }
     struct rguard__page *span = &a->pages[page];
-    size_t len = span->len;
-    if (span->first != page + 1 || span->pages != 2 || span->state != RGUARD__LIVE ||
-        span[1].state == RGUARD__NO_GUARD || len < FREE_PATTERN ||
-        obj != rguard__page_at(a, page + 1) - len || !rguard__near_intact(obj, len)) {
+    size_t len = rguard__guarded_live(a, obj);
+    if (len < FREE_PATTERN || !rguard__near_intact(obj, len)) {
         return 0;
     }
     rguard__raw_fill(obj, rguard__pattern(), FREE_PATTERN);

@@ -48,12 +48,12 @@ const struct crc32c_backend *rguard__crc32c_choose(const struct crc32c_backend *
  * data. */
 extern uint32_t rguard__crc32c_slices[8][256];
 
-/* For shorter inputs than this, one stream of crc32 instructions is as fast as three. */
+/* Below this many bytes, checksumming three parts of the input side by side gains nothing. */
 #define CRC32C_ONE_STREAM_BYTES 144u
 
 #if defined(__x86_64__)
-/* Works like a back end, and needs SSE4.2. The intrinsics could not be inlined into a function that
- * has to run without it too. */
+/* Returns the CRC state after the @len bytes at @p, and needs SSE4.2. The intrinsics could not be
+ * inlined into a function that has to run without it too. */
 static inline uint32_t rguard__crc32c_one_stream(uint32_t state, const uint8_t *p, size_t len)
 {
     uint64_t s = state, word;

@@ -476,7 +476,8 @@ int rguard__loading_end(struct rguard_apply *ap);
 /* Returns true if the engine is to apply ap->command, and false if it registers a client, repeats
  * an earlier write, or comes from a client without an intact session. It changes nothing. */
 bool rguard__sessions_admit(const struct rguard_apply *ap);
-/* Notes that ap->command has changed no session. That is all which one without a request id needs. */
+/* Resets the status and index that the proposer of ap->command will be told. A command outside any
+ * client session needs this instead of rguard__sessions_applied(). */
 static inline void rguard__sessions_pass(struct rguard_apply *ap)
 {
     ap->sessions.status = 0;

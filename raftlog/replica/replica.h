@@ -171,7 +171,8 @@ struct rguard_disk_full
     uint64_t file;
     /* These count how often the disk became full, and the calls to propose that were refused. */
     uint64_t times, refused;
-    /* While proposals are staged, more of them with this many bytes in all are known to fit. */
+    /* Until the waiting proposals are appended to the Raft log, further ones of this many bytes in
+     * all need no new check of the free disk space. */
     uint64_t spare;
 };
 

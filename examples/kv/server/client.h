@@ -338,7 +338,7 @@ void kv_queue_answer(struct client *c);
 /* Discards the queue of a client that is closing. */
 void kv_queue_drop(struct client *c);
 
-/* Frees what the queues have kept for reuse. */
+/* Frees the structs of answered writes that the server has kept to save calls of malloc(). */
 void kv_queue_free_spares(struct kv_server *s);
 
 /* Returns whether so much is queued that no further request may be parsed. */

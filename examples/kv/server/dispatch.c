@@ -119,7 +119,7 @@ static enum kv_op incr_op(const struct call *call)
                                                                              : KV_OP_INCR;
 }
 
-/* The SETs of a pipeline share one look at the replica. */
+/* Chooses the kind of entry for a plain SET. SETs in a row share one call of kv_info(). */
 static enum kv_op set_op(struct kv_server *s)
 {
     if (s->sets.n == 0) {
