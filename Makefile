@@ -141,6 +141,7 @@ ifeq ($(VARIANT),release)
 CFLAGS   += -ffunction-sections -fdata-sections
 SELDOM   := raftlog/tool raftlog/replica/recovery wal/repair examples/kv/tool examples/kv/monitor
 $(foreach d,$(SELDOM),$(B)/obj/$d/%.o): CFLAGS += -Os
+$(patsubst %,$(B)/obj/raftlog/replica/%.o,founding membership open options start report/metrics report/status): CFLAGS += -Os
 endif
 $(foreach f,CPPFLAGS CFLAGS LDFLAGS LDLIBS,$(eval $f += $$(GIVEN_$f)))
 
