@@ -54,6 +54,9 @@ struct rguard_host_options
     /* With RGUARD_REPAIR_OFF the host does not scrub, and refuses a damaged shared log. That is
      * then also the setting of all its groups. */
     int repair;
+
+    /* This number chooses the defaults of the host, and of each group that leaves its own at 0. */
+    uint64_t defaults;
 };
 
 /* Opens the directory, verifies the log and binds the sockets. A damaged log is salvaged, and the

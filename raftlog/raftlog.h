@@ -11,7 +11,7 @@
  * drives the replica itself needs the first three sections:
  *
  *     struct rguard_engine            apply(), and snapshot() with restore()
- *     struct rguard_replica_options   the fields up to engine
+ *     struct rguard_replica_options   the fields up to engine, and defaults
  *     rguard_replica_open(), rguard_replica_start(), and then uv_run()
  *     rguard_propose()                a write
  *     rguard_read_barrier()           a linearizable read
@@ -337,7 +337,16 @@ struct rguard_peer
     const char *address;
 };
 
-/* These are the options of rguard_replica_open(). Those after @engine may all be left zero. */
+/* With this value in options.defaults, a program asks for the defaults that release 0.5 recommends.
+ * It keeps its meaning in all later releases. These differ from the defaults of 0:
+ *
+ *     - A cluster is founded only by all its first members (RGUARD_FOUNDING_ALL_EMPTY).
+ *     - Without options.log, warnings and errors go to standard error.
+ *     - A state is not served if its load gives another digest than its snapshot has recorded. */
+#define RGUARD_DEFAULTS_0_5 500
+
+/* These are the options of rguard_replica_open(). Those after @engine may all be left zero, but a
+ * new program should set @defaults. */
 struct rguard_replica_options
 {
     /* Set this to sizeof(struct rguard_replica_options). */
@@ -409,7 +418,7 @@ struct rguard_replica_options
     const char *wal_backend;
     size_t wal_segment_bytes;
     /* This callback gets each diagnostic log message, with an enum rguard_log_level. It must not
-     * block: see rguard_log_stderr(). With NULL nothing is logged. */
+     * block: see rguard_log_stderr(). With NULL nothing is logged, unless @defaults is set. */
     void (*log)(void *user, int level, const char *line);
     /* The callbacks @log, @removed, @event and @elected get this pointer. */
     void *log_user;
@@ -500,6 +509,11 @@ struct rguard_replica_options
      * leader may not have applied all earlier entries yet: see @elected. */
     void (*role_changed)(void *user, int role, uint64_t leader_id);
     void *role_user;
+
+    /* This number chooses the defaults: RGUARD_DEFAULTS_0_5, or 0 for those of releases up to 0.4.
+     * Any other is refused. A field that the program sets still wins. In a group of a multi-Raft
+     * host, 0 means the host's number. */
+    uint64_t defaults;
 };
 
 /* ---- values of options ----------------------------------------------------------------------- */
@@ -569,8 +583,8 @@ enum rguard_torn_tail {
 /* This mode says whether a replica with an empty directory may bootstrap ("found") a cluster
  * (docs/operate/cluster.md). */
 enum rguard_founding_mode {
-    /* A replica with an empty directory bootstraps a cluster with its peers, unless one of them
-     * shows that there is one already. */
+    /* The mode is RGUARD_FOUNDING_ALL_EMPTY if options.defaults is set, and otherwise
+     * RGUARD_FOUNDING_MAJORITY. */
     RGUARD_FOUNDING_AUTO = 0,
     /* A replica with an empty directory never bootstraps a cluster, but waits for a leader, however
      * long. Use this for every start after the cluster's first. */
@@ -582,8 +596,11 @@ enum rguard_founding_mode {
      * the engine's state does not belong to, the start fails with RGUARD_EFOREIGN. */
     RGUARD_FOUNDING_FROM_STATE = 2,
     /* A replica with an empty directory bootstraps a cluster only if all its peers have answered
-     * that they are empty too. With RGUARD_FOUNDING_AUTO a majority will do. */
-    RGUARD_FOUNDING_ALL_EMPTY = 3
+     * that they are empty too. */
+    RGUARD_FOUNDING_ALL_EMPTY = 3,
+    /* A majority of empty replicas bootstraps a cluster, unless a peer shows that there is one
+     * already. If the members with data are out of reach, that makes a second, empty cluster. */
+    RGUARD_FOUNDING_MAJORITY = 4
 };
 
 /* options.log gets one of these levels with each message. */

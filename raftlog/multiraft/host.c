@@ -5,6 +5,7 @@
 #include "raftlog/multiraft/multiraft.h"
 #include "raftlog/multiraft/replay.h"
 #include "raftlog/storage/group.h"
+#include "raftlog/util/defaults.h"
 
 #include <raftguard/data_dir.h>
 #include <raftguard/testing.h>
@@ -87,8 +88,10 @@ static int take_options(rguard_host *h, const struct rguard_host_options *given,
                                         .scrub_bytes_per_second = o->scrub_bytes_per_second,
                                         .wal_segment_bytes = o->wal_segment_bytes,
                                         .log = o->log,
-                                        .log_user = o->log_user};
-    return check_options(o, errmsg, cap);
+                                        .log_user = o->log_user,
+                                        .defaults = o->defaults};
+    rv = rguard__defaults_apply(&h->node.opt, errmsg, cap);
+    return rv != 0 ? rv : check_options(o, errmsg, cap);
 }
 
 /* ---- opening --------------------------------------------------------------------------------- */
@@ -363,6 +366,7 @@ static void impose(const struct group *g, struct rguard_replica_options *o)
     o->repair = host->repair != RGUARD_REPAIR_AUTO ? host->repair : o->repair;
     o->max_entry_bytes = host->max_entry_bytes;
     o->wal_segment_bytes = host->wal_segment_bytes;
+    o->defaults = o->defaults != 0 ? o->defaults : host->defaults;
 }
 
 static int check_replica(const struct rguard_replica_options *o, char *errmsg, size_t cap)

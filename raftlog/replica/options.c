@@ -3,6 +3,7 @@
  * given their defaults. */
 #include "raftlog/multiraft/admit.h"
 #include "raftlog/replica/replica.h"
+#include "raftlog/util/defaults.h"
 
 #include <raftguard/words.h>
 
@@ -100,7 +101,7 @@ static int check_options(const struct rguard_replica_options *o, char *errmsg, s
     NEEDED("torn_tail", o->torn_tail == RGUARD_TORN_VOTE || o->torn_tail == RGUARD_TORN_WAIT)
     NEEDED("torn_tail: not on a host", o->torn_tail == RGUARD_TORN_VOTE || o->host == NULL)
     NEEDED("founding",
-           o->founding >= RGUARD_FOUNDING_AUTO && o->founding <= RGUARD_FOUNDING_ALL_EMPTY)
+           o->founding >= RGUARD_FOUNDING_AUTO && o->founding <= RGUARD_FOUNDING_MAJORITY)
     NEEDED("RGUARD_FOUNDING_FROM_STATE needs peers, and an engine that saves and loads snapshots",
            o->founding != RGUARD_FOUNDING_FROM_STATE ||
                (o->n_peers > 0 && (o->engine->snapshot != NULL || o->engine->view_open != NULL) &&
@@ -186,6 +187,7 @@ int rguard__options_take(rguard_replica *rep, const struct rguard_replica_option
         return rv;
     }
     rv = check_options(&o, errmsg, cap);
+    rv = rv != 0 ? rv : rguard__defaults_apply(&o, errmsg, cap);
     rv = rv != 0 ? rv : settle_on_repeat(&o, errmsg, cap);
     if (rv == 0) {
         copy_options(rep, &o);
