@@ -4,7 +4,7 @@
  * The engine catches up afterwards.
  *
  *     the entry                               the replica waits until
- *     was applied under a new mitigation      a majority has the same digest         blocked_wait.c
+ *     was applied under a new mitigation      a majority has the same digest         verdict.c
  *     keeps failing                           a member that has applied it has sent
  *                                             its state                              fill.c
  *                                             or the cluster has rejected it         reject.c
@@ -18,6 +18,7 @@
 
 #include "raftlog/apply/apply.h"
 #include "raftlog/protocol/protocol.h"
+#include "raftlog/replica/failed_entry/verdict.h"
 #include "raftlog/storage/storage.h"
 
 /* These are the reasons for which a replica is blocked, in the order of the table above. */
@@ -46,14 +47,7 @@ struct rguard_blocked
     /* This is the digest after the entry, if it has a result. */
     uint64_t digest;
     /* This is what is known of that result. */
-    enum {
-        RGUARD_RESULT_NONE,      /* The entry has no result here. */
-        RGUARD_RESULT_TOLERATED, /* The entry has met the bug here. */
-        RGUARD_RESULT_CLEAN,     /* It has not failed here, and no error of it was counted. */
-        RGUARD_RESULT_SUSPECT,   /* Nobody can judge it, and a later digest has differed before. */
-        RGUARD_RESULT_GIVEN_UP,  /* It is never shown here, but may confirm a peer's. */
-        RGUARD_RESULT_OVERRULED  /* A member has applied it with another digest. */
-    } result;
+    enum rguard_result result;
     /* The peers were last sent this replica's report in this term; 0 if it has changed since. */
     uint64_t reported_term;
     /* True if a peer may have asked about an entry that was still pending here. */

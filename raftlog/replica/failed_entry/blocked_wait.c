@@ -5,20 +5,7 @@
  * For example, entry 17 overruns a buffer on every replica. Node 1 fails twice, pads the buffer,
  * applies 17 and reports its digest. Node 2 has learned of the padding, applies 17 too, and reports
  * the same digest. That is two of three, so both go on, and node 1 answers the proposer.
- *
- *     the reports say                                      the result
- *     a majority of the voters has the same digest         counts
- *     a member has applied the entry, with another digest  is replaced by that member's state
- *     that member is in a tie, and a third agrees with us  stays, and a later digest is compared
- *     a member is so far ahead that it has forgotten       stays, and a later digest is compared
- *     the same, and a later digest has differed before     is replaced, if that member's state comes
- *     too many have failed, and this one has met no bug    stays, unless a member has another result
- *     every majority has a rejected entry in its state     stays, and a later digest is compared
- *     every majority asks for the state before the entry   is given up, and undone (fill_source.c)
- *     no majority can have the same digest any more        is given up
- *
- * The result is kept until that member's state has arrived, because a majority may yet confirm it.
- * The member may be the one that is wrong, and it sends no state while its digest is disputed.
+ * verdict.h has the other outcomes.
  *
  * Invariant: a replica that has reported a failure does not apply that entry in the same run. */
 #include "raftlog/replica/replica.h"
@@ -53,9 +40,7 @@ void rguard__blocked_process(rguard_replica *rep)
     if (b->why != RGUARD_BLOCK_NONE && b->reported_term != rguard__term(rep->raft)) {
         report_to_all(rep);
     }
-    if (b->why == RGUARD_BLOCK_UNCONFIRMED) {
-        judge(rep);
-    }
+    judge(rep);
     rguard__rejections_process(rep);
     catch_up(rep);
     remember_digest(rep);
@@ -64,60 +49,17 @@ void rguard__blocked_process(rguard_replica *rep)
 
 /* ---- the majority's verdict ------------------------------------------------------------------ */
 
-static void give_up_result(rguard_replica *rep, const char *why)
+static void doubt_result(rguard_replica *rep, enum rguard_judgement verdict)
 {
-    const uint64_t index = rep->blocked.index;
-    rguard__say(&rep->node, RGUARD_LOG_ERROR,
-                "the tolerated result of entry %" PRIu64 " does not count: %s", index, why);
-    rguard__block(rep, RGUARD_BLOCK_FAILED, index, index + 1);
-    rep->blocked.result = RGUARD_RESULT_GIVEN_UP;
-}
-
-static void doubt_result(rguard_replica *rep, bool is_overruled)
-{
-    rguard__say(&rep->node, RGUARD_LOG_ERROR,
-                "the tolerated result of entry %" PRIu64 " is in doubt: %s is asked for its state",
-                rep->blocked.index,
-                is_overruled ? "a member has applied it with another digest, and"
-                             : "a later digest has differed, so a member");
-    rep->blocked.result = is_overruled ? RGUARD_RESULT_OVERRULED : RGUARD_RESULT_SUSPECT;
+    rep->blocked.result =
+        verdict == RGUARD_JUDGE_OVERRULED ? RGUARD_RESULT_OVERRULED : RGUARD_RESULT_SUSPECT;
     report_to_all(rep);
 }
 
-/* Returns true while a member's state may yet replace a suspect result. The wait has an end, because
- * that member may need this replica to confirm its snapshot. */
-static bool awaits_state(const rguard_replica *rep)
-{
-    const uint64_t waited_ms = rguard__now(&rep->node) - rep->blocked.since_ms;
-    return rep->blocked.result == RGUARD_RESULT_SUSPECT && rguard__fill_source(rep, 0) != 0 &&
-           (rguard__receiver_source(rep) != 0 ||
-            waited_ms < (uint64_t)SUSPECT_TIMEOUTS * rep->node.opt.election_ms);
-}
-
-/* Returns why a result stays although no majority has confirmed it, or NULL if it does not. */
-static const char *reason_to_keep(const rguard_replica *rep, const struct rguard_entry_count *c)
-{
-    if (c->outweighs_tie) {
-        return "is kept: a member has the same digest, and those that differ are in a tie";
-    }
-    if (rep->blocked.result == RGUARD_RESULT_OVERRULED || awaits_state(rep)) {
-        return NULL;
-    }
-    if (rep->blocked.result == RGUARD_RESULT_CLEAN &&
-        c->voters - c->dissent < rguard__majority(c->voters) && c->unconfirmed.other == 0) {
-        return "is kept: this replica has not met the bug, and no member has another result";
-    }
-    if (c->cannot_rebuild > 0 && c->voters - c->cannot_rebuild < rguard__majority(c->voters)) {
-        return "is kept: the members that could judge it wait for this replica's state";
-    }
-    return c->applied.unknown > 0 ? "is kept: a member has gone beyond it" : NULL;
-}
-
-static void accept_result(rguard_replica *rep, const char *why, bool counts)
+static void accept_result(rguard_replica *rep, enum rguard_judgement verdict)
 {
     const uint64_t index = rep->blocked.index;
-    rguard__say(&rep->node, RGUARD_LOG_INFO, "the tolerated result of entry %" PRIu64 " %s", index,
-                why);
+    const bool counts = verdict == RGUARD_JUDGE_COUNTS;
     rguard__poison_passed(&rep->apply, index);
     rguard__digest_remember(&rep->apply, index);
     rguard_trace(RGUARD_TRACE_APPLIED, rguard__log_term(rep->raft, index), index,
@@ -129,47 +71,83 @@ static void accept_result(rguard_replica *rep, const char *why, bool counts)
     rguard__proposers_answer(rep, index, counts);
 }
 
-static void judge(rguard_replica *rep)
+static void give_up_result(rguard_replica *rep, enum rguard_judgement verdict)
 {
-    const struct rguard_digest_at own = {rep->blocked.index, rep->blocked.digest};
-    const struct rguard_entry_count count = rguard__entry_reports_count(&rep->peers, own);
-    if (rguard__rejection_of(&rep->node.rejections, own.index) != NULL) {
-        return; /* The result must not be shown while the log may yet reject the entry. */
-    }
-    if (count.agree >= rguard__majority(count.voters) || RGUARD_TEST_OFF("judge")) {
-        accept_result(rep,
-                      rep->apply.engine.digest != NULL
-                          ? "counts: a majority has the same digest"
-                          : "counts: a majority has applied it; the engine has no digest",
-                      true);
-        return;
-    }
-    if (count.applied.other > 0 && rep->blocked.result != RGUARD_RESULT_OVERRULED) {
-        doubt_result(rep, true);
-    } else if (count.applied.unknown > 0 && !rguard__doubts_result(rep) &&
-               rguard__has_differed_after(rep, own.index)) {
-        doubt_result(rep, false);
-    }
-    const char *why = reason_to_keep(rep, &count);
-    if (why != NULL) {
-        accept_result(rep, why, false);
-    } else if (count.voters - count.dissent < rguard__majority(count.voters) &&
-               rguard__fill_source(rep, 0) == 0) {
-        give_up_result(rep, "no majority has the same digest");
-    }
+    const uint64_t index = rep->blocked.index;
+    (void)verdict;
+    rguard__block(rep, RGUARD_BLOCK_FAILED, index, index + 1);
+    rep->blocked.result = RGUARD_RESULT_GIVEN_UP;
 }
 
-/* Gives up an unconfirmed result if every majority that answers needs a voter that waits for the
- * state before it. Call it when a member asks for that state. */
-static void give_way(rguard_replica *rep)
+/* Each verdict but RGUARD_JUDGE_WAIT is carried out by a function, and logged with a text. */
+static const struct
+{
+    void (*act)(rguard_replica *rep, enum rguard_judgement verdict);
+    const char *text;
+} verdicts[RGUARD_JUDGEMENTS] = {
+    [RGUARD_JUDGE_COUNTS] = {accept_result, "counts: a majority has the same digest"},
+    [RGUARD_JUDGE_OVERRULED] =
+        {doubt_result,
+         "is in doubt: a member has applied it with another digest, and is asked for its state"},
+    [RGUARD_JUDGE_SUSPECT] =
+        {doubt_result,
+         "is in doubt: a later digest has differed, so a member is asked for its state"},
+    [RGUARD_JUDGE_KEEP_IN_TIE] =
+        {accept_result,
+         "is kept: a member has the same digest, and those that differ are in a tie"},
+    [RGUARD_JUDGE_KEEP_CLEAN] =
+        {accept_result,
+         "is kept: this replica has not met the bug, and no member has another result"},
+    [RGUARD_JUDGE_KEEP_NEEDED] =
+        {accept_result, "is kept: the members that could judge it wait for this replica's state"},
+    [RGUARD_JUDGE_KEEP_FORGOTTEN] = {accept_result, "is kept: a member has gone beyond it"},
+    [RGUARD_JUDGE_GIVE_WAY] =
+        {give_up_result,
+         "does not count: the members that could judge it need the state before it"},
+    [RGUARD_JUDGE_GIVE_UP] = {give_up_result, "does not count: no majority has the same digest"},
+};
+
+static void carry_out(rguard_replica *rep, enum rguard_judgement verdict)
+{
+    const bool is_blind = verdict == RGUARD_JUDGE_COUNTS && rep->apply.engine.digest == NULL;
+    rguard__say(&rep->node,
+                verdicts[verdict].act == accept_result ? RGUARD_LOG_INFO : RGUARD_LOG_ERROR,
+                "the tolerated result of entry %" PRIu64 " %s", rep->blocked.index,
+                is_blind ? "counts: a majority has applied it; the engine has no digest"
+                         : verdicts[verdict].text);
+    verdicts[verdict].act(rep, verdict);
+}
+
+/* Returns the verdict on the result that blocks this replica, or RGUARD_JUDGE_WAIT if none does.
+ * @is_asked is true if a member has just asked for the state before it. */
+static enum rguard_judgement present_verdict(const rguard_replica *rep, bool is_asked)
 {
     const struct rguard_blocked *b = &rep->blocked;
-    const struct rguard_entry_count c =
+    if (b->why != RGUARD_BLOCK_UNCONFIRMED) {
+        return RGUARD_JUDGE_WAIT;
+    }
+    const struct rguard_entry_count count =
         rguard__entry_reports_count(&rep->peers, (struct rguard_digest_at){b->index, b->digest});
-    if (b->why == RGUARD_BLOCK_UNCONFIRMED && rep->transfers.fill_awaited && c.behind > 0 &&
-        c.voters - c.dissent - c.behind - (rguard__is_stuck(rep) ? c.absent : 0) <
-            rguard__majority(c.voters)) {
-        give_up_result(rep, "the members that could judge it need the state before it");
+    const uint64_t waited_ms = rguard__now(&rep->node) - b->since_ms;
+    const struct rguard_own_result own = {
+        .result = b->result,
+        .may_be_rejected = rguard__rejection_of(&rep->node.rejections, b->index) != NULL,
+        .has_differed_later =
+            count.applied.unknown > 0 && rguard__has_differed_after(rep, b->index),
+        .has_source = rguard__fill_source(rep, 0) != 0,
+        .expects_state = rguard__receiver_source(rep) != 0 ||
+                         waited_ms < (uint64_t)SUSPECT_TIMEOUTS * rep->node.opt.election_ms,
+        .is_asked_for_earlier_state = is_asked && rep->transfers.fill_awaited,
+        .is_stuck = rguard__is_stuck(rep)};
+    return rguard__judge(count, own);
+}
+
+/* A result that has come into doubt is judged once more, and every other verdict ends the wait. */
+static void judge(rguard_replica *rep)
+{
+    enum rguard_judgement verdict;
+    while ((verdict = present_verdict(rep, false)) != RGUARD_JUDGE_WAIT) {
+        carry_out(rep, verdict);
     }
 }
 
@@ -352,7 +330,9 @@ void rguard__blocked_frame(rguard_replica *rep, uint64_t peer, const uint8_t *bo
         answer(rep, peer, report.index);
     }
     if (report.wants_state && !is_loading && state_of(rep, report.index) == RGUARD_ENTRY_APPLIED) {
-        give_way(rep);
+        if (present_verdict(rep, true) == RGUARD_JUDGE_GIVE_WAY) {
+            carry_out(rep, RGUARD_JUDGE_GIVE_WAY);
+        }
         rguard__fill_peer(rep, peer, report.index);
     }
     rguard__blocked_process(rep);
