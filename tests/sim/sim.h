@@ -624,6 +624,7 @@ struct schedule
     /* These are the entries between two images (0: no images) and between two digests (0: every
      * 1024). */
     unsigned images, digests;
+    unsigned defaults;  /* The nodes get this number as options.defaults. */
     struct step *steps; /* The steps are sorted by time. */
     size_t n, capacity;
 };
@@ -634,6 +635,8 @@ void schedule_generate(struct schedule *s, uint64_t seed, unsigned nodes, bool f
 /* Generates a schedule that aims a few faults at one kind of defect (sim_profile.c). Returns -1 if
  * there is no such profile. */
 int schedule_profile(struct schedule *s, const char *profile, uint64_t seed, unsigned nodes);
+/* Lets the seed of a generated schedule choose its defaults. Call it when the steps are made. */
+void schedule_choose_defaults(struct schedule *s);
 /* Prints the name and the purpose of every profile. */
 void profile_list(FILE *to);
 /* Appends a copy of @step, without sorting. */

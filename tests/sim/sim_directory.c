@@ -139,13 +139,17 @@ static void start_again(struct node *n, vtime after)
 }
 
 /* Returns true if emptying @n leaves a majority with nothing, and one of that majority has never
- * heard of a leader. Such a node cannot tell the others that there is a cluster. */
+ * heard of a leader. Such a node cannot tell the others that there is a cluster. With the defaults
+ * of 0.5 no node at all may be left with anything of a cluster that has had a leader. */
 static bool makes_empty_majority(const struct node *n)
 {
     unsigned empty = 0, ignorant = 0;
     for (const struct node *x = n->w->nodes; x < n->w->nodes + n->w->n; x++) {
         empty += x == n || x->promise.last <= 1;
         ignorant += x != n && x->promise.last <= 1 && !x->emptied;
+    }
+    if (n->w->schedule->defaults != 0) {
+        return ignorant > 0 && empty == n->w->n && n->w->count.elections > 0;
     }
     return ignorant > 0 && empty > n->w->n / 2;
 }
@@ -204,6 +208,14 @@ static bool comparable(const struct node *n, size_t count)
     return all;
 }
 
+/* Appends the control entry by which a first leader in @term has given its cluster the @id. */
+static bool append_cluster_id(rguard_wal *log, uint64_t term, uint64_t id)
+{
+    static struct rguard_peers scratch;
+    rguard__control_entry_prepare(&scratch, RGUARD_CONTROL_CLUSTER_ID, id, 0);
+    return append(log, term, RAFT_BARRIER, scratch.identity.control, RGUARD_CONTROL_ENTRY_BYTES);
+}
+
 /* Gives the node the directory of a cluster with the same node ids, ports, indexes and terms, but
  * other commands. */
 static void step_foreign(struct node *n, bool has_id, vtime after)
@@ -218,7 +230,8 @@ static void step_foreign(struct node *n, bool has_id, vtime after)
     has_id = has_id || (!comparable(n, count) && excused(n->w, EXCUSE_NO_CLUSTER_ID));
     rguard_wal *log = open_log(n, 33000);
     RGUARD_ASSERT(log != NULL && append_first_configuration(log, w));
-    for (size_t i = 2; i <= count; i++) {
+    RGUARD_ASSERT(!has_id || append_cluster_id(log, w->model.v[1].term, id));
+    for (size_t i = has_id ? 3 : 2; i <= count; i++) {
         uint64_t what = id + i;
         memcpy(command + RGUARD_ENVELOPE_BYTES, &what, 8);
         rguard__envelope_write(command, &what, 8);

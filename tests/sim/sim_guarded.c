@@ -247,7 +247,8 @@ static int guarded_boot(struct node *n)
         .on_repeat = w->bugs.on_repeat,
         .watch = w->watched && !n->old,
         .log = on_log,
-        .log_user = n};
+        .log_user = n,
+        .defaults = w->schedule->defaults};
     const struct rguard__crash crash = n->crash;
     n->crash.magic = 0;
     const struct rguard_seams seams = {.user = n,

@@ -452,6 +452,47 @@ static void make_lost(struct maker *m)
     pass(m, 500, 1500);
 }
 
+/* Faults hit the bootstrap and the first election. With the defaults of 0.5 a voter is then removed,
+ * or loses its directory. Without them the manual does not promise to survive that. */
+static void make_founding(struct maker *m)
+{
+    m->at = 0;
+    for (uint64_t n = between(m, 1, 5); n > 0; n--) {
+        const uint64_t id = node(m), which = between(m, 0, 5);
+        const uint64_t ms = once_in(m, 2) ? between(m, 0, 25) : between(m, 140, 330);
+        const uint64_t lasts = between(m, 1, once_in(m, 2) ? 30 : 900);
+        if (which < 2) {
+            put(m, ms, STEP_KILL, id, lasts, 0, 0);
+        } else if (which == 2) {
+            put(m, ms, STEP_CRASH_AT, id, between(m, 1, 12), SIM_CRASH_RANDOM, lasts);
+        } else if (which == 3) {
+            put(m, ms, STEP_PAUSE, id, lasts, 0, 0);
+        } else if (which == 4) {
+            put(m, ms, STEP_PARTITION, UINT64_C(1) << id, 0, 0, 0);
+            put(m, ms + lasts, STEP_HEAL, 0, 0, 0, 0);
+        } else {
+            for (uint64_t each = 1; each <= m->s->nodes; each++) {
+                put(m, ms, STEP_PAUSE, each, 320, 0, 0); /* They all campaign when they wake. */
+            }
+        }
+    }
+    pass(m, 200, 900);
+    if (once_in(m, 3)) {
+        put(m, 0, STEP_KILL, 0, 20, 0, 0);
+        pass(m, 100, 400);
+    }
+    const uint64_t id = node(m), restart = between(m, 5, 100), which = between(m, 0, 3);
+    schedule_choose_defaults(m->s);
+    if (m->s->defaults != 0) {
+        put(m, 0,
+            which < 2    ? STEP_EMPTY
+            : which == 2 ? STEP_REMOVE
+                         : STEP_EARLY,
+            id, restart, 0, 0);
+    }
+    pass(m, 100, 400);
+}
+
 /* Nodes run a mix of releases while leaders change. */
 static void make_upgrade(struct maker *m)
 {
@@ -586,6 +627,7 @@ static const struct profile
     {"old_term", "a member forgets the term, and meets its old leader", make_old_term, 3},
     {"strangers", "a member has another cluster's directory", make_strangers, 5},
     {"lost", "a majority has lost its directories", make_lost, 5},
+    {"founding", "nodes miss the founding or the first election", make_founding, 5},
     {"upgrade", "the first release and this one in a cluster", make_upgrade, 5},
     {"reject", "entries keep failing, and no mitigation helps", make_reject, 5},
     {"tolerate", "entries need a mitigation, and their results may differ", make_tolerate, 5},
@@ -619,6 +661,7 @@ int schedule_profile(struct schedule *s, const char *profile, uint64_t seed, uns
         m.at += between(&m, 0, 100 * 1000) * US;
         profiles[i].make(&m);
         s->end = m.at + 200 * MS;
+        schedule_choose_defaults(s);
         schedule_sort(s);
         return 0;
     }

@@ -7,6 +7,8 @@
  *     412.077 crash 2 3 150
  *     ...
  *
+ * The line of settings may end with "defaults 500", which is the nodes' options.defaults.
+ *
  * Each seed enables only some kinds of fault (swarm testing). A run with nothing but pauses and
  * crashes reaches states that small doses of everything never would.
  *
@@ -81,9 +83,13 @@ void schedule_print(const struct schedule *s, FILE *to)
     char text[160];
     fprintf(to,
             "rguard-sim schedule\nseed %llu nodes %u beyond %d end %llu threshold %u trailing %u"
-            " think %u images %u digests %u\n",
+            " think %u images %u digests %u",
             (unsigned long long)s->seed, s->nodes, s->beyond, (unsigned long long)(s->end / MS),
             s->threshold, s->trailing, s->think_us, s->images, s->digests);
+    if (s->defaults != 0) {
+        fprintf(to, " defaults %u", s->defaults);
+    }
+    fputc('\n', to);
     for (size_t i = 0; i < s->n; i++) {
         step_text(&s->steps[i], text, sizeof text);
         fprintf(to, "%llu.%06llu %s\n", (unsigned long long)(s->steps[i].at / MS),
@@ -201,13 +207,17 @@ static const char *read_step(struct schedule *s, char *line)
 static const char *read_settings(struct schedule *s, const char *line)
 {
     unsigned long long seed, end;
-    int beyond;
+    int beyond, used = 0, all = 0;
     if (sscanf(line,
                "seed %llu nodes %u beyond %d end %llu threshold %u trailing %u think %u images %u "
-               "digests %u",
+               "digests %u%n defaults %u%n",
                &seed, &s->nodes, &beyond, &end, &s->threshold, &s->trailing, &s->think_us,
-               &s->images, &s->digests) != 9) {
+               &s->images, &s->digests, &used, &s->defaults, &all) < 9) {
         return "expected seed, nodes and the other settings";
+    }
+    if (line[all > 0 ? all : used] != '\0' ||
+        (s->defaults != 0 && s->defaults != RGUARD_DEFAULTS_0_5)) {
+        return "only \"defaults 0\" or \"defaults 500\" may follow the digests";
     }
     s->seed = seed;
     s->beyond = beyond != 0;
@@ -769,6 +779,18 @@ static void make_bugs(struct maker *m)
     }
 }
 
+/* Half of the seeds have the defaults of 0.5. With these no cluster is founded beside a node of
+ * release 0.1, which cannot say that it is empty. */
+void schedule_choose_defaults(struct schedule *s)
+{
+    s->defaults = sim_fork(s->seed, 72) % 2 != 0 ? RGUARD_DEFAULTS_0_5 : 0;
+    for (const struct step *x = s->steps; x < s->steps + s->n; x++) {
+        if (x->kind == STEP_RELEASE && x->at == 0 && x->arg[1] != 0) {
+            s->defaults = 0;
+        }
+    }
+}
+
 void schedule_generate(struct schedule *s, uint64_t seed, unsigned nodes, bool faults)
 {
     struct maker m = {.s = s, .random = sim_fork(seed, 1)};
@@ -812,5 +834,6 @@ void schedule_generate(struct schedule *s, uint64_t seed, unsigned nodes, bool f
         make_hangs(&m);
         make_bugs(&m);
     }
+    schedule_choose_defaults(s);
     schedule_sort(s);
 }
