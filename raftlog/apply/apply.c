@@ -210,8 +210,7 @@ void rguard__skip_entry(struct rguard_apply *ap, struct rguard_command c)
     const bool rejected = rguard__is_rejected(ap, c.index);
     RGUARD_TEST_ASSERT(rejected || c.index <= ap->durable.kept);
     if (rguard__verify_command(ap, &c, &copy) != 0) {
-        rguard__node_damaged(ap->node,
-                             "an entry is damaged in memory and cannot be read from the log");
+        rguard__node_end(ap->node, RGUARD_END_ENTRY_DAMAGED);
     }
     ap->command = c;
     ap->applied_bytes += c.buf.len;

@@ -281,7 +281,7 @@ void rguard__commit(struct rguard_apply *ap, uint64_t index, uint64_t term)
     if (rv != 0) {
         rguard__say(ap->node, RGUARD_LOG_ERROR, "engine cannot commit entry %llu: %s (%d)",
                     (unsigned long long)index, rguard_strerror(rv), rv);
-        rguard__node_die(ap->node, "the engine's storage failed");
+        rguard__node_end(ap->node, RGUARD_END_ENGINE_STORAGE);
     }
     ap->durable.committed = index;
 }

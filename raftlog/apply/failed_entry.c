@@ -105,7 +105,7 @@ static void remove_record(struct rguard_apply *ap)
         return;
     }
     if ((rv != 0 && rv != -ENOENT) || d->ops->sync_dir(d) != 0) {
-        rguard__node_die(ap->node, "its storage failed");
+        rguard__node_end(ap->node, RGUARD_END_STORAGE);
     }
     ap->history.is_recorded = false;
 }

@@ -84,7 +84,7 @@ static uint8_t *checked_session(const struct rguard_apply *ap, size_t i)
 {
     uint8_t *session = session_at(&ap->sessions.table, i);
     if (!is_intact(session)) {
-        rguard__node_damaged(ap->node, "the table of clients is damaged");
+        rguard__node_end(ap->node, RGUARD_END_SESSIONS_DAMAGED);
     }
     return session;
 }
@@ -108,7 +108,7 @@ static uint8_t *grow(struct rguard_apply *ap, size_t bytes)
             HEAD_BYTES + (n < RGUARD_MAX_CLIENTS ? n : RGUARD_MAX_CLIENTS) * RGUARD_SEAT_BYTES;
         void *grown = realloc(table->base, ap->sessions.capacity);
         if (grown == NULL) {
-            rguard__node_die(ap->node, "no memory for the table of clients");
+            rguard__node_end(ap->node, RGUARD_END_NO_MEMORY);
         }
         table->base = grown;
     }
@@ -265,7 +265,7 @@ void rguard__sessions_applied(struct rguard_apply *ap)
     rguard__put32(session, crc_of(session));
     if (ap->engine.put_seat != NULL &&
         ap->engine.put_seat(ap->engine.user, slot_of(t.client), session) != 0) {
-        rguard__node_die(ap->node, "the engine cannot store a client's answer");
+        rguard__node_end(ap->node, RGUARD_END_ANSWER_NOT_STORED);
     }
     if (RGUARD_FP_IF("raftlog/seat", "a bit flips in the number of a client's last write")) {
         session[NUMBER] ^= 1;

@@ -108,7 +108,7 @@ struct rguard_libraft
 struct rguard_restart
 {
     raft_index index; /* This is 0 if no restart is needed. */
-    const char *why;
+    enum rguard_end why;
 };
 
 /* ---- hooks.c --------------------------------------------------------------------------------- */

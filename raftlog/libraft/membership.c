@@ -20,9 +20,6 @@
  * configuration cannot be trusted for this, as an older one may have been applied since. So the
  * truncated entries themselves are examined. */
 
-#define LOST_CONFIGURATION \
-    "a configuration that was not committed is truncated; the one before it is read from the log"
-
 /* Returns the index of the first entry of @a that contradicts the log, or 0. */
 static raft_index conflict(const struct raft *r, const struct raft_append_entries *a)
 {
@@ -59,13 +56,13 @@ struct rguard_restart rguard__check_truncation(const struct raft *r,
         a->term >= r->current_term && rguard__log_matches(r, a->prev_log_index, a->prev_log_term);
     raft_index index = taken ? conflict(r, a) : 0;
     bool lost = index > r->commit_index && stays_in_force(r, index) && !RGUARD_TEST_OFF("d15");
-    return (struct rguard_restart){lost ? index : 0, LOST_CONFIGURATION};
+    return (struct rguard_restart){lost ? index : 0, RGUARD_END_LOST_CONFIGURATION};
 }
 
 struct rguard_restart rguard__libraft_truncated(const struct raft *r, raft_index index)
 {
     bool lost = index <= RGUARD_RAFT_CONF_INDEX(r) && !RGUARD_TEST_OFF("d15");
-    return (struct rguard_restart){lost ? index : 0, LOST_CONFIGURATION};
+    return (struct rguard_restart){lost ? index : 0, RGUARD_END_LOST_CONFIGURATION};
 }
 
 /* ---- D20: two leaders after a change of members ---------------------------------------------- */

@@ -65,7 +65,7 @@ bool rguard__staged_append(struct rguard_libraft *lr)
     lr->staged.n = 0;
     if (append(r, &s.first->raft, bufs, n) != 0) {
         if (rguard__log_last(r) != last) {
-            rguard__node_die(lr->node, "out of memory");
+            rguard__node_end(lr->node, RGUARD_END_NO_MEMORY);
         }
         lr->staged = s;
         return false;

@@ -55,8 +55,7 @@ struct rguard_restart rguard__drop_leftovers(const struct raft *r,
     bool in_the_way = s->term >= r->current_term && s->last_index > r->commit_index &&
                       rguard__log_term(r, s->last_index) > s->last_term &&
                       !rguard__has_snapshot_to_store(r) && !RGUARD_TEST_OFF("d26");
-    return (struct rguard_restart){in_the_way ? s->last_index : 0,
-                                   "entries that were not committed are in the way of a snapshot"};
+    return (struct rguard_restart){in_the_way ? s->last_index : 0, RGUARD_END_LEFTOVERS};
 }
 
 /* ---- D29: a large snapshot is sent again at each heartbeat ----------------------------------- */

@@ -93,7 +93,7 @@ static void note(struct rguard_peers *ps, uint64_t index, const struct raft_buff
     } else if (kind == RGUARD_CONTROL_REJECT && a < index &&
                rguard__rejections_add(&ps->node->rejections, a, index,
                                       rguard__log_begins(ps->node)) != 0) {
-        rguard__node_die(ps->node, "no memory for the list of rejected entries");
+        rguard__node_end(ps->node, RGUARD_END_NO_MEMORY);
     }
 }
 
@@ -144,7 +144,7 @@ static void die_on_error(struct rguard_peers *ps, int rv)
     if (rv != 0) {
         rguard__say(ps->node, RGUARD_LOG_ERROR, "cannot store this member's identity: %s",
                     rguard_strerror(rv));
-        rguard__node_die(ps->node, "its storage failed");
+        rguard__node_end(ps->node, RGUARD_END_STORAGE);
     }
 }
 

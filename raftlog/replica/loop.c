@@ -312,13 +312,13 @@ static void follow_role(rguard_replica *rep)
 static void end_if_failed(rguard_replica *rep)
 {
     if (!rguard__may(&rep->node, RGUARD_MAY_STORE)) {
-        rguard__node_die(&rep->node, "its storage failed");
+        rguard__node_end(&rep->node, RGUARD_END_STORAGE);
     }
     if (rguard__role(rep->raft) == RAFT_UNAVAILABLE &&
         rep->node.state.recovery != RGUARD_LADDER_POISONED) {
         rguard__say(&rep->node, RGUARD_LOG_ERROR, "libraft became unavailable: %s",
                     raft_errmsg(rep->raft)[0] != '\0' ? raft_errmsg(rep->raft) : "no message");
-        rguard__node_die(&rep->node, "libraft cannot continue");
+        rguard__node_end(&rep->node, RGUARD_END_LIBRAFT);
     }
 }
 

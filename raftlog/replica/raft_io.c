@@ -52,7 +52,7 @@ static int io_append(struct raft_io *io, struct raft_io_append *req,
         return RAFT_BADROLE;
     }
     if (!rguard__entries_intact(entries, n)) {
-        rguard__node_damaged(&rep->node, "a command was damaged in memory before it was appended");
+        rguard__node_end(&rep->node, RGUARD_END_PROPOSAL_DAMAGED);
     }
     RGUARD_FP_POINT("raftlog/append", "before entries go to the log");
     struct rguard_append *a = rguard__append_new(&rep->storage, n);
@@ -61,7 +61,7 @@ static int io_append(struct raft_io *io, struct raft_io_append *req,
     }
     uint64_t last = rguard_wal_last_index(rep->node.wal);
     if (last + n != rguard__log_last(rep->raft) && !goes_on()) {
-        rguard__node_damaged(&rep->node, "the log in memory and the log on disk have come apart");
+        rguard__node_end(&rep->node, RGUARD_END_LOGS_DIFFER);
     }
     *a = (struct rguard_append){.user = rep, .req = req, .cb = cb};
     int rv = append(rep, a, entries, n);

@@ -408,9 +408,9 @@ void rguard__before_exit(struct rguard_node *node, const char *why, bool restart
 void rguard__storage_failed(rguard_replica *rep, int status, const char *what);
 /* Makes term and vote durable. An error is returned after rguard__storage_failed() was called. */
 int rguard__store_vote(rguard_replica *rep);
-/* Waits until the queued truncation of the log is durable, and then ends the process for the reason
- * @why. It is for cases that libraft handles correctly only at a restart. */
-__attribute__((noreturn)) void rguard__start_over(rguard_replica *rep, const char *why);
+/* Waits until the queued truncation of the log is durable, and then ends the process for
+ * @cause. It is for cases that libraft handles correctly only at a restart. */
+__attribute__((noreturn)) void rguard__start_over(rguard_replica *rep, enum rguard_end cause);
 
 /* ---- membership.c ---------------------------------------------------------------------------- */
 

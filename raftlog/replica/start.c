@@ -83,7 +83,7 @@ void rguard__replica_begin(rguard_replica *rep, enum rguard_bootstrap_decision b
     if (begin != RGUARD_BOOTSTRAP_UNDECIDED &&
         take_part(rep, begin == RGUARD_BOOTSTRAP_NEW, why, sizeof why) != 0) {
         rguard__say(&rep->node, RGUARD_LOG_ERROR, "%s", why);
-        rguard__node_die(&rep->node, "it cannot take part");
+        rguard__node_end(&rep->node, RGUARD_END_START_FAILED);
     }
 }
 

@@ -145,12 +145,9 @@ int rguard__store_vote(rguard_replica *rep)
     return rv;
 }
 
-void rguard__start_over(rguard_replica *rep, const char *why)
+void rguard__start_over(rguard_replica *rep, enum rguard_end cause)
 {
     /* From now on completed appends are not reported to libraft. */
     rguard__set_storage_failed(&rep->node);
-    if (rguard_wal_flush(rep->node.wal) != 0) {
-        rguard__node_die(&rep->node, why);
-    }
-    rguard__node_restart(&rep->node, why);
+    rguard__node_end(&rep->node, rguard_wal_flush(rep->node.wal) != 0 ? RGUARD_END_STORAGE : cause);
 }

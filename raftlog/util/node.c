@@ -1,7 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The services that every module gets from its node: log messages, events, the clock and timers,
- * the end of the process, and marker files. Nothing here calls into another module of raftlog,
- * except through a pointer in the node. */
+ * and marker files. Nothing here calls into another module of raftlog. */
 #include "guard/support/output.h"
 #include "guard/violation/report.h"
 #include "guard/violation/restart.h"
@@ -171,37 +170,6 @@ int rguard__take_struct(void *out, size_t size, const void *in, size_t least)
         }
     }
     return 0;
-}
-
-/* Tells the replica that the process ends. In a simulator only the node does. */
-static void before_the_end(struct rguard_node *node, const char *why, bool restarts)
-{
-    if (node->seams.die == NULL) {
-        rguard__output_ending();
-    }
-    node->on_fatal(node, why, restarts);
-}
-
-void rguard__node_die(struct rguard_node *node, const char *why)
-{
-    before_the_end(node, why, false);
-    rguard__abort_on_purpose();
-}
-
-void rguard__node_restart(struct rguard_node *node, const char *why)
-{
-    const bool restarts = node->restarts && rguard__restarts();
-    before_the_end(node, why, restarts);
-    if (restarts) {
-        rguard__restart();
-    }
-    rguard__abort_on_purpose();
-}
-
-void rguard__node_damaged(struct rguard_node *node, const char *why)
-{
-    node->memory_damaged = true;
-    rguard__node_restart(node, why);
 }
 
 uint64_t rguard__now(const struct rguard_node *node)

@@ -6,6 +6,7 @@
 #define RGUARD_RAFTLOG_UTIL_H
 
 #include "guard/violation/crash.h"
+#include "raftlog/util/end.h"
 #include "raftlog/util/failed_entry.h"
 #include "raftlog/util/state.h"
 #include "raftlog/util/timeout.h"
@@ -161,10 +162,9 @@ struct rguard_node
         RGUARD_DAMAGE_STATE
     } damage;
 
-    /* True once rguard__node_damaged() was called. */
+    /* True if the process ends because the library's own memory is damaged. */
     bool memory_damaged;
-    /* rguard__node_die() and rguard__node_restart() call this before the process ends, or
-     * @restarts. It is the only call from a lower module up into replica/. */
+    /* rguard__node_end() calls this before the process ends, or @restarts. It is the only call from a lower module up into replica/. */
     void (*on_fatal)(struct rguard_node *node, const char *why, bool restarts);
 };
 
@@ -195,9 +195,6 @@ __attribute__((noreturn)) void rguard__node_die(struct rguard_node *node, const 
 /* Works as rguard__node_die() for a state that a new process image cures. Where the policy says so,
  * the process is restarted in place instead of ending. */
 __attribute__((noreturn)) void rguard__node_restart(struct rguard_node *node, const char *why);
-/* Works as rguard__node_restart(), after damage to the library's own memory. The engine's state may
- * share that damage, so the next image does not keep it. */
-__attribute__((noreturn)) void rguard__node_damaged(struct rguard_node *node, const char *why);
 /* Returns the channel's clock, in milliseconds. */
 uint64_t rguard__now(const struct rguard_node *node);
 /* Sets timer @which to fire once, in @ms milliseconds. */

@@ -126,7 +126,7 @@ static bool prepare(struct rguard_libraft *lr, struct raft_message *m)
         case RAFT_APPEND_ENTRIES:
             lr->adapter.stale = m->append_entries.term < r->current_term;
             if (!lr->adapter.stale && overrules_committed(r, &m->append_entries)) {
-                rguard__node_die(lr->node, "the leader's log contradicts a committed entry");
+                rguard__node_end(lr->node, RGUARD_END_COMMIT_CONTRADICTED);
             }
             return true;
         case RAFT_INSTALL_SNAPSHOT:
@@ -156,7 +156,7 @@ static void receive(struct raft_io *io, struct raft_message *m)
     lr->adapter.stale = false;
     if (!lr->raft->legacy.closing &&
         (!lr->adapter.stepped || raft_last_index(lr->raft) != rguard__log_last(lr->raft))) {
-        rguard__node_die(lr->node, "libraft cannot continue"); /* It has swallowed an error. */
+        rguard__node_end(lr->node, RGUARD_END_LIBRAFT); /* It has swallowed an error. */
     }
     (void)rguard__legacy_leave(lr);
 }

@@ -81,7 +81,7 @@ static void apply_change(struct rguard_libraft *lr, const struct raft_buffer *bu
     struct raft_change *req = r->legacy.change;
     raft_configuration_close(&r->configuration_committed);
     if (rguard__conf_of_entry(buf, &r->configuration_committed) != 0) {
-        rguard__node_die(lr->node, "a committed configuration cannot be read");
+        rguard__node_end(lr->node, RGUARD_END_BAD_CONFIGURATION);
     }
     r->configuration_committed_index = r->last_applied;
     if (r->configuration_uncommitted_index == r->last_applied) {

@@ -135,7 +135,7 @@ static int io_append(struct raft_io *io, struct raft_io_append *req,
     struct rguard_libraft *lr = rguard__adapted(io);
     struct append *a = raft_malloc(sizeof *a);
     if (a == NULL) {
-        rguard__node_die(lr->node, "out of memory");
+        rguard__node_end(lr->node, RGUARD_END_NO_MEMORY);
     }
     *a = (struct append){{.data = lr}, req, cb, lr->raft->current_term, rguard__log_last(lr->raft)};
     place_configuration(lr->raft, n);
@@ -149,7 +149,7 @@ static int io_append(struct raft_io *io, struct raft_io_append *req,
         return rv;
     }
     if (rguard__may(lr->node, RGUARD_MAY_STORE)) {
-        rguard__node_die(lr->node, "libraft cannot take back an entry that was refused");
+        rguard__node_end(lr->node, RGUARD_END_LIBRAFT_KEEPS_ENTRY);
     }
     return 0; /* This loop step ends the process. */
 }
@@ -173,7 +173,7 @@ static int io_install(struct raft_io *io, unsigned trailing, struct raft_io_snap
     req->cb = cb;
     RGUARD_RAFT_PUT(lr->raft).data = req;
     if (lr->io.snapshot_put(&lr->io, trailing, &RGUARD_RAFT_PUT(lr->raft), s, installed) != 0) {
-        rguard__node_die(lr->node, "a snapshot that replaces the log could not be stored");
+        rguard__node_end(lr->node, RGUARD_END_INSTALL_NOT_STORED);
     }
     return 0;
 }

@@ -161,7 +161,7 @@ static void recover(rguard_replica *rep, struct attempt *a, int rv)
     RGUARD_ASSERT(!ap->applying);
     /* libraft 0.22 still applies entries in the call in which storage has failed. */
     if (!rguard__may(&rep->node, RGUARD_MAY_STORE)) {
-        rguard__node_die(&rep->node, "its storage failed");
+        rguard__node_end(&rep->node, RGUARD_END_STORAGE);
     }
     if (rv == RGUARD_EVIOLATION) {
         note_violation(rep, a, &f);
@@ -220,8 +220,7 @@ static void contain(rguard_replica *rep, struct attempt *a, bool keeps_proposer)
     const int rv = rguard__verify_command(&rep->apply, &a->c, &a->copy);
     rguard_trace(RGUARD_TRACE_WAL_VERIFIED, a->c.term, a->c.index, 0, a->c.index);
     if (rv != 0) {
-        rguard__node_restart(&rep->node,
-                             "the entry is damaged in memory and cannot be read from the log");
+        rguard__node_end(&rep->node, RGUARD_END_ENTRY_DAMAGED);
     }
 }
 
@@ -271,10 +270,9 @@ static void execute(rguard_replica *rep, struct attempt *a, struct rguard_failur
         rguard__reload(rep, rguard__engine_index(&rep->node, rep->raft));
         rguard__poison_limit(ap, RGUARD_GIVEN_UP_FOR_PROCESS);
     } else if (may_end) {
-        const char *why = f.kind == RGUARD_FAILURE_ERROR
-                              ? "a replica that skips an entry has diverged"
-                              : rguard__why_no_reload(rep);
-        (how == RGUARD_ROLLBACK_RESTART ? rguard__node_restart : rguard__node_die)(&rep->node, why);
+        RGUARD_ASSERT((how == RGUARD_ROLLBACK_RESTART) == rep->node.restarts);
+        rguard__node_end(&rep->node, f.kind == RGUARD_FAILURE_ERROR ? RGUARD_END_APPLY_ERROR
+                                                                    : rguard__why_no_reload(rep));
     }
 }
 

@@ -74,8 +74,7 @@ void rguard__skip_rejected(rguard_replica *rep, struct rguard_command c)
     char name[64];
     void *copy = NULL;
     if (rguard__verify_command(&rep->apply, &c, &copy) != 0) {
-        rguard__node_damaged(&rep->node,
-                             "an entry is damaged in memory and cannot be read from the log");
+        rguard__node_end(&rep->node, RGUARD_END_ENTRY_DAMAGED);
     }
     rguard__skip_entry(&rep->apply, c);
     const struct iovec bytes = rguard__command_bytes(&c.buf);

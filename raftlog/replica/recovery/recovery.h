@@ -59,8 +59,8 @@ void rguard__say_policy(const rguard_replica *rep);
 int rguard__hook_violations(rguard_replica *rep);
 /* Stops the signal handler from sending this replica's handover message on a memory fault. */
 void rguard__unhook_violations(rguard_replica *rep);
-/* Returns the words for why the process image ends, where damage is not cured by a rollback. */
-const char *rguard__why_no_reload(const rguard_replica *rep);
+/* Returns why the process image ends, where damage is not cured by a rollback. */
+enum rguard_end rguard__why_no_reload(const rguard_replica *rep);
 /* Steps down, and makes the replica POISONED. The log gets @why, and the operator's @remedy. */
 void rguard__poison_replica(rguard_replica *rep, const char *why, const char *remedy);
 /* Handles the damage @v to the engine's state, found between two applies. The replica stops all

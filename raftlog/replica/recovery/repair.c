@@ -545,7 +545,7 @@ static void discard_and_reopen(rguard_replica *rep, uint64_t term)
     }
     if (rv != 0) {
         rguard__say(&rep->node, RGUARD_LOG_ERROR, "re-sync: %s %s", rguard_strerror(rv), why);
-        rguard__node_die(&rep->node, "its storage failed");
+        rguard__node_end(&rep->node, RGUARD_END_STORAGE);
     }
     if (diverged) {
         h->notes.flags = RGUARD_NOTE_RESYNCED;
@@ -569,7 +569,7 @@ static bool resync_now(rguard_replica *rep, uint64_t term)
     if (rguard__has_started(&rep->node)) {
         h->notes.flags |= RGUARD_NOTE_DIVERGED;
         if (rguard__notes_store(&rep->node, &h->notes) == 0) {
-            rguard__node_restart(&rep->node, "its state is wrong, and the next process re-syncs");
+            rguard__node_end(&rep->node, RGUARD_END_RESYNC);
         }
         /* The record was not stored. The pause grows each time, or no other member would get a
          * grant. */

@@ -73,11 +73,11 @@ void rguard__unhook_violations(rguard_replica *rep)
 
 /* ---- when no rollback helps ------------------------------------------------------------------ */
 
-const char *rguard__why_no_reload(const rguard_replica *rep)
+enum rguard_end rguard__why_no_reload(const rguard_replica *rep)
 {
-    return rep->node.opt.policy == RGUARD_POLICY_REWIND    ? "what else was hit is not known"
-           : rep->node.opt.policy == RGUARD_POLICY_RESTART ? "policy is restart"
-                                                           : "policy is abort";
+    return rep->node.opt.policy == RGUARD_POLICY_REWIND    ? RGUARD_END_EXTENT_UNKNOWN
+           : rep->node.opt.policy == RGUARD_POLICY_RESTART ? RGUARD_END_POLICY_RESTART
+                                                           : RGUARD_END_POLICY_ABORT;
 }
 
 void rguard__poison_replica(rguard_replica *rep, const char *why, const char *remedy)
@@ -138,7 +138,7 @@ void rguard__contain_damage(rguard_replica *rep, struct rguard_violation *v)
         if (rep->recovery.from_oldest) {
             rguard__snapshot_distrust(&rep->storage);
         }
-        rguard__node_restart(&rep->node, rguard__why_no_reload(rep));
+        rguard__node_end(&rep->node, rguard__why_no_reload(rep));
     }
     rguard__set_recovery_state(rep, RGUARD_LADDER_CONTAINED);
     if (may_be_in_images(v)) {
@@ -294,7 +294,7 @@ void rguard__reload(rguard_replica *rep, uint64_t to)
         if (rep->recovery.from_oldest) {
             rguard__snapshot_distrust(&rep->storage);
         }
-        rguard__node_restart(&rep->node, "the state can no longer be trusted");
+        rguard__node_end(&rep->node, RGUARD_END_NOT_LOADED);
     }
     rguard_trace(RGUARD_TRACE_WAL_VERIFIED, rguard__term(r), to, 0, to);
     rguard__set_recovery_state(rep, RGUARD_LADDER_LOG_VERIFIED);
@@ -355,8 +355,7 @@ void rguard__follow_verdict(rguard_replica *rep, enum rguard_verdict verdict)
             break;
         case RGUARD_VERDICT_DIFFERS:
             rguard__snapshot_distrust(&rep->storage);
-            rguard__node_restart(&rep->node,
-                                 "content digest differs from a peer's after a rollback");
+            rguard__node_end(&rep->node, RGUARD_END_DIGEST_DIFFERS);
     }
 }
 
