@@ -5,8 +5,12 @@
 /* The names of all files that raftguard keeps in a node's data directory. The header is not
  * installed. The names are part of the on-disk format, so they never change.
  *
- * raftlog's names are here too, because the log has to recognise some of them: rguard_wal_open()
- * removes their temporary files, and a re-sync moves snapshots into quarantine. */
+ * Each name has a row in the table of wal/recovery/data_dir.c, which says what opening, cleaning,
+ * a re-sync and a conversion do with the file. raftlog's names are here too, because the log does
+ * some of that. */
+
+#include <stdbool.h>
+#include <stddef.h>
 
 /* ---- the log ---- */
 
@@ -30,8 +34,6 @@
 
 /* A snapshot is named "snapshot-<index>-<term>", with both numbers in 20 digits. */
 #define RGUARD_PREFIX_SNAPSHOT "snapshot-"
-/* This fnmatch() pattern, with FNM_EXTMATCH, tells snapshots from an application's own files. */
-#define RGUARD_PATTERN_SNAPSHOT RGUARD_PREFIX_SNAPSHOT "+([0-9-])"
 /* This file records an entry whose apply has failed. */
 #define RGUARD_FILE_POISON "poison"
 /* "rejected-<index>" begins with the program's bytes of a command that the cluster has rejected. */
@@ -57,6 +59,8 @@
 #define RGUARD_FILE_ADDRESSES "addresses"
 /* This file exists while a backup is being restored into the directory. */
 #define RGUARD_FILE_RESTORING "restoring"
+/* This file keeps raft_uv out of the directory of a program that was written for it. */
+#define RGUARD_FILE_FENCE "metadata1"
 /* A violation leaves "bundle-<index>", or in a host's directory "bundle-<group>-<index>". */
 #define RGUARD_PREFIX_BUNDLE  "bundle-"
 #define RGUARD_PATTERN_BUNDLE RGUARD_PREFIX_BUNDLE "+([0-9])?(-+([0-9]))"
@@ -93,6 +97,8 @@
 /* "copied-<digest>" identifies the data that a first start has refused, and has copied into
  * quarantine. */
 #define RGUARD_MARKER_COPIED "copied"
+/* There are this many kinds of marker. */
+#define RGUARD_MARKERS 9u
 
 /* ---- temporary files ---- */
 
@@ -106,6 +112,42 @@
 #define RGUARD_FOLDER_TMP_FILES RGUARD_PREFIX_TMP "files"
 /* What is left of a damaged shared log is copied into this folder, which then takes its place. */
 #define RGUARD_FOLDER_TMP_LOG RGUARD_PREFIX_TMP RGUARD_FOLDER_LOG
+
+/* ---- the table ---- */
+
+/* A row describes one kind of file. */
+struct rguard_dir_row
+{
+    /* In this name '#' stands for one digit, '+' for one or more, and a final '*' for any text. */
+    const char *pattern;
+    /* This is the first release that writes the file. */
+    const char *since;
+    /* This says what a lone replica makes of the file in a directory that has no log. */
+    enum {
+        RGUARD_DIR_KEEP,   /* It stays, and a log is created beside it. */
+        RGUARD_DIR_DROP,   /* The same, but it is removed if there is no snapshot either. */
+        RGUARD_DIR_REFUSE, /* It shows that the directory is somebody else's, or unfinished. */
+        RGUARD_DIR_IS_LOG  /* It is a part of the log. */
+    } without_log;
+    /* This says what is removed when the log is opened, because a killed process has left it. */
+    enum { RGUARD_DIR_NOTHING, RGUARD_DIR_ITS_TMP, RGUARD_DIR_ITSELF } cleaned;
+    /* This says what a re-sync does with the file when it gives up the whole log. */
+    enum { RGUARD_DIR_STAYS, RGUARD_DIR_QUARANTINED } in_resync;
+    /* This says what a conversion to raft_uv's format does with the file. */
+    enum {
+        RGUARD_DIR_LEFT,   /* It is not copied. */
+        RGUARD_DIR_COPIED, /* It is copied, because the name may be that of a program's own file. */
+        RGUARD_DIR_PENDING /* It records work that raft_uv could not finish, and is refused. */
+    } in_conversion;
+};
+
+/* Returns the table, and sets *@n to its number of rows. The markers are its first rows. */
+const struct rguard_dir_row *rguard__dir_rows(size_t *n);
+/* Returns the row for the file @name, or NULL if raftguard has no such file. */
+const struct rguard_dir_row *rguard__dir_row(const char *name);
+/* Tells whether a log may be created beside the file @name. The beginning of a name is enough for
+ * that, so that a copy such as "snapshot-old" is no obstacle. */
+bool rguard__dir_may_precede_log(const char *name);
 
 struct rguard_disk;
 

@@ -16,10 +16,10 @@
 
 #include <dirent.h>
 #include <errno.h>
-#include <fnmatch.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <unistd.h>
 
 /* Opens node->disk, for snapshots and small files, unless it is open. */
 static int open_disk(struct rguard_node *node)
@@ -236,6 +236,7 @@ int rguard__storage_open(struct rguard_node *node, char *errmsg, size_t cap)
                     report.message);
     }
     rv = open_disk(node);
+    rv = rv != 0 ? rv : rguard__markers_load(node);
     if (rv != 0) {
         return rguard__fail(errmsg, cap, rv, "%s: %s", node->opt.dir, rguard_strerror(rv));
     }
@@ -261,32 +262,8 @@ void rguard__say_backend(struct rguard_node *node)
  * file system's own files, and the leftovers of an interrupted first start or of a removed log. */
 static bool may_precede_a_log(const char *name)
 {
-    static const char *const exact[] = {".",
-                                        "..",
-                                        "lost+found",
-                                        RGUARD_FILE_LOCK,
-                                        RGUARD_FILE_POISON,
-                                        RGUARD_FILE_MITIGATIONS,
-                                        RGUARD_FILE_CRASH,
-                                        RGUARD_FILE_KILLS,
-                                        RGUARD_FILE_REPAIR_STATE,
-                                        RGUARD_FILE_JOURNAL,
-                                        RGUARD_FILE_VOTE_FLOOR};
-    static const char *const begin[] = {RGUARD_PREFIX_TMP,         RGUARD_PREFIX_SNAPSHOT,
-                                        RGUARD_PREFIX_QUARANTINE,  RGUARD_MARKER_TORN "-",
-                                        RGUARD_MARKER_SOURCE "-",  RGUARD_MARKER_REFUSED "-",
-                                        RGUARD_MARKER_FOUNDER "-", RGUARD_PREFIX_BUNDLE};
-    for (size_t i = 0; i < sizeof exact / sizeof exact[0]; i++) {
-        if (strcmp(name, exact[i]) == 0) {
-            return true;
-        }
-    }
-    for (size_t i = 0; i < sizeof begin / sizeof begin[0]; i++) {
-        if (strncmp(name, begin[i], strlen(begin[i])) == 0) {
-            return true;
-        }
-    }
-    return false;
+    return strcmp(name, ".") == 0 || strcmp(name, "..") == 0 || strcmp(name, "lost+found") == 0 ||
+           rguard__dir_may_precede_log(name);
 }
 
 /* This summary says which kinds of file a directory has. */
@@ -303,11 +280,13 @@ static struct contents contents_of(const char *dir)
     DIR *d = opendir(dir);
     for (const struct dirent *e; d != NULL && (e = readdir(d)) != NULL;) {
         size_t len = strlen(e->d_name);
-        const bool of_log = strcmp(e->d_name, RGUARD_FILE_META) == 0 ||
+        const struct rguard_dir_row *row = rguard__dir_row(e->d_name);
+        const bool of_log = (row != NULL && row->without_log == RGUARD_DIR_IS_LOG) ||
                             (len > 4 && strcmp(e->d_name + len - 4, RGUARD_SUFFIX_SEGMENT) == 0);
         c.ours = c.ours || of_log;
         c.log = c.log || (of_log && !may_precede_a_log(e->d_name));
-        c.snapshots = c.snapshots || fnmatch(RGUARD_PATTERN_SNAPSHOT, e->d_name, FNM_EXTMATCH) == 0;
+        c.snapshots =
+            c.snapshots || (row != NULL && strstr(e->d_name, RGUARD_PREFIX_SNAPSHOT) == e->d_name);
         if (!may_precede_a_log(e->d_name)) {
             snprintf(c.other, sizeof c.other, "%.63s", e->d_name);
         }
@@ -321,6 +300,22 @@ static struct contents contents_of(const char *dir)
 static bool has_lost_its_log(const struct contents *c)
 {
     return !c->log && c->snapshots && !RGUARD_TEST_OFF("lost_log");
+}
+
+/* Removes the markers that speak of a log and snapshots which are gone. One that stays only makes
+ * the replica more careful than it need be. */
+static void drop_stale_markers(const char *dir)
+{
+    DIR *d = opendir(dir);
+    for (const struct dirent *e; d != NULL && (e = readdir(d)) != NULL;) {
+        const struct rguard_dir_row *row = rguard__dir_row(e->d_name);
+        if (row != NULL && row->without_log == RGUARD_DIR_DROP) {
+            (void)unlinkat(dirfd(d), e->d_name, 0);
+        }
+    }
+    if (d != NULL) {
+        closedir(d);
+    }
 }
 
 int rguard__real_log(void *user, const char *dir, const struct rguard_wal_options *options,
@@ -343,6 +338,8 @@ int rguard__real_log(void *user, const char *dir, const struct rguard_wal_option
     if (rv == 0 && has_lost_its_log(&c)) {
         snprintf(report->message, sizeof report->message,
                  "only snapshots were left: whatever was written after the newest is lost here");
+    } else if (rv == 0 && !c.ours && !c.snapshots && (options == NULL || !options->read_only)) {
+        drop_stale_markers(dir);
     }
     return rv;
 }

@@ -6,6 +6,7 @@
 #include "guard/violation/restart.h"
 #include "raftlog/util/util.h"
 
+#include <raftguard/data_dir.h>
 #include <raftguard/testing.h>
 
 #include <errno.h>
@@ -275,51 +276,87 @@ void rguard__event(const struct rguard_node *node, const char *name, const char 
 /* ---- markers --------------------------------------------------------------------------------- */
 
 /* A marker file tells the next process something about the state or the log. It is empty, and its
- * name holds a word and an index. So it cannot be torn, and needs no block on a full disk. */
+ * name holds a word and a number. So it cannot be torn, and needs no block on a full disk.
+ *
+ * Invariant: node->markers has, for each word, the highest number in the directory. It may have a
+ * higher one after the directory could not be listed. */
 
 #define NAME_BYTES 64
 
-/* A search of the directory for the highest index among the marker files named <word>-<index>. */
-struct search
+static const char *name_of(char name[NAME_BYTES], const char *word, uint64_t number)
 {
-    const char *word;
-    uint64_t index;
-};
-
-static const char *name_of(char name[NAME_BYTES], const char *word, uint64_t index)
-{
-    snprintf(name, NAME_BYTES, "%s-%" PRIu64, word, index);
+    snprintf(name, NAME_BYTES, "%s-%" PRIu64, word, number);
     return name;
 }
 
-static int look_at(void *user, const char *file)
+/* Returns the place of the file @name in the table of the directory, or SIZE_MAX if it has none. */
+static size_t place_of(const char *name)
 {
-    struct search *s = user;
+    size_t n;
+    const struct rguard_dir_row *row = rguard__dir_row(name);
+    return row != NULL ? (size_t)(row - rguard__dir_rows(&n)) : SIZE_MAX;
+}
+
+static size_t slot_of(const char *word)
+{
     char name[NAME_BYTES];
-    const char *dash = strchr(file, '-');
-    const uint64_t index = dash != NULL ? strtoull(dash + 1, NULL, 10) : 0;
-    if (index > s->index && strcmp(file, name_of(name, s->word, index)) == 0) {
-        s->index = index;
+    const size_t slot = place_of(name_of(name, word, 0));
+    RGUARD_ASSERT(slot < RGUARD_MARKERS);
+    return slot;
+}
+
+/* Notes the file @name in @markers, if it is a marker whose number is written as name_of() does. */
+static int note_marker(void *markers, const char *name)
+{
+    char canonical[NAME_BYTES];
+    const size_t slot = place_of(name);
+    if (slot < RGUARD_MARKERS) {
+        uint64_t *highest = &((struct rguard_markers *)markers)->highest[slot];
+        const char *dash = strrchr(name, '-');
+        const uint64_t number = strtoull(dash + 1, NULL, 10);
+        if (number > *highest && strcmp(dash, name_of(canonical, "", number)) == 0) {
+            *highest = number;
+        }
     }
     return 0;
 }
 
-int rguard__marker_find(const struct rguard_node *node, const char *word, uint64_t *index)
+/* The markers mirror the directory, which a caller with a constant node may change too. */
+static struct rguard_markers *markers_of(const struct rguard_node *node)
 {
-    struct search s = {word, 0};
-    int rv = node->disk->ops->list(node->disk, look_at, &s);
-    *index = s.index;
+    return (struct rguard_markers *)(uintptr_t)&node->markers;
+}
+
+int rguard__markers_load(const struct rguard_node *node)
+{
+    struct rguard_markers found = {{0}};
+    const int rv = node->disk->ops->list(node->disk, note_marker, &found);
+    if (rv == 0) {
+        *markers_of(node) = found;
+    }
     return rv;
 }
 
-int rguard__marker_make(const struct rguard_node *node, const char *word, uint64_t index)
+uint64_t rguard__marker(const struct rguard_node *node, const char *word)
 {
-    RGUARD_TEST_ASSERT(strchr(word, '-') == NULL);
+    return node->markers.highest[slot_of(word)];
+}
+
+int rguard__marker_find(const struct rguard_node *node, const char *word, uint64_t *number)
+{
+    *number = rguard__marker(node, word);
+    return 0;
+}
+
+int rguard__marker_make(const struct rguard_node *node, const char *word, uint64_t number)
+{
     struct rguard_disk *d = node->disk;
     struct rguard_file *f;
     char name[NAME_BYTES];
-    int rv = d->ops->open(d, name_of(name, word, index), O_RDWR | O_CREAT, &f);
+    uint64_t *highest = &markers_of(node)->highest[slot_of(word)];
+    int rv = d->ops->open(d, name_of(name, word, number), O_RDWR | O_CREAT, &f);
     if (rv == 0) {
+        *highest = number > *highest ? number : *highest;
         d->ops->close(d, f);
         rv = d->ops->sync_dir(d);
     }
@@ -327,14 +364,14 @@ int rguard__marker_make(const struct rguard_node *node, const char *word, uint64
 }
 
 /* The directory is synced first, so that earlier removals are durable before the marker goes. A
- * marker that stays, or comes back, only makes the next process more careful than it need be. */
+ * marker that stays, or comes back, only makes the next process more careful than it need be. The
+ * listing after each removal finds the next lower number. */
 void rguard__marker_drop(const struct rguard_node *node, const char *word)
 {
     struct rguard_disk *d = node->disk;
     char name[NAME_BYTES];
-    uint64_t index;
     int rv = d->ops->sync_dir(d);
-    while (rv == 0 && rguard__marker_find(node, word, &index) == 0 && index != 0) {
-        rv = d->ops->unlink(d, name_of(name, word, index));
+    while (rv == 0 && rguard__markers_load(node) == 0 && rguard__marker(node, word) != 0) {
+        rv = d->ops->unlink(d, name_of(name, word, rguard__marker(node, word)));
     }
 }

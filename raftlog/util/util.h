@@ -13,6 +13,7 @@
 #include "raftlog/util/vote_floor.h"
 
 #include <raftguard/channel.h>
+#include <raftguard/data_dir.h>
 #include <raftguard/disk.h>
 #include <raftguard/raftlog.h>
 #include <raftguard/wal.h>
@@ -127,6 +128,11 @@ struct rguard_node
     /* This is the node's slot in the watchdog's shared page, or NULL if it has none of its own. */
     struct rguard_watchdog_slot *watchdog_slot;
     struct rguard_disk *disk; /* Snapshots and other small files go through this handle. */
+    /* These are the markers in the directory, in the order of its table. Only node.c uses them. */
+    struct rguard_markers
+    {
+        uint64_t highest[RGUARD_MARKERS];
+    } markers;
     /* This is a copy of the node's identity in the log's metadata: its cluster id, and whether it
      * has lost data. protocol/cluster_id.c keeps it up to date. */
     struct rguard_wal_member member;
@@ -362,14 +368,18 @@ static inline bool rguard__has_request_id(const struct raft_buffer *entry)
 /* Decodes the request id of @entry into @t. Returns false if it has none. */
 bool rguard__request_id_read(const struct raft_buffer *entry, struct rguard_request_id *t);
 
-/* ---- node.c: a marker is an empty file, named <word>-<index>, for the next process ----------- */
+/* ---- node.c: a marker is an empty file, named <word>-<number>, for the next process ---------- */
 
-/* Sets *@index to the highest index among the marker files named <@word>-<index>, or to 0 if there
- * is none. */
-int rguard__marker_find(const struct rguard_node *node, const char *word, uint64_t *index);
-/* Creates the empty marker file <@word>-<@index>, durably. */
-int rguard__marker_make(const struct rguard_node *node, const char *word, uint64_t index);
-/* Removes all marker files named <@word>-<index>, best effort. They may come back after a crash. */
+/* Reads the markers from the directory into node->markers. Opening the storage does that. */
+int rguard__markers_load(const struct rguard_node *node);
+/* Returns the highest number among the markers <@word>-<number>, or 0 if there is none. @word is one
+ * of RGUARD_MARKER_*. The answer comes from memory. */
+uint64_t rguard__marker(const struct rguard_node *node, const char *word);
+/* Sets *@number to rguard__marker(), and returns 0. */
+int rguard__marker_find(const struct rguard_node *node, const char *word, uint64_t *number);
+/* Creates the empty marker file <@word>-<@number>, durably. */
+int rguard__marker_make(const struct rguard_node *node, const char *word, uint64_t number);
+/* Removes all marker files named <@word>-<number>, best effort. They may come back after a crash. */
 void rguard__marker_drop(const struct rguard_node *node, const char *word);
 
 /* ---- digest.c -------------------------------------------------------------------------------- */

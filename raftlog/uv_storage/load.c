@@ -333,7 +333,6 @@ void rguard__uv_storage_load_methods(struct raft_io *io)
  * raft_uv's files by their names. raft_uv refuses this storage because of the fence, a file
  * `metadata1` that is too long for it. */
 
-#define FENCE          "metadata1"
 #define METADATA_BYTES 32 /* raft_uv's own metadata file has this size. */
 
 /* This says whether the directory has a log, the file that records lost entries (the vote floor),
@@ -347,7 +346,7 @@ struct contents
 static bool is_fence(struct rguard_disk *d, const char *name)
 {
     struct rguard_file *f;
-    if (strcmp(name, FENCE) != 0 || d->ops->open(d, name, O_RDONLY, &f) != 0) {
+    if (strcmp(name, RGUARD_FILE_FENCE) != 0 || d->ops->open(d, name, O_RDONLY, &f) != 0) {
         return false;
     }
     const int64_t size = d->ops->size(d, f);
@@ -431,7 +430,8 @@ static int open_ours(struct rguard_uv_storage *o)
     node->member.size = sizeof node->member;
     rguard_wal_member_get(node->wal, &node->member);
     if (!c.fence) {
-        rv = rguard__disk_write_file(node->disk, FENCE, &(struct iovec){text, sizeof text - 1}, 1);
+        rv = rguard__disk_write_file(node->disk, RGUARD_FILE_FENCE,
+                                     &(struct iovec){text, sizeof text - 1}, 1);
     }
     rv = rv != 0 ? rv : rguard__floor_load(node);
     if (rv == 0 && c.floor_file &&

@@ -663,6 +663,18 @@ static void test_a_new_node_needs_an_empty_directory(void **state)
     cluster_up(&cluster, 0);
 }
 
+static void test_a_member_that_has_lost_its_log_knows_its_own_files(void **state)
+{
+    (void)state;
+    start_all(&cluster, 3);
+    cluster_down(&cluster, 2);
+    sh_exited(sh_run("cd %s && rm -f meta *.wal && touch rejected-12 withheld-7 recomputed-1201",
+                     cluster.nodes[2].dir),
+              0);
+    cluster_up(&cluster, 2);
+    sh_exited(sh_run("cd %s && ls meta rejected-12 && ! ls withheld-7", cluster.nodes[2].dir), 0);
+}
+
 int main(void)
 {
 #define TEST(name) cmocka_unit_test_teardown(name, tear_down)
@@ -687,6 +699,7 @@ int main(void)
         TEST(test_proposal_from_a_callback),
         TEST(test_bad_options),
         TEST(test_a_new_node_needs_an_empty_directory),
+        TEST(test_a_member_that_has_lost_its_log_knows_its_own_files),
     };
     return cmocka_run_group_tests_name("replica", tests, NULL, NULL);
 }

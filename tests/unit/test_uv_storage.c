@@ -448,7 +448,8 @@ static void test_the_old_log_is_not_deleted_for_space(void **state)
     OK(snapshot(50, 0));
     damage("state", "snapshot-*");
     /* A hole, for which the disk has no space a second time. */
-    OK(sh_run("cd %s && truncate -s $(($(stat -f -c %%a*%%S .))) snapshot-0", t.dir));
+    OK(sh_run("cd %s && truncate -s $(($(stat -f -c %%a*%%S .))) snapshot-%020u-%020u", t.dir, 0u,
+              0u));
     OK(restart());
     OK(sh_run("cd %s && grep -q Xtate quarantine-snapshot-*50-* && ls quarantine-*.wal", t.dir));
 }

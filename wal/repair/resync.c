@@ -18,7 +18,6 @@
 
 #include <errno.h>
 #include <fcntl.h>
-#include <fnmatch.h>
 #include <stdio.h>
 #include <string.h>
 
@@ -96,16 +95,10 @@ static bool begins(const char *name, const char *with)
     return strncmp(name, with, strlen(with)) == 0;
 }
 
-/* Matches only raftguard's snapshots, because the application may keep files of its own here. */
-static bool is_snapshot(const char *name)
-{
-    return fnmatch(RGUARD_PATTERN_SNAPSHOT, name, FNM_EXTMATCH) == 0;
-}
-
 static bool is_given_up(const char *name)
 {
-    return rguard__wal_segment_parse(name) != 0 || is_snapshot(name) ||
-           strcmp(name, RGUARD_FILE_JOURNAL) == 0;
+    const struct rguard_dir_row *row = rguard__dir_row(name);
+    return row != NULL && row->in_resync == RGUARD_DIR_QUARANTINED;
 }
 
 /* Finds a file that a re-sync has quarantined. A tail that an operator has cut off does not match,

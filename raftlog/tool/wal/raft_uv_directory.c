@@ -11,6 +11,7 @@
 #include "raftlog/storage/backup_file.h"
 
 #include <raftguard/crc32c.h>
+#include <raftguard/data_dir.h>
 #include <raftguard/testing.h>
 
 #include <dirent.h>
@@ -238,15 +239,14 @@ bool is_raft_uvs(const char *name)
 
 bool is_pending_work(const char *name)
 {
-    return matches("@(restoring|owed|addresses|@(torn|outvoted)-" NUMBER ")", name);
+    const struct rguard_dir_row *row = rguard__dir_row(name);
+    return row != NULL && row->in_conversion == RGUARD_DIR_PENDING;
 }
 
 bool is_raftguards(const char *name)
 {
-    return matches("@(lock|meta|metadata1|repair|healing|poison|crash|durable|tmp-*|quarantine-*)",
-                   name) ||
-           matches("@(withheld|source|refused|origin|bundle|snapshot-" NUMBER ")-" NUMBER, name) ||
-           matches(NUMBER ".wal", name) || is_pending_work(name);
+    const struct rguard_dir_row *row = rguard__dir_row(name);
+    return row != NULL && row->in_conversion != RGUARD_DIR_COPIED;
 }
 
 /* ---- copying; a path is relative to both the source and the staging directory ---------------- */
