@@ -154,6 +154,10 @@ int rguard__draft_begin(struct rguard_disk *d, const char *name, uint64_t bytes,
 int rguard__draft_add(struct rguard_draft *w, const void *data, size_t len);
 /* Replaces the first @len bytes of the draft, at most 4096, by @head. */
 int rguard__draft_amend(struct rguard_draft *w, const void *head, size_t len);
+/* A file may have a note of this many bytes, which is no part of its contents. */
+#define RGUARD_NOTE_BYTES 20u
+/* Gives the draft a note. */
+void rguard__draft_note(struct rguard_draft *w, const uint8_t note[RGUARD_NOTE_BYTES]);
 /* Completes and syncs the draft's file early, so that it can be read under its temporary *@name
  * until rguard__draft_end(). Nothing can be added afterwards. The call is optional. */
 int rguard__draft_finish(struct rguard_draft *w, const char **name);
@@ -163,8 +167,8 @@ int rguard__draft_end(struct rguard_draft *w, int status);
 
 /* Opens a file that rguard__disk_write_file() or a draft has written, to be read piece by piece,
  * and sets *@len to the length of its contents. The CRC is not checked, so the contents need a
- * checksum of their own. */
+ * checksum of their own. @note gets zeros if the file has no intact note. */
 int rguard__disk_open_file(struct rguard_disk *d, const char *name, struct rguard_file **out,
-                           uint64_t *len);
+                           uint64_t *len, uint8_t note[RGUARD_NOTE_BYTES]);
 
 #endif

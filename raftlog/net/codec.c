@@ -205,6 +205,15 @@ static int encode_install(struct rguard_rpc_out *out, const struct raft_install_
     return 0;
 }
 
+int rguard__rpc_add(struct rguard_rpc_out *out, const void *bytes, size_t len)
+{
+    const int rv = reserve(out, out->len + len);
+    if (rv == 0) {
+        memcpy(out->bytes + out->len - len, bytes, len);
+    }
+    return rv;
+}
+
 static uint8_t *put64s(uint8_t *p, int n, const uint64_t *v)
 {
     for (int i = 0; i < n; i++) {

@@ -104,6 +104,8 @@ struct rguard_rpc_out
  * which the caller sends right after. Returns 0, -ENOMEM, or -EINVAL for an unsupported type. */
 int rguard__rpc_encode(struct rguard_rpc_out *out, const struct raft_message *m, unsigned first,
                        unsigned n);
+/* Appends @len @bytes to the message in @out. Returns 0 or -ENOMEM. */
+int rguard__rpc_add(struct rguard_rpc_out *out, const void *bytes, size_t len);
 /* Encodes an AppendEntries likewise, but as up to @most @parts, so that large entries need not be
  * copied. The other parts lie in @out, which gets the length of the whole and the capacity for it.
  * Returns the number of parts, or -ENOMEM. */

@@ -47,7 +47,8 @@ struct rguard_transfer
     /* This is the sender's byte offset in the snapshot's data. */
     uint64_t at;
     uint64_t upto; /* In a WANT, the leader may send the bytes before this offset. */
-    /* The payload is an InstallSnapshot without data in an OFFER, and the chunk in a PART. */
+    /* The payload of a PART is the chunk. That of an OFFER is an InstallSnapshot, which in place of
+     * data has the digest that the snapshot records. Releases up to 0.4 ignore that. */
     const uint8_t *rest;
     size_t len;
     uint32_t rest_crc;

@@ -319,6 +319,9 @@ static int save(rguard_replica *rep, struct raft_snapshot s, uint64_t cluster)
     struct rguard_violation v;
     rguard__check_begin(ap, s.index);
     int rv = rguard__writer_begin(&w, rep->node.disk, &s, cluster, form);
+    if (cluster != 0) { /* A mere copy of the engine's data is put back whatever its digest. */
+        w.head.recorded = rguard__state_record(rep);
+    }
     if (rv == 0) {
         rv = ap->engine.view_open != NULL ? write_view(ap, &w) : write_buffer(ap, &w);
     }

@@ -340,7 +340,7 @@ static int fsm_snapshot_finalize(struct raft_fsm *fsm, struct raft_buffer *bufs[
 }
 
 /* Completes the load of a snapshot. @buf has no data, which stays in the file: at the start it has
- * been loaded by now (snapshot/load.c), and the leader's has been read by a worker (snapshot/store.c).
+ * been loaded by now (snapshot/load.c), and the leader's has been read by a worker (snapshot/loader.c).
  * This function owns @buf on success only; after a failure libraft frees it. */
 static int fsm_restore(struct raft_fsm *fsm, struct raft_buffer *buf)
 {
@@ -349,20 +349,12 @@ static int fsm_restore(struct raft_fsm *fsm, struct raft_buffer *buf)
         return RAFT_INVALID;
     }
     int rv = RGUARD_FP_NEGERR("raftlog/snapshot.restore", "the engine refuses a snapshot");
-    if (rv == 0 && rguard__has_started(&rep->node)) {
-        const uint64_t index = rep->apply.loading.what.index;
-        rv = rguard__loading_end(&rep->apply);
-        if (index != 0 && rguard__blames_snapshot(rv)) {
-            rguard__blame_unloadable(rep, index, rv);
-        }
-    }
-    if (rv != 0) {
+    if (rguard__has_started(&rep->node)) {
+        rep->apply.loading.status = rv != 0 ? rv : rep->apply.loading.status;
+        rguard__loader_end(rep);
+    } else if (rv != 0) {
         rguard__say(&rep->node, RGUARD_LOG_ERROR, "engine refused the snapshot: %s",
                     rguard_strerror(rv));
-        /* libraft 0.15 would go on with a log that the state does not fit. */
-        if (rguard__has_started(&rep->node)) {
-            rguard__node_die(&rep->node, "a snapshot from the leader cannot be restored");
-        }
         rep->full.now = rv == -ENOSPC;
         return RAFT_MALFORMED;
     }

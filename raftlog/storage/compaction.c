@@ -476,6 +476,7 @@ static int begin_file(struct rguard_put *p)
     int rv = len <= RGUARD_MAX_SECTION
                  ? rguard__writer_begin(&p->writer, p->disk, p->snapshot, p->own.cluster, form)
                  : -EFBIG;
+    p->writer.head.recorded = p->recorded;
     if (rv != 0 || len == 0) {
         return rv;
     }

@@ -11,6 +11,9 @@
  * In version 2 the head has 8 bytes more, the id of the cluster; version 1 is written until there
  * is one. Version 3 adds 8 for the struct rguard_form, and is written only if that is not plain.
  *
+ * The file's note (wal/disk/file.c) may hold a struct rguard_recorded: {digest u64, engine version
+ * u64, flags u32}. It needs no new version, because older releases never see a note.
+ *
  * A snapshot is valid if and only if all three checksums match and the lengths add up to the
  * file. */
 #include "raftlog/storage/snapshot.h"
@@ -125,6 +128,25 @@ uint64_t rguard__snapshot_bytes(const struct raft_snapshot *s)
     return bytes;
 }
 
+enum { RECORDED_IS_KNOWN = 1, RECORDED_IN_BACKUPS = 2 };
+_Static_assert(RGUARD_RECORDED_BYTES == 8 + 8 + 4, "size of a record");
+
+void rguard__recorded_put(uint8_t p[RGUARD_RECORDED_BYTES], const struct rguard_recorded *r)
+{
+    rguard__put32(rguard__put64(rguard__put64(p, r->digest), r->version),
+                  (r->is_known ? (uint32_t)RECORDED_IS_KNOWN : 0u) |
+                      (r->in_backups ? (uint32_t)RECORDED_IN_BACKUPS : 0u));
+}
+
+struct rguard_recorded rguard__recorded_get(const uint8_t p[RGUARD_RECORDED_BYTES])
+{
+    const uint32_t flags = rguard__get32(p + 16);
+    return (struct rguard_recorded){.digest = rguard__get64(p),
+                                    .version = rguard__get64(p + 8),
+                                    .is_known = (flags & RECORDED_IS_KNOWN) != 0,
+                                    .in_backups = (flags & RECORDED_IN_BACKUPS) != 0};
+}
+
 /* ---- writing --------------------------------------------------------------------------------- */
 
 int rguard__writer_begin(struct rguard_snapshot_writer *w, struct rguard_disk *d,
@@ -167,7 +189,11 @@ int rguard__writer_add(void *writer, const void *data, size_t len)
 static int write_head(const struct rguard_snapshot_writer *w)
 {
     const struct rguard_snapshot_head *h = &w->head;
-    uint8_t head[LONGEST_HEAD];
+    uint8_t head[LONGEST_HEAD], note[RGUARD_NOTE_BYTES];
+    if (h->recorded.is_known) {
+        rguard__recorded_put(note, &h->recorded);
+        rguard__draft_note(w->draft, note);
+    }
     uint8_t *p = rguard__put64(head, SNAPSHOT_MAGIC);
     p = rguard__put64(p, h->index);
     p = rguard__put64(p, h->term);
@@ -323,8 +349,9 @@ static int open_by_name(struct rguard_snapshot_reader *r, struct rguard_disk *d,
                         uint64_t index, uint64_t term)
 {
     uint64_t len;
+    uint8_t note[RGUARD_NOTE_BYTES];
     *r = (struct rguard_snapshot_reader){.disk = d};
-    int rv = rguard__disk_open_file(d, name, &r->file, &len);
+    int rv = rguard__disk_open_file(d, name, &r->file, &len, note);
     if (rv != 0) {
         return rv;
     }
@@ -333,6 +360,7 @@ static int open_by_name(struct rguard_snapshot_reader *r, struct rguard_disk *d,
     rv = r->blocks != NULL ? fetch(r, 0) : -ENOMEM;
     if (rv == 0) {
         rv = read_head(r, len);
+        r->head.recorded = rguard__recorded_get(note);
     }
     return rv == 0 && (r->head.index != index || r->head.term != term) ? RGUARD_ECORRUPT : rv;
 }

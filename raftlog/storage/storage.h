@@ -159,6 +159,20 @@ int rguard__bootstrap(struct rguard_storage *st, const struct raft_configuration
 
 /* ---- snapshot.c: one file, on any thread ----------------------------------------------------- */
 
+/* A snapshot may record this about the state that it was taken from. */
+struct rguard_recorded
+{
+    uint64_t digest, version; /* These are engine.digest() and engine.version of its maker. */
+    bool is_known;            /* False if the snapshot records nothing. */
+    /* True if backups and bundles are to have the record too. Releases up to 0.4 cannot read those. */
+    bool in_backups;
+};
+
+#define RGUARD_RECORDED_BYTES RGUARD_NOTE_BYTES
+/* These two encode and decode a record. Zeros mean that nothing is recorded. */
+void rguard__recorded_put(uint8_t p[RGUARD_RECORDED_BYTES], const struct rguard_recorded *r);
+struct rguard_recorded rguard__recorded_get(const uint8_t p[RGUARD_RECORDED_BYTES]);
+
 /* This is the decoded header of a snapshot file. */
 struct rguard_snapshot_head
 {
@@ -168,6 +182,8 @@ struct rguard_snapshot_head
     uint64_t bytes;         /* The data, which follows the configuration, has this many bytes. */
     uint32_t conf_crc, crc; /* These are the CRC32Cs of the configuration and of the data. */
     struct rguard_form form;
+    struct rguard_recorded
+        recorded; /* A writer's caller may set this before the file is complete. */
 };
 
 /* A writer produces one snapshot file. It writes the header last, because that holds the length
@@ -296,6 +312,7 @@ struct rguard_put
     int status;
     /* This is raftguard's own state, which precedes the engine's data in the snapshot file. */
     struct raft_buffer section;
+    struct rguard_recorded recorded;
     bool files; /* True if the engine's data is a bundle of files. */
     /* The older snapshot at this index is being sent to a peer, so it is kept if disk space allows.
      * It is UINT64_MAX if there is none. */

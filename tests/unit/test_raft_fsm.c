@@ -240,8 +240,8 @@ static void test_snapshot_that_cannot_be_restored(void **state)
     assert_int_equal(status_of_restore(n, text), 0);
     n->answer = -EINVAL;
     assert_true(died_of(status_of_restore(n, text), SIGABRT));
-    assert_non_null(strstr(text, "a snapshot from the leader cannot be restored"));
-    assert_non_null(strstr(text, "engine refused the snapshot"));
+    assert_non_null(strstr(text, "the state can no longer be trusted"));
+    assert_non_null(strstr(text, "is not loaded"));
 }
 
 /* What it was asked about, and found to be wrong, is gone. */

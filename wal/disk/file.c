@@ -3,6 +3,8 @@
  *
  *     +-- contents, any length --+-- zeros --+-- trailer: magic, CRC, length --+   whole blocks
  *
+ * The last zeros may give way to a note with its own CRC. Releases up to 0.4 do not look there.
+ *
  * Invariant: a file that has its final name is complete. It is written as "tmp-<name>" and renamed
  * when it is durable.
  *
@@ -40,6 +42,9 @@ struct trailer
 };
 _Static_assert(sizeof(struct trailer) == 24, "trailer");
 
+/* A note takes this many bytes together with its CRC32C. */
+#define NOTE_SPACE (RGUARD_NOTE_BYTES + sizeof(uint32_t))
+
 struct rguard_draft
 {
     struct rguard_disk *disk;
@@ -53,6 +58,9 @@ struct rguard_draft
     /* A copy of the file's first block, kept for rguard__draft_amend() once that block has been
      * written. */
     uint8_t *first;
+    /* These bytes precede the trailer if @has_note. */
+    uint8_t note[NOTE_SPACE];
+    bool has_note;
     /* True once the file is complete and synced, and only has to be renamed. */
     bool durable;
 };
@@ -152,8 +160,10 @@ static int write_gathered(struct rguard_draft *w)
     t->crc = rguard_crc32c(t->crc, w->bounce, w->fill);
     t->length += w->fill;
     if (w->fill < BOUNCE) {
-        bytes = (w->fill + sizeof *t + DISK_BLOCK - 1) / DISK_BLOCK * DISK_BLOCK;
+        const size_t note = w->has_note ? NOTE_SPACE : 0;
+        bytes = (w->fill + note + sizeof *t + DISK_BLOCK - 1) / DISK_BLOCK * DISK_BLOCK;
         memset(w->bounce + w->fill, 0, bytes - w->fill);
+        memcpy(w->bounce + bytes - sizeof *t - note, w->note, note);
         memcpy(w->bounce + bytes - sizeof *t, t, sizeof *t);
     } else if (offset == 0) {
         memcpy(w->first, w->bounce, DISK_BLOCK);
@@ -189,6 +199,14 @@ int rguard__draft_amend(struct rguard_draft *w, const void *head, size_t len)
     change ^= rguard_crc32c(0, w->first, DISK_BLOCK);
     w->trailer.crc = rguard__crc32c_combine(change, w->trailer.crc, w->trailer.length - DISK_BLOCK);
     return write_blocks(w, w->first, DISK_BLOCK, 0);
+}
+
+void rguard__draft_note(struct rguard_draft *w, const uint8_t note[RGUARD_NOTE_BYTES])
+{
+    RGUARD_ASSERT(!w->durable);
+    const uint32_t crc = rguard_crc32c(0, note, RGUARD_NOTE_BYTES);
+    memcpy(mempcpy(w->note, note, RGUARD_NOTE_BYTES), &crc, sizeof crc);
+    w->has_note = true;
 }
 
 static int make_durable(struct rguard_draft *w)
@@ -311,7 +329,17 @@ int rguard__disk_read_file(struct rguard_disk *d, const char *name, size_t max, 
     return rc;
 }
 
-static int read_length(struct rguard_disk *d, struct rguard_file *f, uint64_t *len)
+/* Copies the note at @p, unless its CRC is wrong, as that of mere zeros is. */
+static void take_note(const uint8_t *p, uint8_t note[RGUARD_NOTE_BYTES])
+{
+    const uint32_t crc = rguard_crc32c(0, p, RGUARD_NOTE_BYTES);
+    if (memcmp(p + RGUARD_NOTE_BYTES, &crc, sizeof crc) == 0) {
+        memcpy(note, p, RGUARD_NOTE_BYTES);
+    }
+}
+
+static int read_end(struct rguard_disk *d, struct rguard_file *f, uint64_t *len,
+                    uint8_t note[RGUARD_NOTE_BYTES])
 {
     _Alignas(DISK_BLOCK) uint8_t last[DISK_BLOCK];
     struct trailer t;
@@ -325,18 +353,22 @@ static int read_length(struct rguard_disk *d, struct rguard_file *f, uint64_t *l
     }
     memcpy(&t, last + DISK_BLOCK - sizeof t, sizeof t);
     *len = t.length;
+    memset(note, 0, RGUARD_NOTE_BYTES);
+    if (t.length <= (uint64_t)size - sizeof t - NOTE_SPACE) {
+        take_note(last + DISK_BLOCK - sizeof t - NOTE_SPACE, note);
+    }
     return t.magic == FILE_MAGIC && t.length <= (uint64_t)size - sizeof t ? 0 : RGUARD_ECHECKSUM;
 }
 
 int rguard__disk_open_file(struct rguard_disk *d, const char *name, struct rguard_file **out,
-                           uint64_t *len)
+                           uint64_t *len, uint8_t note[RGUARD_NOTE_BYTES])
 {
     struct rguard_file *f;
     int rc = d->ops->open(d, name, O_RDONLY, &f);
     if (rc != 0) {
         return rc;
     }
-    rc = read_length(d, f, len);
+    rc = read_end(d, f, len, note);
     if (rc != 0) {
         d->ops->close(d, f);
         return rc;

@@ -66,11 +66,7 @@ struct rguard_blocked
     uint64_t undisputed_ms;
     bool had_disputer; /* True if a connected member disputed the state at the last tick. */
 
-    /* A peer's snapshot is being loaded, and the worker uses the next four fields. */
-    bool is_filling;
-    bool is_stored; /* The file has got its name. */
-    struct rguard_snapshot_writer file;
-    uint64_t file_index, file_term;
+    bool is_filling; /* True while a peer's snapshot is being loaded. */
 
     /* This many entries have been applied as nothing, the last one at this time (ms). */
     uint64_t rejected, rejected_ms;
@@ -137,11 +133,9 @@ bool rguard__fill_helps(const rguard_replica *rep, uint64_t index);
 /* Returns the peer that this replica asks for its state, or 0. It stays with @sender, whose snapshot
  * is arriving, if it can. */
 uint64_t rguard__fill_source(const rguard_replica *rep, uint64_t sender);
-/* Prepares the engine for a peer's snapshot at @index and @term, which has arrived in full. Returns
- * false if the replica is not ready for that. Otherwise call rguard__fill_load() next. */
-bool rguard__fill_admit(rguard_replica *rep, uint64_t index, uint64_t term, uint64_t bytes);
-/* Gives the snapshot @file its name, loads it on the worker, and then unblocks the replica. */
-void rguard__fill_load(rguard_replica *rep, struct rguard_snapshot_writer file);
+/* Loads the snapshot @s, which has arrived in full from @sender, and then unblocks the replica. It
+ * does nothing if the replica is not ready for that. */
+void rguard__fill_load(rguard_replica *rep, uint64_t sender, const struct raft_install_snapshot *s);
 
 /* ---- fill_source.c --------------------------------------------------------------------------- */
 

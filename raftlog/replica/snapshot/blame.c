@@ -7,10 +7,10 @@
  *     its maker      the content has another digest    another is made; if that is bad too, the
  *                    (apply/snapshot.c)                state is reloaded
  *     its maker      it does not load                  an older one is loaded, and another is made
- *     a follower     it does not load                  the follower's process ends; the next one
- *                                                      tells the leader, which makes another. If
- *                                                      that is bad too, the leader hands over
- *     a follower     it diverges, and no majority      it declines that member's offers, so that
+ *     a receiver     it does not load                  its process restarts (loader.c), and tells
+ *                                                      the sender, which makes another. If that
+ *                                                      is bad too, a leader hands over
+ *     a receiver     it diverges, and no majority      it declines that member's offers, so that
  *                    has agreed since the load         the member hands over. If the next one's
  *                                                      snapshot cures it, the first reloads
  *
@@ -61,16 +61,12 @@ void rguard__blame_installed(rguard_replica *rep, uint64_t sender)
     }
 }
 
-/* libraft has emptied its log in memory, and the engine may hold half of a state. A frame that is
- * sent now might never leave, so the next process tells the sender. */
-void rguard__blame_unloadable(rguard_replica *rep, uint64_t index, int error)
+/* The process is about to end. A frame that is sent now might never leave, so the next process tells
+ * the sender. */
+void rguard__blame_unloadable(rguard_replica *rep, uint64_t index)
 {
-    rguard__say(&rep->node, RGUARD_LOG_ERROR,
-                "engine refused the snapshot at %" PRIu64 ": %s; the leader is asked for another",
-                index, rguard_strerror(error));
     rguard__event(&rep->node, "damage", "\"in\":\"snapshot\"");
     (void)rguard__marker_make(&rep->node, RGUARD_MARKER_REFUSED, index);
-    rguard__node_die(&rep->node, "a snapshot from the leader cannot be restored");
 }
 
 static bool another_is_connected(const rguard_replica *rep, uint64_t peer)
@@ -105,7 +101,7 @@ static bool doubts(rguard_replica *rep, uint64_t peer)
 
 /* The sender is told of a snapshot that did not load only once: the fault may have been this
  * node's, and the sender's next snapshot may have the same bytes. */
-bool rguard__blame_offer(rguard_replica *rep, uint64_t peer, const struct rguard_transfer *offer)
+bool rguard__blame_refused(rguard_replica *rep, uint64_t peer, const struct rguard_transfer *offer)
 {
     const uint64_t refused = rep->blame.refused;
     if (refused != 0) {
@@ -116,6 +112,13 @@ bool rguard__blame_offer(rguard_replica *rep, uint64_t peer, const struct rguard
         complain(rep, peer, *offer, RGUARD_ROUND_UNLOADABLE);
         rguard__timeout_start(&rep->transfers.pause, rguard__now(&rep->node),
                               rep->node.opt.election_ms);
+    }
+    return refused == offer->index;
+}
+
+bool rguard__blame_offer(rguard_replica *rep, uint64_t peer, const struct rguard_transfer *offer)
+{
+    if (rguard__blame_refused(rep, peer, offer)) {
         return true;
     }
     if (rep->transfers.receiver == NULL && doubts(rep, peer)) {

@@ -33,11 +33,12 @@ static int read_into_state(struct rguard_apply *ap, struct rguard_snapshot_reade
 static int load(rguard_replica *rep, int reason, uint64_t index, uint64_t term, bool *unreadable)
 {
     struct rguard_snapshot_reader r = {.file = NULL};
+    const bool keeps = rep->apply.loading.keeps;
     int rv = index != 0 ? rguard__reader_open(&r, rep->node.disk, index, term) : 0;
     if (rv == RGUARD_ECHECKSUM || rv == RGUARD_ECORRUPT) {
         rep->storage.unloadable = index; /* The header has been damaged since it was verified. */
     }
-    if (rv == 0 && !rep->apply.loading.keeps) {
+    if (rv == 0 && !keeps) {
         rguard__durable_expect(&rep->apply, index, term);
     }
     if (rv == 0) {
@@ -55,6 +56,9 @@ static int load(rguard_replica *rep, int reason, uint64_t index, uint64_t term, 
         if (rv != 0 && rguard__padding_gives_way(rep)) {
             rguard__reader_close(&r);
             return load(rep, reason, index, term, unreadable);
+        }
+        if (rv == 0 && !keeps) {
+            rguard__load_compare(rep, index, &r.head.recorded);
         }
         if (index != 0 && rguard__blames_snapshot(rv)) {
             rep->storage.unloadable = index;
@@ -146,7 +150,10 @@ int rguard__load_first(rguard_replica *rep, struct raft_snapshot **out, raft_ind
         if (is_early && at_once && s != NULL) {
             rguard__set_storage_loading(&rep->node, true);
             rguard__rejections_loaded(&rep->node.rejections, s->index);
-            rep->transfers.first = (struct raft_snapshot){.index = s->index, .term = s->term};
+            rep->transfers.loader = (struct rguard_loader){.source = RGUARD_SOURCE_OWN,
+                                                           .index = s->index,
+                                                           .term = s->term,
+                                                           .keeps_file = true};
             *out = s;
             return 0;
         }
@@ -182,10 +189,12 @@ int rguard__load_first(rguard_replica *rep, struct raft_snapshot **out, raft_ind
 
 /* load() destroys the old state, so the file is first read once to verify that the disk returns
  * what it was given. */
-int rguard__load_stored(rguard_replica *rep, const struct raft_snapshot *s)
+int rguard__load_stored(rguard_replica *rep, uint64_t index, uint64_t term,
+                        struct rguard_recorded *recorded)
 {
     struct rguard_snapshot_reader r;
-    int rv = rguard__reader_open(&r, rep->node.disk, s->index, s->term);
+    int rv = rguard__reader_open(&r, rep->node.disk, index, term);
+    *recorded = r.head.recorded;
     if (rv == 0 && rep->apply.engine.load != NULL) {
         rv = rguard__reader_read(&r, NULL, r.head.bytes);
         r.at = r.checked = r.crc = 0;

@@ -9,7 +9,6 @@
  * has the checksum that it had on the leader's disk. Until then log and state are as they were. The
  * file gets its name when libraft has taken it (store.c). An offer with the term 0 is for a
  * blocked replica, and goes to fill.c instead of libraft. */
-#include "raftlog/apply/durable.h"
 #include "raftlog/replica/replica.h"
 
 #include <raftguard/testing.h>
@@ -39,6 +38,7 @@ struct rguard_snapshot_receiver
     uint64_t leader, heard_ms;
     /* The index, size and checksum in here identify the data. */
     struct rguard_transfer data;
+    struct rguard_recorded recorded;
     /* So many bytes of the snapshot are in the file, and so many have arrived. The difference waits
      * in the ring buffer. */
     uint64_t written, received;
@@ -81,8 +81,10 @@ static int begin_file(struct rguard_snapshot_receiver *in)
                                     .configuration_index = in->snapshot.conf_index,
                                     .bufs = &data,
                                     .n_bufs = 1};
-    return rguard__writer_begin(&in->writer, in->rep->node.disk, &s, in->own.cluster,
-                                in->data.form);
+    const int rv =
+        rguard__writer_begin(&in->writer, in->rep->node.disk, &s, in->own.cluster, in->data.form);
+    in->writer.head.recorded = in->recorded;
+    return rv;
 }
 
 static void write_work(void *user)
@@ -137,11 +139,7 @@ static void hand_in(const struct rguard_snapshot_receiver *in)
                              .install_snapshot = in->snapshot};
     m.install_snapshot.data.len = in->data.bytes - in->data.form.section;
     if (in->snapshot.term == 0) {
-        rguard_replica *rep = in->rep;
-        if (rguard__fill_admit(rep, in->snapshot.last_index, in->snapshot.last_term,
-                               m.install_snapshot.data.len)) {
-            rguard__fill_load(rep, rguard__receiver_take(rep));
-        }
+        rguard__fill_load(in->rep, in->leader, &m.install_snapshot);
     } else if (m.server_address != NULL &&
                rguard__conf_copy(&in->snapshot.conf, &m.install_snapshot.conf) == 0) {
         rguard__deliver(in->rep, &m);
@@ -227,7 +225,8 @@ static void receiver_drop(rguard_replica *rep)
 /* Returns a receiver for @offer, which takes over the configuration in @s, or NULL. */
 static struct rguard_snapshot_receiver *receiver_new(rguard_replica *rep,
                                                      const struct rguard_transfer *offer,
-                                                     struct raft_install_snapshot *s)
+                                                     struct raft_install_snapshot *s,
+                                                     struct rguard_recorded recorded)
 {
     const size_t window = RGUARD_WINDOW_CHUNKS * rguard__chunk_bytes(&rep->node);
     const size_t capacity = offer->bytes < window ? offer->bytes + 1 : window;
@@ -241,6 +240,7 @@ static struct rguard_snapshot_receiver *receiver_new(rguard_replica *rep,
                                                      .bytes = offer->bytes,
                                                      .form = offer->form,
                                                      .crc = offer->crc},
+                                            .recorded = recorded,
                                             .own = rep->node.member,
                                             .capacity = capacity};
     raft_configuration_init(&s->conf);
@@ -250,11 +250,11 @@ static struct rguard_snapshot_receiver *receiver_new(rguard_replica *rep,
 }
 
 static void take_offer(rguard_replica *rep, uint64_t peer, const struct rguard_transfer *offer,
-                       struct raft_install_snapshot *s)
+                       struct raft_install_snapshot *s, struct rguard_recorded recorded)
 {
     if (rep->transfers.receiver == NULL && !rguard__installing(rep->raft) &&
         !rep->blocked.is_filling && rguard__disk_full_may_receive(rep, offer->bytes)) {
-        rep->transfers.receiver = receiver_new(rep, offer, s);
+        rep->transfers.receiver = receiver_new(rep, offer, s, recorded);
     }
     struct rguard_snapshot_receiver *in = rep->transfers.receiver;
     if (in == NULL || s->term < in->snapshot.term) {
@@ -280,13 +280,16 @@ void rguard__receiver_on_offer(rguard_replica *rep, uint64_t peer,
                                 offer->len, &m)) {
         return;
     }
+    const struct rguard_recorded recorded = m.install_snapshot.data.len >= RGUARD_RECORDED_BYTES
+                                                ? rguard__recorded_get(m.install_snapshot.data.base)
+                                                : (struct rguard_recorded){.is_known = false};
     raft_free(m.install_snapshot.data.base);
     m.install_snapshot.data = (struct raft_buffer){NULL, 0};
     if (m.install_snapshot.term == 0) {
         if (rguard__fill_helps(rep, offer->index) &&
             peer == rguard__fill_source(rep, rguard__receiver_source(rep)) &&
-            !rguard__stores_snapshot(rep->raft)) {
-            take_offer(rep, peer, offer, &m.install_snapshot);
+            !rguard__stores_snapshot(rep->raft) && !rguard__blame_refused(rep, peer, offer)) {
+            take_offer(rep, peer, offer, &m.install_snapshot, recorded);
         }
         rguard__rpc_discard(&m);
         return;
@@ -297,7 +300,7 @@ void rguard__receiver_on_offer(rguard_replica *rep, uint64_t peer,
         return;
     }
     if (!rguard__blame_offer(rep, peer, offer)) {
-        take_offer(rep, peer, offer, &m.install_snapshot);
+        take_offer(rep, peer, offer, &m.install_snapshot, recorded);
     }
     rguard__rpc_discard(&m);
 }
@@ -364,16 +367,10 @@ bool rguard__snapshot_admit(rguard_replica *rep, const struct raft_install_snaps
         receiver_drop(rep);
         return false;
     }
-    if (!rguard__disk_full_may_install(rep, s)) {
-        return false;
-    }
-    rguard__durable_expect(&rep->apply, s->last_index, s->last_term);
-    int rv = rguard__loading_begin(&rep->apply, RGUARD_LOAD_LEADER, s->last_index, s->data.len);
-    if (rv != 0) {
-        rguard__say(&rep->node, RGUARD_LOG_WARN, "engine refuses the snapshot at %llu: %s",
-                    s->last_index, rguard_strerror(rv));
-        rguard__timeout_start(&rep->transfers.pause, rguard__now(&rep->node),
-                              rep->node.opt.election_ms);
-    }
-    return rv == 0;
+    /* The file replaces the log. Only store.c knows when it has not done so yet. */
+    const struct rguard_loader what = {.source = RGUARD_SOURCE_LEADER,
+                                       .index = s->last_index,
+                                       .term = s->last_term,
+                                       .keeps_file = true};
+    return rguard__disk_full_may_install(rep, s) && rguard__loader_begin(rep, what, s->data.len);
 }

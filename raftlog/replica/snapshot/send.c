@@ -152,7 +152,10 @@ static void offer(struct rguard_snapshot_sender *snd)
     rguard_replica *rep = snd->rep;
     const struct raft_message m = message(snd);
     struct rguard_transfer t = snd->position;
-    if (takes_chunks(rep, snd->peer) && rguard__rpc_encode(&rep->peers.out, &m, 0, 0) == 0) {
+    uint8_t recorded[RGUARD_RECORDED_BYTES];
+    rguard__recorded_put(recorded, &snd->reader.head.recorded);
+    if (takes_chunks(rep, snd->peer) && rguard__rpc_encode(&rep->peers.out, &m, 0, 0) == 0 &&
+        rguard__rpc_add(&rep->peers.out, recorded, sizeof recorded) == 0) {
         if (snd->fills == 0) {
             rguard__peer_state(&rep->peers, snd->peer)->sent_snapshot = t.index;
         }

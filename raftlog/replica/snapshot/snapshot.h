@@ -25,7 +25,11 @@ struct rguard_blame
      * another member's the right one. This replica then reloads its own state. */
     bool reload_due;
 
-    /* The leader's snapshot at this index did not load here, and the leader has not been told
+    /* The state was loaded from the snapshot at this index, and then had another digest than that
+     * records; otherwise 0. */
+    uint64_t mismatch;
+
+    /* Another member's snapshot at this index did not load here, and the sender has not been told
      * yet. */
     uint64_t refused;
     /* The state was installed from a snapshot of the member with this id, and no majority has
@@ -38,6 +42,22 @@ struct rguard_blame
      * declines that member's snapshots while @decline runs; 0 if there is none. */
     uint64_t declined_sender;
     struct rguard_timeout decline;
+};
+
+/* This is the snapshot that a worker is loading, or has loaded last (loader.c). */
+struct rguard_loader
+{
+    enum { RGUARD_SOURCE_LEADER, RGUARD_SOURCE_MEMBER, RGUARD_SOURCE_OWN } source;
+    uint64_t sender; /* The member with this id has sent it; 0 if that is not known. */
+    uint64_t index, term;
+    /* True if the next start needs the file, so that it stays even if it does not load. */
+    bool keeps_file;
+    void (*done)(rguard_replica *rep);
+
+    /* The remaining fields belong to the worker. If @file is begun, it first gets its name. */
+    struct rguard_snapshot_writer file;
+    bool is_not_stored; /* True if that has failed. */
+    struct rguard_recorded recorded;
 };
 
 /* This struct tracks the snapshots that travel to and from this replica. */
@@ -53,8 +73,7 @@ struct rguard_transfers
     uint64_t awaited;
     /* True if that is so for a blocked member, whose engine cannot confirm any snapshot. */
     bool fill_awaited;
-    /* This has the index and the term of the snapshot that is loaded after libraft has started. */
-    struct raft_snapshot first;
+    struct rguard_loader loader;
     /* This receiver takes in the leader's snapshot; NULL if none is arriving. */
     struct rguard_snapshot_receiver *receiver;
     /* After a failed transfer, this follower ignores offers of a snapshot while this runs. */
@@ -62,7 +81,7 @@ struct rguard_transfers
     uint64_t backoff_ms; /* The last pause after a failure was this long. */
 };
 
-/* ---- store.c, load.c, load_meanwhile.c ------------------------------------------------------- */
+/* ---- store.c, load.c ------------------------------------------------------------------------- */
 
 /* Implements raft_io.snapshot_put. @trailing is 0 for a snapshot that has come from the leader. */
 int rguard__snapshot_put(struct raft_io *io, unsigned trailing, struct raft_io_snapshot_put *req,
@@ -79,22 +98,46 @@ int rguard__snapshot_get(struct raft_io *io, struct raft_io_snapshot_get *req,
 
 /* Gives the engine the newest snapshot that it can load, at the start. *@out gets its description
  * for libraft, or NULL if there is none, and *@first the index from which the log is to be
- * loaded. After a fault it may leave the snapshot to the next function. */
+ * loaded. After a fault it may leave the snapshot to rguard__load_meanwhile(). */
 int rguard__load_first(rguard_replica *rep, struct raft_snapshot **out, raft_index *first);
-/* Has a worker load the snapshot that rguard__load_first() has left, if there is one. Call it when
- * libraft knows the members, and before it applies an entry. */
-void rguard__load_meanwhile(rguard_replica *rep);
 /* Replaces the state with the snapshot at @index, or with the empty state for 0, and blocks until
  * that is done. @reason is an enum rguard_load_reason. If an error shows that the snapshot is
  * damaged, storage.unloadable becomes @index. */
 int rguard__load_now(rguard_replica *rep, int reason, uint64_t index, uint64_t term);
-/* Reads the leader's snapshot @s, which has just been stored, into the engine. It runs on a
- * worker. */
-int rguard__load_stored(rguard_replica *rep, const struct raft_snapshot *s);
+/* Reads the snapshot at @index and @term into the engine, whose load has begun, and sets *@recorded.
+ * It runs on a worker. */
+int rguard__load_stored(rguard_replica *rep, uint64_t index, uint64_t term,
+                        struct rguard_recorded *recorded);
 /* Has the engine compute the digest of a newly written snapshot file, and returns an error if that
  * is not the digest of the state. It runs on a worker as rguard_put.check, with the replica as
  * @user. */
 int rguard__check_stored(void *user, struct rguard_snapshot_reader *r);
+
+/* ---- loader.c: a worker loads a snapshot ----------------------------------------------------- */
+
+/* Begins to load @what, another member's snapshot with so many @bytes for the engine. If that is
+ * refused, it returns false, the state is unchanged, and offers are ignored for a while. */
+bool rguard__loader_begin(rguard_replica *rep, struct rguard_loader what, uint64_t bytes);
+/* Has the worker read the snapshot, and ends the load. Unless that fails or the replica closes,
+ * @done is called afterwards, inside a loop step. */
+void rguard__loader_run(rguard_replica *rep, void (*done)(rguard_replica *rep));
+/* These are the parts of rguard__loader_run(), for the leader's snapshot, whose storing libraft
+ * drives. The first runs on a worker. The second does not return if the load has failed. The third
+ * takes its place if the replica closes. */
+void rguard__loader_read(void *replica);
+void rguard__loader_end(rguard_replica *rep);
+void rguard__loader_cancel(rguard_replica *rep);
+/* Loads the snapshot that rguard__load_first() has left, if there is one. Call it when libraft
+ * knows the members, and before it applies an entry. */
+void rguard__load_meanwhile(rguard_replica *rep);
+
+/* ---- mismatch.c: a load is compared with the digest that its snapshot records ---------------- */
+
+/* Returns what a snapshot of the present state is to record. */
+struct rguard_recorded rguard__state_record(const rguard_replica *rep);
+/* Compares the state that was just loaded from the snapshot at @index with what that has @saved,
+ * and raises or ends the alarm. */
+void rguard__load_compare(rguard_replica *rep, uint64_t index, const struct rguard_recorded *saved);
 
 /* ---- send.c, receive.c: from a leader to a follower ------------------------------------------ */
 
@@ -151,7 +194,7 @@ bool rguard__snapshot_admit(rguard_replica *rep, const struct raft_install_snaps
 /* ---- blame.c, complaints.c: bad although the checksums match --------------------------------- */
 
 /* Reads the marker files that say whose snapshot the state stems from, and which snapshot from a
- * leader an earlier process could not load. */
+ * member an earlier process could not load. */
 int rguard__blame_load(rguard_replica *rep);
 /* Reloads the state if a follower got a wrong state from this replica's snapshot, or takes another
  * snapshot if the last one was bad. Call it at every tick. */
@@ -159,12 +202,12 @@ void rguard__blame_tick(rguard_replica *rep);
 /* Notes the outcome of a snapshot that this replica has taken. A second one in a row with bad
  * content is treated as damage to the state. */
 void rguard__blame_made(rguard_replica *rep, const struct rguard_put *put);
-/* Records that the state now stems from the snapshot of member @sender, which has replaced the
- * log. */
+/* Records that the state now stems from the snapshot of member @sender. */
 void rguard__blame_installed(rguard_replica *rep, uint64_t sender);
-/* Ends the process, because the leader's snapshot at @index has failed to load with @error. */
-__attribute__((noreturn)) void rguard__blame_unloadable(rguard_replica *rep, uint64_t index,
-                                                        int error);
+/* Records for the next process that the engine calls another member's snapshot at @index damaged. */
+void rguard__blame_unloadable(rguard_replica *rep, uint64_t index);
+/* Returns true if @offer is of that snapshot; @peer has then been told. */
+bool rguard__blame_refused(rguard_replica *rep, uint64_t peer, const struct rguard_transfer *offer);
 /* Returns true if this follower declines the snapshot in @offer; @peer has then been told why. */
 bool rguard__blame_offer(rguard_replica *rep, uint64_t peer, const struct rguard_transfer *offer);
 /* Stops suspecting the sender of the last snapshot, because a quorum has confirmed this replica's

@@ -10,8 +10,7 @@
  *     put_done()               back on the loop  ------------------------+
  *     put_over()               the log is trimmed or replaced, and libraft is told
  *
- * send.c and receive.c carry a snapshot to a follower, and load.c gives
- * it to the engine. */
+ * send.c and receive.c carry a snapshot to a follower, and loader.c gives it to the engine. */
 #include "raftlog/replica/recovery/bundle.h"
 #include "raftlog/replica/replica.h"
 
@@ -30,9 +29,8 @@ struct put
     struct raft_io_snapshot_put *req;
     raft_io_snapshot_put_cb cb;
     struct rguard_put file;
-    bool views;      /* True while the worker has to write the engine's pinned view. */
-    int refusal;     /* This is the engine's own error from writing the view, or 0. */
-    uint64_t sender; /* This is the leader that sent the snapshot, or 0. */
+    bool views;  /* True while the worker has to write the engine's pinned view. */
+    int refusal; /* This is the engine's own error from writing the view, or 0. */
 };
 
 static int find_data(struct put *p);
@@ -75,7 +73,7 @@ static int find_data(struct put *p)
 {
     struct rguard_apply *ap = &p->rep->apply;
     if (p->file.installs) {
-        p->sender = rguard__followed(p->rep->raft);
+        p->rep->transfers.loader.sender = rguard__followed(p->rep->raft);
         if (p->file.snapshot->n_bufs == 1 && p->file.bufs->base == NULL) {
             p->file.writer = rguard__receiver_take(p->rep);
         }
@@ -88,6 +86,7 @@ static int find_data(struct put *p)
         p->file.last = false;
     }
     rguard__check_begin(ap, p->file.snapshot->index);
+    p->file.recorded = rguard__state_record(p->rep);
     /* rguard__view_write() checks a snapshot that consists of files. */
     if (ap->engine.digest_snapshot != NULL && !p->file.files) {
         p->file.check = rguard__check_stored;
@@ -181,7 +180,7 @@ static void put_work(void *user)
         rguard__put_write(&p->file);
     }
     if (p->file.status == 0 && p->file.installs && ap->loading.what.reason != 0) {
-        ap->loading.status = rguard__load_stored(p->rep, p->file.snapshot);
+        rguard__loader_read(p->rep);
     }
 }
 
@@ -222,8 +221,6 @@ static void put_over(struct put *p)
                              p->file.snapshot->index, rguard__snapshot_bytes(p->file.snapshot));
     if (!p->file.installs) {
         rguard__blame_made(rep, &p->file);
-    } else if (p->file.status == 0) {
-        rguard__blame_installed(rep, p->sender);
     }
     rguard__snapshot_request_stored(rep, p->file.status);
     /* A member that still waits will ask again. */
@@ -243,8 +240,7 @@ static void put_over(struct put *p)
     p->cb(p->req, p->file.status == 0 ? 0 : RAFT_IOERR);
     /* libraft has been closed, and so has not ended the load. */
     if (p->file.installs && rep->apply.loading.what.reason != 0) {
-        rep->apply.loading.status = RGUARD_ECANCELED;
-        (void)rguard__loading_end(&rep->apply);
+        rguard__loader_cancel(rep);
         rguard__free_forgotten(bufs);
     }
     put_free(p);
@@ -277,11 +273,8 @@ static void end_if_unloadable(struct put *p)
     const int error = rep->apply.loading.status;
     if (p->file.status == 0 && p->file.installs && rguard__may(&rep->node, RGUARD_MAY_FINISH) &&
         rguard__blames_snapshot(error)) {
-        if (error != -EIO || p->file.tight == 0) {
-            (void)rguard__snapshot_remove(&rep->storage, p->file.snapshot);
-        }
-        (void)rguard__loading_end(&rep->apply);
-        rguard__blame_unloadable(rep, p->file.snapshot->index, error);
+        rep->transfers.loader.keeps_file = error == -EIO && p->file.tight != 0;
+        rguard__loader_end(rep);
     }
 }
 
