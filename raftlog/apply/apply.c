@@ -278,7 +278,8 @@ int rguard__apply_open(struct rguard_apply *ap, char *errmsg, size_t cap)
 {
     struct rguard_guard_options guard = {.size = sizeof guard,
                                          .keep_signals = ap->node->opt.keep_signals};
-    ap->section = (struct rguard_section){rguard__section_save, rguard__section_load};
+    ap->section = (struct rguard_section){rguard__section_save, rguard__section_load,
+                                          rguard__section_version};
     int rv = rguard_guard_init(&guard);
     if (rv != 0) {
         return rguard__fail(errmsg, cap, rv, "fault trap: %s", rguard_strerror(rv));

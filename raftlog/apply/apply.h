@@ -200,8 +200,8 @@ struct rguard_view
 };
 
 /* These callbacks save and load the library's own replicated state, the session table, which forms
- * a section before the engine's bytes in every snapshot. Both run on the loop. If they are NULL,
- * snapshots have no section. */
+ * a section before the engine's bytes in every snapshot. The first two run on the loop. If
+ * they are NULL, snapshots have no section. */
 struct rguard_section
 {
     /* Returns the section in memory from malloc(), at most RGUARD_MAX_SECTION bytes. It must be
@@ -209,6 +209,8 @@ struct rguard_section
     int (*take)(struct rguard_apply *ap, struct raft_buffer *out);
     /* Loads the section, at every load of a snapshot. @len is 0 if the snapshot has none. */
     int (*give)(struct rguard_apply *ap, const void *bytes, size_t len);
+    /* Returns the engine.version that the snapshot with this section needs, on any thread. */
+    uint64_t (*version)(const void *bytes, size_t len);
 };
 
 /* This is the progress of a snapshot that is being loaded into the engine. */
@@ -285,6 +287,9 @@ struct rguard_apply
     struct rguard_frozen frozen;
     struct rguard_view view;
     struct rguard_section section;
+    /* The last snapshot that was to be loaded, or an entry, needs this engine.version, which is
+     * above the engine's. Otherwise this is 0. */
+    uint64_t lacks_version;
     struct rguard_loading loading;
     struct rguard_check check;
     /* The digests of recent states are kept here, for comparisons with the peers. */
@@ -512,6 +517,8 @@ int rguard__sessions_load(struct rguard_apply *ap, const void *bytes, size_t len
  * which later rejections the state obeys (util/failed_entry.h). */
 int rguard__section_save(struct rguard_apply *ap, struct raft_buffer *out);
 int rguard__section_load(struct rguard_apply *ap, const void *bytes, size_t len);
+/* Returns the highest engine.version that an entry in the snapshot with this section has needed. */
+uint64_t rguard__section_version(const void *bytes, size_t len);
 /* Copies the session table into sessions.image, to go with the images of the arenas. */
 int rguard__sessions_image(struct rguard_apply *ap);
 /* Frees the session table and its copy in sessions.image. */

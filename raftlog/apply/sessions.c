@@ -353,7 +353,7 @@ int rguard__sessions_load(struct rguard_apply *ap, const void *bytes, size_t len
     if (len > 0 &&
         (len % RGUARD_SEAT_BYTES != HEAD_BYTES || n_sessions(&given) > RGUARD_MAX_CLIENTS ||
          rguard__get64(bytes) != TABLE_MAGIC ||
-         rguard__get64((const uint8_t *)bytes + VERSION_AT) > ap->engine.version)) {
+         rguard__section_version(bytes, len) > ap->engine.version)) {
         return RGUARD_EUNSUPPORTED;
     }
     for (size_t i = 0; i < n_sessions(&given); i++) {
@@ -398,6 +398,13 @@ int rguard__section_load(struct rguard_apply *ap, const void *bytes, size_t len)
             table < len ? rguard__get64((const uint8_t *)bytes + table) : 0;
     }
     return rv;
+}
+
+uint64_t rguard__section_version(const void *bytes, size_t len)
+{
+    return len >= HEAD_BYTES && rguard__get64(bytes) == TABLE_MAGIC
+               ? rguard__get64((const uint8_t *)bytes + VERSION_AT)
+               : 0;
 }
 
 int rguard__sessions_image(struct rguard_apply *ap)

@@ -317,10 +317,21 @@ static int read_into_buffer(struct rguard_loading *l, rguard_stream *in)
     return l->buffer.base != NULL ? rguard_stream_read(in, l->buffer.base, l->buffer.len) : -ENOMEM;
 }
 
+/* Returns the engine.version that the snapshot being loaded needs, or 0 if the engine has it. */
+static uint64_t lacking_version(const struct rguard_apply *ap)
+{
+    const struct raft_buffer *s = &ap->loading.section;
+    const uint64_t needed = ap->section.version != NULL ? ap->section.version(s->base, s->len) : 0;
+    return needed > ap->engine.version ? needed : 0;
+}
+
 int rguard__loading_read(struct rguard_apply *ap, rguard_stream *in, bool files)
 {
     struct rguard_load what = ap->loading.what;
     in->canceled = &ap->canceled;
+    if (lacking_version(ap) != 0) {
+        return RGUARD_EUNSUPPORTED; /* An older engine might call the snapshot damaged. */
+    }
     if (files) {
         return ap->engine.view_files != NULL
                    ? rguard__files_unpack(ap->node->opt.dir, in, what.bytes, load_files, ap)
@@ -359,6 +370,7 @@ int rguard__loading_end(struct rguard_apply *ap)
         rv = ap->section.give(ap, l->section.base, l->section.len);
     }
     ap->is_unusable = rv != 0 && rguard__state_is_loading(ap);
+    ap->lacks_version = rv == RGUARD_EUNSUPPORTED ? lacking_version(ap) : 0;
     free(l->buffer.base);
     free(l->section.base);
     *l = (struct rguard_loading){.status = 0};

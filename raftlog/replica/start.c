@@ -17,6 +17,7 @@
 #include <sys/param.h>
 
 static int take_part(rguard_replica *rep, bool new_cluster, char *errmsg, size_t errmsg_cap);
+static int explain_failure(rguard_replica *rep, int rv, char *errmsg, size_t errmsg_cap);
 static int bootstrap(rguard_replica *rep, char *errmsg, size_t cap);
 static int compare_addresses(rguard_replica *rep, char *errmsg, size_t cap);
 static void log_recovery(rguard_replica *rep, uint64_t began_ms);
@@ -106,30 +107,13 @@ static int take_part(rguard_replica *rep, bool new_cluster, char *errmsg, size_t
         rguard__bundles_finish(rep);
     }
     rv = rguard__libraft_start(&rep->libraft);
-    if (rv != 0 && rep->storage.lacks_base_snapshot && rguard__repairs_itself(&rep->node) &&
-        rguard__knows_a_peer(&rep->node, rep->node.wal)) {
+    if (rv != 0 && rep->storage.lacks_base_snapshot && rep->apply.lacks_version == 0 &&
+        rguard__repairs_itself(&rep->node) && rguard__knows_a_peer(&rep->node, rep->node.wal)) {
         rep->node.damage = RGUARD_DAMAGE_SNAPSHOT;
         return rguard__disk_repair_begin(rep, errmsg, errmsg_cap);
     }
-    if (rv == RAFT_INVALID && !rguard__can_load(&rep->apply)) {
-        return rguard__fail(errmsg, errmsg_cap, -EIO,
-                            "%s has a snapshot, but the engine has neither restore() nor load()",
-                            rep->node.opt.dir);
-    }
-    if (rv != 0 && rep->node.state.recovery == RGUARD_LADDER_POISONED) {
-        rguard__bundles_finish(rep);
-        return rguard__fail(
-            errmsg, errmsg_cap, -EIO,
-            "entry %llu fails in the engine each time; the log is intact; fix the engine, "
-            "then start again",
-            (unsigned long long)rep->apply.poison.index);
-    }
     if (rv != 0) {
-        return rguard__fail(errmsg, errmsg_cap,
-                            rv == RAFT_CORRUPT ? RGUARD_ECORRUPT
-                            : rep->full.now    ? -ENOSPC
-                                               : -EIO,
-                            "raft_start: %s: %s", raft_strerror(rv), raft_errmsg(rep->raft));
+        return explain_failure(rep, rv, errmsg, errmsg_cap);
     }
     rv = compare_addresses(rep, errmsg, errmsg_cap);
     if (rv != 0) {
@@ -152,6 +136,36 @@ static int take_part(rguard_replica *rep, bool new_cluster, char *errmsg, size_t
     }
     rguard__loop_step_end(rep);
     return 0;
+}
+
+/* Returns the error for the program, after libraft has failed to start with @rv. */
+static int explain_failure(rguard_replica *rep, int rv, char *errmsg, size_t errmsg_cap)
+{
+    if (rep->apply.lacks_version != 0) {
+        return rguard__fail(errmsg, errmsg_cap, RGUARD_EUNSUPPORTED,
+                            "the data in %s needs engine.version %llu, and this engine has version "
+                            "%llu; the data is intact; run the newer engine",
+                            rep->node.opt.dir, (unsigned long long)rep->apply.lacks_version,
+                            (unsigned long long)rep->apply.engine.version);
+    }
+    if (rv == RAFT_INVALID && !rguard__can_load(&rep->apply)) {
+        return rguard__fail(errmsg, errmsg_cap, -EIO,
+                            "%s has a snapshot, but the engine has neither restore() nor load()",
+                            rep->node.opt.dir);
+    }
+    if (rep->node.state.recovery == RGUARD_LADDER_POISONED) {
+        rguard__bundles_finish(rep);
+        return rguard__fail(
+            errmsg, errmsg_cap, -EIO,
+            "entry %llu fails in the engine each time; the log is intact; fix the engine, "
+            "then start again",
+            (unsigned long long)rep->apply.poison.index);
+    }
+    return rguard__fail(errmsg, errmsg_cap,
+                        rv == RAFT_CORRUPT ? RGUARD_ECORRUPT
+                        : rep->full.now    ? -ENOSPC
+                                           : -EIO,
+                        "raft_start: %s: %s", raft_strerror(rv), raft_errmsg(rep->raft));
 }
 
 static int by_id(const void *a, const void *b)

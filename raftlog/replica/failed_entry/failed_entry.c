@@ -150,6 +150,26 @@ static void note_violation(rguard_replica *rep, struct attempt *a, struct rguard
     rguard__frozen_thaw(ap);
 }
 
+/* Stops the replica if the intact command @c needs a newer engine, and then returns true. Leaders
+ * withhold such an entry, unless they have yet to learn that this member was rolled back. It is no
+ * failure of the entry, so it is not counted, and neither peers nor operators are told of one. */
+static bool stop_if_too_new(rguard_replica *rep, const struct rguard_command *c)
+{
+    struct rguard_request_id t;
+    char why[128];
+    if (!rguard__request_id_read(&c->buf, &t) || t.version <= rep->apply.engine.version) {
+        return false;
+    }
+    rep->apply.lacks_version = t.version;
+    rguard__handover_send(&rep->peers);
+    rguard__frozen_thaw(&rep->apply);
+    snprintf(why, sizeof why,
+             "entry %" PRIu64 " needs engine.version %u, and this engine has version %" PRIu64,
+             c->index, (unsigned)t.version, rep->apply.engine.version);
+    rguard__poison_replica(rep, why, "install the newer engine");
+    return true;
+}
+
 /* Acts on the attempt @a, for which rguard__apply() has returned @rv. */
 static void recover(rguard_replica *rep, struct attempt *a, int rv)
 {
@@ -162,6 +182,9 @@ static void recover(rguard_replica *rep, struct attempt *a, int rv)
     /* libraft 0.22 still applies entries in the call in which storage has failed. */
     if (!rguard__may(&rep->node, RGUARD_MAY_STORE)) {
         rguard__node_end(&rep->node, RGUARD_END_STORAGE);
+    }
+    if (rv == RGUARD_EUNSUPPORTED && stop_if_too_new(rep, &a->c)) {
+        return;
     }
     if (rv == RGUARD_EVIOLATION) {
         note_violation(rep, a, &f);

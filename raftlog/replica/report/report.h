@@ -48,6 +48,7 @@ struct rguard_report
     enum rguard_block blocked;
     const char *damaged_part;
     bool unlisted, joining, receiving;
+    uint64_t lacks_version, engine_version;
     uint64_t failing_index, disk_stalled_ms, received_bytes, expected_bytes;
     char tolerated_bugs[RGUARD_NAMED_BUGS][RGUARD_BUG_LINE];
 

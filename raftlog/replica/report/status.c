@@ -52,7 +52,12 @@ static void of_summary(const struct rguard_report *r, struct rguard_status_reply
 static void of_recovery(const struct rguard_report *r, struct rguard_status_reply *out)
 {
     const bool poisoned = r->info.ladder == RGUARD_LADDER_POISONED;
-    if (poisoned && r->not_deterministic) {
+    if (poisoned && r->lacks_version != 0) {
+        TROUBLE("old_engine",
+                "it has stopped: its log needs engine.version %" PRIu64
+                ", and it has version %" PRIu64,
+                r->lacks_version, r->engine_version);
+    } else if (poisoned && r->not_deterministic) {
         TROUBLE("poisoned", "it has stopped: its engine is not deterministic%s",
                 r->other_build_tolerates ? RGUARD_BUILDS_DIFFER : "");
     } else if (poisoned && r->failing_index != 0) {

@@ -115,6 +115,7 @@ static const struct
     {"disk_stalled", "Check the device that holds {dir}, and the kernel's log."},
     {"slow_entry", "Other commands wait meanwhile. Make that one faster, or split it."},
     {"slow_disk", "Check the device that holds {dir}, and what else writes to it."},
+    {"old_engine", "Restart the member with the newer engine; its log is intact."},
     {"poisoned",
      "Fix the engine, and restart the member; its log is intact. To get past a failing entry "
      "without a fix, restart the members with RGUARD_ON_REPEAT=tolerate, and ask again."},

@@ -1,0 +1,204 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* An engine is rolled back below the engine.version that an acknowledged write needs. */
+#include <setjmp.h>
+#include <stdarg.h>
+#include <stddef.h>
+#include <stdint.h>
+
+#include "raftlog/net/status.h"
+#include "raftlog/replica/replica.h"
+#include "raftlog/replica/report/report.h"
+
+#include <cmocka.h>
+#include <errno.h>
+#include <string.h>
+
+#include "cluster.h"
+
+enum { OLD = 3, NEW = 5 };
+
+static struct cluster c;
+static uint64_t version;
+static struct rguard_replica_options options;
+static unsigned watched;
+static bool is_closed, was_advised_to_reject;
+
+static void on_log(void *user, int level, const char *line)
+{
+    (void)user, (void)level;
+    was_advised_to_reject |= strstr(line, "reject") != NULL;
+}
+
+static void prepare(struct test_node *node, struct rguard_replica_options *o)
+{
+    node->engine.engine.version = version;
+    o->on_repeat = RGUARD_REPEAT_REJECT;
+    o->log = on_log;
+    options = *o;
+}
+
+static void found(unsigned n)
+{
+    cluster_init(&c, n);
+    c.prepare = prepare;
+    version = NEW;
+    for (unsigned i = 0; i < n; i++) {
+        cluster_up(&c, i);
+    }
+    cluster_commit(&c, 1, 1);
+    assert_true(cluster_until(&c, cluster_has_converged, 20000));
+}
+
+static void on_snapshot(void *user, int status, uint64_t index)
+{
+    (void)user, (void)index;
+    c.read_done = true;
+    c.read_status = status;
+}
+
+static void on_answer(void *user, int status, void *result, uint64_t index)
+{
+    (void)result;
+    on_snapshot(user, status, index);
+}
+
+static bool is_answered(struct cluster *cluster)
+{
+    return cluster->read_done;
+}
+
+static void write_new_command(void)
+{
+    const struct rguard_once once = {.size = sizeof once, .version = NEW};
+    const uint64_t value = 1;
+    c.read_status = -1;
+    for (unsigned i = 0; i < CLUSTER_TRIES && c.read_status != 0; i++) {
+        rguard_replica *leader = c.nodes[cluster_await_leader(&c)].rep;
+        c.read_done = false;
+        (void)cluster_until(
+            &c, is_answered,
+            rguard_propose_once(leader, &once, &value, sizeof value, on_answer, NULL) == 0 ? 20000
+                                                                                           : 20);
+    }
+    assert_int_equal(c.read_status, 0);
+}
+
+static int old_apply(void *user, uint64_t index, const void *cmd, size_t len, void **result)
+{
+    (void)user, (void)index, (void)cmd, (void)len, (void)result;
+    return 0;
+}
+
+/* The old engine takes the newer format for damage. */
+static int old_restore(void *user, const void *data, size_t len)
+{
+    (void)user, (void)data;
+    return len > 0 ? -EINVAL : 0;
+}
+
+static void on_closed(void *user)
+{
+    (void)user;
+    is_closed = true;
+}
+
+static bool has_closed(struct cluster *cluster)
+{
+    (void)cluster;
+    return is_closed;
+}
+
+/* Rolls back the node that was started last, and then forward again. */
+static void assert_old_engine_is_refused(void)
+{
+    const struct rguard_engine old = {
+        .size = sizeof old, .apply = old_apply, .restore = old_restore, .version = OLD};
+    char why[512];
+    rguard_replica *rep;
+    assert_true(cluster_until(&c, cluster_has_converged, 20000));
+    const uint64_t digest = cluster_info(&c, 0).digest;
+    cluster_down(&c, c.n - 1);
+    options.engine = &old;
+    assert_int_equal(rguard_replica_open(&options, &rep, why, sizeof why), 0);
+    assert_int_equal(rguard_replica_start(rep, why, sizeof why), RGUARD_EUNSUPPORTED);
+    assert_non_null(strstr(why, "needs engine.version 5, and this engine has version 3"));
+    is_closed = false;
+    rguard_replica_close(rep, on_closed, NULL);
+    assert_true(cluster_until(&c, has_closed, 20000));
+    cluster_up(&c, c.n - 1);
+    assert_true(cluster_until(&c, cluster_has_converged, 20000));
+    assert_int_equal(cluster_info(&c, c.n - 1).digest, digest);
+    assert_false(was_advised_to_reject);
+}
+
+static void an_engine_older_than_its_log_or_snapshot_does_not_start(void **state)
+{
+    (void)state;
+    for (unsigned n = 1; n <= 3; n += 2) {
+        found(n);
+        write_new_command();
+        assert_old_engine_is_refused();
+        c.read_done = false;
+        assert_int_equal(rguard_replica_snapshot(c.nodes[n - 1].rep, on_snapshot, NULL), 0);
+        assert_true(cluster_until(&c, is_answered, 20000));
+        assert_int_equal(c.read_status, 0);
+        assert_old_engine_is_refused();
+        cluster_destroy(&c);
+    }
+}
+
+static bool follows(struct cluster *cluster)
+{
+    return cluster_info(cluster, watched).leader_id != 0;
+}
+
+/* The others believe that the member has its new engine, as they do until its next handshake. */
+static bool has_met_the_entry(struct cluster *cluster)
+{
+    for (unsigned i = 0; i < cluster->n; i++) {
+        struct rguard_peer_state *p = rguard__peer_find(&cluster->nodes[i].rep->peers, watched + 1);
+        if (p != NULL) {
+            p->handshake.can |= (uint64_t)NEW << RGUARD_CAN_VERSION_SHIFT;
+        }
+    }
+    return cluster_info(cluster, watched).ladder != RGUARD_LADDER_SERVING;
+}
+
+static void an_old_engine_that_meets_a_newer_entry_blames_itself(void **state)
+{
+    (void)state;
+    found(3);
+    watched = (cluster_await_leader(&c) + 1) % 3;
+    cluster_down(&c, watched);
+    write_new_command();
+    version = OLD;
+    cluster_up(&c, watched);
+    assert_true(cluster_until(&c, follows, 20000));
+    cluster_commit(&c, 3, 1);
+    assert_int_equal(cluster_info(&c, watched).ladder, RGUARD_LADDER_SERVING);
+
+    assert_true(cluster_until(&c, has_met_the_entry, 20000));
+    assert_int_equal(cluster_info(&c, watched).ladder, RGUARD_LADDER_POISONED);
+    uint8_t request[RGUARD_STATUS_REQUEST_BYTES], reply[RGUARD_QUERY_BYTES + 1] = {0};
+    rguard__status_request_encode(&(struct rguard_status_request){.kind = RGUARD_STATUS_REPORT},
+                                  request);
+    assert_true(rguard__status_answer(c.nodes[watched].rep, 0, request, sizeof request, reply,
+                                      &(size_t){0}));
+    assert_non_null(strstr((char *)reply, "needs engine.version 5, and it has version 3"));
+    assert_false(was_advised_to_reject);
+
+    cluster_down(&c, watched);
+    version = NEW;
+    cluster_up(&c, watched);
+    assert_true(cluster_until(&c, cluster_has_converged, 20000));
+    cluster_destroy(&c);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(an_engine_older_than_its_log_or_snapshot_does_not_start),
+        cmocka_unit_test(an_old_engine_that_meets_a_newer_entry_blames_itself),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
