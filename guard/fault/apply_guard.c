@@ -82,6 +82,7 @@ void rguard__entry_begin(struct rguard__apply_guard *g, uint64_t term, uint64_t 
     /* The last read may have been left by an exception or a longjmp(). */
     __atomic_store_n(&g->read_serial, 0, __ATOMIC_RELAXED);
     t->reading = false;
+    t->reader = NULL;
     t->query = 0;
     count(g);
     t->applying = &g->entry;
@@ -120,7 +121,9 @@ int rguard__checked_read(struct rguard__apply_guard *g, int (*body)(void *user),
     struct rguard__thread *t = rguard__self();
     const uint64_t outer = g->read_serial;
     const bool was_reading = t->reading;
+    const struct rguard__apply_guard *outer_reader = t->reader;
     t->reading = true;
+    t->reader = g;
     g->last_read_serial += 2;
     __atomic_store_n(&g->tid, t->tid != 0 ? t->tid : rguard__tid(), __ATOMIC_RELAXED);
     __atomic_store_n(&g->read_serial, outer != 0 ? outer : g->last_read_serial, __ATOMIC_RELEASE);
@@ -136,8 +139,21 @@ int rguard__checked_read(struct rguard__apply_guard *g, int (*body)(void *user),
     }
     __atomic_store_n(&g->read_serial, outer, __ATOMIC_RELAXED);
     t->reading = was_reading;
+    t->reader = outer_reader;
     rguard__stop_if_restarting();
     return rv;
+}
+
+void rguard__tell_running_guard(const struct rguard_violation *v)
+{
+    const struct rguard__thread *t = rguard__self();
+    const struct rguard__apply_guard *g = t->reader;
+    if (t->applying != NULL) {
+        g = (const void *)((const char *)t->applying - offsetof(struct rguard__apply_guard, entry));
+    }
+    if (g != NULL && g->on_violation != NULL) {
+        g->on_violation(g->user, v);
+    }
 }
 
 void rguard__stop_if_restarting(void)
@@ -281,6 +297,9 @@ void rguard__apply_guard_close(struct rguard__apply_guard *g)
 {
     if (!g->is_open) {
         return;
+    }
+    if (rguard__thread.reader == g) {
+        rguard__thread.reader = NULL; /* A read was left by an exception or a longjmp(). */
     }
     rguard__apply_timeout_remove(g);
     if (g->kills.applying != 0 || g->kills.index != 0) {

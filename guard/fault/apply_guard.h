@@ -20,7 +20,7 @@
 
 struct rguard__apply_guard
 {
-    /* The caller sets the first ten fields, and zeroes the others. */
+    /* The caller sets the first eleven fields, and zeroes the others. */
 
     /* The crash file is written into this directory, which must exist; NULL means nowhere. */
     const char *dir;
@@ -40,6 +40,8 @@ struct rguard__apply_guard
     uint64_t read_timeout_ms;
     /* Unless this is NULL, the timeout thread calls it every @ms while no apply is overdue. */
     void (*watch)(void *user, uint64_t ms);
+    /* rguard__tell_running_guard() calls this, unless it is NULL. It must be async-signal-safe. */
+    rguard_violation_hook on_violation;
     void *user;
 
     /* This is the guarded heap, or NULL. */
@@ -93,6 +95,10 @@ void rguard__entry_check(const struct rguard__apply_guard *g);
 /* Runs @body(@user), which reads the engine's state, under the timeout for reads. Returns what
  * @body does, after the heap has checked its blocks. Reads may nest. */
 int rguard__checked_read(struct rguard__apply_guard *g, int (*body)(void *user), void *user);
+
+/* Shows @v to the guard under which this thread applies or reads, if there is one. A hook that serves
+ * many guards thus need not search them. It is async-signal-safe. */
+void rguard__tell_running_guard(const struct rguard_violation *v);
 
 /* Does not return if another thread has found a fault and is about to restart the process, or if a
  * sweep of the heap has found damage. Call it before anything leaves a state that may be damaged. */

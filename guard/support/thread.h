@@ -35,6 +35,8 @@ struct rguard__thread
     const struct rguard__entry *volatile applying;
     /* True while this thread reads the engine's state for the program, or acts on a fault in that. */
     volatile bool reading;
+    /* This apply guard surrounds the read that this thread runs. It is NULL outside one. */
+    const struct rguard__apply_guard *volatile reader;
     /* This is the fingerprint of the query that this thread answers, or 0 if that is not known. */
     volatile uint64_t query;
     /* This is the window that is open on this thread, or NULL. */

@@ -39,6 +39,10 @@ const char *rguard__host_given_dir(const struct rguard_host *h);
 /* Tells whether no other group is open on this replica's host. What concerns the whole process is
  * logged only then. */
 bool rguard__is_first_group(const struct rguard_node *node);
+/* Hands over all groups of this replica's host, if it has one, because the process is about to end. */
+void rguard__host_ending(const struct rguard_node *node);
+/* Calls @visit with each other open replica on this one's host. It must not open or close one. */
+void rguard__each_other_group(const struct rguard_node *node, void (*visit)(void *replica));
 /* Tells whether this replica may start to send a snapshot to @peer. A transfer takes memory and
  * descriptors at both ends, so only a few groups of a host send one to the same peer at a time. */
 bool rguard__may_send_snapshot(const struct rguard_node *node, uint64_t peer);

@@ -238,6 +238,17 @@ static uint64_t group_bad_frames(struct rguard_channel *c)
     return real(c)->ops->bad_frames(real(c));
 }
 
+static int group_handover_fd(struct rguard_channel *c, uint64_t peer)
+{
+    return real(c)->ops->handover_fd(real(c), peer);
+}
+
+static bool group_handover_key(struct rguard_channel *c, uint64_t peer, bool sends,
+                               const uint8_t *mac, uint8_t key[RGUARD_HANDOVER_KEY])
+{
+    return real(c)->ops->handover_key(real(c), peer, sends, mac, key);
+}
+
 static int group_reload_keys(struct rguard_channel *c, char *errmsg, size_t cap)
 {
     return real(c)->ops->reload_keys(real(c), errmsg, cap);
@@ -296,7 +307,9 @@ const struct rguard_channel_ops rguard__group_ops = {
     .health = group_health,
     .time_ms = group_time_ms,
     .bad_frames = group_bad_frames,
+    .handover_fd = group_handover_fd,
     .handover = group_handover,
+    .handover_key = group_handover_key,
     .reload_keys = group_reload_keys,
     .credentials = group_credentials,
     .arm = group_arm,

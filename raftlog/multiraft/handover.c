@@ -6,8 +6,14 @@
  *     datagram = {magic u64, host u64, boot nonce u64, 16 zeros}
  *
  * With TLS an authentication code follows (net/handover.c). The handover message of a single
- * group needs none of this: its process lives on, so it travels in a message batch. */
+ * group needs none of this: its process lives on, so it travels in a message batch.
+ *
+ * A group's warning (protocol/warning.h) uses the same sockets. It leaves before the handover, so
+ * that the group's next leader has it before it applies the entry. */
 #include "raftlog/multiraft/multiraft.h"
+#include "raftlog/protocol/warning.h"
+
+#include "guard/fault/apply_guard.h"
 
 #include <errno.h>
 #include <string.h>
@@ -48,7 +54,11 @@ void rguard__host_handover_send(const rguard_host *h)
 static void on_violation(void *user, const struct rguard_violation *v)
 {
     const struct handover_page *page = user;
-    if (v->class_ == RGUARD_CLASS_FATAL && page->pid == getpid()) {
+    if (page->pid != getpid()) {
+        return;
+    }
+    rguard__tell_running_guard(v);
+    if (v->class_ == RGUARD_CLASS_FATAL) {
         send_datagrams(page);
     }
 }
@@ -110,9 +120,26 @@ static bool is_genuine(const rguard_host *h, const uint8_t *bytes, size_t len)
                                          coded ? bytes + RGUARD_HANDOVER_HEAD : NULL);
 }
 
+/* Gives a datagram that is a warning to its group, which verifies it. Returns false for any other. */
+static bool pass_warning(rguard_host *h, const uint8_t *bytes, size_t len)
+{
+    uint64_t id;
+    const struct group *g =
+        rguard__is_warning(bytes, len, &id) ? rguard__group_log_owner(h->shared, id) : NULL;
+    if (!takes_events(g)) {
+        return false;
+    }
+    g->events.handover(g->events.user, bytes, len);
+    rguard__host_schedule(h);
+    return true;
+}
+
 void rguard__host_handover_receive(void *host, const uint8_t *bytes, size_t len)
 {
     rguard_host *h = host;
+    if (pass_warning(h, bytes, len)) {
+        return;
+    }
     if (!is_genuine(h, bytes, len)) {
         h->notices_ignored++;
         return;

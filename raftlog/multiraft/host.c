@@ -331,12 +331,6 @@ static int group_channel(void *user, const struct rguard_channel_config *config,
     return 0;
 }
 
-static void die(void *user)
-{
-    const struct group *g = user;
-    rguard__host_handover_send(g->host);
-}
-
 static void release(void *user)
 {
     struct group *g = user;
@@ -417,7 +411,6 @@ int rguard__host_admit(struct rguard_replica_options *o, struct rguard_seams *se
     seams->open_unrepairable = open_unrepairable;
     seams->open_disk = open_disk;
     seams->open_channel = group_channel;
-    seams->die = die;
     seams->release = release;
     seams->watchdog = g->host->node.seams.watchdog;
     seams->log_budget = g->host->opt.group_log_bytes;
@@ -440,6 +433,25 @@ const char *rguard__host_given_dir(const rguard_host *h)
 bool rguard__is_first_group(const struct rguard_node *node)
 {
     return node->opt.host == NULL || node->opt.host->n_groups == 1;
+}
+
+void rguard__host_ending(const struct rguard_node *node)
+{
+    if (node->opt.host != NULL) {
+        rguard__host_handover_send(node->opt.host);
+    }
+}
+
+void rguard__each_other_group(const struct rguard_node *node, void (*visit)(void *replica))
+{
+    if (node->opt.host == NULL) {
+        return;
+    }
+    FOR_EACH_GROUP (g, node->opt.host) {
+        if (g != node->seams.user && g->events.user != NULL && !g->closing) {
+            visit(g->events.user);
+        }
+    }
 }
 
 static struct neighbour *neighbour_of(const struct rguard_node *node, uint64_t peer)

@@ -15,15 +15,7 @@ struct datagram
     uint8_t digest[SHA256_DIGEST_LENGTH];
 };
 
-/* Derives the key for the keepalives that this node @sends to @peer, or else gets from it. */
-static bool derive_key(const struct rguard_node *node, uint64_t peer, bool sends,
-                       uint8_t key[RGUARD_HANDOVER_KEY])
-{
-    static const uint8_t label[RGUARD_HANDOVER_MAC] = "keepalive";
-    memset(key, 0, RGUARD_HANDOVER_KEY);
-    return node->net->handover_key == NULL ||
-           node->net->handover_key(node->channel, peer, sends, label, key);
-}
+static const uint8_t label[RGUARD_HANDOVER_MAC] = "keepalive";
 
 void rguard__keepalive_prepare(struct rguard_keepalive_sender *s, const struct rguard_peers *ps)
 {
@@ -34,7 +26,8 @@ void rguard__keepalive_prepare(struct rguard_keepalive_sender *s, const struct r
         if (node->opt.host == NULL && rguard__may(node, RGUARD_MAY_FINISH) &&
             rguard__peer_can(ps, c->peer, RGUARD_CAN_WARN)) {
             s->to[s->n].fd = node->net->handover_fd(node->channel, c->peer);
-            s->n += s->to[s->n].fd >= 0 && derive_key(node, c->peer, true, s->to[s->n].key);
+            s->n += s->to[s->n].fd >= 0 &&
+                    rguard__datagram_key(node, c->peer, true, label, s->to[s->n].key);
         }
     }
     pthread_mutex_unlock(&s->lock);
@@ -67,7 +60,8 @@ bool rguard__keepalive_receive(struct rguard_peers *ps, const uint8_t *bytes, si
     memcpy(&d, bytes, sizeof d);
     struct rguard_peer_state *c = rguard__peer_state(ps, d.k.from);
     if (c == NULL || c->boot.status != RGUARD_PEER_SAME_CLUSTER || d.k.nonce != c->boot.nonce ||
-        d.k.serial <= c->boot.keepalive_serial || !derive_key(ps->node, d.k.from, false, key)) {
+        d.k.serial <= c->boot.keepalive_serial ||
+        !rguard__datagram_key(ps->node, d.k.from, false, label, key)) {
         return false;
     }
     rguard__sign(key, &d.k, sizeof d.k, digest);

@@ -102,7 +102,8 @@ struct rguard_peer_boot
     uint64_t ready_round;
     /* A comparison of digests was last moved back to this index, because the peer lags. */
     uint64_t compared_at;
-    uint64_t keepalive_serial; /* The run's last keepalive had this serial number. */
+    /* The run's last keepalive and its last warning had these serial numbers. */
+    uint64_t keepalive_serial, warning_serial;
     /* The last forwarding frame from the peer had this serial number (replica/service/forward.c). */
     uint64_t forwarding_serial;
     struct rguard_read_peer read;

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* A warning tells the other members what has made a replica's engine fail, so that they need not fail
- * too. It travels in a leader's handover message (handover.c), or as a frame of its own.
+ * too. The member that fails sends it as a datagram (warning.c), and a leader also in its handover
+ * message (handover.c), so that no successor misses it. Members pass some warnings on as frames.
  * replica/failed_entry/warning.c says what follows from one. */
 #ifndef RGUARD_RAFTLOG_PROTOCOL_WARNING_H
 #define RGUARD_RAFTLOG_PROTOCOL_WARNING_H
@@ -45,6 +46,40 @@ struct rguard_warning
 };
 static_assert(sizeof(struct rguard_warning) == 304, "the layout of a message");
 
+struct rguard_node;
+struct rguard_peers;
+
+/* A replica keeps this list of receivers for its signal handler. It begins as zeros. */
+struct rguard_warning_sender
+{
+    uint64_t serial; /* The last warning had this serial number. */
+    /* The checksum covers the list, so that a stray write cannot turn a warning to another socket. */
+    uint32_t check, n;
+    struct
+    {
+        int fd;
+        uint8_t key[RGUARD_HANDOVER_KEY];
+    } to[RGUARD_CHANNEL_MAX_PEERS];
+};
+
+/* Makes the connected peers that take warnings the receivers of @s. Call it when a connection to a
+ * peer has come up, and after its handshake. */
+void rguard__warning_prepare(struct rguard_warning_sender *s, const struct rguard_peers *ps);
+/* Sends @w from @node to the receivers of @s, twice, since one may be lost. It is async-signal-safe. */
+void rguard__warning_send(struct rguard_warning_sender *s, const struct rguard_node *node,
+                          const struct rguard_warning *w);
+/* Tells whether a datagram has the form of a warning, and if so for which *@group of a host. */
+bool rguard__is_warning(const uint8_t *bytes, size_t len, uint64_t *group);
+/* If the datagram is a new and genuine warning, copies it to *@out and returns its sender's id.
+ * Otherwise it returns 0. */
+uint64_t rguard__warning_receive(struct rguard_peers *ps, const uint8_t *bytes, size_t len,
+                                 struct rguard_warning *out);
+
+/* Derives the key for the datagrams of one @purpose that @node @sends to @peer, or else gets from it.
+ * It is all zeros without TLS. Returns false if there has been no session with that peer. */
+bool rguard__datagram_key(const struct rguard_node *node, uint64_t peer, bool sends,
+                          const uint8_t purpose[RGUARD_HANDOVER_MAC],
+                          uint8_t key[RGUARD_HANDOVER_KEY]);
 /* Writes SHA-256(@key | @bytes) to @digest, and is async-signal-safe. All messages under one key must
  * have the same length, so that nobody can extend one. */
 void rguard__sign(const uint8_t key[RGUARD_HANDOVER_KEY], const void *bytes, size_t len,

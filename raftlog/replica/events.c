@@ -61,6 +61,7 @@ static void on_handshake(rguard_replica *rep, const struct rguard_frame *f)
     rguard__handshake_frame(&rep->peers, f->from, f->body);
     rguard__tolerance_on_connect(rep, f->from);
     rguard__handover_renew(&rep->peers); /* The peer may take a warning in it. */
+    rguard__warning_prepare(&rep->warnings.sender, &rep->peers);
     follow_handshake(rep);
     if (!RGUARD_TEST_OFF("answer_lost")) {
         send_again(rep, f->from);
@@ -316,16 +317,19 @@ void rguard__on_handover(void *user, const uint8_t *bytes, size_t len)
         rguard__loop_step_end(rep);
         return;
     }
-    const bool is_new = rguard__handover_receive(&rep->peers, 0, bytes, len);
+    uint64_t group;
+    const bool is_warning = rguard__is_warning(bytes, len, &group);
+    h->warner = rguard__warning_receive(&rep->peers, bytes, len, &h->warning);
+    const bool is_new = !is_warning && rguard__handover_receive(&rep->peers, 0, bytes, len);
     if (h->warner != 0) {
         rguard__warning_hear(rep, h->warner, &h->warning, true);
         h->warner = 0;
     }
-    if (!is_new) {
-        rep->peers.handover.notices_ignored++;
-        return;
+    if (is_new) {
+        follow_handover(rep);
+    } else if (!is_warning) {
+        h->notices_ignored++;
     }
-    follow_handover(rep);
 }
 
 /* Handles the message that the multi-Raft host of @peer is ending, which counts as its handover. */
@@ -354,6 +358,7 @@ void rguard__on_connection(void *user, uint64_t peer, bool up)
         return;
     }
     rguard__handshake_on_connect(&rep->peers, peer);
+    rguard__warning_prepare(&rep->warnings.sender, &rep->peers);
     rguard__tolerance_on_connect(rep, peer);
     send_again(rep, peer);
 }

@@ -557,13 +557,15 @@ static void print_info(rguard_replica *rep)
     getitimer(ITIMER_VIRTUAL, &timer);
     printf(
         "role=%s state=%s count=%llu restarts=%llu violations=%llu rewinds=%llu reloads=%llu "
-        "notices=%llu peers=%u timer=%ld term=%llu mitigations=%llu tolerated=%llu rejected=%llu\n",
+        "notices=%llu peers=%u timer=%ld term=%llu mitigations=%llu tolerated=%llu rejected=%llu "
+        "applied=%llu\n",
         rguard_role_name(i.role), rguard_ladder_state_name(i.ladder), (unsigned long long)*count,
         (unsigned long long)i.restarts, (unsigned long long)i.violations,
         (unsigned long long)i.rewinds, (unsigned long long)i.reloads,
         (unsigned long long)i.notices_received, i.peers_connected, (long)timer.it_value.tv_sec,
         (unsigned long long)i.term, (unsigned long long)i.mitigations,
-        (unsigned long long)i.tolerated, (unsigned long long)i.rejected);
+        (unsigned long long)i.tolerated, (unsigned long long)i.rejected,
+        (unsigned long long)i.applied_index);
 }
 
 static void serve(char *line)

@@ -1,9 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
 """Faults that end the process at every try of an entry block real replicas, until the entry is rejected."""
+import shutil
+from pathlib import Path
+
 from cluster import ClusterTest, KvCluster, until
 from observe import events
 import test_tolerate
-from test_restart import HEAP
+from test_restart import HEAP, program
 
 REJECT = {"RGUARD_ON_REPEAT": "reject"}
 
@@ -53,6 +56,20 @@ class Rejection(test_tolerate.Buggy):
         node.send("aside wild")
         node.shows(state="blocked", restarts=4)
         until(lambda: node.info("other")["state"] == "blocked")
+
+    def test_only_a_fixed_program_unblocks_the_group_of_a_host_that_was_killed(self):
+        path = Path(shutil.copy(program(), "engine")).resolve()
+        node = self.alone("host", env=HEAP, path=path)
+        node.send("put wild")
+        for is_fixed in False, True:
+            node.shows(state="blocked", count=1)
+            node.process.kill()
+            node.exit_code()
+            if is_fixed:
+                record = max(file.stat().st_mtime_ns for file in node.home.glob("data/groups/1/*"))
+                until(lambda: path.touch() or path.stat().st_ctime_ns > record)
+            node.start("host immune", env=HEAP, path=path)
+        node.shows(state="serving", count=2)
 
     def test_a_durable_engine_counts_failures_behind_a_tolerated_entry(self):
         node = self.alone("durable", env=HEAP)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A leader that meets a bug warns the others, so that they need not meet it, in real processes."""
+"""A member that meets a bug warns the others, so that they need not meet it, in real processes."""
 import contextlib
 
 import test_tolerate
@@ -194,3 +194,42 @@ class Queries(Warned):
                 self.assertEqual(node.ask("query wild"), "RGUARD_EREFUSED 0")
                 until(lambda: node.ask("query nothing") == "OK 0")
             self.assertEqual(self.restarts(nodes), [0, 0, 1])
+
+    def test_the_others_refuse_a_query_while_the_member_that_it_has_ended_is_away(self):
+        for words in "abort", "abort host":
+            for choose in self.leader, self.follower:
+                nodes = self.cluster(words, env=HEAP)
+                victim = choose(nodes)
+                for node in nodes:
+                    node.shows(peers=2)
+                self.assertEqual(victim.ask("query wild"), "")
+                for node in set(nodes) - {victim}:
+                    await_event(node, "refused_query")
+                    self.assertEqual(node.ask("query wild"), "RGUARD_EREFUSED 0")
+
+
+class Hosts(Warned):
+    def test_the_bug_of_one_group_restarts_one_host(self):
+        for off, restarts in ("", 1), ("warn", 2):
+            nodes = self.cluster("host", off=off, env=HEAP)
+            self.put(nodes, "behind 40")
+            self.assertEqual(min(sum(self.restarts(nodes)), 2), restarts)
+
+    def test_the_last_host_does_not_try_an_entry_that_is_rejected(self):
+        nodes = self.cluster("host", env=HEAP | REJECT)
+        self.propose(nodes, "wild")
+        for node in nodes:
+            node.shows(rejected=1, state="serving")
+        self.assertEqual(self.restarts(nodes)[0], 0)
+
+    def test_a_trial_in_one_group_leaves_the_padding_of_another(self):
+        nodes = self.cluster("host", env=HEAP)
+        self.put(nodes, "behind 40")
+        until(lambda: any(node.ask("aside nothing").startswith("OK") for node in nodes))
+        victim = until(lambda: next((node for node in nodes if node.info("other")["role"] == "leader"), None))
+        victim.arm()
+        self.assertEqual(victim.ask("aside once behind 40 200"), "ready")
+        until(lambda: len({node.info("other")["applied"] for node in nodes}) == 1)
+        for command in "nothing", "behind 40":
+            self.put(nodes, command)
+        self.assertEqual(sum(self.restarts(nodes)), 2)

@@ -242,6 +242,42 @@ static void test_a_warning_is_authenticated_and_only_for_a_peer_that_knows_it(vo
     assert_int_equal(follower.rep.peers.handover.warner, 0);
 }
 
+static void test_a_followers_warning_is_authenticated_and_counts_once(void **state)
+{
+    struct world *w = *state;
+    const struct rguard_warning sent = {.kind = RGUARD_WARNING_QUERY, .fingerprint = 17};
+    struct rguard_warning got;
+    struct rguard_warning_sender *sender = &follower.rep.warnings.sender;
+    struct rguard_peers *ps = &leader.rep.peers;
+    uint8_t *bytes = w->a.last_handover;
+    shell_meet(&leader, 2, NONCE(2), RGUARD_CAN_WARN);
+    shell_meet(&follower, 1, NONCE(1), RGUARD_CAN_WARN);
+    rguard__warning_prepare(sender, &follower.rep.peers);
+    rguard__warning_send(sender, &follower.rep.node, &sent);
+    AWAIT(w, w->a.handovers == 2)
+    const size_t len = w->a.last_handover_len, signed_len = len - 32;
+    for (size_t at = 0; at < len; at++) {
+        assert_int_equal(rguard__warning_receive(ps, bytes, at, &got), 0);
+        bytes[at] ^= 0x10;
+        assert_int_equal(rguard__warning_receive(ps, bytes, len, &got), 0);
+        bytes[at] ^= 0x10;
+    }
+    uint8_t keyless[sizeof w->a.last_handover];
+    rguard__sign((uint8_t[RGUARD_HANDOVER_KEY]){0}, memcpy(keyless, bytes, len), signed_len,
+                 keyless + signed_len);
+    assert_int_equal(rguard__warning_receive(ps, keyless, len, &got), 0);
+    assert_false(rguard__handover_receive(ps, 0, bytes, len));
+
+    assert_int_equal(rguard__warning_receive(ps, bytes, len, &got), 2);
+    assert_memory_equal(&got, &sent, sizeof sent);
+    assert_int_equal(rguard__warning_receive(ps, bytes, len, &got), 0);
+
+    /* A list of receivers that was damaged in memory is not used. */
+    sender->to[0].fd ^= 1;
+    rguard__warning_send(sender, &follower.rep.node, &sent);
+    assert_int_equal(sender->serial, 1);
+}
+
 static void test_handover_message_reflected_or_of_another_term(void **state)
 {
     struct world *w = *state;
@@ -302,6 +338,7 @@ int main(void)
         PAIR_TEST(test_whole_connection_repeated),
         NOTICE_TEST(test_handover_message_is_good_once),
         NOTICE_TEST(test_handover_message_altered),
+        NOTICE_TEST(test_a_followers_warning_is_authenticated_and_counts_once),
         NOTICE_TEST(test_a_warning_is_authenticated_and_only_for_a_peer_that_knows_it),
         NOTICE_TEST(test_handover_message_reflected_or_of_another_term),
         NOTICE_TEST(test_handover_message_belongs_to_its_session),

@@ -10,6 +10,7 @@
  *
  * Invariant: the table holds only sites of this build of the program. A muted replica does not send
  * it, because nothing leaves a replica whose memory may be damaged. */
+#include "raftlog/multiraft/admit.h"
 #include "raftlog/replica/replica.h"
 
 #include "guard/window/window.h"
@@ -49,7 +50,7 @@ bool rguard__tolerates(const rguard_replica *rep)
 
 static bool is_simulated(const rguard_replica *rep)
 {
-    return rep->node.seams.die != NULL && rep->node.opt.host == NULL;
+    return rep->node.seams.die != NULL;
 }
 
 /* Returns the guarded heap, or NULL. A simulated replica has none of its own. */
@@ -370,11 +371,27 @@ static void put_into_force(rguard_replica *rep)
     }
 }
 
+/* Gives the heap the mitigations that another group of the host, the @replica, has in force. */
+static void restore_in_heap(void *replica)
+{
+    rguard_replica *rep = replica;
+    const struct rguard_trial *trial = &rep->warnings.trial;
+    for (unsigned i = 0; i < rguard__mitigation_count(rep); i++) {
+        if (rep->tolerance.table->each[i].in_heap) {
+            rguard__mitigation_enforce(rep, &rep->tolerance.table->each[i]);
+        }
+    }
+    if (trial->is_in_force && trial->mitigation.in_heap) {
+        rguard__mitigation_enforce(rep, &trial->mitigation);
+    }
+}
+
 void rguard__mitigation_withdraw(rguard_replica *rep, const struct rguard__mitigation *m)
 {
     RGUARD_ASSERT(rep->apply.loading.what.reason == 0);
     if (m->in_heap) {
         heap_of(rep)->forget(rguard__code_address(m->site, RGUARD__BY_BUILD));
+        rguard__each_other_group(&rep->node, restore_in_heap); /* All groups share the heap. */
     }
     for (size_t i = 0; i < rep->apply.engine.n_arenas && !m->in_heap; i++) {
         rguard__rules_clear(&rep->apply.engine.arenas[i]->rules);
@@ -515,9 +532,7 @@ void rguard__tolerance_open(rguard_replica *rep)
     struct rguard__mitigations stored;
     void *bytes = NULL;
     size_t len = 0;
-    if (rep->node.opt.host == NULL) {
-        (void)rguard__own_build(rep); /* A warning names it, and a signal handler cannot find it. */
-    }
+    (void)rguard__own_build(rep); /* A warning names it, and a signal handler cannot find it. */
     if (!rguard__tolerates(rep)) {
         return;
     }

@@ -63,7 +63,7 @@ static void compose(rguard_replica *rep, const struct rguard_violation *v, struc
     const struct rguard_apply *ap = &rep->apply;
     const bool in_entry =
         v == NULL || t->applying == &ap->guard.entry || (!ap->guard.is_open && ap->applying);
-    if (t->no_fault || rep->node.opt.host != NULL || !is_costly(rep, v)) {
+    if (t->no_fault || !is_costly(rep, v)) {
         return;
     }
     if (v != NULL) {
@@ -87,7 +87,21 @@ void rguard__warn(rguard_replica *rep, const struct rguard_violation *v)
     rep->slow.index =
         0; /* While the report is written, no keepalive may have the peers try the entry. */
     compose(rep, v, &w);
-    rguard__handover_warn(&rep->peers, w.kind != 0 && !RGUARD_TEST_OFF("warn") ? &w : NULL);
+    const bool warns = w.kind != 0 && !RGUARD_TEST_OFF("warn");
+    if (rep->node.opt.host == NULL) { /* A group's handover message is not async-signal-safe. */
+        rguard__handover_warn(&rep->peers, warns ? &w : NULL);
+    }
+    if (warns) {
+        rguard__warning_send(&rep->warnings.sender, &rep->node, &w);
+    }
+}
+
+void rguard__warn_for_group(void *replica, const struct rguard_violation *v)
+{
+    rguard_replica *rep = replica;
+    if (v->class_ == RGUARD_CLASS_FATAL || rep->apply.applying) {
+        rguard__warn(rep, v);
+    }
 }
 
 /* Sends @w as a frame to @peer, or to all peers if that is 0. */
@@ -132,7 +146,7 @@ void rguard__warnings_step(rguard_replica *rep)
 
 /* ---- receiving ------------------------------------------------------------------------------- */
 
-static void give_up_untried(rguard_replica *rep, const struct rguard_warning *w, bool in_handover)
+static void give_up_untried(rguard_replica *rep, const struct rguard_warning *w, bool is_first_hand)
 {
     struct rguard_warnings *all = &rep->warnings;
     if (rep->node.opt.on_repeat != RGUARD_REPEAT_REJECT || w->index <= all->twice.index ||
@@ -141,7 +155,7 @@ static void give_up_untried(rguard_replica *rep, const struct rguard_warning *w,
         return;
     }
     all->twice = *w;
-    all->relays = in_handover;
+    all->relays = is_first_hand;
     rguard__timeout_start(&all->untried, rguard__now(&rep->node),
                           (uint64_t)UNTRIED_TIMEOUTS * rep->node.opt.election_ms);
     rguard__say(&rep->node, RGUARD_LOG_WARN,
@@ -171,7 +185,7 @@ static void refuse_query(rguard_replica *rep, uint64_t fingerprint, bool relays)
 }
 
 void rguard__warning_hear(rguard_replica *rep, uint64_t peer, const struct rguard_warning *w,
-                          bool in_handover)
+                          bool is_first_hand)
 {
     struct rguard_warnings *all = &rep->warnings;
     if (w->build != rguard__own_build(rep) || !rguard__may(&rep->node, RGUARD_MAY_SERVE)) {
@@ -179,19 +193,19 @@ void rguard__warning_hear(rguard_replica *rep, uint64_t peer, const struct rguar
     }
     const bool is_ahead = w->index > rguard__state_index(&rep->apply) && rguard__tolerates(rep);
     if (w->kind == RGUARD_WARNING_QUERY) {
-        refuse_query(rep, w->fingerprint, in_handover);
+        refuse_query(rep, w->fingerprint, is_first_hand);
     } else if (w->kind == RGUARD_WARNING_PASSED && peer == all->trial.peer &&
                w->index >= all->trial.warning.index) {
         all->trial.lasts = (struct rguard_timeout){0};
         rguard__trial_expire(rep);
     } else if (is_ahead &&
                (w->kind == RGUARD_WARNING_FAILED || w->kind == RGUARD_WARNING_FAILED_TWICE)) {
-        if (in_handover) {
+        if (is_first_hand) {
             all->failed_elsewhere = w->index;
             all->is_tolerable = w->diagnosis.error != RGUARD__NO_DIAGNOSIS;
         }
         if (w->kind == RGUARD_WARNING_FAILED_TWICE) {
-            give_up_untried(rep, w, in_handover);
+            give_up_untried(rep, w, is_first_hand);
         }
         rguard__trial_begin(rep, peer, w);
     }

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A leader applies an entry before its followers learn that it is committed. So it is the first to
- * meet a bug, and can warn them (protocol/warning.h):
+/* A member whose engine fails warns the others (protocol/warning.h). For an entry that is the leader
+ * as a rule, since it applies before its followers learn of the commit. A query can hit any member.
  *
  *     the warning says                       the receiver
  *     an entry has made a memory error       tries a mitigation against that error         trial.c
@@ -55,7 +55,7 @@ struct rguard_warnings
     /* True if that was a memory error, against which a mitigation may help. */
     bool is_tolerable;
     /* This is the last warning of an entry that has failed on two members. The entry is given up
-     * while @untried runs. Only a replica that has the warning from a handover passes it on. */
+     * while @untried runs. Only a replica that has the warning at first hand passes it on. */
     struct rguard_warning twice;
     struct rguard_timeout untried;
     bool relays;
@@ -64,19 +64,25 @@ struct rguard_warnings
     uint64_t failed, passed;
     struct rguard_trial trial;
     struct rguard_refusals commands, queries;
-    /* This query has ended the last process image, or a leader's. The peers are told of it while it
+    /* This query has ended the last process image, or another member's. The peers are told of it while it
      * is refused. */
     uint64_t query;
+    struct rguard_warning_sender sender;
 };
 
 /* ---- warning.c ------------------------------------------------------------------------------- */
 
-/* Sends a leader's handover message after the violation @v, with a warning if there is something to
- * warn of. @v is NULL after an error of engine.apply(). This is async-signal-safe. */
+/* Warns the peers after the violation @v, if there is something to warn of. A leader that is not on
+ * a host also sends its handover message. @v is NULL after an error of engine.apply(). This is
+ * async-signal-safe. */
 void rguard__warn(rguard_replica *rep, const struct rguard_violation *v);
-/* Acts on the warning @w of @peer. @in_handover is false if it has come as a frame. */
+/* Calls rguard__warn() if @v is fatal, or has hit an apply. The apply guard of a group on a host
+ * calls it with the @replica. */
+void rguard__warn_for_group(void *replica, const struct rguard_violation *v);
+/* Acts on the warning @w of @peer. @is_first_hand is true if it has come in a datagram, which only
+ * the member that has failed sends, and false for a frame. */
 void rguard__warning_hear(rguard_replica *rep, uint64_t peer, const struct rguard_warning *w,
-                          bool in_handover);
+                          bool is_first_hand);
 /* Sends @peer the warnings that are in force. Call it after the peer's handshake. */
 void rguard__warnings_relay(rguard_replica *rep, uint64_t peer);
 /* Takes over what has failed in the last run: an entry, or a query. Call it at the start. */

@@ -24,10 +24,12 @@
 #include <raftguard/data_dir.h>
 #include <raftguard/testing.h>
 
+#include <dlfcn.h>
 #include <errno.h>
 #include <inttypes.h>
 #include <limits.h>
 #include <stdio.h>
+#include <string.h>
 #include <sys/stat.h>
 #include <time.h>
 #include <unistd.h>
@@ -88,6 +90,7 @@ static int open_guard(rguard_replica *rep, char *errmsg, size_t cap)
         .timeout_ms = node->opt.apply_timeout_ms,
         .read_timeout_ms = node->opt.read_timeout_ms,
         .watch = node->opt.host == NULL ? rguard__slow_entry_watch : NULL,
+        .on_violation = node->opt.host != NULL ? rguard__warn_for_group : NULL,
         .user = rep};
     int rv = rguard__apply_guard_open(g);
     if (rv != 0) {
@@ -131,13 +134,28 @@ void rguard__say_policy(const rguard_replica *rep)
 
 /* ---- the last image -------------------------------------------------------------------------- */
 
-/* Returns true if the program's file has changed since the file @record was written, which suggests
- * that somebody has fixed the engine. */
-static bool is_new_program(const char *record)
+static bool has_changed_since(const char *path, struct timespec then)
 {
-    struct stat program, crash;
-    return rguard__history()->restarts == 0 && stat(rguard__program_file(), &program) == 0 &&
-           stat(record, &crash) == 0 && program.st_ctime > crash.st_mtime;
+    struct stat file;
+    return stat(path, &file) == 0 &&
+           (file.st_ctim.tv_sec != then.tv_sec ? file.st_ctim.tv_sec > then.tv_sec
+                                               : file.st_ctim.tv_nsec > then.tv_nsec);
+}
+
+/* Returns true if the program's file, or that of the library with the engine, has changed since the
+ * file @record was written. That suggests that somebody has fixed the engine. */
+static bool is_new_program(const rguard_replica *rep, const char *record)
+{
+    struct stat written;
+    Dl_info engine;
+    if (rep->node.seams.die != NULL || rguard__history()->restarts > 0 ||
+        stat(record, &written) != 0) {
+        return false;
+    }
+    return has_changed_since(rguard__program_file(), written.st_mtim) ||
+           (dladdr((void *)(uintptr_t)rep->apply.engine.apply, &engine) != 0 &&
+            strchr(engine.dli_fname, '/') != NULL &&
+            has_changed_since(engine.dli_fname, written.st_mtim));
 }
 
 int rguard__follow_crash_file(rguard_replica *rep, const struct rguard__crash *crash,
@@ -157,7 +175,7 @@ int rguard__follow_crash_file(rguard_replica *rep, const struct rguard__crash *c
                                                                            : RGUARD_FAILURE_CRASH,
                                .tolerates = rguard__tolerates(rep),
                                .count = in_entry ? 0 : rguard__history()->in_a_row,
-                               .is_of_old_build = path != NULL && is_new_program(path),
+                               .is_of_old_build = path != NULL && is_new_program(rep, path),
                                .site_repeats = site_repeats};
     /* Only a restart in place hands the findings on, and that keeps the program. */
     RGUARD_ASSERT(!(f.site_repeats && f.is_of_old_build));
@@ -187,7 +205,7 @@ static void follow_kill(rguard_replica *rep, bool has_crashed)
     const struct rguard_failure f = {.kind = RGUARD_FAILURE_KILLED,
                                      .tolerates = rguard__tolerates(rep),
                                      .count = (unsigned)k.count,
-                                     .is_of_old_build = is_new_program(g->kills_file)};
+                                     .is_of_old_build = is_new_program(rep, g->kills_file)};
     rep->apply.killed_in = rguard__next_step(f) == RGUARD_NEXT_BLOCK ? k.index : 0;
     /* The next start tries the entry again. A group on a host must have been closed for that, or
      * two groups could get the process killed in turn for ever. */
@@ -224,7 +242,7 @@ void rguard__poison_resume(rguard_replica *rep)
     snprintf(path, sizeof path, "%s/" RGUARD_FILE_POISON, rep->node.opt.dir);
     const bool after_fault = rguard__history()->restarts > 0 || rep->node.opt.host != NULL;
     const bool stays = (ap->poison.given_up == RGUARD_GIVEN_UP_FOR_NEXT_START || after_fault) &&
-                       (rep->node.seams.die != NULL || !is_new_program(path));
+                       !is_new_program(rep, path);
     rguard__poison_limit(ap, stays ? RGUARD_GIVEN_UP_FOR_PROCESS : RGUARD_GIVEN_UP_NOT);
     rep->recovery.follows_fault = stays;
 }
