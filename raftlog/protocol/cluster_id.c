@@ -10,6 +10,7 @@
  * Invariant: node->member always equals what is on the disk, and a stored cluster id
  * never changes. */
 #include "raftlog/protocol/protocol.h"
+#include "wal/repair/member.h"
 
 #include <raftguard/crc32c.h>
 #include <raftguard/testing.h>
@@ -121,6 +122,31 @@ int rguard__control_entries_read(struct rguard_peers *ps, uint64_t end)
         }
     }
     return rv;
+}
+
+uint64_t rguard__cluster_id_in_log(const struct rguard_peers *ps, bool *has_none)
+{
+    uint8_t p[RGUARD_CONTROL_ENTRY_BYTES];
+    const struct raft_buffer buf = {p, sizeof p};
+    rguard_wal *wal = ps->node->wal;
+    const uint64_t first = rguard__log_begins(ps->node);
+    bool may_have_one = first > 1 || rguard__wal_damage(wal).records > 0, has_commands = false;
+    *has_none = false;
+    for (uint64_t i = first; i <= rguard_wal_last_index(wal); i++) {
+        struct rguard_wal_record rec;
+        const int rv = rguard_wal_stat(wal, i, &rec);
+        if (rv == 0 && (rec.type != RAFT_BARRIER || rec.len != sizeof p)) {
+            has_commands = has_commands || rec.type == RAFT_COMMAND;
+            continue;
+        }
+        if (rv == 0 && rguard_wal_read(wal, i, &rec, p, sizeof p) == 0 && is_control_entry(&buf) &&
+            rguard__get32(p + 8) == RGUARD_CONTROL_CLUSTER_ID) {
+            return rguard__get64(p + 16);
+        }
+        may_have_one = true;
+    }
+    *has_none = has_commands && !may_have_one;
+    return 0;
 }
 
 void rguard__control_entries_truncate(struct rguard_peers *ps, uint64_t from)

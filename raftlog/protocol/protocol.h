@@ -269,6 +269,9 @@ void rguard__control_entries_note(struct rguard_peers *ps, uint64_t first,
 /* Updates ps->identity from the control entries on disk before index @end, which libraft does not
  * load. What they say may not be in the metadata yet. Returns 0 or the log's error. */
 int rguard__control_entries_read(struct rguard_peers *ps, uint64_t end);
+/* Searches the log on disk for the cluster id, and returns it, or 0 if none is found. *@has_none says
+ * whether the log is whole from its first entry on, and has commands but no control entry. */
+uint64_t rguard__cluster_id_in_log(const struct rguard_peers *ps, bool *has_none);
 /* Forgets the control entries from index @from on, which have been removed from the log. */
 void rguard__control_entries_truncate(struct rguard_peers *ps, uint64_t from);
 

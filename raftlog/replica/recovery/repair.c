@@ -353,7 +353,8 @@ bool rguard__disk_repair_frame(rguard_replica *rep, uint64_t peer, const uint8_t
 /* ---- what the last process has left ---------------------------------------------------------- */
 
 /* Finds out from the directory who the peers are, without libraft. That list is provisional: any
- * log, and any reply to a membership query, overrides it. */
+ * log, and any reply to a membership query, overrides it. If the metadata is lost, a snapshot or
+ * the log says which cluster the directory belongs to. */
 static void recall_members(rguard_replica *rep)
 {
     struct rguard_shown_log *newest = &rep->peers.query.newest;
@@ -364,8 +365,10 @@ static void recall_members(rguard_replica *rep)
     const uint64_t cluster = rguard__last_members(&rep->node, rep->node.wal, &newest->members);
     newest->end.index = 1;
     if (rep->node.member.cluster == 0 && rguard__wal_has_lost_vote(rep->node.wal)) {
-        rep->node.member.cluster = cluster;
-        rep->node.net->cluster(rep->node.channel, cluster, 0);
+        bool has_none;
+        rep->node.member.cluster =
+            cluster != 0 ? cluster : rguard__cluster_id_in_log(&rep->peers, &has_none);
+        rep->node.net->cluster(rep->node.channel, rep->node.member.cluster, 0);
     }
 }
 
@@ -434,13 +437,17 @@ static uint64_t echo(const rguard_replica *rep)
 }
 
 /* Returns true for a directory of release 0.1, which has no cluster id and gets no re-sync: it may
- * be all that is left of another cluster. A directory that is about to get an id, or has lost it,
- * follows any leader that counts it as a member. */
+ * be all that is left of another cluster. Without the metadata, the log must show that there was no
+ * id. A directory that is about to get an id, or has lost every trace of it, follows any leader
+ * that counts it as a member. */
 static bool has_no_cluster_id(const rguard_replica *rep)
 {
     const struct rguard_wal_member *m = &rep->node.member;
-    return m->cluster == 0 && m->proposed == 0 && m->returning == 0 &&
-           !rguard__wal_has_lost_vote(rep->node.wal);
+    bool has_none = m->cluster == 0 && m->proposed == 0 && m->returning == 0;
+    if (has_none && rguard__wal_has_lost_vote(rep->node.wal)) {
+        (void)rguard__cluster_id_in_log(&rep->peers, &has_none);
+    }
+    return has_none;
 }
 
 /* Asks the leader to grant a re-sync, if this node may have one and its pause is over. */
