@@ -7,7 +7,9 @@
  *     all peers are empty too, or a
  *     majority is and the rest has been
  *     silent for two election timeouts       it bootstraps; all write the same first entry
- *     otherwise                              it keeps asking
+ *     otherwise                              it keeps asking, and says for whom it waits
+ *
+ * With RGUARD_FOUNDING_ALL_EMPTY a majority will not do.
  *
  * A peer is silent only if nothing at its address accepts a connection. One that refuses the TLS
  * handshake may have data under another key. One that hangs up does not know this node, which has
@@ -20,7 +22,9 @@
  *
  * The nodes that bootstrap together (the founders) store a bootstrap token that is computed from
  * all their boot nonces, and the cluster id begins with it. So a founder that restarts with only
- * its first entry recognises the others.
+ * its first entry recognises the others. Any other voter looks like one that has lost its data, and
+ * has no vote until it has caught up. With the defaults of 0.5 there is no such voter: nobody
+ * campaigns before all first members have stored the same token.
  *
  * If one node brings the cluster's first state, cluster_id_founding.c decides instead.
  *
@@ -35,11 +39,14 @@
 
 #include <raftguard/testing.h>
 
+#include <stdio.h>
 #include <sys/param.h>
 
 /* Peers must be unreachable for this many election timeouts before a majority of empty nodes
  * bootstraps a cluster without them. */
 #define WAIT_TIMEOUTS 2u
+/* A node sets this bit in its token before it may vote for a candidate that runs release 0.1. */
+#define OLD_CANDIDATE UINT64_C(2)
 
 _Static_assert(RGUARD_CHANNEL_MAX_PEERS <= 32, "struct rguard_founding has a bit for each peer");
 
@@ -69,11 +76,65 @@ static uint64_t bootstrap_token(const struct rguard_peers *ps)
     return MAX(id >> 32, 1) << 32;
 }
 
+/* Tells whether @id is a token as bootstrap_token() has made it. */
+static bool is_token(uint64_t id)
+{
+    return id != 0 && (uint32_t)id == 0;
+}
+
+/* Returns the first members, other than this node, for which @is_there is false. The result is a bit
+ * set of positions in options.peers. */
+static uint64_t absent(const struct rguard_peers *ps,
+                       bool (*is_there)(const struct rguard_peers *ps, uint64_t peer))
+{
+    const struct rguard_replica_options *o = &ps->node->opt;
+    uint64_t set = 0;
+    for (size_t i = 0; i < o->n_peers; i++) {
+        set |= (uint64_t)(o->peers[i].id != o->id && !is_there(ps, o->peers[i].id)) << i;
+    }
+    return set;
+}
+
+static bool has_answered(const struct rguard_peers *ps, uint64_t peer)
+{
+    return rguard__peer_state(ps, peer) != NULL;
+}
+
+/* Tells whether the last handshake of @peer, if there was one, showed neither data nor a vote. */
+static bool may_be_fresh(const struct rguard_peers *ps, uint64_t peer)
+{
+    const struct rguard_peer_state *c = rguard__peer_find(ps, peer);
+    return c == NULL || c->handshake.can == 0 || c->handshake.fresh;
+}
+
+/* Logs that this node waits for the first members in @set, and @what for. It does so once for each
+ * set, and not within the election timeout that an ordinary start may take. */
+static void say_absent(struct rguard_peers *ps, uint64_t set, const char *what)
+{
+    const struct rguard_replica_options *o = &ps->node->opt;
+    char names[400] = "";
+    size_t used = 0;
+    if (set == 0 || rguard__now(ps->node) - ps->founding.since_ms < o->election_ms) {
+        return;
+    }
+    for (size_t i = 0; i < o->n_peers && used < sizeof names; i++) {
+        if ((set >> i & 1) != 0) {
+            used += (size_t)snprintf(names + used, sizeof names - used, "%snode %llu at %s",
+                                     used > 0 ? ", " : "", (unsigned long long)o->peers[i].id,
+                                     o->peers[i].address);
+        }
+    }
+    rguard__say_once(ps->node, &ps->founding.said_absent, set,
+                     o->defaults >= RGUARD_DEFAULTS_0_5 ? RGUARD_LOG_WARN : RGUARD_LOG_INFO,
+                     "%s has no data, and this node waits for %s: %s", o->dir, what, names);
+}
+
 /* Stops asking, and stores the decision to bootstrap a cluster or to join one. */
 static enum rguard_bootstrap_decision decide(struct rguard_peers *ps, bool bootstrap)
 {
     rguard__set_phase(ps->node, RGUARD_PHASE_OPENED);
     ps->query.unlisted = false;
+    ps->founding.said_absent = 0;
     if (bootstrap) {
         RGUARD_ASSERT(!never_bootstraps(ps) && !ps->founding.called_by_cluster);
         rguard__identity_mark_intact(ps);
@@ -228,9 +289,24 @@ enum rguard_bootstrap_decision rguard__bootstrap_poll(struct rguard_peers *ps)
     return rguard__accept_first_state(ps) ? RGUARD_BOOTSTRAP_NEW : poll_empty(ps);
 }
 
+/* Logs for whom this empty node waits, unless another message has said why it founds no cluster. */
+static void say_awaited(struct rguard_peers *ps)
+{
+    const uint64_t with_data = absent(ps, may_be_fresh);
+    if (never_bootstraps(ps) || ps->founding.from_state || ps->founding.called_by_cluster) {
+        return;
+    }
+    if (with_data != 0) {
+        say_absent(ps, with_data, "a leader of the cluster that exists on these nodes");
+    } else {
+        say_absent(ps, absent(ps, has_answered), "these first members before it founds a cluster");
+    }
+}
+
 enum rguard_bootstrap_decision rguard__bootstrap_tick(struct rguard_peers *ps)
 {
     arm_tick(ps);
+    say_awaited(ps);
     rguard__handshake_send(ps, 0, true); /* An earlier handshake may have been lost. */
     /* The leader may not be among the configured peers. */
     rguard__membership_query_tick(ps);
@@ -301,6 +377,48 @@ enum rguard_bootstrap_decision rguard__bootstrap_frame(struct rguard_peers *ps, 
     return RGUARD_BOOTSTRAP_UNDECIDED;
 }
 
+void rguard__bootstrap_old_candidate(struct rguard_peers *ps)
+{
+    if (is_token(ps->node->member.proposed)) {
+        rguard__cluster_id_propose(ps, ps->node->member.proposed | OLD_CANDIDATE);
+    }
+}
+
+/* ---- between the bootstrap and the first election -------------------------------------------- */
+
+/* Tells whether the last handshake of @peer showed the first entry and this node's token. */
+static bool has_own_token(const struct rguard_peers *ps, uint64_t peer)
+{
+    const struct rguard_peer_state *c = rguard__peer_find(ps, peer);
+    return c != NULL && c->handshake.last > 0 &&
+           c->handshake.expected_id == ps->node->member.proposed;
+}
+
+/* A peer that is no longer fresh shows that the first election has begun. */
+bool rguard__awaits_founders(const struct rguard_peers *ps)
+{
+    const struct rguard_node *node = ps->node;
+    return is_token(node->member.proposed) && node->opt.defaults >= RGUARD_DEFAULTS_0_5 &&
+           node->opt.founding == RGUARD_FOUNDING_ALL_EMPTY && rguard__is_fresh(ps) &&
+           absent(ps, may_be_fresh) == 0 && absent(ps, has_own_token) != 0 &&
+           !RGUARD_TEST_OFF("all_founders");
+}
+
+/* The tokens differ if a node has restarted while the others were bootstrapping. While all are there
+ * and fresh, each founder then computes its token anew, as if it bootstrapped now. */
+static void agree_on_token(struct rguard_peers *ps)
+{
+    if (!rguard__awaits_founders(ps) || !rguard__may(ps->node, RGUARD_MAY_TALK)) {
+        return;
+    }
+    if (absent(ps, has_answered) == 0 && bootstrap_token(ps) != ps->node->member.proposed) {
+        rguard__cluster_id_propose(ps, bootstrap_token(ps));
+    }
+    say_absent(ps, absent(ps, has_own_token),
+               "these first members to found the cluster with it, for which they need the same "
+               "peers and a founding other than never");
+}
+
 /* ==== the cluster id ========================================================================== */
 
 /* Every member writes its own copy of the first entry, so that entry cannot hold a random id. A
@@ -314,9 +432,12 @@ enum rguard_bootstrap_decision rguard__bootstrap_frame(struct rguard_peers *ps, 
  * that is committed first counts, and the id never changes.
  *
  * The upper half of an id is the bootstrap token, by which a founder that has missed the first
- * election recognises its cluster. The leader draws the lower half at random. So if that founder
- * helps to bootstrap a second cluster, after the others have lost their data, the two ids differ.
- * A token is even and an id is odd.
+ * election recognises its cluster. A token is even and an id is odd. If all who may have elected
+ * the first leader have its token, none of them has lost anything, and the id follows from the
+ * token alone. So a first leader that fails before its entry has left finds its own id in its
+ * successor's cluster, and keeps its vote. Otherwise the lower half is drawn at random. So if a
+ * founder helps to bootstrap a second cluster, after the others have lost their data, the two ids
+ * differ.
  *
  * Invariant: a node has the id on its disk before it applies the first command after the entry that
  * assigns it. So a directory that has an id only in its log has answered no client since that
@@ -385,12 +506,46 @@ static bool has_no_id(const struct rguard_peers *ps)
     return ps->node->member.cluster == 0 && ps->identity.assigned_at == 0;
 }
 
-/* Tells whether this is the cluster's first election. Nobody can have led before, so an absent
- * member has only the first entry. With a further entry and no id, it would be refused later. */
+/* Of a new cluster's members, this node included, so many have shown a token, have shown this
+ * node's token, and have shown anything else than this node's token. */
+struct tokens
+{
+    unsigned any, own, other;
+};
+
+static struct tokens count_tokens(const struct rguard_peers *ps)
+{
+    const uint64_t own = ps->node->member.proposed;
+    struct tokens n = {is_token(own), is_token(own), !is_token(own)};
+    FOR_EACH_PEER (c, ps) {
+        if (c->handshake.can != 0 && rguard__conf_votes(rguard__members(ps->raft), c->peer)) {
+            n.any += is_token(c->handshake.expected_id);
+            n.own += is_token(own) && c->handshake.expected_id == own;
+            n.other += c->handshake.expected_id != own;
+        }
+    }
+    return n;
+}
+
+/* Tells whether nothing has been committed yet, and an absent member will recognise an id that is
+ * assigned now. One that has led under release 0.1 would not, because it has further entries and no
+ * id. Nobody has led before the first election, and release 0.1 has not if a majority has tokens
+ * without OLD_CANDIDATE. */
 static bool is_new(const struct rguard_peers *ps)
 {
     const struct raft *r = ps->raft;
-    return rguard__log_last(r) <= 1 && rguard__term(r) <= 2;
+    return rguard__log_last(r) <= 1 &&
+           (rguard__term(r) <= 2 || rguard__is_majority(rguard__members(r), count_tokens(ps).any));
+}
+
+/* Returns the id for a new cluster. */
+static uint64_t first_id(struct rguard_peers *ps)
+{
+    const struct tokens n = count_tokens(ps);
+    const uint64_t drawn = new_id(ps), token = ps->node->member.proposed;
+    const bool is_unanimous =
+        n.other == 0 && n.own > 1 && rguard__is_majority(rguard__members(ps->raft), n.own);
+    return is_unanimous ? token | (uint32_t)rguard__hash_word(token, 0) | 1 : drawn;
 }
 
 void rguard__cluster_id_lead(struct rguard_peers *ps)
@@ -402,7 +557,9 @@ void rguard__cluster_id_lead(struct rguard_peers *ps)
             0; /* A recovering member's return is announced again in this term. */
     }
     if (has_no_id(ps) && (lone || is_new(ps)) && all_know(ps, 0, true)) {
-        uint64_t id = !is_new(ps) && proposed_id(ps) != 0 ? proposed_id(ps) : new_id(ps);
+        uint64_t id = is_new(ps)             ? first_id(ps)
+                      : proposed_id(ps) != 0 ? proposed_id(ps)
+                                             : new_id(ps);
         rguard__control_entry_prepare(ps, RGUARD_CONTROL_CLUSTER_ID, id, 0);
     }
 }
@@ -429,6 +586,7 @@ static void assign_id(struct rguard_peers *ps, bool tick)
 
 void rguard__identity_tick(struct rguard_peers *ps)
 {
+    agree_on_token(ps);
     if (rguard__leads(ps->raft) && rguard__may(ps->node, RGUARD_MAY_TALK) &&
         !rguard__barrier_is_busy(&ps->identity.barrier)) {
         assign_id(ps, true);

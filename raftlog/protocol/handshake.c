@@ -134,14 +134,15 @@ static enum rguard_peer_status classify(const struct rguard_peers *ps,
 
 static void compare_on(struct rguard_peers *ps, struct rguard_peer_state *c);
 
-/* Tells whether the peer is the cluster's first leader, restarted before anybody stored its
- * entries. Its bootstrap token differs from ours if other nodes were restarted too, but this node's
- * vote for it shows that the two have bootstrapped together. */
-static bool was_elected_here(const struct rguard_peers *ps, const struct rguard_peer_state *c)
+/* Returns the peer for which this node has voted, if that may be the cluster's first leader and has
+ * committed nothing yet, or else NULL. Its bootstrap token differs from ours if nodes were restarted
+ * during the bootstrap, but the vote shows that the two have bootstrapped together. */
+static const struct rguard_peer_state *elected_here(const struct rguard_peers *ps)
 {
     uint64_t term, vote;
     rguard_wal_meta_get(ps->node->wal, &term, &vote);
-    return vote == c->peer && c->handshake.cluster == 0 && c->handshake.committed <= 1;
+    const struct rguard_peer_state *c = rguard__peer_state(ps, vote);
+    return c != NULL && c->handshake.cluster == 0 && c->handshake.committed <= 1 ? c : NULL;
 }
 
 /* Handles an accepted peer while this node has no cluster id. The node adopts the peer's id if it
@@ -153,13 +154,17 @@ static void join(struct rguard_peers *ps, struct rguard_peer_state *c)
     const struct rguard_handshake *a = &c->handshake;
     RGUARD_ASSERT(ps->node->member.cluster == 0 && c->boot.status == RGUARD_PEER_SAME_CLUSTER);
     const uint64_t proposed = ps->node->member.proposed;
+    const struct rguard_peer_state *elected = elected_here(ps);
+    /* Another follower may get the first leader's entry before this node does. */
+    const bool has_same_leader =
+        elected != NULL && rguard__same_founders(a->expected_id, elected->handshake.expected_id);
     bool ours = a->cluster != 0
                     ? a->cluster == own->assigned || a->cluster == proposed ||
                           (!has_records(ps) && rguard__same_founders(a->cluster, proposed))
-                    : a->last <= 1 || a->returning != 0 || a->lost_metadata ||
+                    : a->last <= 1 || a->returning != 0 || a->lost_metadata || has_same_leader ||
                           rguard__same_founders(a->expected_id, proposed);
     /* The result is kept, because the next term erases the vote. */
-    c->boot.met_fresh = c->boot.met_fresh || was_elected_here(ps, c);
+    c->boot.met_fresh = c->boot.met_fresh || elected == c;
     if (ours) {
         rguard__cluster_id_adopt(ps, a->cluster);
     } else if (!has_records(ps) && !c->boot.met_fresh && rguard__has_started(ps->node) &&
@@ -512,6 +517,9 @@ bool rguard__peer_accept_frame(struct rguard_peers *ps, uint64_t peer, uint16_t 
 {
     struct rguard_peer_state *c = rguard__peer_state(ps, peer);
     if (rguard__peer_status(ps, peer) == RGUARD_PEER_FIRST_RELEASE) {
+        if (type == RAFT_IO_REQUEST_VOTE) {
+            rguard__bootstrap_old_candidate(ps);
+        }
         return !is_too_old(ps, peer);
     }
     if (c == NULL) {

@@ -91,6 +91,9 @@ struct rguard_founding
      * peer and this reason. */
     uint64_t awaited;
     const char *awaited_why;
+    /* The last log message about the first members that this node waits for named this bit set of
+     * positions in options.peers. */
+    uint64_t said_absent;
     /* The node began to ask its peers whether a cluster exists at this time. */
     uint64_t since_ms;
     /* A peer last showed a sign of life without sending a handshake at this time; 0 if never. */
@@ -316,6 +319,12 @@ bool rguard__bootstrap_stranger_frame(struct rguard_peers *ps, uint64_t id, uint
  * refuses this node, so this node must not bootstrap a cluster as if the peer were down. */
 void rguard__bootstrap_disconnected(struct rguard_peers *ps, uint64_t peer);
 
+/* Tells whether this node may not campaign yet, because the defaults of 0.5 want every first member
+ * to have bootstrapped with it before the first election. */
+bool rguard__awaits_founders(const struct rguard_peers *ps);
+/* Notes durably that a candidate runs release 0.1, if the cluster is new. Call it before the vote. */
+void rguard__bootstrap_old_candidate(struct rguard_peers *ps);
+
 /* Lets a new leader's first entry assign the cluster id, if the cluster is new or has one member.
  * Call it before the first entry of the term is appended. */
 void rguard__cluster_id_lead(struct rguard_peers *ps);
@@ -326,7 +335,8 @@ void rguard__cluster_id_applied(struct rguard_peers *ps);
  * rguard__floor_process(), and tells the peers of any change. Call it at the end of each loop
  * step. */
 void rguard__identity_process(struct rguard_peers *ps);
-/* Lets a leader propose a cluster id if there is none, and runs rguard__floor_tick(). */
+/* Lets the founders agree on their token, lets a leader propose a cluster id if there is none, and
+ * runs rguard__floor_tick(). */
 void rguard__identity_tick(struct rguard_peers *ps);
 
 /* ---- cluster_id_founding.c ------------------------------------------------------------------- */

@@ -63,7 +63,8 @@ bool rguard__may_campaign(const rguard_replica *rep)
                           rep->node.divergence.index != 0 && !is_last_resort(rep);
     return rguard__may(&rep->node, RGUARD_MAY_CAMPAIGN) && !diverged &&
            rguard__floor_allows_campaign(&rep->node) && !rep->peers.query.removed &&
-           !rguard__installing(rep->raft) && !rguard__disk_full_bars_campaign(rep);
+           !rguard__installing(rep->raft) && !rguard__disk_full_bars_campaign(rep) &&
+           !rguard__awaits_founders(&rep->peers);
 }
 
 void rguard__check_invariants(const rguard_replica *rep)

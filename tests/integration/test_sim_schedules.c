@@ -172,6 +172,18 @@ static void found(const char *name, const char *off, int cut)
     expect(cut, off, arguments);
 }
 
+static void founding(void **state)
+{
+    (void)state;
+    found("missed_founding_loss", "all_founders", LIVENESS);
+    found("missed_founding_remove", "all_founders", LIVENESS);
+    passes("other_token_follows");
+    seeds_pass("split_first_vote", 4);
+    passes("foreign_no_metadata");
+    passes("foreign_no_id_no_metadata");
+    expect(GREEN, "", "--profile founding --seeds 60");
+}
+
 static void found_on_replicas(void **state)
 {
     (void)state;
@@ -609,6 +621,7 @@ int main(void)
         cmocka_unit_test(d16),
         cmocka_unit_test(d20),
         cmocka_unit_test(three_syncs),
+        cmocka_unit_test(founding),
         cmocka_unit_test(found_on_replicas),
         cmocka_unit_test(rules_of_healing),
         cmocka_unit_test(a_wiped_voter_of_five_votes_twice),

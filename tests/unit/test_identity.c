@@ -393,6 +393,49 @@ static void test_the_first_leader_draws_a_fresh_id(void **state)
     assert_int_not_equal(id, first_id(n, 20));
 }
 
+static const struct rguard_handshake founder = {.can = RGUARD_CAN_CLUSTER,
+                                                .expected_id = TOKEN,
+                                                .last = 1};
+
+/* A first leader may fail with the only copy of its entry. It keeps its vote if its successor gives
+ * the same id, which is right only if no voter can have lost anything. */
+static void test_first_leaders_with_one_token_give_one_id(void **state)
+{
+    struct node *n = *state;
+    struct rguard_peers *ps = &n->s.rep.peers;
+    rguard__cluster_id_propose(ps, TOKEN);
+    lead(n);
+    ps->states[0].handshake = ps->states[1].handshake = founder;
+    const uint64_t id = first_id(n, 10);
+    assert_true(rguard__same_founders(id, TOKEN) && (id & 1) != 0);
+    assert_int_equal(first_id(n, 20), id);
+    ps->states[1].handshake.expected_id = TOKEN << 4;
+    assert_int_not_equal(first_id(n, 10), id);
+    assert_int_not_equal(first_id(n, 10), first_id(n, 20));
+}
+
+/* After a split vote the leader has a later term. Release 0.1 may have led before it only if this
+ * node or its one present peer could vote for that. */
+static void test_a_later_first_leader_gives_an_id_unless_the_first_release_has_stood(void **state)
+{
+    struct node *n = *state;
+    struct rguard_peers *ps = &n->s.rep.peers;
+    rguard__cluster_id_propose(ps, TOKEN);
+    lead(n);
+    ps->n_states = 1;
+    ps->states[0].handshake = founder;
+    assert_int_equal(begin_term(n), 0);
+    assert_int_not_equal(ps->identity.assigned, 0);
+    cut_log(n, 2);
+
+    n->s.net.peers[1].nonce = SHELL_NONCE(3);
+    assert_true(rguard__peer_accept_frame(ps, 3, RAFT_IO_REQUEST_VOTE));
+    n->s.net.peers[1].nonce = 0;
+    assert_int_equal(rguard__identity_open(ps), 0);
+    assert_int_equal(begin_term(n), 0);
+    assert_int_equal(ps->identity.assigned, 0);
+}
+
 /* All founders know the token, but that does not make it an id that they have agreed on. */
 static void test_a_later_leader_proposes_a_fresh_id(void **state)
 {
@@ -715,6 +758,8 @@ int main(void)
         IDENTITY_TEST(test_other_barriers_say_nothing),
         IDENTITY_TEST(test_a_new_cluster_gets_its_id),
         IDENTITY_TEST(test_the_first_leader_draws_a_fresh_id),
+        IDENTITY_TEST(test_first_leaders_with_one_token_give_one_id),
+        IDENTITY_TEST(test_a_later_first_leader_gives_an_id_unless_the_first_release_has_stood),
         IDENTITY_TEST(test_a_later_leader_proposes_a_fresh_id),
         IDENTITY_TEST(test_a_cluster_that_is_not_new),
         IDENTITY_TEST(test_no_id_while_a_member_runs_the_first_release),
