@@ -86,10 +86,14 @@
 /* "withheld-<index>" says that no peer has confirmed the state in the snapshot at this index, so
  * that snapshot is sent to nobody. */
 #define RGUARD_MARKER_WITHHELD "withheld"
-/* "recomputed-<index><count>" says, in its last two digits, how often this replica has reloaded a
- * disputed state for a member that the entry at this index has blocked, or has restarted again
+/* "recomputed-<index><count>" says, in its last two digits, how often this replica has reloaded its
+ * state for a member that the entry at this index has blocked, or has restarted again
  * after diverging at this index. */
 #define RGUARD_MARKER_RECOMPUTED "recomputed"
+/* "replay-<index>" and "expected-<checksum>" say which digest the state had at this index, before
+ * the replica restarted to compute it anew (raftlog/replica/snapshot/unconfirmed.c). */
+#define RGUARD_MARKER_REPLAY   "replay"
+#define RGUARD_MARKER_EXPECTED "expected"
 /* "origin-<number>" ties the state of an engine on disk to this directory. */
 #define RGUARD_MARKER_ORIGIN "origin"
 /* "founder-<id>" names the member from whose state this directory's cluster was founded. */
@@ -98,7 +102,7 @@
  * quarantine. */
 #define RGUARD_MARKER_COPIED "copied"
 /* There are this many kinds of marker. */
-#define RGUARD_MARKERS 9u
+#define RGUARD_MARKERS 11u
 
 /* ---- temporary files ---- */
 

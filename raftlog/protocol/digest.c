@@ -3,7 +3,7 @@
  *
  *     agreement      a periodic comparison finds a replica that has diverged from the majority
  *     probation      a replica that was rolled back does not campaign until a quorum agrees
- *     confirmation   a peer confirms a snapshot's digest before the snapshot is stored
+ *     confirmation   a peer confirms a snapshot's digest before it is stored (confirmation.c)
  *
  * Invariant: a replica judges only its own state, never a peer's.
  *
@@ -36,8 +36,7 @@ void rguard__digest_query(struct rguard_peers *ps, uint64_t peer, uint64_t index
     rguard__tell(ps->node, peer, RGUARD_FRAME_DIGEST_ASK, body, sizeof body);
 }
 
-/* Asks every other member for its digest at @index. */
-static void query_once(struct rguard_peers *ps, uint64_t index)
+void rguard__digest_query_all(struct rguard_peers *ps, uint64_t index)
 {
     const struct raft *r = ps->raft;
     for (unsigned i = 0; i < rguard__members(r)->n; i++) {
@@ -50,7 +49,7 @@ static void query_once(struct rguard_peers *ps, uint64_t index)
 /* Asks every other member for its digest at @index, and starts the timer for asking again. */
 static void query_and_retry(struct rguard_peers *ps, uint64_t index)
 {
-    query_once(ps, index);
+    rguard__digest_query_all(ps, index);
     rguard__arm(ps->node, RGUARD_TIMER_PROBE, ps->node->opt.heartbeat_ms);
 }
 
@@ -280,7 +279,7 @@ static void compare_at(struct rguard_peers *ps, uint64_t index)
      * the entry. */
     if (d != NULL && voters(ps) > 1) {
         open_comparison(ps, *d);
-        query_once(ps, index);
+        rguard__digest_query_all(ps, index);
     }
 }
 
@@ -401,12 +400,17 @@ static bool is_forgotten(const struct rguard_peers *ps)
                                         2 * (uint64_t)ps->node->opt.heartbeat_ms;
 }
 
-/* Drops such a comparison in favour of a dispute about the later entry @index. */
-static void give_way_to(struct rguard_peers *ps, uint64_t index)
+/* An older entry is not reopened once a later one has been compared. A comparison that a voter has
+ * forgotten gives way to a later one. */
+void rguard__agreement_dispute(struct rguard_peers *ps, struct rguard_digest_at own)
 {
-    if (index > ps->agreement.index && is_forgotten(ps) && asks(ps) && !is_outvoted(ps)) {
+    if (own.index < ps->agreement.last) {
+        return;
+    }
+    if (own.index > ps->agreement.index && is_forgotten(ps) && asks(ps) && !is_outvoted(ps)) {
         ps->agreement.index = 0;
     }
+    open_comparison(ps, own);
 }
 
 /* Logs a tie and emits it as an event, if the digests in the open comparison differ and none has a
@@ -482,12 +486,12 @@ static void move_to_lagging_voter(struct rguard_peers *ps, struct rguard_digest_
     const struct rguard_digest_at *own = rguard__digest_at(ps->digests, heard.index);
     struct rguard_peer_state *c = rguard__peer_record(ps, heard.peer);
     if (c != NULL && heard.index < a->index && heard.index > c->boot.compared_at && heard.known &&
-        own != NULL && own->digest != heard.digest && tally(ps).other > 0 &&
-        (a->tie != 0 || is_old(ps)) && asks(ps) && !is_outvoted(ps)) {
+        own != NULL && own->digest != heard.digest && tally(ps).other > 0 && asks(ps) &&
+        !is_outvoted(ps)) {
         a->last = c->boot.compared_at = heard.index;
         a->index = 0;
         open_comparison(ps, *own);
-        query_once(ps, heard.index);
+        rguard__digest_query_all(ps, heard.index);
     }
 }
 
@@ -641,8 +645,7 @@ static void choose_index(struct rguard_peers *ps)
         p->digest = d != NULL ? d->digest : 0;
         forget_replies(ps, RGUARD_FOR_PROBATION);
     } else if (forgotten && nobody_leads(ps) && !has_diverged(ps)) {
-        rguard__node_restart(ps->node,
-                             "nobody leads, and a peer remembers nothing that can be compared");
+        rguard__node_end(ps->node, RGUARD_END_PEER_FORGOT);
     }
 }
 
@@ -735,95 +738,7 @@ enum rguard_verdict rguard__probation_on_reply(struct rguard_peers *ps,
      * diverged replica must not restart: the next process is not on probation, and could lead with
      * the same state. */
     if (heard.index < p->index && !has_diverged(ps)) {
-        rguard__node_restart(ps->node,
-                             "nobody leads, and a peer has applied less than can be compared");
+        rguard__node_end(ps->node, RGUARD_END_PEER_BEHIND);
     }
     return RGUARD_VERDICT_NONE;
-}
-
-/* ==== confirming a snapshot's digest ========================================================== */
-
-/* A snapshot outlives the entries that could prove it wrong, and other replicas may be built from
- * it. So before one is stored, a peer confirms that it has the same digest at the same entry. The
- * peers are asked right away, while a majority has just committed the entry. Later, the follower
- * that needs the snapshot may be the only one left to ask.
- *
- * If the peers have forgotten that entry, a later one will do: whoever replays the log from this
- * snapshot arrives at the state that they have confirmed. */
-
-/* A snapshot waits for at most this many election timeouts for a peer to confirm its digest. */
-#define CONFIRM_TIMEOUTS 2u
-
-bool rguard__needs_confirmation(const struct rguard_peers *ps)
-{
-    const uint64_t every = ps->digests->every;
-    return every != 0 && every != UINT_MAX && ps->node->opt.engine->digest != NULL &&
-           !rguard__conf_lone(rguard__members(ps->raft), ps->node->opt.id) &&
-           !RGUARD_TEST_OFF("vouch");
-}
-
-void rguard__confirmation_begin(struct rguard_peers *ps, struct rguard_digest_at own)
-{
-    ps->confirmation = (struct rguard_confirmation){.state = RGUARD_CONFIRMATION_OPEN, .own = own};
-    rguard__timeout_start(&ps->confirmation.wait, rguard__now(ps->node),
-                          (uint64_t)CONFIRM_TIMEOUTS * ps->node->opt.election_ms);
-    query_once(ps, own.index);
-}
-
-/* Tells whether no peer can confirm a digest, because each is disconnected or needs a snapshot
- * itself. Only a leader can know that. */
-static bool nobody_can(const struct rguard_peers *ps)
-{
-    const struct raft *r = ps->raft;
-    bool nobody = rguard__leads(r);
-    for (unsigned i = 0; nobody && i < rguard__members(r)->n; i++) {
-        const uint64_t id = rguard__members(r)->servers[i].id;
-        const struct rguard_progress p = rguard__progress(r, id);
-        nobody = id == ps->node->opt.id || rguard__nonce_of(ps->node, id) == 0 ||
-                 p.next <= rguard__log_offset(r);
-    }
-    return nobody;
-}
-
-void rguard__confirmation_tick(struct rguard_peers *ps)
-{
-    struct rguard_confirmation *v = &ps->confirmation;
-    const uint64_t applied = rguard__applied(ps->raft);
-    if (v->state != RGUARD_CONFIRMATION_OPEN) {
-        return;
-    }
-    if (!rguard__may(ps->node, RGUARD_MAY_TALK) || nobody_can(ps) ||
-        !rguard__timeout_runs(&v->wait, rguard__now(ps->node))) {
-        v->state = RGUARD_CONFIRMATION_CLOSED;
-        return;
-    }
-    query_once(ps, v->own.index);
-    if (v->replies.unknown > 0 && applied > v->own.index) {
-        query_once(ps, applied);
-    }
-}
-
-bool rguard__confirmation_on_reply(struct rguard_peers *ps, struct rguard_digest_reply heard)
-{
-    struct rguard_confirmation *v = &ps->confirmation;
-    if (v->state != RGUARD_CONFIRMATION_OPEN || heard.index < v->own.index) {
-        return false;
-    }
-    const bool exact = heard.index == v->own.index;
-    const struct rguard_digest_at *own =
-        exact ? &v->own : rguard__digest_at(ps->digests, heard.index);
-    if (own == NULL || (!heard.known && !exact)) {
-        return false;
-    }
-    rguard__tally_add(&v->replies, heard, own->digest);
-    const bool same = heard.known && heard.digest == own->digest;
-    if (same && rguard__tally_confirms(v->replies, exact)) {
-        v->state = RGUARD_CONFIRMATION_GIVEN;
-    }
-    /* An older entry is not reopened once a later one has been compared. */
-    if (heard.known && !same && own->index >= ps->agreement.last) {
-        give_way_to(ps, own->index);
-        open_comparison(ps, *own);
-    }
-    return v->state == RGUARD_CONFIRMATION_GIVEN;
 }

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Replicas compare the digests of their states: periodically, on probation after a rollback, and
- * before a snapshot is stored. digest.c has the rules. */
+ * before a snapshot is stored. digest.c and confirmation.c have the rules. */
 #ifndef RGUARD_RAFTLOG_PROTOCOL_DIGEST_H
 #define RGUARD_RAFTLOG_PROTOCOL_DIGEST_H
 
@@ -69,8 +69,7 @@ struct rguard_confirmation
     struct rguard_timeout wait;
     /* A confirmation is OPEN while the replica waits for it, and CLOSED if none has come. */
     enum { RGUARD_CONFIRMATION_CLOSED, RGUARD_CONFIRMATION_OPEN, RGUARD_CONFIRMATION_GIVEN } state;
-    /* This counts every reply, of voters or not, about the snapshot's entry or a later one. Only
-     * those about the snapshot's entry count as unknown. */
+    /* This counts every reply about the snapshot's entry, of voters or not. */
     struct rguard_tally replies;
 };
 
@@ -95,6 +94,8 @@ bool rguard__digest_frame(struct rguard_peers *ps, uint64_t peer, uint16_t type,
 void rguard__digest_queries_process(struct rguard_peers *ps);
 /* Asks @peer for its digest at @index. */
 void rguard__digest_query(struct rguard_peers *ps, uint64_t peer, uint64_t index);
+/* Asks every other member for its digest at @index. */
+void rguard__digest_query_all(struct rguard_peers *ps, uint64_t index);
 /* Returns true if a connected member has another digest, and no member has had this replica's
  * digest at that entry or a later one. */
 bool rguard__has_disputer(const struct rguard_peers *ps);
@@ -114,6 +115,8 @@ bool rguard__agreement_is_due(const struct rguard_peers *ps);
 /* Makes each tick begin a comparison, until one has a majority or is a tie. Call it when the state
  * has got a result that no peer could judge. */
 void rguard__agreement_hurry(struct rguard_peers *ps);
+/* Has the voters compare their digests at @own.index, where a peer has shown another one. */
+void rguard__agreement_dispute(struct rguard_peers *ps, struct rguard_digest_at own);
 /* Asks the peers again for their digests, if a comparison is under way. Call it when
  * RGUARD_TIMER_PROBE fires. */
 void rguard__agreement_ask(struct rguard_peers *ps);
@@ -138,6 +141,8 @@ enum rguard_verdict rguard__probation_ask(struct rguard_peers *ps);
 enum rguard_verdict rguard__probation_on_reply(struct rguard_peers *ps,
                                                struct rguard_digest_reply heard);
 
+/* Tells whether the engine has a digest, and the program lets the replicas compare it. */
+bool rguard__compares_digests(const struct rguard_peers *ps);
 /* Tells whether a peer must confirm a snapshot's digest before it is stored. That is so if digests
  * are in use, and there are peers. */
 bool rguard__needs_confirmation(const struct rguard_peers *ps);
@@ -145,6 +150,9 @@ bool rguard__needs_confirmation(const struct rguard_peers *ps);
 void rguard__confirmation_begin(struct rguard_peers *ps, struct rguard_digest_at own);
 /* Asks again for the confirmation of a snapshot's digest, or gives up if none can come in time. */
 void rguard__confirmation_tick(struct rguard_peers *ps);
+/* Tells whether the peers have gone too far beyond the snapshot's entry to remember it, while they
+ * would remember the next multiple of digest_every. */
+bool rguard__confirmation_is_too_late(const struct rguard_peers *ps);
 /* Returns true if a peer's reply confirms the digest of the snapshot that waits to be stored. */
 bool rguard__confirmation_on_reply(struct rguard_peers *ps, struct rguard_digest_reply heard);
 

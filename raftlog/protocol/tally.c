@@ -47,8 +47,3 @@ bool rguard__tally_clears(unsigned same, unsigned voters, bool votes)
 {
     return voters > 0 && same + 1 > voters / 2 && (same > 0 || votes);
 }
-
-bool rguard__tally_confirms(struct rguard_tally t, bool exact)
-{
-    return exact || (t.unknown > 0 && t.other == 0);
-}

@@ -47,8 +47,5 @@ enum rguard_comparison rguard__tally_compare(struct rguard_tally t, unsigned vot
 /* Tells whether @same voters with this replica's digest end its probation: together with it they
  * must be a majority. A non-voter needs at least one, also where a single voter is a majority. */
 bool rguard__tally_clears(unsigned same, unsigned voters, bool votes);
-/* Tells whether a peer that has this replica's digest confirms a snapshot, given all replies @t.
- * It does at the @exact entry. A later entry will do if that one is forgotten, and none differs. */
-bool rguard__tally_confirms(struct rguard_tally t, bool exact);
 
 #endif

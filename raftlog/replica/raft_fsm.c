@@ -45,7 +45,7 @@ void rguard__fsm_init(rguard_replica *rep)
     rguard__poison_resume(rep);
 }
 
-/* Returns true if no fault, warning, mitigation, rejection or durable state bears on the entry @index.
+/* Returns true if no fault, warning, mitigation, rejection, durable state or planned snapshot bears on the entry @index.
  * Each rule in apply_if_due() and below needs its condition here. */
 static bool is_ordinary(const rguard_replica *rep, uint64_t index)
 {
@@ -57,7 +57,8 @@ static bool is_ordinary(const rguard_replica *rep, uint64_t index)
            rep->requests.waiting == NULL && node->rejections.n == 0 && node->member.cluster != 0 &&
            index > ap->durable.kept && index != ap->killed_in && ap->poison.index == 0 &&
            index != w->failed_elsewhere && index != w->twice.index && w->trial.peer == 0 &&
-           ap->guard.kills.index == 0 && !rguard__tolerate_is_new_at(rep, index);
+           ap->guard.kills.index == 0 && rep->unconfirmed.planned == 0 &&
+           !rguard__tolerate_is_new_at(rep, index);
 }
 
 /* Applies the next committed command, or leaves it for later if the engine is blocked. */
@@ -82,6 +83,9 @@ static bool count_entry(rguard_replica *rep, uint64_t index)
 static bool apply_if_due(rguard_replica *rep, const struct rguard_command *c)
 {
     rguard__cluster_id_applied(&rep->peers);
+    if (rep->node.engine_waits_at == 0) {
+        rguard__snapshot_before_command(rep, c->index);
+    }
     rguard__reload_if_suspect(rep);
     rguard__rejections_check(rep);
     return rep->node.state.recovery != RGUARD_LADDER_POISONED && rep->node.engine_waits_at == 0 &&
@@ -246,7 +250,9 @@ static bool is_behind(const rguard_replica *rep)
                           (rep->transfers.awaited || rep->transfers.fill_awaited) &&
                           rep->blocked.why == RGUARD_BLOCK_FAILED && !rep->blocked.is_filling &&
                           !rguard__state_is_provisional(rep);
-    return rep->node.engine_waits_at != 0 && !for_peer;
+    const bool is_planned = rep->libraft.snapshot_conf_chosen && rep->unconfirmed.planned != 0 &&
+                            rep->blocked.why == RGUARD_BLOCK_NONE;
+    return rep->node.engine_waits_at != 0 && !for_peer && !is_planned;
 }
 
 /* Returns true if no snapshot may be taken because the state lies between an entry and its
@@ -280,11 +286,16 @@ static int take_state(rguard_replica *rep, struct raft_buffer *out)
     rguard__rejections_check(rep);
     if ((!sliced && rep->apply.engine.snapshot == NULL) ||
         !rguard__may(&rep->node, RGUARD_MAY_APPLY) || is_behind(rep) ||
-        rguard__durable_ahead(&rep->apply) || awaits_rejection(rep)) {
+        rguard__durable_ahead(&rep->apply) || awaits_rejection(rep) ||
+        rguard__replays_for_snapshot(rep)) {
         return RAFT_BUSY;
     }
     RGUARD_TEST_ASSERT(rep->apply.loading.what.reason == 0);
     RGUARD_FP_POINT("raftlog/snapshot.make", "before the engine is asked for a snapshot");
+    /* The peers may have forgotten this entry by the time that the engine returns. */
+    if (rguard__needs_confirmation(&rep->peers) && !sliced) {
+        rguard__digest_query_all(&rep->peers, rguard__engine_index(&rep->node, rep->raft));
+    }
     struct rguard_violation v;
     /* Damaged arenas must not become a snapshot. */
     if (!sliced && !rguard__arenas_intact(&rep->apply, &v)) {

@@ -24,6 +24,9 @@ static void keep(struct rguard_digests *d, uint64_t index)
     if (d->every != 0 && index % d->every == 0) {
         *milestone(d, index) = at;
     }
+    if (index == d->pin) {
+        d->pinned = at;
+    }
 }
 
 /* In the history of digests, the entries skipped since the last call were not commands and left the
@@ -43,7 +46,7 @@ void rguard__digests_add(struct rguard_digests *d, uint64_t index, uint64_t dige
 void rguard__digests_forget(struct rguard_digests *d)
 {
     memset(d->ring, 0, RGUARD_DIGEST_SLOTS(d->n) * sizeof *d->ring);
-    d->index = 0;
+    d->index = d->pinned.index = 0;
 }
 
 void rguard__digests_truncate(struct rguard_digests *d, uint64_t index)
@@ -55,6 +58,7 @@ void rguard__digests_truncate(struct rguard_digests *d, uint64_t index)
     for (size_t i = 0; i < RGUARD_DIGEST_SLOTS(d->n); i++) {
         d->ring[i].index = d->ring[i].index < index ? d->ring[i].index : 0;
     }
+    d->pinned.index = d->pinned.index < index ? d->pinned.index : 0;
     d->index = index - 1;
 }
 
@@ -63,6 +67,9 @@ const struct rguard_digest_at *rguard__digest_at(const struct rguard_digests *d,
     const struct rguard_digest_at *at = &d->ring[index & (d->n - 1)];
     if (at->index != index && d->every != 0) {
         at = milestone(d, index);
+    }
+    if (at->index != index) {
+        at = &d->pinned;
     }
     return index != 0 && at->index == index ? at : NULL;
 }

@@ -408,6 +408,10 @@ struct rguard_digests
     uint64_t index;
     size_t n;                      /* The ring has this many slots, a power of two. */
     struct rguard_digest_at *ring; /* This array has RGUARD_DIGEST_SLOTS(n) slots. */
+    /* When the digest at the index @pin is recorded, it is also copied to @pinned, where later
+     * entries do not displace it. */
+    uint64_t pin;
+    struct rguard_digest_at pinned;
 };
 
 /* Records that the state has @digest after the entry at @index. */

@@ -84,6 +84,9 @@ unsafe OFF=MARKER
 unsafe OFF=CONFIRM
 unsafe OFF=EARLIER
 unsafe OFF=WITHHOLD
+unsafe OFF=UNKNOWN
+unsafe OFF=REPLAY
+unsafe OFF=BASE
 
 # This is a limit that docs/concepts/guarantees.md states.
 unsafe ERRORS=2 ALIKE=1

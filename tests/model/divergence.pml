@@ -1,10 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* This model has three replicas that apply the same committed log and compare their digests
- * (raftlog/protocol/digest.c, docs/concepts/divergence.md). check.sh runs it.
+ * (raftlog/protocol/digest.c, raftlog/replica/snapshot/unconfirmed.c). check.sh runs it.
  *
  * A replica may compute an entry wrongly, or be left with a wrong state by a rollback. Its digests
  * are wrong from that entry on. Any entry may be compared at any time, and a reply counts for ever,
  * also after its sender has given up that state. Probation never ends for want of a leader here.
+ * Replica 0 may at any time compute its state anew, as it does for peers that are blocked.
  *
  * The assertions are:
  *
@@ -16,7 +17,7 @@
  * These settings say what may happen.
  *
  *     ERRORS  how many errors the replicas make in all; 1 by default
- *     ALIKE   1 if the errors of different replicas lead to the same digest; 0 by default
+ *     ALIKE   1 if all errors lead to the same digest, as those with a lasting cause do; 0 by default
  *
  * OFF names one rule that is switched off. Each comment below says what then happens. */
 #define TIE      1 /* One peer with another digest is enough to have diverged. */
@@ -27,6 +28,9 @@
 #define CONFIRM  6 /* Any reply confirms a snapshot. */
 #define EARLIER  7 /* Agreement about an earlier entry confirms a snapshot. */
 #define WITHHOLD 8 /* A snapshot that nobody has confirmed is sent. */
+#define UNKNOWN  9  /* A snapshot is confirmed if no peer has shown another digest. */
+#define REPLAY   10 /* A replay confirms a snapshot whatever digest it gives. */
+#define BASE     11 /* A replay from a withheld snapshot confirms one. */
 
 #ifndef OFF
 #define OFF 0
@@ -41,10 +45,10 @@
 #define N   3
 #define LEN 2
 
-/* A digest is NONE if it is not known, RIGHT, or the one that the errors of replica i lead to. */
+/* A digest is NONE if it is not known, RIGHT, or the one that the latest error has led to. */
 #define NONE     0
 #define RIGHT    1
-#define WRONG(i) (ALIKE -> 2 : 2 + (i))
+#define WRONG    (ALIKE -> 2 : 1 + errors)
 
 #define DIGEST(i, x)    digest[(i) * LEN + (x) - 1]
 #define REPLY(i, x)     reply[(i) * LEN + (x) - 1]
@@ -59,6 +63,8 @@ bool diverged[N];
 /* A replica's snapshot is at this entry, or 0, and has this digest. */
 byte snapshot[N], content[N];
 bool withheld[N];
+/* Replica 0 had this digest at this entry before it computed its state anew. */
+byte first_index, first_result;
 byte errors;
 hidden byte k;
 
@@ -107,9 +113,9 @@ inline store(i, unconfirmed)
 #define NODE(i, j, h)                                                                       \
     PAIR(i, j, h) PAIR(i, h, j)                                                             \
     :: d_step { applied[i] < LEN -> k = STATE(i); applied[i]++; DIGEST(i, applied[i]) = k } \
-    :: d_step { MAY_ERR(i) -> errors++; DIGEST(i, applied[i]) = WRONG(i) }                  \
+    :: d_step { MAY_ERR(i) -> errors++; DIGEST(i, applied[i]) = WRONG }                  \
     :: d_step { MAY_ERR(i) && probation[i] == 0 ->                                          \
-        errors++; DIGEST(i, applied[i]) = WRONG(i); probation[i] = applied[i] }             \
+        errors++; DIGEST(i, applied[i]) = WRONG; probation[i] = applied[i] }             \
     :: d_step { applied[i] > 0 -> REPLY(i, applied[i]) = STATE(i) }                         \
     :: d_step { applied[i] > snapshot[i] && STATE(i) != RIGHT -> store(i, true) }           \
     :: d_step { reload(i);                                                                  \
@@ -122,5 +128,12 @@ active proctype cluster()
     NODE(0, 1, 2)
     NODE(1, 2, 0)
     NODE(2, 0, 1)
+    :: d_step { applied[0] > snapshot[0] && (!withheld[0] || OFF == BASE) ->
+        first_index = applied[0]; first_result = STATE(0); reload(0) }
+    :: d_step { first_index == applied[0] && applied[0] > snapshot[0] &&
+                (STATE(0) == first_result || OFF == REPLAY) ->
+        first_index = 0; first_result = NONE; store(0, false) }
+    :: d_step { OFF == UNKNOWN && applied[0] > snapshot[0] &&
+                !DIFFERS(0, 1, applied[0]) && !DIFFERS(0, 2, applied[0]) -> store(0, false) }
     od
 }

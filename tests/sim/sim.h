@@ -578,6 +578,8 @@ void channel_describe(const struct node *n, char *text, size_t cap);
     X(LACK, "lack", 2)                                                                               \
     /* From time 0 on, the clients submit to any node, as the callers of a service do. */            \
     X(SUBMIT, "submit", 0)                                                                           \
+    /* [n] At time 0, the nodes are told to remember only the digests of the last n entries. */      \
+    X(REMEMBER, "remember", 1)                                                                       \
     /* [rejects, aborts, sessions] At time 0, the nodes get RGUARD_REPEAT_TOLERATE (0) or */         \
     /* RGUARD_REPEAT_REJECT (1), perhaps a policy that aborts (1) or restarts in place (2), */       \
     /* and the clients retry in sessions. The next three steps need this one. */                     \
@@ -878,9 +880,10 @@ struct world
     unsigned n;
     struct node nodes[MAX_NODES];
     struct wire wires[MAX_NODES][MAX_NODES];
-    bool submits;                /* The clients use submit_op(). */
-    bool watched;                /* The nodes have watchdogs. */
-    uint64_t marked_term;        /* The last `term` step has seen this term. */
+    size_t digest_ring;   /* The nodes remember the digests of so many entries; 0 is the default. */
+    bool submits;         /* The clients use submit_op(). */
+    bool watched;         /* The nodes have watchdogs. */
+    uint64_t marked_term; /* The last `term` step has seen this term. */
     struct packet *captured[32]; /* These handover messages are kept for replay. */
     unsigned n_captured;
 
@@ -904,7 +907,7 @@ struct world
     bool empty_majority;  /* A majority has been empty, and may bootstrap a second cluster. */
     bool mixed;           /* Some node has run release 0.1, which cannot end a member's recovery. */
     bool errs;            /* Some node may have applied an entry wrongly. */
-    uint64_t unconfirmed; /* A wrong snapshot up to this entry may have been sent unconfirmed. */
+    uint64_t unconfirmed; /* A wrong snapshot up to this entry may have passed for confirmed. */
     uint64_t early;       /* The next new leader is to remove this node, unless it is 0. */
     vtime look;           /* Each reading of a replica's clock takes this long. */
     bool notes;           /* Events describe themselves in the trace, which is slower. */

@@ -570,6 +570,10 @@ void step_do(struct world *w, const struct step *s)
     if (n == NULL && s->kind == STEP_SLOW && s->arg[1] == 0) {
         n = &w->nodes[0]; /* `slow 0 0` applies to all nodes, even when none leads. */
     }
+    if (s->kind == STEP_REMEMBER) {
+        w->digest_ring = s->arg[0];
+        return;
+    }
     if (s->kind == STEP_SUBMIT) {
         w->submits = w->system == &system_guarded;
         return;

@@ -259,6 +259,7 @@ static int guarded_boot(struct node *n)
                                        .open_channel = open_channel,
                                        .nonce = nonce,
                                        .die = die,
+                                       .digest_ring = w->digest_ring,
                                        .frame_chunk = FRAME_BYTES,
                                        .slice_bytes = SLICE_BYTES,
                                        .apply_bytes = by_size ? SLICE_BYTES / 2 : 0,
@@ -594,31 +595,19 @@ static void check_cluster_id(struct node *n)
     }
 }
 
-/* Returns true if the node owes a blocked peer a snapshot, and had no error before that peer's
- * entry. The two have then no digest in common that could show an error. */
-static bool fills_unchecked(const struct node *n)
+/* Returns true if a replay on this node would repeat its error, because the cause lasts. */
+static bool errs_again(const struct node *n)
 {
-    const rguard_replica *rep = replica_of(n);
-    FOR_EACH_PEER (c, &rep->peers) {
-        const struct rguard_entry_report *report = &c->boot.report;
-        if (rep->transfers.fill_awaited && report->wants_state &&
-            !oracle_was_wrong(n, report->index - 1)) {
-            return true;
-        }
+    const struct bugs *all = &n->w->bugs;
+    bool again = n->always_errs;
+    for (const struct bug *b = all->each; b < all->each + all->n; b++) {
+        again = again || (b->kind == BUG_DIFFERS && ((b->chosen & b->running) >> n->id & 1) != 0);
     }
-    /* A node that is blocked itself keeps no report about an earlier entry. */
-    for (const struct node *x = n->w->nodes; x < n->w->nodes + n->w->n; x++) {
-        if (rep->transfers.fill_awaited && rep->blocked.why == RGUARD_BLOCK_FAILED && node_up(x) &&
-            x->raft != NULL && replica_of(x) != NULL &&
-            rguard__fill_source(replica_of(x), n->id) == n->id &&
-            !oracle_was_wrong(n, replica_of(x)->blocked.needs - 1)) {
-            return true;
-        }
-    }
-    return false;
+    return again;
 }
 
-/* Notes when a wrong snapshot of this node may reach others although no peer has confirmed it. */
+/* Notes when a wrong snapshot of this node may pass for confirmed: the node is the only voter, or
+ * has made the same error in a replay. */
 static void note_unconfirmed(struct node *n)
 {
     const rguard_replica *rep = replica_of(n);
@@ -626,13 +615,10 @@ static void note_unconfirmed(struct node *n)
     struct world *w = n->w;
     const bool wrong = v->own.index != 0 && v->own.index <= w->model.n &&
                        v->own.digest != w->model.v[v->own.index - 1].digest;
-    const bool replaces =
-        (rep->transfers.awaited && n->raft->state == RAFT_LEADER) || fills_unchecked(n);
-    const bool unasked =
-        wrong && v->replies.other == 0 &&
-        (v->state == RGUARD_CONFIRMATION_GIVEN ? v->replies.unknown > 0 : replaces);
+    const bool twice =
+        wrong && rep->unconfirmed.is_replayed && v->replies.other == 0 && errs_again(n);
     const bool lone = n->wrong_since != 0 && rguard__conf_lone(&n->raft->configuration, n->id);
-    const uint64_t index = lone ? n->raft->last_applied : unasked ? v->own.index : 0;
+    const uint64_t index = lone ? n->raft->last_applied : twice ? v->own.index : 0;
     w->unconfirmed = index > w->unconfirmed ? index : w->unconfirmed;
 }
 

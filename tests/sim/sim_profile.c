@@ -552,6 +552,37 @@ static void make_any_bugs(struct maker *m)
     make_bugs(m, ~0u);
 }
 
+/* One node errs shortly before or after an entry that blocks all the others, so that they need its
+ * state and cannot confirm it. In some seeds it errs again during its replay, or a node restarts. */
+static void make_donor(struct maker *m)
+{
+    const uint64_t all = (UINT64_C(2) << m->s->nodes) - 2, policy = between(m, 0, 2);
+    m->s->threshold = (unsigned)between(m, 4, 150);
+    m->s->trailing = (unsigned)between(m, 1, 2 * m->s->threshold);
+    m->s->think_us = (unsigned)between(m, 2000, 30000);
+    m->s->images = once_in(m, 4) ? 16 : 0;
+    m->s->digests = once_in(m, 3) ? 24 : 256;
+    schedule_add(m->s, &(struct step){0, STEP_REPEAT, {once_in(m, 2), policy, once_in(m, 2)}});
+    if (once_in(m, 2)) {
+        schedule_add(m->s, &(struct step){0, STEP_REMEMBER, {UINT64_C(8) << between(m, 0, 3)}});
+    }
+    pass(m, 0, 400);
+    const uint64_t donor = once_in(m, 3) ? node(m) : 0,
+                   errs = between(m, 0, once_in(m, 2) ? 80 : 400);
+    put(m, 40, STEP_BUG, donor == 0 ? all | 1 : all ^ UINT64_C(1) << donor,
+        between(m, 0, BUG_OVERRUN - 1), 0, 0);
+    put(m, errs, STEP_MEMORY, donor, 5, 0, 0);
+    for (uint64_t n = between(m, 0, 3); n > 0; n--) {
+        const uint64_t id = node(m), later = between(m, 40, 1200), lasts = between(m, 5, 400);
+        if (once_in(m, 2)) {
+            put(m, later, STEP_MEMORY, id, 5, 0, 0);
+        } else {
+            put(m, later, STEP_CRASH, id, SIM_CRASH_RANDOM, lasts, 0);
+        }
+    }
+    pass(m, 400, 1200);
+}
+
 /* The ordinary schedule of the seed gets bugs, unless it has some or mixes releases. */
 static void make_bugs_and_all(struct maker *m)
 {
@@ -632,6 +663,7 @@ static const struct profile
     {"reject", "entries keep failing, and no mitigation helps", make_reject, 5},
     {"tolerate", "entries need a mitigation, and their results may differ", make_tolerate, 5},
     {"bugs", "bugs of both kinds", make_any_bugs, 5},
+    {"donor", "the only replica that gets past an entry is wrong", make_donor, 5},
     {"bugs_all", "bugs of both kinds among all other faults", make_bugs_and_all, 5},
     {"slow", "slow applies among all other faults", make_slow_applies, 5},
     {"submit", "clients submit to any node, which forwards and retries", make_submit, 5},

@@ -113,6 +113,9 @@ bool schedule_sane(const struct schedule *s, const struct step *x)
             return true;
         case STEP_SLOW_APPLY:
             return x->arg[1] <= 100000;
+        case STEP_REMEMBER: /* The number is a power of two. */
+            return x->at == 0 && x->arg[0] >= 8 && x->arg[0] <= 8192 &&
+                   (x->arg[0] & (x->arg[0] - 1)) == 0;
         case STEP_SUBMIT:
         case STEP_REPEAT:
             return x->at == 0;

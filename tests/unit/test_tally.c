@@ -33,8 +33,6 @@ static void check(unsigned voters, bool votes, unsigned choices)
     assert_int_equal(c == RGUARD_COMPARISON_AGREED, agreed);
     assert_int_equal(c == RGUARD_COMPARISON_OUTVOTED, outvoted);
     assert_int_equal(c == RGUARD_COMPARISON_OPEN, !agreed && !outvoted && n[SILENT] > 0);
-    assert_true(rguard__tally_confirms(t, true));
-    assert_int_equal(rguard__tally_confirms(t, false), n[FORGOTTEN] > 0 && rivals == 0);
     /* A non-voter cannot lead, so half of the voters, rounded down, end its probation. */
     assert_int_equal(rguard__tally_clears(t.same, voters, votes),
                      votes ? agreed : t.same > 0 && t.same >= voters / 2);

@@ -35,6 +35,8 @@ static const struct rguard_dir_row rows[] = {
     ROW(MARKER(FOUNDER),              "0.3", KEEP,   NOTHING, STAYS,       COPIED),
     ROW(MARKER(COPIED),               "0.3", KEEP,   NOTHING, STAYS,       COPIED),
     ROW(MARKER(RECOMPUTED),           "0.4", DROP,   NOTHING, STAYS,       COPIED),
+    ROW(MARKER(REPLAY),               "0.5", DROP,   NOTHING, STAYS,       LEFT),
+    ROW(MARKER(EXPECTED),             "0.5", DROP,   NOTHING, STAYS,       LEFT),
     ROW(SEGMENT,                      "0.1", IS_LOG, NOTHING, QUARANTINED, LEFT),
     ROW(RGUARD_FILE_META,             "0.1", IS_LOG, ITS_TMP, STAYS,       LEFT),
     ROW(RGUARD_FILE_LOCK,             "0.1", KEEP,   NOTHING, STAYS,       LEFT),

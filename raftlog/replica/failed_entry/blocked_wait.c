@@ -160,6 +160,11 @@ static void catch_up(rguard_replica *rep)
     while (node->engine_waits_at != 0 && rep->blocked.why == RGUARD_BLOCK_NONE &&
            rguard__may(node, RGUARD_MAY_FINISH)) {
         const uint64_t index = node->engine_waits_at;
+        const struct raft_entry *e =
+            index <= rguard__applied(rep->raft) ? rguard__log_entry(rep->raft, index) : NULL;
+        if (e != NULL && e->type == RAFT_COMMAND) {
+            rguard__snapshot_before_command(rep, index);
+        }
         rguard__reload_if_suspect(rep);
         rguard__rejections_check(rep);
         if (!rguard__may(node, RGUARD_MAY_TALK) || rep->blocked.why != RGUARD_BLOCK_NONE) {
@@ -172,7 +177,7 @@ static void catch_up(rguard_replica *rep)
             }
             return;
         }
-        const struct raft_entry *e = rguard__log_entry(rep->raft, index);
+        e = rguard__log_entry(rep->raft, index);
         RGUARD_ASSERT(e != NULL);
         if (e->type != RAFT_COMMAND) {
             node->engine_waits_at++;

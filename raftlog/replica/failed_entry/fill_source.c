@@ -1,12 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* This file is the side of the member that a blocked replica asks for its state (fill.c). Nobody
- * may be given a state that has a result which was given up, or that a peer disputes. So the member
- * rebuilds such a state first. If the dispute outlasts that, the blocked replica rebuilds its own.
+ * may be given a state that was computed only once, that has a result which was given up, or that a peer
+ * disputes. So the member rebuilds such a state first:
+ *
+ *     the state                         is rebuilt
+ *     has a result that was given up    without that entry
+ *     is disputed                       after a pause, and in turns with the blocked replica's own
+ *     is confirmed by no peer           until a replay gives the same digest (snapshot/unconfirmed.c)
+ *     has no digest that is compared    once
  *
  * Invariant: a file records each rebuild before it begins, so that restarts cannot loop. */
 #include "raftlog/replica/replica.h"
 
-#include <raftguard/data_dir.h>
+#include <raftguard/testing.h>
 
 #include <sys/param.h>
 
@@ -19,6 +25,8 @@
 /* A replica that has reloaded after a divergence sends its state when it has been blocked for this many. */
 #define DOUBT_TIMEOUTS 10u
 
+static const struct rguard_recomputation none = {.count = 0};
+
 /* Takes a tolerated result that was given up out of the state. The entry stays given up. */
 static void undo_result(rguard_replica *rep)
 {
@@ -29,53 +37,103 @@ static void undo_result(rguard_replica *rep)
     if (rep->full.now || !rguard__poison_store(ap)) {
         return;
     }
-    rguard__rebuild(rep, index - 1, "a member needs its state without a result that was given up");
+    rguard__rebuild(rep, index - 1, rguard__end_rule(RGUARD_END_RESULT_GIVEN_UP)->words);
     rguard__poison_limit(ap, RGUARD_GIVEN_UP_FOR_PROCESS);
-}
-
-/* Returns true if @marker is not the first of its dispute, so that the error is one that repeats. */
-static bool is_repeated(uint64_t marker)
-{
-    return marker % 100 > 1;
 }
 
 bool rguard__has_differed_after(const rguard_replica *rep, uint64_t index)
 {
-    uint64_t marker;
-    return rep->node.divergence.index >= index ||
-           (rguard__marker_find(&rep->node, RGUARD_MARKER_RECOMPUTED, &marker) == 0 &&
-            is_repeated(marker) && marker / 100 > index);
+    const struct rguard_recomputation last = rguard__last_recomputation(rep);
+    return rep->node.divergence.index >= index || (last.count > 1 && last.index > index);
 }
 
-/* Returns the number for the next marker if it is time to recompute a disputed state for a member
- * that the entry @index blocks, and otherwise 0. The first pause is @timeouts election timeouts. */
-static uint64_t next_recomputation(const rguard_replica *rep, uint64_t index, unsigned timeouts)
+/* Returns the recomputation that is due, if any, because the state is disputed and the entry @index
+ * blocks a member. The first pause is @timeouts election timeouts. */
+static struct rguard_recomputation next_recomputation(const rguard_replica *rep, uint64_t index,
+                                                      unsigned timeouts)
 {
     const struct rguard_blocked *b = &rep->blocked;
     if (b->undisputed_ms == 0 || !rguard__state_is_disputed(&rep->peers) ||
         (b->why != RGUARD_BLOCK_NONE && b->why != RGUARD_BLOCK_FAILED)) {
-        return 0;
+        return none;
     }
     const uint64_t waited_ms = rguard__now(&rep->node) - MAX(b->undisputed_ms, b->since_ms);
     return rguard__recomputation_due(rep, index, waited_ms / timeouts / rep->node.opt.election_ms);
 }
 
-/* Computes the state anew, which removes an error that does not repeat. The blocked member cannot
- * decide the dispute, because it never reaches the disputed entry. */
-static void recompute(rguard_replica *rep, uint64_t marker)
+/* Returns the recomputation that is due, if any, because the state was computed only once and the
+ * entry @index blocks a member. */
+static struct rguard_recomputation next_replay(const rguard_replica *rep, uint64_t index)
 {
-    static const char why[] = "its state is disputed, and a blocked member needs it";
+    const struct rguard_unconfirmed *c = &rep->unconfirmed;
+    const enum rguard_block why = rep->blocked.why;
+    if ((why != RGUARD_BLOCK_NONE && why != RGUARD_BLOCK_FAILED) ||
+        rguard__conf_lone(rguard__members(rep->raft), rep->node.opt.id)) {
+        return none;
+    }
+    if (!rguard__compares_digests(&rep->peers)) {
+        return RGUARD_TEST_OFF("computed_anew") ? none : rguard__recomputation_due(rep, index, 1);
+    }
+    if (c->refused < index || rguard__state_is_disputed(&rep->peers)) {
+        return none;
+    }
+    const uint64_t waited_ms = rguard__now(&rep->node) - c->refused_ms;
+    return rguard__recomputation_due(rep, index, 1 + waited_ms / rep->node.opt.election_ms);
+}
+
+/* Returns true if a replay could confirm the state for a member that the entry @index blocks. A
+ * withheld snapshot before that entry will do, because the member can confirm what follows from it. */
+static bool replay_helps(rguard_replica *rep, uint64_t index)
+{
+    struct raft_snapshot *s = NULL;
+    const bool helps =
+        rep->unconfirmed.withheld == 0 ||
+        (rguard__snapshot_load_oldest(&rep->storage, &s) == 0 &&
+         (s == NULL || s->index < index || rguard__is_confirmed_base(rep, s->index)));
+    rguard__snapshot_free(s);
+    return helps;
+}
+
+/* Returns true if the state would be rebuilt from a confirmed snapshot. */
+static bool starts_from_confirmed(const rguard_replica *rep)
+{
+    struct raft_snapshot *s =
+        rguard__snapshot_before(rep->node.disk, &rep->node.member, UINT64_MAX, false);
+    const uint64_t index = s != NULL ? s->index : 0;
+    rguard__snapshot_free(s);
+    return rguard__is_confirmed_base(rep, index);
+}
+
+/* Computes the state anew, which removes an error that does not repeat. The member that the entry
+ * @index blocks cannot tell whether there is one, because it never reaches the later entries. */
+static void recompute(rguard_replica *rep, struct rguard_recomputation r, uint64_t index)
+{
+    const bool is_disputed = rguard__state_is_disputed(&rep->peers);
+    const bool compares = rguard__compares_digests(&rep->peers);
+    const enum rguard_end cause = RGUARD_END_DISPUTED;
+    const char *why = rguard__end_rule(cause)->words;
     rep->blocked.undisputed_ms = rguard__now(&rep->node);
-    if (!rguard__recomputation_record(rep, marker)) {
+    if (!rguard__recomputation_record(rep, r)) {
+        return;
+    }
+    rep->unconfirmed.refused = 0;
+    if (!is_disputed && !replay_helps(rep, index)) {
+        rguard__say(&rep->node, RGUARD_LOG_ERROR,
+                    "%s, and no confirmed snapshot is left to compute it from: fix the engine of "
+                    "the blocked members, or make a new cluster from this directory",
+                    why);
         return;
     }
     rguard__say(&rep->node, RGUARD_LOG_WARN, "this replica reloads: %s", why);
-    if (rep->unconfirmed.withheld != 0 || rep->node.divergence.index != 0) {
+    if (rep->unconfirmed.withheld != 0 || rep->node.divergence.index != 0 || !compares) {
         rguard__snapshot_distrust(&rep->storage);
     }
+    if (compares && starts_from_confirmed(rep)) {
+        rguard__first_result_keep(rep);
+    }
     /* A reload would repeat a wrong tolerated result. Only a start has the peers judge it again. */
-    if (is_repeated(marker) && rguard__mitigation_count(rep) > 0 && rep->node.opt.host == NULL) {
-        rguard__node_restart(&rep->node, why);
+    if (r.count > 1 && rguard__mitigation_count(rep) > 0 && rep->node.opt.host == NULL) {
+        rguard__node_end(&rep->node, cause);
     }
     rguard__rebuild(rep, rguard__engine_index(&rep->node, rep->raft), why);
     rguard__comparisons_abandon(&rep->peers);
@@ -106,9 +164,14 @@ void rguard__fill_peer(rguard_replica *rep, uint64_t peer, uint64_t index)
 {
     const bool has_result =
         rep->blocked.why == RGUARD_BLOCK_FAILED && rguard__state_is_provisional(rep);
-    const uint64_t marker = next_recomputation(rep, index, DISPUTE_TIMEOUTS);
+    const struct rguard_recomputation disputed = next_recomputation(rep, index, DISPUTE_TIMEOUTS);
+    const struct rguard_recomputation due =
+        disputed.count != 0 ? disputed : next_replay(rep, index);
+    /* Without digests, nobody has confirmed the stored snapshots either. */
+    const bool is_ready =
+        !needs_snapshot(rep, index) && (due.count == 0 || rguard__compares_digests(&rep->peers));
     rguard__probation_awaited(&rep->peers, peer);
-    if (!is_in_doubt(rep) && (!needs_snapshot(rep, index) || (!has_result && marker == 0))) {
+    if (!is_in_doubt(rep) && (is_ready || (!has_result && due.count == 0))) {
         /* If the two states differed before the entry, this one may be the wrong one. */
         rguard__digest_query(&rep->peers, peer, index - 1);
         rguard__sender_fill(rep, peer, index);
@@ -116,8 +179,8 @@ void rguard__fill_peer(rguard_replica *rep, uint64_t peer, uint64_t index)
         return; /* The peer asks again at its next tick. */
     } else if (has_result) {
         undo_result(rep);
-    } else if (marker != 0) {
-        recompute(rep, marker);
+    } else if (due.count != 0) {
+        recompute(rep, due, index);
     }
 }
 
@@ -133,8 +196,8 @@ void rguard__fill_dispute_tick(rguard_replica *rep)
     }
     /* The reply tells whether the member's dispute is with this replica. */
     rguard__digest_query(&rep->peers, source, b->index - 1);
-    const uint64_t marker = next_recomputation(rep, b->index, BLOCKED_TIMEOUTS);
-    if (marker != 0) {
-        recompute(rep, marker);
+    const struct rguard_recomputation due = next_recomputation(rep, b->index, BLOCKED_TIMEOUTS);
+    if (due.count != 0) {
+        recompute(rep, due, b->index);
     }
 }

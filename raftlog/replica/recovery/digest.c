@@ -8,15 +8,7 @@
  * (snapshot/blame.c). While it gets no re-sync, it tries the reload again, more and more rarely.
  *
  * Invariant: from the first step until a quorum agrees, the replica is on probation, also after a
- * restart.
- *
- * Invariant: a snapshot is sent only if a peer has confirmed its digest (protocol/digest.c). This
- * is what becomes of one that nobody confirms:
- *
- *     as a rule                                        it is given up, and the log stays
- *     the log may not grow any more                    it is stored, but withheld from followers
- *     it replaces a damaged one, and nobody disputes   it is stored: the follower that waits
- *                                                      for it may be the only peer that is up */
+ * restart. */
 #include "raftlog/replica/replica.h"
 
 #include <raftguard/data_dir.h>
@@ -29,22 +21,26 @@
  * pause doubles each time. */
 #define RETRY 20u
 
+/* The digest before the entry that blocks a peer is the last one that the peer can dispute. So it is
+ * remembered however far the replay goes on. */
+static void pin_digest(rguard_replica *rep, struct rguard_recomputation r)
+{
+    rep->apply.digests.pin = r.index != 0 ? r.index - 1 : 0;
+}
+
 int rguard__divergence_load(rguard_replica *rep)
 {
-    int rv = rguard__blame_load(rep);
-    if (rv == 0) {
-        rv = rguard__marker_find(&rep->node, RGUARD_MARKER_OUTVOTED,
-                                 &rep->node.divergence.recorded_index);
-    }
-    return rv != 0 ? rv
-                   : rguard__marker_find(&rep->node, RGUARD_MARKER_WITHHELD,
-                                         &rep->unconfirmed.withheld);
+    rep->node.divergence.recorded_index = rguard__marker(&rep->node, RGUARD_MARKER_OUTVOTED);
+    rguard__unconfirmed_load(rep);
+    pin_digest(rep, rguard__last_recomputation(rep));
+    return rguard__blame_load(rep);
 }
 
 /* ---- a diverged state ------------------------------------------------------------------------ */
 
 void rguard__divergence_resume(rguard_replica *rep)
 {
+    rguard__first_result_resume(rep);
     if (rep->node.divergence.recorded_index == 0 || RGUARD_TEST_OFF("outvoted")) {
         return;
     }
@@ -125,23 +121,32 @@ void rguard__divergence_cleared(rguard_replica *rep)
     rep->node.divergence = (struct rguard_divergence){.index = 0};
 }
 
-uint64_t rguard__recomputation_due(const rguard_replica *rep, uint64_t index, uint64_t pauses)
+/* The marker's number has the count in its last two digits. */
+struct rguard_recomputation rguard__last_recomputation(const rguard_replica *rep)
 {
-    uint64_t last;
-    if (pauses == 0 || rguard__marker_find(&rep->node, RGUARD_MARKER_RECOMPUTED, &last) != 0) {
-        return 0;
-    }
-    last = MAX(last, 100 * index);
-    return pauses >> MIN(last % 100, 63) != 0 ? last + 1 : 0;
+    const uint64_t marker = rguard__marker(&rep->node, RGUARD_MARKER_RECOMPUTED);
+    return (struct rguard_recomputation){.index = marker / 100, .count = (unsigned)(marker % 100)};
 }
 
-bool rguard__recomputation_record(const rguard_replica *rep, uint64_t marker)
+struct rguard_recomputation rguard__recomputation_due(const rguard_replica *rep, uint64_t index,
+                                                      uint64_t pauses)
 {
-    if (marker == 0) {
+    struct rguard_recomputation r = rguard__last_recomputation(rep);
+    if (r.index < index) {
+        r = (struct rguard_recomputation){.index = index};
+    }
+    r.count = pauses >> MIN(r.count, 63) != 0 ? r.count + 1 : 0;
+    return r;
+}
+
+bool rguard__recomputation_record(rguard_replica *rep, struct rguard_recomputation r)
+{
+    if (r.count == 0) {
         return false;
     }
+    pin_digest(rep, r);
     rguard__marker_drop(&rep->node, RGUARD_MARKER_RECOMPUTED);
-    return rguard__marker_make(&rep->node, RGUARD_MARKER_RECOMPUTED, marker) == 0;
+    return rguard__marker_make(&rep->node, RGUARD_MARKER_RECOMPUTED, 100 * r.index + r.count) == 0;
 }
 
 /* Repeats the reload of a diverged replica when its pause is over. The cause may have been a
@@ -166,72 +171,6 @@ static void reload_again(rguard_replica *rep)
     rguard__follow_verdict(rep, RGUARD_VERDICT_DIVERGED);
 }
 
-/* ---- unconfirmed snapshots ------------------------------------------------------------------- */
-
-/* Returns true if the log must be compacted even without a confirmed snapshot. A replica with a
- * full disk cannot advance to an entry whose digest the peers still remember. A full disk is no
- * reason while digests are disputed, because the log is what decides the dispute. */
-static bool log_must_go(const rguard_replica *rep)
-{
-    const struct rguard_confirmation *v = &rep->peers.confirmation;
-    return rguard__compaction_overdue(&rep->storage) ||
-           (rep->full.now && v->replies.unknown > 0 && v->replies.other == 0);
-}
-
-enum rguard_snapshot_decision rguard__snapshot_decide(rguard_replica *rep)
-{
-    struct rguard_unconfirmed *c = &rep->unconfirmed;
-    const struct rguard_confirmation *v = &rep->peers.confirmation;
-    if (v->state == RGUARD_CONFIRMATION_GIVEN) {
-        return RGUARD_SNAPSHOT_TRUST;
-    }
-    rguard__say(&rep->node, RGUARD_LOG_WARN, "no peer confirms the snapshot at %" PRIu64 ": %s",
-                v->own.index,
-                v->replies.other > 0 ? "a peer has another digest" : "no peer has the entry");
-    const bool awaited =
-        (rep->transfers.awaited && rguard__leads(rep->raft) && rep->peers.agreement.tie == 0) ||
-        (rep->transfers.fill_awaited && !rguard__state_is_disputed(&rep->peers));
-    /* A blocked peer never reaches this snapshot's entry, but may have cleared a withheld one. */
-    const bool is_cleared = rep->transfers.fill_awaited &&
-                            !rguard__state_is_disputed(&rep->peers) &&
-                            rep->peers.agreement.shared_at >= c->withheld;
-    if (awaited && v->replies.other == 0 && (c->withheld == 0 || is_cleared)) {
-        return RGUARD_SNAPSHOT_TRUST;
-    }
-    /* Snapshots before the first withheld index count as confirmed, so an unconfirmed one must not
-     * be stored there. */
-    if (!log_must_go(rep) || v->own.index < c->withheld ||
-        (c->withheld == 0 &&
-         rguard__marker_make(&rep->node, RGUARD_MARKER_WITHHELD, v->own.index) != 0)) {
-        return RGUARD_SNAPSHOT_DISCARD;
-    }
-    c->withheld = c->withheld != 0 ? c->withheld : v->own.index;
-    c->agreed = rep->peers.agreement.agreed;
-    rguard__say(&rep->node, RGUARD_LOG_ERROR,
-                "it is stored for the log's sake, and sent to nobody");
-    return RGUARD_SNAPSHOT_WITHHOLD;
-}
-
-void rguard__withheld_clear(rguard_replica *rep)
-{
-    rguard__marker_drop(&rep->node, RGUARD_MARKER_WITHHELD);
-    rep->unconfirmed.withheld = 0;
-}
-
-/* Takes a snapshot to replace a withheld one, as soon as a majority has agreed with this replica
- * again and so could confirm it. Later, the follower that needs it may be the only peer that is
- * up. */
-static void renew_withheld(rguard_replica *rep)
-{
-    struct rguard_unconfirmed *c = &rep->unconfirmed;
-    if (c->withheld == 0 || c->agreed == rep->peers.agreement.agreed ||
-        rguard__compaction_pauses(&rep->storage)) {
-        return;
-    }
-    c->agreed = rep->peers.agreement.agreed;
-    rguard__snapshot_now(&rep->libraft);
-}
-
 /* ---- the tick -------------------------------------------------------------------------------- */
 
 void rguard__divergence_tick(rguard_replica *rep)
@@ -243,7 +182,7 @@ void rguard__divergence_tick(rguard_replica *rep)
         return;
     }
     if (rguard__is_trusted(&rep->node)) {
-        renew_withheld(rep);
+        rguard__withheld_renew(rep);
     } else if (rep->node.state.recovery == RGUARD_LADDER_PROBATION) {
         reload_again(rep);
     }

@@ -61,7 +61,7 @@ struct rguard_snapshot_sender
     struct rguard_wal_member own;
     /* True if the whole file is verified before it is offered. */
     bool verifies;
-    /* Snapshots from this index on have no confirmed digest, and are not sent; 0 means none. */
+    /* Snapshots from this index on are not sent; 0 means none. */
     uint64_t withheld;
     struct rguard_snapshot_note note;
     struct rguard_snapshot_reader reader;
@@ -299,6 +299,24 @@ static uint64_t first_withheld(const rguard_replica *rep)
     return RGUARD_TEST_OFF("withheld") ? 0 : rep->unconfirmed.withheld;
 }
 
+/* Returns true if a follower may be sent an older snapshot than the newest, and then the log from
+ * the disk (backfill_send()). */
+static bool backfills(const rguard_replica *rep)
+{
+    return first_withheld(rep) != 0 || rep->unconfirmed.sends_older;
+}
+
+/* Returns the index from which on no snapshot is sent, or 0. */
+static uint64_t first_unsent(const rguard_replica *rep)
+{
+    const uint64_t bad[] = {rep->blame.rejected, rep->storage.unloadable};
+    uint64_t first = first_withheld(rep);
+    for (size_t i = 0; i < sizeof bad / sizeof bad[0] && rep->unconfirmed.sends_older; i++) {
+        first = bad[i] != 0 && (first == 0 || bad[i] < first) ? bad[i] : first;
+    }
+    return first;
+}
+
 /* Finds and opens the snapshot to send, on the worker. Damaged data normally shows only at the last
  * chunk. Once that has happened, the next file is read and verified before it is offered. */
 static void open_work(void *user)
@@ -332,9 +350,7 @@ static void open_work(void *user)
 static bool log_follows(const struct rguard_snapshot_sender *snd)
 {
     const uint64_t index = snd->reader.head.index;
-    /* backfill_send() sends that part of the log. */
-    const bool on_disk =
-        index < snd->rep->unconfirmed.withheld && rguard__log_begins(&snd->rep->node) <= index + 1;
+    const bool on_disk = backfills(snd->rep) && rguard__log_begins(&snd->rep->node) <= index + 1;
     return index != 0 && (on_disk || rguard__log_term(snd->rep->raft, index) != 0);
 }
 
@@ -371,6 +387,10 @@ static void opened(struct rguard_snapshot_sender *snd)
         rep->transfers.fill_awaited = !usable;
     } else {
         rep->transfers.awaited = usable ? 0 : snd->peer;
+    }
+    /* No other snapshot can be had, and the fault may have been the follower's. */
+    if (!usable && rep->unconfirmed.sends_older) {
+        rep->blame.rejected = 0;
     }
     if (bad) {
         make_another(snd);
@@ -440,7 +460,7 @@ static int sender_start(rguard_replica *rep, uint64_t peer, uint64_t fills)
         .busy = true,
         .rejected_before = rep->blame.rejected,
         .own = rep->node.member,
-        .withheld = first_withheld(rep),
+        .withheld = first_unsent(rep),
         .verifies = rep->transfers.verify_next};
     if (snd->install == NULL && fills == 0) {
         free(snd);
@@ -462,7 +482,7 @@ int rguard__sender_begin(rguard_replica *rep, uint64_t peer)
         other->rejected = true; /* The peer lacks entries, so it needs a leader's snapshot. */
         return RGUARD_EBUSY;
     }
-    if (!is_known(rep, peer) || (first_withheld(rep) != 0 && backfill_send(rep, peer)) ||
+    if (!is_known(rep, peer) || (backfills(rep) && backfill_send(rep, peer)) ||
         must_wait(rep, peer)) {
         return RGUARD_EBUSY;
     }
@@ -556,7 +576,7 @@ void rguard__senders_free(rguard_replica *rep)
 
 /* In a tie, replicas have different digests and none has a majority. A member that was away decides
  * the tie by replaying the disputed entries itself. A snapshot from either side would only repeat
- * that side's opinion, so those are withheld (digest.c). Storing them frees the log in memory. On
+ * that side's opinion, so those are withheld (unconfirmed.c). Storing them frees the log in memory. On
  * the disk the log is retained, and a leader sends it from there:
  *
  *     confirmed snapshot | entries on the disk only ... | withheld snapshot | entries in memory

@@ -105,10 +105,7 @@ static int put_first(struct put *p)
         return put_next(p);
     }
     rep->unconfirmed.waiting = p;
-    rep->unconfirmed.discard_waiting = false;
-    rguard__confirmation_begin(
-        &rep->peers,
-        (struct rguard_digest_at){p->file.snapshot->index, rguard__engine_digest(&rep->apply)});
+    rguard__snapshot_confirm(rep, p->file.snapshot->index);
     return 0;
 }
 

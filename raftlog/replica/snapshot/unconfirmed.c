@@ -1,0 +1,217 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* This file decides whether a new snapshot may ever leave the replica.
+ *
+ * Invariant: where digests are compared, a snapshot is sent only if its digest was computed twice at
+ * its entry: here, and either by a peer (protocol/confirmation.c) or by a replay from a confirmed
+ * snapshot. A snapshot of a founding, a restore, a sole voter or an earlier release counts as
+ * confirmed unless it is withheld.
+ *
+ *     nobody confirms a snapshot, and      what follows
+ *     as a rule                            it is given up, and the log stays
+ *     the peers have forgotten its entry   another is taken at an entry that they remember for longer
+ *     the log may not grow any more        it is stored, but withheld from followers
+ *     a follower waits for it              that one gets an older snapshot and the log (send.c), and
+ *                                          so computes the state itself
+ *     a blocked member waits for it        this replica computes its state anew (fill_source.c)
+ *
+ * For example, entry 17 blocks nodes 2 and 3, and node 1 has applied 40 entries. Node 1 keeps its
+ * digest at 40, loads its snapshot at 10 and replays the log. At 40 it takes a snapshot. If the digest
+ * is the same again, the others get that snapshot. If not, one of the two computations was wrong, and
+ * a third one follows. */
+#include "guard/support/hash.h"
+#include "raftlog/replica/replica.h"
+
+#include <raftguard/data_dir.h>
+#include <raftguard/testing.h>
+
+#include <inttypes.h>
+
+static uint64_t checksum(uint64_t index, uint64_t digest);
+
+void rguard__unconfirmed_load(rguard_replica *rep)
+{
+    rep->unconfirmed.withheld = rguard__marker(&rep->node, RGUARD_MARKER_WITHHELD);
+}
+
+/* ---- the decision ---------------------------------------------------------------------------- */
+
+/* No command after the planned entry has been applied, or the plan would be gone. So the state is
+ * that of the planned entry, also if entries of other kinds have followed. */
+void rguard__snapshot_confirm(rguard_replica *rep, uint64_t index)
+{
+    struct rguard_unconfirmed *c = &rep->unconfirmed;
+    const uint64_t digest = rguard__engine_digest(&rep->apply);
+    const bool is_second = c->first_result != 0 && index >= c->planned;
+    c->is_replayed = is_second && (c->first_result == checksum(c->planned, digest) ||
+                                   RGUARD_TEST_OFF("replay_digest"));
+    if (is_second && !c->is_replayed) {
+        rguard__say(
+            &rep->node, RGUARD_LOG_ERROR,
+            "the state at entry %" PRIu64
+            " has another digest than before it was computed anew: one of the two was wrong",
+            c->planned);
+        c->planned = c->first_result = 0;
+    }
+    c->discard_waiting = false;
+    rguard__confirmation_begin(&rep->peers, (struct rguard_digest_at){index, digest});
+}
+
+/* A replay repeats an error that has a lasting cause, so it does not outweigh a peer that differs. */
+static bool is_confirmed(const rguard_replica *rep)
+{
+    const struct rguard_confirmation *v = &rep->peers.confirmation;
+    const bool is_awaited = rep->transfers.awaited != 0 || rep->transfers.fill_awaited;
+    const bool is_replayed =
+        rep->unconfirmed.is_replayed || (is_awaited && RGUARD_TEST_OFF("computed_twice"));
+    return v->state == RGUARD_CONFIRMATION_GIVEN ||
+           (is_replayed && v->replies.other == 0 && !rguard__state_is_disputed(&rep->peers));
+}
+
+/* Returns true if a snapshot must be stored although it is not confirmed. A replica with a full disk
+ * cannot advance to an entry whose digest the peers still remember. A full disk is no reason while
+ * digests are disputed, because the log is what decides the dispute. If a follower waits although it
+ * may have an older snapshot, this replica has none from which it could start itself. */
+static bool must_be_stored(const rguard_replica *rep)
+{
+    const struct rguard_confirmation *v = &rep->peers.confirmation;
+    const struct rguard_unconfirmed *c = &rep->unconfirmed;
+    return rguard__compaction_overdue(&rep->storage) ||
+           (v->replies.other == 0 &&
+            ((rep->full.now && v->replies.unknown > 0) ||
+             (c->sends_older && rep->transfers.awaited != 0 && c->withheld == 0)));
+}
+
+/* Arranges another way for whoever needs the snapshot that nobody has confirmed. */
+static void plan_another_way(rguard_replica *rep)
+{
+    struct rguard_unconfirmed *c = &rep->unconfirmed;
+    const struct rguard_digests *d = &rep->apply.digests;
+    if (rguard__confirmation_is_too_late(&rep->peers) && c->first_result == 0) {
+        c->planned = rguard__last_milestone(d, rguard__applied(rep->raft)) + d->every;
+    } else if (rep->transfers.fill_awaited) {
+        c->refused_ms = c->refused != 0 ? c->refused_ms : rguard__now(&rep->node);
+        c->refused = rep->peers.confirmation.own.index;
+    }
+    c->sends_older = c->sends_older || rep->transfers.awaited != 0;
+}
+
+enum rguard_snapshot_decision rguard__snapshot_decide(rguard_replica *rep)
+{
+    struct rguard_unconfirmed *c = &rep->unconfirmed;
+    const struct rguard_confirmation *v = &rep->peers.confirmation;
+    if (is_confirmed(rep)) {
+        c->refused = 0;
+        c->sends_older = false;
+        return RGUARD_SNAPSHOT_TRUST;
+    }
+    const bool is_stored = must_be_stored(rep);
+    rguard__say(&rep->node,
+                rguard__confirmation_is_too_late(&rep->peers) ? RGUARD_LOG_INFO : RGUARD_LOG_WARN,
+                "no peer confirms the snapshot at %" PRIu64 ": %s", v->own.index,
+                v->replies.other > 0 ? "a peer has another digest" : "no peer has the entry");
+    plan_another_way(rep);
+    /* Snapshots before the first withheld index count as confirmed, so an unconfirmed one must not
+     * be stored there. */
+    if (!is_stored || v->own.index < c->withheld ||
+        (c->withheld == 0 &&
+         rguard__marker_make(&rep->node, RGUARD_MARKER_WITHHELD, v->own.index) != 0)) {
+        return RGUARD_SNAPSHOT_DISCARD;
+    }
+    c->withheld = c->withheld != 0 ? c->withheld : v->own.index;
+    c->agreed = rep->peers.agreement.agreed;
+    rguard__say(&rep->node, RGUARD_LOG_ERROR,
+                "it is stored for the log's sake, and sent to nobody");
+    return RGUARD_SNAPSHOT_WITHHOLD;
+}
+
+void rguard__withheld_clear(rguard_replica *rep)
+{
+    rguard__marker_drop(&rep->node, RGUARD_MARKER_WITHHELD);
+    rep->unconfirmed.withheld = 0;
+}
+
+/* A majority that has just agreed can confirm a snapshot. Later, the follower that needs it may be
+ * the only peer that is up. */
+void rguard__withheld_renew(rguard_replica *rep)
+{
+    struct rguard_unconfirmed *c = &rep->unconfirmed;
+    if (c->withheld == 0 || c->agreed == rep->peers.agreement.agreed ||
+        rguard__compaction_pauses(&rep->storage)) {
+        return;
+    }
+    c->agreed = rep->peers.agreement.agreed;
+    rguard__snapshot_now(&rep->libraft);
+}
+
+/* ---- confirmation by a replay ---------------------------------------------------------------- */
+
+/* A withheld snapshot will do if a peer has since shown the digest of a state that follows from it.
+ * The replay then passes through that state. */
+bool rguard__is_confirmed_base(const rguard_replica *rep, uint64_t index)
+{
+    const uint64_t withheld = rep->unconfirmed.withheld;
+    return withheld == 0 || index < withheld || index <= rep->peers.agreement.shared_at;
+}
+
+/* The two markers are not made at once, so the second one names the index too. It is never 0. */
+static uint64_t checksum(uint64_t index, uint64_t digest)
+{
+    return rguard__mix64(rguard__mix64(index) ^ digest) | 1;
+}
+
+static void drop_markers(const rguard_replica *rep)
+{
+    rguard__marker_drop(&rep->node, RGUARD_MARKER_REPLAY);
+    rguard__marker_drop(&rep->node, RGUARD_MARKER_EXPECTED);
+}
+
+/* If the disk refuses a marker, the next process confirms nothing, and has to replay once more. */
+void rguard__first_result_keep(rguard_replica *rep)
+{
+    struct rguard_unconfirmed *c = &rep->unconfirmed;
+    c->planned = rguard__engine_index(&rep->node, rep->raft);
+    c->first_result = checksum(c->planned, rguard__engine_digest(&rep->apply));
+    drop_markers(rep);
+    if (rguard__marker_make(&rep->node, RGUARD_MARKER_EXPECTED, c->first_result) == 0) {
+        (void)rguard__marker_make(&rep->node, RGUARD_MARKER_REPLAY, c->planned);
+    }
+}
+
+/* A state that has outlived the last process, or that begins after the entry, is no second
+ * computation of it. */
+void rguard__first_result_resume(rguard_replica *rep)
+{
+    struct rguard_unconfirmed *c = &rep->unconfirmed;
+    const uint64_t index = rguard__marker(&rep->node, RGUARD_MARKER_REPLAY);
+    const uint64_t result = rguard__marker(&rep->node, RGUARD_MARKER_EXPECTED);
+    if (index == 0) {
+        return;
+    }
+    drop_markers(rep);
+    if (result != 0 && rep->apply.durable.kept == 0 &&
+        rguard__engine_index(&rep->node, rep->raft) <= index) {
+        c->planned = index;
+        c->first_result = result;
+    }
+}
+
+bool rguard__replays_for_snapshot(const rguard_replica *rep)
+{
+    const struct rguard_unconfirmed *c = &rep->unconfirmed;
+    return c->first_result != 0 && rep->blocked.why == RGUARD_BLOCK_NONE &&
+           rguard__engine_index(&rep->node, rep->raft) < c->planned;
+}
+
+void rguard__snapshot_before_command(rguard_replica *rep, uint64_t index)
+{
+    struct rguard_unconfirmed *c = &rep->unconfirmed;
+    if (c->planned == 0 || index <= c->planned) {
+        return;
+    }
+    if (rguard__may(&rep->node, RGUARD_MAY_BEGIN) && !rguard__installing(rep->raft) &&
+        rguard__snapshot_index(rep->raft) <= c->planned) {
+        rep->storage.compaction.pause = (struct rguard_timeout){0};
+        rguard__snapshot_now(&rep->libraft);
+    }
+    c->planned = c->first_result = 0;
+}

@@ -1,0 +1,76 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* A state leaves a replica only if it was computed twice. unconfirmed.c has the rules. */
+#ifndef RGUARD_RAFTLOG_REPLICA_UNCONFIRMED_H
+#define RGUARD_RAFTLOG_REPLICA_UNCONFIRMED_H
+
+#include "raftlog/protocol/protocol.h"
+
+/* This struct tracks the snapshots whose digest nobody has confirmed. */
+struct rguard_unconfirmed
+{
+    /* This is the index of the first stored snapshot whose digest nobody has confirmed, or 0.
+     * Neither it nor a later one is sent to a follower. */
+    uint64_t withheld;
+    /* peers.agreement.agreed, which counts the digest comparisons in which a majority agreed with
+     * this replica, had this value when an unconfirmed snapshot was last stored, or its replacement
+     * tried. When the count rises, a new snapshot is taken. */
+    uint64_t agreed;
+    /* This snapshot waits for a peer to confirm its digest before it is written (snapshot/store.c). */
+    struct put *waiting;
+    /* True if the state was rolled back, or its digest disputed, after the snapshot in @waiting was
+     * taken. That snapshot is then discarded. */
+    bool discard_waiting;
+    /* True if a replay has given the snapshot in @waiting its digest for the second time. */
+    bool is_replayed;
+
+    /* A snapshot is begun before the first command after this entry is applied; 0 means never. */
+    uint64_t planned;
+    /* If not 0, this is the checksum of @planned and of the digest that the state had there before
+     * it was computed anew. */
+    uint64_t first_result;
+    /* Nobody has confirmed the snapshot at this index, for which a blocked member waits, nor any
+     * since this time (ms). The index is 0 if there is no such snapshot. */
+    uint64_t refused, refused_ms;
+    /* True if nobody has confirmed the snapshot that was to replace a bad one for a follower. The
+     * follower is then sent an older snapshot, and the log from the disk. */
+    bool sends_older;
+};
+
+/* This decision says what becomes of a new snapshot after the peers were asked to confirm its
+ * digest. */
+enum rguard_snapshot_decision {
+    /* The new snapshot is not stored, so the log is not compacted. */
+    RGUARD_SNAPSHOT_DISCARD,
+    /* The snapshot is stored so that the log can shrink, but it is sent to nobody. */
+    RGUARD_SNAPSHOT_WITHHOLD,
+    /* The snapshot is stored, and may be sent to followers. */
+    RGUARD_SNAPSHOT_TRUST
+};
+
+/* Reads the marker file that says which snapshots are withheld. */
+void rguard__unconfirmed_load(rguard_replica *rep);
+/* Asks the peers to confirm the digest of the snapshot at @index, which has just been begun. */
+void rguard__snapshot_confirm(rguard_replica *rep, uint64_t index);
+/* Decides what becomes of the snapshot whose digest the peers were asked to confirm. */
+enum rguard_snapshot_decision rguard__snapshot_decide(rguard_replica *rep);
+/* Records that the data directory no longer has a snapshot that is withheld from followers because
+ * nobody has confirmed its digest. */
+void rguard__withheld_clear(rguard_replica *rep);
+/* Takes a snapshot to replace a withheld one, if a majority has agreed with this replica since. */
+void rguard__withheld_renew(rguard_replica *rep);
+
+/* Returns true if a replay from the snapshot at @index, or from the empty state for 0, would confirm
+ * a digest. */
+bool rguard__is_confirmed_base(const rguard_replica *rep, uint64_t index);
+/* Keeps the present digest, also across a restart, to compare it with the one that a replay gives.
+ * Call it just before the state is rebuilt from a confirmed snapshot. */
+void rguard__first_result_keep(rguard_replica *rep);
+/* Takes over the digest that the last process has kept. Call it once libraft has started. */
+void rguard__first_result_resume(rguard_replica *rep);
+/* Returns true while a replay has yet to reach the entry at which its digest is compared. */
+bool rguard__replays_for_snapshot(const rguard_replica *rep);
+/* Begins the planned snapshot if the command at @index, which is about to be applied, lies beyond
+ * its entry. It may be called inside libraft. */
+void rguard__snapshot_before_command(rguard_replica *rep, uint64_t index);
+
+#endif
