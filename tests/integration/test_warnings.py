@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """A member that meets a bug warns the others, so that they need not meet it, in real processes."""
 import contextlib
+import re
 
 import test_tolerate
 from cluster import until
@@ -127,8 +128,9 @@ class Rejected(Warned):
             count, damaged = victim.info()["count"], False
             for file in victim.home.glob("data/snapshot-*"):
                 with contextlib.suppress(FileNotFoundError), file.open("r+b") as data:
-                    if (at := data.read().rfind(count.to_bytes(8, "little"))) > 100:
-                        data.seek(at)
+                    # The state is the count, and so is the digest that the file records after it.
+                    for found in re.compile(re.escape(count.to_bytes(8, "little"))).finditer(data.read(), 101):
+                        data.seek(found.start())
                         data.write(bytes(8))
                         damaged = True
             if not damaged:
