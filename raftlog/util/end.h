@@ -1,11 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* A replica ends its process only for a cause from the list below. The table in end.c gives each
  * cause its words, what follows from it, and how often one fault may bring it about. The simulator
- * checks that the cause was really present, and that number (tests/sim/sim_death.c).
- *
- * A fault that raises a signal does not come here: guard/violation/fatal.c ends the process. */
+ * checks that the cause was really present, and that number (tests/sim/sim_death.c). */
 #ifndef RGUARD_RAFTLOG_UTIL_END_H
 #define RGUARD_RAFTLOG_UTIL_END_H
+
+#include <stdbool.h>
 
 struct rguard_node;
 
@@ -13,6 +13,8 @@ enum rguard_end {
     /* The disk, a resource or libraft has failed. */
     RGUARD_END_STORAGE,
     RGUARD_END_INSTALL_NOT_STORED,
+    RGUARD_END_FILL_NOT_STORED,
+    RGUARD_END_LOAD_SHORTAGE,
     RGUARD_END_START_FAILED,
     RGUARD_END_ENGINE_STORAGE,
     RGUARD_END_ANSWER_NOT_STORED,
@@ -27,16 +29,19 @@ enum rguard_end {
     RGUARD_END_SESSIONS_DAMAGED,
     RGUARD_END_LOGS_DIFFER,
     /* The engine has failed, and no rollback within the process is possible or allowed. */
+    RGUARD_END_FATAL_FAULT, /* This end is carried out by guard/violation/fatal.c. */
     RGUARD_END_APPLY_ERROR,
     RGUARD_END_EXTENT_UNKNOWN,
     RGUARD_END_POLICY_RESTART,
     RGUARD_END_POLICY_ABORT,
     /* The engine's state must be built anew. */
     RGUARD_END_NOT_LOADED,
+    RGUARD_END_RECEIVED_NOT_LOADED,
     RGUARD_END_PARTLY_LOADED,
     RGUARD_END_CONTAINS_REJECTED,
     RGUARD_END_RESULT_GIVEN_UP,
     RGUARD_END_DISPUTED,
+    RGUARD_END_UNCONFIRMED,
     RGUARD_END_DIGEST_DIFFERS,
     RGUARD_END_PEER_FORGOT,
     RGUARD_END_PEER_BEHIND,
@@ -63,8 +68,12 @@ struct rguard_end_rule
     /* These words follow "the process ends: " or "the process restarts: " in the log. */
     const char *words;
     enum rguard_end_action action;
-    /* One fault ends the processes of a node at most this many times for this cause. */
+    /* One fault ends the processes of a node at most this many times for this cause. A disk that
+     * does not keep the count is a further fault. */
     unsigned most;
+    /* True if a state that stays wrong or disputed is rebuilt again beyond that number. The pause
+     * before each further end is then twice the last. */
+    bool backs_off;
 };
 
 /* Returns the row of the table for @cause. */

@@ -87,14 +87,17 @@ static void every_excuse_is_in_the_manual(void **state)
 static void excuses_are_counted(void **state)
 {
     (void)state;
-    green("$SIM --schedule tests/sim/schedules/d1.sched | grep ' 1 ends_on_disk_error  *docs/'");
-    green("$SIM --schedule tests/sim/schedules/d1.sched --json | grep '\"ends_on_disk_error\":1,'");
+    green("$SIM --schedule tests/sim/schedules/d1.sched | grep ' 1 ends  *docs/'");
+    green("$SIM --schedule tests/sim/schedules/d1.sched --json | grep '\"ends\":1}'");
     green("$SIM --calm --seeds 3 | grep '^0 seeds used an excuse'");
     sh_exited(simulate("",
                        "$SIM --shrink 0 --schedule tests/sim/schedules/d1.sched "
                        "--refuse ends_on_disk_error"),
               LIVENESS);
     assert_non_null(strstr(sh_output, "ends without a cause"));
+    sh_exited(simulate("", "$SIM --shrink 0 --schedule tests/sim/schedules/d1.sched --refuse ends"),
+              LIVENESS);
+    green("$SIM --schedule tests/sim/schedules/d1.sched --refuse ends_on_bug");
 }
 
 /* Exit code @code, or any verdict where it is 0. */

@@ -3,6 +3,7 @@
  *
  * Invariant: without a `repeat` step nothing in this file has any effect. */
 #include "sim.h"
+#include "sim_death.h"
 
 #include <errno.h>
 #include <raftguard/guard.h>
@@ -225,6 +226,7 @@ int bug_apply(struct node *n, uint64_t index, const void *cmd, size_t len, bool 
         oracle_rejection_awaited(n, index);
     }
     const bool strikes = (b->running & bit) != 0 && sim_below(&all->random, 100) < b->percent;
+    oracle_bug_tried(n, index, strikes);
     const bool differs = strikes && b->kind == BUG_DIFFERS && (b->chosen & bit) != 0;
     int rv = differs ? apply_differently(n, index, cmd, result)
                      : bug_engine_apply(n->w, n->engine, index, cmd, len, result);

@@ -2,11 +2,22 @@
 /* This oracle judges a process that ends itself.
  *
  * The supervisor starts such a process again, so no other oracle would notice a replica that ends
- * for nothing. An end is accepted only if the table below has the reason that the replica gives,
- * and the cause that belongs to this reason has really struck the node. */
+ * for nothing. An end is accepted only if
+ *
+ *     1. its words are those of a cause in the product's list (raftlog/util/end.h);
+ *     2. the table below has a condition for that cause, and the condition holds;
+ *     3. the node has not ended for that cause more often than the list allows for the faults that
+ *        have struck so far.
+ *
+ * So a cause that the table lacks always fails the run. */
+#include "sim_death.h"
 #include "sim.h"
 
+#include "raftlog/util/end.h"
+
 #include <string.h>
+
+/* ---- whether a cause is present -------------------------------------------------------------- */
 
 static bool cannot_write(const struct node *n)
 {
@@ -113,43 +124,166 @@ static bool has_uncommitted(const struct node *n)
     return n->raft != NULL && n->raft->commit_index < n->seen_last;
 }
 
-static const struct
+/* ---- how many faults there have been --------------------------------------------------------- */
+
+#define MAX_ROWS 32u
+
+/* A history covers all processes of a node. */
+struct history
 {
-    const char *reason;
-    bool (*cause)(const struct node *n);
-    enum excuse excuse;
-} ends[] = {
-    {"its storage failed", log_failed, EXCUSE_ENDS_DISK},
-    {"its storage failed", lost_a_segment, EXCUSE_ENDS_DELETED},
-    {"it cannot take part", cannot_start, EXCUSE_ENDS_DISK},
-    {"it cannot take part", cannot_reload_after_waiting, EXCUSE_ENDS_RELOAD},
-    {"a snapshot that replaces the log could not be stored", cannot_write, EXCUSE_ENDS_DISK},
-    {"a snapshot that replaces the log could not be stored", disk_was_full, EXCUSE_ENDS_FULL},
-    {"a member's snapshot could not be stored", cannot_write, EXCUSE_ENDS_DISK},
-    {"a member's snapshot could not be stored", disk_was_full, EXCUSE_ENDS_FULL},
-    {"the state can no longer be trusted", cannot_read, EXCUSE_ENDS_RELOAD},
-    {"a snapshot from the leader cannot be restored", cannot_read, EXCUSE_ENDS_RELOAD},
-    {"nobody leads, and a peer", on_probation, EXCUSE_ENDS_PROBATION},
-    {"content digest differs from a peer's", somebody_differs, EXCUSE_ENDS_PROBATION},
-    {"a replica that skips an entry has diverged", met_bug, EXCUSE_ENDS_BUG},
-    {"what else was hit is not known", met_bug, EXCUSE_ENDS_BUG},
-    {"the state can no longer be trusted", met_bug, EXCUSE_ENDS_BUG},
-    {"policy is abort", must_roll_back, EXCUSE_ENDS_BUG},
-    {"a fault restarts it in place", must_roll_back, EXCUSE_ENDS_BUG},
-    {"contains an entry that has been rejected", knows_rejection, EXCUSE_ENDS_BUG},
-    {"without a result that was given up", has_bugs, EXCUSE_ENDS_BUG},
-    {"is disputed, and a blocked member needs it", has_bugs_and_errors, EXCUSE_ENDS_BUG},
-    {"the next process re-syncs", needs_resync, EXCUSE_ENDS_RESYNC},
-    {"not committed", has_uncommitted, EXCUSE_ENDS_TRUNCATION},
+    unsigned ends, by_row[MAX_ROWS]; /* So many have ended themselves: in all, and by each row. */
+    unsigned failed_processes;       /* So many have done that after their disk had failed. */
+    /* A series is the failures of one entry in a row. A start from outside begins a new one, because
+     * it tries the entry again. */
+    unsigned bug_series;
+    /* The present series is at this entry, or 0, and after so many starts from outside. */
+    uint64_t failing;
+    uint32_t starts;
 };
+
+/* Each run has a process of its own, so the histories begin empty. */
+static struct history *history_of(const struct node *n)
+{
+    static struct history all[MAX_NODES];
+    return &all[n->id - 1];
+}
+
+/* Counts the steps of @kind so far that may have hit the node @id, or any node if @id is 0. */
+static unsigned steps(const struct world *w, enum step_kind kind, uint64_t id)
+{
+    unsigned count = 0;
+    for (const struct step *s = w->schedule->steps; s < w->schedule->steps + w->schedule->n; s++) {
+        count +=
+            s->kind == kind && s->at <= w->now && (id == 0 || s->arg[0] == 0 || s->arg[0] == id);
+    }
+    return count;
+}
+
+/* A process whose disk has returned errors counts as one fault, and so does each lasting damage. */
+static unsigned disk_faults(const struct node *n)
+{
+    const struct world *w = n->w;
+    return history_of(n)->failed_processes + steps(w, STEP_DISK, n->id) +
+           steps(w, STEP_ROT, n->id) + steps(w, STEP_UNREADABLE, n->id) +
+           steps(w, STEP_DAMAGE, n->id);
+}
+
+/* A node counts the failures of an entry in a file, and begins anew if its disk loses that. */
+static unsigned own_faults(const struct node *n)
+{
+    const struct world *w = n->w;
+    return history_of(n)->bug_series + steps(w, STEP_MEMORY, n->id) + steps(w, STEP_FLIP, n->id) +
+           disk_faults(n) + steps(w, STEP_EMPTY, n->id) + steps(w, STEP_CUT_LOG, n->id) +
+           steps(w, STEP_LOSE, 0);
+}
+
+/* A wrong result on any node can put this node's state in dispute, and a rejection can undo it. */
+static unsigned state_faults(const struct node *n)
+{
+    const struct world *w = n->w;
+    return own_faults(n) + steps(w, STEP_MEMORY, 0) - steps(w, STEP_MEMORY, n->id) + w->bugs.n +
+           w->bugs.n_rejections;
+}
+
+static unsigned resync_faults(const struct node *n)
+{
+    return state_faults(n) + steps(n->w, STEP_RESYNC, n->id);
+}
+
+/* Each new leader can contradict this node's log once. */
+static unsigned terms(const struct node *n)
+{
+    return (unsigned)n->raft->current_term;
+}
+
+void oracle_bug_tried(const struct node *n, uint64_t index, bool strikes)
+{
+    struct history *h = history_of(n);
+    const uint32_t starts = n->boot - h->ends;
+    if (strikes) {
+        h->bug_series += h->failing != index || h->starts != starts;
+        h->failing = index;
+        h->starts = starts;
+    } else if (h->failing == index) {
+        h->failing = 0;
+    }
+}
+
+/* ---- the verdict ----------------------------------------------------------------------------- */
+
+static const struct row
+{
+    enum rguard_end cause;
+    bool (*is_present)(const struct node *n);
+    unsigned (*faults)(const struct node *n);
+    enum excuse part;
+} rows[] = {
+    {RGUARD_END_STORAGE, log_failed, disk_faults, EXCUSE_ENDS_DISK},
+    {RGUARD_END_STORAGE, lost_a_segment, disk_faults, EXCUSE_ENDS_DELETED},
+    {RGUARD_END_START_FAILED, cannot_start, disk_faults, EXCUSE_ENDS_DISK},
+    {RGUARD_END_START_FAILED, cannot_reload_after_waiting, disk_faults, EXCUSE_ENDS_RELOAD},
+    {RGUARD_END_INSTALL_NOT_STORED, cannot_write, disk_faults, EXCUSE_ENDS_DISK},
+    {RGUARD_END_INSTALL_NOT_STORED, disk_was_full, disk_faults, EXCUSE_ENDS_FULL},
+    {RGUARD_END_FILL_NOT_STORED, cannot_write, disk_faults, EXCUSE_ENDS_DISK},
+    {RGUARD_END_FILL_NOT_STORED, disk_was_full, disk_faults, EXCUSE_ENDS_FULL},
+    {RGUARD_END_LOAD_SHORTAGE, cannot_read, disk_faults, EXCUSE_ENDS_RELOAD},
+    {RGUARD_END_RECEIVED_NOT_LOADED, cannot_read, disk_faults, EXCUSE_ENDS_RELOAD},
+    {RGUARD_END_NOT_LOADED, cannot_read, disk_faults, EXCUSE_ENDS_RELOAD},
+    {RGUARD_END_NOT_LOADED, met_bug, own_faults, EXCUSE_ENDS_BUG},
+    {RGUARD_END_PEER_FORGOT, on_probation, state_faults, EXCUSE_ENDS_PROBATION},
+    {RGUARD_END_PEER_BEHIND, on_probation, state_faults, EXCUSE_ENDS_PROBATION},
+    {RGUARD_END_DIGEST_DIFFERS, somebody_differs, state_faults, EXCUSE_ENDS_PROBATION},
+    {RGUARD_END_APPLY_ERROR, met_bug, own_faults, EXCUSE_ENDS_BUG},
+    {RGUARD_END_EXTENT_UNKNOWN, met_bug, own_faults, EXCUSE_ENDS_BUG},
+    {RGUARD_END_FATAL_FAULT, must_roll_back, own_faults, EXCUSE_ENDS_BUG},
+    {RGUARD_END_POLICY_ABORT, must_roll_back, state_faults, EXCUSE_ENDS_BUG},
+    {RGUARD_END_CONTAINS_REJECTED, knows_rejection, state_faults, EXCUSE_ENDS_BUG},
+    {RGUARD_END_RESULT_GIVEN_UP, has_bugs, state_faults, EXCUSE_ENDS_BUG},
+    {RGUARD_END_DISPUTED, has_bugs_and_errors, state_faults, EXCUSE_ENDS_BUG},
+    {RGUARD_END_UNCONFIRMED, has_bugs, state_faults, EXCUSE_ENDS_BUG},
+    {RGUARD_END_RESYNC, needs_resync, resync_faults, EXCUSE_ENDS_RESYNC},
+    {RGUARD_END_LOST_CONFIGURATION, has_uncommitted, terms, EXCUSE_ENDS_TRUNCATION},
+    {RGUARD_END_LEFTOVERS, has_uncommitted, terms, EXCUSE_ENDS_TRUNCATION},
+};
+
+#define ROWS (sizeof rows / sizeof rows[0])
+_Static_assert(ROWS <= MAX_ROWS, "a node counts its ends for each row");
+
+static bool is_named(const struct node *n, enum rguard_end cause)
+{
+    const char *colon = strstr(n->why, ": ");
+    return strcmp(colon != NULL ? colon + 2 : n->why, rguard__end_rule(cause)->words) == 0;
+}
+
+/* Returns how often one fault may end the node's processes for @cause. */
+static unsigned most_for(const struct node *n, enum rguard_end cause)
+{
+    const struct rguard_end_rule *rule = rguard__end_rule(cause);
+    const bool stays_wrong =
+        n->diverged_at != 0 || cause == RGUARD_END_DISPUTED || cause == RGUARD_END_UNCONFIRMED;
+    unsigned most = rule->most;
+    for (vtime pause = 2 * ELECTION_MS * MS; rule->backs_off && stays_wrong && pause < n->w->now;
+         pause *= 2) {
+        most++;
+    }
+    return most;
+}
 
 void oracle_death(struct node *n)
 {
-    for (size_t i = 0; i < sizeof ends / sizeof ends[0]; i++) {
-        if (strstr(n->why, ends[i].reason) != NULL && ends[i].cause(n) &&
-            excused(n->w, ends[i].excuse)) {
-            return;
+    struct history *h = history_of(n);
+    h->ends++;
+    h->failed_processes += n->failed.io || n->failed.full || n->failed.lack || n->unlinked;
+    for (const struct row *r = rows; r < rows + ROWS; r++) {
+        if (!is_named(n, r->cause) || !r->is_present(n) || !excused(n->w, r->part)) {
+            continue;
         }
+        const unsigned count = ++h->by_row[r - rows], faults = r->faults(n);
+        if (count > faults * most_for(n, r->cause)) {
+            world_fail(n->w, RUN_LIVENESS, "node %u ends %u times for %u faults: %s",
+                       (unsigned)n->id, count, faults, n->why);
+        }
+        return;
     }
     world_fail(n->w, RUN_LIVENESS, "node %u ends without a cause that the manual names: %s",
                (unsigned)n->id, n->why);

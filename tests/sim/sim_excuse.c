@@ -7,30 +7,46 @@
 static const struct
 {
     const char *name, *limit;
-} excuses[EXCUSE_KINDS] = {
-#define EXCUSE_ROW(name, text, limit) {text, limit},
-    EXCUSES(EXCUSE_ROW)
+    enum excuse whole;
+} excuses[EXCUSE_NAMES] = {
+#define EXCUSE_ROW(name, text, limit) [EXCUSE_##name] = {text, limit, EXCUSE_##name},
+#define PART_ROW(name, text, whole)   [EXCUSE_##name] = {text, NULL, EXCUSE_##whole},
+    EXCUSES(EXCUSE_ROW) EXCUSE_PARTS(PART_ROW)
 #undef EXCUSE_ROW
+#undef PART_ROW
 };
 
-static bool refused[EXCUSE_KINDS];
+static bool refused[EXCUSE_NAMES];
+
+/* Returns true if a step so far has brought in release 0.1, or a directory that it has written. */
+static bool has_old_release(const struct world *w)
+{
+    for (const struct step *s = w->schedule->steps; s < w->schedule->steps + w->schedule->n; s++) {
+        if ((s->kind == STEP_RELEASE || s->kind == STEP_FOREIGN) && s->arg[1] != 0 &&
+            s->at <= w->now) {
+            return true;
+        }
+    }
+    return false;
+}
 
 bool excused(struct world *w, enum excuse which)
 {
-    if (refused[which]) {
+    const enum excuse whole = excuses[which].whole;
+    if (refused[which] || refused[whole] || (whole == EXCUSE_OLD_RELEASE && !has_old_release(w))) {
         return false;
     }
-    if (w->verbose && w->count.excuses[which] == 0) {
-        printf("%*sexcuse: %s\n", 12, "", excuses[which].name);
+    if (w->verbose && w->count.excuses[whole] == 0) {
+        printf("%*sexcuse: %s\n", 12, "", excuses[whole].name);
     }
-    w->count.excuses[which] = w->count.excused = 1;
+    w->count.excuses[whole] = w->count.excused = 1;
     return true;
 }
 
 bool excuse_refuse(const char *name)
 {
-    for (size_t i = 0; i < EXCUSE_KINDS; i++) {
-        if (strcmp(name, excuses[i].name) == 0) {
+    for (size_t i = 0; i < EXCUSE_NAMES; i++) {
+        if (i != EXCUSE_KINDS && strcmp(name, excuses[i].name) == 0) {
             refused[i] = true;
             return true;
         }
@@ -40,9 +56,9 @@ bool excuse_refuse(const char *name)
 
 const char *excuse_refusals(void)
 {
-    static char text[EXCUSE_KINDS * 40];
+    static char text[EXCUSE_NAMES * 40];
     size_t used = 0;
-    for (size_t i = 0; i < EXCUSE_KINDS; i++) {
+    for (size_t i = 0; i < EXCUSE_NAMES; i++) {
         if (refused[i]) {
             used +=
                 (size_t)snprintf(text + used, sizeof text - used, " --refuse %s", excuses[i].name);

@@ -29,34 +29,45 @@
     X(REVERTED_DISK, "reverted_disk", "concepts/guarantees.md#lost-disk-writes")             \
     X(NO_MAJORITY, "no_majority", "concepts/guarantees.md#what-needs-an-operator")           \
     X(NO_PEER, "no_peer", "concepts/guarantees.md#what-needs-an-operator")                   \
-    X(OLD_PEERS, "old_peers", "concepts/guarantees.md#operators-and-upgrades")               \
-    X(OLD_DIRECTORY, "old_directory", "concepts/guarantees.md#operators-and-upgrades")       \
-    X(DOWNGRADE, "downgrade", "concepts/guarantees.md#operators-and-upgrades")               \
-    X(NO_CLUSTER_ID, "no_cluster_id", "concepts/guarantees.md#operators-and-upgrades")       \
+    X(OLD_RELEASE, "old_release", "concepts/guarantees.md#operators-and-upgrades")           \
     X(EMPTY_MAJORITY, "empty_majority", "concepts/guarantees.md#operators-and-upgrades")     \
-    X(ENDS_DISK, "ends_on_disk_error", "concepts/guarantees.md#what-is-survived")            \
-    X(ENDS_FULL, "ends_on_full_disk", "concepts/guarantees.md#what-is-survived")             \
-    X(ENDS_DELETED, "ends_on_deleted_log", "concepts/guarantees.md#what-is-survived")        \
-    X(ENDS_RELOAD, "ends_on_failed_reload", "concepts/guarantees.md#what-is-survived")       \
-    X(ENDS_PROBATION, "ends_on_probation", "concepts/guarantees.md#what-is-survived")        \
-    X(ENDS_BUG, "ends_on_bug", "concepts/guarantees.md#what-is-survived")                    \
-    X(ENDS_RESYNC, "ends_to_resync", "concepts/guarantees.md#what-is-survived")              \
-    X(ENDS_TRUNCATION, "ends_to_truncate", "concepts/guarantees.md#what-is-survived")
+    X(ENDS, "ends", "concepts/guarantees.md#what-is-survived")
+
+/* Two excuses are used under several conditions. These parts are counted with their whole, and each
+ * can be refused alone. The columns are the constant, the name and the whole. */
+#define EXCUSE_PARTS(P)                            \
+    P(OLD_PEERS, "old_peers", OLD_RELEASE)         \
+    P(OLD_DIRECTORY, "old_directory", OLD_RELEASE) \
+    P(DOWNGRADE, "downgrade", OLD_RELEASE)         \
+    P(NO_CLUSTER_ID, "no_cluster_id", OLD_RELEASE) \
+    P(ENDS_DISK, "ends_on_disk_error", ENDS)       \
+    P(ENDS_FULL, "ends_on_full_disk", ENDS)        \
+    P(ENDS_DELETED, "ends_on_deleted_log", ENDS)   \
+    P(ENDS_RELOAD, "ends_on_failed_reload", ENDS)  \
+    P(ENDS_PROBATION, "ends_on_probation", ENDS)   \
+    P(ENDS_BUG, "ends_on_bug", ENDS)               \
+    P(ENDS_RESYNC, "ends_to_resync", ENDS)         \
+    P(ENDS_TRUNCATION, "ends_to_truncate", ENDS)
 
 enum excuse {
 #define EXCUSE_ENUM(name, text, limit) EXCUSE_##name,
+    /* clang-format off */
     EXCUSES(EXCUSE_ENUM)
+    EXCUSE_KINDS,
+    EXCUSE_PARTS(EXCUSE_ENUM)
+    EXCUSE_NAMES
+/* clang-format on */
 #undef EXCUSE_ENUM
-        EXCUSE_KINDS
 };
 
 struct world;
 
 /* Counts the excuse for this run and returns true. Call it last in a condition, when nothing else
- * stands between the run and a failure or a fault. Returns false if the excuse is refused. */
+ * stands between the run and a failure or a fault. Returns false if the excuse is refused, or
+ * if it is for an old release and the schedule has none. */
 bool excused(struct world *w, enum excuse which);
 
-/* Refuses the excuse @name in all later runs. Returns false if there is no such excuse. */
+/* Refuses the excuse or part @name in all later runs. Returns false if there is no such excuse. */
 bool excuse_refuse(const char *name);
 
 /* Returns the command-line options that repeat the refusals, each after a space. */

@@ -159,9 +159,7 @@ int rguard__load_first(rguard_replica *rep, struct raft_snapshot **out, raft_ind
         }
         /* If a re-sync has removed the snapshots that were refused, a new process starts clean. */
         if (s == NULL && st->may_hold_a_part && st->unloadable == 0) {
-            rguard__node_restart(&rep->node,
-                                 "the engine holds a part of a snapshot, and cannot "
-                                 "return to the empty state");
+            rguard__node_end(&rep->node, RGUARD_END_PARTLY_LOADED);
         }
         rv = s == NULL && st->may_hold_a_part ? RGUARD_ENOTSUP
                                               : first_state(rep, s, at_once ? &unreadable : NULL);

@@ -119,11 +119,12 @@ static void fail(rguard_replica *rep, int error)
     if (is_damaged) {
         rguard__blame_unloadable(rep, l->index);
     } else if (l->is_not_stored) {
-        rguard__node_die(&rep->node, "a member's snapshot could not be stored");
+        rguard__node_end(&rep->node, RGUARD_END_FILL_NOT_STORED);
     } else if (is_received && !rguard__padding_gives_way(rep)) {
-        rguard__node_die(&rep->node, "the engine lacks what it needs to load a snapshot");
+        rguard__node_end(&rep->node, RGUARD_END_LOAD_SHORTAGE);
     }
-    rguard__node_restart(&rep->node, "the state can no longer be trusted");
+    rguard__node_end(&rep->node,
+                     is_received ? RGUARD_END_RECEIVED_NOT_LOADED : RGUARD_END_NOT_LOADED);
 }
 
 /* ---- the replica's own snapshot -------------------------------------------------------------- */

@@ -1,0 +1,14 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#ifndef RGUARD_SIM_DEATH_H
+#define RGUARD_SIM_DEATH_H
+
+#include <stdbool.h>
+#include <stdint.h>
+
+struct node;
+
+/* Notes that the node's engine applies the entry @index, which has a bug, and whether that
+ * @strikes. oracle_death() counts the failures of one entry in a row as one fault. */
+void oracle_bug_tried(const struct node *n, uint64_t index, bool strikes);
+
+#endif
