@@ -57,7 +57,7 @@ $(B)/obj/tests/integration/heap_probe%o: override CFLAGS += -fno-builtin -U_FORT
 $(B)/tests/integration/test_heap: | $(B)/bin/heap-probe $(B)/librguard-heap.so $(B)/librguard-heap.a
 $(B)/tests/integration/test_ordinary_server $(B)/tests/integration/test_tolerate $(B)/tests/integration/test_survive $(B)/tests/integration/test_warnings: | $(B)/librguard-heap.so
 
-$(B)/tests/integration/test_bundle $(B)/tests/integration/test_reject $(B)/tests/integration/test_restart $(B)/tests/integration/test_founding_data: | $(B)/librguard-heap.so
+$(B)/tests/integration/test_bundle $(B)/tests/integration/test_donor $(B)/tests/integration/test_reject $(B)/tests/integration/test_restart $(B)/tests/integration/test_founding_data: | $(B)/librguard-heap.so
 
 # test_service_linear.py runs this threaded server on the guarded heap.
 $(call program,service-node,tests/integration/service_node.c)

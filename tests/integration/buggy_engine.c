@@ -428,7 +428,8 @@ static int apply(void *user, uint64_t index, const void *cmd, size_t len, void *
     if (has("journal") && rguard_alloc(arena, 100, &journal) != 0) {
         return -ENOMEM;
     }
-    *(has("durable") ? &pending : count) = *count + 1;
+    const bool miscounts = has("miscounts") && unlinkat(home, "armed", 0) == 0;
+    *(has("durable") ? &pending : count) = *count + (miscounts ? 1001 : 1);
     return has("immune") ? 0 : strike(cmd);
 }
 
@@ -522,7 +523,7 @@ static struct rguard_engine make_engine(void)
                                   .snapshot = snapshot,
                                   .restore = restore,
                                   .load = has("slow_load") ? load_slowly : NULL,
-                                  .digest = digest,
+                                  .digest = has("no_digest") ? NULL : digest,
                                   .arenas = &arena,
                                   .n_arenas = arena != NULL,
                                   .commit = has("durable") || has("journal") ? commit : NULL,

@@ -1,0 +1,36 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The only replica that gets past an entry is wrong. The others must not get its error with its state."""
+from cluster import free_port, until
+import test_tolerate
+from test_restart import HEAP, Engine
+
+
+class Donor(test_tolerate.Buggy):
+    def counts(self, words, off=""):
+        """Has node 1 miscount, once, the entry that crashes the others. Returns by how much each count rises."""
+        members = ",".join(f"127.0.0.1:{free_port()}" for _ in range(3))
+        nodes = [Engine(self, id, members).start(f"{words} immune miscounts" if id == 1 else words, off, env=HEAP)
+                 for id in (1, 2, 3)]
+        self.put(nodes, "nothing")
+        before = nodes[0].info()["count"]
+        nodes[0].arm()
+        self.propose(nodes, "wild")
+        for node in nodes[1:]:
+            until(lambda: node.info()["state"] == "serving" and "has a member's state" in node.said())
+        return [node.info()["count"] - before for node in nodes[1:]], nodes[0]
+
+    def test_a_replay_removes_the_error(self):
+        for words in "", "durable":
+            with self.subTest(words):
+                counts, donor = self.counts(words)
+                self.assertEqual(counts, [1, 1])
+                self.assertIn("one of the two was wrong", donor.said())
+
+    def test_without_the_rule_the_error_spreads(self):
+        self.assertEqual(self.counts("", "computed_twice")[0], [1001, 1001])
+
+    def test_an_engine_without_a_digest_is_computed_anew_once(self):
+        counts, donor = self.counts("no_digest")
+        self.assertEqual(counts, [1, 1])
+        self.assertEqual(donor.info()["restarts"], 1)
+        self.assertEqual(self.counts("no_digest", "computed_anew")[0], [1001, 1001])
