@@ -33,8 +33,9 @@ void rguard__poison_load(struct rguard_apply *ap)
 {
     void *data;
     size_t len;
-    if (rguard__disk_read_file(ap->node->disk, RGUARD_FILE_POISON, POISON_BYTES, &data, &len) !=
-        0) {
+    if (RGUARD_TEST_OFF("failure_count") ||
+        rguard__disk_read_file(ap->node->disk, RGUARD_FILE_POISON, POISON_BYTES, &data, &len) !=
+            0) {
         return;
     }
     const uint8_t *p = data;

@@ -118,6 +118,17 @@ static void planted(const char *off, const char *arguments, int code)
     sh_exited(simulate("", command), 0);
 }
 
+/* A process that does not learn how often its entry has failed would end for ever. */
+static void one_fault_ends_few_processes(void **state)
+{
+    (void)state;
+    planted("failure_count", "--schedule tests/sim/schedules/ends_twice.sched", LIVENESS);
+    sh_exited(simulate("failure_count",
+                       "$SIM --shrink 0 --schedule tests/sim/schedules/ends_twice.sched"),
+              LIVENESS);
+    sh_printed("ends 3 times for 1 faults");
+}
+
 /* What is switched off, within how many seeds that must show, and as what: some times as many as it
  * needs as long as seeds mean what they mean today. */
 struct bug
@@ -314,6 +325,7 @@ int main(void)
         cmocka_unit_test(bad_usage),
         cmocka_unit_test(every_excuse_is_in_the_manual),
         cmocka_unit_test(excuses_are_counted),
+        cmocka_unit_test(one_fault_ends_few_processes),
         cmocka_unit_test(damaged_snapshot),
         cmocka_unit_test(shrinks),
         cmocka_unit_test(interrupted),
