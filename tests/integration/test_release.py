@@ -55,6 +55,10 @@ class Programs03(Programs01):
     test_it_refuses_reused_segments_until_this_release_has_closed_the_log = None  # Release 0.3 reads them.
 
 
+class Programs04(Programs03):
+    VERSION = "0.4"
+
+
 class Data(ClusterTest):
     def unpack(self, fixture):
         self.shell(f"rm -rf 1; tar -xzf $TREE/tests/fixtures/{fixture}.tar.gz")
@@ -86,6 +90,14 @@ class Data(ClusterTest):
                 self.unpack(fixture)
                 self.shell("rguard-wal verify 1")
                 self.goes_on(f"127.20.1.{n}", *content)
+
+    def test_directories_of_0_4(self):
+        """Their snapshots record no digest."""
+        for fixture, host, *content in ("killed", 11, 322), ("lmdb", 12, 300, "lmdb"):
+            with self.subTest(fixture):
+                self.unpack(f"91e05c13-{fixture}")
+                self.shell("rguard-wal verify 1")
+                self.goes_on(f"127.20.1.{host}", *content)
 
     def test_a_replica_on_reused_segments(self):
         self.unpack("6a032323-killed")
@@ -119,17 +131,22 @@ class Data(ClusterTest):
         self.shell(f"RGUARD_REPLAY=1/bundle-50 {KvNode(self).line('')}", 0, "the digest is 17c8e8a4b17532d6")
 
     def test_a_backup(self):
-        self.shell("zcat $TREE/tests/fixtures/206130a-backup.gz >b && rguard-backup check b", 0, "last index 405")
-        self.shell("rguard-backup restore b 1 --id 1 --peers 1=127.20.1.3:7101")
-        self.goes_on("127.20.1.3", 300)
+        for commit, host in ("206130a", "127.20.1.3"), ("91e05c13", "127.20.1.13"):
+            self.shell(f"zcat $TREE/tests/fixtures/{commit}-backup.gz >b && rguard-backup check b", 0, "last index 405")
+            self.shell(f"rm -rf 1; rguard-backup restore b 1 --id 1 --peers 1={host}:7101")
+            self.goes_on(host, 300)
 
     def test_a_shared_log_of_groups(self):
+        self.groups_go_on("206130a-groups", "127.20.1.6")
+        self.groups_go_on("91e05c13-groups", "127.20.1.14")
+
+    def groups_go_on(self, fixture, host):
         """Group g has added up 1 to 15 g. Each start adds 1000 to every group, as soon as it has a leader."""
-        self.unpack("206130a-groups")
+        self.unpack(fixture)
         for starts in 1, 2:
             said = self.shell(": >out; { for i in $(seq 300); do grep -q '^info 4 . 4 ' out && break; echo info; "
                               "sleep 0.1; done; seq -f 'add %g 1000' 4; } | "
-                              "timeout 60 shards 1 4 1 127.20.1.6:7101 >out && grep -v ^info out")
+                              f"timeout 60 shards 1 4 1 {host}:7101 >out && grep -v ^info out")
             for group in 1, 2, 3, 4:
                 n = 15 * group
                 self.assertIn(f"ok {group} 1000 {n + starts} {n * (n + 1) // 2 + 1000 * starts}\n", said)

@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-"""From each earlier release to this one, node by node, while a client writes; and back to release 0.1, as long as one
-member runs it."""
+"""From each earlier release to this one, node by node, while a client writes; back to release 0.1, as long as one
+member runs it; and back to release 0.4 at any time."""
 import contextlib
 import re
 import shutil
@@ -40,6 +40,13 @@ class Upgrade(ClusterTest):
             return leader is node
         until(leads, seconds=2 * PATIENCE)
         self.goes_on()
+
+    def send_a_snapshot(self, node, version):
+        """The node is emptied, returns with this version, is sent a snapshot, and regains its vote."""
+        self.cluster.write(400)
+        self.replace(node, version, emptied=True)
+        self.have_one_id()
+        self.assertIn("receiving the snapshot", node.log.read_text())
 
     def have_no_id(self):
         self.assertEqual({node.info()["cluster"] for node in self.cluster.nodes if not node.version}, {NO_ID})
@@ -123,12 +130,7 @@ class From02(Upgrade):
         self.assertEqual(self.have_one_id(), id)
 
     def empty_a_follower(self, version):
-        """It returns with this version, is sent a snapshot, and regains its vote."""
-        self.cluster.write(400)
-        emptied = self.cluster.roles()[1]
-        self.replace(emptied, version, emptied=True)
-        self.have_one_id()
-        self.assertIn("receiving the snapshot", emptied.log.read_text())
+        self.send_a_snapshot(self.cluster.roles()[1], version)
         self.cluster.leader().kill()
         self.goes_on()
 
@@ -168,3 +170,51 @@ class From03(ClusterTest):
             for node in cluster.nodes:
                 self.arm(node, "kv/apply", "off")
         cluster.check()
+
+
+class From04(Upgrade):
+    engine = "arena"
+
+    def have_no_alarm(self):
+        self.shell(f"rguard-status {self.cluster.leader().address}")
+        for node in self.cluster.nodes:
+            self.assertNotRegex(node.log.read_text(), "damaged|diverged|re-sync")
+
+    def test_snapshots_travel_between_the_releases(self):
+        old, one, other = self.begin("0.4")
+        id = self.have_one_id()
+        self.replace(one, None)
+        self.let_lead(old)
+        self.send_a_snapshot(other, None)
+        self.let_lead(other)
+        self.send_a_snapshot(old, "0.4")
+        self.let_lead(old)
+        self.send_a_snapshot(one, None)
+        self.assertEqual(self.have_one_id(), id)
+        self.have_no_alarm()
+
+    def test_members_go_back_with_snapshots_that_they_took_and_got(self):
+        leader, took, got = self.begin(None)
+        self.send_a_snapshot(got, None)
+        self.assertTrue(took.files("snapshot-*"))
+        self.replace(got, "0.4")
+        took.kill()
+        self.replace(took, "0.4")
+        self.have_no_alarm()
+        self.let_lead(got)
+        self.send_a_snapshot(leader, None)
+        self.replace(leader, "0.4")
+        self.replace(took, None)
+        self.have_no_alarm()
+
+    def test_both_releases_found_a_cluster(self):
+        self.cluster = KvCluster(self, "--founding all-empty")
+        self.cluster.nodes[0].version = "0.4"
+        self.cluster.found()
+        self.have_one_id()
+        self.goes_on()
+
+
+class From04OnLmdb(From04):
+    engine = "lmdb"
+    test_both_releases_found_a_cluster = None

@@ -71,7 +71,7 @@ def stays(condition, what, seconds=2):
 
 def release(version):
     """Returns the folder of an earlier release, or skips the test if `make releases` has not built it."""
-    folder = RELEASES / {"0.1": "4f00214", "0.2": "206130a", "0.3": "6a032323"}[version]
+    folder = RELEASES / {"0.1": "4f00214", "0.2": "206130a", "0.3": "6a032323", "0.4": "91e05c13"}[version]
     if not (folder / "complete").exists():
         raise unittest.SkipTest(f"needs release {version}: make releases")
     return folder
@@ -296,8 +296,8 @@ class KvCluster(Cluster):
         for node in nodes or self.nodes:
             folder = release(node.version) / "bin" if node.version else BIN if self.off else PLAIN_BIN
             events = "" if "--raft bare" in self.flags else f"--events {node.event_file}"
-            own = {"0.1": "--engine arena", "0.2": NO_WATCHDOG, "0.3": NO_WATCHDOG, None: NO_WATCHDOG + events}
-            node.start(f"--election 200 --snapshot-threshold 300 --digest-every 50 {own[node.version]} {self.flags} "
+            own = {"0.1": "--engine arena", None: NO_WATCHDOG + events}.get(node.version, NO_WATCHDOG)
+            node.start(f"--election 200 --snapshot-threshold 300 --digest-every 50 {own} {self.flags} "
                        + flags, members or peers(self.nodes), self.off, PATH=str(folder), **env)
 
     def found(self, **env):
