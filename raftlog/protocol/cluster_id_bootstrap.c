@@ -107,10 +107,18 @@ static bool may_be_fresh(const struct rguard_peers *ps, uint64_t peer)
     return c == NULL || c->handshake.can == 0 || c->handshake.fresh;
 }
 
-/* Logs that this node waits for the first members in @set, and @what for. It does so once for each
- * set, and not within the election timeout that an ordinary start may take. */
-static void say_absent(struct rguard_peers *ps, uint64_t set, const char *what)
+enum awaited { AWAITS_ANSWER, AWAITS_LEADER, AWAITS_BOOTSTRAP };
+
+/* Logs that this node waits for the first members in @set, and @what for. It does so again only when
+ * either changes, and not within the election timeout that an ordinary start may take. */
+static void say_absent(struct rguard_peers *ps, uint64_t set, enum awaited what)
 {
+    static const char *const words[] = {
+        [AWAITS_ANSWER] = "these first members before it founds a cluster",
+        [AWAITS_LEADER] = "a leader of the cluster that exists on these nodes",
+        [AWAITS_BOOTSTRAP] =
+            "these first members to found the cluster with it, for which they "
+            "need the same peers and a founding other than never"};
     const struct rguard_replica_options *o = &ps->node->opt;
     char names[400] = "";
     size_t used = 0;
@@ -124,9 +132,9 @@ static void say_absent(struct rguard_peers *ps, uint64_t set, const char *what)
                                      o->peers[i].address);
         }
     }
-    rguard__say_once(ps->node, &ps->founding.said_absent, set,
+    rguard__say_once(ps->node, &ps->founding.said_absent, (uint64_t)what << 32 | set,
                      o->defaults >= RGUARD_DEFAULTS_0_5 ? RGUARD_LOG_WARN : RGUARD_LOG_INFO,
-                     "%s has no data, and this node waits for %s: %s", o->dir, what, names);
+                     "%s has no data, and this node waits for %s: %s", o->dir, words[what], names);
 }
 
 /* Stops asking, and stores the decision to bootstrap a cluster or to join one. */
@@ -134,7 +142,6 @@ static enum rguard_bootstrap_decision decide(struct rguard_peers *ps, bool boots
 {
     rguard__set_phase(ps->node, RGUARD_PHASE_OPENED);
     ps->query.unlisted = false;
-    ps->founding.said_absent = 0;
     if (bootstrap) {
         RGUARD_ASSERT(!never_bootstraps(ps) && !ps->founding.called_by_cluster);
         rguard__identity_mark_intact(ps);
@@ -297,9 +304,9 @@ static void say_awaited(struct rguard_peers *ps)
         return;
     }
     if (with_data != 0) {
-        say_absent(ps, with_data, "a leader of the cluster that exists on these nodes");
+        say_absent(ps, with_data, AWAITS_LEADER);
     } else {
-        say_absent(ps, absent(ps, has_answered), "these first members before it founds a cluster");
+        say_absent(ps, absent(ps, has_answered), AWAITS_ANSWER);
     }
 }
 
@@ -414,9 +421,7 @@ static void agree_on_token(struct rguard_peers *ps)
     if (absent(ps, has_answered) == 0 && bootstrap_token(ps) != ps->node->member.proposed) {
         rguard__cluster_id_propose(ps, bootstrap_token(ps));
     }
-    say_absent(ps, absent(ps, has_own_token),
-               "these first members to found the cluster with it, for which they need the same "
-               "peers and a founding other than never");
+    say_absent(ps, absent(ps, has_own_token), AWAITS_BOOTSTRAP);
 }
 
 /* ==== the cluster id ========================================================================== */

@@ -91,8 +91,8 @@ struct rguard_founding
      * peer and this reason. */
     uint64_t awaited;
     const char *awaited_why;
-    /* The last log message about the first members that this node waits for named this bit set of
-     * positions in options.peers. */
+    /* The last log message about the first members that this node waits for had this bit set of
+     * positions in options.peers, and in the upper half the reason. */
     uint64_t said_absent;
     /* The node began to ask its peers whether a cluster exists at this time. */
     uint64_t since_ms;

@@ -3,13 +3,10 @@
  * the program has set is never overwritten. */
 #include "raftlog/util/defaults.h"
 
-#include "guard/support/output.h"
 #include "raftlog/util/util.h"
 
 #include <errno.h>
 #include <inttypes.h>
-
-static void log_warnings(void *user, int level, const char *line);
 
 int rguard__defaults_apply(struct rguard_replica_options *o, char *errmsg, size_t cap)
 {
@@ -26,17 +23,5 @@ int rguard__defaults_apply(struct rguard_replica_options *o, char *errmsg, size_
     if (o->founding == RGUARD_FOUNDING_AUTO) {
         o->founding = RGUARD_FOUNDING_ALL_EMPTY;
     }
-    if (o->log == NULL) {
-        o->log = log_warnings;
-    }
     return 0;
-}
-
-/* The lines mix with the program's own output, so each names the library. */
-static void log_warnings(void *user, int level, const char *line)
-{
-    (void)user;
-    if (level >= RGUARD_LOG_WARN) {
-        rguard__output((const char *[]){"raftguard: ", line, "\n"}, 3, false);
-    }
 }

@@ -38,12 +38,22 @@ static void mask_controls(char *line)
 __attribute__((format(printf, 3, 0))) static void say(const struct rguard_node *node, int level,
                                                       const char *fmt, va_list args)
 {
-    char line[768];
-    if (node->opt.log != NULL) {
-        vsnprintf(line, sizeof line, fmt, args);
-        mask_controls(line);
-        node->opt.log(node->opt.log_user, level, line);
+    char line[768], group[32] = "";
+    if (node->opt.log == NULL &&
+        (node->opt.defaults < RGUARD_DEFAULTS_0_5 || level < RGUARD_LOG_WARN)) {
+        return;
     }
+    vsnprintf(line, sizeof line, fmt, args);
+    mask_controls(line);
+    if (node->opt.log != NULL) {
+        node->opt.log(node->opt.log_user, level, line);
+        return;
+    }
+    /* The line mixes with the program's own output, so it says where it comes from. */
+    if (node->opt.group != 0) {
+        snprintf(group, sizeof group, "group %" PRIu64 ": ", node->opt.group);
+    }
+    rguard__output((const char *[]){"raftguard: ", group, line, "\n"}, 4, false);
 }
 
 void rguard__say(const struct rguard_node *node, int level, const char *fmt, ...)

@@ -69,7 +69,12 @@ pub struct Options {
     pub heartbeat_ms: u32,
     pub snapshot_threshold: u32,
     pub watch: bool,
+    /// A new program sets this to [`DEFAULTS_0_5`]. With 0 it gets the defaults of release 0.4.
+    pub defaults: u64,
 }
+
+/// This value of [`Options::defaults`] asks for the defaults that release 0.5 recommends.
+pub const DEFAULTS_0_5: u64 = RGUARD_DEFAULTS_0_5;
 
 /// One member of a cluster, with its engine and a thread that runs both. It logs to standard error.
 /// Dropping it hands leadership over, and waits until the replica is closed.
@@ -131,6 +136,7 @@ impl<E: Engine> Service<E> {
             heartbeat_ms: options.heartbeat_ms,
             snapshot_threshold: options.snapshot_threshold,
             watch: options.watch,
+            defaults: options.defaults,
             policy: RGUARD_POLICY_RESTART,
             log: Some(rguard_log_stderr),
             // SAFETY: Zero is a value of every field.

@@ -13,7 +13,7 @@
 
 #![forbid(unsafe_code)]
 
-use raftguard::{Engine, Error, Options, Service};
+use raftguard::{Engine, Error, Options, Service, DEFAULTS_0_5};
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::{
@@ -131,7 +131,8 @@ fn arguments() -> Option<(Options, u16)> {
     let peers: Vec<_> = (1..).zip(words).collect();
     let address = peers.iter().find(|peer| peer.0 == id)?.1.clone();
     // With the watchdog a leader hands over even when a signal ends it.
-    Some((Options { dir, id, address, peers, watch: true, ..Options::default() }, port))
+    let options = Options { dir, id, address, peers, watch: true, ..Options::default() };
+    Some((Options { defaults: DEFAULTS_0_5, ..options }, port))
 }
 
 fn main() {

@@ -12,6 +12,7 @@ pub const EINVAL: c_int = 22;
 pub const RGUARD_EUNSUPPORTED: c_int = -20009;
 pub const RGUARD_ELOST: c_int = -20023;
 pub const RGUARD_POLICY_RESTART: c_int = 2;
+pub const RGUARD_DEFAULTS_0_5: u64 = 500;
 
 pub type Ptr = *mut c_void;
 
@@ -88,6 +89,9 @@ pub struct rguard_replica_options {
     pub scrub_bytes_per_second: u64,
     pub watch: bool,
     pub stall_ms: u32,
+    /// This stands for the fields from `founding` to `role_user`, which stay zero.
+    pub founding: [u64; 7],
+    pub defaults: u64,
 }
 
 extern "C" {

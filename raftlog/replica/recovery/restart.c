@@ -105,7 +105,7 @@ static int open_guard(rguard_replica *rep, char *errmsg, size_t cap)
                   node->opt.policy == RGUARD_POLICY_REWIND);
     g->entry.is_bounded = node->opt.on_repeat != RGUARD_REPEAT_STOP;
     rguard__apply_limit_jumps(&rep->apply);
-    if (node->opt.log != NULL) {
+    if (node->opt.log != NULL || node->opt.defaults >= RGUARD_DEFAULTS_0_5) {
         rguard__crash_to_stderr(true);
     }
     return 0;
