@@ -80,6 +80,12 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} may have other content than its peers: {{ $labels.reason }}"
 
+      - alert: RaftguardWrongLoad
+        expr: raftguard_wrong_load == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has loaded another state than was saved: the engine's load or save is wrong"
+
       - alert: RaftguardDiverged
         expr: increase(raftguard_comparisons_total{outcome="outvoted"}[15m]) > 0
         labels: {severity: warning}

@@ -204,7 +204,8 @@ struct rguard_engine
 
     /* Returns a digest of the whole state, by which replicas are compared; it may be NULL. It is
      * called after every entry, so keep the digest incrementally. It must depend on the content
-     * alone: replicas that hold the same have the same digest, whatever their past. */
+     * alone: replicas that hold the same have the same digest, whatever their past. A snapshot
+     * records it, and each load is compared with that (docs/guide/snapshots.md). */
     uint64_t (*digest)(void *user);
 
     /* The engine's state lives in these guarded memory regions (guard.h). If there are none and no
@@ -714,7 +715,7 @@ struct rguard_replica_info
     /* This many mitigations are in force, and they have made this many memory errors harmless. */
     uint64_t mitigations, tolerated;
     /* This static word sums the replica up, as rguard-status does: "up", or else its recovery state,
-     * its standing, "starting", "closing", "full", "stalled" or "receiving". */
+     * its standing, "starting", "closing", "full", "stalled", "receiving" or "wrong_load". */
     const char *state;
 };
 

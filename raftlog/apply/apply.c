@@ -40,7 +40,7 @@ static bool is_intact(const struct rguard_command *c);
 int rguard__apply(struct rguard_apply *ap, const struct rguard_command *c,
                   struct rguard_violation *v)
 {
-    RGUARD_TEST_ASSERT(!rguard__state_is_loading(ap));
+    RGUARD_TEST_ASSERT(rguard__may(ap->node, RGUARD_MAY_INSPECT));
     ap->command = *c;
     ap->applied_bytes += c->buf.len;
     ap->applying = true;
@@ -325,14 +325,9 @@ void rguard__apply_close(struct rguard_apply *ap)
     rguard_guard_fini();
 }
 
-bool rguard__state_is_loading(const struct rguard_apply *ap)
-{
-    return ap->loading.what.reason != 0 && (ap->engine.load != NULL || ap->loading.replaces_damage);
-}
-
 uint64_t rguard__engine_digest(const struct rguard_apply *ap)
 {
-    if (rguard__state_is_loading(ap)) {
+    if (!rguard__may(ap->node, RGUARD_MAY_INSPECT)) {
         return ap->digests.present;
     }
     return ap->engine.digest != NULL ? ap->engine.digest(ap->engine.user) : 0;
@@ -348,8 +343,8 @@ void rguard__digest_remember(struct rguard_apply *ap, uint64_t index)
 void rguard__digest_catch_up(struct rguard_apply *ap)
 {
     uint64_t applied = rguard__applied(ap->raft);
-    if (rguard__may(ap->node, RGUARD_MAY_APPLY) && applied != 0 && ap->node->engine_waits_at == 0 &&
-        !rguard__durable_ahead(ap) && rguard__digest_at(&ap->digests, applied) == NULL) {
+    if (rguard__may(ap->node, RGUARD_MAY_APPLY | RGUARD_MAY_SAVE) && applied != 0 &&
+        ap->node->engine_waits_at == 0 && rguard__digest_at(&ap->digests, applied) == NULL) {
         rguard__digest_remember(ap, applied);
     }
 }

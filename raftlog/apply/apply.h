@@ -226,8 +226,6 @@ struct rguard_loading
     struct raft_buffer section;
     /* For an engine with restore() instead of load(), the buffer holds all of its bytes. */
     struct raft_buffer buffer;
-    /* True if the old state was found damaged during this load, so that nothing may read it. */
-    bool replaces_damage;
 };
 
 /* The content check, by engine.digest_snapshot(), compares a new snapshot with the digest of the
@@ -266,8 +264,6 @@ struct rguard_apply
     /* True if the last memory fault during the replay of a reload was confined to the engine's
      * state, so that the reload may start over. */
     bool replay_may_repeat;
-    /* True after a failed load has left the state damaged or half replaced. Nobody may read it. */
-    bool is_unusable;
     /* The loop sets this when the replica closes, to stop a worker that reads a snapshot. */
     atomic_bool canceled;
     /* These count the bytes of all commands applied, and the commands whose checksum was wrong. */
@@ -339,17 +335,13 @@ static inline bool rguard__can_load(const struct rguard_apply *ap)
 {
     return ap->engine.load != NULL || ap->engine.restore != NULL;
 }
-/* Returns true while a worker may be replacing the engine's state, or a load is about to replace a
- * damaged one. Nothing may read the state then. */
-bool rguard__state_is_loading(const struct rguard_apply *ap);
 /* Returns the index of the last entry that the engine's state contains. */
 static inline uint64_t rguard__state_index(const struct rguard_apply *ap)
 {
     const uint64_t given = rguard__engine_index(ap->node, ap->raft);
     return given > ap->durable.kept ? given : ap->durable.kept;
 }
-/* Returns the engine's digest, or 0 if it has no digest(). During a load it returns the last
- * known. */
+/* Returns the engine's digest, or 0 if it has no digest(). While the state may not be inspected, it returns the last known. */
 uint64_t rguard__engine_digest(const struct rguard_apply *ap);
 /* Records the engine's present digest as that of the state after entry @index. */
 void rguard__digest_remember(struct rguard_apply *ap, uint64_t index);

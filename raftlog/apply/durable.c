@@ -102,7 +102,7 @@ void rguard__durable_before_snapshot(struct rguard_apply *ap)
 {
     const uint64_t applied = rguard__engine_index(ap->node, ap->raft);
     if (ap->engine.durable != NULL && ap->durable.committed != applied &&
-        ap->loading.what.reason == 0) {
+        rguard__may(ap->node, RGUARD_MAY_CHANGE)) {
         rguard__commit(ap, applied, rguard__log_term(ap->raft, applied));
     }
 }
@@ -290,8 +290,8 @@ void rguard__durable_catch_up(struct rguard_apply *ap)
 {
     const uint64_t applied = rguard__applied(ap->raft), snapshot = rguard__snapshot_index(ap->raft);
     if (ap->durable.committed < snapshot && snapshot <= applied &&
-        rguard__may(ap->node, RGUARD_MAY_APPLY) && ap->node->engine_waits_at == 0 &&
-        ap->loading.what.reason == 0) {
+        rguard__may(ap->node, RGUARD_MAY_APPLY | RGUARD_MAY_CHANGE) &&
+        ap->node->engine_waits_at == 0) {
         rguard__commit(ap, applied, rguard__log_term(ap->raft, applied));
     }
 }

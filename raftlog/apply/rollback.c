@@ -175,9 +175,9 @@ static int step(struct rguard_apply *ap, uint64_t *pages)
 int rguard__images_take(struct rguard_apply *ap, struct rguard_violation *v)
 {
     uint64_t applied = rguard__applied(ap->raft), pages = 0;
-    if (ap->images.each == NULL || !rguard__may(ap->node, RGUARD_MAY_APPLY | RGUARD_MAY_BEGIN) ||
-        applied == 0 || ap->node->engine_waits_at != 0 || rguard__state_is_loading(ap) ||
-        applied < ap->images.next ||
+    if (ap->images.each == NULL ||
+        !rguard__may(ap->node, RGUARD_MAY_APPLY | RGUARD_MAY_BEGIN | RGUARD_MAY_INSPECT) ||
+        applied == 0 || ap->node->engine_waits_at != 0 || applied < ap->images.next ||
         rguard__timeout_runs(&ap->images.pause, rguard__now(ap->node)) || !rguard__declares(ap)) {
         return 0;
     }

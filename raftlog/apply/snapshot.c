@@ -295,6 +295,12 @@ int rguard__loading_begin(struct rguard_apply *ap, int reason, uint64_t index, u
         return rv;
     }
     ap->loading.what = what;
+    if (ap->node->state.engine != RGUARD_ENGINE_STARTING) {
+        const bool stays_intact =
+            ap->engine.load == NULL && ap->node->state.engine == RGUARD_ENGINE_CURRENT;
+        rguard__set_engine_state(ap->node,
+                                 stays_intact ? RGUARD_ENGINE_BUFFERING : RGUARD_ENGINE_LOADING);
+    }
     rguard__images_invalidate(ap);
     ap->loading.status = ap->loading.keeps ? 0 : rguard__durable_invalidate(ap);
     return 0;
@@ -364,12 +370,14 @@ int rguard__loading_end(struct rguard_apply *ap)
 {
     struct rguard_loading *l = &ap->loading;
     const bool kept = l->keeps;
+    const bool is_untouched = l->status != 0 && ap->node->state.engine == RGUARD_ENGINE_BUFFERING;
     const uint64_t index = l->what.index;
     int rv = kept ? l->status : tell_engine(ap, l->status);
     if (rv == 0 && ap->section.give != NULL) {
         rv = ap->section.give(ap, l->section.base, l->section.len);
     }
-    ap->is_unusable = rv != 0 && rguard__state_is_loading(ap);
+    rguard__set_engine_state(
+        ap->node, rv == 0 || is_untouched ? RGUARD_ENGINE_CURRENT : RGUARD_ENGINE_UNUSABLE);
     ap->lacks_version = rv == RGUARD_EUNSUPPORTED ? lacking_version(ap) : 0;
     free(l->buffer.base);
     free(l->section.base);

@@ -44,10 +44,9 @@ void rguard__catch_up_incoming(rguard_replica *rep, struct raft_message *m)
         rguard__log_term(rep->raft, a->prev_log_index) != a->prev_log_term) {
         return; /* libraft commits nothing for it. */
     }
-    const uint64_t end =
-        rep->node.state.storage == RGUARD_STORAGE_LOADING || rguard__must_yield(rep)
-            ? MIN(a->leader_commit, rguard__committed(rep->raft))
-            : slice_end(rep, a, a->leader_commit);
+    const uint64_t end = rguard__lacks_state(&rep->node) || rguard__must_yield(rep)
+                             ? MIN(a->leader_commit, rguard__committed(rep->raft))
+                             : slice_end(rep, a, a->leader_commit);
     if (end == a->leader_commit) {
         return;
     }

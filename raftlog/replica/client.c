@@ -46,8 +46,7 @@ static int propose_if_known(rguard_replica *rep, const struct rguard_proposal *p
 static uint64_t old_member(rguard_replica *rep, uint64_t version, bool trusts_absent);
 static int read_once(rguard_replica *rep, int (*body)(void *user), void *user,
                      struct rguard_violation *v);
-static bool may_read(const rguard_replica *rep);
-static bool is_early(const rguard_replica *rep);
+static bool may_read(rguard_replica *rep);
 static int reload_and_read(rguard_replica *rep, int (*body)(void *user), void *user);
 
 /* ---- proposals ------------------------------------------------------------------------------- */
@@ -400,8 +399,7 @@ int rguard_handover(rguard_replica *rep)
 int rguard_replica_scrub(rguard_replica *rep, size_t max_bytes)
 {
     struct rguard_violation v;
-    if (!rguard__may(&rep->node, RGUARD_MAY_SERVE) || rep->loop.depth != 0 ||
-        rguard__state_is_loading(&rep->apply)) {
+    if (!rguard__may(&rep->node, RGUARD_MAY_SERVE | RGUARD_MAY_INSPECT) || rep->loop.depth != 0) {
         return RGUARD_ESTATE;
     }
     /* Valgrind counts each word between slots as an error, so a long scrub would starve the
@@ -427,8 +425,7 @@ int rguard_replica_scrub(rguard_replica *rep, size_t max_bytes)
 int rguard_replica_read(rguard_replica *rep, int (*body)(void *user), void *user)
 {
     struct rguard_violation v;
-    if (!may_read(rep) || is_early(rep) || rguard__state_is_loading(&rep->apply) ||
-        rep->apply.is_unusable || rguard__state_is_provisional(rep)) {
+    if (!may_read(rep)) {
         return RGUARD_ESTATE;
     }
     if (rep->apply.window == NULL) {
@@ -445,7 +442,7 @@ int rguard_replica_read(rguard_replica *rep, int (*body)(void *user), void *user
     rguard__self()->reading = false;
     if (rep->node.state.recovery == RGUARD_LADDER_CONTAINED) {
         rv = reload_and_read(rep, body, user);
-    } else if (rguard__state_is_loading(&rep->apply)) {
+    } else if (!rguard__may(&rep->node, RGUARD_MAY_INSPECT)) {
         rv = RGUARD_ESTATE; /* The leader's snapshot is about to replace the damaged state. */
     }
     rguard__loop_step_end(rep);
@@ -493,21 +490,10 @@ static int read_once(rguard_replica *rep, int (*body)(void *user), void *user,
 
 /* Returns false while the state is damaged. A read can arrive then, because stepping down runs the
  * callbacks of pending requests before the reload. */
-static bool may_read(const rguard_replica *rep)
+static bool may_read(rguard_replica *rep)
 {
-    /* A replica that was poisoned for these reasons has a wrong state. */
-    const bool wrong =
-        rep->node.state.recovery == RGUARD_LADDER_POISONED &&
-        (rep->apply.undeclared.proven || rep->node.divergence.step == RGUARD_DIVERGENCE_STOPPED);
-    return rguard__may(&rep->node, RGUARD_MAY_READ) && !wrong;
-}
-
-/* Returns true while a durable engine has a state that the replica has not accepted yet, or that
- * the replay of the log has not reached. */
-static bool is_early(const rguard_replica *rep)
-{
-    return rep->apply.engine.durable != NULL &&
-           (!rguard__has_started(&rep->node) || rguard__durable_ahead(&rep->apply));
+    rguard__engine_review(rep);
+    return rguard__may(&rep->node, RGUARD_MAY_READ);
 }
 
 /* Reloads the state and repeats the read. If that fails again, the cause is a bug in the engine and

@@ -102,7 +102,7 @@ static void on_digest(rguard_replica *rep, const struct rguard_frame *f)
 {
     struct rguard_digest_reply heard;
     if (!rguard__digest_frame(&rep->peers, f->from, f->type, f->body, &heard) ||
-        rep->apply.loading.what.reason != 0) {
+        !rguard__may(&rep->node, RGUARD_MAY_CHANGE)) {
         return; /* A state that is being replaced needs no verdict, and cannot be reloaded. */
     }
     rguard__blocked_digest(rep, heard);

@@ -153,7 +153,7 @@ static void process_once(rguard_replica *rep)
 
     /* Damage is handled first, because a reload steps down, and the rest of this pass depends on
      * the role. */
-    if (rep->apply.loading.what.reason == 0) {
+    if (rguard__may(&rep->node, RGUARD_MAY_CHANGE)) {
         rguard__follow_verdict(rep, rguard__agreement_resume(&rep->peers));
     }
     rguard__reload_if_suspect(rep);

@@ -243,13 +243,12 @@ void rguard__state_replaced(rguard_replica *rep, uint64_t next)
 
 /* Returns true if no snapshot may be taken because the engine is behind libraft. A replica that has
  * given up on an entry saves the state before it for a peer that waits, since that peer may be
- * blocked by an earlier one. It does not while a worker loads a member's state into the engine. */
+ * blocked by an earlier one. */
 static bool is_behind(const rguard_replica *rep)
 {
     const bool for_peer = rep->libraft.snapshot_conf_chosen &&
                           (rep->transfers.awaited || rep->transfers.fill_awaited) &&
-                          rep->blocked.why == RGUARD_BLOCK_FAILED && !rep->blocked.is_filling &&
-                          !rguard__state_is_provisional(rep);
+                          rep->blocked.why == RGUARD_BLOCK_FAILED;
     const bool is_planned = rep->libraft.snapshot_conf_chosen && rep->unconfirmed.planned != 0 &&
                             rep->blocked.why == RGUARD_BLOCK_NONE;
     return rep->node.engine_waits_at != 0 && !for_peer && !is_planned;
@@ -285,12 +284,10 @@ static int take_state(rguard_replica *rep, struct raft_buffer *out)
     const bool sliced = !rguard__in_one_piece(&rep->apply);
     rguard__rejections_check(rep);
     if ((!sliced && rep->apply.engine.snapshot == NULL) ||
-        !rguard__may(&rep->node, RGUARD_MAY_APPLY) || is_behind(rep) ||
-        rguard__durable_ahead(&rep->apply) || awaits_rejection(rep) ||
-        rguard__replays_for_snapshot(rep)) {
+        !rguard__may(&rep->node, RGUARD_MAY_APPLY | RGUARD_MAY_SAVE) || is_behind(rep) ||
+        awaits_rejection(rep) || rguard__replays_for_snapshot(rep)) {
         return RAFT_BUSY;
     }
-    RGUARD_TEST_ASSERT(rep->apply.loading.what.reason == 0);
     RGUARD_FP_POINT("raftlog/snapshot.make", "before the engine is asked for a snapshot");
     /* The peers may have forgotten this entry by the time that the engine returns. */
     if (rguard__needs_confirmation(&rep->peers) && !sliced) {

@@ -259,6 +259,10 @@ static int io_start(struct raft_io *io, unsigned msecs, raft_io_tick_cb tick, ra
     }
     rguard__floor_check(&rep->peers);
     rguard__load_meanwhile(rep);
+    if (rguard__lacks_state(&rep->node) &&
+        rguard__conf_lone(rguard__members(rep->raft), rep->node.opt.id)) {
+        return RAFT_CANCELED; /* libraft would have a lone voter lead and apply entries at once. */
+    }
     rguard__libraft_starting(&rep->libraft, tick, recv);
     rguard__arm(&rep->node, RGUARD_TIMER_TICK, msecs);
     return 0;

@@ -203,11 +203,9 @@ bool rguard__commit_up_to(rguard_replica *rep, uint64_t term, uint64_t leader, u
 /* Tells whether the engine's state contains the read index, and is not being replaced. */
 static bool has_caught_up(const rguard_replica *rep)
 {
-    const struct rguard_apply *ap = &rep->apply;
     return rguard__applied(rep->raft) >= rep->reads.index &&
            (!rep->reads.on_follower ||
-            (!rguard__installing(rep->raft) && !rguard__state_is_loading(ap) &&
-             !rguard__durable_ahead(ap)));
+            (!rguard__installing(rep->raft) && rguard__may(&rep->node, RGUARD_MAY_READ)));
 }
 
 /* Tells whether the running reads wait for proposals that were made before them. Programs for

@@ -120,7 +120,7 @@ static int take_part(rguard_replica *rep, bool new_cluster, char *errmsg, size_t
         return rv;
     }
     log_recovery(rep, began_ms);
-    if (!rguard__state_is_loading(&rep->apply)) {
+    if (rguard__may(&rep->node, RGUARD_MAY_INSPECT)) {
         rguard_trace(RGUARD_TRACE_ROLLED_BACK, rguard__term(rep->raft),
                      MAX(rguard__applied(rep->raft), rep->apply.durable.kept),
                      rep->apply.digests.present, 3);
@@ -129,7 +129,9 @@ static int take_part(rguard_replica *rep, bool new_cluster, char *errmsg, size_t
     rep->loop.role = RAFT_UNAVAILABLE;
     rguard__loop_step_begin(rep);
     const bool lone = rguard__libraft_started(&rep->libraft);
-    rguard__divergence_resume(rep);
+    if (!rguard__lacks_state(&rep->node)) { /* Probation would end in a re-sync. */
+        rguard__divergence_resume(rep);
+    }
     rguard__warnings_start(rep);
     if (lone) {
         rguard__loop_tick(rep); /* A lone voter is the leader when this function returns. */
@@ -147,6 +149,14 @@ static int explain_failure(rguard_replica *rep, int rv, char *errmsg, size_t err
                             "%llu; the data is intact; run the newer engine",
                             rep->node.opt.dir, (unsigned long long)rep->apply.lacks_version,
                             (unsigned long long)rep->apply.engine.version);
+    }
+    if (rv != 0 && rep->node.state.engine == RGUARD_ENGINE_MISMATCHED) {
+        return rguard__fail(
+            errmsg, errmsg_cap, RGUARD_EREFUSED,
+            "the snapshot at %llu is loaded with another digest than it was saved with, so "
+            "the engine's load or its save is wrong; nothing was changed; fix the "
+            "engine, or accept that state with digest_every = UINT_MAX",
+            (unsigned long long)rep->blame.mismatch);
     }
     if (rv == RAFT_INVALID && !rguard__can_load(&rep->apply)) {
         return rguard__fail(errmsg, errmsg_cap, -EIO,

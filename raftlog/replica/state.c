@@ -2,6 +2,7 @@
 /* This file moves a replica between its recovery states, checks its invariants, and handles fatal
  * errors. The tables in util/state.c say what each state allows. Every change is recorded in the
  * trace ring, and reported as an event and a USDT probe (report/monitor.c). */
+#include "raftlog/multiraft/admit.h"
 #include "raftlog/replica/replica.h"
 
 #include <raftguard/failpoint.h>
@@ -46,6 +47,25 @@ void rguard__set_recovery_state(rguard_replica *rep, uint32_t to)
     }
 }
 
+void rguard__engine_review(rguard_replica *rep)
+{
+    struct rguard_node *node = &rep->node;
+    const struct rguard_apply *ap = &rep->apply;
+    if (node->state.engine > RGUARD_ENGINE_PROVISIONAL) {
+        return;
+    }
+    /* A replica that was poisoned for these reasons has a wrong state. */
+    const bool is_wrong =
+        node->state.recovery == RGUARD_LADDER_POISONED &&
+        (ap->undeclared.proven || node->divergence.step == RGUARD_DIVERGENCE_STOPPED);
+    const bool is_early = ap->engine.durable != NULL && !rguard__has_started(node);
+    rguard__set_engine_state(node, is_wrong                            ? RGUARD_ENGINE_UNUSABLE
+                                   : rguard__state_is_provisional(rep) ? RGUARD_ENGINE_PROVISIONAL
+                                   : rguard__durable_ahead(ap)         ? RGUARD_ENGINE_AHEAD
+                                   : is_early                          ? RGUARD_ENGINE_UNACCEPTED
+                                                                       : RGUARD_ENGINE_CURRENT);
+}
+
 /* Tells whether a blocked replica that has diverged is to campaign after all. No peer can confirm
  * its state, and if it has the longest log, nobody else may be electable. It serves no client while
  * it is blocked, and steps down afterwards. One whose reloaded state was wrong too never leads. */
@@ -77,9 +97,11 @@ void rguard__check_invariants(const rguard_replica *rep)
     }
     /* A failed storage ends the process within its step, and so does a rollback end there. */
     RGUARD_ASSERT(node->state.storage != RGUARD_STORAGE_FAILED);
+    RGUARD_ASSERT(!rguard__lacks_state(node) || rguard__role(rep->raft) == RAFT_FOLLOWER);
+    /* Only a load under way, or a refused one, keeps the state from changing. */
     RGUARD_ASSERT(
-        node->state.storage == RGUARD_STORAGE_OK ||
-        (rguard__state_is_loading(&rep->apply) && rguard__role(rep->raft) == RAFT_FOLLOWER));
+        rguard__may(node, RGUARD_MAY_CHANGE) ==
+        (rep->apply.loading.what.reason == 0 && node->state.engine != RGUARD_ENGINE_MISMATCHED));
     RGUARD_ASSERT(state != RGUARD_LADDER_VIOLATED && state != RGUARD_LADDER_LOG_VERIFIED &&
                   state != RGUARD_LADDER_GASPED);
     /* libraft is started only on a directory that needs no repair. */
@@ -115,6 +137,7 @@ void rguard__before_exit(struct rguard_node *node, const char *why, bool restart
         rguard__set_recovery_state(rep, RGUARD_LADDER_GASPED);
     }
     rguard__monitor_end(rep, why);
+    rguard__host_ending(node);
     if (rep->node.seams.die != NULL) {
         rep->node.seams.die(rep->node.seams.user);
     }

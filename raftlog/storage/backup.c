@@ -162,7 +162,8 @@ static int copy_all(struct source *s, int fd)
                               .total = bytes_of(s),
                               .file = fdopen(fd, "w"),
                               .info = s->info,
-                              .form = s->reader.head.form};
+                              .form = s->reader.head.form,
+                              .recorded = s->reader.head.recorded};
     rguard_stream state = {.read = rguard__reader_read, .user = &s->reader};
     if (b.file == NULL) {
         close(fd);

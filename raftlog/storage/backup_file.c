@@ -5,6 +5,7 @@
  *     [magic "RGBACKUP", version u64]
  *     [cluster, node, time, index, term and bytes of the snapshot, last index and term: u64 each]
  *     [form of the state]                          in version 2, written only if it is not plain
+ *     [form of the state] [its recorded digest]    in version 3, written only if the record asks
  *     [1 MiB of the state] ... [its rest]
  *     [term u64, type u32, length u32] [data]      for each entry after the snapshot
  *
@@ -29,7 +30,9 @@
 #define MAGIC 0x50554b4341424752ULL
 #define PLAIN 1u /* In this format version the snapshot's data is only the engine's bytes. */
 /* This format version also stores the layout of the data, a struct rguard_form. */
-#define WITH_FORM   2u
+#define WITH_FORM 2u
+/* This one also stores a struct rguard_recorded. */
+#define WITH_DIGEST 3u
 #define STATE_PIECE (1u << 20)
 
 #define BUNDLE_MAGIC   0x454c444e55424752ULL
@@ -92,9 +95,11 @@ int rguard__backup_put_state(struct rguard_backup *b, rguard_stream *state)
 
 int rguard__backup_put_head(struct rguard_backup *b, rguard_stream *state)
 {
-    uint8_t kind[16], head[64], form[8];
-    const bool plain = rguard__form_is_plain(b->form);
-    rguard__put64(rguard__put64(kind, MAGIC), plain ? PLAIN : WITH_FORM);
+    uint8_t kind[16], head[64], form[8], recorded[RGUARD_RECORDED_BYTES];
+    const unsigned version = b->recorded.in_backups           ? WITH_DIGEST
+                             : rguard__form_is_plain(b->form) ? PLAIN
+                                                              : WITH_FORM;
+    rguard__put64(rguard__put64(kind, MAGIC), version);
     uint8_t *p = rguard__put64(head, b->info.cluster);
     p = rguard__put64(p, b->info.node);
     p = rguard__put64(p, b->info.taken_at);
@@ -107,9 +112,13 @@ int rguard__backup_put_head(struct rguard_backup *b, rguard_stream *state)
     if (rv == 0) {
         rv = put(b, head, sizeof head);
     }
-    if (rv == 0 && !plain) {
+    if (rv == 0 && version >= WITH_FORM) {
         rguard__form_put(form, b->form);
         rv = put(b, form, sizeof form);
+    }
+    if (rv == 0 && version >= WITH_DIGEST) {
+        rguard__recorded_put(recorded, &b->recorded);
+        rv = put(b, recorded, sizeof recorded);
     }
     while (rv == 0 && state != NULL && b->state_done < b->info.snapshot_bytes) {
         rv = rguard__backup_put_state(b, state);
@@ -223,6 +232,16 @@ static int get_form(struct rguard_backup *b)
                                                                                 : rv;
 }
 
+static int get_recorded(struct rguard_backup *b)
+{
+    uint8_t recorded[RGUARD_RECORDED_BYTES];
+    const int rv = get(b, recorded, sizeof recorded);
+    if (rv == 0) {
+        b->recorded = rguard__recorded_get(recorded);
+    }
+    return rv;
+}
+
 /* A state reader turns the pieces of the snapshot's data into a stream. */
 struct state_reader
 {
@@ -311,7 +330,7 @@ int rguard__backup_read(struct rguard_backup *b, const struct rguard_backup_sink
     uint64_t version = 0;
     int rv = b->is_bundle ? rguard__backup_get_record(b) : 0;
     if (rv == 0) {
-        rv = get_kind(b, MAGIC, WITH_FORM, &version);
+        rv = get_kind(b, MAGIC, WITH_DIGEST, &version);
     }
     if (rv == 0) {
         rv = get_head(b);
@@ -319,8 +338,11 @@ int rguard__backup_read(struct rguard_backup *b, const struct rguard_backup_sink
     if (rv == 0 && b->is_bundle && b->record.index != b->info.last_index) {
         rv = RGUARD_ECHECKSUM;
     }
-    if (rv == 0 && version == WITH_FORM) {
+    if (rv == 0 && version >= WITH_FORM) {
         rv = get_form(b);
+    }
+    if (rv == 0 && version >= WITH_DIGEST) {
+        rv = get_recorded(b);
     }
     if (rv == 0) {
         rv = get_state(b, sink);

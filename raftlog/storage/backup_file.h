@@ -54,7 +54,8 @@ struct rguard_backup
      * it. */
     uint32_t crc;
     struct rguard_backup_info info;
-    struct rguard_form form; /* This is the layout of the snapshot's data. */
+    struct rguard_form form;         /* This is the layout of the snapshot's data. */
+    struct rguard_recorded recorded; /* This is what the snapshot records. */
     struct rguard_bundle_record record;
 };
 

@@ -186,6 +186,7 @@ static int copy_with_snapshot(struct restore *r, const char *file)
     int rv = rguard_wal_reset(r->wal, s.index, s.term);
     if (rv == 0) {
         rv = rguard__writer_begin(&r->writer, r->disk, &s, r->cluster, r->backup.form);
+        r->writer.head.recorded = r->backup.recorded;
     }
     if (rv == 0) {
         rv = copy(r, file);

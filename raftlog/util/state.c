@@ -15,8 +15,15 @@
 #define SERVE    RGUARD_MAY_SERVE
 #define CAMPAIGN RGUARD_MAY_CAMPAIGN
 #define TRUST    RGUARD_MAY_TRUST
+#define SAVE     RGUARD_MAY_SAVE
+#define INSPECT  RGUARD_MAY_INSPECT
+#define CHANGE   RGUARD_MAY_CHANGE
 
-#define ALL (GREET | TALK | APPLY | READ | STORE | BEGIN | FINISH | STEP | SERVE | CAMPAIGN | TRUST)
+/* Only the engine's state decides on these actions. */
+#define ENGINE_ONLY (SAVE | INSPECT | CHANGE)
+#define ALL                                                                                   \
+    (GREET | TALK | APPLY | READ | STORE | BEGIN | FINISH | STEP | SERVE | CAMPAIGN | TRUST | \
+     ENGINE_ONLY)
 /* No recovery state forbids these actions, because a recovery needs them. */
 #define UPKEEP (STORE | BEGIN | FINISH | STEP)
 
@@ -65,12 +72,27 @@ static const struct { const char *name; unsigned may, next; } recovery_states[] 
 #undef TO
 
 static const unsigned storage_states[RGUARD_STORAGE_STATES] = {
-    [RGUARD_STORAGE_OK]      = ALL,
-    /* The replica votes and stores entries. */
-    [RGUARD_STORAGE_LOADING] = ALL & ~(APPLY | READ | CAMPAIGN | TRUST),
-    /* The process ends with the present loop step. */
-    [RGUARD_STORAGE_FAILED]  = FINISH | STEP,
+    [RGUARD_STORAGE_OK]     = ALL,
+    [RGUARD_STORAGE_FAILED] = FINISH | STEP,
 };
+
+#define TO(state) (1u << RGUARD_ENGINE_##state)
+/* A state that is not being loaded may become any of these. */
+#define AT_REST (TO(CURRENT) | TO(UNACCEPTED) | TO(AHEAD) | TO(PROVISIONAL) | TO(UNUSABLE) | TO(LOADING))
+/* Without a state, the replica still votes and stores entries. */
+#define NO_STATE (ALL & ~(READ | ENGINE_ONLY | APPLY | CAMPAIGN | TRUST))
+static const struct { unsigned may, next; } engine_states[RGUARD_ENGINE_STATES] = {
+    [RGUARD_ENGINE_CURRENT]     = {ALL,                         AT_REST | TO(BUFFERING) | TO(STARTING) | TO(MISMATCHED)},
+    [RGUARD_ENGINE_UNACCEPTED]  = {ALL & ~READ,                 AT_REST},
+    [RGUARD_ENGINE_AHEAD]       = {ALL & ~(READ | SAVE),        AT_REST},
+    [RGUARD_ENGINE_PROVISIONAL] = {ALL & ~(READ | SAVE),        AT_REST},
+    [RGUARD_ENGINE_BUFFERING]   = {ALL & ~(SAVE | CHANGE),      TO(CURRENT) | TO(UNUSABLE) | TO(LOADING)},
+    [RGUARD_ENGINE_LOADING]     = {ALL & ~(READ | ENGINE_ONLY), TO(CURRENT) | TO(UNUSABLE)},
+    [RGUARD_ENGINE_STARTING]    = {NO_STATE,                    TO(CURRENT) | TO(UNUSABLE)},
+    [RGUARD_ENGINE_MISMATCHED]  = {NO_STATE & ~SERVE,           TO(LOADING)},
+    [RGUARD_ENGINE_UNUSABLE]    = {ALL & ~(READ | SAVE),        TO(LOADING) | TO(STARTING)},
+};
+#undef TO
 /* clang-format on */
 
 #define RECOVERY_STATES (sizeof recovery_states / sizeof recovery_states[0])
@@ -78,8 +100,9 @@ static const unsigned storage_states[RGUARD_STORAGE_STATES] = {
 bool rguard__may(const struct rguard_node *node, unsigned actions)
 {
     const struct rguard_state *s = &node->state;
-    return (phases[s->phase].may & recovery_states[s->recovery].may & storage_states[s->storage] &
-            actions) == actions;
+    const unsigned replica =
+        phases[s->phase].may & recovery_states[s->recovery].may & storage_states[s->storage];
+    return ((replica | ENGINE_ONLY) & engine_states[s->engine].may & actions) == actions;
 }
 
 bool rguard__is_muted(const struct rguard_node *node)
@@ -90,6 +113,11 @@ bool rguard__is_muted(const struct rguard_node *node)
 bool rguard__is_trusted(const struct rguard_node *node)
 {
     return (recovery_states[node->state.recovery].may & TRUST) != 0;
+}
+
+bool rguard__lacks_state(const struct rguard_node *node)
+{
+    return (engine_states[node->state.engine].may & APPLY) == 0;
 }
 
 bool rguard__has_started(const struct rguard_node *node)
@@ -136,11 +164,11 @@ void rguard__enter_recovery_state(struct rguard_node *node, uint32_t to)
     node->state.recovery = to;
 }
 
-void rguard__set_storage_loading(struct rguard_node *node, bool loading)
+void rguard__set_engine_state(struct rguard_node *node, enum rguard_engine_state to)
 {
-    if (node->state.storage != RGUARD_STORAGE_FAILED) {
-        node->state.storage = loading ? RGUARD_STORAGE_LOADING : RGUARD_STORAGE_OK;
-    }
+    RGUARD_ASSERT(to == node->state.engine ||
+                  (engine_states[node->state.engine].next >> to & 1) != 0);
+    node->state.engine = to;
 }
 
 void rguard__set_storage_failed(struct rguard_node *node)

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* What a replica may do follows from three values: its phase, its recovery state, and the state of its
- * storage. Each has a table in state.c, and an action is allowed if all three allow it.
+/* What a replica may do follows from four values: its phase, its recovery state, the state of its
+ * storage, and that of its engine. Each has a table in state.c, and an action is allowed if all four
+ * allow it.
  * Code asks rguard__may(), and names a state only to enter it, leave it or report it. */
 #ifndef RGUARD_RAFTLOG_UTIL_STATE_H
 #define RGUARD_RAFTLOG_UTIL_STATE_H
@@ -27,12 +28,31 @@ enum rguard_phase {
     RGUARD_PHASES
 };
 
-/* The storage is LOADING while the snapshot that a replica has started from is yet to reach the engine. */
-enum rguard_storage_state {
-    RGUARD_STORAGE_OK,
-    RGUARD_STORAGE_LOADING,
-    RGUARD_STORAGE_FAILED,
-    RGUARD_STORAGE_STATES
+/* A failed storage ends the process with the present loop step. */
+enum rguard_storage_state { RGUARD_STORAGE_OK, RGUARD_STORAGE_FAILED, RGUARD_STORAGE_STATES };
+
+/* This says what the engine's state is good for. The first four follow from the log, and
+ * rguard__engine_review() chooses among them. Only a load ends the others. */
+enum rguard_engine_state {
+    /* The state is that of the last entry that the engine was given. */
+    RGUARD_ENGINE_CURRENT,
+    /* A durable engine has a state, and the replica has not started yet. */
+    RGUARD_ENGINE_UNACCEPTED,
+    /* A durable state contains entries that the replay of the log has not reached. */
+    RGUARD_ENGINE_AHEAD,
+    /* The state has a result that does not count (replica/failed_entry/blocked.h). */
+    RGUARD_ENGINE_PROVISIONAL,
+    /* A snapshot is being read into a buffer for restore(). The old state is still intact. */
+    RGUARD_ENGINE_BUFFERING,
+    /* A snapshot is replacing the state, or is about to replace one that nobody may read. */
+    RGUARD_ENGINE_LOADING,
+    /* The snapshot that the replica has started from is yet to reach the engine. */
+    RGUARD_ENGINE_STARTING,
+    /* The state has another digest than its snapshot records (replica/snapshot/mismatch.c). */
+    RGUARD_ENGINE_MISMATCHED,
+    /* The state is wrong, or has a part of a snapshot or of an entry. */
+    RGUARD_ENGINE_UNUSABLE,
+    RGUARD_ENGINE_STATES
 };
 
 /* These are the things that a replica may be allowed to do. */
@@ -41,7 +61,7 @@ enum rguard_action {
     RGUARD_MAY_GREET = 1 << 0,
     /* It exchanges Raft messages, snapshots and digests. A replica that may not is muted. */
     RGUARD_MAY_TALK = 1 << 1,
-    /* It applies entries, and takes images and snapshots of the state. */
+    /* It lets libraft pass committed entries on to the engine, which may be blocked. */
     RGUARD_MAY_APPLY = 1 << 2,
     /* It lets the program read the state. */
     RGUARD_MAY_READ = 1 << 3,
@@ -59,7 +79,13 @@ enum rguard_action {
     RGUARD_MAY_CAMPAIGN = 1 << 9,
     /* It takes its state for right and up to date: it begins comparisons of digests, answers
      * linearizable reads as a follower, and keeps a durable state for the next start. */
-    RGUARD_MAY_TRUST = 1 << 10
+    RGUARD_MAY_TRUST = 1 << 10,
+    /* It takes a snapshot of the state. */
+    RGUARD_MAY_SAVE = 1 << 11,
+    /* It calls the engine's digest(), and scrubs or copies its arenas. */
+    RGUARD_MAY_INSPECT = 1 << 12,
+    /* It judges, reloads or commits the state, and gives mitigations to its arenas. */
+    RGUARD_MAY_CHANGE = 1 << 13
 };
 
 /* Only state.c writes these values. */
@@ -69,6 +95,7 @@ struct rguard_state
     /* This is an enum rguard_ladder_state. */
     uint32_t recovery;
     enum rguard_storage_state storage;
+    enum rguard_engine_state engine;
 };
 
 /* Returns true if the node may do all of @actions, a set of enum rguard_action. */
@@ -77,6 +104,9 @@ bool rguard__may(const struct rguard_node *node, unsigned actions);
 bool rguard__is_muted(const struct rguard_node *node);
 /* Returns true if the recovery state allows RGUARD_MAY_TRUST, whatever the phase and the storage. */
 bool rguard__is_trusted(const struct rguard_node *node);
+/* Returns true if the engine lacks the state that libraft has started from, so that no entry may be
+ * applied. */
+bool rguard__lacks_state(const struct rguard_node *node);
 /* Returns true once libraft has been started, also after it has been closed. */
 bool rguard__has_started(const struct rguard_node *node);
 /* Returns true once the program has closed the replica. */
@@ -94,8 +124,8 @@ void rguard__set_phase(struct rguard_node *node, enum rguard_phase to);
 /* Moves the node to the recovery state @to, and asserts that the move is allowed. A replica calls
  * rguard__set_recovery_state() instead, which also reports the change. */
 void rguard__enter_recovery_state(struct rguard_node *node, uint32_t to);
-/* Records whether the snapshot of the start is @loading, unless the storage has failed. */
-void rguard__set_storage_loading(struct rguard_node *node, bool loading);
+/* Moves the engine to the state @to, and asserts that the move is allowed. */
+void rguard__set_engine_state(struct rguard_node *node, enum rguard_engine_state to);
 /* Records that the storage has failed. It stays failed until the replica is started again. */
 void rguard__set_storage_failed(struct rguard_node *node);
 

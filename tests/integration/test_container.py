@@ -264,6 +264,7 @@ class Alerts(ClusterTest):
                 ("DiskFull", "disk_full", 0, "1x20"),
                 ("DiskFull", "disk_filled_total", 1, "2x20"),
                 ("ContentInDoubt", 'content_doubt{reason="tie"}', 0, "1x20"),
+                ("WrongLoad", "wrong_load", 0, "1x20"),
                 ("Diverged", 'comparisons_total{outcome="outvoted"}', 0, "1x20"),
                 ("LogDamaged", "log_damaged_places", 0, "1x20"),
                 ("DiskRepaired", 'repairs_total{kind="log"}', 0, "1x20"),

@@ -139,7 +139,7 @@ static int apply(void *engine, uint64_t index, const void *cmd, size_t len, void
     return rv;
 }
 
-/* Does what guard/violation/fatal.c does before a restart in place: a leader warns its peers, and the
+/* Does what guard/violation/fatal.c does before a restart in place: the node warns its peers, and the
  * next process gets a record of the fault. The window is left as it is. */
 static void on_violation(void *user, const struct rguard_violation *v)
 {
@@ -415,8 +415,7 @@ static uint64_t guarded_applied(const struct node *n)
 static bool guarded_provisional(const struct node *n)
 {
     const rguard_replica *rep = replica_of(n);
-    return rguard__state_is_provisional(rep) || rep->node.state.storage == RGUARD_STORAGE_LOADING ||
-           rguard__state_is_loading(&rep->apply);
+    return rguard__state_is_provisional(rep) || !rguard__may(&rep->node, RGUARD_MAY_INSPECT);
 }
 
 static bool guarded_votes(const struct node *n)
@@ -439,14 +438,14 @@ static void guarded_promised(const struct node *n, struct promise *p)
 static uint64_t guarded_handovers(const struct node *n)
 {
     const rguard_replica *rep = replica_of(n);
-    return rep != NULL ? rep->peers.handover.notices_sent : 0;
+    return rep != NULL ? rep->peers.handover.notices_sent + rep->warnings.sender.serial : 0;
 }
 
 /* Reads the leader and the term at the offsets where protocol/handover.c puts them. */
 static bool guarded_parse_handover(const uint8_t *bytes, size_t len, uint64_t *leader,
                                    uint64_t *term)
 {
-    if (len < 40) {
+    if (len < 40 || rguard__is_warning(bytes, len, &(uint64_t){0})) {
         return false;
     }
     *leader = rguard__get64(bytes + 16);

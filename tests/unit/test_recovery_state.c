@@ -112,30 +112,41 @@ static void test_names(void **state)
 #undef NAME
 }
 
-/* These rules hold in every combination of phase, recovery state and storage state. */
+/* These rules hold in every combination of phase, recovery state, storage and engine. */
 static void test_what_the_states_allow(void **state)
 {
     (void)state;
-    for (unsigned i = 0; i < RGUARD_PHASES * STATES * RGUARD_STORAGE_STATES; i++) {
+    const unsigned others = RGUARD_PHASES * STATES * RGUARD_STORAGE_STATES;
+    for (unsigned i = 0; i < others * RGUARD_ENGINE_STATES; i++) {
+        const enum rguard_engine_state e = i / others;
         const struct rguard_node node = {.state = {.phase = i % RGUARD_PHASES,
                                                    .recovery = i / RGUARD_PHASES % STATES,
-                                                   .storage = i / RGUARD_PHASES / STATES}};
+                                                   .storage = i % others / RGUARD_PHASES / STATES,
+                                                   .engine = e}};
         const uint32_t r = node.state.recovery;
         const bool stores = node.state.storage != RGUARD_STORAGE_FAILED;
-        const bool loaded = node.state.storage == RGUARD_STORAGE_OK;
+        const bool loaded = e != RGUARD_ENGINE_STARTING && e != RGUARD_ENGINE_MISMATCHED;
+        const bool is_intact = e == RGUARD_ENGINE_CURRENT || e == RGUARD_ENGINE_BUFFERING;
         const bool sound = stores && (r == SERVING || r == PROBATION || r == BLOCKED);
         const bool open =
             node.state.phase != RGUARD_PHASE_CLOSED && node.state.phase != RGUARD_PHASE_CANCELED;
         assert_int_equal(rguard__may(&node, RGUARD_MAY_TALK), sound && open);
         assert_int_equal(rguard__may(&node, RGUARD_MAY_APPLY), sound && open && loaded);
         assert_int_equal(rguard__may(&node, RGUARD_MAY_STORE), stores);
-        assert_int_equal(rguard__may(&node, RGUARD_MAY_SERVE),
-                         sound && node.state.phase == RGUARD_PHASE_RUNNING);
+        assert_int_equal(
+            rguard__may(&node, RGUARD_MAY_SERVE),
+            sound && node.state.phase == RGUARD_PHASE_RUNNING && e != RGUARD_ENGINE_MISMATCHED);
         assert_int_equal(
             rguard__may(&node, RGUARD_MAY_CAMPAIGN),
             sound && loaded && r != PROBATION && node.state.phase < RGUARD_PHASE_CLOSING);
         assert_int_equal(rguard__may(&node, RGUARD_MAY_READ),
-                         loaded && (sound || r == ROLLED_BACK || r == POISONED));
+                         is_intact && stores && (sound || r == ROLLED_BACK || r == POISONED));
+        assert_int_equal(rguard__may(&node, RGUARD_MAY_SAVE),
+                         e == RGUARD_ENGINE_CURRENT || e == RGUARD_ENGINE_UNACCEPTED);
+        assert_int_equal(rguard__may(&node, RGUARD_MAY_INSPECT),
+                         loaded && e != RGUARD_ENGINE_LOADING);
+        assert_int_equal(rguard__may(&node, RGUARD_MAY_CHANGE),
+                         loaded && e != RGUARD_ENGINE_LOADING && e != RGUARD_ENGINE_BUFFERING);
         assert_int_equal(rguard__may(&node, RGUARD_MAY_GREET),
                          sound || (stores && (r == REPAIRING || r == RESYNCING)));
     }

@@ -159,6 +159,42 @@ static void test_nothing_there(void **state)
     assert_null(t->got);
 }
 
+/* Release 0.1 reads a snapshot as a whole file, and later ones go by the length in its trailer. */
+static void test_the_recorded_digest_is_no_part_of_the_contents(void **state)
+{
+    struct store *t = *state;
+    struct rguard_disk *d = t->s.rep.node.disk;
+    static const uint8_t data[4096];
+    const struct raft_snapshot s = {
+        .index = 7, .term = 1, .configuration = t->s.raft.configuration};
+    /* Among these lengths are those that leave the last block too little space for the record. */
+    for (size_t len = 3800; len <= 4000; len++) {
+        struct rguard_snapshot_writer w;
+        struct rguard_snapshot_reader r;
+        void *contents[2];
+        size_t bytes[2];
+        for (uint64_t is_known = 0; is_known < 2; is_known++) {
+            assert_int_equal(rguard__writer_begin(&w, d, &s, 0, (struct rguard_form){0, 0}), 0);
+            w.head.recorded =
+                (struct rguard_recorded){.digest = len, .version = 3, .is_known = is_known};
+            assert_int_equal(rguard__writer_end(&w, rguard__writer_add(&w, data, len)), 0);
+            assert_int_equal(rguard__reader_open(&r, d, s.index, s.term), 0);
+            assert_int_equal(r.head.recorded.is_known, is_known);
+            assert_int_equal(r.head.recorded.digest, is_known * len);
+            assert_int_equal(r.head.recorded.version, is_known * 3);
+            rguard__reader_close(&r);
+            assert_int_equal(
+                rguard__disk_read_file(d, "snapshot-00000000000000000007-00000000000000000001",
+                                       8192, &contents[is_known], &bytes[is_known]),
+                0);
+        }
+        assert_int_equal(bytes[0], bytes[1]);
+        assert_memory_equal(contents[0], contents[1], bytes[0]);
+        free(contents[0]);
+        free(contents[1]);
+    }
+}
+
 static void test_round_trip(void **state)
 {
     struct store *t = *state;
@@ -666,6 +702,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         SNAPSHOT_TEST(test_nothing_there),
         SNAPSHOT_TEST(test_round_trip),
+        SNAPSHOT_TEST(test_the_recorded_digest_is_no_part_of_the_contents),
         SNAPSHOT_TEST(test_the_trailer_of_a_long_file_covers_its_header),
         SNAPSHOT_TEST(test_two_are_kept),
         SNAPSHOT_TEST(test_one_is_kept_on_a_nearly_full_disk),

@@ -33,6 +33,7 @@ void rguard__block(rguard_replica *rep, enum rguard_block why, uint64_t index, u
     b->cannot_rebuild = false;
     b->result = why == RGUARD_BLOCK_UNCONFIRMED ? RGUARD_RESULT_TOLERATED : RGUARD_RESULT_NONE;
     rep->node.engine_waits_at = next;
+    rguard__engine_review(rep);
     withhold_digests(rep);
     /* A replica that is still contained becomes BLOCKED when its state has been rebuilt. */
     if (rguard__recovery_state_allows(rep->node.state.recovery, RGUARD_LADDER_BLOCKED)) {
@@ -47,6 +48,7 @@ void rguard__unblock(rguard_replica *rep)
 {
     RGUARD_ASSERT(rep->blocked.why != RGUARD_BLOCK_NONE);
     rep->blocked.why = RGUARD_BLOCK_NONE;
+    rguard__engine_review(rep);
     rguard__arm(&rep->node, RGUARD_TIMER_SOON, 0);
     if (rep->node.state.recovery != RGUARD_LADDER_BLOCKED) {
         return;
@@ -84,7 +86,8 @@ bool rguard__state_is_provisional(const rguard_replica *rep)
 void rguard__rejections_check(rguard_replica *rep)
 {
     struct rguard_rejections *all = &rep->node.rejections;
-    if (all->n == 0 || rep->apply.loading.what.reason != 0) {
+    rguard__engine_review(rep);
+    if (all->n == 0 || !rguard__may(&rep->node, RGUARD_MAY_CHANGE)) {
         return;
     }
     rguard__rejections_commit(all, rguard__committed(rep->raft));
@@ -115,6 +118,7 @@ void rguard__blocked_step(rguard_replica *rep)
     if (rguard__may(&rep->node, RGUARD_MAY_TALK)) {
         rguard__rejections_check(rep);
     }
+    rguard__engine_review(rep);
     withhold_digests(rep); /* A reload remembers them anew. */
     const struct rguard_blocked_view now = {rguard__term(r), rguard__log_last(r),
                                             rguard__applied(r), (uint64_t)rguard__role(r),

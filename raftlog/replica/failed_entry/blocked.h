@@ -66,8 +66,6 @@ struct rguard_blocked
     uint64_t undisputed_ms;
     bool had_disputer; /* True if a connected member disputed the state at the last tick. */
 
-    bool is_filling; /* True while a peer's snapshot is being loaded. */
-
     /* This many entries have been applied as nothing, the last one at this time (ms). */
     uint64_t rejected, rejected_ms;
 };
@@ -133,9 +131,12 @@ bool rguard__fill_helps(const rguard_replica *rep, uint64_t index);
 /* Returns the peer that this replica asks for its state, or 0. It stays with @sender, whose snapshot
  * is arriving, if it can. */
 uint64_t rguard__fill_source(const rguard_replica *rep, uint64_t sender);
-/* Loads the snapshot @s, which has arrived in full from @sender, and then unblocks the replica. It
- * does nothing if the replica is not ready for that. */
-void rguard__fill_load(rguard_replica *rep, uint64_t sender, const struct raft_install_snapshot *s);
+/* Prepares the engine for the snapshot @s, which has arrived in full from @sender. Returns false if
+ * the replica is not ready for that. Otherwise call rguard__fill_load() next. */
+bool rguard__fill_admit(rguard_replica *rep, uint64_t sender,
+                        const struct raft_install_snapshot *s);
+/* Gives the snapshot @file its name, loads it on the worker, and then unblocks the replica. */
+void rguard__fill_load(rguard_replica *rep, struct rguard_snapshot_writer file);
 
 /* ---- fill_source.c --------------------------------------------------------------------------- */
 

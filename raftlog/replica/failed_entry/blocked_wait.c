@@ -33,7 +33,7 @@ static void answer_waiting_peers(rguard_replica *rep);
 void rguard__blocked_process(rguard_replica *rep)
 {
     struct rguard_blocked *b = &rep->blocked;
-    if (!rguard__may(&rep->node, RGUARD_MAY_TALK) || rep->apply.loading.what.reason != 0) {
+    if (!rguard__may(&rep->node, RGUARD_MAY_TALK | RGUARD_MAY_CHANGE)) {
         return;
     }
     rguard__rejections_check(rep);
@@ -198,8 +198,8 @@ static void remember_digest(rguard_replica *rep)
     struct rguard_apply *ap = &rep->apply;
     if (b->why == RGUARD_BLOCK_FAILED && rep->node.engine_waits_at == b->index &&
         rep->node.state.recovery == RGUARD_LADDER_BLOCKED &&
-        rguard__may(&rep->node, RGUARD_MAY_TALK) && !b->is_filling &&
-        !rguard__state_is_loading(ap) && rguard__state_index(ap) == b->index - 1 &&
+        rguard__may(&rep->node, RGUARD_MAY_TALK | RGUARD_MAY_CHANGE) &&
+        rguard__state_index(ap) == b->index - 1 &&
         rguard__digest_at(&ap->digests, b->index - 1) == NULL) {
         rguard__digest_remember(ap, b->index - 1);
     }
@@ -326,7 +326,7 @@ void rguard__blocked_frame(rguard_replica *rep, uint64_t peer, const uint8_t *bo
         rguard__entry_report_keep(&rep->peers, peer, &report);
     }
     /* A replica that is loading a state knows nothing of an entry, unless it has given that up. */
-    const bool is_loading = rep->apply.loading.what.reason != 0;
+    const bool is_loading = !rguard__may(&rep->node, RGUARD_MAY_CHANGE);
     if (!rguard__may(&rep->node, RGUARD_MAY_TALK | RGUARD_MAY_BEGIN) ||
         (is_loading && !rguard__is_given_up(rep, report.index))) {
         return;

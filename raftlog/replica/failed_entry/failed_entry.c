@@ -80,7 +80,8 @@ bool rguard__apply_with_retries(rguard_replica *rep, const struct rguard_command
         give_up(rep, c);
     }
     if (rv != 0 && is_poisoned(rep) && !rguard__declares(ap)) {
-        ap->is_unusable = true; /* The state has a part of the entry. */
+        /* The state has a part of the entry. */
+        rguard__set_engine_state(&rep->node, RGUARD_ENGINE_UNUSABLE);
     }
     return goes_on(rep);
 }

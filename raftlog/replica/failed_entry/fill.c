@@ -20,7 +20,8 @@ static bool needs_state(const rguard_replica *rep)
     const struct rguard_blocked *b = &rep->blocked;
     return (b->why == RGUARD_BLOCK_FAILED || rguard__doubts_result(rep) ||
             (b->why == RGUARD_BLOCK_CONTAINS_REJECTED && b->cannot_rebuild)) &&
-           !b->is_filling && rguard__can_load(&rep->apply) && !RGUARD_TEST_OFF("fill");
+           rguard__may(&rep->node, RGUARD_MAY_CHANGE) && rguard__can_load(&rep->apply) &&
+           !RGUARD_TEST_OFF("fill");
 }
 
 bool rguard__fill_helps(const rguard_replica *rep, uint64_t index)
@@ -50,29 +51,29 @@ uint64_t rguard__fill_source(const rguard_replica *rep, uint64_t sender)
     return n > 0 ? sources[waited_ms / SOURCE_TIMEOUTS / rep->node.opt.election_ms % n] : 0;
 }
 
-void rguard__fill_load(rguard_replica *rep, uint64_t sender, const struct raft_install_snapshot *s)
+bool rguard__fill_admit(rguard_replica *rep, uint64_t sender, const struct raft_install_snapshot *s)
 {
     const struct raft *r = rep->raft;
     const struct rguard_loader what = {.source = RGUARD_SOURCE_MEMBER,
                                        .sender = sender,
                                        .index = s->last_index,
                                        .term = s->last_term};
-    if (!rguard__fill_helps(rep, what.index) ||
-        !rguard__may(&rep->node, RGUARD_MAY_TALK | RGUARD_MAY_BEGIN) ||
-        rguard__stores_snapshot(r) || what.index > rguard__applied(r) ||
-        what.index > rguard__stored(r) || rguard__log_term(r, what.index) != what.term ||
-        !rguard__loader_begin(rep, what, s->data.len)) {
-        return;
-    }
-    rep->blocked.is_filling = true;
-    rep->transfers.loader.file = rguard__receiver_take(rep);
+    return rguard__fill_helps(rep, what.index) &&
+           rguard__may(&rep->node, RGUARD_MAY_TALK | RGUARD_MAY_BEGIN) &&
+           !rguard__stores_snapshot(r) && what.index <= rguard__applied(r) &&
+           what.index <= rguard__stored(r) && rguard__log_term(r, what.index) == what.term &&
+           rguard__loader_begin(rep, what, s->data.len);
+}
+
+void rguard__fill_load(rguard_replica *rep, struct rguard_snapshot_writer file)
+{
+    rep->transfers.loader.file = file;
     rguard__loader_run(rep, filled);
 }
 
 static void filled(rguard_replica *rep)
 {
     const uint64_t index = rep->transfers.loader.index;
-    rep->blocked.is_filling = false;
     rguard__say(&rep->node, RGUARD_LOG_WARN,
                 "entry %" PRIu64 " is passed: this replica has a member's state at entry %" PRIu64,
                 rep->blocked.index, index);

@@ -190,7 +190,7 @@ void rguard__fill_dispute_tick(rguard_replica *rep)
     const uint64_t source = b->why == RGUARD_BLOCK_FAILED ? rguard__fill_source(rep, 0) : 0;
     if (source == 0 || !rguard__entry_report_of(&rep->peers, source, b->needs)->is_tied ||
         !rguard__may(&rep->node, RGUARD_MAY_TALK | RGUARD_MAY_BEGIN) ||
-        rep->transfers.receiver != NULL || rep->apply.loading.what.reason != 0 ||
+        rep->transfers.receiver != NULL || !rguard__may(&rep->node, RGUARD_MAY_CHANGE) ||
         rguard__stores_snapshot(rep->raft)) {
         return;
     }

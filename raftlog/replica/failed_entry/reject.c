@@ -103,7 +103,7 @@ void rguard__untried_tick(rguard_replica *rep)
     const struct rguard_blocked *b = &rep->blocked;
     if (all->untried.until_ms == 0 ||
         rguard__timeout_runs(&all->untried, rguard__now(&rep->node)) ||
-        rep->apply.loading.what.reason != 0) {
+        !rguard__may(&rep->node, RGUARD_MAY_CHANGE)) {
         return;
     }
     all->untried = (struct rguard_timeout){0};

@@ -350,8 +350,8 @@ void rguard__mitigation_enforce(rguard_replica *rep, const struct rguard__mitiga
     if (m->in_heap && heap_of(rep) != NULL) {
         heap_of(rep)->mitigate_in(site, m->flags, &m->scope);
     }
-    for (size_t i = 0; i < engine->n_arenas && !m->in_heap && rep->apply.loading.what.reason == 0;
-         i++) {
+    for (size_t i = 0;
+         i < engine->n_arenas && !m->in_heap && rguard__may(&rep->node, RGUARD_MAY_CHANGE); i++) {
         if (strcmp(engine->arenas[i]->name, m->arena) == 0) {
             rguard__arena_mitigate(engine->arenas[i], site, m->flags);
             engine->arenas[i]->unpadded = rep->tolerance.table != NULL &&
@@ -365,7 +365,7 @@ static void put_into_force(rguard_replica *rep)
 {
     struct rguard_tolerance *t = &rep->tolerance;
     RGUARD_ASSERT(rguard__tolerates(rep) && t->table->build == rguard__own_build(rep));
-    t->unapplied = rep->apply.loading.what.reason != 0;
+    t->unapplied = !rguard__may(&rep->node, RGUARD_MAY_CHANGE);
     for (unsigned i = 0; i < t->table->n; i++) {
         rguard__mitigation_enforce(rep, &t->table->each[i]);
     }
@@ -388,7 +388,7 @@ static void restore_in_heap(void *replica)
 
 void rguard__mitigation_withdraw(rguard_replica *rep, const struct rguard__mitigation *m)
 {
-    RGUARD_ASSERT(rep->apply.loading.what.reason == 0);
+    RGUARD_ASSERT(rguard__may(&rep->node, RGUARD_MAY_CHANGE));
     if (m->in_heap) {
         heap_of(rep)->forget(rguard__code_address(m->site, RGUARD__BY_BUILD));
         rguard__each_other_group(&rep->node, restore_in_heap); /* All groups share the heap. */
@@ -455,7 +455,7 @@ bool rguard__padding_gives_way(rguard_replica *rep)
     struct rguard__mitigations *table = rep->tolerance.table;
     const struct rguard_engine *engine = &rep->apply.engine;
     bool any = false;
-    if (table == NULL || rep->apply.loading.what.reason != 0) {
+    if (table == NULL || !rguard__may(&rep->node, RGUARD_MAY_CHANGE)) {
         return false;
     }
     for (size_t i = 0; i < engine->n_arenas; i++) {
@@ -641,7 +641,7 @@ void rguard__tolerance_frame(rguard_replica *rep, uint64_t peer, const uint8_t *
 
 void rguard__tolerance_process(rguard_replica *rep)
 {
-    if (rep->tolerance.unapplied && rep->apply.loading.what.reason == 0) {
+    if (rep->tolerance.unapplied && rguard__may(&rep->node, RGUARD_MAY_CHANGE)) {
         put_into_force(rep);
     }
     spread(rep);
@@ -657,7 +657,7 @@ static void limit_recording(rguard_replica *rep)
         return;
     }
     t->records_until = rguard__min(t->records_until, rguard__log_last(rep->raft));
-    if (!rguard__state_is_loading(&rep->apply) &&
+    if (rguard__may(&rep->node, RGUARD_MAY_INSPECT) &&
         rguard__state_index(&rep->apply) >= t->records_until) {
         heap_of(rep)->record_callers(0, 0);
         t->records_until = 0;
@@ -711,7 +711,7 @@ void rguard__tolerance_tick(rguard_replica *rep)
     if (t->unapplied) {
         put_into_force(rep);
     }
-    if (rep->apply.loading.what.reason == 0) {
+    if (rguard__may(&rep->node, RGUARD_MAY_CHANGE)) {
         forget_crowding(rep); /* An engine that has got as far as this tick has coped with it. */
     }
     date_padding_hits(rep);

@@ -54,7 +54,7 @@ void rguard__trial_begin(rguard_replica *rep, uint64_t peer, const struct rguard
     struct rguard__mitigation m;
     struct rguard__crash crash;
     translate(w, &crash);
-    if (crash.diagnosis.site == 0 || rep->apply.loading.what.reason != 0 ||
+    if (crash.diagnosis.site == 0 || !rguard__may(&rep->node, RGUARD_MAY_CHANGE) ||
         !rguard__mitigation_choose(rep, &crash.v, &crash.diagnosis, &m)) {
         return;
     }
@@ -117,7 +117,7 @@ void rguard__trial_expire(rguard_replica *rep)
 {
     const struct rguard_trial *t = &rep->warnings.trial;
     if (t->peer != 0 && !rguard__timeout_runs(&t->lasts, rguard__now(&rep->node)) &&
-        rep->apply.loading.what.reason == 0) {
+        rguard__may(&rep->node, RGUARD_MAY_CHANGE)) {
         end(rep);
     }
 }

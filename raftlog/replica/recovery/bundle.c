@@ -306,6 +306,7 @@ static int write_head(struct order *o)
     }
     i->snapshot_bytes = o->snapshot.head.bytes;
     o->out.form = o->snapshot.head.form;
+    o->out.recorded = o->snapshot.head.recorded;
     o->reserve = 2 * (rguard__compaction_needs(&o->rep->storage, i->snapshot_bytes) + o->others);
     const uint64_t bytes = i->snapshot_bytes + MIN(o->expected, all->most_bytes / 2);
     rv = check_bounds(o, bytes);

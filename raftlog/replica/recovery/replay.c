@@ -222,6 +222,12 @@ static int take_state(void *replay, const struct rguard_backup *b, rguard_stream
         rguard__replay_end(r->scratch, RGUARD_REPLAY_IMPOSSIBLE,
                            "the engine does not load the snapshot: %s", rguard_strerror(rv));
     }
+    /* The replay goes on, since the bug that it is to show may be the cause. */
+    if (rguard__load_differs(r->rep, &b->recorded)) {
+        rguard__replay_say(
+            "the snapshot is loaded with another digest than it was saved with: the "
+            "engine's load or its save is wrong");
+    }
     if (r->index != 0) {
         rguard__commit(ap, r->index, b->info.snapshot_term);
     }

@@ -108,8 +108,8 @@ static bool may_be_in_images(const struct rguard_violation *v)
  * reload can begin then, and none is needed. */
 static bool is_about_to_be_replaced(const rguard_replica *rep, const struct rguard_violation *v)
 {
-    return rep->apply.loading.what.reason != 0 && rep->node.opt.policy == RGUARD_POLICY_REWIND &&
-           rguard__reload_helps(v);
+    return !rguard__may(&rep->node, RGUARD_MAY_CHANGE) &&
+           rep->node.opt.policy == RGUARD_POLICY_REWIND && rguard__reload_helps(v);
 }
 
 /* libraft may be in the middle of something, so the reload waits until libraft has returned or
@@ -125,7 +125,9 @@ void rguard__contain_damage(rguard_replica *rep, struct rguard_violation *v)
         return; /* The replica is poisoned, or the process is about to end. */
     }
     if (is_about_to_be_replaced(rep, v)) {
-        rep->apply.loading.replaces_damage = true;
+        if (rep->node.state.engine == RGUARD_ENGINE_BUFFERING) {
+            rguard__set_engine_state(&rep->node, RGUARD_ENGINE_LOADING);
+        }
         return;
     }
     rguard__handover_send(&rep->peers);
@@ -299,6 +301,7 @@ void rguard__reload(rguard_replica *rep, uint64_t to)
     rguard_trace(RGUARD_TRACE_WAL_VERIFIED, rguard__term(r), to, 0, to);
     rguard__set_recovery_state(rep, RGUARD_LADDER_LOG_VERIFIED);
     rguard__set_recovery_state(rep, RGUARD_LADDER_ROLLED_BACK);
+    rguard__engine_review(rep);
     rep->recovery.reloads++;
     rep->peers.agreement.shared_at = 0;
     rep->recovery.read_bug = false; /* The failed read was one of the state before this reload. */

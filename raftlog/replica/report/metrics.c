@@ -191,6 +191,8 @@ static void of_replica(struct page *p, const struct rguard_report *r)
         {"content_doubt{reason=\"tie\"}", r->tie_index != 0, NULL},
         {"content_doubt{reason=\"withheld\"}", r->snapshot_withheld, NULL},
         {"content_doubt{reason=\"not_deterministic\"}", r->not_deterministic, NULL},
+        {"wrong_load", r->mismatch_index != 0,
+         "1 if the engine's load or save has changed the digest of the state."},
         {"arena_bytes", r->has_arena_stats ? r->arena_bytes : UNKNOWN,
          "Allocated in the engine's arenas."},
         {"scrub_age_seconds", r->scrub_age_ns != UINT64_MAX ? r->scrub_age_ns / 1000 : UNKNOWN,

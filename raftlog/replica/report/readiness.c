@@ -65,8 +65,8 @@ const char *rguard_replica_needed(rguard_replica *rep, uint64_t *round)
         return rguard__is_muted(node) ? rguard_ladder_state_name(node->state.recovery)
                                       : "not started";
     }
-    if (is_cluster_blocked(rep)) {
-        return NULL; /* Nobody is served, and the remedy is to restart the members. */
+    if (is_cluster_blocked(rep) || node->state.engine == RGUARD_ENGINE_MISMATCHED) {
+        return NULL; /* Nobody is served here, and the remedy is to restart the members. */
     }
     const struct raft_configuration *members = rguard__members(rep->raft);
     const bool asks = *round == 0;

@@ -38,6 +38,9 @@ const char *rguard__state_word(const rguard_replica *rep)
     if (rguard__is_closing(node) || rep->full.now) {
         return rguard__is_closing(node) ? "closing" : "full";
     }
+    if (node->state.engine == RGUARD_ENGINE_MISMATCHED) {
+        return "wrong_load";
+    }
     if (rguard__standing(rep) != RGUARD_STANDING_MEMBER) {
         return rguard_standing_name(rguard__standing(rep));
     }
@@ -62,9 +65,7 @@ int rguard_replica_info(rguard_replica *rep, struct rguard_replica_info *out)
         .term = rguard__term(r),
         .last_index = rguard__last_proposed(&rep->libraft),
         .commit_index = MAX(rguard__known_commit(&rep->libraft), rep->apply.durable.kept),
-        .applied_index = rep->node.state.storage == RGUARD_STORAGE_LOADING
-                             ? 0
-                             : rguard__state_index(&rep->apply),
+        .applied_index = rguard__lacks_state(&rep->node) ? 0 : rguard__state_index(&rep->apply),
         .digest = rep->apply.digests.present,
         .leader_id = leader,
         .violations = rep->recovery.violations,
@@ -106,7 +107,7 @@ static bool has_caught_up(const rguard_replica *rep)
     return rguard__applied(r) >= rep->monitor.readiness.due &&
            (rguard__log_term(r, rguard__applied(r)) == rguard__term(r) || has_all) &&
            rep->transfers.receiver == NULL && !rguard__installing(r) &&
-           !rguard__state_is_loading(&rep->apply);
+           rguard__may(&rep->node, RGUARD_MAY_INSPECT);
 }
 
 const char *rguard_replica_not_ready(rguard_replica *rep)
@@ -118,6 +119,9 @@ const char *rguard_replica_not_ready(rguard_replica *rep)
     (void)rguard_replica_info(rep, &info);
     if (info.ladder != RGUARD_LADDER_SERVING) {
         return rguard_ladder_state_name(info.ladder);
+    }
+    if (rep->node.state.engine == RGUARD_ENGINE_MISMATCHED) {
+        return "wrong_load";
     }
     if (info.standing != RGUARD_STANDING_MEMBER) {
         return rguard_standing_name(info.standing);
@@ -190,7 +194,7 @@ static void fill_for_status(rguard_replica *rep, struct rguard_report *r)
 static void fill_memory(const struct rguard_apply *ap, struct rguard_report *r)
 {
     /* During a load a worker may be using the arenas. UINT64_MAX stands for an unknown age. */
-    r->has_arena_stats = ap->loading.what.reason == 0;
+    r->has_arena_stats = rguard__may(ap->node, RGUARD_MAY_CHANGE);
     r->scrub_age_ns = r->has_arena_stats && ap->engine.n_arenas > 0 ? 0 : UINT64_MAX;
     for (size_t i = 0; r->has_arena_stats && i < ap->engine.n_arenas; i++) {
         struct rguard_arena_stats s = {.size = sizeof s};
@@ -261,6 +265,8 @@ void rguard__report_fill(rguard_replica *rep, enum rguard_report_kind kind,
         .other_build_tolerates = rep->tolerance.ignored_build != 0,
         .not_deterministic = node->divergence.step == RGUARD_DIVERGENCE_STOPPED,
         .diverged_index = node->divergence.index,
+        .mismatch_index = rep->blame.mismatch,
+        .lacks_state = rguard__lacks_state(node),
         .tie_index = rep->peers.agreement.tie,
         .records_fetched = rep->repair.fetch.fetched};
     (void)rguard_replica_info(rep, &out->info);

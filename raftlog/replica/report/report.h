@@ -36,6 +36,9 @@ struct rguard_report
     bool other_build_tolerates; /* A peer that runs another build has sent its mitigations. */
     /* At these entries the digest differs from the majority's, or no digest has a majority. */
     uint64_t diverged_index, tie_index;
+    /* The snapshot at this index was loaded with another digest than it records. */
+    uint64_t mismatch_index;
+    bool lacks_state;
     struct rguard_damage_summary log_damage;
     uint64_t records_fetched; /* The peers have sent this many records to repair the log. */
     /* The metrics list the members in the log. A status lists the newest that the replica has heard

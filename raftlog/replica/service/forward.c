@@ -173,8 +173,8 @@ void rguard__forwarded_free(rguard_replica *rep)
 
 bool rguard__state_counts(rguard_replica *rep)
 {
-    if (!rguard__may(&rep->node, RGUARD_MAY_TALK | RGUARD_MAY_TRUST) ||
-        rep->apply.loading.what.reason != 0 || rguard__installing(rep->raft)) {
+    if (!rguard__may(&rep->node, RGUARD_MAY_TALK | RGUARD_MAY_TRUST | RGUARD_MAY_CHANGE) ||
+        rguard__installing(rep->raft)) {
         return false;
     }
     rguard__rejections_check(rep);

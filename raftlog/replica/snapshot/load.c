@@ -57,8 +57,9 @@ static int load(rguard_replica *rep, int reason, uint64_t index, uint64_t term, 
             rguard__reader_close(&r);
             return load(rep, reason, index, term, unreadable);
         }
-        if (rv == 0 && !keeps) {
-            rguard__load_compare(rep, index, &r.head.recorded);
+        if (rv == 0 && !keeps && !rguard__load_compare(rep, index, &r.head.recorded)) {
+            rguard__reader_close(&r);
+            return reason == RGUARD_LOAD_START ? 0 : RGUARD_EREFUSED;
         }
         if (index != 0 && rguard__blames_snapshot(rv)) {
             rep->storage.unloadable = index;
@@ -135,7 +136,6 @@ int rguard__load_first(rguard_replica *rep, struct raft_snapshot **out, raft_ind
     unsigned malformed = 0;
     int refusal = 0;
     st->unloadable = 0;
-    rguard__set_storage_loading(&rep->node, false);
     for (bool at_once = is_early || (rep->apply.engine.flags & RGUARD_ENGINE_LOAD_UNVERIFIED) != 0;;
          at_once = false) {
         struct raft_snapshot *s;
@@ -148,7 +148,7 @@ int rguard__load_first(rguard_replica *rep, struct raft_snapshot **out, raft_ind
             return refusal != 0 ? refuse_start(rep, refusal) : rv;
         }
         if (is_early && at_once && s != NULL) {
-            rguard__set_storage_loading(&rep->node, true);
+            rguard__set_engine_state(&rep->node, RGUARD_ENGINE_STARTING);
             rguard__rejections_loaded(&rep->node.rejections, s->index);
             rep->transfers.loader = (struct rguard_loader){.source = RGUARD_SOURCE_OWN,
                                                            .index = s->index,

@@ -35,6 +35,9 @@ static int begin(rguard_replica *rep, struct rguard_loader what, enum rguard_loa
 
 bool rguard__loader_begin(rguard_replica *rep, struct rguard_loader what, uint64_t bytes)
 {
+    if (!rguard__may(&rep->node, RGUARD_MAY_CHANGE)) {
+        return false;
+    }
     const int rv = begin(rep, what, RGUARD_LOAD_LEADER, bytes);
     if (rv != 0) {
         rguard__say(&rep->node, RGUARD_LOG_WARN, "engine refuses the snapshot at %" PRIu64 ": %s",
@@ -98,7 +101,9 @@ void rguard__loader_end(rguard_replica *rep)
     if (rv != 0) {
         fail(rep, rv);
     }
-    rguard__load_compare(rep, l->index, &l->recorded);
+    if (!rguard__load_compare(rep, l->index, &l->recorded) && l->source != RGUARD_SOURCE_OWN) {
+        rguard__node_end(&rep->node, RGUARD_END_RECEIVED_NOT_LOADED);
+    }
 }
 
 /* Ends the process after a load has failed with @error. The next start judges an own snapshot, as
@@ -145,7 +150,9 @@ static int begin_own(rguard_replica *rep, enum rguard_load_reason reason)
 static void own_loaded(rguard_replica *rep)
 {
     const uint64_t index = rep->transfers.loader.index;
-    rguard__set_storage_loading(&rep->node, false);
+    if (rguard__lacks_state(&rep->node)) {
+        return;
+    }
     rguard__say(&rep->node, RGUARD_LOG_INFO, "the snapshot at %" PRIu64 " is loaded", index);
     rguard_trace(RGUARD_TRACE_ROLLED_BACK, rguard__term(rep->raft), index,
                  rep->apply.digests.present, 3);
@@ -158,7 +165,7 @@ static void own_loaded(rguard_replica *rep)
 void rguard__load_meanwhile(rguard_replica *rep)
 {
     struct rguard_node *node = &rep->node;
-    if (node->state.storage != RGUARD_STORAGE_LOADING) {
+    if (node->state.engine != RGUARD_ENGINE_STARTING) {
         return;
     }
     if (!rguard__conf_lone(rguard__members(rep->raft), node->opt.id) &&
@@ -166,7 +173,6 @@ void rguard__load_meanwhile(rguard_replica *rep)
         rguard__loader_run(rep, own_loaded);
         return;
     }
-    rguard__set_storage_loading(node, false);
     const int rv = begin_own(rep, RGUARD_LOAD_START);
     if (rv != 0) {
         fail(rep, rv);

@@ -1,7 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* A snapshot records the digest of the state that it was taken from, and each load is compared with
  * that. Comparisons among replicas miss an engine that saves or loads wrongly, because all of them
- * may err alike. */
+ * may err alike.
+ *
+ * A mismatch is an alarm until the next load. Under the defaults of 0.5 the state is also refused,
+ * unless another version of the engine has saved it. A running replica then restarts, which cures a
+ * fault that does not repeat. One that has just started stays without a state: it votes and stores
+ * entries, and reports the alarm.
+ *
+ * Invariant: a mismatch removes no file and asks for no other, since the snapshot may be right. */
 #include "raftlog/replica/replica.h"
 
 #include <raftguard/testing.h>
@@ -27,17 +34,32 @@ struct rguard_recorded rguard__state_record(const rguard_replica *rep)
                                     .in_backups = rep->node.opt.defaults >= RGUARD_DEFAULTS_0_5};
 }
 
-void rguard__load_compare(rguard_replica *rep, uint64_t index, const struct rguard_recorded *saved)
+bool rguard__load_differs(const rguard_replica *rep, const struct rguard_recorded *saved)
 {
-    const uint64_t loaded = rep->apply.digests.present;
-    const bool differs = saved->is_known && compares(rep) && loaded != saved->digest &&
-                         !RGUARD_TEST_OFF("load_digest");
+    return saved->is_known && compares(rep) && rep->apply.digests.present != saved->digest &&
+           !RGUARD_TEST_OFF("load_digest");
+}
+
+bool rguard__load_compare(rguard_replica *rep, uint64_t index, const struct rguard_recorded *saved)
+{
+    const bool differs = rguard__load_differs(rep, saved);
     rep->blame.mismatch = differs ? index : 0;
     if (!differs) {
-        return;
+        return true;
     }
+    const bool is_same_version = saved->version == rep->apply.engine.version;
+    const bool refuses = is_same_version && rep->node.opt.defaults >= RGUARD_DEFAULTS_0_5;
     rguard__say(&rep->node, RGUARD_LOG_ERROR,
                 "the snapshot at %" PRIu64 " was saved with the digest %016" PRIx64
-                ", but is loaded with %016" PRIx64 ": the engine's load or its save is wrong",
-                index, saved->digest, loaded);
+                ", but is loaded with %016" PRIx64 ": the engine's load or its save is wrong%s; %s",
+                index, saved->digest, rep->apply.digests.present,
+                is_same_version ? "" : ", unless this engine.version computes another digest",
+                refuses ? "this replica does not use that state, and keeps the snapshot and its log"
+                        : "this replica goes on with that state");
+    rguard__event(&rep->node, "wrong_load", "\"index\":%" PRIu64 ",\"refused\":%s", index,
+                  refuses ? "true" : "false");
+    if (refuses) {
+        rguard__set_engine_state(&rep->node, RGUARD_ENGINE_MISMATCHED);
+    }
+    return !refuses;
 }

@@ -139,7 +139,10 @@ static void hand_in(const struct rguard_snapshot_receiver *in)
                              .install_snapshot = in->snapshot};
     m.install_snapshot.data.len = in->data.bytes - in->data.form.section;
     if (in->snapshot.term == 0) {
-        rguard__fill_load(in->rep, in->leader, &m.install_snapshot);
+        rguard_replica *rep = in->rep;
+        if (rguard__fill_admit(rep, in->leader, &m.install_snapshot)) {
+            rguard__fill_load(rep, rguard__receiver_take(rep));
+        }
     } else if (m.server_address != NULL &&
                rguard__conf_copy(&in->snapshot.conf, &m.install_snapshot.conf) == 0) {
         rguard__deliver(in->rep, &m);
@@ -253,7 +256,8 @@ static void take_offer(rguard_replica *rep, uint64_t peer, const struct rguard_t
                        struct raft_install_snapshot *s, struct rguard_recorded recorded)
 {
     if (rep->transfers.receiver == NULL && !rguard__installing(rep->raft) &&
-        !rep->blocked.is_filling && rguard__disk_full_may_receive(rep, offer->bytes)) {
+        rguard__may(&rep->node, RGUARD_MAY_CHANGE) &&
+        rguard__disk_full_may_receive(rep, offer->bytes)) {
         rep->transfers.receiver = receiver_new(rep, offer, s, recorded);
     }
     struct rguard_snapshot_receiver *in = rep->transfers.receiver;

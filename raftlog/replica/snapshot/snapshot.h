@@ -102,7 +102,8 @@ int rguard__snapshot_get(struct raft_io *io, struct raft_io_snapshot_get *req,
 int rguard__load_first(rguard_replica *rep, struct raft_snapshot **out, raft_index *first);
 /* Replaces the state with the snapshot at @index, or with the empty state for 0, and blocks until
  * that is done. @reason is an enum rguard_load_reason. If an error shows that the snapshot is
- * damaged, storage.unloadable becomes @index. */
+ * damaged, storage.unloadable becomes @index. A state that is MISMATCHED is an error too, except at
+ * the start. */
 int rguard__load_now(rguard_replica *rep, int reason, uint64_t index, uint64_t term);
 /* Reads the snapshot at @index and @term into the engine, whose load has begun, and sets *@recorded.
  * It runs on a worker. */
@@ -135,9 +136,12 @@ void rguard__load_meanwhile(rguard_replica *rep);
 
 /* Returns what a snapshot of the present state is to record. */
 struct rguard_recorded rguard__state_record(const rguard_replica *rep);
+/* Returns true if the state that was just loaded is not the one that its snapshot has @saved. */
+bool rguard__load_differs(const rguard_replica *rep, const struct rguard_recorded *saved);
 /* Compares the state that was just loaded from the snapshot at @index with what that has @saved,
- * and raises or ends the alarm. */
-void rguard__load_compare(rguard_replica *rep, uint64_t index, const struct rguard_recorded *saved);
+ * and raises or ends the alarm. Returns false if the state must not be used; the engine is then
+ * MISMATCHED. */
+bool rguard__load_compare(rguard_replica *rep, uint64_t index, const struct rguard_recorded *saved);
 
 /* ---- send.c, receive.c: from a leader to a follower ------------------------------------------ */
 

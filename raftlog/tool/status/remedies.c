@@ -124,6 +124,11 @@ static const struct
      "takes --force while a member is down, or has lost its data, and can then undo a write that a "
      "client has seen:\n"
      "  {reject} --index {index} {address}"},
+    {"wrong_load",
+     "Fix how the engine loads or saves a snapshot, and restart the member. If the save was wrong, "
+     "and a majority has the right state, move {dir} away first. To accept the state as it is, or "
+     "a "
+     "digest that was changed on purpose, see \"A wrong load\" in the manual's Troubleshooting."},
     {"undecided", "Wait. If it lasts, start the members that are down."},
     {"certificate", "Replace the files. The member reads them again by itself."},
     {"stale_credentials",
