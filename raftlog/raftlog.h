@@ -92,6 +92,7 @@ RGUARD_API int rguard_replica_open(const struct rguard_replica_options *options,
  *
  * Errors:  RGUARD_EREFUSED if the cluster in the directory knows this node by another address;
  *          RGUARD_EFOREIGN if a durable engine has data that is not of this directory;
+ *          RGUARD_EUNSUPPORTED if the log or the snapshot needs a higher engine.version;
  *          RGUARD_ESTATE if the replica is started or closing; -EINVAL for a wrong options.join;
  *          RGUARD_ECORRUPT, -ENOSPC or -EIO if snapshot and log cannot be loaded; an error of
  *          engine.durable().
@@ -410,7 +411,8 @@ struct rguard_replica_options
     /* This enum rguard_policy says whether a memory fault ends the process or is rolled back. */
     int policy;
     /* If true, a leader never sends the handover message ("notice") that makes its followers elect
-     * another at once; they wait for their election timeout. It is meant for measurements. */
+     * another at once; they wait for their election timeout. No member warns of a fault at once
+     * either. It is meant for measurements. */
     bool no_notice;
     /* With @keep_signals the replica installs no handlers for SIGSEGV and the other fault signals,
      * and with @keep_sigpipe it does not ignore SIGPIPE: see the section on signals. */
