@@ -169,7 +169,6 @@ int rguard__durable_start(struct rguard_apply *ap, enum rguard_start start, char
                           size_t cap)
 {
     struct rguard_durable *d = &ap->durable;
-    uint64_t marker_origin;
     if (ap->engine.durable == NULL) {
         return 0;
     }
@@ -181,7 +180,7 @@ int rguard__durable_start(struct rguard_apply *ap, enum rguard_start start, char
         return rguard__fail(errmsg, cap, rv, "the engine does not say what its state has: %s",
                             rguard_strerror(rv));
     }
-    (void)rguard__marker_find(ap->node, RGUARD_MARKER_ORIGIN, &marker_origin);
+    const uint64_t marker_origin = rguard__marker(ap->node, RGUARD_MARKER_ORIGIN);
     rv = recall_origin(ap, marker_origin);
     const bool foreign = d->found.index != 0 && d->found.origin != d->origin;
     if (start != RGUARD_START_FROM_STATE) {

@@ -144,8 +144,7 @@ static int find_if_empty(rguard_replica *rep, bool *empty)
 static int check_used_directory(const rguard_replica *rep, char *errmsg, size_t cap)
 {
     const struct rguard_node *node = &rep->node;
-    uint64_t founder;
-    (void)rguard__marker_find(node, RGUARD_MARKER_FOUNDER, &founder);
+    const uint64_t founder = rguard__marker(node, RGUARD_MARKER_FOUNDER);
     const bool harmless = rep->apply.engine.durable != NULL
                               ? founder == node->opt.id || rep->apply.durable.found.index != 0
                               : founder != 0;
@@ -198,8 +197,7 @@ static int check_against_copy(const rguard_replica *rep, bool asked, char *errms
                    : rguard__fail(errmsg, cap, rv, "%s: %s", n.aside, rguard_strerror(rv));
     }
     d->ops->close(d, f);
-    uint64_t copied;
-    (void)rguard__marker_find(&rep->node, RGUARD_MARKER_COPIED, &copied);
+    const uint64_t copied = rguard__marker(&rep->node, RGUARD_MARKER_COPIED);
     if (copied != 0 && copied == rguard__engine_digest(&rep->apply)) {
         return asked ? 0 : rguard__refuse_content(&rep->apply, errmsg, cap);
     }

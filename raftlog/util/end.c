@@ -23,6 +23,8 @@ static const struct rguard_end_rule rules[RGUARD_ENDS] = {
     [RGUARD_END_INSTALL_NOT_STORED] = {"a snapshot that replaces the log could not be stored",
                                        EXITS, ONCE},
     [RGUARD_END_FILL_NOT_STORED] = {"a member's snapshot could not be stored", EXITS, ONCE},
+    [RGUARD_END_TRUNCATION_NOT_STORED] = {"entries that were not committed could not be dropped",
+                                          EXITS, ONCE},
     [RGUARD_END_LOAD_SHORTAGE] = {"the engine lacks what it needs to load a snapshot", EXITS, ONCE},
     [RGUARD_END_START_FAILED] = {"it cannot take part", EXITS, ONCE},
     [RGUARD_END_ENGINE_STORAGE] = {"the engine's storage failed", EXITS, ONCE},
@@ -85,9 +87,9 @@ const struct rguard_end_rule *rguard__end_rule(enum rguard_end cause)
     return &rules[cause];
 }
 
-__attribute__((noreturn)) static void end(struct rguard_node *node,
-                                          const struct rguard_end_rule *rule)
+void rguard__node_end(struct rguard_node *node, enum rguard_end cause)
 {
+    const struct rguard_end_rule *rule = rguard__end_rule(cause);
     const bool restarts = rule->action != EXITS && node->restarts && rguard__restarts();
     node->memory_damaged |= rule->action == DAMAGED;
     if (node->seams.die == NULL) { /* In a simulator only the node ends. */
@@ -98,19 +100,4 @@ __attribute__((noreturn)) static void end(struct rguard_node *node,
         rguard__restart();
     }
     rguard__abort_on_purpose();
-}
-
-void rguard__node_end(struct rguard_node *node, enum rguard_end cause)
-{
-    end(node, rguard__end_rule(cause));
-}
-
-void rguard__node_die(struct rguard_node *node, const char *why)
-{
-    end(node, &(struct rguard_end_rule){why, EXITS, ONCE});
-}
-
-void rguard__node_restart(struct rguard_node *node, const char *why)
-{
-    end(node, &(struct rguard_end_rule){why, BY_POLICY, ONCE});
 }

@@ -196,11 +196,6 @@ int rguard__fail(char *errmsg, size_t cap, int rv, const char *fmt, ...)
  * stay 0. Returns -EINVAL for a size below @least or above 4096, and RGUARD_EUNSUPPORTED if a field
  * unknown to this release is set. */
 int rguard__take_struct(void *out, size_t size, const void *in, size_t least);
-/* Logs @why, sends the handover message if this node leads, and ends the process. */
-__attribute__((noreturn)) void rguard__node_die(struct rguard_node *node, const char *why);
-/* Works as rguard__node_die() for a state that a new process image cures. Where the policy says so,
- * the process is restarted in place instead of ending. */
-__attribute__((noreturn)) void rguard__node_restart(struct rguard_node *node, const char *why);
 /* Returns the channel's clock, in milliseconds. */
 uint64_t rguard__now(const struct rguard_node *node);
 /* Sets timer @which to fire once, in @ms milliseconds. */

@@ -148,13 +148,12 @@ static int load_file(struct rguard_node *node)
 
 int rguard__floor_load(struct rguard_node *node)
 {
-    uint64_t at;
     node->floor = (struct rguard_vote_floor){.file = RGUARD_FLOOR_FILE_NONE};
     int rv = load_file(node);
     if (node->opt.torn_tail == RGUARD_TORN_WAIT && !RGUARD_TEST_OFF("torn_wait")) {
-        const bool listed = rguard__marker_find(node, RGUARD_MARKER_TORN, &at) == 0;
-        node->floor.is_precaution = listed && at == RGUARD_NO_SIGN_OF_LOSS;
-        if (!listed || at != 0) {
+        const uint64_t at = rguard__marker(node, RGUARD_MARKER_TORN);
+        node->floor.is_precaution = at == RGUARD_NO_SIGN_OF_LOSS;
+        if (at != 0) {
             raise_to(&node->floor, end_of_term(node->wal));
         }
     }

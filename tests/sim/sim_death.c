@@ -124,6 +124,11 @@ static bool has_uncommitted(const struct node *n)
     return n->raft != NULL && n->raft->commit_index < n->seen_last;
 }
 
+static bool cannot_truncate(const struct node *n)
+{
+    return has_uncommitted(n) && (cannot_write(n) || disk_was_full(n));
+}
+
 /* ---- how many faults there have been --------------------------------------------------------- */
 
 #define MAX_ROWS 32u
@@ -139,6 +144,9 @@ struct history
     /* The present series is at this entry, or 0, and after so many starts from outside. */
     uint64_t failing;
     uint32_t starts;
+    /* A process last ended for a re-sync at this time, and so many of those have been hindered. */
+    vtime resync_at;
+    unsigned hindered_resyncs;
 };
 
 /* Each run has a process of its own, so the histories begin empty. */
@@ -187,7 +195,21 @@ static unsigned state_faults(const struct node *n)
 
 static unsigned resync_faults(const struct node *n)
 {
-    return state_faults(n) + steps(n->w, STEP_RESYNC, n->id);
+    return state_faults(n) + steps(n->w, STEP_RESYNC, n->id) + history_of(n)->hindered_resyncs;
+}
+
+/* The process after an end for a re-sync needs a grant of its own. A further fault can keep that
+ * from it. It then starts as it is, and ends again when the grant comes. */
+static void note_resync(const struct node *n)
+{
+    const struct schedule *all = n->w->schedule;
+    struct history *h = history_of(n);
+    bool hindered = false;
+    for (const struct step *s = all->steps; s < all->steps + all->n; s++) {
+        hindered = hindered || (s->at > h->resync_at && s->at <= n->w->now);
+    }
+    h->hindered_resyncs += h->resync_at != 0 && hindered;
+    h->resync_at = n->w->now;
 }
 
 /* Each new leader can contradict this node's log once. */
@@ -243,6 +265,7 @@ static const struct row
     {RGUARD_END_UNCONFIRMED, has_bugs, state_faults, EXCUSE_ENDS_BUG},
     {RGUARD_END_RESYNC, needs_resync, resync_faults, EXCUSE_ENDS_RESYNC},
     {RGUARD_END_LOST_CONFIGURATION, has_uncommitted, terms, EXCUSE_ENDS_TRUNCATION},
+    {RGUARD_END_TRUNCATION_NOT_STORED, cannot_truncate, disk_faults, EXCUSE_ENDS_TRUNCATION},
     {RGUARD_END_LEFTOVERS, has_uncommitted, terms, EXCUSE_ENDS_TRUNCATION},
 };
 
@@ -274,6 +297,9 @@ void oracle_death(struct node *n)
     struct history *h = history_of(n);
     h->ends++;
     h->failed_processes += n->failed.io || n->failed.full || n->failed.lack || n->unlinked;
+    if (is_named(n, RGUARD_END_RESYNC)) {
+        note_resync(n);
+    }
     for (const struct row *r = rows; r < rows + ROWS; r++) {
         if (!is_named(n, r->cause) || !r->is_present(n) || !excused(n->w, r->part)) {
             continue;

@@ -37,7 +37,7 @@ static void undo_result(rguard_replica *rep)
     if (rep->full.now || !rguard__poison_store(ap)) {
         return;
     }
-    rguard__rebuild(rep, index - 1, rguard__end_rule(RGUARD_END_RESULT_GIVEN_UP)->words);
+    rguard__rebuild(rep, index - 1, RGUARD_END_RESULT_GIVEN_UP);
     rguard__poison_limit(ap, RGUARD_GIVEN_UP_FOR_PROCESS);
 }
 
@@ -110,7 +110,7 @@ static void recompute(rguard_replica *rep, struct rguard_recomputation r, uint64
 {
     const bool is_disputed = rguard__state_is_disputed(&rep->peers);
     const bool compares = rguard__compares_digests(&rep->peers);
-    const enum rguard_end cause = RGUARD_END_DISPUTED;
+    const enum rguard_end cause = is_disputed ? RGUARD_END_DISPUTED : RGUARD_END_UNCONFIRMED;
     const char *why = rguard__end_rule(cause)->words;
     rep->blocked.undisputed_ms = rguard__now(&rep->node);
     if (!rguard__recomputation_record(rep, r)) {
@@ -135,7 +135,7 @@ static void recompute(rguard_replica *rep, struct rguard_recomputation r, uint64
     if (r.count > 1 && rguard__mitigation_count(rep) > 0 && rep->node.opt.host == NULL) {
         rguard__node_end(&rep->node, cause);
     }
-    rguard__rebuild(rep, rguard__engine_index(&rep->node, rep->raft), why);
+    rguard__rebuild(rep, rguard__engine_index(&rep->node, rep->raft), cause);
     rguard__comparisons_abandon(&rep->peers);
     rguard__agreement_hurry(&rep->peers);
 }

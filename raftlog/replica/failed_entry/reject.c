@@ -324,7 +324,7 @@ static void rebuild(rguard_replica *rep)
     }
     rguard__snapshot_drop_after(&rep->storage, base);
     /* The rejected entry is left to the catching up, which reports it and answers its proposer. */
-    rguard__rebuild(rep, b->index - 1, "its state contains an entry that has been rejected");
+    rguard__rebuild(rep, b->index - 1, RGUARD_END_CONTAINS_REJECTED);
     if (b->why != RGUARD_BLOCK_NONE) {
         rguard__unblock(rep);
     }

@@ -72,9 +72,9 @@ void rguard__contain_damage(rguard_replica *rep, struct rguard_violation *v);
  * begins probation: no campaigning until a quorum confirms the digest. */
 void rguard__reload_if_suspect(rguard_replica *rep);
 /* Rebuilds a state that has no known damage from the newest snapshot and the log, up to the entry
- * @to. Only a blocked replica can go back. Where that takes a new process image, the log gets
- * @why. Call it inside a loop step, outside libraft. */
-void rguard__rebuild(rguard_replica *rep, uint64_t to, const char *why);
+ * @to. Only a blocked replica can go back. Where that takes a new process image, this one ends
+ * for @cause. Call it inside a loop step, outside libraft. */
+void rguard__rebuild(rguard_replica *rep, uint64_t to, enum rguard_end cause);
 /* Rebuilds the state as of entry @to, from an image or a snapshot, and the log, and moves the
  * recovery state from CONTAINED to ROLLED_BACK. The process ends if that fails. The replica stays
  * CONTAINED if the replay catches the engine at an undeclared write. */

@@ -199,7 +199,7 @@ void rguard__reload_if_suspect(rguard_replica *rep)
 
 /* This begins no probation, and nor does a start. A leader steps down before its followers may have
  * learned of the last commit. They could not confirm its digest, and may need it to lead again. */
-void rguard__rebuild(rguard_replica *rep, uint64_t to, const char *why)
+void rguard__rebuild(rguard_replica *rep, uint64_t to, enum rguard_end cause)
 {
     struct rguard_node *node = &rep->node;
     const bool was_serving = node->state.recovery == RGUARD_LADDER_SERVING;
@@ -209,7 +209,7 @@ void rguard__rebuild(rguard_replica *rep, uint64_t to, const char *why)
     /* The engine catches up from libraft's log in memory, which may begin after the entry. */
     if (node->opt.policy != RGUARD_POLICY_REWIND || !rguard__can_load(&rep->apply) ||
         to < rguard__log_offset(rep->raft)) {
-        rguard__node_restart(node, why);
+        rguard__node_end(node, cause);
     }
     rguard__set_recovery_state(rep, RGUARD_LADDER_CONTAINED);
     rguard__images_invalidate(&rep->apply);

@@ -232,7 +232,7 @@ static void put_over(struct put *p)
     if (p->file.status != 0 && p->file.installs && rguard__may(&rep->node, RGUARD_MAY_FINISH)) {
         /* libraft 0.15 has emptied its log in memory already, and takes the leader's next attempt
          * for done: it would continue after a snapshot that was never stored. */
-        rguard__node_die(&rep->node, "a snapshot that replaces the log could not be stored");
+        rguard__node_end(&rep->node, RGUARD_END_INSTALL_NOT_STORED);
     }
     p->cb(p->req, p->file.status == 0 ? 0 : RAFT_IOERR);
     /* libraft has been closed, and so has not ended the load. */
