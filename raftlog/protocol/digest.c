@@ -620,6 +620,14 @@ static bool deadlocked(struct rguard_peers *ps)
            !rguard__timeout_runs(&p->absence, now);
 }
 
+/* The wait is longer than that of deadlocked(), which ends the probation altogether. */
+bool rguard__probation_holds_up_election(const struct rguard_peers *ps)
+{
+    const uint64_t since = MAX(ps->probation.began_ms, ps->libraft->leader_heard_ms);
+    return has_diverged(ps) && is_voter(ps) &&
+           rguard__now(ps->node) - since >= (uint64_t)(DEADLOCK + 2) * ps->node->opt.election_ms;
+}
+
 /* Chooses the entry whose digest a replica on probation asks about. The choice stays the same until
  * the peers may have forgotten that digest, so that slow peers can catch up with it. A peer that
  * has restarted or installed a snapshot will know a newer entry, but without a leader there is no

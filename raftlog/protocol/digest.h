@@ -133,6 +133,8 @@ enum rguard_verdict rguard__agreement_resume(struct rguard_peers *ps);
 void rguard__probation_begin(struct rguard_peers *ps);
 /* Notes that @peer is blocked and waits for this replica's state, and so cannot confirm it. */
 void rguard__probation_awaited(struct rguard_peers *ps, uint64_t peer);
+/* Tells whether this voter has diverged, and nobody has led for so long that its log may be needed. */
+bool rguard__probation_holds_up_election(const struct rguard_peers *ps);
 /* Chooses an entry for a replica on probation and asks the peers for their digests at it, or ends
  * probation if no comparison is needed or possible. Call it when RGUARD_TIMER_PROBE fires. */
 enum rguard_verdict rguard__probation_ask(struct rguard_peers *ps);

@@ -68,11 +68,11 @@ void rguard__engine_review(rguard_replica *rep)
 
 /* Tells whether a blocked replica that has diverged is to campaign after all. No peer can confirm
  * its state, and if it has the longest log, nobody else may be electable. It serves no client while
- * it is blocked, and steps down afterwards. One whose reloaded state was wrong too never leads. */
+ * it is blocked, and steps down afterwards. */
 static bool is_last_resort(const rguard_replica *rep)
 {
     const uint64_t since = MAX(rep->blocked.since_ms, rep->libraft.leader_heard_ms);
-    return rep->node.divergence.step == RGUARD_DIVERGENCE_RELOAD && !rep->peers.probation.told &&
+    return rep->blocked.why == RGUARD_BLOCK_DIVERGED ||
            rguard__now(&rep->node) - since >=
                (uint64_t)LAST_RESORT_TIMEOUTS * rep->node.opt.election_ms;
 }

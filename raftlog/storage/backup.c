@@ -76,6 +76,23 @@ static uint64_t rejected_in_snapshot(const struct source *s)
     return 0;
 }
 
+/* Takes the last confirmed snapshot instead of a withheld one, if the log that begins after the entry
+ * @base reaches back to it. A restore would give a withheld state to every member. */
+static void avoid_withheld(struct source *s, struct rguard_disk *disk,
+                           const struct rguard_wal_member *member, uint64_t base)
+{
+    struct rguard_node node = {.disk = disk};
+    const uint64_t withheld =
+        rguard__markers_load(&node) == 0 ? rguard__marker(&node, RGUARD_MARKER_WITHHELD) : 0;
+    if (withheld == 0 || s->snapshot == NULL || s->snapshot->index < withheld) {
+        return;
+    }
+    struct raft_snapshot *older = rguard__snapshot_before(disk, member, withheld, true);
+    const bool reaches = (older != NULL ? older->index : 0) >= base;
+    rguard__snapshot_free(reaches ? s->snapshot : older);
+    s->snapshot = reaches ? older : s->snapshot;
+}
+
 /* Opens the log and the newest snapshot in @dir. Close the source even after an error. */
 static int source_open(struct source *s, const char *dir, char *errmsg, size_t cap)
 {
@@ -103,6 +120,7 @@ static int source_open(struct source *s, const char *dir, char *errmsg, size_t c
     if (note.why != 0) {
         s->info.damaged_snapshot = strtoull(note.bad + strlen(RGUARD_PREFIX_SNAPSHOT), NULL, 10);
     }
+    avoid_withheld(s, disk, &member, report.base_index);
     if (s->snapshot != NULL) {
         rv = rguard__reader_open(&s->reader, disk, s->snapshot->index, s->snapshot->term);
     }

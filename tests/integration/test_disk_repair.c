@@ -465,10 +465,36 @@ static bool trusts_a_later_one(void)
     return trusts;
 }
 
-static void test_only_the_replacement_needs_no_confirmation(void **state)
+static void test_a_replacement_needs_a_confirmation_too(void **state)
 {
     (void)state;
     assert_false(trusts_a_later_one());
+}
+
+/* The only peer that could confirm another snapshot is gone. */
+static void test_a_follower_gets_the_older_snapshot_and_the_log(void **state)
+{
+    struct cluster c;
+    (void)state;
+    cluster_init(&c, 3);
+    c.snapshot_threshold = 30;
+    c.snapshot_trailing = 2;
+    for (unsigned i = 0; i < 3; i++) {
+        cluster_up(&c, i);
+    }
+    write_singly(&c, 1);
+    leader = cluster_await_leader(&c);
+    const unsigned lagging = (leader + 1) % 3;
+    cluster_down(&c, lagging);
+    write_singly(&c, 100);
+    leader = cluster_await_leader(&c);
+    scrub(&c, leader, false);
+    assert_true(cluster_until(&c, leader_stores_nothing, PATIENCE_MS));
+    cluster_down(&c, 3 - leader - lagging);
+    sh_exited(sh_run("cd %s && " SPOIL("$(ls snapshot-* | tail -n 1)"), c.nodes[leader].dir), 0);
+    cluster_up(&c, lagging);
+    write_singly(&c, 1);
+    cluster_destroy(&c);
 }
 
 /* ---- the watchdog ---------------------------------------------------------------------------- */
@@ -619,7 +645,8 @@ int main(void)
         cmocka_unit_test(test_an_unused_resync_grant_goes_to_another_node),
         cmocka_unit_test(test_what_a_node_without_metadata_says),
         cmocka_unit_test(test_a_withheld_snapshot_is_renewed),
-        cmocka_unit_test(test_only_the_replacement_needs_no_confirmation),
+        cmocka_unit_test(test_a_replacement_needs_a_confirmation_too),
+        cmocka_unit_test(test_a_follower_gets_the_older_snapshot_and_the_log),
         cmocka_unit_test(test_reading_for_a_peer_is_no_stall),
         cmocka_unit_test(test_bad_answers_are_counted_and_do_nothing),
     };

@@ -361,8 +361,7 @@ static void wrong_content(void **state)
     found("not_deterministic", "deterministic", LIVENESS);
 }
 
-/* A snapshot may go out unconfirmed while no peer can answer. Blocked peers can, so that excuse is
- * refused. */
+/* A replay may repeat an error, but blocked peers can show it. So that excuse is refused. */
 static void a_blocked_replica_disputes_a_snapshot(void **state)
 {
     (void)state;
@@ -523,6 +522,25 @@ static void the_only_state_reaches_the_blocked_replicas(void **state)
     passes("fill_across_standby");
 }
 
+static void a_state_is_sent_only_if_it_was_computed_twice(void **state)
+{
+    (void)state;
+    rule("donor_errs", "computed_twice", SAFETY);
+    found("donor_errs_in_replay", "replay_digest", SAFETY);
+    expect(GREEN, "", "--profile donor --seeds 40 --refuse unconfirmed_snapshot");
+    decides("donor_blocked_later", 0, 0);
+    assert_int_equal(simulate("",
+                              "--schedule tests/sim/schedules/donor_busy.sched --verbose | "
+                              "sed '/-- heal/,$d' | grep 'is passed'"),
+                     0);
+}
+
+static void a_wrong_replica_passes_on_the_longest_log(void **state)
+{
+    (void)state;
+    seeds_pass("wrong_longest_log", 4);
+}
+
 static void a_member_that_missed_a_rejection_rebuilds_its_state(void **state)
 {
     (void)state;
@@ -643,6 +661,8 @@ int main(void)
         cmocka_unit_test(slow_writes_do_not_put_off_the_comparison),
         cmocka_unit_test(a_blocked_replica_compares_digests),
         cmocka_unit_test(the_only_state_reaches_the_blocked_replicas),
+        cmocka_unit_test(a_state_is_sent_only_if_it_was_computed_twice),
+        cmocka_unit_test(a_wrong_replica_passes_on_the_longest_log),
         cmocka_unit_test(a_member_that_missed_a_rejection_rebuilds_its_state),
         cmocka_unit_test(a_spare_holds_up_no_rejection),
         cmocka_unit_test(a_retry_is_no_copy_of_a_rejected_command),

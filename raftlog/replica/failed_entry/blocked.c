@@ -64,7 +64,8 @@ void rguard__unblock(rguard_replica *rep)
 bool rguard__is_stuck(const rguard_replica *rep)
 {
     const struct rguard_blocked *b = &rep->blocked;
-    return b->why == RGUARD_BLOCK_FAILED || rguard__doubts_result(rep) ||
+    return b->why == RGUARD_BLOCK_FAILED || b->why == RGUARD_BLOCK_DIVERGED ||
+           rguard__doubts_result(rep) ||
            (b->why != RGUARD_BLOCK_NONE &&
             rguard__now(&rep->node) - b->since_ms > rep->node.opt.election_ms);
 }
@@ -137,7 +138,8 @@ static void announce(const rguard_replica *rep)
     static const char *const names[] = {[RGUARD_BLOCK_UNCONFIRMED] = "unconfirmed",
                                         [RGUARD_BLOCK_FAILED] = "failed",
                                         [RGUARD_BLOCK_REJECTING] = "rejecting",
-                                        [RGUARD_BLOCK_CONTAINS_REJECTED] = "contains_rejected"};
+                                        [RGUARD_BLOCK_CONTAINS_REJECTED] = "contains_rejected",
+                                        [RGUARD_BLOCK_DIVERGED] = "diverged"};
     const uint64_t index = rep->blocked.index;
     rguard__event(&rep->node, "blocked", "\"index\":%" PRIu64 ",\"reason\":\"%s\"", index,
                   names[rep->blocked.why]);

@@ -10,6 +10,8 @@
  *                                             or the cluster has rejected it         reject.c
  *     is rejected by an uncommitted entry     that is committed or truncated         reject.c
  *     is in the state, and has been rejected  the state is rebuilt, or replaced      reject.c
+ *     follows a state that has diverged, and  another voter has this replica's log,
+ *     nobody else can lead                    and leads                              recovery/digest.c
  *
  * Invariant: while the engine is behind libraft, no proposer gets a result, no linearizable read is
  * answered, and no snapshot is begun, unless a peer waits for one. */
@@ -27,7 +29,8 @@ enum rguard_block {
     RGUARD_BLOCK_UNCONFIRMED,
     RGUARD_BLOCK_FAILED,
     RGUARD_BLOCK_REJECTING,
-    RGUARD_BLOCK_CONTAINS_REJECTED
+    RGUARD_BLOCK_CONTAINS_REJECTED,
+    RGUARD_BLOCK_DIVERGED
 };
 
 /* A change in any of these values may end a replica's wait, or change what it reports. */

@@ -10,6 +10,7 @@
  *     has no digest that is compared    once
  *
  * Invariant: a file records each rebuild before it begins, so that restarts cannot loop. */
+#include "raftlog/apply/durable.h"
 #include "raftlog/replica/replica.h"
 
 #include <raftguard/testing.h>
@@ -82,7 +83,8 @@ static struct rguard_recomputation next_replay(const rguard_replica *rep, uint64
 }
 
 /* Returns true if a replay could confirm the state for a member that the entry @index blocks. A
- * withheld snapshot before that entry will do, because the member can confirm what follows from it. */
+ * withheld snapshot before that entry will do, because the member can confirm what follows from it.
+ * A replica whose snapshots prove damaged gets the member's, as after any start. */
 static bool replay_helps(rguard_replica *rep, uint64_t index)
 {
     struct raft_snapshot *s = NULL;
@@ -133,6 +135,7 @@ static void recompute(rguard_replica *rep, struct rguard_recomputation r, uint64
     }
     /* A reload would repeat a wrong tolerated result. Only a start has the peers judge it again. */
     if (r.count > 1 && rguard__mitigation_count(rep) > 0 && rep->node.opt.host == NULL) {
+        (void)rguard__durable_invalidate(&rep->apply);
         rguard__node_end(&rep->node, cause);
     }
     rguard__rebuild(rep, rguard__engine_index(&rep->node, rep->raft), cause);

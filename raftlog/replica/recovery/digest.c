@@ -20,6 +20,9 @@
 /* A diverged replica first repeats the reload of its state after this many election timeouts. The
  * pause doubles each time. */
 #define RETRY 20u
+/* A diverged replica tries for this many election timeouts to pass its log on, and then pauses for as
+ * long. */
+#define PASS_ON 8u
 
 /* The digest before the entry that blocks a peer is the last one that the peer can dispute. So it is
  * remembered however far the replay goes on. */
@@ -171,6 +174,38 @@ static void reload_again(rguard_replica *rep)
     rguard__follow_verdict(rep, RGUARD_VERDICT_DIVERGED);
 }
 
+/* ---- the longest log on a diverged replica --------------------------------------------------- */
+
+/* No other voter can be elected if this one has entries that they lack, and its vote is needed. Its
+ * log is right although its state is not. A blocked replica leads without serving anybody, and hands
+ * over to a voter that has caught up. So this one blocks itself for a while. */
+static void pass_log_on(rguard_replica *rep)
+{
+    const uint64_t next = rguard__engine_index(&rep->node, rep->raft) + 1;
+    const uint64_t passed_ms = rguard__now(&rep->node) - rep->blocked.since_ms;
+    if (!rguard__probation_holds_up_election(&rep->peers) || rep->node.engine_waits_at != 0 ||
+        !rguard__may(&rep->node, RGUARD_MAY_APPLY) ||
+        passed_ms < 2 * (uint64_t)PASS_ON * rep->node.opt.election_ms) {
+        return;
+    }
+    rguard__say(&rep->node, RGUARD_LOG_WARN,
+                "nobody leads: this replica campaigns to pass its log on, and serves nobody");
+    rguard__block(rep, RGUARD_BLOCK_DIVERGED, next, next);
+}
+
+/* The probation goes on where it was, so that its pauses and the peers' objections still count. */
+static void resume_probation(rguard_replica *rep)
+{
+    const struct rguard_probation before = rep->peers.probation;
+    const uint64_t leader = rguard__followed(rep->raft);
+    if ((leader != 0 && leader != rep->node.opt.id) ||
+        rguard__now(&rep->node) - rep->blocked.since_ms >=
+            (uint64_t)PASS_ON * rep->node.opt.election_ms) {
+        rguard__unblock(rep);
+        rep->peers.probation = before;
+    }
+}
+
 /* ---- the tick -------------------------------------------------------------------------------- */
 
 void rguard__divergence_tick(rguard_replica *rep)
@@ -185,5 +220,10 @@ void rguard__divergence_tick(rguard_replica *rep)
         rguard__withheld_renew(rep);
     } else if (rep->node.state.recovery == RGUARD_LADDER_PROBATION) {
         reload_again(rep);
+    }
+    if (rep->blocked.why == RGUARD_BLOCK_DIVERGED) {
+        resume_probation(rep);
+    } else if (rep->node.state.recovery == RGUARD_LADDER_PROBATION) {
+        pass_log_on(rep);
     }
 }

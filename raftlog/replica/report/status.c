@@ -74,7 +74,7 @@ static void of_recovery(const struct rguard_report *r, struct rguard_status_repl
     } else if (r->blocked == RGUARD_BLOCK_FAILED) {
         TROUBLE("blocked", "entry %" PRIu64 " keeps failing in its engine, so it applies nothing",
                 r->info.blocked_index);
-    } else if (r->blocked != RGUARD_BLOCK_NONE) {
+    } else if (r->blocked != RGUARD_BLOCK_NONE && r->blocked != RGUARD_BLOCK_DIVERGED) {
         TROUBLE("undecided", "it waits for its peers' word on entry %" PRIu64,
                 r->info.blocked_index);
     } else if (r->repairing) {

@@ -388,11 +388,10 @@ static void opened(struct rguard_snapshot_sender *snd)
     } else {
         rep->transfers.awaited = usable ? 0 : snd->peer;
     }
-    /* No other snapshot can be had, and the fault may have been the follower's. */
-    if (!usable && rep->unconfirmed.sends_older) {
-        rep->blame.rejected = 0;
-    }
-    if (bad) {
+    if (!usable && rep->unconfirmed.sends_older && rep->blame.rejected != 0) {
+        /* No other snapshot can be had, and the fault may have been the follower's. */
+        rep->blame.rejected = rep->transfers.awaited = 0;
+    } else if (bad) {
         make_another(snd);
     }
     if (!may_send(snd) || !usable) {
@@ -436,8 +435,10 @@ static void open_done(void *user)
 /* Returns true if no snapshot can be sent to @peer just now. */
 static bool must_wait(rguard_replica *rep, uint64_t peer)
 {
-    const bool renews = rep->transfers.verify_next && (rguard__stores_snapshot(rep->raft) ||
-                                                       rguard__compaction_pauses(&rep->storage));
+    const bool has_none = rep->transfers.awaited != 0 || rep->transfers.fill_awaited;
+    const bool renews =
+        rep->transfers.verify_next && has_none &&
+        (rguard__stores_snapshot(rep->raft) || rguard__compaction_pauses(&rep->storage));
     return renews || !rguard__may_send_snapshot(&rep->node, peer);
 }
 

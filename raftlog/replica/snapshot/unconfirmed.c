@@ -27,6 +27,7 @@
 #include <inttypes.h>
 
 static uint64_t checksum(uint64_t index, uint64_t digest);
+static void drop_markers(const rguard_replica *rep);
 
 void rguard__unconfirmed_load(rguard_replica *rep)
 {
@@ -51,6 +52,7 @@ void rguard__snapshot_confirm(rguard_replica *rep, uint64_t index)
             " has another digest than before it was computed anew: one of the two was wrong",
             c->planned);
         c->planned = c->first_result = 0;
+        drop_markers(rep);
     }
     c->discard_waiting = false;
     rguard__confirmation_begin(&rep->peers, (struct rguard_digest_at){index, digest});
@@ -63,7 +65,11 @@ static bool is_confirmed(const rguard_replica *rep)
     const bool is_awaited = rep->transfers.awaited != 0 || rep->transfers.fill_awaited;
     const bool is_replayed =
         rep->unconfirmed.is_replayed || (is_awaited && RGUARD_TEST_OFF("computed_twice"));
-    return v->state == RGUARD_CONFIRMATION_GIVEN ||
+    /* A peer that is gone by now may have shown this digest while the cluster was idle. */
+    const struct rguard_digest_at *d = rguard__digest_at(&rep->apply.digests, v->own.index);
+    const bool was_shown =
+        rep->peers.agreement.shared_at == v->own.index && d != NULL && d->digest == v->own.digest;
+    return v->state == RGUARD_CONFIRMATION_GIVEN || was_shown ||
            (is_replayed && v->replies.other == 0 && !rguard__state_is_disputed(&rep->peers));
 }
 
@@ -102,6 +108,9 @@ enum rguard_snapshot_decision rguard__snapshot_decide(rguard_replica *rep)
     if (is_confirmed(rep)) {
         c->refused = 0;
         c->sends_older = false;
+        if (v->own.index >= rguard__marker(&rep->node, RGUARD_MARKER_REPLAY)) {
+            drop_markers(rep);
+        }
         return RGUARD_SNAPSHOT_TRUST;
     }
     const bool is_stored = must_be_stored(rep);
@@ -161,8 +170,10 @@ static uint64_t checksum(uint64_t index, uint64_t digest)
 
 static void drop_markers(const rguard_replica *rep)
 {
-    rguard__marker_drop(&rep->node, RGUARD_MARKER_REPLAY);
-    rguard__marker_drop(&rep->node, RGUARD_MARKER_EXPECTED);
+    if (rguard__marker(&rep->node, RGUARD_MARKER_EXPECTED) != 0) {
+        rguard__marker_drop(&rep->node, RGUARD_MARKER_REPLAY);
+        rguard__marker_drop(&rep->node, RGUARD_MARKER_EXPECTED);
+    }
 }
 
 /* If the disk refuses a marker, the next process confirms nothing, and has to replay once more. */
@@ -178,18 +189,15 @@ void rguard__first_result_keep(rguard_replica *rep)
 }
 
 /* A state that has outlived the last process, or that begins after the entry, is no second
- * computation of it. */
+ * computation of it. The markers stay until a snapshot is confirmed, because the next entry may end
+ * this process before that. */
 void rguard__first_result_resume(rguard_replica *rep)
 {
     struct rguard_unconfirmed *c = &rep->unconfirmed;
     const uint64_t index = rguard__marker(&rep->node, RGUARD_MARKER_REPLAY);
     const uint64_t result = rguard__marker(&rep->node, RGUARD_MARKER_EXPECTED);
-    if (index == 0) {
-        return;
-    }
-    drop_markers(rep);
     if (result != 0 && rep->apply.durable.kept == 0 &&
-        rguard__engine_index(&rep->node, rep->raft) <= index) {
+        rguard__engine_index(&rep->node, rep->raft) < index) {
         c->planned = index;
         c->first_result = result;
     }
