@@ -21,6 +21,7 @@
 
 #include <errno.h>
 #include <fcntl.h>
+#include <limits.h>
 #include <pthread.h>
 #include <signal.h>
 #include <stdatomic.h>
@@ -480,6 +481,14 @@ static int restore(void *user, const void *data, size_t len)
     *count = 0;
     if (len > 0) {
         memcpy(count, data, sizeof *count);
+        /* These files make every load give a wrong state, or the next one fail. */
+        *count += faccessat(home, "load_errs", F_OK, 0) == 0 ? 1000 : 0;
+        if (unlinkat(home, "load_fails", 0) == 0) {
+            return -EINVAL;
+        }
+        if (unlinkat(home, "load_runs_short", 0) == 0) {
+            return -ENOMEM;
+        }
     }
     if (has("keys")) {
         load_keys();
@@ -491,7 +500,7 @@ static int restore(void *user, const void *data, size_t len)
 static int load_slowly(void *user, const struct rguard_load *what)
 {
     uint64_t value = 0;
-    if (what->reason == RGUARD_LOAD_LEADER) {
+    if (what->reason == RGUARD_LOAD_LEADER && has("slow_load")) {
         wait_for_go();
     }
     const int rv = what->bytes > 0 ? rguard_stream_read(what->stream, &value, sizeof value) : 0;
@@ -522,8 +531,9 @@ static struct rguard_engine make_engine(void)
                                   .apply = apply,
                                   .snapshot = snapshot,
                                   .restore = restore,
-                                  .load = has("slow_load") ? load_slowly : NULL,
+                                  .load = has("load") || has("slow_load") ? load_slowly : NULL,
                                   .digest = has("no_digest") ? NULL : digest,
+                                  .version = has("version"),
                                   .arenas = &arena,
                                   .n_arenas = arena != NULL,
                                   .commit = has("durable") || has("journal") ? commit : NULL,
@@ -686,6 +696,9 @@ int main(int argc, char **argv)
                                        .election_ms = 500,
                                        .heartbeat_ms = 20,
                                        .snapshot_threshold = has("snapshots") ? 1 : 0,
+                                       .snapshot_trailing = has("short_log"),
+                                       .digest_every = has("uncompared") ? UINT_MAX : 0,
+                                       .defaults = has("defaults") ? RGUARD_DEFAULTS_0_5 : 0,
                                        .image_every = has("images"),
                                        .wal_segment_bytes = 1 << 20,
                                        .max_entry_bytes = 1 << 16,
