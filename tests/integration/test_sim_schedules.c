@@ -177,6 +177,7 @@ static void founding(void **state)
     (void)state;
     found("missed_founding_loss", "all_founders", LIVENESS);
     found("missed_founding_remove", "all_founders", LIVENESS);
+    passes("tokens_agree");
     passes("other_token_follows");
     seeds_pass("split_first_vote", 4);
     passes("foreign_no_metadata");
