@@ -136,12 +136,12 @@ static bool cannot_truncate(const struct node *n)
 /* A history covers all processes of a node. */
 struct history
 {
-    unsigned ends, by_row[MAX_ROWS]; /* So many have ended themselves: in all, and by each row. */
-    unsigned failed_processes;       /* So many have done that after their disk had failed. */
-    /* A series is the failures of one entry in a row. A start from outside begins a new one, because
-     * it tries the entry again. */
+    unsigned by_row[MAX_ROWS]; /* So many have ended by each row of the table. */
+    unsigned failed_applies;   /* So many have ended because the engine has failed. */
+    unsigned failed_processes; /* So many have done that after their disk had failed. */
+    /* A series is the failures of one entry in a row. A start for any other reason begins a new one, because it tries the entry again. */
     unsigned bug_series;
-    /* The present series is at this entry, or 0, and after so many starts from outside. */
+    /* The present series is at this entry, or 0, and after so many such starts. */
     uint64_t failing;
     uint32_t starts;
     /* A process last ended for a re-sync at this time, and so many of those have been hindered. */
@@ -193,9 +193,15 @@ static unsigned state_faults(const struct node *n)
            w->bugs.n_rejections;
 }
 
+/* A rebuild tries a failed entry again. That series must not be the reason for another rebuild. */
+static unsigned rebuild_faults(const struct node *n)
+{
+    return state_faults(n) - history_of(n)->bug_series;
+}
+
 static unsigned resync_faults(const struct node *n)
 {
-    return state_faults(n) + steps(n->w, STEP_RESYNC, n->id) + history_of(n)->hindered_resyncs;
+    return rebuild_faults(n) + steps(n->w, STEP_RESYNC, n->id) + history_of(n)->hindered_resyncs;
 }
 
 /* The process after an end for a re-sync needs a grant of its own. A further fault can keep that
@@ -221,7 +227,7 @@ static unsigned terms(const struct node *n)
 void oracle_bug_tried(const struct node *n, uint64_t index, bool strikes)
 {
     struct history *h = history_of(n);
-    const uint32_t starts = n->boot - h->ends;
+    const uint32_t starts = n->boot - h->failed_applies;
     if (strikes) {
         h->bug_series += h->failing != index || h->starts != starts;
         h->failing = index;
@@ -259,10 +265,10 @@ static const struct row
     {RGUARD_END_EXTENT_UNKNOWN, met_bug, own_faults, EXCUSE_ENDS_BUG},
     {RGUARD_END_FATAL_FAULT, must_roll_back, own_faults, EXCUSE_ENDS_BUG},
     {RGUARD_END_POLICY_ABORT, must_roll_back, state_faults, EXCUSE_ENDS_BUG},
-    {RGUARD_END_CONTAINS_REJECTED, knows_rejection, state_faults, EXCUSE_ENDS_BUG},
-    {RGUARD_END_RESULT_GIVEN_UP, has_bugs, state_faults, EXCUSE_ENDS_BUG},
-    {RGUARD_END_DISPUTED, has_bugs_and_errors, state_faults, EXCUSE_ENDS_BUG},
-    {RGUARD_END_UNCONFIRMED, has_bugs, state_faults, EXCUSE_ENDS_BUG},
+    {RGUARD_END_CONTAINS_REJECTED, knows_rejection, rebuild_faults, EXCUSE_ENDS_BUG},
+    {RGUARD_END_RESULT_GIVEN_UP, has_bugs, rebuild_faults, EXCUSE_ENDS_BUG},
+    {RGUARD_END_DISPUTED, has_bugs_and_errors, rebuild_faults, EXCUSE_ENDS_BUG},
+    {RGUARD_END_UNCONFIRMED, has_bugs, rebuild_faults, EXCUSE_ENDS_BUG},
     {RGUARD_END_RESYNC, needs_resync, resync_faults, EXCUSE_ENDS_RESYNC},
     {RGUARD_END_LOST_CONFIGURATION, has_uncommitted, terms, EXCUSE_ENDS_TRUNCATION},
     {RGUARD_END_TRUNCATION_NOT_STORED, cannot_truncate, disk_faults, EXCUSE_ENDS_TRUNCATION},
@@ -295,7 +301,6 @@ static unsigned most_for(const struct node *n, enum rguard_end cause)
 void oracle_death(struct node *n)
 {
     struct history *h = history_of(n);
-    h->ends++;
     h->failed_processes += n->failed.io || n->failed.full || n->failed.lack || n->unlinked;
     if (is_named(n, RGUARD_END_RESYNC)) {
         note_resync(n);
@@ -304,6 +309,8 @@ void oracle_death(struct node *n)
         if (!is_named(n, r->cause) || !r->is_present(n) || !excused(n->w, r->part)) {
             continue;
         }
+        h->failed_applies +=
+            r->cause >= RGUARD_END_FATAL_FAULT && r->cause <= RGUARD_END_POLICY_ABORT;
         const unsigned count = ++h->by_row[r - rows], faults = r->faults(n);
         if (count > faults * most_for(n, r->cause)) {
             world_fail(n->w, RUN_LIVENESS, "node %u ends %u times for %u faults: %s",
