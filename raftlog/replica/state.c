@@ -173,5 +173,7 @@ void rguard__start_over(rguard_replica *rep, enum rguard_end cause)
 {
     /* From now on completed appends are not reported to libraft. */
     rguard__set_storage_failed(&rep->node);
-    rguard__node_end(&rep->node, rguard_wal_flush(rep->node.wal) != 0 ? RGUARD_END_STORAGE : cause);
+    rguard__node_end(&rep->node, rguard_wal_flush(rep->node.wal) != 0
+                                     ? RGUARD_END_TRUNCATION_NOT_STORED
+                                     : cause);
 }
