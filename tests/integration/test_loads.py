@@ -167,6 +167,14 @@ class WrongLoad(Test):
         (restored.home / "load_errs").touch()
         self.assertEqual(restored.start(STRICT, ready=False).exit_code(), 3)
 
+    def test_the_replay_of_a_bundle_is_compared(self):
+        node = self.alone(STRICT)
+        self.fill([node])
+        node.once("wild")
+        bundle = await_event(node, "bundle")["file"]
+        self.again(node, STRICT, "load_errs", env={"RGUARD_REPLAY": bundle}, ready=False).exit_code()
+        self.assertIn("the engine's load or its save is wrong", node.said())
+
     def test_older_defaults_and_another_version_serve_on(self):
         for before, after in (WORDS, WORDS), (STRICT, STRICT + "version"):
             with self.subTest(after):
