@@ -195,9 +195,10 @@ static int io_load(struct raft_io *io, raft_term *term, raft_id *voted_for,
         return load_failed(io, rv);
     }
     rv = rguard__control_entries_read(&rep->peers, *start_index);
-    if (rv != 0 || (rv = rguard__divergence_load(rep)) != 0) {
+    if (rv != 0) {
         goto err;
     }
+    rguard__divergence_load(rep);
     rv = rguard__load_log(&rep->storage, *start_index, entries, n_entries);
     if (rv != 0) {
         goto err;

@@ -352,12 +352,6 @@ uint64_t rguard__marker(const struct rguard_node *node, const char *word)
     return node->markers.highest[slot_of(word)];
 }
 
-int rguard__marker_find(const struct rguard_node *node, const char *word, uint64_t *number)
-{
-    *number = rguard__marker(node, word);
-    return 0;
-}
-
 int rguard__marker_make(const struct rguard_node *node, const char *word, uint64_t number)
 {
     struct rguard_disk *d = node->disk;

@@ -370,8 +370,6 @@ int rguard__markers_load(const struct rguard_node *node);
 /* Returns the highest number among the markers <@word>-<number>, or 0 if there is none. @word is one
  * of RGUARD_MARKER_*. The answer comes from memory. */
 uint64_t rguard__marker(const struct rguard_node *node, const char *word);
-/* Sets *@number to rguard__marker(), and returns 0. */
-int rguard__marker_find(const struct rguard_node *node, const char *word, uint64_t *number);
 /* Creates the empty marker file <@word>-<@number>, durably. */
 int rguard__marker_make(const struct rguard_node *node, const char *word, uint64_t number);
 /* Removes all marker files named <@word>-<number>, best effort. They may come back after a crash. */

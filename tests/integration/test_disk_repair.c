@@ -421,6 +421,25 @@ static void test_a_withheld_snapshot_is_renewed(void **state)
     finish(&c);
 }
 
+static void test_a_backup_avoids_a_withheld_snapshot(void **state)
+{
+    struct cluster c;
+    (void)state;
+    start(&c, 30);
+    assert_true(cluster_until(&c, stores_nothing, PATIENCE_MS));
+    cluster_down(&c, 0);
+    for (int withholds = 0; withholds < 2; withholds++) {
+        sh_exited(
+            sh_run(
+                "d=%s; %s %s/rguard-backup save $d $d/tmp-%d && %s/rguard-backup check $d/tmp-%d",
+                c.nodes[0].dir, withholds ? "touch $d/withheld-1 &&" : "", sh_testing_bin(),
+                withholds, sh_testing_bin(), withholds),
+            0);
+        assert_int_equal(strstr(sh_output, "snapshot at 0") != NULL, withholds);
+    }
+    cluster_destroy(&c);
+}
+
 /* ---- a snapshot in the place of a damaged one ---------------------------------------------- */
 
 static unsigned leader;
@@ -645,6 +664,7 @@ int main(void)
         cmocka_unit_test(test_an_unused_resync_grant_goes_to_another_node),
         cmocka_unit_test(test_what_a_node_without_metadata_says),
         cmocka_unit_test(test_a_withheld_snapshot_is_renewed),
+        cmocka_unit_test(test_a_backup_avoids_a_withheld_snapshot),
         cmocka_unit_test(test_a_replacement_needs_a_confirmation_too),
         cmocka_unit_test(test_a_follower_gets_the_older_snapshot_and_the_log),
         cmocka_unit_test(test_reading_for_a_peer_is_no_stall),

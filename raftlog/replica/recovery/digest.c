@@ -31,12 +31,12 @@ static void pin_digest(rguard_replica *rep, struct rguard_recomputation r)
     rep->apply.digests.pin = r.index != 0 ? r.index - 1 : 0;
 }
 
-int rguard__divergence_load(rguard_replica *rep)
+void rguard__divergence_load(rguard_replica *rep)
 {
     rep->node.divergence.recorded_index = rguard__marker(&rep->node, RGUARD_MARKER_OUTVOTED);
     rguard__unconfirmed_load(rep);
     pin_digest(rep, rguard__last_recomputation(rep));
-    return rguard__blame_load(rep);
+    rguard__blame_load(rep);
 }
 
 /* ---- a diverged state ------------------------------------------------------------------------ */

@@ -8,7 +8,7 @@
 
 /* Reads the marker files in which earlier processes have recorded a digest that differed from a
  * majority's, an unconfirmed snapshot, or a bad snapshot from a leader. */
-int rguard__divergence_load(rguard_replica *rep);
+void rguard__divergence_load(rguard_replica *rep);
 /* If an earlier process had another digest than a majority, keeps this one from campaigning until a
  * quorum confirms its digest (probation). Call it once libraft has started. */
 void rguard__divergence_resume(rguard_replica *rep);

@@ -26,11 +26,10 @@
  * many election timeouts, in the hope of another leader. */
 #define OTHER_LEADER_WAIT 10u
 
-int rguard__blame_load(rguard_replica *rep)
+void rguard__blame_load(rguard_replica *rep)
 {
-    int rv = rguard__marker_find(&rep->node, RGUARD_MARKER_SOURCE, &rep->blame.source);
-    return rv != 0 ? rv
-                   : rguard__marker_find(&rep->node, RGUARD_MARKER_REFUSED, &rep->blame.refused);
+    rep->blame.source = rguard__marker(&rep->node, RGUARD_MARKER_SOURCE);
+    rep->blame.refused = rguard__marker(&rep->node, RGUARD_MARKER_REFUSED);
 }
 
 /* ---- the follower ---------------------------------------------------------------------------- */

@@ -199,7 +199,7 @@ bool rguard__snapshot_admit(rguard_replica *rep, const struct raft_install_snaps
 
 /* Reads the marker files that say whose snapshot the state stems from, and which snapshot from a
  * member an earlier process could not load. */
-int rguard__blame_load(rguard_replica *rep);
+void rguard__blame_load(rguard_replica *rep);
 /* Reloads the state if a follower got a wrong state from this replica's snapshot, or takes another
  * snapshot if the last one was bad. Call it at every tick. */
 void rguard__blame_tick(rguard_replica *rep);
