@@ -305,19 +305,25 @@ void oracle_death(struct node *n)
     if (is_named(n, RGUARD_END_RESYNC)) {
         note_resync(n);
     }
+    const struct row *spent = NULL;
     for (const struct row *r = rows; r < rows + ROWS; r++) {
-        if (!is_named(n, r->cause) || !r->is_present(n) || !excused(n->w, r->part)) {
+        if (!is_named(n, r->cause) || !r->is_present(n)) {
             continue;
         }
-        h->failed_applies +=
-            r->cause >= RGUARD_END_FATAL_FAULT && r->cause <= RGUARD_END_POLICY_ABORT;
-        const unsigned count = ++h->by_row[r - rows], faults = r->faults(n);
-        if (count > faults * most_for(n, r->cause)) {
-            world_fail(n->w, RUN_LIVENESS, "node %u ends %u times for %u faults: %s",
-                       (unsigned)n->id, count, faults, n->why);
+        if (h->by_row[r - rows] >= r->faults(n) * most_for(n, r->cause)) {
+            spent = r; /* Another condition of the same cause may hold too. */
+        } else if (excused(n->w, r->part)) {
+            h->by_row[r - rows]++;
+            h->failed_applies +=
+                r->cause >= RGUARD_END_FATAL_FAULT && r->cause <= RGUARD_END_POLICY_ABORT;
+            return;
         }
-        return;
     }
-    world_fail(n->w, RUN_LIVENESS, "node %u ends without a cause that the manual names: %s",
-               (unsigned)n->id, n->why);
+    if (spent != NULL) {
+        world_fail(n->w, RUN_LIVENESS, "node %u ends %u times for %u faults: %s", (unsigned)n->id,
+                   h->by_row[spent - rows] + 1, spent->faults(n), n->why);
+    } else {
+        world_fail(n->w, RUN_LIVENESS, "node %u ends without a cause that the manual names: %s",
+                   (unsigned)n->id, n->why);
+    }
 }
