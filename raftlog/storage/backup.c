@@ -76,14 +76,22 @@ static uint64_t rejected_in_snapshot(const struct source *s)
     return 0;
 }
 
+/* Returns the index from which on the snapshots in @dir are withheld, or 0. */
+static uint64_t first_withheld(const char *dir)
+{
+    struct rguard_node node = {.disk = NULL};
+    if (rguard__disk_folder(dir, &node.disk) == 0) {
+        (void)rguard__markers_load(&node);
+        node.disk->ops->destroy(node.disk);
+    }
+    return rguard__marker(&node, RGUARD_MARKER_WITHHELD);
+}
+
 /* Takes the last confirmed snapshot instead of a withheld one, if the log that begins after the entry
  * @base reaches back to it. A restore would give a withheld state to every member. */
 static void avoid_withheld(struct source *s, struct rguard_disk *disk,
-                           const struct rguard_wal_member *member, uint64_t base)
+                           const struct rguard_wal_member *member, uint64_t withheld, uint64_t base)
 {
-    struct rguard_node node = {.disk = disk};
-    const uint64_t withheld =
-        rguard__markers_load(&node) == 0 ? rguard__marker(&node, RGUARD_MARKER_WITHHELD) : 0;
     if (withheld == 0 || s->snapshot == NULL || s->snapshot->index < withheld) {
         return;
     }
@@ -120,7 +128,7 @@ static int source_open(struct source *s, const char *dir, char *errmsg, size_t c
     if (note.why != 0) {
         s->info.damaged_snapshot = strtoull(note.bad + strlen(RGUARD_PREFIX_SNAPSHOT), NULL, 10);
     }
-    avoid_withheld(s, disk, &member, report.base_index);
+    avoid_withheld(s, disk, &member, first_withheld(dir), report.base_index);
     if (s->snapshot != NULL) {
         rv = rguard__reader_open(&s->reader, disk, s->snapshot->index, s->snapshot->term);
     }

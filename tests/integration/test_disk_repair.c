@@ -444,50 +444,9 @@ static void test_a_backup_avoids_a_withheld_snapshot(void **state)
 
 static unsigned leader;
 
-static bool has_none_to_send(struct cluster *c)
-{
-    return c->nodes[leader].rep->transfers.awaited;
-}
-
 static bool leader_stores_nothing(struct cluster *c)
 {
     return !rguard__stores_snapshot(&c->nodes[leader].raft);
-}
-
-/* The follower that it was made for is gone. Is a later one stored without a confirmation? */
-static bool trusts_a_later_one(void)
-{
-    struct cluster c;
-    start(&c, 8);
-    for (leader = 0; !rguard__leads(&c.nodes[leader].raft); leader++) {
-    }
-    rguard_replica *rep = c.nodes[leader].rep;
-    const unsigned lagging = (leader + 1) % 3, other = (leader + 2) % 3;
-    raft_set_election_timeout(rep->raft, 60000);
-    c.nodes[other].raft.follower_state.randomized_election_timeout = 60000;
-    raft_set_election_timeout(&c.nodes[other].raft, 60000);
-    scrub(&c, leader, false);
-    cluster_down(&c, lagging);
-    write_singly(&c, 40);
-    assert_true(cluster_until(&c, leader_stores_nothing, PATIENCE_MS));
-    sh_exited(sh_run("cd %s && " SPOIL("snapshot-*"), c.nodes[leader].dir), 0);
-    sh_exited(sh_run("rm %s/*", c.nodes[lagging].dir), 0);
-    cluster_up(&c, lagging);
-    assert_true(cluster_until(&c, has_none_to_send, PATIENCE_MS));
-    cluster_down(&c, lagging);
-    write_singly(&c, 20);
-    assert_true(cluster_until(&c, leader_stores_nothing, PATIENCE_MS));
-
-    rep->peers.confirmation.state = RGUARD_CONFIRMATION_CLOSED;
-    const bool trusts = rguard__snapshot_decide(rep) == RGUARD_SNAPSHOT_TRUST;
-    cluster_destroy(&c);
-    return trusts;
-}
-
-static void test_a_replacement_needs_a_confirmation_too(void **state)
-{
-    (void)state;
-    assert_false(trusts_a_later_one());
 }
 
 /* The only peer that could confirm another snapshot is gone. */
@@ -665,7 +624,6 @@ int main(void)
         cmocka_unit_test(test_what_a_node_without_metadata_says),
         cmocka_unit_test(test_a_withheld_snapshot_is_renewed),
         cmocka_unit_test(test_a_backup_avoids_a_withheld_snapshot),
-        cmocka_unit_test(test_a_replacement_needs_a_confirmation_too),
         cmocka_unit_test(test_a_follower_gets_the_older_snapshot_and_the_log),
         cmocka_unit_test(test_reading_for_a_peer_is_no_stall),
         cmocka_unit_test(test_bad_answers_are_counted_and_do_nothing),

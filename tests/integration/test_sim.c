@@ -293,8 +293,9 @@ static struct bug bugs[] = {
     {"once", "--profile submit --seeds 60", SAFETY},      /* a retry is applied again */
     {"agreement", "--profile errs --seeds 20", SAFETY},   /* a wrong result is not noticed */
     {"drop_corrupt", "--profile rot --seeds 60", SAFETY}, /* damage taken for a torn tail */
-    {"snapshot_crc", "--profile rot --seeds 60", SAFETY}, /* a damaged snapshot is restored */
-    {"kv_value", "--seeds 60", SAFETY},                   /* every replica errs in the same way */
+    /* A damaged snapshot is restored. Its recorded digest would show that too. */
+    {"snapshot_crc,load_digest", "--profile rot --seeds 60", SAFETY},
+    {"kv_value", "--seeds 60", SAFETY}, /* every replica errs in the same way */
     {"cluster_id", "--profile strangers --seeds 60", SAFETY}, /* who belongs together */
     {"records", "--profile strangers --seeds 60", SAFETY},
     {"ask_first,founders", "--profile lost --seeds 60", SAFETY},

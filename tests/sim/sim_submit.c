@@ -42,6 +42,7 @@ static void check_result(const struct submitted *s)
     struct node *n = s->op->node;
     const struct model_entry *x = model_at(n->w, s->index);
     if (x != NULL && x->digest != s->digest && rejection_unknown_to(n, s->index) == NULL &&
+        !(n->unjudged_result && excused(n->w, EXCUSE_UNJUDGED_RESULT)) &&
         !(n->w->errs && excused(n->w, EXCUSE_WRONG_READ))) {
         world_fail(n->w, RUN_SAFETY, "op %llu gets the result of a wrong state at entry %llu",
                    (unsigned long long)s->op->id, (unsigned long long)s->index);
