@@ -233,6 +233,9 @@ bool rguard__apply_next(rguard_replica *rep, const struct rguard_command *c)
 void rguard__state_replaced(rguard_replica *rep, uint64_t next)
 {
     rguard__comparisons_abandon(&rep->peers);
+    if (rguard__has_started(&rep->node)) {
+        rguard__first_result_drop(rep);
+    }
     rguard__poison_passed(&rep->apply, rep->node.rejections.base);
     rep->node.engine_waits_at = next;
     if (rep->blocked.why != RGUARD_BLOCK_NONE) {

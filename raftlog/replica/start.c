@@ -132,6 +132,7 @@ static int take_part(rguard_replica *rep, bool new_cluster, char *errmsg, size_t
     if (!rguard__lacks_state(&rep->node)) { /* Probation would end in a re-sync. */
         rguard__divergence_resume(rep);
     }
+    rguard__first_result_resume(rep);
     rguard__warnings_start(rep);
     if (lone) {
         rguard__loop_tick(rep); /* A lone voter is the leader when this function returns. */

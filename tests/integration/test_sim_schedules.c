@@ -530,6 +530,7 @@ static void a_state_is_sent_only_if_it_was_computed_twice(void **state)
     found("donor_errs_in_replay", "replay_digest", SAFETY);
     expect(GREEN, "", "--profile donor --seeds 40 --refuse unconfirmed_snapshot");
     decides("donor_blocked_later", 0, 0);
+    passes("donor_starts_early");
     assert_int_equal(simulate("",
                               "--schedule tests/sim/schedules/donor_busy.sched --verbose | "
                               "sed '/-- heal/,$d' | grep 'is passed'"),

@@ -43,7 +43,6 @@ void rguard__divergence_load(rguard_replica *rep)
 
 void rguard__divergence_resume(rguard_replica *rep)
 {
-    rguard__first_result_resume(rep);
     if (rep->node.divergence.recorded_index == 0 || RGUARD_TEST_OFF("outvoted")) {
         return;
     }

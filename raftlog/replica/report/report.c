@@ -266,7 +266,7 @@ void rguard__report_fill(rguard_replica *rep, enum rguard_report_kind kind,
         .not_deterministic = node->divergence.step == RGUARD_DIVERGENCE_STOPPED,
         .diverged_index = node->divergence.index,
         .mismatch_index = rep->blame.mismatch,
-        .lacks_state = rguard__lacks_state(node),
+        .is_stateless = rguard__lacks_state(node),
         .tie_index = rep->peers.agreement.tie,
         .records_fetched = rep->repair.fetch.fetched};
     (void)rguard_replica_info(rep, &out->info);

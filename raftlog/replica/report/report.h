@@ -38,7 +38,7 @@ struct rguard_report
     uint64_t diverged_index, tie_index;
     /* The snapshot at this index was loaded with another digest than it records. */
     uint64_t mismatch_index;
-    bool lacks_state;
+    bool is_stateless;
     struct rguard_damage_summary log_damage;
     uint64_t records_fetched; /* The peers have sent this many records to repair the log. */
     /* The metrics list the members in the log. A status lists the newest that the replica has heard

@@ -55,7 +55,7 @@ static void of_recovery(const struct rguard_report *r, struct rguard_status_repl
         TROUBLE("wrong_load",
                 "its engine's load or save is wrong: the snapshot at %" PRIu64
                 " was saved with another digest than it is loaded with; it %s that state",
-                r->mismatch_index, r->lacks_state ? "does not serve" : "serves");
+                r->mismatch_index, r->is_stateless ? "does not serve" : "serves");
     }
     const bool poisoned = r->info.ladder == RGUARD_LADDER_POISONED;
     if (poisoned && r->lacks_version != 0) {

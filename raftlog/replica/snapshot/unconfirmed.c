@@ -27,7 +27,6 @@
 #include <inttypes.h>
 
 static uint64_t checksum(uint64_t index, uint64_t digest);
-static void drop_markers(const rguard_replica *rep);
 
 void rguard__unconfirmed_load(rguard_replica *rep)
 {
@@ -36,23 +35,21 @@ void rguard__unconfirmed_load(rguard_replica *rep)
 
 /* ---- the decision ---------------------------------------------------------------------------- */
 
-/* No command after the planned entry has been applied, or the plan would be gone. So the state is
- * that of the planned entry, also if entries of other kinds have followed. */
 void rguard__snapshot_confirm(rguard_replica *rep, uint64_t index)
 {
     struct rguard_unconfirmed *c = &rep->unconfirmed;
     const uint64_t digest = rguard__engine_digest(&rep->apply);
-    const bool is_second = c->first_result != 0 && index >= c->planned;
-    c->is_replayed = is_second && (c->first_result == checksum(c->planned, digest) ||
+    const bool is_second =
+        c->first.checksum != 0 && index >= c->first.index && index <= c->first.last;
+    c->is_replayed = is_second && (c->first.checksum == checksum(c->first.index, digest) ||
                                    RGUARD_TEST_OFF("replay_digest"));
     if (is_second && !c->is_replayed) {
         rguard__say(
             &rep->node, RGUARD_LOG_ERROR,
             "the state at entry %" PRIu64
             " has another digest than before it was computed anew: one of the two was wrong",
-            c->planned);
-        c->planned = c->first_result = 0;
-        drop_markers(rep);
+            c->first.index);
+        rguard__first_result_drop(rep);
     }
     c->discard_waiting = false;
     rguard__confirmation_begin(&rep->peers, (struct rguard_digest_at){index, digest});
@@ -92,7 +89,7 @@ static void plan_another_way(rguard_replica *rep)
 {
     struct rguard_unconfirmed *c = &rep->unconfirmed;
     const struct rguard_digests *d = &rep->apply.digests;
-    if (rguard__confirmation_is_too_late(&rep->peers) && c->first_result == 0) {
+    if (rguard__confirmation_is_too_late(&rep->peers) && c->planned == 0) {
         c->planned = rguard__last_milestone(d, rguard__applied(rep->raft)) + d->every;
     } else if (rep->transfers.fill_awaited) {
         c->refused_ms = c->refused != 0 ? c->refused_ms : rguard__now(&rep->node);
@@ -108,8 +105,8 @@ enum rguard_snapshot_decision rguard__snapshot_decide(rguard_replica *rep)
     if (is_confirmed(rep)) {
         c->refused = 0;
         c->sends_older = false;
-        if (v->own.index >= rguard__marker(&rep->node, RGUARD_MARKER_REPLAY)) {
-            drop_markers(rep);
+        if (v->own.index >= c->first.index) {
+            rguard__first_result_drop(rep);
         }
         return RGUARD_SNAPSHOT_TRUST;
     }
@@ -168,8 +165,17 @@ static uint64_t checksum(uint64_t index, uint64_t digest)
     return rguard__mix64(rguard__mix64(index) ^ digest) | 1;
 }
 
-static void drop_markers(const rguard_replica *rep)
+static void expect(struct rguard_unconfirmed *c, uint64_t index, uint64_t result)
 {
+    c->first = (struct rguard_first_result){result, index, UINT64_MAX};
+    c->planned = index;
+}
+
+void rguard__first_result_drop(rguard_replica *rep)
+{
+    struct rguard_unconfirmed *c = &rep->unconfirmed;
+    c->planned = c->planned != c->first.index ? c->planned : 0;
+    c->first = (struct rguard_first_result){.checksum = 0};
     if (rguard__marker(&rep->node, RGUARD_MARKER_EXPECTED) != 0) {
         rguard__marker_drop(&rep->node, RGUARD_MARKER_REPLAY);
         rguard__marker_drop(&rep->node, RGUARD_MARKER_EXPECTED);
@@ -180,11 +186,11 @@ static void drop_markers(const rguard_replica *rep)
 void rguard__first_result_keep(rguard_replica *rep)
 {
     struct rguard_unconfirmed *c = &rep->unconfirmed;
-    c->planned = rguard__engine_index(&rep->node, rep->raft);
-    c->first_result = checksum(c->planned, rguard__engine_digest(&rep->apply));
-    drop_markers(rep);
-    if (rguard__marker_make(&rep->node, RGUARD_MARKER_EXPECTED, c->first_result) == 0) {
-        (void)rguard__marker_make(&rep->node, RGUARD_MARKER_REPLAY, c->planned);
+    const uint64_t index = rguard__engine_index(&rep->node, rep->raft);
+    rguard__first_result_drop(rep);
+    expect(c, index, checksum(index, rguard__engine_digest(&rep->apply)));
+    if (rguard__marker_make(&rep->node, RGUARD_MARKER_EXPECTED, c->first.checksum) == 0) {
+        (void)rguard__marker_make(&rep->node, RGUARD_MARKER_REPLAY, index);
     }
 }
 
@@ -198,16 +204,15 @@ void rguard__first_result_resume(rguard_replica *rep)
     const uint64_t result = rguard__marker(&rep->node, RGUARD_MARKER_EXPECTED);
     if (result != 0 && rep->apply.durable.kept == 0 &&
         rguard__engine_index(&rep->node, rep->raft) < index) {
-        c->planned = index;
-        c->first_result = result;
+        expect(c, index, result);
     }
 }
 
 bool rguard__replays_for_snapshot(const rguard_replica *rep)
 {
     const struct rguard_unconfirmed *c = &rep->unconfirmed;
-    return c->first_result != 0 && rep->blocked.why == RGUARD_BLOCK_NONE &&
-           rguard__engine_index(&rep->node, rep->raft) < c->planned;
+    return rep->blocked.why == RGUARD_BLOCK_NONE &&
+           rguard__engine_index(&rep->node, rep->raft) < c->first.index;
 }
 
 void rguard__snapshot_before_command(rguard_replica *rep, uint64_t index)
@@ -216,10 +221,13 @@ void rguard__snapshot_before_command(rguard_replica *rep, uint64_t index)
     if (c->planned == 0 || index <= c->planned) {
         return;
     }
+    if (c->planned == c->first.index) {
+        c->first.last = index - 1;
+    }
     if (rguard__may(&rep->node, RGUARD_MAY_BEGIN) && !rguard__installing(rep->raft) &&
         rguard__snapshot_index(rep->raft) <= c->planned) {
         rep->storage.compaction.pause = (struct rguard_timeout){0};
         rguard__snapshot_now(&rep->libraft);
     }
-    c->planned = c->first_result = 0;
+    c->planned = 0;
 }

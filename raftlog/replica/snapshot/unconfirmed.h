@@ -25,9 +25,15 @@ struct rguard_unconfirmed
 
     /* A snapshot is begun before the first command after this entry is applied; 0 means never. */
     uint64_t planned;
-    /* If not 0, this is the checksum of @planned and of the digest that the state had there before
-     * it was computed anew. */
-    uint64_t first_result;
+    /* This is the result of the computation before the present one. */
+    struct rguard_first_result
+    {
+        /* This is the checksum of @index and of the digest there, or 0 if there is no such result. */
+        uint64_t checksum;
+        /* The state is the same from the entry @index to the entry @last, since no command lies
+         * between them. @last is UINT64_MAX until the next command is known. */
+        uint64_t index, last;
+    } first;
     /* Nobody has confirmed the snapshot at this index, for which a blocked member waits, nor any
      * since this time (ms). The index is 0 if there is no such snapshot. */
     uint64_t refused, refused_ms;
@@ -67,6 +73,8 @@ bool rguard__is_confirmed_base(const rguard_replica *rep, uint64_t index);
 void rguard__first_result_keep(rguard_replica *rep);
 /* Takes over the digest that the last process has kept. Call it once libraft has started. */
 void rguard__first_result_resume(rguard_replica *rep);
+/* Forgets that digest, because the state has been confirmed or replaced, or has another. */
+void rguard__first_result_drop(rguard_replica *rep);
 /* Returns true while a replay has yet to reach the entry at which its digest is compared. */
 bool rguard__replays_for_snapshot(const rguard_replica *rep);
 /* Begins the planned snapshot if the command at @index, which is about to be applied, lies beyond
