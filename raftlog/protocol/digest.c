@@ -476,7 +476,8 @@ enum rguard_verdict rguard__agreement_resume(struct rguard_peers *ps)
 }
 
 /* A voter that lags cannot break a tie at the entry in question, and answers with its newest digest
- * instead. If this replica had another digest at that earlier entry, the comparison moves there.
+ * instead. If this replica had another digest at that earlier entry, the comparison moves there, as
+ * soon as another voter differs too or the comparison is old: all the others may be blocked.
  * Other voters may have forgotten that entry, so the later comparisons become due again. Each move
  * for one run of a voter goes to a higher index than the one before, so the two cannot alternate
  * for ever. */
@@ -486,8 +487,8 @@ static void move_to_lagging_voter(struct rguard_peers *ps, struct rguard_digest_
     const struct rguard_digest_at *own = rguard__digest_at(ps->digests, heard.index);
     struct rguard_peer_state *c = rguard__peer_record(ps, heard.peer);
     if (c != NULL && heard.index < a->index && heard.index > c->boot.compared_at && heard.known &&
-        own != NULL && own->digest != heard.digest && tally(ps).other > 0 && asks(ps) &&
-        !is_outvoted(ps)) {
+        own != NULL && own->digest != heard.digest && (tally(ps).other > 0 || is_old(ps)) &&
+        asks(ps) && !is_outvoted(ps)) {
         a->last = c->boot.compared_at = heard.index;
         a->index = 0;
         open_comparison(ps, *own);

@@ -504,6 +504,10 @@ static void a_blocked_replica_compares_digests(void **state)
     passes("unjudged_blocked");
     passes("lagging_blocked");
     passes("digest_forgotten");
+    assert_int_equal(simulate("",
+                              "--schedule tests/sim/schedules/blocked_outvote.sched --verbose | "
+                              "sed '/-- heal/,$d' | grep 'diverged'"),
+                     0);
 }
 
 static void the_only_state_reaches_the_blocked_replicas(void **state)

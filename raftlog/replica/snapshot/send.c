@@ -136,8 +136,9 @@ static void cannot_send(struct rguard_snapshot_sender *snd)
 {
     rguard__say(&snd->rep->node, RGUARD_LOG_ERROR, "no snapshot is sent to peer %llu: %s",
                 (unsigned long long)snd->peer,
-                snd->status == RGUARD_ENOTSUP ? "its release cannot take this one; upgrade it"
-                                              : rguard_strerror(snd->status));
+                snd->status == RGUARD_ENOTSUP
+                    ? "its release or its engine.version cannot take this one; upgrade it"
+                    : rguard_strerror(snd->status));
     snd->rep->transfers.verify_next |= snd->status != RGUARD_ENOTSUP;
     sender_end(snd,
                /* A damaged file is replaced at once. Other errors are retried after libraft's

@@ -46,8 +46,8 @@ static int send_request(struct st_operation *op, const struct st_reply *leader)
     st_complain(o, 0, "refused", said);
     if (rv == RGUARD_EREFUSED && !o->force) {
         st_complain(o, 0, "advice",
-                    "start any member that has not answered, or fix the engine, or accept the risk "
-                    "with --force");
+                    "wait for a member that reloads its state, and start any other that has not "
+                    "answered; or fix the engine, or accept the risk with --force");
     }
     return op->sent ? ST_EXIT_UNKNOWN : ST_EXIT_REFUSED;
 }

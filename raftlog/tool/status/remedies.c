@@ -36,7 +36,7 @@
     "there."
 
 /* A remedy may depend on one of these circumstances. */
-enum circumstance { ALL_ANSWER, NO_WRITES, LEADER_WORKS, IS_STANDBY, IS_SPLIT };
+enum circumstance { ALL_ANSWER, NO_WRITES, HAS_DONOR, IS_STANDBY, IS_SPLIT };
 
 /* The first of these remedies whose circumstance holds takes the place of the usual one. */
 static const struct
@@ -54,7 +54,7 @@ static const struct
     {"majority_lost", IS_SPLIT, "First decide which of the two clusters goes on."},
     {"removed", NO_WRITES,
      "Keep its directory. It can be added again once the cluster takes writes."},
-    {"blocked", LEADER_WORKS, "Wait: it gets the state of a member that has applied the entry."},
+    {"blocked", HAS_DONOR, "Wait: it gets the state of a member that has applied the entry."},
     {"tie", ALL_ANSWER,
      "No member is down. If this lasts, fix the engine: its apply() is not deterministic, or its "
      "digest() depends on more than the content. Keep every directory, since any of the states may "
@@ -237,11 +237,24 @@ static void expand(const char *word, const struct st_options *o, const struct st
     }
 }
 
+/* Returns true if the leader works, or some member has got past the entry that blocks the one of @f. */
+static bool has_donor(const struct st_diagnosis *d, const struct st_finding *f)
+{
+    const struct st_reply *own = f->member != NULL ? f->member->reply : NULL;
+    bool found = d->leader != NULL && d->leader->works;
+    for (const struct st_member *m = d->members; own != NULL && m < d->members + d->n_members;
+         m++) {
+        found = found || (m->works && m->reply != NULL && own->blocked != 0 &&
+                          m->reply->blocked == 0 && m->reply->applied >= own->blocked);
+    }
+    return found;
+}
+
 static bool holds(enum circumstance when, const struct st_diagnosis *d, const struct st_finding *f)
 {
     const bool all[] = {[ALL_ANSWER] = d->absent == 0,
                         [NO_WRITES] = !d->takes_writes,
-                        [LEADER_WORKS] = d->leader != NULL && d->leader->works,
+                        [HAS_DONOR] = has_donor(d, f),
                         [IS_STANDBY] = f->member != NULL && !f->member->votes,
                         [IS_SPLIT] = d->is_split};
     return all[when];
