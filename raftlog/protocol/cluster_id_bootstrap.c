@@ -401,6 +401,13 @@ static bool has_own_token(const struct rguard_peers *ps, uint64_t peer)
            c->handshake.expected_id == ps->node->member.proposed;
 }
 
+/* Tells whether the last handshake of @peer showed this node's token, or none at all. */
+static bool has_no_other_token(const struct rguard_peers *ps, uint64_t peer)
+{
+    const struct rguard_peer_state *c = rguard__peer_find(ps, peer);
+    return c == NULL || c->handshake.expected_id == 0 || has_own_token(ps, peer);
+}
+
 /* A peer that is no longer fresh shows that the first election has begun. */
 bool rguard__awaits_founders(const struct rguard_peers *ps)
 {
@@ -412,13 +419,15 @@ bool rguard__awaits_founders(const struct rguard_peers *ps)
 }
 
 /* The tokens differ if a node has restarted while the others were bootstrapping. While all are there
- * and fresh, each founder then computes its token anew, as if it bootstrapped now. */
+ * and fresh, each founder then computes its token anew, as if it bootstrapped now. An empty peer is
+ * no reason for that: it may have lost a cluster of which the others' old handshakes show nothing. */
 static void agree_on_token(struct rguard_peers *ps)
 {
     if (!rguard__awaits_founders(ps) || !rguard__may(ps->node, RGUARD_MAY_TALK)) {
         return;
     }
-    if (absent(ps, has_answered) == 0 && bootstrap_token(ps) != ps->node->member.proposed) {
+    if (absent(ps, has_answered) == 0 && absent(ps, has_no_other_token) != 0 &&
+        bootstrap_token(ps) != ps->node->member.proposed) {
         rguard__cluster_id_propose(ps, bootstrap_token(ps));
     }
     say_absent(ps, absent(ps, has_own_token), AWAITS_BOOTSTRAP);
@@ -511,8 +520,15 @@ static bool has_no_id(const struct rguard_peers *ps)
     return ps->node->member.cluster == 0 && ps->identity.assigned_at == 0;
 }
 
+/* Returns the id that a first leader gives to a cluster whose founders all have @token. */
+static uint64_t id_of_token(uint64_t token)
+{
+    return token | (uint32_t)rguard__hash_word(token, 0) | 1;
+}
+
 /* Of a new cluster's members, this node included, so many have shown a token, have shown this
- * node's token, and have shown anything else than this node's token. */
+ * node's token, and have shown anything else than this node's token. An earlier first leader shows
+ * the id that follows from the token, which counts as the token. */
 struct tokens
 {
     unsigned any, own, other;
@@ -524,9 +540,11 @@ static struct tokens count_tokens(const struct rguard_peers *ps)
     struct tokens n = {is_token(own), is_token(own), !is_token(own)};
     FOR_EACH_PEER (c, ps) {
         if (c->handshake.can != 0 && rguard__conf_votes(rguard__members(ps->raft), c->peer)) {
-            n.any += is_token(c->handshake.expected_id);
-            n.own += is_token(own) && c->handshake.expected_id == own;
-            n.other += c->handshake.expected_id != own;
+            const uint64_t id = c->handshake.expected_id;
+            const uint64_t shown = is_token(own) && id == id_of_token(own) ? own : id;
+            n.any += is_token(shown);
+            n.own += is_token(own) && shown == own;
+            n.other += shown != own;
         }
     }
     return n;
@@ -550,7 +568,7 @@ static uint64_t first_id(struct rguard_peers *ps)
     const uint64_t drawn = new_id(ps), token = ps->node->member.proposed;
     const bool is_unanimous =
         n.other == 0 && n.own > 1 && rguard__is_majority(rguard__members(ps->raft), n.own);
-    return is_unanimous ? token | (uint32_t)rguard__hash_word(token, 0) | 1 : drawn;
+    return is_unanimous ? id_of_token(token) : drawn;
 }
 
 void rguard__cluster_id_lead(struct rguard_peers *ps)

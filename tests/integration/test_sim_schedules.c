@@ -177,6 +177,8 @@ static void founding(void **state)
     (void)state;
     found("missed_founding_loss", "all_founders", LIVENESS);
     found("missed_founding_remove", "all_founders", LIVENESS);
+    passes("founding_id_shown");
+    passes("founding_token_kept");
     passes("tokens_agree");
     passes("other_token_follows");
     seeds_pass("split_first_vote", 4);
