@@ -137,7 +137,8 @@ static enum rguard_judgement present_verdict(const rguard_replica *rep, bool is_
         .has_source = rguard__fill_source(rep, 0) != 0,
         .expects_state = rguard__receiver_source(rep) != 0 ||
                          waited_ms < (uint64_t)SUSPECT_TIMEOUTS * rep->node.opt.election_ms,
-        .is_asked_for_earlier_state = is_asked && rep->transfers.fill_awaited,
+        .is_asked_for_earlier_state =
+            is_asked && (rep->transfers.fill_awaited || rep->node.divergence.index != 0),
         .is_stuck = rguard__is_stuck(rep)};
     return rguard__judge(count, own);
 }

@@ -29,7 +29,8 @@ struct rguard_own_result
     bool has_source;
     /* True if that state is arriving, or the time for which it is awaited has not run out. */
     bool expects_state;
-    /* True if a member has just asked for the state before the entry, and no snapshot has that. */
+    /* True if a member has just asked for the state before the entry, and no snapshot has that,
+     * or none is sent because this replica has diverged. */
     bool is_asked_for_earlier_state;
     /* True if the wait has lasted so long that voters which have not reported count as lost. */
     bool is_stuck;
