@@ -116,9 +116,8 @@ static void say_absent(struct rguard_peers *ps, uint64_t set, enum awaited what)
     static const char *const words[] = {
         [AWAITS_ANSWER] = "these first members before it founds a cluster",
         [AWAITS_LEADER] = "a leader of the cluster that exists on these nodes",
-        [AWAITS_BOOTSTRAP] =
-            "these first members to found the cluster with it, for which they "
-            "need the same peers and a founding other than never"};
+        [AWAITS_BOOTSTRAP] = ("these first members to found the cluster with it, for which they "
+                              "need the same peers and a founding other than never")};
     const struct rguard_replica_options *o = &ps->node->opt;
     char names[400] = "";
     size_t used = 0;
