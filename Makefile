@@ -142,6 +142,9 @@ CFLAGS   += -ffunction-sections -fdata-sections
 SELDOM   := raftlog/tool raftlog/replica/recovery wal/repair examples/kv/tool examples/kv/monitor
 $(foreach d,$(SELDOM),$(B)/obj/$d/%.o): CFLAGS += -Os
 $(patsubst %,$(B)/obj/raftlog/replica/%.o,founding membership open options start report/metrics report/status): CFLAGS += -Os
+$(patsubst %,$(B)/obj/raftlog/replica/failed_entry/%.o,blocked_wait fill fill_source reject rejected trial): CFLAGS += -Os
+$(patsubst %,$(B)/obj/raftlog/protocol/%.o,cluster_id_bootstrap handshake membership repair): CFLAGS += -Os
+$(patsubst %,$(B)/obj/raftlog/storage/%.o,backup backup_file backup_restore bundle membership repair): CFLAGS += -Os
 endif
 $(foreach f,CPPFLAGS CFLAGS LDFLAGS LDLIBS,$(eval $f += $$(GIVEN_$f)))
 
