@@ -144,6 +144,10 @@ $(foreach d,$(SELDOM),$(B)/obj/$d/%.o): CFLAGS += -Os
 $(patsubst %,$(B)/obj/raftlog/replica/%.o,founding membership open options start report/metrics report/status): CFLAGS += -Os
 $(patsubst %,$(B)/obj/raftlog/replica/failed_entry/%.o,blocked_wait fill fill_source reject rejected trial): CFLAGS += -Os
 $(patsubst %,$(B)/obj/raftlog/protocol/%.o,cluster_id_bootstrap handshake membership repair): CFLAGS += -Os
+$(patsubst %,$(B)/obj/raftlog/replica/snapshot/%.o,blame complaints load loader mismatch unconfirmed): CFLAGS += -Os
+$(patsubst %,$(B)/obj/raftlog/net/%.o,probe repair status tls_auth tls_expiry tls_names tls_reload): CFLAGS += -Os
+$(patsubst %,$(B)/obj/guard/violation/%.o,demangle print report symbols): CFLAGS += -Os
+$(patsubst %,$(B)/obj/examples/kv/support/%.o,options users): CFLAGS += -Os
 $(patsubst %,$(B)/obj/raftlog/storage/%.o,backup backup_file backup_restore bundle membership repair): CFLAGS += -Os
 endif
 $(foreach f,CPPFLAGS CFLAGS LDFLAGS LDLIBS,$(eval $f += $$(GIVEN_$f)))
