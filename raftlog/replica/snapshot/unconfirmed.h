@@ -73,7 +73,7 @@ bool rguard__is_confirmed_base(const rguard_replica *rep, uint64_t index);
 void rguard__first_result_keep(rguard_replica *rep);
 /* Takes over the digest that the last process has kept. Call it once libraft has started. */
 void rguard__first_result_resume(rguard_replica *rep);
-/* Forgets that digest, because the state has been confirmed or replaced, or has another. */
+/* Forgets the digest that was kept for a replay, and removes its marker files. */
 void rguard__first_result_drop(rguard_replica *rep);
 /* Returns true while a replay has yet to reach the entry at which its digest is compared. */
 bool rguard__replays_for_snapshot(const rguard_replica *rep);
