@@ -139,7 +139,7 @@ endif
 # A static link can then leave out what the program never uses. Code that seldom runs is optimised for size.
 ifeq ($(VARIANT),release)
 CFLAGS   += -ffunction-sections -fdata-sections
-SELDOM   := raftlog/tool raftlog/replica/recovery wal/repair examples/kv/tool examples/kv/monitor
+SELDOM   := raftlog/tool raftlog/replica/recovery wal/repair raftlog/tool/kv/tool raftlog/tool/kv/monitor
 $(foreach d,$(SELDOM),$(B)/obj/$d/%.o): CFLAGS += -Os
 $(patsubst %,$(B)/obj/raftlog/replica/%.o,founding membership open options start report/metrics report/status): CFLAGS += -Os
 $(patsubst %,$(B)/obj/raftlog/replica/failed_entry/%.o,blocked_wait fill fill_source reject rejected trial): CFLAGS += -Os
@@ -147,7 +147,7 @@ $(patsubst %,$(B)/obj/raftlog/protocol/%.o,cluster_id_bootstrap handshake member
 $(patsubst %,$(B)/obj/raftlog/replica/snapshot/%.o,blame complaints load loader mismatch unconfirmed): CFLAGS += -Os
 $(patsubst %,$(B)/obj/raftlog/net/%.o,probe repair status tls_auth tls_expiry tls_names tls_reload): CFLAGS += -Os
 $(patsubst %,$(B)/obj/guard/violation/%.o,demangle print report symbols): CFLAGS += -Os
-$(patsubst %,$(B)/obj/examples/kv/support/%.o,options users): CFLAGS += -Os
+$(patsubst %,$(B)/obj/raftlog/tool/kv/support/%.o,options users): CFLAGS += -Os
 $(patsubst %,$(B)/obj/raftlog/storage/%.o,backup backup_file backup_restore bundle membership repair): CFLAGS += -Os
 endif
 $(foreach f,CPPFLAGS CFLAGS LDFLAGS LDLIBS,$(eval $f += $$(GIVEN_$f)))
@@ -155,10 +155,8 @@ $(foreach f,CPPFLAGS CFLAGS LDFLAGS LDLIBS,$(eval $f += $$(GIVEN_$f)))
 # ---- sources
 
 LAYERS   := guard failpoints wal raftlog
-# The headers at the top of a layer are copied to build/include/raftguard. All but the PRIVATE ones are installed.
+# The headers at the top of a layer are the installed ones. They are copied to build/include/raftguard.
 HEADERS  := $(wildcard $(LAYERS:%=%/*.h))
-PRIVATE  := data_dir.h disk.h shared.h testing.h channel.h change.h words.h
-PUBLIC   := $(filter-out $(addprefix %/,$(PRIVATE)),$(HEADERS))
 STAGED   := $(addprefix $(BUILD)/include/raftguard/,$(notdir $(HEADERS)))
 
 # Two files become libraries for LD_PRELOAD. The first replaces malloc, locks and I/O, the second raft_uv_init().
@@ -244,7 +242,7 @@ install-lib: installable
 	ln -sf libraftguard.so.0 '$(TO_LIB)/libraftguard.so'
 	install -D -m 644 -t '$(TO_LIB)/pkgconfig' $(LINK_PC:%=$(R)/%)
 	install -D -m 644 -t '$(TO_LIB)/cmake/raftguard' $(LINK_CMAKE:%=$(R)/%)
-	install -D -m 644 -t '$(TO)/include/raftguard' $(PUBLIC)
+	install -D -m 644 -t '$(TO)/include/raftguard' $(HEADERS)
 
 uninstall: uninstall-lib
 uninstall-lib:

@@ -22,10 +22,10 @@ LIBEXEC := rguard-converge rguard-kv example-node example-sqlite example-sqlite-
 COMMANDS := $(INSTALLED) rguard-chaos rguard-converge rguard-sanitize
 # The manual is installed with all that it links to or tells the reader to copy, each at its place in the tree.
 DOCUMENTS := README.md CHANGELOG.md docs/README.md docs/*/*.md docs/*/*.svg $(LAYERS:%=%/README.md) $(HEADERS) wal/*/*.h guard/heap/heap.h \
-    $(addsuffix /README.md,guard/heap raftlog/replica raftlog/tool/converge examples/kv tests/sim tests/bench tests/bench/*) \
+    $(addsuffix /README.md,guard/heap raftlog/replica raftlog/tool/converge raftlog/tool/kv tests/sim tests/bench tests/bench/*) \
     deploy/manuals/*.txt asan-ci/recipes/* examples/*.c examples/cgo/*.go examples/cgo/go.mod \
-    examples/cpp/*.?pp examples/rust/Cargo.toml examples/rust/*.rs examples/rust/src/*.rs \
-    examples/kv/lmdb/store.c raftlog/tool/wal/tool.h \
+    examples/cpp/*.cpp raftlog/bindings/cpp/*.hpp $(foreach d,examples raftlog/bindings,$d/rust/Cargo.toml $d/rust/*.rs $d/rust/src/*.rs) \
+    raftlog/tool/kv/lmdb/store.c raftlog/tool/wal/tool.h \
     raftlog/tool/status/status.h examples/sqlite/README.md examples/sqlite/*.[ch]
 
 # ---- the files by which pkg-config and CMake find the library
@@ -72,7 +72,7 @@ install: installable
 	for f in $(DOCUMENTS); do install -D -m 644 $$f '$(TO)/share/doc/raftguard/'$$f || exit; done
 ifeq ($(MAN),1)
 	python3 -B deploy/manuals --version $(VERSION) --date $(DATE) --docs '$(PREFIX)/share/doc/raftguard' \
-	    --share '$(TO)/share' --zsh '$(DESTDIR)$(ZSHDIR)' --headers $(PUBLIC) --tools $(COMMANDS:%='$(TO)/bin/%')
+	    --share '$(TO)/share' --zsh '$(DESTDIR)$(ZSHDIR)' --headers $(HEADERS) --tools $(COMMANDS:%='$(TO)/bin/%')
 endif
 
 uninstall:

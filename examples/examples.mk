@@ -1,16 +1,14 @@
 # SPDX-License-Identifier: Apache-2.0
 # The examples in C. Those in C++, Go and Rust say in their opening comments how they are built.
 
-KV_SRC   := $(wildcard examples/kv/*.c examples/kv/*/*.c raftlog/tool/status/*.c guard/tool/json.c)
 # This is empty under a sanitizer, which has a heap of its own.
 EXAMPLE_HEAP := $(addprefix $(B)/,$(filter %.a,$(HEAP)))
 
-$(call program,rguard-kv,$(KV_SRC),-ljson-c -lmicrohttpd -llmdb)
 $(call program,example-node,examples/node.c $(TEST_NODE_SRC),$(EXAMPLE_HEAP))
 $(call program,shards,examples/shards.c)
 $(call program,leaders,examples/leaders.c,$(EXAMPLE_HEAP))
 $(B)/bin/example-node $(B)/bin/leaders: $(EXAMPLE_HEAP)
 
-tools: $(addprefix $(B)/bin/,rguard-kv example-node leaders shards)
+tools: $(addprefix $(B)/bin/,example-node leaders shards)
 
 include examples/sqlite/sqlite.mk

@@ -10,8 +10,8 @@
 #include <string.h>
 #include <sys/uio.h>
 
-#include "examples/kv/backend/backend.h"
-#include "examples/kv/support/log.h"
+#include "raftlog/tool/kv/backend/backend.h"
+#include "raftlog/tool/kv/support/log.h"
 
 __typeof__(rguard_replica_open) __wrap_rguard_replica_open;
 __typeof__(rguard_replica_start) __wrap_rguard_replica_start;

@@ -12,7 +12,7 @@ SQLITE_WRAP := $(patsubst %,-Xlinker --wrap=rguard_%,replica_open replica_start 
 $(call program,example-sqlite,$(SQLITE_SRC),$(EXAMPLE_HEAP) -lsqlite3)
 $(B)/bin/example-sqlite: $(EXAMPLE_HEAP)
 $(call program,example-sqlite-glibc,$(SQLITE_SRC),-lsqlite3)
-$(call program,example-sqlite-libraft,$(SQLITE_SRC) examples/sqlite/baseline.c examples/kv/backend/bare.c,$(SQLITE_WRAP) -lsqlite3)
+$(call program,example-sqlite-libraft,$(SQLITE_SRC) examples/sqlite/baseline.c raftlog/tool/kv/backend/bare.c,$(SQLITE_WRAP) -lsqlite3)
 
 tools: $(B)/bin/example-sqlite $(B)/bin/example-sqlite-libraft
 

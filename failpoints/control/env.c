@@ -10,14 +10,14 @@
 
 #ifndef RGUARD_NO_FAILPOINTS
 
-#include <raftguard/words.h>
-
 #include <ctype.h>
 #include <errno.h>
 #include <limits.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+
+#include "guard/support/words.h"
 
 static int read_allow(struct rguard_fp_error *err)
 {

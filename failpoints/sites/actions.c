@@ -5,7 +5,7 @@
 #include "failpoints/sites/sleep.h"
 #include "guard/support/output.h"
 
-#include <raftguard/testing.h>
+#include "guard/support/testing.h"
 
 #ifndef RGUARD_NO_FAILPOINTS
 

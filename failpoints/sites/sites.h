@@ -11,7 +11,7 @@
  * thread passing an armed site; it fires when the point's program says so. */
 #include "failpoints/language/language.h"
 
-#include <raftguard/testing.h>
+#include "guard/support/testing.h"
 
 /* Initializes the module for threads and for fork(). It runs as a constructor, so only other
  * constructors need to call it. */

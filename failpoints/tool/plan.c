@@ -18,8 +18,7 @@
  *     heal node K after N expect converged */
 #include "failpoints/tool/tool.h"
 #include "guard/support/hash.h"
-
-#include <raftguard/words.h>
+#include "guard/support/words.h"
 
 #include <inttypes.h>
 #include <stdio.h>

@@ -5,8 +5,7 @@
  * Invariant: every selected process gets the request, even if others failed. The first failure
  * decides the exit code. */
 #include "failpoints/tool/tool.h"
-
-#include <raftguard/words.h>
+#include "guard/support/words.h"
 
 #include <dirent.h>
 #include <errno.h>

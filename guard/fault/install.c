@@ -4,10 +4,10 @@
  *
  * Invariant: whatever the handler needs is made before it can run. */
 #include "guard/fault/fault.h"
+#include "guard/support/words.h"
 #include "guard/violation/crash.h"
 
 #include <raftguard/crc32c.h>
-#include <raftguard/words.h>
 
 #include <dlfcn.h>
 #include <errno.h>

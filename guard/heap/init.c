@@ -5,8 +5,7 @@
  * Other libraries allocate before this one's constructor has run. So the first allocation reserves
  * the address space, and the constructor only does what can wait. */
 #include "guard/heap/sample.h"
-
-#include <raftguard/words.h>
+#include "guard/support/words.h"
 
 #include <dlfcn.h>
 #include <fcntl.h>

@@ -12,10 +12,10 @@
  * one block, and grows with each block that it has missed. */
 #include "guard/memory/mitigations.h"
 
+#include "guard/support/testing.h"
 #include "guard/violation/text.h"
 
 #include <raftguard/crc32c.h>
-#include <raftguard/testing.h>
 
 #include <string.h>
 

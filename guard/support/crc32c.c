@@ -16,9 +16,9 @@
  * @source Castagnoli, Braeuer, Herrmann 1993 (polynomial). */
 #include "guard/support/crc32c_backend.h"
 #include "guard/support/crc32c_combine.h"
+#include "guard/support/testing.h"
 
 #include <raftguard/crc32c.h>
-#include <raftguard/testing.h>
 
 #include <pthread.h>
 

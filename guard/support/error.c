@@ -2,9 +2,9 @@
 /* Error texts, the library's version, and the report of a failed assertion. Every layer uses
  * these. */
 #include "guard/support/output.h"
+#include "guard/support/testing.h"
 
 #include <raftguard/error.h>
-#include <raftguard/testing.h>
 
 #include <stdlib.h>
 #include <string.h>

@@ -9,9 +9,8 @@
  * (fault/trap.c) may call. Declarations have hidden visibility, so that no call goes through the
  * PLT or the GOT. */
 #include "guard/support/sanitizers.h"
+#include "guard/support/testing.h"
 #include "guard/support/thread.h"
-
-#include <raftguard/testing.h>
 
 #include <signal.h>
 #include <time.h>

@@ -3,8 +3,7 @@
  * its fallback runs. RGUARD_TEST_OFF turns a detector off, in test builds only (testing.h). */
 #include "guard/support/output.h"
 #include "guard/support/support.h"
-
-#include <raftguard/words.h>
+#include "guard/support/words.h"
 
 #include <stdlib.h>
 #include <string.h>

@@ -7,8 +7,9 @@
  *   RGUARD_TEST_TAP      names a file of TAP lines that the test runner adds to its count.
  *
  * The second and third are for `make mutants`, and are read once, when the process starts. */
-#include <raftguard/testing.h>
-#include <raftguard/words.h>
+
+#include "guard/support/testing.h"
+#include "guard/support/words.h"
 
 #ifdef RGUARD_TESTING
 #include <fcntl.h>

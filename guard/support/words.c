@@ -1,9 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Implements words.h. The tests of characters are written out, because those of the C library
  * depend on the locale: in Turkish, "AUDIT" in lower case is not "audit". */
-#include <raftguard/words.h>
 
 #include <string.h>
+
+#include "guard/support/words.h"
 
 static bool is_blank(char c)
 {

@@ -17,8 +17,7 @@
 #include "guard/window/window.h"
 
 #include "guard/support/output.h"
-
-#include <raftguard/words.h>
+#include "guard/support/words.h"
 
 #include <errno.h>
 #include <stdio.h>

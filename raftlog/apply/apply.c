@@ -17,10 +17,10 @@
  * session table is committed before the window and the heap have found nothing. */
 #include "raftlog/apply/apply.h"
 
+#include "guard/support/testing.h"
 #include "guard/window/window.h"
 
 #include <raftguard/failpoint.h>
-#include <raftguard/testing.h>
 #include <raftguard/trace.h>
 
 #include <errno.h>

@@ -506,7 +506,7 @@ int rguard__sessions_save(struct rguard_apply *ap, struct raft_buffer *out);
  * RGUARD_EUNSUPPORTED if it is malformed or needs a newer engine. */
 int rguard__sessions_load(struct rguard_apply *ap, const void *bytes, size_t len);
 /* These two work like the last two, with a snapshot's whole section. Beside the table, that may say
- * which later rejections the state obeys (util/failed_entry.h). */
+ * which later rejections the state obeys (node/failed_entry.h). */
 int rguard__section_save(struct rguard_apply *ap, struct raft_buffer *out);
 int rguard__section_load(struct rguard_apply *ap, const void *bytes, size_t len);
 /* Returns the highest engine.version that an entry in the snapshot with this section has needed. */

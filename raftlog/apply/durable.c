@@ -31,8 +31,7 @@
  * position only after the load has succeeded. So a half-loaded state is never kept, whatever the
  * engine has synced. */
 #include "raftlog/apply/durable.h"
-
-#include <raftguard/data_dir.h>
+#include "wal/disk/data_dir.h"
 
 #include <errno.h>
 #include <stdlib.h>

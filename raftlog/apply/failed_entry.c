@@ -13,11 +13,11 @@
  * and those from a failed entry on, if the record says that this one was never applied.
  *
  * Invariant: a record that says so is durably gone before anybody sees a state with its entry. */
+#include "guard/support/testing.h"
 #include "raftlog/apply/apply.h"
+#include "wal/disk/data_dir.h"
 
 #include <raftguard/crc32c.h>
-#include <raftguard/data_dir.h>
-#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <stdlib.h>

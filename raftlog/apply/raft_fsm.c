@@ -9,7 +9,7 @@
  *     restore()             loop     is the program's after a success, to be given to raft_free()
  *
  * Invariant: no field is read that the struct's version lacks. */
-#include "raftlog/util/util.h"
+#include "raftlog/node/node.h"
 
 #include <errno.h>
 #include <stdlib.h>

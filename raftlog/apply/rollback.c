@@ -9,9 +9,8 @@
  *
  * Invariant: a state goes into use only when every entry up to last_applied was applied to a valid
  * image or snapshot. */
+#include "guard/support/testing.h"
 #include "raftlog/apply/apply.h"
-
-#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <stdlib.h>

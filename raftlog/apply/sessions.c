@@ -23,11 +23,11 @@
  * closed without a violation. So a rewind has nothing to undo here.
  *
  * @source Ongaro 2014, section 6.3 */
+#include "guard/support/testing.h"
 #include "raftlog/apply/apply.h"
 
 #include <raftguard/crc32c.h>
 #include <raftguard/failpoint.h>
-#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <stdlib.h>

@@ -12,9 +12,8 @@
  * Invariant: a file gets its name only when every byte was read and every slot checked with no
  * violation in between. Any violation thaws the state before the rollback, and the snapshot is
  * abandoned. */
+#include "guard/support/testing.h"
 #include "raftlog/apply/apply.h"
-
-#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <stdlib.h>

@@ -15,7 +15,7 @@
 
 #include "guard/window/window.h"
 
-#include <raftguard/testing.h>
+#include "guard/support/testing.h"
 
 /* Without page checksums, a scrub checks this many bytes of each arena, unless it is told less. */
 #define CANARY_BYTES ((size_t)256 << 10)

@@ -5,10 +5,9 @@
  * The log is a ring of entries, with a hash table that counts the references to each:
  *
  *     entries[front] has index offset + 1  ...  entries[back - 1] has the last index */
+#include "guard/support/testing.h"
 #include "raftlog/libraft/libraft.h"
 #include "raftlog/libraft/workarounds.h"
-
-#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <string.h>

@@ -5,7 +5,7 @@
 #define RGUARD_RAFTLOG_ACCESS_H
 
 #include "raftlog/libraft/version.h"
-#include "raftlog/util/util.h"
+#include "raftlog/node/node.h"
 
 /* Returns RAFT_FOLLOWER, RAFT_CANDIDATE, RAFT_LEADER or RAFT_UNAVAILABLE. */
 static inline int rguard__role(const struct raft *r)

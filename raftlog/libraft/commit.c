@@ -7,9 +7,8 @@
  *
  * Tests: tests/unit/test_workarounds.c, test_commit.c, and
  * tests/sim/schedules/{d11,figure8,d13}.sched. */
+#include "guard/support/testing.h"
 #include "raftlog/libraft/workarounds.h"
-
-#include <raftguard/testing.h>
 
 #include <string.h>
 #include <sys/param.h>

@@ -1,9 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Tells libraft what to do: start, step down, campaign, change members. Where libraft
  * has no call for that, it is handed a message that has the effect. */
+#include "guard/support/testing.h"
 #include "raftlog/libraft/workarounds.h"
-
-#include <raftguard/testing.h>
 
 #include <stdio.h>
 

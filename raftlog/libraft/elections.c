@@ -9,9 +9,8 @@
  *
  * Tests: tests/unit/test_workarounds.c, and the schedules of the same numbers in
  * tests/sim/schedules. */
+#include "guard/support/testing.h"
 #include "raftlog/libraft/workarounds.h"
-
-#include <raftguard/testing.h>
 
 #include <stdlib.h>
 

@@ -1,9 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The five hooks through which replica/ drives libraft. Each shows which workarounds run there,
  * and in which order. */
+#include "guard/support/testing.h"
 #include "raftlog/libraft/workarounds.h"
-
-#include <raftguard/testing.h>
 
 #include <sys/param.h>
 

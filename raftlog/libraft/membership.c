@@ -9,7 +9,7 @@
  * tests/sim/schedules. */
 #include "raftlog/libraft/workarounds.h"
 
-#include <raftguard/testing.h>
+#include "guard/support/testing.h"
 
 /* ---- D15: members that were never committed stay in force ------------------------------------ */
 

@@ -6,9 +6,8 @@
  *
  * Invariant: a staged command knows its index, and gets that one in the same term, or none. So
  * whatever appends another entry calls rguard__staged_append() first. */
+#include "guard/support/testing.h"
 #include "raftlog/libraft/workarounds.h"
-
-#include <raftguard/testing.h>
 
 #include <sys/param.h>
 

@@ -21,9 +21,8 @@
  *
  * @source etcd-io/raft tracker/progress.go, for probing and the window.
  * Tests: tests/unit/test_flow_control.c, test_rejoin.c. */
+#include "guard/support/testing.h"
 #include "raftlog/libraft/workarounds.h"
-
-#include <raftguard/testing.h>
 
 #include <sys/param.h>
 

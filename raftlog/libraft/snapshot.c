@@ -6,9 +6,8 @@
  * it only counts as a sign of life (D29).
  *
  * Tests: tests/unit/test_workarounds.c, test_raft_io.c, tests/integration/test_large_snapshot.c. */
+#include "guard/support/testing.h"
 #include "raftlog/libraft/workarounds.h"
-
-#include <raftguard/testing.h>
 
 #include <string.h>
 

@@ -3,7 +3,7 @@
 #ifndef RGUARD_RAFTLOG_ADMIT_H
 #define RGUARD_RAFTLOG_ADMIT_H
 
-#include "raftlog/util/util.h"
+#include "raftlog/node/node.h"
 
 /* Registers group @o->group on @o->host. Overwrites the options in @o that the host decides, and
  * fills @seams, the replica's replaceable I/O functions, so that it uses the host's log and

@@ -1,9 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The channel of one group. It has no socket and no timer of its own: what the replica asks for
  * is noted, and done in the host's next loop step. */
+#include "guard/support/testing.h"
 #include "raftlog/multiraft/multiraft.h"
-
-#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <stdlib.h>

@@ -1,14 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Opens and closes a multi-Raft host, admits replicas to it, and keeps its directory. After a
  * failed open nothing is left open. */
+#include "guard/support/testing.h"
 #include "raftlog/multiraft/admit.h"
 #include "raftlog/multiraft/multiraft.h"
 #include "raftlog/multiraft/replay.h"
+#include "raftlog/node/defaults.h"
 #include "raftlog/storage/group.h"
-#include "raftlog/util/defaults.h"
-
-#include <raftguard/data_dir.h>
-#include <raftguard/testing.h>
+#include "wal/disk/data_dir.h"
 
 #include <dirent.h>
 #include <errno.h>

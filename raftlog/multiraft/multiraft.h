@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The multi-Raft host runs many groups in one process. It implements the seams of each replica:
- * the log is the group's share of one shared log (shared.h), and the channel is a struct group.
+ * the log is the group's share of one shared log (wal/shared/interface.h), and the channel is a struct group.
  * The host knows nothing of replica/.
  *
  *     host.c        opens and closes the host, admits replicas, and keeps the directory
@@ -21,9 +21,9 @@
 #include "raftlog/net/status.h"
 #include "raftlog/storage/repair.h"
 #include "raftlog/watchdog/watchdog.h"
+#include "wal/shared/interface.h"
 
 #include <raftguard/host.h>
-#include <raftguard/shared.h>
 
 #include <limits.h>
 #include <sys/queue.h>

@@ -11,9 +11,8 @@
  *
  * Invariant: a replica that wakes sends MESSAGE_WAKE to those that it quiesced with, so none
  * stays quiesced alone. */
+#include "guard/support/testing.h"
 #include "raftlog/multiraft/multiraft.h"
-
-#include <raftguard/testing.h>
 
 #include <sys/param.h>
 

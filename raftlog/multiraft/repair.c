@@ -7,15 +7,15 @@
  *     while it runs  the scrub finds damage, and compaction copies the log past it
  *
  * Invariant: the host deletes nothing that it gives up. That goes into a folder "quarantine-N". */
+#include "guard/support/testing.h"
 #include "guard/violation/crash.h"
 #include "raftlog/multiraft/admit.h"
 #include "raftlog/multiraft/multiraft.h"
 #include "raftlog/storage/group.h"
 #include "raftlog/storage/snapshot.h"
+#include "wal/disk/data_dir.h"
 
-#include <raftguard/data_dir.h>
 #include <raftguard/failpoint.h>
-#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <fcntl.h>

@@ -3,9 +3,8 @@
  * the groups' messages into one batch for each neighbour, and delivers the batches that arrive.
  *
  *     group --post--> waiting --votes are durable--> leaving --> channel --> deliver --> group */
+#include "guard/support/testing.h"
 #include "raftlog/multiraft/multiraft.h"
-
-#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <inttypes.h>

@@ -11,9 +11,9 @@
  * invalid; version 1 has no id. Until a HELLO has come, nothing longer than a HELLO or a membership
  * query is accepted. */
 #include "raftlog/net/codec.h"
+#include "guard/support/testing.h"
 
 #include <raftguard/crc32c.h>
-#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <stdlib.h>

@@ -9,9 +9,9 @@
 #include "raftlog/net/transport.h"
 
 #include "guard/support/support.h"
+#include "guard/support/testing.h"
 
 #include <raftguard/failpoint.h>
-#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <signal.h>

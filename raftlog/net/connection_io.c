@@ -12,10 +12,10 @@
  *
  * A large frame is encrypted one slice at a time, as the socket takes it. So a snapshot needs no
  * second buffer and does not hold up the loop. Later frames wait for it. */
+#include "guard/support/testing.h"
 #include "raftlog/net/transport.h"
 
 #include <raftguard/failpoint.h>
-#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <stdlib.h>

@@ -9,9 +9,8 @@
  *
  * Invariant: a peer's descriptor stays open as long as the channel does, because a signal handler
  * on any thread may be using it. Only the socket that it refers to is replaced. */
+#include "guard/support/testing.h"
 #include "raftlog/net/transport.h"
-
-#include <raftguard/testing.h>
 
 #include <fcntl.h>
 #include <string.h>

@@ -19,10 +19,10 @@
  *     datagram = {magic u64, sender u64, boot nonce u64}
  *
  * The datagram has no MAC, because a forged one can do no more than hide that UDP is blocked. */
+#include "guard/support/testing.h"
 #include "raftlog/net/transport.h"
 
 #include <raftguard/failpoint.h>
-#include <raftguard/testing.h>
 
 #include <inttypes.h>
 #include <stdlib.h>

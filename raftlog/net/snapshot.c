@@ -6,9 +6,9 @@
  * A chunk's CRC is computed where it is read from the disk, long before the CRC of its frame, so it
  * also covers the time that the chunk spends in memory. */
 #include "raftlog/net/snapshot.h"
+#include "guard/support/testing.h"
 
 #include <raftguard/crc32c.h>
-#include <raftguard/testing.h>
 
 #include <errno.h>
 

@@ -10,10 +10,10 @@
 #include "raftlog/net/status.h"
 
 #include "guard/support/output.h"
+#include "guard/support/testing.h"
 #include "guard/violation/restart.h"
 
 #include <raftguard/credentials.h>
-#include <raftguard/testing.h>
 
 #include <inttypes.h>
 #include <stdarg.h>

@@ -15,7 +15,7 @@
 #ifndef RGUARD_RAFTLOG_NET_STATUS_H
 #define RGUARD_RAFTLOG_NET_STATUS_H
 
-#include "raftlog/util/util.h"
+#include "raftlog/node/node.h"
 
 #define RGUARD_STATUS_REQUEST_BYTES (104u + RGUARD_MAX_ADDRESS)
 #define RGUARD_STATUS_FIRST_LINE    "raftguard-status 1\n"

@@ -6,8 +6,7 @@
  *
  * Invariant: a handshake succeeds only if both ends are authenticated. */
 #include "raftlog/net/tls.h"
-
-#include <raftguard/testing.h>
+#include "guard/support/testing.h"
 
 #include <errno.h>
 #include <openssl/err.h>

@@ -10,7 +10,7 @@
 #ifndef RGUARD_RAFTLOG_TLS_H
 #define RGUARD_RAFTLOG_TLS_H
 
-#include "raftlog/util/util.h"
+#include "raftlog/node/node.h"
 
 #include <raftguard/credentials.h>
 

@@ -3,9 +3,8 @@
  *
  * A key file has one or two lines of 64 hexadecimal digits, and only its owner and its group may access it. Blank
  * lines and lines that begin with # are ignored. */
+#include "guard/support/testing.h"
 #include "raftlog/net/tls.h"
-
-#include <raftguard/testing.h>
 
 #include <ctype.h>
 #include <errno.h>

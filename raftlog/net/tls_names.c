@@ -12,9 +12,8 @@
  *
  * Invariant: a caller whose domains only overlap is accepted only if the node that was last dialled
  * for some member had such domains. So a cluster whose members all have the same domains admits no other. */
+#include "guard/support/testing.h"
 #include "raftlog/net/tls.h"
-
-#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <openssl/x509v3.h>

@@ -13,9 +13,9 @@
 #include "raftlog/net/tls.h"
 
 #include "guard/support/support.h"
+#include "guard/support/testing.h"
 
 #include <raftguard/crc32c.h>
-#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <fcntl.h>

@@ -6,8 +6,7 @@
  * freed only after the last of them has ended. */
 #include "raftlog/net/transport.h"
 #include "guard/support/hash.h"
-
-#include <raftguard/testing.h>
+#include "guard/support/testing.h"
 
 #include <errno.h>
 #include <stdlib.h>

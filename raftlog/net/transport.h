@@ -20,7 +20,7 @@
 #include "raftlog/net/codec.h"
 #include "raftlog/net/probe.h"
 #include "raftlog/net/tls.h"
-#include "raftlog/util/address.h"
+#include "raftlog/node/address.h"
 
 #include <uv.h>
 

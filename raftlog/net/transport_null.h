@@ -3,7 +3,7 @@
 #ifndef RGUARD_RAFTLOG_NET_TRANSPORT_NULL_H
 #define RGUARD_RAFTLOG_NET_TRANSPORT_NULL_H
 
-#include <raftguard/channel.h>
+#include "raftlog/node/channel.h"
 
 /* Returns a channel without sockets, peers or events. It serves only a replica that is never
  * started, or the host of such replicas. Closing it does nothing, and never calls back. */

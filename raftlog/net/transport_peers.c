@@ -6,10 +6,10 @@
  *
  * An outgoing connection opens with a HELLO frame. When it ends, the peer is dialled again after a
  * pause, which doubles while the attempts fail. A peer that connects is dialled back at once. */
+#include "guard/support/testing.h"
 #include "raftlog/net/transport.h"
 
 #include <raftguard/failpoint.h>
-#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <string.h>

@@ -3,10 +3,10 @@
  * the check of addresses.
  *
  * Invariant: without TLS, the transport uses only loopback addresses. */
+#include "guard/support/testing.h"
 #include "raftlog/net/transport.h"
 
 #include <raftguard/crc32c.h>
-#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <stdarg.h>

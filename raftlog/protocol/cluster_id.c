@@ -9,11 +9,11 @@
  *
  * Invariant: node->member always equals what is on the disk, and a stored cluster id
  * never changes. */
+#include "guard/support/testing.h"
 #include "raftlog/protocol/protocol.h"
 #include "wal/repair/member.h"
 
 #include <raftguard/crc32c.h>
-#include <raftguard/testing.h>
 
 #define CONTROL_MAGIC 0x5359415352475252ULL /* The bytes spell "RRGRSAYS". */
 

@@ -35,9 +35,8 @@
  * majority has lost theirs. Then there is a new cluster, and a node that comes back later with the
  * old cluster's data is refused. */
 #include "guard/support/hash.h"
+#include "guard/support/testing.h"
 #include "raftlog/protocol/protocol.h"
-
-#include <raftguard/testing.h>
 
 #include <stdio.h>
 #include <sys/param.h>

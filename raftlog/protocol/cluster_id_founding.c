@@ -10,7 +10,7 @@
  *                                              writes the first entry, as in any bootstrap
  *     is elected, and sends the snapshot       installs it, and has no vote floor any more
  *
- * So the other nodes are recovering members (util/vote_floor.h) that lack the end of the log, and
+ * So the other nodes are recovering members (node/vote_floor.h) that lack the end of the log, and
  * the rest is Raft. The source waits for all of them, and not for a majority, so that of two nodes
  * that both offer a state neither founds a cluster.
  *
@@ -18,11 +18,11 @@
  *
  * Invariant: the offer ends with the source's first vote. Before that nobody has led, so a node
  * that takes the offer cannot have lost a vote or an entry of this cluster. */
+#include "guard/support/testing.h"
 #include "raftlog/protocol/protocol.h"
+#include "wal/disk/data_dir.h"
 
-#include <raftguard/data_dir.h>
 #include <raftguard/failpoint.h>
-#include <raftguard/testing.h>
 
 static const struct rguard_log_end first_state = {RGUARD_FIRST_STATE_TERM,
                                                   RGUARD_FIRST_STATE_INDEX};

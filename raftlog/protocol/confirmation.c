@@ -6,9 +6,8 @@
  *
  * Invariant: only a digest at that very entry confirms a snapshot. Agreement at an earlier entry says
  * nothing about it, and by a later one the wrong data may have been overwritten. */
+#include "guard/support/testing.h"
 #include "raftlog/protocol/protocol.h"
-
-#include <raftguard/testing.h>
 
 #include <limits.h>
 

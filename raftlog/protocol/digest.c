@@ -15,9 +15,9 @@
  * A peer that has not applied that far replies with its newest digest, and replies again when it
  * has reached the index. A peer that no longer remembers the digest says so. Queries may be lost,
  * so they are repeated when RGUARD_TIMER_PROBE fires. */
+#include "guard/support/testing.h"
 #include "raftlog/protocol/protocol.h"
 
-#include <raftguard/testing.h>
 #include <raftguard/trace.h>
 
 #include <inttypes.h>

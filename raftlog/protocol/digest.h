@@ -4,8 +4,8 @@
 #ifndef RGUARD_RAFTLOG_PROTOCOL_DIGEST_H
 #define RGUARD_RAFTLOG_PROTOCOL_DIGEST_H
 
+#include "raftlog/node/node.h"
 #include "raftlog/protocol/tally.h"
-#include "raftlog/util/util.h"
 
 struct rguard_peers;
 

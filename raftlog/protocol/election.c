@@ -2,7 +2,7 @@
 /* Lets a candidate ask for votes while it writes its own. election.h states the rules. */
 #include "raftlog/protocol/election.h"
 
-#include <raftguard/testing.h>
+#include "guard/support/testing.h"
 
 /* A RequestVoteResult without a boot nonce has this many bytes. */
 #define RESULT_BYTES 16u

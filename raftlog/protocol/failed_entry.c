@@ -8,7 +8,7 @@
  * one tries the entry again. */
 #include "raftlog/protocol/protocol.h"
 
-#include <raftguard/testing.h>
+#include "guard/support/testing.h"
 
 #define REPORT_BYTES 32u
 

@@ -5,8 +5,8 @@
 #ifndef RGUARD_RAFTLOG_PROTOCOL_FAILED_ENTRY_H
 #define RGUARD_RAFTLOG_PROTOCOL_FAILED_ENTRY_H
 
+#include "raftlog/node/node.h"
 #include "raftlog/protocol/tally.h"
-#include "raftlog/util/util.h"
 
 struct rguard_peers;
 

@@ -41,12 +41,12 @@
  * of its own. The key for that is prepared with the MAC, and is all zeros without TLS. */
 /* Only the functions of OpenSSL that it calls deprecated allocate nothing. */
 #define OPENSSL_SUPPRESS_DEPRECATED
+#include "guard/support/testing.h"
 #include "raftlog/protocol/protocol.h"
 #include "raftlog/watchdog/watchdog.h"
 
 #include <raftguard/crc32c.h>
 #include <raftguard/failpoint.h>
-#include <raftguard/testing.h>
 #include <raftguard/trace.h>
 
 #include <errno.h>

@@ -39,7 +39,7 @@
 #include "raftlog/protocol/protocol.h"
 #include "wal/repair/member.h"
 
-#include <raftguard/testing.h>
+#include "guard/support/testing.h"
 
 #define HANDSHAKE_BYTES 64u
 #define MAX_RANGE       0x10000u /* A range query covers at most this many records. */

@@ -3,7 +3,7 @@
 #ifndef RGUARD_RAFTLOG_PROTOCOL_HEALTH_H
 #define RGUARD_RAFTLOG_PROTOCOL_HEALTH_H
 
-#include "raftlog/util/util.h"
+#include "raftlog/node/node.h"
 
 /* Returns what is known about node @id, which may be this node's own. The result is all zero if
  * nothing is known. */

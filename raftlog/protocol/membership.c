@@ -13,10 +13,9 @@
  *
  *     flags u32 (1 joins, 2 final, 4 moving), length of members u32,
  *     cluster, last_term, last_index, echo u64, members (rguard__conf_encode) */
+#include "guard/support/testing.h"
 #include "raftlog/protocol/protocol.h"
-
-#include <raftguard/data_dir.h>
-#include <raftguard/testing.h>
+#include "wal/disk/data_dir.h"
 
 #include <errno.h>
 #include <inttypes.h>

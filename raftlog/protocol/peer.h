@@ -32,7 +32,7 @@
 #define RGUARD_CAN_READ_INDEX 262144u
 /* The node supports free space reports (disk_full.c) and ReadIndex rounds (read_index.c). */
 #define RGUARD_CAN_DISK_FULL 512u
-/* The node loads a snapshot between an entry and its rejection (util/failed_entry.h). */
+/* The node loads a snapshot between an entry and its rejection (node/failed_entry.h). */
 #define RGUARD_CAN_OBEYED 8388608u
 #define RGUARD_CAN_REPAIR 1024u /* The node supports repair messages (net/repair.h). */
 /* The node can help to found a cluster from another node's state (cluster_id_founding.c). */

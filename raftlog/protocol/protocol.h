@@ -48,7 +48,7 @@ enum {
     RGUARD_CONTROL_RETURNED_OF_TWO = 3,
     RGUARD_CONTROL_PROPOSED_ID = 4, /* The leader proposes a as the cluster's id. */
     RGUARD_CONTROL_REPLACE = 5, /* Non-voter b, which the next entry promotes, replaces voter a. */
-    /* The entry at index a, of term b, is applied as nothing (util/failed_entry.h). */
+    /* The entry at index a, of term b, is applied as nothing (node/failed_entry.h). */
     RGUARD_CONTROL_REJECT = 6
 };
 
@@ -227,7 +227,7 @@ struct rguard_peers
 /* ---- cluster_id.c ---------------------------------------------------------------------------- */
 
 /* Loads from the directory the cluster id, whether this node is recovering from a loss of data, and
- * its vote floor (util/vote_floor.h). Returns 0 or a negative error. The functions below that
+ * its vote floor (node/vote_floor.h). Returns 0 or a negative error. The functions below that
  * change these write to the disk at once, and end the process if that fails. */
 int rguard__identity_open(struct rguard_peers *ps);
 /* Tells whether this node is as good as new: it has no damage, no cluster id, no vote, and at most
@@ -245,7 +245,7 @@ void rguard__identity_remember_others(struct rguard_peers *ps);
  * proposed id or a bootstrap token; the upper 32 bits identify the bootstrap. */
 bool rguard__same_founders(uint64_t a, uint64_t b);
 /* Stores that this node may have lost everything, term and vote included. It is a recovering member
- * without a vote from then on (rule 5 of util/vote_floor.h). */
+ * without a vote from then on (rule 5 of node/vote_floor.h). */
 void rguard__identity_mark_lost(struct rguard_peers *ps);
 /* Stores that this empty node belongs to the cluster with the id @cluster, and lacks its log up to
  * @end. It is a recovering member with that vote floor from then on. */
@@ -404,7 +404,7 @@ void rguard__floor_check(struct rguard_peers *ps);
  * members are back after their loss of data. */
 void rguard__floor_process(struct rguard_peers *ps);
 /* After a loss of data, asks the peers where their logs end, which may let this node vote sooner
- * (rule 4 of util/vote_floor.h). On a leader, announces again the return of each recovering member
+ * (rule 4 of node/vote_floor.h). On a leader, announces again the return of each recovering member
  * that has missed the entry which said so. */
 void rguard__floor_tick(struct rguard_peers *ps);
 

@@ -4,16 +4,16 @@
  *
  * Invariant: libraft sees a received command only after the checksum in its envelope has been
  * verified. A message with a damaged command is dropped and counted. */
+#include "guard/support/testing.h"
 #include "raftlog/protocol/election.h"
 #include "raftlog/protocol/protocol.h"
 
 #include <raftguard/failpoint.h>
-#include <raftguard/testing.h>
 
 /* ---- sending --------------------------------------------------------------------------------- */
 
 /* Returns the commit index for a frame that ends after @n entries of @a. The follower must not
- * apply a rejected entry before it has the rejection (rule 2 of util/failed_entry.h). */
+ * apply a rejected entry before it has the rejection (rule 2 of node/failed_entry.h). */
 static uint64_t commit_to_tell(const struct rguard_peers *ps, const struct raft_append_entries *a,
                                unsigned n)
 {

@@ -21,7 +21,7 @@
  * is asked, and when. */
 #include "raftlog/protocol/protocol.h"
 
-#include <raftguard/testing.h>
+#include "guard/support/testing.h"
 
 enum { ROUND = 1, ACK = 2, ROUND_BYTES = 24, QUERY_BYTES = 32 };
 
@@ -62,7 +62,7 @@ static bool is_majority(const struct rguard_peers *ps, unsigned others)
 }
 
 /* Tells whether this node may confirm a leader. It may not if it has lost its term and vote,
- * because it may have forgotten a later term (rule 5 of util/vote_floor.h). */
+ * because it may have forgotten a later term (rule 5 of node/vote_floor.h). */
 static bool may_confirm(const struct rguard_peers *ps)
 {
     return rguard__counts_for_commit(ps->node) || RGUARD_TEST_OFF("read_floor");
@@ -298,7 +298,7 @@ static void on_query(struct rguard_peers *ps, struct rguard_peer_state *c, const
 /* Tells whether followers may be given the commit index. They are not while this leader's engine
  * waits at an entry: a follower that has applied the entry since it reported a failure would show a
  * result that may yet be rejected (replica/failed_entry/reject.c). Nor are they if the index is between an entry
- * and its rejection, because they commit up to it (rule 2 of util/failed_entry.h). */
+ * and its rejection, because they commit up to it (rule 2 of node/failed_entry.h). */
 static bool may_answer(const struct rguard_peers *ps)
 {
     const uint64_t committed = rguard__committed(ps->raft);

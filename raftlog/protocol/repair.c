@@ -5,9 +5,9 @@
  * The handshake cannot compare a damaged log with a peer's, so every repair message carries its
  * sender's cluster id. */
 #include "raftlog/protocol/repair.h"
+#include "guard/support/testing.h"
 
 #include <raftguard/crc32c.h>
-#include <raftguard/testing.h>
 
 #include <stdlib.h>
 #include <string.h>

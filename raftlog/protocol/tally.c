@@ -2,7 +2,7 @@
 /* Counts digests. tests/model/divergence.pml checks the thresholds for three voters. */
 #include "raftlog/protocol/tally.h"
 
-#include <raftguard/testing.h>
+#include "guard/support/testing.h"
 
 void rguard__tally_add(struct rguard_tally *t, struct rguard_digest_reply reply, uint64_t own)
 {

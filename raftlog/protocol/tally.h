@@ -4,7 +4,7 @@
 #ifndef RGUARD_RAFTLOG_PROTOCOL_TALLY_H
 #define RGUARD_RAFTLOG_PROTOCOL_TALLY_H
 
-#include "raftlog/channel.h"
+#include "raftlog/node/channel.h"
 
 #include <stdbool.h>
 

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* How a replica gets rid of its vote floor: rules 3 to 5 of util/vote_floor.h.
+/* How a replica gets rid of its vote floor: rules 3 to 5 of node/vote_floor.h.
  *
  * RULE 4. The node asks its peers where their logs end. An entry that was committed with its help
  * is in the log of every leader of its term or a later one, and in the longest log among all other
@@ -16,7 +16,7 @@
  * the one that has not forgotten has everything, so the entry counts as soon as it is stored. */
 #include "raftlog/protocol/repair.h"
 
-#include <raftguard/testing.h>
+#include "guard/support/testing.h"
 
 /* ---- rule 4: where the others' logs end ------------------------------------------------------ */
 

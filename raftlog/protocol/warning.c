@@ -5,10 +5,10 @@
  *     datagram = {magic, group, sender, boot nonce, serial u64, warning, SHA-256(key | all that)}
  *
  * Invariant: a datagram is accepted once, and only from the latest process of a member. */
+#include "guard/support/testing.h"
 #include "raftlog/protocol/protocol.h"
 
 #include <raftguard/crc32c.h>
-#include <raftguard/testing.h>
 
 #include <openssl/crypto.h>
 #include <openssl/sha.h>

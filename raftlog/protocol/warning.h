@@ -8,8 +8,8 @@
 
 #include "guard/violation/diagnosis.h"
 #include "guard/violation/modules.h"
+#include "raftlog/node/channel.h"
 
-#include <raftguard/channel.h>
 #include <raftguard/guard.h>
 
 /* A warning names this many of the functions that were running. */

@@ -12,7 +12,7 @@
  * engine has used a tenth of the election timeout. That time is not held against the peers.
  *
  * Invariant: a commit index is used only if the log has all entries of the message that named it. It
- * does not hold without them, since one may reject an earlier entry (util/failed_entry.h).
+ * does not hold without them, since one may reject an earlier entry (node/failed_entry.h).
  *
  * Invariant: once a follower has been behind for an election timeout, the number of entries that
  * wait no longer grows. A slow engine then holds up replication, instead of filling the memory. */

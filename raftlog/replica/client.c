@@ -9,9 +9,9 @@
 #include "raftlog/replica/replica.h"
 
 #include "guard/support/sanitizers.h"
+#include "guard/support/testing.h"
 
 #include <raftguard/failpoint.h>
-#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <stdlib.h>

@@ -13,9 +13,8 @@
  *
  * The free space is an estimate. An append that finds no space after all waits in the log, as for a
  * slow disk, so libraft never hears of a failure (its defects D1 and D2). */
+#include "guard/support/testing.h"
 #include "raftlog/replica/replica.h"
-
-#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <sys/param.h>

@@ -1,11 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The channel calls this file for every event of the loop: frames, handover messages, connections
  * and timers. Each event goes to the module that handles it; for frames, a table says which. An event that may enter libraft runs as a loop step (loop.c). */
+#include "guard/support/testing.h"
 #include "raftlog/replica/recovery/bundle.h"
 #include "raftlog/replica/replica.h"
 #include "raftlog/replica/report/report.h"
-
-#include <raftguard/testing.h>
 
 #include <string.h>
 

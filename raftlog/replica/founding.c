@@ -16,12 +16,12 @@
  * next start removes snapshot and marker, and begins again. */
 #include "raftlog/replica/founding.h"
 
+#include "guard/support/testing.h"
 #include "raftlog/apply/durable.h"
 #include "raftlog/storage/snapshot.h"
+#include "wal/disk/data_dir.h"
 
-#include <raftguard/data_dir.h>
 #include <raftguard/failpoint.h>
-#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <fcntl.h>

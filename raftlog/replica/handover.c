@@ -10,9 +10,8 @@
  * A leader whose majority depends on a recovering voter does not hand over, but fails its requests.
  *
  * loop.c lists the other reasons for a handover, and protocol/handover.c has the message. */
+#include "guard/support/testing.h"
 #include "raftlog/replica/replica.h"
-
-#include <raftguard/testing.h>
 
 #include <sys/param.h>
 

@@ -21,11 +21,11 @@
  *     a follower cannot use its snapshots     snapshot/complaints.c
  *     it has been removed                     here
  *     the program asks, or closes it          client.c, membership.c, open.c */
+#include "guard/support/testing.h"
 #include "raftlog/replica/recovery/bundle.h"
 #include "raftlog/replica/replica.h"
 
 #include <raftguard/failpoint.h>
-#include <raftguard/testing.h>
 #include <raftguard/trace.h>
 
 /* A loop step makes at most this many passes over its pending work. A timer continues with the

@@ -11,9 +11,8 @@
  * replacement is two. For example, "3 by 4" appends a control entry that says so together with the
  * promotion of 4, and then removes 3. A new leader whose last configuration follows such an entry
  * carries out the removal. */
+#include "guard/support/testing.h"
 #include "raftlog/replica/replica.h"
-
-#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <inttypes.h>

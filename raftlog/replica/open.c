@@ -6,10 +6,10 @@
 #include "raftlog/replica/recovery/bundle.h"
 
 #include "failpoints/control/env.h"
+#include "guard/support/testing.h"
 #include "raftlog/storage/bundle.h"
+#include "wal/disk/data_dir.h"
 
-#include <raftguard/data_dir.h>
-#include <raftguard/testing.h>
 #include <raftguard/trace.h>
 
 #include <errno.h>

@@ -1,11 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* A replica's options are accepted from a program that was compiled for any release. They are checked, and
  * given their defaults. */
+#include "guard/support/words.h"
 #include "raftlog/multiraft/admit.h"
+#include "raftlog/node/defaults.h"
 #include "raftlog/replica/replica.h"
-#include "raftlog/util/defaults.h"
-
-#include <raftguard/words.h>
 
 #include <errno.h>
 #include <limits.h>

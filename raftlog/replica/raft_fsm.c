@@ -11,11 +11,11 @@
  * has its own window and its own check, so a fault names its entry, nothing before it is undone, and a
  * proposer sees the state just after its own entry. */
 #include "guard/support/support.h"
+#include "guard/support/testing.h"
 #include "raftlog/apply/durable.h"
 #include "raftlog/replica/replica.h"
 
 #include <raftguard/failpoint.h>
-#include <raftguard/testing.h>
 #include <raftguard/trace.h>
 
 #include <errno.h>

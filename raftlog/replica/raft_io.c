@@ -5,10 +5,10 @@
  * Invariant: libraft is never told of a failed write. After two of them, version 0.15 truncates at
  * an index that is gone, and crashes. The process ends instead (state.c), and a full disk is waited
  * for (disk_full.c). */
+#include "guard/support/testing.h"
 #include "raftlog/replica/replica.h"
 
 #include <raftguard/failpoint.h>
-#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <stdio.h>

@@ -6,11 +6,11 @@
  *
  * libraft is never told at once that a send has failed, because version 0.15 frees an AppendEntries
  * twice if the answer to it cannot be sent. */
+#include "guard/support/testing.h"
 #include "raftlog/protocol/election.h"
 #include "raftlog/replica/replica.h"
 
 #include <raftguard/failpoint.h>
-#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <stdlib.h>
@@ -271,7 +271,7 @@ void rguard__deliver(rguard_replica *rep, struct raft_message *m)
 }
 
 /* Returns true for a RequestVote whose log ends before this node's vote floor, and so may lack
- * entries that this node has acknowledged and lost (util/vote_floor.h). It also does for a granted
+ * entries that this node has acknowledged and lost (node/vote_floor.h). It also does for a granted
  * vote if this node may no longer campaign, as when it was rolled back while it was a candidate. */
 static bool is_barred_vote(const rguard_replica *rep, const struct raft_message *m)
 {

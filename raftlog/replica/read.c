@@ -10,9 +10,8 @@
  * Invariant: a read succeeds only with a read index that was requested after the read arrived, and
  * on a state that has reached that index and that clients may see. Whatever was accepted is
  * answered exactly once, and never inside the call that made it. */
+#include "guard/support/testing.h"
 #include "raftlog/replica/replica.h"
-
-#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <stdlib.h>

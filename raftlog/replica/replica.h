@@ -390,7 +390,7 @@ void rguard__before_receiving(rguard_replica *rep, struct raft_message *m);
 /* Returns 0 if this replica leads and is fit to take a request, whether it is blocked or not, and
  * otherwise the error for the program. */
 int rguard__may_lead_requests(const rguard_replica *rep);
-/* Brings the engine's state (util/state.h) up to date, since libraft passes some entries without
+/* Brings the engine's state (node/state.h) up to date, since libraft passes some entries without
  * telling the replica. Call it before the state is read or saved. */
 void rguard__engine_review(rguard_replica *rep);
 /* Asserts what holds between two loop steps. Test builds call it after each. */

@@ -8,7 +8,7 @@ void rguard__slow_entry_begin(rguard_replica *rep, uint64_t index)
     if (rep->catch_up.applied_ms == 0) {
         rep->catch_up.applied_ms = rguard__now(&rep->node);
     }
-    /* A follower may lack the rejection of an earlier entry (rule 2 of util/failed_entry.h). */
+    /* A follower may lack the rejection of an earlier entry (rule 2 of node/failed_entry.h). */
     const bool commits =
         rguard__leads(rep->raft) && rguard__rejection_across(&rep->node.rejections, index) == NULL;
     atomic_store_explicit(&s->term, rguard__term(rep->raft), memory_order_release);

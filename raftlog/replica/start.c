@@ -6,9 +6,9 @@
 #include "raftlog/replica/founding.h"
 #include "raftlog/replica/recovery/bundle.h"
 
+#include "guard/support/testing.h"
 #include "guard/violation/restart.h"
 
-#include <raftguard/testing.h>
 #include <raftguard/trace.h>
 
 #include <errno.h>

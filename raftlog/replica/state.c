@@ -1,12 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* This file moves a replica between its recovery states, checks its invariants, and handles fatal
- * errors. The tables in util/state.c say what each state allows. Every change is recorded in the
+ * errors. The tables in node/state.c say what each state allows. Every change is recorded in the
  * trace ring, and reported as an event and a USDT probe (report/monitor.c). */
+#include "guard/support/testing.h"
 #include "raftlog/multiraft/admit.h"
 #include "raftlog/replica/replica.h"
 
 #include <raftguard/failpoint.h>
-#include <raftguard/testing.h>
 #include <raftguard/trace.h>
 
 #include <sys/param.h>

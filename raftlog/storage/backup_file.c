@@ -17,9 +17,9 @@
  * A file is valid if and only if every CRC matches, terms never fall, every command's envelope is
  * intact, and the file ends after the last entry. No length is used before its CRC is checked. */
 #include "raftlog/storage/backup_file.h"
+#include "guard/support/testing.h"
 
 #include <raftguard/crc32c.h>
-#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <stdlib.h>

@@ -12,15 +12,15 @@
  *
  * Invariant: the file `restoring` exists before any other, and until all others are durable. No
  * node starts while it exists. */
+#include "guard/support/testing.h"
+#include "guard/support/words.h"
+#include "raftlog/node/address.h"
 #include "raftlog/storage/backup_file.h"
 #include "raftlog/storage/group.h"
-#include "raftlog/util/address.h"
+#include "wal/disk/data_dir.h"
 
 #include <raftguard/crc32c.h>
-#include <raftguard/data_dir.h>
 #include <raftguard/failpoint.h>
-#include <raftguard/testing.h>
-#include <raftguard/words.h>
 
 #include <errno.h>
 #include <fcntl.h>

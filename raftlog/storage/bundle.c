@@ -4,9 +4,8 @@
  *
  * Invariant: only files that are named like bundles are removed from a data directory. */
 #include "raftlog/storage/bundle.h"
-
-#include <raftguard/data_dir.h>
-#include <raftguard/testing.h>
+#include "guard/support/testing.h"
+#include "wal/disk/data_dir.h"
 
 #include <dirent.h>
 #include <errno.h>

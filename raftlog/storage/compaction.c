@@ -21,6 +21,7 @@
  * Invariant: the entry at a snapshot's index stays in the log. Zero trailing entries mean, to
  * libraft and to trim_log(), that the snapshot came from a leader and replaces the log,
  * including any later entries that were acknowledged. */
+#include "guard/support/testing.h"
 #include "raftlog/storage/snapshot.h"
 #include "raftlog/storage/storage.h"
 #include "wal/log/segment_prealloc.h"
@@ -28,7 +29,6 @@
 
 #include <raftguard/crc32c.h>
 #include <raftguard/failpoint.h>
-#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <limits.h>

@@ -2,10 +2,9 @@
 /* Opens one group of a multi-Raft host as if its folder were a lone replica's directory. The other
  * groups' records in the shared log are read, and never changed. */
 #include "raftlog/storage/group.h"
+#include "wal/disk/data_dir.h"
 #include "wal/repair/member.h"
-
-#include <raftguard/data_dir.h>
-#include <raftguard/shared.h>
+#include "wal/shared/interface.h"
 
 #include <dirent.h>
 #include <errno.h>

@@ -4,14 +4,14 @@
  * A damaged log is repaired at the open if no record is missing, or if the newest snapshot
  * covers all that are. Any other damage is left to the peers (replica/recovery/repair.c). If there is no
  * peer to ask, the log stays as it is and the node refuses to start. */
+#include "guard/support/testing.h"
 #include "raftlog/storage/group.h"
 #include "raftlog/storage/repair.h"
 #include "raftlog/storage/storage.h"
+#include "wal/disk/data_dir.h"
 #include "wal/log/meta.h"
 
-#include <raftguard/data_dir.h>
 #include <raftguard/failpoint.h>
-#include <raftguard/testing.h>
 #include <raftguard/trace.h>
 
 #include <dirent.h>

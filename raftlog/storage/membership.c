@@ -15,11 +15,11 @@
  * The new cluster has another id, so a member of the old one that comes back is refused, and its
  * data is left alone. That also makes it safe to begin from the directory of a removed member,
  * which may be the last copy. */
+#include "guard/support/testing.h"
 #include "raftlog/storage/group.h"
+#include "wal/disk/data_dir.h"
 
 #include <raftguard/backup.h>
-#include <raftguard/data_dir.h>
-#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <stdio.h>

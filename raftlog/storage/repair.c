@@ -5,11 +5,10 @@
  * The scrub reads the log, the metadata and the newest snapshot over and over at a bounded rate.
  * So it finds bit rot while memory and peers still have the data. */
 #include "raftlog/storage/repair.h"
+#include "guard/support/testing.h"
 #include "raftlog/storage/snapshot.h"
 #include "raftlog/watchdog/watchdog.h"
-
-#include <raftguard/data_dir.h>
-#include <raftguard/testing.h>
+#include "wal/disk/data_dir.h"
 
 #include <errno.h>
 #include <stdlib.h>

@@ -17,10 +17,10 @@
  * A snapshot is valid if and only if all three checksums match and the lengths add up to the
  * file. */
 #include "raftlog/storage/snapshot.h"
+#include "guard/support/testing.h"
+#include "wal/disk/data_dir.h"
 
 #include <raftguard/crc32c.h>
-#include <raftguard/data_dir.h>
-#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <fcntl.h>

@@ -7,7 +7,6 @@
 #include "raftlog/storage/storage.h"
 
 #include <raftguard/backup.h>
-#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <getopt.h>
@@ -17,6 +16,7 @@
 #include <string.h>
 #include <sys/random.h>
 
+#include "guard/support/testing.h"
 #include "guard/tool/json.h"
 
 enum { CODE_DONE = 0, CODE_FAILED = 1, CODE_UNCONFIRMED = 2, CODE_USAGE = 64 };

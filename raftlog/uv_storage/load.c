@@ -8,10 +8,9 @@
  *     no snapshot that the log can follow    everything but term and vote
  *     what is left names only this voter     the same: raft_start() would make it the leader
  *     term and vote lost; no other voter     nothing, and the start fails */
+#include "guard/support/testing.h"
 #include "raftlog/uv_storage/uv_storage.h"
-
-#include <raftguard/data_dir.h>
-#include <raftguard/testing.h>
+#include "wal/disk/data_dir.h"
 
 #include <errno.h>
 #include <fcntl.h>

@@ -2,8 +2,7 @@
 /* This is librguard-storage.so, for LD_PRELOAD. Its raft_uv_init() does what
  * rguard_storage_init() does. It has its own copy of the library, and exports nothing else. */
 #include "raftlog/uv_storage/uv_storage.h"
-
-#include <raftguard/data_dir.h>
+#include "wal/disk/data_dir.h"
 
 #include <dlfcn.h>
 #include <errno.h>

@@ -8,11 +8,10 @@
  * after any crash, and libraft replays the log.
  *
  * Invariant: without the guarded heap nothing is changed, in the struct raft or in the process. */
+#include "guard/support/testing.h"
 #include "guard/violation/restart.h"
 #include "raftlog/libraft/access.h"
 #include "raftlog/uv_storage/uv_storage.h"
-
-#include <raftguard/testing.h>
 
 #include <pthread.h>
 

@@ -6,12 +6,12 @@
  * create segments there at the start. It gets a scratch folder that exists only during these two
  * calls. */
 #include "guard/support/output.h"
+#include "guard/support/testing.h"
 #include "guard/violation/crash.h"
 #include "raftlog/storage/bundle.h"
 #include "raftlog/uv_storage/uv_storage.h"
 
 #include <raftguard/storage.h>
-#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <pthread.h>

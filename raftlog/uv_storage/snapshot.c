@@ -5,9 +5,8 @@
  * The newest two snapshots are kept, and the log from the older one on, so that a start can use
  * either. */
 #include "raftlog/storage/snapshot.h"
+#include "guard/support/testing.h"
 #include "raftlog/uv_storage/uv_storage.h"
-
-#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <stdlib.h>

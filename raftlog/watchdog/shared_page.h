@@ -7,7 +7,7 @@
 #ifndef RGUARD_RAFTLOG_SHARED_PAGE_H
 #define RGUARD_RAFTLOG_SHARED_PAGE_H
 
-#include "raftlog/util/address.h"
+#include "raftlog/node/address.h"
 
 #include <pthread.h>
 #include <stdatomic.h>

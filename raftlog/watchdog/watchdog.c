@@ -8,10 +8,9 @@
 
 #include "guard/support/sanitizers.h"
 #include "guard/support/support.h"
+#include "guard/support/testing.h"
 #include "guard/violation/restart.h"
 #include "raftlog/watchdog/shared_page.h"
-
-#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <link.h>

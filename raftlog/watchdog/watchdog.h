@@ -14,7 +14,7 @@
 #ifndef RGUARD_RAFTLOG_WATCHDOG_H
 #define RGUARD_RAFTLOG_WATCHDOG_H
 
-#include "raftlog/util/util.h"
+#include "raftlog/node/node.h"
 
 /* ---- the stall timeout ----------------------------------------------------------------------- */
 

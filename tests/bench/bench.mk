@@ -21,7 +21,7 @@ benchmarks: $(B)/bin/rguard-bench $(B)/bin/rguard-wal-compare $(B)/bin/rguard-be
 HAVE_FIU := $(call have,fiu-control.h,1)
 $(B)/obj/tests/bench/%.o: CPPFLAGS += -Iguard -Iwal $(if $(HAVE_FIU),-DRGUARD_HAVE_FIU)
 # It shares the description of the machine and the statistics with rguard-converge.
-BENCH_SRC := tests/bench/*.c examples/kv/support/resp.c guard/tool/json.c \
+BENCH_SRC := tests/bench/*.c raftlog/tool/common/resp.c guard/tool/json.c \
     $(patsubst %,raftlog/tool/converge/%.c,machine reply stats text)
 $(call program,rguard-bench,$(BENCH_SRC),$(if $(HAVE_FIU),-lfiu) -ljson-c -lm)
 

@@ -3,7 +3,7 @@
  * that fails is the simulator's. */
 #include "bench.h"
 
-#include <raftguard/disk.h>
+#include "wal/disk/interface.h"
 
 #include <errno.h>
 #include <fcntl.h>

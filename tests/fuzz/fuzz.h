@@ -2,9 +2,10 @@
 #ifndef RGUARD_FUZZ_H
 #define RGUARD_FUZZ_H
 
-#include <raftguard/testing.h>
 #include <stddef.h>
 #include <stdint.h>
+
+#include "guard/support/testing.h"
 
 /* A target decides by what it survives: a crash, a failed RGUARD_ASSERT, a hang or an allocation
  * above the cap is a finding. libFuzzer calls it, or driver.c with the files of a corpus. */

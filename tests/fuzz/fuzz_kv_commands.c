@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The input as an entry of rguard-kv and as a snapshot; then each line as a command, a second apart. */
-#include "examples/kv/arena/engine.h"
 #include "fuzz.h"
+#include "raftlog/tool/kv/arena/engine.h"
 
 #include <stdlib.h>
 #include <string.h>

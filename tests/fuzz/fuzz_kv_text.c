@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The same bytes as a users file, as the words of a change, and as a reply to MEMBER LIST. */
-#include "examples/kv/tool/connection.h"
 #include "fuzz.h"
+#include "raftlog/tool/kv/tool/connection.h"
 
 #include <stdlib.h>
 #include <string.h>

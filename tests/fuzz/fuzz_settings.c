@@ -3,10 +3,9 @@
  * the names in a certificate, and as a list of words. */
 #include "fuzz.h"
 
+#include "guard/support/words.h"
 #include "raftlog/net/tls.h"
-#include "raftlog/util/address.h"
-
-#include <raftguard/words.h>
+#include "raftlog/node/address.h"
 
 #include <openssl/x509v3.h>
 #include <string.h>

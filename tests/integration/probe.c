@@ -13,8 +13,7 @@
 
 #include <cmocka.h>
 
-#include <raftguard/testing.h>
-
+#include "guard/support/testing.h"
 #include "sh.h"
 
 static const char *argument;

@@ -211,7 +211,7 @@ class Plans(ChaosTest):
         sites = [{"name": "db/idle", "file": "db.c", "can": [], "program": "count", "hits": 0},
                  {"name": "db/signal", "file": "db.c", "can": [], "async": True},
                  {"name": "kv/apply", "file": "db.c", "can": ["overrun"]},
-                 {"name": "kv/errs", "file": "examples/kv/data/faults.c", "can": ["return"]},
+                 {"name": "kv/errs", "file": "raftlog/tool/kv/data/faults.c", "can": ["return"]},
                  {"name": "raftlog/reelect", "file": "raftlog/a.c", "can": ["return"], "program": "count", "hits": 0},
                  {"name": "raftlog/rollback", "file": "raftlog/a.c", "can": ["return"], "program": "count", "hits": 0},
                  {"name": "wal/own", "file": "db.c", "can": ["errno", "return"]},

@@ -10,7 +10,7 @@ from cluster import PATIENCE, PLAIN_BIN, TREE, Cluster, ClusterTest, Node, free_
 
 LIB = PLAIN_BIN.parent
 RUN = f"LD_LIBRARY_PATH={LIB} timeout 60"
-CXXFLAGS = f"-std=c++17 -Wall -Wextra -Werror -I{LIB}/include -I$TREE/examples/cpp"
+CXXFLAGS = f"-std=c++17 -Wall -Wextra -Werror -I{LIB}/include -I$TREE/raftlog/bindings/cpp"
 LIBS = f"-L{LIB} -Wl,--no-as-needed -lraftguard -lrguard-heap"
 
 
@@ -32,11 +32,11 @@ class MapNode(Node):
 class Languages(ClusterTest):
     def cargo(self, program):
         needs("cargo")
-        shutil.copytree(TREE / "examples/rust", ".", ignore=shutil.ignore_patterns("target", "Cargo.lock"),
-                        dirs_exist_ok=True)
-        self.shell("mkdir src/bin && cp $TREE/tests/integration/wrapper.rs src/bin && RUSTFLAGS=-Dwarnings "
+        for folder in "examples/rust", "raftlog/bindings/rust":
+            shutil.copytree(TREE / folder, folder, ignore=shutil.ignore_patterns("target", "Cargo.lock"))
+        self.shell("cd examples/rust && mkdir src/bin && cp $TREE/tests/integration/wrapper.rs src/bin && RUSTFLAGS=-Dwarnings "
                    f"RAFTGUARD_LIB_DIR={LIB} cargo build --offline --target-dir target --bin {program}")
-        return f"target/debug/{program}"
+        return f"examples/rust/target/debug/{program}"
 
     def test_the_maps_in_cpp_and_rust_form_one_cluster(self):
         needs("clang++")
@@ -79,7 +79,7 @@ class Languages(ClusterTest):
 
     def test_the_declarations_in_rust_are_those_of_the_headers(self):
         needs("rustc")
-        source = (TREE / "examples/rust/src/sys.rs").read_text()
+        source = (TREE / "raftlog/bindings/rust/src/sys.rs").read_text()
         facts = {name: name for name in re.findall(r"pub const (\w+)", source)}
         for struct, body in re.findall(r"pub struct (\w+) {(.*?)}", source, re.S):
             for field in re.findall(r"pub (?:r#)?(\w+):", body):

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Checks what examples/cpp/raftguard.hpp promises beyond the example. usage: wrapper ADDRESS ADDRESS */
+/* Checks what raftlog/bindings/cpp/raftguard.hpp promises beyond the example. usage: wrapper ADDRESS ADDRESS */
 #include "raftguard.hpp"
 
 #include <cassert>

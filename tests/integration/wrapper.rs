@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-//! Checks what examples/rust promises beyond the example. usage: wrapper ADDRESS ADDRESS
+//! Checks what the crate in raftlog/bindings/rust promises beyond the example. usage: wrapper ADDRESS ADDRESS
 
 use raftguard::{Engine, Error, Options, Service};
 use std::{env, fs::create_dir, thread, time::Duration};

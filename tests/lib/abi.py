@@ -15,7 +15,8 @@ import tempfile
 from pathlib import Path
 from xml.etree import ElementTree
 
-PRIVATE = re.search(r"^PRIVATE *:=(.*)", (Path(__file__).parents[2] / "Makefile").read_text(), re.M)[1].split()
+# Releases up to 0.4 put these headers beside the installed ones.
+PRIVATE = "data_dir.h disk.h shared.h testing.h channel.h change.h words.h".split()
 
 
 def run(*command, source=None):

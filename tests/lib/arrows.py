@@ -15,7 +15,7 @@ LAYERS = {
     "guard": "support violation memory window fault heap|tool",
     "failpoints": "language sites control tool",
     "wal": "disk log recovery repair shared",
-    "raftlog": "util libraft watchdog|net apply|storage|protocol multiraft replica|uv_storage tool",
+    "raftlog": "node libraft watchdog|net apply|storage|protocol multiraft replica|uv_storage tool",
 }
 LARGEST_CIRCLE = 3
 

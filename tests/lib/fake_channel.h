@@ -2,7 +2,7 @@
 #ifndef RGUARD_TEST_FAKE_CHANNEL_H
 #define RGUARD_TEST_FAKE_CHANNEL_H
 
-#include <raftguard/channel.h>
+#include "raftlog/node/channel.h"
 
 /* The fake channel sends nothing. Its clock is a field, timers are recorded instead of fired,
  * frames are kept for the test to inspect, and background jobs wait until the test runs them.

@@ -44,7 +44,7 @@ direction=$(
     forbid wal 'liburing' wal/disk/uring.c
     forbid raftlog 'liburing|isa-l'
     # The baseline is no example to follow: on 0.22 it cannot run without the workaround for D31.
-    forbid examples '(guard|failpoints|wal|raftlog)/' examples/kv/backend/bare.c
+    forbid examples '(guard|failpoints|wal|raftlog)/' examples/sqlite/baseline.c
 )
 for f in $direction; do complain "$f: includes a header that its layer must not use"; done
 python3 tests/lib/arrows.py "${1:-build/obj}" || bad=1
@@ -56,7 +56,7 @@ if grep -rnP "\braft->(?!data\b)|\br->($fields)\b" raftlog --exclude-dir=libraft
 fi
 
 if grep -rnP 'node(\.|->)state(\.\w+)? = ' raftlog --exclude=state.c; then
-    complain "only util/state.c changes the state of a node"
+    complain "only node/state.c changes the state of a node"
 fi
 
 # A function of more than 70 lines says why in the line above it ("/* long: ... */"); tables are exempt.
@@ -86,7 +86,7 @@ has() {
 if has g++ clang-tidy; then # its standard error only counts what it does not show
     clang-tidy --quiet --warnings-as-errors='*' --header-filter=examples \
         --checks='-*,bugprone-*,-bugprone-easily-swappable-parameters,clang-analyzer-*' \
-        $(echo "$cpp" | grep '\.cpp$') -- -std=c++17 -isystem build/include -iquote . -Iexamples/cpp 2>/dev/null || bad=1
+        $(echo "$cpp" | grep '\.cpp$') -- -std=c++17 -isystem build/include -iquote . -Iraftlog/bindings/cpp 2>/dev/null || bad=1
 fi
 if has flake8; then
     flake8 --max-line-length 120 $(echo "$others" | grep '\.py$') || bad=1
@@ -98,7 +98,7 @@ if has mypy; then
         tests/bench/cluster/*.py || bad=1
 fi
 if has rustfmt; then
-    rustfmt --check --config-path examples/rust $(echo "$others" | grep '\.rs$') || bad=1
+    rustfmt --check --config-path raftlog/bindings/rust $(echo "$others" | grep '\.rs$') || bad=1
 fi
 if has gofmt go; then
     [ -z "$(gofmt -l examples/cgo)" ] || complain "examples/cgo: not formatted (make format)"

@@ -98,7 +98,7 @@ byte led;
 #define HEAR_LEADER(j) \
     :: d_step { role[j] == LEADER && term[j] > term[i] && IS_DURABLE(i) -> follow(i, term[j]); store(i) }
 
-/* Rule 5 of raftlog/util/vote_floor.h: leader j and node k commit the entry that announces this
+/* Rule 5 of raftlog/node/vote_floor.h: leader j and node k commit the entry that announces this
  * node's return. It then counts its vote in that term as cast. */
 #define RETURN(j, k) \
     :: d_step { returning[i] && role[j] == LEADER && !returning[k] && IS_DURABLE(k) && term[k] <= term[j] && \

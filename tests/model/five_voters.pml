@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* This model has five Raft nodes under rule 5 of raftlog/util/vote_floor.h. check.sh runs it.
+/* This model has five Raft nodes under rule 5 of raftlog/node/vote_floor.h. check.sh runs it.
  *
  * With three nodes, one vote decides an election. With five, a candidate can hold the vote of a node
  * that then loses its directory, while a majority has not heard of that election. The node comes

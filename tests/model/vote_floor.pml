@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* This model has three Raft nodes under the rules of raftlog/util/vote_floor.h. check.sh runs it.
+/* This model has three Raft nodes under the rules of raftlog/node/vote_floor.h. check.sh runs it.
  *
  * Any node may campaign at any time, and a leader may count an acknowledgement long after it was
  * given. Campaigning and winning are one step, because a candidate's log does not change and a lost

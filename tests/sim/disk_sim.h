@@ -2,12 +2,13 @@
 #ifndef RGUARD_DISK_SIM_H
 #define RGUARD_DISK_SIM_H
 
-#include <raftguard/disk.h>
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 
-/* The simulated disk lives in memory and fails on purpose. It implements wal/disk.h like the real
+#include "wal/disk/interface.h"
+
+/* The simulated disk lives in memory and fails on purpose. It implements wal/disk/interface.h like the real
  * back ends, so the code under test cannot tell the difference. It uses no thread, clock or file:
  * the seed and the calls decide everything.
  *

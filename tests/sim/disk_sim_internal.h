@@ -6,8 +6,9 @@
 #include "disk_sim.h"
 #include "random.h"
 
+#include "guard/support/testing.h"
+
 #include <raftguard/crc32c.h>
-#include <raftguard/testing.h>
 
 #define SIM_SECTOR 512u
 #define SIM_NAME   64u

@@ -5,7 +5,7 @@
  * of DUMP_FILE_MAX bytes. */
 #include "dump.h"
 
-#include <raftguard/testing.h>
+#include "guard/support/testing.h"
 
 #include <inttypes.h>
 #include <stdio.h>

@@ -36,7 +36,6 @@
 #include "sim_excuse.h"
 
 #include <raft.h>
-#include <raftguard/channel.h>
 #include <raftguard/error.h>
 #include <setjmp.h>
 #include <stdbool.h>
@@ -45,7 +44,8 @@
 #include <stdio.h>
 #include <sys/types.h>
 
-#include "examples/kv/arena/engine.h"
+#include "raftlog/node/channel.h"
+#include "raftlog/tool/kv/arena/engine.h"
 
 #if defined(__SANITIZE_ADDRESS__)
 #define SIM_ASAN

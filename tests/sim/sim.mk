@@ -22,7 +22,7 @@ SIM_SRC  := $(wildcard tests/sim/sim_*.c)
 COMMIT   := $(or $(shell git describe --always --dirty --abbrev=12 2>/dev/null),unknown)
 $(call objects,$(SIM_SRC)): CPPFLAGS += -Iraftlog
 $(B)/obj/tests/sim/sim_main.o: CPPFLAGS += -DRGUARD_SIM_COMMIT='"$(COMMIT)"'
-$(call program,rguard-sim,$(SIM_SRC) $(SIM_DISK) $(addprefix examples/kv/,arena/*.c data/*.c support/resp.c))
+$(call program,rguard-sim,$(SIM_SRC) $(SIM_DISK) $(addprefix raftlog/tool/kv/,arena/*.c data/*.c) raftlog/tool/common/resp.c)
 
 # rguard-wal-oracle runs the log alone on the simulated disk.
 $(call program,rguard-wal-oracle,$(filter-out $(SIM_SRC),$(wildcard tests/sim/*.c)))

@@ -12,10 +12,9 @@
  * here is therefore a defect of libraft: the disk keeps its promises, and the network is the one
  * that guarded replicas have. */
 
-#include <raftguard/disk.h>
-
 #include "raftlog/protocol/protocol.h"
 #include "sim.h"
+#include "wal/disk/interface.h"
 
 struct bare_job;
 struct bare_send;

@@ -6,7 +6,7 @@
  *     agreement     a node that knows of a rejection has the model's state, which lacks the entry
  *                   (sim_oracle.c)
  *     order         no engine is given an entry whose rejection its node has, or could have been
- *                   sent (rules 1 and 2 of raftlog/util/failed_entry.h)
+ *                   sent (rules 1 and 2 of raftlog/node/failed_entry.h)
  *     the verdict   a result that has needed a mitigation is shown first when a majority has
  *                   computed it */
 #include "sim.h"

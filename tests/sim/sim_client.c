@@ -8,10 +8,10 @@
  * outcome is unknown, and now and then one that was rejected, with the same request id. */
 #include "sim.h"
 
-#include <raftguard/testing.h>
 #include <stdlib.h>
 #include <string.h>
 
+#include "guard/support/testing.h"
 #include "raftlog/libraft/libraft.h"
 
 #define CLIENT_TIMEOUT (400 * MS)

@@ -4,7 +4,7 @@
  * The supervisor starts such a process again, so no other oracle would notice a replica that ends
  * for nothing. An end is accepted only if
  *
- *     1. its words are those of a cause in the product's list (raftlog/util/end.h);
+ *     1. its words are those of a cause in the product's list (raftlog/node/end.h);
  *     2. the table below has a condition for that cause, and the condition holds;
  *     3. the node has not ended for that cause more often than the list allows for the faults that
  *        have struck so far.
@@ -13,7 +13,7 @@
 #include "sim_death.h"
 #include "sim.h"
 
-#include "raftlog/util/end.h"
+#include "raftlog/node/end.h"
 
 #include <string.h>
 

@@ -8,11 +8,11 @@
  * release's protections, so no directory is harmed while any node runs it. */
 #include "sim.h"
 
-#include <raftguard/testing.h>
 #include <raftguard/wal.h>
 #include <stdlib.h>
 #include <string.h>
 
+#include "guard/support/testing.h"
 #include "raftlog/protocol/protocol.h"
 #include "wal/repair/repair.h"
 

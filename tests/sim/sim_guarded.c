@@ -1,15 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* This system under test is a raftguard replica, opened as examples/kv opens it. Its disk, channel
+/* This system under test is a raftguard replica, opened as raftlog/tool/kv opens it. Its disk, channel
  * and exit are replaced through struct rguard_seams. */
 #include "sim.h"
 
 #include <errno.h>
 #include <raftguard/guard.h>
 #include <raftguard/raftlog.h>
-#include <raftguard/testing.h>
 #include <stdlib.h>
 #include <string.h>
 
+#include "guard/support/testing.h"
 #include "guard/window/window.h"
 #include "raftlog/replica/replica.h"
 #include "wal/repair/repair.h"

@@ -9,7 +9,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "raftlog/util/util.h"
+#include "raftlog/node/node.h"
 
 void oracle_init(struct world *w)
 {

@@ -6,8 +6,9 @@
  * unless a `block` step gives it some. The node then does nothing else in the meantime. */
 #include "sim.h"
 
+#include "wal/disk/interface.h"
+
 #include <errno.h>
-#include <raftguard/disk.h>
 #include <stdlib.h>
 
 struct mount_sim

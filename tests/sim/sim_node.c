@@ -8,9 +8,10 @@
  * written. A power failure leaves what was durable, and any part of the rest. */
 #include "sim.h"
 
+#include "guard/support/testing.h"
+
 #include <errno.h>
 #include <raftguard/failpoint.h>
-#include <raftguard/testing.h>
 #include <string.h>
 
 #define BOOT_TRIES 6

@@ -17,9 +17,10 @@
  * sim_model.c has the model, and sim_bug_oracle.c the properties of entries that keep failing. */
 #include "sim.h"
 
+#include "guard/support/testing.h"
+
 #include <limits.h>
 #include <raftguard/crc32c.h>
-#include <raftguard/testing.h>
 #include <stdlib.h>
 #include <string.h>
 

@@ -12,11 +12,11 @@
  * started. */
 #include "sim.h"
 
-#include <raftguard/disk.h>
 #include <raftguard/wal.h>
 #include <stdlib.h>
 #include <string.h>
 
+#include "wal/disk/interface.h"
 #include "wal/repair/repair.h"
 
 #define BATCHES 160u /* This many one-block batches fill ten segments. */

@@ -6,7 +6,7 @@
 
 #include "raftlog/replica/replica.h"
 
-#include <raftguard/testing.h>
+#include "guard/support/testing.h"
 
 static rguard_replica *replica_of(const struct node *n)
 {

@@ -6,7 +6,7 @@
 #include "dump.h"
 #include "wal_scrub.h"
 
-#include <raftguard/testing.h>
+#include "guard/support/testing.h"
 
 #include <errno.h>
 #include <stdio.h>

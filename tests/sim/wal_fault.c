@@ -3,7 +3,7 @@
  * a fault that changes nothing counts as none. */
 #include "wal_fault.h"
 
-#include <raftguard/testing.h>
+#include "guard/support/testing.h"
 
 #include <inttypes.h>
 #include <stdio.h>

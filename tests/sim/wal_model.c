@@ -3,8 +3,9 @@
  * the records were divided into batches. The oracle then checks that recovery finds them again. */
 #include "wal_model.h"
 
+#include "guard/support/testing.h"
+
 #include <raftguard/crc32c.h>
-#include <raftguard/testing.h>
 
 #include <inttypes.h>
 #include <stdio.h>

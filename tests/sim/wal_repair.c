@@ -3,8 +3,9 @@
  * of the newest state. */
 #include "wal_repair.h"
 
+#include "guard/support/testing.h"
+
 #include <raftguard/crc32c.h>
-#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <inttypes.h>

@@ -9,7 +9,7 @@
  */
 #include "wal_scrub.h"
 
-#include <raftguard/testing.h>
+#include "guard/support/testing.h"
 
 #include <errno.h>
 #include <inttypes.h>

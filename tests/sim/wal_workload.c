@@ -2,8 +2,9 @@
 /* This file uses a log at random, and compares every answer with what wal.h promises. */
 #include "wal_workload.h"
 
+#include "guard/support/testing.h"
+
 #include <raftguard/crc32c.h>
-#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <inttypes.h>

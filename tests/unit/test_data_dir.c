@@ -9,10 +9,9 @@
 
 #include <cmocka.h>
 
-#include <raftguard/data_dir.h>
-
 #include "raftlog/storage/storage.h"
 #include "sh.h"
+#include "wal/disk/data_dir.h"
 #include "wal/repair/repair.h"
 
 #define FOR_EACH_ROW(r) \
@@ -66,8 +65,9 @@ static void test_no_row_hides_another(void **state)
     (void)state;
     FOR_EACH_ROW (r) {
         assert_ptr_equal(rguard__dir_row(example_of(r)), r);
-        const bool is_marker = sh_run("grep -q '^#define RGUARD_MARKER_.* \"%.*s\"' wal/data_dir.h",
-                                      (int)strcspn(r->pattern, "-"), r->pattern) == 0;
+        const bool is_marker =
+            sh_run("grep -q '^#define RGUARD_MARKER_.* \"%.*s\"' wal/disk/data_dir.h",
+                   (int)strcspn(r->pattern, "-"), r->pattern) == 0;
         assert_int_equal(is_marker, i++ < RGUARD_MARKERS);
     }
 }
@@ -76,7 +76,7 @@ static void test_each_name_of_the_header_has_a_row(void **state)
 {
     (void)state;
     sh_exited(sh_run("sed -n 's/^#define RGUARD_\\(FILE\\|FOLDER\\|PREFIX\\|MARKER\\)_[A-Z_]* *"
-                     "\"\\(.*\\)\"$/\\2/p' wal/data_dir.h"),
+                     "\"\\(.*\\)\"$/\\2/p' wal/disk/data_dir.h"),
               0);
     assert_non_null(strstr(sh_output, RGUARD_MARKER_COPIED));
     for (char *name = strtok(sh_output, "\n"); name != NULL; name = strtok(NULL, "\n")) {

@@ -4,7 +4,7 @@
 
 #include "test_kv_util.h"
 
-#include "examples/kv/server/context.h"
+#include "raftlog/tool/kv/server/context.h"
 
 #include <sys/mman.h>
 #include <unistd.h>

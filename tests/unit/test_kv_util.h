@@ -4,7 +4,7 @@
 
 /* Commands for the arena engine, applied outside any window. */
 
-#include "examples/kv/arena/engine.h"
+#include "raftlog/tool/kv/arena/engine.h"
 
 #include <errno.h>
 #include <raftguard/failpoint.h>

@@ -6,7 +6,7 @@
 
 #include "shell.h"
 
-#include <raftguard/data_dir.h>
+#include "wal/disk/data_dir.h"
 
 #include <cmocka.h>
 

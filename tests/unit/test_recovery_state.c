@@ -29,7 +29,7 @@ struct move
     uint32_t from, to;
 };
 
-/* These moves are written down apart from the table in util/state.c. */
+/* These moves are written down apart from the table in node/state.c. */
 static const struct move drawn[] = {
     {SERVING, VIOLATED},
     {VIOLATED, CONTAINED},

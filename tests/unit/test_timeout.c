@@ -4,7 +4,7 @@
 #include <stdarg.h>
 #include <stddef.h>
 
-#include "raftlog/util/timeout.h"
+#include "raftlog/node/timeout.h"
 
 #include <cmocka.h>
 

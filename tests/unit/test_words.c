@@ -1,11 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The parser for the words and lists in variables and flags. */
-#include <raftguard/words.h>
 
 #include <setjmp.h>
 #include <stdarg.h>
 
 #include <cmocka.h>
+
+#include "guard/support/words.h"
 
 static void a_switch_has_the_usual_spellings(void **state)
 {

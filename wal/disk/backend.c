@@ -2,9 +2,8 @@
 /* Chooses the back end for a directory: the one that is asked for, else io_uring, else a thread.
  *
  * Invariant: a caller who names a back end gets that one or its error, never another. */
+#include "guard/support/words.h"
 #include "wal/disk/posix.h"
-
-#include <raftguard/words.h>
 
 #include <errno.h>
 #include <unistd.h>

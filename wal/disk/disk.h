@@ -4,14 +4,15 @@
 
 /* The module disk handles the files of one directory, and knows nothing about their contents.
  *
- * <raftguard/disk.h> is its interface, a table of operations that the simulator replaces. posix.h
+ * interface.h has a table of operations that the simulator replaces. posix.h
  * has what the three real back ends share. This header has what else the log needs. */
-#include <raftguard/disk.h>
 #include <raftguard/error.h>
 #include <raftguard/failpoint.h>
 
 #include <errno.h>
 #include <stdlib.h>
+
+#include "wal/disk/interface.h"
 
 #define DISK_BLOCK  4096u /* Reads and writes have this unit and alignment. */
 #define DISK_SECTOR 512u  /* A device writes, or loses, a sector as a whole. */

@@ -14,11 +14,11 @@
 
 #include "guard/support/crc32c_combine.h"
 #include "guard/support/sanitizers.h"
+#include "guard/support/testing.h"
+#include "wal/disk/data_dir.h"
 
 #include <raftguard/crc32c.h>
-#include <raftguard/data_dir.h>
 #include <raftguard/error.h>
-#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <fcntl.h>

@@ -10,10 +10,9 @@
  * its parent. */
 #include "wal/disk/posix.h"
 
+#include "guard/support/testing.h"
 #include "guard/violation/restart.h"
-
-#include <raftguard/data_dir.h>
-#include <raftguard/testing.h>
+#include "wal/disk/data_dir.h"
 
 #include <errno.h>
 #include <fcntl.h>

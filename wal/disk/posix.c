@@ -5,8 +5,7 @@
  * Invariant: a durable write is one pwritev2(RWF_DSYNC). A short write is -EIO and is not retried,
  * because after a failed sync nobody knows what the device holds. */
 #include "wal/disk/posix.h"
-
-#include <raftguard/testing.h>
+#include "guard/support/testing.h"
 
 #include <dirent.h>
 #include <errno.h>

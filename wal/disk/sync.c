@@ -2,9 +2,8 @@
 /* The synchronous back end. write_start() and background() only note the request, and process()
  * carries it out, the write first, and runs its callback. An eventfd is readable in between, so
  * that an event loop calls process() by itself. */
+#include "guard/support/testing.h"
 #include "wal/disk/posix.h"
-
-#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <stdlib.h>

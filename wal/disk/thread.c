@@ -3,9 +3,8 @@
  * for each batch. A second thread, started on first use, runs the background jobs, so that zeroing
  * a segment never delays a write. Both announce results on one eventfd. The writer sleeps between
  * batches, because spinning gained nothing measurable. */
+#include "guard/support/testing.h"
 #include "wal/disk/posix.h"
-
-#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <poll.h>

@@ -14,9 +14,8 @@
  * of memory, the next submission overwrites that SQE. This is safe because waiting submits nothing,
  * and the kernel reads an SQE only when it takes it. After any other failure the ring submits
  * nothing more; what is in flight still completes. */
+#include "guard/support/testing.h"
 #include "wal/disk/posix.h"
-
-#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <liburing.h>

@@ -7,9 +7,8 @@
  * Invariant: each job is announced by exactly one count of the (semaphore) eventfd, added after its
  * state became DONE. So whoever has taken a count finds a worker that is DONE, also when several
  * workers share the eventfd, and the eventfd is readable while a result has not been taken. */
+#include "guard/support/testing.h"
 #include "wal/disk/posix.h"
-
-#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <signal.h>

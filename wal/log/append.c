@@ -4,10 +4,10 @@
  *
  * Invariant: every request is completed once, in the order of the calls, and acked_lsn never passes
  * a callback that has not returned. Requests and their arrays are reused. */
+#include "guard/support/testing.h"
 #include "wal/log/log.h"
 
 #include <raftguard/failpoint.h>
-#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <poll.h>

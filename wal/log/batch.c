@@ -15,9 +15,9 @@
 #include "wal/log/log.h"
 
 #include "guard/support/support.h"
+#include "guard/support/testing.h"
 
 #include <raftguard/failpoint.h>
-#include <raftguard/testing.h>
 
 #include <stdlib.h>
 #include <sys/mman.h>

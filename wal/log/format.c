@@ -7,9 +7,9 @@
 
 #include "guard/support/crc32c_combine.h"
 #include "guard/support/hash.h"
+#include "guard/support/testing.h"
 
 #include <raftguard/crc32c.h>
-#include <raftguard/testing.h>
 
 #include <string.h>
 

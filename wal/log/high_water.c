@@ -15,9 +15,8 @@
  * invalidates the mark, also when it is made by a release that knows nothing of marks.
  *
  * Invariant: a mark never names an LSN that is not durable, so no crash puts it above the log. */
+#include "guard/support/testing.h"
 #include "wal/log/log.h"
-
-#include <raftguard/testing.h>
 
 #include <limits.h>
 

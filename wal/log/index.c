@@ -11,8 +11,7 @@
  * waits for one malloc, however long the log is. A chunk whose records were dropped is reused at
  * the other end. */
 #include "wal/log/index.h"
-
-#include <raftguard/testing.h>
+#include "guard/support/testing.h"
 
 #include <errno.h>
 #include <stdlib.h>

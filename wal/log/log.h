@@ -18,7 +18,7 @@
 #include "wal/log/segment_reuse.h"
 
 /* The operations that replace the usual ones when a handle is one Raft group's log inside a log
- * that many groups share (shared.h). */
+ * that many groups share (shared/interface.h). */
 struct wal_group_ops
 {
     int (*append)(rguard_wal *w, const struct rguard_wal_record *records, size_t n,

@@ -14,11 +14,11 @@
  * an election waits for has both in flight at once. That relies on a slot's contents being one
  * sector, which a crash leaves old or new; a crash that destroys both is taken for corruption. */
 #include "wal/log/meta.h"
+#include "guard/support/testing.h"
+#include "wal/disk/data_dir.h"
 #include "wal/log/log.h"
 
-#include <raftguard/data_dir.h>
 #include <raftguard/failpoint.h>
-#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <fcntl.h>

@@ -2,11 +2,11 @@
 /* Reads records back from disk. Only durable records can be read. Reads go to the device (with
  * O_DIRECT where the file system has it), and each is verified, because a good checksum at start-up
  * says nothing about today. */
+#include "guard/support/testing.h"
 #include "wal/log/log.h"
 
 #include <raftguard/crc32c.h>
 #include <raftguard/failpoint.h>
-#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <fcntl.h>

@@ -3,11 +3,10 @@
  *
  * Invariant: each sequence number has one file name, and no other name is taken for a segment's. */
 #include "wal/log/segment.h"
+#include "guard/support/testing.h"
+#include "wal/disk/data_dir.h"
 #include "wal/log/array.h"
 #include "wal/log/log.h"
-
-#include <raftguard/data_dir.h>
-#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <fcntl.h>

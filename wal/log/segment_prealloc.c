@@ -20,14 +20,14 @@
  * first segment that the metadata asks for. The next open removes both. A complete spare is normal,
  * and is kept.
  *
- * Each arrow is one background job (disk.h), which the log's thread starts when the previous one is
+ * Each arrow is one background job (disk/interface.h), which the log's thread starts when the previous one is
  * done. So one job runs at a time, and two threads never use the same field. The spare is begun
  * when a quarter of the current segment is used. A batch that finds no spare waits in the queue,
  * not in a system call, and fails only if an attempt fails that it has waited for. */
+#include "guard/support/testing.h"
 #include "wal/log/log.h"
 
 #include <raftguard/failpoint.h>
-#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <fcntl.h>

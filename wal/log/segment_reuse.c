@@ -11,9 +11,8 @@
  *
  * Invariant: a missing or wrong fingerprint makes a stale sector look damaged. It can never make a
  * batch valid or invalid. */
+#include "guard/support/testing.h"
 #include "wal/log/log.h"
-
-#include <raftguard/testing.h>
 
 #include <fcntl.h>
 #include <stdlib.h>

@@ -4,9 +4,8 @@
  * Invariant: time comes from the disk's clock and randomness from options.seed where these exist,
  * so that a simulation repeats exactly. */
 #include "guard/support/hash.h"
+#include "guard/support/testing.h"
 #include "wal/log/log.h"
-
-#include <raftguard/testing.h>
 
 #include <string.h>
 #include <sys/random.h>

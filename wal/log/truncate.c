@@ -5,10 +5,10 @@
  * Invariant: readers see a truncation at once, and no file is freed before the metadata says
  * durably that it is not needed. */
 #include "wal/log/truncate.h"
+#include "guard/support/testing.h"
 #include "wal/log/log.h"
 
 #include <raftguard/failpoint.h>
-#include <raftguard/testing.h>
 
 #include <errno.h>
 

@@ -4,10 +4,11 @@
  *
  * Invariant: a file is removed or renamed only if its whole name matches a row, so an operator's
  * tmp-notes stays. */
-#include <raftguard/data_dir.h>
-#include <raftguard/disk.h>
 
 #include <string.h>
+
+#include "wal/disk/data_dir.h"
+#include "wal/disk/interface.h"
 
 #define DIGITS       "####################"
 #define MARKER(word) RGUARD_MARKER_##word "-+"

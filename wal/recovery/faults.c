@@ -23,10 +23,10 @@
  *
  * Invariant: a header is trusted only if its CRC is good, it is chained to a batch that is trusted,
  * and it fits the position that it names. Faults are listed in the order of the log. */
+#include "guard/support/testing.h"
 #include "wal/recovery/scan.h"
 
 #include <raftguard/crc32c.h>
-#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <fcntl.h>

@@ -3,10 +3,9 @@
  *
  * Invariant: no finding is ever taken back, and the first of each kind is kept. The verdict decides
  * which one is reported. */
+#include "guard/support/testing.h"
 #include "wal/recovery/recovery.h"
 #include "wal/recovery/scan.h"
-
-#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <inttypes.h>

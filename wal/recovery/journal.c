@@ -13,12 +13,12 @@
  * first item that is not good. So a crash leaves either the damage, or a COMMIT that the next open
  * performs again, with the same bytes at the same offsets. Recovery treats a DAMAGED item like an
  * acknowledged LSN, so a half-repaired log is still damaged. */
+#include "guard/support/testing.h"
+#include "wal/disk/data_dir.h"
 #include "wal/recovery/recovery.h"
 
 #include <raftguard/crc32c.h>
-#include <raftguard/data_dir.h>
 #include <raftguard/failpoint.h>
-#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <fcntl.h>

@@ -5,10 +5,9 @@
  *
  * Invariant: no byte of a log changes unless the verdict is CLEAN_END or TORN_TAIL, and even then
  * no byte of a batch that belongs to the log. */
+#include "guard/support/testing.h"
+#include "wal/disk/data_dir.h"
 #include "wal/recovery/recovery.h"
-
-#include <raftguard/data_dir.h>
-#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <fcntl.h>

@@ -5,9 +5,8 @@
  *
  * Invariant: memory is bounded by the two largest segment files, LOST_MAX and the index, whatever
  * the files say. */
+#include "wal/disk/data_dir.h"
 #include "wal/recovery/recovery.h"
-
-#include <raftguard/data_dir.h>
 
 #include <errno.h>
 #include <fcntl.h>

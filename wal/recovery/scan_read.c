@@ -11,9 +11,8 @@
  * Invariant: s->buf holds the segment from its start up to load.now.loaded, with zeros for what the
  * file lacks and what cannot be read. Only the piece that is being read belongs to the worker.
  * Memory is bounded by the two largest segment files. */
+#include "guard/support/testing.h"
 #include "wal/recovery/scan.h"
-
-#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <fcntl.h>

@@ -3,10 +3,9 @@
  * operator.
  *
  * Invariant: the verdict depends only on which conditions were found. */
+#include "guard/support/testing.h"
+#include "wal/disk/data_dir.h"
 #include "wal/recovery/recovery.h"
-
-#include <raftguard/data_dir.h>
-#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <inttypes.h>

@@ -10,9 +10,8 @@
  *
  * Invariant: a length is used to skip only if it comes from a header whose CRC is good. Everything
  * else is examined block by block. */
+#include "guard/support/testing.h"
 #include "wal/recovery/scan.h"
-
-#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <stdlib.h>

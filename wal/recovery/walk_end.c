@@ -4,9 +4,8 @@
  * and its clean flag. A file that is cut short is evidence too.
  *
  * Invariant: blank sectors are a clean end only if nothing says that the log went further. */
+#include "guard/support/testing.h"
 #include "wal/recovery/scan.h"
-
-#include <raftguard/testing.h>
 
 #include <inttypes.h>
 #include <string.h>

@@ -5,10 +5,9 @@
  * copy of it is durable in "quarantine-<lsn>", and the metadata allows the log to end at the cut.
  * Files are removed last to first, so that a crash leaves no gap, and then the rest is zeroed after
  * the cut. Until all of that is done, the log is either as damaged as it was, or cut. */
+#include "guard/support/testing.h"
+#include "wal/disk/data_dir.h"
 #include "wal/repair/repair.h"
-
-#include <raftguard/data_dir.h>
-#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <stdio.h>

@@ -10,12 +10,11 @@
  * copy has a block, it has all blocks before it. The reader finds what a crash might have left,
  * with older metadata. The owner never waits. If it wins a race, the reader finds damage and tries
  * again. */
+#include "guard/support/testing.h"
+#include "wal/disk/data_dir.h"
 #include "wal/disk/posix.h"
 #include "wal/log/array.h"
 #include "wal/repair/repair.h"
-
-#include <raftguard/data_dir.h>
-#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <fcntl.h>

@@ -4,8 +4,9 @@
 
 /* What a cluster member does with its log beyond wal.h: it exchanges records with its peers, and
  * gives up a log that they cannot repair. The header is not installed. */
-#include <raftguard/disk.h>
 #include <raftguard/wal.h>
+
+#include "wal/disk/interface.h"
 
 /* ---- peer.c, repair.c ---- */
 

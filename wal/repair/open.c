@@ -7,9 +7,8 @@
 #include "wal/repair/repair.h"
 
 #include "failpoints/control/env.h"
-
-#include <raftguard/data_dir.h>
-#include <raftguard/words.h>
+#include "guard/support/words.h"
+#include "wal/disk/data_dir.h"
 
 #include <errno.h>
 #include <stdio.h>

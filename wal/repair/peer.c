@@ -8,7 +8,7 @@
  * committed. */
 #include "wal/repair/repair.h"
 
-#include <raftguard/testing.h>
+#include "guard/support/testing.h"
 
 static bool can_be_asked_for(const rguard_wal *w, const struct wal_fault *f)
 {

@@ -5,12 +5,12 @@
  *     [header][bytes of a segment file]  [header][bytes]  ...    whole blocks; at most 1 MiB each
  *
  * Invariant: a copy that has its final name is complete, and never replaces another. */
+#include "guard/support/testing.h"
+#include "wal/disk/data_dir.h"
 #include "wal/repair/repair.h"
 
 #include <raftguard/crc32c.h>
-#include <raftguard/data_dir.h>
 #include <raftguard/failpoint.h>
-#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <fcntl.h>

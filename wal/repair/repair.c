@@ -19,10 +19,10 @@
  * Invariant: only bytes that are committed in the journal are written over a damaged extent, and
  * only a scan declares a damaged log intact. */
 #include "wal/repair/repair.h"
+#include "guard/support/testing.h"
 
 #include <raftguard/crc32c.h>
 #include <raftguard/failpoint.h>
-#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <stdlib.h>

@@ -7,12 +7,12 @@
  *
  * Invariant: a rebuilt batch must come out with the original header, which has the CRCs of the
  * table and of the data. Building writes nothing. */
+#include "guard/support/testing.h"
+#include "wal/disk/data_dir.h"
 #include "wal/repair/repair.h"
 
 #include <raftguard/crc32c.h>
-#include <raftguard/data_dir.h>
 #include <raftguard/failpoint.h>
-#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <stdlib.h>

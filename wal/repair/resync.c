@@ -10,11 +10,11 @@
  * Invariant: from step 1 until the end of step 3, the directory is an unrepairable log that knows
  * its term and vote. So a crash leaves neither half of the old log nor a node that has forgotten
  * its vote. */
+#include "guard/support/testing.h"
+#include "wal/disk/data_dir.h"
 #include "wal/repair/repair.h"
 
-#include <raftguard/data_dir.h>
 #include <raftguard/failpoint.h>
-#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <fcntl.h>

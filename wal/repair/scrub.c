@@ -6,11 +6,11 @@
  *
  * Invariant: only acknowledged batches are examined, so no write is ever in flight there. The
  * in-memory index supplies the identity of a record, even when nothing of it is left on disk. */
+#include "guard/support/testing.h"
+#include "wal/disk/data_dir.h"
 #include "wal/repair/repair.h"
 
-#include <raftguard/data_dir.h>
 #include <raftguard/failpoint.h>
-#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <fcntl.h>

@@ -4,12 +4,12 @@
  *
  * Invariant: a group log has an entry_ref for each index from its base to its tail, and the shared
  * log's `live` counts every one of them. */
+#include "guard/support/testing.h"
 #include "wal/log/array.h"
 #include "wal/repair/member.h"
 #include "wal/shared/shared.h"
 
 #include <raftguard/crc32c.h>
-#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <stdlib.h>

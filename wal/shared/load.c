@@ -17,9 +17,8 @@
  *
  * Invariant: every record that a salvage keeps was in the group's log at the moment to which the
  * group is restored. An ENTRY that a lost truncation may have removed counts as missing. */
+#include "guard/support/testing.h"
 #include "wal/shared/shared.h"
-
-#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <stdlib.h>

@@ -2,7 +2,7 @@
 #ifndef RGUARD_WAL_SHARED_SHARED_H
 #define RGUARD_WAL_SHARED_SHARED_H
 
-/* The module shared keeps many group logs in one shared log (<raftguard/shared.h>). The shared log
+/* The module shared keeps many group logs in one shared log (interface.h). The shared log
  * has three types of records:
  *
  *     ENTRY    one record of a group log, after a struct group_entry
@@ -19,8 +19,7 @@
  * Invariant: the shared log has the newest STATE of each group. It has an ENTRY for each of the
  * group's indexes, except for those that a salvage has found missing (load.c). */
 #include "wal/recovery/recovery.h"
-
-#include <raftguard/shared.h>
+#include "wal/shared/interface.h"
 
 #include <errno.h>
 #include <sys/queue.h>

@@ -3,9 +3,8 @@
  * of the result.
  *
  * Invariant: outside libraft, commit_index grows no further than last_stored. */
+#include "guard/support/testing.h"
 #include "raftlog/libraft/0.22/adapter.h"
-
-#include <raftguard/testing.h>
 
 #include <string.h>
 #include <sys/param.h>

@@ -1,9 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* This file blocks and unblocks a replica (blocked.h). It may be called inside libraft, and only
  * changes the state; blocked_wait.c does what follows, from the loop. */
+#include "guard/support/testing.h"
 #include "raftlog/replica/replica.h"
-
-#include <raftguard/testing.h>
 
 #include <inttypes.h>
 #include <string.h>

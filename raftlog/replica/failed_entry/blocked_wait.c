@@ -8,9 +8,9 @@
  * verdict.h has the other outcomes.
  *
  * Invariant: a replica that has reported a failure does not apply that entry in the same run. */
+#include "guard/support/testing.h"
 #include "raftlog/replica/replica.h"
 
-#include <raftguard/testing.h>
 #include <raftguard/trace.h>
 
 #include <inttypes.h>

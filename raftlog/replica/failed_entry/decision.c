@@ -3,7 +3,7 @@
  * arguments and changes nothing, so tests/unit/test_failed_entry.c tries it on all inputs. */
 #include "raftlog/replica/failed_entry/failed_entry.h"
 
-#include <raftguard/testing.h>
+#include "guard/support/testing.h"
 
 #define RETRY  RGUARD_NEXT_RETRY
 #define BLOCK  RGUARD_NEXT_BLOCK

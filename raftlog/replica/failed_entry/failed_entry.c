@@ -7,10 +7,10 @@
  * is applied once more.
  *
  * Invariant: an entry that is given up does not reach the engine. */
+#include "guard/support/testing.h"
 #include "raftlog/replica/recovery/bundle.h"
 #include "raftlog/replica/replica.h"
 
-#include <raftguard/testing.h>
 #include <raftguard/trace.h>
 
 #include <inttypes.h>

@@ -13,7 +13,7 @@
  *     blocked.c and the rest     how a blocked replica gets past the entry (blocked.h)
  *     apply/failed_entry.c       the record that counts an entry's failures across restarts
  *     protocol/failed_entry.c    members tell each other what has become of the entry
- *     util/failed_entry.c        the rejections in the log */
+ *     node/failed_entry.c        the rejections in the log */
 #ifndef RGUARD_RAFTLOG_REPLICA_FAILED_ENTRY_H
 #define RGUARD_RAFTLOG_REPLICA_FAILED_ENTRY_H
 

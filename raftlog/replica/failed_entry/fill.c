@@ -4,9 +4,8 @@
  * but libraft never hears of it. It is stored as if this replica had taken it, and the log stays.
  *
  * Invariant: the snapshot gets its name only when this node's log on disk has its last entry. */
+#include "guard/support/testing.h"
 #include "raftlog/replica/replica.h"
-
-#include <raftguard/testing.h>
 
 #include <inttypes.h>
 

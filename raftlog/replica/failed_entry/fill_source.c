@@ -10,10 +10,9 @@
  *     has no digest that is compared    once
  *
  * Invariant: a file records each rebuild before it begins, so that restarts cannot loop. */
+#include "guard/support/testing.h"
 #include "raftlog/apply/durable.h"
 #include "raftlog/replica/replica.h"
-
-#include <raftguard/testing.h>
 
 #include <sys/param.h>
 

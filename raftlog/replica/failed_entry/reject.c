@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* This file decides that an entry which keeps failing is applied as nothing.
- * util/failed_entry.h has the rules by which all replicas agree.
+ * node/failed_entry.h has the rules by which all replicas agree.
  *
  * A leader needs no operator's force if all of this holds:
  *
@@ -13,9 +13,8 @@
  * follower the member gets no read index while the leader is blocked (protocol/read_index.c), so it
  * has to lead in a later term. If its log has the rejection, it gives the result up first, and
  * otherwise the rejection can never be committed. tests/model/reject.pml checks the second case. */
+#include "guard/support/testing.h"
 #include "raftlog/replica/replica.h"
-
-#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <inttypes.h>

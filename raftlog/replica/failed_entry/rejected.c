@@ -2,8 +2,7 @@
 /* This file applies a rejected entry as nothing. It keeps the command for inspection, refuses the same
  * bytes for a while, and slows the client's session down, because each such command costs restarts. */
 #include "raftlog/replica/replica.h"
-
-#include <raftguard/data_dir.h>
+#include "wal/disk/data_dir.h"
 
 #include <inttypes.h>
 #include <stdio.h>

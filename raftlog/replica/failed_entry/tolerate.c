@@ -13,10 +13,9 @@
 #include "raftlog/multiraft/admit.h"
 #include "raftlog/replica/replica.h"
 
+#include "guard/support/testing.h"
 #include "guard/window/window.h"
-
-#include <raftguard/data_dir.h>
-#include <raftguard/testing.h>
+#include "wal/disk/data_dir.h"
 
 #include <dlfcn.h>
 #include <errno.h>

@@ -3,7 +3,7 @@
  * nothing, so tests/unit/test_verdict.c tries it on all counts of up to five voters. */
 #include "raftlog/replica/failed_entry/verdict.h"
 
-#include <raftguard/testing.h>
+#include "guard/support/testing.h"
 
 /* Returns true if every majority of the voters has at least one of @n given voters. */
 static bool every_majority_has(struct rguard_entry_count c, unsigned n)

@@ -7,11 +7,11 @@
  * so node 3 rejects it, and goes on serving. */
 #include "raftlog/replica/replica.h"
 
+#include "guard/support/testing.h"
 #include "guard/violation/restart.h"
 #include "guard/window/window.h"
 
 #include <raftguard/crc32c.h>
-#include <raftguard/testing.h>
 
 #include <inttypes.h>
 

@@ -14,8 +14,8 @@
 #define RGUARD_RAFTLOG_REPLICA_WARNING_H
 
 #include "guard/memory/mitigations.h"
+#include "raftlog/node/node.h"
 #include "raftlog/protocol/warning.h"
-#include "raftlog/util/util.h"
 
 /* A replica refuses at most this many commands, and as many queries. */
 #define RGUARD_REFUSALS 8u

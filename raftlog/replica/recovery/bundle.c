@@ -16,13 +16,13 @@
  * twice the space that log and snapshots need, and are removed once it has less than that need. */
 #include "raftlog/replica/recovery/bundle.h"
 
+#include "guard/support/testing.h"
+#include "guard/support/words.h"
 #include "raftlog/multiraft/admit.h"
 #include "raftlog/storage/bundle.h"
+#include "wal/disk/data_dir.h"
 
-#include <raftguard/data_dir.h>
 #include <raftguard/failpoint.h>
-#include <raftguard/testing.h>
-#include <raftguard/words.h>
 
 #include <ctype.h>
 #include <dirent.h>

@@ -9,10 +9,9 @@
  *
  * Invariant: from the first step until a quorum agrees, the replica is on probation, also after a
  * restart. */
+#include "guard/support/testing.h"
 #include "raftlog/replica/replica.h"
-
-#include <raftguard/data_dir.h>
-#include <raftguard/testing.h>
+#include "wal/disk/data_dir.h"
 
 #include <inttypes.h>
 #include <sys/param.h>

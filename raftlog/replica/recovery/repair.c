@@ -13,10 +13,9 @@
  *
  * A group on a multi-Raft host does the same with its share of the shared log. The host runs its
  * scrub, and keeps what it gives up (multiraft/repair.c). */
+#include "guard/support/testing.h"
 #include "raftlog/multiraft/admit.h"
 #include "raftlog/replica/replica.h"
-
-#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <sys/param.h>
@@ -327,7 +326,7 @@ bool rguard__disk_repair_frame(rguard_replica *rep, uint64_t peer, const uint8_t
  *
  *     1. it waits, the longer the more re-syncs it has had lately;
  *     2. the leader grants it (protocol/repair.c);
- *     3. it notes its vote floor (util/vote_floor.h);
+ *     3. it notes its vote floor (node/vote_floor.h);
  *     4. the log is cut before its damage, or goes as a whole with the snapshots
  *        (storage/repair.c); term and vote stay;
  *     5. libraft starts, and the node votes by its floor.

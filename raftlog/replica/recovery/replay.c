@@ -18,8 +18,8 @@
 #include "raftlog/multiraft/admit.h"
 #include "raftlog/net/transport_null.h"
 #include "raftlog/storage/bundle.h"
+#include "wal/disk/data_dir.h"
 
-#include <raftguard/data_dir.h>
 #include <raftguard/failpoint.h>
 
 #include <errno.h>

@@ -19,10 +19,9 @@
 #include "raftlog/replica/replica.h"
 
 #include "guard/support/proc.h"
+#include "guard/support/testing.h"
 #include "guard/violation/restart.h"
-
-#include <raftguard/data_dir.h>
-#include <raftguard/testing.h>
+#include "wal/disk/data_dir.h"
 
 #include <dlfcn.h>
 #include <errno.h>

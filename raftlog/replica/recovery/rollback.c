@@ -14,11 +14,11 @@
  *     again after a reload                       a bug that every replica would meet: the same,
  *                                                under a mitigation, while one helps; then POISONED
  *     anything else, or the policy is another    the process ends, or restarts in place */
+#include "guard/support/testing.h"
 #include "raftlog/replica/recovery/bundle.h"
 #include "raftlog/replica/replica.h"
 
 #include <raftguard/failpoint.h>
-#include <raftguard/testing.h>
 #include <raftguard/trace.h>
 
 #include <sys/param.h>

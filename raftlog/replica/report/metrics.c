@@ -8,8 +8,7 @@
 
 #include "guard/support/output.h"
 #include "guard/violation/restart.h"
-
-#include <raftguard/data_dir.h>
+#include "wal/disk/data_dir.h"
 
 #include <dirent.h>
 #include <errno.h>

@@ -5,7 +5,7 @@
 #ifndef RGUARD_RAFTLOG_MONITOR_H
 #define RGUARD_RAFTLOG_MONITOR_H
 
-#include "raftlog/util/util.h"
+#include "raftlog/node/node.h"
 
 /* A latency histogram has this many buckets with an upper bound, from 10 us to 10 s. */
 #define RGUARD_BUCKETS 19u

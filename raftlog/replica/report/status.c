@@ -7,10 +7,9 @@
  * Invariant: a report changes nothing and does not enter the engine, so a replica gives it in every
  * state, even while it is muted. */
 #include "raftlog/net/status.h"
+#include "guard/support/testing.h"
 #include "raftlog/replica/recovery/bundle.h"
 #include "raftlog/replica/report/report.h"
-
-#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <inttypes.h>

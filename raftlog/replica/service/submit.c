@@ -19,9 +19,8 @@
  *
  * Invariant: a command with no tries is in no log, or only under numbers that are skipped for ever.
  * Only such a command, and a rejected one, gets an error other than RGUARD_ELOST. */
+#include "guard/support/testing.h"
 #include "raftlog/replica/replica.h"
-
-#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <inttypes.h>

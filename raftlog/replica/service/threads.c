@@ -10,11 +10,11 @@
  *
  * Invariant: every job that was queued is answered once, before the replica is gone. None of a
  * caller's callbacks runs after that caller has left. */
+#include "guard/support/testing.h"
 #include "raftlog/replica/replica.h"
 
 #include <raftguard/crc32c.h>
 #include <raftguard/service.h>
-#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <limits.h>

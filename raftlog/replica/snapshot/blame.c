@@ -17,8 +17,7 @@
  * Invariant: a complaint makes nobody give up a snapshot unless the log can replace it. A follower
  * whose own engine is at fault costs the others a snapshot, or a handover at growing intervals. */
 #include "raftlog/replica/replica.h"
-
-#include <raftguard/data_dir.h>
+#include "wal/disk/data_dir.h"
 
 #include <inttypes.h>
 

@@ -2,9 +2,8 @@
 /* This file handles a follower's complaint about this replica's snapshots. The replica makes
  * another snapshot, lets another member lead, or reloads its state. blame.c says which
  * follows when. */
+#include "guard/support/testing.h"
 #include "raftlog/replica/replica.h"
-
-#include <raftguard/testing.h>
 
 #include <inttypes.h>
 

@@ -11,10 +11,10 @@
  *
  * Invariant: every load ends in rguard__loader_end(), unless the replica closes. If it has failed,
  * the engine may hold half of a state, so the process ends too. */
+#include "guard/support/testing.h"
 #include "raftlog/apply/durable.h"
 #include "raftlog/replica/replica.h"
 
-#include <raftguard/testing.h>
 #include <raftguard/trace.h>
 
 #include <inttypes.h>

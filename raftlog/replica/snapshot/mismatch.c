@@ -9,9 +9,8 @@
  * entries, and reports the alarm.
  *
  * Invariant: a mismatch removes no file and asks for no other, since the snapshot may be right. */
+#include "guard/support/testing.h"
 #include "raftlog/replica/replica.h"
-
-#include <raftguard/testing.h>
 
 #include <inttypes.h>
 #include <limits.h>

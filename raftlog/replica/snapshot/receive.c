@@ -9,9 +9,8 @@
  * has the checksum that it had on the leader's disk. Until then log and state are as they were. The
  * file gets its name when libraft has taken it (store.c). An offer with the term 0 is for a
  * blocked replica, and goes to fill.c instead of libraft. */
+#include "guard/support/testing.h"
 #include "raftlog/replica/replica.h"
-
-#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <stdlib.h>

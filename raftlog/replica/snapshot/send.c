@@ -15,12 +15,12 @@
  *
  * A peer of a release that knows no chunks is sent the whole snapshot in one frame. A blocked peer
  * (fill.c) is sent one by any member that it asks; such an offer has the term 0. */
+#include "guard/support/testing.h"
 #include "raftlog/multiraft/admit.h"
 #include "raftlog/replica/replica.h"
 
 #include <raftguard/crc32c.h>
 #include <raftguard/failpoint.h>
-#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <inttypes.h>

@@ -11,11 +11,11 @@
  *     put_over()               the log is trimmed or replaced, and libraft is told
  *
  * send.c and receive.c carry a snapshot to a follower, and loader.c gives it to the engine. */
+#include "guard/support/testing.h"
 #include "raftlog/replica/recovery/bundle.h"
 #include "raftlog/replica/replica.h"
 
 #include <raftguard/failpoint.h>
-#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <stdlib.h>

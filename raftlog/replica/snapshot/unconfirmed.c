@@ -19,10 +19,9 @@
  * is the same again, the others get that snapshot. If not, one of the two computations was wrong, and
  * a third one follows. */
 #include "guard/support/hash.h"
+#include "guard/support/testing.h"
 #include "raftlog/replica/replica.h"
-
-#include <raftguard/data_dir.h>
-#include <raftguard/testing.h>
+#include "wal/disk/data_dir.h"
 
 #include <inttypes.h>
 

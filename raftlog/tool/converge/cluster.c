@@ -16,7 +16,6 @@
 #include <inttypes.h>
 #include <limits.h>
 #include <raftguard/error.h>
-#include <raftguard/testing.h>
 #include <signal.h>
 #include <stdarg.h>
 #include <stdio.h>
@@ -33,6 +32,7 @@
 #include <unistd.h>
 
 #include "etcd.h"
+#include "guard/support/testing.h"
 #include "relay.h"
 #include "reply.h"
 

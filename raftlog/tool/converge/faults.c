@@ -1,19 +1,19 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The table of all faults, and the scripts that inject them. */
 #include <err.h>
-#include <raftguard/data_dir.h>
 #include <raftguard/raftlog.h>
-#include <raftguard/testing.h>
-#include <raftguard/words.h>
 #include <signal.h>
 #include <stdio.h>
 #include <string.h>
 #include <sys/wait.h>
 #include <unistd.h>
 
+#include "guard/support/testing.h"
+#include "guard/support/words.h"
 #include "relay.h"
 #include "reply.h"
 #include "supervisor.h"
+#include "wal/disk/data_dir.h"
 
 typedef void fault_script(struct cv_supervisor *s);
 static fault_script fire_once, flip_bit_at_rest, fire_for_a_while, kill_victim, stop_victim,

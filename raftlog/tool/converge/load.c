@@ -12,7 +12,6 @@
 
 #include <err.h>
 #include <errno.h>
-#include <raftguard/testing.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -20,6 +19,7 @@
 #include <unistd.h>
 
 #include "etcd.h"
+#include "guard/support/testing.h"
 #include "reply.h"
 #include "stats.h"
 #include "text.h"

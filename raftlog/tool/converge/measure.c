@@ -14,10 +14,10 @@
 
 #include <math.h>
 #include <raftguard/raftlog.h>
-#include <raftguard/testing.h>
 #include <stdlib.h>
 #include <string.h>
 
+#include "guard/support/testing.h"
 #include "text.h"
 
 static const struct rguard_trace_record *first_after(const struct cv_events *e, uint32_t event,

@@ -5,7 +5,6 @@
 #include <inttypes.h>
 #include <limits.h>
 #include <raftguard/version.h>
-#include <raftguard/words.h>
 #include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -14,6 +13,7 @@
 #include <unistd.h>
 
 #include "converge.h"
+#include "guard/support/words.h"
 #include "raftlog/tool/converge/usage.h"
 
 #define MAX_STATE_MIB 1000u

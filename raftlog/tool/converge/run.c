@@ -9,11 +9,11 @@
  * Watching ends when a write was acknowledged after the fault and all replicas hold one digest at
  * one index, or at the limit. Only the second verdict counts: it also knows what a later fault has
  * done to the writes of an earlier run. */
-#include <raftguard/testing.h>
 #include <stdio.h>
 #include <string.h>
 
 #include "evidence.h"
+#include "guard/support/testing.h"
 #include "reply.h"
 #include "supervisor.h"
 

@@ -4,10 +4,9 @@
  *
  * Invariant: all addresses are asked at the same time and share one deadline, so a member that
  * hangs delays no other. */
+#include "guard/support/testing.h"
 #include "raftlog/net/transport.h"
 #include "raftlog/tool/status/status.h"
-
-#include <raftguard/testing.h>
 
 #include <inttypes.h>
 #include <openssl/x509v3.h>

@@ -1,8 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Parses and prints a membership change, and recognises its result. */
+#include "raftlog/tool/status/change.h"
 #include "raftlog/tool/status/status.h"
-
-#include <raftguard/change.h>
 
 #include <inttypes.h>
 #include <string.h>

@@ -1,9 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The command lines of rguard-status, rguard-member and rguard-reject. */
+#include "raftlog/node/address.h"
+#include "raftlog/tool/status/change.h"
 #include "raftlog/tool/status/status.h"
-#include "raftlog/util/address.h"
-
-#include <raftguard/change.h>
 
 #include <getopt.h>
 #include <signal.h>

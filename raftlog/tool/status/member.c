@@ -10,7 +10,7 @@
  * that a later leader does not show will never happen. */
 #include "raftlog/tool/status/status.h"
 
-#include <raftguard/change.h>
+#include "raftlog/tool/status/change.h"
 
 static int send_change(struct st_operation *op, const struct st_reply *leader);
 static int explain_failure(struct st_operation *op, const struct st_reply *leader);

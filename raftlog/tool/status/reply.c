@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Parses a node's reply (net/status.h). A line that is malformed or unknown is skipped, so that a
  * later release can add some. */
+#include "raftlog/node/address.h"
 #include "raftlog/protocol/protocol.h"
 #include "raftlog/tool/status/status.h"
-#include "raftlog/util/address.h"
 
 #include <errno.h>
 #include <stdlib.h>

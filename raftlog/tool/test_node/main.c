@@ -6,7 +6,6 @@
 #include <inttypes.h>
 #include <raftguard/failpoint.h>
 #include <raftguard/trace.h>
-#include <raftguard/words.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -14,9 +13,10 @@
 #include <sysexits.h>
 #include <uv.h>
 
-#include "examples/kv/support/address.h"
 #include "guard/memory/heap.h"
+#include "guard/support/words.h"
 #include "parts.h"
+#include "raftlog/tool/common/address.h"
 
 #pragma weak rguard_heap_interface
 

@@ -20,7 +20,6 @@
 #include <fcntl.h>
 #include <inttypes.h>
 #include <limits.h>
-#include <raftguard/testing.h>
 #include <search.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -29,6 +28,7 @@
 #include <unistd.h>
 #include <uv.h>
 
+#include "guard/support/testing.h"
 #include "parts.h"
 
 /* The table reserves this much address space, which is enough for ten million writes. */

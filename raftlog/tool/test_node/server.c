@@ -15,9 +15,9 @@
 #include <sysexits.h>
 #include <uv.h>
 
-#include "examples/kv/support/address.h"
-#include "examples/kv/support/resp.h"
 #include "parts.h"
+#include "raftlog/tool/common/address.h"
+#include "raftlog/tool/common/resp.h"
 
 /* A client's socket is not read while this many of its requests wait for their replies. */
 #define MAX_WAITING 1024u

@@ -3,7 +3,7 @@
 
 # The test library borrows the RESP parser and the address parser of rguard-kv. It has its own copy of the parser of
 # words, which the shared library does not export.
-TEST_NODE_SRC := raftlog/tool/test_node/*.c examples/kv/support/resp.c examples/kv/support/address.c guard/support/words.c
+TEST_NODE_SRC := raftlog/tool/test_node/*.c raftlog/tool/common/resp.c raftlog/tool/common/address.c guard/support/words.c
 
 # The archive has one object, in which all other names are private, since an author's engine may have the same.
 $(B)/libraftguard-test-node.a: $(call objects,$(TEST_NODE_SRC))

@@ -4,10 +4,10 @@
  * Invariant: every exported record has just been read from the device and has matched its checksum.
  * A range that contains a damaged record is refused before its first byte is written. A file that
  * has the requested name is complete. */
+#include "guard/support/testing.h"
 #include "raftlog/tool/wal/tool.h"
 
 #include <raftguard/crc32c.h>
-#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <inttypes.h>

@@ -2,9 +2,8 @@
 /* This file lists the faults of a log for all commands, and advises on what to do about them. A
  * fault names its file, offset and records. Where the term, length and checksum of a record have
  * survived, they are listed too, since a peer's copy must match them. */
+#include "guard/support/testing.h"
 #include "raftlog/tool/wal/tool.h"
-
-#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <inttypes.h>

@@ -4,10 +4,9 @@
  * Invariant: fill appends only to a log that has no node id, and the same arguments make the same
  * bytes. */
 #include "guard/support/hash.h"
+#include "guard/support/testing.h"
 #include "raftlog/tool/wal/tool.h"
-
-#include <raftguard/data_dir.h>
-#include <raftguard/testing.h>
+#include "wal/disk/data_dir.h"
 
 #include <errno.h>
 #include <fcntl.h>

@@ -3,9 +3,8 @@
  *
  * Invariant: a record is appended only if it is unchanged and continues the log. The first record
  * that fails either test ends the import. */
+#include "guard/support/testing.h"
 #include "raftlog/tool/wal/tool.h"
-
-#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <stdio.h>

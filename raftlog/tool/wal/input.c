@@ -4,10 +4,10 @@
  * json-c gets the text in pieces that end at a comma, a brace or a newline. That limits memory to
  * one record and gives each error its line. It also reveals two mistakes that json-c accepts: a
  * duplicate key, which shows as too many commas, and a number beyond 64 bits, which sets errno. */
+#include "guard/support/testing.h"
 #include "raftlog/tool/wal/tool.h"
 
 #include <raftguard/crc32c.h>
-#include <raftguard/testing.h>
 
 #include <ctype.h>
 #include <errno.h>

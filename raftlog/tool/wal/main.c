@@ -4,10 +4,10 @@
  * Invariant: only two commands change a log that has a node id. repair removes records only with
  * --drop-tail, and import appends only what export has written. verify, dump and export do not even
  * take the lock. The exit code is the verdict; help() lists the codes. */
+#include "guard/support/testing.h"
 #include "raftlog/tool/wal/raft_uv.h"
 
 #include <raftguard/failpoint.h>
-#include <raftguard/testing.h>
 #include <raftguard/version.h>
 
 #include <errno.h>

@@ -1,9 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* This file has the output that the commands of rguard-wal share: diagnostics and progress.
  * It also maps verdicts to exit codes, and catches interrupts. */
+#include "guard/support/testing.h"
 #include "raftlog/tool/wal/tool.h"
-
-#include <raftguard/testing.h>
 
 #include <inttypes.h>
 #include <stdio.h>

@@ -8,11 +8,11 @@
  * is durable and the source is seen to be unchanged. */
 #include "raftlog/tool/wal/raft_uv.h"
 
+#include "guard/support/testing.h"
 #include "raftlog/storage/backup_file.h"
+#include "wal/disk/data_dir.h"
 
 #include <raftguard/crc32c.h>
-#include <raftguard/data_dir.h>
-#include <raftguard/testing.h>
 
 #include <dirent.h>
 #include <fcntl.h>

@@ -4,9 +4,8 @@
  * Invariant: what raft_uv cannot express is refused, never approximated. */
 #include "raftlog/tool/wal/raft_uv.h"
 
+#include "guard/support/testing.h"
 #include "raftlog/storage/backup_file.h"
-
-#include <raftguard/testing.h>
 
 #include <inttypes.h>
 #include <unistd.h>

@@ -2,8 +2,7 @@
 /* This file implements the formats that raft_uv_format.h describes, and tells a torn write in a
  * segment from damage. */
 #include "raftlog/tool/wal/raft_uv_format.h"
-
-#include <raftguard/testing.h>
+#include "guard/support/testing.h"
 
 #include <inttypes.h>
 #include <stdio.h>

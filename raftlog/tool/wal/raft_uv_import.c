@@ -2,10 +2,9 @@
 /* rguard-wal import --raft-uv writes what the scan has found as a log and a snapshot in our format.
  * Indexes, terms and members stay as they are, so each member of a cluster is imported by
  * itself. */
+#include "guard/support/testing.h"
 #include "raftlog/storage/snapshot.h"
 #include "raftlog/tool/wal/raft_uv.h"
-
-#include <raftguard/testing.h>
 
 #include <inttypes.h>
 #include <string.h>

@@ -5,9 +5,8 @@
  * Invariant: if raft_uv would start without entries that it may have acknowledged, the directory is
  * refused unless the user has consented to the loss. The exception is a last batch that looks like
  * a torn write, which is left out without asking. */
+#include "guard/support/testing.h"
 #include "raftlog/tool/wal/raft_uv.h"
-
-#include <raftguard/testing.h>
 
 #include <inttypes.h>
 #include <string.h>

@@ -1,9 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* This file converts the data of a snapshot, a piece at a time. raft_uv takes the data for
  * compressed if it begins with LZ4's magic number. Only compressed data can have a checksum. */
+#include "guard/support/testing.h"
 #include "raftlog/tool/wal/raft_uv.h"
-
-#include <raftguard/testing.h>
 
 #include <lz4frame.h>
 #include <string.h>

@@ -5,10 +5,9 @@
  * Invariant: without --drop-tail no record is removed, and only extents that hold no record change.
  * With it, acknowledged records are removed only if --accept-data-loss is given too, and all that
  * is removed is first copied to a quarantine file. The lost range is always printed. */
+#include "guard/support/testing.h"
 #include "raftlog/tool/wal/tool.h"
-
-#include <raftguard/data_dir.h>
-#include <raftguard/testing.h>
+#include "wal/disk/data_dir.h"
 
 #include <dirent.h>
 #include <errno.h>

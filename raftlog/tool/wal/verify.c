@@ -4,8 +4,7 @@
  * Invariant: they take no lock and write nothing, so they may run beside a replica. A write in
  * progress can look like damage; a second scan tells the two apart. */
 #include "raftlog/tool/wal/tool.h"
-
-#include <raftguard/data_dir.h>
+#include "wal/disk/data_dir.h"
 
 #include <errno.h>
 #include <inttypes.h>

@@ -34,8 +34,7 @@ class Case(unittest.TestCase):
         (self.dir / "tmp").mkdir()
         shutil.copytree(TREE / "asan-ci", self.dir / "in stalled")
         (self.dir / "link").symlink_to("in stalled/run")
-        private = shutil.ignore_patterns("disk.h", "shared.h", "testing.h", "channel.h")
-        shutil.copytree(BUILD / "include", self.dir / "include", ignore=private)
+        shutil.copytree(BUILD / "include", self.dir / "include")
 
     def build(self, tool, right="", wrong="", library=None):
         text = (TREE / "tests/system/sanitizers/notes.c").read_text()

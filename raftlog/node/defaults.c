@@ -1,0 +1,27 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The sets of defaults that a program can ask for. A released set never changes, and a field that
+ * the program has set is never overwritten. */
+#include "raftlog/node/defaults.h"
+
+#include "raftlog/node/node.h"
+
+#include <errno.h>
+#include <inttypes.h>
+
+int rguard__defaults_apply(struct rguard_replica_options *o, char *errmsg, size_t cap)
+{
+    if (o->defaults == 0) {
+        return 0;
+    }
+    if (o->defaults != RGUARD_DEFAULTS_0_5) {
+        return rguard__fail(errmsg, cap, -EINVAL,
+                            "option missing or wrong: defaults is %" PRIu64
+                            ", but release %s knows "
+                            "only 0 and RGUARD_DEFAULTS_0_5 (%d)",
+                            o->defaults, RGUARD_VERSION_STRING, RGUARD_DEFAULTS_0_5);
+    }
+    if (o->founding == RGUARD_FOUNDING_AUTO) {
+        o->founding = RGUARD_FOUNDING_ALL_EMPTY;
+    }
+    return 0;
+}
