@@ -15,7 +15,7 @@
 
 CC       ?= gcc
 BUILD    ?= build
-# A variant (testing, asan, tsan, fuzz or release) has flags of its own and is built into a subfolder. B is that folder.
+# A variant (testing, asan, tsan, fuzz, release or small) has flags of its own and is built into a subfolder, B.
 VARIANT  ?=
 B        := $(BUILD)$(if $(VARIANT),/$(VARIANT))
 PREFIX   ?= /usr/local
@@ -101,7 +101,15 @@ endif
 WARN     := -Wall -Wextra -Wpedantic -Wshadow -Wconversion -Wstrict-prototypes \
     $(if $(filter 1,$(WERROR)),-Werror)
 # Tests and sanitizers need only line numbers. The latter compile three times as long at -O2 -g.
-OPT      ?= $(if $(filter asan tsan,$(VARIANT)),-O1 -g1,-O2 -g$(if $(filter testing,$(VARIANT)),1))
+OPT_testing := -O2 -g1
+OPT_asan := -O1 -g1
+OPT_tsan := -O1 -g1
+# The static rguard-kv is optimised for size and has no symbols. It does without ISA-L, of which Debian has no archive.
+OPT_small := -Os
+ifeq ($(VARIANT),small)
+HAVE_ISAL :=
+endif
+OPT      ?= $(or $(OPT_$(VARIANT)),-O2 -g)
 CFLAGS   += -std=c11 -D_GNU_SOURCE $(OPT) $(WARN) -fPIC -fvisibility=hidden -fno-omit-frame-pointer -pthread
 CPPFLAGS += -iquote . -I$(BUILD)/include $(if $(HAVE_ISAL),-DRGUARD_HAVE_ISAL)
 LDLIBS   := -lraft -luv -luring -lssl -lcrypto $(if $(HAVE_ISAL),-lisal) -pthread
@@ -133,22 +141,12 @@ endif
 ifneq ($(filter-out 0 1,$(FAILPOINTS)),)
 $(error FAILPOINTS is 0 or 1, not '$(FAILPOINTS)')
 endif
-ifeq ($(or $(FAILPOINTS),$(if $(filter release,$(VARIANT)),0)),0)
+ifeq ($(or $(FAILPOINTS),$(if $(filter release small,$(VARIANT)),0)),0)
 CPPFLAGS += -DRGUARD_NO_FAILPOINTS
 endif
-# A static link can then leave out what the program never uses. Code that seldom runs is optimised for size.
-ifeq ($(VARIANT),release)
+# A static link can then leave out what the program never uses.
+ifneq ($(filter release small,$(VARIANT)),)
 CFLAGS   += -ffunction-sections -fdata-sections
-SELDOM   := raftlog/tool raftlog/replica/recovery wal/repair raftlog/tool/kv/tool raftlog/tool/kv/monitor
-$(foreach d,$(SELDOM),$(B)/obj/$d/%.o): CFLAGS += -Os
-$(patsubst %,$(B)/obj/raftlog/replica/%.o,founding membership open options start report/metrics report/status): CFLAGS += -Os
-$(patsubst %,$(B)/obj/raftlog/replica/failed_entry/%.o,blocked_wait fill fill_source reject rejected trial): CFLAGS += -Os
-$(patsubst %,$(B)/obj/raftlog/protocol/%.o,cluster_id_bootstrap handshake membership repair): CFLAGS += -Os
-$(patsubst %,$(B)/obj/raftlog/replica/snapshot/%.o,blame complaints load loader mismatch unconfirmed): CFLAGS += -Os
-$(patsubst %,$(B)/obj/raftlog/net/%.o,probe repair status tls_auth tls_expiry tls_names tls_reload): CFLAGS += -Os
-$(patsubst %,$(B)/obj/guard/violation/%.o,demangle print report symbols): CFLAGS += -Os
-$(patsubst %,$(B)/obj/raftlog/tool/kv/support/%.o,options users): CFLAGS += -Os
-$(patsubst %,$(B)/obj/raftlog/storage/%.o,backup backup_file backup_restore bundle membership repair): CFLAGS += -Os
 endif
 $(foreach f,CPPFLAGS CFLAGS LDFLAGS LDLIBS,$(eval $f += $$(GIVEN_$f)))
 

@@ -46,9 +46,8 @@ installable: $(if $(filter 1,$(MAN)),$(BUILD)/has-install)
 	+@$(PARALLEL) VARIANT= $(LIBEXEC:%=$(BUILD)/bin/%)
 	+@$(PARALLEL) VARIANT=$(RELEASE) lib $(addprefix $(R)/,$(INSTALLED:%=bin/%) $(LINK_PC) $(LINK_CMAKE))
 
-# In `make -j all install static`, no two makes may work on the same objects.
-installable static: | $(filter all built lib tools,$(MAKECMDGOALS))
-static: | $(filter install,$(MAKECMDGOALS))
+# In `make -j all install`, no two makes may work on the same objects.
+installable: | $(filter all built lib tools,$(MAKECMDGOALS))
 
 install: installable
 	install -D -t '$(TO)/bin' $(INSTALLED:%=$(R)/bin/%)
@@ -107,15 +106,14 @@ deb: $(BUILD)/has-deb
 
 # ---- rguard-kv in one file
 
-static:
-	+@$(PARALLEL) VARIANT=$(RELEASE) $(R)/bin/rguard-kv-static
-	install -D $(R)/bin/rguard-kv-static $(BUILD)/static/rguard-kv
+static: headers
+	+@$(PARALLEL) VARIANT=small $(BUILD)/small/bin/rguard-kv-static
+	install -D $(BUILD)/small/bin/rguard-kv-static $(BUILD)/static/rguard-kv
 
-# Debian has no archive of libisal: the file that would choose it is compiled once more.
 $(B)/bin/rguard-kv-static: deploy/static.sh $(KV_SRC:%.c=$(B)/obj/%.o) $(B)/libraftguard.a
 	@mkdir -p $(@D)
-	$(call say,ld,$@) sh $< $(COMPILE) $(filter-out -rdynamic,$(LDFLAGS)) -URGUARD_HAVE_ISAL guard/support/crc32c.c \
-	    $(filter %.o %.a,$^) $(patsubst -luv,-luv_a,$(filter-out -lisal,$(LDLIBS))) -llz4 -ljson-c -lmicrohttpd -llmdb -o $@
+	$(call say,ld,$@) sh $< $(COMPILE) $(filter-out -rdynamic,$(LDFLAGS)) \
+	    $(filter %.o %.a,$^) $(patsubst -luv,-luv_a,$(LDLIBS)) -llz4 -ljson-c -lmicrohttpd -llmdb -o $@
 
 # ---- checks
 
