@@ -4,6 +4,7 @@
 #include "failpoints/control/env.h"
 
 #include "failpoints/language/language.h"
+#include "guard/support/environment.h"
 #include "guard/support/output.h"
 
 #include <errno.h>
@@ -17,7 +18,7 @@ static atomic_bool settled;
 
 const char *rguard__fp_env(const char *name)
 {
-    const char *value = secure_getenv(name);
+    const char *value = rguard__getenv(name);
     return value != NULL && *value != '\0' ? value : NULL;
 }
 

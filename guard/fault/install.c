@@ -4,6 +4,7 @@
  *
  * Invariant: whatever the handler needs is made before it can run. */
 #include "guard/fault/fault.h"
+#include "guard/support/environment.h"
 #include "guard/support/words.h"
 #include "guard/violation/crash.h"
 
@@ -13,7 +14,6 @@
 #include <errno.h>
 #include <pthread.h>
 #include <stdlib.h>
-#include <sys/auxv.h>
 
 /* This counts the calls of rguard_guard_init() that rguard_guard_fini() has not undone yet. */
 static unsigned users;
@@ -60,7 +60,7 @@ static int install(void)
     }
     rguard__trap_installed = true;
     rguard__trap_handler = rguard__trap;
-    set_strict(getauxval(AT_SECURE) == 0 && rguard__lists(getenv("RGUARD_STRICT"), "on"));
+    set_strict(rguard__lists(rguard__getenv("RGUARD_STRICT"), "on"));
     if (rguard__can_repair(rguard__previous(SIGSEGV))) {
         rguard__timeout_thread_start();
         rguard__repair_hook_exit();

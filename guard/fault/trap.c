@@ -37,8 +37,8 @@
  * And for the names of functions, when a process with a replica is ending and its record is written
  * (the unwinder does take a lock, in a program that has registered generated code with it):
  *
- *     calls: _dl_find_object _Unwind_Backtrace _Unwind_GetIPInfo clone getenv strcspn strlen
- *     calls: strrchr strspn */
+ *     calls: _dl_find_object _Unwind_Backtrace _Unwind_GetIPInfo clone secure_getenv strcspn
+ *     calls: strlen strrchr strspn */
 #include "guard/fault/fault.h"
 #include "guard/violation/restart.h"
 

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Reads switches from the environment. RGUARD_FORCE makes a kernel facility look absent, so that
  * its fallback runs. RGUARD_TEST_OFF turns a detector off, in test builds only (testing.h). */
+#include "guard/support/environment.h"
 #include "guard/support/output.h"
 #include "guard/support/support.h"
 #include "guard/support/words.h"
@@ -17,7 +18,7 @@
 
 bool rguard__forced(const char *what)
 {
-    return rguard__lists(getenv("RGUARD_FORCE"), what);
+    return rguard__lists(rguard__getenv("RGUARD_FORCE"), what);
 }
 
 /* Copies the @len bytes at @text for a warning, shortened and without control characters. */
@@ -44,9 +45,10 @@ static size_t difference(const char *a, size_t a_len, const char *b)
     return a_len + b_len;
 }
 
-/* Warns if the name in @assignment is almost that of a variable of raftguard's. Other names with
- * the same prefix are left alone, because programs and Kubernetes set such variables too. */
-static void warn_of_misspelling(const char *assignment)
+/* Warns if the name in @assignment is almost that of a variable of raftguard's, or is one that a
+ * program with raised privileges ignores. Other names with the same prefix are left alone, because
+ * programs and Kubernetes set such variables too. */
+static void warn_if_ignored(const char *assignment)
 {
     static const char *const known[] = {"RGUARD_BUNDLE_MIB",
                                         "RGUARD_FAILPOINTS",
@@ -73,7 +75,15 @@ static void warn_of_misspelling(const char *assignment)
         meant = differing < least ? known[i] : meant;
         least = differing < least ? differing : least;
     }
-    if (meant == NULL || (least == 0 && memcmp(assignment, meant, len) == 0)) {
+    if (meant == NULL) {
+        return;
+    }
+    if (least == 0 && memcmp(assignment, meant, len) == 0) {
+        const char *const line[] = {"raftguard: ", meant,
+                                    " is ignored, because the program has raised privileges\n"};
+        if (assignment[len] == '=' && rguard__getenv(meant) == NULL) {
+            rguard__output(line, sizeof line / sizeof line[0], false);
+        }
         return;
     }
     char shown[SHOWN_BYTES + 1];
@@ -86,7 +96,7 @@ static void warn_of_misspelling(const char *assignment)
 void rguard__check_environment(void)
 {
     for (char **each = environ; each != NULL && *each != NULL; each++) {
-        warn_of_misspelling(*each);
+        warn_if_ignored(*each);
     }
     rguard__warn_of_unknown("RGUARD_FORCE",
                             "no-huge-pages no-madv-guard no-memfd no-pagemap-scan no-pkeys no-uffd "
@@ -118,7 +128,7 @@ uint32_t rguard__off_flags(void)
 
 void rguard__warn_of_unknown(const char *variable, const char *choices)
 {
-    const char *list = getenv(variable);
+    const char *list = rguard__getenv(variable);
     for (struct rguard__word item; rguard__next_item(&list, RGUARD__COMMA_OR_BLANK, &item);) {
         if (rguard__word_choice(item, choices) >= 0) {
             continue;

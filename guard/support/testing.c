@@ -9,6 +9,7 @@
  * The second and third are for `make mutants`, and are read once, when the process starts. */
 
 #include "guard/support/testing.h"
+#include "guard/support/environment.h"
 #include "guard/support/words.h"
 
 #ifdef RGUARD_TESTING
@@ -36,11 +37,11 @@ int rguard__test_off(const char *name)
         __atomic_store_n(&reached[find(name, strlen(name))], 1, __ATOMIC_RELAXED);
     }
     const int is_mutant = mutant != NULL && strcmp(name, mutant) == 0;
-    if (getenv("RGUARD_TEST_OFF") == NULL) {
+    if (rguard__getenv("RGUARD_TEST_OFF") == NULL) {
         return is_mutant;
     }
     check_list();
-    return is_mutant || rguard__lists(getenv("RGUARD_TEST_OFF"), name);
+    return is_mutant || rguard__lists(rguard__getenv("RGUARD_TEST_OFF"), name);
 }
 
 /* Reports an unknown switch and ends the process. A test that expects its child to fail would take
@@ -53,7 +54,7 @@ __attribute__((noreturn)) static void refuse(const char *name, size_t len)
                                  {words, sizeof words - 1},
                                  {(char *)name, len},
                                  {end, sizeof end - 1}};
-    const char *path = getenv("RGUARD_TEST_TAP");
+    const char *path = rguard__getenv("RGUARD_TEST_TAP");
     const int tap = path != NULL ? open(path, O_WRONLY | O_APPEND | O_CLOEXEC) : -1;
     ssize_t ignored = writev(STDERR_FILENO, line + 1, 3);
     ignored = tap >= 0 ? writev(tap, line, 4) : 0;
@@ -81,7 +82,7 @@ static size_t find(const char *name, size_t len)
 
 static void check_list(void)
 {
-    const char *list = getenv("RGUARD_TEST_OFF");
+    const char *list = rguard__getenv("RGUARD_TEST_OFF");
     for (struct rguard__word name; rguard__next_item(&list, RGUARD__COMMA_OR_BLANK, &name);) {
         (void)find(name.text, name.len);
     }
@@ -91,7 +92,8 @@ static void check_list(void)
  * which read switches. */
 __attribute__((constructor(101))) static void read_environment(void)
 {
-    const char *name = getenv("RGUARD_TEST_MUTANT"), *path = getenv("RGUARD_TEST_REACHED");
+    const char *name = rguard__getenv("RGUARD_TEST_MUTANT"),
+               *path = rguard__getenv("RGUARD_TEST_REACHED");
     check_list();
     mutant = name != NULL && *name != '\0' ? names[find(name, strlen(name))] : NULL;
     const int fd = path != NULL ? open(path, O_RDWR | O_CLOEXEC) : -1;

@@ -191,7 +191,7 @@ static void report(const struct ending *e)
 {
     /* AddressSanitizer has written a report of its own. */
     if (is_reported(e) && e->is_fault && e->v->kind != RGUARD_V_ASAN) {
-        rguard__print_report(e->v, !e->restarts);
+        rguard__print_report(e->v, !e->restarts || !rguard__restart_has_history());
     }
 }
 

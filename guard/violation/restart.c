@@ -10,7 +10,9 @@
  * image, unless the libraries are new too.
  *
  * The history travels in a memory file, so the environment stays as it was, a full disk does
- * not matter, and a start by an operator has none.
+ * not matter, and a start by an operator has none. A program with raised privileges could get such
+ * a file from its caller. It reads only one that its effective user owns, if that is not the real
+ * user. Where the file would not pass, the old image does without it (leave_no_history()).
  *
  * Invariant: rguard__restart() allocates nothing and takes no lock. What it executes lies in a
  * read-only mapping, out of reach of a wild store. */
@@ -32,8 +34,10 @@
 #include <poll.h>
 #include <pthread.h>
 #include <stdlib.h>
+#include <sys/auxv.h>
 #include <sys/mman.h>
 #include <sys/prctl.h>
+#include <sys/stat.h>
 #include <sys/syscall.h>
 #include <sys/time.h>
 #include <sys/wait.h>
@@ -49,6 +53,9 @@
 #define LONGEST_PAUSE_MS 10000u
 /* An image that has lived this long counts as healthy, and its restart is immediate again. */
 #define HEALTHY_NS (UINT64_C(60) * 1000000000u)
+
+/* Without a history, every image that was not healthy waits this long before its restart. */
+#define BLIND_PAUSE_S 1
 
 /* A new image waits at most this long for the old one to release its files. */
 #define OLD_IMAGE_MS 10000
@@ -352,6 +359,35 @@ static void ignore_requests(void)
     }
 }
 
+bool rguard__restart_has_history(void)
+{
+    return start == NULL || !start->is_privileged ||
+           (start->user != start->real_user && syscall(SYS_geteuid) == start->user);
+}
+
+/* Ends and reaps the library's child processes. */
+static void reap_children(void)
+{
+    for (unsigned i = 0; i < MAX_CHILDREN; i++) {
+        const pid_t child = next.process.children[i];
+        next.process.children[i] = 0;
+        if (child > 0 && syscall(SYS_wait4, child, NULL, __WALL | WNOHANG, NULL) == 0) {
+            syscall(SYS_kill, child, SIGKILL);
+            (void)TEMP_FAILURE_RETRY(syscall(SYS_wait4, child, NULL, __WALL, NULL));
+        }
+    }
+}
+
+/* Does what the next image cannot be told to do. That image counts as the first. */
+static bool leave_no_history(void)
+{
+    reap_children();
+    if (rguard__clock_ns(CLOCK_MONOTONIC) - loaded_ns < HEALTHY_NS) {
+        syscall(SYS_nanosleep, &(struct timespec){BLIND_PAUSE_S, 0}, NULL);
+    }
+    return true;
+}
+
 /* Adds this restart to the history. Only the thread that has met the fault knows what it was in. */
 static void count_restart(void)
 {
@@ -402,20 +438,25 @@ static void replace_image(void)
         say(RGUARD__RESTART_IN_DOUBT, obstacle);
     }
     rguard__restart_free_descriptor();
+    const bool has_history = rguard__restart_has_history();
     /* Another thread's report may keep the old image alive. An empty report releases it. */
-    if (rguard__old_image_fd < 0) {
+    if (has_history && rguard__old_image_fd < 0) {
         rguard__print_stacks("", &(struct rguard__stack){.n = 0}, 0, false);
     }
     restore_descriptors();
-    ignore_requests();
-    if (restore_directory() && leave_history()) {
+    if (has_history) {
+        ignore_requests();
+    }
+    if (restore_directory() && (has_history ? leave_history() : leave_no_history()) &&
+        rguard__start_restore_ids(start)) {
         restore_thread();
         if (rguard__start_is_upgraded(start)) {
             say("the program and its libraries have been upgraded, so the restart runs the new ",
                 start->command);
             execve(start->command, start->argv, start->envp);
         }
-        if (rguard__is_file(AT_FDCWD, start->program, start->program_id)) {
+        /* The caller of a program with raised privileges might replace that path just now. */
+        if (!start->is_privileged && rguard__is_file(AT_FDCWD, start->program, start->program_id)) {
             execve(start->program, start->argv, start->envp);
         }
         execve("/proc/thread-self/exe", start->argv, start->envp);
@@ -516,20 +557,21 @@ static void continue_process(void)
                                                                        : SIG_DFL);
         }
     }
-    for (unsigned i = 0; i < MAX_CHILDREN; i++) {
-        const pid_t child = next.process.children[i];
-        next.process.children[i] = 0;
-        if (child > 0 && waitpid(child, NULL, __WALL | WNOHANG) == 0) {
-            kill(child, SIGKILL);
-            (void)TEMP_FAILURE_RETRY(waitpid(child, NULL, __WALL));
-        }
-    }
+    reap_children();
     struct pollfd old_image = {.fd = next.process.old_image_fd, .events = POLLIN};
     if (old_image.fd >= 0) {
         (void)TEMP_FAILURE_RETRY(poll(&old_image, 1, OLD_IMAGE_MS));
         close(old_image.fd);
     }
     move_descriptors();
+}
+
+/* Returns false if the program has raised privileges, and its caller could have made the file @fd. */
+static bool is_trusted(int fd)
+{
+    struct stat file;
+    return getauxval(AT_SECURE) == 0 ||
+           (fstat(fd, &file) == 0 && file.st_uid == geteuid() && geteuid() != getuid());
 }
 
 /* Reads what the last image has left in the memory file @fd. Returns false if that is not meant for
@@ -561,7 +603,7 @@ static void find_history(void *found, int folder, const char *name)
     bool *is_found = found;
     if (readlinkat(folder, name, target, sizeof target) == (ssize_t)sizeof target &&
         memcmp(target, expected, sizeof target) == 0) {
-        *is_found = *is_found || read_history(atoi(name));
+        *is_found = *is_found || (is_trusted(atoi(name)) && read_history(atoi(name)));
         close(atoi(name));
     }
 }

@@ -86,6 +86,9 @@ bool rguard__restarts(void);
 const char *rguard__restart_obstacle(void);
 #define RGUARD__RESTART_IN_DOUBT "a restart in place may fail, because "
 
+/* Returns false if the next image would not trust a history from this thread (restart.c). */
+bool rguard__restart_has_history(void);
+
 /* Makes the calling thread the one that restarts the process. If another thread has begun to, the
  * call sleeps until the image is replaced. */
 void rguard__restart_claim(void);

@@ -9,6 +9,7 @@
  * that holds no descriptor of the program but standard error. */
 #include "guard/violation/stack.h"
 
+#include "guard/support/environment.h"
 #include "guard/support/output.h"
 #include "guard/support/proc.h"
 #include "guard/support/support.h"
@@ -21,7 +22,6 @@
 #include <fcntl.h>
 #include <limits.h>
 #include <stdlib.h>
-#include <sys/auxv.h>
 #include <sys/mman.h>
 #include <sys/prctl.h>
 #include <sys/syscall.h>
@@ -107,14 +107,6 @@ static void write_text(const char *text)
 
 /* ---- addr2line ------------------------------------------------------------------------------- */
 
-/* A set-user-ID program must not trust PATH. The auxiliary vector is read at the start, because it
- * may be smashed along with the stack. */
-static bool is_privileged;
-__attribute__((constructor)) static void find_privilege(void)
-{
-    is_privileged = getauxval(AT_SECURE) != 0;
-}
-
 static const char *next_line(const char *text)
 {
     text += strcspn(text, "\n");
@@ -151,7 +143,7 @@ bool rguard__next_source(const char **text, struct rguard__source *out)
 RGUARD__RAW static void copy_search_path(void *job)
 {
     struct job *j = job;
-    const char *folders = is_privileged ? NULL : getenv("PATH");
+    const char *folders = rguard__getenv("PATH");
     if (folders != NULL) {
         rguard__put(&(struct rguard__text){j->folders, sizeof j->folders, 0}, "%s:", folders);
     }

@@ -56,7 +56,8 @@ static uint64_t capabilities(void)
 
 bool rguard__start_is_upgraded(const struct rguard__start *s)
 {
-    if (rguard__is_file(AT_FDCWD, s->command, s->program_id) || !exists(s->command)) {
+    if (s->is_privileged || rguard__is_file(AT_FDCWD, s->command, s->program_id) ||
+        !exists(s->command)) {
         return false;
     }
     for (unsigned i = 0; i < s->n_libraries; i++) {
@@ -81,6 +82,14 @@ const char *rguard__start_obstacle(const struct rguard__start *s)
         }
     }
     return NULL;
+}
+
+bool rguard__start_restore_ids(const struct rguard__start *s)
+{
+    return !s->is_privileged || ((RGUARD__SYSCALL(SYS_getgid) == s->real_group ||
+                                  RGUARD__SYSCALL(SYS_setresgid, s->real_group, -1, -1) == 0) &&
+                                 (RGUARD__SYSCALL(SYS_getuid) == s->real_user ||
+                                  RGUARD__SYSCALL(SYS_setresuid, s->real_user, -1, -1) == 0));
 }
 
 struct rguard__priority rguard__priority(void)
@@ -244,6 +253,9 @@ const struct rguard__start *rguard__start_note(const char *command)
     s->directory_id = id_of(AT_FDCWD, "");
     s->root_id = id_of(AT_FDCWD, "/");
     s->user = (uid_t)RGUARD__SYSCALL(SYS_geteuid);
+    s->real_user = getuid();
+    s->real_group = getgid();
+    s->is_privileged = getauxval(AT_SECURE) != 0;
     s->capabilities = capabilities();
     s->priority = rguard__priority();
     s->descriptor_limit = sysconf(_SC_OPEN_MAX);

@@ -37,7 +37,11 @@ struct rguard__start
      * with its symbolic links, and may lead to a newer program by now. */
     char program[PATH_MAX], command[PATH_MAX], directory[PATH_MAX];
     struct rguard__file_id program_id, directory_id, root_id;
-    uid_t user;
+    /* These are the effective user, and the real user and group. */
+    uid_t user, real_user;
+    gid_t real_group;
+    /* True if the program has raised privileges (support/environment.h). */
+    bool is_privileged;
     uint64_t capabilities;
     sigset_t blocked;
     cpu_set_t processors;
@@ -65,11 +69,17 @@ const struct rguard__start *rguard__start_note(const char *command);
 /* Returns true if the file at @path or, if that is "", the open file @fd has the identity @id. */
 bool rguard__is_file(int fd, const char *path, struct rguard__file_id id);
 
-/* Returns true if the program and one of its libraries have both been replaced since @s. */
+/* Returns true if the program and one of its libraries have both been replaced since @s. It
+ * is never so with raised privileges, because the caller may have named the program by a link that
+ * leads elsewhere by now. */
 bool rguard__start_is_upgraded(const struct rguard__start *s);
 
 /* Returns a clause that says why the start @s may not be repeatable, or NULL. */
 const char *rguard__start_obstacle(const struct rguard__start *s);
+
+/* Gives the calling thread the real user and group of the start @s, if that had raised privileges.
+ * Returns false if it cannot. A new image would then take its caller for more than that is. */
+bool rguard__start_restore_ids(const struct rguard__start *s);
 
 /* Returns the priority of the calling thread. */
 struct rguard__priority rguard__priority(void);

@@ -16,6 +16,7 @@
  * Invariant: an open window holds all of its arenas, and a closed one none. */
 #include "guard/window/window.h"
 
+#include "guard/support/environment.h"
 #include "guard/support/output.h"
 #include "guard/support/words.h"
 
@@ -428,7 +429,7 @@ void rguard_foreign_call(const char *what, const void *pc)
         line, sizeof line, "raftguard: %s() in a window, called at 0x%llx, term %llu index %llu\n",
         v.what, (unsigned long long)v.pc, (unsigned long long)v.term, (unsigned long long)v.index);
     rguard__output((const char *[]){line}, 1, false);
-    if (rguard__lists(getenv("RGUARD_FOREIGN"), "abort")) {
+    if (rguard__lists(rguard__getenv("RGUARD_FOREIGN"), "abort")) {
         abort();
     }
     rguard__leave();

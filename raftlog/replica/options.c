@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* A replica's options are accepted from a program that was compiled for any release. They are checked, and
  * given their defaults. */
+#include "guard/support/environment.h"
 #include "guard/support/words.h"
 #include "raftlog/multiraft/admit.h"
 #include "raftlog/node/defaults.h"
@@ -136,7 +137,7 @@ static int check_options(const struct rguard_replica_options *o, char *errmsg, s
 static int settle_on_repeat(struct rguard_replica_options *o, char *errmsg, size_t cap)
 {
     static const char modes[] = "stop, tolerate or reject"; /* as in enum rguard_on_repeat */
-    const char *given = secure_getenv("RGUARD_ON_REPEAT");
+    const char *given = rguard__getenv("RGUARD_ON_REPEAT");
     if (rguard__word(given).len == 0) {
         const uint64_t usual =
             rguard__heap(NULL) != NULL ? RGUARD_REPEAT_TOLERATE : RGUARD_REPEAT_STOP;

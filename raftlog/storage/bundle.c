@@ -4,6 +4,7 @@
  *
  * Invariant: only files that are named like bundles are removed from a data directory. */
 #include "raftlog/storage/bundle.h"
+#include "guard/support/environment.h"
 #include "guard/support/testing.h"
 #include "wal/disk/data_dir.h"
 
@@ -138,7 +139,7 @@ int rguard__bundle_record(const char *path, struct rguard_bundle_record *out)
 
 const char *rguard__replay_file(void)
 {
-    const char *file = secure_getenv("RGUARD_REPLAY");
+    const char *file = rguard__getenv("RGUARD_REPLAY");
     return file != NULL && file[0] != '\0' ? file : NULL;
 }
 
@@ -151,7 +152,7 @@ static void remove_at_exit(int code, void *scratch)
 const char *rguard__replay_begin(void)
 {
     struct rguard_backup b = {.is_bundle = true};
-    const char *tmp = secure_getenv("TMPDIR");
+    const char *tmp = rguard__getenv("TMPDIR");
     char why[PATH_MAX + 128], *scratch;
     if (rguard__backup_read_file(&b, rguard__replay_file(), NULL, why, sizeof why) != 0) {
         rguard__replay_end(NULL, RGUARD_REPLAY_IMPOSSIBLE, "%s", why);

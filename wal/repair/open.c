@@ -7,6 +7,7 @@
 #include "wal/repair/repair.h"
 
 #include "failpoints/control/env.h"
+#include "guard/support/environment.h"
 #include "guard/support/words.h"
 #include "wal/disk/data_dir.h"
 
@@ -104,8 +105,8 @@ int rguard_wal_open(const char *dir, const struct rguard_wal_options *options, r
         return rc;
     }
     bool from_env = o.backend == NULL;
-    if (from_env && rguard__word(getenv("RGUARD_WAL_BACKEND")).len > 0) {
-        o.backend = getenv("RGUARD_WAL_BACKEND");
+    if (from_env && rguard__word(rguard__getenv("RGUARD_WAL_BACKEND")).len > 0) {
+        o.backend = rguard__getenv("RGUARD_WAL_BACKEND");
     }
     rc = rguard__disk_open(dir, o.backend, &disk);
     if (rc == -EINVAL && o.backend != NULL) {

@@ -2,6 +2,8 @@
 /* The calls into libraft 0.22: start, close, a tick and a message. adapter.h has the picture. */
 #include "raftlog/libraft/0.22/adapter.h"
 
+#include "guard/support/environment.h"
+
 #include <limits.h>
 #include <stdlib.h>
 #include <string.h>
@@ -23,7 +25,7 @@ int rguard__adapter_init(struct rguard_libraft *lr, struct raft_fsm *fsm)
     r->legacy.step_cb = rguard__legacy_stepped;
     raft_set_capacity_threshold(r, 0);         /* replica/disk_full.c handles full disks. */
     raft_set_max_inflight_entries(r, INT_MAX); /* replication.c has its own window. */
-    if (getenv("LIBRAFT_TRACE") == NULL) {
+    if (rguard__getenv("LIBRAFT_TRACE") == NULL) {
         r->tracer = NULL; /* It would format every line, into a buffer shared by all threads. */
     }
     return 0;

@@ -16,6 +16,7 @@
  * twice the space that log and snapshots need, and are removed once it has less than that need. */
 #include "raftlog/replica/recovery/bundle.h"
 
+#include "guard/support/environment.h"
 #include "guard/support/testing.h"
 #include "guard/support/words.h"
 #include "raftlog/multiraft/admit.h"
@@ -679,7 +680,7 @@ void rguard__bundles_tick(rguard_replica *rep)
 
 static int take_bound(struct rguard_bundles *all, char *errmsg, size_t cap)
 {
-    const struct rguard__word given = rguard__word(secure_getenv("RGUARD_BUNDLE_MIB"));
+    const struct rguard__word given = rguard__word(rguard__getenv("RGUARD_BUNDLE_MIB"));
     uint64_t mib = given.len == 0 ? DEFAULT_MIB : 0;
     struct rlimit limit;
     if (given.len > 0 && rguard__word_choice(given, "none") < 0 &&
