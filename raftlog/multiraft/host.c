@@ -262,7 +262,7 @@ static int check_folder(const char *dir, struct rguard_wal_report *report)
         return rguard__fail(report->message, sizeof report->message, RGUARD_EREFUSED,
                             RGUARD_HALF_RESTORED);
     }
-    if (access(meta, F_OK) == 0) {
+    if (eaccess(meta, F_OK) == 0) {
         return rguard__fail(
             report->message, sizeof report->message, RGUARD_EFOREIGN,
             "this is a lone replica's directory: to restore a group, make the host's "
@@ -536,7 +536,7 @@ uint64_t rguard_host_next_group(const rguard_host *h, uint64_t after)
 static int finish_deletion(rguard_host *h, uint64_t group)
 {
     char path[PATH_MAX], groups[PATH_MAX];
-    if (access(path_of(h, group, DELETED, path), F_OK) != 0) {
+    if (eaccess(path_of(h, group, DELETED, path), F_OK) != 0) {
         return errno == ENOENT ? 0 : -errno;
     }
     int rv = rguard__sync_dir_at(AT_FDCWD, groups_of(h, groups));
@@ -588,7 +588,7 @@ static int open_groups(rguard_host *h)
 static int make_log_dir(const rguard_host *h)
 {
     int rv = 0;
-    if (access(h->log_dir, F_OK) == 0) {
+    if (eaccess(h->log_dir, F_OK) == 0) {
         return 0;
     }
     const bool lost = rguard__host_has_lost_log(h->log_dir);

@@ -50,7 +50,7 @@ static unsigned next_quarantine(const char *dir, char path[PATH_MAX])
     unsigned n = 0;
     do {
         snprintf(path, PATH_MAX, "%s/" RGUARD_PREFIX_QUARANTINE "%u", dir, ++n);
-    } while (access(path, F_OK) == 0);
+    } while (eaccess(path, F_OK) == 0);
     return n;
 }
 
@@ -182,10 +182,10 @@ int rguard__host_salvage(rguard_host *h, char *errmsg, size_t cap)
 int rguard__host_salvage_resume(const rguard_host *h)
 {
     char fresh[PATH_MAX];
-    if (access(join(fresh, h->opt.dir, RGUARD_FOLDER_TMP_LOG), F_OK) != 0) {
+    if (eaccess(join(fresh, h->opt.dir, RGUARD_FOLDER_TMP_LOG), F_OK) != 0) {
         return 0;
     }
-    if (access(h->log_dir, F_OK) == 0) {
+    if (eaccess(h->log_dir, F_OK) == 0) {
         return rguard__remove_tree(fresh);
     }
     return errno == ENOENT ? rename_durably(h, fresh, h->log_dir) : -errno;

@@ -253,7 +253,7 @@ int rguard__backup_save(const char *dir, const char *file,
                         struct rguard_backup_info *info, char *errmsg, size_t errmsg_cap)
 {
     struct source s;
-    if (access(file, F_OK) == 0) {
+    if (eaccess(file, F_OK) == 0) {
         return rguard__fail(errmsg, errmsg_cap, -EEXIST, "%s: exists, and is left alone", file);
     }
     if (rguard__half_restored(dir)) {

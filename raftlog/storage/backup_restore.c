@@ -55,7 +55,7 @@ bool rguard__half_restored(const char *dir)
 {
     char path[PATH_MAX];
     snprintf(path, sizeof path, "%s/" RGUARD_FILE_RESTORING, dir);
-    return access(path, F_OK) == 0;
+    return eaccess(path, F_OK) == 0;
 }
 
 /* ---- the id ---------------------------------------------------------------------------------- */

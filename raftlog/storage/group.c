@@ -22,7 +22,7 @@
 static bool has(const char *dir, const char *name)
 {
     char path[PATH_MAX];
-    return snprintf(path, sizeof path, "%s/%s", dir, name) < PATH_MAX && access(path, F_OK) == 0;
+    return snprintf(path, sizeof path, "%s/%s", dir, name) < PATH_MAX && eaccess(path, F_OK) == 0;
 }
 
 /* Returns the group id that the file name @name spells, or 0. */

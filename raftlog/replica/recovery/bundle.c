@@ -236,7 +236,7 @@ static void note(rguard_replica *rep, struct rguard_bundle_record record)
     char path[PATH_MAX];
     const uint64_t index = record.index;
     if (rep->bundles == NULL || index == rep->bundles->noted ||
-        access(final_path(rep, index, path), F_OK) == 0) {
+        eaccess(final_path(rep, index, path), F_OK) == 0) {
         return;
     }
     rep->bundles->noted = index;

@@ -62,7 +62,7 @@ static bool belongs_to_node(const char *dir)
     bool found = false;
     for (size_t i = 0; i < sizeof signs / sizeof signs[0] && !found; i++) {
         snprintf(path, sizeof path, "%s/%s", dir, signs[i]);
-        found = access(path, F_OK) == 0;
+        found = eaccess(path, F_OK) == 0;
     }
     return found;
 }
