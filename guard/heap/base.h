@@ -19,12 +19,10 @@
 #define RGUARD__LOAD(x)         __atomic_load_n(&(x), __ATOMIC_ACQUIRE)
 #define RGUARD__STORE(x, value) __atomic_store_n(&(x), (value), __ATOMIC_RELEASE)
 
-/* These are the C library's memmove() and memset(), under names that copy.c does not replace. Pass
- * SIZE_MAX for @room. */
 #pragma GCC visibility push(default)
-void *rguard__libc_move(void *to, const void *from, size_t len,
-                        size_t room) __asm__("__memmove_chk");
-void *rguard__libc_set(void *to, int byte, size_t len, size_t room) __asm__("__memset_chk");
+/* With _FORTIFY_SOURCE these stand for memmove() and memset(). They abort if @len exceeds @room. */
+void *__memmove_chk(void *to, const void *from, size_t len, size_t room);
+void *__memset_chk(void *to, int byte, size_t len, size_t room);
 /* The process's first stack begins here, with the number of its arguments. */
 extern void *__libc_stack_end;
 #pragma GCC visibility pop
@@ -32,14 +30,26 @@ extern void *__libc_stack_end;
 /* This marks a function of the C library that the heap wraps. A program may have one of its own. */
 #define RGUARD__WRAPPER RGUARD_API __attribute__((weak))
 
-/* These are the wrapped functions that the C library has under no second name. */
+/* These are the wrapped functions that the heap calls in the C library. */
 /* clang-format off */
 #define RGUARD__WRAPPED(X) \
     X(read) X(pread) X(pread64) X(recv) X(recvfrom) X(readv) X(preadv) X(preadv64) X(recvmsg) \
     X(write) X(pwrite) X(pwrite64) X(send) X(sendto) X(writev) X(pwritev) X(pwritev64) X(sendmsg) \
     X(open) X(open64) X(openat) X(openat64) X(fopen) X(fopen64) X(stat) X(stat64) X(access) \
     X(lstat) X(lstat64) X(opendir) X(rmdir) X(unlink) X(rename) X(mkdir) X(fwrite) \
-    X(memcmp) X(sigaction) X(signal) X(__sysv_signal) X(sigprocmask) X(pthread_sigmask)
+    X(memcmp) X(sigaction) X(signal) X(__sysv_signal) X(sigprocmask) X(pthread_sigmask) \
+    X(__memmove_chk) X(__memset_chk) X(__explicit_bzero_chk) X(__vsprintf_chk) X(__vsnprintf_chk) \
+    X(__vswprintf_chk) X(__strlcpy_chk) X(__strlcat_chk) X(__wcslcpy_chk) X(__wcslcat_chk) \
+    X(__wmemcpy_chk) X(__wmemmove_chk) X(__wmempcpy_chk) X(__wmemset_chk) X(__wcscpy_chk) \
+    X(__wcpcpy_chk) X(__wcsncpy_chk) X(__wcpncpy_chk) X(__wcscat_chk) X(__wcsncat_chk) \
+    X(__read_chk) X(__pread_chk) X(__pread64_chk) X(__recv_chk) X(__recvfrom_chk) X(__poll_chk) \
+    X(__ppoll_chk) X(__fread_chk) X(__fread_unlocked_chk) X(__fgets_chk) X(__fgets_unlocked_chk) \
+    X(__fgetws_chk) X(__fgetws_unlocked_chk) X(__gets_chk) X(__readlink_chk) X(__readlinkat_chk) \
+    X(__getcwd_chk) X(__getwd_chk) X(__realpath_chk) X(__confstr_chk) X(__getgroups_chk) \
+    X(__ttyname_r_chk) X(__ptsname_r_chk) X(__getlogin_r_chk) X(__gethostname_chk) \
+    X(__getdomainname_chk) X(__wctomb_chk) X(__wcrtomb_chk) X(__mbstowcs_chk) X(__mbsrtowcs_chk) \
+    X(__mbsnrtowcs_chk) X(__wcstombs_chk) X(__wcsrtombs_chk) X(__wcsnrtombs_chk) \
+    X(__inet_ntop_chk) X(__inet_pton_chk)
 /* clang-format on */
 #define RGUARD__NEXT_ENUM(name) RGUARD__NEXT_##name,
 enum rguard__next { RGUARD__WRAPPED(RGUARD__NEXT_ENUM) RGUARD__NEXT_FUNCTIONS };
@@ -53,6 +63,11 @@ RGUARD__HOT uintptr_t rguard__next_of(enum rguard__next which)
     return RGUARD__LIKELY(known != 0) ? known : rguard__next_find(which);
 }
 #define RGUARD__NEXT(name) ((__typeof__(&name))rguard__next_of(RGUARD__NEXT_##name))
+
+/* These are the C library's memmove() and memset(), without the heap's bounds. Pass SIZE_MAX for
+ * @room. */
+#define rguard__libc_move RGUARD__NEXT(__memmove_chk)
+#define rguard__libc_set  RGUARD__NEXT(__memset_chk)
 
 /* ---- settings -------------------------------------------------------------------------------- */
 

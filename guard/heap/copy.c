@@ -8,16 +8,27 @@
  * A copy that reads past the end of a block gets zeros from there on, and not what the neighbours
  * hold, so that all replicas copy the same.
  *
+ * With _FORTIFY_SOURCE a program calls __memcpy_chk() for memcpy(), and so on. The last argument is the
+ * room that the compiler has found at the destination, which counts only outside the heap.
+ *
  * Invariant: with good arguments nothing here takes a lock, so these functions stay safe in signal
  * handlers. */
 #include "guard/heap/heap.h"
 
 #include <strings.h>
 
-RGUARD__HOT void require_room(const void *p, size_t len, const char *what, uintptr_t caller)
+/* This ends the process with the C library's message about a buffer overflow. */
+extern void __chk_fail(void) __attribute__((noreturn, visibility("default")));
+
+/* Requires that @len bytes fit at @p, where the compiler has found @room. */
+RGUARD__HOT void require_room(const void *p, size_t len, size_t room, const char *what,
+                              uintptr_t caller)
 {
     if (RGUARD__UNLIKELY(len > rguard__room_at(p)) && !RGUARD__HEAP_OFF(bounds)) {
         rguard__heap_bad_write(p, len, RGUARD_V_BOUNDS, what, caller);
+    }
+    if (RGUARD__UNLIKELY(len > room) && len > rguard__room_for_libc(p, room)) {
+        __chk_fail();
     }
 }
 
@@ -29,54 +40,49 @@ RGUARD__HOT size_t readable(const void *p, size_t len, const char *what, uintptr
                : len;
 }
 
-/* The compiler knows that the destination has @room bytes. */
-RGUARD__HOT void *copy_within(void *to, const void *from, size_t len, size_t room, const char *what,
-                              uintptr_t caller)
+RGUARD__HOT void *copy(void *to, const void *from, size_t len, size_t room, const char *what,
+                       uintptr_t caller)
 {
-    require_room(to, len, what, caller);
+    require_room(to, len, room, what, caller);
     const size_t n = readable(from, len, what, caller);
-    if (RGUARD__UNLIKELY(n < len && len <= room)) {
-        rguard__libc_move(to, from, n, room);
+    if (RGUARD__UNLIKELY(n < len)) {
+        rguard__libc_move(to, from, n, SIZE_MAX);
         rguard__libc_set((char *)to + n, 0, len - n, SIZE_MAX);
         return to;
     }
-    return rguard__libc_move(to, from, len, room);
+    return rguard__libc_move(to, from, len, SIZE_MAX);
 }
 
-RGUARD__HOT void *copy(void *to, const void *from, size_t len, const char *what, uintptr_t caller)
+RGUARD__HOT void *fill(void *to, int byte, size_t len, size_t room, uintptr_t caller)
 {
-    return copy_within(to, from, len, SIZE_MAX, what, caller);
-}
-
-RGUARD_API void *memcpy(void *to, const void *from, size_t len)
-{
-    return copy(to, from, len, "memcpy", RGUARD__CALLER);
-}
-
-/* With _FORTIFY_SOURCE this is called where the size of the destination is known. The source, which
- * the C library does not check, may still be a block. */
-RGUARD_API void *fortified_memcpy(void *to, const void *from, size_t len,
-                                  size_t room) __asm__("__memcpy_chk");
-void *fortified_memcpy(void *to, const void *from, size_t len, size_t room)
-{
-    return copy_within(to, from, len, room, "memcpy", RGUARD__CALLER);
-}
-
-RGUARD_API void *memmove(void *to, const void *from, size_t len)
-{
-    return copy(to, from, len, "memmove", RGUARD__CALLER);
-}
-
-RGUARD_API void *mempcpy(void *to, const void *from, size_t len)
-{
-    return (char *)copy(to, from, len, "mempcpy", RGUARD__CALLER) + len;
-}
-
-RGUARD_API void *memset(void *to, int byte, size_t len)
-{
-    require_room(to, len, "memset", RGUARD__CALLER);
+    require_room(to, len, room, "memset", caller);
     return rguard__libc_set(to, byte, len, SIZE_MAX);
 }
+
+/* This defines the function @name and its fortified form, which both return the @result. That may use
+ * the variables `room` and `caller`. */
+#define WRITES(type, name, result, ...)                           \
+    RGUARD_API type name(__VA_ARGS__)                             \
+    {                                                             \
+        const uintptr_t caller = RGUARD__CALLER;                  \
+        const size_t room = SIZE_MAX;                             \
+        return result;                                            \
+    }                                                             \
+    RGUARD__WRAPPER type __##name##_chk(__VA_ARGS__, size_t room) \
+    {                                                             \
+        const uintptr_t caller = RGUARD__CALLER;                  \
+        return result;                                            \
+    }
+
+/* clang-format off */
+WRITES(void *, memcpy, copy(to, from, len, room, "memcpy", caller),
+       void *to, const void *from, size_t len)
+WRITES(void *, memmove, copy(to, from, len, room, "memmove", caller),
+       void *to, const void *from, size_t len)
+WRITES(void *, mempcpy, (char *)copy(to, from, len, room, "mempcpy", caller) + len,
+       void *to, const void *from, size_t len)
+WRITES(void *, memset, fill(to, byte, len, room, caller), void *to, int byte, size_t len)
+/* clang-format on */
 
 /* The bytes and their tags may both be out of the cache, and are fetched side by side. */
 RGUARD__WRAPPER int memcmp(const void *a, const void *b, size_t len)
@@ -106,52 +112,43 @@ RGUARD__HOT size_t length_of(const char *p, size_t most, const char *what, uintp
 
 /* Copies the string @from, but at most @most bytes of it, and then writes zeros until @total bytes
  * are written, or one zero if @total is 0. Returns the end of the copied string. */
-static char *copy_string(char *to, const char *from, size_t most, size_t total, const char *what,
-                         uintptr_t caller)
+static char *copy_string(char *to, const char *from, size_t most, size_t total, size_t room,
+                         const char *what, uintptr_t caller)
 {
     const size_t len = length_of(from, most, what, caller);
     total = total != 0 ? total : len + 1;
-    require_room(to, total, what, caller);
+    require_room(to, total, room, what, caller);
     rguard__libc_move(to, from, len, SIZE_MAX);
     return rguard__libc_set(to + len, 0, total - len, SIZE_MAX);
 }
 
-RGUARD_API char *strcpy(char *to, const char *from)
+/* Works as stpncpy(). */
+RGUARD__HOT char *copy_padded(char *to, const char *from, size_t n, size_t room, const char *what,
+                              uintptr_t caller)
 {
-    (void)copy_string(to, from, SIZE_MAX, 0, "strcpy", RGUARD__CALLER);
+    return n > 0 ? copy_string(to, from, n, n, room, what, caller) : to;
+}
+
+/* Works as strncat(). */
+static char *append(char *to, const char *from, size_t most, size_t room, const char *what,
+                    uintptr_t caller)
+{
+    const size_t len = length_of(to, SIZE_MAX, what, caller);
+    (void)copy_string(to + len, from, most, 0, room - rguard__min(len, room), what, caller);
     return to;
 }
 
-RGUARD_API char *stpcpy(char *to, const char *from)
-{
-    return copy_string(to, from, SIZE_MAX, 0, "stpcpy", RGUARD__CALLER);
-}
-
-RGUARD_API char *strncpy(char *to, const char *from, size_t n)
-{
-    if (n > 0) {
-        (void)copy_string(to, from, n, n, "strncpy", RGUARD__CALLER);
-    }
-    return to;
-}
-
-RGUARD_API char *stpncpy(char *to, const char *from, size_t n)
-{
-    return n > 0 ? copy_string(to, from, n, n, "stpncpy", RGUARD__CALLER) : to;
-}
-
-RGUARD_API char *strcat(char *to, const char *from)
-{
-    const uintptr_t caller = RGUARD__CALLER;
-    (void)copy_string(to + length_of(to, SIZE_MAX, "strcat", caller), from, SIZE_MAX, 0, "strcat",
-                      caller);
-    return to;
-}
-
-RGUARD_API char *strncat(char *to, const char *from, size_t n)
-{
-    const uintptr_t caller = RGUARD__CALLER;
-    (void)copy_string(to + length_of(to, SIZE_MAX, "strncat", caller), from, n, 0, "strncat",
-                      caller);
-    return to;
-}
+/* clang-format off */
+WRITES(char *, strcpy, (copy_string(to, from, SIZE_MAX, 0, room, "strcpy", caller), to),
+       char *to, const char *from)
+WRITES(char *, stpcpy, copy_string(to, from, SIZE_MAX, 0, room, "stpcpy", caller),
+       char *to, const char *from)
+WRITES(char *, strncpy, (copy_padded(to, from, n, room, "strncpy", caller), to),
+       char *to, const char *from, size_t n)
+WRITES(char *, stpncpy, copy_padded(to, from, n, room, "stpncpy", caller),
+       char *to, const char *from, size_t n)
+WRITES(char *, strcat, append(to, from, SIZE_MAX, room, "strcat", caller),
+       char *to, const char *from)
+WRITES(char *, strncat, append(to, from, n, room, "strncat", caller),
+       char *to, const char *from, size_t n)
+/* clang-format on */

@@ -21,6 +21,7 @@
  *
  *     malloc.c, bad_alloc.c   the malloc family, new and delete: begin here
  *     copy.c, io.c            the C library's copies and system calls, with bounds
+ *     fortified.c             the further functions that _FORTIFY_SOURCE makes a program call
  *     init.c                  RGUARD_HEAP, fork, sanitizers, and the interface for a replica
  *     check.c, sweep.c        the checks after an apply, and those of the whole heap
  *     mitigate.[ch]           blocks that are padded or held back, so that a known bug does no harm
@@ -69,6 +70,16 @@ void rguard__block_free(void *p, const char *what, uintptr_t caller);
 
 /* Calls the C++ library's new handler. If there is none, it throws std::bad_alloc for @caller. */
 void rguard__new_failed(uintptr_t caller);
+
+/* ---- copy.c, io.c, fortified.c --------------------------------------------------------------- */
+
+/* Takes the guard page of the block at @p, if it has one, out of the way of a call that may overrun
+ * the block and is checked afterwards. */
+void rguard__open_guard_at(const void *p);
+
+/* Returns the room by which the C library is to judge a write at @p, for which the compiler has found
+ * @room. That is SIZE_MAX where the heap's bounds decide instead. */
+size_t rguard__room_for_libc(const void *p, size_t room);
 
 /* ---- check.c, sweep.c, usage.c, init.c ------------------------------------------------------- */
 

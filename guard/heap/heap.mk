@@ -4,8 +4,9 @@
 HEAP_OBJ := $(call objects,guard/heap/*.c)
 
 # The heap defines malloc() and memcpy(), so the compiler must not call them on its own account. C++'s new throws
-# through its frames.
-$(HEAP_OBJ): override CFLAGS += -fno-builtin -U_FORTIFY_SOURCE -fexceptions -fno-lto -fno-plt
+# through its frames, and a report follows their frame pointers.
+$(HEAP_OBJ): override CFLAGS += -fno-builtin -U_FORTIFY_SOURCE -Wp,-U_FORTIFY_SOURCE -fexceptions -fno-lto -fno-plt \
+    -fno-omit-frame-pointer
 
 # Both libraries are made from one object, which has a private copy of what the heap uses of guard. A program that
 # takes any function from the archive thus gets them all.

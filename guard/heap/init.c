@@ -178,6 +178,7 @@ int register_atfork(fork_handler *before, fork_handler *parent, fork_handler *ch
 
 static void init(void)
 {
+    (void)rguard__libc_move, (void)rguard__libc_set; /* They cannot be looked up under a lock. */
     has_regions = rguard__kernel_init() == 0 && rguard__regions_init(REGION_BYTES);
     rguard__caches_init();
     (void)pthread_atfork(before_fork, in_parent, in_child);

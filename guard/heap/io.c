@@ -31,7 +31,12 @@ uintptr_t rguard__next_find(enum rguard__next which)
 #define NAME(name) #name,
     static const char *const names[] = {RGUARD__WRAPPED(NAME)};
     const int saved_errno = errno;
-    const uintptr_t found = (uintptr_t)dlsym(RTLD_NEXT, names[which]);
+    uintptr_t found = (uintptr_t)dlsym(RTLD_NEXT, names[which]);
+    if (found == 0) {
+        /* The C library comes before the heap, or is too old for a program to call this function. */
+        found = (uintptr_t)dlsym(RTLD_DEFAULT, names[which]);
+        (void)dlerror();
+    }
     RGUARD__STORE(rguard__next[which], found);
     errno = saved_errno;
     return found;
@@ -82,15 +87,20 @@ RGUARD__HOT struct buffers unless_dropped(struct buffers all, int flags)
     return (flags & MSG_TRUNC) == 0 ? all : listed(NULL, 0);
 }
 
+void rguard__open_guard_at(const void *p)
+{
+    if (rguard__region_has(&rguard__guarded_region, p)) {
+        (void)rguard__guarded_open(rguard__span_at(p));
+    }
+}
+
 /* Finds the first buffer that leaves its block, and takes a guard page out of the kernel's way.
  * Returns that buffer, or none, and in *@before the bytes of those that the kernel fills first. */
 RGUARD__HOT struct iovec prepare_targets(struct buffers all, size_t *before)
 {
     for (size_t i = 0; i < all.n; *before += all.each[i++].iov_len) {
         if (leaves_its_block(&all.each[i])) {
-            if (rguard__region_has(&rguard__guarded_region, all.each[i].iov_base)) {
-                (void)rguard__guarded_open(rguard__span_at(all.each[i].iov_base));
-            }
+            rguard__open_guard_at(all.each[i].iov_base);
             return all.each[i];
         }
     }

@@ -368,6 +368,58 @@ class Guest(Probe):
         self.assertNotIn("warns", probe("malloc=100000000", RGUARD_HEAP="verbose").stderr)
 
 
+class Fortified(unittest.TestCase):
+    """fortified.c explains the arguments."""
+    SOURCE = Path("tests/integration/fortified.c")
+    ABORTED = "*** buffer overflow detected ***: terminated\n"
+
+    @classmethod
+    def setUpClass(cls):
+        folder = Path(cls.enterClassContext(tempfile.TemporaryDirectory()))
+        cls.programs = [folder / "level2", folder / "level3"]
+        for program, flags in zip(cls.programs, (["-D_FORTIFY_SOURCE=2"], ["-D_FORTIFY_SOURCE=3", "-DSIZE=size"])):
+            subprocess.run(["gcc", "-O1", "-w", "-D_GNU_SOURCE", "-U_FORTIFY_SOURCE", *flags, cls.SOURCE,
+                            "-o", program], check=True, capture_output=True)
+
+    @staticmethod
+    def fortified_in(file, *which):
+        return set(re.findall(r" __(\w+)_chk\b", subprocess.check_output(["nm", "-D", *which, file], text=True)))
+
+    def outcome(self, *command):
+        done = run(command, PATH="/nonexistent")  # There is no addr2line.
+        return done.returncode, done.stderr
+
+    def each(self):
+        for program in self.programs:
+            functions = self.fortified_in(program)
+            self.assertGreater(len(functions), 55)
+            yield from ((program, function) for function in sorted(functions))
+
+    def test_every_function_that_writes_is_wrapped(self):
+        libc = re.search(r"/\S*/libc\.so\S*", Path("/proc/self/maps").read_text())[0]
+        others = self.fortified_in(libc) - self.fortified_in(LIBRARY, "--defined-only")
+        self.assertEqual([name for name in others
+                          if not re.fullmatch("(obstack_)?v?(as|d|f|fw|w)?printf|v?syslog|fdelt|longjmp", name)], [])
+
+    def test_in_a_block_the_heap_decides(self):
+        for program, function in self.each():
+            self.assertEqual(self.outcome(program, function, "padded"), (0, ""), function)
+            self.assertRegex(self.outcome(program, function, "block")[1],
+                             f"^raftguard: (bounds|io): {function}\\b.* a block of 32 bytes")
+        self.assertEqual(self.outcome(self.programs[1], "offer", "block"), (0, ""))
+
+    def test_elsewhere_the_c_library_decides(self):
+        for program, function in self.each():
+            self.assertEqual(self.outcome(program, function, "wide"), (0, ""), function)
+            self.assertEqual(self.outcome(program, function, "stack"), (-signal.SIGABRT, self.ABORTED), function)
+        for function in "memcpy", "sprintf", "read":
+            self.assertEqual(self.outcome(self.programs[0], function, "coroutine"), (-signal.SIGABRT, self.ABORTED))
+
+    def test_a_writable_format_may_still_not_store(self):
+        for place in "block", "stack":
+            self.assertIn("%n in writable segment", self.outcome(self.programs[0], "percent_n", place)[1])
+
+
 @unittest.skipUnless(shutil.which("g++"), "needs g++")
 class Programs(unittest.TestCase):
     SOURCE = Path("tests/integration/heap_probe.cpp")
