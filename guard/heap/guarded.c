@@ -20,6 +20,7 @@
 
 #include <sched.h>
 #include <sys/mman.h>
+#include <sys/resource.h>
 #include <sys/sysinfo.h>
 
 #define ORDERS 48u
@@ -195,13 +196,16 @@ static enum rguard__span_pages retire(struct rguard__span *s)
     return RGUARD__PAGES_OPEN;
 }
 
-/* Returns true if the program seems to have used only the beginning of the large block of @s. */
+/* Returns true if the program seems to have used only the beginning of the large block of @s, because
+ * a read further on takes a page fault. systemd's usual filter would not allow mincore(). */
 static bool is_barely_used(const struct rguard__span *s)
 {
-    unsigned char resident = 1;
-    return s->len >= RGUARD__PROTECTED_BYTES &&
-           mincore(first_page(s) + rguard__page_align(s->len / 8), rguard__page, &resident) == 0 &&
-           (resident & 1) == 0;
+    struct rusage before, after;
+    if (s->len < RGUARD__PROTECTED_BYTES || getrusage(RUSAGE_THREAD, &before) != 0) {
+        return false;
+    }
+    (void)*(const volatile uint8_t *)(first_page(s) + rguard__page_align(s->len / 8));
+    return getrusage(RUSAGE_THREAD, &after) == 0 && after.ru_minflt != before.ru_minflt;
 }
 
 /* Makes the span @s, which has left its quarantine with its pages as @was says, accessible and zero.

@@ -10,6 +10,7 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <sys/mman.h>
+#include <sys/prctl.h>
 #include <sys/syscall.h>
 #include <unistd.h>
 
@@ -91,9 +92,14 @@ int rguard__memfd_open(void)
     return rguard__forced("no-memfd") ? -1 : memfd_create("rguard", MFD_CLOEXEC);
 }
 
+static bool may_have_pkeys(void)
+{
+    return !rguard__forced("no-pkeys") && rguard__pkru_available();
+}
+
 int rguard__pkey_alloc(unsigned rights)
 {
-    return rguard__forced("no-pkeys") || !rguard__pkru_available() ? -1 : pkey_alloc(0, rights);
+    return may_have_pkeys() ? pkey_alloc(0, rights) : -1;
 }
 
 /* ---- probing a facility ---------------------------------------------------------------------- */
@@ -131,8 +137,13 @@ static bool try_pagemap_scan(void *page)
     return works;
 }
 
+/* systemd's usual seccomp filter ends a process that asks for a key. So under any filter the processor's
+ * word has to do. */
 static bool try_pkeys(void)
 {
+    if (prctl(PR_GET_SECCOMP) > 0) {
+        return may_have_pkeys();
+    }
     /* The probe's key grants no access, because rights outlive a key and new threads inherit
      * them. */
     int key = rguard__pkey_alloc(PKEY_DISABLE_ACCESS);
