@@ -107,6 +107,8 @@ void rguard__sweep_stats(struct rguard__heap_stats *stats);
 struct rguard__heap_stats rguard__heap_usage(void);
 /* Returns the number @field, from 0, in the file at @path, or @otherwise if there is none. */
 size_t rguard__read_number(const char *path, unsigned field, size_t otherwise);
+/* Returns the bytes of memory that the machine and the process's cgroups allow it. */
+size_t rguard__memory_limit(void);
 /* Implements rguard__heap.unguarded(). */
 uint64_t rguard__heap_unguarded(void);
 /* Says on standard error, once, if most of the process's memory lies outside the heap. */

@@ -16,7 +16,6 @@
 #include <sys/auxv.h>
 #include <sys/single_threaded.h>
 #include <sys/syscall.h>
-#include <sys/sysinfo.h>
 #include <sysexits.h>
 #include <unistd.h>
 
@@ -200,13 +199,7 @@ bool rguard__heap_init(void)
  * can use, and hard guards two thirds of its mappings. */
 static void be_thorough(void)
 {
-    struct sysinfo machine = {.mem_unit = 0};
-    (void)sysinfo(&machine);
-    size_t memory = machine.totalram * machine.mem_unit;
-    memory = rguard__min(memory, rguard__read_number("/sys/fs/cgroup/memory.max", 0, memory));
-    memory = rguard__min(
-        memory, rguard__read_number("/sys/fs/cgroup/memory/memory.limit_in_bytes", 0, memory));
-    memory = rguard__min(memory, rguard__guarded_region.reserved);
+    const size_t memory = rguard__min(rguard__memory_limit(), rguard__guarded_region.reserved);
     rguard__heap_settings.most_sampled = memory / 4 / rguard__page;
     rguard__heap_settings.hard_guards =
         rguard__read_number("/proc/sys/vm/max_map_count", 0, 65530) / 3;

@@ -5,8 +5,10 @@
 #include "guard/support/output.h"
 
 #include <fcntl.h>
+#include <limits.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <sys/sysinfo.h>
 #include <unistd.h>
 
 /* Fewer bytes than these outside the heap are what any process has. */
@@ -19,19 +21,54 @@ struct rguard__heap_stats rguard__heap_usage(void)
     return stats;
 }
 
+/* Reads the beginning of the file at @path into the @cap bytes at @text, which are zero. */
+static void read_text(const char *path, char *text, size_t cap)
+{
+    const int fd = open(path, O_RDONLY | O_CLOEXEC);
+    if (fd >= 0) {
+        (void)!read(fd, text, cap - 1);
+        close(fd);
+    }
+}
+
 size_t rguard__read_number(const char *path, unsigned field, size_t otherwise)
 {
     char text[128] = "", *at = text;
     size_t n = 0;
-    const int fd = open(path, O_RDONLY | O_CLOEXEC);
-    if (fd >= 0) {
-        (void)!read(fd, text, sizeof text - 1);
-        close(fd);
-    }
+    read_text(path, text, sizeof text);
     for (unsigned i = 0; i <= field; i++) {
         n = strtoul(at, &at, 10);
     }
     return n != 0 ? n : otherwise;
+}
+
+/* Returns the lowest limit in the @file of the cgroup @path and of its ancestors, which lie under
+ * @mount. A container may see its own cgroup at @mount, and none of the others. */
+static size_t lowest_limit(const char *mount, const char *path, const char *file)
+{
+    char name[PATH_MAX];
+    size_t lowest = SIZE_MAX;
+    for (size_t len = 0, all = strcspn(path, "\n"); len <= all; len++) {
+        if ((len == all || path[len] == '/') &&
+            snprintf(name, sizeof name, "%s%.*s/%s", mount, (int)len, path, file) < PATH_MAX) {
+            lowest = rguard__min(lowest, rguard__read_number(name, 0, SIZE_MAX));
+        }
+    }
+    return lowest;
+}
+
+/* A line of /proc/self/cgroup is "0::PATH" for cgroup v2, and "N:CONTROLLERS:PATH" for v1. */
+size_t rguard__memory_limit(void)
+{
+    struct sysinfo machine;
+    size_t limit = sysinfo(&machine) == 0 ? machine.totalram * machine.mem_unit : SIZE_MAX;
+    char text[2 * PATH_MAX] = "\n";
+    read_text("/proc/self/cgroup", text + 1, sizeof text - 1);
+    const char *v2 = strstr(text, "\n0::"), *v1 = strstr(text, ":memory:");
+    v2 = v2 != NULL ? v2 + strlen("\n0::") : "";
+    v1 = v1 != NULL ? v1 + strlen(":memory:") : "";
+    limit = rguard__min(limit, lowest_limit("/sys/fs/cgroup", v2, "memory.max"));
+    return rguard__min(limit, lowest_limit("/sys/fs/cgroup/memory", v1, "memory.limit_in_bytes"));
 }
 
 /* The second and third number in statm are the resident pages, and those of them that are shared or
