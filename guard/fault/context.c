@@ -77,7 +77,8 @@ static void read_registers(const mcontext_t *mc, struct rguard__signal *s)
 
 uintptr_t rguard__leaf_caller(const struct rguard__signal *s)
 {
-    return (uintptr_t)((const ucontext_t *)s->context)->uc_mcontext.regs[30];
+    return rguard__without_signature(
+        (uintptr_t)((const ucontext_t *)s->context)->uc_mcontext.regs[30]);
 }
 
 void rguard__single_step(const struct rguard__signal *s, bool on)

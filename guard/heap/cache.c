@@ -6,7 +6,6 @@
 #include "guard/heap/heap.h"
 
 #include <errno.h>
-#include <unistd.h>
 
 /* A freed slot is reused only after its thread has freed so many bytes more of the same class. That
  * is at least one slot, and at most so many. */
@@ -19,8 +18,6 @@
  * together get at most SHARED_BYTES more, but one that applies entries gets all that it needs. */
 #define OWN_BYTES    ((size_t)128 << 10)
 #define SHARED_BYTES ((size_t)32 << 20)
-/* What lies further than this below the top of a thread's stack is taken for another stack. */
-#define MOST_STACK_BYTES ((size_t)8 << 20)
 
 /* True once this thread's cache was closed. The C library still frees memory after that. */
 static RGUARD__PER_THREAD bool thread_is_ending;
@@ -66,10 +63,6 @@ struct rguard__cache *rguard__cache_open(void)
     }
     c->allowance = OWN_BYTES;
     c->random = (uintptr_t)c ^ rguard__clock_ns(CLOCK_MONOTONIC);
-    /* The C library puts a thread's descriptor on top of its stack. */
-    c->stack.top = gettid() == getpid() ? (uintptr_t)__libc_stack_end : (uintptr_t)pthread_self();
-    c->stack.low = c->stack.top;
-    c->stack.floor = c->stack.top - rguard__min(c->stack.top, MOST_STACK_BYTES);
     rguard__cache = c; /* The next call may allocate. */
     (void)pthread_setspecific(key, c);
     return c;

@@ -27,11 +27,11 @@ struct rguard__queue
     uint16_t mask, first;
 };
 
-/* This is what a thread knows of its own stack. */
+/* A thread's own stack reaches from `low` up to `top`. Both are 0 while it is not known. */
 struct rguard__stack_bounds
 {
-    /* All from `low` up to `top` can be read. The stack does not reach down to `floor`. */
-    uintptr_t floor, low, top;
+    uintptr_t low, top;
+    bool has_asked;
 };
 
 struct rguard__cache

@@ -6,7 +6,7 @@
  * kernel knows which those are, by the means that guard/memory/audit.c describes. Where it does not
  * (before Linux 6.7), the whole heap is verified. Either takes longer as the heap grows, so it has a
  * budget of time, and is put off to a later apply while that is spent. */
-#include "guard/heap/heap.h"
+#include "guard/heap/sample.h"
 #include "guard/support/linux.h"
 
 #include <errno.h>
@@ -38,6 +38,9 @@ void rguard__heap_begin(void)
 {
     struct rguard__cache *c = rguard__cache_open();
     if (c != NULL && !RGUARD__HEAP_OFF(apply)) {
+        if (RGUARD__UNLIKELY(!c->stack.has_asked)) {
+            rguard__find_stack(c);
+        }
         c->applying = true;
     }
 }

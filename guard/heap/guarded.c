@@ -257,7 +257,8 @@ static void take_stack(const struct rguard__span *s, uint64_t *frames, uintptr_t
         const bool is_first =
             s->context != 0 && !rguard__heap_settings.thorough &&
             RGUARD__LOAD(rguard__contexts[s->context].rarity) <= RGUARD__FIRST_BLOCKS;
-        (void)rguard__heap_unwind(frames, RGUARD_SLOT_FRAMES, caller, !is_first);
+        (void)(is_first ? rguard__heap_learn(frames, RGUARD_SLOT_FRAMES, caller)
+                        : rguard__heap_unwind(frames, RGUARD_SLOT_FRAMES, caller, true));
     } else {
         frames[0] = caller;
         frames[1] = 0;

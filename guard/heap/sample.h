@@ -44,15 +44,22 @@ RGUARD__HOT bool rguard__frame_up(struct rguard__frame *f, uintptr_t limit)
     if (layout >> 32 != (uint32_t)f->pc || size - 1 >= limit - f->sp) {
         return false;
     }
-    f->pc = *(const uintptr_t *)(f->sp + (uint16_t)(layout >> 16));
+    f->pc = rguard__without_signature(*(const uintptr_t *)(f->sp + (uint16_t)(layout >> 16)));
     f->sp += size;
     return true;
 }
 
+/* Asks where the stack of the calling thread lies, which has the cache @c, unless that has been done.
+ * It allocates, and takes a lock of the thread that the C library may hold while it allocates. */
+void rguard__find_stack(struct rguard__cache *c);
+
 /* Fills the @n @frames with the calling thread's stack, from the address @from on, which may have
- * the bits of a caller. What is not known is 0. Returns the number of frames. With @quickly, the
- * table of layouts is trusted. Call it without a lock of the heap. */
+ * the bits of a caller. What is not known is 0. Returns the number of frames. Call it without a lock
+ * of the heap. With @quickly it is for a block, and the table of layouts is trusted. Without, it is for
+ * the report of a bug, and the unwinder runs on any stack. */
 uint32_t rguard__heap_unwind(uint64_t *frames, uint32_t n, uintptr_t from, bool quickly);
+/* Takes the stack of a block as well, but with the unwinder, which fills the table of layouts. */
+uint32_t rguard__heap_learn(uint64_t *frames, uint32_t n, uintptr_t from);
 /* Keeps all threads out of the unwinder, whose lock a @child would inherit, or lets them in again. */
 void rguard__unwinder_lock_all(bool lock, bool child);
 /* While this thread is in the C++ runtime's unwinder, a fault jumps here. Otherwise it is NULL. */

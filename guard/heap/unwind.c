@@ -6,10 +6,15 @@
  *
  * Invariant: the table is only a hint. A frame that has been seen with two layouts, as after
  * alloca(), ends every walk. Until then a walk may take a wrong word for a return address, but it
- * reads nothing outside the stack. */
+ * reads nothing outside the stack.
+ *
+ * Invariant: malloc() and free() run the unwinder only on the thread's own stack, and with room to
+ * spare. Nobody knows the size or the end of a second one, such as a coroutine's. */
 #include "guard/heap/sample.h"
 
 #include <dlfcn.h>
+#include <sys/resource.h>
+#include <unistd.h>
 #include <unwind.h>
 
 /* These two layouts have no size. The first is that of a frame which a walk cannot pass, and the
@@ -17,9 +22,11 @@
 #define IMPASSABLE 0u
 #define OUTERMOST  (1u << 16)
 /* The heap has at most this many frames of its own on top of its caller's. */
-#define OWN_FRAMES 12u
+#define OWN_FRAMES 14u
 /* One quick stack in this many is left to the unwinder, which notices a frame of varying size. */
 #define RELEARN_EVERY 64u
+/* The unwinder needs less stack than this, with the dynamic linker or a signal on top of it. */
+#define UNWINDER_STACK_BYTES ((uintptr_t)16 << 10)
 
 static pthread_rwlock_t forks = PTHREAD_RWLOCK_WRITER_NONRECURSIVE_INITIALIZER_NP;
 uint64_t rguard__layouts[1u << RGUARD__LAYOUT_BITS];
@@ -45,15 +52,22 @@ static bool add(struct stack *s, uintptr_t pc)
     return s->n > 0 ? s->n < s->most : ++s->skipped < OWN_FRAMES;
 }
 
+/* Returns true if @sp is known to lie on the calling thread's own stack. */
+static bool is_own(uintptr_t sp)
+{
+    const struct rguard__cache *c = rguard__cache;
+    return c != NULL && sp >= c->stack.low && sp <= c->stack.top;
+}
+
 /* Notes the layout of the frame @f, whose caller has the frame @next. */
 static void learn(struct rguard__frame f, struct rguard__frame next)
 {
     uint64_t layout = next.pc == 0 ? OUTERMOST : IMPASSABLE;
     const uintptr_t size = next.pc != 0 && next.sp - f.sp <= UINT16_MAX ? next.sp - f.sp : 0;
     for (uintptr_t at = size; at >= sizeof at && layout == IMPASSABLE; at -= sizeof at) {
-        layout = *(const uintptr_t *)(f.sp + at - sizeof at) == next.pc
-                     ? (at - sizeof at) << 16 | size
-                     : IMPASSABLE;
+        const uintptr_t word = *(const uintptr_t *)(f.sp + at - sizeof at);
+        layout =
+            rguard__without_signature(word) == next.pc ? (at - sizeof at) << 16 | size : IMPASSABLE;
     }
     uint64_t *const place = rguard__layout_of(f.pc);
     const uint64_t known = __atomic_load_n(place, __ATOMIC_RELAXED), key = (uint64_t)f.pc << 32;
@@ -66,7 +80,7 @@ static _Unwind_Reason_Code visit(struct _Unwind_Context *context, void *stack)
 {
     struct stack *s = stack;
     const struct rguard__frame f = {_Unwind_GetIP(context), _Unwind_GetCFA(context)};
-    if (s->last.pc != 0) {
+    if (s->last.pc != 0 && is_own(s->last.sp) && (f.pc == 0 || is_own(f.sp))) {
         learn(s->last, f);
     }
     s->last = f;
@@ -83,39 +97,61 @@ static bool may_be_unwinder(uintptr_t caller)
             caller < (uintptr_t)unwinder.dlfo_map_end);
 }
 
-/* Finds out whether @sp lies on the thread's own stack, by reading each page from there up to the
- * part that is known. Between two stacks there is a guard, whose fault leaves this function. */
-static void explore(struct rguard__stack_bounds *own, uintptr_t sp)
+/* For the first thread the C library would read /proc. Its stack may grow up to the limit, of which
+ * the arguments and the environment take at most a quarter. */
+void rguard__find_stack(struct rguard__cache *c)
 {
-    const uintptr_t floor = own->floor, low = sp & ~(uintptr_t)4095;
-    if (sp <= floor || sp >= own->low) {
+    pthread_attr_t attr;
+    struct rlimit limit;
+    void *low = NULL;
+    size_t bytes = 0;
+    if (c->stack.has_asked) {
         return;
     }
-    for (uintptr_t page = low; page < own->low; page += 4096) {
-        *(volatile uintptr_t *)&own->floor = page + 4095;
-        (void)*(const volatile char *)page;
+    c->stack.has_asked = true;
+    if (gettid() == getpid()) {
+        bytes = getrlimit(RLIMIT_STACK, &limit) == 0 ? limit.rlim_cur / 4 * 3 : 0;
+        bytes = rguard__min(bytes, RGUARD__STACK_MAX);
+        low = (char *)__libc_stack_end - bytes;
+    } else if (pthread_getattr_np(pthread_self(), &attr) == 0) {
+        (void)pthread_attr_getstack(&attr, &low, &bytes);
+        (void)pthread_attr_destroy(&attr);
     }
-    own->floor = floor;
-    own->low = low;
+    c->stack = (struct rguard__stack_bounds){(uintptr_t)low, (uintptr_t)low + bytes, true};
 }
 
-/* The unwinder faults on a stack that does not end properly, as that of a coroutine may not. So it
- * is not run before the heap has its signal handler. */
+/* Returns true if the unwinder may run for a block that @caller allocates or frees. */
+static bool is_on_own_stack(uintptr_t caller)
+{
+    struct rguard__cache *c = rguard__cache;
+    if (c != NULL && !c->stack.has_asked && (gettid() == getpid() || !rguard__is_in_libc(caller))) {
+        rguard__find_stack(c);
+    }
+    const uintptr_t sp = (uintptr_t)__builtin_frame_address(0);
+    return is_own(sp) && is_own(sp - UNWINDER_STACK_BYTES);
+}
+
+/* The unwinder faults at a frame that is described wrongly, or on a stack that does not end properly.
+ * So it runs only once the heap has its signal handler, and with that signal unblocked. */
 static void unwind(struct stack *s)
 {
     jmp_buf exit;
-    if (rguard__unwinder_exit != NULL || rguard__heap_settings.most_sampled == 0 ||
-        may_be_unwinder(s->frames[0] & RGUARD__ADDRESS) || pthread_rwlock_tryrdlock(&forks) != 0) {
+    sigset_t segv, before;
+    if (rguard__unwinder_exit != NULL || may_be_unwinder(s->frames[0] & RGUARD__ADDRESS) ||
+        pthread_rwlock_tryrdlock(&forks) != 0) {
         return;
     }
+    sigemptyset(&segv);
+    sigaddset(&segv, SIGSEGV);
+    (void)RGUARD__NEXT(pthread_sigmask)(SIG_UNBLOCK, &segv, &before);
     if (_setjmp(exit) == 0) {
         rguard__unwinder_exit = &exit;
         (void)_Unwind_Backtrace(visit, s);
-        if (rguard__cache != NULL) {
-            explore(&rguard__cache->stack, (uintptr_t)exit);
-        }
     }
     rguard__unwinder_exit = NULL;
+    if (sigismember(&before, SIGSEGV) == 1) {
+        (void)RGUARD__NEXT(pthread_sigmask)(SIG_BLOCK, &segv, NULL);
+    }
     pthread_rwlock_unlock(&forks);
 }
 
@@ -144,16 +180,33 @@ static bool walk(struct stack *s, struct rguard__frame f)
     return true;
 }
 
-uint32_t rguard__heap_unwind(uint64_t *frames, uint32_t n, uintptr_t from, bool quickly)
+/* Ends the stack @s with zeros, and returns its number of frames. The first one is always known. */
+static uint32_t finish(struct stack *s)
 {
-    const struct stack empty = {.frames = frames, .most = n};
-    struct stack s = empty;
+    s->n += s->n == 0;
+    rguard__libc_set(s->frames + s->n, 0, (s->most - s->n) * sizeof *s->frames, SIZE_MAX);
+    return s->n;
+}
+
+uint32_t rguard__heap_learn(uint64_t *frames, uint32_t n, uintptr_t from)
+{
+    struct stack s = {.frames = frames, .most = n};
     frames[0] = from;
-    if (!quickly || !walk(&s, RGUARD__CALLERS_FRAME)) {
-        s = empty;
+    if (rguard__heap_settings.most_sampled != 0 && is_on_own_stack(from & RGUARD__ADDRESS)) {
         unwind(&s);
     }
-    s.n += s.n == 0;
-    rguard__libc_set(frames + s.n, 0, (n - s.n) * sizeof *frames, SIZE_MAX);
-    return s.n;
+    return finish(&s);
+}
+
+uint32_t rguard__heap_unwind(uint64_t *frames, uint32_t n, uintptr_t from, bool quickly)
+{
+    struct stack s = {.frames = frames, .most = n};
+    frames[0] = from;
+    if (quickly) {
+        return walk(&s, RGUARD__CALLERS_FRAME) ? finish(&s) : rguard__heap_learn(frames, n, from);
+    }
+    if (rguard__heap_settings.most_sampled != 0) {
+        unwind(&s);
+    }
+    return finish(&s);
 }

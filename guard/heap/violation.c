@@ -407,7 +407,7 @@ static void report_once(struct rguard_violation *v)
 static uintptr_t frame_of(uintptr_t caller)
 {
     const uintptr_t *frame = __builtin_frame_address(0);
-    while (caller != 0 && frame[1] != caller) {
+    while (caller != 0 && rguard__without_signature(frame[1]) != caller) {
         frame = (const uintptr_t *)frame[0];
     }
     return frame[0];

@@ -25,12 +25,14 @@ struct piece
 
 /* Returns true if the frame at @fp can be read directly. That holds between the stack pointer and
  * the top of the thread's stack, unless the stack pointer is near the bottom, where the stack may
- * just have overflowed. A coroutine's stack lies elsewhere, and fails the test. */
+ * just have overflowed. A coroutine's stack lies elsewhere, and fails the test, also where
+ * the thread's stack has no limit and so seems to reach down to it. */
 static bool on_stack(uintptr_t fp, uintptr_t sp)
 {
     const struct rguard__thread *t = rguard__self();
     return t->stack_low != 0 && sp >= t->stack_low + RGUARD__STACK_GUARD_MAX && fp >= sp &&
-           fp < t->stack_high - sizeof(uintptr_t) && !rguard__valgrind;
+           fp < t->stack_high - sizeof(uintptr_t) && t->stack_high - sp < RGUARD__STACK_MAX &&
+           !rguard__valgrind;
 }
 
 /* Returns a copy of the frame at @fp, read with process_vm_readv(2), or NULL if it is
@@ -65,7 +67,7 @@ RGUARD__RAW uint32_t rguard__backtrace(uint64_t *frames, uint32_t cap, uintptr_t
         if (frame == NULL || frame[RETURN_ADDRESS] == 0) {
             break;
         }
-        frames[n++] = frame[RETURN_ADDRESS];
+        frames[n++] = rguard__without_signature(frame[RETURN_ADDRESS]);
         uintptr_t next = frame[CALLERS_FP];
         fp = next > fp && next - fp <= RGUARD__FRAME_MAX ? next : 0;
     }

@@ -188,6 +188,22 @@ bool rguard__pkru_grant_read(void *context, int key);
 /* The guard below a thread's stack is assumed to have at most this many bytes. */
 #define RGUARD__STACK_GUARD_MAX ((uintptr_t)64 << 10)
 
+/* The kernel keeps other mappings further than this from the top of the first thread's stack. */
+#define RGUARD__STACK_MAX ((uintptr_t)96 << 20)
+
+/* Returns the return address @saved, which was read from a stack or a register, without the signature
+ * that arm64 may have put into its high bits. */
+static inline uintptr_t rguard__without_signature(uintptr_t saved)
+{
+#if defined(__aarch64__)
+    register uintptr_t x30 __asm__("x30") = saved;
+    __asm__("hint #7" : "+r"(x30)); /* This is xpaclri, which older processors ignore. */
+    return x30;
+#else
+    return saved;
+#endif
+}
+
 /* Walks the frame pointers from @fp, stores at most @cap return addresses in @frames, and returns
  * their number. @pc comes first, unless it is 0. @sp is the stack pointer that belongs to @fp; if
  * it is 0, all reads go through process_vm_readv(2). This is signal-safe. */

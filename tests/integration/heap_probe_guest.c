@@ -139,12 +139,16 @@ static void fork_in_handler(long n)
 
 static ucontext_t home;
 
-/* The return address is garbage, as it is on the stacks of some coroutine libraries. */
+/* The return address is garbage, as it is on the stacks of some coroutine libraries. If there is a
+ * block, it is read too. */
 static void allocate_on_a_stack_without_end(void)
 {
     ((volatile uintptr_t *)__builtin_frame_address(0))[1] = 4096;
     for (int i = 0; i < 100; i++) {
         free(sink = malloc(24));
+    }
+    if (block != NULL) {
+        memcpy(bytes, block, 1);
     }
     setcontext(&home);
 }
@@ -189,6 +193,78 @@ static void run_on_adjacent_stacks(void)
     REQUIRE(pthread_attr_setstack(&how, all + (1 << 17), (1 << 20) - (1 << 17)) == 0);
     REQUIRE(pthread_create(&thread, &how, switch_below_the_guard, all) == 0);
     pthread_join(thread, NULL);
+}
+
+static void allocate_and_end(int unused)
+{
+    for (size_t i = 0; i < 20000; i++) {
+        free(sink = malloc(i % 900 + (size_t)unused));
+    }
+    _exit(0);
+}
+
+enum second_stack { BESIDE_A_FILE, WITHOUT_SIGNALS, IN_A_CRASH_HANDLER, WITH_LITTLE_ROOM };
+
+/* The second stack lies below the thread's own. Between them is a file that is mapped beyond its end,
+ * where a read raises SIGBUS, or a guard. */
+static void *switch_to_a_second_stack(void *how)
+{
+    const size_t room = (long)how == WITH_LITTLE_ROOM ? 2048 : 65536;
+    char *const all = sink;
+    const stack_t stack = {.ss_sp = all + 65536, .ss_size = room};
+    ucontext_t other;
+    REQUIRE(mprotect(all, 65536, PROT_NONE) == 0 && mprotect(all + 131072, 65536, PROT_NONE) == 0);
+    if ((long)how == BESIDE_A_FILE) {
+        REQUIRE(mmap(all + 131072, 65536, PROT_READ, MAP_SHARED | MAP_FIXED, memfd_create("", 0),
+                     0) != MAP_FAILED);
+    } else if ((long)how == IN_A_CRASH_HANDLER) {
+        const struct sigaction act = {.sa_handler = allocate_and_end, .sa_flags = SA_ONSTACK};
+        REQUIRE(sigaltstack(&stack, NULL) == 0 && sigaction(SIGSEGV, &act, NULL) == 0);
+        raise(SIGSEGV);
+    }
+    REQUIRE(getcontext(&other) == 0);
+    other.uc_stack = stack;
+    other.uc_link = &home;
+    if ((long)how == WITHOUT_SIGNALS) {
+        sigfillset(&other.uc_sigmask);
+    }
+    makecontext(&other,
+                (long)how == BESIDE_A_FILE ? (void (*)(void))allocate_and_end
+                                           : allocate_on_a_stack_without_end,
+                1, 0);
+    REQUIRE(swapcontext(&home, &other) == 0);
+    return NULL;
+}
+
+static void run_on_a_second_stack(long how)
+{
+    char *all = mmap(NULL, 1 << 20, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
+    pthread_attr_t attr;
+    pthread_t thread;
+    sink = all;
+    REQUIRE(pthread_attr_init(&attr) == 0);
+    REQUIRE(pthread_attr_setstack(&attr, all + (1 << 18), (1 << 20) - (1 << 18)) == 0);
+    REQUIRE(pthread_create(&thread, &attr, switch_to_a_second_stack, (void *)how) == 0);
+    pthread_join(thread, NULL);
+}
+
+/* The C library allocates in this call while it holds the thread's lock. */
+static void *ask_for_the_stack_first(void *unused)
+{
+    pthread_attr_t attr;
+    REQUIRE(pthread_getattr_np(pthread_self(), &attr) == 0 && pthread_attr_destroy(&attr) == 0);
+    return unused;
+}
+
+/* Requires that no more than @n of many blocks get a guard page, and nearly as many. */
+static void guards_at_most(long n)
+{
+    struct rguard__heap_stats stats;
+    for (long i = 0; i < 2 * n; i++) {
+        sink = malloc(24);
+    }
+    heap->stats(&stats);
+    REQUIRE(stats.guarded_blocks <= (uint64_t)n && stats.guarded_blocks > (uint64_t)n * 9 / 10);
 }
 
 void register_frame(const void *table) __asm__("__register_frame");
@@ -443,6 +519,9 @@ void run_as_guest(const char *name, long n)
     STEP("block-signals", block_signals())
     STEP("coroutine", run_a_coroutine())
     STEP("adjacent-stacks", run_on_adjacent_stacks())
+    STEP("second-stack", run_on_a_second_stack(n))
+    STEP("own-stack", run_threads(n, ask_for_the_stack_first, 0))
+    STEP("guards-at-most", guards_at_most(n))
     STEP("read-in-handler", read_in_handler())
     STEP("fork-in-handler", fork_in_handler(n))
     STEP("fork-beside-unwinder", fork_beside_the_unwinder(n))

@@ -357,6 +357,32 @@ class Guest(Probe):
     def test_a_stack_is_not_walked_beyond_its_end(self):
         self.passes("adjacent-stacks", sample=True)
 
+    def test_a_program_may_allocate_on_a_second_stack(self):
+        """The numbers are those of enum second_stack. To bind a function would take much of a small stack."""
+        for mode in "default", "thorough":
+            for how in range(4):
+                self.passes(f"second-stack={how}", sample=True, RGUARD_HEAP=mode, LD_BIND_NOW="1")
+
+    def test_a_bad_read_on_a_second_stack_goes_on_although_signals_are_blocked(self):
+        self.survives("use_after_free", "malloc=40 free second-stack=1")
+
+    def test_a_thread_may_begin_by_asking_for_its_stack(self):
+        self.passes("own-stack=2", RGUARD_HEAP="thorough")
+
+    def test_a_thorough_heap_keeps_within_the_limits_of_its_cgroup_and_its_ancestors(self):
+        """The files are stand-ins, in a namespace. A quarter of 16 MiB are 1024 pages."""
+        if run(["unshare", "-rm", "mount", "-t", "tmpfs", "none", "/sys/fs/cgroup"], False).returncode != 0:
+            self.skipTest("needs a mount namespace")
+        script = """mount -t tmpfs none /sys/fs/cgroup && cd /sys/fs/cgroup && mkdir -p a.slice/b memory/a.slice/b &&
+            echo max >a.slice/b/memory.max && echo 16777216 >$2 && printf "1:cpu:/\\n$1\\n" >own &&
+            mount --bind own /proc/$$/cgroup && exec env RGUARD_HEAP=thorough LD_PRELOAD="$3" "$0" $4"""
+        for line, file in (("0::/a.slice/b", "a.slice/b/memory.max"), ("0::/a.slice/b", "a.slice/memory.max"),
+                           ("0::/", "memory.max"), ("4:memory:/a.slice/b", "memory/a.slice/memory.limit_in_bytes"),
+                           ("4:memory:/unseen", "memory/memory.limit_in_bytes")):
+            done = run(["unshare", "-rm", "sh", "-c", script, (BIN / "heap-probe").resolve(), line, file,
+                        LIBRARY.resolve(), f"guards-at-most={(4 << 20) // resource.getpagesize()}"], False)
+            self.assertEqual((done.returncode, done.stderr), (0, ""), file)
+
     def test_a_program_of_one_thread_may_fork_in_a_signal_handler(self):
         self.passes("fork-in-handler=40")
 
