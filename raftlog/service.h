@@ -77,8 +77,10 @@ typedef void (*rguard_done_cb)(void *user, int status);
  *
  * The outcome is unknown if, after the command has left, the deadline passes, the replica stops, or
  * a retry is refused for good, as by a full disk. It is unknown too if this member has no result to
- * trust, because it got the entry only as part of a snapshot or had to rebuild its state. Commands
- * that wait together are applied in any order.
+ * trust, because it got the entry only as part of a snapshot or had to rebuild its state.
+ *
+ * The commands of one service are applied in the order in which it has queued them, although one
+ * that fails leaves a gap. Only a leader of release 0.4 may change that order.
  *
  * @timeout_ms: sets the deadline; with 0 there is none. It also covers a wait for room in the queue.
  * Errors:  -ETIMEDOUT if no leader has taken the command in time; in its place RGUARD_EOLDMEMBER or
@@ -100,6 +102,21 @@ RGUARD_API int rguard_submit(rguard_service *svc, const void *cmd, size_t len, u
 RGUARD_API int rguard_submit_async(rguard_service *svc, const void *cmd, size_t len,
                                    uint32_t timeout_ms, rguard_result_cb copy, rguard_done_cb done,
                                    void *user);
+
+/* These two work as rguard_submit() and rguard_submit_async(), for a command that needs at least
+ * this @version of the engine; 0 means any. Once such a command is in the log, a member with a lower
+ * engine.version is sent neither it nor a snapshot, and does not start on a directory that has it.
+ *
+ * Errors:  RGUARD_EOLDMEMBER, without a wait for the deadline, until the leader has heard that all
+ *          members have @version, and on a follower while a release before 0.5 leads. The caller
+ *          may then submit an older form of the command. -EINVAL if @version is above this member's
+ *          engine.version. */
+RGUARD_API int rguard_submit_versioned(rguard_service *svc, uint64_t version, const void *cmd,
+                                       size_t len, uint32_t timeout_ms, rguard_result_cb copy,
+                                       void *user);
+RGUARD_API int rguard_submit_versioned_async(rguard_service *svc, uint64_t version, const void *cmd,
+                                             size_t len, uint32_t timeout_ms, rguard_result_cb copy,
+                                             rguard_done_cb done, void *user);
 
 /* ---- queries --------------------------------------------------------------------------------- */
 

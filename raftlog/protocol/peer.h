@@ -45,6 +45,8 @@
 #define RGUARD_CAN_WARN 2097152u
 /* The node takes the commands that followers forward (replica/service/forward.c). */
 #define RGUARD_CAN_FORWARD 16777216u
+/* The node also takes forwarded commands that name an engine version or a predecessor. */
+#define RGUARD_CAN_FORWARD_LONG 33554432u
 /* The capability bits from this one upwards hold the node's engine.version. */
 #define RGUARD_CAN_VERSION_SHIFT 48
 

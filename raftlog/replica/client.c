@@ -41,8 +41,8 @@ static void answer(struct rguard_propose_req *req, int status, void *result);
 static int from_raft(int status);
 static int propose_with(rguard_replica *rep, const struct rguard_proposal *p,
                         const struct rguard_request_id *t);
-static int propose_if_known(rguard_replica *rep, const struct rguard_proposal *p,
-                            const struct rguard_request_id *t, bool trusts_absent);
+static int check_members(rguard_replica *rep, const struct rguard_request_id *t,
+                         bool trusts_absent);
 static uint64_t old_member(rguard_replica *rep, uint64_t version, bool trusts_absent);
 static int read_once(rguard_replica *rep, int (*body)(void *user), void *user,
                      struct rguard_violation *v);
@@ -309,10 +309,9 @@ static int propose_with(rguard_replica *rep, const struct rguard_proposal *p,
     if (e->durable != NULL && (e->put_seat == NULL || e->get_seat == NULL)) {
         return RGUARD_ENOTSUP;
     }
-    const int rv = admit(rep, p, 1, t);
-    return rv != 0                         ? rv
-           : rguard__slows_session(rep, t) ? RGUARD_EBUSY
-                                           : propose_if_known(rep, p, t, false);
+    int rv = admit(rep, p, 1, t);
+    rv = rv != 0 ? rv : rguard__slows_session(rep, t) ? RGUARD_EBUSY : check_members(rep, t, false);
+    return rv != 0 ? rv : propose_one(rep, p, t);
 }
 
 static void answer_nobody(void *user, int status, void *result, uint64_t index)
@@ -322,20 +321,21 @@ static void answer_nobody(void *user, int status, void *result, uint64_t index)
 
 /* No stored answer is used, so a durable engine needs no put_seat(). A rejection does not slow the
  * session, which all callers on a member share. A cluster with an id has left release 0.1 behind,
- * so a member that has not been heard holds nothing up. */
+ * so a member that has not been heard holds nothing up. The order is checked last, so that a row of
+ * commands that are all refused for good takes one round trip. */
 int rguard__propose_submitted(rguard_replica *rep, const struct rguard_request_id *t,
-                              const void *cmd, size_t len)
+                              const void *cmd, size_t len, bool is_next)
 {
     const struct rguard_proposal p = {cmd, len, answer_nobody, NULL};
     const size_t bytes = RGUARD_ENVELOPE_BYTES + RGUARD_REQUEST_ID_BYTES + len;
-    const int rv = bytes > rep->node.opt.max_inflight_bytes ? RGUARD_ETOOBIG : admit(rep, &p, 1, t);
-    return rv != 0 ? rv : propose_if_known(rep, &p, t, rep->node.member.cluster != 0);
+    int rv = bytes > rep->node.opt.max_inflight_bytes ? RGUARD_ETOOBIG : admit(rep, &p, 1, t);
+    rv = rv != 0 ? rv : check_members(rep, t, rep->node.member.cluster != 0);
+    return rv != 0 ? rv : is_next ? propose_one(rep, &p, t) : -EAGAIN;
 }
 
-/* Proposes @p unless a member may not know its request id @t. With @trusts_absent, a member counts
+/* Returns RGUARD_EOLDMEMBER if a member may not know the request id @t, or 0. With @trusts_absent, a member counts
  * as knowing sessions until it shows otherwise. */
-static int propose_if_known(rguard_replica *rep, const struct rguard_proposal *p,
-                            const struct rguard_request_id *t, bool trusts_absent)
+static int check_members(rguard_replica *rep, const struct rguard_request_id *t, bool trusts_absent)
 {
     const uint64_t old = old_member(rep, t->version, trusts_absent);
     if (old != 0) {
@@ -346,7 +346,7 @@ static int propose_if_known(rguard_replica *rep, const struct rguard_proposal *p
             t->version > 0 ? "the engine's newer commands" : "writes with a client's id",
             (unsigned long long)old);
     }
-    return old != 0 ? RGUARD_EOLDMEMBER : propose_one(rep, p, t);
+    return old != 0 ? RGUARD_EOLDMEMBER : 0;
 }
 
 /* Returns the id of a member that may not support request ids or this @version of the engine, or 0.
@@ -355,6 +355,9 @@ static int propose_if_known(rguard_replica *rep, const struct rguard_proposal *p
 static uint64_t old_member(rguard_replica *rep, uint64_t version, bool trusts_absent)
 {
     const struct raft_configuration *members = rguard__members(rep->raft);
+    if (version > rep->apply.engine.version) {
+        return rep->node.opt.id; /* A follower with a newer engine has forwarded the command. */
+    }
     for (unsigned i = 0; i < members->n; i++) {
         const uint64_t id = members->servers[i].id;
         const bool supports_sessions = trusts_absent || rep->apply.sessions.table.len > 0 ||

@@ -341,9 +341,10 @@ void rguard__on_handover(void *user, const uint8_t *bytes, size_t len);
 /* ---- client.c -------------------------------------------------------------------------------- */
 
 /* Proposes a command that was submitted on some member, with the request id @t. Nobody is answered
- * from here. The errors are those of rguard_propose_once(). */
+ * from here. The errors are those of rguard_propose_once(), and -EAGAIN unless the command
+ * @is_next in the order of its session. */
 int rguard__propose_submitted(rguard_replica *rep, const struct rguard_request_id *t,
-                              const void *cmd, size_t len);
+                              const void *cmd, size_t len, bool is_next);
 /* Answers the proposers that have waited for a blocked engine, up to the entry @index, which has
  * just been applied. That one gets its result if @counts; the others get RGUARD_ELOST. */
 void rguard__proposers_answer(rguard_replica *rep, uint64_t index, bool counts);

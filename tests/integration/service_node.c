@@ -3,6 +3,7 @@
  * writes, so that one which was applied twice shows. Each reply is a line: a status, and numbers.
  *
  *     set KEY VALUE MS    the write's position in the list; the key 9 always overruns a block
+ *     new KEY VALUE MS    the same, as a command that needs version 1 of the engine
  *     get KEY 0 MS        the key's last value, or 0
  *     all 0 0 MS          all values
  *     bug                 the next write overruns a block, on this node and once
@@ -122,6 +123,10 @@ static int execute(const char *line, FILE *reply)
     switch (line[0]) {
         case 's':
             return rguard_submit(svc, &w, sizeof w, ms, copy_position, reply);
+#ifndef RELEASE_0_4
+        case 'n':
+            return rguard_submit_versioned(svc, 1, &w, sizeof w, ms, copy_position, reply);
+#endif
         case 'g':
             return rguard_query(svc, &w.key, sizeof w.key, ms, get, reply);
         case 'a':
@@ -193,7 +198,8 @@ int main(int argc, char **argv)
                                          .apply = apply,
                                          .snapshot = snapshot,
                                          .restore = restore,
-                                         .digest = digest};
+                                         .digest = digest,
+                                         .version = 1};
     struct rguard_replica_options options = {.size = sizeof options,
                                              .dir = argv[2],
                                              .id = self->id,

@@ -259,6 +259,110 @@ static void two_of_three_wait_out_a_busy_leader(void **state)
     assert_int_equal(count_on(&members[0]), 60);
 }
 
+static int submit_for(struct member *m, uint64_t version)
+{
+    return rguard_submit_versioned(m->svc, version, "", 0, 0, NULL, NULL);
+}
+
+/* Starts @m again on its directory, with this version of the engine. */
+static int restart_as(struct member *m, uint64_t version)
+{
+    down(m);
+    m->result.count = 0;
+    m->engine.version = version;
+    return rguard_service_open(&m->options, &m->svc, NULL, 0);
+}
+
+static int lead(void *user, rguard_replica *rep)
+{
+    const struct member *m = user;
+    const struct rguard_change change = {sizeof change, RGUARD_CHANGE_LEAD, m->options.id, 0, NULL};
+    return rguard_members_change(rep, &change, NULL, NULL, NULL, 0);
+}
+
+static void make_leader(struct member *m)
+{
+    UNTIL(m->role == RGUARD_ROLE_LEADER ||
+          (rguard_service_call(with_role(RGUARD_ROLE_LEADER)->svc, lead, m), false))
+}
+
+static void a_new_command_waits_for_every_engine_and_bars_a_rollback(void **state)
+{
+    struct member *old = &members[2];
+    (void)state;
+    prepare(3);
+    members[0].engine.version = members[1].engine.version = 1;
+    up(0), up(1), up(2);
+    assert_int_equal(submit_for(old, 1), -EINVAL);
+    assert_int_equal(submit_for(members, 1u << 16), -EINVAL);
+    /* The old engine leads, then the submitter, and then a third member. */
+    for (unsigned i = 0; i < 3; i++) {
+        make_leader(&members[(2 + i) % 3]);
+        assert_int_equal(increment(members), 2 * i + 1);
+        /* An election may leave a try in doubt. */
+        UNTIL(submit_for(members, 1) == RGUARD_EOLDMEMBER)
+        for (unsigned k = 0; k < 1000; k++) {
+            assert_int_equal(
+                rguard_submit_versioned_async(members->svc, 1, "", 0, 0, NULL, on_done, NULL), 0);
+        }
+        assert_int_equal(increment(members), 2 * i + 2);
+        UNTIL(n_done == 1000 * (i + 1))
+        assert_int_equal(n_wanted, 0);
+    }
+    assert_int_equal(restart_as(old, 1), 0);
+    UNTIL(submit_for(with_role(RGUARD_ROLE_FOLLOWER), 1) == 0)
+    assert_true(count_on(old) > 6);
+    assert_int_equal(restart_as(old, 0), RGUARD_EUNSUPPORTED);
+    UNTIL(submit_for(members, 1) == 0) /* A member that is away holds nothing up any more. */
+}
+
+static void note_count(void *user, void *result)
+{
+    results[(uintptr_t)user] = (unsigned)((struct result *)result)->count;
+}
+
+/* The leader's inbox is full again and again, so it refuses some tries and has room for later ones. */
+static void forwarded_commands_keep_their_order(void **state)
+{
+    (void)state;
+    prepare(3);
+    up(0), up(1), up(2);
+    struct member *follower = with_role(RGUARD_ROLE_FOLLOWER);
+    assert_int_equal(increment(follower), 1);
+    assert_int_equal(rguard_service_call(with_role(RGUARD_ROLE_LEADER)->svc, narrow, NULL), 0);
+    for (uintptr_t i = 0; i < 60; i++) {
+        static const char cmd[1000];
+        assert_int_equal(
+            rguard_submit_async(follower->svc, cmd, sizeof cmd, 0, note_count, on_done, (void *)i),
+            0);
+        if (i % 20 == 19) {
+            UNTIL(n_done > i - 19)
+        }
+    }
+    UNTIL(n_done == 60)
+    for (unsigned i = 0; i < 60; i++) {
+        assert_int_equal(results[i], i + 2);
+    }
+}
+
+static int has_session(void *user, rguard_replica *rep)
+{
+    (void)user;
+    return rep->submits.session.client != 0;
+}
+
+static void a_member_has_its_session_before_its_first_command(void **state)
+{
+    (void)state;
+    prepare(3);
+    members[0].options.defaults = members[1].options.defaults = RGUARD_DEFAULTS_0_5;
+    up(0), up(1), up(2);
+    UNTIL(rguard_service_call(members[0].svc, has_session, NULL) == 1)
+    UNTIL(rguard_service_call(members[1].svc, has_session, NULL) == 1)
+    assert_int_equal(count_on(&members[2]), 0);
+    assert_int_equal(rguard_service_call(members[2].svc, has_session, NULL), 0);
+}
+
 static atomic_bool faults;
 
 static int apply_in_arena(void *user, uint64_t index, const void *cmd, size_t len, void **result)
@@ -569,6 +673,9 @@ int main(void)
     const struct CMUnitTest tests[] = {
         TEST(every_command_is_applied_once_while_leaders_change),
         TEST(two_of_three_wait_out_a_busy_leader),
+        TEST(a_new_command_waits_for_every_engine_and_bars_a_rollback),
+        TEST(forwarded_commands_keep_their_order),
+        TEST(a_member_has_its_session_before_its_first_command),
         TEST(a_caller_outlives_a_rewind_and_arenas_are_scrubbed),
         TEST(the_queue_is_bounded_and_stopping_answers_everybody),
         TEST(a_deadline_holds_while_the_engine_has_the_loop),

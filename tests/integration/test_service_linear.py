@@ -81,11 +81,11 @@ class Service(ClusterTest):
         self.cut, self.clock, self.registers, self.outcomes = set(), itertools.count(1), {}, {}
         self.nodes = self.enterContext(Cluster(Member(self, id) for id in (1, 2, 3))).nodes
 
-    def write(self, ask, key, ms):
+    def write(self, ask, key, ms, verb="set"):
         """Records one write, whose value is its time, and returns its status."""
         began, reply = next(self.clock), [ELOST]
         try:
-            reply = ask(f"set {key} {began} {ms}")
+            reply = ask(f"{verb} {key} {began} {ms}")
         finally:
             self.outcomes[began] = reply
             if reply[0] in (0, ELOST):
@@ -161,6 +161,25 @@ class Service(ClusterTest):
                     victim.ask("bug")
                 until(lambda: victim.ask("info")[2] > restarts, "a restart in place")
             until(lambda: self.write(self.roles()[1].ask, 9, LONG) == 0, "a result with a tolerated overrun")
+            self.serve()
+
+    def test_a_command_that_names_a_version_is_not_forwarded_to_0_4(self):
+        old = release("0.4")
+        self.shell(f"cc -DRELEASE_0_4 -I{old}/include $TREE/tests/integration/service_node.c "
+                   f"{old}/libraftguard.so.0 -Wl,-rpath,{old} -luv -o old")
+        first, second, third = self.nodes
+        first.start()
+        second.start()
+        third.start("./old")
+
+        def status_under(leader):
+            for node in self.nodes:
+                node.ask(f"lead {leader.id}")
+            return first.ask("info")[1] == leader.id and [self.write(first.ask, 0, LONG, "new")]
+        with self.checked_load():
+            until(lambda: status_under(third) == [EOLDMEMBER])
+            self.serve()
+            until(lambda: status_under(second) == [0])
             self.serve()
 
     def test_through_a_rolling_upgrade(self):

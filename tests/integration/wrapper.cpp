@@ -39,6 +39,7 @@ struct counter
     {
         return refuses ? throw 0 : counter{static_cast<int>(bytes.size())};
     }
+    static constexpr std::uint64_t engine_version = 1;
     int n = 0;
     static inline bool refuses = false;
 };
@@ -62,7 +63,8 @@ static int count_until_snapshot(service &&s)
     s.submit("overrun").get();
     assert(throws<std::out_of_range>([&] { s.query("?").get(); }));
     assert(throws<std::system_error>([&] { s.submit(std::string(9 << 20, 'x')).get(); }));
-    const int n = *s.submit({}).get() + *s.submit({}).get();
+    assert(throws<std::system_error>([&] { s.submit_versioned(2, {}).get(); }));
+    const int n = *s.submit({}).get() + *s.submit_versioned(1, {}).get();
     std::promise<int> taken;
     auto take = [](void *user, rguard_replica *rep) {
         return rguard_replica_snapshot(

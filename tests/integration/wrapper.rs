@@ -11,6 +11,7 @@ struct Counter(usize);
 
 impl Engine for Counter {
     type Reply = usize;
+    const ENGINE_VERSION: u64 = 1;
 
     fn apply(&mut self, command: &[u8]) -> usize {
         assert!(command != b"panic" || create_dir("thrown").is_err());
@@ -55,6 +56,8 @@ fn main() -> Result<(), Error> {
     for (command, count) in [("panic", 0), ("overrun", 0), ("", 1), ("", 2)] {
         assert_eq!(service.submit(command.as_bytes(), Duration::MAX)?, count);
     }
+    assert_eq!(service.submit_versioned(1, b"new", Duration::MAX)?, 2);
+    assert!(service.submit_versioned(2, b"new", Duration::MAX).is_err());
     assert!(thread::scope(|s| s.spawn(|| service.query(b"?", Duration::MAX)).join().is_err()));
     assert!(open("alone", 1).is_err() && open("a\0b", 1).is_err());
     drop(service);

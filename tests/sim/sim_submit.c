@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* After a `submit` step the clients use the requests of a service (raftlog/replica/service/), on any
  * node. The usual oracles then show that no write is applied twice, or after a refusal. This file
- * adds that the result comes from the command's own entry, in the right state. */
+ * adds that the result comes from the command's own entry, in the right state, and that no command
+ * passes an earlier one of its node. */
 #include "sim.h"
 
 #include <raftguard/crc32c.h>
@@ -30,6 +31,14 @@ static int run(struct rguard_request *r, void *result)
     }
     if (s->index != 0) {
         world_fail(n->w, RUN_SAFETY, "op %llu gets two results", (unsigned long long)s->op->id);
+    }
+    const struct rguard_request *other;
+    TAILQ_FOREACH(other, &rep->submits.open, link)
+    {
+        if (other->place < r->place) {
+            world_fail(n->w, RUN_SAFETY, "op %llu passes an earlier one",
+                       (unsigned long long)s->op->id);
+        }
     }
     s->index = rep->apply.command.index;
     s->digest = kv_engine_digest(n->engine);

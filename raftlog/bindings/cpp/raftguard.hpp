@@ -10,6 +10,7 @@
  *     std::uint64_t digest() const;                     is called after each command, so keep a sum
  *     std::string snapshot() const;                     is empty only for the empty state
  *     static Engine restore(std::string_view snapshot); also runs on a worker, to check a snapshot
+ *     static constexpr std::uint64_t engine_version;    is optional: see submit_versioned()
  *
  * An engine is used by one thread at a time, so it needs no lock. It must not call its service.
  * Result and Answer go to another thread, so they must not point into the engine.
@@ -63,9 +64,8 @@ struct outcome_unknown : std::system_error
 /* A service is one member of a cluster, with its engine and a thread that runs both. Its destructor
  * hands leadership over, and makes every future ready. */
 template <class Engine>
-class service
-{
-  public:
+class service {
+   public:
     using result = std::decay_t<decltype(std::declval<Engine &>().apply(std::string_view()))>;
     using answer = std::decay_t<decltype(std::declval<const Engine &>().query(std::string_view()))>;
     static constexpr std::chrono::milliseconds default_timeout{10000};
@@ -81,6 +81,7 @@ class service
         callbacks.size = sizeof callbacks;
         callbacks.user = this;
         callbacks.apply = apply;
+        callbacks.version = version_of<Engine>(0);
         callbacks.digest = [](void *user) noexcept -> std::uint64_t {
             return self(user).engine.digest();
         };
@@ -103,16 +104,25 @@ class service
     }
 
     /* Has the cluster apply @command, never more than once. The future gives the result, or throws
-     * outcome_unknown or another error of rguard_submit() or rguard_submit_async(). Commands that
-     * wait together are applied in any order. */
+     * outcome_unknown or another error of rguard_submit() or rguard_submit_async(). */
     std::future<result> submit(std::string_view command,
                                std::chrono::milliseconds timeout = default_timeout)
     {
-        return start<result>(rguard_submit_async, command, timeout,
-                             [](void *user, void *given) noexcept {
-                                 static_cast<request<result> *>(user)->value.emplace(
-                                     std::move(*static_cast<result *>(given)));
-                             });
+        return submit_versioned(0, command, timeout);
+    }
+
+    /* Works as submit(), for a command that needs at least this engine_version. It fails with
+     * RGUARD_EOLDMEMBER until every member has that (rguard_submit_versioned()). */
+    std::future<result> submit_versioned(std::uint64_t version, std::string_view command,
+                                         std::chrono::milliseconds timeout = default_timeout)
+    {
+        const auto call = [version](rguard_service *svc, auto... rest) {
+            return rguard_submit_versioned_async(svc, version, rest...);
+        };
+        return start<result>(call, command, timeout, [](void *user, void *given) noexcept {
+            static_cast<request<result> *>(user)->value.emplace(
+                std::move(*static_cast<result *>(given)));
+        });
     }
 
     /* Asks the engine, once it has every command that any member has acknowledged. */
@@ -128,7 +138,7 @@ class service
         return handle;
     }
 
-  private:
+   private:
     template <class Value>
     struct request
     {
@@ -166,6 +176,17 @@ class service
             request<Value>::finish(r, error);
         }
         return future;
+    }
+
+    template <class E>
+    static constexpr auto version_of(int) -> decltype(std::uint64_t{E::engine_version})
+    {
+        return E::engine_version;
+    }
+    template <class E>
+    static constexpr std::uint64_t version_of(long)
+    {
+        return 0;
     }
 
     static service &self(void *user) noexcept

@@ -3,6 +3,7 @@
  *
  *     FORWARD     {serial u64} try ...
  *         try     {client u64, number u64, ttl u32, crc u32, length u32} command
+ *         or      {the same, with LONG_BIT in the length, version u32, after u64} command
  *     REFUSAL     {client u64, number u64, -error u32, serial u64}   This try is not in the log.
  *     CONFIRMED   {term u64, index u64}                              This index is applied.
  *
@@ -12,8 +13,12 @@
  * While the leader is busy, tries wait in its inbox and take turns with its own commands, in the
  * order of arrival. Were they refused, the leader's own callers would get all of the engine's time.
  *
+ * A try is refused unless this leader has proposed the one that it comes after. So a member's
+ * commands keep their order although a try is lost or refused.
+ *
  * Invariant: a try is refused at most once, and only if it was not proposed. Any try may be dropped
  * without a word. The serial numbers keep a frame that arrives twice from counting twice. */
+#include "guard/support/testing.h"
 #include "raftlog/replica/replica.h"
 
 #include <raftguard/crc32c.h>
@@ -21,6 +26,8 @@
 #include <errno.h>
 #include <stdlib.h>
 #include <string.h>
+
+#define LONG_BIT 0x80000000u
 
 struct rguard_forwarded
 {
@@ -32,19 +39,36 @@ struct rguard_forwarded
 
 uint8_t *rguard__try_put(uint8_t *p, const struct rguard_try *t)
 {
+    const bool is_long = t->version != 0 || t->after != 0;
+    RGUARD_ASSERT(t->len < LONG_BIT);
     p = rguard__put64(rguard__put64(p, t->client), t->number);
-    p = rguard__put32(rguard__put32(rguard__put32(p, t->ttl_ms), t->crc), (uint32_t)t->len);
+    p = rguard__put32(rguard__put32(p, t->ttl_ms), t->crc);
+    p = rguard__put32(p, (uint32_t)t->len | (is_long ? LONG_BIT : 0));
+    if (is_long) {
+        p = rguard__put64(rguard__put32(p, t->version), t->after);
+    }
     return mempcpy(p, t->cmd, t->len);
 }
 
 size_t rguard__try_get(const uint8_t *p, size_t len, struct rguard_try *t)
 {
-    if (len < RGUARD_TRY_HEAD || rguard__get32(p + 24) > len - RGUARD_TRY_HEAD) {
+    const uint32_t length = len >= RGUARD_TRY_HEAD ? rguard__get32(p + 24) : 0;
+    const bool is_long = (length & LONG_BIT) != 0;
+    const size_t head = is_long ? RGUARD_LONG_TRY_HEAD : RGUARD_TRY_HEAD;
+    if (len < head || (length & ~LONG_BIT) > len - head) {
         return 0;
     }
-    *t = (struct rguard_try){rguard__get64(p),      rguard__get64(p + 8), rguard__get32(p + 16),
-                             rguard__get32(p + 20), p + RGUARD_TRY_HEAD,  rguard__get32(p + 24)};
-    return (t->client != 0 ? t->number != 0 : t->len == 0) ? RGUARD_TRY_HEAD + t->len : 0;
+    *t = (struct rguard_try){.client = rguard__get64(p),
+                             .number = rguard__get64(p + 8),
+                             .ttl_ms = rguard__get32(p + 16),
+                             .crc = rguard__get32(p + 20),
+                             .cmd = p + head,
+                             .len = length & ~LONG_BIT,
+                             .version = is_long ? rguard__get32(p + 28) : 0,
+                             .after = is_long ? rguard__get64(p + 32) : 0};
+    const bool is_sound =
+        t->client != 0 ? t->number != 0 && t->version <= UINT16_MAX : t->len == 0 && !is_long;
+    return is_sound && is_long == (t->version != 0 || t->after != 0) ? head + t->len : 0;
 }
 
 bool rguard__serial_is_new(rguard_replica *rep, uint64_t peer, const uint8_t *serial)
@@ -86,9 +110,12 @@ int rguard__try_propose(rguard_replica *rep, uint64_t from, const struct rguard_
     if (rguard_crc32c(0, t->cmd, t->len) != t->crc) {
         return RGUARD_ECHECKSUM;
     }
-    const struct rguard_request_id id = {
-        .client = t->client, .number = t->number, .registers = t->client == 0};
-    const int rv = rguard__propose_submitted(rep, &id, t->cmd, t->len);
+    const struct rguard_request_id id = {.client = t->client,
+                                         .number = t->number,
+                                         .registers = t->client == 0,
+                                         .version = (uint16_t)t->version};
+    const bool is_next = t->after == 0 || (t->client == o->client && t->after <= o->number);
+    const int rv = rguard__propose_submitted(rep, &id, t->cmd, t->len, is_next);
     if (rv == 0) {
         o->client = t->client;
         o->number = t->number;

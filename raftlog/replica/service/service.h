@@ -25,11 +25,15 @@ struct rguard_try
     uint32_t crc;    /* This is the CRC32C that the command had when it was submitted. */
     const void *cmd;
     size_t len;
+    /* A try is long unless both of these are 0. Only a leader with RGUARD_CAN_FORWARD_LONG gets one. */
+    uint32_t version; /* The command needs this engine.version. */
+    uint64_t after;   /* The command with this number must be in the log first. */
 };
 
-/* In a frame, this many bytes precede the first try, and the command of each try. */
-#define RGUARD_FORWARD_HEAD 8u
-#define RGUARD_TRY_HEAD     28u
+/* In a frame, this many bytes precede the first try, the command of a try, and that of a long try. */
+#define RGUARD_FORWARD_HEAD  8u
+#define RGUARD_TRY_HEAD      28u
+#define RGUARD_LONG_TRY_HEAD 40u
 
 /* This is what a leader knows about the commands of one member, itself included. */
 struct rguard_origin
@@ -85,7 +89,8 @@ struct rguard_request
     bool is_query;
     const void *data;
     size_t len;
-    uint32_t crc; /* This is the CRC32C of a command. */
+    uint32_t crc;     /* This is the CRC32C of a command. */
+    uint16_t version; /* A command needs this engine.version. */
     /* Copies the @result of a command, or answers a query and returns its status. A query that gets
      * RGUARD_ESTATE is tried again. */
     int (*run)(struct rguard_request *r, void *result);
@@ -94,6 +99,7 @@ struct rguard_request
 
     TAILQ_ENTRY(rguard_request) link;
     uint64_t since_ms, deadline_ms;
+    uint64_t place;  /* This many commands were submitted on this member before. */
     uint64_t number; /* The command has this number in the session; 0 until it is first sent. */
     unsigned tries;  /* This many tries have left and were not refused, so each may be applied. */
     bool is_sent;    /* True if the command is open, and precedes rguard_submits.next. */
@@ -108,8 +114,10 @@ TAILQ_HEAD(rguard_request_list, rguard_request);
 /* This struct tracks the requests that were made on this member. */
 struct rguard_submits
 {
-    size_t n; /* This many requests are in the lists below. */
-    /* These commands have not been applied here. Those with a number come first, in its order. */
+    size_t n;           /* This many requests are in the lists below. */
+    uint64_t submitted; /* This many commands have been submitted. */
+    /* These commands have not been applied here. Those with a number come first, in its order, and
+     * the others follow in the order of their places. */
     struct rguard_request_list open;
     /* These commands have been applied here, in this order, and wait for a leader's confirmation. */
     struct rguard_request_list applied;
@@ -128,6 +136,7 @@ struct rguard_submits
         /* The tries to register have had @asked consecutive numbers, from @first on. */
         uint64_t first, asked;
         bool is_asked; /* True if one of them has been sent since the last rewind. */
+        bool is_early; /* True if the first session is registered before a command needs it. */
     } session;
 
     /* The open commands before @next have been sent to this leader of this term. They count for

@@ -13,6 +13,8 @@
  *     less, but above the table's last one   skipped for ever; it gets a new number
  *     the table's last one, or less          lost: it was decided unseen, as in a snapshot
  *
+ * Only a leader of release 0.4 lets a number be skipped, and so changes the order of commands.
+ *
  * A result is shown on the same terms as a follower's read: a leader has applied the entry, this
  * member has caught up with that leader's index, and its state counts and was not rebuilt. So no
  * result is shown that may yet be rejected (failed_entry/reject.c), or that is on probation.
@@ -68,6 +70,7 @@ void rguard__submit(rguard_replica *rep, struct rguard_request *r, uint32_t time
     if (r->is_query) {
         TAILQ_INSERT_TAIL(&s->queries, r, link);
     } else {
+        r->place = s->submitted++;
         reopen(s, r);
     }
     rguard__arm(&rep->node, RGUARD_TIMER_SOON, 0);
@@ -84,6 +87,9 @@ void rguard__submits_process(rguard_replica *rep)
         send_open(rep);
         begin_barrier(rep);
         answer(s);
+    } else if (s->session.is_early) {
+        follow_leader(rep);
+        send_open(rep);
     }
     /* Small commands of followers must not pass a large one of the leader for ever. */
     const bool waits =
@@ -93,12 +99,29 @@ void rguard__submits_process(rguard_replica *rep)
 
 /* ---- the lists ------------------------------------------------------------------------------- */
 
+/* Returns the request of @list whose link to the next one is at @link, or NULL for the list's own. */
+static struct rguard_request *owner_of(struct rguard_request_list *list,
+                                       struct rguard_request **link)
+{
+    const size_t offset = offsetof(struct rguard_request, link.tqe_next);
+    return link == &list->tqh_first ? NULL : (void *)((char *)link - offset);
+}
+
 /* Makes @r, which is in no list and cannot be applied under an earlier number, an open command. */
 static void reopen(struct rguard_submits *s, struct rguard_request *r)
 {
+    struct rguard_request *behind = NULL, *q = owner_of(&s->open, s->open.tqh_last);
+    for (; q != NULL && q->number == 0 && q->place > r->place;
+         q = owner_of(&s->open, q->link.tqe_prev)) {
+        behind = q;
+    }
     r->number = r->tries = 0;
-    TAILQ_INSERT_TAIL(&s->open, r, link);
-    s->next = s->next != NULL ? s->next : r;
+    if (behind != NULL) {
+        TAILQ_INSERT_BEFORE(behind, r, link);
+    } else {
+        TAILQ_INSERT_TAIL(&s->open, r, link);
+    }
+    s->next = s->next != behind ? s->next : r;
 }
 
 static void take_out(struct rguard_submits *s, struct rguard_request_list *list,
@@ -174,11 +197,12 @@ void rguard__submits_on_connect(rguard_replica *rep, uint64_t peer)
     }
 }
 
-/* Tells whether another try of a command would soon get the same @error. */
-static bool is_final(int error)
+/* Tells whether another try of a command for this engine @version would soon get the same @error. A
+ * command that waited for an upgrade would hold up all later ones. */
+static bool is_final(int error, uint16_t version)
 {
     return error == RGUARD_ETOOBIG || error == RGUARD_EREFUSED || error == RGUARD_ECHECKSUM ||
-           error == -ENOSPC;
+           error == -ENOSPC || (error == RGUARD_EOLDMEMBER && version > 0);
 }
 
 /* Ends the requests of @list whose deadline is not after @now_ms. */
@@ -198,7 +222,7 @@ static struct rguard_try try_of(struct rguard_submits *s, struct rguard_request 
     const uint64_t ttl_ms = MIN(r->deadline_ms - MIN(r->deadline_ms, now_ms), UINT32_MAX);
     r->number = r->number != 0 ? r->number : ++s->session.number;
     return (struct rguard_try){s->session.client, r->number, (uint32_t)ttl_ms, r->crc,
-                               r->data,           r->len};
+                               r->data,           r->len,    r->version,       0};
 }
 
 /* Moves on to the command after s->next. */
@@ -230,7 +254,7 @@ static bool forward_next(rguard_replica *rep, uint64_t now_ms)
     struct rguard_request *end = s->next;
     size_t len = 0;
     for (size_t window = s->window; end != NULL && len < FRAME_BYTES && window < WINDOW_BYTES;) {
-        len += RGUARD_TRY_HEAD + end->len;
+        len += RGUARD_LONG_TRY_HEAD + end->len;
         window += COMMAND_BYTES + end->len;
         end = TAILQ_NEXT(end, link);
     }
@@ -238,11 +262,15 @@ static bool forward_next(rguard_replica *rep, uint64_t now_ms)
     if (body == NULL) {
         return false;
     }
+    const bool takes_long = rguard__peer_can(&rep->peers, s->leader, RGUARD_CAN_FORWARD_LONG);
     for (struct rguard_request *r = s->next; r != end; r = TAILQ_NEXT(r, link)) {
-        const struct rguard_try t = try_of(s, r, now_ms);
+        const struct rguard_request *before = owner_of(&s->open, r->link.tqe_prev);
+        struct rguard_try t = try_of(s, r, now_ms);
+        RGUARD_ASSERT(takes_long || t.version == 0);
+        t.after = takes_long && before != NULL ? before->number : 0;
         p = rguard__try_put(p, &t);
     }
-    const int rv = forward(rep, body, len);
+    const int rv = forward(rep, body, (size_t)(p - body));
     free(body);
     for (; rv == 0 && s->next != end; advance(s)) {
         s->next->tries++;
@@ -261,7 +289,7 @@ static bool propose_next(rguard_replica *rep, uint64_t now_ms)
     const struct rguard_try t = try_of(s, r, now_ms);
     const int rv = s->obstacle = rguard__try_propose(rep, s->leader, &t);
     r->tries += rv == 0 || rv == RGUARD_ELOST || rv == RGUARD_ECANCELED;
-    if (rv != 0 && !is_final(rv)) {
+    if (rv != 0 && !is_final(rv, r->version)) {
         return false;
     }
     advance(s);
@@ -291,7 +319,7 @@ static void register_session(rguard_replica *rep)
     s->obstacle = rguard__try_propose(rep, s->leader, &t);
     s->session.is_asked = s->obstacle == 0;
     rguard__timeout_start(&s->resend, rguard__now(node), node->opt.election_ms);
-    if (is_final(s->obstacle)) {
+    if (is_final(s->obstacle, 0)) {
         give_up(s, &s->open, UINT64_MAX, s->obstacle);
     }
 }
@@ -310,7 +338,8 @@ static int may_send(rguard_replica *rep)
         rguard__peer_can(&rep->peers, s->leader, RGUARD_CAN_FORWARD)) {
         return 0;
     }
-    if (!rguard__peer_lacks_capability(&rep->peers, s->leader, RGUARD_CAN_FORWARD)) {
+    if (s->next == NULL ||
+        !rguard__peer_lacks_capability(&rep->peers, s->leader, RGUARD_CAN_FORWARD)) {
         return RGUARD_ENOTLEADER;
     }
     rguard__say_once(&rep->node, &s->old_leader, s->leader, RGUARD_LOG_WARN,
@@ -320,10 +349,34 @@ static int may_send(rguard_replica *rep)
     return RGUARD_EOLDMEMBER;
 }
 
+/* Ends the unsent commands that name an engine version, if the leader cannot be told of that. */
+static void refuse_versions(rguard_replica *rep)
+{
+    struct rguard_submits *s = &rep->submits;
+    if (s->leader == 0 || s->leader == rep->node.opt.id ||
+        !rguard__peer_lacks_capability(&rep->peers, s->leader, RGUARD_CAN_FORWARD_LONG)) {
+        return;
+    }
+    for (struct rguard_request *r = s->next, *next; r != NULL; r = next) {
+        next = TAILQ_NEXT(r, link);
+        if (r->version > 0) {
+            rguard__say_once(&rep->node, &s->old_leader, s->leader, RGUARD_LOG_WARN,
+                             "the engine's newer commands are refused, because the release of "
+                             "leader %" PRIu64 " takes none from followers; upgrade it",
+                             s->leader);
+            finish(s, &s->open, r, r->tries > 0 ? RGUARD_ELOST : RGUARD_EOLDMEMBER);
+        }
+    }
+}
+
 static void send_open(rguard_replica *rep)
 {
     struct rguard_submits *s = &rep->submits;
-    if (s->next == NULL) {
+    const struct rguard_request *last = owner_of(&s->applied, s->applied.tqh_last);
+    refuse_versions(rep);
+    /* The commands of an evicted session are about to be open again, and must keep their places. */
+    if ((s->next == NULL && !s->session.is_early) ||
+        (last != NULL && last->status == RGUARD_EEVICTED)) {
         return;
     }
     const int rv = may_send(rep);
@@ -355,11 +408,11 @@ static void on_refusal(struct rguard_submits *s, uint64_t client, uint64_t numbe
     if (client != 0) {
         r->tries--;
     }
-    if (client != 0 && is_final(error)) {
+    if (client != 0 && is_final(error, r->version)) {
         finish(s, &s->open, r, r->tries > 0 ? RGUARD_ELOST : error);
         return;
     }
-    if (is_final(error)) {
+    if (is_final(error, 0)) {
         give_up(s, &s->open, UINT64_MAX, error);
     }
     s->obstacle = error;
@@ -430,6 +483,7 @@ void rguard__submits_applied(rguard_replica *rep, bool counts)
         s->session.loads = all->loads;
         s->session.first += s->session.asked;
         s->session.asked = s->backoff_ms = 0;
+        s->session.is_early = false;
     } else if (all->last.client == s->session.client && s->session.client != 0) {
         on_own_entry(rep, counts);
     }
@@ -606,7 +660,7 @@ void rguard__submits_tick(rguard_replica *rep)
 {
     struct rguard_submits *s = &rep->submits;
     want_barrier(s);
-    if (s->n == 0) {
+    if (s->n == 0 && !s->session.is_early) {
         return;
     }
     const uint64_t now_ms = rguard__now(&rep->node), election_ms = rep->node.opt.election_ms;

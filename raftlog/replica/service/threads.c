@@ -47,6 +47,7 @@ struct rguard_service
     bool has_thread, scrubs;
     pthread_t thread; /* This is the loop's thread. */
     size_t max_bytes, max_command;
+    uint64_t version; /* This is engine.version. */
 
     /* Only the loop's thread uses these fields, except that any thread may signal @wake. */
     rguard_replica *rep;
@@ -74,6 +75,7 @@ struct order
     rguard_call_cb call;
     rguard_done_cb done;
     void *user;
+    uint64_t version;
     bool blocks;
 };
 
@@ -101,15 +103,28 @@ static void on_replica_closed(void *user);
 int rguard_submit(rguard_service *svc, const void *cmd, size_t len, uint32_t timeout_ms,
                   rguard_result_cb copy, void *user)
 {
-    return request(svc, cmd, len, timeout_ms,
-                   (struct order){.copy = copy, .user = user, .blocks = true});
+    return rguard_submit_versioned(svc, 0, cmd, len, timeout_ms, copy, user);
 }
 
 int rguard_submit_async(rguard_service *svc, const void *cmd, size_t len, uint32_t timeout_ms,
                         rguard_result_cb copy, rguard_done_cb done, void *user)
 {
-    return request(svc, cmd, len, timeout_ms,
-                   (struct order){.copy = copy, .done = done, .user = user});
+    return rguard_submit_versioned_async(svc, 0, cmd, len, timeout_ms, copy, done, user);
+}
+
+int rguard_submit_versioned(rguard_service *svc, uint64_t version, const void *cmd, size_t len,
+                            uint32_t timeout_ms, rguard_result_cb copy, void *user)
+{
+    const struct order order = {.copy = copy, .user = user, .version = version, .blocks = true};
+    return request(svc, cmd, len, timeout_ms, order);
+}
+
+int rguard_submit_versioned_async(rguard_service *svc, uint64_t version, const void *cmd,
+                                  size_t len, uint32_t timeout_ms, rguard_result_cb copy,
+                                  rguard_done_cb done, void *user)
+{
+    const struct order order = {.copy = copy, .done = done, .user = user, .version = version};
+    return request(svc, cmd, len, timeout_ms, order);
 }
 
 int rguard_query(rguard_service *svc, const void *query, size_t len, uint32_t timeout_ms,
@@ -239,7 +254,7 @@ static int await(struct job *j)
 static int request(rguard_service *svc, const void *data, size_t len, uint32_t timeout_ms,
                    struct order order)
 {
-    if (svc == NULL || (data == NULL && len > 0)) {
+    if (svc == NULL || (data == NULL && len > 0) || order.version > svc->version) {
         return -EINVAL;
     }
     if (order.blocks && is_on_loop(svc)) {
@@ -259,6 +274,7 @@ static int request(rguard_service *svc, const void *data, size_t len, uint32_t t
         .deadline_ms = timeout_ms != 0 ? now_ms() + timeout_ms : NEVER,
         .owners = 1};
     j->request.data = memcpy(j->bytes, len > 0 ? data : "", len);
+    j->request.version = (uint16_t)order.version;
     j->request.crc = order.body == NULL ? rguard_crc32c(0, j->bytes, len) : 0;
     pthread_mutex_init(&j->mutex, NULL);
     int rv = enqueue(svc, j);
@@ -495,6 +511,10 @@ static int start(struct opening *o)
     svc->max_bytes = MIN(opt->max_inflight_bytes, SIZE_MAX / 2);
     svc->max_command = MIN(opt->max_entry_bytes, svc->max_bytes);
     svc->max_command -= MIN(svc->max_command, RGUARD_ENVELOPE_BYTES + RGUARD_REQUEST_ID_BYTES);
+    svc->max_command = MIN(svc->max_command, INT32_MAX); /* A forwarded length has 31 bits. */
+    svc->version = opt->engine->version;
+    /* Otherwise a new leader's first command would wait for the commit of its session. */
+    svc->rep->submits.session.is_early = opt->defaults >= RGUARD_DEFAULTS_0_5;
     *o->out = svc;
     rv = rguard_replica_start(svc->rep, o->errmsg, o->cap);
     advance(svc, rv == 0 ? RUNNING : STOPPING);

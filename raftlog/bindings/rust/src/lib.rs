@@ -18,6 +18,9 @@ use sys::*;
 pub trait Engine: Default + Send + 'static {
     type Reply: Send;
 
+    /// Raise this when `apply` learns new commands: see [`Service::submit_versioned`].
+    const ENGINE_VERSION: u64 = 0;
+
     /// Applies a command, and must be deterministic: beware the order of a `HashMap`. A panic
     /// restarts the process, because the state may be half changed, so reply to a bad command.
     fn apply(&mut self, command: &[u8]) -> Self::Reply;
@@ -76,6 +79,9 @@ pub struct Options {
 /// This value of [`Options::defaults`] asks for the defaults that release 0.5 recommends.
 pub const DEFAULTS_0_5: u64 = RGUARD_DEFAULTS_0_5;
 
+/// This code of [`Error::Failed`] says that a member is too old for the command.
+pub const EOLDMEMBER: i32 = RGUARD_EOLDMEMBER;
+
 /// One member of a cluster, with its engine and a thread that runs both. It logs to standard error.
 /// Dropping it hands leadership over, and waits until the replica is closed.
 pub struct Service<E: Engine> {
@@ -118,7 +124,7 @@ impl<E: Engine> Service<E> {
             restore: restore::<E>,
             digest: digest::<E>,
             arenas: Default::default(),
-            version: 0,
+            version: E::ENGINE_VERSION,
             digest_snapshot: digest_snapshot::<E>,
         };
         let options = rguard_replica_options {
@@ -154,11 +160,23 @@ impl<E: Engine> Service<E> {
 
     /// Has the cluster apply `command`, never more than once, and waits for the reply.
     pub fn submit(&self, command: &[u8], timeout: Duration) -> Result<E::Reply, Error> {
+        self.submit_versioned(0, command, timeout)
+    }
+
+    /// Works as [`Service::submit`], for a command that needs at least this `version` of the engine.
+    /// It fails with the code [`EOLDMEMBER`] until every member has that.
+    pub fn submit_versioned(
+        &self,
+        version: u64,
+        command: &[u8],
+        timeout: Duration,
+    ) -> Result<E::Reply, Error> {
         let mut reply: Option<E::Reply> = None;
+        let (bytes, len) = (command.as_ptr(), command.len());
         let (ms, user) = (millis(timeout), ptr::addr_of_mut!(reply).cast());
         // SAFETY: No callback runs after the call has returned.
         check(unsafe {
-            rguard_submit(self.handle, command.as_ptr(), command.len(), ms, take::<E>, user)
+            rguard_submit_versioned(self.handle, version, bytes, len, ms, take::<E>, user)
         })?;
         Ok(reply.expect("a command that was applied has a reply"))
     }

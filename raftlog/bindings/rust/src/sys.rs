@@ -11,6 +11,7 @@ pub const ENOMEM: c_int = 12;
 pub const EINVAL: c_int = 22;
 pub const RGUARD_EUNSUPPORTED: c_int = -20009;
 pub const RGUARD_ELOST: c_int = -20023;
+pub const RGUARD_EOLDMEMBER: c_int = -20027;
 pub const RGUARD_POLICY_RESTART: c_int = 2;
 pub const RGUARD_DEFAULTS_0_5: u64 = 500;
 
@@ -107,8 +108,9 @@ extern "C" {
     ) -> c_int;
     pub fn rguard_service_stop(service: Ptr);
     pub fn rguard_service_close(service: Ptr);
-    pub fn rguard_submit(
+    pub fn rguard_submit_versioned(
         service: Ptr,
+        version: u64,
         command: *const u8,
         len: usize,
         timeout_ms: u32,
