@@ -11,4 +11,4 @@ $(B)/bin/example-node $(B)/bin/leaders: $(EXAMPLE_HEAP)
 
 tools: $(addprefix $(B)/bin/,example-node leaders shards)
 
-include examples/sqlite/sqlite.mk
+include raftlog/tool/converge/baseline/sqlite.mk

@@ -8,10 +8,12 @@
 /* A command is a script of SQL statements and then their parameters, each ended by a NUL. The
  * parameters are texts, or JSON values if the word "JSON" and a NUL come before the script.
  *
- * Append SQL_VERSION_SUFFIX, without a NUL, to each command that you propose. A command without it
- * is of version 0, and runs as in release 0.3: above all, its memory has no limit. */
-#define SQL_VERSION        1
-#define SQL_VERSION_SUFFIX "1"
+ * A write ends with the digit of its version, without a NUL:
+ *
+ *     none   It runs as in release 0.3: above all, its memory has no limit.
+ *     1      It runs as in release 0.4.
+ *     2      It is judged only by what it calls or adds to the schema itself (functions.c). */
+#define SQL_VERSION 2
 
 /* This is the answer to a command. It is valid until the next command runs. */
 struct sql_answer
@@ -25,16 +27,21 @@ struct sql_answer
     sqlite3_value **values;
 };
 
-/* These callbacks replicate the database. The result of a proposal is a struct sql_answer. */
+/* These callbacks replicate the database. The result of a write is a struct sql_answer. */
 extern const struct rguard_engine sql_engine;
 
 /* Opens the process's database, whose empty state is made by the script @schema. Call it before any
  * thread starts, and before any other use of SQLite. Returns 0 or a negative error. */
 int sql_open(const char *schema);
 
-/* Runs a command, which has no suffix, on this replica alone, and refuses it if it would write. A
- * slow query calls @client_gone now and then, and ends if that returns true. Returns 0 with a
+/* Returns the lowest version from 1 on that does justice to the write @cmd, so that members can go
+ * back to an older engine for as long as possible. It reads the schema. */
+unsigned sql_version_for(const char *cmd, size_t len);
+
+/* Runs a command, which has no digit, on this replica alone, and refuses it if it would write. A
+ * slow query calls @client_gone(@client) now and then, and ends if that returns true. Returns 0 with a
  * struct sql_answer in *@result, or a negative error if SQLite itself has failed. */
-int sql_query(const void *command, size_t len, bool (*client_gone)(void), void **result);
+int sql_query(const void *command, size_t len, bool (*client_gone)(void *), void *client,
+              void **result);
 
 #endif

@@ -1,91 +1,210 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* One node of a replicated SQLite. The test library supplies the command line, the socket for
- * clients and the failpoints; this file says what clients may ask. No policy is chosen here, because
- * with the guarded heap a memory fault restarts the process by default. */
-#include <limits.h>
-#include <raftguard/test_node.h>
+/* One node of a replicated SQLite: it reads its flags, opens a service, and serves clients until
+ * SIGTERM. No policy is chosen, because with the guarded heap a memory fault restarts the process.
+ *
+ *     cc -O2 -g *.c $(pkg-config --cflags --libs raftguard raftguard-heap sqlite3) -o example-sqlite
+ */
+#define _GNU_SOURCE 1
+#include <err.h>
+#include <errno.h>
+#include <raftguard/plant.h>
+#include <raftguard/trace.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/param.h>
+#include <sys/stat.h>
+#include <sysexits.h>
+#include <uv.h>
 
 #include "engine.h"
+#include "server.h"
 
-static void reply_value(rguard_test_reply *out, sqlite3_value *v)
+static const char usage[] =
+    "usage: %s --id N --dir D --listen HOST:PORT --peers 1=HOST:PORT,... [options]\n"
+    "One node of a replicated SQLite. It serves Redis clients.\n\n"
+    "  --election MS, --heartbeat MS   timeouts, by default 1000 and 100\n"
+    "  --snapshot-threshold N          entries after which there is a snapshot in any case\n"
+    "  --bind HOST:PORT                where to listen for peers, if not at the own address\n"
+    "  --key-file F                    TLS among the peers (rguard-kv keygen F)\n"
+    "  --repair auto|off               whether a damaged directory is repaired from the peers\n"
+    "  --handover gasp|timeout         whether a leader that fails tells its followers\n"
+    "  --guilty TEXT                   only commands that contain TEXT reach the engine's "
+    "failpoints\n"
+    "  --trace FILE                    where to record events, for rguard-converge\n";
+
+static const char *guilty = "";
+
+/* ---- the command line ------------------------------------------------------------------------ */
+
+static unsigned number(const char *flag, const char *text)
 {
-    if (v == NULL || sqlite3_value_type(v) == SQLITE_NULL) {
-        rguard_test_reply_bytes(out, NULL, 0);
-    } else if (sqlite3_value_type(v) == SQLITE_INTEGER) {
-        rguard_test_reply_integer(out, sqlite3_value_int64(v));
-    } else {
-        const void *bytes = sqlite3_value_blob(v);
-        rguard_test_reply_bytes(out, bytes != NULL ? bytes : "", (size_t)sqlite3_value_bytes(v));
+    const unsigned long long n = strtoull(text, NULL, 10);
+    if (text[strspn(text, "0123456789")] != '\0' || n < 1 || n > INT32_MAX) {
+        errx(EX_USAGE, "%s: '%s' is not a number from 1 on", flag, text);
     }
+    return (unsigned)n;
 }
 
-static void answer_status(const void *result, rguard_test_reply *out)
+/* Returns whether @text is among the @words, each of which stands between blanks. */
+static bool is_among(const char *text, const char *words)
 {
-    const struct sql_answer *a = result;
-    rguard_test_reply_status(out, a->error[0] != '\0' ? a->error : NULL);
+    char word[16], rest, padded[20];
+    return sscanf(text, "%15s %c", word, &rest) == 1 && sprintf(padded, " %s ", word) > 0 &&
+           strcasestr(words, padded) != NULL;
 }
 
-static void answer_first_value(const void *result, rguard_test_reply *out)
+/* Returns true if @text is among the words @yes, and false if it is among @no. */
+static bool choice(const char *flag, const char *text, const char *no, const char *yes)
 {
-    const struct sql_answer *a = result;
-    if (a->error[0] != '\0') {
-        answer_status(a, out);
-    } else {
-        reply_value(out, a->n_values > 0 ? a->values[0] : NULL);
+    if (!is_among(text, no) && !is_among(text, yes)) {
+        errx(EX_USAGE, "%s: '%s' is neither%.*s nor%.*s", flag, text, (int)strcspn(no + 1, " ") + 1,
+             no, (int)strcspn(yes + 1, " ") + 1, yes);
     }
+    return is_among(text, yes);
 }
 
-/* Answers with an array of rows, or with the number of changes if the statement has no columns. */
-static void answer_rows(const void *result, rguard_test_reply *out)
+/* Reads "1=HOST:PORT,...". */
+static void take_peers(struct rguard_replica_options *o, const char *text)
 {
-    const struct sql_answer *a = result;
-    if (a->error[0] != '\0') {
-        answer_status(a, out);
-    } else if (a->columns == 0) {
-        rguard_test_reply_integer(out, a->changes);
-    } else {
-        rguard_test_reply_array(out, a->n_values / a->columns);
-        for (size_t i = 0; i < a->n_values; i++) {
-            if (i % a->columns == 0) {
-                rguard_test_reply_array(out, a->columns);
-            }
-            reply_value(out, a->values[i]);
+    static struct rguard_peer peers[RGUARD_MAX_MEMBERS];
+    static char addresses[RGUARD_MAX_MEMBERS][300];
+    if (o->peers != NULL) {
+        errx(EX_USAGE, "--peers: given twice");
+    }
+    do {
+        char id[32];
+        int len = 0;
+        if (o->n_peers == RGUARD_MAX_MEMBERS ||
+            sscanf(text, " %31[^=, \t\n] = %299[^, \t\n] %n", id, addresses[o->n_peers], &len) !=
+                2 ||
+            (text[len] != ',' && text[len] != '\0')) {
+            errx(EX_USAGE, "--peers: expected ID=HOST:PORT, for at most 16 nodes");
         }
+        peers[o->n_peers] = (struct rguard_peer){number("--peers", id), addresses[o->n_peers]};
+        o->n_peers++;
+        text += len;
+    } while (*text++ == ',');
+    o->peers = peers;
+}
+
+static void take_flag(struct rguard_replica_options *o, const char *flag, const char *value)
+{
+    if (strcmp(flag, "--id") == 0) {
+        o->id = number(flag, value);
+    } else if (strcmp(flag, "--dir") == 0) {
+        o->dir = value;
+    } else if (strcmp(flag, "--listen") == 0) {
+        o->announce = value;
+    } else if (strcmp(flag, "--peers") == 0) {
+        take_peers(o, value);
+    } else if (strcmp(flag, "--election") == 0) {
+        o->election_ms = number(flag, value);
+    } else if (strcmp(flag, "--heartbeat") == 0) {
+        o->heartbeat_ms = number(flag, value);
+    } else if (strcmp(flag, "--snapshot-threshold") == 0) {
+        o->snapshot_threshold = number(flag, value);
+    } else if (strcmp(flag, "--bind") == 0) {
+        o->bind = value;
+    } else if (strcmp(flag, "--key-file") == 0) {
+        o->key_file = value;
+    } else if (strcmp(flag, "--repair") == 0) {
+        o->repair = choice(flag, value, " auto on yes true 1 ", " off never none no false 0 ")
+                        ? RGUARD_REPAIR_OFF
+                        : RGUARD_REPAIR_AUTO;
+    } else if (strcmp(flag, "--handover") == 0) {
+        o->no_notice = choice(flag, value, " gasp ", " timeout ");
+        o->watch = !o->no_notice;
+    } else if (strcmp(flag, "--guilty") == 0) {
+        guilty = value;
+    } else if (strcmp(flag, "--trace") == 0) {
+        int rc = rguard_trace_open(value, 1 << 18);
+        if (rc != 0) {
+            errx(1, "--trace %s: %s", value, rguard_strerror(rc));
+        }
+    } else {
+        errx(EX_USAGE, "%s %s: no such option (see --help)", flag, value);
     }
 }
 
-static int query(void *user, const void *command, size_t len, void **result)
+static void take_flags(struct rguard_replica_options *o, char **words)
 {
-    (void)user;
-    return sql_query(command, len, rguard_test_client_gone, result);
+    for (; words[0] != NULL; words += 2) {
+        if (strcmp(words[0], "--help") == 0 || strcmp(words[0], "-h") == 0) {
+            exit(printf(usage, program_invocation_short_name) < 0);
+        }
+        if (words[1] == NULL) {
+            errx(EX_USAGE, "%s: needs a value (see --help)", words[0]);
+        }
+        take_flag(o, words[0], words[1]);
+    }
+    for (size_t i = 0; i < o->n_peers; i++) {
+        o->address = o->peers[i].id == o->id ? o->peers[i].address : o->address;
+    }
+    if (o->dir == NULL || o->announce == NULL || o->address == NULL) {
+        errx(EX_USAGE, "--id, --dir, --listen, and --peers with this id are needed (see --help)");
+    }
 }
 
-static const struct rguard_test_verb verbs[] = {
-    {"EXECUTE", "script [parameter ...]", 1, UINT_MAX, NULL, NULL, answer_rows},
-    {"QUERY", "script [parameter ...]", 1, UINT_MAX, NULL, query, answer_rows},
-    {"SET", "key value", 2, 2, "REPLACE INTO kv VALUES(?, ?)", NULL, answer_status},
-    {"GET", "key", 1, 1, "SELECT value FROM kv WHERE key = ?", query, answer_first_value}};
+/* ---- running --------------------------------------------------------------------------------- */
 
-static int open_database(void *user, struct rguard_replica_options *options)
+/* Adds the failpoints that commit memory errors on request. They can fire only in a program that
+ * is linked with raftguard-failpoints. Without them, give sql_engine to the service as it is. */
+static int apply_and_err(void *user, uint64_t index, const void *cmd, size_t len, void **result)
 {
-    (void)user, (void)options;
-    return sql_open("CREATE TABLE kv(key TEXT PRIMARY KEY, value TEXT) WITHOUT ROWID");
+    const int rc = sql_engine.apply(user, index, cmd, len, result);
+    if (rc == 0 && memmem(cmd, len, guilty, strlen(guilty)) != NULL) {
+        RGUARD_FP_PLANT_HEAP(sqlite3_malloc, sqlite3_free);
+        RGUARD_FP_PLANT();
+    }
+    return rc;
 }
 
-static void *allocate(size_t bytes)
+/* The loop ends when all these are closed. */
+static void on_term(uv_signal_t *term, int signo)
 {
-    return sqlite3_malloc64(bytes);
+    (void)signo;
+    uv_close((uv_handle_t *)term, NULL);
+    server_stop();
+    rguard_service_close(service);
 }
 
 int main(int argc, char **argv)
 {
-    const struct rguard_test_node node = {.size = sizeof node,
-                                          .engine = &sql_engine,
-                                          .configure = open_database,
-                                          .allocate = allocate,
-                                          .release = sqlite3_free,
-                                          .verbs = verbs,
-                                          .n_verbs = sizeof verbs / sizeof *verbs,
-                                          .version_suffix = SQL_VERSION_SUFFIX};
-    return rguard_test_node_main(&node, argc, argv);
+    static uv_signal_t term;
+    struct rguard_fp_error spec = {0};
+    struct rguard_engine engine = sql_engine;
+    engine.apply = apply_and_err;
+    struct rguard_replica_options o = {.size = sizeof o,
+                                       .defaults = RGUARD_DEFAULTS_0_5,
+                                       .founding = RGUARD_FOUNDING_MAJORITY,
+                                       .loop = uv_default_loop(),
+                                       .engine = &engine,
+                                       .election_ms = 1000,
+                                       .watch = true,
+                                       .log = rguard_log_stderr};
+    take_flags(&o, argv + (argc > 0));
+    /* A leader takes up to five seconds of work, and a request may have to outlast elections. */
+    deadline_ms = 5000 + 3 * MIN(o.election_ms, 1000000);
+    if (mkdir(o.dir, 0700) != 0 && errno != EEXIST) {
+        err(1, "%s", o.dir);
+    }
+    int rc = sql_open("CREATE TABLE kv(key TEXT PRIMARY KEY, value TEXT) WITHOUT ROWID");
+    if (rc != 0) {
+        errx(1, "SQLite: %s", rguard_strerror(rc));
+    }
+    if ((rc = rguard_fp_init_from_env(&spec)) != 0) {
+        errx(EX_CONFIG, "failpoints: %s", spec.message[0] ? spec.message : rguard_strerror(rc));
+    }
+    char why[512] = "";
+    const char *wrong = server_bind(o.announce);
+    if (wrong == NULL && rguard_service_open(&o, &service, why, sizeof why) != 0) {
+        errx(1, "%s", why);
+    }
+    if (wrong != NULL || (wrong = server_start()) != NULL) {
+        errx(1, "--listen %s: %s", o.announce, wrong);
+    }
+    uv_signal_init(o.loop, &term);
+    uv_signal_start(&term, on_term, SIGTERM);
+    return uv_run(o.loop, UV_RUN_DEFAULT);
 }

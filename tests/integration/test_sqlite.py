@@ -18,6 +18,10 @@ FAMILY = ("CREATE TABLE parent(id INTEGER PRIMARY KEY); CREATE TABLE child(id RE
           "INSERT INTO parent VALUES(1); INSERT INTO child VALUES(1)")
 REBUILD = ("CREATE TABLE new(id INTEGER PRIMARY KEY, name); INSERT INTO new(id) SELECT id FROM parent; "
            "DROP TABLE parent; ALTER TABLE new RENAME TO parent")
+INHERITED = ("CREATE TABLE log(a); CREATE TABLE fired(a); CREATE VIEW seen AS SELECT pow(2, 3); "
+             "CREATE TRIGGER g AFTER INSERT ON fired BEGIN INSERT INTO log(a) VALUES(log10(new.a)); END; "
+             "CREATE TABLE kept(a CHECK(ln(a) >= 0), b DEFAULT (exp(0)), c AS (log2(a)) STORED); "
+             "CREATE INDEX i ON kept(sin(a)) WHERE cos(a) > 0")
 
 
 class SqlNode(KvNode):
@@ -168,6 +172,39 @@ class Alone(ClusterTest):
                 (["EXECUTE", "SELECT * FROM parent;"], [[1, 7]]), (["EXECUTE", "ALTER TABLE parent DROP n"], 0)]:
             self.assertEqual(self.client(request), reply, request)
         self.assertEqual(*self.digests())
+
+    def test_a_trigger_is_judged_when_it_is_made_and_a_view_when_a_write_uses_it(self):
+        self.assertEqual(self.execute("CREATE TABLE log(a); CREATE INDEX i ON log(a); CREATE TABLE t(a); "
+                                      "CREATE VIEW v AS SELECT pow(2, 3)"), 0)
+        trigger = "CREATE TRIGGER g AFTER INSERT ON t BEGIN INSERT INTO log(a) VALUES({}); END"
+        self.assertIn("log() depends on the processor", self.execute(trigger.format('"log"(new.a)')))
+        self.assertEqual(self.execute(trigger.format("'log(1)' /* log(1) */") + "; INSERT INTO t VALUES(1)"), 2)
+        self.assertIn("pow() depends on the processor", self.execute("INSERT INTO t SELECT * FROM v"))
+        self.assertEqual(self.client(["QUERY", "SELECT * FROM v"]), [[b"8.0"]])
+
+    def test_a_pipeline_takes_effect_in_order(self):
+        replies = self.client.all(*(request for n in range(500) for request in
+                                    [f"SET k {n}", f"SET k {n}x", "nonsense", "GET k"]))
+        self.assertEqual(replies[3::4], [b"%dx" % n for n in range(500)])
+
+    def test_inline_oversized_and_malformed_requests(self):
+        def replies(*pieces):
+            with contextlib.closing(self.node.socket()) as sock:
+                for piece in pieces:
+                    sock.sendall(piece)
+                sock.shutdown(socket.SHUT_WR)
+                return b"".join(iter(lambda: sock.recv(1 << 16), b"")).decode().split("\r\n")[:-1]
+        get = b"*2\r\n$3\r\nGET\r\n$3\r\na b\r\n"
+        self.assertEqual(replies(b"\r\n*0\r\nset 'a b' \"\\x41\\t\\\"\"\n", *(bytes([byte]) for byte in get)),
+                         ["+OK", "$3", 'A\t"'])
+        too_big, *rest = replies(b"*3\r\n$3\r\nSET\r\n$3\r\na b\r\n$9000000\r\n", 9000000 * b"x", b"\r\n" + get)
+        self.assertEqual((too_big[:4], rest), ("-ERR", ["$3", 'A\t"']))
+        for wrong, why in [(b"*x\r\n", "multibulk length"), (b"*1\r\n$-1\r\n", "bulk length"),
+                           (b"*1\r\n$1\r\nab\r\n", "CRLF"), (b"GET 'a\n", "quotes"),
+                           (b"post / HTTP/1.1\r\n", "HTTP"), (b"Host: a\r\n", "HTTP")]:
+            reply, = replies(wrong + b"SET k v\r\n")
+            self.assertIn(why, reply)
+        self.assertEqual(self.client("GET k"), "$-1")
 
     def test_a_query_with_json_changes_no_later_result(self):
         for _ in range(2):
@@ -334,6 +371,63 @@ class Three(ClusterTest):
         self.assertEqual(self.once(nodes, "QUERY", "SELECT count(*), 1 IN child FROM parent"), [[4, 0]])
         until(lambda: "processor" in str(self.once(nodes, "EXECUTE", "SELECT pow(2, 3)")))
         self.assertEqual([node.id for node in nodes if "diverged" in node.log.read_text()], [])
+
+    def upgraded(self, version, script):
+        """Returns a cluster that has run `script` with an earlier release, and was then upgraded."""
+        nodes = [SqlNode(self, id) for id in (1, 2, 3)]
+        for node in nodes:
+            node.start("--handover timeout", peers(nodes), PATH=str(release(version) / "bin"))
+        until(lambda: self.once(nodes, "EXECUTE", "") == 0)
+        self.level(nodes)
+        self.assertEqual(self.once(nodes, "EXECUTE", script), 0)
+        for node in nodes:
+            self.restart(nodes, node, "--handover timeout --snapshot-threshold 10")
+        return nodes
+
+    def test_a_schema_of_0_3_is_not_judged_again(self):
+        nodes = self.upgraded("0.3", INHERITED)
+        until(lambda: self.once(nodes, "EXECUTE", "JSON", "SELECT 1") == [[1]])
+        for _ in range(2):
+            for sql, rows in [("INSERT INTO fired VALUES(100); SELECT * FROM log", [[b"2.0"]]),
+                              ("INSERT INTO log SELECT * FROM seen RETURNING *", [[b"8.0"]]),
+                              ("INSERT INTO kept(a) VALUES(1) RETURNING b, c", [[b"1.0", b"0.0"]]),
+                              ("UPDATE kept SET a = 1.0; ALTER TABLE kept ADD d; ALTER TABLE kept DROP d; "
+                               "ALTER TABLE fired ADD d; ALTER TABLE fired DROP d; REINDEX; SELECT 1", [[1]]),
+                              ("CREATE VIEW IF NOT EXISTS seen AS SELECT pow(2, 3); DELETE FROM log; SELECT 1", [[1]])]:
+                self.assertEqual(self.once(nodes, "EXECUTE", sql), rows, sql)
+            for sql in ["INSERT INTO fired VALUES(log10(2))", "WITH seen AS (SELECT pow(2, 3)) SELECT * FROM seen",
+                        "CREATE VIEW v AS SELECT [POW] /* ' */ (2, 3)", "ALTER TABLE kept ADD d CHECK(ln(d) > 0)",
+                        "CREATE TRIGGER h AFTER INSERT ON log BEGIN SELECT log10(2); END",
+                        "CREATE VIEW v AS SELECT tan(1); INSERT INTO log SELECT * FROM v"]:
+                self.assertIn("depends on the processor", self.once(nodes, "EXECUTE", sql), sql)
+            self.restart(nodes, self.leader(nodes), "--handover timeout")
+        self.assertEqual([node.id for node in nodes if "diverged" in node.log.read_text()], [])
+
+    def test_a_member_can_go_back_to_0_4(self):
+        nodes = self.upgraded("0.4", "CREATE TABLE t(n INTEGER PRIMARY KEY, x); CREATE VIEW v AS SELECT pow(2, 3)")
+        for n in range(20):
+            self.write(nodes, n)
+        for n, node in enumerate(nodes, 20):
+            node.stop()
+            node.start("--handover timeout", peers(nodes), PATH=str(release("0.4") / "bin"))
+            self.write(nodes, n)
+            self.level(nodes)
+            # No version of this command is refused for the sake of an older member.
+            self.client = None
+            self.assertIn("processor", self.once(nodes, "EXECUTE", "INSERT INTO t(x) SELECT * FROM v"))
+        self.assertEqual(self.once(nodes, "QUERY", "SELECT count(*), v.* FROM t, v"), [[23, b"8.0"]])
+
+    def test_two_of_three_found_a_cluster_and_a_follower_redirects(self):
+        nodes = [SqlNode(self, id) for id in (1, 2, 3)]
+        nodes[0].start("", peers(nodes))
+        self.assertRegex(nodes[0].ask("SET", "k", "v"), "^-CLUSTERDOWN")
+        nodes[1].start("", peers(nodes))
+        until(lambda: self.leader(nodes[:2]).ask("SET", "k", "v") == "+OK")
+
+        def redirects():
+            leader = self.leader(nodes[:2])
+            return nodes[2 - leader.id].ask("GET", "k") == f"-MOVED 0 {leader.at}"
+        until(redirects)
 
     def test_bugs_in_the_leader_cost_no_write_and_no_process(self):
         nodes = [SqlNode(self, id) for id in (1, 2, 3)]

@@ -1,0 +1,51 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The front end for Redis clients. server.c has their connections, and verbs.c their requests. All
+ * of it runs on libuv's default loop, which the service shares. */
+#ifndef SQL_SERVER_H
+#define SQL_SERVER_H
+
+#include <raftguard/service.h>
+
+#include "resp.h"
+
+struct request
+{
+    struct request *next;
+    struct client *client;   /* This is NULL once the client has disconnected. */
+    const struct verb *verb; /* This is NULL if the request was wrong. */
+    struct buffer command, reply;
+    bool is_done;     /* True once the reply counts. */
+    bool is_unwanted; /* True if a slow query has found that the client has left. */
+    /* A write needs the engine version @wanted, and has been submitted as one of @version. */
+    unsigned wanted, version;
+    bool runs_alone;
+};
+
+/* main() sets these two. A request that has waited for @deadline_ms ends with an error. */
+extern rguard_service *service;
+extern uint32_t deadline_ms;
+
+/* ---- server.c -------------------------------------------------------------------------------- */
+
+/* Takes the loopback address @address for clients. Returns NULL, or the reason why it cannot. */
+const char *server_bind(const char *address);
+/* Begins to accept clients. Returns NULL, or the reason why it cannot. */
+const char *server_start(void);
+/* Closes all connections. */
+void server_stop(void);
+/* Sends the reply of @r, which was running, in its turn. */
+void server_finish(struct request *r);
+/* Returns whether @c has closed its connection, or only its sending half. */
+bool server_has_left(struct client *c);
+
+/* ---- verbs.c --------------------------------------------------------------------------------- */
+
+/* Makes the command of @r from the words in @p, or else the reply that says what is wrong. */
+void request_parse(struct request *r, const struct resp_parser *p);
+/* Gives @r the reply for the error @status of raftguard. */
+void request_fail(struct request *r, int status);
+/* Starts @r, unless it must wait for the client's @running request, which may be NULL, and then
+ * returns false. Unless @r is done at once, server_finish() follows. */
+bool request_start(struct request *r, const struct request *running);
+
+#endif
