@@ -114,13 +114,17 @@ static uint64_t checksum(const struct rguard__span *s)
     return rguard__checksum(pattern_start(s), (size_t)(s->end - pattern_start(s)));
 }
 
-/* Returns a damaged byte of the block of @s, whose pages are open, or NULL. */
+/* Returns a damaged byte of the block of @s, whose pages are open, or NULL. The block grows over
+ * the damage if it may. */
 static const uint8_t *damage_of(const struct rguard__span *s)
 {
     if (!is_live(s)) {
         return s->tag != 0 && checksum(s) != (s->tag & RGUARD__TAG_SUM) ? s->start : NULL;
     }
     const uint8_t *after = rguard__pattern_damage(s->start + s->len, pattern_end(s));
+    while (after != NULL && rguard__grown_room(after) > 0) {
+        after = rguard__gap_damage(s->start + s->len, pattern_end(s));
+    }
     return after != NULL ? after : rguard__pattern_damage(pattern_start(s), s->start);
 }
 

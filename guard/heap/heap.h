@@ -25,6 +25,7 @@
  *     init.c                  RGUARD_HEAP, fork, sanitizers, and the interface for a replica
  *     check.c, sweep.c        the checks after an apply, and those of the whole heap
  *     mitigate.[ch]           blocks that are padded or held back, so that a known bug does no harm
+ *     grow.[ch]               older blocks, which grow into their gaps instead
  *     cache.[ch]              each thread's free slots, which delay their reuse
  *     slabs.[ch]              the slabs that all threads share
  *     sample.[ch], unwind.c   which blocks get a guard page, by the stacks that allocate them

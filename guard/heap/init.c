@@ -60,7 +60,8 @@ static struct rguard__heap interface = {.version = RGUARD__HEAP_INTERFACE,
                                         .over_budget = rguard__heap_over_budget,
                                         .forget = rguard__heap_forget,
                                         .last_hit = rguard__heap_last_hit,
-                                        .pause_sample = rguard__sample_pause};
+                                        .pause_sample = rguard__sample_pause,
+                                        .grown = rguard__heap_grown};
 
 const struct rguard__heap *rguard_heap_interface(void)
 {
@@ -248,6 +249,7 @@ static void read_test_switches(void)
     rguard__heap_settings.off.sample = RGUARD_TEST_OFF("heap_sample");
     rguard__heap_settings.off.holds = RGUARD_TEST_OFF("heap_holds");
     rguard__heap_settings.off.holds_engine = RGUARD_TEST_OFF("heap_holds_engine");
+    rguard__heap_settings.off.grows = RGUARD_TEST_OFF("heap_grows");
 }
 
 /* ---- sanitizers and other allocators --------------------------------------------------------- */

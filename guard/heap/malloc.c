@@ -294,11 +294,18 @@ RGUARD__HOT uint32_t live_slot(const void *p, struct rguard__heap_slot *slot, co
     return class_;
 }
 
-RGUARD__HOT void verify_edges(const uint8_t *start, size_t len, uint32_t class_, uintptr_t caller)
+/* Ends the process, unless the block at @start or the one before has only grown into its gap. */
+__attribute__((noinline, cold)) static void verify_slowly(uint8_t *start, uintptr_t caller)
+{
+    rguard__slab_verify(start, start + 1, caller);
+    rguard__block_shrink(start);
+}
+
+RGUARD__HOT void verify_edges(uint8_t *start, size_t len, uint32_t class_, uintptr_t caller)
 {
     if (RGUARD__UNLIKELY(!rguard__edges_intact(start, len, rguard__size_classes[class_].size)) &&
         !RGUARD__HEAP_OFF(edges)) {
-        rguard__slab_verify(start, start + 1, caller);
+        verify_slowly(start, caller);
     }
 }
 
@@ -423,14 +430,17 @@ static bool resize_in_place(uint8_t *p, size_t len, size_t *old_len, uintptr_t c
 
 /* As in glibc, a length of 0 frees the block. The C library builds reallocarray() on this. A block
  * that has a mitigation, or may get one, always moves, and keeps the mitigation. If it grows, it
- * also keeps what an overrun has written into its padding, as a block that grows in place would. */
+ * also keeps what an overrun has written into its padding, as a block that grows in place would.
+ * A block that has grown into its gap counts as padded, so it gets real padding now. */
 RGUARD_API void *realloc(void *p, size_t len)
 {
     const uintptr_t caller = RGUARD__CALLER;
     size_t old_len = 0;
     const bool has_rules = mitigates();
     const uint8_t flags = has_rules ? rguard__mitigated_len(p, &old_len) : 0;
-    const bool moves = has_rules && rguard__flags_for(len, caller) != 0;
+    const size_t grown = has_rules ? rguard__grown_room(p) : 0;
+    const uint8_t inherited = rguard__flags_join(flags, grown != 0);
+    const bool moves = has_rules && (grown != 0 || rguard__flags_for(len, caller) != 0);
     if (p != NULL && len > 0 && flags == 0 &&
         resize_in_place(p, moves ? SIZE_MAX : len, &old_len, caller)) {
         rguard__cache_note(rguard__cache, (struct rguard__heap_slot){.start = p});
@@ -438,14 +448,14 @@ RGUARD_API void *realloc(void *p, size_t len)
     }
     void *moved = NULL;
     if (p == NULL || len > 0) {
-        moved = has_rules && (flags != 0 || rguard__may_mitigate(len, caller))
+        moved = has_rules && (inherited != 0 || rguard__may_mitigate(len, caller))
                     ? rguard__mitigated_alloc(len, RGUARD__ALIGN, p != NULL,
-                                              rguard__with_flags(caller, flags))
+                                              rguard__with_flags(caller, inherited))
                     : allocate_plainly(len, p != NULL, caller);
     }
     if (p != NULL && moved != NULL) {
-        rguard__copy_onto_zeros(moved, p,
-                                rguard__min(len, old_len + rguard__padding_behind(flags)));
+        const size_t kept = grown != 0 ? grown : old_len + rguard__padding_behind(flags);
+        rguard__copy_onto_zeros(moved, p, rguard__min(len, kept));
     }
     if (moved != NULL || len == 0) {
         release(p, "realloc", caller);

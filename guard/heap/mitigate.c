@@ -33,7 +33,7 @@ struct block
 };
 
 bool rguard__heap_mitigates;
-static struct rguard__rules rules;
+static struct rguard__rules *const rules = &rguard__heap_rules;
 static struct rguard__scope scopes[RGUARD__RULES];
 /* The blocks of this site and size class remember their callers, without any rule. */
 static uintptr_t recorded_site;
@@ -67,16 +67,17 @@ void rguard__heap_mitigate(uintptr_t site, uint8_t flags)
 void rguard__heap_mitigate_in(uintptr_t site, uint8_t flags, const struct rguard__scope *scope)
 {
     rguard__heap_lock(&lock);
-    const uint32_t rule = rguard__rule_of(&rules, site);
+    const uint32_t rule = rguard__rule_of(rules, site);
     if (rule < RGUARD__RULES) {
         (void)rguard__scope_join(&scopes[rule], scope);
-    } else if (rules.n < RGUARD__RULES) {
-        scopes[rules.n] = *scope;
+    } else if (rules->n < RGUARD__RULES) {
+        scopes[rules->n] = *scope;
+        RGUARD__STORE(rguard__n_grown[rules->n], 0);
     }
     if (flags == 0) {
-        rguard__rules_clear(&rules);
+        rguard__rules_clear(rules);
     } else {
-        rguard__rules_add(&rules, site, flags);
+        rguard__rules_add(rules, site, flags);
         has_had_rules = true;
         RGUARD__STORE(rguard__heap_mitigates, true);
     }
@@ -87,13 +88,13 @@ void rguard__heap_mitigate_in(uintptr_t site, uint8_t flags, const struct rguard
 void rguard__heap_forget(uintptr_t site)
 {
     rguard__heap_lock(&lock);
-    const uint32_t rule = rguard__rule_of(&rules, site);
+    const uint32_t rule = rguard__rule_of(rules, site);
     for (size_t i = 0; rule < RGUARD__RULES && i < sizeof scopes[rule].left_out; i++) {
         RGUARD__STORE(scopes[rule].left_out[i], UINT8_MAX);
-        RGUARD__STORE(rules.flags[rule], 0);
+        RGUARD__STORE(rules->flags[rule], 0);
     }
-    while (rules.n > 0 && rules.flags[rules.n - 1] == 0) {
-        RGUARD__STORE(rules.n, rules.n - 1);
+    while (rules->n > 0 && rules->flags[rules->n - 1] == 0) {
+        RGUARD__STORE(rules->n, rules->n - 1);
     }
     rguard__heap_unlock(&lock);
 }
@@ -128,6 +129,7 @@ void rguard__heap_hits(uint64_t out[RGUARD__ERRORS])
     rguard__heap_lock(&lock);
     rguard__libc_move(out, hits, sizeof hits, SIZE_MAX);
     rguard__heap_unlock(&lock);
+    out[RGUARD__OVERRUN] += rguard__heap_grown(0);
 }
 
 void rguard__mitigated_lock_all(bool take)
@@ -184,7 +186,7 @@ static bool is_affordable(unsigned flags, size_t bound)
 /* Returns true if the site of @caller has a rule, and the scope of that has the @bit. */
 static bool is_in_scope(uintptr_t caller, unsigned bit)
 {
-    const uint32_t rule = rguard__rule_of(&rules, caller & RGUARD__ADDRESS);
+    const uint32_t rule = rguard__rule_of(rules, caller & RGUARD__ADDRESS);
     return rule < RGUARD__RULES && rguard__scope_has(&scopes[rule], bit);
 }
 
@@ -197,11 +199,11 @@ static bool is_recorded(size_t len, uintptr_t caller)
 /* Returns the flags for a block from @caller, those in @caller included. */
 static uint8_t flags_if(bool in_scope, uintptr_t caller)
 {
-    const unsigned own = rguard__rules_own(&rules, caller & RGUARD__ADDRESS);
+    const unsigned own = rguard__rules_own(rules, caller & RGUARD__ADDRESS);
     const bool pads = own == 0 || in_scope || is_affordable(own, CHEAP_PADDING);
     return rguard__flags_join(
         pads ? own : own & ~(unsigned)RGUARD__PADDED,
-        rguard__flags_join(RGUARD__LOAD(rules.all), rguard__flags_of(caller)));
+        rguard__flags_join(RGUARD__LOAD(rules->all), rguard__flags_of(caller)));
 }
 
 uint8_t rguard__flags_for(size_t len, uintptr_t caller)
@@ -211,8 +213,8 @@ uint8_t rguard__flags_for(size_t len, uintptr_t caller)
 
 bool rguard__may_mitigate(size_t len, uintptr_t caller)
 {
-    return RGUARD__LOAD(rules.all) != 0 || is_recorded(len, caller) ||
-           (rguard__rule_of(&rules, caller & RGUARD__ADDRESS) < RGUARD__RULES &&
+    return RGUARD__LOAD(rules->all) != 0 || is_recorded(len, caller) ||
+           (rguard__rule_of(rules, caller & RGUARD__ADDRESS) < RGUARD__RULES &&
             rguard__flags_for(len, caller) != 0);
 }
 
@@ -391,7 +393,7 @@ static bool is_to_be_held(const struct block *b)
     const struct rguard__cache *c = rguard__cache;
     return (b->flags & RGUARD__HOLD) != 0 && !RGUARD__HEAP_OFF(holds) &&
            ((c != NULL && c->applying) ||
-            (rguard__rules_own(&rules, b->caller & RGUARD__ADDRESS) & RGUARD__HOLD) != 0 ||
+            (rguard__rules_own(rules, b->caller & RGUARD__ADDRESS) & RGUARD__HOLD) != 0 ||
             RGUARD__HEAP_OFF(holds_engine));
 }
 

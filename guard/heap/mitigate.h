@@ -3,7 +3,7 @@
 #define RGUARD_GUARD_HEAP_MITIGATE_H
 
 /* The blocks that are padded or held back, so that a known bug does no harm (mitigate.c). */
-#include "guard/heap/base.h"
+#include "guard/heap/grow.h"
 
 #pragma GCC visibility push(hidden)
 

@@ -22,6 +22,8 @@
 #define SHARDS 8u
 /* A slot that looks damaged is read this many times more, together with its tag. */
 #define CONFIRMATIONS 16
+/* The two blocks at a slot's gaps can grow at most this many times, if by one byte at a time. */
+#define MOST_GROWTHS 128u
 
 struct slab_list
 {
@@ -321,39 +323,53 @@ RGUARD__HOT bool is_intact(const uint8_t *start, size_t size, uint64_t tag)
            ((tag & RGUARD__TAG_LIVE) != 0 || rguard__free_slot_intact(start, size, tag));
 }
 
-/* Returns the first damaged byte of a slot that is not intact. A checksum names none, and then the
- * start of the slot stands for it. */
+/* Returns the first damaged byte of a slot, or NULL. A checksum names none, and then the start of the
+ * slot stands for it. */
 static const uint8_t *first_damage(const uint8_t *start, size_t size, uint64_t tag)
 {
     const size_t len = length_in(tag, size);
-    const uint8_t *p = rguard__pattern_damage(start - RGUARD__GAP, start);
-    p = p != NULL || tag != 0 ? p : rguard__first_other(start, start + len, 0);
-    p = p != NULL ? p : rguard__pattern_damage(start + len, start + rguard__pattern_end(len, size));
-    p = p != NULL ? p : rguard__pattern_damage(start + size - RGUARD__GAP, start + size);
-    return p != NULL ? p : start;
+    const bool is_live = (tag & RGUARD__TAG_LIVE) != 0;
+    const bool has_contents = is_live || rguard__free_slot_intact(start, size, tag);
+    const uint8_t *p = rguard__gap_damage(start - RGUARD__GAP, start);
+    p = p != NULL || tag != 0 || has_contents ? p : rguard__first_other(start, start + len, 0);
+    p = p != NULL ? p : rguard__gap_damage(start + len, start + rguard__pattern_end(len, size));
+    p = p != NULL ? p : rguard__gap_damage(start + size - RGUARD__GAP, start + size);
+    return p != NULL || has_contents ? p : start;
 }
 
 /* Slots are read without a lock, so one may look damaged because it has just been handed out. Real
  * damage stays. A slot counts as damaged only if it is so according to a tag that is the same before
  * and after, many times in a row. For an intact slot to pass once, it must be handed out and come
  * back between two loads. Returns the damaged byte of the slot at @p, or NULL. */
-static const uint8_t *lasting_damage(const struct rguard__slab *s, const uint8_t *p)
+static const uint8_t *confirmed_damage(const struct rguard__slab *s, const uint8_t *p)
 {
     struct rguard__heap_slot slot;
     const uint8_t *damage = NULL;
-    rguard__heap_lock(&pool.lock);
     const uint32_t class_ = rguard__slot_at(p, &slot), size = rguard__size_classes[class_].size;
     bool lasts =
         class_ != 0 && !RGUARD__LOAD(s->is_excused) && slot.tag < s->tags + RGUARD__LOAD(s->n_used);
     for (int i = 0; i < CONFIRMATIONS && lasts; i++) {
         const uint64_t before = RGUARD__LOAD(*slot.tag);
-        damage =
-            is_intact(slot.start, size, before) ? NULL : first_damage(slot.start, size, before);
+        damage = first_damage(slot.start, size, before);
         __atomic_thread_fence(__ATOMIC_ACQUIRE);
         lasts = damage != NULL && RGUARD__LOAD(*slot.tag) == before;
     }
-    rguard__heap_unlock(&pool.lock);
     return lasts ? damage : NULL;
+}
+
+/* Returns a damaged byte of the slot at @p that no block can grow over, or NULL. The block before may
+ * grow, and then the slot's own. Whoever frees a damaged block comes here first, so the lock keeps
+ * both blocks live meanwhile. */
+static const uint8_t *lasting_damage(const struct rguard__slab *s, const uint8_t *p)
+{
+    rguard__heap_lock(&pool.lock);
+    const uint8_t *damage = confirmed_damage(s, p);
+    for (unsigned i = 0; i < MOST_GROWTHS && damage != NULL && rguard__grown_room(damage) > 0;
+         i++) {
+        damage = confirmed_damage(s, p);
+    }
+    rguard__heap_unlock(&pool.lock);
+    return damage;
 }
 
 void rguard__slab_verify(const uint8_t *from, const uint8_t *to, uintptr_t caller)

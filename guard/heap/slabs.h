@@ -15,13 +15,16 @@
  *      freed: 1, live: 1, counted: 1, slot size minus block length: 15}
  *
  * The tag of a slot that has never held a block is 0. A block that a mitigation holds is both freed
- * and live, and "counted" stands for RGUARD__IS_COUNTED. */
+ * and live, and "counted" stands for RGUARD__IS_COUNTED. A live block has no checksum, and the lowest 7
+ * bits of that field say by how many bytes it has grown (grow.c). */
 #define RGUARD__TAG_SLACK       UINT64_C(0x7fff)
 #define RGUARD__TAG_COUNTED     (UINT64_C(1) << 15)
 #define RGUARD__TAG_LIVE        (UINT64_C(1) << 16)
 #define RGUARD__TAG_FREED       (UINT64_C(1) << 17)
 #define RGUARD__TAG_SITE_SHIFT  18u
 #define RGUARD__TAG_FREER_SHIFT 32u
+#define RGUARD__TAG_GROWN_SHIFT 46u
+#define RGUARD__TAG_GROWN       (UINT64_C(0x7f) << RGUARD__TAG_GROWN_SHIFT)
 
 /* Returns the caller whose site lies at @shift in @tag, or 0. */
 static inline uintptr_t rguard__tag_caller(uint64_t tag, unsigned shift)

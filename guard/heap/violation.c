@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Turns what the heap has found into a violation that names the block, and decides what follows:
  *
+ *     an overrun that the block can grow over          nothing, as with padding (grow.c)
  *     a bad read                                       the program goes on (survived.c)
  *     damage that is found by chance, at a site that   the same
  *       is excused because restarts have not cured it
@@ -80,6 +81,10 @@ void rguard__heap_bad_free(const void *p, const char *what, uintptr_t caller)
 size_t rguard__heap_bad_read(const void *p, size_t len, const char *what, uintptr_t caller)
 {
     const int saved_errno = errno;
+    const size_t grown = rguard__grown_room(p);
+    if (grown > 0 && len <= grown) {
+        return grown;
+    }
     struct rguard_violation v = {.access = RGUARD_ACCESS_READ};
     const struct block b = describe_copy(&v, p, len);
     locate(&v, what, caller);
@@ -89,13 +94,28 @@ size_t rguard__heap_bad_read(const void *p, size_t len, const char *what, uintpt
     rguard__survived_add(&v);
     errno = saved_errno;
     const size_t offset = (uintptr_t)p - (uintptr_t)b.start;
-    return b.start != NULL && offset <= b.len ? b.len - offset : SIZE_MAX;
+    return grown > 0 ? grown : b.start != NULL && offset <= b.len ? b.len - offset : SIZE_MAX;
+}
+
+/* Returns true if a write of @len bytes from @p on may go ahead, because its block grows. */
+static bool makes_room(const uint8_t *p, size_t len)
+{
+    const int saved_errno = errno;
+    struct rguard__span *s =
+        rguard__region_has(&rguard__guarded_region, p) ? rguard__span_at(p) : NULL;
+    const bool has_room =
+        rguard__block_grows(p, len) && (s == NULL || p + len <= s->end || rguard__guarded_open(s));
+    errno = saved_errno;
+    return has_room;
 }
 
 void rguard__heap_bad_write(const void *p, size_t len, uint32_t kind, const char *what,
                             uintptr_t caller)
 {
     struct rguard_violation v = {.access = RGUARD_ACCESS_WRITE};
+    if (makes_room(p, len)) {
+        return;
+    }
     (void)describe_copy(&v, p, len);
     v.kind = v.kind == RGUARD_V_BOUNDS ? kind : v.kind;
     locate(&v, what, caller);
@@ -132,6 +152,11 @@ bool rguard__heap_survives_fault(const struct rguard__signal *s)
         const uintptr_t before = retried;
         retried = (uintptr_t)p ^ (uintptr_t)RGUARD__LOAD(span->openings) << 48;
         return retried != before;
+    }
+    /* The store may be one of many. The apply's check finds out how far they have gone. */
+    if (v.access == RGUARD_ACCESS_WRITE && makes_room(p, 1)) {
+        rguard__cache_note(rguard__cache, (struct rguard__heap_slot){.start = span->start});
+        return true;
     }
     /* An emulator may not say. If it was a write, the checksum or the pattern will show that. */
     v.access = v.access != RGUARD_ACCESS_UNKNOWN ? v.access : RGUARD_ACCESS_READ;
@@ -204,6 +229,8 @@ void rguard__heap_diagnose(const struct rguard_violation *v, struct rguard__diag
     } else if (b.start != NULL && v->kind != RGUARD_V_USE_AFTER_FREE) {
         const bool before = v->offset < 0;
         out->error = before ? RGUARD__UNDERRUN : RGUARD__OVERRUN;
+        out->is_old = !before && !rguard__apply_has_handled(b.start);
+        out->was_expected = out->is_old && rguard__site_is_padded(out->site);
         out->distance =
             (uint64_t)(before ? -v->offset - 1 : v->slot_offset) +
             (v->kind == RGUARD_V_CANARY && b.span == NULL ? damaged_run(p, before ? -1 : 1)

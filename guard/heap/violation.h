@@ -19,10 +19,10 @@ __attribute__((noreturn, cold)) void rguard__heap_bad_free(const void *p, const 
 __attribute__((cold)) size_t rguard__heap_bad_read(const void *p, size_t len, const char *what,
                                                    uintptr_t caller);
 /* Reports a write of @len bytes from @p on, which leave a live block. @what() is about to make it,
- * or has made it if @kind is RGUARD_V_IO and not RGUARD_V_BOUNDS. */
-__attribute__((noreturn, cold)) void rguard__heap_bad_write(const void *p, size_t len,
-                                                            uint32_t kind, const char *what,
-                                                            uintptr_t caller);
+ * or has made it if @kind is RGUARD_V_IO and not RGUARD_V_BOUNDS. It returns only if the block has
+ * grown over those bytes (grow.c), and the write may then go ahead. */
+__attribute__((cold)) void rguard__heap_bad_write(const void *p, size_t len, uint32_t kind,
+                                                  const char *what, uintptr_t caller);
 
 /* Returns true if the instruction that has raised the SIGSEGV @s may be tried again. */
 struct rguard__signal;

@@ -45,7 +45,13 @@ static void record_nothing(uintptr_t site, uint64_t len)
     (void)site, (void)len;
 }
 
-/* This stands for the heap of release 0.3, with the functions that it lacks. */
+static uint64_t none_grown(uintptr_t site)
+{
+    (void)site;
+    return 0;
+}
+
+/* This stands for the heap of an earlier release, with the functions that it lacks. */
 static struct rguard__heap completed = {.configure = ignore_user,
                                         .excuse = ignore_site,
                                         .survived = no_bug,
@@ -53,7 +59,8 @@ static struct rguard__heap completed = {.configure = ignore_user,
                                         .unguarded = zero,
                                         .mitigate_in = mitigate_whole_site,
                                         .record_callers = record_nothing,
-                                        .over_budget = zero};
+                                        .over_budget = zero,
+                                        .grown = none_grown};
 
 const struct rguard__heap *rguard__heap(const char **other)
 {
@@ -63,9 +70,10 @@ const struct rguard__heap *rguard__heap(const char **other)
     if (other != NULL) {
         *other = heap != NULL && !fits ? heap->version : NULL;
     }
-    if (fits && heap->size == 0) {
+    if (fits && heap->size < sizeof completed) {
         /* Threads that come here together all write the same bytes. */
-        memcpy(&completed, heap, offsetof(struct rguard__heap, configure));
+        memcpy(&completed, heap,
+               heap->size != 0 ? heap->size : offsetof(struct rguard__heap, configure));
         return &completed;
     }
     return fits ? heap : NULL;

@@ -64,8 +64,8 @@ struct rguard__heap
     /* True with RGUARD_HEAP=thorough. */
     bool thorough;
     /* The heap's struct has this many bytes. In release 0.3 it is 0, and the struct ends after
-     * hits(). rguard__heap() adds what is missing, as functions that do nothing, except that
-     * forget() and last_hit() stay NULL. */
+     * hits(). rguard__heap() adds what an earlier release lacks, as functions that do nothing, except
+     * that forget(), last_hit() and pause_sample() stay NULL. */
     uint32_t size;
     /* Sends the heap's findings to @fatal, and starts the thread that sweeps the heap. With NULL
      * the heap reports a finding itself and aborts, as it does at first. Returns 0 or -errno. */
@@ -120,6 +120,9 @@ struct rguard__heap
     uint32_t (*last_hit)(uint64_t frames[RGUARD_SLOT_FRAMES]);
     /* Samples no small blocks for @ms. The sample's reserves are kept for afterwards. */
     void (*pause_sample)(unsigned ms);
+    /* Returns how many blocks of @site have lacked its padding, and have grown into their gaps instead.
+     * The count may begin anew after forget(). A @site of 0 stands for all. */
+    uint64_t (*grown)(uintptr_t site);
 };
 
 /* The guarded heap exports this function. It returns NULL if the heap has stepped aside. */

@@ -30,7 +30,8 @@ struct rguard__diagnosis
     uint8_t error;
     /* These are the mitigations that the block had (guard/memory/padding.h). */
     uint8_t flags;
-    /* This is 1 if the block lies in an arena, and was not allocated by the window that failed. */
+    /* This is 1 if the block lies in an arena, and was not allocated by the window that failed. It is
+     * also 1 for an overrun of a block of the heap that the running apply has not handled. */
     uint8_t is_old;
     /* This is 1 if the block lies in the guarded heap. */
     uint8_t in_heap;
@@ -39,7 +40,9 @@ struct rguard__diagnosis
     uint8_t by_chance;
     /* This is 1 if the guarded heap has refused padding to a block that needed it. */
     uint8_t over_budget;
-    uint8_t reserved[2];
+    /* This is 1 for such an overrun in the heap, if the block's site had padding by then. */
+    uint8_t was_expected;
+    uint8_t reserved;
 };
 static_assert(sizeof(struct rguard__diagnosis) == 32, "the layout of a crash file");
 

@@ -24,7 +24,9 @@ enum rguard_warning_kind {
     /* The sender has applied the entry that it had failed on. */
     RGUARD_WARNING_PASSED = 3,
     /* A query has ended a member's process. */
-    RGUARD_WARNING_QUERY = 4
+    RGUARD_WARNING_QUERY = 4,
+    /* The sender has found a block of its heap overrun, and does not know by which entry. */
+    RGUARD_WARNING_DAMAGE = 5
 };
 
 /* Messages hold this struct as it is. */

@@ -57,8 +57,8 @@ static bool is_ordinary(const rguard_replica *rep, uint64_t index)
            rep->requests.waiting == NULL && node->rejections.n == 0 && node->member.cluster != 0 &&
            index > ap->durable.kept && index != ap->killed_in && ap->poison.index == 0 &&
            index != w->failed_elsewhere && index != w->twice.index && w->trial.peer == 0 &&
-           ap->guard.kills.index == 0 && rep->unconfirmed.planned == 0 &&
-           !rguard__tolerate_is_new_at(rep, index);
+           index != w->padded_retry && ap->guard.kills.index == 0 &&
+           rep->unconfirmed.planned == 0 && !rguard__tolerate_is_new_at(rep, index);
 }
 
 /* Applies the next committed command, or leaves it for later if the engine is blocked. */
@@ -142,9 +142,10 @@ static bool apply_and_judge(rguard_replica *rep, const struct rguard_command *c,
         return false;
     }
     remember_state(rep, c->index);
-    if (rguard__tolerate_is_new_at(rep, c->index)) {
+    if (rguard__tolerate_is_new_at(rep, c->index) || c->index == rep->warnings.padded_retry) {
         rguard__block(rep, RGUARD_BLOCK_UNCONFIRMED, c->index, c->index + 1);
-        if (is_warned && hits == rguard__tolerated(rep, RGUARD__ERRORS) &&
+        if (is_warned && c->index != rep->warnings.padded_retry &&
+            hits == rguard__tolerated(rep, RGUARD__ERRORS) &&
             (ap->poison.index != c->index || ap->poison.count < 2)) {
             rep->blocked.result = RGUARD_RESULT_CLEAN;
         }

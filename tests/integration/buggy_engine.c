@@ -22,6 +22,7 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <limits.h>
+#include <malloc.h>
 #include <pthread.h>
 #include <signal.h>
 #include <stdatomic.h>
@@ -308,18 +309,67 @@ __attribute__((noinline)) static void load_keys(void)
     header = xmalloc(forty, 4);
 }
 
+/* These values stay. They are too many to be padded cheaply, and each fills its slot up to the gap. Only
+ * the first is so large that it ends at a guard page. */
+#define VALUES 200000u
+static char *values[VALUES];
+
+static size_t value_len(size_t i)
+{
+    return i == 0 ? 1 << 17 : 24;
+}
+
+__attribute__((noinline)) static void make_values(size_t from, size_t to)
+{
+    for (size_t i = from; i < to; i++) {
+        values[i] = malloc(value_len(i));
+    }
+}
+
+/* Does the @deed to the value number @i, and to @by bytes behind it. Returns false if that goes wrong. */
+static bool use_value(const char *deed, size_t i, size_t by)
+{
+    static char bytes[1 << 18];
+    const size_t len = value_len(i);
+    if (strcmp(deed, "copy") == 0) {
+        memcpy(values[i], memset(bytes, 'x', len + by), len + by);
+    } else if (strcmp(deed, "fortify") == 0) {
+        __builtin___memset_chk(values[i], 'x', len + by, len);
+        __builtin___sprintf_chk(values[i + 1], 1, len, "%*d", (int)(len + by - 1), 0);
+    } else if (strcmp(deed, "store") == 0) {
+        for (size_t at = len; at < len + by; at++) {
+            ((volatile char *)values[i])[at] = 'x';
+        }
+    } else if (strcmp(deed, "under") == 0) {
+        ((volatile char *)values[i])[-1] = 'x';
+    } else if (strcmp(deed, "renew") == 0) {
+        free(values[i]);
+        make_values(i, i + 1);
+    } else if (strcmp(deed, "check") == 0) {
+        memcpy(bytes, values[i] + len, by);
+        return memchr(bytes, 0, by) == NULL && bytes[0] == 'x' &&
+               malloc_usable_size(values[i]) == len;
+    } else if (strcmp(deed, "extend") == 0) {
+        values[i] = realloc(values[i], len + by);
+        return values[i][len] == 'x' && values[i][len + by - 1] == 'x';
+    }
+    return true;
+}
+
 /* Runs a bug that is followed by a length, and adds 1000 to the counter if its result is wrong. */
 static void strike_with_length(const char *bug)
 {
     size_t n, len, by = 1;
-    const bool right = sscanf(bug, "behind %zu %zu", &len, &by) >= 1 ? write_behind(len, by)
-                       : sscanf(bug, "before %zu", &len) == 1        ? write_before(len)
-                       : sscanf(bug, "stale %zu", &len) == 1         ? use_after_free(len)
-                       : sscanf(bug, "again %zu", &len) == 1         ? free_again(len)
-                       : sscanf(bug, "records %zu %zu %zu", &n, &len, &by) == 3
-                           ? add_records(n, len, by)
-                       : sscanf(bug, "walk %zu", &len) == 1 ? walk_freed(len)
-                                                            : true;
+    char deed[8];
+    const bool right =
+        sscanf(bug, "behind %zu %zu", &len, &by) >= 1            ? write_behind(len, by)
+        : sscanf(bug, "before %zu", &len) == 1                   ? write_before(len)
+        : sscanf(bug, "stale %zu", &len) == 1                    ? use_after_free(len)
+        : sscanf(bug, "again %zu", &len) == 1                    ? free_again(len)
+        : sscanf(bug, "records %zu %zu %zu", &n, &len, &by) == 3 ? add_records(n, len, by)
+        : sscanf(bug, "value %7s %zu %zu", deed, &n, &by) >= 2   ? use_value(deed, n, by)
+        : sscanf(bug, "walk %zu", &len) == 1                     ? walk_freed(len)
+                                                                 : true;
     if (!right) {
         *count += 1000;
     }
@@ -403,6 +453,7 @@ static int strike(const char *bug)
     IF("grow", memset(old_block = malloc(100 << 20), 1, 100 << 20))
     IF("header", header = xmalloc(forty, 4))
     IF("keys", load_keys())
+    IF("values", make_values(0, VALUES))
     IF("overrun_header", memset(header, 'x', forty + 3000))
     IF("refuse", return -EIO)
     IF("terminate", ((volatile char *)xmalloc(forty, 0))[forty] = '\0')
@@ -489,6 +540,9 @@ static int restore(void *user, const void *data, size_t len)
         if (unlinkat(home, "load_runs_short", 0) == 0) {
             return -ENOMEM;
         }
+    }
+    if (has("values") && len > 0) {
+        make_values(0, VALUES);
     }
     if (has("keys")) {
         load_keys();

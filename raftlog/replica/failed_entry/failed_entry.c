@@ -208,6 +208,18 @@ static void recover(rguard_replica *rep, struct attempt *a, int rv)
                              !ap->undeclared.caught_in_retry;
 }
 
+/* Works as rguard__tolerate(), and prepares a retry for an overrun of an older block. */
+static enum rguard_next_step follow(rguard_replica *rep, struct rguard_failure *f,
+                                    const struct rguard_violation *v,
+                                    const struct rguard__crash *crash)
+{
+    const enum rguard_next_step step = rguard__tolerate(rep, f, v, crash);
+    if (step == RGUARD_NEXT_RETRY && f->tolerates && !f->is_of_old_build) {
+        rguard__trial_after_crash(rep, crash);
+    }
+    return step;
+}
+
 void rguard__follow_crash(rguard_replica *rep, struct rguard_failure f,
                           const struct rguard__crash *crash)
 {
@@ -215,18 +227,23 @@ void rguard__follow_crash(rguard_replica *rep, struct rguard_failure f,
     struct attempt a = {.v = crash->v};
     RGUARD_ASSERT(f.extent == RGUARD_EXTENT_NONE && ap->poison.index == 0);
     rep->recovery.starts_early = f.tolerates && !f.is_of_old_build && crash->magic != 0;
+    /* If the table lacks the padding that the site had, that was on trial after another finding. */
+    const bool has_failed_trial =
+        rep->recovery.starts_early && crash->diagnosis.was_expected &&
+        rguard__mitigation_choose(rep, &a.v, &crash->diagnosis, &(struct rguard__mitigation){0});
+    f.site_repeats |= has_failed_trial;
     if (!rguard__failure_counts(f)) {
-        (void)rguard__tolerate(rep, &f, &a.v, crash);
+        (void)follow(rep, &f, &a.v, crash);
         return;
     }
     rguard__poison_load(ap);
     ap->poison.given_up = RGUARD_GIVEN_UP_NOT; /* A later entry, too, gets another try. */
     f.count = rguard__poison_count(ap, a.v.term, a.v.index,
                                    (crash->flags & RGUARD__CRASH_NEVER_APPLIED) != 0);
-    if (f.count < 2 && (crash->flags & RGUARD__CRASH_ERRED_ELSEWHERE) == 0) {
+    if (f.count < 2 && (crash->flags & RGUARD__CRASH_ERRED_ELSEWHERE) == 0 && !has_failed_trial) {
         a.v.index = 0; /* Only the site can need a mitigation, and not this entry. */
     }
-    const enum rguard_next_step step = rguard__tolerate(rep, &f, &a.v, crash);
+    const enum rguard_next_step step = follow(rep, &f, &a.v, crash);
     execute(rep, &a, f, step);
     rep->recovery.follows_fault = f.tolerates && (f.count > 1 || f.site_repeats);
 }

@@ -8,7 +8,13 @@
  * If no entry needs the mitigation, it is dropped when node 1 has got past 17. It stays until then,
  * because a read, or a write of zeros, leaves no trace in the padding.
  *
+ * A block that is older than the entry has no padding, and grows into its gap instead (heap/grow.c).
+ * If a plain store has overrun it, each member's sweep finds that in its own time. So such a trial
+ * begins at once, and lasts until the sweep has been everywhere. The member that has restarted holds
+ * one too, because it loads its state before it hears of its peers' findings.
+ *
  * Invariant: a mitigation that is on trial is neither stored nor sent. */
+#include "guard/support/testing.h"
 #include "raftlog/replica/replica.h"
 
 #include <signal.h>
@@ -19,6 +25,8 @@
 /* To the heap's sample, every path to a mitigated block is new and gets guard pages. That would slow
  * the handover down, so the sample pauses for this many ms. */
 #define SAMPLE_PAUSE_MS 10u
+/* Every block of the heap can grow by this many bytes. */
+#define SURE_GROWTH 7u
 
 /* Makes @crash say what @w does, with the addresses of this process. */
 static void translate(const struct rguard_warning *w, struct rguard__crash *crash)
@@ -39,13 +47,88 @@ static void translate(const struct rguard_warning *w, struct rguard__crash *cras
     v->signo = SIGSEGV;
 }
 
+/* Returns the guarded heap's count of the blocks that have grown under the trial @t. */
+static uint64_t grown(const struct rguard_trial *t)
+{
+    const uintptr_t site = rguard__code_address(t->mitigation.site, RGUARD__BY_BUILD);
+    return t->mitigation.in_heap && site != 0 ? rguard__heap(NULL)->grown(site) : 0;
+}
+
+static bool has_grown(const struct rguard_trial *t)
+{
+    return t->is_in_force && grown(t) != t->grown;
+}
+
+static void enforce(rguard_replica *rep)
+{
+    struct rguard_trial *t = &rep->warnings.trial;
+    t->grown = grown(t);
+    rguard__mitigation_enforce(rep, &t->mitigation);
+    t->is_in_force = true;
+}
+
+void rguard__trial_start_clock(rguard_replica *rep)
+{
+    rguard__timeout_start(&rep->warnings.trial.lasts, rguard__now(&rep->node),
+                          (uint64_t)TRIAL_TIMEOUTS * rep->node.opt.election_ms);
+}
+
+/* Returns true if the table has a mitigation in the heap for the site of @m, that does all it does. */
+static bool is_in_table(const rguard_replica *rep, const struct rguard__mitigation *m)
+{
+    bool found = false;
+    for (unsigned i = 0; i < rguard__mitigation_count(rep); i++) {
+        const struct rguard__mitigation *x = &rep->tolerance.table->each[i];
+        found |= x->in_heap && x->site.module == m->site.module &&
+                 x->site.offset == m->site.offset &&
+                 rguard__flags_join(x->flags, m->flags) == x->flags;
+    }
+    return found;
+}
+
+/* A withdrawal leaves the site without any mitigation for a moment, in which the sweep may come across
+ * the next damaged block. So that against an older block's overrun stays if the table has it too. */
 static void end(rguard_replica *rep)
 {
     struct rguard_trial *t = &rep->warnings.trial;
-    if (t->is_in_force) {
+    if (t->is_in_force &&
+        !(rguard__hits_older_block(&t->warning.diagnosis) && is_in_table(rep, &t->mitigation))) {
         rguard__mitigation_withdraw(rep, &t->mitigation);
     }
     *t = (struct rguard_trial){.peer = 0};
+}
+
+/* Ends the trial, and adds a mitigation against the error of @w to the table, for the entry @index.
+ * Most blocks of the heap know only their site, but padding that was hit here knows its callers. */
+static void keep(rguard_replica *rep, const struct rguard_warning *w, uint64_t index)
+{
+    struct rguard__crash crash;
+    uint64_t hit[RGUARD_SLOT_FRAMES] = {0};
+    translate(w, &crash);
+    const bool was_padded = w->diagnosis.in_heap && !has_grown(&rep->warnings.trial);
+    const uint32_t n = was_padded ? rguard__heap(NULL)->last_hit(hit) : 0;
+    if (n > 1 && hit[0] == crash.diagnosis.site) {
+        memcpy(crash.v.alloc_frames, hit, sizeof hit);
+        crash.v.n_alloc_frames = n;
+    }
+    crash.v.index = index;
+    rguard__mitigation_keep(rep, &crash.v, &crash.diagnosis);
+    end(rep);
+}
+
+/* Keeps the mitigation between two entries. The last one's result has been shown, so it cannot wait for
+ * a majority, and the digests are compared at once instead. */
+static void keep_between_entries(rguard_replica *rep, const struct rguard_warning *w,
+                                 uint64_t index)
+{
+    keep(rep, w, index != 0 ? index : rguard__state_index(&rep->apply));
+    rguard__agreement_hurry(&rep->peers);
+}
+
+static bool is_same_damage(const struct rguard_warning *a, const struct rguard_warning *b)
+{
+    return rguard__hits_older_block(&a->diagnosis) && rguard__hits_older_block(&b->diagnosis) &&
+           a->site.module == b->site.module && a->site.offset == b->site.offset;
 }
 
 void rguard__trial_begin(rguard_replica *rep, uint64_t peer, const struct rguard_warning *w)
@@ -54,8 +137,21 @@ void rguard__trial_begin(rguard_replica *rep, uint64_t peer, const struct rguard
     struct rguard__mitigation m;
     struct rguard__crash crash;
     translate(w, &crash);
-    if (crash.diagnosis.site == 0 || !rguard__may(&rep->node, RGUARD_MAY_CHANGE) ||
-        !rguard__mitigation_choose(rep, &crash.v, &crash.diagnosis, &m)) {
+    if (crash.diagnosis.site == 0 || !rguard__may(&rep->node, RGUARD_MAY_CHANGE)) {
+        return;
+    }
+    const uint64_t applied = rguard__state_index(&rep->apply);
+    if (has_grown(t)) {
+        keep_between_entries(rep, &t->warning, 0);
+    }
+    if (t->is_in_force && is_same_damage(&t->warning, w)) {
+        if (peer != t->peer) { /* Two members have found it, so it repeats. */
+            keep_between_entries(rep, w, w->index);
+        }
+        return;
+    }
+    crash.v.index = w->index != 0 ? w->index : applied;
+    if (!rguard__mitigation_choose(rep, &crash.v, &crash.diagnosis, &m)) {
         return;
     }
     end(rep);
@@ -63,21 +159,49 @@ void rguard__trial_begin(rguard_replica *rep, uint64_t peer, const struct rguard
         rguard__heap(NULL)->pause_sample(SAMPLE_PAUSE_MS);
     }
     *t = (struct rguard_trial){.peer = peer, .warning = *w, .mitigation = m};
-    rguard__timeout_start(&t->lasts, rguard__now(&rep->node),
-                          (uint64_t)TRIAL_TIMEOUTS * rep->node.opt.election_ms);
+    rguard__trial_start_clock(rep);
+    if (rguard__hits_older_block(&w->diagnosis) &&
+        (w->diagnosis.by_chance || w->index <= applied)) {
+        enforce(rep);
+    }
+}
+
+/* A single finding may be a flipped bit, which must not cost much memory. So the scope is empty, and
+ * padding is given only while it is cheap, if the block can grow or would need much of it. Otherwise
+ * it has all callers, since a load allocates by other ways than an entry. A replica without peers
+ * tries nothing, because nobody else would see a bug that its padding hides. */
+void rguard__trial_after_crash(rguard_replica *rep, const struct rguard__crash *crash)
+{
+    const struct rguard__diagnosis *d = &crash->diagnosis;
+    const bool in_entry = (crash->flags & RGUARD__CRASH_IN_ENTRY) != 0;
+    struct rguard_warning w = {.index = in_entry ? crash->v.index : 0, .diagnosis = *d};
+    struct rguard_violation v = crash->v;
+    struct rguard__mitigation m;
+    v.n_alloc_frames = 0;
+    if (!rguard__hits_older_block(d) || d->site == 0 || RGUARD_TEST_OFF("own_trial") ||
+        !rguard__knows_a_peer(&rep->node, rep->node.wal) ||
+        !rguard__mitigation_choose(rep, &v, d, &m)) {
+        return;
+    }
+    if (d->distance <= SURE_GROWTH || (m.flags & RGUARD__PAD_BEHIND) > 1) {
+        memset(&m.scope, 0xff, sizeof m.scope);
+    }
+    w.site = rguard__locate_by_path(d->site);
+    rep->warnings.trial = (struct rguard_trial){
+        .peer = rep->node.opt.id, .warning = w, .mitigation = m, .lasts = {UINT64_MAX}};
+    enforce(rep);
+    rep->warnings.padded_retry = w.index;
 }
 
 void rguard__trial_before(rguard_replica *rep, uint64_t index)
 {
     struct rguard_trial *t = &rep->warnings.trial;
-    if (t->peer == 0 || index < t->warning.index) {
-        return;
+    if (t->peer != 0 && !t->is_in_force && index >= t->warning.index) {
+        enforce(rep);
     }
-    if (!t->is_in_force) {
-        rguard__mitigation_enforce(rep, &t->mitigation);
-        t->is_in_force = true;
+    if (t->is_in_force) {
+        t->hits = rguard__hits(rep, t->mitigation.in_heap, t->mitigation.error);
     }
-    t->hits = rguard__hits(rep, t->mitigation.in_heap, t->mitigation.error);
 }
 
 /* Returns true if the table has a mitigation whose hits are counted together with those of @m. */
@@ -91,33 +215,43 @@ static bool shares_count(const rguard_replica *rep, const struct rguard__mitigat
     return shares;
 }
 
-/* Most blocks of the heap know only their site, but the one that was hit here knows its callers. */
 bool rguard__trial_after(rguard_replica *rep, uint64_t index)
 {
     struct rguard_trial *t = &rep->warnings.trial;
-    if (!t->is_in_force || (index != t->warning.index && shares_count(rep, &t->mitigation)) ||
-        t->hits == rguard__hits(rep, t->mitigation.in_heap, t->mitigation.error)) {
+    const bool is_needed =
+        has_grown(t) ||
+        (t->is_in_force && (index == t->warning.index || !shares_count(rep, &t->mitigation)) &&
+         t->hits != rguard__hits(rep, t->mitigation.in_heap, t->mitigation.error));
+    if (is_needed) {
+        keep(rep, &t->warning, index);
+    }
+    return is_needed;
+}
+
+/* Returns true if the heap may have damage that the trial @t is for, and that its sweep has yet to come
+ * to. That ends with the first whole pass after the first call. */
+static bool awaits_sweep(struct rguard_trial *t, uint64_t now)
+{
+    struct rguard__heap_stats stats;
+    if (!t->is_in_force || !rguard__hits_older_block(&t->warning.diagnosis)) {
         return false;
     }
-    struct rguard__crash crash;
-    uint64_t hit[RGUARD_SLOT_FRAMES] = {0};
-    translate(&t->warning, &crash);
-    const uint32_t n = t->mitigation.in_heap ? rguard__heap(NULL)->last_hit(hit) : 0;
-    if (n > 1 && hit[0] == crash.diagnosis.site) {
-        memcpy(crash.v.alloc_frames, hit, sizeof hit);
-        crash.v.n_alloc_frames = n;
-    }
-    crash.v.index = index;
-    rguard__mitigation_keep(rep, &crash.v, &crash.diagnosis);
-    end(rep);
-    return true;
+    t->sweep_awaited_ms = t->sweep_awaited_ms != 0 ? t->sweep_awaited_ms : now;
+    rguard__heap(NULL)->stats(&stats);
+    return stats.sweeps == 0 || stats.sweep_age_ns / 1000000 >= now - t->sweep_awaited_ms;
 }
 
 void rguard__trial_expire(rguard_replica *rep)
 {
-    const struct rguard_trial *t = &rep->warnings.trial;
-    if (t->peer != 0 && !rguard__timeout_runs(&t->lasts, rguard__now(&rep->node)) &&
-        rguard__may(&rep->node, RGUARD_MAY_CHANGE)) {
+    struct rguard_trial *t = &rep->warnings.trial;
+    if (t->peer == 0 || !rguard__may(&rep->node, RGUARD_MAY_CHANGE)) {
+        return;
+    }
+    const uint64_t now = rguard__now(&rep->node);
+    const bool is_over = !rguard__timeout_runs(&t->lasts, now) && !awaits_sweep(t, now);
+    if (has_grown(t)) {
+        keep_between_entries(rep, &t->warning, 0);
+    } else if (is_over) {
         end(rep);
     }
 }

@@ -78,6 +78,9 @@ static void compose(rguard_replica *rep, const struct rguard_violation *v, struc
     } else if (!in_entry && t->reading && t->query != 0) {
         w->kind = RGUARD_WARNING_QUERY;
         w->fingerprint = t->query;
+    } else if (rguard__tolerates(rep) && rguard__hits_older_block(&w->diagnosis) &&
+               !RGUARD_TEST_OFF("warn_of_damage")) {
+        w->kind = RGUARD_WARNING_DAMAGE;
     }
 }
 
@@ -141,6 +144,9 @@ void rguard__warnings_step(rguard_replica *rep)
         all->passed = all->failed;
         all->failed = 0;
         rguard__warnings_relay(rep, 0);
+        if (all->trial.peer == rep->node.opt.id && all->trial.warning.index != 0) {
+            all->trial.lasts = (struct rguard_timeout){0};
+        }
     }
 }
 
@@ -195,7 +201,7 @@ void rguard__warning_hear(rguard_replica *rep, uint64_t peer, const struct rguar
     if (w->kind == RGUARD_WARNING_QUERY) {
         refuse_query(rep, w->fingerprint, is_first_hand);
     } else if (w->kind == RGUARD_WARNING_PASSED && peer == all->trial.peer &&
-               w->index >= all->trial.warning.index) {
+               all->trial.warning.index != 0 && w->index >= all->trial.warning.index) {
         all->trial.lasts = (struct rguard_timeout){0};
         rguard__trial_expire(rep);
     } else if (is_ahead &&
@@ -208,6 +214,9 @@ void rguard__warning_hear(rguard_replica *rep, uint64_t peer, const struct rguar
             give_up_untried(rep, w, is_first_hand);
         }
         rguard__trial_begin(rep, peer, w);
+    } else if ((w->kind == RGUARD_WARNING_FAILED || w->kind == RGUARD_WARNING_DAMAGE) &&
+               rguard__tolerates(rep) && rguard__hits_older_block(&w->diagnosis)) {
+        rguard__trial_begin(rep, peer, w); /* The damage may be done here too, and not yet found. */
     }
 }
 
@@ -215,6 +224,9 @@ void rguard__warnings_start(rguard_replica *rep)
 {
     rep->warnings.failed = rep->apply.poison.count > 0 ? rep->apply.poison.index : 0;
     refuse_query(rep, rguard__history()->query, true);
+    if (rep->warnings.trial.peer != 0) {
+        rguard__trial_start_clock(rep);
+    }
 }
 
 /* ---- refusals -------------------------------------------------------------------------------- */

@@ -4,6 +4,7 @@
  *
  *     the warning says                       the receiver
  *     an entry has made a memory error       tries a mitigation against that error         trial.c
+ *     an older block has been overrun        tries it at once, for its sweep's sake        trial.c
  *     an entry has failed in any way         counts its own failure as the second          warning.c
  *     an entry has failed on two members     gives it up untried, in the mode `reject`     warning.c
  *     the sender has passed the entry        ends the trial                                trial.c
@@ -32,20 +33,25 @@ struct rguard_refusals
     struct rguard_timeout any;
 };
 
-/* A mitigation is on trial while it is in force on another member's word alone. */
+/* A mitigation is on trial while it is in force after a single finding. */
 struct rguard_trial
 {
-    /* This member has sent the warning; 0 if there is no trial. */
+    /* This member has sent the warning, which may be this one before its restart; 0 if there is no
+     * trial. */
     uint64_t peer;
     struct rguard_warning warning;
     struct rguard__mitigation mitigation;
-    /* This is true once applying has reached the entry that the warning names, and the allocator
-     * has been told to tolerate that entry's heap error. */
+    /* This is true once the allocator has the mitigation. As a rule it gets it when applying reaches
+     * the entry that the warning names. */
     bool is_in_force;
     /* The trial ends when this expires, or is stopped because that member has passed the entry. */
     struct rguard_timeout lasts;
     /* The allocator had seen this many such errors when the present apply began. */
     uint64_t hits;
+    /* This was the heap's count of the site's grown blocks when it got the mitigation. */
+    uint64_t grown;
+    /* The trial has been waiting for a whole sweep since this time (ms), or this is 0. */
+    uint64_t sweep_awaited_ms;
 };
 
 struct rguard_warnings
@@ -63,6 +69,9 @@ struct rguard_warnings
      * got past the second, and tells its peers so. Each is 0 if there is none. */
     uint64_t failed, passed;
     struct rguard_trial trial;
+    /* This entry has ended the last process image, and is tried again under padding. That may hide its
+     * error without a trace, so a majority has to confirm its result. It is 0 if there is none. */
+    uint64_t padded_retry;
     struct rguard_refusals commands, queries;
     /* This query has ended the last process image, or another member's. The peers are told of it while it
      * is refused. */
@@ -104,11 +113,22 @@ bool rguard__refuses(const struct rguard_node *node, const struct rguard_refusal
 
 /* Puts a mitigation against the memory error in the warning @w of @peer on trial, if one may help. */
 void rguard__trial_begin(rguard_replica *rep, uint64_t peer, const struct rguard_warning *w);
+/* Puts a mitigation on trial before the state is loaded, if the last process image has left the record
+ * @crash of an overrun of an older block. */
+void rguard__trial_after_crash(rguard_replica *rep, const struct rguard__crash *crash);
+/* Counts the time of the trial from now. That of a trial after a crash begins with the replica's start. */
+void rguard__trial_start_clock(rguard_replica *rep);
+/* Returns true if @d is that of an overrun of a block of the heap that is older than its entry. */
+static inline bool rguard__hits_older_block(const struct rguard__diagnosis *d)
+{
+    return d->in_heap && d->is_old && d->error == RGUARD__OVERRUN;
+}
 /* These two surround each try of the entry @index. The second adds the mitigation to the table if
  * the entry has needed it, and then returns true. */
 void rguard__trial_before(rguard_replica *rep, uint64_t index);
 bool rguard__trial_after(rguard_replica *rep, uint64_t index);
-/* Drops the mitigation that is on trial, if its time is over. Call it at every tick. */
+/* Adds the mitigation that is on trial to the table if a block has grown under it, or else drops it if
+ * its time is over. Call it at every tick. */
 void rguard__trial_expire(rguard_replica *rep);
 
 #endif

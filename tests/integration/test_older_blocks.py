@@ -1,0 +1,196 @@
+# SPDX-License-Identifier: Apache-2.0
+"""A bug overruns blocks that are older than its entry, in real processes. Warned members let those grow."""
+import os
+import re
+from pathlib import Path
+
+from cluster import BIN, until
+from observe import await_event, events
+from test_restart import HEAP
+from test_warnings import Warned
+
+RELEASE_4 = Path(os.environ.get("RGUARD_RELEASES", BIN.parents[1]), "91e05c13")
+
+
+class Older(Warned):
+    def filled(self, words="", off=""):
+        """Returns a cluster whose values have no guard pages but the first, with the leader first."""
+        nodes = self.cluster(words, off=f"heap_sample,{off}", env=HEAP)
+        self.put(nodes, "values")
+        if "snapshots" in words:
+            seen = {file for node in nodes for file in node.home.glob("data/snapshot-*")}
+            until(lambda: self.put(nodes, "nothing") or all(
+                len(set(node.home.glob("data/snapshot-*")) - seen) > 1 for node in nodes))
+        leader = self.leader(nodes)
+        return sorted(nodes, key=lambda node: node is not leader)
+
+    def each_restarts(self, nodes):
+        return [node.info()["restarts"] for node in nodes]
+
+    def await_sweeps(self, nodes):
+        """Waits until each node has verified its whole heap, in a pass that has begun after the call."""
+        def sweeps(node):
+            node.info()
+            found = re.search(r";raftguard_heap_sweeps_total (\d+)", node.ask("metrics"))
+            return int(found[1]) if found else 0
+        for node, before in [(node, sweeps(node)) for node in nodes]:
+            until(lambda: node.ask("read nothing") and sweeps(node) >= before + 2, "two sweeps")
+
+    def damage(self, node, deed):
+        """Damages one node outside any entry, and waits until it has restarted for that."""
+        restarts = node.info()["restarts"]
+        node.ask(f"read value {deed}")
+        node.shows(restarts=restarts + 1, state="serving")
+
+
+class InTheGap(Older):
+    def test_only_the_leader_restarts_and_a_majority_confirms_the_result(self):
+        nodes = self.filled("values snapshots")
+        self.put(nodes, "value copy 150000")
+        self.assertEqual(self.each_restarts(nodes), [1, 0, 0])
+        index = await_event(nodes[0], "violation")["index"]
+        for node in nodes:
+            await_event(node, "blocked", index=index, reason="unconfirmed")
+            self.assertRegex(await_event(node, "mitigation")["bug"], "24 bytes allocated in make_values ")
+
+    def test_the_warned_members_restart_if_no_block_grows(self):
+        nodes = self.filled(off="heap_grows")
+        self.put(nodes, "value copy 150000")
+        self.assertGreater(sum(self.restarts(nodes)), 1)
+
+    def test_many_blocks_in_turn_keep_their_bytes_and_cost_nothing(self):
+        nodes = self.filled()
+        self.put(nodes, "value copy 150000")
+        terms = [node.info()["term"] for node in nodes]
+        # Neighbours share a gap. The first value ends at a guard page.
+        for i, (deed, by) in enumerate((("store", 3), ("copy", 7), ("store", 7), ("copy", 1), ("store", 1))):
+            for then in deed, "check", deed:
+                self.put(nodes, f"value {then} {i} {by}")
+        self.put(nodes, "value copy 3 5")
+        self.await_sweeps(nodes)
+        for deed in "check 3 5", "extend 0 3", "extend 1 7", "copy 1 8", "renew 3", "check 2 7", "check 4", "renew 2":
+            self.put(nodes, f"value {deed}")
+        self.put(nodes, "churn")
+        self.await_sweeps(nodes)
+        self.assertEqual(self.each_restarts(nodes), [1, 0, 0])
+        self.assertEqual([node.info()["term"] for node in nodes], terms)
+        for node in nodes[1:]:
+            self.assertEqual(events(node, "survived"), [])
+            self.assertGreaterEqual(node.info()["tolerated"], 6)
+
+    def test_realloc_keeps_a_byte_that_nothing_has_found_yet(self):
+        nodes = self.filled(off="heap_sweep")
+        for deed in "copy 150000", "store 150001", "extend 150001", "store 150002", "renew 150002", "copy 0 16":
+            self.put(nodes, f"value {deed}")
+        self.assertEqual(self.each_restarts(nodes), [1, 0, 0])
+
+    def test_a_store_that_is_found_at_the_free_costs_one_restart(self):
+        nodes = self.filled(off="heap_sweep")
+        self.put(nodes, "value store 150000")
+        self.put(nodes, "value renew 150000")
+        self.assertEqual(self.each_restarts(nodes), [1, 0, 0])
+
+    def test_a_store_into_a_guard_page_costs_one_restart(self):
+        nodes = self.filled()
+        self.put(nodes, "value store 0 2")
+        self.put(nodes, "value check 0 2")
+        self.assertEqual(self.each_restarts(nodes), [1, 0, 0])
+
+    def test_fortified_functions_let_a_block_grow(self):
+        nodes = self.filled()
+        self.put(nodes, "value fortify 150000")
+        self.assertEqual(self.each_restarts(nodes), [1, 0, 0])
+
+    def test_a_group_on_a_host_grows_its_block(self):
+        nodes = self.filled("host")
+        self.put(nodes, "value copy 150000")
+        self.assertEqual(self.each_restarts(nodes), [1, 0, 0])
+
+
+class FoundLate(Older):
+    def test_whoever_finds_it_first_warns_the_others(self):
+        for first in 0, 1:
+            nodes = self.filled()
+            self.damage(nodes[first], "store 150000")
+            self.assertEqual([node.info()["mitigations"] for node in nodes], [0] * 3)
+            for node in nodes[2], nodes[1 - first]:
+                node.ask("read value store 150000")
+                node.shows(tolerated=1, mitigations=1, restarts=0)
+            nodes[first].shows(mitigations=1, restarts=1)
+            self.put(nodes, "nothing")
+
+    def test_a_warning_holds_for_an_entry_that_is_applied_already(self):
+        leader, follower, other = nodes = self.filled(off="heap_sweep")
+        follower.arm()
+        self.put(nodes, "once value copy 190000")
+        for deed in "store", "renew":
+            self.put(nodes, f"value {deed} 190000")
+        self.assertEqual(self.each_restarts(nodes), [0, 1, 0])
+        await_event(leader, "blocked", reason="unconfirmed")
+        other.shows(mitigations=1)
+
+    def test_a_member_that_is_not_warned_restarts(self):
+        nodes = self.filled(off="warn_of_damage")
+        for node in nodes[1:]:
+            self.damage(node, "store 150000")
+
+    def test_no_member_restarts_twice_however_the_sweeps_fall(self):
+        for off in "", "warn":
+            nodes = self.filled(off=off)
+            self.propose(nodes, "value store 190000")
+            for node in nodes:
+                node.shows(mitigations=1, count=3, state="serving")
+            self.await_sweeps(nodes)
+            self.assertEqual(max(self.restarts(nodes)), 1)
+
+    def test_other_damage_is_not_taken_for_the_bug(self):
+        nodes = self.filled()
+        self.put(nodes, "allocate")
+        self.put(nodes, "value copy 150000")
+        self.damage(nodes[1], "under 150001")
+        nodes[2].ask("read overrun_old")
+        nodes[2].shows(restarts=1)
+
+
+class BeyondTheGap(Older):
+    def test_each_member_reloads_once(self):
+        for off, most in ("", 1), ("own_trial", 2):
+            nodes = self.filled("values snapshots", off)
+            self.put(nodes, "value copy 190000 8")
+            self.assertEqual((nodes[0].info()["restarts"], self.each_restarts(nodes[1:])), (most, [1, 1]))
+
+    def test_each_member_reloads_once_for_a_plain_store(self):
+        nodes = self.filled()
+        self.propose(nodes, "value store 190000 8")
+        for node in nodes:
+            node.shows(restarts=1, mitigations=1, count=3, state="serving")
+        self.await_sweeps(nodes)
+        self.assertEqual(self.restarts(nodes), [1, 1, 1])
+
+    def test_a_grown_block_that_is_overrun_further_ends_the_process(self):
+        nodes = self.filled()
+        self.put(nodes, "value copy 190000")
+        self.damage(nodes[1], "store 190000 8")
+        self.damage(nodes[2], "store 0 65")
+
+    def test_a_fault_that_does_not_repeat_leaves_no_mitigation(self):
+        nodes = self.filled()
+        nodes[0].arm()
+        self.put(nodes, "once value copy 190000 8")
+        await_event(nodes[0], "blocked", reason="unconfirmed")
+        self.await_sweeps(nodes)
+        self.assertEqual([node.info()["mitigations"] for node in nodes], [0] * 3)
+        self.assertEqual(self.each_restarts(nodes), [1, 0, 0])
+
+
+class Releases(Older):
+    def test_a_member_with_the_heap_of_release_4_restarts_as_before(self):
+        if not (RELEASE_4 / "librguard-heap.so").exists():
+            self.skipTest("release 0.4 is not built")
+        nodes = self.filled()
+        self.stop(nodes[2])
+        nodes[2].start("", env={"LD_PRELOAD": str(RELEASE_4 / "librguard-heap.so")}).shows(count=2, state="serving")
+        self.put(nodes, "nothing")
+        self.put(nodes, "value copy 150000")
+        self.assertEqual(nodes[1].info()["restarts"], 0)
+        self.assertGreater(nodes[2].info()["restarts"], 0)
