@@ -1,15 +1,17 @@
 # SPDX-License-Identifier: Apache-2.0
 # This file builds and installs the library. The rules for everything else lie beside their sources, in the files that
-# it includes at its end. Only `make install` and the installation of Debian packages write outside build/.
+# it includes at its end. Only the targets that install files or Debian packages write outside build/.
 # `make help` prints the lines that begin with ##.
 
 ## make               the library, the tools and the examples, into build/
+## make lib           only the library
 ## make test          the unit tests and some clusters; ends with 'N passed, N failed' (T=pattern picks among all tests)
 ## make converge      inject faults into a real cluster and time its recovery; writes build/converge/
 ## make install       DESTDIR= PREFIX=/usr/local; without failpoints unless FAILPOINTS=1
 ## make bench         the cost of single calls, each beside a baseline; writes build/bench/bench.json (2 minutes)
 ## make clean         remove build/
 ##
+## Only test, converge and deps install the Debian packages that they need, unless INSTALL_DEPS=0.
 ## With any target: V=1 shows the commands, CFLAGS= adds flags, FAILPOINTS=0 leaves failpoints out,
 ## WERROR=1 makes warnings errors, and LIBRAFT=FOLDER uses a libraft that you have built.
 
@@ -27,7 +29,7 @@ JOBS     ?= $(shell nproc 2>/dev/null || echo 2)
 .DELETE_ON_ERROR:
 .SECONDEXPANSION:
 
-all: lib tools
+all: $(BUILD)/has-build lib tools
 
 # ---- helpers
 
@@ -58,8 +60,7 @@ program = $(eval $(B)/bin/$(1): $(call objects,$(2)) $(B)/libraftguard.a ; $$(ca
 
 include deploy/packages.mk
 
-# The first make on a machine writes config.mk once every package is there. It then reads the file and starts over,
-# so nothing is compiled before its dependencies exist.
+# The first make on a machine writes into config.mk what it finds. It then reads the file and starts over.
 ifneq ($(filter-out clean help deps dist uninstall,$(or $(MAKECMDGOALS),all)),)
 include $(BUILD)/config.mk
 endif
@@ -68,7 +69,6 @@ endif
 ifneq ($(LIBRAFT),)
 override LIBRAFT := $(abspath $(or $(wildcard $(LIBRAFT)),$(LIBRAFT)))
 export LIBRAFT
-NEEDED_build := $(filter-out libraft-dev,$(NEEDED_build))
 endif
 
 # $(call have,HEADER,TEXT) is TEXT if the header is installed.
@@ -82,12 +82,14 @@ HEADERS_SEEN := $(HEADERS_SEEN)-raft$(firstword $(shell echo $(LIBRAFT) | cat - 
 $(HEADERS_SEEN):
 	@mkdir -p $(BUILD); rm -f $(BUILD)/headers*; touch $@
 
-# A libraft that is there and will not do is refused before any package is installed.
-$(BUILD)/config.mk: Makefile deploy/packages.mk $(HEADERS_SEEN)
-	@! echo '#include <raft.h>' | $(CC) -E - >/dev/null 2>&1 || CC='$(CC)' sh raftlog/libraft/find.sh '$(LIBRAFT)' >/dev/null
-	@CC='$(CC)' sh tests/lib/deps.sh '$(NEEDED_build)' '$(WANTED_build)'
-	@CC='$(CC)' sh raftlog/libraft/find.sh '$(LIBRAFT)' > $@.tmp
-	@if [ -e $(SYSROOT)/usr/include/isa-l/crc.h ]; then echo 'HAVE_ISAL := 1'; fi >> $@.tmp; mv $@.tmp $@
+# This never fails, since a part of the library may do without what is missing. Then each make searches again.
+$(BUILD)/config.mk: Makefile deploy/packages.mk $(HEADERS_SEEN) $(if $(NOT_FOUND),$(if $(MAKE_RESTARTS),,FORCE))
+	@{ $(DEPS) find '$(NEEDED_build)'; \
+	    $(FIND_LIBRAFT) 2>/dev/null || echo 'NOT_FOUND += libraft'; \
+	    [ ! -e $(SYSROOT)/usr/include/isa-l/crc.h ] || echo 'HAVE_ISAL := 1'; } > $@.$$$$; mv $@.$$$$ $@
+
+# A check is made again when the headers have changed.
+$(CHECKS): $(HEADERS_SEEN)
 
 # ---- flags
 
@@ -111,9 +113,9 @@ HAVE_ISAL :=
 endif
 OPT      ?= $(or $(OPT_$(VARIANT)),-O2 -g)
 CFLAGS   += -std=c11 -D_GNU_SOURCE $(OPT) $(WARN) -fPIC -fvisibility=hidden -fno-omit-frame-pointer -pthread
-CPPFLAGS += -iquote . -I$(BUILD)/include $(if $(HAVE_ISAL),-DRGUARD_HAVE_ISAL)
+CPPFLAGS += -iquote . -I$(BUILD)/include $(if $(HAVE_ISAL),-DRGUARD_HAVE_ISAL) $(FOUND_CPPFLAGS)
 LDLIBS   := -lraft -luv -luring -lssl -lcrypto $(if $(HAVE_ISAL),-lisal) -pthread
-LDFLAGS  += -rdynamic
+LDFLAGS  += -rdynamic $(FOUND_LDFLAGS)
 
 ifneq ($(LIBRAFT),)
 RAFT_CFLAGS := -isystem $(LIBRAFT)/include
@@ -155,7 +157,8 @@ $(foreach f,CPPFLAGS CFLAGS LDFLAGS LDLIBS,$(eval $f += $$(GIVEN_$f)))
 LAYERS   := guard failpoints wal raftlog
 # The headers at the top of a layer are the installed ones. They are copied to build/include/raftguard.
 HEADERS  := $(wildcard $(LAYERS:%=%/*.h))
-STAGED   := $(addprefix $(BUILD)/include/raftguard/,$(notdir $(HEADERS)))
+CPP_HEADER := $(wildcard raftlog/bindings/cpp/*.hpp)
+STAGED   := $(addprefix $(BUILD)/include/raftguard/,$(notdir $(HEADERS) $(CPP_HEADER)))
 
 # Two files become libraries for LD_PRELOAD. The first replaces malloc, locks and I/O, the second raft_uv_init().
 FOREIGN  := $(wildcard $(LAYERS:%=%/*/foreign.c))
@@ -164,18 +167,18 @@ PRELOADS := librguard-foreign.so librguard-storage.so
 
 # The library is every other file of every module but tool/ and heap/, and the files for the installed version of libraft.
 LIB_SRC  := $(filter-out $(LAYERS:%=%/tool/%) guard/heap/% $(FOREIGN) $(PRELOAD),$(wildcard $(LAYERS:%=%/*.c) $(LAYERS:%=%/*/*.c)))
-LIB_SRC  += $(wildcard raftlog/replica/*/*.c raftlog/libraft/$(LIBRAFT_VERSION)/*.c)
+LIB_SRC  += $(wildcard raftlog/replica/*/*.c $(LIBRAFT_VERSION:%=raftlog/libraft/%/*.c))
 LIB_OBJ  := $(LIB_SRC:%.c=$(B)/obj/%.o)
 
 # ---- objects
 
 headers: $(STAGED)
-$(foreach h,$(HEADERS),$(eval $(BUILD)/include/raftguard/$(notdir $h): $h ; @mkdir -p $$(@D) && cp $$< $$@))
+$(foreach h,$(HEADERS) $(CPP_HEADER),$(eval $(BUILD)/include/raftguard/$(notdir $h): $h ; @mkdir -p $$(@D) && cp $$< $$@))
 
 COMPILE  = $(CC) $(CPPFLAGS) $(CFLAGS)
 # -Werror changes no object, so nothing is compiled again when it comes or goes.
 RECORDED = $(filter-out -Werror,$(COMPILE))
-$(B)/obj/%.o: %.c $(HEADERS_SEEN) $$(call if_changed,$$@.flags,$$(RECORDED)) | $(STAGED)
+$(B)/obj/%.o: %.c $(HEADERS_SEEN) $$(call if_changed,$$@.flags,$$(RECORDED)) | $(STAGED) $(BUILD)/has-$$(call job_of,$$*)
 	@mkdir -p $(@D); rm -f $@.flags
 	$(call say,cc,$<) $(COMPILE) -MMD -MP -c $< -o $@
 	@$(call record,$@.flags,$(RECORDED))
@@ -198,11 +201,15 @@ $(B)/obj/guard/violation/%.o $(B)/obj/guard/support/output.o: override CFLAGS +=
 
 # ---- libraries
 
-lib: $(addprefix $(B)/,libraftguard.a libraftguard.so.0 raftguard.pc $(PRELOADS))
+lib: $(BUILD)/has-lib $(addprefix $(B)/,libraftguard.a libraftguard.so.0 raftguard.pc $(PRELOADS))
+
+# deploy/link/order.c explains the symbols that begin so.
+LINK_ORDER := name_libraftguard_before_librguard_
+SHARED_OBJ := $(LIB_OBJ) $(call objects,deploy/link/order.c)
 
 # Programs depend on the linker's flags through the archive.
 $(B)/link.flags: TEXT := $(AR) $(LDFLAGS) $(LDLIBS) $(LIB_SRC)
-$(B)/raftguard.map: TEXT := RAFTGUARD_0.1 { global: rguard_[!_]*; local: *; };
+$(B)/raftguard.map: TEXT := RAFTGUARD_0.1 { global: rguard_[!_]*; $(LINK_ORDER)*; local: *; };
 $(B)/link.flags $(B)/raftguard.map: $$(call if_changed,$$@,$$(TEXT))
 	@mkdir -p $(@D); $(call record,$@,$(TEXT))
 
@@ -210,9 +217,13 @@ $(B)/libraftguard.a: $(LIB_OBJ) $(B)/link.flags
 	@rm -f $@
 	$(AR) qcs $@ $(LIB_OBJ)
 
-$(B)/libraftguard.so.0: $(LIB_OBJ) $(B)/raftguard.map $(B)/link.flags
+# This is the name under which the archive with failpoints is installed.
+$(B)/libraftguard-failpoints.a: $(B)/libraftguard.a
+	ln -sf $(<F) $@
+
+$(B)/libraftguard.so.0: $(SHARED_OBJ) $(B)/raftguard.map $(B)/link.flags
 	$(CC) $(CFLAGS) $(filter-out -rdynamic,$(LDFLAGS)) -shared -Wl,-soname,libraftguard.so.0 \
-	    $(if $(SANITIZE),,-Wl,-z,defs) -Wl,--version-script=$(B)/raftguard.map $(LIB_OBJ) $(LDLIBS) -o $@
+	    $(if $(SANITIZE),,-Wl,-z,defs) -Wl,--version-script=$(B)/raftguard.map $(SHARED_OBJ) $(LDLIBS) -o $@
 	@ln -sf libraftguard.so.0 $(B)/libraftguard.so
 
 $(B)/librguard-%.so: private LDFLAGS += -Wl,-soname,$(@F)
@@ -233,19 +244,21 @@ TO_LIB   := $(DESTDIR)$(LIBDIR)
 
 install: install-lib
 install-lib: installable
-	install -D -m 644 -t '$(TO_LIB)' $(addprefix $(R)/,libraftguard.a $(PRELOADS) $(HEAP))
+	$(foreach p,$(PARTS),$(call install_part,$p))
+	install -m 644 -t '$(TO_LIB)' $(addprefix $(R)/,libraftguard.a librguard-storage.so)
 	install -m 644 $(BUILD)/libraftguard.a '$(TO_LIB)/libraftguard-failpoints.a'
 	install -m 644 $(R)/libraftguard.so.0 '$(TO_LIB)/libraftguard.so.$(VERSION)'
 	ln -sf libraftguard.so.$(VERSION) '$(TO_LIB)/libraftguard.so.0'
 	ln -sf libraftguard.so.0 '$(TO_LIB)/libraftguard.so'
-	install -D -m 644 -t '$(TO_LIB)/pkgconfig' $(LINK_PC:%=$(R)/%)
-	install -D -m 644 -t '$(TO_LIB)/cmake/raftguard' $(LINK_CMAKE:%=$(R)/%)
-	install -D -m 644 -t '$(TO)/include/raftguard' $(HEADERS)
+	$(call install_filled,$(LINK_PC),pkgconfig)
+	$(call install_filled,raftguard-whole.cmake,cmake/raftguard)
+	install -m 644 -t '$(TO)/include/raftguard' $(HEADERS) $(CPP_HEADER)
 
 uninstall: uninstall-lib
 uninstall-lib:
 	rm -rf '$(TO)/include/raftguard' '$(TO_LIB)/cmake/raftguard'
-	rm -f $(addprefix '$(TO_LIB)'/,libraftguard.a libraftguard-failpoints.a libraftguard.so* $(PRELOADS) $(HEAP) $(LINK_PC:%=pkgconfig/%))
+	rm -f $(addprefix '$(TO_LIB)'/,libraftguard.a libraftguard-failpoints.a libraftguard.so* $(PRELOADS) \
+	    $(foreach p,$(PARTS),$(FILES_$p) $(PC_$p:%=pkgconfig/%)) $(LINK_PC:%=pkgconfig/%))
 
 # ---- everything else
 
@@ -253,13 +266,13 @@ uninstall-lib:
 built:
 	+@$(PARALLEL) all
 
-PARTS    := guard/heap/heap.mk failpoints/tool/tool.mk raftlog/tool/tools.mk examples/examples.mk \
+RULES    := guard/heap/heap.mk deploy/parts.mk failpoints/tool/tool.mk raftlog/tool/tools.mk examples/examples.mk \
     tests/tests.mk tests/system/system.mk tests/system/engines/engines.mk \
     tests/sim/sim.mk tests/fuzz/fuzz.mk tests/bench/bench.mk deploy/install.mk
-include $(PARTS)
+include $(RULES)
 
 help:
-	@sed -n 's/^## \?//p' Makefile $(PARTS) deploy/packages.mk
+	@sed -n 's/^## \?//p' Makefile $(RULES) deploy/packages.mk
 
 clean:
 	rm -rf $(BUILD)

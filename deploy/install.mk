@@ -8,7 +8,7 @@
 ## make deb           Debian packages into build/deb/
 ## make dist          the sources of the last commit as build/raftguard-VERSION.tar.gz
 ## make static        build/static/rguard-kv, which needs no other file
-## make install-check install into a temporary folder, use that as the manual says, remove it; try the static rguard-kv
+## make install-check install into a temporary folder, use that as the manual says, remove it; try the parts and the static rguard-kv
 ## make bare-install  the same on a bare Debian of this machine's release, from the packages, a git URL and the tarball (root)
 .PHONY: installable deb dist static install-check bare-install
 
@@ -23,28 +23,31 @@ COMMANDS := $(INSTALLED) rguard-chaos rguard-converge rguard-sanitize
 # The manual is installed with all that it links to or tells the reader to copy, each at its place in the tree.
 DOCUMENTS := README.md CHANGELOG.md docs/README.md docs/*/*.md docs/*/*.svg $(LAYERS:%=%/README.md) $(HEADERS) wal/*/*.h guard/heap/heap.h \
     $(addsuffix /README.md,guard/heap raftlog/replica raftlog/tool/converge raftlog/tool/kv tests/sim tests/bench tests/bench/*) \
-    deploy/manuals/*.txt asan-ci/recipes/* examples/*.c examples/cgo/*.go examples/cgo/go.mod \
-    examples/cpp/*.cpp raftlog/bindings/cpp/*.hpp $(foreach d,examples raftlog/bindings,$d/rust/Cargo.toml $d/rust/*.rs $d/rust/src/*.rs) \
-    raftlog/tool/kv/lmdb/store.c raftlog/tool/wal/tool.h \
-    raftlog/tool/status/status.h examples/sqlite/README.md examples/sqlite/*.[ch]
+    deploy/manuals/*.txt asan-ci/recipes/* raftlog/bindings/cpp/*.hpp $(addprefix raftlog/bindings/rust/,Cargo.toml *.rs src/*.rs) \
+    raftlog/tool/kv/lmdb/store.c raftlog/tool/wal/tool.h raftlog/tool/status/status.h \
+    $(wildcard $(foreach f,*.[ch] *.cpp *.go go.mod *.rs Cargo.toml README.md,examples/$f examples/*/$f examples/*/src/$f))
 
 # ---- the files by which pkg-config and CMake find the library
 
-LINK_PC  := raftguard.pc raftguard-static.pc raftguard-failpoints.pc raftguard-heap.pc
-LINK_CMAKE := raftguard-config.cmake raftguard-config-version.cmake
+# These belong to the whole library; parts.mk has those of the parts.
+LINK_PC  := raftguard.pc raftguard-static.pc raftguard-failpoints.pc
 FILL     := sed -e 's|@PREFIX@|$(PREFIX)|; s|@LIBDIR@|$(LIBDIR)|; s|@VERSION@|$(VERSION)|' \
-    -e 's|@PRIVATE@|liburing libssl libcrypto$(if $(HAVE_ISAL), libisal)|' \
-    -e 's|@PUBLIC@|$(if $(LIBRAFT),,raft )libuv|; s|@RAFT_LIBS@|$(RAFT_LIBS)|; s|@RAFT_CFLAGS@|$(LIBRAFT:%=-I%/include)|; s| $$||'
-$(addprefix $(B)/,$(LINK_PC) $(LINK_CMAKE)): $(B)/%: deploy/link/%.in $$(call if_changed,$$@.flags,$$(FILL))
+    -e 's|@PRIVATE@|liburing libssl libcrypto$(if $(HAVE_ISAL), libisal)|; s|@PARTS@|raftguard-wal raftguard-guard|' \
+    -e 's|@ISAL@|$(if $(HAVE_ISAL),-lisal)|; s|@FOUND_LDFLAGS@|$(FOUND_LDFLAGS)|' \
+    -e 's|@PUBLIC@|$(if $(LIBRAFT),,raft )libuv|; s|@RAFT_LIBS@|$(RAFT_LIBS)|; s|@RAFT_CFLAGS@|$(LIBRAFT:%=-I%/include)|; s| *$$||'
+$(patsubst deploy/link/%.in,$(B)/%,$(wildcard deploy/link/*.in)): $(B)/%: deploy/link/%.in $$(call if_changed,$$@.flags,$$(FILL))
 	@mkdir -p $(@D); rm -f $@ $@.flags
 	$(FILL) $< > $@
 	@$(call record,$@.flags,$(FILL))
 
+# $(call install_filled,FILES,FOLDER) is the command that installs such files into that folder of LIBDIR.
+install_filled = for f in $(1); do $(FILL) deploy/link/$$f.in | install -D -m 644 /dev/stdin '$(TO_LIB)/$(2)/'$$f || exit; done
+
 # ---- install
 
-installable: $(if $(filter 1,$(MAN)),$(BUILD)/has-install)
-	+@$(PARALLEL) VARIANT= $(LIBEXEC:%=$(BUILD)/bin/%)
-	+@$(PARALLEL) VARIANT=$(RELEASE) lib $(addprefix $(R)/,$(INSTALLED:%=bin/%) $(LINK_PC) $(LINK_CMAKE))
+installable: $(BUILD)/has-build $(if $(filter 1,$(MAN)),$(BUILD)/has-install)
+	+@$(PARALLEL) VARIANT= fp $(LIBEXEC:%=$(BUILD)/bin/%)
+	+@$(PARALLEL) VARIANT=$(RELEASE) lib $(INSTALLED:%=$(R)/bin/%)
 
 # In `make -j all install`, no two makes may work on the same objects.
 installable: | $(filter all built lib tools,$(MAKECMDGOALS))
@@ -69,6 +72,7 @@ install: installable
 	    Containerfile statefulset.yml)
 	chmod 755 '$(TO)/share/raftguard/recovery.bt'
 	for f in $(DOCUMENTS); do install -D -m 644 $$f '$(TO)/share/doc/raftguard/'$$f || exit; done
+	sed -i 's|"\.\./\.\./|"$(PREFIX)/share/doc/raftguard/|' '$(TO)/share/doc/raftguard/examples/rust/Cargo.toml'
 ifeq ($(MAN),1)
 	python3 -B deploy/manuals --version $(VERSION) --date $(DATE) --docs '$(PREFIX)/share/doc/raftguard' \
 	    --share '$(TO)/share' --zsh '$(DESTDIR)$(ZSHDIR)' --headers $(HEADERS) --tools $(COMMANDS:%='$(TO)/bin/%')
@@ -106,7 +110,7 @@ deb: $(BUILD)/has-deb
 
 # ---- rguard-kv in one file
 
-static: headers
+static: $(BUILD)/has-build headers
 	+@$(PARALLEL) VARIANT=small $(BUILD)/small/bin/rguard-kv-static
 	install -D $(BUILD)/small/bin/rguard-kv-static $(BUILD)/static/rguard-kv
 
@@ -119,6 +123,7 @@ $(B)/bin/rguard-kv-static: deploy/static.sh $(KV_SRC:%.c=$(B)/obj/%.o) $(B)/libr
 
 install-check: $(BUILD)/has-installed static
 	+@bash tests/system/install/from-source.sh
+	@bash tests/system/install/parts.sh
 	@bash tests/system/install/static.sh $(BUILD)/static/rguard-kv
 	@RGUARD_STATIC=$(BUILD)/static/rguard-kv RGUARD_TESTING_BIN=$(BUILD)/static \
 	    python3 -B tests/lib/suite.py tests/integration/test_statefulset.py

@@ -1,46 +1,42 @@
 # SPDX-License-Identifier: Apache-2.0
 # The Debian packages that each job uses. A job fails without those in NEEDED_job, and does less without those in
-# WANTED_job. A target that depends on $(BUILD)/has-job installs both when it is first asked for.
-# tests/lib/deps.sh knows how to find the main ones on other distributions.
+# WANTED_job. A target that depends on $(BUILD)/has-job installs nothing: it prints the command for what is missing.
+# tests/lib/deps.sh knows how to find the main ones on other distributions. No package here may start a daemon.
 
-# The package of an optional header belongs here, so that the first build already sees the header.
-NEEDED_build := gcc libc6-dev make libraft-dev libuv1-dev liburing-dev libssl-dev libmicrohttpd-dev liblmdb-dev
-# Only the tools link these.
-NEEDED_build += libjson-c-dev liblz4-dev
-# Only the example on SQLite links this.
-NEEDED_build += libsqlite3-dev
-WANTED_build := libisal-dev systemtap-sdt-dev valgrind
-NEEDED_tests := libcmocka-dev openssl
-WANTED_tests := git btrfs-progs clang libclang-rt-dev lld redis-tools curl iproute2 python3 pkg-config
-# The guarded heap is tested under a program in C++.
-WANTED_tests += g++
+NEEDED_guard := gcc libc6-dev
+NEEDED_wal   := $(NEEDED_guard) liburing-dev
+NEEDED_lib   := $(NEEDED_wal) $(if $(LIBRAFT),,libraft-dev) libuv1-dev libssl-dev
+WANTED_lib   := libisal-dev systemtap-sdt-dev
+# The tools link these, and the example on SQLite the last.
+NEEDED_build := $(NEEDED_lib) libmicrohttpd-dev liblmdb-dev libjson-c-dev liblz4-dev libsqlite3-dev
+# The job "tests" is what plain `make test` runs, and "check" all other unit and integration tests.
+NEEDED_tests := libcmocka-dev openssl g++
+WANTED_tests := python3 iproute2
+WANTED_check := git btrfs-progs clang libclang-rt-dev lld redis-tools curl pkg-config valgrind sqlite3
 # The first release is built with this.
-WANTED_tests += libsodium-dev
+WANTED_check += libsodium-dev
 # The test of the ABI check uses this.
-WANTED_tests += abigail-tools
+WANTED_check += abigail-tools
 NEEDED_hosts := python3 redis-tools openssl iproute2 nftables vde-switch vde-wirefilter
-WANTED_tests += $(NEEDED_hosts)
-# The replies of rguard-kv are compared with those of this server.
-WANTED_tests += redis-server
+WANTED_check += $(NEEDED_hosts)
 NEEDED_clients := python3 python3-redis redis-tools openssl $(if $(shell command -v npm),,nodejs npm)
 # The test of deploy/statefulset.yml reads it with this.
-WANTED_tests += python3-yaml
+WANTED_check += python3-yaml
 # The report of rguard-chaos is tested in a German locale.
-WANTED_tests += locales
+WANTED_check += locales
 # raft_uv compresses its snapshots.
-WANTED_tests += lz4
+WANTED_check += lz4
 # dqlite is the test case of a program that was written for raft_uv. After Debian 12 it has its own Raft, and its fork
 # cowsql takes its place. Both need the system's libraft.
 DQLITE_NAME  := $(if $(filter 12.%,$(file </etc/debian_version)),dqlite,cowsql)
 ifeq ($(LIBRAFT),)
-NEEDED_tests += lib$(DQLITE_NAME)-dev
-WANTED_tests += go-$(DQLITE_NAME)
+NEEDED_check := lib$(DQLITE_NAME)-dev
+WANTED_check += go-$(DQLITE_NAME)
 endif
-# Bugs are planted in engines on std::map and on RocksDB, which only `make detect` and `make rocksdb` install.
-NEEDED_tests += g++
+# Bugs are planted in engines on std::map and on RocksDB, which only `make detect` and `make rocksdb` use.
 NEEDED_engines := python3 librocksdb-dev libclang-rt-dev
 WANTED_bench := libfiu-dev fiu-utils libsodium23
-NEEDED_cluster := python3 redis-tools redis-server
+NEEDED_cluster := python3 redis-tools
 # Disks and links are delayed with these.
 WANTED_cluster := e2fsprogs iproute2
 NEEDED_heapbench := python3 g++ libclang-rt-dev
@@ -51,9 +47,9 @@ NEEDED_model := spin
 NEEDED_fuzz  := clang libclang-rt-dev
 NEEDED_lint  := python3 abigail-tools
 NEEDED_install := python3
-NEEDED_deb   := build-essential debhelper $(WANTED_build) $(NEEDED_install)
+NEEDED_deb   := $(NEEDED_build) $(WANTED_lib) valgrind build-essential debhelper $(NEEDED_install)
 NEEDED_lintian := lintian
-NEEDED_installed := g++ cargo pkg-config cmake man-db zsh redis-tools curl
+NEEDED_installed := g++ cargo golang-go libsqlite3-dev pkg-config cmake man-db zsh redis-tools curl
 # Versions of clang-format disagree, so this is one that both Debian 12 and 13 have.
 WANTED_lint  := git clang-format-19 cppcheck shellcheck flake8 mypy
 NEEDED_bare  := debootstrap git
@@ -66,15 +62,53 @@ SYSROOT_arm64 := libc6-dev libraft-dev libuv1-dev liburing-dev libssl-dev libisa
     libsqlite3-dev
 # The examples in C++, Go and Rust need these. They are large, so only CI installs them.
 NEEDED_languages := g++ clang golang-go rustc cargo
-WANTED_languages := clang-tidy rustfmt
-PACKAGES     := $(sort $(foreach n,build tests bench fuzz lint bare,$(NEEDED_$n) $(WANTED_$n)))
+WANTED_languages := clang-tidy rustfmt rust-clippy
 
-$(BUILD)/has-%: deploy/packages.mk
-	@mkdir -p $(BUILD)
-	@CC='$(CC)' sh tests/lib/deps.sh '$(NEEDED_$*)' '$(WANTED_$*)'
-	@touch $@
+# A group stands for several jobs.
+GROUP_common := lib build tests check bench fuzz lint bare
+GROUP_ci     := $(GROUP_common) languages kernels clients installed install model mutants cluster heapbench
+JOB_NAMES    := $(sort $(patsubst WANTED_%,%,$(patsubst NEEDED_%,%,$(filter NEEDED_% WANTED_%,$(.VARIABLES)))))
 
-## make deps          install the common Debian packages now (root or sudo), or else print the command
+# $(call job_of,SOURCE) is the job whose packages it takes to compile that source.
+job_of = $(firstword $(if $(filter raftlog/tool/test_node/% raftlog/tool/common/%,$(1)),lib) \
+    $(if $(findstring /tool/,$(1))$(filter examples/sqlite/%,$(1)),build) \
+    $(if $(filter guard/% failpoints/%,$(1)),guard) $(if $(filter wal/%,$(1)),wal) lib)
+
+# ---- checking
+
+DEPS     = CC='$(CC)' sh tests/lib/deps.sh
+FIND_LIBRAFT = CC="$(CC) $$($(DEPS) cppflags libraft-dev)" sh raftlog/libraft/find.sh '$(LIBRAFT)'
+# This command fails if there is a libraft that will not do, and says why.
+REFUSE_LIBRAFT = $(if $(LIBRAFT),,! $(DEPS) check lib libraft-dev 2>/dev/null ||) $(FIND_LIBRAFT) >/dev/null
+
+CHECKS   := $(JOB_NAMES:%=$(BUILD)/has-%)
+$(CHECKS): $(BUILD)/has-%: deploy/packages.mk
+	@$(if $(filter lib build,$*),$(REFUSE_LIBRAFT))
+	@$(DEPS) check $* '$(NEEDED_$*)' '$(WANTED_$*)'
+	@mkdir -p $(@D); touch $@
+
+# Debian's package redis-server would start a daemon. Its program is only another name for one of redis-tools.
+$(BUILD)/has-check $(BUILD)/has-cluster: | $(BUILD)/path/redis-server
+$(BUILD)/path/redis-server:
+	@mkdir -p $(@D); ln -sf /usr/bin/redis-check-rdb $@
+export PATH := $(PATH)$(if $(findstring $(abspath $(BUILD)/path),$(PATH)),,:$(abspath $(BUILD)/path))
+
+# ---- installing
+
+INSTALL_DEPS ?= 1
+ifneq ($(filter-out 0 1,$(INSTALL_DEPS)),)
+$(error INSTALL_DEPS is 0 or 1, not '$(INSTALL_DEPS)')
+endif
+
+# $(call install_packages,JOBS) is the command that installs what these jobs lack. Only a make that starts after it
+# sees the new headers.
+install_packages = $(if $(filter lib build,$(1)),{ $(REFUSE_LIBRAFT); } &&) \
+    $(DEPS) $(if $(filter 0,$(INSTALL_DEPS)),check,install) '$(1)' \
+    '$(sort $(foreach j,$(1),$(NEEDED_$j)))' '$(sort $(foreach j,$(1),$(WANTED_$j)))'
+
+## make deps          install the common Debian packages (root or sudo); FOR='lib lint': those of these jobs
 .PHONY: deps
+deps: ASKED = $(foreach j,$(or $(FOR),common),$(or $(GROUP_$j),$j))
 deps:
-	@CC='$(CC)' sh tests/lib/deps.sh '$(NEEDED_build)' '$(filter-out $(NEEDED_build),$(PACKAGES))'
+	$(foreach j,$(filter-out $(JOB_NAMES),$(ASKED)),$(error FOR has '$j', which is none of: common ci $(JOB_NAMES)))
+	@$(call install_packages,$(ASKED))

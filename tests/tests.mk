@@ -110,7 +110,7 @@ RELEASES := $(patsubst tests/fixtures/%.abi,release-%,$(wildcard tests/fixtures/
 .PHONY: $(RELEASES)
 releases: $(RELEASES)
 $(RELEASES): MAKEOVERRIDES :=
-$(RELEASES): release-%: $(BUILD)/has-tests
+$(RELEASES): release-%: $(BUILD)/has-check
 	+@sh tests/lib/release.sh $(BUILD) $*
 
 # Tests are built in the testing variant, where detectors can be switched off. The integration tests also run the
@@ -120,8 +120,13 @@ BESIDE_TESTS := $(call needed_by,test_bench test_bench_cluster test_wal_compare,
 
 # ---- running them
 
-check: test
-test: built
+# The tests beyond the quick ones use many more packages.
+TEST_JOBS := lib build tests $(if $(filter $(SUITE_rest),$(PICKED)),check)
+test:
+	@$(call install_packages,$(TEST_JOBS))
+	+@$(MAKE) --no-print-directory check SUITE=$(SUITE)
+
+check: $(TEST_JOBS:%=$(BUILD)/has-%) built
 	+@$(if $(strip $(BESIDE_TESTS)),$(PARALLEL) $(BESIDE_TESTS))
 	+@$(PARALLEL) VARIANT=testing T='$(T)' SUITE=$(SUITE) tests
 	@$(RAFT_ENV) RGUARD_TEST_PROGRAMS="$${RGUARD_TEST_PROGRAMS:-$(PICKED:$(B)/tests/%=%)}" \

@@ -32,6 +32,7 @@ jobs:
           submodules: true
       - name: Build
         run: |
+          make -C raftguard deps FOR=lib
           make -C raftguard -j"$(nproc)" VARIANT="$KIND" lib
           lib=$PWD/raftguard/build/$KIND
           cc -g -O1 -fno-omit-frame-pointer "$FLAGS" -Iraftguard/build/include src/*.c \

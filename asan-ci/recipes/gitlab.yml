@@ -13,6 +13,7 @@ sanitizers:
       - {TOOLS: valgrind, KIND: plain, FLAGS: -gdwarf-4}
   before_script:
     - apt-get update && apt-get install -y make python3
+    - make -C raftguard deps FOR=lib
   script:
     - make -C raftguard -j"$(nproc)" VARIANT="$KIND" lib
     - lib=$PWD/raftguard/build/$KIND

@@ -6,51 +6,55 @@
 
 #ifdef RGUARD_NO_FAILPOINTS
 
+/* A program that also links librguard-fp.a gets the real functions from there. */
+#define STUB __attribute__((weak))
+
 static int absent(struct rguard_fp_error *err)
 {
     return rguard__fp_error(err, RGUARD_ENOTSUP, 0, 0, "this build has no failpoints");
 }
 
-struct rguard_fp_hit rguard_fp_eval(struct rguard_fp_site *site)
+STUB struct rguard_fp_hit rguard_fp_eval(struct rguard_fp_site *site)
 {
     (void)site;
     return (struct rguard_fp_hit){0, 0, 0, 0, 0};
 }
 
-uint32_t rguard_fp_mutate(struct rguard_fp_hit hit, void *buf, size_t len)
+STUB uint32_t rguard_fp_mutate(struct rguard_fp_hit hit, void *buf, size_t len)
 {
     (void)buf;
     (void)len;
     return hit.action;
 }
 
-uint32_t rguard_fp_cut(struct rguard_fp_hit hit, void *buf, size_t *len)
+STUB uint32_t rguard_fp_cut(struct rguard_fp_hit hit, void *buf, size_t *len)
 {
     (void)buf;
     (void)len;
     return hit.action;
 }
 
-int rguard_fp_io(struct rguard_fp_hit hit, struct rguard_fp_io *io)
+STUB int rguard_fp_io(struct rguard_fp_hit hit, struct rguard_fp_io *io)
 {
     (void)hit;
     (void)io;
     return 0;
 }
 
-void rguard_fp_io_done(const struct rguard_fp_io *io)
+STUB void rguard_fp_io_done(const struct rguard_fp_io *io)
 {
     (void)io;
 }
 
-int rguard_fp_release(const char *name, uint32_t n)
+STUB int rguard_fp_release(const char *name, uint32_t n)
 {
     (void)name;
     (void)n;
     return RGUARD_ENOTSUP;
 }
 
-int rguard_fp_wait(const char *name, enum rguard_fp_event event, uint64_t n, int64_t timeout_ms)
+STUB int rguard_fp_wait(const char *name, enum rguard_fp_event event, uint64_t n,
+                        int64_t timeout_ms)
 {
     (void)name;
     (void)event;
@@ -59,7 +63,7 @@ int rguard_fp_wait(const char *name, enum rguard_fp_event event, uint64_t n, int
     return RGUARD_ENOTSUP;
 }
 
-int rguard_fp_callback(const char *name, void (*fn)(void *arg), void *arg)
+STUB int rguard_fp_callback(const char *name, void (*fn)(void *arg), void *arg)
 {
     (void)name;
     (void)fn;
@@ -67,48 +71,48 @@ int rguard_fp_callback(const char *name, void (*fn)(void *arg), void *arg)
     return RGUARD_ENOTSUP;
 }
 
-void rguard_fp_seed(uint64_t seed)
+STUB void rguard_fp_seed(uint64_t seed)
 {
     (void)seed;
 }
 
-uint64_t rguard_fp_context(enum rguard_fp_key key, uint64_t value)
+STUB uint64_t rguard_fp_context(enum rguard_fp_key key, uint64_t value)
 {
     (void)key;
     (void)value;
     return 0;
 }
 
-uint32_t rguard_fp_armed(void)
+STUB uint32_t rguard_fp_armed(void)
 {
     return 0;
 }
 
-int rguard_fp_configure(const char *config, struct rguard_fp_error *err)
+STUB int rguard_fp_configure(const char *config, struct rguard_fp_error *err)
 {
     (void)config;
     return absent(err);
 }
 
-int rguard_fp_set(const char *name, const char *program, struct rguard_fp_error *err)
+STUB int rguard_fp_set(const char *name, const char *program, struct rguard_fp_error *err)
 {
     (void)name;
     (void)program;
     return absent(err);
 }
 
-int rguard_fp_off(const char *name)
+STUB int rguard_fp_off(const char *name)
 {
     (void)name;
     return RGUARD_ENOTSUP;
 }
 
-void rguard_fp_off_all(void)
+STUB void rguard_fp_off_all(void)
 {
 }
 
 /* Fails only if the environment asks for failpoints. */
-int rguard_fp_init_from_env(struct rguard_fp_error *err)
+STUB int rguard_fp_init_from_env(struct rguard_fp_error *err)
 {
     static const char *const names[] = {"RGUARD_FAILPOINTS_SOCK", "RGUARD_FAILPOINTS_JOURNAL"};
     int rv = rguard__fp_env_check(err);
@@ -121,41 +125,42 @@ int rguard_fp_init_from_env(struct rguard_fp_error *err)
     return rv;
 }
 
-void rguard_fp_fini(void)
+STUB void rguard_fp_fini(void)
 {
 }
 
-int rguard_fp_listen(const char *path)
+STUB int rguard_fp_listen(const char *path)
 {
     (void)path;
     return RGUARD_ENOTSUP;
 }
 
-int rguard_fp_stat(const char *name, struct rguard_fp_stat *stat)
+STUB int rguard_fp_stat(const char *name, struct rguard_fp_stat *stat)
 {
     (void)name;
     (void)stat;
     return RGUARD_ENOTSUP;
 }
 
-void rguard_fp_foreach(rguard_fp_site_fn fn, void *user)
+STUB void rguard_fp_foreach(rguard_fp_site_fn fn, void *user)
 {
     (void)fn;
     (void)user;
 }
 
-bool rguard_fp_compiled(void)
+STUB bool rguard_fp_compiled(void)
 {
     return false;
 }
 
-void rguard_fp_register(struct rguard_fp_site *const *start, struct rguard_fp_site *const *stop)
+STUB void rguard_fp_register(struct rguard_fp_site *const *start,
+                             struct rguard_fp_site *const *stop)
 {
     (void)start;
     (void)stop;
 }
 
-void rguard_fp_unregister(struct rguard_fp_site *const *start)
+STUB void rguard_fp_unregister(struct rguard_fp_site *const *start)
 {
     (void)start;
 }

@@ -88,6 +88,11 @@ int rguard__fp_env_check(struct rguard_fp_error *err)
                                         "RGUARD_FAILPOINTS_SOCK", "RGUARD_FAILPOINTS_JOURNAL",
                                         "RGUARD_FAILPOINTS_SEED", "RGUARD_FAILPOINTS_NODE",
                                         "RGUARD_FAILPOINTS_ALLOW"};
+#ifdef RGUARD_NO_FAILPOINTS
+    if (rguard_fp_compiled()) {
+        return 0; /* The program has linked librguard-fp.a, and the variables are meant for that. */
+    }
+#endif
     int rv = rguard_fp_compiled() ? 0 : refuse_faults(err);
     if (rv != 0 || atomic_exchange(&settled, true)) {
         return rv;

@@ -25,7 +25,9 @@ include raftlog/tool/test_node/test_node.mk
 
 # Progress and the summary go to standard error. The long table on standard output is also in report.txt.
 FIRST_FAULTS := oob_write,double_free,use_after_free,read_after_free,repeated_overrun,kill
-converge: built
+converge:
+	@$(call install_packages,lib build)
+	+@$(PARALLEL) all
 	@$(B)/bin/rguard-converge --engine sqlite --baseline libraft --runs $(or $(RUNS),3) \
 	    --fault $(or $(FAULTS),$(FIRST_FAULTS)) --out $(BUILD)/converge $(CONVERGE) 2>&1 >/dev/null
 

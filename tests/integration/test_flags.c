@@ -13,10 +13,8 @@ static char dir[128];
 
 static int make(const char *environment, const char *arguments)
 {
-    return sh_run(
-        "cd %s && env -i PATH=\"$PATH\" %s make V=1 NEEDED_build= WANTED_build= %s "
-        "build/libraftguard.so.0",
-        dir, environment, arguments);
+    return sh_run("cd %s && env -i PATH=\"$PATH\" %s make V=1 %s build/libraftguard.so.0", dir,
+                  environment, arguments);
 }
 
 static bool compiles(const char *environment, const char *arguments)
@@ -30,8 +28,8 @@ static int set_up(void **state)
     (void)state;
     sh_make_dir(dir, sizeof dir);
     return sh_run(
-               "cp -r --parents Makefile guard/version.h tests/lib/deps.sh "
-               "raftlog/libraft/find.sh [d-t]*/*.mk [d-t]*/*/*.mk [d-t]*/*/*/*.mk %s && "
+               "cp -r --parents Makefile guard/version.h tests/lib/deps.sh deploy/link/order.c "
+               "raftlog/libraft/find.sh $(find [d-t]* -name '*.mk') %s && "
                "echo 'int one;' >%s/guard/one.c",
                dir, dir) ||
            make("", "");

@@ -6,15 +6,23 @@
 # usage: bare.sh BUILD
 # make bare-install: instead installs there in each way, uses that and removes it. usage: bare.sh BUILD DIST PACKAGES
 # DEBIAN in the environment names the release: 12, 13, bookworm or trixie. By default it is that of this machine.
+# With SUDO=1 the commands are typed by a user who is not root and has sudo. ONLY=readme leaves out lint and deb.
 # shellcheck disable=SC2016 # what stands in single quotes is for apt, or for a shell inside
 set -u
-root=$1/bare log=$1/bare.log tree=/root/raftguard worker=''
+root=$1/bare log=$1/bare.log tree=/root/raftguard worker='' user=root sudo=''
 own=$(sed -n 's/^VERSION_CODENAME=//p' /etc/os-release) release=${DEBIAN:-$own}
 case ${release,,} in
     12 | bookworm) release=bookworm ;;
     13 | trixie) release=trixie ;;
     *) echo "raftguard: DEBIAN is 12, 13, bookworm or trixie, not '$release'" >&2; exit 64 ;;
 esac
+case ${SUDO:-0} in
+    0) ;;
+    1) tree=/home/reader/raftguard sudo='sudo ' ;;
+    *) echo "raftguard: SUDO is 0 or 1, not '$SUDO'" >&2; exit 64 ;;
+esac
+[ "${ONLY:-readme}" = readme ] || { echo "raftguard: ONLY is readme or empty, not '$ONLY'" >&2; exit 64; }
+[ -z "$sudo" ] || [ $# -eq 1 ] || { echo "raftguard: SUDO=1 is only for make bare" >&2; exit 64; }
 [ "$(id -u)" = 0 ] || { echo "raftguard: make bare needs root, for debootstrap and chroot" >&2; exit 1; }
 
 # apart COMMAND...: with mounts and processes in namespaces of their own, which end with the first process, and that
@@ -65,30 +73,44 @@ make_root() {
     git clone -q --no-hardlinks . "$root$tree" && inside 'apt-get update'
 }
 
-# inside COMMAND: as root types it in the tree there. The root is a mount, or tests could make no namespaces in it.
+# From here on, this user types the commands.
+add_user() {
+    inside 'apt-get install -y sudo && useradd -s /bin/bash reader && chown -R reader: /home/reader &&
+        echo "reader ALL=(ALL) NOPASSWD: ALL" >/etc/sudoers.d/reader' && user=reader
+}
+
+# inside COMMAND: as the user types it in the tree there. The root is a mount that is moved over /, or tests could make
+# no namespaces in it.
 inside() {
-    echo "\$ $1" >>"$log"
+    local as=(HOME=/root PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin)
+    [ "$user" = root ] || as=(HOME="/home/$user" PATH=/usr/local/bin:/usr/bin:/bin
+        setpriv --reuid "$user" --regid "$user" --init-groups)
+    echo "$user\$ $1" >>"$log"
     apart sh -c 'mount --bind "$0" "$0" &&
         mount --rbind /dev "$0/dev" && mount --rbind /sys "$0/sys" && mount -t proc proc "$0/proc" &&
-        chroot "$0" env -i HOME=/root TERM=dumb PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin \
-            ${http_proxy:+http_proxy="$http_proxy"} ${https_proxy:+https_proxy="$https_proxy"} bash -c "$1"
-        exit $?' "$root" "cd $tree && $1"
+        cd "$0" && mount --move . / &&
+        chroot . env -i TERM=dumb ${http_proxy:+http_proxy="$http_proxy"} ${https_proxy:+https_proxy="$https_proxy"} "$@"
+        exit $?' "$root" "${as[@]}" bash -c "cd $tree && $1"
 }
 
 rm -rf --one-file-system "$root"; mkdir -p "$root"; : >"$log"
 try "a Debian $release in $root" make_root
 if [ $# -eq 1 ]; then
-    try 'apt-get install -y make && make converge' inside 'apt-get install -y make && make converge'
+    [ -z "$sudo" ] || try 'a user who has sudo' add_user
+    try "${sudo}apt-get install -y make && make converge" inside "${sudo}apt-get install -y make && make converge"
     try 'make test' inside 'make test'
     tail -n 1 "$log"
-    try 'make lint' inside 'make lint'
-    try 'make deb' inside 'make deb'
+    if [ -z "${ONLY-}" ]; then
+        try 'make lint' inside 'make deps FOR=lint && make lint'
+        try 'make deb' inside 'make deps FOR=deb && make deb'
+    fi
 else
     check='RGUARD_FIRST_RELEASE=/root/4f00214 bash tests/system/install'
     try 'what is to be installed' cp -a "$1"/deb/*.deb "$1/$2.tar.gz" "$1/4f00214" "$root/root/"
     try 'from the packages' inside "$check/from-packages.sh /root $3"
-    try 'from the tarball' inside "cd && tar -xf $2.tar.gz && cd $2 && $check/from-source.sh /usr/local"
-    try 'from a git URL' inside "sh tests/lib/deps.sh git && cd && git clone --depth 1 file://$tree clone && cd clone &&
+    try 'from the tarball' inside "cd && tar -xf $2.tar.gz && cd $2 && make deps FOR='lib build install' &&
+        $check/from-source.sh /usr/local"
+    try 'from a git URL' inside "apt-get install -y git && cd && git clone --depth 1 file://$tree clone && cd clone &&
         $check/from-source.sh /usr/local"
 fi
 clear_up

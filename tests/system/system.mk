@@ -12,6 +12,7 @@
 ## make kernels       Debian's own kernel in an emulated machine: eight kinds of disk, protection keys (2 minutes)
 ## make arm64         the same cross-compiled for arm64, with all unit tests of guard, failpoints and wal
 ## make bare          the README's two commands, lint and deb on a bare Debian in build/bare (DEBIAN=12 or 13; root; 30 minutes)
+##                    with SUDO=1: as a user who has sudo; with ONLY=readme: without lint and deb
 .PHONY: chaos hosts clients groups dqlite heap-programs guest kernels arm64 bare
 
 # ---- clusters
@@ -36,7 +37,7 @@ groups: built $(BUILD)/has-cluster
 
 # dqlite-node is Debian's dqlite as it is. In dqlite-changed its one call of raft_uv_init() goes to our storage.
 DQLITE   := bin/dqlite-node bin/dqlite-changed bin/rguard-wal librguard-storage.so $(HEAP) dqlite-bug.so
-$(call objects,tests/system/dqlite/*.c): | $(BUILD)/has-tests
+$(call objects,tests/system/dqlite/*.c): | $(BUILD)/has-check
 $(B)/obj/tests/system/dqlite/node.o: CPPFLAGS += $(if $(filter cowsql,$(DQLITE_NAME)),-DCOWSQL)
 $(B)/bin/dqlite-node: $(B)/obj/tests/system/dqlite/node.o
 	@mkdir -p $(@D)
@@ -62,7 +63,7 @@ $(call program,uv-guarded,tests/integration/uv_guarded.c,$(B)/librguard-heap.a)
 $(B)/bin/uv-guarded: $(B)/librguard-heap.a
 $(B)/tests/integration/test_uv_guarded: | $(if $(HEAP),$(B)/bin/uv-guarded)
 
-heap-programs: built $(BUILD)/has-tests $(BUILD)/has-languages
+heap-programs: built $(BUILD)/has-check $(BUILD)/has-languages
 	RGUARD_BIN=$(B)/bin RGUARD_HEAP_PROGRAMS_LONG=1 python3 -Bu tests/lib/suite.py tests/integration/test_heap_programs.py
 
 # ---- emulated machines, which need neither KVM nor root
@@ -95,4 +96,4 @@ arm64: $(BUILD)/has-arm64
 # ---- a Debian that has nothing installed yet
 
 bare: $(BUILD)/has-bare
-	@DEBIAN='$(DEBIAN)' bash tests/lib/bare.sh $(BUILD)
+	@DEBIAN='$(DEBIAN)' SUDO='$(SUDO)' ONLY='$(ONLY)' bash tests/lib/bare.sh $(BUILD)

@@ -41,7 +41,7 @@ install-lib: install-test-libraries
 install-test-libraries: installable
 	install -D -m 644 -t '$(TO_LIB)' $(BUILD)/libraftguard-test-node.a
 	$(if $(filter 1,$(INSTALL_ASAN)),install -m 644 -t '$(TO_LIB)' $(BUILD)/asan/libraftguard-asan.a)
-	for f in $(TEST_PC); do $(FILL) deploy/link/$$f.in | install -D -m 644 /dev/stdin '$(TO_LIB)/pkgconfig/'$$f || exit; done
+	$(call install_filled,$(TEST_PC),pkgconfig)
 
 uninstall-lib: uninstall-test-libraries
 uninstall-test-libraries:

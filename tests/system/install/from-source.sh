@@ -18,6 +18,7 @@ make --no-print-directory install "${places[@]}"
 prints "" dead_links
 test -f "$prefix/share/doc/raftguard/examples/node.c"
 bash "$here/use.sh" "$prefix"
+bash "$here/parts.sh" "$prefix"
 make --no-print-directory uninstall "${places[@]}"
 prints "$before" files
 echo "ok   uninstall"
