@@ -236,6 +236,8 @@ static bool recycle(struct rguard__span *s, enum rguard__span_pages was, bool ke
         empty_pages(s->base, s->end);
     }
     working_on = NULL;
+    rguard__shadow_clear(s->base, s->end + RGUARD__SHADOW_EDGE,
+                         !keep || s->len >= RGUARD__PROTECTED_BYTES);
     s->openings++;
     RGUARD__STORE(s->tag, 0);
     return true;
@@ -314,6 +316,7 @@ struct rguard__span *rguard__guarded_alloc(size_t len, size_t align, uint32_t co
     }
     rguard__pattern_fill(pattern_start(s), s->start);
     rguard__pattern_fill(s->start + len, pattern_end(s));
+    rguard__shadow_span(s);
     take_stack(s, s->allocated, caller);
     count(s, 1);
     RGUARD__STORE(s->tag, RGUARD__TAG_LIVE);
@@ -362,6 +365,7 @@ bool rguard__guarded_resize(struct rguard__span *s, size_t len, uintptr_t caller
     const bool resized = end == old_end || open_end(s);
     if (resized) {
         rguard__wipe(s->start + s->len, old_end);
+        rguard__shadow_clear(s->start + s->len, old_end + RGUARD__SHADOW_EDGE, false);
         if (end < old_end) {
             empty_pages(end, old_end);
         }
@@ -371,6 +375,7 @@ bool rguard__guarded_resize(struct rguard__span *s, size_t len, uintptr_t caller
             close_end(s);
         }
         rguard__pattern_fill(s->start + len, pattern_end(s));
+        rguard__shadow_span(s);
     }
     count(s, 1);
     unlock();
@@ -390,6 +395,9 @@ void rguard__guarded_free(struct rguard__span *s, uintptr_t caller)
     RGUARD__STORE(s->pages, RGUARD__PAGES_BUSY);
     RGUARD__STORE(s->tag, RGUARD__TAG_FREED);
     unlock();
+    if (s->len < RGUARD__PROTECTED_BYTES) {
+        rguard__shadow_slot(s->start, 0, (size_t)(s->end - s->start));
+    }
     count(s, -1);
     if (s->context != 0) {
         rguard__sample_end(s->context);

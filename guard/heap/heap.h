@@ -32,6 +32,7 @@
  *     guarded.[ch]            blocks with a guard page, and their quarantine
  *     signals.c               the handler of SIGSEGV, which runs before the program's own
  *     violation.[ch]          what a finding means, and whether the process ends
+ *     shadow.[ch], checked.c  the shadow for compiled-in checks (checks/), and the checks that fail
  *     survived.c              the findings after which the program has gone on
  *     noted.c, usage.c        the blocks that an apply has handled; the memory in use
  *     region.[ch]             address space, size classes and the table of callers
@@ -40,6 +41,7 @@
 #include "guard/heap/cache.h"
 #include "guard/heap/guarded.h"
 #include "guard/heap/mitigate.h"
+#include "guard/heap/shadow.h"
 #include "guard/heap/violation.h"
 
 #pragma GCC visibility push(hidden)

@@ -249,6 +249,8 @@ static void read_test_switches(void)
     rguard__heap_settings.off.sample = RGUARD_TEST_OFF("heap_sample");
     rguard__heap_settings.off.holds = RGUARD_TEST_OFF("heap_holds");
     rguard__heap_settings.off.holds_engine = RGUARD_TEST_OFF("heap_holds_engine");
+    rguard__heap_settings.off.checks = RGUARD_TEST_OFF("heap_checks");
+    rguard__heap_settings.off.updates = RGUARD_TEST_OFF("heap_updates");
     rguard__heap_settings.off.grows = RGUARD_TEST_OFF("heap_grows");
 }
 
@@ -333,6 +335,7 @@ __attribute__((constructor(102))) static void start(void)
 __attribute__((destructor)) static void finish(void)
 {
     rguard__survived_print();
+    rguard__checked_verify();
     if (is_verbose) {
         rguard__heap_warn_if_unguarded();
     }

@@ -71,6 +71,7 @@ RGUARD__HOT void *occupy(struct rguard__heap_slot slot, uint32_t class_, size_t 
         zero_slot(slot.start, size);
     }
     write_pattern(slot.start, len, size);
+    rguard__shadow_slot(slot.start, len, size);
     RGUARD__STORE(*slot.tag, tag);
     return slot.start;
 }
@@ -352,6 +353,7 @@ RGUARD__HOT void release_plainly(void *p, const char *what, uintptr_t caller)
     const uint32_t class_ = live_slot(p, &slot, what, caller);
     const uint64_t tag = (uint32_t)*slot.tag;
     verify_edges(p, rguard__tag_len(tag, class_), class_, caller);
+    rguard__shadow_slot(p, 0, rguard__size_classes[class_].size);
     RGUARD__STORE(*slot.tag, (tag & ~RGUARD__TAG_LIVE) | RGUARD__TAG_FREED |
                                  (uint64_t)rguard__site_of(caller) << RGUARD__TAG_FREER_SHIFT |
                                  rguard__checksum(p, rguard__size_classes[class_].size));
@@ -424,6 +426,7 @@ static bool resize_in_place(uint8_t *p, size_t len, size_t *old_len, uintptr_t c
         rguard__libc_set(p + *old_len, 0, len - *old_len, SIZE_MAX);
     }
     write_pattern(p, len, size);
+    rguard__shadow_slot(p, len, size);
     RGUARD__STORE(*slot.tag, tag);
     return true;
 }

@@ -101,8 +101,10 @@ static uint32_t take_from(struct rguard__slab *s, uint32_t class_, struct rguard
         uint8_t *const start = slots + i * c->size;
         if (i == 0) {
             rguard__pattern_fill(start - RGUARD__GAP, start);
+            rguard__shadow_slot(memory_of(s), 0, c->first);
         }
         rguard__pattern_fill(start + c->size - RGUARD__GAP, start + c->size);
+        rguard__shadow_slot(start, 0, c->size);
         RGUARD__STORE(s->n_used, s->n_used + 1);
         out[taken++] = (struct rguard__heap_slot){start, &s->tags[i]};
     }
@@ -219,6 +221,7 @@ static void clear_slab(struct rguard__slab *s, bool release)
     s->n_free = s->first_free = 0;
     RGUARD__STORE(s->is_excused, false);
     if (release) {
+        rguard__shadow_clear(memory, memory + RGUARD__UNIT, true);
         const uintptr_t from = rguard__page_align((uintptr_t)s->tags);
         (void)rguard__discard((void *)from, ((uintptr_t)(s + 1) - from) & ~(rguard__page - 1));
     }

@@ -91,7 +91,9 @@ size_t rguard__heap_bad_read(const void *p, size_t len, const char *what, uintpt
     if (!may_go_on(&v, b) || (b.span != NULL && !rguard__guarded_open(rguard__span_at(p)))) {
         die(&v);
     }
-    rguard__survived_add(&v);
+    if (!rguard__checked_has_reported(p, len)) {
+        rguard__survived_add(&v);
+    }
     errno = saved_errno;
     const size_t offset = (uintptr_t)p - (uintptr_t)b.start;
     return grown > 0 ? grown : b.start != NULL && offset <= b.len ? b.len - offset : SIZE_MAX;
@@ -447,8 +449,9 @@ static void die(struct rguard_violation *v)
     const bool swept = rguard__heap_sweeping &&
                        !rguard__apply_has_handled((uint8_t *)(uintptr_t)v->address - v->offset);
     rguard__heap_sweeping = false;
+    const uintptr_t fp = rguard__checked_blame(v) || fatal == NULL ? 0 : frame_of(v->pc);
     if (fatal != NULL) {
-        fatal(v, frame_of(v->pc), swept);
+        fatal(v, fp, swept);
     }
     report_once(v);
     abort();

@@ -62,8 +62,9 @@ static const char *piece_name(const struct rguard_violation *v)
  * write. */
 static bool found_later(const struct rguard_violation *v)
 {
-    return v->signo == 0 && (v->kind == RGUARD_V_CANARY || v->kind == RGUARD_V_MAGIC ||
-                             (v->kind == RGUARD_V_USE_AFTER_FREE && v->what[0] == '\0'));
+    return v->signo == 0 && !rguard__is_update(v) &&
+           (v->kind == RGUARD_V_CANARY || v->kind == RGUARD_V_MAGIC ||
+            (v->kind == RGUARD_V_USE_AFTER_FREE && v->what[0] == '\0'));
 }
 
 static const char *access_name(const struct rguard_violation *v)
@@ -181,7 +182,8 @@ static void put_head(struct rguard__text *t, const struct rguard_violation *v)
     const char *event = event_words(v);
     const bool has_block = in_heap(v) && (v->offset != 0 || v->slot_offset != 0);
     const bool is_survived = in_heap(v) && v->class_ == RGUARD_CLASS_NONE;
-    const bool is_refused = in_heap(v) && !is_survived && v->kind != RGUARD_V_IO;
+    const bool is_refused =
+        in_heap(v) && !is_survived && v->kind != RGUARD_V_IO && !rguard__is_update(v);
     rguard__put(t, "raftguard: %s: ", rguard_violation_kind_name(v->kind));
     if (v->what[0] != '\0') {
         rguard__put(t, "%.*s%s: ", (int)sizeof v->what, v->what, is_refused ? " refused" : "");

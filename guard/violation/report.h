@@ -5,6 +5,15 @@
 /* The report of a fatal violation, for a person to read. */
 #include <raftguard/guard.h>
 
+/* A violation's field `what` has this word if checked code has read a byte that it must not use, and has
+ * then written it. The heap finds that write later, and fills in the stack of the read. */
+#define RGUARD__UPDATE "update"
+
+static inline bool rguard__is_update(const struct rguard_violation *v)
+{
+    return __builtin_memcmp(v->what, RGUARD__UPDATE, sizeof RGUARD__UPDATE) == 0;
+}
+
 /* Returns true if @v is an access through a null pointer, or to a member of what that points to.
  * The kind of such a violation is RGUARD_V_WILD. A signal handler may call this. */
 bool rguard__is_null_dereference(const struct rguard_violation *v);
