@@ -401,7 +401,7 @@ static int open_all(struct program *p, const struct kv_settings *set, char *errm
         return rc;
     }
     kv_server_attach(p->server, p->ops, p->backend);
-    kv_http_show_server(p->server);
+    kv_http_show_server(p->server, kv_server_metrics);
     return 0;
 }
 

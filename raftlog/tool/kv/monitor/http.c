@@ -9,7 +9,6 @@
 
 #include "monitor.h"
 #include "raftlog/tool/common/address.h"
-#include "raftlog/tool/kv/server/server.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -41,6 +40,7 @@ static struct
     struct MHD_Daemon *daemon;
     rguard_replica *replica;
     const struct kv_server *server;
+    kv_metrics_fn *server_metrics;
     uv_tcp_t listener;
     uv_timer_t accept, due, answers;
     uv_poll_t poll;
@@ -78,7 +78,9 @@ static enum MHD_Result metrics(struct MHD_Connection *c)
                          "# TYPE raftguard_dropped_events_total counter\n"
                          "raftguard_dropped_events_total %" PRIu64 "\n",
                          kv_events_dropped());
-    at += kv_server_metrics(http.server, page + at, sizeof page - at);
+    if (http.server != NULL) {
+        at += http.server_metrics(http.server, page + at, sizeof page - at);
+    }
     int n = rguard_replica_metrics(http.replica, page + at, sizeof page - at);
     if (n < 0 || at + (size_t)n >= sizeof page) {
         return reply(c, MHD_HTTP_INTERNAL_SERVER_ERROR, "no metrics\n");
@@ -294,9 +296,10 @@ void kv_http_show(rguard_replica *replica)
     http.replica = replica;
 }
 
-void kv_http_show_server(const struct kv_server *server)
+void kv_http_show_server(const struct kv_server *server, kv_metrics_fn *writer)
 {
     http.server = server;
+    http.server_metrics = writer;
 }
 
 void kv_http_close(void)

@@ -15,9 +15,11 @@ const char *kv_http_open(uv_loop_t *loop, const char *address);
 
 /* Sets the replica that the pages report on. It is NULL while the node starts or closes. */
 void kv_http_show(rguard_replica *replica);
-/* Sets the client port whose metrics are added. It must last until kv_http_close(). */
+/* Sets the client port whose metrics are added, and the function that writes them and returns their
+ * length. The port must last until kv_http_close(). */
 struct kv_server;
-void kv_http_show_server(const struct kv_server *server);
+typedef size_t kv_metrics_fn(const struct kv_server *server, char *buf, size_t cap);
+void kv_http_show_server(const struct kv_server *server, kv_metrics_fn *writer);
 void kv_http_close(void);
 
 /* ---- monitor/events.c: JSON lines in a file -------------------------------------------------- */

@@ -99,17 +99,6 @@ void kv_auth_cancel(struct client *c)
     }
 }
 
-void kv_auth_use(struct kv_server *s, struct kv_users *users)
-{
-    free(s->auth.users);
-    s->auth.users = users;
-    for (struct client *c = s->clients; c != NULL; c = c->next) {
-        if (c->user.right != KV_MAY_NOTHING && kv_users_same(users, &c->user) == NULL) {
-            kv_client_dismiss(c);
-        }
-    }
-}
-
 /* ---- one attempt after the other ------------------------------------------------------------- */
 
 /* Returns where the serial number of the last failed login from the host of @c is kept. */
@@ -167,7 +156,7 @@ static void on_checked(uv_work_t *work, int status)
     s->auth.hashing = NULL;
     conclude(a);
     check_next(s);
-    kv_server_end_if_empty(s);
+    s->end_if_empty(s);
 }
 
 /* Returns the waiting attempt whose host has not failed for longest. The oldest connection wins a

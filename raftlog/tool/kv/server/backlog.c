@@ -53,18 +53,15 @@ static void drop_input(struct client *c)
     }
 }
 
-static void give_up(struct client *c)
+static void give_up(struct client *c, struct resp_out *refusal)
 {
-    struct resp_out reply = {0};
-    resp_error(&reply,
+    resp_error(refusal,
                "OOM clients have sent %zu MiB without reading their replies; this command and "
                "those after it were not carried out",
                MAX_BACKLOG >> 20);
     kv_client_warn(c, "is closed: ", "its pipeline is too long, and it does not read its replies");
     drop_input(c);
     kv_backlog_free(c);
-    kv_client_dismiss(c);
-    kv_queue_reply(c, &reply);
 }
 
 static bool add_chunk(struct client *c)
@@ -82,18 +79,18 @@ static bool add_chunk(struct client *c)
     return true;
 }
 
-void kv_backlog_add(struct client *c, const char *bytes, size_t len)
+bool kv_backlog_add(struct client *c, const char *bytes, size_t len, struct resp_out *refusal)
 {
     struct backlog *b = &c->backlog;
     RGUARD_ASSERT(len <= CHUNK_BYTES);
     if (c->ignores_input) {
         drop_input(c);
-        return;
+        return true;
     }
     const bool fits = b->first != NULL && b->last->len + len <= CHUNK_BYTES;
     if (!fits && ((is_full(c->server) && kv_stalled_ms(c) >= GIVE_UP_MS) || !add_chunk(c))) {
-        give_up(c);
-        return;
+        give_up(c, refusal);
+        return false;
     }
     memcpy(b->last->bytes + b->last->len, bytes, len);
     b->last->len += len;
@@ -101,6 +98,7 @@ void kv_backlog_add(struct client *c, const char *bytes, size_t len)
         c->reading = false; /* Libuv would go on reading before the client is served. */
         (void)uv_read_stop((uv_stream_t *)&c->tcp);
     }
+    return true;
 }
 
 static void drop_first(struct client *c)

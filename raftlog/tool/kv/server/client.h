@@ -218,6 +218,9 @@ struct kv_server
     bool local_only;
     struct preauth preauth;
     struct auth auth;
+    /* These two lead up to socket.c and server.c, which know all parts of a client and of the server. The first does the work of kv_client_close(). The second closes the server's handles, once it has stopped and its backend and all clients are gone. */
+    void (*close_socket)(struct client *c);
+    void (*end_if_empty)(struct kv_server *s);
     void (*closed)(void *user);
     void *user;
 };
@@ -258,9 +261,6 @@ struct server_command
     void (*run)(struct call *call);
 };
 
-/* Closes the server's handles, once it has stopped and its backend and all clients are gone. */
-void kv_server_end_if_empty(struct kv_server *s);
-
 /* Adds a client whose socket is yet to be accepted. Returns NULL if there is no memory. */
 struct client *kv_client_new(struct kv_server *s);
 
@@ -290,6 +290,12 @@ void kv_client_dismiss(struct client *c);
 
 /* Closes the connection now, and drops its unsent replies. */
 void kv_client_close(struct client *c);
+
+/* Does the work of kv_client_close(). Call that instead. */
+void kv_socket_close(struct client *c);
+
+/* Frees @c if its socket has closed, and no callback is outstanding. */
+void kv_client_free_if_unused(struct client *c);
 
 /* Parses and starts the requests of @c, until the input ends or one has to wait. */
 void kv_dispatch(struct client *c);
@@ -382,8 +388,8 @@ size_t kv_replies_share(const struct kv_server *s);
 /* Returns whether @c should be read although none of its requests may be parsed now. */
 bool kv_backlog_wanted(const struct client *c);
 
-/* Keeps bytes that were read ahead, or ends the connection with an error if they are too many. */
-void kv_backlog_add(struct client *c, const char *bytes, size_t len);
+/* Keeps bytes that were read ahead. If they are too many, it drops the backlog, writes the connection's last reply to @refusal, and returns false. */
+bool kv_backlog_add(struct client *c, const char *bytes, size_t len, struct resp_out *refusal);
 
 /* Passes the oldest chunk of the backlog to kv_client_take(). There must be one. */
 void kv_backlog_feed(struct client *c);
@@ -410,8 +416,8 @@ void kv_preauth_leave(struct client *c);
 /* Closes the oldest connection that has not logged in. Returns false if there is none. */
 bool kv_preauth_evict(struct kv_server *s);
 
-/* Serves @c like kv_client_serve() if the budget allows it, and otherwise at a later tick. */
-void kv_preauth_serve(struct client *c);
+/* Calls @serve if the budget allows it, and otherwise at a later tick. */
+void kv_preauth_serve(struct client *c, void (*serve)(struct client *c));
 
 /* Logs a warning about @c, unless one about any client was logged in the last 5 seconds. */
 void kv_client_warn(const struct client *c, const char *what, const char *detail);
@@ -427,9 +433,6 @@ void kv_auth_begin(struct client *c, struct kv_slice name, struct kv_slice passw
 
 /* Drops the pending login of @c, unless its password is already being hashed. */
 void kv_auth_cancel(struct client *c);
-
-/* Takes over a new list of @users, and dismisses the clients whose user has changed or gone. */
-void kv_auth_use(struct kv_server *s, struct kv_users *users);
 
 /* These two begin and cease to follow changes of the certificate and the users (credentials.c). */
 void kv_credentials_start(struct kv_server *s);

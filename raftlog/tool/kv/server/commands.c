@@ -6,7 +6,6 @@
 #include "client.h"
 
 #include <ctype.h>
-#include <errno.h>
 #include <string.h>
 
 static void serve_command(struct call *call);
@@ -58,48 +57,6 @@ const struct kv_command *kv_public_command(struct kv_slice name)
 {
     const struct kv_command *c = kv_command_find(name);
     return c != NULL && c->traits != KV_INTERNAL ? c : NULL;
-}
-
-bool kv_is_subcommand(const struct call *call, const char *subcommand, unsigned argc)
-{
-    return call->argc == argc && kv_is_word(call->argv[1], subcommand);
-}
-
-void kv_run_server_command(struct call *call)
-{
-    struct resp_out *out = call->out;
-    const size_t at = out->len;
-    call->server_command->run(call);
-    const size_t len = out->len - at;
-    if (call->server_command->timing != NO_EFFECT) {
-        return; /* Only a command without an effect can have a large reply. */
-    }
-    out->len = at;
-    if (kv_replies_fit(call->client, len)) {
-        out->len += len;
-    } else {
-        kv_reply_failure(call->ctx, (struct kv_failure){.status = -ENOBUFS}, out);
-    }
-}
-
-/* Redis names the command in lower case. Scripts match the upper case of the commands that release
- * 0.1 had, and of those that operators use (see hello.c). */
-void kv_reply_call_arity(const struct call *call, const char *name)
-{
-    static const char *const upper[] = {"GET",    "SET",  "DEL",   "EXISTS", "DBSIZE",
-                                        "PING",   "ECHO", "ROLE",  "CONFIG", "CLIENT",
-                                        "SELECT", "AUTH", "MEMBER"};
-    bool kept = false;
-    for (size_t i = 0; i < sizeof upper / sizeof *upper && !call->client->modern; i++) {
-        kept |= strcmp(name, upper[i]) == 0;
-    }
-    kv_reply_arity(kept ? name : kv_lower(name), call->out);
-}
-
-void kv_reply_no_subcommand(const struct call *call)
-{
-    resp_error(call->out, "ERR unknown subcommand or wrong number of arguments for '%.*s'",
-               KV_QUOTED(call->argv[1]));
 }
 
 /* ---- COMMAND --------------------------------------------------------------------------------- */

@@ -48,10 +48,18 @@ static int load_users(const char *const *paths, uint64_t arg, void **loaded, cha
     return *loaded != NULL ? 0 : -EINVAL;
 }
 
+/* Takes over the new list of users, and dismisses the clients whose user has changed or gone. */
 static int use_users(void *user, void *loaded, bool asked, char *errmsg, size_t cap)
 {
+    struct kv_server *s = user;
     (void)asked, (void)errmsg, (void)cap;
-    kv_auth_use(user, loaded);
+    free(s->auth.users);
+    s->auth.users = loaded;
+    for (struct client *c = s->clients; c != NULL; c = c->next) {
+        if (c->user.right != KV_MAY_NOTHING && kv_users_same(loaded, &c->user) == NULL) {
+            kv_client_dismiss(c);
+        }
+    }
     return 0;
 }
 

@@ -76,7 +76,7 @@ static uint64_t processor_ns(void)
     return (uint64_t)used.tv_sec * 1000000000 + (uint64_t)used.tv_nsec;
 }
 
-void kv_preauth_serve(struct client *c)
+void kv_preauth_serve(struct client *c, void (*serve)(struct client *c))
 {
     struct preauth *preauth = &c->server->preauth;
     if (c->pending.bytes > MAX_BYTES) {
@@ -87,7 +87,7 @@ void kv_preauth_serve(struct client *c)
     c->pending.deferred = preauth->spent_ns >= SHARE_NS;
     if (!c->pending.deferred) {
         uint64_t start = processor_ns();
-        kv_client_serve(c);
+        serve(c);
         preauth->spent_ns += processor_ns() - start;
     }
 }

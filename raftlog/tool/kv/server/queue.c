@@ -58,6 +58,7 @@ struct op
     uint64_t failing; /* This is kv_failure.entry, if the command has failed. */
     union
     {
+        const struct server_command *server_command;
         struct
         {
             struct op *after;    /* This is the next read that waits for the same barrier. */
@@ -212,15 +213,20 @@ void kv_queue_server_command(struct call *call)
 {
     struct client *c = call->client;
     kv_encode(&c->server->scratch, 0, call->argv, call->argc);
-    enqueue(c, new_op(c, SERVER_COMMAND, &c->server->scratch));
+    struct op *op = new_op(c, SERVER_COMMAND, &c->server->scratch);
+    if (op != NULL) {
+        op->server_command = call->server_command;
+    }
+    enqueue(c, op);
 }
 
-static void answer_server_command(struct client *c, const char *words)
+static void answer_server_command(struct client *c, const struct op *op)
 {
+    const char *words = op->bytes;
     struct kv_server *s = c->server;
     struct call call = {.client = c, .ctx = &s->ctx, .argv = s->argv, .out = &c->out};
     call.argc = kv_step_read(&words, call.argv);
-    call.server_command = kv_server_command_find(call.argv[0]);
+    call.server_command = op->server_command;
     kv_run_server_command(&call);
 }
 
@@ -644,7 +650,7 @@ void kv_queue_answer(struct client *c)
         if (op->kind == WRITE) {
             answer_write(c, op, &term);
         } else if (op->kind == SERVER_COMMAND) {
-            answer_server_command(c, op->bytes);
+            answer_server_command(c, op);
         } else if (op->kind == REPLY) {
             resp_raw(&c->out, op->bytes, op->len);
         }

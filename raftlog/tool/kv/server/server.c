@@ -28,6 +28,7 @@
 #define NEEDED "off loopback, clients need --client-cert, --client-key and --users"
 
 static void on_connection(uv_stream_t *stream, int status);
+static void end_if_empty(struct kv_server *s);
 static void on_turn(uv_prepare_t *turn);
 static void on_handle_closed(uv_handle_t *handle);
 
@@ -127,6 +128,8 @@ int kv_server_open(const struct kv_server_options *options, struct kv_server **o
                                  .shutdown = options->shutdown,
                                  .user = options->user};
     s->loop = options->loop;
+    s->close_socket = kv_socket_close;
+    s->end_if_empty = end_if_empty;
     s->max_clients = options->max_clients != 0 ? options->max_clients : MAX_CLIENTS;
     uv_tcp_init(s->loop, &s->listener);
     uv_prepare_init(s->loop, &s->turn);
@@ -182,7 +185,7 @@ void kv_server_stop(struct kv_server *s)
     }
 }
 
-void kv_server_end_if_empty(struct kv_server *s)
+static void end_if_empty(struct kv_server *s)
 {
     if (s->ctx.backend == NULL && s->stopped && s->clients == NULL && s->auth.hashing == NULL &&
         !uv_is_closing((uv_handle_t *)&s->turn)) {
@@ -210,7 +213,7 @@ void kv_server_close(struct kv_server *s, void (*cb)(void *user), void *user)
     s->user = user;
     s->ctx.backend = NULL;
     uv_timer_start(&s->linger, on_linger, LINGER_MS, 0);
-    kv_server_end_if_empty(s);
+    end_if_empty(s);
 }
 
 static void on_handle_closed(uv_handle_t *handle)
@@ -239,7 +242,7 @@ static void on_turn(uv_prepare_t *turn)
         s->scheduled = c->next_scheduled;
         c->scheduled = false;
         if (c->unauthenticated) {
-            kv_preauth_serve(c);
+            kv_preauth_serve(c, kv_client_serve);
         } else {
             kv_client_serve(c);
         }
