@@ -15,8 +15,8 @@ static int set_up(void **state)
     (void)state;
     sh_make_dir(dir, sizeof dir);
     return sh_run(
-        "cp -r guard failpoints wal raftlog tests/lib/arrows.py %s && cp -rs "
-        "\"$RGUARD_BIN\"/../obj %s",
+        "cp -r guard failpoints wal raftlog examples tests/lib/arrows.py %s && cd %s && "
+        "mkdir build && cp -rs \"$RGUARD_BIN\"/../obj \"$RGUARD_BIN\"/../include build",
         dir, dir);
 }
 
@@ -28,13 +28,13 @@ static int tear_down(void **state)
 
 static int lint(void)
 {
-    return sh_run("cd %s && python3 arrows.py obj", dir);
+    return sh_run("cd %s && python3 arrows.py", dir);
 }
 
 static void plant_call(const char *module, const char *name, const char *callee)
 {
     sh_exited(sh_run("cd %s && f=%s/%s && echo 'void %s(void); void %s(void) { %s(); }' >$f.c && "
-                     "gcc -c $f.c -o obj/$f.o",
+                     "gcc -c $f.c -o build/obj/$f.o",
                      dir, module, name, callee, name, callee),
               0);
 }
@@ -43,15 +43,44 @@ static void an_include_upwards_in_each_module(void **state)
 {
     (void)state;
     sh_exited(lint(), 0);
-    sh_exited(sh_run("cd %s && for top in guard/heap failpoints/tool wal/shared raftlog/tool; do "
+    sh_exited(sh_run("cd %s && for top in guard/heap failpoints/tool wal/shared raftlog/tool "
+                     "raftlog/tool/kv raftlog/tool/kv/server; do "
                      "touch $top/top.h; for module in ${top%%/*}/*/; do "
-                     "case $module in $top/|*/chaos/) continue; esac; "
+                     "case $module in $top/|*/chaos/|*/bindings/) continue; esac; "
                      "echo \"#include <$top/top.h>\" >${module}planted.h; done; done; "
-                     "ls */*/planted.h | sort >planted && test -s planted && "
-                     "python3 arrows.py obj 2>&1 | sed 's/^lint: //; s/: must not know.*//' | sort "
+                     "find * -name planted.h | sort >planted && test -s planted && "
+                     "python3 arrows.py 2>&1 | sed 's/^lint: //; s/: must not know.*//' | sort "
                      "| diff planted -",
                      dir),
               0);
+}
+
+/* Requires that the lint says @words once @file has @line. */
+static void finds(const char *file, const char *line, const char *words)
+{
+    sh_exited(sh_run("cd %s && mkdir -p $(dirname %s) && echo '%s' >%s", dir, file, line, file), 0);
+    sh_exited(lint(), 1);
+    sh_printed(words);
+    sh_exited(sh_run("rm %s/%s", dir, file), 0);
+}
+
+static void examples_and_bindings_know_only_installed_headers(void **state)
+{
+    (void)state;
+    finds("examples/new/a.c", "#include \"guard/support/words.h\"",
+          "new/a.c: must not know guard/");
+    finds("raftlog/bindings/rust/a.h", "#include \"wal/log/log.h\"", "a.h: must not know wal/");
+    finds("examples/a.cpp", "#include <raftguard/words.h>", "words.h>, which is not installed");
+}
+
+static void a_file_in_the_wrong_place(void **state)
+{
+    (void)state;
+    finds("wal/a.c", "", "wal/a.c: lies at the top of a layer");
+    finds("wal/a.h", "void rguard__a(void);", "wal/a.h: is installed, and uses a private name");
+    finds("raftlog/tool/kv/new/a.h", "", "new/a.h: lies in no module");
+    finds("wal/log/new/a.h", "", "new/a.h: lies in no module");
+    finds("new/a.rs", "", "new/a.rs: lies in no module");
 }
 
 static void a_call_sideways_without_a_header(void **state)
@@ -79,6 +108,9 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test_setup_teardown(an_include_upwards_in_each_module, set_up, tear_down),
+        cmocka_unit_test_setup_teardown(examples_and_bindings_know_only_installed_headers, set_up,
+                                        tear_down),
+        cmocka_unit_test_setup_teardown(a_file_in_the_wrong_place, set_up, tear_down),
         cmocka_unit_test_setup_teardown(a_call_sideways_without_a_header, set_up, tear_down),
         cmocka_unit_test_setup_teardown(a_circle_of_four, set_up, tear_down),
     };

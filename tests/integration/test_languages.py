@@ -34,8 +34,9 @@ class Languages(ClusterTest):
         needs("cargo")
         for folder in "examples/rust", "raftlog/bindings/rust":
             shutil.copytree(TREE / folder, folder, ignore=shutil.ignore_patterns("target", "Cargo.lock"))
-        self.shell("cd examples/rust && mkdir src/bin && cp $TREE/tests/integration/wrapper.rs src/bin && RUSTFLAGS=-Dwarnings "
-                   f"RAFTGUARD_LIB_DIR={LIB} cargo build --offline --target-dir target --bin {program}")
+        self.shell("cd examples/rust && mkdir src/bin && cp $TREE/tests/integration/wrapper.rs src/bin && "
+                   f"RUSTFLAGS=-Dwarnings RAFTGUARD_LIB_DIR={LIB} cargo build --offline --target-dir target "
+                   f"--bin {program}")
         return f"examples/rust/target/debug/{program}"
 
     def test_the_maps_in_cpp_and_rust_form_one_cluster(self):

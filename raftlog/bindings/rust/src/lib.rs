@@ -6,6 +6,9 @@
 //! Rust's default allocator and all C libraries use the guarded heap. A memory fault in `unsafe`
 //! code or in C restarts the process in place, so nothing ever jumps over a destructor.
 
+// Clippy 1.63 takes the constant inside `thread_local!` for a mistake.
+#![allow(clippy::declare_interior_mutable_const)]
+
 mod sys;
 
 use std::ffi::{CStr, CString, OsStr};
