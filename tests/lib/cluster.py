@@ -39,7 +39,7 @@ PLAIN_BIN = Path(os.environ.get("RGUARD_BIN", "build/bin")).resolve()
 RELEASES = Path(os.environ.get("RGUARD_RELEASES", "build")).resolve()
 PATIENCE = 30  # seconds
 # These ports lie below those that the kernel gives to outgoing connections, so a node that restarts finds its own free.
-PORTS = iter(random.sample(range(20000, 30000), 10000))
+PORTS = itertools.cycle(random.sample(range(20000, 30000), 10000))
 
 # Options of rguard-kv. The files that they name are made by ClusterTest.
 TLS = "--client-cert node.pem --client-key node.key"
@@ -83,9 +83,11 @@ def libraft():
 
 
 def free_port(host="127.0.0.1"):
-    """Returns a port that nobody listens on, and never the same one twice."""
-    for port in PORTS:
-        with contextlib.suppress(OSError), socket.create_server((host, port)):
+    """Returns a port that is free for TCP and UDP, and that none of the last few thousand calls has returned."""
+    for port in itertools.islice(PORTS, 10000):
+        with contextlib.suppress(OSError), socket.create_server((host, port)), \
+                socket.socket(type=socket.SOCK_DGRAM) as udp:
+            udp.bind((host, port))
             return port
 
 

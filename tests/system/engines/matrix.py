@@ -5,6 +5,7 @@ import platform
 import re
 import signal
 import subprocess
+import sys
 import tempfile
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
@@ -12,7 +13,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TypeVar
 
-from ports import free_port
+sys.path.append(str(Path(__file__).resolve().parents[2] / "lib"))
+from cluster import free_port  # noqa: E402
 
 ENGINES = {"map": "std::map", "sqlite": "SQLite", "rocksdb": "RocksDB"}
 ALLOCATORS = {"glibc": "glibc", "scudo": "Scudo", "asan": "ASan", "ours": "guarded heap", "thorough": "thorough"}

@@ -26,7 +26,8 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import TypeVar
 
-from ports import free_port
+sys.path.append(str(Path(__file__).resolve().parents[2] / "lib"))
+from cluster import free_port  # noqa: E402
 
 T = TypeVar("T")
 PATIENCE = 60  # seconds
