@@ -79,6 +79,20 @@ class Runner(Build):
         for words in "some.py:T.test_1: no moon", "no sun", "no stars":
             self.assertIn(words, said)
 
+    def test_a_skip_in_c_is_named_with_its_program(self):
+        self.launcher("test_c", r"printf 'ok 1 - a\n# no moon\nnot ok 2 # SKIP b, on ext4\nok 3 # SKIP c\n'")
+        self.assertIn("     skipped: test_c:b, on ext4: no moon\n     skipped: test_c:c\n", self.make_test()[1])
+
+    def test_only_a_skip_with_a_reason_is_expected(self):
+        def judge(expected):
+            (self.build / "expected").write_text(expected)
+            return run("bash", "tests/lib/skips.sh", self.build / "expected", self.build / "skipped")
+        (self.build / "skipped").write_text("tests: a.py:T.test_0: no moon\nthreads: b:c: no [sun]*(s)?\n")
+        code, said = judge("# It is day.\n*: no moon\n")
+        self.assertEqual((code, said.splitlines()[-1]), (1, "2 skipped, 1 of them unexpected"), said)
+        self.assertEqual(judge("# It is day.\n*: no moon\n" + said.split("\n\n")[1])[0], 0)
+        self.assertEqual(judge("# It is day.\n\n*\n"), (1, f"{self.build}/expected gives no reason for: *\n"))
+
     def test_a_script_fails_with_a_failing_case_or_with_none(self):
         self.script("red", "self.skipTest('no moon')", "self.fail('at last')")
         self.script("empty")

@@ -54,8 +54,11 @@ count() { # NAME EXIT-CODE
     else
         echo "ok   $name: $ok tests, $((SECONDS - began[$name])) s"
     fi
-    # What a test says right before it is skipped is why.
-    awk '/# SKIP/ { print "     skipped: " $NF (why == "" ? "" : ": " why) }
+    # What a test says right before it is skipped is why. A test in Python names its file itself.
+    awk -v program="${name#*/}" '
+        sub(/^(not )?ok .*# SKIP /, "") {
+            print "     skipped: " (/\.py:/ ? "" : program ":") $0 (why == "" ? "" : ": " why); why = ""; next
+        }
         { sub(/^# /, ""); why = /^(not )?ok |^1\.\./ ? "" : $0 }' "$log"
 }
 

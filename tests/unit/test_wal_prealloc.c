@@ -387,9 +387,11 @@ static void a_full_disk_is_reported_as_such(void **state)
 {
     assert_int_equal(in_child(full_by_limit, *state), 0);
     int rc = in_child(full_tmpfs, *state);
-    if (rc != 77) {
-        assert_int_equal(rc, 0);
+    if (rc == 77) {
+        print_message("this machine allows no mount namespace\n");
+        skip();
     }
+    assert_int_equal(rc, 0);
 }
 
 static off_t spare_bytes_after(const struct fixture *f, rguard_wal *w, uint64_t from, uint64_t to)

@@ -17,7 +17,7 @@ apart=(unshare --mount)
 # shellcheck disable=SC2016 # for the inner shell
 apart+=(sh -c 'mount -t tmpfs -o ro none "$0" && test ! -e "$0/Makefile" && exec "$@"' "$tree")
 if ! why=$("${apart[@]}" true 2>&1); then
-    echo "SKIP hiding the checkout, which takes a mount namespace: $why"
+    echo "     skipped: hiding the checkout: it takes a mount namespace: $why"
     apart=()
 fi
 
