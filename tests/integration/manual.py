@@ -15,7 +15,8 @@ commands: the blocks of a page run as one script under `sh -e`, in a temporary s
     ```c FILE       is appended to FILE, for a command to compile
 
 page: the same for one page. `commands` leaves out the pages that are written for an installation. `make install-check`
-gives their installed copies to `page`, which runs them in an empty folder.
+gives their installed copies to `page`, which runs them in an empty folder. It also leaves out the page that needs
+Debian's dqlite or cowsql, which has a test of its own.
 
 machines: the same for the pages that use ssh, which `commands` leaves out. Only tests/system/hosts runs these.
 
@@ -41,6 +42,7 @@ FOLDERS = "asan-ci docs examples failpoints guard raftlog tests wal".split()
 FILES = [file for folder in FOLDERS for file in sorted(Path(folder).rglob("*"))]
 PAGES = [Path("README.md"), Path("CHANGELOG.md"), *(file for file in FILES if file.suffix == ".md")]
 INSTALLED = [Path(f"docs/testing/{name}.md") for name in ("failpoints", "chaos", "measuring-recovery", "sanitizers")]
+DQLITE = Path("docs/guide/raft-uv.md")
 BLOCK = re.compile(r"^```(.*?)\n(.*?)^```\n", re.M | re.S)
 LAYERS = "raftlog guard wal failpoints".split()  # in the order of the index of functions
 FUNCTIONS = Path("docs/reference/functions.md")
@@ -198,10 +200,8 @@ def uses_ssh(page):
     return any(kind == "sh" and re.search(r"\b(ssh|scp) ", body) for kind, body in BLOCK.findall(page.read_text()))
 
 
-def try_pages(shell="sh", machines=False, pages=tuple(page for page in PAGES if page not in INSTALLED)):
+def try_pages(shell="sh", machines=False, pages=tuple(page for page in PAGES if page not in (*INSTALLED, DQLITE))):
     for page in (page for page in pages if uses_ssh(page) == machines):
-        if os.environ.get("LIBRAFT") and "dqlite-demo" in page.read_text():
-            continue  # it runs on Debian's libraft only
         with tempfile.TemporaryDirectory(prefix="rguard-manual-") as folder, contextlib.ExitStack() as held:
             yield from (f"{page}: {finding}" for finding in try_page(page, shell, Path(folder), held))
 

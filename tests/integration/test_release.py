@@ -14,10 +14,9 @@ class Programs01(ClusterTest):
     EXAMPLE = None
 
     def compile(self, source):
-        if libraft() != "0.15":
-            self.skipTest("a program holds the struct raft of libraft 0.15")
         old = release(self.VERSION)
-        self.shell(f"mkdir data; cc -I{old}/include {source} -o program -L{old} -lraftguard -lraft -luv")
+        self.shell(f"mkdir data; cc -I{old}/include {source} -o program -L{old} "
+                   "${LIBRARY_PATH:+-L$LIBRARY_PATH} -lraftguard -lraft -luv")
         self.assertIn(f"{PLAIN_BIN.parent}/libraftguard.so.0", self.shell(f"{TODAY} ldd program"))
 
     def prints(self, *texts):
@@ -25,6 +24,8 @@ class Programs01(ClusterTest):
             self.assertIn(text, self.shell(f"{TODAY} timeout 60 ./program data"))
 
     def test_a_replica(self):
+        if self.VERSION == "0.1" and libraft() != "0.15":
+            self.skipTest("a program of 0.1 holds the struct raft of libraft 0.15")
         self.shell(f"sed s/9001/{free_port()}/ {release(self.EXAMPLE or self.VERSION)}/src/examples/dropin.c >dropin.c")
         self.compile("dropin.c")
         self.prints("success, sum 1\n", "success, sum 2\n")
