@@ -68,6 +68,16 @@ static void exported_records_make_the_same_log(void **state)
 }
 
 /* What was saved before a cut goes back behind it, in both forms. */
+static void an_export_is_private(void **state)
+{
+    (void)state;
+    expect(0, run("umask 0; $W fill $D --records 3; touch $D.old $D.old.part"));
+    expect(0, run("umask 0; $W export $D --out $D.new && $W export $D --binary --out $D.old"));
+    expect(0, run("stat -c %%a $D.new $D.old"));
+    assert_int_equal(count("600\n"), 2);
+    expect(0, run("rm -rf $D.*"));
+}
+
 static void what_was_exported_goes_back(void **state)
 {
     (void)state;
@@ -211,7 +221,8 @@ static void export_gives_what_verify_lists(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        T(exported_records_make_the_same_log), T(what_was_exported_goes_back),
+        T(exported_records_make_the_same_log), T(an_export_is_private),
+ T(what_was_exported_goes_back),
         T(import_takes_nothing_else),          T(export_says_what_it_cannot_give),
         T(export_into_what_is_there),          T(export_gives_what_is_intact),
         T(export_gives_what_verify_lists),

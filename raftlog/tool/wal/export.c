@@ -10,6 +10,7 @@
 #include <raftguard/crc32c.h>
 
 #include <errno.h>
+#include <fcntl.h>
 #include <inttypes.h>
 #include <limits.h>
 #include <stdio.h>
@@ -120,6 +121,19 @@ static int copy_to_device(rguard_wal *w, const struct tool_args *a, uint64_t fro
     return code;
 }
 
+/* Returns a new file that only its owner can read, or NULL with errno set. A file that has the name
+ * already is removed, since somebody else may have it open. */
+static FILE *create_private(const char *path)
+{
+    (void)unlink(path);
+    const int fd = open(path, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
+    FILE *file = fd >= 0 ? fdopen(fd, "w") : NULL;
+    if (fd >= 0 && file == NULL) {
+        (void)close(fd);
+    }
+    return file;
+}
+
 /* Writes to "FILE.part", and renames that to FILE once it is complete and synced. */
 static int copy_to_file(rguard_wal *w, const struct tool_args *a, uint64_t from, uint64_t to)
 {
@@ -134,7 +148,7 @@ static int copy_to_file(rguard_wal *w, const struct tool_args *a, uint64_t from,
     if (name == NULL || snprintf(part, sizeof part, "%s.part", name) >= (int)sizeof part) {
         return tool_complain(a->out, "name too long", CODE_IO);
     }
-    FILE *out = fopen(part, "we");
+    FILE *out = create_private(part);
     if (out == NULL) {
         return tool_complain(part, strerror(errno), CODE_IO);
     }
