@@ -103,6 +103,12 @@ class Input(ClusterTest):
         cluster.check()
         self.assertEqual((node.ask("SHUTDOWN"), node.process.wait()), ("", 0))
 
+    def test_the_body_of_an_http_request_is_not_run(self):
+        node = KvCluster(self, size=1).found().leader()
+        for head in b"POST / HTTP/1.0", b"PUT / HTTP/1.1\r\nAccept: */*\r\nhost:localhost":
+            self.assertRegex(converse(node, head + b"\r\n\r\nSET web page\r\n"), b"does not speak HTTP\r\n$")
+        self.assertEqual(node.ask("GET web"), "$-1")
+
     def test_a_client_that_does_not_read_costs_little(self):
         cluster = KvCluster(self, size=1).found()
         cluster.write(size=1 << 20)

@@ -20,6 +20,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <strings.h>
 
 #define READ_ROOM (16u << 10) /* The socket is offered at least this much space for a read. */
 /* A larger buffer that is nearly empty shrinks to this at the next read. */
@@ -341,6 +342,13 @@ static int64_t take_word(char **at, char *end)
     return length;
 }
 
+/* A web page can make a browser send an HTTP request to any port. The lines of its body would be
+ * commands, but one of these lines comes before them. */
+static bool is_http(const char *line, size_t len)
+{
+    return len >= 5 && (strncasecmp(line, "POST ", 5) == 0 || strncasecmp(line, "Host:", 5) == 0);
+}
+
 static int next_inline(struct resp_parser *p)
 {
     size_t end = 0;
@@ -349,6 +357,9 @@ static int next_inline(struct resp_parser *p)
         return status;
     }
     char *base = p->buf + p->start;
+    if (is_http(base, end)) {
+        return fail(p, "this port does not speak HTTP");
+    }
     char *s = base;
     while (status == RESP_REQUEST) {
         while (s < base + end && is_blank(*s)) {
