@@ -721,7 +721,11 @@ struct rguard_replica_info
     const char *state;
 };
 
-/* Describes the replica in as many bytes of @info as @info->size says.
+/* Describes the replica in as many bytes of @info as @info->size says. In C++ this function hides
+ * the name of the struct, so write `struct` there too:
+ *
+ *     struct rguard_replica_info info{};
+ *     info.size = sizeof info;
  *
  * Errors:  -EINVAL if that size is too small for any release.
  * Thread:  the loop's. */
