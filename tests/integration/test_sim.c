@@ -140,7 +140,7 @@ struct bug
 static void planted_bug(void **state)
 {
     const struct bug *b = *state;
-    if (shows_0_15_only(b->off, b->arguments)) {
+    if (shows_0_15_only(b->off)) {
         ONLY_WITH_0_15();
     }
     planted(b->off, b->arguments, b->code);

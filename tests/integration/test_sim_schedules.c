@@ -32,7 +32,7 @@ static int simulate(const char *off, const char *arguments)
 
 static void expect(int code, const char *off, const char *arguments)
 {
-    if (code != GREEN && shows_0_15_only(off, arguments)) {
+    if (code != GREEN && shows_0_15_only(off)) {
         return;
     }
     int got = simulate(off, arguments);
@@ -48,8 +48,9 @@ static void expect(int code, const char *off, const char *arguments)
 
 /* ---- named schedules --------------------------------------------------------------------------- */
 
-/* @bare, @cut: the verdict without any cure, and without this one; GREEN: it does not show there. */
-static void schedule(const char *name, unsigned seed, int bare, const char *off, int cut)
+/* The schedule passes, and ends with the verdict @cut once the cure @off is switched off. GREEN
+ * means that only a profile of found_by_chance() shows the defect without the cure. */
+static void schedule(const char *name, unsigned seed, const char *off, int cut)
 {
     char red[256], green[256];
     if (sh_is_out_of_focus(off)) {
@@ -61,11 +62,6 @@ static void schedule(const char *name, unsigned seed, int bare, const char *off,
                    "--schedule tests/sim/schedules/%s.sched --seed %u --seeds %u", name, seed,
                    GREEN_SEEDS);
     expect(GREEN, "", green);
-    if (bare != GREEN) {
-        (void)strcat(red, " --bare");
-        expect(bare, "", red);
-        *strstr(red, " --bare") = '\0';
-    }
     if (cut != GREEN) {
         expect(cut, off, red);
     }
@@ -74,57 +70,57 @@ static void schedule(const char *name, unsigned seed, int bare, const char *off,
 static void d1(void **state)
 {
     (void)state;
-    schedule("d1", 1, SAFETY, "d1", ANY);
+    schedule("d1", 1, "d1", ANY);
 }
 
 static void d2(void **state)
 {
     (void)state;
-    schedule("d2", 63, SAFETY, "", GREEN);
+    schedule("d2", 63, "", GREEN);
 }
 
 static void d8(void **state)
 {
     (void)state;
-    schedule("d8", 9, LIVENESS, "d8", LIVENESS);
+    schedule("d8", 9, "d8", LIVENESS);
 }
 
 static void d11(void **state)
 {
     (void)state;
-    schedule("figure8", 73, SAFETY, "", GREEN);
-    schedule("d11", 1, GREEN, "d11", SAFETY);
+    schedule("figure8", 73, "", GREEN);
+    schedule("d11", 1, "d11", SAFETY);
 }
 
 static void d13(void **state)
 {
     (void)state;
-    schedule("d13", 5, SAFETY, "d13", SAFETY);
+    schedule("d13", 5, "d13", SAFETY);
 }
 
 static void d14(void **state)
 {
     (void)state;
-    schedule("d14", 1, SAFETY, "", GREEN);
+    schedule("d14", 1, "", GREEN);
 }
 
 static void d15(void **state)
 {
     (void)state;
-    schedule("d15-restart", 67, SAFETY, "d15", SAFETY);
-    schedule("d15-snapshot", 2, CRASH, "d15", CRASH);
+    schedule("d15-restart", 67, "d15", SAFETY);
+    schedule("d15-snapshot", 2, "d15", CRASH);
 }
 
 static void d16(void **state)
 {
     (void)state;
-    schedule("d16", 1, SAFETY, "d16", SAFETY);
+    schedule("d16", 1, "d16", SAFETY);
 }
 
 static void d20(void **state)
 {
     (void)state;
-    schedule("d20", 1, SAFETY, "d20", SAFETY);
+    schedule("d20", 1, "d20", SAFETY);
 }
 
 /* From a leader's death to the first write there are three syncs in a row, and each overlap saves
@@ -165,7 +161,7 @@ static void found(const char *name, const char *off, int cut)
     }
     (void)snprintf(arguments, sizeof arguments, "--schedule tests/sim/schedules/%s.sched", name);
     expect(GREEN, "", arguments);
-    if (shows_0_15_only(off, arguments) || simulate(off, arguments) == cut) {
+    if (shows_0_15_only(off) || simulate(off, arguments) == cut) {
         return;
     }
     (void)strcat(arguments, " --seeds 1000");
@@ -590,16 +586,11 @@ static void bugs_that_repeat(void **state)
 
 /* ---- by chance --------------------------------------------------------------------------------- */
 
-/* @bare: stock libraft shows it, too. */
-static void profile(const char *name, bool bare, const char *off)
+static void profile(const char *name, const char *off)
 {
     char arguments[128];
     if (sh_is_out_of_focus(off)) {
         return;
-    }
-    (void)snprintf(arguments, sizeof arguments, "--profile %s --seeds 60 --bare", name);
-    if (bare) {
-        expect(ANY, "", arguments);
     }
     (void)snprintf(arguments, sizeof arguments, "--profile %s --seeds 40", name);
     expect(GREEN, "", arguments);
@@ -612,26 +603,18 @@ static void profile(const char *name, bool bare, const char *off)
 static void found_by_chance(void **state)
 {
     (void)state;
-    profile("append", true, "d1");
-    profile("follower", true, "d2");
-    profile("failover", true, "d8");
-    profile("figure8", true, "d11");
-    profile("leftovers", true, "d13");
-    profile("transfer", true, NULL);
-    profile("handover", false, "d14,second_vote");
-    profile("members", true, "d15");
-    profile("early", false, "d20");
-    profile("churn", true, "d23");
-    profile("roles", false, "last_voter");
-    profile("probation", false, NULL);
-}
-
-/* What a general schedule shows of stock libraft. */
-static void bare_is_red(void **state)
-{
-    (void)state;
-    expect(ANY, "", "--bare --seeds 300");
-    expect(GREEN, "", "--bare --calm --seeds 5 --twice");
+    profile("append", "d1");
+    profile("follower", "d2");
+    profile("failover", "d8");
+    profile("figure8", "d11");
+    profile("leftovers", "d13");
+    profile("transfer", NULL);
+    profile("handover", "d14,second_vote");
+    profile("members", "d15");
+    profile("early", "d20");
+    profile("churn", "d23");
+    profile("roles", "last_voter");
+    profile("probation", NULL);
 }
 
 int main(void)
@@ -677,7 +660,6 @@ int main(void)
         cmocka_unit_test(a_tie_over_a_tolerated_result_ends_by_itself),
         cmocka_unit_test(bugs_that_repeat),
         cmocka_unit_test(found_by_chance),
-        cmocka_unit_test(bare_is_red),
     };
     return cmocka_run_group_tests_name("sim_schedules", tests, NULL, NULL);
 }

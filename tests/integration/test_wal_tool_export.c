@@ -222,10 +222,9 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         T(exported_records_make_the_same_log), T(an_export_is_private),
- T(what_was_exported_goes_back),
-        T(import_takes_nothing_else),          T(export_says_what_it_cannot_give),
-        T(export_into_what_is_there),          T(export_gives_what_is_intact),
-        T(export_gives_what_verify_lists),
+        T(what_was_exported_goes_back),        T(import_takes_nothing_else),
+        T(export_says_what_it_cannot_give),    T(export_into_what_is_there),
+        T(export_gives_what_is_intact),        T(export_gives_what_verify_lists),
     };
     return cmocka_run_group_tests_name("wal_tool_export", tests, group_setup, group_teardown);
 }

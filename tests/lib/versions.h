@@ -18,11 +18,10 @@
     } while (0)
 
 /* Returns true if a simulator run needs a defect of 0.15 to fail, and this is another version. */
-static inline bool shows_0_15_only(const char *off, const char *arguments)
+static inline bool shows_0_15_only(const char *off)
 {
     return RGUARD_LIBRAFT != 15 &&
-           ((off[0] == 'd' && isdigit(off[1])) || strcmp(off, "try_the_log") == 0 ||
-            strstr(arguments, "--bare") != NULL);
+           ((off[0] == 'd' && isdigit(off[1])) || strcmp(off, "try_the_log") == 0);
 }
 
 #endif

@@ -27,13 +27,13 @@
  *     To add a fault     add a line to STEPS, a case to sim_fault.c and a line to the generator.
  *     To add an oracle   call it from oracle_node() or oracle_end(), and report by world_fail().
  *     To accept a limit  state it in the manual, add a line to EXCUSES, and ask excused().
- *     To add a system    fill in a struct system.
  */
 
 #include "disk_sim.h"
 #include "raftlog/libraft/access.h"
 #include "random.h"
 #include "sim_excuse.h"
+#include "sim_guarded.h"
 
 #include <raft.h>
 #include <raftguard/error.h>
@@ -153,80 +153,6 @@ struct event
  * dropped if the node's process ends first, except for FRAME, DATAGRAM, CONNECT, HANGUP, BOOT and
  * CALL. Returns the event so that the caller can fill it in; it is valid until the next call. */
 struct event *world_at(struct world *w, vtime at, enum event_kind kind, struct node *node);
-
-/* ---- the system under test ------------------------------------------------------------------- */
-
-struct op;
-
-/* A promise is the durable state that a node must still have after a restart. */
-struct promise
-{
-    uint64_t last, last_term; /* These are the index and term of the last durable entry. */
-    uint64_t term, vote;
-};
-
-/* A system under test is what runs in a node. All functions but boot() and drop() are called inside
- * node_enter(), on a node that is up. The oracles read node->raft and node->engine directly. */
-struct system
-{
-    const char *name;
-    size_t envelope; /* In a log entry, this many bytes precede the engine's command. */
-    /* Opens the node's disk, starts the system, and sets node->raft and node->engine. After a
-     * failure node->why has the reason. It runs inside node_enter(). */
-    int (*boot)(struct node *n);
-    /* Releases all resources but memory after the process has died. It runs outside
-     * node_enter(). */
-    void (*drop)(struct node *n);
-    /* Shuts the system down cleanly, and calls node_closed() when that is done. */
-    void (*close)(struct node *n);
-    /* propose() and read() submit a client's operation. They return a negative error, or 0, in
-     * which case op_done() follows unless the node dies. */
-    int (*propose)(struct node *n, struct op *op, const void *cmd, size_t len);
-    int (*read)(struct node *n, struct op *op);
-    bool follower_reads; /* True if read() serves the READER on any node. */
-    /* Starts a planned handover of the leadership. */
-    int (*handover)(struct node *n);
-    /* Changes the membership like rguard_members_change(). It is NULL for a system that has only
-     * libraft's own calls. */
-    void (*change)(struct node *n, int kind, uint64_t id, uint64_t by);
-    /* Gives libraft the staged proposals. It is NULL for a system that stages none. */
-    void (*append_staged)(struct node *n);
-    /* Scrubs memory, and returns RGUARD_EVIOLATION if it has changed without a write. It is NULL
-     * for a system without a scrubber. */
-    int (*scrub)(struct node *n);
-    /* Requests a re-sync by rguard__resync(). It is NULL for a system without disk repair. */
-    void (*resync)(struct node *n, void *unused);
-    /* Returns the node to which this one redirects clients, or 0 if it knows no leader. */
-    uint64_t (*leader)(const struct node *n);
-    /* Checks the system's own invariants. It runs after every event. */
-    void (*check)(struct node *n);
-    /* Returns true if the node may acknowledge operations now. */
-    bool (*may_ack)(const struct node *n);
-    /* Returns true if the node votes. A node that has lost entries does not until it has recovered
-     * them. NULL means that nodes always vote. */
-    bool (*votes)(const struct node *n);
-    /* Reports the durable state that the node must still have after a restart. */
-    void (*promised)(const struct node *n, struct promise *p);
-    /* Reads the resigning leader and its term from a handover message. Returns false if @bytes is
-     * too short to be one. */
-    bool (*parse_handover)(const uint8_t *bytes, size_t len, uint64_t *leader, uint64_t *term);
-    /* Returns how many handover messages the node has sent. */
-    uint64_t (*handovers)(const struct node *n);
-    /* Returns the recovery state as one word, such as "serving" or "contained". */
-    const char *(*state)(const struct node *n);
-    /* The remaining functions are NULL for a system whose engine is never blocked. */
-    /* Returns the last entry that the engine has been given. */
-    uint64_t (*applied)(const struct node *n);
-    /* Returns the commit index, of which libraft is shown less while the engine is slow. */
-    uint64_t (*committed)(const struct node *n);
-    /* Returns true while the engine has a state that does not count, and that nobody can read. */
-    bool (*provisional)(const struct node *n);
-    /* Calls rguard_reject() for the entry that blocks the node, which goes to *@index. Returns
-     * -ENOENT if there is none. */
-    int (*reject)(struct node *n, bool force, uint64_t *index, char *answer, size_t cap);
-};
-
-extern const struct system system_guarded, system_bare;
 
 /* ---- nodes ----------------------------------------------------------------------------------- */
 
@@ -386,7 +312,7 @@ void node_failpoint(struct node *n, bool on);
 uint64_t node_double_frees(const struct node *n);
 /* Starts the node's process, if the node is down. */
 void node_boot(struct node *n);
-/* The system under test calls this, inside node_enter(), when close() has finished. */
+/* The system under test calls this, inside node_enter(), when guarded_close() has finished. */
 void node_closed(struct node *n);
 /* Takes the node out of the run for good, for the reason @why. */
 void node_break(struct node *n, const char *why);
@@ -403,9 +329,6 @@ static inline bool node_up(const struct node *n)
 {
     return n->state == NODE_UP;
 }
-
-/* Returns the last entry that the node's engine has been given. */
-uint64_t node_applied(const struct node *n);
 
 /* ---- disk ------------------------------------------------------------------------------------ */
 
@@ -871,7 +794,6 @@ struct counters
 struct world
 {
     const struct schedule *schedule;
-    const struct system *system;
     vtime now;
     uint64_t seq;
     struct event *heap;
@@ -918,8 +840,7 @@ struct world
 };
 
 /* Runs one schedule. The result is in w->outcome, w->why and w->trace.digest. */
-void world_run(struct world *w, const struct schedule *s, const struct system *system, bool verbose,
-               bool notes);
+void world_run(struct world *w, const struct schedule *s, bool verbose, bool notes);
 /* Ends the run because a property does not hold. Only the first failure is kept. */
 void world_fail(struct world *w, enum outcome outcome, const char *fmt, ...)
     __attribute__((format(printf, 3, 4)));
@@ -945,7 +866,6 @@ struct result
 
 struct run_options
 {
-    const struct system *system;
     unsigned seconds; /* This limits the run's real time; 0 means RUN_SECONDS. */
     bool verbose;     /* The run prints every event. */
     bool report;      /* The run prints its last events, and what is still pending. */

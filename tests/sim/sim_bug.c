@@ -89,7 +89,7 @@ bool bug_step(struct world *w, const struct step *s)
 {
     struct bugs *all = &w->bugs;
     const bool repeats = all->on_repeat != RGUARD_REPEAT_DEFAULT;
-    if (s->kind == STEP_REPEAT && w->system->reject != NULL && w->count.boots == 0) {
+    if (s->kind == STEP_REPEAT && w->count.boots == 0) {
         all->on_repeat = s->arg[0] != 0 ? RGUARD_REPEAT_REJECT : RGUARD_REPEAT_TOLERATE;
         all->aborts = s->arg[1] != 0;
         all->restarts = s->arg[1] == 2;
@@ -111,7 +111,7 @@ void bug_observe(struct node *n)
     struct bugs *all = &n->w->bugs;
     all->longest = log_last(n->raft) > all->longest ? log_last(n->raft) : all->longest;
     if (all->on_repeat != RGUARD_REPEAT_DEFAULT) {
-        const bool recovers = !n->w->system->votes(n);
+        const bool recovers = !guarded_votes(n);
         all->in_doubt = recovers || n->was_recovering ? all->longest : all->in_doubt;
         n->was_recovering = recovers;
     }
@@ -259,9 +259,9 @@ static void reject_in_node(struct node *n, void *arg)
     char answer[1024] = "";
     uint64_t index = 0;
     int *rv = arg;
-    *rv = n->w->system->reject(n, false, &index, answer, sizeof answer);
+    *rv = guarded_reject(n, false, &index, answer, sizeof answer);
     if (*rv == RGUARD_EREFUSED && all->operator_mode == OPERATOR_FORCES) {
-        *rv = n->w->system->reject(n, true, &index, answer, sizeof answer);
+        *rv = guarded_reject(n, true, &index, answer, sizeof answer);
         if (*rv == 0 && strstr(answer, "undoes a write") != NULL &&
             all->n_forced < MAX_REJECTIONS) {
             all->forced[all->n_forced++] = index;
@@ -297,14 +297,14 @@ static bool is_blocked_by_tie(const struct node *leader)
     const struct node *first = NULL;
     bool differ = false;
     for (const struct node *x = w->nodes; x < w->nodes + w->n; x++) {
-        if (!node_up(x) || x->raft == NULL || node_applied(x) < w->bugs.blocking) {
+        if (!node_up(x) || x->raft == NULL || guarded_applied(x) < w->bugs.blocking) {
             continue;
         }
         if (rguard__conf_votes(&leader->raft->configuration, x->id)) {
             return false;
         }
         first = first != NULL ? first : x;
-        differ = differ || (node_applied(x) == node_applied(first) &&
+        differ = differ || (guarded_applied(x) == guarded_applied(first) &&
                             kv_engine_digest(x->engine) != kv_engine_digest(first->engine));
     }
     return differ;

@@ -121,9 +121,9 @@ static int c_send(struct rguard_channel *base, uint64_t to, uint16_t type, const
     if (c->old && is_unknown_to_it(type, len)) {
         return 0;
     }
-    if (!repair_may_send(c->n, to, type, iov) && !w->system->may_ack(c->n)) {
+    if (!repair_may_send(c->n, to, type, iov) && !guarded_may_ack(c->n)) {
         world_fail(w, RUN_SAFETY, "node %u is %s and sends a message of type %u",
-                   (unsigned)c->cfg.id, w->system->state(c->n), type);
+                   (unsigned)c->cfg.id, guarded_state(c->n), type);
     }
     if (len > (type == RAFT_IO_INSTALL_SNAPSHOT ? c->cfg.max_snapshot : c->cfg.max_frame)) {
         return RGUARD_ETOOBIG;

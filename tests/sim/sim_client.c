@@ -29,7 +29,7 @@ void clients_start(struct world *w)
         struct client *c = &w->clients[i];
         c->random = sim_fork(w->schedule->seed, 700 + i);
         c->target = 1 + sim_below(&c->random, w->n);
-        if (i < CLIENTS || (i == READER && w->system->follower_reads)) {
+        if (i < CLIENTS || i == READER) {
             schedule_client(w, i, (200 + i) * MS, 0);
         }
     }
@@ -176,7 +176,7 @@ static int propose(struct node *n, struct op *op)
 {
     size_t size;
     void *cmd = client_command(op, &size);
-    int rv = (n->w->submits ? submit_op : n->w->system->propose)(n, op, cmd, size);
+    int rv = (n->w->submits ? submit_op : guarded_propose)(n, op, cmd, size);
     free(cmd);
     return rv;
 }
@@ -194,12 +194,12 @@ static void reply(struct op *op, struct node *n)
 static void call_in_node(struct node *n, void *arg)
 {
     struct op *op = arg;
-    op->hint = n->w->system->leader(n);
+    op->hint = guarded_leader(n);
     op->tried = true;
     op->owed_in = n->boot;
     int rv = op->kind != OP_GET                      ? propose(n, op)
              : n->w->submits && op->client != READER ? submit_op(n, op, "", 0)
-                                                     : n->w->system->read(n, op);
+                                                     : guarded_read(n, op);
     if (rv != 0) {
         op->owed_in = 0;
         op->state = OP_FAILED;

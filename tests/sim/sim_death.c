@@ -68,7 +68,7 @@ static bool on_probation(const struct node *n)
  * may tell it so before its log does. */
 static bool has_rejected_entry(const struct node *n)
 {
-    return n->raft != NULL && rejection_unknown_to(n, node_applied(n)) != NULL;
+    return n->raft != NULL && rejection_unknown_to(n, guarded_applied(n)) != NULL;
 }
 
 static bool somebody_differs(const struct node *n)

@@ -46,10 +46,10 @@ void oracle_message(struct node *n, bool old, uint64_t to, uint16_t type, const 
 {
     struct promise disk = {0};
     struct raft_message m;
-    if (type > RAFT_IO_TIMEOUT_NOW || n->w->system->envelope == 0 || n->raft == NULL) {
+    if (type > RAFT_IO_TIMEOUT_NOW || n->raft == NULL) {
         return;
     }
-    n->w->system->promised(n, &disk);
+    guarded_promised(n, &disk);
     const uint64_t term = rguard__get64(iov->iov_base); /* Each message begins with its term. */
     const bool of_votes = (type == RAFT_IO_REQUEST_VOTE || type == RAFT_IO_REQUEST_VOTE_RESULT) &&
                           rguard__rpc_decode(type, iov->iov_base, iov->iov_len, &m) == 0;

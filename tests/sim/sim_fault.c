@@ -22,7 +22,7 @@
 static void close_in_node(struct node *n, void *arg)
 {
     (void)arg;
-    n->w->system->close(n);
+    guarded_close(n);
 }
 
 static void step_stop(struct node *n, vtime after)
@@ -150,14 +150,14 @@ static void flip_in_node(struct node *n, void *arg)
     char key[8];
     struct kv_slice value;
     int len = snprintf(key, sizeof key, "k%u", (unsigned)(chance % KEYS));
-    if (n->w->system->scrub(n) != 0 || !kv_engine_get(n->engine, key, (size_t)len, &value) ||
+    if (guarded_scrub(n) != 0 || !kv_engine_get(n->engine, key, (size_t)len, &value) ||
         value.len == 0) {
         return;
     }
     volatile uint8_t *p = (uint8_t *)(uintptr_t)value.data + chance / KEYS % value.len;
     *p ^= (uint8_t)(1u << (chance >> 61));
     n->struck++;
-    if (n->w->system->scrub(n) != RGUARD_EVIOLATION) {
+    if (guarded_scrub(n) != RGUARD_EVIOLATION) {
         world_fail(n->w, RUN_SAFETY, "node %u: the scrubber overlooks a flipped bit",
                    (unsigned)n->id);
     }
@@ -165,8 +165,7 @@ static void flip_in_node(struct node *n, void *arg)
 
 static void step_flip(struct node *n, uint64_t chance)
 {
-    if (node_up(n) && n->engine != NULL && n->w->system->scrub != NULL &&
-        node_free(n) <= n->w->now) {
+    if (node_up(n) && n->engine != NULL && node_free(n) <= n->w->now) {
         node_enter(n, flip_in_node, &chance);
     }
 }
@@ -187,9 +186,9 @@ static void step_memory(struct node *n, uint64_t what)
 {
     const bool always = what == 6;
     what = always ? 5 : what;
-    if (!node_up(n) || n->engine == NULL || n->w->system->envelope == 0 || n->always_errs ||
+    if (!node_up(n) || n->engine == NULL || n->always_errs ||
         (what == 5 && somebody_errs(n->w) && excused(n->w, EXCUSE_SECOND_ERROR))) {
-        return; /* A bare node (envelope 0) has nothing that could detect the fault. */
+        return;
     }
     n->w->errs = n->w->errs || what == 5;
     n->always_errs = always;
@@ -214,13 +213,13 @@ static void step_memory(struct node *n, uint64_t what)
 static void handover_in_node(struct node *n, void *arg)
 {
     (void)arg;
-    (void)n->w->system->handover(n);
+    (void)guarded_handover(n);
 }
 
 static void member_in_node(struct node *n, void *arg)
 {
     const uint64_t *a = ((const struct step *)arg)->arg;
-    n->w->system->change(n, (int)a[1], a[0] != 0 ? a[0] : n->id, a[2]);
+    guarded_change(n, (int)a[1], a[0] != 0 ? a[0] : n->id, a[2]);
 }
 
 struct change
@@ -236,9 +235,7 @@ struct change
  * it must keep the invariant of raftlog/libraft/proposals.c by itself. */
 static struct raft *raft_to_append_to(struct node *n)
 {
-    if (n->w->system->append_staged != NULL) {
-        n->w->system->append_staged(n);
-    }
+    guarded_append_staged(n);
     return n->raft;
 }
 
@@ -480,10 +477,9 @@ static bool hit_disk(struct world *w, struct node *n, const struct step *s)
             step_damage(n, s);
             return true;
         case STEP_RESYNC:
-            if (node_up(n) && n->raft != NULL && w->system->resync != NULL &&
-                !(w->mixed && excused(w, EXCUSE_OLD_PEERS))) {
+            if (node_up(n) && n->raft != NULL && !(w->mixed && excused(w, EXCUSE_OLD_PEERS))) {
                 n->resync_asked = true;
-                node_enter(n, w->system->resync, NULL);
+                node_enter(n, guarded_resync, NULL);
             }
             return true;
         case STEP_STALE:
@@ -527,7 +523,7 @@ static bool hit_cluster(struct world *w, struct node *n, const struct step *s)
             }
             return true;
         case STEP_MEMBER:
-            if (leader != NULL && node_free(leader) <= w->now && w->system->change != NULL) {
+            if (leader != NULL && node_free(leader) <= w->now) {
                 node_enter(leader, member_in_node, (void *)(uintptr_t)s);
             }
             return true;
@@ -575,7 +571,7 @@ void step_do(struct world *w, const struct step *s)
         return;
     }
     if (s->kind == STEP_SUBMIT) {
-        w->submits = w->system == &system_guarded;
+        w->submits = true;
         return;
     }
     if (watchdog_step(w, n, s) || bug_step(w, s)) {
@@ -618,7 +614,7 @@ void world_restart_poisoned(struct world *w)
 {
     for (unsigned i = 0; i < w->n; i++) {
         struct node *n = &w->nodes[i];
-        if (node_up(n) && n->raft != NULL && strcmp(w->system->state(n), "poisoned") == 0 &&
+        if (node_up(n) && n->raft != NULL && strcmp(guarded_state(n), "poisoned") == 0 &&
             excused(w, EXCUSE_POISONED)) {
             node_crash(n, DEATH_END, SIM_CRASH_ALL, 10 * MS);
         }

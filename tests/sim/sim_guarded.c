@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* This system under test is a raftguard replica, opened as raftlog/tool/kv opens it. Its disk, channel
+/* The system under test is a raftguard replica, opened as rguard-kv opens it. Its disk, channel
  * and exit are replaced through struct rguard_seams. */
 #include "sim.h"
 
@@ -207,7 +207,7 @@ static void note_repair(struct node *n, const struct guarded *g, int rv)
                               g->rep->node.member.proposed == 0;
 }
 
-static int guarded_boot(struct node *n)
+int guarded_boot(struct node *n)
 {
     struct world *w = n->w;
     struct guarded *g = world_calloc(1, sizeof *g);
@@ -278,7 +278,7 @@ static int guarded_boot(struct node *n)
     return rv;
 }
 
-static void guarded_drop(struct node *n)
+void guarded_drop(struct node *n)
 {
     rguard_replica *rep = replica_of(n);
     rguard_guard_hook_remove(on_violation, n);
@@ -296,7 +296,7 @@ static void on_closed(void *user)
     node_closed(user);
 }
 
-static void guarded_close(struct node *n)
+void guarded_close(struct node *n)
 {
     rguard_replica_close(replica_of(n), on_closed, n);
 }
@@ -314,7 +314,7 @@ static void on_applied(void *user, int status, void *result, uint64_t index)
     op_done(op, status, index);
 }
 
-static int guarded_propose(struct node *n, struct op *op, const void *cmd, size_t len)
+int guarded_propose(struct node *n, struct op *op, const void *cmd, size_t len)
 {
     const struct rguard_once once = {
         .size = sizeof once, .client = n->w->clients[op->client].session, .number = op->write};
@@ -328,10 +328,10 @@ static int guarded_propose(struct node *n, struct op *op, const void *cmd, size_
 static void on_read(void *user, int status)
 {
     struct op *op = user;
-    op_done(op, status, status == 0 ? node_applied(op->node) : 0);
+    op_done(op, status, status == 0 ? guarded_applied(op->node) : 0);
 }
 
-static int guarded_read(struct node *n, struct op *op)
+int guarded_read(struct node *n, struct op *op)
 {
     return op->client == READER ? rguard_follower_read_barrier(replica_of(n), on_read, op)
                                 : rguard_read_barrier(replica_of(n), on_read, op);
@@ -339,7 +339,7 @@ static int guarded_read(struct node *n, struct op *op)
 
 /* Starts a planned handover. With the workaround for D14 switched off, libraft is told of it too,
  * and would vote for the successor in any case. */
-static int guarded_handover(struct node *n)
+int guarded_handover(struct node *n)
 {
     struct guarded *g = n->sut;
     if (RGUARD_TEST_OFF("d14")) {
@@ -354,19 +354,19 @@ static void on_changed(void *user, int status)
     w->count.changes += status == 0;
 }
 
-static void guarded_change(struct node *n, int kind, uint64_t id, uint64_t by)
+void guarded_change(struct node *n, int kind, uint64_t id, uint64_t by)
 {
     const struct rguard_change c = {sizeof c, kind, id, by, world_node(n->w, id)->address};
     (void)rguard_members_change(replica_of(n), &c, kind != RGUARD_CHANGE_LEAD ? on_changed : NULL,
                                 n->w, NULL, 0);
 }
 
-static int guarded_scrub(struct node *n)
+int guarded_scrub(struct node *n)
 {
     return rguard_replica_scrub(replica_of(n), 0);
 }
 
-static void guarded_resync(struct node *n, void *unused)
+void guarded_resync(struct node *n, void *unused)
 {
     (void)unused;
     if (rguard__has_started(&replica_of(n)->node)) {
@@ -374,14 +374,14 @@ static void guarded_resync(struct node *n, void *unused)
     }
 }
 
-static int guarded_reject(struct node *n, bool force, uint64_t *index, char *answer, size_t cap)
+int guarded_reject(struct node *n, bool force, uint64_t *index, char *answer, size_t cap)
 {
     struct rguard_replica_info info = {.size = sizeof info};
     *index = rguard_replica_info(replica_of(n), &info) == 0 ? info.blocked_index : 0;
     return *index != 0 ? rguard_reject(replica_of(n), *index, force, answer, cap) : -ENOENT;
 }
 
-static uint64_t guarded_leader(const struct node *n)
+uint64_t guarded_leader(const struct node *n)
 {
     struct rguard_replica_info info = {.size = sizeof info};
     return rguard_replica_info(replica_of(n), &info) == 0 ? info.leader_id : 0;
@@ -397,33 +397,33 @@ static bool takes_part(const rguard_replica *rep)
            rep->node.state.recovery == RGUARD_LADDER_BLOCKED;
 }
 
-static bool guarded_may_ack(const struct node *n)
+bool guarded_may_ack(const struct node *n)
 {
     return !rguard__is_muted(&replica_of(n)->node) && takes_part(replica_of(n));
 }
 
-static uint64_t guarded_committed(const struct node *n)
+uint64_t guarded_committed(const struct node *n)
 {
     return rguard__known_commit(&replica_of(n)->libraft);
 }
 
-static uint64_t guarded_applied(const struct node *n)
+uint64_t guarded_applied(const struct node *n)
 {
     return rguard__engine_index(&replica_of(n)->node, n->raft);
 }
 
-static bool guarded_provisional(const struct node *n)
+bool guarded_provisional(const struct node *n)
 {
     const rguard_replica *rep = replica_of(n);
     return rguard__state_is_provisional(rep) || !rguard__may(&rep->node, RGUARD_MAY_INSPECT);
 }
 
-static bool guarded_votes(const struct node *n)
+bool guarded_votes(const struct node *n)
 {
     return !rguard__is_asking(&replica_of(n)->node) && !rguard__has_floor(&replica_of(n)->node);
 }
 
-static void guarded_promised(const struct node *n, struct promise *p)
+void guarded_promised(const struct node *n, struct promise *p)
 {
     const rguard_replica *rep = replica_of(n);
     const struct raft *r = n->raft;
@@ -435,15 +435,14 @@ static void guarded_promised(const struct node *n, struct promise *p)
     }
 }
 
-static uint64_t guarded_handovers(const struct node *n)
+uint64_t guarded_handovers(const struct node *n)
 {
     const rguard_replica *rep = replica_of(n);
     return rep != NULL ? rep->peers.handover.notices_sent + rep->warnings.sender.serial : 0;
 }
 
 /* Reads the leader and the term at the offsets where protocol/handover.c puts them. */
-static bool guarded_parse_handover(const uint8_t *bytes, size_t len, uint64_t *leader,
-                                   uint64_t *term)
+bool guarded_parse_handover(const uint8_t *bytes, size_t len, uint64_t *leader, uint64_t *term)
 {
     if (len < 40 || rguard__is_warning(bytes, len, &(uint64_t){0})) {
         return false;
@@ -453,7 +452,7 @@ static bool guarded_parse_handover(const uint8_t *bytes, size_t len, uint64_t *l
     return true;
 }
 
-static const char *guarded_state(const struct node *n)
+const char *guarded_state(const struct node *n)
 {
     const rguard_replica *rep = replica_of(n);
     return rep != NULL ? rguard_ladder_state_name(rep->node.state.recovery) : "?";
@@ -684,7 +683,7 @@ static void check_verdict(struct node *n)
 }
 
 /* Checks the replica's invariants, above all those of its recovery state, between two events. */
-static void guarded_check(struct node *n)
+void guarded_check(struct node *n)
 {
     const rguard_replica *rep = replica_of(n);
     n->on_probation = rep->node.state.recovery != RGUARD_LADDER_SERVING;
@@ -719,35 +718,7 @@ static void guarded_check(struct node *n)
     check_cluster_id(n);
 }
 
-static void guarded_append_staged(struct node *n)
+void guarded_append_staged(struct node *n)
 {
     (void)rguard__staged_append(&replica_of(n)->libraft);
 }
-
-const struct system system_guarded = {
-    .name = "guarded",
-    .envelope = RGUARD_ENVELOPE_BYTES,
-    .boot = guarded_boot,
-    .drop = guarded_drop,
-    .close = guarded_close,
-    .propose = guarded_propose,
-    .read = guarded_read,
-    .follower_reads = true,
-    .handover = guarded_handover,
-    .change = guarded_change,
-    .append_staged = guarded_append_staged,
-    .scrub = guarded_scrub,
-    .resync = guarded_resync,
-    .leader = guarded_leader,
-    .check = guarded_check,
-    .may_ack = guarded_may_ack,
-    .votes = guarded_votes,
-    .promised = guarded_promised,
-    .parse_handover = guarded_parse_handover,
-    .handovers = guarded_handovers,
-    .state = guarded_state,
-    .committed = guarded_committed,
-    .applied = guarded_applied,
-    .provisional = guarded_provisional,
-    .reject = guarded_reject,
-};

@@ -30,7 +30,7 @@ struct options
     const char *schedule, *save, *profile;
     struct schedule given; /* This schedule was read from the file of --schedule. */
     bool seeded;           /* --seed or --seeds was given. */
-    bool verbose, json, print, keep_going, twice, calm, bare;
+    bool verbose, json, print, keep_going, twice, calm;
 };
 
 struct slot
@@ -64,7 +64,6 @@ static void usage(FILE *to)
         "  --nodes N       3 to 7 replicas (default: the seed decides)\n"
         "  --jobs J        processes (default: one per processor)\n"
         "  --calm          no faults\n"
-        "  --bare          on stock libraft, without raftguard\n"
         "  --profile P     schedules that aim at one kind of defect; --profile list names them\n"
         "  --twice         every seed twice: the same trace?\n"
         "  --schedule F    the steps in F instead of those that the seed would make, and the seed "
@@ -124,10 +123,9 @@ static int read_schedule(struct options *o)
 
 /* ---- results --------------------------------------------------------------------------------- */
 
-static struct run_options run_options(const struct options *o, bool verbose, bool report)
+static struct run_options run_options(bool verbose, bool report)
 {
-    return (struct run_options){
-        .system = o->bare ? &system_bare : &system_guarded, .verbose = verbose, .report = report};
+    return (struct run_options){.verbose = verbose, .report = report};
 }
 
 /* Prints the command that repeats a failure, including any RGUARD_TEST_OFF switches. */
@@ -141,7 +139,6 @@ static void print_again(const char *arguments)
 static void print_commands(const struct options *o, uint64_t seed)
 {
     char text[4200], nodes[32] = "", profile[64] = "";
-    const char *bare = o->bare ? " --bare" : "";
     if (o->nodes != 0) {
         snprintf(nodes, sizeof nodes, " --nodes %u", o->nodes);
     }
@@ -149,13 +146,13 @@ static void print_commands(const struct options *o, uint64_t seed)
         snprintf(profile, sizeof profile, " --profile %s", o->profile);
     }
     if (o->schedule != NULL && o->seeded) {
-        snprintf(text, sizeof text, "--schedule %s --seed %llu%s", o->schedule,
-                 (unsigned long long)seed, bare);
+        snprintf(text, sizeof text, "--schedule %s --seed %llu", o->schedule,
+                 (unsigned long long)seed);
     } else if (o->schedule != NULL) {
-        snprintf(text, sizeof text, "--schedule %s%s", o->schedule, bare);
+        snprintf(text, sizeof text, "--schedule %s", o->schedule);
     } else {
-        snprintf(text, sizeof text, "--seed %llu%s%s%s%s", (unsigned long long)seed, nodes,
-                 o->calm ? " --calm" : "", profile, bare);
+        snprintf(text, sizeof text, "--seed %llu%s%s%s", (unsigned long long)seed, nodes,
+                 o->calm ? " --calm" : "", profile);
     }
     print_again(text);
 }
@@ -170,7 +167,7 @@ static void save(const struct options *o, const struct schedule *s)
     }
     schedule_print(s, f);
     if (fclose(f) == 0) {
-        snprintf(text, sizeof text, "--schedule %s%s", o->save, o->bare ? " --bare" : "");
+        snprintf(text, sizeof text, "--schedule %s", o->save);
         print_again(text);
     }
 }
@@ -182,7 +179,7 @@ static bool explain(const struct options *o, uint64_t seed, const struct result 
                     struct result *shared)
 {
     struct schedule s;
-    struct run_options run = run_options(o, false, true);
+    struct run_options run = run_options(false, true);
     printf("\nseed %llu: %s: %s\n", (unsigned long long)seed, outcome_name(r->outcome), r->why);
     if (make_schedule(o, seed, &s) != 0) {
         return true;
@@ -301,7 +298,7 @@ static void begin(struct pool *p, unsigned i)
     if (make_schedule(p->o, p->slots[i].seed, &s) != 0) {
         exit(1);
     }
-    const struct run_options run = run_options(p->o, false, false);
+    const struct run_options run = run_options(false, false);
     p->slots[i].pid = run_launch(&s, &run, &p->shared[i]);
     if (p->slots[i].pid < 0) {
         fprintf(stderr, "rguard-sim: fork: %s\n", strerror(errno));
@@ -315,7 +312,7 @@ static void compare(struct pool *p, unsigned i)
 {
     struct schedule s;
     struct result *again = &p->shared[MAX_JOBS], *r = &p->shared[i];
-    const struct run_options run = run_options(p->o, false, false);
+    const struct run_options run = run_options(false, false);
     if (!p->o->twice || r->outcome != RUN_OK || make_schedule(p->o, p->slots[i].seed, &s) != 0) {
         return;
     }
@@ -408,7 +405,7 @@ static void run_all(struct pool *p)
 static int run_one(const struct options *o, struct pool *p)
 {
     struct schedule s;
-    const struct run_options run = run_options(o, o->verbose, false);
+    const struct run_options run = run_options(o->verbose, false);
     struct result *r = &p->shared[0];
     if (make_schedule(o, o->seed, &s) != 0) {
         return 1;
@@ -491,11 +488,8 @@ static void flag(struct options *o, int option)
         case 't':
             o->twice = true;
             break;
-        case 'c':
-            o->calm = true;
-            break;
         default:
-            o->bare = true;
+            o->calm = true;
     }
 }
 
@@ -511,13 +505,13 @@ static void refuse(const char *name)
 static bool parse(int argc, char **argv, struct options *o)
 {
     static const struct option longs[] = {
-        {"seeds", 1, NULL, 'S'},   {"seed", 1, NULL, 's'},     {"nodes", 1, NULL, 'n'},
-        {"jobs", 1, NULL, 'j'},    {"schedule", 1, NULL, 'F'}, {"verbose", 0, NULL, 'v'},
-        {"json", 0, NULL, 'J'},    {"print", 0, NULL, 'p'},    {"keep-going", 0, NULL, 'g'},
-        {"twice", 0, NULL, 't'},   {"shrink", 1, NULL, 'k'},   {"seconds", 1, NULL, 'T'},
-        {"save", 1, NULL, 'o'},    {"calm", 0, NULL, 'c'},     {"bare", 0, NULL, 'b'},
-        {"profile", 1, NULL, 'P'}, {"help", 0, NULL, 'h'},     {"version", 0, NULL, 'V'},
-        {"refuse", 1, NULL, 'R'},  {NULL, 0, NULL, 0}};
+        {"seeds", 1, NULL, 'S'}, {"seed", 1, NULL, 's'},     {"nodes", 1, NULL, 'n'},
+        {"jobs", 1, NULL, 'j'},  {"schedule", 1, NULL, 'F'}, {"verbose", 0, NULL, 'v'},
+        {"json", 0, NULL, 'J'},  {"print", 0, NULL, 'p'},    {"keep-going", 0, NULL, 'g'},
+        {"twice", 0, NULL, 't'}, {"shrink", 1, NULL, 'k'},   {"seconds", 1, NULL, 'T'},
+        {"save", 1, NULL, 'o'},  {"calm", 0, NULL, 'c'},     {"profile", 1, NULL, 'P'},
+        {"help", 0, NULL, 'h'},  {"version", 0, NULL, 'V'},  {"refuse", 1, NULL, 'R'},
+        {NULL, 0, NULL, 0}};
     int option;
     uint64_t n = 0;
     while ((option = getopt_long(argc, argv, "h", longs, NULL)) != -1) {

@@ -74,7 +74,7 @@ static uint64_t op_of(struct world *w, const struct raft_entry *e)
     struct rguard_request_id t;
     const bool in_session =
         (w->bugs.sessions || w->submits) && rguard__request_id_read(&e->buf, &t);
-    const size_t head = w->system->envelope + (in_session ? RGUARD_REQUEST_ID_BYTES : 0);
+    const size_t head = RGUARD_ENVELOPE_BYTES + (in_session ? RGUARD_REQUEST_ID_BYTES : 0);
     enum kv_op op;
     unsigned n = 0;
     size_t cursor = KV_COMMAND_HEADER;

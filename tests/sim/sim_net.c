@@ -278,7 +278,7 @@ void on_frame(struct world *w, struct event *e)
 static void capture(struct world *w, const struct packet *p)
 {
     uint64_t leader, term;
-    if (w->system->parse_handover(p->bytes, p->len, &leader, &term)) {
+    if (guarded_parse_handover(p->bytes, p->len, &leader, &term)) {
         oracle_handover(w, leader, term);
     }
     size_t at = w->n_captured++ % (sizeof w->captured / sizeof w->captured[0]);
@@ -309,11 +309,10 @@ static void collect(struct node *n, uint64_t to, bool hands_over)
 void net_collect_handovers(struct node *n)
 {
     const struct world *w = n->w;
-    if (n->sut == NULL || w->system->handovers == NULL ||
-        w->system->handovers(n) == n->handovers_seen) {
+    if (n->sut == NULL || guarded_handovers(n) == n->handovers_seen) {
         return;
     }
-    n->handovers_seen = w->system->handovers(n);
+    n->handovers_seen = guarded_handovers(n);
     for (uint64_t id = 1; id <= w->n; id++) {
         collect(n, id, true);
     }

@@ -42,13 +42,7 @@ vtime node_free(const struct node *n)
     return n->paused_until > n->busy_until ? n->paused_until : n->busy_until;
 }
 
-/* ---- running as a node
- * ------------------------------------------------------------------------- */
-
-uint64_t node_applied(const struct node *n)
-{
-    return n->w->system->applied != NULL ? n->w->system->applied(n) : n->raft->last_applied;
-}
+/* ---- running as a node ----------------------------------------------------------------------- */
 
 static uint64_t fired(const char *site)
 {
@@ -139,7 +133,7 @@ static void on_disk_operation(void *user, const struct sim_event *e)
 
 static void gone(struct node *n)
 {
-    n->w->system->drop(n);
+    guarded_drop(n);
     n->state = NODE_DOWN;
     n->raft = NULL;
     n->engine = NULL;
@@ -186,14 +180,13 @@ void node_break(struct node *n, const char *why)
 
 static void enter_boot(struct node *n, void *arg)
 {
-    *(int *)arg = n->w->system->boot(n);
+    *(int *)arg = guarded_boot(n);
 }
 
 /* Returns true if the node's disk is damaged and it cannot be repaired from a peer. */
 static bool may_stay_down(const struct node *n)
 {
-    return n->damaged &&
-           (n->w->system->resync == NULL || (n->w->n == 1 && excused(n->w, EXCUSE_NO_PEER)));
+    return n->damaged && n->w->n == 1 && excused(n->w, EXCUSE_NO_PEER);
 }
 
 /* Handles a failed start. A transient error is retried. Any other fails the run, unless the node
@@ -266,7 +259,7 @@ void on_boot(struct world *w, struct event *e)
 
 void node_closed(struct node *n)
 {
-    const struct op *op = n->w->system->reject != NULL ? op_unanswered(n->w, n) : NULL;
+    const struct op *op = op_unanswered(n->w, n);
     if (op != NULL) {
         world_fail(n->w, RUN_SAFETY, "node %u has closed without an answer to op %llu",
                    (unsigned)n->id, (unsigned long long)op->id);

@@ -71,8 +71,7 @@ void oracle_committed(struct node *n)
 {
     struct world *w = n->w;
     const struct raft *r = n->raft;
-    const uint64_t commit =
-        w->system->committed != NULL ? w->system->committed(n) : r->commit_index;
+    const uint64_t commit = guarded_committed(n);
     if (commit < n->seen_commit) {
         world_fail(w, RUN_SAFETY, "node %u takes back entry %llu, committed up to %llu",
                    (unsigned)n->id, UINT(commit + 1), UINT(n->seen_commit));
@@ -220,7 +219,7 @@ static void check_values(struct node *n, unsigned keys)
 {
     static char expected[VALUE_BYTES];
     const struct model *m = &n->w->model;
-    uint64_t applied = node_applied(n);
+    uint64_t applied = guarded_applied(n);
     for (unsigned key = 0; key < KEYS; key++) {
         char name[8];
         struct kv_slice value = {NULL, 0};
@@ -254,7 +253,7 @@ static unsigned keys_written(const struct world *w, uint64_t from, uint64_t to)
 
 static bool is_right(const struct node *n)
 {
-    const struct model_entry *x = model_at(n->w, node_applied(n));
+    const struct model_entry *x = model_at(n->w, guarded_applied(n));
     return x == NULL || kv_engine_digest(n->engine) == x->digest;
 }
 
@@ -299,7 +298,7 @@ static bool can_show_error(const struct node *x, const struct node *n)
 {
     const uint64_t first = x->skipped_to > n->wrong_since ? x->skipped_to : n->wrong_since;
     const uint64_t index = compared_at(n->w, first);
-    return node_applied(x) >= index && x->paused_until <= n->w->now && reaches(n, x) &&
+    return guarded_applied(x) >= index && x->paused_until <= n->w->now && reaches(n, x) &&
            reaches(x, n);
 }
 
@@ -375,7 +374,7 @@ static bool error_is_from_snapshot(const struct node *n)
 static bool errs(struct node *n, uint64_t from)
 {
     struct world *w = n->w;
-    const uint64_t applied = node_applied(n);
+    const uint64_t applied = guarded_applied(n);
     const uint64_t soon = 2 * w->schedule->digests + 6;
     if (n->unjudged_result && !is_right(n) && excused(w, EXCUSE_UNJUDGED_RESULT)) {
         w->errs = n->erred = true;
@@ -404,7 +403,7 @@ static bool errs(struct node *n, uint64_t from)
         n->wrong_from = w->now;
     }
     if (applied - n->wrong_since <= soon || w->now - n->wrong_at <= 100 * MS ||
-        from < compared_at(w, n->wrong_since) || strcmp(w->system->state(n), "serving") != 0) {
+        from < compared_at(w, n->wrong_since) || strcmp(guarded_state(n), "serving") != 0) {
         return true;
     }
     if ((n->wrong_from != 0 && w->now - n->wrong_from > 100 * MS) ||
@@ -419,20 +418,19 @@ static bool errs(struct node *n, uint64_t from)
  * knows what the model knows about rejections. */
 static bool is_comparable(struct node *n)
 {
-    const struct system *s = n->w->system;
-    if (!s->may_ack(n)) {
+    if (!guarded_may_ack(n)) {
         return false;
     }
     /* Only the last result can lack its verdict. The voters may change before that comes. */
-    const bool is_provisional = s->provisional != NULL && s->provisional(n);
-    oracle_tolerated(n, node_applied(n) - (is_provisional && node_applied(n) > 0));
-    return !is_provisional && rejection_unknown_to(n, node_applied(n)) == NULL;
+    const bool is_provisional = guarded_provisional(n);
+    oracle_tolerated(n, guarded_applied(n) - (is_provisional && guarded_applied(n) > 0));
+    return !is_provisional && rejection_unknown_to(n, guarded_applied(n)) == NULL;
 }
 
 static void check_content(struct node *n)
 {
     struct world *w = n->w;
-    uint64_t applied = node_applied(n);
+    uint64_t applied = guarded_applied(n);
     const struct model_entry *x = model_at(w, applied);
     if (applied > n->raft->commit_index) {
         world_fail(w, RUN_SAFETY, "node %u has applied entry %llu, committed are %llu",
@@ -486,7 +484,7 @@ void oracle_promise(struct node *n)
     if (n->slow == 0 && n->blocks == 0 && !n->shortage && passed <= 2 * HEARTBEAT_MS * MS) {
         n->run_time += passed;
     }
-    n->w->system->promised(n, &n->promise);
+    guarded_promised(n, &n->promise);
     const bool replaced = n->promise.last_term != was.last_term && n->promise.last <= was.last;
     stamp(n, replaced ? n->promise.last : was.last + 1);
 }
@@ -504,8 +502,7 @@ static bool bootstraps_second_cluster(struct node *n)
         e->term != n->raft->current_term) {
         return false;
     }
-    if (x != NULL && w->system->envelope != 0 &&
-        x->crc == rguard_crc32c(0, e->buf.base, e->buf.len)) {
+    if (x != NULL && x->crc == rguard_crc32c(0, e->buf.base, e->buf.len)) {
         world_fail(w, RUN_SAFETY, "node %u bootstraps a second cluster with the id of the first",
                    (unsigned)n->id);
     }
@@ -542,7 +539,7 @@ void oracle_node(struct node *n)
     check_leader(n);
     oracle_log(n, false);
     check_content(n);
-    w->system->check(n);
+    guarded_check(n);
     oracle_promise(n);
 }
 
@@ -583,7 +580,7 @@ void oracle_boot(struct node *n)
     }
     repair_adjust_promise(n);
     check_leftovers(n);
-    n->w->system->promised(n, &now);
+    guarded_promised(n, &now);
     const struct raft_entry *e = log_entry(r, was->last);
     if (now.last < was->last || (e != NULL && e->term != was->last_term)) {
         lost = "entries that were durable are gone";
@@ -646,9 +643,9 @@ void oracle_op(struct op *op)
 {
     struct node *n = op->node;
     struct world *w = n->w;
-    if (!w->system->may_ack(n)) {
+    if (!guarded_may_ack(n)) {
         world_fail(w, RUN_SAFETY, "node %u acknowledges op %llu and is %s", (unsigned)n->id,
-                   UINT(op->id), w->system->state(n));
+                   UINT(op->id), guarded_state(n));
     }
     oracle_committed(n);
     const struct rejection *undone = rejection_unknown_to(n, op->index);
@@ -680,7 +677,7 @@ void oracle_op_rejected(struct op *op, uint64_t index)
 
 void oracle_memory(struct node *n)
 {
-    const struct model_entry *x = model_at(n->w, node_applied(n));
+    const struct model_entry *x = model_at(n->w, guarded_applied(n));
     if (x == NULL || !is_comparable(n) || errs(n, n->seen_applied)) {
         return;
     }
@@ -688,7 +685,7 @@ void oracle_memory(struct node *n)
     if (kv_engine_digest_memory(n->engine) != x->digest) {
         world_fail(n->w, RUN_SAFETY,
                    "the bytes in memory of node %u are not those after entry %llu", (unsigned)n->id,
-                   UINT(node_applied(n)));
+                   UINT(guarded_applied(n)));
     }
 }
 

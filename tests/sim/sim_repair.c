@@ -170,7 +170,7 @@ static void damage(struct node *n, enum damage what, uint64_t chance)
 void step_damage(struct node *n, const struct step *s)
 {
     if (n->state == NODE_BROKEN || (n->foreign != 0 && s->arg[1] != DAMAGE_META) ||
-        n->w->system->resync == NULL || (n->w->mixed && excused(n->w, EXCUSE_OLD_PEERS))) {
+        (n->w->mixed && excused(n->w, EXCUSE_OLD_PEERS))) {
         return;
     }
     if (s->arg[3] != 0) {
@@ -183,7 +183,7 @@ void step_damage(struct node *n, const struct step *s)
 
 bool node_is_repairing(const struct node *n)
 {
-    const char *state = node_up(n) ? n->w->system->state(n) : "";
+    const char *state = node_up(n) ? guarded_state(n) : "";
     return strcmp(state, "repairing") == 0 || strcmp(state, "resyncing") == 0;
 }
 
@@ -256,7 +256,7 @@ void repair_discards_log(struct node *n, bool lost_vote)
 
 void repair_adjust_promise(struct node *n)
 {
-    if (n->repair.discarded && !n->w->system->votes(n)) {
+    if (n->repair.discarded && !guarded_votes(n)) {
         n->had = n->promise.last > n->had ? n->promise.last : n->had;
         n->promise.last = 0;
     }

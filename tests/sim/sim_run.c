@@ -71,7 +71,7 @@ static void run(const struct schedule *s, const struct run_options *o, struct re
     limit_memory();
     keep_memory();
     shorten_environment();
-    world_run(w, s, o->system, o->verbose, o->report);
+    world_run(w, s, o->verbose, o->report);
     out->outcome = w->outcome;
     out->digest = w->trace.digest;
     out->events = w->trace.events;

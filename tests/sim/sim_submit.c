@@ -26,7 +26,7 @@ static int run(struct rguard_request *r, void *result)
     const rguard_replica *rep = n->raft->data;
     (void)result;
     if (r->is_query) {
-        op_done(s->op, 0, node_applied(n));
+        op_done(s->op, 0, guarded_applied(n));
         return 0;
     }
     if (s->index != 0) {

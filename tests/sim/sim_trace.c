@@ -147,9 +147,9 @@ static void pending_node(const struct node *n, FILE *to)
             : r->state == RAFT_CANDIDATE ? "candidate"
             : r->state == RAFT_FOLLOWER  ? "follower"
                                          : "unavailable",
-            n->w->system->state(n), r->current_term, (unsigned long long)log_last(r),
-            r->last_stored, r->commit_index, (unsigned long long)node_applied(n),
-            r->configuration.n, timers, n->paused_until > n->w->now ? ", paused" : "");
+            guarded_state(n), r->current_term, (unsigned long long)log_last(r), r->last_stored,
+            r->commit_index, (unsigned long long)guarded_applied(n), r->configuration.n, timers,
+            n->paused_until > n->w->now ? ", paused" : "");
 }
 
 void trace_pending(struct world *w, FILE *to)

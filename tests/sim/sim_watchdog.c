@@ -10,7 +10,7 @@
 
 static rguard_replica *replica_of(const struct node *n)
 {
-    return n->w->system == &system_guarded && node_up(n) && n->raft != NULL ? n->raft->data : NULL;
+    return node_up(n) && n->raft != NULL ? n->raft->data : NULL;
 }
 
 static rguard_replica *watched(const struct node *n)

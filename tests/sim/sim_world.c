@@ -208,8 +208,7 @@ static bool needs_resync(const struct node *n)
 /* Returns true if the node is gone for good, or cannot yet count towards a majority. */
 static bool is_missing(const struct node *n)
 {
-    bool votes =
-        !node_up(n) || n->raft == NULL || n->w->system->votes == NULL || n->w->system->votes(n);
+    bool votes = !node_up(n) || n->raft == NULL || guarded_votes(n);
     return n->state == NODE_BROKEN || n->foreign != 0 ||
            (needs_resync(n) &&
             (!repair_needs_no_leader(n) ||
@@ -256,7 +255,7 @@ static bool all_are_missing(const struct world *w)
 static void await_answers(struct world *w, vtime limit)
 {
     const struct op *op;
-    while (!w->over && w->system->reject != NULL && (op = op_unanswered(w, NULL)) != NULL) {
+    while (!w->over && (op = op_unanswered(w, NULL)) != NULL) {
         run_until(w, w->now + LOOK);
         if (w->now >= limit) {
             world_fail(w, RUN_LIVENESS, "node %u never answers op %llu", (unsigned)op->node->id,
@@ -313,20 +312,18 @@ static const struct node *not_converged(const struct world *w)
             continue;
         }
         if (!node_up(n) || n->raft == NULL || w->last_ok == NULL ||
-            node_applied(n) < w->last_ok->index || !w->system->may_ack(n) || n->diverged_at ||
-            strcmp(w->system->state(n), "blocked") == 0 || is_missing(n)) {
+            guarded_applied(n) < w->last_ok->index || !guarded_may_ack(n) || n->diverged_at ||
+            strcmp(guarded_state(n), "blocked") == 0 || is_missing(n)) {
             return n;
         }
     }
     return NULL;
 }
 
-void world_run(struct world *w, const struct schedule *s, const struct system *system, bool verbose,
-               bool notes)
+void world_run(struct world *w, const struct schedule *s, bool verbose, bool notes)
 {
     memset(w, 0, sizeof *w);
     w->schedule = s;
-    w->system = system;
     w->verbose = verbose;
     w->notes = verbose || notes;
     w->n = s->nodes;

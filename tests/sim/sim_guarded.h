@@ -1,0 +1,92 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#ifndef RGUARD_SIM_GUARDED_H
+#define RGUARD_SIM_GUARDED_H
+
+/* The replica that runs in a simulated node. The functions that act on it are called inside
+ * node_enter(). The oracles read node->raft and node->engine directly. */
+
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+
+struct node;
+struct op;
+
+/* A promise is the durable state that a node must still have after a restart. */
+struct promise
+{
+    uint64_t last, last_term; /* These are the index and term of the last durable entry. */
+    uint64_t term, vote;
+};
+
+/* Opens the node's disk, starts the replica, and sets node->raft and node->engine. After a
+ * failure node->why has the reason. It runs inside node_enter(). */
+int guarded_boot(struct node *n);
+
+/* Releases all resources but memory after the process has died. It runs outside
+ * node_enter(). */
+void guarded_drop(struct node *n);
+
+/* Shuts the replica down cleanly, and calls node_closed() when that is done. */
+void guarded_close(struct node *n);
+
+/* These two submit a client's operation. They return a negative error, or 0, in
+ * which case op_done() follows unless the node dies. */
+int guarded_propose(struct node *n, struct op *op, const void *cmd, size_t len);
+int guarded_read(struct node *n, struct op *op);
+
+/* Starts a planned handover of the leadership. */
+int guarded_handover(struct node *n);
+
+/* Changes the membership like rguard_members_change(). */
+void guarded_change(struct node *n, int kind, uint64_t id, uint64_t by);
+
+/* Gives libraft the staged proposals. */
+void guarded_append_staged(struct node *n);
+
+/* Scrubs memory, and returns RGUARD_EVIOLATION if it has changed without a write. */
+int guarded_scrub(struct node *n);
+
+/* Requests a re-sync by rguard__resync(). */
+void guarded_resync(struct node *n, void *unused);
+
+/* Returns the node to which this one redirects clients, or 0 if it knows no leader. */
+uint64_t guarded_leader(const struct node *n);
+
+/* Checks the replica's own invariants. It runs after every event. */
+void guarded_check(struct node *n);
+
+/* Returns true if the node may acknowledge operations now. */
+bool guarded_may_ack(const struct node *n);
+
+/* Returns true if the node votes. A node that has lost entries does not until it has recovered
+ * them. */
+bool guarded_votes(const struct node *n);
+
+/* Reports the durable state that the node must still have after a restart. */
+void guarded_promised(const struct node *n, struct promise *p);
+
+/* Reads the resigning leader and its term from a handover message. Returns false if @bytes is
+ * too short to be one. */
+bool guarded_parse_handover(const uint8_t *bytes, size_t len, uint64_t *leader, uint64_t *term);
+
+/* Returns how many handover messages the node has sent. */
+uint64_t guarded_handovers(const struct node *n);
+
+/* Returns the recovery state as one word, such as "serving" or "contained". */
+const char *guarded_state(const struct node *n);
+
+/* Returns the last entry that the engine has been given. */
+uint64_t guarded_applied(const struct node *n);
+
+/* Returns the commit index, of which libraft is shown less while the engine is slow. */
+uint64_t guarded_committed(const struct node *n);
+
+/* Returns true while the engine has a state that does not count, and that nobody can read. */
+bool guarded_provisional(const struct node *n);
+
+/* Calls rguard_reject() for the entry that blocks the node, which goes to *@index. Returns
+ * -ENOENT if there is none. */
+int guarded_reject(struct node *n, bool force, uint64_t *index, char *answer, size_t cap);
+
+#endif
