@@ -344,6 +344,7 @@ struct rguard_peer
  *
  *     - A cluster is founded only by all its first members (RGUARD_FOUNDING_ALL_EMPTY).
  *     - Without options.log, warnings and errors go to standard error.
+ *     - A service registers its client session at the start, and not at its first command.
  *     - A state is not served if its load gives another digest than its snapshot has recorded. */
 #define RGUARD_DEFAULTS_0_5 500
 
