@@ -55,6 +55,7 @@ $(B)/obj/tests/integration/probe.o: | $(BUILD)/has-tests
 $(call program,heap-probe,tests/integration/heap_probe*.c)
 $(B)/obj/tests/integration/heap_probe%o: override CFLAGS += -fno-builtin -U_FORTIFY_SOURCE
 $(B)/tests/integration/test_heap: | $(B)/bin/heap-probe $(B)/librguard-heap.so $(B)/librguard-heap.a
+$(B)/tests/integration/test_checked: | $(HEAP:%=$(B)/%)
 $(B)/tests/integration/test_ordinary_server $(B)/tests/integration/test_tolerate $(B)/tests/integration/test_survive $(B)/tests/integration/test_warnings: | $(B)/librguard-heap.so
 
 $(B)/tests/integration/test_bundle $(B)/tests/integration/test_donor $(B)/tests/integration/test_reject $(B)/tests/integration/test_restart $(B)/tests/integration/test_founding_data: | $(B)/librguard-heap.so

@@ -12,7 +12,8 @@ $(HEAP_OBJ): override CFLAGS += -fno-builtin -U_FORTIFY_SOURCE -Wp,-U_FORTIFY_SO
 # takes any function from the archive thus gets them all.
 $(B)/obj/heap.o: $(HEAP_OBJ) $(B)/obj/guard.a
 	$(call say,ld,$@) $(CC) -r -nostdlib $^ -o $@.tmp
-	$(OBJCOPY) --localize-hidden --wildcard --localize-symbol='!rguard_heap_interface' --localize-symbol='rguard_*' $@.tmp $@
+	$(OBJCOPY) --localize-hidden --wildcard --localize-symbol='!rguard_heap_interface' \
+	    --localize-symbol='!rguard_heap_checks' --localize-symbol='rguard_*' $@.tmp $@
 	@rm $@.tmp
 OBJCOPY  ?= $(shell $(CC) -print-prog-name=objcopy)
 
@@ -24,6 +25,19 @@ $(B)/librguard-heap.a: $(B)/obj/heap.o
 $(B)/librguard-heap.so: $(B)/obj/heap.o
 	$(CC) $(CFLAGS) $(filter-out -rdynamic,$(LDFLAGS)) -shared -Wl,-z,defs,-z,now,-z,nodelete $< -o $@
 
+# Code with compiled-in checks links this library, and gets its flags from the two files.
+CHECKS_OBJ := $(call objects,guard/heap/checks/*.c)
+$(CHECKS_OBJ): override CFLAGS += -fno-builtin -U_FORTIFY_SOURCE -Wp,-U_FORTIFY_SOURCE -fno-lto -fno-omit-frame-pointer
+$(B)/librguard-checks.so: $(CHECKS_OBJ)
+	$(CC) $(CFLAGS) $(filter-out -rdynamic,$(LDFLAGS)) -shared -Wl,-z,defs,-z,now,-z,nodelete,-z,initfirst $^ -o $@
+$(B)/rguard-checks.%: guard/heap/checks/rguard-checks.%
+	@mkdir -p $(@D); cp $< $@
+
+# These are what a checked program in this tree depends on, is compiled with, and is linked with.
+CHECKS   := librguard-checks.so rguard-checks.specs rguard-checks.flags
+CHECKS_CFLAGS := -specs=$(B)/rguard-checks.specs @$(B)/rguard-checks.flags
+CHECKS_LIBS := -L$(B) -Wl,-rpath,$(abspath $(B)) -lrguard-checks -Wl,--push-state,--no-as-needed,-lrguard-heap,--pop-state
+
 # A sanitizer has a heap of its own.
-HEAP     := $(if $(SANITIZE),,librguard-heap.so librguard-heap.a)
+HEAP     := $(if $(SANITIZE),,librguard-heap.so librguard-heap.a $(CHECKS))
 lib: $(HEAP:%=$(B)/%)
