@@ -2,7 +2,7 @@
 /* An engine and its test node (docs/testing/measuring-recovery.md). The engine is a ledger: a list
  * of amounts, to which each command appends one.
  *
- *     cc node.c -lrguard-heap $(pkg-config --cflags --libs raftguard-test-node) -o ledger */
+ *     cc node.c $(pkg-config --cflags --libs raftguard-test-node raftguard-heap) -o ledger */
 #include <errno.h>
 #include <raftguard/test_node.h>
 #include <stdlib.h>
