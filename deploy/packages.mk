@@ -26,6 +26,8 @@ WANTED_check += python3-yaml
 WANTED_check += locales
 # raft_uv compresses its snapshots.
 WANTED_check += lz4
+# systemd-analyze lists the system calls that a service may make.
+WANTED_check += systemd
 # dqlite is the test case of a program that was written for raft_uv. After Debian 12 it has its own Raft, and its fork
 # cowsql takes its place. Both need the system's libraft.
 DQLITE_NAME  := $(if $(filter 12.%,$(file </etc/debian_version)),dqlite,cowsql)
@@ -60,13 +62,14 @@ NEEDED_arm64 := gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-system-arm cpio
 SYSROOT_arm64 := libc6-dev libraft-dev libuv1-dev liburing-dev libssl-dev libisal-dev systemtap-sdt-dev \
     libmicrohttpd-dev liblmdb-dev libcmocka-dev busybox e2fsprogs xfsprogs btrfs-progs dmsetup binutils libjson-c-dev liblz4-dev \
     libsqlite3-dev
+NEEDED_hardened := python3 dpkg-dev pkg-config clang lld golang-go gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-user
 # The examples in C++, Go and Rust need these. They are large, so only CI installs them.
 NEEDED_languages := g++ clang golang-go rustc cargo
 WANTED_languages := clang-tidy rustfmt rust-clippy
 
 # A group stands for several jobs.
 GROUP_common := lib build tests check bench fuzz lint bare
-GROUP_ci     := $(GROUP_common) languages kernels clients installed install model mutants cluster heapbench
+GROUP_ci     := $(GROUP_common) languages kernels clients installed install model mutants cluster heapbench hardened
 JOB_NAMES    := $(sort $(patsubst WANTED_%,%,$(patsubst NEEDED_%,%,$(filter NEEDED_% WANTED_%,$(.VARIABLES)))))
 
 # $(call job_of,SOURCE) is the job whose packages it takes to compile that source.

@@ -299,7 +299,7 @@ struct rguard_guard_caps
     bool userfaultfd_wp;
     bool pagemap_scan;
     /* Memory protection keys are available, for RGUARD_SEAL_PKEY. They are optional, and never
-     * count as a missing facility. */
+     * count as a missing facility. Under seccomp this says only that the processor has them. */
     bool pkeys;
     /* The library can install its SIGSEGV handler: no other runtime prevents it. */
     bool own_segv;

@@ -54,7 +54,7 @@ $(B)/obj/tests/integration/probe.o: | $(BUILD)/has-tests
 # test_heap.py runs this program on the guarded heap. Its calls of memcpy() and the like must stay calls.
 $(call program,heap-probe,tests/integration/heap_probe*.c)
 $(B)/obj/tests/integration/heap_probe%o: override CFLAGS += -fno-builtin -U_FORTIFY_SOURCE
-$(B)/tests/integration/test_heap: | $(B)/bin/heap-probe $(B)/librguard-heap.so $(B)/librguard-heap.a
+$(B)/tests/integration/test_heap $(B)/tests/integration/test_system_service: | $(B)/bin/heap-probe $(B)/librguard-heap.so $(B)/librguard-heap.a
 $(B)/tests/integration/test_checked: | $(HEAP:%=$(B)/%)
 $(B)/tests/integration/test_ordinary_server $(B)/tests/integration/test_tolerate $(B)/tests/integration/test_survive $(B)/tests/integration/test_warnings: | $(B)/librguard-heap.so
 

@@ -9,11 +9,12 @@
 ## make groups        1,000 groups in each of three processes: costs, handover, kills (RUN='--seconds 1800')
 ## make dqlite        Debian's dqlite (12) or cowsql (13) on our storage and on raft_uv: a flipped bit, conversion, KILLS=100
 ## make heap-programs git, Python, SQLite, Redis, Go and the build of this tree, with and without the guarded heap
+## make hardened      the library and the README's program with dpkg-buildflags and LTO; arm64's signed return addresses
 ## make kernels       Debian's own kernel in an emulated machine: eight kinds of disk, protection keys (2 minutes)
 ## make arm64         the same cross-compiled for arm64, with all unit tests of guard, failpoints and wal
 ## make bare          the README's two commands, lint and deb on a bare Debian in build/bare (DEBIAN=12 or 13; root; 30 minutes)
 ##                    with SUDO=1: as a user who has sudo; with ONLY=readme: without lint and deb
-.PHONY: chaos hosts clients groups dqlite heap-programs guest kernels arm64 bare
+.PHONY: chaos hosts clients groups dqlite heap-programs hardened guest kernels arm64 bare
 
 # ---- clusters
 
@@ -65,6 +66,11 @@ $(B)/tests/integration/test_uv_guarded: | $(if $(HEAP),$(B)/bin/uv-guarded)
 
 heap-programs: built $(BUILD)/has-check $(BUILD)/has-languages
 	RGUARD_BIN=$(B)/bin RGUARD_HEAP_PROGRAMS_LONG=1 python3 -Bu tests/lib/suite.py tests/integration/test_heap_programs.py
+
+# ---- the flags of distributions
+
+hardened: $(BUILD)/has-hardened
+	@$(RAFT_ENV) RGUARD_RELEASES=$(BUILD) python3 -Bu tests/lib/suite.py tests/system/hardened/check.py
 
 # ---- emulated machines, which need neither KVM nor root
 

@@ -95,7 +95,12 @@ pub struct rguard_replica_options {
     pub defaults: u64,
 }
 
+/// This reference makes the linker keep the guarded heap, whatever else the program calls.
+#[used]
+static KEEPS_THE_HEAP: unsafe extern "C" fn() -> Ptr = rguard_heap_interface;
+
 extern "C" {
+    fn rguard_heap_interface() -> Ptr;
     pub fn malloc(bytes: usize) -> Ptr;
     pub fn rguard_strerror(error: c_int) -> *const c_char;
     pub fn rguard_log_stderr(user: Ptr, level: c_int, line: *const c_char);
