@@ -56,7 +56,7 @@ $(call program,heap-probe,tests/integration/heap_probe*.c)
 $(B)/obj/tests/integration/heap_probe%o: override CFLAGS += -fno-builtin -U_FORTIFY_SOURCE
 $(B)/tests/integration/test_heap $(B)/tests/integration/test_system_service: | $(B)/bin/heap-probe $(B)/librguard-heap.so $(B)/librguard-heap.a
 $(B)/tests/integration/test_checked: | $(HEAP:%=$(B)/%)
-$(B)/tests/integration/test_ordinary_server $(B)/tests/integration/test_tolerate $(B)/tests/integration/test_survive $(B)/tests/integration/test_warnings: | $(B)/librguard-heap.so
+$(B)/tests/integration/test_ordinary_server $(B)/tests/integration/test_tolerate $(B)/tests/integration/test_survive $(B)/tests/integration/test_warnings $(B)/tests/integration/test_older_blocks: | $(B)/librguard-heap.so
 
 $(B)/tests/integration/test_bundle $(B)/tests/integration/test_donor $(B)/tests/integration/test_reject $(B)/tests/integration/test_restart $(B)/tests/integration/test_founding_data: | $(B)/librguard-heap.so
 
@@ -117,7 +117,7 @@ $(RELEASES): release-%: $(BUILD)/has-check
 # Tests are built in the testing variant, where detectors can be switched off. The integration tests also run the
 # ordinary tools, and some of them these.
 BESIDE_TESTS := $(call needed_by,test_bench test_bench_cluster test_wal_compare,benchmarks) \
-    $(call needed_by,test_release test_upgrade test_service_linear test_identity test_status test_member_tool test_survive,releases)
+    $(call needed_by,test_release test_upgrade test_service_linear test_identity test_status test_member_tool test_survive test_older_blocks,releases)
 
 # ---- running them
 

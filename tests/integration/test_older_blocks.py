@@ -2,9 +2,10 @@
 """A bug overruns blocks that are older than its entry, in real processes. Warned members let those grow."""
 import os
 import re
+import subprocess
 from pathlib import Path
 
-from cluster import BIN, until
+from cluster import BIN, TREE, until
 from observe import await_event, events
 from test_restart import HEAP
 from test_warnings import Warned
@@ -105,6 +106,15 @@ class InTheGap(Older):
         nodes = self.filled("host")
         self.put(nodes, "value copy 150000")
         self.assertEqual(self.each_restarts(nodes), [1, 0, 0])
+
+
+class Threads(Older):
+    def test_blocks_grow_and_are_freed_while_the_heap_is_verified(self):
+        subprocess.run(["cc", "-O2", "-fno-builtin", "-D_GNU_SOURCE", "-pthread", f"-I{TREE}",
+                        f"-I{BIN.parents[1]}/include", TREE / "tests/integration/growing_blocks.c", "-o", "growing"],
+                       check=True)
+        done = subprocess.run(["./growing"], env=os.environ | HEAP, capture_output=True, text=True)
+        self.assertEqual((done.returncode, done.stderr), (0, ""))
 
 
 class FoundLate(Older):
