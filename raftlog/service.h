@@ -15,7 +15,13 @@
  * The callbacks of this header run on the loop's thread, as the engine's apply() does, so the
  * engine needs no lock. They must not block, nor be left by an exception or a longjmp(). No
  * function here may be called from a signal handler, from the engine, from a query's body, or from
- * the callback that copies a result. */
+ * the callback that copies a result.
+ *
+ * A program may call exit(), or return from main(), with its service open. The service's own thread
+ * then stops before any destructor runs. The exiting thread may still close the service, or make a
+ * request while its engine lives. Either call, also an asynchronous one, then waits for its outcome,
+ * about five seconds at most. The requests of other threads get RGUARD_ECANCELED. In a forked child,
+ * stopping and closing such a service do nothing. */
 
 #include <raftguard/raftlog.h>
 

@@ -5,6 +5,7 @@
  * no apply ends once a thread has begun to restart the process, or a sweep has found damage. */
 #include "guard/fault/apply_guard.h"
 
+#include "guard/fault/exit_handler.h"
 #include "guard/fault/fault.h"
 #include "guard/violation/crash.h"
 #include "guard/violation/restart.h"
@@ -25,6 +26,9 @@
 static unsigned heap_users;
 /* True between the heap's begin() and end() on this thread. */
 static RGUARD__PER_THREAD bool heap_notes;
+
+/* This thread has ended so many applies and reads. In each, the engine may make a static object. */
+static RGUARD__PER_THREAD uint64_t applies, reads;
 
 /* This many applies are running on the guarded heap. The thread of each has its guard here. */
 static unsigned n_applies;
@@ -66,6 +70,14 @@ static void stop_if_sweep_found(void)
     }
 }
 
+/* Does not return if the engine may have been destroyed under this thread (violation/exit.h). */
+static void stop_if_dying(void)
+{
+    if (rguard__engine_is_dying() && rguard__exit_part() == RGUARD__PART_LOOP) {
+        rguard__exit_park();
+    }
+}
+
 void rguard__entry_begin(struct rguard__apply_guard *g, uint64_t term, uint64_t index)
 {
     struct rguard__thread *t = rguard__self();
@@ -99,6 +111,7 @@ void rguard__entry_begin(struct rguard__apply_guard *g, uint64_t term, uint64_t 
 
 void rguard__entry_check(const struct rguard__apply_guard *g)
 {
+    stop_if_dying();
     if (g->heap != NULL && heap_notes && !RGUARD_TEST_OFF("heap_before_commit")) {
         g->heap->end();
         g->heap->begin();
@@ -114,6 +127,7 @@ void rguard__entry_end(struct rguard__apply_guard *g)
     finish(g);
     rguard__stop_if_restarting();
     rguard__thread.applying = NULL;
+    rguard__exit_renew(&applies);
 }
 
 int rguard__checked_read(struct rguard__apply_guard *g, int (*body)(void *user), void *user)
@@ -141,6 +155,9 @@ int rguard__checked_read(struct rguard__apply_guard *g, int (*body)(void *user),
     t->reading = was_reading;
     t->reader = outer_reader;
     rguard__stop_if_restarting();
+    if (g->is_open && t->applying == NULL && !was_reading) {
+        rguard__exit_renew(&reads);
+    }
     return rv;
 }
 
@@ -159,9 +176,14 @@ void rguard__tell_running_guard(const struct rguard_violation *v)
 void rguard__stop_if_restarting(void)
 {
     stop_if_sweep_found();
-    if (__builtin_expect(__atomic_load_n(&rguard__restarting, __ATOMIC_RELAXED) != 0, 0) &&
-        rguard__restarts()) {
+    stop_if_dying();
+    if (__builtin_expect(__atomic_load_n(&rguard__restarting, __ATOMIC_RELAXED) == 0, 1)) {
+        return;
+    }
+    if (rguard__restarts()) {
         rguard__restart_claim();
+    } else if (rguard__exiting()) {
+        rguard__exit_park(); /* The restart has given way to exit(), but the damage stays. */
     }
 }
 
@@ -273,6 +295,7 @@ int rguard__apply_guard_open(struct rguard__apply_guard *g)
     if (rv != 0) {
         return rv;
     }
+    rguard__exit_watch();
     g->is_open = true;
     g->entry.restarts = g->restarts;
     g->timeout_ms = g->timeout_ms != 0 ? g->timeout_ms : RGUARD__APPLY_TIMEOUT_MS;

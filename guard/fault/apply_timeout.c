@@ -13,6 +13,7 @@
  * or a machine that was suspended, is not taken for a stuck apply. */
 #include "guard/fault/apply_guard.h"
 #include "guard/fault/fault.h"
+#include "guard/violation/exit.h"
 #include "guard/violation/restart.h"
 #include "guard/violation/text.h"
 
@@ -119,6 +120,19 @@ static void record_applying(struct rguard__apply_guard *g, uint64_t index)
     }
 }
 
+void rguard__apply_timeout_exits(void)
+{
+    struct timespec until;
+    clock_gettime(CLOCK_REALTIME, &until);
+    until.tv_sec += SIGNAL_SECONDS; /* A thread that ends an apply keeps the lock. */
+    if (pthread_mutex_timedlock(&lock, &until) == 0) {
+        for (struct rguard__apply_guard *g = guards; g != NULL; g = g->next) {
+            record_applying(g, 0);
+        }
+        pthread_mutex_unlock(&lock);
+    }
+}
+
 static void look_at(struct rguard__apply_guard *g)
 {
     const uint64_t of_apply = __atomic_load_n(&g->serial, __ATOMIC_ACQUIRE);
@@ -130,7 +144,7 @@ static void look_at(struct rguard__apply_guard *g)
     if (g->watch != NULL && (!applies || g->overdue != serial)) {
         g->watch(g->user, NAP_MS);
     }
-    record_applying(g, g->seen_ms > 0 && is_timed(g) ? index : 0);
+    record_applying(g, g->seen_ms > 0 && is_timed(g) && !rguard__exiting() ? index : 0);
     if (serial == 0 || g->seen_ms < timeout_of(g, index) || g->overdue == serial ||
         RGUARD_TEST_OFF("apply_timeout")) {
         return;

@@ -160,6 +160,11 @@ void rguard__timeout_thread_stop(void);
 /* Registers an atexit() function that reports the fault if the program's handler calls exit() while
  * it tries to repair one. */
 void rguard__repair_hook_exit(void);
+/* This is that function. */
+void rguard__repair_exits(void);
+
+/* Withdraws every running apply from its record of kills, because the process exits. */
+void rguard__apply_timeout_exits(void);
 
 /* Registers the callback that turns ASan's reports into violations: in ASan builds, and with
  * @always also if only the program is one. */

@@ -156,7 +156,7 @@ void rguard__repair_failed(int signo)
     }
 }
 
-static void at_exit(void)
+void rguard__repair_exits(void)
 {
     if (attempt.v != NULL && rguard__inside_handler((uintptr_t)__builtin_frame_address(0))) {
         rguard__repair_failed(attempt.v->signo);
@@ -166,5 +166,5 @@ static void at_exit(void)
 void rguard__repair_hook_exit(void)
 {
     static bool registered;
-    registered = registered || atexit(at_exit) == 0;
+    registered = registered || atexit(rguard__repair_exits) == 0;
 }

@@ -26,7 +26,7 @@
  *     calls: pthread_getcpuclockid pthread_self pthread_sigmask sigaction sigaddset sigismember
  *     calls: _setjmp abort mprotect sigemptyset strcmp syscall timerfd_settime unlink write
  *
- * As process 1:
+ * As process 1, or during exit():
  *
  *     calls: _exit
  *
@@ -40,6 +40,7 @@
  *     calls: _dl_find_object _Unwind_Backtrace _Unwind_GetIPInfo clone secure_getenv strcspn
  *     calls: strlen strrchr strspn */
 #include "guard/fault/fault.h"
+#include "guard/violation/exit.h"
 #include "guard/violation/restart.h"
 
 #include <errno.h>
@@ -123,7 +124,8 @@ static void describe(const struct rguard__signal *s, struct rguard_violation *v)
 static bool wants_jump(const rguard_window *w, const struct rguard_violation *v)
 {
     const struct rguard__trap_options *o = &rguard__trap_options;
-    if (w->jumps == RGUARD__JUMP_NEVER || v->arena_id == RGUARD_HEAP_ARENA_ID) {
+    if (w->jumps == RGUARD__JUMP_NEVER || v->arena_id == RGUARD_HEAP_ARENA_ID ||
+        rguard__exit_parks_at_fault()) {
         return false;
     }
     if (w->jumps == RGUARD__JUMP_ALWAYS || v->arena_id != 0) {

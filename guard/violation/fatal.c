@@ -9,10 +9,13 @@
  *     report      for a person to read (report.c)
  *     restart     if it is enabled (restart.c); otherwise the caller ends the process
  *
+ * A fault during exit() is only reported (exit.h).
+ *
  * Invariant: no step allocates or locks, since the fault may have come from inside malloc(). A step
  * may still fault on damaged memory, and then only that step is lost. */
 #include "guard/support/output.h"
 #include "guard/violation/crash.h"
+#include "guard/violation/exit.h"
 #include "guard/violation/report.h"
 #include "guard/violation/restart.h"
 #include "guard/violation/violation.h"
@@ -34,6 +37,8 @@ struct ending
     /* False if the process ends on purpose, or by a signal from outside. */
     bool is_fault;
     bool restarts;
+    /* True if exit() has begun. */
+    bool exits;
     struct rguard__diagnosis diagnosis;
     /* A fault in a step jumps here. */
     jmp_buf next_step;
@@ -61,6 +66,13 @@ void rguard__fatal(struct rguard_violation *v, int signo, uintptr_t fp)
     /* RGUARD_STRICT ends the process at an undeclared write, for the engine's author to see. */
     e.is_fault = !rguard__thread.no_fault && v->kind != RGUARD_V_UNDECLARED_WRITE;
     e.restarts = e.is_fault && rguard__restarts();
+    e.exits = e.is_fault && !e.restarts && rguard__exiting();
+    const bool parks =
+        e.exits && (rguard__exit_parks_at_fault() || (v->arena_id == RGUARD_HEAP_ARENA_ID &&
+                                                      rguard__exit_part() != RGUARD__PART_EXITS));
+    if (parks) {
+        rguard__exit_set_failed();
+    }
     if (e.restarts) {
         rguard__restart_claim();
     }
@@ -71,6 +83,9 @@ void rguard__fatal(struct rguard_violation *v, int signo, uintptr_t fp)
         rguard__history_add(v);
         rguard__history_add_site(&e.diagnosis);
         rguard__restart();
+    }
+    if (parks) {
+        rguard__exit_park();
     }
     if (last_step != NULL && e.is_fault) {
         last_step(last_step_user, v);
@@ -139,11 +154,11 @@ bool rguard__may_use_stderr(void)
 
 /* ---- the steps ------------------------------------------------------------------------------- */
 
-/* A restart, an exception and a finding of the heap are always reported, because nothing else would
- * show them. */
+/* A restart, a fault during exit(), an exception and a finding of the heap are always reported,
+ * because nothing else would show them. */
 static bool is_reported(const struct ending *e)
 {
-    return to_stderr || e->restarts || e->v->arena_id == RGUARD_HEAP_ARENA_ID ||
+    return to_stderr || e->restarts || e->exits || e->v->arena_id == RGUARD_HEAP_ARENA_ID ||
            e->v->kind == RGUARD_V_EXCEPTION;
 }
 
@@ -169,7 +184,9 @@ static void record(const struct ending *e)
     v->n_frames = rguard__backtrace(v->frames, RGUARD_VIOLATION_FRAMES, v->pc, e->fp, 0);
     rguard_trace(RGUARD_TRACE_DIED, v->term, v->index, (uint64_t)e->signo, 0);
     rguard__record(v);
-    rguard__crash_write(v, e->is_fault);
+    if (!e->exits) {
+        rguard__crash_write(v, e->is_fault);
+    }
 }
 
 static void name_functions(const struct ending *e)
@@ -179,9 +196,14 @@ static void name_functions(const struct ending *e)
         return;
     }
     rguard__symbolize_fault(e->v, names);
-    rguard__crash_append(e->v, names, &e->diagnosis);
+    if (!e->exits) {
+        rguard__crash_append(e->v, names, &e->diagnosis);
+    }
     const char *const words[] = {"fatal fault (", rguard_violation_kind_name(e->v->kind), ") in ",
-                                 names, e->restarts ? "; the process restarts" : ""};
+                                 names,
+                                 e->restarts ? "; the process restarts"
+                                 : e->exits  ? ", during exit()"
+                                             : ""};
     if (is_reported(e)) {
         rguard__say_on_stderr(words, sizeof words / sizeof words[0]);
     }
@@ -203,7 +225,7 @@ __attribute__((noinline)) static void run_step(struct ending *e, enum step step)
         hooked = step == HOOKS ? e : NULL;
         if (step == DIAGNOSIS) {
             diagnose(e);
-        } else if (step == HOOKS) {
+        } else if (step == HOOKS && !e->exits) {
             rguard__detected(e->v);
         } else if (step == RECORD) {
             record(e);

@@ -22,6 +22,7 @@
 #include "guard/support/output.h"
 #include "guard/support/proc.h"
 #include "guard/support/support.h"
+#include "guard/violation/exit.h"
 #include "guard/violation/old_image.h"
 #include "guard/violation/stack.h"
 #include "guard/violation/start.h"
@@ -252,7 +253,7 @@ bool rguard__restarts(void)
     const struct rguard__entry *applying = rguard__thread.applying;
     return __atomic_load_n(&enabled, __ATOMIC_ACQUIRE) > 0 &&
            __atomic_load_n(&enabled_by, __ATOMIC_ACQUIRE) == getpid() &&
-           (applying == NULL || applying->restarts) && !is_worker();
+           (applying == NULL || applying->restarts) && !rguard__exiting() && !is_worker();
 }
 
 void rguard__restart_claim(void)
@@ -429,10 +430,19 @@ static void restore_thread(void)
     pthread_sigmask(SIG_SETMASK, &start->blocked, NULL);
 }
 
+/* exit() may begin on another thread while the fault is being reported. */
+static void yield_to_exit(void)
+{
+    if (rguard__exiting()) {
+        rguard__exit_park();
+    }
+}
+
 /* An obstacle does not stop the attempt, because many programs can start in spite of one. The old
  * libraries cannot be loaded again, so after an upgrade only the new program fits. */
 static void replace_image(void)
 {
+    yield_to_exit();
     const char *obstacle = rguard__start_obstacle(start);
     if (obstacle != NULL) {
         say(RGUARD__RESTART_IN_DOUBT, obstacle);
@@ -450,6 +460,7 @@ static void replace_image(void)
     if (restore_directory() && (has_history ? leave_history() : leave_no_history()) &&
         rguard__start_restore_ids(start)) {
         restore_thread();
+        yield_to_exit();
         if (rguard__start_is_upgraded(start)) {
             say("the program and its libraries have been upgraded, so the restart runs the new ",
                 start->command);

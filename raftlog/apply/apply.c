@@ -18,6 +18,7 @@
 #include "raftlog/apply/apply.h"
 
 #include "guard/support/testing.h"
+#include "guard/violation/exit.h"
 #include "guard/window/window.h"
 
 #include <raftguard/failpoint.h>
@@ -58,6 +59,9 @@ __attribute__((noinline)) static int guarded(struct rguard_apply *ap, int (*body
     const uint64_t serial = ap->guard.serial;
     const int rv = ap->window != NULL ? rguard__run_window(ap, body, v) : apply_bare(ap, v);
     ap->applying = false;
+    if (rv != 0 && rguard__engine_is_dying()) {
+        rguard__exit_park(); /* The entry is not to blame. */
+    }
     if (rv == 0 && ap->engine.commit == NULL && !rguard__has_request_id(&ap->command.buf)) {
         rguard__sessions_pass(ap);
         ap->durable.committed = index;

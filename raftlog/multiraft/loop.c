@@ -51,8 +51,10 @@ static uint64_t serve(struct group *g, uint64_t now)
 static void finish(struct group *g)
 {
     rguard__outbox_cancel(g);
-    if (g->works == 0) {
-        g->closed(g->closed_user); /* This frees the group. */
+    void (*closed)(void *user) = g->closed;
+    if (g->works == 0 && closed != NULL) {
+        g->closed = NULL;
+        closed(g->closed_user); /* This frees the group, unless exit() has closed it. */
     }
 }
 

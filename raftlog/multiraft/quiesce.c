@@ -12,6 +12,7 @@
  * Invariant: a replica that wakes sends MESSAGE_WAKE to those that it quiesced with, so none
  * stays quiesced alone. */
 #include "guard/support/testing.h"
+#include "guard/violation/exit.h"
 #include "raftlog/multiraft/multiraft.h"
 
 #include <sys/param.h>
@@ -106,7 +107,9 @@ static void quiesce(struct group *g)
 bool rguard__quiesce_tick(struct group *g)
 {
     const rguard_host *h = g->host;
-    if (g->quiesced_since_ms != 0) {
+    if (rguard__exiting()) {
+        rguard__wake(g); /* The replica closes at its tick. */
+    } else if (g->quiesced_since_ms != 0) {
         /* A call by the program may have given the replica work without using the channel. */
         if ((h->beats + g->id) % beats(h) == 0 && g->events.calm(g->events.user) == 0) {
             rguard__wake(g);

@@ -121,6 +121,9 @@ static int load(struct rguard_tls *tls, const struct rguard_tls_files *files, ui
 int rguard__tls_load(const struct rguard_tls_files *files, uint64_t id, struct rguard_tls **out,
                      char *errmsg, size_t cap)
 {
+    /* Otherwise exit() would free what OpenSSL shares, perhaps before a destructor closes the
+     * replica. This has no effect if the program has used OpenSSL before. */
+    (void)OPENSSL_init_ssl(OPENSSL_INIT_NO_ATEXIT, NULL);
     struct rguard_tls *tls = OPENSSL_zalloc(sizeof *tls);
     if (tls == NULL) {
         return rguard__fail(errmsg, cap, -ENOMEM, "out of memory");

@@ -7,6 +7,7 @@
 #include "raftlog/net/transport.h"
 #include "guard/support/hash.h"
 #include "guard/support/testing.h"
+#include "guard/violation/exit.h"
 
 #include <errno.h>
 #include <stdlib.h>
@@ -96,7 +97,9 @@ static int transport_watch(struct rguard_channel *base, int fd)
 static void work_run(uv_work_t *req)
 {
     struct work_item *w = req->data;
+    rguard__exit_job_begin();
     w->work(w->user);
+    rguard__exit_job_end();
 }
 
 static void work_done(uv_work_t *req, int status)

@@ -5,6 +5,7 @@
 #include "raftlog/node/node.h"
 
 #include "guard/support/testing.h"
+#include "guard/violation/exit.h"
 
 #define EXITS     RGUARD_END_EXITS
 #define BY_POLICY RGUARD_END_BY_POLICY
@@ -98,6 +99,9 @@ void rguard__node_end(struct rguard_node *node, enum rguard_end cause)
     node->on_fatal(node, rule->words, restarts);
     if (restarts) {
         rguard__restart();
+    }
+    if (rguard__exiting()) {
+        rguard__exit_park();
     }
     rguard__abort_on_purpose();
 }

@@ -7,6 +7,8 @@
 #include "raftlog/node/node.h"
 #include "wal/disk/data_dir.h"
 
+#include "guard/violation/exit.h"
+
 #include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
@@ -18,14 +20,15 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-/* Tells whether the stream can go on. It fails if it is canceled, or used in the wrong
- * direction. */
+/* Tells whether the stream can go on. It fails if it is canceled, as each worker's is by exit(),
+ * or used in the wrong direction. */
 static bool goes_on(rguard_stream *s, bool right_way)
 {
     if (s->status == 0 && !right_way) {
         s->status = -EINVAL;
     }
-    if (s->status == 0 && s->canceled != NULL && atomic_load(s->canceled)) {
+    const bool is_late = rguard__engine_is_dying() && rguard__exit_part() == RGUARD__PART_WORKER;
+    if (s->status == 0 && (is_late || (s->canceled != NULL && atomic_load(s->canceled)))) {
         s->status = RGUARD_ECANCELED;
     }
     return s->status == 0;

@@ -424,6 +424,10 @@ static bool on_overhear(void *user, uint64_t id, uint16_t type, const uint8_t *b
 static void on_timer(void *user, enum rguard_timer which)
 {
     rguard_replica *rep = user;
+    if (which == RGUARD_TIMER_TICK && rguard__exit_tick(rep)) {
+        rguard__replica_close_for_exit(rep);
+        return;
+    }
     if (rguard__is_asking(&rep->node) && which == RGUARD_TIMER_TICK) {
         rguard__replica_begin(rep, rguard__bootstrap_tick(&rep->peers));
     }

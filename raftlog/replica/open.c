@@ -6,6 +6,7 @@
 #include "raftlog/replica/recovery/bundle.h"
 
 #include "failpoints/control/env.h"
+#include "guard/fault/exit_handler.h"
 #include "guard/support/testing.h"
 #include "raftlog/storage/bundle.h"
 #include "wal/disk/data_dir.h"
@@ -29,6 +30,7 @@ static int real_channel(void *user, const struct rguard_channel_config *config,
                         struct rguard_channel **out);
 static int real_nonce(void *user, uint64_t *out);
 static void on_raft_closed(struct raft *r);
+static void end_close(rguard_replica *rep);
 static void replica_free(rguard_replica *rep);
 
 int rguard_replica_open(const struct rguard_replica_options *options, rguard_replica **out,
@@ -110,6 +112,10 @@ int rguard__replica_open(const struct rguard_replica_options *given,
     /* A damaged log may be opened anew, so its backend is logged later. */
     if (rep->node.damage == RGUARD_DAMAGE_NONE && !rep->replays) {
         rguard__say_backend(&rep->node);
+    }
+    if (seams->die == NULL) { /* A simulated node is no process. */
+        rguard__exit_watch();
+        rguard__exit_add(rep);
     }
     rguard_trace(RGUARD_TRACE_START, 0, 0, rep->node.opt.id, 0);
     *out = rep;
@@ -267,7 +273,20 @@ void rguard_replica_close(rguard_replica *rep, void (*cb)(void *user), void *use
         rguard__replay_end(rep->node.opt.dir, RGUARD_REPLAY_IMPOSSIBLE,
                            "the program has closed its replica without starting it");
     }
-    rguard__batch_flush(rep);
+    if (rep->exit.is_unclaimed) {
+        rep->exit.is_unclaimed = false;
+        rep->close.closed = cb;
+        rep->close.user = user;
+        if (rep->exit.is_over) {
+            end_close(rep);
+        }
+        return;
+    }
+    /* A loop step could apply entries, and the engine may be gone. */
+    const bool hurries = rguard__engine_is_dying() && rep->loop.depth == 0;
+    if (!hurries) {
+        rguard__batch_flush(rep);
+    }
     if (rguard__is_closing(&rep->node)) {
         return;
     }
@@ -283,15 +302,26 @@ void rguard_replica_close(rguard_replica *rep, void (*cb)(void *user), void *use
     rguard__set_phase(&rep->node, RGUARD_PHASE_CLOSING);
     /* The caller may be inside a loop step, so a timer does the rest. */
     const bool waits = rguard__leads(rep->raft) && rguard__handover_planned(&rep->peers) > 0;
+    if (hurries) {
+        rguard__replica_finish_close(rep);
+        return;
+    }
     rguard__arm(&rep->node, RGUARD_TIMER_HANDOVER,
                 waits ? MIN(rep->node.opt.election_ms / 2, SUCCESSOR_WAIT_MS) : 0);
+}
+
+void rguard__replica_close_for_exit(rguard_replica *rep)
+{
+    rguard__batch_flush(rep); /* The program may close the replica in a callback of this. */
+    if (!rguard__is_closing(&rep->node)) {
+        rguard_replica_close(rep, NULL, NULL);
+        rep->exit.is_unclaimed = true;
+    }
 }
 
 static void on_raft_closed(struct raft *r)
 {
     rguard_replica *rep = r->data;
-    void (*closed)(void *user) = rep->close.closed;
-    void *user = rep->close.user;
     rguard__proposers_fail(rep, RGUARD_ECANCELED);
     rguard__staged_fail(&rep->libraft);
     rguard__reads_fail(rep, RGUARD_ECANCELED);
@@ -302,6 +332,20 @@ static void on_raft_closed(struct raft *r)
         rguard__say(&rep->node, RGUARD_LOG_ERROR, "the log was not closed cleanly: %s",
                     rguard_strerror(rep->close.wal_status));
     }
+    if (rep->exit.is_unclaimed && rep->node.state.engine != RGUARD_ENGINE_MISMATCHED) {
+        rguard__set_engine_state(&rep->node, RGUARD_ENGINE_UNUSABLE);
+    }
+    rguard__exit_remove(rep);
+    rep->exit.is_over = true;
+    if (!rep->exit.is_unclaimed) {
+        end_close(rep);
+    }
+}
+
+static void end_close(rguard_replica *rep)
+{
+    void (*closed)(void *user) = rep->close.closed;
+    void *user = rep->close.user;
     rguard__unhook_violations(rep);
     rguard__apply_close(&rep->apply);
     rguard_trace(RGUARD_TRACE_STOP, 0, 0, 0, 0);

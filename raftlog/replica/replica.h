@@ -18,6 +18,7 @@
 #include "raftlog/apply/apply.h"
 #include "raftlog/protocol/protocol.h"
 #include "raftlog/replica/catch_up.h"
+#include "raftlog/replica/exit.h"
 #include "raftlog/replica/failed_entry/blocked.h"
 #include "raftlog/replica/failed_entry/tolerate.h"
 #include "raftlog/replica/failed_entry/warning.h"
@@ -257,6 +258,7 @@ struct rguard_replica
     struct rguard_transfers transfers;
     struct rguard_snapshot_request snapshot_request;
     struct rguard_closing close;
+    struct rguard_exit exit;
     struct rguard_monitor monitor;
     /* This is NULL if the replica makes no bundles (bundle.h). */
     struct rguard_bundles *bundles;
@@ -271,6 +273,8 @@ struct rguard_replica
 int rguard__replica_open(const struct rguard_replica_options *given,
                          const struct rguard_seams *seams, rguard_replica **out, char *errmsg,
                          size_t errmsg_cap);
+/* Closes @rep because another thread has called exit(), but leaves it allocated (exit.h). */
+void rguard__replica_close_for_exit(rguard_replica *rep);
 /* Gives each module its pointers to the node, to libraft and to what else it may use. */
 void rguard__replica_wire(rguard_replica *rep);
 

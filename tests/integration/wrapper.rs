@@ -70,6 +70,15 @@ fn main() -> Result<(), Error> {
         s.spawn(|| assert!(fails(Duration::MAX)));
         service.stop();
     });
-    println!("as promised");
-    Ok(())
+
+    drop(service);
+
+    // The process exits while its service is open and busy.
+    let service = open("busy", 1)?;
+    thread::scope(|s| {
+        s.spawn(|| while service.submit(b"", Duration::MAX).is_ok() {});
+        while service.query(b"", Duration::MAX)? < 10 {}
+        println!("as promised");
+        std::process::exit(0)
+    })
 }

@@ -8,8 +8,13 @@
  * caller can leave at its deadline although the engine holds the loop, and a service can be freed
  * while its last callers are still waking up.
  *
+ * During exit() a service's own thread is held, so that the program can destroy its engine. Only the
+ * exiting thread can still make a request. The loop then runs while that thread waits, so no
+ * destructor runs meanwhile.
+ *
  * Invariant: every job that was queued is answered once, before the replica is gone. None of a
  * caller's callbacks runs after that caller has left. */
+#include "guard/fault/exit_handler.h"
 #include "guard/support/testing.h"
 #include "raftlog/replica/replica.h"
 
@@ -31,12 +36,23 @@
 #define TIMER_MS 10u
 /* A caller waits this many ms beyond its deadline for the loop, which knows the outcome better. */
 #define GRACE_MS 100u
-#define NEVER    UINT64_MAX
+/* When exit() begins, the requests that are open get this many ms. A later request, or the closing,
+ * gets the second number. */
+#define EXIT_OPEN_MS 1000u
+#define EXIT_LATE_MS 5000u
+#define NEVER        UINT64_MAX
 
 /* Blocked callers sleep on this futex, which counts the wake-ups. Those whose jobs leave the inbox
  * together have the same bit, so one system call wakes a batch. With a call for each, the first
  * caller would take the processor from the loop before the others are answered. */
 static atomic_uint wakeups;
+
+/* True once exit() has given up a loop. No blocked caller waits any longer then. */
+static atomic_bool has_lost_loop;
+
+/* A service's own thread RUNS until exit() has it HELD. It is LOST if it has not come to rest in
+ * time, or has called exit() itself. Such a service is never freed. */
+enum hold { RUNS, HELD, LOST };
 
 /* A service goes through these states in this order, and may skip some. */
 enum state { OPENING, RUNNING, STOPPING, CLOSED };
@@ -46,6 +62,7 @@ struct rguard_service
     /* These fields do not change once the service runs. */
     bool has_thread, scrubs;
     pthread_t thread; /* This is the loop's thread. */
+    pid_t pid;        /* This process has opened the service. */
     size_t max_bytes, max_command;
     uint64_t version; /* This is engine.version. */
 
@@ -54,8 +71,13 @@ struct rguard_service
     uv_loop_t own_loop;
     uv_async_t wake;
     uv_timer_t timer;
-    uint32_t answered; /* The callers with these bits are to be woken. */
-    bool frees_itself; /* True if the service was closed from the loop's thread. */
+    uint32_t answered;   /* The callers with these bits are to be woken. */
+    bool frees_itself;   /* True if the service was closed from the loop's thread. */
+    struct job *running; /* The loop holds the mutex of this job, or NULL. */
+
+    _Atomic enum hold hold;
+    /* During exit() the loop cancels its requests at this time. It is NEVER before. */
+    _Atomic uint64_t exit_ms;
 
     /* The mutex protects the remaining fields, and @changed tells of any change in them. */
     pthread_mutex_t mutex;
@@ -99,6 +121,9 @@ static int request(rguard_service *svc, const void *data, size_t len, uint32_t t
 static int run(struct rguard_request *r, void *result);
 static void on_done(struct rguard_request *r, int status);
 static void on_replica_closed(void *user);
+static bool is_gone(const rguard_service *svc);
+static void await_hold(rguard_service *svc);
+static void hold_at_exit(rguard_service *svc);
 
 int rguard_submit(rguard_service *svc, const void *cmd, size_t len, uint32_t timeout_ms,
                   rguard_result_cb copy, void *user)
@@ -202,9 +227,11 @@ static int admit(const rguard_service *svc, const struct job *j)
 {
     const bool fits =
         svc->jobs < RGUARD_MAX_REQUESTS && j->request.len <= svc->max_bytes - svc->bytes;
-    return svc->state >= STOPPING          ? RGUARD_ECANCELED
-           : fits || j->order.call != NULL ? 0
-                                           : RGUARD_EBUSY;
+    const bool is_late =
+        svc->has_thread && rguard__exiting() && rguard__exit_part() != RGUARD__PART_EXITS;
+    return svc->state >= STOPPING || is_late ? RGUARD_ECANCELED
+           : fits || j->order.call != NULL   ? 0
+                                             : RGUARD_EBUSY;
 }
 
 static int enqueue(rguard_service *svc, struct job *j)
@@ -225,6 +252,10 @@ static int enqueue(rguard_service *svc, struct job *j)
         svc->bytes += j->request.len;
         TAILQ_INSERT_TAIL(&svc->inbox, &j->request, link);
         (void)uv_async_send(&svc->wake); /* The mutex keeps the handle from being closed. */
+        if (svc->hold == HELD) {
+            svc->hold = RUNS;
+            pthread_cond_broadcast(&svc->changed);
+        }
     }
     pthread_mutex_unlock(&svc->mutex);
     return rv;
@@ -237,6 +268,9 @@ static int await(struct job *j)
     pthread_mutex_lock(&j->mutex);
     for (bool is_late = false; j->stage != ANSWERED && !is_late;) {
         const unsigned seen = wakeups;
+        if (has_lost_loop) {
+            break;
+        }
         pthread_mutex_unlock(&j->mutex);
         is_late = syscall(SYS_futex, &wakeups, FUTEX_WAIT_BITSET_PRIVATE, seen,
                           until_ms == NEVER ? NULL : &at, NULL, j->bit) != 0 &&
@@ -245,6 +279,7 @@ static int await(struct job *j)
     }
     const int rv = j->stage == ANSWERED                        ? j->status
                    : j->stage == TAKEN && !j->request.is_query ? RGUARD_ELOST
+                   : has_lost_loop                             ? RGUARD_ECANCELED
                                                                : -ETIMEDOUT;
     j->stage = ABANDONED;
     pthread_mutex_unlock(&j->mutex);
@@ -263,6 +298,13 @@ static int request(rguard_service *svc, const void *data, size_t len, uint32_t t
     if (len > (order.body != NULL ? svc->max_bytes : svc->max_command)) {
         return RGUARD_ETOOBIG;
     }
+    const bool at_exit = svc->has_thread && rguard__exiting();
+    if (at_exit && (is_gone(svc) || rguard__exit_part() != RGUARD__PART_EXITS)) {
+        return RGUARD_ECANCELED;
+    }
+    if (at_exit) {
+        svc->exit_ms = now_ms() + EXIT_LATE_MS;
+    }
     struct job *j = malloc(sizeof *j + len);
     if (j == NULL) {
         return -ENOMEM;
@@ -278,6 +320,9 @@ static int request(rguard_service *svc, const void *data, size_t len, uint32_t t
     j->request.crc = order.body == NULL ? rguard_crc32c(0, j->bytes, len) : 0;
     pthread_mutex_init(&j->mutex, NULL);
     int rv = enqueue(svc, j);
+    if (rv == 0 && at_exit) {
+        await_hold(svc);
+    }
     if (rv == 0 && order.blocks) {
         rv = await(j);
     }
@@ -301,6 +346,7 @@ static int run(struct rguard_request *r, void *result)
     rguard_replica *rep = j->svc->rep;
     int rv = 0;
     pthread_mutex_lock(&j->mutex);
+    j->svc->running = j;
     if (j->stage == TAKEN && r->is_query) {
         rv = rep == NULL  ? RGUARD_ECANCELED
              : r->len > 0 ? rguard_replica_query(rep, r->data, r->len, run_body, j)
@@ -308,6 +354,7 @@ static int run(struct rguard_request *r, void *result)
     } else if (j->stage == TAKEN && j->order.copy != NULL) {
         j->order.copy(j->order.user, result);
     }
+    j->svc->running = NULL;
     pthread_mutex_unlock(&j->mutex);
     return rv;
 }
@@ -362,17 +409,22 @@ static void begin(rguard_service *svc, struct job *j, uint64_t now)
 static void on_timer(uv_timer_t *timer)
 {
     rguard_service *svc = timer->data;
+    if (svc->rep->exit.is_unclaimed) {
+        uv_timer_stop(timer);
+        return;
+    }
     rguard__submits_expire(svc->rep);
     if (svc->scrubs) {
         (void)rguard_replica_scrub(svc->rep, 0);
     } else if (svc->rep->submits.n == 0) {
         uv_timer_stop(timer);
     }
+    hold_at_exit(svc);
 }
 
-static void on_wake(uv_async_t *wake)
+/* Begins the jobs in the inbox, or the closing. */
+static void empty_inbox(rguard_service *svc)
 {
-    rguard_service *svc = wake->data;
     struct rguard_request_list jobs = TAILQ_HEAD_INITIALIZER(jobs);
     pthread_mutex_lock(&svc->mutex);
     TAILQ_CONCAT(&jobs, &svc->inbox, link);
@@ -383,7 +435,7 @@ static void on_wake(uv_async_t *wake)
     const uint64_t now = now_ms();
     for (struct rguard_request *r = TAILQ_FIRST(&jobs), *next; r != NULL; r = next) {
         next = TAILQ_NEXT(r, link);
-        if (stops) {
+        if (stops || svc->rep->exit.is_unclaimed) {
             on_done(r, RGUARD_ECANCELED);
         } else {
             begin(svc, (struct job *)r, now);
@@ -397,6 +449,100 @@ static void on_wake(uv_async_t *wake)
         uv_timer_stop(&svc->timer);
         rguard_replica_close(rep, on_replica_closed, svc);
     }
+}
+
+static void on_wake(uv_async_t *wake)
+{
+    empty_inbox(wake->data);
+    hold_at_exit(wake->data);
+}
+
+/* ---- exit() ---------------------------------------------------------------------------------- */
+
+/* Tells whether the thread of @svc will never answer: it is LOST, or was left behind by a fork. */
+static bool is_gone(const rguard_service *svc)
+{
+    return svc->has_thread && (svc->hold == LOST || svc->pid != getpid());
+}
+
+/* During exit(), this keeps the service's own thread from going on while it has no job. */
+static void hold_at_exit(rguard_service *svc)
+{
+    while (svc->has_thread && svc->rep != NULL && rguard__exiting()) {
+        if (now_ms() >= svc->exit_ms) {
+            rguard__submits_fail(svc->rep, RGUARD_ECANCELED);
+        }
+        pthread_mutex_lock(&svc->mutex);
+        const bool holds = svc->state == RUNNING && svc->jobs == 0;
+        if (holds && atomic_compare_exchange_strong(&svc->hold, &(enum hold){RUNS}, HELD)) {
+            rguard__exit_take_part(RGUARD__PART_ON_REQUEST);
+        }
+        while (svc->state == RUNNING && svc->jobs == 0) {
+            pthread_cond_wait(&svc->changed, &svc->mutex);
+        }
+        pthread_mutex_unlock(&svc->mutex);
+        if (!holds) {
+            return;
+        }
+        empty_inbox(svc); /* A closing must begin before the loop handles any other event. */
+    }
+}
+
+/* Gives up the loop unless it is HELD, and lets all blocked callers go. */
+static void lose_unless_held(rguard_service *svc)
+{
+    if (atomic_compare_exchange_strong(&svc->hold, &(enum hold){RUNS}, LOST)) {
+        has_lost_loop = true;
+        wakeups++;
+        (void)syscall(SYS_futex, &wakeups, FUTEX_WAKE_PRIVATE, INT_MAX, NULL, NULL, 0);
+        pthread_cond_broadcast(&svc->changed);
+    }
+}
+
+static void await_hold(rguard_service *svc)
+{
+    while (svc->hold == RUNS && rguard__exit_nap(svc->exit_ms + EXIT_OPEN_MS)) {
+    }
+    lose_unless_held(svc);
+}
+
+/* A callback has called exit(), and will not return. So this answers the jobs, for which a
+ * destructor may wait. It takes no mutex that the thread may hold, as in a signal handler. */
+static void cancel_from_callback(rguard_service *svc)
+{
+    struct rguard_request_list jobs = TAILQ_HEAD_INITIALIZER(jobs);
+    if (pthread_mutex_trylock(&svc->mutex) != 0) {
+        return;
+    }
+    TAILQ_CONCAT(&jobs, &svc->inbox, link);
+    pthread_mutex_unlock(&svc->mutex);
+    if (svc->running != NULL) {
+        pthread_mutex_unlock(&svc->running->mutex);
+    }
+    lose_unless_held(svc);
+    for (struct rguard_request *r = TAILQ_FIRST(&jobs), *next; r != NULL; r = next) {
+        next = TAILQ_NEXT(r, link);
+        on_done(r, RGUARD_ECANCELED);
+    }
+    if (svc->rep != NULL) {
+        rguard__submits_fail(svc->rep, RGUARD_ECANCELED);
+    }
+}
+
+/* This is rguard_exit.hold. The replica is still open, and so is the handle that wakes the loop. */
+static bool ask_to_hold(void *user, bool is_last)
+{
+    rguard_service *svc = user;
+    if (is_on_loop(svc) && svc->hold == RUNS) {
+        cancel_from_callback(svc);
+    } else if (svc->exit_ms == NEVER) {
+        svc->exit_ms = now_ms() + EXIT_OPEN_MS;
+        (void)uv_async_send(&svc->wake);
+    }
+    if (is_last) {
+        lose_unless_held(svc);
+    }
+    return svc->hold != RUNS;
 }
 
 /* ---- closing --------------------------------------------------------------------------------- */
@@ -451,23 +597,34 @@ static void on_replica_closed(void *user)
 
 void rguard_service_stop(rguard_service *svc)
 {
-    if (svc != NULL) {
+    if (svc != NULL && !is_gone(svc)) {
         advance(svc, STOPPING);
     }
 }
 
+static bool is_closed(rguard_service *svc)
+{
+    pthread_mutex_lock(&svc->mutex);
+    const bool is = svc->state == CLOSED;
+    pthread_mutex_unlock(&svc->mutex);
+    return is;
+}
+
 void rguard_service_close(rguard_service *svc)
 {
-    if (svc == NULL) {
+    if (svc == NULL || is_gone(svc)) {
         return;
     }
     advance(svc, STOPPING);
-    pthread_mutex_lock(&svc->mutex);
-    const bool is_closed = svc->state == CLOSED;
-    pthread_mutex_unlock(&svc->mutex);
-    if (is_on_loop(svc) && !is_closed) {
+    if (is_on_loop(svc) && !is_closed(svc)) {
         svc->frees_itself = true;
         return;
+    }
+    const uint64_t until_ms = now_ms() + EXIT_LATE_MS;
+    while (svc->has_thread && rguard__exiting() && !is_closed(svc)) {
+        if (!rguard__exit_nap(until_ms)) {
+            return;
+        }
     }
     if (svc->has_thread) {
         pthread_join(svc->thread, NULL);
@@ -515,6 +672,9 @@ static int start(struct opening *o)
     svc->version = opt->engine->version;
     /* Otherwise a new leader's first command would wait for the commit of its session. */
     svc->rep->submits.session.is_early = opt->defaults >= RGUARD_DEFAULTS_0_5;
+    if (svc->has_thread) {
+        rguard__exit_holds(svc->rep, ask_to_hold, svc);
+    }
     *o->out = svc;
     rv = rguard_replica_start(svc->rep, o->errmsg, o->cap);
     advance(svc, rv == 0 ? RUNNING : STOPPING);
@@ -526,6 +686,8 @@ static void *run_loop(void *user)
     struct opening *o = user;
     rguard_service *svc = o->svc;
     (void)pthread_setname_np(pthread_self(), "rguard-loop");
+    /* A service that is opened during exit() has an engine that is alive. */
+    rguard__exit_take_part(rguard__exiting() ? RGUARD__PART_ON_REQUEST : RGUARD__PART_LOOP);
     o->status = start(o);
     sem_post(&o->over);
     (void)uv_run(&svc->own_loop, UV_RUN_DEFAULT);
@@ -578,6 +740,9 @@ int rguard_service_open(const struct rguard_replica_options *options, rguard_ser
     }
     init_lock(&o.svc->changed, &o.svc->mutex);
     TAILQ_INIT(&o.svc->inbox);
+    o.svc->pid = getpid();
+    o.svc->exit_ms = NEVER;
+    rguard__exit_watch();
     rv = o.options.loop == NULL && o.options.host == NULL ? start_on_thread(&o) : start(&o);
     if (rv != 0) {
         rguard_service_close(o.svc);

@@ -12,6 +12,7 @@
  *
  * send.c and receive.c carry a snapshot to a follower, and loader.c gives it to the engine. */
 #include "guard/support/testing.h"
+#include "guard/violation/exit.h"
 #include "raftlog/replica/recovery/bundle.h"
 #include "raftlog/replica/replica.h"
 
@@ -158,6 +159,15 @@ static int put_next(struct put *p)
     return rep->node.net->work(rep->node.channel, put_work, put_done, p);
 }
 
+/* Writes what @p has. A state of this replica is given up once the engine may have been destroyed. */
+static void write_unless_dying(struct put *p)
+{
+    if (p->file.status == 0 && !p->file.installs && rguard__engine_is_dying()) {
+        p->file.status = RGUARD_ECANCELED;
+    }
+    rguard__put_write(&p->file);
+}
+
 /* Writes the present part, on the worker. The leader's snapshot is then read into the engine. */
 static void put_work(void *user)
 {
@@ -169,12 +179,12 @@ static void put_work(void *user)
         ap->guard.heap->check_all();
     }
     rguard__stop_if_restarting();
-    rguard__put_write(&p->file);
+    write_unless_dying(p);
     if (p->file.status == 0 && p->views) {
         rguard_stream out = {.write = rguard__writer_add, .user = &p->file.writer};
         p->file.status = rguard__view_write(ap, &out);
         p->refusal = out.status == 0 && !ap->check.failed ? p->file.status : 0;
-        rguard__put_write(&p->file);
+        write_unless_dying(p);
     }
     if (p->file.status == 0 && p->file.installs && ap->loading.what.reason != 0) {
         rguard__loader_read(p->rep);

@@ -1,0 +1,145 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Learns that exit() has begun, before any destructor of the program runs.
+ *
+ * exit() first destroys the thread-local objects of its thread. Then it calls the atexit() functions
+ * and the destructors of static objects, the newest first. So the handler has to be the newest, also
+ * after the engine has made a static object on first use. It is therefore registered many times:
+ *
+ *     who calls exit()                          the handler is registered
+ *     the main thread, or one that has opened   by a thread-local destructor, within exit()
+ *       a replica or runs its loop
+ *     any other thread                          at the opening, and after the 1st, 2nd, 4th ...
+ *                                               apply, read and tick of each loop
+ *
+ * A thread that merely ends runs its destructors too, and then leaves one more registration.
+ *
+ * Invariant: the handler waits for nothing without a time limit. */
+#include "guard/fault/exit_handler.h"
+
+#include "guard/fault/fault.h"
+#include "guard/violation/restart.h"
+
+#include <pthread.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <unistd.h>
+
+/* The C library has these for C++. It passes the status of exit() to a function of the first. The
+ * second keeps the module at @dso loaded while the thread lives. */
+extern int __cxa_atexit(void (*fn)(void *, int), void *arg, void *dso);
+extern int __cxa_thread_atexit_impl(void (*fn)(void *), void *arg, void *dso);
+extern void *__dso_handle __attribute__((visibility("hidden")));
+
+static atomic_bool is_watching;
+/* True if exit() was called in a job, which therefore never ends. */
+static bool is_in_job;
+static void (*_Atomic bring_to_rest)(void);
+/* True once this thread has the thread-local destructor. */
+static RGUARD__PER_THREAD bool has_destructor;
+
+static void await_jobs(void);
+
+static void handle_exit(void *unused, int status)
+{
+    (void)unused;
+    if (!is_watching) {
+        return;
+    }
+    rguard__repair_exits(); /* A fault that has led to this exit() still counts. */
+    const enum rguard__exit_part part = rguard__exit_part();
+    if (!rguard__exit_begin(status)) {
+        /* A callback may answer its canceled request with an exit() of its own. */
+        if (rguard__exit_parks_at_fault()) {
+            rguard__exit_park();
+        }
+        return;
+    }
+    is_in_job = part == RGUARD__PART_WORKER;
+    if (__atomic_load_n(&rguard__restarting, __ATOMIC_SEQ_CST) != 0) {
+        rguard__exit_set_failed();
+    }
+    rguard__apply_timeout_exits();
+    if (bring_to_rest != NULL) {
+        bring_to_rest();
+    }
+    rguard__exit_phase = RGUARD__EXIT_DYING;
+    await_jobs();
+}
+
+static void await_jobs(void)
+{
+    const uint64_t until_ms = rguard__clock_ns(CLOCK_MONOTONIC) / 1000000u + RGUARD__EXIT_WAIT_MS;
+    while (rguard__exit_jobs() > (is_in_job ? 1u : 0u) && rguard__exit_nap(until_ms)) {
+    }
+}
+
+bool rguard__exit_nap(uint64_t until_ms)
+{
+    if (rguard__exit_has_failed() || rguard__clock_ns(CLOCK_MONOTONIC) / 1000000u >= until_ms) {
+        return false;
+    }
+    (void)usleep(1000);
+    return true;
+}
+
+/* This runs after the program's handlers. libuv's destructor comes next, and joins the workers. It
+ * would wait for ever for one that is stuck or parked, abort on one that has called exit(), and
+ * fault on those of a parent process. */
+static void leave_workers_behind(void)
+{
+    if (rguard__exit_part() != RGUARD__PART_EXITS) {
+        return;
+    }
+    await_jobs();
+    if (!rguard__exit_can_join_workers()) {
+        (void)fcloseall();
+        _exit(rguard__exit_status());
+    }
+}
+
+/* ---- registering ----------------------------------------------------------------------------- */
+
+static void register_handler(void *unused)
+{
+    (void)unused;
+    if (is_watching) {
+        (void)__cxa_atexit(handle_exit, NULL, &__dso_handle);
+    }
+}
+
+static void add_destructor(void)
+{
+    if (!has_destructor) {
+        has_destructor = true;
+        (void)__cxa_thread_atexit_impl(register_handler, NULL, &__dso_handle);
+    }
+}
+
+void rguard__exit_watch(void)
+{
+    if (!atomic_exchange(&is_watching, true)) {
+        pthread_atfork(NULL, NULL, rguard__exit_after_fork);
+    }
+    add_destructor();
+    register_handler(NULL);
+}
+
+void rguard__exit_calls(void (*rest)(void))
+{
+    bring_to_rest = rest;
+}
+
+void rguard__exit_renew_now(void)
+{
+    if (!rguard__exiting()) {
+        add_destructor();
+        register_handler(NULL);
+    }
+}
+
+/* The main thread need not be one that calls the library. */
+__attribute__((constructor(101))) static void watch_main_thread(void)
+{
+    (void)atexit(leave_workers_behind);
+    add_destructor();
+}

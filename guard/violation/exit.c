@@ -1,0 +1,113 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Keeps the phase of exit() and the part of each thread in it, and parks threads (exit.h). */
+#include "guard/violation/exit.h"
+
+#include "guard/support/support.h"
+
+#include <pthread.h>
+#include <sys/syscall.h>
+#include <unistd.h>
+
+/* A parked thread ends the process when the exiting thread has not run for this many seconds. */
+#define STUCK_S 5u
+
+_Atomic enum rguard__exit_phase rguard__exit_phase;
+
+static RGUARD__PER_THREAD enum rguard__exit_part part;
+static atomic_uint jobs;
+static atomic_bool is_claimed, has_failed;
+/* The workers are those of this process, or of the one that has forked it. */
+static _Atomic enum { NO_WORKERS, OWN_WORKERS, PARENTS_WORKERS } workers;
+/* These are the status of exit(), and the clock of the processor time of its thread. */
+static int exit_status;
+static clockid_t exiting_clock;
+
+enum rguard__exit_part rguard__exit_part(void)
+{
+    return part;
+}
+
+void rguard__exit_take_part(enum rguard__exit_part new_part)
+{
+    part = new_part > part ? new_part : part;
+}
+
+void rguard__exit_job_begin(void)
+{
+    part = RGUARD__PART_WORKER;
+    workers = OWN_WORKERS;
+    jobs++;
+}
+
+void rguard__exit_job_end(void)
+{
+    jobs--;
+    part = RGUARD__PART_NONE;
+}
+
+unsigned rguard__exit_jobs(void)
+{
+    return jobs;
+}
+
+bool rguard__exit_can_join_workers(void)
+{
+    return jobs == 0 && workers != PARENTS_WORKERS;
+}
+
+bool rguard__exit_begin(int status)
+{
+    if (atomic_exchange(&is_claimed, true)) {
+        return false;
+    }
+    part = RGUARD__PART_EXITS;
+    exit_status = status;
+    (void)pthread_getcpuclockid(pthread_self(), &exiting_clock);
+    rguard__exit_phase = RGUARD__EXIT_BEGUN;
+    return true;
+}
+
+int rguard__exit_status(void)
+{
+    return exit_status;
+}
+
+bool rguard__exit_parks_at_fault(void)
+{
+    return rguard__exiting() && part != RGUARD__PART_NONE && part != RGUARD__PART_EXITS;
+}
+
+/* Less than a millisecond of processor time in a second does not count as progress. */
+void rguard__exit_park(void)
+{
+    has_failed = true;
+    uint64_t used_ns = 0;
+    for (unsigned idle_s = 0; idle_s < STUCK_S && part != RGUARD__PART_EXITS;) {
+        struct timespec left = {1, 0};
+        while (syscall(SYS_nanosleep, &left, &left) != 0) {
+        }
+        const uint64_t now_ns = rguard__clock_ns(exiting_clock);
+        idle_s = now_ns - used_ns < 1000000u ? idle_s + 1 : 0;
+        used_ns = now_ns;
+    }
+    _exit(exit_status);
+}
+
+bool rguard__exit_has_failed(void)
+{
+    return has_failed;
+}
+
+void rguard__exit_set_failed(void)
+{
+    has_failed = true;
+}
+
+void rguard__exit_after_fork(void)
+{
+    jobs = 0;
+    workers = workers == NO_WORKERS ? NO_WORKERS : PARENTS_WORKERS;
+    part = RGUARD__PART_NONE;
+    is_claimed = has_failed = false;
+    rguard__exit_phase = RGUARD__EXIT_NOT;
+}

@@ -1,0 +1,96 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* This file lists the open replicas, and lets exit() wait until they are at rest (exit.h). */
+#include "guard/fault/exit_handler.h"
+#include "guard/support/support.h"
+#include "raftlog/replica/replica.h"
+
+#include <pthread.h>
+
+static pthread_mutex_t mutex = PTHREAD_MUTEX_INITIALIZER;
+static LIST_HEAD(, rguard_exit) replicas;
+
+/* The exiting thread may be in a signal handler, and hold the mutex itself. */
+static bool are_at_rest(bool is_last)
+{
+    bool are = true;
+    struct rguard_exit *e;
+    if (pthread_mutex_trylock(&mutex) != 0) {
+        return false;
+    }
+    LIST_FOREACH(e, &replicas, link)
+    {
+        are &= e->hold != NULL ? e->hold(e->user, is_last) : e->tid == rguard__tid();
+    }
+    pthread_mutex_unlock(&mutex);
+    return are;
+}
+
+static void bring_to_rest(void)
+{
+    const uint64_t until_ms = rguard__clock_ns(CLOCK_MONOTONIC) / 1000000u + RGUARD__EXIT_WAIT_MS;
+    while (!are_at_rest(false) && rguard__exit_nap(until_ms)) {
+    }
+    (void)are_at_rest(true);
+}
+
+/* The child of a fork has none of its parent's loops. */
+static void forget_all(void)
+{
+    struct rguard_exit *e;
+    if (pthread_mutex_trylock(&mutex) == 0) {
+        LIST_FOREACH(e, &replicas, link)
+        {
+            e->is_listed = false;
+        }
+    }
+    mutex = (pthread_mutex_t)PTHREAD_MUTEX_INITIALIZER;
+    LIST_INIT(&replicas);
+}
+
+static void prepare(void)
+{
+    pthread_atfork(NULL, NULL, forget_all);
+    rguard__exit_calls(bring_to_rest);
+}
+
+void rguard__exit_add(rguard_replica *rep)
+{
+    static pthread_once_t once = PTHREAD_ONCE_INIT;
+    pthread_once(&once, prepare);
+    rep->exit.tid = rguard__tid();
+    pthread_mutex_lock(&mutex);
+    rep->exit.is_listed = true;
+    LIST_INSERT_HEAD(&replicas, &rep->exit, link);
+    pthread_mutex_unlock(&mutex);
+}
+
+void rguard__exit_remove(rguard_replica *rep)
+{
+    pthread_mutex_lock(&mutex);
+    if (rep->exit.is_listed) {
+        rep->exit.is_listed = false;
+        LIST_REMOVE(&rep->exit, link);
+    }
+    pthread_mutex_unlock(&mutex);
+}
+
+void rguard__exit_holds(rguard_replica *rep, bool (*hold)(void *user, bool is_last), void *user)
+{
+    pthread_mutex_lock(&mutex);
+    rep->exit.hold = hold;
+    rep->exit.user = user;
+    pthread_mutex_unlock(&mutex);
+}
+
+bool rguard__exit_tick(rguard_replica *rep)
+{
+    static _Thread_local uint64_t ticks;
+    if (!rep->exit.is_listed) {
+        return false;
+    }
+    rguard__exit_take_part(RGUARD__PART_LOOP);
+    rep->exit.tid = rguard__tid();
+    rguard__exit_renew(&ticks);
+    return rguard__exiting() && rguard__exit_part() != RGUARD__PART_EXITS &&
+           rep->exit.hold == NULL && !rguard__is_closing(&rep->node);
+}
