@@ -76,6 +76,10 @@ struct rguard_test_node
     /* Once all members have engine->version, this text is appended to each command that a verb
      * proposes, without a NUL. So apply() can tell it from those of older logs. It may be NULL. */
     const char *version_suffix;
+
+    /* close() runs before the process ends, if open() has succeeded or is NULL. The replica is closed
+     * by then, or was never started. An engine with threads or files of its own ends them here. */
+    void (*close)(void *user);
 };
 
 /* Runs a node until SIGTERM, and then ends the process with status 0 unless a command fails its

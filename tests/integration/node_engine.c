@@ -199,6 +199,12 @@ static int open_engine(void *user, const char *dir)
     return is("durable") && (durable_fd = open_in(dir)) < 0 ? -errno : 0;
 }
 
+static void close_engine(void *user)
+{
+    (void)user;
+    dprintf(STDERR_FILENO, "the engine is closed\n");
+}
+
 static int configure(void *user, struct rguard_replica_options *options)
 {
     (void)options;
@@ -256,6 +262,7 @@ int main(int argc, char **argv)
                                           .command = command,
                                           .check = is("no-check") ? NULL : check,
                                           .configure = configure,
-                                          .open = open_engine};
+                                          .open = open_engine,
+                                          .close = close_engine};
     return rguard_test_node_main(&node, argc, argv);
 }

@@ -33,6 +33,16 @@ class Counter(KvNode):
 
 
 class Alone(ClusterTest):
+    def test_the_engine_is_closed_last(self):
+        node = Counter(self).start("durable")
+        node.write(range(3))
+        rival = Counter(self)
+        rival.at = node.at
+        self.assertEqual(rival.start("durable").process.wait(), 1)
+        self.assertRegex(rival.log.read_text(), r"--listen .*\nthe engine is closed\n\Z")
+        self.assertEqual(node.end(), 0)
+        self.assertRegex(node.log.read_text(), r"\nthe engine is closed\n\Z")
+
     def test_a_lost_command_is_a_wrong_answer(self):
         def found(off):
             node = Counter(self).start("loses", off=off)

@@ -33,6 +33,7 @@ static const char usage[] =
     "failpoints\n"
     "  --trace FILE                    where to record events, for rguard-converge\n";
 
+static struct rguard_test_node described;
 static rguard_replica *replica;
 static const char *guilty = "";
 
@@ -187,48 +188,83 @@ static const char *guard_of(const struct rguard_replica_options *o)
 
 /* ---- running --------------------------------------------------------------------------------- */
 
-static void on_closed(void *wrong)
+/* Lets the engine close, and ends the process. @failed is NULL if its status is to be 0. */
+static void on_closed(void *failed)
 {
-    if (wrong != NULL) {
-        errx(1, "command %" PRIu64 " fails its check", *(const uint64_t *)wrong);
+    if (described.close != NULL) {
+        described.close(described.engine->user);
     }
-    exit(0);
+    exit(failed != NULL);
+}
+
+/* Closes the replica of a node that could not start, and then ends the process. */
+static int give_up(uv_loop_t *loop)
+{
+    rguard_replica_close(replica, on_closed, &described);
+    (void)uv_run(loop, UV_RUN_DEFAULT);
+    return 1;
 }
 
 static void on_term(uv_signal_t *term, int signo)
 {
-    static uint64_t n;
+    uint64_t n;
     (void)signo;
     uv_signal_stop(term);
     const bool failed = rguard__test_find_wrong_command(replica, &n);
-    rguard_replica_close(replica, on_closed, failed ? &n : NULL);
+    if (failed) {
+        warnx("command %" PRIu64 " fails its check", n);
+    }
+    rguard_replica_close(replica, on_closed, failed ? &described : NULL);
+}
+
+/* Serves clients with the replica, which is open, until SIGTERM. */
+static int serve(const struct rguard_replica_options *o)
+{
+    static uv_signal_t term;
+    char why[512] = "";
+    const int rc = rguard__test_open_numbers(o->dir);
+    if (rc != 0) {
+        warnx("the table of writes: %s", rguard_strerror(rc));
+        return give_up(o->loop);
+    }
+    const char *wrong = rguard__test_listen(o->announce, replica, &described, guard_of(o));
+    if (wrong != NULL) {
+        warnx("--listen %s: %s", o->announce, wrong);
+        return give_up(o->loop);
+    }
+    if (rguard_replica_start(replica, why, sizeof why) != 0) {
+        warnx("%s", why);
+        return give_up(o->loop);
+    }
+    uv_signal_init(o->loop, &term);
+    uv_signal_start(&term, on_term, SIGTERM);
+    return uv_run(o->loop, UV_RUN_DEFAULT);
 }
 
 int rguard_test_node_run(const struct rguard_test_node *given, void (*plant)(void), int argc,
                          char **argv)
 {
-    static struct rguard_test_node node;
+    struct rguard_test_node *node = &described;
     static struct rguard_engine engine;
-    static uv_signal_t term;
     struct rguard_fp_error spec = {0};
     char why[512] = "";
-    copy_sized(&node, sizeof node, given, "size is wrong");
-    check_node(&node);
+    copy_sized(node, sizeof *node, given, "size is wrong");
+    check_node(node);
     struct rguard_replica_options o = {.size = sizeof o,
                                        .loop = uv_default_loop(),
-                                       .engine = node.engine,
+                                       .engine = node->engine,
                                        .watch = true,
                                        .log = rguard_log_stderr};
     take_flags(&o, argv + (argc > 0));
     must(mkdir(o.dir, 0700) == 0 || errno == EEXIST ? 0 : -errno, o.dir);
-    must(node.configure != NULL ? node.configure(node.engine->user, &o) : 0, "configure()");
+    must(node->configure != NULL ? node->configure(node->engine->user, &o) : 0, "configure()");
 
     copy_sized(&engine, sizeof engine, o.engine, "the engine's size is wrong");
     require(engine.apply != NULL && engine.digest != NULL, "the engine needs apply() and digest()");
-    o.engine = node.engine = &engine;
+    o.engine = node->engine = &engine;
     o.policy = o.policy == 0 && engine.n_arenas > 0 ? RGUARD_POLICY_REWIND : o.policy;
-    must(rguard__test_add_faults(&engine, &node, plant, guilty), "the arena for planted faults");
-    must(node.n_verbs == 0 ? rguard__test_add_numbers(&engine, &node) : 0, "the table of writes");
+    must(rguard__test_add_faults(&engine, node, plant, guilty), "the arena for planted faults");
+    must(node->n_verbs == 0 ? rguard__test_add_numbers(&engine, node) : 0, "the table of writes");
 
     const int rc = rguard_fp_init_from_env(&spec);
     if (rc != 0) {
@@ -237,16 +273,6 @@ int rguard_test_node_run(const struct rguard_test_node *given, void (*plant)(voi
     if (rguard_replica_open(&o, &replica, why, sizeof why) != 0) {
         errx(1, "%s", why);
     }
-    must(node.open != NULL ? node.open(engine.user, o.dir) : 0, "open()");
-    must(rguard__test_open_numbers(o.dir), "the table of writes");
-    const char *wrong = rguard__test_listen(o.announce, replica, &node, guard_of(&o));
-    if (wrong != NULL) {
-        errx(1, "--listen %s: %s", o.announce, wrong);
-    }
-    if (rguard_replica_start(replica, why, sizeof why) != 0) {
-        errx(1, "%s", why);
-    }
-    uv_signal_init(o.loop, &term);
-    uv_signal_start(&term, on_term, SIGTERM);
-    return uv_run(o.loop, UV_RUN_DEFAULT);
+    must(node->open != NULL ? node->open(engine.user, o.dir) : 0, "open()");
+    return serve(&o);
 }
