@@ -47,7 +47,8 @@ __attribute__((noinline)) static void call(void)
 
 int main(void)
 {
-    if (rguard__thread_init() == 0 && rguard_heap_interface()->attach(on_finding) == 0) {
+    if (rguard__process_init() == 0 && rguard__thread_init() == 0 &&
+        rguard_heap_interface()->attach(on_finding) == 0) {
         call();
     }
     return 4;
