@@ -87,8 +87,7 @@ RGUARD_API int rguard_replica_open(const struct rguard_replica_options *options,
  * replica with an empty directory and other peers does that later, from the loop, once it knows
  * whether there is a cluster already. After an error the replica must still be closed.
  *
- * If a fault has ended the last run, a member that tolerates bugs may return before its snapshot is
- * loaded. engine.load() then gets it as it gets a leader's, with RGUARD_LOAD_LEADER.
+ * Only with RGUARD_ENGINE_LOAD_MEANWHILE may it return before an intact snapshot is loaded.
  *
  * Errors:  RGUARD_EREFUSED if the cluster in the directory knows this node by another address;
  *          RGUARD_EFOREIGN if a durable engine has data that is not of this directory;
@@ -158,6 +157,9 @@ RGUARD_API int rguard_follower_read_barrier(rguard_replica *rep, rguard_read_cb 
 
 /* Closes the replica, in any state after rguard_replica_open(). A leader hands over first. It
  * cannot fail.
+ *
+ * If another thread calls exit(), the replica closes by itself, but stays allocated. This call then
+ * frees it, and may run @cb at once (docs/guide/service.md).
  *
  * @cb:     may be NULL. It runs from the loop, with @user, when all handles are closed, the
  *          replica is freed, and the struct raft is no longer in use.
@@ -314,7 +316,12 @@ enum rguard_engine_flag {
     /* load() is safe with any bytes, so a start need not read the snapshot once before to verify
      * it. Damage then shows as an error, at the latest after load() has returned, and load() is
      * called again with the empty state. It needs load(), and does not go with durable(). */
-    RGUARD_ENGINE_LOAD_UNVERIFIED = 2
+    RGUARD_ENGINE_LOAD_UNVERIFIED = 2,
+    /* After a fault, a member that tolerates bugs may vote and store entries before it has its state.
+     * rguard_replica_start() then returns at once, and load() gets the snapshot as it gets a
+     * leader's, on a worker. Until that ends, rguard_replica_read() gives RGUARD_ESTATE. It needs
+     * load(), and goes with neither durable() nor a host. A service sets it by itself. */
+    RGUARD_ENGINE_LOAD_MEANWHILE = 4
 };
 
 /* Fills @engine so that it runs libraft's state machine @fsm, of version 1, 2 or 3, which must
@@ -865,7 +872,7 @@ enum rguard_load_reason {
     /* The replica is starting. */
     RGUARD_LOAD_START = 1,
     /* The replica lacks entries that the leader's log no longer has, so the leader has sent its
-     * snapshot. A replica's own snapshot after a fault comes this way too (rguard_replica_start()). */
+     * snapshot. A replica's own snapshot after a fault may too (RGUARD_ENGINE_LOAD_MEANWHILE). */
     RGUARD_LOAD_LEADER = 2,
     /* The present state is damaged, or differs from the others'. */
     RGUARD_LOAD_REPAIR = 3

@@ -34,10 +34,16 @@ int rguard__options_copy(struct rguard_replica_options *o, struct rguard_engine 
                                 : "%s: a field is set that this release does not have",
                             what);
     }
-    o->size = sizeof *o;
-    /* A smaller size stays, because it shows for which release the engine was written. */
+    /* A smaller size stays, because it shows for which release the program was compiled. */
+    o->size = given->size < sizeof *o ? given->size : sizeof *o;
     engine->size = engine->size < sizeof *engine ? engine->size : sizeof *engine;
     return 0;
+}
+
+bool rguard__can_load_meanwhile(const struct rguard_replica_options *o)
+{
+    return o->engine != NULL && o->engine->load != NULL && o->engine->durable == NULL &&
+           o->host == NULL;
 }
 
 static int check_peers(const struct rguard_replica_options *o, char *errmsg, size_t cap)
@@ -111,11 +117,14 @@ static int check_options(const struct rguard_replica_options *o, char *errmsg, s
     NEEDED("listen_ms: not on a host", o->listen_ms == 0 || o->host == NULL)
     NEEDED("policy", o->policy >= RGUARD_POLICY_ABORT && o->policy <= RGUARD_POLICY_ALWAYS_ABORT)
     NEEDED("on_repeat", o->on_repeat <= RGUARD_REPEAT_REJECT)
-    NEEDED("engine.flags", (o->engine->flags & ~(uint64_t)(RGUARD_ENGINE_UNDECLARED |
-                                                           RGUARD_ENGINE_LOAD_UNVERIFIED)) == 0)
+    NEEDED("engine.flags", (o->engine->flags &
+                            ~(uint64_t)(RGUARD_ENGINE_UNDECLARED | RGUARD_ENGINE_LOAD_UNVERIFIED |
+                                        RGUARD_ENGINE_LOAD_MEANWHILE)) == 0)
     NEEDED("RGUARD_ENGINE_LOAD_UNVERIFIED needs load, and no durable",
            (o->engine->flags & RGUARD_ENGINE_LOAD_UNVERIFIED) == 0 ||
                (o->engine->load != NULL && o->engine->durable == NULL))
+    NEEDED("RGUARD_ENGINE_LOAD_MEANWHILE needs load, and no durable or host",
+           (o->engine->flags & RGUARD_ENGINE_LOAD_MEANWHILE) == 0 || rguard__can_load_meanwhile(o))
     NEEDED("RGUARD_ENGINE_UNDECLARED needs restore or load",
            (o->engine->flags & RGUARD_ENGINE_UNDECLARED) == 0 || o->engine->restore != NULL ||
                o->engine->load != NULL)

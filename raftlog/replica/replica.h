@@ -283,6 +283,8 @@ void rguard__replica_wire(rguard_replica *rep);
 /* Copies the options @given and their engine, which may be of any release, into zeroed structs. */
 int rguard__options_copy(struct rguard_replica_options *o, struct rguard_engine *engine,
                          const struct rguard_replica_options *given, char *errmsg, size_t cap);
+/* Tells whether the options @o allow RGUARD_ENGINE_LOAD_MEANWHILE. */
+bool rguard__can_load_meanwhile(const struct rguard_replica_options *o);
 /* Checks the options @given, and copies them into @rep with their defaults. */
 int rguard__options_take(rguard_replica *rep, const struct rguard_replica_options *given,
                          char *errmsg, size_t cap);

@@ -593,7 +593,9 @@ static struct rguard_engine make_engine(void)
                                   .commit = has("durable") || has("journal") ? commit : NULL,
                                   .rollback = has("rollback") ? rollback : NULL,
                                   .durable = has("durable") ? durable : NULL,
-                                  .flags = has("flag") ? RGUARD_ENGINE_UNDECLARED : 0};
+                                  .flags = has("flag")        ? RGUARD_ENGINE_UNDECLARED
+                                           : has("slow_load") ? RGUARD_ENGINE_LOAD_MEANWHILE
+                                                              : 0};
 }
 
 /* ---- the front end --------------------------------------------------------------------------- */
@@ -695,6 +697,9 @@ static void open_replica(const struct rguard_replica_options *o, rguard_replica 
         say(NULL, 0, why);
         _exit(3);
     }
+    if (has("load") && *count == 0) {
+        say(NULL, 0, "started with an empty state");
+    }
 }
 
 /* Makes @o the options of group 1 on a new host, and opens group 2 there first. */
@@ -739,7 +744,8 @@ int main(int argc, char **argv)
     }
     const struct rguard_engine engine = make_engine();
     const uint64_t id = strtoull(argv[1], NULL, 10);
-    struct rguard_replica_options o = {.size = sizeof o,
+    const size_t size_in_0_3 = offsetof(struct rguard_replica_options, read_timeout_ms);
+    struct rguard_replica_options o = {.size = has("of_0_3") ? size_in_0_3 : sizeof o,
                                        .loop = uv_default_loop(),
                                        .dir = "data",
                                        .id = id,

@@ -97,6 +97,23 @@ class Rejected(Warned):
             node.shows(rejected=1, state="serving")
         self.assertEqual(self.restarts(nodes)[0], 0)
 
+    def test_a_program_that_has_not_asked_starts_with_its_state(self):
+        nodes = self.cluster("snapshots load", env=HEAP | REJECT)
+        self.await_snapshots(nodes)
+        self.propose(nodes, "wild")
+        for node in nodes:
+            node.shows(rejected=1, state="serving")
+            self.assertEqual(node.said().count("started with an empty state"), 1)
+        self.assertGreater(sum(self.restarts(nodes)), 0)
+
+    def test_a_program_of_0_3_is_told_to_try_rejected_bytes_later(self):
+        nodes = self.cluster("of_0_3", env=HEAP | REJECT)
+        self.propose(nodes, "wild")
+        for node in nodes:
+            node.shows(rejected=1, state="serving")
+        self.put(nodes, "nothing")
+        self.assertEqual(self.leader(nodes).ask("put wild"), "RGUARD_EBUSY 0")
+
     def test_members_that_still_load_their_state_reject_and_commit(self):
         nodes = self.cluster("snapshots slow_load", env=HEAP | REJECT)
         for node in nodes:

@@ -110,7 +110,10 @@ int rguard__command_admit(const rguard_replica *rep, const struct rguard_proposa
     }
     const bool is_behind =
         rguard__log_term(rep->raft, rguard__state_index(&rep->apply)) != rguard__term(rep->raft);
-    return t != NULL && is_behind ? RGUARD_EBUSY : RGUARD_EREFUSED;
+    /* A program that was compiled before release 0.4 does not know the refusal. */
+    const bool is_old =
+        rep->node.opt.size <= offsetof(struct rguard_replica_options, read_timeout_ms);
+    return is_old || (t != NULL && is_behind) ? RGUARD_EBUSY : RGUARD_EREFUSED;
 }
 
 bool rguard__slows_session(const rguard_replica *rep, const struct rguard_request_id *t)

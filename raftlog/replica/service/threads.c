@@ -734,6 +734,8 @@ int rguard_service_open(const struct rguard_replica_options *options, rguard_ser
     if (rv != 0) {
         return rv;
     }
+    /* A service's program reaches the state only by requests, and those wait for a load. */
+    engine.flags |= rguard__can_load_meanwhile(&o.options) ? RGUARD_ENGINE_LOAD_MEANWHILE : 0;
     o.svc = calloc(1, sizeof *o.svc);
     if (o.svc == NULL) {
         return rguard__fail(errmsg, errmsg_cap, -ENOMEM, "out of memory");

@@ -97,12 +97,13 @@ static int first_state(rguard_replica *rep, const struct raft_snapshot *s, bool 
     return load(rep, RGUARD_LOAD_START, index, term, unreadable);
 }
 
-/* Returns true, once, if the snapshot may be left to rguard__load_meanwhile(). An engine with only restore() may be read directly at any time, so it must have its state. */
+/* Returns true, once, if the snapshot may be left to rguard__load_meanwhile(). A program
+ * that has not asked for that may read its state as soon as the start has returned. */
 static bool take_early_start(rguard_replica *rep)
 {
     const struct rguard_node *node = &rep->node;
-    const bool may = rep->recovery.starts_early && rep->apply.engine.durable == NULL &&
-                     rep->apply.engine.load != NULL && node->opt.host == NULL &&
+    const bool may = rep->recovery.starts_early &&
+                     (rep->apply.engine.flags & RGUARD_ENGINE_LOAD_MEANWHILE) != 0 &&
                      rguard__knows_a_peer(node, node->wal);
     rep->recovery.starts_early = false;
     return may;

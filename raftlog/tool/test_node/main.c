@@ -265,6 +265,10 @@ int rguard_test_node_run(const struct rguard_test_node *given, void (*plant)(voi
     o.policy = o.policy == 0 && engine.n_arenas > 0 ? RGUARD_POLICY_REWIND : o.policy;
     must(rguard__test_add_faults(&engine, node, plant, guilty), "the arena for planted faults");
     must(node->n_verbs == 0 ? rguard__test_add_numbers(&engine, node) : 0, "the table of writes");
+    /* This library reads the engine's state only under guard. */
+    if (engine.load != NULL && engine.durable == NULL && o.host == NULL) {
+        engine.flags |= RGUARD_ENGINE_LOAD_MEANWHILE;
+    }
 
     const int rc = rguard_fp_init_from_env(&spec);
     if (rc != 0) {

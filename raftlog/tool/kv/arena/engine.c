@@ -516,18 +516,19 @@ static uint64_t digest_memory(void *user)
 
 static int make_store(struct kv_engine *e)
 {
-    struct rguard_engine engine = {.size = sizeof engine,
-                                   .user = e,
-                                   .apply = kv_engine_apply,
-                                   .digest = kv_engine_digest,
-                                   .snapshot = kv_engine_snapshot,
-                                   .restore = kv_engine_restore,
-                                   .load = kv_engine_load,
-                                   .freeze = kv_engine_freeze,
-                                   .read_frozen = kv_engine_read_frozen,
-                                   .thaw = kv_engine_thaw,
-                                   .flags = RGUARD_ENGINE_LOAD_UNVERIFIED,
-                                   .prefetch = prefetch};
+    struct rguard_engine engine = {
+        .size = sizeof engine,
+        .user = e,
+        .apply = kv_engine_apply,
+        .digest = kv_engine_digest,
+        .snapshot = kv_engine_snapshot,
+        .restore = kv_engine_restore,
+        .load = kv_engine_load,
+        .freeze = kv_engine_freeze,
+        .read_frozen = kv_engine_read_frozen,
+        .thaw = kv_engine_thaw,
+        .flags = RGUARD_ENGINE_LOAD_UNVERIFIED | RGUARD_ENGINE_LOAD_MEANWHILE,
+        .prefetch = prefetch};
     engine.arenas = kv_engine_arenas(e, &engine.n_arenas);
     e->store = (struct kv_store){.name = "arena",
                                  .engine = engine,
