@@ -52,6 +52,7 @@ void rguard__heap_end(void)
         return;
     }
     c->applying = false;
+    rguard__sweep_wake();
     verify_noted(c);
     rguard__cache_release(c);
     if (c->n_noted > c->most_noted) {

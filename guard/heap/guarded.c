@@ -138,16 +138,19 @@ static void empty_pages(uint8_t *from, const uint8_t *to)
     }
 }
 
-/* Puts a guard at the end of @s, which has none, if one is to be had. */
+/* Puts a guard at the end of @s, which has none, if one is to be had. The default sample leaves half
+ * of the hard guards to large blocks. */
 static void close_end(struct rguard__span *s)
 {
+    const bool yields =
+        !rguard__heap_settings.thorough && s->context != 0 && s->len <= RGUARD__SMALL_MAX;
     const bool wanted = !RGUARD__HEAP_OFF(guards), may_be_light = wanted && s->order < HARD_ORDER;
     if (may_be_light) {
         s->guard = rguard__guard_light(s->end, rguard__page) ? RGUARD__SPAN_LIGHT : s->guard;
         RGUARD__STORE(light_refused, s->guard == RGUARD__SPAN_OPEN);
     }
     if (wanted && s->guard == RGUARD__SPAN_OPEN &&
-        RGUARD__LOAD(n_hard) < rguard__heap_settings.hard_guards &&
+        RGUARD__LOAD(n_hard) < rguard__heap_settings.hard_guards / (yields ? 2 : 1) &&
         rguard__hide(s->end, rguard__page) == 0) {
         s->guard = RGUARD__SPAN_HARD;
         ADD(n_hard, 1);
@@ -190,7 +193,11 @@ static enum rguard__span_pages retire(struct rguard__span *s)
         }
         return RGUARD__PAGES_DISCARDED;
     }
-    if ((s->context != 0 || s->len >= RGUARD__PROTECTED_BYTES) && s->guard != RGUARD__SPAN_OPEN &&
+    /* Lasting blocks may have all the hard guards. The default sample goes on without them, because
+     * its quarantine is too short to use up the mappings. */
+    const bool may_hide = s->guard != RGUARD__SPAN_OPEN ||
+                          (s->context != 0 && !thorough && !RGUARD__HEAP_OFF(guards));
+    if ((s->context != 0 || s->len >= RGUARD__PROTECTED_BYTES) && may_hide &&
         rguard__hide(from, len) == 0) {
         return RGUARD__PAGES_PROTECTED;
     }
@@ -255,9 +262,10 @@ static bool exceeds_memory(size_t len)
 }
 
 /* Stores the stack of @caller in @frames, if a bad read of the freed block of @s would be caught.
- * Otherwise the caller alone will do, as in a slab. A context's first blocks get the slow unwinder,
+ * Otherwise that of its @site will do, as in a slab. A context's first blocks get the slow unwinder,
  * which teaches the quick one. */
-static void take_stack(const struct rguard__span *s, uint64_t *frames, uintptr_t caller)
+static void take_stack(const struct rguard__span *s, uint64_t *frames, uint32_t site,
+                       uintptr_t caller)
 {
     if (s->context != 0 || s->len >= RGUARD__PROTECTED_BYTES) {
         const bool is_first =
@@ -266,8 +274,8 @@ static void take_stack(const struct rguard__span *s, uint64_t *frames, uintptr_t
         (void)(is_first ? rguard__heap_learn(frames, RGUARD_SLOT_FRAMES, caller)
                         : rguard__heap_unwind(frames, RGUARD_SLOT_FRAMES, caller, true));
     } else {
+        rguard__site_stack(site, frames);
         frames[0] = caller;
-        frames[1] = 0;
     }
 }
 
@@ -279,14 +287,13 @@ static void count(const struct rguard__span *s, ptrdiff_t sign)
 }
 
 struct rguard__span *rguard__guarded_alloc(size_t len, size_t align, uint32_t context, bool grows,
-                                           uintptr_t caller)
+                                           uint32_t site, uintptr_t caller)
 {
     const struct rguard__heap_settings *settings = &rguard__heap_settings;
     const size_t reserved = rguard__guarded_region.reserved;
-    /* Where guards are hard, the default sample leaves half of them to large blocks. */
     if (len > reserved || align > reserved || exceeds_memory(len) ||
-        (context != 0 && RGUARD__LOAD(light_refused) &&
-         RGUARD__LOAD(n_hard) >= settings->hard_guards / (settings->thorough ? 1 : 2))) {
+        (context != 0 && settings->thorough && RGUARD__LOAD(light_refused) &&
+         RGUARD__LOAD(n_hard) >= settings->hard_guards)) {
         return NULL;
     }
     const size_t bytes =
@@ -317,7 +324,7 @@ struct rguard__span *rguard__guarded_alloc(size_t len, size_t align, uint32_t co
     rguard__pattern_fill(pattern_start(s), s->start);
     rguard__pattern_fill(s->start + len, pattern_end(s));
     rguard__shadow_span(s);
-    take_stack(s, s->allocated, caller);
+    take_stack(s, s->allocated, site, caller);
     count(s, 1);
     RGUARD__STORE(s->tag, RGUARD__TAG_LIVE);
     RGUARD__STORE(s->pages, RGUARD__PAGES_OPEN);
@@ -382,14 +389,14 @@ bool rguard__guarded_resize(struct rguard__span *s, size_t len, uintptr_t caller
     return resized;
 }
 
-void rguard__guarded_free(struct rguard__span *s, uintptr_t caller)
+void rguard__guarded_free(struct rguard__span *s, uint32_t site, uintptr_t caller)
 {
     uint64_t freed[RGUARD_SLOT_FRAMES] = {0};
     if (s->context != 0 && rguard__sample_is_suspended()) {
-        rguard__sample_end(s->context);
+        rguard__sample_end(s->context, s->serial);
         s->context = 0;
     }
-    take_stack(s, freed, caller);
+    take_stack(s, freed, site, caller);
     lock_block(s, caller);
     rguard__libc_move(s->freed, freed, sizeof freed, SIZE_MAX);
     RGUARD__STORE(s->pages, RGUARD__PAGES_BUSY);
@@ -400,7 +407,7 @@ void rguard__guarded_free(struct rguard__span *s, uintptr_t caller)
     }
     count(s, -1);
     if (s->context != 0) {
-        rguard__sample_end(s->context);
+        rguard__sample_end(s->context, s->serial);
     }
     rguard__cache_note(rguard__cache, (struct rguard__heap_slot){.start = s->start});
     enter_quarantine(s, retire(s));

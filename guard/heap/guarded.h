@@ -38,6 +38,8 @@ struct rguard__span
     /* These are an enum rguard__span_guard and an enum rguard__span_pages. */
     uint8_t guard, pages;
     uint8_t order;
+    /* The sample has given the block this number within its context. */
+    uint8_t serial;
     /* This rises whenever pages of the span become accessible. */
     uint16_t openings;
     /* The span begins at `base`. Its guard page lies at `end`, which is NULL in a new span. */
@@ -67,14 +69,14 @@ static inline struct rguard__span *rguard__span_at(const void *p)
 #define RGUARD__PROTECTED_BYTES ((size_t)1 << 20)
 
 /* Allocates a block before a guard page. @context is its place in the sample, or 0. If it @grows, it
- * gets the room that its span has. Returns NULL without memory, or if the block is sampled and there
- * is no guard page to spare. */
+ * gets the room that its span has. @site is that of the call path of @caller. Returns NULL without
+ * memory, or in a thorough heap if there is no guard page to spare. */
 struct rguard__span *rguard__guarded_alloc(size_t len, size_t align, uint32_t context, bool grows,
-                                           uintptr_t caller);
+                                           uint32_t site, uintptr_t caller);
 /* Returns the span of the live block that begins at @p, or reports a bad call of @what(). */
 struct rguard__span *rguard__guarded_block(const void *p, const char *what, uintptr_t caller);
 /* Verifies the block of @s and puts it into quarantine. */
-void rguard__guarded_free(struct rguard__span *s, uintptr_t caller);
+void rguard__guarded_free(struct rguard__span *s, uint32_t site, uintptr_t caller);
 /* Changes the length of the block of @s without moving it. Returns false if it has to move. */
 bool rguard__guarded_resize(struct rguard__span *s, size_t len, uintptr_t caller);
 /* Makes the freed block and the guard page of the span @s accessible, so that a bad access can go

@@ -28,6 +28,7 @@
  *     grow.[ch]               older blocks, which grow into their gaps instead
  *     cache.[ch]              each thread's free slots, which delay their reuse
  *     slabs.[ch]              the slabs that all threads share
+ *     path.[ch]               the call paths that allocate and free, which a report shows
  *     sample.[ch], unwind.c   which blocks get a guard page, by the stacks that allocate them
  *     guarded.[ch]            blocks with a guard page, and their quarantine
  *     signals.c               the handler of SIGSEGV, which runs before the program's own
@@ -103,6 +104,8 @@ void rguard__heap_verify_all(void);
 void rguard__heap_check_all(void);
 /* Starts the thread that sweeps the heap, unless this process has it. Returns 0 or -errno. */
 int rguard__sweep_start(void);
+/* Has the sweep make another pass, however little CPU time the program uses. */
+void rguard__sweep_wake(void);
 /* Adds the sweep's progress to @stats. */
 void rguard__sweep_stats(struct rguard__heap_stats *stats);
 

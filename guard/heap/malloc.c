@@ -8,7 +8,7 @@
  *
  * Invariant: while a slot is being written, its tag says that a live block fills it, and the gap at
  * its end is never anything but the pattern. Another thread's check relies on both. */
-#include "guard/heap/sample.h"
+#include "guard/heap/path.h"
 
 #include <errno.h>
 #include <malloc.h>
@@ -52,7 +52,7 @@ RGUARD__HOT void begin_writing(uint64_t *tag, uint64_t live)
 }
 
 /* Gives a slot to a block of @len bytes. */
-RGUARD__HOT void *occupy(struct rguard__heap_slot slot, uint32_t class_, size_t len,
+RGUARD__HOT void *occupy(struct rguard__heap_slot slot, uint32_t class_, size_t len, uint32_t site,
                          uintptr_t caller)
 {
     const uint32_t size = rguard__size_classes[class_].size;
@@ -64,8 +64,7 @@ RGUARD__HOT void *occupy(struct rguard__heap_slot slot, uint32_t class_, size_t 
     if (RGUARD__UNLIKELY(!intact) && !RGUARD__HEAP_OFF(reuse)) {
         rguard__slab_verify_by_chance(slot.start, slot.start + size, caller);
     }
-    const uint64_t tag = (uint64_t)rguard__site_of(caller) << RGUARD__TAG_SITE_SHIFT |
-                         RGUARD__TAG_LIVE | (size - len);
+    const uint64_t tag = (uint64_t)site << RGUARD__TAG_SITE_SHIFT | RGUARD__TAG_LIVE | (size - len);
     begin_writing(slot.tag, tag);
     if (old != 0 || !intact) {
         zero_slot(slot.start, size);
@@ -76,7 +75,8 @@ RGUARD__HOT void *occupy(struct rguard__heap_slot slot, uint32_t class_, size_t 
     return slot.start;
 }
 
-RGUARD__HOT void *from_cache(struct rguard__cache *c, uint32_t class_, size_t len, uintptr_t caller)
+RGUARD__HOT void *from_cache(struct rguard__cache *c, uint32_t class_, size_t len, uint32_t site,
+                             uintptr_t caller)
 {
     struct rguard__queue *q = &c->queues[class_];
     if (RGUARD__UNLIKELY(q->head == q->ready) && !rguard__cache_refill(c, class_)) {
@@ -88,22 +88,16 @@ RGUARD__HOT void *from_cache(struct rguard__cache *c, uint32_t class_, size_t le
     __builtin_prefetch(rguard__queued(c, q, q->head)->tag, 1);
     __builtin_prefetch(rguard__queued(c, q, q->head)->start, 1);
     c->bytes -= rguard__size_classes[class_].size;
-    void *p = occupy(slot, class_, len, caller);
+    void *p = occupy(slot, class_, len, site, caller);
     rguard__cache_note(c, slot);
     return p;
 }
 
-/* Returns the place of the calling context of a block of @len bytes, whose caller has the frame
- * @f. */
-RGUARD__HOT uint32_t context_of(const struct rguard__cache *c, struct rguard__frame f, size_t len,
-                                uintptr_t caller)
+/* Returns the place of the calling context of a block of @len bytes, whose call path has the hash
+ * @path. */
+RGUARD__HOT uint32_t context_of(uint64_t path, size_t len)
 {
-    const uintptr_t limit = rguard__stack_limit(f.sp, &c->stack);
-    uint64_t hash = caller + ((uint64_t)__builtin_clzl(len | 31) << 48);
-    for (int i = 0; i < RGUARD__CONTEXT_CALLS && rguard__frame_up(&f, limit); i++) {
-        hash = (hash << 13 | hash >> 51) + f.pc;
-    }
-    hash = (hash ^ hash >> 32) * UINT64_C(0x9e3779b97f4a7c15);
+    const uint64_t hash = rguard__path_fold(path, (uint64_t)__builtin_clzl(len | 31));
     const uint32_t place = rguard__context_place(hash);
     return RGUARD__LIKELY(RGUARD__LOAD(rguard__contexts[place].check) ==
                           rguard__context_check(hash))
@@ -118,13 +112,26 @@ RGUARD__HOT uint32_t drawn(const struct rguard__cache *c)
            (uint32_t)((c->random >> 32) * (256 - RGUARD__FIRST_BLOCKS) >> 32);
 }
 
-/* Returns the calling context of a block if chance picks the block for the sample, and else 0. */
-RGUARD__HOT uint32_t draw(struct rguard__cache *c, struct rguard__frame f, size_t len,
-                          uintptr_t caller)
+/* This says where a new block comes from. */
+struct origin
 {
-    const uint32_t context = context_of(c, f, len, caller);
+    /* This is the site of its call path. */
+    uint32_t site;
+    /* This is its calling context if it is picked for the sample, and else 0. */
+    uint32_t context;
+};
+
+/* Returns the origin of a block of @len bytes, whose caller has the frame @f. */
+RGUARD__HOT struct origin draw(struct rguard__cache *c, struct rguard__frame f, size_t len,
+                               uintptr_t caller)
+{
+    const uint64_t path = rguard__path_hash(c, f, caller);
+    const uint32_t site = rguard__path_site(path, f, caller), context = context_of(path, len);
     c->random = c->random * UINT64_C(6364136223846793005) + 1;
-    return drawn(c) >= RGUARD__LOAD(rguard__contexts[context].rarity) ? context : 0;
+    const bool is_picked =
+        drawn(c) >= RGUARD__LOAD(rguard__contexts[context].rarity) ||
+        RGUARD__LOAD(rguard__contexts[context].renewals) != RGUARD__LOAD(rguard__renewals);
+    return (struct origin){site, is_picked ? context : 0};
 }
 
 /* Returns the size class for a block, or 0 if it needs a span. A program may take away the access to
@@ -141,31 +148,33 @@ static uint32_t class_for_aligned(size_t len, size_t align)
     return i < RGUARD__CLASSES ? i : 0;
 }
 
-/* Serves a large or aligned block, one that is picked for the sample by its @context, or one for a
+/* Serves a large or aligned block, one that is picked for the sample, or one for a
  * thread that is ending, and so has no cache @c. */
 __attribute__((noinline)) static void *place(struct rguard__cache *c, size_t len, size_t align,
-                                             uint32_t context, bool grows, uintptr_t caller)
+                                             struct origin o, bool grows, uintptr_t caller)
 {
     const int saved_errno = errno;
     const uint32_t class_ = class_for_aligned(len, align);
     struct rguard__span *span = NULL;
     struct rguard__heap_slot slot;
     void *p = NULL;
-    if (c != NULL && context != 0 && len < RGUARD__PROTECTED_BYTES &&
-        rguard__sample_begin(context, drawn(c), len > RGUARD__SMALL_MAX) &&
-        (span = rguard__guarded_alloc(len, align, context, grows, caller)) == NULL) {
-        rguard__sample_end(context);
+    uint8_t serial = 0;
+    if (c != NULL && o.context != 0 && len < RGUARD__PROTECTED_BYTES &&
+        rguard__sample_begin(o.context, drawn(c), len > RGUARD__SMALL_MAX, &serial) &&
+        (span = rguard__guarded_alloc(len, align, o.context, grows, o.site, caller)) == NULL) {
+        rguard__sample_end(o.context, serial);
     }
     if (span == NULL && class_ == 0) {
-        span = rguard__guarded_alloc(len, align, 0, grows, caller);
+        span = rguard__guarded_alloc(len, align, 0, grows, o.site, caller);
     }
     if (span != NULL) {
+        span->serial = serial;
         p = span->start;
         rguard__cache_note(c, (struct rguard__heap_slot){p, &span->tag});
     } else if (class_ != 0 && c != NULL) {
-        p = from_cache(c, class_, len, caller);
+        p = from_cache(c, class_, len, o.site, caller);
     } else if (class_ != 0 && rguard__slabs_take(class_, &slot, 1) == 1) {
-        p = occupy(slot, class_, len, caller);
+        p = occupy(slot, class_, len, o.site, caller);
     }
     errno = p != NULL ? saved_errno : ENOMEM;
     return p;
@@ -182,7 +191,9 @@ __attribute__((noinline)) static void *allocate_slowly(size_t len, size_t align,
     }
     struct rguard__cache *c = rguard__cache_open();
     errno = saved_errno;
-    return place(c, len, align, c != NULL ? draw(c, f, len, caller) : 0, grows, caller);
+    const struct origin o =
+        c != NULL ? draw(c, f, len, caller) : (struct origin){.site = rguard__site_of(caller)};
+    return place(c, len, align, o, grows, caller);
 }
 
 /* A large block that realloc() moves is likely to go on growing. */
@@ -192,11 +203,11 @@ RGUARD__HOT void *allocate_plainly(size_t len, bool grows, uintptr_t caller)
     if (RGUARD__UNLIKELY(c == NULL || len > RGUARD__SMALL_MAX)) {
         return allocate_slowly(len, RGUARD__ALIGN, grows, RGUARD__CALLERS_FRAME, caller);
     }
-    const uint32_t context = draw(c, RGUARD__CALLERS_FRAME, len, caller);
-    if (RGUARD__UNLIKELY(context != 0)) {
-        return place(c, len, RGUARD__ALIGN, context, false, caller);
+    const struct origin o = draw(c, RGUARD__CALLERS_FRAME, len, caller);
+    if (RGUARD__UNLIKELY(o.context != 0)) {
+        return place(c, len, RGUARD__ALIGN, o, false, caller);
     }
-    return from_cache(c, rguard__class_for(len), len, caller);
+    return from_cache(c, rguard__class_for(len), len, o.site, caller);
 }
 
 void *rguard__block_alloc(size_t len, size_t align, bool grows, uintptr_t caller)
@@ -311,14 +322,15 @@ RGUARD__HOT void verify_edges(uint8_t *start, size_t len, uint32_t class_, uintp
 }
 
 /* Only a thorough heap insists on the right family, because mixing them does no harm here. */
-__attribute__((noinline)) static void release_guarded(void *p, const char *what, uintptr_t caller)
+__attribute__((noinline)) static void release_guarded(void *p, const char *what, uint32_t site,
+                                                      uintptr_t caller)
 {
     const int saved_errno = errno;
     struct rguard__span *s = rguard__guarded_block(p, what, caller);
     if (rguard__heap_settings.thorough && ((s->allocated[0] ^ caller) & RGUARD__FAMILY) != 0) {
         rguard__heap_bad_free(p, what, caller);
     }
-    rguard__guarded_free(s, caller);
+    rguard__guarded_free(s, site, caller);
     errno = saved_errno;
 }
 
@@ -341,23 +353,26 @@ __attribute__((noinline)) static void release_slowly(uint32_t class_, struct rgu
 RGUARD__HOT void release_plainly(void *p, const char *what, uintptr_t caller)
 {
     struct rguard__heap_slot slot;
-    if (RGUARD__UNLIKELY(!rguard__region_has(&rguard__slab_region, p))) {
-        if (p != NULL) {
-            release_guarded(p, what, caller);
-        }
+    if (p == NULL) {
         return;
     }
-    /* The block and its tag may both be out of the cache, and this fetches them side by side. */
+    /* The block may be out of the cache, and is fetched while the stack is walked. */
     __builtin_prefetch((char *)p - RGUARD__GAP, 1);
     __builtin_prefetch((char *)p + 64, 1);
+    struct rguard__cache *c = rguard__cache;
+    const struct rguard__frame f = RGUARD__CALLERS_FRAME;
+    const uint32_t site = rguard__path_site(rguard__path_hash(c, f, caller), f, caller);
+    if (RGUARD__UNLIKELY(!rguard__region_has(&rguard__slab_region, p))) {
+        release_guarded(p, what, site, caller);
+        return;
+    }
     const uint32_t class_ = live_slot(p, &slot, what, caller);
     const uint64_t tag = (uint32_t)*slot.tag;
     verify_edges(p, rguard__tag_len(tag, class_), class_, caller);
     rguard__shadow_slot(p, 0, rguard__size_classes[class_].size);
     RGUARD__STORE(*slot.tag, (tag & ~RGUARD__TAG_LIVE) | RGUARD__TAG_FREED |
-                                 (uint64_t)rguard__site_of(caller) << RGUARD__TAG_FREER_SHIFT |
+                                 (uint64_t)site << RGUARD__TAG_FREER_SHIFT |
                                  rguard__checksum(p, rguard__size_classes[class_].size));
-    struct rguard__cache *c = rguard__cache;
     if (RGUARD__UNLIKELY(c == NULL)) {
         release_slowly(class_, slot, caller);
     } else if (c->applying) {
@@ -372,18 +387,9 @@ void rguard__block_free(void *p, const char *what, uintptr_t caller)
     release_plainly(p, what, caller);
 }
 
-__attribute__((noinline)) static void release_mitigated(void *p, const char *what, uintptr_t caller)
-{
-    if (!rguard__mitigated_free(p, what, caller)) {
-        rguard__block_free(p, what, caller);
-    }
-}
-
 RGUARD__HOT void release(void *p, const char *what, uintptr_t caller)
 {
-    if (mitigates()) {
-        release_mitigated(p, what, caller);
-    } else {
+    if (!mitigates() || !rguard__mitigated_free(p, what, caller)) {
         release_plainly(p, what, caller);
     }
 }

@@ -260,8 +260,8 @@ void *rguard__mitigated_alloc(size_t len, size_t align, bool grows, uintptr_t ca
     const uint32_t n = has_size || is_recorded(len, caller)
                            ? rguard__heap_unwind(frames, RGUARD_SLOT_FRAMES, caller, true)
                            : 0;
-    const bool in_scope =
-        has_size && (n < 2 || is_in_scope(caller, rguard__callers_bit(frames, n)));
+    const bool in_scope = has_size && (n <= RGUARD__SCOPE_CALLERS ||
+                                       is_in_scope(caller, rguard__callers_bit(frames, n)));
     const unsigned flags = feasible(flags_if(in_scope, caller), len, align, caller);
     /* The pointer to an empty block must still lie inside the padded one. */
     const size_t total = len + (len == 0 && flags != 0) + rguard__padding(flags);
@@ -305,9 +305,9 @@ static void count_padding(struct block *b)
     hits[RGUARD__UNDERRUN] += under;
     hits[RGUARD__OVERRUN] += over;
     if (under || over) {
-        const uint64_t *stack = b->span != NULL ? b->span->allocated : rguard__tag_stack(*b->tag);
+        rguard__site_stack(*b->tag >> RGUARD__TAG_SITE_SHIFT, last_hit);
         for (uint32_t i = 0; i < RGUARD_SLOT_FRAMES; i++) {
-            last_hit[i] = stack != NULL ? stack[i] & RGUARD__ADDRESS : 0;
+            last_hit[i] = (b->span != NULL ? b->span->allocated[i] : last_hit[i]) & RGUARD__ADDRESS;
         }
         mark(b, RGUARD__IS_COUNTED);
     }

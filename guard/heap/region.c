@@ -21,8 +21,6 @@
 #define EMULATED_BYTES ((size_t)4 << 30)
 /* A new caller tries this many places in the table of sites. */
 #define SITE_PROBES 16u
-/* At most this many sites have a stack, so that the table keeps its room for the others. */
-#define STACKS 1024u
 
 struct rguard__heap_settings rguard__heap_settings = {.hard_guards = 4096};
 struct rguard__region rguard__slab_region = {.stride = sizeof(struct rguard__slab)};
@@ -101,7 +99,8 @@ size_t rguard__region_grow(struct rguard__region *r, size_t bytes)
     const size_t to = (used + bytes + STEP - 1) & ~(STEP - 1);
     if (to > r->mapped && !(open_part(r->layout, sizeof *r->layout, r->mapped, to) &&
                             open_part(r->books, r->stride, r->mapped, to) &&
-                            open_part(r->base, RGUARD__UNIT, r->mapped, to))) {
+                            open_part(r->base, RGUARD__UNIT, r->mapped, to) &&
+                            rguard__shadow_open(r->base + r->mapped, to - r->mapped))) {
         return SIZE_MAX;
     }
     r->mapped = to;
@@ -129,7 +128,7 @@ static void compute_size_classes(void)
 uint32_t rguard__site_add(uintptr_t caller, uint32_t from)
 {
     for (uint32_t i = 0; i < SITE_PROBES; i++) {
-        const uint32_t site = (from + i) % (1u << RGUARD__SITE_BITS);
+        const uint32_t site = (from + i) % RGUARD__PLAIN_SITES;
         uintptr_t there = RGUARD__LOAD(rguard__sites[site]);
         if (there == caller ||
             (there == 0 && site != 0 &&
@@ -139,56 +138,6 @@ uint32_t rguard__site_add(uintptr_t caller, uint32_t from)
         }
     }
     return 0;
-}
-
-/* This hash table holds the stacks. The thread that sets an entry's hash fills in the rest. */
-static struct
-{
-    uint64_t hash, frames[RGUARD_SLOT_FRAMES];
-    uint32_t site;
-} stacks[STACKS];
-
-/* Takes an unused site for the stack number @i. The site's number is @i modulo STACKS. */
-static uint32_t site_for_stack(uint32_t i)
-{
-    for (uint32_t site = i + STACKS; site < 1u << RGUARD__SITE_BITS; site += STACKS) {
-        if (__atomic_compare_exchange_n(&rguard__sites[site], &(uintptr_t){0},
-                                        stacks[i].frames[0] | RGUARD__HAS_STACK, false,
-                                        __ATOMIC_RELEASE, __ATOMIC_RELAXED)) {
-            return site;
-        }
-    }
-    return 0;
-}
-
-uint32_t rguard__site_with_stack(const uint64_t frames[RGUARD_SLOT_FRAMES])
-{
-    uint64_t hash = 0;
-    for (uint32_t i = 0; i < RGUARD_SLOT_FRAMES; i++) {
-        hash = rguard__mix64(hash + frames[i]) | 1;
-    }
-    for (uint32_t probe = 0; probe < SITE_PROBES; probe++) {
-        const uint32_t i = ((uint32_t)(hash >> 32) + probe) % STACKS;
-        uint64_t there = RGUARD__LOAD(stacks[i].hash);
-        if (there == 0 && __atomic_compare_exchange_n(&stacks[i].hash, &there, hash, false,
-                                                      __ATOMIC_RELAXED, __ATOMIC_RELAXED)) {
-            rguard__libc_move(stacks[i].frames, frames, sizeof stacks[i].frames, SIZE_MAX);
-            RGUARD__STORE(stacks[i].site, site_for_stack(i));
-            there = hash;
-        }
-        if (there == hash) {
-            const uint32_t site = RGUARD__LOAD(stacks[i].site);
-            return site != 0 && stacks[i].frames[0] == frames[0] ? site : 0;
-        }
-    }
-    return 0;
-}
-
-const uint64_t *rguard__tag_stack(uint64_t tag)
-{
-    return (rguard__tag_caller(tag, RGUARD__TAG_SITE_SHIFT) & RGUARD__HAS_STACK) != 0
-               ? stacks[(tag >> RGUARD__TAG_SITE_SHIFT) % STACKS].frames
-               : NULL;
 }
 
 bool rguard__is_in_libc(uintptr_t address)

@@ -92,11 +92,9 @@ RGUARD__HOT uint32_t rguard__class_for(size_t len)
 #define RGUARD__BY_NEW_ARRAY ((uintptr_t)2 << 62)
 #define RGUARD__FAMILY       ((uintptr_t)3 << 62)
 #define RGUARD__CALLER       ((uintptr_t)__builtin_return_address(0))
-/* The six bits below the family are the flags of the block's mitigation. The next is set
- * only in the table of sites, for one that has a stack. The rest is the address. */
+/* The six bits below the family are the flags of the block's mitigation. The rest is the address. */
 #define RGUARD__FLAGS_SHIFT 56u
-#define RGUARD__HAS_STACK   ((uintptr_t)1 << 55)
-#define RGUARD__ADDRESS     (RGUARD__HAS_STACK - 1)
+#define RGUARD__ADDRESS     (((uintptr_t)1 << RGUARD__FLAGS_SHIFT) - 1)
 
 /* These two read and replace the flags in a caller. */
 static inline uint8_t rguard__flags_of(uintptr_t caller)
@@ -108,9 +106,11 @@ static inline uintptr_t rguard__with_flags(uintptr_t caller, unsigned flags)
     return (caller & (RGUARD__FAMILY | RGUARD__ADDRESS)) | (uintptr_t)flags << RGUARD__FLAGS_SHIFT;
 }
 
-/* This hash table holds the callers that have allocated or freed. A block remembers its callers'
- * positions there, their sites; site 0 stands for one that has found no place. */
-#define RGUARD__SITE_BITS 14u
+/* This table holds the callers that have allocated or freed. A block remembers its callers'
+ * positions there, their sites; site 0 stands for one that has found no place. The first half is a
+ * hash table. Each site of the second stands for a whole stack, which begins with the caller. */
+#define RGUARD__SITE_BITS   14u
+#define RGUARD__PLAIN_SITES (1u << (RGUARD__SITE_BITS - 1))
 extern uintptr_t rguard__sites[1u << RGUARD__SITE_BITS];
 
 /* Returns the site of @caller, after adding it to the table at or after position @from. */
@@ -119,16 +119,17 @@ uint32_t rguard__site_add(uintptr_t caller, uint32_t from);
 /* Returns the site of @caller. */
 RGUARD__HOT uint32_t rguard__site_of(uintptr_t caller)
 {
-    const uint32_t site = ((uint32_t)caller * 0x9e3779b1u) >> (32 - RGUARD__SITE_BITS);
+    const uint32_t site = ((uint32_t)caller * 0x9e3779b1u) >> (33 - RGUARD__SITE_BITS);
     return RGUARD__LIKELY(RGUARD__LOAD(rguard__sites[site]) == caller)
                ? site
                : rguard__site_add(caller, site);
 }
 
-/* Returns a site that stands for the whole stack @frames, which begins with a caller, or 0 if there
- * is no room. The second function returns the stack of the site that allocated in @tag, or NULL. */
+/* Returns a site that stands for the stack @frames, or 0 if there is no room (path.c). */
 uint32_t rguard__site_with_stack(const uint64_t frames[RGUARD_SLOT_FRAMES]);
-const uint64_t *rguard__tag_stack(uint64_t tag);
+/* Fills @frames with the stack of the site in the low bits of @site, or with its caller alone, and
+ * then with zeros (path.c). */
+void rguard__site_stack(uint64_t site, uint64_t frames[RGUARD_SLOT_FRAMES]);
 
 /* Returns true if the code at @address belongs to the C library or to the dynamic linker. */
 bool rguard__is_in_libc(uintptr_t address);

@@ -19,14 +19,17 @@ struct rguard__frame
     ((struct rguard__frame){RGUARD__CALLER, (uintptr_t)__builtin_dwarf_cfa()})
 
 /* This hash table holds, for a return address, the layout of the frame that it returns to:
- * {low half of the address: 32, offset of the next return address: 16, size of the frame: 16}. */
+ * {size of the frame: 16, offset of the next return address: 16, low half of the address: 32}. */
 #define RGUARD__LAYOUT_BITS 14u
 extern uint64_t rguard__layouts[1u << RGUARD__LAYOUT_BITS];
 
-/* Returns the place of the return address @pc in that table. */
+/* Returns the place of the return address @pc in that table. If another has taken its first place,
+ * it gets the neighbouring one. */
 RGUARD__HOT uint64_t *rguard__layout_of(uintptr_t pc)
 {
-    return &rguard__layouts[(pc ^ pc >> RGUARD__LAYOUT_BITS) % (1u << RGUARD__LAYOUT_BITS)];
+    const size_t i = pc % (1u << RGUARD__LAYOUT_BITS);
+    const uint64_t there = __atomic_load_n(&rguard__layouts[i], __ATOMIC_RELAXED);
+    return &rguard__layouts[(uint32_t)there == (uint32_t)pc || there == 0 ? i : i ^ 1];
 }
 
 /* Returns the address up to which the stack at @sp can be read. Of a stack that is not the thread's
@@ -39,12 +42,17 @@ RGUARD__HOT uintptr_t rguard__stack_limit(uintptr_t sp, const struct rguard__sta
 /* Moves @f to its caller. Returns false if its layout is not known, or leads beyond @limit. */
 RGUARD__HOT bool rguard__frame_up(struct rguard__frame *f, uintptr_t limit)
 {
-    const uint64_t layout = __atomic_load_n(rguard__layout_of(f->pc), __ATOMIC_RELAXED);
-    const uintptr_t size = (uint16_t)layout;
-    if (layout >> 32 != (uint32_t)f->pc || size - 1 >= limit - f->sp) {
+    const size_t i = f->pc % (1u << RGUARD__LAYOUT_BITS);
+    uint64_t layout = __atomic_load_n(&rguard__layouts[i], __ATOMIC_RELAXED);
+    if (RGUARD__UNLIKELY((uint32_t)layout != (uint32_t)f->pc)) {
+        layout = __atomic_load_n(&rguard__layouts[i ^ 1], __ATOMIC_RELAXED);
+        layout = (uint32_t)layout == (uint32_t)f->pc ? layout : 0;
+    }
+    const uintptr_t size = layout >> 48;
+    if (RGUARD__UNLIKELY(size - 1 >= limit - f->sp)) {
         return false;
     }
-    f->pc = rguard__without_signature(*(const uintptr_t *)(f->sp + (uint16_t)(layout >> 16)));
+    f->pc = rguard__without_signature(*(const uintptr_t *)(f->sp + (uint16_t)(layout >> 32)));
     f->sp += size;
     return true;
 }
@@ -65,10 +73,8 @@ void rguard__unwinder_lock_all(bool lock, bool child);
 /* While this thread is in the C++ runtime's unwinder, a fault jumps here. Otherwise it is NULL. */
 extern RGUARD__PER_THREAD jmp_buf *volatile rguard__unwinder_exit;
 
-/* A calling context is a caller of the heap, so many of the calls that have led to it, and the
- * magnitude of the length that it asks for. */
-#define RGUARD__CONTEXT_CALLS 4
-#define RGUARD__CONTEXT_BITS  15u
+/* A calling context is a call path (path.h), and the magnitude of the length that it asks for. */
+#define RGUARD__CONTEXT_BITS 15u
 /* This many blocks of each context get a guard page before chance has a say. */
 #define RGUARD__FIRST_BLOCKS 4u
 
@@ -79,10 +85,16 @@ struct rguard__context
     /* A block is picked if a number from RGUARD__FIRST_BLOCKS to 255 is drawn that is not less than
      * this. So its values below that range count the context's first blocks. */
     uint8_t rarity;
-    /* This counts the blocks from this calling context that got a guard page and are not freed. */
-    uint8_t live;
+    /* This counts the context's latest blocks in the sample that are not freed. */
+    uint8_t recent;
+    /* This counts all its blocks in the sample, and wraps around. */
+    uint8_t serial;
+    /* If this differs from rguard__renewals, the context's next block is picked. */
+    uint16_t renewals;
 };
 extern struct rguard__context rguard__contexts[1u << RGUARD__CONTEXT_BITS];
+/* This counts the calls of rguard__sample_renew() that had an effect, and wraps around. */
+extern uint16_t rguard__renewals;
 
 /* Returns the place of the context with the @hash, after adding it if need be. It is never 0. */
 uint32_t rguard__context_add(uint64_t hash);
@@ -98,9 +110,12 @@ RGUARD__HOT uint16_t rguard__context_check(uint64_t hash)
 }
 
 /* Returns true if the budget allows a guard page for a block of @context, for which the number
- * @drawn was drawn. Call rguard__sample_end() when that block is freed, or could not be had. */
-bool rguard__sample_begin(uint32_t context, uint32_t drawn, bool is_large);
-void rguard__sample_end(uint32_t context);
+ * @drawn was drawn. Call rguard__sample_end() when that block is freed, or could not be had, with
+ * the number that has gone to *@serial. */
+bool rguard__sample_begin(uint32_t context, uint32_t drawn, bool is_large, uint8_t *serial);
+void rguard__sample_end(uint32_t context, uint8_t serial);
+/* Has all contexts sampled more often for a while, because the program is on a new call path. */
+void rguard__sample_renew(void);
 /* Suspends the sample for a moment, and spends its reserves. It is for a process that is in a hurry
  * and runs the same code as others before it: the child of a fork, or an image after a restart. */
 void rguard__sample_suspend(void);

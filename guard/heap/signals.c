@@ -8,6 +8,7 @@
  *
  * The program sees its own action. The kernel has that action's mask and flags, so the
  * program's handler runs as it would without the heap. A replica's handler counts as the program's.
+ * Any other may end the process in silence, so a fault at a guard of the heap is reported before it.
  *
  * Invariant: no mask that the program sets through these functions blocks SIGSEGV, except that of its
  * own handler of SIGSEGV. */
@@ -23,6 +24,8 @@ static struct sigaction theirs;
 /* The process with this id has the heap's handler. The child of a vfork() shares `theirs` with its
  * parent, and so must not change it. */
 static pid_t installed_in;
+/* A replica's handler has exactly these flags (guard/fault/handlers.c). */
+#define TRAP_FLAGS (SA_ONSTACK | SA_SIGINFO | SA_NODEFER)
 
 static void on_fault(int signo, siginfo_t *info, void *context);
 
@@ -46,9 +49,7 @@ static int install(const struct sigaction *act)
  * replica can restart the process. SA_NODEFER tells a replica that this handler repairs nothing. */
 static void end_process(int signo, siginfo_t *info, void *context)
 {
-    const struct rguard__signal s = rguard__signal_read(signo, info, context);
-    rguard__heap_report_fault(&s);
-    rguard__default_action(signo, s.sent);
+    rguard__default_action(signo, rguard__signal_read(signo, info, context).sent);
 }
 
 void rguard__heap_catch_faults(void)
@@ -57,13 +58,20 @@ void rguard__heap_catch_faults(void)
     sigset_t segv;
     installed_in = getpid();
     if (RGUARD__NEXT(sigaction)(SIGSEGV, NULL, &act) == 0 && act.sa_sigaction != on_fault) {
-        const struct sigaction ending = {.sa_sigaction = end_process,
-                                         .sa_flags = SA_ONSTACK | SA_SIGINFO | SA_NODEFER};
+        const struct sigaction ending = {.sa_sigaction = end_process, .sa_flags = TRAP_FLAGS};
         (void)install(act.sa_handler == SIG_DFL ? &ending : &act);
     }
     sigemptyset(&segv);
     sigaddset(&segv, SIGSEGV);
     (void)RGUARD__NEXT(pthread_sigmask)(SIG_UNBLOCK, &segv, NULL);
+}
+
+/* Returns true if the next handler is that of a replica, which hands over before it reports. */
+static bool goes_to_replica(void)
+{
+    return RGUARD__LOAD(rguard__heap_on_fatal) != NULL &&
+           RGUARD__LOAD(theirs.sa_flags) == TRAP_FLAGS &&
+           RGUARD__LOAD(theirs.sa_sigaction) != end_process && sigisemptyset(&theirs.sa_mask);
 }
 
 #if defined(__x86_64__)
@@ -85,6 +93,10 @@ on_fault(int signo, siginfo_t *info, void *context)
     errno = saved_errno;
     if (survived || (act.sa_handler == SIG_IGN && s.sent)) {
         return;
+    }
+    if (s.located && !goes_to_replica()) {
+        rguard__heap_report_fault(&s);
+        errno = saved_errno;
     }
     if (act.sa_handler == SIG_DFL || act.sa_handler == SIG_IGN) {
         installed_in = 0;

@@ -12,6 +12,7 @@
 #include "guard/violation/report.h"
 
 #include <semaphore.h>
+#include <ucontext.h>
 #include <unistd.h>
 
 /* Further bugs than these are only counted. */
@@ -105,6 +106,40 @@ void rguard__survived_print(void)
         }
     }
     pthread_mutex_unlock(&printing);
+}
+
+/* A report is printed on this stack if the thread's signal stack is too small. */
+struct spare_stack
+{
+    char bytes[2 * REPORT_STACK_BYTES];
+    ucontext_t there, back;
+    const struct rguard_violation *v;
+};
+static RGUARD__PER_THREAD struct spare_stack *spare;
+
+static void print_on_spare_stack(void)
+{
+    rguard__print_report(spare->v, true);
+}
+
+/* Other signals are blocked on the spare stack, because the kernel takes the signal stack for unused. */
+void rguard__print_in_handler(struct rguard_violation *v)
+{
+    if (!has_little_stack()) {
+        rguard__print_report(v, true);
+        return;
+    }
+    v->n_frames = rguard__heap_unwind(v->frames, RGUARD_VIOLATION_FRAMES, v->pc, false);
+    spare = rguard__control_map(sizeof *spare);
+    if (spare != NULL && getcontext(&spare->there) == 0) {
+        spare->v = v;
+        spare->there.uc_stack = (stack_t){.ss_sp = spare->bytes, .ss_size = sizeof spare->bytes};
+        spare->there.uc_link = &spare->back;
+        sigfillset(&spare->there.uc_sigmask);
+        makecontext(&spare->there, print_on_spare_stack, 0);
+        (void)swapcontext(&spare->back, &spare->there);
+    }
+    rguard__control_unmap(spare, sizeof *spare);
 }
 
 void rguard__survived_serve(uint64_t ns)

@@ -2,9 +2,10 @@
 /* The sweep verifies the whole heap. It finds the damage that no allocation, free or apply comes
  * across: that of blocks which stay live, and of slots which stay free.
  *
- * Under a replica a thread sweeps all the time. It begins a pass every second, and takes longer
- * where that would need more than its share of a processor. That thread also prints the reports
- * that no thread of the program should wait for. */
+ * Under a replica a thread sweeps the heap. It begins a pass every second, and takes longer
+ * where that would need more than its share of a processor. It leaves a pass out if nothing has
+ * run since the last. That thread also prints the reports that no thread of the program should wait
+ * for. */
 #include "guard/heap/heap.h"
 
 #include <unistd.h>
@@ -13,12 +14,17 @@
 /* The thread works for this long, and then rests for so many times as long. */
 #define WORK_NS 500000u
 #define REST    49u
+/* Without an apply or a read, a pass waits until the other threads have used so many times the CPU
+ * time of the last one. A replica's heartbeats thus cause few passes, and background work many. */
+#define IDLE_FACTOR 10u
 
 /* The thread runs in the process with this id. */
 static pid_t started_in;
 static uint64_t n_passes;
 /* The last complete pass began at this time. Before the first, it is when the thread started. */
 static uint64_t covered_ns;
+/* True if rguard__sweep_wake() has been called since the last pass began. */
+static bool is_woken;
 
 /* Verifies each unit, and calls @between after it. */
 static void sweep(void (*between)(void))
@@ -76,15 +82,29 @@ static void rest_if_due(void)
     }
 }
 
+void rguard__sweep_wake(void)
+{
+    if (!__atomic_load_n(&is_woken, __ATOMIC_RELAXED)) {
+        RGUARD__STORE(is_woken, true);
+    }
+}
+
+/* The sweep does not rest while a site has a mitigation, because a trial of one waits for a pass. */
 static void *run(void *unused)
 {
     (void)pthread_setname_np(pthread_self(), "rguard-sweep");
     rguard__heap_sweeping = true;
     pause_for(0);
-    for (;;) {
+    /* The next pass is due once the other threads have used this much CPU time. */
+    for (uint64_t due_ns = 0;;) {
         const uint64_t began = rguard__clock_ns(CLOCK_MONOTONIC);
-        if (!RGUARD__HEAP_OFF(sweep)) {
+        const uint64_t own_ns = rguard__clock_ns(CLOCK_THREAD_CPUTIME_ID);
+        const uint64_t others_ns = rguard__clock_ns(CLOCK_PROCESS_CPUTIME_ID) - own_ns;
+        if ((__atomic_exchange_n(&is_woken, false, __ATOMIC_SEQ_CST) || others_ns >= due_ns ||
+             RGUARD__LOAD(rguard__heap_rules.n) != 0) &&
+            !RGUARD__HEAP_OFF(sweep)) {
             sweep(rest_if_due);
+            due_ns = others_ns + IDLE_FACTOR * (rguard__clock_ns(CLOCK_THREAD_CPUTIME_ID) - own_ns);
             RGUARD__STORE(covered_ns, began);
             RGUARD__STORE(n_passes, n_passes + 1);
         }

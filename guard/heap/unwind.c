@@ -20,7 +20,7 @@
 /* These two layouts have no size. The first is that of a frame which a walk cannot pass, and the
  * second that of the outermost one. */
 #define IMPASSABLE 0u
-#define OUTERMOST  (1u << 16)
+#define OUTERMOST  (UINT64_C(1) << 32)
 /* The heap has at most this many frames of its own on top of its caller's. */
 #define OWN_FRAMES 14u
 /* One quick stack in this many is left to the unwinder, which notices a frame of varying size. */
@@ -66,13 +66,13 @@ static void learn(struct rguard__frame f, struct rguard__frame next)
     const uintptr_t size = next.pc != 0 && next.sp - f.sp <= UINT16_MAX ? next.sp - f.sp : 0;
     for (uintptr_t at = size; at >= sizeof at && layout == IMPASSABLE; at -= sizeof at) {
         const uintptr_t word = *(const uintptr_t *)(f.sp + at - sizeof at);
-        layout =
-            rguard__without_signature(word) == next.pc ? (at - sizeof at) << 16 | size : IMPASSABLE;
+        layout = rguard__without_signature(word) == next.pc ? size << 48 | (at - sizeof at) << 32
+                                                            : IMPASSABLE;
     }
     uint64_t *const place = rguard__layout_of(f.pc);
-    const uint64_t known = __atomic_load_n(place, __ATOMIC_RELAXED), key = (uint64_t)f.pc << 32;
+    const uint64_t known = __atomic_load_n(place, __ATOMIC_RELAXED), key = (uint32_t)f.pc;
     if (known != (key | layout) && known != key) {
-        __atomic_store_n(place, known >> 32 == key >> 32 ? key : key | layout, __ATOMIC_RELAXED);
+        __atomic_store_n(place, (uint32_t)known == key ? key : key | layout, __ATOMIC_RELAXED);
     }
 }
 
@@ -174,7 +174,7 @@ static bool walk(struct stack *s, struct rguard__frame f)
     const uintptr_t limit = rguard__stack_limit(f.sp, &rguard__cache->stack);
     while (add(s, f.pc)) {
         if (!rguard__frame_up(&f, limit)) {
-            return RGUARD__LOAD(*rguard__layout_of(f.pc)) == ((uint64_t)f.pc << 32 | OUTERMOST);
+            return RGUARD__LOAD(*rguard__layout_of(f.pc)) == ((uint32_t)f.pc | OUTERMOST);
         }
     }
     return true;

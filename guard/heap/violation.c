@@ -379,11 +379,11 @@ static void describe(struct rguard_violation *v, uint32_t kind, const void *p, s
         v->n_alloc_frames = copy_stack(v->alloc_frames, b.span->allocated);
         v->n_free_frames = b.live ? 0 : copy_stack(v->free_frames, b.span->freed);
     } else {
-        const uint64_t *stack = rguard__tag_stack(b.tag),
-                       alone[RGUARD_SLOT_FRAMES] = {caller_of(b)};
-        v->free_frames[0] = rguard__tag_caller(b.tag, RGUARD__TAG_FREER_SHIFT) & RGUARD__ADDRESS;
-        v->n_alloc_frames = copy_stack(v->alloc_frames, stack != NULL ? stack : alone);
-        v->n_free_frames = v->free_frames[0] != 0;
+        uint64_t stack[RGUARD_SLOT_FRAMES];
+        rguard__site_stack(b.tag >> RGUARD__TAG_SITE_SHIFT, stack);
+        v->n_alloc_frames = copy_stack(v->alloc_frames, stack);
+        rguard__site_stack(b.tag >> RGUARD__TAG_FREER_SHIFT, stack);
+        v->n_free_frames = copy_stack(v->free_frames, stack);
     }
 }
 
@@ -457,10 +457,16 @@ static void die(struct rguard_violation *v)
     abort();
 }
 
+/* The program's handler may return to the same fault, or jump away and meet another. */
 void rguard__heap_report_fault(const struct rguard__signal *s)
 {
+    static RGUARD__PER_THREAD uintptr_t reported;
     struct rguard_violation v;
-    if (RGUARD__LOAD(rguard__heap_on_fatal) == NULL && describe_fault(s, &v)) {
-        report_once(&v);
+    if (describe_fault(s, &v) && v.address != reported &&
+        rguard__guarded_bars(rguard__span_at(s->info->si_addr), s->info->si_addr)) {
+        reported = v.address;
+        v.tid = (uint32_t)gettid();
+        v.class_ = RGUARD_CLASS_FATAL;
+        rguard__print_in_handler(&v);
     }
 }

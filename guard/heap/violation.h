@@ -27,8 +27,7 @@ __attribute__((cold)) void rguard__heap_bad_write(const void *p, size_t len, uin
 /* Returns true if the instruction that has raised the SIGSEGV @s may be tried again. */
 struct rguard__signal;
 bool rguard__heap_survives_fault(const struct rguard__signal *s);
-/* Reports the SIGSEGV @s, which is about to end the process, if it has hit a guard of the heap and
- * no replica has reported it. */
+/* Reports the SIGSEGV @s, which the program cannot go on after, if it has hit a guard of the heap. */
 void rguard__heap_report_fault(const struct rguard__signal *s);
 
 /* This function gets the heap's fatal findings. If it is NULL, they are printed and the process
@@ -51,6 +50,8 @@ extern void (*rguard__heap_stamp)(struct rguard_violation *v);
 void rguard__survived_add(struct rguard_violation *v);
 /* Prints the reports of the recorded findings that have had none. */
 void rguard__survived_print(void);
+/* Prints the report of the fault @v, in a signal handler whose stack may be small. */
+void rguard__print_in_handler(struct rguard_violation *v);
 /* Waits for @ns, and meanwhile prints each report that falls due. From the first call on, all reports
  * of this process are left to the calling thread. */
 void rguard__survived_serve(uint64_t ns);

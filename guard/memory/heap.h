@@ -116,7 +116,7 @@ struct rguard__heap
     /* Ends the mitigation of @site for new blocks, whoever has asked for it. */
     void (*forget)(uintptr_t site);
     /* Stores the stack that allocated the block whose padding was last found written to, and returns
-     * the number of its frames. That is 0 if the block knows only its site. */
+     * the number of its frames. That is at most 1 if the block knows only its site. */
     uint32_t (*last_hit)(uint64_t frames[RGUARD_SLOT_FRAMES]);
     /* Samples no small blocks for @ms. The sample's reserves are kept for afterwards. */
     void (*pause_sample)(unsigned ms);

@@ -148,7 +148,7 @@ struct rguard__scope rguard__scope_of(const struct rguard__diagnosis *d, const u
     memset(&s, 0xff, sizeof s);
     if (needs_padding(d)) {
         include(&s, (struct range){size, size + 1});
-        include(&s, (struct range){callers, callers + (n > 1)});
+        include(&s, (struct range){callers, callers + (n > RGUARD__SCOPE_CALLERS)});
     }
     return s;
 }

@@ -11,7 +11,8 @@
 
 #include <stdbool.h>
 
-/* The hash covers this many callers above the site. */
+/* The hash covers this many callers above the site. A stack with fewer, which is what most blocks
+ * remember, leaves the callers unknown. */
 #define RGUARD__SCOPE_CALLERS 5u
 /* The first bits of a scope stand for the hashes of callers, and the rest for the size classes. */
 #define RGUARD__SCOPE_HASHES 162u

@@ -19,6 +19,7 @@
 #include <sys/time.h>
 #include <sys/uio.h>
 #include <sys/wait.h>
+#include <time.h>
 #include <ucontext.h>
 #include <unistd.h>
 
@@ -86,6 +87,17 @@ static void install_handler(void)
     struct sigaction act = {.sa_handler = on_crash, .sa_flags = (int)SA_RESETHAND}, old;
     REQUIRE(sigaction(SIGSEGV, &act, &old) == 0);
     REQUIRE(sigaction(SIGSEGV, NULL, &old) == 0 && old.sa_handler == on_crash);
+}
+
+/* Rust's runtime has such a handler. Below its stack lies a guard page. */
+static void handle_on_a_small_stack(void)
+{
+    const size_t page = (size_t)getpagesize(), size = (size_t)sysconf(_SC_MINSIGSTKSZ) + 8192;
+    char *p = mmap(NULL, page + size, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
+    const struct sigaction act = {.sa_handler = on_crash, .sa_flags = SA_ONSTACK};
+    REQUIRE(mprotect(p, page, PROT_NONE) == 0);
+    REQUIRE(sigaltstack(&(stack_t){.ss_sp = p + page, .ss_size = size}, NULL) == 0);
+    REQUIRE(sigaction(SIGSEGV, &act, NULL) == 0);
 }
 
 /* The child resets the handler, as Python's does before it starts a program. */
@@ -418,8 +430,119 @@ static void sites(long n)
         guarded += wrapper_gets_guarded(false);
         kept += wrapper_gets_guarded(true);
     }
-    REQUIRE(guarded > 8 && guarded < n / 100 && kept <= 34);
+    REQUIRE(guarded > 8 && guarded < n / 100 && kept < n / 500);
     REQUIRE(wrapper_gets_guarded(false));
+}
+
+/* These stand for a store whose blocks all come by one call path, and through wrappers. */
+static void keep_record(char *record)
+{
+    sink = record;
+}
+
+__attribute__((noinline)) static void drop_record(char *record)
+{
+    free(record);
+    sink = NULL;
+}
+
+static void drop_record_otherwise(char *record)
+{
+    drop_record(record);
+    bytes[0] = 0;
+}
+
+static void read_dropped_record(char *record)
+{
+    drop_record(record);
+    bytes[0] = *(volatile char *)record;
+}
+
+static void write_dropped_record(char *record)
+{
+    drop_record(record);
+    *(volatile char *)record = 1;
+}
+
+static void overrun_record(char *record)
+{
+    ((volatile char *)record)[length] = 1;
+    sink = record;
+}
+
+__attribute__((noinline)) static char *new_record(void)
+{
+    char *record = malloc(length);
+    sink = record;
+    return record;
+}
+
+/* Passes @n new records to @use, but every @period-th to @other. Returns how many got a guard page. */
+__attribute__((noinline)) static long serve(long n, void (*use)(char *), long period,
+                                            void (*other)(char *))
+{
+    long guarded = 0;
+    for (long i = 1; i <= n; i++) {
+        const uint64_t before = guarded_blocks();
+        char *record = new_record();
+        guarded += guarded_blocks() > before;
+        (*(void (*volatile *)(char *))(i % period == 0 ? &other : &use))(record);
+    }
+    return guarded;
+}
+
+/* Every call path has run often before the store is filled with @n records, so none renews the sample.
+ * Afterwards the bad read must be seen again. */
+static void fill_store(long n)
+{
+    void (*const volatile phases[])(char *) = {read_dropped_record, keep_record,
+                                               read_dropped_record};
+    uint64_t seen = 0;
+    for (volatile long i = 0; i < 2 || heap->n_survived(RGUARD_ACCESS_READ) == seen; i++) {
+        REQUIRE(i < 100000);
+        seen = heap->n_survived(RGUARD_ACCESS_READ);
+        (void)serve(i == 1 ? n : 100, phases[i < 2 ? i : 2], 1, phases[i < 2 ? i : 2]);
+    }
+}
+
+/* At 500,000 blocks a second, the third second's are sampled so often that 1,000 of them have one in
+ * the sample in 9 of 10 cases. A slower machine samples no less. */
+static void sample_at_speed(void)
+{
+    long guarded = 0;
+    struct timespec at;
+    REQUIRE(clock_gettime(CLOCK_MONOTONIC, &at) == 0);
+    for (volatile int ms = 0; ms < 3000; ms++) {
+        guarded = (ms > 2000 ? guarded : 0) + serve(500, drop_record, 1, drop_record);
+        at.tv_sec += (at.tv_nsec + 1000000) / 1000000000;
+        at.tv_nsec = (at.tv_nsec + 1000000) % 1000000000;
+        (void)clock_nanosleep(CLOCK_MONOTONIC, TIMER_ABSTIME, &at, NULL);
+    }
+    REQUIRE(guarded > 500000 / 430);
+}
+
+/* The block that follows a free by a new call path is sampled, however busy its own path is. */
+static void sample_after_a_new_path(long n)
+{
+    for (volatile int i = 0; i < 2; i++) {
+        const long guarded = serve(i == 0 ? n : 1, drop_record, n, drop_record_otherwise);
+        REQUIRE(guarded > 0);
+    }
+}
+
+/* The sweep makes a pass after an apply, and then none while the process sleeps. */
+static void rest(void)
+{
+    struct rguard__heap_stats before, after;
+    heap->stats(&before);
+    heap->begin();
+    heap->end();
+    for (after = before; after.sweeps == before.sweeps; heap->stats(&after)) {
+        usleep(200000);
+    }
+    sleep(4);
+    heap->stats(&after);
+    REQUIRE(after.sweeps <= before.sweeps + 2);
 }
 
 static long page_faults(void)
@@ -532,6 +655,15 @@ void run_as_guest(const char *name, long n)
     STEP("stale-readers", run_threads(4, read_stale_blocks, n))
     STEP("idle-threads", run_threads(n, allocate_and_idle, 0))
     STEP("sites", sites(n))
+    STEP("length", length = (size_t)n)
+    STEP("large-blocks", for (long i = 0; i < n; i++) sink = malloc(130000))
+    STEP("fill-store", fill_store(n))
+    STEP("at-speed", sample_at_speed())
+    STEP("new-path", sample_after_a_new_path(n))
+    STEP("rare-write", (void)serve(n, drop_record, n, write_dropped_record))
+    STEP("rare-overrun", (void)serve(n, drop_record, n, overrun_record))
+    STEP("rest", rest())
+    STEP("small-signal-stack", handle_on_a_small_stack())
     STEP("pause", heap->pause_sample((unsigned)n))
     STEP("buffers", buffers(n))
     STEP("barely-used", barely_used(n))

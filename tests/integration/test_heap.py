@@ -123,6 +123,32 @@ class Bugs(Probe):
         self.passes("sites=300000", sample=True)
         self.assertIn("guarded", probe("sites=300000").stderr)
 
+    def test_lasting_blocks_do_not_end_the_sample(self):
+        self.survives("use_after_free", "length=48 fill-store=1000000", sample=True)
+        # The large blocks take the guards of a kernel that has few.
+        self.survives("use_after_free", "large-blocks=2100 length=48 fill-store=10000", sample=True,
+                      RGUARD_FORCE="no-madv-guard")
+
+    def test_the_sample_keeps_up_with_a_busy_program(self):
+        self.passes("length=48 at-speed", sample=True)
+
+    def test_a_new_call_path_renews_the_sample(self):
+        self.passes("length=48 new-path=20000", sample=True)
+
+    def test_a_late_finding_names_the_callers_beyond_wrappers(self):
+        for length in SMALL, LARGE + 1:
+            self.assertRegex(self.finds("use_after_free", f"length={length} rare-write=50 check-all"),
+                             r"(?s)freed at:\s+#0 drop_record .*#1 write_dropped_record .*allocated at:.*#1 serve")
+            self.assertRegex(self.finds("canary", f"length={length} rare-overrun=50 check-all"),
+                             r"(?s)allocated at:\s+#0 new_record.*#1 serve")
+
+    def test_the_report_comes_before_a_crash_handler_of_the_program(self):
+        for first in "handler", "signal", "small-signal-stack", "attach handler":
+            for steps, env in (f"malloc={LARGE} store={LARGE}", {}), ("malloc=48 load=48", {"RGUARD_HEAP": "thorough"}):
+                done = probe(f"{first} {steps}", **env)
+                self.assertEqual((done.returncode, done.stderr.count("raftguard: slot_guard: ")), (7, 1), done)
+                self.assertIn("allocated at:", done.stderr)
+
     def test_a_system_call_that_overruns_its_buffer_is_found(self):
         for call in "read", "pread", "readv", "recv", "recvmsg":
             for how in {}, {"sample": True}, {"RGUARD_HEAP": "thorough"}:
@@ -151,7 +177,8 @@ class Reads(Probe):
             self.passes(f"malloc={length} free kept=0 begin malloc={length} free end kept={length - 1} check-all")
 
     def test_under_a_replica_many_freed_blocks_keep_theirs_for_a_while(self):
-        self.passes("attach await-sweeps=1 mass-free=400000 await-sweeps=5 resident=20")
+        self.passes("attach await-sweeps=1 mass-free=400000 " + "".join(f"begin end await-sweeps={n} " for n in range(2, 6))
+                    + "resident=20")
 
     def test_a_read_of_a_guard_is_reported_and_goes_on(self):
         for force in "", "no-madv-guard":
@@ -238,6 +265,9 @@ class Checks(Probe):
             self.finds("use_after_free", f"malloc={length} free store=20 check-all")
         self.hands_over("canary 0", "malloc=40 await-sweeps=1 store=40 await-sweeps=3")
         self.passes("malloc=40 store=40 check-all exit", off="heap_sweep")
+
+    def test_the_sweep_rests_while_nothing_runs(self):
+        self.passes("barely-used=5000 attach await-sweeps=1 rest")
 
 
 class Mitigations(Probe):

@@ -416,15 +416,15 @@ static void test_sites_that_keep_changing_widen_to_all_in_few_steps(void **state
  * unknown. Returns true if the entry has failed. */
 static bool misses(uint64_t caller, uint64_t len)
 {
-    const uint64_t frames[] = {1, caller};
+    const uint64_t frames[RGUARD_SLOT_FRAMES] = {1, caller};
     const struct rguard__diagnosis d = {.error = RGUARD__OVERRUN, .len = len};
     struct rguard__mitigation m = {.site = {1, 1}, .in_heap = 1};
     unsigned at;
     if (table.n > 0 && rguard__scope_has(&table.each[0].scope, rguard__size_bit(len)) &&
-        rguard__scope_has(&table.each[0].scope, rguard__callers_bit(frames, 2))) {
+        rguard__scope_has(&table.each[0].scope, rguard__callers_bit(frames, RGUARD_SLOT_FRAMES))) {
         return false;
     }
-    m.scope = rguard__scope_of(&d, frames, caller != 0 ? 2 : 1);
+    m.scope = rguard__scope_of(&d, frames, caller != 0 ? RGUARD_SLOT_FRAMES : 5);
     assert_int_equal(rguard__mitigations_step(&table, 5, &d, &m, &at), RGUARD__STEP_WIDENED);
     return true;
 }
