@@ -1,5 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Three nodes append their ids to a list, whoever leads. Linking with -lrguard-heap guards it. */
+/* Three nodes append their ids to a list, whoever leads. raftguard-heap guards it.
+ *
+ *     cc -g leaders.c $(pkg-config --cflags --libs raftguard raftguard-heap) -o leaders */
 #include <err.h>
 #include <errno.h>
 #include <raftguard/service.h>

@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* A small sharded store: many Raft groups on one multi-Raft host, each with a counter in an
- * arena. */
+ * arena.
+ *
+ *     cc shards.c $(pkg-config --cflags --libs raftguard) -o shards */
 #include <raftguard/failpoint.h>
 #include <raftguard/host.h>
 

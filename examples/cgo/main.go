@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 
 // A Go program with the trap installed: a C fault inside a window is recovered, a nil dereference in
-// Go still panics the Go way.
+// Go still panics the Go way. After `make install`:
 //
-//	make && cd examples/cgo && go build && ./cgo
+//	go build && ./cgo
 //
 // Three things let the two runtimes work together. The trap passes faults outside running windows on
 // to Go's handler. LockOSThread keeps the goroutine on the thread that owns the window. The window's
@@ -12,8 +12,7 @@
 package main
 
 /*
-#cgo CFLAGS: -I${SRCDIR}/../../build/include
-#cgo LDFLAGS: -L${SRCDIR}/../../build -lraftguard -Wl,-rpath,${SRCDIR}/../../build
+#cgo pkg-config: raftguard
 #include <raftguard/guard.h>
 #include <string.h>
 

@@ -6,7 +6,7 @@
  *     echo 'SET colour green' | nc -N 127.0.0.1 7202
  *
  * Any node takes the lines "SET key text", "APPEND key text" and "GET key". */
-#include "raftguard.hpp"
+#include <raftguard/raftguard.hpp>
 
 #include <netinet/in.h>
 #include <netinet/tcp.h>

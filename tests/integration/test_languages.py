@@ -10,7 +10,7 @@ from cluster import PATIENCE, PLAIN_BIN, TREE, Cluster, ClusterTest, Node, free_
 
 LIB = PLAIN_BIN.parent
 RUN = f"LD_LIBRARY_PATH={LIB} timeout 60"
-CXXFLAGS = f"-std=c++17 -Wall -Wextra -Werror -I{LIB}/include -I$TREE/raftlog/bindings/cpp"
+CXXFLAGS = f"-std=c++17 -Wall -Wextra -Werror -I{LIB}/include"
 LIBS = f"-L{LIB} -Wl,--no-as-needed -lraftguard -lrguard-heap"
 
 
@@ -98,9 +98,15 @@ class Languages(ClusterTest):
         self.shell(f"{RUN} ./map data {free_port()} {free_port()} {free_port()}", 0,
                    "(?s)undone: yes.*node 3 of 3: colour green")
 
+    def test_a_copy_of_the_cpp_example_of_0_4_still_builds(self):
+        """It has a raftguard.hpp of its own, and also takes today's in its place."""
+        self.shell(f"cp -r {release('0.4')}/src/examples/cpp . && g++ {CXXFLAGS} cpp/map.cpp -o map {LIBS}")
+        self.shell(f"{RUN} ./map", 64, "^usage")
+        self.shell(f"cp {LIB}/include/raftguard/raftguard.hpp cpp && g++ {CXXFLAGS} -fsyntax-only cpp/map.cpp")
+
     def test_go(self):
         """Go's cache stays in the build directory, because this takes a minute without it."""
         needs("go")
         self.shell(f"here=$PWD; cd $TREE/examples/cgo && GOCACHE={LIB}/go-cache GOFLAGS=-mod=mod "
-                   f"CGO_CFLAGS=-I{LIB}/include CGO_LDFLAGS=-L{LIB} go build -o $here/cgo .")
+                   f"PKG_CONFIG_PATH={LIB} CGO_CFLAGS=-I{LIB}/include CGO_LDFLAGS=-L{LIB} go build -o $here/cgo .")
         self.shell(f"{RUN} ./cgo", 0, "1000 C faults recovered, 10 nil dereferences panicked the Go way\n")

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Checks what raftlog/bindings/cpp/raftguard.hpp promises beyond the example. usage: wrapper ADDRESS ADDRESS */
-#include "raftguard.hpp"
+#include <raftguard/raftguard.hpp>
 
 #include <cassert>
 #include <cstdio>

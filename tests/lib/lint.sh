@@ -108,8 +108,8 @@ if has mypy; then
 fi
 if has gofmt go; then
     for f in $(gofmt -l $(sources '*.go')); do complain "$f: not formatted (make format)"; done
-    GOCACHE=$(realpath "$build")/go-cache CGO_CFLAGS=-I$(realpath "$build")/include
-    export GOCACHE CGO_CFLAGS
+    top=$(realpath "$build")
+    export GOCACHE="$top/go-cache" CGO_CFLAGS="-I$top/include" PKG_CONFIG_PATH="$top"
     for f in $(sources '*/go.mod'); do (cd "${f%/*}" && go vet) || bad=1; done
 fi
 

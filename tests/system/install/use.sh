@@ -99,12 +99,26 @@ serves() {
     wait "$node" || :
 }
 
-languages() {
-    cp -r "$prefix"/share/doc/raftguard/examples/{cpp,rust} .
-    c++ -std=c++17 -Wall -Werror cpp/map.cpp $(pkg-config --cflags --libs raftguard raftguard-heap) -o cpp/map
-    cargo build --quiet --offline --manifest-path rust/Cargo.toml --target-dir rust/target
-    serves cpp/map 7102
-    serves rust/target/debug/map 7103
+# command_of FILE...: the first command in their comments that compiles something
+command_of() { sed -nE 's@^( \*|//!?)\s+((cc|c\+\+) .* -o \S+|(cargo|go) build[a-z -]*)( \*/| &&.*)?$@\2@p' "$@" | head -n 1; }
+
+# Each file or folder of examples/ is copied from the installed documents to a place where it is alone. There the command
+# in its opening comment builds it, without a warning.
+examples() {
+    local example name command
+    for example in "$here"/../../../examples/*; do
+        name=${example##*/}
+        [[ $name != *.mk && $name != README.md ]] || continue
+        mkdir -p "examples/$name"
+        cp -rL "$prefix/share/doc/raftguard/examples/$name$([ ! -d "$example" ] || echo /.)" "examples/$name"
+        command=$(command_of /dev/null $(grep -rlE '^(int|fn|func) main\(' "examples/$name"))
+        [ -n "$command" ] || { echo "examples/$name: no main(), or no comment beside it that says how it is built"; false; }
+        command=$(sed -E 's/^(cc|c\+\+) /&-Wall -Werror /' <<<"$command")
+        (cd "examples/$name" && RUSTFLAGS=-Dwarnings CARGO_NET_OFFLINE=true CARGO_TARGET_DIR=target CARGO_TERM_QUIET=true \
+            GOCACHE=$work/go-cache sh -c "$command")
+    done
+    serves examples/cpp/map 7102
+    serves examples/rust/target/release/map 7103
 }
 
 first_release() {
@@ -143,7 +157,7 @@ completions() {
     done
 }
 
-[ $# -gt 0 ] || set -- main_job chaos by_pkg_config by_cmake languages man_pages completions pages \
+[ $# -gt 0 ] || set -- main_job chaos by_pkg_config by_cmake examples man_pages completions pages \
     ${RGUARD_FIRST_RELEASE:+first_release}
 for part; do
     "$part"
