@@ -24,6 +24,9 @@
 #include <stdlib.h>
 #include <unistd.h>
 
+/* A registration takes 32 bytes for good. After so many, only the main thread makes more. */
+#define MOST_REGISTRATIONS 32768u
+
 /* The C library has these for C++. It passes the status of exit() to a function of the first. The
  * second keeps the module at @dso loaded while the thread lives. */
 extern int __cxa_atexit(void (*fn)(void *, int), void *arg, void *dso);
@@ -99,12 +102,21 @@ static void leave_workers_behind(void)
 
 /* ---- registering ----------------------------------------------------------------------------- */
 
+static void handle_exit_for_tsan(int status, void *unused)
+{
+    handle_exit(unused, status);
+}
+
 static void register_handler(void *unused)
 {
+    static atomic_uint_fast64_t times;
     (void)unused;
-    if (is_watching) {
-        (void)__cxa_atexit(handle_exit, NULL, &__dso_handle);
+    if (!is_watching || (times++ >= MOST_REGISTRATIONS && gettid() != getpid())) {
+        return;
     }
+    /* ThreadSanitizer does not pass the status on to a function of __cxa_atexit(). */
+    (void)(RGUARD__TSAN ? on_exit(handle_exit_for_tsan, NULL)
+                        : __cxa_atexit(handle_exit, NULL, &__dso_handle));
 }
 
 static void add_destructor(void)

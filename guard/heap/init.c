@@ -5,6 +5,7 @@
  * Other libraries allocate before this one's constructor has run. So the first allocation reserves
  * the address space, and the constructor only does what can wait. */
 #include "guard/heap/sample.h"
+#include "guard/support/environment.h"
 #include "guard/support/words.h"
 
 #include <dlfcn.h>
@@ -13,7 +14,6 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <strings.h>
-#include <sys/auxv.h>
 #include <sys/single_threaded.h>
 #include <sys/syscall.h>
 #include <sysexits.h>
@@ -211,7 +211,7 @@ static void be_thorough(void)
  * believes. */
 static void read_settings(void)
 {
-    const char *list = getauxval(AT_SECURE) == 0 ? getenv("RGUARD_HEAP") : NULL;
+    const char *list = rguard__getenv("RGUARD_HEAP");
     const char *const choices = "default thorough verbose", *rest = list;
     for (struct rguard__word word; rguard__next_item(&rest, RGUARD__COMMA_OR_BLANK, &word);) {
         if (rguard__word_choice(word, choices) < 0) {
@@ -225,7 +225,7 @@ static void read_settings(void)
         be_thorough();
     }
     rguard__heap_settings.stops = is_told_to_stop =
-        interface.thorough || rguard__lists(secure_getenv("RGUARD_ON_REPEAT"), "stop");
+        interface.thorough || rguard__lists(rguard__getenv("RGUARD_ON_REPEAT"), "stop");
     is_verbose = rguard__lists(list, "verbose");
     if (is_verbose) {
         dprintf(STDERR_FILENO, "raftguard: the guarded heap serves malloc in process %d (%s)\n",

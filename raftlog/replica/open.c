@@ -6,8 +6,8 @@
 #include "raftlog/replica/recovery/bundle.h"
 
 #include "failpoints/control/env.h"
-#include "guard/fault/exit_handler.h"
 #include "guard/support/testing.h"
+#include "guard/violation/exit.h"
 #include "raftlog/storage/bundle.h"
 #include "wal/disk/data_dir.h"
 
@@ -114,7 +114,6 @@ int rguard__replica_open(const struct rguard_replica_options *given,
         rguard__say_backend(&rep->node);
     }
     if (seams->die == NULL) { /* A simulated node is no process. */
-        rguard__exit_watch();
         rguard__exit_add(rep);
     }
     rguard_trace(RGUARD_TRACE_START, 0, 0, rep->node.opt.id, 0);

@@ -70,6 +70,11 @@ if grep -rnP 'node(\.|->)state(\.\w+)? = ' raftlog --exclude=state.c; then
     complain "only node/state.c changes the state of a node"
 fi
 
+if grep -rnP '\b(secure_|uv_os_)?getenv *\(' guard failpoints wal raftlog --include='*.[ch]' --include='*.hpp' \
+    --exclude-dir=tool --exclude=environment.h; then
+    complain "the libraries read variables with rguard__getenv(), which a program with raised privileges can trust"
+fi
+
 # A function of more than 70 lines says why in the line above it ("/* long: ... */"); tables are exempt.
 for f in $(echo "$files" | grep '\.c$'); do
     awk -v f="$f" '

@@ -180,7 +180,7 @@ static int open_engine(struct node *n, struct guarded *g)
     if ((n->w->schedule->seed + n->id) % 2 ==
         0) { /* The other nodes make and restore snapshots in one piece. */
         g->engine.load = kv_engine_load;
-        g->engine.flags |= g->engine.durable == NULL ? RGUARD_ENGINE_LOAD_MEANWHILE : 0;
+        g->engine.flags = RGUARD_ENGINE_LOAD_MEANWHILE;
         g->engine.freeze = kv_engine_freeze;
         g->engine.read_frozen = kv_engine_read_frozen;
         g->engine.thaw = kv_engine_thaw;
