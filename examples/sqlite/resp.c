@@ -36,7 +36,7 @@ void *zeroed(size_t bytes)
 void append(struct buffer *b, const void *data, size_t len)
 {
     if (len >= b->cap - b->len) {
-        b->cap = 2 * b->len + len + 64;
+        b->cap = 2 * b->len + len + 96;
         b->data = needed(realloc(b->data, b->cap));
     }
     memcpy(b->data + b->len, data, len);
@@ -57,6 +57,14 @@ void clear(struct buffer *b)
 {
     free(b->data);
     *b = (struct buffer){0};
+}
+
+void reset(struct buffer *b)
+{
+    if (b->cap > 4096) {
+        clear(b);
+    }
+    b->len = 0;
 }
 
 void resp_error(struct buffer *b, const char *kind, const char *why)
@@ -160,8 +168,9 @@ static enum resp_status take_line(struct resp_parser *p)
 {
     long n;
     if (p->at == AT_REQUEST) {
-        clear(&p->words);
-        *p = (struct resp_parser){.line = p->line, .request_bytes = p->line.len + 1};
+        reset(&p->words);
+        *p = (struct resp_parser){
+            .words = p->words, .line = p->line, .request_bytes = p->line.len + 1};
         if (p->line.data[0] != '*') {
             return take_inline(p);
         }

@@ -19,6 +19,8 @@ void append(struct buffer *b, const void *data, size_t len);
 __attribute__((format(printf, 2, 3))) void append_text(struct buffer *b, const char *format, ...);
 /* Frees the memory of @b, and leaves it empty. */
 void clear(struct buffer *b);
+/* Empties @b, and keeps its memory unless that is large. */
+void reset(struct buffer *b);
 
 /* Appends the error "-@kind @why". */
 void resp_error(struct buffer *b, const char *kind, const char *why);

@@ -27,7 +27,7 @@ struct client
 };
 
 static uv_tcp_t listener;
-static LIST_HEAD(, client) clients;
+static LIST_HEAD(client_list, client) clients;
 
 static void advance(struct client *c);
 
@@ -125,7 +125,7 @@ static void on_bytes(uv_stream_t *tcp, ssize_t n, const uv_buf_t *room)
 static void on_written(uv_write_t *write, int status)
 {
     struct client *c = write->handle->data;
-    clear(&c->sending);
+    reset(&c->sending);
     if (status != 0) {
         disconnect(c);
     } else {
@@ -171,7 +171,7 @@ static void advance(struct client *c)
         bytes = (uv_buf_t){bytes.base + sent, bytes.len - (size_t)sent};
     }
     if (bytes.len == 0) {
-        clear(&c->sending);
+        reset(&c->sending);
     }
     if (bytes.len == 0 ? c->ending && c->first == NULL
                        : uv_write(&c->write, tcp, &bytes, 1, on_written) != 0) {
@@ -248,10 +248,8 @@ const char *server_start(void)
 
 void server_stop(void)
 {
-    struct client *c;
     uv_close((uv_handle_t *)&listener, NULL);
-    LIST_FOREACH(c, &clients, link)
-    {
+    for (struct client *c = LIST_FIRST(&clients); c != NULL; c = LIST_NEXT(c, link)) {
         disconnect(c);
     }
 }
