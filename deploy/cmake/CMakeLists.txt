@@ -50,6 +50,7 @@ endfunction()
 
 raftguard_builds(guard_archive release release/librguard-guard.a)
 raftguard_builds(heap release release/librguard-heap.so)
+raftguard_builds(checks release release/librguard-checks.so release/rguard-checks.specs release/rguard-checks.flags)
 raftguard_builds(wal_archive release release/librguard-wal.a)
 raftguard_builds(fp_archive "" librguard-fp.a)
 raftguard_builds(raftguard release release/libraftguard.so.0)

@@ -34,10 +34,10 @@ $(B)/rguard-checks.%: guard/heap/checks/rguard-checks.%
 	@mkdir -p $(@D); cp $< $@
 
 # These are what a checked program in this tree depends on, is compiled with, and is linked with.
-CHECKS   := librguard-checks.so rguard-checks.specs rguard-checks.flags
+CHECKS_FILES := $(B)/rguard-checks.specs $(B)/rguard-checks.flags
 CHECKS_CFLAGS := -specs=$(B)/rguard-checks.specs @$(B)/rguard-checks.flags
-CHECKS_LIBS := -L$(B) -Wl,-rpath,$(abspath $(B)) -lrguard-checks -Wl,--push-state,--no-as-needed,-lrguard-heap,--pop-state
+CHECKS_LIBS := -L$(B) -Wl,-rpath,$(abspath $(B)) -Wl,--push-state,--no-as-needed,-lrguard-checks,-lrguard-heap,--pop-state
 
 # A sanitizer has a heap of its own.
-HEAP     := $(if $(SANITIZE),,librguard-heap.so librguard-heap.a $(CHECKS))
+HEAP     := $(if $(SANITIZE),,librguard-heap.so librguard-heap.a librguard-checks.so $(notdir $(CHECKS_FILES)))
 lib: $(HEAP:%=$(B)/%)

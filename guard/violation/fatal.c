@@ -162,6 +162,14 @@ static bool is_reported(const struct ending *e)
            e->v->kind == RGUARD_V_EXCEPTION;
 }
 
+static void take_stack(const struct ending *e)
+{
+    struct rguard_violation *v = e->v;
+    if (!rguard__is_update(v)) {
+        v->n_frames = rguard__backtrace(v->frames, RGUARD_VIOLATION_FRAMES, v->pc, e->fp, 0);
+    }
+}
+
 /* A leader's warning of a memory error names the functions that were running. */
 static void diagnose(struct ending *e)
 {
@@ -171,7 +179,7 @@ static void diagnose(struct ending *e)
         rguard__thread.query = 0; /* A query that has come across damage is not to blame. */
     }
     if (e->diagnosis.error != RGUARD__NO_DIAGNOSIS) {
-        v->n_frames = rguard__backtrace(v->frames, RGUARD_VIOLATION_FRAMES, v->pc, e->fp, 0);
+        take_stack(e);
     }
 }
 
@@ -181,7 +189,7 @@ static void record(const struct ending *e)
     if (e->restarts) {
         rguard__restart_free_descriptor();
     }
-    v->n_frames = rguard__backtrace(v->frames, RGUARD_VIOLATION_FRAMES, v->pc, e->fp, 0);
+    take_stack(e);
     rguard_trace(RGUARD_TRACE_DIED, v->term, v->index, (uint64_t)e->signo, 0);
     rguard__record(v);
     if (!e->exits) {

@@ -56,8 +56,12 @@ $(B)/bin/heap-workloads $(B)/bin/heap-workloads-asan: tests/bench/heap/workloads
 	@mkdir -p $(@D)
 	$(call say,cc,$@) $(CXX) -std=c++17 -O2 $(CPPFLAGS) $(if $(filter %-asan,$@),-fsanitize=address) $< -lsqlite3 -pthread -o $@
 
+$(B)/bin/heap-workloads-checked: tests/bench/heap/workloads.cpp $(BUILD)/has-heapbench $(CHECKS_FILES) | $(STAGED) $(HEAP:%=$(B)/%)
+	@mkdir -p $(@D)
+	$(call say,cc,$@) $(CXX) -std=c++17 -O2 $(CPPFLAGS) $(CHECKS_CFLAGS) $< $(CHECKS_LIBS) -lsqlite3 -pthread -o $@
+
 bench-heap: $(BUILD)/has-heaploads
-	+@$(PARALLEL) $(addprefix $(B)/,librguard-heap.so bin/heap-workloads bin/heap-workloads-asan)
+	+@$(PARALLEL) $(addprefix $(B)/,librguard-heap.so bin/heap-workloads bin/heap-workloads-asan bin/heap-workloads-checked)
 	python3 -B tests/bench/heap/run.py $(B) $(BENCH)
 
 bench-submit:

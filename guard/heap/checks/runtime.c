@@ -127,9 +127,14 @@ void __asan_handle_no_return(void)
 {
 }
 
+#define IGNORED(name) RGUARD_API void name(void) __attribute__((alias("__asan_handle_no_return")));
+
+/* g++ calls these around the constructors of global variables, which have no checks either. */
+IGNORED(__asan_before_dynamic_init)
+IGNORED(__asan_after_dynamic_init)
+
 /* clang tells checked code that it has AddressSanitizer, so an allocator or a container may announce
  * its unused bytes. The heap knows only whole blocks. */
-#define IGNORED(name) RGUARD_API void name(void) __attribute__((alias("__asan_handle_no_return")));
 IGNORED(__asan_poison_memory_region)
 IGNORED(__asan_unpoison_memory_region)
 IGNORED(__sanitizer_annotate_contiguous_container)

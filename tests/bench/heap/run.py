@@ -44,6 +44,7 @@ def allocators(build: Path, thorough: bool) -> list[Allocator]:
             Allocator("guarded heap", plain, heap),
             Allocator("Scudo", plain, {"LD_PRELOAD": str(scudo[-1])}),
             Allocator("ASan", build / "bin/heap-workloads-asan", {}),
+            Allocator("compiled-in checks", build / "bin/heap-workloads-checked", {}),
             *[Allocator("thorough", plain, heap | {"RGUARD_HEAP": "thorough"})] * thorough]
 
 
@@ -68,7 +69,7 @@ def row(label: str, rounds: list[list[Run]]) -> tuple[str, list[str]]:
              *(f"{time:.2f}, {peak:.2f}" for time, peak in zip(times, peaks))]
     goals = {f"time at most {TIME_GOAL}": times[0] <= TIME_GOAL,
              f"memory at most {MEMORY_GOAL}": peaks[0] <= MEMORY_GOAL,
-             f"thorough at most {THOROUGH_GOAL}": all(time <= THOROUGH_GOAL for time in times[3:])}
+             f"thorough at most {THOROUGH_GOAL}": all(time <= THOROUGH_GOAL for time in times[4:])}
     return f"| {label} | {' | '.join(cells)} |", [f"{label}: {goal}" for goal, met in goals.items() if not met]
 
 

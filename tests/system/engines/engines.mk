@@ -3,7 +3,7 @@
 
 ##
 ## Testing the guarded heap
-## make detect        what five allocators make of real engines' bugs, and of planted ones (RUN=--help, MANUAL=PAGE)
+## make detect        what six allocators make of real engines' bugs, and of planted ones (RUN=--help, MANUAL=PAGE)
 ## make rocksdb       three nodes of RocksDB on the guarded heap: bugs, kills, checkpoints (RUN=--help)
 .PHONY: detect rocksdb
 
@@ -28,21 +28,29 @@ $(eval $(call engines_object,$(ENGINES_OBJ),c,COMPILE))
 $(eval $(call engines_object,$(ENGINES_OBJ),cpp,COMPILE_CPP))
 $(eval $(call engines_object,$(ENGINES_OBJ)/asan,c,COMPILE,-fsanitize=address))
 $(eval $(call engines_object,$(ENGINES_OBJ)/asan,cpp,COMPILE_CPP,-fsanitize=address))
-$(ENGINES_OBJ)/rocksdb.o $(ENGINES_OBJ)/asan/rocksdb.o: | $(BUILD)/has-engines
+$(eval $(call engines_object,$(ENGINES_OBJ)/checked,c,COMPILE,$(CHECKS_CFLAGS)))
+$(eval $(call engines_object,$(ENGINES_OBJ)/checked,cpp,COMPILE_CPP,$(CHECKS_CFLAGS)))
+$(patsubst %,$(ENGINES_OBJ)/checked/%.o,census detect solo bug map sqlite rocksdb): $(CHECKS_FILES)
+$(patsubst %,$(ENGINES_OBJ)/%.o,rocksdb asan/rocksdb checked/rocksdb): | $(BUILD)/has-engines
 
 DETECT   := $(addprefix $(B)/bin/detect-,map sqlite rocksdb)
 $(DETECT): $(B)/bin/detect-%: $(addprefix $(ENGINES_OBJ)/,detect.o solo.o bug.o %.o) $(B)/libraftguard.a
 	$(call link,$(ENGINE_LIBS_$*) -lstdc++)
 $(DETECT:%=%-asan): $(B)/bin/detect-%-asan: $(addprefix $(ENGINES_OBJ)/asan/,detect.o solo.o bug.o %.o) $(B)/libraftguard.a
 	$(call link,$(ENGINE_LIBS_$*) -lstdc++ -fsanitize=address)
+$(DETECT:%=%-checked): $(B)/bin/detect-%-checked: $(addprefix $(ENGINES_OBJ)/checked/,detect.o solo.o bug.o %.o) \
+    $(B)/libraftguard.a | $(HEAP:%=$(B)/%)
+	$(call link,$(ENGINE_LIBS_$*) -lstdc++ $(CHECKS_LIBS))
 
 # The census stores nothing in its std::map. An optimiser would remove its bugs, and merge or split its call paths.
-CENSUS   := $(B)/bin/census $(B)/bin/census-asan
-$(ENGINES_OBJ)/census.o $(ENGINES_OBJ)/asan/census.o: private override CFLAGS += -O0 -fno-builtin -U_FORTIFY_SOURCE
+CENSUS   := $(B)/bin/census $(B)/bin/census-asan $(B)/bin/census-checked
+$(patsubst %,$(ENGINES_OBJ)/%.o,census asan/census checked/census): private override CFLAGS += -O0 -fno-builtin -U_FORTIFY_SOURCE
 $(B)/bin/census: $(addprefix $(ENGINES_OBJ)/,census.o solo.o map.o) $(B)/libraftguard.a
 	$(call link,-lstdc++)
 $(B)/bin/census-asan: $(addprefix $(ENGINES_OBJ)/asan/,census.o solo.o map.o) $(B)/libraftguard.a
 	$(call link,-lstdc++ -fsanitize=address)
+$(B)/bin/census-checked: $(addprefix $(ENGINES_OBJ)/checked/,census.o solo.o map.o) $(B)/libraftguard.a | $(HEAP:%=$(B)/%)
+	$(call link,-lstdc++ $(CHECKS_LIBS))
 
 # This program links the heap, and those above get it by a preload.
 $(B)/bin/rocksdb-node: $(addprefix $(ENGINES_OBJ)/,rocksdb_node.o bug.o rocksdb.o) $(B)/libraftguard.a $(B)/librguard-heap.a
@@ -52,7 +60,7 @@ $(B)/tests/integration/test_detect: | $(addprefix $(B)/bin/,census detect-map de
 
 # MANUAL=tests/bench/README.md puts the tables between that page's markers.
 detect: $(BUILD)/has-engines
-	+@$(PARALLEL) $(CENSUS) $(DETECT) $(DETECT:%=%-asan) $(B)/librguard-heap.so
+	+@$(PARALLEL) $(CENSUS) $(DETECT) $(DETECT:%=%-asan) $(DETECT:%=%-checked) $(B)/librguard-heap.so
 	python3 -B $(ENGINES_SRC)/detect.py --build $(B) --out $(BUILD)/$@ $(RUN)
 	$(into_manual)
 

@@ -17,7 +17,8 @@ sys.path.append(str(Path(__file__).resolve().parents[2] / "lib"))
 from cluster import free_port  # noqa: E402
 
 ENGINES = {"map": "std::map", "sqlite": "SQLite", "rocksdb": "RocksDB"}
-ALLOCATORS = {"glibc": "glibc", "scudo": "Scudo", "asan": "ASan", "ours": "guarded heap", "thorough": "thorough"}
+ALLOCATORS = {"glibc": "glibc", "scudo": "Scudo", "asan": "ASan", "ours": "guarded heap", "thorough": "thorough",
+              "checked": "compiled-in checks"}
 AGES = ("new", "old")
 # Of the two small lengths and of the two large ones, one is a multiple of 16 and the other is odd.
 LENGTHS = (53, 1024, 30000, 200005)
@@ -161,7 +162,8 @@ def start(build: Path, program: str, words: Iterable[object], allocator: str,
     """Runs a program on solo.c under the allocator, with the test switches `off`. Returns what execute() does."""
     env = {name: value for name, value in os.environ.items() if name.startswith(("RGUARD_TEST_", "LD_LIBRARY_PATH"))}
     env |= environment(build, allocator) | ({"RGUARD_TEST_OFF": off} if off else {})
-    command = [f"{build}/bin/{program}{'-asan' * (allocator == 'asan')}", f"127.0.0.1:{free_port()}", *map(str, words)]
+    suffix = f"-{allocator}" if allocator in ("asan", "checked") else ""
+    command = [f"{build}/bin/{program}{suffix}", f"127.0.0.1:{free_port()}", *map(str, words)]
     lines, end, said = execute(command, env)
     malloc, *stages = lines or [""]
     expected = env.get("LD_PRELOAD", "asan" if allocator == "asan" else "libc.so")

@@ -65,11 +65,12 @@ by_pkg_config() {
     c++ user.cpp $(pkg-config --cflags --libs raftguard-static) -o cpp-static
     cc user.c $(pkg-config --cflags --libs raftguard-failpoints) -o failpoints-static
     cc user.c $(pkg-config --cflags --libs raftguard raftguard-heap) -o heap-shared
-    runs {c,cpp}-{shared,static} failpoints-static heap-shared
+    c++ user.cpp $(pkg-config --cflags --libs raftguard raftguard-checks) -o checks-shared
+    runs {c,cpp}-{shared,static} failpoints-static {heap,checks}-shared
     has_heap ./heap-shared
     prints failpoints-static grep -l rguard_fp_sites {c,failpoints}-static
     never_in_silence
-    for preload in "$(pkg-config --variable=libdir raftguard)"/librguard-*.so; do
+    for preload in "$(pkg-config --variable=libdir raftguard)"/librguard-{foreign,heap,storage}.so; do
         prints '' env LD_PRELOAD="${preload##*/}" ./c-shared c-shared.data "$host:7101"
     done
 }

@@ -18,6 +18,11 @@ foreach(part IN LISTS PARTS)
     target_link_libraries(${example} raftguard::${part})
 endforeach()
 
+if(heap IN_LIST PARTS)
+    add_executable(checks checked.c)
+    target_link_libraries(checks raftguard::checks)
+endif()
+
 set(parts raftguard::guard raftguard::wal raftguard::fp)
 foreach(whole IN LISTS WHOLE)
     add_executable(${whole}-first beside.c)
