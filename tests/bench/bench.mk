@@ -36,12 +36,14 @@ bench: $(BUILD)/has-bench
 	$(B)/bin/rguard-bench --dir $(BUILD)/bench
 
 # The other commit gets today's counter.c. The builds of `make releases` will not do, because they are not optimised.
+# Its deps.sh is emptied, so that it installs nothing.
 ifneq ($(OTHER),)
 OTHER_TREE := $(BUILD)/other-$(or $(shell git rev-parse -q --verify --short=8 '$(OTHER)^{commit}'),$(error OTHER=$(OTHER) is no commit))
 override BENCH += --other $(OTHER_TREE)/build/bin/rguard-kv
 benchmarks bench-cluster bench-sqlite: $(OTHER_TREE)/complete
 $(OTHER_TREE)/complete: tests/bench/cluster/counter.c
 	mkdir -p $(@D) && git archive '$(OTHER)' | tar -xmC $(@D) && cp $< $(@D)/$<
+	[ ! -e $(@D)/tests/lib/deps.sh ] || : > $(@D)/tests/lib/deps.sh
 	+@$(PARALLEL) -C $(@D) BUILD=build VARIANT= OTHER= $(addprefix build/bin/,rguard-kv rguard-bench-counter example-sqlite)
 	touch $@
 endif

@@ -22,8 +22,9 @@ rm -rf "$to"; mkdir -p "$to/src"
 git archive -o "$to/src.tar" "$commit"
 # Files as old as the commit, or newer than the clock says, would mislead make: -m.
 tar -xmf "$to/src.tar" -C "$to/src"; rm "$to/src.tar"
-# That it is there already keeps the old Makefile from installing packages.
+# The old Makefiles install packages. The first does not if it has a config.mk, and the others do it in this script.
 cp "$1/config.mk" "$to/"
+[ ! -e "$to/src/tests/lib/deps.sh" ] || : >"$to/src/tests/lib/deps.sh"
 echo "  cc  release $commit, for tests against it"
 heap=; [ ! -d "$to/src/guard/heap" ] || heap=../librguard-heap.so
 sqlite=; [ ! -d "$to/src/examples/sqlite" ] || sqlite=../bin/example-sqlite
