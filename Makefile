@@ -203,13 +203,9 @@ $(B)/obj/guard/violation/%.o $(B)/obj/guard/support/output.o: override CFLAGS +=
 
 lib: $(BUILD)/has-lib $(addprefix $(B)/,libraftguard.a libraftguard.so.0 raftguard.pc $(PRELOADS))
 
-# deploy/link/order.c explains the symbols that begin so.
-LINK_ORDER := name_libraftguard_before_librguard_
-SHARED_OBJ := $(LIB_OBJ) $(call objects,deploy/link/order.c)
-
 # Programs depend on the linker's flags through the archive.
 $(B)/link.flags: TEXT := $(AR) $(LDFLAGS) $(LDLIBS) $(LIB_SRC)
-$(B)/raftguard.map: TEXT := RAFTGUARD_0.1 { global: rguard_[!_]*; $(LINK_ORDER)*; local: *; };
+$(B)/raftguard.map: TEXT := RAFTGUARD_0.1 { global: rguard_[!_]*; local: *; };
 $(B)/link.flags $(B)/raftguard.map: $$(call if_changed,$$@,$$(TEXT))
 	@mkdir -p $(@D); $(call record,$@,$(TEXT))
 
@@ -221,6 +217,7 @@ $(B)/libraftguard.a: $(LIB_OBJ) $(B)/link.flags
 $(B)/libraftguard-failpoints.a: $(B)/libraftguard.a
 	ln -sf $(<F) $@
 
+SHARED_OBJ := $(LIB_OBJ) $(call objects,deploy/link/order.c)
 $(B)/libraftguard.so.0: $(SHARED_OBJ) $(B)/raftguard.map $(B)/link.flags
 	$(CC) $(CFLAGS) $(filter-out -rdynamic,$(LDFLAGS)) -shared -Wl,-soname,libraftguard.so.0 \
 	    $(if $(SANITIZE),,-Wl,-z,defs) -Wl,--version-script=$(B)/raftguard.map $(SHARED_OBJ) $(LDLIBS) -o $@

@@ -8,8 +8,8 @@
 . "$(dirname "$0")/lib.sh"
 tree=${here%/tests/system/install}
 unset MAKEFLAGS LIBRAFT
-export RGUARD_FAILPOINTS='demo/save=@at(2)errno(EIO)'
-saves=$'success\nInput/output error\nsuccess'
+export RGUARD_FAILPOINTS='demo/save=@at(2)errno(EIO)' RGUARD_FAILPOINTS_SEED=1
+saves=$'raftguard: failpoints: 1 armed (environment), seed 1; for tests only\nsuccess\nInput/output error\nsuccess'
 balance='slot_guard: the balance is still 7'
 
 # runs FOLDER PART...: the example of each part does its job, and loads none of the three libraries.
@@ -23,8 +23,8 @@ runs() {
             fp) prints "$saves" "$program" ;;
             wal)
                 mkdir "$1/log"
-                prints one env -u RGUARD_FAILPOINTS "$program" "$1/log" one
-                prints $'one\ntwo' env -u RGUARD_FAILPOINTS "$program" "$1/log" two
+                prints one env -u RGUARD_FAILPOINTS -u RGUARD_FAILPOINTS_SEED "$program" "$1/log" one
+                prints $'one\ntwo' env -u RGUARD_FAILPOINTS -u RGUARD_FAILPOINTS_SEED "$program" "$1/log" two
                 ;;
         esac
         prints '' grep -E 'lib(raft|uv|ssl|crypto)' <(ldd "$program")
@@ -52,7 +52,7 @@ hide_libraries() {
 alone() {
     local make=(make -s -C "$tree" BUILD="$work/build" OPT=-O0 DESTDIR=) part taken
     prints '*missing packages*libraft-dev libuv1-dev libssl-dev*' "${make[@]}" lib
-    for part in wal guard fp; do
+    for part in fp wal guard; do
         local prefix=$work/$part places=(PREFIX="$work/$part" LIBDIR="$work/$part/lib")
         "${make[@]}" "install-$part" "${places[@]}" >/dev/null
         look_in "$prefix"
@@ -103,8 +103,8 @@ beside() {
     cc beside.o $(pkg-config --libs "${parts[@]}") $(pkg-config --libs raftguard-static) -o by-hand
     runs_beside ./by-hand
     for part in guard wal; do
-        prints "*name_libraftguard_before_librguard_$part*" \
-            cc beside.o $(pkg-config --libs "raftguard-$part") $(pkg-config --libs raftguard raftguard-fp)
+        cc beside.o $(pkg-config --libs "raftguard-$part") $(pkg-config --libs raftguard raftguard-fp) -o wrong
+        prints "raftguard: *link it with -lraftguard before -lrguard-$part" ./wrong
     done
     project cmake -DWHOLE='raftguard;static;failpoints'
     runs_beside cmake/{raftguard,static,failpoints}-{first,last}
@@ -119,7 +119,7 @@ case ${1-} in
         if why=$("${apart[@]}" mount -t overlay -o lowerdir=/usr:/etc none /mnt 2>&1); then
             "${apart[@]}" bash "$0" --hidden "$work/fetched"
         else
-            echo "SKIP the parts without libraft, which takes an overlay in a mount namespace: $why"
+            echo "     skipped: the parts without libraft: it takes an overlay in a mount namespace: $why"
         fi
         project "$work/fetched" -DTREE="$tree" -DWHOLE=raftguard
         runs_beside "$work/fetched"/raftguard-{first,last}
