@@ -6,7 +6,9 @@ import socket
 from cluster import BIN, PLAIN_BIN, ClusterTest, KvCluster, KvNode, free_port, libraft, release, until
 
 LOG = "$TREE/tests/integration/release_log.c"
-TODAY = f"LD_LIBRARY_PATH={PLAIN_BIN.parent}"
+# With LIBRAFT=FOLDER, the variable already leads to that libraft.
+OTHERS = "${LD_LIBRARY_PATH:+:$LD_LIBRARY_PATH}"
+TODAY = f"LD_LIBRARY_PATH={PLAIN_BIN.parent}{OTHERS}"
 
 
 class Programs01(ClusterTest):
@@ -37,7 +39,7 @@ class Programs01(ClusterTest):
 
     def test_it_refuses_reused_segments_until_this_release_has_closed_the_log(self):
         self.compile(LOG)
-        old = f"LD_LIBRARY_PATH={release(self.VERSION)} ./program 1"
+        old = f"LD_LIBRARY_PATH={release(self.VERSION)}{OTHERS} ./program 1"
         self.shell("tar -xzf $TREE/tests/fixtures/reused-segments.tar.gz; cp -a 1 2")
         self.shell(old, 1, "format version")
         self.shell("diff -r -x lock 1 2 && rguard-wal export 1 | cksum", 0, "414937873 48481")

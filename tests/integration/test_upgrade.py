@@ -5,7 +5,7 @@ import contextlib
 import re
 import shutil
 
-from cluster import PATIENCE, ClusterTest, KvCluster, release, until
+from cluster import PATIENCE, ClusterTest, KvCluster, libraft, release, until
 
 NO_ID = "0" * 16
 
@@ -43,6 +43,9 @@ class Upgrade(ClusterTest):
 
     def send_a_snapshot(self, node, version):
         """The node is emptied, returns with this version, is sent a snapshot, and regains its vote."""
+        # libraft 0.22 sends the log as long as it has all of it, and 8 MiB of the log outlast a snapshot.
+        for _ in range(20 if libraft() == "0.22" else 0):
+            self.cluster.ask(*10 * [["SET", "filler", 50000 * "x"]])
         self.cluster.write(400)
         self.replace(node, version, emptied=True)
         self.have_one_id()
