@@ -58,10 +58,12 @@ $(B)/tests/integration/test_heap $(B)/tests/integration/test_system_service: | $
 $(B)/tests/integration/test_checked: | $(HEAP:%=$(B)/%)
 $(B)/tests/integration/test_ordinary_server $(B)/tests/integration/test_tolerate $(B)/tests/integration/test_survive $(B)/tests/integration/test_warnings $(B)/tests/integration/test_older_blocks: | $(B)/librguard-heap.so
 
-$(B)/tests/integration/test_bundle $(B)/tests/integration/test_donor $(B)/tests/integration/test_reject $(B)/tests/integration/test_restart $(B)/tests/integration/test_founding_data: | $(B)/librguard-heap.so
+$(B)/tests/integration/test_bundle $(B)/tests/integration/test_donor $(B)/tests/integration/test_reject $(B)/tests/integration/test_restart: | $(B)/librguard-heap.so
 
-# test_service_linear.py runs this threaded server on the guarded heap.
-$(call program,service-node,tests/integration/service_node.c)
+# These nodes have one front end. test_restart.py links it with a third engine, under flags of its own.
+$(call program,counting-node,tests/integration/front_end.c tests/integration/counting_engine.c)
+$(B)/tests/integration/test_founding_data $(B)/tests/integration/test_existing_data: | $(B)/bin/counting-node $(B)/librguard-heap.so
+$(call program,service-node,tests/integration/front_end.c tests/integration/list_engine.c)
 $(B)/tests/integration/test_service_linear: | $(B)/bin/service-node $(B)/librguard-heap.so
 
 # A test in Python gets a launcher of the same name, so that it is picked, started and counted like one in C.
@@ -117,7 +119,8 @@ $(RELEASES): release-%: $(BUILD)/has-check
 # Tests are built in the testing variant, where detectors can be switched off. The integration tests also run the
 # ordinary tools, and some of them these.
 BESIDE_TESTS := $(call needed_by,test_bench test_bench_cluster test_wal_compare,benchmarks) \
-    $(call needed_by,test_release test_upgrade test_service_linear test_identity test_status test_member_tool test_survive test_older_blocks,releases)
+    $(call needed_by,test_release test_upgrade test_service_linear test_identity test_status test_member_tool test_survive test_older_blocks \
+    test_sqlite test_languages,releases)
 
 # ---- running them
 

@@ -1,23 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* A replicated counter with planted bugs, for test_restart.py and the tests that import it.
  *
- *     buggy_engine ID PEERS [WORD...]     PEERS is host:port,host:port,...; has() shows the words
- *
- * It reads lines from its standard input, and answers each with one line:
- *
- *     info, metrics, read BUG   are answered by this node
- *     query BUG                 is a read whose bytes the replica is given
- *     needed                    says whether this node may be stopped, without waiting for peers
- *     put BUG                   is proposed, and adds 1 to the counter
- *     thrice BUG                is proposed three times, each time with a harmless command after it
- *     aside BUG                 is proposed in the other group of a host
- *     now BUG                   runs the bug on the loop, outside any apply
- *
- * BUG strikes in every apply of that entry. "once BUG" strikes only while a file "armed" exists in
- * the node's working directory, and removes it. */
-#include <raftguard/failpoint.h>
-#include <raftguard/host.h>
-#include <raftguard/raftlog.h>
+ * The commands of front_end.c name a BUG, which strikes in every apply of that entry. "once BUG"
+ * strikes only while a file "armed" exists in the node's working directory, and removes it. */
+#include "front_end.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -41,9 +27,6 @@ void throw_exception(void);
 void overrun_vector(size_t len);
 int run_catching(uv_loop_t *loop);
 
-static char **words;
-static int home; /* This is the directory in which the program was started. */
-static rguard_replica *replica, *other_group;
 static rguard_arena *arena;
 static volatile size_t forty = 40;
 static char *volatile old_block;
@@ -55,22 +38,6 @@ static struct state
     struct rguard_mark mark;
 } memory, *state = &memory;
 static uint64_t *count = &memory.count;
-
-static bool has(const char *word)
-{
-    for (char **w = words; *w != NULL; w++) {
-        if (strcmp(*w, word) == 0) {
-            return true;
-        }
-    }
-    return false;
-}
-
-static void say(void *user, int level, const char *line)
-{
-    (void)user, (void)level;
-    fprintf(stderr, "%s\n", line);
-}
 
 static void on_event(void *user, const char *json)
 {
@@ -470,10 +437,7 @@ static void *journal;
 
 static int apply(void *user, uint64_t index, const void *cmd, size_t len, void **result)
 {
-    (void)index, (void)len, (void)result;
-    if (user != NULL) {
-        return strike(cmd); /* This is the other group, which has no state. */
-    }
+    (void)user, (void)index, (void)len, (void)result;
     if (has("declares")) {
         rguard_touch(count, sizeof *count);
     }
@@ -598,191 +562,39 @@ static struct rguard_engine make_engine(void)
                                                               : 0};
 }
 
-/* ---- the front end --------------------------------------------------------------------------- */
-
-static void answer(void *user, int status, void *result, uint64_t index)
+static void configure(struct rguard_replica_options *o)
 {
-    (void)user, (void)result;
-    printf("%s %llu\n", rguard_err_name(status), (unsigned long long)index);
-}
-
-static void ignore_answer(void *user, int status, void *result, uint64_t index)
-{
-    (void)user, (void)status, (void)result, (void)index;
-}
-
-static int read_with(void *bug)
-{
-    return strike(bug);
-}
-
-static void print_info(rguard_replica *rep)
-{
-    struct rguard_replica_info i = {.size = sizeof i};
-    struct itimerval timer;
-    rguard_replica_info(rep, &i);
-    getitimer(ITIMER_VIRTUAL, &timer);
-    printf(
-        "role=%s state=%s count=%llu restarts=%llu violations=%llu rewinds=%llu reloads=%llu "
-        "notices=%llu peers=%u timer=%ld term=%llu mitigations=%llu tolerated=%llu rejected=%llu "
-        "applied=%llu\n",
-        rguard_role_name(i.role), rguard_ladder_state_name(i.ladder), (unsigned long long)*count,
-        (unsigned long long)i.restarts, (unsigned long long)i.violations,
-        (unsigned long long)i.rewinds, (unsigned long long)i.reloads,
-        (unsigned long long)i.notices_received, i.peers_connected, (long)timer.it_value.tv_sec,
-        (unsigned long long)i.term, (unsigned long long)i.mitigations,
-        (unsigned long long)i.tolerated, (unsigned long long)i.rejected,
-        (unsigned long long)i.applied_index);
-}
-
-static void serve(char *line)
-{
-    static char text[32768];
-    int rv = 0;
-    if (strcmp(line, "info") == 0 || strcmp(line, "other") == 0) {
-        print_info(line[0] == 'i' ? replica : other_group);
-    } else if (strcmp(line, "metrics") == 0) {
-        rguard_replica_metrics(replica, text, sizeof text);
-        for (char *end = text; (end = strchr(end, '\n')) != NULL;) {
-            *end = ';';
-        }
-        puts(text);
-    } else if (strcmp(line, "needed") == 0) {
-        const char *why = rguard_replica_needed(replica, &(uint64_t){0});
-        puts(why != NULL ? why : "stoppable");
-    } else if (strcmp(line, "scrub") == 0) {
-        answer(NULL, rguard_replica_scrub(replica, 0), NULL, 0);
-    } else if (strncmp(line, "read ", 5) == 0) {
-        answer(NULL, rguard_replica_read(replica, read_with, line + 5), NULL, 0);
-    } else if (strncmp(line, "query ", 6) == 0) {
-        answer(NULL, rguard_replica_query(replica, line, strlen(line), read_with, line + 6), NULL,
-               0);
-    } else if (strncmp(line, "thrice ", 7) == 0) {
-        for (unsigned i = 0; i < 6 && rv == 0; i++) {
-            const char *command = i % 2 == 0 ? line + 7 : "nothing";
-            rv = rguard_propose(replica, command, strlen(command) + 1, ignore_answer, NULL);
-        }
-        answer(NULL, rv, NULL, 0);
-    } else if (strncmp(line, "now ", 4) == 0) {
-        answer(NULL, strike(line + 4), NULL, 0);
-    } else if (strncmp(line, "aside ", 6) == 0) {
-        if ((rv = rguard_propose(other_group, line + 6, strlen(line + 6) + 1, answer, NULL)) != 0) {
-            answer(NULL, rv, NULL, 0);
-        }
-    } else if ((rv = rguard_propose(replica, line + 4, strlen(line + 4) + 1, answer, NULL)) != 0) {
-        answer(NULL, rv, NULL, 0);
+    static struct rguard_engine engine;
+    engine = make_engine();
+    o->engine = &engine;
+    o->election_ms = 500;
+    o->heartbeat_ms = 20;
+    o->snapshot_threshold = has("snapshots") ? 1 : 0;
+    o->snapshot_trailing = has("short_log");
+    o->digest_every = has("uncompared") ? UINT_MAX : 0;
+    o->defaults = has("defaults") ? RGUARD_DEFAULTS_0_5 : 0;
+    o->image_every = has("images");
+    o->max_entry_bytes = 1 << 16;
+    o->policy = has("restart")  ? RGUARD_POLICY_RESTART
+                : has("rewind") ? RGUARD_POLICY_REWIND
+                : has("abort")  ? RGUARD_POLICY_ALWAYS_ABORT
+                                : 0;
+    o->on_repeat = has("stop") ? RGUARD_REPEAT_STOP : 0;
+    o->watch = has("watch");
+    o->apply_timeout_ms = has("impatient") ? 199 : 0;
+    o->read_timeout_ms = has("short_reads") ? 199 : 0;
+    o->event = on_event;
+    if (has("of_0_3")) {
+        o->size = offsetof(struct rguard_replica_options, read_timeout_ms);
     }
 }
 
-/* Reads one whole line and no more, so that a restart loses no line but the one that caused it. */
-static void on_input(uv_poll_t *poll, int status, int events)
+static uint64_t counted(void)
 {
-    static char line[64];
-    size_t len = 0;
-    (void)poll, (void)status, (void)events;
-    do {
-        if (read(STDIN_FILENO, &line[len], 1) != 1) {
-            _exit(0);
-        }
-    } while (line[len] != '\n' && ++len < sizeof line - 1);
-    line[len] = '\0';
-    serve(line);
+    return *count;
 }
 
-static void open_replica(const struct rguard_replica_options *o, rguard_replica **out)
-{
-    char why[512];
-    if (rguard_replica_open(o, out, why, sizeof why) != 0 ||
-        rguard_replica_start(*out, why, sizeof why) != 0) {
-        say(NULL, 0, why);
-        _exit(3);
-    }
-    if (has("load") && *count == 0) {
-        say(NULL, 0, "started with an empty state");
-    }
-}
-
-/* Makes @o the options of group 1 on a new host, and opens group 2 there first. */
-static void move_to_host(struct rguard_replica_options *o)
-{
-    const struct rguard_host_options host = {.size = sizeof host,
-                                             .loop = o->loop,
-                                             .dir = o->dir,
-                                             .id = o->id,
-                                             .address = o->address,
-                                             .wal_segment_bytes = o->wal_segment_bytes,
-                                             .max_entry_bytes = o->max_entry_bytes,
-                                             .log = say};
-    const struct rguard_engine idle = {.size = sizeof idle, .user = &memory, .apply = apply};
-    if (rguard_host_open(&host, &o->host, NULL, 0) != 0) {
-        _exit(1);
-    }
-    o->dir = NULL;
-    o->group = 1;
-    struct rguard_replica_options second = *o;
-    second.group = 2;
-    second.engine = &idle;
-    open_replica(&second, &other_group);
-}
-
-int main(int argc, char **argv)
-{
-    static struct rguard_peer peers[3];
-    uv_poll_t input;
-    size_t n = 0;
-    if (argc < 3) {
-        return 2;
-    }
-    words = argv + 3;
-    if (has("failpoints") && rguard_fp_init_from_env(NULL) != 0) {
-        return 2;
-    }
-    home = open(".", O_PATH | O_CLOEXEC);
-    setvbuf(stdout, NULL, _IOLBF, 0);
-    for (char *p = strtok(strdup(argv[2]), ","); p != NULL && n < 3; p = strtok(NULL, ","), n++) {
-        peers[n] = (struct rguard_peer){n + 1, p};
-    }
-    const struct rguard_engine engine = make_engine();
-    const uint64_t id = strtoull(argv[1], NULL, 10);
-    const size_t size_in_0_3 = offsetof(struct rguard_replica_options, read_timeout_ms);
-    struct rguard_replica_options o = {.size = has("of_0_3") ? size_in_0_3 : sizeof o,
-                                       .loop = uv_default_loop(),
-                                       .dir = "data",
-                                       .id = id,
-                                       .address = peers[id - 1].address,
-                                       .peers = peers,
-                                       .n_peers = n,
-                                       .engine = &engine,
-                                       .election_ms = 500,
-                                       .heartbeat_ms = 20,
-                                       .snapshot_threshold = has("snapshots") ? 1 : 0,
-                                       .snapshot_trailing = has("short_log"),
-                                       .digest_every = has("uncompared") ? UINT_MAX : 0,
-                                       .defaults = has("defaults") ? RGUARD_DEFAULTS_0_5 : 0,
-                                       .image_every = has("images"),
-                                       .wal_segment_bytes = 1 << 20,
-                                       .max_entry_bytes = 1 << 16,
-                                       .policy = has("restart")  ? RGUARD_POLICY_RESTART
-                                                 : has("rewind") ? RGUARD_POLICY_REWIND
-                                                 : has("abort")  ? RGUARD_POLICY_ALWAYS_ABORT
-                                                                 : 0,
-                                       .on_repeat = has("stop") ? RGUARD_REPEAT_STOP : 0,
-                                       .watch = has("watch"),
-                                       .apply_timeout_ms = has("impatient") ? 199 : 0,
-                                       .read_timeout_ms = has("short_reads") ? 199 : 0,
-                                       .log = say,
-                                       .event = on_event};
-    if (has("join")) {
-        o.join = peers[0].address;
-        o.peers = NULL;
-        o.n_peers = 0;
-    }
-    if (has("host")) {
-        move_to_host(&o);
-    }
-    open_replica(&o, &replica);
-    uv_poll_init(o.loop, &input, STDIN_FILENO);
-    uv_poll_start(&input, UV_READABLE, on_input);
-    puts("ready");
-    return run_catching(o.loop);
-}
+const struct node_engine node_engine = {.configure = configure,
+                                        .count = counted,
+                                        .strike = strike,
+                                        .run = run_catching};

@@ -38,13 +38,13 @@ def program(flags=""):
     libraries = re.findall(r"(?<!\S)-(?:l|L|Wl,)\S+", (BUILD / "link.flags").read_text())
     out = SCRATCH / f"engine{len(flags)}"
     subprocess.run(["c++", *flags.split(), compiled("cc", "buggy_engine.c", flags),
-                    compiled("c++", "buggy_engine_cpp.cpp"), BUILD / "libraftguard.a", *libraries, "-o", out],
-                   check=True)
+                    compiled("cc", "front_end.c", flags), compiled("c++", "buggy_engine_cpp.cpp"),
+                    BUILD / "libraftguard.a", *libraries, "-o", out], check=True)
     return out
 
 
 class Engine(Node):
-    """A process of buggy_engine.c, in a folder of its own."""
+    """A process of front_end.c, by default with buggy_engine.c, in a folder of its own."""
 
     def __init__(self, test, id=1, peers=None):
         self.home = Path(tempfile.mkdtemp(dir=".")).resolve()

@@ -1,11 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Threads submit and query on all members of service_node.c, through kills, partitions, restarts and an upgrade."""
+"""Threads submit and query on all members of list_engine.c, through kills, partitions, restarts and an upgrade."""
 import contextlib
 import itertools
 import math
 import random
 import socket
 import struct
+import subprocess
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -15,6 +16,7 @@ from test_linear import Op, is_linearizable
 from test_restart import HEAP
 
 ELOST, EOLDMEMBER = -20023, -20027
+SOURCES = "-D_GNU_SOURCE $TREE/tests/integration/front_end.c $TREE/tests/integration/list_engine.c"
 LONG = 1000 * PATIENCE // 2  # ms
 
 
@@ -56,9 +58,11 @@ class Member(Node):
             sink.shutdown(socket.SHUT_RDWR)
 
     def start(self, program=None):
-        addresses = ("%s:%d" % node.relay.getsockname() for node in self.test.nodes)
-        self.spawn([program or BIN / "service-node", self.id, self.id, f"127.0.0.1:{self.bind}", self.port, *addresses],
-                   {} if program else HEAP)
+        peers = ",".join("%s:%d" % node.relay.getsockname() for node in self.test.nodes)
+        words = f"dir={self.id}", f"bind=127.0.0.1:{self.bind}", f"port={self.port}"
+        self.spawn([program or BIN / "service-node", self.id, peers, *words], {} if program else HEAP,
+                   stdin=subprocess.PIPE, stdout=subprocess.DEVNULL)
+        self.test.addCleanup(self.process.stdin.close)
 
     @contextlib.contextmanager
     def client(self):
@@ -165,7 +169,7 @@ class Service(ClusterTest):
 
     def test_a_command_that_names_a_version_is_not_forwarded_to_0_4(self):
         old = release("0.4")
-        self.shell(f"cc -DRELEASE_0_4 -I{old}/include $TREE/tests/integration/service_node.c "
+        self.shell(f"cc -DRELEASE_0_4 -I{old}/include {SOURCES} "
                    f"{old}/libraftguard.so.0 -Wl,-rpath,{old} -luv -o old")
         first, second, third = self.nodes
         first.start()
@@ -184,7 +188,7 @@ class Service(ClusterTest):
 
     def test_through_a_rolling_upgrade(self):
         old = release("0.3")
-        self.shell(f"cc -DOLD_RELEASE -I{old}/include $TREE/tests/integration/service_node.c "
+        self.shell(f"cc -I{old}/include {SOURCES} "
                    f"{old}/libraftguard.so.0 -Wl,-rpath,{old} -luv -o old")
         first, second, third = self.nodes
         first.start()

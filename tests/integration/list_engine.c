@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* This server has a thread for each client, for test_service_linear.py. Its state is the list of all
- * writes, so that one which was applied twice shows. Each reply is a line: a status, and numbers.
+/* The engine of test_service_linear.py, for a service. Its state is the list of all writes, so that
+ * one which was applied twice shows. It takes these lines, and replies:
  *
  *     set KEY VALUE MS    the write's position in the list; the key 9 always overruns a block
  *     new KEY VALUE MS    the same, as a command that needs version 1 of the engine
@@ -10,15 +10,15 @@
  *     info                the leader's id, and the restarts in place
  *     lead ID             the leader hands over to that member
  *
- * Built against a release without service.h, it is only a member, and has no clients.
- * usage: service-node ID DIR BIND PORT ADDRESS1 ADDRESS2 ADDRESS3 */
-#include <err.h>
-#include <raftguard/raftlog.h>
+ * Built against a release without service.h, it is only a member, and has no clients. */
+#include "front_end.h"
+
+#include <errno.h>
+#include <raftguard/version.h>
 #include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-#include <uv.h>
 
 static struct write
 {
@@ -71,10 +71,8 @@ static uint64_t digest(void *user)
     return sum;
 }
 
-#ifndef OLD_RELEASE
+#if RGUARD_VERSION_MINOR >= 4
 #include <raftguard/service.h>
-
-static rguard_service *svc;
 
 static void copy_position(void *reply, void *result)
 {
@@ -115,7 +113,7 @@ static int lead(void *id, rguard_replica *rep)
     return rguard_members_change(rep, &change, NULL, NULL, NULL, 0);
 }
 
-static int execute(const char *line, FILE *reply)
+static int execute(rguard_service *svc, const char *line, FILE *reply)
 {
     struct write w = {0, 0};
     unsigned ms = 0;
@@ -140,81 +138,25 @@ static int execute(const char *line, FILE *reply)
             return rguard_service_call(svc, describe, reply);
     }
 }
-
-static void *serve_client(void *client)
-{
-    char line[128], *text;
-    size_t len;
-    while (fgets(line, sizeof line, client) != NULL) {
-        FILE *reply = open_memstream(&text, &len);
-        const int status = execute(line, reply);
-        fclose(reply);
-        dprintf(fileno(client), "%d%s\n", status, status == 0 ? text : "");
-        free(text);
-    }
-    fclose(client);
-    return NULL;
-}
-
-static void serve(struct rguard_replica_options *o, int port, char *why, size_t cap)
-{
-    const struct sockaddr_in at = {AF_INET, htons((uint16_t)port), {htonl(INADDR_LOOPBACK)}, {0}};
-    const int fd = socket(AF_INET, SOCK_STREAM, 0);
-    if (setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &(int){1}, sizeof(int)) != 0 ||
-        bind(fd, (const struct sockaddr *)&at, sizeof at) != 0 || listen(fd, 64) != 0) {
-        err(1, "port %d", port);
-    }
-    if (rguard_service_open(o, &svc, why, cap) != 0) {
-        return;
-    }
-    for (;;) {
-        pthread_t thread;
-        FILE *client = fdopen(accept(fd, NULL, NULL), "r");
-        if (client != NULL && pthread_create(&thread, NULL, serve_client, client) == 0) {
-            pthread_detach(thread);
-        }
-    }
-}
+#define EXECUTE execute
 #else
-static void serve(struct rguard_replica_options *o, int port, char *why, size_t cap)
-{
-    rguard_replica *rep;
-    (void)port;
-    o->loop = uv_default_loop();
-    if (rguard_replica_open(o, &rep, why, cap) == 0 && rguard_replica_start(rep, why, cap) == 0) {
-        uv_run(o->loop, UV_RUN_DEFAULT);
-    }
-}
+#define EXECUTE NULL
 #endif
 
-int main(int argc, char **argv)
+static void configure(struct rguard_replica_options *o)
 {
-    if (argc != 8) {
-        errx(64, "usage: service-node ID DIR BIND PORT ADDRESS1 ADDRESS2 ADDRESS3");
-    }
-    const struct rguard_peer peers[] = {{1, argv[5]}, {2, argv[6]}, {3, argv[7]}};
-    const struct rguard_peer *self = &peers[atoi(argv[1]) - 1];
-    const struct rguard_engine engine = {.size = sizeof engine,
-                                         .apply = apply,
-                                         .snapshot = snapshot,
-                                         .restore = restore,
-                                         .digest = digest,
-                                         .version = 1};
-    struct rguard_replica_options options = {.size = sizeof options,
-                                             .dir = argv[2],
-                                             .id = self->id,
-                                             .address = self->address,
-                                             .bind = argv[3],
-                                             .peers = peers,
-                                             .n_peers = 3,
-                                             .engine = &engine,
-                                             .election_ms = 200,
-                                             .heartbeat_ms = 20,
-                                             .snapshot_threshold = 60,
-                                             .snapshot_trailing = 20,
-                                             .wal_segment_bytes = 1 << 20,
-                                             .log = rguard_log_stderr};
-    char why[512] = "";
-    serve(&options, atoi(argv[4]), why, sizeof why);
-    errx(1, "%s", why);
+    static const struct rguard_engine engine = {.size = sizeof engine,
+                                                .apply = apply,
+                                                .snapshot = snapshot,
+                                                .restore = restore,
+                                                .digest = digest,
+                                                .version = 1};
+    o->engine = &engine;
+    o->election_ms = 200;
+    o->heartbeat_ms = 20;
+    o->snapshot_threshold = 60;
+    o->snapshot_trailing = 20;
+    o->log = rguard_log_stderr;
 }
+
+const struct node_engine node_engine = {.configure = configure, .execute = EXECUTE};
