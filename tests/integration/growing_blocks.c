@@ -50,10 +50,11 @@ static void *overrun(void *first)
             exit(1);
         }
         if (i % 5 < 2) {
-            p = realloc(p, len + by);
-            if (p[len] != 'x' || p[len + by - 1] != 'x') {
+            char *moved = realloc(p, len + by);
+            if (moved == NULL || moved[len] != 'x' || moved[len + by - 1] != 'x') {
                 exit(2);
             }
+            p = moved;
         }
         free(p);
     }

@@ -7,16 +7,26 @@ from pathlib import Path
 
 from cluster import BIN, TREE, until
 from observe import await_event, events
-from test_restart import HEAP
+from test_restart import BUILD, HEAP, compiled
 from test_warnings import Warned
 
 RELEASE_4 = Path(os.environ.get("RGUARD_RELEASES", BIN.parents[1]), "91e05c13")
 
 
+def linked(name, library, *more, flags=""):
+    """Builds the engine with the compiler's `flags`, against the archive `library`."""
+    libraries = re.findall(r"(?<!\S)-(?:l|L|Wl,)\S+", (BUILD / "link.flags").read_text())
+    subprocess.run(["cc", "-c", "-w", "-D_GNU_SOURCE", *flags.split(), f"-I{BUILD.parent}/include",
+                    TREE / "tests/integration/buggy_engine.c", "-o", "engine.o"], check=True)
+    subprocess.run(["c++", "engine.o", compiled("cc", "front_end.c", ""), compiled("c++", "buggy_engine_cpp.cpp"),
+                    *more, library, *libraries, "-o", name], check=True)
+    return Path(name).resolve()
+
+
 class Older(Warned):
-    def filled(self, words="", off=""):
+    def filled(self, words="", off="", **how):
         """Returns a cluster whose values have no guard pages but the first, with the leader first."""
-        nodes = self.cluster(words, off=f"heap_sample,{off}", env=HEAP)
+        nodes = self.cluster(words, off=f"heap_sample,{off}", env=HEAP, **how)
         self.put(nodes, "values")
         if "snapshots" in words:
             seen = {file for node in nodes for file in node.home.glob("data/snapshot-*")}
@@ -39,9 +49,9 @@ class Older(Warned):
 
     def damage(self, node, deed):
         """Damages one node outside any entry, and waits until it has restarted for that."""
-        restarts = node.info()["restarts"]
+        before = node.info()
         node.ask(f"read value {deed}")
-        node.shows(restarts=restarts + 1, state="serving")
+        node.shows(restarts=before["restarts"] + 1, count=before["count"], state="serving")
 
 
 class InTheGap(Older):
@@ -101,6 +111,15 @@ class InTheGap(Older):
         nodes = self.filled()
         self.put(nodes, "value fortify 150000")
         self.assertEqual(self.each_restarts(nodes), [1, 0, 0])
+
+    def test_compiled_in_checks_let_a_block_grow(self):
+        path = linked("checked", BUILD / "libraftguard.a", f"-L{BUILD}", f"-Wl,-rpath,{BUILD}", "-lrguard-checks",
+                      flags=f"-specs={BUILD}/rguard-checks.specs @{BUILD}/rguard-checks.flags")
+        nodes = self.filled(off="heap_sweep", path=path)
+        for deed in "store 150000", "store 150001 7", "check 150001 7", "extend 150001 7", "renew 150000", "store 0 2":
+            self.put(nodes, f"value {deed}")
+        self.assertEqual(self.each_restarts(nodes), [1, 0, 0])
+        self.assertEqual([events(node, "survived") for node in nodes], [[]] * 3)
 
     def test_a_group_on_a_host_grows_its_block(self):
         nodes = self.filled("host")
@@ -194,13 +213,27 @@ class BeyondTheGap(Older):
 
 
 class Releases(Older):
-    def test_a_member_with_the_heap_of_release_4_restarts_as_before(self):
+    def with_an_old_member(self, is_whole):
+        """Returns a cluster whose last member has the heap of release 0.4, and with `is_whole` its library too."""
         if not (RELEASE_4 / "librguard-heap.so").exists():
             self.skipTest("release 0.4 is not built")
+        path = linked("engine4", RELEASE_4 / "libraftguard.a") if is_whole else None
         nodes = self.filled()
         self.stop(nodes[2])
-        nodes[2].start("", env={"LD_PRELOAD": str(RELEASE_4 / "librguard-heap.so")}).shows(count=2, state="serving")
+        nodes[2].start("", path=path, env={"LD_PRELOAD": str(RELEASE_4 / "librguard-heap.so")})
+        nodes[2].shows(count=2, state="serving")
         self.put(nodes, "nothing")
+        return nodes
+
+    def test_a_member_with_the_heap_of_release_4_restarts_as_before(self):
+        nodes = self.with_an_old_member(False)
         self.put(nodes, "value copy 150000")
         self.assertEqual(nodes[1].info()["restarts"], 0)
         self.assertGreater(nodes[2].info()["restarts"], 0)
+
+    def test_a_member_of_release_4_follows_a_handover_that_warns_of_damage(self):
+        leader, other, old = nodes = self.with_an_old_member(True)
+        self.damage(leader, "store 190000")
+        old.shows(notices=1, restarts=0)
+        self.put(nodes, "value copy 190000")
+        self.assertEqual(self.each_restarts([leader, other]), [1, 0])
