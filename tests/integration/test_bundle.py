@@ -72,6 +72,16 @@ class Bundles(Test):
             self.assertEqual(node.once(bug), "ready")
             self.ends(replay(bundle_of(node), words, armed=True, **env), 1, f"the fault came in entry .*: {kind}\n$")
 
+    def test_the_replay_of_a_late_finding_names_the_entry_that_wrote(self):
+        env = HEAP | {"RGUARD_TEST_OFF": "heap_sweep,heap_sample", "RGUARD_ON_REPEAT": "stop"}
+        node = self.alone("", env=env)
+        self.put(node, "values")
+        guilty = self.put(node, "value store 5 1")
+        innocent = self.put(node) + 1
+        node.send("put value renew 5")
+        self.ends(replay(bundle_of(node), "", RGUARD_TEST_OFF="heap_sample", **HEAP), 1,
+                  f"(?s)had, in entry {innocent}: .*allocated at:.*make_values.*#1 .*came in entry {guilty}: canary\n$")
+
     def test_a_fatal_fault_between_applies_leaves_one(self):
         node = self.alone("restart")
         index = self.put(node)

@@ -33,6 +33,9 @@
  * replace that state, and no node takes it for its own. It is odd, which no directory's origin
  * is. */
 #define REPLAY_ORIGIN 0x59414c5045524755ULL
+/* Checks of the whole heap are spaced so that all the remaining ones would take about this many ns at
+ * the present spacing. So they grow denser towards the finding. */
+#define CHECKS_NS UINT64_C(5000000000)
 
 struct replay
 {
@@ -42,6 +45,9 @@ struct replay
     /* The engine is at this entry, and is in its apply if @applying is true. */
     uint64_t index;
     bool applying;
+    /* The heap was intact after the first of these entries, and is checked again after the second.
+     * Without such checks, the second is 0. */
+    uint64_t intact, next_check;
     _Atomic pid_t reporter; /* This thread reports the fault; 0 before there is one. */
 };
 
@@ -102,18 +108,32 @@ void rguard__replay_prepare(rguard_replica *rep)
 /* ---- the end --------------------------------------------------------------------------------- */
 
 /* Says where the fault has come, and ends the process. The fault may have come from inside
- * malloc(), so this uses no stream. */
-__attribute__((noreturn)) static void fault_came(const struct replay *r, const char *what)
+ * malloc(), so this uses no stream. The entries from @first on may have caused it. */
+__attribute__((noreturn)) static void fault_came(const struct replay *r, const char *what,
+                                                 uint64_t first)
 {
-    char where[64];
+    char where[96];
     snprintf(where, sizeof where, "%s entry %" PRIu64 ": ", r->applying ? "in" : "after", r->index);
+    if (first < r->index) {
+        snprintf(where, sizeof where, "in one of entries %" PRIu64 " to %" PRIu64 ": ", first,
+                 r->index);
+    }
     rguard__say_on_stderr((const char *const[]){"replay: the fault came ", where, what}, 3);
     _exit(RGUARD_REPLAY_FAULT);
 }
 
+/* Returns true if @v is damage that a check of the guarded heap has found, at some time after the write. */
+static bool is_found_later(const struct rguard_violation *v)
+{
+    return v->arena_id == RGUARD_HEAP_ARENA_ID && v->signo == 0 && v->what[0] == '\0' &&
+           (v->kind == RGUARD_V_CANARY || v->kind == RGUARD_V_USE_AFTER_FREE);
+}
+
 static void on_fatal(void *replay, const struct rguard_violation *v)
 {
-    fault_came(replay, rguard_violation_kind_name(v->kind));
+    const struct replay *r = replay;
+    fault_came(r, rguard_violation_kind_name(v->kind),
+               r->next_check != 0 && is_found_later(v) ? r->intact + 1 : r->index);
 }
 
 /* Runs before a violation is reported. Only one thread reports, although the heap's sweep may find
@@ -201,6 +221,19 @@ static int load_state(struct rguard_apply *ap, const struct rguard_backup *b, rg
     return rguard__loading_end(ap);
 }
 
+/* The entry in which damage was found may only have freed or reused the block. A check of the whole
+ * heap between the entries shows which one has written to it. */
+static void check_heap(struct replay *r)
+{
+    const uint64_t began = rguard__clock_ns(CLOCK_THREAD_CPUTIME_ID);
+    r->rep->apply.guard.heap->check_all();
+    const uint64_t took = rguard__clock_ns(CLOCK_THREAD_CPUTIME_ID) - began;
+    const uint64_t left =
+        r->bundle.info.last_index > r->index ? r->bundle.info.last_index - r->index : 0;
+    r->intact = r->index;
+    r->next_check = r->index + 1 + left * took / CHECKS_NS;
+}
+
 static int take_state(void *replay, const struct rguard_backup *b, rguard_stream *in)
 {
     struct replay *r = replay;
@@ -232,6 +265,12 @@ static int take_state(void *replay, const struct rguard_backup *b, rguard_stream
         rguard__commit(ap, r->index, b->info.snapshot_term);
     }
     rguard__replay_remove(r->scratch); /* Nothing can be cleaned up after the fault. */
+    if (ap->guard.heap != NULL && is_found_later(&b->record.v)) {
+        rguard__replay_say(
+            "an earlier entry may have done that damage, so the heap is checked between the "
+            "entries");
+        check_heap(r);
+    }
     return 0;
 }
 
@@ -250,6 +289,7 @@ static int take_entry(void *replay, const struct rguard_wal_record *e)
         rguard__skip_entry(ap, c); /* The session of its client has to remember that. */
     }
     if (e->type != RAFT_COMMAND) {
+        r->intact += r->intact + 1 == e->index;
         return 0;
     }
     RGUARD_FP_CONTEXT(RGUARD_FP_KEY_INDEX, e->index);
@@ -261,7 +301,10 @@ static int take_entry(void *replay, const struct rguard_wal_record *e)
     if (rv != 0) {
         char what[128];
         rguard__bundle_cause(&(struct rguard_bundle_record){.error = rv}, what, sizeof what);
-        fault_came(r, what);
+        fault_came(r, what, r->index);
+    }
+    if (r->next_check != 0 && e->index >= r->next_check) {
+        check_heap(r);
     }
     r->applying = false;
     return 0;
