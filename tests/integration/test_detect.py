@@ -1,7 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
 """The guarded heap under a replica, on a slice of `make detect`: the census, and bugs in std::map and SQLite."""
+import csv
 import sys
 import unittest
+from collections import Counter
 from functools import partial
 
 from cluster import BIN, TREE
@@ -38,6 +40,9 @@ class Census(unittest.TestCase):
 
     def test_the_weights_are_those_of_the_census(self):
         self.assertEqual([sum(shape.weight for shape in shapes) for shapes in (SHAPES, MISUSES)], [68, 40])
+        with open(TREE / "tests/system/engines/real_bugs.tsv") as commits:
+            self.assertEqual(Counter(row["shape"] for row in csv.DictReader(commits, delimiter="\t")),
+                             {shape.name: shape.weight for shape in SHAPES if shape is not NO_BUG})
 
     def test_no_shape_fares_worse_than_on_glibc(self):
         self.assertEqual(worse_than_glibc(self.verdicts, "ours"), [])

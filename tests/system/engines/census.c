@@ -3,7 +3,8 @@
  * amid ordinary traffic. census.py describes the shapes, and starts this in an empty directory.
  *
  * The work comes in rounds. A round is one apply, one read, or one turn of a background thread.
- * After the warm-up, each round ends with an execution of the shape on a new record, the victim.
+ * The warm-up fills the store with records that stay, by the call path of the traffic. After it, each
+ * round ends with an execution of the shape on a new record, the victim.
  * A shape that needs an old block has a second part, which runs at the end of the next round.
  *
  * Each execution and each wrong value is announced on standard error, among the reports.
@@ -21,10 +22,12 @@
 #include <unistd.h>
 
 /* A step of the traffic allocates two blocks, which then live for LIVE steps. The warm-up has
- * WARM_UP rounds of about LONG steps. Later rounds have SHORT, unless a victim has to grow old. */
-enum { LIVE = 256, WARM_UP = 150, LONG = 100, SHORT = 10 };
-/* These are the lengths of a record's text at the busy site and at the rare one. */
-enum { BUSY_TEXT = 32, RARE_TEXT = 48 };
+ * WARM_UP rounds of about LONG steps, of which the first FILLING also store records. Later rounds
+ * have SHORT steps, unless a victim has to grow old. */
+enum { LIVE = 256, WARM_UP = 150, FILLING = 100, LONG = 100, SHORT = 10 };
+/* A record's text has at most so many bytes at the busy site and at the rare one, and is one of the
+ * LENGTHS up to that. So blocks end at every offset from their alignment. */
+enum { BUSY_TEXT = 40, RARE_TEXT = 72, LENGTHS = 16 };
 
 struct record
 {
@@ -290,7 +293,7 @@ static const struct shape
 /* ---- the rounds ------------------------------------------------------------------------------ */
 
 static bool rare, in_apply;
-static unsigned rounds;
+static unsigned rounds, records, seed;
 static atomic_uint rounds_done;
 
 /* Allocates a record and passes it to @use. The traffic and the busy site share this call path. */
@@ -323,7 +326,16 @@ static void next_execution(uint64_t index)
     if (shape->second != NULL && victim != NULL) {
         shape->second(victim);
     }
+    length = (rare ? RARE_TEXT : BUSY_TEXT) - (size_t)rand_r(&seed) % LENGTHS;
     snprintf(value, sizeof value, "%0*u", (int)length, (unsigned)rounds_done);
+}
+
+/* Keeps @r for good. */
+static void store(struct record *r)
+{
+    static struct record *stored;
+    r->links[0] = stored;
+    stored = r;
 }
 
 /* Runs the next round. @index is that of its entry, or 0. The number of steps varies, so that an
@@ -331,17 +343,21 @@ static void next_execution(uint64_t index)
 static void run_round(uint64_t index)
 {
     static const char ordinary[BUSY_TEXT] = "an ordinary value";
-    static unsigned seed;
     const bool warm = rounds_done >= WARM_UP;
     const int steps = (!warm || shape->second != NULL ? LONG : SHORT) + rand_r(&seed) % 8;
-    for (int i = 0; i < steps + warm; i++) {
+    const int lasting = rounds_done < FILLING ? (int)((records + rounds_done) / FILLING) : 0;
+    for (int i = -lasting; i < steps + warm; i++) {
         const bool guilty = i == steps;
         if (guilty) {
             next_execution(index);
         }
         /* One call serves both, so that no depth of stack tells a busy site's victim apart. */
-        (guilty && rare ? rare_step : step)(guilty ? begin_shape : keep, guilty ? value : ordinary,
-                                            guilty ? length : BUSY_TEXT);
+        (guilty && rare ? rare_step : step)(
+            guilty  ? begin_shape
+            : i < 0 ? store
+                    : keep,
+            guilty ? value : ordinary,
+            guilty ? length : BUSY_TEXT - (size_t)rand_r(&seed) % LENGTHS);
     }
     rounds_done++;
 }
@@ -371,16 +387,16 @@ static void *background(void *user)
 
 int main(int argc, char **argv)
 {
-    for (size_t i = 0; argc == 6 && i < sizeof shapes / sizeof shapes[0]; i++) {
+    for (size_t i = 0; argc == 7 && i < sizeof shapes / sizeof shapes[0]; i++) {
         shape = strcmp(shapes[i].name, argv[2]) == 0 ? &shapes[i] : shape;
     }
     if (shape == NULL) {
-        errx(64, "usage: census ADDRESS SHAPE apply|read|background rare|busy EXECUTIONS");
+        errx(64, "usage: census ADDRESS SHAPE apply|read|background rare|busy EXECUTIONS RECORDS");
     }
     const bool in_read = strcmp(argv[3], "read") == 0;
     in_apply = strcmp(argv[3], "apply") == 0;
     rare = strcmp(argv[4], "rare") == 0;
-    length = rare ? RARE_TEXT : BUSY_TEXT;
+    records = (unsigned)atoi(argv[6]);
     rounds = WARM_UP + (unsigned)atoi(argv[5]) + (shape->second != NULL);
     file = memfd_create("census", 0);
     must(file >= 0 ? 0 : -errno, "memfd_create");

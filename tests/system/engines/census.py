@@ -10,6 +10,8 @@ from matrix import REPORT, Broken, start
 
 PLACES = ("apply", "read", "background")
 SITES = ("rare", "busy")
+# The store holds this many lasting records, unless a trial says otherwise.
+RECORDS = 10_000
 
 
 @dataclass(frozen=True)
@@ -22,7 +24,7 @@ class Shape:
     title: str
 
 
-# The weights are from 68 fix commits of Redis, RocksDB, memcached, dqlite and libraft, and are model-labelled.
+# The weights are from the 68 fix commits in real_bugs.tsv, and are model-labelled.
 NO_BUG = Shape("no_bug", 0, "none", True, "no bug")
 SHAPES = (
     Shape("late_pointer", 9, "use after free", True, "follows a pointer in a block freed long ago"),
@@ -58,6 +60,7 @@ class Trial:
     place: str
     site: str
     executions: int
+    records: int = RECORDS
 
 
 @dataclass(frozen=True)
@@ -77,7 +80,8 @@ class Verdict:
 
 
 def judge(build: Path, trial: Trial, allocator: str) -> Verdict:
-    _, end, said = start(build, "census", (trial.shape.name, trial.place, trial.site, trial.executions), allocator)
+    words = trial.shape.name, trial.place, trial.site, trial.executions, trial.records
+    _, end, said = start(build, "census", words, allocator)
     report = REPORT.search(said)
     begun = re.findall(r"execution (\d+) at (\d+)", said[:report.start()] if report else said)
     if not begun:

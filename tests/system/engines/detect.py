@@ -13,12 +13,13 @@ from collections.abc import Iterable
 from functools import partial
 from pathlib import Path
 
-from census import MISUSES, NO_BUG, PLACES, SHAPES, SITES, Trial, Verdict, judge, reported, worse_than_glibc
+from census import MISUSES, NO_BUG, PLACES, RECORDS, SHAPES, SITES, Trial, Verdict, judge, reported, worse_than_glibc
 from matrix import AGES, ALLOCATORS, BUGS, CONTROL, ENGINES, LENGTHS, REPORT, Broken, Case, Result, run, run_all
 
 CENSUS_NOTE = """\
-Each shape runs up to {:,} times in an apply, in a read and on a background thread. *Right* and *wrong* describe the
-values that the program got. *Reported* means that the allocator named a memory error, which a plain crash does not.
+Each shape runs up to {:,} times in an apply, in a read and on a background thread, in a store of {:,} lasting
+records. The heap was tuned on these shapes. *Right* and *wrong* describe the values that the program got.
+*Reported* means that the allocator named a memory error, which a plain crash does not.
 The process goes on unless the cell says *stops* or *crashes*. At a *rare* site the block is allocated on the bug's own
 call path. At a *busy* site it has the call path and the length of the ordinary traffic. A shape counts in proportion to
 the places where it was reported. It fares worse than on glibc if it gets a wrong value, or is stopped for a read, where
@@ -68,7 +69,7 @@ def census_tables(verdicts: list[Verdict], allocators: list[str]) -> str:
         worse = ({v.trial.shape for v in worse_than_glibc(verdicts, a)} for a in allocators)
         sums.append(["worse than on glibc in some run", *(str(sum(s.weight for s in some)) for some in worse)])
     return "\n\n".join([markdown(["the bug", "real bugs"], allocators, rows), markdown(["real bugs"], allocators, sums),
-                        CENSUS_NOTE.format(verdicts[0].trial.executions)])
+                        CENSUS_NOTE.format(verdicts[0].trial.executions, verdicts[0].trial.records)])
 
 
 def planted_table(results: list[Result], allocators: list[str]) -> str:
@@ -101,6 +102,7 @@ def arguments() -> argparse.Namespace:
     names = [shape.name for shape in SHAPES if shape is not NO_BUG]
     parser.add_argument("--shapes", nargs="*", choices=names, default=names, help="with none, the census is left out")
     parser.add_argument("--executions", type=int, default=1000, help="of a shape in one process")
+    parser.add_argument("--records", type=int, default=RECORDS, help="that the store holds before a shape runs")
     parser.add_argument("--engines", nargs="*", choices=ENGINES, default=list(ENGINES),
                         help="with none, the planted bugs are left out")
     parser.add_argument("--lengths", nargs="+", type=int, choices=LENGTHS, default=LENGTHS)
@@ -109,6 +111,8 @@ def arguments() -> argparse.Namespace:
     args = parser.parse_args()
     if min(args.jobs, args.executions) < 1:
         parser.error("--jobs and --executions are at least 1")
+    if not 0 <= args.records <= 10**8:
+        parser.error("--records is from 0 to 100,000,000")
     if not any(args.bugs in bug.name for bug in BUGS):
         parser.error(f"no bug has '{args.bugs}' in its name")
     return args
@@ -117,7 +121,8 @@ def arguments() -> argparse.Namespace:
 def main() -> str | None:
     args = arguments()
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
-    trials = [Trial(shape, place, site, args.executions) for shape in SHAPES for place in PLACES for site in SITES
+    trials = [Trial(shape, place, site, args.executions, args.records)
+              for shape in SHAPES for place in PLACES for site in SITES
               if shape.name in args.shapes or (args.shapes and shape is NO_BUG)]
     cases = [Case(bug, engine, age, length) for bug in BUGS if args.bugs in bug.name or bug is CONTROL
              for engine in args.engines for age in AGES for length in args.lengths]
