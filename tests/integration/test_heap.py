@@ -177,8 +177,8 @@ class Reads(Probe):
             self.passes(f"malloc={length} free kept=0 begin malloc={length} free end kept={length - 1} check-all")
 
     def test_under_a_replica_many_freed_blocks_keep_theirs_for_a_while(self):
-        self.passes("attach await-sweeps=1 mass-free=400000 " + "".join(f"begin end await-sweeps={n} " for n in range(2, 6))
-                    + "resident=20")
+        applies = " ".join(f"begin end await-sweeps={n}" for n in range(2, 6))
+        self.passes(f"attach await-sweeps=1 mass-free=400000 {applies} resident=20")
 
     def test_a_read_of_a_guard_is_reported_and_goes_on(self):
         for force in "", "no-madv-guard":

@@ -169,7 +169,7 @@ enum rguard_next_step rguard__tolerate(rguard_replica *rep, struct rguard_failur
                                        const struct rguard__crash *crash)
 {
     RGUARD_ASSERT(f->tolerates == rguard__tolerates(rep) && !f->cannot_mitigate);
-    /* Most blocks know only their site. If the replay meets the bug again, it is to show the callers. */
+    /* Most blocks know too few callers for a scope. If the replay meets the bug again, it is to show all. */
     if (crash != NULL && crash->diagnosis.in_heap && heap_of(rep) != NULL) {
         heap_of(rep)->record_callers(crash->diagnosis.site, crash->diagnosis.len);
         rep->tolerance.records_until = UINT64_MAX;

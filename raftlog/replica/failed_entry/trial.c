@@ -99,7 +99,7 @@ static void end(rguard_replica *rep)
 }
 
 /* Ends the trial, and adds a mitigation against the error of @w to the table, for the entry @index.
- * Most blocks of the heap know only their site, but padding that was hit here knows its callers. */
+ * Most blocks of the heap know too few callers for a scope, but padding that was hit here knows all. */
 static void keep(rguard_replica *rep, const struct rguard_warning *w, uint64_t index)
 {
     struct rguard__crash crash;
