@@ -11,7 +11,7 @@ $(HEAP_OBJ): override CFLAGS += -fno-builtin -U_FORTIFY_SOURCE -Wp,-U_FORTIFY_SO
 # Both libraries are made from one object, which has a private copy of what the heap uses of guard. A program that
 # takes any function from the archive thus gets them all.
 $(B)/obj/heap.o: $(HEAP_OBJ) $(B)/obj/guard.a
-	$(call say,ld,$@) $(CC) -r -nostdlib $^ -o $@.tmp
+	$(call say,ld,$@) $(CC) -r -nostdlib $(FINISH_LTO) $^ -o $@.tmp
 	$(OBJCOPY) --localize-hidden --wildcard --localize-symbol='!rguard_heap_interface' \
 	    --localize-symbol='!rguard_heap_checks' --localize-symbol='rguard_*' $@.tmp $@
 	@rm $@.tmp
