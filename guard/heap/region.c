@@ -10,6 +10,7 @@
 #include "guard/heap/heap.h"
 
 #include <dlfcn.h>
+#include <gnu/libc-version.h>
 #include <sys/auxv.h>
 #include <sys/mman.h>
 #include <sys/resource.h>
@@ -144,7 +145,7 @@ bool rguard__is_in_libc(uintptr_t address)
 {
     struct dl_find_object it, libc;
     return _dl_find_object((void *)address, &it) == 0 &&
-           _dl_find_object((void *)(uintptr_t)rguard__libc_move, &libc) == 0 &&
+           _dl_find_object((void *)(uintptr_t)gnu_get_libc_version, &libc) == 0 &&
            (it.dlfo_link_map == libc.dlfo_link_map ||
             (uintptr_t)it.dlfo_map_start == getauxval(AT_BASE));
 }
