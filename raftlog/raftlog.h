@@ -23,7 +23,7 @@
  * which rguard_strerror() explains. Where it takes @errmsg, that may be NULL; otherwise it gets the
  * reason for an error, in at most @errmsg_cap bytes.
  *
- * On the guarded heap (-lrguard-heap) an engine declares nothing: see examples/leaders.c.
+ * On the guarded heap (raftguard-heap) an engine declares nothing: see examples/leaders.c.
  *
  * With arenas, DECLARE EVERY WRITE to them with rguard_touch(), before it. Forgetting that is the
  * commonest mistake, and nothing shows it until a rollback or the scrubber does. So run your tests
