@@ -33,8 +33,8 @@ def program(link: str) -> Path:
     return out
 
 
-class Exit(ClusterTest):
-    def setUp(self):
+class Exit(ClusterTest):  # type: ignore[misc]
+    def setUp(self) -> None:
         super().setUp()
         Path("key").write_text(os.urandom(32).hex() + "\n")
         self.addresses = [f"127.0.0.1:{free_port()}"]
@@ -55,12 +55,12 @@ class Exit(ClusterTest):
             self.assertEqual("fatal fault" in done.stderr, faults, done.stderr)
             self.assertEqual([file for name in ("crash", "applying", "poison*") for file in Path("1").rglob(name)], [])
 
-    def test_a_return_from_main(self):
+    def test_a_return_from_main(self) -> None:
         for link in LINKS:
             for words in "", "local watch restart", "local key close":
                 self.exits(words, *["closed"] * ("close" in words), link=link)
 
-    def test_a_member_of_a_cluster_with_a_key(self):
+    def test_a_member_of_a_cluster_with_a_key(self) -> None:
         self.addresses += [f"127.0.0.1:{free_port()}" for _ in range(2)]
         for node in self.enterContext(Cluster(Node(id, f"{id}.log") for id in (2, 3))).nodes:
             Path(str(node.id)).mkdir()
@@ -69,38 +69,38 @@ class Exit(ClusterTest):
         self.exits("key watch local thread", fresh=False)
         self.exits("key goodbye close", "goodbye: applied", "closed", fresh=False)
 
-    def test_another_thread_or_a_signal_handler_exits(self):
+    def test_another_thread_or_a_signal_handler_exits(self) -> None:
         for words in "thread", "thread local", "signal":
             self.exits(words)
 
-    def test_a_callback_exits(self):
+    def test_a_callback_exits(self) -> None:
         for where in "apply", "copy", "view_open":
             self.exits(f"{where} wait local goodbye close", "goodbye: not applied", "closed")
         for link in "heap", "static":
             self.exits("worker wait", link=link)
         self.exits("replica apply wait")
 
-    def test_a_handler_still_submits_and_a_destructor_closes(self):
+    def test_a_handler_still_submits_and_a_destructor_closes(self) -> None:
         self.exits("goodbye close", "goodbye: applied", "closed")
         self.assertIn("goodbyes: 2\n", self.call("show").stdout)
 
-    def test_a_forked_child_exits(self):
+    def test_a_forked_child_exits(self) -> None:
         self.exits("fork goodbye close watch", "flushed", "goodbye: not applied", "closed", "child: 7",
                    "goodbye: applied", "closed")
 
-    def test_a_loop_on_a_thread_of_the_program(self):
+    def test_a_loop_on_a_thread_of_the_program(self) -> None:
         for words in "replica key", "replica local thread", "replica host", "replica host idle", "shared":
             self.exits(words)
         for words in "replica close key watch", "replica host close", "shared close":
             self.exits(words, "closed")
 
-    def test_an_engine_that_does_not_come_to_rest(self):
+    def test_an_engine_that_does_not_come_to_rest(self) -> None:
         """It is stuck, or returns or faults only when its state is being destroyed."""
         for how in "stuck", "late", "faults":
             self.exits(f"apply {how} goodbye close", "goodbye: not applied", "closed", faults=how == "faults")
             self.exits(f"worker {how}", faults=how == "faults")
 
-    def test_a_destructor_waits_for_a_loop_that_has_faulted(self):
+    def test_a_destructor_waits_for_a_loop_that_has_faulted(self) -> None:
         done = self.call("replica apply faults close")
         self.assertEqual((done.returncode, done.stdout), (STATUS, "main begins\n"), done.stderr)
         self.assertRegex(done.stderr, r"fatal fault .*, during exit\(\)")

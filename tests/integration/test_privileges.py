@@ -6,6 +6,7 @@ import shutil
 import struct
 import subprocess
 import unittest
+from collections.abc import Callable
 from pathlib import Path
 
 from cluster import PATIENCE, PLAIN_BIN, ClusterTest, free_port, needs
@@ -22,8 +23,8 @@ HARMFUL = {"RGUARD_HEAP": "unknown", "RGUARD_WAL_BACKEND": "unknown", "RGUARD_ON
            "RGUARD_REPLAY": "missing", "RGUARD_BUNDLE_MIB": "many"}
 
 
-class Privileges(ClusterTest):
-    def setUp(self):
+class Privileges(ClusterTest):  # type: ignore[misc]
+    def setUp(self) -> None:
         super().setUp()
         if os.statvfs(".").f_flag & os.ST_NOSUID or "NoNewPrivs:\t1" in Path("/proc/self/status").read_text():
             self.skipTest("needs set-user-ID programs to work")
@@ -49,13 +50,13 @@ class Privileges(ClusterTest):
                 self.skipTest("needs file capabilities")
         self.address = f"127.0.0.1:{free_port()}"
 
-    def call(self, *words: str, env: dict[str, str] = {}, before=None) -> tuple[int, str]:
+    def call(self, *words: str, env: dict[str, str] = {}, before: Callable[[], None] | None = None) -> tuple[int, str]:
         done = subprocess.run(["./program", self.address, *words], env=env, user=CALLER, group=CALLER, text=True,
                               extra_groups=[CALLER], stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
                               timeout=2 * PATIENCE, preexec_fn=before, close_fds=False)
         return done.returncode, done.stdout
 
-    def test_the_variables_are_ignored_aloud(self):
+    def test_the_variables_are_ignored_aloud(self) -> None:
         for name, value in HARMFUL.items():
             self.install("plain")
             self.assertRegex(self.call(env={name: value})[1], f"{name}|{value}")
@@ -68,9 +69,9 @@ class Privileges(ClusterTest):
             self.assertCountEqual(about_variables, [f"{name} is ignored, because the program has raised privileges"
                                                     for name in [*HARMFUL, "RGUARD_FAILPOINTS", "RGUARD_FORCE"]])
 
-    def test_a_history_from_the_caller_is_not_read(self):
+    def test_a_history_from_the_caller_is_not_read(self) -> None:
         """The history that is made here only gives the process another name. It lists no child or descriptor."""
-        def leave_history():
+        def leave_history() -> None:
             record = struct.pack("16si16s", b"process 1", os.getpid(), b"from-the-caller").ljust(4408, b"\0")
             os.write(os.memfd_create("raftguard-history", 0), record + 4096 * b"\xff")
         for kind in "plain", *KINDS:
@@ -79,11 +80,11 @@ class Privileges(ClusterTest):
             self.assertEqual(code, 0, said)
             self.assertIn("name: from-the-caller" if kind == "plain" else "name: program", said)
 
-    def test_a_fault_restarts_the_program_as_its_caller_started_it(self):
-        for kind, words in *((kind, []) for kind in KINDS), ("setuid root", ["root"]):
+    def test_a_fault_restarts_the_program_as_its_caller_started_it(self) -> None:
+        for kind, words in [(kind, "") for kind in KINDS] + [("setuid root", "root")]:
             self.install(kind)
             Path("bugs/one").touch()
-            code, said = self.call(*words, env=HARMFUL)
+            code, said = self.call(*words.split(), env=HARMFUL)
             self.assertEqual(code, 0, said)
             self.assertEqual(re.findall("privileged: .*", said), 2 * [f"privileged: 1, real user: {CALLER}"], said)
             self.assertIn("restarts: 1" if "setuid" in kind else "restarts: 0", said)
