@@ -7,18 +7,16 @@
 #include <pthread.h>
 
 static pthread_mutex_t mutex = PTHREAD_MUTEX_INITIALIZER;
-static LIST_HEAD(, rguard_exit) replicas;
+static LIST_HEAD(rguard_exits, rguard_exit) replicas;
 
 /* The exiting thread may be in a signal handler, and hold the mutex itself. */
 static bool are_at_rest(bool is_last)
 {
     bool are = true;
-    struct rguard_exit *e;
     if (pthread_mutex_trylock(&mutex) != 0) {
         return false;
     }
-    LIST_FOREACH(e, &replicas, link)
-    {
+    for (struct rguard_exit *e = LIST_FIRST(&replicas); e != NULL; e = LIST_NEXT(e, link)) {
         are &= e->hold != NULL ? e->hold(e->user, is_last) : e->tid == rguard__tid();
     }
     pthread_mutex_unlock(&mutex);
@@ -36,10 +34,8 @@ static void bring_to_rest(void)
 /* The child of a fork has none of its parent's loops. */
 static void forget_all(void)
 {
-    struct rguard_exit *e;
     if (pthread_mutex_trylock(&mutex) == 0) {
-        LIST_FOREACH(e, &replicas, link)
-        {
+        for (struct rguard_exit *e = LIST_FIRST(&replicas); e != NULL; e = LIST_NEXT(e, link)) {
             e->is_listed = false;
         }
     }
