@@ -90,8 +90,8 @@ class Languages(ClusterTest):
         self.assertGreater(len(facts), 50)
         prints = "".join(f'println!("static_assert({c} == {{}});", {rust});' for c, rust in facts.items())
         Path("facts.rs").write_text(f"{source} fn main() {{ {prints} }}")
-        self.shell(f"rustc --edition 2021 facts.rs && ./facts >facts.cpp && g++ {CXXFLAGS} -fsyntax-only "
-                   "-include cerrno -include raftguard/raftlog.h facts.cpp")
+        self.shell(f"rustc --edition 2021 facts.rs -L{LIB} -lrguard-heap && {RUN} ./facts >facts.cpp && "
+                   f"g++ {CXXFLAGS} -fsyntax-only -include cerrno -include raftguard/raftlog.h facts.cpp")
 
     def test_the_cpp_example_of_0_3_still_builds_and_runs(self):
         self.shell(f"g++ {CXXFLAGS} {release('0.3')}/src/examples/cpp/map.cpp -o map -L{LIB} -lraftguard -luv")

@@ -64,8 +64,9 @@ struct outcome_unknown : std::system_error
 /* A service is one member of a cluster, with its engine and a thread that runs both. Its destructor
  * hands leadership over, and makes every future ready. */
 template <class Engine>
-class service {
-   public:
+class service
+{
+  public:
     using result = std::decay_t<decltype(std::declval<Engine &>().apply(std::string_view()))>;
     using answer = std::decay_t<decltype(std::declval<const Engine &>().query(std::string_view()))>;
     static constexpr std::chrono::milliseconds default_timeout{10000};
@@ -138,7 +139,7 @@ class service {
         return handle;
     }
 
-   private:
+  private:
     template <class Value>
     struct request
     {
