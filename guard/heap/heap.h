@@ -33,7 +33,8 @@
  *     guarded.[ch]            blocks with a guard page, and their quarantine
  *     signals.c               the handler of SIGSEGV, which runs before the program's own
  *     violation.[ch]          what a finding means, and whether the process ends
- *     shadow.[ch], checked.c  the shadow for compiled-in checks (checks/), and the checks that fail
+ *     shadow.[ch], checks/    the shadow that compiled-in checks read; their flags and their library
+ *     checked.c, loads.c      the checks that fail, and the stores that a bad load may hide
  *     survived.c              the findings after which the program has gone on
  *     noted.c, usage.c        the blocks that an apply has handled; the memory in use
  *     region.[ch]             address space, size classes and the table of callers

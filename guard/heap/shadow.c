@@ -25,30 +25,16 @@
 bool rguard__has_shadow;
 
 /* This may run before the heap is set up, when it does not know the size of a page. */
-static bool make_writable(const uint8_t *p, size_t len)
+bool rguard__shadow_make_writable(const uint8_t *p, size_t len)
 {
     const uintptr_t from = (uintptr_t)RGUARD__SHADOW(p) & ~((uintptr_t)getpagesize() - 1);
     return len == 0 || mprotect((void *)from, (uintptr_t)RGUARD__SHADOW(p + len) - from,
                                 PROT_READ | PROT_WRITE) == 0;
 }
 
-/* The locks keep both regions from growing meanwhile. */
-bool rguard__shadow_begin(void)
-{
-    const struct rguard__region *slabs = &rguard__slab_region, *spans = &rguard__guarded_region;
-    rguard__guarded_lock_all(true);
-    rguard__slabs_lock_all(true);
-    const bool opened = (slabs->base == NULL || make_writable(slabs->base, slabs->mapped)) &&
-                        (spans->base == NULL || make_writable(spans->base, spans->mapped));
-    RGUARD__STORE(rguard__has_shadow, opened);
-    rguard__slabs_lock_all(false);
-    rguard__guarded_lock_all(false);
-    return opened;
-}
-
 bool rguard__shadow_open(const uint8_t *p, size_t len)
 {
-    return !RGUARD__LOAD(rguard__has_shadow) || make_writable(p, len);
+    return !RGUARD__LOAD(rguard__has_shadow) || rguard__shadow_make_writable(p, len);
 }
 
 /* Sets the @n bytes of the shadow at @at to @byte. The last store may overlap the one before. */

@@ -3,7 +3,7 @@
 #define RGUARD_GUARD_HEAP_SHADOW_H
 
 /* The heap's side of the compiled-in checks: the shadow that they read (shadow.c), and what follows
- * when one fails (checked.c). checks/runtime.h describes the shadow. */
+ * when one fails (checked.c, loads.c). checks/runtime.h describes the shadow. */
 #include "guard/heap/checks/runtime.h"
 #include "guard/heap/guarded.h"
 
@@ -14,10 +14,9 @@
 /* True from the moment at which the process loads checked code. Until then it has no shadow. */
 extern bool rguard__has_shadow;
 
-/* Implements rguard__heap_checks.begin(). */
-bool rguard__shadow_begin(void);
-/* Makes the shadow of @len more bytes of a region writable, if there is one. Returns false without
- * memory. The caller holds the lock of the region's user. */
+/* These make the shadow of @len bytes of a region writable, the second only if the process has one.
+ * They return false without memory. The caller holds the lock of the region's user. */
+bool rguard__shadow_make_writable(const uint8_t *p, size_t len);
 bool rguard__shadow_open(const uint8_t *p, size_t len);
 
 /* Works as rguard__shadow_slot(), in a process that has a shadow. */
@@ -46,11 +45,25 @@ void rguard__shadow_clear(const uint8_t *from, const uint8_t *to, bool release);
 
 /* Verifies the blocks that the last bad loads have touched. */
 void rguard__checked_verify(void);
+
+/* ---- loads.c --------------------------------------------------------------------------------- */
+
+/* So many bad loads are remembered. */
+#define RGUARD__LOADS 16u
+/* A vector register has at most this many bytes. */
+#define RGUARD__VECTOR_BYTES 64u
+
+/* Remembers that the code at @caller reads @len bytes at @p, and has a running apply verify that block. */
+void rguard__loads_add(const uint8_t *p, size_t len, uintptr_t caller);
+/* Returns the address of the remembered load number @i if it lies in a slot or a span, or else NULL. */
+const uint8_t *rguard__loads_address(unsigned i);
+/* Call this at each bad load. Returns a byte that has changed since this thread's last one read it, or NULL. */
+const uint8_t *rguard__loads_last_change(void);
 /* The damage @v was found by a check of the heap. If it lies where a bad load has just read, this makes
  * @v name that code, and returns true. */
-bool rguard__checked_blame(struct rguard_violation *v);
+bool rguard__loads_blame(struct rguard_violation *v);
 /* Returns true if the check before a call has reported this thread's read of @len bytes at @p. */
-bool rguard__checked_has_reported(const void *p, size_t len);
+bool rguard__loads_has_reported(const void *p, size_t len);
 
 #pragma GCC visibility pop
 

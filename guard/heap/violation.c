@@ -91,7 +91,7 @@ size_t rguard__heap_bad_read(const void *p, size_t len, const char *what, uintpt
     if (!may_go_on(&v, b) || (b.span != NULL && !rguard__guarded_open(rguard__span_at(p)))) {
         die(&v);
     }
-    if (!rguard__checked_has_reported(p, len)) {
+    if (!rguard__loads_has_reported(p, len)) {
         rguard__survived_add(&v);
     }
     errno = saved_errno;
@@ -449,7 +449,7 @@ static void die(struct rguard_violation *v)
     const bool swept = rguard__heap_sweeping &&
                        !rguard__apply_has_handled((uint8_t *)(uintptr_t)v->address - v->offset);
     rguard__heap_sweeping = false;
-    const uintptr_t fp = rguard__checked_blame(v) || fatal == NULL ? 0 : frame_of(v->pc);
+    const uintptr_t fp = rguard__loads_blame(v) || fatal == NULL ? 0 : frame_of(v->pc);
     if (fatal != NULL) {
         fatal(v, fp, swept);
     }
