@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Runs bugs in real replicas under five allocators: the shapes of real engines' bugs, and then planted accesses.
+"""Runs bugs in real replicas under six allocators: the shapes of real engines' bugs, and then planted accesses.
 
 It writes table.md, census.json and detect.json. A missed goal is printed, and is no error. The exit code is 1 if a run
 without a bug goes wrong, or if a run fails before its bug.

@@ -20,6 +20,7 @@ runs() {
         case $part in
             guard) prints "$balance" "$program" ;;
             heap) prints '*raftguard: *write just past the end of a block of 3 bytes*' "$program" Ada ;;
+            checks) prints '*raftguard: *load: read just past the end of a block of 2 bytes*' "$program" ;;
             fp) prints "$saves" "$program" ;;
             wal)
                 mkdir "$1/log"
@@ -65,6 +66,12 @@ alone() {
             runs "$work/pc-$part" "$name"
             runs "$work/cmake-$name" "$name"
         done
+        if [[ $part == guard ]]; then
+            cc -c "$here/parts/checked.c" $(pkg-config --cflags raftguard-checks) -o "$work/checked.o"
+            cc "$work/checked.o" $(pkg-config --libs raftguard-checks) -o "$work/pc-guard/checks"
+            runs "$work/pc-guard" checks
+            runs "$work/cmake-heap" checks
+        fi
         prints '*only parts of raftguard are installed*' project "$work/whole-$part"
         prints '*there is no raftguard::static*' project "$work/static-$part" -DPARTS=static
         "${make[@]}" uninstall "${places[@]}"
@@ -72,7 +79,7 @@ alone() {
         echo "ok   $part alone"
     done
     project "$1" -DTREE="$tree" -DPARTS='guard;heap;wal;fp'
-    runs "$1" guard heap wal fp
+    runs "$1" guard heap checks wal fp
     echo 'ok   parts by FetchContent'
 }
 
