@@ -21,13 +21,16 @@ struct client
     /* The queue has @waiting requests. Those from @unstarted on wait for those that are running. */
     struct request *first, *unstarted, *last;
     unsigned waiting;
-    bool ending; /* True once no further request will be read. */
+    bool ending;     /* True once no further request will be read. */
+    bool is_stalled; /* True while the client waits for its turn in a full service. */
+    TAILQ_ENTRY(client) turn;
     uv_write_t write;
     struct buffer sending; /* This is empty unless a write is under way. */
 };
 
 static uv_tcp_t listener;
 static LIST_HEAD(client_list, client) clients;
+static TAILQ_HEAD(client_queue, client) stalled = TAILQ_HEAD_INITIALIZER(stalled);
 
 static void advance(struct client *c);
 
@@ -38,13 +41,38 @@ static void forget(struct request *r)
     free(r);
 }
 
+void server_stall(struct client *c)
+{
+    if (!c->is_stalled) {
+        c->is_stalled = true;
+        TAILQ_INSERT_TAIL(&stalled, c, turn);
+    }
+}
+
+static void end_stall(struct client *c)
+{
+    if (c->is_stalled) {
+        c->is_stalled = false;
+        TAILQ_REMOVE(&stalled, c, turn);
+    }
+}
+
+/* The room that @r leaves in the service goes to the clients that have waited longest. */
 void server_finish(struct request *r)
 {
+    struct client *own = r->client;
     r->is_done = true;
-    if (r->client != NULL) {
-        advance(r->client);
-    } else {
+    if (own == NULL) {
         forget(r);
+    }
+    for (bool has_room = true; has_room && !TAILQ_EMPTY(&stalled);) {
+        struct client *c = TAILQ_FIRST(&stalled);
+        end_stall(c);
+        advance(c);
+        has_room = !c->is_stalled;
+    }
+    if (own != NULL) {
+        advance(own);
     }
 }
 
@@ -70,6 +98,7 @@ static void on_closed(uv_handle_t *tcp)
             forget(r);
         }
     }
+    end_stall(c);
     LIST_REMOVE(c, link);
     clear(&c->parser.words);
     clear(&c->parser.line);

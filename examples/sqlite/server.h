@@ -35,6 +35,8 @@ const char *server_start(void);
 void server_stop(void);
 /* Sends the reply of @r, which was running, in its turn. */
 void server_finish(struct request *r);
+/* Has the next request of @c started again when any other one has finished. */
+void server_stall(struct client *c);
 /* Returns whether @c has closed its connection, or only its sending half. */
 bool server_has_left(struct client *c);
 
@@ -44,8 +46,8 @@ bool server_has_left(struct client *c);
 void request_parse(struct request *r, const struct resp_parser *p);
 /* Gives @r the reply for the error @status of raftguard. */
 void request_fail(struct request *r, int status);
-/* Starts @r, unless it must wait for the client's @running request, which may be NULL, and then
- * returns false. Unless @r is done at once, server_finish() follows. */
+/* Starts @r. Returns false instead if it must wait for room in the service, or for the client's
+ * @running request, which may be NULL. Unless @r is done at once, server_finish() follows. */
 bool request_start(struct request *r, const struct request *running);
 
 #endif

@@ -287,7 +287,8 @@ bool request_start(struct request *r, const struct request *running)
     }
     const int status = r->is_done ? rguard_service_call(service, reply_info, &r->reply)
                                   : rguard_service_call(service, send_request, r);
-    if (status == RGUARD_EBUSY && running != NULL) {
+    if (status == RGUARD_EBUSY) {
+        server_stall(r->client);
         return false;
     }
     if (status != 0) {

@@ -187,6 +187,16 @@ class Alone(ClusterTest):
                                     [f"SET k {n}", f"SET k {n}x", "nonsense", "GET k"]))
         self.assertEqual(replies[3::4], [b"%dx" % n for n in range(500)])
 
+    def test_pipelines_that_overfill_the_service_wait_for_their_turn(self):
+        sockets = [self.enterContext(contextlib.closing(self.node.socket())) for _ in range(30)]
+        for request, reply in (b"SET k v\r\n", b"+OK\r\n"), (b"GET other\r\n", b"$-1\r\n"):
+            with self.node.frozen():
+                for sock in sockets:
+                    sock.sendall(200 * request)
+            for sock in sockets:
+                with sock.makefile("rb") as replies:
+                    self.assertEqual({replies.readline() for _ in range(200)}, {reply})
+
     def test_inline_oversized_and_malformed_requests(self):
         def replies(*pieces):
             with contextlib.closing(self.node.socket()) as sock:
