@@ -7,7 +7,8 @@
  *
  *     who calls exit()                          the handler is registered
  *     the main thread, or one that has opened   by a thread-local destructor, within exit()
- *       a replica or runs its loop
+ *       a replica, runs its loop, or has had
+ *       a request canceled by exit()
  *     any other thread                          at the opening, and after the 1st, 2nd, 4th ...
  *                                               apply, read and tick of each loop
  *
@@ -42,6 +43,23 @@ static RGUARD__PER_THREAD bool has_destructor;
 
 static void await_jobs(void);
 
+/* Ends the process with the status of its first exit(), and writes out what stdio has buffered. */
+static void end_at_once(void)
+{
+    (void)fcloseall();
+    _exit(rguard__exit_status());
+}
+
+/* Another thread may answer a canceled request with an exit() of its own. */
+static void yield_to_first_exit(enum rguard__exit_part part)
+{
+    if (part > RGUARD__PART_CANCELED) {
+        rguard__exit_set_failed();
+    }
+    rguard__exit_stand_by();
+    end_at_once();
+}
+
 static void handle_exit(void *unused, int status)
 {
     (void)unused;
@@ -51,9 +69,8 @@ static void handle_exit(void *unused, int status)
     rguard__repair_exits(); /* A fault that has led to this exit() still counts. */
     const enum rguard__exit_part part = rguard__exit_part();
     if (!rguard__exit_begin(status)) {
-        /* A callback may answer its canceled request with an exit() of its own. */
-        if (rguard__exit_parks_at_fault()) {
-            rguard__exit_park();
+        if (part != RGUARD__PART_EXITS) {
+            yield_to_first_exit(part);
         }
         return;
     }
@@ -95,8 +112,7 @@ static void leave_workers_behind(void)
     }
     await_jobs();
     if (!rguard__exit_can_join_workers()) {
-        (void)fcloseall();
-        _exit(rguard__exit_status());
+        end_at_once();
     }
 }
 
@@ -134,6 +150,14 @@ void rguard__exit_watch(void)
     }
     add_destructor();
     register_handler(NULL);
+}
+
+void rguard__exit_note_canceled(void)
+{
+    if (rguard__exiting() && rguard__exit_part() == RGUARD__PART_NONE) {
+        rguard__exit_take_part(RGUARD__PART_CANCELED);
+        add_destructor();
+    }
 }
 
 void rguard__exit_calls(void (*rest)(void))

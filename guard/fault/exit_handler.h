@@ -13,6 +13,10 @@
 /* Makes the handler act from now on, and run first if the calling thread calls exit(). */
 void rguard__exit_watch(void);
 
+/* Call it when a request of this thread has failed. If exit() has begun, neither a fault nor another
+ * exit() of this thread then changes how the process ends. */
+void rguard__exit_note_canceled(void);
+
 /* Makes the handler call @rest in the phase BEGUN. That function brings the replicas to rest. */
 void rguard__exit_calls(void (*rest)(void));
 

@@ -77,10 +77,16 @@ bool rguard__exit_parks_at_fault(void)
     return rguard__exiting() && part != RGUARD__PART_NONE && part != RGUARD__PART_EXITS;
 }
 
-/* Less than a millisecond of processor time in a second does not count as progress. */
 void rguard__exit_park(void)
 {
     has_failed = true;
+    rguard__exit_stand_by();
+    _exit(exit_status);
+}
+
+/* Less than a millisecond of processor time in a second does not count as progress. */
+void rguard__exit_stand_by(void)
+{
     uint64_t used_ns = 0;
     for (unsigned idle_s = 0; idle_s < STUCK_S && part != RGUARD__PART_EXITS;) {
         struct timespec left = {1, 0};
@@ -90,7 +96,6 @@ void rguard__exit_park(void)
         idle_s = now_ns - used_ns < 1000000u ? idle_s + 1 : 0;
         used_ns = now_ns;
     }
-    _exit(exit_status);
 }
 
 bool rguard__exit_has_failed(void)

@@ -41,6 +41,9 @@ static inline bool rguard__engine_is_dying(void)
 enum rguard__exit_part {
     /* The thread is the program's own, and is left alone. */
     RGUARD__PART_NONE,
+    /* It is the program's own, but exit() has made a request of it fail. It may take that for fatal,
+     * so it is parked at a fault. */
+    RGUARD__PART_CANCELED,
     /* It runs a replica's loop. It is parked at a fault, and in DYING at its next step. */
     RGUARD__PART_LOOP,
     /* It runs a loop only for the requests of the exiting thread, or a job for a loop. It is parked
@@ -77,6 +80,8 @@ bool rguard__exit_parks_at_fault(void);
  * progress for five seconds, it is taken to wait for this one, and the process ends with its status.
  * On the exiting thread itself the process ends at once. */
 __attribute__((noreturn)) void rguard__exit_park(void);
+/* Sleeps as a parked thread does, but returns where that would end the process. */
+void rguard__exit_stand_by(void);
 
 /* Returns true if a thread has met a fault or is parked, so that it is no use waiting for a loop. */
 bool rguard__exit_has_failed(void);

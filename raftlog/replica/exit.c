@@ -4,10 +4,19 @@
 #include "guard/support/support.h"
 #include "raftlog/replica/replica.h"
 
+#include <errno.h>
 #include <pthread.h>
+#include <sys/syscall.h>
+#include <unistd.h>
 
 static pthread_mutex_t mutex = PTHREAD_MUTEX_INITIALIZER;
 static LIST_HEAD(rguard_exits, rguard_exit) replicas;
+
+/* Returns true if the thread @tid cannot be running a loop: it is the caller, or has ended. */
+static bool runs_no_loop(uint32_t tid)
+{
+    return tid == rguard__tid() || (syscall(SYS_tgkill, getpid(), tid, 0) != 0 && errno == ESRCH);
+}
 
 /* The exiting thread may be in a signal handler, and hold the mutex itself. */
 static bool are_at_rest(bool is_last)
@@ -17,7 +26,7 @@ static bool are_at_rest(bool is_last)
         return false;
     }
     for (struct rguard_exit *e = LIST_FIRST(&replicas); e != NULL; e = LIST_NEXT(e, link)) {
-        are &= e->hold != NULL ? e->hold(e->user, is_last) : e->tid == rguard__tid();
+        are &= e->hold != NULL ? e->hold(e->user, is_last) : runs_no_loop(e->tid);
     }
     pthread_mutex_unlock(&mutex);
     return are;

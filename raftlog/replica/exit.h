@@ -2,7 +2,8 @@
 /* When the program calls exit(), its replicas come to rest before its destructors run
  * (guard/violation/exit.h). What that means depends on the thread of a replica's loop:
  *
- *     the exiting thread      nothing, because that loop runs only if the program runs it again
+ *     the exiting thread,     nothing, because that loop runs only if the program runs it again
+ *       or one that has ended
  *     a service's own         the loop is held, and goes on only for a request of the exiting
  *                             thread or to close (service/threads.c)
  *     another of the program  the replica closes at its next tick, while the loop goes on. It stays

@@ -11,6 +11,7 @@
 #include <unistd.h>
 #include <uv.h>
 #include <atomic>
+#include <chrono>
 #include <cstdio>
 #include <cstdlib>
 #include <cstring>
@@ -22,6 +23,9 @@
 namespace {
 
 constexpr int STATUS = 42;
+/* exit() waits this long for a replica that does not come to rest. */
+constexpr std::chrono::seconds WAIT(2);
+std::chrono::steady_clock::time_point began;
 const char *words = "";
 rguard_service *service;
 rguard_replica *replica;
@@ -150,6 +154,13 @@ void keep_submitting()
     for (int rv = 0; rv != RGUARD_ECANCELED; count(rv)) {
         rv = rguard_submit(service, "a", 1, 0, copy, nullptr);
     }
+    /* Many programs take every error for fatal. */
+    if (has("gives_up")) {
+        std::exit(1);
+    }
+    if (has("throws")) {
+        throw RGUARD_ECANCELED;
+    }
 }
 
 void submit_goodbye()
@@ -216,6 +227,10 @@ void on_timer(uv_timer_t *)
 void on_stop(uv_async_t *)
 {
     uv_timer_stop(&timer);
+    if (has("joined")) {
+        uv_stop(&loop);
+        return;
+    }
     rguard_replica_close(replica, [](void *) { uv_stop(&loop); }, nullptr);
 }
 
@@ -295,6 +310,18 @@ int end()
     }
     if (has("thread")) {
         std::thread([] { std::exit(STATUS); }).join();
+    }
+    if (has("overtaken")) {
+        std::thread([] { std::exit(STATUS); }).detach();
+        clients[0]->join();
+        return 1;
+    }
+    if (has("joined")) {
+        uv_async_send(&stop);
+        loop_thread->join();
+        began = std::chrono::steady_clock::now();
+        std::atexit(
+            [] { say(std::chrono::steady_clock::now() - began < WAIT ? "at once" : "late"); });
     }
     if (has("signal")) {
         signal(SIGALRM, [](int) { std::exit(STATUS); });

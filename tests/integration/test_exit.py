@@ -73,6 +73,14 @@ class Exit(ClusterTest):  # type: ignore[misc]
         for words in "thread", "thread local", "signal":
             self.exits(words)
 
+    def test_a_thread_that_cannot_bear_its_canceled_request_leaves_the_status_alone(self) -> None:
+        for words in "gives_up", "shared gives_up", "overtaken", "gives_up close":
+            self.exits(words)
+        self.exits("throws", faults=True)
+
+    def test_a_loop_whose_thread_has_ended_is_not_waited_for(self) -> None:
+        self.exits("replica joined", "at once")
+
     def test_a_callback_exits(self) -> None:
         for where in "apply", "copy", "view_open":
             self.exits(f"{where} wait local goodbye close", "goodbye: not applied", "closed")

@@ -300,6 +300,7 @@ static int request(rguard_service *svc, const void *data, size_t len, uint32_t t
     }
     const bool at_exit = svc->has_thread && rguard__exiting();
     if (at_exit && (is_gone(svc) || rguard__exit_part() != RGUARD__PART_EXITS)) {
+        rguard__exit_note_canceled();
         return RGUARD_ECANCELED;
     }
     if (at_exit) {
@@ -325,6 +326,9 @@ static int request(rguard_service *svc, const void *data, size_t len, uint32_t t
     }
     if (rv == 0 && order.blocks) {
         rv = await(j);
+    }
+    if (rv != 0) {
+        rguard__exit_note_canceled();
     }
     release(j);
     return rv;
