@@ -15,7 +15,7 @@ LAYERS = "guard", "failpoints", "wal", "raftlog"
 # These are the parts of each folder, from the bottom up. Parts joined by | lie side by side, and do not know each
 # other. "." stands for the folder's own files, and "*" for each subfolder. A part without a row here is a module.
 ORDER = {
-    ".": "guard failpoints wal raftlog examples|asan-ci tests",
+    ".": "guard failpoints wal raftlog examples|asan-ci|deploy tests",
     "guard": ". support violation memory window fault heap|tool",
     "guard/heap": "checks .",
     "failpoints": ". language sites control tool|chaos",
@@ -26,6 +26,7 @@ ORDER = {
     "raftlog/tool/converge": ".|baseline",
     "raftlog/tool/kv": "data|support monitor|arena|lmdb|tool backend server .",
     "examples": ".|*",
+    "deploy": "link",
 }
 # Only these modules have subfolders, which may know each other.
 NESTED = "raftlog/replica/", "raftlog/libraft/", "raftlog/bindings/rust/", "examples/", "tests/"
