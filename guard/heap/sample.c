@@ -93,7 +93,9 @@ static bool has_room(struct rguard__context *c, bool is_renewed)
     const size_t share =
         SHARE_BLOCKS + RGUARD__LOAD(rguard__slab_region.used) / SHARE_PART / rguard__page;
     const size_t live = RGUARD__LOAD(n_live);
-    const bool is_crowded = live >= share + rguard__heap_settings.most_sampled / 4 * 3;
+    /* Checked code needs no guard pages, and its shadow takes memory too. */
+    const size_t excess = RGUARD__LOAD(rguard__has_shadow) ? 0 : rguard__heap_settings.most_sampled;
+    const bool is_crowded = live >= share + excess / 4 * 3;
     const uint8_t full = is_crowded ? 1 : RECENT;
     if (RGUARD__LOAD(c->recent) > full) {
         RGUARD__STORE(c->recent, full);
