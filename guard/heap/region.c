@@ -24,6 +24,7 @@
 #define SITE_PROBES 16u
 
 struct rguard__heap_settings rguard__heap_settings = {.hard_guards = 4096};
+rguard__heap_fatal rguard__heap_on_fatal;
 struct rguard__region rguard__slab_region = {.stride = sizeof(struct rguard__slab)};
 struct rguard__region rguard__guarded_region = {.stride = RGUARD__MOST_SPANS *
                                                           sizeof(struct rguard__span)};

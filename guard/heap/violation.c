@@ -37,7 +37,6 @@ struct block
     const struct rguard__span *span;
 };
 
-rguard__heap_fatal rguard__heap_on_fatal;
 uint64_t rguard__n_over_budget;
 /* The block copy that this thread was refused would have gone this many bytes beyond its block. */
 static RGUARD__PER_THREAD size_t refused_bytes;
