@@ -26,7 +26,8 @@ the places where it was reported. It fares worse than on glibc if it gets a wron
 glibc goes on with right values; a wrong value from past the end is excused if it was reported. ASan and the thorough
 mode are meant to stop at a bad read."""
 PLANTED_NOTE = """\
-Single bad accesses are also planted in an apply, on new and old blocks of {}.
+Single bad accesses are also planted in an apply, on new and old blocks of {},
+in a store of a few dozen keys.
 The cells count the runs by when the bug was found: before the client's answer / later / never. Any crash counts as a
 finding here. A read that is reported while the process goes on counts with the first number."""
 KINDS = {"write": "writes", "copy": "block copies", "read": "reads", "free": "frees"}
