@@ -25,6 +25,9 @@
 #define SHORT_BURST 256u
 #define LONG_BURST  1024u
 #define RESERVE     768u
+/* A program that allocates far faster than the bucket for later blocks allows has no time to spare.
+ * So a token takes a quarter longer for each block that was refused before it, up to this many. */
+#define MOST_REFUSED 12u
 /* A suspension of the sample lasts this many ns. */
 #define SUSPENDED_NS 300000000u
 /* The sample's share is so many live blocks, and a page for every so many pages of slabs. */
@@ -43,6 +46,8 @@ struct rguard__context rguard__contexts[1u << RGUARD__CONTEXT_BITS];
 static uint64_t burst = SHORT_BURST;
 /* The buckets are full again at these times. */
 static uint64_t full_at_ns[2];
+/* This many blocks have been refused since the last token for a later block. */
+static uint64_t n_refused;
 /* A suspension ends at this time. It is 0 if there has been none. */
 static uint64_t resumes_at_ns;
 /* No token is given out before this time. */
@@ -79,11 +84,18 @@ static bool take_token(uint32_t rarity)
     const uint64_t all = RGUARD__LOAD(burst);
     const uint64_t tokens =
         is_later ? all + (rarity < UINT8_MAX ? RESERVE : 0) : all / 4 * (rarity == 0 ? 4 : 3);
-    if (now < RGUARD__LOAD(paused_until_ns) || owed_ns >= tokens * interval_ns) {
+    if (now < RGUARD__LOAD(paused_until_ns)) {
         return false;
     }
-    RGUARD__STORE(full_at_ns[is_later], now + owed_ns + interval_ns);
-    return true;
+    const uint64_t refused = is_later ? RGUARD__LOAD(n_refused) : 0;
+    const bool taken = owed_ns < tokens * interval_ns;
+    if (is_later && (taken || refused < MOST_REFUSED)) {
+        RGUARD__STORE(n_refused, taken ? 0 : refused + 1);
+    }
+    if (taken) {
+        RGUARD__STORE(full_at_ns[is_later], now + owed_ns + interval_ns * (4 + refused) / 4);
+    }
+    return taken;
 }
 
 /* Returns true if the budget of memory allows a block of @c. A context that @is_renewed is not full. */
