@@ -44,7 +44,7 @@ static void an_include_upwards_in_each_module(void **state)
     (void)state;
     sh_exited(lint(), 0);
     sh_exited(sh_run("cd %s && for top in guard/heap failpoints/tool wal/shared raftlog/tool "
-                     "raftlog/tool/kv raftlog/tool/kv/server; do "
+                     "raftlog/tool/converge raftlog/tool/kv/server; do "
                      "touch $top/top.h; for module in ${top%%/*}/*/; do "
                      "case $module in $top/|*/chaos/|*/bindings/) continue; esac; "
                      "echo \"#include <$top/top.h>\" >${module}planted.h; done; done; "
