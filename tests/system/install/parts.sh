@@ -67,9 +67,14 @@ alone() {
             runs "$work/cmake-$name" "$name"
         done
         if [[ $part == guard ]]; then
-            cc -c "$here/parts/checked.c" $(pkg-config --cflags raftguard-checks) -o "$work/checked.o"
-            cc "$work/checked.o" $(pkg-config --libs raftguard-checks) -o "$work/pc-guard/checks"
+            cc -c -flto "$here/parts/checked.c" $(pkg-config --cflags raftguard-checks) -o "$work/checked.o"
+            cc -flto "$work/checked.o" $(pkg-config --libs raftguard-checks) -o "$work/pc-guard/checks"
             runs "$work/pc-guard" checks
+            for compiler in $(type -P gcc clang); do
+                "$compiler" -Werror "$here/parts/checked.c" $(pkg-config --cflags --libs raftguard-checks) \
+                    -o "$work/pc-guard/checks"
+                runs "$work/pc-guard" checks
+            done
             runs "$work/cmake-heap" checks
         fi
         prints '*only parts of raftguard are installed*' project "$work/whole-$part"
