@@ -144,6 +144,14 @@ void rguard__history_add(const struct rguard_violation *v)
     }
 }
 
+void rguard__history_assume_timeouts(uint64_t index, uint32_t count)
+{
+    if (start != NULL && start->is_privileged && history.restarts == 0) {
+        history.slow_index = index;
+        history.doublings = count;
+    }
+}
+
 /* Returns the place of @site in @h. A new site takes the place with the lowest count. */
 static struct rguard__site_count *count_of(struct rguard__history *h,
                                            struct rguard__code_location site)

@@ -56,6 +56,10 @@ uint64_t rguard__started_s(void);
 /* Adds @v to the history that the next image will get. This is signal-safe. */
 void rguard__history_add(const struct rguard_violation *v);
 
+/* Says that, by the data directory, the entry at @index has timed out @count times. This counts only
+ * in a program with raised privileges that has got no history. */
+void rguard__history_assume_timeouts(uint64_t index, uint32_t count);
+
 /* Counts the finding with the diagnosis @d for the next image, if it was made by chance. This is
  * signal-safe. */
 void rguard__history_add_site(const struct rguard__diagnosis *d);

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* test_privileges.py runs this member of a cluster of one with raised privileges. It says how it was
- * started, and submits one command, in which it faults if the file "bugs/one" is there.
+ * started, and submits one command, in which it faults if the file "bugs/one" is there. With
+ * "bugs/slow" that command takes longer than the timeout, but not twice as long.
  *
  *     privileged ADDRESS [root]     with "root" it makes its effective user the real one too */
 #include <err.h>
@@ -13,9 +14,12 @@
 
 static int apply(void *user, uint64_t index, const void *cmd, size_t len, void **result)
 {
-    (void)user, (void)index, (void)cmd, (void)len, (void)result;
+    (void)user, (void)index, (void)len, (void)result;
     if (unlink("bugs/one") == 0) {
         abort();
+    }
+    if (*(const char *)cmd == 's') {
+        usleep(1400000);
     }
     return 0;
 }
@@ -39,6 +43,7 @@ int main(int argc, char **argv)
                                                    .n_peers = 1,
                                                    .engine = &engine,
                                                    .watch = true,
+                                                   .apply_timeout_ms = 1000,
                                                    .log = rguard_log_stderr};
     rguard_service *svc;
     char why[512], name[16] = "";
@@ -52,7 +57,7 @@ int main(int argc, char **argv)
     if (rguard_service_open(&options, &svc, why, sizeof why) != 0) {
         errx(1, "%s", why);
     }
-    const int rv = rguard_submit(svc, "a", 1, 30000, NULL, NULL);
+    const int rv = rguard_submit(svc, unlink("bugs/slow") == 0 ? "s" : "a", 1, 30000, NULL, NULL);
     (void)rguard_service_call(svc, show_restarts, NULL);
     rguard_service_close(svc);
     return rv != 0;

@@ -88,3 +88,11 @@ class Privileges(ClusterTest):  # type: ignore[misc]
             self.assertEqual(code, 0, said)
             self.assertEqual(re.findall("privileged: .*", said), 2 * [f"privileged: 1, real user: {CALLER}"], said)
             self.assertIn("restarts: 1" if "setuid" in kind else "restarts: 0", said)
+
+    def test_an_apply_that_is_only_slow_succeeds_in_the_end(self) -> None:
+        for kind in "setuid", "setgid":
+            self.install(kind)
+            Path("bugs/slow").touch()
+            code, said = self.call()
+            self.assertEqual(code, 0, said)
+            self.assertIn("has not returned for", said)

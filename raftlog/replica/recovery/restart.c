@@ -185,6 +185,9 @@ int rguard__follow_crash_file(rguard_replica *rep, const struct rguard__crash *c
     if (is_fault || in_entry) {
         rguard__follow_crash(rep, f, crash);
     }
+    if (f.kind == RGUARD_FAILURE_TIMEOUT) {
+        rguard__history_assume_timeouts(crash->v.index, ap->poison.count);
+    }
     return 0;
 }
 
