@@ -52,6 +52,25 @@ int rguard_replica_open(const struct rguard_replica_options *options, rguard_rep
                : rguard__replica_open(options, &real, out, errmsg, errmsg_cap);
 }
 
+/* Takes the steps of opening that cannot fail. */
+static void finish_opening(rguard_replica *rep)
+{
+    rep->raft->data = rep;
+    rguard__watchdog_open(&rep->node, rguard__loop_stalled, rep);
+    if (!rep->replays) {
+        rguard__say_policy(rep);
+    }
+    rguard__disk_repair_open(rep);
+    /* A damaged log may be opened anew, so its backend is logged later. */
+    if (rep->node.damage == RGUARD_DAMAGE_NONE && !rep->replays) {
+        rguard__say_backend(&rep->node);
+    }
+    if (rep->node.seams.die == NULL) { /* A simulated node is no process. */
+        rguard__exit_add(rep);
+    }
+    rguard_trace(RGUARD_TRACE_START, 0, 0, rep->node.opt.id, 0);
+}
+
 int rguard__replica_open(const struct rguard_replica_options *given,
                          const struct rguard_seams *seams, rguard_replica **out, char *errmsg,
                          size_t errmsg_cap)
@@ -103,20 +122,7 @@ int rguard__replica_open(const struct rguard_replica_options *given,
         rep->node.net->close(rep->node.channel, NULL, NULL);
         goto err_after_handover;
     }
-    rep->raft->data = rep;
-    rguard__watchdog_open(&rep->node, rguard__loop_stalled, rep);
-    if (!rep->replays) {
-        rguard__say_policy(rep);
-    }
-    rguard__disk_repair_open(rep);
-    /* A damaged log may be opened anew, so its backend is logged later. */
-    if (rep->node.damage == RGUARD_DAMAGE_NONE && !rep->replays) {
-        rguard__say_backend(&rep->node);
-    }
-    if (seams->die == NULL) { /* A simulated node is no process. */
-        rguard__exit_add(rep);
-    }
-    rguard_trace(RGUARD_TRACE_START, 0, 0, rep->node.opt.id, 0);
+    finish_opening(rep);
     *out = rep;
     return 0;
 
