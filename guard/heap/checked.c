@@ -72,7 +72,7 @@ static void on_access(const void *address, size_t len, bool stores, uintptr_t ca
         return;
     }
     const int saved_errno = errno;
-    verify(rguard__loads_last_change());
+    verify(rguard__loads_last_suspect());
     (void)rguard__heap_bad_read(p, len, "load", caller);
     if (!RGUARD__HEAP_OFF(updates)) {
         rguard__loads_add(p, len, caller);

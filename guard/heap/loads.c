@@ -80,12 +80,18 @@ const uint8_t *rguard__loads_address(unsigned i)
     return place_of(p).start != NULL ? p : NULL;
 }
 
-/* The pages of a guarded block may have been protected since the load, so only a slab's are compared. */
-const uint8_t *rguard__loads_last_change(void)
+/* The pages of a guarded block may have been protected since the load, so only a slab's are compared.
+ * A live guarded block is always suspect, because the load has opened its guard page, and further
+ * updates would run on through that into the next block. */
+const uint8_t *rguard__loads_last_suspect(void)
 {
     may_precede_call = false;
-    return last != NULL && rguard__region_has(&rguard__slab_region, last->p) ? first_change(last)
-                                                                             : NULL;
+    const uint8_t *const p = last != NULL ? RGUARD__LOAD(last->p) : NULL;
+    if (rguard__region_has(&rguard__slab_region, p)) {
+        return first_change(last);
+    }
+    const uint64_t *const tag = place_of(p).tag;
+    return tag != NULL && (RGUARD__LOAD(*tag) & RGUARD__TAG_LIVE) != 0 ? p : NULL;
 }
 
 bool rguard__loads_blame(struct rguard_violation *v)

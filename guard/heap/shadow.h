@@ -57,8 +57,9 @@ void rguard__checked_verify(void);
 void rguard__loads_add(const uint8_t *p, size_t len, uintptr_t caller);
 /* Returns the address of the remembered load number @i if it lies in a slot or a span, or else NULL. */
 const uint8_t *rguard__loads_address(unsigned i);
-/* Call this at each bad load. Returns a byte that has changed since this thread's last one read it, or NULL. */
-const uint8_t *rguard__loads_last_change(void);
+/* Call this at each bad load. Returns a byte that may have changed since this thread's last one read it, or
+ * NULL. */
+const uint8_t *rguard__loads_last_suspect(void);
 /* The damage @v was found by a check of the heap. If it lies where a bad load has just read, this makes
  * @v name that code, and returns true. */
 bool rguard__loads_blame(struct rguard_violation *v);

@@ -92,6 +92,12 @@ class Gcc(unittest.TestCase):
         self.survives("use_after_free: load", "malloc=40 free update=9",
                       off="heap_sample,heap_updates")
 
+    def test_updates_do_not_run_on_through_a_guard_page(self):
+        for length in 48, 200_001:
+            steps = self.ends("canary: update: write just past", "count_down",
+                              f"malloc={length} update={length} update={length + 1} status", off="")
+            self.assertEqual(steps[-1], f"update={length + 1}")
+
     def test_the_shadow_follows_a_resize(self):
         for old, new in (33, 40), (40, 33), (200_001, 230_003), (230_003, 200_001):
             self.passes(f"malloc={old} realloc={new} store={new - 1} store={min(old, new - 1)} free")
