@@ -21,7 +21,9 @@ class Warned(test_tolerate.Buggy):
         return next(node for node in nodes if node.info()["role"] != "leader")
 
     def await_snapshots(self, nodes):
-        until(lambda: self.put(nodes, "nothing") or all(any(node.home.glob("data/snapshot-*")) for node in nodes))
+        """Writes until each node has a snapshot that covers the commands before the call."""
+        seen = {node: len(events(node, "snapshot")) for node in nodes}
+        until(lambda: self.put(nodes, "nothing") or all(len(events(n, "snapshot")) > seen[n] + 1 for n in nodes))
 
 
 class Tolerated(Warned):
@@ -166,11 +168,15 @@ class Rejected(Warned):
         self.put(nodes, "nothing")
         for node in two:
             node.arm()
+        terms_led = last.said().count("leader of term")
         with last.frozen():
             self.propose(two, "once wild")
             until(lambda: not all(node.runs() for node in two))
             second = next(node for node in two if node.runs())
         second.exit_code()
+        if last.said().count("leader of term") > terms_led:
+            # The second's campaign has timed out during the freeze. So the third has applied the entry before it.
+            return self.fail_on_two(path)
         second.start("abort", env=HEAP | REJECT)
         for node in second, last:
             node.shows(count=3, rejected=0, state="serving")
