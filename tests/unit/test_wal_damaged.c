@@ -301,6 +301,7 @@ static void drop_tail_cuts_before_the_first_damage(void **state)
             if (corrupt) {
                 assert_int_equal(rguard_wal_drop_tail(f->dir, false, true, &r), RGUARD_EREFUSED);
                 assert_int_equal(rguard_wal_drop_tail(f->dir, true, true, &r), 0);
+                assert_null(strstr(r.message, "nothing was changed"));
                 assert_int_equal(r.verdict, RGUARD_WAL_CORRUPT);
                 assert_int_equal(r.last_index, left);
                 assert_int_equal(r.dropped_records, RECORDS - left);

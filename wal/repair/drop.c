@@ -44,6 +44,11 @@ static void report_cut(const struct wal_scan *s, const struct wal_cut *cut,
     r->first_index = r->first_index <= left ? r->first_index : 0;
     char where[sizeof r->message];
     (void)snprintf(where, sizeof where, "%s", r->message);
+    /* The verdict's advice is for a log that stays as it is. */
+    char *advice = strstr(where, "; nothing was changed");
+    if (advice != NULL) {
+        *advice = '\0';
+    }
     if (r->damage_first_index != 0) {
         char range[64];
         rguard__wal_range(r->damage_first_index, r->damage_last_index, range, sizeof range);
