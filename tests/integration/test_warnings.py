@@ -161,7 +161,7 @@ class Rejected(Warned):
         self.put(nodes, "nothing")
 
     def fail_on_two(self, path):
-        """Has an entry end two members, of which one stays away. Returns the third, which runs the program `path`."""
+        """Has an entry end two members, of which one stays away. Returns the log of the third, which runs `path`."""
         *two, last = nodes = self.cluster("abort", env=HEAP | REJECT)
         self.stop(last)
         last.start("abort", env=HEAP | REJECT, path=path).shows(count=1)
@@ -178,15 +178,22 @@ class Rejected(Warned):
             # The second's campaign has timed out during the freeze. So the third has applied the entry before it.
             return self.fail_on_two(path)
         second.start("abort", env=HEAP | REJECT)
+        second_serves = {"count": 3, "state": "serving"}.items()
+        until(lambda: not last.runs() or second_serves <= second.info().items(), "the second to get past the entry")
+        said = last.said()
+        # If the second was slow to start, it asks for the third's state, which the third ends to compute anew.
+        if "this replica reloads: a blocked member needs its state" in said:
+            last.exit_code()
+            last.start("abort", env=HEAP | REJECT, path=path)
         for node in second, last:
             node.shows(count=3, rejected=0, state="serving")
-        return last
+        return said
 
     def test_an_entry_that_cannot_be_rejected_is_tried_after_all(self):
-        self.assertIn("so this replica tries it after all", self.fail_on_two(program()).said())
+        self.assertIn("so this replica tries it after all", self.fail_on_two(program()))
 
     def test_another_build_tries_the_entry(self):
-        self.assertEqual(events(self.fail_on_two(program(test_tolerate.ANOTHER_BUILD)), "untried"), [])
+        self.assertNotIn('"event":"untried"', self.fail_on_two(program(test_tolerate.ANOTHER_BUILD)))
 
     def test_copies_go_with_the_command_and_the_same_bytes_are_refused(self):
         nodes = self.cluster("", env=HEAP | REJECT)
