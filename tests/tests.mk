@@ -93,8 +93,8 @@ endif
 # T picks the test programs whose paths contain it.
 PICKED   := $(call in_order,$(foreach t,$(SUITE_$(SUITE)),$(if $(T),$(if $(findstring $(T),$(t)),$(t)),$(t))))
 
-# $(call needed_by,TESTS,FILES) is FILES if one of these tests is picked.
-needed_by = $(if $(strip $(foreach t,$(1),$(filter %/$(t),$(PICKED)))),$(2))
+# $(call needed_by,TESTS,FILES) is FILES if one of these integration tests is picked.
+needed_by = $(if $(strip $(foreach t,$(1),$(filter %/integration/$(t),$(PICKED)))),$(2))
 
 unit-tests: $(filter $(B)/tests/unit/%,$(PICKED)) $(B)/librguard-foreign.so
 
