@@ -336,6 +336,7 @@ int end()
 
 } /* namespace */
 
+// NOLINTNEXTLINE(bugprone-exception-escape): an exception is to end the process as in any program.
 int main(int argc, char **argv)
 {
     static rguard_peer peers[3];

@@ -32,9 +32,8 @@ static int run(struct rguard_request *r, void *result)
     if (s->index != 0) {
         world_fail(n->w, RUN_SAFETY, "op %llu gets two results", (unsigned long long)s->op->id);
     }
-    const struct rguard_request *other;
-    TAILQ_FOREACH(other, &rep->submits.open, link)
-    {
+    for (const struct rguard_request *other = TAILQ_FIRST(&rep->submits.open); other != NULL;
+         other = TAILQ_NEXT(other, link)) {
         if (other->place < r->place) {
             world_fail(n->w, RUN_SAFETY, "op %llu passes an earlier one",
                        (unsigned long long)s->op->id);
