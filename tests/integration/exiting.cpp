@@ -30,6 +30,8 @@ const char *words = "";
 rguard_service *service;
 rguard_replica *replica;
 std::atomic<bool> is_dead, is_due, exit_is_called, is_in_call;
+/* This is true once a view was opened or written after the engine had begun to die. */
+std::atomic<bool> has_dead_view;
 std::atomic<long> acknowledged;
 
 bool has(const char *word)
@@ -109,6 +111,7 @@ int apply(void *, uint64_t index, const void *cmd, size_t len, void **)
 int view_open(void *, uint64_t, void **view)
 {
     *view = new long(enter("view_open").counts["goodbye"]);
+    has_dead_view = is_dead.load();
     return 0;
 }
 
@@ -116,6 +119,7 @@ int view_write(void *, void *view, rguard_stream *out)
 {
     const int rv = rguard_stream_write(out, view, sizeof(long));
     enter("worker");
+    has_dead_view = is_dead.load();
     return rv;
 }
 
@@ -130,9 +134,10 @@ int load(void *, const rguard_load *what)
     return what->bytes == 0 ? 0 : rguard_stream_read(what->stream, &count, sizeof count);
 }
 
+/* A snapshot that was complete before exit() may be announced later, when a destructor closes. */
 void on_event(void *, const char *json)
 {
-    if (is_dead && std::strstr(json, "\"taken\"") != nullptr) {
+    if (has_dead_view && std::strstr(json, "\"taken\"") != nullptr) {
         say("BAD: a snapshot of a dying engine is kept");
     }
 }
