@@ -79,7 +79,9 @@ bool rguard__exit_parks_at_fault(void)
 
 void rguard__exit_park(void)
 {
-    has_failed = true;
+    if (part != RGUARD__PART_CANCELED) {
+        has_failed = true;
+    }
     rguard__exit_stand_by();
     _exit(exit_status);
 }

@@ -83,7 +83,7 @@ __attribute__((noreturn)) void rguard__exit_park(void);
 /* Sleeps as a parked thread does, but returns where that would end the process. */
 void rguard__exit_stand_by(void);
 
-/* Returns true if a thread has met a fault or is parked, so that it is no use waiting for a loop. */
+/* Returns true if a fault may have stopped a loop or a worker, so that waiting for it is no use. */
 bool rguard__exit_has_failed(void);
 void rguard__exit_set_failed(void);
 

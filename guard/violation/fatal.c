@@ -70,7 +70,9 @@ void rguard__fatal(struct rguard_violation *v, int signo, uintptr_t fp)
     const bool parks =
         e.exits && (rguard__exit_parks_at_fault() || (v->arena_id == RGUARD_HEAP_ARENA_ID &&
                                                       rguard__exit_part() != RGUARD__PART_EXITS));
-    if (parks) {
+    /* A caller that gives up on its canceled request runs no loop, so exit() still waits for those. */
+    if (parks &&
+        (rguard__exit_part() != RGUARD__PART_CANCELED || v->arena_id == RGUARD_HEAP_ARENA_ID)) {
         rguard__exit_set_failed();
     }
     if (e.restarts) {
