@@ -107,8 +107,12 @@ bool rguard__exit_nap(uint64_t until_ms)
  * fault on those of a parent process. */
 static void leave_workers_behind(void)
 {
-    if (rguard__exit_part() != RGUARD__PART_EXITS) {
+    if (!rguard__exiting()) {
         return;
+    }
+    /* Two calls of exit() share one list, so the first may have taken the handler of the second. */
+    if (rguard__exit_part() != RGUARD__PART_EXITS) {
+        yield_to_first_exit(rguard__exit_part());
     }
     await_jobs();
     if (!rguard__exit_can_join_workers()) {

@@ -65,8 +65,8 @@ struct state
     std::map<std::string, long> counts;
     ~state()
     {
-        is_dead = true;
         counts.clear();
+        is_dead = true;
         usleep(300000);
     }
 } global;
