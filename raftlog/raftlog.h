@@ -321,7 +321,15 @@ enum rguard_engine_flag {
      * rguard_replica_start() then returns at once, and load() gets the snapshot as it gets a
      * leader's, on a worker. Until that ends, rguard_replica_read() gives RGUARD_ESTATE. It needs
      * load(), and goes with neither durable() nor a host. A service sets it by itself. */
-    RGUARD_ENGINE_LOAD_MEANWHILE = 4
+    RGUARD_ENGINE_LOAD_MEANWHILE = 4,
+    /* snapshot() runs IN A FORKED CHILD, so that the loop waits only for fork(). The child has no
+     * other thread, so snapshot() must need no lock that one may hold. It has no descriptor but
+     * standard output and error, and what it changes is lost. The state must lie in private memory,
+     * which may be doubled while the child lives. The program's fork handlers run, and it gets a
+     * SIGCHLD. A child that hangs is killed, and after two failed children in a row snapshot() is
+     * called on the loop (docs/guide/snapshots.md). It needs snapshot(), and goes with none of
+     * freeze(), view_open(), durable() and an arena with RGUARD_SEAL_ALIAS. */
+    RGUARD_ENGINE_FORK = 8
 };
 
 /* Fills @engine so that it runs libraft's state machine @fsm, of version 1, 2 or 3, which must

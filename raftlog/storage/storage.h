@@ -78,6 +78,9 @@ struct rguard_storage
     size_t records_cap;
 
     struct rguard_compaction compaction;
+    /* The last snapshot of this replica's own state took this many ms, from the call of the engine
+     * until it was stored. It is 0 before the first. */
+    uint64_t save_ms;
     /* True if the last load found no snapshot that the log continues from. */
     bool lacks_base_snapshot;
     /* This is the index of the newest snapshot that was removed because its state may be wrong, or
