@@ -47,6 +47,8 @@
 #define RGUARD_CAN_FORWARD 16777216u
 /* The node also takes forwarded commands that name an engine version or a predecessor. */
 #define RGUARD_CAN_FORWARD_LONG 33554432u
+/* The node takes a snapshot with linked files, and skips those that it has (net/snapshot.h). */
+#define RGUARD_CAN_LINKS 268435456u
 /* The capability bits from this one upwards hold the node's engine.version. */
 #define RGUARD_CAN_VERSION_SHIFT 48
 
