@@ -6,7 +6,8 @@
  *
  * It reads lines from its standard input, and answers each with one line:
  *
- *     info, metrics, read BUG   are answered by this node
+ *     info [N]                  describes this node, and repeats the number
+ *     metrics, read BUG         are answered by this node
  *     query BUG                 is a read whose bytes the replica is given
  *     needed                    says whether this node may be stopped, without waiting for peers
  *     put BUG                   is proposed, and adds 1 to the counter
@@ -80,7 +81,7 @@ static int read_with(void *bug)
     return node_engine.strike(bug);
 }
 
-static void print_info(rguard_replica *rep)
+static void print_info(rguard_replica *rep, const char *number)
 {
     struct rguard_replica_info i = {.size = sizeof i};
     struct itimerval timer;
@@ -89,22 +90,22 @@ static void print_info(rguard_replica *rep)
     printf(
         "role=%s state=%s count=%llu restarts=%llu violations=%llu rewinds=%llu reloads=%llu "
         "notices=%llu peers=%u timer=%ld term=%llu mitigations=%llu tolerated=%llu rejected=%llu "
-        "applied=%llu standing=%s\n",
+        "applied=%llu standing=%s%s\n",
         rguard_role_name(i.role), rguard_ladder_state_name(i.ladder),
         (unsigned long long)node_engine.count(), (unsigned long long)i.restarts,
         (unsigned long long)i.violations, (unsigned long long)i.rewinds,
         (unsigned long long)i.reloads, (unsigned long long)i.notices_received, i.peers_connected,
         (long)timer.it_value.tv_sec, (unsigned long long)i.term, (unsigned long long)i.mitigations,
         (unsigned long long)i.tolerated, (unsigned long long)i.rejected,
-        (unsigned long long)i.applied_index, rguard_standing_name(i.standing));
+        (unsigned long long)i.applied_index, rguard_standing_name(i.standing), number);
 }
 
 static void serve(char *line)
 {
     static char text[32768];
     int rv = 0;
-    if (strcmp(line, "info") == 0 || strcmp(line, "other") == 0) {
-        print_info(line[0] == 'i' ? replica : other_group);
+    if (strncmp(line, "info", 4) == 0 || strncmp(line, "other", 5) == 0) {
+        print_info(line[0] == 'i' ? replica : other_group, line + strcspn(line, " "));
     } else if (strcmp(line, "metrics") == 0) {
         rguard_replica_metrics(replica, text, sizeof text);
         for (char *end = text; (end = strchr(end, '\n')) != NULL;) {
@@ -137,12 +138,14 @@ static void serve(char *line)
         if ((rv = rguard_propose(other_group, line + 6, strlen(line + 6) + 1, answer, NULL)) != 0) {
             answer(NULL, rv, NULL, 0);
         }
-    } else if ((rv = rguard_propose(replica, line + 4, strlen(line + 4) + 1, answer, NULL)) != 0) {
+    } else if (strncmp(line, "put ", 4) == 0 &&
+               (rv = rguard_propose(replica, line + 4, strlen(line + 4) + 1, answer, NULL)) != 0) {
         answer(NULL, rv, NULL, 0);
     }
 }
 
-/* Reads one whole line and no more, so that a restart loses no line but the one that caused it. */
+/* Reads one whole line and no more, so that a restart loses at most that line. If the sweep's thread
+ * restarts the process in the middle of one, the next image reads the rest, which serve() ignores. */
 static void on_input(uv_poll_t *poll, int status, int events)
 {
     static char line[64];

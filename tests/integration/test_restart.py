@@ -4,6 +4,7 @@ import atexit
 import contextlib
 import ctypes
 import functools
+import itertools
 import os
 import re
 import select
@@ -50,6 +51,7 @@ class Engine(Node):
         self.home = Path(tempfile.mkdtemp(dir=".")).resolve()
         super().__init__(id, f"{self.home.name}.log")
         self.test, self.peers = test, peers or f"127.0.0.1:{free_port()}"
+        self.numbers = itertools.count()
         (self.home / "data").mkdir()
 
     def start(self, words, off="", path=None, env=(), ready=True, **how):
@@ -84,10 +86,14 @@ class Engine(Node):
         return self.ask(f"{verb} once {bug}")
 
     def info(self, line="info"):
-        """Returns the fields of the answer, and skips the lines by which restarts announce themselves."""
-        self.send(line)
-        while not (answer := self.line()).startswith("role="):
+        """Returns the fields of the answer. Asks again after a restart, which may have lost the question."""
+        number = next(self.numbers)
+        self.send(f"{line} {number}")
+        while not re.fullmatch(f"role=.* {number}", answer := self.line()):
             self.test.assertNotEqual(answer, "", self.said())
+            if answer == "ready":
+                number = next(self.numbers)
+                self.send(f"{line} {number}")
         return {key: int(value) if value.isdigit() else value for key, value in re.findall(r"(\w+)=(\w+)", answer)}
 
     def shows(self, **fields):
