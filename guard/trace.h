@@ -23,7 +23,7 @@
 /* This table lists the events, and what a record's fields a and b hold for each. T0 to T9 are the
  * stages of a recovery as rguard-converge reports them. A "notice" is a handover message. */
 #define RGUARD_TRACE_EVENTS(X)                                                                  \
-    /* The replica has opened; a = node id. */                                                  \
+    /* The replica has opened; a = node id, b = an enum rguard_trace_saves. */                  \
     X(RGUARD_TRACE_START, 1, "start")                                                           \
     /* T0: A failpoint has fired; a = hash of its name, b = action. */                          \
     X(RGUARD_TRACE_FAULT, 2, "fault")                                                           \
@@ -58,12 +58,21 @@
     /* A client was answered; a = commands so far. */                                           \
     X(RGUARD_TRACE_ACK, 17, "ack")                                                              \
     /* A command was applied; a = digest of the state after it. */                              \
-    X(RGUARD_TRACE_APPLIED, 18, "applied")
+    X(RGUARD_TRACE_APPLIED, 18, "applied")                                                      \
+    /* The snapshot that a failpoint has asked for is stored; or a = minus its error. */        \
+    X(RGUARD_TRACE_SNAPSHOT, 19, "snapshot")
 
 enum rguard_trace_event {
 #define RGUARD_TRACE_ENUM(name, value, text) name = value,
     RGUARD_TRACE_EVENTS(RGUARD_TRACE_ENUM)
 #undef RGUARD_TRACE_ENUM
+};
+
+/* RGUARD_TRACE_START says whether the engine saves snapshots. Releases before 0.5 do not say. */
+enum rguard_trace_saves {
+    RGUARD_TRACE_SAVES_UNKNOWN = 0,
+    RGUARD_TRACE_SAVES_NO = 1,
+    RGUARD_TRACE_SAVES_YES = 2
 };
 
 /* This header is at offset 0 of a trace file. */

@@ -68,7 +68,9 @@ static void finish_opening(rguard_replica *rep)
     if (rep->node.seams.die == NULL) { /* A simulated node is no process. */
         rguard__exit_add(rep);
     }
-    rguard_trace(RGUARD_TRACE_START, 0, 0, rep->node.opt.id, 0);
+    const bool saves = rep->apply.engine.snapshot != NULL || rep->apply.engine.view_open != NULL;
+    rguard_trace(RGUARD_TRACE_START, 0, 0, rep->node.opt.id,
+                 saves ? RGUARD_TRACE_SAVES_YES : RGUARD_TRACE_SAVES_NO);
 }
 
 int rguard__replica_open(const struct rguard_replica_options *given,
