@@ -307,6 +307,13 @@ struct rguard_engine
      * the guard window of the earlier entry. It may read the state, but must not change it. The
      * command's checksum is not verified yet, and the command may never be applied. */
     void (*prefetch)(void *user, const void *cmd, size_t len);
+
+    /* view_prepare() is optional, and does slow work ahead of view_open(), such as a flush. It runs
+     * ON A WORKER THREAD while entries are applied, but never beside a view or a load, which wait
+     * for it. view_open() must not depend on it, because a snapshot for a repair is not prepared.
+     * With view_prepare() or view_files(), options.watch allows view_open() half an election
+     * timeout more than other work on the loop. */
+    void (*view_prepare)(void *user);
 };
 
 enum rguard_engine_flag {

@@ -186,6 +186,14 @@ struct rguard_durable
     uint64_t committed;
 };
 
+/* This is how far engine.view_prepare() has come for the next view. */
+enum rguard_preparation {
+    RGUARD_UNPREPARED,
+    RGUARD_PREPARING, /* A worker has been asked to call it. */
+    RGUARD_OVERTAKEN, /* That worker has not reported back, but a view or a load has come first. */
+    RGUARD_PREPARED
+};
+
 /* A view is a state that the engine has pinned, so that a worker can write it to a snapshot. */
 struct rguard_view
 {
@@ -195,7 +203,9 @@ struct rguard_view
     bool open;
     /* The loop sets this flag to make the worker's next write fail with RGUARD_ECANCELED. */
     atomic_bool canceled;
-    /* The worker holds this mutex while it uses the view. */
+    /* Only the loop changes this state. */
+    _Atomic enum rguard_preparation preparation;
+    /* The worker holds this mutex while it prepares or uses the view. */
     pthread_mutex_t in_use;
 };
 
@@ -443,6 +453,8 @@ void rguard__frozen_thaw(struct rguard_apply *ap);
 /* Ends the taking of a snapshot: thaws the engine, closes its view and frees the slice's buffer. It
  * blocks while a worker is writing the view. */
 void rguard__frozen_end(struct rguard_apply *ap);
+/* Has the engine prepare the next view, unless that has been overtaken. It runs on a worker. */
+void rguard__view_prepare(struct rguard_apply *ap);
 /* Has the engine write its open view to @out. It runs on a worker. */
 int rguard__view_write(struct rguard_apply *ap, rguard_stream *out);
 

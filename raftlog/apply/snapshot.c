@@ -14,6 +14,7 @@
  * abandoned. */
 #include "guard/support/testing.h"
 #include "raftlog/apply/apply.h"
+#include "raftlog/watchdog/watchdog.h"
 
 #include <errno.h>
 #include <stdlib.h>
@@ -157,13 +158,43 @@ void rguard__frozen_end(struct rguard_apply *ap)
 
 /* With a view, the engine pins its state on the loop, and a worker writes it.
  *
- * Invariant: the engine is told to close a view only when no worker is in it, or ever will be. */
+ * Invariant: the engine is told to close a view only when no worker is in it, or ever will be.
+ *
+ * Invariant: no view is opened, and no load begins, while a worker is in engine.view_prepare(). */
 
+void rguard__view_prepare(struct rguard_apply *ap)
+{
+    pthread_mutex_lock(&ap->view.in_use);
+    if (ap->view.preparation == RGUARD_PREPARING) {
+        ap->engine.view_prepare(ap->engine.user);
+    }
+    pthread_mutex_unlock(&ap->view.in_use);
+}
+
+/* Uses up the preparation. A worker that is in it is waited for, and one that has yet to begin it
+ * will not. */
+static void end_preparation(struct rguard_apply *ap)
+{
+    if (ap->view.preparation == RGUARD_PREPARED) {
+        ap->view.preparation = RGUARD_UNPREPARED;
+    } else if (ap->view.preparation == RGUARD_PREPARING) {
+        ap->view.preparation = RGUARD_OVERTAKEN;
+        pthread_mutex_lock(&ap->view.in_use);
+        pthread_mutex_unlock(&ap->view.in_use);
+    }
+}
+
+/* A database has to flush for a checkpoint, and a successor would have to as well. So that is worth
+ * no election, unless it takes so long that the followers' own timeout draws near. */
 static int open_view(struct rguard_apply *ap)
 {
     RGUARD_TEST_ASSERT(!ap->view.open);
+    const bool flushes = ap->engine.view_prepare != NULL || ap->engine.view_files != NULL;
+    rguard__watchdog_extend(ap->node, flushes ? ap->node->opt.election_ms / 2 : 0);
+    end_preparation(ap);
     int rv = ap->engine.view_open(ap->engine.user, rguard__engine_index(ap->node, ap->raft),
                                   &ap->view.handle);
+    rguard__watchdog_pulse(ap->node);
     ap->view.open = rv == 0;
     atomic_store(&ap->view.canceled, false);
     return rv;
@@ -288,6 +319,7 @@ int rguard__loading_begin(struct rguard_apply *ap, int reason, uint64_t index, u
     }
     rguard__frozen_thaw(ap);
     close_view(ap);
+    end_preparation(ap);
     bool asks = ap->engine.load_begin != NULL && !ap->loading.keeps;
     int rv = asks ? ap->engine.load_begin(ap->engine.user, &what) : 0;
     if (rv != 0) {

@@ -103,6 +103,8 @@ static int check_options(const struct rguard_replica_options *o, char *errmsg, s
         "engine->view_files, load_begin and load_end need load",
         o->engine->load != NULL || (o->engine->view_files == NULL &&
                                     o->engine->load_begin == NULL && o->engine->load_end == NULL))
+    NEEDED("engine->view_prepare needs view_open",
+           o->engine->view_prepare == NULL || o->engine->view_open != NULL)
     NEEDED("repair", o->repair == RGUARD_REPAIR_AUTO || o->repair == RGUARD_REPAIR_OFF)
     NEEDED("torn_tail", o->torn_tail == RGUARD_TORN_VOTE || o->torn_tail == RGUARD_TORN_WAIT)
     NEEDED("torn_tail: not on a host", o->torn_tail == RGUARD_TORN_VOTE || o->host == NULL)

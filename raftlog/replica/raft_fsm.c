@@ -292,6 +292,10 @@ static int take_state(rguard_replica *rep, struct raft_buffer *out)
         awaits_rejection(rep) || rguard__replays_for_snapshot(rep)) {
         return RAFT_BUSY;
     }
+    /* The caller of rguard__snapshot_now() needs the present state, or has prepared already. */
+    if (!rep->libraft.snapshot_conf_chosen && !rguard__snapshot_prepare(rep)) {
+        return RAFT_BUSY;
+    }
     RGUARD_FP_POINT("raftlog/snapshot.make", "before the engine is asked for a snapshot");
     /* The peers may have forgotten this entry by the time that the engine returns. */
     if (rguard__needs_confirmation(&rep->peers) && !sliced) {

@@ -244,5 +244,8 @@ void rguard__snapshot_request_process(rguard_replica *rep);
 void rguard__snapshot_request_stored(rguard_replica *rep, int status);
 /* Answers the open request, if there is one, with @status. */
 void rguard__snapshot_request_end(rguard_replica *rep, int status);
+/* Returns true if the engine has prepared its next view, or has no view_prepare(). Otherwise it has
+ * a worker do that, after which the snapshot is begun. */
+bool rguard__snapshot_prepare(rguard_replica *rep);
 
 #endif
