@@ -49,6 +49,8 @@
 #define RGUARD_CAN_FORWARD_LONG 33554432u
 /* The node takes a snapshot with linked files, and skips those that it has (net/snapshot.h). */
 #define RGUARD_CAN_LINKS 268435456u
+/* As a leader, the node lets its followers take slow snapshots in turn (replica/snapshot/turn.c). */
+#define RGUARD_CAN_TURN 1073741824u
 /* The capability bits from this one upwards hold the node's engine.version. */
 #define RGUARD_CAN_VERSION_SHIFT 48
 
