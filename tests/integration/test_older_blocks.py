@@ -2,6 +2,7 @@
 """A bug overruns blocks that are older than its entry, in real processes. Warned members let those grow."""
 import os
 import re
+import signal
 import subprocess
 from pathlib import Path
 
@@ -232,8 +233,14 @@ class Releases(Older):
         self.assertGreater(nodes[2].info()["restarts"], 0)
 
     def test_a_member_of_release_4_follows_a_handover_that_warns_of_damage(self):
-        leader, other, old = nodes = self.with_an_old_member(True)
+        leader, other, old = self.with_an_old_member(True)
+        other.process.send_signal(signal.SIGSTOP)  # Its request for a vote could overtake the message.
         self.damage(leader, "store 190000")
         old.shows(notices=1, restarts=0)
+
+    def test_a_warning_of_damage_holds_beside_a_member_of_release_4(self):
+        leader, other, old = nodes = self.with_an_old_member(True)
+        self.damage(leader, "store 190000")
+        old.shows(restarts=0)
         self.put(nodes, "value copy 190000")
         self.assertEqual(self.each_restarts([leader, other]), [1, 0])
