@@ -314,6 +314,15 @@ struct rguard_engine
      * With view_prepare() or view_files(), options.watch allows view_open() half an election
      * timeout more than other work on the loop. */
     void (*view_prepare)(void *user);
+
+    /* These fnmatch() patterns, separated by spaces, name the files of view_files() that never
+     * change once they are written, such as "*.sst *.blob". Snapshots keep hard links to them in
+     * place of copies, and load() gets hard links too. The engine may rename and remove such a
+     * file, but must never write to it. It shares its blocks with the snapshots, so damage in it
+     * costs the node its state, which a peer then sends. A sole voter therefore copies, unless it
+     * has RGUARD_ENGINE_LINK_ALONE. Release 0.4 cannot read such snapshots
+     * (docs/operate/upgrading.md). The text must outlive the replica. */
+    const char *immutable_files;
 };
 
 enum rguard_engine_flag {
@@ -336,7 +345,10 @@ enum rguard_engine_flag {
      * SIGCHLD. A child that hangs is killed, and after two failed children in a row snapshot() is
      * called on the loop (docs/guide/snapshots.md). It needs snapshot(), and goes with none of
      * freeze(), view_open(), durable() and an arena with RGUARD_SEAL_ALIAS. */
-    RGUARD_ENGINE_FORK = 8
+    RGUARD_ENGINE_FORK = 8,
+    /* A sole voter links its immutable_files too. One bad block in such a file then leaves it
+     * without a state, until a backup is restored. */
+    RGUARD_ENGINE_LINK_ALONE = 16
 };
 
 /* Fills @engine so that it runs libraft's state machine @fsm, of version 1, 2 or 3, which must

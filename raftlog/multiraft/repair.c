@@ -216,6 +216,8 @@ static int move_snapshots(const struct rguard_node *node, const struct group *g)
         snprintf(to, sizeof to, RGUARD_PREFIX_QUARANTINE "%u/%s", g->quarantine, name);
         rv = d->ops->rename(d, name, to);
     }
+    snprintf(to, sizeof to, RGUARD_PREFIX_QUARANTINE "%u/", g->quarantine);
+    rv = rv != 0 || !l.has_links ? rv : rguard__links_move(d, to);
     snprintf(to, sizeof to, "%s/" RGUARD_PREFIX_QUARANTINE "%u", g->dir, g->quarantine);
     rv = rv != 0 ? rv : rguard__sync_dir_at(AT_FDCWD, to);
     return rv != 0 ? rv : d->ops->sync_dir(d);

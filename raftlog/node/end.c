@@ -59,6 +59,8 @@ static const struct rguard_end_rule rules[RGUARD_ENDS] = {
     [RGUARD_END_PARTLY_LOADED] = {"the engine holds a part of a snapshot, and cannot return to the "
                                   "empty state",
                                   BY_POLICY, ONCE},
+    [RGUARD_END_LINKED_FILE_DAMAGED] = {"a file that its state shares with a snapshot is damaged",
+                                        BY_POLICY, ONCE},
     [RGUARD_END_CONTAINS_REJECTED] = {"its state contains an entry that has been rejected",
                                       BY_POLICY, ONCE},
     [RGUARD_END_RESULT_GIVEN_UP] = {"a member needs its state without a result that was given up",

@@ -303,10 +303,27 @@ struct rguard_stream
     void *user;
     const atomic_bool *canceled; /* Another thread sets this flag to cancel. It may be NULL. */
     int status;                  /* This is the first error, which every later call returns too. */
+
+    /* The rest serves a stream of packed files whose snapshot links (storage/links.h). */
+    const char *immutable; /* This is engine.immutable_files, or NULL if nothing is to be linked. */
+    /* Moves the immutable files out of the open @folder in @parent, before the rest is packed. */
+    int (*take_links)(rguard_stream *s, const char *parent, int folder);
+    /* Links the next file of the stream into the open @folder in @parent, if it can. Returns by how
+     * many bytes the stream has advanced, which is 0 if the file has to be unpacked. */
+    uint64_t (*give_link)(rguard_stream *s, const char *parent, int folder);
 };
 
 /* ---- stream.c: a folder of files is packed into one stream ----------------------------------- */
 
+/* In the stream, this many bytes precede the name of a file. */
+#define RGUARD_PACKED_HEAD_BYTES 12u
+
+/* Encodes what precedes the name of a file in the stream. */
+void rguard__packed_head(uint8_t head[RGUARD_PACKED_HEAD_BYTES], const char *name, uint64_t bytes);
+/* Tells whether @patterns is fit for engine.immutable_files. */
+bool rguard__patterns_are_valid(const char *patterns);
+/* Tells whether @name matches one of the valid @patterns. */
+bool rguard__patterns_match(const char *patterns, const char *name);
 /* Makes a scratch folder under @parent, lets @fill put files into it, writes them to @out, and
  * removes the folder. */
 int rguard__files_pack(const char *parent, int (*fill)(void *user, const char *dir), void *user,

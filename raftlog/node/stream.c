@@ -7,11 +7,13 @@
 #include "raftlog/node/node.h"
 #include "wal/disk/data_dir.h"
 
+#include "guard/support/testing.h"
 #include "guard/violation/exit.h"
 
 #include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <fnmatch.h>
 #include <ftw.h>
 #include <limits.h>
 #include <stdio.h>
@@ -76,8 +78,31 @@ bool rguard__form_get(const uint8_t *p, uint64_t bytes, struct rguard_form *form
  * The files lie in the folder "tmp-files", which exists only during a call. A name has no slash,
  * and no file is opened through a link, so nothing is written outside that folder. */
 
-#define HEAD_BYTES 12u
+#define HEAD_BYTES RGUARD_PACKED_HEAD_BYTES
 #define PIECE      (32u << 10) /* Files are copied this many bytes at a time. */
+
+void rguard__packed_head(uint8_t head[RGUARD_PACKED_HEAD_BYTES], const char *name, uint64_t bytes)
+{
+    rguard__put64(rguard__put32(head, (uint32_t)strlen(name)), bytes);
+}
+
+bool rguard__patterns_are_valid(const char *patterns)
+{
+    return patterns[strspn(patterns, " ")] != '\0' && strchr(patterns, '/') == NULL &&
+           strlen(patterns) < PATH_MAX;
+}
+
+bool rguard__patterns_match(const char *patterns, const char *name)
+{
+    char all[PATH_MAX], *rest = NULL;
+    snprintf(all, sizeof all, "%s", patterns);
+    for (char *p = strtok_r(all, " ", &rest); p != NULL; p = strtok_r(NULL, " ", &rest)) {
+        if (fnmatch(p, name, 0) == 0) {
+            return true;
+        }
+    }
+    return false;
+}
 
 int rguard__files_path(const char *parent, char *path)
 {
@@ -122,7 +147,7 @@ static int pack_file(int fd, const char *name, rguard_stream *out)
         return S_ISDIR(st.st_mode) ? -EISDIR : -EINVAL;
     }
     uint64_t left = (uint64_t)st.st_size;
-    rguard__put64(rguard__put32(piece, (uint32_t)strlen(name)), left);
+    rguard__packed_head(piece, name, left);
     (void)rguard_stream_write(out, piece, HEAD_BYTES);
     int rv = rguard_stream_write(out, name, strlen(name));
     while (rv == 0 && left > 0) {
@@ -159,13 +184,16 @@ static int pack_all(DIR *dir, rguard_stream *out)
     }
 }
 
-static int pack(const char *path, rguard_stream *out)
+static int pack(const char *parent, const char *path, rguard_stream *out)
 {
     DIR *dir = opendir(path);
     if (dir == NULL) {
         return -errno;
     }
-    int rv = pack_all(dir, out);
+    if (out->status == 0 && out->immutable != NULL) {
+        out->status = out->take_links(out, parent, dirfd(dir));
+    }
+    int rv = out->status != 0 ? out->status : pack_all(dir, out);
     closedir(dir);
     return rv;
 }
@@ -179,7 +207,7 @@ int rguard__files_pack(const char *parent, int (*fill)(void *user, const char *d
         rv = fill(user, path);
     }
     if (rv == 0) {
-        rv = pack(path, out);
+        rv = pack(parent, path, out);
     }
     rguard__files_remove(parent);
     return rv;
@@ -231,14 +259,17 @@ static int unpack_file(int dir, rguard_stream *in, uint64_t *left)
     return rv;
 }
 
-static int unpack(const char *path, rguard_stream *in, uint64_t left)
+static int unpack(const char *parent, const char *path, rguard_stream *in, uint64_t left)
 {
     int rv = 0, dir = open(path, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
     if (dir < 0) {
         return -errno;
     }
     while (rv == 0 && left > 0) {
-        rv = unpack_file(dir, in, &left);
+        const uint64_t linked = in->immutable != NULL ? in->give_link(in, parent, dir) : 0;
+        RGUARD_ASSERT(linked <= left);
+        left -= linked;
+        rv = linked == 0 ? unpack_file(dir, in, &left) : 0;
     }
     if (rv == 0 && fsync(dir) != 0) {
         rv = -errno;
@@ -253,7 +284,7 @@ int rguard__files_unpack(const char *parent, rguard_stream *in, uint64_t bytes,
     char path[PATH_MAX];
     int rv = rguard__files_folder(parent, path);
     if (rv == 0) {
-        rv = unpack(path, in, bytes);
+        rv = unpack(parent, path, in, bytes);
     }
     if (rv == 0) {
         rv = use(user, path);

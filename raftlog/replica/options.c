@@ -119,9 +119,16 @@ static int check_options(const struct rguard_replica_options *o, char *errmsg, s
     NEEDED("listen_ms: not on a host", o->listen_ms == 0 || o->host == NULL)
     NEEDED("policy", o->policy >= RGUARD_POLICY_ABORT && o->policy <= RGUARD_POLICY_ALWAYS_ABORT)
     NEEDED("on_repeat", o->on_repeat <= RGUARD_REPEAT_REJECT)
-    NEEDED("engine.flags", (o->engine->flags &
-                            ~(uint64_t)(RGUARD_ENGINE_UNDECLARED | RGUARD_ENGINE_LOAD_UNVERIFIED |
-                                        RGUARD_ENGINE_LOAD_MEANWHILE)) == 0)
+    NEEDED("engine.flags",
+           (o->engine->flags &
+            ~(uint64_t)(RGUARD_ENGINE_UNDECLARED | RGUARD_ENGINE_LOAD_UNVERIFIED |
+                        RGUARD_ENGINE_LOAD_MEANWHILE | RGUARD_ENGINE_LINK_ALONE)) == 0)
+    NEEDED("engine->immutable_files needs view_files, and names without a slash",
+           o->engine->immutable_files == NULL ||
+               (o->engine->view_files != NULL &&
+                rguard__patterns_are_valid(o->engine->immutable_files)))
+    NEEDED("RGUARD_ENGINE_LINK_ALONE needs immutable_files",
+           (o->engine->flags & RGUARD_ENGINE_LINK_ALONE) == 0 || o->engine->immutable_files != NULL)
     NEEDED("RGUARD_ENGINE_LOAD_UNVERIFIED needs load, and no durable",
            (o->engine->flags & RGUARD_ENGINE_LOAD_UNVERIFIED) == 0 ||
                (o->engine->load != NULL && o->engine->durable == NULL))

@@ -11,10 +11,18 @@
  * In version 2 the head has 8 bytes more, the id of the cluster; version 1 is written until there
  * is one. Version 3 adds 8 for the struct rguard_form, and is written only if that is not plain.
  *
+ * Version 4 is written only for a snapshot with linked files (links.h). Its file has the data
+ * without them, and then their list (link_list.c). Length and checksum of the data include them.
+ * The checksum at 52 covers only 64 bytes, so that older releases find a version that they do not
+ * know, and no damage.
+ *
+ *     offset 80  list length u32          88  crc32c of the data in this file u32
+ *            84  crc32c of the list u32   92  crc32c of the bytes from 64 to 92 u32
+ *
  * The file's note (wal/disk/file.c) may hold a struct rguard_recorded: {digest u64, engine version
  * u64, flags u32}. It needs no new version, because older releases never see a note.
  *
- * A snapshot is valid if and only if all three checksums match and the lengths add up to the
+ * A snapshot is valid if and only if all checksums match and the lengths add up to the
  * file. */
 #include "raftlog/storage/snapshot.h"
 #include "guard/support/testing.h"
@@ -30,11 +38,12 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/param.h>
 
 #define SNAPSHOT_MAGIC 0x313050414e534752ULL
 #define HEAD_BYTES     64u
-#define VERSIONS       3u
-#define LONGEST_HEAD   (HEAD_BYTES + 16)
+#define WITH_LINKS     4u /* This is the newest version. */
+#define LONGEST_HEAD   (HEAD_BYTES + 32)
 #define BLOCK          4096u
 /* One read from the file takes this many bytes. No configuration is longer. */
 #define READ_BYTES (1u << 20)
@@ -51,6 +60,7 @@ static int list_one(void *user, const char *name)
     struct listing *l = user;
     struct found f = {.cluster = 0};
     char again[64];
+    l->has_links |= strncmp(name, RGUARD_PREFIX_LINKED, strlen(RGUARD_PREFIX_LINKED)) == 0;
     if (sscanf(name, RGUARD_PREFIX_SNAPSHOT "%20" SCNu64 "-%20" SCNu64, &f.index, &f.term) != 2) {
         return 0;
     }
@@ -72,9 +82,23 @@ static int newest_first(const void *a, const void *b)
 int rguard__snapshots_list(struct rguard_disk *d, struct listing *l)
 {
     l->n = 0;
+    l->has_links = false;
     int rv = d->ops->list(d, list_one, l);
     qsort(l->files, (size_t)l->n, sizeof l->files[0], newest_first);
     return rv;
+}
+
+const char *rguard__linked_patterns(const struct rguard_node *node, const struct raft_configuration *conf)
+{
+    const struct rguard_engine *e = node->opt.engine;
+    const bool links = e != NULL && e->immutable_files != NULL &&
+           ((e->flags & RGUARD_ENGINE_LINK_ALONE) != 0 || !rguard__conf_lone(conf, node->opt.id));
+    return links ? e->immutable_files : NULL;
+}
+
+bool rguard__snapshots_link(const struct rguard_storage *st)
+{
+    return rguard__linked_patterns(st->node, rguard__members(st->raft)) != NULL;
 }
 
 uint64_t rguard__largest_snapshot_file(const struct rguard_storage *st)
@@ -100,17 +124,23 @@ uint64_t rguard__largest_snapshot_file(const struct rguard_storage *st)
  * file. */
 static uint32_t version_of(const struct rguard_snapshot_head *h)
 {
-    return !rguard__form_is_plain(h->form) ? 3 : h->cluster != 0 ? 2 : 1;
+    return h->list_bytes != 0                ? WITH_LINKS
+           : !rguard__form_is_plain(h->form) ? 3
+           : h->cluster != 0                 ? 2
+                                             : 1;
 }
 
 static size_t head_bytes(uint32_t version)
 {
-    return version >= 1 && version <= VERSIONS ? HEAD_BYTES + 8 * (version - 1) : HEAD_BYTES;
+    return version == WITH_LINKS                  ? LONGEST_HEAD
+           : version >= 1 && version < WITH_LINKS ? HEAD_BYTES + 8 * (version - 1)
+                                                  : HEAD_BYTES;
 }
 
 static uint32_t head_crc(const uint8_t *head, uint32_t version)
 {
-    return rguard_crc32c(rguard_crc32c(0, head, 52), head + 56, head_bytes(version) - 56);
+    const size_t end = version < WITH_LINKS ? head_bytes(version) : HEAD_BYTES;
+    return rguard_crc32c(rguard_crc32c(0, head, 52), head + 56, end - 56);
 }
 
 /* Returns the file offset of the data. */
@@ -154,7 +184,8 @@ int rguard__writer_begin(struct rguard_snapshot_writer *w, struct rguard_disk *d
 {
     char name[64];
     *w =
-        (struct rguard_snapshot_writer){.head = {.index = s->index,
+        (struct rguard_snapshot_writer){.disk = d,
+                                        .head = {.index = s->index,
                                                  .term = s->term,
                                                  .cluster = cluster,
                                                  .conf_index = s->configuration_index,
@@ -181,15 +212,23 @@ int rguard__writer_add(void *writer, const void *data, size_t len)
 {
     struct rguard_snapshot_writer *w = writer;
     RGUARD_ASSERT(w->draft != NULL && !w->complete);
-    w->head.crc = rguard_crc32c(w->head.crc, data, len);
-    w->head.bytes += len;
-    return rguard__draft_add(w->draft, data, len);
+    const size_t own = MIN(len, rguard__linker_room(w));
+    w->head.crc = rguard_crc32c(w->head.crc, data, own);
+    w->head.bytes += own;
+    const int rv = rguard__draft_add(w->draft, data, own);
+    return rv != 0 || w->linker == NULL
+               ? rv
+               : rguard__linker_add(w, (const uint8_t *)data + own, len - own);
 }
 
-static int write_head(const struct rguard_snapshot_writer *w)
+static int write_head(struct rguard_snapshot_writer *w)
 {
     const struct rguard_snapshot_head *h = &w->head;
     uint8_t head[LONGEST_HEAD], note[RGUARD_NOTE_BYTES];
+    const int rv = w->linker != NULL ? rguard__linker_complete(w) : 0;
+    if (rv != 0) {
+        return rv;
+    }
     if (h->recorded.is_known) {
         rguard__recorded_put(note, &h->recorded);
         rguard__draft_note(w->draft, note);
@@ -205,6 +244,9 @@ static int write_head(const struct rguard_snapshot_writer *w)
     rguard__put32(head + 60, h->crc);
     rguard__form_put(rguard__put64(head + HEAD_BYTES, h->cluster), h->form);
     rguard__put32(p, head_crc(head, version_of(h)));
+    p = rguard__put32(rguard__put32(rguard__put32(head + 80, h->list_bytes), h->list_crc),
+                      h->own_crc);
+    rguard__put32(p, rguard_crc32c(0, head + HEAD_BYTES, 28));
     return rguard__draft_amend(w->draft, head, head_bytes(version_of(h)));
 }
 
@@ -213,11 +255,18 @@ int rguard__writer_end(struct rguard_snapshot_writer *w, int status)
     if (w->draft != NULL) {
         status = rguard__draft_end(w->draft, status != 0 || w->complete ? status : write_head(w));
         w->draft = NULL;
+        rguard__linker_end(w);
     }
     return status;
 }
 
 /* ---- reading --------------------------------------------------------------------------------- */
+
+/* Returns how many bytes of the data lie in the snapshot's own file. */
+static uint64_t own_bytes(const struct rguard_snapshot_reader *r)
+{
+    return r->links.n > 0 ? r->links.begin : r->head.bytes;
+}
 
 /* This is a read of READ_BYTES at @offset into @blocks. While @runs, the thread owns the struct. */
 struct rguard_read_ahead
@@ -233,7 +282,7 @@ struct rguard_read_ahead
 
 void rguard__reader_read_ahead(struct rguard_snapshot_reader *r)
 {
-    if (r->head.bytes < READ_AHEAD_FROM || r->ahead != NULL) {
+    if (own_bytes(r) < READ_AHEAD_FROM || r->ahead != NULL) {
         return;
     }
     RGUARD_ASSERT(r->cap == READ_BYTES);
@@ -303,7 +352,7 @@ static int fetch(struct rguard_snapshot_reader *r, uint64_t offset)
         return got < 0 ? (int)got : RGUARD_ECORRUPT;
     }
     r->to += (uint64_t)got;
-    if (r->ahead != NULL && r->to < data_begins(&r->head) + r->head.bytes) {
+    if (r->ahead != NULL && r->to < data_begins(&r->head) + own_bytes(r)) {
         read_ahead_begin(r->ahead, r->to);
     }
     return 0;
@@ -320,7 +369,7 @@ static int read_head(struct rguard_snapshot_reader *r, uint64_t len)
     if (rguard__get64(p) != SNAPSHOT_MAGIC || rguard__get32(p + 52) != head_crc(p, version)) {
         return RGUARD_ECORRUPT;
     }
-    if (version < 1 || version > VERSIONS) {
+    if (version < 1 || version > WITH_LINKS) {
         return RGUARD_EUNSUPPORTED;
     }
     *h = (struct rguard_snapshot_head){.index = rguard__get64(p + 8),
@@ -331,9 +380,15 @@ static int read_head(struct rguard_snapshot_reader *r, uint64_t len)
                                        .conf_crc = rguard__get32(p + 56),
                                        .crc = rguard__get32(p + 60),
                                        .cluster = version > 1 ? rguard__get64(p + 64) : 0};
+    if (version == WITH_LINKS && rguard__get32(p + 92) == rguard_crc32c(0, p + HEAD_BYTES, 28)) {
+        h->list_bytes = rguard__get32(p + 80);
+        h->list_crc = rguard__get32(p + 84);
+        h->own_crc = rguard__get32(p + 88);
+    }
+    const uint64_t rest = version == WITH_LINKS ? h->list_bytes : h->bytes;
     if ((version > 2 && !rguard__form_get(p + 72, h->bytes, &h->form)) ||
-        version != version_of(h) || h->conf_bytes > r->to - head || h->bytes > len ||
-        data_begins(h) != len - h->bytes ||
+        version != version_of(h) || h->conf_bytes > r->to - head || rest > len ||
+        (version == WITH_LINKS ? data_begins(h) > len - rest : data_begins(h) != len - rest) ||
         rguard_crc32c(0, p + head, h->conf_bytes) != h->conf_crc) {
         return RGUARD_ECORRUPT;
     }
@@ -343,6 +398,30 @@ static int read_head(struct rguard_snapshot_reader *r, uint64_t len)
         r->conf = conf;
     }
     return rv;
+}
+
+/* Reads and verifies the list of linked files, with which a file of @len bytes ends. */
+static int read_list(struct rguard_snapshot_reader *r, uint64_t len)
+{
+    const struct rguard_snapshot_head *h = &r->head;
+    const uint64_t begins = len - h->list_bytes;
+    if (h->list_bytes > RGUARD_MAX_LINKS_BYTES || h->form.files == 0) {
+        return RGUARD_ECORRUPT;
+    }
+    uint8_t *list = malloc(h->list_bytes);
+    int rv = list != NULL ? 0 : -ENOMEM;
+    for (uint64_t at = begins; rv == 0 && at < len && (rv = fetch(r, at)) == 0; at = r->to) {
+        memcpy(list + (at - begins), r->blocks + (at - r->from), MIN(r->to, len) - at);
+    }
+    if (rv == 0) {
+        rv = rguard_crc32c(0, list, h->list_bytes) == h->list_crc
+                 ? rguard__links_decode(list, h->list_bytes, h->bytes, &r->links)
+                 : RGUARD_EPROTO;
+    }
+    free(list);
+    const bool fits =
+        r->links.begin == begins - data_begins(h) && r->links.begin >= h->form.section;
+    return rv == RGUARD_EPROTO || (rv == 0 && !fits) ? RGUARD_ECORRUPT : rv;
 }
 
 static int open_by_name(struct rguard_snapshot_reader *r, struct rguard_disk *d, const char *name,
@@ -361,6 +440,12 @@ static int open_by_name(struct rguard_snapshot_reader *r, struct rguard_disk *d,
     if (rv == 0) {
         rv = read_head(r, len);
         r->head.recorded = rguard__recorded_get(note);
+    }
+    if (rv == 0 && r->head.list_bytes != 0) {
+        if (d->ops->pin != NULL) {
+            d->ops->pin(r->file);
+        }
+        rv = read_list(r, len);
     }
     return rv == 0 && (r->head.index != index || r->head.term != term) ? RGUARD_ECORRUPT : rv;
 }
@@ -391,7 +476,7 @@ int rguard__writer_reread(struct rguard_snapshot_writer *w, struct rguard_disk *
  * far. */
 static void check_blocks(struct rguard_snapshot_reader *r)
 {
-    const uint64_t next = data_begins(&r->head) + r->checked, left = r->head.bytes - r->checked;
+    const uint64_t next = data_begins(&r->head) + r->checked, left = own_bytes(r) - r->checked;
     if (next >= r->from && next < r->to) {
         size_t len = r->to - next < left ? r->to - next : left;
         r->crc = rguard_crc32c(r->crc, r->blocks + (next - r->from), len);
@@ -399,12 +484,8 @@ static void check_blocks(struct rguard_snapshot_reader *r)
     }
 }
 
-int rguard__reader_read(void *reader, void *buf, size_t len)
+static int read_own(struct rguard_snapshot_reader *r, void *buf, size_t len)
 {
-    struct rguard_snapshot_reader *r = reader;
-    if (len > r->head.bytes - r->at) {
-        return RGUARD_EPROTO;
-    }
     for (size_t take; len > 0; len -= take) {
         const uint64_t offset = data_begins(&r->head) + r->at;
         int rv = fetch(r, offset);
@@ -417,8 +498,42 @@ int rguard__reader_read(void *reader, void *buf, size_t len)
         buf = buf != NULL ? mempcpy(buf, r->blocks + (offset - r->from), take) : NULL;
         r->at += take;
     }
-    bool damaged = r->checked == r->head.bytes && r->crc != r->head.crc;
+    const uint32_t crc = r->links.n > 0 ? r->head.own_crc : r->head.crc;
+    bool damaged = r->checked == own_bytes(r) && r->crc != crc;
     return damaged && !RGUARD_TEST_OFF("snapshot_crc") ? RGUARD_ECORRUPT : 0;
+}
+
+/* A linked file that is missing is damage, unless its snapshot has been removed too. But the engine
+ * has its own name for the file, and is not affected. */
+static int read_linked(struct rguard_snapshot_reader *r, void *buf, size_t len)
+{
+    char name[RGUARD_LINK_NAME_BYTES];
+    rguard__link_prefix(name, r->head.index, r->head.term);
+    r->link = r->link != NULL ? r->link : rguard__link_reader_new(r->disk, name);
+    const int rv =
+        r->link != NULL ? rguard__link_read(r->link, &r->links, r->at, buf, len) : -ENOMEM;
+    r->at += rv == 0 ? len : 0;
+    if (rv == RGUARD_ECORRUPT || rv == -EIO) {
+        atomic_store(&r->disk->has_damaged_link, true);
+    }
+    if (rv != -ENOENT) {
+        return rv;
+    }
+    rguard__snapshot_name(name, r->head.index, r->head.term);
+    return rguard__may_exist(r->disk, name) ? RGUARD_ECORRUPT : rv;
+}
+
+int rguard__reader_read(void *reader, void *buf, size_t len)
+{
+    struct rguard_snapshot_reader *r = reader;
+    if (len > r->head.bytes - r->at) {
+        return RGUARD_EPROTO;
+    }
+    const size_t own = r->at < own_bytes(r) ? MIN(len, own_bytes(r) - r->at) : 0;
+    const int rv = read_own(r, buf, own);
+    return rv != 0 || own == len
+               ? rv
+               : read_linked(r, buf != NULL ? (uint8_t *)buf + own : NULL, len - own);
 }
 
 int rguard__reader_section(struct rguard_snapshot_reader *r, struct raft_buffer *out)
@@ -451,6 +566,8 @@ void rguard__reader_close(struct rguard_snapshot_reader *r)
     if (r->file != NULL) {
         r->disk->ops->close(r->disk, r->file);
     }
+    rguard__link_reader_free(r->link);
+    rguard__links_free(&r->links);
     raft_configuration_close(&r->conf);
     rguard__blocks_free(r->blocks);
     *r = (struct rguard_snapshot_reader){.file = NULL};
@@ -589,6 +706,7 @@ int rguard__snapshot_load(struct rguard_storage *st, struct raft_snapshot **out)
         *out = NULL;
         return -EIO;
     }
+    st->verified = *out != NULL && (*out)->index > st->unread ? (*out)->index : 0;
     if (note.why != 0) {
         rguard__say(st->node, RGUARD_LOG_ERROR,
                     "%s is damaged, or another cluster's, and is kept as it is%s", note.bad,
@@ -661,6 +779,9 @@ void rguard__snapshot_drop_after(struct rguard_storage *st, uint64_t index)
     if (rv == 0) {
         rv = st->node->disk->ops->sync_dir(st->node->disk);
     }
+    if (l.has_links) {
+        rguard__links_sweep(st->node->disk);
+    }
     if (rv != 0) {
         rguard__say(st->node, RGUARD_LOG_ERROR,
                     "snapshots after index %llu may hold a wrong state and cannot be "
@@ -675,6 +796,7 @@ int rguard__snapshot_remove(struct rguard_storage *st, const struct raft_snapsho
     char name[64];
     rguard__snapshot_name(name, s->index, s->term);
     int rv = d->ops->unlink(d, name);
+    rguard__links_tidy(st);
     return rv != 0 ? rv : d->ops->sync_dir(d);
 }
 

@@ -21,6 +21,7 @@ struct listing
 {
     struct found files[MAX_FILES];
     int n;
+    bool has_links; /* True if the directory has linked files too. */
 };
 
 /* Writes the file name of the snapshot at @index and @term into @name. */

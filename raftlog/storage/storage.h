@@ -3,6 +3,7 @@
  *
  *     log.c             opens the directory, loads it, and writes term, vote and entries
  *     snapshot.c        reads and writes snapshot files, and chooses the one to load
+ *     link_*.c          keep the immutable files of a snapshot as hard links (links.h)
  *     compaction.c      decides when a snapshot is due, stores it, and trims the log
  *     repair.c          scrubs, and salvages a damaged directory (repair.h)
  *     backup*.c         takes and restores backups (backup_file.h)
@@ -14,6 +15,7 @@
 #define RGUARD_RAFTLOG_STORAGE_H
 
 #include "raftlog/libraft/libraft.h"
+#include "raftlog/storage/links.h"
 
 /* This state decides when the next snapshot is due, and how much of the log is kept. A snapshot is
  * due when the log has grown by its budget: by default 16 MiB plus half the size of the state. */
@@ -90,6 +92,8 @@ struct rguard_storage
      * engine's own files hold that state, or it is verified while it loads. 0 means that all
      * are. */
     uint64_t unread;
+    /* All data of the snapshot at this index was verified when it was chosen for the next load. */
+    uint64_t verified;
     /* This is the index of the oldest snapshot that the engine could not load, or 0. It and
      * newer ones count as damaged until another has replaced them. */
     uint64_t unloadable;
@@ -187,6 +191,9 @@ struct rguard_snapshot_head
     struct rguard_form form;
     struct rguard_recorded
         recorded; /* A writer's caller may set this before the file is complete. */
+    /* The list of linked files has this many bytes, or 0 if there is none, and this CRC32C. With a
+     * list, @own_crc covers the data that lies in the snapshot's own file. */
+    uint32_t list_bytes, list_crc, own_crc;
 };
 
 /* A writer produces one snapshot file. It writes the header last, because that holds the length
@@ -196,6 +203,9 @@ struct rguard_snapshot_writer
     struct rguard_draft *draft; /* This is the temporary file, or NULL if none is begun. */
     struct rguard_snapshot_head head;
     bool complete; /* True once rguard__writer_reread() has written the header. */
+    struct rguard_disk *disk;
+    struct rguard_links links;
+    struct rguard_linker *linker; /* This is NULL unless the snapshot may have linked files. */
 };
 
 /* Begins the file for snapshot @s of cluster @cluster under a temporary name. Returns -ENOSPC
@@ -224,6 +234,8 @@ struct rguard_snapshot_reader
     uint64_t checked;
     uint32_t crc;
     struct rguard_read_ahead *ahead; /* This is NULL unless the reader reads ahead. */
+    struct rguard_links links;
+    struct rguard_link_reader *link; /* This is NULL until a linked file is read. */
 };
 
 /* Opens the snapshot at @index and @term, and verifies its header and configuration. Close the
@@ -236,7 +248,9 @@ int rguard__writer_reread(struct rguard_snapshot_writer *w, struct rguard_disk *
                           struct rguard_snapshot_reader *r);
 /* Reads the next @len bytes of the snapshot's data into @buf, or only verifies them if @buf is
  * NULL. One checksum covers all the data. So damage shows as RGUARD_ECORRUPT at the latest in the
- * read that reaches the end, and only if no data was skipped. */
+ * read that reaches the end, and only if no data was skipped. A linked file has a checksum of its
+ * own, which is verified if that file is read from its start. Damage in it also sets the
+ * disk's has_damaged_link. */
 int rguard__reader_read(void *reader, void *buf, size_t len);
 /* Reads and verifies the part of the snapshot that holds raftguard's own state and not the
  * engine's, which may be empty. Call it before any other read. The caller frees out->base. */
@@ -261,6 +275,12 @@ struct rguard_snapshot_note
     uint64_t cluster; /* This is the cluster id in the snapshot that was chosen, or 0. */
 };
 
+/* Returns the engine's immutable_files, or NULL if nothing is linked because @node is the sole voter
+ * of @conf and has not asked for links. It may run on any thread. */
+const char *rguard__linked_patterns(const struct rguard_node *node,
+                                    const struct raft_configuration *conf);
+/* Tells whether this replica's next snapshot links. */
+bool rguard__snapshots_link(const struct rguard_storage *st);
 /* Returns how many bytes of data snapshot @s has. */
 uint64_t rguard__snapshot_bytes(const struct raft_snapshot *s);
 /* Allocates an empty snapshot with one buffer, or returns NULL. */

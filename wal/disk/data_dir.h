@@ -34,6 +34,8 @@
 
 /* A snapshot is named "snapshot-<index>-<term>", with both numbers in 20 digits. */
 #define RGUARD_PREFIX_SNAPSHOT "snapshot-"
+/* A file that a snapshot shares with the engine is named "linked-<index>-<term>-<hash>". */
+#define RGUARD_PREFIX_LINKED "linked-"
 /* This file records an entry whose apply has failed. */
 #define RGUARD_FILE_POISON "poison"
 /* "rejected-<index>" begins with the program's bytes of a command that the cluster has rejected. */

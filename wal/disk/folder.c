@@ -29,7 +29,7 @@ static void without_reserve(struct disk_posix *d, int dirfd)
 static bool enter(const struct rguard_disk *d, struct disk_posix *in)
 {
     const struct disk_folder *f = (const struct disk_folder *)d;
-    in->base = *d;
+    in->base.ops = d->ops;
     without_reserve(in, open(f->path, O_RDONLY | O_DIRECTORY | O_CLOEXEC));
     return in->dirfd >= 0;
 }

@@ -2,6 +2,7 @@
 #ifndef RGUARD_DISK_H
 #define RGUARD_DISK_H
 
+#include <stdatomic.h>
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
@@ -93,6 +94,8 @@ struct rguard_disk_ops
      * must not be overwritten and reused as a new segment. If this operation is NULL, there are no
      * such readers. */
     bool (*is_pinned)(struct rguard_disk *d, struct rguard_file *f);
+    /* Makes is_pinned() true for others until the file is closed. The operation may be NULL. */
+    void (*pin)(struct rguard_file *f);
     /* True if the file `meta` may be older than the segments without being damaged, as in the view
      * that rguard__wal_open_live() takes of a log that is being written. */
     bool meta_lags;
@@ -105,6 +108,8 @@ struct rguard_disk
     /* The error with which io_uring was refused, if the thread back end is only the fallback; else
      * 0. */
     int uring_error;
+    /* Any thread that finds damage in a file which a snapshot shares with the engine sets this. */
+    atomic_bool has_damaged_link;
 };
 
 /* Opens the directory @dir as a disk. @backend is "uring", "thread" or "sync". NULL means uring, or

@@ -67,7 +67,8 @@ void rguard__posix_pin(struct rguard_file *f);
 #define POSIX_FILE_OPS                                                                    \
     .close = rguard__posix_close, .size = rguard__posix_size, .read = rguard__posix_read, \
     .write = rguard__posix_write, .sync = rguard__posix_sync, .zero = rguard__posix_zero, \
-    .write_unsynced = rguard__posix_write_unsynced, .is_pinned = rguard__posix_is_pinned
+    .write_unsynced = rguard__posix_write_unsynced, .is_pinned = rguard__posix_is_pinned, \
+    .pin = rguard__posix_pin
 #define POSIX_OPS                                                               \
     POSIX_FILE_OPS, .open = rguard__posix_open, .rename = rguard__posix_rename, \
         .unlink = rguard__posix_unlink, .sync_dir = rguard__posix_sync_dir,     \

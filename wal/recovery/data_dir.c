@@ -60,6 +60,7 @@ static const struct rguard_dir_row rows[] = {
     ROW(RGUARD_PREFIX_BUNDLE "+",     "0.3", KEEP,   NOTHING, STAYS,       LEFT),
     ROW(RGUARD_PREFIX_BUNDLE "+-+",   "0.3", KEEP,   NOTHING, STAYS,       COPIED),
     ROW(RGUARD_FILE_KILLS,            "0.4", KEEP,   NOTHING, STAYS,       COPIED),
+    ROW(RGUARD_PREFIX_LINKED "+-+-*", "0.5", KEEP,   NOTHING, QUARANTINED, LEFT),
     ROW(RGUARD_FILE_TMP_QUARANTINE,   "0.1", KEEP,   ITSELF,  STAYS,       LEFT),
     ROW(RGUARD_PREFIX_TMP "*",        "0.1", KEEP,   NOTHING, STAYS,       LEFT),
 };

@@ -6,6 +6,9 @@
  *     2. every file is opened and pinned       it outlives its name, and is not recycled
  *     3. the last two segments are copied      only they are still written to
  *
+ * The files that a snapshot links may be thousands, and are opened only when they are read. They
+ * stay as long as their snapshot is pinned.
+ *
  * The blocks of a segment are written once, front to back, and are copied back to front. So if the
  * copy has a block, it has all blocks before it. The reader finds what a crash might have left,
  * with older metadata. The owner never waits. If it wins a race, the reader finds damage and tries
@@ -30,6 +33,7 @@ struct pinned_file
     uint64_t bytes;
     /* A copy of the file in memory, or NULL if the file no longer changes and is read from disk. */
     uint8_t *copy;
+    bool is_linked; /* True for a linked file, whose struct is freed when it is closed. */
 };
 
 struct live_view
@@ -44,6 +48,20 @@ struct live_view
 
 /* ---- the view as a read-only disk ---- */
 
+static int open_linked(struct rguard_disk *real, const char *name, struct rguard_file **out)
+{
+    struct pinned_file *h = calloc(1, sizeof *h);
+    const int rc = h != NULL ? real->ops->open(real, name, O_RDONLY, &h->file) : -ENOMEM;
+    if (rc != 0) {
+        free(h);
+        return rc;
+    }
+    h->bytes = (uint64_t)real->ops->size(real, h->file);
+    h->is_linked = true;
+    *out = (void *)h;
+    return 0;
+}
+
 static int view_open(struct rguard_disk *d, const char *name, int flags, struct rguard_file **out)
 {
     struct live_view *s = (struct live_view *)d;
@@ -56,13 +74,18 @@ static int view_open(struct rguard_disk *d, const char *name, int flags, struct 
             return 0;
         }
     }
-    return -ENOENT;
+    const bool is_linked = strncmp(name, RGUARD_PREFIX_LINKED, strlen(RGUARD_PREFIX_LINKED)) == 0;
+    return is_linked ? open_linked(s->real, name, out) : -ENOENT;
 }
 
 static void view_close(struct rguard_disk *d, struct rguard_file *f)
 {
-    (void)d;
-    (void)f;
+    struct rguard_disk *real = ((struct live_view *)d)->real;
+    struct pinned_file *h = (void *)f;
+    if (h != NULL && h->is_linked) {
+        real->ops->close(real, h->file);
+        free(h);
+    }
 }
 
 static int64_t view_size(struct rguard_disk *d, struct rguard_file *f)

@@ -22,7 +22,7 @@
 #include <string.h>
 
 #define NO_SEGMENT  (UINT64_C(1) << 40)
-#define NAME_BYTES  80
+#define NAME_BYTES  112
 #define SPARE_BYTES (64u << 20)
 
 /* Tells whether the scan proves where the log ended, whatever is lost before that. */

@@ -6,6 +6,7 @@
  * the file is also verified before the engine sees any of it. Only at the start does an engine with
  * RGUARD_ENGINE_LOAD_UNVERIFIED get the newest snapshot at once. If that proves damaged, the state
  * is emptied, and the start begins again in the usual way. */
+#include "guard/support/testing.h"
 #include "raftlog/apply/durable.h"
 #include "raftlog/replica/replica.h"
 
@@ -15,9 +16,13 @@
 
 /* Reads the snapshot's first section, the session table, and gives the rest to the engine, on any
  * thread. What the engine leaves unread is read too, so that the checksum is verified. */
-static int read_into_state(struct rguard_apply *ap, struct rguard_snapshot_reader *r)
+static int read_into_state(rguard_replica *rep, struct rguard_snapshot_reader *r)
 {
-    rguard_stream in = {.read = rguard__reader_read, .user = r};
+    struct rguard_apply *ap = &rep->apply;
+    rguard_stream in = {.read = rguard__reader_read,
+                        .user = r,
+                        .immutable = rguard__linked_patterns(&rep->node, &r->conf),
+                        .give_link = rguard__give_link};
     int rv = ap->loading.status != 0 ? ap->loading.status
                                      : rguard__reader_section(r, &ap->loading.section);
     if (rv != 0 || ap->loading.keeps) {
@@ -25,7 +30,20 @@ static int read_into_state(struct rguard_apply *ap, struct rguard_snapshot_reade
     }
     rguard__reader_read_ahead(r);
     rv = rguard__loading_read(ap, &in, r->head.form.files != 0);
-    return rv != 0 ? rv : rguard__reader_read(r, NULL, r->head.bytes - r->at);
+    rv = rv != 0 ? rv : rguard__reader_read(r, NULL, r->head.bytes - r->at);
+    if (rv == 0 && r->file != NULL) {
+        atomic_store(&r->disk->has_damaged_link,
+                     false); /* The state has only verified files now. */
+    }
+    return rv;
+}
+
+/* Reads all of the snapshot, and returns to its start. */
+static int verify(struct rguard_snapshot_reader *r)
+{
+    const int rv = rguard__reader_read(r, NULL, r->head.bytes);
+    r->at = r->checked = r->crc = 0;
+    return rv;
 }
 
 /* Works like rguard__load_now(). If the file has not been verified, @unreadable is not NULL, and is
@@ -35,8 +53,14 @@ static int load(rguard_replica *rep, int reason, uint64_t index, uint64_t term, 
     struct rguard_snapshot_reader r = {.file = NULL};
     const bool keeps = rep->apply.loading.keeps;
     int rv = index != 0 ? rguard__reader_open(&r, rep->node.disk, index, term) : 0;
+    /* The load reads no file that it links, so it would not find damage there. */
+    if (rv == 0 && !keeps && r.links.n > 0 && index != rep->storage.verified) {
+        rv = verify(&r);
+    }
+    rep->storage.verified = 0;
     if (rv == RGUARD_ECHECKSUM || rv == RGUARD_ECORRUPT) {
-        rep->storage.unloadable = index; /* The header has been damaged since it was verified. */
+        rep->storage.unloadable =
+            index; /* It has been damaged since it was chosen, or was not read. */
     }
     if (rv == 0 && !keeps) {
         rguard__durable_expect(&rep->apply, index, term);
@@ -45,7 +69,7 @@ static int load(rguard_replica *rep, int reason, uint64_t index, uint64_t term, 
         rv = rguard__loading_begin(&rep->apply, reason, index, r.head.bytes - r.head.form.section);
     }
     if (rv == 0) {
-        rep->apply.loading.status = read_into_state(&rep->apply, &r);
+        rep->apply.loading.status = read_into_state(rep, &r);
         rv = rguard__loading_end(&rep->apply);
         if (rv != 0 && unreadable != NULL &&
             (rv == -EIO || rguard__reader_read(&r, NULL, r.head.bytes - r.at) != 0)) {
@@ -130,6 +154,30 @@ static int refuse_start(rguard_replica *rep, int error)
     return error;
 }
 
+/* Gives the engine's state up if a file that it may share with a snapshot has been found damaged. */
+static bool condemn(rguard_replica *rep)
+{
+    if (!atomic_exchange(&rep->node.disk->has_damaged_link, false) ||
+        RGUARD_TEST_OFF("linked_damage")) {
+        return false;
+    }
+    rguard__say(&rep->node, RGUARD_LOG_ERROR,
+                "a file that a snapshot links is damaged, or has been changed although it is among "
+                "the engine's immutable_files: the engine's state is given up too");
+    rguard__event(&rep->node, "damage", "\"in\":\"state\"");
+    (void)rguard__durable_distrust(&rep->apply);
+    return true;
+}
+
+/* A load that runs replaces the state anyway. Otherwise the next process verifies the snapshots, and
+ * asks its peers if none is left. */
+void rguard__end_if_link_is_damaged(rguard_replica *rep)
+{
+    if (rep->apply.loading.what.reason == 0 && condemn(rep)) {
+        rguard__node_end(&rep->node, RGUARD_END_LINKED_FILE_DAMAGED);
+    }
+}
+
 int rguard__load_first(rguard_replica *rep, struct raft_snapshot **out, raft_index *first)
 {
     struct rguard_storage *st = &rep->storage;
@@ -137,6 +185,7 @@ int rguard__load_first(rguard_replica *rep, struct raft_snapshot **out, raft_ind
     unsigned malformed = 0;
     int refusal = 0;
     st->unloadable = 0;
+    rguard__links_tidy(st);
     for (bool at_once = is_early || (rep->apply.engine.flags & RGUARD_ENGINE_LOAD_UNVERIFIED) != 0;;
          at_once = false) {
         struct raft_snapshot *s;
@@ -145,6 +194,9 @@ int rguard__load_first(rguard_replica *rep, struct raft_snapshot **out, raft_ind
         at_once = at_once && st->unread != 0;
         int rv = rguard__load_base(st, &s, first);
         st->unread = 0;
+        if (condemn(rep)) {
+            rep->repair.scrub.needs_snapshot = true;
+        }
         if (rv != 0) {
             return refusal != 0 ? refuse_start(rep, refusal) : rv;
         }
@@ -195,11 +247,10 @@ int rguard__load_stored(rguard_replica *rep, uint64_t index, uint64_t term,
     int rv = rguard__reader_open(&r, rep->node.disk, index, term);
     *recorded = r.head.recorded;
     if (rv == 0 && rep->apply.engine.load != NULL) {
-        rv = rguard__reader_read(&r, NULL, r.head.bytes);
-        r.at = r.checked = r.crc = 0;
+        rv = verify(&r);
     }
     if (rv == 0) {
-        rv = read_into_state(&rep->apply, &r);
+        rv = read_into_state(rep, &r);
     }
     rguard__reader_close(&r);
     return rv;
