@@ -57,6 +57,11 @@ const char *value_of(const char *prefix)
     return NULL;
 }
 
+rguard_replica *own_replica(void)
+{
+    return replica;
+}
+
 void say(void *user, int level, const char *line)
 {
     (void)user, (void)level;

@@ -32,6 +32,9 @@ extern int home;
 
 bool has(const char *word);
 
+/* Returns the replica, unless the program is a service. */
+rguard_replica *own_replica(void);
+
 /* Returns what follows @prefix in a word, such as "7" for "port=", or NULL. */
 const char *value_of(const char *prefix);
 

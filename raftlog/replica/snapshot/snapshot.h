@@ -81,6 +81,13 @@ struct rguard_transfers
     uint64_t backoff_ms; /* The last pause after a failure was this long. */
 };
 
+/* This is about the last attempt to take a snapshot of this replica's own state. */
+struct rguard_saving
+{
+    uint64_t began_ms;
+    int refusal; /* The engine, or its child, has failed with this error; otherwise 0. */
+};
+
 /* ---- store.c, load.c ------------------------------------------------------------------------- */
 
 /* Implements raft_io.snapshot_put. @trailing is 0 for a snapshot that has come from the leader. */
