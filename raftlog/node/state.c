@@ -28,7 +28,7 @@
 #define UPKEEP (STORE | BEGIN | FINISH | STEP)
 
 /* In each row, @may is a set of enum rguard_action, and bit s of @next is set if the state s may
- * follow. docs/internals/states.md shows the same tables. */
+ * follow. */
 
 /* clang-format off */
 #define TO(phase) (1u << RGUARD_PHASE_##phase)
