@@ -3,7 +3,8 @@
  * notes that a repair leaves for the next process.
  *
  * The scrub reads the log, the metadata and the newest snapshot over and over at a bounded rate.
- * So it finds bit rot while memory and peers still have the data. */
+ * So it finds bit rot while memory and peers still have the data. While nothing is written, it rests
+ * after each pass, the longer the node has been idle. */
 #include "raftlog/storage/repair.h"
 #include "guard/support/testing.h"
 #include "raftlog/storage/snapshot.h"
@@ -19,6 +20,9 @@
 #define OPEN_BYTES (16u << 10)
 /* The watchdog lets one read of the scrub block the loop for this long, as the disk may be busy. */
 #define STEP_MS 500u
+/* A rest lasts for the time since the last write divided by REST_DIVISOR, and at most so many ms. */
+#define REST_DIVISOR    4u
+#define LONGEST_REST_MS 3600000u
 
 static void report_damage(const struct rguard_node *node, const char *file, const char *remedy)
 {
@@ -126,7 +130,11 @@ static enum rguard_scrubbed miss_segment(const struct rguard_node *node, struct 
 enum rguard_scrubbed rguard__scrub_log(const struct rguard_node *node, struct rguard_scrub *s)
 {
     int done;
+    const uint64_t paid = rguard__wal_scrub_bytes(node->wal) + STEP_BYTES;
     const int rv = rguard_wal_scrub_step(node->wal, STEP_BYTES, &done);
+    const uint64_t read = rguard__wal_scrub_bytes(node->wal);
+    /* A large batch is read in one piece, so the next step waits that much longer. */
+    s->next_ms += 1000 * (read - MIN(read, paid)) / node->opt.scrub_bytes_per_second;
     if (rv == -ENOENT && !RGUARD_TEST_OFF("deleted")) {
         return miss_segment(node, s);
     }
@@ -140,12 +148,30 @@ enum rguard_scrubbed rguard__scrub_log(const struct rguard_node *node, struct rg
     return done ? RGUARD_SCRUBBED_ALL : RGUARD_SCRUBBED_PART;
 }
 
+/* Tells whether the scrub rests at the time @now, and begins a rest if a pass has just ended. There
+ * is none while the log has damage, because each pass tries to repair that. */
+static bool rests(const struct rguard_node *node, struct rguard_scrub *s, uint64_t now)
+{
+    const uint64_t last = rguard_wal_last_index(node->wal);
+    if (last != s->last_index || s->idle_since_ms == 0) {
+        s->last_index = last;
+        s->idle_since_ms = now;
+        s->rest = (struct rguard_timeout){0};
+    }
+    if (s->rested != s->rounds && rguard__wal_damage(node->wal).extents == 0) {
+        rguard__timeout_start(&s->rest, now,
+                              MIN((now - s->idle_since_ms) / REST_DIVISOR, LONGEST_REST_MS));
+    }
+    s->rested = s->rounds;
+    return rguard__timeout_runs(&s->rest, now);
+}
+
 /* The first step is left out, because the start has just read everything. */
 bool rguard__scrub_step_begin(const struct rguard_node *node, struct rguard_scrub *s)
 {
     const uint64_t now = rguard__now(node), rate = node->opt.scrub_bytes_per_second;
     const bool just_started = s->next_ms == 0;
-    if (now < s->next_ms || rate == UINT64_MAX) {
+    if (now < s->next_ms || rate == UINT64_MAX || rests(node, s, now)) {
         return false;
     }
     s->next_ms = now + UINT64_C(1000) * STEP_BYTES / rate + 1;

@@ -65,6 +65,11 @@ struct rguard_scrub
     /* The scrub reads its next piece at @next_ms on the node's clock. @rounds counts its completed
      * passes over all files. */
     uint64_t next_ms, rounds;
+    /* The log has ended with the record @last_index since the time @idle_since_ms. */
+    uint64_t last_index, idle_since_ms;
+    /* The rest after pass number @rested lasts while this runs, unless the log grows. */
+    struct rguard_timeout rest;
+    uint64_t rested;
     /* This reader is open while the snapshot is being scrubbed. */
     struct rguard_snapshot_reader snapshot;
     uint64_t bad_snapshot; /* The snapshot last found damaged has this index. */
@@ -94,8 +99,8 @@ enum rguard_scrubbed {
     RGUARD_SCRUBBED_UNLINKED /* The segment that is being written has been deleted. */
 };
 
-/* Tells whether a step is due at the node's rate. If so, the watchdog allows for its reads until
- * the next rguard__watchdog_pulse(). */
+/* Tells whether a step is due at the node's rate, and the scrub does not rest. If so, the watchdog
+ * allows for its reads until the next rguard__watchdog_pulse(). */
 bool rguard__scrub_step_begin(const struct rguard_node *node, struct rguard_scrub *s);
 /* Verifies the next piece of the node's log, and logs any damage. */
 enum rguard_scrubbed rguard__scrub_log(const struct rguard_node *node, struct rguard_scrub *s);

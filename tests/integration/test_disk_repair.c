@@ -152,6 +152,60 @@ static void test_the_scrub_repairs_log_meta_and_snapshot(void **state)
     finish(&c);
 }
 
+static bool is_scrubbed_after_large_command(struct cluster *c)
+{
+    return rguard__wal_scrub_bytes(c->nodes[0].rep->node.wal) >= c->command_bytes;
+}
+
+static void test_the_scrub_keeps_its_rate_after_a_large_command(void **state)
+{
+    struct cluster c;
+    (void)state;
+    cluster_init(&c, 1);
+    c.heartbeat_ms = 3;
+    c.command_bytes = 3u << 20;
+    cluster_up(&c, 0);
+    scrub(&c, 0, false);
+    write_singly(&c, 1);
+    const uint64_t before_ms = rguard__now(&c.nodes[0].rep->node);
+    c.nodes[0].rep->node.opt.scrub_bytes_per_second = 1u << 20;
+    assert_true(cluster_until(&c, is_scrubbed_after_large_command, PATIENCE_MS));
+    assert_true(healing(&c, 0)->scrub.next_ms >= before_ms + 3000);
+    finish(&c);
+}
+
+static uint64_t rounds_before;
+
+static bool has_ended_a_pass(struct cluster *c)
+{
+    return healing(c, 0)->scrub.rounds > rounds_before;
+}
+
+static bool rests_for_minutes(struct cluster *c)
+{
+    const uint64_t now = rguard__now(&c->nodes[0].rep->node);
+    healing(c, 0)->scrub.idle_since_ms = now - 3600000; /* The log has not grown for an hour. */
+    return rguard__timeout_runs(&healing(c, 0)->scrub.rest, now + 600000);
+}
+
+static void test_the_scrub_of_an_idle_node_rests_until_a_write(void **state)
+{
+    struct cluster c;
+    (void)state;
+    cluster_init(&c, 1);
+    c.heartbeat_ms = 3;
+    cluster_up(&c, 0);
+    scrub(&c, 0, true);
+    write_singly(&c, 1);
+    assert_true(cluster_until(&c, rests_for_minutes, PATIENCE_MS));
+    rounds_before = healing(&c, 0)->scrub.rounds;
+    cluster_run(&c, 30);
+    assert_false(has_ended_a_pass(&c));
+    write_singly(&c, 1);
+    assert_true(cluster_until(&c, has_ended_a_pass, PATIENCE_MS));
+    finish(&c);
+}
+
 static void small_segments(struct test_node *node, struct rguard_replica_options *o)
 {
     (void)node;
@@ -615,6 +669,8 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_all_repair_each_other_without_a_leader),
         cmocka_unit_test(test_the_scrub_repairs_log_meta_and_snapshot),
+        cmocka_unit_test(test_the_scrub_keeps_its_rate_after_a_large_command),
+        cmocka_unit_test(test_the_scrub_of_an_idle_node_rests_until_a_write),
         cmocka_unit_test(test_an_old_segment_is_deleted_on_all_nodes),
         cmocka_unit_test(test_a_snapshot_makes_up_for_a_lost_segment),
         cmocka_unit_test(test_an_unrepairable_log_waits_for_a_leader),

@@ -35,6 +35,8 @@ struct wal_damage
     uint64_t scrub_lsn;
     /* The header of the batch before `scrub_lsn`. */
     struct wal_batch_header scrub_prev;
+    /* The scrubber has read this many bytes of batches since the log was opened. */
+    uint64_t scrub_bytes;
 };
 
 /* ---- scan.c ---- */

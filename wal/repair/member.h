@@ -54,6 +54,9 @@ int rguard__wal_repair_offered(rguard_wal *w);
 
 /* ---- scrub.c ---- */
 
+/* Returns how many bytes of batches the scrubber has read. A step reads whole batches, so it may
+ * read many more than it was asked to. */
+uint64_t rguard__wal_scrub_bytes(const rguard_wal *w);
 /* Moves the scrubber past the segment whose missing file has made rguard_wal_scrub_step() fail with
  * -ENOENT. Returns that segment's number. Returns 0 and skips nothing if the scrubber is in no
  * segment, or in the one that is being written. */

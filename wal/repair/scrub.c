@@ -110,6 +110,7 @@ static int fetch(struct scrub *s, uint64_t lsn, size_t need)
     if (n < 0) {
         return (int)n;
     }
+    s->w->damage->scrub_bytes += (uint64_t)n;
     memset(s->buf + n, 0, want - (size_t)n); /* The missing end of a short file reads as zeros. */
     (void)RGUARD_FP_DAMAGE("wal/scrub.data", "what the scrubber has read, before it is checked", 0,
                            s->buf, want);
@@ -441,6 +442,11 @@ int rguard_wal_scrub_step(rguard_wal *w, size_t max_bytes, int *done)
         (void)rguard__wal_repair_online(w); /* A fault whose repair fails stays listed. */
     }
     return found > 0 ? RGUARD_ECORRUPT : rc < 0 ? rc : 0;
+}
+
+uint64_t rguard__wal_scrub_bytes(const rguard_wal *w)
+{
+    return w->damage->scrub_bytes;
 }
 
 /* ---- files that are gone ---- */
