@@ -138,6 +138,8 @@ struct rguard_sessions
     uint64_t number_before;
     /* The table, and with it the engine's state, has been replaced this many times. */
     uint64_t loads;
+    /* These sessions are the next to be evicted. It is NULL until the table has been full. */
+    struct rguard_oldest_sessions *oldest;
 };
 
 /* Images are in-memory copies of the engine's arenas, from which a reload starts if it can. */

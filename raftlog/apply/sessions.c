@@ -32,6 +32,7 @@
 #include <errno.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/param.h>
 
 #define TABLE_MAGIC 0x3153544e4c434752u /* "RGCLNTS1" */
 #define HEAD_BYTES  16u
@@ -46,6 +47,21 @@ enum { KIND = 4, ID = 8, NUMBER = 16, INDEX = 24, ANSWER = 32 };
  * pointer, or a copy of the bytes at that pointer. The answer of a rejected write is of the first
  * kind, and begins with the number of the client's rejections in a row, a u32. */
 enum { KIND_LOST, KIND_POINTER, KIND_BYTES };
+
+/* One search of a full table finds this many sessions to evict. */
+#define OLDEST 256u
+
+/* This lists the @n least recently used sessions, the oldest first. It only saves time: each
+ * eviction is that which a search of the whole table would choose. */
+struct rguard_oldest_sessions
+{
+    uint32_t n;
+    uint32_t crc; /* A list that does not match this checksum is made anew. */
+    struct session_age
+    {
+        uint64_t index, slot;
+    } each[OLDEST];
+};
 
 _Static_assert(ANSWER + RGUARD_MAX_ANSWER == RGUARD_SEAT_BYTES, "size of a session");
 _Static_assert(HEAD_BYTES % 16 == 0 && RGUARD_SEAT_BYTES % 16 == 0, "a length shows `obeyed`");
@@ -117,19 +133,57 @@ static uint8_t *grow(struct rguard_apply *ap, size_t bytes)
     return memset((uint8_t *)table->base + table->len - bytes, 0, bytes);
 }
 
-static size_t least_recently_used(const struct rguard_apply *ap)
+static uint32_t crc_of_oldest(const struct rguard_oldest_sessions *o)
 {
-    uint64_t oldest = UINT64_MAX;
-    size_t found = 0;
-    RGUARD_ASSERT(n_sessions(&ap->sessions.table) == RGUARD_MAX_CLIENTS);
-    for (size_t i = 0; i < RGUARD_MAX_CLIENTS; i++) {
-        const uint64_t index = rguard__get64(checked_session(ap, i) + INDEX);
-        if (index < oldest) {
-            oldest = index;
-            found = i;
+    return rguard_crc32c(o->n, o->each, MIN(o->n, OLDEST) * sizeof *o->each);
+}
+
+/* Checks the whole table, and lists its least recently used sessions in @o. Of two with the same
+ * index, the one in the lower slot is the older. */
+static void find_oldest(const struct rguard_apply *ap, struct rguard_oldest_sessions *o)
+{
+    o->n = 0;
+    for (size_t slot = 0; slot < RGUARD_MAX_CLIENTS; slot++) {
+        const uint64_t index = rguard__get64(checked_session(ap, slot) + INDEX);
+        if (o->n == OLDEST && index >= o->each[OLDEST - 1].index) {
+            continue;
         }
+        size_t at = o->n < OLDEST ? o->n++ : OLDEST - 1;
+        for (; at > 0 && o->each[at - 1].index > index; at--) {
+            o->each[at] = o->each[at - 1];
+        }
+        o->each[at] = (struct session_age){index, slot};
     }
-    return found;
+    /* A session that is used from now on must be younger than all that are listed. */
+    while (o->n > 1 && o->each[o->n - 1].index >= ap->command.index) {
+        o->n--;
+    }
+}
+
+/* Returns the slot of the session with the lowest index. That is the first one in the list that has
+ * not been used since the list was made. */
+static size_t least_recently_used(struct rguard_apply *ap)
+{
+    struct rguard_sessions *c = &ap->sessions;
+    RGUARD_ASSERT(n_sessions(&c->table) == RGUARD_MAX_CLIENTS);
+    if (c->oldest == NULL && (c->oldest = calloc(1, sizeof *c->oldest)) == NULL) {
+        rguard__node_end(ap->node, RGUARD_END_NO_MEMORY);
+    }
+    struct rguard_oldest_sessions *o = c->oldest;
+    uint32_t first = o->crc == crc_of_oldest(o) ? 0 : o->n;
+    while (first < o->n && o->each[first].index !=
+                               rguard__get64(checked_session(ap, o->each[first].slot) + INDEX)) {
+        first++;
+    }
+    if (first == o->n) {
+        find_oldest(ap, o);
+        first = 0;
+    }
+    const size_t slot = o->each[first].slot;
+    o->n -= first + 1;
+    memmove(o->each, o->each + first + 1, o->n * sizeof *o->each);
+    o->crc = crc_of_oldest(o);
+    return slot;
 }
 
 static uint32_t rejections_in_a_row(const uint8_t *session)
@@ -365,6 +419,8 @@ int rguard__sessions_load(struct rguard_apply *ap, const void *bytes, size_t len
     ap->sessions.capacity = ap->sessions.table.len;
     ap->sessions.last = (struct rguard_request_id){.client = 0};
     ap->sessions.loads++;
+    free(ap->sessions.oldest);
+    ap->sessions.oldest = NULL;
     ap->sessions.imaged = false;
     return rv;
 }
@@ -419,5 +475,6 @@ void rguard__sessions_free(struct rguard_apply *ap)
 {
     free(ap->sessions.table.base);
     free(ap->sessions.image.base);
+    free(ap->sessions.oldest);
     ap->sessions = (struct rguard_sessions){.capacity = 0};
 }

@@ -1,0 +1,134 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* A full table of sessions evicts the same client as a search of the whole table, which is what
+ * members of earlier releases do. */
+#include <setjmp.h>
+#include <stdarg.h>
+#include <stddef.h>
+#include <stdint.h>
+
+#include <cmocka.h>
+
+#include "raftlog/apply/apply.h"
+
+#include <stdlib.h>
+
+static struct rguard_apply ap;
+/* The session in each slot has this id, and was last used by the entry with this index. */
+static uint64_t ids[RGUARD_MAX_CLIENTS], used[RGUARD_MAX_CLIENTS];
+
+static void apply(struct rguard_request_id t)
+{
+    static uint8_t entry[RGUARD_ENVELOPE_BYTES + RGUARD_REQUEST_ID_BYTES];
+    rguard__request_id_write(entry, &t, "", 0);
+    ap.command = (struct rguard_command){1, ap.command.index + 1, {entry, sizeof entry}};
+    ap.result = NULL;
+    rguard__sessions_applied(&ap);
+}
+
+static size_t register_client(void)
+{
+    apply((struct rguard_request_id){.number = ap.command.index, .registers = true});
+    const size_t slot = ap.sessions.registered % RGUARD_MAX_CLIENTS;
+    ids[slot] = ap.sessions.registered;
+    used[slot] = ap.command.index;
+    return slot;
+}
+
+static void use(size_t slot)
+{
+    static uint64_t number;
+    apply((struct rguard_request_id){.client = ids[slot], .number = ++number});
+    used[slot] = ap.command.index;
+}
+
+static size_t oldest(void)
+{
+    size_t found = 0;
+    for (size_t i = 1; i < RGUARD_MAX_CLIENTS; i++) {
+        found = used[i] < used[found] ? i : found;
+    }
+    return found;
+}
+
+/* Evicts @n sessions, and in between uses some of those that would be next. */
+static void evict(unsigned n)
+{
+    for (unsigned i = 0; i < n; i++) {
+        if (i % 3 == 0) {
+            use((oldest() + i % 7) % RGUARD_MAX_CLIENTS);
+        }
+        const size_t expected = oldest();
+        assert_int_equal(register_client(), expected);
+    }
+}
+
+static int fill(void **state)
+{
+    (void)state;
+    ap.command.index = 1000;
+    for (size_t i = 0; i < RGUARD_MAX_CLIENTS; i++) {
+        (void)register_client();
+    }
+    for (size_t i = 0; i < RGUARD_MAX_CLIENTS; i++) {
+        use(i * 5003 % RGUARD_MAX_CLIENTS);
+    }
+    return 0;
+}
+
+static int empty(void **state)
+{
+    (void)state;
+    rguard__sessions_free(&ap);
+    return 0;
+}
+
+static void the_least_recently_used_session_is_evicted(void **state)
+{
+    struct raft_buffer table;
+    (void)state;
+    evict(600);
+    /* After a load the indexes may go on from a lower one. */
+    assert_int_equal(rguard__sessions_save(&ap, &table), 0);
+    assert_int_equal(rguard__sessions_load(&ap, table.base, table.len), 0);
+    free(table.base);
+    ap.command.index = used[oldest()] + 5;
+    evict(20);
+    assert_int_equal(rguard__sessions_save(&ap, &table), 0);
+    assert_int_equal(rguard__sessions_load(&ap, table.base, table.len), 0);
+    free(table.base);
+    ap.command.index = 0;
+    evict(20);
+}
+
+/* Reading the damaged session would end the process. */
+static void an_eviction_seldom_reads_the_whole_table(void **state)
+{
+    (void)state;
+    uint8_t *newest =
+        (uint8_t *)ap.sessions.table.base + (register_client() + 1) * RGUARD_SEAT_BYTES;
+    *newest ^= 1;
+    for (unsigned i = 0; i < 200; i++) {
+        (void)register_client();
+    }
+}
+
+static void a_damaged_list_of_old_sessions_changes_no_eviction(void **state)
+{
+    (void)state;
+    for (size_t at = 0; at < 24; at++) {
+        evict(1);
+        ((uint8_t *)ap.sessions.oldest)[at] ^= 0x10;
+    }
+    evict(1);
+}
+
+int main(void)
+{
+#define TEST(name) cmocka_unit_test_setup_teardown(name, fill, empty)
+    const struct CMUnitTest tests[] = {
+        TEST(the_least_recently_used_session_is_evicted),
+        TEST(an_eviction_seldom_reads_the_whole_table),
+        TEST(a_damaged_list_of_old_sessions_changes_no_eviction),
+    };
+    return cmocka_run_group_tests_name("sessions", tests, NULL, NULL);
+}
