@@ -27,8 +27,6 @@
 /* A pause follows when slices have taken this many milliseconds, or after this many slices. */
 #define PAUSE_AFTER_MS     2u
 #define PAUSE_AFTER_SLICES 8u
-/* A leader takes no proposals while its engine has work for more than this many microseconds. */
-#define BACKLOG_US 5000000u
 
 static void yield_if_due(rguard_replica *rep);
 static void follow_commit(rguard_replica *rep);
@@ -84,7 +82,8 @@ void rguard__catch_up_applied(rguard_replica *rep, uint64_t index)
     if (rep->slow.last.index != index) {
         return; /* The entry was skipped, or has needed a rollback. */
     }
-    rep->catch_up.entries++;
+    rguard__cost_count(&rep->catch_up.cost);
+    rguard__cost_spent(rep, rep->slow.last.ms);
     rep->catch_up.applying_ms += rep->slow.last.ms;
     if (!rguard__must_yield(rep)) {
         return;
@@ -118,20 +117,9 @@ void rguard__catch_up_tick(rguard_replica *rep)
 {
     struct rguard_catch_up *c = &rep->catch_up;
     if (!rguard__must_yield(rep) || rguard__now(&rep->node) - c->yielded_ms >= rep->loop.tick_ms) {
-        c->entries = c->applying_ms = 0;
+        c->applying_ms = 0;
     }
-    if (!rguard__has_deferred_commit(&rep->libraft)) {
-        c->entry_us[0] = c->entry_us[1] = 0;
-    }
-}
-
-/* One slow entry says nothing about the others, so the faster of two slices counts. */
-bool rguard__is_overloaded(const rguard_replica *rep)
-{
-    const uint64_t *us = rep->catch_up.entry_us;
-    return rguard__has_deferred_commit(&rep->libraft) &&
-           (rguard__last_proposed(&rep->libraft) - rguard__applied(rep->raft)) * MIN(us[0], us[1]) >
-               BACKLOG_US;
+    rguard__cost_tick(rep);
 }
 
 bool rguard__must_yield(const rguard_replica *rep)
@@ -150,8 +138,6 @@ static void yield_if_due(rguard_replica *rep)
         return;
     }
     c->yielded_ms = now;
-    c->entry_us[1] = c->pauses ? c->entry_us[1] : c->entry_us[0];
-    c->entry_us[0] = c->applying_ms * 1000 / c->entries;
     if (rguard__leads(rep->raft) || rguard__followed(rep->raft) != 0) {
         rguard__restart_election_timer(&rep->libraft);
     }
@@ -224,7 +210,7 @@ static void end_pause(void *user)
     rguard_replica *rep = user;
     rep->catch_up.pauses = false;
     rep->catch_up.slices = rep->catch_up.spent_ms = 0;
-    rep->catch_up.entries = rep->catch_up.applying_ms = 0;
+    rep->catch_up.applying_ms = 0;
     rguard__loop_step(rep);
 }
 

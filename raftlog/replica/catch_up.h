@@ -5,6 +5,7 @@
 #define RGUARD_RAFTLOG_REPLICA_CATCH_UP_H
 
 #include "raftlog/libraft/libraft.h"
+#include "raftlog/replica/cost.h"
 
 struct rguard_catch_up
 {
@@ -20,14 +21,14 @@ struct rguard_catch_up
     /* True until the loop has polled for its other work. */
     bool pauses;
 
-    /* Since the last tick or pause this many entries were applied, in this many milliseconds. */
-    uint64_t entries, applying_ms;
+    /* Since the last tick or pause entries were applied for this many milliseconds. */
+    uint64_t applying_ms;
     /* Applies are timed up to this time (ms), in the present call into libraft; otherwise it is 0. */
     uint64_t applied_ms;
     /* The engine's time was last found to be used up at this time (ms). */
     uint64_t yielded_ms;
-    /* An entry took so many microseconds on average in each of the last two slices that ran long. */
-    uint64_t entry_us[2];
+
+    struct rguard_cost cost;
 };
 
 /* Lowers the commit index in message @m, so that libraft applies at most one slice for it. Call it
@@ -47,7 +48,5 @@ void rguard__catch_up_applied(rguard_replica *rep, uint64_t index);
 bool rguard__must_yield(const rguard_replica *rep);
 /* Gives the engine new time. Call it at every tick. */
 void rguard__catch_up_tick(rguard_replica *rep);
-/* Tells whether this leader's log has more entries than its engine can apply soon. */
-bool rguard__is_overloaded(const rguard_replica *rep);
 
 #endif

@@ -101,7 +101,7 @@ static int admit(rguard_replica *rep, const struct rguard_proposal *proposals, s
     if (rv != 0) {
         return rv;
     }
-    return rguard__awaits_successor(rep) || is_leaving(rep) || rguard__is_overloaded(rep) ||
+    return rguard__awaits_successor(rep) || is_leaving(rep) || rguard__is_overloaded(rep, n) ||
                    rep->requests.inflight_bytes + bytes > rep->node.opt.max_inflight_bytes
                ? RGUARD_EBUSY
                : rguard__disk_full_admit(rep, bytes);

@@ -198,7 +198,7 @@ INLINE bool apply_ordinary(rguard_replica *rep, const struct rguard_command *c)
     }
     atomic_store_explicit(&rep->slow.index, 0, memory_order_release);
     ap->history.shown = MAX(ap->history.shown, c->index);
-    rep->catch_up.entries++;
+    rguard__cost_count(&rep->catch_up.cost);
     rep->run.next = c->index + 1;
     if (rguard__has_request_id(&c->buf)) {
         rep->observer.applied(rep, true);

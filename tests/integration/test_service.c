@@ -47,6 +47,7 @@ static struct member
     atomic_ulong leader;
     /* While @holds is set, apply() sets @is_held and does not return. */
     atomic_bool holds, is_held;
+    atomic_uint cost_us; /* Each apply() sleeps this long. */
 } members[3];
 
 /* These count the asynchronous requests that have ended, and those with the status @wanted. */
@@ -60,6 +61,9 @@ static int apply(void *user, uint64_t index, const void *cmd, size_t len, void *
     while (m->holds) {
         m->is_held = true;
         usleep(1000);
+    }
+    if (m->cost_us > 0) {
+        usleep(m->cost_us);
     }
     m->result.count++;
     m->result.len = len;
@@ -342,6 +346,50 @@ static void forwarded_commands_keep_their_order(void **state)
     UNTIL(n_done == 60)
     for (unsigned i = 0; i < 60; i++) {
         assert_int_equal(results[i], i + 2);
+    }
+}
+
+/* Makes this replica ignore the next forwarding frame of each peer, as if it had been dropped. */
+static int drop_next_frames(void *user, rguard_replica *rep)
+{
+    (void)user;
+    FOR_EACH_PEER (peer, &rep->peers) {
+        peer->boot.forwarding_serial++;
+    }
+    return 0;
+}
+
+static void a_command_that_vanishes_on_a_live_connection_is_sent_again(void **state)
+{
+    (void)state;
+    prepare(3);
+    up(0), up(1), up(2);
+    struct member *follower = with_role(RGUARD_ROLE_FOLLOWER);
+    assert_int_equal(increment(follower), 1);
+    assert_int_equal(
+        rguard_service_call(with_role(RGUARD_ROLE_LEADER)->svc, drop_next_frames, NULL), 0);
+    assert_int_equal(increment(follower), 2);
+}
+
+/* No more than 25 of the commands can be applied within their deadline. */
+static void commands_that_would_be_late_are_not_applied(void **state)
+{
+    (void)state;
+    prepare(3);
+    up(0), up(1), up(2);
+    members[0].cost_us = members[1].cost_us = members[2].cost_us = 20000;
+    wanted = -ETIMEDOUT;
+    for (unsigned round = 0; round < 2; round++) {
+        struct member *m = with_role(round == 0 ? RGUARD_ROLE_LEADER : RGUARD_ROLE_FOLLOWER);
+        const uint64_t before = increment(m);
+        n_done = n_wanted = 0;
+        for (unsigned i = 0; i < 300; i++) {
+            assert_int_equal(rguard_submit_async(m->svc, "", 0, 500, NULL, on_done, NULL), 0);
+        }
+        UNTIL(n_done == 300)
+        const uint64_t applied = increment(m) - before - 1;
+        assert_in_range(applied, 0, 100);
+        assert_true(applied <= n_done - n_wanted);
     }
 }
 
@@ -675,6 +723,8 @@ int main(void)
         TEST(two_of_three_wait_out_a_busy_leader),
         TEST(a_new_command_waits_for_every_engine_and_bars_a_rollback),
         TEST(forwarded_commands_keep_their_order),
+        TEST(a_command_that_vanishes_on_a_live_connection_is_sent_again),
+        TEST(commands_that_would_be_late_are_not_applied),
         TEST(a_member_has_its_session_before_its_first_command),
         TEST(a_caller_outlives_a_rewind_and_arenas_are_scrubbed),
         TEST(the_queue_is_bounded_and_stopping_answers_everybody),

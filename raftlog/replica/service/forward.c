@@ -16,6 +16,9 @@
  * A try is refused unless this leader has proposed the one that it comes after. So a member's
  * commands keep their order although a try is lost or refused.
  *
+ * An empty try with a wrong CRC is a question. It gets no answer if this leader has proposed the
+ * command with that number, and is refused otherwise. A leader of release 0.4 does the same.
+ *
  * Invariant: a try is refused at most once, and only if it was not proposed. Any try may be dropped
  * without a word. The serial numbers keep a frame that arrives twice from counting twice. */
 #include "guard/support/testing.h"
@@ -98,13 +101,19 @@ static struct rguard_origin *origin_of(rguard_replica *rep, uint64_t id)
     return o;
 }
 
+/* Tells whether the command of @t, or a later one of its session, has been proposed for @o. */
+static bool is_proposed(const struct rguard_origin *o, const struct rguard_try *t)
+{
+    return o != NULL && t->client != 0 && t->client == o->client && t->number <= o->number;
+}
+
 int rguard__try_propose(rguard_replica *rep, uint64_t from, const struct rguard_try *t)
 {
     struct rguard_origin *o = origin_of(rep, from);
     if (o == NULL) {
         return RGUARD_ENOTLEADER;
     }
-    if (t->client != 0 && t->client == o->client && t->number <= o->number) {
+    if (is_proposed(o, t)) {
         return 0; /* The session table would skip another entry. */
     }
     if (rguard_crc32c(0, t->cmd, t->len) != t->crc) {
@@ -171,13 +180,25 @@ static void drop_first(struct rguard_forwarding *all)
     free(w);
 }
 
+/* Proposes @w unless it would miss its deadline. */
+static int propose_in_time(rguard_replica *rep, const struct rguard_forwarded *w, uint64_t now)
+{
+    if (now - w->since_ms > w->t.ttl_ms) {
+        return -ETIMEDOUT;
+    }
+    const uint64_t left_ms = w->t.ttl_ms - (now - w->since_ms);
+    const int rv = rguard__leads(rep->raft) && !is_proposed(origin_of(rep, w->from), &w->t)
+                       ? rguard__cost_admit(rep, rguard__backlog(rep), left_ms, w->since_ms, true)
+                       : 0;
+    return rv != 0 ? rv : rguard__try_propose(rep, w->from, &w->t);
+}
+
 bool rguard__forwarded_propose(rguard_replica *rep, uint64_t until_ms)
 {
     const struct rguard_forwarded *w = STAILQ_FIRST(&rep->forwarding.inbox);
     const uint64_t now = w != NULL ? rguard__now(&rep->node) : 0;
     for (; w != NULL && w->since_ms <= until_ms; w = STAILQ_FIRST(&rep->forwarding.inbox)) {
-        const int rv =
-            now - w->since_ms > w->t.ttl_ms ? -ETIMEDOUT : rguard__try_propose(rep, w->from, &w->t);
+        const int rv = propose_in_time(rep, w, now);
         if (rv == RGUARD_EBUSY) {
             return false;
         }

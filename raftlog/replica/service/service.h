@@ -102,6 +102,7 @@ struct rguard_request
     uint64_t place;  /* This many commands were submitted on this member before. */
     uint64_t number; /* The command has this number in the session; 0 until it is first sent. */
     unsigned tries;  /* This many tries have left and were not refused, so each may be applied. */
+    unsigned asks;   /* The leader may yet refuse this many questions about the command. */
     bool is_sent;    /* True if the command is open, and precedes rguard_submits.next. */
     /* Once the entry @index has decided the command, this is its status, and @loads is the value
      * that rguard_sessions.loads had then. */
@@ -139,14 +140,18 @@ struct rguard_submits
         bool is_early; /* True if the first session is registered before a command needs it. */
     } session;
 
-    /* The open commands before @next have been sent to this leader of this term. They count for
-     * @window bytes. They are sent again if none has been applied when @resend expires. */
-    uint64_t leader, term;
+    uint64_t leader, term; /* This member leads this term, or none that is known if @leader is 0. */
+    /* The @n_sent open commands before @next have been sent to @sent_to in @term. They count for
+     * @window bytes. If none has been applied when @silence expires, the leader is asked about them. */
+    uint64_t sent_to;
     struct rguard_request *next;
-    size_t window;
-    struct rguard_timeout resend;
+    size_t n_sent, window;
+    struct rguard_timeout silence;
     uint64_t backoff_ms;
-    bool has_moved; /* True if a command has been applied since the last tick. */
+    bool is_refused; /* True if the next tick is to send the open commands again. */
+    bool has_moved;  /* True if a command has been applied since the last tick. */
+    /* rguard_cost.total_ms had this value when queries last ran, or began to wait. */
+    uint64_t queried_ms;
     /* These errors were the last obstacles to commands and to queries. */
     int obstacle, query_obstacle;
     uint64_t old_leader; /* The last warning about a leader of an older release named this id. */
@@ -177,7 +182,7 @@ void rguard__submits_applied(rguard_replica *rep, bool counts);
 void rguard__submits_frame(rguard_replica *rep, const struct rguard_frame *f);
 /* Sends the open commands again if @peer leads, because a connection with it is new. */
 void rguard__submits_on_connect(rguard_replica *rep, uint64_t peer);
-/* Repeats what may have been lost. Call it at every tick. */
+/* Repeats what has been refused, and asks about what may have been lost. Call it at every tick. */
 void rguard__submits_tick(rguard_replica *rep);
 /* Answers the requests whose deadlines have passed. It works in any state, outside libraft. */
 void rguard__submits_expire(rguard_replica *rep);

@@ -15,6 +15,11 @@
  *
  * Only a leader of release 0.4 lets a number be skipped, and so changes the order of commands.
  *
+ * Commands are sent again only after a new connection, a new leader or a refusal. A slow link or
+ * engine is no reason. A try or its refusal can also vanish without any of these, as in a full
+ * queue. So after a silence the leader is asked about the oldest command, and refuses that question
+ * if it lacks the command (forward.c).
+ *
  * A result is shown on the same terms as a follower's read: a leader has applied the entry, this
  * member has caught up with that leader's index, and its state counts and was not rebuilt. So no
  * result is shown that may yet be rejected (failed_entry/reject.c), or that is on probation.
@@ -23,6 +28,8 @@
  * Only such a command, and a rejected one, gets an error other than RGUARD_ELOST. */
 #include "guard/support/testing.h"
 #include "raftlog/replica/replica.h"
+
+#include <raftguard/crc32c.h>
 
 #include <errno.h>
 #include <inttypes.h>
@@ -35,11 +42,12 @@
 #define COMMAND_BYTES 4096u
 /* A frame ends with the command that brings it to this many bytes. */
 #define FRAME_BYTES (64u << 10)
-/* Queries run for this many ms in a row. The others wait for the next read barrier, so that slow ones
- * do not hold up heartbeats. */
+/* Queries run for this many ms in a row, and for as long as commands have kept them waiting, up to a
+ * quarter of the election timeout. The others wait for the next read barrier, so that slow ones do
+ * not hold up heartbeats. */
 #define QUERIES_MS 5u
-/* The pause before commands are sent again doubles up to this many election timeouts. */
-#define RESEND_TIMEOUTS 4u
+/* The pause between questions about a command doubles up to this many election timeouts. */
+#define SILENCE_TIMEOUTS 4u
 
 static void follow_leader(rguard_replica *rep);
 static void check_session(rguard_replica *rep);
@@ -68,6 +76,9 @@ void rguard__submit(rguard_replica *rep, struct rguard_request *r, uint32_t time
     r->deadline_ms = timeout_ms != 0 ? r->since_ms + timeout_ms : UINT64_MAX;
     s->n++;
     if (r->is_query) {
+        if (TAILQ_EMPTY(&s->queries) && TAILQ_EMPTY(&s->reading)) {
+            s->queried_ms = rep->catch_up.cost.total_ms;
+        }
         TAILQ_INSERT_TAIL(&s->queries, r, link);
     } else {
         r->place = s->submitted++;
@@ -115,7 +126,7 @@ static void reopen(struct rguard_submits *s, struct rguard_request *r)
          q = owner_of(&s->open, q->link.tqe_prev)) {
         behind = q;
     }
-    r->number = r->tries = 0;
+    r->number = r->tries = r->asks = 0;
     if (behind != NULL) {
         TAILQ_INSERT_BEFORE(behind, r, link);
     } else {
@@ -129,6 +140,7 @@ static void take_out(struct rguard_submits *s, struct rguard_request_list *list,
 {
     s->next = s->next == r ? TAILQ_NEXT(r, link) : s->next;
     s->window -= r->is_sent ? r->len + COMMAND_BYTES : 0;
+    s->n_sent -= r->is_sent;
     r->is_sent = false;
     TAILQ_REMOVE(list, r, link);
 }
@@ -162,8 +174,8 @@ static void rewind_open(struct rguard_submits *s)
     for (struct rguard_request *r = s->next; r != NULL && r->is_sent; r = TAILQ_NEXT(r, link)) {
         r->is_sent = false;
     }
-    s->window = 0;
-    s->session.is_asked = false;
+    s->n_sent = s->window = 0;
+    s->is_refused = s->session.is_asked = false;
 }
 
 static void want_barrier(struct rguard_submits *s)
@@ -178,20 +190,25 @@ static void follow_leader(rguard_replica *rep)
     struct rguard_submits *s = &rep->submits;
     const struct raft *r = rep->raft;
     const uint64_t leader = rguard__leads(r) ? rep->node.opt.id : rguard__followed(r);
-    if (leader != s->leader || rguard__term(r) != s->term) {
-        s->leader = leader;
-        s->term = rguard__term(r);
-        s->backoff_ms = s->awaited = s->latest = 0;
-        s->obstacle = 0;
-        rewind_open(s);
-        want_barrier(s);
+    if (leader == s->leader && rguard__term(r) == s->term) {
+        return;
     }
+    /* A leader that was only silent for a while still has what it was sent. */
+    if (rguard__term(r) != s->term || (leader != 0 && leader != s->sent_to)) {
+        s->sent_to = leader;
+        rewind_open(s);
+    }
+    s->leader = leader;
+    s->term = rguard__term(r);
+    s->backoff_ms = s->awaited = s->latest = 0;
+    s->obstacle = 0;
+    want_barrier(s);
 }
 
 void rguard__submits_on_connect(rguard_replica *rep, uint64_t peer)
 {
     struct rguard_submits *s = &rep->submits;
-    if (s->n > 0 && peer == s->leader && rguard__may(&rep->node, RGUARD_MAY_STEP)) {
+    if (s->n > 0 && peer == s->sent_to && rguard__may(&rep->node, RGUARD_MAY_STEP)) {
         rewind_open(s);
         rguard__arm(&rep->node, RGUARD_TIMER_SOON, 0);
     }
@@ -225,10 +242,34 @@ static struct rguard_try try_of(struct rguard_submits *s, struct rguard_request 
                                r->data,           r->len,    r->version,       0};
 }
 
+/* Returns 0 if @r may leave behind @n_sent other commands, RGUARD_EBUSY if it has to wait, and
+ * -ETIMEDOUT if this member could not apply it in time. A command with a try may be in the log
+ * already, and ahead of the others. */
+static int admit(const rguard_replica *rep, const struct rguard_request *r, size_t n_sent,
+                 uint64_t now_ms)
+{
+    const uint64_t left_ms = r->deadline_ms - MIN(r->deadline_ms, now_ms);
+    const int rv = r->tries == 0 && rep->catch_up.cost.entry_us > 0
+                       ? rguard__cost_admit(rep, MAX(rguard__backlog(rep), n_sent), left_ms,
+                                            r->since_ms, false)
+                       : 0;
+    return rv == 0 && n_sent >= rguard__cost_window(&rep->catch_up.cost) ? RGUARD_EBUSY : rv;
+}
+
+/* Ends the command s->next if admit() has given it the @verdict -ETIMEDOUT. Returns true if so. */
+static bool shed(struct rguard_submits *s, int verdict)
+{
+    if (verdict == -ETIMEDOUT) {
+        finish(s, &s->open, s->next, verdict);
+    }
+    return verdict == -ETIMEDOUT;
+}
+
 /* Moves on to the command after s->next. */
 static void advance(struct rguard_submits *s)
 {
     s->next->is_sent = true;
+    s->n_sent++;
     s->window += s->next->len + COMMAND_BYTES;
     s->next = TAILQ_NEXT(s->next, link);
 }
@@ -238,7 +279,7 @@ static int forward(rguard_replica *rep, uint8_t *body, size_t len)
     struct rguard_submits *s = &rep->submits;
     const struct rguard_node *node = &rep->node;
     if (s->window == 0) {
-        rguard__timeout_start(&s->resend, rguard__now(node),
+        rguard__timeout_start(&s->silence, rguard__now(node),
                               MAX(s->backoff_ms, node->opt.election_ms / 2));
     }
     uint8_t head[RGUARD_FORWARD_HEAD];
@@ -247,13 +288,19 @@ static int forward(rguard_replica *rep, uint8_t *body, size_t len)
     return node->net->send(node->channel, s->leader, RGUARD_FRAME_FORWARD, parts, 2, NULL, NULL);
 }
 
-/* Sends one frame of commands to the leader. Returns false if it could not. */
+/* Sends one frame of commands to the leader, or ends one. Returns false if they have to wait. */
 static bool forward_next(rguard_replica *rep, uint64_t now_ms)
 {
     struct rguard_submits *s = &rep->submits;
     struct rguard_request *end = s->next;
-    size_t len = 0;
-    for (size_t window = s->window; end != NULL && len < FRAME_BYTES && window < WINDOW_BYTES;) {
+    size_t len = 0, n_sent = s->n_sent;
+    const int verdict = admit(rep, end, n_sent, now_ms);
+    if (verdict != 0) {
+        return shed(s, verdict);
+    }
+    for (size_t window = s->window; end != NULL && len < FRAME_BYTES && window < WINDOW_BYTES &&
+                                    admit(rep, end, n_sent, now_ms) == 0;
+         n_sent++) {
         len += RGUARD_LONG_TRY_HEAD + end->len;
         window += COMMAND_BYTES + end->len;
         end = TAILQ_NEXT(end, link);
@@ -278,13 +325,17 @@ static bool forward_next(rguard_replica *rep, uint64_t now_ms)
     return rv == 0;
 }
 
-/* Proposes one command on the leader. Returns false if it has to wait. */
+/* Proposes or ends one command on the leader. Returns false if it has to wait. */
 static bool propose_next(rguard_replica *rep, uint64_t now_ms)
 {
     struct rguard_submits *s = &rep->submits;
     struct rguard_request *r = s->next;
     if (!rguard__forwarded_propose(rep, r->since_ms)) {
         return false;
+    }
+    const int verdict = admit(rep, r, s->n_sent, now_ms);
+    if (verdict != 0) {
+        return shed(s, verdict);
     }
     const struct rguard_try t = try_of(s, r, now_ms);
     const int rv = s->obstacle = rguard__try_propose(rep, s->leader, &t);
@@ -318,7 +369,7 @@ static void register_session(rguard_replica *rep)
     }
     s->obstacle = rguard__try_propose(rep, s->leader, &t);
     s->session.is_asked = s->obstacle == 0;
-    rguard__timeout_start(&s->resend, rguard__now(node), node->opt.election_ms);
+    rguard__timeout_start(&s->silence, rguard__now(node), node->opt.election_ms);
     if (is_final(s->obstacle, 0)) {
         give_up(s, &s->open, UINT64_MAX, s->obstacle);
     }
@@ -392,6 +443,42 @@ static void send_open(rguard_replica *rep)
     }
 }
 
+/* Asks the leader whether it has proposed the oldest open command. */
+static void ask_leader(rguard_replica *rep)
+{
+    struct rguard_submits *s = &rep->submits;
+    struct rguard_request *r = TAILQ_FIRST(&s->open);
+    if (r == NULL || !r->is_sent || s->leader == rep->node.opt.id || may_send(rep) != 0) {
+        return;
+    }
+    const struct rguard_try t = {.client = s->session.client,
+                                 .number = r->number,
+                                 .ttl_ms = UINT32_MAX,
+                                 .crc = ~rguard_crc32c(0, "", 0),
+                                 .cmd = ""};
+    uint8_t body[RGUARD_TRY_HEAD];
+    (void)rguard__try_put(body, &t);
+    r->asks += forward(rep, body, sizeof body) == 0;
+}
+
+/* Counts a refusal of @r with @error. Returns true if that ends the command. A refusal that may be
+ * a question's is taken for one, so that no try is thought to be refused while it is not. */
+static bool count_refusal(struct rguard_request *r, int error)
+{
+    const bool is_of_try =
+        error == -ETIMEDOUT || (error != RGUARD_ECHECKSUM && is_final(error, r->version));
+    if (r->asks > 0 && !is_of_try) {
+        r->asks--;
+    } else {
+        r->tries--;
+    }
+    if (error == RGUARD_ECHECKSUM) {
+        return rguard_crc32c(0, r->data, r->len) != r->crc;
+    }
+    /* Another try may be in the log, and early enough. */
+    return error == -ETIMEDOUT ? r->tries == 0 : is_of_try;
+}
+
 static void on_refusal(struct rguard_submits *s, uint64_t client, uint64_t number, int error)
 {
     if (client != s->session.client) {
@@ -405,18 +492,16 @@ static void on_refusal(struct rguard_submits *s, uint64_t client, uint64_t numbe
                     : number - s->session.first >= s->session.asked) {
         return;
     }
-    if (client != 0) {
-        r->tries--;
-    }
-    if (client != 0 && is_final(error, r->version)) {
+    if (client != 0 && count_refusal(r, error)) {
         finish(s, &s->open, r, r->tries > 0 ? RGUARD_ELOST : error);
         return;
     }
-    if (is_final(error, 0)) {
+    if (client == 0 && is_final(error, 0)) {
         give_up(s, &s->open, UINT64_MAX, error);
     }
     s->obstacle = error;
-    s->resend.until_ms = s->backoff_ms = 0; /* The next tick sends the commands again. */
+    s->backoff_ms = 0;
+    s->is_refused = true;
 }
 
 /* ---- what the log decides -------------------------------------------------------------------- */
@@ -575,18 +660,22 @@ static void run_queries(rguard_replica *rep)
 {
     struct rguard_submits *s = &rep->submits;
     struct rguard_request *r;
-    const uint64_t until_ms = rguard__now(&rep->node) + QUERIES_MS;
-    while ((r = TAILQ_FIRST(&s->reading)) != NULL) {
+    const uint64_t began_ms = rguard__now(&rep->node);
+    const uint64_t owed_ms =
+        MIN(rep->catch_up.cost.total_ms - s->queried_ms, rep->node.opt.election_ms / 4);
+    uint64_t spent_ms = 0;
+    while (spent_ms < QUERIES_MS + owed_ms && (r = TAILQ_FIRST(&s->reading)) != NULL) {
+        rguard__watchdog_pulse_coarse(&rep->node);
         const int rv = r->run(r, NULL);
         if (rv == RGUARD_ESTATE) {
             s->barrier = RGUARD_BARRIER_PAUSED;
             break;
         }
         finish(s, &s->reading, r, rv);
-        if (rguard__now(&rep->node) >= until_ms) {
-            break;
-        }
+        spent_ms = rguard__now(&rep->node) - began_ms;
     }
+    s->queried_ms = rep->catch_up.cost.total_ms;
+    rguard__cost_shared(&rep->catch_up.cost, MIN(spent_ms, owed_ms));
 }
 
 /* A read index also stands in for a confirmation that was lost. After an error the replica may be
@@ -665,12 +754,16 @@ void rguard__submits_tick(rguard_replica *rep)
     }
     const uint64_t now_ms = rguard__now(&rep->node), election_ms = rep->node.opt.election_ms;
     rguard__submits_expire(rep);
-    if (s->has_moved && s->resend.until_ms != 0) {
-        rguard__timeout_start(&s->resend, now_ms, election_ms / 2);
-    } else if (!rguard__timeout_runs(&s->resend, now_ms)) {
-        rguard__timeout_back_off(&s->resend, &s->backoff_ms, now_ms, election_ms,
-                                 RESEND_TIMEOUTS * election_ms);
+    if (s->is_refused) {
         rewind_open(s);
+    } else if (s->has_moved) {
+        rguard__timeout_start(&s->silence, now_ms, election_ms / 2);
+    } else if (!rguard__timeout_runs(&s->silence, now_ms)) {
+        rguard__timeout_back_off(&s->silence, &s->backoff_ms, now_ms, election_ms,
+                                 SILENCE_TIMEOUTS * election_ms);
+        /* A registration is no larger than a question, and a snapshot may have hidden its entry. */
+        s->session.is_asked = false;
+        ask_leader(rep);
     }
     s->has_moved = false;
 }

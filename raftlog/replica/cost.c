@@ -1,0 +1,120 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* This file estimates what a command costs, from the times of those that have been applied.
+ *
+ *     ... | before last | last | open ...        each complete sample has taken SAMPLE_MS or more
+ *           one mean      another mean
+ *
+ * One slow entry, or one stall of the machine, says nothing about the others. So the lower of the two
+ * means counts. The estimate rises after two samples, and falls with each cheap entry.
+ *
+ * The estimate may be old, and the next commands of another kind. Two rules keep that harmless. A
+ * command is given up only on an estimate that is newer than the command. And a service feeds a
+ * burst to the log in growing portions, so that the first are measured before the rest go in.
+ *
+ * Invariant: a command with nothing ahead of it is admitted, so an estimate is always put to the
+ * test. */
+#include "raftlog/replica/replica.h"
+
+#include <errno.h>
+#include <sys/param.h>
+
+/* A sample is complete with the entry that brings it to this many ms. */
+#define SAMPLE_MS 100u
+/* A leader takes no proposals that would give its engine work for more than this many ms. */
+#define BACKLOG_MS 5000u
+/* A service may have LEAST_WINDOW commands under way, and WINDOW_GROWTH more for each recent entry. */
+#define LEAST_WINDOW  32u
+#define WINDOW_GROWTH 4u
+
+static uint64_t mean_us(uint64_t ms, uint64_t entries);
+static bool replay_is_long(const rguard_replica *rep);
+
+void rguard__cost_spent(rguard_replica *rep, uint64_t ms)
+{
+    struct rguard_cost *c = &rep->catch_up.cost;
+    c->open.ms += ms;
+    if (c->open.ms >= SAMPLE_MS) {
+        c->before_last = c->last;
+        c->last = c->open;
+        c->open = (struct rguard_cost_sample){0, 0};
+        c->sampled_ms = rguard__now(&rep->node);
+    }
+    c->entry_us = MIN(mean_us(c->before_last.ms, c->before_last.entries),
+                      mean_us(c->last.ms + c->open.ms, c->last.entries + c->open.entries));
+
+    /* A snapshot that has been stored since the last call does not contain these entries. */
+    if (c->snapshot != rguard__snapshot_index(rep->raft)) {
+        c->snapshot = rguard__snapshot_index(rep->raft);
+        c->saved_ms = c->saving_ms;
+    }
+    c->total_ms += ms;
+    if (rguard__stores_snapshot(rep->raft)) {
+        return;
+    }
+    c->saving_ms = c->total_ms;
+    if (replay_is_long(rep)) {
+        raft_set_snapshot_threshold(rep->raft, 1); /* libraft takes it after this entry. */
+    }
+}
+
+void rguard__cost_shared(struct rguard_cost *c, uint64_t ms)
+{
+    c->open.ms += ms;
+}
+
+void rguard__cost_tick(rguard_replica *rep)
+{
+    struct rguard_cost *c = &rep->catch_up.cost;
+    const uint64_t seconds = (rguard__now(&rep->node) - c->halved_ms) / 1000;
+    c->recent >>= MIN(seconds, 63);
+    c->halved_ms += seconds * 1000;
+}
+
+uint64_t rguard__backlog(const rguard_replica *rep)
+{
+    const uint64_t last = rguard__last_proposed(&rep->libraft);
+    return last - MIN(last, rguard__applied(rep->raft));
+}
+
+bool rguard__is_overloaded(const rguard_replica *rep, size_t n)
+{
+    const uint64_t ahead = rguard__backlog(rep);
+    return ahead > 0 && (ahead + n) * rep->catch_up.cost.entry_us / 1000 > BACKLOG_MS;
+}
+
+/* Some time is left for errors of the estimate, and for the slices of other entries that hold up the
+ * command and its answer on each member (catch_up.c). A leader leaves less than the sender has, so
+ * that it seldom refuses: the commands behind a refused one have to be sent again. */
+int rguard__cost_admit(const rguard_replica *rep, uint64_t ahead, uint64_t left_ms,
+                       uint64_t since_ms, bool is_forwarded)
+{
+    const struct rguard_cost *c = &rep->catch_up.cost;
+    const uint64_t spare_ms = MIN(left_ms / 8 + rep->node.opt.election_ms / 2, left_ms / 2);
+    const uint64_t usable_ms = left_ms - spare_ms + (is_forwarded ? spare_ms / 4 : 0);
+    if (ahead == 0 || (ahead + 1) * c->entry_us / 1000 <= usable_ms) {
+        return 0;
+    }
+    return c->sampled_ms > since_ms ? -ETIMEDOUT : RGUARD_EBUSY;
+}
+
+uint64_t rguard__cost_window(const struct rguard_cost *c)
+{
+    return LEAST_WINDOW + WINDOW_GROWTH * c->recent;
+}
+
+static uint64_t mean_us(uint64_t ms, uint64_t entries)
+{
+    return entries > 0 ? ms * 1000 / entries : 0;
+}
+
+/* Tells whether a restart would spend too long on the entries since the last snapshot, and longer
+ * than saving the state has taken. Members apply the same entries, so the first snapshot comes early
+ * by an amount that differs from id to id. Otherwise all would always take theirs at once. */
+static bool replay_is_long(const rguard_replica *rep)
+{
+    const struct rguard_cost *c = &rep->catch_up.cost;
+    const uint64_t early = rep->storage.compaction.staggered
+                               ? 0
+                               : (rep->node.opt.id - 1) * 3 % 8 * RGUARD_REPLAY_MS / 16;
+    return c->total_ms - c->saved_ms >= MAX(RGUARD_REPLAY_MS - early, rep->storage.save_ms);
+}

@@ -1,0 +1,66 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* A replica keeps one measure of the time that its engine spends on commands. It decides
+ *
+ *     which commands are admitted         client.c, service/submit.c, service/forward.c
+ *     how long queries may run in a row   service/submit.c
+ *     when a replay would take too long, so that a snapshot is due */
+#ifndef RGUARD_RAFTLOG_REPLICA_COST_H
+#define RGUARD_RAFTLOG_REPLICA_COST_H
+
+#include "raftlog/libraft/libraft.h"
+
+/* A snapshot is due when the entries since the last one have taken this many ms to apply. */
+#define RGUARD_REPLAY_MS 30000u
+
+/* A sample is a row of entries that have taken this many ms together. */
+struct rguard_cost_sample
+{
+    uint64_t entries, ms;
+};
+
+struct rguard_cost
+{
+    /* The next command is expected to take this many microseconds. It is 0 until two samples are
+     * complete, and idle time does not change it. */
+    uint64_t entry_us;
+    /* The sample @open is still growing. @last was completed at the time @sampled_ms. */
+    struct rguard_cost_sample before_last, last, open;
+    uint64_t sampled_ms;
+    /* This counts applied entries, and is halved for each second up to the time @halved_ms. */
+    uint64_t recent, halved_ms;
+
+    /* The engine has spent this many ms on commands since the start. */
+    uint64_t total_ms;
+    /* The snapshot with the index @snapshot contains the work of @saved_ms of them, and the one
+     * that is being stored that of @saving_ms. */
+    uint64_t snapshot, saved_ms, saving_ms;
+};
+
+/* Counts an applied entry. Its time is part of a later call of rguard__cost_spent(). */
+static inline void rguard__cost_count(struct rguard_cost *c)
+{
+    c->open.entries++;
+    c->recent++;
+}
+
+/* Notes that the entries counted since the last call have taken @ms, which may make a snapshot due. */
+void rguard__cost_spent(rguard_replica *rep, uint64_t ms);
+/* Notes that queries have had @ms of the loop in return for the time of commands. A backlog then
+ * takes that much longer. */
+void rguard__cost_shared(struct rguard_cost *c, uint64_t ms);
+/* Lets the count of recent entries fade. Call it at every tick. */
+void rguard__cost_tick(rguard_replica *rep);
+
+/* Returns how many entries of this replica's log have yet to be applied. */
+uint64_t rguard__backlog(const rguard_replica *rep);
+/* Tells whether @n more commands would give this leader more work than it may have waiting. */
+bool rguard__is_overloaded(const rguard_replica *rep, size_t n);
+/* Judges a command that has waited since the time @since_ms, has @ahead entries before it, and has
+ * to be answered within @left_ms. Returns 0 if it can be, -ETIMEDOUT if it cannot, and RGUARD_EBUSY
+ * if it has to wait for a newer estimate. One that @is_forwarded may have been judged by its sender. */
+int rguard__cost_admit(const rguard_replica *rep, uint64_t ahead, uint64_t left_ms,
+                       uint64_t since_ms, bool is_forwarded);
+/* Returns how many commands a service may have under way. */
+uint64_t rguard__cost_window(const struct rguard_cost *c);
+
+#endif

@@ -1,0 +1,377 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The estimate of what commands cost, what it decides, and when a follower sends a command again. */
+#include <setjmp.h>
+#include <stdarg.h>
+#include <stddef.h>
+
+#include "shell.h"
+
+#include <cmocka.h>
+
+#include <raftguard/crc32c.h>
+
+#include <errno.h>
+
+enum { TERM = 3, LEADER = 2, CLIENT = 9, PENDING = 1, REQUESTS = 400 };
+
+static struct shell s;
+static struct rguard_request requests[REQUESTS];
+static int statuses[REQUESTS];
+static unsigned n_requests;
+static uint64_t serial;
+static char command[8];
+
+/* Makes node 1 a follower that has a session, and has applied its whole log. */
+static int set_up(void **state)
+{
+    (void)state;
+    shell_init(&s, 1, 3);
+    for (unsigned id = 2; id <= 3; id++) {
+        shell_meet(&s, id, 2 * id,
+                   RGUARD_CAN_READ_INDEX | RGUARD_CAN_FORWARD | RGUARD_CAN_FORWARD_LONG);
+    }
+    shell_append(&s, TERM, true);
+    s.raft.commit_index = s.raft.last_applied = 1;
+    shell_follow(&s, LEADER, TERM);
+    s.rep.node.opt.max_inflight_bytes = 1 << 20;
+    s.rep.submits.session.client = s.rep.submits.session.index = CLIENT;
+    n_requests = 0;
+    return 0;
+}
+
+static int tear_down(void **state)
+{
+    (void)state;
+    rguard__reads_fail(&s.rep, RGUARD_ECANCELED);
+    rguard__submits_fail(&s.rep, RGUARD_ECANCELED);
+    assert_int_equal(s.rep.submits.n_sent, 0);
+    rguard__reads_free(&s.rep);
+    rguard__forwarded_free(&s.rep);
+    shell_fini(&s);
+    return 0;
+}
+
+/* Has the engine take @ms for each of @n entries. */
+static void spend(unsigned n, uint64_t ms)
+{
+    for (unsigned i = 0; i < n; i++) {
+        s.net.now_ms += ms;
+        rguard__cost_count(&s.rep.catch_up.cost);
+        rguard__cost_spent(&s.rep, ms);
+    }
+}
+
+static int take_one_ms(struct rguard_request *r, void *result)
+{
+    (void)r, (void)result;
+    s.net.now_ms++;
+    return 0;
+}
+
+static void on_done(struct rguard_request *r, int status)
+{
+    statuses[r - requests] = status;
+}
+
+static void submit(unsigned n, bool is_query, uint32_t timeout_ms)
+{
+    for (; n > 0; n--, n_requests++) {
+        requests[n_requests] =
+            (struct rguard_request){.is_query = is_query,
+                                    .data = command,
+                                    .len = sizeof command,
+                                    .crc = rguard_crc32c(0, command, sizeof command),
+                                    .run = take_one_ms,
+                                    .done = on_done};
+        statuses[n_requests] = PENDING;
+        rguard__submit(&s.rep, &requests[n_requests], timeout_ms);
+    }
+    rguard__submits_process(&s.rep);
+}
+
+static unsigned with_status(int status)
+{
+    unsigned n = 0;
+    for (unsigned i = 0; i < n_requests; i++) {
+        n += statuses[i] == status;
+    }
+    return n;
+}
+
+/* Returns how many commands have been forwarded since the last call, and counts the *@questions. */
+static unsigned forwarded(unsigned *questions)
+{
+    unsigned commands = 0;
+    struct rguard_try t;
+    for (const struct fake_frame *f = s.net.frames; f < s.net.frames + s.net.n_frames; f++) {
+        for (size_t at = RGUARD_FORWARD_HEAD, n;
+             f->type == RGUARD_FRAME_FORWARD &&
+             (n = rguard__try_get(f->body + at, f->len - at, &t)) > 0;
+             at += n) {
+            const bool is_command = t.crc == rguard_crc32c(0, t.cmd, t.len);
+            commands += is_command;
+            if (questions != NULL) {
+                *questions += !is_command;
+            }
+        }
+    }
+    fake_channel_drain(&s.net, 0);
+    return commands;
+}
+
+static void tick(unsigned n)
+{
+    for (unsigned i = 0; i < n; i++) {
+        s.net.now_ms += s.rep.node.opt.heartbeat_ms;
+        rguard__cost_tick(&s.rep);
+        rguard__submits_tick(&s.rep);
+        rguard__submits_process(&s.rep);
+    }
+}
+
+static void hear_refusal(uint64_t number, int error)
+{
+    uint8_t body[28];
+    rguard__put64(
+        rguard__put32(rguard__put64(rguard__put64(body, CLIENT), number), (uint32_t)-error),
+        ++serial);
+    rguard__on_frame(&s.rep, LEADER, RGUARD_FRAME_REFUSAL, body, sizeof body);
+    rguard__submits_process(&s.rep);
+}
+
+/* ---- the estimate ---------------------------------------------------------------------------- */
+
+static void the_estimate_ignores_one_slow_entry_and_outlasts_idle_time(void **state)
+{
+    (void)state;
+    spend(10000, 0);
+    spend(1, 3000);
+    assert_int_equal(s.rep.catch_up.cost.entry_us, 0);
+    spend(10, 20);
+    assert_int_equal(s.rep.catch_up.cost.entry_us, 20000);
+    tick(1000);
+    assert_int_equal(s.rep.catch_up.cost.entry_us, 20000);
+    spend(95, 0);
+    assert_int_equal(s.rep.catch_up.cost.entry_us, 1000);
+}
+
+static void rare_slow_entries_count_with_their_share(void **state)
+{
+    (void)state;
+    for (unsigned i = 0; i < 3; i++) {
+        spend(99, 0);
+        spend(1, 1000);
+    }
+    assert_int_equal(s.rep.catch_up.cost.entry_us, 10000);
+}
+
+/* ---- admission ------------------------------------------------------------------------------- */
+
+static void a_leader_takes_five_seconds_of_work(void **state)
+{
+    (void)state;
+    spend(2, 500);
+    assert_false(rguard__is_overloaded(&s.rep, 1000));
+    for (unsigned i = 0; i < 10; i++) {
+        assert_false(rguard__is_overloaded(&s.rep, 1));
+        shell_append(&s, TERM, true);
+    }
+    assert_true(rguard__is_overloaded(&s.rep, 1));
+}
+
+static void a_command_that_would_be_late_stays_out_of_the_log(void **state)
+{
+    (void)state;
+    spend(10, 20);
+    submit(50, false, 400);
+    assert_int_equal(forwarded(NULL), 10);
+    assert_int_equal(with_status(PENDING), 50);
+    spend(5, 20);
+    rguard__submits_process(&s.rep);
+    assert_int_equal(with_status(-ETIMEDOUT), 40);
+    assert_int_equal(forwarded(NULL), 0);
+    submit(1, false, 0);
+    assert_int_equal(forwarded(NULL), 1);
+}
+
+static void an_old_estimate_fails_no_command(void **state)
+{
+    (void)state;
+    spend(2, 3000);
+    submit(20, false, 1000);
+    assert_int_equal(forwarded(NULL), 1);
+    spend(100, 0);
+    rguard__submits_process(&s.rep);
+    assert_int_equal(forwarded(NULL), 19);
+}
+
+static void a_burst_leaves_in_growing_portions(void **state)
+{
+    (void)state;
+    spend(1000, 0);
+    tick(400);
+    submit(REQUESTS, false, 0);
+    assert_int_equal(forwarded(NULL), 32);
+    spend(32, 0);
+    rguard__submits_process(&s.rep);
+    assert_int_equal(forwarded(NULL), 128);
+}
+
+static void a_leader_refuses_a_forwarded_command_that_would_be_late(void **state)
+{
+    uint8_t body[RGUARD_FORWARD_HEAD + RGUARD_TRY_HEAD];
+    (void)state;
+    shell_lead(&s, TERM);
+    shell_append(&s, TERM, true);
+    spend(2, 500);
+    rguard__try_put(rguard__put64(body, ++serial),
+                    &(struct rguard_try){.client = CLIENT, .number = 1, .ttl_ms = 1100, .cmd = ""});
+    rguard__on_frame(&s.rep, 2, RGUARD_FRAME_FORWARD, body, sizeof body);
+    assert_false(rguard__forwarded_propose(&s.rep, UINT64_MAX));
+    spend(1, 500);
+    assert_true(rguard__forwarded_propose(&s.rep, UINT64_MAX));
+    assert_int_equal(s.net.n_frames, 1);
+    assert_int_equal(rguard__get32(s.net.frames[0].body + 16), ETIMEDOUT);
+}
+
+static void a_refusal_for_the_deadline_ends_a_command_with_its_last_try(void **state)
+{
+    (void)state;
+    submit(1, false, 5000);
+    rguard__submits_on_connect(&s.rep, LEADER);
+    rguard__submits_process(&s.rep);
+    hear_refusal(1, -ETIMEDOUT);
+    assert_int_equal(statuses[0], PENDING);
+    hear_refusal(1, -ETIMEDOUT);
+    assert_int_equal(statuses[0], -ETIMEDOUT);
+}
+
+/* ---- queries and snapshots ------------------------------------------------------------------- */
+
+/* Ends the read barrier, and returns how many queries have been answered so far. */
+static unsigned answer_barrier(void)
+{
+    uint8_t body[32];
+    uint8_t *p = rguard__put64(rguard__put64(body, TERM), s.rep.node.nonce);
+    rguard__put64(rguard__put64(p, s.rep.peers.read_index.queries), 1);
+    rguard__on_frame(&s.rep, LEADER, RGUARD_FRAME_READ_ANSWER, body, sizeof body);
+    rguard__reads_process(&s.rep);
+    rguard__submits_process(&s.rep);
+    return with_status(0);
+}
+
+static void queries_get_as_much_time_as_commands_have_kept_them_waiting(void **state)
+{
+    (void)state;
+    spend(1, 500);
+    submit(200, true, 0);
+    assert_int_equal(answer_barrier(), 5);
+    spend(1, 20);
+    assert_int_equal(answer_barrier(), 5 + 25);
+    spend(1, 500);
+    assert_int_equal(answer_barrier(), 30 + 5 + SHELL_ELECTION / 4);
+}
+
+/* Applies entries of a second until a snapshot is due, and returns how many. */
+static unsigned seconds_until_snapshot(void)
+{
+    unsigned n = 0;
+    raft_set_snapshot_threshold(&s.raft, 1000);
+    for (; n < 1000 && !rguard__snapshot_is_due(&s.raft); n++) {
+        spend(1, 1000);
+    }
+    return n;
+}
+
+static void time_in_apply_makes_a_snapshot_due(void **state)
+{
+    (void)state;
+    assert_int_equal(seconds_until_snapshot(), 30);
+    /* The next replay includes what is applied while the snapshot is stored. */
+    RGUARD_RAFT_PUT(&s.raft).data = &s;
+    spend(10, 1000);
+    RGUARD_RAFT_PUT(&s.raft).data = NULL;
+    RGUARD_RAFT_LOG(&s.raft)->snapshot.last_index++;
+    assert_int_equal(seconds_until_snapshot(), 20);
+    RGUARD_RAFT_LOG(&s.raft)->snapshot.last_index++;
+    s.rep.storage.save_ms = 100000;
+    assert_int_equal(seconds_until_snapshot(), 100);
+}
+
+/* ---- sending again --------------------------------------------------------------------------- */
+
+static void a_silent_leader_is_asked_and_sent_nothing_again(void **state)
+{
+    unsigned questions = 0;
+    (void)state;
+    submit(2, false, 0);
+    assert_int_equal(forwarded(&questions), 2);
+    tick(100);
+    s.raft.follower_state.current_leader.id = 0;
+    tick(1);
+    shell_follow(&s, LEADER, TERM);
+    tick(1);
+    assert_int_equal(forwarded(&questions), 0);
+    assert_in_range(questions, 1, 5);
+}
+
+static void a_connection_a_leader_or_a_refusal_has_commands_sent_again(void **state)
+{
+    (void)state;
+    submit(2, false, 0);
+    tick(10);
+    assert_int_equal(forwarded(NULL), 2);
+    hear_refusal(1, RGUARD_ECHECKSUM); /* This answers the question. */
+    tick(1);
+    assert_int_equal(forwarded(NULL), 2);
+    rguard__submits_on_connect(&s.rep, LEADER);
+    tick(1);
+    assert_int_equal(forwarded(NULL), 2);
+    shell_follow(&s, LEADER, TERM + 1);
+    tick(1);
+    assert_int_equal(forwarded(NULL), 2);
+    shell_follow(&s, 3, TERM + 1);
+    tick(1);
+    assert_int_equal(forwarded(NULL), 2);
+}
+
+static void a_refused_question_leaves_the_outcome_unknown(void **state)
+{
+    (void)state;
+    submit(1, false, 0);
+    tick(10);
+    hear_refusal(1, RGUARD_EBUSY);
+    rguard__submits_fail(&s.rep, RGUARD_ECANCELED);
+    assert_int_equal(statuses[0], RGUARD_ELOST);
+}
+
+static void a_damaged_command_is_not_sent_for_ever(void **state)
+{
+    (void)state;
+    submit(1, false, 0);
+    command[0] ^= 1;
+    hear_refusal(1, RGUARD_ECHECKSUM);
+    assert_int_equal(statuses[0], RGUARD_ECHECKSUM);
+}
+
+int main(void)
+{
+#define TEST(name) cmocka_unit_test_setup_teardown(name, set_up, tear_down)
+    const struct CMUnitTest tests[] = {
+        TEST(the_estimate_ignores_one_slow_entry_and_outlasts_idle_time),
+        TEST(rare_slow_entries_count_with_their_share),
+        TEST(a_leader_takes_five_seconds_of_work),
+        TEST(a_command_that_would_be_late_stays_out_of_the_log),
+        TEST(an_old_estimate_fails_no_command),
+        TEST(a_burst_leaves_in_growing_portions),
+        TEST(a_leader_refuses_a_forwarded_command_that_would_be_late),
+        TEST(a_refusal_for_the_deadline_ends_a_command_with_its_last_try),
+        TEST(queries_get_as_much_time_as_commands_have_kept_them_waiting),
+        TEST(time_in_apply_makes_a_snapshot_due),
+        TEST(a_silent_leader_is_asked_and_sent_nothing_again),
+        TEST(a_connection_a_leader_or_a_refusal_has_commands_sent_again),
+        TEST(a_refused_question_leaves_the_outcome_unknown),
+        TEST(a_damaged_command_is_not_sent_for_ever),
+    };
+    return cmocka_run_group_tests_name("cost", tests, NULL, NULL);
+}
