@@ -116,6 +116,7 @@ static void add_member(struct st_diagnosis *d, uint64_t id, const char *address,
                                        .role = role,
                                        .release = "",
                                        .lag = UINT64_MAX,
+                                       .apply_lag = UINT64_MAX,
                                        .votes = is(role, "voter")};
 }
 
@@ -330,11 +331,28 @@ static bool awaits_majority(const struct st_member *m, const struct st_member *l
            m->reply->commit == leader->reply->commit;
 }
 
+/* A leader that replays its log names a lower commit index than a follower may know. */
+static void set_apply_lags(struct st_diagnosis *d)
+{
+    uint64_t commit = 0;
+    FOR_EACH_MEMBER (m, d) {
+        if (m->reply != NULL && m->reply->cluster == d->cluster && m->reply->commit > commit) {
+            commit = m->reply->commit;
+        }
+    }
+    FOR_EACH_MEMBER (m, d) {
+        if (m->reply != NULL && m->reply->cluster == d->cluster) {
+            m->apply_lag = commit > m->reply->applied ? commit - m->reply->applied : 0;
+        }
+    }
+}
+
 static void count_voters(struct st_diagnosis *d, const struct st_node *reference)
 {
     struct st_member *leader = leader_of(d, reference);
     unsigned running = 0, empty = 0;
     d->leader = leader;
+    set_apply_lags(d);
     FOR_EACH_MEMBER (m, d) {
         running += m->votes && (m->reply != NULL || is(m->state, "old"));
         empty += awaits_majority(m, leader);

@@ -75,7 +75,7 @@ int st_complain_of_release(const struct st_options *o, const struct st_member *m
 
 /* ---- the table ------------------------------------------------------------------------------- */
 
-enum { ID, ADDRESS, ROLE, STATE, LAG, DISK, VIOLATION, TOLERATED, UNREACHED, COLUMNS };
+enum { ID, ADDRESS, ROLE, STATE, LAG, APPLY_LAG, DISK, VIOLATION, TOLERATED, UNREACHED, COLUMNS };
 
 struct row
 {
@@ -125,6 +125,7 @@ static void fill(struct row *row, const struct st_diagnosis *d, const struct st_
                                            "ROLE",
                                            "STATE",
                                            d->of_hosts ? "GROUPS" : "LAG",
+                                           "APPLY LAG",
                                            "DISK FREE",
                                            "LAST VIOLATION",
                                            d->of_hosts ? "IN TROUBLE" : "TOLERATED",
@@ -142,6 +143,9 @@ static void fill(struct row *row, const struct st_diagnosis *d, const struct st_
     if (m->lag != UINT64_MAX) {
         SET(row, LAG, "%" PRIu64, m->lag);
     }
+    if (m->apply_lag != UINT64_MAX) {
+        SET(row, APPLY_LAG, "%" PRIu64, m->apply_lag);
+    }
     if (m->reply != NULL) {
         set_reported(row, d, m->reply);
     }
@@ -152,12 +156,12 @@ static bool is_member(const struct st_member *m)
     return strcmp(m->role, "none") != 0;
 }
 
-/* A @brief table ends after the lag, and leaves out the nodes that are no members. */
+/* A @brief table ends after the lags, and leaves out the nodes that are no members. */
 static void print_members(FILE *to, const struct st_diagnosis *d, bool brief)
 {
     struct row row;
     int widths[COLUMNS] = {0};
-    const unsigned columns = brief ? LAG + 1 : COLUMNS;
+    const unsigned columns = brief ? APPLY_LAG + 1 : COLUMNS;
     for (unsigned k = 0; k <= d->n_members; k++) {
         fill(&row, d, k > 0 ? &d->members[k - 1] : NULL);
         for (unsigned i = 0; i + 1 < columns; i++) {
@@ -171,7 +175,9 @@ static void print_members(FILE *to, const struct st_diagnosis *d, bool brief)
         }
         fill(&row, d, k > 0 ? &d->members[k - 1] : NULL);
         for (unsigned i = 0; i < columns; i++) {
-            fprintf(to, "%-*s", widths[i], row.cells[i]);
+            if (i != APPLY_LAG || !d->of_hosts) {
+                fprintf(to, "%-*s", widths[i], row.cells[i]);
+            }
         }
         fputc('\n', to);
     }
@@ -324,7 +330,8 @@ static json_object *member_object(const struct st_member *m)
     return JSON_OBJECT({"id", json_uint(m->id)}, {"address", text_if_any(m->address)},
                        {"role", text_if_any(m->role)}, {"state", text_if_any(m->state)},
                        {"release", text_if_any(m->release)},
-                       {"lag", number_if(m->lag, m->lag != UINT64_MAX)});
+                       {"lag", number_if(m->lag, m->lag != UINT64_MAX)},
+                       {"apply_lag", number_if(m->apply_lag, m->apply_lag != UINT64_MAX)});
 }
 
 void st_print_json(FILE *to, const struct st_options *o, const struct st_diagnosis *d)

@@ -156,7 +156,9 @@ struct st_member
     uint64_t id;
     const char *address, *role, *state, *release;
     const struct st_reply *reply; /* This is NULL unless the member has reported its status. */
-    uint64_t lag;                 /* This is UINT64_MAX if it is not known. */
+    /* The member has yet to store, and to apply, this many committed entries; UINT64_MAX if that is
+     * not known. */
+    uint64_t lag, apply_lag;
     bool votes;
     bool works; /* The member is fit to help to commit an entry. */
 };
