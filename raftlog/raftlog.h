@@ -382,6 +382,9 @@ struct rguard_peer
  *     - A state is not served if its load gives another digest than its snapshot has recorded. */
 #define RGUARD_DEFAULTS_0_5 500
 
+/* This is the highest options.priority. */
+#define RGUARD_MAX_PRIORITY 100
+
 /* These are the options of rguard_replica_open(). Those after @engine may all be left zero, but a
  * new program should set @defaults. */
 struct rguard_replica_options
@@ -446,8 +449,8 @@ struct rguard_replica_options
     /* This enum rguard_policy says whether a memory fault ends the process or is rolled back. */
     int policy;
     /* If true, a leader never sends the handover message ("notice") that makes its followers elect
-     * another at once; they wait for their election timeout. No member warns of a fault at once
-     * either. It is meant for measurements. */
+     * another at once; they wait for their election timeout, also if its process has ended. No
+     * member warns of a fault at once either. It is meant for measurements. */
     bool no_notice;
     /* With @keep_signals the replica installs no handlers for SIGSEGV and the other fault signals,
      * and with @keep_sigpipe it does not ignore SIGPIPE: see the section on signals. */
@@ -500,8 +503,8 @@ struct rguard_replica_options
      * a second, and UINT64_MAX never. */
     uint64_t scrub_bytes_per_second;
 
-    /* If true, a watchdog makes a leader hand over at once also when it is killed or its loop
-     * hangs, and sooner when its disk or network stalls (docs/concepts/failover.md). It costs the
+    /* If true, a watchdog makes a leader hand over at once also when its loop hangs,
+     * and sooner when its disk or network stalls (docs/concepts/failover.md). It costs the
      * loop one thread and one small process, which raises no SIGCHLD and is not seen by wait(). If
      * they cannot be created, a log message says so. */
     bool watch;
@@ -552,6 +555,12 @@ struct rguard_replica_options
      * Any other is refused. A field that the program sets still wins. In a group of a multi-Raft
      * host, 0 means the host's number. */
     uint64_t defaults;
+
+    /* Among the members that are ready to lead, one of higher priority goes first when a leader is
+     * replaced. A leader also hands over to such a member once that has been ready for five election
+     * timeouts, and twice as long each further time. It is no veto: any voter can be elected. The
+     * range is from -RGUARD_MAX_PRIORITY to RGUARD_MAX_PRIORITY. It does not go with @no_notice. */
+    int64_t priority;
 };
 
 /* ---- values of options ----------------------------------------------------------------------- */
@@ -727,7 +736,8 @@ struct rguard_replica_info
     /* The state was rebuilt this many times, from an image or a snapshot, and the log. */
     uint64_t reloads;
     /* These count the handover messages, by which a leader asks its followers to elect another at
-     * once, and the elections that this node began because of one. */
+     * once, and the elections that this node began because of one. It counts as a message received
+     * when a majority has seen the leader's process end. */
     uint64_t notices_sent, notices_received, elections_by_notice;
     /* These count the network frames that were refused, the commands with a wrong checksum, and the
      * Raft messages that could not be sent. */

@@ -152,7 +152,7 @@ void rguard__host_handover_receive(void *host, const uint8_t *bytes, size_t len)
     FOR_EACH_GROUP (g, h) {
         if (takes_events(g) && rguard__peer_of(g, id) != NULL) {
             rguard__wake(g);
-            g->events.gone(g->events.user, id);
+            g->events.gone(g->events.user, id, true);
         }
     }
 }

@@ -516,6 +516,18 @@ static void on_link(void *user, uint64_t peer, bool up)
     rguard__host_schedule(h);
 }
 
+/* A group that is quiesced wakes when it asks its other members. */
+static void on_gone(void *user, uint64_t peer, bool has_said_so)
+{
+    rguard_host *h = user;
+    FOR_EACH_GROUP (g, h) {
+        if (takes_events(g) && rguard__peer_of(g, peer) != NULL) {
+            g->events.gone(g->events.user, peer, has_said_so);
+        }
+    }
+    rguard__host_schedule(h);
+}
+
 static void on_stranger(void *user, uint64_t id)
 {
     const rguard_host *h = user;
@@ -570,6 +582,7 @@ struct rguard_channel_events rguard__inbox_events(rguard_host *h)
     return (struct rguard_channel_events){.user = h,
                                           .frame = on_frame,
                                           .link = on_link,
+                                          .gone = on_gone,
                                           .stranger = on_stranger,
                                           .query = on_query,
                                           .answer = on_reply,

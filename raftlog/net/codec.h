@@ -45,6 +45,7 @@ enum {
     RGUARD_FRAME_OUTCOME = 35,     /* protocol/failed_entry.c */
     RGUARD_FRAME_MITIGATIONS = 36, /* guard/memory/mitigations.h */
     RGUARD_FRAME_HANDOVER = 38,    /* protocol/handover.c */
+    RGUARD_FRAME_LEADER_GONE = 60, /* protocol/early_election.c */
     RGUARD_FRAME_WARNING = 46,     /* protocol/warning.h */
     RGUARD_FRAME_TURN = 54,        /* replica/snapshot/turn.c */
     RGUARD_FRAME_READY = 43        /* replica/report/readiness.c */

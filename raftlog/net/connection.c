@@ -344,6 +344,7 @@ static void on_connected(uv_connect_t *req, int status)
         return;
     }
     conn->dial_error = status;
+    conn->met_refusal = conn->met_refusal || status == UV_ECONNREFUSED;
     close_socket(conn);
 }
 
@@ -353,6 +354,7 @@ static void give_up(struct connection *conn)
         rguard__transport_say(conn->c, RGUARD_LOG_INFO, "cannot reach %s: %s", conn->address,
                               uv_strerror(conn->dial_error));
     }
+    conn->refused = conn->met_refusal;
     rguard__connection_end(conn);
 }
 

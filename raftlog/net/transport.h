@@ -69,6 +69,8 @@ struct connection
 
     /* The fields from here to `redial` are used only while this node dials the other end. */
     bool accepted; /* The other end has accepted the TCP connection. */
+    /* An endpoint has refused the connection; and with `refused`, all have been tried in vain. */
+    bool met_refusal, refused;
     struct lookup *lookup;
     struct rguard_endpoints endpoints;
     /* This many of the endpoints have been tried, and the last attempt failed with this error. */
@@ -132,6 +134,8 @@ struct peer
     bool same_cluster;
     bool heard;    /* A frame has arrived since the outgoing connection came up. */
     bool accepted; /* The other end accepted the last outgoing connection that has ended. */
+    /* The last attempt to connect was refused, and the peer has not connected since. */
+    bool refused;
     /* The peer's latest HELLO had this nonce, which identifies one run of its process. */
     uint64_t nonce;
     /* The peer has announced this address for its clients; it is empty if there is none. */

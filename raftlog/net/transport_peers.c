@@ -5,7 +5,10 @@
  * Invariant: a peer has at most one outgoing connection and one incoming one.
  *
  * An outgoing connection opens with a HELLO frame. When it ends, the peer is dialled again after a
- * pause, which doubles while the attempts fail. A peer that connects is dialled back at once. */
+ * pause, which doubles while the attempts fail. A peer that connects is dialled back at once.
+ *
+ * A refusal is what shows that a peer's process has ended, so the first pauses after a steady
+ * connection are short. One is not enough, because a process that ends may close its listener last. */
 #include "guard/support/testing.h"
 #include "raftlog/net/transport.h"
 
@@ -15,8 +18,9 @@
 #include <string.h>
 
 #define FIRST_RETRY_MS 20u
-/* A connection that has lived for this many ms resets the pause before the next redial. */
-#define STEADY_MS 1000u
+/* After a connection that has lived for STEADY_MS, the pauses begin at QUICK_RETRY_MS. */
+#define STEADY_MS      1000u
+#define QUICK_RETRY_MS 1u
 /* An attempt to connect that takes longer than this has probably lost its SYN. */
 #define LOST_SYN_MS 300u
 #define HELLO_BYTES 64u /* Release 0.1 accepts only a HELLO whose body has fewer bytes than this. */
@@ -37,10 +41,18 @@ static void on_retry(uv_timer_t *t)
 static void dial_later(struct peer *p)
 {
     unsigned most = p->c->cfg.max_retry_ms;
-    unsigned pause = p->retry_ms > FIRST_RETRY_MS ? p->retry_ms : FIRST_RETRY_MS;
+    unsigned pause = p->retry_ms != 0 ? p->retry_ms : FIRST_RETRY_MS;
     p->retry.data = p;
     uv_timer_start(&p->retry, on_retry, pause, 0);
     p->retry_ms = 2 * pause < most ? 2 * pause : most;
+}
+
+static void report_gone(const struct peer *p)
+{
+    const struct rguard_channel_events *events = &p->c->cfg.events;
+    if (events->gone != NULL && !p->c->closing) {
+        events->gone(events->user, p->id, false);
+    }
 }
 
 /* Sends the HELLO with this node's address for clients. A long address follows in its own frame. */
@@ -68,7 +80,7 @@ static void on_ready(struct connection *conn)
     }
     RGUARD_ASSERT(p->out == conn && !p->up);
     p->up = true;
-    p->heard = false;
+    p->heard = p->refused = false;
     rguard__transport_handover_to(p);
     rguard__probe_begin(p);
     p->c->cfg.events.link(p->c->cfg.events.user, p->id, true);
@@ -82,6 +94,7 @@ static void on_outgoing_ended(struct connection *conn)
     p->out = NULL;
     p->up = p->same_cluster = false;
     p->accepted = conn->accepted;
+    p->refused = conn->refused;
     rguard__probe_end(p);
     if (p->c->closing) {
         return;
@@ -90,11 +103,15 @@ static void on_outgoing_ended(struct connection *conn)
         p->attempt = conn->session.attempt;
     }
     if (was_up && age_ms(conn) >= STEADY_MS) {
+        p->retry_ms = QUICK_RETRY_MS;
+    } else if (p->refused && p->retry_ms < FIRST_RETRY_MS) {
         p->retry_ms = 0;
     }
     dial_later(p);
     if (was_up) {
         p->c->cfg.events.link(p->c->cfg.events.user, p->id, false);
+    } else if (p->refused && p->in == NULL) {
+        report_gone(p);
     }
 }
 
@@ -151,7 +168,7 @@ static void leave_address(struct peer *p)
     rguard__connection_end(p->out);
     rguard__transport_handover_stop(p);
     p->retry_ms = p->attempt = 0;
-    p->accepted = false;
+    p->accepted = p->refused = false;
     p->probe = (struct probe){.understood_by = p->probe.understood_by};
 }
 
@@ -341,6 +358,9 @@ static void on_incoming_ended(struct connection *conn)
 {
     RGUARD_ASSERT(conn->peer->in == conn);
     conn->peer->in = NULL;
+    if (conn->peer->refused) {
+        report_gone(conn->peer);
+    }
 }
 
 /* Makes @conn the incoming connection of peer @p, whose HELLO had the boot @nonce. */
@@ -348,6 +368,8 @@ static void welcome(struct connection *conn, struct peer *p, uint64_t nonce)
 {
     static const struct connection_role receiving = {.frame = on_frame, .ended = on_incoming_ended};
     bool restarted = p->nonce != nonce && p->probe.replied_by != nonce;
+    const bool replaces = p->nonce != 0 && p->nonce != nonce;
+    p->refused = false;
     rguard__connection_end(p->in);
     RGUARD_ASSERT(p->in == NULL && conn->peer == NULL);
     conn->role = &receiving;
@@ -357,6 +379,9 @@ static void welcome(struct connection *conn, struct peer *p, uint64_t nonce)
     p->nonce = nonce;
     rguard__transport_handover_from(p);
     dial_back(p, restarted);
+    if (replaces) {
+        report_gone(p);
+    }
 }
 
 /* ---- strangers ------------------------------------------------------------------------------- */

@@ -91,9 +91,10 @@ struct rguard_channel_events
     void (*answer)(void *user, uint64_t from, const uint8_t *body, size_t len);
     /* Delivers a log message, at an RGUARD_LOG_ level. */
     void (*log)(void *user, int level, const char *line);
-    /* Reports that the process of @peer has said that it is ending. Only a multi-Raft host calls
-     * it. */
-    void (*gone)(void *user, uint64_t peer);
+    /* Reports that the process of @peer seems to have ended: its connection is closed and its address
+     * refuses a new one, or another process has called with its id. A firewall can feign the first.
+     * A multi-Raft host also reports a peer that @has_said_so. It may be repeated. May be NULL. */
+    void (*gone)(void *user, uint64_t peer, bool has_said_so);
     /* Asks whether this Raft group is idle, so that it can quiesce (stop its own heartbeats). The
      * callback returns the leader's id if there is nothing to do but heartbeats, and else 0. Only a
      * multi-Raft host calls it. */

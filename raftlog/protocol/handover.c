@@ -10,7 +10,7 @@
  *     hangs, its watchdog process sends a copy (watchdog/watchdog.h).
  *  3. A follower accepts the message only from the leader that it follows, in its present term,
  *     and with the boot nonce of that leader's connection. It finds its rank among the followers
- *     from the hints, which give each one's acknowledged index. Wrong hints can only cost time.
+ *     from the hints, which give each one's score (rank.h). Wrong hints can only cost time.
  *  4. Rank 0 gives its own libraft a TimeoutNow with its own last index and term. Rank k does so
  *     k steps later, unless it has voted or a new leader has appeared.
  *
@@ -22,7 +22,7 @@
  * On a multi-Raft host, the host does steps 1 and 2 for all groups at once (multiraft/handover.c).
  * A group whose process lives on sends its message through the channel.
  *
- *     the message is lost on every path         the election timeout applies, as usual
+ *     the message is lost on every path         an early election, or the election timeout
  *     rank 0 is dead, muted or on probation     rank 1 campaigns one step later
  *     the message overtakes the last entries,
  *     so rank 0 loses for its shorter log       rank 1 campaigns one step later
@@ -31,7 +31,7 @@
  *                                               with entries that are not durable
  *
  *     datagram = {magic u32, version u32, crc u32, n_hints u32, leader u64, nonce u64, term u64}
- *                n_hints x {id u64, acked u64}
+ *                n_hints x {id u64, score u64}
  *                with TLS, a MAC for this receiver (net/handover.c)
  *                after a fault, for a receiver that takes it: {warning (warning.h), SHA-256(key | warning)}
  *
@@ -42,7 +42,7 @@
 /* Only the functions of OpenSSL that it calls deprecated allocate nothing. */
 #define OPENSSL_SUPPRESS_DEPRECATED
 #include "guard/support/testing.h"
-#include "raftlog/protocol/protocol.h"
+#include "raftlog/protocol/rank.h"
 #include "raftlog/watchdog/watchdog.h"
 
 #include <raftguard/crc32c.h>
@@ -65,10 +65,10 @@
 #define WARNING_BYTES   (sizeof(struct rguard_warning) + SHA256_DIGEST_LENGTH)
 #define MESSAGE_MAX \
     (MESSAGE_HEAD + HINT_BYTES * RGUARD_CHANNEL_MAX_PEERS + RGUARD_HANDOVER_MAC + WARNING_BYTES)
-/* A handover message lists each follower's acknowledged index. This value in place of an index
+/* A handover message lists each follower's score. This value, which is above any score,
  * marks the only follower that is to campaign. */
 #define SUCCESSOR UINT64_C(0x5249454852494548)
-/* After a handover message, the followers campaign in turn, longest log first. Each waits this many
+/* After a handover message, the followers campaign in turn, highest score first. Each waits this many
  * ms, plus a round trip, longer than the one before it. */
 #define STEP_MS 8u
 
@@ -93,10 +93,11 @@ struct rguard_handover_message
     struct message_page *page;
     /* This is the size of the page's mapping. It is 0 on a multi-Raft host, which uses the heap. */
     size_t bytes;
-    /* The hints give each voter's acknowledged index. They change with every acknowledgement, so
+    /* The hints give each voter's score. They change with every acknowledgement, so
      * they lie outside the read-only page, and receivers do not rely on them. */
     uint64_t hint_id[RGUARD_CHANNEL_MAX_PEERS];
-    uint64_t hint_acked[RGUARD_CHANNEL_MAX_PEERS];
+    uint64_t hint_score[RGUARD_CHANNEL_MAX_PEERS];
+    uint64_t acked[RGUARD_CHANNEL_MAX_PEERS]; /* Each voter has acknowledged this index. */
     uint32_t n_hints;
     volatile uint64_t spent_term; /* The message for this term has been sent already. */
 };
@@ -159,7 +160,7 @@ static size_t take_message(struct rguard_peers *ps, uint8_t bytes[MESSAGE_MAX])
     rguard__put32(bytes + 12, n);
     for (uint32_t i = 0; i < n; i++) {
         uint8_t *at = rguard__put64(bytes + MESSAGE_HEAD + i * HINT_BYTES, g->hint_id[i]);
-        rguard__put64(at, g->hint_acked[i]);
+        rguard__put64(at, g->hint_score[i]);
     }
     return MESSAGE_HEAD + n * HINT_BYTES;
 }
@@ -239,7 +240,7 @@ static void copy_to_watchdog(const struct rguard_peers *ps, const struct message
     memcpy(head, page->message, sizeof head);
     rguard__put32(head + 12, g->n_hints);
     for (uint32_t i = 0; i < g->n_hints; i++) {
-        rguard__watchdog_set_hint(ps->node, i, g->hint_id[i], g->hint_acked[i]);
+        rguard__watchdog_set_hint(ps->node, i, g->hint_id[i], g->hint_score[i]);
     }
     rguard__watchdog_set_datagram(ps->node, head, g->n_hints, page->to, page->n);
 }
@@ -302,7 +303,8 @@ void rguard__handover_lead(struct rguard_peers *ps)
             continue;
         }
         g->hint_id[g->n_hints] = s->id;
-        g->hint_acked[g->n_hints++] = 0;
+        g->acked[g->n_hints] = 0;
+        g->hint_score[g->n_hints++] = 0;
     }
     uint64_t cluster = ps->node->member.cluster;
     uint8_t *p = rguard__put32(page.message, MESSAGE_MAGIC);
@@ -343,23 +345,47 @@ void rguard__handover_follow(struct rguard_peers *ps)
     }
 }
 
+/* Gives the follower number @i this @score, in the hints of this process and of the watchdog. */
+static void set_score(struct rguard_peers *ps, uint32_t i, uint64_t score)
+{
+    struct rguard_handover_message *g = ps->handover.message;
+    if (g->hint_score[i] != score) {
+        g->hint_score[i] = score;
+        rguard__watchdog_set_hint(ps->node, i, g->hint_id[i], score);
+    }
+}
+
 void rguard__handover_acked(struct rguard_peers *ps, uint64_t peer, uint64_t index)
 {
     struct rguard_handover_message *g = ps->handover.message;
     for (uint32_t i = 0; i < g->n_hints; i++) {
-        if (g->hint_id[i] == peer && g->hint_acked[i] < index) {
-            g->hint_acked[i] = index;
-            rguard__watchdog_set_hint(ps->node, i, peer, index);
+        if (g->hint_id[i] == peer) {
+            g->acked[i] = index > g->acked[i] ? index : g->acked[i];
+            set_score(ps, i, rguard__score_of(ps, peer, g->acked[i]));
         }
     }
 }
 
-void rguard__handover_to_successor(struct rguard_peers *ps, uint64_t successor)
+void rguard__handover_rank(struct rguard_peers *ps)
 {
-    rguard__handover_acked(ps, successor, SUCCESSOR);
-    rguard__handover_planned(ps);
+    const struct rguard_handover_message *g = ps->handover.message;
+    for (uint32_t i = 0; i < g->n_hints && rguard__leads(ps->raft); i++) {
+        set_score(ps, i, rguard__score_of(ps, g->hint_id[i], g->acked[i]));
+    }
+}
+
+unsigned rguard__handover_to_successor(struct rguard_peers *ps, uint64_t successor)
+{
+    const struct rguard_handover_message *g = ps->handover.message;
+    for (uint32_t i = 0; i < g->n_hints; i++) {
+        if (g->hint_id[i] == successor) {
+            set_score(ps, i, SUCCESSOR);
+        }
+    }
+    const unsigned reached = rguard__handover_planned(ps);
     rguard__handover_rearm(ps);
-    rguard__handover_lead(ps); /* The next message is for all voters again. */
+    rguard__handover_rank(ps); /* The next message is for all voters again. */
+    return reached;
 }
 
 bool rguard__handover_helps(const struct rguard_peers *ps)
@@ -367,40 +393,37 @@ bool rguard__handover_helps(const struct rguard_peers *ps)
     const struct rguard_handover_message *g = ps->handover.message;
     unsigned ahead = 0;
     for (uint32_t i = 0; i < g->n_hints; i++) {
-        ahead += g->hint_acked[i] > rguard__stored(ps->raft);
+        ahead += g->acked[i] > rguard__stored(ps->raft);
     }
     return ahead >= rguard__majority(g->n_hints + 1);
 }
 
 /* ---- the follower's side --------------------------------------------------------------------- */
 
-/* Returns this node's position among the followers, which are ordered by their acknowledged index,
+/* Returns this node's position among the followers, which are ordered by their scores,
  * highest first, and then by id. A node that the hints leave out comes last. */
 static unsigned own_rank(uint64_t self, const uint8_t *hints, uint32_t n)
 {
-    uint64_t own_acked = 0;
+    uint64_t own_score = 0;
     unsigned rank = 0;
     bool known = false;
     for (uint32_t i = 0; i < n; i++) {
         if (rguard__get64(hints + i * HINT_BYTES) == self) {
-            own_acked = rguard__get64(hints + i * HINT_BYTES + 8);
+            own_score = rguard__get64(hints + i * HINT_BYTES + 8);
             known = true;
         }
     }
     for (uint32_t i = 0; i < n; i++) {
         uint64_t id = rguard__get64(hints + i * HINT_BYTES);
-        uint64_t acked = rguard__get64(hints + i * HINT_BYTES + 8);
-        if (id != self && (!known || acked > own_acked || (acked == own_acked && id < self))) {
+        uint64_t score = rguard__get64(hints + i * HINT_BYTES + 8);
+        if (id != self && (!known || score > own_score || (score == own_score && id < self))) {
             rank++;
         }
     }
     return rank;
 }
 
-/* Returns how many ms apart the followers campaign after a handover message. That is long enough
- * for the RequestVote of the previous one to arrive, because two followers that campaign at once
- * split the vote. */
-static uint64_t rank_step_ms(const struct rguard_node *node)
+uint64_t rguard__rank_step_ms(const struct rguard_node *node)
 {
     return STEP_MS +
            (node->net->round_trip_ms != NULL ? node->net->round_trip_ms(node->channel) : 0);
@@ -472,10 +495,7 @@ static bool is_from(const struct rguard_node *node, uint64_t leader, uint64_t no
     return node->net->handover_is_from(node->channel, leader, nonce, head, mac);
 }
 
-/* Tells whether this node still follows @leader of @term. That also holds in a later term in which
- * it has neither voted nor heard a leader: it has then refused a successor, whose RequestVote may
- * even have overtaken the handover message. */
-static bool still_follows(const struct rguard_peers *ps, uint64_t term, uint64_t leader)
+bool rguard__still_follows(const struct rguard_peers *ps, uint64_t term, uint64_t leader)
 {
     const struct raft *r = ps->raft;
     const bool refused = rguard__voted_for(r) == 0 && ps->libraft->matched_term == term;
@@ -483,13 +503,11 @@ static bool still_follows(const struct rguard_peers *ps, uint64_t term, uint64_t
            (rguard__term(r) == term || refused);
 }
 
-/* Schedules this node's campaign by its @rank among the followers, where 0 goes at once. Returns
- * false for a duplicate message, or one that is not from this node's leader. */
-static bool schedule_campaign(struct rguard_peers *ps, uint64_t term, uint64_t leader,
-                              unsigned rank)
+bool rguard__schedule_campaign(struct rguard_peers *ps, uint64_t term, uint64_t leader,
+                               unsigned rank)
 {
     struct rguard_handover_state *h = &ps->handover;
-    if (!still_follows(ps, term, leader) ||
+    if (!rguard__still_follows(ps, term, leader) ||
         (h->wanted_term == term && h->wanted_leader == leader)) {
         return false;
     }
@@ -498,7 +516,8 @@ static bool schedule_campaign(struct rguard_peers *ps, uint64_t term, uint64_t l
     h->wanted = true;
     h->wanted_term = term;
     h->wanted_leader = leader;
-    h->wanted_at_ms = rguard__now(ps->node) + (rank > 0 ? rank * rank_step_ms(ps->node) : 0);
+    h->wanted_at_ms =
+        rguard__now(ps->node) + (rank > 0 ? rank * rguard__rank_step_ms(ps->node) : 0);
     return true;
 }
 
@@ -543,26 +562,8 @@ bool rguard__handover_receive(struct rguard_peers *ps, uint64_t peer, const uint
                                    : is_from(ps->node, leader, nonce, bytes, len);
     return genuine && (len == whole || take_warning(ps, leader, bytes, len)) &&
            !names_another(ps->node->opt.id, bytes + MESSAGE_HEAD, (uint32_t)n) &&
-           schedule_campaign(ps, term, leader,
-                             own_rank(ps->node->opt.id, bytes + MESSAGE_HEAD, (uint32_t)n));
-}
-
-/* A multi-Raft host's handover message has no acknowledged indexes to rank the followers by. Their
- * order rotates with the group's id instead, so that the remaining hosts share the leadership of
- * the groups. */
-bool rguard__leader_is_gone(struct rguard_peers *ps, uint64_t peer)
-{
-    const struct raft_configuration *members = rguard__members(ps->raft);
-    const uint64_t self = ps->node->opt.id;
-    unsigned successors = 0, before = 0;
-    for (unsigned i = 0; i < members->n; i++) {
-        const struct raft_server *s = &members->servers[i];
-        successors += s->id != peer && s->role == RAFT_VOTER;
-        before += s->id != peer && s->role == RAFT_VOTER && s->id < self;
-    }
-    return successors > 0 && rguard__conf_votes(members, self) && !ps->node->opt.no_notice &&
-           schedule_campaign(ps, rguard__term(ps->raft), peer,
-                             (unsigned)((before + ps->node->opt.group % successors) % successors));
+           rguard__schedule_campaign(ps, term, leader,
+                                     own_rank(ps->node->opt.id, bytes + MESSAGE_HEAD, (uint32_t)n));
 }
 
 bool rguard__handover_is_due(struct rguard_peers *ps, bool may_campaign, bool storing)
@@ -572,7 +573,7 @@ bool rguard__handover_is_due(struct rguard_peers *ps, bool may_campaign, bool st
         return false;
     }
     uint64_t now = rguard__now(ps->node);
-    if (!still_follows(ps, h->wanted_term, h->wanted_leader) || !may_campaign ||
+    if (!rguard__still_follows(ps, h->wanted_term, h->wanted_leader) || !may_campaign ||
         now > h->wanted_at_ms + ps->node->opt.election_ms) {
         h->wanted = false;
         /* Clearing the term lets this node accept another message of the same term. */
@@ -673,7 +674,7 @@ void rguard__split_vote_observe(struct rguard_peers *ps, const struct raft_reque
     if (!goes_before(ps, rival)) {
         h->retry_ms = NEVER;
     } else if (h->split_term != rival->term) {
-        h->retry_ms = now + rank_step_ms(ps->node) + (now - h->campaigned_ms);
+        h->retry_ms = now + rguard__rank_step_ms(ps->node) + (now - h->campaigned_ms);
     }
     h->split_term = rival->term;
 }

@@ -51,6 +51,8 @@
 #define RGUARD_CAN_LINKS 268435456u
 /* As a leader, the node lets its followers take slow snapshots in turn (replica/snapshot/turn.c). */
 #define RGUARD_CAN_TURN 1073741824u
+/* The node takes a follower's fitness with each result (rank.h), and takes part in early elections. */
+#define RGUARD_CAN_RANK 17179869184u
 /* The capability bits from this one upwards hold the node's engine.version. */
 #define RGUARD_CAN_VERSION_SHIFT 48
 
@@ -92,6 +94,16 @@ struct rguard_handshake
     bool diverged;      /* The sender has diverged, and no quorum has confirmed it since. */
 };
 
+/* What a member says of itself as a successor of its leader (rank.h). It is ready to lead if both
+ * flags are set. */
+struct rguard_fitness
+{
+    uint64_t applied; /* The member's engine has applied the entries up to this index. */
+    int priority;     /* This is the member's options.priority. */
+    bool keeps_up;    /* The engine applies entries soon after they are committed. */
+    bool may_lead;    /* No fault or repair keeps the member from campaigning and serving. */
+};
+
 /* What this node knows about one run of a peer's process. */
 struct rguard_peer_boot
 {
@@ -113,6 +125,12 @@ struct rguard_peer_boot
     /* The last forwarding frame from the peer had this serial number (replica/service/forward.c). */
     uint64_t forwarding_serial;
     struct rguard_read_peer read;
+    /* If has_fitness is set, the peer's last AppendEntries result came with this fitness. */
+    struct rguard_fitness fitness;
+    bool has_fitness;
+    /* Until this time the peer counts as suspecting the same leader as this node, and has this score
+     * (early_election.c). */
+    uint64_t suspects_until_ms, score;
     /* This is the peer's last report about the entry that blocks this node. */
     struct rguard_entry_report report;
     /* True if the peer was seen without data, or is known to have bootstrapped the cluster together

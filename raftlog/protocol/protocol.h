@@ -8,6 +8,8 @@
  *     handshake.c              who a peer is, and whether it belongs to this cluster
  *     membership.c             the members' addresses; joining; learning of a removal
  *     handover.c               a failing leader has a follower campaign at once
+ *     early_election.c         the followers replace a leader whose process has ended
+ *     rank.c                   which follower is to lead next (see rank.h)
  *     digest.c                 replicas compare the digests of their states (see digest.h)
  *     tally.c                  what the peers' digests add up to (see tally.h)
  *     failed_entry.c           what has become of an entry that keeps failing
@@ -153,7 +155,7 @@ struct rguard_handover_state
     bool wanted;            /* A valid handover message has come and has not been acted on. */
     uint64_t wanted_term;   /* The last handover message was for this term. */
     uint64_t wanted_leader; /* The last handover message came from this leader. */
-    /* After a handover message, this node campaigns at this time. Followers with longer logs go
+    /* After a handover message, this node campaigns at this time. Followers of higher rank go
      * first. An election timeout later the message is too old to act on. */
     uint64_t wanted_at_ms;
     bool campaigning;       /* A handover message started the present candidacy. */
@@ -167,6 +169,19 @@ struct rguard_handover_state
     /* These count, for the metrics, the handover messages that were sent, accepted and ignored, and
      * the elections that they started. */
     uint64_t notices_sent, notices_received, notices_ignored, elections;
+};
+
+/* A follower suspects that the process of its leader has ended (early_election.c). */
+struct rguard_suspicion
+{
+    uint64_t leader, term; /* The leader's id is 0 if none has been suspected. */
+    /* The suspicion dates from since_ms, and the leader had then last been heard at heard_ms. */
+    uint64_t since_ms, heard_ms;
+    uint64_t score; /* This node has told the other voters this score (rank.h). */
+    /* Once a majority agrees, the remaining voters are waited for until this time; else it is 0. */
+    uint64_t settles_ms;
+    bool has_said_so; /* The leader's multi-Raft host has handed over, so no majority is needed. */
+    bool is_settled;  /* This node has found its rank, and only answers the others from now on. */
 };
 
 /* The new addresses that an operator has put into the directory while the cluster was down. */
@@ -208,6 +223,8 @@ struct rguard_peers
     struct rguard_membership_query query;
 
     struct rguard_handover_state handover;
+    struct rguard_suspicion suspicion;
+    struct rguard_fitness fitness; /* This is the node's own, as of the last loop step. */
 
     struct rguard_probation probation;
     struct rguard_agreement agreement;
@@ -477,8 +494,10 @@ void rguard__handover_lead(struct rguard_peers *ps);
 void rguard__handover_members(struct rguard_peers *ps);
 /* Withdraws the prepared handover message. Call it when this node no longer leads. */
 void rguard__handover_follow(struct rguard_peers *ps);
-/* Notes that @peer has acknowledged @index. A handover message ranks the followers by that. */
+/* Notes that @peer has acknowledged @index, and gives it a new score in the handover message. */
 void rguard__handover_acked(struct rguard_peers *ps, uint64_t peer, uint64_t index);
+/* Gives every follower a new score in the handover message, since one may have fallen silent. */
+void rguard__handover_rank(struct rguard_peers *ps);
 /* Tells whether a majority has stored entries that this leader has not. Then the leader's disk is
  * the slow one, and a handover would help. */
 bool rguard__handover_helps(const struct rguard_peers *ps);
@@ -493,20 +512,30 @@ unsigned rguard__handover_planned(struct rguard_peers *ps);
 /* Allows another handover message in this term. The last one may have been lost, or no follower may
  * have been able to lead, and a later fault must still be reported. */
 void rguard__handover_rearm(struct rguard_peers *ps);
-/* Sends a handover message that tells only the follower @successor to campaign. */
-void rguard__handover_to_successor(struct rguard_peers *ps, uint64_t successor);
+/* Sends a handover message that tells only the follower @successor to campaign. Returns to how
+ * many peers it went. */
+unsigned rguard__handover_to_successor(struct rguard_peers *ps, uint64_t successor);
 /* Refreshes the sockets and MACs of the prepared handover message after a connection
  * has changed. */
 void rguard__handover_renew(struct rguard_peers *ps);
 
 /* Handles a message that has come on the connection of @peer, or as a datagram if @peer is 0.
  * Returns true if it is a new handover message from this node's leader; this node then schedules
- * its campaign, after those of the followers with longer logs. A warning goes to ps->handover. */
+ * its campaign, after those of the followers of higher rank. A warning goes to ps->handover. */
 bool rguard__handover_receive(struct rguard_peers *ps, uint64_t peer, const uint8_t *bytes,
                               size_t whole);
-/* Handles the news that the multi-Raft host of @peer is ending. If @peer led this group, that
- * counts as its handover message, and the result is true. */
-bool rguard__leader_is_gone(struct rguard_peers *ps, uint64_t peer);
+/* Tells whether this node still follows @leader of @term. That also holds in a later term in which
+ * it has neither voted nor heard a leader: it has then refused a successor, whose RequestVote may
+ * even have overtaken the handover message. */
+bool rguard__still_follows(const struct rguard_peers *ps, uint64_t term, uint64_t leader);
+/* Returns how many ms apart the followers campaign after a handover message. That is long enough
+ * for the RequestVote of the previous one to arrive, because two followers that campaign at once
+ * split the vote. */
+uint64_t rguard__rank_step_ms(const struct rguard_node *node);
+/* Schedules this node's campaign by its @rank among the followers, where 0 goes at once. Returns
+ * false if it has been scheduled before, or if this node does not follow @leader of @term. */
+bool rguard__schedule_campaign(struct rguard_peers *ps, uint64_t term, uint64_t leader,
+                               unsigned rank);
 /* Returns true, once, when a handover message requires this node to campaign now. If it is too
  * early, it starts RGUARD_TIMER_HANDOVER. While @storing is true, because an append is in flight,
  * the campaign waits. */
@@ -516,6 +545,19 @@ bool rguard__handover_is_due(struct rguard_peers *ps, bool may_campaign, bool st
 void rguard__split_vote_observe(struct rguard_peers *ps, const struct raft_request_vote *rival);
 /* Returns true, once, when this candidate is to campaign again after a split vote. */
 bool rguard__split_vote_retry_is_due(struct rguard_peers *ps, bool may_campaign);
+
+/* ---- early_election.c ------------------------------------------------------------------------ */
+
+/* Handles the news that the process of @peer seems to have ended, or that its multi-Raft host
+ * @has_said_so. Returns true if that is this node's leader; a loop step must then follow. */
+bool rguard__leader_is_gone(struct rguard_peers *ps, uint64_t peer, bool has_said_so);
+/* Handles the frame by which @peer says that it suspects its leader. Returns true if this node
+ * suspects the same one; a loop step must then follow. */
+bool rguard__early_election_frame(struct rguard_peers *ps, uint64_t peer, const uint8_t *body);
+/* Schedules this node's campaign once enough voters suspect the leader, and returns true then. */
+bool rguard__early_election_process(struct rguard_peers *ps);
+/* Asks the other voters again while this node suspects its leader. */
+void rguard__early_election_tick(struct rguard_peers *ps);
 
 /* ---- disk_full.c ----------------------------------------------------------------------------- */
 

@@ -6,7 +6,7 @@
  * verified. A message with a damaged command is dropped and counted. */
 #include "guard/support/testing.h"
 #include "raftlog/protocol/election.h"
-#include "raftlog/protocol/protocol.h"
+#include "raftlog/protocol/rank.h"
 
 #include <raftguard/failpoint.h>
 
@@ -41,7 +41,7 @@ static int send_frame(struct rguard_peers *ps, const struct raft_message *m, uns
                       unsigned n, rguard_channel_sent sent, void *user)
 {
     struct iovec iov[RGUARD_FRAME_PARTS];
-    uint8_t nonce[RGUARD_VOTE_NONCE_BYTES];
+    uint8_t nonce[RGUARD_VOTE_NONCE_BYTES], fitness[RGUARD_FITNESS_BYTES];
     struct raft_message lowered;
     if (m->type == RAFT_IO_APPEND_ENTRIES && ps->node->rejections.n > 0) {
         lowered = *m;
@@ -59,6 +59,8 @@ static int send_frame(struct rguard_peers *ps, const struct raft_message *m, uns
     iov[parts] = (struct iovec){nonce, rguard__vote_nonce_put(ps, m, nonce)};
     if (m->type == RAFT_IO_INSTALL_SNAPSHOT) {
         iov[parts] = (struct iovec){m->install_snapshot.data.base, m->install_snapshot.data.len};
+    } else if (m->type == RAFT_IO_APPEND_ENTRIES_RESULT) {
+        iov[parts] = (struct iovec){fitness, rguard__fitness_put(ps, m->server_id, fitness)};
     }
     return ps->node->net->send(ps->node->channel, m->server_id, (uint16_t)m->type, iov,
                                parts + (iov[parts].iov_len > 0), sent, user);
@@ -134,6 +136,7 @@ bool rguard__message_decode(struct rguard_peers *ps, uint64_t peer, uint16_t typ
     if (!rguard__vote_nonce_take(ps, type, body, &len)) {
         return false;
     }
+    rguard__fitness_take(ps, peer, type, body, &len);
     const char *address = rguard__address_of(ps, peer);
     int rv = address != NULL ? rguard__rpc_decode(type, body, len, m) : RGUARD_EPROTO;
     if (rv != 0) {

@@ -203,6 +203,13 @@ static void on_handover(rguard_replica *rep, const struct rguard_frame *f)
     }
 }
 
+static void on_leader_gone(rguard_replica *rep, const struct rguard_frame *f)
+{
+    if (rguard__early_election_frame(&rep->peers, f->from, f->body)) {
+        rguard__loop_step(rep);
+    }
+}
+
 /* ---- the table of frames --------------------------------------------------------------------- */
 
 /* A row says when a frame is handled, and by whom. */
@@ -247,6 +254,7 @@ static const struct row rows[] = {
     {FRAME(OUTCOME),      0, ANY, CAN(REJECT),     MEMBER,  0,                       on_outcome,     NULL},
     {FRAME(MITIGATIONS),  0, ANY, CAN(TOLERATE),   ANYBODY, MAY(BEGIN),              on_mitigations, NULL},
     {FRAME(HANDOVER),     0, ANY, CAN(PROBE),      MEMBER,  0,                       on_handover,    NULL},
+    {FRAME(LEADER_GONE), 28, ANY, CAN(RANK),       MEMBER,  0,                       on_leader_gone, NULL},
     {FRAME(WARNING),    304, ANY, CAN(WARN),       MEMBER,  0,                       on_warning,     NULL},
     {FRAME(READY),       16, ANY, CAN(READY),      MEMBER,  0,                       on_ready,       NULL},
     {FRAME(READ_QUERY),  32, ANY, CAN(READ_INDEX), MEMBER,  0,                       on_read_index,  NULL},
@@ -331,11 +339,10 @@ void rguard__on_handover(void *user, const uint8_t *bytes, size_t len)
     }
 }
 
-/* Handles the message that the multi-Raft host of @peer is ending, which counts as its handover. */
-static void on_gone(void *user, uint64_t peer)
+static void on_gone(void *user, uint64_t peer, bool has_said_so)
 {
     rguard_replica *rep = user;
-    if (rguard__leader_is_gone(&rep->peers, peer)) {
+    if (rguard__leader_is_gone(&rep->peers, peer, has_said_so)) {
         rguard__loop_step(rep);
     }
 }
@@ -553,11 +560,12 @@ static bool has_work(const rguard_replica *rep)
     const struct rguard_peers *ps = &rep->peers;
     return rguard__applied(r) != rguard__last_proposed(&rep->libraft) ||
            rguard__stores_snapshot(r) || rep->changes.step != RGUARD_CHANGE_NONE ||
-           ps->handover.wanted || ps->query.joining || rep->full.now || rguard__is_moving(ps) ||
-           rguard__agreement_is_due(ps) || rep->reads.running != NULL ||
-           rguard__read_index_is_open(ps) || rep->transfers.senders != NULL ||
-           rep->transfers.receiver != NULL || rguard__bundle_is_owed(rep) ||
-           rep->snapshot_request.until_ms != 0 || rep->submits.n > 0 || rep->forwarding.bytes > 0;
+           ps->handover.wanted || rep->succession.outranked_ticks > 0 || ps->query.joining ||
+           rep->full.now || rguard__is_moving(ps) || rguard__agreement_is_due(ps) ||
+           rep->reads.running != NULL || rguard__read_index_is_open(ps) ||
+           rep->transfers.senders != NULL || rep->transfers.receiver != NULL ||
+           rguard__bundle_is_owed(rep) || rep->snapshot_request.until_ms != 0 ||
+           rep->submits.n > 0 || rep->forwarding.bytes > 0;
 }
 
 static bool all_caught_up(const rguard_replica *rep)

@@ -19,6 +19,7 @@
  *     its disk or its network stalls          handover.c
  *     it is killed, or its loop stalls        the watchdog, which has a copy of the message
  *     a follower cannot use its snapshots     snapshot/complaints.c
+ *     a follower is the better leader         succession.c
  *     it has been removed                     here
  *     the program asks, or closes it          client.c, membership.c, open.c */
 #include "guard/support/testing.h"
@@ -168,6 +169,7 @@ static void process_once(rguard_replica *rep)
     rep->observer.pass(rep);
     rguard__identity_process(&rep->peers);
     rguard__changes_process(rep);
+    rguard__succession_process(rep);
     if (rguard__handover_is_due(&rep->peers, rguard__may_campaign(rep),
                                 rep->storage.appends_in_flight > 0)) {
         rguard__campaign(&rep->libraft);
@@ -383,6 +385,7 @@ void rguard__loop_tick(rguard_replica *rep)
         rguard__disk_stalled(rep);
     }
     rguard__network_stall_tick(rep);
+    rguard__succession_tick(rep);
     /* A follower's tick does nothing but start elections. */
     if (rguard__may(&rep->node, RGUARD_MAY_TALK) &&
         (rguard__leads(rep->raft) || rguard__may_campaign(rep))) {

@@ -18,6 +18,7 @@
 #include <inttypes.h>
 #include <stdio.h>
 #include <string.h>
+#include <sys/param.h>
 
 /* A plan holds the configuration after a change, or the reason why the change is refused. */
 struct rguard_plan
@@ -323,7 +324,7 @@ static void await_successor(rguard_replica *rep)
     } else if (c->step == RGUARD_CHANGE_WANTED && may_change(rep) &&
                rguard__applied(r) == rguard__last_proposed(&rep->libraft) &&
                rguard__progress(r, c->change.id).has == rguard__log_last(r)) {
-        rguard__handover_to_successor(&rep->peers, c->change.id);
+        (void)rguard__handover_to_successor(&rep->peers, c->change.id);
         c->step = RGUARD_CHANGE_UNDER_WAY;
     }
 }
@@ -458,6 +459,27 @@ static int check_caught_up(rguard_replica *rep, const struct raft_server *s,
     return 0;
 }
 
+/* Returns 0 if the member @s has caught up with the log, and its engine has too. Writes would
+ * otherwise wait for its replay. */
+static int check_successor(rguard_replica *rep, const struct raft_server *s,
+                           struct rguard_plan *plan)
+{
+    const struct rguard_fitness *f = rguard__fitness_of(&rep->peers, s->id);
+    const int rv = check_caught_up(rep, s, plan);
+    if (rv != 0 || !rguard__peer_can(&rep->peers, s->id, RGUARD_CAN_RANK)) {
+        return rv;
+    }
+    if (f == NULL) {
+        return REFUSE(RGUARD_EBUSY, "member %llu has not answered since its start", s->id);
+    }
+    const uint64_t applied = rguard__applied(rep->raft);
+    if (!f->keeps_up && f->applied < MIN(rep->changes.committed_before, applied)) {
+        return REFUSE(RGUARD_EBUSY, "member %llu has yet to apply %" PRIu64 " entries", s->id,
+                      applied - f->applied);
+    }
+    return 0;
+}
+
 /* Returns true if member @id has answered that ReadIndex round or a later one. A member whose
  * release has no ReadIndex always counts as having answered. */
 static bool has_answered(rguard_replica *rep, uint64_t id, uint64_t read_index_round)
@@ -577,7 +599,7 @@ static int change_one(rguard_replica *rep, const struct rguard_change *c, struct
                 return REFUSE(RGUARD_EREFUSED, "handover messages are switched off");
             }
             return self ? REFUSE(-EEXIST, "member %llu leads already", s->id)
-                        : check_caught_up(rep, s, plan);
+                        : check_successor(rep, s, plan);
     }
 }
 

@@ -118,6 +118,9 @@ static int check_options(const struct rguard_replica_options *o, char *errmsg, s
            o->founding != RGUARD_FOUNDING_FROM_STATE || o->host == NULL)
     NEEDED("listen_ms: not on a host", o->listen_ms == 0 || o->host == NULL)
     NEEDED("policy", o->policy >= RGUARD_POLICY_ABORT && o->policy <= RGUARD_POLICY_ALWAYS_ABORT)
+    NEEDED("priority is from -100 to 100",
+           o->priority >= -RGUARD_MAX_PRIORITY && o->priority <= RGUARD_MAX_PRIORITY)
+    NEEDED("priority: not with no_notice", o->priority == 0 || !o->no_notice)
     NEEDED("on_repeat", o->on_repeat <= RGUARD_REPEAT_REJECT)
     NEEDED("engine.flags",
            (o->engine->flags &

@@ -30,6 +30,7 @@
 #include "raftlog/replica/service/service.h"
 #include "raftlog/replica/slow_entry.h"
 #include "raftlog/replica/snapshot/snapshot.h"
+#include "raftlog/replica/succession.h"
 #include "raftlog/storage/storage.h"
 #include "raftlog/watchdog/watchdog.h"
 
@@ -242,6 +243,7 @@ struct rguard_replica
     struct rguard_forwarding forwarding;
     struct rguard_observer observer;
     struct rguard_changes changes;
+    struct rguard_succession succession;
     struct rguard_recovery recovery;
     struct rguard_blocked blocked;
     struct rguard_catch_up catch_up;

@@ -65,7 +65,7 @@ class Cluster(ClusterTest):
 class Handover(Cluster):
     def test_sigkill_with_tls(self):
         run("rguard-kv keygen key")
-        leader, *others = self.cluster("--key-file key --watch 600000")
+        leader, *others = self.cluster("--key-file key --watch 600000", off="early_election")
         watcher, = watchers(leader)
         leader.kill()
         self.heir(others)
@@ -75,8 +75,7 @@ class Handover(Cluster):
         leader, *others = self.cluster("--watch off")
         self.assertEqual(watchers(leader), [])
         leader.kill()
-        time.sleep(0.1)
-        self.assertEqual([metric(n, 'handovers_total{notice="received"}') for n in others], [0, 0])
+        self.heir(others)
 
     def test_a_hung_loop(self):
         leader, *others = self.cluster(off="path_lost")

@@ -378,6 +378,7 @@ static int open_all(struct program *p, const struct kv_settings *set, char *errm
                                          .torn_waits = set->torn_waits,
                                          .unwatched = set->unwatched,
                                          .stall_ms = set->stall_ms,
+                                         .priority = set->priority,
                                          .unguarded = set->unguarded};
     int rc = open_store(set, &p->store);
     if (rc != 0) {

@@ -77,6 +77,7 @@ pub struct Options {
     pub watch: bool,
     /// A new program sets this to [`DEFAULTS_0_5`]. With 0 it gets the defaults of release 0.4.
     pub defaults: u64,
+    pub priority: i64,
 }
 
 /// This value of [`Options::defaults`] asks for the defaults that release 0.5 recommends.
@@ -146,6 +147,7 @@ impl<E: Engine> Service<E> {
             snapshot_threshold: options.snapshot_threshold,
             watch: options.watch,
             defaults: options.defaults,
+            priority: options.priority,
             policy: RGUARD_POLICY_RESTART,
             log: Some(rguard_log_stderr),
             // SAFETY: Zero is a value of every field.

@@ -93,6 +93,7 @@ pub struct rguard_replica_options {
     /// This stands for the fields from `founding` to `role_user`, which stay zero.
     pub founding: [u64; 7],
     pub defaults: u64,
+    pub priority: i64,
 }
 
 /// This reference makes the linker keep the guarded heap, whatever else the program calls.

@@ -33,6 +33,7 @@ struct kv_backend_options
     unsigned election_ms, heartbeat_ms, stall_ms;
     unsigned snapshot_threshold, digest_every; /* 0 selects the default. */
     unsigned image_every;                      /* 0 means no images. */
+    int64_t priority;
     unsigned listen_ms; /* An empty node waits this long for a cluster before it bootstraps one. */
     int founding;       /* This says whether the node may bootstrap a cluster: RGUARD_FOUNDING_*. */
     int on_repeat;      /* This is an enum rguard_on_repeat. */

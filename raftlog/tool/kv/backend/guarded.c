@@ -192,6 +192,7 @@ static struct rguard_replica_options options_of(const struct kv_backend_options 
         .torn_tail = o->torn_waits ? RGUARD_TORN_WAIT : RGUARD_TORN_VOTE,
         .watch = !o->unwatched && !o->no_notice,
         .stall_ms = o->stall_ms,
+        .priority = o->priority,
         .founding = o->founding,
         .listen_ms = o->listen_ms,
         .bind = o->bind,

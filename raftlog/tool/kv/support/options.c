@@ -58,8 +58,9 @@ static const char usage_options[] =
     "  --engine arena|lmdb   the state in memory (default), or on disk in D/lmdb\n"
     "  --election MS         election timeout, default 1000\n"
     "  --heartbeat MS        default 100, at most half of the election timeout\n"
-    "  --watch on|off|MS     a watchdog process hands over for a leader that is killed, or whose\n"
-    "                        loop stands still for MS; default on: 25 to 100, by --election\n"
+    "  --watch on|off|MS     a watchdog process hands over for a leader whose loop stands still\n"
+    "                        for MS; default on: 25 to 100, by --election\n"
+    "  --priority N          -100 to 100, default 0: a ready member with a higher one takes over\n"
     "  --snapshot-threshold N  entries after which there is a snapshot in any case\n"
     "  --digest-every N      entries between two comparisons of the replicas' contents\n"
     "  --image-every N       entries between two images of memory, to reload from (256; 0: none)\n"
@@ -95,6 +96,7 @@ static const struct option options[] = {
     {"election", required_argument, NULL, LONG('E')},
     {"heartbeat", required_argument, NULL, LONG('H')},
     {"watch", required_argument, NULL, LONG('W')},
+    {"priority", required_argument, NULL, LONG('P')},
     {"snapshot-threshold", required_argument, NULL, LONG('s')},
     {"digest-every", required_argument, NULL, LONG('g')},
     {"image-every", required_argument, NULL, LONG('I')},
@@ -268,6 +270,9 @@ static int check_settings(struct kv_settings *set)
     if (set->bare && set->on_repeat != RGUARD_REPEAT_DEFAULT) {
         return kv_complain(EXIT_USAGE, "--raft bare", "has no --on-repeat");
     }
+    if (set->priority != 0 && (set->bare || set->no_notice)) {
+        return kv_complain(EXIT_USAGE, "--priority", "not with --raft bare or --handover timeout");
+    }
     if (set->on_repeat == RGUARD_REPEAT_DEFAULT) {
         const bool strict = rguard__lists(getenv("RGUARD_STRICT"), "on");
         set->on_repeat = strict ? RGUARD_REPEAT_STOP : RGUARD_REPEAT_TOLERATE;
@@ -332,6 +337,17 @@ static const char *take_watch(const char *arg, struct kv_settings *set)
                : "on, off, or 1 to 600000 ms";
 }
 
+static const char *take_priority(const char *arg, int64_t *out)
+{
+    const bool is_negative = arg[0] == '-';
+    uint64_t amount = 0;
+    if (!kv_number(arg + is_negative, 0, RGUARD_MAX_PRIORITY, &amount)) {
+        return "not -100 to 100";
+    }
+    *out = is_negative ? -(int64_t)amount : (int64_t)amount;
+    return NULL;
+}
+
 static const char *take_network_option(struct kv_settings *set, int c, const char *arg)
 {
     char unused[KV_ADDRESS_CAP];
@@ -389,6 +405,8 @@ static const char *take_option(struct kv_settings *set, int c, const char *arg)
             return to_unsigned(arg, 1u << 30, &set->snapshot_threshold) ? NULL : "not a number";
         case 'W':
             return take_watch(arg, set);
+        case 'P':
+            return take_priority(arg, &set->priority);
         case 'g':
             return to_unsigned(arg, 1u << 30, &set->digest_every) ? NULL : "not a number";
         case 'I':

@@ -28,6 +28,7 @@ struct kv_settings
     const char *client_cert, *client_key, *users;
     unsigned election_ms, heartbeat_ms, stall_ms, snapshot_threshold, digest_every;
     uint64_t image_every;
+    int64_t priority;
     int64_t stretch_us; /* This is from RGUARD_KV_STRETCH. */
     int on_repeat;      /* This is an enum rguard_on_repeat. */
     bool no_notice, no_repair, torn_waits, unwatched, bare, lmdb, unguarded, exit_when_removed;

@@ -1,0 +1,110 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Ranks the followers as successors of their leader. rank.h states the order. */
+#include "raftlog/protocol/rank.h"
+
+#include "guard/support/testing.h"
+
+#include <sys/param.h>
+
+/* An AppendEntries result without a fitness has this many bytes. */
+#define RESULT_BYTES 24u
+/* The index takes this many bits of a score. The priority lies above it, and is 0 if not ready. */
+#define INDEX_BITS 53
+
+enum { FLAG_KEEPS_UP = 1, FLAG_MAY_LEAD = 2 };
+
+_Static_assert(2 * RGUARD_MAX_PRIORITY + 1 < 1 << (62 - INDEX_BITS), "a score is below 2^62");
+
+static bool is_ready(const struct rguard_fitness *f)
+{
+    return f->keeps_up && f->may_lead;
+}
+
+uint64_t rguard__score(const struct rguard_fitness *f, uint64_t index)
+{
+    RGUARD_ASSERT(f->priority >= -RGUARD_MAX_PRIORITY && f->priority <= RGUARD_MAX_PRIORITY);
+    const int level = is_ready(f) ? f->priority + RGUARD_MAX_PRIORITY + 1 : 0;
+    return (uint64_t)level << INDEX_BITS | MIN(index, (UINT64_C(1) << INDEX_BITS) - 1);
+}
+
+const struct rguard_fitness *rguard__fitness_of(const struct rguard_peers *ps, uint64_t peer)
+{
+    const struct rguard_peer_state *c = rguard__peer_state(ps, peer);
+    return c != NULL && c->boot.has_fitness ? &c->boot.fitness : NULL;
+}
+
+/* Tells whether the peer of record @c, which may be NULL, has answered within an election timeout. */
+static bool answers(const struct rguard_peers *ps, const struct rguard_peer_state *c)
+{
+    return c != NULL && c->answered_ms != 0 &&
+           rguard__now(ps->node) - c->answered_ms < ps->node->opt.election_ms;
+}
+
+uint64_t rguard__score_of(const struct rguard_peers *ps, uint64_t peer, uint64_t index)
+{
+    const struct rguard_peer_state *c = rguard__peer_state(ps, peer);
+    if (answers(ps, c) && c->boot.has_fitness) {
+        return rguard__score(&c->boot.fitness, index);
+    }
+    /* Of a member of release 0.1, only the connection is known. */
+    const bool is_old =
+        rguard__peer_lacks_capability(ps, peer, RGUARD_CAN_RANK) && (c == NULL || answers(ps, c));
+    return rguard__score(&(struct rguard_fitness){.keeps_up = is_old, .may_lead = is_old}, index);
+}
+
+bool rguard__is_ready_to_lead(const struct rguard_peers *ps, uint64_t peer)
+{
+    const struct rguard_peer_state *c = rguard__peer_state(ps, peer);
+    return answers(ps, c) && c->boot.has_fitness && is_ready(&c->boot.fitness);
+}
+
+uint64_t rguard__ready_successor(const struct rguard_peers *ps)
+{
+    const struct raft_configuration *members = rguard__members(ps->raft);
+    uint64_t best = 0, highest = 0;
+    for (unsigned i = 0; i < members->n && rguard__takes_proposals(ps->raft); i++) {
+        const struct raft_server *s = &members->servers[i];
+        if (s->id == ps->node->opt.id || s->role != RAFT_VOTER ||
+            !rguard__is_ready_to_lead(ps, s->id)) {
+            continue;
+        }
+        const uint64_t score = rguard__score_of(ps, s->id, rguard__progress(ps->raft, s->id).has);
+        if (score > highest || (score == highest && s->id < best)) {
+            best = s->id;
+            highest = score;
+        }
+    }
+    return best;
+}
+
+size_t rguard__fitness_put(const struct rguard_peers *ps, uint64_t leader,
+                           uint8_t bytes[RGUARD_FITNESS_BYTES])
+{
+    const struct rguard_fitness *f = &ps->fitness;
+    if (!rguard__peer_can(ps, leader, RGUARD_CAN_RANK)) {
+        return 0;
+    }
+    uint8_t *p = rguard__put32(rguard__put64(bytes, f->applied), (uint32_t)f->priority);
+    rguard__put32(p, (uint32_t)(f->keeps_up * FLAG_KEEPS_UP | f->may_lead * FLAG_MAY_LEAD));
+    return RGUARD_FITNESS_BYTES;
+}
+
+void rguard__fitness_take(struct rguard_peers *ps, uint64_t peer, uint16_t type,
+                          const uint8_t *body, size_t *len)
+{
+    if (type != RAFT_IO_APPEND_ENTRIES_RESULT || *len != RESULT_BYTES + RGUARD_FITNESS_BYTES) {
+        return;
+    }
+    struct rguard_peer_state *c = rguard__peer_state(ps, peer);
+    const uint8_t *p = body + RESULT_BYTES;
+    const int32_t priority = (int32_t)rguard__get32(p + 8);
+    *len = RESULT_BYTES;
+    if (c != NULL) {
+        c->boot.has_fitness = true;
+        c->boot.fitness = (struct rguard_fitness){
+            .applied = rguard__get64(p),
+            .priority = MAX(MIN(priority, RGUARD_MAX_PRIORITY), -RGUARD_MAX_PRIORITY),
+            .keeps_up = (rguard__get32(p + 12) & FLAG_KEEPS_UP) != 0,
+            .may_lead = (rguard__get32(p + 12) & FLAG_MAY_LEAD) != 0};
+    }
+}

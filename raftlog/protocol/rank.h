@@ -1,0 +1,46 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* One order says which follower is to lead next. A handover message, the watchdog's copy of it, an
+ * early election and a leader that gives way (replica/succession.c) all use it:
+ *
+ *  1. the members that are ready to lead, which excludes one that still replays its log;
+ *  2. among those, the higher options.priority;
+ *  3. the longer log.
+ *
+ * A *score* is that order as one number, the highest first. A follower adds what its leader needs
+ * for the score to each AppendEntries result, if the leader has RGUARD_CAN_RANK:
+ *
+ *     result = AppendEntriesResult, {applied u64, priority i32, flags u32 (1 keeps up, 2 may lead)}
+ *
+ * A member of an earlier release counts as ready, with the priority 0.
+ *
+ * Invariant: a score only orders campaigns. No vote depends on it, so the member that alone has the
+ * newest log is elected whatever its score. */
+#ifndef RGUARD_RAFTLOG_PROTOCOL_RANK_H
+#define RGUARD_RAFTLOG_PROTOCOL_RANK_H
+
+#include "raftlog/protocol/protocol.h"
+
+/* The fitness at the end of an AppendEntries result has this many bytes. */
+#define RGUARD_FITNESS_BYTES 16u
+
+/* Returns the score of a member with the fitness @f, whose log ends at @index. It is below 2^62. */
+uint64_t rguard__score(const struct rguard_fitness *f, uint64_t index);
+/* Returns the score that this leader gives the follower @peer, which has acknowledged @index. */
+uint64_t rguard__score_of(const struct rguard_peers *ps, uint64_t peer, uint64_t index);
+/* Returns what the present process of @peer has last said of itself, or NULL if it has said nothing. */
+const struct rguard_fitness *rguard__fitness_of(const struct rguard_peers *ps, uint64_t peer);
+/* Tells whether the follower @peer answers this leader, and has said that it is ready to lead. */
+bool rguard__is_ready_to_lead(const struct rguard_peers *ps, uint64_t peer);
+/* Returns the voter with the highest score among those that are ready to lead, or 0 if there is none
+ * or this node does not lead. */
+uint64_t rguard__ready_successor(const struct rguard_peers *ps);
+
+/* Writes to @bytes what is to follow the AppendEntries result for @leader in its frame, and returns
+ * how many bytes that is. */
+size_t rguard__fitness_put(const struct rguard_peers *ps, uint64_t leader,
+                           uint8_t bytes[RGUARD_FITNESS_BYTES]);
+/* Takes the fitness, if there is one, off the *@len bytes of a message of @type from @peer. */
+void rguard__fitness_take(struct rguard_peers *ps, uint64_t peer, uint16_t type,
+                          const uint8_t *body, size_t *len);
+
+#endif

@@ -1,0 +1,27 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* A replica judges whether it is ready to lead, and a leader gives way to a better successor. */
+#ifndef RGUARD_RAFTLOG_REPLICA_SUCCESSION_H
+#define RGUARD_RAFTLOG_REPLICA_SUCCESSION_H
+
+#include "raftlog/protocol/rank.h"
+
+struct rguard_succession
+{
+    /* The entry at the index @due has been known to be committed for this many ticks. */
+    uint64_t due, due_ticks;
+    /* For this many ticks this node has led without having applied the first entry of its term. */
+    uint64_t replay_ticks;
+    /* For this many ticks this leader has had a ready follower of higher priority. */
+    uint64_t outranked_ticks;
+    /* This node has lately handed over for a priority this many times, last at this time (ms). */
+    unsigned handovers;
+    uint64_t handed_over_ms;
+};
+
+/* Brings this node's fitness up to date, and advances an early election. Call it in each pass of a
+ * loop step. */
+void rguard__succession_process(rguard_replica *rep);
+/* Times the engine's backlog, and lets a leader give way. Call it at every tick. */
+void rguard__succession_tick(rguard_replica *rep);
+
+#endif
