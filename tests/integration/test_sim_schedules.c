@@ -401,6 +401,15 @@ static void rule(const char *name, const char *off, int cut)
     expect(cut, off, arguments);
 }
 
+static void early_elections_and_priorities(void **state)
+{
+    (void)state;
+    rule("early_kill", "early_election", LIVENESS);
+    rule("early_boot", "early_election", LIVENESS);
+    rule("early_reset", "witnesses", SAFETY);
+    seeds_pass("priority", 4);
+}
+
 static void no_read_is_stale(void **state)
 {
     (void)state;
@@ -643,6 +652,7 @@ int main(void)
         cmocka_unit_test(a_blocked_replica_disputes_a_snapshot),
         cmocka_unit_test(probation_ends),
         cmocka_unit_test(time_passes),
+        cmocka_unit_test(early_elections_and_priorities),
         cmocka_unit_test(no_read_is_stale),
         cmocka_unit_test(no_write_that_was_seen_is_rejected),
         cmocka_unit_test(all_replicas_reject_the_same_entries),

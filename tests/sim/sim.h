@@ -92,7 +92,7 @@ struct node;
     X(DATAGRAM, notice)                                                                      \
     /* Node a asks to open its connection number b. */                                       \
     X(CONNECT, connect)                                                                      \
-    /* The connection number b to node a is up (c is 1) or down. */                          \
+    /* The connection number b to node a is down (c is 0), up (1) or refused (2). */         \
     X(LINK, link)                                                                            \
     /* Node a has closed its connection number b. */                                         \
     X(HANGUP, hangup)                                                                        \
@@ -242,6 +242,7 @@ struct node
     struct channel *channel;
     /* Each socket pair catches the handover messages for one peer; it is -1 until first used. */
     int handover_fds[MAX_NODES][2];
+    int priority;    /* The node gets this number as options.priority. */
     uint64_t random; /* libraft draws its random numbers from this stream. */
 
     /* The following fields describe faults in memory. */
@@ -356,6 +357,7 @@ struct wire_faults /* Each rate counts frames per 10,000; delay bounds the added
 struct wire /* A wire is the one-way path between two nodes. */
 {
     bool cut;
+    vtime rejects_until; /* A firewall refuses each attempt to connect until this time. */
     struct wire_faults faults;
     vtime base; /* This is the least latency of the wire. */
     vtime last; /* The last frame arrives at this time; later ones do not overtake it. */
@@ -363,6 +365,7 @@ struct wire /* A wire is the one-way path between two nodes. */
     /* The following fields describe the connection, as its sender and its receiver see it. */
     uint64_t number; /* This numbers the sender's latest attempt to connect. */
     bool up;
+    bool refused;      /* The last attempt was refused, and the receiver has not called since. */
     uint64_t accepted; /* This is the number of the last attempt that the receiver accepted. */
     uint32_t in_boot;  /* The receiver accepted it in this boot; 0 means that it is closed. */
     uint64_t nonce;    /* The HELLO on the accepted connection had this nonce; 0 means none yet. */
@@ -393,6 +396,8 @@ void net_collect_keepalives(struct node *n);
 void net_forge(struct world *w, uint64_t to, uint64_t which);
 /* Closes the connections of a process that has ended, as its kernel would. */
 void net_node_gone(struct node *n);
+/* Resets the connection from @from to @to at both ends, as a proxy may. */
+void net_reset(struct world *w, uint64_t from, uint64_t to);
 /* Creates the simulated channel of a node. */
 int channel_open(struct node *n, const struct rguard_channel_config *config,
                  struct rguard_channel **out);
@@ -400,6 +405,8 @@ int channel_open(struct node *n, const struct rguard_channel_config *config,
 void channel_readable(struct node *n);
 /* Tells the replica that its connection to @peer is up or down. A new one sends HELLO first. */
 void channel_link(struct node *n, uint64_t peer, bool up);
+/* Tells the replica that the process of @peer seems to have ended, after a `refusals` step. */
+void channel_gone(struct node *n, uint64_t peer);
 /* Checks a frame that has arrived, and delivers it or closes the connection. */
 void channel_frame(struct node *n, struct packet *p);
 /* Delivers a datagram: a handover message, or a membership query or its reply. */
@@ -445,6 +452,16 @@ void channel_describe(const struct node *n, char *text, size_t cap);
     X(STALE, "stale", 2)                                                                             \
     /* [from, to] The wire drops everything. */                                                      \
     X(CUT, "cut", 2)                                                                                 \
+    /* From now on a node learns of a refused redial and of a peer's new boot. Without this */       \
+    /* step it does not, so that a schedule can rely on the election timeout. */                     \
+    X(REFUSALS, "refusals", 0)                                                                       \
+    /* [node*, node*, ms] The connections between two nodes are reset, and new ones are refused */   \
+    /* for so long. */                                                                               \
+    X(RESET, "reset", 3)                                                                             \
+    /* [node, 100 + priority] The node has this priority from now on. */                             \
+    X(PRIORITY, "priority", 2)                                                                       \
+    /* [node] This node must lead now. */                                                            \
+    X(LEADS, "leads", 1)                                                                             \
     /* [from, to] The wire works again; 0 0 means all wires. */                                      \
     X(HEAL, "heal", 2)                                                                               \
     /* [bit set of nodes] The set is cut off from the rest. Bit 0 inverts the leader's bit. */       \
@@ -585,6 +602,10 @@ void directory_step(struct world *w, struct node *n, const struct step *s);
 void release_prepare(struct node *n);
 /* Checks, after each event, that a node with another cluster's directory has stayed isolated. */
 void oracle_foreign(struct node *n);
+/* Runs a `refusals`, `reset`, `priority` or `leads` step. Returns false for any other step. */
+bool election_step(struct world *w, struct node *n, const struct step *s);
+/* Adds refusals, resets and priorities to most generated schedules. */
+void schedule_elections(struct schedule *s);
 /* Runs a `watch`, `hang` or `term` step. Returns false for any other step. */
 bool watchdog_step(struct world *w, struct node *n, const struct step *s);
 /* Sends the node's handover message as its watchdog would, if it has one. */
@@ -685,6 +706,8 @@ struct model
     } keys[KEYS];
     uint64_t *leaders;  /* leaders[t] is the leader of term t, or 0. */
     uint64_t *resigned; /* resigned[t] is that leader once it has sent a handover message. */
+    /* Bit i of witnesses[t] is set if node i was told in term t that this leader has ended. */
+    uint64_t *witnesses;
     size_t n_leaders;
     /* Each session that has had a write is listed with the number of its last one. */
     struct model_session
@@ -731,6 +754,10 @@ void election_expect_write(struct world *w, uint64_t ms);
 void oracle_memory(struct node *n); /* Compares the bytes in the node's engine with the model. */
 /* Returns true if @leader has sent a handover message for @term. */
 bool oracle_has_resigned(const struct world *w, uint64_t leader, uint64_t term);
+/* Notes that the channel tells @n that the process of @peer seems to have ended. */
+void oracle_gone(struct node *n, uint64_t peer);
+/* Returns true if a majority of the voters that @n knows has been told so of the leader of @term. */
+bool oracle_has_witnesses(const struct node *n, uint64_t term);
 void oracle_op(struct op *op); /* Checks an operation that has been answered with success. */
 /* Checks a write that has been answered with RGUARD_EREJECTED for the entry @index. */
 void oracle_op_rejected(struct op *op, uint64_t index);
@@ -804,6 +831,7 @@ struct world
     struct wire wires[MAX_NODES][MAX_NODES];
     size_t digest_ring;   /* The nodes remember the digests of so many entries; 0 is the default. */
     bool submits;         /* The clients use submit_op(). */
+    bool refusals;        /* The channels report peers whose process seems to have ended. */
     bool watched;         /* The nodes have watchdogs. */
     uint64_t marked_term; /* The last `term` step has seen this term. */
     struct packet *captured[32]; /* These handover messages are kept for replay. */

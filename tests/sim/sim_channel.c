@@ -192,6 +192,7 @@ static const char *frame_name(uint16_t type)
     return type < sizeof names / sizeof names[0] ? names[type]
            : type == RGUARD_FRAME_HELLO          ? "hello"
            : type == RGUARD_FRAME_OFFER          ? "offer"
+           : type == RGUARD_FRAME_LEADER_GONE    ? "gone?"
            : type == RGUARD_FRAME_WANT           ? "want"
            : type == RGUARD_FRAME_PART           ? "part"
                                                  : "digest";
@@ -249,8 +250,13 @@ void channel_frame(struct node *n, struct packet *p)
     } else if (f.to != n->id || f.from < 1 || f.from > n->w->n || !c->peers[f.from]) {
         reject(n, p, "not for us");
     } else if (f.type == RGUARD_FRAME_HELLO && x->nonce == 0) {
+        const bool replaces = x->last_nonce != 0 && x->last_nonce != f.nonce;
         hello(x, &f);
+        net_wire(n->w, n->id, p->from)->refused = false;
         trace_note(n->w, "hello<%u", (unsigned)p->from);
+        if (replaces) {
+            channel_gone(n, p->from);
+        }
     } else if (x->nonce == 0 || f.from != p->from || f.nonce != x->nonce) {
         reject(n, p, "against its HELLO");
     } else if (!c->old || !is_unknown_to_it(f.type, f.len)) {
@@ -329,6 +335,22 @@ void channel_link(struct node *n, uint64_t peer, bool up)
         send_frame(c, peer, RGUARD_FRAME_HELLO, &iov, 1, iov.iov_len);
     }
     node_enter(n, link_in_node, v);
+}
+
+static void gone_in_node(struct node *n, void *arg)
+{
+    const struct rguard_channel_events *e = &n->channel->cfg.events;
+    e->gone(e->user, *(const uint64_t *)arg, false);
+}
+
+void channel_gone(struct node *n, uint64_t peer)
+{
+    const struct channel *c = node_up(n) ? n->channel : NULL;
+    if (n->w->refusals && c != NULL && !c->closing && !c->old && c->peers[peer]) {
+        trace_note(n->w, "gone<%u", (unsigned)peer);
+        oracle_gone(n, peer);
+        node_enter(n, gone_in_node, &peer);
+    }
 }
 
 void channel_readable(struct node *n)

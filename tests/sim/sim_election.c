@@ -1,7 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* This file has two checks of elections: that no message overtakes the term and vote of its sender
- * except as raftlog/protocol/election.h allows, and how soon a new leader acknowledges a write. */
+ * except as raftlog/protocol/election.h allows, and how soon a new leader acknowledges a write. It also
+ * has the steps for early elections and priorities. */
 #include "raftlog/protocol/election.h"
+#include "raftlog/replica/replica.h"
 #include "sim.h"
 
 /* ---- messages and the disk ------------------------------------------------------------------- */
@@ -92,4 +94,83 @@ void on_written(struct world *w, struct event *e)
     }
     world_fail(w, RUN_LIVENESS, "no new leader has acknowledged a write after %u ms",
                (unsigned)e->a);
+}
+
+/* ---- early elections and priorities ---------------------------------------------------------- */
+
+bool oracle_has_witnesses(const struct node *n, uint64_t term)
+{
+    const struct model *m = &n->w->model;
+    const struct raft_configuration *members = &n->raft->configuration;
+    unsigned witnesses = 0;
+    for (unsigned i = 0; i < members->n && term < m->n_leaders; i++) {
+        const struct raft_server *s = &members->servers[i];
+        witnesses += s->role == RAFT_VOTER && (m->witnesses[term] >> s->id & 1) != 0;
+    }
+    return rguard__is_majority(members, witnesses);
+}
+
+static void reset(struct world *w, const struct node *a, const struct node *b, uint64_t ms)
+{
+    if (a != NULL && b != NULL && a != b) {
+        net_wire(w, a->id, b->id)->rejects_until = w->now + ms * MS;
+        net_wire(w, b->id, a->id)->rejects_until = w->now + ms * MS;
+        net_reset(w, a->id, b->id);
+        net_reset(w, b->id, a->id);
+    }
+}
+
+static void set_priority(struct node *n, int priority)
+{
+    rguard_replica *rep = node_up(n) && n->raft != NULL && !n->old ? n->raft->data : NULL;
+    n->priority = priority;
+    if (rep != NULL) {
+        rep->node.opt.priority = priority;
+    }
+}
+
+bool election_step(struct world *w, struct node *n, const struct step *s)
+{
+    switch (s->kind) {
+        case STEP_REFUSALS:
+            w->refusals = true;
+            return true;
+        case STEP_RESET:
+            reset(w, n, s->arg[1] != 0 ? world_node(w, s->arg[1]) : world_leader(w), s->arg[2]);
+            return true;
+        case STEP_PRIORITY:
+            set_priority(n, (int)s->arg[1] - RGUARD_MAX_PRIORITY);
+            return true;
+        case STEP_LEADS:
+            if (world_leader(w) != n) {
+                world_fail(w, RUN_LIVENESS, "node %u does not lead", (unsigned)n->id);
+            }
+            return true;
+        default:
+            return false;
+    }
+}
+
+/* Three seeds in four have early elections, and one in three has priorities. Resets come in bursts
+ * and mostly hit the leader, so that sometimes a majority takes a healthy leader for dead. */
+void schedule_elections(struct schedule *s)
+{
+    uint64_t random = sim_fork(s->seed, 160);
+    if (sim_below(&random, 4) != 0) {
+        schedule_add(s, &(struct step){.kind = STEP_REFUSALS});
+    }
+    for (uint64_t id = sim_below(&random, 3) == 0 ? s->nodes : 0; id > 0; id--) {
+        const uint64_t priority = RGUARD_MAX_PRIORITY - 1 + sim_below(&random, 4);
+        schedule_add(s, &(struct step){0, STEP_PRIORITY, {id, priority}});
+    }
+    for (uint64_t bursts = sim_below(&random, 4); bursts > 0; bursts--) {
+        const vtime at = sim_below(&random, s->end - 20 * MS);
+        for (uint64_t left = 1 + sim_below(&random, s->nodes); left > 0; left--) {
+            struct step x = {at + sim_below(&random, 20 * MS), STEP_RESET, {0}};
+            x.arg[0] = sim_below(&random, 3) == 0 ? 1 + sim_below(&random, s->nodes) : 0;
+            x.arg[1] = 1 + sim_below(&random, s->nodes);
+            x.arg[2] = sim_below(&random, 2) == 0 ? sim_below(&random, 300) : 0;
+            schedule_add(s, &x);
+        }
+    }
 }

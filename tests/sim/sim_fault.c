@@ -574,7 +574,7 @@ void step_do(struct world *w, const struct step *s)
         w->submits = true;
         return;
     }
-    if (watchdog_step(w, n, s) || bug_step(w, s)) {
+    if (watchdog_step(w, n, s) || bug_step(w, s) || election_step(w, n, s)) {
         return;
     }
     if (n == NULL && names_a_node(s->kind)) {
@@ -628,6 +628,7 @@ void world_end_faults(struct world *w)
     for (unsigned i = 0; i < w->n; i++) {
         for (unsigned k = 0; k < w->n; k++) {
             w->wires[i][k].faults = (struct wire_faults){0};
+            w->wires[i][k].rejects_until = 0;
         }
     }
     for (unsigned i = 0; i < w->n; i++) {

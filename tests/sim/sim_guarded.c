@@ -247,6 +247,7 @@ int guarded_boot(struct node *n)
         .policy = w->bugs.aborts ? RGUARD_POLICY_ALWAYS_ABORT : RGUARD_POLICY_REWIND,
         .on_repeat = w->bugs.on_repeat,
         .watch = w->watched && !n->old,
+        .priority = n->old ? 0 : n->priority,
         .log = on_log,
         .log_user = n,
         .defaults = w->schedule->defaults};
@@ -459,7 +460,8 @@ const char *guarded_state(const struct node *n)
     return rep != NULL ? rguard_ladder_state_name(rep->node.state.recovery) : "?";
 }
 
-/* A node may campaign on a handover message only if the leader of that term has sent one. */
+/* A node may campaign on a handover message only if the leader of that term has sent one, or
+ * if a majority has had a sign that its process has ended. */
 static void check_handover(struct node *n)
 {
     const rguard_replica *rep = replica_of(n);
@@ -468,7 +470,8 @@ static void check_handover(struct node *n)
         return;
     }
     n->handover_elections_seen = rep->peers.handover.elections;
-    if (!oracle_has_resigned(n->w, h->wanted_leader, h->wanted_term)) {
+    if (!oracle_has_resigned(n->w, h->wanted_leader, h->wanted_term) &&
+        !oracle_has_witnesses(n, h->wanted_term)) {
         world_fail(n->w, RUN_SAFETY,
                    "node %u campaigns on a handover that node %llu never sent in term %llu",
                    (unsigned)n->id, (unsigned long long)h->wanted_leader,

@@ -21,7 +21,10 @@
 #include <unistd.h>
 
 #define RECONNECT       (20 * MS)
+#define QUICK_RECONNECT MS /* After a `refusals` step, the first redial waits only this long. */
 #define CONNECT_TIMEOUT (200 * MS)
+
+enum link_news { LINK_DOWN, LINK_UP, LINK_REFUSED };
 
 struct wire *net_wire(struct world *w, uint64_t from, uint64_t to)
 {
@@ -126,7 +129,7 @@ void net_connect(struct node *n, uint64_t to)
 }
 
 /* Tells the sender @from whether its connection to @to is up. */
-static void tell(struct world *w, uint64_t from, uint64_t to, uint64_t number, bool up)
+static void tell(struct world *w, uint64_t from, uint64_t to, uint64_t number, enum link_news news)
 {
     struct wire *back = net_wire(w, to, from);
     if (back->cut || !node_up(world_node(w, from))) {
@@ -135,13 +138,13 @@ static void tell(struct world *w, uint64_t from, uint64_t to, uint64_t number, b
     struct event *e = world_at(w, w->now + travel(back), EV_LINK, world_node(w, from));
     e->a = to;
     e->b = number;
-    e->c = up;
+    e->c = news;
 }
 
 static void accept_from(struct node *n, uint64_t from, uint64_t number)
 {
     struct wire *x = net_wire(n->w, from, n->id);
-    bool listens = node_up(n) && n->channel != NULL;
+    bool listens = node_up(n) && n->channel != NULL && n->w->now >= x->rejects_until;
     if (x->cut || number < x->accepted) {
         return; /* The wire is cut, or the sender has since opened a newer connection. */
     }
@@ -151,7 +154,7 @@ static void accept_from(struct node *n, uint64_t from, uint64_t number)
         x->nonce = 0;
     }
     if (listens || n->state != NODE_BROKEN) {
-        tell(n->w, from, n->id, number, listens);
+        tell(n->w, from, n->id, number, listens ? LINK_UP : LINK_REFUSED);
     }
 }
 
@@ -165,16 +168,21 @@ void on_link(struct world *w, struct event *e)
 {
     struct node *n = e->node;
     struct wire *x = net_wire(w, n->id, e->a);
-    if (x->number != e->b || x->up == (e->c != 0)) {
-        if (x->number == e->b && e->c == 0) {
-            retry_at(w, w->now + RECONNECT, n->id, e->a);
+    const bool up = e->c == LINK_UP;
+    if (x->number != e->b || (up && x->up)) {
+        return;
+    }
+    x->refused = e->c == LINK_REFUSED;
+    if (!up) {
+        retry_at(w, w->now + (x->up && w->refusals ? QUICK_RECONNECT : RECONNECT), n->id, e->a);
+    }
+    if (!up && !x->up) {
+        if (x->refused && net_wire(w, e->a, n->id)->nonce == 0) {
+            channel_gone(n, e->a);
         }
         return;
     }
-    x->up = e->c != 0;
-    if (!x->up) {
-        retry_at(w, w->now + RECONNECT, n->id, e->a);
-    }
+    x->up = up;
     channel_link(n, e->a, x->up);
 }
 
@@ -192,6 +200,9 @@ void on_hangup(struct world *w, struct event *e)
     if (x->accepted == e->b) {
         x->in_boot = 0;
         x->nonce = 0;
+        if (net_wire(w, e->node->id, e->a)->refused) {
+            channel_gone(e->node, e->a);
+        }
     }
 }
 
@@ -200,7 +211,7 @@ static void hang_up(struct node *n, uint64_t id)
     struct world *w = n->w;
     struct wire *in = net_wire(w, id, n->id), *out = net_wire(w, n->id, id);
     if (in->in_boot == n->boot && in->up) {
-        tell(w, id, n->id, in->accepted, false);
+        tell(w, id, n->id, in->accepted, LINK_DOWN);
     }
     in->in_boot = 0;
     in->nonce = 0;
@@ -209,7 +220,7 @@ static void hang_up(struct node *n, uint64_t id)
         e->a = n->id;
         e->b = out->number;
     }
-    out->up = false;
+    out->up = out->refused = false;
 }
 
 void net_node_gone(struct node *n)
@@ -234,9 +245,16 @@ void net_send(struct node *n, uint64_t to, struct packet *p)
 void net_reject(struct node *n, uint64_t from)
 {
     struct wire *x = net_wire(n->w, from, n->id);
-    tell(n->w, from, n->id, x->accepted, false);
+    tell(n->w, from, n->id, x->accepted, LINK_DOWN);
     x->in_boot = 0;
     x->nonce = 0;
+}
+
+void net_reset(struct world *w, uint64_t from, uint64_t to)
+{
+    if (net_wire(w, from, to)->in_boot != 0) {
+        net_reject(world_node(w, to), from);
+    }
 }
 
 void net_send_datagram(struct node *n, uint64_t to, struct packet *p)
@@ -263,7 +281,7 @@ void on_frame(struct world *w, struct event *e)
         w->count.dropped++;
     } else if (x->accepted != p->number || x->in_boot != n->boot) {
         if (x->accepted < p->number || x->in_boot != n->boot) {
-            tell(w, p->from, n->id, p->number, false); /* The receiver knows no such connection. */
+            tell(w, p->from, n->id, p->number, LINK_DOWN); /* It knows no such connection. */
         }
     } else {
         channel_frame(n, p);

@@ -137,6 +137,7 @@ static bool know_term(struct world *w, uint64_t term)
         size_t wanted = m->n_leaders == 0 ? 64 : 2 * m->n_leaders;
         m->leaders = grow_terms(m->leaders, m->n_leaders, wanted);
         m->resigned = grow_terms(m->resigned, m->n_leaders, wanted);
+        m->witnesses = grow_terms(m->witnesses, m->n_leaders, wanted);
         m->n_leaders = wanted;
     }
     return true;
@@ -152,6 +153,15 @@ void oracle_handover(struct world *w, uint64_t leader, uint64_t term)
 bool oracle_has_resigned(const struct world *w, uint64_t leader, uint64_t term)
 {
     return term < w->model.n_leaders && w->model.resigned[term] == leader;
+}
+
+void oracle_gone(struct node *n, uint64_t peer)
+{
+    struct model *m = &n->w->model;
+    if (n->raft != NULL && rguard__followed(n->raft) == peer &&
+        know_term(n->w, n->raft->current_term)) {
+        m->witnesses[n->raft->current_term] |= UINT64_C(1) << n->id;
+    }
 }
 
 static void check_leader(struct node *n)

@@ -106,6 +106,7 @@ bool schedule_sane(const struct schedule *s, const struct step *x)
         case STEP_LEADER:
         case STEP_WRITTEN:
         case STEP_WATCH:
+        case STEP_REFUSALS:
         case STEP_TERM:
         case STEP_CLOCK:
         case STEP_LOSE:
@@ -141,7 +142,10 @@ bool schedule_sane(const struct schedule *s, const struct step *x)
         case STEP_HEAL:
         case STEP_NET:
         case STEP_CUT:
+        case STEP_RESET:
             return x->arg[0] <= s->nodes && x->arg[1] <= s->nodes;
+        case STEP_PRIORITY:
+            return x->arg[0] >= 1 && x->arg[0] <= s->nodes && x->arg[1] <= 2 * RGUARD_MAX_PRIORITY;
         case STEP_RATE:
             return x->arg[0] >= 1 && x->arg[0] <= s->nodes && x->arg[1] >= 100000 &&
                    x->arg[1] <= 10000000;
@@ -836,6 +840,7 @@ void schedule_generate(struct schedule *s, uint64_t seed, unsigned nodes, bool f
         make_damage(&m);
         make_hangs(&m);
         make_bugs(&m);
+        schedule_elections(s);
     }
     schedule_choose_defaults(s);
     schedule_sort(s);
