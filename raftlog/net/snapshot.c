@@ -3,6 +3,9 @@
  *
  *     {index, bytes, form, round, at, upto u64, crc u32, crc of the payload u32} payload
  *
+ * An OFFER's payload ends with {length u32, crc u32} of the list of linked files, if there is one.
+ * The range from `at` up to `upto` lies in the data or in that list, and never in both.
+ *
  * A chunk's CRC is computed where it is read from the disk, long before the CRC of its frame, so it
  * also covers the time that the chunk spends in memory. */
 #include "raftlog/net/snapshot.h"
@@ -23,6 +26,19 @@ bool rguard__same_data(const struct rguard_transfer *a, const struct rguard_tran
 {
     return a->index == b->index && a->bytes == b->bytes && a->crc == b->crc &&
            a->form.section == b->form.section && a->form.files == b->form.files;
+}
+
+void rguard__list_offer_put(uint8_t p[RGUARD_LIST_OFFER_BYTES], struct rguard_list_offer list)
+{
+    rguard__put32(rguard__put32(p, list.bytes), list.crc);
+}
+
+struct rguard_list_offer rguard__list_offer_get(const uint8_t *p, size_t len, size_t most)
+{
+    if (len < RGUARD_LIST_OFFER_BYTES || rguard__get32(p) == 0 || rguard__get32(p) > most) {
+        return (struct rguard_list_offer){.bytes = 0};
+    }
+    return (struct rguard_list_offer){rguard__get32(p), rguard__get32(p + 4)};
 }
 
 int rguard__transfer_send(const struct rguard_node *node, uint64_t peer, uint16_t type,
@@ -58,8 +74,9 @@ int rguard__transfer_decode(const uint8_t *body, size_t len, struct rguard_trans
                                   .rest_crc = rguard__get32(body + 52),
                                   .rest = body + RGUARD_TRANSFER_HEAD,
                                   .len = len - RGUARD_TRANSFER_HEAD};
-    if (!rguard__form_get(body + 16, t->bytes, &t->form) || t->bytes > INT64_MAX ||
-        t->at > t->bytes || t->upto > t->bytes) {
+    const uint64_t end = t->at < t->bytes ? t->bytes : t->bytes + UINT32_MAX;
+    if (!rguard__form_get(body + 16, t->bytes, &t->form) || t->bytes > INT64_MAX || t->at > end ||
+        t->upto > end) {
         return RGUARD_EPROTO;
     }
     return rguard_crc32c(0, t->rest, t->len) == t->rest_crc || RGUARD_TEST_OFF("chunk_crc")

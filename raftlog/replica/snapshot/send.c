@@ -13,7 +13,8 @@
  * after it (storage/compaction.c). It ends when the follower has acknowledged the snapshot, or is
  * gone, or the log has been dropped after all. If need be, libraft then asks for another.
  *
- * A peer of a release that knows no chunks is sent the whole snapshot in one frame. A blocked peer
+ * A snapshot's list of linked files is sent like its data, so that the follower can skip those that
+ * it holds. A peer of a release that knows no chunks is sent the whole snapshot in one frame. A blocked peer
  * (fill.c) is sent one by any member that it asks; such an offer has the term 0. */
 #include "guard/support/testing.h"
 #include "raftlog/multiraft/admit.h"
@@ -25,6 +26,7 @@
 #include <errno.h>
 #include <inttypes.h>
 #include <stdlib.h>
+#include <string.h>
 
 /* A sender gives up when its follower has been silent for this many election timeouts. */
 #define SILENCE_LIMIT 30u
@@ -65,6 +67,10 @@ struct rguard_snapshot_sender
     uint64_t withheld;
     struct rguard_snapshot_note note;
     struct rguard_snapshot_reader reader;
+    /* True if the follower is offered the snapshot's list of linked files, if that has one. */
+    bool offers_list;
+    uint8_t *list; /* This is that list, encoded, or NULL. */
+    struct rguard_list_offer list_offer;
     uint8_t *bytes;
     struct rguard_transfer part;
     int status;
@@ -85,6 +91,7 @@ static void sender_free(struct rguard_snapshot_sender *snd)
     *link = snd->next;
     rguard__count_snapshot_send(&snd->rep->node, snd->peer, false);
     rguard__reader_close(&snd->reader);
+    free(snd->list);
     free(snd->bytes);
     free(snd);
 }
@@ -153,10 +160,12 @@ static void offer(struct rguard_snapshot_sender *snd)
     rguard_replica *rep = snd->rep;
     const struct raft_message m = message(snd);
     struct rguard_transfer t = snd->position;
-    uint8_t recorded[RGUARD_RECORDED_BYTES];
-    rguard__recorded_put(recorded, &snd->reader.head.recorded);
+    uint8_t tail[RGUARD_RECORDED_BYTES + RGUARD_LIST_OFFER_BYTES];
+    const size_t len = snd->list != NULL ? sizeof tail : RGUARD_RECORDED_BYTES;
+    rguard__recorded_put(tail, &snd->reader.head.recorded);
+    rguard__list_offer_put(tail + RGUARD_RECORDED_BYTES, snd->list_offer);
     if (takes_chunks(rep, snd->peer) && rguard__rpc_encode(&rep->peers.out, &m, 0, 0) == 0 &&
-        rguard__rpc_add(&rep->peers.out, recorded, sizeof recorded) == 0) {
+        rguard__rpc_add(&rep->peers.out, tail, len) == 0) {
         if (snd->fills == 0) {
             rguard__peer_state(&rep->peers, snd->peer)->sent_snapshot = t.index;
         }
@@ -171,8 +180,14 @@ static void read_work(void *user)
 {
     struct rguard_snapshot_sender *snd = user;
     RGUARD_TEST_ASSERT(snd->part.len <= rguard__chunk_bytes(&snd->rep->node));
-    snd->reader.at = snd->part.at;
-    snd->status = rguard__reader_read(&snd->reader, snd->bytes, snd->part.len);
+    if (snd->part.at < snd->part.bytes) {
+        snd->reader.at = snd->part.at;
+        snd->status = rguard__reader_read(&snd->reader, snd->bytes, snd->part.len);
+    } else {
+        const uint64_t at = snd->part.at - snd->part.bytes;
+        RGUARD_ASSERT(at + snd->part.len <= snd->list_offer.bytes);
+        memcpy(snd->bytes, snd->list + at, snd->part.len);
+    }
     snd->part.rest_crc = snd->status == 0 ? rguard_crc32c(0, snd->bytes, snd->part.len) : 0;
 }
 
@@ -240,8 +255,14 @@ void rguard__sender_on_want(rguard_replica *rep, uint64_t peer, const struct rgu
     if (snd == NULL || snd->position.round == 0 || !rguard__same_data(&snd->position, want)) {
         return;
     }
+    const uint64_t end = snd->position.bytes + snd->list_offer.bytes;
+    if (want->at > end || want->upto > end) {
+        return;
+    }
     if (want->round == snd->position.round) {
         snd->position.round++;
+        snd->position.at = want->at;
+    } else if (want->at > snd->position.at) {
         snd->position.at = want->at;
     }
     snd->position.upto = want->upto;
@@ -318,6 +339,23 @@ static uint64_t first_unsent(const rguard_replica *rep)
     return first;
 }
 
+static int encode_list(struct rguard_snapshot_sender *snd)
+{
+    const struct rguard_links *links = &snd->reader.links;
+    if (!snd->offers_list || links->n == 0) {
+        return 0;
+    }
+    const size_t len = rguard__links_size(links);
+    RGUARD_ASSERT(len <= RGUARD_MAX_LINKS_BYTES);
+    snd->list = malloc(len);
+    if (snd->list == NULL) {
+        return -ENOMEM;
+    }
+    rguard__links_encode(snd->list, links);
+    snd->list_offer = (struct rguard_list_offer){(uint32_t)len, rguard_crc32c(0, snd->list, len)};
+    return 0;
+}
+
 /* Finds and opens the snapshot to send, on the worker. Damaged data normally shows only at the last
  * chunk. Once that has happened, the next file is read and verified before it is offered. */
 static void open_work(void *user)
@@ -343,7 +381,7 @@ static void open_work(void *user)
         snd->status = read_piece(snd);
     } else if (snd->status == 0) {
         snd->bytes = malloc(rguard__chunk_bytes(node));
-        snd->status = snd->bytes != NULL ? 0 : -ENOMEM;
+        snd->status = snd->bytes != NULL ? encode_list(snd) : -ENOMEM;
     }
 }
 
@@ -459,6 +497,7 @@ static int sender_start(rguard_replica *rep, uint64_t peer, uint64_t fills)
         .fills = fills,
         .asked_ms = rguard__now(&rep->node),
         .one_piece = !takes_chunks(rep, peer),
+        .offers_list = rguard__peer_can(&rep->peers, peer, RGUARD_CAN_LINKS),
         .busy = true,
         .rejected_before = rep->blame.rejected,
         .own = rep->node.member,
@@ -513,6 +552,10 @@ static bool is_over(const struct rguard_snapshot_sender *snd)
 {
     rguard_replica *rep = snd->rep;
     const struct rguard_progress p = rguard__progress(rep->raft, snd->peer);
+    if (snd->list != NULL &&
+        rguard__peer_lacks_capability(&rep->peers, snd->peer, RGUARD_CAN_LINKS)) {
+        return true; /* The peer has gone back to a release that refuses offsets in the list. */
+    }
     if (snd->fills != 0) {
         return !may_send(snd) || snd->rejected ||
                rguard__now(&rep->node) - snd->asked_ms > rep->node.opt.election_ms;

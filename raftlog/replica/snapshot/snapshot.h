@@ -76,6 +76,8 @@ struct rguard_transfers
     struct rguard_loader loader;
     /* This receiver takes in the leader's snapshot; NULL if none is arriving. */
     struct rguard_snapshot_receiver *receiver;
+    /* This node held so many bytes of the last linked snapshot that it began to receive. */
+    uint64_t held_bytes;
     /* After a failed transfer, this follower ignores offers of a snapshot while this runs. */
     struct rguard_timeout pause;
     uint64_t backoff_ms; /* The last pause after a failure was this long. */
