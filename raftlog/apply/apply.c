@@ -301,6 +301,11 @@ int rguard__apply_open(struct rguard_apply *ap, char *errmsg, size_t cap)
                             "option missing or wrong: RGUARD_ENGINE_UNDECLARED does not go with "
                             "RGUARD_SEAL_AUDIT");
     }
+    rv = rguard__fork_check(ap, errmsg, cap);
+    if (rv != 0) {
+        rguard__apply_close(ap);
+        return rv;
+    }
     rv = rguard__images_open(ap);
     if (rv != 0) {
         rguard__apply_close(ap);

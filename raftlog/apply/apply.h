@@ -7,6 +7,7 @@
  *     undeclared.c    engines that write to their arenas without rguard_touch()
  *     rollback.c      rebuilding the state from an image or a snapshot, and the log
  *     snapshot.c      saving and loading snapshots through the engine's callbacks
+ *     fork.c          a forked child runs engine.snapshot()
  *     sessions.c      client sessions, which make a retried write apply only once
  *     durable.c       engines whose state outlives the process
  *
@@ -17,6 +18,7 @@
 #define RGUARD_RAFTLOG_APPLY_H
 
 #include "guard/fault/apply_guard.h"
+#include "raftlog/apply/fork.h"
 #include "raftlog/libraft/access.h"
 
 #include <pthread.h>
@@ -201,7 +203,8 @@ struct rguard_view
 {
     /* engine.view_open() returned this handle. */
     void *handle;
-    /* True from a successful engine.view_open() until engine.view_close(). */
+    /* True from a successful engine.view_open() until engine.view_close(), or while there is a child
+     * (fork.h). */
     bool open;
     /* The loop sets this flag to make the worker's next write fail with RGUARD_ECANCELED. */
     atomic_bool canceled;
@@ -294,6 +297,7 @@ struct rguard_apply
     struct rguard_images images;
     struct rguard_frozen frozen;
     struct rguard_view view;
+    struct rguard_child child;
     struct rguard_section section;
     /* The last snapshot that was to be loaded, or an entry, needs this engine.version, which is
      * above the engine's. Otherwise this is 0. */
@@ -440,10 +444,11 @@ void rguard__images_invalidate(struct rguard_apply *ap);
 
 /* Begins a snapshot. With engine.snapshot(), @out gets all bytes, in memory from malloc(). With
  * freeze() it gets only their number, and rguard__frozen_next() reads them. With a view it stays
- * empty, and rguard__view_write() writes them. Returns 0, -ENOMEM or the engine's error. */
-int rguard__serialise(struct rguard_apply *ap, struct raft_buffer *out);
-/* Returns true if the engine saves its state in one call of snapshot(), without slices or a
- * view. */
+ * empty, and rguard__view_write() writes them. The last snapshot had @last_bytes. Returns 0, the
+ * engine's error or the system's. */
+int rguard__serialise(struct rguard_apply *ap, uint64_t last_bytes, struct raft_buffer *out);
+/* Returns true if the next snapshot is one call of snapshot() on the loop, without slices, a view or
+ * a child. */
 bool rguard__in_one_piece(const struct rguard_apply *ap);
 /* Reads the next slice of the snapshot from the engine into ap->frozen.slice, and sets *@last when
  * the snapshot is complete and the arenas are checked. After RGUARD_ECANCELED or RGUARD_EVIOLATION

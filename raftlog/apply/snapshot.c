@@ -26,7 +26,7 @@
 /* After a snapshot's last slice the arenas are checked for damage, this many bytes at a time. */
 #define CHECK_BYTES (2u << 20)
 
-static int open_view(struct rguard_apply *ap);
+static int open_view(struct rguard_apply *ap, uint64_t last_bytes);
 static void close_view(struct rguard_apply *ap);
 
 static size_t slice_bytes(const struct rguard_apply *ap)
@@ -34,11 +34,17 @@ static size_t slice_bytes(const struct rguard_apply *ap)
     return ap->node->seams.slice_bytes != 0 ? ap->node->seams.slice_bytes : SLICE_BYTES;
 }
 
-static int freeze(struct rguard_apply *ap, size_t *len)
+/* Returns true if the engine saves its state in slices. */
+static bool slices(const struct rguard_apply *ap)
+{
+    return ap->engine.freeze != NULL && ap->engine.view_open == NULL;
+}
+
+static int freeze(struct rguard_apply *ap, uint64_t last_bytes, size_t *len)
 {
     RGUARD_TEST_ASSERT(!ap->frozen.held);
-    if (ap->engine.view_open != NULL) {
-        int refused = open_view(ap);
+    if (!slices(ap)) {
+        int refused = open_view(ap, last_bytes);
         ap->frozen = (struct rguard_frozen){.held = refused == 0};
         return refused;
     }
@@ -55,15 +61,19 @@ static int freeze(struct rguard_apply *ap, size_t *len)
 
 bool rguard__in_one_piece(const struct rguard_apply *ap)
 {
-    return ap->engine.freeze == NULL && ap->engine.view_open == NULL;
+    return ap->engine.freeze == NULL && ap->engine.view_open == NULL && !rguard__forks(ap);
 }
 
-int rguard__serialise(struct rguard_apply *ap, struct raft_buffer *out)
+int rguard__serialise(struct rguard_apply *ap, uint64_t last_bytes, struct raft_buffer *out)
 {
     struct raft_buffer state = {.base = NULL};
-    int rv = rguard__in_one_piece(ap)
-                 ? ap->engine.snapshot(ap->engine.user, &state.base, &state.len)
-                 : freeze(ap, &state.len);
+    int rv;
+    if (rguard__in_one_piece(ap)) {
+        rv = ap->engine.snapshot(ap->engine.user, &state.base, &state.len);
+        rguard__fork_bypassed(ap, rv);
+    } else {
+        rv = freeze(ap, last_bytes, &state.len);
+    }
     if (rv == 0) {
         *out = state;
     }
@@ -136,7 +146,7 @@ void rguard__frozen_thaw(struct rguard_apply *ap)
         return;
     }
     ap->frozen.held = false;
-    if (ap->engine.view_open == NULL) {
+    if (slices(ap)) {
         ap->engine.thaw(ap->engine.user);
     } else if (ap->engine.n_arenas > 0) {
         /* A reload may be about to overwrite the arenas that the worker reads. */
@@ -156,7 +166,8 @@ void rguard__frozen_end(struct rguard_apply *ap)
 
 /* ---- views ----------------------------------------------------------------------------------- */
 
-/* With a view, the engine pins its state on the loop, and a worker writes it.
+/* With a view, the engine pins its state on the loop, and a worker writes it. A forked child (fork.c)
+ * stands in for the view of an engine that has none.
  *
  * Invariant: the engine is told to close a view only when no worker is in it, or ever will be.
  *
@@ -186,14 +197,16 @@ static void end_preparation(struct rguard_apply *ap)
 
 /* A database has to flush for a checkpoint, and a successor would have to as well. So that is worth
  * no election, unless it takes so long that the followers' own timeout draws near. */
-static int open_view(struct rguard_apply *ap)
+static int open_view(struct rguard_apply *ap, uint64_t last_bytes)
 {
     RGUARD_TEST_ASSERT(!ap->view.open);
     const bool flushes = ap->engine.view_prepare != NULL || ap->engine.view_files != NULL;
     rguard__watchdog_extend(ap->node, flushes ? ap->node->opt.election_ms / 2 : 0);
     end_preparation(ap);
-    int rv = ap->engine.view_open(ap->engine.user, rguard__engine_index(ap->node, ap->raft),
-                                  &ap->view.handle);
+    int rv = rguard__forks(ap)
+                 ? rguard__fork_begin(ap, last_bytes)
+                 : ap->engine.view_open(ap->engine.user, rguard__engine_index(ap->node, ap->raft),
+                                        &ap->view.handle);
     rguard__watchdog_pulse(ap->node);
     ap->view.open = rv == 0;
     atomic_store(&ap->view.canceled, false);
@@ -213,7 +226,9 @@ int rguard__view_write(struct rguard_apply *ap, rguard_stream *out)
     pthread_mutex_lock(&ap->view.in_use);
     /* An empty write fails if the snapshot has been canceled. */
     int rv = rguard_stream_write(out, NULL, 0);
-    if (rv == 0) {
+    if (rv == 0 && ap->child.pid != 0) {
+        rv = rguard__fork_write(ap, out);
+    } else if (rv == 0) {
         rv = ap->engine.view_files != NULL
                  ? rguard__files_pack(ap->node->opt.dir, make_files, ap, out)
                  : ap->engine.view_write(ap->engine.user, ap->view.handle, out);
@@ -231,7 +246,11 @@ static void close_view(struct rguard_apply *ap)
     ap->view.open = false;
     atomic_store(&ap->view.canceled, true);
     pthread_mutex_lock(&ap->view.in_use);
-    ap->engine.view_close(ap->engine.user, ap->view.handle);
+    if (ap->child.pid != 0) {
+        rguard__fork_end(ap);
+    } else {
+        ap->engine.view_close(ap->engine.user, ap->view.handle);
+    }
     pthread_mutex_unlock(&ap->view.in_use);
 }
 

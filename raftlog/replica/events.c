@@ -189,6 +189,13 @@ static void on_ready(rguard_replica *rep, const struct rguard_frame *f)
     rguard__readiness_frame(rep, f->from, f->body);
 }
 
+static void on_turn(rguard_replica *rep, const struct rguard_frame *f)
+{
+    rguard__loop_step_begin(rep);
+    rguard__turn_frame(rep, f->from, f->body);
+    rguard__loop_step_end(rep);
+}
+
 /* Acts on a handover message that has been accepted. */
 static void follow_handover(rguard_replica *rep)
 {
@@ -257,6 +264,7 @@ static const struct row rows[] = {
     {FRAME(LEADER_GONE), 28, ANY, CAN(RANK),       MEMBER,  0,                       on_leader_gone, NULL},
     {FRAME(WARNING),    304, ANY, CAN(WARN),       MEMBER,  0,                       on_warning,     NULL},
     {FRAME(READY),       16, ANY, CAN(READY),      MEMBER,  0,                       on_ready,       NULL},
+    {FRAME(TURN),        16, ANY, CAN(TURN),       MEMBER,  MAY(TALK) | MAY(BEGIN),  on_turn,        NULL},
     {FRAME(READ_QUERY),  32, ANY, CAN(READ_INDEX), MEMBER,  0,                       on_read_index,  NULL},
     {FRAME(READ_ANSWER), 32, ANY, CAN(READ_INDEX), MEMBER,  0,                       on_read_index,  NULL},
     {FRAME(FORWARD),     36, ANY, CAN(FORWARD),    MEMBER,  MAY(TALK),               on_forward,     NULL},
@@ -457,6 +465,7 @@ static void on_timer(void *user, enum rguard_timer which)
             rguard__reads_tick(rep);
             rguard__submits_tick(rep);
             rguard__snapshot_resume(rep);
+            rguard__turn_tick(rep);
             rguard__snapshot_request_process(rep);
             break;
         case RGUARD_TIMER_PROBE:

@@ -20,6 +20,7 @@
  *     it is killed, or its loop stalls        the watchdog, which has a copy of the message
  *     a follower cannot use its snapshots     snapshot/complaints.c
  *     a follower is the better leader         succession.c
+ *     it is about to take a slow snapshot     snapshot/turn.c
  *     it has been removed                     here
  *     the program asks, or closes it          client.c, membership.c, open.c */
 #include "guard/support/testing.h"

@@ -78,16 +78,13 @@ static int check_peers(const struct rguard_replica_options *o, char *errmsg, siz
     return 0;
 }
 
-static int check_options(const struct rguard_replica_options *o, char *errmsg, size_t cap)
-{
 #define NEEDED(name, test)                                                           \
     if (!(test)) {                                                                   \
         return rguard__fail(errmsg, cap, -EINVAL, "option missing or wrong: " name); \
     }
-    NEEDED("dir", o->dir != NULL)
-    NEEDED("id", o->id != 0)
-    NEEDED("address", o->address != NULL)
-    NEEDED("engine", o->engine != NULL)
+
+static int check_engine(const struct rguard_replica_options *o, char *errmsg, size_t cap)
+{
     NEEDED("engine->apply", o->engine->apply != NULL)
     NEEDED("engine->freeze goes with read_frozen, thaw and snapshot",
            o->engine->freeze == NULL || (o->engine->read_frozen != NULL &&
@@ -105,6 +102,43 @@ static int check_options(const struct rguard_replica_options *o, char *errmsg, s
                                     o->engine->load_begin == NULL && o->engine->load_end == NULL))
     NEEDED("engine->view_prepare needs view_open",
            o->engine->view_prepare == NULL || o->engine->view_open != NULL)
+    NEEDED(
+        "engine.flags",
+        (o->engine->flags &
+         ~(uint64_t)(RGUARD_ENGINE_FORK | RGUARD_ENGINE_UNDECLARED | RGUARD_ENGINE_LOAD_UNVERIFIED |
+                     RGUARD_ENGINE_LOAD_MEANWHILE | RGUARD_ENGINE_LINK_ALONE)) == 0)
+    NEEDED("engine->immutable_files needs view_files, and names without a slash",
+           o->engine->immutable_files == NULL ||
+               (o->engine->view_files != NULL &&
+                rguard__patterns_are_valid(o->engine->immutable_files)))
+    NEEDED("RGUARD_ENGINE_LINK_ALONE needs immutable_files",
+           (o->engine->flags & RGUARD_ENGINE_LINK_ALONE) == 0 || o->engine->immutable_files != NULL)
+    NEEDED("RGUARD_ENGINE_LOAD_UNVERIFIED needs load, and no durable",
+           (o->engine->flags & RGUARD_ENGINE_LOAD_UNVERIFIED) == 0 ||
+               (o->engine->load != NULL && o->engine->durable == NULL))
+    NEEDED("RGUARD_ENGINE_LOAD_MEANWHILE needs load, and no durable or host",
+           (o->engine->flags & RGUARD_ENGINE_LOAD_MEANWHILE) == 0 || rguard__can_load_meanwhile(o))
+    NEEDED("RGUARD_ENGINE_FORK needs snapshot, and no freeze, view_open or durable",
+           (o->engine->flags & RGUARD_ENGINE_FORK) == 0 ||
+               (o->engine->snapshot != NULL && o->engine->freeze == NULL &&
+                o->engine->view_open == NULL && o->engine->durable == NULL))
+    NEEDED("RGUARD_ENGINE_UNDECLARED needs restore or load",
+           (o->engine->flags & RGUARD_ENGINE_UNDECLARED) == 0 || o->engine->restore != NULL ||
+               o->engine->load != NULL)
+    NEEDED("engine.version", o->engine->version <= UINT16_MAX)
+    return 0;
+}
+
+static int check_options(const struct rguard_replica_options *o, char *errmsg, size_t cap)
+{
+    NEEDED("dir", o->dir != NULL)
+    NEEDED("id", o->id != 0)
+    NEEDED("address", o->address != NULL)
+    NEEDED("engine", o->engine != NULL)
+    const int rv = check_engine(o, errmsg, cap);
+    if (rv != 0) {
+        return rv;
+    }
     NEEDED("repair", o->repair == RGUARD_REPAIR_AUTO || o->repair == RGUARD_REPAIR_OFF)
     NEEDED("torn_tail", o->torn_tail == RGUARD_TORN_VOTE || o->torn_tail == RGUARD_TORN_WAIT)
     NEEDED("torn_tail: not on a host", o->torn_tail == RGUARD_TORN_VOTE || o->host == NULL)
@@ -122,29 +156,10 @@ static int check_options(const struct rguard_replica_options *o, char *errmsg, s
            o->priority >= -RGUARD_MAX_PRIORITY && o->priority <= RGUARD_MAX_PRIORITY)
     NEEDED("priority: not with no_notice", o->priority == 0 || !o->no_notice)
     NEEDED("on_repeat", o->on_repeat <= RGUARD_REPEAT_REJECT)
-    NEEDED("engine.flags",
-           (o->engine->flags &
-            ~(uint64_t)(RGUARD_ENGINE_UNDECLARED | RGUARD_ENGINE_LOAD_UNVERIFIED |
-                        RGUARD_ENGINE_LOAD_MEANWHILE | RGUARD_ENGINE_LINK_ALONE)) == 0)
-    NEEDED("engine->immutable_files needs view_files, and names without a slash",
-           o->engine->immutable_files == NULL ||
-               (o->engine->view_files != NULL &&
-                rguard__patterns_are_valid(o->engine->immutable_files)))
-    NEEDED("RGUARD_ENGINE_LINK_ALONE needs immutable_files",
-           (o->engine->flags & RGUARD_ENGINE_LINK_ALONE) == 0 || o->engine->immutable_files != NULL)
-    NEEDED("RGUARD_ENGINE_LOAD_UNVERIFIED needs load, and no durable",
-           (o->engine->flags & RGUARD_ENGINE_LOAD_UNVERIFIED) == 0 ||
-               (o->engine->load != NULL && o->engine->durable == NULL))
-    NEEDED("RGUARD_ENGINE_LOAD_MEANWHILE needs load, and no durable or host",
-           (o->engine->flags & RGUARD_ENGINE_LOAD_MEANWHILE) == 0 || rguard__can_load_meanwhile(o))
-    NEEDED("RGUARD_ENGINE_UNDECLARED needs restore or load",
-           (o->engine->flags & RGUARD_ENGINE_UNDECLARED) == 0 || o->engine->restore != NULL ||
-               o->engine->load != NULL)
     NEEDED("cert_file, cert_key_file and ca_file go together",
            (o->cert_file == NULL) == (o->cert_key_file == NULL) &&
                (o->cert_file == NULL) == (o->ca_file == NULL))
     NEEDED("either key_file or cert_file", o->key_file == NULL || o->cert_file == NULL)
-    NEEDED("engine.version", o->engine->version <= UINT16_MAX)
 #undef NEEDED
     if ((o->heartbeat_ms != 0 ? o->heartbeat_ms : RGUARD_HEARTBEAT_MS) >=
         (o->election_ms != 0 ? o->election_ms : RGUARD_ELECTION_MS)) {

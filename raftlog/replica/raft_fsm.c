@@ -281,6 +281,21 @@ static bool awaits_rejection(const rguard_replica *rep)
     return waits;
 }
 
+/* Calls the engine, and returns its status. The time that this takes is not charged to an entry. */
+static int serialise(rguard_replica *rep, struct raft_buffer *out)
+{
+    const bool blocks = rguard__in_one_piece(&rep->apply);
+    const uint64_t began_ms = rguard__now(&rep->node);
+    const int rv = rguard__serialise(&rep->apply, rep->storage.compaction.state_bytes, out);
+    const uint64_t ms = rguard__now(&rep->node) - began_ms;
+    rep->saving = (struct rguard_saving){began_ms, rv};
+    rep->catch_up.applied_ms += rep->catch_up.applied_ms != 0 ? ms : 0;
+    if (blocks) {
+        rguard__turn_measure(rep, ms, rv);
+    }
+    return rv;
+}
+
 /* Has the engine begin a snapshot. Returns RAFT_BUSY if it cannot now, or if its state is
  * damaged. */
 static int take_state(rguard_replica *rep, struct raft_buffer *out)
@@ -289,7 +304,7 @@ static int take_state(rguard_replica *rep, struct raft_buffer *out)
     rguard__rejections_check(rep);
     if ((!sliced && rep->apply.engine.snapshot == NULL) ||
         !rguard__may(&rep->node, RGUARD_MAY_APPLY | RGUARD_MAY_SAVE) || is_behind(rep) ||
-        awaits_rejection(rep) || rguard__replays_for_snapshot(rep)) {
+        awaits_rejection(rep) || rguard__replays_for_snapshot(rep) || rguard__turn_defers(rep)) {
         return RAFT_BUSY;
     }
     /* The caller of rguard__snapshot_now() needs the present state, or has prepared already. */
@@ -308,10 +323,12 @@ static int take_state(rguard_replica *rep, struct raft_buffer *out)
         return RAFT_BUSY;
     }
     rguard__durable_before_snapshot(&rep->apply);
-    int rv = rguard__serialise(&rep->apply, out);
+    int rv = serialise(rep, out);
     if (rv != 0) {
         /* The next attempt may fail too, so it waits. */
         rguard__compaction_failed(&rep->storage);
+        rguard__monitor_snapshot(rep, RGUARD_NOT_STORED,
+                                 rguard__engine_index(&rep->node, rep->raft), 0);
         if (rguard__snapshot_failed(&rep->apply, rv, &v)) {
             rguard__contain_damage(rep, &v);
         }

@@ -30,6 +30,7 @@
 #include "raftlog/replica/service/service.h"
 #include "raftlog/replica/slow_entry.h"
 #include "raftlog/replica/snapshot/snapshot.h"
+#include "raftlog/replica/snapshot/turn.h"
 #include "raftlog/replica/succession.h"
 #include "raftlog/storage/storage.h"
 #include "raftlog/watchdog/watchdog.h"
@@ -259,6 +260,8 @@ struct rguard_replica
     struct rguard_pending pending;
     struct rguard_transfers transfers;
     struct rguard_snapshot_request snapshot_request;
+    struct rguard_saving saving;
+    struct rguard_turn turn;
     struct rguard_closing close;
     struct rguard_exit exit;
     struct rguard_monitor monitor;

@@ -78,7 +78,7 @@ static uint64_t patience_ticks(const rguard_replica *rep)
 static bool is_fit(const rguard_replica *rep)
 {
     return rguard__is_trusted(&rep->node) && !rep->full.now && rep->transfers.receiver == NULL &&
-           rguard__may_campaign(rep);
+           rep->turn.step != RGUARD_TURN_WAITS && rguard__may_campaign(rep);
 }
 
 /* Under load a follower is always a few entries behind. It keeps up if it applies in time whatever

@@ -270,6 +270,11 @@ static int take_snapshot(rguard_replica *rep, uint64_t number, char *said, size_
         return rguard__fail(said, cap, -EINPROGRESS,
                             "member %" PRIu64 " is still taking its snapshot", id);
     }
+    if (order->status != 0 && order->status == rep->saving.refusal) {
+        return rguard__fail(said, cap, RGUARD_EREFUSED, "its engine has made none: %s",
+                            order->status == -ECHILD ? "the child process has failed"
+                                                     : rguard_strerror(order->status));
+    }
     if (order->status != 0) {
         return rguard__fail(said, cap, RGUARD_EREFUSED, "%s",
                             order->status == RGUARD_EREFUSED ? "no peer has confirmed its state"

@@ -10,10 +10,15 @@
 /* A request fails if no snapshot could be begun for this many election timeouts. */
 #define BEGIN_TIMEOUTS 3u
 
-static void wait_anew(rguard_replica *rep)
+static void extend(rguard_replica *rep)
 {
     rep->snapshot_request.until_ms =
         rguard__now(&rep->node) + (uint64_t)BEGIN_TIMEOUTS * rep->node.opt.election_ms;
+}
+
+static void wait_anew(rguard_replica *rep)
+{
+    extend(rep);
     rguard__arm(&rep->node, RGUARD_TIMER_SOON, 0);
 }
 
@@ -39,6 +44,10 @@ int rguard_replica_snapshot(rguard_replica *rep, rguard_snapshot_cb cb, void *us
     }
     rep->snapshot_request = (struct rguard_snapshot_request){
         .cb = cb, .user = user, .index = rguard__state_index(&rep->apply)};
+    /* The engine may work again, or else its error is the answer. */
+    if (rep->saving.refusal != 0) {
+        rep->storage.compaction.pause = (struct rguard_timeout){0};
+    }
     wait_anew(rep);
     return 0;
 }
@@ -52,8 +61,13 @@ void rguard__snapshot_request_process(rguard_replica *rep)
     }
     if (rguard__snapshot_index(rep->raft) >= q->index) {
         rguard__snapshot_request_end(rep, 0);
-    } else if (q->status != 0 || rguard__now(&rep->node) >= q->until_ms) {
-        rguard__snapshot_request_end(rep, q->status != 0 ? q->status : RGUARD_EBUSY);
+    } else if (q->status != 0) {
+        rguard__snapshot_request_end(rep, q->status);
+    } else if (rguard__turn_is_awaited(rep)) {
+        extend(rep);
+    } else if (rguard__now(&rep->node) >= q->until_ms) {
+        rguard__snapshot_request_end(rep,
+                                     rep->saving.refusal != 0 ? rep->saving.refusal : RGUARD_EBUSY);
     } else if (rguard__snapshot_prepare(rep)) {
         rguard__snapshot_now(&rep->libraft);
     }

@@ -1,0 +1,51 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* With RGUARD_ENGINE_FORK a forked child runs engine.snapshot(). For snapshot.c that child is one more
+ * kind of view: the fork pins the state, and a worker copies the child's bytes to the file. */
+#ifndef RGUARD_RAFTLOG_APPLY_FORK_H
+#define RGUARD_RAFTLOG_APPLY_FORK_H
+
+#include <raftguard/raftlog.h>
+
+#include <sys/types.h>
+
+struct rguard_apply;
+
+struct rguard_child
+{
+    /* The child has this process id, or there is none if it is 0. It writes to this pipe. */
+    pid_t pid;
+    int pipe;
+    /* The worker waits this many ms more for the child. */
+    uint64_t patience_ms;
+    /* The worker sets how the child has ended. An ABANDONED one was not read to its end, for a reason
+     * of the replica's. With FAULTED, @signo is the signal. */
+    enum rguard_child_end {
+        RGUARD_CHILD_ABANDONED,
+        RGUARD_CHILD_SAVED,
+        RGUARD_CHILD_REFUSED,
+        RGUARD_CHILD_FAULTED,
+        RGUARD_CHILD_VANISHED,
+        RGUARD_CHILD_OVERDUE
+    } end;
+    int signo;
+    /* So many children have failed in a row, and so many snapshots are yet to be taken on the loop. */
+    unsigned failures, on_loop;
+};
+
+/* Returns 0 if the engine's arenas allow its flags, and otherwise -EINVAL with the reason in @errmsg. */
+int rguard__fork_check(const struct rguard_apply *ap, char *errmsg, size_t cap);
+/* Returns true if a child is to take the next snapshot. */
+bool rguard__forks(const struct rguard_apply *ap);
+/* Returns true if the next snapshot should wait, because the process has too many such children. */
+bool rguard__fork_must_wait(const struct rguard_apply *ap);
+/* Forks the child for a state of about @bytes. Returns 0 or -errno. */
+int rguard__fork_begin(struct rguard_apply *ap, uint64_t bytes);
+/* Copies the child's snapshot to @out, on a worker. Returns 0, the error of the engine or of @out,
+ * -ECHILD if the child has ended without a snapshot, or -ETIMEDOUT. */
+int rguard__fork_write(struct rguard_apply *ap, rguard_stream *out);
+/* Ends the child, and reports its failure. No worker may be in rguard__fork_write(). */
+void rguard__fork_end(struct rguard_apply *ap);
+/* Notes that engine.snapshot() has returned @status on the loop. */
+void rguard__fork_bypassed(struct rguard_apply *ap, int status);
+
+#endif
