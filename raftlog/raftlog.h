@@ -174,7 +174,7 @@ RGUARD_API void rguard_replica_close(rguard_replica *rep, void (*cb)(void *user)
  * Without snapshots the log grows for ever. Most engines want one of two ways to save them
  * (docs/guide/snapshots.md):
  *
- *     snapshot(), restore()                   one buffer; for a small state
+ *     snapshot(), restore()                   one buffer; for a large state, RGUARD_ENGINE_FORK
  *     view_open(), view_write(), load() ...   a stream, on a worker; for a large one
  *
  * The other two ways, freeze() and view_files(), are for special cases. */
@@ -342,9 +342,10 @@ enum rguard_engine_flag {
      * other thread, so snapshot() must need no lock that one may hold. It has no descriptor but
      * standard output and error, and what it changes is lost. The state must lie in private memory,
      * which may be doubled while the child lives. The program's fork handlers run, and it gets a
-     * SIGCHLD. A child that hangs is killed, and after two failed children in a row snapshot() is
-     * called on the loop (docs/guide/snapshots.md). It needs snapshot(), and goes with none of
-     * freeze(), view_open(), durable() and an arena with RGUARD_SEAL_ALIAS. */
+     * SIGCHLD. A child is killed after options.apply_timeout_ms, ten election timeouts, and a second
+     * for each 4 MB of the last snapshot. After two failed children in a row, snapshot() is called on
+     * the loop for a while. A process has two children at most. The flag needs snapshot(), and goes
+     * with none of freeze(), view_open(), durable() and an arena with RGUARD_SEAL_ALIAS. */
     RGUARD_ENGINE_FORK = 8,
     /* A sole voter links its immutable_files too. One bad block in such a file then leaves it
      * without a state, until a backup is restored. */
@@ -378,6 +379,8 @@ struct rguard_peer
  *
  *     - A cluster is founded only by all its first members (RGUARD_FOUNDING_ALL_EMPTY).
  *     - Without options.log, warnings and errors go to standard error.
+ *     - Voters whose snapshot() blocks the loop for over 40 ms call it in turn, and a leader hands over
+ *       first. The groups of a multi-Raft host do not.
  *     - A service registers its client session at the start, and not at its first command.
  *     - A state is not served if its load gives another digest than its snapshot has recorded. */
 #define RGUARD_DEFAULTS_0_5 500
@@ -877,7 +880,9 @@ RGUARD_API int rguard_replica_scrub(rguard_replica *rep, size_t max_bytes);
  *
  *     RGUARD_EBUSY       none could be begun within three election timeouts
  *     RGUARD_EREFUSED    it was discarded: no peer has confirmed its digest, or the state is damaged
- *     RGUARD_ECANCELED   the replica is closing */
+ *     RGUARD_ECANCELED   the replica is closing
+ *     -ECHILD            the child of RGUARD_ENGINE_FORK has crashed, exited or been killed
+ *     -ETIMEDOUT         that child has taken too long */
 typedef void (*rguard_snapshot_cb)(void *user, int status, uint64_t index);
 
 /* Takes a snapshot of all that this member has applied, unless it has one already.
