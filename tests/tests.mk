@@ -63,6 +63,8 @@ $(B)/tests/integration/test_bundle $(B)/tests/integration/test_donor $(B)/tests/
 # These nodes have one front end. test_restart.py links it with a third engine, under flags of its own.
 $(call program,counting-node,tests/integration/front_end.c tests/integration/counting_engine.c)
 $(B)/tests/integration/test_founding_data $(B)/tests/integration/test_existing_data: | $(B)/bin/counting-node $(B)/librguard-heap.so
+$(call program,table-node,tests/integration/front_end.c tests/integration/table_engine.c)
+$(B)/tests/integration/test_links: | $(B)/bin/table-node
 $(call program,service-node,tests/integration/front_end.c tests/integration/list_engine.c)
 $(B)/tests/integration/test_service_linear: | $(B)/bin/service-node $(B)/librguard-heap.so
 

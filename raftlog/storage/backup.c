@@ -181,20 +181,28 @@ static uint64_t bytes_of(const struct source *s)
 }
 
 /* Writes the whole backup to @fd, syncs it, and closes @fd. */
-static int copy_all(struct source *s, int fd)
+/* Syncs and closes the new @file, whose writing has ended with @rv. */
+static int finish(FILE *file, int rv)
 {
+    if (rv == 0 && (fflush(file) != 0 || fsync(fileno(file)) != 0)) {
+        rv = -errno;
+    }
+    /* The check must read from the device. */
+    (void)posix_fadvise(fileno(file), 0, 0, POSIX_FADV_DONTNEED);
+    return fclose(file) != 0 && rv == 0 ? -errno : rv;
+}
+
+static int copy_all(void *source, FILE *file)
+{
+    struct source *s = source;
     struct rguard_backup b = {.observer = s->observer,
                               .verb = "saved",
                               .total = bytes_of(s),
-                              .file = fdopen(fd, "w"),
+                              .file = file,
                               .info = s->info,
                               .form = s->reader.head.form,
                               .recorded = s->reader.head.recorded};
     rguard_stream state = {.read = rguard__reader_read, .user = &s->reader};
-    if (b.file == NULL) {
-        close(fd);
-        return -ENOMEM;
-    }
     int rv = RGUARD_FP_NEGERR("raftlog/backup", "a directory is held, and nothing copied yet");
     if (rv == 0) {
         rv = rguard__backup_put_head(&b, &state);
@@ -202,11 +210,7 @@ static int copy_all(struct source *s, int fd)
     for (uint64_t i = s->info.snapshot_index + 1; i <= s->info.last_index && rv == 0; i++) {
         rv = copy_entry(&b, s->wal, i);
     }
-    if (rv == 0 && (fflush(b.file) != 0 || fsync(fd) != 0)) {
-        rv = -errno;
-    }
-    (void)posix_fadvise(fd, 0, 0, POSIX_FADV_DONTNEED); /* The check must read from the device. */
-    return fclose(b.file) != 0 && rv == 0 ? -errno : rv;
+    return rv;
 }
 
 static int give_name(const char *draft, const char *file)
@@ -218,7 +222,9 @@ static int give_name(const char *draft, const char *file)
     return rv == 0 ? rguard__sync_name(file) : -errno;
 }
 
-static int write_file(struct source *s, const char *file)
+/* Has @fill write the new @file, which gets its name only after it has been read back into @again. */
+static int write_file(const char *file, int (*fill)(void *user, FILE *file), void *user,
+                      struct rguard_backup *again)
 {
     char draft[PATH_MAX];
     if (snprintf(draft, sizeof draft, "%s.part-XXXXXX", file) >= (int)sizeof draft) {
@@ -228,10 +234,15 @@ static int write_file(struct source *s, const char *file)
     if (fd < 0) {
         return -errno;
     }
-    int rv = copy_all(s, fd);
+    FILE *out = fdopen(fd, "w");
+    if (out == NULL) {
+        close(fd);
+    }
+    int rv = out != NULL ? finish(out, fill(user, out)) : -ENOMEM;
     if (rv == 0) {
-        struct rguard_backup again = {.observer = s->observer, .verb = "checked"};
-        rv = rguard__backup_read_file(&again, draft, NULL, NULL, 0);
+        again->verb = "checked";
+        rv = rguard__backup_read_file(again, draft, NULL, NULL, 0);
+        again->path = file;
     }
     if (rv == 0) {
         rv = give_name(draft, file);
@@ -269,7 +280,7 @@ int rguard__backup_save(const char *dir, const char *file,
         return rv;
     }
     s.observer = observer;
-    rv = write_file(&s, file);
+    rv = write_file(file, copy_all, &s, &(struct rguard_backup){.observer = observer});
     source_close(&s);
     if (rv != 0) {
         return rguard__fail(errmsg, errmsg_cap, rv, "%s: not written: %s", file,
@@ -278,6 +289,65 @@ int rguard__backup_save(const char *dir, const char *file,
     rguard__backup_copy_info(s.info, info);
     return 0;
 }
+
+/* ---- exporting a bundle ---------------------------------------------------------------------- */
+
+struct copy
+{
+    const char *from;
+    struct rguard_backup out;
+    char why[2 * PATH_MAX]; /* This says why the copy has failed. */
+    int status;             /* This is the first error of a write, or 0. */
+};
+
+static int export_state(void *copy, const struct rguard_backup *b, rguard_stream *in)
+{
+    struct copy *e = copy;
+    e->out.record = b->record;
+    e->out.info = b->info;
+    e->out.form = b->form;
+    e->out.recorded = b->recorded;
+    e->out.total = b->total + b->linked_bytes;
+    int rv = rguard__backup_put_record(&e->out);
+    rv = rv != 0 ? rv : rguard__backup_put_head(&e->out, in);
+    e->status = in->status == 0 ? rv : 0;
+    return rv;
+}
+
+static int export_entry(void *copy, const struct rguard_wal_record *entry)
+{
+    struct copy *e = copy;
+    return e->status = rguard__backup_put_entry(&e->out, entry);
+}
+
+static int export_all(void *copy, FILE *file)
+{
+    struct copy *e = copy;
+    const struct rguard_backup_sink sink = {e, export_state, export_entry};
+    e->out.file = file;
+    return rguard__backup_read_file(&(struct rguard_backup){.is_bundle = true}, e->from, &sink,
+                                    e->why, sizeof e->why);
+}
+
+int rguard__bundle_export(const char *from, const char *file, struct rguard_backup *b, char *errmsg,
+                          size_t errmsg_cap)
+{
+    struct copy e = {.from = from,
+                     .out = {.is_bundle = true, .observer = b->observer, .verb = "saved"}};
+    if (eaccess(file, F_OK) == 0) {
+        return rguard__fail(errmsg, errmsg_cap, -EEXIST, "%s: exists, and is left alone", file);
+    }
+    b->is_bundle = true;
+    const int rv = write_file(file, export_all, &e, b);
+    if (rv != 0 && e.status == 0 && e.why[0] != '\0') {
+        return rguard__fail(errmsg, errmsg_cap, rv, "%s", e.why);
+    }
+    return rv == 0 ? 0
+                   : rguard__fail(errmsg, errmsg_cap, rv, "%s: not written: %s", file,
+                                  rguard_strerror(rv));
+}
+
+/* ---- what backups and bundles share ---------------------------------------------------------- */
 
 int rguard__sync_name(const char *path)
 {

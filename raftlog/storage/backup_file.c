@@ -14,6 +14,11 @@
  *     [magic "RGBUNDLE", version u64]
  *     [group, last index, its term, 1 if in an apply: u64 each; struct rguard_violation]
  *
+ * In version 4, which only a bundle has, the state lacks the files that its snapshot links. They lie
+ * in a folder beside the bundle, under their hashes, and two more pieces precede the state:
+ *
+ *     [length of the list u64] [the list (link_list.c)]
+ *
  * A file is valid if and only if every CRC matches, terms never fall, every command's envelope is
  * intact, and the file ends after the last entry. No length is used before its CRC is checked. */
 #include "raftlog/storage/backup_file.h"
@@ -22,6 +27,7 @@
 #include <raftguard/crc32c.h>
 
 #include <errno.h>
+#include <limits.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/param.h>
@@ -33,6 +39,8 @@
 #define WITH_FORM 2u
 /* This one also stores a struct rguard_recorded. */
 #define WITH_DIGEST 3u
+/* This one also stores a list of linked files. */
+#define WITH_LINKS  4u
 #define STATE_PIECE (1u << 20)
 
 #define BUNDLE_MAGIC   0x454c444e55424752ULL
@@ -50,11 +58,16 @@ static void advance(struct rguard_backup *b, size_t len)
     }
 }
 
-static size_t state_piece(const struct rguard_backup *b, uint64_t at)
+uint64_t rguard__backup_state_left(const struct rguard_backup *b)
 {
-    RGUARD_ASSERT(at <= b->info.snapshot_bytes);
-    uint64_t rest = b->info.snapshot_bytes - at;
-    return rest < STATE_PIECE ? rest : STATE_PIECE;
+    RGUARD_ASSERT(b->state_done <= b->info.snapshot_bytes);
+    const uint64_t in_file = b->info.snapshot_bytes - b->linked_bytes;
+    return in_file - MIN(in_file, b->state_done);
+}
+
+static size_t state_piece(const struct rguard_backup *b)
+{
+    return MIN(rguard__backup_state_left(b), STATE_PIECE);
 }
 
 /* ---- writing --------------------------------------------------------------------------------- */
@@ -82,7 +95,7 @@ int rguard__backup_put_record(struct rguard_backup *b)
 
 int rguard__backup_put_state(struct rguard_backup *b, rguard_stream *state)
 {
-    const size_t len = state_piece(b, b->state_done);
+    const size_t len = state_piece(b);
     void *piece = malloc(len + 1);
     int rv = piece != NULL ? rguard_stream_read(state, piece, len) : -ENOMEM;
     if (rv == 0) {
@@ -93,10 +106,27 @@ int rguard__backup_put_state(struct rguard_backup *b, rguard_stream *state)
     return rv;
 }
 
+static int put_links(struct rguard_backup *b)
+{
+    uint8_t length[8];
+    const size_t len = rguard__links_size(b->links);
+    uint8_t *list = malloc(len);
+    if (list == NULL) {
+        return -ENOMEM;
+    }
+    rguard__put64(length, len);
+    rguard__links_encode(list, b->links);
+    int rv = put(b, length, sizeof length);
+    rv = rv != 0 ? rv : put(b, list, len);
+    free(list);
+    return rv;
+}
+
 int rguard__backup_put_head(struct rguard_backup *b, rguard_stream *state)
 {
     uint8_t kind[16], head[64], form[8], recorded[RGUARD_RECORDED_BYTES];
-    const unsigned version = b->recorded.in_backups           ? WITH_DIGEST
+    const unsigned version = b->links != NULL                 ? WITH_LINKS
+                             : b->recorded.in_backups         ? WITH_DIGEST
                              : rguard__form_is_plain(b->form) ? PLAIN
                                                               : WITH_FORM;
     rguard__put64(rguard__put64(kind, MAGIC), version);
@@ -120,7 +150,10 @@ int rguard__backup_put_head(struct rguard_backup *b, rguard_stream *state)
         rguard__recorded_put(recorded, &b->recorded);
         rv = put(b, recorded, sizeof recorded);
     }
-    while (rv == 0 && state != NULL && b->state_done < b->info.snapshot_bytes) {
+    if (rv == 0 && version >= WITH_LINKS) {
+        rv = put_links(b);
+    }
+    while (rv == 0 && state != NULL && rguard__backup_state_left(b) > 0) {
         rv = rguard__backup_put_state(b, state);
     }
     return rv;
@@ -242,13 +275,54 @@ static int get_recorded(struct rguard_backup *b)
     return rv;
 }
 
+static int get_links(struct rguard_backup *b, struct rguard_links *out)
+{
+    uint8_t length[8];
+    int rv = get(b, length, sizeof length);
+    const uint64_t len = rv == 0 ? rguard__get64(length) : 0;
+    if (rv != 0 || len > RGUARD_MAX_LINKS_BYTES) {
+        return rv != 0 ? rv : RGUARD_ECHECKSUM;
+    }
+    uint8_t *list = malloc(len + 1);
+    rv = list != NULL ? get(b, list, len) : -ENOMEM;
+    if (rv == 0) {
+        rv = rguard__links_decode(list, len, b->info.snapshot_bytes, out);
+    }
+    free(list);
+    b->linked_bytes = rv == 0 ? b->info.snapshot_bytes - out->begin : 0;
+    return rv == RGUARD_EPROTO ? RGUARD_ECHECKSUM : rv;
+}
+
 /* A state reader turns the pieces of the snapshot's data into a stream. */
 struct state_reader
 {
     struct rguard_backup *b;
     uint8_t *piece;
     size_t len, at; /* The present piece has @len bytes, of which @at are taken. */
+    struct rguard_links links;
+    /* These two are NULL until a linked file is read. */
+    struct rguard_disk *folder;
+    struct rguard_link_reader *link;
 };
+
+static int read_linked(struct state_reader *r, void *buf, size_t len)
+{
+    struct rguard_backup *b = r->b;
+    char path[PATH_MAX];
+    int rv = b->path != NULL ? 0 : -ENOENT;
+    if (rv == 0 && r->folder == NULL) {
+        snprintf(path, sizeof path, "%s" RGUARD_SUFFIX_LINKED, b->path);
+        rv = rguard__disk_folder(path, &r->folder);
+        r->link = rv == 0 ? rguard__link_reader_new(r->folder, "") : NULL;
+    }
+    if (rv == 0) {
+        rv = r->link != NULL ? rguard__link_read(r->link, &r->links, b->state_done, buf, len)
+                             : -ENOMEM;
+    }
+    b->state_done += rv == 0 ? len : 0;
+    b->lacks_links = rv == -ENOENT || rv == RGUARD_ECORRUPT;
+    return rv;
+}
 
 /* Copies the next @len bytes of the state into @buf, or only verifies them if @buf is NULL. */
 static int read_state(void *user, void *buf, size_t len)
@@ -259,9 +333,12 @@ static int read_state(void *user, void *buf, size_t len)
         return RGUARD_EPROTO;
     }
     for (size_t take; len > 0; len -= take) {
+        if (rguard__backup_state_left(b) == 0) {
+            return read_linked(r, buf, len);
+        }
         if (r->at == r->len) {
             r->at = 0;
-            r->len = state_piece(b, b->state_done);
+            r->len = state_piece(b);
             const int rv = get(b, r->piece, r->len);
             if (rv != 0) {
                 return rv;
@@ -275,14 +352,22 @@ static int read_state(void *user, void *buf, size_t len)
     return 0;
 }
 
-static int get_state(struct rguard_backup *b, const struct rguard_backup_sink *sink)
+static int get_state(struct rguard_backup *b, bool has_links, const struct rguard_backup_sink *sink)
 {
-    struct state_reader r = {.b = b, .piece = malloc(state_piece(b, 0) + 1)};
+    struct state_reader r = {.b = b, .piece = malloc(state_piece(b) + 1)};
     rguard_stream in = {.read = read_state, .user = &r};
-    int rv = r.piece == NULL ? -ENOMEM : sink != NULL ? sink->state(sink->user, b, &in) : 0;
+    int rv = r.piece == NULL ? -ENOMEM : has_links ? get_links(b, &r.links) : 0;
+    if (rv == 0 && sink != NULL) {
+        rv = sink->state(sink->user, b, &in);
+    }
     if (rv == 0) {
         rv = read_state(&r, NULL, b->info.snapshot_bytes - b->state_done);
     }
+    rguard__link_reader_free(r.link);
+    if (r.folder != NULL) {
+        r.folder->ops->destroy(r.folder);
+    }
+    rguard__links_free(&r.links);
     free(r.piece);
     return rv;
 }
@@ -330,7 +415,7 @@ int rguard__backup_read(struct rguard_backup *b, const struct rguard_backup_sink
     uint64_t version = 0;
     int rv = b->is_bundle ? rguard__backup_get_record(b) : 0;
     if (rv == 0) {
-        rv = get_kind(b, MAGIC, WITH_DIGEST, &version);
+        rv = get_kind(b, MAGIC, b->is_bundle ? WITH_LINKS : WITH_DIGEST, &version);
     }
     if (rv == 0) {
         rv = get_head(b);
@@ -345,7 +430,7 @@ int rguard__backup_read(struct rguard_backup *b, const struct rguard_backup_sink
         rv = get_recorded(b);
     }
     if (rv == 0) {
-        rv = get_state(b, sink);
+        rv = get_state(b, version >= WITH_LINKS, sink);
     }
     struct rguard_wal_record e = {.index = b->info.snapshot_index, .term = b->info.snapshot_term};
     while (rv == 0 && e.index < b->info.last_index) {
@@ -365,6 +450,7 @@ int rguard__backup_open(struct rguard_backup *b, const char *path)
         return rv;
     }
     b->left = b->total = (uint64_t)st.st_size;
+    b->path = path;
     b->file = fopen(path, "re");
     return b->file != NULL ? 0 : -errno;
 }
@@ -376,6 +462,12 @@ int rguard__backup_read_file(struct rguard_backup *b, const char *path,
     if (rv == 0) {
         rv = rguard__backup_read(b, sink);
         fclose(b->file);
+    }
+    if (b->lacks_links) {
+        return rguard__fail(
+            errmsg, cap, rv, "%s: a file in %s" RGUARD_SUFFIX_LINKED " is %s", path, path,
+            rv == -ENOENT ? "missing; `rguard-backup export` makes a copy that needs no such folder"
+                          : "damaged");
     }
     switch (rv) {
         case 0:

@@ -16,6 +16,9 @@
 /* In a bundle, a command that the cluster has rejected has this type instead of RAFT_COMMAND. */
 #define RGUARD_BUNDLE_REJECTED 0x101u
 
+/* The files that a bundle links lie in a folder with the bundle's name and this suffix. */
+#define RGUARD_SUFFIX_LINKED ".linked"
+
 /* A bundle begins with the record of the violation that it was made for. */
 struct rguard_bundle_record
 {
@@ -57,6 +60,11 @@ struct rguard_backup
     struct rguard_form form;         /* This is the layout of the snapshot's data. */
     struct rguard_recorded recorded; /* This is what the snapshot records. */
     struct rguard_bundle_record record;
+    /* A bundle that is being written keeps these files of its snapshot beside it, or this is NULL. */
+    const struct rguard_links *links;
+    uint64_t linked_bytes; /* So many bytes at the end of the snapshot's data are in such files. */
+    const char *path;      /* This is the file that is being read, or NULL. */
+    bool lacks_links;      /* True if reading has failed because of a linked file. */
 };
 
 /* Writes b->record, with which a bundle begins. */
@@ -64,6 +72,8 @@ int rguard__backup_put_record(struct rguard_backup *b);
 /* Writes b->info, and then the snapshot's data, which it reads from @state. If @state is NULL, the
  * caller writes that data with rguard__backup_put_state(). */
 int rguard__backup_put_head(struct rguard_backup *b, rguard_stream *state);
+/* Returns how many bytes of the snapshot's data have yet to be written into the file. */
+uint64_t rguard__backup_state_left(const struct rguard_backup *b);
 /* Writes the next MiB of the snapshot's data, or its rest, which must not be empty. */
 int rguard__backup_put_state(struct rguard_backup *b, rguard_stream *state);
 /* Writes one log entry to the backup. Call it after rguard__backup_put_head(), for each entry in
@@ -97,6 +107,10 @@ int rguard__backup_save(const char *dir, const char *file,
 int rguard__backup_restore(const char *file, const struct rguard_restore *to,
                            const struct rguard_backup_observer *observer,
                            struct rguard_backup_info *info, char *errmsg, size_t errmsg_cap);
+/* Writes the bundle @from into the new @file, together with the files that it links, and describes
+ * it in @b, which has at most an observer. */
+int rguard__bundle_export(const char *from, const char *file, struct rguard_backup *b, char *errmsg,
+                          size_t errmsg_cap);
 /* Returns the index of the entry that the log entry @e rejects, or 0 if it is no rejection. */
 uint64_t rguard__rejected_by(const struct rguard_wal_record *e);
 /* Copies as much of @info into @out as out->size allows. @out may be NULL. */

@@ -20,10 +20,90 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+/* ---- the files that a bundle links ----------------------------------------------------------- */
+
+static const char *folder_of(const char *bundle, char folder[PATH_MAX])
+{
+    const int len = snprintf(folder, PATH_MAX, "%s" RGUARD_SUFFIX_LINKED, bundle);
+    return len < PATH_MAX ? folder : "";
+}
+
+/* Returns the size of the files in @folder, which lies in @dir. With @removes they and the folder are
+ * removed. */
+static uint64_t visit(int dir, const char *folder, bool removes)
+{
+    uint64_t bytes = 0;
+    struct stat st;
+    const int fd = openat(dir, folder, O_RDONLY | O_DIRECTORY | O_CLOEXEC | O_NOFOLLOW);
+    DIR *d = fd >= 0 ? fdopendir(fd) : NULL;
+    if (d == NULL) {
+        if (fd >= 0) {
+            close(fd);
+        }
+        return 0;
+    }
+    for (const struct dirent *e; (e = readdir(d)) != NULL;) {
+        if (fstatat(fd, e->d_name, &st, AT_SYMLINK_NOFOLLOW) == 0 && S_ISREG(st.st_mode) &&
+            (!removes || unlinkat(fd, e->d_name, 0) == 0)) {
+            bytes += (uint64_t)st.st_size;
+        }
+    }
+    closedir(d);
+    if (removes) {
+        (void)unlinkat(dir, folder, AT_REMOVEDIR);
+    }
+    return bytes;
+}
+
+int rguard__bundle_link(const char *path, const char *dir, const struct rguard_snapshot_reader *r)
+{
+    char folder[PATH_MAX], from[PATH_MAX], prefix[RGUARD_LINK_NAME_BYTES],
+        name[RGUARD_LINK_NAME_BYTES];
+    rguard__bundle_unlink(path);
+    const int fd = mkdir(folder_of(path, folder), 0700) == 0
+                       ? open(folder, O_RDONLY | O_DIRECTORY | O_CLOEXEC)
+                       : -1;
+    if (fd < 0) {
+        return -errno;
+    }
+    int rv = 0;
+    rguard__link_prefix(prefix, r->head.index, r->head.term);
+    for (size_t i = 0; rv == 0 && i < r->links.n; i++) {
+        rguard__link_name(name, prefix, &r->links.each[i]);
+        snprintf(from, sizeof from, "%s/%s", dir, name);
+        rv = rguard__link_or_copy(AT_FDCWD, from, fd, name + strlen(prefix));
+        rv = rv == -EEXIST ? 0 : rv; /* Two files may have the same contents. */
+    }
+    rv = rv != 0 || fsync(fd) == 0 ? rv : -errno;
+    close(fd);
+    return rv;
+}
+
+void rguard__bundle_unlink(const char *path)
+{
+    char folder[PATH_MAX];
+    (void)visit(AT_FDCWD, folder_of(path, folder), true);
+}
+
+int rguard__bundle_rename(const char *from, const char *to)
+{
+    char before[PATH_MAX], after[PATH_MAX];
+    int rv = rename(folder_of(from, before), folder_of(to, after)) == 0 ? rguard__sync_name(after)
+             : errno == ENOENT                                          ? 0
+                                                                        : -errno;
+    if (rv == 0) {
+        rv = rename(from, to) == 0 ? rguard__sync_name(to) : -errno;
+    }
+    return rv;
+}
+
+/* ---- the bundles of a directory -------------------------------------------------------------- */
+
 /* A survey counts the bundles of a directory, and names the oldest. */
 struct survey
 {
     unsigned n;
+    bool has_orphan; /* True if there was a folder of linked files whose bundle is gone. */
     uint64_t bytes;
     char oldest[NAME_MAX + 1];
     struct timespec made;
@@ -34,17 +114,30 @@ static bool is_before(struct timespec a, struct timespec b)
     return a.tv_sec != b.tv_sec ? a.tv_sec < b.tv_sec : a.tv_nsec < b.tv_nsec;
 }
 
-static struct survey survey(DIR *d)
+static bool is_orphan(DIR *d, const char *name)
 {
+    char bundle[NAME_MAX + 1];
+    snprintf(bundle, sizeof bundle, "%.*s", (int)strcspn(name, "."), name);
+    return fnmatch(RGUARD_PATTERN_BUNDLE RGUARD_SUFFIX_LINKED, name, FNM_EXTMATCH) == 0 &&
+           faccessat(dirfd(d), bundle, F_OK, 0) != 0 && errno == ENOENT;
+}
+
+static struct survey survey(DIR *d, bool removes_orphans)
+{
+    char folder[PATH_MAX];
     struct survey s = {.n = 0};
     struct stat st;
     rewinddir(d);
     for (const struct dirent *e; (e = readdir(d)) != NULL;) {
+        if (is_orphan(d, e->d_name)) {
+            s.has_orphan = true;
+            (void)visit(dirfd(d), e->d_name, removes_orphans);
+        }
         if (fnmatch(RGUARD_PATTERN_BUNDLE, e->d_name, FNM_EXTMATCH) != 0 ||
             fstatat(dirfd(d), e->d_name, &st, AT_SYMLINK_NOFOLLOW) != 0 || !S_ISREG(st.st_mode)) {
             continue;
         }
-        s.bytes += (uint64_t)st.st_size;
+        s.bytes += (uint64_t)st.st_size + visit(dirfd(d), folder_of(e->d_name, folder), false);
         if (s.n++ == 0 || is_before(st.st_mtim, s.made)) {
             s.made = st.st_mtim;
             snprintf(s.oldest, sizeof s.oldest, "%s", e->d_name);
@@ -60,8 +153,9 @@ unsigned rguard__bundles_trim(const char *dir, unsigned n, uint64_t bytes)
     if (d == NULL) {
         return 0;
     }
-    for (struct survey s = survey(d);
-         (s.n > n || s.bytes > bytes) && unlinkat(dirfd(d), s.oldest, 0) == 0; s = survey(d)) {
+    for (struct survey s = survey(d, true);
+         (s.n > n || s.bytes > bytes) && unlinkat(dirfd(d), s.oldest, 0) == 0;
+         s = survey(d, true)) {
         removed++;
     }
     closedir(d);
@@ -70,12 +164,14 @@ unsigned rguard__bundles_trim(const char *dir, unsigned n, uint64_t bytes)
 
 static void remove_drafts(const char *dir)
 {
+    char folder[PATH_MAX];
     DIR *d = opendir(dir);
     if (d == NULL) {
         return;
     }
     for (const struct dirent *e; (e = readdir(d)) != NULL;) {
         if (fnmatch(RGUARD_PATTERN_DRAFT, e->d_name, FNM_EXTMATCH) == 0) {
+            (void)visit(dirfd(d), folder_of(e->d_name, folder), true);
             (void)unlinkat(dirfd(d), e->d_name, 0);
         }
     }
@@ -116,9 +212,9 @@ bool rguard__bundles_exist(const char *dir)
     if (d == NULL) {
         return false;
     }
-    const bool any = survey(d).n > 0;
+    const struct survey s = survey(d, false);
     closedir(d);
-    return any;
+    return s.n > 0 || s.has_orphan;
 }
 
 int rguard__bundle_record(const char *path, struct rguard_bundle_record *out)

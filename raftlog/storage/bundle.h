@@ -11,14 +11,22 @@
 #define RGUARD_PREFIX_DRAFT  RGUARD_PREFIX_TMP RGUARD_PREFIX_BUNDLE
 #define RGUARD_PATTERN_DRAFT RGUARD_PREFIX_DRAFT "+([0-9])"
 
-/* Removes the oldest bundles in @dir until at most @n are left, of @bytes together. Returns how
- * many it has removed. It may run on any thread. */
+/* Removes the oldest bundles in @dir until at most @n are left, of @bytes together with their linked
+ * files. Returns how many it has removed. It also removes the linked files of bundles that are gone,
+ * and may run on any thread. */
 unsigned rguard__bundles_trim(const char *dir, unsigned n, uint64_t bytes);
+/* Links the files of the snapshot @r, whose directory is @dir, into a new folder for the bundle at
+ * @path, and makes that durable. */
+int rguard__bundle_link(const char *path, const char *dir, const struct rguard_snapshot_reader *r);
+/* Removes the folder with the linked files of the bundle at @path, if there is one. */
+void rguard__bundle_unlink(const char *path);
+/* Renames the bundle at @from, and first the folder with its linked files if it has one. */
+int rguard__bundle_rename(const char *from, const char *to);
 /* Removes all bundles in @dir, the unfinished ones too, and on a host those of its groups. */
 void rguard__bundles_clear(const char *dir);
 /* Writes into @text what the bundle with the record @r was made for. */
 void rguard__bundle_cause(const struct rguard_bundle_record *r, char *text, size_t cap);
-/* Returns true if @dir has a bundle. */
+/* Returns true if @dir has a bundle, or the linked files of one. */
 bool rguard__bundles_exist(const char *dir);
 /* Reads the record with which the bundle at @path begins. The rest may be missing. */
 int rguard__bundle_record(const char *path, struct rguard_bundle_record *out);

@@ -390,6 +390,9 @@ static void drop(struct rguard_disk *d, const struct listing *l, uint64_t below,
             (void)remove_file(d, name);
         }
     }
+    if (l->has_links) {
+        rguard__links_sweep(d);
+    }
 }
 
 uint64_t rguard__snapshot_keep_one(struct rguard_disk *d, const struct rguard_wal_member *own)
@@ -557,6 +560,7 @@ static void drop_older(struct rguard_put *p)
         const uint64_t second = l.files[1].index;
         leave_out(&l, p->spared);
         leave_out(&l, p->retained - 1);
+        rguard__leave_out_pinned(d, &l);
         drop(d, &l, second, !p->installs);
     }
 }

@@ -19,6 +19,7 @@
 #include <raftguard/failpoint.h>
 
 #include <errno.h>
+#include <fcntl.h>
 #include <inttypes.h>
 #include <limits.h>
 #include <pthread.h>
@@ -69,7 +70,8 @@ static int move(struct rguard_disk *d, const struct rguard_stored_link *name, co
     return d->ops->rename(d, name->text, to);
 }
 
-static bool may_have(struct rguard_disk *d, const char *prefix, const struct rguard_stored_link *name)
+static bool may_have(struct rguard_disk *d, const char *prefix,
+                     const struct rguard_stored_link *name)
 {
     char snapshot[64], whole[RGUARD_LINK_NAME_BYTES];
     rguard__snapshot_name(snapshot, name->index, name->term);
@@ -136,6 +138,30 @@ void rguard__links_tidy(const struct rguard_storage *st)
     if (st->node->opt.engine != NULL && st->node->opt.engine->view_files != NULL) {
         rguard__links_sweep(st->node->disk);
     }
+}
+
+static bool is_pinned(struct rguard_disk *d, const struct found *snapshot)
+{
+    char name[64];
+    struct rguard_file *f;
+    rguard__snapshot_name(name, snapshot->index, snapshot->term);
+    if (d->ops->is_pinned == NULL || d->ops->open(d, name, O_RDONLY, &f) != 0) {
+        return false;
+    }
+    const bool pinned = d->ops->is_pinned(d, f);
+    d->ops->close(d, f);
+    return pinned;
+}
+
+void rguard__leave_out_pinned(struct rguard_disk *d, struct listing *l)
+{
+    int n = 0;
+    for (int i = 0; i < l->n; i++) {
+        if (!l->has_links || !is_pinned(d, &l->files[i])) {
+            l->files[n++] = l->files[i];
+        }
+    }
+    l->n = n;
 }
 
 void rguard__links_await_sweep(void)

@@ -198,7 +198,8 @@ static int describe(rguard_stream *out, const struct holdings *all, int fd,
     }
     link->bytes = (uint64_t)st.st_size;
     const struct held key = {.inode = st.st_ino};
- const struct held *h = all->n > 0 ? bsearch(&key, all->each, all->n, sizeof key, by_inode) : NULL;
+    const struct held *h =
+        all->n > 0 ? bsearch(&key, all->each, all->n, sizeof key, by_inode) : NULL;
     if (h == NULL) {
         return hash(fd, link, out);
     }
@@ -309,7 +310,8 @@ static int reuse(const struct rguard_snapshot_writer *w, const struct rguard_sto
     const struct rguard_linker *k = w->linker;
     char name[RGUARD_LINK_NAME_BYTES];
     rguard__link_name(name, k->prefix, link);
-    const struct rguard_stored_link *h = all->n > 0 ? bsearch(name, all->each, all->n, sizeof *h, by_hash) : NULL;
+    const struct rguard_stored_link *h =
+        all->n > 0 ? bsearch(name, all->each, all->n, sizeof *h, by_hash) : NULL;
     if (h == NULL) {
         return -ENOENT;
     }
@@ -358,7 +360,8 @@ int rguard__writer_expect(struct rguard_snapshot_writer *w, const char *dir,
 /* Writes the next @len bytes of the file that is being received, of which @done are written. */
 static int write_contents(struct rguard_linker *k, uint64_t done, const uint8_t *data, size_t len)
 {
-    const int rv = RGUARD_FP_NEGERR("raftlog/link.write", "before a piece of a received file is written");
+    const int rv =
+        RGUARD_FP_NEGERR("raftlog/link.write", "before a piece of a received file is written");
     if (rv != 0) {
         return rv;
     }
@@ -442,9 +445,6 @@ int rguard__linker_add(struct rguard_snapshot_writer *w, const uint8_t *data, si
 int rguard__linker_complete(struct rguard_snapshot_writer *w)
 {
     struct rguard_linker *k = w->linker;
-    if (w->links.n == 0) {
-        return 0;
-    }
     if (!k->is_placed) {
         rguard__links_place(&w->links, w->head.bytes);
         k->is_placed = true;
@@ -453,19 +453,7 @@ int rguard__linker_complete(struct rguard_snapshot_writer *w)
     if (rv != 0 || k->next < w->links.n) {
         return rv != 0 ? rv : RGUARD_EPROTO;
     }
-    const size_t len = rguard__links_size(&w->links);
-    uint8_t *list = malloc(len);
-    if (list == NULL) {
-        return -ENOMEM;
-    }
-    rguard__links_encode(list, &w->links);
-    w->head.list_bytes = (uint32_t)len;
-    w->head.list_crc = rguard_crc32c(0, list, len);
-    rv = rguard__draft_add(w->draft, list, len);
-    free(list);
-    if (rv == 0) {
-        rv = RGUARD_FP_NEGERR("raftlog/link.sync", "before the names of linked files become durable");
-    }
+    rv = RGUARD_FP_NEGERR("raftlog/link.sync", "before the names of linked files become durable");
     return rv != 0 ? rv : w->disk->ops->sync_dir(w->disk);
 }
 

@@ -146,7 +146,7 @@ int rguard__take_links(rguard_stream *out, const char *parent, int folder);
 uint64_t rguard__linker_room(const struct rguard_snapshot_writer *w);
 /* Stores the @len bytes, possibly none, that follow what the snapshot's own file has got. */
 int rguard__linker_add(struct rguard_snapshot_writer *w, const uint8_t *data, size_t len);
-/* Makes the linked files durable, appends their list to the snapshot's file, and fills w->head. */
+/* Makes the names of the linked files durable, and w->head describe all of the data. */
 int rguard__linker_complete(struct rguard_snapshot_writer *w);
 /* Frees what linking has needed, once the snapshot has its name or is removed, and sweeps. */
 void rguard__linker_end(struct rguard_snapshot_writer *w);

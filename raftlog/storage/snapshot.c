@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Reads and writes snapshot files, and chooses the one to load. Each snapshot is one file, named
+/* Reads and writes snapshot files. Each snapshot is one file, named
  * snapshot-<index>-<term> (20 digits each). It is written under a temporary name, synced and
  * renamed, and then the directory is synced.
  *
@@ -11,13 +11,13 @@
  * In version 2 the head has 8 bytes more, the id of the cluster; version 1 is written until there
  * is one. Version 3 adds 8 for the struct rguard_form, and is written only if that is not plain.
  *
- * Version 4 is written only for a snapshot with linked files (links.h). Its file has the data
- * without them, and then their list (link_list.c). Length and checksum of the data include them.
- * The checksum at 52 covers only 64 bytes, so that older releases find a version that they do not
- * know, and no damage.
+ * Version 4 is written only for a snapshot with linked files (links.h). Its head is that of version
+ * 3, but the checksum at 52 covers only 64 bytes, so that older releases find a version that they do
+ * not know, and no damage. Length and checksum of the data include the linked files. The file has
+ * the data without them, then their list (link_list.c), and then this tail:
  *
- *     offset 80  list length u32          88  crc32c of the data in this file u32
- *            84  crc32c of the list u32   92  crc32c of the bytes from 64 to 92 u32
+ *     list length u32, crc32c of the data in this file u32,
+ *     crc32c of the list, of these 8 bytes, and of the head from offset 64 on u32
  *
  * The file's note (wal/disk/file.c) may hold a struct rguard_recorded: {digest u64, engine version
  * u64, flags u32}. It needs no new version, because older releases never see a note.
@@ -43,7 +43,8 @@
 #define SNAPSHOT_MAGIC 0x313050414e534752ULL
 #define HEAD_BYTES     64u
 #define WITH_LINKS     4u /* This is the newest version. */
-#define LONGEST_HEAD   (HEAD_BYTES + 32)
+#define LONGEST_HEAD   (HEAD_BYTES + 16)
+#define TAIL_BYTES     12u
 #define BLOCK          4096u
 /* One read from the file takes this many bytes. No configuration is longer. */
 #define READ_BYTES (1u << 20)
@@ -88,11 +89,13 @@ int rguard__snapshots_list(struct rguard_disk *d, struct listing *l)
     return rv;
 }
 
-const char *rguard__linked_patterns(const struct rguard_node *node, const struct raft_configuration *conf)
+const char *rguard__linked_patterns(const struct rguard_node *node,
+                                    const struct raft_configuration *conf)
 {
     const struct rguard_engine *e = node->opt.engine;
-    const bool links = e != NULL && e->immutable_files != NULL &&
-           ((e->flags & RGUARD_ENGINE_LINK_ALONE) != 0 || !rguard__conf_lone(conf, node->opt.id));
+    const bool links =
+        e != NULL && e->immutable_files != NULL &&
+        ((e->flags & RGUARD_ENGINE_LINK_ALONE) != 0 || !rguard__conf_lone(conf, node->opt.id));
     return links ? e->immutable_files : NULL;
 }
 
@@ -116,6 +119,13 @@ uint64_t rguard__largest_snapshot_file(const struct rguard_storage *st)
             largest = size > largest ? size : largest;
             d->ops->close(d, f);
         }
+        if (l.has_links) {
+            struct rguard_snapshot_reader r;
+            if (rguard__reader_open(&r, d, l.files[i].index, l.files[i].term) == 0) {
+                largest = MAX(largest, (int64_t)r.head.bytes);
+            }
+            rguard__reader_close(&r);
+        }
     }
     return (uint64_t)largest;
 }
@@ -132,15 +142,23 @@ static uint32_t version_of(const struct rguard_snapshot_head *h)
 
 static size_t head_bytes(uint32_t version)
 {
-    return version == WITH_LINKS                  ? LONGEST_HEAD
-           : version >= 1 && version < WITH_LINKS ? HEAD_BYTES + 8 * (version - 1)
-                                                  : HEAD_BYTES;
+    return version >= 1 && version <= WITH_LINKS ? MIN(HEAD_BYTES + 8 * (version - 1), LONGEST_HEAD)
+                                                 : HEAD_BYTES;
 }
 
 static uint32_t head_crc(const uint8_t *head, uint32_t version)
 {
     const size_t end = version < WITH_LINKS ? head_bytes(version) : HEAD_BYTES;
     return rguard_crc32c(rguard_crc32c(0, head, 52), head + 56, end - 56);
+}
+
+/* Returns the checksum with which the tail after the @list of @h ends. */
+static uint32_t tail_crc(const struct rguard_snapshot_head *h, const uint8_t *list)
+{
+    uint8_t rest[24];
+    uint8_t *p = rguard__put32(rguard__put32(rest, h->list_bytes), h->own_crc);
+    rguard__form_put(rguard__put64(p, h->cluster), h->form);
+    return rguard_crc32c(rguard_crc32c(0, list, h->list_bytes), rest, sizeof rest);
 }
 
 /* Returns the file offset of the data. */
@@ -221,11 +239,28 @@ int rguard__writer_add(void *writer, const void *data, size_t len)
                : rguard__linker_add(w, (const uint8_t *)data + own, len - own);
 }
 
+static int write_list(struct rguard_snapshot_writer *w)
+{
+    struct rguard_snapshot_head *h = &w->head;
+    const size_t len = rguard__links_size(&w->links);
+    uint8_t *list = malloc(len + TAIL_BYTES);
+    int rv = list != NULL ? rguard__linker_complete(w) : -ENOMEM;
+    if (rv == 0) {
+        h->list_bytes = (uint32_t)len;
+        rguard__links_encode(list, &w->links);
+        rguard__put32(rguard__put32(rguard__put32(list + len, h->list_bytes), h->own_crc),
+                      tail_crc(h, list));
+        rv = rguard__draft_add(w->draft, list, len + TAIL_BYTES);
+    }
+    free(list);
+    return rv;
+}
+
 static int write_head(struct rguard_snapshot_writer *w)
 {
     const struct rguard_snapshot_head *h = &w->head;
     uint8_t head[LONGEST_HEAD], note[RGUARD_NOTE_BYTES];
-    const int rv = w->linker != NULL ? rguard__linker_complete(w) : 0;
+    const int rv = w->links.n > 0 ? write_list(w) : 0;
     if (rv != 0) {
         return rv;
     }
@@ -244,9 +279,6 @@ static int write_head(struct rguard_snapshot_writer *w)
     rguard__put32(head + 60, h->crc);
     rguard__form_put(rguard__put64(head + HEAD_BYTES, h->cluster), h->form);
     rguard__put32(p, head_crc(head, version_of(h)));
-    p = rguard__put32(rguard__put32(rguard__put32(head + 80, h->list_bytes), h->list_crc),
-                      h->own_crc);
-    rguard__put32(p, rguard_crc32c(0, head + HEAD_BYTES, 28));
     return rguard__draft_amend(w->draft, head, head_bytes(version_of(h)));
 }
 
@@ -380,15 +412,11 @@ static int read_head(struct rguard_snapshot_reader *r, uint64_t len)
                                        .conf_crc = rguard__get32(p + 56),
                                        .crc = rguard__get32(p + 60),
                                        .cluster = version > 1 ? rguard__get64(p + 64) : 0};
-    if (version == WITH_LINKS && rguard__get32(p + 92) == rguard_crc32c(0, p + HEAD_BYTES, 28)) {
-        h->list_bytes = rguard__get32(p + 80);
-        h->list_crc = rguard__get32(p + 84);
-        h->own_crc = rguard__get32(p + 88);
-    }
-    const uint64_t rest = version == WITH_LINKS ? h->list_bytes : h->bytes;
-    if ((version > 2 && !rguard__form_get(p + 72, h->bytes, &h->form)) ||
-        version != version_of(h) || h->conf_bytes > r->to - head || rest > len ||
-        (version == WITH_LINKS ? data_begins(h) > len - rest : data_begins(h) != len - rest) ||
+    const bool has_form = version <= 2 || rguard__form_get(p + 72, h->bytes, &h->form);
+    const bool adds_up = version == WITH_LINKS ? h->form.files != 0
+                                               : version == version_of(h) && h->bytes <= len &&
+                                                     data_begins(h) == len - h->bytes;
+    if (!has_form || !adds_up || h->conf_bytes > r->to - head ||
         rguard_crc32c(0, p + head, h->conf_bytes) != h->conf_crc) {
         return RGUARD_ECORRUPT;
     }
@@ -400,27 +428,39 @@ static int read_head(struct rguard_snapshot_reader *r, uint64_t len)
     return rv;
 }
 
-/* Reads and verifies the list of linked files, with which a file of @len bytes ends. */
+/* Copies the @len bytes at @offset of the file into @buf. */
+static int read_at(struct rguard_snapshot_reader *r, uint64_t offset, uint8_t *buf, size_t len)
+{
+    int rv = 0;
+    for (uint64_t at = offset; at < offset + len && (rv = fetch(r, at)) == 0; at = r->to) {
+        memcpy(buf + (at - offset), r->blocks + (at - r->from), MIN(r->to, offset + len) - at);
+    }
+    return rv;
+}
+
+/* Reads and verifies the list of linked files and the tail, with which a file of @len bytes ends. */
 static int read_list(struct rguard_snapshot_reader *r, uint64_t len)
 {
-    const struct rguard_snapshot_head *h = &r->head;
-    const uint64_t begins = len - h->list_bytes;
-    if (h->list_bytes > RGUARD_MAX_LINKS_BYTES || h->form.files == 0) {
-        return RGUARD_ECORRUPT;
+    struct rguard_snapshot_head *h = &r->head;
+    uint8_t tail[TAIL_BYTES] = {0};
+    int rv = len >= data_begins(h) + TAIL_BYTES ? read_at(r, len - TAIL_BYTES, tail, TAIL_BYTES)
+                                                : RGUARD_ECORRUPT;
+    const uint64_t rest = len - TAIL_BYTES - data_begins(h);
+    h->list_bytes = rguard__get32(tail);
+    h->own_crc = rguard__get32(tail + 4);
+    if (rv != 0 || h->list_bytes > MIN(rest, RGUARD_MAX_LINKS_BYTES)) {
+        return rv != 0 ? rv : RGUARD_ECORRUPT;
     }
-    uint8_t *list = malloc(h->list_bytes);
-    int rv = list != NULL ? 0 : -ENOMEM;
-    for (uint64_t at = begins; rv == 0 && at < len && (rv = fetch(r, at)) == 0; at = r->to) {
-        memcpy(list + (at - begins), r->blocks + (at - r->from), MIN(r->to, len) - at);
-    }
+    const uint64_t own = rest - h->list_bytes;
+    uint8_t *list = malloc(h->list_bytes + 1);
+    rv = list != NULL ? read_at(r, data_begins(h) + own, list, h->list_bytes) : -ENOMEM;
     if (rv == 0) {
-        rv = rguard_crc32c(0, list, h->list_bytes) == h->list_crc
+        rv = tail_crc(h, list) == rguard__get32(tail + 8)
                  ? rguard__links_decode(list, h->list_bytes, h->bytes, &r->links)
                  : RGUARD_EPROTO;
     }
     free(list);
-    const bool fits =
-        r->links.begin == begins - data_begins(h) && r->links.begin >= h->form.section;
+    const bool fits = r->links.begin == own && own >= h->form.section;
     return rv == RGUARD_EPROTO || (rv == 0 && !fits) ? RGUARD_ECORRUPT : rv;
 }
 
@@ -441,7 +481,7 @@ static int open_by_name(struct rguard_snapshot_reader *r, struct rguard_disk *d,
         rv = read_head(r, len);
         r->head.recorded = rguard__recorded_get(note);
     }
-    if (rv == 0 && r->head.list_bytes != 0) {
+    if (rv == 0 && rguard__get32(r->blocks + 48) == WITH_LINKS) {
         if (d->ops->pin != NULL) {
             d->ops->pin(r->file);
         }
@@ -643,168 +683,4 @@ int rguard__snapshot_read(struct rguard_disk *d, struct found *f,
     }
     rguard__reader_close(&r);
     return rv;
-}
-
-/* ---- choosing a snapshot --------------------------------------------------------------------- */
-
-/* As a rule the newest valid snapshot is loaded. A damaged one is reported, and kept. A replica
- * that has diverged takes the oldest, because the newer ones may hold its error. */
-
-/* Sets *@out to the newest valid snapshot. If that is not the newest file, the caller must check
- * that the log reaches back to it. */
-static int find(struct rguard_disk *d, const struct rguard_wal_member *own, uint64_t unread,
-                uint64_t unloadable, struct raft_snapshot **out, struct rguard_snapshot_note *note)
-{
-    struct listing l;
-    int rv = rguard__snapshots_list(d, &l);
-    *out = NULL;
-    *note = (struct rguard_snapshot_note){.why = 0};
-    if (rv != 0) {
-        return rv;
-    }
-    for (int i = 0; i < l.n; i++) {
-        rv = unloadable != 0 && l.files[i].index >= unloadable
-                 ? RGUARD_ECORRUPT
-                 : rguard__snapshot_read(d, &l.files[i], own, l.files[i].index > unread, out);
-        if (rv == 0) {
-            note->cluster = l.files[i].cluster;
-            return 0;
-        }
-        if (note->why == 0) {
-            note->why = rv;
-            rguard__snapshot_name(note->bad, l.files[i].index, l.files[i].term);
-        }
-    }
-    return l.n > 0 ? rv : 0;
-}
-
-int rguard__snapshot_find(struct rguard_disk *d, const struct rguard_wal_member *own,
-                          uint64_t unread, struct raft_snapshot **out,
-                          struct rguard_snapshot_note *note)
-{
-    return find(d, own, unread, 0, out, note);
-}
-
-int rguard__snapshot_newest(struct rguard_disk *d, const struct rguard_wal_member *own,
-                            struct raft_snapshot **out, struct rguard_snapshot_note *note)
-{
-    return rguard__snapshot_find(d, own, 0, out, note);
-}
-
-int rguard__snapshot_load(struct rguard_storage *st, struct raft_snapshot **out)
-{
-    struct rguard_snapshot_note note;
-    int rv = find(st->node->disk, &st->node->member, st->unread, st->unloadable, out, &note);
-    if ((rv == RGUARD_ECORRUPT || rv == RGUARD_ECHECKSUM || rv == RGUARD_EFOREIGN || rv == -EIO) &&
-        rguard_wal_first_index(st->node->wal) == 1) {
-        rv = 0; /* The log begins at index 1, so it needs no snapshot. */
-    }
-    if (note.why == -EIO && *out != NULL && rguard__log_begins(st->node) > (*out)->index + 1) {
-        /* The log does not reach back to the older snapshot. The next start may be able to read
-         * the newer. */
-        rguard__snapshot_free(*out);
-        *out = NULL;
-        return -EIO;
-    }
-    st->verified = *out != NULL && (*out)->index > st->unread ? (*out)->index : 0;
-    if (note.why != 0) {
-        rguard__say(st->node, RGUARD_LOG_ERROR,
-                    "%s is damaged, or another cluster's, and is kept as it is%s", note.bad,
-                    rv != 0        ? ""
-                    : *out != NULL ? "; an older snapshot is used"
-                                   : "; the whole log is replayed");
-    }
-    return rv;
-}
-
-uint64_t rguard__snapshot_in_log(const struct rguard_storage *st)
-{
-    const struct rguard_node *node = st->node;
-    struct listing l;
-    struct rguard_wal_record rec;
-    if (rguard__snapshots_list(node->disk, &l) != 0 || l.n == 0 ||
-        rguard__snapshot_read(node->disk, &l.files[0], &node->member, false, NULL) != 0) {
-        return 0;
-    }
-    const struct found *f = &l.files[0];
-    const bool continues = rguard__log_begins(node) == f->index + 1 ||
-                           (rguard_wal_stat(node->wal, f->index, &rec) == 0 && rec.term == f->term);
-    return continues ? f->index : 0;
-}
-
-int rguard__snapshot_load_oldest(struct rguard_storage *st, struct raft_snapshot **out)
-{
-    struct listing l;
-    uint64_t first = rguard__log_begins(st->node);
-    int rv = rguard__snapshots_list(st->node->disk, &l);
-    *out = NULL;
-    if (rv != 0 || first == 1) {
-        return rv;
-    }
-    for (int i = l.n - 1; i >= 0; i--) {
-        if (first <= l.files[i].index + 1 &&
-            rguard__snapshot_read(st->node->disk, &l.files[i], &st->node->member, true, out) == 0) {
-            return 0;
-        }
-    }
-    return RGUARD_ECORRUPT;
-}
-
-struct raft_snapshot *rguard__snapshot_before(struct rguard_disk *d,
-                                              const struct rguard_wal_member *own, uint64_t index,
-                                              bool verified)
-{
-    struct listing l;
-    struct raft_snapshot *s = NULL;
-    const int rv = rguard__snapshots_list(d, &l);
-    for (int i = 0; rv == 0 && i < l.n; i++) {
-        if (l.files[i].index < index &&
-            rguard__snapshot_read(d, &l.files[i], own, verified, &s) == 0) {
-            return s;
-        }
-    }
-    return NULL;
-}
-
-void rguard__snapshot_drop_after(struct rguard_storage *st, uint64_t index)
-{
-    struct listing l;
-    char name[64];
-    int rv = rguard__snapshots_list(st->node->disk, &l);
-    for (int i = 0; rv == 0 && i < l.n && l.files[i].index > index; i++) {
-        st->dropped = l.files[i].index > st->dropped ? l.files[i].index : st->dropped;
-        rguard__snapshot_name(name, l.files[i].index, l.files[i].term);
-        rv = st->node->disk->ops->unlink(st->node->disk, name);
-    }
-    if (rv == 0) {
-        rv = st->node->disk->ops->sync_dir(st->node->disk);
-    }
-    if (l.has_links) {
-        rguard__links_sweep(st->node->disk);
-    }
-    if (rv != 0) {
-        rguard__say(st->node, RGUARD_LOG_ERROR,
-                    "snapshots after index %llu may hold a wrong state and cannot be "
-                    "removed for good, a restart may load one: %s",
-                    (unsigned long long)index, rguard_strerror(rv));
-    }
-}
-
-int rguard__snapshot_remove(struct rguard_storage *st, const struct raft_snapshot *s)
-{
-    struct rguard_disk *d = st->node->disk;
-    char name[64];
-    rguard__snapshot_name(name, s->index, s->term);
-    int rv = d->ops->unlink(d, name);
-    rguard__links_tidy(st);
-    return rv != 0 ? rv : d->ops->sync_dir(d);
-}
-
-void rguard__snapshot_distrust(struct rguard_storage *st)
-{
-    struct raft_snapshot *s = NULL;
-    if (rguard__snapshot_load_oldest(st, &s) == 0) {
-        rguard__snapshot_drop_after(st, s != NULL ? s->index : 0);
-        rguard__snapshot_free(s);
-    }
 }

@@ -28,6 +28,9 @@ struct listing
 void rguard__snapshot_name(char name[64], uint64_t index, uint64_t term);
 /* Lists the snapshot files of @d, newest first, without reading them. */
 int rguard__snapshots_list(struct rguard_disk *d, struct listing *l);
+/* Takes the snapshots that are being read out of @l, if the directory has linked files. A reader
+ * opens those one by one, so it could not finish a snapshot that is removed. */
+void rguard__leave_out_pinned(struct rguard_disk *d, struct listing *l);
 /* Verifies snapshot @f, with all its data if @with_data is set, and describes it in *@out unless
  * @out is NULL. Returns RGUARD_EFOREIGN if it belongs to another cluster than the one in @own, this
  * node's membership record. */

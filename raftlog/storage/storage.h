@@ -2,7 +2,7 @@
 /* The storage module keeps a replica's directory: term and vote, the log and snapshots.
  *
  *     log.c             opens the directory, loads it, and writes term, vote and entries
- *     snapshot.c        reads and writes snapshot files, and chooses the one to load
+ *     snapshot*.c       read and write snapshot files, and choose the one to load
  *     link_*.c          keep the immutable files of a snapshot as hard links (links.h)
  *     compaction.c      decides when a snapshot is due, stores it, and trims the log
  *     repair.c          scrubs, and salvages a damaged directory (repair.h)
@@ -191,9 +191,9 @@ struct rguard_snapshot_head
     struct rguard_form form;
     struct rguard_recorded
         recorded; /* A writer's caller may set this before the file is complete. */
-    /* The list of linked files has this many bytes, or 0 if there is none, and this CRC32C. With a
-     * list, @own_crc covers the data that lies in the snapshot's own file. */
-    uint32_t list_bytes, list_crc, own_crc;
+    /* The list of linked files has this many bytes, or 0 if there is none. With a list, @own_crc
+     * covers the data that lies in the snapshot's own file. */
+    uint32_t list_bytes, own_crc;
 };
 
 /* A writer produces one snapshot file. It writes the header last, because that holds the length
@@ -261,7 +261,7 @@ void rguard__reader_read_ahead(struct rguard_snapshot_reader *r);
 /* Releases the reader. It may be zeroed, or closed already. */
 void rguard__reader_close(struct rguard_snapshot_reader *r);
 
-/* ---- snapshot.c: choosing a snapshot --------------------------------------------------------- */
+/* ---- snapshot_choice.c: choosing a snapshot -------------------------------------------------- */
 
 /* A struct raft_snapshot from these functions has the length of the data, but the data stays on
  * disk. @own is this node's membership record, by which another cluster's snapshots are refused. */

@@ -27,10 +27,12 @@ static const char usage[] =
     "usage: rguard-backup save DIR FILE\n"
     "       rguard-backup check FILE\n"
     "       rguard-backup restore FILE DIR --id N --peers 1=HOST:PORT,... [--cluster ID]\n"
+    "       rguard-backup export BUNDLE FILE\n"
     "\n"
     "  save        what the node of DIR, running or not, has on its disk, into a new FILE\n"
     "  check       reads all of FILE, a backup or a bundle\n"
     "  restore     makes DIR, empty or missing, that of member N of a new cluster\n"
+    "  export      copies a bundle, with the files that it links, into one new FILE\n"
     "  --peers     all members of that cluster\n"
     "  --cluster   the member with the lowest id is restored first, and prints the cluster's\n"
     "              new id. Each of the others is given it here, once\n"
@@ -168,8 +170,11 @@ static int run(struct args *a, int n, char **words)
         rv = rguard__backup_save(words[1], words[2], &observer, &b.info, why, sizeof why);
     } else if (n == 2 && strcmp(words[0], "check") == 0) {
         rv = check(words[1], &b, why, sizeof why);
+    } else if (n == 3 && strcmp(words[0], "export") == 0) {
+        rv = rguard__bundle_export(words[1], words[2], &b, why, sizeof why);
     } else {
-        return misused("usage", "save DIR FILE, check FILE or restore FILE DIR");
+        return misused("usage",
+                       "save DIR FILE, check FILE, restore FILE DIR or export BUNDLE FILE");
     }
     if (progress.shown && progress.terminal) {
         (void)fputs("\r\033[K", stderr);

@@ -10,10 +10,11 @@
 #include "wal/disk/data_dir.h"
 #include "wal/disk/interface.h"
 
-#define DIGITS       "####################"
-#define MARKER(word) RGUARD_MARKER_##word "-+"
-#define SEGMENT      DIGITS RGUARD_SUFFIX_SEGMENT
-#define SNAPSHOT     RGUARD_PREFIX_SNAPSHOT DIGITS "-" DIGITS
+#define DIGITS               "####################"
+#define MARKER(word)         RGUARD_MARKER_##word "-+"
+#define BUNDLE_LINKS(number) RGUARD_PREFIX_BUNDLE number ".linked"
+#define SEGMENT              DIGITS RGUARD_SUFFIX_SEGMENT
+#define SNAPSHOT             RGUARD_PREFIX_SNAPSHOT DIGITS "-" DIGITS
 
 #define ROW(pattern, since, without_log, cleaned, in_resync, in_conversion) \
     {pattern,                                                               \
@@ -61,6 +62,8 @@ static const struct rguard_dir_row rows[] = {
     ROW(RGUARD_PREFIX_BUNDLE "+-+",   "0.3", KEEP,   NOTHING, STAYS,       COPIED),
     ROW(RGUARD_FILE_KILLS,            "0.4", KEEP,   NOTHING, STAYS,       COPIED),
     ROW(RGUARD_PREFIX_LINKED "+-+-*", "0.5", KEEP,   NOTHING, QUARANTINED, LEFT),
+    ROW(BUNDLE_LINKS("+"),            "0.5", KEEP,   NOTHING, STAYS,       LEFT),
+    ROW(BUNDLE_LINKS("+-+"),          "0.5", KEEP,   NOTHING, STAYS,       LEFT),
     ROW(RGUARD_FILE_TMP_QUARANTINE,   "0.1", KEEP,   ITSELF,  STAYS,       LEFT),
     ROW(RGUARD_PREFIX_TMP "*",        "0.1", KEEP,   NOTHING, STAYS,       LEFT),
 };

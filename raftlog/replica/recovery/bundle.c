@@ -7,6 +7,8 @@
  *     then                 the loop collects entries, 256 KiB at a time, and a worker appends them
  *     last                 the file is synced, and renamed to bundle-<index>
  *
+ * The files that the snapshot links are not copied, but linked into a folder beside the bundle.
+ *
  * A fatal violation is ordered by the next process image, from the crash file. That image also
  * starts every unfinished bundle over from its record. Meanwhile compaction keeps the snapshot and
  * the entries. The groups of a host share its directory, and its bounds, for their finished
@@ -225,6 +227,8 @@ static int open_draft(const rguard_replica *rep, struct rguard_backup *b)
 static void keep_order(const rguard_replica *rep, const struct rguard_bundle_record *record)
 {
     struct rguard_backup b = {.record = *record};
+    char path[PATH_MAX];
+    rguard__bundle_unlink(draft_path(rep, record->index, path));
     (void)open_draft(rep, &b);
     if (b.file != NULL) {
         fclose(b.file);
@@ -279,10 +283,11 @@ bool rguard__bundle_is_owed(const rguard_replica *rep)
 
 /* ---- on the worker --------------------------------------------------------------------------- */
 
-/* Returns an error unless the bundle may grow by @bytes. */
+/* Returns an error unless the bundle may grow by @bytes. Its linked files take no space yet, but
+ * will when the engine has dropped them. */
 static int check_bounds(const struct order *o, uint64_t bytes)
 {
-    if (o->out.done + bytes > o->rep->bundles->most_bytes) {
+    if (o->out.done + o->out.linked_bytes + bytes > o->rep->bundles->most_bytes) {
         return -EFBIG;
     }
     return rguard__disk_space(&o->rep->storage) < o->reserve + bytes ? -ENOSPC : 0;
@@ -309,11 +314,22 @@ static int write_head(struct order *o)
     o->out.form = o->snapshot.head.form;
     o->out.recorded = o->snapshot.head.recorded;
     o->reserve = 2 * (rguard__compaction_needs(&o->rep->storage, i->snapshot_bytes) + o->others);
-    const uint64_t bytes = i->snapshot_bytes + MIN(o->expected, all->most_bytes / 2);
+    if (o->snapshot.links.n > 0) {
+        o->out.links = &o->snapshot.links;
+        o->out.linked_bytes = i->snapshot_bytes - o->snapshot.links.begin;
+    }
+    const uint64_t bytes =
+        rguard__backup_state_left(&o->out) + MIN(o->expected, all->most_bytes / 2);
     rv = check_bounds(o, bytes);
     if (rv == 0) {
-        (void)rguard__bundles_trim(all->dir, RGUARD_MOST_BUNDLES, all->most_bytes - bytes);
+        (void)rguard__bundles_trim(all->dir, RGUARD_MOST_BUNDLES,
+                                   all->most_bytes - bytes - o->out.linked_bytes);
         rv = open_draft(o->rep, &o->out);
+    }
+    if (rv == 0 && o->out.links != NULL) {
+        char path[PATH_MAX];
+        rv = rguard__bundle_link(draft_path(o->rep, o->out.record.index, path), all->drafts,
+                                 &o->snapshot);
     }
     return rv != 0 ? rv : rguard__backup_put_head(&o->out, NULL);
 }
@@ -321,8 +337,7 @@ static int write_head(struct order *o)
 static int write_state(struct order *o)
 {
     rguard_stream state = {.read = rguard__reader_read, .user = &o->snapshot};
-    const int rv =
-        check_bounds(o, MIN(PIECE_BYTES, o->out.info.snapshot_bytes - o->out.state_done + 4));
+    const int rv = check_bounds(o, MIN(PIECE_BYTES, rguard__backup_state_left(&o->out) + 4));
     return rv != 0 ? rv : rguard__backup_put_state(&o->out, &state);
 }
 
@@ -347,11 +362,10 @@ static int give_name(struct order *o)
         return -errno;
     }
     (void)posix_fadvise(fileno(o->out.file), 0, 0, POSIX_FADV_DONTNEED);
-    (void)rguard__bundles_trim(all->dir, RGUARD_MOST_BUNDLES - 1, all->most_bytes - o->out.done);
+    (void)rguard__bundles_trim(all->dir, RGUARD_MOST_BUNDLES - 1,
+                               all->most_bytes - o->out.done - o->out.linked_bytes);
     draft_path(o->rep, o->out.record.index, draft);
-    return rename(draft, final_path(o->rep, o->out.record.index, path)) == 0
-               ? rguard__sync_name(path)
-               : -errno;
+    return rguard__bundle_rename(draft, final_path(o->rep, o->out.record.index, path));
 }
 
 /* Writes the next part of the bundle. Each part is sent to the device at once, so that no sync has
@@ -359,10 +373,10 @@ static int give_name(struct order *o)
 static int write_part(struct order *o)
 {
     const struct rguard_backup *b = &o->out;
-    int rv = b->file == NULL                          ? write_head(o)
-             : b->state_done < b->info.snapshot_bytes ? write_state(o)
-                                                      : 0;
-    const bool has_state = b->state_done == b->info.snapshot_bytes;
+    int rv = b->file == NULL                    ? write_head(o)
+             : rguard__backup_state_left(b) > 0 ? write_state(o)
+                                                : 0;
+    const bool has_state = rguard__backup_state_left(b) == 0;
     if (rv == 0 && has_state) {
         rv = write_entries(o);
     }
@@ -392,7 +406,8 @@ static void work(void *order)
     RGUARD_FP_POINT("raftlog/bundle.write", "before a worker writes a part of a bundle");
     o->status = o->status != 0 ? o->status : write_part(o);
     if (o->status != 0) {
-        (void)unlink(draft_path(o->rep, o->out.record.index, path));
+        rguard__bundle_unlink(draft_path(o->rep, o->out.record.index, path));
+        (void)unlink(path);
         o->finished = true;
     }
     if (o->finished) {
@@ -706,6 +721,7 @@ static int resume(void *replica, const char *name)
     snprintf(path, sizeof path, "%s/%s", rep->bundles->drafts, name);
     if (rguard__bundle_record(path, &record) != 0 ||
         strcmp(path, draft_path(rep, record.index, own)) != 0 || enqueue(rep, &record) != 0) {
+        rguard__bundle_unlink(path);
         (void)unlink(path);
     } else {
         keep_order(rep, &record);

@@ -246,6 +246,7 @@ void rguard__disk_repair_tick(rguard_replica *rep)
     if (!rguard__may(&rep->node, RGUARD_MAY_TALK | RGUARD_MAY_BEGIN)) {
         return;
     }
+    rguard__end_if_link_is_damaged(rep);
     if (rguard__repairs_itself(&rep->node) && !backs_off(rep)) {
         if (rep->node.opt.host == NULL && !rguard__scrub_tick(&rep->storage, &rep->repair.scrub)) {
             rguard__storage_failed(rep, -ENOENT, "the log's file has been deleted");

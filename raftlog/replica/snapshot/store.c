@@ -181,7 +181,11 @@ static void put_work(void *user)
     rguard__stop_if_restarting();
     write_unless_dying(p);
     if (p->file.status == 0 && p->views) {
-        rguard_stream out = {.write = rguard__writer_add, .user = &p->file.writer};
+        rguard_stream out = {
+            .write = rguard__writer_add,
+            .user = &p->file.writer,
+            .immutable = rguard__linked_patterns(&p->rep->node, &p->file.snapshot->configuration),
+            .take_links = rguard__take_links};
         p->file.status = rguard__view_write(ap, &out);
         p->refusal = out.status == 0 && !ap->check.failed ? p->file.status : 0;
         write_unless_dying(p);

@@ -1,0 +1,167 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Chooses the snapshot to load, and removes those that must not be loaded.
+ *
+ * As a rule the newest valid snapshot is loaded. A damaged one is reported, and kept. A replica
+ * that has diverged takes the oldest, because the newer ones may hold its error. */
+#include "raftlog/storage/snapshot.h"
+
+#include <errno.h>
+
+/* Sets *@out to the newest valid snapshot. If that is not the newest file, the caller must check
+ * that the log reaches back to it. */
+static int find(struct rguard_disk *d, const struct rguard_wal_member *own, uint64_t unread,
+                uint64_t unloadable, struct raft_snapshot **out, struct rguard_snapshot_note *note)
+{
+    struct listing l;
+    int rv = rguard__snapshots_list(d, &l);
+    *out = NULL;
+    *note = (struct rguard_snapshot_note){.why = 0};
+    if (rv != 0) {
+        return rv;
+    }
+    for (int i = 0; i < l.n; i++) {
+        rv = unloadable != 0 && l.files[i].index >= unloadable
+                 ? RGUARD_ECORRUPT
+                 : rguard__snapshot_read(d, &l.files[i], own, l.files[i].index > unread, out);
+        if (rv == 0) {
+            note->cluster = l.files[i].cluster;
+            return 0;
+        }
+        if (note->why == 0) {
+            note->why = rv;
+            rguard__snapshot_name(note->bad, l.files[i].index, l.files[i].term);
+        }
+    }
+    return l.n > 0 ? rv : 0;
+}
+
+int rguard__snapshot_find(struct rguard_disk *d, const struct rguard_wal_member *own,
+                          uint64_t unread, struct raft_snapshot **out,
+                          struct rguard_snapshot_note *note)
+{
+    return find(d, own, unread, 0, out, note);
+}
+
+int rguard__snapshot_newest(struct rguard_disk *d, const struct rguard_wal_member *own,
+                            struct raft_snapshot **out, struct rguard_snapshot_note *note)
+{
+    return rguard__snapshot_find(d, own, 0, out, note);
+}
+
+int rguard__snapshot_load(struct rguard_storage *st, struct raft_snapshot **out)
+{
+    struct rguard_snapshot_note note;
+    int rv = find(st->node->disk, &st->node->member, st->unread, st->unloadable, out, &note);
+    if ((rv == RGUARD_ECORRUPT || rv == RGUARD_ECHECKSUM || rv == RGUARD_EFOREIGN || rv == -EIO) &&
+        rguard_wal_first_index(st->node->wal) == 1) {
+        rv = 0; /* The log begins at index 1, so it needs no snapshot. */
+    }
+    if (note.why == -EIO && *out != NULL && rguard__log_begins(st->node) > (*out)->index + 1) {
+        /* The log does not reach back to the older snapshot. The next start may be able to read
+         * the newer. */
+        rguard__snapshot_free(*out);
+        *out = NULL;
+        return -EIO;
+    }
+    st->verified = *out != NULL && (*out)->index > st->unread ? (*out)->index : 0;
+    if (note.why != 0) {
+        rguard__say(st->node, RGUARD_LOG_ERROR,
+                    "%s is damaged, or another cluster's, and is kept as it is%s", note.bad,
+                    rv != 0        ? ""
+                    : *out != NULL ? "; an older snapshot is used"
+                                   : "; the whole log is replayed");
+    }
+    return rv;
+}
+
+uint64_t rguard__snapshot_in_log(const struct rguard_storage *st)
+{
+    const struct rguard_node *node = st->node;
+    struct listing l;
+    struct rguard_wal_record rec;
+    if (rguard__snapshots_list(node->disk, &l) != 0 || l.n == 0 ||
+        rguard__snapshot_read(node->disk, &l.files[0], &node->member, false, NULL) != 0) {
+        return 0;
+    }
+    const struct found *f = &l.files[0];
+    const bool continues = rguard__log_begins(node) == f->index + 1 ||
+                           (rguard_wal_stat(node->wal, f->index, &rec) == 0 && rec.term == f->term);
+    return continues ? f->index : 0;
+}
+
+int rguard__snapshot_load_oldest(struct rguard_storage *st, struct raft_snapshot **out)
+{
+    struct listing l;
+    uint64_t first = rguard__log_begins(st->node);
+    int rv = rguard__snapshots_list(st->node->disk, &l);
+    *out = NULL;
+    if (rv != 0 || first == 1) {
+        return rv;
+    }
+    for (int i = l.n - 1; i >= 0; i--) {
+        if (first <= l.files[i].index + 1 &&
+            rguard__snapshot_read(st->node->disk, &l.files[i], &st->node->member, true, out) == 0) {
+            return 0;
+        }
+    }
+    return RGUARD_ECORRUPT;
+}
+
+struct raft_snapshot *rguard__snapshot_before(struct rguard_disk *d,
+                                              const struct rguard_wal_member *own, uint64_t index,
+                                              bool verified)
+{
+    struct listing l;
+    struct raft_snapshot *s = NULL;
+    const int rv = rguard__snapshots_list(d, &l);
+    for (int i = 0; rv == 0 && i < l.n; i++) {
+        if (l.files[i].index < index &&
+            rguard__snapshot_read(d, &l.files[i], own, verified, &s) == 0) {
+            return s;
+        }
+    }
+    return NULL;
+}
+
+void rguard__snapshot_drop_after(struct rguard_storage *st, uint64_t index)
+{
+    struct listing l;
+    char name[64];
+    int rv = rguard__snapshots_list(st->node->disk, &l);
+    for (int i = 0; rv == 0 && i < l.n && l.files[i].index > index; i++) {
+        st->dropped = l.files[i].index > st->dropped ? l.files[i].index : st->dropped;
+        rguard__snapshot_name(name, l.files[i].index, l.files[i].term);
+        rv = st->node->disk->ops->unlink(st->node->disk, name);
+    }
+    if (rv == 0) {
+        rv = st->node->disk->ops->sync_dir(st->node->disk);
+    }
+    if (l.has_links) {
+        rguard__links_sweep(st->node->disk);
+    }
+    if (rv != 0) {
+        rguard__say(st->node, RGUARD_LOG_ERROR,
+                    "snapshots after index %llu may hold a wrong state and cannot be "
+                    "removed for good, a restart may load one: %s",
+                    (unsigned long long)index, rguard_strerror(rv));
+    }
+}
+
+int rguard__snapshot_remove(struct rguard_storage *st, const struct raft_snapshot *s)
+{
+    struct rguard_disk *d = st->node->disk;
+    char name[64];
+    rguard__snapshot_name(name, s->index, s->term);
+    int rv = d->ops->unlink(d, name);
+    rguard__links_tidy(st);
+    return rv != 0 ? rv : d->ops->sync_dir(d);
+}
+
+void rguard__snapshot_distrust(struct rguard_storage *st)
+{
+    struct raft_snapshot *s = NULL;
+    if (rguard__snapshot_load_oldest(st, &s) == 0) {
+        rguard__snapshot_drop_after(st, s != NULL ? s->index : 0);
+        rguard__snapshot_free(s);
+    }
+}

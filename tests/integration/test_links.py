@@ -1,0 +1,224 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Snapshots link an engine's immutable files, in real processes. The engine is table_engine.c."""
+import os
+import re
+import shutil
+import signal
+import subprocess
+from pathlib import Path
+
+from cluster import BIN, TREE, free_port, release, run, until
+from test_restart import Engine, Test
+
+EVERY = "snapshot_every=4"
+ALONE = f"links_alone {EVERY}"
+REFUSED, KILLED = 3, -signal.SIGKILL
+TABLE_BYTES = 20004
+
+
+class Tables(Engine):
+    path = BIN / "table-node"
+
+    def start(self, words: str, failpoints: str = "", **how: object) -> "Tables":
+        self.data = self.home / ("data/groups/1" if "host" in words else "data")
+        super().start(f"failpoints {words}", path=self.path, env={"RGUARD_FAILPOINTS": failpoints}, **how)
+        return self
+
+    def files(self, pattern: str) -> list[Path]:
+        return sorted(self.data.glob(pattern))
+
+    def takes(self, line: str) -> bool:
+        try:
+            return bool(self.ask(line).startswith("OK"))
+        except BrokenPipeError:
+            return False
+
+    def snapshots(self) -> list[int]:
+        return [int(file.name.split("-")[1]) for file in self.files("snapshot-*")]
+
+    def is_tidy(self) -> bool:
+        """Tells whether nothing is unfinished, and each snapshot has one name for each of its tables."""
+        owners = [int(file.name.split("-")[1]) for file in self.files("linked-*")]
+        return not self.files("tmp-*") and sorted(owners) == [index for index in self.snapshots() for _ in range(12)]
+
+    def shared(self) -> list[Path]:
+        """Returns the engine's tables that have another name in the data directory, the newest last."""
+        inodes = {entry.inode() for entry in os.scandir(self.data)}
+        tables = [Path(entry) for entry in os.scandir(self.home / "db") if entry.inode() in inodes]
+        return sorted(tables, key=lambda table: int(table.stem))
+
+
+def flip_a_bit(file: Path) -> None:
+    with file.open("r+b") as opened:
+        opened.seek(9000)
+        byte, = opened.read(1)
+        opened.seek(9000)
+        opened.write(bytes([byte ^ 4]))
+
+
+class LinksTest(Test):
+    def write(self, nodes: list[Tables], count: int) -> None:
+        for _ in range(count):
+            until(lambda: any(node.takes("put +") for node in nodes), "a write")
+
+    def renew(self, *nodes: Tables) -> None:
+        """Writes until each node has just two snapshots, both newer than any that it had, and of 12 tables."""
+        def is_renewed(node: Tables) -> bool:
+            return len(now := node.snapshots()) == 2 and now[0] > before and not node.files("tmp-snapshot-*")
+        before = max([20, *(index for node in nodes for index in node.snapshots())])
+        until(lambda: all(map(is_renewed, nodes)) or self.write(list(nodes), 1), "two new snapshots")
+
+    def filled(self, words: str = ALONE) -> Tables:
+        """Returns a sole voter that has two snapshots and has been stopped. Its last write is in `count`."""
+        node = Tables(self).start(words)
+        self.renew(node)
+        self.count = node.info()["count"]
+        node.kill()
+        return node
+
+    def is_whole(self, node: Tables, count: int) -> None:
+        until(lambda: node.info()["count"] >= count and node.takes("read check"), f"{count} good tables")
+
+    def reloaded(self, node: Tables, words: str = "links_alone", **how: str) -> Tables:
+        """Starts the node without its database, and with no snapshot due."""
+        shutil.rmtree(node.home / "db")
+        self.is_whole(node.start(words, **how), self.count)
+        return node
+
+    def tool(self, line: str, code: int = 0) -> str:
+        got, said = run(line)
+        self.assertEqual(got, code, said)
+        return str(said)
+
+
+class Alone(LinksTest):
+    def test_snapshots_and_loads_link(self) -> None:
+        for words in "links_alone", "links_alone host":
+            node = self.reloaded(self.filled(f"{words} {EVERY}"), words)
+            self.assertTrue(node.shared())
+            self.assertEqual((node.home / "db/CURRENT").stat().st_nlink, 1)
+            self.assertLess(node.files("snapshot-*")[-1].stat().st_size, TABLE_BYTES)
+
+    def test_a_sole_voter_copies_unless_it_asks(self) -> None:
+        self.assertEqual(self.filled(EVERY).files("linked-*"), [])
+        self.assertEqual(self.reloaded(self.filled(), "").shared(), [])
+
+    def test_a_link_that_fails_becomes_a_copy(self) -> None:
+        self.assertEqual(self.reloaded(self.filled(), failpoints="raftlog/link=errno(EXDEV)").shared(), [])
+
+    def test_links_need_a_declaration(self) -> None:
+        node = Tables(self).start("links_alone declares_nothing", ready=False)
+        self.assertEqual(node.exit_code(), REFUSED)
+        self.assertIn("RGUARD_ENGINE_LINK_ALONE needs immutable_files", node.said())
+
+    def test_a_kill_at_any_step_loses_nothing_and_leaves_nothing(self) -> None:
+        node = self.filled()
+        saving = "raftlog/link.hash raftlog/link.name raftlog/link.sync wal/file.rename raftlog/link.sweep"
+        for site in *saving.split(), "raftlog/link":
+            for hits in 1, 2:
+                if site == "raftlog/link":
+                    shutil.rmtree(node.home / "db")
+                node.start(ALONE, f"{site}={hits}*off->kill", ready=False).line()
+                while node.runs():
+                    self.count += node.takes("put +")
+                self.assertEqual(node.exit_code(), KILLED, node.said())
+                self.is_whole(node.start("links_alone"), self.count)
+                until(node.is_tidy, f"a tidy directory after {site}")
+                node.kill()
+        self.reloaded(node)
+
+    def test_a_failed_snapshot_leaves_nothing(self) -> None:
+        node = self.filled().start(ALONE, "raftlog/link.name=5*off->errno(EIO)")
+        until(lambda: "not stored" in node.said() or self.write([node], 1))
+        until(node.is_tidy)
+
+    def test_no_damaged_file_is_loaded(self) -> None:
+        for off in "", "linked_crc":
+            node = self.filled()
+            flip_a_bit(node.shared()[0])
+            shutil.rmtree(node.home / "db")
+            # The log may still begin at its first entry, or else there is nothing to start from.
+            if node.start("links_alone no_scrub", off=off, ready=False).line() == "ready":
+                until(lambda: node.info()["count"] >= self.count)
+                self.assertEqual(node.takes("read check"), not off)
+            else:
+                self.assertEqual((node.exit_code(), off), (REFUSED, ""))
+
+    def test_a_deleted_link_costs_only_a_snapshot(self) -> None:
+        node = self.filled().start("links_alone")
+        node.files(f"linked-{node.snapshots()[-1]}-*")[0].unlink()
+        until(lambda: "a new one is taken" in node.said())
+        self.assertEqual(node.info()["restarts"], 0)
+
+    def test_a_backup_needs_no_link(self) -> None:
+        node = self.filled().start(ALONE)
+        self.write([node], 1)
+        self.tool(f"rguard-backup save {node.data} backup")
+        node.kill()
+        self.tool(f"rguard-wal verify {node.data}")
+        self.assertRegex(self.tool(f"rguard-recover {node.data}"), f"snapshot at {node.snapshots()[-1]}")
+        shutil.rmtree(node.data)
+        self.tool(f"rguard-backup restore backup {node.data} --id 1 --peers 1={node.peers}")
+        self.assertEqual(self.reloaded(node).files("linked-*"), [])
+
+    def test_a_bundle_links_and_its_export_does_not(self) -> None:
+        for words in "links_alone", "links_alone host":
+            node = self.filled(f"{words} {EVERY}").start(words)
+            node.arm()
+            until(lambda: node.ask("put fault") == "ready")
+            bundle, = until(lambda: list(node.home.glob("data/bundle-*[0-9]")))
+            self.assertLess(bundle.stat().st_size, TABLE_BYTES)
+            self.assertEqual({file.stat().st_nlink > 1 for file in Path(f"{bundle}.linked").iterdir()}, {True})
+            self.tool(f"rguard-backup export {bundle} {node.home}/exported")
+            shutil.copy(bundle, node.home / "copied")
+            self.assertIn("rguard-backup export", self.tool(f"rguard-backup check {node.home}/copied", 1))
+            for file in bundle, node.home / "exported":
+                scratch = Tables(self)
+                scratch.arm()
+                done = subprocess.run([scratch.path, "1", scratch.peers, *words.split()], cwd=scratch.home, text=True,
+                                      env=os.environ | {"RGUARD_REPLAY": str(file)}, capture_output=True)
+                self.assertIn("the fault came in entry", done.stderr)
+                self.assertEqual(len(list(scratch.home.glob("db/*.sst"))), 12)
+
+    def test_an_engine_goes_back_to_release_0_4(self) -> None:
+        old, sources = release("0.4"), TREE / "tests/integration"
+        subprocess.run(["cc", "-w", "-D_GNU_SOURCE", f"-I{old}/include", sources / "front_end.c",
+                        sources / "table_engine.c", f"-L{old}", f"-Wl,-rpath,{old}", "-lraftguard", "-luv", "-o",
+                        "old-node"], check=True)
+        node = self.filled()
+        node.path = Path("old-node").resolve()
+        self.assertEqual(node.start("", ready=False).exit_code(), REFUSED)
+        node.path = Tables.path
+        node.start(f"declares_nothing {EVERY}")
+        until(lambda: not node.files("linked-*") or self.write([node], 1))
+        self.count = node.info()["count"]
+        node.kill()
+        node.path = Path("old-node").resolve()
+        self.reloaded(node, "")
+
+
+class Three(LinksTest):
+    def damaged(self, words: str = "", off: str = "") -> tuple[Tables, list[Tables]]:
+        """Returns a member in whose database a bit has flipped, in a file that both its snapshots link."""
+        peers = ",".join(f"127.0.0.1:{free_port()}" for _ in range(3))
+        nodes = [Tables(self, id, peers).start(f"{words} {EVERY}", off=off) for id in (1, 2, 3)]
+        self.renew(*nodes)
+        until(lambda: len({node.info()["applied"] for node in nodes}) == 1 and nodes[0].is_tidy())
+        self.count = nodes[0].info()["count"]
+        flip_a_bit(nodes[0].shared()[0])
+        return nodes[0], nodes
+
+    def test_a_flipped_bit_is_found_and_healed(self) -> None:
+        for words in "", "host":
+            node, nodes = self.damaged(words)
+            until(lambda: re.search("a file that a snapshot links is damaged", node.said()))
+            node.shows(restarts=1)
+            self.is_whole(node, self.count)
+            self.renew(*nodes)
+            self.is_whole(node, self.count)
+            until(node.is_tidy)
+
+    def test_a_new_snapshot_alone_would_not_heal_it(self) -> None:
+        node, _ = self.damaged(off="linked_damage")
+        until(lambda: "a new one is taken" in node.said())
+        self.assertEqual(node.ask("read check").split()[0], "EBADMSG")
