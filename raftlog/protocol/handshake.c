@@ -240,6 +240,7 @@ static void send_handshake(struct rguard_peers *ps, uint64_t peer, bool asks)
                              RGUARD_CAN_TOLERATE | RGUARD_CAN_READ_INDEX | RGUARD_CAN_VOTE_NONCE |
                              RGUARD_CAN_WARN | RGUARD_CAN_RANK |
                              ps->node->opt.engine->version << RGUARD_CAN_VERSION_SHIFT |
+                             (RGUARD_TEST_OFF("can_links") ? 0 : RGUARD_CAN_LINKS) |
                              (RGUARD_TEST_OFF("can_tickets") ? 0 : RGUARD_CAN_SESSIONS) |
                              (RGUARD_TEST_OFF("can_ready") ? 0 : RGUARD_CAN_READY) |
                              RGUARD_CAN_TURN | RGUARD_CAN_OBEYED);
