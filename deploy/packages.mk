@@ -35,8 +35,11 @@ ifeq ($(LIBRAFT),)
 NEEDED_check := lib$(DQLITE_NAME)-dev
 WANTED_check += go-$(DQLITE_NAME)
 endif
-# Bugs are planted in engines on std::map and on RocksDB, which only `make detect` and `make rocksdb` use.
-NEEDED_engines := python3 librocksdb-dev libclang-rt-dev
+# Plain `make` does not build the example on RocksDB.
+NEEDED_rocksdb := python3 librocksdb-dev
+WANTED_check += librocksdb-dev
+NEEDED_engines := $(NEEDED_rocksdb) libclang-rt-dev
+NEEDED_diskbench := $(NEEDED_rocksdb) iproute2
 WANTED_bench := libfiu-dev fiu-utils libsodium23
 NEEDED_cluster := python3 redis-tools
 # Disks and links are delayed with these.
@@ -51,7 +54,7 @@ NEEDED_lint  := python3 abigail-tools
 NEEDED_install := python3
 NEEDED_deb   := $(NEEDED_build) $(WANTED_lib) valgrind build-essential debhelper $(NEEDED_install)
 NEEDED_lintian := lintian
-NEEDED_installed := g++ cargo golang-go libsqlite3-dev pkg-config cmake man-db zsh redis-tools curl
+NEEDED_installed := g++ cargo golang-go libsqlite3-dev librocksdb-dev pkg-config cmake man-db zsh redis-tools curl
 # Versions of clang-format disagree, so this is one that both Debian 12 and 13 have.
 WANTED_lint  := git clang-format-19 cppcheck shellcheck flake8 mypy
 NEEDED_bare  := debootstrap git
@@ -73,7 +76,8 @@ GROUP_ci     := $(GROUP_common) languages kernels clients installed install mode
 JOB_NAMES    := $(sort $(patsubst WANTED_%,%,$(patsubst NEEDED_%,%,$(filter NEEDED_% WANTED_%,$(.VARIABLES)))))
 
 # $(call job_of,SOURCE) is the job whose packages it takes to compile that source.
-job_of = $(firstword $(if $(filter raftlog/tool/test_node/% raftlog/tool/common/%,$(1)),lib) \
+job_of = $(firstword $(if $(filter examples/rocksdb/% tests/bench/disk/%,$(1)),rocksdb) \
+    $(if $(filter raftlog/tool/test_node/% raftlog/tool/common/%,$(1)),lib) \
     $(if $(findstring /tool/,$(1))$(filter examples/sqlite/%,$(1)),build) \
     $(if $(filter guard/% failpoints/%,$(1)),guard) $(if $(filter wal/%,$(1)),wal) lib)
 

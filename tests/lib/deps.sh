@@ -24,6 +24,7 @@ liblmdb-dev lmdb-devel lmdb.h lmdb
 libjson-c-dev json-c-devel json-c/json.h json-c
 liblz4-dev lz4-devel lz4frame.h liblz4
 libsqlite3-dev sqlite-devel sqlite3.h sqlite3
+librocksdb-dev rocksdb-devel rocksdb/c.h
 libisal-dev isa-l-devel isa-l/crc.h
 systemtap-sdt-dev systemtap-sdt-devel sys/sdt.h
 valgrind valgrind-devel valgrind/memcheck.h

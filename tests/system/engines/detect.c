@@ -67,7 +67,7 @@ static void put(const char *key, size_t length)
 static void work(unsigned step)
 {
     char key[16];
-    snprintf(key, sizeof key, "key %u", (step % 3 == 2 ? step - 1 : step) % KEYS);
+    snprintf(key, sizeof key, "key-%u", (step % 3 == 2 ? step - 1 : step) % KEYS);
     if (step % 3 == 2) {
         engine_release(key, engine_block(key));
     } else {

@@ -4,8 +4,7 @@
 ##
 ## Testing the guarded heap
 ## make detect        what six allocators make of real engines' bugs, and of planted ones (RUN=--help, MANUAL=PAGE)
-## make rocksdb       three nodes of RocksDB on the guarded heap: bugs, kills, checkpoints (RUN=--help)
-.PHONY: detect rocksdb
+.PHONY: detect
 
 ENGINES_SRC := tests/system/engines
 ENGINES_OBJ := $(B)/obj/$(ENGINES_SRC)
@@ -31,7 +30,6 @@ $(eval $(call engines_object,$(ENGINES_OBJ)/asan,cpp,COMPILE_CPP,-fsanitize=addr
 $(eval $(call engines_object,$(ENGINES_OBJ)/checked,c,COMPILE,$(CHECKS_CFLAGS)))
 $(eval $(call engines_object,$(ENGINES_OBJ)/checked,cpp,COMPILE_CPP,$(CHECKS_CFLAGS)))
 $(patsubst %,$(ENGINES_OBJ)/checked/%.o,census detect solo bug map sqlite rocksdb): $(CHECKS_FILES)
-$(patsubst %,$(ENGINES_OBJ)/%.o,rocksdb asan/rocksdb checked/rocksdb): | $(BUILD)/has-engines
 
 DETECT   := $(addprefix $(B)/bin/detect-,map sqlite rocksdb)
 $(DETECT): $(B)/bin/detect-%: $(addprefix $(ENGINES_OBJ)/,detect.o solo.o bug.o %.o) $(B)/libraftguard.a
@@ -41,6 +39,7 @@ $(DETECT:%=%-asan): $(B)/bin/detect-%-asan: $(addprefix $(ENGINES_OBJ)/asan/,det
 $(DETECT:%=%-checked): $(B)/bin/detect-%-checked: $(addprefix $(ENGINES_OBJ)/checked/,detect.o solo.o bug.o %.o) \
     $(B)/libraftguard.a | $(HEAP:%=$(B)/%)
 	$(call link,$(ENGINE_LIBS_$*) -lstdc++ $(CHECKS_LIBS))
+$(B)/bin/detect-rocksdb $(B)/bin/detect-rocksdb-asan $(B)/bin/detect-rocksdb-checked: $(B)/obj/examples/rocksdb/store.o
 
 # The census stores nothing in its std::map. An optimiser would remove its bugs, and merge or split its call paths.
 CENSUS   := $(B)/bin/census $(B)/bin/census-asan $(B)/bin/census-checked
@@ -52,10 +51,6 @@ $(B)/bin/census-asan: $(addprefix $(ENGINES_OBJ)/asan/,census.o solo.o map.o) $(
 $(B)/bin/census-checked: $(addprefix $(ENGINES_OBJ)/checked/,census.o solo.o map.o) $(B)/libraftguard.a | $(HEAP:%=$(B)/%)
 	$(call link,-lstdc++ $(CHECKS_LIBS))
 
-# This program links the heap, and those above get it by a preload.
-$(B)/bin/rocksdb-node: $(addprefix $(ENGINES_OBJ)/,rocksdb_node.o bug.o rocksdb.o) $(B)/libraftguard.a $(B)/librguard-heap.a
-	$(call link,$(B)/librguard-heap.a -lrocksdb -lstdc++)
-
 $(B)/tests/integration/test_detect: | $(addprefix $(B)/bin/,census detect-map detect-sqlite) $(HEAP:%=$(B)/%)
 
 # MANUAL=tests/bench/README.md puts the tables between that page's markers.
@@ -63,7 +58,3 @@ detect: $(BUILD)/has-engines
 	+@$(PARALLEL) $(CENSUS) $(DETECT) $(DETECT:%=%-asan) $(DETECT:%=%-checked) $(B)/librguard-heap.so
 	python3 -B $(ENGINES_SRC)/detect.py --build $(B) --out $(BUILD)/$@ $(RUN)
 	$(into_manual)
-
-rocksdb: $(BUILD)/has-engines
-	+@$(PARALLEL) $(B)/bin/rocksdb-node
-	python3 -Bu $(ENGINES_SRC)/rocksdb.py --build $(B) $(RUN)
