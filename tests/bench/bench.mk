@@ -9,10 +9,11 @@
 ## make bench-heap    time and memory of engines and buffers on the guarded heap, beside glibc, Scudo and ASan (6 minutes)
 ## make bench-sqlite  writes a second of a guarded SQLite cluster, beside the same program on glibc (1 minute)
 ## make bench-deadly  how much of the time that cluster takes writes, with a deadly command every second (2 minutes)
+## make bench-disk    disk, memory and traffic of three nodes of RocksDB, beside RocksDB alone (SIZE=1G VOTERS=3)
 ## make bench-submit  commands from threads, on the leader and on a follower, beside rguard_propose() (1 minute)
 ## make compare       libraft's own log and ours through seven disk faults: what is lost, and what is reported
 ## make benchmarks    build the programs of the benchmarks without running them
-.PHONY: benchmarks bench bench-cluster bench-heap bench-submit compare
+.PHONY: benchmarks bench bench-cluster bench-disk bench-heap bench-submit compare
 
 BENCH_TOOLS := $(B)/bin/rguard-bench-counter $(B)/bin/rguard-bench-delay $(B)/bin/rguard-bench-floor
 benchmarks: $(B)/bin/rguard-bench $(B)/bin/rguard-wal-compare $(B)/bin/rguard-bench-submit $(BENCH_TOOLS)
@@ -65,6 +66,15 @@ $(B)/bin/heap-workloads-checked: tests/bench/heap/workloads.cpp $(BUILD)/has-hea
 bench-heap: $(BUILD)/has-heaploads
 	+@$(PARALLEL) $(addprefix $(B)/,librguard-heap.so bin/heap-workloads bin/heap-workloads-asan bin/heap-workloads-checked)
 	python3 -B tests/bench/heap/run.py $(B) $(BENCH)
+
+DISK_WRAPPED := rguard_service_open rguard_submit rguard_query rocksdb_writeoptions_disable_WAL
+$(call program,rguard-bench-disk,tests/bench/disk/bench.c examples/rocksdb/server.c examples/rocksdb/store.c,-lrocksdb)
+$(B)/bin/rguard-bench-disk: private override LDFLAGS += $(DISK_WRAPPED:%=-Wl,--wrap=%)
+benchmarks: $(call have,rocksdb/c.h,$(B)/bin/rguard-bench-disk)
+
+bench-disk: $(BUILD)/has-diskbench
+	+@$(PARALLEL) $(addprefix $(B)/,bin/rguard-bench-disk bin/rguard-member librguard-heap.so)
+	python3 -B tests/bench/disk/run.py --build $(B) $(SIZE:%=--size %) $(VOTERS:%=--voters %)
 
 bench-submit:
 	+@$(PARALLEL) $(B)/bin/rguard-bench-submit

@@ -1,0 +1,233 @@
+# SPDX-License-Identifier: Apache-2.0
+"""What examples/rocksdb writes, keeps and sends, beside RocksDB alone with its synced log and as many checkpoints.
+
+One client stores random values of 4,000 bytes under scattered keys, 50 in each command. A figure of the cluster is
+that of its worst node. The disk needs room for three times the size for each voter.
+"""
+import argparse
+import base64
+import contextlib
+import itertools
+import os
+import re
+import resource
+import shutil
+import signal
+import socket
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+sys.path.append(str(Path(__file__).resolve().parents[2] / "lib"))
+from cluster import Node, free_port, until  # noqa: E402
+
+MB = 10**6
+VALUE, PAIRS = 4000, 50
+PATIENCE = 600  # seconds
+SILENCE = 11  # A leader keeps its log in memory for a follower that it has heard within ten seconds.
+
+
+def key(number: int) -> str:
+    return f"key{number * 2654435761 % 2**32:010d}"
+
+
+class Server:
+    def __init__(self, program: Path, folder: Path, id: int, peers: list[str], env: dict[str, str]) -> None:
+        self.node, self.dir, self.port = Node(id, folder / f"{id}.log"), folder / str(id), free_port()
+        self.command, self.env = [program, self.dir, id, self.port, *peers], env
+        self.address, self.peak_disk = peers[id - 1], 0
+        self.dir.mkdir()
+
+    def start(self) -> None:
+        self.node.spawn(self.command, self.env)
+
+    @contextlib.contextmanager
+    def client(self) -> Iterator[Callable[[bytes], bytes]]:
+        with socket.create_connection(("127.0.0.1", self.port), PATIENCE) as sock, sock.makefile("rb") as replies:
+            def ask(line: bytes) -> bytes:
+                sock.sendall(line + b"\n")
+                return replies.readline().strip()
+            yield ask
+
+    def ask(self, line: str) -> bytes:
+        assert self.node.runs(), f"a node has ended:\n{self.node.log.read_text()}"
+        with self.client() as ask:
+            return ask(line.encode())
+
+    def await_answer(self, line: str, answer: bytes = b"OK") -> None:
+        until(lambda: self.ask(line).startswith(answer), f"an answer to {line}", PATIENCE)
+
+    def written(self) -> int:
+        return int(self.node.proc("io").read_text().split("\nwrite_bytes:")[1].split()[0])
+
+    def received(self) -> int:
+        """Returns the bytes that the node's open TCP connections have brought."""
+        lines = subprocess.run(["ss", "-tinpHO"], capture_output=True, text=True, check=True).stdout
+        return sum(map(int, re.findall(rf"pid={self.node.process.pid},.* bytes_received:(\d+)", lines)))
+
+    def snapshots(self) -> int:
+        return int(self.node.log.read_text().count('"outcome":"taken"'))
+
+    def snapshot(self) -> None:
+        if "ALONE" in self.env:
+            return self.await_answer("GET checkpoint")
+        command = [self.command[0].with_name("rguard-member"), self.address, "snapshot", str(self.node.id)]
+        until(lambda: subprocess.run(command, capture_output=True).returncode == 0, "a snapshot", PATIENCE)
+
+    def sample_disk(self) -> None:
+        """A file with several names counts once."""
+        files = {}
+        for folder, _, names in os.walk(self.dir):
+            for name in names:
+                with contextlib.suppress(FileNotFoundError):
+                    found = os.lstat(f"{folder}/{name}")
+                    files[found.st_ino] = found.st_blocks * 512
+        self.peak_disk = max(self.peak_disk, sum(files.values()))
+
+
+class Run:
+    """One cluster, or RocksDB alone. The latter makes a checkpoint whenever `interval` more bytes are stored."""
+
+    def __init__(self, servers: list[Server], interval: int) -> None:
+        self.servers, self.interval = servers, interval
+        self.keys, self.longest_wait = 0, 0.0
+        self.rows: dict[str, str] = {}
+
+    def fill(self, size: int) -> None:
+        checkpoint = threading.Thread()
+        with self.servers[0].client() as ask:
+            for _ in range(size // (VALUE * PAIRS)):
+                noise = base64.b64encode(os.urandom(VALUE * PAIRS * 3 // 4))
+                line = b"SET" + b"".join(b" %s %s" % (key(self.keys + n).encode(), noise[n * VALUE:(n + 1) * VALUE])
+                                         for n in range(PAIRS))
+                began = time.monotonic()
+                until(lambda: ask(line) == b"OK", "a write", PATIENCE, ignoring=())
+                self.longest_wait = max(self.longest_wait, time.monotonic() - began)
+                self.keys += PAIRS
+                if self.interval and self.keys * VALUE % self.interval < VALUE * PAIRS and not checkpoint.is_alive():
+                    checkpoint = threading.Thread(target=self.servers[0].snapshot)
+                    checkpoint.start()
+        until(lambda: not checkpoint.is_alive(), "the checkpoint", PATIENCE)
+
+    def await_state(self, server: Server) -> None:
+        server.await_answer(f"GET {key(self.keys - 1)}", b"OK ")
+
+    def settle(self) -> None:
+        """Waits until no node has written more than a few pages for a second."""
+        before = -MB
+        while (now := sum(s.written() for s in self.servers if s.node.runs())) - before > MB // 4:
+            before = now
+            time.sleep(1)
+
+    def small_snapshot(self) -> int:
+        """Returns what it writes. A compaction may follow any flush, so the lesser of two counts."""
+        server, costs = self.servers[0], []
+        for number in range(3):
+            server.await_answer(f"SET counter {number}")
+            before = server.written()
+            server.snapshot()
+            self.settle()
+            costs.append(server.written() - before)
+        return min(costs[1:])
+
+    def store(self, size: int) -> None:
+        first = min(size // 2, 100 * MB)
+        for server in self.servers:
+            server.await_answer("GET counter")
+        self.fill(first)
+        self.rows[f"a snapshot of {first // MB} MB after one write"] = f"{self.small_snapshot() / MB:.2f} MB"
+        self.fill(size - first)
+        for server in self.servers:
+            self.await_state(server)
+        self.settle()
+        self.rows |= {
+            "bytes written for each byte stored": f"{max(s.written() for s in self.servers) / size:.2f}",
+            "peak memory": f"{max(s.node.kib('VmHWM') for s in self.servers) * 1024 / MB:.0f} MB",
+            "peak disk": f"{max(s.peak_disk for s in self.servers) / MB:.0f} MB",
+            "the longest wait for a write": f"{self.longest_wait:.2f} s"}
+
+    def fault(self) -> None:
+        server = self.servers[-1]
+        before, began = server.written(), time.monotonic()
+        with contextlib.suppress(ConnectionError):
+            assert not server.ask("GET fault"), "the node has survived its fault"
+        self.await_state(server)
+        seconds = time.monotonic() - began
+        self.settle()
+        self.rows["a memory fault: written, and time until the node serves"] = \
+            f"{(server.written() - before) / MB:.0f} MB, {seconds:.1f} s"
+
+    def absence(self, missed: int) -> None:
+        *others, away = self.servers
+        away.node.kill()
+        time.sleep(SILENCE)
+        self.fill(missed)
+        for server in others:
+            server.snapshot()
+        away.start()
+        self.await_state(away)
+        self.rows[f"a follower that has missed {missed // MB} MB is sent"] = f"{away.received() / MB:.0f} MB"
+
+
+@contextlib.contextmanager
+def running(program: Path, parent: Path, voters: int, interval: int = 0) -> Iterator[Run]:
+    done = threading.Event()
+
+    def sample() -> None:
+        for server in itertools.cycle(servers):
+            server.sample_disk()
+            if done.wait(0.1):
+                return
+    with tempfile.TemporaryDirectory(prefix="bench-disk-", dir=parent) as folder, contextlib.ExitStack() as stack:
+        stack.enter_context(contextlib.chdir(folder))
+        # The heap's shared library is preloaded, so that RocksDB alone runs on glibc.
+        env = {"ALONE": "1"} if interval else {"LD_PRELOAD": str(program.parents[1] / "librguard-heap.so")}
+        peers = [f"127.0.0.1:{free_port()}" for _ in range(voters)]
+        servers = [Server(program, Path(folder), id + 1, peers, env) for id in range(voters)]
+        for server in servers:
+            server.start()
+            stack.callback(server.node.kill)
+        stack.callback(done.set)
+        threading.Thread(target=sample).start()
+        yield Run(servers, interval)
+
+
+def size_of(text: str) -> int:
+    if not (match := re.fullmatch(r"(\d+)([MG])", text)) or int(match[1]) * 1000 ** (match[2] == "G") < 10:
+        raise argparse.ArgumentTypeError("give at least 10M, as in 200M or 10G")
+    return int(match[1]) * (MB if match[2] == "M" else 1000 * MB)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--build", type=Path, default=Path("build"), help="has the programs, and gets the data")
+    parser.add_argument("--size", type=size_of, default="1G", help="the bytes to store (1G)")
+    parser.add_argument("--voters", type=int, choices=(1, 3), default=3, help="a sole voter asks to link (3)")
+    args = parser.parse_args()
+    build = args.build.resolve()
+    if shutil.disk_usage(build).free < (needed := 3 * args.size * args.voters):
+        parser.error(f"{build} needs {needed // MB} MB of free space")
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+    program = build / "bin/rguard-bench-disk"
+    with running(program, build, args.voters) as guarded:
+        guarded.store(args.size)
+        # The snapshots that small_snapshot() has asked for are made by RocksDB alone too.
+        snapshots = guarded.servers[0].snapshots()
+        guarded.fault()
+        if args.voters > 1:
+            guarded.absence(min(72 * MB, args.size // 2))
+    with running(program, build, 1, int(args.size / (snapshots - 3 + 0.5))) as alone:
+        alone.store(args.size)
+    voters = "three voters" if args.voters > 1 else "one voter"
+    print(f"| at {args.size // MB} MB, with {snapshots} checkpoints | RocksDB alone | {voters} |\n|---|---|---|")
+    for name, figure in guarded.rows.items():
+        print(f"| {name} | {alone.rows.get(name, '')} | {figure} |")
+
+
+if __name__ == "__main__":
+    main()
