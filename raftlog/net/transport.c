@@ -155,6 +155,12 @@ static bool transport_accepts(struct rguard_channel *base, uint64_t id)
     return p != NULL && (p->accepted || (p->out != NULL && p->out->accepted));
 }
 
+static size_t transport_arriving(struct rguard_channel *base, uint64_t id)
+{
+    const struct peer *p = rguard__transport_find_peer(transport_of(base), id);
+    return p != NULL && p->in != NULL ? p->in->have : 0;
+}
+
 static const char *transport_announced(struct rguard_channel *base, uint64_t id)
 {
     struct peer *p = rguard__transport_find_peer(transport_of(base), id);
@@ -385,6 +391,7 @@ static const struct rguard_channel_ops ops = {
     .cluster = transport_cluster,
     .nonce = transport_nonce,
     .accepts = transport_accepts,
+    .arriving = transport_arriving,
     .announced = transport_announced,
     .connected = transport_connected,
     .round_trip_ms = transport_round_trip_ms,

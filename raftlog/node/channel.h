@@ -136,6 +136,8 @@ struct rguard_channel_ops
     /* Tells whether something at the address of @peer has accepted the present or the latest TCP
      * connection, whatever became of the TLS handshake. May be NULL. */
     bool (*accepts)(struct rguard_channel *c, uint64_t peer);
+    /* Returns how many bytes have arrived of a frame from @peer that is not complete. May be NULL. */
+    size_t (*arriving)(struct rguard_channel *c, uint64_t peer);
     /* Returns the address that @peer has announced for its clients, or NULL if none is known. */
     const char *(*announced)(struct rguard_channel *c, uint64_t peer);
     /* Returns how many peers are connected in both directions. */

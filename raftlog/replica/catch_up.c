@@ -120,6 +120,7 @@ void rguard__catch_up_tick(rguard_replica *rep)
         c->applying_ms = 0;
     }
     rguard__cost_tick(rep);
+    rguard__slow_frames_tick(rep);
 }
 
 bool rguard__must_yield(const rguard_replica *rep)

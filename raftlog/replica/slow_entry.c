@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* This file keeps one slow apply from costing an election. slow_entry.h has the rules. */
+/* This file keeps one slow entry from costing an election. slow_entry.h has the rules. */
 #include "raftlog/replica/replica.h"
+
+#include <sys/param.h>
 
 void rguard__slow_entry_begin(rguard_replica *rep, uint64_t index)
 {
@@ -51,6 +53,19 @@ void rguard__slow_entry_watch(void *replica, uint64_t ms)
     }
 }
 
+static void hear_follower(rguard_replica *rep, struct rguard_peer_state *c)
+{
+    c->answered_ms = c->answered_ms != 0 ? rguard__now(&rep->node) : 0;
+    rguard__network_stall_hear(rep, c->peer);
+    rguard__follower_lives(&rep->libraft, c->peer);
+}
+
+static void hear_leader(rguard_replica *rep)
+{
+    rep->libraft.leader_heard_ms = rguard__now(&rep->node);
+    rguard__restart_election_timer(&rep->libraft);
+}
+
 uint64_t rguard__slow_entry_hear(rguard_replica *rep, const struct rguard_keepalive *k)
 {
     struct rguard_slow_entry *s = &rep->slow;
@@ -59,17 +74,48 @@ uint64_t rguard__slow_entry_hear(rguard_replica *rep, const struct rguard_keepal
         return 0;
     }
     if (rguard__leads(rep->raft)) {
-        struct rguard_peer_state *c = rguard__peer_find(&rep->peers, k->from);
-        c->answered_ms = c->answered_ms != 0 ? s->of_peer.at_ms : 0;
-        rguard__network_stall_hear(rep, k->from);
-        rguard__follower_lives(&rep->libraft, k->from);
+        hear_follower(rep, rguard__peer_find(&rep->peers, k->from));
     }
     if (k->from != rguard__followed(rep->raft)) {
         return 0;
     }
     if (s->last.index == k->index && k->ms / 2 <= s->last.ms) {
-        rep->libraft.leader_heard_ms = rguard__now(&rep->node);
-        rguard__restart_election_timer(&rep->libraft);
+        hear_leader(rep);
     }
     return k->commits && rguard__follower_learns_commit(&rep->libraft, k->index) ? k->index : 0;
+}
+
+/* Acts on a frame from the peer @c that is still arriving. */
+static void hear_slow_frame(rguard_replica *rep, struct rguard_peer_state *c)
+{
+    const uint64_t committed = rguard__committed(rep->raft);
+    if (rguard__leads(rep->raft)) {
+        hear_follower(rep, c);
+    } else if (c->peer == rguard__followed(rep->raft)) {
+        hear_leader(rep);
+        /* This commits nothing new, but libraft repeats its last answer. */
+        if (committed != 0 && committed <= rguard__follower_may_commit(&rep->libraft) &&
+            rguard__may(&rep->node, RGUARD_MAY_APPLY)) {
+            rguard__follower_commit(&rep->libraft, committed);
+        }
+    }
+}
+
+void rguard__slow_frames_tick(rguard_replica *rep)
+{
+    const struct rguard_node *node = &rep->node;
+    const struct raft_configuration *members = rguard__members(rep->raft);
+    if (node->net->arriving == NULL || !rguard__may(node, RGUARD_MAY_TALK)) {
+        return;
+    }
+    for (unsigned i = 0; i < MIN(members->n, RGUARD_MAX_MEMBERS); i++) {
+        struct rguard_peer_state *c = rguard__peer_state(&rep->peers, members->servers[i].id);
+        const size_t before = rep->slow.arrived[i];
+        rep->slow.arrived[i] = node->net->arriving(node->channel, members->servers[i].id);
+        if (rep->slow.arrived[i] > before && c != NULL &&
+            c->boot.status == RGUARD_PEER_SAME_CLUSTER &&
+            rguard__now(node) - c->heard_ms > node->opt.heartbeat_ms) {
+            hear_slow_frame(rep, c);
+        }
+    }
 }

@@ -8,6 +8,9 @@
  *     the leader         apply the same entry now, and count the leader as heard for as long as that
  *                        has taken at most twice the receiver's own time
  *
+ * A large entry may also take that long to cross a slow link, while heartbeats and their answers wait
+ * behind it. So a peer counts as heard while more of its frame arrives, and a follower answers.
+ *
  * Invariant: a keepalive is sent only during the first try of a committed entry, so never while the
  * replica is contained. */
 #ifndef RGUARD_RAFTLOG_REPLICA_SLOW_ENTRY_H
@@ -37,6 +40,9 @@ struct rguard_slow_entry
      * last keepalive from a peer. */
     struct rguard_entry_time last, last_slow, of_peer;
     uint64_t count; /* This many applies have been slow. */
+
+    /* At the last tick, this many bytes of a frame had arrived from each member. */
+    size_t arrived[RGUARD_MAX_MEMBERS];
 };
 
 /* Notes that the first try of the entry @index begins. */
@@ -49,5 +55,7 @@ void rguard__slow_entry_watch(void *replica, uint64_t ms);
 /* Acts on a peer's keepalive. Returns the index up to which this follower may now commit, or 0. Call
  * it inside a loop step, outside libraft. */
 uint64_t rguard__slow_entry_hear(rguard_replica *rep, const struct rguard_keepalive *k);
+/* Counts the peers as heard whose frames are arriving slowly. Call it at every tick. */
+void rguard__slow_frames_tick(rguard_replica *rep);
 
 #endif
