@@ -425,7 +425,8 @@ struct rguard_replica_options
 
     /* A snapshot is taken after this many entries at the latest. With 0 only the size counts: one
      * is taken when the log has grown by 16 MiB and half of the state, with each entry counted as
-     * 128 bytes more than it has. Under heavy load it may grow by up to 128 MiB more. */
+     * 128 bytes more than it has. Under heavy load it may grow by up to 128 MiB more. In any case,
+     * 30 s in apply() make a snapshot due, or as long as the last one took if that is more. */
     unsigned snapshot_threshold;
     /* When a snapshot is taken, the log keeps this many of the entries that it covers, for
      * followers that lag. With 0 the log keeps half of the size that triggers a snapshot, at most

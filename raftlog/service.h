@@ -90,7 +90,8 @@ typedef void (*rguard_done_cb)(void *user, int status);
  *
  * @timeout_ms: sets the deadline; with 0 there is none. It also covers a wait for room in the queue.
  * Errors:  -ETIMEDOUT if no leader has taken the command in time; in its place RGUARD_EOLDMEMBER or
- *          RGUARD_EBLOCKED if that was the obstacle. RGUARD_EREJECTED, RGUARD_EREFUSED,
+ *          RGUARD_EBLOCKED if that was the obstacle. -ETIMEDOUT also before the deadline, if the
+ *          commands ahead of this one leave too little time for it. RGUARD_EREJECTED, RGUARD_EREFUSED,
  *          RGUARD_ETOOBIG and -ENOSPC, as for rguard_propose_once(). RGUARD_ECHECKSUM if the
  *          command was damaged in memory while it waited. RGUARD_ECANCELED if the service is
  *          stopped; RGUARD_ESTATE if the replica is poisoned or removed; -EDEADLK on the loop's
