@@ -31,6 +31,7 @@ struct put
     raft_io_snapshot_put_cb cb;
     struct rguard_put file;
     bool views;  /* True while the worker has to write the engine's pinned view. */
+    bool forks;  /* True if that view is a child, which checks its own copy of the heap. */
     int refusal; /* This is the engine's own error from writing the view, or 0. */
 };
 
@@ -82,6 +83,7 @@ static int find_data(struct put *p)
     }
     if (ap->frozen.held) {
         p->views = ap->view.open;
+        p->forks = ap->child.pid != 0;
         p->file.files = ap->engine.view_files != NULL;
         p->file.bufs = &ap->frozen.slice;
         p->file.last = false;
@@ -168,15 +170,21 @@ static void write_unless_dying(struct put *p)
     rguard__put_write(&p->file);
 }
 
+static void check_heap(const struct rguard_apply *ap)
+{
+    if (ap->guard.heap != NULL && !RGUARD_TEST_OFF("heap_snapshot")) {
+        ap->guard.heap->check_all();
+    }
+}
+
 /* Writes the present part, on the worker. The leader's snapshot is then read into the engine. */
 static void put_work(void *user)
 {
     struct put *p = user;
     struct rguard_apply *ap = &p->rep->apply;
     /* The last part gives the file its name, and a state from a damaged heap must not get one. */
-    if (p->file.status == 0 && p->file.last && !p->file.installs && ap->guard.heap != NULL &&
-        !RGUARD_TEST_OFF("heap_snapshot")) {
-        ap->guard.heap->check_all();
+    if (p->file.status == 0 && p->file.last && !p->file.installs && !p->forks) {
+        check_heap(ap);
     }
     rguard__stop_if_restarting();
     write_unless_dying(p);
@@ -188,6 +196,9 @@ static void put_work(void *user)
             .take_links = rguard__take_links};
         p->file.status = rguard__view_write(ap, &out);
         p->refusal = out.status == 0 && !ap->check.failed ? p->file.status : 0;
+        if (p->forks && p->refusal == -ECHILD) {
+            check_heap(ap); /* The child may have ended at damage that it had inherited. */
+        }
         write_unless_dying(p);
     }
     if (p->file.status == 0 && p->file.installs && ap->loading.what.reason != 0) {
@@ -202,6 +213,7 @@ static void put_done(void *user)
     struct rguard_violation v;
     rguard__loop_step_begin(rep);
     p->views = false;
+    rep->saving.refusal = p->refusal;
     if (p->refusal != 0 && rep->apply.frozen.held && rguard__may(&rep->node, RGUARD_MAY_FINISH) &&
         rguard__snapshot_failed(&rep->apply, p->refusal, &v)) {
         rguard__contain_damage(rep, &v);
@@ -232,6 +244,9 @@ static void put_over(struct put *p)
                              p->file.snapshot->index, rguard__snapshot_bytes(p->file.snapshot));
     if (!p->file.installs) {
         rguard__blame_made(rep, &p->file);
+    }
+    if (!p->file.installs && p->file.status == 0) {
+        rep->storage.save_ms = rguard__now(&rep->node) - rep->saving.began_ms;
     }
     rguard__snapshot_request_stored(rep, p->file.status);
     /* A member that still waits will ask again. */
