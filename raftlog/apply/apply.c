@@ -117,12 +117,13 @@ static void prefetch(const struct rguard_apply *ap)
         return;
     }
     const struct raft_entry *later = rguard__log_entry(ap->raft, index + 2);
-    if (later != NULL) {
+    if (later != NULL && !rguard__is_evicted(later)) {
         __builtin_prefetch(later->buf.base);
         __builtin_prefetch((const uint8_t *)later->buf.base + MIN(later->buf.len, 64));
     }
     const struct raft_entry *e = rguard__log_entry(ap->raft, index);
-    if (e != NULL && e->type == RAFT_COMMAND && e->buf.len >= head_bytes(&e->buf)) {
+    if (e != NULL && e->type == RAFT_COMMAND && !rguard__is_evicted(e) &&
+        e->buf.len >= head_bytes(&e->buf)) {
         const size_t head = head_bytes(&e->buf);
         ap->engine.prefetch(ap->engine.user, (const uint8_t *)e->buf.base + head,
                             e->buf.len - head);

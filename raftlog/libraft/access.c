@@ -86,6 +86,25 @@ bool rguard__log_drop_first(struct raft *r)
     return true;
 }
 
+/* While libraft writes or sends an entry it has a copy of the pointer, and may free the data through
+ * that. */
+bool rguard__log_evict(struct raft *r, raft_index index)
+{
+    struct raft_log *l = RGUARD_RAFT_LOG(r);
+    struct raft_entry *e = (void *)(uintptr_t)rguard__log_entry(r, index);
+    const struct raft_entry_ref *ref = &l->refs[(index - 1) % l->refs_size];
+    RGUARD_ASSERT(e != NULL && e->batch == NULL && index <= r->last_stored);
+    if (e->type != RAFT_COMMAND || e->buf.len == 0) {
+        return true;
+    }
+    if (ref->next != NULL || ref->count != 1) {
+        return false;
+    }
+    raft_free(e->buf.base);
+    e->buf.base = NULL;
+    return true;
+}
+
 /* ---- D27: an entry is freed while it is in use ----------------------------------------------- */
 
 /* An entry may be truncated while it is being written or sent, and then come back from a later

@@ -142,7 +142,13 @@ static inline raft_index rguard__log_last(const struct raft *r)
     size_t n = l->front <= l->back ? l->back - l->front : l->size - l->front + l->back;
     return l->offset + n;
 }
-/* Returns the entry at @index, or NULL if it is not in memory. */
+/* Tells whether the data of @e is only on disk. Its term, type and length are still in memory. This
+ * happens only to commands (log_memory.c). */
+static inline bool rguard__is_evicted(const struct raft_entry *e)
+{
+    return e->buf.base == NULL && e->buf.len > 0 && e->type == RAFT_COMMAND;
+}
+/* Returns the entry at @index, which may be evicted, or NULL if it is not in memory. */
 static inline const struct raft_entry *rguard__log_entry(const struct raft *r, raft_index index)
 {
     const struct raft_log *l = RGUARD_RAFT_LOG(r);

@@ -12,7 +12,9 @@
  *     membership.c  the wrong members are in force, or they cannot be changed
  *     snapshot.c    a follower never catches up
  *     replication.c a follower catches up slowly, and is sent its backlog many times
+ *                   (disk_entries.c reads for it what has left memory)
  *     access.c      an entry is freed while in use; the loop stalls
+ *     log_memory.c  the whole log since the last snapshot stays in memory
  *
  * docs/internals/libraft.md numbers the defects. Each workaround has a test switch, such as "d11"
  * for D11, and a test that fails when it is switched off. */
@@ -43,6 +45,14 @@ struct rguard_staged
     struct rguard_apply_req *first, *last;
     size_t n, room, bytes;
     raft_term term;
+};
+
+/* The entries after @after and up to @last are stored and applied, and have not been evicted since.
+ * They take @bytes of the log's budget in memory (log_memory.c). */
+struct rguard_resident
+{
+    raft_index after, last;
+    uint64_t bytes;
 };
 
 /* This holds a replica's struct raft, with the state that the workarounds need. */
@@ -101,6 +111,7 @@ struct rguard_libraft
     bool snapshot_conf_chosen;
     struct rguard_install installs[RGUARD_CHANNEL_MAX_PEERS];
     struct rguard_replication replication;
+    struct rguard_resident resident;
 };
 
 /* A restart is what a hook asks for when libraft would go wrong: the caller truncates the log on
@@ -228,11 +239,35 @@ void rguard__forget_progress(struct rguard_libraft *lr, uint64_t peer);
 /* Tells whether libraft's own message @m must be refused, because what flow control allows has been
  * sent in its place. */
 bool rguard__libraft_replaces(struct rguard_libraft *lr, const struct raft_message *m);
+/* Tells whether a follower whose log ends at @index would be sent entries, and no snapshot. With
+ * @any, it only matters that the log has them, and not what they cost. */
+bool rguard__sends_log_after(const struct rguard_libraft *lr, raft_index index, bool any);
+/* Has @peer, for which libraft wants a snapshot, served from the log on disk whatever that costs.
+ * Returns false if the log no longer has what the peer lacks. */
+bool rguard__send_log_anyway(struct rguard_libraft *lr, uint64_t peer);
+
+/* ---- disk_entries.c -------------------------------------------------------------------------- */
+
+/* Frees the entries that were read for followers. Call it when the worker is done. */
+void rguard__disk_entries_free(struct rguard_libraft *lr);
+
+/* ---- log_memory.c ---------------------------------------------------------------------------- */
+
+/* Frees a few of the oldest entries while those that are stored and applied take more than @budget
+ * bytes, or are too old for any follower. Call it in each loop step. */
+void rguard__log_shed(struct rguard_libraft *lr, uint64_t budget);
+/* Returns entry @index of libraft's log with its data. If it is evicted, the data is read into
+ * *@copy, which the caller frees; otherwise that is NULL. A failed read ends the process, whose next
+ * start repairs the log. */
+struct raft_entry rguard__log_read(struct rguard_libraft *lr, raft_index index, void **copy);
 
 /* ---- access.c: changing libraft's log and progress ------------------------------------------- */
 
 /* Drops the oldest entry from memory. Returns false if it cannot be dropped yet. */
 bool rguard__log_drop_first(struct raft *r);
+/* Frees the data of the stored entry @index if that is a command. Returns false if it cannot be
+ * freed yet. */
+bool rguard__log_evict(struct raft *r, raft_index index);
 /* Replaces the data of the no-op entry that was just appended by @buf, and returns its old data.
  * @copy is the entry as libraft has passed it to raft_io. */
 struct raft_buffer rguard__log_swap_last(struct raft *r, const struct raft_entry *copy,

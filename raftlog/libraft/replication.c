@@ -2,7 +2,7 @@
 /* Sends a leader's entries to its followers, with flow control. libraft puts all that a follower
  * lacks into every message, even into each probe (D44), so this file does the sending instead.
  * libraft is left to count acknowledgements, and to ask for a snapshot when a follower needs an
- * entry that has left memory.
+ * entry that is too old. Entries that have left memory are read from the disk (disk_entries.c).
  *
  *                 any success
  *     probing  ---------------->  streaming      log   ... acked | in flight | next ...
@@ -13,7 +13,7 @@
  * A lost message needs no timer. Every later message, and so the next heartbeat, names the entry
  * before `next`, and the follower rejects it.
  *
- * Invariant: between calls, libraft takes each follower that can be served from memory for one that
+ * Invariant: between calls, libraft takes each follower that is served from the log for one that
  * has just been sent everything. So it never walks a backlog. When it appends an entry by itself,
  * its AppendEntries is dropped, and only prompts this file to send.
  *
@@ -23,21 +23,18 @@
  * Tests: tests/unit/test_flow_control.c, test_rejoin.c. */
 #include "guard/support/testing.h"
 #include "raftlog/libraft/workarounds.h"
+#include "wal/repair/member.h"
 
 #include <sys/param.h>
 
 /* One message has entries that cost at most this many bytes, or a single entry. */
 #define PIECE (1u << 20)
-/* An entry costs this many bytes beyond its data, for the time to store and apply it. */
-#define ENTRY_COST 128u
-/* A piece of a backlog has at most this many entries. A follower handles each in one loop step. */
-#define BACKLOG_ENTRIES 1024u
 /* The window is set so that a backlog delays other messages by a round trip and this many ms. */
 #define QUEUE_MS 25u
 
 static bool is_served(const struct raft *r, unsigned i);
 static struct rguard_flow *flow_of(struct rguard_libraft *lr, uint64_t peer);
-static bool is_in_memory(const struct raft *r, const struct rguard_flow *f);
+static bool gets_entries(struct rguard_libraft *lr, const struct rguard_flow *f);
 static void show(struct rguard_libraft *lr, const struct rguard_flow *f);
 static void send_due(struct rguard_libraft *lr, uint64_t peer, bool heartbeats);
 static void begin_probing(const struct rguard_libraft *lr, struct rguard_flow *f, raft_index next);
@@ -74,7 +71,7 @@ void rguard__libraft_send_to(struct rguard_libraft *lr, uint64_t peer)
     if (f == NULL) {
         return;
     }
-    if (is_in_memory(lr->raft, f)) {
+    if (gets_entries(lr, f)) {
         f->heartbeat_ms = 0;
         send_due(lr, peer, true);
     } else {
@@ -83,12 +80,23 @@ void rguard__libraft_send_to(struct rguard_libraft *lr, uint64_t peer)
     }
 }
 
+static bool has_evicted_entry(const struct raft_append_entries *a)
+{
+    unsigned i = 0;
+    while (i < a->n_entries && !rguard__is_evicted(&a->entries[i])) {
+        i++;
+    }
+    return i < a->n_entries;
+}
+
 bool rguard__libraft_replaces(struct rguard_libraft *lr, const struct raft_message *m)
 {
-    const struct rguard_flow *f =
-        m->type == RAFT_IO_APPEND_ENTRIES ? flow_of(lr, m->server_id) : NULL;
-    if (f == NULL || !is_in_memory(lr->raft, f)) {
+    if (m->type != RAFT_IO_APPEND_ENTRIES) {
         return false;
+    }
+    const struct rguard_flow *f = flow_of(lr, m->server_id);
+    if (f == NULL || !gets_entries(lr, f)) {
+        return has_evicted_entry(&m->append_entries);
     }
     send_due(lr, m->server_id, true);
     return true;
@@ -197,15 +205,53 @@ static struct rguard_flow *flow_of(struct rguard_libraft *lr, uint64_t peer)
     return NULL;
 }
 
-/* Tells whether the follower is served from the log in memory, and not by a snapshot. Before 0.22,
- * libraft prefers a snapshot for an empty follower. */
-static bool is_in_memory(const struct raft *r, const struct rguard_flow *f)
+/* Returns the term of entry @index, or 0 if neither memory nor the disk has it. */
+static raft_term term_at(const struct rguard_libraft *lr, raft_index index)
 {
-    if (rguard__peer(r, f->peer)->state == RGUARD_SNAPSHOT || f->next <= rguard__log_offset(r)) {
+    const raft_term term = rguard__log_term(lr->raft, index);
+    return term != 0 || lr->node->wal == NULL ? term : rguard__wal_term(lr->node->wal, index);
+}
+
+/* Tells whether libraft's own log goes on after @index. Otherwise libraft asks for a snapshot. Before
+ * 0.22, it prefers one for an empty follower. */
+static bool is_in_memory(const struct raft *r, raft_index index)
+{
+    if (index < rguard__log_offset(r)) {
         return false;
     }
-    return f->next > 1 ? rguard__log_term(r, f->next - 1) != 0
-                       : rguard__snapshot_index(r) == 0 || RGUARD_LIBRAFT >= 22;
+    return index > 0 ? rguard__log_term(r, index) != 0
+                     : rguard__snapshot_index(r) == 0 || RGUARD_LIBRAFT >= 22;
+}
+
+bool rguard__sends_log_after(const struct rguard_libraft *lr, raft_index index, bool any)
+{
+    if (is_in_memory(lr->raft, index)) {
+        return true;
+    }
+    return lr->node->wal != NULL && (any || index > lr->replication.too_old) &&
+           index + 1 >= rguard__log_begins(lr->node) && (index == 0 || term_at(lr, index) != 0);
+}
+
+/* Tells whether the follower is served from the log, and not by a snapshot. An entry that cannot be
+ * read is tried again only as long as no snapshot can take its place. */
+static bool gets_entries(struct rguard_libraft *lr, const struct rguard_flow *f)
+{
+    if (rguard__peer(lr->raft, f->peer)->state == RGUARD_SNAPSHOT) {
+        return false;
+    }
+    return is_in_memory(lr->raft, f->next - 1) ||
+           (rguard__sends_log_after(lr, f->next - 1, f->takes_any) &&
+            !rguard__disk_entries_failed(lr, f));
+}
+
+bool rguard__send_log_anyway(struct rguard_libraft *lr, uint64_t peer)
+{
+    struct rguard_flow *f = flow_of(lr, peer);
+    if (f == NULL) {
+        return false;
+    }
+    f->takes_any = rguard__sends_log_after(lr, f->next - 1, true);
+    return f->takes_any;
 }
 
 /* Sets libraft's progress for the follower, so that it sends nothing, or asks for a snapshot. */
@@ -215,7 +261,7 @@ static void show(struct rguard_libraft *lr, const struct rguard_flow *f)
     if (p == NULL || p->state == RGUARD_SNAPSHOT) {
         return;
     }
-    if (is_in_memory(lr->raft, f)) {
+    if (gets_entries(lr, f)) {
         p->state = RGUARD_PIPELINE;
         p->next_index = rguard__log_last(lr->raft) + 1;
         p->last_send = rguard__now(lr->node);
@@ -240,7 +286,19 @@ static size_t piece_bytes(const struct rguard_libraft *lr)
 
 static size_t cost(const struct raft_entry *e)
 {
-    return e->buf.len + ENTRY_COST;
+    return e->buf.len + RGUARD_ENTRY_COST;
+}
+
+/* Returns the cost of entry @index, or SIZE_MAX if neither memory nor the disk has it. */
+static size_t cost_at(const struct rguard_libraft *lr, raft_index index)
+{
+    const struct raft_entry *e = rguard__log_entry(lr->raft, index);
+    struct rguard_wal_record rec;
+    if (e != NULL) {
+        return cost(e);
+    }
+    const bool is_known = lr->node->wal != NULL && rguard_wal_stat(lr->node->wal, index, &rec) == 0;
+    return is_known ? (size_t)rec.len + RGUARD_ENTRY_COST : SIZE_MAX;
 }
 
 /* Adapts the window to the time that the timed message has taken to be acknowledged. A delay with
@@ -262,11 +320,11 @@ static void adapt_window(const struct rguard_libraft *lr, struct rguard_flow *f)
 /* Takes the entries up to @index out of the flight. */
 static void acknowledge(const struct rguard_libraft *lr, struct rguard_flow *f, raft_index index)
 {
-    if (index + 1 >= f->next || f->acked < rguard__log_offset(lr->raft)) {
+    if (index + 1 >= f->next) {
         f->in_flight = 0;
     }
     for (raft_index i = f->acked + 1; i <= index && f->in_flight > 0; i++) {
-        f->in_flight -= MIN(f->in_flight, cost(rguard__log_entry(lr->raft, i)));
+        f->in_flight -= MIN(f->in_flight, cost_at(lr, i));
     }
     f->acked = index;
     f->next = MAX(f->next, index + 1);
@@ -281,36 +339,43 @@ static bool may_send_entries(const struct rguard_libraft *lr, const struct rguar
            (f->in_flight < f->window || RGUARD_TEST_OFF("flow_window"));
 }
 
-/* Returns how many entries the next message has. They are not copied, so a piece ends where the
- * log's ring wraps around. Half a window at most lets one piece travel while another is stored. */
-static unsigned piece(const struct rguard_libraft *lr, const struct rguard_flow *f)
+/* Sets *@entries to those of the next message, and returns their number, which is 0 while they are
+ * being read from the disk. They are not copied, so a piece ends where the log's ring wraps around.
+ * Half a window at most lets one piece travel while another is stored. */
+static unsigned piece(struct rguard_libraft *lr, const struct rguard_flow *f,
+                      const struct raft_entry **entries)
 {
     const struct raft_log *l = RGUARD_RAFT_LOG(lr->raft);
     const struct raft_entry *e = rguard__log_entry(lr->raft, f->next);
+    const size_t limit = MIN(piece_bytes(lr), f->window / 2);
+    if (e == NULL || rguard__is_evicted(e)) {
+        return rguard__disk_entries(lr, f, limit, entries);
+    }
     const size_t there =
         MIN(rguard__log_last(lr->raft) + 1 - f->next, (size_t)(l->entries + l->size - e));
-    const size_t limit = MIN(piece_bytes(lr), f->window / 2);
-    const bool is_backlog = f->next + BACKLOG_ENTRIES <= lr->raft->commit_index;
-    const size_t most = is_backlog ? MIN(there, BACKLOG_ENTRIES) : there;
+    const bool is_backlog = f->next + RGUARD_BACKLOG_ENTRIES <= lr->raft->commit_index;
+    const size_t most = is_backlog ? MIN(there, RGUARD_BACKLOG_ENTRIES) : there;
     unsigned n = 1;
-    for (size_t bytes = cost(e); n < most && (bytes += cost(&e[n])) <= limit;) {
+    for (size_t bytes = cost(e);
+         n < most && !rguard__is_evicted(&e[n]) && (bytes += cost(&e[n])) <= limit;) {
         n++;
     }
+    *entries = e;
     return n;
 }
 
-/* Sends an AppendEntries with up to @n entries. Returns false if none has left. */
-static bool send_entries(struct rguard_libraft *lr, struct rguard_flow *f, unsigned n)
+/* Sends an AppendEntries with up to @n of @entries. Returns false if none has left. */
+static bool send_entries(struct rguard_libraft *lr, struct rguard_flow *f,
+                         const struct raft_entry *entries, unsigned n)
 {
     const struct raft *r = lr->raft;
-    const struct raft_entry *entries = n > 0 ? rguard__log_entry(r, f->next) : NULL;
     const struct raft_message m = {
         .type = RAFT_IO_APPEND_ENTRIES,
         .server_id = f->peer,
         .server_address = rguard__conf_address(&r->configuration, f->peer),
         .append_entries = {.term = r->current_term,
                            .prev_log_index = f->next - 1,
-                           .prev_log_term = rguard__log_term(r, f->next - 1),
+                           .prev_log_term = term_at(lr, f->next - 1),
                            .leader_commit = r->commit_index,
                            .entries = (struct raft_entry *)(uintptr_t)entries,
                            .n_entries = n}};
@@ -339,6 +404,16 @@ static bool send_entries(struct rguard_libraft *lr, struct rguard_flow *f, unsig
     return true;
 }
 
+/* Sends the next piece. Returns false if nothing has left. */
+static bool send_piece(struct rguard_libraft *lr, struct rguard_flow *f)
+{
+    const struct raft_entry *entries;
+    const unsigned n = piece(lr, f, &entries);
+    const bool has_left = n > 0 && send_entries(lr, f, entries, n);
+    rguard__disk_entries_sent(lr, f);
+    return has_left;
+}
+
 /* Sends @peer what its window allows, or else a heartbeat if @heartbeats are wanted and one is due.
  * Of committed entries it sends one piece in each loop step, so that no step is long. The others do
  * not wait, because a write or a handover may depend on them. */
@@ -347,10 +422,10 @@ static void send_due(struct rguard_libraft *lr, uint64_t peer, bool heartbeats)
     const struct raft *r = lr->raft;
     struct rguard_flow *f = flow_of(lr, peer);
     show(lr, f);
-    if (f == NULL || !is_in_memory(r, f)) {
+    if (f == NULL || !gets_entries(lr, f)) {
         return;
     }
-    while (may_send_entries(lr, f) && send_entries(lr, f, piece(lr, f))) {
+    while (may_send_entries(lr, f) && send_piece(lr, f)) {
         if (f->next <= r->commit_index && may_send_entries(lr, f)) {
             lr->replication.continues = true;
             rguard__arm(lr->node, RGUARD_TIMER_SOON, 0);
@@ -360,7 +435,7 @@ static void send_due(struct rguard_libraft *lr, uint64_t peer, bool heartbeats)
     if (heartbeats && rguard__takes_proposals(r) && rguard__now(lr->node) >= f->heartbeat_ms) {
         const bool loaded =
             f->probing && f->next <= rguard__log_last(r) && RGUARD_TEST_OFF("flow_probe");
-        (void)send_entries(lr, f, loaded ? piece(lr, f) : 0);
+        (void)(loaded ? send_piece(lr, f) : send_entries(lr, f, NULL, 0));
     }
 }
 
@@ -389,6 +464,7 @@ static void on_success(struct rguard_libraft *lr, struct rguard_flow *f, raft_in
         f->idle_delay_ms = now + r->heartbeat_timeout - f->heartbeat_ms;
     }
     f->probing = false;
+    f->takes_any = f->takes_any && has <= lr->replication.too_old;
     if (p->state == RGUARD_SNAPSHOT && has >= p->snapshot_index) {
         p->state = RGUARD_PROBE;
         p->snapshot_index = 0;
@@ -416,8 +492,11 @@ static raft_index earlier(const struct rguard_libraft *lr, const struct rguard_f
     const struct raft *r = lr->raft;
     const raft_index next = f->next - 1;
     /* The entry before the next one has to be in the log, or the follower would get a snapshot. */
-    const raft_index lowest =
-        MAX(rguard__peer(r, f->peer)->match_index, rguard__log_offset(r) + 1) + 1;
+    raft_index oldest = rguard__log_offset(r) + 1;
+    if (lr->node->wal != NULL) {
+        oldest = MIN(oldest, MAX(lr->replication.too_old + 1, rguard__log_begins(lr->node)));
+    }
+    const raft_index lowest = MAX(rguard__peer(r, f->peer)->match_index, oldest) + 1;
     if (last + 1 < next || next <= lowest || next >= lr->barrier_index || RGUARD_TEST_OFF("d43")) {
         return MIN(next, last + 1);
     }

@@ -5,6 +5,11 @@
 
 #include "raftlog/libraft/access.h"
 
+/* An entry costs this many bytes beyond its data, for the time to store and apply it. */
+#define RGUARD_ENTRY_COST 128u
+/* A piece of a backlog has at most this many entries. A follower handles each in one loop step. */
+#define RGUARD_BACKLOG_ENTRIES 1024u
+
 /* This is the flow of entries to one follower, in one term. */
 struct rguard_flow
 {
@@ -14,6 +19,8 @@ struct rguard_flow
     /* True while it is unknown whether the follower has the entry before @next. It is sent only
      * empty messages then. */
     bool probing;
+    /* True if the follower is sent all that the disk has, although a snapshot would cost less. */
+    bool takes_any;
     uint64_t heartbeat_ms; /* A message is due at this time, even if it has no entries. */
     raft_index rewound;    /* The last loss of a message has set @next back to this index. */
 
@@ -37,6 +44,12 @@ struct rguard_flow
 struct rguard_replication
 {
     struct rguard_flow flows[RGUARD_MAX_MEMBERS];
+    /* This piece is being read from the disk for the flow in the same slot, or has been; NULL if
+     * there is none. */
+    struct rguard_disk_read *reads[RGUARD_MAX_MEMBERS];
+    /* A follower whose log ends at this index or before is sent a snapshot, even if the disk has the
+     * entries. storage/compaction.c sets it. */
+    raft_index too_old;
     /* The AppendEntries that has just been given to raft_io has left with this many entries. */
     unsigned n_left;
     bool continues; /* True if some follower is to get another piece in the next loop step. */

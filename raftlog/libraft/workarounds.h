@@ -135,4 +135,18 @@ void rguard__log_unbatch(struct raft *r);
  * (libraft defect D27). */
 bool rguard__revives_entry_in_use(const struct raft *r, const struct raft_append_entries *a);
 
+/* ---- disk_entries.c -------------------------------------------------------------------------- */
+
+/* Sets *@entries to the next entries of the flow @f, and returns their number. If they have not been
+ * read yet it returns 0, and begins to read a piece that costs at most @limit bytes. */
+unsigned rguard__disk_entries(struct rguard_libraft *lr, const struct rguard_flow *f, size_t limit,
+                              const struct raft_entry **entries);
+/* Frees the piece that was read for the flow @f, unless it has the next entry. */
+void rguard__disk_entries_sent(struct rguard_libraft *lr, const struct rguard_flow *f);
+/* Tells whether the next entry of the flow @f could not be read lately. */
+bool rguard__disk_entries_failed(struct rguard_libraft *lr, const struct rguard_flow *f);
+/* Frees pieces that nobody has used, and takes a snapshot in place of an entry that cannot be read.
+ * Call it at every tick, outside libraft. */
+void rguard__disk_entries_tick(struct rguard_libraft *lr);
+
 #endif

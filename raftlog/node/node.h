@@ -81,6 +81,9 @@ struct rguard_seams
     /* While the engine's state is empty, the log may grow by this many bytes before a snapshot is
      * taken. 0 means the default of storage/compaction.c. */
     size_t log_budget;
+    /* Memory keeps this many bytes of the entries that are stored and applied; 0 means as many as
+     * log_budget says. */
+    size_t log_memory;
     /* A snapshot is written in slices of this many bytes; 0 means the default of
      * apply/snapshot.c. */
     size_t slice_bytes;

@@ -188,10 +188,6 @@ struct rguard_peer_state
     uint64_t free_space, free_space_until_ms;
     /* The last snapshot that was sent to the peer ends at this index; 0 if none was sent. */
     uint64_t sent_snapshot;
-    /* The last AppendEntries that the peer was sent from the log on disk, and not from libraft's
-     * memory, began at this index and is not repeated while the pause runs. */
-    uint64_t backfill_first;
-    struct rguard_timeout backfill_pause;
     /* The peer has asked what has become of the entry at this index while that was pending here,
      * and is told when it no longer is; 0 if there is no such question. */
     uint64_t report_asked;

@@ -153,7 +153,7 @@ bool rguard__fetch_has_failed(struct rguard_peers *ps)
 static const void *in_memory(const struct rguard_peers *ps, const struct rguard_wal_record *r)
 {
     const struct raft_entry *e = rguard__log_entry(ps->raft, r->index);
-    bool same = e != NULL && e->term == r->term && e->buf.len == r->len &&
+    bool same = e != NULL && !rguard__is_evicted(e) && e->term == r->term && e->buf.len == r->len &&
                 rguard_crc32c(0, e->buf.base, r->len) == r->crc;
     return same ? e->buf.base : NULL;
 }

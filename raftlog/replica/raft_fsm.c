@@ -66,8 +66,15 @@ static int fsm_apply(struct raft_fsm *fsm, const struct raft_buffer *buf, void *
 {
     rguard_replica *rep = fsm->data;
     const uint64_t index = rguard__applied(rep->raft) + 1; /* libraft 0.15 passes no index. */
-    const struct rguard_command c = {rguard__log_entry(rep->raft, index)->term, index, *buf};
+    const struct raft_entry *e = rguard__log_entry(rep->raft, index);
+    void *copy = NULL;
+    const struct rguard_command c = {
+        e->term, index,
+        rguard__is_evicted(e) ? rguard__log_read(&rep->libraft, index, &copy).buf : *buf};
     const bool counts = is_ordinary(rep, index) ? apply_ordinary(rep, &c) : apply_if_due(rep, &c);
+    if (copy != NULL) {
+        free(copy); /* The entry is from an earlier process, so nobody waits for its result. */
+    }
     *result = counts ? rep->apply.result : NULL;
     return rep->node.state.recovery == RGUARD_LADDER_POISONED ? RAFT_SHUTDOWN : 0;
 }

@@ -167,15 +167,16 @@ static int load_failed(struct raft_io *io, int rv)
 }
 
 /* Returns the highest engine.version that one of the @n entries from the index @first on needs, or 0
- * if the engine has it. An entry that is rejected needs none. */
+ * if the engine has it. An entry that is rejected needs none, and one that does is not evicted. */
 static uint64_t lacking_version(const rguard_replica *rep, uint64_t first,
                                 const struct raft_entry *entries, size_t n)
 {
     uint64_t needed = 0;
     for (size_t i = 0; i < n; i++) {
         struct rguard_request_id t;
-        if (entries[i].type == RAFT_COMMAND && rguard__request_id_read(&entries[i].buf, &t) &&
-            t.version > needed && rguard__rejection_of(&rep->node.rejections, first + i) == NULL) {
+        if (entries[i].type == RAFT_COMMAND && !rguard__is_evicted(&entries[i]) &&
+            rguard__request_id_read(&entries[i].buf, &t) && t.version > needed &&
+            rguard__rejection_of(&rep->node.rejections, first + i) == NULL) {
             needed = t.version;
         }
     }
@@ -206,10 +207,7 @@ static int io_load(struct raft_io *io, raft_term *term, raft_id *voted_for,
     rguard__control_entries_note(&rep->peers, *start_index, *entries, *n_entries);
     rep->apply.lacks_version = lacking_version(rep, *start_index, *entries, *n_entries);
     if (rep->apply.lacks_version != 0) {
-        for (size_t i = 0; i < *n_entries; i++) {
-            raft_free((*entries)[i].batch);
-        }
-        raft_free(*entries);
+        rguard__loaded_free(*entries, *n_entries);
         *entries = NULL;
         *n_entries = 0;
         rv = RGUARD_EUNSUPPORTED;

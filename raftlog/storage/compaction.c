@@ -1,26 +1,30 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Log compaction: when a snapshot is due, how it is stored, and how much of the log is kept.
  *
- *     dropped | trailing entries | newest snapshot | new entries | next snapshot is due
- *               half the budget                      the budget
+ *     dropped | trailing entries | older snapshot | entries | newest snapshot | new entries
+ *               half the budget                                                 the budget
  *
- * Memory and disk follow the size of the state, not its history: the log's budget is 16 MiB plus
- * half the state. An entry counts with its bytes plus 128, for its records in memory. At most 64
- * MiB of trailing entries are kept. Options that count entries apply as well.
+ * The disk follows the size of the state, not its history: a snapshot is due when the log has grown
+ * by its budget, which is 16 MiB plus half the state. An entry counts with its bytes plus 128. At
+ * most 128 MiB of trailing entries are kept. Options that count entries apply as well. Memory has
+ * only the last 16 MiB of what is stored and applied (libraft/log_memory.c).
  *
  * Under heavy load the log may grow by the size of the state more, at most 128 MiB. Otherwise a
  * large state would be written almost without a pause.
  *
+ * A snapshot that links its files costs a flush of the engine, whatever the state's size. It is due
+ * after 64 MiB.
+ *
  * If the disk lacks the space for that, the budget is halved or quartered, and only the newest
  * snapshot is kept. The padding on the disk then counts too, of which a lone write has almost 4 KiB.
  *
- * A leader keeps more, up to four times the budget, for a live peer that still lacks it. A peer
- * that has loaded a snapshot needs the entries written meanwhile. Without them it would be sent
- * one snapshot after another.
+ * A follower is sent the log, as far as the disk has it, while that is cheaper than the snapshot:
+ * while what it lacks of the entries in the snapshot is at most the size of the state, plus 8 MiB
+ * for the load. For a live follower a leader keeps and sends up to four times the budget. One that
+ * has loaded a snapshot needs the entries written meanwhile, however long that took. Without them
+ * it would be sent one snapshot after another.
  *
- * Invariant: the entry at a snapshot's index stays in the log. Zero trailing entries mean, to
- * libraft and to trim_log(), that the snapshot came from a leader and replaces the log,
- * including any later entries that were acknowledged. */
+ * Invariant: the entry at a snapshot's index stays in the log. */
 #include "guard/support/testing.h"
 #include "raftlog/storage/snapshot.h"
 #include "raftlog/storage/storage.h"
@@ -36,35 +40,64 @@
 
 /* Each entry counts as its data plus this many bytes, for its records in memory. */
 #define ENTRY_BYTES 128u
-/* With an empty state, a snapshot is due when the log has grown by this many bytes. */
+/* With an empty state, a snapshot is due when the log has grown by this many bytes. Memory
+ * keeps as many of the entries that are stored and applied, whatever the state. */
 #define BASE_BUDGET (16u << 20)
 /* Of the entries that a snapshot covers, at most this many bytes are kept by default. */
-#define MOST_KEPT (64u << 20)
+#define MOST_KEPT (128u << 20)
 /* The load is heavy above this many entries a millisecond, on average since the last snapshot. */
 #define HEAVY_LOAD 20u
 /* The log may then exceed its budget by at most this many bytes. */
 #define MOST_EXTRA (128u << 20)
-/* For a lagging peer, a leader keeps up to this many times the bytes that make a snapshot due. */
+/* A snapshot that links is due after this many times the budget of an empty state. */
+#define LINKED 4u
+/* For a lagging peer, a leader keeps up to this many times the budget. */
 #define FOR_PEERS 4u
 #define SEGMENT   (8u << 20) /* This is the default size of a log segment. */
 /* At most this many bytes of the log's free space are kept for small commands and for Raft. */
-#define RESERVE (1u << 20)
-/* A loop step drops at most this many old entries from memory, plus two for each one applied. */
-#define SHED          512u
+#define RESERVE       (1u << 20)
 #define PAUSE_MS      1000u  /* The first failed snapshot is followed by this pause. */
 #define LONGEST_PAUSE 60000u /* The pause doubles up to this many milliseconds. */
 /* A leader keeps log entries for a peer that it has heard within this time. */
 #define SILENCE_MS 10000u
-/* It keeps them for this long after it has sent the peer a snapshot. */
-#define LOADING_MS 60000u
+
+/* Returns the log's budget for an empty state. A group on a multi-Raft host has a smaller one. */
+static uint64_t base_budget(const struct rguard_storage *st)
+{
+    return st->node->seams.log_budget != 0 ? st->node->seams.log_budget : BASE_BUDGET;
+}
+
+/* Returns how many bytes of the entries that are stored and applied stay in memory. */
+static uint64_t memory_budget(const struct rguard_storage *st)
+{
+    return st->node->seams.log_memory != 0 ? st->node->seams.log_memory : base_budget(st);
+}
 
 /* Returns the log's budget: the bytes by which it may grow before a snapshot is due. */
 static uint64_t budget(const struct rguard_storage *st)
 {
-    uint64_t least = st->node->seams.log_budget != 0 ? st->node->seams.log_budget : BASE_BUDGET;
     return RGUARD_TEST_OFF("log_room")
                ? UINT64_MAX / FOR_PEERS
-               : (least + st->compaction.state_bytes / 2) >> st->compaction.tight;
+               : (base_budget(st) + st->compaction.state_bytes / 2) >> st->compaction.tight;
+}
+
+/* Returns by how many bytes the log grows until a snapshot is due. */
+static uint64_t interval(const struct rguard_storage *st)
+{
+    return rguard__snapshots_link(st) ? (base_budget(st) * LINKED) >> st->compaction.tight
+                                      : budget(st);
+}
+
+/* Returns about how much disk space the next snapshot of a state of @bytes takes. One that @links
+ * adds only what the engine flushes for it. */
+static uint64_t new_bytes(const struct rguard_storage *st, uint64_t bytes, bool links)
+{
+    return links ? MIN(bytes, base_budget(st) * LINKED) : bytes;
+}
+
+static uint64_t next_snapshot_bytes(const struct rguard_storage *st)
+{
+    return new_bytes(st, st->compaction.state_bytes, rguard__snapshots_link(st));
 }
 
 /* Returns how many bytes of the entries that a snapshot covers stay in the log. */
@@ -112,7 +145,7 @@ uint64_t rguard__log_space(const struct rguard_storage *st, uint64_t most)
     if (most <= allocated) {
         return most;
     }
-    const uint64_t rest = expects_snapshot(st) ? st->compaction.state_bytes : 0;
+    const uint64_t rest = expects_snapshot(st) ? next_snapshot_bytes(st) : 0;
     const uint64_t free = rguard__disk_space(st), needed = segment_bytes(st) + rest;
     return allocated + MIN(free - MIN(free, needed), most - allocated);
 }
@@ -150,7 +183,12 @@ static unsigned tightness(uint64_t needs, uint64_t free)
 static uint64_t bytes_of(const struct rguard_storage *st, raft_index index)
 {
     const struct raft_entry *e = rguard__log_entry(st->raft, index);
-    return ENTRY_BYTES + (e != NULL ? e->buf.len : 0);
+    struct rguard_wal_record rec;
+    if (e != NULL) {
+        return ENTRY_BYTES + e->buf.len;
+    }
+    const bool is_known = st->node->wal != NULL && rguard_wal_stat(st->node->wal, index, &rec) == 0;
+    return ENTRY_BYTES + (is_known ? rec.len : 0);
 }
 
 void rguard__compaction_not_due(struct rguard_storage *st)
@@ -166,7 +204,7 @@ static uint64_t head_start(const struct rguard_storage *st)
     uint64_t eighths = (st->node->opt.id - 1) * 3 % 8;
     /* With a threshold of its own, the program decides when snapshots are taken. */
     bool by_size = st->node->opt.snapshot_threshold == UINT_MAX;
-    return st->compaction.staggered || !by_size ? 0 : budget(st) / 8 * eighths;
+    return st->compaction.staggered || !by_size ? 0 : interval(st) / 8 * eighths;
 }
 
 /* Returns by how many bytes the log may exceed its budget under heavy load. The disk holds the log
@@ -174,7 +212,8 @@ static uint64_t head_start(const struct rguard_storage *st)
 static uint64_t extra_bytes(const struct rguard_storage *st)
 {
     const uint64_t state = st->compaction.state_bytes, extra = MIN(state, MOST_EXTRA);
-    return rguard__disk_space(st) >= rguard__compaction_needs(st, state) + 2 * extra ? extra : 0;
+    const bool fits = rguard__disk_space(st) >= rguard__compaction_needs(st, state) + 2 * extra;
+    return fits && !rguard__snapshots_link(st) ? extra : 0;
 }
 
 /* Returns whether a snapshot that is due by the budget waits, because the load is heavy. */
@@ -182,23 +221,18 @@ static bool is_postponed(const struct rguard_storage *st)
 {
     const struct rguard_compaction *c = &st->compaction;
     const uint64_t passed_ms = rguard__now(st->node) - c->stored_ms;
-    return c->tight == 0 && c->bytes + head_start(st) < budget(st) + c->extra_bytes &&
+    return c->tight == 0 && c->bytes + head_start(st) < interval(st) + c->extra_bytes &&
            c->counted > rguard__snapshot_index(st->raft) + HEAVY_LOAD * (passed_ms + 1);
 }
 
 void rguard__compaction_step(struct rguard_storage *st)
 {
     struct rguard_compaction *c = &st->compaction;
-    uint64_t shed = SHED;
     while (c->counted < rguard__applied(st->raft)) {
         c->bytes += bytes_of(st, ++c->counted);
-        shed += 2;
     }
-    while (shed > 0 && rguard__log_offset(st->raft) < c->shed_to &&
-           rguard__log_drop_first(st->raft)) {
-        shed--;
-    }
-    if (c->bytes + head_start(st) >= budget(st) && !is_postponed(st)) {
+    rguard__log_shed(st->libraft, memory_budget(st));
+    if (c->bytes + head_start(st) >= interval(st) && !is_postponed(st)) {
         raft_set_snapshot_threshold(st->raft, 1); /* libraft takes it after the next entry. */
     }
 }
@@ -233,7 +267,7 @@ void rguard__compaction_retry_soon(struct rguard_storage *st)
 
 bool rguard__compaction_overdue(const struct rguard_storage *st)
 {
-    return st->compaction.bytes / FOR_PEERS >= MAX(budget(st), RESERVE);
+    return st->compaction.bytes / FOR_PEERS >= MAX(MAX(budget(st), interval(st)), RESERVE);
 }
 
 /* Returns true if the log has outgrown its budget on a disk that is short of space. */
@@ -242,8 +276,8 @@ static bool crowds_disk(const struct rguard_storage *st)
     return st->node->wal != NULL &&
            rguard__wal_distance(st->node->wal, rguard__snapshot_index(st->raft),
                                 MIN(rguard__applied(st->raft), rguard__stored(st->raft))) >=
-               budget(st) &&
-           rguard__disk_space(st) < rguard__compaction_needs(st, st->compaction.state_bytes);
+               interval(st) &&
+           rguard__disk_space(st) < rguard__compaction_needs(st, next_snapshot_bytes(st));
 }
 
 /* A full disk takes no commands, and libraft takes no snapshot without a new entry, although the
@@ -261,14 +295,21 @@ void rguard__compaction_tick(struct rguard_storage *st)
     }
 }
 
-/* Returns how many entries, counting back from @index, fit into @bytes. It is at least one. */
+/* Returns how many of the log's entries, counting back from @index, fit into @bytes. It is at least
+ * one. A long log is not walked if all of it fits even with its padding. */
 static raft_index entries_that_fit(const struct rguard_storage *st, raft_index index,
                                    uint64_t bytes)
 {
+    const rguard_wal *wal = st->node->wal;
+    const raft_index oldest = wal != NULL ? rguard__log_begins(st->node) : 1;
+    const uint64_t distance = wal != NULL ? rguard__wal_distance(wal, oldest, index) : 0;
     raft_index first = index;
     uint64_t used = bytes_of(st, index);
-    while (first - 1 > rguard__log_offset(st->raft) && used + bytes_of(st, first - 1) <= bytes) {
-        used += bytes_of(st, --first);
+    if (distance != 0 && used + distance + (index - oldest) * ENTRY_BYTES <= bytes) {
+        return index - oldest + 1;
+    }
+    while (first > oldest && (used += bytes_of(st, first - 1)) <= bytes) {
+        first--;
     }
     return index - first + 1;
 }
@@ -283,6 +324,21 @@ static raft_index that_fit_disk(const struct rguard_storage *st, raft_index inde
         n /= 2;
     }
     return n;
+}
+
+/* Returns how many of the entries up to @index count as trailing: as many as the program has asked
+ * for, or else those that fit into @bytes. */
+static raft_index trailing(const struct rguard_storage *st, raft_index index, uint64_t bytes)
+{
+    const raft_index asked = st->node->opt.snapshot_trailing;
+    return asked != 0 ? MIN(asked, index)
+                      : that_fit_disk(st, index, entries_that_fit(st, index, bytes), bytes);
+}
+
+/* Returns how many bytes of entries are cheaper to send than the snapshot that covers them. */
+static uint64_t worth_sending(const struct rguard_storage *st)
+{
+    return base_budget(st) / 2 + st->compaction.state_bytes;
 }
 
 static struct rguard_follower follower(const struct rguard_followers *all, uint64_t peer)
@@ -307,14 +363,9 @@ static raft_index reaches(const struct rguard_storage *st, struct rguard_followe
  * every election timeout, and misses a peer that is busy receiving or loading a snapshot. */
 static bool is_live(const struct rguard_storage *st, struct rguard_follower f)
 {
-    const uint64_t now = rguard__now(st->node);
-    bool there = rguard__progress(st->raft, f.peer).answers ||
-                 (f.heard_ms != 0 && now - f.heard_ms < SILENCE_MS);
-    for (unsigned k = 0; k < RGUARD_CHANNEL_MAX_PEERS && !there; k++) {
-        const struct rguard_install *s = &st->libraft->installs[k];
-        there = s->peer == f.peer && (s->queued || now - s->sent_ms < LOADING_MS);
-    }
-    return there;
+    const struct rguard_progress p = rguard__progress(st->raft, f.peer);
+    return p.answers || reaches(st, f) > p.has ||
+           (f.heard_ms != 0 && rguard__now(st->node) - f.heard_ms < SILENCE_MS);
 }
 
 /* Returns the lowest index from @from on that a live follower has reached, or @index if none is
@@ -334,33 +385,35 @@ static raft_index needed(struct rguard_storage *st, const struct rguard_follower
     return RGUARD_TEST_OFF("log_for_peers") ? index : first;
 }
 
-unsigned rguard__compaction_keep(struct rguard_storage *st, raft_index index,
-                                 const struct rguard_followers *all)
+/* Returns @n, or more if a live follower needs more of the entries up to @index. */
+static raft_index with_followers(struct rguard_storage *st, const struct rguard_followers *all,
+                                 raft_index index, raft_index n)
 {
-    raft_index n = st->node->opt.snapshot_trailing != 0 ? st->node->opt.snapshot_trailing
-                                                        : entries_that_fit(st, index, kept(st));
-    n = that_fit_disk(st, index, n, kept(st));
     if (index - needed(st, all, 1, index) < n) {
-        return (unsigned)n;
+        return n;
     }
     raft_index most = entries_that_fit(st, index, budget(st) * FOR_PEERS);
     most = that_fit_disk(st, index, most, budget(st) * FOR_PEERS);
-    raft_index peers = index - needed(st, all, index - most + 1, index) + 1;
-    return (unsigned)(n > peers ? n : peers);
+    return MAX(n, index - needed(st, all, index - most + 1, index) + 1);
 }
 
-/* This counts trailing entries as rguard__compaction_keep() does, but in the log on disk. */
-uint64_t rguard__compaction_begin(const struct rguard_storage *st, uint64_t index)
+raft_index rguard__compaction_keep(struct rguard_storage *st, raft_index index,
+                                   const struct rguard_followers *all)
 {
-    uint64_t first = rguard_wal_first_index(st->node->wal), begin = index, bytes = 0;
-    const uint64_t count = st->node->opt.snapshot_trailing;
-    struct rguard_wal_record rec = {.len = 0};
-    while (begin > first && bytes <= kept(st) && (count == 0 || index - begin + 1 < count) &&
-           rguard_wal_stat(st->node->wal, begin - 1, &rec) == 0) {
-        bytes += count != 0 ? 0 : ENTRY_BYTES + rec.len;
-        begin -= bytes <= kept(st);
-    }
-    return index + 1 - that_fit_disk(st, index, index - begin + 1, kept(st));
+    return with_followers(st, all, index, trailing(st, index, worth_sending(st)));
+}
+
+uint64_t rguard__compaction_resident(const struct rguard_storage *st)
+{
+    const uint64_t last = rguard_wal_last_index(st->node->wal);
+    return last + 1 - entries_that_fit(st, last, memory_budget(st));
+}
+
+uint64_t rguard__compaction_load(struct rguard_storage *st, uint64_t index)
+{
+    const uint64_t too_old = index - trailing(st, index, worth_sending(st));
+    st->libraft->replication.too_old = too_old;
+    return MAX(too_old + 1, MIN(index, rguard__compaction_resident(st)));
 }
 
 /* ---- storing a snapshot ---------------------------------------------------------------------- */
@@ -412,13 +465,14 @@ uint64_t rguard__snapshot_keep_one(struct rguard_disk *d, const struct rguard_wa
 static void rely_on(struct rguard_storage *st, uint64_t index)
 {
     uint64_t first = rguard_wal_first_index(st->node->wal);
-    uint64_t kept = first != 0 && first <= index ? rguard__compaction_begin(st, index) : first;
-    int rv = kept > first ? rguard_wal_truncate_prefix(st->node->wal, kept - 1) : 0;
-    if (kept > first) {
+    uint64_t from =
+        first != 0 && first <= index ? index + 1 - trailing(st, index, kept(st)) : first;
+    int rv = from > first ? rguard_wal_truncate_prefix(st->node->wal, from - 1) : 0;
+    if (from > first) {
         rguard__say(st->node, RGUARD_LOG_WARN,
                     "little space on the disk: only the snapshot at %llu is kept, and the "
                     "log from %llu on%s%s",
-                    (unsigned long long)index, (unsigned long long)kept, rv != 0 ? ": " : "",
+                    (unsigned long long)index, (unsigned long long)from, rv != 0 ? ": " : "",
                     rv != 0 ? rguard_strerror(rv) : "");
     }
 }
@@ -426,7 +480,9 @@ static void rely_on(struct rguard_storage *st, uint64_t index)
 void rguard__snapshot_reclaim_space(struct rguard_storage *st, const struct raft_snapshot *s)
 {
     struct listing l;
-    uint64_t needs = rguard__compaction_needs(st, s != NULL ? rguard__snapshot_bytes(s) : 0);
+    const bool links = s != NULL && rguard__linked_patterns(st->node, &s->configuration) != NULL;
+    const uint64_t state = s != NULL ? rguard__snapshot_bytes(s) : 0;
+    const uint64_t needs = rguard__compaction_needs(st, new_bytes(st, state, links));
     st->compaction.tight = tightness(needs, disk_free(st->node->disk));
     if (st->compaction.tight == 0 || s == NULL) {
         return;
@@ -550,8 +606,9 @@ static void drop_older(struct rguard_put *p)
     if (rguard__snapshots_list(d, &l) != 0) {
         return;
     }
-    unsigned tight =
-        tightness(rguard__compaction_needs(p->storage, p->writer.head.bytes), disk_free(d));
+    const struct rguard_snapshot_head *h = &p->writer.head;
+    const uint64_t bytes = new_bytes(p->storage, h->bytes, h->list_bytes != 0);
+    unsigned tight = tightness(rguard__compaction_needs(p->storage, bytes), disk_free(d));
     tight += p->alone && tight == 0;
     if (tight > 0 && rguard__snapshot_read(d, &stored, &p->own, true, NULL) == 0) {
         p->tight = tight;
@@ -587,26 +644,29 @@ void rguard__put_write(struct rguard_put *p)
 
 /* ---- trimming the log ------------------------------------------------------------------------ */
 
-/* Trims the log after snapshot @s is stored. With @trailing 0, @s came from the leader and
- * replaces the log. Otherwise the log keeps @trailing entries before the OLDER of the two
- * snapshots. So it can be replayed from either, and a member that was away finds records in
- * common (protocol/handshake.c). */
-static int trim_log(struct rguard_storage *st, const struct raft_snapshot *s, unsigned trailing,
-                    bool tight, uint64_t retained)
+/* Trims the log after the snapshot of @p is stored. One that came from the leader replaces the log.
+ * Otherwise the log keeps the trailing entries before the OLDER of the two snapshots. So it can be
+ * replayed from either, and a member that was away finds records in common (protocol/handshake.c). */
+static int trim_log(struct rguard_storage *st, const struct rguard_put *p,
+                    const struct rguard_followers *all)
 {
+    const struct raft_snapshot *s = p->snapshot;
+    const bool tight = p->tight > 0;
     struct listing l;
     RGUARD_FP_POINT("raftlog/snapshot.trim", "a snapshot is stored, the log before it still there");
-    if (trailing == 0) {
+    if (p->installs) {
         return rguard_wal_reset(st->node->wal, s->index, s->term);
     }
     int rv = rguard__snapshots_list(st->node->disk, &l);
-    uint64_t upto = l.n > 1 && !tight ? l.files[1].index : s->index;
-    upto = upto < s->index ? upto : s->index;
-    upto = retained != 0 && retained <= upto && !tight ? retained - 1 : upto;
-    if (rv != 0 || (l.n < 2 && !tight) || upto <= trailing) {
+    uint64_t base = l.n > 1 && !tight ? MIN(l.files[1].index, s->index) : s->index;
+    base = p->retained != 0 && p->retained <= base && !tight ? p->retained - 1 : base;
+    if (rv != 0 || (l.n < 2 && !tight) || base == 0) {
         return rv;
     }
-    rv = rguard__wal_compact(st->node->wal, upto - trailing);
+    const raft_index n =
+        with_followers(st, all, s->index, s->index - base + trailing(st, base, kept(st)));
+    RGUARD_ASSERT(n > 0);
+    rv = n < s->index ? rguard__wal_compact(st->node->wal, s->index - n) : 0;
     return rv == RGUARD_EBUSY ? 0 : rv; /* If the log is busy, the next snapshot trims it. */
 }
 
@@ -619,16 +679,15 @@ void rguard__put_end(struct rguard_storage *st, struct rguard_put *p,
         st->compaction.tight = p->tight;
         st->unloadable = s->index >= st->unloadable ? 0 : st->unloadable;
     }
-    unsigned trailing = p->installs ? 0 : rguard__compaction_keep(st, s->index, f);
-    RGUARD_ASSERT(p->installs || trailing > 0);
     if (p->status == 0 && rguard__may(st->node, RGUARD_MAY_STORE)) {
         p->log_reset = p->installs;
-        p->status = trim_log(st, s, trailing, p->tight > 0, p->retained);
+        p->status = trim_log(st, p, f);
     }
     rguard__compaction_not_due(st);
     if (p->status == 0) {
         rguard__snapshot_base(st->libraft, s);
-        st->compaction.shed_to = s->index > trailing ? s->index - trailing : 0;
+        st->libraft->replication.too_old =
+            s->index - (p->installs ? 0 : rguard__compaction_keep(st, s->index, f));
         st->compaction.staggered = true;
         st->compaction.stored_ms = rguard__now(st->node);
         st->compaction.extra_bytes = extra_bytes(st);

@@ -434,14 +434,24 @@ int rguard__load_base(struct rguard_storage *st, struct raft_snapshot **out, raf
     rguard__snapshot_reclaim_space(st, s);
     *first = rguard__log_begins(st->node);
     if (s != NULL && *first <= s->index) {
-        *first = rguard__compaction_begin(st, s->index);
+        *first = rguard__compaction_load(st, s->index);
     }
     *out = s;
     return 0;
 }
 
-static int load_entries(struct rguard_storage *st, uint64_t first, struct raft_entry *entries,
-                        size_t n)
+/* Tells whether the engine is too old for command @e. */
+static bool is_too_new(const struct rguard_storage *st, const struct raft_entry *e)
+{
+    struct rguard_request_id t;
+    return rguard__request_id_read(&e->buf, &t) && t.version > st->node->opt.engine->version;
+}
+
+/* Reads and verifies @n entries, but evicts the commands before the index @resident. libraft frees
+ * the entries of a start that fails through their batch, once for each run of equal pointers. So an
+ * evicted entry shares that of the entry before it, and the first entry is never evicted. */
+static int load_entries(struct rguard_storage *st, uint64_t first, uint64_t resident,
+                        struct raft_entry *entries, size_t n)
 {
     for (size_t i = 0; i < n; i++) {
         struct rguard_wal_record rec;
@@ -453,7 +463,7 @@ static int load_entries(struct rguard_storage *st, uint64_t first, struct raft_e
         if (data == NULL) {
             return -ENOMEM;
         }
-        entries[i].batch = data; /* A start that fails frees the entry through this pointer. */
+        entries[i].batch = data;
         entries[i].buf = (struct raft_buffer){data, rec.len};
         rv = rguard_wal_read(st->node->wal, first + i, &rec, data, rec.len);
         if (rv == RGUARD_ECHECKSUM) {
@@ -469,14 +479,20 @@ static int load_entries(struct rguard_storage *st, uint64_t first, struct raft_e
         if (rec.type == RAFT_COMMAND && rguard__envelope_check(data, rec.len) != 0) {
             return RGUARD_ECORRUPT;
         }
+        if (i > 0 && first + i < resident && rec.type == RAFT_COMMAND &&
+            !is_too_new(st, &entries[i])) {
+            raft_free(data);
+            entries[i].buf.base = NULL;
+            entries[i].batch = entries[i - 1].batch;
+        }
     }
     return 0;
 }
 
-static void free_entries(struct raft_entry *entries, size_t n)
+void rguard__loaded_free(struct raft_entry *entries, size_t n)
 {
     for (size_t i = 0; i < n; i++) {
-        raft_free(entries[i].batch);
+        raft_free(entries[i].buf.base);
     }
     raft_free(entries);
 }
@@ -490,9 +506,12 @@ int rguard__load_log(struct rguard_storage *st, raft_index first, struct raft_en
     if (n > 0 && entries == NULL) {
         return -ENOMEM;
     }
-    int rv = load_entries(st, first, entries, n);
+    /* A host has read the data of all its groups into memory already, since the records of one
+     * lie far apart on the disk (wal/shared/load.c). */
+    const uint64_t resident = st->node->opt.host == NULL ? rguard__compaction_resident(st) : first;
+    int rv = load_entries(st, first, resident, entries, n);
     if (rv != 0) {
-        free_entries(entries, n);
+        rguard__loaded_free(entries, n);
         return rv;
     }
     rguard_wal_meta_get(st->node->wal, &st->term, &st->vote);

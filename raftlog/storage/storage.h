@@ -28,9 +28,6 @@ struct rguard_compaction
     /* The last snapshot was stored at this time. Under heavy load the log may grow by @extra_bytes
      * beyond its budget before the next. */
     uint64_t stored_ms, extra_bytes;
-    /* A snapshot covers the entries up to and including this index, so they are dropped from
-     * memory, a few in each loop step. */
-    uint64_t shed_to;
     /* After a failed snapshot, none is tried while this runs. */
     struct rguard_timeout pause;
     uint64_t backoff_ms; /* The last pause after a failure was this long. */
@@ -158,9 +155,11 @@ int rguard__reconcile(struct rguard_storage *st, const struct raft_snapshot *s);
  * *@first to the first index that libraft is to load. */
 int rguard__load_base(struct rguard_storage *st, struct raft_snapshot **out, raft_index *first);
 /* Reads and verifies the entries from @first on, in memory from raft_malloc(), and loads term
- * and vote into @st. */
+ * and vote into @st. Commands beyond the budget in memory are evicted (libraft/log_memory.c). */
 int rguard__load_log(struct rguard_storage *st, raft_index first, struct raft_entry **out,
                      size_t *n_out);
+/* Frees the @n entries of rguard__load_log(), if libraft is not given them. */
+void rguard__loaded_free(struct raft_entry *entries, size_t n);
 /* Writes @conf as the first entry of a new cluster. Returns 0 or a libraft error. */
 int rguard__bootstrap(struct rguard_storage *st, const struct raft_configuration *conf);
 
@@ -422,13 +421,15 @@ bool rguard__compaction_overdue(const struct rguard_storage *st);
 void rguard__compaction_tick(struct rguard_storage *st);
 /* Tells whether the pause after a failed snapshot is still running. */
 bool rguard__compaction_pauses(const struct rguard_storage *st);
-/* Returns how many of the entries that a snapshot at @index covers stay in the log, counting back
- * from @index and including it. A leader keeps more if one of the followers @all needs them. */
-unsigned rguard__compaction_keep(struct rguard_storage *st, raft_index index,
-                                 const struct rguard_followers *all);
-/* Returns the index of the first entry to load into memory when the node starts from a snapshot at
- * @index. It is at most @index, since some entries that the snapshot covers are kept. */
-uint64_t rguard__compaction_begin(const struct rguard_storage *st, uint64_t index);
+/* Returns how many of the entries that a snapshot at @index covers are sent in its place, counting
+ * back from @index and including it. They are more if one of the followers @all needs them. */
+raft_index rguard__compaction_keep(struct rguard_storage *st, raft_index index,
+                                   const struct rguard_followers *all);
+/* Returns the index of the first entry to load when the node starts from a snapshot at @index, which
+ * is at most @index. It also decides which entries before that are sent from the disk. */
+uint64_t rguard__compaction_load(struct rguard_storage *st, uint64_t index);
+/* Returns the index from which on the entries of the log on disk fit into the budget in memory. */
+uint64_t rguard__compaction_resident(const struct rguard_storage *st);
 /* Returns how many bytes of disk space are needed for the log to grow after a snapshot of @state
  * bytes, and for the next snapshot. */
 uint64_t rguard__compaction_needs(const struct rguard_storage *st, uint64_t state);

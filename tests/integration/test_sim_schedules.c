@@ -261,6 +261,12 @@ static void a_wiped_voter_of_five_votes_twice(void **state)
 }
 
 /* Node 3 re-syncs before the disk of node 2 works again. */
+static void a_follower_catches_up_from_the_disk(void **state)
+{
+    (void)state;
+    schedule("from_disk", 1, "from_disk", LIVENESS);
+}
+
 static void a_stuck_learner(void **state)
 {
     (void)state;
@@ -643,6 +649,7 @@ int main(void)
         cmocka_unit_test(found_on_replicas),
         cmocka_unit_test(rules_of_healing),
         cmocka_unit_test(a_wiped_voter_of_five_votes_twice),
+        cmocka_unit_test(a_follower_catches_up_from_the_disk),
         cmocka_unit_test(a_stuck_learner),
         cmocka_unit_test(work_gets_done),
         cmocka_unit_test(full_disks),

@@ -248,6 +248,8 @@ void cluster_up(struct cluster *c, unsigned i)
         fail_msg("open of node %u: %d %s", i + 1, rv, err);
     }
     node->rep->node.seams.always_stages = true; /* That is how a program without o.raft runs. */
+    node->rep->node.seams.log_budget = c->log_budget;
+    node->rep->node.seams.log_memory = c->log_memory;
     rv = rguard_replica_start(node->rep, err, sizeof err);
     if (rv != 0) {
         fail_msg("start of node %u: %d %s", i + 1, rv, err);

@@ -48,7 +48,9 @@ struct cluster
     unsigned spare;        /* This many nodes, the last ones, are not in the list of peers. */
     size_t command_bytes;  /* Each command is padded to this size. */
     size_t snapshot_bytes; /* Each snapshot has this many bytes of padding. */
-    bool slices;           /* Snapshots are made in slices, through freeze(). */
+    /* These become the seams of the same names, for nodes that start from now on. */
+    size_t log_budget, log_memory;
+    bool slices; /* Snapshots are made in slices, through freeze(). */
     /* This hook, unless NULL, may change the engine and the options before a node opens. */
     void (*prepare)(struct test_node *node, struct rguard_replica_options *o);
     char dir[96];

@@ -566,6 +566,8 @@ struct schedule
     /* These are the entries between two images (0: no images) and between two digests (0: every
      * 1024). */
     unsigned images, digests;
+    /* A node keeps this many bytes of its log in memory; 0 means the replica's default. */
+    unsigned memory;
     unsigned defaults;  /* The nodes get this number as options.defaults. */
     struct step *steps; /* The steps are sorted by time. */
     size_t n, capacity;
@@ -577,7 +579,7 @@ void schedule_generate(struct schedule *s, uint64_t seed, unsigned nodes, bool f
 /* Generates a schedule that aims a few faults at one kind of defect (sim_profile.c). Returns -1 if
  * there is no such profile. */
 int schedule_profile(struct schedule *s, const char *profile, uint64_t seed, unsigned nodes);
-/* Lets the seed of a generated schedule choose its defaults. Call it when the steps are made. */
+/* Lets the seed of a generated schedule choose its defaults and its memory for the log. Call it when the steps are made. */
 void schedule_choose_defaults(struct schedule *s);
 /* Prints the name and the purpose of every profile. */
 void profile_list(FILE *to);
@@ -744,6 +746,9 @@ void oracle_time_passes(struct world *w, vtime span);
 void oracle_committed(struct node *n);
 /* Checks log matching for the new entries of the node's log, or for @all of them. */
 void oracle_log(struct node *n, bool all);
+/* Returns the node's entry @index with its data. If that is evicted, it comes from the node that was
+ * first seen with it. Returns NULL if the entry is not in memory, or was never seen. */
+const struct raft_entry *whole_entry(const struct node *n, uint64_t index);
 /* Records that @leader has really sent a handover message for @term. */
 void oracle_handover(struct world *w, uint64_t leader, uint64_t term);
 /* Checks a frame in @parts pieces that @n sends, as release 0.1 if @old, against its disk. */

@@ -267,6 +267,7 @@ int guarded_boot(struct node *n)
                                        .apply_bytes = by_size ? SLICE_BYTES / 2 : 0,
                                        .chunk_bytes = CHUNK_BYTES,
                                        .always_stages = true,
+                                       .log_memory = w->schedule->memory,
                                        .log_budget = by_size ? w->schedule->trailing * 512u : 0};
     rv = rguard__replica_open(&options, &seams, &g->rep, n->why, sizeof n->why);
     if (rv == 0 && w->bugs.restarts) {
@@ -278,6 +279,11 @@ int guarded_boot(struct node *n)
     note_repair(n, g, rv);
     n->raft = rv == 0 ? &g->raft : NULL;
     return rv;
+}
+
+const rguard_wal *guarded_log(const struct node *n)
+{
+    return replica_of(n)->node.wal;
 }
 
 void guarded_drop(struct node *n)

@@ -26,6 +26,8 @@ int guarded_boot(struct node *n);
 /* Releases all resources but memory after the process has died. It runs outside
  * node_enter(). */
 void guarded_drop(struct node *n);
+/* Returns the log on disk of a node that runs. */
+const struct rguard_wal *guarded_log(const struct node *n);
 
 /* Shuts the replica down cleanly, and calls node_closed() when that is done. */
 void guarded_close(struct node *n);

@@ -9,6 +9,7 @@
  * term is as before. By induction nothing earlier can be new. The whole log is read when a node
  * starts and at the end of a run. */
 #include "sim.h"
+#include "sim_guarded.h"
 
 #include <raftguard/crc32c.h>
 #include <stdlib.h>
@@ -20,7 +21,9 @@ struct named_entry
     uint64_t term, term_before; /* term_before is 0 while it is unknown. */
     uint32_t crc;
     unsigned short type;
-    uint64_t node; /* This node was the first to have the entry. */
+    uint64_t node;           /* This node was the first to have the entry. */
+    struct raft_entry whole; /* This copy of the entry has its data in @data. */
+    uint8_t data[];
 };
 
 static uint64_t term_at(const struct raft *r, uint64_t index)
@@ -46,20 +49,43 @@ static void *longer(void *v, size_t *n, uint64_t index, size_t size)
     return v;
 }
 
+static struct named_entry *named(const struct model *m, uint64_t index, uint64_t term)
+{
+    struct named_entry *x = index < m->n_logs ? m->logs[index] : NULL;
+    while (x != NULL && x->term != term) {
+        x = x->next;
+    }
+    return x;
+}
+
+const struct raft_entry *whole_entry(const struct node *n, uint64_t index)
+{
+    const struct raft_entry *e = log_entry(n->raft, index);
+    if (e == NULL || !rguard__is_evicted(e)) {
+        return e;
+    }
+    const struct named_entry *x = named(&n->w->model, index, e->term);
+    return x != NULL ? &x->whole : NULL;
+}
+
+/* An evicted entry is judged by the checksum that the log on disk has for it. */
 static void check_name(struct node *n, uint64_t index, const struct raft_entry *e)
 {
     struct model *m = &n->w->model;
     uint64_t before = term_at(n->raft, index - 1);
-    uint32_t crc = rguard_crc32c(0, e->buf.base, e->buf.len);
-    m->logs = longer(m->logs, &m->n_logs, index, sizeof(struct named_entry *));
-    struct named_entry *x = m->logs[index];
-    while (x != NULL && x->term != e->term) {
-        x = x->next;
+    struct named_entry *x = named(m, index, e->term);
+    struct rguard_wal_record stored;
+    const bool is_evicted = rguard__is_evicted(e);
+    if (is_evicted && (x == NULL || rguard_wal_stat(guarded_log(n), index, &stored) != 0)) {
+        return;
     }
+    uint32_t crc = is_evicted ? stored.crc : rguard_crc32c(0, e->buf.base, e->buf.len);
+    m->logs = longer(m->logs, &m->n_logs, index, sizeof(struct named_entry *));
     if (x == NULL) {
-        x = world_calloc(1, sizeof *x);
+        x = world_calloc(1, sizeof *x + e->buf.len);
         *x = (struct named_entry){m->logs[index],          e->term, before, crc,
-                                  (unsigned short)e->type, n->id};
+                                  (unsigned short)e->type, n->id,   *e};
+        x->whole.buf.base = memcpy(x->data, e->buf.base, e->buf.len);
         m->logs[index] = x;
     } else if (x->crc != crc || x->type != e->type) {
         world_fail(n->w, RUN_SAFETY,

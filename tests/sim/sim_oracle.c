@@ -78,7 +78,7 @@ void oracle_committed(struct node *n)
     }
     while (n->seen_commit < commit && !w->over) {
         uint64_t index = ++n->seen_commit;
-        const struct raft_entry *e = log_entry(r, index);
+        const struct raft_entry *e = whole_entry(n, index);
         const struct model_entry *x = model_at(w, index);
         oracle_rejection_told(n, index);
         if (e == NULL) {
@@ -505,7 +505,7 @@ static bool bootstraps_second_cluster(struct node *n)
 {
     struct world *w = n->w;
     const bool elected = n->raft->state == RAFT_LEADER && !n->has_led;
-    const struct raft_entry *e = log_entry(n->raft, 2);
+    const struct raft_entry *e = whole_entry(n, 2);
     const struct model_entry *x = model_at(w, 2);
     n->has_led = n->has_led || elected;
     if (!elected || !w->empty_majority || w->count.elections == 0 || e == NULL ||

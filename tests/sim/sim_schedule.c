@@ -7,7 +7,8 @@
  *     412.077 crash 2 3 150
  *     ...
  *
- * The line of settings may end with "defaults 500", which is the nodes' options.defaults.
+ * The line of settings may end with "defaults 500", which is the nodes' options.defaults. After
+ * that, "memory 512" says how many bytes of its log a node keeps in memory.
  *
  * Each seed enables only some kinds of fault (swarm testing). A run with nothing but pauses and
  * crashes reaches states that small doses of everything never would.
@@ -86,8 +87,11 @@ void schedule_print(const struct schedule *s, FILE *to)
             " think %u images %u digests %u",
             (unsigned long long)s->seed, s->nodes, s->beyond, (unsigned long long)(s->end / MS),
             s->threshold, s->trailing, s->think_us, s->images, s->digests);
-    if (s->defaults != 0) {
+    if (s->defaults != 0 || s->memory != 0) {
         fprintf(to, " defaults %u", s->defaults);
+    }
+    if (s->memory != 0) {
+        fprintf(to, " memory %u", s->memory);
     }
     fputc('\n', to);
     for (size_t i = 0; i < s->n; i++) {
@@ -217,14 +221,15 @@ static const char *read_settings(struct schedule *s, const char *line)
     int beyond, used = 0, all = 0;
     if (sscanf(line,
                "seed %llu nodes %u beyond %d end %llu threshold %u trailing %u think %u images %u "
-               "digests %u%n defaults %u%n",
+               "digests %u%n defaults %u%n memory %u%n",
                &seed, &s->nodes, &beyond, &end, &s->threshold, &s->trailing, &s->think_us,
-               &s->images, &s->digests, &used, &s->defaults, &all) < 9) {
+               &s->images, &s->digests, &used, &s->defaults, &all, &s->memory, &all) < 9) {
         return "expected seed, nodes and the other settings";
     }
     if (line[all > 0 ? all : used] != '\0' ||
         (s->defaults != 0 && s->defaults != RGUARD_DEFAULTS_0_5)) {
-        return "only \"defaults 0\" or \"defaults 500\" may follow the digests";
+        return "only \"defaults 0\" or \"defaults 500\" may follow the digests, and then \"memory "
+               "N\"";
     }
     s->seed = seed;
     s->beyond = beyond != 0;
@@ -787,9 +792,12 @@ static void make_bugs(struct maker *m)
 }
 
 /* Half of the seeds have the defaults of 0.5. With these no cluster is founded beside a node of
- * release 0.1, which cannot say that it is empty. */
+ * release 0.1, which cannot say that it is empty. Half of the seeds keep only from two to a hundred
+ * entries in memory, so that followers catch up from the disk. */
 void schedule_choose_defaults(struct schedule *s)
 {
+    const uint64_t memory = sim_fork(s->seed, 161) % 8;
+    s->memory = memory < 4 ? 384u << 2 * memory : 0;
     s->defaults = sim_fork(s->seed, 72) % 2 != 0 ? RGUARD_DEFAULTS_0_5 : 0;
     for (const struct step *x = s->steps; x < s->steps + s->n; x++) {
         if (x->kind == STEP_RELEASE && x->at == 0 && x->arg[1] != 0) {

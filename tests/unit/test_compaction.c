@@ -31,6 +31,7 @@ static void set_up(struct fixture *f, unsigned n, size_t bytes)
 {
     shell_init(&f->s, 1, 3);
     f->s.rep.node.seams.log_budget = 20 * KIB;
+    f->s.rep.node.seams.log_memory = SIZE_MAX; /* The entries have no data to free. */
     f->s.rep.node.opt.snapshot_threshold = 1000;
     for (unsigned i = 0; i < n; i++) {
         shell_append(&f->s, 2, true);
@@ -57,7 +58,7 @@ static void based(struct fixture *f, uint64_t index, size_t bytes)
     rguard__compaction_not_due(&f->s.rep.storage);
 }
 
-static unsigned kept(struct fixture *f, uint64_t index)
+static uint64_t kept(struct fixture *f, uint64_t index)
 {
     return rguard__compaction_keep(&f->s.rep.storage, index, &f->followers);
 }
@@ -92,13 +93,24 @@ static void test_budget_grows_with_the_state(void **state)
     assert_true(due(&f));
     based(&f, 0, 121 * KIB);
     assert_false(due(&f));
-    assert_int_equal(kept(&f, 40), 20); /* half of the budget */
-    for (unsigned i = 0; i < 40; i++) {
-        f.s.entries[i].buf.len = 8 * KIB * KIB - 128;
-    }
-    based(&f, 0, 1000 * KIB * KIB);
-    assert_int_equal(kept(&f, 40), 8); /* 64 MiB at most */
+    assert_int_equal(kept(&f, 40), 40);
+    based(&f, 0, 30 * KIB);
+    assert_int_equal(kept(&f, 40), 20); /* The state and half of the base budget have 40 KiB. */
     shell_fini(&f.s);
+}
+
+static void test_a_snapshot_that_links_is_due_whatever_the_state(void **state)
+{
+    const struct rguard_engine engine = {.immutable_files = "*.sst"};
+    (void)state;
+    for (unsigned i = 0; i < 4; i++) {
+        struct fixture f;
+        set_up(&f, 39 + i % 2, ENTRY); /* Four times the base budget are 40 entries. */
+        f.s.rep.node.opt.engine = &engine;
+        based(&f, 0, i / 2 * KIB * KIB * KIB);
+        assert_int_equal(due(&f), i % 2);
+        shell_fini(&f.s);
+    }
 }
 
 static void test_heavy_load_postpones_a_snapshot_within_a_bound(void **state)
@@ -198,13 +210,11 @@ static void test_kept_for_a_silent_peer(void **state)
     assert_int_equal(kept(&f, 50), 11);
     f.s.net.now_ms = 101000;
     assert_int_equal(kept(&f, 50), 5);
-    struct rguard_install *s = &f.s.rep.libraft.installs[2];
-    *s = (struct rguard_install){.peer = 3, .queued = true};
-    assert_int_equal(kept(&f, 50), 11); /* on its way */
-    *s = (struct rguard_install){.peer = 3, .sent_ms = 42000};
-    assert_int_equal(kept(&f, 50), 11); /* there, and being loaded */
-    f.s.net.now_ms = 102000;
-    assert_int_equal(kept(&f, 50), 5);
+    f.followers.each[0].snapshot_sent = 40;
+    assert_int_equal(kept(&f, 50), 5); /* It has acknowledged its snapshot. */
+    f.progress[2].match_index = 0;
+    f.s.net.now_ms += 3600000;
+    assert_int_equal(kept(&f, 50), 11); /* It is still loading. */
     shell_fini(&f.s);
 }
 
@@ -261,6 +271,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_due_by_size),
         cmocka_unit_test(test_heavy_load_postpones_a_snapshot_within_a_bound),
+        cmocka_unit_test(test_a_snapshot_that_links_is_due_whatever_the_state),
         cmocka_unit_test(test_members_stagger_their_snapshots),
         cmocka_unit_test(test_budget_grows_with_the_state),
         cmocka_unit_test(test_counts_from_the_snapshot_on),

@@ -30,6 +30,8 @@ struct wal_group_ops
     int (*reset)(rguard_wal *w, uint64_t index, uint64_t term);
     int (*stat)(const rguard_wal *w, uint64_t index, struct rguard_wal_record *out);
     int (*read)(rguard_wal *w, uint64_t index, void *buf);
+    /* Returns the index of the shared log's record whose data ends with that of record @index. */
+    uint64_t (*holder)(const rguard_wal *w, uint64_t index);
     int (*meta_write)(rguard_wal *w, const struct wal_meta *next);
     int (*close)(rguard_wal *w);
     /* Returns the first index from @from on whose record is damaged or missing, or 0. */

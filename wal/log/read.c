@@ -2,6 +2,7 @@
 /* Reads records back from disk. Only durable records can be read. Reads go to the device (with
  * O_DIRECT where the file system has it), and each is verified, because a good checksum at start-up
  * says nothing about today. */
+#include "wal/log/read.h"
 #include "guard/support/testing.h"
 #include "wal/log/log.h"
 
@@ -169,4 +170,90 @@ int rguard_wal_read(rguard_wal *w, uint64_t index, struct rguard_wal_record *out
     w->read_next = index + 1;
     bool good = rguard_crc32c(0, buf, out->len) == out->crc || RGUARD_TEST_OFF("wal_crc");
     return good ? 0 : RGUARD_ECHECKSUM;
+}
+
+/* ---- reading on another thread --------------------------------------------------------------- */
+
+/* Two records are fetched by one read if at most this many other bytes lie between them. */
+#define MOST_GAP (32u * 1024u)
+
+int rguard__wal_locate(const rguard_wal *w, uint64_t index, struct rguard_wal_record *record,
+                       struct rguard_wal_place *place)
+{
+    int rc = rguard_wal_stat(w, index, record);
+    if (rc != 0) {
+        return rc;
+    }
+    if (w->group_ops != NULL) {
+        index = w->group_ops->holder(w, index);
+        w = w->shared_log;
+    }
+    const struct wal_locator *loc = rguard__wal_index_get(&w->index, index);
+    const struct wal_segment *segment =
+        loc != NULL && loc->fault == 0 ? rguard__wal_segments_find(&w->segments, loc->lsn) : NULL;
+    if (segment == NULL) {
+        return loc == NULL ? -ENOENT : RGUARD_ECORRUPT;
+    }
+    const uint64_t end = loc->lsn + loc->len - segment->first_lsn;
+    *place =
+        (struct rguard_wal_place){segment->sequence, end - record->len, record->len, record->crc};
+    return 0;
+}
+
+struct rguard_disk *rguard__wal_files(const rguard_wal *w)
+{
+    return w->group_ops != NULL ? w->shared_log->disk : w->disk;
+}
+
+/* Returns how many of the @n places at @p are near enough to each other for one read. */
+static size_t neighbours(const struct rguard_wal_place *p, size_t n)
+{
+    size_t k = 1;
+    while (k < n && p[k].segment == p->segment &&
+           p[k].offset - (p[k - 1].offset + p[k - 1].len) <= MOST_GAP &&
+           p[k].offset + p[k].len - p->offset <= READ_AHEAD) {
+        k++;
+    }
+    return k;
+}
+
+/* Reads @n neighbouring places of file @f to *@to, and advances that. Returns how many are good. */
+static size_t read_neighbours(struct rguard_disk *d, struct rguard_file *f,
+                              const struct rguard_wal_place *p, size_t n, uint8_t **to)
+{
+    const uint64_t from = p->offset / WAL_BLOCK * WAL_BLOCK, end = p[n - 1].offset + p[n - 1].len;
+    const size_t bytes = (size_t)((end - from + WAL_BLOCK - 1) / WAL_BLOCK * WAL_BLOCK);
+    uint8_t *blocks = rguard__blocks_alloc(bytes);
+    const int64_t got = blocks != NULL ? d->ops->read(d, f, blocks, bytes, from) : -ENOMEM;
+    size_t good = 0;
+    for (; good < n && got >= (int64_t)(p[good].offset + p[good].len - from); good++) {
+        memcpy(*to, blocks + (p[good].offset - from), p[good].len);
+        if (rguard_crc32c(0, *to, p[good].len) != p[good].crc && !RGUARD_TEST_OFF("wal_crc")) {
+            break;
+        }
+        *to += p[good].len;
+    }
+    rguard__blocks_free(blocks);
+    return good;
+}
+
+size_t rguard__wal_read_places(struct rguard_disk *d, const struct rguard_wal_place *places,
+                               size_t n, uint8_t *to)
+{
+    size_t done = 0;
+    for (bool good = true; good && done < n;) {
+        const uint64_t segment = places[done].segment;
+        struct rguard_file *f;
+        if (rguard__wal_segment_open(d, segment, O_RDONLY, &f) != 0) {
+            break;
+        }
+        while (good && done < n && places[done].segment == segment) {
+            const size_t wanted = neighbours(&places[done], n - done);
+            const size_t got = read_neighbours(d, f, &places[done], wanted, &to);
+            good = got == wanted;
+            done += got;
+        }
+        d->ops->close(d, f);
+    }
+    return done;
 }

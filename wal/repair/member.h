@@ -61,6 +61,8 @@ uint64_t rguard__wal_scrub_bytes(const rguard_wal *w);
  * -ENOENT. Returns that segment's number. Returns 0 and skips nothing if the scrubber is in no
  * segment, or in the one that is being written. */
 uint64_t rguard__wal_scrub_skip(rguard_wal *w);
+/* Has the scrubber go on with the segment that holds record @index, unless it is there already. */
+void rguard__wal_scrub_at(rguard_wal *w, uint64_t index);
 /* Returns true if the file of the current segment has been deleted, so that a restart would not
  * find what is appended now. */
 bool rguard__wal_is_unlinked(const rguard_wal *w);

@@ -449,6 +449,21 @@ uint64_t rguard__wal_scrub_bytes(const rguard_wal *w)
     return w->damage->scrub_bytes;
 }
 
+void rguard__wal_scrub_at(rguard_wal *w, uint64_t index)
+{
+    if (w->group_ops != NULL) {
+        index = w->group_ops->holder(w, index);
+        w = w->shared_log;
+    }
+    const struct wal_locator *loc = rguard__wal_index_get(&w->index, index);
+    const struct wal_segment *g =
+        loc != NULL ? rguard__wal_segments_find(&w->segments, loc->lsn) : NULL;
+    if (g != NULL && (w->damage->scrub_lsn < g->first_lsn || w->damage->scrub_lsn > loc->lsn)) {
+        w->damage->scrub_lsn = g->first_lsn + WAL_FIRST_BATCH;
+        memset(&w->damage->scrub_prev, 0, sizeof w->damage->scrub_prev);
+    }
+}
+
 /* ---- files that are gone ---- */
 
 uint64_t rguard__wal_scrub_skip(rguard_wal *w)

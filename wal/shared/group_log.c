@@ -144,6 +144,12 @@ static int group_read(rguard_wal *wal, uint64_t index, void *buf)
     return rc;
 }
 
+static uint64_t group_holder(const rguard_wal *wal, uint64_t index)
+{
+    const struct entry_ref *p = entry_in((const struct group_log *)wal, index);
+    return p != NULL ? p->at : 0;
+}
+
 /* A new cluster id is flushed at once. Replies to clients depend on it, and unlike messages to
  * peers they are not held back until the write is durable. */
 static int group_meta_write(rguard_wal *wal, const struct wal_meta *next)
@@ -323,6 +329,7 @@ static const struct wal_group_ops ops = {.append = group_append,
                                          .reset = group_reset,
                                          .stat = group_stat,
                                          .read = group_read,
+                                         .holder = group_holder,
                                          .meta_write = group_meta_write,
                                          .close = group_close,
                                          .next_lost = group_next_lost,

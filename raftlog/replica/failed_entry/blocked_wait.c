@@ -11,6 +11,8 @@
 #include "guard/support/testing.h"
 #include "raftlog/replica/replica.h"
 
+#include <stdlib.h>
+
 #include <raftguard/trace.h>
 
 #include <inttypes.h>
@@ -178,16 +180,17 @@ static void catch_up(rguard_replica *rep)
             }
             return;
         }
-        e = rguard__log_entry(rep->raft, index);
-        RGUARD_ASSERT(e != NULL);
-        if (e->type != RAFT_COMMAND) {
+        void *copy;
+        const struct raft_entry c = rguard__log_read(&rep->libraft, index, &copy);
+        if (c.type != RAFT_COMMAND) {
             node->engine_waits_at++;
-        } else if (rguard__apply_next(rep, &(struct rguard_command){e->term, index, e->buf})) {
+        } else if (rguard__apply_next(rep, &(struct rguard_command){c.term, index, c.buf})) {
             node->engine_waits_at++;
             /* A retry after a rollback has no majority's confirmation yet. */
             rguard__proposers_answer(rep, index, rguard__is_trusted(node));
             rguard__catch_up_applied(rep, index);
         }
+        free(copy);
     }
 }
 

@@ -217,7 +217,7 @@ struct copies
 static bool add_copy(const rguard_replica *rep, const struct raft_entry *e, struct copies *all)
 {
     struct rguard_request_id t = {.client = 0};
-    if (e == NULL || e->type != RAFT_COMMAND) {
+    if (e->type != RAFT_COMMAND) {
         return false;
     }
     const struct iovec own = rguard__command_bytes(&e->buf);
@@ -246,18 +246,22 @@ static void free_barrier(struct raft_barrier *b, int status)
  * come first. */
 static unsigned reject_copies(rguard_replica *rep, uint64_t index)
 {
-    const struct raft_entry *first =
-        rguard__staged_append(&rep->libraft) ? rguard__log_entry(rep->raft, index) : NULL;
-    const uint64_t last = rguard__log_last(rep->raft);
     unsigned n = 0;
-    if (first == NULL || rguard__state_index(&rep->apply) != index - 1) {
+    if (!rguard__staged_append(&rep->libraft) || rguard__log_entry(rep->raft, index) == NULL ||
+        rguard__state_index(&rep->apply) != index - 1) {
         return 0;
     }
-    struct copies all = {.bytes = rguard__command_bytes(&first->buf)};
-    (void)add_copy(rep, first, &all);
+    void *first_data;
+    const struct raft_entry first = rguard__log_read(&rep->libraft, index, &first_data);
+    const uint64_t last = rguard__log_last(rep->raft);
+    struct copies all = {.bytes = rguard__command_bytes(&first.buf)};
+    (void)add_copy(rep, &first, &all);
     for (uint64_t i = index + 1; i <= last && all.n <= MOST_COPIES; i++) {
-        if (!add_copy(rep, rguard__log_entry(rep->raft, i), &all) ||
-            rguard__rejection_of(&rep->node.rejections, i) != NULL) {
+        void *data;
+        const struct raft_entry e = rguard__log_read(&rep->libraft, i, &data);
+        const bool is_copy = add_copy(rep, &e, &all);
+        free(data);
+        if (!is_copy || rguard__rejection_of(&rep->node.rejections, i) != NULL) {
             continue;
         }
         struct raft_barrier *b = calloc(1, sizeof *b);
@@ -271,6 +275,7 @@ static unsigned reject_copies(rguard_replica *rep, uint64_t index)
         }
         n++;
     }
+    free(first_data);
     return n;
 }
 

@@ -447,7 +447,7 @@ static int find_entry(const rguard_replica *rep, uint64_t index, struct rguard_w
 {
     const struct raft_entry *m =
         rguard__has_started(&rep->node) ? rguard__log_entry(rep->raft, index) : NULL;
-    if (m != NULL && rguard__entries_intact(m, 1)) {
+    if (m != NULL && !rguard__is_evicted(m) && rguard__entries_intact(m, 1)) {
         *e = (struct rguard_wal_record){.index = index,
                                         .term = m->term,
                                         .type = m->type,

@@ -8,8 +8,8 @@
  * For example, record 8 has rotted on node 1 and record 9 on node 2, and node 3 is gone. Each gets
  * its record from the other. Both logs are what they were, so both start as voters.
  *
- * A running replica still has in memory all that it has acknowledged. What the scrub finds on its
- * disk is repaired while it works.
+ * What the scrub finds on the disk of a running replica is repaired while it works, from memory if
+ * the entry is still there, and otherwise from a peer.
  *
  * A group on a multi-Raft host does the same with its share of the shared log. The host runs its
  * scrub, and keeps what it gives up (multiraft/repair.c). */
@@ -221,6 +221,12 @@ static void repair_while_running(rguard_replica *rep)
     if (!helped &&
         (rep->node.opt.host == NULL || rguard__cover_by_snapshot(&rep->node, rep->node.wal) != 0)) {
         rguard__fetch_ask(&rep->peers, &rep->repair.fetch);
+    }
+    /* If neither memory nor a peer has the entries, only the state still has their effect. */
+    if (!helped && lack.last > rguard__snapshot_index(rep->raft) &&
+        lack.last <= rep->libraft.resident.after &&
+        (rguard__members(rep->raft)->n == 1 || rguard__fetch_has_failed(&rep->peers))) {
+        rep->repair.scrub.needs_snapshot = true;
     }
 }
 

@@ -77,10 +77,6 @@ struct rguard_snapshot_sender
 };
 
 static void read_next(struct rguard_snapshot_sender *snd);
-static bool backfill_send(rguard_replica *rep, uint64_t peer);
-static bool term_at(rguard_replica *rep, uint64_t index, raft_term *term);
-static bool is_in_flight(rguard_replica *rep, uint64_t peer, uint64_t next);
-static unsigned read_batch(rguard_replica *rep, uint64_t first, struct raft_entry *entries);
 
 static void sender_free(struct rguard_snapshot_sender *snd)
 {
@@ -322,7 +318,7 @@ static uint64_t first_withheld(const rguard_replica *rep)
 }
 
 /* Returns true if a follower may be sent an older snapshot than the newest, and then the log from
- * the disk (backfill_send()). */
+ * the disk, however long that is. */
 static bool backfills(const rguard_replica *rep)
 {
     return first_withheld(rep) != 0 || rep->unconfirmed.sends_older;
@@ -389,8 +385,7 @@ static void open_work(void *user)
 static bool log_follows(const struct rguard_snapshot_sender *snd)
 {
     const uint64_t index = snd->reader.head.index;
-    const bool on_disk = backfills(snd->rep) && rguard__log_begins(&snd->rep->node) <= index + 1;
-    return index != 0 && (on_disk || rguard__log_term(snd->rep->raft, index) != 0);
+    return index != 0 && rguard__sends_log_after(&snd->rep->libraft, index, backfills(snd->rep));
 }
 
 /* Returns false if this replica or a follower has failed to load the snapshot at @index. */
@@ -523,7 +518,7 @@ int rguard__sender_begin(rguard_replica *rep, uint64_t peer)
         other->rejected = true; /* The peer lacks entries, so it needs a leader's snapshot. */
         return RGUARD_EBUSY;
     }
-    if (!is_known(rep, peer) || (backfills(rep) && backfill_send(rep, peer)) ||
+    if (!is_known(rep, peer) || (backfills(rep) && rguard__send_log_anyway(&rep->libraft, peer)) ||
         must_wait(rep, peer)) {
         return RGUARD_EBUSY;
     }
@@ -625,15 +620,9 @@ void rguard__senders_free(rguard_replica *rep)
  * the disk the log is retained, and a leader sends it from there:
  *
  *     confirmed snapshot | entries on the disk only ... | withheld snapshot | entries in memory
- *     a sender sends it    backfill_send() sends them                         libraft sends them
  *
- * libraft asks for a snapshot whenever a follower lacks an entry that has left memory. The follower
- * gets one AppendEntries instead, and its answer makes libraft ask again.
- *
- * Invariant: only committed entries are sent from the disk. */
+ * So when libraft asks for a snapshot, the follower is sent the log if that reaches back far enough. */
 
-/* One AppendEntries from the disk has at most this many entries. */
-#define BATCH_ENTRIES 512u
 /* The log since the last confirmed snapshot is retained only while the disk has this many times the
  * space that one snapshot and its log need (storage/compaction.c). */
 #define DISK_MARGIN 5u
@@ -657,86 +646,4 @@ void rguard__backfill_retain(rguard_replica *rep, struct rguard_put *put)
         return;
     }
     put->retained = put->retained != 0 && put->retained <= base ? put->retained : base + 1;
-}
-
-/* Sends @peer the next entries that it lacks. Returns false if the disk no longer has them. */
-static bool backfill_send(rguard_replica *rep, uint64_t peer)
-{
-    const uint64_t next = rguard__progress(rep->raft, peer).next;
-    struct raft_entry entries[BATCH_ENTRIES];
-    struct raft_message m = {.type = RAFT_IO_APPEND_ENTRIES, .server_id = peer};
-    struct raft_append_entries *a = &m.append_entries;
-    if (next < rguard__log_begins(&rep->node) || next > rguard__committed(rep->raft) ||
-        !term_at(rep, next - 1, &a->prev_log_term)) {
-        return false;
-    }
-    const unsigned n = is_in_flight(rep, peer, next) ? 0 : read_batch(rep, next, entries);
-    a->term = rguard__term(rep->raft);
-    a->prev_log_index = next - 1;
-    a->entries = entries;
-    a->n_entries = n;
-    a->leader_commit = a->prev_log_index + n;
-    RGUARD_ASSERT(a->leader_commit <= rguard__committed(rep->raft));
-    (void)rguard__io_send(&rep->libraft.io, NULL, &m, NULL); /* It copies the entries. */
-    for (unsigned i = 0; i < n; i++) {
-        free(entries[i].buf.base);
-    }
-    return true;
-}
-
-/* Finds the term of entry @index. The entry just before the log's first is known only as the last
- * one of a snapshot. */
-static bool term_at(rguard_replica *rep, uint64_t index, raft_term *term)
-{
-    struct rguard_wal_record rec = {.term = 0};
-    if (index == 0 || rguard_wal_stat(rep->node.wal, index, &rec) == 0) {
-        *term = rec.term;
-        return true;
-    }
-    struct raft_snapshot *s =
-        rguard__snapshot_before(rep->node.disk, &rep->node.member, index + 1, false);
-    const bool found = s != NULL && s->index == index;
-    if (found) {
-        *term = s->term;
-    }
-    rguard__snapshot_free(s);
-    return found;
-}
-
-/* Returns true if the AppendEntries that begins at entry @next was sent to @peer lately; otherwise
- * it notes that it is sent now. libraft asks at every heartbeat. The entries are repeated only
- * after an election timeout, so that a slow link is not filled with copies; until then the follower
- * gets a heartbeat. */
-static bool is_in_flight(rguard_replica *rep, uint64_t peer, uint64_t next)
-{
-    struct rguard_peer_state *c = rguard__peer_record(&rep->peers, peer);
-    const uint64_t now = rguard__now(&rep->node);
-    if (c == NULL || (c->backfill_first == next && rguard__timeout_runs(&c->backfill_pause, now))) {
-        return true;
-    }
-    c->backfill_first = next;
-    rguard__timeout_start(&c->backfill_pause, now, rep->node.opt.election_ms);
-    return false;
-}
-
-/* Reads about one frame of entries. It stops at a record that cannot be read, which the next call
- * tries again: the scrubber repairs it meanwhile. */
-static unsigned read_batch(rguard_replica *rep, uint64_t first, struct raft_entry *entries)
-{
-    struct rguard_wal_record rec;
-    size_t bytes = 0;
-    unsigned n = 0;
-    while (n < BATCH_ENTRIES && first + n <= rguard__committed(rep->raft) &&
-           rguard_wal_stat(rep->node.wal, first + n, &rec) == 0 &&
-           (n == 0 || bytes + rec.len <= RGUARD_FRAME_CHUNK)) {
-        void *data = malloc((size_t)rec.len + 1);
-        if (data == NULL || rguard_wal_read(rep->node.wal, first + n, &rec, data, rec.len) != 0) {
-            free(data);
-            break;
-        }
-        entries[n++] = (struct raft_entry){
-            .term = rec.term, .type = (unsigned short)rec.type, .buf = {data, rec.len}};
-        bytes += rec.len;
-    }
-    return n;
 }

@@ -1,0 +1,272 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Real replicas whose logs are longer than their budget in memory: what they keep, how they start,
+ * and what a follower is sent. */
+#include <setjmp.h>
+#include <stdarg.h>
+#include <stddef.h>
+#include <stdio.h>
+
+#include <fcntl.h>
+#include <unistd.h>
+
+#include <cmocka.h>
+
+#include "cluster.h"
+#include "raftlog/replica/replica.h"
+#include "wal/log/log.h"
+#include "wal/log/read.h"
+
+#define KIB         1024u
+#define MEMORY      (16 * KIB)
+#define PATIENCE_MS 30000
+
+static struct cluster c;
+
+static rguard_replica *rep(unsigned i)
+{
+    return c.nodes[i].rep;
+}
+
+static void converge(void)
+{
+    assert_true(cluster_until(&c, cluster_has_converged, PATIENCE_MS));
+}
+
+/* Starts @n nodes whose snapshots have @state bytes, and are taken only on request. */
+static void start(unsigned n, size_t state)
+{
+    cluster_init(&c, n);
+    c.snapshot_threshold = c.snapshot_trailing = 0;
+    c.command_bytes = KIB;
+    c.snapshot_bytes = state;
+    c.log_memory = MEMORY;
+    for (unsigned i = 0; i < n; i++) {
+        cluster_up(&c, i);
+    }
+    cluster_commit(&c, 1, 1);
+    converge();
+}
+
+static size_t bytes_in_memory(unsigned i)
+{
+    const struct raft *r = &c.nodes[i].raft;
+    size_t bytes = 0;
+    for (raft_index k = rguard__log_offset(r) + 1; k <= rguard__log_last(r); k++) {
+        const struct raft_entry *e = rguard__log_entry(r, k);
+        bytes += e->buf.base != NULL && e->type == RAFT_COMMAND ? e->buf.len : 0;
+    }
+    return bytes;
+}
+
+static bool all_keep_the_budget(struct cluster *all)
+{
+    bool keep = cluster_has_converged(all);
+    for (unsigned i = 0; i < all->n; i++) {
+        keep = keep && (!all->nodes[i].up || bytes_in_memory(i) <= MEMORY);
+    }
+    return keep;
+}
+
+static void commit(unsigned n)
+{
+    cluster_commit(&c, n, 1);
+    assert_true(cluster_until(&c, all_keep_the_budget, PATIENCE_MS));
+}
+
+static uint64_t snapshot_from;
+
+static bool all_have_a_snapshot(struct cluster *all)
+{
+    bool have = true;
+    for (unsigned i = 0; i < all->n; i++) {
+        if (all->nodes[i].up && rguard__snapshot_index(&all->nodes[i].raft) < snapshot_from) {
+            rguard__loop_step_begin(rep(i));
+            rguard__snapshot_now(&rep(i)->libraft);
+            rguard__loop_step_end(rep(i));
+            have = false;
+        }
+    }
+    return have;
+}
+
+static void take_snapshots(void)
+{
+    snapshot_from = rguard__applied(&c.nodes[0].raft);
+    assert_true(cluster_until(&c, all_have_a_snapshot, PATIENCE_MS));
+}
+
+/* Starts the last node again, and returns how many snapshots it has needed to catch up. */
+static uint64_t come_back(void)
+{
+    cluster_up(&c, 2);
+    converge();
+    return c.nodes[2].engine.restored;
+}
+
+static void flip_a_bit(unsigned i, uint64_t index)
+{
+    struct rguard_wal_record record;
+    struct rguard_wal_place place;
+    char name[WAL_NAME_MAX], path[256];
+    uint8_t byte;
+    assert_int_equal(rguard__wal_locate(rep(i)->node.wal, index, &record, &place), 0);
+    rguard__wal_segment_name(place.segment, name);
+    snprintf(path, sizeof path, "%s/%s", c.nodes[i].dir, name);
+    const int fd = open(path, O_RDWR | O_SYNC);
+    const off_t at = (off_t)(place.offset + place.len - 1);
+    assert_int_equal(pread(fd, &byte, 1, at), 1);
+    byte ^= 1;
+    assert_int_equal(pwrite(fd, &byte, 1, at), 1);
+    close(fd);
+}
+
+static int stop(void **state)
+{
+    (void)state;
+    cluster_destroy(&c);
+    return 0;
+}
+
+/* ---- memory ---------------------------------------------------------------------------------- */
+
+static void test_a_start_loads_only_the_budget_and_applies_all(void **state)
+{
+    (void)state;
+    start(3, 0);
+    commit(300);
+    const uint64_t digest = cluster_info(&c, 0).digest;
+    for (unsigned i = 0; i < 3; i++) {
+        assert_int_equal(rguard__snapshot_index(&c.nodes[i].raft), 0);
+        cluster_down(&c, i);
+    }
+    for (unsigned i = 0; i < 3; i++) {
+        cluster_up(&c, i);
+        assert_in_range(bytes_in_memory(i), 1, MEMORY);
+    }
+    assert_true(cluster_until(&c, all_keep_the_budget, PATIENCE_MS));
+    assert_int_equal(cluster_info(&c, 0).digest, digest);
+}
+
+static void test_a_lone_voter_applies_its_log_during_the_start(void **state)
+{
+    (void)state;
+    start(1, 0);
+    commit(100);
+    take_snapshots();
+    commit(100);
+    const uint64_t digest = cluster_info(&c, 0).digest;
+    cluster_down(&c, 0);
+    cluster_up(&c, 0);
+    assert_true(cluster_until(&c, all_keep_the_budget, PATIENCE_MS));
+    assert_int_equal(cluster_info(&c, 0).digest, digest);
+}
+
+/* ---- followers ------------------------------------------------------------------------------- */
+
+static void test_a_follower_gets_evicted_entries(void **state)
+{
+    (void)state;
+    start(3, 0);
+    cluster_down(&c, 2);
+    commit(300);
+    assert_int_equal(come_back(), 0);
+}
+
+/* The follower misses 300 KiB, which a snapshot covers. The others restart, and so have neither those
+ * entries in memory nor a word from the follower. */
+static uint64_t snapshots_sent_with_a_state_of(size_t bytes)
+{
+    start(3, bytes);
+    cluster_down(&c, 2);
+    commit(300);
+    take_snapshots();
+    c.log_budget = 64 * KIB;
+    for (unsigned i = 0; i < 2; i++) {
+        cluster_down(&c, i);
+        cluster_up(&c, i);
+        assert_true(rguard__log_offset(&c.nodes[i].raft) > 250);
+    }
+    converge();
+    return come_back();
+}
+
+static void test_the_log_is_sent_if_the_snapshot_is_larger(void **state)
+{
+    (void)state;
+    assert_int_equal(snapshots_sent_with_a_state_of(500 * KIB), 0);
+}
+
+static void test_the_snapshot_is_sent_if_the_log_is_larger(void **state)
+{
+    (void)state;
+    assert_int_equal(snapshots_sent_with_a_state_of(100 * KIB), 1);
+}
+
+/* ---- damage ---------------------------------------------------------------------------------- */
+
+/* No member has the entry any more, and no snapshot covers it yet. */
+static void test_a_snapshot_replaces_an_entry_that_cannot_be_read(void **state)
+{
+    (void)state;
+    start(3, 0);
+    cluster_down(&c, 2);
+    commit(100);
+    for (unsigned i = 0; i < 2; i++) {
+        rep(i)->node.opt.scrub_bytes_per_second = UINT64_MAX;
+        flip_a_bit(i, 50);
+    }
+    assert_int_equal(come_back(), 1);
+}
+
+static bool has_whole_log(struct cluster *all)
+{
+    uint8_t data[2 * KIB];
+    struct rguard_wal_record record;
+    return rguard_wal_read(all->nodes[0].rep->node.wal, 50, &record, data, sizeof data) == 0;
+}
+
+static void test_a_peer_repairs_an_evicted_entry(void **state)
+{
+    (void)state;
+    start(3, 0);
+    commit(100);
+    rep(0)->node.opt.scrub_bytes_per_second = 1u << 30;
+    flip_a_bit(0, 50);
+    assert_true(cluster_until(&c, has_whole_log, PATIENCE_MS));
+    assert_true(rep(0)->repair.fetch.fetched > 0);
+}
+
+static bool has_a_snapshot(struct cluster *all)
+{
+    return rguard__snapshot_index(&all->nodes[0].raft) > 0;
+}
+
+static void test_a_lone_voter_covers_a_damaged_entry_by_a_snapshot(void **state)
+{
+    (void)state;
+    start(1, 0);
+    commit(100);
+    const uint64_t digest = cluster_info(&c, 0).digest;
+    rep(0)->node.opt.scrub_bytes_per_second = 1u << 30;
+    flip_a_bit(0, 50);
+    assert_true(cluster_until(&c, has_a_snapshot, PATIENCE_MS));
+    cluster_down(&c, 0);
+    cluster_up(&c, 0);
+    converge();
+    assert_int_equal(cluster_info(&c, 0).digest, digest);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test_teardown(test_a_start_loads_only_the_budget_and_applies_all, stop),
+        cmocka_unit_test_teardown(test_a_lone_voter_applies_its_log_during_the_start, stop),
+        cmocka_unit_test_teardown(test_a_follower_gets_evicted_entries, stop),
+        cmocka_unit_test_teardown(test_the_log_is_sent_if_the_snapshot_is_larger, stop),
+        cmocka_unit_test_teardown(test_the_snapshot_is_sent_if_the_log_is_larger, stop),
+        cmocka_unit_test_teardown(test_a_snapshot_replaces_an_entry_that_cannot_be_read, stop),
+        cmocka_unit_test_teardown(test_a_peer_repairs_an_evicted_entry, stop),
+        cmocka_unit_test_teardown(test_a_lone_voter_covers_a_damaged_entry_by_a_snapshot, stop),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
