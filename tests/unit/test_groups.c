@@ -322,6 +322,28 @@ static void test_one_datagram_hands_over_all_groups(void **state)
                 info(beside(m, 2), 1).elections_by_notice);
 }
 
+static void test_the_groups_of_a_killed_host_elect_early(void **state)
+{
+    (void)state;
+    found(GROUPS);
+    struct machine *m = leader(1);
+    const struct transport *c = transport_of(m->host->node.channel);
+    uv_os_fd_t fd;
+    m->stands_still = true;
+    setenv("RGUARD_TEST_OFF", "host_wakes", 1); /* Only the refusal can wake the groups then. */
+    assert_int_equal(uv_fileno((const uv_handle_t *)&c->listener, &fd), 0);
+    assert_int_equal(shutdown(fd, SHUT_RDWR), 0);
+    for (const struct connection *conn = c->connections; conn != NULL; conn = conn->next) {
+        if (uv_fileno((const uv_handle_t *)&conn->tcp, &fd) == 0) {
+            (void)shutdown(fd, SHUT_RDWR);
+        }
+    }
+    for (uint64_t g = 1; g <= GROUPS; g++) {
+        UNTIL(try_to_set(g, 1));
+    }
+    assert_true(info(beside(m, 1), 1).notices_received + info(beside(m, 2), 1).notices_received);
+}
+
 static bool stays_quiesced_over_a_probe(const rguard_host *h)
 {
     const struct probe *probe = &transport_of(h->node.channel)->peers[0].probe;
@@ -795,6 +817,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         TEST(test_a_memory_fault_steps_down_one_group),
         TEST(test_one_datagram_hands_over_all_groups),
+        TEST(test_the_groups_of_a_killed_host_elect_early),
         TEST(test_the_host_probes_for_groups_that_stay_quiesced),
         TEST(test_each_member_of_a_quiesced_group_serves_reads),
         TEST(test_silence_wakes_followers_and_leaders),

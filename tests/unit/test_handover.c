@@ -328,6 +328,48 @@ static void test_ranks(void **state)
     assert_int_equal(wait_of(p, 2), step);
 }
 
+/* Has the leader note that follower @id has stored @index, and has said @f of itself. */
+static void acknowledge(struct pair *p, uint64_t id, uint64_t index, struct rguard_fitness f)
+{
+    struct rguard_peer_state *c = rguard__peer_record(&p->leader.rep.peers, id);
+    c->boot.serial = 1;
+    c->boot.has_fitness = true;
+    c->boot.fitness = f;
+    c->handshake.can = RGUARD_CAN_RANK;
+    c->answered_ms = ++p->leader.net.now_ms;
+    rguard__handover_acked(&p->leader.rep.peers, id, index);
+}
+
+static uint64_t first_successor(struct pair *p)
+{
+    datagrams(&p->leader, 2);
+    rguard__handover_rearm(&p->leader.rep.peers);
+    take_notice(p, 2);
+    const bool is_2 = wait_of(p, 2) == 0, is_3 = wait_of(p, 3) == 0;
+    assert_true(is_2 != is_3);
+    return is_2 ? 2 : 3;
+}
+
+static void test_readiness_goes_before_priority_and_that_before_the_log(void **state)
+{
+    struct pair *p = *state;
+    acknowledge(p, 2, 90, (struct rguard_fitness){0, RGUARD_MAX_PRIORITY, false, true});
+    acknowledge(p, 3, 40, (struct rguard_fitness){0, -RGUARD_MAX_PRIORITY, true, true});
+    assert_int_equal(first_successor(p), 3);
+    acknowledge(p, 2, 90, (struct rguard_fitness){0, RGUARD_MAX_PRIORITY, true, false});
+    assert_int_equal(first_successor(p), 3);
+    acknowledge(p, 2, 90, (struct rguard_fitness){0, -RGUARD_MAX_PRIORITY, true, true});
+    assert_int_equal(first_successor(p), 2);
+    acknowledge(p, 3, 40, (struct rguard_fitness){0, 0, true, true});
+    assert_int_equal(first_successor(p), 3);
+
+    /* A follower that has fallen silent loses its place. */
+    p->leader.net.now_ms += p->leader.rep.node.opt.election_ms;
+    acknowledge(p, 2, 90, (struct rguard_fitness){0, -RGUARD_MAX_PRIORITY, true, true});
+    rguard__handover_rank(&p->leader.rep.peers);
+    assert_int_equal(first_successor(p), 2);
+}
+
 static void test_rank_waits_its_turn(void **state)
 {
     struct pair *p = *state;
@@ -601,6 +643,7 @@ int main(void)
         HANDOVER_TEST(test_first_rank_campaigns_at_once),
         HANDOVER_TEST(test_duplicates_are_ignored),
         HANDOVER_TEST(test_ranks),
+        HANDOVER_TEST(test_readiness_goes_before_priority_and_that_before_the_log),
         HANDOVER_TEST(test_rank_waits_its_turn),
         HANDOVER_TEST(test_who_refused_the_successor_campaigns),
         HANDOVER_TEST(test_hints_are_only_hints),
