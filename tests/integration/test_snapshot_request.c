@@ -8,6 +8,9 @@
 #include <cmocka.h>
 
 #include "cluster.h"
+#include "raftlog/replica/replica.h"
+
+#include <unistd.h>
 
 static struct cluster c;
 static uint64_t taken_at;
@@ -83,11 +86,36 @@ static void a_request_ends_if_the_engine_makes_none(void **state)
     cluster_destroy(&c);
 }
 
+#define SNAPSHOT_MS 1000u
+
+static int slowly_not_now(void *user, void **data, size_t *len)
+{
+    usleep(SNAPSHOT_MS * 1000);
+    return not_now(user, data, len);
+}
+
+/* A planned snapshot is taken between two entries that are committed together. */
+static void its_time_is_not_charged_to_the_next_entry(void **state)
+{
+    (void)state;
+    cluster_init(&c, 1);
+    cluster_up(&c, 0);
+    cluster_commit(&c, 1, 1);
+    rguard_replica *rep = c.nodes[0].rep;
+    rep->apply.engine.snapshot = slowly_not_now;
+    rep->unconfirmed.planned = cluster_info(&c, 0).last_index + 2;
+    cluster_commit(&c, 4, 1);
+    assert_int_equal(rep->monitor.snapshots[RGUARD_NOT_STORED], 1);
+    assert_true(rep->slow.last_slow.ms < SNAPSHOT_MS);
+    cluster_destroy(&c);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(every_member_takes_one_and_starts_from_it),
         cmocka_unit_test(a_request_ends_if_the_engine_makes_none),
+        cmocka_unit_test(its_time_is_not_charged_to_the_next_entry),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

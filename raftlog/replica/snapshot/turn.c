@@ -171,8 +171,16 @@ static void lead_or_hand_over(rguard_replica *rep)
     if (++t->free_ticks < FREE_TICKS) {
         return;
     }
-    if (t->has_handed_over || rep->node.opt.no_notice || !can_do_without(rep)) {
+    const struct rguard_replica_options *o = &rep->node.opt;
+    if (t->has_handed_over || o->no_notice) {
         take(rep);
+        return;
+    }
+    /* A follower that has just had its turn needs a moment to report that it is ready. */
+    if (!can_do_without(rep)) {
+        if (t->free_ticks > FREE_TICKS + o->election_ms / o->heartbeat_ms) {
+            take(rep);
+        }
         return;
     }
     t->has_handed_over = true;

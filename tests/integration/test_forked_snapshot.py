@@ -1,0 +1,259 @@
+# SPDX-License-Identifier: Apache-2.0
+"""A plain snapshot() stops nobody: it runs in a child, or the members call it in turn. The node is saving_engine.c."""
+import errno
+import functools
+import os
+import re
+import signal
+import subprocess
+from pathlib import Path
+
+import test_restart
+from cluster import free_port, run, stays, until
+from observe import await_event, events
+from test_restart import BUILD, HEAP, SCRATCH, Engine, compiled
+
+
+@functools.cache
+def program() -> Path:
+    libraries = re.findall(r"(?<!\S)-(?:l|L|Wl,)\S+", (BUILD / "link.flags").read_text())
+    out = SCRATCH / "saving"
+    subprocess.run(["c++", compiled("cc", "saving_engine.c"), compiled("cc", "front_end.c"),
+                    compiled("c++", "buggy_engine_cpp.cpp"), BUILD / "libraftguard.a", *libraries, "-o", out],
+                   check=True)
+    return out
+
+
+def calls(node: Engine) -> list[tuple[str, int, int, int]]:
+    """Returns for each call of snapshot() where it ran, its process, whether the node led, and its time."""
+    found = re.findall(r"saving in=(\w+) pid=(\d+) leads=(\d) at=(\d+)\n", node.said())
+    return [(where, int(pid), int(leads), int(at)) for where, pid, leads, at in found]
+
+
+def places(node: Engine) -> list[str]:
+    return [call[0] for call in calls(node)]
+
+
+def behave(node: Engine, how: str) -> None:
+    (node.home / "snapshot").write_text(how)
+
+
+def put(node: Engine) -> bool:
+    return bool(node.ask("put nothing").startswith("OK"))
+
+
+def save(node: Engine) -> int:
+    """Applies an entry on a lone node, asks for a snapshot, and returns the status."""
+    until(lambda: put(node))
+    return int(node.ask("now snapshot").split()[0])
+
+
+def has_ended(pid: int) -> bool:
+    """An orphan stays a zombie where process 1 reaps nobody."""
+    try:
+        return Path(f"/proc/{pid}/stat").read_text().split(") ")[-1][0] == "Z"
+    except (FileNotFoundError, ProcessLookupError):
+        return True
+
+
+class Test(test_restart.Test):
+    def node(self, words: str, off: str = "", heap: bool = False) -> Engine:
+        node: Engine = self.alone(words, off, path=program(), env=HEAP if heap else {})
+        return node
+
+    def waiting_child(self, node: Engine) -> int:
+        """Begins a snapshot whose child waits until the file "snapshot" is removed."""
+        behave(node, "child wait")
+        self.assertEqual(node.ask("now begin"), "OK 0")
+        return int(until(lambda: calls(node))[0][1])
+
+    def is_reaped(self, pid: int) -> None:
+        until(lambda: not Path(f"/proc/{pid}").exists(), "the child to be reaped")
+
+
+class Child(Test):
+    def test_the_loop_goes_on_and_the_snapshot_has_the_state_at_the_fork(self) -> None:
+        for words in "", "arena watch no_sigchld":
+            with self.subTest(words):
+                node = self.node(f"fork {words}", heap=True)
+                before = node.info()["count"]
+                child = self.waiting_child(node)
+                until(lambda: put(node))
+                (node.home / "snapshot").unlink()
+                await_event(node, "snapshot", outcome="taken")
+                self.is_reaped(child)
+                node.kill()
+                node.start(f"fork {words}", path=program())
+                self.says(node, f"restored count={before}\n")
+                until(lambda: node.info()["count"] > before)
+
+    def test_it_has_no_socket_and_ends_with_its_parent(self) -> None:
+        node = self.node("fork watch")
+        child = self.waiting_child(node)
+        self.assertEqual(sorted(os.listdir(f"/proc/{child}/fd")), ["0", "1", "2"])
+        node.kill()
+        until(lambda: has_ended(child))
+
+    def test_it_ends_with_a_restart_a_close_or_an_exit(self) -> None:
+        for line in "now crash", "now close", "now exit":
+            with self.subTest(line):
+                node = self.node("fork")
+                child = self.waiting_child(node)
+                node.send(line)
+                if line == "now exit":
+                    self.assertEqual(node.exit_code(), 0)
+                    until(lambda: has_ended(child))
+                else:
+                    self.is_reaped(child)
+                self.assertEqual(list(node.home.glob("data/snapshot-*")), [])
+
+    def test_a_child_that_fails_stores_nothing_and_harms_nobody(self) -> None:
+        node = self.node("fork", heap=True)
+        for how, status, said in (("crash", -errno.ECHILD, "ended with signal 11"),
+                                  ("exit", -errno.ECHILD, "has exited"),
+                                  ("throw", -errno.ECHILD, "no such key"),
+                                  ("overrun", -errno.ECHILD, "ended with signal 6"),
+                                  ("fail", -errno.EDOM, "engine made no snapshot")):
+            with self.subTest(how):
+                files = set(node.home.glob("data/snapshot-*"))
+                behave(node, f"child {how}")
+                self.assertEqual(save(node), status)
+                self.says(node, said)
+                self.assertEqual(set(node.home.glob("data/snapshot-*")), files)
+                behave(node, "")
+                self.assertEqual(save(node), 0)
+        self.assertEqual(set(places(node)), {"child"})
+        self.assertNotIn("main() has caught", node.said())
+        self.assertFalse((node.home / "data/crash").exists())
+        node.shows(restarts=0, violations=0)
+
+    def test_only_the_check_in_the_child_finds_what_snapshot_overruns(self) -> None:
+        node = self.node("fork", "heap_snapshot", heap=True)
+        behave(node, "child overrun")
+        self.assertEqual(save(node), 0)
+
+    def test_a_state_that_the_child_calls_damaged_is_rebuilt(self) -> None:
+        node = self.node("fork")
+        behave(node, "child damaged")
+        node.send("now begin")
+        until(lambda: node.info()["violations"] == 1)
+
+    def test_a_signal_that_is_meant_for_the_program_does_not_reach_it(self) -> None:
+        node = self.node("fork")
+        child = self.waiting_child(node)
+        os.kill(child, signal.SIGTERM)
+        (node.home / "snapshot").unlink()
+        await_event(node, "snapshot", outcome="taken")
+
+    def test_a_child_that_hangs_is_killed(self) -> None:
+        node = self.node("fork impatient hasty")
+        behave(node, "child wait")
+        until(lambda: save(node) == -errno.ETIMEDOUT)
+        self.says(node, "is overdue")
+        for call in calls(node):
+            self.is_reaped(call[1])
+
+    def test_after_two_failures_the_loop_saves_and_children_are_tried_ever_more_rarely(self) -> None:
+        node = self.node("fork")
+        behave(node, "child crash")
+        self.assertEqual([save(node) == 0 for _ in range(6)], [False, False, True, False, True, True])
+        self.says(node, r"snapshot\(\) runs on the loop")
+        behave(node, "")
+        self.assertEqual([save(node), save(node)], [0, 0])
+        self.assertEqual(places(node), "child child loop child loop loop child child".split())
+
+    def test_a_group_of_a_host_forks(self) -> None:
+        node = self.node("fork host often")
+        until(lambda: put(node) and events(node, "snapshot", outcome="taken"))
+        self.assertEqual(set(places(node)), {"child"})
+
+    def test_a_process_has_two_children_at_most(self) -> None:
+        node = self.node("fork hasty")
+        behave(node, "child wait")
+        for _ in range(4):
+            self.assertEqual(node.ask(f"now open 127.0.0.1:{free_port()}"), "OK 0")
+        until(lambda: node.said().count("wants a snapshot") == 4 and len(calls(node)) >= 2)
+        stays(lambda: len(calls(node)) == 2, "two children, for longer than a request would wait", 0.6)
+        (node.home / "snapshot").unlink()
+        await_event(node, "snapshot", 4, outcome="taken")
+
+    def test_the_flag_is_refused_where_a_child_would_lack_the_state(self) -> None:
+        for word, said in ("durable", "durable"), ("alias", "RGUARD_SEAL_ALIAS"):
+            with self.subTest(word):
+                node = Engine(self).start(f"fork {word}", path=program(), ready=False)
+                self.assertEqual(node.exit_code(), 3)
+                self.assertRegex(node.said(), f"RGUARD_ENGINE_FORK.*{said}")
+
+
+class Loop(Test):
+    def test_a_snapshot_that_keeps_failing_is_counted_and_named(self) -> None:
+        node = self.node("hasty")
+        behave(node, "fail")
+        until(lambda: save(node) == -errno.EDOM)
+        for _ in range(2):
+            code, said = run(f"rguard-member {node.peers} snapshot")
+            self.assertEqual(code, 2, said)
+            self.assertIn(f"its engine has made none: {os.strerror(errno.EDOM)}", said)
+        failed = len(places(node))
+        self.assertIn(f'raftguard_snapshots_total{{outcome="failed"}} {failed};', node.ask("metrics"))
+        behave(node, "")
+        until(lambda: save(node) == 0)
+
+
+class Turns(Test):
+    def cluster(self, words: str) -> list[Engine]:
+        """Returns three nodes, each of which has found that its snapshot() is slow."""
+        peers = ",".join(f"127.0.0.1:{free_port()}" for _ in range(3))
+        nodes = [Engine(self, id, peers) for id in (1, 2, 3)]
+        for node in nodes:
+            behave(node, "slow")
+            node.start(words, path=program())
+        self.write(nodes)
+        for node in nodes:
+            until(lambda: node.ask("now snapshot").startswith("0 "))
+        return nodes
+
+    def write(self, nodes: list[Engine]) -> Engine:
+        """Returns the node that has taken a write, once all have applied that."""
+        leader: Engine = until(lambda: next(filter(put, nodes), None))
+        until(lambda: len({node.info()["count"] for node in nodes}) == 1)
+        return leader
+
+    def test_members_take_turns_and_the_leader_hands_over_first(self) -> None:
+        nodes = self.cluster("defaults")
+        self.write(nodes)
+        for node in nodes:
+            node.log.write_text("")
+        for node in nodes:
+            node.send("now snapshot")
+        for node in nodes:
+            node.line()
+        spans = sorted((calls(node)[0][3], int(re.findall(r"saved at=(\d+)", node.said())[0])) for node in nodes)
+        self.assertTrue(spans[0][1] <= spans[1][0] and spans[1][1] <= spans[2][0], spans)
+        self.assertEqual([calls(node)[0][2] for node in nodes], [0, 0, 0])
+
+        # The others go on while the former leader is in snapshot().
+        leader = self.write(nodes)
+        seen = len(calls(leader))
+        behave(leader, "wait")
+        leader.send("now snapshot")
+        self.assertEqual(until(lambda: calls(leader)[seen:])[0][2], 0)
+        self.write([node for node in nodes if node is not leader])
+        (leader.home / "snapshot").unlink()
+        leader.line()
+
+        # A leader that the others cannot do without stays.
+        leader = self.write(nodes)
+        gone = next(node for node in nodes if node is not leader)
+        gone.kill()
+        nodes.remove(gone)
+        leader = self.write(nodes)
+        leader.log.write_text("")
+        leader.ask("now snapshot")
+        self.assertNotIn("hands over", leader.said())
+
+    def test_without_the_new_defaults_a_leader_stays(self) -> None:
+        nodes = self.cluster("")
+        leader = self.write(nodes)
+        leader.ask("now snapshot")
+        self.assertNotIn("hands over", leader.said())
