@@ -276,9 +276,9 @@ static struct rguard_followers followers(rguard_replica *rep)
 {
     struct rguard_followers all = {.n = 0};
     FOR_EACH_PEER (c, &rep->peers) {
-        if (rguard__peer_is_present(&rep->peers, c)) {
-            all.each[all.n++] = (struct rguard_follower){c->peer, c->heard_ms, c->sent_snapshot};
-        }
+        /* A peer whose restore() blocks its loop may lose its connection meanwhile. */
+        const uint64_t heard_ms = rguard__peer_is_present(&rep->peers, c) ? c->heard_ms : 0;
+        all.each[all.n++] = (struct rguard_follower){c->peer, heard_ms, c->sent_snapshot};
     }
     return all;
 }
