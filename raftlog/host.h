@@ -36,7 +36,7 @@ struct rguard_host_options
     const char *cert_file, *cert_key_file, *ca_file;
 
     /* A group takes a snapshot when its log has grown, since the last one, by this many bytes plus
-     * half the size of its state. That part of the log is also held in memory. 0 means 256 KiB. */
+     * half the size of its state. It keeps this many bytes of log in memory. 0 means 256 KiB. */
     size_t group_log_bytes;
     /* This callback gets the log messages that concern no single group. */
     void (*log)(void *user, int level, const char *line);

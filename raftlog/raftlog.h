@@ -424,13 +424,13 @@ struct rguard_replica_options
     unsigned heartbeat_ms;
 
     /* A snapshot is taken after this many entries at the latest. With 0 only the size counts: one
-     * is taken when the log has grown by 16 MiB and half of the state, with each entry counted as
-     * 128 bytes more than it has. Under heavy load it may grow by up to 128 MiB more. In any case,
+     * is taken when the log has grown by 16 MiB and half of the state (under heavy load up to 128 MiB
+     * more), or by 64 MiB if snapshots link. An entry counts as its bytes plus 128. In any case,
      * 30 s in apply() make a snapshot due, or as long as the last one took if that is more. */
     unsigned snapshot_threshold;
-    /* When a snapshot is taken, the log keeps this many of the entries that it covers, for
-     * followers that lag. With 0 the log keeps half of the size that triggers a snapshot, at most
-     * 64 MiB. */
+    /* The log on disk keeps this many of the entries that a snapshot covers, and sends them to
+     * followers that lag. With 0 it keeps 8 MiB and a quarter of the state, at most 128 MiB, and
+     * sends what is cheaper than the snapshot. Memory has only the last 16 MiB in either case. */
     unsigned snapshot_trailing;
     /* The replicas compare engine.digest every so many entries; 0 means 1024, and UINT_MAX never.
      * If entries come more slowly, they compare every ten election timeouts. A replica that differs
