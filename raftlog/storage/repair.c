@@ -12,7 +12,10 @@
 #include "wal/disk/data_dir.h"
 
 #include <errno.h>
+#include <limits.h>
+#include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 #include <sys/param.h>
 
 #define STEP_BYTES RGUARD_SCRUB_STEP_BYTES
@@ -58,11 +61,24 @@ void rguard__scrub_replace_snapshot(struct rguard_storage *st, struct rguard_scr
     }
 }
 
+static bool replaces_snapshot(const struct rguard_storage *st)
+{
+    return rguard__stores_snapshot(st->raft) || rguard__installing(st->raft);
+}
+
+static bool is_old(const struct rguard_storage *st, const struct rguard_snapshot_reader *r)
+{
+    return replaces_snapshot(st) || r->head.index != rguard__snapshot_index(st->raft);
+}
+
+/* Of an old snapshot only the rest of the open linked file is read, because the others may be gone. */
 static void snapshot_step(struct rguard_storage *st, struct rguard_scrub *s)
 {
     RGUARD_ASSERT(s->snapshot.file != NULL);
     struct rguard_snapshot_reader *r = &s->snapshot;
-    int rv = rguard__reader_read(r, NULL, MIN(STEP_BYTES, r->head.bytes - r->at));
+    const struct rguard_link *link = is_old(st, r) ? rguard__link_at(&r->links, r->at) : NULL;
+    const uint64_t end = link == NULL ? r->head.bytes : link->at == r->at ? r->at : link->end;
+    int rv = rguard__reader_read(r, NULL, MIN(STEP_BYTES, end - r->at));
     if (rv != 0 || r->at == r->head.bytes) {
         end_pass(st, s, rv);
     }
@@ -79,17 +95,39 @@ static void snapshot_begin(struct rguard_storage *st, struct rguard_scrub *s)
     }
 }
 
-static bool replaces_snapshot(const struct rguard_storage *st)
+/* Goes on in the newest snapshot, at the linked file @next or the one that follows its name. */
+static void change_snapshot(struct rguard_storage *st, struct rguard_scrub *s, const char *next)
 {
-    return rguard__stores_snapshot(st->raft) || rguard__installing(st->raft);
+    struct rguard_snapshot_reader *r = &s->snapshot;
+    char name[NAME_MAX + 1];
+    snprintf(name, sizeof name, "%s", next);
+    rguard__reader_close(r);
+    snapshot_begin(st, s);
+    for (size_t i = 0; i < r->links.n; i++) {
+        if (strcmp(r->links.each[i].name, name) >= 0) {
+            r->at = r->links.each[i].at;
+            return;
+        }
+    }
+    if (r->file != NULL) {
+        end_pass(st, s, 0);
+    }
 }
 
-/* Ends the pass if the snapshot file that it is reading is about to be replaced. */
+/* Ends the pass if the snapshot file that it is reading is about to be replaced. Linked files
+ * outlive many snapshots, so the pass goes on with those, or it might never reach the last. */
 static void leave_old_snapshot(struct rguard_storage *st, struct rguard_scrub *s)
 {
-    if (s->snapshot.file != NULL &&
-        (replaces_snapshot(st) || s->snapshot.head.index != rguard__snapshot_index(st->raft))) {
+    struct rguard_snapshot_reader *r = &s->snapshot;
+    if (r->file == NULL || !is_old(st, r)) {
+        return;
+    }
+    r->at = MAX(r->at, r->links.begin);
+    const struct rguard_link *link = rguard__link_at(&r->links, r->at);
+    if (link == NULL || rguard__installing(st->raft)) {
         end_pass(st, s, 0);
+    } else if (link->at == r->at && !replaces_snapshot(st)) {
+        change_snapshot(st, s, link->name);
     }
 }
 

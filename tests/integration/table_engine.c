@@ -7,6 +7,8 @@
  *     links_alone          RGUARD_ENGINE_LINK_ALONE
  *     declares_nothing     it has no immutable_files
  *     no_scrub             the scrub is off
+ *     slow_scrub           it takes a step every 100 ms
+ *     ballast              snapshots also have the files a.blob and b.blob
  *     snapshot_every=N     the entries between two snapshots
  *
  * "read check" fails unless every table is right. "put fault" is fatal while the file "armed"
@@ -160,7 +162,14 @@ static int view_open(void *user, uint64_t index, void **view)
 
 static int view_files(void *user, void *view, const char *dir)
 {
+    char path[PATH_MAX];
     (void)user;
+    for (char name = 'a'; name <= 'b' && has("ballast"); name++) {
+        snprintf(path, sizeof path, "%s/%c.blob", dir, name);
+        if (link(strrchr(path, '/') + 1, path) != 0) {
+            return -errno;
+        }
+    }
     return carry("view", dir, *(const uint64_t *)view, rename);
 }
 
@@ -205,7 +214,9 @@ static void configure(struct rguard_replica_options *o)
     o->snapshot_threshold = every != NULL ? (unsigned)atoi(every) : 0;
     o->snapshot_trailing = 1;
     o->max_entry_bytes = 1 << 16;
-    o->scrub_bytes_per_second = has("no_scrub") ? UINT64_MAX : 100 << 20;
+    o->scrub_bytes_per_second = has("no_scrub")     ? UINT64_MAX
+                                : has("slow_scrub") ? 2560 << 10
+                                                    : 100 << 20;
     o->policy = RGUARD_POLICY_RESTART;
     (void)mkdir("db", 0700);
     (void)get("db/CURRENT", &db, sizeof db);

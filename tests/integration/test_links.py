@@ -144,6 +144,14 @@ class Alone(LinksTest):
             else:
                 self.assertEqual((node.exit_code(), off), (REFUSED, ""))
 
+    def test_the_scrub_reaches_the_last_file_although_snapshots_change(self) -> None:
+        node = Tables(self)
+        for name in "a.blob", "b.blob":
+            (node.home / name).write_bytes(os.urandom(600000))
+        self.renew(node.start(f"{ALONE} ballast slow_scrub"))
+        flip_a_bit(node.home / "b.blob")
+        until(lambda: not node.takes("put +") and "a file that a snapshot links is damaged" in node.said(), pause=0)
+
     def test_a_deleted_link_costs_only_a_snapshot(self) -> None:
         node = self.filled().start("links_alone")
         node.files(f"linked-{node.snapshots()[-1]}-*")[0].unlink()
