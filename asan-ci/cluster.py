@@ -10,6 +10,7 @@ import socket
 import tempfile
 import time
 
+import snapshots
 import tools
 from node import Node, Trouble, Unfit
 
@@ -35,6 +36,8 @@ class Cluster:
         self.all_nodes = []
         self.acknowledged, self.writes = {}, 0
         self.has_failpoints = False
+        self.snapshot_threshold = 300
+        self.saves = None  # what the trace says about the engine's snapshots, once the cluster is founded
 
     def __enter__(self):
         ports = free_ports()
@@ -70,7 +73,7 @@ class Cluster:
         os.makedirs(data, exist_ok=True)
         flags = {"--id": number, "--listen": f"127.0.0.1:{self.ports[number]}", "--peers": self.peers, "--dir": data,
                  "--election": 1000 if slow else 300, "--heartbeat": 100 if slow else 30,
-                 "--trace": f"{data}.trace", "--snapshot-threshold": 300}
+                 "--trace": f"{data}.trace", "--snapshot-threshold": self.snapshot_threshold}
         env = tools.environment()
         env.setdefault("RGUARD_ON_REPEAT", "stop")  # A mitigation would hide a bug from the sanitizer.
         if slow or number == 2:  # no tool sees what io_uring does with a buffer
@@ -94,6 +97,7 @@ class Cluster:
 
     def found(self):
         self.await_start(*map(self.start, NUMBERS))
+        self.saves = snapshots.traced_saves(f"{self.dir}/1.trace")
         self.write(1)
         self.until("equal digests on three members", self.is_level)
 

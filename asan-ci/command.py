@@ -11,7 +11,8 @@ import runs
 from tools import TOOLS
 
 ABOUT = """Runs a node program under ASan, UBSan, TSan and Valgrind, in three-node clusters on loopback. Each tool must
-be silent in a clean run, and report the faults that are then planted for it. See docs/testing/sanitizers.md."""
+be silent in a clean run, report the faults that are then planted for it, and be silent when snapshots are saved
+and loaded. See docs/testing/sanitizers.md."""
 EXIT_CODES = """Exit codes: 0 all passed; 1 a run failed; 2 none failed, but one could not be judged; 64 usage;
 74 a file cannot be written; 130 interrupted."""
 
@@ -70,7 +71,8 @@ def run_all(options):
     for name, write in formats.FILES.items():
         (options.out / name).write_text(write(rows) + "\n", encoding="utf-8")
     print(formats.ending(rows))
-    return 0 if all(row.passed for row in rows) else 1 if any(row.verdict == runs.FAILED for row in rows) else 2
+    verdicts = {row.verdict for row in rows}
+    return 1 if runs.FAILED in verdicts else 2 if runs.UNFIT in verdicts else 0
 
 
 def main():

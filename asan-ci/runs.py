@@ -5,13 +5,22 @@ Invariant: silence proves nothing. A clean run passes only if the tool then repo
 import shutil
 import time
 from dataclasses import dataclass, field
+from pathlib import Path
 
 import findings
+import snapshots
 import tools
-from cluster import BATCH, Cluster
+from cluster import BATCH, NUMBERS, Cluster
 from node import Trouble, Unfit
 
 PASSED, FAILED, UNFIT, SKIPPED = "passed", "FAILED", "UNFIT", "skipped"
+CLEAN, SNAPSHOT = "clean", "snapshot"
+SNAPSHOT_THRESHOLD = 20
+SILENCE = 5  # seconds, in which a program of an earlier release must try to save a snapshot
+
+
+class Skip(Exception):
+    """The program has nothing that this run could check."""
 
 
 @dataclass
@@ -25,6 +34,7 @@ class Row:
     planted: findings.Finding = None
     bugs: list = field(default_factory=list)  # the findings that nobody planted
     logs: str = ""
+    saves: int = None  # what the trace says about the engine's snapshots
 
     @property
     def passed(self):
@@ -58,6 +68,49 @@ def clean_run(cluster):
         cluster.stop(node)
         cluster.write(third)
         cluster.rejoin(node)
+    cluster.stop(*cluster.nodes.values())
+
+
+def await_snapshots(cluster):
+    """Writes until every node has stored a snapshot. A release before 0.5 does not say whether it ever will."""
+    silent_until = time.monotonic() + min(SILENCE, cluster.options.timeout / 2)
+
+    def all_have_saved():
+        cluster.write(SNAPSHOT_THRESHOLD)
+        lacking = [node for node in cluster.nodes.values() if not snapshots.is_stored(f"{cluster.dir}/{node.number}")]
+        failures = {node.number: snapshots.failed_saves(node.log) for node in lacking}
+        for number, lines in failures.items():
+            if len(lines) >= snapshots.SAVE_TRIES:
+                raise Trouble(f"node {number} cannot save a snapshot: {lines[0]}")
+        if (cluster.saves == snapshots.UNKNOWN and len(lacking) == len(NUMBERS) and not any(failures.values())
+                and time.monotonic() > silent_until):
+            raise Skip("NOT checked: the program stored none, and a release before 0.5 does not say whether it has any")
+        return not lacking
+
+    cluster.until("a snapshot of each node, which must heed --snapshot-threshold", all_have_saved)
+
+
+def snapshot_run(cluster):
+    """All nodes start from their snapshots at once, so that no peer can supply what a snapshot lacks."""
+    cluster.snapshot_threshold = SNAPSHOT_THRESHOLD
+    cluster.found()
+    await_snapshots(cluster)
+    cluster.stop(*cluster.nodes.values())
+    cluster.nodes = {}
+    for number in NUMBERS:  # Without this file an engine on disk cannot keep its state, and loads the snapshot too.
+        Path(cluster.dir, str(number), "durable").unlink(missing_ok=True)
+        cluster.start(number)
+
+    def all_have_loaded():
+        for node in cluster.nodes.values():
+            if line := snapshots.failed_load(node.log):
+                raise Trouble(f"node {node.number} has not loaded its snapshot: {line}")
+        return all(node.info() and (cluster.saves == snapshots.UNKNOWN or snapshots.has_started(node.log))
+                   for node in cluster.nodes.values()) and cluster.is_level()
+
+    cluster.until("three members that have loaded their snapshots, with equal digests", all_have_loaded)
+    cluster.read(cluster.acknowledged)
+    cluster.write(BATCH)
     cluster.stop(*cluster.nodes.values())
 
 
@@ -102,18 +155,23 @@ def sort_findings(row, cluster, fault):
     row.bugs = [bug for bug in bugs.values() if bug.kind != "violation" or len(bugs) == 1]
 
 
-def judge(tool, options, fault=None):
-    row, began = Row(tool, fault.name if fault else "clean", PASSED, ""), time.monotonic()
+def judge(tool, options, run, fault=None):
+    row, began = Row(tool, run, PASSED, ""), time.monotonic()
     cluster = Cluster(tool, row.run, options)
     try:
         with cluster:
-            fault_run(cluster, fault) if fault else clean_run(cluster)
+            fault_run(cluster, fault) if fault else {CLEAN: clean_run, SNAPSHOT: snapshot_run}[run](cluster)
+    except Skip as skip:
+        row.verdict, row.why = SKIPPED, str(skip)
     except Trouble as trouble:
         row.verdict, row.why = UNFIT if isinstance(trouble, Unfit) else FAILED, str(trouble)
     row.seconds, row.logs = time.monotonic() - began, f"{options.out / tool.name / row.run}.*.log"
+    row.saves = cluster.saves
     sort_findings(row, cluster, fault)
     if row.bugs:
         row.verdict, row.why, row.place = FAILED, row.bugs[0].summary, row.bugs[0].place()
+    elif row.passed and run == SNAPSHOT:
+        row.why = "no report in a save and a load on each node"
     elif row.passed and not fault:
         row.why = f"no report in {cluster.writes} writes"
     elif row.passed and row.planted:
@@ -129,10 +187,13 @@ def under(tool, options):
     logs.mkdir(exist_ok=True)
     for old in logs.glob("*.node[123].[0-9].log"):
         old.unlink()
-    clean = judge(tool, options)
+    clean = judge(tool, options, CLEAN)
     if not clean.passed:
-        return [clean, *(Row(tool, fault.name, SKIPPED, "needs a clean run") for fault in tool.faults)]
-    rows = [judge(tool, options, fault) for fault in tool.faults]
+        others = [*(fault.name for fault in tool.faults), SNAPSHOT]
+        return [clean, *(Row(tool, run, SKIPPED, "needs a clean run") for run in others)]
+    rows = [judge(tool, options, fault.name, fault) for fault in tool.faults]
     if not any(row.planted for row, fault in zip(rows, tool.faults) if fault.site is tools.PLANT):
         clean.verdict, clean.why = UNFIT, f"{clean.why}, but nothing shows that the tool sees the engine"
-    return [clean, *rows]
+    if clean.saves == snapshots.NO:
+        return [clean, *rows, Row(tool, SNAPSHOT, SKIPPED, "the engine has no snapshots")]
+    return [clean, *rows, judge(tool, options, SNAPSHOT)]

@@ -122,7 +122,7 @@ $(RELEASES): release-%: $(BUILD)/has-check
 # ordinary tools, and some of them these.
 BESIDE_TESTS := $(call needed_by,test_bench test_bench_cluster test_wal_compare,benchmarks) \
     $(call needed_by,test_release test_upgrade test_service_linear test_identity test_status test_member_tool test_survive test_older_blocks \
-    test_sqlite test_languages test_succession,releases)
+    test_sqlite test_languages test_succession test_chaos_tool,releases)
 
 # ---- running them
 

@@ -26,6 +26,7 @@ exec 3>&2 {REPORT}>&2
 NODES=(1 2 3)
 ELECTION_MS=300
 HEARTBEAT_MS=30
+SNAPSHOT_THRESHOLD=''
 PATIENCE=${RGUARD_CHAOS_PATIENCE:-40} # seconds, of one await
 LOAD_MAX=16000                        # writes; below what rguard-kv's INFO digests from memory
 
@@ -262,6 +263,7 @@ start() {
         RGUARD_FAILPOINTS_NODE="n$n" RGUARD_FAILPOINTS_SEED="$SEED" "$@" setpriv --pdeathsig KILL \
         "${program[@]}" --id "$n" --listen "127.0.0.1:${PORT[n]}" --peers "${peers#,}" --dir "$DIR/n$n" \
         --election "$ELECTION_MS" --heartbeat "$HEARTBEAT_MS" --trace "$DIR/n$n.trace" \
+        ${SNAPSHOT_THRESHOLD:+--snapshot-threshold "$SNAPSHOT_THRESHOLD"} \
         {TICK}<&- {REPORT}>&- {SHELL_LOG}<&- 3>&- >>"n$n.log" 2>&1 &
     PID[n]=$! UP[n]=1 MUTE[n]=0
 }

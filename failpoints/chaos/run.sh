@@ -5,7 +5,7 @@
 set -u
 export LC_ALL=C # Times are written with a point, and xml() works on bytes.
 here=$(dirname "$(realpath "${BASH_SOURCE[0]}")") tool=${0##*/}
-seed='' out=chaos-reports limit=300 plan='' scripts=() examples=() options=() named=1
+seed='' out=chaos-reports limit=300 plan='' scripts=() examples=() options=() named=1 added=''
 [[ $tool != run.sh || $here != */failpoints/chaos ]] || out=${here%/*/*}/build/chaos
 # In a checkout, rguard-chaos is a link that lies beside the programs of its build.
 [[ $here != */failpoints/chaos || ! -x $(dirname "$0")/rguard-fp ]] || options=(--bin "$(dirname "$0")")
@@ -36,7 +36,7 @@ functions that a script can call.
   -h, --help         this text
 
 A script is skipped if it needs something that the program lacks. That is an error if the script
-was named, or if all were skipped.
+was named, or if all were skipped. With --node, the example snapshot-restart is always added.
 
 exit: 0 passed, 1 a script failed, 2 a script could not be run on this program, 64 bad usage,
       74 could not write, 130 interrupted
@@ -76,6 +76,7 @@ while (($# > 0)); do
         case $1 in
         --seed) seed=$2 ;; --out) out=$2 ;; --plan) plan=$2 ;; --timeout) limit=$2 ;; *) options+=("$1" "$2") ;;
         esac
+        [[ $1 != --node ]] || added=$here/snapshot-restart.sh
         shift ;;
     -*) bad_usage "$1: no such option" ;;
     *) add_script "$1" ;;
@@ -88,6 +89,8 @@ if [[ -n $plan ]]; then
     plan=$(realpath -- "$plan") scripts=("$here/plan.sh")
 fi
 ((${#scripts[@]} > 0)) || scripts=("${examples[@]}") named=0
+# Other scripts end before the first snapshot, so the user's program always gets the one that saves and loads.
+for f in "${scripts[@]}"; do [[ ! $f -ef $added ]] || added=''; done
 seed=${seed:-$((SRANDOM % 1000000000))}
 [[ $seed =~ ^[0-9]{1,9}$ ]] || bad_usage "--seed: $seed: not a number of at most nine digits"
 [[ $limit =~ ^[1-9][0-9]{0,8}$ ]] || bad_usage "--timeout: $limit: not a number of seconds"
@@ -125,7 +128,7 @@ run_script() {
         text=$(realpath -- "$out")/$name.lf.sh
         sed '1s/^\xef\xbb\xbf//; s/\r$//' "$1" >"$text" || cannot_write
     fi
-    if [[ -n $plan ]]; then printf -v again '%q --plan %q' "$0" "$plan"; else printf -v again '%q %q' "$0" "$1"; fi
+    if [[ -n $plan && $1 != "$added" ]]; then printf -v again '%q --plan %q' "$0" "$plan"; else printf -v again '%q %q' "$0" "$1"; fi
     # shellcheck disable=SC2016 # The inner shell expands these.
     CHAOS_COMMAND=$again CHAOS_PLAN=$plan CHAOS_TEXT=$text timeout -s USR2 -k 20 "$limit" \
         bash -c '. "$1"; shift; begin "$@"; . "$CHAOS_TEXT"; end' \
@@ -155,16 +158,22 @@ test_case() {
     echo '</testcase>'
 }
 
+[[ -z $added ]] || scripts+=("$added")
 echo "chaos: seed $seed, ${#scripts[@]} scripts, logs in $out"
 printf '%-18s %-8s %6s  %s\n' script result s what
 declare -A total=([passed]=0 [FAILED]=0 [skipped]=0) seen=()
-began=$(now_ms) cases=''
+began=$(now_ms) cases='' unmet=0
 for script in "${scripts[@]}"; do
     name=${script##*/} name=${name%.sh}
     while [[ -n ${seen[/$name]:-} ]]; do name+=+; done # Two folders may have scripts of one name.
     seen[/$name]=1 log=$out/$name.log start=$(now_ms)
     : >"$log" || cannot_write
-    run_script "$script"
+    if [[ $script == "$added" ]] && ((total[FAILED] + total[skipped] > 0)); then
+        result=skipped what='it needs the other scripts to pass'
+    else
+        run_script "$script"
+    fi
+    [[ $result != skipped || $script == "$added" ]] || unmet=$named
     s=$(seconds $(($(now_ms) - start))) total[$result]=$((total[$result] + 1))
     printf '%-18s %-8s %6.1f  %s\n' "$name" "$result" "$s" "${what:0:160}"
     cases+=$(test_case)$'\n'
@@ -181,4 +190,4 @@ skipped=''
 ((total[skipped] == 0)) || skipped=", ${total[skipped]} skipped"
 echo "chaos: ${total[passed]} passed, ${total[FAILED]} failed$skipped, $((ms / 1000)) s; $out/junit.xml"
 ((total[FAILED] == 0)) || exit 1
-((total[passed] > 0 && !(named && total[skipped] > 0))) || exit 2
+((total[passed] > 0 && !unmet)) || exit 2

@@ -66,6 +66,9 @@ static uint64_t digest(void *user)
 static int snapshot(void *user, void **data, size_t *len)
 {
     (void)user;
+    if (is("cannot-save")) {
+        return -EIO;
+    }
     *data = malloc(*len = sizeof *state);
     struct state saved = *state;
     saved.count = is("drops-count") ? 0 : saved.count; /* The digest does not show this. */
@@ -76,6 +79,9 @@ static int restore(void *user, const void *data, size_t len)
 {
     (void)user;
     int rc = len == 0 || len == sizeof *state ? 0 : RGUARD_EPROTO;
+    if (len > 0 && is("cannot-load")) {
+        return RGUARD_ECORRUPT;
+    }
     if (rc == 0 && arena != NULL && (rc = rguard_arena_reset(arena)) == 0) {
         rc = rguard_alloc(arena, sizeof *state, (void **)&state);
     }
@@ -207,14 +213,14 @@ static void close_engine(void *user)
 
 static int configure(void *user, struct rguard_replica_options *options)
 {
-    (void)options;
+    options->snapshot_threshold = is("rarely") ? 1000000 : options->snapshot_threshold;
     if (is("stream") || is("files")) {
         engine.view_open = view_open;
         engine.view_write = is("stream") ? view_write : NULL;
         engine.view_files = is("files") ? view_files : NULL;
         engine.view_close = view_close;
         engine.load = load;
-    } else {
+    } else if (!is("no-snapshots")) {
         engine.snapshot = snapshot;
         engine.restore = restore;
     }

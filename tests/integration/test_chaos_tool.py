@@ -11,7 +11,7 @@ import unittest
 import xml.etree.ElementTree as xml
 from pathlib import Path
 
-from cluster import BIN, TREE
+from cluster import BIN, TREE, release
 
 CHAOS = TREE / "failpoints/chaos"
 NODE = shlex.quote(str(BIN / "example-node"))
@@ -37,7 +37,8 @@ class ChaosTest(unittest.TestCase):
 
     def failures(self, scripts, *options, **env):
         cases = self.chaos(1, scripts, *options, **env)
-        return {name: case.find("failure").get("message") for name, case in cases.items()}
+        return {name: case.find("failure").get("message") for name, case in cases.items()
+                if name != "snapshot-restart"}
 
 
 class Client(ChaosTest):
@@ -140,7 +141,8 @@ class Nodes(ChaosTest):
     def test_a_script_that_only_kills_passes_on_another_program(self):
         script = "start_cluster; load_start; kill_node 1; await_acks 5; start 1; [[ -z $LEADER ]] && say never"
         self.chaos(0, {"s": script}, "--node", NODE)
-        self.assertEqual(sorted(os.listdir(self.home / "chaos-reports")), ["junit.xml", "s.log"])
+        self.assertEqual(set(os.listdir(self.home / "chaos-reports")), {"junit.xml", "s.log", "snapshot-restart.log"})
+        self.assertRegex(self.said, "snapshot-restart +passed")
 
     def test_a_script_without_a_fault_fails(self):
         self.assertIn("no fault was armed", self.failures({"s": "start_cluster"}, "--node", NODE)["s"])
@@ -206,6 +208,20 @@ class Nodes(ChaosTest):
         self.assertIn("needs rguard-kv", self.chaos(2, {}, "ctrl", "--node", NODE)["ctrl"][0].get("message"))
 
 
+class Snapshots(ChaosTest):
+    def test_every_run_loads_a_snapshot_also_of_an_engine_on_disk(self):
+        cases = self.chaos(1, {"s": "start_cluster; kill_node 1"}, "--node", ENGINE, ENGINE="durable cannot-load")
+        self.assertEqual(len(cases["s"]), 0)
+        self.assertIn("has not loaded its snapshot: engine refused", cases["snapshot-restart"][0].get("message"))
+
+    def test_an_engine_that_cannot_save_fails(self):
+        case = self.chaos(1, {}, "snapshot-restart", "--node", ENGINE, ENGINE="cannot-save")["snapshot-restart"]
+        self.assertIn("cannot save a snapshot: engine made no snapshot", case[0].get("message"))
+
+    def test_a_program_of_an_earlier_release_is_checked_too(self):
+        self.chaos(0, {}, "snapshot-restart", "--node", shlex.quote(str(release("0.3") / "bin/rguard-kv")))
+
+
 class Plans(ChaosTest):
     def test_steps_for_the_programs_own_failpoints(self):
         sites = [{"name": "db/idle", "file": "db.c", "can": [], "program": "count", "hits": 0},
@@ -228,7 +244,8 @@ class Plans(ChaosTest):
     def test_a_plan_is_run(self):
         step = b"step 1 node leader when hit(kv/apply,2) arm kv/apply=1*kill expect fired(1)"
         (self.home / "p").write_bytes(b"# a comment\r\n" + step + b"\r\n")
-        self.chaos(0, {}, "--plan", "p", "--node", NODE)
+        cases = self.chaos(0, {}, "--plan", "p", "--node", ENGINE, ENGINE="no-snapshots")
+        self.assertEqual(cases["snapshot-restart"].find("skipped").get("message"), "the engine has no snapshots")
         self.assertIn("faults fired: 1, nodes ended or stopped: 1", self.said)
 
     def test_a_step_for_the_leader_follows_the_leadership(self):

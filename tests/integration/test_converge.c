@@ -330,6 +330,21 @@ static void each_kind_of_script_ends_as_required(void **state)
     assert_int_equal(processes(), 0);
 }
 
+static void a_snapshot_is_an_event(void **state)
+{
+    (void)state;
+    sh_exited(run("", "--fault snapshot --runs 1 --election 1000 --heartbeat 20 --out %s", out), 0);
+    sh_printed("The leader of 3 nodes took a snapshot. With raftguard, writes paused for ");
+    sh_printed("(longest pause; stored after ");
+    sh_read(out, "run.json");
+    sh_printed("\"fault\": \"snapshot\"");
+    sh_read(out, "summary.svg");
+    sh_printed(">Leader takes a snapshot<");
+    sh_read(out, "report.html");
+    sh_printed("<th>snapshot stored</th>");
+    sh_printed("</span>saving</span>");
+}
+
 static void a_bug_on_every_node_is_tolerated_or_rejected(void **state)
 {
     (void)state;
@@ -431,7 +446,7 @@ static void the_users_node_has_its_row(void **state)
     (void)state;
     sh_exited(run_node("$RGUARD_BIN/example-node", "--fault oob_write"), 0);
     sh_printed("raftguard  own    oob_write");
-    sh_printed("a restart from snapshots was correct");
+    sh_printed("A restart from snapshots was correct.");
     sh_read(out, "run.json");
     sh_printed("\"engine\": \"own\"");
     sh_printed("\"logs_checked\": 3");
@@ -557,6 +572,7 @@ int main(void)
         RUN(a_read_after_free_is_survived_on_the_heap_and_trapped_in_an_arena),
         RUN(a_fault_without_a_baseline),
         RUN(each_kind_of_script_ends_as_required),
+        RUN(a_snapshot_is_an_event),
         RUN(a_bug_on_every_node_is_tolerated_or_rejected),
         RUN(a_filled_cluster_starts_from_its_snapshots),
         RUN(etcd_is_a_baseline),

@@ -1,9 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
 """The test library, on the counter of node_engine.c: what it finds, and that it raises no false alarm."""
 import contextlib
+import json
 import os
 import signal
 import subprocess
+from pathlib import Path
 from xml.etree import ElementTree
 
 from cluster import BIN, TREE, ClusterTest, KvNode, needs, peers, until
@@ -141,6 +143,26 @@ class Measured(ClusterTest):
         self.converge(5, "acknowledged writes cannot be read", "durable drops-count", "kill")
         failed = ElementTree.parse("out/junit.xml").findall("testcase[failure]")
         self.assertEqual([case.get("name") for case in failed], ["leader/snapshot_restart"])
+
+    def check_is_in_every_report(self, sentence, outcome, tag):
+        for name in "report.txt", "report.html", "table.md", "summary.svg":
+            self.assertIn(sentence, Path("out", name).read_text(), name)
+        self.assertEqual(json.loads(Path("out/run.json").read_text())["snapshots"], outcome)
+        case, = ElementTree.parse("out/junit.xml").findall("testcase[@name='leader/snapshot_restart']")
+        self.assertEqual([element.tag for element in case], [tag])
+
+    def test_an_engine_that_cannot_save_fails(self):
+        self.converge(1, "stored no snapshot: engine made no snapshot", "cannot-save", "kill")
+        self.check_is_in_every_report("Saving a snapshot FAILED.", "failed", "failure")
+
+    def test_an_engine_that_cannot_load_fails_although_its_log_is_replayed(self):
+        """Its own threshold would also put the snapshot off."""
+        self.converge(4, "has not loaded its snapshot: engine refused", "durable cannot-load rarely", "kill")
+        self.check_is_in_every_report("A restart from snapshots FAILED.", "failed", "failure")
+
+    def test_an_engine_need_not_have_snapshots(self):
+        self.converge(0, "1/1 raftguard runs correct", "no-snapshots", "kill")
+        self.check_is_in_every_report("The engine has no snapshots to check.", "skipped", "skipped")
 
     def test_a_memory_error_of_the_engine_makes_the_run_unsafe(self):
         self.converge(5, "an error that was not injected: violation=double_free", "arena frees-twice", "stop")

@@ -3,6 +3,8 @@
  * it that must be found. */
 #include "converge_run.h"
 
+#include <errno.h>
+
 /* ---- times ----------------------------------------------------------------------------------- */
 
 static void the_good_run_is_correct(void **state)
@@ -121,6 +123,25 @@ static void a_restart_in_place_is_timed_from_the_last_record(void **state)
     near(cv_ms(m.fault, m.restarted), 4);
     near(run.phases.verify, 0.8);
     assert_true(isnan(run.crash_ms));
+}
+
+/* Writes are acknowledged at 3.5, 4.5, 12 and 40 ms. The last pause begins after the snapshot. */
+static void a_snapshot_costs_its_longest_pause_and_must_be_stored(void **state)
+{
+    (void)state;
+    struct cv_run run = {0};
+    t.takes_snapshot = true;
+    expect(CV_UNAVAILABLE, "node 1 has not stored the snapshot");
+    event(1, 10, RGUARD_TRACE_SNAPSHOT, 3, 1000, 0);
+    op(2, 5, 12, CV_SET, CV_OK, -1);
+    op(2, 13, 40, CV_SET, CV_OK, -1);
+    expect(CV_CORRECT, NULL);
+    run.times = m;
+    cv_run_derive(&run, &t, &(struct cv_options){0});
+    near(run.write_recovery_ms, 7.5);
+    near(run.longest_gap_ms, 28);
+    event(1, 9, RGUARD_TRACE_SNAPSHOT, 3, 0, ENOSPC);
+    expect(CV_UNAVAILABLE, "No space left");
 }
 
 /* ---- planted lies ---------------------------------------------------------------------------- */
@@ -476,6 +497,7 @@ int main(void)
         RUN(record_without_the_address),
         RUN(an_error_on_the_heap_is_found_before_the_answer),
         RUN(a_restart_in_place_is_timed_from_the_last_record),
+        RUN(a_snapshot_costs_its_longest_pause_and_must_be_stored),
         RUN(the_fault_did_not_happen),
         RUN(an_unexpected_exit_is_unavailable),
         RUN(overrun_ring_is_not_silent),

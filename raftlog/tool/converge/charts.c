@@ -160,7 +160,10 @@ static int median_bar(struct cv_scale s, const struct cv_row *row, int y, struct
     const char *color = row_color(row);
     cv_text_add(out, "<text x='%d' y='%d'><tspan class='strong %s'>%s ms</tspan>", FIGURE, y + LINE,
                 color, cv_figure(w.p50).text);
-    if (row->role == CV_FOLLOWER) {
+    if (row->snapshot.n != 0) {
+        cv_text_add(out, "<tspan class='dim'>, stored after %s ms</tspan>",
+                    cv_figure(cv_summarise(&row->snapshot).p50).text);
+    } else if (row->role == CV_FOLLOWER) {
         cv_text_add(out, "<tspan class='dim'>, longest pause %s ms</tspan>",
                     cv_figure(cv_summarise(&row->longest_gap).max).text);
     } else if (cv_row_found_late(row)) {
@@ -268,7 +271,14 @@ static int draw_footer(const struct cv_report *r, int y, struct cv_text *out)
                 "<text class='dim' y='%d'>a fixed %u writes/s offered to each%s.</text>\n",
                 y + LINE, o->nodes, o->election_ms, y + 2 * LINE, CV_RATE_PER_NODE,
                 o->baseline_etcd ? "; fewer to etcd" : "");
-    return y + 2 * LINE;
+    y += 2 * LINE;
+    if (r->snapshots != CV_CHECK_UNASKED) {
+        const char *sentence = cv_checks[r->snapshots].sentence;
+        cv_text_add(out, "<text class='%s' y='%d'>%.*s.</text>\n",
+                    r->snapshots > CV_CHECK_NO_SNAPSHOTS ? "alarm" : "dim", y += LINE,
+                    (int)strcspn(sentence, ":."), sentence);
+    }
+    return y;
 }
 
 void cv_report_svg(const struct cv_report *r, struct cv_text *out)
@@ -381,11 +391,23 @@ void cv_svg_cdf(const struct cv_report *r, size_t first, struct cv_text *out)
 /* A recovery is drawn again, magnified, if that enlarges it at least this many times. */
 #define MAGNIFY 5
 
-enum state { LEADER, FOLLOWER, CANDIDATE, CONTAINED, PROBATION, DOWN, STARTING, BLOCKED, STATES };
+enum state {
+    LEADER,
+    FOLLOWER,
+    CANDIDATE,
+    CONTAINED,
+    PROBATION,
+    DOWN,
+    STARTING,
+    BLOCKED,
+    SAVING,
+    STATES
+};
 
 /* Each name is also the CSS class that colours the state. */
-static const char *const states[STATES] = {"leader",    "follower", "candidate", "contained",
-                                           "probation", "down",     "starting",  "blocked"};
+static const char *const states[STATES] = {"leader",    "follower",  "candidate",
+                                           "contained", "probation", "down",
+                                           "starting",  "blocked",   "saving"};
 
 static enum state state_after(const struct rguard_trace_record *r, enum state before)
 {
@@ -420,17 +442,18 @@ static unsigned draw_states(const struct cv_timeline *k, unsigned node, struct c
                             struct cv_text *out)
 {
     const struct cv_events *e = &k->ev[node - 1];
-    enum state state = node == k->leader0 ? LEADER : FOLLOWER;
-    enum state role = state;
+    const uint64_t saves_until = node == k->victim ? k->times.snapshot : 0;
+    enum state role = node == k->leader0 ? LEADER : FOLLOWER;
+    enum state state = saves_until != 0 ? SAVING : role;
     unsigned seen = 1u << state;
     bool blocked = false;
     double from = 0;
     for (const struct rguard_trace_record *r = e->v; r < e->v + e->n; r++) {
-        /* A blocked node keeps its role in Raft, which shows again when the wait is over. */
+        /* A node that is blocked or saves keeps its role in Raft, which shows again afterwards. */
         role = state_after(r, role);
         blocked = r->event == RGUARD_TRACE_LADDER ? r->b == RGUARD_LADDER_BLOCKED
                                                   : blocked && role != DOWN;
-        const enum state next = blocked ? BLOCKED : role;
+        const enum state next = blocked ? BLOCKED : r->ns < saves_until ? SAVING : role;
         if (next != state) {
             double at = cv_ms(k->times.fault, r->ns);
             svg_bar(s, from, at, states[state], y, out);
@@ -464,7 +487,7 @@ static void draw_lanes(const struct cv_timeline *k, struct cv_scale s, struct cv
     svg_open(((int)k->nodes + 1) * LANE + 4 + AXIS_HEIGHT, "Timeline of the worst run", out);
     for (unsigned n = 1; n <= k->nodes; n++, y += LANE) {
         cv_text_add(out, "<text y='%d'>node %u%s%s</text>\n", y + BAR_AT - 4, n,
-                    k->all_hit || n == k->victim ? ", hit" : "",
+                    k->all_hit || (n == k->victim && k->times.snapshot == 0) ? ", hit" : "",
                     n == k->times.winner ? ", new leader" : "");
         seen |= draw_states(k, n, s, y + BAR_AT, out);
     }

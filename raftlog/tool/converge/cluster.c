@@ -445,16 +445,38 @@ static bool is_of_engine(const char *violation)
     return true;
 }
 
-bool cv_cluster_said(const struct cv_cluster *c, unsigned id, const char *words, bool of_engine,
-                     char *buf, size_t cap)
+/* Opens the output of node @id at the beginning of this run. Returns NULL if it cannot. */
+static FILE *open_log(const struct cv_cluster *c, unsigned id)
 {
-    char path[600], line[1200];
+    char path[600];
     snprintf(path, sizeof path, "%s/n%u.log", c->dir, id);
-    buf[0] = '\0';
     FILE *f = fopen(path, "re");
     if (f != NULL) {
         fseeko(f, c->nodes[id - 1].log_from, SEEK_SET);
     }
+    return f;
+}
+
+unsigned cv_cluster_count(const struct cv_cluster *c, unsigned id, const char *words)
+{
+    char line[1200];
+    unsigned n = 0;
+    FILE *f = open_log(c, id);
+    while (f != NULL && fgets(line, sizeof line, f) != NULL) {
+        n += strstr(line, words) != NULL;
+    }
+    if (f != NULL) {
+        fclose(f);
+    }
+    return n;
+}
+
+bool cv_cluster_said(const struct cv_cluster *c, unsigned id, const char *words, bool of_engine,
+                     char *buf, size_t cap)
+{
+    char line[1200];
+    buf[0] = '\0';
+    FILE *f = open_log(c, id);
     while (f != NULL && fgets(line, sizeof line, f) != NULL) {
         const char *at = strstr(line, words);
         if (at != NULL && (!of_engine || is_of_engine(at))) {

@@ -133,6 +133,9 @@ unsigned cv_cluster_end(struct cv_cluster *c, unsigned timeout_ms, char *complai
 bool cv_cluster_said(const struct cv_cluster *c, unsigned id, const char *words, bool of_engine,
                      char *buf, size_t cap);
 
+/* Returns how many lines that node @id has printed in this run have @words in them. */
+unsigned cv_cluster_count(const struct cv_cluster *c, unsigned id, const char *words);
+
 /* Writes the path of the data directory of node @id to @buf. */
 void cv_cluster_data(const struct cv_cluster *c, unsigned id, char *buf, size_t cap);
 

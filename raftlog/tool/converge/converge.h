@@ -91,6 +91,11 @@ struct cv_fault
     /* True if the fault is an error that SQLite can commit on its heap (plant.h). The guarded heap
      * must find it before the client is answered, and the process must not exit. */
     bool heap;
+    /* True if the victim only takes a snapshot. The run's write recovery is then the longest pause
+     * of writes until that is stored. */
+    bool takes_snapshot;
+    /* True if every node must start again from a snapshot. */
+    bool loads_snapshot;
     /* This enum cv_repeat says how the cluster must get past a bug that every node has. */
     int repeat;
 };
@@ -260,6 +265,8 @@ struct cv_row
     double load_s;
     /* These have a sample from each run that has the figure; see struct cv_run. */
     struct cv_samples write_recovery, convergence, longest_gap, after_notice, catch_up, fall, crash;
+    /* These are the ms from the request for a snapshot until it was stored. */
+    struct cv_samples snapshot;
     /* These are the phases of struct cv_phases, in ms, and two more. @rejoin runs from the rollback
      * to convergence, and @first_ack from the end of the election to the first acknowledged
      * write. */
@@ -278,6 +285,32 @@ struct cv_machine
     struct cv_samples fsync_us, rtt_us;
 };
 
+/* Says what has come of the check that the program of --node saves and loads snapshots. The
+ * outcomes are ordered from best to worst. */
+enum cv_check {
+    CV_CHECK_UNASKED = 0,
+    CV_CHECK_PASSED,
+    CV_CHECK_NO_SNAPSHOTS,
+    /* The program has stored no snapshot, and its release does not say whether it has any. */
+    CV_CHECK_OLD_RELEASE,
+    CV_CHECK_NOT_RUN,
+    CV_CHECK_CANNOT_SAVE,
+    /* A run of snapshot_restart has failed, and is among the rows. */
+    CV_CHECK_FAILED
+};
+
+/* Gives the words for an enum cv_check in each kind of report. */
+struct cv_check_words
+{
+    /* This is the value in run.json: "passed", "skipped", "not_run" or "failed". */
+    const char *name;
+    /* This is the element within the test case of junit.xml, or NULL for none. */
+    const char *junit;
+    const char *sentence;
+};
+/* This table is indexed by enum cv_check. The row of CV_CHECK_UNASKED is all NULL. */
+extern const struct cv_check_words cv_checks[];
+
 /* Holds everything that the report's files are written from. */
 struct cv_report
 {
@@ -290,6 +323,7 @@ struct cv_report
     unsigned last_number;
     /* This many runs were planned. A report with fewer is marked PARTIAL. */
     size_t planned;
+    enum cv_check snapshots;
 };
 
 /* SIGINT, SIGTERM and SIGHUP set this flag. */
@@ -329,6 +363,8 @@ struct cv_strike
     uint64_t seed;
     /* True if the fault was not injected as intended. */
     bool missed;
+    /* True if the run was not made, because a node's attempts to save a snapshot have failed. */
+    bool cannot_save;
     /* True if the run is to be repeated in case a stall of the machine spoils it. */
     bool repeats_if_spoilt;
     /* The caller sets the run's number, which becomes part of every key that it writes. */
@@ -359,6 +395,7 @@ struct cv_own
     /* True at [i] if the program cannot have the fault cv_options.faults[i]. */
     bool lacks[CV_MAX_FAULTS];
     bool on_heap;
+    enum rguard_trace_saves saves;
 };
 
 /* Checks that the program of --node answers as the runs require, and fills @own. Returns 0,
@@ -400,7 +437,7 @@ bool cv_begins_engine(const struct cv_row *rows, const struct cv_row *row);
 /* Returns the number of runs in all rows. */
 size_t cv_runs_done(const struct cv_report *r);
 /* Returns the exit code for raftguard's rows: 5 if a run was unsafe, else 3 if a process died, else
- * 4 if a run did not recover, else 0. */
+ * 4 if a run did not recover, else 1 if snapshots could not be checked, else 0. */
 int cv_exit_code(const struct cv_report *r);
 
 /* ---- report_text.c: figures and sentences that the reports share ----------------------------- */
@@ -429,8 +466,8 @@ void cv_say_state(const struct cv_options *o, struct cv_text *out);
 /* Appends two sentences on the report's first fault and role: what happened, and how long clients
  * waited. */
 void cv_say_story(const struct cv_report *r, struct cv_text *out);
-/* Appends how many of raftguard's runs were correct, and how many writes they lost. The text
- * @between separates the sentences. */
+/* Appends how many of raftguard's runs were correct, how many writes they lost, and what has come
+ * of the check of snapshots. The text @between separates the sentences. */
 void cv_say_totals(const struct cv_report *r, const char *between, struct cv_text *out);
 /* Appends the first line of a report: cv_say_story() and then cv_say_totals(). */
 void cv_report_headline(const struct cv_report *r, struct cv_text *out);

@@ -1,6 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The table of all faults, and the scripts that inject them. */
-#include <err.h>
 #include <raftguard/raftlog.h>
 #include <signal.h>
 #include <stdio.h>
@@ -18,7 +17,7 @@
 typedef void fault_script(struct cv_supervisor *s);
 static fault_script fire_once, flip_bit_at_rest, fire_for_a_while, kill_victim, stop_victim,
     disturb_network, damage_at_rest, lose_write, fire_at_start, poison_entry, meet_bug,
-    damage_all_but_leader, restart_old_leader, kill_during_rollback, read_freed,
+    damage_all_but_leader, restart_old_leader, kill_during_rollback, read_freed, take_snapshot,
     restart_from_snapshots;
 
 const struct cv_fault cv_faults[] = {
@@ -100,9 +99,14 @@ const struct cv_fault cv_faults[] = {
     {"kill_default", "kill -9, at default timeouts", CV_FAULT_PROCESS,
      "SIGKILL, with an election timeout of 1000 ms and a heartbeat of 100 ms", kill_victim,
      .needs = CV_NEEDS_DEFAULTS, .libraft = true, .etcd = true},
+    {"snapshot", "a snapshot", CV_FAULT_PROCESS,
+     "no fault: the node takes a snapshot; the longest pause of writes counts as their recovery",
+     take_snapshot, .failpoint = "raftlog/snapshot.request", .program = "1*return",
+     .leader_may_stay = true, .alone = true, .takes_snapshot = true},
     {"snapshot_restart", "kill -9 of all, after a snapshot", CV_FAULT_PROCESS,
      "SIGKILL of all nodes once each has a snapshot, which must bring the whole state back",
-     restart_from_snapshots, .needs = CV_NEEDS_SNAPSHOTS, .leader_only = true, .alone = true},
+     restart_from_snapshots, .needs = CV_NEEDS_SNAPSHOTS, .leader_only = true, .alone = true,
+     .loads_snapshot = true},
     {"torn_tail", "a torn write", CV_FAULT_DISK,
      "one sector of a batch reaches the disk, and the process dies", fire_once,
      .failpoint = "wal/batch", .program = "1*torn(512)+kill", .dies = true},
@@ -380,26 +384,34 @@ static void kill_victim(struct cv_supervisor *s)
     send_signal(s, s->t->victim, SIGKILL);
 }
 
+/* Has the victim take a snapshot. That counts as a lasting fault, which ends when it is stored. */
+static void take_snapshot(struct cv_supervisor *s)
+{
+    fire_once(s);
+    CV_AWAIT(s, s->times.snapshot != 0 || s->missed || s->exits != 0, cv_recovery_timeout_ms(s));
+    s->t->lifted_ns = s->times.snapshot;
+    s->timed_out = s->times.snapshot == 0 && s->exits == 0;
+    cv_measure(s->t, &s->times);
+}
+
 /* Kills all nodes, so that no peer can supply what a snapshot lacks. The entries after the snapshot
  * must then reach their old digests, and the writes before it must be readable. */
 static void restart_from_snapshots(struct cv_supervisor *s)
 {
+    cv_await_snapshots(s);
+    cv_await_acks(s, SOME_WRITES);
+    begin(s);
     for (unsigned id = 1; id <= s->t->nodes; id++) {
-        CV_AWAIT(s, s->exits != 0 || cv_snapshot_bytes(s->cluster, id) != 0,
-                 cv_recovery_timeout_ms(s));
-        if (s->error == 0 && s->exits == 0 && cv_snapshot_bytes(s->cluster, id) == 0) {
-            warnx("%s: node %u has stored no snapshot", s->fault->name, id);
-            s->error = -1;
-        }
+        s->kept_down[id - 1] = true;
+        send_signal(s, id, SIGKILL);
+    }
+    for (unsigned id = 1; id <= s->t->nodes; id++) {
+        CV_AWAIT(s, node(s, id)->pid == 0, cv_recovery_timeout_ms(s));
         /* Without this file an engine on disk cannot keep its state, and loads the snapshot too. */
         char name[40];
         snprintf(name, sizeof name, "n%u/" RGUARD_FILE_DURABLE, id);
         unlinkat(s->cluster->dir_fd, name, 0);
-    }
-    cv_await_acks(s, SOME_WRITES);
-    begin(s);
-    for (unsigned id = 1; id <= s->t->nodes; id++) {
-        send_signal(s, id, SIGKILL);
+        restart(s, id);
     }
 }
 

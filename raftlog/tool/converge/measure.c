@@ -47,6 +47,12 @@ uint64_t cv_poisoned_at(const struct cv_events *e)
     return 0;
 }
 
+enum rguard_trace_saves cv_saves(const struct cv_events *e)
+{
+    const struct rguard_trace_record *start = first_after(e, RGUARD_TRACE_START, 0);
+    return start != NULL ? (enum rguard_trace_saves)start->b : RGUARD_TRACE_SAVES_UNKNOWN;
+}
+
 uint64_t cv_events_since(const struct cv_events *e, uint32_t event, uint64_t ns)
 {
     uint64_t n = 0;
@@ -99,6 +105,11 @@ static void measure_victim(const struct cv_trial *t, struct cv_times *m)
                    : cv_event_after(e, RGUARD_TRACE_FAULT, t->inject_ns);
     if (m->fault == 0) {
         return;
+    }
+    const struct rguard_trace_record *snapshot = first_after(e, RGUARD_TRACE_SNAPSHOT, m->fault);
+    if (snapshot != NULL) {
+        m->snapshot = snapshot->ns;
+        m->snapshot_error = -(int)snapshot->a;
     }
     /* The baseline's engine lives in arenas too, and their allocator leaves a record of what it
      * refuses. Neither libraft nor the engine hears of that: it is no detection. */

@@ -11,6 +11,7 @@
  *                         acknowledged before they began
  *   detection             a memory fault leaves a violation record that says what and where; an error on
  *                         the guarded heap is found before the client is answered
+ *   snapshots             one that was asked for is stored; one that had to be loaded was
  *   liveness              writes came back, the replicas converged, nobody died unasked
  *   repeat                a bug that every node has strikes on each, or on two if its entry is
  *                         rejected; the guilty write is there, or is rejected; many further writes pass in one term
@@ -38,6 +39,7 @@ static void containment(const struct cv_trial *t, const struct cv_times *m, stru
 static void reads(const struct cv_trial *t, struct cv_judgement *j);
 static void detection(const struct cv_trial *t, const struct cv_times *m, struct cv_judgement *j);
 static void own_errors(const struct cv_trial *t, struct cv_judgement *j);
+static void snapshots(const struct cv_trial *t, const struct cv_times *m, struct cv_judgement *j);
 static void liveness(const struct cv_trial *t, const struct cv_times *m, struct cv_judgement *j);
 static void quiet(const struct cv_trial *t, const struct cv_times *m, struct cv_judgement *j);
 static void struck_everywhere(const struct cv_trial *t, const struct cv_times *m,
@@ -57,6 +59,7 @@ void cv_judge(const struct cv_trial *t, const struct cv_times *times, struct cv_
     reads(t, out);
     detection(t, times, out);
     own_errors(t, out);
+    snapshots(t, times, out);
     (t->must_stop != 0 ? quiet : liveness)(t, times, out);
     if (t->repeat != CV_ONCE && t->guarded && times->first_ack != 0) {
         struck_everywhere(t, times, out);
@@ -466,6 +469,17 @@ static void own_errors(const struct cv_trial *t, struct cv_judgement *j)
         t->fault_class != CV_FAULT_COMBINED) {
         complain(j, CV_UNSAFE, "node %u had an error that was not injected: %s", t->victim,
                  t->engine_error);
+    }
+}
+
+static void snapshots(const struct cv_trial *t, const struct cv_times *m, struct cv_judgement *j)
+{
+    if (t->takes_snapshot && m->fault != 0 && (m->snapshot == 0 || m->snapshot_error != 0)) {
+        complain(j, CV_UNAVAILABLE, "node %u has not stored the snapshot: %s", t->victim,
+                 m->snapshot != 0 ? rguard_strerror(m->snapshot_error) : "it was not done in time");
+    }
+    if (t->load_error[0] != '\0') {
+        complain(j, CV_UNAVAILABLE, "%s", t->load_error);
     }
 }
 

@@ -31,6 +31,8 @@ struct plan
     rguard_wal *journal;
     /* The file history.edn is NULL without --soak. */
     FILE *history;
+    /* This is all zero without --node. */
+    struct cv_own own;
 };
 
 /* ---- rows ------------------------------------------------------------------------------------ */
@@ -77,11 +79,10 @@ static bool is_wanted(const struct cv_options *o, const struct cv_fault *f, int 
                                f->repeat == CV_ONCE && !f->alone));
 }
 
-static int make_rows(struct cv_report *r)
+static int make_rows(struct cv_report *r, struct cv_own *own)
 {
     const struct cv_options *o = r->options;
-    struct cv_own own = {0};
-    int rv = o->node != NULL ? cv_preflight(o, &own) : 0;
+    int rv = o->node != NULL ? cv_preflight(o, own) : 0;
     r->rows = cv_grow(NULL, (o->n_faults * 2 * (CV_ENGINES + 3) + 1) * sizeof *r->rows);
     for (size_t f = 0; f < o->n_faults; f++) {
         if (o->engines[CV_SQLITE] && !cv_heap_can_have(o->faults[f])) {
@@ -89,7 +90,7 @@ static int make_rows(struct cv_report *r)
         }
         for (int role = CV_LEADER; role <= CV_FOLLOWER; role++) {
             if (is_wanted(o, o->faults[f], role)) {
-                make_case(r, o->faults[f], role, own.lacks[f], own.on_heap);
+                make_case(r, o->faults[f], role, own->lacks[f], own->on_heap);
             }
         }
     }
@@ -189,6 +190,9 @@ static int run_series(struct plan *p, size_t planned)
         fputs("...\r", stderr);
     }
     int rv = cv_run_series(p->report->options, p->strikes, &n, p->until);
+    if (p->strikes->cannot_save && p->strikes->row->engine == CV_OWN) {
+        p->report->snapshots = CV_CHECK_CANNOT_SAVE;
+    }
     for (size_t i = 0; i < planned; i++) {
         rv = rv == 0 && i < n ? note(p, &p->strikes[i]) : rv;
         cv_trial_free(&p->strikes[i].trial);
@@ -246,16 +250,20 @@ static int run_rounds(struct plan *p)
 }
 
 /* Gives the program of --node one run of snapshot_restart, unless that was asked for, since most
- * other runs end before a snapshot. The run enters the report only if it fails. A program need not
- * have snapshots, so it is no error if the run is impossible. */
+ * other runs end before a snapshot. The run gets a row only if it fails. */
 static int check_snapshots(struct plan *p)
 {
     struct cv_report *r = p->report;
     const struct cv_fault *f = cv_fault_find("snapshot_restart", strlen("snapshot_restart"));
-    for (size_t i = 0; i < r->n_rows; i++) {
-        if (r->rows[i].fault == f) {
+    for (const struct cv_row *row = r->rows; row < r->rows + r->n_rows; row++) {
+        if (row->fault == f && row->engine == CV_OWN) {
+            r->snapshots = row->correct == row->n_runs ? CV_CHECK_PASSED : CV_CHECK_FAILED;
             return 0;
         }
+    }
+    if (p->own.saves == RGUARD_TRACE_SAVES_NO) {
+        r->snapshots = CV_CHECK_NO_SNAPSHOTS;
+        return 0;
     }
     struct cv_strike k = {.row = add_row(r, CV_RAFTGUARD, CV_OWN, f, CV_LEADER),
                           .seed = cv_random(&p->rng),
@@ -265,13 +273,17 @@ static int check_snapshots(struct plan *p)
         cv_trial_free(&k.trial);
         rv = cv_run_series(r->options, &k, &n, UINT64_MAX);
     }
-    if (rv == 0 && k.run.fired && !cv_as_required(&k.run)) {
+    if (rv == 0 && k.run.fired) {
+        r->snapshots = cv_as_required(&k.run) ? CV_CHECK_PASSED : CV_CHECK_FAILED;
+    } else if (k.cannot_save) {
+        r->snapshots = CV_CHECK_CANNOT_SAVE;
+    } else if (rv < 0 && p->own.saves == RGUARD_TRACE_SAVES_UNKNOWN) {
+        r->snapshots = CV_CHECK_OLD_RELEASE;
+    }
+    rv = rv == CV_INTERRUPTED ? rv : 0;
+    if (r->snapshots == CV_CHECK_FAILED) {
         r->planned++;
         rv = note(p, &k);
-    } else if (rv != CV_INTERRUPTED) {
-        warnx("--node: a restart from snapshots %s",
-              k.run.fired ? "was correct" : "was NOT checked");
-        rv = 0;
     }
     cv_trial_free(&k.trial);
     return rv;
@@ -329,7 +341,8 @@ int cv_plan_and_run(struct cv_report *r)
 {
     const struct cv_options *o = r->options;
     struct plan p = {.report = r, .until = UINT64_MAX};
-    int rv = make_rows(r);
+    r->snapshots = o->node != NULL ? CV_CHECK_NOT_RUN : CV_CHECK_UNASKED;
+    int rv = make_rows(r, &p.own);
     if (rv == 0 && o->resume) {
         rv = cv_journal_open(r, &p.journal);
     }

@@ -70,11 +70,12 @@ static int ask(struct cv_cluster *c, const struct question *q)
     }
 }
 
-static int check_trace(struct cv_cluster *c)
+static int check_trace(struct cv_cluster *c, struct cv_own *own)
 {
     struct cv_events ev[CV_MAX_NODES] = {0};
     bool traced = false, digested = false;
     cv_cluster_trace(c, ev);
+    own->saves = cv_saves(&ev[0]);
     for (unsigned n = 0; n < c->n; n++) {
         for (size_t i = 0; i < ev[n].n; i++) {
             traced = true;
@@ -141,6 +142,11 @@ static int check_sites(struct cv_cluster *c, struct cv_own *own)
                     "rguard-converge: --node: no %s: the test library cannot inject it here\n",
                     f->name);
             takes = 0;
+        } else if (takes == 1 && own->saves == RGUARD_TRACE_SAVES_NO &&
+                   (f->takes_snapshot || (f->needs & CV_NEEDS_SNAPSHOTS) != 0)) {
+            fprintf(stderr, "rguard-converge: --node: no %s: the engine has no snapshots\n",
+                    f->name);
+            takes = 0;
         }
         if (takes < 0 || (takes == 0 && !o->all_faults)) {
             return -1;
@@ -157,7 +163,7 @@ int cv_preflight(const struct cv_options *o, struct cv_own *own)
     for (size_t i = 0; rv == 0 && i < sizeof questions / sizeof *questions; i++) {
         rv = ask(&c, &questions[i]);
     }
-    rv = rv == 0 ? check_trace(&c) : rv;
+    rv = rv == 0 ? check_trace(&c, own) : rv;
     rv = rv == 0 ? check_sites(&c, own) : rv;
     cv_cluster_close(&c, false);
     if (rv < 0) {

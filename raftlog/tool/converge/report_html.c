@@ -38,8 +38,9 @@ static const char style[] =
     ".timeout{stroke:var(--dim);stroke-dasharray:3 3}.ack{stroke:#2fa36a;stroke-width:1.5}\n"
     ".leader{--c:var(--fg)}.follower{--c:var(--grey)}.candidate{--c:#e3c218}"
     ".contained{--c:#dc4a52}.probation{--c:#f3a9ad}.down{--c:#8c1c24}.starting{--c:#f0e2a0}"
-    ".blocked{--c:#e07b27}\n"
-    ".leader,.follower,.candidate,.contained,.probation,.down,.starting,.blocked{fill:var(--c)}\n"
+    ".blocked{--c:#e07b27}.saving{--c:#7a5cd6}\n"
+    ".leader,.follower,.candidate,.contained,.probation,.down,.starting,.blocked,.saving{fill:var(-"
+    "-c)}\n"
     ".scroll{overflow-x:auto}.grid{stroke:var(--line)}\n"
     ".swatch{display:inline-block;width:10px;height:10px;margin-right:4px;"
     "background:currentColor}\n"
@@ -61,7 +62,7 @@ struct column
 struct table
 {
     const char *title, *note;
-    struct column columns[6];
+    struct column columns[7];
 };
 
 static struct cv_figure share_of_runs(const struct cv_row *row, unsigned n)
@@ -124,6 +125,7 @@ QUANTILE(recovery_p95, write_recovery, p95)
 QUANTILE(recovery_p99, write_recovery, p99)
 QUANTILE(recovery_max, write_recovery, max)
 QUANTILE(gap_max, longest_gap, max)
+QUANTILE(snapshot_median, snapshot, p50)
 QUANTILE(convergence_median, convergence, p50)
 QUANTILE(convergence_max, convergence, max)
 
@@ -153,7 +155,10 @@ static const struct table recovery = {
      {"max", recovery_max, NULL},
      {"longest pause", gap_max,
       "A pause is a time without any acknowledged write, between the fault and the end of the "
-      "load."}}};
+      "load."},
+     {"snapshot stored", snapshot_median,
+      "For a snapshot, the time is the longest pause until it is stored, and the last column is "
+      "the median of how long that took."}}};
 
 static const struct table convergence = {
     "Until all replicas agree, in ms",

@@ -10,6 +10,17 @@
 #include "converge.h"
 #include "load.h"
 
+const struct cv_check_words cv_checks[] = {
+    [CV_CHECK_PASSED] = {"passed", NULL, "A restart from snapshots was correct."},
+    [CV_CHECK_NO_SNAPSHOTS] = {"skipped", "skipped", "The engine has no snapshots to check."},
+    [CV_CHECK_OLD_RELEASE] = {"skipped", "skipped",
+                              "Snapshots were NOT checked: the program stored none, and a release "
+                              "before 0.5 does not say whether its engine has any."},
+    [CV_CHECK_NOT_RUN] = {"not_run", "error",
+                          "Snapshots were NOT checked: no restart from them was made."},
+    [CV_CHECK_CANNOT_SAVE] = {"failed", "failure", "Saving a snapshot FAILED."},
+    [CV_CHECK_FAILED] = {"failed", "failure", "A restart from snapshots FAILED."}};
+
 struct cv_figure cv_figure(double ms)
 {
     struct cv_figure f = {"-"};
@@ -60,7 +71,7 @@ const char *cv_row_role(const struct cv_row *row)
 
 void cv_say_case(const struct cv_row *row, struct cv_text *out)
 {
-    cv_text_add(out, "%s hit by %s",
+    cv_text_add(out, row->fault->takes_snapshot ? "%s takes %s" : "%s hit by %s",
                 row->fault->repeat != CV_ONCE ? "All nodes"
                 : row->role == CV_LEADER      ? "Leader"
                                               : "Follower",
@@ -86,6 +97,10 @@ static bool say_cost(const struct cv_row *row, bool again, struct cv_text *out)
         const bool fell = row->fault->repeat != CV_ONCE && row->crash.n == row->n_runs;
         cv_text_add(out, fell ? "the nodes crashed and the cluster did not recover"
                               : "writes never came back");
+        return false;
+    }
+    if (row->fault->takes_snapshot) {
+        cv_text_add(out, "writes paused for %s ms (median)", cv_figure(w.p50).text);
         return false;
     }
     if (cv_row_found_late(row)) {
@@ -133,7 +148,8 @@ void cv_say_story(const struct cv_report *r, struct cv_text *out)
                                               : "A follower in a cluster",
                 r->options->nodes);
     cv_say_state(r->options, out);
-    cv_text_add(out, " was hit by %s. With %s, ", row->fault->words,
+    cv_text_add(out, " %s %s. With %s, ", row->fault->takes_snapshot ? "took" : "was hit by",
+                row->fault->words,
                 row->engine == CV_OWN ? "your node" : cv_system_name(row->system));
     bool again = say_cost(row, false, out);
     if (baseline != NULL && baseline != row) {
@@ -168,6 +184,9 @@ void cv_say_totals(const struct cv_report *r, const char *between, struct cv_tex
     cv_text_add(out, "%" PRIu64 " acked writes lost.", lost);
     if (spoilt != 0) {
         cv_text_add(out, "%sRuns repeated because the machine stalled: %zu.", between, spoilt);
+    }
+    if (r->snapshots != CV_CHECK_UNASKED) {
+        cv_text_add(out, "%s%s", between, cv_checks[r->snapshots].sentence);
     }
 }
 
@@ -319,6 +338,10 @@ static void text_row(const struct cv_row *row, int width, struct cv_text *out)
     if (row->crash.n != 0) {
         cv_text_add(out, "  (%zu crashed, gone after %s ms)", row->crash.n,
                     cv_figure(cv_summarise(&row->crash).p50).text);
+    }
+    if (row->snapshot.n != 0) {
+        cv_text_add(out, "  (longest pause; stored after %s ms)",
+                    cv_figure(cv_summarise(&row->snapshot).p50).text);
     }
     if (row->further != 0) {
         cv_text_add(out, "  (%" PRIu64 " further writes", row->further);

@@ -103,19 +103,37 @@ static void test_case(const struct cv_row *row, struct cv_text *out)
     cv_text_free(&why);
 }
 
+/* Appends the test case for the check of snapshots, if no row stands for it. */
+static void snapshot_case(const struct cv_check_words *check, struct cv_text *out)
+{
+    cv_text_add(out, "  <testcase classname=\"converge.own\" name=\"leader/snapshot_restart\">");
+    if (check->junit != NULL) {
+        cv_text_add(out, "<%s message=\"%s\"/>", check->junit, check->sentence);
+    }
+    cv_text_add(out, "</testcase>\n");
+}
+
 void cv_report_junit(const struct cv_report *r, struct cv_text *out)
 {
     struct cv_text cases = {0};
-    const unsigned errors = r->n_rows == 0 || cv_runs_done(r) < r->planned;
-    unsigned tests = errors, failures = 0;
+    const bool is_partial = r->n_rows == 0 || cv_runs_done(r) < r->planned;
+    unsigned tests = is_partial, failures = 0, errors = is_partial;
+    bool is_check_told = r->snapshots == CV_CHECK_UNASKED;
     for (const struct cv_row *row = r->rows; row < r->rows + r->n_rows; row++) {
         if (row->system == CV_RAFTGUARD) {
             test_case(row, &cases);
             tests++;
             failures += failed_runs(row) != 0;
+            is_check_told |= row->fault->loads_snapshot && row->engine == CV_OWN;
         }
     }
-    if (errors != 0) {
+    if (!is_check_told) {
+        snapshot_case(&cv_checks[r->snapshots], &cases);
+        tests++;
+        failures += r->snapshots == CV_CHECK_CANNOT_SAVE;
+        errors += r->snapshots == CV_CHECK_NOT_RUN;
+    }
+    if (is_partial) {
         cv_text_add(&cases,
                     "  <testcase classname=\"converge\" name=\"complete\"><error message=\"it "
                     "ended after %zu runs\"/></testcase>\n",

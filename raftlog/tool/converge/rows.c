@@ -48,9 +48,9 @@ static int ascending(const void *a, const void *b)
     return (x > y) - (x < y);
 }
 
-/* Returns the longest time after the fault without an acknowledged write. The first write alone can
- * mislead, since a follower that comes back may cause an election later. */
-static double longest_gap(const struct cv_trial *t, uint64_t fault)
+/* Returns the longest time without an acknowledged write that begins between the fault and @until.
+ * The first write alone can mislead, since a follower that comes back may cause an election later. */
+static double longest_gap(const struct cv_trial *t, uint64_t fault, uint64_t until)
 {
     uint64_t *at = NULL;
     size_t n = 0, cap = 0;
@@ -65,7 +65,7 @@ static double longest_gap(const struct cv_trial *t, uint64_t fault)
         qsort(at, n, sizeof *at, ascending);
     }
     uint64_t longest = 0, last = fault;
-    for (size_t i = 0; i < n; last = at[i++]) {
+    for (size_t i = 0; i < n && last <= until; last = at[i++]) {
         longest = at[i] - last > longest ? at[i] - last : longest;
     }
     free(at);
@@ -128,11 +128,13 @@ static void count_aftermath(struct cv_run *run, const struct cv_trial *t)
 void cv_run_derive(struct cv_run *run, const struct cv_trial *t, const struct cv_options *o)
 {
     const struct cv_times *m = &run->times;
-    run->write_recovery_ms = cv_ms(m->fault, m->first_ack);
+    run->write_recovery_ms = t->takes_snapshot && m->snapshot != 0
+                                 ? longest_gap(t, m->fault, m->snapshot)
+                                 : cv_ms(m->fault, m->first_ack);
     /* An unsafe run has not converged, even if all replicas had one digest at one index. */
     bool safe = run->judgement.verdict != CV_UNSAFE;
     run->convergence_ms = safe ? cv_ms(m->fault, m->converged) : (double)NAN;
-    run->longest_gap_ms = m->fault != 0 ? longest_gap(t, m->fault) : (double)NAN;
+    run->longest_gap_ms = m->fault != 0 ? longest_gap(t, m->fault, UINT64_MAX) : (double)NAN;
     uint64_t over = t->lifted_ns != 0 ? t->lifted_ns : m->fault;
     run->catch_up_ms = safe ? cv_ms(over, m->converged) : (double)NAN;
     run->fall_percent = t->lifted_ns != 0 ? fall_percent(t, over, m->converged) : (double)NAN;
@@ -253,6 +255,7 @@ bool cv_row_add(struct cv_row *row, const struct cv_run *run, const struct cv_tr
     add(&row->catch_up, run->catch_up_ms);
     add(&row->fall, run->fall_percent);
     add(&row->crash, run->crash_ms);
+    add(&row->snapshot, cv_ms(m->fault, m->snapshot_error == 0 ? m->snapshot : 0));
     add(&row->detect, run->phases.detect);
     add(&row->contain, run->phases.contain);
     add(&row->verify, run->phases.verify);
@@ -339,9 +342,10 @@ bool cv_begins_engine(const struct cv_row *rows, const struct cv_row *row)
 void cv_row_free(struct cv_row *row)
 {
     struct cv_samples *all[] = {
-        &row->write_recovery, &row->convergence,  &row->longest_gap, &row->detect,   &row->contain,
-        &row->verify,         &row->rollback,     &row->handover,    &row->election, &row->rejoin,
-        &row->first_ack,      &row->after_notice, &row->catch_up,    &row->fall,     &row->crash};
+        &row->write_recovery, &row->convergence, &row->longest_gap, &row->detect,
+        &row->contain,        &row->verify,      &row->rollback,    &row->handover,
+        &row->election,       &row->rejoin,      &row->first_ack,   &row->after_notice,
+        &row->catch_up,       &row->fall,        &row->crash,       &row->snapshot};
     for (size_t i = 0; i < sizeof all / sizeof *all; i++) {
         cv_samples_free(all[i]);
     }
@@ -372,7 +376,10 @@ int cv_exit_code(const struct cv_report *r)
         died |= row->died != 0;
         late |= row->unavailable != row->quiet;
     }
-    return died ? 3 : late ? 4 : 0;
+    /* A report that is PARTIAL says already that not everything has run. */
+    const bool unchecked = r->snapshots == CV_CHECK_CANNOT_SAVE ||
+                           (r->snapshots == CV_CHECK_NOT_RUN && cv_runs_done(r) >= r->planned);
+    return died ? 3 : late ? 4 : unchecked ? 1 : 0;
 }
 
 const char *cv_system_name(int system)

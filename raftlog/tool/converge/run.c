@@ -128,6 +128,9 @@ static void collect(struct cv_supervisor *s)
     cv_cluster_said(s->cluster, t->victim, "violation=", false, t->violation, sizeof t->violation);
     cv_cluster_said(s->cluster, t->victim, "violation=", true, t->engine_error,
                     sizeof t->engine_error);
+    if (s->fault->loads_snapshot && t->inject_ns != 0) {
+        cv_evidence_loads(s);
+    }
     for (unsigned i = 0; i < t->nodes; i++) {
         t->lost_records += s->cluster->nodes[i].ring.lost;
     }
@@ -187,6 +190,7 @@ static int run_once(struct cv_cluster *c, struct cv_strike *k, const struct cv_t
         .untraced = c->system == CV_ETCD,
         .before_answer = on_guarded_heap,
         .fault_class = fault->fault_class,
+        .takes_snapshot = fault->takes_snapshot,
         .repeat = fault->repeat,
         .guilty_index = fault->repeat != CV_ONCE ? c->filled_index + CV_GUILTY_INDEX : 0,
         .index0 = c->filled_index};
@@ -215,6 +219,7 @@ static int run_once(struct cv_cluster *c, struct cv_strike *k, const struct cv_t
     }
     watch(&s, last);
     cv_load_close(s.load);
+    k->cannot_save = s.cannot_save;
     if (s.error == 0) {
         k->missed = s.missed;
         collect(&s);

@@ -39,6 +39,8 @@ struct cv_supervisor
     bool timed_out;
     /* True if the fault was not injected as intended. */
     bool missed;
+    /* True if a node's attempts to save a snapshot have failed. */
+    bool cannot_save;
     /* The error is 0, CV_INTERRUPTED or -1. */
     int error;
 };
@@ -65,6 +67,16 @@ bool cv_await_acks(struct cv_supervisor *s, unsigned n);
 /* Arms the failpoint @site of node @id with @program, or disarms it if that is NULL. Returns when
  * that has taken effect or the node has exited. */
 void cv_arm(struct cv_supervisor *s, unsigned id, const char *site, const char *program);
+
+/* ---- snapshots.c ----------------------------------------------------------------------------- */
+
+/* Waits until every node has stored a snapshot, or one has exited. If a node stores none, it prints
+ * why and sets s->error. */
+void cv_await_snapshots(struct cv_supervisor *s);
+
+/* Reads the logs of nodes that had to start from their snapshots, and sets s->t->load_error. A node
+ * whose engine refuses a snapshot replays its log instead, so no other evidence would show that. */
+void cv_evidence_loads(struct cv_supervisor *s);
 
 /* ---- damage.c -------------------------------------------------------------------------------- */
 

@@ -117,6 +117,8 @@ struct cv_trial
      * replicas must stop applying. It is 0 for other faults. */
     unsigned must_stop;
     int fault_class;
+    /* True if the victim must store the snapshot that the failpoint asks for. */
+    bool takes_snapshot;
     /* This is an enum cv_repeat. Unless it is CV_ONCE, the entry at @guilty_index has the bug. */
     int repeat;
     uint64_t guilty_index;
@@ -175,6 +177,8 @@ struct cv_trial
     /* This is the first line of the victim's log with a violation that a fault of process, disk or
      * network cannot cause, such as a double free, or "". */
     char engine_error[400];
+    /* If every node had to start from a snapshot, this text says which did not. Else it is "". */
+    char load_error[200];
 };
 
 /* Frees the events, operations and bitmaps of @t, and zeroes it. */
@@ -205,6 +209,10 @@ struct cv_times
      * state. */
     uint64_t converged;
     uint64_t converged_index;
+    /* At this time the victim had stored the snapshot that it was asked for, or else had given up
+     * with the negative @snapshot_error. */
+    uint64_t snapshot;
+    int snapshot_error;
     /* This node became leader. It is 0 if the fault needs no new leader, or none came. */
     unsigned winner;
     /* The new leader leads in this term. */
@@ -225,6 +233,9 @@ uint64_t cv_event_after(const struct cv_events *e, uint32_t event, uint64_t ns);
 /* Returns the time at which the replica gave up on an entry that makes its engine fail at every
  * attempt (a poisoned entry), or 0. */
 uint64_t cv_poisoned_at(const struct cv_events *e);
+
+/* Returns what the start of the replica with the events @e says about its engine's snapshots. */
+enum rguard_trace_saves cv_saves(const struct cv_events *e);
 
 /* Returns how many trace records of the kind @event in @e have a time of @ns or later. */
 uint64_t cv_events_since(const struct cv_events *e, uint32_t event, uint64_t ns);

@@ -257,7 +257,12 @@ int rguard_test_node_run(const struct rguard_test_node *given, void (*plant)(voi
                                        .log = rguard_log_stderr};
     take_flags(&o, argv + (argc > 0));
     must(mkdir(o.dir, 0700) == 0 || errno == EEXIST ? 0 : -errno, o.dir);
+    const unsigned threshold = o.snapshot_threshold;
     must(node->configure != NULL ? node->configure(node->engine->user, &o) : 0, "configure()");
+    /* The tools force a snapshot by this flag, so configure() can only lower it. */
+    if (threshold != 0 && (o.snapshot_threshold == 0 || o.snapshot_threshold > threshold)) {
+        o.snapshot_threshold = threshold;
+    }
 
     copy_sized(&engine, sizeof engine, o.engine, "the engine's size is wrong");
     require(engine.apply != NULL && engine.digest != NULL, "the engine needs apply() and digest()");

@@ -36,8 +36,8 @@ class Case(unittest.TestCase):
         (self.dir / "link").symlink_to("in stalled/run")
         shutil.copytree(BUILD / "include", self.dir / "include")
 
-    def build(self, tool, right="", wrong="", library=None):
-        text = (TREE / "tests/system/sanitizers/notes.c").read_text()
+    def build(self, tool, right="", wrong="", library=None, source="tests/system/sanitizers/notes.c"):
+        text = (TREE / source).read_text()
         self.assertIn(right, text)
         (self.home / SOURCE).write_text(text.replace(right, wrong))
         flag, library = BUILDS[tool][0], library or BUILDS[tool][1]
@@ -64,7 +64,8 @@ class Case(unittest.TestCase):
         self.build(tool)
         self.run_it(0, "--node", "./notes-{tool}", "--tools", tool)
         self.assertEqual(self.sarif[0]["results"], [])
-        clean, *planted = self.junit.iter("testcase")
+        clean, *planted, snapshot = self.junit.iter("testcase")
+        self.assertEqual(snapshot.find("skipped").get("message"), "the engine has no snapshots")
         self.assertTrue(planted)
         for case in planted:
             line = (self.home / case.get("file")).read_text().splitlines()[int(case.get("line")) - 1]
@@ -98,6 +99,13 @@ class Quick(Case):
     def test_a_wrong_answer(self):
         self.build("ubsan", "strcpy(n->text, c->text);", "strcpy(n->text, c->text + (applied >= 7));")
         self.refuses(1, "fails its check' instead of", "--ubsan", "./notes-ubsan")
+
+    def test_an_engine_on_disk_that_cannot_load(self):
+        self.build("ubsan", source="tests/integration/node_engine.c")
+        self.run_it(1, "--ubsan", "env 'ENGINE=durable cannot-load' ./notes-ubsan")
+        failed, = self.junit.findall(".//testcase[failure]")
+        self.assertEqual(failed.get("name"), "snapshot")
+        self.assertIn("has not loaded its snapshot: engine refused", failed[0].get("message"))
 
     def test_not_instrumented(self):
         self.build("valgrind")
@@ -186,6 +194,11 @@ class Planted(Case):
     def test_each_tool(self):
         for tool in "asan", "tsan", "valgrind":
             self.passes(tool)
+
+    def test_an_engine_that_cannot_save(self):
+        self.build("ubsan", source="tests/integration/node_engine.c")
+        self.run_it(1, "--ubsan", "env ENGINE=cannot-save ./notes-ubsan")
+        self.assertRegex(self.printed, "snapshot +FAILED +node . cannot save a snapshot")
 
     def test_a_library_without_tsan(self):
         self.build("tsan", library=PLAIN)

@@ -1,0 +1,74 @@
+#!/bin/bash
+# SPDX-License-Identifier: Apache-2.0
+# snapshot-restart: every node saves a snapshot under load; then all are killed, and must load theirs, also an engine on disk.
+# Expected: each starts from its snapshot, and nothing is lost. rguard-chaos --node adds this script to every run.
+# It needs an engine with snapshots.
+# shellcheck source=lib.sh
+. "${CHAOS_LIB:-$(dirname "$0")/lib.sh}"
+begin "$@"
+
+# These are the values of enum rguard_trace_saves. A release before 0.5 does not say whether its engine has snapshots,
+# so its program is skipped if it makes no attempt to save one in SILENCE seconds.
+UNKNOWN=0 NO=1 SILENCE=5
+# An engine may answer "not now", so a node cannot save only when it has failed this often.
+SAVE_TRIES=3
+
+# Prints the field b of the first record RGUARD_TRACE_START in the trace of node 1 (trace.h).
+traced_saves() {
+    [[ -s n1.trace ]] || return 0
+    od -An -v -w64 -tu4 -j 4096 -N 4096 n1.trace | awk '$3 == 1 && !seen++ { print $11 + $12 }'
+}
+
+kill_all() { for n in "${NODES[@]}"; do kill_node "$n"; done; }
+start_all() { for n in "${NODES[@]}"; do start "$n"; done; }
+agree_or_end() { is_dead 1 || is_dead 2 || is_dead 3 || converged; }
+
+has_saved() {
+    local files=("n$1"/snapshot-*[0-9]) failures
+    [[ ! -e ${files[0]} ]] || return 0
+    mapfile -t failures < <(grep -aEo '(engine made no snapshot|snapshot at index [0-9]+ not stored): .*' "n$1.log" |
+        grep -av 'given up' || :)
+    ((${#failures[@]} < SAVE_TRIES)) || fail "node $1 cannot save a snapshot: ${failures[0]}"
+    ((saves != UNKNOWN || $1 > 1 || ${#failures[@]} > 0 || SECONDS <= silent_until)) ||
+        skip 'snapshots were NOT checked: the program stored none, and a release before 0.5 does not say whether it has any'
+    return 1
+}
+
+# A node whose engine refuses a snapshot replays its log instead, so only the node's own words show that.
+has_loaded() {
+    local said signs='engine refused the snapshot|is loaded with |snapshot at 0, log |state at entry [0-9]+ is kept|fatal fault'
+    said=$(tail -n "+$((lines[$1] + 1))" "n$1.log")
+    [[ ! $said =~ ($signs)[^$'\n']* ]] || fail "node $1 has not loaded its snapshot: ${BASH_REMATCH[0]}"
+    [[ $said == *', snapshot at '* ]]
+}
+
+start_cluster
+saves=$(traced_saves) saves=${saves:-$UNKNOWN}
+((saves != NO)) || skip 'the engine has no snapshots'
+
+kill_all
+SNAPSHOT_THRESHOLD=20
+start_all
+doom "${NODES[@]}"
+await 'a cluster that takes --snapshot-threshold' agree_or_end
+for n in "${NODES[@]}"; do
+    ((saves != UNKNOWN)) || is_alive "$n" || skip 'snapshots were NOT checked: the program does not take --snapshot-threshold'
+    is_alive "$n" || fail "snapshots were NOT checked: node $n does not start with --snapshot-threshold"
+    await_recovered "$n"
+done
+load_start
+silent_until=$((SECONDS + SILENCE))
+for n in "${NODES[@]}"; do await "a snapshot of node $n, which must heed --snapshot-threshold" has_saved "$n"; done
+await_acks 5
+
+# No peer can supply what a snapshot lacks. Without the file "durable", an engine on disk cannot keep its state.
+kill_all
+declare -a lines
+for n in "${NODES[@]}"; do
+    rm -f "n$n/durable"
+    lines[n]=$(wc -l <"n$n.log")
+done
+start_all
+for n in "${NODES[@]}"; do await "a start of node $n from its snapshot" has_loaded "$n"; done
+await_acks 5
+end
