@@ -10,13 +10,14 @@
 ## make bench-sqlite  writes a second of a guarded SQLite cluster, beside the same program on glibc (1 minute)
 ## make bench-deadly  how much of the time that cluster takes writes, with a deadly command every second (2 minutes)
 ## make bench-disk    disk, memory and traffic of three nodes of RocksDB, beside RocksDB alone (SIZE=1G VOTERS=3)
+## make bench-pauses  how long a kill, a snapshot and an overload stop a service, beside one Redis (SIZE=267M; 4 minutes)
 ## make bench-submit  commands from threads, on the leader and on a follower, beside rguard_propose() (1 minute)
 ## make compare       libraft's own log and ours through seven disk faults: what is lost, and what is reported
 ## make benchmarks    build the programs of the benchmarks without running them
-.PHONY: benchmarks bench bench-cluster bench-disk bench-heap bench-submit compare
+.PHONY: benchmarks bench bench-cluster bench-disk bench-heap bench-pauses bench-submit compare
 
 BENCH_TOOLS := $(B)/bin/rguard-bench-counter $(B)/bin/rguard-bench-delay $(B)/bin/rguard-bench-floor
-benchmarks: $(B)/bin/rguard-bench $(B)/bin/rguard-wal-compare $(B)/bin/rguard-bench-submit $(BENCH_TOOLS)
+benchmarks: $(B)/bin/rguard-bench $(B)/bin/rguard-wal-compare $(B)/bin/rguard-bench-submit $(B)/bin/rguard-bench-table $(BENCH_TOOLS)
 
 # rguard-bench compares failpoints with libfiu, which the first `make bench` installs.
 HAVE_FIU := $(call have,fiu-control.h,1)
@@ -31,6 +32,8 @@ $(call program,rguard-bench-counter,tests/bench/cluster/counter.c)
 $(call program,rguard-bench-delay,tests/bench/cluster/delay.c)
 $(call program,rguard-bench-floor,tests/bench/cluster/floor.c)
 $(call program,rguard-bench-submit,tests/bench/cluster/submit.c)
+$(call program,rguard-bench-table,tests/bench/cluster/table.c raftlog/tool/common/resp.c raftlog/tool/common/address.c,$(EXAMPLE_HEAP))
+$(B)/bin/rguard-bench-table: $(EXAMPLE_HEAP)
 
 bench: $(BUILD)/has-bench
 	+@$(PARALLEL) $(B)/bin/rguard-bench $(B)/bin/rguard-kv
@@ -54,6 +57,10 @@ bench-cluster: $(BUILD)/has-cluster
 	+@$(PARALLEL) $(B)/bin/rguard-kv $(BENCH_TOOLS)
 	python3 -B tests/bench/cluster --kv $(B)/bin/rguard-kv --tools $(B)/bin --out $(BUILD)/bench-cluster \
 	    $(if $(SIZE),--size $(SIZE)) $(BENCH)
+
+bench-pauses: $(BUILD)/has-cluster
+	+@$(PARALLEL) $(B)/bin/rguard-bench-table
+	python3 -B tests/bench/cluster --pauses --size $(or $(SIZE),267M) --seconds 8 --tools $(B)/bin --out $(BUILD)/$@ $(BENCH)
 
 $(B)/bin/heap-workloads $(B)/bin/heap-workloads-asan: tests/bench/heap/workloads.cpp $(BUILD)/has-heapbench | $(STAGED)
 	@mkdir -p $(@D)

@@ -65,6 +65,15 @@ class BenchCluster(ScriptTest):
         self.assertLessEqual(run["rejected"], run["sent"])
         self.assertLessEqual(run["rejected"], sum(run["restarts"]))
 
+    def test_pauses_are_measured_beside_redis(self):
+        needs("redis-server")
+        said = self.bench(0, "--pauses", "--size", "1M", "--seconds", 0.2, "--kv-options", "--snapshot-threshold 1000")
+        self.assertEqual(said.count("\n| "), 11)
+        found = json.loads((self.out / "pauses.json").read_text())
+        self.assertAlmostEqual(found["snapshot_bytes"], 1e6, delta=5e4)
+        self.assertLess(found["kills"][0]["from_close_ms"], found["kills"][0]["from_kill_ms"])
+        self.assertEqual(sorted(os.listdir(self.out)), ["pauses.json", "pauses.txt"])
+
     def test_disks_and_links_are_delayed(self):
         said = self.script("-c", DELAYS, TREE / "tests/bench/cluster", TREE / "tests/lib", BIN / "rguard-bench-delay")
         if "unavailable:" in said:
@@ -76,6 +85,7 @@ class BenchCluster(ScriptTest):
     def test_what_cannot_run_says_why(self):
         self.bench(64, "--seconds", 0)
         self.bench(64, "--deadly")
+        self.bench(64, "--pauses")
         self.bench(64, "--section", "ceiling", "--delays", "1/1")
         self.assertIn("on or off", self.bench(1, "--only", "guarded", "--kv-options", "--guards maybe"))
         self.assertEqual(os.listdir(self.out), [])

@@ -17,6 +17,7 @@ import deadly  # noqa: E402
 import devices  # noqa: E402
 import large  # noqa: E402
 import loads  # noqa: E402
+import pauses  # noqa: E402
 import report  # noqa: E402
 import sections  # noqa: E402
 import sqlite  # noqa: E402
@@ -56,7 +57,7 @@ def arguments() -> argparse.Namespace:
                         help="a second rguard-kv, which takes turns with the first and gets no --kv-options; "
                              "so do the rguard-bench-counter and the example-sqlite in its folder")
     parser.add_argument("--tools", type=Path, default="build/bin",
-                        help="has rguard-bench-counter, -floor and -delay (%(default)s)")
+                        help="has rguard-bench-counter, -floor, -delay and -table (%(default)s)")
     parser.add_argument("--out", type=Path, default="build/bench-cluster",
                         help="for cluster.{json,txt,svg}; its disk is the one measured (%(default)s)")
     parser.add_argument("--size", type=large.size, metavar="100M|1G",
@@ -67,7 +68,12 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--deadly", action="store_true",
                         help="with --sqlite: send a deadly command every second instead, for --seconds, and measure "
                              "how long other clients can write, into deadly.{json,txt}; the nodes get --kv-options")
+    parser.add_argument("--pauses", action="store_true",
+                        help="with --size: measure kills, snapshots and --seconds of overload in rguard-bench-table "
+                             "instead, into pauses.{json,txt}; the nodes get --kv-options")
     args = parser.parse_args()
+    if args.pauses and (not args.size or args.sqlite or args.only or args.other or args.engines != large.ENGINES):
+        parser.error("--pauses needs --size, and takes no --sqlite, --only, --other or --engines")
     if args.deadly and (not args.sqlite or args.size or args.only or args.other or args.seconds % 1):
         parser.error("--deadly needs --sqlite and whole --seconds, and takes no --size, --only or --other")
     if args.rounds < 1 or not 0 < args.seconds <= 30:
@@ -116,7 +122,9 @@ def main() -> int:
     args = arguments()
     machine = {"processors": os.cpu_count(), "kernel": os.uname().release, "load_before": os.getloadavg()[0]}
     args.out.mkdir(parents=True, exist_ok=True)
-    if args.size:
+    if args.pauses:
+        pauses.main(args, machine)
+    elif args.size:
         large.main(args, machine)
     elif args.deadly:
         deadly.main(args.sqlite, args.kv_options, args.out, args.rounds, int(args.seconds), machine)
