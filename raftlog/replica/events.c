@@ -6,6 +6,8 @@
 #include "raftlog/replica/replica.h"
 #include "raftlog/replica/report/report.h"
 
+#include <raftguard/failpoint.h>
+#include <raftguard/trace.h>
 #include <string.h>
 
 static uint64_t quiescent_leader(void *user);
@@ -436,6 +438,23 @@ static bool on_overhear(void *user, uint64_t id, uint16_t type, const uint8_t *b
 
 /* ---- from this machine ----------------------------------------------------------------------- */
 
+static void trace_snapshot(void *replica, int status, uint64_t index)
+{
+    const rguard_replica *rep = replica;
+    rguard_trace(RGUARD_TRACE_SNAPSHOT, rguard__term(rep->raft), index, (uint64_t)-status, 0);
+}
+
+/* Takes a snapshot if a failpoint asks for one. The trace gets the outcome. */
+static void snapshot_for_failpoint(rguard_replica *rep)
+{
+    if (RGUARD_FP_IF("raftlog/snapshot.request", "the node takes a snapshot, at its next tick")) {
+        const int rv = rguard_replica_snapshot(rep, trace_snapshot, rep);
+        if (rv != 0) {
+            trace_snapshot(rep, rv, 0);
+        }
+    }
+}
+
 static void on_timer(void *user, enum rguard_timer which)
 {
     rguard_replica *rep = user;
@@ -466,6 +485,7 @@ static void on_timer(void *user, enum rguard_timer which)
             rguard__submits_tick(rep);
             rguard__snapshot_resume(rep);
             rguard__turn_tick(rep);
+            snapshot_for_failpoint(rep);
             rguard__snapshot_request_process(rep);
             break;
         case RGUARD_TIMER_PROBE:

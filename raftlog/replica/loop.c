@@ -333,21 +333,6 @@ static void hand_over(rguard_replica *rep)
     rguard__step_down(&rep->libraft);
 }
 
-static void trace_snapshot(void *replica, int status, uint64_t index)
-{
-    const rguard_replica *rep = replica;
-    rguard_trace(RGUARD_TRACE_SNAPSHOT, rguard__term(rep->raft), index, (uint64_t)-status, 0);
-}
-
-/* Takes the snapshot that a failpoint has asked for. The trace gets the outcome. */
-static void request_snapshot(rguard_replica *rep)
-{
-    const int rv = rguard_replica_snapshot(rep, trace_snapshot, rep);
-    if (rv != 0) {
-        trace_snapshot(rep, rv, 0);
-    }
-}
-
 void rguard__loop_tick(rguard_replica *rep)
 {
     RGUARD_TEST_ASSERT(rep->loop.depth > 0);
@@ -374,9 +359,6 @@ void rguard__loop_tick(rguard_replica *rep)
     if (rguard__leads(rep->raft) &&
         RGUARD_FP_IF("raftlog/reelect", "the leader hands over and steps down, at its next tick")) {
         hand_over(rep);
-    }
-    if (RGUARD_FP_IF("raftlog/snapshot.request", "the node takes a snapshot, at its next tick")) {
-        request_snapshot(rep);
     }
     if (rguard__disk_hangs(rep)) {
         run_wal(rep); /* The disk may have answered while the loop was busy. */
