@@ -11,8 +11,10 @@ static void as_frame(const uint8_t *data, size_t size)
 {
     struct rguard_transfer t;
     if (rguard__transfer_decode(data, size, &t) == 0) {
-        RGUARD_ASSERT(t.rest + t.len == data + size && t.at <= t.bytes &&
-                      t.form.section <= t.bytes);
+        RGUARD_ASSERT(t.rest + t.len == data + size && t.form.section <= t.bytes);
+        /* A range lies in the data, or in the list that follows it. */
+        const uint64_t end = t.at < t.bytes ? t.bytes : t.bytes + UINT32_MAX;
+        RGUARD_ASSERT(t.at <= end && t.upto <= end);
     }
 }
 

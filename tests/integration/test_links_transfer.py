@@ -1,0 +1,52 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Snapshots with linked files travel between real processes. The engine is table_engine.c."""
+import subprocess
+from pathlib import Path
+
+from cluster import TREE, free_port, release, until
+from test_links import EVERY, LinksTest, Tables, flip_a_bit
+
+
+class Transfers(LinksTest):
+    def members(self) -> list[Tables]:
+        peers = ",".join(f"127.0.0.1:{free_port()}" for _ in range(3))
+        return [Tables(self, id, peers) for id in (1, 2, 3)]
+
+    def leave_behind(self, node: Tables, others: list[Tables]) -> int:
+        """Stops the node, and writes until the others have cut their logs. Returns their count."""
+        self.renew(node, *others)
+        node.kill()
+        self.renew(*others)
+        self.renew(*others)
+        return int(max(other.info()["count"] for other in others))
+
+    def test_release_0_4_sends_and_takes_the_packed_stream(self) -> None:
+        old, sources = release("0.4"), TREE / "tests/integration"
+        subprocess.run(["cc", "-w", "-D_GNU_SOURCE", f"-I{old}/include", sources / "front_end.c",
+                        sources / "table_engine.c", f"-L{old}", f"-Wl,-rpath,{old}", "-lraftguard", "-luv", "-o",
+                        "old-node"], check=True)
+        for has_old_senders in False, True:
+            node, *others = nodes = self.members()
+            for member in others if has_old_senders else [node]:
+                member.path = Path("old-node").resolve()
+            for member in nodes:
+                member.start(EVERY)
+            count = self.leave_behind(node, others)
+            self.assertEqual(bool(others[0].files("linked-*")), not has_old_senders)
+            self.is_whole(node.start(EVERY), count)
+            self.assertIn("receiving the snapshot", node.said())
+            self.assertNotIn("are here already", node.said())
+
+    def test_a_sender_with_a_damaged_file_gives_way(self) -> None:
+        node, *others = nodes = self.members()
+        words = f"no_scrub {EVERY}"
+        for member in nodes:
+            member.start(words)
+        self.leave_behind(node, others)
+        leader = until(lambda: next((other for other in others if other.takes("put +")), None))
+        count = leader.info()["count"]
+        flip_a_bit(leader.shared()[4])
+        node.start(words)
+        self.is_whole(node, count)
+        if "a file that a snapshot links is damaged" in leader.said():  # The other may have led by then.
+            self.is_whole(leader, count)

@@ -1,0 +1,259 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Snapshots with linked files travel among real replicas. The tests count the bytes that are sent,
+ * and the engine (files_engine.h) checks every byte that it loads. */
+#include "files_cluster.h"
+
+/* Lets the transfer run until the follower has written so many whole @tables. */
+static void hold_after(unsigned tables)
+{
+    uint64_t total;
+    t.most = tables * FILES_BYTES + FILES_BYTES / 2 + RGUARD_WINDOW_CHUNKS * CHUNK / 2;
+    t.chunk = 1000;
+    rep(0)->node.seams.chunk_bytes = t.chunk;
+    come_back();
+    UNTIL(t.sent + t.listed >= t.most)
+    assert_true(rguard__receiver_progress(rep(AWAY), &total) < total);
+}
+
+static void assert_sent(unsigned tables)
+{
+    assert_in_range(t.sent, tables * FILES_BYTES, tables * FILES_BYTES + 1000);
+}
+
+/* ---- tests ----------------------------------------------------------------------------------- */
+
+static void test_only_the_missing_files_are_sent(void **state)
+{
+    (void)state;
+    miss(3);
+    come_back();
+    finish();
+    assert_sent(3);
+    down(AWAY);
+    miss(1); /* The files that it has received are held like its own. */
+    come_back();
+    assert_int_equal(t.members[0][AWAY].files.loads, 1);
+    finish();
+    assert_sent(3 + 1);
+}
+
+static void test_no_file_is_missing(void **state)
+{
+    (void)state;
+    miss(0);
+    come_back();
+    finish();
+    assert_sent(0);
+    assert_int_equal(t.members[0][AWAY].files.loads, 2);
+}
+
+/* The leader's tables then have exactly the names and sizes of the follower's. */
+static void test_files_are_not_matched_by_name(void **state)
+{
+    (void)state;
+    miss(22);
+    come_back();
+    finish();
+    assert_sent(FILES_TABLES);
+}
+
+static void test_a_damaged_file_is_not_reused(void **state)
+{
+    char path[256];
+    (void)state;
+    miss(3);
+    t.most = 0;
+    come_back();
+    snprintf(path, sizeof path, "%s/5", t.members[0][AWAY].files.dir);
+    const int fd = open(path, O_WRONLY | O_CLOEXEC);
+    assert_int_equal(pwrite(fd, "rot", 3, FILES_BYTES / 2), 3);
+    close(fd);
+    finish();
+    assert_sent(3 + 1);
+}
+
+static void test_a_list_in_many_chunks_some_of_which_are_lost(void **state)
+{
+    (void)state;
+    miss(0);
+    rep(0)->node.seams.chunk_bytes = 16;
+    t.loses = 5;
+    come_back();
+    finish();
+    assert_true(t.listed > LINKED * RGUARD_HASH_BYTES);
+    assert_sent(0);
+}
+
+static void test_lost_chunks_between_held_files(void **state)
+{
+    (void)state;
+    miss(3);
+    t.loses = 7;
+    come_back();
+    finish();
+}
+
+static void test_a_peer_without_links_gets_the_whole_stream(void **state)
+{
+    (void)state;
+    miss(1);
+    switch_off("can_links");
+    come_back();
+    finish();
+    assert_sent(FILES_TABLES);
+    assert_int_equal(t.listed, 0);
+}
+
+static void test_the_peer_goes_back_while_it_gets_the_list(void **state)
+{
+    (void)state;
+    miss(1);
+    rep(0)->node.seams.chunk_bytes = t.most = 200;
+    come_back();
+    UNTIL(t.listed == t.most)
+    down(AWAY);
+    switch_off("can_links");
+    come_back();
+    UNTIL(rguard__peer_lacks_capability(&rep(0)->peers, AWAY + 1, RGUARD_CAN_LINKS))
+    rguard__senders_tick(rep(0));
+    finish();
+    assert_sent(FILES_TABLES);
+}
+
+static void test_a_sender_outlives_newer_snapshots(void **state)
+{
+    (void)state;
+    miss(5);
+    hold_after(1);
+    for (int i = 0; i < 3; i++) {
+        advance(FILES_STEP, AWAY);
+    }
+    finish();
+    assert_sent(5);
+}
+
+/* Of the third table a part is sent twice. */
+static void test_a_newer_snapshot_keeps_the_files_that_have_arrived(void **state)
+{
+    (void)state;
+    miss(5);
+    hold_after(2);
+    const uint64_t index = rguard__snapshot_index(rep(0)->raft);
+    advance(1, AWAY);
+    assert_true(rguard__senders_reject(rep(0), AWAY + 1, index));
+    UNTIL(rguard__senders_oldest(rep(0)) != index)
+    finish();
+    assert_in_range(t.sent, 5 * FILES_BYTES, 6 * FILES_BYTES + 1000);
+}
+
+/* Its snapshot has the same index and term, but other names. */
+static void test_a_new_leader_keeps_the_files_that_have_arrived(void **state)
+{
+    (void)state;
+    miss(5);
+    hold_after(2);
+    assert_int_equal(rguard_handover(rep(0)), 0);
+    UNTIL(leader_of(0) == &t.members[0][1] && rep(0)->transfers.senders == NULL)
+    finish();
+    assert_in_range(t.sent, 5 * FILES_BYTES, 6 * FILES_BYTES + 1000);
+}
+
+static void test_a_close_leaves_no_file(void **state)
+{
+    (void)state;
+    const size_t before = names(AWAY, "linked-*");
+    miss(5);
+    hold_after(2);
+    down(AWAY);
+    assert_int_equal(names(AWAY, "linked-*"), before);
+    assert_int_equal(names(AWAY, "tmp-*"), 0);
+}
+
+static void test_a_chunk_that_is_damaged_unnoticed(void **state)
+{
+    (void)state;
+    miss(3);
+    switch_off("chunk_crc");
+    assert_int_equal(rguard_fp_set("raftlog/snapshot.chunk", "@at(1,7)bitflip(3)", NULL), 0);
+    come_back();
+    finish();
+    assert_int_equal(rguard_fp_set("raftlog/snapshot.chunk", "off", NULL), 0);
+    assert_int_equal(rep(AWAY)->monitor.snapshots[RGUARD_NOT_STORED], 2);
+    assert_int_equal(t.members[0][AWAY].files.loads, 2);
+}
+
+static void test_a_full_disk(void **state)
+{
+    (void)state;
+    miss(3);
+    assert_int_equal(rguard_fp_set("raftlog/snapshot.receive", "@at(3)errno(ENOSPC)", NULL), 0);
+    come_back();
+    UNTIL(rep(AWAY)->monitor.snapshots[RGUARD_NOT_STORED] == 1)
+    assert_true(rep(AWAY)->transfers.held_bytes > (FILES_TABLES - 3) * FILES_BYTES);
+    finish();
+    assert_int_equal(rguard_fp_set("raftlog/snapshot.receive", "off", NULL), 0);
+}
+
+/* A follower may ask for any range that the decoder lets pass. */
+static void test_requests_at_the_edges(void **state)
+{
+    (void)state;
+    miss(3);
+    hold_after(0);
+    struct rguard_snapshot_reader r;
+    struct raft_snapshot *s = NULL;
+    struct rguard_snapshot_note note;
+    assert_int_equal(rguard__snapshot_newest(rep(0)->node.disk, &rep(0)->node.member, &s, &note),
+                     0);
+    assert_int_equal(rguard__reader_open(&r, rep(0)->node.disk, s->index, s->term), 0);
+    const uint64_t bytes = r.head.bytes, end = bytes + rguard__links_size(&r.links);
+    const uint64_t edges[] = {0, bytes - 1, bytes, bytes + 1, end - 1, end, end + 1, UINT64_MAX};
+    for (unsigned i = 0; i < 64; i++) {
+        const struct rguard_transfer want = {.index = s->index,
+                                             .bytes = bytes,
+                                             .form = r.head.form,
+                                             .crc = r.head.crc,
+                                             .at = edges[i / 8],
+                                             .upto = edges[i % 8]};
+        assert_int_equal(rguard__transfer_send(&rep(AWAY)->node, 1, RGUARD_FRAME_WANT, &want), 0);
+        cluster_run(&c, 1);
+    }
+    rguard__reader_close(&r);
+    rguard__snapshot_free(s);
+    finish();
+}
+
+/* There are more groups than may send at once. Leaders may change, and then send bytes again. */
+static void test_many_groups(void **state)
+{
+    (void)state;
+    miss(1);
+    come_back();
+    finish();
+    assert_in_range(t.sent, GROUPS * FILES_BYTES, GROUPS * FILES_BYTES * FILES_TABLES / 2);
+    assert_int_equal(names(AWAY, "groups/*/tmp-*"), 0);
+}
+
+int main(void)
+{
+#define TEST(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
+    const struct CMUnitTest tests[] = {
+        TEST(test_only_the_missing_files_are_sent),
+        TEST(test_no_file_is_missing),
+        TEST(test_files_are_not_matched_by_name),
+        TEST(test_a_damaged_file_is_not_reused),
+        TEST(test_a_list_in_many_chunks_some_of_which_are_lost),
+        TEST(test_lost_chunks_between_held_files),
+        TEST(test_a_peer_without_links_gets_the_whole_stream),
+        TEST(test_the_peer_goes_back_while_it_gets_the_list),
+        TEST(test_a_sender_outlives_newer_snapshots),
+        TEST(test_a_newer_snapshot_keeps_the_files_that_have_arrived),
+        TEST(test_a_new_leader_keeps_the_files_that_have_arrived),
+        TEST(test_a_close_leaves_no_file),
+        TEST(test_a_chunk_that_is_damaged_unnoticed),
+        TEST(test_a_full_disk),
+        TEST(test_requests_at_the_edges),
+        cmocka_unit_test_prestate_setup_teardown(test_many_groups, setup, teardown, &t),
+    };
+    return cmocka_run_group_tests_name("linked transfer", tests, NULL, NULL);
+}
