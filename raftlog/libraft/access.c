@@ -93,7 +93,10 @@ bool rguard__log_evict(struct raft *r, raft_index index)
     struct raft_log *l = RGUARD_RAFT_LOG(r);
     struct raft_entry *e = (void *)(uintptr_t)rguard__log_entry(r, index);
     const struct raft_entry_ref *ref = &l->refs[(index - 1) % l->refs_size];
-    RGUARD_ASSERT(e != NULL && e->batch == NULL && index <= r->last_stored);
+    RGUARD_ASSERT(e != NULL && index <= r->last_stored);
+    if (e->batch != NULL) {
+        return false; /* The start has failed before rguard__log_unbatch(). */
+    }
     if (e->type != RAFT_COMMAND || e->buf.len == 0) {
         return true;
     }
