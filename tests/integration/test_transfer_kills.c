@@ -65,6 +65,7 @@ int fsync(int fd)
         if (S_ISREG(st.st_mode)) {
             note(path, &st, NULL);
         } else if (st.st_ino == dir.st_ino) {
+            RGUARD_FP_POINT("test/sync_dir", "before the follower syncs its directory");
             each_snapshot_file(note_name);
         }
     }
@@ -148,9 +149,9 @@ static uint64_t check_survivor(uint64_t before)
 static void die_at_every_step(bool cuts_power)
 {
     static const char *const sites[] = {
-        "raftlog/snapshot.receive", "raftlog/link",       "raftlog/link.name",
-        "raftlog/link.write",       "raftlog/link.sync",  "wal/file.sync",
-        "wal/file.rename",          "raftlog/link.sweep", "raftlog/snapshot.trim"};
+        "raftlog/snapshot.receive", "raftlog/link",  "raftlog/link.name", "raftlog/link.write",
+        "raftlog/link.sync",        "wal/file.sync", "wal/file.rename",   "raftlog/link.sweep",
+        "raftlog/snapshot.trim",    "test/sync_dir"};
     uint64_t count = t.members[0][0].files.count;
     assert_int_equal(sh_run("mkdir %s/synced", c.dir), 0);
     rep(0)->node.seams.chunk_bytes = 1 << 16;
