@@ -102,11 +102,13 @@ def snapshot_run(cluster):
         cluster.start(number)
 
     def all_have_loaded():
+        """A failure is looked for last, because a node may log it while it is being asked."""
+        is_level = cluster.is_level() and all(cluster.saves == snapshots.UNKNOWN or snapshots.has_started(node.log)
+                                              for node in cluster.nodes.values())
         for node in cluster.nodes.values():
             if line := snapshots.failed_load(node.log):
                 raise Trouble(f"node {node.number} has not loaded its snapshot: {line}")
-        return all(node.info() and (cluster.saves == snapshots.UNKNOWN or snapshots.has_started(node.log))
-                   for node in cluster.nodes.values()) and cluster.is_level()
+        return is_level
 
     cluster.until("three members that have loaded their snapshots, with equal digests", all_have_loaded)
     cluster.read(cluster.acknowledged)
