@@ -429,7 +429,7 @@ struct rguard_replica_options
      * 30 s in apply() make a snapshot due, or as long as the last one took if that is more. */
     unsigned snapshot_threshold;
     /* The log on disk keeps this many of the entries that a snapshot covers, and sends them to
-     * followers that lag. With 0 it keeps 8 MiB and a quarter of the state, at most 128 MiB, and
+     * followers that lag. With 0 it keeps 16 MiB and half of the state, up to 128 MiB, and
      * sends what is cheaper than the snapshot. Memory has only the last 16 MiB in either case. */
     unsigned snapshot_trailing;
     /* The replicas compare engine.digest every so many entries; 0 means 1024, and UINT_MAX never.

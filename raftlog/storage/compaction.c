@@ -2,12 +2,13 @@
 /* Log compaction: when a snapshot is due, how it is stored, and how much of the log is kept.
  *
  *     dropped | trailing entries | older snapshot | entries | newest snapshot | new entries
- *               half the budget                                                 the budget
+ *               8 MiB                                                           the budget
  *
  * The disk follows the size of the state, not its history: a snapshot is due when the log has grown
- * by its budget, which is 16 MiB plus half the state. An entry counts with its bytes plus 128. At
- * most 128 MiB of trailing entries are kept. Options that count entries apply as well. Memory has
- * only the last 16 MiB of what is stored and applied (libraft/log_memory.c).
+ * by its budget, which is 16 MiB plus half the state. An entry counts with its bytes plus 128.
+ * Options that count entries apply as well. For members that are away, the log also reaches back
+ * from the newest snapshot by the budget, at most 128 MiB, however often snapshots are taken. Memory
+ * has only the last 16 MiB of what is stored and applied (libraft/log_memory.c).
  *
  * Under heavy load the log may grow by the size of the state more, at most 128 MiB. Otherwise a
  * large state would be written almost without a pause.
@@ -43,7 +44,7 @@
 /* With an empty state, a snapshot is due when the log has grown by this many bytes. Memory
  * keeps as many of the entries that are stored and applied, whatever the state. */
 #define BASE_BUDGET (16u << 20)
-/* Of the entries that a snapshot covers, at most this many bytes are kept by default. */
+/* At most this many bytes before the newest snapshot are kept for members that are away. */
 #define MOST_KEPT (128u << 20)
 /* The load is heavy above this many entries a millisecond, on average since the last snapshot. */
 #define HEAVY_LOAD 20u
@@ -100,10 +101,10 @@ static uint64_t next_snapshot_bytes(const struct rguard_storage *st)
     return new_bytes(st, st->compaction.state_bytes, rguard__snapshots_link(st));
 }
 
-/* Returns how many bytes of the entries that a snapshot covers stay in the log. */
+/* Returns how many bytes of the entries that the oldest snapshot covers stay in the log. */
 static uint64_t kept(const struct rguard_storage *st)
 {
-    return budget(st) / 2 < MOST_KEPT ? budget(st) / 2 : MOST_KEPT;
+    return (base_budget(st) / 2) >> st->compaction.tight;
 }
 
 static uint64_t segment_bytes(const struct rguard_storage *st)
@@ -394,7 +395,8 @@ static raft_index with_followers(struct rguard_storage *st, const struct rguard_
     }
     raft_index most = entries_that_fit(st, index, budget(st) * FOR_PEERS);
     most = that_fit_disk(st, index, most, budget(st) * FOR_PEERS);
-    return MAX(n, index - needed(st, all, index - most + 1, index) + 1);
+    const raft_index lacked = index - needed(st, all, index - most + 1, index) + 1;
+    return MAX(n, lacked);
 }
 
 raft_index rguard__compaction_keep(struct rguard_storage *st, raft_index index,
@@ -663,8 +665,12 @@ static int trim_log(struct rguard_storage *st, const struct rguard_put *p,
     if (rv != 0 || (l.n < 2 && !tight) || base == 0) {
         return rv;
     }
-    const raft_index n =
-        with_followers(st, all, s->index, s->index - base + trailing(st, base, kept(st)));
+    raft_index n = s->index - base + trailing(st, base, kept(st));
+    if (!tight && rguard__members(st->raft)->n > 1) {
+        const raft_index for_absent = trailing(st, s->index, MIN(budget(st), MOST_KEPT));
+        n = MAX(n, for_absent);
+    }
+    n = with_followers(st, all, s->index, n);
     RGUARD_ASSERT(n > 0);
     rv = n < s->index ? rguard__wal_compact(st->node->wal, s->index - n) : 0;
     return rv == RGUARD_EBUSY ? 0 : rv; /* If the log is busy, the next snapshot trims it. */
