@@ -16,8 +16,10 @@
 
 #include <cmocka.h>
 
+#include "raftlog/replica/replica.h"
 #include "sh.h"
 #include "wal/log/log.h"
+#include "wal/log/read.h"
 
 enum { HOSTS = 4, FOUNDERS = 3, GROUPS = 12, PATIENCE_S = 40 };
 
@@ -478,6 +480,33 @@ static void test_a_group_is_closed_deleted_and_sent_a_snapshot(void **state)
     UNTIL(info(m, 2).digest == 20 && info(m, 2).standing == RGUARD_STANDING_MEMBER);
 }
 
+static void test_a_group_catches_up_from_the_shared_log(void **state)
+{
+    struct rguard_wal_record record;
+    struct rguard_wal_place place;
+    uint8_t data[256];
+    (void)state;
+    found(2);
+    close_replica(&machines[2].shards[2]);
+    machines[0].shards[2].rep->node.seams.log_memory = 1;
+    machines[1].shards[2].rep->node.seams.log_memory = 1;
+    for (uint64_t value = 1; value <= 4; value++) {
+        UNTIL(try_to_set(1, value) && try_to_set(2, value));
+    }
+    UNTIL(info(machines, 2).digest == 4);
+    const struct shard *s = &machines[0].shards[2];
+    const rguard_wal *log = s->rep->node.wal;
+    raft_index last = rguard__applied(&s->raft);
+    while (rguard__log_entry(&s->raft, last)->type != RAFT_COMMAND) {
+        last--;
+    }
+    UNTIL(s->rep->libraft.resident.after >= last);
+    assert_int_equal(rguard__wal_locate(log, last, &record, &place), 0);
+    assert_int_equal(rguard__wal_read_places(rguard__wal_files(log), &place, 1, data), 1);
+    open_group(&machines[2], 2);
+    UNTIL(info(&machines[2], 2).digest == 4);
+}
+
 static void test_without_repair_a_group_that_lacks_its_snapshots_does_not_start(void **state)
 {
     const struct rguard_replica_options o = {.host = machines->host,
@@ -824,6 +853,7 @@ int main(void)
         TEST(test_followers_wake_if_the_leaders_close_is_lost),
         TEST(test_no_message_leaves_before_the_vote_is_durable),
         TEST(test_a_group_is_closed_deleted_and_sent_a_snapshot),
+        TEST(test_a_group_catches_up_from_the_shared_log),
         TEST(test_without_repair_a_group_that_lacks_its_snapshots_does_not_start),
         TEST(test_without_repair_a_log_that_has_lost_its_end_must_be_cut),
         TEST(test_a_deleted_segment_is_made_good_by_the_scrub_and_at_the_start),
