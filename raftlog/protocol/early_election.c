@@ -38,6 +38,7 @@ struct count
 };
 
 static bool suspects(const struct rguard_peers *ps);
+static void withdraw_if_heard(struct rguard_peers *ps);
 static void tell(struct rguard_peers *ps, uint64_t peer, bool asks);
 static void ask_all(struct rguard_peers *ps);
 static struct count count_voters(const struct rguard_peers *ps);
@@ -96,15 +97,19 @@ void rguard__early_election_tick(struct rguard_peers *ps)
 }
 
 /* Two voters that have heard from different majorities could both take themselves for the first. So
- * the remaining voters get one step to answer. */
+ * the remaining voters get one step to answer. A configuration is in force only when it is stored,
+ * so nobody is counted while one is on its way to the disk. */
 bool rguard__early_election_process(struct rguard_peers *ps)
 {
     struct rguard_suspicion *s = &ps->suspicion;
-    if (s->is_settled || !suspects(ps)) {
+    const struct raft *r = ps->raft;
+    withdraw_if_heard(ps);
+    if (s->is_settled || !suspects(ps) ||
+        rguard__log_configuration(r, rguard__stored(r) + 1, rguard__log_last(r)) != 0) {
         return false;
     }
     const struct count n = count_voters(ps);
-    if (!s->has_said_so && !rguard__is_majority(rguard__members(ps->raft), n.witnesses) &&
+    if (!s->has_said_so && !rguard__is_majority(rguard__members(r), n.witnesses) &&
         !RGUARD_TEST_OFF("witnesses")) {
         s->settles_ms = 0;
         return false;
@@ -136,6 +141,21 @@ static bool suspects(const struct rguard_peers *ps)
            rguard__may(ps->node, RGUARD_MAY_TALK | RGUARD_MAY_BEGIN) &&
            (s->has_said_so ? rguard__now(ps->node) - s->since_ms < ps->node->opt.election_ms
                            : ps->libraft->leader_heard_ms == s->heard_ms);
+}
+
+/* Calls off a campaign that still waits for its turn, if the leader has been heard again. */
+static void withdraw_if_heard(struct rguard_peers *ps)
+{
+    struct rguard_suspicion *s = &ps->suspicion;
+    struct rguard_handover_state *h = &ps->handover;
+    if (s->leader == 0 || s->has_said_so || ps->libraft->leader_heard_ms == s->heard_ms) {
+        return;
+    }
+    if (s->is_settled && h->wanted_term == s->term) {
+        h->wanted = false;
+        h->wanted_term = 0;
+    }
+    s->leader = 0;
 }
 
 static void tell(struct rguard_peers *ps, uint64_t peer, bool asks)

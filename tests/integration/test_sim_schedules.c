@@ -413,6 +413,7 @@ static void early_elections_and_priorities(void **state)
     rule("early_kill", "early_election", LIVENESS);
     rule("early_boot", "early_election", LIVENESS);
     rule("early_reset", "witnesses", SAFETY);
+    passes("early_members");
     seeds_pass("priority", 4);
 }
 
