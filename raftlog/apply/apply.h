@@ -450,6 +450,8 @@ int rguard__serialise(struct rguard_apply *ap, uint64_t last_bytes, struct raft_
 /* Returns true if the next snapshot is one call of snapshot() on the loop, without slices, a view or
  * a child. */
 bool rguard__in_one_piece(const struct rguard_apply *ap);
+/* Returns true if the engine's view_open() may be slow, as a database's that makes a checkpoint. */
+bool rguard__view_flushes(const struct rguard_apply *ap);
 /* Reads the next slice of the snapshot from the engine into ap->frozen.slice, and sets *@last when
  * the snapshot is complete and the arenas are checked. After RGUARD_ECANCELED or RGUARD_EVIOLATION
  * the snapshot is abandoned. */

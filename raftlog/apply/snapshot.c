@@ -173,6 +173,11 @@ void rguard__frozen_end(struct rguard_apply *ap)
  *
  * Invariant: no view is opened, and no load begins, while a worker is in engine.view_prepare(). */
 
+bool rguard__view_flushes(const struct rguard_apply *ap)
+{
+    return ap->engine.view_prepare != NULL || ap->engine.view_files != NULL;
+}
+
 void rguard__view_prepare(struct rguard_apply *ap)
 {
     pthread_mutex_lock(&ap->view.in_use);
@@ -200,8 +205,7 @@ static void end_preparation(struct rguard_apply *ap)
 static int open_view(struct rguard_apply *ap, uint64_t last_bytes)
 {
     RGUARD_TEST_ASSERT(!ap->view.open);
-    const bool flushes = ap->engine.view_prepare != NULL || ap->engine.view_files != NULL;
-    rguard__watchdog_extend(ap->node, flushes ? ap->node->opt.election_ms / 2 : 0);
+    rguard__watchdog_extend(ap->node, rguard__view_flushes(ap) ? ap->node->opt.election_ms / 2 : 0);
     end_preparation(ap);
     int rv = rguard__forks(ap)
                  ? rguard__fork_begin(ap, last_bytes)

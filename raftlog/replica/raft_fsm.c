@@ -320,7 +320,7 @@ static int take_state(rguard_replica *rep, struct raft_buffer *out)
     }
     RGUARD_FP_POINT("raftlog/snapshot.make", "before the engine is asked for a snapshot");
     /* The peers may have forgotten this entry by the time that the engine returns. */
-    if (rguard__needs_confirmation(&rep->peers) && !sliced) {
+    if (rguard__needs_confirmation(&rep->peers) && (!sliced || rguard__view_flushes(&rep->apply))) {
         rguard__digest_query_all(&rep->peers, rguard__engine_index(&rep->node, rep->raft));
     }
     struct rguard_violation v;

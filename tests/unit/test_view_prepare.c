@@ -34,6 +34,9 @@ static struct
     unsigned opened, open_ms, answers;
     int status;
     bool has_overlapped;
+    /* The peers were last asked for their digests at this index. */
+    uint64_t asked;
+    bool asked_before_view;
 } t;
 
 static rguard_replica *rep(unsigned i)
@@ -59,7 +62,7 @@ static void view_prepare(void *user)
 static int view_open(void *user, uint64_t index, void **view)
 {
     const struct test_engine *e = user;
-    (void)index;
+    t.asked_before_view = t.asked == index;
     t.has_overlapped |= t.is_inside;
     t.opened++;
     usleep(t.open_ms * 1000);
@@ -199,6 +202,34 @@ static void test_a_close_waits_for_the_worker_and_opens_no_view(void **state)
     assert_int_equal(t.opened, 0);
 }
 
+/* ---- the confirmation ------------------------------------------------------------------------ */
+
+static const struct rguard_channel_ops *real;
+
+static int watch_send(struct rguard_channel *ch, uint64_t peer, uint16_t type,
+                      const struct iovec *iov, int n, rguard_channel_sent sent, void *user)
+{
+    if (type == RGUARD_FRAME_DIGEST_ASK) {
+        t.asked = rguard__get64(iov[0].iov_base);
+    }
+    return real->send(ch, peer, type, iov, n, sent, user);
+}
+
+/* Busy peers forget the entry during a flush, and the snapshot would be given up. */
+static void test_the_peers_are_asked_for_their_digests_before_the_flush(void **state)
+{
+    (void)state;
+    static struct rguard_channel_ops watched;
+    start(3);
+    UNTIL(cluster_has_converged(&c))
+    real = rep(0)->node.net;
+    watched = *real;
+    watched.send = watch_send;
+    rep(0)->node.net = &watched;
+    UNTIL((t.asked = 0, rguard__snapshot_now(&rep(0)->libraft), t.opened > 0))
+    assert_true(t.asked_before_view);
+}
+
 /* ---- the watchdog ---------------------------------------------------------------------------- */
 
 /* Has the leader take a snapshot whose view_open() lasts for @open_ms, under an election timeout of
@@ -242,6 +273,7 @@ int main(void)
         TEST(test_a_snapshot_for_a_repair_waits_for_the_worker),
         TEST(test_a_load_waits_for_the_worker),
         TEST(test_a_close_waits_for_the_worker_and_opens_no_view),
+        TEST(test_the_peers_are_asked_for_their_digests_before_the_flush),
         TEST(test_a_flush_is_no_stall_but_a_hang_is),
     };
     return cmocka_run_group_tests_name("view_prepare", tests, NULL, NULL);
