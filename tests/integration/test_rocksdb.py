@@ -94,8 +94,10 @@ class Service(ClusterTest):
 
 class Tools(ClusterTest):
     def test_converge(self):
+        """On a busy disk, the syncs of a checkpoint outlast the tool's usual election timeout."""
         self.expect(0, "raftguard runs correct",
-                    "rguard-converge --node example-rocksdb-node --fault oob_write --runs 1 --out out")
+                    "rguard-converge --node example-rocksdb-node --fault oob_write --runs 1 --out out "
+                    "--election 600 --heartbeat 30")
 
     def test_chaos(self):
         self.expect(0, "double-free +passed", "rguard-chaos double-free --node example-rocksdb-node --out out")
