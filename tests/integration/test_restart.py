@@ -163,7 +163,7 @@ class Restart(Test):
         node.shows(count=2, restarts=1, state="serving")
 
     def test_a_leader_hands_over_and_comes_back(self):
-        leader, *others = nodes = self.three("restart")
+        leader, *others = nodes = self.three("restart", "early_election")  # That would count as a notice too.
         before = leader.info()["count"]
         self.assertEqual(leader.once("wild"), "ready")
         until(lambda: any(node.info()["notices"] for node in others))
