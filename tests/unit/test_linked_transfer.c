@@ -20,6 +20,21 @@ static void assert_sent(unsigned tables)
     assert_in_range(t.sent, tables * FILES_BYTES, tables * FILES_BYTES + 1000);
 }
 
+static void damage(unsigned node, unsigned table)
+{
+    char path[256];
+    snprintf(path, sizeof path, "%s/%u", t.members[0][node].files.dir, table);
+    const int fd = open(path, O_WRONLY | O_CLOEXEC);
+    assert_int_equal(pwrite(fd, "rot", 3, FILES_BYTES / 2), 3);
+    close(fd);
+}
+
+/* Scrubs a piece of the @node's snapshot. Returns true if that has ended the pass. */
+static bool scrub_step(unsigned node)
+{
+    return rguard__scrub_snapshot(&rep(node)->storage, &rep(node)->repair.scrub, &(size_t){0});
+}
+
 /* ---- tests ----------------------------------------------------------------------------------- */
 
 static void test_only_the_missing_files_are_sent(void **state)
@@ -57,19 +72,48 @@ static void test_files_are_not_matched_by_name(void **state)
     assert_sent(FILES_TABLES);
 }
 
+/* The scrub is in the damaged file when the state is replaced, and must not hold that against the
+ * new state. The test takes the scrub's steps itself, so no tick lets it see the load. */
 static void test_a_damaged_file_is_not_reused(void **state)
 {
-    char path[256];
     (void)state;
     miss(3);
     t.most = 0;
     come_back();
-    snprintf(path, sizeof path, "%s/5", t.members[0][AWAY].files.dir);
-    const int fd = open(path, O_WRONLY | O_CLOEXEC);
-    assert_int_equal(pwrite(fd, "rot", 3, FILES_BYTES / 2), 3);
-    close(fd);
+    damage(AWAY, 5);
+    struct rguard_snapshot_reader *r = &rep(AWAY)->repair.scrub.snapshot;
+    const uint64_t index = rguard__snapshot_index(rep(AWAY)->raft);
+    assert_int_equal(rguard__reader_open(r, rep(AWAY)->node.disk, index,
+                                         rguard__log_term(rep(AWAY)->raft, index)),
+                     0);
+    assert_string_equal(r->links.each[0].name, "02.sst"); /* This is table 5. */
+    r->at = r->links.each[0].at + 1;
+    rep(AWAY)->node.opt.repair = RGUARD_REPAIR_OFF;
     finish();
     assert_sent(3 + 1);
+    while (!scrub_step(AWAY)) {
+    }
+    assert_false(atomic_exchange(&rep(AWAY)->node.disk->has_damaged_link, false));
+}
+
+/* A new snapshot would link the damaged file too, and push out an older one that is intact. */
+static void test_no_snapshot_is_stored_once_damage_is_known(void **state)
+{
+    (void)state;
+    advance(FILES_STEP, AWAY);
+    UNTIL(is_calm())
+    rguard__disarm(&rep(0)->node, RGUARD_TIMER_TICK); /* The next tick would end the process. */
+    damage(0, FILES_TABLES);
+    while (!scrub_step(0)) {
+    }
+    const uint64_t *outcomes = rep(0)->monitor.snapshots, taken = outcomes[RGUARD_TAKEN];
+    rguard__loop_step_begin(rep(0));
+    rguard__scrub_replace_snapshot(&rep(0)->storage, &rep(0)->repair.scrub);
+    rguard__loop_step_end(rep(0));
+    UNTIL(!rguard__stores_snapshot(rep(0)->raft))
+    assert_true(atomic_exchange(&rep(0)->node.disk->has_damaged_link, false));
+    assert_int_equal(outcomes[RGUARD_TAKEN], taken);
+    assert_int_equal(outcomes[RGUARD_NOT_STORED], 1);
 }
 
 static void test_a_list_in_many_chunks_some_of_which_are_lost(void **state)
@@ -242,6 +286,7 @@ int main(void)
         TEST(test_no_file_is_missing),
         TEST(test_files_are_not_matched_by_name),
         TEST(test_a_damaged_file_is_not_reused),
+        TEST(test_no_snapshot_is_stored_once_damage_is_known),
         TEST(test_a_list_in_many_chunks_some_of_which_are_lost),
         TEST(test_lost_chunks_between_held_files),
         TEST(test_a_peer_without_links_gets_the_whole_stream),

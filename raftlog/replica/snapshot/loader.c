@@ -101,6 +101,8 @@ void rguard__loader_end(rguard_replica *rep)
     if (rv != 0) {
         fail(rep, rv);
     }
+    /* Damage in the file that the scrub has open says nothing about the new state. */
+    rguard__reader_close(&rep->repair.scrub.snapshot);
     if (!rguard__load_compare(rep, l->index, &l->recorded) && l->source != RGUARD_SOURCE_OWN) {
         rguard__node_end(&rep->node, RGUARD_END_RECEIVED_NOT_LOADED);
     }

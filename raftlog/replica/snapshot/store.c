@@ -161,10 +161,12 @@ static int put_next(struct put *p)
     return rep->node.net->work(rep->node.channel, put_work, put_done, p);
 }
 
-/* Writes what @p has. A state of this replica is given up once the engine may have been destroyed. */
+/* Writes what @p has. A state of this replica is given up once the engine may have been destroyed, or
+ * one of its files is damaged. Its snapshot would push out an older one, which may be intact. */
 static void write_unless_dying(struct put *p)
 {
-    if (p->file.status == 0 && !p->file.installs && rguard__engine_is_dying()) {
+    if (p->file.status == 0 && !p->file.installs &&
+        (rguard__engine_is_dying() || atomic_load(&p->file.disk->has_damaged_link))) {
         p->file.status = RGUARD_ECANCELED;
     }
     rguard__put_write(&p->file);
