@@ -9,6 +9,7 @@
  *     no_scrub             the scrub is off
  *     slow_scrub           it takes a step every 100 ms
  *     ballast              snapshots also have the files a.blob and b.blob
+ *     refuses              "put odd" fails in this process
  *     snapshot_every=N     the entries between two snapshots
  *
  * "read check" fails unless every table is right. "put fault" is fatal while the file "armed"
@@ -118,6 +119,9 @@ static int apply(void *user, uint64_t index, const void *cmd, size_t len, void *
     char path[PATH_MAX];
     (void)user, (void)index, (void)len, (void)result;
     (void)strike(cmd);
+    if (has("refuses") && strcmp(cmd, "odd") == 0) {
+        return -EINVAL;
+    }
     fill(data, ++db.count);
     return put(table_path(path, "db", db.count), data, sizeof data);
 }
@@ -218,6 +222,7 @@ static void configure(struct rguard_replica_options *o)
                                 : has("slow_scrub") ? 2560 << 10
                                                     : 100 << 20;
     o->policy = RGUARD_POLICY_RESTART;
+    o->on_repeat = has("refuses") ? RGUARD_REPEAT_TOLERATE : RGUARD_REPEAT_DEFAULT;
     (void)mkdir("db", 0700);
     (void)get("db/CURRENT", &db, sizeof db);
 }

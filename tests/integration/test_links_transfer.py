@@ -50,3 +50,24 @@ class Transfers(LinksTest):
         self.is_whole(node, count)
         if "a file that a snapshot links is damaged" in leader.said():  # The other may have led by then.
             self.is_whole(leader, count)
+
+    def test_a_blocked_member_is_sent_only_what_it_lacks(self) -> None:
+        node, *others = nodes = self.members()
+        for member in nodes:
+            member.start(EVERY)
+        self.renew(*nodes)
+        until(lambda: len({member.info()["applied"] for member in nodes}) == 1, "equal members")
+        for member in nodes:
+            member.kill()
+        for other in others:
+            other.start("")  # No snapshot is due, so the node is sent the entry itself.
+        until(lambda: any(other.takes("put odd") for other in others), "the odd write")
+        count = max(other.info()["count"] for other in others)
+        node.start("refuses")
+        until(lambda: "this replica has a member's state" in node.said(), "a member's state")
+        self.assertRegex(node.said(), r"\d{5,} of \d+ bytes are here already")
+        self.is_whole(node, count)
+        until(node.is_tidy)
+        node.kill()
+        self.count = count
+        self.reloaded(node, "refuses")
