@@ -28,7 +28,7 @@ rocksdb: $(BUILD)/has-rocksdb built
 	+@$(PARALLEL) VARIANT=asan $(BUILD)/asan/bin/example-rocksdb-node
 	rm -rf $(BUILD)/$@
 	$(B)/bin/rguard-converge --node $(B)/bin/example-rocksdb-node --runs 1 --out $(BUILD)/$@/converge \
-	    --fault oob_write,use_after_free,wild_pointer,kill,directory_gone
+	    --election 600 --heartbeat 30 --fault oob_write,use_after_free,wild_pointer,kill,directory_gone
 	$(B)/bin/rguard-chaos --node $(B)/bin/example-rocksdb-node --out $(BUILD)/$@/chaos
 	PATH=$(abspath $(B)/bin):$$PATH asan-ci/run --asan $(BUILD)/asan/bin/example-rocksdb-node --out $(BUILD)/$@/sanitize
 
