@@ -69,14 +69,21 @@ class Clients(ClusterTest):
             self.registers[key].append(Op(began, math.inf, True, value))
         return not failed
 
+    def revive(self):
+        """Two nodes that are wrong at the same time can end. One that is hit again while it rebuilds its state rightly
+        takes its engine for not deterministic, and is poisoned. Both need a new start."""
+        for node in self.cluster.nodes:
+            if node.runs() and node.info()["ladder"] == "poisoned":
+                node.kill()
+            if not node.runs():
+                self.cluster.start(node)
+
     def hurt(self, off, enough):
-        """Flips a bit of the next value that a node stores, again and again. Two nodes that are wrong at the same
-        time can end, and are then started again."""
+        """Flips a bit of the next value that a node stores, again and again."""
         def flip():
             node = random.choice([n for n in cluster.nodes if n.info()["role"] == "leader"] * 3 + cluster.nodes)
             run(f"rguard-fp -s {node.port}.sock set kv/apply 1*bitflip(1)")
-            for ended in (node for node in cluster.nodes if not node.runs()):
-                cluster.start(ended)
+            self.revive()
             return enough()
         cluster = self.cluster = KvCluster(self, "--watch on", off).found()
         self.registers, self.clock, done = [[] for _ in range(4)], itertools.count(), threading.Event()
@@ -95,6 +102,7 @@ class Clients(ClusterTest):
             return met and sum(map(len, self.registers)) > 500 and time.monotonic() > end
         end = time.monotonic() + 7
         self.assertTrue(self.hurt("", enough))
+        until(lambda: self.revive() or len(self.cluster.states()) == 1, "one state")
         self.cluster.converge()
         self.cluster.kill()
 
