@@ -24,7 +24,6 @@
 /* struct rguard_host_options had this size in its first release, so no caller may pass less. */
 #define FIRST_OPTIONS   (offsetof(struct rguard_host_options, log_user) + sizeof(void *))
 #define GROUP_LOG_BYTES (256u << 10)
-#define SCRUB_RATE      (1u << 20)
 #define LARGEST_RECORD  (256u << 20) /* No log takes a larger record. */
 
 static void directory_close(rguard_host *h);
@@ -70,8 +69,6 @@ static int take_options(rguard_host *h, const struct rguard_host_options *given,
     o->heartbeat_ms = o->heartbeat_ms != 0 ? o->heartbeat_ms : RGUARD_HEARTBEAT_MS;
     o->max_entry_bytes = o->max_entry_bytes != 0 ? o->max_entry_bytes : RGUARD_ENTRY_BYTES;
     o->group_log_bytes = o->group_log_bytes != 0 ? o->group_log_bytes : GROUP_LOG_BYTES;
-    o->scrub_bytes_per_second =
-        o->scrub_bytes_per_second != 0 ? o->scrub_bytes_per_second : SCRUB_RATE;
     rguard__set_phase(&h->node, RGUARD_PHASE_RUNNING);
     /* The shared log takes records of any length, because it copies those that were written
      * under other options. */

@@ -203,7 +203,6 @@ static void copy_options(rguard_replica *rep, const struct rguard_replica_option
     DEFAULT(heartbeat_ms, RGUARD_HEARTBEAT_MS);
     DEFAULT(snapshot_threshold, UINT_MAX);
     DEFAULT(digest_every, 1024);
-    DEFAULT(scrub_bytes_per_second, 1u << 20);
     DEFAULT(max_inflight_bytes, (size_t)64 << 20);
     DEFAULT(max_entry_bytes, RGUARD_ENTRY_BYTES);
     DEFAULT(transfer_bytes_per_second, (uint64_t)128 << 20);

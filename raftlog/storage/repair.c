@@ -4,7 +4,7 @@
  *
  * The scrub reads the log, the metadata and the newest snapshot over and over at a bounded rate.
  * So it finds bit rot while memory and peers still have the data. While nothing is written, it rests
- * after each pass, the longer the node has been idle. */
+ * after each pass, the longer the node has been idle, unless the program has set the rate. */
 #include "raftlog/storage/repair.h"
 #include "guard/support/testing.h"
 #include "raftlog/storage/snapshot.h"
@@ -23,9 +23,16 @@
 #define OPEN_BYTES (16u << 10)
 /* The watchdog lets one read of the scrub block the loop for this long, as the disk may be busy. */
 #define STEP_MS 500u
+/* The scrub reads this many bytes a second if the program has set no rate. */
+#define DEFAULT_RATE (1u << 20)
 /* A rest lasts for the time since the last write divided by REST_DIVISOR, and at most so many ms. */
 #define REST_DIVISOR    4u
 #define LONGEST_REST_MS 3600000u
+
+static uint64_t rate_of(const struct rguard_node *node)
+{
+    return node->opt.scrub_bytes_per_second != 0 ? node->opt.scrub_bytes_per_second : DEFAULT_RATE;
+}
 
 static void report_damage(const struct rguard_node *node, const char *file, const char *remedy)
 {
@@ -172,7 +179,7 @@ enum rguard_scrubbed rguard__scrub_log(const struct rguard_node *node, struct rg
     const int rv = rguard_wal_scrub_step(node->wal, STEP_BYTES, &done);
     const uint64_t read = rguard__wal_scrub_bytes(node->wal);
     /* A large batch is read in one piece, so the next step waits that much longer. */
-    s->next_ms += 1000 * (read - MIN(read, paid)) / node->opt.scrub_bytes_per_second;
+    s->next_ms += 1000 * (read - MIN(read, paid)) / rate_of(node);
     if (rv == -ENOENT && !RGUARD_TEST_OFF("deleted")) {
         return miss_segment(node, s);
     }
@@ -207,9 +214,10 @@ static bool rests(const struct rguard_node *node, struct rguard_scrub *s, uint64
 /* The first step is left out, because the start has just read everything. */
 bool rguard__scrub_step_begin(const struct rguard_node *node, struct rguard_scrub *s)
 {
-    const uint64_t now = rguard__now(node), rate = node->opt.scrub_bytes_per_second;
+    const uint64_t now = rguard__now(node), rate = rate_of(node);
     const bool just_started = s->next_ms == 0;
-    if (now < s->next_ms || rate == UINT64_MAX || rests(node, s, now)) {
+    if (now < s->next_ms || rate == UINT64_MAX ||
+        (node->opt.scrub_bytes_per_second == 0 && rests(node, s, now))) {
         return false;
     }
     s->next_ms = now + UINT64_C(1000) * STEP_BYTES / rate + 1;

@@ -178,6 +178,7 @@ static uint64_t rounds_before;
 
 static bool has_ended_a_pass(struct cluster *c)
 {
+    healing(c, 0)->scrub.next_ms = 1; /* No step waits for the rate. */
     return healing(c, 0)->scrub.rounds > rounds_before;
 }
 
@@ -185,23 +186,28 @@ static bool rests_for_minutes(struct cluster *c)
 {
     const uint64_t now = rguard__now(&c->nodes[0].rep->node);
     healing(c, 0)->scrub.idle_since_ms = now - 3600000; /* The log has not grown for an hour. */
+    healing(c, 0)->scrub.next_ms = 1;
     return rguard__timeout_runs(&healing(c, 0)->scrub.rest, now + 600000);
 }
 
-static void test_the_scrub_of_an_idle_node_rests_until_a_write(void **state)
+static void test_the_scrub_of_an_idle_node_rests_until_a_write_unless_its_rate_is_set(void **state)
 {
     struct cluster c;
     (void)state;
     cluster_init(&c, 1);
     c.heartbeat_ms = 3;
     cluster_up(&c, 0);
-    scrub(&c, 0, true);
+    c.nodes[0].rep->node.opt.scrub_bytes_per_second = 0;
     write_singly(&c, 1);
     assert_true(cluster_until(&c, rests_for_minutes, PATIENCE_MS));
     rounds_before = healing(&c, 0)->scrub.rounds;
-    cluster_run(&c, 30);
-    assert_false(has_ended_a_pass(&c));
+    assert_false(cluster_until(&c, has_ended_a_pass, 30));
     write_singly(&c, 1);
+    assert_true(cluster_until(&c, has_ended_a_pass, PATIENCE_MS));
+
+    assert_true(cluster_until(&c, rests_for_minutes, PATIENCE_MS));
+    rounds_before = healing(&c, 0)->scrub.rounds;
+    scrub(&c, 0, true);
     assert_true(cluster_until(&c, has_ended_a_pass, PATIENCE_MS));
     finish(&c);
 }
@@ -670,7 +676,7 @@ int main(void)
         cmocka_unit_test(test_all_repair_each_other_without_a_leader),
         cmocka_unit_test(test_the_scrub_repairs_log_meta_and_snapshot),
         cmocka_unit_test(test_the_scrub_keeps_its_rate_after_a_large_command),
-        cmocka_unit_test(test_the_scrub_of_an_idle_node_rests_until_a_write),
+        cmocka_unit_test(test_the_scrub_of_an_idle_node_rests_until_a_write_unless_its_rate_is_set),
         cmocka_unit_test(test_an_old_segment_is_deleted_on_all_nodes),
         cmocka_unit_test(test_a_snapshot_makes_up_for_a_lost_segment),
         cmocka_unit_test(test_an_unrepairable_log_waits_for_a_leader),
