@@ -155,8 +155,8 @@ RGUARD_API int rguard_read_barrier(rguard_replica *rep, rguard_read_cb cb, void 
  * Thread:  the loop's. */
 RGUARD_API int rguard_follower_read_barrier(rguard_replica *rep, rguard_read_cb cb, void *user);
 
-/* Closes the replica, in any state after rguard_replica_open(). A leader hands over first. It
- * cannot fail.
+/* Closes the replica, in any state after rguard_replica_open(). A leader hands over first, and
+ * applies committed entries for five more seconds at most, unless it is the only voter. It cannot fail.
  *
  * If another thread calls exit(), the replica closes by itself, but stays allocated. This call then
  * frees it, and may run @cb at once (docs/guide/service.md).
@@ -381,6 +381,8 @@ struct rguard_peer
  *     - Without options.log, warnings and errors go to standard error.
  *     - Voters whose snapshot() blocks the loop for over 40 ms call it in turn, and a leader hands over
  *       first. The groups of a multi-Raft host do not.
+ *     - A proposal gets RGUARD_EBUSY as soon as five seconds of work are expected, and not only once the
+ *       engine is behind.
  *     - A service registers its client session at the start, and not at its first command.
  *     - A state is not served if its load gives another digest than its snapshot has recorded. */
 #define RGUARD_DEFAULTS_0_5 500
@@ -423,10 +425,10 @@ struct rguard_replica_options
     unsigned election_ms;
     unsigned heartbeat_ms;
 
-    /* A snapshot is taken after this many entries at the latest. With 0 only the size counts: one
-     * is taken when the log has grown by 16 MiB and half of the state (under heavy load up to 128 MiB
-     * more), or by 64 MiB if snapshots link. An entry counts as its bytes plus 128. In any case,
-     * 30 s in apply() make a snapshot due, or as long as the last one took if that is more. */
+    /* A snapshot is taken after this many entries at the latest. In any case one is taken when the
+     * log has grown by 16 MiB and half of the state (under heavy load up to 128 MiB more), or by
+     * 64 MiB if snapshots link. An entry counts as its bytes plus 128. With 0, a snapshot is also due
+     * after 30 s in apply(), or after ten times as long as the last one took if that is more. */
     unsigned snapshot_threshold;
     /* The log on disk keeps this many of the entries that a snapshot covers, and sends them to
      * followers that lag. With 0 it keeps 16 MiB and half of the state, up to 128 MiB, and
@@ -504,7 +506,7 @@ struct rguard_replica_options
      * of a multi-Raft host refuse RGUARD_TORN_WAIT. */
     int repair, torn_tail;
     /* The data directory is read in the background at this rate, in search of damage; 0 means 1 MiB
-     * a second, and UINT64_MAX never. */
+     * a second, with rests on an idle node, and UINT64_MAX never. */
     uint64_t scrub_bytes_per_second;
 
     /* If true, a watchdog makes a leader hand over at once also when its loop hangs,

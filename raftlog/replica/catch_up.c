@@ -63,7 +63,8 @@ void rguard__catch_up_if_deposed(rguard_replica *rep, const struct raft_message 
                               : 0;
     if (term > rguard__term(rep->raft) && rguard__has_deferred_commit(lr) &&
         rguard__may(&rep->node, RGUARD_MAY_APPLY)) {
-        lr->commit_sent = lr->commit_deferred; /* These entries cannot be put off again. */
+        /* These entries cannot be put off again, except for the next start. */
+        lr->commit_sent = rguard__is_closing(&rep->node) ? lr->commit_sent : lr->commit_deferred;
         rguard__leader_commit(lr);
     }
 }
@@ -88,13 +89,15 @@ void rguard__catch_up_applied(rguard_replica *rep, uint64_t index)
     if (!rguard__must_yield(rep)) {
         return;
     }
-    const bool ends = rep->node.engine_waits_at == 0 && index < committed &&
-                      rguard__may(&rep->node, RGUARD_MAY_SERVE) &&
-                      rguard__rejection_across(&rep->node.rejections, index) == NULL &&
-                      rguard__defer_commit(&rep->libraft, index);
-    if (!ends) {
+    const bool ends =
+        rep->node.engine_waits_at == 0 && index < committed &&
+        (rguard__may(&rep->node, RGUARD_MAY_SERVE) || rguard__close_is_overdue(rep)) &&
+        rguard__rejection_across(&rep->node.rejections, index) == NULL &&
+        rguard__defer_commit(&rep->libraft, index);
+    /* A leader that closes sends no heartbeats here, because it could not put off what they commit. */
+    if (!ends && !rguard__is_closing(&rep->node)) {
         yield_if_due(rep); /* More entries may follow before the pause, so heartbeats go now. */
-    } else if (!rguard__leads(rep->raft)) {
+    } else if (ends && !rguard__leads(rep->raft)) {
         rguard__catch_up_to(rep, committed);
     }
 }

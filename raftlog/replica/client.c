@@ -31,7 +31,7 @@ struct rguard_propose_req
 };
 
 static int admit(rguard_replica *rep, const struct rguard_proposal *proposals, size_t n,
-                 const struct rguard_request_id *t);
+                 const struct rguard_request_id *t, bool is_submitted);
 static int may_serve(const rguard_replica *rep);
 static int propose_one(rguard_replica *rep, const struct rguard_proposal *p,
                        const struct rguard_request_id *t);
@@ -61,7 +61,7 @@ int rguard_propose(rguard_replica *rep, const void *cmd, size_t len, rguard_prop
 int rguard_proposev(rguard_replica *rep, const struct rguard_proposal *proposals, size_t n,
                     size_t *taken)
 {
-    int rv = admit(rep, proposals, n, NULL);
+    int rv = admit(rep, proposals, n, NULL, false);
     for (*taken = 0; rv == 0 && *taken < n; *taken += rv == 0) {
         rv = propose_one(rep, &proposals[*taken], NULL);
     }
@@ -77,9 +77,9 @@ static bool is_leaving(const rguard_replica *rep)
 }
 
 /* Returns 0 if all @n proposals can be taken now, and otherwise the error for the program. @t is
- * the request id of a single one, or NULL. */
+ * the request id of a single one, or NULL. One that @is_submitted comes from a service. */
 static int admit(rguard_replica *rep, const struct rguard_proposal *proposals, size_t n,
-                 const struct rguard_request_id *t)
+                 const struct rguard_request_id *t, bool is_submitted)
 {
     const size_t head = RGUARD_ENVELOPE_BYTES + (t != NULL ? RGUARD_REQUEST_ID_BYTES : 0);
     size_t bytes = 0;
@@ -101,7 +101,8 @@ static int admit(rguard_replica *rep, const struct rguard_proposal *proposals, s
     if (rv != 0) {
         return rv;
     }
-    return rguard__awaits_successor(rep) || is_leaving(rep) || rguard__is_overloaded(rep, n) ||
+    return rguard__awaits_successor(rep) || is_leaving(rep) ||
+                   rguard__is_overloaded(rep, is_submitted) ||
                    rep->requests.inflight_bytes + bytes > rep->node.opt.max_inflight_bytes
                ? RGUARD_EBUSY
                : rguard__disk_full_admit(rep, bytes);
@@ -309,7 +310,7 @@ static int propose_with(rguard_replica *rep, const struct rguard_proposal *p,
     if (e->durable != NULL && (e->put_seat == NULL || e->get_seat == NULL)) {
         return RGUARD_ENOTSUP;
     }
-    int rv = admit(rep, p, 1, t);
+    int rv = admit(rep, p, 1, t, false);
     rv = rv != 0 ? rv : rguard__slows_session(rep, t) ? RGUARD_EBUSY : check_members(rep, t, false);
     return rv != 0 ? rv : propose_one(rep, p, t);
 }
@@ -328,7 +329,7 @@ int rguard__propose_submitted(rguard_replica *rep, const struct rguard_request_i
 {
     const struct rguard_proposal p = {cmd, len, answer_nobody, NULL};
     const size_t bytes = RGUARD_ENVELOPE_BYTES + RGUARD_REQUEST_ID_BYTES + len;
-    int rv = bytes > rep->node.opt.max_inflight_bytes ? RGUARD_ETOOBIG : admit(rep, &p, 1, t);
+    int rv = bytes > rep->node.opt.max_inflight_bytes ? RGUARD_ETOOBIG : admit(rep, &p, 1, t, true);
     rv = rv != 0 ? rv : check_members(rep, t, rep->node.member.cluster != 0);
     return rv != 0 ? rv : is_next ? propose_one(rep, &p, t) : -EAGAIN;
 }

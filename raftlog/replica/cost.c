@@ -8,14 +8,16 @@
  * means counts. The estimate rises after two samples, and falls with each cheap entry.
  *
  * The estimate may be old, and the next commands of another kind. Two rules keep that harmless. A
- * command is given up only on an estimate that is newer than the command. And a service feeds a
- * burst to the log in growing portions, so that the first are measured before the rest go in.
+ * command is given up only on an estimate that is newer than the command, and has held for as many
+ * entries as are ahead of it. And a service feeds a burst to the log in growing portions, so that the
+ * first are measured before the rest go in.
  *
  * Invariant: a command with nothing ahead of it is admitted, so an estimate is always put to the
  * test. */
 #include "raftlog/replica/replica.h"
 
 #include <errno.h>
+#include <limits.h>
 #include <sys/param.h>
 
 /* A sample is complete with the entry that brings it to this many ms. */
@@ -25,6 +27,10 @@
 /* A service may have LEAST_WINDOW commands under way, and WINDOW_GROWTH more for each recent entry. */
 #define LEAST_WINDOW  32u
 #define WINDOW_GROWTH 4u
+/* The engine counts as short of time for this many ms after a command was found to be too late. */
+#define SHORTAGE_MS 5000u
+/* A snapshot that is due by time follows at least this many times as much applying as saving. */
+#define APPLY_PER_SAVE 10u
 
 static uint64_t mean_us(uint64_t ms, uint64_t entries);
 static bool replay_is_long(const rguard_replica *rep);
@@ -34,6 +40,9 @@ void rguard__cost_spent(rguard_replica *rep, uint64_t ms)
     struct rguard_cost *c = &rep->catch_up.cost;
     c->open.ms += ms;
     if (c->open.ms >= SAMPLE_MS) {
+        const bool is_dearer =
+            mean_us(c->open.ms, c->open.entries) > 2 * mean_us(c->last.ms, c->last.entries);
+        c->held_for = (is_dearer ? 0 : c->held_for) + c->open.entries;
         c->before_last = c->last;
         c->last = c->open;
         c->open = (struct rguard_cost_sample){0, 0};
@@ -48,6 +57,7 @@ void rguard__cost_spent(rguard_replica *rep, uint64_t ms)
         c->saved_ms = c->saving_ms;
     }
     c->total_ms += ms;
+    c->closing_ms += rguard__is_closing(&rep->node) ? ms : 0;
     if (rguard__stores_snapshot(rep->raft)) {
         return;
     }
@@ -76,25 +86,46 @@ uint64_t rguard__backlog(const rguard_replica *rep)
     return last - MIN(last, rguard__applied(rep->raft));
 }
 
-bool rguard__is_overloaded(const rguard_replica *rep, size_t n)
+/* An old estimate may be wrong, and a program may not expect RGUARD_EBUSY from an idle leader. So
+ * without the new defaults it gets that only while committed entries wait for the engine. */
+bool rguard__is_overloaded(const rguard_replica *rep, bool is_submitted)
 {
     const uint64_t ahead = rguard__backlog(rep);
-    return ahead > 0 && (ahead + n) * rep->catch_up.cost.entry_us / 1000 > BACKLOG_MS;
+    return ahead > 0 && (ahead + 1) * rep->catch_up.cost.entry_us / 1000 > BACKLOG_MS &&
+           (is_submitted || rep->node.opt.defaults >= RGUARD_DEFAULTS_0_5 ||
+            rguard__has_deferred_commit(&rep->libraft));
 }
 
-/* Some time is left for errors of the estimate, and for the slices of other entries that hold up the
+/* A burst that came before any estimate may have left a backlog of any length. */
+bool rguard__close_is_overdue(const rguard_replica *rep)
+{
+    return rep->catch_up.cost.closing_ms > BACKLOG_MS;
+}
+
+void rguard__cost_shortage(rguard_replica *rep)
+{
+    rep->catch_up.cost.short_until_ms = rguard__now(&rep->node) + SHORTAGE_MS;
+}
+
+/* A lasting overload would bring each command to the very end of its time. So during a shortage some
+ * time is left for errors of the estimate, and for the slices of other entries that hold up the
  * command and its answer on each member (catch_up.c). A leader leaves less than the sender has, so
  * that it seldom refuses: the commands behind a refused one have to be sent again. */
-int rguard__cost_admit(const rguard_replica *rep, uint64_t ahead, uint64_t left_ms,
-                       uint64_t since_ms, bool is_forwarded)
+int rguard__cost_admit(rguard_replica *rep, uint64_t ahead, uint64_t left_ms, uint64_t since_ms,
+                       bool is_forwarded)
 {
     const struct rguard_cost *c = &rep->catch_up.cost;
+    const uint64_t needed_ms = (ahead + 1) * c->entry_us / 1000;
     const uint64_t spare_ms = MIN(left_ms / 8 + rep->node.opt.election_ms / 2, left_ms / 2);
-    const uint64_t usable_ms = left_ms - spare_ms + (is_forwarded ? spare_ms / 4 : 0);
-    if (ahead == 0 || (ahead + 1) * c->entry_us / 1000 <= usable_ms) {
+    if (ahead == 0 || needed_ms <= left_ms - spare_ms + (is_forwarded ? spare_ms / 4 : 0) ||
+        (needed_ms <= left_ms && rguard__now(&rep->node) >= c->short_until_ms)) {
         return 0;
     }
-    return c->sampled_ms > since_ms ? -ETIMEDOUT : RGUARD_EBUSY;
+    if (c->sampled_ms <= since_ms) {
+        return RGUARD_EBUSY;
+    }
+    rguard__cost_shortage(rep);
+    return ahead <= c->held_for ? -ETIMEDOUT : RGUARD_EBUSY;
 }
 
 uint64_t rguard__cost_window(const struct rguard_cost *c)
@@ -107,14 +138,17 @@ static uint64_t mean_us(uint64_t ms, uint64_t entries)
     return entries > 0 ? ms * 1000 / entries : 0;
 }
 
-/* Tells whether a restart would spend too long on the entries since the last snapshot, and longer
- * than saving the state has taken. Members apply the same entries, so the first snapshot comes early
- * by an amount that differs from id to id. Otherwise all would always take theirs at once. */
+/* Tells whether a restart would spend too long on the entries since the last snapshot, and much longer
+ * than saving the state has taken. A program with a threshold of its own has bounded the replay itself.
+ * Members apply the same entries, so the first snapshot comes early by an amount that differs from id
+ * to id. Otherwise all would always take theirs at once. */
 static bool replay_is_long(const rguard_replica *rep)
 {
     const struct rguard_cost *c = &rep->catch_up.cost;
     const uint64_t early = rep->storage.compaction.staggered
                                ? 0
                                : (rep->node.opt.id - 1) * 3 % 8 * RGUARD_REPLAY_MS / 16;
-    return c->total_ms - c->saved_ms >= MAX(RGUARD_REPLAY_MS - early, rep->storage.save_ms);
+    return rep->node.opt.snapshot_threshold == UINT_MAX &&
+           c->total_ms - c->saved_ms >=
+               MAX(RGUARD_REPLAY_MS - early, APPLY_PER_SAVE * rep->storage.save_ms);
 }

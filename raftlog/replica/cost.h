@@ -26,11 +26,17 @@ struct rguard_cost
     /* The sample @open is still growing. @last was completed at the time @sampled_ms. */
     struct rguard_cost_sample before_last, last, open;
     uint64_t sampled_ms;
+    /* The complete samples have this many entries since the cost last rose by more than double. */
+    uint64_t held_for;
+    /* The engine counts as short of time until this time (ms). */
+    uint64_t short_until_ms;
     /* This counts applied entries, and is halved for each second up to the time @halved_ms. */
     uint64_t recent, halved_ms;
 
     /* The engine has spent this many ms on commands since the start. */
     uint64_t total_ms;
+    /* It has spent this many of them since the replica began to close. */
+    uint64_t closing_ms;
     /* The snapshot with the index @snapshot contains the work of @saved_ms of them, and the one
      * that is being stored that of @saving_ms. */
     uint64_t snapshot, saved_ms, saving_ms;
@@ -53,13 +59,18 @@ void rguard__cost_tick(rguard_replica *rep);
 
 /* Returns how many entries of this replica's log have yet to be applied. */
 uint64_t rguard__backlog(const rguard_replica *rep);
-/* Tells whether @n more commands would give this leader more work than it may have waiting. */
-bool rguard__is_overloaded(const rguard_replica *rep, size_t n);
+/* Tells whether this leader has as much work as it may have waiting. A command that @is_submitted
+ * would wait in a service, and any other be refused. */
+bool rguard__is_overloaded(const rguard_replica *rep, bool is_submitted);
+/* Tells whether a replica that closes has applied for long enough, and is to leave the rest. */
+bool rguard__close_is_overdue(const rguard_replica *rep);
+/* Notes that a command has been found to be too late, here or on the leader. */
+void rguard__cost_shortage(rguard_replica *rep);
 /* Judges a command that has waited since the time @since_ms, has @ahead entries before it, and has
  * to be answered within @left_ms. Returns 0 if it can be, -ETIMEDOUT if it cannot, and RGUARD_EBUSY
- * if it has to wait for a newer estimate. One that @is_forwarded may have been judged by its sender. */
-int rguard__cost_admit(const rguard_replica *rep, uint64_t ahead, uint64_t left_ms,
-                       uint64_t since_ms, bool is_forwarded);
+ * if it has to wait for a surer estimate. One that @is_forwarded may have been judged by its sender. */
+int rguard__cost_admit(rguard_replica *rep, uint64_t ahead, uint64_t left_ms, uint64_t since_ms,
+                       bool is_forwarded);
 /* Returns how many commands a service may have under way. */
 uint64_t rguard__cost_window(const struct rguard_cost *c);
 

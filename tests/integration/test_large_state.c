@@ -7,10 +7,12 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <unistd.h>
 
 #include <cmocka.h>
 
 #include "cluster.h"
+#include "raftlog/replica/replica.h"
 #include "sh.h"
 
 #define PATIENCE_MS 20000u
@@ -20,6 +22,7 @@
 #define WORDS (640u << 10)
 
 static uint64_t counts[3];
+static const uint64_t *slow_count; /* The engine with this count takes 10 ms for an entry. */
 static unsigned wrong_loads;
 static bool is_starting;
 static struct cluster cluster;
@@ -30,6 +33,9 @@ static int apply(void *user, uint64_t index, const void *cmd, size_t len, void *
     (void)cmd;
     (void)len;
     (void)result;
+    if (user == slow_count) {
+        usleep(10000);
+    }
     ++*(uint64_t *)user;
     return 0;
 }
@@ -214,6 +220,40 @@ static void test_a_restarted_follower_applies_its_log_in_slices(void **state)
     assert_in_range(most_at_once, 1, BACKLOG * 3 / 4);
 }
 
+static void count_answer(void *user, int status, void *result, uint64_t index)
+{
+    (void)status, (void)result, (void)index;
+    ++*(unsigned *)user;
+}
+
+static bool slow_engine_has_begun(struct cluster *c)
+{
+    return *slow_count > 0 || cluster_leader(c) != slow_count - counts;
+}
+
+static void test_a_close_does_not_wait_for_a_long_backlog(void **state)
+{
+    unsigned answers = 0;
+    (void)state;
+    cluster_init(&cluster, 3);
+    cluster.prepare = prepare;
+    for (unsigned i = 0; i < 3; i++) {
+        cluster_up(&cluster, i);
+    }
+    assert_true(cluster_until(&cluster, cluster_has_converged, PATIENCE_MS));
+    const unsigned leader = cluster_await_leader(&cluster);
+    slow_count = &counts[leader];
+    const unsigned taken = cluster_propose(&cluster, leader, BACKLOG, 1, count_answer, &answers);
+    assert_true(cluster_until(&cluster, slow_engine_has_begun, PATIENCE_MS));
+    const bool leads = cluster_leader(&cluster) == (int)leader;
+    const uint64_t before = counts[leader];
+    cluster.nodes[leader].rep->catch_up.cost.closing_ms = 4900; /* This spares the test the wait. */
+    cluster_down(&cluster, leader);
+    slow_count = NULL;
+    assert_int_equal(answers, taken);
+    assert_true(!leads || counts[leader] - before < BACKLOG / 2);
+}
+
 int main(void)
 {
 #define TEST(name) cmocka_unit_test_teardown(name, teardown)
@@ -223,6 +263,7 @@ int main(void)
         TEST(test_a_damaged_snapshot_gives_way_to_the_older_one),
         TEST(test_a_damaged_snapshot_does_not_replace_the_log),
         TEST(test_a_restarted_follower_applies_its_log_in_slices),
+        TEST(test_a_close_does_not_wait_for_a_long_backlog),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -11,6 +11,7 @@
 #include <raftguard/crc32c.h>
 
 #include <errno.h>
+#include <limits.h>
 
 enum { TERM = 3, LEADER = 2, CLIENT = 9, PENDING = 1, REQUESTS = 400 };
 
@@ -34,6 +35,7 @@ static int set_up(void **state)
     s.raft.commit_index = s.raft.last_applied = 1;
     shell_follow(&s, LEADER, TERM);
     s.rep.node.opt.max_inflight_bytes = 1 << 20;
+    s.rep.node.opt.snapshot_threshold = UINT_MAX;
     s.rep.submits.session.client = s.rep.submits.session.index = CLIENT;
     n_requests = 0;
     return 0;
@@ -171,27 +173,73 @@ static void a_leader_takes_five_seconds_of_work(void **state)
 {
     (void)state;
     spend(2, 500);
-    assert_false(rguard__is_overloaded(&s.rep, 1000));
+    assert_false(rguard__is_overloaded(&s.rep, true));
     for (unsigned i = 0; i < 10; i++) {
-        assert_false(rguard__is_overloaded(&s.rep, 1));
+        assert_false(rguard__is_overloaded(&s.rep, true));
         shell_append(&s, TERM, true);
     }
-    assert_true(rguard__is_overloaded(&s.rep, 1));
+    assert_true(rguard__is_overloaded(&s.rep, true));
+}
+
+static void only_the_new_defaults_refuse_a_proposal_on_an_old_estimate(void **state)
+{
+    (void)state;
+    spend(2, 3000);
+    tick(1000);
+    shell_append(&s, TERM, true);
+    assert_false(rguard__is_overloaded(&s.rep, false));
+    s.rep.node.opt.defaults = RGUARD_DEFAULTS_0_5;
+    assert_true(rguard__is_overloaded(&s.rep, false));
 }
 
 static void a_command_that_would_be_late_stays_out_of_the_log(void **state)
 {
     (void)state;
-    spend(10, 20);
+    spend(20, 20);
     submit(50, false, 400);
-    assert_int_equal(forwarded(NULL), 10);
+    assert_int_equal(forwarded(NULL), 20);
     assert_int_equal(with_status(PENDING), 50);
     spend(5, 20);
     rguard__submits_process(&s.rep);
-    assert_int_equal(with_status(-ETIMEDOUT), 40);
+    assert_int_equal(with_status(-ETIMEDOUT), 30);
     assert_int_equal(forwarded(NULL), 0);
     submit(1, false, 0);
     assert_int_equal(forwarded(NULL), 1);
+}
+
+static void a_burst_that_just_fits_its_deadline_is_admitted(void **state)
+{
+    (void)state;
+    spend(50, 10);
+    submit(40, false, 500);
+    assert_int_equal(forwarded(NULL), 40);
+}
+
+static void time_is_left_to_spare_for_a_while_after_a_command_was_late(void **state)
+{
+    (void)state;
+    spend(50, 10);
+    submit(1, false, 500);
+    hear_refusal(1, -ETIMEDOUT);
+    submit(40, false, 500);
+    assert_int_equal(forwarded(NULL), 1 + (500 - 500 / 8 - SHELL_ELECTION / 2) / 10);
+    spend(500, 10);
+    rguard__submits_expire(&s.rep);
+    submit(40, false, 500);
+    assert_int_equal(forwarded(NULL), 40);
+}
+
+static void a_few_slow_commands_fail_none_of_the_many_behind_them(void **state)
+{
+    (void)state;
+    submit(100, false, 5000);
+    assert_int_equal(forwarded(NULL), 32);
+    spend(3, 300);
+    rguard__submits_process(&s.rep);
+    assert_int_equal(with_status(PENDING), 100);
+    spend(29, 0);
+    rguard__submits_process(&s.rep);
+    assert_int_equal(forwarded(NULL), 68);
 }
 
 static void an_old_estimate_fails_no_command(void **state)
@@ -225,7 +273,7 @@ static void a_leader_refuses_a_forwarded_command_that_would_be_late(void **state
     shell_append(&s, TERM, true);
     spend(2, 500);
     rguard__try_put(rguard__put64(body, ++serial),
-                    &(struct rguard_try){.client = CLIENT, .number = 1, .ttl_ms = 1100, .cmd = ""});
+                    &(struct rguard_try){.client = CLIENT, .number = 1, .ttl_ms = 900, .cmd = ""});
     rguard__on_frame(&s.rep, 2, RGUARD_FRAME_FORWARD, body, sizeof body);
     assert_false(rguard__forwarded_propose(&s.rep, UINT64_MAX));
     spend(1, 500);
@@ -294,8 +342,15 @@ static void time_in_apply_makes_a_snapshot_due(void **state)
     RGUARD_RAFT_LOG(&s.raft)->snapshot.last_index++;
     assert_int_equal(seconds_until_snapshot(), 20);
     RGUARD_RAFT_LOG(&s.raft)->snapshot.last_index++;
-    s.rep.storage.save_ms = 100000;
+    s.rep.storage.save_ms = 10000;
     assert_int_equal(seconds_until_snapshot(), 100);
+}
+
+static void a_threshold_of_the_program_replaces_the_time(void **state)
+{
+    (void)state;
+    s.rep.node.opt.snapshot_threshold = 1000;
+    assert_int_equal(seconds_until_snapshot(), 1000);
 }
 
 /* ---- sending again --------------------------------------------------------------------------- */
@@ -361,13 +416,18 @@ int main(void)
         TEST(the_estimate_ignores_one_slow_entry_and_outlasts_idle_time),
         TEST(rare_slow_entries_count_with_their_share),
         TEST(a_leader_takes_five_seconds_of_work),
+        TEST(only_the_new_defaults_refuse_a_proposal_on_an_old_estimate),
         TEST(a_command_that_would_be_late_stays_out_of_the_log),
+        TEST(a_burst_that_just_fits_its_deadline_is_admitted),
+        TEST(time_is_left_to_spare_for_a_while_after_a_command_was_late),
+        TEST(a_few_slow_commands_fail_none_of_the_many_behind_them),
         TEST(an_old_estimate_fails_no_command),
         TEST(a_burst_leaves_in_growing_portions),
         TEST(a_leader_refuses_a_forwarded_command_that_would_be_late),
         TEST(a_refusal_for_the_deadline_ends_a_command_with_its_last_try),
         TEST(queries_get_as_much_time_as_commands_have_kept_them_waiting),
         TEST(time_in_apply_makes_a_snapshot_due),
+        TEST(a_threshold_of_the_program_replaces_the_time),
         TEST(a_silent_leader_is_asked_and_sent_nothing_again),
         TEST(a_connection_a_leader_or_a_refusal_has_commands_sent_again),
         TEST(a_refused_question_leaves_the_outcome_unknown),

@@ -245,7 +245,7 @@ static struct rguard_try try_of(struct rguard_submits *s, struct rguard_request 
 /* Returns 0 if @r may leave behind @n_sent other commands, RGUARD_EBUSY if it has to wait, and
  * -ETIMEDOUT if this member could not apply it in time. A command with a try may be in the log
  * already, and ahead of the others. */
-static int admit(const rguard_replica *rep, const struct rguard_request *r, size_t n_sent,
+static int admit(rguard_replica *rep, const struct rguard_request *r, size_t n_sent,
                  uint64_t now_ms)
 {
     const uint64_t left_ms = r->deadline_ms - MIN(r->deadline_ms, now_ms);
@@ -647,7 +647,11 @@ void rguard__submits_frame(rguard_replica *rep, const struct rguard_frame *f)
     struct rguard_submits *s = &rep->submits;
     const uint64_t first = rguard__get64(f->body), second = rguard__get64(f->body + 8);
     if (f->type == RGUARD_FRAME_REFUSAL && rguard__serial_is_new(rep, f->from, f->body + 20)) {
-        on_refusal(s, first, second, -(int)(rguard__get32(f->body + 16) & INT32_MAX));
+        const int error = -(int)(rguard__get32(f->body + 16) & INT32_MAX);
+        if (error == -ETIMEDOUT) {
+            rguard__cost_shortage(rep);
+        }
+        on_refusal(s, first, second, error);
     } else if (f->type == RGUARD_FRAME_CONFIRMED && f->from == s->leader && first == s->term) {
         s->latest = second;
         s->awaited = s->awaited != 0 ? s->awaited : second;
