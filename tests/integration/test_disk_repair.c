@@ -407,7 +407,10 @@ static unsigned asker;
 
 static bool pauses_longer_than_a_turn(struct cluster *c)
 {
-    const rguard_replica *rep = c->nodes[asker].rep;
+    rguard_replica *rep = c->nodes[asker].rep;
+    if (rguard__leads(&c->nodes[asker].raft)) {
+        (void)rguard_handover(rep); /* Only another member can grant its request. */
+    }
     return rguard__resync_pause(rep) > UINT64_C(4) * rep->node.opt.election_ms;
 }
 
