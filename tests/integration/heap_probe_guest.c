@@ -506,13 +506,16 @@ static void fill_store(long n)
 }
 
 /* At 500,000 blocks a second, the third second's are sampled so often that 1,000 of them have one in
- * the sample in 9 of 10 cases. A slower machine samples no less. */
+ * the sample in 9 of 10 cases. A slower machine samples no less, so a stall is not made up for. */
 static void sample_at_speed(void)
 {
     long guarded = 0;
-    struct timespec at;
-    REQUIRE(clock_gettime(CLOCK_MONOTONIC, &at) == 0);
+    struct timespec at = {0}, now;
     for (volatile int ms = 0; ms < 3000; ms++) {
+        REQUIRE(clock_gettime(CLOCK_MONOTONIC, &now) == 0);
+        if ((now.tv_sec - at.tv_sec) * 1000 + (now.tv_nsec - at.tv_nsec) / 1000000 > 5) {
+            at = now;
+        }
         guarded = (ms > 2000 ? guarded : 0) + serve(500, drop_record, 1, drop_record);
         at.tv_sec += (at.tv_nsec + 1000000) / 1000000000;
         at.tv_nsec = (at.tv_nsec + 1000000) % 1000000000;
