@@ -91,7 +91,7 @@ static void snapshot_step(struct rguard_storage *st, struct rguard_scrub *s)
     }
 }
 
-static void snapshot_begin(struct rguard_storage *st, struct rguard_scrub *s)
+static void open_newest(struct rguard_storage *st, struct rguard_scrub *s)
 {
     const uint64_t index = rguard__snapshot_index(st->raft);
     int rv = index == 0 ? -ENOENT
@@ -102,15 +102,23 @@ static void snapshot_begin(struct rguard_storage *st, struct rguard_scrub *s)
     }
 }
 
-/* Goes on in the newest snapshot, at the linked file @next or the one that follows its name. */
+static void snapshot_begin(struct rguard_storage *st, struct rguard_scrub *s)
+{
+    const struct rguard_links *l = &s->snapshot.links;
+    open_newest(st, s);
+    snprintf(s->last_link, sizeof s->last_link, "%s", l->n > 0 ? l->each[l->n - 1].name : "");
+}
+
+/* Goes on in the newest snapshot, at the linked file @next or the one that follows its name. Names
+ * after s->last_link are left to the next pass, because they may come faster than they are read. */
 static void change_snapshot(struct rguard_storage *st, struct rguard_scrub *s, const char *next)
 {
     struct rguard_snapshot_reader *r = &s->snapshot;
     char name[NAME_MAX + 1];
     snprintf(name, sizeof name, "%s", next);
     rguard__reader_close(r);
-    snapshot_begin(st, s);
-    for (size_t i = 0; i < r->links.n; i++) {
+    open_newest(st, s);
+    for (size_t i = 0; i < r->links.n && strcmp(r->links.each[i].name, s->last_link) <= 0; i++) {
         if (strcmp(r->links.each[i].name, name) >= 0) {
             r->at = r->links.each[i].at;
             return;
@@ -140,8 +148,9 @@ static void leave_old_snapshot(struct rguard_storage *st, struct rguard_scrub *s
 
 bool rguard__scrub_snapshot(struct rguard_storage *st, struct rguard_scrub *s, size_t *budget)
 {
+    const bool begins = s->snapshot.file == NULL;
     leave_old_snapshot(st, s);
-    if (s->snapshot.file == NULL && !replaces_snapshot(st)) {
+    if (begins && !replaces_snapshot(st)) {
         *budget -= rguard__snapshot_index(st->raft) != 0 ? MIN(*budget, OPEN_BYTES) : 0;
         snapshot_begin(st, s);
     }

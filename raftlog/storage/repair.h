@@ -72,6 +72,8 @@ struct rguard_scrub
     uint64_t rested;
     /* This reader is open while the snapshot is being scrubbed. */
     struct rguard_snapshot_reader snapshot;
+    /* This was the name of the last linked file when the pass reached the snapshot. */
+    char last_link[UINT8_MAX + 1];
     uint64_t bad_snapshot; /* The snapshot last found damaged has this index. */
     bool needs_snapshot;   /* True if damage was found that a new snapshot makes good. */
     /* This is the sequence number of the last log segment whose file was found deleted, or 0. */

@@ -116,6 +116,31 @@ static void test_no_snapshot_is_stored_once_damage_is_known(void **state)
     assert_int_equal(outcomes[RGUARD_NOT_STORED], 1);
 }
 
+/* Adds two large files, whose names rise from one snapshot to the next as in RocksDB. */
+static int view_rising_files(void *user, void *view, const char *dir)
+{
+    static const uint8_t contents[RGUARD_SCRUB_STEP_BYTES];
+    char path[512];
+    int rv = files_view_files(user, view, dir);
+    for (unsigned i = 0; i < 2 && rv == 0; i++) {
+        snprintf(path, sizeof path, "%s/new-%04u-%u.sst", dir, (unsigned)*(uint64_t *)view, i);
+        rv = files_put(path, contents, sizeof contents);
+    }
+    return rv;
+}
+
+static void test_the_scrub_returns_to_old_files_however_fast_new_ones_come(void **state)
+{
+    (void)state;
+    rep(0)->node.opt.repair = RGUARD_REPAIR_OFF; /* No tick ends the pass between two steps. */
+    rep(0)->apply.engine.view_files = view_rising_files;
+    advance(1, 1);
+    for (unsigned steps = 0; !scrub_step(0); steps++) {
+        assert_true(steps < LINKED);
+        advance(1, 1);
+    }
+}
+
 static void test_a_list_in_many_chunks_some_of_which_are_lost(void **state)
 {
     (void)state;
@@ -287,6 +312,7 @@ int main(void)
         TEST(test_files_are_not_matched_by_name),
         TEST(test_a_damaged_file_is_not_reused),
         TEST(test_no_snapshot_is_stored_once_damage_is_known),
+        TEST(test_the_scrub_returns_to_old_files_however_fast_new_ones_come),
         TEST(test_a_list_in_many_chunks_some_of_which_are_lost),
         TEST(test_lost_chunks_between_held_files),
         TEST(test_a_peer_without_links_gets_the_whole_stream),
