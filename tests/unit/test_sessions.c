@@ -37,7 +37,8 @@ static size_t register_client(void)
 static void use(size_t slot)
 {
     static uint64_t number;
-    apply((struct rguard_request_id){.client = ids[slot], .number = ++number});
+    number++;
+    apply((struct rguard_request_id){.client = ids[slot], .number = number});
     used[slot] = ap.command.index;
 }
 
