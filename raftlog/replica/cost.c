@@ -32,6 +32,8 @@
 /* A snapshot that is due by time follows at least this many times as much applying as saving. */
 #define APPLY_PER_SAVE 10u
 
+static uint64_t with_others(const rguard_replica *rep, uint64_t own);
+static bool fits(const struct rguard_cost *c, uint64_t ahead, uint64_t ms);
 static uint64_t mean_us(uint64_t ms, uint64_t entries);
 static bool replay_is_long(const rguard_replica *rep);
 
@@ -77,6 +79,7 @@ void rguard__cost_tick(rguard_replica *rep)
     struct rguard_cost *c = &rep->catch_up.cost;
     const uint64_t seconds = (rguard__now(&rep->node) - c->halved_ms) / 1000;
     c->recent >>= MIN(seconds, 63);
+    c->recent_own >>= MIN(seconds, 63);
     c->halved_ms += seconds * 1000;
 }
 
@@ -109,16 +112,19 @@ void rguard__cost_shortage(rguard_replica *rep)
 
 /* A lasting overload would bring each command to the very end of its time. So during a shortage some
  * time is left for errors of the estimate, and for the slices of other entries that hold up the
- * command and its answer on each member (catch_up.c). A leader leaves less than the sender has, so
- * that it seldom refuses: the commands behind a refused one have to be sent again. */
-int rguard__cost_admit(rguard_replica *rep, uint64_t ahead, uint64_t left_ms, uint64_t since_ms,
-                       bool is_forwarded)
+ * command and its answer on each member (catch_up.c).
+ *
+ * The leader sees room first, and would take all of it. So a member's own commands get a little less
+ * time than the whole backlog, and a member that shares the log keeps to its part of that. */
+int rguard__cost_admit(rguard_replica *rep, uint64_t own, uint64_t left_ms, uint64_t since_ms)
 {
     const struct rguard_cost *c = &rep->catch_up.cost;
-    const uint64_t needed_ms = (ahead + 1) * c->entry_us / 1000;
-    const uint64_t spare_ms = MIN(left_ms / 8 + rep->node.opt.election_ms / 2, left_ms / 2);
-    if (ahead == 0 || needed_ms <= left_ms - spare_ms + (is_forwarded ? spare_ms / 4 : 0) ||
-        (needed_ms <= left_ms && rguard__now(&rep->node) >= c->short_until_ms)) {
+    const uint64_t ahead = MAX(rguard__backlog(rep), own);
+    const uint64_t spare_ms = rguard__now(&rep->node) < c->short_until_ms
+                                  ? MIN(left_ms / 8 + rep->node.opt.election_ms / 2, left_ms / 2)
+                                  : 0;
+    if (ahead == 0 || (fits(c, ahead, left_ms - spare_ms + spare_ms / 4) &&
+                       (spare_ms == 0 || fits(c, with_others(rep, own), left_ms - spare_ms)))) {
         return 0;
     }
     if (c->sampled_ms <= since_ms) {
@@ -131,6 +137,22 @@ int rguard__cost_admit(rguard_replica *rep, uint64_t ahead, uint64_t left_ms, ui
 uint64_t rguard__cost_window(const struct rguard_cost *c)
 {
     return LEAST_WINDOW + WINDOW_GROWTH * c->recent;
+}
+
+/* Returns for how many entries there must be time if this member is to have @own commands under way.
+ * It leaves the others twice the part of the log that they have had of late, so that theirs can grow,
+ * but no more than an equal share for each. */
+static uint64_t with_others(const rguard_replica *rep, uint64_t own)
+{
+    const struct rguard_cost *c = &rep->catch_up.cost;
+    const uint64_t others = c->recent - MIN(c->recent, c->recent_own);
+    return MIN(own + 2 * own * others / (c->recent_own + 1), own * rguard__members(rep->raft)->n);
+}
+
+/* Tells whether a command and the @ahead entries before it can be applied within @ms. */
+static bool fits(const struct rguard_cost *c, uint64_t ahead, uint64_t ms)
+{
+    return (ahead + 1) * c->entry_us / 1000 <= ms;
 }
 
 static uint64_t mean_us(uint64_t ms, uint64_t entries)

@@ -30,8 +30,9 @@ struct rguard_cost
     uint64_t held_for;
     /* The engine counts as short of time until this time (ms). */
     uint64_t short_until_ms;
-    /* This counts applied entries, and is halved for each second up to the time @halved_ms. */
-    uint64_t recent, halved_ms;
+    /* These count the applied entries, and those of them that this member has submitted. Both are
+     * halved for each second up to the time @halved_ms. */
+    uint64_t recent, recent_own, halved_ms;
 
     /* The engine has spent this many ms on commands since the start. */
     uint64_t total_ms;
@@ -66,11 +67,11 @@ bool rguard__is_overloaded(const rguard_replica *rep, bool is_submitted);
 bool rguard__close_is_overdue(const rguard_replica *rep);
 /* Notes that a command has been found to be too late, here or on the leader. */
 void rguard__cost_shortage(rguard_replica *rep);
-/* Judges a command that has waited since the time @since_ms, has @ahead entries before it, and has
- * to be answered within @left_ms. Returns 0 if it can be, -ETIMEDOUT if it cannot, and RGUARD_EBUSY
- * if it has to wait for a surer estimate. One that @is_forwarded may have been judged by its sender. */
-int rguard__cost_admit(rguard_replica *rep, uint64_t ahead, uint64_t left_ms, uint64_t since_ms,
-                       bool is_forwarded);
+/* Judges a command that has waited since the time @since_ms, and has to be answered within @left_ms.
+ * It follows the backlog, and @own commands that this member has under way; @own is 0 for a command
+ * of another member. Returns 0 if it is admitted, -ETIMEDOUT if it is given up, and RGUARD_EBUSY if
+ * it has to wait for a surer estimate. */
+int rguard__cost_admit(rguard_replica *rep, uint64_t own, uint64_t left_ms, uint64_t since_ms);
 /* Returns how many commands a service may have under way. */
 uint64_t rguard__cost_window(const struct rguard_cost *c);
 

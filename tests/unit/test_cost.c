@@ -219,6 +219,7 @@ static void time_is_left_to_spare_for_a_while_after_a_command_was_late(void **st
 {
     (void)state;
     spend(50, 10);
+    s.rep.catch_up.cost.recent_own = 50;
     submit(1, false, 500);
     hear_refusal(1, -ETIMEDOUT);
     submit(40, false, 500);
@@ -280,6 +281,105 @@ static void a_leader_refuses_a_forwarded_command_that_would_be_late(void **state
     assert_true(rguard__forwarded_propose(&s.rep, UINT64_MAX));
     assert_int_equal(s.net.n_frames, 1);
     assert_int_equal(rguard__get32(s.net.frames[0].body + 16), ETIMEDOUT);
+}
+
+/* Gives this leader the try @number of member 2, and has the engine complete a sample after that. */
+static void hear_try(uint64_t number, uint64_t after, uint32_t ttl_ms)
+{
+    uint8_t body[RGUARD_FORWARD_HEAD + RGUARD_LONG_TRY_HEAD];
+    const struct rguard_try t = {
+        .client = CLIENT, .number = number, .ttl_ms = ttl_ms, .cmd = "", .after = after};
+    const uint8_t *end = rguard__try_put(rguard__put64(body, ++serial), &t);
+    rguard__on_frame(&s.rep, 2, RGUARD_FRAME_FORWARD, body, (size_t)(end - body));
+    spend(1, 500);
+    assert_true(rguard__forwarded_propose(&s.rep, UINT64_MAX));
+}
+
+/* Asks this leader about the command @number of member 2. Returns true if it is not missed. */
+static bool is_settled(uint64_t number)
+{
+    const struct rguard_try t = {
+        .client = CLIENT, .number = number, .crc = ~rguard_crc32c(0, "", 0), .cmd = ""};
+    return rguard__try_propose(&s.rep, 2, &t) == 0;
+}
+
+static void a_late_command_holds_up_no_other_unless_an_earlier_one_is_missing(void **state)
+{
+    (void)state;
+    shell_lead(&s, TERM);
+    shell_append(&s, TERM, true);
+    spend(2, 500);
+    hear_try(1, 0, 900);
+    assert_true(is_settled(1));
+    hear_try(2, 1, 900);
+    assert_true(is_settled(2));
+    hear_try(4, 3, 900);
+    assert_false(is_settled(3));
+    assert_int_equal(s.net.n_frames, 3);
+}
+
+static void a_late_command_of_an_older_release_may_be_tried_again(void **state)
+{
+    (void)state;
+    shell_meet(&s, 2, 4, RGUARD_CAN_FORWARD);
+    shell_lead(&s, TERM);
+    shell_append(&s, TERM, true);
+    spend(2, 500);
+    hear_try(1, 0, 900);
+    assert_false(is_settled(1));
+}
+
+/* Submits two commands, and applies only the second. */
+static void skip_a_command(void)
+{
+    submit(2, false, 5000);
+    s.rep.apply.sessions.last = (struct rguard_request_id){.client = CLIENT, .number = 2};
+    rguard__submits_applied(&s.rep, true);
+    rguard__submits_process(&s.rep);
+}
+
+static void a_skipped_command_times_out_although_its_refusal_is_lost(void **state)
+{
+    (void)state;
+    skip_a_command();
+    assert_int_equal(statuses[0], -ETIMEDOUT);
+    assert_int_equal(forwarded(NULL), 2);
+    assert_int_equal(s.rep.catch_up.cost.recent_own, 1);
+}
+
+static void a_command_that_an_older_leader_skips_is_sent_again(void **state)
+{
+    (void)state;
+    shell_meet(&s, LEADER, 4, RGUARD_CAN_FORWARD);
+    skip_a_command();
+    assert_int_equal(statuses[0], PENDING);
+    assert_int_equal(forwarded(NULL), 3);
+}
+
+/* Returns how many commands this member sends during a shortage, if @foreign of the last 50 entries
+ * were not its own. A member that is alone sends 28. */
+static unsigned share_beside(unsigned foreign)
+{
+    spend(50, 10);
+    s.rep.catch_up.cost.recent_own = 50 - foreign;
+    rguard__cost_shortage(&s.rep);
+    submit(40, false, 500);
+    return forwarded(NULL);
+}
+
+static void a_member_leaves_others_more_room_than_they_have_had(void **state)
+{
+    (void)state;
+    assert_int_equal(share_beside(10), 19);
+}
+
+static void a_member_gets_in_where_another_has_taken_all_that_it_may(void **state)
+{
+    (void)state;
+    for (unsigned i = 0; i < 28; i++) {
+        shell_append(&s, TERM, true);
+    }
+    assert_int_equal(share_beside(50), 28 / 3 + 1);
 }
 
 static void a_refusal_for_the_deadline_ends_a_command_with_its_last_try(void **state)
@@ -424,6 +524,12 @@ int main(void)
         TEST(an_old_estimate_fails_no_command),
         TEST(a_burst_leaves_in_growing_portions),
         TEST(a_leader_refuses_a_forwarded_command_that_would_be_late),
+        TEST(a_late_command_holds_up_no_other_unless_an_earlier_one_is_missing),
+        TEST(a_late_command_of_an_older_release_may_be_tried_again),
+        TEST(a_skipped_command_times_out_although_its_refusal_is_lost),
+        TEST(a_command_that_an_older_leader_skips_is_sent_again),
+        TEST(a_member_leaves_others_more_room_than_they_have_had),
+        TEST(a_member_gets_in_where_another_has_taken_all_that_it_may),
         TEST(a_refusal_for_the_deadline_ends_a_command_with_its_last_try),
         TEST(queries_get_as_much_time_as_commands_have_kept_them_waiting),
         TEST(time_in_apply_makes_a_snapshot_due),

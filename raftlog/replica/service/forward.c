@@ -13,10 +13,11 @@
  * While the leader is busy, tries wait in its inbox and take turns with its own commands, in the
  * order of arrival. Were they refused, the leader's own callers would get all of the engine's time.
  *
- * A try is refused unless this leader has proposed the one that it comes after. So a member's
- * commands keep their order although a try is lost or refused.
+ * A try is refused unless this leader has settled the command that it comes after, by proposing it
+ * or by finding it too late. So a member's commands keep their order although a try is lost or
+ * refused, and one that is too late holds up no other.
  *
- * An empty try with a wrong CRC is a question. It gets no answer if this leader has proposed the
+ * An empty try with a wrong CRC is a question. It gets no answer if this leader has settled the
  * command with that number, and is refused otherwise. A leader of release 0.4 does the same.
  *
  * Invariant: a try is refused at most once, and only if it was not proposed. Any try may be dropped
@@ -101,10 +102,16 @@ static struct rguard_origin *origin_of(rguard_replica *rep, uint64_t id)
     return o;
 }
 
-/* Tells whether the command of @t, or a later one of its session, has been proposed for @o. */
-static bool is_proposed(const struct rguard_origin *o, const struct rguard_try *t)
+/* Tells whether the command of @t, or a later one of its session, has been settled for @o. */
+static bool is_settled(const struct rguard_origin *o, const struct rguard_try *t)
 {
     return o != NULL && t->client != 0 && t->client == o->client && t->number <= o->number;
+}
+
+/* Tells whether the command that @t comes after has been settled for @o. */
+static bool is_next(const struct rguard_origin *o, const struct rguard_try *t)
+{
+    return t->after == 0 || (t->client == o->client && t->after <= o->number);
 }
 
 int rguard__try_propose(rguard_replica *rep, uint64_t from, const struct rguard_try *t)
@@ -113,8 +120,8 @@ int rguard__try_propose(rguard_replica *rep, uint64_t from, const struct rguard_
     if (o == NULL) {
         return RGUARD_ENOTLEADER;
     }
-    if (is_proposed(o, t)) {
-        return 0; /* The session table would skip another entry. */
+    if (is_settled(o, t)) {
+        return 0; /* The command is in the log, or must stay out of it. */
     }
     if (rguard_crc32c(0, t->cmd, t->len) != t->crc) {
         return RGUARD_ECHECKSUM;
@@ -123,8 +130,7 @@ int rguard__try_propose(rguard_replica *rep, uint64_t from, const struct rguard_
                                          .number = t->number,
                                          .registers = t->client == 0,
                                          .version = (uint16_t)t->version};
-    const bool is_next = t->after == 0 || (t->client == o->client && t->after <= o->number);
-    const int rv = rguard__propose_submitted(rep, &id, t->cmd, t->len, is_next);
+    const int rv = rguard__propose_submitted(rep, &id, t->cmd, t->len, is_next(o, t));
     if (rv == 0) {
         o->client = t->client;
         o->number = t->number;
@@ -180,16 +186,22 @@ static void drop_first(struct rguard_forwarding *all)
     free(w);
 }
 
-/* Proposes @w unless it would miss its deadline. */
+/* Proposes @w unless it would miss its deadline. A follower of release 0.4 tries a late command
+ * again, and has to be refused again, so its command is not settled by that. */
 static int propose_in_time(rguard_replica *rep, const struct rguard_forwarded *w, uint64_t now)
 {
-    if (now - w->since_ms > w->t.ttl_ms) {
-        return -ETIMEDOUT;
+    struct rguard_origin *o = origin_of(rep, w->from);
+    const bool is_open = rguard__leads(rep->raft) && o != NULL && !is_settled(o, &w->t);
+    const uint64_t waited_ms = now - w->since_ms;
+    int rv = waited_ms > w->t.ttl_ms ? -ETIMEDOUT : 0;
+    if (rv == 0 && is_open) {
+        rv = rguard__cost_admit(rep, 0, w->t.ttl_ms - waited_ms, w->since_ms);
     }
-    const uint64_t left_ms = w->t.ttl_ms - (now - w->since_ms);
-    const int rv = rguard__leads(rep->raft) && !is_proposed(origin_of(rep, w->from), &w->t)
-                       ? rguard__cost_admit(rep, rguard__backlog(rep), left_ms, w->since_ms, true)
-                       : 0;
+    if (rv == -ETIMEDOUT && is_open && is_next(o, &w->t) &&
+        rguard__peer_can(&rep->peers, w->from, RGUARD_CAN_FORWARD_LONG)) {
+        o->client = w->t.client;
+        o->number = w->t.number;
+    }
     return rv != 0 ? rv : rguard__try_propose(rep, w->from, &w->t);
 }
 

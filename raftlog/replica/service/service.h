@@ -27,7 +27,7 @@ struct rguard_try
     size_t len;
     /* A try is long unless both of these are 0. Only a leader with RGUARD_CAN_FORWARD_LONG gets one. */
     uint32_t version; /* The command needs this engine.version. */
-    uint64_t after;   /* The command with this number must be in the log first. */
+    uint64_t after;   /* The command with this number must be settled first. */
 };
 
 /* In a frame, this many bytes precede the first try, the command of a try, and that of a long try. */
@@ -39,7 +39,7 @@ struct rguard_try
 struct rguard_origin
 {
     uint64_t id, term;       /* The record is free unless @term is the present one. */
-    uint64_t client, number; /* This is the last try that was proposed for the member. */
+    uint64_t client, number; /* This is the last command that was proposed or found too late. */
     /* The member waits for a confirmation of the entries @first to @last, unless @first is 0. */
     uint64_t first, last;
 };
@@ -99,11 +99,12 @@ struct rguard_request
 
     TAILQ_ENTRY(rguard_request) link;
     uint64_t since_ms, deadline_ms;
-    uint64_t place;  /* This many commands were submitted on this member before. */
-    uint64_t number; /* The command has this number in the session; 0 until it is first sent. */
-    unsigned tries;  /* This many tries have left and were not refused, so each may be applied. */
-    unsigned asks;   /* The leader may yet refuse this many questions about the command. */
-    bool is_sent;    /* True if the command is open, and precedes rguard_submits.next. */
+    uint64_t place;    /* This many commands were submitted on this member before. */
+    uint64_t number;   /* The command has this number in the session; 0 until it is first sent. */
+    unsigned tries;    /* This many tries have left and were not refused, so each may be applied. */
+    unsigned asks;     /* The leader may yet refuse this many questions about the command. */
+    bool is_sent;      /* True if the command is open, and precedes rguard_submits.next. */
+    bool is_unordered; /* True if a try with this number went to a leader that keeps no order. */
     /* Once the entry @index has decided the command, this is its status, and @loads is the value
      * that rguard_sessions.loads had then. */
     int status;

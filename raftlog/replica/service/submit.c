@@ -10,10 +10,11 @@
  *
  *     an open command has                    so it is
  *     n                                      applied, or rejected
- *     less, but above the table's last one   skipped for ever; it gets a new number
+ *     less, but above the table's last one   skipped for ever
  *     the table's last one, or less          lost: it was decided unseen, as in a snapshot
  *
- * Only a leader of release 0.4 lets a number be skipped, and so changes the order of commands.
+ * A leader skips only a command that is too late, which then ends. One of release 0.4 may skip any.
+ * Such a command gets a new number, which changes the order of commands.
  *
  * Commands are sent again only after a new connection, a new leader or a refusal. A slow link or
  * engine is no reason. A try or its refusal can also vanish without any of these, as in a full
@@ -127,6 +128,7 @@ static void reopen(struct rguard_submits *s, struct rguard_request *r)
         behind = q;
     }
     r->number = r->tries = r->asks = 0;
+    r->is_unordered = false;
     if (behind != NULL) {
         TAILQ_INSERT_BEFORE(behind, r, link);
     } else {
@@ -250,8 +252,7 @@ static int admit(rguard_replica *rep, const struct rguard_request *r, size_t n_s
 {
     const uint64_t left_ms = r->deadline_ms - MIN(r->deadline_ms, now_ms);
     const int rv = r->tries == 0 && rep->catch_up.cost.entry_us > 0
-                       ? rguard__cost_admit(rep, MAX(rguard__backlog(rep), n_sent), left_ms,
-                                            r->since_ms, false)
+                       ? rguard__cost_admit(rep, n_sent, left_ms, r->since_ms)
                        : 0;
     return rv == 0 && n_sent >= rguard__cost_window(&rep->catch_up.cost) ? RGUARD_EBUSY : rv;
 }
@@ -314,6 +315,7 @@ static bool forward_next(rguard_replica *rep, uint64_t now_ms)
         const struct rguard_request *before = owner_of(&s->open, r->link.tqe_prev);
         struct rguard_try t = try_of(s, r, now_ms);
         RGUARD_ASSERT(takes_long || t.version == 0);
+        r->is_unordered = r->is_unordered || !takes_long;
         t.after = takes_long && before != NULL ? before->number : 0;
         p = rguard__try_put(p, &t);
     }
@@ -514,9 +516,12 @@ static void pass_over(struct rguard_submits *s, uint64_t last, uint64_t unseen)
     while ((r = TAILQ_FIRST(&s->open)) != NULL && r->number != 0 && r->number <= last) {
         if (r->number <= unseen && r->tries > 0) {
             finish(s, &s->open, r, RGUARD_ELOST);
-        } else {
+        } else if (r->is_unordered) {
             take_out(s, &s->open, r);
             reopen(s, r);
+        } else {
+            r->tries = 0;
+            finish(s, &s->open, r, -ETIMEDOUT);
         }
     }
 }
@@ -544,6 +549,7 @@ static void on_own_entry(rguard_replica *rep, bool counts)
     s->obstacle = 0;
     s->backoff_ms = 0;
     s->has_moved = true;
+    rep->catch_up.cost.recent_own++;
     if (ap->sessions.status == RGUARD_EREJECTED) {
         r->index = ap->command.index;
         finish(s, &s->open, r, RGUARD_EREJECTED);
