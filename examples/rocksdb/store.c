@@ -61,11 +61,11 @@ static uint64_t hash(const char *key, const char *value)
 
 static int apply(void *user, uint64_t index, const void *cmd, size_t len, void **result)
 {
-    char *words = strndup(cmd, len), *rest;
+    char *words = calloc(len + 1, 1), *rest;
     if (words == NULL) {
         return -ENOMEM;
     }
-    const char *key = strtok_r(words, " ", &rest), *value;
+    const char *key = strtok_r(memcpy(words, cmd, len), " ", &rest), *value;
     for (; key && (value = strtok_r(NULL, " ", &rest)); key = strtok_r(NULL, " ", &rest)) {
         char *old = store_get(key);
         sum += hash(key, value) - (old != NULL ? hash(key, old) : 0);

@@ -58,10 +58,11 @@ static int decode_one(const uint8_t *p, size_t len, struct rguard_link *link)
     memcpy(link->hash, p, RGUARD_HASH_BYTES);
     link->bytes = rguard__get64(p + RGUARD_HASH_BYTES);
     link->crc = rguard__get32(p + RGUARD_HASH_BYTES + 8);
-    link->name = strndup((const char *)p + FIXED_BYTES, name_len);
+    link->name = calloc(name_len + 1, 1);
     if (link->name == NULL) {
         return -ENOMEM;
     }
+    memcpy(link->name, p + FIXED_BYTES, name_len);
     const bool is_plain = name_len > 0 && strcspn(link->name, "/") == name_len &&
                           strcmp(link->name, ".") != 0 && strcmp(link->name, "..") != 0;
     return is_plain && link->bytes <= INT64_MAX ? 0 : RGUARD_EPROTO;
