@@ -69,6 +69,11 @@ class Server:
         lines = subprocess.run(["ss", "-tinpHO"], capture_output=True, text=True, check=True).stdout
         return sum(map(int, re.findall(rf"pid={self.node.process.pid},.* bytes_received:(\d+)", lines)))
 
+    def in_tables(self) -> int:
+        """Returns the bytes that RocksDB has flushed and compacted since it has opened the database."""
+        log = (self.dir / "db/LOG").read_text(errors="replace")
+        return sum(map(int, re.findall(r'"table_file_creation".*?"file_size": (\d+)', log)))
+
     def snapshots(self) -> int:
         return int(self.node.log.read_text().count('"outcome":"taken"'))
 
@@ -146,6 +151,8 @@ class Run:
         self.settle()
         self.rows |= {
             "bytes written for each byte stored": f"{max(s.written() for s in self.servers) / size:.2f}",
+            "of these, outside RocksDB's tables":
+                f"{max(s.written() - s.in_tables() for s in self.servers) / size:.2f}",
             "peak memory": f"{max(s.node.kib('VmHWM') for s in self.servers) * 1024 / MB:.0f} MB",
             "peak disk": f"{max(s.peak_disk for s in self.servers) / MB:.0f} MB",
             "the longest wait for a write": f"{self.longest_wait:.2f} s"}
@@ -160,6 +167,8 @@ class Run:
         self.settle()
         self.rows["a memory fault: written, and time until the node serves"] = \
             f"{(server.written() - before) / MB:.0f} MB, {seconds:.1f} s"
+        self.rows["of that, outside RocksDB's tables"] = \
+            f"{(server.written() - before - server.in_tables()) / MB:.0f} MB"
 
     def absence(self, missed: int) -> None:
         *others, away = self.servers
