@@ -124,6 +124,8 @@ class FileLimit(ClusterTest):
         cluster, port = KvCluster(self).found(), free_port()
         full = cluster.roles()[1]
         full.kill()
+        for _ in range(32):  # The log must cost more than the snapshot, or the leader would send that.
+            cluster.ask(["SET", "filler", "x" * 500000])
         cluster.write(2500, 4000)
         cluster.write(6500)
         until(both_snapshots_are_late)
@@ -132,6 +134,7 @@ class FileLimit(ClusterTest):
                                        preexec_fn=lambda: resource.setrlimit(resource.RLIMIT_FSIZE, (9 << 20,) * 2))
         cluster.start(full, flags=f"--metrics 127.0.0.1:{port}")
         until(lambda: failed_snapshots(port) >= 2)
+        self.assertIn("from the leader not stored", full.log.read_text())
         full.kill()
         del full.spawn
         cluster.start(full)
