@@ -2,6 +2,7 @@
 """From each earlier release to this one, node by node, while a client writes; back to release 0.1, as long as one
 member runs it; and back to release 0.4 at any time."""
 import contextlib
+import itertools
 import re
 import shutil
 
@@ -32,12 +33,22 @@ class Upgrade(ClusterTest):
         self.cluster.check()
 
     def let_lead(self, node):
-        """Restarts whoever else leads, because release 0.1 cannot be told to hand over."""
+        """Restarts whoever else leads, because release 0.1 cannot be told to hand over. With equal logs the other two
+        can hand over to each other for ever. So after a while one of them misses a write, if all have a vote."""
         def leads():
             if (leader := self.cluster.leader()) is not node:
-                leader.stop()
+                if next(tries) >= 4 and all(n.info()["standing"] == "member" for n in self.cluster.nodes):
+                    third, = set(self.cluster.nodes) - {leader, node}
+                    third.stop()
+                    self.cluster.write()
+                    leader.stop()
+                    self.cluster.start(third)
+                    self.cluster.leader()
+                else:
+                    leader.stop()
                 self.cluster.start(leader)
             return leader is node
+        tries = itertools.count()
         until(leads, seconds=2 * PATIENCE)
         self.goes_on()
 
