@@ -36,7 +36,7 @@ struct rguard_child
 int rguard__fork_check(const struct rguard_apply *ap, char *errmsg, size_t cap);
 /* Returns true if a child is to take the next snapshot. */
 bool rguard__forks(const struct rguard_apply *ap);
-/* Returns true if the next snapshot should wait, because the process has too many such children. */
+/* Returns true if the next snapshot must wait, because too many forked children are saving one. */
 bool rguard__fork_must_wait(const struct rguard_apply *ap);
 /* Forks the child for a state of about @bytes. Returns 0 or -errno. */
 int rguard__fork_begin(struct rguard_apply *ap, uint64_t bytes);

@@ -76,7 +76,7 @@ struct rguard_transfers
     struct rguard_loader loader;
     /* This receiver takes in the leader's snapshot; NULL if none is arriving. */
     struct rguard_snapshot_receiver *receiver;
-    /* This node held so many bytes of the last linked snapshot that it began to receive. */
+    /* Of the last snapshot that a peer began to send, this node already had this many bytes. */
     uint64_t held_bytes;
     /* After a failed transfer, this follower ignores offers of a snapshot while this runs. */
     struct rguard_timeout pause;
