@@ -38,17 +38,16 @@ class BenchCluster(ScriptTest):
 
     def test_it_measures_every_load(self):
         said = self.bench(0, "--only", "guarded", "--seconds", 0.1, "--kv-options", "--election 2500")
-        self.assertIn("p99 below 10 ms: ", said)
+        self.assertIn("| p99, ms |", said)
         self.assertEqual(sum(row["writes_per_s"] > 0 for row in self.rows()), 5)
         self.assertEqual(sorted(os.listdir(self.out)), ["cluster.json", "cluster.svg", "cluster.txt"])
 
-    def test_a_goal_is_a_share_of_the_ceiling_in_the_same_run(self):
+    def test_a_ratio_is_to_redis_in_the_same_run(self):
         needs("redis-server")
         self.bench(0, "--section", "ceiling", "library", "--load", "get50", "--seconds", 0.1,
                    "--kv-options", "--watch off")
         redis, ours, library = self.rows()
         self.assertEqual(ours["ratio"], ours["writes_per_s"] / redis["writes_per_s"])
-        self.assertEqual((ours["goal"], ours["ok"]), ("ratio>=0.85", ours["ratio"] >= 0.85))
         self.assertGreater(library["count"], 0)
 
     def test_a_ratio_is_that_of_the_rates_beside_it(self):
@@ -60,7 +59,7 @@ class BenchCluster(ScriptTest):
     def test_deadly_commands_are_rejected_and_other_writes_kept(self):
         said = self.bench(0, "--sqlite", BIN / "example-sqlite", "--deadly", "--seconds", 3,
                           "--kv-options", "--election 500")
-        self.assertIn("of the time (median); goal 90%: ", said)
+        self.assertIn("of the time (median).", said)
         run, = json.loads((self.out / "deadly.json").read_text())["runs"]
         self.assertLessEqual(run["rejected"], run["sent"])
         self.assertLessEqual(run["rejected"], sum(run["restarts"]))

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Measures three nodes and their client on this machine, in turns with what they are compared with.
 
-A missed goal is printed, and is no error. Exit codes: 0 measured or skipped, 1 could not, 64 bad usage."""
+Exit codes: 0 measured or skipped, 1 could not, 64 bad usage."""
 import argparse
 import json
 import os

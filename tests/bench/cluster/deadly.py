@@ -17,7 +17,6 @@ import systems
 from resp import Client
 from sqlite import Sqlite
 
-GOAL = 0.9
 GAP = 0.05  # A longer time without an acknowledged write counts as an outage, in seconds.
 PAUSE = 0.005  # A client waits for so many seconds after each answer or failure.
 OPTIONS = ["--election", 150, "--heartbeat", 15, "--guilty", "deadly:"]
@@ -113,8 +112,7 @@ def main(program: Path, options: list[str], out: Path, rounds: int, seconds: int
         text += (f"writing {run['writing']:4.0%} of {seconds} s, longest gap {run['longest_gap_ms']:,.0f} ms; "
                  f"deadly commands: {run['sent']} sent, {run['rejected']} rejected; restarts {run['restarts']}\n")
     share = statistics.median(run["writing"] for run in runs)
-    verdict = "met" if share >= GOAL else "MISSED"
-    text += f"Clients could write {share:.0%} of the time (median); goal {GOAL:.0%}: {verdict}\n"
+    text += f"Clients could write {share:.0%} of the time (median).\n"
     (out / "deadly.json").write_text(json.dumps({"machine": machine, "seconds": seconds, "runs": runs}, indent=1))
     (out / "deadly.txt").write_text(text)
     print(text, end="")

@@ -24,8 +24,7 @@ PAIR, VALUE = 1000, 976  # bytes in a snapshot, with key and lengths
 RATE = 1000
 PATIENCE = 300  # seconds
 LEAST_US = 500  # shorter passes of the loop are not logged
-GOAL_MS = 5
-GOALS = {"catching_up_ms": GOAL_MS, "restart_to_read": 1.5}  # Each figure should be at most this.
+LONG_MS = 5  # Longer passes of the loop are counted.
 
 # A stall is the longest iteration of the event loop, in CPU time.
 FIGURES = {"quiet_ms": "stall under the writes alone, ms",
@@ -34,7 +33,7 @@ FIGURES = {"quiet_ms": "stall under the writes alone, ms",
            "receiving_ms": "stall of that follower, ms",
            "log_ms": "stall of either while the entries after the snapshot are applied, ms",
            "catching_up_ms": "stall while catching up, the worst of these three, ms",
-           "long_passes": f"iterations above {GOAL_MS} ms while taking, sending and receiving",
+           "long_passes": f"iterations above {LONG_MS} ms while taking, sending and receiving",
            "level_s": "the empty follower has caught up, s",
            "level_p99_ms": "p99 of the writes in the worst second of that, ms",
            "elections": "elections meanwhile",
@@ -175,14 +174,13 @@ def run(args: Namespace, engine: str, program: Path, more: list[str]) -> Figures
         moving, figures = refill(c, keys, leader, (leader + 1) % 3)
         figures.update(restart(c, (leader + 1) % 3), taking_ms=max(taking), taking_mib=memory,
                        catching_up_ms=max(figures[key] for key in ("sending_ms", "receiving_ms", "log_ms")),
-                       long_passes=sum(ms > GOAL_MS for ms in taking + moving))
+                       long_passes=sum(ms > LONG_MS for ms in taking + moving))
         c.verify(keys)
     return figures
 
 
-def cell(key: str, value: float) -> str:
-    text = str(value) if isinstance(value, int) else report.number(value)
-    return f"{text}: {'met' if value <= GOALS[key] else '**missed**'}" if key in GOALS else text
+def cell(value: float) -> str:
+    return str(value) if isinstance(value, int) else report.number(value)
 
 
 def main(args: Namespace, machine: dict[str, Any]) -> None:
@@ -193,9 +191,9 @@ def main(args: Namespace, machine: dict[str, Any]) -> None:
         engines[engine] = run(args, engine, args.kv, args.kv_options)
         if args.other:
             engines[f"{engine}-other"] = run(args, engine, args.other, [])
-    table = report.markdown([[f"{args.size // 10**6} MB, no images", *engines, "goal"],
-                             *([label, *(cell(key, each[key]) for each in engines.values()),
-                                f"at most {GOALS[key]}" if key in GOALS else ""] for key, label in FIGURES.items())])
+    table = report.markdown([[f"{args.size // 10**6} MB, no images", *engines],
+                             *([label, *(cell(each[key]) for each in engines.values())]
+                               for key, label in FIGURES.items())])
     (args.out / f"large-{args.size}.json").write_text(json.dumps({"machine": machine, "engines": engines}, indent=1))
     (args.out / f"large-{args.size}.txt").write_text(table)
     print(table, end="")

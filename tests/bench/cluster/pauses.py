@@ -160,8 +160,8 @@ class Table(systems.Kv):
         clients = {port: writes(port, PROBE_RATE, self.keys) for port in self.ports}
 
         def await_answers() -> None:
-            goals = {client: len(client.due) + PROBE_RATE // 10 for client in clients.values()}
-            self.wait_for("answers", lambda: all(len(client.answers) >= n for client, n in goals.items()))
+            wanted = {client: len(client.due) + PROBE_RATE // 10 for client in clients.values()}
+            self.wait_for("answers", lambda: all(len(client.answers) >= n for client, n in wanted.items()))
 
         with running(*clients.values()):
             await_answers()

@@ -1,8 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The rows as Markdown tables and as a picture, and the verdict on a goal."""
+"""The rows as Markdown tables and as a picture."""
 import itertools
 import operator
-import re
 import sys
 from typing import Any
 
@@ -20,9 +19,9 @@ HEADINGS = {"load": "load", "label": "system", "delay": "delay", "sync_ms": "syn
             "round_trip_ms": "round trip, ms", "writes_per_s": "a second", "ratio": "ratio", "p50_ms": "median, ms",
             "p99_ms": "p99, ms", "to_least": "to sync + round trip", "failover_ms": "failover, ms",
             "syncs": "in syncs", "cpu_us_per_write": "CPU, µs", "client_cores": "client, cores",
-            "peak_mib": "peak, MiB", "ceiling": "Redis, a second", "goal": "goal"}
+            "peak_mib": "peak, MiB", "ceiling": "Redis, a second"}
 SPREAD = {"writes_per_s", "ratio", "to_least", "failover_ms", "syncs"}
-COLUMNS = ["load", "label", "ceiling", "writes_per_s", "ratio", "p99_ms", "cpu_us_per_write", "peak_mib", "goal"]
+COLUMNS = ["load", "label", "ceiling", "writes_per_s", "ratio", "p99_ms", "cpu_us_per_write", "peak_mib"]
 PATH = ["delay", "sync_ms", "round_trip_ms", "label"]
 LEGEND = """Figures are medians of the rounds, with the lowest and the highest in brackets. A ratio is to Redis,
 or to the first system under the same load, or with delays to the same system without them. CPU is the time of all
@@ -34,14 +33,6 @@ def say(text: object) -> None:
     print(f"bench-cluster: {text}", file=sys.stderr)
 
 
-def judge(row: Row, goal: str) -> Row:
-    """Notes in the row whether it meets a goal such as "ratio>=0.9"."""
-    figure, relation, limit = re.split("([<>]=?)", goal)
-    holds = {"<": operator.lt, "<=": operator.le, ">=": operator.ge}[relation]
-    row.update(goal=goal, ok=holds(row[figure], float(limit)))
-    return row
-
-
 def number(x: float) -> str:
     """Rounds to three digits, or four from a million on, and to two decimals at most."""
     if x >= 99.95:
@@ -49,20 +40,12 @@ def number(x: float) -> str:
     return f"{x:.1f}" if x >= 9.995 else f"{x:.2f}"
 
 
-def verdict(row: Row) -> str:
-    figure, relation, limit = re.split("([<>]=?)", row["goal"])
-    words = {"<": "below", "<=": "at most", ">=": "at least"}[relation]
-    limit = f"{int(limit):,}" if limit.isdigit() else limit
-    what = f"p99 {words} {limit} ms" if figure == "p99_ms" else f"{words} {limit}"
-    return f"{what}: {'met' if row['ok'] else '**missed**'}"
-
-
 def cell(row: Row, column: str) -> str:
     value = row.get(column)
     if value is None:
         return ""
     if isinstance(value, str):
-        return verdict(row) if column == "goal" else with_command(value) if column == "load" else value
+        return with_command(value) if column == "load" else value
     rounds = [run[column] for run in row["runs"]]
     spread = f" ({number(min(rounds))} to {number(max(rounds))})" if column in SPREAD and len(rounds) > 1 else ""
     return number(value) + spread
@@ -102,7 +85,7 @@ def section(name: str, rows: list[Row]) -> str:
         figures = (["p50_ms", "to_least", "p99_ms"] if load.startswith("1 client") else
                    ["writes_per_s", "ratio", "p99_ms", "client_cores", "failover_ms", "syncs"])
         title = "From SIGKILL of the leader to the first acknowledged write" if load == "failover" else load
-        text += f"### {title}\n\n{table(group, [*PATH, *figures, 'goal'])}\n"
+        text += f"### {title}\n\n{table(group, [*PATH, *figures])}\n"
     return text
 
 

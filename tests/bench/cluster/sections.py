@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The sections of the report: which systems take turns under which loads, and the goals.
+"""The sections of the report: which systems take turns under which loads.
 
 Each round starts every system anew, fills it, and gives it every load. A figure is the median of the rounds. A ratio is
 that of two such medians, and its spread is that of the ratios within each round."""
@@ -18,7 +18,7 @@ import devices
 import loads
 import systems
 from loads import LOADS, PACED, PIPELINED, Failure, Figures, Load
-from report import Row, judge, say
+from report import Row, say
 from systems import Site
 
 T = TypeVar("T")
@@ -54,21 +54,18 @@ SYSTEMS = {system.name: system for system in [
 PEERS = {"redis": (systems.Redis, "redis-server", "redis-server"),
          "etcd": (systems.Etcd, "etcdctl", "etcd-server etcd-client")}
 
-# Each comparison has its systems, the anchor first, and for each of its loads the least ratio to the anchor.
-COMPARISONS: dict[str, tuple[list[str], dict[str, float | None]]] = {
-    "ceiling": (["redis", "floor", "100k"],
-                {"pipelined": 0.75, "set50": 0.70, "large": 0.70, "set1": 0.65, "get50": 0.85, "get1": 0.30}),
-    "guards": (["off", "guarded"], {"pipelined": 0.90, "set50": 0.90}),
-    "keys": (["guarded", "1m"], {"pipelined": 0.85, "paced": None}),
-    "only": ([], dict.fromkeys(["pipelined", "paced", "set50", "set1", "large"]))}
-PACED_GOAL = "p99_ms<10"
-# These sections run counter.c. Each has its goal, and for each load the commands in flight and their bytes.
-COUNTERS = {"library": ("writes_per_s>=1000000", {"16 B, 4,096 in flight": (4096, 16)}),
-            "bulk": ("ratio>=0.85", {"64 KiB, 64 in flight": (64, 64 << 10), "1 MiB, 8 in flight": (8, 1 << 20)})}
-DELAY_GOALS = {"set1": "to_least<=1.15", "set500": "ratio>=0.80", "failover": None}
+# Each comparison has its systems, the anchor first, and its loads.
+COMPARISONS: dict[str, tuple[list[str], list[str]]] = {
+    "ceiling": (["redis", "floor", "100k"], ["pipelined", "set50", "large", "set1", "get50", "get1"]),
+    "guards": (["off", "guarded"], ["pipelined", "set50"]),
+    "keys": (["guarded", "1m"], ["pipelined", "paced"]),
+    "only": ([], ["pipelined", "paced", "set50", "set1", "large"])}
+# These sections run counter.c. Each load has its commands in flight and their bytes.
+COUNTERS = {"library": {"16 B, 4,096 in flight": (4096, 16)},
+            "bulk": {"64 KiB, 64 in flight": (64, 64 << 10), "1 MiB, 8 in flight": (8, 1 << 20)}}
+DELAY_LOADS = ["set1", "set500", "failover"]
 # With this delay the syncs dwarf all else in a failover, so the whole number that fit is the number in a row.
 COUNTING = (10.0, 0.0)
-FAILOVER_GOAL = "syncs<4"
 
 
 def entrants(args: Namespace, names: list[str]) -> list[System]:
@@ -150,19 +147,19 @@ def conclude(load: str, system: System, runs: list[Figures], anchor: list[Figure
     if anchor:
         medians["ratio"] = medians["writes_per_s"] / statistics.median(run["writes_per_s"] for run in anchor)
     return {"load": load, "system": system.name, "label": system.label, "keys": system.keys,
-            "ours": system.is_ours() and not system.options, "goal": None, "ok": None, **medians, "runs": runs}
+            "ours": system.is_ours() and not system.options, **medians, "runs": runs}
 
 
 def compare(args: Namespace, section: str) -> list[Row]:
-    names, goals = COMPARISONS[section]
+    names, usual = COMPARISONS[section]
     field = entrants(args, names or args.only)
     if not field or names and field[0].name != names[0]:
         raise Failure("there is nothing to compare with")
-    chosen = args.load or list(goals)
+    chosen = args.load or usual
     runs: dict[tuple[Load, str], list[Figures]] = {}
     for system in in_turns(args, field, lambda system: f"{section}: {system.label}"):
         # Unless loads are named, a large state gets only those of the section keys.
-        mine = args.load or list(COMPARISONS["keys"][1] if system.longer > 1 else goals)
+        mine = args.load or (COMPARISONS["keys"][1] if system.longer > 1 else usual)
         with running(args, system, Site(3 * [args.out])) as cluster:
             for load, figures in run_loads(args, system, cluster, [LOADS[name] for name in mine]).items():
                 runs.setdefault((load, system.name), []).append(figures)
@@ -172,12 +169,8 @@ def compare(args: Namespace, section: str) -> list[Row]:
         for system in (system for system in field if (load, system.name) in runs):
             anchor = field[0].name + ("-other" if system.other and field[0].is_ours() else "")
             compared = system.name != anchor and load is not PACED
-            row = conclude(load.name, system, runs[load, system.name], runs.get((load, anchor)) if compared else None)
-            if row["ours"] and load is PACED:
-                judge(row, PACED_GOAL)
-            elif row["ours"] and compared and goals.get(name):
-                judge(row, f"ratio>={goals[name]:.2f}")
-            rows.append(row)
+            rows.append(conclude(load.name, system, runs[load, system.name],
+                                 runs.get((load, anchor)) if compared else None))
     return rows
 
 
@@ -195,7 +188,6 @@ def run_counter(args: Namespace, system: System, in_flight: int, size: int) -> F
 
 def library(args: Namespace, section: str) -> list[Row]:
     """The anchor of large commands is the disk, which the replicas share. That of small ones is --other."""
-    goal, sizes = COUNTERS[section]
     ours = System("library", "three replicas of a counter", keys=1)
     field = [System("disk", "a third of the disk", keys=0)] if section == "bulk" else []
     if args.other and args.other.with_name("rguard-bench-counter").exists():
@@ -204,13 +196,12 @@ def library(args: Namespace, section: str) -> list[Row]:
         say(f"--other is left out: there is no rguard-bench-counter in {args.other.parent}")
     field.append(ours)
     rows = []
-    for load, (in_flight, size) in sizes.items():
+    for load, (in_flight, size) in COUNTERS[section].items():
         runs: dict[System, list[Figures]] = {system: [] for system in field}
         for system in in_turns(args, field, lambda system: f"{load}: {system.label}"):
             runs[system].append(run_counter(args, system, in_flight, size))
         rows += [conclude(load, system, runs[system], None if system is field[0] else runs[field[0]])
                  for system in field]
-        judge(rows[-1], goal)
     return rows
 
 
@@ -235,7 +226,7 @@ def run_delayed(args: Namespace, system: System, site: Site, chosen: list[str]) 
 
 def delays(args: Namespace, section: str) -> list[Row]:
     """The anchor of each system is that system on the machine's own disk and loopback device."""
-    field, chosen = entrants(args, ["guarded", "etcd"]), args.load or list(DELAY_GOALS)
+    field, chosen = entrants(args, ["guarded", "etcd"]), args.load or DELAY_LOADS
     entries: list[tuple[Delay, System, list[str]]] = [
         (delay, system, chosen) for delay in [None, *args.delays] for system in field]
     if "failover" in chosen and COUNTING not in args.delays:
@@ -252,9 +243,7 @@ def delays(args: Namespace, section: str) -> list[Row]:
         if rounds := runs.get((name, delay, system.name)):
             anchor = runs[name, None, system.name] if delay and name in LOADS else None
             row = conclude(LOADS[name].name if name in LOADS else name, system, rounds, anchor)
-            row["delay"] = delay_name(delay)
-            goal = FAILOVER_GOAL if (name, delay) == ("failover", COUNTING) else DELAY_GOALS.get(name)
-            rows.append(judge(row, goal) if goal and delay and system.is_ours() else row)
+            rows.append({**row, "delay": delay_name(delay)})
     return rows
 
 

@@ -14,7 +14,6 @@ import systems
 from resp import Client
 
 KEYS = 10_000
-GOAL = 0.8
 # Each suffix of the program's name has this label.
 PROGRAMS = {"": "raftguard, guarded heap", "-glibc": "raftguard, glibc", "-libraft": "stock libraft, glibc"}
 LOADS = [loads.PIPELINED, loads.LOADS["set50"]]
@@ -55,8 +54,6 @@ def table(load: str, runs: dict[str, list[dict[str, float]]]) -> str:
         if label != PROGRAMS[""]:
             ratio = statistics.median(run["writes_per_s"] for run in runs[PROGRAMS[""]]) / rate
             lines[-1] += f"{ratio:7.2f} ({min(ratios):.2f} to {max(ratios):.2f})"
-            if label in PROGRAMS.values():
-                lines[-1] += f"  goal {GOAL}: {'met' if ratio >= GOAL else 'MISSED'}"
     return "\n".join(lines) + "\n\n"
 
 
