@@ -286,7 +286,8 @@ struct rguard_engine
     int (*put_seat)(void *user, uint32_t seat, const void *record);
     int (*get_seat)(void *user, uint32_t seat, void *record);
 
-    /* Raise this version, up to 65535, when apply() learns new commands: see struct rguard_once. */
+    /* Raise this version, up to 65535, when apply() learns new commands. A command names the version
+     * that it needs with rguard_submit_versioned() or in struct rguard_once. */
     uint64_t version;
 
     /* digest_snapshot() is optional, and advised wherever digest() is incremental: a stray write
@@ -606,8 +607,9 @@ enum rguard_on_repeat {
      * applies nothing until it gets the state of a member that has applied the entry, or until
      * rguard_reject() is called. */
     RGUARD_REPEAT_TOLERATE = 2,
-    /* This is RGUARD_REPEAT_TOLERATE, and a leader also rejects an entry by itself if every member
-     * has failed on it and none can ever have applied it. */
+    /* This is RGUARD_REPEAT_TOLERATE, and a leader also rejects an entry by itself. It is enough
+     * that the entry has failed on two members: they warn the others, which give it up untried.
+     * Every member must answer that it has given the entry up, and has never applied it. */
     RGUARD_REPEAT_REJECT = 3
 };
 
