@@ -10,11 +10,12 @@
 ## make dqlite        Debian's dqlite (12) or cowsql (13) on our storage and on raft_uv: a flipped bit, conversion, KILLS=100
 ## make heap-programs git, Python, SQLite, Redis, Go and the build of this tree, with and without the guarded heap
 ## make hardened      the library and the README's program with dpkg-buildflags and LTO; arm64's signed return addresses
+## make check-0.22    the quick tests and 400 seeds on libraft 0.22 from Debian 12's backports, in build/0.22
 ## make kernels       Debian's own kernel in an emulated machine: eight kinds of disk, protection keys (2 minutes)
 ## make arm64         the same cross-compiled for arm64, with all unit tests of guard, failpoints and wal
 ## make bare          the README's two commands, lint and deb on a bare Debian in build/bare (DEBIAN=12 or 13; root; 30 minutes)
 ##                    with SUDO=1: as a user who has sudo; with ONLY=readme: without lint and deb
-.PHONY: chaos hosts clients groups dqlite heap-programs hardened guest kernels arm64 bare
+.PHONY: chaos hosts clients groups dqlite heap-programs hardened libraft-0.22 check-0.22 guest kernels arm64 bare
 
 # ---- clusters
 
@@ -71,6 +72,17 @@ heap-programs: built $(BUILD)/has-check $(BUILD)/has-languages
 
 hardened: $(BUILD)/has-hardened
 	@$(RAFT_ENV) RGUARD_RELEASES=$(BUILD) python3 -Bu tests/lib/suite.py tests/system/hardened/check.py
+
+# ---- the libraft of newer distributions
+
+# With these variables, make builds on that libraft.
+ON_0_22  := BUILD=$(BUILD)/0.22 LIBRAFT=$(BUILD)/libraft-0.22/usr
+libraft-0.22:
+	@bash tests/lib/backport.sh $(BUILD)/$@
+
+check-0.22: libraft-0.22
+	+@$(MAKE) --no-print-directory $(ON_0_22) sim SEEDS=400
+	+@$(MAKE) --no-print-directory $(ON_0_22) check SUITE=quick
 
 # ---- emulated machines, which need neither KVM nor root
 
