@@ -44,6 +44,7 @@ PAGES = [Path("README.md"), Path("CHANGELOG.md"), *(file for file in FILES if fi
 INSTALLED = [Path(f"docs/testing/{name}.md") for name in ("failpoints", "chaos", "measuring-recovery", "sanitizers")]
 DQLITE = Path("docs/guide/raft-uv.md")
 BLOCK = re.compile(r"^```(.*?)\n(.*?)^```\n", re.M | re.S)
+MAKE = re.compile(r"(?:\n|`|&& )make ([a-z][\w-]*(?:\.\d+)?)")
 LAYERS = "raftlog guard wal failpoints".split()  # in the order of the index of functions
 FUNCTIONS = Path("docs/reference/functions.md")
 REGENERATE = "python3 tests/integration/manual.py functions"
@@ -123,13 +124,12 @@ def names():
     known = set(re.findall(r"rguard_\w+", source, re.I))
     known.update(*(re.findall(r"RGUARD_TEST_\w+", file.read_text()) for file in FILES if file.suffix == ".py"))
     makefiles = [Path("Makefile"), *Path("deploy").glob("*.mk"), *(file for file in FILES if file.suffix == ".mk")]
-    targets = re.findall(r"^([\w-]+):", "".join(file.read_text() for file in makefiles), re.M)
+    targets = re.findall(r"^([\w.-]+):", "".join(file.read_text() for file in makefiles), re.M)
     for page in PAGES:
         text = page.read_text()
         findings = [*dead_links(page), *dead_paths(page)]
         findings += [f"no such name: {name}" for name in re.findall(r"rguard_\w+", text, re.I) if name not in known]
-        findings += [f"no such target: make {name}" for name in re.findall(r"(?:\n|`|&& )make ([a-z][\w-]*)", text)
-                     if name not in targets]
+        findings += [f"no such target: make {name}" for name in MAKE.findall(text) if name not in targets]
         yield from (f"{page}: {finding}" for finding in findings)
 
 
