@@ -3,7 +3,7 @@
 
 ##
 ## Benchmarks
-## make bench-cluster three nodes beside one Redis; the library alone; delayed disks and links, beside etcd (8 minutes)
+## make bench-cluster three nodes beside one Redis; the library; a service; delayed disks and links, beside etcd (9 minutes)
 ##                    with SIZE=1G: stalls, catching up, restart and memory at that size of state
 ##                    with OTHER=COMMIT: in turns with that commit; bench-sqlite takes it too
 ## make bench-heap    time and memory of engines and buffers on the guarded heap, beside glibc, Scudo and ASan (6 minutes)
@@ -11,13 +11,13 @@
 ## make bench-deadly  how much of the time that cluster takes writes, with a deadly command every second (2 minutes)
 ## make bench-disk    disk, memory and traffic of three nodes of RocksDB, beside RocksDB alone (SIZE=1G VOTERS=3)
 ## make bench-pauses  how long a kill, a snapshot and an overload stop a service, beside one Redis (SIZE=267M; 4 minutes)
-## make bench-submit  commands from threads, on the leader and on a follower, beside rguard_propose() (1 minute)
+## make bench-submit  the section service of bench-cluster alone: a filled store, leader and follower, a slow link (90 seconds)
 ## make compare       libraft's own log and ours through seven disk faults: what is lost, and what is reported
 ## make benchmarks    build the programs of the benchmarks without running them
 .PHONY: benchmarks bench bench-cluster bench-disk bench-heap bench-pauses bench-submit compare
 
-BENCH_TOOLS := $(B)/bin/rguard-bench-counter $(B)/bin/rguard-bench-delay $(B)/bin/rguard-bench-floor
-benchmarks: $(B)/bin/rguard-bench $(B)/bin/rguard-wal-compare $(B)/bin/rguard-bench-submit $(B)/bin/rguard-bench-table $(BENCH_TOOLS)
+BENCH_TOOLS := $(B)/bin/rguard-bench-counter $(B)/bin/rguard-bench-delay $(B)/bin/rguard-bench-floor $(B)/bin/rguard-bench-table
+benchmarks: $(B)/bin/rguard-bench $(B)/bin/rguard-wal-compare $(BENCH_TOOLS)
 
 # rguard-bench compares failpoints with libfiu, which the first `make bench` installs.
 HAVE_FIU := $(call have,fiu-control.h,1)
@@ -31,8 +31,7 @@ $(call program,rguard-wal-compare,tests/bench/compare/*.c guard/tool/json.c,-ljs
 $(call program,rguard-bench-counter,tests/bench/cluster/counter.c)
 $(call program,rguard-bench-delay,tests/bench/cluster/delay.c)
 $(call program,rguard-bench-floor,tests/bench/cluster/floor.c)
-$(call program,rguard-bench-submit,tests/bench/cluster/submit.c)
-$(call program,rguard-bench-table,tests/bench/cluster/table.c raftlog/tool/common/resp.c raftlog/tool/common/address.c,$(EXAMPLE_HEAP))
+$(call program,rguard-bench-table,tests/bench/cluster/table.c tests/bench/cluster/submit.c raftlog/tool/common/resp.c raftlog/tool/common/address.c,$(EXAMPLE_HEAP))
 $(B)/bin/rguard-bench-table: $(EXAMPLE_HEAP)
 
 bench: $(BUILD)/has-bench
@@ -83,10 +82,9 @@ bench-disk: $(BUILD)/has-diskbench
 	+@$(PARALLEL) $(addprefix $(B)/,bin/rguard-bench-disk bin/rguard-member librguard-heap.so)
 	python3 -B tests/bench/disk/run.py --build $(B) $(SIZE:%=--size %) $(VOTERS:%=--voters %)
 
-bench-submit:
-	+@$(PARALLEL) $(B)/bin/rguard-bench-submit
-	rm -rf $(BUILD)/bench-submit && mkdir $(BUILD)/bench-submit
-	$(B)/bin/rguard-bench-submit $(BUILD)/bench-submit $(BENCH)
+bench-submit: $(BUILD)/has-cluster
+	+@$(PARALLEL) $(B)/bin/rguard-bench-table $(B)/bin/rguard-bench-delay
+	python3 -B tests/bench/cluster --section service --tools $(B)/bin --out $(BUILD)/$@ $(BENCH)
 
 compare:
 	+@$(PARALLEL) $(B)/bin/rguard-wal-compare

@@ -73,6 +73,14 @@ class BenchCluster(ScriptTest):
         self.assertLess(found["kills"][0]["from_close_ms"], found["kills"][0]["from_kill_ms"])
         self.assertEqual(sorted(os.listdir(self.out)), ["pauses.json", "pauses.txt"])
 
+    def test_a_service_is_measured_filled_and_empty(self):
+        said = self.bench(0, "--section", "service", "--store", "1M", "--seconds", 0.02,
+                          "--kv-options", "--snapshot-threshold 5000")
+        self.assertIn("A store of 1 MB, values of 200 B, over a cycle of snapshots", said)
+        _, propose, submit, *others = self.rows()
+        self.assertEqual(submit["ratio"], submit["writes_per_s"] / propose["writes_per_s"])
+        self.assertEqual(len(others), 8 if "link is left out" in said else 12)
+
     def test_disks_and_links_are_delayed(self):
         said = self.script("-c", DELAYS, TREE / "tests/bench/cluster", TREE / "tests/lib", BIN / "rguard-bench-delay")
         if "unavailable:" in said:
@@ -85,6 +93,7 @@ class BenchCluster(ScriptTest):
         self.bench(64, "--seconds", 0)
         self.bench(64, "--deadly")
         self.bench(64, "--pauses")
+        self.bench(64, "--section", "ceiling", "--store", "1M")
         self.bench(64, "--section", "ceiling", "--delays", "1/1")
         self.assertIn("on or off", self.bench(1, "--only", "guarded", "--kv-options", "--guards maybe"))
         self.assertEqual(os.listdir(self.out), [])

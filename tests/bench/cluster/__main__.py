@@ -20,6 +20,7 @@ import loads  # noqa: E402
 import pauses  # noqa: E402
 import report  # noqa: E402
 import sections  # noqa: E402
+import service  # noqa: E402
 import sqlite  # noqa: E402
 from report import say  # noqa: E402
 
@@ -50,6 +51,7 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--rounds", type=int, default=3, help="(%(default)s)")
     parser.add_argument("--seconds", type=float, default=2, help="of one load (%(default)s); more from a million keys")
     parser.add_argument("--delays", nargs="+", type=delay, metavar="SYNC/ROUND_TRIP", help="in ms (1/0.5 2/2)")
+    parser.add_argument("--store", type=large.size, metavar="267M", help="the filled store of the section service")
     parser.add_argument("--kv", type=Path, default="build/bin/rguard-kv", help="the server (%(default)s)")
     parser.add_argument("--kv-options", type=shlex.split, default="", metavar="TEXT",
                         help="more options for it, such as '--image-every 0'")
@@ -84,6 +86,10 @@ def arguments() -> argparse.Namespace:
     args.section = [name for name in sections.SECTIONS if name in chosen]
     if args.delays and "delays" not in chosen:
         parser.error("--delays needs the section delays")
+    if args.store and ("service" not in chosen or args.size or args.sqlite):
+        parser.error("--store needs the section service")
+    if args.section == ["service"] and args.load:
+        parser.error("the section service takes no --load")
     if "failover" in args.load and args.section != ["delays"]:
         parser.error("--load failover is for --section delays alone")
     if set(args.section) <= set(sections.COUNTERS) and (args.load or args.kv_options):
@@ -91,6 +97,7 @@ def arguments() -> argparse.Namespace:
     if args.other and not os.access(args.other, os.X_OK):
         parser.error(f"--other: {args.other} is no program")
     args.only, args.load = ([*dict.fromkeys(names)] for names in (args.only, args.load))
+    args.store = args.store or service.STORE_BYTES
     args.delays = [*dict.fromkeys(args.delays or [(1.0, 0.5), (2.0, 2.0)])]
     return args
 

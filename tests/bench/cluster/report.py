@@ -13,18 +13,20 @@ TITLES = {"ceiling": "Three replicas beside one Redis that syncs each write",
           "guards": "What the guards cost",
           "keys": "What a million keys cost",
           "only": "Chosen systems",
+          "service": "A service on the guarded heap, with the recommended defaults",
           "delays": "Delayed disks and links"}
 # Each figure has this heading. Those in SPREAD are shown with their lowest and highest round.
 HEADINGS = {"load": "load", "label": "system", "delay": "delay", "sync_ms": "sync, ms",
             "round_trip_ms": "round trip, ms", "writes_per_s": "a second", "ratio": "ratio", "p50_ms": "median, ms",
             "p99_ms": "p99, ms", "to_least": "to sync + round trip", "failover_ms": "failover, ms",
             "syncs": "in syncs", "cpu_us_per_write": "CPU, µs", "client_cores": "client, cores",
-            "peak_mib": "peak, MiB", "ceiling": "Redis, a second"}
-SPREAD = {"writes_per_s", "ratio", "to_least", "failover_ms", "syncs"}
+            "peak_mib": "peak, MiB", "ceiling": "Redis, a second", "call": "call", "mean_ms": "mean, ms",
+            "round_trips": "in round trips"}
+SPREAD = {"writes_per_s", "ratio", "to_least", "failover_ms", "syncs", "round_trips"}
 COLUMNS = ["load", "label", "ceiling", "writes_per_s", "ratio", "p99_ms", "cpu_us_per_write", "peak_mib"]
 PATH = ["delay", "sync_ms", "round_trip_ms", "label"]
 LEGEND = """Figures are medians of the rounds, with the lowest and the highest in brackets. A ratio is to Redis,
-or to the first system under the same load, or with delays to the same system without them. CPU is the time of all
+or to the first row under the same load, or with delays to the same system without them. CPU is the time of all
 servers for one command, and peak is the memory of one server. Syncs and round trips are measured in each round.
 """
 
@@ -79,6 +81,10 @@ def section(name: str, rows: list[Row]) -> str:
         several = len({row["label"] for row in rows}) > 2
         rows = [{**row, "ceiling": cell(group[0], "writes_per_s"), "label": row["label"] if several else None}
                 for _, group in by_load(rows) for row in group[1:]]
+    if name == "service":
+        columns = ["call", "writes_per_s", "ratio", "mean_ms", "round_trips", "cpu_us_per_write"]
+        return text + "".join(f"### {load}\n\n{table([{**row, 'call': row['label']} for row in group], columns)}\n"
+                              for load, group in by_load(rows))
     if name != "delays":
         return text + table(rows, COLUMNS) + "\n"
     for load, group in by_load(rows):

@@ -16,6 +16,8 @@ from typing import NamedTuple, TypeVar
 
 import devices
 import loads
+import pauses
+import service
 import systems
 from loads import LOADS, PACED, PIPELINED, Failure, Figures, Load
 from report import Row, say
@@ -205,6 +207,47 @@ def library(args: Namespace, section: str) -> list[Row]:
     return rows
 
 
+def take_turns(args: Namespace, members: service.Members, load: str, field: list[service.Calls]) -> list[Row]:
+    """The same three members make all calls. The first of the field is the anchor of the other writes."""
+    runs: dict[service.Calls, list[Figures]] = {calls: [] for calls in field}
+    for calls in in_turns(args, field, lambda calls: f"{load}: {calls.label()}"):
+        figures = despite_elections(members, lambda: members.rate(calls, args.seconds / 2))
+        if members.site.address != loads.HOST:
+            figures["round_trips"] = figures["mean_ms"] / devices.round_trip_ms(members.site)
+        runs[calls].append(figures)
+    return [conclude(load, System("service", calls.label(), members.keys), runs[calls],
+                     None if calls is field[0] or calls.way == service.QUERY else runs[field[0]]) for calls in field]
+
+
+def default_path(args: Namespace, section: str) -> list[Row]:
+    """A short round may or may not meet a snapshot. So the first row, which is measured once, spans a whole cycle."""
+    if args.other:
+        say("--other is left out of the section service")
+    here, keys = Site(3 * [args.out]), args.store // pauses.KEY_BYTES
+    with service.Members(args, keys, here) as members:
+        members.start()
+        members.fill(keys)
+        say("a cycle of snapshots")
+        cycle = members.rate(service.LEADER, args.seconds / 2, whole_cycle=True)
+        store = f"A store of {members.newest_snapshots()[0].stat().st_size / 1e6:,.0f} MB, values of {pauses.SMALL} B"
+        rows = [conclude(f"{store}, over a cycle of snapshots ({cycle['seconds']:.0f} s)",
+                         System("service", service.LEADER.label(), keys), [cycle])]
+        rows += take_turns(args, members, f"{store}, in short rounds", service.FILLED)
+    with service.Members(args, 0, here) as members:
+        members.start()
+        rows += take_turns(args, members, "Commands of 16 B that change nothing", service.EMPTY)
+    try:
+        with devices.opened(args.tools / "rguard-bench-delay") as delayed:
+            delayed.delay(0, service.ROUND_TRIP_MS)
+            with service.Members(args, 0, delayed.site._replace(disks=here.disks)) as members:
+                members.start()
+                rows += take_turns(args, members, f"The same at a round trip of {service.ROUND_TRIP_MS} ms",
+                                   service.DISTANT)
+    except devices.Unavailable as why:
+        say(f"the delayed link is left out, because this machine refuses: {why}")
+    return rows
+
+
 Delay = tuple[float, float] | None  # These are the ms of a sync and of a round trip; None is the machine as it is.
 
 
@@ -249,4 +292,4 @@ def delays(args: Namespace, section: str) -> list[Row]:
 
 SECTIONS = {"ceiling": compare, "library": library, "bulk": library, "guards": compare, "keys": compare,
             "only": compare,
-            "delays": delays}  # This one is last, because it takes the process into other namespaces.
+            "service": default_path, "delays": delays}  # These are last, because they take the process into other namespaces.

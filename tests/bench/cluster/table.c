@@ -1,11 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* This is one member of a service as a user first writes it: a hash table from malloc() on the
- * guarded heap, snapshot() and restore(), and the recommended defaults. pauses.py measures it.
- * Every member takes these requests, in RESP:
+ * guarded heap, snapshot() and restore(), and the recommended defaults. pauses.py and service.py
+ * measure it. Every member takes these requests, in RESP:
  *
  *     SET key value          the key has 16 bytes
  *     FILL first count len   one command makes the keys that loads.py has for these numbers
  *     SLOW ms deadline_ms    the command takes so long in apply()
+ *     LOAD way in_flight ms first count len
+ *                            the member itself sets those keys at random (submit.h), and answers
+ *                            with the number of calls and their ns; without keys it changes nothing
  *     SNAPSHOT               is answered when this member has stored one
  *     INFO, QUIT
  *
@@ -26,9 +29,11 @@
 #include <sys/stat.h>
 #include <sysexits.h>
 #include <unistd.h>
+#include <uv.h>
 
 #include "raftlog/tool/common/address.h"
 #include "raftlog/tool/common/resp.h"
+#include "submit.h"
 
 #define KEY_BYTES  16u
 #define MOST_VALUE 4096u
@@ -36,7 +41,7 @@
 
 static const char usage[] =
     "usage: rguard-bench-table --id N --dir D --listen HOST:PORT --peers 1=HOST:PORT,...\n"
-    "       [--fork] [--election MS] [--snapshot-threshold N]";
+    "       [--bind HOST:PORT] [--fork] [--election MS] [--snapshot-threshold N]";
 
 static rguard_service *service;
 
@@ -229,6 +234,45 @@ static uint32_t number_in(struct resp_arg word)
     return (uint32_t)strtoul(text, NULL, 10);
 }
 
+/* The commands of a LOAD are made from this one. */
+static struct command pattern;
+_Static_assert(sizeof pattern <= LOAD_MOST_BYTES, "submit.c has room for any command");
+
+static size_t make_command(void *cmd, uint64_t n)
+{
+    const size_t len = pattern.count > 0 ? offsetof(struct command, value) + pattern.head.len
+                                         : offsetof(struct command, head);
+    struct command *c = memcpy(cmd, &pattern, len);
+    uint64_t key = pattern.count > 0 ? c->first + (n * 0x9e3779b97f4a7c15u >> 32) % c->count : 0;
+    for (char *digit = c->head.key + KEY_BYTES; key > 0; key /= 10) {
+        *--digit = (char)('0' + key % 10);
+    }
+    return len;
+}
+
+static int run_load(struct client *c, struct resp_request q)
+{
+    const struct load load = {service, (enum way)number_in(q.argv[1]), number_in(q.argv[2]),
+                              make_command};
+    const uint32_t count = number_in(q.argv[5]), len = number_in(q.argv[6]);
+    if (load.way >= WAYS || load.in_flight > RGUARD_MAX_REQUESTS || len > MOST_VALUE) {
+        return -EINVAL;
+    }
+    pattern = (struct command){
+        .verb = count > 0 ? SET : FILL, .first = number_in(q.argv[4]), .count = count};
+    memcpy(pattern.head.key, "key:000000000000", KEY_BYTES);
+    memset(pattern.value, 'w', pattern.head.len = len);
+    const uint64_t began_ns = uv_hrtime();
+    uint64_t n;
+    const int rv = load_run(&load, number_in(q.argv[3]), &n);
+    if (rv == 0) {
+        struct resp_out reply = {0};
+        resp_print(&reply, "+%" PRIu64 " %" PRIu64 "\r\n", n, uv_hrtime() - began_ns);
+        send_reply(c, &reply);
+    }
+    return rv;
+}
+
 /* Begins the request @q. Returns 0 if it has been or will be answered, or else an error. */
 static int begin(struct client *c, struct resp_request q)
 {
@@ -244,6 +288,8 @@ static int begin(struct client *c, struct resp_request q)
     } else if (is(q, "SLOW", 3)) {
         cmd = (struct command){.verb = SLOW, .ms = number_in(q.argv[1])};
         deadline_ms = number_in(q.argv[2]);
+    } else if (is(q, "LOAD", 7)) {
+        return run_load(c, q);
     } else if (is(q, "SNAPSHOT", 1) || is(q, "INFO", 1)) {
         return rguard_service_call(service, is(q, "INFO", 1) ? tell_info : ask_for_snapshot, c);
     } else {
@@ -327,6 +373,7 @@ static void take_options(struct rguard_replica_options *o, struct rguard_engine 
                                           {"dir", required_argument, NULL, 'd'},
                                           {"listen", required_argument, NULL, 'l'},
                                           {"peers", required_argument, NULL, 'p'},
+                                          {"bind", required_argument, NULL, 'b'},
                                           {"fork", no_argument, NULL, 'f'},
                                           {"election", required_argument, NULL, 'e'},
                                           {"snapshot-threshold", required_argument, NULL, 's'},
@@ -340,6 +387,8 @@ static void take_options(struct rguard_replica_options *o, struct rguard_engine 
             o->announce = optarg;
         } else if (letter == 'p') {
             take_peers(o, optarg);
+        } else if (letter == 'b') {
+            o->bind = optarg;
         } else if (letter == 'f') {
             engine->flags |= RGUARD_ENGINE_FORK;
         } else if (letter == 'e') {
