@@ -292,4 +292,5 @@ def delays(args: Namespace, section: str) -> list[Row]:
 
 SECTIONS = {"ceiling": compare, "library": library, "bulk": library, "guards": compare, "keys": compare,
             "only": compare,
-            "service": default_path, "delays": delays}  # These are last, because they take the process into other namespaces.
+            # These are last, because they take the process into other namespaces.
+            "service": default_path, "delays": delays}
