@@ -21,7 +21,6 @@ struct bench
     double value, anchor_value; /* medians over the trials */
     double low, high;           /* quartiles of the ratio over parts of the run */
     size_t trials;
-    bool unmet;     /* not enough of it was seen for the row's goal, whatever the ratio says */
     char note[600]; /* where the time goes; why it was skipped or failed */
 };
 
@@ -29,15 +28,14 @@ struct bench
 
 struct bench_row
 {
-    const char *name, *unit, *anchor;
-    const char *goal;                /* "ratio<=1.05" or "ratio>=0.9"; empty if there is none */
+    const char *name, *unit;
+    const char *anchor;              /* empty if there is nothing to compare with */
     int (*measure)(struct bench *b); /* 0, BENCH_SKIPPED, or negative: could not run */
 };
 
 extern const struct bench_row bench_rows[]; /* ended by a NULL name */
 
-/* A row without a goal is BENCH_MEASURED once it has its figure. */
-enum bench_state { BENCH_MET, BENCH_MISSED, BENCH_SKIPPED_ROW, BENCH_FAILED, BENCH_MEASURED };
+enum bench_state { BENCH_MEASURED, BENCH_SKIPPED_ROW, BENCH_FAILED };
 
 struct bench_result
 {
@@ -65,12 +63,12 @@ int bench_interleave(struct bench *b, bench_trial ours, bench_trial anchor, void
 int bench_interleave_rate(struct bench *b, bench_trial ours, bench_trial anchor, void *context,
                           double units);
 
+/* Fills the results of a row that has no anchor. */
+void bench_conclude_alone(struct bench *b, double value, size_t trials);
+
 /* Fills the results from trials that were made some other way: the i-th of both belong together. */
 void bench_conclude(struct bench *b, const struct cv_samples *ours,
                     const struct cv_samples *anchor);
-
-/* Is @ratio what @goal asks for? */
-bool bench_goal_met(const char *goal, double ratio);
 
 uint64_t bench_now(void); /* CLOCK_MONOTONIC ns */
 double bench_median(const struct cv_samples *s);

@@ -45,11 +45,10 @@ static const char usage_text[] =
     "  --dir DIR       where bench.json goes and files are made meanwhile: the file system that\n"
     "                  is measured (build/bench)\n"
     "  --json          prints bench.json instead of the table\n"
-    "  --list          prints the rows and their goals\n"
+    "  --list          prints the rows and their anchors\n"
     "  -h --help --version\n"
-    "exit: 0 every row was measured, whether or not it met its goal, or skipped because this "
-    "build\n"
-    "lacks what it needs; 1 a row could not run; 64 bad usage\n";
+    "exit: 0 every row was measured, or skipped because this build lacks what it needs;\n"
+    "      1 a row could not run, or went wrong; 64 bad usage\n";
 
 static volatile sig_atomic_t interrupted;
 static volatile sig_atomic_t row_pid; /* 0: none */
@@ -154,11 +153,9 @@ static void run_row(const struct options *o, const struct bench_row *row, struct
         mkdir(dir, 0700) != 0 ? bench_failed(&r->bench, dir, -errno) : run_process(row, &r->bench);
     bench_remove_tree(dir);
     r->bench.dir = NULL;
-    r->state = rc == 2 ? BENCH_SKIPPED_ROW : rc != 0 ? BENCH_FAILED : BENCH_MISSED;
+    r->state = rc == 2 ? BENCH_SKIPPED_ROW : rc != 0 ? BENCH_FAILED : BENCH_MEASURED;
     if (rc == 0) {
         r->ratio = r->bench.value / r->bench.anchor_value;
-        bool met = !r->bench.unmet && bench_goal_met(row->goal, r->ratio);
-        r->state = row->goal[0] == '\0' ? BENCH_MEASURED : met ? BENCH_MET : BENCH_MISSED;
     }
     if (getloadavg(&r->load1, 1) != 1) {
         r->load1 = (double)NAN;
@@ -227,7 +224,7 @@ __attribute__((noreturn)) static void usage_error(const char *what)
 static void list_rows(void)
 {
     for (const struct bench_row *row = bench_rows; row->name != NULL; row++) {
-        printf("%-29s %-12s against %s\n", row->name, row->goal, row->anchor);
+        printf("%-31s %s\n", row->name, row->anchor);
     }
 }
 

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The table and bench.json. A row says in the same line what was measured, against what, how far
- * the trials spread, what the design asks for, and how busy the machine was. */
+ * the trials spread, and how busy the machine was. */
 #include "bench.h"
 
 #include "raftlog/tool/converge/converge.h"
@@ -11,11 +11,11 @@
 
 #include <raftguard/crc32c.h>
 
-static const char *const states[] = {"met", "MISSED", "skipped", "FAILED", "measured"};
+static const char *const states[] = {"measured", "skipped", "FAILED"};
 
 static bool has_figures(const struct bench_result *r)
 {
-    return r->state != BENCH_SKIPPED_ROW && r->state != BENCH_FAILED;
+    return r->state == BENCH_MEASURED;
 }
 
 void bench_print_head(const struct cv_machine *m)
@@ -24,8 +24,8 @@ void bench_print_head(const struct cv_machine *m)
            m->cpu, m->cpus, m->kernel, m->fs, m->load1, bench_median(&m->fsync_us),
            rguard_crc32c_backend());
     printf("medians of trials in turns; spread: quartiles of the ratio over parts of the run\n\n");
-    printf("%-29s %10s %10s %-9s %7s %-15s %-12s %-8s %s\n", "row", "value", "anchor", "unit",
-           "ratio", "spread", "goal", "", "load");
+    printf("%-29s %10s %10s %-9s %7s %-15s %-8s %s\n", "row", "value", "anchor", "unit", "ratio",
+           "spread", "", "load");
 }
 
 /* Three or four significant digits, never an exponent. */
@@ -38,18 +38,21 @@ static void figure(char *buf, size_t cap, double x)
 void bench_print_row(const struct bench_result *r)
 {
     const struct bench *b = &r->bench;
+    const bool has_anchor = r->row->anchor[0] != '\0';
     char value[32] = "-", anchor[32] = "-", ratio[32] = "-", spread[32] = "";
     if (has_figures(r)) {
         figure(value, sizeof value, b->value);
+    }
+    if (has_figures(r) && has_anchor) {
         figure(anchor, sizeof anchor, b->anchor_value);
         (void)snprintf(ratio, sizeof ratio, "%.3f", r->ratio);
         if (isfinite(b->low)) {
             (void)snprintf(spread, sizeof spread, "[%.2f %.2f]", b->low, b->high);
         }
     }
-    printf("%-29s %10s %10s %-9s %7s %-15s %-12s %-8s %.1f\n", r->row->name, value, anchor,
-           r->row->unit, ratio, spread, r->row->goal, states[r->state], r->load1);
-    printf("    against %s, %zu trials%s%s\n", r->row->anchor, b->trials,
+    printf("%-29s %10s %10s %-9s %7s %-15s %-8s %.1f\n", r->row->name, value, anchor, r->row->unit,
+           ratio, spread, states[r->state], r->load1);
+    printf("    against %s, %zu trials%s%s\n", has_anchor ? r->row->anchor : "nothing", b->trials,
            b->note[0] != '\0' ? "; " : "", b->note);
     (void)fflush(stdout);
 }
@@ -67,8 +70,7 @@ void bench_json(const struct bench_result *results, size_t n, struct cv_text *ou
                         {"value", json_number(measured ? b->value : none, 4)},
                         {"unit", json_text(r->row->unit)}, {"anchor", json_text(r->row->anchor)},
                         {"anchor_value", json_number(measured ? b->anchor_value : none, 4)},
-                        {"ratio", json_number(r->ratio, 4)}, {"goal", json_text(r->row->goal)},
-                        {"ok", json_flag(r->state == BENCH_MET || r->state == BENCH_MEASURED)},
+                        {"ratio", json_number(r->ratio, 4)}, {"ok", json_flag(measured)},
                         {"state", json_text(states[r->state])},
                         {"ratio_low", json_number(measured ? b->low : none, 4)},
                         {"ratio_high", json_number(measured ? b->high : none, 4)},

@@ -289,13 +289,10 @@ static double weigh(const char *pattern)
     return (double)sum / WEIGHED;
 }
 
-static int weight(struct bench *b, const char *pattern, double goal)
+static int weight(struct bench *b, const char *pattern)
 {
     bench_fp_weighed();
-    b->value = weigh(pattern);
-    b->anchor_value = goal;
-    b->low = b->high = (double)NAN;
-    b->trials = WEIGHED;
+    bench_conclude_alone(b, weigh(pattern), WEIGHED);
     if (b->value == 0) {
         bench_note(b, "nm is missing, or the program was stripped");
         return BENCH_SKIPPED;
@@ -305,10 +302,10 @@ static int weight(struct bench *b, const char *pattern, double goal)
 
 int bench_fp_site_bytes(struct bench *b)
 {
-    return weight(b, " bench_fp_weighed$", 16);
+    return weight(b, " bench_fp_weighed$");
 }
 
 int bench_fp_site_bytes_all(struct bench *b)
 {
-    return weight(b, " bench_fp_weighed(\\.cold)?$", 48);
+    return weight(b, " bench_fp_weighed(\\.cold)?$");
 }

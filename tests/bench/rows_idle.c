@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* What watcher, scrub and agreement cost a node to which nothing happens. Two clusters of rguard-kv
- * rest side by side with the same pairs, one of them on bare libraft. The figure is the difference
- * between their leaders, with all threads and the watcher: so it has all else that raftguard adds. */
+/* This row measures what the watchdog, the scrub and the comparison of digests cost an idle node.
+ * Two clusters of rguard-kv rest side by side with the same pairs, one of them on stock libraft.
+ * The figures are the CPU of their leaders, with all threads and the watchdog. */
 #include "bench.h"
 
 #include <arpa/inet.h>
@@ -144,7 +144,7 @@ static int measure(struct bench *b, pid_t guarded, pid_t bare)
 {
     enum { GUARDED, WATCHER, BARE, ALL };
     const pid_t pids[ALL] = {guarded, watcher_of(guarded), bare};
-    struct cv_samples cost = {0}, goal = {0};
+    struct cv_samples cost = {0}, anchor = {0};
     double mean[ALL] = {0};
     if (pids[WATCHER] == 0) {
         return bench_failed(b, "the leader's watcher", -ESRCH);
@@ -160,14 +160,14 @@ static int measure(struct bench *b, pid_t guarded, pid_t bare)
             used[i] = 100 * (cpu_ns(pids[i]) - used[i]) / (double)(bench_now() - from);
             mean[i] += used[i] / TRIALS;
         }
-        cv_samples_add(&cost, used[GUARDED] + used[WATCHER] - used[BARE]);
-        cv_samples_add(&goal, 1);
+        cv_samples_add(&cost, used[GUARDED] + used[WATCHER]);
+        cv_samples_add(&anchor, used[BARE]);
     }
-    bench_conclude(b, &cost, &goal);
+    bench_conclude(b, &cost, &anchor);
     bench_note(b, "%d pairs; leader %.2f %%, its watcher %.2f %%, on bare libraft %.2f %%; ", PAIRS,
                mean[GUARDED], mean[WATCHER], mean[BARE]);
     cv_samples_free(&cost);
-    cv_samples_free(&goal);
+    cv_samples_free(&anchor);
     return 0;
 }
 

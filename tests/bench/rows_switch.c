@@ -102,12 +102,11 @@ static void conclude(struct switch_bench *s)
     b->anchor_value = bench_quantile(&s->steady, 0.99);
     b->low = b->high = (double)NAN; /* one figure of the whole run */
     b->trials = s->at_switch.n;
-    b->unmet = s->at_switch.n < WANTED;
     bench_note(b,
                "%zu switches to reused files%s: p50 %.0f p99 %.0f; other appends of that log: p50 "
                "%.0f p99 %.0f "
                "p99.9 %.0f; steady: p50 %.0f p99.9 %.0f us",
-               s->at_switch.n, b->unmet ? " (2000 are wanted: more --seconds)" : "",
+               s->at_switch.n, s->at_switch.n < WANTED ? " (2000 are wanted: more --seconds)" : "",
                bench_quantile(&s->at_switch, 0.5), bench_quantile(&s->at_switch, 0.99),
                bench_quantile(&s->others, 0.5), bench_quantile(&s->others, 0.99),
                bench_quantile(&s->others, 0.999), bench_quantile(&s->steady, 0.5),

@@ -88,6 +88,13 @@ void bench_conclude(struct bench *b, const struct cv_samples *ours, const struct
     }
 }
 
+void bench_conclude_alone(struct bench *b, double value, size_t trials)
+{
+    b->value = value;
+    b->anchor_value = b->low = b->high = (double)NAN;
+    b->trials = trials;
+}
+
 /* ---- in turns ---- */
 
 struct turns
@@ -144,13 +151,4 @@ int bench_interleave_rate(struct bench *b, bench_trial ours, bench_trial anchor,
 {
     struct turns t = {{ours, anchor}, context, units};
     return interleave(b, &t);
-}
-
-bool bench_goal_met(const char *goal, double ratio)
-{
-    double limit;
-    if (sscanf(goal, "ratio<=%lf", &limit) == 1) {
-        return ratio <= limit;
-    }
-    return sscanf(goal, "ratio>=%lf", &limit) == 1 && ratio >= limit;
 }

@@ -21,7 +21,7 @@ BLOCKS = ("map", 53), ("map", 30000), ("sqlite", 1024), ("sqlite", 200005)
 
 
 def is_known_miss(case):
-    """These miss the default goal. Whether some of them are found depends on where blocks lie."""
+    """The default mode may miss these. Whether some of them are found depends on where blocks lie."""
     return (case.within_malloc()  # No allocator can tell this from a good access.
             or case.bug.source == "reused" or (case.bug.source, case.age) == ("freed", "old")  # It may be in use again.
             or case.bug.name == "a store 24 bytes past the end"  # It may land in the next block.
@@ -61,19 +61,19 @@ class Planted(unittest.TestCase):
     def outcome(self, age, allocator, off=""):
         return run(BUILD, Case(OFF_BY_ONE, "map", age, 53), allocator, off).outcome
 
-    def check_the_default_goal(self, off):
+    def check_what_is_found_before_the_answer(self, off):
         cases = [Case(bug, engine, age, length) for bug in BUGS for engine, length in BLOCKS for age in AGES]
-        covered = [c for c in cases if c.in_default_goal() and not is_known_miss(c)]
+        covered = [c for c in cases if c.is_checked_before_the_answer() and not is_known_miss(c)]
         self.assertGreater(len(covered), 60)
         for result in run_all(partial(run, BUILD, off=off), covered, ["ours"], 4):
             self.assertIn(result.outcome, ("before", "reported"), result)
             self.assertRegex(result.report, r"^raftguard: (?!wild).* in entry \d+", result.case)
 
-    def test_the_default_goal_is_met(self):
-        self.check_the_default_goal(off="")
+    def test_bad_writes_copies_and_frees_are_found_before_the_answer(self):
+        self.check_what_is_found_before_the_answer(off="")
 
-    def test_the_default_goal_is_met_without_sampling(self):
-        self.check_the_default_goal(off="heap_sample")
+    def test_they_are_found_without_sampling(self):
+        self.check_what_is_found_before_the_answer(off="heap_sample")
 
     def test_no_bug_is_no_finding(self):
         cases = [Case(CONTROL, engine, "new", length) for engine, length in BLOCKS]

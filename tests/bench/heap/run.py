@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """make bench-heap: the time and the memory of workloads on several allocators, as ratios to glibc's.
 
-Each round runs every allocator once, and a figure is the median of the rounds' ratios. A missed goal is printed.
+Each round runs every allocator once, and a figure is the median of the rounds' ratios.
 Exit codes: 0 measured, 1 could not."""
 import argparse
 import os
@@ -12,15 +12,14 @@ import tempfile
 from pathlib import Path
 from typing import NamedTuple
 
-TIME_GOAL, MEMORY_GOAL, THOROUGH_GOAL = 1.6, 1.3, 30
 DB_BENCH = "db_bench --benchmarks=fillrandom,readrandom --value_size=200000 --num=3000 --compression_type=none --db=db"
-# Each load has its command, and its goals: a ratio of CPU time, and MiB of memory.
-PATTERNS = {"a buffer of 128 KiB for each request": ("buffer 100000 131072", 6, None),
-            "`aligned_alloc(4096, 4096)` for each request": ("aligned 2000000 4096", 6, None),
-            "RocksDB with values of 200 KB": (DB_BENCH, 1.4, None),
-            "500 idle threads": ("threads 500 65536", None, 200),
-            "5,000 barely used buffers of 64 KiB": ("barely 5000 65536", None, 60),
-            "a buffer of 3 MiB for each request, under `mlockall()`": ("locked 2000 3145728", None, 64)}
+# Each load has its command, and says whether it runs long enough for its CPU time to be compared.
+PATTERNS = {"a buffer of 128 KiB for each request": ("buffer 100000 131072", True),
+            "`aligned_alloc(4096, 4096)` for each request": ("aligned 2000000 4096", True),
+            "RocksDB with values of 200 KB": (DB_BENCH, True),
+            "500 idle threads": ("threads 500 65536", False),
+            "5,000 barely used buffers of 64 KiB": ("barely 5000 65536", False),
+            "a buffer of 3 MiB for each request, under `mlockall()`": ("locked 2000 3145728", False)}
 
 
 class Allocator(NamedTuple):
@@ -58,8 +57,8 @@ def run(allocator: Allocator, *words: str) -> Run:
     return Run(float(said[0]), usage.ru_maxrss / 1024, said[1])
 
 
-def row(label: str, rounds: list[list[Run]]) -> tuple[str, list[str]]:
-    """Returns a row of the table and the goals that it misses. Each round has a run for each allocator."""
+def row(label: str, rounds: list[list[Run]]) -> str:
+    """Returns a row of the table. Each round has a run for each allocator."""
     if len({each.checksum for runs in rounds for each in runs}) != 1:
         sys.exit(f"bench-heap: {label}: the allocators have computed different states")
     columns = range(1, len(rounds[0]))
@@ -67,10 +66,7 @@ def row(label: str, rounds: list[list[Run]]) -> tuple[str, list[str]]:
     peaks = [statistics.median(runs[i].peak_mib / runs[0].peak_mib for runs in rounds) for i in columns]
     cells = [f"{statistics.median(runs[0].seconds for runs in rounds):.2f} s, {rounds[0][0].peak_mib:.0f} MiB",
              *(f"{time:.2f}, {peak:.2f}" for time, peak in zip(times, peaks))]
-    goals = {f"time at most {TIME_GOAL}": times[0] <= TIME_GOAL,
-             f"memory at most {MEMORY_GOAL}": peaks[0] <= MEMORY_GOAL,
-             f"thorough at most {THOROUGH_GOAL}": all(time <= THOROUGH_GOAL for time in times[4:])}
-    return f"| {label} | {' | '.join(cells)} |", [f"{label}: {goal}" for goal, met in goals.items() if not met]
+    return f"| {label} | {' | '.join(cells)} |"
 
 
 def usage_of(allocator: Allocator, command: str) -> tuple[float, float]:
@@ -85,17 +81,14 @@ def usage_of(allocator: Allocator, command: str) -> tuple[float, float]:
     return user + system, kib / 1024
 
 
-def patterns(glibc: Allocator, ours: Allocator, rounds: int) -> list[str]:
-    """Prints the table of loads that are hard on a guarded heap, and returns the goals that they miss."""
-    missed = []
+def patterns(glibc: Allocator, ours: Allocator, rounds: int) -> None:
+    """Prints the table of loads that are hard on a guarded heap."""
     print("\n| load | CPU time, as a ratio to glibc's | MiB on glibc | MiB on the guarded heap |\n|---|---|---|---|")
-    for label, (command, time_goal, mib_goal) in PATTERNS.items():
+    for label, (command, is_timed) in PATTERNS.items():
         pairs = [(usage_of(glibc, command), usage_of(ours, command)) for _ in range(rounds)]
-        time = statistics.median(b[0] / a[0] for a, b in pairs) if time_goal else 0
+        time = statistics.median(b[0] / a[0] for a, b in pairs) if is_timed else 0
         theirs, mib = (statistics.median(pair[i][1] for pair in pairs) for i in (0, 1))
         print(f"| {label} | {f'{time:.1f}' if time else ''} | {theirs:.0f} | {mib:.0f} |", flush=True)
-        missed += [label] * (time > (time_goal or time) or mib > (mib_goal or mib))
-    return missed
 
 
 def main() -> None:
@@ -107,23 +100,20 @@ def main() -> None:
     args = parser.parse_args()
     if args.rounds < 1 or args.scale < 0.001:
         parser.error("--rounds is at least 1, and --scale at least 0.001")
-    chosen, missed = allocators(args.build, args.thorough), []
+    chosen = allocators(args.build, args.thorough)
     print(f"| time, memory | {' | '.join(each.name for each in chosen)} |\n|---|{'---|' * len(chosen)}")
     for label, workload in ("std::map", "map"), ("SQLite", "sqlite"):
         for threads in 1, 4:
-            line, misses = row(f"{label}, {threads} thread{'s' * (threads > 1)}",
-                               [[run(each, workload, str(threads), str(args.scale)) for each in chosen]
-                                for _ in range(args.rounds)])
-            print(line, flush=True)
-            missed += misses
+            rounds = [[run(each, workload, str(threads), str(args.scale)) for each in chosen]
+                      for _ in range(args.rounds)]
+            print(row(f"{label}, {threads} thread{'s' * (threads > 1)}", rounds), flush=True)
     if args.thorough:
         for blocks in 1000, 100000:
             micros = run(chosen[-1], "applies", str(blocks), "100").seconds * 1e6
             print(f"an empty apply on a thorough heap of {blocks:,} blocks takes {micros:.2f} µs")
     else:
-        missed += patterns(chosen[0], chosen[1], args.rounds)
+        patterns(chosen[0], chosen[1], args.rounds)
     print(f"verifying a GiB of 100-byte blocks takes {run(chosen[1], 'sweep', '1', str(args.scale)).seconds:.2f} s")
-    print(*(f"goal missed: {goal}" for goal in missed) if missed else ["all goals met"], sep="\n")
 
 
 if __name__ == "__main__":

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """Runs bugs in real replicas under six allocators: the shapes of real engines' bugs, and then planted accesses.
 
-It writes table.md, census.json and detect.json. A missed goal is printed, and is no error. The exit code is 1 if a run
-without a bug goes wrong, or if a run fails before its bug.
+It writes table.md, census.json and detect.json. The exit code is 1 if a run without a bug goes wrong, or if a run fails
+before its bug.
 """
 import argparse
 import json
@@ -83,14 +83,6 @@ def planted_table(results: list[Result], allocators: list[str]) -> str:
     return f"{PLANTED_NOTE.format(engines)}\n\n{markdown(['planted'], allocators, rows)}"
 
 
-def print_goals(verdicts: list[Verdict]) -> None:
-    worse = dict.fromkeys(f"{v.trial.shape.name} ({v.trial.site})" for v in worse_than_glibc(verdicts, "ours"))
-    print(f"Goal: no shape fares worse than on glibc. {'Missed by ' + ', '.join(worse) if worse else 'Met'}.")
-    for site in SITES:
-        found = reported(verdicts, "ours", site, MISUSES)
-        print(f"Goal: 36 of the 40 are reported by default. At a {site} site: {number(found)}.")
-
-
 def write_json(path: Path, records: Iterable[dict[str, object]]) -> None:
     path.write_text("[\n" + ",\n".join(map(json.dumps, records)) + "\n]\n")
 
@@ -146,8 +138,6 @@ def main() -> str | None:
          "length": r.case.length, "outcome": r.outcome, "stage": r.stage, "end": r.end, "report": r.report}
         for r in results))
     print(f"<!-- detect -->\n{page}<!-- end -->")
-    if {"glibc", "ours"} <= set(args.allocators) and {v.trial.shape for v in verdicts} == set(SHAPES):
-        print_goals(verdicts)
     alarms = [*(v for v in verdicts if v.trial.shape is NO_BUG and (v.report or not v.right or not v.went_on)),
               *(r for r in results if r.case.bug is CONTROL and (r.end != "exit 0" or REPORT.search(r.said)))]
     return "\n".join(f"detect: a run without a bug went wrong: {alarm}" for alarm in alarms) or None

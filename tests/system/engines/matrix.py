@@ -79,7 +79,7 @@ class Case:
     age: str
     length: int
 
-    def in_default_goal(self) -> bool:
+    def is_checked_before_the_answer(self) -> bool:
         """True for a bad write or free of a block that the guilty batch handles, and for any bad block copy."""
         return self.bug.kind in ("free", "copy") or (self.bug.kind == "write" and self.age == "new")
 
