@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """Runs bugs in real replicas under six allocators: the shapes of real engines' bugs, and then planted accesses.
 
-It writes table.md, census.json and detect.json. The exit code is 1 if a run without a bug goes wrong, or if a run fails
-before its bug.
+It writes table.md, sums.md, census.json and detect.json. The exit code is 1 if a run without a bug goes wrong, or if a
+run fails before its bug.
 """
 import argparse
 import json
@@ -13,7 +13,8 @@ from collections.abc import Iterable
 from functools import partial
 from pathlib import Path
 
-from census import MISUSES, NO_BUG, PLACES, RECORDS, SHAPES, SITES, Trial, Verdict, judge, reported, worse_than_glibc
+from census import (MISUSES, NO_BUG, PLACES, RECORDS, SHAPES, SITES, Shape, Trial, Verdict, judge, reported,
+                    worse_than_glibc)
 from matrix import AGES, ALLOCATORS, BUGS, CONTROL, ENGINES, LENGTHS, REPORT, Broken, Case, Result, run, run_all
 
 CENSUS_NOTE = """\
@@ -21,10 +22,11 @@ Each shape runs up to {:,} times in an apply, in a read and on a background thre
 records. The heap was tuned on these shapes. *Right* and *wrong* describe the values that the program got.
 *Reported* means that the allocator named a memory error, which a plain crash does not.
 The process goes on unless the cell says *stops* or *crashes*. At a *rare* site the block is allocated on the bug's own
-call path. At a *busy* site it has the call path and the length of the ordinary traffic. A shape counts in proportion to
-the places where it was reported. It fares worse than on glibc if it gets a wrong value, or is stopped for a read, where
-glibc goes on with right values; a wrong value from past the end is excused if it was reported. ASan and the thorough
-mode are meant to stop at a bad read."""
+call path. At a *busy* site it has the call path and the length of the ordinary traffic."""
+SUMS_NOTE = """\
+A shape counts in proportion to the places where it was reported. It fares worse than on glibc if it gets a wrong value,
+or is stopped for a read, where glibc goes on with right values; a wrong value from past the end is excused if it was
+reported. ASan and the thorough mode are meant to stop at a bad read."""
 PLANTED_NOTE = """\
 Single bad accesses are also planted in an apply, on new and old blocks of {},
 in a store of a few dozen keys.
@@ -56,11 +58,20 @@ def cell(verdicts: list[Verdict]) -> str:
     return rare if rare == busy else f"rare: {rare}; busy: {busy}"
 
 
-def census_tables(verdicts: list[Verdict], allocators: list[str]) -> str:
-    shapes = tuple(dict.fromkeys(v.trial.shape for v in verdicts if v.trial.shape is not NO_BUG))
+def shapes_of(verdicts: list[Verdict]) -> tuple[Shape, ...]:
+    return tuple(dict.fromkeys(v.trial.shape for v in verdicts if v.trial.shape is not NO_BUG))
+
+
+def census_table(verdicts: list[Verdict], allocators: list[str]) -> str:
     rows = [[shape.title, str(shape.weight),
              *(cell([v for v in verdicts if (v.trial.shape, v.allocator) == (shape, a)]) for a in allocators)]
-            for shape in shapes]
+            for shape in shapes_of(verdicts)]
+    note = CENSUS_NOTE.format(verdicts[0].trial.executions, verdicts[0].trial.records)
+    return f"{markdown(['the bug', 'real bugs'], allocators, rows)}\n\n{note}"
+
+
+def sums_table(verdicts: list[Verdict], allocators: list[str]) -> str:
+    shapes = shapes_of(verdicts)
     groups = {"the {} that overflow a block, use it after its free or free it wrongly":
               tuple(shape for shape in shapes if shape in MISUSES), "all {}": shapes}
     sums = [[f"reported at a {site} site, of {title.format(sum(shape.weight for shape in group))}",
@@ -69,8 +80,7 @@ def census_tables(verdicts: list[Verdict], allocators: list[str]) -> str:
     if "glibc" in allocators:
         worse = ({v.trial.shape for v in worse_than_glibc(verdicts, a)} for a in allocators)
         sums.append(["worse than on glibc in some run", *(str(sum(s.weight for s in some)) for some in worse)])
-    return "\n\n".join([markdown(["the bug", "real bugs"], allocators, rows), markdown(["real bugs"], allocators, sums),
-                        CENSUS_NOTE.format(verdicts[0].trial.executions, verdicts[0].trial.records)])
+    return f"{markdown(['real bugs'], allocators, sums)}\n\n{SUMS_NOTE}"
 
 
 def planted_table(results: list[Result], allocators: list[str]) -> str:
@@ -125,10 +135,12 @@ def main() -> str | None:
         results = run_all(partial(run, args.build.resolve()), cases, args.allocators, args.jobs)
     except (Broken, OSError) as error:
         return f"detect: {error}"
-    page = "\n\n".join(([census_tables(verdicts, args.allocators)] if verdicts else [])
+    page = "\n\n".join(([census_table(verdicts, args.allocators)] if verdicts else [])
                        + ([planted_table(results, args.allocators)] if results else [])) + "\n"
+    sums = sums_table(verdicts, args.allocators) + "\n" if verdicts else ""
     args.out.mkdir(parents=True, exist_ok=True)
     (args.out / "table.md").write_text(page)
+    (args.out / "sums.md").write_text(sums)
     write_json(args.out / "census.json", (
         {"shape": v.trial.shape.name, "place": v.trial.place, "site": v.trial.site, "allocator": v.allocator,
          "right": v.right, "reported_by": v.reported_by, "went_on": v.went_on, "end": v.end, "report": v.report}
@@ -137,7 +149,7 @@ def main() -> str | None:
         {"bug": r.case.bug.name, "engine": r.case.engine, "allocator": r.allocator, "age": r.case.age,
          "length": r.case.length, "outcome": r.outcome, "stage": r.stage, "end": r.end, "report": r.report}
         for r in results))
-    print(f"<!-- detect -->\n{page}<!-- end -->")
+    print(f"<!-- detect -->\n{page}<!-- end -->\n\n{sums}", end="")
     alarms = [*(v for v in verdicts if v.trial.shape is NO_BUG and (v.report or not v.right or not v.went_on)),
               *(r for r in results if r.case.bug is CONTROL and (r.end != "exit 0" or REPORT.search(r.said)))]
     return "\n".join(f"detect: a run without a bug went wrong: {alarm}" for alarm in alarms) or None
