@@ -131,6 +131,17 @@ class Processes(StatusTest):
             node.start(FAST + "--founding never", peers(nodes))
         self.named("majority_lost", None, leader.address, text=f"member {leader.id} has the most")
 
+    def test_the_remedy_founds_a_cluster_whose_nodes_all_wait(self):
+        nodes = self.three()
+        for node in nodes:
+            node.start(FAST + "--founding never", peers(nodes))
+        until(lambda: "once with --founding all-empty." in run(f"rguard-status --json {nodes[0].address}")[1])
+        for node in nodes:
+            node.kill()
+        for node in nodes:
+            node.start(FAST + "--founding all-empty", peers(nodes))
+        self.healthy(nodes)
+
     def test_asking_and_removed(self):
         nodes = self.three()
         nodes[0].start(FAST + "--founding never", peers(nodes))

@@ -68,7 +68,7 @@ static const struct
      "what is left:\n  rguard-wal verify {dir}"},
     {"asking", ALL_ANSWER,
      "It joins the others once they have a leader. If the cluster is new and has never had data, "
-     "start its nodes once with --founding auto."},
+     "start its nodes once with --founding all-empty."},
 };
 
 /* Each line of a remedy is a paragraph, or is a command if it begins with two blanks. */
