@@ -238,7 +238,7 @@ static void send_handshake(struct rguard_peers *ps, uint64_t peer, bool asks)
                              RGUARD_CAN_FORWARD | RGUARD_CAN_FORWARD_LONG |
                              (RGUARD_TEST_OFF("can_probe") ? 0 : RGUARD_CAN_PROBE) |
                              RGUARD_CAN_TOLERATE | RGUARD_CAN_READ_INDEX | RGUARD_CAN_VOTE_NONCE |
-                             RGUARD_CAN_WARN | RGUARD_CAN_RANK |
+                             RGUARD_CAN_WARN | RGUARD_CAN_RANK | RGUARD_CAN_READ_OVERLAP |
                              ps->node->opt.engine->version << RGUARD_CAN_VERSION_SHIFT |
                              (RGUARD_TEST_OFF("can_links") ? 0 : RGUARD_CAN_LINKS) |
                              (RGUARD_TEST_OFF("can_tickets") ? 0 : RGUARD_CAN_SESSIONS) |

@@ -53,6 +53,8 @@
 #define RGUARD_CAN_TURN 1073741824u
 /* The node takes a follower's fitness with each result (rank.h), and takes part in early elections. */
 #define RGUARD_CAN_RANK 17179869184u
+/* As a leader, the node keeps a follower's query for a read index when the next one arrives. */
+#define RGUARD_CAN_READ_OVERLAP 34359738368u
 /* The capability bits from this one upwards hold the node's engine.version. */
 #define RGUARD_CAN_VERSION_SHIFT 48
 

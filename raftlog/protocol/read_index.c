@@ -16,20 +16,27 @@
  * A round goes to no more voters than a majority needs: those that answered the last one first. The
  * others get it after OVERDUE_MS. The first round after each tick goes to all voters.
  *
+ * The next round begins when the last one is confirmed or overdue. So a fast network has one round
+ * at a time, and a slow one up to RGUARD_READS_UNDER_WAY. A follower's queries overlap in the same
+ * way. A confirmation or an answer also serves all lower numbers, whose reads have arrived earlier.
+ * So the order of the messages does not matter, and only the latest one is ever sent again.
+ *
  * Invariant: when a round is confirmed, no other leader had been elected when it began. A term has
  * one leader and one boot of it, so no round number is used twice in a term. Clocks decide only who
- * is asked, and when. */
+ * is asked, and when. tests/model/read_index.pml models these rules. */
 #include "raftlog/protocol/protocol.h"
 
 #include "guard/support/testing.h"
 
+#include <string.h>
+
 enum { ROUND = 1, ACK = 2, ROUND_BYTES = 24, QUERY_BYTES = 32 };
 
-/* A round that is not confirmed after this many ms goes to the remaining voters. */
+/* A round or query is overdue after this many ms. */
 #define OVERDUE_MS 2u
 
 static void begin_if_wanted(struct rguard_peers *ps);
-static void send_query(struct rguard_peers *ps);
+static void send_query(struct rguard_peers *ps, const struct rguard_read_request *request);
 static void answer_queries(struct rguard_peers *ps);
 
 /* Sends one message, unless this node is muted or @peer lacks the capability.
@@ -77,6 +84,12 @@ static bool knows_commit(const struct rguard_peers *ps)
            rguard__leads_alone(ps->libraft) || RGUARD_TEST_OFF("read_own_term");
 }
 
+/* Tells whether a round or query may begin while @n are under way, the last one since @began_ms. */
+static bool may_overlap(const struct rguard_peers *ps, uint64_t n, uint64_t began_ms)
+{
+    return n < RGUARD_READS_UNDER_WAY && rguard__now(ps->node) - began_ms >= OVERDUE_MS;
+}
+
 /* Returns the number of the first round that begins after this call, and has it begun in time. */
 static uint64_t want_round(struct rguard_peers *ps)
 {
@@ -93,32 +106,45 @@ static uint64_t leader_of(const struct rguard_peers *ps)
     return rguard__leads(ps->raft) ? ps->node->opt.id : rguard__followed(ps->raft);
 }
 
-void rguard__read_index_request(struct rguard_peers *ps)
+struct rguard_read_request rguard__read_index_request(struct rguard_peers *ps)
 {
     struct rguard_read_index *ri = &ps->read_index;
-    ri->own.term = rguard__term(ps->raft);
-    ri->own.leader = leader_of(ps);
-    ri->own.answer = 0;
-    RGUARD_ASSERT(ri->own.leader != 0);
+    struct rguard_read_request request = {rguard__term(ps->raft), leader_of(ps), 0,
+                                          rguard__now(ps->node)};
+    RGUARD_ASSERT(request.leader != 0);
     if (rguard__leads(ps->raft)) {
-        ri->own.round = want_round(ps);
-    } else {
-        ri->queries++;
-        send_query(ps);
+        request.number = want_round(ps);
+        return request;
     }
+    request.number = ++ri->queries;
+    send_query(ps, &request);
+    rguard__arm(ps->node, RGUARD_TIMER_READ, OVERDUE_MS);
+    return request;
 }
 
-int rguard__read_index_result(const struct rguard_peers *ps, uint64_t *index)
+/* A leader of release 0.3 or 0.4 keeps only a follower's latest query, so each further one would put
+ * off the answer. */
+bool rguard__read_index_may_overlap(struct rguard_peers *ps, unsigned n,
+                                    const struct rguard_read_request *latest)
+{
+    return (rguard__leads(ps->raft) ||
+            rguard__peer_can(ps, rguard__followed(ps->raft), RGUARD_CAN_READ_OVERLAP)) &&
+           may_overlap(ps, n, latest->began_ms);
+}
+
+int rguard__read_index_result(const struct rguard_peers *ps,
+                              const struct rguard_read_request *request, uint64_t *index)
 {
     const struct rguard_read_index *ri = &ps->read_index;
-    if (ri->own.term != rguard__term(ps->raft) || ri->own.leader != leader_of(ps)) {
+    if (request->term != rguard__term(ps->raft) || request->leader != leader_of(ps)) {
         return RGUARD_ENOTLEADER;
     }
     const bool leads = rguard__leads(ps->raft);
-    if (leads ? ri->confirmed < ri->own.round || !knows_commit(ps) : ri->own.answer == 0) {
+    if (leads ? ri->confirmed < request->number || !knows_commit(ps)
+              : ri->answered < request->number) {
         return RGUARD_EBUSY;
     }
-    *index = leads ? rguard__committed(ps->raft) : ri->own.answer;
+    *index = leads ? rguard__committed(ps->raft) : ri->answer;
     return 0;
 }
 
@@ -127,8 +153,7 @@ int rguard__read_index_result(const struct rguard_peers *ps, uint64_t *index)
 bool rguard__read_index_is_open(const struct rguard_peers *ps)
 {
     const struct rguard_read_index *ri = &ps->read_index;
-    return ri->confirmed < ri->round && ri->term == rguard__term(ps->raft) &&
-           rguard__leads(ps->raft);
+    return ri->first <= ri->round && ri->term == rguard__term(ps->raft) && rguard__leads(ps->raft);
 }
 
 /* Sends the latest round to one peer. Returns whether it has. */
@@ -157,46 +182,66 @@ static void open_round(struct rguard_peers *ps)
 {
     struct rguard_read_index *ri = &ps->read_index;
     RGUARD_ASSERT(rguard__leads(ps->raft));
+    ri->is_overdue = rguard__read_index_is_open(ps);
     ri->round++;
+    ri->first = ri->is_overdue ? ri->first : ri->round;
     ri->term = rguard__term(ps->raft);
-    ri->last = rguard__log_last(ps->raft);
-    ri->is_overdue = false;
+    ri->last[ri->round % RGUARD_READS_UNDER_WAY] = rguard__log_last(ps->raft);
+    ri->began_ms = rguard__now(ps->node);
+}
+
+static void confirm_up_to(struct rguard_read_index *ri, uint64_t round)
+{
+    RGUARD_ASSERT(ri->confirmed < ri->first && ri->first <= round && round <= ri->round);
+    ri->confirmed = RGUARD_TEST_OFF("read_later_round") ? ri->round : round;
+    ri->first = ri->confirmed + 1;
 }
 
 static void begin_if_wanted(struct rguard_peers *ps)
 {
-    if (ps->read_index.wanted <= ps->read_index.round || rguard__read_index_is_open(ps)) {
+    struct rguard_read_index *ri = &ps->read_index;
+    if (ri->wanted <= ri->round || (rguard__read_index_is_open(ps) &&
+                                    !may_overlap(ps, ri->round + 1 - ri->first, ri->began_ms))) {
         return;
     }
     open_round(ps);
     if (is_majority(ps, 0)) {
-        ps->read_index.confirmed = ps->read_index.round;
+        confirm_up_to(ri, ri->round);
         return;
     }
     unsigned asked = ask_voters(ps, true);
-    if (!is_majority(ps, asked)) {
+    if (ri->is_overdue || !is_majority(ps, asked)) {
         asked += ask_voters(ps, false);
     }
-    rguard__arm(ps->node, RGUARD_TIMER_READ, is_majority(ps, asked) ? OVERDUE_MS : 0);
+    rguard__arm(ps->node, RGUARD_TIMER_READ,
+                ri->is_overdue || is_majority(ps, asked) ? OVERDUE_MS : 0);
 }
 
-/* Closes the open round if a majority has acknowledged it, or has stored a later entry. */
-static void close_if_confirmed(struct rguard_peers *ps)
+/* Tells whether a majority has acknowledged the open @round or a later one, or has stored an entry
+ * that was appended after that round began. */
+static bool is_confirmed(struct rguard_peers *ps, uint64_t round)
 {
-    struct rguard_read_index *ri = &ps->read_index;
     unsigned acks = 0;
     FOR_EACH_PEER (c, ps) {
-        acks += c->boot.read.acked == ri->round && votes(ps, c->peer);
+        acks += c->boot.read.acked >= round && votes(ps, c->peer);
     }
-    if (!is_majority(ps, acks) && rguard__committed(ps->raft) <= ri->last &&
-        !RGUARD_TEST_OFF("roll_call")) {
-        return;
+    return is_majority(ps, acks) ||
+           rguard__committed(ps->raft) > ps->read_index.last[round % RGUARD_READS_UNDER_WAY] ||
+           RGUARD_TEST_OFF("roll_call");
+}
+
+static void close_confirmed(struct rguard_peers *ps)
+{
+    struct rguard_read_index *ri = &ps->read_index;
+    while (ri->first <= ri->round && is_confirmed(ps, ri->first)) {
+        confirm_up_to(ri, ri->first);
+        FOR_EACH_PEER (c, ps) {
+            c->boot.read.is_fast = c->boot.read.acked >= ri->confirmed;
+        }
     }
-    ri->confirmed = ri->round;
-    FOR_EACH_PEER (c, ps) {
-        c->boot.read.is_fast = c->boot.read.acked == ri->round;
+    if (ri->confirmed == ri->round) {
+        rguard__disarm(ps->node, RGUARD_TIMER_READ);
     }
-    rguard__disarm(ps->node, RGUARD_TIMER_READ);
 }
 
 void rguard__read_index_process(struct rguard_peers *ps)
@@ -206,7 +251,7 @@ void rguard__read_index_process(struct rguard_peers *ps)
         return;
     }
     if (rguard__read_index_is_open(ps)) {
-        close_if_confirmed(ps);
+        close_confirmed(ps);
     }
     begin_if_wanted(ps);
     answer_queries(ps);
@@ -225,7 +270,7 @@ bool rguard__read_index_needs_entry(struct rguard_peers *ps)
     const struct rguard_read_index *ri = &ps->read_index;
     const struct raft_configuration *members = rguard__members(ps->raft);
     if (!ri->is_overdue || !rguard__read_index_is_open(ps) ||
-        rguard__log_last(ps->raft) > ri->last) {
+        rguard__log_last(ps->raft) > ri->last[ri->round % RGUARD_READS_UNDER_WAY]) {
         return false;
     }
     for (unsigned i = 0; i < members->n; i++) {
@@ -254,7 +299,7 @@ void rguard__read_index_ask(struct rguard_peers *ps)
     }
 }
 
-void rguard__read_index_tick(struct rguard_peers *ps, bool own_waits)
+void rguard__read_index_tick(struct rguard_peers *ps, const struct rguard_read_request *latest)
 {
     uint64_t index;
     FOR_EACH_PEER (c, ps) {
@@ -264,20 +309,19 @@ void rguard__read_index_tick(struct rguard_peers *ps, bool own_waits)
         ps->read_index.is_overdue = true;
         rguard__read_index_ask(ps); /* A round or its acknowledgement may have been lost. */
     }
-    if (own_waits && !rguard__leads(ps->raft) &&
-        rguard__read_index_result(ps, &index) == RGUARD_EBUSY) {
-        send_query(ps);
+    if (latest != NULL && !rguard__leads(ps->raft) &&
+        rguard__read_index_result(ps, latest, &index) == RGUARD_EBUSY) {
+        send_query(ps, latest);
     }
 }
 
 /* ---- a follower's query ---------------------------------------------------------------------- */
 
-static void send_query(struct rguard_peers *ps)
+static void send_query(struct rguard_peers *ps, const struct rguard_read_request *request)
 {
-    const struct rguard_read_index *ri = &ps->read_index;
-    const uint64_t words[4] = {ri->own.term, ps->node->nonce, ri->queries, may_confirm(ps)};
-    RGUARD_ASSERT(ri->own.term == rguard__term(ps->raft));
-    (void)tell(ps, ri->own.leader, RGUARD_FRAME_READ_QUERY, words);
+    const uint64_t words[4] = {request->term, ps->node->nonce, request->number, may_confirm(ps)};
+    RGUARD_ASSERT(request->term == rguard__term(ps->raft));
+    (void)tell(ps, request->leader, RGUARD_FRAME_READ_QUERY, words);
 }
 
 /* A query shows that its sender was in this term after its reads began, and so is the leader. With
@@ -285,14 +329,21 @@ static void send_query(struct rguard_peers *ps)
 static void on_query(struct rguard_peers *ps, struct rguard_peer_state *c, const uint64_t words[4])
 {
     struct rguard_read_peer *p = &c->boot.read;
-    if (p->query.term == words[0] && p->query.boot == words[1] && p->query.number >= words[2]) {
+    unsigned n = p->term == words[0] && p->boot == words[1] ? p->n_queries : 0;
+    if (n > 0 && p->queries[n - 1].number >= words[2]) {
         return; /* This query, or a later one, is waiting already. */
     }
-    const bool is_confirmed = is_majority(ps, words[3] == 1 && votes(ps, c->peer));
-    p->query.term = words[0];
-    p->query.boot = words[1];
-    p->query.number = words[2];
-    p->query.round = is_confirmed ? 0 : want_round(ps);
+    const uint64_t round =
+        is_majority(ps, words[3] == 1 && votes(ps, c->peer)) ? 0 : want_round(ps);
+    /* The answer to this query also serves those that it replaces. */
+    while (n == RGUARD_READS_UNDER_WAY || (n > 0 && p->queries[n - 1].round >= round)) {
+        n--;
+    }
+    p->term = words[0];
+    p->boot = words[1];
+    p->queries[n].number = words[2];
+    p->queries[n].round = round;
+    p->n_queries = n + 1;
 }
 
 /* Tells whether followers may be given the commit index. They are not while this leader's engine
@@ -307,29 +358,39 @@ static bool may_answer(const struct rguard_peers *ps)
            rguard__rejection_across(&ps->node->rejections, committed) == NULL;
 }
 
+/* Answers each peer's latest query whose round is confirmed. */
 static void answer_queries(struct rguard_peers *ps)
 {
     FOR_EACH_PEER (c, ps) {
         struct rguard_read_peer *p = &c->boot.read;
-        if (p->query.term != rguard__term(ps->raft) || p->query.round > ps->read_index.confirmed ||
-            !may_answer(ps)) {
+        unsigned n = 0;
+        while (n < p->n_queries && p->queries[n].round <= ps->read_index.confirmed) {
+            n++;
+        }
+        if (n == 0 || p->term != rguard__term(ps->raft) || !may_answer(ps)) {
             continue;
         }
-        const uint64_t words[4] = {p->query.term, p->query.boot, p->query.number,
+        const uint64_t words[4] = {p->term, p->boot, p->queries[n - 1].number,
                                    rguard__committed(ps->raft)};
+        p->n_queries -= n;
+        memmove(p->queries, p->queries + n, p->n_queries * sizeof *p->queries);
         (void)tell(ps, c->peer, RGUARD_FRAME_READ_ANSWER, words);
-        p->query.term = 0;
     }
 }
 
 static bool on_answer(struct rguard_peers *ps, uint64_t peer, const uint64_t words[4])
 {
     struct rguard_read_index *ri = &ps->read_index;
-    const bool is_awaited = words[1] == ps->node->nonce && words[2] == ri->queries;
-    if (words[0] != ri->own.term || peer != ri->own.leader || ri->own.answer != 0 || !is_awaited) {
+    const bool is_awaited = words[1] == ps->node->nonce && words[2] > ri->answered &&
+                            words[2] <= ri->queries && words[3] != 0;
+    if (words[0] != rguard__term(ps->raft) || peer != rguard__followed(ps->raft) || !is_awaited) {
         return false;
     }
-    ri->own.answer = words[3];
+    ri->answered = RGUARD_TEST_OFF("read_later_query") ? ri->queries : words[2];
+    ri->answer = words[3];
+    if (ri->answered == ri->queries) {
+        rguard__disarm(ps->node, RGUARD_TIMER_READ);
+    }
     return true;
 }
 

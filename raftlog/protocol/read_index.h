@@ -8,6 +8,9 @@
 
 struct rguard_peers;
 
+/* At most this many rounds of a leader, or queries of a follower, are under way at once. */
+#define RGUARD_READS_UNDER_WAY 16u
+
 /* This is what a leader knows about one peer's part in ReadIndex. */
 struct rguard_read_peer
 {
@@ -15,54 +18,66 @@ struct rguard_read_peer
     uint64_t asked, acked;
     /* True if the peer was among the first to acknowledge the last round. */
     bool is_fast;
-    /* The peer waits for a read index. Its query came in this term, which is 0 if there is none,
-     * and is answered once this round is confirmed. The answer repeats @boot and @number. */
+    /* These queries of the peer wait for a read index, the oldest first. They came in this term and
+     * from this boot of the peer. Each is answered once its round is confirmed. */
+    uint64_t term, boot;
+    unsigned n_queries;
     struct
     {
-        uint64_t term, round, boot, number;
-    } query;
+        uint64_t number, round;
+    } queries[RGUARD_READS_UNDER_WAY];
 };
 
 /* This is the state of ReadIndex on one node. Rounds and queries are numbered from 1, and the
  * numbers go on from one term to the next. */
 struct rguard_read_index
 {
-    /* The latest round has this number. It began in this term, when the log ended at @last. */
-    uint64_t round, term, last;
+    /* The rounds from @first to @round are not confirmed yet, and began in this term. */
+    uint64_t first, round, term;
+    uint64_t began_ms; /* The latest round began at this time. */
+    /* When round r began, the log ended at last[r % RGUARD_READS_UNDER_WAY] or before. */
+    uint64_t last[RGUARD_READS_UNDER_WAY];
     /* A majority has confirmed the round @confirmed, and somebody waits for the round @wanted. */
     uint64_t confirmed, wanted;
-    /* True if the voters that were asked first have not confirmed the latest round in time. */
+    /* True if the voters that were asked first have not confirmed a round in time. */
     bool is_overdue;
     /* As a follower, this node has asked its leader for a read index this many times. */
     uint64_t queries;
-    /* This is the request of this node's own reads. */
-    struct
-    {
-        uint64_t term, leader; /* It was made in this term, to this leader, who may be this node. */
-        uint64_t round;        /* On the leader, it waits for this round. */
-        uint64_t answer; /* On a follower, this is the leader's read index once it has come. */
-    } own;
+    /* The query @answered is the latest that has an answer, which was this read index. */
+    uint64_t answered, answer;
 };
 
-/* Asks for a read index for the reads that have arrived until now, in place of any earlier request.
- * This node must lead, or follow a leader that has RGUARD_CAN_READ_INDEX. It may be called inside
- * libraft. */
-void rguard__read_index_request(struct rguard_peers *ps);
-/* Gives the @index that was requested. Returns RGUARD_EBUSY while that is not known, and
+/* This is a request for a read index, which this node has made for its own reads. */
+struct rguard_read_request
+{
+    uint64_t term, leader; /* It was made in this term, to this leader, who may be this node. */
+    uint64_t number;       /* It waits for the round or query with this number, or a later one. */
+    uint64_t began_ms;     /* It was made at this time. */
+};
+
+/* Asks for a read index for the reads that have arrived until now. This node must lead, or follow a
+ * leader that has RGUARD_CAN_READ_INDEX. It may be called inside libraft. */
+struct rguard_read_request rguard__read_index_request(struct rguard_peers *ps);
+/* Tells whether a request may be made although @n are under way, of which @latest is the last. */
+bool rguard__read_index_may_overlap(struct rguard_peers *ps, unsigned n,
+                                    const struct rguard_read_request *latest);
+/* Gives the @index for @request. Returns RGUARD_EBUSY while that is not known, and
  * RGUARD_ENOTLEADER if the term or the leader has changed first. */
-int rguard__read_index_result(const struct rguard_peers *ps, uint64_t *index);
-/* Lets a leader close a confirmed round, answer its followers' queries, and begin the next round if
+int rguard__read_index_result(const struct rguard_peers *ps,
+                              const struct rguard_read_request *request, uint64_t *index);
+/* Lets a leader close the confirmed rounds, answer its followers' queries, and begin the next round if
  * one is wanted. Call it in each loop step. */
 void rguard__read_index_process(struct rguard_peers *ps);
 /* Tells whether this node leads, and has a round that is not confirmed yet. */
 bool rguard__read_index_is_open(const struct rguard_peers *ps);
-/* Tells whether the open round needs a log entry, because a voter's release has no ReadIndex and
+/* Tells whether the latest round needs a log entry, because a voter's release has no ReadIndex and
  * the others have not answered. */
 bool rguard__read_index_needs_entry(struct rguard_peers *ps);
-/* Sends the open round to the voters that it has left out. Call it when RGUARD_TIMER_READ fires. */
+/* Sends the latest round to the voters that it has left out. Call it when RGUARD_TIMER_READ fires. */
 void rguard__read_index_overdue(struct rguard_peers *ps);
-/* Repeats the open round or, if @own_waits, this follower's query. Call it at every tick. */
-void rguard__read_index_tick(struct rguard_peers *ps, bool own_waits);
+/* Repeats the latest round or, unless @latest is NULL, the query for that request of this follower.
+ * Call it at every tick. */
+void rguard__read_index_tick(struct rguard_peers *ps, const struct rguard_read_request *latest);
 
 /* Begins a ReadIndex round that goes to every peer, voter or not, and returns its number. */
 uint64_t rguard__read_index_begin(struct rguard_peers *ps);

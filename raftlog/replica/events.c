@@ -591,7 +591,7 @@ static bool has_work(const rguard_replica *rep)
            rguard__stores_snapshot(r) || rep->changes.step != RGUARD_CHANGE_NONE ||
            ps->handover.wanted || rep->succession.outranked_ticks > 0 || ps->query.joining ||
            rep->full.now || rguard__is_moving(ps) || rguard__agreement_is_due(ps) ||
-           rep->reads.running != NULL || rguard__read_index_is_open(ps) ||
+           rep->reads.n_running > 0 || rguard__read_index_is_open(ps) ||
            rep->transfers.senders != NULL || rep->transfers.receiver != NULL ||
            rguard__bundle_is_owed(rep) || rep->snapshot_request.until_ms != 0 ||
            rep->submits.n > 0 || rep->forwarding.bytes > 0;

@@ -4,8 +4,9 @@
  *     waiting --> running: a read index is requested --> it is known --> it is applied --> callback
  *                 (protocol/read_index.c)
  *
- * All reads that wait share one request, and one request is under way at a time. A read that finds
- * none under way makes its own at once, so that the message leaves before the call returns.
+ * All reads that wait become one batch, which makes one request. It does so when no other batch
+ * runs, or when the last request is overdue. A read that need not wait makes its request at once, so
+ * that the message leaves before the call returns. Reads are answered in the order of their arrival.
  *
  * Invariant: a read succeeds only with a read index that was requested after the read arrived, and
  * on a state that has reached that index and that clients may see. Whatever was accepted is
@@ -15,6 +16,7 @@
 
 #include <errno.h>
 #include <stdlib.h>
+#include <string.h>
 
 struct rguard_read_req
 {
@@ -26,7 +28,8 @@ struct rguard_read_req
 static int may_read(rguard_replica *rep, bool need_leader);
 static int add(rguard_replica *rep, bool need_leader, rguard_read_cb cb, void *user);
 static void run_waiting(rguard_replica *rep);
-static int outcome(rguard_replica *rep);
+static int outcome(rguard_replica *rep, struct rguard_read_batch *b);
+static void answer_oldest(rguard_replica *rep, int status);
 static void answer(rguard_replica *rep, struct rguard_read_req **list, int status);
 
 int rguard_read_barrier(rguard_replica *rep, rguard_read_cb cb, void *user)
@@ -43,15 +46,25 @@ void rguard__reads_process(rguard_replica *rep)
 {
     struct rguard_reads *q = &rep->reads;
     rguard__read_index_process(&rep->peers);
-    int status = q->running != NULL ? outcome(rep) : RGUARD_EBUSY;
-    if (status != RGUARD_EBUSY) {
-        answer(rep, &q->running, status);
+    /* A batch takes its index as soon as it can, because a later one would be higher. */
+    for (struct rguard_read_batch *b = q->running; b < q->running + q->n_running; b++) {
+        if (b->index == 0) {
+            (void)rguard__read_index_result(&rep->peers, &b->request, &b->index);
+        }
     }
-    if (q->running == NULL && q->waiting != NULL) {
-        status = may_read(rep, q->need_leader);
+    /* A batch that a callback begins is left to a later pass. */
+    for (unsigned n = q->n_running; n > 0 && q->n_running > 0; n--) {
+        const int status = outcome(rep, q->running);
+        if (status == RGUARD_EBUSY) {
+            break;
+        }
+        answer_oldest(rep, status);
+    }
+    if (q->waiting != NULL && rguard__reads_may_begin(rep)) {
+        const int status = may_read(rep, q->need_leader);
         if (status == 0) {
             run_waiting(rep);
-        } else {
+        } else if (q->n_running == 0) {
             answer(rep, &q->waiting, status);
         }
     }
@@ -63,13 +76,18 @@ void rguard__reads_process(rguard_replica *rep)
     }
 }
 
-/* Tells whether the only read is a service's. That has deadlines of its own and cannot turn to the
+bool rguard__reads_may_begin(rguard_replica *rep)
+{
+    const unsigned n = rep->reads.n_running;
+    return n == 0 ||
+           rguard__read_index_may_overlap(&rep->peers, n, &rep->reads.running[n - 1].request);
+}
+
+/* Tells whether all reads are a service's. That has deadlines of its own and cannot turn to the
  * leader, so it waits for as long as this follower advances. */
 static bool is_only_for_service(const rguard_replica *rep)
 {
-    const struct rguard_reads *q = &rep->reads;
-    return rep->submits.barrier == RGUARD_BARRIER_RUNNING && q->waiting == NULL &&
-           q->running != NULL && q->running->next == NULL;
+    return rep->reads.n == rep->submits.barriers.begun - rep->submits.barriers.ended;
 }
 
 /* A leader's reads need no timeout here. A leader that no majority answers steps down, or fails them
@@ -77,24 +95,37 @@ static bool is_only_for_service(const rguard_replica *rep)
 void rguard__reads_tick(rguard_replica *rep)
 {
     struct rguard_reads *q = &rep->reads;
-    if (q->index != 0 && q->applied != rguard__applied(rep->raft) && is_only_for_service(rep)) {
+    const struct rguard_read_batch *oldest = q->running;
+    if (q->n_running > 0 && oldest->index != 0 && q->applied != rguard__applied(rep->raft) &&
+        is_only_for_service(rep)) {
         q->applied = rguard__applied(rep->raft);
-        q->since_ms = rguard__now(&rep->node);
+        for (unsigned i = 0; i < q->n_running; i++) {
+            q->running[i].since_ms = rguard__now(&rep->node);
+        }
     }
-    if (q->running != NULL && q->on_follower &&
-        rguard__now(&rep->node) - q->since_ms > rep->node.opt.election_ms) {
-        answer(rep, &q->running, RGUARD_ENOTLEADER);
+    while (q->n_running > 0 && oldest->on_follower &&
+           rguard__now(&rep->node) - oldest->since_ms > rep->node.opt.election_ms) {
+        answer_oldest(rep, RGUARD_ENOTLEADER);
     }
-    rguard__read_index_tick(&rep->peers, q->running != NULL);
+    rguard__read_index_tick(&rep->peers,
+                            q->n_running > 0 ? &q->running[q->n_running - 1].request : NULL);
 }
 
 void rguard__reads_fail(rguard_replica *rep, int status)
 {
-    /* Both lists are emptied first, because a callback may add a read. */
-    struct rguard_read_req *running = rep->reads.running, *waiting = rep->reads.waiting;
-    rep->reads.running = rep->reads.waiting = NULL;
-    answer(rep, &running, status);
-    answer(rep, &waiting, status);
+    /* All lists are emptied first, because a callback may add a read. */
+    struct rguard_reads *q = &rep->reads;
+    struct rguard_read_req *lists[RGUARD_READS_UNDER_WAY + 1];
+    const unsigned n = q->n_running;
+    for (unsigned i = 0; i < n; i++) {
+        lists[i] = q->running[i].reads;
+    }
+    lists[n] = q->waiting;
+    q->waiting = NULL;
+    q->n_running = 0;
+    for (unsigned i = 0; i <= n; i++) {
+        answer(rep, &lists[i], status);
+    }
 }
 
 void rguard__reads_free(rguard_replica *rep)
@@ -146,29 +177,33 @@ static int add(rguard_replica *rep, bool need_leader, rguard_read_cb cb, void *u
     *(is_first ? &q->waiting : &q->waiting_last->next) = req;
     q->waiting_last = req;
     q->need_leader = need_leader || (q->need_leader && !is_first);
-    /* Earlier reads wait without a running one only during a loop step, which goes on with them. */
-    if (is_first && q->running == NULL) {
+    q->n++;
+    /* If earlier reads wait, a loop step is under way or will come, and goes on with them. */
+    if (is_first && rguard__reads_may_begin(rep)) {
         run_waiting(rep);
     }
     return 0;
 }
 
-/* Requests a read index for the waiting reads. */
+/* Makes a batch of the waiting reads, and requests its read index. */
 static void run_waiting(rguard_replica *rep)
 {
     struct rguard_reads *q = &rep->reads;
-    RGUARD_ASSERT(q->running == NULL && q->waiting != NULL);
-    RGUARD_ASSERT(!q->need_leader || rguard__leads(rep->raft));
-    q->running = q->waiting;
+    const bool leads = rguard__leads(rep->raft);
+    RGUARD_ASSERT(q->n_running < RGUARD_READS_UNDER_WAY && q->waiting != NULL);
+    RGUARD_ASSERT(!q->need_leader || leads);
+    struct rguard_read_batch *b = &q->running[q->n_running++];
+    *b = (struct rguard_read_batch){.reads = q->waiting,
+
+                                    .proposed = q->need_leader && rep->requests.inflight_bytes > 0
+                                                    ? rguard__last_proposed(&rep->libraft)
+                                                    : 0,
+                                    .on_follower = !leads,
+                                    .owes_commit = !leads};
     q->waiting = NULL;
-    q->index = 0;
-    q->proposed = q->need_leader && rep->requests.inflight_bytes > 0
-                      ? rguard__last_proposed(&rep->libraft)
-                      : 0;
-    q->owes_commit = q->on_follower = !rguard__leads(rep->raft);
-    q->since_ms = q->on_follower ? rguard__now(&rep->node) : 0;
-    rguard__read_index_request(&rep->peers);
-    if (!q->on_follower && !rguard__read_index_is_open(&rep->peers)) {
+    b->request = rguard__read_index_request(&rep->peers);
+    b->since_ms = b->request.began_ms;
+    if (leads && !rguard__read_index_is_open(&rep->peers)) {
         rguard__arm(&rep->node, RGUARD_TIMER_SOON, 0); /* The only voter waits for no message. */
     }
 }
@@ -200,32 +235,31 @@ bool rguard__commit_up_to(rguard_replica *rep, uint64_t term, uint64_t leader, u
 }
 
 /* Tells whether the engine's state contains the read index, and is not being replaced. */
-static bool has_caught_up(const rguard_replica *rep)
+static bool has_caught_up(const rguard_replica *rep, const struct rguard_read_batch *b)
 {
-    return rguard__applied(rep->raft) >= rep->reads.index &&
-           (!rep->reads.on_follower ||
+    return rguard__applied(rep->raft) >= b->index &&
+           (!b->on_follower ||
             (!rguard__installing(rep->raft) && rguard__may(&rep->node, RGUARD_MAY_READ)));
 }
 
-/* Tells whether the running reads wait for proposals that were made before them. Programs for
+/* Tells whether the batch @b waits for proposals that were made before its reads. Programs for
  * releases 0.1 and 0.2, whose barrier was a log entry, may rely on that. On a full disk the wait
  * could last for ever. */
-static bool awaits_proposals(rguard_replica *rep)
+static bool awaits_proposals(rguard_replica *rep, const struct rguard_read_batch *b)
 {
-    return rguard__applied(rep->raft) < rep->reads.proposed && !rguard__disk_full_stops_log(rep);
+    return rguard__applied(rep->raft) < b->proposed && !rguard__disk_full_stops_log(rep);
 }
 
-/* Returns the status for the running reads, or RGUARD_EBUSY if they go on waiting. */
-static int outcome(rguard_replica *rep)
+/* Returns the status for the reads of the batch @b, or RGUARD_EBUSY if they go on waiting. */
+static int outcome(rguard_replica *rep, struct rguard_read_batch *b)
 {
-    struct rguard_reads *q = &rep->reads;
-    const int rv = q->index == 0 ? rguard__read_index_result(&rep->peers, &q->index) : 0;
+    const int rv =
+        b->index == 0 ? rguard__read_index_result(&rep->peers, &b->request, &b->index) : 0;
     if (rv != 0) {
         return rv;
     }
-    if (q->owes_commit) {
-        const struct rguard_read_index *ri = &rep->peers.read_index;
-        q->owes_commit = !rguard__commit_up_to(rep, ri->own.term, ri->own.leader, q->index);
+    if (b->owes_commit) {
+        b->owes_commit = !rguard__commit_up_to(rep, b->request.term, b->request.leader, b->index);
     }
     /* Damage may have been found since the last apply, and the state has not been reloaded yet. */
     if (!rguard__may(&rep->node, RGUARD_MAY_TALK)) {
@@ -235,11 +269,22 @@ static int outcome(rguard_replica *rep)
     if (rep->node.engine_waits_at != 0) {
         return rguard__is_stuck(rep) ? RGUARD_EBLOCKED : RGUARD_EBUSY;
     }
-    const bool is_ready = has_caught_up(rep) && !awaits_proposals(rep);
-    if (q->on_follower ? !rguard__is_trusted(&rep->node) : !rguard__leads(rep->raft) && !is_ready) {
+    const bool is_ready = has_caught_up(rep, b) && !awaits_proposals(rep, b);
+    if (b->on_follower ? !rguard__is_trusted(&rep->node) : !rguard__leads(rep->raft) && !is_ready) {
         return RGUARD_ENOTLEADER;
     }
     return is_ready ? 0 : RGUARD_EBUSY;
+}
+
+/* Takes out the oldest batch, and answers its reads. */
+static void answer_oldest(rguard_replica *rep, int status)
+{
+    struct rguard_reads *q = &rep->reads;
+    RGUARD_ASSERT(q->n_running > 0);
+    struct rguard_read_req *reads = q->running[0].reads;
+    q->index = q->running[0].index;
+    memmove(q->running, q->running + 1, --q->n_running * sizeof *q->running);
+    answer(rep, &reads, status);
 }
 
 /* Empties *@list, and runs the callbacks of its reads, which may add new ones. */
@@ -254,6 +299,7 @@ static void answer(rguard_replica *rep, struct rguard_read_req **list, int statu
         next = req->next;
         req->next = rep->reads.free;
         rep->reads.free = req;
+        rep->reads.n--;
         cb(user, status);
     }
 }

@@ -5,6 +5,23 @@
 
 #include "raftlog/protocol/protocol.h"
 
+/* The reads of a batch share one request for a read index. */
+struct rguard_read_batch
+{
+    struct rguard_read_req *reads;
+    struct rguard_read_request request;
+    /* On a follower, the batch fails an election timeout after this time. */
+    uint64_t since_ms;
+    /* This is the read index, or 0 until it is known. */
+    uint64_t index;
+    /* The reads also wait for the program's own proposals up to this index, unless 0. */
+    uint64_t proposed;
+    /* True if the batch was begun on a follower. */
+    bool on_follower;
+    /* True until this follower's libraft has been told that @index is committed. */
+    bool owes_commit;
+};
+
 /* This struct tracks the program's reads that are not answered yet. */
 struct rguard_reads
 {
@@ -12,19 +29,15 @@ struct rguard_reads
     struct rguard_read_req *waiting, *waiting_last;
     /* True if one of the waiting reads may be served by a leader only. */
     bool need_leader;
-    /* These reads share the read index that has been requested, at the time @since_ms. */
-    struct rguard_read_req *running;
-    uint64_t since_ms;
-    /* @since_ms was last renewed for a service's read when this entry had been applied. */
+    /* These batches have requested a read index, and are answered in this order. */
+    struct rguard_read_batch running[RGUARD_READS_UNDER_WAY];
+    unsigned n_running;
+    /* This many reads wait or run. */
+    size_t n;
+    /* The batches' times were last renewed for a service's reads when this entry had been applied. */
     uint64_t applied;
-    /* This is the read index of the running reads, or 0 until it is known. */
+    /* While the callbacks of a batch run with status 0, this is its read index. */
     uint64_t index;
-    /* The running reads also wait for the program's own proposals up to this index, unless 0. */
-    uint64_t proposed;
-    /* True if the running reads were begun on a follower. */
-    bool on_follower;
-    /* True until this follower's libraft has been told that @index is committed. */
-    bool owes_commit;
     /* The structs of finished reads are kept in this list for reuse. */
     struct rguard_read_req *free;
     /* This request appends an empty entry, for voters whose release has no ReadIndex. */
@@ -34,6 +47,8 @@ struct rguard_reads
 /* Answers the reads that can be answered, and requests a read index for those that wait. Call it in
  * each pass of a loop step, outside libraft. */
 void rguard__reads_process(rguard_replica *rep);
+/* Tells whether the waiting reads may request a read index now. */
+bool rguard__reads_may_begin(rguard_replica *rep);
 /* Repeats unanswered messages, and fails a follower's reads after an election timeout. Call it at
  * every tick. */
 void rguard__reads_tick(rguard_replica *rep);

@@ -310,6 +310,7 @@ static struct bug bugs[] = {
     {"d8", "--profile failover --seeds 100", 0},
     {"d11", "--profile figure8 --seeds 60", SAFETY},
     {"read_own_term", "--profile figure8 --seeds 100", SAFETY},
+    {"read_later_query", "--profile reads --seeds 20", SAFETY},
     {"d13", "--profile leftovers --seed 14 --seeds 100", SAFETY},
     {"d15", "--profile members --seeds 100", 0},
     {"d20", "--profile early --seeds 60", SAFETY},

@@ -632,6 +632,31 @@ static void make_submit(struct maker *m)
     schedule_add(m->s, &(struct step){.kind = STEP_SUBMIT});
 }
 
+/* Links are slow, and lose, repeat and reorder frames, so rounds and queries overlap. Now and then a
+ * leader is cut off or hands over, or a node pauses. */
+static void make_reads(struct maker *m)
+{
+    if (!once_in(m, 4)) {
+        schedule_add(m->s, &(struct step){.kind = STEP_SUBMIT});
+    }
+    const uint64_t drop = between(m, 0, 300), repeat = between(m, 0, 1000),
+                   reorder = between(m, 0, 2000), us = between(m, 4000, 20000);
+    schedule_add(m->s, &(struct step){m->at, STEP_NET, {0, 0, drop, repeat, reorder, 0, us}});
+    for (uint64_t n = between(m, 2, 5); n > 0; n--) {
+        const uint64_t which = between(m, 0, 2), id = node(m), lasts = between(m, 200, 500);
+        pass(m, 300, 900);
+        if (which == 0) {
+            put(m, 0, STEP_PARTITION, 1, 0, 0, 0);
+            put(m, lasts, STEP_HEAL, 0, 0, 0, 0);
+        } else if (which == 1) {
+            put(m, 0, STEP_HANDOVER, 0, 0, 0, 0);
+        } else {
+            put(m, 0, STEP_PAUSE, id, lasts, 0, 0);
+        }
+        pass(m, lasts, lasts);
+    }
+}
+
 static const struct profile
 {
     const char *name, *what;
@@ -667,6 +692,7 @@ static const struct profile
     {"bugs_all", "bugs of both kinds among all other faults", make_bugs_and_all, 5},
     {"slow", "slow applies among all other faults", make_slow_applies, 5},
     {"submit", "clients submit to any node, which forwards and retries", make_submit, 5},
+    {"reads", "rounds of reads overlap on slow and unreliable links", make_reads, 5},
 };
 #define PROFILES (sizeof profiles / sizeof profiles[0])
 

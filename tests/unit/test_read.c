@@ -23,7 +23,8 @@ static void begin(unsigned n)
     }
     shell_init(&s, 1, n);
     for (unsigned id = 2; id <= n; id++) {
-        shell_meet(&s, id, 2 * id, RGUARD_CAN_DISK_FULL | RGUARD_CAN_READ_INDEX);
+        shell_meet(&s, id, 2 * id,
+                   RGUARD_CAN_DISK_FULL | RGUARD_CAN_READ_INDEX | RGUARD_CAN_READ_OVERLAP);
     }
     for (int i = 1; i <= 5; i++) {
         shell_append(&s, i < 5 ? 2 : TERM, true);
@@ -234,14 +235,14 @@ static void test_reads_that_wait_share_a_round_and_fail_with_the_term(void **sta
     }
     hear_ack(2);
     hear_ack(2);
-    assert_null(s.rep.reads.running);
+    assert_int_equal(s.rep.reads.n, 0);
     assert_int_equal(s.rep.peers.read_index.round, 2);
 
     assert_int_equal(rguard_read_barrier(&s.rep, on_read, NULL), 0);
     assert_int_equal(rguard_read_barrier(&s.rep, on_read, NULL), 0);
     shell_follow(&s, 2, TERM + 1);
     rguard__reads_process(&s.rep);
-    assert_true(s.rep.reads.running == NULL && s.rep.reads.waiting == NULL);
+    assert_int_equal(s.rep.reads.n, 0);
     assert_int_equal(status, RGUARD_ENOTLEADER);
 }
 
@@ -510,6 +511,214 @@ static void test_a_lasting_refusal_ends_a_command_whose_first_try_was_lost(void 
     assert_int_equal(status, RGUARD_ELOST);
 }
 
+/* ---- overlapping rounds and queries ---------------------------------------------------------- */
+
+enum { OVERDUE_MS = 2, MOST = RGUARD_READS_UNDER_WAY };
+
+static unsigned served; /* This many reads have succeeded since the last call of served_since(). */
+
+static void count_read(void *user, int result)
+{
+    (void)user;
+    served += result == 0;
+}
+
+static void count_request(struct rguard_request *r, int result)
+{
+    count_read(r, result);
+}
+
+static unsigned served_since(void)
+{
+    const unsigned n = served;
+    served = 0;
+    return n;
+}
+
+/* Starts @n reads, each when the request of the one before is overdue. */
+static void read_slowly(unsigned n)
+{
+    served = 0;
+    for (unsigned i = 0; i < n; i++) {
+        fake_channel_drain(&s.net, 0);
+        s.net.now_ms += OVERDUE_MS;
+        assert_int_equal(rguard_follower_read_barrier(&s.rep, count_read, NULL), 0);
+        rguard__reads_process(&s.rep);
+    }
+}
+
+/* The acknowledgements are lost, repeated and out of order. */
+static bool a_round_confirms_only_earlier_reads(void)
+{
+    lead(5);
+    read_slowly(4);
+    hear_round(2, ACK, TERM, 3);
+    hear_round(2, ACK, TERM, 1);
+    assert_int_equal(served_since(), 0);
+    hear_round(3, ACK, TERM, 2);
+    hear_round(3, ACK, TERM, 2);
+    const unsigned first = served_since();
+    hear_round(4, ACK, TERM, 4);
+    return first == 2 && served_since() == 1;
+}
+
+static bool an_entry_confirms_only_earlier_rounds(void)
+{
+    lead(3);
+    read_slowly(2);
+    shell_append(&s, TERM, true);
+    read_slowly(1);
+    s.raft.commit_index = s.raft.last_applied = 6;
+    rguard__reads_process(&s.rep);
+    return served_since() == 2;
+}
+
+static bool an_answer_serves_only_earlier_reads(void)
+{
+    follow();
+    read_slowly(4);
+    hear_answer(s.rep.node.nonce, 5, 5);
+    assert_int_equal(served_since(), 0);
+    hear_answer(s.rep.node.nonce, 2, 5);
+    hear_answer(s.rep.node.nonce, 1, 5);
+    hear_answer(s.rep.node.nonce, 2, 5);
+    return served_since() == 2;
+}
+
+static void test_a_read_needs_a_request_that_began_after_it(void **state)
+{
+    (void)state;
+    only_with("read_later_round", a_round_confirms_only_earlier_reads);
+    only_with("read_later_round", an_entry_confirms_only_earlier_rounds);
+    only_with("read_later_query", an_answer_serves_only_earlier_reads);
+}
+
+static void test_a_round_overlaps_only_an_overdue_one_and_goes_to_all_voters(void **state)
+{
+    (void)state;
+    lead(3);
+    start_read();
+    hear_ack(3);
+    read_slowly(1);
+    assert_int_equal(sent(RGUARD_FRAME_READ_ROUND), 3);
+    s.net.now_ms += OVERDUE_MS - 1;
+    start_read();
+    rguard__reads_process(&s.rep);
+    assert_int_equal(sent(RGUARD_FRAME_READ_ROUND), 0);
+    s.net.now_ms++;
+    rguard__reads_process(&s.rep);
+    assert_int_equal(sent(RGUARD_FRAME_READ_ROUND), 32);
+    hear_round(3, ACK, TERM, 2);
+    assert_true(status == PENDING && s.net.armed[RGUARD_TIMER_READ]);
+}
+
+static void test_rounds_and_queries_under_way_are_bounded(void **state)
+{
+    (void)state;
+    lead(3);
+    read_slowly(MOST + 3);
+    assert_int_equal(s.rep.peers.read_index.round, MOST);
+    hear_round(2, ACK, TERM, 1);
+    hear_round(2, ACK, TERM, MOST + 1);
+    assert_int_equal(served_since(), MOST + 3);
+
+    follow();
+    read_slowly(MOST + 3);
+    assert_int_equal(s.rep.peers.read_index.queries, MOST);
+    rguard__reads_tick(&s.rep);
+    assert_int_equal(s.net.n_frames, 1);
+    assert_int_equal(rguard__get64(s.net.frames[0].body + 16), MOST);
+
+    follow();
+    s.rep.peers.states[0].handshake.can &= ~RGUARD_CAN_READ_OVERLAP;
+    read_slowly(3);
+    assert_int_equal(s.rep.peers.read_index.queries, 1);
+}
+
+static void test_no_round_or_answer_outlives_its_term(void **state)
+{
+    (void)state;
+    lead(3);
+    read_slowly(3);
+    s.raft.current_term = TERM + 2;
+    shell_append(&s, TERM + 2, true);
+    s.raft.commit_index = s.raft.last_applied = 6;
+    read_slowly(1);
+    hear_round(2, ACK, TERM, 4);
+    assert_true(served == 0 && s.rep.reads.n == 1);
+    hear_round(2, ACK, TERM + 2, 4);
+    assert_int_equal(served_since(), 1);
+
+    follow();
+    read_slowly(2);
+    shell_follow(&s, 2, TERM + 1);
+    read_slowly(1);
+    hear_answer(s.rep.node.nonce, 3, 5);
+    assert_true(served == 0 && s.rep.reads.n == 1);
+}
+
+/* Returns the number of the query that is answered when a majority of five confirms @round. */
+static uint64_t answered_after(uint64_t round)
+{
+    hear_round(3, ACK, TERM, round);
+    fake_channel_drain(&s.net, 0);
+    hear_round(4, ACK, TERM, round);
+    const unsigned last = s.net.n_frames - 1;
+    assert_true(s.net.n_frames > 0 && s.net.frames[last].type == RGUARD_FRAME_READ_ANSWER);
+    return rguard__get64(s.net.frames[last].body + 16);
+}
+
+static void test_a_later_query_does_not_put_off_an_earlier_one(void **state)
+{
+    (void)state;
+    lead(5);
+    for (uint64_t number = 1; number <= MOST + 3; number++) {
+        fake_channel_drain(&s.net, 0);
+        s.net.now_ms += OVERDUE_MS;
+        hear(2, RGUARD_FRAME_READ_QUERY, (const uint64_t[4]){TERM, 7, number, 1});
+        hear(2, RGUARD_FRAME_READ_QUERY, (const uint64_t[4]){TERM, 7, 1, 1});
+    }
+    assert_int_equal(s.rep.peers.read_index.round, MOST);
+    assert_int_equal(answered_after(1), 1);
+    assert_int_equal(answered_after(3), 3);
+    assert_int_equal(answered_after(MOST), MOST - 1);
+    assert_int_equal(answered_after(MOST + 1), MOST + 3);
+}
+
+static void test_a_batch_keeps_its_index_behind_another(void **state)
+{
+    (void)state;
+    follow();
+    s.raft.last_applied = 2;
+    read_slowly(3);
+    for (uint64_t number = 1; number <= 3; number++) {
+        hear_answer(s.rep.node.nonce, number, 2 + number);
+    }
+    s.raft.last_applied = 4;
+    rguard__reads_process(&s.rep);
+    assert_int_equal(served_since(), 2);
+}
+
+static void test_a_query_of_a_service_waits_for_its_own_barrier(void **state)
+{
+    static struct rguard_request r[3];
+    (void)state;
+    lead(3);
+    served = 0;
+    for (unsigned i = 0; i < 3; i++) {
+        s.net.now_ms += OVERDUE_MS;
+        r[i] = (struct rguard_request){.is_query = true, .run = run_request, .done = count_request};
+        rguard__submit(&s.rep, &r[i], 0);
+        rguard__submits_process(&s.rep);
+    }
+    for (uint64_t round = 1; round <= 3; round++) {
+        hear_round(2, ACK, TERM, round);
+        rguard__submits_process(&s.rep);
+        assert_int_equal(served_since(), 1);
+    }
+    assert_int_equal(s.rep.peers.read_index.round, 3);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -521,6 +730,13 @@ int main(void)
         cmocka_unit_test(test_an_older_leader_is_not_asked),
         cmocka_unit_test(test_a_query_waits_for_a_follower_that_advances),
         cmocka_unit_test(test_a_lasting_refusal_ends_a_command_whose_first_try_was_lost),
+        cmocka_unit_test(test_a_read_needs_a_request_that_began_after_it),
+        cmocka_unit_test(test_a_round_overlaps_only_an_overdue_one_and_goes_to_all_voters),
+        cmocka_unit_test(test_rounds_and_queries_under_way_are_bounded),
+        cmocka_unit_test(test_no_round_or_answer_outlives_its_term),
+        cmocka_unit_test(test_a_later_query_does_not_put_off_an_earlier_one),
+        cmocka_unit_test(test_a_batch_keeps_its_index_behind_another),
+        cmocka_unit_test(test_a_query_of_a_service_waits_for_its_own_barrier),
     };
     return cmocka_run_group_tests_name("read", tests, NULL, NULL);
 }

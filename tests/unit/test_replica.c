@@ -38,7 +38,7 @@ static void assert_refused(struct shell *s, int error)
     assert_int_equal(rguard_handover(&s->rep), error);
     assert_int_equal(calls, 0);
     assert_int_equal(s->rep.requests.inflight_bytes, 0);
-    assert_null(s->rep.reads.running);
+    assert_int_equal(s->rep.reads.n, 0);
 }
 
 static void start(struct shell *s)
@@ -101,9 +101,9 @@ static void test_leader_serves(void **state)
     (void)state;
     start(&s);
     assert_int_equal(rguard_read_barrier(&s.rep, on_read, &calls), 0);
-    assert_non_null(s.rep.reads.running);
+    assert_int_equal(s.rep.reads.n_running, 1);
     assert_int_equal(calls, 0);
-    free(s.rep.reads.running);
+    free(s.rep.reads.running[0].reads);
     shell_fini(&s);
 }
 

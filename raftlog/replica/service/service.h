@@ -99,6 +99,7 @@ struct rguard_request
 
     TAILQ_ENTRY(rguard_request) link;
     uint64_t since_ms, deadline_ms;
+    uint64_t barrier;  /* A query needs the read barrier with this number, or a later one. */
     uint64_t place;    /* This many commands were submitted on this member before. */
     uint64_t number;   /* The command has this number in the session; 0 until it is first sent. */
     unsigned tries;    /* This many tries have left and were not refused, so each may be applied. */
@@ -123,8 +124,8 @@ struct rguard_submits
     struct rguard_request_list open;
     /* These commands have been applied here, in this order, and wait for a leader's confirmation. */
     struct rguard_request_list applied;
-    /* These queries wait for the next read barrier, and those in @reading for the present one. */
-    struct rguard_request_list queries, reading;
+    /* These queries wait for a read barrier, in the order of their arrival. */
+    struct rguard_request_list queries;
     /* These requests have their status, and go back to their owners in the next pass. */
     struct rguard_request_list over;
 
@@ -162,12 +163,13 @@ struct rguard_submits
     uint64_t committed; /* This confirmed index is the last that libraft was told of. */
     /* A read barrier is WANTED to confirm commands. After a query has found the state unreadable,
      * barriers are PAUSED until the next tick. */
-    enum {
-        RGUARD_BARRIER_NONE,
-        RGUARD_BARRIER_WANTED,
-        RGUARD_BARRIER_RUNNING,
-        RGUARD_BARRIER_PAUSED
-    } barrier;
+    enum { RGUARD_BARRIER_NONE, RGUARD_BARRIER_WANTED, RGUARD_BARRIER_PAUSED } barrier;
+    /* Read barriers are numbered from 1, and end in that order. After one has left queries
+     * unanswered, none runs before the barrier @resumes has ended. */
+    struct
+    {
+        uint64_t begun, ended, resumes;
+    } barriers;
 };
 
 /* Prepares the lists of a new replica. */

@@ -65,7 +65,6 @@ void rguard__submits_init(rguard_replica *rep)
     TAILQ_INIT(&s->open);
     TAILQ_INIT(&s->applied);
     TAILQ_INIT(&s->queries);
-    TAILQ_INIT(&s->reading);
     TAILQ_INIT(&s->over);
     STAILQ_INIT(&rep->forwarding.inbox);
 }
@@ -77,9 +76,10 @@ void rguard__submit(rguard_replica *rep, struct rguard_request *r, uint32_t time
     r->deadline_ms = timeout_ms != 0 ? r->since_ms + timeout_ms : UINT64_MAX;
     s->n++;
     if (r->is_query) {
-        if (TAILQ_EMPTY(&s->queries) && TAILQ_EMPTY(&s->reading)) {
+        if (TAILQ_EMPTY(&s->queries)) {
             s->queried_ms = rep->catch_up.cost.total_ms;
         }
+        r->barrier = s->barriers.begun + 1;
         TAILQ_INSERT_TAIL(&s->queries, r, link);
     } else {
         r->place = s->submitted++;
@@ -182,9 +182,8 @@ static void rewind_open(struct rguard_submits *s)
 
 static void want_barrier(struct rguard_submits *s)
 {
-    if (s->barrier != RGUARD_BARRIER_RUNNING) {
-        s->barrier = TAILQ_EMPTY(&s->applied) ? RGUARD_BARRIER_NONE : RGUARD_BARRIER_WANTED;
-    }
+    const bool is_wanted = !TAILQ_EMPTY(&s->applied) && s->barriers.ended == s->barriers.begun;
+    s->barrier = is_wanted ? RGUARD_BARRIER_WANTED : RGUARD_BARRIER_NONE;
 }
 
 static void follow_leader(rguard_replica *rep)
@@ -666,6 +665,13 @@ void rguard__submits_frame(rguard_replica *rep, const struct rguard_frame *f)
 
 /* ---- queries --------------------------------------------------------------------------------- */
 
+/* Returns the oldest query if its read barrier has ended, and otherwise NULL. */
+static struct rguard_request *due_query(struct rguard_submits *s)
+{
+    struct rguard_request *r = TAILQ_FIRST(&s->queries);
+    return r != NULL && r->barrier <= s->barriers.ended ? r : NULL;
+}
+
 static void run_queries(rguard_replica *rep)
 {
     struct rguard_submits *s = &rep->submits;
@@ -674,14 +680,14 @@ static void run_queries(rguard_replica *rep)
     const uint64_t owed_ms =
         MIN(rep->catch_up.cost.total_ms - s->queried_ms, rep->node.opt.election_ms / 4);
     uint64_t spent_ms = 0;
-    while (spent_ms < QUERIES_MS + owed_ms && (r = TAILQ_FIRST(&s->reading)) != NULL) {
+    while (spent_ms < QUERIES_MS + owed_ms && (r = due_query(s)) != NULL) {
         rguard__watchdog_pulse_coarse(&rep->node);
         const int rv = r->run(r, NULL);
         if (rv == RGUARD_ESTATE) {
             s->barrier = RGUARD_BARRIER_PAUSED;
             break;
         }
-        finish(s, &s->reading, r, rv);
+        finish(s, &s->queries, r, rv);
         spent_ms = rguard__now(&rep->node) - began_ms;
     }
     s->queried_ms = rep->catch_up.cost.total_ms;
@@ -694,33 +700,41 @@ static void on_barrier(void *user, int status)
 {
     rguard_replica *rep = user;
     struct rguard_submits *s = &rep->submits;
-    s->barrier = RGUARD_BARRIER_NONE;
+    s->barriers.ended++;
     s->query_obstacle = status;
     if (status == 0 && rguard__state_counts(rep)) {
         confirm(rep, rep->reads.index);
     }
+    if (s->barriers.ended < s->barriers.resumes) {
+        return;
+    }
     if (status == 0) {
         run_queries(rep);
     }
-    TAILQ_CONCAT(&s->reading, &s->queries, link); /* Those that are left keep their turn. */
-    TAILQ_CONCAT(&s->queries, &s->reading, link);
+    if (due_query(s) != NULL) {
+        s->barriers.resumes = s->barriers.begun + 1;
+    }
 }
 
 static void begin_barrier(rguard_replica *rep)
 {
     struct rguard_submits *s = &rep->submits;
-    if (s->barrier != RGUARD_BARRIER_WANTED &&
-        (s->barrier != RGUARD_BARRIER_NONE || TAILQ_EMPTY(&s->queries))) {
+    const struct rguard_request *last = owner_of(&s->queries, s->queries.tqh_last);
+    const bool is_needed =
+        last != NULL && MAX(last->barrier, s->barriers.resumes) > s->barriers.begun;
+    if (s->barrier == RGUARD_BARRIER_PAUSED || (s->barrier == RGUARD_BARRIER_NONE && !is_needed) ||
+        (s->barriers.ended < s->barriers.begun && !rguard__reads_may_begin(rep))) {
         return;
     }
-    TAILQ_CONCAT(&s->reading, &s->queries, link);
-    s->barrier = RGUARD_BARRIER_RUNNING;
+    s->barrier = RGUARD_BARRIER_NONE;
+    s->barriers.begun++;
     const int rv = rguard_follower_read_barrier(rep, on_barrier, rep);
     if (rv != 0) {
         const bool is_old =
             s->leader != 0 && s->leader != rep->node.opt.id &&
             rguard__peer_lacks_capability(&rep->peers, s->leader, RGUARD_CAN_READ_INDEX);
-        on_barrier(rep, is_old ? RGUARD_EOLDMEMBER : rv);
+        s->barriers.begun--;
+        s->query_obstacle = is_old ? RGUARD_EOLDMEMBER : rv;
     }
 }
 
@@ -731,7 +745,6 @@ static void give_up_all(struct rguard_submits *s, uint64_t now_ms, int status, i
     give_up(s, &s->open, now_ms, status);
     give_up(s, &s->applied, now_ms, RGUARD_ELOST);
     give_up(s, &s->queries, now_ms, query_status);
-    give_up(s, &s->reading, now_ms, query_status);
     answer(s);
 }
 
