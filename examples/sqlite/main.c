@@ -29,11 +29,17 @@ static const char usage[] =
     "  --key-file F                    TLS among the peers (rguard-kv keygen F)\n"
     "  --repair auto|off               whether a damaged directory is repaired from the peers\n"
     "  --handover gasp|timeout         whether a leader that fails tells its followers\n"
+    "  --defaults example|library      library: RGUARD_DEFAULTS_0_5 alone; example, as without "
+    "the\n"
+    "                                  flag: also a watchdog, and a majority founds the cluster\n"
+    "  --watch on|off                  whether a watchdog hands over for a leader that hangs\n"
     "  --guilty TEXT                   only commands that contain TEXT reach the engine's "
     "failpoints\n"
     "  --trace FILE                    where to record events, for rguard-converge\n";
 
 static const char *guilty = "";
+/* These are the values of --defaults and of --watch, which is NULL if it is not given. */
+static const char *defaults = "example", *watch;
 
 /* ---- the command line ------------------------------------------------------------------------ */
 
@@ -114,7 +120,10 @@ static void take_flag(struct rguard_replica_options *o, const char *flag, const 
                         : RGUARD_REPAIR_AUTO;
     } else if (strcmp(flag, "--handover") == 0) {
         o->no_notice = choice(flag, value, " gasp ", " timeout ");
-        o->watch = !o->no_notice;
+    } else if (strcmp(flag, "--defaults") == 0) {
+        defaults = value;
+    } else if (strcmp(flag, "--watch") == 0) {
+        watch = value;
     } else if (strcmp(flag, "--guilty") == 0) {
         guilty = value;
     } else if (strcmp(flag, "--trace") == 0) {
@@ -138,6 +147,13 @@ static void take_flags(struct rguard_replica_options *o, char **words)
         }
         take_flag(o, words[0], words[1]);
     }
+    if (!choice("--defaults", defaults, " example ", " library ")) {
+        o->founding = RGUARD_FOUNDING_MAJORITY;
+        o->watch = !o->no_notice;
+    }
+    if (watch != NULL) {
+        o->watch = choice("--watch", watch, " off no false 0 ", " on yes true 1 ");
+    }
     for (size_t i = 0; i < o->n_peers; i++) {
         o->address = o->peers[i].id == o->id ? o->peers[i].address : o->address;
     }
@@ -148,6 +164,26 @@ static void take_flags(struct rguard_replica_options *o, char **words)
 
 /* ---- running --------------------------------------------------------------------------------- */
 
+/* The failpoint kv/keep has a command allocate a block and keep it. kv/older has a later command
+ * write past the end of that block with plain stores, as many bytes as its return() says. */
+static void err_on_older_block(void)
+{
+    enum { BYTES = 64 };
+    static volatile char *kept;
+    if (RGUARD_FP_IF("kv/keep", "the engine keeps a block for later commands")) {
+        /* The first blocks of a call path get guard pages, which most blocks of a store lack. */
+        for (int i = 0; i < 1000; i++) {
+            sqlite3_free((void *)(uintptr_t)kept);
+            kept = sqlite3_malloc(BYTES);
+        }
+    }
+    const char *text = RGUARD_FP_TEXT("kv/older", "the engine overruns the block that it has kept");
+    const long excess = text != NULL && kept != NULL ? MIN(strtol(text, NULL, 10), 4096) : 0;
+    for (long i = 0; i < excess; i++) {
+        kept[BYTES + i] = 'x';
+    }
+}
+
 /* Adds the failpoints that commit memory errors on request. They can fire only in a program that
  * is linked with raftguard-failpoints. Without them, give sql_engine to the service as it is. */
 static int apply_and_err(void *user, uint64_t index, const void *cmd, size_t len, void **result)
@@ -156,6 +192,7 @@ static int apply_and_err(void *user, uint64_t index, const void *cmd, size_t len
     if (rc == 0 && memmem(cmd, len, guilty, strlen(guilty)) != NULL) {
         RGUARD_FP_PLANT_HEAP(sqlite3_malloc, sqlite3_free);
         RGUARD_FP_PLANT();
+        err_on_older_block();
     }
     return rc;
 }
@@ -177,15 +214,12 @@ int main(int argc, char **argv)
     engine.apply = apply_and_err;
     struct rguard_replica_options o = {.size = sizeof o,
                                        .defaults = RGUARD_DEFAULTS_0_5,
-                                       .founding = RGUARD_FOUNDING_MAJORITY,
                                        .loop = uv_default_loop(),
                                        .engine = &engine,
-                                       .election_ms = 1000,
-                                       .watch = true,
                                        .log = rguard_log_stderr};
     take_flags(&o, argv + (argc > 0));
     /* A leader takes up to five seconds of work, and a request may have to outlast elections. */
-    deadline_ms = 5000 + 3 * MIN(o.election_ms, 1000000);
+    deadline_ms = 5000 + 3 * MIN(o.election_ms != 0 ? o.election_ms : 1000, 1000000);
     if (mkdir(o.dir, 0700) != 0 && errno != EEXIST) {
         err(1, "%s", o.dir);
     }
