@@ -24,11 +24,12 @@ include raftlog/tool/test_node/test_node.mk
 .PHONY: converge converge-all campaign
 
 # Progress and the summary go to standard error. The long table on standard output is also in report.txt.
-FIRST_FAULTS := oob_write,double_free,use_after_free,read_after_free,repeated_overrun,kill
+# One run of each fault takes a minute and a half. RUNS=5 gives medians.
+FIRST_FAULTS := oob_write,double_free,use_after_free,repeated_overrun,old_off_by_one,old_overrun,kill,hang
 converge:
 	@$(call install_packages,lib build)
 	+@$(PARALLEL) all
-	@$(B)/bin/rguard-converge --engine sqlite --baseline libraft --runs $(or $(RUNS),3) \
+	@$(B)/bin/rguard-converge --engine sqlite --defaults --state 100MB --baseline libraft --runs $(or $(RUNS),1) \
 	    --fault $(or $(FAULTS),$(FIRST_FAULTS)) --out $(BUILD)/converge $(CONVERGE) 2>&1 >/dev/null
 
 # MANUAL=PAGE: the target's table replaces the text between the lines <!-- TARGET --> and <!-- end --> there.

@@ -169,8 +169,11 @@ static void bad_usage_exits_with_64(void **state)
     sh_printed("'1GiB' is more than 1000MiB");
     sh_exited(run("", "--engine sqlite,lmdb --state 1MB"), 64);
     sh_printed("only --engine sqlite can be filled, and not lmdb");
-    sh_exited(run("", "--engine sqlite --state 1MB --baseline libraft"), 64);
-    sh_printed("not those of --baseline");
+    sh_exited(run("", "--engine sqlite --state 1MB --baseline all"), 64);
+    sh_printed("etcd cannot be filled");
+    sh_exited(run("", "--defaults"), 64);
+    sh_printed("--defaults: only --engine sqlite takes them, and not arena");
+    sh_exited(run("", "--defaults --engine sqlite --soak 1s"), 64);
     static const char *const bad[] = {
         "--wrong",      "--runs",         "--runs 0",      "--runs -1",         "--runs 3x",
         "--nodes 2",    "--nodes 8",      "--role none",   "--node=",           "--handover maybe",
@@ -280,7 +283,7 @@ static void libraft_does_not_notice_a_double_free(void **state)
     sh_printed("rguard-kv without raftguard, double_free (leader): not noticed");
     sh_printed("\"detected\": null");
     sh_read(out, "summary.svg");
-    sh_printed(">not noticed in 1/1 runs<");
+    sh_printed(">not noticed<");
 }
 
 /* Whatever glibc makes of the double free, that row does not decide the exit code. */
@@ -388,6 +391,28 @@ static void a_filled_cluster_starts_from_its_snapshots(void **state)
                      "grep . && grep 'snapshot at [1-9]' $n.log || exit 1; done",
                      out),
               0);
+    assert_int_equal(processes(), 0);
+}
+
+/* One fill serves both clusters. The timeouts are the library's own. */
+static void the_default_path_has_two_times_and_names_its_options(void **state)
+{
+    (void)state;
+    sh_exited(run("",
+                  "--engine sqlite --defaults --state 1MiB --fault old_off_by_one,hang --runs 1 "
+                  "--keep --out %s",
+                  out),
+              0);
+    sh_printed(" --defaults --election 1000 --heartbeat 100 ");
+    sh_printed("Options: RGUARD_DEFAULTS_0_5 alone\n");
+    sh_printed("\n  (with the option watch, not the default)\n");
+    sh_printed(" of 3 nodes restarted)\n");
+    sh_read(out, "run.json");
+    sh_printed("\"option\": \"watch\"");
+    sh_printed("\"option\": null");
+    sh_printed("violation=");
+    sh_exited(sh_run("grep -c '>caught up <' %s/summary.svg | grep -x 2", out), 0);
+    sh_exited(sh_run("ls -d %s/*-filled", out), 2);
     assert_int_equal(processes(), 0);
 }
 
@@ -575,6 +600,7 @@ int main(void)
         RUN(a_snapshot_is_an_event),
         RUN(a_bug_on_every_node_is_tolerated_or_rejected),
         RUN(a_filled_cluster_starts_from_its_snapshots),
+        RUN(the_default_path_has_two_times_and_names_its_options),
         RUN(etcd_is_a_baseline),
         RUN(a_campaign_resumes_where_it_stopped),
         RUN(a_soak_leaves_a_history),

@@ -227,6 +227,55 @@ static void agreement_before_the_guilty_entry_is_no_convergence(void **state)
     near(cv_ms(m.fault, m.converged), 9.99);
 }
 
+/* Turns the good run into one in which every node has overrun an older block. Node 1 has found that
+ * and restarted, and the others have let the block grow. */
+static void make_it_an_older_block(void)
+{
+    t.older_block = true;
+    t.leader_fault = false;
+    for (unsigned n = 1; n <= 3; n++) {
+        event(n, -0.3, RGUARD_TRACE_FAULT, 0, 0, 0);
+        t.final[n - 1].counts = true;
+        t.final[n - 1].tolerated = n != 1;
+    }
+    event(2, 0.1, RGUARD_TRACE_FAULT, 0, 0, 0);
+    event(3, 0.1, RGUARD_TRACE_FAULT, 0, 0, 0);
+    event(1, 0.95, RGUARD_TRACE_START, 0, 0, 0);
+    expect(CV_CORRECT, NULL);
+    assert_int_equal(m.fault, T0);
+}
+
+static void each_node_finds_an_older_blocks_overrun_and_restarts_at_most_once(void **state)
+{
+    (void)state;
+    make_it_an_older_block();
+    t.final[2].tolerated = 0;
+    expect(CV_UNSAFE, "node 3 has not found the overrun");
+    event(3, 10.5, RGUARD_TRACE_START, 0, 0, 0);
+    expect(CV_CORRECT, NULL);
+    near(cv_ms(m.fault, m.caught_up), 10.99);
+    event(3, 30, RGUARD_TRACE_START, 0, 0, 0);
+    expect(CV_UNAVAILABLE, "node 3 has restarted 2 times");
+    expect(CV_UNAVAILABLE, "not all nodes have caught up");
+}
+
+static void a_node_that_lags_has_converged_but_not_caught_up(void **state)
+{
+    (void)state;
+    judge();
+    assert_true(m.converged != 0 && m.caught_up > m.converged);
+    for (struct rguard_trace_record *r = t.ev[0].v; r < t.ev[0].v + t.ev[0].n; r++) {
+        r->ns += r->event == RGUARD_TRACE_APPLIED && r->index > 1005 ? (CV_LAG_MS + 1) * MS : 0;
+    }
+    judge();
+    assert_true(m.converged != 0 && m.caught_up == 0);
+    for (unsigned n = 1; n <= 3; n++) {
+        event(n, 200 - n, RGUARD_TRACE_APPLIED, 3, 1021, digest_at(1021));
+    }
+    judge();
+    near(cv_ms(m.fault, m.caught_up), 199);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -244,6 +293,8 @@ int main(void)
         RUN(a_stall_excuses_no_other_failure),
         RUN(the_probes_measure_a_real_stall),
         RUN(agreement_before_the_guilty_entry_is_no_convergence),
+        RUN(each_node_finds_an_older_blocks_overrun_and_restarts_at_most_once),
+        RUN(a_node_that_lags_has_converged_but_not_caught_up),
     };
     return cmocka_run_group_tests_name("converge_repeats", tests, NULL, NULL);
 }

@@ -174,7 +174,7 @@ static void time_until_detection_is_no_outage(void **state)
     }
     cv_report_svg(&report, &t);
     has(&t, "it was found after 200 ms and writes paused for at most 4.4 ms");
-    has(&t, ">, found after 200 ms<");
+    has(&t, ">found after 200 ms<");
     cv_text_free(&t);
 }
 
@@ -235,7 +235,7 @@ static void columns_stand_below_each_other(void **state)
     const char *head = strstr(t.data, "\nsystem ") + 1, *line = head;
     for (size_t i = 0; i < report.n_rows; i++) {
         line = strchr(line, '\n') + 1;
-        for (int n = 1; n <= 3; n++) {
+        for (int n = 1; n <= 4; n++) {
             assert_int_equal(bar(line, n), bar(head, n));
         }
     }
@@ -299,7 +299,7 @@ static void the_page_fits_a_phone(void **state)
     struct cv_text t = {0};
     cv_report_html(&report, &t);
     assert_int_equal(count(t.data, "viewBox"), count(t.data, "'none'><path"));
-    assert_int_equal(count(t.data, "<tr><th></th><th>median</th>"), 2);
+    assert_int_equal(count(t.data, "<tr><th></th><th>median</th>"), 1);
     for (char *line = strtok(t.data, "\n"); line != NULL; line = strtok(NULL, "\n")) {
         assert_in_range(count(line, "<td"), 0, 6);
     }
@@ -381,14 +381,33 @@ static void the_summary_stands_alone(void **state)
     has(&t, ">Leader hit by a double free<");
     has(&t, ">2.6 ms<");
     has(&t, ">Shorter is better.<");
-    assert_int_equal(count(t.data, "<rect"), 1 + report.n_rows); /* One is the background. */
-    has(&t, "'end'>800</text>");                                 /* no timeline stretches it */
+    assert_int_equal(count(t.data, "<rect"),
+                     3 + report.n_rows); /* The background and the legend. */
+    has(&t, "'end'>800</text>");         /* no timeline stretches it */
     has(&t, ">unsafe in 1/13 runs<");
     has(&t, "election timeout 150 ms");
     assert_int_equal(count(t.data, ">without raftguard<"), 3);
     assert_int_equal(count(t.data, "<svg"), count(t.data, "</svg>"));
     assert_int_equal(count(t.data, "var(") + count(t.data, "href") + count(t.data, "&"), 0);
     cv_text_free(&t);
+}
+
+static void each_report_has_both_times_and_names_an_option(void **state)
+{
+    (void)state;
+    void (*const writers[])(const struct cv_report *, struct cv_text *) = {
+        cv_report_screen, cv_report_svg, cv_report_html, cv_report_text};
+    rows[4].fault = rows[5].fault = cv_fault_find("hang", 4);
+    cv_samples_add(&rows[0].caught_up, 777);
+    for (size_t i = 0; i < 2 * 4; i++) {
+        struct cv_text t = {0};
+        options.defaults = i % 2 != 0;
+        writers[i / 2](&report, &t);
+        has(&t, "777");
+        assert_int_equal(count(t.data, "with the option watch"), options.defaults);
+        assert_int_equal(count(t.data, "RGUARD_DEFAULTS_0_5, election_ms") != 0, options.defaults);
+        cv_text_free(&t);
+    }
 }
 
 /* The allocator under the baseline's engine records the second free, and nobody listens. */
@@ -407,7 +426,7 @@ static void a_late_crash_of_plain_sqlite_is_no_outage(void **state)
         "With raftguard, clients could write again after 2.6 ms (median); without "
         "it, the process crashed 300 ms later and writes paused for at most 150 ms.");
     cv_report_svg(&report, &t);
-    has(&t, ", crashed after 300 ms<");
+    has(&t, ">crashed after 300 ms<");
     assert_int_equal(count(strstr(t.data, "Engine: SQLite"), " raftguard</text>"), 6);
     assert_int_equal(count(strstr(t.data, "Engine: rguard-kv"), " raftguard</text>"), 4);
     cv_text_free(&t);
@@ -441,7 +460,7 @@ static void what_libraft_never_noticed_is_not_detected(void **state)
     report.n_rows = 1;
     cv_report_html(&report, &out);
     has(&out, ", nothing noticed it and the replicas came to differ.");
-    has(&out, ">not noticed in 1/1 runs<");
+    has(&out, ">not noticed<");
     has(&out, "<td>?</td>");
     assert_null(strstr(out.data, "detect"));
     assert_null(strstr(out.data, "no write was acknowledged"));
@@ -662,6 +681,7 @@ int main(void)
         RUN(failures_of_a_baseline_are_listed_apart),
         RUN(only_raftguard_gets_a_verdict),
         RUN(the_summary_stands_alone),
+        RUN(each_report_has_both_times_and_names_an_option),
         RUN(what_libraft_never_noticed_is_not_detected),
         RUN(a_late_crash_of_plain_sqlite_is_no_outage),
         RUN(a_timeout_is_an_election),

@@ -19,11 +19,11 @@
 const char cv_svg_style[] =
     "text{font-family:system-ui,'DejaVu Sans',sans-serif;font-size:13px;fill:#1c2026}\n"
     ".paper{fill:#ffffff}.tick{stroke:#59626d}.strong{font-weight:700}\n"
-    ".dim{fill:#59626d;font-size:12px}.alarm{fill:#b5303a}\n"
+    ".dim{fill:#59626d;font-size:12px}.alarm{fill:#b5303a}.pale{opacity:.4}.legend{fill:#59626d}\n"
     ".raftguard,.libraft,.rival{fill:currentColor}"
     ".raftguard{color:#1f6fd0}.libraft{color:#b8570a}.rival{color:#a83a86}\n"
     "@media(prefers-color-scheme:dark){text{fill:#e4e8ed}.paper{fill:#14171b}"
-    ".tick{stroke:#a5afba}.dim{fill:#a5afba}.alarm{fill:#ff7b80}"
+    ".tick{stroke:#a5afba}.dim,.legend{fill:#a5afba}.alarm{fill:#ff7b80}"
     ".raftguard{color:#6cb0ff}.libraft{color:#ff9d4d}.rival{color:#f08fd2}}\n";
 
 /* Returns the CSS class that gives the colour of the row's system. */
@@ -46,19 +46,20 @@ struct cv_scale cv_scale_for(double ms)
     }
 }
 
-/* Returns the scale of summary.svg, which holds every write recovery. */
-static struct cv_scale scale_of_writes(const struct cv_report *r)
+/* Returns the scale of summary.svg, which holds both times of every run. */
+static struct cv_scale scale_of_summary(const struct cv_report *r)
 {
     double most = 0;
     for (size_t i = 0; i < r->n_rows; i++) {
         most = fmax(most, cv_summarise(&r->rows[i].write_recovery).max);
+        most = fmax(most, cv_summarise(&r->rows[i].caught_up).max);
     }
     return cv_scale_for(most > 0 ? most : r->options->election_ms);
 }
 
 struct cv_scale cv_scale_of(const struct cv_report *r)
 {
-    double most = scale_of_writes(r).end;
+    double most = scale_of_summary(r).end;
     for (size_t i = 0; i < r->n_rows; i++) {
         most = fmax(most, cv_recovery_end_ms(&r->rows[i].worst.times));
     }
@@ -126,18 +127,21 @@ static void svg_path_end(struct cv_text *out)
  *
  *     SQLite                                   each engine has a part of its own
  *     Leader hit by kill -9
- *     with raftguard     232 ms
- *     ###########---|                          the median, and a line to the slowest run
- *     without raftguard  436 ms
- *     #####################---|
+ *     with raftguard     writes 52 ms     caught up 640 ms
+ *     ##-|                                     the median, and a line to the slowest run
+ *     ::::::::::::::::::::--|                  the same for the second time
  *
  * If anything went wrong in a row, the chart says so in words below the bar. */
 
 /* summary.svg is this wide, so that a phone shows it at about its natural size. */
-#define WIDTH  380
+#define WIDTH  440
 #define MARGIN 14
-/* The figures after a system's name begin at this x coordinate. */
-#define FIGURE 126
+/* The two figures after a system's name, and a remark in smaller letters, begin at these x
+ * coordinates. They follow the size of the letters, which is less on a phone. */
+#define FIGURE "9.5em"
+#define SECOND "18.5em"
+#define REMARK "10.3em"
+#define BAR    6
 #define LINE   17
 
 /* Each function below draws from @y downwards, and returns the y coordinate at which it ended. */
@@ -148,45 +152,56 @@ static int alarm_line(unsigned n, const char *what, const struct cv_row *row, in
     if (n == 0) {
         return y;
     }
-    cv_text_add(out, "<text class='%s' x='%d' y='%d'>%s in %u/%zu runs</text>\n",
-                row->system == CV_RAFTGUARD ? "alarm" : row_color(row), FIGURE, y + LINE, what, n,
-                row->n_runs);
+    cv_text_add(out, "<text class='%s' x='%s' y='%d'>%s",
+                row->system == CV_RAFTGUARD ? "alarm" : row_color(row), FIGURE, y + LINE, what);
+    cv_text_add(out, row->n_runs > 1 ? " in %u/%zu runs</text>\n" : "</text>\n", n, row->n_runs);
     return y + LINE;
 }
 
-static int median_bar(struct cv_scale s, const struct cv_row *row, int y, struct cv_text *out)
+/* Draws the median of @times as a bar that is @y from the top, and a line to the slowest run. */
+static void median_bar(struct cv_scale s, const struct cv_samples *times, const char *color, int y,
+                       struct cv_text *out)
 {
-    struct cv_summary w = cv_summarise(&row->write_recovery);
-    const char *color = row_color(row);
-    cv_text_add(out, "<text x='%d' y='%d'><tspan class='strong %s'>%s ms</tspan>", FIGURE, y + LINE,
-                color, cv_figure(w.p50).text);
-    if (row->snapshot.n != 0) {
-        cv_text_add(out, "<tspan class='dim'>, stored after %s ms</tspan>",
-                    cv_figure(cv_summarise(&row->snapshot).p50).text);
-    } else if (row->role == CV_FOLLOWER) {
-        cv_text_add(out, "<tspan class='dim'>, longest pause %s ms</tspan>",
-                    cv_figure(cv_summarise(&row->longest_gap).max).text);
-    } else if (cv_row_found_late(row)) {
-        cv_text_add(out, "<tspan class='dim'>, found after %s ms</tspan>",
-                    cv_figure(cv_summarise(&row->detect).p50).text);
-    } else if (cv_row_crashed_late(row)) {
-        cv_text_add(out, "<tspan class='dim'>, crashed after %s ms</tspan>",
-                    cv_figure(cv_summarise(&row->crash).p50).text);
-    } else if (row->crash.n != 0) {
-        cv_text_add(out, "<tspan class='dim'>, crashed in %zu/%zu runs</tspan>", row->crash.n,
-                    row->n_runs);
-    }
-    cv_text_add(out, "</text>\n");
-    y += LINE + 4;
-    const double slowest = percent(s, w.max);
-    cv_text_add(out, "<line class='tick' x2='%.2f%%' y1='%d' y2='%d'/>", slowest, y + 5, y + 5);
+    const struct cv_summary w = cv_summarise(times);
+    const double slowest = percent(s, w.max), median = percent(s, w.p50);
+    cv_text_add(out, "<line class='tick' x1='%.2f%%' x2='%.2f%%' y1='%d' y2='%d'/>", median,
+                slowest, y + BAR / 2, y + BAR / 2);
     cv_text_add(out, "<line class='tick' x1='%.2f%%' x2='%.2f%%' y1='%d' y2='%d'/>\n", slowest,
-                slowest, y + 2, y + 8);
-    svg_bar(s, 0, w.p50, color, y, out);
-    return y + 10;
+                slowest, y, y + BAR);
+    cv_text_add(out, "<rect class='%s' width='%.2f%%' y='%d' height='%d'/>\n", color, median, y,
+                BAR);
 }
 
-static int draw_row(struct cv_scale s, const struct cv_row *row, int y, struct cv_text *out)
+static int two_times(const struct cv_options *o, struct cv_scale s, const struct cv_row *row, int y,
+                     struct cv_text *out)
+{
+    static const char figure[] =
+        "<text x='%s' y='%d'>%s <tspan class='strong %s'>%s ms</tspan></text>\n";
+    const char *color = row_color(row);
+    y += LINE;
+    cv_text_add(out, figure, FIGURE, y, row->fault->older_block ? "paused" : "writes", color,
+                cv_figure(cv_summarise(&row->write_recovery).p50).text);
+    median_bar(s, &row->write_recovery, color, y + 4, out);
+    if (row->caught_up.n != 0) {
+        char pale[32];
+        snprintf(pale, sizeof pale, "%s pale", color);
+        cv_text_add(out, figure, SECOND, y, "caught up", color,
+                    cv_figure(cv_summarise(&row->caught_up).p50).text);
+        median_bar(s, &row->caught_up, pale, (y += BAR + 1) + 4, out);
+    }
+    y += 4 + BAR;
+    struct cv_text remark = {0};
+    cv_say_remark(o, row, &remark);
+    if (remark.len != 0) {
+        cv_text_add(out, "<text class='dim' x='%s' y='%d'>%s</text>\n", REMARK, y += LINE - 3,
+                    remark.data);
+    }
+    cv_text_free(&remark);
+    return y;
+}
+
+static int draw_row(const struct cv_options *o, struct cv_scale s, const struct cv_row *row, int y,
+                    struct cv_text *out)
 {
     cv_text_add(out, "<text y='%d'>%s</text>\n", y + LINE, cv_row_side(row));
     if (row->write_recovery.n == 0 && row->crash.n == row->n_runs) {
@@ -194,18 +209,18 @@ static int draw_row(struct cv_scale s, const struct cv_row *row, int y, struct c
         return alarm_line(row->unsafe, "wrong data", row, y, out);
     }
     if (row->correct == row->n_runs && row->survived + row->unnoticed == row->n_runs) {
-        cv_text_add(out, "<text class='strong %s' x='%d' y='%d'>%s, goes on</text>\n",
+        cv_text_add(out, "<text class='strong %s' x='%s' y='%d'>%s, goes on</text>\n",
                     row_color(row), FIGURE, y + LINE,
                     row->survived != 0 ? "reported" : "not noticed");
         return y + LINE;
     }
     if (row->write_recovery.n != 0 && row->unnoticed < row->n_runs) {
-        y = median_bar(s, row, y, out);
+        y = two_times(o, s, row, y, out);
     }
     y = alarm_line(row->unnoticed, "not noticed", row, y, out);
     y = alarm_line(row->diverged, "replicas differ", row, y, out);
     y = alarm_line(row->unsafe - row->diverged, "unsafe", row, y, out);
-    y = alarm_line(row->quiet, "stopped, as required,", row, y, out);
+    y = alarm_line(row->quiet, "stopped as required", row, y, out);
     return alarm_line(row->unavailable - row->quiet, "unavailable", row, y, out);
 }
 
@@ -213,8 +228,10 @@ static int draw_row(struct cv_scale s, const struct cv_row *row, int y, struct c
 static int draw_engine(const struct cv_report *r, const struct cv_row *first, struct cv_scale s,
                        int y, struct cv_text *out)
 {
-    cv_text_add(out, "<text style='font-size:15px' y='%d'>Engine: %s</text>\n", y += LINE + 4,
+    cv_text_add(out, "<text style='font-size:15px' y='%d'>Engine: %s", y += LINE + 4,
                 cv_row_engine(first));
+    cv_say_state(r->options, out);
+    cv_text_add(out, "</text>\n");
     for (const struct cv_row *row = first, *last = NULL; row < r->rows + r->n_rows; row++) {
         if (row->engine != first->engine) {
             continue;
@@ -224,7 +241,7 @@ static int draw_engine(const struct cv_report *r, const struct cv_row *first, st
             cv_say_case(row, out);
             cv_text_add(out, "</text>\n");
         }
-        y = draw_row(s, last = row, y + 1, out);
+        y = draw_row(r->options, s, last = row, y + 1, out);
     }
     svg_axis(s, y + 10, out);
     return y + 10 + AXIS_HEIGHT;
@@ -232,6 +249,16 @@ static int draw_engine(const struct cv_report *r, const struct cv_row *first, st
 
 static int draw_rows(const struct cv_report *r, struct cv_scale s, int y, struct cv_text *out)
 {
+    static const char *const legend[][2] = {
+        {"legend", "writes: until clients could write again"},
+        {"legend pale", "caught up: until the faulty node was back in step"}};
+    for (size_t i = 0; i < 2; i++) {
+        y += LINE;
+        cv_text_add(
+            out, "<rect class='%s' width='14' y='%d' height='%d'/><text x='20' y='%d'>%s</text>\n",
+            legend[i][0], y - BAR - 1, BAR, y, legend[i][1]);
+    }
+    y += 6;
     for (const struct cv_row *row = r->rows; row < r->rows + r->n_rows; row++) {
         y = cv_begins_engine(r->rows, row) ? draw_engine(r, row, s, y, out) : y;
     }
@@ -241,7 +268,7 @@ static int draw_rows(const struct cv_report *r, struct cv_scale s, int y, struct
 void cv_svg_summary(const struct cv_report *r, struct cv_text *out)
 {
     struct cv_text body = {0};
-    svg_open(draw_rows(r, cv_scale_of(r), 0, &body), "Time until clients could write again", out);
+    svg_open(draw_rows(r, cv_scale_of(r), 0, &body), "Time to recover from a fault", out);
     cv_text_add(out, "%s</svg>\n", body.data);
     cv_text_free(&body);
 }
@@ -253,13 +280,28 @@ static int draw_footer(const struct cv_report *r, int y, struct cv_text *out)
     const struct cv_options *o = r->options;
     cv_text_add(out, "<text class='dim' y='%d'>", y += LINE);
     if (cv_runs_done(r) < r->planned) {
-        cv_text_add(out, "PARTIAL. Bar: median.");
+        cv_text_add(out, "PARTIAL. Bar: median. Line: the slowest run.");
+    } else if (cv_is_single(r)) {
+        cv_text_add(out, "Each bar is one run.");
     } else {
         cv_text_add(out, "Bar: median of ");
         cv_say_runs(r, out);
-        cv_text_add(out, ".");
+        cv_text_add(out, ". Line: the slowest run.");
     }
-    cv_text_add(out, " Line: the slowest run.</text>\n");
+    cv_text_add(out, "</text>\n");
+    for (const struct cv_row *row = r->rows; row < r->rows + r->n_rows; row++) {
+        if (row->fault->needs & CV_NEEDS_WATCH) {
+            cv_text_add(out,
+                        "<text class='dim' y='%d'>A hang is ended once writes are back.</text>\n",
+                        y += LINE);
+            break;
+        }
+    }
+    if (o->defaults) {
+        cv_text_add(out, "<text class='dim' y='%d'>With raftguard: ", y += LINE);
+        cv_say_defaults(o, out);
+        cv_text_add(out, ".</text>\n");
+    }
     if (o->baseline_libraft) {
         cv_text_add(out,
                     "<text class='dim' y='%d'>Without raftguard: the same engine on stock "
@@ -284,7 +326,7 @@ static int draw_footer(const struct cv_report *r, int y, struct cv_text *out)
 void cv_report_svg(const struct cv_report *r, struct cv_text *out)
 {
     struct cv_text body = {0};
-    int height = draw_footer(r, draw_rows(r, scale_of_writes(r), 50, &body), &body) + MARGIN;
+    int height = draw_footer(r, draw_rows(r, scale_of_summary(r), 32, &body), &body) + MARGIN;
     cv_text_add(out,
                 "<svg xmlns='http://www.w3.org/2000/svg' width='%d' height='%d' "
                 "viewBox='0 0 %d %d' role='img'>\n<title>",
@@ -295,8 +337,8 @@ void cv_report_svg(const struct cv_report *r, struct cv_text *out)
                 "<rect class='paper' width='100%%' height='100%%' rx='6'/>\n"
                 "<svg x='%d' width='%d' overflow='visible'>\n"
                 "<text class='strong' style='font-size:16px' y='27'>"
-                "Time until clients could write again</text>\n<text y='46'>Shorter is "
-                "better.</text>\n%s</svg>\n</svg>\n",
+                "Time to recover from a fault</text>\n<text class='dim' x='100%%' y='27' "
+                "text-anchor='end'>Shorter is better.</text>\n%s</svg>\n</svg>\n",
                 cv_svg_style, MARGIN, WIDTH - 2 * MARGIN, body.data);
     cv_text_free(&body);
 }
@@ -547,9 +589,12 @@ void cv_svg_timeline(const struct cv_report *r, const struct cv_row *row, struct
     for (unsigned n = 1; n <= k->nodes; n++) {
         list_events(k, n, out);
     }
-    cv_text_add(out, "<p class='note'><b>cluster</b> writes back %s, converged %s</p></details>\n",
-                cv_figure(cv_ms(m->fault, m->first_ack)).text,
-                cv_figure(cv_ms(m->fault, m->converged)).text);
+    cv_text_add(
+        out,
+        "<p class='note'><b>cluster</b> writes back %s, converged %s, caught up %s</p></details>\n",
+        cv_figure(cv_ms(m->fault, m->first_ack)).text,
+        cv_figure(cv_ms(m->fault, m->converged)).text,
+        cv_figure(cv_ms(m->fault, m->caught_up)).text);
 }
 
 /* ---- phases ---------------------------------------------------------------------------------- */
@@ -606,11 +651,12 @@ void cv_svg_phases(const struct cv_report *r, const struct cv_row *row, struct c
     const struct phase victim[] = {{"detect", &row->detect},     {"contain", &row->contain},
                                    {"verify log", &row->verify}, {"roll back", &row->rollback},
                                    {"catch up", &row->rejoin},   {0}};
-    if (row->role == CV_LEADER) {
+    if (row->role == CV_LEADER && !row->fault->older_block) {
         draw_phases(cv_scale_of(r), row_color(row), "Until the first write", writes, out);
     }
     draw_phases(cv_scale_of(r), row_color(row),
-                row->fault->repeat != CV_ONCE ? "At the node that was hit first"
-                                              : "At the node that was hit",
+                row->fault->older_block         ? "At the node that found it first"
+                : row->fault->repeat != CV_ONCE ? "At the node that was hit first"
+                                                : "At the node that was hit",
                 victim, out);
 }

@@ -30,7 +30,7 @@ unsigned cv_election_ms(const struct cv_report *r, const struct cv_row *row);
 extern const char cv_svg_style[];
 
 /* Appends the bar chart that shows, for each row of the report, the time from the fault to the next
- * acknowledged write. */
+ * acknowledged write, and the time until the faulty node has caught up. */
 void cv_svg_summary(const struct cv_report *r, struct cv_text *out);
 /* Appends the cumulative distribution of the time from the fault to the next acknowledged write,
  * for the row @first and the same engine without raftguard. */

@@ -58,10 +58,15 @@ static void pause_ms(unsigned ms)
 
 /* ---- ports ----------------------------------------------------------------------------------- */
 
-static bool port_is_free(unsigned port, int type)
+static bool can_bind(unsigned port, int type)
 {
     int fd = cv_bind(port, type);
     return fd >= 0 && close(fd) == 0;
+}
+
+bool cv_port_is_free(unsigned port)
+{
+    return can_bind(port, SOCK_STREAM) && can_bind(port, SOCK_DGRAM);
 }
 
 /* Returns a free port, or 0. It lies below the range that the kernel uses for outgoing connections,
@@ -79,7 +84,7 @@ static unsigned free_port(const struct cv_cluster *c)
             taken |= c->nodes[i].port == port || c->nodes[i].raft_port == port ||
                      c->nodes[i].bind_port == port;
         }
-        if (!taken && port_is_free(port, SOCK_STREAM) && port_is_free(port, SOCK_DGRAM)) {
+        if (!taken && cv_port_is_free(port)) {
             return port;
         }
     }
@@ -151,9 +156,15 @@ bool cv_cluster_reap(struct cv_cluster *c, unsigned *node, int *status)
 /* Gives the bug @f to every node that starts from now on. Returns 0, or -1 after a message. */
 static int plant_bug(struct cv_cluster *c, const struct cv_fault *f)
 {
-    snprintf(c->bug, sizeof c->bug, "%s=%s[index%s%" PRIu64 "]", f->failpoint, f->program,
-             f->repeat == CV_TOLERATED ? ">=" : "=", c->filled_index + CV_GUILTY_INDEX);
-    /* Only the runs with a bug on every node forbid an election, so only they can be spoilt. */
+    const uint64_t guilty = c->filled_index + CV_GUILTY_INDEX;
+    const int len = snprintf(c->bug, sizeof c->bug, "%s=%s[index%s%" PRIu64 "]", f->failpoint,
+                             f->program, f->repeat == CV_TOLERATED ? ">=" : "=", guilty);
+    if (f->older_block) {
+        snprintf(c->bug + len, sizeof c->bug - (size_t)len, ";kv/keep=1*return[index>=%" PRIu64 "]",
+                 guilty - CV_BLOCK_AGE);
+        return 0;
+    }
+    /* Only the runs with a bug that repeats forbid an election, so only they can be spoilt. */
     const int error = cv_stalls_start(&c->stalls, c->dir);
     if (error != 0) {
         fail(c->dir, strerror(-error));
@@ -195,11 +206,9 @@ int cv_cluster_open(struct cv_cluster *c, const struct cv_options *o, int system
             return -1;
         }
     }
-    if (needs & CV_NEEDS_RELAY && cv_relay_open(c) != 0) {
-        return -1;
-    }
     int rv = o->state_bytes != 0 ? cv_fill(c) : 0;
-    rv = rv == 0 && first != NULL && first->repeat != CV_ONCE ? plant_bug(c, first) : rv;
+    rv = rv == 0 && needs & CV_NEEDS_RELAY && cv_relay_open(c) != 0 ? -1 : rv;
+    rv = rv == 0 && first != NULL && cv_hits_all(first) ? plant_bug(c, first) : rv;
     return rv == 0 ? cv_cluster_start_all(c) : rv;
 }
 
@@ -592,8 +601,18 @@ static void node_command(const struct cv_cluster *c, const struct cv_node *node,
     flag("--listen", "127.0.0.1:%u", node->port);
     peers_flag(c, "--peers", "");
     flag("--dir", "%s/n%u", c->dir, node->id);
-    flag("--election", "%u", c->election_ms);
-    flag("--heartbeat", "%u", c->heartbeat_ms);
+    if (!o->defaults || c->election_ms != CV_DEFAULT_ELECTION_MS) {
+        flag("--election", "%u", c->election_ms);
+    }
+    if (!o->defaults || c->heartbeat_ms != CV_DEFAULT_HEARTBEAT_MS) {
+        flag("--heartbeat", "%u", c->heartbeat_ms);
+    }
+    if (o->defaults) {
+        flag("--defaults", "library");
+    }
+    if (o->defaults && c->needs & CV_NEEDS_WATCH && !o->timeout_handover) {
+        flag("--watch", "on");
+    }
     flag("--trace", "/proc/%d/fd/%d", (int)supervisor, node->ring.fd);
     if (o->timeout_handover || c->fill_entries != 0) {
         flag("--handover", "timeout");
@@ -603,6 +622,9 @@ static void node_command(const struct cv_cluster *c, const struct cv_node *node,
     }
     if (c->fill_entries != 0) {
         flag("--snapshot-threshold", "%u", c->fill_entries);
+    } else if (c->system == CV_LIBRAFT && c->filled_index != 0) {
+        /* By default libraft would store the whole state every 1024 entries, and do far worse. */
+        flag("--snapshot-threshold", "1000000");
     } else if (c->needs & CV_NEEDS_SNAPSHOTS && c->filled_index == 0) {
         flag("--snapshot-threshold", "300");
     } else if (c->needs & CV_NEEDS_AUDIT) {
@@ -628,7 +650,8 @@ static void node_environment(const struct cv_cluster *c, const struct cv_node *n
     snprintf(text, sizeof text, "%s%s%s", c->needs & CV_NEEDS_QUARANTINE ? "quarantine," : "",
              c->needs & CV_NEEDS_SEAL ? "seal," : "", c->needs & CV_NEEDS_AUDIT ? "audit" : "");
     setenv("RGUARD_KV_DETECT", text, 1);
-    if (c->needs & (CV_NEEDS_STOP | CV_NEEDS_TOLERATE | CV_NEEDS_REJECT)) {
+    const unsigned tolerate = c->options->defaults ? 0 : CV_NEEDS_TOLERATE;
+    if (c->needs & (CV_NEEDS_STOP | tolerate | CV_NEEDS_REJECT)) {
         setenv("RGUARD_ON_REPEAT",
                c->needs & CV_NEEDS_STOP     ? "stop"
                : c->needs & CV_NEEDS_REJECT ? "reject"

@@ -56,7 +56,7 @@ struct cv_cluster
     /* The cluster was started with these flags of enum cv_needs. */
     unsigned needs;
     /* Every process of every node starts with these failpoints, if the text is not empty. */
-    char bug[80];
+    char bug[120];
     unsigned election_ms, heartbeat_ms;
     /* While the cluster is being filled for --state, its nodes take a snapshot after this many
      * entries. At any other time it is 0. */
@@ -78,16 +78,19 @@ struct cv_cluster
 /* Creates the directory and the trace rings, picks ports, fills in the state of --state and starts
  * the nodes. Returns 0, CV_INTERRUPTED, or -1 after a message on stderr. The caller calls cv_cluster_close() in every case.
  *
- * @first: the fault of the cluster's first run, or NULL. If it repeats, all nodes start with it. */
+ * @first: the fault of the cluster's first run, or NULL. If it hits all, all nodes start with it. */
 int cv_cluster_open(struct cv_cluster *c, const struct cv_options *o, int system, int engine,
                     unsigned needs, const struct cv_fault *first);
 
 /* Starts all nodes, which must be down. Returns 0, or -1 after a message. */
 int cv_cluster_start_all(struct cv_cluster *c);
 
-/* Runs the nodes, which must be down, until each has a snapshot of the size that --state asks for,
- * and ends them. Returns 0, CV_INTERRUPTED, or -1 after a message. */
+/* Gives each node, which must be down, a snapshot of the size that --state asks for. It may change
+ * the nodes' ports. Returns 0, CV_INTERRUPTED, or -1 after a message. */
 int cv_fill(struct cv_cluster *c);
+
+/* Returns true if a node could listen on @port, with TCP and UDP. */
+bool cv_port_is_free(unsigned port);
 
 /* Returns how many ms are added to a time limit because the nodes have to load the state of
  * --state, perhaps several times. */

@@ -45,7 +45,9 @@ enum cv_needs {
     /* A node tolerates a memory bug that repeats. */
     CV_NEEDS_TOLERATE = 512,
     /* The cluster rejects an entry on which every node has failed. */
-    CV_NEEDS_REJECT = 1024
+    CV_NEEDS_REJECT = 1024,
+    /* A watchdog hands over for the leader. Without --defaults every node has one anyway. */
+    CV_NEEDS_WATCH = 2048
 };
 /* A cluster with CV_NEEDS_DEFAULTS uses these timeouts. */
 #define CV_DEFAULT_ELECTION_MS  1000u
@@ -66,6 +68,8 @@ struct cv_fault
     /* This function injects the fault. For a lasting one, such as a partition, it returns when it
      * has ended the fault. */
     void (*script)(struct cv_supervisor *s);
+    /* This title stands above the fault's rows. If it is NULL, one is made of @words. */
+    const char *title;
     /* The fault needs this failpoint armed with this program. Both are NULL if it needs none. */
     const char *failpoint, *program;
     /* This tells @script which damage or network fault to cause: an enum cv_damage or an enum
@@ -98,12 +102,18 @@ struct cv_fault
     bool loads_snapshot;
     /* This enum cv_repeat says how the cluster must get past a bug that every node has. */
     int repeat;
+    /* True if one command overruns, on every node, a block that an earlier command has allocated.
+     * Writes go on until a node finds that, so the run's write recovery is their longest pause. */
+    bool older_block;
 };
 
 /* This table lists all faults. It ends with a NULL name. */
 extern const struct cv_fault cv_faults[];
 /* Returns the fault whose name is the @len bytes at @name, or NULL. */
 const struct cv_fault *cv_fault_find(const char *name, size_t len);
+
+/* Returns true if the fault is a bug that strikes on every node. */
+bool cv_hits_all(const struct cv_fault *f);
 
 enum cv_system { CV_RAFTGUARD = 0, CV_LIBRAFT, CV_ETCD };
 enum cv_role { CV_LEADER = 0, CV_FOLLOWER };
@@ -142,6 +152,8 @@ struct cv_options
      * @state. They are 0 and NULL without --state. */
     uint64_t state_bytes;
     const char *state;
+    /* True if SQLite gets no option but RGUARD_DEFAULTS_0_5, and those that a fault needs. */
+    bool defaults;
     bool baseline_libraft, baseline_etcd, resume, timeout_handover, keep, json;
     const char *engine, *out;
     /* This is the absolute path of rguard-kv. */
@@ -174,14 +186,16 @@ struct cv_run
     struct cv_judgement judgement;
     /* These run from the fault until a new write is acknowledged, and until all replicas agree. */
     double write_recovery_ms, convergence_ms;
+    /* This runs from the fault until the faulty node has rolled back and caught up. */
+    double caught_up_ms;
     /* This is the longest time without an acknowledged write, from the fault on. */
     double longest_gap_ms;
     /* This is the time from the failing leader's handover message until a new write is
      * acknowledged. */
     double after_notice_ms;
     /* This is the time until all replicas agree, from the end of a lasting fault or else from the
-     * fault itself. run.json calls it level_ms. */
-    double catch_up_ms;
+     * fault itself. */
+    double level_ms;
     /* From the end of a lasting fault until all replicas agreed, acknowledged writes fell short of
      * those offered to the leader by this percentage. It is NaN for other faults. */
     double fall_percent;
@@ -264,12 +278,13 @@ struct cv_row
     /* Load was offered for this many seconds, over all runs. */
     double load_s;
     /* These have a sample from each run that has the figure; see struct cv_run. */
-    struct cv_samples write_recovery, convergence, longest_gap, after_notice, catch_up, fall, crash;
+    struct cv_samples write_recovery, convergence, caught_up, longest_gap, after_notice, level,
+        fall, crash;
     /* These are the ms from the request for a snapshot until it was stored. */
     struct cv_samples snapshot;
     /* These are the phases of struct cv_phases, in ms, and two more. @rejoin runs from the rollback
-     * to convergence, and @first_ack from the end of the election to the first acknowledged
-     * write. */
+     * until the victim has caught up, and @first_ack from the end of the election to the first
+     * acknowledged write. */
     struct cv_samples detect, contain, verify, rollback, handover, election, rejoin, first_ack;
     /* The worst run is the one with the worst verdict, and among those the slowest recovery. */
     struct cv_timeline worst;
@@ -347,7 +362,7 @@ void cv_commit(char *buf, size_t cap);
 /* Parses the command line. Exits on bad usage, and after --help, --list and --version. */
 void cv_options_parse(struct cv_options *o, int argc, char **argv);
 
-/* ---- plan.c, run.c, journal.c, preflight.c ------------------------------------------------------
+/* ---- plan.c, run.c, journal.c, preflight.c, fill.c ----------------------------------------------
  * Unless noted, these return 0 whatever the verdicts, CV_INTERRUPTED, or -1 after a message on
  * stderr. */
 
@@ -401,6 +416,9 @@ struct cv_own
 /* Checks that the program of --node answers as the runs require, and fills @own. Returns 0,
  * CV_INTERRUPTED, or -1 after a message. */
 int cv_preflight(const struct cv_options *o, struct cv_own *own);
+
+/* Removes the directories that fill.c has kept for further clusters. */
+void cv_fill_forget(void);
 
 /* ---- evidence.c ------------------------------------------------------------------------------ */
 
@@ -463,16 +481,24 @@ const char *cv_row_role(const struct cv_row *row);
 void cv_say_case(const struct cv_row *row, struct cv_text *out);
 /* Appends the words that follow "3 nodes" with --state, such as " with 1GB of state". */
 void cv_say_state(const struct cv_options *o, struct cv_text *out);
-/* Appends two sentences on the report's first fault and role: what happened, and how long clients
- * waited. */
+/* Returns the option that @row has needed besides those of --defaults, such as "watch", or NULL. */
+const char *cv_row_option(const struct cv_options *o, const struct cv_row *row);
+/* Appends the options of raftguard's nodes under --defaults, such as "RGUARD_DEFAULTS_0_5 alone". */
+void cv_say_defaults(const struct cv_options *o, struct cv_text *out);
+/* Appends a few sentences on the report's first fault and role: what happened, how long clients
+ * waited, and when the faulty node had caught up. */
 void cv_say_story(const struct cv_report *r, struct cv_text *out);
 /* Appends how many of raftguard's runs were correct, how many writes they lost, and what has come
  * of the check of snapshots. The text @between separates the sentences. */
 void cv_say_totals(const struct cv_report *r, const char *between, struct cv_text *out);
 /* Appends the first line of a report: cv_say_story() and then cv_say_totals(). */
 void cv_report_headline(const struct cv_report *r, struct cv_text *out);
+/* Returns true if no row has more than one run, so that there are no medians. */
+bool cv_is_single(const struct cv_report *r);
 /* Appends how many runs a row has, such as "12 runs" or "3 to 5 runs". */
 void cv_say_runs(const struct cv_report *r, struct cv_text *out);
+/* Appends what a reader must know beside the two times of @row, in a line of a chart, or nothing. */
+void cv_say_remark(const struct cv_options *o, const struct cv_row *row, struct cv_text *out);
 /* Appends the warning that the count of acknowledged writes does not measure throughput. */
 void cv_say_load(struct cv_text *out);
 /* Appends the verdict on @run, its reasons and where its files are, in several lines. */

@@ -18,7 +18,7 @@ typedef void fault_script(struct cv_supervisor *s);
 static fault_script fire_once, flip_bit_at_rest, fire_for_a_while, kill_victim, stop_victim,
     disturb_network, damage_at_rest, lose_write, fire_at_start, poison_entry, meet_bug,
     damage_all_but_leader, restart_old_leader, kill_during_rollback, read_freed, take_snapshot,
-    restart_from_snapshots;
+    restart_from_snapshots, overrun_older_block;
 
 const struct cv_fault cv_faults[] = {
     {"oob_write", "an out-of-bounds write", CV_FAULT_MEMORY,
@@ -85,11 +85,21 @@ const struct cv_fault cv_faults[] = {
      "one entry stores through a wild pointer, on every node and at every try; it must be rejected",
      meet_bug, .failpoint = "kv/stray", .program = "return(wild_pointer)", .needs = CV_NEEDS_REJECT,
      .leader_only = true, .dies = true, .libraft = true, .heap = true, .repeat = CV_REJECTED},
+    {"old_overrun", "an overrun of an older block by 16 bytes", CV_FAULT_MEMORY,
+     "on every node, one command stores 16 bytes past a block that an earlier one has allocated",
+     overrun_older_block, .failpoint = "kv/older", .program = "return(16)",
+     .title = "All nodes overrun an older block by 16 bytes", .leader_only = true,
+     .leader_may_stay = true, .alone = true, .libraft = true, .heap = true, .older_block = true},
+    {"old_off_by_one", "an overrun of an older block by 1 byte", CV_FAULT_MEMORY,
+     "on every node, one command stores one byte past a block that an earlier one has allocated",
+     overrun_older_block, .failpoint = "kv/older", .program = "return(1)",
+     .title = "All nodes overrun an older block by 1 byte", .leader_only = true,
+     .leader_may_stay = true, .alone = true, .libraft = true, .heap = true, .older_block = true},
     {"abort", "an abort", CV_FAULT_PROCESS, "abort() on the thread of the loop", fire_once,
      .failpoint = "raftlog/apply", .program = "1*abort", .dies = true, .libraft = true},
     {"hang", "a hang of its loop", CV_FAULT_PROCESS,
      "the thread of the loop stands still for a while; other threads go on", fire_for_a_while,
-     .failpoint = "raftlog/apply", .program = "1*hang", .libraft = true,
+     .failpoint = "raftlog/apply", .program = "1*hang", .needs = CV_NEEDS_WATCH, .libraft = true,
      .raises_stall_timeout = true},
     {"stop", "SIGSTOP", CV_FAULT_PROCESS, "the whole process is stopped for a while", stop_victim,
      .libraft = true, .raises_stall_timeout = true},
@@ -188,6 +198,11 @@ const struct cv_fault *cv_fault_find(const char *name, size_t len)
         }
     }
     return NULL;
+}
+
+bool cv_hits_all(const struct cv_fault *f)
+{
+    return f->repeat != CV_ONCE || f->older_block;
 }
 
 bool cv_heap_can_have(const struct cv_fault *f)
@@ -499,15 +514,15 @@ static void poison_entry(struct cv_supervisor *s)
     let_timeouts_pass(s, 4);
 }
 
-/* Waits for CV_FURTHER writes that are sent from now on, for as long as any are acknowledged. Nodes
- * that exit more often than raftguard's may are in a crash loop, which also ends the wait. */
+/* Waits for CV_FURTHER writes that are sent from now on, for as long as any are acknowledged. A crash
+ * loop also ends the wait. */
 static void send_further_writes(struct cv_supervisor *s)
 {
     const uint64_t goal = cv_load_acked(s->load) + cv_load_pending(s->load) + CV_FURTHER;
     cv_load_hurry(s->load, true);
     while (cv_load_acked(s->load) < goal && s->error == 0 && !s->timed_out) {
         const uint64_t next = cv_load_acked(s->load) + SOME_WRITES;
-        CV_AWAIT(s, cv_load_acked(s->load) >= next || s->exits > CV_TRIES * s->t->nodes,
+        CV_AWAIT(s, cv_load_acked(s->load) >= next || cv_keeps_crashing(s),
                  cv_recovery_timeout_ms(s));
         s->timed_out = cv_load_acked(s->load) < next;
     }
@@ -528,10 +543,72 @@ static void meet_bug(struct cv_supervisor *s)
     const uint64_t serves_on = cv_load_acked(s->load) + CV_GUILTY_INDEX;
     CV_AWAIT(s,
              (s->times.first_ack != 0 && s->times.converged != 0) || s->given_up ||
+                 (!s->t->guarded && cv_keeps_crashing(s)) ||
                  (s->times.unnoticed && cv_load_acked(s->load) > serves_on),
              cv_recovery_timeout_ms(s));
     s->timed_out = s->times.first_ack == 0 && !s->times.unnoticed;
     send_further_writes(s);
+}
+
+/* Makes the node that has first detected an error the victim. Returns false if none has. */
+static bool choose_finder(struct cv_trial *t)
+{
+    uint64_t first = UINT64_MAX;
+    for (unsigned id = 1; id <= t->nodes; id++) {
+        const uint64_t at = cv_event_after(&t->ev[id - 1], RGUARD_TRACE_DETECTED, t->inject_ns);
+        if (at != 0 && at < first) {
+            first = at;
+            t->victim = id;
+        }
+    }
+    return first != UINT64_MAX;
+}
+
+/* Returns true if node @id has restarted, or has tolerated an error. One that is about to restart
+ * is not asked, since the load would stand still until it answers. */
+static bool has_met_error(const struct cv_supervisor *s, unsigned id)
+{
+    const struct cv_events *e = &s->t->ev[id - 1];
+    struct cv_status status;
+    if (cv_event_after(e, RGUARD_TRACE_DETECTED, s->t->inject_ns) != 0) {
+        return cv_event_after(e, RGUARD_TRACE_START, s->t->inject_ns) != 0;
+    }
+    return cv_cluster_status(s->cluster, id, &status) == 0 && status.tolerated != 0;
+}
+
+/* Watches a baseline until it has been whole for a while without an exit, or keeps crashing. */
+static void await_crashes(struct cv_supervisor *s)
+{
+    while (!s->missed && !cv_keeps_crashing(s)) {
+        const unsigned exits = s->exits;
+        CV_AWAIT(s, s->exits != exits, CV_SILENT_MS);
+        if (s->exits == exits) {
+            return;
+        }
+        cv_measure(s->t, &s->times);
+        CV_AWAIT(s, s->times.caught_up != 0 || cv_keeps_crashing(s), cv_recovery_timeout_ms(s));
+    }
+}
+
+/* Waits for the overrun with which every node was started, and until each node has found it. */
+static void overrun_older_block(struct cv_supervisor *s)
+{
+    struct cv_trial *t = s->t;
+    CV_AWAIT(s, s->times.fault != 0, cv_recovery_timeout_ms(s));
+    s->missed |= s->times.fault == 0;
+    cv_load_probe(s->load, t->victim);
+    if (s->missed || !t->guarded) {
+        await_crashes(s);
+        return;
+    }
+    const uint64_t deadline = cv_in_ms(SCRUB_MS);
+    CV_AWAIT(s, choose_finder(t), SCRUB_MS);
+    for (unsigned id = 1; id <= t->nodes; id++) {
+        do {
+            CV_AWAIT(s, false, 20);
+        } while (s->error == 0 && cv_now() < deadline && !has_met_error(s, id));
+    }
+    cv_measure(t, &s->times);
 }
 
 /* ---- combined faults ------------------------------------------------------------------------- */

@@ -3,14 +3,21 @@
  *
  *     start -> insert rows -> write a little, until each node has a snapshot -> SIGTERM
  *
+ * That is done once for each system. Later clusters get a copy of the directories, and the same
+ * ports, since the directories name them.
+ *
  * The nodes of the fill have a snapshot threshold, a long election timeout and no handover. The
  * nodes that are measured start from their directories, and have none of these settings. Every
  * command can be sent twice without harm, so an election during the fill only costs time. */
+#include <dirent.h>
 #include <err.h>
+#include <fcntl.h>
 #include <inttypes.h>
 #include <stdio.h>
 #include <string.h>
 #include <sys/param.h>
+#include <sys/sendfile.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 #include "cluster.h"
@@ -23,6 +30,15 @@
 #define SPARE_ENTRIES 16u
 /* The fill gets this many ms, and five times what a recovery may spend on the state. */
 #define FILL_MS 60000u
+
+/* For CV_RAFTGUARD and CV_LIBRAFT, this is what the last fill has left. */
+static struct filled
+{
+    /* The copy of the nodes' directories lies here. It is "" if there is none. */
+    char dir[520];
+    uint64_t index;
+    struct cv_node nodes[CV_MAX_NODES];
+} filled[CV_LIBRAFT + 1];
 
 struct fill
 {
@@ -91,9 +107,11 @@ static int insert_rows(struct fill *f, uint64_t rows)
 static int await_snapshots(struct fill *f)
 {
     const struct cv_cluster *c = f->cluster;
+    /* libraft compresses a snapshot, so its size says nothing. */
+    const uint64_t least = c->system == CV_LIBRAFT ? 1 : c->options->state_bytes;
     int rv = 0;
     for (unsigned id = 1; id <= c->n; id++) {
-        while (rv == 0 && cv_snapshot_bytes(c, id) < c->options->state_bytes) {
+        while (rv == 0 && cv_snapshot_bytes(c, id) < least) {
             usleep(MIN(c->election_ms / 8, 200) * 1000);
             rv = execute(f, "DELETE FROM fill WHERE n = 0");
         }
@@ -124,19 +142,125 @@ static int finish(struct fill *f)
     return 0;
 }
 
-int cv_fill(struct cv_cluster *c)
+static int fill_anew(struct cv_cluster *c)
 {
     const uint64_t rows = howmany(c->options->state_bytes, ROW_BYTES);
-    const unsigned election_ms = c->election_ms;
+    const unsigned election_ms = c->election_ms, needs = c->needs;
     struct fill f = {c, .deadline = cv_now() + (FILL_MS + 5ull * cv_state_ms(c)) * 1000000u};
     /* The example copies its state on the loop to take a snapshot, at about a megabyte a ms. */
     c->election_ms += (unsigned)(c->options->state_bytes >> 20);
     c->fill_entries = (unsigned)howmany(rows, ROWS_PER_COMMAND) + SPARE_ENTRIES;
+    c->needs = 0;
     int rv = cv_cluster_start_all(c);
     rv = rv == 0 ? insert_rows(&f, rows) : rv;
     rv = rv == 0 ? await_snapshots(&f) : rv;
     rv = rv == 0 ? finish(&f) : rv;
     c->election_ms = election_ms;
+    c->needs = needs;
     c->fill_entries = 0;
     return rv;
+}
+
+/* ---- copies ---------------------------------------------------------------------------------- */
+
+/* Copies the file @name durably, so that no run waits for that. Returns false with errno set. */
+static bool copy_file(int from, int to, const char *name)
+{
+    const int in = openat(from, name, O_RDONLY | O_CLOEXEC);
+    if (in < 0) {
+        return false;
+    }
+    const int out = openat(to, name, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
+    ssize_t n = out < 0 ? -1 : 1;
+    while (n > 0) {
+        n = sendfile(out, in, NULL, 1 << 30);
+    }
+    const bool copied = n == 0 && fsync(out) == 0;
+    if (out >= 0) {
+        close(out);
+    }
+    close(in);
+    return copied;
+}
+
+/* Copies the nodes' directories from the folder @from to @to. No node changes a snapshot, so those
+ * are only linked, unless the run may damage one. Returns 0, or -1 after a message. */
+static int copy_nodes(const struct cv_cluster *c, const char *from, const char *to)
+{
+    bool copied = true;
+    for (unsigned id = 1; id <= c->n && copied; id++) {
+        char source[600], target[600];
+        snprintf(source, sizeof source, "%s/n%u", from, id);
+        snprintf(target, sizeof target, "%s/n%u", to, id);
+        (void)mkdir(target, 0700);
+        DIR *in = opendir(source);
+        const int out = open(target, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+        copied = in != NULL && out >= 0;
+        for (const struct dirent *e; copied && (e = readdir(in)) != NULL;) {
+            const bool shares = !(c->needs & CV_NEEDS_SNAPSHOTS) &&
+                                strncmp(e->d_name, "snapshot-", strlen("snapshot-")) == 0;
+            copied = e->d_name[0] == '.' ||
+                     (shares && linkat(dirfd(in), e->d_name, out, e->d_name, 0) == 0) ||
+                     copy_file(dirfd(in), out, e->d_name);
+        }
+        if (!copied) {
+            warn("--state: %s cannot be copied to %s", source, target);
+        }
+        if (in != NULL) {
+            closedir(in);
+        }
+        if (out >= 0) {
+            close(out);
+        }
+    }
+    return copied ? 0 : -1;
+}
+
+static void forget(struct filled *f)
+{
+    if (f->dir[0] != '\0') {
+        cv_remove_tree(f->dir);
+    }
+    f->dir[0] = '\0';
+}
+
+void cv_fill_forget(void)
+{
+    forget(&filled[CV_RAFTGUARD]);
+    forget(&filled[CV_LIBRAFT]);
+}
+
+/* Returns true if @f has a copy, and no other program has taken one of its ports meanwhile. */
+static bool is_usable(const struct filled *f, unsigned nodes)
+{
+    bool usable = f->dir[0] != '\0';
+    for (const struct cv_node *n = f->nodes; usable && n < f->nodes + nodes; n++) {
+        usable = cv_port_is_free(n->port) && cv_port_is_free(n->raft_port) &&
+                 cv_port_is_free(n->bind_port);
+    }
+    return usable;
+}
+
+int cv_fill(struct cv_cluster *c)
+{
+    struct filled *f = &filled[c->system];
+    if (is_usable(f, c->n)) {
+        for (unsigned i = 0; i < c->n; i++) {
+            c->nodes[i].port = f->nodes[i].port;
+            c->nodes[i].raft_port = f->nodes[i].raft_port;
+            c->nodes[i].bind_port = f->nodes[i].bind_port;
+        }
+        c->filled_index = f->index;
+        return copy_nodes(c, f->dir, c->dir);
+    }
+    forget(f);
+    const int rv = fill_anew(c);
+    if (rv != 0) {
+        return rv;
+    }
+    f->index = c->filled_index;
+    memcpy(f->nodes, c->nodes, sizeof f->nodes);
+    snprintf(f->dir, sizeof f->dir, "%s-filled", c->dir);
+    (void)mkdir(f->dir, 0700);
+    return copy_nodes(c, c->dir, f->dir);
 }

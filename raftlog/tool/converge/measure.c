@@ -8,6 +8,8 @@
  *                                 `-> T4 log verified -> T5 rolled back -> T9 serving
  *                                                                             |
  *                               T11 all replicas hold one digest at one index
+ *                                                                             |
+ *                               caught up: the victim keeps pace with new entries
  *
  * Nothing here guesses: a time that has no record is 0 and its phase is null in the report. */
 #include "trial.h"
@@ -16,6 +18,7 @@
 #include <raftguard/raftlog.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/param.h>
 
 #include "guard/support/testing.h"
 #include "text.h"
@@ -35,6 +38,13 @@ uint64_t cv_event_after(const struct cv_events *e, uint32_t event, uint64_t ns)
 {
     const struct rguard_trace_record *r = ns != 0 ? first_after(e, event, ns) : NULL;
     return r != NULL ? r->ns : 0;
+}
+
+/* The failpoint that has allocated the block has fired first. */
+uint64_t cv_overran_at(const struct cv_events *e, uint64_t ns)
+{
+    const uint64_t allocated = cv_event_after(e, RGUARD_TRACE_FAULT, ns);
+    return allocated != 0 ? cv_event_after(e, RGUARD_TRACE_FAULT, allocated + 1) : 0;
 }
 
 uint64_t cv_poisoned_at(const struct cv_events *e)
@@ -100,7 +110,8 @@ static const struct rguard_trace_record *last_between(const struct cv_events *e,
 static void measure_victim(const struct cv_trial *t, struct cv_times *m)
 {
     const struct cv_events *e = &t->ev[t->victim - 1];
-    m->fault = t->fault_class != CV_FAULT_MEMORY && !t->by_failpoint
+    m->fault = t->older_block ? cv_overran_at(e, t->inject_ns)
+               : t->fault_class != CV_FAULT_MEMORY && !t->by_failpoint
                    ? t->inject_ns
                    : cv_event_after(e, RGUARD_TRACE_FAULT, t->inject_ns);
     if (m->fault == 0) {
@@ -216,11 +227,13 @@ struct applied
     uint64_t ns, digest;
 };
 
-/* Fills @table, one row for each node, with the first apply of each of the @span indexes from
- * @first_index on. */
-static void fill_applied(const struct cv_trial *t, uint64_t first_index, size_t span,
-                         const struct cv_times *m, struct applied *table)
+/* Returns a table, one row for each node, with the first apply of each of the @span indexes from
+ * @first_index on. The caller frees it. */
+static struct applied *applied_table(const struct cv_trial *t, uint64_t first_index, size_t span,
+                                     const struct cv_times *m)
 {
+    struct applied *table = cv_grow(NULL, span * t->nodes * sizeof *table);
+    memset(table, 0, span * t->nodes * sizeof *table);
     uint64_t victim_from = m->restarted != 0 ? m->restarted : m->rolled_back;
     for (unsigned n = 0; n < t->nodes; n++) {
         uint64_t from = n + 1 == t->victim ? victim_from : 0;
@@ -236,6 +249,7 @@ static void fill_applied(const struct cv_trial *t, uint64_t first_index, size_t 
             }
         }
     }
+    return table;
 }
 
 static void measure_convergence(const struct cv_trial *t, struct cv_times *m)
@@ -260,9 +274,7 @@ static void measure_convergence(const struct cv_trial *t, struct cv_times *m)
         return;
     }
     size_t span = (size_t)(top - first_index) + 1;
-    struct applied *table = cv_grow(NULL, span * t->nodes * sizeof *table);
-    memset(table, 0, span * t->nodes * sizeof *table);
-    fill_applied(t, first_index, span, m, table);
+    struct applied *table = applied_table(t, first_index, span, m);
     for (size_t i = 0; i < span; i++) {
         uint64_t at = past;
         bool equal = true;
@@ -279,6 +291,33 @@ static void measure_convergence(const struct cv_trial *t, struct cv_times *m)
     free(table);
 }
 
+/* Finds when the cluster was whole again. Convergence does not say that: the victim may then still
+ * lack all that the others have committed since the fault, and another node may restart later. */
+static void measure_catching_up(const struct cv_trial *t, struct cv_times *m)
+{
+    uint64_t since = MAX(m->converged, t->victim_down_ns);
+    for (unsigned n = 0; n < t->nodes; n++) {
+        const struct rguard_trace_record *start =
+            last_between(&t->ev[n], RGUARD_TRACE_START, since, UINT64_MAX);
+        since = start != NULL ? start->ns : since;
+    }
+    const uint64_t old = cv_applied_by(t, since);
+    const size_t span = (size_t)(cv_applied_by(t, UINT64_MAX) - old);
+    struct applied *table = span != 0 ? applied_table(t, old + 1, span, m) : NULL;
+    for (size_t i = 0; i < span && m->caught_up == 0; i++) {
+        uint64_t first = UINT64_MAX, last = 0;
+        bool equal = true;
+        for (unsigned n = 0; n < t->nodes; n++) {
+            const struct applied *a = &table[n * span + i];
+            equal &= a->ns != 0 && a->digest == table[i].digest;
+            first = MIN(first, a->ns);
+            last = MAX(last, a->ns);
+        }
+        m->caught_up = equal && last - first <= CV_LAG_MS * 1000000ull ? last : 0;
+    }
+    free(table);
+}
+
 /* Finds etcd's convergence: the first write that the restarted victim acknowledges. An etcd node
  * does that only when it has applied the write, and so all earlier ones. */
 static void measure_return(const struct cv_trial *t, struct cv_times *m)
@@ -287,7 +326,7 @@ static void measure_return(const struct cv_trial *t, struct cv_times *m)
         const struct cv_op *op = &t->ops.v[i];
         if (op->node == t->victim && op->outcome == CV_OK && op->invoke > t->victim_down_ns &&
             (m->converged == 0 || op->reply < m->converged)) {
-            m->converged = op->reply;
+            m->converged = m->caught_up = op->reply;
         }
     }
 }
@@ -301,6 +340,9 @@ void cv_measure(const struct cv_trial *t, struct cv_times *out)
         measure_recovery(t, out);
         (t->untraced ? measure_return : measure_convergence)(t, out);
     }
+    if (out->converged != 0 && !t->untraced) {
+        measure_catching_up(t, out);
+    }
 }
 
 double cv_ms(uint64_t from, uint64_t to)
@@ -310,7 +352,8 @@ double cv_ms(uint64_t from, uint64_t to)
 
 double cv_recovery_end_ms(const struct cv_times *m)
 {
-    const uint64_t steps[] = {m->first_ack, m->converged, m->serving, m->rolled_back, m->restarted};
+    const uint64_t steps[] = {m->first_ack, m->converged,   m->caught_up,
+                              m->serving,   m->rolled_back, m->restarted};
     double end = 0;
     for (size_t i = 0; i < sizeof steps / sizeof *steps; i++) {
         end = fmax(end, cv_ms(m->fault, steps[i]));

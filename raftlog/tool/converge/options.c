@@ -44,7 +44,9 @@ static const char help[] =
     "                              default arena, with --node none\n"
     "  --node CMD                  your own program, see docs/testing/measuring-recovery.md\n"
     "  --state SIZE                fill each cluster with so much state first, such as 1GB or\n"
-    "                              64MiB; for --engine sqlite, without --baseline\n"
+    "                              64MiB; for --engine sqlite, without etcd\n"
+    "  --defaults                  give SQLite no option but RGUARD_DEFAULTS_0_5, and so timeouts\n"
+    "                              of 1000 and 100; a row that needs an option names it\n"
     "  --election MS               election timeout, default 150\n"
     "  --heartbeat MS              default 15\n"
     "  --seed S                    decides keys, jitter, victims and order; default random\n"
@@ -70,9 +72,9 @@ static void list_faults(FILE *to)
 {
     for (const struct cv_fault *f = cv_faults; f->name != NULL; f++) {
         fprintf(to, "%-23s %-16s %s\n", f->name,
-                f->repeat != CV_ONCE ? "every node"
-                : f->leader_only     ? "leader"
-                                     : "leader, follower",
+                cv_hits_all(f)   ? "every node"
+                : f->leader_only ? "leader"
+                                 : "leader, follower",
                 f->description);
     }
 }
@@ -258,6 +260,9 @@ static void parse_one(struct cv_options *o, int which, const char *arg)
         case 'z':
             parse_state(o, arg);
             break;
+        case 'd':
+            o->defaults = true;
+            break;
         case 'E':
             o->election_ms = (unsigned)parse_number("election", arg, 10, 20, 60000);
             break;
@@ -297,6 +302,7 @@ static const struct option long_options[] = {{"fault", required_argument, NULL, 
                                              {"engine", required_argument, NULL, LONG('e')},
                                              {"node", required_argument, NULL, LONG('c')},
                                              {"state", required_argument, NULL, LONG('z')},
+                                             {"defaults", no_argument, NULL, LONG('d')},
                                              {"election", required_argument, NULL, LONG('E')},
                                              {"heartbeat", required_argument, NULL, LONG('H')},
                                              {"seed", required_argument, NULL, LONG('s')},
@@ -357,35 +363,46 @@ static void check_etcd(struct cv_options *o)
     o->baseline_etcd = false;
 }
 
-/* Checks that every row can have the state of --state. */
+/* Checks that every row can have the state of --state, and the options of --defaults. */
 static void check_state(const struct cv_options *o)
 {
-    for (int engine = CV_ARENA; engine <= CV_OWN && o->state != NULL; engine++) {
+    for (int engine = CV_ARENA; engine <= CV_OWN && (o->state != NULL || o->defaults); engine++) {
         if (o->engines[engine]) {
-            usage_error("--state: only --engine sqlite can be filled, and not %s",
+            usage_error(o->state != NULL
+                            ? "--state: only --engine sqlite can be filled, and not %s"
+                            : "--defaults: only --engine sqlite takes them, and not %s",
                         engine == CV_OWN ? "a program of --node" : cv_engine_name(engine));
         }
     }
-    if (o->state != NULL && (o->baseline_libraft || o->baseline_etcd)) {
-        usage_error("--state: only raftguard's nodes can be filled, and not those of --baseline");
+    if (o->state != NULL && o->baseline_etcd) {
+        usage_error("--state: etcd cannot be filled; choose --baseline libraft");
     }
 }
 
 /* Checks the options against each other, and fills in defaults that depend on other options. */
 static void resolve(struct cv_options *o)
 {
+    if (o->soak_s != 0 && o->defaults) {
+        usage_error("--soak mixes the options of many faults, and so does not go with --defaults");
+    }
     if (o->soak_s != 0 && (o->resume || o->baseline_libraft || o->baseline_etcd)) {
         usage_error("--soak goes with neither --resume nor --baseline");
     }
     for (size_t i = 0; i < o->n_faults && !o->all_faults; i++) {
         if (o->faults[i]->leader_only && !o->roles[CV_LEADER]) {
             usage_error("--fault: '%s' strikes %s", o->faults[i]->name,
-                        o->faults[i]->repeat != CV_ONCE ? "a leader first" : "only a leader");
+                        cv_hits_all(o->faults[i]) ? "a leader first" : "only a leader");
         }
         if ((o->faults[i]->repeat != CV_ONCE || o->faults[i]->alone) && o->soak_s != 0) {
             usage_error("--fault: '%s' needs a new cluster, and is no part of a soak",
                         o->faults[i]->name);
         }
+    }
+    if (o->election_ms == 0) {
+        o->election_ms = o->defaults ? CV_DEFAULT_ELECTION_MS : 150;
+    }
+    if (o->heartbeat_ms == 0) {
+        o->heartbeat_ms = o->defaults ? CV_DEFAULT_HEARTBEAT_MS : 15;
     }
     if (o->strikes == 0) {
         o->strikes = o->soak_s != 0 ? 100 : 1;
@@ -433,7 +450,8 @@ static void replay_line(struct cv_options *o)
     replay_option(&t, "engine", strcmp(o->engine, "own") != 0 ? o->engine : NULL);
     replay_option(&t, "node", o->node);
     replay_option(&t, "state", o->state);
-    cv_text_add(&t, " --election %u --heartbeat %u", o->election_ms, o->heartbeat_ms);
+    cv_text_add(&t, "%s --election %u --heartbeat %u", o->defaults ? " --defaults" : "",
+                o->election_ms, o->heartbeat_ms);
     replay_option(&t, "baseline", baselines[o->baseline_libraft + 2 * o->baseline_etcd]);
     replay_option(&t, "handover", o->timeout_handover ? "timeout" : "gasp");
     cv_text_add(&t, " --seed 0x%" PRIx64, o->seed);
@@ -445,12 +463,8 @@ static void replay_line(struct cv_options *o)
 
 void cv_options_parse(struct cv_options *o, int argc, char **argv)
 {
-    *o = (struct cv_options){.roles = {true, false},
-                             .runs = 12,
-                             .nodes = 3,
-                             .election_ms = 150,
-                             .heartbeat_ms = 15,
-                             .out = "build/converge"};
+    *o = (struct cv_options){
+        .roles = {true, false}, .runs = 12, .nodes = 3, .out = "build/converge"};
     parse_faults(o, "all");
     if (getrandom(&o->seed, sizeof o->seed, 0) != (ssize_t)sizeof o->seed) {
         o->seed = (uint64_t)getpid();

@@ -15,6 +15,7 @@
  *   liveness              writes came back, the replicas converged, nobody died unasked
  *   repeat                a bug that every node has strikes on each, or on two if its entry is
  *                         rejected; the guilty write is there, or is rejected; many further writes pass in one term
+ *   older block           each node finds the overrun, and restarts once or lets the block grow
  *   quiet                 replaces liveness after a poisoned entry: no exit, no election storm */
 #include "trial.h"
 
@@ -45,6 +46,7 @@ static void quiet(const struct cv_trial *t, const struct cv_times *m, struct cv_
 static void struck_everywhere(const struct cv_trial *t, const struct cv_times *m,
                               struct cv_judgement *j);
 static void guilty_write(const struct cv_trial *t, struct cv_judgement *j);
+static void older_block(const struct cv_trial *t, const struct cv_times *m, struct cv_judgement *j);
 static void further_writes(const struct cv_trial *t, const struct cv_times *m,
                            struct cv_judgement *j);
 
@@ -61,6 +63,9 @@ void cv_judge(const struct cv_trial *t, const struct cv_times *times, struct cv_
     own_errors(t, out);
     snapshots(t, times, out);
     (t->must_stop != 0 ? quiet : liveness)(t, times, out);
+    if (t->older_block && t->guarded && times->fault != 0) {
+        older_block(t, times, out);
+    }
     if (t->repeat != CV_ONCE && t->guarded && times->first_ack != 0) {
         struck_everywhere(t, times, out);
         guilty_write(t, out);
@@ -505,6 +510,9 @@ static void liveness(const struct cv_trial *t, const struct cv_times *m, struct 
     if (t->died_wrongly != 0 && t->guarded) {
         complain(j, CV_UNAVAILABLE, "%s", t->death);
     }
+    if (t->kept_crashing) {
+        complain(j, CV_UNAVAILABLE, "the nodes kept crashing");
+    }
     if (m->first_ack == 0 && !served_on(t, m)) {
         complain(j, CV_UNAVAILABLE, "no write was acknowledged after the fault%s",
                  t->leader_fault ? " in a newer term" : "");
@@ -578,6 +586,27 @@ static void struck_everywhere(const struct cv_trial *t, const struct cv_times *m
     }
     if (!tolerated && struck < 2) {
         complain(j, CV_UNAVAILABLE, "the rejected entry was tried on only %u of the nodes", struck);
+    }
+}
+
+/* Checks that no node keeps the damage of an older block: it has restarted, or counts the overrun
+ * as tolerated. The overrun is found late, so answers before that are no offence if they are right. */
+static void older_block(const struct cv_trial *t, const struct cv_times *m, struct cv_judgement *j)
+{
+    for (unsigned n = 0; n < t->nodes; n++) {
+        const uint64_t overran = cv_overran_at(&t->ev[n], t->inject_ns);
+        const uint64_t restarts = cv_events_since(&t->ev[n], RGUARD_TRACE_START, overran);
+        if (overran == 0) {
+            complain(j, CV_UNAVAILABLE, "the bug has not struck on node %u", n + 1);
+        } else if (restarts == 0 && t->final[n].counts && t->final[n].tolerated == 0) {
+            complain(j, CV_UNSAFE, "node %u has not found the overrun", n + 1);
+        } else if (restarts > 1) {
+            complain(j, CV_UNAVAILABLE, "node %u has restarted %" PRIu64 " times for one overrun",
+                     n + 1, restarts);
+        }
+    }
+    if (m->converged != 0 && m->caught_up == 0) {
+        complain(j, CV_UNAVAILABLE, "not all nodes have caught up after the last restart");
     }
 }
 

@@ -56,11 +56,11 @@ static void make_case(struct cv_report *r, const struct cv_fault *f, int role, b
         }
     }
     for (int engine = CV_ARENA; engine <= CV_OWN; engine++) {
-        if (o->engines[engine] && !(engine == CV_OWN && own_lacks)) {
+        if (o->engines[engine] && !(engine == CV_OWN ? own_lacks : f->older_block)) {
             add_row(r, CV_RAFTGUARD, engine, f, role)->on_heap = engine == CV_OWN && own_on_heap;
         }
     }
-    if (o->baseline_libraft && f->libraft &&
+    if (o->baseline_libraft && f->libraft && !f->older_block &&
         (o->engines[CV_ARENA] || o->engines[CV_LMDB] || o->engines[CV_OWN])) {
         add_row(r, CV_LIBRAFT, CV_ARENA, f, role);
     }
@@ -87,6 +87,9 @@ static int make_rows(struct cv_report *r, struct cv_own *own)
     for (size_t f = 0; f < o->n_faults; f++) {
         if (o->engines[CV_SQLITE] && !cv_heap_can_have(o->faults[f])) {
             warnx("no %s in SQLite: only rguard-kv has that failpoint", o->faults[f]->name);
+        }
+        if ((o->engines[CV_ARENA] || o->engines[CV_LMDB]) && o->faults[f]->older_block) {
+            warnx("no %s in rguard-kv: only SQLite has that failpoint", o->faults[f]->name);
         }
         for (int role = CV_LEADER; role <= CV_FOLLOWER; role++) {
             if (is_wanted(o, o->faults[f], role)) {
@@ -126,6 +129,9 @@ static void say_result(const struct cv_row *row, const struct cv_run *run)
         fputs(run->times.survived ? "reported" : "not noticed", stderr);
     } else if (isfinite(run->write_recovery_ms)) {
         fprintf(stderr, "writes back after %s ms", cv_figure(run->write_recovery_ms).text);
+        if (isfinite(run->caught_up_ms)) {
+            fprintf(stderr, ", caught up after %s ms", cv_figure(run->caught_up_ms).text);
+        }
     } else {
         fputs("no recovery", stderr);
     }
@@ -353,6 +359,7 @@ int cv_plan_and_run(struct cv_report *r)
         rv = rv == 0 && o->node != NULL ? check_snapshots(&p) : rv;
         free(p.strikes);
     }
+    cv_fill_forget();
     rguard_wal_close(p.journal);
     return rv;
 }

@@ -41,6 +41,7 @@ static const char style[] =
     ".blocked{--c:#e07b27}.saving{--c:#7a5cd6}\n"
     ".leader,.follower,.candidate,.contained,.probation,.down,.starting,.blocked,.saving{fill:var(-"
     "-c)}\n"
+    "@media(max-width:430px){svg text{font-size:11px}svg .dim{font-size:10px}}\n"
     ".scroll{overflow-x:auto}.grid{stroke:var(--line)}\n"
     ".swatch{display:inline-block;width:10px;height:10px;margin-right:4px;"
     "background:currentColor}\n"
@@ -87,10 +88,10 @@ static struct cv_figure throughput_fall(const struct cv_row *row)
     return cv_figure(round(cv_summarise(&row->fall).p50));
 }
 
-/* Catching up differs from convergence only if the fault lasts, so only then is it shown. */
-static struct cv_figure catch_up_median(const struct cv_row *row)
+/* This time differs from convergence only if the fault lasts, so only then is it shown. */
+static struct cv_figure level_median(const struct cv_row *row)
 {
-    const double ms = cv_summarise(&row->catch_up).p50;
+    const double ms = cv_summarise(&row->level).p50;
     return cv_figure(ms < cv_summarise(&row->convergence).p50 ? ms : (double)NAN);
 }
 
@@ -126,8 +127,9 @@ QUANTILE(recovery_p99, write_recovery, p99)
 QUANTILE(recovery_max, write_recovery, max)
 QUANTILE(gap_max, longest_gap, max)
 QUANTILE(snapshot_median, snapshot, p50)
+QUANTILE(caught_up_median, caught_up, p50)
+QUANTILE(caught_up_max, caught_up, max)
 QUANTILE(convergence_median, convergence, p50)
-QUANTILE(convergence_max, convergence, max)
 
 static const struct table verdicts = {
     "How did the runs end?",
@@ -148,7 +150,7 @@ static const struct table recovery = {
     "Until writes resume, in ms",
     "Lower is better. The time runs from the fault until a write that was sent after it is "
     "acknowledged, by a new leader if the old one had to go. A dash means that this never "
-    "happened.",
+    "happened. For an overrun of an older block it is the longest pause of writes.",
     {{"median", recovery_median, NULL},
      {"p95", recovery_p95, NULL},
      {"p99", recovery_p99, "p99 is given from 1000 runs on."},
@@ -161,13 +163,15 @@ static const struct table recovery = {
       "the median of how long that took."}}};
 
 static const struct table convergence = {
-    "Until all replicas agree, in ms",
-    "Lower is better. The time runs from the fault until all replicas hold the same content at the "
-    "same index.",
-    {{"median", convergence_median, NULL},
-     {"max", convergence_max, NULL},
-     {"catch up", catch_up_median,
-      "Catch up is the median from the end of a fault that lasts, such as a partition."},
+    "Until the faulty node has caught up, in ms",
+    "Lower is better. The time runs from the fault until the faulty node has rolled back to the "
+    "last applied entry, and applies new writes in step with the others.",
+    {{"median", caught_up_median, NULL},
+     {"max", caught_up_max, NULL},
+     {"replicas agree", convergence_median,
+      "Replicas agree, at the median, as soon as all hold the same content at the same index."},
+     {"from the fault's end", level_median,
+      "For a fault that lasts, such as a hang, that is also given from its end."},
      {"fall %", throughput_fall, "Fall is the throughput that was lost while catching up."}}};
 
 static bool has_figures(const struct cv_report *r, const struct column *c)
@@ -180,10 +184,12 @@ static bool has_figures(const struct cv_report *r, const struct column *c)
     return false;
 }
 
-static void table_line(const struct cv_row *row, const struct column *columns, size_t n,
-                       struct cv_text *out)
+static void table_line(const struct cv_options *o, const struct cv_row *row,
+                       const struct column *columns, size_t n, struct cv_text *out)
 {
-    cv_text_add(out, "<tr><td>%s</td>", cv_row_words(row).text);
+    const char *option = cv_row_option(o, row);
+    cv_text_add(out, "<tr><td>%s%s%s</td>", cv_row_words(row).text,
+                option != NULL ? " and the option " : "", option != NULL ? option : "");
     for (const struct column *c = columns; c < columns + n; c++) {
         if (c->figure == correct_runs && row->system == CV_RAFTGUARD) {
             cv_text_add(out, "<td class='%s'>%s</td>", cv_row_grade(row), c->figure(row).text);
@@ -217,7 +223,7 @@ static void table(const struct cv_report *r, const struct table *t, struct cv_te
             cv_say_case(&r->rows[i], out);
             cv_text_add(out, "</th></tr>\n");
         }
-        table_line(&r->rows[i], shown, n, out);
+        table_line(r->options, &r->rows[i], shown, n, out);
     }
     cv_text_add(out, "</table></div>\n<p class='note'>%s", t->note);
     for (size_t k = 0; k < n; k++) {
@@ -254,7 +260,13 @@ static void result(const struct cv_report *r, struct cv_text *out)
     cv_say_story(r, out);
     cv_text_add(out, "</h1>\n<p>");
     cv_say_totals(r, " ", out);
-    cv_text_add(out, "</p>\n<h2>Time until clients could write again</h2>\n");
+    if (r->options->defaults) {
+        cv_text_add(out, " The options are ");
+        cv_say_defaults(r->options, out);
+        cv_text_add(out, ", unless a row names another.");
+    }
+    cv_text_add(out, "</p>\n<h2>Time until clients could write again%s</h2>\n",
+                r->n_rows > FEW_ROWS ? "" : ", and until the faulty node had caught up");
     if (r->n_rows > FEW_ROWS) {
         cv_text_add(
             out,
@@ -269,10 +281,11 @@ static void result(const struct cv_report *r, struct cv_text *out)
         cv_overview_html(r, out);
         cv_text_add(out, "</div>\n");
     } else {
-        cv_text_add(
-            out,
-            "<p class='note'><b>Shorter is better.</b> The bar is the median, and the line ends at "
-            "the slowest run. The pictures below have the same scale.</p>\n");
+        cv_text_add(out,
+                    "<p class='note'><b>Shorter is better.</b> %s The pictures below have the same "
+                    "scale.</p>\n",
+                    cv_is_single(r) ? "Each bar is one run."
+                                    : "A bar is the median, and its line ends at the slowest run.");
         cv_svg_summary(r, out);
     }
     static const char *const engines[CV_ENGINES + 1] = {

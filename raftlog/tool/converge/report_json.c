@@ -37,6 +37,7 @@ static json_object *json_run(const struct cv_run *k)
         {"longest_gap_ms", json_number(k->longest_gap_ms, 3)},
         {"outage_ms", json_number(cv_ms(m->last_ack_before, m->first_ack), 3)},
         {"convergence_ms", json_number(k->convergence_ms, 3)},
+        {"caught_up_ms", json_number(k->caught_up_ms, 3)},
         {"converged_index", json_uint(m->converged_index)},
         {"events_ms",
          JSON_OBJECT({"detected", json_number(cv_ms(m->fault, m->detected), 3)},
@@ -63,7 +64,7 @@ static json_object *json_run(const struct cv_run *k)
         {"reasons", reasons}, {"kept", json_text(k->kept[0] != '\0' ? k->kept : NULL)});
 }
 
-static json_object *json_row(const struct cv_row *row)
+static json_object *json_row(const struct cv_options *o, const struct cv_row *row)
 {
     json_object *details = json_array();
     for (size_t i = 0; i < row->n_runs; i++) {
@@ -73,14 +74,16 @@ static json_object *json_row(const struct cv_row *row)
         {"system", json_text(cv_system_name(row->system))},
         {"engine", json_text(cv_engine_name(row->engine))}, {"fault", json_text(row->fault->name)},
         {"role", json_text(cv_role_name(row->role))},
-        {"every_node", json_flag(row->fault->repeat != CV_ONCE)}, {"runs", json_uint(row->n_runs)},
+        {"every_node", json_flag(cv_hits_all(row->fault))},
+        {"option", json_text(cv_row_option(o, row))}, {"runs", json_uint(row->n_runs)},
         {"correct", json_uint(row->correct)}, {"unavailable", json_uint(row->unavailable)},
         {"unsafe", json_uint(row->unsafe)}, {"acked", json_uint(row->acked)},
         {"lost", json_uint(row->lost)}, {"write_recovery_ms", json_samples(&row->write_recovery)},
         {"convergence_ms", json_samples(&row->convergence)},
+        {"caught_up_ms", json_samples(&row->caught_up)},
         {"longest_gap_ms", json_samples(&row->longest_gap)},
         {"after_notice_ms", json_samples(&row->after_notice)},
-        {"level_ms", json_samples(&row->catch_up)},
+        {"level_ms", json_samples(&row->level)},
         {"throughput_fall_percent", json_samples(&row->fall)},
         {"crash_ms", json_samples(&row->crash)}, {"snapshot_ms", json_samples(&row->snapshot)},
         {"as_required", json_uint(row->correct + row->quiet)},
@@ -114,7 +117,7 @@ void cv_report_json(const struct cv_report *r, struct cv_text *out)
     snprintf(seed, sizeof seed, "0x%" PRIx64, o->seed);
     json_object *rows = json_array();
     for (size_t i = 0; i < r->n_rows; i++) {
-        json_append(rows, json_row(&r->rows[i]));
+        json_append(rows, json_row(o, &r->rows[i]));
     }
     json_object *object = JSON_OBJECT(
         {"schema", json_text("raftguard.converge/1")}, {"version", json_text(rguard_version())},
@@ -130,6 +133,7 @@ void cv_report_json(const struct cv_report *r, struct cv_text *out)
         {"config", JSON_OBJECT({"nodes", json_uint(o->nodes)}, {"engine", json_text(o->engine)},
                                {"node", json_text(o->node)}, {"strikes", json_uint(o->strikes)},
                                {"state_bytes", json_uint(o->state_bytes)},
+                               {"defaults", json_flag(o->defaults)},
                                {"election_ms", json_uint(o->election_ms)},
                                {"heartbeat_ms", json_uint(o->heartbeat_ms)},
                                {"offered_per_node_per_s", json_uint(CV_RATE_PER_NODE)},

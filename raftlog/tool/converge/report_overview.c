@@ -103,7 +103,7 @@ static void markdown_cell(const struct cv_row *row, struct cv_text *out)
     } else if (w.n != 0 && row->unnoticed < row->n_runs) {
         cv_text_add(out, " %s / %s (%s)", cv_figure(w.p50).text,
                     cv_figure(isfinite(w.p99) ? w.p99 : w.max).text,
-                    cv_figure(cv_summarise(&row->catch_up).p50).text);
+                    cv_figure(cv_summarise(&row->level).p50).text);
     }
     double noticed = cv_summarise(&row->after_notice).p50;
     if (noticed < w.p50 / 4) {
@@ -140,6 +140,12 @@ void cv_report_markdown(const struct cv_report *r, struct cv_text *out)
         if (shows_fall(&r->rows[i])) {
             cv_text_add(out, "A percentage is the fall of throughput while they catch up.\n");
             break;
+        }
+    }
+    for (const struct cv_row *row = r->rows; row < r->rows + r->n_rows; row++) {
+        if (cv_row_option(r->options, row) != NULL) {
+            cv_text_add(out, "`%s` (%s) has the option `%s`.\n", row->fault->name, cv_row_role(row),
+                        cv_row_option(r->options, row));
         }
     }
     cv_text_add(out, "Each row has ");

@@ -66,15 +66,19 @@ struct cv_figure cv_row_words(const struct cv_row *row)
 
 const char *cv_row_role(const struct cv_row *row)
 {
-    return row->fault->repeat != CV_ONCE ? "all" : cv_role_name(row->role);
+    return cv_hits_all(row->fault) ? "all" : cv_role_name(row->role);
 }
 
 void cv_say_case(const struct cv_row *row, struct cv_text *out)
 {
+    if (row->fault->title != NULL) {
+        cv_text_add(out, "%s", row->fault->title);
+        return;
+    }
     cv_text_add(out, row->fault->takes_snapshot ? "%s takes %s" : "%s hit by %s",
-                row->fault->repeat != CV_ONCE ? "All nodes"
-                : row->role == CV_LEADER      ? "Leader"
-                                              : "Follower",
+                cv_hits_all(row->fault)  ? "All nodes"
+                : row->role == CV_LEADER ? "Leader"
+                                         : "Follower",
                 row->fault->words);
 }
 
@@ -94,13 +98,14 @@ static bool say_cost(const struct cv_row *row, bool again, struct cv_text *out)
         return false;
     }
     if (w.n == 0) {
-        const bool fell = row->fault->repeat != CV_ONCE && row->crash.n == row->n_runs;
+        const bool fell = cv_hits_all(row->fault) && row->crash.n == row->n_runs;
         cv_text_add(out, fell ? "the nodes crashed and the cluster did not recover"
                               : "writes never came back");
         return false;
     }
-    if (row->fault->takes_snapshot) {
-        cv_text_add(out, "writes paused for %s ms (median)", cv_figure(w.p50).text);
+    if (row->fault->takes_snapshot || row->fault->older_block) {
+        cv_text_add(out, "writes paused for %s ms%s", cv_figure(w.p50).text,
+                    w.n > 1 ? " (median)" : "");
         return false;
     }
     if (cv_row_found_late(row)) {
@@ -122,7 +127,7 @@ static bool say_cost(const struct cv_row *row, bool again, struct cv_text *out)
                 cv_figure(w.p50).text);
     if (w.n < row->n_runs) {
         cv_text_add(out, " (median of the %zu of %zu runs that recovered)", w.n, row->n_runs);
-    } else if (!again) {
+    } else if (!again && w.n > 1) {
         cv_text_add(out, " (median)");
     }
     return true;
@@ -135,6 +140,51 @@ void cv_say_state(const struct cv_options *o, struct cv_text *out)
     }
 }
 
+const char *cv_row_option(const struct cv_options *o, const struct cv_row *row)
+{
+    const unsigned needs = o->defaults && row->system == CV_RAFTGUARD ? row->fault->needs : 0;
+    return needs & CV_NEEDS_WATCH && !o->timeout_handover   ? "watch"
+           : needs & CV_NEEDS_STOP                          ? "on_repeat = stop"
+           : needs & CV_NEEDS_REJECT                        ? "on_repeat = reject"
+           : needs & CV_NEEDS_THREAD                        ? "wal_backend = thread"
+           : needs & CV_NEEDS_RELAY                         ? "bind"
+           : needs & CV_NEEDS_SNAPSHOTS && o->state == NULL ? "snapshot_threshold"
+                                                            : NULL;
+}
+
+void cv_say_defaults(const struct cv_options *o, struct cv_text *out)
+{
+    struct cv_text more = {0};
+    cv_text_add(&more, "%s%s%s%s", o->election_ms != CV_DEFAULT_ELECTION_MS ? ", election_ms" : "",
+                o->heartbeat_ms != CV_DEFAULT_HEARTBEAT_MS ? ", heartbeat_ms" : "",
+                o->timeout_handover ? ", no_notice" : "", o->key_file != NULL ? ", key_file" : "");
+    cv_text_add(out, "RGUARD_DEFAULTS_0_5%s", more.len != 0 ? more.data : " alone");
+    cv_text_free(&more);
+}
+
+void cv_say_remark(const struct cv_options *o, const struct cv_row *row, struct cv_text *out)
+{
+    if (cv_row_option(o, row) != NULL) {
+        cv_text_add(out, "with the option %s, not the default", cv_row_option(o, row));
+    } else if (row->snapshot.n != 0) {
+        cv_text_add(out, "stored after %s ms", cv_figure(cv_summarise(&row->snapshot).p50).text);
+    } else if (row->role == CV_FOLLOWER) {
+        cv_text_add(out, "longest pause %s ms",
+                    cv_figure(cv_summarise(&row->longest_gap).max).text);
+    } else if (row->fault->older_block && row->detect.n != 0) {
+        cv_text_add(out, "found after %s ms; %d of %u nodes restarted",
+                    cv_figure(cv_summarise(&row->detect).p50).text,
+                    (int)o->nodes - row->never_reloaded, o->nodes);
+    } else if (cv_row_found_late(row)) {
+        cv_text_add(out, "found after %s ms", cv_figure(cv_summarise(&row->detect).p50).text);
+    } else if (cv_row_crashed_late(row)) {
+        cv_text_add(out, "crashed after %s ms", cv_figure(cv_summarise(&row->crash).p50).text);
+    } else if (row->crash.n != 0) {
+        cv_text_add(out, row->n_runs == 1 ? "crashed" : "crashed in %zu/%zu runs", row->crash.n,
+                    row->n_runs);
+    }
+}
+
 void cv_say_story(const struct cv_report *r, struct cv_text *out)
 {
     const struct cv_row *row = &r->rows[0];
@@ -143,20 +193,29 @@ void cv_say_story(const struct cv_report *r, struct cv_text *out)
         cv_text_add(out, "PARTIAL, %zu of %zu runs: ", cv_runs_done(r), r->planned);
     }
     cv_text_add(out, "%s%s of %u nodes", cv_exit_code(r) != 0 ? "FAILED: " : "",
-                row->fault->repeat != CV_ONCE ? "Each"
-                : row->role == CV_LEADER      ? "The leader"
-                                              : "A follower in a cluster",
+                cv_hits_all(row->fault)  ? "Each"
+                : row->role == CV_LEADER ? "The leader"
+                                         : "A follower in a cluster",
                 r->options->nodes);
     cv_say_state(r->options, out);
     cv_text_add(out, " %s %s. With %s, ", row->fault->takes_snapshot ? "took" : "was hit by",
                 row->fault->words,
                 row->engine == CV_OWN ? "your node" : cv_system_name(row->system));
     bool again = say_cost(row, false, out);
+    if (cv_row_option(r->options, row) != NULL) {
+        cv_text_add(out, ", given the option %s", cv_row_option(r->options, row));
+    }
     if (baseline != NULL && baseline != row) {
         cv_text_add(out, "; without it, ");
         say_cost(baseline, again, out);
     }
     cv_text_add(out, ".");
+    if (row->caught_up.n == row->n_runs && row->survived + row->unnoticed == 0 &&
+        !row->fault->takes_snapshot) {
+        cv_text_add(out, " The faulty node had caught up after %s ms%s.",
+                    cv_figure(cv_summarise(&row->caught_up).p50).text,
+                    baseline != NULL && baseline != row ? " with raftguard" : "");
+    }
 }
 
 void cv_say_totals(const struct cv_report *r, const char *between, struct cv_text *out)
@@ -195,6 +254,11 @@ void cv_report_headline(const struct cv_report *r, struct cv_text *out)
     cv_say_story(r, out);
     cv_text_add(out, " ");
     cv_say_totals(r, " ", out);
+}
+
+bool cv_is_single(const struct cv_report *r)
+{
+    return cv_runs_done(r) == r->n_rows;
 }
 
 void cv_say_runs(const struct cv_report *r, struct cv_text *out)
@@ -260,6 +324,11 @@ void cv_say_settings(const struct cv_report *r, struct cv_text *out)
         "offered to each node\n",
         o->nodes, o->engine, o->election_ms, o->heartbeat_ms,
         o->timeout_handover ? "timeout" : "message", CV_RATE_PER_NODE);
+    if (o->defaults) {
+        cv_text_add(out, "options: ");
+        cv_say_defaults(o, out);
+        cv_text_add(out, ", unless a row names another\n");
+    }
     cv_text_add(out, "%s, %u cpus, Linux %s, %s, load %.2f; commit %s\n", m->cpu, m->cpus,
                 m->kernel, m->fs, m->load1, r->commit);
     cv_text_add(
@@ -303,7 +372,10 @@ static int name_width(const struct cv_report *r)
     return (int)most;
 }
 
-static void text_row(const struct cv_row *row, int width, struct cv_text *out)
+static void text_remarks(const struct cv_row *row, struct cv_text *out);
+
+static void text_row(const struct cv_options *o, const struct cv_row *row, int width,
+                     struct cv_text *out)
 {
     struct cv_summary w = cv_summarise(&row->write_recovery);
     struct cv_summary c = cv_summarise(&row->convergence);
@@ -324,6 +396,9 @@ static void text_row(const struct cv_row *row, int width, struct cv_text *out)
     cell(out, c.p95, 7);
     cell(out, c.max, 7);
     cv_text_add(out, "  |");
+    cell(out, cv_summarise(&row->caught_up).p50, 7);
+    cell(out, cv_summarise(&row->caught_up).max, 7);
+    cv_text_add(out, "  |");
     cell(out, cv_summarise(&row->longest_gap).max, 7);
     cv_text_add(out, "  | %7" PRIu64 " %4s  ", row->acked, cv_lost_figure(row).text);
     if (row->role == CV_LEADER) {
@@ -332,6 +407,14 @@ static void text_row(const struct cv_row *row, int width, struct cv_text *out)
         /* A follower has no leadership to hand over. */
         cv_text_add(out, "-");
     }
+    if (cv_row_option(o, row) != NULL) {
+        cv_text_add(out, "  (with the option %s)", cv_row_option(o, row));
+    }
+    text_remarks(row, out);
+}
+
+static void text_remarks(const struct cv_row *row, struct cv_text *out)
+{
     if (row->unnoticed != 0) {
         cv_text_add(out, "  (%u not noticed)", row->unnoticed);
     }
@@ -348,7 +431,7 @@ static void text_row(const struct cv_row *row, int width, struct cv_text *out)
         cv_text_add(out, row->tolerated != 0 ? ", %" PRIu64 " errors tolerated)" : ")",
                     row->tolerated);
     }
-    if (row->fault->repeat != CV_ONCE && row->system == CV_RAFTGUARD) {
+    if (cv_hits_all(row->fault) && row->system == CV_RAFTGUARD) {
         cv_text_add(out, "  (nodes that never reloaded: %d)", row->never_reloaded);
     }
     if (row->quiet != 0) {
@@ -366,16 +449,17 @@ static void text_row(const struct cv_row *row, int width, struct cv_text *out)
 static void text_table(const struct cv_report *r, struct cv_text *out)
 {
     int width = name_width(r);
-    cv_text_add(out, "%*s %39s  |%24s  |%8s  |\n", 56 + width, "", "write recovery ms",
-                "convergence ms", "gap ms");
-    cv_text_add(
-        out,
-        "%-10s %-6s %-*s %-9s %4s %7s %7s %6s %7s %7s %7s %7s %7s  | %7s %7s %7s  | %7s  | %7s "
-        "%4s  %s\n",
-        "system", "engine", width, "fault", "role", "runs", "correct", "unavail", "unsafe", "min",
-        "p50", "p95", "p99", "max", "p50", "p95", "max", "max", "acked", "lost", "fast");
+    cv_text_add(out, "%*s %39s  |%24s  |%16s  |%8s  |\n", 56 + width, "", "write recovery ms",
+                "convergence ms", "caught up ms", "gap ms");
+    cv_text_add(out,
+                "%-10s %-6s %-*s %-9s %4s %7s %7s %6s %7s %7s %7s %7s %7s  | %7s %7s %7s  | %7s "
+                "%7s  | %7s  | %7s "
+                "%4s  %s\n",
+                "system", "engine", width, "fault", "role", "runs", "correct", "unavail", "unsafe",
+                "min", "p50", "p95", "p99", "max", "p50", "p95", "max", "p50", "max", "max",
+                "acked", "lost", "fast");
     for (size_t i = 0; i < r->n_rows; i++) {
-        text_row(&r->rows[i], width, out);
+        text_row(r->options, &r->rows[i], width, out);
     }
 }
 
@@ -390,7 +474,7 @@ static void text_phases(const struct cv_report *r, struct cv_text *out)
         const struct cv_row *row = &r->rows[i];
         const struct cv_samples *p[] = {&row->detect,    &row->contain,  &row->verify,
                                         &row->rollback,  &row->handover, &row->election,
-                                        &row->first_ack, &row->catch_up, &row->fall};
+                                        &row->first_ack, &row->level,    &row->fall};
         cv_text_add(out, "%-10s %-6s %-*s %-9s", cv_system_name(row->system),
                     cv_engine_name(row->engine), width, row->fault->name, cv_row_role(row));
         for (size_t k = 0; k < sizeof p / sizeof *p; k++) {
@@ -414,10 +498,11 @@ void cv_report_text(const struct cv_report *r, struct cv_text *out)
         out,
         "\nwrite recovery: from the fault to the first write that was sent after it and "
         "acknowledged, for leader faults in a newer term.\nconvergence: from the fault "
-        "until all replicas hold one content digest at one index. fast: won by a handover message, "
+        "until all replicas hold one content digest at one index. caught up: until they also keep "
+        "pace with new writes. fast: won by a handover message, "
         "before any election timeout could end. gap: longest time without any "
         "acknowledged write, from the fault to the end of the load. level: from the end of the "
-        "fault until all replicas have caught up.\n");
+        "fault until convergence.\n");
     cv_say_load(out);
     cv_text_add(out, "\n");
     text_phases(r, out);

@@ -10,7 +10,7 @@ static size_t failed_runs(const struct cv_row *row)
     return row->n_runs - row->correct - row->quiet;
 }
 
-/* Says in a few words what the clients of @row, which may be NULL, have met. */
+/* Says in a few words what has come of @row, which may be NULL: its two times, if it has them. */
 static struct cv_figure outcome(const struct cv_row *row)
 {
     if (row == NULL) {
@@ -29,13 +29,22 @@ static struct cv_figure outcome(const struct cv_row *row)
         snprintf(f.text, sizeof f.text, "%s",
                  row->system == CV_RAFTGUARD && row->unsafe != 0 ? "unsafe" : word);
     } else {
-        snprintf(f.text, sizeof f.text, "%.9s ms%s",
+        const bool is_back = down == 0 && row->caught_up.n != 0;
+        snprintf(f.text, sizeof f.text, is_back ? "%5.9s ms %7.9s ms" : "%5.9s ms %10.10s",
                  cv_figure(cv_summarise(&row->write_recovery).p50).text,
-                 down != 0           ? ", degraded"
-                 : row->crash.n != 0 ? ", crashed"
-                                     : "");
+                 down != 0 ? "degraded" : cv_figure(cv_summarise(&row->caught_up).p50).text);
     }
     return f;
+}
+
+static void say_remark(const struct cv_report *r, const struct cv_row *row, struct cv_text *out)
+{
+    struct cv_text remark = {0};
+    cv_say_remark(r->options, row, &remark);
+    if (remark.len != 0) {
+        cv_text_add(out, "  (%s)\n", remark.data);
+    }
+    cv_text_free(&remark);
 }
 
 /* Appends the table for the engine of the row @first. */
@@ -44,8 +53,10 @@ static void engine_table(const struct cv_report *r, const struct cv_row *first, 
     const int baseline = first->system == CV_ETCD ? CV_ETCD : CV_LIBRAFT;
     const bool compared = cv_row_find(r->rows, r->n_rows, baseline, first->engine) != NULL;
     const int width = compared ? 21 : 0;
-    cv_text_add(out, "\n%-46s %-*s| %-19s verdict\n", cv_row_engine(first), width,
-                compared ? "without raftguard" : "", "with raftguard");
+    const char *times = "  writes  caught up";
+    cv_text_add(out, "\n%-46s %-*s| with raftguard\n", cv_row_engine(first), width,
+                compared ? "without raftguard" : "");
+    cv_text_add(out, "%-46s %-*s| %-20s verdict\n", "", width, compared ? times : "", times);
     for (size_t i = 0, n; i < r->n_rows; i += n) {
         n = cv_case_rows(r, i);
         const struct cv_row *with = cv_row_find(&r->rows[i], n, CV_RAFTGUARD, first->engine);
@@ -53,22 +64,34 @@ static void engine_table(const struct cv_report *r, const struct cv_row *first, 
         if (with != NULL || without != NULL) {
             struct cv_text title = {0};
             cv_say_case(&r->rows[i], &title);
-            cv_text_add(out, "%-46s %-*s| %-19s %s\n", title.data, width, outcome(without).text,
+            cv_text_add(out, "%-46s %-*s| %-20s %s\n", title.data, width, outcome(without).text,
                         outcome(with).text,
                         with == NULL             ? "-"
                         : failed_runs(with) != 0 ? "FAILED"
                                                  : "correct");
             cv_text_free(&title);
+            if (with != NULL) {
+                say_remark(r, with, out);
+            }
         }
     }
 }
 
 void cv_report_screen(const struct cv_report *r, struct cv_text *out)
 {
-    cv_text_add(out, "\nTime until clients could write again (median of ");
+    cv_text_add(out,
+                "\nTime until clients could write again, and until the faulty node had rolled back "
+                "and caught up\n%s",
+                cv_is_single(r) ? "" : "Median of ");
     cv_say_runs(r, out);
-    cv_text_add(out, ", %u nodes, election timeout %u ms)\n", r->options->nodes,
-                r->options->election_ms);
+    cv_text_add(out, "%s, %u nodes", cv_is_single(r) ? " of each" : "", r->options->nodes);
+    cv_say_state(r->options, out);
+    cv_text_add(out, ", election timeout %u ms\n", r->options->election_ms);
+    if (r->options->defaults) {
+        cv_text_add(out, "Options: ");
+        cv_say_defaults(r->options, out);
+        cv_text_add(out, "\n");
+    }
     for (const struct cv_row *row = r->rows; row < r->rows + r->n_rows; row++) {
         if (cv_begins_engine(r->rows, row)) {
             engine_table(r, row, out);

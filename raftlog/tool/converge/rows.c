@@ -135,16 +135,19 @@ void cv_run_derive(struct cv_run *run, const struct cv_trial *t, const struct cv
     bool safe = run->judgement.verdict != CV_UNSAFE;
     run->convergence_ms = safe ? cv_ms(m->fault, m->converged) : (double)NAN;
     run->longest_gap_ms = m->fault != 0 ? longest_gap(t, m->fault, UINT64_MAX) : (double)NAN;
+    run->write_recovery_ms = t->older_block ? run->longest_gap_ms : run->write_recovery_ms;
+    run->caught_up_ms = safe && !m->unnoticed ? cv_ms(m->fault, m->caught_up) : (double)NAN;
     uint64_t over = t->lifted_ns != 0 ? t->lifted_ns : m->fault;
-    run->catch_up_ms = safe ? cv_ms(over, m->converged) : (double)NAN;
+    run->level_ms = safe ? cv_ms(over, m->converged) : (double)NAN;
     run->fall_percent = t->lifted_ns != 0 ? fall_percent(t, over, m->converged) : (double)NAN;
     run->after_notice_ms = cv_ms(notice_at(m), m->first_ack);
     run->load_s = t->ops.n != 0 ? cv_ms(t->ops.v[0].invoke, end_of_load(t)) / 1e3 : 0;
     run->phases = phases_of(t, m);
     count_aftermath(run, t);
-    if (t->repeat != CV_ONCE && !t->guarded && run->further < CV_FURTHER) {
+    if (!t->guarded && (t->kept_crashing || (t->repeat != CV_ONCE && run->further < CV_FURTHER))) {
         /* A baseline that takes a few writes between two crashes has not recovered. */
-        run->write_recovery_ms = run->convergence_ms = run->catch_up_ms = (double)NAN;
+        run->write_recovery_ms = run->convergence_ms = run->level_ms = (double)NAN;
+        run->caught_up_ms = (double)NAN;
     }
     bool may_crash = !t->guarded && t->fault_class == CV_FAULT_MEMORY;
     run->crash_ms = may_crash ? cv_ms(m->fault, t->victim_down_ns) : (double)NAN;
@@ -206,7 +209,7 @@ static void keep_timeline(struct cv_timeline *k, const struct cv_run *run, const
                               .victim = t->victim,
                               .leader0 = t->leader0,
                               .number = run->number,
-                              .all_hit = t->repeat != CV_ONCE,
+                              .all_hit = t->repeat != CV_ONCE || t->older_block,
                               .end_ns = end_of_load(t),
                               .times = run->times};
     for (unsigned n = 0; n < t->nodes; n++) {
@@ -250,9 +253,10 @@ bool cv_row_add(struct cv_row *row, const struct cv_run *run, const struct cv_tr
         row->n_runs == 1 ? run->never_reloaded : MIN(row->never_reloaded, run->never_reloaded);
     add(&row->write_recovery, run->write_recovery_ms);
     add(&row->convergence, run->convergence_ms);
+    add(&row->caught_up, run->caught_up_ms);
     add(&row->longest_gap, run->longest_gap_ms);
     add(&row->after_notice, run->after_notice_ms);
-    add(&row->catch_up, run->catch_up_ms);
+    add(&row->level, run->level_ms);
     add(&row->fall, run->fall_percent);
     add(&row->crash, run->crash_ms);
     add(&row->snapshot, cv_ms(m->fault, m->snapshot_error == 0 ? m->snapshot : 0));
@@ -263,7 +267,7 @@ bool cv_row_add(struct cv_row *row, const struct cv_run *run, const struct cv_tr
     add(&row->handover, run->phases.handover);
     add(&row->election, run->phases.election);
     add(&row->first_ack, cv_ms(m->leader, m->first_ack));
-    add(&row->rejoin, cv_ms(m->rolled_back, m->converged));
+    add(&row->rejoin, cv_ms(m->rolled_back, m->caught_up));
     double rank = isfinite(run->write_recovery_ms) ? run->write_recovery_ms : 1e6;
     rank += 1e7 * run->judgement.verdict;
     if (row->n_runs > 1 && rank <= row->worst_rank) {
@@ -342,10 +346,10 @@ bool cv_begins_engine(const struct cv_row *rows, const struct cv_row *row)
 void cv_row_free(struct cv_row *row)
 {
     struct cv_samples *all[] = {
-        &row->write_recovery, &row->convergence, &row->longest_gap, &row->detect,
-        &row->contain,        &row->verify,      &row->rollback,    &row->handover,
-        &row->election,       &row->rejoin,      &row->first_ack,   &row->after_notice,
-        &row->catch_up,       &row->fall,        &row->crash,       &row->snapshot};
+        &row->write_recovery, &row->convergence,  &row->longest_gap, &row->detect,   &row->contain,
+        &row->verify,         &row->rollback,     &row->handover,    &row->election, &row->rejoin,
+        &row->first_ack,      &row->after_notice, &row->level,       &row->fall,     &row->crash,
+        &row->snapshot,       &row->caught_up};
     for (size_t i = 0; i < sizeof all / sizeof *all; i++) {
         cv_samples_free(all[i]);
     }

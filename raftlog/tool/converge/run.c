@@ -7,8 +7,8 @@
  *           -> read all runs back once more -> SIGTERM -> read the logs -> judge all runs again
  *
  * Watching ends when a write was acknowledged after the fault and all replicas hold one digest at
- * one index, or at the limit. Only the second verdict counts: it also knows what a later fault has
- * done to the writes of an earlier run. */
+ * one index, and the victim has caught up, or at the limit. Only the second verdict counts: it also
+ * knows what a later fault has done to the writes of an earlier run. */
 #include <stdio.h>
 #include <string.h>
 
@@ -21,8 +21,8 @@
 #define COLD_ACKS 100u
 /* This many writes are acknowledged before each later fault, and after a recovery. */
 #define WARM_ACKS 20u
-/* A memory fault that is not detected within this time counts as unnoticed. */
-#define SILENT_NS 1500000000u
+/* After the convergence, the victim gets this many ms to catch up with the load. */
+#define CATCH_UP_MS 2000u
 /* The load goes on for this long after a cluster's last recovery, to expose late effects. */
 #define AFTER_MS 200u
 #define DRAIN_MS 1000u
@@ -72,8 +72,9 @@ static bool has_recovered(const struct cv_supervisor *s)
 static bool is_hopeless(const struct cv_supervisor *s)
 {
     const struct cv_times *m = &s->times;
-    return s->t->must_stop != 0 || s->timed_out || (s->given_up && m->first_ack != 0) ||
-           (m->unnoticed && cv_now() - m->fault > SILENT_NS);
+    return s->t->must_stop != 0 || s->timed_out || (!s->t->guarded && cv_keeps_crashing(s)) ||
+           (s->given_up && m->first_ack != 0) ||
+           (m->unnoticed && cv_now() - m->fault > CV_SILENT_MS * 1000000ull);
 }
 
 static void watch(struct cv_supervisor *s, bool last)
@@ -81,6 +82,10 @@ static void watch(struct cv_supervisor *s, bool last)
     CV_AWAIT(s, has_recovered(s) || is_hopeless(s) || (s->missed && s->times.fault == 0),
              cv_recovery_timeout_ms(s));
     if (has_recovered(s)) {
+        CV_AWAIT(s, s->times.caught_up != 0 || is_hopeless(s),
+                 CATCH_UP_MS + cv_state_ms(s->cluster));
+    }
+    if (has_recovered(s) && (s->t->guarded || !cv_keeps_crashing(s))) {
         cv_await_acks(s, WARM_ACKS);
         CV_AWAIT(s, !last, AFTER_MS);
     }
@@ -188,7 +193,8 @@ static int run_once(struct cv_cluster *c, struct cv_strike *k, const struct cv_t
         .leader_fault = k->row->role == CV_LEADER && !fault->leader_may_stay,
         .guarded = c->system == CV_RAFTGUARD,
         .untraced = c->system == CV_ETCD,
-        .before_answer = on_guarded_heap,
+        .before_answer = on_guarded_heap && !fault->older_block,
+        .older_block = fault->older_block,
         .fault_class = fault->fault_class,
         .takes_snapshot = fault->takes_snapshot,
         .repeat = fault->repeat,
@@ -204,7 +210,7 @@ static int run_once(struct cv_cluster *c, struct cv_strike *k, const struct cv_t
     }
     cv_cluster_next_run(c);
     /* A bug that every node has is armed from the start, and strikes when its entry comes. */
-    t->inject_ns = t->repeat != CV_ONCE ? cv_now() : 0;
+    t->inject_ns = cv_hits_all(fault) ? cv_now() : 0;
     for (unsigned i = 0; i < c->n && t->repeat != CV_ONCE; i++) {
         s.may_die[i] = fault->dies && !on_guarded_heap ? CV_TRIES : 0;
     }
@@ -219,6 +225,7 @@ static int run_once(struct cv_cluster *c, struct cv_strike *k, const struct cv_t
     }
     watch(&s, last);
     cv_load_close(s.load);
+    t->kept_crashing = cv_keeps_crashing(&s);
     k->cannot_save = s.cannot_save;
     if (s.error == 0) {
         k->missed = s.missed;

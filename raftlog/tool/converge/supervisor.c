@@ -30,6 +30,11 @@ unsigned cv_recovery_timeout_ms(const struct cv_supervisor *s)
     return (elections > least ? elections : least) + cv_state_ms(s->cluster);
 }
 
+bool cv_keeps_crashing(const struct cv_supervisor *s)
+{
+    return cv_hits_all(s->fault) && s->exits > (s->t->guarded ? CV_TRIES : 1) * s->t->nodes;
+}
+
 /* Returns true if the fault calls for this exit of @node. A baseline's victim has no protection,
  * and may always exit. */
 static bool exit_expected(struct cv_supervisor *s, unsigned node)
@@ -46,7 +51,9 @@ void cv_reap(struct cv_supervisor *s)
     unsigned node;
     int status;
     while (cv_cluster_reap(s->cluster, &node, &status)) {
-        s->exits++;
+        if (s->exits++ == 0 && s->t->older_block && !s->t->guarded) {
+            s->t->victim = node; /* A baseline finds the damage only by a crash. */
+        }
         if (!exit_expected(s, node) && s->t->died_wrongly++ == 0) {
             snprintf(s->t->death, sizeof s->t->death, "node %u died unasked: %s %d", node,
                      WIFEXITED(status) ? "exit status" : "signal",

@@ -11,6 +11,8 @@
 
 /* A node tries an entry this many times before it gives up on it. */
 #define CV_TRIES 2u
+/* A memory fault that is not detected within this many ms counts as unnoticed. */
+#define CV_SILENT_MS 1500u
 
 struct cv_supervisor
 {
@@ -60,6 +62,10 @@ void cv_reap(struct cv_supervisor *s);
 uint64_t cv_in_ms(unsigned ms);
 /* Returns how many ms the cluster gets to recover before the run counts as unavailable. */
 unsigned cv_recovery_timeout_ms(const struct cv_supervisor *s);
+
+/* Returns true if a bug that every node has keeps ending their processes. A baseline does nothing
+ * against a bug, so it is given up as soon as it has had more exits than nodes. */
+bool cv_keeps_crashing(const struct cv_supervisor *s);
 
 /* Waits for @n more acknowledged writes. Returns false if they do not come in time. */
 bool cv_await_acks(struct cv_supervisor *s, unsigned n);

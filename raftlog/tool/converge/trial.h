@@ -89,6 +89,11 @@ enum cv_repeat { CV_ONCE = 0, CV_TOLERATED, CV_REJECTED };
 /* After the recovery from such a bug, this many further writes must pass without an election. */
 #define CV_FURTHER 10000u
 
+/* An older block is allocated this many entries before the guilty one. */
+#define CV_BLOCK_AGE 150u
+/* A node has caught up if it applies a new entry at most this many ms after the first node did. */
+#define CV_LAG_MS 100u
+
 enum cv_fault_class {
     CV_FAULT_MEMORY,
     CV_FAULT_PROCESS,
@@ -122,6 +127,8 @@ struct cv_trial
     /* This is an enum cv_repeat. Unless it is CV_ONCE, the entry at @guilty_index has the bug. */
     int repeat;
     uint64_t guilty_index;
+    /* True if every node overruns an older block. The victim is the first that finds the damage. */
+    bool older_block;
 
     /* The supervisor took this time right before it armed the failpoint or sent the signal. */
     uint64_t inject_ns;
@@ -138,6 +145,8 @@ struct cv_trial
     uint64_t victim_down_ns;
     /* This many processes exited although the fault does not call for it. */
     unsigned died_wrongly;
+    /* True if a bug that every node has kept ending their processes, until they were given up. */
+    bool kept_crashing;
     /* This text describes the first unexpected exit. */
     char death[120];
 
@@ -209,6 +218,9 @@ struct cv_times
      * state. */
     uint64_t converged;
     uint64_t converged_index;
+    /* At this time all replicas had also applied an entry that was committed after the convergence
+     * and after the last restart, with the same digest and within CV_LAG_MS of each other. */
+    uint64_t caught_up;
     /* At this time the victim had stored the snapshot that it was asked for, or else had given up
      * with the negative @snapshot_error. */
     uint64_t snapshot;
@@ -230,6 +242,8 @@ void cv_measure(const struct cv_trial *t, struct cv_times *out);
 
 /* Returns the time of the first @event at or after @ns. Returns 0 if there is none or @ns is 0. */
 uint64_t cv_event_after(const struct cv_events *e, uint32_t event, uint64_t ns);
+/* Returns the time at which a node has overrun an older block, after @ns, or 0 if it has not. */
+uint64_t cv_overran_at(const struct cv_events *e, uint64_t ns);
 /* Returns the time at which the replica gave up on an entry that makes its engine fail at every
  * attempt (a poisoned entry), or 0. */
 uint64_t cv_poisoned_at(const struct cv_events *e);
