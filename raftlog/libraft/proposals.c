@@ -16,7 +16,7 @@
 #define MOST_STAGED_BYTES (64u << 10)
 
 static size_t room(const struct rguard_libraft *lr);
-static int append(struct raft *r, struct raft_apply *req, const struct raft_buffer *bufs,
+static int append(struct rguard_libraft *lr, struct raft_apply *req, const struct raft_buffer *bufs,
                   unsigned n);
 static void enqueue_after(struct raft_apply *previous, struct raft_apply *req);
 
@@ -26,10 +26,14 @@ bool rguard__stage(struct rguard_libraft *lr, struct rguard_apply_req *req)
     if (s->n == 0) {
         *s = (struct rguard_staged){.term = lr->raft->current_term, .room = room(lr)};
     }
-    if (s->n == s->room || s->bytes + req->buf.len > MOST_STAGED_BYTES) {
+    const raft_index index = 1 + (s->n > 0 ? s->last->raft.index : rguard__log_last(lr->raft));
+    /* An entry that has left the log keeps its bucket while it is being written or sent. libraft
+     * would have to allocate memory for another in the same bucket. */
+    if (s->n == s->room || s->bytes + req->buf.len > MOST_STAGED_BYTES ||
+        rguard__log_bucket(RGUARD_RAFT_LOG(lr->raft), index)->count != 0) {
         return false;
     }
-    req->raft.index = 1 + (s->n > 0 ? s->last->raft.index : rguard__log_last(lr->raft));
+    req->raft.index = index;
     req->next = NULL;
     *(s->n++ > 0 ? &s->last->next : &s->first) = req;
     s->last = req;
@@ -39,7 +43,7 @@ bool rguard__stage(struct rguard_libraft *lr, struct rguard_apply_req *req)
 
 int rguard__libraft_propose(struct rguard_libraft *lr, struct rguard_apply_req *req)
 {
-    return rguard__staged_append(lr) ? append(lr->raft, &req->raft, &req->buf, 1) : RAFT_NOMEM;
+    return rguard__staged_append(lr) ? append(lr, &req->raft, &req->buf, 1) : RAFT_NOMEM;
 }
 
 raft_index rguard__last_proposed(const struct rguard_libraft *lr)
@@ -62,7 +66,7 @@ bool rguard__staged_append(struct rguard_libraft *lr)
         bufs[n++] = req->buf;
     }
     lr->staged.n = 0;
-    if (append(r, &s.first->raft, bufs, n) != 0) {
+    if (append(lr, &s.first->raft, bufs, n) != 0) {
         if (rguard__log_last(r) != last) {
             rguard__node_end(lr->node, RGUARD_END_NO_MEMORY);
         }
@@ -87,29 +91,29 @@ void rguard__staged_fail(struct rguard_libraft *lr)
     }
 }
 
-/* Returns how many commands may be staged. libraft 0.22 takes only one in a call. A program that
- * has libraft's struct may expect its command there at once. And libraft's tables must not have to
- * grow in the middle of a call, because it would keep a part of the commands if that failed. */
+/* Returns how many commands may be staged. A program that has libraft's struct may expect its
+ * command there at once. And libraft's tables must not have to grow in the middle of a call, because
+ * it would keep a part of the commands if that failed. */
 static size_t room(const struct rguard_libraft *lr)
 {
     const struct raft_log *l = RGUARD_RAFT_LOG(lr->raft);
     const size_t used = (size_t)(rguard__log_last(lr->raft) - l->offset) + 1;
     const size_t size = MIN(l->size, l->refs_size);
-    const bool stages =
-        RGUARD_LIBRAFT < 22 && (lr->raft == &lr->own_raft || lr->node->seams.always_stages);
+    const bool stages = lr->raft == &lr->own_raft || lr->node->seams.always_stages;
     return stages && size > used ? MIN(size - used, MOST_STAGED) : 0;
 }
 
 /* raft_apply() would send an AppendEntries at once. So the peers, and any pending promotion, are
  * hidden during the call; rguard__libraft_send_all() later sends the entries together. */
-static int append(struct raft *r, struct raft_apply *req, const struct raft_buffer *bufs,
+static int append(struct rguard_libraft *lr, struct raft_apply *req, const struct raft_buffer *bufs,
                   unsigned n)
 {
+    struct raft *r = lr->raft;
     const unsigned members = r->configuration.n;
     struct raft_change *change = RGUARD_RAFT_CHANGE(r);
     RGUARD_RAFT_CHANGE(r) = NULL;
     r->configuration.n = 0;
-    int rv = raft_apply(r, req, bufs, n, req->cb);
+    int rv = rguard__adapter_apply(lr, req, bufs, n);
     r->configuration.n = members;
     RGUARD_RAFT_CHANGE(r) = change;
     if (rv == 0 && rguard__takes_proposals(r)) {

@@ -16,8 +16,6 @@
 
 #if defined(RAFT_NOMEM) /* This is an enum from 0.16 on. */
 #include "raftlog/libraft/0.15/layout.h"
-/* A follower copies each entry that it receives, and keeps nothing of the message. */
-#define RGUARD_RAFT_COPIES_ENTRIES
 #elif RAFT_VERSION_NUMBER == 1801
 #include "raftlog/libraft/0.18/layout.h"
 #elif RAFT_VERSION_NUMBER == 2200 || RAFT_VERSION_NUMBER == 2201

@@ -23,6 +23,17 @@ static inline bool rguard__has_snapshot_to_store(const struct raft *r)
 
 /* Calls raft_init() as this version needs it. The version's adapter.c defines it. */
 int rguard__adapter_init(struct rguard_libraft *lr, struct raft_fsm *fsm);
+/* Appends @n commands as raft_apply() of 0.15 does, and takes over their data if it returns 0. The
+ * request @req is that of the first. Unless @n is 1, rguard__stage() must have accepted them. */
+int rguard__adapter_apply(struct rguard_libraft *lr, struct raft_apply *req,
+                          const struct raft_buffer *bufs, unsigned n);
+
+/* Returns the bucket in which the log @l counts the references to entries with @index. The size of
+ * that table is a power of two. */
+static inline struct raft_entry_ref *rguard__log_bucket(const struct raft_log *l, raft_index index)
+{
+    return &l->refs[(index - 1) & (l->refs_size - 1)];
+}
 
 /* Returns the leader's progress for @peer, or NULL if that is no member or this is no leader. */
 struct raft_progress *rguard__peer(const struct raft *r, raft_id peer);

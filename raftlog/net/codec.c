@@ -269,20 +269,6 @@ int rguard__rpc_encode(struct rguard_rpc_out *out, const struct raft_message *m,
 
 /* ---- decoding -------------------------------------------------------------------------------- */
 
-/* Returns the allocation that libraft frees when it needs none of a message's entries any more, or
- * NULL. Unless libraft copies them anyway, their @len bytes at *@data move into it. */
-static void *batch_new(const uint8_t **data, size_t len)
-{
-#ifdef RGUARD_RAFT_COPIES_ENTRIES
-    (void)data, (void)len;
-    return raft_malloc(1);
-#else
-    void *batch = raft_malloc(len > 0 ? len : 1);
-    *data = batch != NULL ? memcpy(batch, *data, len) : NULL;
-    return batch;
-#endif
-}
-
 static int decode_append(const uint8_t *p, size_t len, struct raft_append_entries *a)
 {
     if (len < APPEND_HEAD) {
@@ -316,7 +302,9 @@ static int decode_append(const uint8_t *p, size_t len, struct raft_append_entrie
         return 0;
     }
     a->entries = raft_calloc(n, sizeof *a->entries);
-    void *batch = batch_new(&data, bytes);
+    /* libraft copies each entry that it keeps, so the data stays in the frame. But it expects an
+     * allocation that it can free. */
+    void *batch = raft_malloc(1);
     if (a->entries == NULL || batch == NULL) {
         raft_free(a->entries);
         raft_free(batch);

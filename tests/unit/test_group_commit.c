@@ -4,6 +4,9 @@
 #include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
+#include <sys/wait.h>
+#include <unistd.h>
 
 #include <cmocka.h>
 
@@ -11,6 +14,7 @@
 
 #include "cluster.h"
 #include "guard/window/window.h"
+#include "raftlog/libraft/workarounds.h"
 #include "raftlog/replica/replica.h"
 
 static struct cluster c;
@@ -173,9 +177,6 @@ static int count_appends(struct raft_io *io, struct raft_io_append *req,
 /* Makes N proposals, each with its own place in indexes[]. Returns the index that the first will get. */
 static uint64_t stage_all(void)
 {
-    if (RGUARD_LIBRAFT >= 22) {
-        skip();
-    }
     assert_int_equal(cluster_write(&c, 520, 1), 520); /* libraft's log grows to 1,022 entries. */
     const uint64_t last = raft_last_index(&leader->raft);
     for (unsigned i = 0; i < N; i++) {
@@ -212,6 +213,122 @@ static void test_staged_commands_fail_when_the_leader_steps_down(void **state)
     rguard__loop_step(leader->rep);
     assert_int_equal(raft_last_index(&leader->raft), first - 1);
     assert_int_equal(leader->rep->requests.inflight_bytes, 0);
+}
+
+static void test_commands_that_are_being_stored_fail_when_the_leader_steps_down(void **state)
+{
+    (void)state;
+    const uint64_t first = stage_all();
+    rguard__loop_step_begin(leader->rep);
+    rguard__step_down(&leader->rep->libraft);
+    assert_int_equal(raft_last_index(&leader->raft), first + N - 1);
+    assert_true(leader->raft.last_stored < first);
+    rguard__loop_step_end(leader->rep);
+    assert_int_equal(answered, N);
+    assert_memory_equal(indexes, (uint64_t[N]){0}, sizeof indexes);
+    assert_true(cluster_until(&c, cluster_has_leader, 10000));
+    cluster_commit(&c, 1, 1);
+    assert_true(cluster_until(&c, cluster_has_converged, 10000));
+}
+
+static void test_staged_commands_fail_when_a_transfer_has_begun(void **state)
+{
+    static struct raft_transfer transfer;
+    (void)state;
+    const uint64_t first = stage_all();
+    const raft_id successor = c.nodes[leader == c.nodes].raft.id;
+    rguard__forget_progress(&leader->rep->libraft, successor); /* The transfer has to wait. */
+    assert_int_equal(raft_transfer(&leader->raft, &transfer, successor, NULL), 0);
+    rguard__loop_step(leader->rep);
+    assert_int_equal(answered, N);
+    assert_memory_equal(indexes, (uint64_t[N]){0}, sizeof indexes);
+    assert_int_equal(raft_last_index(&leader->raft), first - 1);
+    assert_int_equal(leader->rep->requests.inflight_bytes, 0);
+}
+
+/* A truncated entry keeps its bucket in libraft's table for as long as it is being written. */
+static void test_a_command_is_not_staged_for_the_index_of_an_entry_in_use(void **state)
+{
+    (void)state;
+    const uint64_t index = stage_all() + N;
+    struct raft_entry_ref *ref = rguard__log_bucket(RGUARD_RAFT_LOG(&leader->raft), index);
+    *ref =
+        (struct raft_entry_ref){.term = leader->raft.current_term - 1, .index = index, .count = 1};
+    assert_int_equal(rguard_propose(leader->rep, indexes, 8, NULL, NULL), 0);
+    assert_int_equal(raft_last_index(&leader->raft), index);
+    struct raft_entry_ref *own = ref->next;
+    assert_non_null(own);
+    *ref = *own;
+    raft_free(own);
+}
+
+enum outcome { NO_FAILURE = 10, TAKEN, REFUSED, ENDED, TORN };
+
+static int allocations_left;
+
+static void *scarce_malloc(void *data, size_t size)
+{
+    (void)data;
+    return allocations_left-- == 0 ? NULL : malloc(size);
+}
+
+static void *scarce_calloc(void *data, size_t n, size_t size)
+{
+    (void)data;
+    return allocations_left-- == 0 ? NULL : calloc(n, size);
+}
+
+static void plain_free(void *data, void *p)
+{
+    (void)data;
+    free(p);
+}
+
+static void exit_as_ended(struct rguard_node *node, const char *why, bool restarts)
+{
+    (void)node, (void)restarts;
+    _exit(strcmp(why, "out of memory") == 0 ? ENDED : TORN);
+}
+
+static bool log_ends_at(uint64_t index)
+{
+    return raft_last_index(&leader->raft) == index && rguard__log_last(&leader->raft) == index &&
+           rguard_wal_last_index(leader->rep->node.wal) == index;
+}
+
+/* Appends the staged commands, from @first on, while one allocation of libraft's heap fails. */
+static enum outcome append_with_a_failure(uint64_t first, int successes)
+{
+    static struct raft_heap heap = {
+        .malloc = scarce_malloc, .calloc = scarce_calloc, .free = plain_free};
+    struct rguard_libraft *lr = &leader->rep->libraft;
+    allocations_left = successes;
+    raft_heap_set(&heap);
+    leader->rep->node.on_fatal = exit_as_ended;
+    if (rguard__staged_append(lr)) {
+        return !log_ends_at(first + N - 1) ? TORN : allocations_left < 0 ? TAKEN : NO_FAILURE;
+    }
+    return log_ends_at(first - 1) && rguard__staged_append(lr) && log_ends_at(first + N - 1)
+               ? REFUSED
+               : TORN;
+}
+
+/* An append does no I/O, so each try can run in a child. */
+static void test_without_memory_no_part_of_the_staged_commands_is_kept(void **state)
+{
+    (void)state;
+    const uint64_t first = stage_all();
+    int status = 0, refusals = 0;
+    for (int successes = 0; WEXITSTATUS(status) != NO_FAILURE; successes++) {
+        const pid_t child = fork();
+        if (child == 0) {
+            _exit((int)append_with_a_failure(first, successes));
+        }
+        assert_int_equal(waitpid(child, &status, 0), child);
+        assert_in_range(WEXITSTATUS(status), NO_FAILURE, ENDED);
+        refusals += WEXITSTATUS(status) == REFUSED;
+    }
+    assert_true(refusals > 0);
 }
 
 static void test_a_fault_in_the_middle_of_a_batch_spares_the_answers_before_it(void **state)
@@ -376,6 +493,14 @@ int main(void)
                                         set_up, tear_down),
         cmocka_unit_test_setup_teardown(
             test_a_fault_in_the_middle_of_a_batch_spares_the_answers_before_it, set_up, tear_down),
+        cmocka_unit_test_setup_teardown(
+            test_commands_that_are_being_stored_fail_when_the_leader_steps_down, set_up, tear_down),
+        cmocka_unit_test_setup_teardown(test_staged_commands_fail_when_a_transfer_has_begun, set_up,
+                                        tear_down),
+        cmocka_unit_test_setup_teardown(
+            test_a_command_is_not_staged_for_the_index_of_an_entry_in_use, set_up, tear_down),
+        cmocka_unit_test_setup_teardown(test_without_memory_no_part_of_the_staged_commands_is_kept,
+                                        set_up, tear_down),
         cmocka_unit_test_setup_teardown(test_a_batch_is_sent_before_a_voluntary_handover, set_up,
                                         tear_down),
         cmocka_unit_test_setup_teardown(test_damage_in_the_middle_of_a_run_names_its_entry, set_up,

@@ -8,6 +8,12 @@ int rguard__adapter_init(struct rguard_libraft *lr, struct raft_fsm *fsm)
     return raft_init(lr->raft, &lr->io, fsm, lr->node->opt.id, lr->node->opt.address);
 }
 
+int rguard__adapter_apply(struct rguard_libraft *lr, struct raft_apply *req,
+                          const struct raft_buffer *bufs, unsigned n)
+{
+    return raft_apply(lr->raft, req, bufs, n, req->cb);
+}
+
 int rguard__libraft_start(struct rguard_libraft *lr)
 {
     return raft_start(lr->raft);

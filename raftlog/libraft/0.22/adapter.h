@@ -25,6 +25,11 @@ static inline struct rguard_libraft *rguard__adapted(struct raft_io *io)
 /* Builds lr->adapter.io, the raft_io that libraft is given, in front of lr->io. */
 void rguard__adapt_io(struct rguard_libraft *lr);
 
+/* Puts the commands of rguard__adapter_apply() in place of the empty one that libraft asks to store
+ * by @req, and updates its *@entries and *@n. Outside that function it does nothing. */
+void rguard__substitute_commands(struct rguard_libraft *lr, struct raft_io_append *req,
+                                 const struct raft_entry **entries, unsigned *n);
+
 /* Makes libraft 0.22 leave committed entries unapplied, until rguard__legacy_leave() applies them.
  * Call it before any call into libraft that may commit. */
 void rguard__legacy_enter(struct rguard_libraft *lr);

@@ -137,6 +137,7 @@ static int io_append(struct raft_io *io, struct raft_io_append *req,
     if (a == NULL) {
         rguard__node_end(lr->node, RGUARD_END_NO_MEMORY);
     }
+    rguard__substitute_commands(lr, req, &entries, &n);
     *a = (struct append){{.data = lr}, req, cb, lr->raft->current_term, rguard__log_last(lr->raft)};
     place_configuration(lr->raft, n);
     int rv = lr->io.append(&lr->io, &a->own, entries, n, appended);

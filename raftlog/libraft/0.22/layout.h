@@ -73,6 +73,9 @@ struct rguard_adapter
      * instead. */
     raft_index shown;
     raft_index last; /* This was the log's last index before the present step. */
+    /* These commands are being appended, and are not in the log yet; NULL if there are none. */
+    struct raft_entry *commands;
+    unsigned n_commands;
     /* These say that a call into libraft is running, that it has reached raft_step(), and that
      * entries are being applied. */
     bool inside, stepped, applying;
