@@ -104,6 +104,9 @@ struct rguard_fitness
     int priority;     /* This is the member's options.priority. */
     bool keeps_up;    /* The engine applies entries soon after they are committed. */
     bool may_lead;    /* No fault or repair keeps the member from campaigning and serving. */
+    /* The member has shown its libraft this many heartbeats that no leader has sent, and libraft has
+     * answered them. The count wraps around. */
+    uint16_t own_heartbeats;
 };
 
 /* What this node knows about one run of a peer's process. */
@@ -165,7 +168,7 @@ struct rguard_source
 struct rguard_exchange
 {
     uint32_t sent, answered;
-    size_t bytes; /* The entries of this sample have at least this many bytes. */
+    uint16_t own_heartbeats; /* The follower's fitness had this count when the sample began. */
     /* The last complete sample had this many results for 100 messages; 0 if there is none. */
     uint32_t percent;
 };

@@ -11,7 +11,7 @@
 /* The index takes this many bits of a score. The priority lies above it, and is 0 if not ready. */
 #define INDEX_BITS 53
 
-enum { FLAG_KEEPS_UP = 1, FLAG_MAY_LEAD = 2 };
+enum { FLAG_KEEPS_UP = 1, FLAG_MAY_LEAD = 2, HEARTBEATS_SHIFT = 16 };
 
 _Static_assert(2 * RGUARD_MAX_PRIORITY + 1 < 1 << (62 - INDEX_BITS), "a score is below 2^62");
 
@@ -85,7 +85,8 @@ size_t rguard__fitness_put(const struct rguard_peers *ps, uint64_t leader,
         return 0;
     }
     uint8_t *p = rguard__put32(rguard__put64(bytes, f->applied), (uint32_t)f->priority);
-    rguard__put32(p, (uint32_t)(f->keeps_up * FLAG_KEEPS_UP | f->may_lead * FLAG_MAY_LEAD));
+    rguard__put32(p, (uint32_t)(f->keeps_up * FLAG_KEEPS_UP | f->may_lead * FLAG_MAY_LEAD) |
+                         (uint32_t)f->own_heartbeats << HEARTBEATS_SHIFT);
     return RGUARD_FITNESS_BYTES;
 }
 
@@ -105,6 +106,7 @@ void rguard__fitness_take(struct rguard_peers *ps, uint64_t peer, uint16_t type,
             .applied = rguard__get64(p),
             .priority = MAX(MIN(priority, RGUARD_MAX_PRIORITY), -RGUARD_MAX_PRIORITY),
             .keeps_up = (rguard__get32(p + 12) & FLAG_KEEPS_UP) != 0,
-            .may_lead = (rguard__get32(p + 12) & FLAG_MAY_LEAD) != 0};
+            .may_lead = (rguard__get32(p + 12) & FLAG_MAY_LEAD) != 0,
+            .own_heartbeats = (uint16_t)(rguard__get32(p + 12) >> HEARTBEATS_SHIFT)};
     }
 }

@@ -9,7 +9,8 @@
  * A *score* is that order as one number, the highest first. A follower adds what its leader needs
  * for the score to each AppendEntries result, if the leader has RGUARD_CAN_RANK:
  *
- *     result = AppendEntriesResult, {applied u64, priority i32, flags u32 (1 keeps up, 2 may lead)}
+ *     result = AppendEntriesResult, {applied u64, priority i32, flags u32}
+ *     flags  = 1 if it keeps up, 2 if it may lead, and own_heartbeats in the upper 16 bits
  *
  * A member of an earlier release counts as ready, with the priority 0.
  *

@@ -173,6 +173,7 @@ static void follow_commit(rguard_replica *rep)
     if (c->pauses && to - from <= c->allowed) {
         return;
     }
+    rep->peers.fitness.own_heartbeats++;
     rguard__follower_commit(&rep->libraft, slice_end(rep, NULL, to));
     c->spent_ms += rguard__now(node) - began_ms;
     if (!c->pauses && (++c->slices >= PAUSE_AFTER_SLICES || c->spent_ms >= PAUSE_AFTER_MS)) {

@@ -96,6 +96,7 @@ static void hear_slow_frame(rguard_replica *rep, struct rguard_peer_state *c)
         /* This commits nothing new, but libraft repeats its last answer. */
         if (committed != 0 && committed <= rguard__follower_may_commit(&rep->libraft) &&
             rguard__may(&rep->node, RGUARD_MAY_APPLY)) {
+            rep->peers.fitness.own_heartbeats++;
             rguard__follower_commit(&rep->libraft, committed);
         }
     }

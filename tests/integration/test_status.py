@@ -352,6 +352,14 @@ class Networks(StatusTest):
         nodes = self.start("--election 1000 --heartbeat 100")
         until(is_quiet_after_large_writes)
 
+    def test_answers_to_a_followers_own_commits_are_no_duplicates(self):
+        leader, follower, _ = self.healthy(self.start("--election 1000 --heartbeat 100"))
+        with contextlib.closing(leader.client()) as writer, contextlib.closing(follower.client()) as reader:
+            for _ in range(110):
+                writer.all("SET a 1")
+                reader.all("READONLY", "GET a")
+        self.assertNotIn("repeated_messages", [note["code"] for note in status(leader.address)["notes"]])
+
     def test_drop_and_duplicate(self):
         nodes = self.start()
         for failpoint, program, code in (("raftlog/receive", "30%return", "lost_messages"),

@@ -13,6 +13,7 @@
 
 #include <inttypes.h>
 #include <string.h>
+#include <sys/param.h>
 
 #if __has_include(<sys/sdt.h>)
 #include <sys/sdt.h>
@@ -75,9 +76,6 @@ uint64_t rguard__standing(const rguard_replica *rep)
 #define SLOW_WRITE_MS 15u
 /* The answers of a follower are counted over this many AppendEntries. */
 #define SAMPLE 50u
-/* A follower also answers each slice that it applies (catch_up.c). So further answers say nothing
- * about the network if a sample's entries have this many bytes. */
-#define SLICED_BYTES (256u << 10)
 
 uint64_t rguard__system_ms(void)
 {
@@ -117,6 +115,19 @@ static void watch_symptoms(rguard_replica *rep)
     }
 }
 
+/* A follower also answers the heartbeats that it shows to its own libraft, as for each slice that it
+ * applies (catch_up.c). Those answers say nothing about the network. A member of release 0.4 or
+ * earlier does not count them, so none of its further answers does. */
+static void end_sample(struct rguard_peer_state *c)
+{
+    const struct rguard_exchange *e = &c->exchange;
+    const uint16_t count = c->boot.fitness.own_heartbeats;
+    const uint32_t further = e->answered - MIN(e->answered, SAMPLE);
+    const uint32_t own = c->boot.has_fitness ? (uint16_t)(count - e->own_heartbeats) : further;
+    const uint32_t percent = 100 * (e->answered - MIN(own, further)) / SAMPLE;
+    c->exchange = (struct rguard_exchange){.own_heartbeats = count, .percent = percent};
+}
+
 void rguard__symptoms_count(rguard_replica *rep, const struct raft_message *m, bool sent)
 {
     struct rguard_peer_state *c =
@@ -128,11 +139,7 @@ void rguard__symptoms_count(rguard_replica *rep, const struct raft_message *m, b
     }
     struct rguard_exchange *e = &c->exchange;
     if (sent && e->sent == SAMPLE) {
-        const bool is_excused = e->answered > SAMPLE && e->bytes >= SLICED_BYTES;
-        *e = (struct rguard_exchange){.percent = is_excused ? 100 : 100 * e->answered / SAMPLE};
-    }
-    for (unsigned i = 0; sent && i < m->append_entries.n_entries && e->bytes < SLICED_BYTES; i++) {
-        e->bytes += m->append_entries.entries[i].buf.len;
+        end_sample(c);
     }
     e->sent += sent;
     e->answered += !sent;
