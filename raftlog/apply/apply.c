@@ -136,7 +136,7 @@ static int call_engine(void *user)
 {
     struct rguard_apply *ap = user;
     const struct rguard_command *c = &ap->command;
-    struct rguard_request_id t;
+    struct rguard_request_id t = {.client = 0};
     const bool has_id = rguard__has_request_id(&c->buf) && rguard__request_id_read(&c->buf, &t);
     const size_t head = RGUARD_ENVELOPE_BYTES + (has_id ? RGUARD_REQUEST_ID_BYTES : 0);
     ap->result = NULL;

@@ -12,6 +12,9 @@
 #include <errno.h>
 #include <string.h>
 
+/* The data of an entry is fetched this many entries before it is freed. */
+#define FETCH_AHEAD UINT64_C(8)
+
 raft_term rguard__log_term(const struct raft *r, raft_index index)
 {
     if (index != 0 && index == rguard__snapshot_index(r)) {
@@ -65,6 +68,27 @@ void rguard__log_unbatch(struct raft *r)
     }
 }
 
+/* Returns the slot of libraft's table of references for @index. Its size is a power of two. */
+static struct raft_entry_ref *ref_slot(const struct raft_log *l, raft_index index)
+{
+    RGUARD_ASSERT((l->refs_size & (l->refs_size - 1)) == 0);
+    return &l->refs[(index - 1) & (l->refs_size - 1)];
+}
+
+/* Old entries are freed in a row, long after they have left the processor's cache. So this fetches
+ * what the next ones after @index will need: first their slots, and then their data. */
+static inline __attribute__((always_inline)) void fetch_after(const struct raft *r,
+                                                              raft_index index)
+{
+    const struct raft_entry *soon = rguard__log_entry(r, index + FETCH_AHEAD);
+    __builtin_prefetch(rguard__log_entry(r, index + 3 * FETCH_AHEAD));
+    __builtin_prefetch(ref_slot(RGUARD_RAFT_LOG(r), index + 3 * FETCH_AHEAD));
+    if (soon != NULL && soon->buf.base != NULL) {
+        __builtin_prefetch((const void *)((uintptr_t)soon->buf.base - sizeof(size_t)), 1);
+        __builtin_prefetch((const uint8_t *)soon->buf.base + soon->buf.len, 1);
+    }
+}
+
 /* This does what libraft does at a snapshot. It has to wait while another entry in the same
  * bucket of the table, such as a truncated one of that index, is still in use. */
 bool rguard__log_drop_first(struct raft *r)
@@ -72,7 +96,8 @@ bool rguard__log_drop_first(struct raft *r)
     RGUARD_ASSERT(rguard__log_offset(r) < rguard__log_last(r));
     struct raft_log *l = RGUARD_RAFT_LOG(r);
     struct raft_entry *e = &l->entries[l->front];
-    struct raft_entry_ref *ref = &l->refs[l->offset % l->refs_size];
+    struct raft_entry_ref *ref = ref_slot(l, l->offset + 1);
+    fetch_after(r, l->offset + 1);
     if (ref->next != NULL) {
         return false;
     }
@@ -92,8 +117,9 @@ bool rguard__log_evict(struct raft *r, raft_index index)
 {
     struct raft_log *l = RGUARD_RAFT_LOG(r);
     struct raft_entry *e = (void *)(uintptr_t)rguard__log_entry(r, index);
-    const struct raft_entry_ref *ref = &l->refs[(index - 1) % l->refs_size];
+    const struct raft_entry_ref *ref = ref_slot(l, index);
     RGUARD_ASSERT(e != NULL && index <= r->last_stored);
+    fetch_after(r, index);
     if (e->batch != NULL) {
         return false; /* The start has failed before rguard__log_unbatch(). */
     }
@@ -118,7 +144,7 @@ bool rguard__log_evict(struct raft *r, raft_index index)
 /* Tells whether an entry of @index and @term is still in use, whether or not it is in the log. */
 static bool is_referenced(const struct raft_log *l, raft_index index, raft_term term)
 {
-    const struct raft_entry_ref *s = l->refs != NULL ? &l->refs[(index - 1) % l->refs_size] : NULL;
+    const struct raft_entry_ref *s = l->refs != NULL ? ref_slot(l, index) : NULL;
     while (s != NULL && (s->index != index || s->term != term || s->count == 0)) {
         s = s->next;
     }

@@ -46,18 +46,6 @@ void rguard__request_id_write(uint8_t *head, const struct rguard_request_id *t, 
                   rguard_crc32c(envelope_crc(head, id, RGUARD_REQUEST_ID_BYTES), cmd, len));
 }
 
-bool rguard__request_id_read(const struct raft_buffer *entry, struct rguard_request_id *t)
-{
-    if (!rguard__has_request_id(entry)) {
-        return false;
-    }
-    const uint8_t *p = (const uint8_t *)entry->base + RGUARD_ENVELOPE_BYTES;
-    *t = (struct rguard_request_id){rguard__get64(p), rguard__get64(p + 8), rguard__get32(p + 16),
-                                    rguard__get32(p + 20) != 0,
-                                    (uint16_t)(rguard__get32(p - 4) - 1)};
-    return true;
-}
-
 static bool is_of_known_kind(const uint8_t *head, size_t len)
 {
     struct rguard_request_id t;

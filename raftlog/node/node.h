@@ -177,6 +177,16 @@ struct rguard_node
     void (*on_fatal)(struct rguard_node *node, const char *why, bool restarts);
 };
 
+/* Returns true if the node may do all of @actions, a set of enum rguard_action. Every command asks
+ * several times, so the one combination that allows everything needs no call. */
+static inline bool rguard__may(const struct rguard_node *node, unsigned actions)
+{
+    const struct rguard_state *s = &node->state;
+    return (s->phase == RGUARD_PHASE_RUNNING && s->recovery == RGUARD_LADDER_SERVING &&
+            s->storage == RGUARD_STORAGE_OK && s->engine == RGUARD_ENGINE_CURRENT) ||
+           rguard__tables_allow(s, actions);
+}
+
 /* Passes one formatted log message to the program's log callback, if it has one. */
 void rguard__say(const struct rguard_node *node, int level, const char *fmt, ...)
     __attribute__((format(printf, 3, 4)));
@@ -381,7 +391,18 @@ static inline bool rguard__has_request_id(const struct raft_buffer *entry)
            rguard__get32(entry->base) == RGUARD_REQUEST_ID_MAGIC;
 }
 /* Decodes the request id of @entry into @t. Returns false if it has none. */
-bool rguard__request_id_read(const struct raft_buffer *entry, struct rguard_request_id *t);
+static inline bool rguard__request_id_read(const struct raft_buffer *entry,
+                                           struct rguard_request_id *t)
+{
+    if (!rguard__has_request_id(entry)) {
+        return false;
+    }
+    const uint8_t *p = (const uint8_t *)entry->base + RGUARD_ENVELOPE_BYTES;
+    *t = (struct rguard_request_id){rguard__get64(p), rguard__get64(p + 8), rguard__get32(p + 16),
+                                    rguard__get32(p + 20) != 0,
+                                    (uint16_t)(rguard__get32(p - 4) - 1)};
+    return true;
+}
 
 /* ---- node.c: a marker is an empty file, named <word>-<number>, for the next process ---------- */
 

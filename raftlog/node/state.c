@@ -97,9 +97,8 @@ static const struct { unsigned may, next; } engine_states[RGUARD_ENGINE_STATES] 
 
 #define RECOVERY_STATES (sizeof recovery_states / sizeof recovery_states[0])
 
-bool rguard__may(const struct rguard_node *node, unsigned actions)
+bool rguard__tables_allow(const struct rguard_state *s, unsigned actions)
 {
-    const struct rguard_state *s = &node->state;
     const unsigned replica =
         phases[s->phase].may & recovery_states[s->recovery].may & storage_states[s->storage];
     return ((replica | ENGINE_ONLY) & engine_states[s->engine].may & actions) == actions;

@@ -98,8 +98,8 @@ struct rguard_state
     enum rguard_engine_state engine;
 };
 
-/* Returns true if the node may do all of @actions, a set of enum rguard_action. */
-bool rguard__may(const struct rguard_node *node, unsigned actions);
+/* Looks up the answer of rguard__may() (node.h) for the state @s. */
+bool rguard__tables_allow(const struct rguard_state *s, unsigned actions);
 /* Returns true if the recovery state forbids Raft messages, whatever the phase and the storage. */
 bool rguard__is_muted(const struct rguard_node *node);
 /* Returns true if the recovery state allows RGUARD_MAY_TRUST, whatever the phase and the storage. */

@@ -71,7 +71,7 @@ static bool is_new_request(struct model *m, const struct rguard_request_id *t)
 /* Returns the id of the SET in the log entry @e, or 0 if it has none, or repeats a request. */
 static uint64_t op_of(struct world *w, const struct raft_entry *e)
 {
-    struct rguard_request_id t;
+    struct rguard_request_id t = {.client = 0};
     const bool in_session =
         (w->bugs.sessions || w->submits) && rguard__request_id_read(&e->buf, &t);
     const size_t head = RGUARD_ENVELOPE_BYTES + (in_session ? RGUARD_REQUEST_ID_BYTES : 0);

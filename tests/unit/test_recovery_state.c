@@ -130,6 +130,9 @@ static void test_what_the_states_allow(void **state)
         const bool sound = stores && (r == SERVING || r == PROBATION || r == BLOCKED);
         const bool open =
             node.state.phase != RGUARD_PHASE_CLOSED && node.state.phase != RGUARD_PHASE_CANCELED;
+        for (unsigned action = 1; action <= RGUARD_MAY_CHANGE; action <<= 1) {
+            assert_int_equal(rguard__may(&node, action), rguard__tables_allow(&node.state, action));
+        }
         assert_int_equal(rguard__may(&node, RGUARD_MAY_TALK), sound && open);
         assert_int_equal(rguard__may(&node, RGUARD_MAY_APPLY), sound && open && loaded);
         assert_int_equal(rguard__may(&node, RGUARD_MAY_STORE), stores);
