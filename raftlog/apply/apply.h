@@ -142,6 +142,8 @@ struct rguard_sessions
     uint64_t loads;
     /* These sessions are the next to be evicted. It is NULL until the table has been full. */
     struct rguard_oldest_sessions *oldest;
+    /* This is a copy of the session that has stored an answer last, or zero. */
+    uint8_t written[RGUARD_SEAT_BYTES];
 };
 
 /* Images are in-memory copies of the engine's arenas, from which a reload starts if it can. */

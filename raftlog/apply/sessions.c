@@ -84,9 +84,12 @@ static uint32_t slot_of(uint64_t id)
     return (uint32_t)(id % RGUARD_MAX_CLIENTS);
 }
 
+/* In two parts, each field is read as it was written. The processor would wait for a read that spans
+ * two recent writes. */
 static uint32_t crc_of(const uint8_t *session)
 {
-    return rguard_crc32c(0, session + KIND, RGUARD_SEAT_BYTES - KIND);
+    const uint32_t of_kind = rguard_crc32c(0, session + KIND, ID - KIND);
+    return rguard_crc32c(of_kind, session + ID, RGUARD_SEAT_BYTES - ID);
 }
 
 static bool is_intact(const uint8_t *session)
@@ -94,24 +97,44 @@ static bool is_intact(const uint8_t *session)
     return rguard__get32(session) == crc_of(session) || RGUARD_TEST_OFF("seat_crc");
 }
 
+/* Works as is_intact(). A service's commands share a session, and a comparison with its last copy
+ * costs much less than the checksum. */
+static bool is_sound(const struct rguard_apply *ap, const uint8_t *session)
+{
+    const uint8_t *copy = ap->sessions.written;
+    uint64_t difference = 0;
+#pragma GCC unroll 16
+    for (size_t at = 0; at < RGUARD_SEAT_BYTES; at += sizeof difference) {
+        difference |= rguard__get64(session + at) ^ rguard__get64(copy + at);
+    }
+    return (difference == 0 && rguard__get64(copy + ID) != 0) || is_intact(session);
+}
+
 /* Returns the session in slot @i. If it is damaged the process ends, and the next one rebuilds the
  * table from snapshot and log. */
 static uint8_t *checked_session(const struct rguard_apply *ap, size_t i)
 {
     uint8_t *session = session_at(&ap->sessions.table, i);
-    if (!is_intact(session)) {
+    if (!is_sound(ap, session)) {
         rguard__node_end(ap->node, RGUARD_END_SESSIONS_DAMAGED);
     }
     return session;
 }
 
+static void seal(uint8_t *session)
+{
+    rguard__put32(session, crc_of(session));
+}
+
+/* Gives @session these values and no answer. The caller has to seal() it. */
 static void occupy(uint8_t *session, uint64_t id, uint64_t number, uint64_t index)
 {
-    memset(session, 0, RGUARD_SEAT_BYTES);
+    /* The compiler would clear the whole session with one slow string instruction. */
+    memset(session, 0, RGUARD_SEAT_BYTES / 2);
+    memset(session + RGUARD_SEAT_BYTES / 2, 0, RGUARD_SEAT_BYTES / 2);
     rguard__put64(session + ID, id);
     rguard__put64(session + NUMBER, number);
     rguard__put64(session + INDEX, index);
-    rguard__put32(session, crc_of(session));
 }
 
 /* Appends so many zeroed @bytes to the table, and returns them. */
@@ -221,7 +244,7 @@ bool rguard__sessions_admit(const struct rguard_apply *ap)
         return false;
     }
     const uint8_t *session = session_at(&ap->sessions.table, slot_of(t.client));
-    return is_intact(session) && rguard__get64(session + ID) == t.client &&
+    return is_sound(ap, session) && rguard__get64(session + ID) == t.client &&
            (t.number > rguard__get64(session + NUMBER) || RGUARD_TEST_OFF("once"));
 }
 
@@ -235,6 +258,7 @@ static void register_client(struct rguard_apply *ap, uint64_t random)
     }
     ap->sessions.registered = ID_BIT + random * RGUARD_MAX_CLIENTS % ID_BIT + i;
     occupy(session_at(&ap->sessions.table, i), ap->sessions.registered, 0, ap->command.index);
+    seal(session_at(&ap->sessions.table, i));
     ap->result = &ap->sessions.registered;
 }
 
@@ -265,7 +289,7 @@ static void move_on(struct rguard_apply *ap, uint8_t *session, const struct rgua
 }
 
 /* Updates the table for ap->command, and reads its request id into @t. Returns the session in which
- * the engine's answer is to be stored, or NULL if there is no answer to keep. */
+ * the engine's answer is to be stored before seal(), or NULL if there is no answer to keep. */
 static uint8_t *advance(struct rguard_apply *ap, struct rguard_request_id *t)
 {
     struct rguard_sessions *c = &ap->sessions;
@@ -316,7 +340,8 @@ void rguard__sessions_applied(struct rguard_apply *ap)
         rguard__put32(session + KIND, KIND_POINTER);
         rguard__put64(session + ANSWER, (uintptr_t)ap->result);
     }
-    rguard__put32(session, crc_of(session));
+    seal(session);
+    memcpy(ap->sessions.written, session, RGUARD_SEAT_BYTES);
     if (ap->engine.put_seat != NULL &&
         ap->engine.put_seat(ap->engine.user, slot_of(t.client), session) != 0) {
         rguard__node_end(ap->node, RGUARD_END_ANSWER_NOT_STORED);
@@ -332,7 +357,11 @@ void rguard__sessions_skipped(struct rguard_apply *ap)
 {
     struct rguard_request_id t;
     uint8_t *session = advance(ap, &t), kept[RGUARD_SEAT_BYTES];
-    if (session != NULL && ap->engine.get_seat != NULL &&
+    if (session == NULL) {
+        return;
+    }
+    seal(session);
+    if (ap->engine.get_seat != NULL &&
         ap->engine.get_seat(ap->engine.user, slot_of(t.client), kept) == 0 && is_intact(kept) &&
         memcmp(kept + ID, session + ID, ANSWER - ID) == 0) {
         memcpy(session, kept, sizeof kept);
@@ -353,7 +382,7 @@ void rguard__sessions_rejected(struct rguard_apply *ap)
         const uint32_t before = rejections_in_a_row(session);
         move_on(ap, session, &t);
         rguard__put32(session + ANSWER, before + (before < UINT32_MAX));
-        rguard__put32(session, crc_of(session));
+        seal(session);
         ap->sessions.imaged = false;
     }
 }

@@ -123,6 +123,27 @@ static void a_damaged_list_of_old_sessions_changes_no_eviction(void **state)
     evict(1);
 }
 
+/* That session is compared with a copy, instead of its checksum. */
+static void any_damage_to_the_session_that_was_used_last_is_noticed(void **state)
+{
+    (void)state;
+    static uint8_t entry[RGUARD_ENVELOPE_BYTES + RGUARD_REQUEST_ID_BYTES];
+    uint8_t *session =
+        (uint8_t *)ap.sessions.table.base + ap.sessions.table.len % RGUARD_SEAT_BYTES;
+    use(0);
+    rguard__request_id_write(
+        entry, &(struct rguard_request_id){.client = ids[0], .number = UINT64_MAX}, "", 0);
+    ap.command.buf = (struct raft_buffer){entry, sizeof entry};
+    for (size_t at = 0; at < RGUARD_SEAT_BYTES; at++) {
+        session[at] ^= 0x10;
+        assert_false(rguard__sessions_admit(&ap));
+        session[at] ^= 0x10;
+        ap.sessions.written[at] ^= 0x10;
+        assert_true(rguard__sessions_admit(&ap));
+        ap.sessions.written[at] ^= 0x10;
+    }
+}
+
 int main(void)
 {
 #define TEST(name) cmocka_unit_test_setup_teardown(name, fill, empty)
@@ -130,6 +151,7 @@ int main(void)
         TEST(the_least_recently_used_session_is_evicted),
         TEST(an_eviction_seldom_reads_the_whole_table),
         TEST(a_damaged_list_of_old_sessions_changes_no_eviction),
+        TEST(any_damage_to_the_session_that_was_used_last_is_noticed),
     };
     return cmocka_run_group_tests_name("sessions", tests, NULL, NULL);
 }
