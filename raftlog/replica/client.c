@@ -330,7 +330,10 @@ int rguard__propose_submitted(rguard_replica *rep, const struct rguard_request_i
     const struct rguard_proposal p = {cmd, len, answer_nobody, NULL};
     const size_t bytes = RGUARD_ENVELOPE_BYTES + RGUARD_REQUEST_ID_BYTES + len;
     int rv = bytes > rep->node.opt.max_inflight_bytes ? RGUARD_ETOOBIG : admit(rep, &p, 1, t, true);
-    rv = rv != 0 ? rv : check_members(rep, t, rep->node.member.cluster != 0);
+    if (rv == 0 && (t->version > 0 || !rep->requests.members_are_checked)) {
+        rv = check_members(rep, t, rep->node.member.cluster != 0);
+        rep->requests.members_are_checked = rv == 0;
+    }
     return rv != 0 ? rv : is_next ? propose_one(rep, &p, t) : -EAGAIN;
 }
 

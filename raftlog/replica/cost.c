@@ -77,7 +77,8 @@ void rguard__cost_shared(struct rguard_cost *c, uint64_t ms)
 void rguard__cost_tick(rguard_replica *rep)
 {
     struct rguard_cost *c = &rep->catch_up.cost;
-    const uint64_t seconds = (rguard__now(&rep->node) - c->halved_ms) / 1000;
+    const uint64_t now = rguard__now(&rep->node), seconds = (now - c->halved_ms) / 1000;
+    c->short_until_ms = now < c->short_until_ms ? c->short_until_ms : 0;
     c->recent >>= MIN(seconds, 63);
     c->recent_own >>= MIN(seconds, 63);
     c->halved_ms += seconds * 1000;
@@ -120,7 +121,7 @@ int rguard__cost_admit(rguard_replica *rep, uint64_t own, uint64_t left_ms, uint
 {
     const struct rguard_cost *c = &rep->catch_up.cost;
     const uint64_t ahead = MAX(rguard__backlog(rep), own);
-    const uint64_t spare_ms = rguard__now(&rep->node) < c->short_until_ms
+    const uint64_t spare_ms = c->short_until_ms != 0 && rguard__now(&rep->node) < c->short_until_ms
                                   ? MIN(left_ms / 8 + rep->node.opt.election_ms / 2, left_ms / 2)
                                   : 0;
     if (ahead == 0 || (fits(c, ahead, left_ms - spare_ms + spare_ms / 4) &&

@@ -2,7 +2,7 @@
 /* A replica keeps one measure of the time that its engine spends on commands. It decides
  *
  *     which commands are admitted         client.c, service/submit.c, service/forward.c
- *     how long queries may run in a row   service/submit.c
+ *     how long queries may run in a row   service/query.c
  *     when a replay would take too long, so that a snapshot is due */
 #ifndef RGUARD_RAFTLOG_REPLICA_COST_H
 #define RGUARD_RAFTLOG_REPLICA_COST_H
@@ -28,7 +28,7 @@ struct rguard_cost
     uint64_t sampled_ms;
     /* The complete samples have this many entries since the cost last rose by more than double. */
     uint64_t held_for;
-    /* The engine counts as short of time until this time (ms). */
+    /* The engine counts as short of time until this time (ms). With 0 no clock has to be read. */
     uint64_t short_until_ms;
     /* These count the applied entries, and those of them that this member has submitted. Both are
      * halved for each second up to the time @halved_ms. */

@@ -109,6 +109,8 @@ struct rguard_requests
     /* The last warning about a member that is too old for client sessions, or for the engine's
      * version, named this id. It keeps the warning from being repeated. */
     uint64_t old_member;
+    /* True if a command in the present row of a service's commands has found no such member. */
+    bool members_are_checked;
     /* These proposals are with libraft and not answered yet, in the order of the log. */
     TAILQ_HEAD(rguard_proposals, rguard_propose_req) pending;
     /* The structs of finished proposals are kept in this list for reuse. */

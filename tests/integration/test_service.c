@@ -349,6 +349,46 @@ static void forwarded_commands_keep_their_order(void **state)
     }
 }
 
+/* Command number @n has so many bytes, which all have its low bits as their value. */
+static size_t length_of(uintptr_t n)
+{
+    return n * 37 % (n % 50 == 0 ? 1500 : 150);
+}
+
+static void check_numbered(void *user, void *result)
+{
+    const uintptr_t n = (uintptr_t)user;
+    const struct result *r = result;
+    bool is_right = r->count == n && r->len == length_of(n);
+    for (size_t i = 0; is_right && i < r->len; i++) {
+        is_right = r->bytes[i] == (char)n;
+    }
+    results[0] += is_right;
+}
+
+/* The queue is refilled as it empties, so a job is used again for longer and for shorter commands. */
+static void full_queues_are_applied_once_and_in_order(void **state)
+{
+    enum { EACH = 2 * RGUARD_MAX_REQUESTS };
+    (void)state;
+    prepare(3);
+    up(0), up(1), up(2);
+    results[0] = 0;
+    for (uintptr_t n = 1; n <= 2 * EACH;) {
+        struct member *m = with_role(n <= EACH ? RGUARD_ROLE_LEADER : RGUARD_ROLE_FOLLOWER);
+        for (const uintptr_t end = n + EACH; n < end; n++) {
+            char cmd[1500];
+            memset(cmd, (char)n, sizeof cmd);
+            UNTIL(rguard_submit_async(m->svc, cmd, length_of(n), 0, check_numbered, on_done,
+                                      (void *)n) == 0)
+        }
+        UNTIL(n_done == n - 1)
+    }
+    assert_int_equal(n_wanted, 2 * EACH);
+    assert_int_equal(results[0], 2 * EACH);
+    results[0] = 0;
+}
+
 /* Makes this replica ignore the next forwarding frame of each peer, as if it had been dropped. */
 static int drop_next_frames(void *user, rguard_replica *rep)
 {
@@ -723,6 +763,7 @@ int main(void)
         TEST(two_of_three_wait_out_a_busy_leader),
         TEST(a_new_command_waits_for_every_engine_and_bars_a_rollback),
         TEST(forwarded_commands_keep_their_order),
+        TEST(full_queues_are_applied_once_and_in_order),
         TEST(a_command_that_vanishes_on_a_live_connection_is_sent_again),
         TEST(commands_that_would_be_late_are_not_applied),
         TEST(a_member_has_its_session_before_its_first_command),

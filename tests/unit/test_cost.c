@@ -9,6 +9,7 @@
 #include <cmocka.h>
 
 #include <raftguard/crc32c.h>
+#include <raftguard/service.h>
 
 #include <errno.h>
 #include <limits.h>
@@ -16,11 +17,12 @@
 enum { TERM = 3, LEADER = 2, CLIENT = 9, PENDING = 1, REQUESTS = 400 };
 
 static struct shell s;
-static struct rguard_request requests[REQUESTS];
-static int statuses[REQUESTS];
+static struct rguard_request requests[RGUARD_MAX_REQUESTS];
+static int statuses[RGUARD_MAX_REQUESTS];
 static unsigned n_requests;
 static uint64_t serial;
-static char command[8];
+static char command[4096];
+static size_t command_len;
 
 /* Makes node 1 a follower that has a session, and has applied its whole log. */
 static int set_up(void **state)
@@ -38,6 +40,7 @@ static int set_up(void **state)
     s.rep.node.opt.snapshot_threshold = UINT_MAX;
     s.rep.submits.session.client = s.rep.submits.session.index = CLIENT;
     n_requests = 0;
+    command_len = 8;
     return 0;
 }
 
@@ -81,8 +84,8 @@ static void submit(unsigned n, bool is_query, uint32_t timeout_ms)
         requests[n_requests] =
             (struct rguard_request){.is_query = is_query,
                                     .data = command,
-                                    .len = sizeof command,
-                                    .crc = rguard_crc32c(0, command, sizeof command),
+                                    .len = command_len,
+                                    .crc = rguard_crc32c(0, command, command_len),
                                     .run = take_one_ms,
                                     .done = on_done};
         statuses[n_requests] = PENDING;
@@ -190,6 +193,45 @@ static void only_the_new_defaults_refuse_a_proposal_on_an_old_estimate(void **st
     assert_false(rguard__is_overloaded(&s.rep, false));
     s.rep.node.opt.defaults = RGUARD_DEFAULTS_0_5;
     assert_true(rguard__is_overloaded(&s.rep, false));
+}
+
+static void a_follower_forwards_a_full_queue_of_small_commands_at_once(void **state)
+{
+    (void)state;
+    spend(RGUARD_MAX_REQUESTS, 0);
+    submit(RGUARD_MAX_REQUESTS, false, 0);
+    assert_int_equal(forwarded(NULL), RGUARD_MAX_REQUESTS);
+    /* Each refusal finds its command, whichever was refused before. */
+    for (uint64_t i = 0; i < RGUARD_MAX_REQUESTS / 4; i++) {
+        const uint64_t at = i * 1237 % RGUARD_MAX_REQUESTS;
+        hear_refusal(at + 1, -ETIMEDOUT);
+        assert_int_equal(statuses[at], -ETIMEDOUT);
+    }
+    assert_int_equal(with_status(-ETIMEDOUT), RGUARD_MAX_REQUESTS / 4);
+}
+
+static void a_follower_forwards_four_mib_at_most(void **state)
+{
+    (void)state;
+    command_len = sizeof command;
+    spend(RGUARD_MAX_REQUESTS, 0);
+    submit(1100, false, 0);
+    assert_in_range(forwarded(NULL) * command_len, 3 << 20, 4 << 20);
+}
+
+static void each_request_ends_at_its_own_deadline(void **state)
+{
+    (void)state;
+    const uint32_t tick_ms = s.rep.node.opt.heartbeat_ms;
+    submit(1, false, 4 * tick_ms);
+    submit(1, false, 0);
+    tick(1);
+    submit(1, true, 2 * tick_ms);
+    submit(1, false, tick_ms);
+    for (unsigned pending = 3; pending > 0; pending--) {
+        tick(1);
+        assert_int_equal(with_status(PENDING), pending);
+    }
 }
 
 static void a_command_that_would_be_late_stays_out_of_the_log(void **state)
@@ -522,6 +564,9 @@ int main(void)
         TEST(time_is_left_to_spare_for_a_while_after_a_command_was_late),
         TEST(a_few_slow_commands_fail_none_of_the_many_behind_them),
         TEST(an_old_estimate_fails_no_command),
+        TEST(a_follower_forwards_a_full_queue_of_small_commands_at_once),
+        TEST(a_follower_forwards_four_mib_at_most),
+        TEST(each_request_ends_at_its_own_deadline),
         TEST(a_burst_leaves_in_growing_portions),
         TEST(a_leader_refuses_a_forwarded_command_that_would_be_late),
         TEST(a_late_command_holds_up_no_other_unless_an_earlier_one_is_missing),

@@ -2,10 +2,12 @@
 /* This folder implements <raftguard/service.h>: commands and queries from any thread and member.
  *
  *     threads.c   the public calls; requests pass from other threads to the loop's
+ *     job.c       a request with its copy of the bytes, and the wait of a blocked caller
  *     submit.c    a request is tried until it has an outcome, on the member that was asked
+ *     query.c     queries wait for a read barrier, and run
  *     forward.c   commands travel to the leader, which proposes them and confirms what it applied
  *
- * Only threads.c knows of threads and libuv, so the simulator runs the other two. Every replica
+ * Only the first two know of threads, so the simulator runs the others. Every replica
  * takes forwarded commands, whether its program has a service or not. */
 #ifndef RGUARD_RAFTLOG_REPLICA_SERVICE_H
 #define RGUARD_RAFTLOG_REPLICA_SERVICE_H
@@ -114,11 +116,21 @@ struct rguard_request
 
 TAILQ_HEAD(rguard_request_list, rguard_request);
 
+/* Returns the request of @list whose link to the next one is at @link, or NULL for the list's own. */
+static inline struct rguard_request *rguard__owner_of(struct rguard_request_list *list,
+                                                      struct rguard_request **link)
+{
+    const size_t offset = offsetof(struct rguard_request, link.tqe_next);
+    return link == &list->tqh_first ? NULL : (void *)((char *)link - offset);
+}
+
 /* This struct tracks the requests that were made on this member. */
 struct rguard_submits
 {
     size_t n;           /* This many requests are in the lists below. */
     uint64_t submitted; /* This many commands have been submitted. */
+    /* No request that still waits has an earlier deadline than this. */
+    uint64_t first_deadline_ms;
     /* These commands have not been applied here. Those with a number come first, in its order, and
      * the others follow in the order of their places. */
     struct rguard_request_list open;
@@ -150,6 +162,8 @@ struct rguard_submits
     size_t n_sent, window;
     struct rguard_timeout silence;
     uint64_t backoff_ms;
+    /* Refusals come in rows. So the search for a refused command begins at this open one, if any. */
+    struct rguard_request *refused;
     bool is_refused; /* True if the next tick is to send the open commands again. */
     bool has_moved;  /* True if a command has been applied since the last tick. */
     /* rguard_cost.total_ms had this value when queries last ran, or began to wait. */
@@ -176,6 +190,10 @@ struct rguard_submits
 void rguard__submits_init(rguard_replica *rep);
 /* Takes the request @r, which has no deadline if @timeout_ms is 0. It runs no callback. */
 void rguard__submit(rguard_replica *rep, struct rguard_request *r, uint32_t timeout_ms);
+/* Does the same for one of a row of requests that came at the time @now_ms. After the last one, the
+ * caller sets RGUARD_TIMER_SOON. */
+void rguard__submit_at(rguard_replica *rep, struct rguard_request *r, uint64_t now_ms,
+                       uint32_t timeout_ms);
 /* Sends, proposes and answers whatever can be. Call it in each pass of a loop step. */
 void rguard__submits_process(rguard_replica *rep);
 /* Takes the result of the entry that was applied last, if it is this member's command. Without
@@ -191,5 +209,14 @@ void rguard__submits_tick(rguard_replica *rep);
 void rguard__submits_expire(rguard_replica *rep);
 /* Answers all requests with @status, or with RGUARD_ELOST if they may be applied. */
 void rguard__submits_fail(rguard_replica *rep, int status);
+/* Ends the wait of the commands up to @index, which a leader and this member have applied. */
+void rguard__submits_confirm(rguard_replica *rep, uint64_t index);
+/* Has the waiting query @r answered with @status. */
+void rguard__query_end(struct rguard_submits *s, struct rguard_request *r, int status);
+
+/* ---- query.c --------------------------------------------------------------------------------- */
+
+/* Begins a read barrier if queries or unconfirmed commands need one, and it may begin now. */
+void rguard__barrier_begin(rguard_replica *rep);
 
 #endif

@@ -2,7 +2,7 @@
 /* This file takes a request to its outcome, on the member that was asked.
  *
  *     a command   open --> applied here: its result is copied --> confirmed by a leader --> over
- *     a query     waits for a read barrier --> runs --> over
+ *     a query     waits for a read barrier --> runs --> over (query.c)
  *
  * All commands of one run of the process share one client session, and are sent in the order of
  * their numbers. Sending them again is always safe, because the session table skips every number
@@ -38,24 +38,21 @@
 #include <sys/param.h>
 
 /* A follower has at most this many bytes of commands under way, and one command more. Each counts
- * as COMMAND_BYTES more than it has. */
+ * as COMMAND_BYTES more than it has, which covers its memory in the leader's inbox. */
 #define WINDOW_BYTES  (4u << 20)
-#define COMMAND_BYTES 4096u
+#define COMMAND_BYTES 128u
+/* A leader proposes at most this many of its own commands in one pass. So a full queue leaves in two
+ * batches, and the leader works on one while its followers store the other. */
+#define BURST 2048u
 /* A frame ends with the command that brings it to this many bytes. */
 #define FRAME_BYTES (64u << 10)
-/* Queries run for this many ms in a row, and for as long as commands have kept them waiting, up to a
- * quarter of the election timeout. The others wait for the next read barrier, so that slow ones do
- * not hold up heartbeats. */
-#define QUERIES_MS 5u
 /* The pause between questions about a command doubles up to this many election timeouts. */
 #define SILENCE_TIMEOUTS 4u
 
 static void follow_leader(rguard_replica *rep);
 static void check_session(rguard_replica *rep);
 static void follow_confirmations(rguard_replica *rep);
-static void confirm(rguard_replica *rep, uint64_t index);
 static void send_open(rguard_replica *rep);
-static void begin_barrier(rguard_replica *rep);
 static void reopen(struct rguard_submits *s, struct rguard_request *r);
 static void answer(struct rguard_submits *s);
 
@@ -71,9 +68,17 @@ void rguard__submits_init(rguard_replica *rep)
 
 void rguard__submit(rguard_replica *rep, struct rguard_request *r, uint32_t timeout_ms)
 {
+    rguard__submit_at(rep, r, rguard__now(&rep->node), timeout_ms);
+    rguard__arm(&rep->node, RGUARD_TIMER_SOON, 0);
+}
+
+void rguard__submit_at(rguard_replica *rep, struct rguard_request *r, uint64_t now_ms,
+                       uint32_t timeout_ms)
+{
     struct rguard_submits *s = &rep->submits;
-    r->since_ms = rguard__now(&rep->node);
+    r->since_ms = now_ms;
     r->deadline_ms = timeout_ms != 0 ? r->since_ms + timeout_ms : UINT64_MAX;
+    s->first_deadline_ms = MIN(s->first_deadline_ms, r->deadline_ms);
     s->n++;
     if (r->is_query) {
         if (TAILQ_EMPTY(&s->queries)) {
@@ -85,20 +90,21 @@ void rguard__submit(rguard_replica *rep, struct rguard_request *r, uint32_t time
         r->place = s->submitted++;
         reopen(s, r);
     }
-    rguard__arm(&rep->node, RGUARD_TIMER_SOON, 0);
 }
 
 void rguard__submits_process(rguard_replica *rep)
 {
     struct rguard_submits *s = &rep->submits;
+    rep->requests.members_are_checked = false;
     rguard__forwarded_confirm(rep);
     if (s->n > 0) {
         follow_leader(rep);
         check_session(rep);
         follow_confirmations(rep);
         send_open(rep);
-        begin_barrier(rep);
+        rguard__barrier_begin(rep);
         answer(s);
+        rep->requests.members_are_checked = false; /* A callback may have changed them. */
     } else if (s->session.is_early) {
         follow_leader(rep);
         send_open(rep);
@@ -111,20 +117,12 @@ void rguard__submits_process(rguard_replica *rep)
 
 /* ---- the lists ------------------------------------------------------------------------------- */
 
-/* Returns the request of @list whose link to the next one is at @link, or NULL for the list's own. */
-static struct rguard_request *owner_of(struct rguard_request_list *list,
-                                       struct rguard_request **link)
-{
-    const size_t offset = offsetof(struct rguard_request, link.tqe_next);
-    return link == &list->tqh_first ? NULL : (void *)((char *)link - offset);
-}
-
 /* Makes @r, which is in no list and cannot be applied under an earlier number, an open command. */
 static void reopen(struct rguard_submits *s, struct rguard_request *r)
 {
-    struct rguard_request *behind = NULL, *q = owner_of(&s->open, s->open.tqh_last);
+    struct rguard_request *behind = NULL, *q = rguard__owner_of(&s->open, s->open.tqh_last);
     for (; q != NULL && q->number == 0 && q->place > r->place;
-         q = owner_of(&s->open, q->link.tqe_prev)) {
+         q = rguard__owner_of(&s->open, q->link.tqe_prev)) {
         behind = q;
     }
     r->number = r->tries = r->asks = 0;
@@ -141,6 +139,7 @@ static void take_out(struct rguard_submits *s, struct rguard_request_list *list,
                      struct rguard_request *r)
 {
     s->next = s->next == r ? TAILQ_NEXT(r, link) : s->next;
+    s->refused = s->refused == r ? NULL : s->refused;
     s->window -= r->is_sent ? r->len + COMMAND_BYTES : 0;
     s->n_sent -= r->is_sent;
     r->is_sent = false;
@@ -155,6 +154,11 @@ static void finish(struct rguard_submits *s, struct rguard_request_list *list,
     take_out(s, list, r);
     r->status = status;
     TAILQ_INSERT_TAIL(&s->over, r, link);
+}
+
+void rguard__query_end(struct rguard_submits *s, struct rguard_request *r, int status)
+{
+    finish(s, &s->queries, r, status);
 }
 
 static void answer(struct rguard_submits *s)
@@ -231,6 +235,8 @@ static void give_up(struct rguard_submits *s, struct rguard_request_list *list, 
         next = TAILQ_NEXT(r, link);
         if (r->deadline_ms <= now_ms) {
             finish(s, list, r, r->tries > 0 ? RGUARD_ELOST : status);
+        } else {
+            s->first_deadline_ms = MIN(s->first_deadline_ms, r->deadline_ms);
         }
     }
 }
@@ -311,7 +317,7 @@ static bool forward_next(rguard_replica *rep, uint64_t now_ms)
     }
     const bool takes_long = rguard__peer_can(&rep->peers, s->leader, RGUARD_CAN_FORWARD_LONG);
     for (struct rguard_request *r = s->next; r != end; r = TAILQ_NEXT(r, link)) {
-        const struct rguard_request *before = owner_of(&s->open, r->link.tqe_prev);
+        const struct rguard_request *before = rguard__owner_of(&s->open, r->link.tqe_prev);
         struct rguard_try t = try_of(s, r, now_ms);
         RGUARD_ASSERT(takes_long || t.version == 0);
         r->is_unordered = r->is_unordered || !takes_long;
@@ -421,10 +427,27 @@ static void refuse_versions(rguard_replica *rep)
     }
 }
 
+/* Proposes or forwards the commands that may go now, but leaves those after BURST to the next pass. */
+static void send_burst(rguard_replica *rep)
+{
+    struct rguard_submits *s = &rep->submits;
+    const uint64_t now_ms = rguard__now(&rep->node);
+    const bool leads = s->leader == rep->node.opt.id;
+    for (unsigned n = 0; s->next != NULL; n++) {
+        if (n == BURST) {
+            rguard__arm(&rep->node, RGUARD_TIMER_SOON, 0);
+            return;
+        }
+        if (!(leads ? propose_next(rep, now_ms) : forward_next(rep, now_ms))) {
+            return;
+        }
+    }
+}
+
 static void send_open(rguard_replica *rep)
 {
     struct rguard_submits *s = &rep->submits;
-    const struct rguard_request *last = owner_of(&s->applied, s->applied.tqh_last);
+    const struct rguard_request *last = rguard__owner_of(&s->applied, s->applied.tqh_last);
     refuse_versions(rep);
     /* The commands of an evicted session are about to be open again, and must keep their places. */
     if ((s->next == NULL && !s->session.is_early) ||
@@ -435,10 +458,7 @@ static void send_open(rguard_replica *rep)
     if (rv != 0) {
         s->obstacle = rv;
     } else if (s->session.client != 0) {
-        const uint64_t now_ms = rguard__now(&rep->node);
-        while (s->next != NULL && (s->leader == rep->node.opt.id ? propose_next(rep, now_ms)
-                                                                 : forward_next(rep, now_ms))) {
-        }
+        send_burst(rep);
     } else if (!s->session.is_asked) {
         register_session(rep);
     }
@@ -485,9 +505,12 @@ static void on_refusal(struct rguard_submits *s, uint64_t client, uint64_t numbe
     if (client != s->session.client) {
         return;
     }
-    struct rguard_request *r = TAILQ_FIRST(&s->open);
-    while (r != NULL && r->number != 0 && r->number < number) {
-        r = TAILQ_NEXT(r, link);
+    struct rguard_request *r = s->refused;
+    if (r == NULL || r->number == 0 || r->number > number) {
+        r = TAILQ_FIRST(&s->open);
+    }
+    for (; r != NULL && r->number != 0 && r->number < number; r = TAILQ_NEXT(r, link)) {
+        s->refused = r;
     }
     if (client != 0 ? r == NULL || r->number != number || r->tries == 0
                     : number - s->session.first >= s->session.asked) {
@@ -609,8 +632,7 @@ static void check_session(rguard_replica *rep)
 
 /* ---- confirmations --------------------------------------------------------------------------- */
 
-/* Ends the wait of the commands up to @index, which a leader and this member have applied. */
-static void confirm(rguard_replica *rep, uint64_t index)
+void rguard__submits_confirm(rguard_replica *rep, uint64_t index)
 {
     struct rguard_submits *s = &rep->submits;
     struct rguard_request *r;
@@ -639,11 +661,11 @@ static void follow_confirmations(rguard_replica *rep)
             !rguard__state_counts(rep)) {
             return;
         }
-        confirm(rep, s->awaited);
+        rguard__submits_confirm(rep, s->awaited);
         s->awaited = s->latest > s->awaited ? s->latest : 0;
     }
     if (!TAILQ_EMPTY(&s->applied)) {
-        confirm(rep, rguard__confirmed_index(rep));
+        rguard__submits_confirm(rep, rguard__confirmed_index(rep));
     }
 }
 
@@ -663,85 +685,11 @@ void rguard__submits_frame(rguard_replica *rep, const struct rguard_frame *f)
     }
 }
 
-/* ---- queries --------------------------------------------------------------------------------- */
-
-/* Returns the oldest query if its read barrier has ended, and otherwise NULL. */
-static struct rguard_request *due_query(struct rguard_submits *s)
-{
-    struct rguard_request *r = TAILQ_FIRST(&s->queries);
-    return r != NULL && r->barrier <= s->barriers.ended ? r : NULL;
-}
-
-static void run_queries(rguard_replica *rep)
-{
-    struct rguard_submits *s = &rep->submits;
-    struct rguard_request *r;
-    const uint64_t began_ms = rguard__now(&rep->node);
-    const uint64_t owed_ms =
-        MIN(rep->catch_up.cost.total_ms - s->queried_ms, rep->node.opt.election_ms / 4);
-    uint64_t spent_ms = 0;
-    while (spent_ms < QUERIES_MS + owed_ms && (r = due_query(s)) != NULL) {
-        rguard__watchdog_pulse_coarse(&rep->node);
-        const int rv = r->run(r, NULL);
-        if (rv == RGUARD_ESTATE) {
-            s->barrier = RGUARD_BARRIER_PAUSED;
-            break;
-        }
-        finish(s, &s->queries, r, rv);
-        spent_ms = rguard__now(&rep->node) - began_ms;
-    }
-    s->queried_ms = rep->catch_up.cost.total_ms;
-    rguard__cost_shared(&rep->catch_up.cost, MIN(spent_ms, owed_ms));
-}
-
-/* A read index also stands in for a confirmation that was lost. After an error the replica may be
- * closed, and have no clock. */
-static void on_barrier(void *user, int status)
-{
-    rguard_replica *rep = user;
-    struct rguard_submits *s = &rep->submits;
-    s->barriers.ended++;
-    s->query_obstacle = status;
-    if (status == 0 && rguard__state_counts(rep)) {
-        confirm(rep, rep->reads.index);
-    }
-    if (s->barriers.ended < s->barriers.resumes) {
-        return;
-    }
-    if (status == 0) {
-        run_queries(rep);
-    }
-    if (due_query(s) != NULL) {
-        s->barriers.resumes = s->barriers.begun + 1;
-    }
-}
-
-static void begin_barrier(rguard_replica *rep)
-{
-    struct rguard_submits *s = &rep->submits;
-    const struct rguard_request *last = owner_of(&s->queries, s->queries.tqh_last);
-    const bool is_needed =
-        last != NULL && MAX(last->barrier, s->barriers.resumes) > s->barriers.begun;
-    if (s->barrier == RGUARD_BARRIER_PAUSED || (s->barrier == RGUARD_BARRIER_NONE && !is_needed) ||
-        (s->barriers.ended < s->barriers.begun && !rguard__reads_may_begin(rep))) {
-        return;
-    }
-    s->barrier = RGUARD_BARRIER_NONE;
-    s->barriers.begun++;
-    const int rv = rguard_follower_read_barrier(rep, on_barrier, rep);
-    if (rv != 0) {
-        const bool is_old =
-            s->leader != 0 && s->leader != rep->node.opt.id &&
-            rguard__peer_lacks_capability(&rep->peers, s->leader, RGUARD_CAN_READ_INDEX);
-        s->barriers.begun--;
-        s->query_obstacle = is_old ? RGUARD_EOLDMEMBER : rv;
-    }
-}
-
 /* ---- time ------------------------------------------------------------------------------------ */
 
 static void give_up_all(struct rguard_submits *s, uint64_t now_ms, int status, int query_status)
 {
+    s->first_deadline_ms = UINT64_MAX;
     give_up(s, &s->open, now_ms, status);
     give_up(s, &s->applied, now_ms, RGUARD_ELOST);
     give_up(s, &s->queries, now_ms, query_status);
@@ -759,8 +707,12 @@ void rguard__submits_expire(rguard_replica *rep)
     if (rep->node.state.recovery == RGUARD_LADDER_POISONED || rep->peers.query.removed) {
         rguard__submits_fail(rep, RGUARD_ESTATE);
     }
-    give_up_all(s, rguard__now(&rep->node), status_at_deadline(s->obstacle),
-                status_at_deadline(s->query_obstacle));
+    const uint64_t now_ms = rguard__now(&rep->node);
+    if (now_ms >= s->first_deadline_ms) {
+        give_up_all(s, now_ms, status_at_deadline(s->obstacle),
+                    status_at_deadline(s->query_obstacle));
+    }
+    answer(s);
 }
 
 void rguard__submits_fail(rguard_replica *rep, int status)

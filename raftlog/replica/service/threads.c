@@ -2,7 +2,7 @@
 /* This file has the public calls of a service. They pass jobs to the loop's thread:
  *
  *     any thread   enqueue() ---- the inbox ---->  on_wake() --> submit.c   the loop's thread
- *                  await()   <-------------------  on_done()
+ *                  job.c     <-------------------  on_done()
  *
  * A job has a copy of its bytes, and a blocked caller no longer needs the service. So a
  * caller can leave at its deadline although the engine holds the loop, and a service can be freed
@@ -16,39 +16,21 @@
  * caller's callbacks runs after that caller has left. */
 #include "guard/fault/exit_handler.h"
 #include "guard/support/testing.h"
-#include "raftlog/replica/replica.h"
-
-#include <raftguard/crc32c.h>
-#include <raftguard/service.h>
+#include "raftlog/replica/service/job.h"
 
 #include <errno.h>
-#include <limits.h>
-#include <linux/futex.h>
 #include <semaphore.h>
 #include <stdlib.h>
-#include <string.h>
 #include <sys/param.h>
-#include <sys/syscall.h>
 #include <unistd.h>
 #include <uv.h>
 
 /* The loop looks at the deadlines, and scrubs, every so many ms. */
 #define TIMER_MS 10u
-/* A caller waits this many ms beyond its deadline for the loop, which knows the outcome better. */
-#define GRACE_MS 100u
 /* When exit() begins, the requests that are open get this many ms. A later request, or the closing,
  * gets the second number. */
 #define EXIT_OPEN_MS 1000u
 #define EXIT_LATE_MS 5000u
-#define NEVER        UINT64_MAX
-
-/* Blocked callers sleep on this futex, which counts the wake-ups. Those whose jobs leave the inbox
- * together have the same bit, so one system call wakes a batch. With a call for each, the first
- * caller would take the processor from the loop before the others are answered. */
-static atomic_uint wakeups;
-
-/* True once exit() has given up a loop. No blocked caller waits any longer then. */
-static atomic_bool has_lost_loop;
 
 /* A service's own thread RUNS until exit() has it HELD. It is LOST if it has not come to rest in
  * time, or has called exit() itself. Such a service is never freed. */
@@ -73,7 +55,7 @@ struct rguard_service
     uv_timer_t timer;
     uint32_t answered;   /* The callers with these bits are to be woken. */
     bool frees_itself;   /* True if the service was closed from the loop's thread. */
-    struct job *running; /* The loop holds the mutex of this job, or NULL. */
+    struct job *running; /* The loop is in a callback of this job, or NULL. */
 
     _Atomic enum hold hold;
     /* During exit() the loop cancels its requests at this time. It is NEVER before. */
@@ -87,37 +69,12 @@ struct rguard_service
     unsigned batches;       /* The inbox has been emptied this many times. */
     size_t jobs, bytes;     /* This many jobs are unanswered, and they have this many bytes. */
     unsigned wait_for_room; /* This many callers wait because the queue is full. */
-};
-
-/* This is what a caller asks for. A query has @body, a call @call, and a command neither. */
-struct order
-{
-    rguard_result_cb copy;
-    rguard_query_cb body;
-    rguard_call_cb call;
-    rguard_done_cb done;
-    void *user;
-    uint64_t version;
-    bool blocks;
-};
-
-struct job
-{
-    struct rguard_request request; /* This must be the first field. */
-    rguard_service *svc;
-    struct order order;
-    uint64_t deadline_ms;
-    uint32_t bit;       /* A blocked caller sleeps with this bit. */
-    atomic_uint owners; /* The last of the loop and a blocked caller frees the job. */
-    /* The mutex protects @stage, and is held while a callback of a blocked caller runs. */
-    pthread_mutex_t mutex;
-    enum { QUEUED, TAKEN, ANSWERED, ABANDONED } stage;
-    int status;
-    _Alignas(max_align_t) uint8_t bytes[];
+    /* These jobs have been answered. They are freed when the loop has no request left. */
+    struct rguard_request_list spares;
 };
 
 static int request(rguard_service *svc, const void *data, size_t len, uint32_t timeout_ms,
-                   struct order order);
+                   const struct order *order);
 static int run(struct rguard_request *r, void *result);
 static void on_done(struct rguard_request *r, int status);
 static void on_replica_closed(void *user);
@@ -141,7 +98,7 @@ int rguard_submit_versioned(rguard_service *svc, uint64_t version, const void *c
                             uint32_t timeout_ms, rguard_result_cb copy, void *user)
 {
     const struct order order = {.copy = copy, .user = user, .version = version, .blocks = true};
-    return request(svc, cmd, len, timeout_ms, order);
+    return request(svc, cmd, len, timeout_ms, &order);
 }
 
 int rguard_submit_versioned_async(rguard_service *svc, uint64_t version, const void *cmd,
@@ -149,21 +106,21 @@ int rguard_submit_versioned_async(rguard_service *svc, uint64_t version, const v
                                   rguard_done_cb done, void *user)
 {
     const struct order order = {.copy = copy, .done = done, .user = user, .version = version};
-    return request(svc, cmd, len, timeout_ms, order);
+    return request(svc, cmd, len, timeout_ms, &order);
 }
 
 int rguard_query(rguard_service *svc, const void *query, size_t len, uint32_t timeout_ms,
                  rguard_query_cb body, void *user)
 {
     const struct order order = {.body = body, .user = user, .blocks = true};
-    return body != NULL ? request(svc, query, len, timeout_ms, order) : -EINVAL;
+    return body != NULL ? request(svc, query, len, timeout_ms, &order) : -EINVAL;
 }
 
 int rguard_query_async(rguard_service *svc, const void *query, size_t len, uint32_t timeout_ms,
                        rguard_query_cb body, rguard_done_cb done, void *user)
 {
     const struct order order = {.body = body, .done = done, .user = user};
-    return body != NULL ? request(svc, query, len, timeout_ms, order) : -EINVAL;
+    return body != NULL ? request(svc, query, len, timeout_ms, &order) : -EINVAL;
 }
 
 static bool is_on_loop(const rguard_service *svc)
@@ -179,7 +136,32 @@ int rguard_service_call(rguard_service *svc, rguard_call_cb call, void *user)
     if (is_on_loop(svc)) {
         return svc->rep != NULL ? call(user, svc->rep) : RGUARD_ECANCELED;
     }
-    return request(svc, NULL, 0, 0, (struct order){.call = call, .user = user, .blocks = true});
+    return request(svc, NULL, 0, 0, &(struct order){.call = call, .user = user, .blocks = true});
+}
+
+/* ---- spare jobs ------------------------------------------------------------------------------ */
+
+static struct job *take_spare(rguard_service *svc)
+{
+    pthread_mutex_lock(&svc->mutex);
+    struct rguard_request *r = TAILQ_FIRST(&svc->spares);
+    if (r != NULL) {
+        TAILQ_REMOVE(&svc->spares, r, link);
+    }
+    pthread_mutex_unlock(&svc->mutex);
+    return (struct job *)r;
+}
+
+static void free_spares(rguard_service *svc)
+{
+    pthread_mutex_lock(&svc->mutex);
+    struct rguard_request *r = TAILQ_FIRST(&svc->spares);
+    TAILQ_INIT(&svc->spares);
+    pthread_mutex_unlock(&svc->mutex);
+    for (struct rguard_request *next; r != NULL; r = next) {
+        next = TAILQ_NEXT(r, link);
+        free(r);
+    }
 }
 
 /* ---- the caller's side ----------------------------------------------------------------------- */
@@ -189,11 +171,6 @@ static uint64_t now_ms(void)
     struct timespec now;
     clock_gettime(CLOCK_MONOTONIC, &now);
     return (uint64_t)now.tv_sec * 1000 + (uint64_t)now.tv_nsec / 1000000;
-}
-
-static struct timespec timespec_of(uint64_t ms)
-{
-    return (struct timespec){(time_t)(ms / 1000), (long)(ms % 1000) * 1000000};
 }
 
 /* Waits for @cond once. Returns false if the time @until_ms has come. */
@@ -212,14 +189,6 @@ static void init_lock(pthread_cond_t *cond, pthread_mutex_t *mutex)
     pthread_cond_init(cond, &attr);
     pthread_condattr_destroy(&attr);
     pthread_mutex_init(mutex, NULL);
-}
-
-static void release(struct job *j)
-{
-    if (atomic_fetch_sub(&j->owners, 1) == 1) {
-        pthread_mutex_destroy(&j->mutex);
-        free(j);
-    }
 }
 
 /* Returns 0 if @j can be queued now. Call it with the service's mutex. */
@@ -246,8 +215,10 @@ static int enqueue(rguard_service *svc, struct job *j)
         }
     }
     if (rv == 0) {
-        j->owners++;
-        j->bit = j->order.blocks ? 1u << svc->batches % 32 : 0;
+        if (j->order.blocks) {
+            j->owners++;
+            j->bit = 1u << svc->batches % 32;
+        }
         svc->jobs++;
         svc->bytes += j->request.len;
         TAILQ_INSERT_TAIL(&svc->inbox, &j->request, link);
@@ -261,41 +232,16 @@ static int enqueue(rguard_service *svc, struct job *j)
     return rv;
 }
 
-static int await(struct job *j)
-{
-    const uint64_t until_ms = j->deadline_ms == NEVER ? NEVER : j->deadline_ms + GRACE_MS;
-    const struct timespec at = timespec_of(until_ms);
-    pthread_mutex_lock(&j->mutex);
-    for (bool is_late = false; j->stage != ANSWERED && !is_late;) {
-        const unsigned seen = wakeups;
-        if (has_lost_loop) {
-            break;
-        }
-        pthread_mutex_unlock(&j->mutex);
-        is_late = syscall(SYS_futex, &wakeups, FUTEX_WAIT_BITSET_PRIVATE, seen,
-                          until_ms == NEVER ? NULL : &at, NULL, j->bit) != 0 &&
-                  errno == ETIMEDOUT;
-        pthread_mutex_lock(&j->mutex);
-    }
-    const int rv = j->stage == ANSWERED                        ? j->status
-                   : j->stage == TAKEN && !j->request.is_query ? RGUARD_ELOST
-                   : has_lost_loop                             ? RGUARD_ECANCELED
-                                                               : -ETIMEDOUT;
-    j->stage = ABANDONED;
-    pthread_mutex_unlock(&j->mutex);
-    return rv;
-}
-
 static int request(rguard_service *svc, const void *data, size_t len, uint32_t timeout_ms,
-                   struct order order)
+                   const struct order *order)
 {
-    if (svc == NULL || (data == NULL && len > 0) || order.version > svc->version) {
+    if (svc == NULL || (data == NULL && len > 0) || order->version > svc->version) {
         return -EINVAL;
     }
-    if (order.blocks && is_on_loop(svc)) {
+    if (order->blocks && is_on_loop(svc)) {
         return -EDEADLK;
     }
-    if (len > (order.body != NULL ? svc->max_bytes : svc->max_command)) {
+    if (len > (order->body != NULL ? svc->max_bytes : svc->max_command)) {
         return RGUARD_ETOOBIG;
     }
     const bool at_exit = svc->has_thread && rguard__exiting();
@@ -306,31 +252,30 @@ static int request(rguard_service *svc, const void *data, size_t len, uint32_t t
     if (at_exit) {
         svc->exit_ms = now_ms() + EXIT_LATE_MS;
     }
-    struct job *j = malloc(sizeof *j + len);
+    struct job *j =
+        rguard__job_new(is_reusable(order, len) ? take_spare(svc) : NULL, data, len, order);
     if (j == NULL) {
         return -ENOMEM;
     }
-    *j = (struct job){
-        .request = {.is_query = order.body != NULL, .len = len, .run = run, .done = on_done},
-        .svc = svc,
-        .order = order,
-        .deadline_ms = timeout_ms != 0 ? now_ms() + timeout_ms : NEVER,
-        .owners = 1};
-    j->request.data = memcpy(j->bytes, len > 0 ? data : "", len);
-    j->request.version = (uint16_t)order.version;
-    j->request.crc = order.body == NULL ? rguard_crc32c(0, j->bytes, len) : 0;
-    pthread_mutex_init(&j->mutex, NULL);
+    j->svc = svc;
+    j->request.run = run;
+    j->request.done = on_done;
+    if (timeout_ms != 0) {
+        j->deadline_ms = now_ms() + timeout_ms;
+    }
     int rv = enqueue(svc, j);
     if (rv == 0 && at_exit) {
         await_hold(svc);
     }
-    if (rv == 0 && order.blocks) {
-        rv = await(j);
+    if (rv == 0 && order->blocks) {
+        rv = rguard__job_await(j);
     }
     if (rv != 0) {
         rguard__exit_note_canceled();
     }
-    release(j);
+    if (rv != 0 || order->blocks) {
+        rguard__job_release(j);
+    }
     return rv;
 }
 
@@ -349,7 +294,7 @@ static int run(struct rguard_request *r, void *result)
     struct job *j = (struct job *)r;
     rguard_replica *rep = j->svc->rep;
     int rv = 0;
-    pthread_mutex_lock(&j->mutex);
+    lock_job(j);
     j->svc->running = j;
     if (j->stage == TAKEN && r->is_query) {
         rv = rep == NULL  ? RGUARD_ECANCELED
@@ -359,7 +304,7 @@ static int run(struct rguard_request *r, void *result)
         j->order.copy(j->order.user, result);
     }
     j->svc->running = NULL;
-    pthread_mutex_unlock(&j->mutex);
+    unlock_job(j);
     return rv;
 }
 
@@ -367,46 +312,55 @@ static void on_done(struct rguard_request *r, int status)
 {
     struct job *j = (struct job *)r;
     rguard_service *svc = j->svc;
+    const struct order order = j->order;
+    const bool is_spare = is_reusable(&order, j->room);
+    status = status != 0 ? status : j->status;
     pthread_mutex_lock(&svc->mutex);
     RGUARD_ASSERT(svc->jobs > 0 && svc->bytes >= r->len);
     svc->jobs--;
     svc->bytes -= r->len;
+    if (is_spare) {
+        TAILQ_INSERT_HEAD(&svc->spares, r, link);
+    }
     if (svc->wait_for_room > 0) {
         pthread_cond_broadcast(&svc->changed);
     }
     pthread_mutex_unlock(&svc->mutex);
 
-    pthread_mutex_lock(&j->mutex);
-    j->status = status != 0 ? status : j->status;
-    j->stage = ANSWERED;
-    pthread_mutex_unlock(&j->mutex);
-    svc->answered |= j->bit;
+    if (order.blocks) {
+        pthread_mutex_lock(&j->mutex);
+        j->status = status;
+        j->stage = ANSWERED;
+        pthread_mutex_unlock(&j->mutex);
+        svc->answered |= j->bit;
+    }
     if (svc->answered != 0 && (svc->rep == NULL || TAILQ_EMPTY(&svc->rep->submits.over))) {
-        wakeups++;
-        (void)syscall(SYS_futex, &wakeups, FUTEX_WAKE_BITSET_PRIVATE, INT_MAX, NULL, NULL,
-                      svc->answered);
+        rguard__jobs_wake(svc->answered);
         svc->answered = 0;
     }
-    if (j->order.done != NULL) {
-        j->order.done(j->order.user, j->status);
+    if (order.done != NULL) {
+        order.done(order.user, status);
     }
-    release(j);
+    if (!is_spare) {
+        rguard__job_release(j);
+    }
 }
 
-/* Begins the job @j, which has come from the inbox at the time @now. */
-static void begin(rguard_service *svc, struct job *j, uint64_t now)
+/* Begins the job @j, which has come from the inbox at the time @now, or @replica_ms by the
+ * replica's clock. */
+static void begin(rguard_service *svc, struct job *j, uint64_t now, uint64_t replica_ms)
 {
-    pthread_mutex_lock(&j->mutex);
+    lock_job(j);
     const bool is_late = j->stage == ABANDONED || j->deadline_ms < now;
     j->stage = is_late ? j->stage : TAKEN;
-    pthread_mutex_unlock(&j->mutex);
+    unlock_job(j);
     if (is_late) {
         on_done(&j->request, -ETIMEDOUT);
     } else if (j->order.call != NULL) {
         on_done(&j->request, j->order.call(j->order.user, svc->rep));
     } else {
-        rguard__submit(svc->rep, &j->request,
-                       j->deadline_ms == NEVER ? 0 : (uint32_t)MAX(j->deadline_ms - now, 1));
+        rguard__submit_at(svc->rep, &j->request, replica_ms,
+                          j->deadline_ms == NEVER ? 0 : (uint32_t)MAX(j->deadline_ms - now, 1));
     }
 }
 
@@ -418,6 +372,9 @@ static void on_timer(uv_timer_t *timer)
         return;
     }
     rguard__submits_expire(svc->rep);
+    if (svc->rep->submits.n == 0) {
+        free_spares(svc);
+    }
     if (svc->scrubs) {
         (void)rguard_replica_scrub(svc->rep, 0);
     } else if (svc->rep->submits.n == 0) {
@@ -436,14 +393,18 @@ static void empty_inbox(rguard_service *svc)
     const bool stops = svc->state == STOPPING;
     pthread_mutex_unlock(&svc->mutex);
 
-    const uint64_t now = now_ms();
+    const bool cancels = stops || svc->rep->exit.is_unclaimed;
+    const uint64_t now = now_ms(), replica_ms = cancels ? 0 : rguard__now(&svc->rep->node);
     for (struct rguard_request *r = TAILQ_FIRST(&jobs), *next; r != NULL; r = next) {
         next = TAILQ_NEXT(r, link);
-        if (stops || svc->rep->exit.is_unclaimed) {
+        if (cancels) {
             on_done(r, RGUARD_ECANCELED);
         } else {
-            begin(svc, (struct job *)r, now);
+            begin(svc, (struct job *)r, now, replica_ms);
         }
+    }
+    if (!cancels && svc->rep->submits.n > 0) {
+        rguard__arm(&svc->rep->node, RGUARD_TIMER_SOON, 0);
     }
     if (!stops && !uv_is_active((uv_handle_t *)&svc->timer)) {
         uv_timer_start(&svc->timer, on_timer, TIMER_MS, TIMER_MS);
@@ -496,9 +457,7 @@ static void hold_at_exit(rguard_service *svc)
 static void lose_unless_held(rguard_service *svc)
 {
     if (atomic_compare_exchange_strong(&svc->hold, &(enum hold){RUNS}, LOST)) {
-        has_lost_loop = true;
-        wakeups++;
-        (void)syscall(SYS_futex, &wakeups, FUTEX_WAKE_PRIVATE, INT_MAX, NULL, NULL, 0);
+        rguard__jobs_abandon();
         pthread_cond_broadcast(&svc->changed);
     }
 }
@@ -521,7 +480,7 @@ static void cancel_from_callback(rguard_service *svc)
     TAILQ_CONCAT(&jobs, &svc->inbox, link);
     pthread_mutex_unlock(&svc->mutex);
     if (svc->running != NULL) {
-        pthread_mutex_unlock(&svc->running->mutex);
+        unlock_job(svc->running);
     }
     lose_unless_held(svc);
     for (struct rguard_request *r = TAILQ_FIRST(&jobs), *next; r != NULL; r = next) {
@@ -572,6 +531,7 @@ static void destroy(rguard_service *svc)
     }
     RGUARD_ASSERT(svc->jobs == 0);
     pthread_mutex_unlock(&svc->mutex);
+    free_spares(svc);
     pthread_cond_destroy(&svc->changed);
     pthread_mutex_destroy(&svc->mutex);
     free(svc);
@@ -746,6 +706,7 @@ int rguard_service_open(const struct rguard_replica_options *options, rguard_ser
     }
     init_lock(&o.svc->changed, &o.svc->mutex);
     TAILQ_INIT(&o.svc->inbox);
+    TAILQ_INIT(&o.svc->spares);
     o.svc->pid = getpid();
     o.svc->exit_ms = NEVER;
     rguard__exit_watch();

@@ -1,0 +1,86 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* This file runs a service's queries. Those that wait together share a read barrier (read.c), which
+ * also confirms the commands that wait for their leader's word (submit.c).
+ *
+ * Invariant: a query runs only after the end of a barrier that was begun after its arrival. */
+#include "raftlog/replica/replica.h"
+
+#include <sys/param.h>
+
+/* Queries run for this many ms in a row, and for as long as commands have kept them waiting, up to a
+ * quarter of the election timeout. The others wait for the next read barrier, so that slow ones do
+ * not hold up heartbeats. */
+#define QUERIES_MS 5u
+
+/* Returns the oldest query if its read barrier has ended, and otherwise NULL. */
+static struct rguard_request *due_query(struct rguard_submits *s)
+{
+    struct rguard_request *r = TAILQ_FIRST(&s->queries);
+    return r != NULL && r->barrier <= s->barriers.ended ? r : NULL;
+}
+
+static void run_queries(rguard_replica *rep)
+{
+    struct rguard_submits *s = &rep->submits;
+    struct rguard_request *r;
+    const uint64_t began_ms = rguard__now(&rep->node);
+    const uint64_t owed_ms =
+        MIN(rep->catch_up.cost.total_ms - s->queried_ms, rep->node.opt.election_ms / 4);
+    uint64_t spent_ms = 0;
+    while (spent_ms < QUERIES_MS + owed_ms && (r = due_query(s)) != NULL) {
+        rguard__watchdog_pulse_coarse(&rep->node);
+        const int rv = r->run(r, NULL);
+        if (rv == RGUARD_ESTATE) {
+            s->barrier = RGUARD_BARRIER_PAUSED;
+            break;
+        }
+        rguard__query_end(s, r, rv);
+        spent_ms = rguard__now(&rep->node) - began_ms;
+    }
+    s->queried_ms = rep->catch_up.cost.total_ms;
+    rguard__cost_shared(&rep->catch_up.cost, MIN(spent_ms, owed_ms));
+}
+
+/* A read index also stands in for a confirmation that was lost. After an error the replica may be
+ * closed, and have no clock. */
+static void on_barrier(void *user, int status)
+{
+    rguard_replica *rep = user;
+    struct rguard_submits *s = &rep->submits;
+    s->barriers.ended++;
+    s->query_obstacle = status;
+    if (status == 0 && rguard__state_counts(rep)) {
+        rguard__submits_confirm(rep, rep->reads.index);
+    }
+    if (s->barriers.ended < s->barriers.resumes) {
+        return;
+    }
+    if (status == 0) {
+        run_queries(rep);
+    }
+    if (due_query(s) != NULL) {
+        s->barriers.resumes = s->barriers.begun + 1;
+    }
+}
+
+void rguard__barrier_begin(rguard_replica *rep)
+{
+    struct rguard_submits *s = &rep->submits;
+    const struct rguard_request *last = rguard__owner_of(&s->queries, s->queries.tqh_last);
+    const bool is_needed =
+        last != NULL && MAX(last->barrier, s->barriers.resumes) > s->barriers.begun;
+    if (s->barrier == RGUARD_BARRIER_PAUSED || (s->barrier == RGUARD_BARRIER_NONE && !is_needed) ||
+        (s->barriers.ended < s->barriers.begun && !rguard__reads_may_begin(rep))) {
+        return;
+    }
+    s->barrier = RGUARD_BARRIER_NONE;
+    s->barriers.begun++;
+    const int rv = rguard_follower_read_barrier(rep, on_barrier, rep);
+    if (rv != 0) {
+        const bool is_old =
+            s->leader != 0 && s->leader != rep->node.opt.id &&
+            rguard__peer_lacks_capability(&rep->peers, s->leader, RGUARD_CAN_READ_INDEX);
+        s->barriers.begun--;
+        s->query_obstacle = is_old ? RGUARD_EOLDMEMBER : rv;
+    }
+}
