@@ -274,6 +274,9 @@ static void a_node_that_lags_has_converged_but_not_caught_up(void **state)
     }
     judge();
     near(cv_ms(m.fault, m.caught_up), 199);
+    t.last_exit_ns = T0 + 300 * MS;
+    judge();
+    assert_int_equal(m.caught_up, 0);
 }
 
 int main(void)

@@ -295,7 +295,7 @@ static void measure_convergence(const struct cv_trial *t, struct cv_times *m)
  * lack all that the others have committed since the fault, and another node may restart later. */
 static void measure_catching_up(const struct cv_trial *t, struct cv_times *m)
 {
-    uint64_t since = MAX(m->converged, t->victim_down_ns);
+    uint64_t since = MAX(m->converged, t->last_exit_ns);
     for (unsigned n = 0; n < t->nodes; n++) {
         const struct rguard_trace_record *start =
             last_between(&t->ev[n], RGUARD_TRACE_START, since, UINT64_MAX);

@@ -51,6 +51,7 @@ void cv_reap(struct cv_supervisor *s)
     unsigned node;
     int status;
     while (cv_cluster_reap(s->cluster, &node, &status)) {
+        s->t->last_exit_ns = cv_now();
         if (s->exits++ == 0 && s->t->older_block && !s->t->guarded) {
             s->t->victim = node; /* A baseline finds the damage only by a crash. */
         }

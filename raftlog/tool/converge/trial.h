@@ -143,6 +143,8 @@ struct cv_trial
     unsigned leader0;
     /* The supervisor saw the victim's first exit after the injection at this time. */
     uint64_t victim_down_ns;
+    /* It saw the last exit of any node at this time. */
+    uint64_t last_exit_ns;
     /* This many processes exited although the fault does not call for it. */
     unsigned died_wrongly;
     /* True if a bug that every node has kept ending their processes, until they were given up. */
