@@ -113,7 +113,10 @@ extern const struct cv_fault cv_faults[];
 const struct cv_fault *cv_fault_find(const char *name, size_t len);
 
 /* Returns true if the fault is a bug that strikes on every node. */
-bool cv_hits_all(const struct cv_fault *f);
+static inline bool cv_hits_all(const struct cv_fault *f)
+{
+    return f->repeat != CV_ONCE || f->older_block;
+}
 
 enum cv_system { CV_RAFTGUARD = 0, CV_LIBRAFT, CV_ETCD };
 enum cv_role { CV_LEADER = 0, CV_FOLLOWER };

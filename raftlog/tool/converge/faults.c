@@ -200,11 +200,6 @@ const struct cv_fault *cv_fault_find(const char *name, size_t len)
     return NULL;
 }
 
-bool cv_hits_all(const struct cv_fault *f)
-{
-    return f->repeat != CV_ONCE || f->older_block;
-}
-
 bool cv_heap_can_have(const struct cv_fault *f)
 {
     return f->heap || f->failpoint == NULL || strncmp(f->failpoint, "kv/", 3) != 0;
